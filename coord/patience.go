@@ -107,7 +107,7 @@ func (p *patience) hold(w *fsm.Workload, d *draft) string {
 	}
 	if l := w.Last; l != nil && !l.Client && orphaned(l.Reason) && !back {
 		grace := p.cfg.RestartGrace
-		if s, live := p.view.NodeSession(l.NodeID); live && s.InstanceID != l.InstanceID && !s.Draining() {
+		if s, live := p.view.NodeSession(l.NodeID); live && s.InstanceID != l.InstanceID && !s.Draining() && !s.Cordoned() {
 			grace = max(grace, returnGrace)
 		}
 		if grace > 0 && p.until(p.first(l.Revision).at.Add(grace)) {

@@ -129,7 +129,10 @@ func (d *draft) add(w *fsm.Workload) {
 	bound, suits := None, None
 	pin := members.pinOf(w.Pin)
 	if l := w.Lease; l == nil {
-		suits = members.returned(w.Last)
+		// A cordoned instance keeps what it has, but the state grants it nothing.
+		if back := members.returned(w.Last); back != None && d.problem.Instances[back].Eligible {
+			suits = back
+		}
 	} else {
 		suits = members.at(l.Who.InstanceID)
 		bound = suits

@@ -470,6 +470,27 @@ func TestPlanner_RestartGrace(t *testing.T) {
 	}
 }
 
+// Ensures that nothing waits for a former owner that has come back and takes nothing.
+func TestPlanner_CordonedComesBack(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(6)}, planning(coord.Planning{RestartGrace: time.Minute}))
+		m.join("a")
+		b := m.join("b")
+		m.join("c")
+		settle()
+		m.crash(b)
+		back := w.Restart(b.Instance, true)
+		if _, err := back.Session(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		do(t, w, &fsm.MarkInstance{InstanceId: back.InstanceID(), Mark: fsm.MarkCordon, By: "op"})
+		m.coordinate(back, "b", m.group)
+		time.Sleep(2 * time.Second)
+		equal(t, m.watch.count(), "a 3, c 3", "runs")
+		m.watch.check(t)
+	})
+}
+
 // Ensures that an assigner that panics or lies moves nothing, and is told of.
 func TestPlanner_FaultyAssigner(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
