@@ -34,6 +34,7 @@ type witness struct {
 	duty    dutyFunc
 	lead    leadership
 	clock   clock
+	sleep   *sleepDetector
 	log     *slog.Logger
 	observe observer
 	wake    chan struct{} // one slot: an overlap waits to be recorded
@@ -52,7 +53,7 @@ type witness struct {
 func newWitness(cfg leaseConfig, duty dutyFunc) *witness {
 	return &witness{
 		machine: cfg.machine, duty: duty, lead: cfg.lead, clock: cfg.clock, log: cfg.log, observe: cfg.observe,
-		wake: make(chan struct{}, 1),
+		sleep: newSleepDetector(cfg.clock), wake: make(chan struct{}, 1),
 	}
 }
 
@@ -60,7 +61,8 @@ func newWitness(cfg leaseConfig, duty dutyFunc) *witness {
 func (w *witness) serve(ctx context.Context, term uint64) error {
 	w.mu.Lock()
 	w.term = term
-	w.nodes, w.keys, w.total, w.aged = map[string]*seenNode{}, map[string]*seenKey{}, 0, nil
+	w.forget()
+	_, _, _ = w.sleep.look()
 	w.found = nil
 	w.mu.Unlock()
 	w.passed.reset(true)
@@ -96,6 +98,11 @@ func (w *witness) serve(ctx context.Context, term uint64) error {
 			w.mu.Unlock()
 		}
 	}
+}
+
+// forget drops all that nodes have told; w.mu is held.
+func (w *witness) forget() {
+	w.nodes, w.keys, w.total, w.aged = map[string]*seenNode{}, map[string]*seenKey{}, 0, nil
 }
 
 // record commits what was found. A state version that does not know of overlaps
@@ -148,6 +155,11 @@ func (w *witness) take(from sender, term uint64, q *nodepb.RunReport, arrived ti
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.term != term || term == 0 {
+		return nil
+	}
+	if _, slept, _ := w.sleep.look(); slept > 0 {
+		// Instants that were mapped to this clock before it jumped don't compare with later ones.
+		w.forget()
 		return nil
 	}
 	n := w.nodes[from.nodeID]

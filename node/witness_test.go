@@ -230,6 +230,30 @@ func TestWitness_WorkOutlivesItsLease(t *testing.T) {
 	})
 }
 
+// A run is told of after the leader's machine has slept, the next one was told of
+// before: on the leader's clock the first lies within the second.
+func TestWitness_LeaderSlept(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var seen seenBy
+		c := newFakeCluster(t, 3, seen.option(nil))
+		a, b := c.nodes[1], c.nodes[2]
+		c.isolate(a)
+		first := a.work("k", 1)
+		time.Sleep(3 * time.Second)
+		a.lease.slots.finished(first)
+		time.Sleep(time.Second)
+		b.work("k", 2)
+		time.Sleep(10 * time.Second)
+		c.nodes[0].clock.Suspend(5 * time.Second)
+		c.isolate(b) // its next round trip would give the jump away
+		c.heal(a)
+		time.Sleep(20 * time.Second)
+		if n := seen.overlaps.Load(); n != 0 {
+			t.Errorf("%d overlaps, want none", n)
+		}
+	})
+}
+
 // A process that was held up does not know when its work ended, and a clock
 // that jumped says nothing about what was before: neither makes an overlap.
 func TestWitness_HeldUp(t *testing.T) {
