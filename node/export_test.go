@@ -34,3 +34,11 @@ func (n *Node) ReadArtifactAs(ctx context.Context, peer transport.Identity, q *n
 	reply := &nodepb.ReadArtifactReply{}
 	return reply, proto.Unmarshal(answer, reply)
 }
+
+// AdmitFresh has the leader answer a request to join of a node that says it has no log.
+func (n *Node) AdmitFresh(ctx context.Context, joiner *Node) error {
+	q := joiner.members.joinRequest()
+	q.Fresh = true
+	_, err := n.members.admit(ctx, q)
+	return err
+}

@@ -127,7 +127,7 @@ func (id *identity) adopt(clusterID string) error {
 	}
 	rec.ClusterID = clusterID
 	if err := id.folder.write(identityFile, rec); err != nil {
-		return err
+		return fmt.Errorf("%w: %w", ErrStorage, err)
 	}
 	id.record = rec
 	return nil

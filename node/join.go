@@ -243,6 +243,9 @@ func (m *membership) follow(_, clusterID string) {
 // adopt makes the node one of the cluster, for ever.
 func (m *membership) adopt(clusterID string) error {
 	if err := m.n.ident.adopt(clusterID); err != nil {
+		if errors.Is(err, ErrStorage) {
+			m.n.fail(err)
+		}
 		return err
 	}
 	select {
@@ -445,6 +448,11 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 		replaces = m.n.book.owner(q.Addr, q.NodeId)
 	}
 	m.n.book.learn(q.NodeId, q.Addr, q.Boot)
+	if q.Fresh && slices.Contains(m.n.raft.voters(), q.NodeId) {
+		if err := m.stillOutside(ctx, q); err != nil {
+			return nil, err
+		}
+	}
 	record := func(c memberChange) error {
 		m.n.log.Info("member "+changeWords[c.change], "member", c.id, "why", c.reason)
 		return m.n.record(ctx, c.op())
@@ -459,6 +467,19 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	}
 	m.changes.send()
 	return &nodepb.JoinReply{ClusterId: m.n.ident.clusterID(), LeaderId: m.n.ident.id}, nil
+}
+
+// stillOutside asks a voter that is about to lose its vote whether it still belongs to
+// no cluster: a request that a cut has held up may arrive after a later one was answered.
+func (m *membership) stillOutside(ctx context.Context, q *nodepb.JoinRequest) error {
+	var reply nodepb.DiscoverReply
+	if err := m.n.callAddr(ctx, q.Addr, q.NodeId, methodDiscover, &nodepb.DiscoverRequest{Self: m.self()}, &reply); err != nil {
+		return fsm.Errorf(fsm.CodeNotReady, "the leader can't reach node %s at %s: %v", q.NodeId, q.Addr, err)
+	}
+	if reply.Self.GetClusterId() != "" {
+		return fsm.Errorf(fsm.CodeWrongState, "node %s at %s is a member already", q.NodeId, q.Addr)
+	}
+	return nil
 }
 
 func hostOf(addr string) string {

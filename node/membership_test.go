@@ -269,9 +269,7 @@ func TestScenario_Membership(t *testing.T) {
 	})
 	t.Run("B-77_a_wiped_node_keeps_no_vote", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 77, Edit: func(i int, cfg *node.Config) {
-				cfg.ID = fmt.Sprintf("n%d", i)
-			}})
+			c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 77, Edit: named})
 			c.WaitReady()
 			leader := c.WaitLeader()
 			victim := (leader + 1) % 3

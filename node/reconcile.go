@@ -149,8 +149,13 @@ func (h *raftHost) addLearner(ctx context.Context, id string, fresh bool, record
 		if string(s.ID) != id {
 			continue
 		}
-		if s.Suffrage != raft.Voter || !fresh {
+		if !fresh {
 			return nil
+		}
+		if s.Suffrage != raft.Voter {
+			// Raft shows a configuration from its appending on. Until it is committed the
+			// node is a voter to those who lack it, and must stay out of their reach.
+			return h.configured(ctx, run, run.raft.Barrier(h.timeout))
 		}
 		if err := h.configured(ctx, run, run.raft.DemoteVoter(s.ID, 0, h.timeout)); err != nil {
 			return err

@@ -1,0 +1,104 @@
+package node_test
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/node/nodetest"
+)
+
+// named gives nodes IDs that outlive their folders.
+func named(i int, cfg *node.Config) { cfg.ID = fmt.Sprintf("n%d", i) }
+
+func TestScenario_Wiped(t *testing.T) {
+	// A grant is on the disks of the leader and of a node that is then wiped. The third
+	// has neither the grant nor the entry that takes the wiped node's vote: with that
+	// vote it would lead, and grant the key a second time.
+	t.Run("B-77_no_vote_for_who_missed_the_demotion", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			var hangs [3]atomic.Bool
+			powerOff := make(chan struct{})
+			c := nodetest.New(t, nodetest.Config{Seed: 77, Edit: named, Seams: func(i int, s *node.Seams) {
+				s.LogStore = func(int) error {
+					if !hangs[i].Load() {
+						return nil
+					}
+					<-powerOff
+					return syscall.EIO
+				}
+			}})
+			c.WaitReady()
+			leader := c.WaitLeader()
+			wiped, behind := (leader+1)%3, (leader+2)%3
+			hangs[behind].Store(true)
+			token := acquire(t, c, leader, "k")
+			c.Crash(wiped)
+			c.Wipe(wiped)
+			c.Start(wiped)
+			deadline := time.Now().Add(20 * time.Second) // it asks again and again
+			for c.Node(wiped).ClusterID() == "" && time.Now().Before(deadline) {
+				time.Sleep(time.Millisecond)
+			}
+
+			c.Crash(leader)
+			c.Kill(behind)
+			hangs[behind].Store(false)
+			close(powerOff)
+			c.Restart(behind)
+			time.Sleep(5 * time.Second)
+			if i := c.Leader(); i >= 0 {
+				t.Errorf("node %d leads by the vote of a node that has lost its log", i)
+			}
+			c.Start(leader)
+			c.WaitReady()
+			c.WaitVoters(3)
+			if next := acquire(t, c, behind, "k"); next <= token {
+				t.Errorf("token %d was granted after token %d", next, token)
+			}
+		})
+	})
+
+	// A request that a cut has held up arrives when its sender has long had its vote back.
+	t.Run("B-77_a_late_request_costs_no_vote", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			c := nodetest.New(t, nodetest.Config{Seed: 77, Edit: named})
+			c.WaitReady()
+			leader := c.WaitLeader()
+			sender := c.Node((leader + 1) % 3)
+			if err := c.Node(leader).AdmitFresh(t.Context(), sender); fsm.CodeOf(err) != fsm.CodeWrongState {
+				t.Errorf("the request was answered %v, want wrong_state", err)
+			}
+			if got := fmt.Sprint(memberEvents(c, leader, sender.ID())); got != "[member.added]" {
+				t.Errorf("events of its sender: %s, want [member.added]", got)
+			}
+		})
+	})
+}
+
+// A node that can't note which cluster it has joined says so and stops, as with any other write.
+func TestNode_JoinOnAFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var writes atomic.Int32
+		c := nodetest.New(t, nodetest.Config{Seams: func(i int, s *node.Seams) {
+			s.Step = func(step node.Step) error {
+				if i == 3 && step == node.StepIdentityWrite && writes.Add(1) > 1 {
+					return syscall.ENOSPC
+				}
+				return nil
+			}
+		}})
+		c.WaitReady()
+		i := c.Add()
+		time.Sleep(time.Second)
+		if err := c.Node(i).Healthy(); !errors.Is(err, node.ErrStorage) || !errors.Is(err, syscall.ENOSPC) {
+			t.Errorf("health is %v, want ErrStorage for want of space", err)
+		}
+	})
+}
