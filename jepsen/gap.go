@@ -153,7 +153,7 @@ func (w *Window) frames() bool { return w.Fault == FaultStart || w.Fault == Faul
 // disturbs tells whether a window is a fault, not an order that the cluster
 // carries out without a hitch.
 func (w *Window) disturbs() bool {
-	return !slices.Contains([]string{faultDrain, faultCordon, faultKept, FaultAway}, w.Fault)
+	return !slices.Contains([]string{faultDrain, faultCordon, faultKept, FaultAway, FaultAbsent}, w.Fault)
 }
 
 const (

@@ -34,6 +34,9 @@ type GroupOperator struct {
 	Group     string
 	Workloads []string
 	S         Steering
+
+	mu   sync.Mutex
+	left []func() // guarded by mu; each notes the end of what is left to Relieve
 }
 
 // Run works until ctx ends. Marks and pins may be left: Relieve takes them back.
@@ -81,19 +84,29 @@ func (o *GroupOperator) mark(ctx context.Context, who GroupInstance, mark string
 		hits = []string{who.Node}
 	}
 	healed := o.R.Fault(mark, hits, mark+" "+who.ID)
-	defer healed()
 	o.say(mark+" "+who.ID, o.within(ctx, func(ctx context.Context) error { return o.S.Mark(ctx, mark, who.ID) }))
 	sleep(ctx, lasts)
-	o.say("un"+mark+" "+who.ID, o.within(ctx, func(ctx context.Context) error { return o.S.Mark(ctx, "un"+mark, who.ID) }))
+	o.takeBack(ctx, "un"+mark+" "+who.ID, healed, func(ctx context.Context) error { return o.S.Mark(ctx, "un"+mark, who.ID) })
 }
 
 // pause pauses a workload for a while.
 func (o *GroupOperator) pause(ctx context.Context, workload string, lasts time.Duration) {
 	over := o.R.Kept(faultKept, o.Group+"/"+workload, "pause of "+workload)
-	defer over()
 	o.steer(ctx, "pause", workload, "")
 	sleep(ctx, lasts)
-	o.repeat(context.WithoutCancel(ctx), "resume "+workload, func(ctx context.Context) error { return o.S.Steer(ctx, "resume", workload, "") })
+	o.takeBack(ctx, "resume "+workload, over, func(ctx context.Context) error { return o.S.Steer(ctx, "resume", workload, "") })
+}
+
+// takeBack ends a mark or a pause, and calls over once it has. What it can't end, for
+// want of a quorum or of a session that bears the mark just now, lasts until Relieve.
+func (o *GroupOperator) takeBack(ctx context.Context, what string, over func(), call func(context.Context) error) {
+	if o.repeat(context.WithoutCancel(ctx), what, call) {
+		over()
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.left = append(o.left, over)
 }
 
 func (o *GroupOperator) steer(ctx context.Context, verb, workload, to string) {
@@ -130,6 +143,12 @@ func (o *GroupOperator) Relieve(ctx context.Context) {
 			o.repeat(ctx, verb+" "+w, func(ctx context.Context) error { return o.S.Steer(ctx, verb, w, "") })
 		}
 	}
+	o.mu.Lock()
+	for _, over := range o.left {
+		over()
+	}
+	o.left = nil
+	o.mu.Unlock()
 	if all := o.S.Members(); len(all) > 0 { // a pin and its end change what is planned for
 		i := all[slices.IndexFunc(all, func(i GroupInstance) bool { return i.Node != "" })]
 		o.repeat(ctx, "pin", func(ctx context.Context) error { return o.S.Steer(ctx, "pin", o.Workloads[0], i.ID) })
@@ -137,13 +156,14 @@ func (o *GroupOperator) Relieve(ctx context.Context) {
 	}
 }
 
-func (o *GroupOperator) repeat(ctx context.Context, what string, call func(context.Context) error) {
+func (o *GroupOperator) repeat(ctx context.Context, what string, call func(context.Context) error) (done bool) {
 	for range 10 {
 		err := o.within(ctx, call)
 		if err == nil {
-			return
+			return true
 		}
 		o.say(what, err)
 		sleep(ctx, 200*time.Millisecond)
 	}
+	return false
 }

@@ -2,7 +2,6 @@ package jepsen
 
 import (
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -12,6 +11,7 @@ const (
 	faultCordon = "cordon"
 	faultKept   = "pause-workload"
 	FaultAway   = "left-group" // a node's Coordinator is not there
+	FaultAbsent = "absent"     // a node has yet to join: no majority counts on it
 )
 
 const (
@@ -144,9 +144,8 @@ func (h *History) loading(next *Run, since time.Duration) time.Duration {
 // instance was drained or cordoned, or left the group, or that a workload was
 // paused, disturbs nobody.
 func (h *History) disturbed(from, until time.Duration) bool {
-	orders := []string{faultDrain, faultCordon, faultKept, FaultAway}
 	for _, w := range h.Windows {
-		if w.From <= until && w.To >= from && !slices.Contains(orders, w.Fault) {
+		if w.From <= until && w.To >= from && w.disturbs() {
 			return true
 		}
 	}

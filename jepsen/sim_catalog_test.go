@@ -22,7 +22,7 @@ import (
 // How many seeds of the catalog a CI run has, without and with the race detector.
 const (
 	catalogSeeds = 64
-	catalogRaced = 4
+	catalogRaced = 12
 )
 
 // catalogConfig is what the workers of a simulated cluster have in common. Their
@@ -175,7 +175,7 @@ func (s *simCluster) stays(ctx context.Context, sn *simNode, rng *rand.Rand, run
 			if s.calm.Load() {
 				return
 			}
-			back = s.r.Fault(jepsen.FaultAway, []string{sn.name}, sn.name+" runs no workers for "+away.Round(time.Millisecond).String())
+			back = s.r.Fault(jepsen.FaultAway, []string{sn.name}, sn.name+" leaves the group for "+away.Round(time.Millisecond).String())
 			leave()
 		})
 		_ = run(there)

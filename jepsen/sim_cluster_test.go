@@ -53,6 +53,10 @@ type simConfig struct {
 	snapshots bool
 	// nodes is how many there are; 0: three.
 	nodes int
+	// latecomer: the last node is no founder, and absent until a fault has it join.
+	latecomer bool
+	// outdated: the founders know the state version before the newest, until they are upgraded.
+	outdated bool
 	// dooms are where nodes die in their first start, by name.
 	dooms map[string]jepsen.Doom
 	// seams, if set, changes those of a node before each of its starts.
@@ -87,8 +91,9 @@ type simCluster struct {
 
 	copies copies
 
-	parked atomic.Pointer[park]
-	calm   atomic.Bool // who takes part in a group is to stay as it is
+	parked   atomic.Pointer[park]
+	changing atomic.Bool // a member is being changed
+	calm     atomic.Bool // who takes part in a group is to stay as it is
 }
 
 // park holds a node's writes to its log up.
@@ -107,6 +112,11 @@ type simNode struct {
 	last   *simLife // or the one before; nil: none yet
 	boots  int
 	paused chan struct{} // open while paused; nil: not
+
+	id       string                 // of the next boot; guarded by simCluster.mu
+	wiped    bool                   // the next boot finds an empty folder; guarded by simCluster.mu
+	outdated atomic.Bool            // the next boot is of the state version before the newest
+	absent   atomic.Pointer[func()] // notes that a latecomer has come; nil: it is there
 
 	boot    *boot                  // the newest; guarded by simCluster.mu
 	doom    atomic.Pointer[doom]   // where it is to die
@@ -147,7 +157,8 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 		if cfg.catalog != nil { // the wall clock has it too, and would jump with each change of leader
 			offset %= time.Second
 		}
-		s.nodes[name] = &simNode{name: name, index: i, rate: rate, offset: offset}
+		s.nodes[name] = &simNode{name: name, id: name, index: i, rate: rate, offset: offset}
+		s.nodes[name].outdated.Store(cfg.outdated)
 	}
 	wanted, slack := cfg.singletons, 1500*time.Millisecond
 	if cfg.group != nil {
@@ -159,15 +170,22 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 	s.r = jepsen.NewRecorder(jepsen.Meta{Tier: "simulation", Name: cfg.name, Seed: cfg.seed, Nodes: s.names, Defect: cfg.defect, Bounds: jepsen.Bounds{
 		TTL: cfg.timing.SessionTTL, Election: 8 * cfg.timing.RaftTimeout, Slack: slack, Wanted: wanted,
 	}})
+	if last := s.nodes[s.names[len(s.names)-1]]; cfg.latecomer {
+		last.absent.Store(new(s.r.Fault(jepsen.FaultAbsent, []string{last.name}, last.name+" is no member yet")))
+		last.outdated.Store(false)
+	}
 	s.c = nodetest.New(t, nodetest.Config{
-		Nodes: len(s.names), Seed: uint64(cfg.seed), Timing: cfg.timing, Idle: true, Log: s.logger(), Unchecked: cfg.defect != "",
+		Nodes: len(s.names), Expect: len(s.present()), Seed: uint64(cfg.seed), Timing: cfg.timing, Idle: true, Log: s.logger(), Unchecked: cfg.defect != "",
 		Clock: func(i int) (float64, time.Duration) { sn := s.nodes[s.names[i]]; return sn.rate, sn.offset },
-		Edit:  func(i int, c *node.Config) { c.ID = s.names[i] },
+		Edit:  func(i int, c *node.Config) { c.ID = s.nodes[s.names[i]].id },
 		Seams: func(i int, seams *node.Seams) {
 			seams.Defects = cfg.defects
 			sn := s.nodes[s.names[i]]
 			sn.boot = &boot{s: s, sn: sn, proc: sn.proc()}
 			seams.Step, seams.LogStore = sn.boot.step, sn.boot.delay
+			if sn.outdated.Load() {
+				seams.Version = fsm.Version - 1
+			}
 			if cfg.snapshots || cfg.seed%2 == 1 {
 				seams.SnapshotEntries = 50
 			}
@@ -260,10 +278,14 @@ func (s *simCluster) start(name string, newAddress bool, then func()) error {
 		return nil
 	}
 	defer then()
-	if sn.life != nil {
+	if sn.life != nil || sn.absent.Load() != nil {
 		return nil
 	}
-	if newAddress {
+	if sn.wiped {
+		s.c.Wipe(sn.index)
+		sn.wiped = false
+	}
+	if newAddress && !s.changing.Load() { // a node is replaced by who comes up at its address
 		s.c.Move(sn.index)
 	}
 	err := s.c.TryStart(sn.index)
@@ -366,146 +388,11 @@ func (s *simCluster) exit(sn *simNode, l *simLife, key string) {
 	})
 }
 
-// Crash implements jepsen.Cluster.
-func (s *simCluster) Crash(name string) {
-	sn := s.node(name)
-	if l := s.lifeOf(name); l != nil {
-		s.end(sn, l, "crash")
-		<-l.done // its files are closed; nothing of it was told to anybody
-	}
-}
-
-// end is kill -9 of one life.
-func (s *simCluster) end(sn *simNode, l *simLife, how string) {
-	s.mu.Lock()
-	if sn.life != l {
-		s.mu.Unlock()
-		return
-	}
-	sn.life, l.killed = nil, true
-	s.mu.Unlock()
-	s.resume(sn)
-	l.over(s.r, how)
-	s.wg.Go(func() { s.c.Crash(sn.index) }) // not waited for: it may be the node's own goroutine that ends here
-}
-
-// Pause implements jepsen.Cluster: nothing goes in or out, its clock rings no
-// alarm, its work stands still, and what clients ask it waits.
-func (s *simCluster) Pause(name string) {
-	s.mu.Lock()
-	sn := s.nodes[name]
-	if sn.life == nil || sn.paused != nil {
-		s.mu.Unlock()
-		return
-	}
-	l := sn.life
-	sn.paused = make(chan struct{})
-	s.mu.Unlock()
-	s.r.Pause(l.proc)
-	s.c.Pause(sn.index)
-}
-
-func (s *simCluster) paused(name string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.nodes[name].paused != nil
-}
-
-// Resume implements jepsen.Cluster.
-func (s *simCluster) Resume(name string) { s.resume(s.node(name)) }
-
-func (s *simCluster) resume(sn *simNode) {
-	s.mu.Lock()
-	paused, l := sn.paused, sn.life
-	sn.paused = nil
-	s.mu.Unlock()
-	if paused == nil {
-		return
-	}
-	s.c.Resume(sn.index)
-	close(paused)
-	if l != nil {
-		s.r.Resume(l.proc)
-	}
-}
-
-// Leave implements jepsen.Cluster. It returns at once: the node ends by itself,
-// and must do so within bounds.
-func (s *simCluster) Leave(_ context.Context, name string) error {
-	s.resume(s.node(name))
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	l := s.nodes[name].life
-	if l == nil || l.leaving {
-		return nil
-	}
-	l.leaving = true
-	healed := s.r.Fault("leaving", []string{name}, "leaving "+name)
-	s.wg.Go(func() {
-		defer healed()
-		s.leaves(s.nodes[name], l)
-	})
-	return nil
-}
-
-// leaves ends a life gracefully and holds that to its bound: drain and kill
-// time-outs, a TTL for work that can't be handed over, and what the calls may take.
-func (s *simCluster) leaves(sn *simNode, l *simLife) {
-	s.wg.Go(func() { _ = s.c.Stop(sn.index) }) // noted by ended
-	bound := s.cfg.timing.DrainTimeout + s.cfg.timing.KillTimeout + s.cfg.timing.SessionTTL + 10*time.Second
-	t := time.NewTimer(bound)
-	defer t.Stop()
-	select {
-	case <-l.done:
-	case <-t.C:
-		s.mu.Lock()
-		s.slow = append(s.slow, fmt.Sprintf("%s has not left %v after it was told to; runs: %+v", l.proc, bound, l.n.Runs()))
-		s.mu.Unlock()
-		s.end(sn, l, "crash")
-	}
-}
-
-// StepDown implements jepsen.Cluster.
-func (s *simCluster) StepDown(ctx context.Context) error {
-	name := s.Leader()
-	if name == "" {
-		return errors.New("nobody leads")
-	}
-	l := s.lifeOf(name)
-	if l == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	return l.n.StepDown(ctx, "")
-}
-
-// Cut implements jepsen.Cluster.
-func (s *simCluster) Cut(from, to string) { s.net.CutOneWay(from, to) }
-
-// Mend implements jepsen.Cluster.
-func (s *simCluster) Mend(from, to string) { s.net.HealOneWay(from, to) }
-
-// Shape implements jepsen.Cluster.
-func (s *simCluster) Shape(from, to string, delay, jitter time.Duration, loss float64) {
-	s.net.SetDelay(from, to, max(delay, time.Millisecond), max(jitter, time.Millisecond))
-	s.net.SetLoss(from, to, loss)
-}
-
-// SetRate implements jepsen.Cluster.
-func (s *simCluster) SetRate(name string, rate float64) { s.clock(name).SetRate(rate) }
-
-// Suspend implements jepsen.Cluster.
-func (s *simCluster) Suspend(name string, d time.Duration) { s.clock(name).Suspend(d) }
-
-// StepWall implements jepsen.Cluster.
-func (s *simCluster) StepWall(name string, d time.Duration) { s.clock(name).StepWall(d) }
-
 // ready waits until every node is ready; false: not within d.
 func (s *simCluster) ready(d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
-	for _, name := range s.names {
+	for _, name := range s.present() {
 		l := s.lifeOf(name)
 		if l == nil {
 			return false
@@ -540,6 +427,7 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 	s.mend()
 	rest := s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout + 4*time.Second
 	time.Sleep(rest)
+	recovery := s.recovery()
 	for range 40 { // until no entry is under way
 		revisions := map[uint64]bool{}
 		for _, name := range s.names {
@@ -565,5 +453,5 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 		<-l.done
 	}
 	s.wg.Wait()
-	return h, []jepsen.Verdict{{Check: "bounded-leave", OK: len(s.slow) == 0, Checked: len(lives), Faults: s.slow}}
+	return h, []jepsen.Verdict{recovery, {Check: jepsen.CheckLeave, OK: len(s.slow) == 0, Checked: len(lives), Faults: s.slow}}
 }

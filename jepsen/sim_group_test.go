@@ -18,8 +18,8 @@ import (
 
 // How many seeds of a group a CI run has, without and with the race detector.
 const (
-	groupSeeds = 120
-	groupRaced = 9
+	groupSeeds = 106
+	groupRaced = 14
 )
 
 // groupConfig says what the group of a simulated cluster is like. Its name is
@@ -114,29 +114,7 @@ func (s *simCluster) shares(sn *simNode, l *simLife, cfg *groupConfig) {
 		return
 	}
 	s.wg.Go(func() { _ = planner.Run(ctx) })
-	s.wg.Go(func() {
-		for ctx.Err() == nil {
-			stay := 10*time.Second + time.Duration(rng.Int64N(int64(50*time.Second)))
-			away := 500*time.Millisecond + time.Duration(rng.Int64N(int64(5*time.Second)))
-			there, leave := context.WithCancel(ctx)
-			back := func() {}
-			timer := time.AfterFunc(stay, func() {
-				if s.calm.Load() {
-					return
-				}
-				back = s.r.Fault(jepsen.FaultAway, []string{sn.name}, sn.name+" leaves the group for "+away.Round(time.Millisecond).String())
-				leave()
-			})
-			_ = co.Run(there)
-			left := there.Err() != nil
-			timer.Stop()
-			leave()
-			if left || ctx.Err() == nil {
-				time.Sleep(away)
-			}
-			back()
-		}
-	})
+	s.wg.Go(func() { s.stays(ctx, sn, rng, co.Run) })
 }
 
 // preparing is a Prepare that takes up to a second, and fails one time in ten.

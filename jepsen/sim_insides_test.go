@@ -152,11 +152,15 @@ func (b *boot) refused(a *ailing, step node.Step) {
 		}
 		t := time.NewTicker(20 * time.Millisecond)
 		defer t.Stop()
-		for said := false; !l.gone(); {
+		for said := false; ; {
+			gone := l.gone() // it may say so and end between two looks
 			if err := l.n.Healthy(); err != nil && !said {
 				said = true
 				now := s.r.Now()
 				change(func(t *jepsen.Trouble) { t.Said, t.Saying = now, err.Error() })
+			}
+			if gone {
+				break
 			}
 			select {
 			case <-t.C:
@@ -194,9 +198,9 @@ func (s *simCluster) Cure(name string) error {
 		}
 	}
 	s.mu.Lock()
-	l, stops := s.nodes[name].life, s.nodes[name].boot.ails.Load()
+	l, b := s.nodes[name].life, s.nodes[name].boot
 	s.mu.Unlock()
-	if l != nil && stops {
+	if l != nil && b.ails.Load() {
 		s.wg.Go(func() { // and a supervisor starts it again
 			<-l.dead
 			if err := s.start(name, false, over); err != nil {

@@ -14,7 +14,7 @@ import (
 
 // How many seeds a CI run has, without and with the race detector.
 const (
-	simSeeds = 320
+	simSeeds = 200
 	simRaced = 14
 )
 
@@ -82,8 +82,15 @@ func TestSim(t *testing.T) {
 		t.Cleanup(func() { judgeSteps(t) })
 	}
 	torments(t, simSeeds, simRaced, func(seed int64) torment {
-		return torment{run: simulate, faults: jepsen.AllFaults(), cfg: simConfig{
-			seed: seed, name: "random faults", singletons: []string{"solo1", "solo2", "solo3"}, handles: []string{"raw1", "raw2"}, operator: true, stubborn: 30,
-		}}
-	}, func(c jepsen.Counts) bool { return c.Grants >= 20 && c.Runs >= 20 && c.Faults >= 5 && c.Samples >= 20 })
+		return torment{run: simulate, faults: jepsen.AllFaults(), cfg: singletonsConfig(seed, "random faults")}
+	}, enoughSingletons)
+}
+
+// singletonsConfig is a cluster with singletons, leases taken by hand, and an operator.
+func singletonsConfig(seed int64, name string) simConfig {
+	return simConfig{seed: seed, name: name, singletons: []string{"solo1", "solo2", "solo3"}, handles: []string{"raw1", "raw2"}, operator: true, stubborn: 30}
+}
+
+func enoughSingletons(c jepsen.Counts) bool {
+	return c.Grants >= 20 && c.Runs >= 20 && c.Faults >= 5 && c.Samples >= 20
 }

@@ -48,6 +48,9 @@ func (h *History) calmStretch() func(key string, from, until time.Duration) (at,
 	var edges []edge
 	for i := range h.Windows {
 		w := &h.Windows[i]
+		if w.Fault == FaultAbsent {
+			continue
+		}
 		edges = append(edges, edge{w.From, w, 1}, edge{min(w.To, h.Meta.Length), w, -1})
 	}
 	slices.SortStableFunc(edges, func(a, b edge) int { return cmp.Compare(a.at, b.at) })

@@ -1,0 +1,145 @@
+package jepsen_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// What is done to a simulated cluster from outside its nodes.
+
+// Crash implements jepsen.Cluster.
+func (s *simCluster) Crash(name string) {
+	sn := s.node(name)
+	if l := s.lifeOf(name); l != nil {
+		s.end(sn, l, "crash")
+		<-l.done // its files are closed; nothing of it was told to anybody
+	}
+}
+
+// end is kill -9 of one life.
+func (s *simCluster) end(sn *simNode, l *simLife, how string) {
+	s.mu.Lock()
+	if sn.life != l {
+		s.mu.Unlock()
+		return
+	}
+	sn.life, l.killed = nil, true
+	s.mu.Unlock()
+	s.resume(sn)
+	l.over(s.r, how)
+	s.wg.Go(func() { s.c.Crash(sn.index) }) // not waited for: it may be the node's own goroutine that ends here
+}
+
+// Pause implements jepsen.Cluster: nothing goes in or out, its clock rings no
+// alarm, its work stands still, and what clients ask it waits.
+func (s *simCluster) Pause(name string) {
+	s.mu.Lock()
+	sn := s.nodes[name]
+	if sn.life == nil || sn.paused != nil {
+		s.mu.Unlock()
+		return
+	}
+	l := sn.life
+	sn.paused = make(chan struct{})
+	s.mu.Unlock()
+	s.r.Pause(l.proc)
+	s.c.Pause(sn.index)
+}
+
+func (s *simCluster) paused(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.nodes[name].paused != nil
+}
+
+// Resume implements jepsen.Cluster.
+func (s *simCluster) Resume(name string) { s.resume(s.node(name)) }
+
+func (s *simCluster) resume(sn *simNode) {
+	s.mu.Lock()
+	paused, l := sn.paused, sn.life
+	sn.paused = nil
+	s.mu.Unlock()
+	if paused == nil {
+		return
+	}
+	s.c.Resume(sn.index)
+	close(paused)
+	if l != nil {
+		s.r.Resume(l.proc)
+	}
+}
+
+// Leave implements jepsen.Cluster. It returns at once: the node ends by itself,
+// and must do so within bounds.
+func (s *simCluster) Leave(_ context.Context, name string) error {
+	s.resume(s.node(name))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l := s.nodes[name].life
+	if l == nil || l.leaving {
+		return nil
+	}
+	l.leaving = true
+	healed := s.r.Fault("leaving", []string{name}, "leaving "+name)
+	s.wg.Go(func() {
+		defer healed()
+		s.leaves(s.nodes[name], l)
+	})
+	return nil
+}
+
+// leaves ends a life gracefully and holds that to its bound: drain and kill
+// time-outs, a TTL for work that can't be handed over, and what the calls may take.
+func (s *simCluster) leaves(sn *simNode, l *simLife) {
+	s.wg.Go(func() { _ = s.c.Stop(sn.index) }) // noted by ended
+	bound := s.cfg.timing.DrainTimeout + s.cfg.timing.KillTimeout + s.cfg.timing.SessionTTL + 10*time.Second
+	t := time.NewTimer(bound)
+	defer t.Stop()
+	select {
+	case <-l.done:
+	case <-t.C:
+		s.mu.Lock()
+		s.slow = append(s.slow, fmt.Sprintf("%s has not left %v after it was told to; runs: %+v", l.proc, bound, l.n.Runs()))
+		s.mu.Unlock()
+		s.end(sn, l, "crash")
+	}
+}
+
+// StepDown implements jepsen.Cluster.
+func (s *simCluster) StepDown(ctx context.Context) error {
+	name := s.Leader()
+	if name == "" {
+		return errors.New("nobody leads")
+	}
+	l := s.lifeOf(name)
+	if l == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	return l.n.StepDown(ctx, "")
+}
+
+// Cut implements jepsen.Cluster.
+func (s *simCluster) Cut(from, to string) { s.net.CutOneWay(from, to) }
+
+// Mend implements jepsen.Cluster.
+func (s *simCluster) Mend(from, to string) { s.net.HealOneWay(from, to) }
+
+// Shape implements jepsen.Cluster.
+func (s *simCluster) Shape(from, to string, delay, jitter time.Duration, loss float64) {
+	s.net.SetDelay(from, to, max(delay, time.Millisecond), max(jitter, time.Millisecond))
+	s.net.SetLoss(from, to, loss)
+}
+
+// SetRate implements jepsen.Cluster.
+func (s *simCluster) SetRate(name string, rate float64) { s.clock(name).SetRate(rate) }
+
+// Suspend implements jepsen.Cluster.
+func (s *simCluster) Suspend(name string, d time.Duration) { s.clock(name).Suspend(d) }
+
+// StepWall implements jepsen.Cluster.
+func (s *simCluster) StepWall(name string, d time.Duration) { s.clock(name).StepWall(d) }

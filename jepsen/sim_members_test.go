@@ -1,0 +1,159 @@
+package jepsen_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/jepsen"
+)
+
+// How many seeds with changing members a CI run has, without and with the race detector.
+const (
+	memberSeeds = 80
+	memberRaced = 10
+)
+
+// TestSimMembers torments a cluster whose members change under all the other faults:
+// folders are lost, nodes replaced, a fourth joins, and all are upgraded one by one.
+func TestSimMembers(t *testing.T) {
+	torments(t, memberSeeds, memberRaced, func(seed int64) torment {
+		cfg := singletonsConfig(seed, "changing members under random faults")
+		cfg.outdated = true
+		switch seed % 5 {
+		case 0:
+			cfg.nodes = 5
+		case 1, 2:
+			cfg.nodes, cfg.latecomer = 4, true
+		}
+		return torment{run: simulate, faults: append(jepsen.AllFaults(), memberFaults()...), cfg: cfg}
+	}, enoughSingletons)
+}
+
+// memberFaults change who the members are. Each tells the recorder itself whom it hits.
+func memberFaults() []jepsen.Fault {
+	fault := func(name string, weight int, do func(s *simCluster, sn *simNode)) jepsen.Fault {
+		return jepsen.Fault{
+			Name: name, Weight: weight, Late: true,
+			Inject: func(_ context.Context, n *jepsen.Nemesis, step jepsen.Step) error {
+				s := n.C.(*simCluster)
+				do(s, s.node(step.Node))
+				return nil
+			},
+			Heal: func(_ context.Context, n *jepsen.Nemesis, step jepsen.Step) error { return n.C.Start(step.Node, false) },
+		}
+	}
+	return []jepsen.Fault{
+		fault("wipe", 30, func(s *simCluster, sn *simNode) { s.wipe(sn, false) }),
+		fault("replace", 20, func(s *simCluster, sn *simNode) { s.wipe(sn, true) }),
+		fault("join", 20, func(s *simCluster, _ *simNode) { s.join() }),
+		fault("upgrade", 50, func(s *simCluster, _ *simNode) { s.upgrade() }),
+	}
+}
+
+// wipe kills a node and has it start on an empty folder next time, as another node if renamed.
+func (s *simCluster) wipe(sn *simNode, renamed bool) {
+	if !s.Up(sn.name) || !s.change("wipe", sn) {
+		return
+	}
+	s.mu.Lock()
+	sn.wiped = true
+	if renamed {
+		sn.id = fmt.Sprintf("%s-%d", sn.name, sn.boots)
+	}
+	s.mu.Unlock()
+	s.Crash(sn.name)
+}
+
+// join starts the latecomer, if there is one.
+func (s *simCluster) join() {
+	sn := s.node(s.names[len(s.names)-1])
+	if sn.absent.Load() == nil || !s.change("join", sn) {
+		return
+	}
+	(*sn.absent.Swap(nil))()
+	if err := s.Start(sn.name, false); err != nil {
+		s.t.Error(err)
+	}
+}
+
+// change begins a change of one member, which can't be counted on until all know it as
+// a voter. It is false while another is under way: who loses two folders of three has
+// lost the cluster.
+func (s *simCluster) change(what string, sn *simNode) bool {
+	if !s.changing.CompareAndSwap(false, true) {
+		return false
+	}
+	over := s.r.Fault(what, []string{sn.name}, what+" "+sn.name)
+	s.wg.Go(func() {
+		for whole := false; !whole && s.ctx.Err() == nil; whole = len(s.unwell()) == 0 {
+			time.Sleep(100 * time.Millisecond) // of the bubble
+		}
+		over()
+		s.changing.Store(false)
+	})
+	return true
+}
+
+// upgrade has the next node that is outdated leave, and start with the newest state version.
+func (s *simCluster) upgrade() {
+	for _, name := range s.names {
+		if !s.Up(name) || !s.node(name).outdated.Swap(false) {
+			continue
+		}
+		over := s.r.Fault("restart", []string{name}, "upgrade "+name)
+		_ = s.Leave(s.ctx, name) // never fails
+		if err := s.start(name, false, over); err != nil {
+			s.t.Error(err)
+		}
+		return
+	}
+}
+
+// present are the nodes but for a latecomer that has yet to come.
+func (s *simCluster) present() []string {
+	if last := len(s.names) - 1; s.node(s.names[last]).absent.Load() != nil {
+		return s.names[:last]
+	}
+	return s.names
+}
+
+// unwell says which nodes are not ready, or don't know all of them, and no others, as voters.
+func (s *simCluster) unwell() (faults []string) {
+	present := s.present()
+	for _, name := range present {
+		l := s.lifeOf(name)
+		if l == nil {
+			faults = append(faults, name+" is down")
+		} else if st := l.n.Status(); !st.Ready || st.Quorum.Voters != len(present) {
+			faults = append(faults, fmt.Sprintf("%s is %s and knows %d voters of %d; %s", name, st.Role, st.Quorum.Voters, len(present), st.ReadyReason))
+		}
+	}
+	return faults
+}
+
+// unrecovered says what is amiss in a cluster that nothing hinders: also that its state
+// version is not the newest that all members know.
+func (s *simCluster) unrecovered() []string {
+	faults, want := s.unwell(), fsm.Version
+	for _, sn := range s.nodes {
+		if sn.outdated.Load() {
+			want = fsm.Version - 1
+		}
+	}
+	if l := s.any(); l != nil && l.n.View().Cluster().Version != want {
+		faults = append(faults, fmt.Sprintf("the state version is %d, want %d", l.n.View().Cluster().Version, want))
+	}
+	return faults
+}
+
+// recovery gives a cluster in which all is healed its time, and judges it.
+func (s *simCluster) recovery() jepsen.Verdict {
+	faults := s.unrecovered()
+	for end := time.Now().Add(10 * time.Second); len(faults) > 0 && time.Now().Before(end); faults = s.unrecovered() {
+		time.Sleep(100 * time.Millisecond) // of the bubble
+	}
+	return jepsen.Verdict{Check: jepsen.CheckRecovery, OK: len(faults) == 0, Checked: len(s.present()), Faults: faults}
+}
