@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -233,8 +234,13 @@ func readFrame(b []byte, epoch, number uint64) (payload []byte, size int) {
 // later one whose header is gone.
 func laterFrame(b []byte, epoch, number uint64) uint64 {
 	le := binary.LittleEndian
-	for ; len(b) >= frameHead; b = b[frameAlign:] {
-		if le.Uint32(b) != frameMagic {
+	magic := le.AppendUint32(nil, frameMagic)
+	for ; ; b = b[frameAlign:] {
+		at := bytes.Index(b, magic)
+		if at < 0 || len(b)-at < frameHead {
+			return 0
+		}
+		if b = b[at-at%frameAlign:]; at%frameAlign != 0 {
 			continue
 		}
 		e, n := le.Uint64(b[8:]), le.Uint64(b[16:])
@@ -245,7 +251,6 @@ func laterFrame(b []byte, epoch, number uint64) uint64 {
 			return n
 		}
 	}
-	return 0
 }
 
 func appendLog(b []byte, l *raft.Log) []byte {
