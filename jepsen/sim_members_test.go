@@ -89,7 +89,7 @@ func (s *simCluster) change(what string, sn *simNode) bool {
 	over := s.r.Fault(what, []string{sn.name}, what+" "+sn.name)
 	s.wg.Go(func() {
 		for whole := false; !whole && s.ctx.Err() == nil; whole = len(s.unwell()) == 0 {
-			time.Sleep(100 * time.Millisecond) // of the bubble
+			time.Sleep(100 * time.Millisecond) // in a bubble
 		}
 		over()
 		s.changing.Store(false)
@@ -153,7 +153,7 @@ func (s *simCluster) unrecovered() []string {
 func (s *simCluster) recovery() jepsen.Verdict {
 	faults := s.unrecovered()
 	for end := time.Now().Add(10 * time.Second); len(faults) > 0 && time.Now().Before(end); faults = s.unrecovered() {
-		time.Sleep(100 * time.Millisecond) // of the bubble
+		time.Sleep(100 * time.Millisecond) // in a bubble
 	}
 	return jepsen.Verdict{Check: jepsen.CheckRecovery, OK: len(faults) == 0, Checked: len(s.present()), Faults: faults}
 }
