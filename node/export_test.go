@@ -42,3 +42,6 @@ func (n *Node) AdmitFresh(ctx context.Context, joiner *Node) error {
 	_, err := n.members.admit(ctx, q)
 	return err
 }
+
+// GossipChanged wakes whoever waits for news of the members.
+func (n *Node) GossipChanged() { n.members.changes.send() }

@@ -437,22 +437,26 @@ func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q 
 
 // admit is the leader's half of a join.
 func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
-	if need := m.n.View().Cluster().Version; q.MaxVersion < need {
-		return nil, fsm.Errorf(fsm.CodeWrongState, "the cluster is at state version %d, node %s knows up to %d: run a newer version", need, q.NodeId, q.MaxVersion)
-	}
 	if host, _, err := net.SplitHostPort(q.Addr); err != nil || isLoopback(host) && !isLoopback(hostOf(m.n.advertised())) {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s advertises %q, which other machines can't reach: set its advertised address", q.NodeId, q.Addr)
+	}
+	if q.Fresh && slices.Contains(m.n.raft.voters(), q.NodeId) {
+		if err := m.stillOutside(ctx, q); err != nil {
+			return nil, err
+		}
+	}
+	if err := m.door.Acquire(ctx, 1); err != nil {
+		return nil, fsm.Errorf(fsm.CodeNotReady, "another change of members is under way: %v", err)
+	}
+	defer m.door.Release(1)
+	if need := m.n.View().Cluster().Version; q.MaxVersion < need {
+		return nil, fsm.Errorf(fsm.CodeWrongState, "the cluster is at state version %d, node %s knows up to %d: run a newer version", need, q.NodeId, q.MaxVersion)
 	}
 	replaces := ""
 	if q.Fresh {
 		replaces = m.n.book.owner(q.Addr, q.NodeId)
 	}
 	m.n.book.learn(q.NodeId, q.Addr, q.Boot)
-	if q.Fresh && slices.Contains(m.n.raft.voters(), q.NodeId) {
-		if err := m.stillOutside(ctx, q); err != nil {
-			return nil, err
-		}
-	}
 	record := func(c memberChange) error {
 		m.n.log.Info("member "+changeWords[c.change], "member", c.id, "why", c.reason)
 		return m.n.record(ctx, c.op())

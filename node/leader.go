@@ -182,25 +182,38 @@ func (n *Node) keepDoing(ctx context.Context, term uint64, d duty) {
 }
 
 // raiseVersion raises the replicated version once every member can apply it.
-func (n *Node) raiseVersion(ctx context.Context, term uint64) error {
+func (n *Node) raiseVersion(ctx context.Context, _ uint64) error {
 	for {
 		changed := n.members.changed()
-		now := n.View().Cluster().Version
-		if can := n.commonVersion(); can > now {
-			err := n.record(ctx, &fsm.SetVersion{Version: can})
-			if err != nil && !errors.Is(err, fsm.ErrNoQuorum) && !errors.Is(err, fsm.ErrUncertain) {
-				return err
-			}
-			if err == nil {
-				n.log.Info("state version raised", "from", now, "to", can)
-			}
+		var again <-chan time.Time
+		if err := n.tryRaise(ctx); errors.Is(err, fsm.ErrNoQuorum) || errors.Is(err, fsm.ErrUncertain) {
+			again = time.After(dutyRetry)
+		} else if err != nil {
+			return err
 		}
 		select {
+		case <-again:
 		case <-changed:
 		case <-ctx.Done():
 			return nil
 		}
 	}
+}
+
+func (n *Node) tryRaise(ctx context.Context) error {
+	if err := n.members.door.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer n.members.door.Release(1)
+	now, can := n.View().Cluster().Version, n.commonVersion()
+	if can <= now {
+		return nil
+	}
+	if err := n.record(ctx, &fsm.SetVersion{Version: can}); err != nil {
+		return err
+	}
+	n.log.Info("state version raised", "from", now, "to", can)
+	return nil
 }
 
 // commonVersion is the newest version that all members, learners too, are

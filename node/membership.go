@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -15,6 +17,9 @@ type membership struct {
 	n        *Node
 	promises *promises
 	rare     *rarely
+	// door is held by a leader while it admits a node or raises the state version: each
+	// rests on what the other changes.
+	door *semaphore.Weighted
 
 	mu      sync.Mutex
 	seen    map[string]*seenPeer // by node ID: who spoke to us
@@ -33,7 +38,7 @@ type seenPeer struct {
 }
 
 func newMembership(n *Node, p *promises) *membership {
-	return &membership{n: n, promises: p, rare: newRarely(sayInterval), seen: make(map[string]*seenPeer), wake: make(chan struct{}, 1)}
+	return &membership{n: n, promises: p, rare: newRarely(sayInterval), door: semaphore.NewWeighted(1), seen: make(map[string]*seenPeer), wake: make(chan struct{}, 1)}
 }
 
 // run gets the node into a cluster, starts gossip there and keeps in touch.

@@ -166,3 +166,30 @@ func TestUpgrade_JoinOfAnOldNode(t *testing.T) {
 		}
 	})
 }
+
+// The last old node is replaced by one that is as old. Between the removal of the one and
+// the addition of the other all members know the new version: it must not be raised then.
+func TestUpgrade_NotWhileAnOldNodeIsAdmitted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var v versions
+		v.set(3, 0, 1)
+		v.set(2, 2)
+		c := nodetest.New(t, nodetest.Config{Seed: 6, Seams: v.seams})
+		c.Net.SetDefault(5*time.Millisecond, 0, 0)
+		c.WaitReady()
+		c.Crash(2)
+		c.Wipe(2)
+		time.Sleep(5 * time.Second)
+		leader := c.Node(c.WaitLeader())
+		c.Start(2)
+		for range 1000 {
+			leader.GossipChanged()
+			time.Sleep(time.Millisecond)
+		}
+		healthy(t, c, 2)
+		c.WaitVoters(3)
+		if got := leader.View().Cluster().Version; got != 2 {
+			t.Errorf("state version %d, want 2", got)
+		}
+	})
+}
