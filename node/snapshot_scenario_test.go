@@ -122,12 +122,35 @@ func partial(files map[string][]byte) (dirs []string) {
 // TestScenario_Snapshots holds faults of snapshots on their way that users of
 // such systems have reported.
 func TestScenario_Snapshots(t *testing.T) {
+	t.Run("B-103_shutdown_in_the_middle_of_an_install", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSnapshotting(t, 103)
+			victim, leader := s.lagging()
+			var stalled atomic.Bool
+			goOn := make(chan struct{})
+			defer close(goOn)
+			s.tell(func(step node.Step) error {
+				if step == node.StepSnapshotCreated {
+					stalled.Store(true)
+					<-goOn
+				}
+				return nil
+			})
+			s.Rejoin(victim)
+			s.Until(time.Minute, "the install", stalled.Load)
+			start := time.Now()
+			if err := s.Stop(leader); err != nil {
+				t.Errorf("Run returned %v", err)
+			}
+			if took := time.Since(start); took > 3*time.Second {
+				t.Errorf("stopping took %v", took)
+			}
+		})
+	})
+
 	// The disk is looked at after each step by which a snapshot is installed: so
 	// it would look after a crash there.
 	t.Run("B-63_a_crash_at_each_step_of_an_install", func(t *testing.T) {
-		if testing.Short() {
-			t.Skip("a cluster that starts twenty times")
-		}
 		synctest.Test(t, func(t *testing.T) {
 			s := newSnapshotting(t, 63)
 			victim, leader := s.lagging()
