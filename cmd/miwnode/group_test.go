@@ -103,6 +103,7 @@ func TestProcess_Group(t *testing.T) {
 		})
 		return owners
 	}
+	n1.says("runs shards/s") // so there is a group to ask for
 	before := even(map[string]int{"n1": 4, "n2": 4, "n3": 4}, "each has four")
 	for _, n := range nodes {
 		n.says("runs shards/s")
