@@ -1,8 +1,10 @@
 # One line for laptop and CI: `make check`.
 GO     ?= go
-TOOL   := $(GO) tool -modfile=.ci/tools.mod
+TOOL    = $(GO) tool -modfile=.ci/tools.mod
 PROTOS := fsm/fsmpb/fsm.proto node/nodepb/node.proto transport/transportpb/transport.proto
 SEEDS  ?= 10000
+# lint has vetted. The race detector would wait for a second at the end of every process that a test starts.
+TEST    = GORACE=atexit_sleep_ms=0 $(GO) test -vet=off -timeout 40m
 
 .PHONY: help check fmt lint test race sim process soak fuzz golden proto bench build
 
@@ -20,25 +22,27 @@ lint: ## format, go vet, staticcheck, tidy go.mod
 fmt: ## format the tree
 	$(TOOL) gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
 
-# Where no goroutine is, the race detector has nothing to see: fsm but for its Machine, and a model that is checked by spin.
-PLAIN := ./fsm ./jepsen/model
+# Where no goroutine is, the race detector has nothing to see: the house rules, fsm but for its Machine, the model for spin.
+PLAIN := . ./fsm ./jepsen/model
+SEEDED := '^TestSim(Group|Catalog|Members)?$$'
 
 race: ## the fast tests under the race detector
-	$(GO) test -race -short -timeout 40m $(filter-out $(PLAIN:./%=github.com/miwnode/miwnode/%),$(shell $(GO) list ./...))
-	$(GO) test -race -short -run Machine ./fsm
+	$(TEST) -race -short -skip $(SEEDED) $(filter-out $(shell $(GO) list $(PLAIN)),$(shell $(GO) list ./...))
+	$(TEST) -race -short -run Machine ./fsm
 
-sim: ## simulated clusters under faults: all seeds of a CI run, planted bugs, scenarios; fleets of up to 200; the state machine, the model
-	$(GO) test -short -timeout 40m ./jepsen $(PLAIN)
-	$(GO) test -short -run 'Fleet|TenThousand' ./coord
+sim: ## simulated clusters: 500 seeds, 50 of them under the race detector; planted bugs; fleets of up to 200; the state machine, the model
+	$(TEST) -short -skip 'Loopback|Socket' ./jepsen $(PLAIN)
+	$(TEST) -short -run 'Fleet|TenThousand' ./coord
+	$(TEST) -race -short -run $(SEEDED) ./jepsen
 
 test: ## the fast tests, without the race detector
 	$(GO) test -short ./...
 
 process: ## real processes: kill -9, SIGSTOP, rolling restarts, partitions in network namespaces
-	$(GO) test -count=1 -timeout 20m -run 'Process' ./guard ./node ./cmd/miwnode ./jepsen
+	$(TEST) -count=1 -run '^TestProcess' ./jepsen ./cmd/miwnode ./guard ./node
 
-soak: ## many simulated seeds: make soak SEEDS=100000
-	$(GO) test ./jepsen -run TestSim -count=1 -timeout 24h -seeds $(SEEDS)
+soak: ## many simulated seeds, a quarter of each kind: make soak SEEDS=100000
+	$(GO) test ./jepsen -run $(SEEDED) -count=1 -timeout 24h -seeds $$((($(SEEDS) + 3) / 4))
 
 fuzz: ## every fuzz target for 30 seconds
 	@for p in $$($(GO) list ./...); do for f in $$($(GO) test $$p -list '^Fuzz' | grep ^Fuzz); do \
