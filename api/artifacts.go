@@ -2,6 +2,7 @@ package api
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -25,13 +26,13 @@ const (
 )
 
 // WithArtifacts has the code of workers that is uploaded, or lies on this node,
-// kept in a store, from which the node should serve it to others. Without it
+// kept in a store, from which the node must serve it to others (ServeArtifacts). Without it
 // uploads are refused.
 func WithArtifacts(s *artifact.Store) Option {
 	return func(h *handler) { h.artifacts = s }
 }
 
-// putArtifact stores the body, which is read as it comes.
+// putArtifact stores the body, which is read as it comes, on a majority of the voters.
 func (c *call) putArtifact() (any, int, error) {
 	store := c.h.artifacts
 	if store == nil {
@@ -60,6 +61,12 @@ func (c *call) putArtifact() (any, int, error) {
 		return nil, 0, notStored(err)
 	}
 	c.w.Header().Del("Connection")
+	// The time of the call may have gone into the upload.
+	ctx, cancel := context.WithTimeout(c.r.Context(), c.within(defaultTimeout))
+	defer cancel()
+	if err := c.node.SpreadArtifact(ctx, digest); err != nil {
+		return nil, 0, err
+	}
 	return Artifact{Revision: c.node.View().Revision(), SHA256: digest.String(), Size: size}, http.StatusOK, nil
 }
 
@@ -95,7 +102,7 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 }
 
 // takeIn makes of a path on this node what other nodes can load, too: its
-// content goes into the store, and its digest beside it. Whether it is what
+// content goes into the stores of a majority, and its digest beside it. Whether it is what
 // sha256 says, and what it is good for, loading will tell. So it will where there
 // is no such file, and missing says so.
 func (c *call) takeIn(runtime string, s worker.Source) (taken worker.Source, missing bool, err error) {
@@ -127,7 +134,7 @@ func (c *call) takeIn(runtime string, s worker.Source) (taken worker.Source, mis
 	if s.SHA256 == "" {
 		s.SHA256 = digest.String()
 	}
-	return s, false, nil
+	return s, false, c.node.SpreadArtifact(c.ctx, digest)
 }
 
 // unreadable tells whether an error is one of the file at path itself.

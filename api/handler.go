@@ -38,6 +38,7 @@ type Node interface {
 	TrustedFor(ttl time.Duration) time.Duration
 	StepDown(ctx context.Context, to string) error
 	Closing() <-chan struct{}
+	SpreadArtifact(ctx context.Context, d artifact.Digest) error
 }
 
 var _ Node = (*node.Node)(nil)

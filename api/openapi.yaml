@@ -468,7 +468,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/artifacts:
     put:
-      summary: Store code of up to 16 MiB on the node that is asked; a worker's source is then sha256 and the digest. It is kept while a worker names it, and for an hour at least.
+      summary: Store code of up to 16 MiB on the node that is asked and a majority of the voters; a worker's source is then sha256 and the digest. It is kept while a worker names it, and for an hour at least.
       operationId: putArtifact
       parameters: [{$ref: '#/components/parameters/timeout'}]
       requestBody: {required: true, content: {application/octet-stream: {schema: {type: string, format: binary}}}}

@@ -42,19 +42,29 @@ func newArtifacts(n *Node) *artifacts {
 }
 
 // ServeArtifacts lets the members of the cluster fetch what is in s from this
-// node. Nil ends that.
+// node, and put there what they spread. Nil ends that.
 func (n *Node) ServeArtifacts(s *artifact.Store) { n.artifacts.store.Store(s) }
+
+// asked is the digest that a peer asks about, if it may.
+func (a *artifacts) asked(peer transport.Identity, sha256 []byte) (d artifact.Digest, err error) {
+	if !a.member(peer.NodeID) {
+		return d, fsm.Errorf(fsm.CodePermissionDenied, "node %s is no member of the cluster", peer.NodeID)
+	}
+	if len(sha256) != len(d) {
+		return d, fsm.Errorf(fsm.CodeInvalidArgument, "want a digest of %d bytes", len(d))
+	}
+	return artifact.Digest(sha256), nil
+}
 
 // handleRead serves one chunk to a member.
 func (a *artifacts) handleRead(ctx context.Context, peer transport.Identity, q *nodepb.ReadArtifactRequest) (*nodepb.ReadArtifactReply, error) {
-	if !a.member(peer.NodeID) {
-		return nil, fsm.Errorf(fsm.CodePermissionDenied, "node %s is no member of the cluster", peer.NodeID)
+	d, err := a.asked(peer, q.Sha256)
+	if err != nil {
+		return nil, err
 	}
-	var d artifact.Digest
-	if len(q.Sha256) != len(d) || q.Offset < 0 {
-		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "want a digest of %d bytes and an offset", len(d))
+	if q.Offset < 0 {
+		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "the offset is negative")
 	}
-	copy(d[:], q.Sha256)
 	s := a.store.Load()
 	if s == nil {
 		return nil, fsm.Errorf(fsm.CodeNotFound, "node %s has no artifacts for others", a.n.ident.id)

@@ -331,3 +331,30 @@ func TestArtifact_MembersOnly(t *testing.T) {
 		}
 	})
 }
+
+// TestArtifact_Spread: it is done when a majority has it, of those who keep any.
+func TestArtifact_Spread(t *testing.T) {
+	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
+		spread := func(content string) (artifact.Digest, error) {
+			d := keep(t, all[0], content)
+			return d, c.Node(0).SpreadArtifact(c.Context(10*time.Second), d)
+		}
+		c.Isolate(2)
+		d, err := spread(bulk())
+		if err != nil {
+			t.Fatalf("with two of three: %v", err)
+		}
+		same(t, all[1], d)
+
+		c.Node(1).ServeArtifacts(nil)
+		if _, err := spread("second"); !errors.Is(err, fsm.ErrNoQuorum) || !strings.Contains(err.Error(), "on 1 of 2 voters") {
+			t.Errorf("one keeps none and one is away: %v, want ErrNoQuorum with 1 of 2", err)
+		}
+		c.Node(2).ServeArtifacts(nil)
+		c.Rejoin(2)
+		c.WaitReady()
+		if _, err := spread("third"); err != nil {
+			t.Errorf("nobody else keeps any: %v", err)
+		}
+	})
+}

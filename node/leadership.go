@@ -47,4 +47,5 @@ const (
 	methodCloseCrashed transport.Method = 9
 	methodReportRuns   transport.Method = 10
 	methodReadArtifact transport.Method = 11
+	methodKeepArtifact transport.Method = 12
 )

@@ -47,6 +47,7 @@ func (n *Node) methods() map[transport.Method]handler {
 		methodCloseCrashed: handle(n.handleCloseCrashed),
 		methodReportRuns:   handle(n.lease.handleReportRuns),
 		methodReadArtifact: handle(n.artifacts.handleRead),
+		methodKeepArtifact: handle(n.artifacts.handleKeep),
 	}
 }
 

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -28,7 +29,7 @@ func (c *cli) pids(name string) []string {
 func (n *nodeProcess) workerNamed(name string) (w api.Worker) {
 	n.t.Helper()
 	var page api.Workers
-	n.get("/v1/workers?name="+name, &page)
+	n.get("/v1/workers?consistency=linearizable&name="+name, &page)
 	if len(page.Workers) == 1 {
 		w = page.Workers[0]
 	}
@@ -222,6 +223,13 @@ while :; do sleep 0.02; done
 `)
 	c.write("pids", "")
 	nodes[0].cli.run("worker", "create", "solo", "--source", c.path("solo.sh"), "--restart", "never", "--wait").ends(0).shows("solo: stopped")
+	if err := os.Remove(c.path("solo.sh")); err != nil { // other machines would not have it
+		t.Fatal(err)
+	}
+	for _, n := range nodes {
+		code := filepath.Join(n.dir, "artifacts", n.workerNamed("solo").SHA256)
+		eventually(t, id(n)+" has the code", func() bool { _, err := os.Stat(code); return err == nil })
+	}
 	nodes[1].cli.run("worker", "start", "solo", "--wait").ends(0).shows("solo: running on node")
 
 	// begun waits until the worker was begun for the nth time and returns its

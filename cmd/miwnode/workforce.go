@@ -99,12 +99,13 @@ func (w *workforce) options() []api.Option {
 }
 
 // run takes part in the group of the workers once there are any, and ends with
-// ctx, when all that run here have. Meanwhile code that no worker names any more
-// is removed from the node.
+// ctx, when all that run here have. Meanwhile the node gets the code of all workers,
+// and removes what none names any more.
 func (w *workforce) run(ctx context.Context) {
-	var sweeping sync.WaitGroup
-	defer sweeping.Wait()
-	sweeping.Go(func() { (&worker.Sweeper{State: w.node, Store: w.store, Logger: w.log}).Run(ctx) })
+	var keeping sync.WaitGroup
+	defer keeping.Wait()
+	keeping.Go(func() { (&worker.Sweeper{State: w.node, Store: w.store, Logger: w.log}).Run(ctx) })
+	keeping.Go(func() { (&worker.Mirror{State: w.node, Store: w.store, Peers: w.node, Logger: w.log}).Run(ctx) })
 	if w.catalog == nil || !w.wanted(ctx) {
 		return
 	}

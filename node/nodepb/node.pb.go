@@ -1452,6 +1452,88 @@ func (x *ReadArtifactReply) GetData() []byte {
 	return nil
 }
 
+// KeepArtifact has a node fetch an artifact from the caller, and is answered once
+// it is on its disk.
+type KeepArtifactRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sha256        []byte                 `protobuf:"bytes,1,opt,name=sha256,proto3" json:"sha256,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepArtifactRequest) Reset() {
+	*x = KeepArtifactRequest{}
+	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepArtifactRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepArtifactRequest) ProtoMessage() {}
+
+func (x *KeepArtifactRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepArtifactRequest.ProtoReflect.Descriptor instead.
+func (*KeepArtifactRequest) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *KeepArtifactRequest) GetSha256() []byte {
+	if x != nil {
+		return x.Sha256
+	}
+	return nil
+}
+
+type KeepArtifactReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepArtifactReply) Reset() {
+	*x = KeepArtifactReply{}
+	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepArtifactReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepArtifactReply) ProtoMessage() {}
+
+func (x *KeepArtifactReply) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepArtifactReply.ProtoReflect.Descriptor instead.
+func (*KeepArtifactReply) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{26}
+}
+
 var File_node_nodepb_node_proto protoreflect.FileDescriptor
 
 const file_node_nodepb_node_proto_rawDesc = "" +
@@ -1554,7 +1636,10 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\";\n" +
 	"\x11ReadArtifactReply\x12\x12\n" +
 	"\x04size\x18\x01 \x01(\x03R\x04size\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04dataB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
+	"\x04data\x18\x02 \x01(\fR\x04data\"-\n" +
+	"\x13KeepArtifactRequest\x12\x16\n" +
+	"\x06sha256\x18\x01 \x01(\fR\x06sha256\"\x13\n" +
+	"\x11KeepArtifactReplyB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
 
 var (
 	file_node_nodepb_node_proto_rawDescOnce sync.Once
@@ -1568,7 +1653,7 @@ func file_node_nodepb_node_proto_rawDescGZIP() []byte {
 	return file_node_nodepb_node_proto_rawDescData
 }
 
-var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_node_nodepb_node_proto_goTypes = []any{
 	(*ProposeRequest)(nil),      // 0: miwnode.node.v1.ProposeRequest
 	(*ProposeReply)(nil),        // 1: miwnode.node.v1.ProposeReply
@@ -1595,10 +1680,12 @@ var file_node_nodepb_node_proto_goTypes = []any{
 	(*RunReply)(nil),            // 22: miwnode.node.v1.RunReply
 	(*ReadArtifactRequest)(nil), // 23: miwnode.node.v1.ReadArtifactRequest
 	(*ReadArtifactReply)(nil),   // 24: miwnode.node.v1.ReadArtifactReply
-	(*fsmpb.Result)(nil),        // 25: miwnode.fsm.v1.Result
+	(*KeepArtifactRequest)(nil), // 25: miwnode.node.v1.KeepArtifactRequest
+	(*KeepArtifactReply)(nil),   // 26: miwnode.node.v1.KeepArtifactReply
+	(*fsmpb.Result)(nil),        // 27: miwnode.fsm.v1.Result
 }
 var file_node_nodepb_node_proto_depIdxs = []int32{
-	25, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
+	27, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
 	20, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
 	4,  // 2: miwnode.node.v1.KeepAliveReply.answers:type_name -> miwnode.node.v1.SessionAnswer
 	22, // 3: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
@@ -1626,7 +1713,7 @@ func file_node_nodepb_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_nodepb_node_proto_rawDesc), len(file_node_nodepb_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

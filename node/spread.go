@@ -1,0 +1,89 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/miwnode/miwnode/artifact"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/transport"
+)
+
+// spreadRetry is the pause before a voter is asked again to keep an artifact.
+const spreadRetry = 200 * time.Millisecond
+
+// errKeepsNone is a voter that serves no store, or is of a version that can't be asked.
+var errKeepsNone = errors.New("it keeps no artifacts")
+
+// SpreadArtifact returns once an artifact of the store that this node serves is on the
+// disks of a majority of the voters, so that it outlives any minority as the log does.
+// Voters that answer that they keep no artifacts are not counted. When ctx ends before,
+// the error matches fsm.ErrNoQuorum; a repeat goes on with what has arrived.
+func (n *Node) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
+	select {
+	case <-n.Ready(): // it knows the voters
+	case <-ctx.Done():
+		return fsm.Errorf(fsm.CodeNoQuorum, "the code is on this node only: %v", n.ReadyErr())
+	}
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	voters := n.raft.voters()
+	answers := make(chan error, len(voters))
+	for _, id := range voters {
+		asking.Go(func() { answers <- n.artifacts.entrust(ctx, d, id) })
+	}
+	keepers, have := len(voters), 0
+	var why []string
+	for range voters {
+		switch err := <-answers; {
+		case err == nil:
+			have++
+		case errors.Is(err, errKeepsNone):
+			keepers--
+		default:
+			why = append(why, err.Error())
+		}
+		if have > keepers/2 || keepers == 0 {
+			return nil
+		}
+	}
+	slices.Sort(why)
+	return fsm.Errorf(fsm.CodeNoQuorum, "the code is on %d of %d voters, which is no majority (%s); try again, with a longer timeout if it is large",
+		have, keepers, strings.Join(why, "; "))
+}
+
+// entrust asks a node to keep an artifact until it does, or ctx ends.
+func (a *artifacts) entrust(ctx context.Context, d artifact.Digest, id string) error {
+	for {
+		err := a.n.call(ctx, id, methodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
+		switch {
+		case err == nil:
+			return nil
+		case errors.Is(err, fsm.ErrWrongState), errors.Is(err, fsm.ErrInvalidArgument):
+			return errKeepsNone
+		case pause(ctx, spreadRetry) != nil:
+			return fmt.Errorf("%s: %w", id, err)
+		}
+	}
+}
+
+// handleKeep fetches an artifact from the member that asks.
+func (a *artifacts) handleKeep(ctx context.Context, peer transport.Identity, q *nodepb.KeepArtifactRequest) (*nodepb.KeepArtifactReply, error) {
+	d, err := a.asked(peer, q.Sha256)
+	if err != nil {
+		return nil, err
+	}
+	s := a.store.Load()
+	if s == nil {
+		return nil, fsm.Errorf(fsm.CodeWrongState, "node %s keeps no artifacts", a.n.ident.id)
+	}
+	return &nodepb.KeepArtifactReply{}, a.fetch(ctx, d, s, []string{peer.NodeID}, nil)
+}
