@@ -96,7 +96,8 @@ func (p *patience) hold(w *fsm.Workload, d *draft) string {
 	if (w.Last == nil || orphaned(w.Last.Reason) && !back) && p.until(p.settled) {
 		return "instances are joining just now"
 	}
-	if f := w.Failure; f != nil {
+	// What somebody has had since it failed has waited already.
+	if f := w.Failure; f != nil && (w.Last == nil || w.Last.Revision <= f.Revision) {
 		s, tries := p.first(f.Revision), f.Count
 		if d.other(f.InstanceID, w.Spec) {
 			tries--

@@ -411,6 +411,30 @@ func TestPlanner_EvenAfterFailure(t *testing.T) {
 	})
 }
 
+// Ensures that a workload that has run since it failed does not wait for that again
+// when its owner dies.
+func TestPlanner_OldFailuresDelayNoTakeOver(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1")}, planning(coord.Planning{Backoff: coord.Backoff{Initial: 20 * time.Second, Jitter: -1}}))
+		var runs atomic.Int32
+		m.work = func(ctx context.Context, _ string, _ coord.Workload, _ *coord.Lease) error {
+			if runs.Add(1) <= 2 {
+				return errBroken
+			}
+			<-ctx.Done()
+			return nil
+		}
+		a := m.join("a")
+		m.join("b")
+		await(func() bool { return runs.Load() == 3 })
+		equal(t, m.watch.running(), "a: w1", "runs after two failures")
+		m.crash(a)
+		time.Sleep(11 * time.Second)
+		equal(t, m.watch.running(), "b: w1", "runs a TTL after the crash")
+		m.watch.check(t)
+	})
+}
+
 // Ensures that pins and pauses do as they say, and end when they run out.
 func TestPlanner_PinsAndPauses(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
