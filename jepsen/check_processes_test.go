@@ -127,6 +127,20 @@ var gaps = []struct {
 		1, true,
 	},
 	{
+		"lost under a full disk: counts from when the node gave its work up",
+		[]jepsen.Run{on("n1", 1, s, 10*s), on("n2", 2, 14900*time.Millisecond, 20*s)},
+		passed("expired", 14*s),
+		[]jepsen.Window{hit(jepsen.FaultDisk, 6*s, 12*s, "n1")},
+		1, false,
+	},
+	{
+		"lost under a full disk, for more than a TTL and a commit",
+		[]jepsen.Run{on("n1", 1, s, 10*s), on("n2", 2, 15100*time.Millisecond, 20*s)},
+		passed("expired", 14*s),
+		[]jepsen.Window{hit(jepsen.FaultDisk, 6*s, 12*s, "n1")},
+		1, true,
+	},
+	{
 		"restart counts from the start",
 		[]jepsen.Run{on("n1", 1, s, 10*s), on("n2", 2, 12900*time.Millisecond, 20*s)},
 		passed("restarted", 12*s),

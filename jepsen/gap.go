@@ -212,6 +212,9 @@ func (g *Gap) bound(b Bounds) (from, most time.Duration, ok bool) {
 	case kindRestart:
 		return max(g.Old.Stop, g.Cause.To), most, g.Cause.To != Never
 	}
+	if g.Cause.Fault == FaultDisk { // the node renews until it has something to write that needs room
+		return max(g.Old.Stop, g.Led), most + b.TTL, true
+	}
 	return max(g.Cause.From, g.Led), most + b.TTL, true
 }
 
