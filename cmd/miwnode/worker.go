@@ -15,7 +15,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-const workerArg = "WORKER (its ID, the beginning of one, or its name)"
+const workerArg = "WORKER (its name, its ID, or the first 8 or more characters of that)"
 
 func (a *app) workerCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -278,47 +278,6 @@ func (a *app) showWorkerEvents(ctx context.Context, c *api.Client, w api.Worker)
 
 // recentRevisions are as many as the memory of events surely covers.
 const recentRevisions = 10_000
-
-// worker finds what a person means by an ID, the beginning of one, or a name that
-// one worker only has.
-func (a *app) worker(ctx context.Context, c *api.Client, name string) (api.Worker, error) {
-	list := func(q url.Values) ([]api.Worker, error) {
-		var page api.Workers
-		_, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/workers", Query: q}, &page)
-		return page.Workers, err
-	}
-	named, err := list(url.Values{"name": {name}})
-	if err != nil {
-		return api.Worker{}, err
-	}
-	if len(name) > 1 {
-		// IDs that begin so come right behind what they begin with.
-		before := name[:len(name)-1] + string(name[len(name)-1]-1) + "\x7f"
-		begun, err := list(url.Values{"after": {before}, "limit": {"2"}})
-		if err != nil {
-			return api.Worker{}, err
-		}
-		for _, w := range begun {
-			if w.WorkerID == name {
-				return w, nil
-			}
-			if strings.HasPrefix(w.WorkerID, name) {
-				named = append(named, w)
-			}
-		}
-	}
-	switch len(named) {
-	case 1:
-		return named[0], nil
-	case 0:
-		return api.Worker{}, fsm.Errorf(fsm.CodeNotFound, "there is no worker %q; miwnode workers lists them", name)
-	}
-	var ids []string
-	for _, w := range named {
-		ids = append(ids, w.WorkerID)
-	}
-	return api.Worker{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q means any of %s; write the ID", name, strings.Join(ids, ", "))
-}
 
 // completeWorkers completes names.
 func (a *app) completeWorkers(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {

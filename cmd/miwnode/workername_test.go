@@ -1,0 +1,32 @@
+package main
+
+import (
+	"context"
+	"strings"
+	"testing"
+)
+
+// here runs a command that needs no process of its own in this one.
+func here(t *testing.T, args ...string) result {
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	defer cancel()
+	var out, errOut strings.Builder
+	code := run(ctx, args, process{stdout: &out, stderr: &errOut, lookupEnv: func(string) (string, bool) { return "", false }})
+	return result{t: t, line: "miwnode " + strings.Join(args, " "), code: code, out: out.String(), errOut: errOut.String()}
+}
+
+// Commands know a worker by its name, and say how it stands with it.
+func TestWorker_ByName(t *testing.T) {
+	c := newCLI(t)
+	n := c.startNode("a", "--bind", "127.0.0.1:0", "--id", "a")
+	miw := func(args ...string) result { return here(t, append(args, "--data-dir", n.dir, "--timeout", "30s")...) }
+	source := c.script("ed.sh", "pids")
+	miw("worker", "create", "ed", "--source", source, "--start", "--wait").ends(0)
+	id := n.workerNamed("ed").WorkerID
+
+	// A short word is no beginning of an ID, and a name comes before a long one.
+	miw("worker", "delete", id[:2]).ends(1).complains("there is no worker")
+	miw("worker", "delete", id[:7]).ends(1).complains("there is no worker")
+	miw("worker", "create", id[:8], "--source", source).ends(0)
+	miw("worker", "delete", id[:8]).ends(0).shows(id[:8] + ": deleted")
+}
