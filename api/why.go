@@ -2,6 +2,7 @@ package api
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 
@@ -19,6 +20,11 @@ func (c *call) why() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
+	if w, there := view.Worker(workload); there && name == fsm.WorkersGroup && !w.Wanted() {
+		answer := whyIdle(view, w)
+		answer.Age = age
+		return answer, http.StatusOK, nil
+	}
 	e, err := coord.Why(view, name, workload, c.h.assigners[name])
 	if err != nil {
 		return nil, 0, refusalOfAssigner(err)
@@ -31,6 +37,22 @@ func (c *call) why() (any, int, error) {
 		answer.Instances = append(answer.Instances, Judgement(j))
 	}
 	return answer, http.StatusOK, nil
+}
+
+// whyIdle explains a worker that is not to run, of which its group knows nothing.
+func whyIdle(view *fsm.View, w *fsm.Worker) Why {
+	answer := Why{
+		Revision: view.Revision(), Group: fsm.WorkersGroup, Workload: w.ID, Status: fsm.StatusInactive.String(), Instances: []Judgement{},
+		Because: []string{fmt.Sprintf("the worker %s is %s: only one that is loaded and started is given to a node", w.Name, w.State)},
+	}
+	if e := w.Error; e != nil {
+		answer.Because = append(answer.Because, fmt.Sprintf("its last error is %s: %s", e.Type, e.Message))
+	}
+	if l, ok := view.Lease(fsm.WorkerKey(w.ID)); ok && l.Group == fsm.WorkersGroup && l.State != fsm.Barred {
+		answer.Status, answer.Owner = fsm.StatusTransferring.String(), l.Who.InstanceID
+		answer.Because = append(answer.Because, "its run is told to stop")
+	}
+	return answer
 }
 
 // plan tells what would move; it changes nothing.

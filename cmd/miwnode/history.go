@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"net/url"
 	"strconv"
@@ -25,22 +26,25 @@ how long nobody ran is not kept with each grant: the leader measures it where a 
 passed on to who waited for it, and counts it in miw_handover_gap_seconds (/metrics).`,
 		example: `  miwnode history
   miwnode history --key mailer --limit 5`,
-		path: "/v1/history",
 		flags: func(cmd *cobra.Command) {
 			page.flags(cmd)
-			cmd.Flags().StringVar(&key, "key", "", "only this key")
+			cmd.Flags().StringVar(&key, "key", "", "only this key, or the worker of this name or ID")
 			a.completeFlag(cmd, "key", a.completeKeys)
 			cmd.Flags().Uint64Var(&since, "since", 0, "only what began or ended after this revision")
 		},
-		query: func([]string) url.Values {
+		find: func(ctx context.Context, c *api.Client, _ []string) (string, url.Values, error) {
 			q := page.query()
 			if key != "" {
-				q.Set("key", key)
+				meant, err := a.leaseKey(ctx, c, "grants", key)
+				if err != nil {
+					return "", nil, err
+				}
+				q.Set("key", meant)
 			}
 			if since != 0 {
 				q.Set("since", strconv.FormatUint(since, 10))
 			}
-			return q
+			return "/v1/history", q, nil
 		},
 		show: func(raw []byte) error {
 			var answer api.History

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/fsm"
 )
 
 // steering is one of the commands by which an operator decides about a workload.
@@ -70,7 +71,12 @@ func (a *app) resumeCommand() *cobra.Command {
 	return a.steering(steering{
 		verb: "resume", short: "Let a paused workload run again, and forget that it failed",
 		example: "  miwnode resume shards/a",
-		done:    func(r workloadRef, _ api.Instance) string { return r.String() + ": resumed" },
+		done: func(r workloadRef, _ api.Instance) string {
+			if r.idle != "" {
+				return fmt.Sprintf("%s: not paused; the worker is %s", r, r.idle)
+			}
+			return r.String() + ": resumed"
+		},
 	})
 }
 
@@ -123,6 +129,9 @@ func (a *app) steering(s steering) *cobra.Command {
 func (a *app) steer(ctx context.Context, c *api.Client, verb, name, to string, req api.SteerRequest) (r workloadRef, target api.Instance, err error) {
 	if r, err = a.workload(ctx, c, name); err != nil {
 		return r, target, err
+	}
+	if r.idle != "" && verb != "resume" && verb != "unpin" { // marks outlive a stop
+		return r, target, fsm.Errorf(fsm.CodeWrongState, "the worker %s is %s, so there is nothing to %s; miwnode worker start has it run", name, r.idle, verb)
 	}
 	if to != "" {
 		if target, err = a.instance(ctx, c, to); err != nil {

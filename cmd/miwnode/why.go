@@ -50,6 +50,9 @@ func (a *app) showWhy(why api.Why, called names) error {
 	for _, because := range why.Because {
 		fmt.Fprintf(a.stdout, "  %s\n", called.in(because))
 	}
+	if len(why.Instances) == 0 && len(called.of) > 0 {
+		return nil // a worker that is not to run: no member is judged
+	}
 	fmt.Fprintln(a.stdout)
 	if len(why.Instances) == 0 {
 		return a.empty("The group has no members that could have it.")

@@ -24,7 +24,10 @@ func (a *app) workerCommand() *cobra.Command {
 commands (runtime exec) and WASI modules (runtime wasm). A worker is loaded first,
 which finds out whether its code is good, and runs once it is started: on whichever
 node the cluster chooses, and on another one when that is gone. Nodes fetch the code
-from each other.`,
+from each other.
+
+why, move, pin, unpin, pause and resume take a worker by its name or ID, as workers/NAME
+where a workload is called the same. A pin or pause outlives a stop.`,
 		Example: `  miwnode worker create mailer --source ./mailer.sh --start --wait
   miwnode worker show mailer
   miwnode worker reload mailer --source ./mailer2.sh

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"net/url"
 	"regexp"
 	"strings"
@@ -61,4 +62,45 @@ func (a *app) worker(ctx context.Context, c *api.Client, name string) (api.Worke
 		ids = append(ids, w.WorkerID)
 	}
 	return api.Worker{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q means any of %s; write the ID", name, strings.Join(ids, ", "))
+}
+
+// workerID is what an ID of a worker is like.
+var workerID = regexp.MustCompile(`^w[a-z2-7]{26}$`)
+
+// leaseKey is the key whose events or grants (what) a person means: that of a
+// worker, where a worker is called so and no lease is or was.
+func (a *app) leaseKey(ctx context.Context, c *api.Client, what, key string) (string, error) {
+	word := strings.TrimPrefix(key, fsm.WorkersGroup+"/")
+	if workerID.MatchString(word) { // also of one that is deleted
+		return fsm.WorkerKey(word), nil
+	}
+	found, err := a.workersCalled(ctx, c, word)
+	if err != nil || len(found) == 0 {
+		return key, err
+	}
+	var keys []string
+	for _, w := range found {
+		keys = append(keys, workerKey(w))
+	}
+	note := func(format string, args ...any) {
+		fmt.Fprintf(a.stderr, "miwnode: "+format+"\n", args...)
+	}
+	var held api.Leases
+	if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"key": {key}}}, &held); err != nil {
+		return key, err
+	}
+	var was api.History
+	if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/history", Query: url.Values{"key": {key}, "limit": {"1"}}}, &was); err != nil {
+		return key, err
+	}
+	switch {
+	case len(held.Leases)+len(was.Entries) > 0:
+		note("the %s of the lease %s; those of the worker that is called so have the key %s", what, key, strings.Join(keys, ", "))
+	case len(keys) > 1:
+		return key, fsm.Errorf(fsm.CodeInvalidArgument, "%d workers are called %s; give the key of one: %s", len(keys), key, strings.Join(keys, ", "))
+	default:
+		note("the %s of the worker %s, which have the key %s", what, word, keys[0])
+		return keys[0], nil
+	}
+	return key, nil
 }

@@ -29,4 +29,20 @@ func TestWorker_ByName(t *testing.T) {
 	miw("worker", "delete", id[:7]).ends(1).complains("there is no worker")
 	miw("worker", "create", id[:8], "--source", source).ends(0)
 	miw("worker", "delete", id[:8]).ends(0).shows(id[:8] + ": deleted")
+
+	// It is a workload and a key by each of its names.
+	for _, word := range []string{"ed", "workers/ed", id} {
+		miw("why", word).ends(0).shows("workers/" + id + " is active")
+		miw("history", "--key", word).ends(0).shows("workers/"+id, "holds it")
+	}
+	miw("pin", "ed", "--to", "a").ends(0).shows("pinned to a")
+	miw("pause", "ed", "--by", "ann").ends(0)
+	miw("worker", "stop", "ed", "--wait").ends(0)
+
+	// Marks outlive a stop, and can be taken off meanwhile.
+	miw("why", id).ends(0).shows("is inactive", "the worker ed is stopped")
+	miw("move", "ed", "--to", "a").ends(1).complains("ed is stopped", "worker start")
+	miw("unpin", "ed").ends(0)
+	miw("resume", id).ends(0).shows("not paused; the worker is stopped")
+	miw("worker", "start", "ed", "--wait").ends(0).shows("running on node a")
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"net/url"
 	"strings"
 
@@ -15,7 +16,8 @@ import (
 type workloadRef struct {
 	group string
 	key   string
-	state api.GroupWorkload
+	// idle is the state of a worker that is not to run, which its group does not list.
+	idle string
 }
 
 func (r workloadRef) String() string { return r.group + "/" + r.key }
@@ -25,10 +27,11 @@ func (r workloadRef) path(call string) string {
 	return "/v1/groups/" + api.PathEscape(r.group) + "/" + call
 }
 
-const workloadArg = "WORKLOAD (GROUP/WORKLOAD, or the workload alone where one group only has it)"
+const workloadArg = "WORKLOAD (GROUP/WORKLOAD, the workload alone where one group only has it, or a worker)"
 
 // workload finds what a person means by GROUP/WORKLOAD, or by the key alone
 // where one group only has it. The full name comes first: it can't mean two.
+// Workers come last, by NAME or workers/NAME, whether or not they are to run.
 func (a *app) workload(ctx context.Context, c *api.Client, name string) (workloadRef, error) {
 	if group, key, full := strings.Cut(name, "/"); full {
 		found, err := a.workloadsOf(ctx, c, key)
@@ -49,13 +52,28 @@ func (a *app) workload(ctx context.Context, c *api.Client, name string) (workloa
 	case 1:
 		return found[0], nil
 	case 0:
-		return workloadRef{}, a.unknown(ctx, c, fsm.Errorf(fsm.CodeNotFound, "no group has a workload %q; miwnode groups GROUP lists those of one", name))
+		return a.workerAsWorkload(ctx, c, name)
 	}
 	var names []string
 	for _, r := range found {
 		names = append(names, r.String())
 	}
 	return workloadRef{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is in %d groups; write one of %s", name, len(names), strings.Join(names, ", "))
+}
+
+func (a *app) workerAsWorkload(ctx context.Context, c *api.Client, name string) (workloadRef, error) {
+	w, err := a.worker(ctx, c, strings.TrimPrefix(name, fsm.WorkersGroup+"/"))
+	if errors.Is(err, fsm.ErrNotFound) {
+		err = a.unknown(ctx, c, fsm.Errorf(fsm.CodeNotFound, "no group has a workload %q, and no worker is called so; miwnode groups GROUP and miwnode workers list them", name))
+	}
+	if err != nil {
+		return workloadRef{}, err
+	}
+	r := workloadRef{group: fsm.WorkersGroup, key: w.WorkerID}
+	if w.State != "running" && !w.KeepsRunning {
+		r.idle = w.State
+	}
+	return r, nil
 }
 
 // workloadsOf is the workload of that key in each group that has it.
@@ -70,7 +88,7 @@ func (a *app) workloadsOf(ctx context.Context, c *api.Client, key string) ([]wor
 	var found []workloadRef
 	for _, g := range groups {
 		for _, w := range g.Workloads {
-			found = append(found, workloadRef{g.Name, w.Key, w})
+			found = append(found, workloadRef{group: g.Name, key: w.Key})
 		}
 	}
 	return found, nil
