@@ -1091,6 +1091,7 @@ components:
         keeps_running: {type: boolean, description: It goes on with its source while next is loaded.}
         error: {$ref: '#/components/schemas/WorkerError'}
         failing: {$ref: '#/components/schemas/WorkerFailing'}
+        pause: {$ref: '#/components/schemas/Mark', description: It is started and kept from running until it is resumed in the group workers.}
         lacks: {type: string, description: 'Why no node can load or run it though one should, as when nobody has its runtime; for people.'}
         attempts: {type: integer, description: Tries of the last load.}
         instance_id: {type: string}

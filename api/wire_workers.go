@@ -85,6 +85,9 @@ type Worker struct {
 	Error        *WorkerError `json:"error,omitempty"`
 	// Failing says that its runs fail while it is to run.
 	Failing *WorkerFailing `json:"failing,omitempty"`
+	// Pause keeps it from running though it is started. It outlives a stop, but is
+	// not shown meanwhile.
+	Pause *Mark `json:"pause,omitempty"`
 	// Lacks says why no node can load or run it though one should: nobody has
 	// its runtime, or who has it takes no work.
 	Lacks    string `json:"lacks,omitempty"`

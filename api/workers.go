@@ -142,6 +142,11 @@ func workerOf(view *fsm.View, w worker.Worker) Worker {
 	if l, ok := view.Lease(fsm.WorkerKey(w.ID)); ok && w.Token == l.Token {
 		out.NodeID = l.Who.NodeID
 	}
+	if g, ok := view.Group(fsm.WorkersGroup); ok {
+		if load, wanted := g.Workload(w.ID); wanted {
+			out.Pause = markOf(load.Pause)
+		}
+	}
 	for i := range w.History {
 		out.History = append(out.History, sourceOf(&w.History[i]))
 	}

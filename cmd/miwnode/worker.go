@@ -108,6 +108,8 @@ func (a *app) workersCommand(use, command string) *cobra.Command {
 func workerRemark(w api.Worker) string {
 	var parts []string
 	switch {
+	case w.Pause != nil:
+		parts = append(parts, "but "+pauseRemark(w))
 	case w.State == "loading" && w.KeepsRunning:
 		parts = append(parts, "goes on with the old code meanwhile")
 	case w.State == "loading" && w.StartRequested:
@@ -133,6 +135,12 @@ func workerRemark(w api.Worker) string {
 		parts = append(parts, what+w.Error.Type+": "+w.Error.Message)
 	}
 	return strings.Join(parts, "; ")
+}
+
+// pauseRemark says who paused a worker, and what ends that.
+func pauseRemark(w api.Worker) string {
+	p := w.Pause
+	return fmt.Sprintf("paused%s%s; miwnode resume %s lets it run", expiry(p.At, p.ExpiresIn), said(p.Reason, p.By), w.WorkerID)
 }
 
 // failingRemark says how the runs of a worker fail.

@@ -37,6 +37,12 @@ func TestWorker_ByName(t *testing.T) {
 	}
 	miw("pin", "ed", "--to", "a").ends(0).shows("pinned to a")
 	miw("pause", "ed", "--by", "ann").ends(0)
+	paused := "but paused by ann; miwnode resume " + id
+	miw("workers").ends(0).shows(paused)
+	miw("worker", "show", "ed").ends(0).shows(paused)
+	miw("worker", "stop", "ed", "--wait").ends(0)
+	miw("worker", "start", "ed").ends(0).shows(paused)
+	miw("worker", "start", "ed", "--wait").ends(1).complains(paused)
 	miw("worker", "stop", "ed", "--wait").ends(0)
 
 	// Marks outlive a stop, and can be taken off meanwhile.

@@ -63,6 +63,8 @@ func (a *app) workerOp(o workerOp) *cobra.Command {
 				if w, err = a.awaitWorker(ctx, c, w, wait, o.there); err != nil {
 					return err
 				}
+			} else if o.waits != "" {
+				w.Pause = a.pauseOf(ctx, c, w)
 			}
 			return a.empty("%s: %s", w.Name, o.done(w))
 		},
@@ -79,6 +81,14 @@ func (a *app) workerOp(o workerOp) *cobra.Command {
 		o.flags(cmd)
 	}
 	return cmd
+}
+
+// pauseOf is the pause of a worker after a change: a start brings one to light
+// that has outlived a stop.
+func (a *app) pauseOf(ctx context.Context, c *api.Client, w api.Worker) *api.Mark {
+	var now api.Worker
+	_, _ = a.call(ctx, c, api.Request{Method: "GET", Path: workerPath(w.WorkerID)}, &now) // the change is made all the same
+	return now.Pause
 }
 
 // byWord is the request of a call that needs no more than who asks.
@@ -178,6 +188,9 @@ func runs(w api.Worker) (bool, error) {
 	case "failed":
 		return false, fmt.Errorf("%s failed: %s: %s", w.Name, w.Error.Type, w.Error.Message)
 	case "running":
+		if w.Pause != nil {
+			return false, fmt.Errorf("%s is started, but %s", w.Name, pauseRemark(w))
+		}
 		return w.Token != 0, nil
 	}
 	return true, nil
