@@ -51,4 +51,12 @@ func TestWorker_ByName(t *testing.T) {
 	miw("unpin", "ed").ends(0)
 	miw("resume", id).ends(0).shows("not paused; the worker is stopped")
 	miw("worker", "start", "ed", "--wait").ends(0).shows("running on node a")
+	miw("worker", "stop", "ed", "--wait").ends(0)
+
+	// A bare reload says which copy it loads: after a load that failed, that one.
+	miw("worker", "reload", "ed", "--wait").ends(0).complains("the same code", source, "--source")
+	broken := c.write("broken.sh", "no program")
+	miw("worker", "reload", "ed", "--source", broken, "--wait").ends(1).complains("not_executable")
+	c.script("broken.sh", "pids")
+	miw("worker", "reload", "ed", "--wait").ends(1).says("the same code", broken, "--source", "not_executable")
 }

@@ -122,23 +122,38 @@ is over. One that is loading is not started afterwards.`,
 func (a *app) workerReloadCommand() *cobra.Command {
 	var source, digest string
 	return a.workerOp(workerOp{
-		verb: "reload", short: "Load the code of a worker anew, or other code",
-		long: `Load the code of a worker anew, or other code. A worker that runs goes on with what
-it has until the new code is ready, and if that can't be loaded. One whose load had
-failed is started if that was asked for.`,
-		example: `  miwnode worker reload mailer
-  miwnode worker reload mailer --source ./mailer2.sh --wait`,
+		verb: "reload", short: "Load new code for a worker (--source), or the cluster's copy again",
+		long: `Load new code for a worker, which --source brings. Without --source the copy that the
+cluster took is loaded again: a file that was edited since is not read.
+
+A worker that runs goes on with what it has until the new code is ready, and if that
+can't be loaded. One whose load had failed is started if that was asked for.`,
+		example: `  miwnode worker reload mailer --source ./mailer.sh --wait    # the file as it is now
+  miwnode worker reload mailer                                # the same code again`,
 		flags: func(cmd *cobra.Command) { sourceFlags(cmd, &source, &digest) },
 		request: func(ctx context.Context, c *api.Client, w api.Worker, by string) (api.Request, error) {
 			req := api.ReloadWorkerRequest{SHA256: digest, By: by}
 			var err error
 			if source != "" {
 				req.Source, err = a.bring(ctx, c, w.Runtime, source)
+			} else if digest == "" {
+				a.sameCode(w)
 			}
 			return api.Request{Method: "POST", Path: workerPath(w.WorkerID) + "/reload", Body: req}, err
 		},
 		waits: "wait until it is loaded, at most so long", there: loaded, done: standing,
 	})
+}
+
+// sameCode says what a reload without a source loads.
+func (a *app) sameCode(w api.Worker) {
+	source, digest := w.Source, w.SHA256
+	if w.Next != nil {
+		source, digest = w.Next.Source, w.Next.SHA256
+	}
+	if digest != "" { // else there is no copy, as of a function
+		fmt.Fprintf(a.stderr, "miwnode: reloading the same code, the cluster's copy of %s (sha256 %.12s); --source FILE brings new or edited code\n", source, digest)
+	}
 }
 
 func (a *app) workerDeleteCommand() *cobra.Command {
