@@ -171,6 +171,9 @@ func TestWorker_Upload(t *testing.T) {
 func TestWorker_BadInput(t *testing.T) {
 	c := newCLI(t)
 	c.write("x.sh", "#!/bin/sh\n")
+	if err := syscall.Mkfifo(c.path("fifo"), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	for _, b := range []struct {
 		args  []string
 		code  int
@@ -180,6 +183,7 @@ func TestWorker_BadInput(t *testing.T) {
 		{[]string{"worker", "create"}, 2, []string{"NAME is missing"}},
 		{[]string{"worker", "create", "x"}, 2, []string{"--source is missing"}},
 		{[]string{"worker", "create", "x", "--source", "none.sh"}, 1, []string{"none.sh", "no such file"}},
+		{[]string{"worker", "create", "x", "--source", "fifo"}, 2, []string{"fifo is no regular file"}},
 		{[]string{"worker", "create", "x", "--source", "x.sh", "--env", "A"}, 2, []string{"--env", "k=v"}},
 		{[]string{"worker", "create", "x", "--source", "x.sh", "--tag", "a=1", "--tag", "a=2"}, 2, []string{"--tag", "twice"}},
 		{[]string{"worker", "create", "x", "--source", "x.sh", "--config", "{"}, 2, []string{"--config", "JSON"}},

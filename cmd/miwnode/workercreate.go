@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 	"unicode/utf8"
 
@@ -236,11 +237,18 @@ func (a *app) bring(ctx context.Context, c *api.Client, runtime, source string) 
 	if runtime == worker.RuntimeFunc || strings.HasPrefix(source, artifact.Scheme) || artifact.IsURL(source) {
 		return source, nil
 	}
-	f, err := os.Open(source)
+	f, err := os.OpenFile(source, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a FIFO would wait for a writer
 	if err != nil {
 		return "", fmt.Errorf("--source: %w", err)
 	}
 	defer f.Close()
+	st, err := f.Stat()
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("--source: %w", err)
+	case !st.Mode().IsRegular():
+		return "", &exitError{exitUsage, fmt.Errorf("--source: %s is no regular file", source)}
+	}
 	if !isURL(c.Addr()) {
 		path, err := filepath.Abs(source)
 		if err != nil {
@@ -248,13 +256,7 @@ func (a *app) bring(ctx context.Context, c *api.Client, runtime, source string) 
 		}
 		return path, nil
 	}
-	st, err := f.Stat()
-	switch {
-	case err != nil:
-		return "", fmt.Errorf("--source: %w", err)
-	case !st.Mode().IsRegular():
-		return "", &exitError{exitUsage, fmt.Errorf("--source: %s is no regular file", source)}
-	case st.Size() > artifact.MaxUpload:
+	if st.Size() > artifact.MaxUpload {
 		return "", &exitError{exitUsage, fmt.Errorf("--source: %s has %d bytes, at most %d can be uploaded; ask a node on its own machine by its socket, or name an https URL", source, st.Size(), artifact.MaxUpload)}
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(a.timeout, uploadTimeout))
