@@ -88,6 +88,8 @@ func ending(e api.HistoryEntry) (ended, by, reason string) {
 		return e.Reason, e.By, ""
 	case e.EndReason == "moved" && e.By == fsm.ByPause: // it moved nowhere
 		return "paused", "", e.Reason
+	case e.EndReason == "moved" && e.By == fsm.ByGroup && e.Reason == "unwanted": // nor did this
+		return "unwanted", "", ""
 	}
 	return e.EndReason, e.By, e.Reason
 }

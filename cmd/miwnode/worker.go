@@ -252,7 +252,8 @@ func (a *app) showWorkerRuns(ctx context.Context, c *api.Client, w api.Worker) e
 	fmt.Fprintln(a.stdout)
 	t := newTable(a.stdout, "RAN ON", "FROM", "UNTIL", "ENDED", "TOKEN")
 	for _, e := range slices.Backward(h.Entries) {
-		t.row(e.NodeID, e.GrantedAt, e.EndedAt, e.EndReason, e.Token)
+		ended, _, _ := ending(e)
+		t.row(e.NodeID, e.GrantedAt, e.EndedAt, ended, e.Token)
 	}
 	return t.flush()
 }

@@ -53,6 +53,13 @@ func TestWorker_ByName(t *testing.T) {
 	miw("worker", "start", "ed", "--wait").ends(0).shows("running on node a")
 	miw("worker", "stop", "ed", "--wait").ends(0)
 
+	// Neither the pause nor the stop moved it.
+	for _, r := range []result{miw("history", "--key", "ed"), miw("worker", "show", "ed")} {
+		if strings.Contains(r.ends(0).shows("unwanted").out, " moved ") {
+			t.Errorf("%s:\n%s", r.line, r.out)
+		}
+	}
+
 	// A bare reload says which copy it loads: after a load that failed, that one.
 	miw("worker", "reload", "ed", "--wait").ends(0).complains("the same code", source, "--source")
 	broken := c.write("broken.sh", "no program")
