@@ -23,9 +23,11 @@ func (a *app) eventsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "events", Short: "Follow what happens in the cluster", Args: noArgs,
 		Long: `Follow what happens in the cluster, without a hole: when the connection breaks,
-the stream goes on after the last event shown. A reader that fell too far behind
-is told to resync. Ends on Ctrl-C, or after --count events.`,
+the stream goes on after the last event shown, if the node is back within --timeout.
+If not, it ends with code 69: raise --timeout to sit out a restart. A reader that fell
+too far behind is told to resync. Ends on Ctrl-C, or after --count events.`,
 		Example: `  miwnode events
+  miwnode events --timeout 10m    # goes on after an outage of up to ten minutes
   miwnode events --type 'lease.*' --key mailer
   miwnode events --since 0 --count 20 -o json`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -60,7 +62,8 @@ is told to resync. Ends on Ctrl-C, or after --count events.`,
 			if since > 0 && uint64(since) > now {
 				return usage(cmd, "--since is %d, and the revision is %d now: what is to come is shown without --since", since, now)
 			}
-			query := url.Values{}
+			// Now is a revision, for a stream that breaks before its first event.
+			query := url.Values{"since": {strconv.FormatUint(now, 10)}}
 			if cmd.Flags().Changed("since") {
 				query.Set("since", strconv.FormatInt(since, 10))
 			}
@@ -117,6 +120,9 @@ func (a *app) follow(ctx context.Context, c *api.Client, query url.Values, count
 	})
 	if errors.Is(context.Cause(ctx), errInterrupted) {
 		return nil
+	}
+	if _, gone := errors.AsType[*api.UnreachableError](err); gone {
+		return fmt.Errorf("the node was not back within --timeout (%v): %w", a.timeout, err)
 	}
 	return err
 }
