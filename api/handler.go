@@ -239,6 +239,8 @@ type call struct {
 	// ctx ends at the call's deadline or when the caller hangs up.
 	ctx     context.Context
 	timeout time.Duration // 0: not given
+	// changed is the revision of its change of a worker; of a repeat, the first one's.
+	changed uint64
 }
 
 func (h *handler) serve(rt route, w http.ResponseWriter, r *http.Request) {

@@ -420,6 +420,13 @@ func TestWorkers_Idempotency(t *testing.T) {
 		t.Errorf("etags %d and %d", a.number("etag"), b.number("etag"))
 	}
 	f.call("POST", "/v1/workers/"+id+"/start", "", "Idempotency-Key", "s").refused(400, "invalid_argument", "Idempotency-Key")
+	for _, call := range [][2]string{{"POST", "/stop"}, {"DELETE", ""}} {
+		a = f.call(call[0], "/v1/workers/"+id+call[1], "", "Idempotency-Key", call[0]).ok(200)
+		b = f.call(call[0], "/v1/workers/"+id+call[1], "", "Idempotency-Key", call[0]).ok(200)
+		if a.number("revision") == 0 || a.number("revision") != b.number("revision") {
+			t.Errorf("%v: got %s, then %s", call, a.raw, b.raw)
+		}
+	}
 }
 
 // A node that runs no workers changes them all the same, and keeps no code.

@@ -43,7 +43,9 @@ func (p proposing) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p.c.node.Propose(ctx, op, opts...)
+	res, err := p.c.node.Propose(ctx, op, opts...)
+	p.c.changed = res.GetRevision()
+	return res, err
 }
 
 // catalog is what a call changes workers through.
@@ -161,7 +163,7 @@ func (c *call) changeWorker(by string, change func(ctx context.Context, cat Cata
 		return nil, 0, err
 	}
 	view := c.node.View()
-	answer := WorkerChanged{Revision: view.Revision(), WorkerID: id, Etag: etag, State: "deleted"} // by another call, meanwhile
+	answer := WorkerChanged{Revision: c.changed, WorkerID: id, Etag: etag, State: "deleted"} // by another call, meanwhile
 	if w, there := view.Worker(id); there {
 		answer.State, answer.StartRequested = w.State.String(), w.StartRequested
 	}
@@ -223,5 +225,5 @@ func (c *call) deleteWorker() (any, int, error) {
 	if err := c.catalog().Delete(ctx, c.r.PathValue("id"), worker.IfEtag(etag), worker.By(req.By), worker.Via(proposing{c})); err != nil {
 		return nil, 0, err
 	}
-	return Accepted{Revision: c.node.View().Revision()}, http.StatusOK, nil
+	return Accepted{Revision: c.changed}, http.StatusOK, nil
 }
