@@ -132,14 +132,24 @@ func TestExec_Outage(t *testing.T) {
 	// A node that is there and says nothing.
 	n.ready()
 	n.signal(syscall.SIGSTOP)
-	for _, wait := range []string{"0s", "1s"} {
-		limit, _ := time.ParseDuration(wait)
+	// The promise is two seconds over the wait. 0s needs most of them, so it has two
+	// more for a busy machine; TestExec_OpenWithin has its number.
+	for wait, most := range map[string]time.Duration{"0s": 4 * time.Second, "1100ms": 3100 * time.Millisecond} {
 		r := c.run("exec", "--key", "k", "--wait", wait, "--", "true").ends(69).says("no node answers")
-		if r.took > limit+4*time.Second { // two, and two for a busy machine
+		if r.took > most {
 			t.Errorf("--wait %s took %v", wait, r.took)
 		}
 	}
 	n.signal(syscall.SIGCONT)
+}
+
+// A silent node is given up soon after the wait, but never before a slow one could answer.
+func TestExec_OpenWithin(t *testing.T) {
+	for wait, want := range map[time.Duration]time.Duration{0: 1500 * time.Millisecond, 10 * time.Second: 10400 * time.Millisecond} {
+		if got := openWithin(wait); got != want {
+			t.Errorf("--wait %v: got %v, want %v", wait, got, want)
+		}
+	}
 }
 
 // A lease that is lost ends the command, with all it started, before the key

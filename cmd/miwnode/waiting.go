@@ -17,6 +17,8 @@ import (
 const (
 	// waitGrace is what the calls of an exec may take beyond --wait.
 	waitGrace = 1500 * time.Millisecond
+	// openGrace is how much of that a cluster gets that has not even opened a session.
+	openGrace = 400 * time.Millisecond
 	// partingGrace is what giving a session back may take after a wait in vain.
 	partingGrace = 300 * time.Millisecond
 	// quietWait is how long an exec waits before it says what for.
@@ -67,7 +69,7 @@ var errNotFree = errors.New("the lease was not free in time")
 
 // try goes through one session.
 func (w *waiting) try(ctx context.Context) (*execSession, uint64, error) {
-	s, err := w.e.open(ctx)
+	s, err := w.open(ctx)
 	w.note(err)
 	if err != nil {
 		return nil, 0, err
@@ -86,6 +88,19 @@ func (w *waiting) try(ctx context.Context) (*execSession, uint64, error) {
 	}
 	return s, token, nil
 }
+
+func (w *waiting) open(ctx context.Context) (*execSession, error) {
+	if w.e.limited {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadlineCause(ctx, w.began.Add(openWithin(w.e.wait)), errWaitedEnough)
+		defer cancel()
+	}
+	return w.e.open(ctx)
+}
+
+// openWithin is by when a wait must have a session. However short it is, a slow
+// cluster has waitGrace for that: --wait 0s must get a lease that is free.
+func openWithin(wait time.Duration) time.Duration { return max(wait+openGrace, waitGrace) }
 
 // left is how long the lease may still be waited for.
 func (w *waiting) left() time.Duration {
