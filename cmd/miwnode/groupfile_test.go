@@ -116,9 +116,9 @@ workloads:
 func TestGroupFile_Whole(t *testing.T) {
 	c := newCLI(t)
 	good := c.write("good.yaml", "group: g\nworkloads: [{key: a, run: x}]\n")
-	many := strings.Repeat("  - {key: a, run: x}\n", 10001)
+	var many strings.Builder
 	for i := range 10001 {
-		many = strings.Replace(many, "{key: a,", fmt.Sprintf("{key: w%d,", i), 1)
+		fmt.Fprintf(&many, "  - {key: w%d, run: x}\n", i)
 	}
 	for _, b := range []struct {
 		name  string
@@ -134,7 +134,7 @@ func TestGroupFile_Whole(t *testing.T) {
 		{"none in the list", []string{c.write("none.list.yaml", "group: g\nworkloads: []")}, []string{"line 2", "of one at least"}},
 		{"the product's own", []string{c.write("miw.yaml", "group: miw\nworkloads: [{key: a, run: x}]")}, []string{"line 1", "miw"}},
 		{"the workers'", []string{c.write("workers.yaml", "group: workers\nworkloads: [{key: a, run: x}]")}, []string{"line 1", "must not be workers"}},
-		{"10001", []string{c.write("many.yaml", "group: g\nworkloads:\n"+many)}, []string{"10001", "at most 10000"}},
+		{"10001", []string{c.write("many.yaml", "group: g\nworkloads:\n"+many.String())}, []string{"10001", "at most 10000"}},
 		{"twice", []string{good, good}, []string{`names the group "g" in`, "good.yaml"}},
 	} {
 		t.Run(b.name, func(t *testing.T) {
