@@ -122,7 +122,7 @@ func workerRemark(w api.Worker) string {
 		parts = append(parts, "is being stopped")
 	}
 	if w.Lacks != "" {
-		parts = append(parts, w.Lacks)
+		parts = append(parts, lacksRemark(w.State, w.Lacks))
 	}
 	if w.Failing != nil {
 		parts = append(parts, failingRemark(*w.Failing, time.Now()))
@@ -135,6 +135,15 @@ func workerRemark(w api.Worker) string {
 		parts = append(parts, what+w.Error.Type+": "+w.Error.Message)
 	}
 	return strings.Join(parts, "; ")
+}
+
+// lacksRemark adds that a load waits only so long for a runtime that none of the
+// nodes has which run workers. The other waits have no limit.
+func lacksRemark(state, lacks string) string {
+	if state == "loading" && strings.HasPrefix(lacks, "no node provides") {
+		return lacks + "; after 30 s without one the load fails, and worker reload tries again"
+	}
+	return lacks
 }
 
 // pauseRemark says who paused a worker, and what ends that.

@@ -173,7 +173,7 @@ func (k *creation) run(ctx context.Context, c *api.Client) error {
 		return err
 	}
 	if made.Lacks != "" {
-		fmt.Fprintf(k.a.stderr, "miwnode: %s is recorded, but %s\n", k.req.Name, made.Lacks)
+		fmt.Fprintf(k.a.stderr, "miwnode: %s is recorded, but %s\n", k.req.Name, lacksRemark(made.State, made.Lacks))
 	}
 	k.namesakes(ctx, c, made.WorkerID)
 	w := api.Worker{WorkerID: made.WorkerID, Name: k.req.Name, State: made.State, StartRequested: made.StartRequested}

@@ -66,4 +66,6 @@ func TestWorker_ByName(t *testing.T) {
 	miw("worker", "reload", "ed", "--source", broken, "--wait").ends(1).complains("not_executable")
 	c.script("broken.sh", "pids")
 	miw("worker", "reload", "ed", "--wait").ends(1).says("the same code", broken, "--source", "not_executable")
+
+	miw("worker", "create", "f", "--runtime", "func", "--source", "x").ends(0).complains("no node provides func:x", "after 30 s")
 }
