@@ -49,6 +49,20 @@ func (s *Store) Sweep(before time.Time, keep func(Digest) bool) (removed int, er
 	return removed, nil
 }
 
+// Renew has an artifact count as stored just now, after it was compared with its digest.
+// One that is missing or damaged is ErrNotFound.
+func (s *Store) Renew(d Digest) error {
+	f, err := s.Open(d)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := os.Chtimes(s.Path(d), time.Time{}, time.Now()); err != nil {
+		return fmt.Errorf("renew artifact: %w", err)
+	}
+	return nil
+}
+
 // drop removes a file of an artifact, unless the artifact is being received.
 func (s *Store) drop(d Digest, name string) (bool, error) {
 	s.mu.Lock()

@@ -358,3 +358,27 @@ func TestArtifact_Spread(t *testing.T) {
 		}
 	})
 }
+
+// TestArtifact_SpreadAgain: a copy that a voter has from before counts only if it is
+// whole, and is kept as long as a new one.
+func TestArtifact_SpreadAgain(t *testing.T) {
+	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
+		c.Isolate(2)
+		old, damaged := keep(t, all[0], "old"), keep(t, all[0], "damaged")
+		spoil(t, all[1], damaged, "other")
+		if err := os.Chtimes(all[1].Path(keep(t, all[1], "old")), time.Time{}, time.Now().Add(-2*time.Hour)); err != nil {
+			t.Fatal(err)
+		}
+		for _, d := range []artifact.Digest{old, damaged} {
+			if err := c.Node(0).SpreadArtifact(c.Context(10*time.Second), d); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if removed, err := all[1].Sweep(time.Now().Add(-time.Hour), func(artifact.Digest) bool { return false }); removed != 0 || err != nil {
+			t.Errorf("%d swept (%v), want 0", removed, err)
+		}
+		same(t, all[1], damaged)
+		c.Rejoin(2)
+		c.WaitReady()
+	})
+}

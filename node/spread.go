@@ -85,5 +85,11 @@ func (a *artifacts) handleKeep(ctx context.Context, peer transport.Identity, q *
 	if s == nil {
 		return nil, fsm.Errorf(fsm.CodeWrongState, "node %s keeps no artifacts", a.n.ident.id)
 	}
+	// A copy from before may be damaged, or about to be swept. Who asks has just stored its own.
+	if peer.NodeID != a.n.ident.id {
+		if err := s.Renew(d); !errors.Is(err, artifact.ErrNotFound) {
+			return &nodepb.KeepArtifactReply{}, err
+		}
+	}
 	return &nodepb.KeepArtifactReply{}, a.fetch(ctx, d, s, []string{peer.NodeID}, nil)
 }
