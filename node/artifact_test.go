@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -380,5 +381,28 @@ func TestArtifact_SpreadAgain(t *testing.T) {
 		same(t, all[1], damaged)
 		c.Rejoin(2)
 		c.WaitReady()
+	})
+}
+
+// TestArtifact_SpreadToFew: it is said when too few voters keep artifacts.
+func TestArtifact_SpreadToFew(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer log.Close()
+		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 1, Log: slog.New(slog.NewTextHandler(log, nil))})
+		c.WaitReady()
+		c.WaitVoters(3)
+		d := keep(t, stores(t, c)[0], "code")
+		c.Node(1).ServeArtifacts(nil)
+		c.Node(2).ServeArtifacts(nil)
+		if err := c.Node(0).SpreadArtifact(c.Context(10*time.Second), d); err != nil {
+			t.Fatal(err)
+		}
+		if said, err := os.ReadFile(log.Name()); !strings.Contains(string(said), "copies=1 voters=3") {
+			t.Errorf("the log (%v) has no warning of 1 copy for 3 voters:\n%s", err, said)
+		}
 	})
 }

@@ -23,7 +23,8 @@ var errKeepsNone = errors.New("it keeps no artifacts")
 
 // SpreadArtifact returns once an artifact of the store that this node serves is on the
 // disks of a majority of the voters, so that it outlives any minority as the log does.
-// Voters that answer that they keep no artifacts are not counted. When ctx ends before,
+// Voters that answer that they keep no artifacts are not counted; a warning is logged
+// if that leaves it on no majority of all. When ctx ends before,
 // the error matches fsm.ErrNoQuorum; a repeat goes on with what has arrived.
 func (n *Node) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
 	select {
@@ -52,6 +53,10 @@ func (n *Node) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
 			why = append(why, err.Error())
 		}
 		if have > keepers/2 || keepers == 0 {
+			if have <= len(voters)/2 {
+				n.log.Warn("code is on no majority: some voters keep no artifacts, or are of an older version",
+					"sha256", d.String(), "copies", have, "voters", len(voters))
+			}
 			return nil
 		}
 	}
