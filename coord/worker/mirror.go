@@ -22,7 +22,7 @@ type Watched interface {
 	Watch(topics ...string) (wake <-chan struct{}, stop func())
 }
 
-// Mirror fetches the code of every worker that is loaded into the store of one node,
+// Mirror fetches the code of every worker into the store of one node,
 // whether it runs there or not: so the code outlives the nodes that it came through,
 // also when all of them are replaced one after the other. Each node runs its own.
 type Mirror struct {
@@ -66,20 +66,34 @@ func (m *Mirror) Run(ctx context.Context) {
 func (m *Mirror) fetchMissing(ctx context.Context) (last error) {
 	tried := make(map[artifact.Digest]bool)
 	for w := range m.State.View().Workers("") {
-		if w.Current == nil || w.Runtime == RuntimeFunc {
-			continue
-		}
-		d, err := artifact.ParseDigest(w.Current.SHA256)
-		if err != nil || tried[d] { // a runtime of somebody's own may have no artifacts
-			continue
-		}
-		tried[d] = true
-		if m.Store.Has(d) {
-			continue
-		}
-		if err := m.Peers.FetchArtifact(ctx, d, m.Store); err != nil {
-			last = err
+		for _, src := range mirrored(w) {
+			d, err := artifact.ParseDigest(src.SHA256)
+			if err != nil || tried[d] { // a runtime of somebody's own may have no artifacts
+				continue
+			}
+			tried[d] = true
+			if m.Store.Has(d) {
+				continue
+			}
+			if err := m.Peers.FetchArtifact(ctx, d, m.Store); err != nil {
+				last = err
+			}
 		}
 	}
 	return last
+}
+
+// mirrored are the sources of a worker that some node should have. A URL that is yet
+// to be loaded is none, nor is what failed to load: that might be asked for for ever.
+func mirrored(w *fsm.Worker) (sources []*fsm.Source) {
+	if w.Runtime == RuntimeFunc {
+		return nil
+	}
+	if w.Current != nil {
+		sources = append(sources, w.Current)
+	}
+	if w.State == fsm.WorkerLoading && !artifact.IsURL(w.Next.Text) {
+		sources = append(sources, w.Next)
+	}
+	return sources
 }

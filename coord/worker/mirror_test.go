@@ -27,28 +27,46 @@ func (p *latePeers) FetchArtifact(_ context.Context, _ artifact.Digest, into *ar
 }
 
 // A node gets the code of a worker that it neither loaded nor runs, though nothing
-// changes after the first tries have failed; then it asks no more. It runs in a bubble.
+// changes after the first tries have failed; then it asks no more. It doesn't ask for
+// what no node need have. It runs in a bubble.
 func TestMirror(t *testing.T) {
-	bubble(t, func(t *testing.T, w *world) {
-		store, err := artifact.Open(t.TempDir())
-		if err != nil {
-			t.Fatal(err)
-		}
-		peers := &latePeers{}
-		m := &worker.Mirror{State: w.join("a", w.script(nil)("a")), Store: store, Peers: peers}
-		ctx, stop := context.WithCancel(t.Context())
-		var running sync.WaitGroup
-		running.Go(func() { m.Run(ctx) })
-		defer running.Wait()
-		defer stop()
+	id, d := "w"+strings.Repeat("a", 26), artifact.Digest(sha256.Sum256([]byte("code")))
+	upload, url := artifact.Scheme+d.String(), "https://example.com/x"
+	for _, tc := range []struct {
+		name, source, sha256 string
+		outcome              *fsm.FinishLoad
+		asked                int32
+	}{
+		{"Loaded", url, d.String(), &fsm.FinishLoad{WorkerId: id, Attempt: 1, Ok: true, Sha256: d.String()}, 3},
+		{"LoadingUpload", upload, "", nil, 3},
+		{"LoadingPath", "/x", d.String(), nil, 3},
+		{"LoadingURL", url, d.String(), nil, 0},
+		{"LoadFailed", upload, "", &fsm.FinishLoad{WorkerId: id, Attempt: 1, ErrorType: worker.TypeSourceNotFound, Message: "nowhere"}, 0},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, w *world) {
+				store, err := artifact.Open(t.TempDir())
+				if err != nil {
+					t.Fatal(err)
+				}
+				peers := &latePeers{}
+				m := &worker.Mirror{State: w.join("a", w.script(nil)("a")), Store: store, Peers: peers}
+				ctx, stop := context.WithCancel(t.Context())
+				var running sync.WaitGroup
+				running.Go(func() { m.Run(ctx) })
+				defer running.Wait()
+				defer stop()
 
-		time.Sleep(time.Minute)
-		id, d := "w"+strings.Repeat("a", 26), artifact.Digest(sha256.Sum256([]byte("code")))
-		w.do(&fsm.CreateWorker{WorkerId: id, Name: "x", Runtime: "exec", Source: artifact.Scheme + d.String()})
-		w.do(&fsm.FinishLoad{WorkerId: id, Attempt: 1, Ok: true, Sha256: d.String()})
-		time.Sleep(5 * time.Minute)
-		if asked := peers.asked.Load(); !store.Has(d) || asked != 3 {
-			t.Errorf("in the store: %v, after %d tries; want true, after 3", store.Has(d), asked)
-		}
-	})
+				time.Sleep(time.Second / 2) // it has looked once, and sees what follows as one change
+				w.do(&fsm.CreateWorker{WorkerId: id, Name: "x", Runtime: "exec", Source: tc.source, Sha256: tc.sha256})
+				if tc.outcome != nil {
+					w.do(tc.outcome)
+				}
+				time.Sleep(5 * time.Minute)
+				if asked := peers.asked.Load(); store.Has(d) != (tc.asked > 0) || asked != tc.asked {
+					t.Errorf("in the store: %v, after %d tries; want %v, after %d", store.Has(d), asked, tc.asked > 0, tc.asked)
+				}
+			})
+		})
+	}
 }
