@@ -376,7 +376,9 @@ paths:
       summary: Record a worker, which is then loaded, and answer at once.
       description: |
         A source that is a path is copied into the store of the node that is
-        asked, from which other nodes get it. What can be seen at once is
+        asked and to a majority of the voters that keep code (else no_quorum)
+        before the answer; the other nodes fetch it afterwards. A URL is fetched
+        by the node that loads it, and copied only then. What can be seen at once is
         refused, a file that can't be read or is too large too; what loading
         finds becomes load_failed, also that there is no such file.
       operationId: createWorker
