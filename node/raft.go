@@ -22,7 +22,7 @@ import (
 const (
 	raftCommitTimeout     = 500 * time.Millisecond
 	raftSnapshotThreshold = 8192
-	raftSnapshotInterval  = 2 * time.Minute
+	raftSnapshotInterval  = 10 * time.Second // a start replays what has come since the last one
 	raftTrailingLogs      = 10240
 	raftSnapshotsKept     = 2
 	raftLogCache          = 512

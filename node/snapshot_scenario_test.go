@@ -219,3 +219,17 @@ func TestScenario_Snapshots(t *testing.T) {
 		})
 	})
 }
+
+// A start replays the log since the last snapshot. So a node takes one soon once the log is
+// long: else one that never lives for minutes takes longer with each start.
+func TestNode_SnapshotsSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &snapshotting{t: t, Cluster: nodetest.New(t, nodetest.Config{Nodes: 1})}
+		s.WaitReady()
+		s.fill(0, 8192)
+		time.Sleep(20 * time.Second)
+		if taken, err := os.ReadDir(filepath.Join(s.Dir(0), "snapshots")); len(taken) != 1 {
+			t.Errorf("%d snapshots (%v), want 1", len(taken), err)
+		}
+	})
+}
