@@ -298,6 +298,7 @@ func (c *chamber) Start(node string, newAddress bool) error {
 	left := c.leaving[node]
 	c.mu.Unlock()
 	if left != nil {
+		c.Resume(node) // who waits here is who would end its pause
 		<-left
 	}
 	c.mu.Lock()
