@@ -48,6 +48,11 @@ func leads(at time.Duration) jepsen.Event {
 	return jepsen.Event{Revision: 6, Type: "leader.changed", Node: "n2", Reader: "n1", At: at}
 }
 
+// plannerExpired is the end of a dead planner's lease before the new grant of passed.
+func plannerExpired(group string, at time.Duration) jepsen.Event {
+	return jepsen.Event{Revision: 6, Type: "lease.ended", Key: "miw/group/" + group + "/planner", Reason: "expired", Reader: "n1", At: at}
+}
+
 // Bounds of meta: TTL 4 s, election 2 s, slack 1 s.
 var gaps = []struct {
 	name    string
@@ -90,6 +95,21 @@ var gaps = []struct {
 		"a leader that changed before is no excuse",
 		[]jepsen.Run{on("n1", 1, s, 10*s), on("n2", 2, 12*s, 20*s)},
 		append(passed("released", 10*s), leads(9*s)), nil, 1, true,
+	},
+	{
+		"hand-over under a dead planner: counts from the end of its lease",
+		[]jepsen.Run{on("n1", 1, s, 10*s), on("n2", 2, 13*s, 20*s)},
+		append(passed("released", 10*s), plannerExpired("k", 12500*time.Millisecond)), nil, 1, false,
+	},
+	{
+		"and took too long after that",
+		[]jepsen.Run{on("n1", 1, s, 10*s), on("n2", 2, 13*s, 20*s)},
+		append(passed("released", 10*s), plannerExpired("k", 11*s)), nil, 1, true,
+	},
+	{
+		"the planner of another group is no excuse",
+		[]jepsen.Run{on("n1", 1, s, 10*s), on("n2", 2, 13*s, 20*s)},
+		append(passed("released", 10*s), plannerExpired("other", 12500*time.Millisecond)), nil, 1, true,
 	},
 	{
 		"crash proved at once",

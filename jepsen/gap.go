@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/miwnode/miwnode/fsm"
 )
 
 const eventLeader = "leader.changed"
@@ -32,6 +35,9 @@ type Gap struct {
 	// Led is when the leader changed before the key was granted again, as first
 	// observed; 0 if it didn't.
 	Led time.Duration
+	// Unplanned is until when a dead instance was the planner of the key's group: when
+	// its lease expired, before the key was granted again; 0 if none did.
+	Unplanned time.Duration
 }
 
 // Length is how long nobody ran it.
@@ -45,11 +51,14 @@ func (h *History) gaps() []Gap {
 	}
 	reasons, next := map[grant]string{}, map[grant]Event{} // next: the grant after one
 	last := map[string]uint64{}                            // token
-	var leaders []Event
+	var leaders, expiries []Event
 	for _, e := range h.log() {
 		switch e.Type {
 		case eventEnded:
 			reasons[grant{e.Key, e.Token}] = e.Reason
+			if e.Reason == "expired" {
+				expiries = append(expiries, e)
+			}
 		case eventGranted:
 			next[grant{e.Key, last[e.Key]}], last[e.Key] = e, e.Token
 		case eventLeader:
@@ -74,6 +83,12 @@ func (h *History) gaps() []Gap {
 			for _, e := range leaders {
 				if e.At >= since && e.Revision < after.Revision {
 					g.Led = max(g.Led, e.At)
+				}
+			}
+			group, _, _ := strings.Cut(key, "/")
+			for _, e := range expiries {
+				if e.At >= since && e.Revision < after.Revision && e.Key == fsm.PlannerKey(group) {
+					g.Unplanned = e.At
 				}
 			}
 			all = append(all, g)
@@ -197,8 +212,8 @@ func (g *Gap) bound(b Bounds) (from, most time.Duration, ok bool) {
 		most += b.Election
 	}
 	if k.name == kindHandOver {
-		// What is cut off or stands still can't hand over.
-		return g.Old.Stop, most, g.Cause == nil || g.Cause.Fault == faultRestart
+		// What is cut off or stands still can't hand over, and a dead planner names no successor.
+		return max(g.Old.Stop, g.Unplanned), most, g.Cause == nil || g.Cause.Fault == faultRestart
 	}
 	if g.Cause == nil || len(g.Cause.Nodes) > 1 {
 		return 0, 0, false
