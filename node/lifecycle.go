@@ -110,6 +110,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 			following = ""
 			n.setReady(errNoLeader)
 		case leader != following:
+			following = "" // should the former one lead again meanwhile, the node has yet to be ready anew
 			limit, cancel := context.WithTimeout(ctx, n.cfg.Timing.RaftTimeout)
 			err := n.Barrier(limit)
 			cancel()
