@@ -199,6 +199,30 @@ func TestProcess_Stop(t *testing.T) {
 	}
 }
 
+// Ensure a command that was asked to finish gets no second TERM when it is stopped, nor the other way round:
+// many programs take that for an order to quit at once.
+func TestProcess_OneTerm(t *testing.T) {
+	g := start(t, guard.Config{})
+	ask := func(p *guard.Process) error { return p.Signal(syscall.SIGTERM) }
+	stop := func(p *guard.Process) error { return p.Stop(time.Minute) }
+	for name, tell := range map[string][2]func(*guard.Process) error{"asked first": {ask, stop}, "stopped first": {stop, ask}} {
+		t.Run(name, func(t *testing.T) {
+			out := newOutput(t)
+			// Of signals that are pending a shell takes the one with the lower number first.
+			script := "trap 'echo term' TERM; trap 'echo last; exit' WINCH; echo up; while :; do sleep 0.02; done"
+			p := spawn(t, g, guard.Spec{Argv: []string{"sh", "-c", script}, Stdout: out.w})
+			said := out.line(t)
+			err := tell[0](p)
+			said += " " + out.line(t)
+			err = errors.Join(err, tell[1](p), p.Signal(syscall.SIGWINCH))
+			if said += " " + out.line(t); said != "up term last" || err != nil {
+				t.Errorf("it said %q (%v), want up term last", said, err)
+			}
+			wait(t, p)
+		})
+	}
+}
+
 // Ensure a stopped command can still end the gentle way.
 func TestProcess_StopOfAStopped(t *testing.T) {
 	g := start(t, guard.Config{})

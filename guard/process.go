@@ -56,13 +56,14 @@ func (p *Process) Wait(ctx context.Context) (Status, error) {
 }
 
 // Signal sends a signal to the command's process group. It returns os.ErrProcessDone where all is gone. It does not wait
-// for the signal to arrive.
+// for the signal to arrive. A command that is being stopped gets no further TERM.
 func (p *Process) Signal(sig syscall.Signal) error {
 	return p.send(message{Signal: &signalMessage{Run: p.run, Signal: int(sig)}})
 }
 
 // Stop tells the command and everything it started to end: TERM now, KILL when the budget is over. 0 takes the budget of its Spec; a
 // negative one kills at once. It does not wait for the end; Wait does. A second Stop can only shorten the time.
+// A process group that has had TERM by Signal gets no second one.
 func (p *Process) Stop(budget time.Duration) error {
 	if budget == 0 {
 		budget = p.budget

@@ -160,9 +160,22 @@ func (r *run) tell(members []proc, sig syscall.Signal) {
 	}
 }
 
+// signal sends a signal to the group. One that is being stopped has had its TERM.
+func (r *run) signal(sig syscall.Signal) {
+	if sig == unix.SIGTERM {
+		if r.told {
+			return
+		}
+		r.termed = true
+	}
+	unix.Kill(-r.pid, sig)
+}
+
 // terminate asks all of a run to end. What is stopped is continued, or it could not.
 func (w *warden) terminate(r *run) {
-	unix.Kill(-r.pid, unix.SIGTERM)
+	if !r.termed || r.exited { // many programs take a second TERM for an order to quit at once
+		unix.Kill(-r.pid, unix.SIGTERM)
+	}
 	unix.Kill(-r.pid, unix.SIGCONT)
 	t, err := readTable()
 	if err != nil {

@@ -334,7 +334,7 @@ func (w *warden) take(h heard) {
 		w.spawn(m.Spawn, h.files)
 	case m.Signal != nil:
 		if r := w.runs[m.Signal.Run]; r != nil && !r.killed {
-			unix.Kill(-r.pid, unix.Signal(m.Signal.Signal))
+			r.signal(unix.Signal(m.Signal.Signal))
 		}
 	case m.Stop != nil:
 		if r := w.runs[m.Stop.Run]; r != nil {
