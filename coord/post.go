@@ -189,8 +189,9 @@ func (s *shift) prepare(p *post, l *fsm.Lease) {
 	case !p.ready:
 		p.preparing = true
 		p.runner.set(func(st *Status) { st.State = StatePreparing })
+		done := p.runner.standby.call() // here: a close that follows must find it, or Forget would come before Prepare
 		s.crew.Go(func() {
-			err := p.runner.standby.await(p.ctx)
+			err := p.runner.standby.outcome(p.ctx, done)
 			s.tell(func() { s.prepared(p, err) })
 		})
 	case l.State == fsm.Held && p.answered != l.Token:

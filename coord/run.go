@@ -194,12 +194,21 @@ func (s *standby) await(ctx context.Context) error {
 	if s.prepare == nil {
 		return nil
 	}
+	return s.outcome(ctx, s.call())
+}
+
+// call starts the call unless one is under way or went well; done is closed at its end.
+func (s *standby) call() (done <-chan struct{}) {
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	if s.done == nil || s.failed {
 		s.launch()
 	}
-	done := s.done
-	s.mu.Unlock()
+	return s.done
+}
+
+// outcome waits for the end of a call.
+func (s *standby) outcome(ctx context.Context, done <-chan struct{}) error {
 	select {
 	case <-done:
 	case <-ctx.Done():
