@@ -277,8 +277,8 @@ func (l *runLog) answered(p *report, reply *nodepb.RunReply) {
 		}
 	}
 	l.news = slices.DeleteFunc(l.news, func(r *loggedRun) bool { return !r.isNews })
-	if reply.Term != l.term {
-		// A new leader knows nothing of what the former ones were told.
+	if reply.Term != l.term || reply.Again {
+		// A new leader knows nothing of what the former ones were told, one that slept has forgotten.
 		l.term = reply.Term
 		for _, r := range l.open {
 			if !r.isNews {

@@ -166,7 +166,8 @@ func (w *witness) take(from sender, term uint64, q *nodepb.RunReport, arrived ti
 	if n != nil && (from.boot < n.boot || from.boot == n.boot && q.Seq <= n.last.seq) {
 		return nil // something newer has been heard
 	}
-	if n == nil || n.sender != from || n.epoch != q.Epoch || q.Term != term {
+	unknown := n == nil
+	if unknown || n.sender != from || n.epoch != q.Epoch || q.Term != term {
 		n = w.begin(from, q.Epoch, n)
 	}
 	n.heard = arrived
@@ -195,7 +196,7 @@ func (w *witness) take(from sender, term uint64, q *nodepb.RunReport, arrived ti
 	w.examineAll(n)
 	w.sweep(arrived)
 	n.last = seenReport{seq: q.Seq, sent: time.Duration(q.Sent), arrived: arrived, whole: !q.Partial, answered: w.clock.boot()}
-	return &nodepb.RunReply{Term: term}
+	return &nodepb.RunReply{Term: term, Again: unknown}
 }
 
 // begin makes a new record of a node. What was known of the old one's runs

@@ -254,6 +254,23 @@ func TestWitness_LeaderSlept(t *testing.T) {
 	})
 }
 
+// A leader that slept is told again of the runs that go on.
+func TestWitness_ToldAgainAfterSleep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var seen seenBy
+		c := newFakeCluster(t, 3, seen.option(nil))
+		c.nodes[1].work("k", 1)
+		time.Sleep(10 * time.Second)
+		c.nodes[0].clock.Suspend(2 * time.Second)
+		time.Sleep(10 * time.Second)
+		c.nodes[2].work("k", 2)
+		time.Sleep(20 * time.Second)
+		if n := seen.overlaps.Load(); n != 1 {
+			t.Errorf("%d overlaps, want 1", n)
+		}
+	})
+}
+
 // A process that was held up does not know when its work ended, and a clock
 // that jumped says nothing about what was before: neither makes an overlap.
 func TestWitness_HeldUp(t *testing.T) {

@@ -1305,6 +1305,7 @@ func (x *RunInterval) GetUnknown() bool {
 type RunReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Term          uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
+	Again         bool                   `protobuf:"varint,2,opt,name=again,proto3" json:"again,omitempty"` // the leader has no record of the node: it is to tell again what runs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1344,6 +1345,13 @@ func (x *RunReply) GetTerm() uint64 {
 		return x.Term
 	}
 	return 0
+}
+
+func (x *RunReply) GetAgain() bool {
+	if x != nil {
+		return x.Again
+	}
+	return false
 }
 
 // ReadArtifact reads a chunk of an artifact (package artifact). The caller
@@ -1628,9 +1636,10 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x05start\x18\x04 \x01(\x03R\x05start\x12\x10\n" +
 	"\x03end\x18\x05 \x01(\x03R\x03end\x12\x12\n" +
 	"\x04over\x18\x06 \x01(\bR\x04over\x12\x18\n" +
-	"\aunknown\x18\a \x01(\bR\aunknown\"\x1e\n" +
+	"\aunknown\x18\a \x01(\bR\aunknown\"4\n" +
 	"\bRunReply\x12\x12\n" +
-	"\x04term\x18\x01 \x01(\x04R\x04term\"E\n" +
+	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
+	"\x05again\x18\x02 \x01(\bR\x05again\"E\n" +
 	"\x13ReadArtifactRequest\x12\x16\n" +
 	"\x06sha256\x18\x01 \x01(\fR\x06sha256\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\";\n" +
