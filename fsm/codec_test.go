@@ -26,6 +26,7 @@ func wireOps() map[string]fsm.Op {
 		"set_version":    &fsm.SetVersion{Version: 1},
 		"record_leader":  &fsm.RecordLeader{NodeId: "n1", Term: 7},
 		"record_member":  &fsm.RecordMember{NodeId: "n1", Change: fsm.MemberPromoted, Reason: "caught up"},
+		"open_marked":    &fsm.OpenSession{SessionId: "s1", TtlMs: 10_000, InstanceId: "h:1:u", Marks: []*fsm.MarkInstance{{InstanceId: "h:1:u", Mark: fsm.MarkDrain, By: "op"}}},
 		"open_session":   &fsm.OpenSession{SessionId: "s1", TtlMs: 10_000, Name: "web", Labels: fsm.LabelsOf(map[string]string{"b": "2", "a": "1"}), NodeId: "n1", Boot: 3, Nonce: "x", RestartProved: true, InstanceId: "h:1:u", Zone: "z1", ViaNodeId: "n2"},
 		"close_session":  &fsm.CloseSession{SessionId: "s1", Reason: fsm.CloseCrashed},
 		"expire_session": &fsm.ExpireSession{SessionId: "s1", Term: 7},

@@ -4,7 +4,7 @@ import "github.com/miwnode/miwnode/fsm/fsmpb"
 
 // Version is the newest state version that this binary can apply. What may be
 // proposed is gated by the replicated version, see Cluster.Version.
-const Version uint32 = 3
+const Version uint32 = 4
 
 // The log: a Batch is one entry, a Proposal is what one boot of one node sent
 // together, a Command is one request of it. Field numbers only append.
@@ -283,8 +283,13 @@ func Needs(op Op) uint32 {
 			return 3
 		}
 		return 2
+	case *OpenSession:
+		if len(op.Marks) > 0 {
+			return 4
+		}
+		return 1
 	case *InitCluster, *SetVersion, *RecordLeader, *RecordMember,
-		*OpenSession, *CloseSession, *ExpireSession,
+		*CloseSession, *ExpireSession,
 		*Acquire, *CancelWait, *Transfer, *Revoke, *FreeRevoked, *LiftBar,
 		*MarkInstance:
 		return 1

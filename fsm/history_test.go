@@ -43,7 +43,7 @@ func newGenerator(seed uint64) *generator {
 	case g.workers:
 		g.twin.version = 2
 	case g.groups:
-		g.twin.version = 3
+		g.twin.version = 4
 	}
 	return g
 }
@@ -97,7 +97,11 @@ func (g *generator) op() fsm.Op {
 			boot = max(1, g.boots[node])
 		}
 		g.boots[node] = max(boot, g.boots[node])
-		return &fsm.OpenSession{SessionId: s, TtlMs: 10_000, NodeId: node, Boot: boot, Nonce: "x", InstanceId: fmt.Sprintf("%s-%d", node, boot), RestartProved: g.r.IntN(2) == 0}
+		open := &fsm.OpenSession{SessionId: s, TtlMs: 10_000, NodeId: node, Boot: boot, Nonce: "x", InstanceId: fmt.Sprintf("%s-%d", node, boot), RestartProved: g.r.IntN(2) == 0}
+		if g.twin.version >= 4 && boot%3 == 0 {
+			open.Marks = []*fsm.MarkInstance{{InstanceId: open.InstanceId, Mark: fsm.MarkCordon}}
+		}
+		return open
 	case 3:
 		if g.groups && g.r.IntN(3) != 0 {
 			return g.groupOp() // sessions live longer

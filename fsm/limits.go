@@ -146,7 +146,7 @@ func checkOpenSession(op *OpenSession) error {
 	if op.NodeId != "" && op.ViaNodeId != "" {
 		return invalid("via_node_id", "is for sessions of clients only")
 	}
-	if err := checkLabels("", op.Labels); err != nil {
+	if err := first(checkLabels("", op.Labels), checkOwnMarks(op)); err != nil {
 		return err
 	}
 	return first(
@@ -158,6 +158,21 @@ func checkOpenSession(op *OpenSession) error {
 		text("instance_id", op.InstanceId, 0, MaxIDBytes),
 		text("zone", op.Zone, 0, MaxIDBytes),
 		text("via_node_id", op.ViaNodeId, 0, MaxIDBytes))
+}
+
+func checkOwnMarks(op *OpenSession) error {
+	if len(op.Marks) > 2 {
+		return invalid("marks", "are %d, at most 2", len(op.Marks))
+	}
+	for _, m := range op.Marks {
+		if m.GetInstanceId() != op.InstanceId || m.GetMark() != MarkDrain && m.GetMark() != MarkCordon {
+			return invalid("marks", "must drain or cordon the session's own instance")
+		}
+		if err := checkMarkInstance(m); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func checkMarkInstance(op *MarkInstance) error {

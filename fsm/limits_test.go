@@ -309,3 +309,25 @@ func TestBeforeInit(t *testing.T) {
 		t.Errorf("a TTL above the cluster's maximum: %v", err)
 	}
 }
+
+// A session opens with a drain and a cordon of its own instance, and with nothing else.
+func TestLimits_MarksOfAnOpening(t *testing.T) {
+	drain := &fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkDrain}
+	for _, c := range []struct {
+		version uint32
+		marks   []*fsm.MarkInstance
+		want    string
+	}{
+		{3, []*fsm.MarkInstance{drain}, "the command needs 4"},
+		{4, []*fsm.MarkInstance{drain, drain, drain}, "marks are 3, at most 2"},
+		{4, []*fsm.MarkInstance{{InstanceId: "i-a", Mark: fsm.MarkUndrain}}, "marks must drain or cordon"},
+		{4, []*fsm.MarkInstance{{InstanceId: "i-b", Mark: fsm.MarkDrain}}, "the session's own instance"},
+		{4, []*fsm.MarkInstance{{InstanceId: "i-a", Mark: fsm.MarkDrain, Term: 1}}, "are for clearing"},
+	} {
+		op := openNode("a")
+		op.Marks = c.marks
+		if err := fsm.Check(op, c.version); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("got %v, want %q", err, c.want)
+		}
+	}
+}

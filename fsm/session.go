@@ -190,6 +190,9 @@ func (s *State) openSession(op *OpenSession, r *Result) error {
 		s.emit(Event{Type: EventInstanceJoined, Who: sess.Identity})
 		s.touch(topic{kind: topicInstance, name: sess.InstanceID})
 	}
+	for _, m := range op.Marks {
+		_ = s.markInstance(m) // setting one on a live instance is never refused
+	}
 	r.SessionId = sess.ID
 	return nil
 }

@@ -55,6 +55,9 @@ func (t *twin) open(op *fsm.OpenSession) *twinAnswer {
 	if op.InstanceId != "" {
 		t.emit("instance.joined %s", op.InstanceId)
 	}
+	for _, m := range op.Marks {
+		t.mark(m)
+	}
 	return &twinAnswer{session: op.SessionId}
 }
 

@@ -92,20 +92,33 @@ func (m *ownMarks) look(view *fsm.View, instance string) {
 	}
 }
 
-// remark sets the marks of the former session for the one that was just opened,
-// before anybody gets to use it. It returns false when that session is gone, and
-// gives up when ctx ends.
-func (k *sessionKeeper) remark(ctx context.Context) bool {
-	for _, m := range []struct {
-		mark fsmpb.Mark
-		*fsm.Mark
-	}{{fsm.MarkDrain, k.marks.drain}, {fsm.MarkCordon, k.marks.cordon}} {
-		for m.Mark != nil {
-			err := k.markSelf(ctx, m.mark, m.Mark)
-			if err == nil {
-				k.log.Info("the instance is marked as it was under its former session", "mark", m.mark, "by", m.By, "reason", m.Reason)
-				break
-			}
+// commands set the marks again.
+func (m *ownMarks) commands(instance string) (ops []*fsm.MarkInstance) {
+	add := func(kind fsmpb.Mark, m *fsm.Mark) {
+		if m != nil {
+			ops = append(ops, &fsm.MarkInstance{InstanceId: instance, Mark: kind, By: m.By, Reason: m.Reason, ExpiresInMs: m.ExpiresIn.Milliseconds()})
+		}
+	}
+	add(fsm.MarkDrain, m.drain)
+	add(fsm.MarkCordon, m.cordon)
+	return ops
+}
+
+// split has the marks go with the opening of a session, so that no undrain comes in
+// between and is undone. Where the state version does not know of that, they come after.
+func (m *ownMarks) split(instance string, version uint32) (with, after []*fsm.MarkInstance) {
+	ops := m.commands(instance)
+	if fsm.Needs(&fsm.OpenSession{Marks: ops}) > version {
+		return nil, ops
+	}
+	return ops, nil
+}
+
+// remark marks the session that was just opened, before anybody gets to use it.
+// It returns false when that session is gone, and gives up when ctx ends.
+func (k *sessionKeeper) remark(ctx context.Context, marks []*fsm.MarkInstance) bool {
+	for _, m := range marks {
+		for err := k.try(ctx, m); err != nil; err = k.try(ctx, m) {
 			if fsm.CodeOf(err) == fsm.CodeNotFound {
 				return false
 			}
@@ -115,16 +128,4 @@ func (k *sessionKeeper) remark(ctx context.Context) bool {
 		}
 	}
 	return true
-}
-
-func (k *sessionKeeper) markSelf(ctx context.Context, mark fsmpb.Mark, m *fsm.Mark) error {
-	ctx, cancel := context.WithTimeout(ctx, k.timing.SessionTTL)
-	defer cancel()
-	res, err := k.propose(ctx, &fsm.MarkInstance{
-		InstanceId: k.self.instanceID, Mark: mark, By: m.By, Reason: m.Reason, ExpiresInMs: m.ExpiresIn.Milliseconds(),
-	})
-	if err == nil {
-		err = fsm.ResultErr(res)
-	}
-	return err
 }

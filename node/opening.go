@@ -25,6 +25,7 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 		return nil, err
 	}
 	id, firstSent := newSessionID(), time.Duration(0)
+	marks, after := k.marks.split(k.self.instanceID, k.machine.View().Cluster().Version)
 	for try := 0; ; try++ {
 		op := &fsm.OpenSession{
 			SessionId:     id,
@@ -36,6 +37,7 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 			Zone:          k.self.zone,
 			Labels:        fsm.LabelsOf(k.self.labels),
 			RestartProved: k.proved != nil && k.proved(ctx),
+			Marks:         marks,
 		}
 		if op.RestartProved {
 			if err := k.seams.step(StepRestartProof); err != nil {
@@ -45,21 +47,17 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 		if firstSent == 0 {
 			firstSent = k.clock.boot()
 		}
-		// Each try is bounded: the proof of a restart may come in later.
-		tctx, cancel := context.WithTimeout(ctx, k.timing.SessionTTL)
-		res, err := k.propose(tctx, op)
-		cancel()
+		err := k.try(ctx, op) // bounded: the proof of a restart may come in later
 		if err == nil {
-			err = fsm.ResultErr(res)
-		}
-		if err == nil {
-			if _, ok := k.machine.View().Session(id); ok && k.remark(ctx) {
+			if _, ok := k.machine.View().Session(id); ok && k.remark(ctx, after) {
 				if err := k.seams.step(StepSessionOpened); err != nil {
 					return nil, err
 				}
 				return k.opened(id, firstSent), nil
 			}
 			// Opened, and gone again before this copy had it or it was marked.
+			k.marks.look(k.machine.View(), k.self.instanceID)
+			marks, after = k.marks.split(k.self.instanceID, k.machine.View().Cluster().Version)
 			id, firstSent = newSessionID(), 0
 			continue
 		}
@@ -78,6 +76,17 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 			return nil, err
 		}
 	}
+}
+
+// try proposes op for a TTL at most; a refusal is an error.
+func (k *sessionKeeper) try(ctx context.Context, op fsm.Op) error {
+	ctx, cancel := context.WithTimeout(ctx, k.timing.SessionTTL)
+	defer cancel()
+	res, err := k.propose(ctx, op)
+	if err != nil {
+		return err
+	}
+	return fsm.ResultErr(res)
 }
 
 // awaitCluster waits until the local copy is of a cluster: nothing can be

@@ -6,6 +6,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
@@ -18,6 +19,7 @@ func TestSession_MarksOutliveIt(t *testing.T) {
 		before  []fsmpb.Mark // through the leader, while all is well
 		cutOff  []fsmpb.Mark // while the node hears nothing of it
 		suspend bool         // the machine sleeps; else the node is cut off until its session has expired
+		version uint32       // of the state; 0: the newest
 		drained bool
 		cordon  bool
 	}{
@@ -26,9 +28,10 @@ func TestSession_MarksOutliveIt(t *testing.T) {
 		{name: "drained and asleep", before: []fsmpb.Mark{fsm.MarkDrain}, suspend: true, drained: true},
 		{name: "marked while it was cut off", cutOff: []fsmpb.Mark{fsm.MarkDrain, fsm.MarkCordon}, drained: true, cordon: true},
 		{name: "drained, and undrained while it was cut off", before: []fsmpb.Mark{fsm.MarkDrain}, cutOff: []fsmpb.Mark{fsm.MarkUndrain}},
+		{name: "at state version 3", version: 3, before: []fsmpb.Mark{fsm.MarkDrain, fsm.MarkCordon}, drained: true, cordon: true},
 		{name: "never marked"},
 	} {
-		bubble(t, tc.name, nodetest.Config{Seed: 7}, func(t *testing.T, c *nodetest.Cluster) {
+		bubble(t, tc.name, nodetest.Config{Seed: 7, Seams: func(_ int, s *node.Seams) { s.Version = tc.version }}, func(t *testing.T, c *nodetest.Cluster) {
 			c.WaitReady()
 			leader := c.WaitLeader()
 			victim := (leader + 1) % 3
@@ -80,4 +83,33 @@ func TestSession_MarksOutliveIt(t *testing.T) {
 			}
 		})
 	}
+}
+
+// An undrain that meets a session which was just opened is not undone by the drain
+// of the former one.
+func TestSession_UndrainedAsItOpens(t *testing.T) {
+	bubble(t, "slow network", nodetest.Config{Seed: 7}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		at := c.WaitLeader()
+		leader, victim := c.Node(at), (at+1)%3
+		id := c.Node(victim).InstanceID()
+		mark := func(m fsmpb.Mark) {
+			if res, err := leader.Submit(c.Context(2*time.Second), &fsm.MarkInstance{InstanceId: id, Mark: m}); err != nil || res.Code != 0 {
+				t.Fatal(res, err)
+			}
+		}
+		live := func() bool { _, live := leader.View().Instance(id); return live }
+		c.Until(time.Minute, "a session", live)
+		mark(fsm.MarkDrain)
+		c.Isolate(victim)
+		c.Until(time.Minute, "its session has expired", func() bool { return !live() })
+		c.Net.SetDefault(50*time.Millisecond, 0, 0)
+		c.Rejoin(victim)
+		c.Until(time.Minute, "another session", live)
+		mark(fsm.MarkUndrain)
+		time.Sleep(10 * time.Second) // in a bubble
+		if s, live := leader.View().Instance(id); !live || s.Draining() {
+			t.Errorf("the instance drains again, or is gone (live: %t)", live)
+		}
+	})
 }

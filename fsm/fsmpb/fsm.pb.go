@@ -1445,7 +1445,9 @@ type OpenSession struct {
 	InstanceId string `protobuf:"bytes,9,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
 	Zone       string `protobuf:"bytes,10,opt,name=zone,proto3" json:"zone,omitempty"`
 	// The node a client's session came in through (shown only).
-	ViaNodeId     string `protobuf:"bytes,11,opt,name=via_node_id,json=viaNodeId,proto3" json:"via_node_id,omitempty"`
+	ViaNodeId string `protobuf:"bytes,11,opt,name=via_node_id,json=viaNodeId,proto3" json:"via_node_id,omitempty"`
+	// The drain and the cordon that its instance had under its former session. Since state version 4.
+	Marks         []*MarkInstance `protobuf:"bytes,12,rep,name=marks,proto3" json:"marks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1555,6 +1557,13 @@ func (x *OpenSession) GetViaNodeId() string {
 		return x.ViaNodeId
 	}
 	return ""
+}
+
+func (x *OpenSession) GetMarks() []*MarkInstance {
+	if x != nil {
+		return x.Marks
+	}
+	return nil
 }
 
 // CloseSession frees the session's leases, queue places and instance. reason is CLOSED or CRASHED.
@@ -7272,7 +7281,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\"/\n" +
 	"\x05Label\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"\xc5\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\xf9\x02\n" +
 	"\vOpenSession\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\tR\tsessionId\x12\x15\n" +
@@ -7287,7 +7296,8 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"instanceId\x12\x12\n" +
 	"\x04zone\x18\n" +
 	" \x01(\tR\x04zone\x12\x1e\n" +
-	"\vvia_node_id\x18\v \x01(\tR\tviaNodeId\"`\n" +
+	"\vvia_node_id\x18\v \x01(\tR\tviaNodeId\x122\n" +
+	"\x05marks\x18\f \x03(\v2\x1c.miwnode.fsm.v1.MarkInstanceR\x05marks\"`\n" +
 	"\fCloseSession\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\tR\tsessionId\x121\n" +
@@ -7985,66 +7995,67 @@ var file_fsm_fsmpb_fsm_proto_depIdxs = []int32{
 	39, // 40: miwnode.fsm.v1.Command.record_sleep:type_name -> miwnode.fsm.v1.RecordSleep
 	0,  // 41: miwnode.fsm.v1.RecordMember.change:type_name -> miwnode.fsm.v1.MemberChange
 	12, // 42: miwnode.fsm.v1.OpenSession.labels:type_name -> miwnode.fsm.v1.Label
-	1,  // 43: miwnode.fsm.v1.CloseSession.reason:type_name -> miwnode.fsm.v1.EndReason
-	2,  // 44: miwnode.fsm.v1.MarkInstance.mark:type_name -> miwnode.fsm.v1.Mark
-	12, // 45: miwnode.fsm.v1.WorkloadSpec.labels:type_name -> miwnode.fsm.v1.Label
-	24, // 46: miwnode.fsm.v1.PutCatalog.workloads:type_name -> miwnode.fsm.v1.WorkloadSpec
-	26, // 47: miwnode.fsm.v1.PutGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	26, // 48: miwnode.fsm.v1.JoinGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	30, // 49: miwnode.fsm.v1.PlanGroup.assignments:type_name -> miwnode.fsm.v1.Assignment
-	12, // 50: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
-	12, // 51: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
-	12, // 52: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
-	56, // 53: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
-	53, // 54: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
-	55, // 55: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
-	56, // 56: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
-	58, // 57: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
-	59, // 58: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
-	61, // 59: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
-	62, // 60: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
-	64, // 61: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
-	60, // 62: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
-	65, // 63: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
-	66, // 64: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
-	67, // 65: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
-	68, // 66: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
-	71, // 67: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
-	73, // 68: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
-	76, // 69: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
-	13, // 70: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
-	54, // 71: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
-	54, // 72: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
-	3,  // 73: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
-	57, // 74: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
-	51, // 75: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
-	60, // 76: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
-	1,  // 77: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	63, // 78: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
-	4,  // 79: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	75, // 80: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	1,  // 81: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	25, // 82: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
-	26, // 83: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	28, // 84: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
-	1,  // 85: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
-	54, // 86: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
-	54, // 87: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
-	69, // 88: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
-	70, // 89: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
-	72, // 90: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
-	74, // 91: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
-	74, // 92: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
-	74, // 93: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
-	12, // 94: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
-	12, // 95: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
-	4,  // 96: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	75, // 97: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	98, // [98:98] is the sub-list for method output_type
-	98, // [98:98] is the sub-list for method input_type
-	98, // [98:98] is the sub-list for extension type_name
-	98, // [98:98] is the sub-list for extension extendee
-	0,  // [0:98] is the sub-list for field type_name
+	23, // 43: miwnode.fsm.v1.OpenSession.marks:type_name -> miwnode.fsm.v1.MarkInstance
+	1,  // 44: miwnode.fsm.v1.CloseSession.reason:type_name -> miwnode.fsm.v1.EndReason
+	2,  // 45: miwnode.fsm.v1.MarkInstance.mark:type_name -> miwnode.fsm.v1.Mark
+	12, // 46: miwnode.fsm.v1.WorkloadSpec.labels:type_name -> miwnode.fsm.v1.Label
+	24, // 47: miwnode.fsm.v1.PutCatalog.workloads:type_name -> miwnode.fsm.v1.WorkloadSpec
+	26, // 48: miwnode.fsm.v1.PutGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	26, // 49: miwnode.fsm.v1.JoinGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	30, // 50: miwnode.fsm.v1.PlanGroup.assignments:type_name -> miwnode.fsm.v1.Assignment
+	12, // 51: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
+	12, // 52: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
+	12, // 53: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
+	56, // 54: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
+	53, // 55: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
+	55, // 56: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
+	56, // 57: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
+	58, // 58: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
+	59, // 59: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
+	61, // 60: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
+	62, // 61: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
+	64, // 62: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
+	60, // 63: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
+	65, // 64: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
+	66, // 65: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
+	67, // 66: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
+	68, // 67: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
+	71, // 68: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
+	73, // 69: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
+	76, // 70: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
+	13, // 71: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
+	54, // 72: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
+	54, // 73: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
+	3,  // 74: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
+	57, // 75: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
+	51, // 76: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
+	60, // 77: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
+	1,  // 78: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	63, // 79: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
+	4,  // 80: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	75, // 81: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	1,  // 82: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	25, // 83: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
+	26, // 84: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	28, // 85: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
+	1,  // 86: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
+	54, // 87: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
+	54, // 88: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
+	69, // 89: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
+	70, // 90: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
+	72, // 91: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
+	74, // 92: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
+	74, // 93: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
+	74, // 94: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
+	12, // 95: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
+	12, // 96: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
+	4,  // 97: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	75, // 98: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	99, // [99:99] is the sub-list for method output_type
+	99, // [99:99] is the sub-list for method input_type
+	99, // [99:99] is the sub-list for extension type_name
+	99, // [99:99] is the sub-list for extension extendee
+	0,  // [0:99] is the sub-list for field type_name
 }
 
 func init() { file_fsm_fsmpb_fsm_proto_init() }
