@@ -86,7 +86,23 @@ func (o *GroupOperator) mark(ctx context.Context, who GroupInstance, mark string
 	healed := o.R.Fault(mark, hits, mark+" "+who.ID)
 	o.say(mark+" "+who.ID, o.within(ctx, func(ctx context.Context) error { return o.S.Mark(ctx, mark, who.ID) }))
 	sleep(ctx, lasts)
-	o.takeBack(ctx, "un"+mark+" "+who.ID, healed, func(ctx context.Context) error { return o.S.Mark(ctx, "un"+mark, who.ID) })
+	o.takeBack(ctx, "un"+mark+" "+who.ID, healed, func(ctx context.Context) error {
+		if o.replaced(who) {
+			return nil // the mark has died with its process
+		}
+		return o.S.Mark(ctx, "un"+mark, who.ID)
+	})
+}
+
+// replaced tells whether the node of an instance takes part by another one only.
+func (o *GroupOperator) replaced(who GroupInstance) (replaced bool) {
+	for _, i := range o.S.Members() {
+		if i.ID == who.ID {
+			return false
+		}
+		replaced = replaced || who.Node != "" && i.Node == who.Node
+	}
+	return replaced
 }
 
 // pause pauses a workload for a while.

@@ -329,7 +329,7 @@ func (g workerSteering) Steer(ctx context.Context, verb, name, to string) error 
 	cfg := g.s.cfg.catalog
 	cfg.mu.Lock()
 	id := cfg.marked[name]
-	if _, there := v.Worker(id); !there || verb == "move" || verb == "revoke" {
+	if w, there := v.Worker(id); !there || verb == "move" || verb == "revoke" || verb == "pin" && !w.Wanted() {
 		var wanted []string
 		for w := range v.Workers("") {
 			if w.Wanted() {
@@ -446,8 +446,8 @@ func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.His
 		s.work.Calm()
 		s.mend()
 		time.Sleep(s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout) // whoever has died is gone
-		marks.Relieve(s.ctx)
 		s.relieved()
+		marks.Relieve(s.ctx)
 		s.settled(50*time.Second, func(l *simLife, v *fsm.View) bool { // loads that hang, one after the other on a node, are given up
 			for range v.LoadingWorkers() {
 				return false
