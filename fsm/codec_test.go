@@ -111,8 +111,8 @@ func TestWire(t *testing.T) {
 	}
 	t.Run("every op is here", func(t *testing.T) {
 		fields := (&fsm.Command{}).ProtoReflect().Descriptor().Oneofs().ByName("op").Fields()
-		if fields.Len() != len(ops) {
-			t.Errorf("%d ops on the wire, %d tested", fields.Len(), len(ops))
+		if fields.Len() != len(ops)-1 { // open_marked is a second open_session
+			t.Errorf("%d ops on the wire, %d tested", fields.Len(), len(ops)-1)
 		}
 		for i := range fields.Len() {
 			op := ops[string(fields.Get(i).Name())]
@@ -198,20 +198,20 @@ func TestDecodeBatch_Strict(t *testing.T) {
 		want string
 		need uint32 // of the VersionError, 0 = none
 	}{
-		{"unknown in batch", varint(3, 1), "unknown field 3", 4},
-		{"unknown in proposal", field(1, varint(6, 1)), "unknown field 6", 4},
-		{"unknown in command", field(1, field(4, join(varint(4, 1), field(30, acquire)))), "unknown field 4", 4},
-		{"unknown op", op(99, nil), "unknown field 99", 4},
+		{"unknown in batch", varint(3, 1), "unknown field 3", 5},
+		{"unknown in proposal", field(1, varint(6, 1)), "unknown field 6", 5},
+		{"unknown in command", field(1, field(4, join(varint(4, 1), field(30, acquire)))), "unknown field 4", 5},
+		{"unknown op", op(99, nil), "unknown field 99", 5},
 		{"unknown op, version named", field(1, join(field(4, field(99, nil)), varint(5, 7))), "version 7", 7},
-		{"unknown in acquire", op(30, join(acquire, varint(77, 1))), "unknown field 77", 4},
-		{"unknown in cancel", op(31, varint(77, 1)), "unknown field 77", 4},
-		{"unknown in release", op(32, varint(77, 1)), "unknown field 77", 4},
-		{"unknown in revoke", op(34, varint(77, 1)), "unknown field 77", 4},
-		{"unknown in label", op(20, field(4, varint(77, 1))), "unknown field 77", 4},
-		{"another wire type", op(30, field(5, nil)), "unknown field 5", 4},
-		{"known commands, newer meaning", field(1, join(field(4, field(30, acquire)), varint(5, 4))), "version 4", 4},
-		{"version beyond ours", op(11, varint(1, 4)), "version 4", 4},
-		{"cluster beyond ours", op(10, varint(2, 4)), "version 4", 4},
+		{"unknown in acquire", op(30, join(acquire, varint(77, 1))), "unknown field 77", 5},
+		{"unknown in cancel", op(31, varint(77, 1)), "unknown field 77", 5},
+		{"unknown in release", op(32, varint(77, 1)), "unknown field 77", 5},
+		{"unknown in revoke", op(34, varint(77, 1)), "unknown field 77", 5},
+		{"unknown in label", op(20, field(4, varint(77, 1))), "unknown field 77", 5},
+		{"another wire type", op(30, field(5, nil)), "unknown field 5", 5},
+		{"known commands, newer meaning", field(1, join(field(4, field(30, acquire)), varint(5, 5))), "version 5", 5},
+		{"version beyond ours", op(11, varint(1, 5)), "version 5", 5},
+		{"cluster beyond ours", op(10, varint(2, 5)), "version 5", 5},
 		{"no op", field(1, field(4, varint(1, 5))), "without an op", 0},
 		{"two ops", field(1, field(4, join(field(30, acquire), field(32, nil)))), "two ops", 0},
 		{"bad UTF-8", op(30, field(1, []byte{0xff})), "UTF-8", 0},
