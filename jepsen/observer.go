@@ -3,10 +3,12 @@ package jepsen
 import (
 	"bufio"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"net"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,8 +17,8 @@ import (
 )
 
 // The observer of real processes: work runs in commands of its own, each of
-// which says over one socket when it starts, that it is alive, and when it
-// stops, all by CLOCK_MONOTONIC of the one machine, which no wall-clock step and
+// which says over one socket when it starts and when it stops, and in a file beside it
+// that it is alive (which wakes nobody), all by CLOCK_MONOTONIC of the one machine, which no wall-clock step and
 // no network namespace touches. What is killed without a word ends, for the
 // judge, when it last said that it was alive: less can't be blamed on anybody.
 
@@ -128,6 +130,7 @@ func (o *Observer) listen(c net.Conn) {
 		o.mu.Unlock()
 	}()
 	var run Run
+	var stamps string // where it says that it is alive
 	lines := bufio.NewScanner(c)
 	for lines.Scan() {
 		f := strings.Fields(lines.Text())
@@ -137,10 +140,11 @@ func (o *Observer) listen(c net.Conn) {
 		ns, _ := strconv.ParseInt(f[1], 10, 64)
 		at := time.Duration(ns) - o.mono
 		switch f[0] {
-		case "start": // start NS KEY TOKEN NODE LIFE
-			if len(f) != 6 {
+		case "start": // start NS KEY TOKEN NODE LIFE STAMPS
+			if len(f) != 7 {
 				continue
 			}
+			stamps = filepath.Join(filepath.Dir(o.l.Addr().String()), f[6])
 			token, _ := strconv.ParseUint(f[3], 10, 64)
 			run = Run{Proc: f[4] + "/" + f[5], Node: f[4], Key: f[2], Token: token, Start: at, Stop: at, End: "killed"}
 			o.mu.Lock()
@@ -151,18 +155,28 @@ func (o *Observer) listen(c net.Conn) {
 				delete(o.start, run.Key)
 			}
 			o.mu.Unlock()
-		case "alive":
-			run.Stop = max(run.Stop, at)
 		case "stop":
 			run.Stop, run.End = max(run.Stop, at), "returned"
 		}
 	}
 	if run.Key != "" {
+		run.Stop = max(run.Stop, o.lastAlive(stamps))
 		o.mu.Lock()
 		o.open[run.Key]--
 		o.mu.Unlock()
 		o.r.AddRun(run)
 	}
+}
+
+// lastAlive is when a worker that is gone last said that it was alive. Where that can't be
+// read, it was until now.
+func (o *Observer) lastAlive(stamps string) time.Duration {
+	defer os.Remove(stamps)
+	b, err := os.ReadFile(stamps)
+	if err != nil || len(b) != 8 {
+		return o.r.Now()
+	}
+	return time.Duration(binary.LittleEndian.Uint64(b)) - o.mono
 }
 
 // Worker is the main function of a worker: args are the observer's socket, the
@@ -180,16 +194,23 @@ func Worker(args []string) int {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
+	stamps, err := os.CreateTemp(filepath.Dir(args[0]), "alive-")
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	stamp := func() { _, _ = stamps.WriteAt(binary.LittleEndian.AppendUint64(nil, uint64(monotonic())), 0) }
+	stamp()
 	say := func(what, rest string) {
 		fmt.Fprintf(c, "%s %d%s\n", what, monotonic(), rest)
 	}
-	say("start", fmt.Sprintf(" %s %s %s %s", os.Getenv("MIW_KEY"), os.Getenv("MIW_TOKEN"), args[1], ownLife()))
+	say("start", fmt.Sprintf(" %s %s %s %s %s", os.Getenv("MIW_KEY"), os.Getenv("MIW_TOKEN"), args[1], ownLife(), filepath.Base(stamps.Name())))
 	alive := time.NewTicker(aliveEvery)
 	var stops <-chan time.Time
 	for {
 		select {
 		case <-alive.C:
-			say("alive", "")
+			stamp()
 		case <-told:
 			if args[2] == "deaf" || stops != nil {
 				continue
