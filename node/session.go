@@ -314,7 +314,7 @@ func (k *sessionKeeper) hold(ctx context.Context, s *heldSession) {
 
 	woken, unwatch := k.machine.Watch(fsm.InstanceTopic(k.self.instanceID))
 	defer unwatch()
-	ticks, stopTicks := k.clock.ticks(sleepTick)
+	ticks, stopTicks := k.clock.ticks(sleepTickFor(k.timing))
 	defer stopTicks()
 	a := k.clock.alarm()
 	defer a.stop()

@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// sleepTick is how often the clocks are compared without being asked.
+	// sleepTick is how often the clocks are compared without being asked, at most.
 	sleepTick = 250 * time.Millisecond
 	// shortestSleep is what the comparison takes for a sleep; shorter ones are
 	// in the boot clock's reading anyway.
@@ -14,6 +14,11 @@ const (
 	// wallStep is the jump of the wall clock that is worth a keep-alive.
 	wallStep = time.Second
 )
+
+// sleepTickFor is the tick under a margin. A sleep is noticed at the next tick
+// at the latest, and an alarm that it has put off rings then: that, and clocks
+// that differ by a twentieth, must fit into the margin. Ticks are a fifth of what wakes an idle node.
+func sleepTickFor(t Timing) time.Duration { return min(max(sleepTick, t.Margin/2), time.Second) }
 
 // sleepDetector compares the three clocks. Boot time ahead of monotonic time
 // means that the machine slept; the wall clock alone means that somebody set it.
