@@ -49,7 +49,7 @@ var binary = sync.OnceValues(func() (string, error) {
 	}
 	binaryDir = dir
 	bin := filepath.Join(dir, "miwnode")
-	out, err := exec.Command("go", "build", "-o", bin, "../cmd/miwnode").CombinedOutput()
+	out, err := exec.Command("go", "build", "-ldflags=-w", "-o", bin, "../cmd/miwnode").CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("build miwnode: %w: %s", err, out)
 	}

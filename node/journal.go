@@ -27,6 +27,7 @@ import (
 type journal struct {
 	file  journalFile
 	id    journalID
+	size  int64 // of the file
 	epoch uint64
 	next  uint64 // number of the next frame
 	at    int64  // where it goes
@@ -77,9 +78,9 @@ var (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // layOut makes a new journal in file. It is durable when layOut returns.
-func layOut(file journalFile, id journalID) error {
-	zero := make([]byte, 256<<10)
-	for at := int64(0); at < journalSize; at += int64(len(zero)) {
+func layOut(file journalFile, id journalID, size int64) error {
+	zero := make([]byte, size/8)
+	for at := int64(0); at < size; at += int64(len(zero)) {
 		if _, err := file.WriteAt(zero, at); err != nil {
 			return err
 		}
@@ -123,9 +124,9 @@ func (j *journal) append(logs []*raft.Log) error {
 		b = append(b, 0)
 	}
 	switch {
-	case int64(len(b)) > journalSize-frameStart:
+	case int64(len(b)) > j.size-frameStart:
 		return errJournalSmall
-	case int64(len(b)) > journalSize-j.at:
+	case int64(len(b)) > j.size-j.at:
 		return errJournalFull
 	}
 	le := binary.LittleEndian
@@ -156,15 +157,15 @@ func frameSum(head, payload []byte) uint32 {
 // openJournal reads the journal of that ID and returns the entries of its
 // present epoch, in the order in which they were appended. Its errors say what
 // is wrong with the file.
-func openJournal(file journalFile, id journalID) (*journal, []*raft.Log, error) {
-	b := make([]byte, journalSize)
+func openJournal(file journalFile, id journalID, size int64) (*journal, []*raft.Log, error) {
+	b := make([]byte, size)
 	if n, err := file.ReadAt(b, 0); err != nil {
 		if errors.Is(err, io.EOF) {
-			return nil, nil, fmt.Errorf("cut short: %d bytes of %d", n, journalSize)
+			return nil, nil, fmt.Errorf("cut short: %d bytes of %d", n, size)
 		}
 		return nil, nil, err
 	}
-	j := &journal{file: file, id: id, next: 1, at: frameStart}
+	j := &journal{file: file, id: id, size: size, next: 1, at: frameStart}
 	for slot := range int64(2) {
 		epoch, err := readHeader(b[slot*slotSize:][:headerSize], id)
 		if err != nil {
@@ -177,15 +178,15 @@ func openJournal(file journalFile, id journalID) (*journal, []*raft.Log, error) 
 	}
 	var logs []*raft.Log
 	for {
-		payload, size := readFrame(b[j.at:], j.epoch, j.next)
-		if size == 0 {
+		payload, n := readFrame(b[j.at:], j.epoch, j.next)
+		if n == 0 {
 			break
 		}
 		var err error
 		if logs, err = readLogs(logs, payload); err != nil {
 			return nil, nil, fmt.Errorf("frame %d: %w", j.next, err)
 		}
-		j.at += int64(size)
+		j.at += int64(n)
 		j.next++
 	}
 	if n := laterFrame(b[j.at:], j.epoch, j.next); n != 0 {

@@ -3,7 +3,7 @@ package node
 import (
 	"bytes"
 	"errors"
-	"fmt"
+	"hash/crc32"
 	"io"
 	"maps"
 	"math/rand/v2"
@@ -179,7 +179,7 @@ func (b *memBolt) GetLog(index uint64, log *raft.Log) error {
 }
 
 // logOf is a whole log as a map, to be compared.
-func logOf(t *testing.T, d *logDisk) map[uint64]string {
+func logOf(t *testing.T, d *logDisk) map[uint64]logDigest {
 	t.Helper()
 	first, err := d.first()
 	if err != nil {
@@ -189,7 +189,7 @@ func logOf(t *testing.T, d *logDisk) map[uint64]string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := map[uint64]string{}
+	all := map[uint64]logDigest{}
 	for i := first; i <= last && i > 0; i++ {
 		var l raft.Log
 		switch err := d.get(i, &l); {
@@ -199,7 +199,7 @@ func logOf(t *testing.T, d *logDisk) map[uint64]string {
 		case l.Index != i:
 			t.Fatalf("entry %d says that it is %d", i, l.Index)
 		default:
-			all[i] = fmt.Sprintf("%d %v %s", l.Term, l.Type, l.Data)
+			all[i] = digest(&l)
 		}
 	}
 	return all
@@ -217,15 +217,15 @@ func TestLogDiskKeepsWhatItAcknowledged(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		pow := &power{rng: rand.New(rand.NewPCG(seed, 8)), left: -1}
 		file, bolt := newTornFile(pow), &memBolt{pow, map[uint64]*raft.Log{}}
-		if err := layOut(file, journalID{1}); err != nil {
+		if err := layOut(file, journalID{1}, journalSize); err != nil {
 			t.Fatal(err)
 		}
-		want := map[uint64]string{}
+		want := map[uint64]logDigest{}
 		var next, term uint64 = 1, 1
 		for range 6 { // lives
 			pow.off, pow.left = false, -1
 			file.restart()
-			j, logs, err := openJournal(file, journalID{1})
+			j, logs, err := openJournal(file, journalID{1}, journalSize)
 			if err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
@@ -242,12 +242,12 @@ func TestLogDiskKeepsWhatItAcknowledged(t *testing.T) {
 					if from == next {
 						continue
 					}
-					maps.DeleteFunc(after, func(i uint64, _ string) bool { return i >= from })
+					maps.DeleteFunc(after, func(i uint64, _ logDigest) bool { return i >= from })
 					err = d.deleteRange(from, next-1)
 					next, term = from, term+1
 				case 1: // compaction
 					to := next - 1 - uint64(rng.IntN(min(int(next), 40)))
-					maps.DeleteFunc(after, func(i uint64, _ string) bool { return i <= to })
+					maps.DeleteFunc(after, func(i uint64, _ logDigest) bool { return i <= to })
 					if to > 0 {
 						err = d.deleteRange(1, to)
 					}
@@ -264,7 +264,7 @@ func TestLogDiskKeepsWhatItAcknowledged(t *testing.T) {
 					}
 					for i := range batch {
 						batch[i] = &raft.Log{Index: next, Term: term, Type: raft.LogCommand, Data: bytes.Repeat([]byte{'a' + byte(next%26)}, size)}
-						after[next] = fmt.Sprintf("%d %v %s", term, raft.LogCommand, batch[i].Data)
+						after[next] = digest(batch[i])
 						next++
 					}
 					err = d.append(batch)
@@ -277,7 +277,7 @@ func TestLogDiskKeepsWhatItAcknowledged(t *testing.T) {
 				d.moves.Wait()
 				pow.off, pow.left = false, -1
 				file.restart()
-				j, logs, err := openJournal(file, journalID{1})
+				j, logs, err := openJournal(file, journalID{1}, journalSize)
 				if err != nil {
 					t.Fatalf("seed %d: after the power went off: %v", seed, err)
 				}
@@ -316,10 +316,10 @@ func TestJournalRefusesDamage(t *testing.T) {
 	}
 	made := func() *tornFile {
 		f := newTornFile(pow)
-		if err := layOut(f, journalID{1}); err != nil {
+		if err := layOut(f, journalID{1}, journalSize); err != nil {
 			t.Fatal(err)
 		}
-		j, _, err := openJournal(f, journalID{1})
+		j, _, err := openJournal(f, journalID{1}, journalSize)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -352,7 +352,7 @@ func TestJournalRefusesDamage(t *testing.T) {
 		"cut short":              {func(f *tornFile) { f.cached = f.cached[:journalSize-1] }, "cut short: 2097151 bytes of 2097152", 0},
 		"nothing but zeros":      {func(f *tornFile) { clear(f.cached) }, "its header is damaged", 0},
 		"payload of an odd length": {func(f *tornFile) {
-			j := &journal{file: f, id: journalID{1}, epoch: 3, next: 4, at: int64(frameStart + 3*frame)}
+			j := &journal{file: f, id: journalID{1}, size: journalSize, epoch: 3, next: 4, at: int64(frameStart + 3*frame)}
 			if err := j.append(entries(1)); err != nil {
 				t.Fatal(err)
 			}
@@ -360,7 +360,7 @@ func TestJournalRefusesDamage(t *testing.T) {
 	} {
 		f := made()
 		c.damage(f)
-		_, logs, err := openJournal(f, journalID{1})
+		_, logs, err := openJournal(f, journalID{1}, journalSize)
 		switch {
 		case c.want == "" && err != nil, c.want != "" && (err == nil || err.Error() != c.want):
 			t.Errorf("%s: error %v, want %q", name, err, c.want)
@@ -368,7 +368,7 @@ func TestJournalRefusesDamage(t *testing.T) {
 			t.Errorf("%s: %d entries, want %d", name, len(logs), c.logs)
 		}
 	}
-	if _, _, err := openJournal(made(), journalID{2}); err == nil || err.Error() != "belongs to another log" {
+	if _, _, err := openJournal(made(), journalID{2}, journalSize); err == nil || err.Error() != "belongs to another log" {
 		t.Errorf("another log's journal: %v", err)
 	}
 }
@@ -379,13 +379,25 @@ func FuzzJournal(f *testing.F) {
 	f.Add([]byte{0x4d, 0x49, 0x57, 0x46, 0xff, 0xff, 0xff, 0xff}, uint16(frameStart))
 	f.Fuzz(func(t *testing.T, b []byte, at uint16) {
 		file := newTornFile(&power{left: -1})
-		if err := layOut(file, journalID{1}); err != nil {
+		if err := layOut(file, journalID{1}, journalSize); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := file.WriteAt(b, int64(at)); err != nil && len(b) > 0 {
 			t.Fatal(err)
 		}
-		_, _, _ = openJournal(file, journalID{1})
+		_, _, _ = openJournal(file, journalID{1}, journalSize)
 		_, _ = readLogs(nil, b)
 	})
+}
+
+// logDigest stands for an entry: logs of megabytes are compared after each step.
+type logDigest struct {
+	term uint64
+	kind raft.LogType
+	size int
+	sum  uint32
+}
+
+func digest(l *raft.Log) logDigest {
+	return logDigest{l.Term, l.Type, len(l.Data), crc32.Checksum(l.Data, castagnoli)}
 }

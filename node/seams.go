@@ -24,6 +24,9 @@ type Seams struct {
 	// SnapshotEntries, if set, is after how many entries a snapshot is taken, and
 	// how many entries are kept beside it; it is looked at each second.
 	SnapshotEntries uint64
+	// JournalBytes, if set, is the size of the journal, the same at each start: a
+	// multiple of 4096 from 16 KiB on. A small one runs full within a test.
+	JournalBytes int64
 	// Step is told of each step by which something becomes durable or is answered,
 	// on the goroutine that takes it, which goes on when it returns. With an error
 	// the step is not taken: before a write to the disk it is the disk's.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -112,9 +113,10 @@ func openJournalOf(f *folder, bolt *raftboltdb.BoltStore, seams *Seams) (*journa
 	if err != nil {
 		return nil, nil, err
 	}
+	size := cmp.Or(seams.JournalBytes, journalSize)
 	var file journalFile = dataFile{osFile}
 	if none {
-		err = layOut(file, id)
+		err = layOut(file, id, size)
 		if err == nil {
 			err = syncDir(f.dir)
 		}
@@ -128,7 +130,7 @@ func openJournalOf(f *folder, bolt *raftboltdb.BoltStore, seams *Seams) (*journa
 	if seams.Step != nil {
 		file = &watchedJournal{journalFile: file, seams: seams}
 	}
-	j, logs, err := openJournal(file, id)
+	j, logs, err := openJournal(file, id, size)
 	if err != nil {
 		return nil, nil, errors.Join(err, file.Close())
 	}

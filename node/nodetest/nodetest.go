@@ -17,6 +17,9 @@ import (
 	"github.com/miwnode/miwnode/transport/memnet"
 )
 
+// JournalBytes is the size of the nodes' journals: small, so that they run full.
+const JournalBytes = 64 << 10
+
 // port is where every node listens on its own host.
 const port = "7400"
 
@@ -245,7 +248,7 @@ func (c *Cluster) TryStart(i int) error {
 	}
 	cfg := c.Config(i)
 	kill := make(chan struct{})
-	seams := node.Seams{Clock: m.clock, Kill: kill, KernelBoot: "kernel-of-" + m.host}
+	seams := node.Seams{Clock: m.clock, Kill: kill, KernelBoot: "kernel-of-" + m.host, JournalBytes: JournalBytes}
 	if c.cfg.Seams != nil {
 		c.cfg.Seams(i, &seams)
 	}
