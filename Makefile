@@ -1,12 +1,14 @@
 # One line for laptop and CI: `make check`.
 GO     ?= go
-TOOL    = $(GO) tool -modfile=.ci/tools.mod
+# Not `go tool`, which ignores GOFLAGS and would compile the standard library once more.
+TOOL    = $(GO) run -modfile=.ci/tools.mod
 PROTOS := fsm/fsmpb/fsm.proto node/nodepb/node.proto transport/transportpb/transport.proto
 SEEDS  ?= 10000
-# lint has vetted. The race detector would wait for a second at the end of every process that a test starts.
-TEST    = GORACE=atexit_sleep_ms=0 $(GO) test -vet=off -timeout 40m
+# lint has vetted. The race detector would wait for a second at the end of every process that a test starts,
+# and map its shadow memory anew for every large buffer.
+TEST    = GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864" $(GO) test -vet=off -timeout 40m $(TESTFLAGS)
 
-.PHONY: help check fmt lint test race sim process soak fuzz golden proto bench build
+.PHONY: help check fmt lint test race sim sim-plain sim-raced process soak fuzz golden proto bench build
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
@@ -14,13 +16,13 @@ help: ## this list
 check: lint race sim ## everything that is fast: format, vet, staticcheck, tests under the race detector, simulated clusters
 
 lint: ## format, go vet, staticcheck, tidy go.mod
-	@out=$$($(TOOL) gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt would change (make fmt):"; echo "$$out"; exit 1; }
+	@out=$$($(TOOL) mvdan.cc/gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt would change (make fmt):"; echo "$$out"; exit 1; }
 	$(GO) vet ./...
-	$(TOOL) staticcheck ./...
+	$(TOOL) honnef.co/go/tools/cmd/staticcheck ./...
 	$(GO) mod tidy -diff
 
 fmt: ## format the tree
-	$(TOOL) gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
+	$(TOOL) mvdan.cc/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
 
 # Where no goroutine is, the race detector has nothing to see: the house rules, fsm but for its Machine, the model for spin.
 PLAIN := . ./fsm ./jepsen/model
@@ -30,9 +32,13 @@ race: ## the fast tests under the race detector
 	$(TEST) -race -short -skip $(SEEDED) $(filter-out $(shell $(GO) list $(PLAIN)),$(shell $(GO) list ./...))
 	$(TEST) -race -short -run Machine ./fsm
 
-sim: ## simulated clusters: 500 seeds, 50 of them under the race detector; planted bugs; fleets of up to 200; the state machine, the model
+sim: sim-plain sim-raced ## simulated clusters: 500 seeds, 50 of them under the race detector; planted bugs; fleets of up to 200; the state machine, the model
+
+sim-plain:
 	$(TEST) -short -skip 'Loopback|Socket' ./jepsen $(PLAIN)
 	$(TEST) -short -run 'Fleet|TenThousand' ./coord
+
+sim-raced:
 	$(TEST) -race -short -run $(SEEDED) ./jepsen
 
 test: ## the fast tests, without the race detector
