@@ -223,6 +223,26 @@ func TestProcess_OneTerm(t *testing.T) {
 	}
 }
 
+// Ensure that when a wrapper ends of TERM, what it wraps gets no second one, and what it has started since gets its first.
+func TestProcess_OneTerm_Wrapped(t *testing.T) {
+	g := start(t, guard.Config{})
+	out := newOutput(t)
+	const script = `
+		late() { sh -c 'trap "echo late; exit" TERM; kill -USR1 $PPID; while :; do sleep 0.02; done' & }
+		trap exit USR1; trap : TERM; trap late CONT
+		sh -c 'trap "echo term; kill -CONT $PPID" TERM; trap "echo last; exit" WINCH; sleep 0.02; echo up; while :; do sleep 0.02; done' &
+		while :; do sleep 0.02; done`
+	p := spawn(t, g, guard.Spec{Argv: []string{"sh", "-c", script}, Stdout: out.w, StopBudget: time.Minute})
+	said := out.line(t)
+	err := p.Signal(syscall.SIGTERM)
+	said += " " + out.line(t) + " " + out.line(t)
+	err = errors.Join(err, p.Signal(syscall.SIGWINCH))
+	if said += " " + out.line(t); said != "up term late last" || err != nil {
+		t.Errorf("they said %q (%v), want up term late last", said, err)
+	}
+	wait(t, p)
+}
+
 // Ensure a stopped command can still end the gentle way.
 func TestProcess_StopOfAStopped(t *testing.T) {
 	g := start(t, guard.Config{})

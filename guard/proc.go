@@ -26,6 +26,9 @@ type proc struct {
 	dying                bool // it runs no code any more, and may have lost its environment
 }
 
+// clockTick is the unit of a start: USER_HZ is 100 wherever Go runs on Linux.
+const clockTick = 10 * time.Millisecond
+
 // exitingFlag is PF_EXITING of the kernel, among the flags of a process.
 const exitingFlag = 0x4
 

@@ -26,7 +26,7 @@ type run struct {
 	began  bool           // it is no shim any more, and the node knows
 	failed bool           // the node knows that it did not start
 	exited bool           // the command itself has; it may have left others
-	termed bool           // its group has had a TERM that the node sent
+	termed time.Duration  // when its group had a TERM that the node sent; 0: never
 	told   bool           // TERM was sent to all of it, and it is to end
 	killAt time.Duration  // 0 while nobody told it to stop
 	killed bool           // KILL is being sent

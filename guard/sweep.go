@@ -166,14 +166,14 @@ func (r *run) signal(sig syscall.Signal) {
 		if r.told {
 			return
 		}
-		r.termed = true
+		r.termed = BootTime()
 	}
 	unix.Kill(-r.pid, sig)
 }
 
 // terminate asks all of a run to end. What is stopped is continued, or it could not.
 func (w *warden) terminate(r *run) {
-	if !r.termed || r.exited { // many programs take a second TERM for an order to quit at once
+	if r.termed == 0 { // many programs take a second TERM for an order to quit at once
 		unix.Kill(-r.pid, unix.SIGTERM)
 	}
 	unix.Kill(-r.pid, unix.SIGCONT)
@@ -185,6 +185,11 @@ func (w *warden) terminate(r *run) {
 	members := t.members(r)
 	r.tell(members, syscall.SIGTERM)
 	r.tell(members, syscall.SIGCONT)
+	for _, p := range members { // left behind in the group, and too young to have had its TERM
+		if r.termed != 0 && r.exited && p.pgid == r.pid && p.start >= uint64(r.termed/clockTick) {
+			p.signal(syscall.SIGTERM)
+		}
+	}
 }
 
 // reapOrphans clears zombies that the kernel has handed to the guard, other than the commands themselves, and watchers of before.
