@@ -23,6 +23,7 @@ type seenNode struct {
 	vague    []*seenRun // an instant of theirs is not mapped yet
 	suspects map[*seenKey]struct{}
 	heard    time.Duration
+	unknown  bool // there was no record before this one, and no answer is known to have told the node so
 }
 
 // seenReport is the newest report of a node.

@@ -166,12 +166,12 @@ func (w *witness) take(from sender, term uint64, q *nodepb.RunReport, arrived ti
 	if n != nil && (from.boot < n.boot || from.boot == n.boot && q.Seq <= n.last.seq) {
 		return nil // something newer has been heard
 	}
-	unknown := n == nil
-	if unknown || n.sender != from || n.epoch != q.Epoch || q.Term != term {
+	if n == nil || n.sender != from || n.epoch != q.Epoch || q.Term != term {
 		n = w.begin(from, q.Epoch, n)
 	}
 	n.heard = arrived
 	if q.EchoSeq != 0 && q.EchoSeq == n.last.seq {
+		n.unknown = false
 		back := trip{
 			sent: n.last.sent, arrived: n.last.arrived,
 			answered: n.last.answered, received: time.Duration(q.EchoReceived),
@@ -196,13 +196,13 @@ func (w *witness) take(from sender, term uint64, q *nodepb.RunReport, arrived ti
 	w.examineAll(n)
 	w.sweep(arrived)
 	n.last = seenReport{seq: q.Seq, sent: time.Duration(q.Sent), arrived: arrived, whole: !q.Partial, answered: w.clock.boot()}
-	return &nodepb.RunReply{Term: term, Again: unknown}
+	return &nodepb.RunReply{Term: term, Again: n.unknown}
 }
 
 // begin makes a new record of a node. What was known of the old one's runs
 // stays as it is: no more will be known of them.
 func (w *witness) begin(from sender, epoch uint64, old *seenNode) *seenNode {
-	n := &seenNode{sender: from, epoch: epoch, running: map[*seenRun]struct{}{}, suspects: map[*seenKey]struct{}{}}
+	n := &seenNode{sender: from, epoch: epoch, unknown: old == nil, running: map[*seenRun]struct{}{}, suspects: map[*seenKey]struct{}{}}
 	if old != nil {
 		n.instance = old.instance
 		w.lose(old)
