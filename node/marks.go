@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -77,15 +78,15 @@ func (m *ownMarks) look(view *fsm.View, instance string) {
 		if e.Who.InstanceID != instance {
 			continue
 		}
-		// When it was to run out is not told: it stays until it is taken back.
+		// When it was to run out is not told: unless that is known, it stays until it is taken back.
 		set := &fsm.Mark{By: e.Note.By, Reason: e.Note.Reason}
 		switch e.Type {
 		case fsm.EventInstanceDraining:
-			m.drain = set
+			m.drain = cmp.Or(m.drain, set)
 		case fsm.EventInstanceUndrained:
 			m.drain = nil
 		case fsm.EventInstanceCordoned:
-			m.cordon = set
+			m.cordon = cmp.Or(m.cordon, set)
 		case fsm.EventInstanceUncordoned:
 			m.cordon = nil
 		}
@@ -112,6 +113,20 @@ func (m *ownMarks) split(instance string, version uint32) (with, after []*fsm.Ma
 		return nil, ops
 	}
 	return ops, nil
+}
+
+// reviewMarks follows an opening that had no answer: the session may have lived, and
+// its marks been taken back. It waits until the copy can tell, or ctx ends.
+func (k *sessionKeeper) reviewMarks(ctx context.Context) {
+	for {
+		if view, _, err := k.renewals.reader.read(ctx, Linearizable); err == nil {
+			k.marks.look(view, k.self.instanceID)
+			return
+		}
+		if sleepOn(ctx, k.clock, openRetry) != nil {
+			return
+		}
+	}
 }
 
 // remark marks the session that was just opened, before anybody gets to use it.

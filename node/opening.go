@@ -25,8 +25,8 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 		return nil, err
 	}
 	id, firstSent := newSessionID(), time.Duration(0)
-	marks, after := k.marks.split(k.self.instanceID, k.machine.View().Cluster().Version)
 	for try := 0; ; try++ {
+		marks, after := k.marks.split(k.self.instanceID, k.machine.View().Cluster().Version)
 		op := &fsm.OpenSession{
 			SessionId:     id,
 			TtlMs:         k.timing.SessionTTL.Milliseconds(),
@@ -57,9 +57,11 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 			}
 			// Opened, and gone again before this copy had it or it was marked.
 			k.marks.look(k.machine.View(), k.self.instanceID)
-			marks, after = k.marks.split(k.self.instanceID, k.machine.View().Cluster().Version)
 			id, firstSent = newSessionID(), 0
 			continue
+		}
+		if len(marks) > 0 && fsm.CodeOf(err) == fsm.CodeUncertain {
+			k.reviewMarks(ctx)
 		}
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)

@@ -88,28 +88,37 @@ func TestSession_MarksOutliveIt(t *testing.T) {
 // An undrain that meets a session which was just opened is not undone by the drain
 // of the former one.
 func TestSession_UndrainedAsItOpens(t *testing.T) {
-	bubble(t, "slow network", nodetest.Config{Seed: 7}, func(t *testing.T, c *nodetest.Cluster) {
-		c.WaitReady()
-		at := c.WaitLeader()
-		leader, victim := c.Node(at), (at+1)%3
-		id := c.Node(victim).InstanceID()
-		mark := func(m fsmpb.Mark) {
-			if res, err := leader.Submit(c.Context(2*time.Second), &fsm.MarkInstance{InstanceId: id, Mark: m}); err != nil || res.Code != 0 {
-				t.Fatal(res, err)
+	for name, cut := range map[string]bool{"answered": false, "cut off before the answer": true} {
+		bubble(t, name, nodetest.Config{Seed: 7}, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			at := c.WaitLeader()
+			leader, victim := c.Node(at), (at+1)%3
+			id := c.Node(victim).InstanceID()
+			mark := func(m fsmpb.Mark) {
+				if res, err := leader.Submit(c.Context(2*time.Second), &fsm.MarkInstance{InstanceId: id, Mark: m}); err != nil || res.Code != 0 {
+					t.Fatal(res, err)
+				}
 			}
-		}
-		live := func() bool { _, live := leader.View().Instance(id); return live }
-		c.Until(time.Minute, "a session", live)
-		mark(fsm.MarkDrain)
-		c.Isolate(victim)
-		c.Until(time.Minute, "its session has expired", func() bool { return !live() })
-		c.Net.SetDefault(50*time.Millisecond, 0, 0)
-		c.Rejoin(victim)
-		c.Until(time.Minute, "another session", live)
-		mark(fsm.MarkUndrain)
-		time.Sleep(10 * time.Second) // in a bubble
-		if s, live := leader.View().Instance(id); !live || s.Draining() {
-			t.Errorf("the instance drains again, or is gone (live: %t)", live)
-		}
-	})
+			live := func() bool { _, live := leader.View().Instance(id); return live }
+			c.Until(time.Minute, "a session", live)
+			mark(fsm.MarkDrain)
+			c.Isolate(victim)
+			c.Until(time.Minute, "its session has expired", func() bool { return !live() })
+			c.Net.SetDefault(50*time.Millisecond, 0, 0)
+			c.Rejoin(victim)
+			c.Until(time.Minute, "another session", live)
+			if cut {
+				c.Isolate(victim)
+			}
+			mark(fsm.MarkUndrain)
+			if cut {
+				time.Sleep(35 * time.Second)
+				c.Rejoin(victim)
+			}
+			time.Sleep(10 * time.Second) // in a bubble
+			if s, live := leader.View().Instance(id); !live || s.Draining() {
+				t.Errorf("the instance drains again, or is gone (live: %t)", live)
+			}
+		})
+	}
 }

@@ -15,9 +15,9 @@ const (
 	wallStep = time.Second
 )
 
-// sleepTickFor is the tick under a margin. A sleep is noticed at the next tick
-// at the latest, and an alarm that it has put off rings then: that, and clocks
-// that differ by a twentieth, must fit into the margin. Ticks are a fifth of what wakes an idle node.
+// sleepTickFor is the tick under a margin. Ticks are much of what wakes an idle
+// node. While anything runs or is held, runLog compares the clocks each quarter of a margin
+// besides, and has the alarms ring that a sleep has put off.
 func sleepTickFor(t Timing) time.Duration { return min(max(sleepTick, t.Margin/2), time.Second) }
 
 // sleepDetector compares the three clocks. Boot time ahead of monotonic time
