@@ -160,7 +160,10 @@ func (o *Observer) listen(c net.Conn) {
 		}
 	}
 	if run.Key != "" {
-		run.Stop = max(run.Stop, o.lastAlive(stamps))
+		if run.End == "killed" {
+			run.Stop = max(run.Stop, o.lastAlive(stamps))
+		}
+		os.Remove(stamps)
 		o.mu.Lock()
 		o.open[run.Key]--
 		o.mu.Unlock()
@@ -171,9 +174,9 @@ func (o *Observer) listen(c net.Conn) {
 // lastAlive is when a worker that is gone last said that it was alive. Where that can't be
 // read, it was until now.
 func (o *Observer) lastAlive(stamps string) time.Duration {
-	defer os.Remove(stamps)
 	b, err := os.ReadFile(stamps)
 	if err != nil || len(b) != 8 {
+		o.r.Notef("", "the end of a killed worker is not known: %s has %d bytes (%v)", stamps, len(b), err)
 		return o.r.Now()
 	}
 	return time.Duration(binary.LittleEndian.Uint64(b)) - o.mono
