@@ -24,7 +24,7 @@ type post struct {
 	preparing bool
 	ready     bool   // Prepare was called, and has returned
 	fault     error  // what it returned
-	answered  uint64 // token of the owner that was told of it
+	answered  uint64 // revision of the naming as successor that was told of it
 }
 
 // busy tells whether a grant is dealt with.
@@ -184,6 +184,9 @@ func (s *shift) decline(l *fsm.Lease) {
 
 // prepare gets ready for a workload that is to come here, and says so.
 func (s *shift) prepare(p *post, l *fsm.Lease) {
+	if p.fault != nil && p.answered != 0 && p.answered != l.ChangedRevision {
+		p.ready, p.answered = false, 0 // named again: the copy need not have shown that the move was off
+	}
 	switch {
 	case p.preparing:
 	case !p.ready:
@@ -194,13 +197,23 @@ func (s *shift) prepare(p *post, l *fsm.Lease) {
 			err := p.runner.standby.outcome(p.ctx, done)
 			s.tell(func() { s.prepared(p, err) })
 		})
-	case l.State == fsm.Held && p.answered != l.Token:
-		p.answered = l.Token
+	case l.State == fsm.Held && p.answered != l.ChangedRevision:
+		p.answered = l.ChangedRevision
 		op := &fsm.Prepared{Group: s.group.Name, Workload: p.workload.Key, Token: l.Token, SessionId: s.session.id, Ok: p.fault == nil}
 		if p.fault != nil {
 			op.Message = fsm.Clip(p.fault.Error(), fsm.MaxFailureBytes)
 		}
-		s.crew.Go(func() { _, _ = s.c.Submit(p.ctx, op) }) // a refusal means that the copy is about to say something else
+		s.crew.Go(func() { s.answer(p.ctx, op) })
+	}
+}
+
+// answer says how Prepare went until that is heard: nothing else ends the move. A
+// refusal means that the copy is about to say something else.
+func (s *shift) answer(ctx context.Context, op *fsm.Prepared) {
+	for {
+		if _, err := s.c.Submit(ctx, op); err == nil || pause(ctx, s.c.RenewInterval()/4) != nil {
+			return
+		}
 	}
 }
 

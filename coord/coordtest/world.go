@@ -134,13 +134,24 @@ func (w *World) Propose(op fsm.Op) (*fsm.Result, error) {
 	return w.commit(op), nil
 }
 
-// commit applies one command everywhere it reaches. w.mu is held.
-func (w *World) commit(op fsm.Op) *fsm.Result {
-	if err := fsm.Check(op, fsm.Version); err != nil {
-		return &fsm.Result{Code: uint32(fsm.CodeOf(err)), Message: err.Error()}
+// Batch commits commands in one entry: no copy shows what is between them.
+func (w *World) Batch(ops ...fsm.Op) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.commit(ops...)
+}
+
+// commit applies one entry everywhere it reaches, and returns its first result. w.mu is held.
+func (w *World) commit(ops ...fsm.Op) *fsm.Result {
+	var commands []*fsm.Command
+	for _, op := range ops {
+		if err := fsm.Check(op, fsm.Version); err != nil {
+			return &fsm.Result{Code: uint32(fsm.CodeOf(err)), Message: err.Error()}
+		}
+		commands = append(commands, fsm.NewCommand(op))
 	}
 	data, err := fsm.EncodeBatch(&fsm.Batch{
-		Proposals: []*fsm.Proposal{{NodeId: "coordtest", Boot: 1, Commands: []*fsm.Command{fsm.NewCommand(op)}}},
+		Proposals: []*fsm.Proposal{{NodeId: "coordtest", Boot: 1, Commands: commands}},
 	})
 	if err != nil {
 		panic(fmt.Sprintf("coordtest: a checked command can't be encoded: %v", err))
