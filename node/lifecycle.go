@@ -144,23 +144,49 @@ func (n *Node) closeNow() { n.life.closeOnce.Do(func() { close(n.life.closing) }
 // Closing is closed when the node begins to leave.
 func (n *Node) Closing() <-chan struct{} { return n.life.closing }
 
-// leave is the graceful end, up to where the parts are stopped.
+// live returns when the node has left, which it begins to when ctx ends, or has
+// failed or been killed, be it while it leaves.
+func (n *Node) live(ctx context.Context) (killed bool, err error) {
+	leaving, abort := context.WithCancel(context.WithoutCancel(ctx))
+	defer abort()
+	left := make(chan struct{})
+	stay := context.AfterFunc(ctx, func() {
+		defer close(left)
+		n.leave(leaving)
+	})
+	select {
+	case <-left:
+		return false, n.Healthy()
+	case err = <-n.life.failed:
+	case <-n.cfg.seams.Kill:
+	}
+	abort()
+	if !stay() {
+		<-left
+	}
+	if killed = n.cfg.seams.killed(); !killed {
+		n.log.Error("node can't go on", "err", err)
+		n.quit()
+	}
+	return killed, err
+}
+
+// leave is the graceful end, up to where the parts are stopped. It gives up when ctx ends.
 func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
 	n.closeNow()
-	base := context.WithoutCancel(ctx)
 	if n.ident.clusterID() == "" {
 		return
 	}
-	marking, marked := context.WithCancel(base)
+	marking, marked := context.WithCancel(ctx)
 	done := n.markDraining(marking)
-	returned := n.awaitRuns()
+	returned := n.awaitRuns(ctx.Done())
 	marked()
 	<-done
 	if !returned {
 		return
 	}
-	limit, cancel := context.WithTimeout(base, leaveLimit)
+	limit, cancel := context.WithTimeout(ctx, leaveLimit)
 	defer cancel()
 	if _, leads := n.raft.leading(); leads {
 		if err := n.raft.transfer(limit, ""); err != nil {
@@ -170,7 +196,9 @@ func (n *Node) leave(ctx context.Context) {
 	if err := n.lease.closeSession(limit); err != nil {
 		n.log.Warn("session not closed; it runs out by itself", "err", err)
 	}
-	n.members.leaveGossip()
+	if ctx.Err() == nil {
+		n.members.leaveGossip()
+	}
 }
 
 // markDraining has everybody see that the instance takes nothing new. It waits
@@ -199,8 +227,8 @@ func (n *Node) markDraining(ctx context.Context) (done <-chan struct{}) {
 }
 
 // awaitRuns waits until all runs have returned, for as long as that takes. It
-// returns false if the node was killed meanwhile.
-func (n *Node) awaitRuns() bool {
+// returns false if giveUp is closed before.
+func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 	idle := n.lease.slots.idle()
 	if n.cfg.seams.Defects.DrainForgets && len(n.Runs()) == 1 {
 		return true
@@ -215,7 +243,7 @@ func (n *Node) awaitRuns() bool {
 			for _, r := range n.Runs() {
 				n.log.Warn("waiting for a run to return", "key", r.Key, "token", r.Token, "stuck_for", r.StuckFor)
 			}
-		case <-n.cfg.seams.Kill:
+		case <-giveUp:
 			return false
 		}
 	}
@@ -228,7 +256,7 @@ func (n *Node) quit() {
 	n.setReady(n.Healthy())
 	_ = n.raft.stop()
 	_ = n.unbind()
-	n.awaitRuns()
+	n.awaitRuns(n.cfg.seams.Kill)
 }
 
 // leftovers is whether anything of earlier starts may still run.

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -310,5 +312,43 @@ func TestScenario_Membership(t *testing.T) {
 			}
 			acquire(t, c, victim, "k")
 		})
+	})
+}
+
+// A leader that waits for its runs in order to leave, and whose disk fails meanwhile,
+// can commit nothing: it must not keep the others from electing one who can.
+func TestNode_StorageFailsWhileItLeaves(t *testing.T) {
+	var broken [3]atomic.Bool
+	bubble(t, "leader", nodetest.Config{Seed: 6, Seams: func(i int, s *node.Seams) {
+		s.Step = func(step node.Step) error {
+			if step == node.StepLogWrite && broken[i].Load() {
+				return syscall.EIO
+			}
+			return nil
+		}
+	}}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		old := c.WaitLeader()
+		n := c.Node(old)
+		run, err := n.Begin(c.Context(time.Second), "k", acquire(t, c, old, "k"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		stopped := make(chan error)
+		go func() { stopped <- c.Stop(old) }()
+		time.Sleep(time.Second)
+		broken[old].Store(true)
+		_, _ = n.Submit(c.Context(100*time.Millisecond), &fsm.RecordJob{Key: "j"})
+		time.Sleep(3 * time.Second)
+		if now := c.Leader(); now < 0 || now == old {
+			t.Errorf("no other leader\n%s", c.Describe())
+		}
+		if err := n.ReadyErr(); err == nil {
+			t.Error("it says that it is ready")
+		}
+		n.Returned(run)
+		if err := <-stopped; !errors.Is(err, node.ErrStorage) {
+			t.Errorf("Run returned %v, want ErrStorage", err)
+		}
 	})
 }

@@ -187,18 +187,7 @@ func (n *Node) Run(ctx context.Context) error {
 	killed := false
 	if err == nil {
 		n.life.running.Store(true)
-		select {
-		case <-ctx.Done():
-			n.leave(ctx)
-			err = n.Healthy() // a fault while leaving is one
-		case err = <-n.life.failed:
-			if killed = n.cfg.seams.killed(); !killed {
-				n.log.Error("node can't go on", "err", err)
-				n.quit()
-			}
-		case <-n.cfg.seams.Kill:
-			killed = true
-		}
+		killed, err = n.live(ctx)
 	} else if ctx.Err() != nil {
 		err = nil // told to stop while starting
 	}
