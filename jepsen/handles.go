@@ -127,10 +127,11 @@ func (o *Operator) mark(ctx context.Context, node string, lasts time.Duration, s
 	defer healed()
 	o.say(node, what, o.submit(ctx, &fsm.MarkInstance{InstanceId: id, Mark: set, By: "operator", Reason: "as the seed says"}))
 	sleep(ctx, lasts)
-	for try := 0; try < 20; try++ {
+	// Between two sessions the instance is not found, and comes back with its mark.
+	for try := 0; try < 20 || ctx.Err() == nil; try++ {
 		err := o.submit(ctx, &fsm.MarkInstance{InstanceId: id, Mark: clear, By: "operator"})
 		o.say(node, "un"+what, err)
-		if err == nil || errors.Is(err, fsm.ErrNotFound) || !sleep(context.WithoutCancel(ctx), 200*time.Millisecond) {
+		if err == nil || o.InstanceOf(node) != id || !sleep(context.WithoutCancel(ctx), 200*time.Millisecond) {
 			return
 		}
 	}
