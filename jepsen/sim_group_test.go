@@ -351,11 +351,20 @@ func (s *simCluster) settles(operator *jepsen.GroupOperator, rng *rand.Rand) {
 // instances join and leave, are drained and cordoned, crash, pause, restart and
 // are cut off, while every workload's run stamps its start and stop.
 func TestSimGroup(t *testing.T) {
+	var seeds, runs atomic.Int64
+	t.Cleanup(func() {
+		// One seed may have few: under Primary, little moves unless the first instance is hit.
+		if seeds.Load() >= 12 && runs.Load() < 100*seeds.Load() {
+			t.Errorf("too little happened to judge by: %d runs in %d seeds", runs.Load(), seeds.Load())
+		}
+	})
 	torments(t, groupSeeds, groupRaced, func(seed int64) torment {
 		return torment{run: simulateGroup, faults: jepsen.AllFaults(), cfg: simConfig{
 			seed: seed, name: "group under random faults", group: drawGroup(seed), operator: true, stubborn: 60,
 		}}
 	}, func(c jepsen.Counts) bool {
-		return c.Grants >= 40 && c.Runs >= 40 && c.Moves > 0 && c.Faults >= 5 && c.Rests == 2
+		seeds.Add(1)
+		runs.Add(int64(c.Runs))
+		return c.Grants > 24 && c.Runs > 24 && c.Moves > 0 && c.Faults >= 5 && c.Rests == 2
 	})
 }
