@@ -114,10 +114,10 @@ func TestGroups_UnknownWithoutQuorum(t *testing.T) {
 	}))
 	defer node.Close()
 	c := newCLI(t)
-	for _, args := range [][]string{{"why", "s01"}, {"pause", "s01"}, {"drain", "n2"}, {"groups", "g"}} {
+	for _, args := range [][]string{{"why", "s01"}, {"pause", "s01"}, {"drain", "n2"}, {"groups", "g"}, {"worker", "stop", "mailer"}} {
 		t.Run(args[0], func(t *testing.T) {
 			c.in(t).run(append(args, "--addr", node.URL)...).ends(69).
-				complains("no quorum", "1 of 3 voters are alive", "the copy of node n1 at revision 40", "may be old", args[1], "bring back a majority")
+				complains("no quorum", "1 of 3 voters are alive", "the copy of node n1 at revision 40", "may be old", args[len(args)-1], "bring back a majority")
 		})
 	}
 }

@@ -48,12 +48,17 @@ func (a *app) workersCalled(ctx context.Context, c *api.Client, word string) ([]
 
 // worker finds the one worker that a person means.
 func (a *app) worker(ctx context.Context, c *api.Client, name string) (api.Worker, error) {
+	return a.workerOr(ctx, c, name, fsm.Errorf(fsm.CodeNotFound, "there is no worker %q; miwnode workers lists them", name))
+}
+
+// workerOr is worker with what to say if there is none.
+func (a *app) workerOr(ctx context.Context, c *api.Client, name string, none error) (api.Worker, error) {
 	found, err := a.workersCalled(ctx, c, name)
 	switch {
 	case err != nil:
 		return api.Worker{}, err
 	case len(found) == 0:
-		return api.Worker{}, fsm.Errorf(fsm.CodeNotFound, "there is no worker %q; miwnode workers lists them", name)
+		return api.Worker{}, a.unknown(ctx, c, none)
 	case len(found) == 1:
 		return found[0], nil
 	}

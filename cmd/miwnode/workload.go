@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"net/url"
 	"strings"
 
@@ -62,10 +61,8 @@ func (a *app) workload(ctx context.Context, c *api.Client, name string) (workloa
 }
 
 func (a *app) workerAsWorkload(ctx context.Context, c *api.Client, name string) (workloadRef, error) {
-	w, err := a.worker(ctx, c, strings.TrimPrefix(name, fsm.WorkersGroup+"/"))
-	if errors.Is(err, fsm.ErrNotFound) {
-		err = a.unknown(ctx, c, fsm.Errorf(fsm.CodeNotFound, "no group has a workload %q, and no worker is called so; miwnode groups GROUP and miwnode workers list them", name))
-	}
+	none := fsm.Errorf(fsm.CodeNotFound, "no group has a workload %q, and no worker is called so; miwnode groups GROUP and miwnode workers list them", name)
+	w, err := a.workerOr(ctx, c, strings.TrimPrefix(name, fsm.WorkersGroup+"/"), none)
 	if err != nil {
 		return workloadRef{}, err
 	}
