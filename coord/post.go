@@ -24,7 +24,15 @@ type post struct {
 	preparing bool
 	ready     bool   // Prepare was called, and has returned
 	fault     error  // what it returned
-	answered  uint64 // revision of the naming as successor that was told of it
+	answered  naming // that was told of it
+	retract   func() // ends the repeats of that answer
+}
+
+// naming is one time that a session was named the successor. Under one token
+// there may be many, and a copy need not show what was between two.
+type naming struct {
+	session  string
+	revision uint64
 }
 
 // busy tells whether a grant is dealt with.
@@ -76,7 +84,7 @@ func (s *shift) open(workload string) *post {
 		}
 		return nil
 	}
-	p := &post{workload: w}
+	p := &post{workload: w, retract: func() {}}
 	p.ctx, p.cancel = context.WithCancel(context.WithoutCancel(s.runs))
 	p.runner = s.newRunner(w)
 	p.runner.standby.ctx = p.ctx
@@ -156,7 +164,7 @@ func (s *shift) begin(p *post, l *fsm.Lease) {
 // ended is called when the lease was given up.
 func (s *shift) ended(p *post) {
 	p.last, p.token = p.token, 0
-	p.ready, p.answered = false, 0
+	p.ready, p.answered = false, naming{}
 	p.runner.set(func(st *Status) { st.State, st.Token = StateWaiting, 0 })
 	if p.well != nil {
 		p.well.Stop()
@@ -184,8 +192,10 @@ func (s *shift) decline(l *fsm.Lease) {
 
 // prepare gets ready for a workload that is to come here, and says so.
 func (s *shift) prepare(p *post, l *fsm.Lease) {
-	if p.fault != nil && p.answered != 0 && p.answered != l.ChangedRevision {
-		p.ready, p.answered = false, 0 // named again: the copy need not have shown that the move was off
+	named := naming{s.session.id, l.ChangedRevision}
+	if p.answered != (naming{}) && p.answered != named {
+		p.retract()
+		p.ready, p.answered = p.fault == nil, naming{}
 	}
 	switch {
 	case p.preparing:
@@ -197,23 +207,17 @@ func (s *shift) prepare(p *post, l *fsm.Lease) {
 			err := p.runner.standby.outcome(p.ctx, done)
 			s.tell(func() { s.prepared(p, err) })
 		})
-	case l.State == fsm.Held && p.answered != l.ChangedRevision:
-		p.answered = l.ChangedRevision
+	case l.State == fsm.Held && p.answered != named:
+		ctx, retract := context.WithCancel(p.ctx)
+		p.answered, p.retract = named, retract
 		op := &fsm.Prepared{Group: s.group.Name, Workload: p.workload.Key, Token: l.Token, SessionId: s.session.id, Ok: p.fault == nil}
 		if p.fault != nil {
 			op.Message = fsm.Clip(p.fault.Error(), fsm.MaxFailureBytes)
 		}
-		s.crew.Go(func() { s.answer(p.ctx, op) })
-	}
-}
-
-// answer says how Prepare went until that is heard: nothing else ends the move. A
-// refusal means that the copy is about to say something else.
-func (s *shift) answer(ctx context.Context, op *fsm.Prepared) {
-	for {
-		if _, err := s.c.Submit(ctx, op); err == nil || pause(ctx, s.c.RenewInterval()/4) != nil {
-			return
-		}
+		s.crew.Go(func() {
+			defer retract()
+			s.insist(ctx, op) // nothing else ends the move
+		})
 	}
 }
 
@@ -241,8 +245,6 @@ func (s *shift) recovered(p *post, token uint64, session string) {
 	}
 	p.well = nil
 	s.crew.Go(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(s.runs), releaseTimeout)
-		defer cancel()
-		_, _ = s.c.Submit(ctx, &fsm.ForgetFailure{Group: s.group.Name, Workload: p.workload.Key, Token: token, SessionId: session})
+		s.insist(p.ctx, &fsm.ForgetFailure{Group: s.group.Name, Workload: p.workload.Key, Token: token, SessionId: session})
 	})
 }

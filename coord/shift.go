@@ -244,7 +244,17 @@ func (s *shift) leave(ctx context.Context, session string, ending context.Contex
 func (s *shift) disown(ctx context.Context, session string) {
 	ctx, cancel := context.WithTimeout(ctx, MaxSessionTTL)
 	defer cancel()
-	_, _ = s.c.Submit(ctx, &fsm.LeaveGroup{Group: s.group.Name, SessionId: session}) // else its end says so
+	s.insist(ctx, &fsm.LeaveGroup{Group: s.group.Name, SessionId: session}) // else its end says so
+}
+
+// insist repeats op until it is done or refused, or ctx ends. A refusal means
+// that the copy is about to say something else.
+func (s *shift) insist(ctx context.Context, op fsm.Op) {
+	for {
+		if _, err := s.c.Submit(ctx, op); err == nil || pause(ctx, s.c.RenewInterval()/4) != nil {
+			return
+		}
+	}
 }
 
 // attend serves the grants of a session from now on, nil: of none.
