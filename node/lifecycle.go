@@ -147,8 +147,8 @@ func (n *Node) Closing() <-chan struct{} { return n.life.closing }
 // live returns when the node has left, which it begins to when ctx ends, or has
 // failed or been killed, be it while it leaves.
 func (n *Node) live(ctx context.Context) (killed bool, err error) {
-	leaving, abort := context.WithCancel(context.WithoutCancel(ctx))
-	defer abort()
+	leaving, abort := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer abort(nil)
 	left := make(chan struct{})
 	stay := context.AfterFunc(ctx, func() {
 		defer close(left)
@@ -160,7 +160,7 @@ func (n *Node) live(ctx context.Context) (killed bool, err error) {
 	case err = <-n.life.failed:
 	case <-n.cfg.seams.Kill:
 	}
-	abort()
+	abort(errStopped)
 	if !stay() {
 		<-left
 	}

@@ -73,7 +73,9 @@ func (h *raftHost) transfer(ctx context.Context, to string) error {
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return fsm.Errorf(fsm.CodeWrongState, "a hand-over of leadership is under way")
 	}
-	h.wedge("leadership transfer timed out")
+	if !errors.Is(context.Cause(ctx), errStopped) {
+		h.wedge("leadership transfer timed out")
+	}
 	return fsm.Errorf(fsm.CodeUncertain, "leadership was not handed to %s: %v", to, err)
 }
 
