@@ -280,6 +280,7 @@ func TestFleet_Idle(t *testing.T) {
 		for i := range nodes {
 			f.join(i)
 		}
+		f.c.Until(time.Minute, "the group", func() bool { _, declared := f.c.Node(0).View().Group("g"); return declared })
 		clients, end := context.WithCancel(context.Background())
 		var keeping sync.WaitGroup
 		for i := range sessions {
