@@ -5,8 +5,6 @@ import (
 	"iter"
 	"slices"
 	"sort"
-
-	"github.com/tidwall/btree"
 )
 
 // Assigners and rebalancing modes of a group.
@@ -64,14 +62,14 @@ type GroupHead struct {
 // group is a group in the state. As a Session, it is copied once per epoch.
 type group struct {
 	GroupHead
-	holder   string                             // of its leases
-	members  *btree.Map[string, *Member]        // by the join order of their instances
-	states   *btree.Map[string, *workloadState] // by workload, only of those that have one
-	sources  []*source                          // the own catalog first, then the newest; replaced on change
-	derived  *btree.Map[string, *Spec]          // of the workers that are to run; nil in any other group, which has sources
-	wanted   int                                // workloads in sources or derived
-	marked   int                                // states with a pin or pause
-	planners int                                // members that are embedded
+	holder   string                // of its leases
+	members  *tree[*Member]        // by the join order of their instances
+	states   *tree[*workloadState] // by workload, only of those that have one
+	sources  []*source             // the own catalog first, then the newest; replaced on change
+	derived  *tree[*Spec]          // of the workers that are to run; nil in any other group, which has sources
+	wanted   int                   // workloads in sources or derived
+	marked   int                   // states with a pin or pause
+	planners int                   // members that are embedded
 	epoch    uint64
 }
 
@@ -93,8 +91,8 @@ func PlannerKey(group string) string { return "miw/group/" + group + "/planner" 
 
 // sharding is the tables of groups.
 type sharding struct {
-	groups       btree.Map[string, *group]
-	catalogs     btree.Map[string, *catalogEntry]
+	groups       tree[*group]
+	catalogs     tree[*catalogEntry]
 	idle         []string // hashes of catalogs that nobody refers to, oldest first; replaced on change
 	catalogBytes int      // of all catalogs
 	memberKeys   int      // of all members
@@ -288,12 +286,12 @@ func (s *State) makeGroup(name string) *group {
 	g := &group{
 		GroupHead: GroupHead{Name: name, Settings: settingsOf(nil), MadeRevision: s.cluster.revision, Planner: nobody},
 		holder:    GroupHolder(name),
-		members:   newMap[*Member](),
-		states:    newMap[*workloadState](),
+		members:   newTree[*Member](),
+		states:    newTree[*workloadState](),
 		epoch:     s.epoch,
 	}
 	if name == WorkersGroup && s.cluster.version >= workersVersion {
-		g.derived = newMap[*Spec]()
+		g.derived = newTree[*Spec]()
 	}
 	s.groups.Set(name, g)
 	return g

@@ -363,7 +363,7 @@ func (l *loader) groupLease(lease *Lease) error {
 		return fmt.Errorf("the successor %s is not live", lease.Note.To)
 	}
 	if to.coming == nil {
-		to.coming = newMap[struct{}]()
+		to.coming = newTree[struct{}]()
 	}
 	to.coming.Set(lease.Key, struct{}{})
 	return nil

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/tidwall/btree"
 )
 
 // Outcomes with a meaning of their own.
@@ -53,9 +51,9 @@ func (j *Job) Recent() iter.Seq[*JobRun] {
 
 // jobTables is the tables of jobs.
 type jobTables struct {
-	jobs     btree.Map[string, *Job]
-	byAge    btree.Map[string, string]   // order of the last record → key
-	openRuns btree.Map[string, []string] // lease key → jobs with an open run under its grant; replaced on change
+	jobs     tree[*Job]
+	byAge    tree[string]   // order of the last record → key
+	openRuns tree[[]string] // lease key → jobs with an open run under its grant; replaced on change
 }
 
 // copyFor gives v its own copy; what is empty needs none.

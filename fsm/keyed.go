@@ -5,13 +5,11 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/tidwall/btree"
 )
 
 // keyed is the table of commands that came with an Idempotency-Key.
 type keyed struct {
-	byKey btree.Map[string, *keyedEntry]
+	byKey tree[*keyedEntry]
 	order []*keyedEntry // oldest first; appended beyond what a View sees
 }
 

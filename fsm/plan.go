@@ -217,7 +217,7 @@ func (s *State) nameSuccessor(l *Lease, to string) {
 	if sess := s.instance(to); sess != nil {
 		sess = s.own(sess)
 		if sess.coming == nil {
-			sess.coming = newMap[struct{}]()
+			sess.coming = newTree[struct{}]()
 		}
 		sess.coming.Set(l.Key, struct{}{})
 		s.touch(topic{kind: topicSession, name: sess.ID})

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
-	"github.com/tidwall/btree"
 )
 
 // Identity says who holds or did something, as the public may see it: it never
@@ -47,11 +46,11 @@ type Session struct {
 	Drain           *Mark // nil = not draining
 	Cordon          *Mark // nil = not cordoned
 
-	leases *btree.Map[string, *Lease]   // held, transferring and revoked, by key; nil = none
-	waits  *btree.Map[string, int]      // places in queues, by key; nil = none
-	coming *btree.Map[string, struct{}] // keys of which a group named it the successor; nil = none
-	groups []string                     // that its instance is a member of, sorted; replaced on change
-	epoch  uint64                       // in which the State may still change it
+	leases *leaseTree      // held, transferring and revoked, by key; nil = none
+	waits  *tree[int]      // places in queues, by key; nil = none
+	coming *tree[struct{}] // keys of which a group named it the successor; nil = none
+	groups []string        // that its instance is a member of, sorted; replaced on change
+	epoch  uint64          // in which the State may still change it
 }
 
 // Draining reports whether the instance drains.
@@ -85,7 +84,7 @@ func (s *Session) waitsFor(key string) int {
 // addWait and the like change a session that the State owns.
 func (s *Session) addWait(key string, n int) {
 	if s.waits == nil {
-		s.waits = newMap[int]()
+		s.waits = newTree[int]()
 	}
 	if n += s.waitsFor(key); n > 0 {
 		s.waits.Set(key, n)
@@ -96,7 +95,7 @@ func (s *Session) addWait(key string, n int) {
 
 func (s *Session) setLease(l *Lease) {
 	if s.leases == nil {
-		s.leases = newMap[*Lease]()
+		s.leases = newLeaseTree()
 	}
 	s.leases.Set(l.Key, l)
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
-	"github.com/tidwall/btree"
 )
 
 // Defects are planted bugs for the torture suite, which must catch each by its
@@ -27,14 +26,14 @@ type Defects struct {
 // tables is all that is replicated. State changes it, View is a copy of it.
 type tables struct {
 	cluster   cluster
-	sessions  btree.Map[string, *Session]
-	instances btree.Map[string, string] // instance ID → session ID
-	joined    btree.Map[string, string] // order of joining → session ID, instances only
-	nodes     btree.Map[string, string] // node ID and boot → session ID of a node's own sessions
-	leases    btree.Map[string, *Lease]
-	queues    btree.Map[string, *queue] // never an empty queue
-	waiters   int                       // in all queues
-	clients   btree.Map[string, *client]
+	sessions  tree[*Session]
+	instances tree[string] // instance ID → session ID
+	joined    tree[string] // order of joining → session ID, instances only
+	nodes     tree[string] // node ID and boot → session ID of a node's own sessions
+	leases    leaseTree
+	queues    tree[*queue] // never an empty queue
+	waiters   int          // in all queues
+	clients   tree[*client]
 	keyed     keyed
 	events    ring[Event]
 	ledger    ring[LedgerEntry]
@@ -88,9 +87,9 @@ func WithDefects(d Defects) Option { return func(s *State) { s.defects = d } }
 // NewState returns the state before the first entry.
 func NewState(opts ...Option) *State {
 	s := &State{epoch: 1}
-	s.sessions = *newMap[*Session]()
-	s.leases = *newMap[*Lease]()
-	s.queues = *newMap[*queue]()
+	s.sessions = *newTree[*Session]()
+	s.leases = *newLeaseTree()
+	s.queues = *newTree[*queue]()
 	s.events = newRing[Event](EventRingSize)
 	s.ledger = newRing[LedgerEntry](LedgerRingSize)
 	s.cluster.maxTTL = DefaultMaxSessionTTL
@@ -99,12 +98,6 @@ func NewState(opts ...Option) *State {
 	}
 	return s
 }
-
-// degree of the trees. The entry after a View copies each node on its way, so
-// that nodes of half the usual size cost less than the deeper tree does.
-const degree = 16
-
-func newMap[V any]() *btree.Map[string, V] { return btree.NewMap[string, V](degree) }
 
 // View returns the state as of now, in constant time. It stays as it is while
 // the State goes on.

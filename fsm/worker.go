@@ -3,8 +3,6 @@ package fsm
 import (
 	"iter"
 	"slices"
-
-	"github.com/tidwall/btree"
 )
 
 // WorkersGroup is the group that runs the workers. It is the state's own: what
@@ -145,9 +143,9 @@ func (w *Worker) size() int {
 
 // workerTables is the tables of workers.
 type workerTables struct {
-	workers     btree.Map[string, *Worker]
-	loading     btree.Map[string, *Worker] // those that are loading
-	workerBytes int                        // of all records
+	workers     tree[*Worker]
+	loading     tree[*Worker] // those that are loading
+	workerBytes int           // of all records
 }
 
 // copyFor gives v its own copy; what is empty needs none.

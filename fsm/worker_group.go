@@ -122,5 +122,5 @@ func (s *State) reserveWorkers() {
 	for _, key := range g.states.Keys() {
 		s.setState(g, &workloadState{key: key})
 	}
-	g.derived = newMap[*Spec]()
+	g.derived = newTree[*Spec]()
 }
