@@ -37,6 +37,7 @@ sim: sim-plain sim-raced ## simulated clusters: 500 seeds, 50 of them under the 
 sim-plain:
 	$(TEST) -short -skip 'Loopback|Socket' ./jepsen $(PLAIN)
 	$(TEST) -short -run 'Fleet|TenThousand' ./coord
+	$(TEST) -run ShutdownInTime ./node
 
 sim-raced:
 	$(TEST) -race -short -run $(SEEDED) ./jepsen

@@ -222,10 +222,14 @@ func openFiles(t *testing.T) int {
 
 // Two hundred stops of a node of three, each within three seconds.
 func TestNode_ShutdownInTime(t *testing.T) {
+	stops := 200
+	if testing.Short() {
+		stops = 30
+	}
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 10})
 		var worst time.Duration
-		for k := range 200 {
+		for k := range stops {
 			c.WaitReady()
 			start := time.Now()
 			if err := c.Stop(k % 3); err != nil {
