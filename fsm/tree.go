@@ -31,8 +31,10 @@ func (t *tree[V]) Set(key string, v V) (V, bool) { return typed[V](t.m.Set(key, 
 func (t *tree[V]) Delete(key string) (V, bool)   { return typed[V](t.m.Delete(key)) }
 
 // Scan yields all in order, Ascend those from a key on, Descend those from a key back.
-func (t *tree[V]) Scan(yield func(string, V) bool)                 { t.m.Scan(untyped(yield)) }
-func (t *tree[V]) Ascend(from string, yield func(string, V) bool)  { t.m.Ascend(from, untyped(yield)) }
+func (t *tree[V]) Scan(yield func(string, V) bool) { t.m.Scan(untyped(yield)) }
+
+func (t *tree[V]) Ascend(from string, yield func(string, V) bool) { t.m.Ascend(from, untyped(yield)) }
+
 func (t *tree[V]) Descend(from string, yield func(string, V) bool) { t.m.Descend(from, untyped(yield)) }
 
 // Keys and Values are copies, in order: the tree may be changed while they are read.
