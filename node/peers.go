@@ -28,7 +28,9 @@ type peers struct {
 	wake    chan struct{} // one slot
 	// former has it keep what belongs to an earlier term, for Defects.FormerNudge only.
 	former bool
-	calls  <-chan raft.RPC // to this node
+	// fastPath is testhook.Hooks.HeartbeatFastPath.
+	fastPath bool
+	calls    <-chan raft.RPC // to this node
 	// space is the least time between an answer of a peer and the next heartbeat to it.
 	space time.Duration
 
@@ -102,6 +104,15 @@ func (p *peers) bind(r termSource) {
 
 // Consumer implements raft.Transport.
 func (p *peers) Consumer() <-chan raft.RPC { return p.calls }
+
+// SetHeartbeatHandler implements raft.Transport. It drops raft's handler, which
+// changes the term outside raft's main goroutine: a deposed leader could then
+// append an entry under its successor's term (hashicorp/raft#695).
+func (p *peers) SetHeartbeatHandler(handler func(raft.RPC)) {
+	if p.fastPath {
+		p.NetworkTransport.SetHeartbeatHandler(handler)
+	}
+}
 
 // LocalAddr implements raft.Transport: the address of a server is its node ID,
 // which the stream layer resolves at each dial.

@@ -113,6 +113,7 @@ func (h *raftHost) startLocked() error {
 		run.peers.calls = watchedCalls(run.peers.calls, run.peers.closing, h.store.seams.Step)
 	}
 	run.peers.former = h.store.seams.Defects.FormerNudge
+	run.peers.fastPath = h.store.seams.hooks.HeartbeatFastPath
 	cache, err := raft.NewLogCache(raftLogCache, h.store)
 	if err != nil {
 		return err
@@ -128,7 +129,7 @@ func (h *raftHost) startLocked() error {
 			}
 		}()
 		failure = ErrStorage
-		run.raft, failure = raft.NewRaft(cfg, forward{h.machine, h.store.seams, h.sawApply}, cache, h.store, h.snaps, run.peers)
+		run.raft, failure = h.store.seams.hooks.NewRaft(cfg, forward{h.machine, h.store.seams, h.sawApply}, cache, h.store, h.snaps, run.peers)
 	}()
 	<-done
 	if err := h.store.failed(); err != nil {

@@ -1,6 +1,9 @@
 package node
 
-import "github.com/miwnode/miwnode/fsm"
+import (
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testhook"
+)
 
 // Seams are the places where tests of whole clusters (package nodetest, the
 // suites of package jepsen) reach into a node. A product never sets them: the
@@ -35,6 +38,12 @@ type Seams struct {
 	KernelBoot string
 	// Defects are planted bugs that a suite must catch.
 	Defects Defects
+
+	hooks testhook.Hooks
+}
+
+func init() {
+	testhook.Attach = func(seams any, h testhook.Hooks) { seams.(*Seams).hooks = h }
 }
 
 // Defects are planted bugs, each named after what it breaks.

@@ -1,0 +1,42 @@
+// Package testhook lets this module's tests observe and delay a node where raft
+// calls into it, without adding to the exported API of package node.
+package testhook
+
+import "github.com/hashicorp/raft"
+
+// Component is a part of the node that raft calls.
+type Component string
+
+// The components.
+const (
+	LogStore      Component = "log store"
+	StableStore   Component = "stable store"
+	SnapshotStore Component = "snapshot store"
+	Transport     Component = "transport"
+	Logger        Component = "logger"
+	FSM           Component = "fsm"
+)
+
+// Hooks are the hooks of one node. Every field is optional.
+type Hooks struct {
+	// Call runs on raft's goroutine when it calls the component, and may block to
+	// delay it. name is the method, or the message in the case of the Logger.
+	Call func(c Component, name string)
+	// Stored sees the entries that raft appends to the log.
+	Stored func(entries []*raft.Log)
+	// Applied sees each command entry before the state machine does.
+	Applied func(entry *raft.Log)
+	// Corrupt returns the data to apply in place of the entry's own.
+	Corrupt func(entry *raft.Log) []byte
+	// Diverged is called when the node finds that its replica differs from another.
+	Diverged func(err error)
+	// DiskSpace replaces the free and total bytes of the data directory's file system.
+	DiskSpace func() (free, total uint64)
+
+	// HeartbeatFastPath is a planted bug: raft handles heartbeats outside its main
+	// goroutine (hashicorp/raft#695).
+	HeartbeatFastPath bool
+}
+
+// Attach sets the hooks of a *node.Seams. Package node provides it.
+var Attach func(seams any, h Hooks)
