@@ -25,6 +25,9 @@ func (n *Node) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) { ret
 // that it may have been, now or later. fsm.ErrOverloaded means that too many
 // commands wait, fsm.ErrInvalidArgument that the command was never proposed.
 func (n *Node) Propose(ctx context.Context, op fsm.Op, opts ...ProposeOption) (*fsm.Result, error) {
+	if err := n.leaderMismatch(); err != nil {
+		return nil, &endedError{error: fsm.Errorf(fsm.CodeNoQuorum, "not proposed"), cause: err}
+	}
 	res, err := n.lease.proposer.propose(ctx, op, opts...)
 	return res, n.unled(err)
 }
@@ -45,6 +48,9 @@ func (n *Node) TrustedFor(ttl time.Duration) time.Duration {
 
 // Read returns the local copy once it is as fresh as asked.
 func (n *Node) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness, error) {
+	if err := n.leaderMismatch(); err != nil {
+		return nil, Freshness{}, err
+	}
 	view, fresh, err := n.lease.reader.read(ctx, c)
 	return view, fresh, n.unled(err)
 }

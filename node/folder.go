@@ -30,8 +30,9 @@ var errLocked = errors.New("locked")
 
 // folder is a locked data folder.
 type folder struct {
-	dir   string
-	seams *Seams // nil: none
+	dir     string
+	seams   *Seams       // nil: none
+	monitor *diskMonitor // nil: none
 
 	mu   sync.Mutex
 	lock *os.File // nil once released
@@ -189,6 +190,9 @@ func (f *folder) write(name string, v any) error {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		return err
+	}
+	if name == peersFile { // the other files are written under locks that status needs
+		f.monitor.awaitSpace()
 	}
 	of := stepsOfFile[name]
 	err = f.seams.around(of.write, of.renamed, func() error {

@@ -47,7 +47,8 @@ type renewals struct {
 	runs    *runLog  // whose reports travel along
 	witness *witness // who takes them where this node leads
 
-	tenure *tenure
+	tenure     *tenure
+	replicaErr func() error // see leaseConfig
 
 	mu      sync.Mutex
 	waiting []*renewalBatch
@@ -87,6 +88,8 @@ func newRenewals(cfg leaseConfig, r *rounds, l *lessor, rd *reader) *renewals {
 		margin:  cfg.timing.Margin,
 		timeout: 2 * cfg.timing.RaftTimeout,
 		tenure:  newTenure(cfg.lead),
+
+		replicaErr: cfg.replicaErr,
 	}
 }
 
@@ -180,6 +183,9 @@ func (r *renewals) fly() {
 		cancel()
 		if b.err == nil && len(b.reply.Answers) != len(b.ids) {
 			b.err = fsm.Errorf(fsm.CodeInternal, "%d answers to %d keep-alives", len(b.reply.Answers), len(b.ids))
+		}
+		if b.err == nil && r.replicaErr != nil {
+			b.err = r.replicaErr()
 		}
 		if b.err == nil {
 			// All that was acknowledged before the sending is in this revision.

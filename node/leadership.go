@@ -48,4 +48,5 @@ const (
 	methodReportRuns   transport.Method = 10
 	methodReadArtifact transport.Method = 11
 	methodKeepArtifact transport.Method = 12
+	methodChecksum     transport.Method = 13
 )

@@ -44,6 +44,8 @@ type leaseConfig struct {
 	// restartProved tells whether every process of the node's earlier boots is
 	// gone; asked before each try to open a session. nil means no.
 	restartProved func(ctx context.Context) bool
+	// replicaErr says why keep-alives must not be confirmed. nil means never.
+	replicaErr func() error
 	// verify is raft.VerifyLeader, for Defects.VerifyLeaderProof only.
 	verify  func() error
 	defects Defects

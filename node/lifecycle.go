@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -70,12 +71,18 @@ func (e *partError) Unwrap() error { return e.err }
 // Ready is closed once the node knows a leader and its copy has caught up.
 func (n *Node) Ready() <-chan struct{} { return n.life.ready }
 
-// ReadyErr is nil when the node knows a leader and its copy is caught up, else
-// it says what is missing. It never depends on leadership or ownership.
+// ReadyErr is nil when the node knows a leader and its replica is caught up and
+// writable, else it says what is wrong. It never depends on leadership or ownership.
 func (n *Node) ReadyErr() error {
 	n.life.mu.Lock()
 	err := n.life.unready
 	n.life.mu.Unlock()
+	if n.Healthy() == nil {
+		if cause := cmp.Or(n.disk.state().writeErr(), n.snapshots.lostErr()); cause != nil {
+			return fsm.Errorf(fsm.CodeNotReady, "%v", cause)
+		}
+		err = cmp.Or(n.leaderMismatch(), err)
+	}
 	if errors.Is(err, errNoLeader) {
 		return fsm.Errorf(fsm.CodeNotReady, "%s", n.whyNoLeader())
 	}

@@ -47,7 +47,8 @@ func TestLeader_CommitsNothingThatItsDiskHasNot(t *testing.T) {
 					t.Fatal(err)
 				}
 				disk.node.Store(int32(leader))
-				_, err = c.Node(leader).Submit(c.Context(3*time.Second), &fsm.Acquire{Key: "k", SessionId: session})
+				// Not so long that the leader resigns.
+				_, err = c.Node(leader).Submit(c.Context(1400*time.Millisecond), &fsm.Acquire{Key: "k", SessionId: session})
 				if !errors.Is(err, fsm.ErrUncertain) {
 					t.Fatalf("with a disk that hangs the acquire ended with %v, want uncertain", err)
 				}

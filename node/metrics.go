@@ -25,6 +25,8 @@ type metrics struct {
 	stop     prometheus.Histogram
 	overlaps prometheus.Counter
 	duties   *prometheus.CounterVec
+
+	mismatches prometheus.Counter
 }
 
 // fast are buckets for what takes between a tenth of a millisecond and seconds.
@@ -60,7 +62,22 @@ func newMetrics(n *Node) *metrics {
 		overlaps: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "miw_overlap_total", Help: "Pairs of runs of one key that certainly overlapped, found by this node while it led.",
 		}),
+		mismatches: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "miw_replica_mismatches_total", Help: "Times that this node found a voter's replica to differ from its own.",
+		}),
 	}
+	m.reg.MustRegister(
+		m.mismatches,
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "miw_snapshot_failures_total", Help: "Snapshots that could not be written, or that disappeared from the disk.",
+		}, func() float64 { return float64(n.snapshots.failures.Load()) }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "miw_disk_write_pending_seconds", Help: "Age of the oldest unfinished write of the raft log, term or vote.",
+		}, func() float64 { return n.disk.state().pending.Seconds() }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "miw_disk_free_bytes", Help: "Free space on the data directory's file system.",
+		}, func() float64 { return float64(n.disk.state().free) }),
+	)
 	m.reg.MustRegister(m.grants, m.ended, m.gap, m.apply, m.commit, m.renew, m.stop, m.overlaps, m.duties, &present{n: n})
 	return m
 }

@@ -32,7 +32,10 @@ type Node struct {
 	guard   *warding
 	table   map[transport.Method]handler
 
-	artifacts *artifacts
+	artifacts  *artifacts
+	disk       *diskMonitor
+	mismatches mismatches
+	snapshots  snapshotHealth
 
 	// Made by Run.
 	trans atomic.Pointer[transport.Transport]
@@ -87,6 +90,11 @@ func New(cfg Config) (*Node, error) {
 // assemble makes the parts, in the order in which they know of each other.
 func (n *Node) assemble() (err error) {
 	cfg := n.cfg
+	if err := checkNotDiverged(n.folder); err != nil {
+		return err
+	}
+	n.disk = newDiskMonitor(cfg)
+	n.folder.monitor = n.disk
 	if n.ident, err = openIdentity(n.folder, cfg.ID, cfg.seams.KernelBoot, cfg.Moved); err != nil {
 		return err
 	}
@@ -110,9 +118,10 @@ func (n *Node) assemble() (err error) {
 		Defects:   cfg.seams.Defects.FSM,
 	})
 	n.raft = &raftHost{
-		id: n.ident.id, log: n.log, timeout: cfg.Timing.RaftTimeout, machine: n.machine, wedged: make(chan string, 1),
+		id: n.ident.id, log: n.log, timeout: cfg.Timing.RaftTimeout, machine: n.machine, disk: n.disk, wedged: make(chan string, 1),
 		layer: func() raft.StreamLayer { return n.trans.Load().Raft(n.book.locate) },
 	}
+	n.raft.checksums.loaded(n.View())
 	n.metrics = newMetrics(n)
 	n.raft.sawApply, n.raft.sawCommit = observed(n.metrics.apply), observed(n.metrics.commit)
 	n.members = newMembership(n, promises)
@@ -122,7 +131,7 @@ func (n *Node) assemble() (err error) {
 			zone: cfg.Zone, labels: cfg.Labels,
 		},
 		timing: cfg.Timing, clock: n.clock, log: n.log, machine: n.machine, lead: n.raft, call: caller(n),
-		restartProved: n.restartProved, verify: n.raft.verify, defects: cfg.seams.Defects, seams: cfg.seams,
+		restartProved: n.restartProved, replicaErr: n.leaderMismatch, verify: n.raft.verify, defects: cfg.seams.Defects, seams: cfg.seams,
 		observe: observer{renewed: observed(n.metrics.renew), stopped: observed(n.metrics.stop), overlapped: n.metrics.overlaps.Inc, gap: observed(n.metrics.gap)},
 	})
 	n.guard = newWarding(n)
@@ -151,6 +160,10 @@ func (n *Node) steps(bg *background) []step {
 		{"background", func(context.Context) error {
 			n.sayListening()
 			bg.run("data folder", n.folder.watch)
+			bg.run("disk space", n.disk.run)
+			bg.run("disk", n.watchDisk)
+			bg.run("snapshots", n.watchSnapshots)
+			bg.run("replica comparison", n.compareReplicas)
 			bg.run("address book", func(ctx context.Context) error { return n.book.keep(ctx, n.raft.present) })
 			bg.run("lease side", n.lease.run)
 			bg.run("leadership", n.lead)
@@ -166,8 +179,8 @@ func (n *Node) steps(bg *background) []step {
 // instance is marked draining, outstanding runs are waited for, leadership is
 // handed over, the session closed, gossip told, and all stopped. Run then
 // returns nil. It returns an error if the node could not start or could not go
-// on: its storage failed (ErrStorage), or the state met an entry that only a
-// newer version understands.
+// on: its storage failed (ErrStorage), its replica differs from the majority
+// (ErrFolderDamaged), or the state met an entry that only a newer version understands.
 func (n *Node) Run(ctx context.Context) error {
 	if !n.life.ran.CompareAndSwap(false, true) {
 		return ErrAlreadyRun
@@ -249,7 +262,7 @@ func (n *Node) openStorage(context.Context) (err error) {
 	if n.raft.store, err = openStore(n.folder, n.ident.clusterID() != "", n.cfg.seams, n.fail); err != nil {
 		return err
 	}
-	if n.raft.snaps, err = openSnapshots(n.folder, n.cfg.seams, n.log); err != nil {
+	if n.raft.snaps, err = openSnapshots(n.folder, n.cfg.seams, n.log, &n.snapshots); err != nil {
 		return errors.Join(err, n.raft.store.close())
 	}
 	return nil

@@ -2,9 +2,9 @@ package node
 
 import (
 	"errors"
-	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -33,12 +33,15 @@ type peers struct {
 	calls    <-chan raft.RPC // to this node
 	// space is the least time between an answer of a peer and the next heartbeat to it.
 	space time.Duration
+	// resigned is the term in which this node has stopped sending as leader.
+	resigned atomic.Uint64
 
 	mu      sync.Mutex
 	raft    termSource
 	term    uint64 // whose acks are in known
 	known   map[raft.ServerID]*peer
 	contact map[raft.ServerID]*contact // any term
+	holds   map[raft.ServerID]logHold
 }
 
 // contact is how a peer has answered raft's calls.
@@ -49,6 +52,7 @@ type contact struct {
 	since    time.Time     // when the first of them began, or the last answer came meanwhile
 	urgent   int           // transfers of leadership to it under way: nothing is held
 	lost     bool          // the last heartbeat failed, and nothing was answered since
+	slow     bool          // its last heartbeat response said that its disk is slow
 	back     chan struct{} // closed at the next answer; nil if nobody waits for it
 }
 
@@ -86,7 +90,7 @@ var (
 func newPeers(id string, t *raft.NetworkTransport, durable func(uint64, <-chan struct{}) error) *peers {
 	return &peers{
 		NetworkTransport: t, id: id, durable: durable, closing: make(chan struct{}), wake: make(chan struct{}, 1),
-		known: make(map[raft.ServerID]*peer), contact: make(map[raft.ServerID]*contact),
+		known: make(map[raft.ServerID]*peer), contact: make(map[raft.ServerID]*contact), holds: make(map[raft.ServerID]logHold),
 	}
 }
 
@@ -107,7 +111,8 @@ func (p *peers) Consumer() <-chan raft.RPC { return p.calls }
 
 // SetHeartbeatHandler implements raft.Transport. It drops raft's handler, which
 // changes the term outside raft's main goroutine: a deposed leader could then
-// append an entry under its successor's term (hashicorp/raft#695).
+// append an entry under its successor's term (hashicorp/raft#695). Heartbeats go
+// through raftInbox instead.
 func (p *peers) SetHeartbeatHandler(handler func(raft.RPC)) {
 	if p.fastPath {
 		p.NetworkTransport.SetHeartbeatHandler(handler)
@@ -122,41 +127,6 @@ func (p *peers) LocalAddr() raft.ServerAddress { return raft.ServerAddress(p.id)
 // AppendEntries, and can wedge a follower for good (hashicorp/raft#612).
 func (p *peers) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
-}
-
-// AppendEntries implements raft.Transport.
-func (p *peers) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
-	heartbeat := q.PrevLogEntry == 0 && len(q.Entries) == 0 && q.LeaderCommitIndex == 0
-	if heartbeat {
-		p.pace(id)
-	} else {
-		if err := p.awaitPeer(id, q.Term); err != nil {
-			return err
-		}
-		p.sending(id, q)
-	}
-	err := p.noting(id, func() error { return p.NetworkTransport.AppendEntries(id, to, q, r) })
-	if err != nil {
-		if heartbeat {
-			p.lose(id)
-		}
-		return err
-	}
-	if n := len(q.Entries); n > 0 {
-		if err := p.durable(q.Entries[n-1].Index, p.closing); err != nil {
-			return err
-		}
-	}
-	p.answered(id, to, q, r, heartbeat)
-	return nil
-}
-
-// InstallSnapshot implements raft.Transport.
-func (p *peers) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *raft.InstallSnapshotRequest, r *raft.InstallSnapshotResponse, data io.Reader) error {
-	if err := p.awaitPeer(id, q.Term); err != nil {
-		return err
-	}
-	return p.NetworkTransport.InstallSnapshot(id, to, q, r, data)
 }
 
 // pace holds a heartbeat to a peer that has just answered. Raft sends one each
@@ -189,8 +159,25 @@ func (p *peers) lose(id raft.ServerID) {
 	}
 }
 
-// awaitPeer holds what is to be sent to a lost peer until a heartbeat reaches it
-// again. For raft each failure doubles the pause before the next try, up to ten
+// setSlow records what a heartbeat response said about the peer's disk.
+func (p *peers) setSlow(id raft.ServerID, slow bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c := p.contact[id]
+	c.slow = slow
+	c.wakeAll()
+}
+
+// available reports whether the peer has responded within the limit and can write.
+func (p *peers) available(id string, limit time.Duration) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c := p.contact[raft.ServerID(id)]
+	return c != nil && !c.slow && time.Since(c.answered) < limit
+}
+
+// awaitPeer holds what is to be sent to a lost or slow peer until a heartbeat
+// succeeds. For raft each failure doubles the pause before the next try, up to ten
 // seconds; a node that comes back would spend them without a log to catch up
 // with. Heartbeats are tried four times a second at least. It fails when the
 // reign in which the call was made is over.
@@ -198,7 +185,7 @@ func (p *peers) awaitPeer(id raft.ServerID, term uint64) error {
 	for {
 		p.mu.Lock()
 		c, r := p.contact[id], p.raft
-		if c == nil || !c.lost || c.urgent > 0 || r == nil {
+		if c == nil || !c.lost && !c.slow || c.urgent > 0 || r == nil {
 			p.mu.Unlock()
 			return nil
 		}

@@ -1,12 +1,11 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
+	"math"
 	"reflect"
 	"sync"
 	"sync/atomic"
@@ -49,7 +48,8 @@ type raftHost struct {
 	timeout time.Duration // heartbeat and election
 	machine *fsm.Machine
 	store   *store
-	snaps   raft.SnapshotStore
+	snaps   *snapshotStore
+	disk    *diskMonitor
 	layer   func() raft.StreamLayer
 	wedged  chan string // asks for a restart, and why; one slot
 
@@ -59,6 +59,8 @@ type raftHost struct {
 	former   atomic.Value  // raft.ServerID of the leader that was known last
 	refused  refusals
 	changes  broadcast
+
+	checksums checksumRecorder
 
 	// Told how long an entry took to apply here, and to commit from here.
 	sawApply, sawCommit func(time.Duration)
@@ -70,6 +72,7 @@ type raftRun struct {
 	peers   *peers
 	stopped chan struct{} // closed when raft has stopped: bounds every future
 	watch   chan raft.Observation
+	inbox   sync.WaitGroup // uses the log, as raft does
 	wg      sync.WaitGroup
 }
 
@@ -97,27 +100,29 @@ func (h *raftHost) startLocked() error {
 	cfg.RestoreCommittedLogs = false
 	cfg.Logger = logger
 
+	cache, err := raft.NewLogCache(raftLogCache, h.store)
+	if err != nil {
+		return err
+	}
 	run := &raftRun{stopped: make(chan struct{}), watch: make(chan raft.Observation, 16)}
 	durable := h.store.writer.durable
 	if h.store.seams.Defects.AckBeforeDisk {
 		durable = func(uint64, <-chan struct{}) error { return nil }
 	}
 	run.peers = newPeers(h.id, raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: h.layer(), MaxPool: raftMaxPool, Timeout: raftIOTimeout, MaxRPCsInFlight: 1, Logger: logger,
+		Stream: scaledTimeouts{h.layer()}, MaxPool: raftMaxPool, Timeout: raftIOTimeout, MaxRPCsInFlight: 1, Logger: logger,
 	}), durable)
+	run.peers.TimeoutScale = math.MaxInt          // scaledTimeouts covers snapshots too
 	if !h.store.seams.Defects.VerifyLeaderProof { // which takes raft's own heartbeats for a proof
 		run.peers.space = heartbeatSpace(h.timeout)
 	}
-	run.peers.calls = run.peers.NetworkTransport.Consumer()
+	inbox := &raftInbox{logs: cache, disk: h.disk, out: make(chan raft.RPC), closing: run.peers.closing, maxWait: h.timeout / 20}
+	run.peers.calls = inbox.out
 	if h.store.seams.Step != nil {
 		run.peers.calls = watchedCalls(run.peers.calls, run.peers.closing, h.store.seams.Step)
 	}
 	run.peers.former = h.store.seams.Defects.FormerNudge
 	run.peers.fastPath = h.store.seams.hooks.HeartbeatFastPath
-	cache, err := raft.NewLogCache(raftLogCache, h.store)
-	if err != nil {
-		return err
-	}
 	// In a goroutine of its own: a store that fails here ends it.
 	done := make(chan struct{})
 	var failure error
@@ -125,11 +130,20 @@ func (h *raftHost) startLocked() error {
 		defer close(done)
 		defer func() {
 			if p := recover(); p != nil {
-				failure = fmt.Errorf("%w: start raft: %v", ErrFolderDamaged, p)
+				failure = fmt.Errorf("%w: the log or a snapshot is incomplete (%v); to rebuild this node, %s", ErrFolderDamaged, p, rebuildAdvice)
 			}
 		}()
 		failure = ErrStorage
-		run.raft, failure = h.store.seams.hooks.NewRaft(cfg, forward{h.machine, h.store.seams, h.sawApply}, cache, h.store, h.snaps, run.peers)
+		// A crash may have come between installing a snapshot and cutting the log.
+		newest := h.snaps.newest.Load()
+		if newest != nil && dropSuperseded(cache, newest.Index, newest.Term) != nil {
+			return
+		}
+		run.raft, failure = h.store.seams.hooks.NewRaft(cfg, forward{h.machine, h.store.seams, h.sawApply, &h.checksums}, heldLog{cache, run.peers}, h.store, h.snaps, run.peers)
+		// Raft falls back to the older snapshot even if the log does not make up for it.
+		if failure == nil && newest != nil && run.raft.LastIndex() < newest.Index {
+			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", ErrFolderDamaged, newest.ID, rebuildAdvice)
+		}
 	}()
 	<-done
 	if err := h.store.failed(); err != nil {
@@ -144,6 +158,11 @@ func (h *raftHost) startLocked() error {
 	}
 	run.peers.bind(run.raft)
 	h.store.raft.Store(run.raft)
+	inbox.raft = run.raft
+	if !run.peers.fastPath {
+		run.peers.NetworkTransport.SetHeartbeatHandler(inbox.deliver)
+	}
+	run.inbox.Go(func() { inbox.run(run.peers.NetworkTransport.Consumer()) })
 	run.raft.RegisterObserver(raft.NewObserver(run.watch, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.LeaderObservation, raft.RaftState:
@@ -188,6 +207,7 @@ func (h *raftHost) stopLocked() error {
 	done := make(chan struct{})
 	go func() {
 		_ = stopping.Error()
+		run.inbox.Wait()
 		close(done)
 	}()
 	limit := time.NewTimer(raftStopLimit)
@@ -210,6 +230,11 @@ func (h *raftHost) restart(why string) error {
 	defer h.starting.Unlock()
 	if h.run.Load() == nil {
 		return nil // being stopped
+	}
+	if h.disk.state().slow() {
+		// Raft is waiting for the disk, and could not stop either.
+		h.refused.reset()
+		return nil
 	}
 	h.log.Warn("restarting raft in the process", "why", why)
 	if err := h.stopLocked(); err != nil {
@@ -260,7 +285,7 @@ func (h *raftHost) leading() (uint64, bool) {
 	}
 	// The state between two equal readings of the term belongs to it.
 	term := run.raft.CurrentTerm()
-	return term, run.raft.State() == raft.Leader && run.raft.CurrentTerm() == term
+	return term, run.raft.State() == raft.Leader && run.raft.CurrentTerm() == term && run.peers.resigned.Load() != term
 }
 
 func (h *raftHost) serving() (uint64, bool) {
@@ -271,6 +296,9 @@ func (h *raftHost) serving() (uint64, bool) {
 func (h *raftHost) leader() string {
 	if run := h.run.Load(); run != nil {
 		_, id := run.raft.LeaderWithID()
+		if string(id) == h.id && run.peers.resigned.Load() == run.raft.CurrentTerm() {
+			return ""
+		}
 		if id != "" && h.former.Load() != id {
 			h.former.Store(id)
 		}
@@ -334,10 +362,7 @@ func (h *raftHost) apply(ctx context.Context, data []byte) (*fsm.Outcome, error)
 	case errors.Is(err, raft.ErrNotLeader):
 		h.refused.reset()
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "this node does not lead")
-	case errors.Is(err, raft.ErrLeadershipTransferInProgress), errors.Is(err, raft.ErrEnqueueTimeout):
-		if h.refused.count() > raftRefusalLimit {
-			h.wedge("it has led for a while without taking a command")
-		}
+	case h.noteRefusal(err):
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "%v", err)
 	}
 	return nil, fsm.Errorf(fsm.CodeUncertain, "%v", err)
@@ -350,7 +375,19 @@ func (h *raftHost) barrier(ctx context.Context) error {
 	if run == nil {
 		return raft.ErrNotLeader
 	}
-	return run.wait(ctx, run.raft.Barrier(h.timeout))
+	err := run.wait(ctx, run.raft.Barrier(h.timeout))
+	h.noteRefusal(err)
+	return err
+}
+
+// noteRefusal reports whether raft refused to queue an entry, and asks for a
+// restart if it has done nothing else for raftRefusalLimit.
+func (h *raftHost) noteRefusal(err error) bool {
+	refused := errors.Is(err, raft.ErrLeadershipTransferInProgress) || errors.Is(err, raft.ErrEnqueueTimeout)
+	if refused && h.refused.count() > raftRefusalLimit {
+		h.wedge("it has led for a while without taking a command")
+	}
+	return refused
 }
 
 // refusals notes since when raft, leading, has taken no command.
@@ -373,54 +410,6 @@ func (r *refusals) count() time.Duration {
 		r.since = time.Now()
 	}
 	return time.Since(r.since)
-}
-
-// forward keeps the state from going back when raft is started again under
-// it: raft then replays what the machine has applied already.
-type forward struct {
-	*fsm.Machine
-	seams *Seams
-	saw   func(time.Duration)
-}
-
-var _ raft.FSM = forward{}
-
-// Apply implements raft.FSM.
-func (f forward) Apply(l *raft.Log) any {
-	if rev := f.View().Revision(); l.Index <= rev && rev > 0 {
-		return &fsm.Outcome{Revision: rev}
-	}
-	start := time.Now()
-	out := f.Machine.Apply(l)
-	f.saw(time.Since(start))
-	return out
-}
-
-// Restore implements raft.FSM.
-func (f forward) Restore(r io.ReadCloser) error {
-	if err := f.seams.step(StepSnapshotRestore); err != nil {
-		return err
-	}
-	if err := f.restore(r); err != nil {
-		return err
-	}
-	return f.seams.step(StepSnapshotRestored)
-}
-
-func (f forward) restore(r io.ReadCloser) error {
-	now := f.View().Revision()
-	if now == 0 {
-		return f.Machine.Restore(r)
-	}
-	defer r.Close()
-	b, err := io.ReadAll(r)
-	if err != nil {
-		return err
-	}
-	if state, err := fsm.ReadSnapshot(bytes.NewReader(b)); err == nil && state.View().Revision() <= now {
-		return nil
-	}
-	return f.Machine.Restore(io.NopCloser(bytes.NewReader(b)))
 }
 
 // broadcast wakes all who wait.

@@ -48,6 +48,7 @@ func (n *Node) methods() map[transport.Method]handler {
 		methodReportRuns:   handle(n.lease.handleReportRuns),
 		methodReadArtifact: handle(n.artifacts.handleRead),
 		methodKeepArtifact: handle(n.artifacts.handleKeep),
+		methodChecksum:     handle(anybody(n.handleChecksum)),
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 )
@@ -18,20 +19,84 @@ const (
 	partialSnapshot = ".tmp"
 )
 
+var errStaleSnapshot = errors.New("a newer snapshot was installed meanwhile")
+
+// snapshotStore is raft's file store with private files and failure reporting.
+type snapshotStore struct {
+	raft.SnapshotStore
+	dir    string
+	seams  *Seams
+	health *snapshotHealth
+	newest atomic.Pointer[raft.SnapshotMeta] // nil if there is none
+}
+
 // openSnapshots opens or makes the store of snapshots, and removes what a start
 // before this one left half-written: raft passes it over, and keeps it for ever.
-func openSnapshots(f *folder, seams *Seams, l *slog.Logger) (raft.SnapshotStore, error) {
-	if err := removePartial(f.path(snapshotsDir)); err != nil {
+func openSnapshots(f *folder, seams *Seams, l *slog.Logger, health *snapshotHealth) (*snapshotStore, error) {
+	s := &snapshotStore{dir: f.path(snapshotsDir), seams: seams, health: health}
+	if err := s.open(l); err != nil {
 		return nil, &folderError{dir: f.dir, kind: ErrFolderDamaged, text: err.Error()}
 	}
-	s, err := raft.NewFileSnapshotStoreWithLogger(f.dir, raftSnapshotsKept, newRaftLogger(l))
-	if err != nil {
-		return nil, &folderError{dir: f.dir, kind: ErrFolderDamaged, text: err.Error()}
+	return s, nil
+}
+
+func (s *snapshotStore) open(l *slog.Logger) (err error) {
+	if err := removePartial(s.dir); err != nil {
+		return err
 	}
-	if seams.Step == nil {
-		return s, nil
+	if s.SnapshotStore, err = raft.NewFileSnapshotStoreWithLogger(filepath.Dir(s.dir), raftSnapshotsKept, newRaftLogger(l)); err != nil {
+		return err
 	}
-	return watchedSnapshots{s, seams}, nil
+	if err := makePrivate(s.dir); err != nil {
+		l.Warn("other users may be able to read the secrets in snapshots: make the data directory private", "err", err)
+	}
+	all, err := s.List()
+	if len(all) > 0 {
+		s.newest.Store(all[0])
+	}
+	return err
+}
+
+// makeDir creates the directory if it has been removed, but not the data
+// directory around it.
+func (s *snapshotStore) makeDir() error {
+	switch err := os.Mkdir(s.dir, 0o700); {
+	case errors.Is(err, fs.ErrExist):
+		return nil
+	case err != nil:
+		return err
+	}
+	return syncDir(filepath.Dir(s.dir))
+}
+
+// check returns an error if the newest snapshot is no longer on disk.
+func (s *snapshotStore) check() error {
+	err := s.makeDir()
+	if newest := s.newest.Load(); newest != nil {
+		for _, name := range []string{"meta.json", "state.bin"} {
+			if err == nil {
+				_, err = os.Stat(filepath.Join(s.dir, newest.ID, name))
+			}
+		}
+	}
+	return err
+}
+
+// makePrivate restricts a tree to its owner. Snapshots hold session IDs and the
+// configuration of workers, and raft creates them readable by everyone.
+func makePrivate(dir string) error {
+	// The separator makes WalkDir follow dir if it is a symbolic link.
+	return filepath.WalkDir(dir+string(filepath.Separator), func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir():
+			return os.Chmod(path, 0o700)
+		case d.Type().IsRegular():
+			return os.Chmod(path, 0o600)
+		}
+		return nil
+	})
 }
 
 func removePartial(dir string) error {
@@ -53,40 +118,57 @@ func removePartial(dir string) error {
 	return nil
 }
 
-// watchedSnapshots tells the seam of what is written.
-type watchedSnapshots struct {
-	raft.SnapshotStore
-	seams *Seams
-}
-
 // Create implements raft.SnapshotStore.
-func (w watchedSnapshots) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
-	var sink raft.SnapshotSink
-	err := w.seams.around(StepSnapshotCreate, StepSnapshotCreated, func() (err error) {
-		sink, err = w.SnapshotStore.Create(version, index, term, c, at, t)
+func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+	sink := &snapshotSink{store: s, index: index, term: term}
+	err := s.seams.around(StepSnapshotCreate, StepSnapshotCreated, func() (err error) {
+		if err = s.makeDir(); err == nil {
+			sink.SnapshotSink, err = s.SnapshotStore.Create(version, index, term, c, at, t)
+		}
 		return err
 	})
 	if err != nil {
-		return nil, err
+		return nil, s.health.record(err)
 	}
-	return watchedSink{sink, w.seams}, nil
+	_ = makePrivate(sink.partialDir()) // open has warned if the file system has no modes
+	return sink, nil
 }
 
-type watchedSink struct {
+type snapshotSink struct {
 	raft.SnapshotSink
-	seams *Seams
+	store       *snapshotStore
+	index, term uint64
 }
+
+func (s *snapshotSink) partialDir() string { return filepath.Join(s.store.dir, s.ID()+partialSnapshot) }
 
 // Write implements io.Writer.
-func (w watchedSink) Write(b []byte) (int, error) {
-	n, err := w.SnapshotSink.Write(b)
-	if err == nil {
-		err = w.seams.step(StepSnapshotWrote)
+func (s *snapshotSink) Write(b []byte) (int, error) {
+	n, err := s.SnapshotSink.Write(b)
+	if err != nil {
+		return n, s.store.health.record(err)
 	}
-	return n, err
+	return n, s.store.seams.step(StepSnapshotWrote)
 }
 
-// Close implements io.Closer.
-func (w watchedSink) Close() error {
-	return w.seams.around(StepSnapshotClose, StepSnapshotClosed, w.SnapshotSink.Close)
+// Cancel implements raft.SnapshotSink. On a full disk raft leaves the files behind.
+func (s *snapshotSink) Cancel() error {
+	return errors.Join(s.SnapshotSink.Cancel(), os.RemoveAll(s.partialDir()))
+}
+
+// Close implements io.Closer. It fails if a newer snapshot exists, because raft
+// takes the one that was closed last for the newest (hashicorp/raft#248).
+func (s *snapshotSink) Close() error {
+	if err := s.store.health.record(s.store.seams.around(StepSnapshotClose, StepSnapshotClosed, s.SnapshotSink.Close)); err != nil {
+		return err
+	}
+	for {
+		newest := s.store.newest.Load()
+		if newest != nil && newest.Index > s.index {
+			return errStaleSnapshot
+		}
+		if s.store.newest.CompareAndSwap(newest, &raft.SnapshotMeta{ID: s.ID(), Index: s.index, Term: s.term}) {
+			return nil
+		}
+	}
 }

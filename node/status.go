@@ -84,6 +84,12 @@ func (n *Node) Status() Status {
 	return s
 }
 
+// Warnings describes problems that need attention although the node still works,
+// such as a slow or nearly full disk. It never blocks.
+func (n *Node) Warnings() []string {
+	return append(n.disk.state().warnings(), n.snapshots.warnings()...)
+}
+
 // role is the node's part in raft now.
 func (h *raftHost) role() Role {
 	run := h.run.Load()
@@ -92,6 +98,9 @@ func (h *raftHost) role() Role {
 	}
 	switch run.raft.State() {
 	case raft.Leader:
+		if _, leads := h.leading(); !leads {
+			return RoleFollower // it has resigned
+		}
 		return RoleLeader
 	case raft.Candidate:
 		return RoleCandidate

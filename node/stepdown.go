@@ -94,9 +94,8 @@ func (h *raftHost) successor(run *raftRun, to string) (string, error) {
 		if id == to {
 			return to, nil
 		}
-		at, ok := run.peers.lastContact(id)
 		index, _ := run.peers.acked(id)
-		if ok && time.Since(at) < h.timeout && (best == "" || index > bestIndex) {
+		if run.peers.available(id, h.timeout) && (best == "" || index > bestIndex) {
 			best, bestIndex = id, index
 		}
 	}
@@ -109,6 +108,29 @@ func (h *raftHost) successor(run *raftRun, to string) (string, error) {
 		return "", fsm.Errorf(fsm.CodeNoQuorum, "no other voter answers")
 	}
 	return best, nil
+}
+
+// resign makes a leader stop sending, so that the other voters elect one of
+// themselves. Unlike transfer it needs neither the disk nor raft's main goroutine.
+// It does nothing if the others cannot form a majority: a leader that cannot write
+// still renews leases.
+func (h *raftHost) resign(cause error) {
+	run := h.run.Load()
+	term, leads := h.leading()
+	if run == nil || !leads {
+		return
+	}
+	voters, available := h.voters(), 0
+	for _, id := range voters {
+		if id != h.id && run.peers.available(id, h.timeout) {
+			available++
+		}
+	}
+	if available > len(voters)/2 {
+		h.log.Warn("resigning leadership", "term", term, "err", cause)
+		run.peers.resigned.Store(term)
+		h.changes.send()
+	}
 }
 
 // wedge asks for a restart of raft. It never blocks.

@@ -102,7 +102,7 @@ var ErrTorn = errors.New("half of it was written")
 
 // step tells of a step. An error says that it is not taken. Nil seams are none.
 func (s *Seams) step(name Step) error {
-	if s == nil || s.Step == nil {
+	if s == nil || s.Step == nil || name == "" {
 		return nil
 	}
 	return s.Step(name)
@@ -110,16 +110,13 @@ func (s *Seams) step(name Step) error {
 
 // around tells of the steps before and after do.
 func (s *Seams) around(before, after Step, do func() error) error {
-	if s == nil || s.Step == nil {
-		return do()
-	}
-	if err := s.Step(before); err != nil {
+	if err := s.step(before); err != nil {
 		return err
 	}
 	if err := do(); err != nil {
 		return err
 	}
-	return s.Step(after)
+	return s.step(after)
 }
 
 // killed tells whether the node is to end as by kill -9.
@@ -186,9 +183,9 @@ func (w watchedBolt) StoreLogs(logs []*raft.Log) error {
 // stableSteps are those around the saving of a key beside the log.
 func stableSteps(key []byte) (before, after Step) {
 	switch string(key) {
-	case "LastVoteTerm":
+	case voteTermKey:
 		return StepVoteTermSave, StepVoteTermSaved
-	case "LastVoteCand":
+	case voteCandidateKey:
 		return StepVoteSave, StepVoteSaved
 	}
 	return StepTermSave, StepTermSaved

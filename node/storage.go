@@ -21,15 +21,18 @@ import (
 // can't be read; here such a fault ends the goroutine that met it and stops
 // the node instead. The first fault is final: after it nothing is written.
 type store struct {
-	bolt  *raftboltdb.BoltStore
-	disk  *logDisk
-	seams *Seams
-	fatal func(error) // must not block
+	bolt    *raftboltdb.BoltStore
+	disk    *logDisk
+	monitor *diskMonitor
+	seams   *Seams
+	fatal   func(error) // must not block
 
 	writer logWriter
 	raft   atomic.Pointer[raft.Raft] // nil while raft doesn't run
 
 	closed atomic.Bool
+
+	voteTerm uint64 // set by SetUint64 and saved by Set, both on raft's main goroutine
 
 	mu  sync.Mutex
 	err error
@@ -38,6 +41,12 @@ type store struct {
 const (
 	journalName     = "journal"
 	storeCloseLimit = 3 * time.Second
+)
+
+// The keys under which raft saves its vote.
+const (
+	voteTermKey      = "LastVoteTerm"
+	voteCandidateKey = "LastVoteCand"
 )
 
 var (
@@ -72,7 +81,7 @@ func openStore(f *folder, mustExist bool, seams *Seams, fatal func(error)) (s *s
 	if err != nil {
 		return nil, damaged("%s can't be opened: %v", raftFile, err)
 	}
-	s = &store{bolt: bolt, seams: seams, fatal: fatal}
+	s = &store{bolt: bolt, monitor: f.monitor, seams: seams, fatal: fatal}
 	s.writer.write = s.append
 	j, logs, err := openJournalOf(f, bolt, seams)
 	if err == nil {
@@ -186,12 +195,14 @@ func (s *store) write(doing string, seam func() error, write func() error) error
 	if err := s.failed(); err != nil {
 		return err
 	}
-	if seam != nil {
-		if err := seam(); err != nil {
-			return s.fail(doing, err)
+	return s.fail(doing, s.monitor.track(func() error {
+		if seam != nil {
+			if err := seam(); err != nil {
+				return err
+			}
 		}
-	}
-	return s.fail(doing, write())
+		return write()
+	}))
 }
 
 // FirstIndex implements raft.LogStore.
@@ -269,12 +280,18 @@ func (s *store) DeleteRange(from, to uint64) error {
 	})
 }
 
-// Set implements raft.StableStore.
+// Set implements raft.StableStore. Raft saves a vote in two calls, the term first.
+// A crash between them would give the previous candidate a vote in the new term,
+// whatever its log (hashicorp/raft#661), so the term is written last. The new
+// candidate under the previous term is harmless: that term is over.
 func (s *store) Set(key, val []byte) error {
 	if err := s.writer.drain(); err != nil {
 		return err
 	}
-	return s.save(key, func() error { return s.bolt.Set(key, val) })
+	if err := s.save(key, func() error { return s.bolt.Set(key, val) }); err != nil || string(key) != voteCandidateKey {
+		return err
+	}
+	return s.save([]byte(voteTermKey), func() error { return s.bolt.SetUint64([]byte(voteTermKey), s.voteTerm) })
 }
 
 // Get implements raft.StableStore.
@@ -283,6 +300,10 @@ func (s *store) Get(key []byte) ([]byte, error) { return s.bolt.Get(key) }
 // SetUint64 implements raft.StableStore. Raft's answer to an error here is a
 // panic, so the goroutine ends instead: it has promised nothing yet.
 func (s *store) SetUint64(key []byte, val uint64) error {
+	if string(key) == voteTermKey {
+		s.voteTerm = val
+		return nil
+	}
 	err := s.writer.drain()
 	if err == nil {
 		err = s.save(key, func() error { return s.bolt.SetUint64(key, val) })

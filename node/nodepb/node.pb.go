@@ -1542,6 +1542,135 @@ func (*KeepArtifactReply) Descriptor() ([]byte, []int) {
 	return file_node_nodepb_node_proto_rawDescGZIP(), []int{26}
 }
 
+// Checksum asks for the checksums of a replica over a range of revisions.
+type ChecksumRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          uint64                 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            uint64                 `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChecksumRequest) Reset() {
+	*x = ChecksumRequest{}
+	mi := &file_node_nodepb_node_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChecksumRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChecksumRequest) ProtoMessage() {}
+
+func (x *ChecksumRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChecksumRequest.ProtoReflect.Descriptor instead.
+func (*ChecksumRequest) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *ChecksumRequest) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *ChecksumRequest) GetTo() uint64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+type ChecksumReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          uint64                 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`                  // the part of the range that the node covers;
+	To            uint64                 `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`                      // both 0 if there is none
+	Entries       uint64                 `protobuf:"fixed64,3,opt,name=entries,proto3" json:"entries,omitempty"`           // of the entries after from, up to and including to
+	Grants        uint64                 `protobuf:"fixed64,4,opt,name=grants,proto3" json:"grants,omitempty"`             // of the leases held at to
+	LoadId        string                 `protobuf:"bytes,5,opt,name=load_id,json=loadId,proto3" json:"load_id,omitempty"` // changes each time the replica is loaded
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChecksumReply) Reset() {
+	*x = ChecksumReply{}
+	mi := &file_node_nodepb_node_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChecksumReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChecksumReply) ProtoMessage() {}
+
+func (x *ChecksumReply) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChecksumReply.ProtoReflect.Descriptor instead.
+func (*ChecksumReply) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *ChecksumReply) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *ChecksumReply) GetTo() uint64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+func (x *ChecksumReply) GetEntries() uint64 {
+	if x != nil {
+		return x.Entries
+	}
+	return 0
+}
+
+func (x *ChecksumReply) GetGrants() uint64 {
+	if x != nil {
+		return x.Grants
+	}
+	return 0
+}
+
+func (x *ChecksumReply) GetLoadId() string {
+	if x != nil {
+		return x.LoadId
+	}
+	return ""
+}
+
 var File_node_nodepb_node_proto protoreflect.FileDescriptor
 
 const file_node_nodepb_node_proto_rawDesc = "" +
@@ -1648,7 +1777,16 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"-\n" +
 	"\x13KeepArtifactRequest\x12\x16\n" +
 	"\x06sha256\x18\x01 \x01(\fR\x06sha256\"\x13\n" +
-	"\x11KeepArtifactReplyB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
+	"\x11KeepArtifactReply\"5\n" +
+	"\x0fChecksumRequest\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\x04R\x02to\"~\n" +
+	"\rChecksumReply\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\x04R\x02to\x12\x18\n" +
+	"\aentries\x18\x03 \x01(\x06R\aentries\x12\x16\n" +
+	"\x06grants\x18\x04 \x01(\x06R\x06grants\x12\x17\n" +
+	"\aload_id\x18\x05 \x01(\tR\x06loadIdB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
 
 var (
 	file_node_nodepb_node_proto_rawDescOnce sync.Once
@@ -1662,7 +1800,7 @@ func file_node_nodepb_node_proto_rawDescGZIP() []byte {
 	return file_node_nodepb_node_proto_rawDescData
 }
 
-var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_node_nodepb_node_proto_goTypes = []any{
 	(*ProposeRequest)(nil),      // 0: miwnode.node.v1.ProposeRequest
 	(*ProposeReply)(nil),        // 1: miwnode.node.v1.ProposeReply
@@ -1691,10 +1829,12 @@ var file_node_nodepb_node_proto_goTypes = []any{
 	(*ReadArtifactReply)(nil),   // 24: miwnode.node.v1.ReadArtifactReply
 	(*KeepArtifactRequest)(nil), // 25: miwnode.node.v1.KeepArtifactRequest
 	(*KeepArtifactReply)(nil),   // 26: miwnode.node.v1.KeepArtifactReply
-	(*fsmpb.Result)(nil),        // 27: miwnode.fsm.v1.Result
+	(*ChecksumRequest)(nil),     // 27: miwnode.node.v1.ChecksumRequest
+	(*ChecksumReply)(nil),       // 28: miwnode.node.v1.ChecksumReply
+	(*fsmpb.Result)(nil),        // 29: miwnode.fsm.v1.Result
 }
 var file_node_nodepb_node_proto_depIdxs = []int32{
-	27, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
+	29, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
 	20, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
 	4,  // 2: miwnode.node.v1.KeepAliveReply.answers:type_name -> miwnode.node.v1.SessionAnswer
 	22, // 3: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
@@ -1722,7 +1862,7 @@ func file_node_nodepb_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_nodepb_node_proto_rawDesc), len(file_node_nodepb_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   27,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,190 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// blockedWriteFactor is how many times longer than a slow write a blocked one takes.
+	blockedWriteFactor = 3
+	// slowWriteMemory is how long a slow write stays among the warnings.
+	slowWriteMemory = time.Minute
+	// minFreeBytes is the free space below which writes pause. It leaves room for
+	// those that are under way.
+	minFreeBytes = 8 << 20
+	// lowFreeBytes is the free space below which a disk that is 80% full causes a warning.
+	lowFreeBytes = 1 << 30
+	// diskPollInterval is how often a disk with a problem is checked.
+	diskPollInterval = 100 * time.Millisecond
+)
+
+// diskState is the condition of the data directory's disk at one moment.
+type diskState struct {
+	slowAfter   time.Duration // a write that takes this long is slow
+	pending     time.Duration // age of the oldest unfinished write
+	lastSlow    time.Duration // duration of the last slow write, if it was recent
+	free, total uint64        // bytes; both 0 if unknown
+}
+
+func (s diskState) full() bool { return s.free < min(minFreeBytes, s.total/10) }
+
+func (s diskState) blocked() bool { return s.pending >= blockedWriteFactor*s.slowAfter }
+
+// slow reports whether a write is overdue, or would have to wait for space.
+func (s diskState) slow() bool { return s.pending >= s.slowAfter || s.full() }
+
+// writeErr says why the node cannot write, or is nil.
+func (s diskState) writeErr() error {
+	switch {
+	case s.full():
+		return fmt.Errorf("disk is full (%d KiB free): writes resume when space is freed on the data directory's file system", s.free>>10)
+	case s.blocked():
+		return fmt.Errorf("raft log write is blocked (%v so far): check the disk of the data directory", s.pending.Round(diskPollInterval))
+	}
+	return nil
+}
+
+func (s diskState) warnings() []string {
+	var all []string
+	if took := max(s.pending, s.lastSlow); took >= s.slowAfter/2 {
+		all = append(all, fmt.Sprintf("disk is slow: a raft log write took %v", took.Round(time.Millisecond)))
+	}
+	if s.free < min(lowFreeBytes, s.total/5) {
+		all = append(all, fmt.Sprintf("disk space is low: %d of %d MiB free on the data directory's file system", s.free>>20, s.total>>20))
+	}
+	return all
+}
+
+// diskMonitor times the node's writes, and pauses them while the disk is full.
+// A failed write stops the node, because it leaves the files in an unknown state;
+// a write that has not begun can wait.
+type diskMonitor struct {
+	slowAfter time.Duration
+	space     func() (free, total uint64)
+	overdue   broadcast // a write is taking long
+
+	mu          sync.Mutex
+	running     context.Context // writes wait for space until it ends; nil during startup
+	writes      []time.Time     // when the unfinished ones began, in order
+	lastSlow    time.Duration
+	lastSlowAt  time.Time
+	free, total uint64
+}
+
+func newDiskMonitor(cfg Config) *diskMonitor {
+	m := &diskMonitor{slowAfter: max(cfg.Timing.RaftTimeout, DefaultRaftTimeout), space: cfg.seams.hooks.DiskSpace}
+	if m.space == nil {
+		m.space = func() (free, total uint64) { return diskSpace(cfg.DataDir) }
+	}
+	return m
+}
+
+// state does not touch the disk.
+func (m *diskMonitor) state() diskState {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := diskState{slowAfter: m.slowAfter, free: m.free, total: m.total}
+	if len(m.writes) > 0 {
+		s.pending = time.Since(m.writes[0])
+	}
+	if time.Since(m.lastSlowAt) < slowWriteMemory {
+		s.lastSlow = m.lastSlow
+	}
+	return s
+}
+
+// awaitSpace measures the free space, and waits while there is too little. Like
+// track, it accepts a nil monitor.
+func (m *diskMonitor) awaitSpace() {
+	for m != nil {
+		free, total := m.space()
+		m.mu.Lock()
+		m.free, m.total = free, total
+		running := m.running
+		m.mu.Unlock()
+		if running == nil || !m.state().full() {
+			return
+		}
+		m.overdue.send()
+		if pause(running, diskPollInterval) != nil {
+			return
+		}
+	}
+}
+
+// track runs a write that raft waits for.
+func (m *diskMonitor) track(write func() error) error {
+	if m == nil {
+		return write()
+	}
+	m.mu.Lock()
+	start := time.Now()
+	m.writes = append(m.writes, start)
+	m.mu.Unlock()
+	overdue := time.AfterFunc(m.slowAfter/2, m.overdue.send)
+	defer func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		i := slices.Index(m.writes, start)
+		m.writes = slices.Delete(m.writes, i, i+1)
+		if !overdue.Stop() {
+			m.lastSlow, m.lastSlowAt = time.Since(start), time.Now()
+		}
+	}()
+	m.awaitSpace()
+	return write()
+}
+
+// run keeps the free space up to date while nothing is written.
+func (m *diskMonitor) run(ctx context.Context) error {
+	m.mu.Lock()
+	m.running = ctx
+	m.mu.Unlock()
+	for {
+		m.awaitSpace()
+		if pause(ctx, folderLook) != nil {
+			return nil
+		}
+	}
+}
+
+// watchDisk logs disk problems, and resigns leadership while the node cannot
+// write. It does no I/O, which could block as the write does.
+func (n *Node) watchDisk(ctx context.Context) error {
+	limiter, failing := newRarely(slowWriteMemory), false
+	for {
+		overdue := n.disk.overdue.wait()
+		s := n.disk.state()
+		err := s.writeErr()
+		switch warnings := s.warnings(); {
+		case err != nil && !failing:
+			n.log.Error("node is not ready", "err", err)
+		case err == nil && failing:
+			n.log.Info("disk accepts writes again")
+		case err == nil && len(warnings) > 0 && limiter.ok("disk"):
+			for _, w := range warnings {
+				n.log.Warn(w)
+			}
+		}
+		failing = err != nil
+		// A full disk blocks a write too. By then the followers have said whether
+		// theirs take the same entry.
+		if s.blocked() {
+			n.raft.resign(err)
+		}
+		next := folderLook
+		if failing || s.pending > 0 {
+			next = diskPollInterval
+		}
+		select {
+		case <-overdue:
+		case <-time.After(next):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}

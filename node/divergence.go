@@ -1,0 +1,164 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/nodepb"
+)
+
+const (
+	// compareInterval is how often a replica that has changed is compared.
+	compareInterval = time.Second
+	// divergedFile marks a data directory whose replica differs from the majority.
+	divergedFile = "diverged.json"
+	// rebuildAdvice tells how to replace a replica.
+	rebuildAdvice = "move its data directory aside and start it with an empty one; it then copies the state from the cluster"
+)
+
+// divergedRecord is the content of divergedFile.
+type divergedRecord struct {
+	Format int    `json:"format"`
+	Reason string `json:"reason"`
+}
+
+func (r divergedRecord) err(dir string) error {
+	return &folderError{dir: dir, kind: ErrFolderDamaged, text: r.Reason + "; to rebuild this node, " + rebuildAdvice}
+}
+
+// checkNotDiverged refuses a data directory that has the mark.
+func checkNotDiverged(f *folder) error {
+	var r divergedRecord
+	if found, err := f.read(divergedFile, &r); !found {
+		return err
+	}
+	return r.err(f.dir)
+}
+
+// mismatches remembers which peers' replicas differ from this node's. The entry
+// that differs leaves the history in time, so a mismatch stands until one of the
+// two replicas is loaded again.
+type mismatches struct {
+	mu    sync.Mutex
+	peers map[string][2]string // by node ID: the load IDs of both replicas
+}
+
+// update records a peer's response and reports whether its replica differs.
+func (m *mismatches) update(id string, own checksumHistory, peer *nodepb.ChecksumReply) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	loads := [2]string{own.loadID, peer.LoadId}
+	if m.peers[id] != loads && !own.contradicts(peer) {
+		delete(m.peers, id)
+		return false
+	}
+	if m.peers == nil {
+		m.peers = make(map[string][2]string)
+	}
+	m.peers[id] = loads
+	return true
+}
+
+func (m *mismatches) has(id string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	_, ok := m.peers[id]
+	return ok
+}
+
+// leaderMismatch returns an error if this replica differs from the leader's.
+// Whichever of them is wrong, the leader's confirmations do not apply here.
+func (n *Node) leaderMismatch() error {
+	leader := n.raft.leader()
+	if !n.mismatches.has(leader) {
+		return nil
+	}
+	return fsm.Errorf(fsm.CodeNotReady, "replica differs from that of leader %s: start the missing voters so that a majority decides, or stop this node, %s", leader, rebuildAdvice)
+}
+
+func (n *Node) handleChecksum(_ context.Context, q *nodepb.ChecksumRequest) (*nodepb.ChecksumReply, error) {
+	return n.raft.checksums.history().summarize(q.From, q.To), nil
+}
+
+// compareReplicas returns an error, which stops the node, once its replica
+// differs from those of a majority of the voters.
+func (n *Node) compareReplicas(ctx context.Context) error {
+	var verified checksum // the last one that a majority shared
+	for pause(ctx, compareInterval) == nil {
+		own, voters := n.raft.checksums.history(), n.raft.voters()
+		if own.last() == verified && n.leaderMismatch() == nil {
+			continue
+		}
+		replies := n.fetchChecksums(ctx, own, voters)
+		var different []string
+		equal := 0
+		for _, id := range slices.Sorted(maps.Keys(replies)) {
+			known := n.mismatches.has(id)
+			if n.mismatches.update(id, own, replies[id]) {
+				different = append(different, id)
+				if !known {
+					n.reportMismatch(id, replies[id].To)
+				}
+			} else if replies[id].To == own.last().revision {
+				equal++
+			}
+		}
+		switch majority := len(voters)/2 + 1; {
+		case len(different) >= majority:
+			return n.stopDiverged(fmt.Sprintf("replica differs from the majority (%s) at or before revision %d", strings.Join(different, ", "), own.last().revision))
+		case equal >= majority:
+			verified = own.last()
+		}
+	}
+	return nil
+}
+
+// fetchChecksums asks the voters. Those that are down, or too old to know the
+// method, are missing from the result.
+func (n *Node) fetchChecksums(ctx context.Context, own checksumHistory, voters []string) map[string]*nodepb.ChecksumReply {
+	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.Timing.RaftTimeout)
+	defer cancel()
+	replies := make(map[string]*nodepb.ChecksumReply)
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, id := range voters {
+		wg.Go(func() {
+			reply := new(nodepb.ChecksumReply)
+			if n.call(ctx, id, methodChecksum, &nodepb.ChecksumRequest{From: own.first(), To: own.last().revision}, reply) == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				replies[id] = reply
+			}
+		})
+	}
+	wg.Wait()
+	return replies
+}
+
+func (n *Node) reportMismatch(peer string, revision uint64) {
+	n.log.Error("replicas differ", "peer", peer, "revision", revision)
+	n.metrics.mismatches.Inc()
+	if hook := n.cfg.seams.hooks.Diverged; hook != nil {
+		hook(fmt.Errorf("replicas of %s and %s differ at revision %d", n.ident.id, peer, revision))
+	}
+}
+
+// stopDiverged ends the node's work at once, since another node may hold the same
+// leases, and keeps the node from starting on this data directory again.
+func (n *Node) stopDiverged(reason string) error {
+	record := divergedRecord{Format: folderFormat, Reason: reason}
+	err := record.err(n.folder.dir)
+	n.fail(err)
+	n.lease.keeper.leave(fsm.Errorf(fsm.CodeClosing, "%s", reason))
+	n.lease.keeper.finishAll()
+	if err := n.folder.write(divergedFile, record); err != nil {
+		n.log.Error("cannot mark the data directory as diverged", "err", err)
+	}
+	return err
+}

@@ -1,0 +1,67 @@
+package node
+
+import (
+	"bytes"
+	"io"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// forward keeps the state from going back when raft is started again under
+// it: raft then replays what the machine has applied already.
+type forward struct {
+	*fsm.Machine
+	seams     *Seams
+	saw       func(time.Duration)
+	checksums *checksumRecorder
+}
+
+var _ raft.FSM = forward{}
+
+// Apply implements raft.FSM.
+func (f forward) Apply(l *raft.Log) any {
+	if rev := f.View().Revision(); l.Index <= rev && rev > 0 {
+		return &fsm.Outcome{Revision: rev}
+	}
+	start := time.Now()
+	out := f.Machine.Apply(l).(*fsm.Outcome)
+	if out.Err == nil {
+		f.checksums.applied(l, out.Events)
+	}
+	f.saw(time.Since(start))
+	return out
+}
+
+// Restore implements raft.FSM.
+func (f forward) Restore(r io.ReadCloser) error {
+	if err := f.seams.step(StepSnapshotRestore); err != nil {
+		return err
+	}
+	before := f.View()
+	if err := f.restore(r); err != nil {
+		return err
+	}
+	if after := f.View(); after != before {
+		f.checksums.loaded(after)
+	}
+	return f.seams.step(StepSnapshotRestored)
+}
+
+func (f forward) restore(r io.ReadCloser) error {
+	now := f.View().Revision()
+	if now == 0 {
+		return f.Machine.Restore(r)
+	}
+	defer r.Close()
+	b, err := io.ReadAll(r)
+	if err != nil {
+		return err
+	}
+	if state, err := fsm.ReadSnapshot(bytes.NewReader(b)); err == nil && state.View().Revision() <= now {
+		return nil
+	}
+	return f.Machine.Restore(io.NopCloser(bytes.NewReader(b)))
+}

@@ -1,0 +1,173 @@
+package node
+
+import (
+	"errors"
+	"io"
+	"net"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// snapshotIdleTimeout is how long a snapshot transfer may deliver no data.
+const snapshotIdleTimeout = 3 * time.Second
+
+// raftInbox passes the requests of peers to raft's main goroutine, and corrects
+// those that raft would mishandle. docs/raft.md lists the cases.
+type raftInbox struct {
+	raft    *raft.Raft
+	logs    raft.LogStore
+	disk    *diskMonitor
+	out     chan raft.RPC // to raft
+	closing <-chan struct{}
+	// maxWait is how long a heartbeat waits for raft before the inbox responds.
+	maxWait time.Duration
+}
+
+// run passes requests on until the transport closes.
+func (in *raftInbox) run(requests <-chan raft.RPC) {
+	for {
+		select {
+		case rpc := <-requests:
+			switch q := rpc.Command.(type) {
+			case *raft.InstallSnapshotRequest:
+				in.installSnapshot(rpc, q)
+				continue
+			case *raft.AppendEntriesRequest:
+				limitCommitIndex(q)
+				if applied := in.raft.AppliedIndex(); q.PrevLogEntry <= applied && termAt(in.logs, q.PrevLogEntry) == 0 {
+					skipApplied(q, applied)
+				}
+			}
+			in.deliver(rpc)
+		case <-in.closing:
+			return
+		}
+	}
+}
+
+// skipApplied removes the applied entries from a request whose previous entry is
+// applied too, and with them the check of that entry. Applied entries match every
+// leader's, but raft rejects the request once a snapshot has replaced them, and
+// is sent the same snapshot again.
+func skipApplied(q *raft.AppendEntriesRequest, applied uint64) {
+	q.Entries = q.Entries[min(applied-q.PrevLogEntry, uint64(len(q.Entries))):]
+	q.PrevLogEntry, q.PrevLogTerm = 0, 0
+}
+
+// deliver waits until raft takes the request. It responds in raft's place where
+// that changes no state: to heartbeats of the current term, so that a slow disk
+// does not cost the leader its quorum, and with an error while the disk is
+// unusable, so that requests and their connections do not pile up.
+func (in *raftInbox) deliver(rpc raft.RPC) {
+	select {
+	case in.out <- rpc:
+		return
+	default:
+	}
+	tick := time.NewTicker(in.maxWait)
+	defer tick.Stop()
+	for {
+		select {
+		case in.out <- rpc:
+			return
+		case <-in.closing:
+			return
+		case <-tick.C:
+		}
+		disk := in.disk.state()
+		if q, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && isHeartbeat(q) && q.Term == in.raft.CurrentTerm() && in.raft.State() == raft.Follower {
+			// Raft counts any response as contact. Success tells peers.heartbeat
+			// whether this node can take entries.
+			rpc.Respond(&raft.AppendEntriesResponse{Term: q.Term, LastLog: in.raft.LastIndex(), Success: !disk.slow()}, nil)
+			return
+		}
+		if err := disk.writeErr(); err != nil {
+			rpc.Respond(nil, err)
+			return
+		}
+	}
+}
+
+// call delivers a request and waits for the response.
+func (in *raftInbox) call(request any, body io.Reader) raft.RPCResponse {
+	response := make(chan raft.RPCResponse, 1)
+	in.deliver(raft.RPC{Command: request, Reader: body, RespChan: response})
+	select {
+	case r := <-response:
+		return r
+	case <-in.closing:
+		return raft.RPCResponse{Error: raft.ErrTransportShutdown}
+	}
+}
+
+// installSnapshot reads the snapshot through a pipe with a timeout. Raft reads it
+// on its main goroutine, and cannot vote while it waits for a frozen leader.
+func (in *raftInbox) installSnapshot(rpc raft.RPC, q *raft.InstallSnapshotRequest) {
+	r, w := net.Pipe()
+	defer r.Close()
+	response := make(chan raft.RPCResponse, 1)
+	defer close(response) // a failing store ends this goroutine
+	go func() {
+		_, _ = io.Copy(w, rpc.Reader) // raft checks the size
+		_ = w.Close()
+		// The transport reads the next request as soon as it has the response.
+		_, _ = io.Copy(io.Discard, rpc.Reader)
+		rpc.RespChan <- <-response
+	}()
+	response <- in.install(q, idleTimeoutReader{r})
+}
+
+func (in *raftInbox) install(q *raft.InstallSnapshotRequest, body io.Reader) raft.RPCResponse {
+	// Raft takes one request at a time. Once it has answered this one, it has
+	// adopted the term and finished every earlier append. The commit index keeps
+	// the request from being a heartbeat; the first entry is always committed.
+	r := in.call(&raft.AppendEntriesRequest{RPCHeader: q.RPCHeader, Term: q.Term, LeaderCommitIndex: 1}, nil)
+	probe, ok := r.Response.(*raft.AppendEntriesResponse)
+	if !ok {
+		return r
+	}
+	// Installing a snapshot that is not needed would roll back raft's applied
+	// index and configuration.
+	if !probe.Success || q.LastLogIndex <= in.raft.AppliedIndex() || termAt(in.logs, q.LastLogIndex) == q.LastLogTerm {
+		return raft.RPCResponse{Response: &raft.InstallSnapshotResponse{Term: probe.Term, Success: probe.Success}}
+	}
+	r = in.call(q, body)
+	if installed, ok := r.Response.(*raft.InstallSnapshotResponse); ok && installed.Success {
+		r.Error = dropSuperseded(in.logs, q.LastLogIndex, q.LastLogTerm)
+	}
+	return r
+}
+
+// dropSuperseded deletes the log up to a snapshot's last entry, unless the log
+// has that entry. Raft keeps these entries although they may never have been
+// committed. It then rejects every append (hashicorp/raft#697), or replicates
+// them when it leads.
+func dropSuperseded(logs raft.LogStore, index, term uint64) error {
+	first, err := logs.FirstIndex()
+	if err != nil || first == 0 || first > index || termAt(logs, index) == term {
+		return err
+	}
+	return logs.DeleteRange(first, index)
+}
+
+// termAt returns the term of an entry, or 0 if the log does not have it.
+func termAt(logs raft.LogStore, index uint64) uint64 {
+	var entry raft.Log
+	if index == 0 || logs.GetLog(index, &entry) != nil {
+		return 0
+	}
+	return entry.Term
+}
+
+// idleTimeoutReader fails for good once a read takes snapshotIdleTimeout.
+type idleTimeoutReader struct{ conn net.Conn }
+
+func (r idleTimeoutReader) Read(b []byte) (int, error) {
+	_ = r.conn.SetReadDeadline(time.Now().Add(snapshotIdleTimeout)) // fails only if Read does
+	n, err := r.conn.Read(b)
+	if err != nil && !errors.Is(err, io.EOF) {
+		_ = r.conn.Close()
+	}
+	return n, err
+}

@@ -1,0 +1,211 @@
+package node
+
+import (
+	"io"
+	"net"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+const (
+	// maxAppendBytes limits the entry data in one request. Raft limits only the
+	// number of entries.
+	maxAppendBytes = 1 << 20
+	// minLinkRate is the lowest throughput, in bytes per second, at which a
+	// follower is sure to catch up.
+	minLinkRate = 128 << 10
+)
+
+func isHeartbeat(q *raft.AppendEntriesRequest) bool {
+	return q.PrevLogEntry == 0 && len(q.Entries) == 0 && q.LeaderCommitIndex == 0
+}
+
+// limitCommitIndex lowers the commit index to the last entry that the request
+// proves to match. Raft commits up to the end of the follower's log, which may be
+// left from an earlier term.
+func limitCommitIndex(q *raft.AppendEntriesRequest) {
+	q.LeaderCommitIndex = min(q.LeaderCommitIndex, q.PrevLogEntry+uint64(len(q.Entries)))
+}
+
+// appendPart returns the request for the entries of q from offset on, as many as
+// fit maxAppendBytes and at least one if there is any.
+func appendPart(q *raft.AppendEntriesRequest, offset int) *raft.AppendEntriesRequest {
+	part := *q
+	if offset > 0 {
+		part.PrevLogEntry, part.PrevLogTerm = q.Entries[offset-1].Index, q.Entries[offset-1].Term
+	}
+	part.Entries = q.Entries[offset:]
+	size := 0
+	for i, entry := range part.Entries {
+		if size += len(entry.Data); size > maxAppendBytes && i > 0 {
+			part.Entries = part.Entries[:i]
+			break
+		}
+	}
+	limitCommitIndex(&part)
+	return &part
+}
+
+// AppendEntries implements raft.Transport. It sends a large batch in parts.
+func (p *peers) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
+	if isHeartbeat(q) {
+		return p.heartbeat(id, to, q, r)
+	}
+	for sent := 0; ; {
+		part := appendPart(q, sent)
+		var response raft.AppendEntriesResponse
+		if err := p.append(id, to, part, &response); err != nil {
+			if sent == 0 {
+				return err
+			}
+			// Raft reads from the request what was acknowledged, and goes on from there.
+			q.Entries = q.Entries[:sent]
+			return nil
+		}
+		*r = response
+		if sent += len(part.Entries); sent == len(q.Entries) || !r.Success {
+			return nil
+		}
+	}
+}
+
+func (p *peers) append(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
+	if err := p.awaitPeer(id, q.Term); err != nil {
+		return err
+	}
+	if err := p.checkTerm(q.Term); err != nil {
+		return err
+	}
+	p.sending(id, q)
+	if err := p.noting(id, func() error { return p.NetworkTransport.AppendEntries(id, to, q, r) }); err != nil {
+		return err
+	}
+	p.setSlow(id, false)
+	if n := len(q.Entries); n > 0 {
+		if err := p.durable(q.Entries[n-1].Index, p.closing); err != nil {
+			return err
+		}
+	}
+	p.answered(id, to, q, r, false)
+	return nil
+}
+
+func (p *peers) heartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
+	p.pace(id)
+	if err := p.checkTerm(q.Term); err != nil {
+		return err
+	}
+	if err := p.noting(id, func() error { return p.NetworkTransport.AppendEntries(id, to, q, r) }); err != nil {
+		p.lose(id)
+		return err
+	}
+	if r.Term > q.Term {
+		return errReignOver // raft would count the response as support
+	}
+	p.setSlow(id, !r.Success)
+	p.answered(id, to, q, r, true)
+	return nil
+}
+
+// InstallSnapshot implements raft.Transport. The entries after the snapshot are
+// kept during the transfer, and as long again for the peer to receive them.
+// Otherwise a peer on a slow link would always need the next snapshot.
+func (p *peers) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *raft.InstallSnapshotRequest, r *raft.InstallSnapshotResponse, data io.Reader) error {
+	if err := p.awaitPeer(id, q.Term); err != nil {
+		return err
+	}
+	if err := p.checkTerm(q.Term); err != nil {
+		return err
+	}
+	start := time.Now()
+	p.hold(id, logHold{from: q.LastLogIndex})
+	defer func() { p.hold(id, logHold{from: q.LastLogIndex, until: time.Now().Add(time.Since(start))}) }()
+	return p.NetworkTransport.InstallSnapshot(id, to, q, r, data)
+}
+
+// logHold keeps a leader from compacting the entries from an index on.
+type logHold struct {
+	from  uint64
+	until time.Time // zero during the transfer
+}
+
+func (p *peers) hold(id raft.ServerID, h logHold) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.holds[id] = h
+}
+
+// compactable lowers the last index to delete to what the holds allow. Only a
+// leader has holds, and a leader deletes entries only to compact.
+func (p *peers) compactable(to uint64) uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for id, h := range p.holds {
+		if !h.until.IsZero() && time.Now().After(h.until) || p.raft.State() != raft.Leader {
+			delete(p.holds, id)
+		} else {
+			to = min(to, h.from-1)
+		}
+	}
+	return to
+}
+
+// heldLog is a log store whose compaction respects the holds.
+type heldLog struct {
+	raft.LogStore
+	peers *peers
+}
+
+// DeleteRange implements raft.LogStore.
+func (l heldLog) DeleteRange(from, to uint64) error {
+	if to = l.peers.compactable(to); to < from {
+		return nil
+	}
+	return l.LogStore.DeleteRange(from, to)
+}
+
+// checkTerm fails once this node has left or resigned the term. Raft's replication
+// goroutines outlive their term, and may have built a request from a log that the
+// next leader has overwritten in part. The term changes before the log does.
+func (p *peers) checkTerm(term uint64) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.resigned.Load() == term || p.raft != nil && p.raft.CurrentTerm() != term {
+		return errReignOver
+	}
+	return nil
+}
+
+// scaledTimeouts is a stream layer on which a request's timeout grows with its size.
+type scaledTimeouts struct{ raft.StreamLayer }
+
+// Dial implements raft.StreamLayer.
+func (l scaledTimeouts) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	conn, err := l.StreamLayer.Dial(to, timeout)
+	if err != nil {
+		return nil, err
+	}
+	return &scaledConn{Conn: conn}, nil
+}
+
+// scaledConn extends its deadline by the time that each write takes at
+// minLinkRate. One goroutine uses it at a time.
+type scaledConn struct {
+	net.Conn
+	deadline time.Time
+}
+
+func (c *scaledConn) SetDeadline(t time.Time) error {
+	c.deadline = t
+	return c.Conn.SetDeadline(t)
+}
+
+func (c *scaledConn) Write(b []byte) (int, error) {
+	if !c.deadline.IsZero() {
+		if err := c.SetDeadline(c.deadline.Add(time.Duration(len(b)) * time.Second / minLinkRate)); err != nil {
+			return 0, err
+		}
+	}
+	return c.Conn.Write(b)
+}
