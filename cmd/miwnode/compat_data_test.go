@@ -1,0 +1,161 @@
+package main
+
+import (
+	"archive/zip"
+	"bytes"
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protodelim"
+
+	"github.com/miwnode/miwnode/artifact"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/transport/memnet"
+)
+
+// A node started on a data directory of the release has all the state that the
+// release recorded, keeps it over a second start, and continues from it.
+func TestReleasedDataDirectory(t *testing.T) {
+	root := t.TempDir()
+	z, err := zip.OpenReader("testdata/b5662ae/data.zip")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer z.Close()
+	if err := os.CopyFS(root, z); err != nil {
+		t.Fatal(err)
+	}
+	state, err := os.ReadFile(filepath.Join(root, "state"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := snapshotRecords(t, state)
+	dir := filepath.Join(root, "data")
+
+	synctest.Test(t, func(t *testing.T) { checkReleasedState(t, startOnFixture(t, dir, true).View(), want) })
+	synctest.Test(t, func(t *testing.T) {
+		n := startOnFixture(t, dir, false)
+		checkReleasedState(t, n.View(), want)
+		checkReleasedArtifacts(t, n)
+
+		// Each lease passes to its first waiter, under a token that was never used.
+		for _, name := range []string{"snapshot", "log", "journal"} {
+			l, ok := n.View().Lease(name + "-held")
+			if !ok {
+				t.Fatalf("no lease %s-held", name)
+			}
+			if _, err := n.Propose(t.Context(), &fsm.Release{Key: l.Key, Token: l.Token, SessionId: l.SessionID}); err != nil {
+				t.Fatal(err)
+			}
+			used := want[0].GetCluster().TokenCounter
+			if next, ok := n.View().Lease(l.Key); !ok || next.Who.Name != name+"-b" || next.Token <= used {
+				t.Errorf("%s passed to %+v, want %s-b with a token above %d", l.Key, next, name, used)
+			}
+		}
+	})
+}
+
+// startOnFixture runs a node until the test ends and waits for it to be ready.
+func startOnFixture(t *testing.T, dir string, moved bool) *node.Node {
+	t.Helper()
+	network := memnet.New(1)
+	t.Cleanup(network.Close)
+	host := network.Host("n1")
+	n, err := node.New(node.Config{DataDir: dir, Moved: moved, Network: host, Bind: host.IP() + ":7400", Insecure: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	running, stopped := context.WithCancel(context.Background())
+	go func() {
+		defer stopped()
+		if err := n.Run(t.Context()); err != nil {
+			t.Errorf("Run: %v", err)
+		}
+	}()
+	t.Cleanup(func() {
+		<-running.Done()
+		time.Sleep(time.Minute) // gossip's timers outlive Run
+	})
+	select {
+	case <-n.Ready():
+	case <-time.After(limit):
+		t.Fatalf("not ready: %v", n.ReadyErr())
+	}
+	return n
+}
+
+// snapshotRecords splits a snapshot without fsm's reader, which is under test.
+// The first record is the cluster's.
+func snapshotRecords(t *testing.T, snapshot []byte) []*fsmpb.Record {
+	t.Helper()
+	const header = 12 // magic and version
+	var records []*fsmpb.Record
+	for in := bytes.NewReader(snapshot[header:]); ; {
+		r := new(fsmpb.Record)
+		if err := protodelim.UnmarshalFrom(in, r); err != nil {
+			t.Fatal(err)
+		}
+		if r.GetEnd() != nil {
+			return records
+		}
+		records = append(records, r)
+	}
+}
+
+// checkReleasedState compares every record that a restart does not change.
+func checkReleasedState(t *testing.T, v *fsm.View, want []*fsmpb.Record) {
+	t.Helper()
+	var snapshot bytes.Buffer
+	if err := v.Snapshot(&snapshot); err != nil {
+		t.Fatal(err)
+	}
+	got := snapshotRecords(t, snapshot.Bytes())
+	now, then := got[0].GetCluster(), want[0].GetCluster()
+	if now.ClusterId != then.ClusterId || now.Generation != then.Generation || now.TokenCounter != then.TokenCounter ||
+		now.MaxSessionTtlMs != then.MaxSessionTtlMs || now.Version < then.Version || now.LeaderTerm <= then.LeaderTerm {
+		t.Errorf("cluster {%v} does not continue {%v}", now, then)
+	}
+	stable := func(records []*fsmpb.Record) (lines []string) {
+		for _, r := range records[1:] {
+			perBoot := r.GetClient() != nil || r.GetResult() != nil || r.GetSession().GetOpen().GetNodeId() != ""
+			if !perBoot && r.GetEvent().GetRevision() <= then.Revision {
+				lines = append(lines, r.String())
+			}
+		}
+		return append(lines, "the end")
+	}
+	lines := stable(got)
+	for i, line := range stable(want) {
+		if lines[i] != line {
+			t.Fatalf("record %d:\n got %s\nwant %s", i, lines[i], line)
+		}
+	}
+}
+
+func checkReleasedArtifacts(t *testing.T, n *node.Node) {
+	t.Helper()
+	store, err := artifact.Open(filepath.Join(n.DataDir(), artifactFolder))
+	if err != nil {
+		t.Fatal(err)
+	}
+	workers := slices.Collect(n.View().Workers(""))
+	if len(workers) != 3 {
+		t.Fatalf("%d workers, want 3", len(workers))
+	}
+	for _, w := range workers {
+		digest, err := artifact.ParseDigest(w.Current.SHA256)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if code, err := os.ReadFile(store.Path(digest)); err != nil || string(code) != "#!/bin/sh\necho "+w.Name+"\n" {
+			t.Errorf("artifact of worker %s: %q, %v", w.Name, code, err)
+		}
+	}
+}
