@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -42,17 +43,19 @@ type cli struct {
 	t   *testing.T
 	dir string
 	env []string
+
+	binary string // to run instead of this build
 }
 
 func newCLI(t *testing.T) *cli { return &cli{t: t, dir: t.TempDir()} }
 
 // with is the same with more environment.
 func (c *cli) with(env ...string) *cli {
-	return &cli{t: c.t, dir: c.dir, env: append(append([]string{}, c.env...), env...)}
+	return &cli{t: c.t, dir: c.dir, binary: c.binary, env: append(append([]string{}, c.env...), env...)}
 }
 
 // in is the same in another test.
-func (c *cli) in(t *testing.T) *cli { return &cli{t: t, dir: c.dir, env: c.env} }
+func (c *cli) in(t *testing.T) *cli { return &cli{t: t, dir: c.dir, binary: c.binary, env: c.env} }
 
 func (c *cli) path(name string) string { return filepath.Join(c.dir, name) }
 
@@ -69,7 +72,7 @@ func (c *cli) command(ctx context.Context, args ...string) *exec.Cmd {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	cmd := exec.CommandContext(ctx, self, args...)
+	cmd := exec.CommandContext(ctx, cmp.Or(c.binary, self), args...)
 	cmd.Dir = c.dir
 	for _, v := range os.Environ() {
 		if !strings.HasPrefix(v, "MIW_") {

@@ -1,0 +1,198 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// Three nodes of the last release are upgraded one at a time while a client
+// holds a lease and writes under it. Every node leads in every mix of versions.
+func TestProcess_RollingUpgrade(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds the last release and starts three processes; runs without -short")
+	}
+	c := newCLI(t)
+	c.binary = buildRelease(t)
+	nodes := c.startCluster(3, "--renew-interval", "200ms")
+	w := newFencedWriter(t, nodes)
+	stop := w.start()
+	defer stop()
+
+	for _, n := range nodes {
+		makeLeader(t, n, nodes)
+		n.signal(syscall.SIGTERM)
+		n.ends(0)
+		w.awaitWrites()
+		n.cli.binary = ""
+		n.again()
+		n.ready()
+		for _, next := range nodes {
+			makeLeader(t, next, nodes)
+			w.awaitWrites()
+			for _, o := range nodes {
+				o.ready() // not continuously: a node is unready while the leader changes
+				o.get("/healthz", nil)
+			}
+		}
+	}
+	stop()
+
+	for _, n := range nodes {
+		var jobs api.Jobs
+		n.get("/v1/jobs?key=held&consistency=linearizable", &jobs)
+		if want := w.writes.Load(); len(jobs.Jobs) != 1 || jobs.Jobs[0].Total != want {
+			t.Errorf("%s has %+v, want %d writes", id(n), jobs.Jobs, want)
+		}
+		if _, token := n.holder("held"); token != w.lease.Token {
+			t.Errorf("%s has the lease under token %d, want %d", id(n), token, w.lease.Token)
+		}
+	}
+	t.Logf("%d writes", w.writes.Load())
+}
+
+// buildRelease builds the commit in .ci/release and returns the binary's path.
+func buildRelease(t *testing.T) string {
+	t.Helper()
+	b, err := os.ReadFile("../../.ci/release")
+	if err != nil {
+		t.Fatal(err)
+	}
+	release, dir := strings.TrimSpace(string(b)), t.TempDir()
+	if err := exec.Command("git", "cat-file", "-e", release).Run(); err != nil {
+		t.Skipf("needs a git clone with commit %s: %v", release, err) // in CI, "make api" has failed by now
+	}
+	archive, binary := filepath.Join(dir, "src.tar"), filepath.Join(dir, "miwnode")
+	for _, args := range [][]string{
+		{"git", "-C", "../..", "archive", "-o", archive, release},
+		{"tar", "-xf", archive, "-C", dir},
+		{"go", "build", "-C", dir, "-buildvcs=false", "-o", binary, "./cmd/miwnode"},
+	} {
+		if out, err := exec.CommandContext(t.Context(), args[0], args[1:]...).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %v\n%s", args, err, out)
+		}
+	}
+	return binary
+}
+
+// makeLeader transfers leadership until all nodes follow n.
+func makeLeader(t *testing.T, n *nodeProcess, nodes []*nodeProcess) {
+	t.Helper()
+	c := n.client()
+	eventually(t, id(n)+" leads", func() bool {
+		// Refused if n leads already or an election is under way.
+		_, _ = c.Do(t.Context(), api.Request{Method: "POST", Path: "/v1/raft/step-down", Body: api.StepDownRequest{To: id(n)}}, nil)
+		for _, o := range nodes {
+			var s api.Status
+			if o.get("/v1/status", &s); s.LeaderID != id(n) {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// fencedWriter holds the lease "held" and records jobs under its token,
+// through each node in turn.
+type fencedWriter struct {
+	t       *testing.T
+	clients []*api.Client
+	calls   int
+	session api.Session
+	lease   api.Acquired
+	writes  atomic.Uint64 // acknowledged
+}
+
+func newFencedWriter(t *testing.T, nodes []*nodeProcess) *fencedWriter {
+	t.Helper()
+	w := &fencedWriter{t: t}
+	for _, n := range nodes {
+		w.clients = append(w.clients, n.client())
+	}
+	if err := w.post("/v1/sessions", "open", api.OpenSessionRequest{TTL: api.Duration(30 * time.Second)}, &w.session); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.post("/v1/leases/acquire", "acquire", api.AcquireRequest{Key: "held", SessionID: w.session.SessionID}, &w.lease); err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+// start writes in the background. stop waits for the write in progress.
+func (w *fencedWriter) start() (stop func()) {
+	var stopping atomic.Bool
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for tick := time.Tick(20 * time.Millisecond); !stopping.Load(); <-tick {
+			if err := w.write(); err != nil {
+				w.t.Errorf("after %d writes: %v", w.writes.Load(), err)
+				return
+			}
+		}
+	})
+	return func() {
+		stopping.Store(true)
+		wg.Wait()
+	}
+}
+
+// write renews the lease and records one job, which must count exactly once.
+func (w *fencedWriter) write() error {
+	var alive api.KeptAlive
+	if err := w.post("/v1/sessions/"+w.session.SessionID+"/keepalive", "", nil, &alive); err != nil {
+		return err
+	}
+	if len(alive.Leases) != 1 || alive.Leases[0].Token != w.lease.Token {
+		return fmt.Errorf("the session holds %+v, want token %d", alive.Leases, w.lease.Token)
+	}
+	next := w.writes.Load() + 1
+	var job api.JobRecorded
+	if err := w.post("/v1/jobs/record", fmt.Sprint("write-", next), api.RecordJobRequest{Key: "held", Token: w.lease.Token}, &job); err != nil {
+		return err
+	}
+	if job.Total != next {
+		return fmt.Errorf("the job's total is %d, want %d", job.Total, next)
+	}
+	w.writes.Store(next)
+	return nil
+}
+
+// post retries on the next node for as long as the error is temporary.
+func (w *fencedWriter) post(path, idempotencyKey string, body, out any) error {
+	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
+	defer cancel()
+	req := api.Request{Method: "POST", Path: path, Query: url.Values{"timeout": {"2s"}}, Body: body, IdempotencyKey: idempotencyKey}
+	for tick := time.Tick(5 * time.Millisecond); ; <-tick {
+		w.calls++
+		_, err := w.clients[w.calls%len(w.clients)].Do(ctx, req, out)
+		_, down := errors.AsType[*api.UnreachableError](err)
+		temporary := down || slices.Contains([]fsm.Code{fsm.CodeNoQuorum, fsm.CodeNotReady, fsm.CodeUncertain, fsm.CodeClosing}, fsm.CodeOf(err))
+		if !temporary || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+// awaitWrites waits for enough writes to span several of the nodes' keep-alives.
+func (w *fencedWriter) awaitWrites() {
+	w.t.Helper()
+	want := w.writes.Load() + 50
+	eventually(w.t, "writes succeed", func() bool { return w.writes.Load() >= want || w.t.Failed() })
+	if w.t.Failed() {
+		w.t.FailNow()
+	}
+}
