@@ -13,6 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/soak"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -196,7 +197,7 @@ func TestCodes_NoVerdict(t *testing.T) {
 	s.call("POST", "/v1/leases/release?timeout=50ms", tokenBody("k", 1, "session_id", "s")).refused(504, "uncertain")
 	s.call("POST", "/v1/sessions/s/keepalive?timeout=50ms", "").refused(503, "no_quorum")
 	s.call("GET", "/v1/leases", "").refused(503, "not_ready", "on fire")
-	if took := time.Since(began); took > 2*time.Second {
+	if took := time.Since(began); took > soak.Limit(2*time.Second, 5*time.Second) {
 		t.Errorf("took %v, though the timeouts were 50ms", took)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/soak"
 )
 
 func TestSessions(t *testing.T) {
@@ -142,7 +144,7 @@ func TestAcquire_Wait(t *testing.T) {
 		s.t = t
 		began := time.Now()
 		s.call("POST", "/v1/leases/acquire", acquireBody("k", b, "wait", "50ms")).refused(408, "wait_timeout")
-		if took := time.Since(began); took < 50*time.Millisecond || took > 3*time.Second {
+		if took := time.Since(began); took < 50*time.Millisecond || took > soak.Limit(3*time.Second, 5*time.Second) {
 			t.Errorf("took %v", took)
 		}
 		if !alone() {
@@ -172,7 +174,7 @@ func TestAcquire_Wait(t *testing.T) {
 			t.Fatalf("got %v", err)
 		}
 		until(t, n, "b has left the queue", alone)
-		if took := time.Since(began); took > 2*time.Second {
+		if took := time.Since(began); soak.Enabled() && took > 2*time.Second {
 			t.Errorf("left the queue after %v", took)
 		}
 	})

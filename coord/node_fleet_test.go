@@ -355,7 +355,7 @@ func TestFleet_Idle(t *testing.T) {
 // nobody else's.
 func TestFleet_CrashOfOneOfTen(t *testing.T) {
 	if testing.Short() && scale > 1 {
-		t.Skip("ten nodes under the race detector take long; make sim runs it without")
+		t.Skip("ten nodes under the race detector take long; make test runs it without")
 	}
 	const nodes, workloads, ttl = 10, 100, 10 * time.Second
 	for _, tc := range []struct {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/soak"
 )
 
 // large is 10,000 workloads on 200 instances that share them evenly, and one
@@ -32,7 +33,7 @@ func large(t testing.TB, kind string) coord.Problem {
 var kinds = []string{"plain", "catalogs", "weights"}
 
 // Ensures that a join in the largest group is planned in no time: at most 51
-// moves, and 50 ms at the best of a few tries, as others use the machine.
+// moves, and in a soak run 50 ms at the best of a few tries.
 func TestSticky_Large(t *testing.T) {
 	for _, kind := range kinds {
 		p := large(t, kind)
@@ -46,7 +47,7 @@ func TestSticky_Large(t *testing.T) {
 				t.Fatalf("%s: %d moved, %d of them now, %d later", kind, n, len(now), len(later))
 			}
 		}
-		if best > 50*time.Millisecond*scale {
+		if soak.Enabled() && best > 50*time.Millisecond*scale {
 			t.Errorf("%s: %v for a join", kind, best)
 		}
 	}

@@ -54,7 +54,7 @@ func planningOf(mates ...*mate) (who string, s coord.PlannerStatus) {
 // entries of the log.
 func TestPlanner_TenThousand(t *testing.T) {
 	if testing.Short() && scale > 1 {
-		t.Skip("ten thousand workloads under the race detector take long; make sim runs it without")
+		t.Skip("ten thousand workloads under the race detector take long; make test runs it without")
 	}
 	bubble(t, coordtest.Timing{Latency: time.Millisecond}, func(t *testing.T, w *coordtest.World) {
 		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(10_000)})

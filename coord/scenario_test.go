@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/coordtest"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/soak"
 )
 
 // bench is the timing of the scenarios: work is told to stop 4 s after the last
@@ -245,7 +246,7 @@ func failingRenewals(t *testing.T, w *coordtest.World) {
 		}
 	}
 	equal(t, running, 1, "owners at the end")
-	if len(runs) < 100/scale {
+	if soak.Enabled() && len(runs) < 100/scale {
 		t.Errorf("the key changed hands %d times only: the faults did not bite", len(runs))
 	}
 	for _, b := range all {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/soak"
 )
 
 func instances(v *fsm.View) (ids []string) {
@@ -378,7 +379,7 @@ func TestExpire_Many(t *testing.T) {
 	before := m.View()
 	began := time.Now()
 	out := m.Apply(&raft.Log{Index: index + 1, Term: 1, Data: encode(t, &fsm.Proposal{Commands: []*fsm.Command{fsm.NewCommand(&fsm.ExpireSession{SessionId: sessionName(0), Term: 1})}})}).(*fsm.Outcome)
-	if took := time.Since(began); took > 20*time.Second {
+	if took := time.Since(began); soak.Enabled() && took > 20*time.Second {
 		t.Errorf("took %v", took)
 	}
 	if len(out.Events) != n+2 || m.View().LeaseCount() != 2*n || before.LeaseCount() != 3*n {

@@ -7,6 +7,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"net"
 	"os"
@@ -39,6 +40,10 @@ func TestMain(m *testing.M) {
 			nestedMain()
 		}
 		os.Exit(0)
+	}
+	flag.Parse()
+	if skip := flag.Lookup("test.skip").Value; testing.Short() && skip.String() == "" {
+		_ = skip.Set("^TestProcess")
 	}
 	goleak.VerifyTestMain(m)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/soak"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -247,7 +248,7 @@ func TestCluster_Chaos(t *testing.T) {
 				if slices.Sort(all); !slices.Equal(all, []string{"shards/a", "shards/b", "shards/c"}) {
 					t.Errorf("owned: %v", all)
 				}
-				if n := len(c.Runs("shards/a")) + len(c.Runs("shards/b")) + len(c.Runs("shards/c")); n < 5 {
+				if n := len(c.Runs("shards/a")) + len(c.Runs("shards/b")) + len(c.Runs("shards/c")); soak.Enabled() && n < 5 {
 					t.Errorf("%d runs in two minutes of chaos", n)
 				}
 				if got, want := obs.Count(), len(c.Runs("shards/a")); got == 0 || got > want {

@@ -94,8 +94,18 @@ func TestNode_LogOfATakenPort(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 400*time.Millisecond)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+	go func() {
+		defer cancel()
+		// Each wait is long enough for retries, which must not repeat the warning.
+		for ctx.Err() == nil {
+			<-time.After(400 * time.Millisecond)
+			if len(book.with("can't listen")) > 0 {
+				return
+			}
+		}
+	}()
 	if err := n.Run(ctx); err != nil {
 		t.Error(err)
 	}

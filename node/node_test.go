@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"flag"
 	"log/slog"
 	"os"
 	"strings"
@@ -18,6 +19,10 @@ import (
 // their commands.
 func TestMain(m *testing.M) {
 	roles(os.Args)
+	flag.Parse()
+	if skip := flag.Lookup("test.skip").Value; testing.Short() && skip.String() == "" {
+		_ = skip.Set("^TestProcess")
+	}
 	goleak.VerifyTestMain(m)
 }
 

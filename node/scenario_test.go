@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/soak"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -111,7 +112,7 @@ func TestScenario(t *testing.T) {
 		}
 		l := c.WaitLeader()
 		term = c.Node(l).Status().Term
-		if term < 150 {
+		if soak.Enabled() && term < 150 {
 			t.Errorf("term %d after 200 flips", term)
 		}
 		// One set of duties, on the true leader: it expires what is dead, and

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/soak"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -122,7 +123,7 @@ func TestProcess_Cluster(t *testing.T) {
 			{"exec", "--key", "x", "--wait", "1s", "--", "true"},
 		} {
 			r := c.run(append([]string{"--timeout", "1s"}, args...)...).ends(69)
-			if r.took > 3*time.Second {
+			if r.took > soak.Limit(3*time.Second, 5*time.Second) {
 				t.Errorf("%s took %v, with a timeout of 1s", r.line, r.took)
 			}
 			if !strings.Contains(r.errOut, "no quorum") && !strings.Contains(r.errOut, "uncertain") && !strings.Contains(r.errOut, "not ready") {

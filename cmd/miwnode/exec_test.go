@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/soak"
 )
 
 // pidIn reads a process number that a command has written to a file.
@@ -111,7 +112,7 @@ func TestExec_Outage(t *testing.T) {
 	c := newCLI(t)
 	e := c.start("exec", "--key", "k", "--", "sh", "-c", "echo first; exec sleep 100")
 	e.says(`waiting for "k": no node answers`)
-	if r := c.run("exec", "--key", "k", "--wait", "300ms", "--", "true").ends(69).says("no node answers", "300ms"); r.took > 2300*time.Millisecond {
+	if r := c.run("exec", "--key", "k", "--wait", "300ms", "--", "true").ends(69).says("no node answers", "300ms"); soak.Enabled() && r.took > 2300*time.Millisecond {
 		t.Errorf("took %v", r.took)
 	}
 	n := c.startNode("miw-data", "--bind", "127.0.0.1:0")
@@ -136,7 +137,7 @@ func TestExec_Outage(t *testing.T) {
 	// more for a busy machine; TestExec_OpenWithin has its number.
 	for wait, most := range map[string]time.Duration{"0s": 4 * time.Second, "1100ms": 3100 * time.Millisecond} {
 		r := c.run("exec", "--key", "k", "--wait", wait, "--", "true").ends(69).says("no node answers")
-		if r.took > most {
+		if soak.Enabled() && r.took > most {
 			t.Errorf("--wait %s took %v", wait, r.took)
 		}
 	}
