@@ -1,19 +1,22 @@
-# One line for laptop and CI: `make check`.
+# .ci/run calls these targets; `make check` is the same without installing anything.
 GO     ?= go
-# Not `go tool`, which ignores GOFLAGS and would compile the standard library once more.
-TOOL    = $(GO) run -modfile=.ci/tools.mod
+TOOL    = $(GO) tool -modfile=.ci/tools.mod
 PROTOS := fsm/fsmpb/fsm.proto node/nodepb/node.proto transport/transportpb/transport.proto
 SEEDS  ?= 10000
-# lint has vetted. The race detector would wait for a second at the end of every process that a test starts,
-# and map its shadow memory anew for every large buffer.
-TEST    = GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864" $(GO) test -vet=off -timeout 40m $(TESTFLAGS)
+# By default the race detector sleeps for a second when a process exits, and remaps shadow memory for every large buffer.
+RACE    = GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864" $(GO) test -race -timeout 30m
+# Every package but the simulations.
+UNIT    = $(shell $(GO) list ./... | grep -v /jepsen)
 
-.PHONY: help check fmt lint test race sim sim-plain sim-raced process soak fuzz golden proto bench build
+.PHONY: help check test lint fmt api race sim process soak fuzz golden proto bench build
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
 
-check: lint race sim ## everything that is fast: format, vet, staticcheck, tests under the race detector, simulated clusters
+check: test lint api race sim process ## everything that CI runs
+
+test: ## the short tests; they need only Go
+	$(GO) test -short ./...
 
 lint: ## format, go vet, staticcheck, tidy go.mod
 	@out=$$($(TOOL) mvdan.cc/gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt would change (make fmt):"; echo "$$out"; exit 1; }
@@ -24,32 +27,27 @@ lint: ## format, go vet, staticcheck, tidy go.mod
 fmt: ## format the tree
 	$(TOOL) mvdan.cc/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
 
-# Where no goroutine is, the race detector has nothing to see: the house rules, fsm but for its Machine, the model for spin.
-PLAIN := . ./fsm ./jepsen/model
-SEEDED := '^TestSim(Group|Catalog|Members)?$$'
+api: ## the exported Go API against the last release
+	bash .ci/apidiff
 
-race: ## the fast tests under the race detector
-	$(TEST) -race -short -skip $(SEEDED) $(filter-out $(shell $(GO) list $(PLAIN)),$(shell $(GO) list ./...))
-	$(TEST) -race -short -run Machine ./fsm
+# Only the Machine in fsm is concurrent.
+race: ## the short tests under the race detector
+	$(RACE) -short $(filter-out %/fsm,$(UNIT))
+	$(RACE) -short -run Machine ./fsm
 
-sim: sim-plain sim-raced ## simulated clusters: 500 seeds, 50 of them under the race detector; planted bugs; fleets of up to 200; the state machine, the model
+sim: ## simulated clusters: 500 seeds, 50 under the race detector; planted bugs; the model
+	$(GO) test -timeout 30m -skip '^TestProcess' ./jepsen/...
+	$(RACE) -skip '^TestProcess' ./jepsen
+	$(GO) test -run ShutdownInTime ./node
 
-sim-plain:
-	$(TEST) -short -skip 'Loopback|Socket' ./jepsen $(PLAIN)
-	$(TEST) -short -run 'Fleet|TenThousand' ./coord
-	$(TEST) -run ShutdownInTime ./node
+process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in network namespaces
+	$(GO) test -timeout 30m -count=1 -run '^TestProcess' ./...
+	$(RACE) -count=1 -run '^TestProcess' ./guard ./node
 
-sim-raced:
-	$(TEST) -race -short -run $(SEEDED) ./jepsen
-
-test: ## the fast tests, without the race detector
-	$(GO) test -short ./...
-
-process: ## real processes: kill -9, SIGSTOP, rolling restarts, partitions in network namespaces
-	$(TEST) -count=1 -run '^TestProcess' ./jepsen ./cmd/miwnode ./guard ./node
-
-soak: ## many simulated seeds, a quarter of each kind: make soak SEEDS=100000
-	$(GO) test ./jepsen -run $(SEEDED) -count=1 -timeout 24h -seeds $$((($(SEEDS) + 3) / 4))
+soak: export MIW_SOAK = 1
+soak: ## every test with activity floors and real-time limits, then many seeds: make soak SEEDS=100000
+	$(GO) test -timeout 2h -count=1 -p 1 ./...
+	$(GO) test ./jepsen -run '^TestSim(Group|Catalog|Members)?$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 3) / 4))
 
 fuzz: ## every fuzz target for 30 seconds
 	@for p in $$($(GO) list ./...); do for f in $$($(GO) test $$p -list '^Fuzz' | grep ^Fuzz); do \
