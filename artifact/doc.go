@@ -25,7 +25,8 @@
 //
 // # Concurrency
 //
-// All methods may be called from any goroutine. Several callers that fetch one artifact at once share one transfer. A folder
+// All methods may be called from any goroutine. Several callers that fetch one artifact from the same URL, or with Fill, share one
+// transfer. Different sources do not wait for each other, and the first to finish ends the downloads from the others. A folder
 // belongs to one process; that of a node does, by the lock of the node's data folder.
 //
 // # Errors

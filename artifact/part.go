@@ -11,45 +11,42 @@ import (
 // Fill gets the artifact d, of at most limit bytes, into the store if it is not there yet: fill has to write what is missing of
 // it. When fill has returned nil the content is compared with the digest. After ErrMismatch and ErrTooLarge nothing is kept,
 // after any other error the part that was written is, and the next Fill goes on there. If a Fill of d is under way this one
-// waits for it, until ctx ends.
+// waits for it, until ctx ends. It never waits for a Put or for a download by a Web.
 func (s *Store) Fill(ctx context.Context, d Digest, limit int64, fill func(*Part) error) error {
-	for {
-		s.mu.Lock()
-		other := s.filling[d]
-		if other == nil {
-			break
+	return s.runTransfer(ctx, transferKey{digest: d}, func(context.Context) error {
+		p, err := s.openPart(d, limit)
+		if err != nil {
+			return fmt.Errorf("receive artifact: %w", err)
 		}
-		s.mu.Unlock()
-		select {
-		case <-other:
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		defer p.f.Close()
+		if err = fill(p); err == nil {
+			err = p.finish()
 		}
-	}
-	done := make(chan struct{})
-	s.filling[d] = done
-	s.mu.Unlock()
-	defer func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.filling, d)
-		close(done)
-	}()
-	if s.Has(d) {
-		return nil
-	}
-	p, err := s.openPart(d, limit)
-	if err != nil {
-		return fmt.Errorf("receive artifact: %w", err)
-	}
-	defer p.f.Close()
-	if err = fill(p); err == nil {
-		err = p.finish()
-	}
-	if errors.Is(err, ErrTooLarge) || errors.Is(err, ErrMismatch) {
-		_ = os.Remove(p.f.Name()) // nobody can go on with it
-	}
-	return err
+		if errors.Is(err, ErrTooLarge) || errors.Is(err, ErrMismatch) || s.Has(d) {
+			_ = os.Remove(p.f.Name()) // nobody can go on with it
+		}
+		return err
+	})
+}
+
+// download is like Fill for the content of a URL. It writes to a temporary file of its own,
+// so it waits only for another download of the same URL, and it keeps nothing after an error.
+func (s *Store) download(ctx context.Context, d Digest, url string, limit int64, get func(context.Context, *Part) error) error {
+	return s.runTransfer(ctx, transferKey{d, url}, func(ctx context.Context) error {
+		f, err := os.CreateTemp(s.dir, tempPattern)
+		if err != nil {
+			return fmt.Errorf("receive artifact: %w", err)
+		}
+		defer f.Close()
+		p := &Part{s: s, d: d, f: f, limit: limit}
+		if err = get(ctx, p); err == nil {
+			err = p.finish()
+		}
+		if err != nil {
+			_ = os.Remove(f.Name())
+		}
+		return err
+	})
 }
 
 // Part is an artifact that is not complete yet. It belongs to the function that Fill calls.

@@ -30,8 +30,8 @@ const (
 type Store struct {
 	dir string
 
-	mu      sync.Mutex
-	filling map[Digest]chan struct{} // guarded by mu; closed when the Fill under way has ended
+	mu        sync.Mutex
+	transfers map[transferKey]*transfer // guarded by mu
 }
 
 // Open returns the store in dir, which is made (0700) if missing. What a put that was cut short has left there is removed;
@@ -53,7 +53,7 @@ func Open(dir string) (*Store, error) {
 			return nil, fmt.Errorf("open artifact store: %w", err)
 		}
 	}
-	return &Store{dir: abs, filling: map[Digest]chan struct{}{}}, nil
+	return &Store{dir: abs, transfers: map[transferKey]*transfer{}}, nil
 }
 
 // Path is where the artifact is, or would be. What is there must not be changed.
@@ -107,7 +107,11 @@ func (s *Store) commit(f *os.File, d Digest) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(dir.Sync(), dir.Close())
+	if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
+		return err
+	}
+	s.endTransfers(d)
+	return nil
 }
 
 // Import stores a copy of a regular file of this machine, of at most MaxSize bytes.

@@ -67,7 +67,7 @@ func (s *Store) Renew(d Digest) error {
 func (s *Store) drop(d Digest, name string) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.filling[d] != nil {
+	if s.transfers[transferKey{digest: d}] != nil {
 		return false, nil
 	}
 	err := os.Remove(filepath.Join(s.dir, name))

@@ -118,10 +118,7 @@ func (w *Web) Fetch(ctx context.Context, s *Store, source string, d Digest, limi
 	if err != nil {
 		return err
 	}
-	return s.Fill(ctx, d, limit, func(p *Part) error {
-		if err := p.Reset(); err != nil { // what is there may be of another origin
-			return fmt.Errorf("receive artifact: %w", err)
-		}
+	return s.download(ctx, d, source, limit, func(ctx context.Context, p *Part) error {
 		if err := w.get(ctx, u, p, limit); err != nil {
 			return fmt.Errorf("fetch %s: %w", shown(u), err)
 		}
