@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/workercode"
 )
 
 const (
@@ -51,7 +52,10 @@ func (c *call) putArtifact() (any, int, error) {
 	if _, err := body.Peek(1); errors.Is(err, io.EOF) {
 		return nil, 0, invalid("the body is empty: it must be the code of a worker")
 	}
-	digest, size, err := store.Put(body, artifact.MaxUpload)
+	digest, size, err := store.PutIf(body, artifact.MaxUpload, c.admitUpload)
+	if refusal, ok := errors.AsType[*fsm.Error](err); ok {
+		return nil, 0, refusal
+	}
 	switch {
 	case errors.Is(err, artifact.ErrTooLarge):
 		return nil, 0, invalid("the body has more than the %d bytes that are taken", artifact.MaxUpload)
@@ -62,12 +66,21 @@ func (c *call) putArtifact() (any, int, error) {
 	}
 	c.w.Header().Del("Connection")
 	// The time of the call may have gone into the upload.
-	ctx, cancel := context.WithTimeout(c.r.Context(), c.within(defaultTimeout))
+	ctx, cancel := context.WithTimeout(c.r.Context(), c.within(c.spreadTimeout(size)))
 	defer cancel()
 	if err := c.node.SpreadArtifact(ctx, digest); err != nil {
 		return nil, 0, err
 	}
 	return Artifact{Revision: c.node.View().Revision(), SHA256: digest.String(), Size: size}, http.StatusOK, nil
+}
+
+// spreadTimeout is the default timeout of a call that copies size bytes to the voters. A node
+// that is not ready does not make its caller wait longer for the error.
+func (c *call) spreadTimeout(size int64) time.Duration {
+	if c.node.ReadyErr() != nil {
+		return defaultTimeout
+	}
+	return defaultTimeout + workercode.CopyTime(size)
 }
 
 // errBody is matched where the sender of a body is to blame.
@@ -121,7 +134,7 @@ func (c *call) takeIn(runtime string, s worker.Source) (taken worker.Source, mis
 	if s.Text, err = filepath.Abs(s.Text); err != nil {
 		return s, false, fsm.Errorf(fsm.CodeInternal, "source: %v", err)
 	}
-	digest, _, err := c.h.artifacts.Import(s.Text)
+	digest, size, err := c.h.artifacts.Import(s.Text)
 	switch {
 	case errors.Is(err, artifact.ErrNotFound):
 		// Of another runtime only the catalog knows whether there is one.
@@ -133,6 +146,11 @@ func (c *call) takeIn(runtime string, s worker.Source) (taken worker.Source, mis
 	}
 	if s.SHA256 == "" {
 		s.SHA256 = digest.String()
+	}
+	if c.timeout == 0 { // the new deadline also covers the write that follows
+		ctx, cancel := context.WithTimeout(c.r.Context(), c.spreadTimeout(size))
+		context.AfterFunc(c.r.Context(), cancel)
+		c.ctx = ctx
 	}
 	return s, false, c.node.SpreadArtifact(c.ctx, digest)
 }

@@ -21,7 +21,7 @@
 //     credentials and ends a transfer that stalls.
 //   - Folders have mode 0700, files 0600.
 //
-// A Store grows by every new artifact; Sweep removes those that its caller has no use for.
+// A Store grows by every new artifact; Sweep removes those that its caller has no use for, and [Store.PutIf] lets its caller set a limit.
 //
 // # Concurrency
 //

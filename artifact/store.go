@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 )
@@ -29,6 +30,8 @@ const (
 // Store is a folder of artifacts, each in a file named by its digest.
 type Store struct {
 	dir string
+
+	admission sync.Mutex // held by PutIf from its decision until the artifact is stored
 
 	mu        sync.Mutex
 	transfers map[transferKey]*transfer // guarded by mu
@@ -67,6 +70,13 @@ func (s *Store) Has(d Digest) bool {
 
 // Put stores what r yields, at most limit bytes; more is ErrTooLarge. An error of r is in its error.
 func (s *Store) Put(r io.Reader, limit int64) (d Digest, size int64, err error) {
+	return s.PutIf(r, limit, nil)
+}
+
+// PutIf is like Put, but stores a new artifact only if admit is nil or returns nil; its error wraps that of admit. admit gets
+// the digest and size of the content, and the bytes that the store holds of every other artifact, complete or not. Calls
+// of admit are serialized, and each sees what the previous ones admitted.
+func (s *Store) PutIf(r io.Reader, limit int64, admit func(d Digest, size int64, stored map[Digest]int64) error) (d Digest, size int64, err error) {
 	f, err := os.CreateTemp(s.dir, tempPattern) // mode 0600
 	if err != nil {
 		return Digest{}, 0, fmt.Errorf("store artifact: %w", err)
@@ -85,10 +95,54 @@ func (s *Store) Put(r io.Reader, limit int64) (d Digest, size int64, err error) 
 		return Digest{}, 0, tooLarge("the content", limit)
 	}
 	h.Sum(d[:0])
+	if admit != nil {
+		s.admission.Lock()
+		defer s.admission.Unlock()
+		stored, err := s.sizes()
+		if err == nil && !s.Has(d) {
+			delete(stored, d) // a part, which the content replaces
+			err = admit(d, size, stored)
+		}
+		if err != nil {
+			return Digest{}, 0, fmt.Errorf("store artifact: %w", err)
+		}
+	}
 	if err := s.commit(f, d); err != nil {
 		return Digest{}, 0, fmt.Errorf("store artifact: %w", err)
 	}
 	return d, size, nil
+}
+
+// sizes returns the bytes that the store holds of each artifact, complete or not.
+func (s *Store) sizes() (map[Digest]int64, error) {
+	sizes := make(map[Digest]int64)
+	err := s.walk(func(d Digest, file fs.FileInfo) error {
+		sizes[d] += file.Size()
+		return nil
+	})
+	return sizes, err
+}
+
+// walk calls visit for each artifact and part file. It continues after an error and returns all of them.
+func (s *Store) walk(visit func(Digest, fs.FileInfo) error) error {
+	entries, err := os.ReadDir(s.dir)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, e := range entries {
+		name := strings.TrimSuffix(e.Name(), partSuffix)
+		d, err := ParseDigest(name)
+		if err != nil || d.String() != name { // a put under way, or nothing of ours
+			continue
+		}
+		if file, err := e.Info(); err == nil {
+			errs = append(errs, visit(d, file))
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			errs = append(errs, err)
+		}
+	}
+	return errors.Join(errs...)
 }
 
 func tooLarge(what string, limit int64) error {

@@ -14,36 +14,17 @@ import (
 // gone on with since then. It returns how many artifacts it has removed. keep is called for each that is old enough, just before
 // it is removed.
 func (s *Store) Sweep(before time.Time, keep func(Digest) bool) (removed int, err error) {
-	entries, err := os.ReadDir(s.dir)
-	if err != nil {
-		return 0, fmt.Errorf("sweep artifacts: %w", err)
-	}
-	var errs []error
-	for _, e := range entries {
-		name, part := strings.CutSuffix(e.Name(), partSuffix)
-		d, err := ParseDigest(name)
-		if err != nil || d.String() != name { // a put under way, or nothing of ours
-			continue
+	err = s.walk(func(d Digest, file fs.FileInfo) error {
+		if !file.ModTime().Before(before) || keep(d) {
+			return nil
 		}
-		st, err := e.Info()
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if err != nil {
-			errs = append(errs, err)
-			continue
-		}
-		if !st.ModTime().Before(before) || keep(d) {
-			continue
-		}
-		gone, err := s.drop(d, e.Name())
-		if err != nil {
-			errs = append(errs, err)
-		} else if gone && !part {
+		gone, err := s.drop(d, file.Name())
+		if gone && !strings.HasSuffix(file.Name(), partSuffix) {
 			removed++
 		}
-	}
-	if err := errors.Join(errs...); err != nil {
+		return err
+	})
+	if err != nil {
 		return removed, fmt.Errorf("sweep artifacts: %w", err)
 	}
 	return removed, nil

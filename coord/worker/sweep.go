@@ -7,6 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/workercode"
 )
 
 // Times of a Sweeper.
@@ -64,7 +65,7 @@ func (s *Sweeper) sweep(ctx context.Context) {
 	if s.State.Barrier(limit) != nil {
 		return // without a quorum nobody knows what is named
 	}
-	names := named(s.State.View())
+	names := workercode.Referenced(s.State.View())
 	removed, err := s.Store.Sweep(before, func(d artifact.Digest) bool { return names[d.String()] })
 	switch {
 	case s.Logger == nil:
@@ -80,20 +81,4 @@ func (s *Sweeper) grace() time.Duration {
 		return s.Grace
 	}
 	return ArtifactGrace
-}
-
-// named are the digests that workers name.
-func named(v *fsm.View) map[string]bool {
-	names := make(map[string]bool)
-	for w := range v.Workers("") {
-		for _, src := range []*fsm.Source{w.Current, w.Next} {
-			if src != nil {
-				names[src.SHA256] = true
-			}
-		}
-		for i := range w.History {
-			names[w.History[i].SHA256] = true
-		}
-	}
-	return names
 }

@@ -1,0 +1,32 @@
+// Package workercode holds the rules about the code of workers that the catalog, the HTTP API
+// and the command share.
+package workercode
+
+import (
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// minCopyRate is the slowest copy to one voter that default timeouts allow for, in bytes per
+// second. A 50 Mbit/s link carries eleven such copies at once.
+const minCopyRate = 512 << 10
+
+// CopyTime is what a default timeout is extended by to copy size bytes to the voters.
+func CopyTime(size int64) time.Duration { return time.Duration(size/minCopyRate) * time.Second }
+
+// Referenced returns the digests, in hex, that workers run, load or have in their history.
+func Referenced(v *fsm.View) map[string]bool {
+	names := make(map[string]bool)
+	for w := range v.Workers("") {
+		for _, src := range []*fsm.Source{w.Current, w.Next} {
+			if src != nil {
+				names[src.SHA256] = true
+			}
+		}
+		for i := range w.History {
+			names[w.History[i].SHA256] = true
+		}
+	}
+	return names
+}
