@@ -471,6 +471,7 @@ paths:
   /v1/artifacts:
     put:
       summary: Store code of up to 16 MiB on the node that is asked and a majority of the voters; a worker's source is then sha256 and the digest. It is kept while a worker names it, and for an hour at least.
+      description: A node stores at most 4096 uploads or 1 GiB that no worker refers to, and refuses a new one beyond that with 429 overloaded. The default timeout for the copy to the voters is 5 s plus 2 s per MiB.
       operationId: putArtifact
       parameters: [{$ref: '#/components/parameters/timeout'}]
       requestBody: {required: true, content: {application/octet-stream: {schema: {type: string, format: binary}}}}
