@@ -21,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/workercode"
 )
 
 // uploadTimeout bounds the upload of a file, where --timeout is less.
@@ -253,6 +254,9 @@ func (a *app) bring(ctx context.Context, c *api.Client, runtime, source string) 
 		path, err := filepath.Abs(source)
 		if err != nil {
 			return "", fmt.Errorf("--source: %w", err)
+		}
+		if a.timeout == defaultTimeout { // the node copies the file to the voters before it responds
+			a.timeout += workercode.CopyTime(st.Size())
 		}
 		return path, nil
 	}
