@@ -33,7 +33,10 @@
 //
 // # Guarantees
 //
-//   - The end of the context ends a run, whatever the module does: it is looked for in every loop and call of its code, and ends what waits.
+//   - The end of the context ends a run, whatever the module does, and the module does not block the garbage collector. Loops, calls, returns,
+//     bulk instructions and host calls are all checked. The longest step between two checks is one pass over a function, the memory or a table, so
+//     it grows with [Config.MemoryLimit].
+//   - A module whose compilation would take gigabytes of memory, by an estimate, is refused with worker.TypeTooLarge.
 //   - A module's memory is bounded ([Config.MemoryLimit]). A module that is refused more and then fails says that this was why. Its tables are
 //     bounded likewise, beside it: table.grow fails beyond that, whatever largest size the module gives them.
 //   - Nothing that a module does harms this process or another worker. It may use up a processor.

@@ -1,11 +1,16 @@
 package wasmrt
 
 import (
+	"bytes"
 	"context"
+	"crypto/rand"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/tetratelabs/wazero"
+	"github.com/tetratelabs/wazero/api"
+	"github.com/tetratelabs/wazero/experimental"
 	"github.com/tetratelabs/wazero/experimental/sys"
 )
 
@@ -23,6 +28,57 @@ func instantiateHost(ctx context.Context, engine wazero.Runtime) error {
 		NewFunctionBuilder().WithFunc(wait).Export(waitName).
 		Instantiate(ctx)
 	return err
+}
+
+// withHostCallCheck returns a context for instantiating host modules whose functions abort a
+// run that has been canceled. A host call can take far longer than a checkpoint charges for it.
+func withHostCallCheck(ctx context.Context) context.Context {
+	check := experimental.FunctionListenerFunc(func(ctx context.Context, _ api.Module, _ api.FunctionDefinition, _ []uint64, _ experimental.StackIterator) {
+		if err := ctx.Err(); err != nil {
+			panic(err) // the engine recovers it and returns it from the call
+		}
+	})
+	return experimental.WithFunctionListenerFactory(ctx, experimental.FunctionListenerFactoryFunc(func(api.FunctionDefinition) experimental.FunctionListener {
+		return check
+	}))
+}
+
+// cancelableWriter writes line by line until its context ends. One fd_write can list the
+// whole memory millions of times, and each line is a call of the log handler.
+type cancelableWriter struct {
+	ctx context.Context
+	w   io.Writer
+}
+
+// ioChunk is the most that is read or written between two checks of the context.
+const ioChunk = 16 << 10
+
+// Write implements io.Writer.
+func (c cancelableWriter) Write(b []byte) (written int, err error) {
+	for chunk := range slices.Chunk(b, ioChunk) {
+		for line := range bytes.Lines(chunk) {
+			if err := c.ctx.Err(); err != nil {
+				return written, err
+			}
+			n, err := c.w.Write(line)
+			if written += n; err != nil {
+				return written, err
+			}
+		}
+	}
+	return written, nil
+}
+
+// randomSource yields random bytes until its context ends. Its reads are short because the
+// Go runtime cannot preempt them.
+type randomSource struct{ ctx context.Context }
+
+// Read implements io.Reader.
+func (r randomSource) Read(b []byte) (int, error) {
+	if err := r.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return rand.Read(b[:min(len(b), ioChunk)])
 }
 
 // runKey is the key of a run's stop in the context of its functions.

@@ -130,7 +130,10 @@ func (r *Runtime) compile(ctx context.Context, m *module, code worker.Code) erro
 	case has.entries() > most:
 		return worker.Errorf(worker.TypeMemoryLimit, "the module begins with tables of %d KiB, at most %d are allowed", has.entries()*entrySize>>10, r.cfg.MemoryLimit>>10)
 	}
-	compiled, err := r.engine.CompileModule(experimental.WithCompilationWorkers(ctx, compilers), has.bounded(b, most))
+	if b, err = has.rewrite(b, r.cfg); err != nil {
+		return err
+	}
+	compiled, err := r.engine.CompileModule(experimental.WithCompilationWorkers(ctx, compilers), b)
 	switch {
 	case ctx.Err() != nil:
 		if err == nil {

@@ -27,7 +27,8 @@ type Config struct {
 	// MemoryLimit bounds the memory of each run, in bytes, and as much again for
 	// the tables of its module. Defaults to 64 MiB.
 	MemoryLimit int64
-	// MaxModule bounds the code of a worker, in bytes. Defaults to 32 MiB.
+	// MaxModule bounds the code of a worker, in bytes. Defaults to 32 MiB. A larger
+	// value raises the limits on the cost of compilation in proportion.
 	MaxModule int64
 
 	_ struct{}
@@ -52,9 +53,10 @@ func New(cfg Config) (*Runtime, error) {
 		return nil, fmt.Errorf("runtime wasm: MemoryLimit is %d and MaxModule %d: they must be positive, the former at most %d", cfg.MemoryLimit, cfg.MaxModule, int64(maxMemory))
 	}
 	cfg.MemoryLimit, cfg.MaxModule = cmp.Or(cfg.MemoryLimit, DefaultMemoryLimit), cmp.Or(cfg.MaxModule, DefaultMaxModule)
-	ctx := context.Background()
-	// The memory's limit is kept by memory, which sees what was refused.
-	engine := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfig().WithCloseOnContextDone(true))
+	ctx := withHostCallCheck(context.Background())
+	// The memory's limit is kept by memory, which sees what was refused. DWARF line
+	// numbers would be wrong, because checkpoints move the code.
+	engine := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfig().WithCloseOnContextDone(true).WithDebugInfoEnabled(false))
 	_, err := wasi_snapshot_preview1.Instantiate(ctx, engine)
 	if err == nil {
 		err = instantiateHost(ctx, engine)

@@ -8,7 +8,7 @@ import (
 // The engine makes room for as many things as a module says that it has before it
 // reads the first of them, and the process ends where there is no such room. So the
 // shape of a module is looked at before the engine sees it: each thing that it counts
-// must be there. Code is not looked into: it counts nothing ahead.
+// must be there. Code is read later, by rewrite.
 
 // Limits of modules. All but maxAllLocals and maxThings are those that browsers have
 // agreed on (https://webassembly.github.io/spec/js-api/#limits).
@@ -22,9 +22,37 @@ const (
 	maxThings = 1_000_000
 )
 
-// shape is what a module has that takes memory when it runs.
+// shape is what the limits and rewrite need to know of a module.
 type shape struct {
-	tables []table // its own, in their order
+	tables            []table // its own, in their order
+	types             []arity
+	functions         []uint64 // the type of each, imported ones first
+	importedFunctions uint64
+	bodies            []functionBody
+	globals           uint64 // including imported ones
+	mutableGlobals    int64
+}
+
+// arity is the number of parameters and results of a type.
+type arity struct{ params, results int64 }
+
+// functionBody is the encoded local declarations and instructions of a function.
+type functionBody struct{ locals, code []byte }
+
+// typeAt returns the arity of a type, or zero if there is no such type.
+func (s shape) typeAt(index uint64) arity {
+	if index >= uint64(len(s.types)) {
+		return arity{}
+	}
+	return s.types[index]
+}
+
+// functionType returns the arity of a function, or zero if there is no such function.
+func (s shape) functionType(index uint64) arity {
+	if index >= uint64(len(s.functions)) {
+		return arity{}
+	}
+	return s.typeAt(s.functions[index])
 }
 
 // shapeOf looks whether everything that a module counts is there.
@@ -161,7 +189,7 @@ func (s *scan) section(id byte) {
 	case secImport:
 		s.each("imports", s.imported)
 	case secFunction:
-		s.each("functions", func() { s.u32() })
+		s.each("functions", func() { s.shape.functions = append(s.shape.functions, s.u32()) })
 	case secTable:
 		s.each("tables", func() { s.shape.tables = append(s.shape.tables, s.table()) })
 	case secMemory:
@@ -201,8 +229,10 @@ func (s *scan) function() {
 	if form := s.byte(); form != 0x60 {
 		s.fail("it has a type of form %#x, which is unknown", form)
 	}
-	for range 2 {
+	var counts [2]int64
+	for i := range counts {
 		n := s.u32()
+		counts[i] = int64(n)
 		if n > maxTypes {
 			s.fail("it has a function that takes or returns %d values, at most %d are allowed", n, maxTypes)
 		}
@@ -210,6 +240,7 @@ func (s *scan) function() {
 			s.value()
 		}
 	}
+	s.shape.types = append(s.shape.types, arity{counts[0], counts[1]})
 }
 
 func (s *scan) imported() {
@@ -217,7 +248,8 @@ func (s *scan) imported() {
 	s.text()
 	switch kind := s.byte(); kind {
 	case 0:
-		s.u32()
+		s.shape.functions = append(s.shape.functions, s.u32())
+		s.shape.importedFunctions++
 	case 1:
 		s.table()
 	case 2:
@@ -249,7 +281,10 @@ func (s *scan) table() (t table) {
 
 func (s *scan) global() {
 	s.value()
-	s.byte()
+	s.shape.globals++
+	if s.byte() != 0 {
+		s.shape.mutableGlobals++
+	}
 }
 
 // expression reads what computes a value before the module runs.
@@ -313,7 +348,7 @@ func (s *scan) body() {
 		s.fail("it has a function of %d bytes, at most %d are allowed", size, maxBody)
 	}
 	f := s.part(size)
-	own := uint64(0)
+	whole, own := f.rest, uint64(0)
 	for n := f.u32(); n > 0 && f.err == nil; n-- {
 		own += f.u32()
 		f.value()
@@ -322,6 +357,7 @@ func (s *scan) body() {
 		}
 	}
 	f.locals -= min(own, f.locals)
+	f.shape.bodies = append(f.shape.bodies, functionBody{whole[:len(whole)-len(f.rest)], f.rest})
 	f.rest = nil
 	s.rejoin(f)
 }

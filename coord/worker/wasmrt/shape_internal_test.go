@@ -146,6 +146,10 @@ func FuzzShapeOf(f *testing.F) {
 		if err != nil || has.entries() > 1<<20 {
 			return
 		}
+		rewritten, err := has.rewrite(b, Config{MemoryLimit: entrySize << 20})
+		if err != nil {
+			return
+		}
 		r := wazero.NewRuntimeWithConfig(t.Context(), wazero.NewRuntimeConfigInterpreter())
 		defer r.Close(t.Context())
 		var before, after runtime.MemStats
@@ -155,8 +159,8 @@ func FuzzShapeOf(f *testing.F) {
 		if err == nil {
 			defer compiled.Close(t.Context())
 		}
-		// With sizes for its tables it is as good as without.
-		bounded, fault := r.CompileModule(t.Context(), has.bounded(b, 1<<20))
+		// With sizes for its tables and checkpoints it is as good as without.
+		bounded, fault := r.CompileModule(t.Context(), rewritten)
 		if fault == nil {
 			defer bounded.Close(t.Context())
 		}

@@ -27,32 +27,13 @@ func (s shape) entries() (n uint64) {
 	return n
 }
 
-// bounded returns the module of that shape with such sizes for its tables that they
-// never have more than most entries together. It begins with no more.
-func (s shape) bounded(module []byte, most uint64) []byte {
-	if len(s.tables) == 0 {
-		return module
-	}
-	each := (most - s.entries()) / uint64(len(s.tables)) // that one may get when it grows
-	tables := s.tables
-	out := append(make([]byte, 0, len(module)+5*len(tables)+8), core...)
-	for rest := (scan{rest: module[len(core):]}); len(rest.rest) > 0; {
-		id, content := rest.byte(), rest.bytes(rest.u32())
-		if id == secTable {
-			n := (&scan{rest: content}).u32()
-			content = sized(tables[:n], each)
-			tables = tables[n:]
-		}
-		out = append(binary.AppendUvarint(append(out, id), uint64(len(content))), content...)
-	}
-	return out
-}
-
-// sized is the content of a section of tables that may grow by that many entries each.
-func sized(tables []table, by uint64) []byte {
+// tableSection returns the content of the table section with such sizes that the tables
+// never have more than most entries together. They begin with no more.
+func (s shape) tableSection(most uint64) []byte {
 	const hasMost = 1
-	b := binary.AppendUvarint(nil, uint64(len(tables)))
-	for _, t := range tables {
+	by := (most - s.entries()) / uint64(max(1, len(s.tables))) // that one may get when it grows
+	b := binary.AppendUvarint(nil, uint64(len(s.tables)))
+	for _, t := range s.tables {
 		b = append(b, t.kind, t.flags|hasMost)
 		b = binary.AppendUvarint(b, t.least)
 		b = binary.AppendUvarint(b, min(t.most, t.least+by))

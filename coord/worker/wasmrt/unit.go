@@ -2,7 +2,6 @@ package wasmrt
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -36,9 +35,9 @@ func (u *unit) Run(ctx context.Context, run worker.Run) error {
 	s := stop{drain: run.Draining(), ended: ctx.Done()}
 	cfg := wazero.NewModuleConfig().WithName("").WithStartFunctions().
 		WithArgs(append([]string{run.Name}, run.Args...)...).
-		WithStdin(stdin{s}).WithStdout(stdout).WithStderr(stderr).
+		WithStdin(stdin{s}).WithStdout(cancelableWriter{ctx, stdout}).WithStderr(cancelableWriter{ctx, stderr}).
 		WithSysWalltime().WithSysNanotime().WithNanosleep(s.sleep).WithOsyield(runtime.Gosched).
-		WithRandSource(rand.Reader)
+		WithRandSource(randomSource{ctx})
 	env := environment(run)
 	for _, key := range slices.Sorted(maps.Keys(env)) {
 		cfg = cfg.WithEnv(key, env[key])
