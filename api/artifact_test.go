@@ -93,3 +93,24 @@ func TestArtifacts_NotStored(t *testing.T) {
 		t.Errorf("there are %d workers", n)
 	}
 }
+
+// A client that is still sending when its upload passes the limit gets the response, not a
+// connection reset.
+func TestArtifacts_TooLargeWhileSending(t *testing.T) {
+	f := newFactory(t)
+	code := strings.Repeat("y", 2*artifact.MaxUpload)
+	for range 10 {
+		req, err := http.NewRequestWithContext(t.Context(), "PUT", f.url+"/v1/artifacts", struct{ *strings.Reader }{strings.NewReader(code)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := f.http.Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if resp.StatusCode != 400 {
+			t.Fatalf("status %d, want 400", resp.StatusCode)
+		}
+	}
+}

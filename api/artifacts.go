@@ -48,7 +48,8 @@ func (c *call) putArtifact() (any, int, error) {
 	case <-c.ctx.Done():
 		return nil, 0, fsm.Errorf(fsm.CodeOverloaded, "%d artifacts are being uploaded to this node; try again", maxUploads)
 	}
-	body := bufio.NewReader(c.paced())
+	// MaxBytesReader makes the server delay its close, so a client that is still sending can read the response.
+	body := bufio.NewReader(http.MaxBytesReader(c.w, io.NopCloser(c.paced()), artifact.MaxUpload))
 	if _, err := body.Peek(1); errors.Is(err, io.EOF) {
 		return nil, 0, invalid("the body is empty: it must be the code of a worker")
 	}
@@ -56,8 +57,8 @@ func (c *call) putArtifact() (any, int, error) {
 	if refusal, ok := errors.AsType[*fsm.Error](err); ok {
 		return nil, 0, refusal
 	}
-	switch {
-	case errors.Is(err, artifact.ErrTooLarge):
+	switch _, tooLarge := errors.AsType[*http.MaxBytesError](err); {
+	case tooLarge:
 		return nil, 0, invalid("the body has more than the %d bytes that are taken", artifact.MaxUpload)
 	case errors.Is(err, errBody):
 		return nil, 0, invalid("%v", err)
