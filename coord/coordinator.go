@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // WorkloadFunc is the work of a Coordinator: one call runs one workload. It runs
@@ -80,9 +81,7 @@ func (c CoordinatorConfig) withDefaults(cl Cluster) CoordinatorConfig {
 	c.DrainTimeout = cmp.Or(c.DrainTimeout, cl.DrainTimeout())
 	c.KillTimeout = cmp.Or(c.KillTimeout, cl.KillTimeout())
 	c.Stuck = c.Stuck.withDefaults(cl, PolicyExit)
-	if c.Logger == nil {
-		c.Logger = discard
-	}
+	c.Logger = asynclog.Wrap(c.Logger)
 	return c
 }
 
@@ -173,6 +172,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 		return ErrRunning
 	}
 	defer c.running.Store(false)
+	defer asynclog.Flush(c.log)
 	lo := lookoutFor(c.c)
 	defer lo.leave()
 	if !lo.enlist(c.group.Name) {

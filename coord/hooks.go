@@ -92,12 +92,10 @@ func (r *relay) drained() {
 	}
 }
 
-// tell posts a line of the log and, where there is one, the hook of it.
+// tell logs a line and posts its hook, if there is one.
 func (r *relay) tell(level slog.Level, msg string, hook func(), attrs ...slog.Attr) {
-	r.post(func() {
-		r.log.LogAttrs(context.Background(), level, msg, attrs...)
-		if hook != nil {
-			hook()
-		}
-	})
+	r.log.LogAttrs(context.Background(), level, msg, attrs...)
+	if hook != nil {
+		r.post(hook)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // Bounds of a release: of a lease whose session has trust, and of one whose
@@ -143,6 +144,7 @@ func (l *Lease) Release(ctx context.Context) error {
 
 // handle is what a Lease of Acquire has beyond the grant.
 type handle struct {
+	log  *slog.Logger
 	lo   *lookout
 	run  uint64
 	over chan struct{} // closed by the first Release
@@ -191,6 +193,7 @@ func (h *handle) release(ctx context.Context, l *Lease) error {
 			limit = min(limit, left)
 		}
 	}
+	defer asynclog.Wait(h.log, reportPatience)
 	err := l.seat.free(ctx, limit)
 	switch {
 	case err == nil:
@@ -253,7 +256,9 @@ func WithDrainTimeout(d time.Duration) AcquireOption {
 func WithStuck(s StuckConfig) AcquireOption { return func(o *acquireOptions) { o.stuck = s } }
 
 // WithLogger takes the log of the lease; none is written without it.
-func WithLogger(log *slog.Logger) AcquireOption { return func(o *acquireOptions) { o.log = log } }
+func WithLogger(log *slog.Logger) AcquireOption {
+	return func(o *acquireOptions) { o.log = asynclog.Wrap(log) }
+}
 
 var discard = slog.New(slog.DiscardHandler)
 
@@ -308,7 +313,7 @@ func acquire(ctx context.Context, lo *lookout, key string, o acquireOptions) (*L
 	}
 	l := newLease(ctx, lo.c, seat)
 	pcs := make([]uintptr, 16)
-	l.handle = &handle{lo: lo, over: make(chan struct{}), acquiredAt: pcs[:runtime.Callers(3, pcs)]}
+	l.handle = &handle{lo: lo, log: o.log, over: make(chan struct{}), acquiredAt: pcs[:runtime.Callers(3, pcs)]}
 	l.handle.run, err = ready(lo, seat, o.try)
 	seat.asked.end()
 	if err != nil {

@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // overseer takes a grant through the steps by which it ends:
@@ -21,6 +23,7 @@ type overseer struct {
 	lo    *lookout
 	lease *Lease
 	stuck StuckConfig
+	log   *slog.Logger
 
 	drainTimeout, killTimeout time.Duration
 	graceful                  func() bool // a transfer tells first, instead of cutting
@@ -341,18 +344,16 @@ func (o *overseer) enforce(p Policy) {
 		report()
 		return
 	}
-	said := make(chan struct{})
-	go func() {
-		defer close(said)
+	line := run.farewell()
+	asynclog.Within(reportPatience, func() {
+		var stderr sync.WaitGroup
+		if o.stuck.farewell != nil { // not the log: whoever gave none would see the process vanish
+			stderr.Go(func() { fmt.Fprintln(o.stuck.farewell, line) })
+		}
 		report()
-	}()
-	select {
-	case <-said:
-	case <-time.After(reportPatience):
-	}
-	if o.stuck.farewell != nil { // not the log: whoever gave none would see the process vanish
-		fmt.Fprintln(o.stuck.farewell, run.farewell())
-	}
+		asynclog.Wait(o.log, reportPatience)
+		stderr.Wait()
+	})
 	o.stuck.Exit(ExitCode)
 }
 
@@ -361,7 +362,7 @@ func (l *Lease) keep(o acquireOptions) {
 	h := l.handle
 	key, token := slog.String("key", l.Key()), slog.Uint64("token", l.Token())
 	w := &overseer{
-		lo: h.lo, lease: l, stuck: o.stuck.withDefaults(l.c, PolicyReport),
+		lo: h.lo, lease: l, log: o.log, stuck: o.stuck.withDefaults(l.c, PolicyReport),
 		drainTimeout: o.drainTimeout, killTimeout: l.c.KillTimeout(),
 		on: overseerEvents{
 			told: func(cause error) { o.log.Info("lease is to be released", key, token, slog.Any("cause", cause)) },

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // PlannerConfig sets a Planner up. Zero fields mean their defaults.
@@ -54,9 +55,7 @@ func NewPlanner(c Cluster, options ...func(*PlannerConfig)) (*Planner, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: fmt.Sprintf("planner: %v", err)}
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = discard
-	}
+	cfg.Logger = asynclog.Wrap(cfg.Logger)
 	return &Planner{c: c, cfg: cfg, groups: make(map[string]*hosted)}, nil
 }
 
@@ -67,6 +66,7 @@ func (p *Planner) Run(ctx context.Context) error {
 		return ErrRunning
 	}
 	defer p.running.Store(false)
+	defer asynclog.Flush(p.cfg.Logger)
 	wake, unwatch := p.c.Watch(fsm.GroupsTopic)
 	defer unwatch()
 	defer p.end()

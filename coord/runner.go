@@ -13,6 +13,7 @@ import (
 	"unicode"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // Func is the work of a Runner. It runs while the lease is held, must return
@@ -128,9 +129,7 @@ func (c RunnerConfig) withDefaults(cl Cluster, key string) RunnerConfig {
 	c.Drain.Timeout = cmp.Or(c.Drain.Timeout, cl.DrainTimeout())
 	c.Drain.KillTimeout = cmp.Or(c.Drain.KillTimeout, cl.KillTimeout())
 	c.Stuck = c.Stuck.withDefaults(cl, PolicyExit)
-	if c.Logger == nil {
-		c.Logger = discard
-	}
+	c.Logger = asynclog.Wrap(c.Logger)
 	return c
 }
 
@@ -213,7 +212,8 @@ func (r *Runner) Err() error { return r.err }
 // Run returns nil after a stop, a drain, or a run that ended well and is not to
 // be run again; a *FailedError when the restart policy allows no further try;
 // ErrRunning while it runs already. No goroutine of it outlives it, except
-// those that the function started or that hang in a RequestDrain.
+// those that the function started or that hang in a RequestDrain or in the
+// Logger's handler.
 func (r *Runner) Run(ctx context.Context) error {
 	if r.err != nil {
 		return r.err
@@ -242,6 +242,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	stopped := r.cfg.Hooks.Stopped
 	r.events.tell(slog.LevelInfo, "runner stopped", hook(stopped != nil, func() { stopped(err) }))
 	r.events.drained()
+	asynclog.Flush(r.events.log)
 	r.mu.Lock()
 	r.running = false
 	r.mu.Unlock()

@@ -34,7 +34,7 @@ func (r *Runner) hold(ctx context.Context, lo *lookout, s *seat) tenureEnd {
 	l := newLease(ctx, r.c, s)
 	t := &tenure{r: r, lease: l}
 	t.over = &overseer{
-		lo: lo, lease: l, stuck: r.cfg.Stuck,
+		lo: lo, lease: l, log: r.events.log, stuck: r.cfg.Stuck,
 		drainTimeout: r.cfg.Drain.Timeout, killTimeout: r.cfg.Drain.KillTimeout,
 		graceful: r.graceful, patient: r.patient,
 		on: overseerEvents{

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // Defaults of Config.
@@ -47,9 +49,7 @@ func (c Config) withDefaults() Config {
 	c.StopBudget = cmp.Or(c.StopBudget, DefaultStopBudget)
 	c.LeftoverTimeout = cmp.Or(c.LeftoverTimeout, DefaultLeftoverTimeout)
 	c.Stderr = cmp.Or(c.Stderr, os.Stderr)
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = asynclog.Wrap(c.Logger)
 	return c
 }
 

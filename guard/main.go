@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // roleVariable makes a process of this binary a guard, the watcher of one, or the shim of a command, at its call of Main.
@@ -102,6 +104,7 @@ func guardMain() int {
 	debug.FreeOSMemory()
 	leaveImage()
 	w.serve()
+	asynclog.Flush(w.say)
 	return 0
 }
 

@@ -11,6 +11,8 @@ import (
 	"io"
 	"log/slog"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // protocolVersion is checked at the start, although both ends are always the same binary.
@@ -149,18 +151,27 @@ type noteStyle struct {
 // noLevel is above all levels.
 const noLevel slog.Level = 1 << 10
 
+// styleTimeout is how long Start waits for the Enabled method of a user's handler.
+const styleTimeout = 500 * time.Millisecond
+
 // styleOf finds out what a logger lets through, and how it writes.
 func styleOf(l *slog.Logger) noteStyle {
 	if l == nil {
 		return noteStyle{Level: slog.LevelWarn}
 	}
-	s := noteStyle{Level: noLevel}
-	for _, level := range []slog.Level{slog.LevelError, slog.LevelWarn, slog.LevelInfo, slog.LevelDebug} {
-		if l.Enabled(context.Background(), level) {
-			s.Level = level
+	h, least := asynclog.Unwrap(l), noLevel
+	s := noteStyle{Level: slog.LevelWarn}
+	_, s.JSON = h.(*slog.JSONHandler)
+	answered := asynclog.Within(styleTimeout, func() {
+		for _, level := range []slog.Level{slog.LevelError, slog.LevelWarn, slog.LevelInfo, slog.LevelDebug} {
+			if h.Enabled(context.Background(), level) {
+				least = level
+			}
 		}
+	})
+	if answered {
+		s.Level = least
 	}
-	_, s.JSON = l.Handler().(*slog.JSONHandler)
 	return s
 }
 
@@ -168,9 +179,9 @@ func styleOf(l *slog.Logger) noteStyle {
 func (s noteStyle) logger(w io.Writer) *slog.Logger {
 	opts := &slog.HandlerOptions{Level: s.Level}
 	if s.JSON {
-		return slog.New(slog.NewJSONHandler(w, opts))
+		return asynclog.Wrap(slog.New(slog.NewJSONHandler(w, opts)))
 	}
-	return slog.New(slog.NewTextHandler(w, opts))
+	return asynclog.Wrap(slog.New(slog.NewTextHandler(w, opts)))
 }
 
 var errFrame = errors.New("malformed frame")

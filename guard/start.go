@@ -14,6 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 const (
@@ -84,6 +86,7 @@ func Start(cfg Config) (*Guard, error) {
 	}
 	l, err := g.launch()
 	if err != nil {
+		asynclog.Flush(cfg.Logger)
 		return nil, err
 	}
 	g.link = l
@@ -198,6 +201,7 @@ func (g *Guard) Spawn(ctx context.Context, s Spec) (*Process, error) {
 // guard process is gone. If ctx ends first it kills everything, and then returns ctx's error. The session is not touched: who
 // closes a guard has seen to its session before.
 func (g *Guard) Close(ctx context.Context) error {
+	defer asynclog.Flush(g.cfg.Logger)
 	g.mu.Lock()
 	if !g.leaving {
 		g.leaving = true

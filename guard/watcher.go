@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // watcherName is the title of a watcher. It does not hold the program's name, so that what kills everything of that name misses it.
@@ -268,6 +270,7 @@ func watcherMain() int {
 	debug.SetMemoryLimit(16 << 20) // what it collects at, if ever
 	for !v.step() {
 	}
+	asynclog.Flush(v.say)
 	return 0
 }
 

@@ -1,0 +1,6 @@
+package coord
+
+import "io"
+
+// SetStderr replaces standard error for a StuckConfig that has its own Exit.
+func (s *StuckConfig) SetStderr(w io.Writer) { s.farewell = w }
