@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -56,7 +57,10 @@ type Config struct {
 	Insecure  bool
 
 	Timing Timing
-	// Logger takes the node's own log; nil discards it.
+	// Logger takes the node's own log; nil discards it. Its handler runs on a
+	// separate goroutine. If it blocks, fails or panics, records are dropped and
+	// counted in miw_log_dropped_total. With a Logger, Run makes the process catch
+	// SIGPIPE, so that a closed standard error does not kill it.
 	Logger *slog.Logger
 	// Network moves the bytes; nil is the operating system's. On any other the
 	// node has no guard process.
@@ -174,9 +178,7 @@ func (c Config) withDefaults() Config {
 		c.BootstrapExpect = 1
 	}
 	c.Timing = c.Timing.WithDefaults()
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = asynclog.Wrap(c.Logger)
 	if c.Network == nil {
 		c.Network = transport.OS()
 	}

@@ -13,7 +13,23 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/transport"
 )
+
+var droppedLogRecords = prometheus.NewCounterFunc(prometheus.CounterOpts{
+	Name: "miw_log_dropped_total", Help: "Log records that this process dropped because the log output was blocked, too slow or failing.",
+}, func() float64 { return float64(asynclog.Dropped()) })
+
+// catchSIGPIPE keeps a closed log pipe from killing the process. A node on a
+// simulated network may be in a synctest bubble, where signals cannot be used.
+func (n *Node) catchSIGPIPE() {
+	if n.cfg.Network == transport.OS() && n.log.Handler() != slog.DiscardHandler {
+		asynclog.CatchSIGPIPE()
+	}
+}
 
 // raftLogger turns hclog into slog. Raft speaks of its ordinary life at info
 // and warn; only its errors are worth a line of ours at more than debug.

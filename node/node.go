@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -82,6 +83,7 @@ func New(cfg Config) (*Node, error) {
 	}}
 	if err := n.assemble(); err != nil {
 		folder.release()
+		asynclog.Flush(cfg.Logger)
 		return nil, err
 	}
 	return n, nil
@@ -185,6 +187,8 @@ func (n *Node) Run(ctx context.Context) error {
 	if !n.life.ran.CompareAndSwap(false, true) {
 		return ErrAlreadyRun
 	}
+	n.catchSIGPIPE()
+	defer asynclog.Flush(n.log)
 	// Leaving needs all parts, so they live on a context of their own.
 	bg := newBackground(context.WithoutCancel(ctx), n.fail)
 	steps := n.steps(bg)
