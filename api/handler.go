@@ -18,6 +18,7 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -60,7 +61,7 @@ func WithToken(token string) Option {
 
 // WithLogger gives the handler a log for what its callers can't be told.
 func WithLogger(log *slog.Logger) Option {
-	return func(h *handler) { h.log = log }
+	return func(h *handler) { h.log = asynclog.Wrap(log) }
 }
 
 // WithAssigner says how a group is placed by this program, for the questions

@@ -16,6 +16,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // SocketName is the unix socket's name in a data folder.
@@ -92,10 +94,7 @@ func NewServer(n Node, cfg ServerConfig, opts ...Option) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	s := &Server{cfg: cfg, log: cfg.Logger}
-	if s.log == nil {
-		s.log = slog.New(slog.DiscardHandler)
-	}
+	s := &Server{cfg: cfg, log: asynclog.Wrap(cfg.Logger)}
 	s.base, s.hangUp = context.WithCancel(context.Background())
 	if err := s.bind(n, append([]Option{WithLogger(s.log)}, opts...)); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -157,6 +156,7 @@ func (s *Server) Close() error {
 // Run serves until ctx ends, lets calls that are under way finish for at most
 // two seconds, and returns. Waiting acquires and event streams are cut off.
 func (s *Server) Run(ctx context.Context) error {
+	defer asynclog.Flush(s.log)
 	failed := make(chan error, 2)
 	stop, cancel := context.WithCancel(ctx)
 	defer cancel()
