@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // Catalog is one instance's part in the workers of the cluster: it loads them
@@ -96,6 +97,7 @@ func (c *Catalog) Run(ctx context.Context) error {
 		return coord.ErrRunning
 	}
 	defer c.running.Store(false)
+	defer asynclog.Flush(c.log)
 	loads, end := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // Config sets a Catalog up. Zero fields mean their defaults.
@@ -133,9 +134,7 @@ func (c Config) withDefaults(cl coord.Cluster) Config {
 	c.RunBackoff.Max = max(cmp.Or(c.RunBackoff.Max, defaultRunBackoff.Max), c.RunBackoff.Initial)
 	c.DrainTimeout = cmp.Or(c.DrainTimeout, cl.DrainTimeout())
 	c.KillTimeout = cmp.Or(c.KillTimeout, cl.KillTimeout())
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = asynclog.Wrap(c.Logger)
 	return c
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // mirrorPause is the least time between two looks of a Mirror at all workers.
@@ -36,6 +37,8 @@ type Mirror struct {
 
 // Run mirrors until ctx ends. What can't be had is asked for again, with a growing pause.
 func (m *Mirror) Run(ctx context.Context) {
+	log := asynclog.Wrap(m.Logger)
+	defer asynclog.Flush(log)
 	wake, stop := m.State.Watch(fsm.WorkersTopic)
 	defer stop()
 	for failures := 0; ; {
@@ -43,8 +46,8 @@ func (m *Mirror) Run(ctx context.Context) {
 		if err := m.fetchMissing(ctx); err == nil || ctx.Err() != nil {
 			failures = 0
 		} else {
-			if failures++; failures == 1 && m.Logger != nil {
-				m.Logger.Warn("code of a worker could not be copied to this node; trying again", slog.Any("error", err))
+			if failures++; failures == 1 {
+				log.Warn("code of a worker could not be copied to this node; trying again", slog.Any("error", err))
 			}
 			again = time.After(coord.Backoff{}.Delay(failures, rand.Float64()))
 		}

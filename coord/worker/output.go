@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // maxLine is where a line of output is cut in the log.
@@ -57,6 +59,7 @@ func (o *Output) Close() error {
 
 func (o *Output) flush(end bool) {
 	if line := strings.TrimRight(string(o.rest), "\r\n"); line != "" || !o.cut {
+		asynclog.Throttle(o.log)
 		o.log.Info(strings.ToValidUTF8(line, "\uFFFD"))
 	}
 	o.rest, o.cut = o.rest[:0], !end

@@ -7,6 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/internal/workercode"
 )
 
@@ -44,12 +45,14 @@ type Sweeper struct {
 
 // Run sweeps every ten minutes until ctx ends.
 func (s *Sweeper) Run(ctx context.Context) {
+	log := asynclog.Wrap(s.Logger)
+	defer asynclog.Flush(log)
 	t := time.NewTicker(sweepEvery)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C:
-			s.sweep(ctx)
+			s.sweep(ctx, log)
 		case <-ctx.Done():
 			return
 		}
@@ -58,7 +61,7 @@ func (s *Sweeper) Run(ctx context.Context) {
 
 // sweep removes nothing unless the copy is known to be of now: that of a node
 // that has just started names no workers yet.
-func (s *Sweeper) sweep(ctx context.Context) {
+func (s *Sweeper) sweep(ctx context.Context, log *slog.Logger) {
 	limit, cancel := context.WithTimeout(ctx, submitTimeout)
 	defer cancel()
 	before := time.Now().Add(-s.grace())
@@ -68,11 +71,10 @@ func (s *Sweeper) sweep(ctx context.Context) {
 	names := workercode.Referenced(s.State.View())
 	removed, err := s.Store.Sweep(before, func(d artifact.Digest) bool { return names[d.String()] })
 	switch {
-	case s.Logger == nil:
 	case err != nil:
-		s.Logger.Warn("artifacts that no worker names could not be removed", slog.Any("error", err))
+		log.Warn("artifacts that no worker names could not be removed", slog.Any("error", err))
 	case removed > 0:
-		s.Logger.Info("artifacts that no worker names were removed", slog.Int("artifacts", removed))
+		log.Info("artifacts that no worker names were removed", slog.Int("artifacts", removed))
 	}
 }
 
