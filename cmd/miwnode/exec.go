@@ -15,6 +15,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -87,6 +88,7 @@ type execution struct {
 
 // run holds the lease and runs the command under it.
 func (e *execution) run(ctx context.Context) error {
+	asynclog.CatchSIGPIPE()
 	if _, err := exec.LookPath(e.argv[0]); err != nil && !errors.Is(err, exec.ErrDot) {
 		return e.unrunnable(err)
 	}

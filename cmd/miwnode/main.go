@@ -4,9 +4,14 @@ import (
 	"context"
 	"io"
 	"os"
+	"time"
 
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
+
+// stderrTimeout is how long urgent work waits for a line on standard error.
+const stderrTimeout = 200 * time.Millisecond
 
 func main() {
 	guard.Main() // returns at once, except in a guard's own processes
@@ -33,6 +38,11 @@ func run(ctx context.Context, args []string, p process) int {
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		return 0
+	}
+	if cmd.Parent() == root && (cmd.Name() == "start" || cmd.Name() == "exec") {
+		// A supervisor waits for the exit code, even if nobody reads standard error.
+		asynclog.Within(asynclog.FlushTimeout, func() { a.report(cmd, err) })
+		return codeOf(err)
 	}
 	return a.report(cmd, err)
 }

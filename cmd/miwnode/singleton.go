@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -129,6 +130,7 @@ func (c *command) logLines(r io.ReadCloser, stream string) {
 	for {
 		line, err := in.ReadSlice('\n')
 		if len(line) > 0 {
+			asynclog.Throttle(c.log)
 			c.log.Info(strings.ToValidUTF8(strings.TrimRight(string(line), "\r\n"), "\uFFFD"), "stream", stream)
 		}
 		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -105,6 +106,8 @@ other users give an --api-token-file, or --api off.`,
 func runNode(ctx context.Context, cfg startConfig) error {
 	q := listen(os.Interrupt, syscall.SIGTERM) // from here on no signal ends the process by default
 	defer q.stop()
+	asynclog.CatchSIGPIPE()
+	defer asynclog.Flush(cfg.log)
 	if err := guard.Available(); err != nil && len(cfg.singletons)+len(cfg.groups) > 0 {
 		return fmt.Errorf("--singleton and --group: %w: %w", node.ErrNoGuard, err)
 	}
@@ -186,6 +189,7 @@ func awaitSignals(ctx context.Context, q *signalQueue, cancel context.CancelCaus
 				continue
 			}
 			log.Warn("ended by a second signal")
+			asynclog.Wait(log, stderrTimeout)
 			os.Exit(exitSignal + int(s.(syscall.Signal)))
 		case <-left:
 			return

@@ -16,6 +16,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -317,10 +318,10 @@ func (b *builder) logger(stderr io.Writer) *slog.Logger {
 	opts := &slog.HandlerOptions{Level: level}
 	switch format := b.text("log-format"); format {
 	case "json":
-		return slog.New(slog.NewJSONHandler(stderr, opts))
+		return asynclog.Wrap(slog.New(slog.NewJSONHandler(stderr, opts)))
 	case "text":
 	default:
 		b.fault("log-format", "is %q: it must be text or json", format)
 	}
-	return slog.New(slog.NewTextHandler(stderr, opts))
+	return asynclog.Wrap(slog.New(slog.NewTextHandler(stderr, opts)))
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 const (
@@ -148,7 +149,8 @@ func (w *waiting) note(err error) {
 }
 
 func (w *waiting) say(format string, args ...any) {
-	fmt.Fprintf(w.e.a.stderr, "miwnode exec: waiting for %q: %s\n", w.e.key, fmt.Sprintf(format, args...))
+	why := fmt.Sprintf(format, args...)
+	asynclog.Within(stderrTimeout, func() { fmt.Fprintf(w.e.a.stderr, "miwnode exec: waiting for %q: %s\n", w.e.key, why) })
 }
 
 // tellHolder says who holds the lease when the wait is not over soon.
