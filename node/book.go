@@ -79,6 +79,24 @@ func (b *addressBook) learn(id, addr string, boot uint64) {
 	}
 }
 
+func (b *addressBook) lookup(id string) (bookEntry, bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	e, ok := b.entries[id]
+	return e, ok
+}
+
+// forgetBoots lets any process correct the addresses learned so far.
+func (b *addressBook) forgetBoots(except string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for id, e := range b.entries {
+		if id != except {
+			b.entries[id] = bookEntry{Addr: e.Addr}
+		}
+	}
+}
+
 func (b *addressBook) resolve(id string) (string, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

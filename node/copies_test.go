@@ -44,8 +44,8 @@ func TestCopies_Moved(t *testing.T) {
 	})
 }
 
-// A copy that starts beside the original, said to be moved, is kept out while it
-// has the same boot number, and shuts the original out once it has a larger one.
+// A copy that starts while the original is unreachable is kept out while it has
+// the same boot number, and shuts the original out once it has a larger one.
 // Who is out says why.
 func TestCopies_Rival(t *testing.T) {
 	for name, leads := range map[string]bool{"leader": true, "follower": false} {
@@ -76,11 +76,18 @@ func TestCopies_Rival(t *testing.T) {
 					}
 				}
 
+				c.Isolate(original)
 				c.Start(copied) // boot 2
 				says(copied, "no leader is known: another process with boot 2 of this node ID is at "+c.Node(original).Addr()+": there is a copy of this data folder; stop both")
+				c.Crash(copied)
+				c.Rejoin(original)
 				c.WaitReady(original)
 
-				c.Restart(copied) // boot 3
+				c.Isolate(original)
+				c.Start(copied) // boot 3
+				c.WaitReady(copied)
+				c.Rejoin(original)
+				time.Sleep(5 * time.Second) // messages that the cut delayed still arrive
 				want := "no leader is known: a newer start of this node ID is at " + c.Net.Host(c.Host(copied)).IP() + ":7400, boot 3 > 2; if you started it, stop this one; if you did not, there is a copy of this data folder: stop both"
 				says(original, want)
 				if _, err := c.Node(original).Submit(c.Context(5*time.Second), &fsm.MarkInstance{InstanceId: "x", Mark: fsm.MarkCordon, By: "op"}); err == nil || !strings.Contains(err.Error(), want) {
@@ -122,8 +129,7 @@ func TestCopies_Namesake(t *testing.T) {
 
 		expect = 0
 		c.Start(2)
-		want := "a node of cluster " + c.Node(0).ClusterID() + ", which runs at " + c.Node(0).Addr() + ", has this node ID: start this one with another"
-		c.Until(nodetest.DefaultWait, "the newcomer to say that its ID is taken", func() bool { return strings.Contains(c.Node(2).Status().ReadyReason, want) })
+		wantDuplicate(t, c, 2, 0)
 		if lines := append(log.with("copy"), log.with("remove both")...); len(lines) > 0 {
 			t.Errorf("told of a copy: %q", lines)
 		}

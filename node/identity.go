@@ -157,6 +157,15 @@ func (id *identity) notePromise() error {
 	return nil
 }
 
+// restoreLocation records the lock file and the kernel of the previous start again.
+func (id *identity) restoreLocation() error {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	rec := id.record
+	rec.lockMark, rec.KernelBoot = id.previous.lockMark, id.previous.KernelBoot
+	return id.folder.write(identityFile, rec)
+}
+
 // sameHost tells whether the former boot ran under this very kernel on this
 // very folder; why says what is missing.
 func (id *identity) sameHost() (ok bool, why string) {

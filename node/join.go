@@ -91,7 +91,11 @@ func (m *membership) attempt(ctx context.Context) error {
 			m.say("bound", "bound to a founding set; waiting for its founder", "founder", had.Asker, "members", had.Members)
 			continue
 		}
-		if err := m.join(ctx, p); err != nil {
+		if err := m.join(ctx, p); errors.Is(err, ErrDuplicateID) {
+			m.n.fail(err)
+			<-ctx.Done()
+			return err
+		} else if err != nil {
 			m.say("join/"+p.NodeId, "can't join yet", "through", p.NodeId, "err", err)
 			continue
 		}
@@ -337,10 +341,15 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 	defer cancel()
 	var reply nodepb.JoinReply
 	if err := m.n.callAddr(ctx, through.Addr, through.NodeId, methodJoin, m.joinRequest(), &reply); err != nil {
+		if e, ok := errors.AsType[*fsm.Error](err); ok && e.Code == fsm.CodeAlreadyExists {
+			return duplicateError(e.Message)
+		}
 		return err
 	}
 	if m.n.ident.clusterID() == "" {
 		m.n.log.Info("joined", "cluster", reply.ClusterId, "leader", reply.LeaderId)
+		// Until now the node believed everyone, including duplicates that were refused.
+		defer m.n.book.forgetBoots(m.n.ident.id)
 	}
 	return m.adopt(reply.ClusterId)
 }
@@ -419,6 +428,16 @@ func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q 
 	}
 	if !q.Forwarded {
 		q.Boot = peer.Boot
+	}
+	// A follower checks too: the leader may be an older release, or unable to reach the original.
+	if err := m.n.checkPeerID(ctx, transport.Identity{ClusterID: mine, NodeID: q.NodeId, Boot: q.Boot, Addr: q.Addr}); err != nil {
+		if e, ok := errors.AsType[*transport.RefusedError](err); ok && e.Refusal == transport.RefusedDuplicateID {
+			if m.rare.ok("duplicate/" + q.NodeId) {
+				m.n.log.Warn("join refused: duplicate node ID", "member", q.NodeId, "member_addr", e.Known.Addr, "refused_addr", q.Addr)
+			}
+			err = fsm.Errorf(fsm.CodeAlreadyExists, "%s", e.Reason)
+		}
+		return nil, err
 	}
 	if _, ok := m.n.raft.serving(); ok {
 		return m.admit(ctx, q)

@@ -30,6 +30,13 @@ func (n *Node) refused(e *transport.RefusedError) {
 	if other.NodeID != self.NodeID || other.Nonce == self.Nonce {
 		return
 	}
+	if n.mustYield(e, self, other) {
+		n.fail(duplicateError(duplicateMessage(self, other)))
+		return
+	}
+	if e.Peer.NodeID == self.NodeID && n.raft.leader() != "" {
+		return // the cluster accepts this process and refuses the other
+	}
 	if self.ClusterID != "" && (other.ClusterID != self.ClusterID || other.Boot < self.Boot) {
 		return // a namesake that nobody takes for this node, or an older start of it: who meets it says so
 	}
@@ -57,9 +64,6 @@ func (n *Node) shutOut() string {
 
 func rivalWords(self, other transport.Identity) string {
 	const remedy = "stop both, remove both folders and start an empty one, which joins as a new node"
-	if other.ClusterID != self.ClusterID {
-		return fmt.Sprintf("a node of cluster %s, which runs at %s, has this node ID: start this one with another", other.ClusterID, other.Addr)
-	}
 	if other.Boot == self.Boot {
 		return fmt.Sprintf("another process with boot %d of this node ID is at %s: there is a copy of this data folder; %s", other.Boot, other.Addr, remedy)
 	}

@@ -69,7 +69,7 @@ type Config struct {
 	// Identity returns who this node is at the moment. It is called for every greeting and every call: it must be cheap and must not
 	// block. Node ID and nonce never change; the cluster ID changes once, from "" to its value, and the boot is final by then. Required by Listen and NewClient.
 	Identity func() Identity
-	// Admit decides about a peer that passed all other checks, at both ends of a new stream. It must not block. Its error is sent to the
+	// Admit decides about a peer that passed all other checks, at both ends of a new stream. The handshake waits for it. Its error is sent to the
 	// peer as the reason. Nil: raft and gossip need one cluster ID known at both ends, RPC does not.
 	Admit func(k Kind, peer Identity) error
 	// Refused is told of every refusal of a greeting, by either end. It must not block.

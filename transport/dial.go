@@ -47,7 +47,15 @@ func (t *Transport) dial(ctx context.Context, kind Kind, addr, want string, owne
 	return s, nil
 }
 
-func (t *Transport) introduce(ctx context.Context, raw net.Conn, kind Kind, want string, owner *layer) (*stream, *RefusedError, error) {
+// helloResponse is the listener's response to a Hello.
+type helloResponse struct {
+	conn    net.Conn // with TLS, if configured
+	cert    *tls.ConnectionState
+	welcome *transportpb.Welcome
+}
+
+// sendHello performs the TLS handshake, sends a Hello and reads the Welcome.
+func (t *Transport) sendHello(ctx context.Context, raw net.Conn, kind Kind, self greeter) (*helloResponse, *RefusedError, error) {
 	conn := raw
 	var cert *tls.ConnectionState
 	if t.cfg.TLS != nil {
@@ -58,7 +66,6 @@ func (t *Transport) introduce(ctx context.Context, raw net.Conn, kind Kind, want
 		state := tc.ConnectionState()
 		conn, cert = tc, &state
 	}
-	self := t.self()
 	b, err := appendMessage(appendPreface(nil, byte(kind)), self.hello())
 	if err != nil {
 		return nil, nil, err
@@ -80,15 +87,26 @@ func (t *Transport) introduce(ctx context.Context, raw net.Conn, kind Kind, want
 	if err := readMessage(conn, &welcome); err != nil {
 		return nil, nil, fmt.Errorf("read welcome: %w", err)
 	}
+	return &helloResponse{conn, cert, &welcome}, nil, nil
+}
+
+func (t *Transport) introduce(ctx context.Context, raw net.Conn, kind Kind, want string, owner *layer) (*stream, *RefusedError, error) {
+	self := t.self()
+	r, refused, err := t.sendHello(ctx, raw, kind, self)
+	if r == nil {
+		return nil, refused, err
+	}
+	conn, cert, welcome := r.conn, r.cert, r.welcome
 	peer := greeterOf(welcome.GetSelf())
 	if welcome.GetRefused() != 0 {
 		return nil, &RefusedError{Refusal: Refusal(welcome.GetRefused()), Reason: welcome.GetReason(), Peer: peer.id, ByPeer: true, Known: identityOf(welcome.GetKnown())}, nil
 	}
-	refused := t.judge(kind, self, peer, cert)
+	refused = t.judge(kind, self, peer, cert)
 	if refused == nil && want != "" && peer.id.NodeID != want {
 		refused = &RefusedError{Refusal: RefusedWrongNode, Peer: peer.id, Reason: fmt.Sprintf("node %s looked for node %s at %s and met node %s",
 			self.id.NodeID, want, raw.RemoteAddr(), peer.id.NodeID)}
 	}
+	var b []byte
 	if refused != nil {
 		b, err = appendMessage(nil, &transportpb.Verdict{Refused: uint32(refused.Refusal), Reason: refused.Reason, Known: known(refused)})
 	} else {

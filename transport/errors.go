@@ -42,6 +42,7 @@ const (
 	RefusedPlain          Refusal = 11 // a TLS stranger at a port that speaks plain
 	RefusedBadCertificate Refusal = 12 // no certificate, one of another authority, or one that has run out
 	RefusedGossipKey      Refusal = 13 // the two ends have different gossip keys
+	RefusedDuplicateID    Refusal = 14 // Config.Admit found another running process with the same node ID
 )
 
 var refusalNames = map[Refusal]string{
@@ -58,6 +59,7 @@ var refusalNames = map[Refusal]string{
 	RefusedPlain:          "does not speak TLS",
 	RefusedBadCertificate: "bad certificate",
 	RefusedGossipKey:      "other gossip key",
+	RefusedDuplicateID:    "duplicate node ID",
 }
 
 // String returns the refusal in words.
@@ -76,7 +78,7 @@ type RefusedError struct {
 	Peer     Identity // as far as it is known
 	PeerAddr string   // the address of the other end
 	ByPeer   bool     // the other end refused us; else we refused it
-	// Known is, for RefusedOlderBoot and RefusedTwin, the other life of the node that was refused, as far as it is known.
+	// Known is, for RefusedOlderBoot, RefusedTwin and RefusedDuplicateID, the other life of the node that was refused, as far as it is known.
 	Known Identity
 }
 

@@ -249,6 +249,10 @@ func (t *Transport) welcome(raw net.Conn) (*stream, *RefusedError, error) {
 
 // answer checks a Hello, sends the Welcome and waits for the Verdict.
 func (t *Transport) answer(raw, conn net.Conn, kind Kind, peer greeter, cert *tls.ConnectionState) (*stream, *RefusedError, error) {
+	if peer.id.ClusterID == probeCluster {
+		t.sendRefusal(conn, &RefusedError{Refusal: RefusedOtherCluster})
+		return nil, nil, nil
+	}
 	self := t.self()
 	refused := t.judge(kind, self, peer, cert)
 	layer := t.layerOf(kind)

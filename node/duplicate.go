@@ -1,0 +1,150 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/transport"
+)
+
+// identifyTimeout bounds the wait for a process that may be stopped or overloaded.
+// It is below discoverTimeout, because a handshake may wait for it.
+const identifyTimeout = 1500 * time.Millisecond
+
+// identify asks who listens at addr. A live host accepts a connection in one round
+// trip, so a dead host delays the node that replaces it only briefly.
+func (n *Node) identify(ctx context.Context, t *transport.Transport, addr string) (transport.Identity, error) {
+	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
+	defer cancel()
+	return t.Identify(ctx, addr, n.cfg.Timing.RaftTimeout/2)
+}
+
+// duplicates reports whether newcomer is a second process with the ID of member.
+// A join request carries no nonce.
+func duplicates(newcomer, member transport.Identity) bool {
+	switch {
+	case newcomer.NodeID != member.NodeID, member.ClusterID == "":
+		return false
+	case newcomer.ClusterID != "" && newcomer.ClusterID != member.ClusterID:
+		return false
+	case newcomer.Nonce != "":
+		return newcomer.Nonce != member.Nonce
+	}
+	return newcomer.Boot != member.Boot || newcomer.Addr != member.Addr
+}
+
+func duplicateMessage(newcomer, member transport.Identity) string {
+	return fmt.Sprintf("node %s is running at %s, so the process at %s is refused: "+
+		"to add a node, use another --id (node.Config.ID) and an empty data directory; to replace the running node, stop it first",
+		member.NodeID, member.Addr, newcomer.Addr)
+}
+
+func duplicateError(message string) error { return fmt.Errorf("%w: %s", ErrDuplicateID, message) }
+
+// checkPeerID refuses peer while another process with its ID responds at the last
+// known address. It must run before the peer's boot number is recorded, because a
+// higher boot number locks the other process out.
+func (n *Node) checkPeerID(ctx context.Context, peer transport.Identity) error {
+	known, ok := n.book.lookup(peer.NodeID)
+	if !ok || peer.Addr == known.Addr && peer.Boot <= known.Boot {
+		return nil
+	}
+	t, began := n.trans.Load(), time.Now()
+	if t == nil {
+		return &transport.RefusedError{Refusal: transport.RefusedNotServing, Reason: "the node is starting"}
+	}
+	member, err := n.identity(), error(nil)
+	if peer.NodeID != member.NodeID {
+		member, err = n.identify(ctx, t, known.Addr)
+	}
+	if err == nil {
+		if duplicates(peer, member) {
+			return &transport.RefusedError{Refusal: transport.RefusedDuplicateID, Reason: duplicateMessage(peer, member), Known: member}
+		}
+		return nil
+	}
+	// A node that accepts no new connections may still answer raft on an old one.
+	if now, _ := n.book.lookup(peer.NodeID); now == known && n.answeredSince(peer.NodeID, began) {
+		return fsm.Errorf(fsm.CodeNotReady, "node %s at %s still answers the leader", peer.NodeID, known.Addr)
+	}
+	return ctx.Err()
+}
+
+func (n *Node) answeredSince(id string, since time.Time) bool {
+	run := n.raft.run.Load()
+	if run == nil {
+		return false
+	}
+	at, _ := run.peers.lastContact(id)
+	return at.After(since)
+}
+
+// admitUnique is admit with a check for duplicate IDs. A peer without a cluster
+// is checked when it asks to join.
+func (n *Node) admitUnique(k transport.Kind, peer transport.Identity) error {
+	if peer.ClusterID != "" && peer.ClusterID == n.ident.clusterID() {
+		if err := n.checkPeerID(context.Background(), peer); err != nil {
+			return err
+		}
+	}
+	return n.admit(k, peer)
+}
+
+// checkOriginal keeps a possible copy of a data directory from starting while
+// the original runs. This also protects clusters whose members make no check.
+func (n *Node) checkOriginal(ctx context.Context) error {
+	former, ok := n.book.lookup(n.ident.id)
+	if same, _ := n.ident.sameHost(); same || !ok {
+		return nil
+	}
+	return n.checkOwnID(ctx, former.Addr)
+}
+
+// checkOwnID returns ErrDuplicateID if a member with this node's ID responds at
+// addr. It works before the node listens.
+func (n *Node) checkOwnID(ctx context.Context, addr string) error {
+	t, err := transport.NewClient(transport.Config{Network: n.cfg.Network, TLS: n.cfg.TLS, GossipKey: n.cfg.GossipKey, Identity: n.identity})
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	self := n.identity()
+	self.Addr = n.cfg.Bind
+	if member, err := n.identify(ctx, t, addr); err == nil && duplicates(self, member) {
+		return duplicateError(duplicateMessage(self, member))
+	}
+	return nil
+}
+
+// mustYield reports whether a refused handshake shows that this process duplicates
+// other and must exit. A process that the cluster has accepted never exits.
+func (n *Node) mustYield(e *transport.RefusedError, self, other transport.Identity) bool {
+	select {
+	case <-n.life.ready:
+		return false
+	default:
+	}
+	switch {
+	case !duplicates(self, other):
+		return false
+	case n.ident.previous.ClusterID == "" && self.ClusterID != "" && self.Boot > other.Boot:
+		return false // the leader has just admitted it in place of the other
+	case e.Peer.NodeID == self.NodeID:
+		return self.ClusterID == "" || n.ident.moved != ""
+	}
+	return e.Refusal == transport.RefusedDuplicateID
+}
+
+// undoMove makes a refused copy need Config.Moved again. Otherwise its next start
+// would count as a restart, which proves that the original has stopped.
+func (n *Node) undoMove(cause error) {
+	if !errors.Is(cause, ErrDuplicateID) || n.ident.fresh {
+		return
+	}
+	if err := n.ident.restoreLocation(); err != nil {
+		n.log.Error("cannot mark the data directory as a copy: remove it", "err", err)
+	}
+}

@@ -1,0 +1,122 @@
+package node_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/node/nodetest"
+)
+
+func addrOf(c *nodetest.Cluster, i int) string { return c.Net.Host(c.Host(i)).IP() + ":7400" }
+
+// wantDuplicate expects newcomer to exit with an error that names both addresses.
+func wantDuplicate(t *testing.T, c *nodetest.Cluster, newcomer, original int) {
+	t.Helper()
+	c.Until(5*time.Second, "the duplicate to exit", func() bool { return !c.Running(newcomer) })
+	err := c.Err(newcomer)
+	for _, want := range []string{addrOf(c, original), c.Config(newcomer).Bind, "another --id"} {
+		if !errors.Is(err, node.ErrDuplicateID) || !strings.Contains(err.Error(), want) {
+			t.Errorf("Run returned %v, want ErrDuplicateID with %q", err, want)
+		}
+	}
+}
+
+func TestDuplicateID(t *testing.T) {
+	for _, role := range []string{"leader", "follower", "learner"} {
+		for _, tt := range []struct {
+			dir, via string
+			cut      bool // the newcomer cannot reach the original
+		}{
+			{"empty", "leader", false},
+			{"empty", "original", false},
+			{"empty", "other", true},
+			{"empty", "same port", false},
+			{"copy", "other", false},
+			{"copy", "other", true},
+		} {
+			t.Run(fmt.Sprintf("%s/%s via %s cut %t", role, tt.dir, tt.via, tt.cut), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					var edit func(*node.Config)
+					c := nodetest.New(t, nodetest.Config{Nodes: 4, Voters: 3, Edit: func(i int, cfg *node.Config) {
+						if named(i, cfg); i == 4 {
+							edit(cfg)
+						}
+					}})
+					c.WaitReady()
+					leader := c.WaitLeader()
+					nodes := map[string]int{"leader": leader, "follower": (leader + 1) % 3, "other": (leader + 2) % 3, "learner": 3}
+					original, newcomer, moved := nodes[role], c.AddIdle(), tt.dir == "copy"
+					nodes["original"] = original
+					id := c.Node(original).ID()
+					edit = func(cfg *node.Config) {
+						cfg.ID, cfg.Moved, cfg.Join = id, moved, []string{addrOf(c, nodes[tt.via])}
+						if tt.via == "same port" {
+							cfg.Network, cfg.Bind = c.Net.Host(c.Host(original)), addrOf(c, original)
+						}
+					}
+					acquire(t, c, original, "k")
+					time.Sleep(2 * time.Second)
+					synctest.Wait()
+					if moved {
+						must(t, os.CopyFS(c.Dir(newcomer), os.DirFS(c.Dir(original))))
+					}
+					if tt.cut {
+						c.Cut(newcomer, original)
+					}
+					events := fmt.Sprint(memberEvents(c, leader, id))
+					for range 3 { // each start has a higher boot number
+						c.Start(newcomer)
+						wantDuplicate(t, c, newcomer, original)
+					}
+					if moved {
+						moved = false
+						if err := c.TryStart(newcomer); !errors.Is(err, node.ErrFolderCopied) {
+							t.Errorf("start of the refused copy without Moved: %v", err)
+						}
+					}
+
+					time.Sleep(12 * time.Second) // more than the session TTL
+					must(t, c.Node(original).ReadyErr())
+					if got := fmt.Sprint(memberEvents(c, leader, id)); got != events || c.Leader() != leader || holderOf(c, leader, "k") != original {
+						t.Errorf("the original was affected: events %s, holder %d\n%s", got, holderOf(c, leader, "k"), c.Describe())
+					}
+					c.Restart(original)
+					c.WaitReady()
+					c.Crash(nodes["other"]) // an original that votes is now needed for a quorum
+					c.WaitLeader()
+					acquire(t, c, original, "after")
+				})
+			})
+		}
+	}
+}
+
+// A node whose old address drops all packets is back without a long timeout.
+func TestDuplicateID_OriginalIsDead(t *testing.T) {
+	for _, wiped := range []bool{false, true} {
+		t.Run(fmt.Sprint("wiped ", wiped), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := nodetest.New(t, nodetest.Config{Edit: named})
+				c.WaitReady()
+				i := (c.WaitLeader() + 1) % 3
+				time.Sleep(2 * time.Second)
+				c.Crash(i)
+				if wiped {
+					c.Wipe(i)
+				}
+				c.Move(i)
+				start := time.Now()
+				c.Start(i)
+				c.Until(2*time.Second, "the node to be ready", func() bool { return c.Node(i).ReadyErr() == nil })
+				t.Logf("ready after %v", time.Since(start))
+				c.WaitVoters(3)
+			})
+		})
+	}
+}
