@@ -153,6 +153,7 @@ type step struct {
 // stops in the reverse order. What a part needs stands above it.
 func (n *Node) steps(bg *background) []step {
 	return []step{
+		{"node", n.checkOriginal, nil},
 		{"guard", n.guard.start, n.guard.stop},
 		{"storage", n.openStorage, n.closeStorage},
 		{"transport", n.bind, n.unbind},
@@ -224,6 +225,7 @@ func (n *Node) Run(ctx context.Context) error {
 			}
 		}
 	}
+	n.undoMove(err)
 	n.freeFolder(killed)
 	return err
 }
@@ -279,7 +281,7 @@ func (n *Node) bind(ctx context.Context) error {
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 5*time.Second) {
 		t, err := transport.Listen(transport.Config{
 			Network: n.cfg.Network, Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, TLS: n.cfg.TLS, GossipKey: n.cfg.GossipKey,
-			Insecure: n.cfg.Insecure, Identity: n.identity, Admit: n.admit, Refused: n.refused, Answered: n.cfg.seams.answered(), Logger: n.log,
+			Insecure: n.cfg.Insecure, Identity: n.identity, Admit: n.admitUnique, Refused: n.refused, Answered: n.cfg.seams.answered(), Logger: n.log,
 		})
 		if err == nil {
 			n.trans.Store(t)
@@ -292,6 +294,9 @@ func (n *Node) bind(ctx context.Context) error {
 		n.setReady(fsm.Errorf(fsm.CodeNotReady, "can't listen on %s yet: %v", n.cfg.Bind, err))
 		if n.members.rare.ok("bind") {
 			n.log.Warn("can't listen, trying again until it works: stop what uses the address or set another bind address", "addr", n.cfg.Bind, "err", err)
+			if err := n.checkOwnID(ctx, n.cfg.Bind); err != nil {
+				return err
+			}
 		}
 		if err := pause(ctx, wait); err != nil {
 			return err
