@@ -139,6 +139,8 @@ func copiedFolder(t *testing.T, s *simCluster) {
 		t.Errorf("start the copy: %v", err)
 		return
 	}
+	s.net.Isolate(a) // a copy is refused while the original responds
+	defer s.net.Rejoin(a)
 	healed := s.r.Fault("copy", []string{a}, "a copy of the folder of "+a+" is started")
 	done := make(chan struct{})
 	go func() {
