@@ -278,7 +278,7 @@ func TestStrangers(t *testing.T) {
 	}
 }
 
-// Silent strangers fill every place, and a node still gets in after the grace of one second.
+// Silent strangers fill every place, and a node still gets in.
 func TestSlowLoris(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/miwnode/miwnode/transport/transportpb"
@@ -17,10 +18,13 @@ import (
 
 const (
 	greetTimeout  = 5 * time.Second // for a whole greeting, TLS included
-	maxGreetings  = 256             // at once
 	greetGrace    = time.Second     // after which a greeting yields its place to a newer one
 	lingerTimeout = time.Second     // for a refused peer to read why
 	lingerBytes   = 64 << 10
+
+	// stalledGrace, times the number of slots, replaces greetGrace while stalled handshakes crowd the slots. The listen backlog then drains at
+	// 10,000 connections a second.
+	stalledGrace = 100 * time.Microsecond
 )
 
 // greetings are the accepted connections that have not said yet who they are.
@@ -30,15 +34,18 @@ type greetings struct {
 }
 
 type greeting struct {
-	conn  net.Conn
-	began time.Time
-	place *list.Element // nil: gave up its place
+	conn    net.Conn
+	began   time.Time
+	host    string
+	started atomic.Bool   // a whole Hello or the start of a TLS record has arrived
+	place   *list.Element // nil: gave up its place
 }
 
 func (g *greetings) begin(c net.Conn) *greeting {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	x := &greeting{conn: c, began: time.Now()}
+	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
+	x := &greeting{conn: c, host: host, began: time.Now()}
 	x.place = g.oldest.PushBack(x)
 	return x
 }
@@ -52,19 +59,40 @@ func (g *greetings) end(x *greeting) {
 	}
 }
 
-// evict closes the oldest greeting if it has had its grace; else it tells how long that takes.
-func (g *greetings) evict() (wait time.Duration) {
+// nextToEvict returns the handshake to close when all slots are taken, and the age it must have. Called with g.mu held and a list that is not empty.
+func (g *greetings) nextToEvict() (*greeting, time.Duration) {
+	var silent, busiest, oldest *greeting
+	total, silents, perHost := g.oldest.Len(), 0, map[string]int{}
+	for e := g.oldest.Back(); e != nil; e = e.Prev() {
+		oldest = e.Value.(*greeting) // the list holds nothing else
+		if !oldest.started.Load() {
+			silent, silents = oldest, silents+1
+		}
+		if perHost[oldest.host]++; perHost[oldest.host] > total/2 {
+			busiest = oldest
+		}
+	}
+	switch short := time.Duration(total) * stalledGrace; {
+	case silents > total/4:
+		return silent, short
+	case busiest != nil:
+		return busiest, short
+	}
+	return oldest, greetGrace
+}
+
+// evict closes a handshake if one has had its grace; else it tells how long that takes.
+func (g *greetings) evict(slots int) (wait time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	front := g.oldest.Front()
-	if front == nil {
+	if g.oldest.Len() < slots { // one is about to be freed
 		return 0
 	}
-	x := front.Value.(*greeting) // the list holds nothing else
-	if wait = greetGrace - time.Since(x.began); wait > 0 {
+	x, grace := g.nextToEvict()
+	if wait = grace - time.Since(x.began); wait > 0 {
 		return wait
 	}
-	g.oldest.Remove(front)
+	g.oldest.Remove(x.place)
 	x.place = nil
 	_ = x.conn.Close()
 	return 0
@@ -78,10 +106,10 @@ func (g *greetings) closeAll() {
 	}
 }
 
-// accept takes connections until Close. Each is greeted on a goroutine of its own; when maxGreetings are under way, a new one waits until one ends or
-// the oldest has had its grace, so that silent strangers never keep a node out for longer than that.
+// accept takes connections until Close. Each is greeted on a goroutine of its own; when all slots are taken, a new one waits until one ends or
+// is evicted.
 func (t *Transport) accept() {
-	slots := make(chan struct{}, maxGreetings)
+	slots := make(chan struct{}, t.limits.handshakes)
 	var delay time.Duration
 	for {
 		c, err := t.listener.Accept()
@@ -108,7 +136,7 @@ func (t *Transport) accept() {
 		}
 		g := t.greetings.begin(c)
 		t.tasks.Go(func() {
-			s := t.greet(c)
+			s := t.greet(g)
 			t.greetings.end(g)
 			<-slots
 			if s != nil {
@@ -128,7 +156,7 @@ func (t *Transport) takeSlot(slots chan struct{}) bool {
 		return true
 	default:
 	}
-	wait := time.NewTimer(max(t.greetings.evict(), time.Millisecond))
+	wait := time.NewTimer(max(t.greetings.evict(cap(slots)), time.Millisecond))
 	defer wait.Stop()
 	select {
 	case slots <- struct{}{}:
@@ -161,8 +189,9 @@ func (t *Transport) hand(s *stream) {
 }
 
 // greet does the listening half of a greeting. It returns nil if nothing came of it; then the connection is closed and a line logged.
-func (t *Transport) greet(raw net.Conn) *stream {
-	s, refused, err := t.welcome(raw)
+func (t *Transport) greet(g *greeting) *stream {
+	raw := g.conn
+	s, refused, err := t.welcome(g)
 	switch {
 	case refused != nil:
 		t.tellRefusal(refused, raw, false)
@@ -190,7 +219,8 @@ func (c *sniffed) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-func (t *Transport) welcome(raw net.Conn) (*stream, *RefusedError, error) {
+func (t *Transport) welcome(g *greeting) (*stream, *RefusedError, error) {
+	raw := g.conn
 	if err := raw.SetDeadline(time.Now().Add(greetTimeout)); err != nil {
 		return nil, nil, err
 	}
@@ -212,6 +242,7 @@ func (t *Transport) welcome(raw net.Conn) (*stream, *RefusedError, error) {
 	conn := raw
 	var cert *tls.ConnectionState
 	if isTLS {
+		g.started.Store(true)
 		tc := tls.Server(&sniffed{Conn: raw, head: head[:1]}, t.cfg.TLS.serverConfig())
 		if err := tc.HandshakeContext(t.ctx); err != nil {
 			return nil, tlsRefusal(err, true), err
@@ -244,6 +275,7 @@ func (t *Transport) welcome(raw net.Conn) (*stream, *RefusedError, error) {
 		}
 		return nil, t.sendRefusal(conn, &RefusedError{Refusal: RefusedBadGreeting, Reason: err.Error()}), nil
 	}
+	g.started.Store(true)
 	return t.answer(raw, conn, kind, greeterOf(&hello), cert)
 }
 
@@ -275,10 +307,11 @@ func (t *Transport) answer(raw, conn net.Conn, kind Kind, peer greeter, cert *tl
 	if err := raw.SetDeadline(time.Time{}); err != nil {
 		return nil, nil, err
 	}
-	s := &stream{Conn: conn, t: t, kind: kind, peer: peer.id, self: self.id, layer: layer}
+	s := &stream{Conn: conn, t: t, kind: kind, peer: peer.id, self: self.id, layer: layer, serial: t.streams.accepted.Add(1)}
 	if !t.track(s) {
 		return nil, nil, ErrClosed
 	}
+	t.makeRoom(s)
 	return s, nil, nil
 }
 

@@ -24,6 +24,7 @@ type Transport struct {
 	cancel context.CancelCauseFunc
 	tasks  sync.WaitGroup // every goroutine of ours but the handlers
 
+	limits    limits
 	greetings greetings
 	peers     acquaintances
 	lines     lineLimiter
@@ -34,6 +35,8 @@ type Transport struct {
 
 // streamTable holds every open stream and who takes the new ones.
 type streamTable struct {
+	accepted atomic.Uint64 // inbound streams so far; a logical clock
+
 	mu     sync.Mutex
 	closed bool
 	open   map[*stream]struct{}
@@ -72,7 +75,7 @@ func newTransport(cfg Config) (*Transport, error) {
 	if err := errors.Join(cfg.Validate(), cfg.validateIdentity()); err != nil {
 		return nil, fmt.Errorf("transport configuration: %w", err)
 	}
-	t := &Transport{cfg: cfg.withDefaults()}
+	t := &Transport{cfg: cfg.withDefaults(), limits: limitsFor(maxDescriptors())}
 	t.log = t.cfg.Logger
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	if len(cfg.GossipKey) > 0 {
@@ -213,6 +216,10 @@ type stream struct {
 	peer    Identity
 	self    Identity // as we greeted
 	layer   *layer   // owner, for raft and gossip
+
+	// Values of streamTable.accepted.
+	serial   uint64        // when it was accepted
+	lastRead atomic.Uint64 // when data last arrived; 0 = never
 }
 
 // track takes a stream into the table, unless the Transport is closed.
