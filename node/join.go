@@ -74,7 +74,7 @@ func (m *membership) resume(context.Context) error {
 // attempt is one round: look around, then found or join.
 func (m *membership) attempt(ctx context.Context) error {
 	m.discover(ctx)
-	if m.n.ident.clusterID() != "" {
+	if m.n.ident.clusterID() != "" || m.n.Healthy() != nil { // it may have met a member with its ID
 		return nil
 	}
 	peers := m.recent()
