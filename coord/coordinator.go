@@ -62,7 +62,8 @@ type CoordinatorConfig struct {
 	// told of it. Of a run that failed, Hooks.Returned tells; Failed and Stopped
 	// are not called.
 	Hooks func(w Workload) Hooks
-	// Logger takes the log; nil discards it.
+	// Logger takes the log; nil discards it. Its handler runs on a separate
+	// goroutine, and records are dropped if it blocks or fails.
 	Logger *slog.Logger
 }
 

@@ -18,7 +18,8 @@ import (
 type PlannerConfig struct {
 	// Planning is how groups are planned while this node does it.
 	Planning Planning
-	// Logger takes the log; nil discards it.
+	// Logger takes the log; nil discards it. Its handler runs on a separate
+	// goroutine, and records are dropped if it blocks or fails.
 	Logger *slog.Logger
 }
 

@@ -94,7 +94,8 @@ type RunnerConfig struct {
 
 	// Hooks are told what happens.
 	Hooks Hooks
-	// Logger takes the log; nil discards it.
+	// Logger takes the log; nil discards it. Its handler runs on a separate
+	// goroutine, and records are dropped if it blocks or fails.
 	Logger *slog.Logger
 }
 

@@ -36,7 +36,7 @@ type Config struct {
 	StopBudget time.Duration
 	// LeftoverTimeout bounds how long Start waits for what an earlier guard of Dir left. Defaults to five seconds.
 	LeftoverTimeout time.Duration
-	// Logger gets what the guard says while its owner lives. Nil discards.
+	// Logger gets what the guard says while its owner lives. Nil discards. Records are dropped if its handler blocks or fails.
 	Logger *slog.Logger
 	// Stderr is where the guard says what it did after its owner died, from the level up that Logger lets through, as JSON where
 	// that has a *slog.JSONHandler, else as text. Without a Logger that is warnings and errors. Nil is os.Stderr.
