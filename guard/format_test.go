@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // Ensure a guard that was stopped acts on the newest feed, not on a deadline that was moved meanwhile.
@@ -156,8 +157,11 @@ func TestNoteStyle(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var info, warn bytes.Buffer
-			guard.NoteLogger(test.logger, &info).Info("x")
-			guard.NoteLogger(test.logger, &warn).Warn("x")
+			for level, out := range map[slog.Level]io.Writer{slog.LevelInfo: &info, slog.LevelWarn: &warn} {
+				l := guard.NoteLogger(test.logger, out)
+				l.Log(t.Context(), level, "x")
+				asynclog.Wait(l, time.Minute)
+			}
 			if got := info.Len() > 0; got != test.info {
 				t.Errorf("info written: %v, want %v", got, test.info)
 			}

@@ -401,6 +401,7 @@ func TestArtifact_SpreadToFew(t *testing.T) {
 		if err := c.Node(0).SpreadArtifact(c.Context(10*time.Second), d); err != nil {
 			t.Fatal(err)
 		}
+		synctest.Wait() // for the log
 		if said, err := os.ReadFile(log.Name()); !strings.Contains(string(said), "copies=1 voters=3") {
 			t.Errorf("the log (%v) has no warning of 1 copy for 3 voters:\n%s", err, said)
 		}

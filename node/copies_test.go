@@ -71,6 +71,7 @@ func TestCopies_Rival(t *testing.T) {
 				says := func(i int, want string) {
 					t.Helper()
 					c.Until(30*time.Second, "node to say: "+want, func() bool { return strings.Contains(c.Node(i).Status().ReadyReason, want) })
+					synctest.Wait() // for the log
 					if len(log.with(strings.TrimPrefix(want, "no leader is known: "))) == 0 {
 						t.Errorf("the log does not say %q", want)
 					}

@@ -56,6 +56,7 @@ func TestNode_LogOfAnInstance(t *testing.T) {
 		submit(t, c, 0, &fsm.MarkInstance{InstanceId: id, Mark: fsm.MarkDrain, By: "op", Reason: "to see"})
 		submit(t, c, 0, &fsm.MarkInstance{InstanceId: id, Mark: fsm.MarkUndrain, By: "op", Reason: "to see"})
 		c.Converge()
+		synctest.Wait() // for the log
 		for _, what := range []string{"instance.cordoned", "instance.draining", "instance.undrained"} {
 			lines := book.with("what=" + what)
 			if len(lines) != 1 || !strings.Contains(lines[0], "node="+c.Node(1).ID()) || !strings.Contains(lines[0], `by=op reason="to see"`) {

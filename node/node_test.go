@@ -66,6 +66,7 @@ func TestNode_SaysHowFarItIs(t *testing.T) {
 		log := &logBook{}
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 3, Log: slog.New(slog.NewTextHandler(log, nil))})
 		c.WaitReady()
+		synctest.Wait() // for the log
 		var said []string
 		for _, line := range log.with("cluster") {
 			for _, msg := range []string{"node listens and looks for a cluster to found or to join", "cluster founded", "node is ready"} {
@@ -79,6 +80,7 @@ func TestNode_SaysHowFarItIs(t *testing.T) {
 		}
 		c.Restart(0)
 		c.WaitReady()
+		synctest.Wait() // for the log
 		if n := len(log.with("node listens and looks for the others of its cluster")); n != 1 {
 			t.Errorf("said %d times after a restart that it has a cluster, want once", n)
 		}

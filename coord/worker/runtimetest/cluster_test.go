@@ -21,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker/wasmrt"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -114,7 +115,7 @@ func owner(t *testing.T, members []*member, id string) *member {
 // TestCluster: a command and a module that one node was given run on another after the drain of the first, which had to fetch their code, and never on two at once.
 func TestCluster(t *testing.T) {
 	log := runtimetest.NewLog(t)
-	members := cluster(t, slog.New(slog.NewJSONHandler(log, nil)))
+	members := cluster(t, asynclog.Wrap(slog.New(slog.NewJSONHandler(log, nil)))) // one queue keeps the order across nodes
 	// One after the other: a drain moves all that is there.
 	for name, source := range map[string]string{"shell": "ticker.sh", "module": "ticker.wasm"} {
 		runtime := worker.RuntimeExec
