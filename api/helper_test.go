@@ -13,13 +13,12 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/leakcheck"
 	"github.com/miwnode/miwnode/node"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 // startNode runs a real node of its own cluster on loopback until the test ends.
 func startNode(t *testing.T, edit func(*node.Config)) *node.Node {

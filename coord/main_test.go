@@ -3,7 +3,7 @@ package coord_test
 import (
 	"testing"
 
-	"go.uber.org/goleak"
+	"github.com/miwnode/miwnode/internal/leakcheck"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { leakcheck.Main(m) }

@@ -9,9 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/leakcheck"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
@@ -23,7 +22,7 @@ func TestMain(m *testing.M) {
 	if skip := flag.Lookup("test.skip").Value; testing.Short() && skip.String() == "" {
 		_ = skip.Set("^TestProcess")
 	}
-	goleak.VerifyTestMain(m)
+	leakcheck.Main(m)
 }
 
 // Three fresh nodes found a cluster, elect a leader and grant a lease to each

@@ -11,13 +11,12 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
+	"github.com/miwnode/miwnode/internal/leakcheck"
 	"github.com/miwnode/miwnode/transport"
 	"github.com/miwnode/miwnode/transport/memnet"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 // logbook is a slog.Handler that keeps lines of Info and above.
 type logbook struct {

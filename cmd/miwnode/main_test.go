@@ -17,10 +17,9 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/leakcheck"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -32,7 +31,7 @@ func TestMain(m *testing.M) {
 		os.Unsetenv("MIW_TEST_MAIN") // what it starts is not a miwnode
 		main()
 	}
-	goleak.VerifyTestMain(m)
+	leakcheck.Main(m)
 }
 
 // limit bounds what a test waits for; a machine that is busy needs more of it.

@@ -12,8 +12,6 @@ import (
 	"sync"
 	"testing"
 
-	"go.uber.org/goleak"
-
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/coord/worker/execrt"
@@ -22,13 +20,14 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/leakcheck"
 	"github.com/miwnode/miwnode/node"
 )
 
 // The nodes of the test run their commands under guards, which are this binary.
 func TestMain(m *testing.M) {
 	guard.Main()
-	goleak.VerifyTestMain(m)
+	leakcheck.Main(m)
 }
 
 // member is a node that runs workers.
