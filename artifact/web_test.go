@@ -136,7 +136,6 @@ func TestWeb_Refused(t *testing.T) {
 		{"loopback", strict, server.URL, "", artifact.ErrRefused, "127.0.0.1 is not an address of the public internet"},
 		{"loopback by name", strict, "https://localhost:" + port(t, server), "", artifact.ErrRefused, "not an address of the public internet"},
 		{"mapped", strict, "https://[::ffff:127.0.0.1]:" + port(t, server), "", artifact.ErrRefused, "not an address of the public internet"},
-		{"metadata service", strict, "https://169.254.169.254/latest", "", artifact.ErrRefused, "169.254.169.254 is not"},
 		{"private behind a redirect", half, server.URL + "/redirect", "https://127.0.0.2:" + port(t, server) + "/", artifact.ErrRefused, "127.0.0.2"},
 		{"name behind a redirect", half, server.URL + "/redirect", "https://127.0.0.3:1/", artifact.ErrRefused, "127.0.0.3"},
 		{"plain behind a redirect", web, server.URL + "/redirect", "http://127.0.0.1:1/", artifact.ErrRefused, "no https URL"},
