@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/miwnode/miwnode/fsm"
 )
 
 const (
@@ -20,6 +22,17 @@ const (
 	// maxGroupBody bounds the body of a group with all its workloads.
 	maxGroupBody = 8 << 20
 )
+
+// maxElements bounds the lists and maps of requests, by field name. A field that
+// is missing here accepts no elements.
+var maxElements = map[string]int{
+	"workloads": fsm.MaxWorkloads,
+	"without":   fsm.MaxMembers,
+	"labels":    fsm.MaxLabels,
+	"args":      fsm.MaxWorkerArgs,
+	"env":       fsm.MaxWorkerEnv,
+	"tags":      fsm.MaxWorkerTags,
+}
 
 // bodyTimeout bounds the reading of a request's body: a sender that dribbles costs no goroutine for longer.
 const bodyTimeout = 10 * time.Second
@@ -38,7 +51,7 @@ func (d *Duration) UnmarshalJSON(b []byte) error {
 	}
 	v, err := time.ParseDuration(s)
 	if err != nil {
-		return fmt.Errorf(`must be a duration string such as "10s", not %q`, s)
+		return fmt.Errorf(`must be a duration string such as "10s", not %.100q`, s)
 	}
 	*d = Duration(v)
 	return nil
@@ -90,7 +103,7 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, erro
 // decodeJSON fills the struct that into points to from body. Names are matched
 // exactly; an unknown or repeated name, a wrong type, trailing data and text
 // that is not UTF-8 are refused with the name of what is wrong. An empty body
-// is an empty object.
+// is an empty object. Lists and maps are counted before they are allocated.
 func decodeJSON(body []byte, into any) error {
 	if len(bytes.TrimSpace(body)) == 0 {
 		return nil
@@ -98,51 +111,53 @@ func decodeJSON(body []byte, into any) error {
 	if !utf8.Valid(body) {
 		return invalid("the body is not valid UTF-8")
 	}
-	dec := json.NewDecoder(bytes.NewReader(body))
-	var raw json.RawMessage
-	if err := dec.Decode(&raw); err != nil {
-		return invalid("the body is not JSON: %v", err)
-	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
+	if !json.Valid(body) {
+		if err := json.NewDecoder(bytes.NewReader(body)).Decode(new(json.RawMessage)); err != nil {
+			return invalid("the body is not JSON: %v", err)
+		}
 		return invalid("the body has data after its JSON object")
 	}
-	return decodeStruct(raw, reflect.ValueOf(into).Elem(), "")
+	return decodeStruct(bytes.TrimSpace(body), reflect.ValueOf(into).Elem(), "")
 }
 
 func decodeStruct(raw json.RawMessage, v reflect.Value, path string) error {
-	dec := json.NewDecoder(bytes.NewReader(raw))
-	if t, err := dec.Token(); err != nil || t != json.Delim('{') {
+	if raw[0] != '{' {
 		return invalid("%s must be a JSON object", cmpOr(path, "the body"))
 	}
 	fields := jsonFields(v.Type())
 	seen := map[string]bool{}
-	for dec.More() {
-		t, err := dec.Token()
-		if err != nil {
+	for quoted, value := range elements(raw) {
+		var name string
+		if err := json.Unmarshal(quoted, &name); err != nil {
 			return invalid("the body is not JSON: %v", err)
 		}
-		name := t.(string) // the keys of an object are strings
 		full := name
 		if path != "" {
 			full = path + "." + name
 		}
 		i, known := fields[name]
 		if !known {
-			return invalid("unknown field %q; known here: %s", full, strings.Join(sortedKeys(fields), ", "))
+			return invalid("unknown field %.100q; known here: %s", full, strings.Join(sortedKeys(fields), ", "))
 		}
 		if seen[name] {
 			return invalid("field %q is given twice", full)
 		}
 		seen[name] = true
-		var value json.RawMessage
-		if err := dec.Decode(&value); err != nil {
-			return invalid("%s: %v", full, err)
+		if isCollection(v.Field(i).Type()) {
+			if n := countElements(value); n > maxElements[name] {
+				return faultsError([]string{fmt.Sprintf("%s are %d, at most %d are allowed", full, n, maxElements[name])})
+			}
 		}
 		if err := decodeValue(value, v.Field(i), full); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// isCollection reports whether decoding into t allocates for each element.
+func isCollection(t reflect.Type) bool {
+	return t.Kind() == reflect.Map || t.Kind() == reflect.Slice && t != reflect.TypeFor[json.RawMessage]()
 }
 
 func decodeValue(raw json.RawMessage, v reflect.Value, path string) error {
@@ -159,11 +174,11 @@ func decodeValue(raw json.RawMessage, v reflect.Value, path string) error {
 	}
 	if err := json.Unmarshal(raw, v.Addr().Interface()); err != nil {
 		if wrong := (*json.UnmarshalTypeError)(nil); errors.As(err, &wrong) {
-			return invalid("%s must be %s, not %s", path, article(v.Type()), wrong.Value)
+			return invalid("%s must be %s, not %.100s", path, article(v.Type()), wrong.Value)
 		}
 		return invalid("%s %v", path, err)
 	}
-	if strings.ContainsRune(string(raw), '\\') && brokenEscape(raw) {
+	if hasLoneSurrogate(raw) {
 		return invalid("%s has half of a surrogate pair, which is no text", path)
 	}
 	return nil
@@ -171,28 +186,18 @@ func decodeValue(raw json.RawMessage, v reflect.Value, path string) error {
 
 // decodeList fills a slice of structs, each as strictly as the body itself.
 func decodeList(raw json.RawMessage, v reflect.Value, path string) error {
-	var elements []json.RawMessage
-	if err := json.Unmarshal(raw, &elements); err != nil {
+	if raw[0] != '[' {
 		return invalid("%s must be a list", path)
 	}
-	v.Set(reflect.MakeSlice(v.Type(), len(elements), len(elements)))
-	for i, e := range elements {
+	v.Set(reflect.MakeSlice(v.Type(), 0, countElements(raw)))
+	for _, e := range elements(raw) {
+		i := v.Len()
+		v.SetLen(i + 1)
 		if err := decodeStruct(e, v.Index(i), fmt.Sprintf("%s[%d]", path, i)); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// brokenEscape tells whether decoding made a replacement character that nobody wrote.
-func brokenEscape(raw json.RawMessage) bool {
-	var any any
-	if json.Unmarshal(raw, &any) != nil {
-		return false
-	}
-	made := strings.Count(fmt.Sprint(any), "\ufffd")
-	written := strings.Count(string(raw), "\ufffd") + strings.Count(strings.ToLower(string(raw)), `\ufffd`)
-	return made > written
 }
 
 func jsonFields(t reflect.Type) map[string]int {

@@ -97,22 +97,19 @@ func (c *call) checkGroup(op *fsm.PutGroup, workloads []WorkloadRequest) ([]fsm.
 	if workloads == nil {
 		faults = append(faults, "workloads is missing: an empty list would do for a group whose members bring them")
 	}
-	if n := len(workloads); n > fsm.MaxWorkloads {
-		faults = append(faults, fmt.Sprintf("workloads are %d, a group has at most %d", n, fsm.MaxWorkloads))
-	}
 	specs := make([]fsm.Spec, len(workloads))
 	first := make(map[string]int, len(workloads))
 	for i, w := range workloads {
 		name := fmt.Sprintf("workloads[%d]: ", i)
 		specs[i] = specOf(w)
 		if w.Weight != nil && *w.Weight == 0 { // absent is 1, but a zero that was written is a fault
-			faults = append(faults, fmt.Sprintf("%sworkload %s: weight is 0, must be above 0 and finite", name, w.Key))
+			faults = append(faults, fmt.Sprintf("%sworkload %.512s: weight is 0, must be above 0 and finite", name, w.Key))
 		}
 		if _, _, err := fsm.NewCatalog(specs[i : i+1]); err != nil {
 			faults = append(faults, name+messageOf(err))
 		}
 		if before, twice := first[w.Key]; twice {
-			faults = append(faults, fmt.Sprintf("%skey %q is that of workloads[%d], too", name, w.Key, before))
+			faults = append(faults, fmt.Sprintf("%skey %.512q is that of workloads[%d], too", name, w.Key, before))
 		} else {
 			first[w.Key] = i
 		}
@@ -143,7 +140,7 @@ func settingFaults(op *fsm.PutGroup) (faults []string) {
 	} {
 		part.Group = cmp.Or(part.Group, "any")
 		if err := fsm.Check(part, fsm.Version); err != nil {
-			faults = append(faults, messageOf(err))
+			faults = append(faults, fmt.Sprintf("%.1024s", messageOf(err)))
 		}
 	}
 	return faults

@@ -1,0 +1,76 @@
+package api
+
+import (
+	"bytes"
+	"iter"
+	"strconv"
+	"unicode"
+	"unicode/utf16"
+)
+
+// The functions of this file take valid JSON and do not copy it. json.Decoder
+// would buffer each value once per level of nesting.
+
+// elements yields the elements of an array, or the quoted names and the values
+// of an object. The name of an array element is nil.
+func elements(raw []byte) iter.Seq2[[]byte, []byte] {
+	return func(yield func(name, value []byte) bool) {
+		var name []byte
+		start, depth := 1, 0
+		for i := 1; i < len(raw); i++ {
+			switch c := raw[i]; {
+			case c == '"':
+				for i++; raw[i] != '"'; i++ {
+					if raw[i] == '\\' {
+						i++
+					}
+				}
+			case c == ':' && depth == 0:
+				name, start = raw[start:i], i+1
+			case c == ',' && depth == 0, i == len(raw)-1:
+				if value := bytes.TrimSpace(raw[start:i]); len(value) == 0 || !yield(name, value) {
+					return
+				}
+				start = i + 1
+			case c == '[' || c == '{':
+				depth++
+			case c == ']' || c == '}':
+				depth--
+			}
+		}
+	}
+}
+
+// countElements returns the length of an array or object, and 0 for other values.
+func countElements(raw []byte) (n int) {
+	if raw[0] == '[' || raw[0] == '{' {
+		for range elements(raw) {
+			n++
+		}
+	}
+	return n
+}
+
+// hasLoneSurrogate reports whether raw escapes half of a surrogate pair, which
+// encoding/json would silently replace.
+func hasLoneSurrogate(raw []byte) bool {
+	escaped := func(i int) rune {
+		if !bytes.HasPrefix(raw[i:], []byte(`\u`)) {
+			return 0
+		}
+		r, _ := strconv.ParseUint(string(raw[i+2:i+6]), 16, 16) // valid JSON has four digits here
+		return rune(r)
+	}
+	for i := 0; i < len(raw); i++ {
+		if raw[i] != '\\' {
+			continue
+		}
+		if r := escaped(i); utf16.IsSurrogate(r) {
+			if i += len(`\u0000`); utf16.DecodeRune(r, escaped(i)) == unicode.ReplacementChar {
+				return true
+			}
+		}
+		i++
+	}
+	return false
+}
