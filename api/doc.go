@@ -23,6 +23,10 @@
 // with the name of what is wrong; so is an unknown query parameter. Every
 // answer carries the revision of the state it was made from.
 //
+// Reads and event streams answer not_ready until the replica has caught up with
+// a leader once since the node started, and after the node has failed. Status,
+// members, health and metrics always answer.
+//
 // A caller that hangs up while it waits for a lease leaves the queue at once,
 // one that has begun to send a further request within two seconds,
 // and a grant that it can't have seen is given back, but never one that an

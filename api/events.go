@@ -35,6 +35,9 @@ func (c *call) events() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
+	if _, _, err := c.read(); err != nil {
+		return nil, 0, err
+	}
 	at, err := c.eventsFrom()
 	if err != nil {
 		return nil, 0, err
@@ -53,6 +56,7 @@ func (c *call) events() (any, int, error) {
 	if !s.write([]byte(": events of miwnode\n\n")) {
 		return nil, 0, nil
 	}
+	closing := c.node.Closing()
 	for {
 		for more := true; more; {
 			var ok bool
@@ -62,6 +66,8 @@ func (c *call) events() (any, int, error) {
 		}
 		select {
 		case <-wake:
+		case <-closing:
+			closing = nil // advance ends the stream if the node failed; one that leaves still has events
 		case <-beat.C:
 			// An ID without data moves the reader's place and shows it nothing.
 			if !s.write(fmt.Appendf(nil, ": still here\nid: %s\n\n", formatPosition(s.at.Revision, s.at.Position))) {
@@ -103,8 +109,11 @@ type stream struct {
 }
 
 // advance sends one batch of what came since. more says that there is more at
-// once, ok that the reader is still there.
+// once, ok that the reader is still there and the replica still serves.
 func (s *stream) advance() (more, ok bool) {
+	if _, _, err := s.c.read(); err != nil {
+		return false, false
+	}
 	view := s.c.node.View()
 	events, complete := view.Events(s.at)
 	var out bytes.Buffer

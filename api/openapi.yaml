@@ -9,6 +9,10 @@ info:
     below 2^53. Bodies over 1 MiB (a group's over 8, an artifact's over 16), unknown or repeated fields, unknown query
     parameters and trailing data are refused with invalid_argument. Every answer
     carries the revision of the state it was made from.
+
+    Reads and event streams answer not_ready until the replica has caught up with
+    a leader once since the node started, and after the node has failed. Status,
+    members, health and metrics always answer.
   license: {name: Apache-2.0, identifier: Apache-2.0}
 servers:
   - url: http://127.0.0.1:7480

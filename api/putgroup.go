@@ -91,8 +91,14 @@ func (c *call) putCatalog(ctx context.Context, puts []*fsm.PutCatalog) error {
 // checkGroup names every fault of a group at once.
 func (c *call) checkGroup(op *fsm.PutGroup, workloads []WorkloadRequest) ([]fsm.Spec, error) {
 	faults := settingFaults(op)
-	if g, known := c.node.View().Group(op.Group); op.Settings.Assigner == fsm.AssignCustom && !(known && g.Settings.Assigner == fsm.AssignCustom) {
-		faults = append(faults, "assigner is custom: that is a function of a Go program, which brings it by itself")
+	if op.Settings.Assigner == fsm.AssignCustom {
+		view, err := c.readForWrite()
+		if err != nil {
+			return nil, err
+		}
+		if g, known := view.Group(op.Group); !known || g.Settings.Assigner != fsm.AssignCustom {
+			faults = append(faults, "assigner is custom: that is a function of a Go program, which brings it by itself")
+		}
 	}
 	if workloads == nil {
 		faults = append(faults, "workloads is missing: an empty list would do for a group whose members bring them")

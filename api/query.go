@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"net/url"
 	"strconv"
 	"strings"
@@ -76,12 +77,40 @@ func (c *call) read() (*fsm.View, *Duration, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	view, fresh, err := c.node.Read(c.ctx, level)
+	return c.readAt(c.ctx, level)
+}
+
+func (c *call) readAt(ctx context.Context, level node.Consistency) (*fsm.View, *Duration, error) {
+	view, fresh, err := c.node.Read(ctx, level)
 	if err != nil || fresh.Age < 0 {
 		return view, nil, err
 	}
 	age := Duration(fresh.Age.Round(time.Microsecond))
 	return view, &age, nil
+}
+
+// readForDiagnosis is read for the routes that describe the node rather than the
+// replicated state. Unless asked for a consistency, they neither wait nor fail.
+func (c *call) readForDiagnosis() (*fsm.View, *Duration, error) {
+	if level, err := parseConsistency(c.query["consistency"]); err != nil || level != node.Local {
+		return c.read()
+	}
+	noWait, cancel := context.WithCancel(c.ctx)
+	cancel()
+	if view, age, err := c.readAt(noWait, node.Local); err == nil {
+		return view, age, nil
+	}
+	return c.node.View(), nil, nil
+}
+
+// readForWrite returns the replica to a write that depends on it. If the replica
+// is not loaded, it waits for a leader as the write itself would.
+func (c *call) readForWrite() (*fsm.View, error) {
+	view, _, err := c.node.Read(c.ctx, node.Local)
+	if err != nil {
+		view, _, err = c.node.Read(c.ctx, node.Linearizable)
+	}
+	return view, err
 }
 
 func parseConsistency(s string) (node.Consistency, error) {

@@ -6,7 +6,7 @@ import (
 )
 
 func (c *call) status() (any, int, error) {
-	view, age, err := c.read()
+	view, age, err := c.readForDiagnosis()
 	if err != nil {
 		return nil, 0, err
 	}
@@ -27,7 +27,7 @@ func (c *call) members() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	view, age, err := c.read()
+	view, age, err := c.readForDiagnosis()
 	if err != nil {
 		return nil, 0, err
 	}

@@ -183,8 +183,11 @@ func (c *call) reloadWorker() (any, int, error) {
 		return nil, 0, invalid("sha256 is for a source: give both, or none to load the same again")
 	}
 	source, missing := worker.Source{Text: req.Source, SHA256: req.SHA256}, false
-	if w, there := c.node.View().Worker(c.r.PathValue("id")); there && source.Text != "" {
-		var err error
+	view, err := c.readForWrite()
+	if err != nil {
+		return nil, 0, err
+	}
+	if w, there := view.Worker(c.r.PathValue("id")); there && source.Text != "" {
 		if source, missing, err = c.takeIn(w.Runtime, source); err != nil {
 			return nil, 0, err
 		}

@@ -46,15 +46,6 @@ func (n *Node) TrustedFor(ttl time.Duration) time.Duration {
 	return ttl - max(n.cfg.Timing.Margin, ttl/10)
 }
 
-// Read returns the local copy once it is as fresh as asked.
-func (n *Node) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness, error) {
-	if err := n.leaderMismatch(); err != nil {
-		return nil, Freshness{}, err
-	}
-	view, fresh, err := n.lease.reader.read(ctx, c)
-	return view, fresh, n.unled(err)
-}
-
 // Barrier returns once the local copy covers everything that was acknowledged
 // anywhere before the call.
 func (n *Node) Barrier(ctx context.Context) error {

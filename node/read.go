@@ -25,7 +25,7 @@ const (
 )
 
 var (
-	// Local reads the copy as it is, without waiting.
+	// Local reads the copy as it is, without waiting, once it has been loaded.
 	Local = Consistency{}
 	// Linearizable reads a copy that covers everything acknowledged anywhere
 	// before the call.
@@ -42,6 +42,54 @@ type Freshness struct {
 	// Age: the copy covers everything that was acknowledged longer ago than
 	// this. Negative: nothing is known, the node has not heard from a leader.
 	Age time.Duration
+}
+
+// Read returns the local replica once it is as fresh as asked.
+//
+// A replica is loaded once it has caught up with a leader since the node started.
+// Before that it may be empty, or older than what the node served before the
+// restart, and a Local read fails with fsm.ErrNotReady. So does every read of a
+// node that has failed.
+func (n *Node) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness, error) {
+	n.life.mu.Lock()
+	failure := n.life.failure
+	n.life.mu.Unlock()
+	if failure != nil {
+		return nil, Freshness{}, errNotServing(failure)
+	}
+	if err := n.leaderMismatch(); err != nil {
+		return nil, Freshness{}, err
+	}
+	if c == Local {
+		if err := n.awaitLoaded(ctx); err != nil {
+			return nil, Freshness{}, err
+		}
+	}
+	view, fresh, err := n.lease.reader.read(ctx, c)
+	return view, fresh, n.unled(err)
+}
+
+// awaitLoaded returns nil if the replica is loaded. While a leader is known it
+// waits briefly, so that a read right after the node's first write succeeds.
+func (n *Node) awaitLoaded(ctx context.Context) error {
+	r := n.lease.reader
+	if r.age(n.View()) >= 0 {
+		return nil
+	}
+	leader := n.raft.leader()
+	if leader == "" {
+		return fsm.Errorf(fsm.CodeNotReady, "the replica is not loaded yet: %s", n.whyNoLeader())
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	if n.Barrier(ctx) != nil {
+		return fsm.Errorf(fsm.CodeNotReady, "the replica is not loaded yet: it is catching up with leader %s", leader)
+	}
+	return nil
+}
+
+func errNotServing(cause error) error {
+	return fsm.Errorf(fsm.CodeNotReady, "this node no longer serves reads: %v", cause)
 }
 
 // reader waits until the local copy is as fresh as asked.
@@ -92,6 +140,9 @@ func (r *reader) run(ctx context.Context) error {
 
 // read returns the copy once it is as fresh as c says.
 func (r *reader) read(ctx context.Context, c Consistency) (*fsm.View, Freshness, error) {
+	if err := r.machine.Halted(); err != nil {
+		return nil, Freshness{}, errNotServing(err)
+	}
 	if c.kind == readLocal {
 		v := r.machine.View()
 		return v, Freshness{Revision: v.Revision(), Age: r.age(v)}, nil
@@ -107,7 +158,11 @@ func (r *reader) read(ctx context.Context, c Consistency) (*fsm.View, Freshness,
 		revision, err := r.index.do(ctx)
 		switch {
 		case err == nil:
-			if err := r.machine.Wait(ctx, revision); err != nil {
+			err := r.machine.Wait(ctx, revision)
+			if halted := r.machine.Halted(); halted != nil {
+				return nil, Freshness{}, errNotServing(halted)
+			}
+			if err != nil {
 				return nil, Freshness{}, gaveUp(ctx, "the local copy lags behind")
 			}
 			r.covers(began, revision)
@@ -155,6 +210,9 @@ func (r *reader) handle(ctx context.Context, _ *nodepb.ReadIndexRequest) (*nodep
 // proved that it led then. What it has acknowledged it has applied, and what
 // earlier leaders have acknowledged came with its barrier.
 func (r *reader) proved(ctx context.Context) (uint64, error) {
+	if err := r.machine.Halted(); err != nil {
+		return 0, errNotServing(err)
+	}
 	term, ok := r.lead.serving()
 	if !ok {
 		return 0, errNotLeader()
