@@ -30,6 +30,12 @@ func (c *call) acquire() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
+	if req.Wait > 0 {
+		if err := c.h.waiters.acquire(); err != nil {
+			return nil, 0, err
+		}
+		defer c.h.waiters.release()
+	}
 	began := time.Now()
 	caller, hangUp := context.WithCancel(c.r.Context())
 	defer hangUp()
@@ -51,6 +57,7 @@ func (c *call) acquire() (any, int, error) {
 	}
 	token := res.GetToken()
 	if res.GetQueued() {
+		c.releaseBody()
 		if token, err = w.wait(wake, time.Until(began.Add(time.Duration(req.Wait)))); err != nil {
 			return nil, 0, err
 		}

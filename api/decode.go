@@ -5,8 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"reflect"
 	"slices"
 	"strings"
@@ -14,13 +12,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm"
-)
-
-const (
-	// maxBody bounds a request's body, where its route allows no more.
-	maxBody = 1 << 20
-	// maxGroupBody bounds the body of a group with all its workloads.
-	maxGroupBody = 8 << 20
 )
 
 // maxElements bounds the lists and maps of requests, by field name. A field that
@@ -33,9 +24,6 @@ var maxElements = map[string]int{
 	"env":       fsm.MaxWorkerEnv,
 	"tags":      fsm.MaxWorkerTags,
 }
-
-// bodyTimeout bounds the reading of a request's body: a sender that dribbles costs no goroutine for longer.
-const bodyTimeout = 10 * time.Second
 
 // Duration travels as a Go string such as "1m30s".
 type Duration time.Duration
@@ -75,29 +63,6 @@ func (n *Names) UnmarshalJSON(b []byte) error {
 	}
 	*n = all
 	return nil
-}
-
-// readBody reads the whole body, bounded in size and time.
-func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, error) {
-	if r.Body == nil || r.Body == http.NoBody {
-		return nil, nil
-	}
-	if r.ContentLength > limit {
-		return nil, invalid("the body has %d bytes, more than the %d that are taken", r.ContentLength, limit)
-	}
-	rc := http.NewResponseController(w)
-	if rc.SetReadDeadline(time.Now().Add(bodyTimeout)) == nil {
-		defer func() { _ = rc.SetReadDeadline(time.Time{}) }()
-	}
-	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
-	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
-		return nil, invalid("the body has more than the %d bytes that are taken", limit)
-	}
-	if err != nil {
-		return nil, invalid("the body could not be read: %v", err)
-	}
-	w.Header().Del("Connection")
-	return b, nil
 }
 
 // decodeJSON fills the struct that into points to from body. Names are matched

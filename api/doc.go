@@ -36,6 +36,9 @@
 // named, or one resync event that says where to read the state anew. A slow
 // reader costs its own connection and nobody else.
 //
+// Connections, event streams and waiting acquires are limited, see
+// [WithMaxConnections]. Bodies over 8 KiB share a budget of 8 MiB per handler.
+//
 // # Concurrency
 //
 // A Handler is safe for concurrent use and holds no lock over a call. It reads

@@ -42,6 +42,10 @@ func (c *call) events() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
+	if err := c.h.streams.acquire(); err != nil {
+		return nil, 0, err
+	}
+	defer c.h.streams.release()
 	wake, stop := c.node.Watch(fsm.AllTopic)
 	defer stop()
 	s := &stream{c: c, rc: http.NewResponseController(c.w), at: at, matches: matches}

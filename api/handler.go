@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord"
@@ -96,17 +97,30 @@ type handler struct {
 	origin      *http.CrossOriginProtection
 	mux         *http.ServeMux
 	metrics     http.Handler
+
+	maxConnections   int
+	conns            *connLimiter // nil unless a Server owns the connections
+	streams, waiters requestLimit
+	bodies           *semaphore.Weighted // bytes of bodyBudget
 }
 
 // Handler serves n over HTTP. What a caller that hung up, or was told that the
 // outcome is uncertain, can't use any more is given back behind it, within ten
 // seconds; else nothing outlives the calls.
 func Handler(n Node, opts ...Option) http.Handler {
+	return newHandler(n, opts)
+}
+
+func newHandler(n Node, opts []Option) *handler {
 	h := &handler{node: n, log: slog.New(slog.DiscardHandler), origin: http.NewCrossOriginProtection(), mux: http.NewServeMux(), assigners: map[string]coord.Assigner{}}
 	h.uploads = make(chan struct{}, maxUploads)
 	for _, o := range opts {
 		o(h)
 	}
+	h.maxConnections = connectionLimit(h.maxConnections, openFileLimit())
+	h.streams = newRequestLimit("event streams", h.maxConnections/4)
+	h.waiters = newRequestLimit("waiting acquires", h.maxConnections/2)
+	h.bodies = semaphore.NewWeighted(bodyBudget)
 	h.metrics = metricsHandler(append(prometheus.Gatherers{n.Metrics()}, h.gatherers...), h.log)
 	paths := map[string][]string{}
 	for _, rt := range routes {
@@ -145,8 +159,8 @@ type route struct {
 }
 
 var routes = []route{
-	{method: "GET", path: "/healthz", open: true, do: (*call).healthz},
-	{method: "GET", path: "/readyz", open: true, do: (*call).readyz},
+	{method: "GET", path: "/healthz", open: true, body: smallBody, do: (*call).healthz},
+	{method: "GET", path: "/readyz", open: true, body: smallBody, do: (*call).readyz},
 	{method: "GET", path: "/metrics", stream: true, do: (*call).metrics},
 
 	{method: "GET", path: "/v1/status", query: "consistency", do: (*call).status},
@@ -237,6 +251,8 @@ type call struct {
 	// repeated has the parameters that may be given more than once.
 	repeated map[string][]string
 	body     []byte
+	reserved int64         // bytes of the handler's body budget
+	queued   time.Duration // spent waiting for them; counts against the timeout
 	// ctx ends at the call's deadline or when the caller hangs up.
 	ctx     context.Context
 	timeout time.Duration // 0: not given
@@ -248,6 +264,9 @@ func (h *handler) serve(rt route, w http.ResponseWriter, r *http.Request) {
 	if !rt.open && !h.authorized(r) {
 		w.Header().Set("WWW-Authenticate", "Bearer")
 		h.refuse(w, fsm.Errorf(fsm.CodeUnauthenticated, "send the token of this node's token file as Authorization: Bearer"), false)
+		return
+	}
+	if !rt.open && h.conns != nil && !h.conns.markBusy(r) {
 		return
 	}
 	c := &call{h: h, node: h.node, w: w, r: r, ctx: r.Context()}
@@ -265,21 +284,25 @@ func (c *call) run(rt route) (any, int, error) {
 	if c.query, c.repeated, err = queryOf(c.r, rt); err != nil {
 		return nil, 0, err
 	}
-	if rt.body >= 0 {
-		if c.body, err = readBody(c.w, c.r, cmp.Or(rt.body, maxBody)); err != nil {
-			return nil, 0, err
-		}
-	}
 	if c.timeout, err = c.duration("timeout"); err != nil {
 		return nil, 0, err
 	}
 	if c.timeout < 0 || c.timeout > maxTimeout || c.timeout == 0 && c.query["timeout"] != "" {
 		return nil, 0, invalid("timeout is %s: it must lie between 1ns and %v", c.query["timeout"], maxTimeout)
 	}
+	if rt.body >= 0 {
+		defer c.releaseBody()
+		if err := c.readBody(cmp.Or(rt.body, maxBody)); err != nil {
+			return nil, 0, err
+		}
+	}
+	if rt.stream {
+		c.releaseBody()
+	}
 	if rt.stream && c.timeout == 0 {
 		return rt.do(c)
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, c.within(defaultTimeout))
+	ctx, cancel := context.WithTimeout(c.ctx, c.within(defaultTimeout)-c.queued)
 	defer cancel()
 	c.ctx = ctx
 	return rt.do(c)

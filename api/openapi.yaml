@@ -13,6 +13,9 @@ info:
     Reads and event streams answer not_ready until the replica has caught up with
     a leader once since the node started, and after the node has failed. Status,
     members, health and metrics always answer.
+
+    Event streams, waiting acquires and large bodies beyond the node's limits are
+    refused with overloaded; see docs/limits.md.
   license: {name: Apache-2.0, identifier: Apache-2.0}
 servers:
   - url: http://127.0.0.1:7480

@@ -108,7 +108,7 @@ func (s *Server) bind(n Node, opts []Option) error {
 		if err != nil {
 			return err
 		}
-		s.unix = &endpoint{s.server(Handler(n, opts...)), l}
+		s.unix = &endpoint{s.server(newHandler(n, opts)), l}
 	}
 	if s.cfg.tcp() {
 		h, err := s.tcpHandler(n, slices.Clip(opts))
@@ -123,11 +123,13 @@ func (s *Server) bind(n Node, opts []Option) error {
 	return nil
 }
 
-func (s *Server) server(h http.Handler) *http.Server {
+func (s *Server) server(h *handler) *http.Server {
+	h.conns = newConnLimiter(h.maxConnections, s.log)
 	return &http.Server{
 		Handler: h, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
 		BaseContext: func(net.Listener) context.Context { return s.base }, ConnContext: ConnContext,
-		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+		ConnState: func(conn net.Conn, state http.ConnState) { h.conns.track(s.base, conn, state) },
+		ErrorLog:  slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
 }
 
@@ -253,7 +255,7 @@ func (s *Server) certificate() (*tls.Certificate, error) {
 }
 
 // tcpHandler is what is served over TCP: with a token, or for loopback names only.
-func (s *Server) tcpHandler(n Node, opts []Option) (http.Handler, error) {
+func (s *Server) tcpHandler(n Node, opts []Option) (*handler, error) {
 	if s.cfg.TLSCert != "" {
 		if _, err := s.certificate(); err != nil {
 			return nil, err
@@ -268,7 +270,7 @@ func (s *Server) tcpHandler(n Node, opts []Option) (http.Handler, error) {
 	} else if host, _, _ := net.SplitHostPort(s.cfg.Listen); isLoopback(host) {
 		opts = append(opts, withHosts(loopbackName))
 	}
-	return Handler(n, opts...), nil
+	return newHandler(n, opts), nil
 }
 
 // ReadToken reads a token file: one line of at least 16 printable characters.

@@ -17,9 +17,9 @@ import (
 )
 
 // runServer serves n until the test ends.
-func runServer(t *testing.T, n api.Node, cfg api.ServerConfig) *api.Server {
+func runServer(t *testing.T, n api.Node, cfg api.ServerConfig, opts ...api.Option) *api.Server {
 	t.Helper()
-	s, err := api.NewServer(n, cfg)
+	s, err := api.NewServer(n, cfg, opts...)
 	if err != nil {
 		t.Fatal(err)
 	}

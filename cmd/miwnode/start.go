@@ -125,7 +125,7 @@ func runNode(ctx context.Context, cfg startConfig) error {
 		return err
 	}
 	defer crew.close()
-	server, err := api.NewServer(n, cfg.server, crew.options()...)
+	server, err := api.NewServer(n, cfg.server, append(crew.options(), api.WithMaxConnections(cfg.apiConns))...)
 	if err != nil {
 		return err
 	}

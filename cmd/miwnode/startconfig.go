@@ -25,6 +25,7 @@ import (
 type startConfig struct {
 	node       node.Config
 	server     api.ServerConfig
+	apiConns   int
 	singletons []singleton
 	groups     []groupFile
 	workers    workerConfig
@@ -62,6 +63,7 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 		Socket: filepath.Join(c.node.DataDir, api.SocketName), Listen: b.text("api"), TokenFile: b.text("api-token-file"),
 		TLSCert: b.text("tls-cert"), TLSKey: b.text("tls-key"), Insecure: c.node.Insecure, Logger: c.log,
 	}
+	c.apiConns = b.number("api-max-connections")
 	c.singletons = b.singletons()
 	c.groups = b.groups()
 	c.workers = workerConfig{run: b.truth("workers"), private: b.truth("allow-private-sources")}

@@ -1,0 +1,89 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+const (
+	// maxBody bounds a request's body, where its route allows no more.
+	maxBody = 1 << 20
+	// maxGroupBody bounds the body of a group with all its workloads.
+	maxGroupBody = 8 << 20
+	// smallBody is the largest body that does not count against bodyBudget, so
+	// that keep-alives and lease calls never queue behind large requests.
+	smallBody = 8 << 10
+	// bodyBudget bounds the total size of the bodies that a handler is working on.
+	bodyBudget = maxGroupBody
+)
+
+// bodyTimeout bounds the reading of a request's body: a sender that dribbles costs no goroutine for longer.
+const bodyTimeout = 10 * time.Second
+
+// readBody reads the whole body into c.body, bounded in size and time. The caller
+// must call releaseBody.
+func (c *call) readBody(limit int64) error {
+	if c.r.Body == nil || c.r.Body == http.NoBody {
+		return nil
+	}
+	size := c.r.ContentLength
+	if size > limit {
+		return invalid("the body has %d bytes, more than the %d that are taken", size, limit)
+	}
+	rc := http.NewResponseController(c.w)
+	defer func() { _ = rc.SetReadDeadline(time.Time{}) }()
+	read := func(into io.Writer, from io.Reader) error {
+		_ = rc.SetReadDeadline(time.Now().Add(bodyTimeout)) // not every server has one
+		_, err := io.Copy(into, from)
+		return err
+	}
+	var buf bytes.Buffer
+	body := http.MaxBytesReader(c.w, c.r.Body, limit)
+	err := read(&buf, io.LimitReader(body, smallBody+1))
+	if err == nil && buf.Len() > smallBody {
+		if size < int64(buf.Len()) { // not declared
+			size = limit
+		}
+		if err := c.reserve(size); err != nil {
+			_ = read(io.Discard, body) // a client that is still sending would miss the response
+			return err
+		}
+		buf.Grow(int(size))
+		err = read(&buf, body)
+	}
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		return invalid("the body has more than the %d bytes that are taken", limit)
+	}
+	if err != nil {
+		return invalid("the body could not be read: %v", err)
+	}
+	c.w.Header().Del("Connection")
+	c.body = buf.Bytes()
+	return nil
+}
+
+// reserve waits for size bytes of the handler's budget.
+func (c *call) reserve(size int64) error {
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(c.ctx, c.within(defaultTimeout))
+	defer cancel()
+	if c.h.bodies.Acquire(ctx, size) != nil {
+		return fsm.Errorf(fsm.CodeOverloaded, "too many large requests at once (%d MiB are processed at a time): retry later", bodyBudget>>20)
+	}
+	c.reserved, c.queued = size, time.Since(began)
+	return nil
+}
+
+// releaseBody drops the body and returns its share of the budget.
+func (c *call) releaseBody() {
+	if c.reserved > 0 {
+		c.h.bodies.Release(c.reserved)
+	}
+	c.body, c.reserved = nil, 0
+}

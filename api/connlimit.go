@@ -1,0 +1,136 @@
+package api
+
+import (
+	"container/list"
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+)
+
+const (
+	// evictionGrace is the time a connection has to send a request before a new
+	// connection may replace it.
+	evictionGrace = 50 * time.Millisecond
+	// admitRetry is how often a new connection checks for room.
+	admitRetry = 5 * time.Millisecond
+)
+
+// connLimiter bounds the connections of one listener. At the limit, a new
+// connection replaces the one that has been idle longest. A connection counts as
+// idle unless it carries an authorized request, so a client without the token
+// cannot keep others out by sending or reading slowly.
+type connLimiter struct {
+	limit int
+	log   *slog.Logger
+
+	mu     sync.Mutex
+	open   map[net.Conn]*list.Element // nil while busy
+	idle   list.List                  // of idleConn, oldest first
+	warned time.Time                  // used by the accept loop only
+}
+
+type idleConn struct {
+	conn  net.Conn
+	since time.Time
+}
+
+func newConnLimiter(limit int, log *slog.Logger) *connLimiter {
+	return &connLimiter{limit: limit, log: log, open: map[net.Conn]*list.Element{}}
+}
+
+// track is the server's ConnState hook. net/http reports StateNew from its accept
+// loop, so while admit waits, further clients stay in the kernel's backlog.
+func (l *connLimiter) track(ctx context.Context, conn net.Conn, state http.ConnState) {
+	if state == http.StateNew {
+		l.admit(ctx, conn)
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch state {
+	case http.StateIdle:
+		if e, open := l.open[conn]; open && e == nil {
+			l.addIdle(conn)
+		}
+	case http.StateClosed, http.StateHijacked:
+		l.remove(conn)
+	}
+}
+
+// admit waits until there is room for conn, or closes it when ctx ends.
+func (l *connLimiter) admit(ctx context.Context, conn net.Conn) {
+	for {
+		evicted, ok := l.tryAdmit(conn)
+		if evicted != nil {
+			closeSocket(evicted)
+		}
+		if (evicted != nil || !ok) && time.Since(l.warned) > time.Minute {
+			l.warned = time.Now()
+			l.log.Warn("API connection limit reached: closing idle connections to make room", "network", conn.LocalAddr().Network(), "limit", l.limit)
+		}
+		if ok {
+			return
+		}
+		select {
+		case <-time.After(admitRetry):
+		case <-ctx.Done():
+			closeSocket(conn)
+			return
+		}
+	}
+}
+
+func (l *connLimiter) tryAdmit(conn net.Conn) (evicted net.Conn, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.open) >= l.limit {
+		if l.idle.Len() == 0 {
+			return nil, false
+		}
+		oldest := l.idle.Front().Value.(idleConn)
+		if time.Since(oldest.since) < evictionGrace {
+			return nil, false
+		}
+		evicted = oldest.conn
+		l.remove(evicted)
+	}
+	l.addIdle(conn)
+	return evicted, true
+}
+
+// markBusy protects a request's connection until the response has been sent. It
+// returns false if the connection has been evicted already.
+func (l *connLimiter) markBusy(r *http.Request) bool {
+	conn, _ := r.Context().Value(connKey{}).(net.Conn)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	e, open := l.open[conn]
+	if e != nil {
+		l.idle.Remove(e)
+		l.open[conn] = nil
+	}
+	return open
+}
+
+func (l *connLimiter) addIdle(conn net.Conn) {
+	l.open[conn] = l.idle.PushBack(idleConn{conn, time.Now()})
+}
+
+func (l *connLimiter) remove(conn net.Conn) {
+	if e := l.open[conn]; e != nil {
+		l.idle.Remove(e)
+	}
+	delete(l.open, conn)
+}
+
+// closeSocket closes conn without the TLS alert, whose write may block.
+func closeSocket(conn net.Conn) {
+	if secured, ok := conn.(*tls.Conn); ok {
+		conn = secured.NetConn()
+	}
+	_ = conn.Close()
+}

@@ -1,0 +1,52 @@
+package api
+
+import (
+	"golang.org/x/sync/semaphore"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+const (
+	defaultMaxConnections = 4096
+	// minConnections leaves room for one request of each kind.
+	minConnections = 4
+)
+
+// WithMaxConnections sets the connection limit: 4096 by default, at least 4, and
+// at most a quarter of the process's limit on open files. Event streams may take
+// a quarter of it and waiting acquires half, so that keep-alives always get
+// through; further ones are refused as overloaded. A [Server] also holds each of
+// its listeners to that many connections. Zero selects the default.
+func WithMaxConnections(n int) Option {
+	return func(h *handler) { h.maxConnections = n }
+}
+
+// connectionLimit is the limit of one listener. A Server has two, so half of the
+// file descriptors remain for raft, storage and workers.
+func connectionLimit(configured int, openFiles uint64) int {
+	if configured <= 0 {
+		configured = defaultMaxConnections
+	}
+	return max(minConnections, int(min(uint64(configured), openFiles/4)))
+}
+
+// requestLimit bounds the long-running requests of one kind.
+type requestLimit struct {
+	kind  string
+	limit int
+	slots *semaphore.Weighted
+}
+
+func newRequestLimit(kind string, limit int) requestLimit {
+	return requestLimit{kind, limit, semaphore.NewWeighted(int64(limit))}
+}
+
+func (l requestLimit) acquire() error {
+	if !l.slots.TryAcquire(1) {
+		return fsm.Errorf(fsm.CodeOverloaded,
+			"the limit of %d %s is reached: retry later, use another node, or raise --api-max-connections and ulimit -n", l.limit, l.kind)
+	}
+	return nil
+}
+
+func (l requestLimit) release() { l.slots.Release(1) }
