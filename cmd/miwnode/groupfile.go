@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -37,19 +36,15 @@ type groupWorkload struct {
 // readGroupFile reads a file strictly; every fault is told at once, with its line.
 func readGroupFile(path string) (groupFile, error) {
 	g := groupFile{path: path}
-	b, err := os.ReadFile(path)
+	root, err := readYAML(path)
 	if err != nil {
 		return g, err
 	}
-	var doc yaml.Node
-	if err := yaml.Unmarshal(b, &doc); err != nil {
-		return g, fmt.Errorf("%s is no YAML: %s", path, strings.TrimPrefix(err.Error(), "yaml: "))
-	}
 	r := &groupReader{path: path}
-	if len(doc.Content) == 0 {
+	if root == nil {
 		return g, fmt.Errorf("%s is empty: it must name a group and its workloads", path)
 	}
-	r.read(doc.Content[0], &g)
+	r.read(root, &g)
 	return g, errors.Join(r.errs...)
 }
 
@@ -168,6 +163,7 @@ func (r *groupReader) workloads(n *yaml.Node, g *groupFile) {
 	}
 	if len(n.Content) > fsm.MaxWorkloads {
 		r.fault(n, "workloads are %d, a group has at most %d", len(n.Content), fsm.MaxWorkloads)
+		return
 	}
 	lines := map[string]int{}
 	for _, item := range n.Content {
@@ -221,6 +217,10 @@ func (r *groupReader) labels(n *yaml.Node) map[string]string {
 	labels := map[string]string{}
 	if n.Kind != yaml.MappingNode {
 		r.fault(n, "labels must be a map of texts")
+		return labels
+	}
+	if count := len(n.Content) / 2; count > fsm.MaxLabels {
+		r.fault(n, "labels are %d, at most %d are allowed", count, fsm.MaxLabels)
 		return labels
 	}
 	for i := 0; i+1 < len(n.Content); i += 2 {

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -66,6 +66,9 @@ var startSettings = []setting{
 	{"singleton", lines, "", "key=CMD: run CMD on exactly one node (repeatable)"},
 }
 
+// credentialSettings turn authentication or encryption off when they are empty.
+var credentialSettings = []string{"api-token-file", "gossip-key-file", "tls-ca", "tls-cert", "tls-key"}
+
 func (s setting) env() string {
 	return "MIW_" + strings.ToUpper(strings.ReplaceAll(s.name, "-", "_"))
 }
@@ -85,6 +88,20 @@ func (r resolved) text() string {
 
 type settings map[string]resolved
 
+// textFlag is a string flag that remembers the values that a repeat replaced.
+type textFlag struct {
+	value string
+	given []string
+}
+
+func (f *textFlag) String() string { return f.value }
+func (f *textFlag) Type() string   { return "string" }
+
+func (f *textFlag) Set(value string) error {
+	f.value, f.given = value, append(f.given, value)
+	return nil
+}
+
 // settingFlags declares the flags of start.
 func settingFlags(cmd *cobra.Command) {
 	for _, s := range startSettings {
@@ -95,7 +112,7 @@ func settingFlags(cmd *cobra.Command) {
 		case list, lines:
 			cmd.Flags().StringArray(s.name, nil, use)
 		case text:
-			cmd.Flags().String(s.name, s.value, use)
+			cmd.Flags().Var(&textFlag{value: s.value}, s.name, use)
 		}
 	}
 	for name, words := range map[string][]string{
@@ -107,11 +124,15 @@ func settingFlags(cmd *cobra.Command) {
 
 // resolve lays flags over environment over file over defaults. Faults of the
 // file are all reported.
-func (a *app) resolve(cmd *cobra.Command, file string) (settings, error) {
+func (a *app) resolve(cmd *cobra.Command, configFlags []string) (settings, error) {
 	var errs []error
 	fromFile := map[string][]string{}
-	if file == "" {
-		file, _ = a.lookupEnv("MIW_CONFIG")
+	file, _ := a.lookupEnv("MIW_CONFIG")
+	var replaced []string
+	for _, next := range configFlags {
+		if next != "" {
+			replaced, file = append(replaced, file), next
+		}
 	}
 	if file != "" {
 		var err error
@@ -125,21 +146,72 @@ func (a *app) resolve(cmd *cobra.Command, file string) (settings, error) {
 		if s.value != "" {
 			r.values = []string{s.value}
 		}
+		layers := []resolved{r}
 		if values, ok := fromFile[s.name]; ok {
-			r = resolved{values, file + ": " + s.name}
+			layers = append(layers, resolved{values, file + ": " + s.name})
 		}
 		if value, ok := a.lookupEnv(s.env()); ok {
-			r = resolved{splitEnv(s.kind, value), s.env()}
+			layers = append(layers, resolved{splitEnv(s.kind, value), s.env()})
 		}
-		if flag := cmd.Flags().Lookup(s.name); flag.Changed {
-			r = resolved{[]string{flag.Value.String()}, "--" + s.name}
-			if s.kind == list || s.kind == lines {
-				r.values, _ = cmd.Flags().GetStringArray(s.name)
-			}
+		layers = append(layers, s.flagLayers(cmd)...)
+		all[s.name] = layers[len(layers)-1]
+		if slices.Contains(credentialSettings, s.name) {
+			errs = append(errs, checkNotCleared(layers))
 		}
-		all[s.name] = r
+	}
+	for _, path := range replaced {
+		errs = append(errs, all.checkNotDropped(path, file))
 	}
 	return all, errors.Join(errs...)
+}
+
+// flagLayers returns what the command line sets s to; the last one wins.
+func (s setting) flagLayers(cmd *cobra.Command) (layers []resolved) {
+	flag, origin := cmd.Flags().Lookup(s.name), "--"+s.name
+	switch {
+	case !flag.Changed:
+	case s.kind == text:
+		for _, value := range flag.Value.(*textFlag).given {
+			layers = append(layers, resolved{[]string{value}, origin})
+		}
+	case s.kind == truth:
+		layers = []resolved{{[]string{flag.Value.String()}, origin}}
+	default:
+		values, _ := cmd.Flags().GetStringArray(s.name)
+		layers = []resolved{{values, origin}}
+	}
+	return layers
+}
+
+// checkNotCleared refuses an empty value that overrides a credential. It usually
+// comes from an unset shell or template variable.
+func checkNotCleared(layers []resolved) error {
+	top := layers[len(layers)-1]
+	for _, l := range slices.Backward(layers) {
+		if top.text() == "" && l.text() != "" {
+			return fmt.Errorf("%s is empty and would turn off %s (%q): remove the empty value, or both to run without it", top.origin, l.origin, l.text())
+		}
+	}
+	return nil
+}
+
+// checkNotDropped refuses to lose an access setting of a config file that another
+// one has replaced.
+func (s settings) checkNotDropped(replaced, used string) error {
+	values, _ := readConfigFile(replaced) // a file that is not used need not exist or be valid
+	restricts := map[string]bool{"api": slices.Contains(values["api"], "off")}
+	if run, err := strconv.ParseBool(resolved{values: values["workers"]}.text()); err == nil {
+		restricts["workers"] = !run
+	}
+	for _, name := range credentialSettings {
+		restricts[name] = resolved{values: values[name]}.text() != ""
+	}
+	for _, name := range sortedNames(restricts) {
+		if restricts[name] && (s[name].origin == "default" || s[name].text() == "") {
+			return fmt.Errorf("--config: %s replaces %s, whose %s would be lost: files are not merged, so name one or repeat the setting", used, replaced, name)
+		}
+	}
+	return nil
 }
 
 func splitEnv(k kind, value string) []string {
@@ -164,18 +236,13 @@ func splitEnv(k kind, value string) []string {
 // readConfigFile reads a YAML file whose keys are names of flags. Lists may be
 // lists or, for label and singleton, maps.
 func readConfigFile(path string) (map[string][]string, error) {
-	b, err := os.ReadFile(path)
+	top, err := readYAML(path)
 	if err != nil {
 		return nil, fmt.Errorf("--config: %w", err)
 	}
-	var doc yaml.Node
-	if err := yaml.Unmarshal(b, &doc); err != nil {
-		return nil, fmt.Errorf("--config: %s is no YAML: %s", path, strings.TrimPrefix(err.Error(), "yaml: "))
-	}
-	if len(doc.Content) == 0 {
+	if top == nil {
 		return nil, nil
 	}
-	top := doc.Content[0]
 	if top.Kind != yaml.MappingNode {
 		return nil, fmt.Errorf("--config: %s line %d: it must be a map of settings", path, top.Line)
 	}

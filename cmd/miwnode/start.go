@@ -19,7 +19,7 @@ import (
 )
 
 func (a *app) startCommand() *cobra.Command {
-	var file string
+	var file textFlag
 	var printConfig, checkConfig bool
 	cmd := &cobra.Command{
 		Use: "start", Short: "Run a node until SIGINT or SIGTERM, then leave gracefully", Args: noArgs,
@@ -30,7 +30,7 @@ once.
 Every flag is also an environment variable (in brackets) and a key of the YAML
 file that --config names; flag beats environment beats file. Repeatable flags are
 lists in the file, and separated by commas in the environment (--singleton by
-newlines).
+newlines). An empty value over a token, key or TLS file is an error.
 
 --singleton runs a command on exactly one node of all that name the same key. It
 is run without a shell, with MIW_KEY, MIW_TOKEN and MIW_ADDR in its environment;
@@ -69,7 +69,7 @@ other users give an --api-token-file, or --api off.`,
 
   miwnode start --config miw.yaml --check-config`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, fileErr := a.resolve(cmd, file)
+			s, fileErr := a.resolve(cmd, file.given)
 			if printConfig {
 				if fileErr != nil {
 					return &exitError{exitUsage, fileErr}
@@ -95,7 +95,7 @@ other users give an --api-token-file, or --api off.`,
 		},
 	}
 	settingFlags(cmd)
-	cmd.Flags().StringVar(&file, "config", "", "YAML file with settings [$MIW_CONFIG]")
+	cmd.Flags().Var(&file, "config", "YAML file with settings [$MIW_CONFIG]")
 	cmd.Flags().BoolVar(&printConfig, "print-config", false, "print the settings and where each comes from, and end")
 	cmd.Flags().BoolVar(&checkConfig, "check-config", false, "report every fault of the settings, and end")
 	return cmd

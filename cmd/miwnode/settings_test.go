@@ -1,0 +1,57 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestSettings_CredentialIsNeverCleared(t *testing.T) {
+	c := newCLI(t)
+	for _, name := range []string{"api-token-file", "gossip-key-file", "tls-ca", "tls-cert", "tls-key"} {
+		t.Run(name, func(t *testing.T) {
+			c := c.in(t)
+			env, flag := setting{name: name}.env(), "--"+name
+			c.write("miw.yaml", name+": secret\n")
+			c.with(env+"=").run("start", "--print-config", "--config=miw.yaml").ends(2).complains(env+" is empty", "miw.yaml: "+name)
+			c.run("start", "--print-config", "--config=miw.yaml", flag+"=").ends(2).complains(flag+" is empty", "miw.yaml")
+			c.with(env+"=secret").run("start", "--print-config", flag+"=").ends(2).complains(flag+" is empty", env)
+			c.run("start", "--print-config", flag+"=secret", flag+"=").ends(2).complains(flag + " is empty")
+
+			c.with(env+"=").run("start", "--print-config").ends(0)
+			c.with(env+"=").run("start", "--print-config", "--config=miw.yaml", flag+"=other").ends(0).shows(name + `: "other"`)
+		})
+	}
+}
+
+func TestSettings_ReplacedConfigFile(t *testing.T) {
+	c := newCLI(t)
+	c.write("secure.yaml", "api: off\n")
+	c.write("zone.yaml", "zone: a\n")
+	c.run("start", "--check-config", "--config=secure.yaml", "--config=zone.yaml").ends(2).complains("secure.yaml", "api", "not merged")
+	c.with("MIW_CONFIG=secure.yaml").run("start", "--check-config", "--config=zone.yaml").ends(2).complains("not merged")
+	c.run("start", "--check-config", "--config=zone.yaml", "--config=secure.yaml").ends(0)
+	c.run("start", "--print-config", "--config=secure.yaml", "--config=").ends(0).shows(`api: "off"`)
+}
+
+func TestSettings_YAMLDocuments(t *testing.T) {
+	for flag, doc := range map[string]string{
+		"--config": "zone: a\napi: off\n",
+		"--group":  "group: g\nworkloads: [{key: a, run: sh}]\n",
+	} {
+		t.Run(flag, func(t *testing.T) {
+			c := newCLI(t)
+			check := func(text string) result { return c.run("start", "--check-config", flag, c.write("f.yaml", text)) }
+			check(doc+"---\napi-token-file: token\n").ends(2).complains("line 4", "second YAML document")
+			check(doc + "---\n---\n" + doc).ends(2).complains("second YAML document")
+			check(doc + "...\napi-token-file: token\n").ends(2).complains("no YAML")
+			check("---\n" + doc + "---\n# the end\n").ends(0)
+			check("---\n# a header\n---\n" + doc + "...\n").ends(0)
+		})
+	}
+}
+
+func TestSettings_OversizedGroupFile(t *testing.T) {
+	c := newCLI(t)
+	c.write("g.yaml", "group: g\nworkloads: ["+strings.Repeat("{},", 10_001)+"]\n")
+	c.run("start", "--check-config", "--group=g.yaml").ends(2).complains("workloads are 10001")
+}

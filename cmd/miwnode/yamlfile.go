@@ -1,0 +1,38 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// readYAML returns the root of the file's only document, or nil if it has none.
+// Empty documents, such as a trailing ---, do not count.
+func readYAML(path string) (*yaml.Node, error) {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	var root *yaml.Node
+	for dec := yaml.NewDecoder(bytes.NewReader(b)); ; {
+		var doc yaml.Node
+		switch err := dec.Decode(&doc); {
+		case errors.Is(err, io.EOF):
+			return root, nil
+		case err != nil:
+			return nil, fmt.Errorf("%s is no YAML: %s", path, strings.TrimPrefix(err.Error(), "yaml: "))
+		}
+		switch n := doc.Content[0]; {
+		case n.Kind == yaml.ScalarNode && n.Value == "":
+		case root != nil:
+			return nil, fmt.Errorf("%s line %d: a second YAML document is not allowed: remove the --- above it, or move it to a file of its own", path, n.Line)
+		default:
+			root = n
+		}
+	}
+}
