@@ -39,6 +39,8 @@ type RPC struct {
 	KeyFile  string `json:"key_file,omitempty"`
 	// GossipKey is the node's: peers with another one, or with one where this has none, turn the greeting away.
 	GossipKey []byte `json:"gossip_key,omitempty"`
+	// SameUser restricts calls without TLS to peers of the guard's own user.
+	SameUser bool `json:"same_user,omitempty"`
 }
 
 // Peer is another node.

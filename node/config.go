@@ -55,6 +55,12 @@ type Config struct {
 	TLS       *transport.TLS
 	GossipKey []byte
 	Insecure  bool
+	// SameUser keeps other local users out of a loopback cluster: streams without
+	// TLS and packets without GossipKey are exchanged only with processes of this
+	// process's user. It has no effect with Insecure, with an Advertise address
+	// beyond loopback or outside Linux; a node without TLS then warns, as it does
+	// without SameUser.
+	SameUser bool
 
 	Timing Timing
 	// Logger takes the node's own log; nil discards it. Its handler runs on a

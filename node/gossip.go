@@ -52,6 +52,8 @@ type gossipMeta struct {
 	Zone    string `json:"z,omitempty"`
 	API     string `json:"p,omitempty"` // where its HTTP API listens
 	Leaving bool   `json:"l,omitempty"` // goes on purpose
+
+	SameUser bool `json:"u,omitempty"` // refuses peers of other users
 }
 
 type gossipSeen struct {

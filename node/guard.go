@@ -162,6 +162,7 @@ func (w *warding) rpc() *guard.RPC {
 	n := w.n
 	r := &guard.RPC{
 		ClusterID: n.ClusterID(), NodeID: n.ID(), Boot: n.Boot(), Nonce: n.Nonce(), Addr: n.advertised(), GossipKey: n.cfg.GossipKey,
+		SameUser: n.cfg.sameUserOnly(),
 	}
 	for _, m := range n.Members() {
 		if m.NodeID != n.ID() && m.Addr != "" {

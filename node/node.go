@@ -238,6 +238,7 @@ func (n *Node) sayListening() {
 		msg, cluster = "node listens and looks for a cluster to found or to join", "none yet"
 	}
 	n.log.Info(msg, "addr", n.Addr(), "cluster", cluster, "instance", n.ident.instanceID, "boot", n.ident.boot(), "dir", n.cfg.DataDir)
+	n.logAccessWarnings()
 }
 
 // freeFolder unlocks the folder once nothing uses it: a node made anew on it
@@ -282,6 +283,7 @@ func (n *Node) bind(ctx context.Context) error {
 		t, err := transport.Listen(transport.Config{
 			Network: n.cfg.Network, Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, TLS: n.cfg.TLS, GossipKey: n.cfg.GossipKey,
 			Insecure: n.cfg.Insecure, Identity: n.identity, Admit: n.admitUnique, Refused: n.refused, Answered: n.cfg.seams.answered(), Logger: n.log,
+			SameUser: n.cfg.sameUserOnly(),
 		})
 		if err == nil {
 			n.trans.Store(t)

@@ -66,6 +66,9 @@ type Config struct {
 	GossipKey []byte
 	// Insecure allows a non-loopback bind without TLS and gossip key.
 	Insecure bool
+	// SameUser restricts streams without TLS and packets without GossipKey, in both directions, to sockets of this process's user. It needs Linux
+	// and loopback addresses.
+	SameUser bool
 	// Identity returns who this node is at the moment. It is called for every greeting and every call: it must be cheap and must not
 	// block. Node ID and nonce never change; the cluster ID changes once, from "" to its value, and the boot is final by then. Required by Listen and NewClient.
 	Identity func() Identity

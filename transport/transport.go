@@ -76,6 +76,7 @@ func newTransport(cfg Config) (*Transport, error) {
 		return nil, fmt.Errorf("transport configuration: %w", err)
 	}
 	t := &Transport{cfg: cfg.withDefaults(), limits: limitsFor(maxDescriptors())}
+	t.cfg.Network = t.cfg.restrictedNetwork()
 	t.log = t.cfg.Logger
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	if len(cfg.GossipKey) > 0 {

@@ -57,7 +57,9 @@ has begun, up to --drain-timeout; immediate tells it to stop at once.
 
 Workers (miwnode worker) run on every node, save with --workers=false. By them
 whoever can call the API runs commands as the user of the node: on a machine with
-other users give an --api-token-file, or --api off.`,
+other users give an --api-token-file, or --api off, to every node. On Linux either one
+also closes a loopback cluster port without TLS to other users, unless --insecure is
+set; elsewhere use TLS and a gossip key. miwnode status warns of what is left open.`,
 		Example: `  miwnode start
   miwnode start --singleton mailer='./mailer --queue main'
   miwnode start --group shards.yaml

@@ -63,6 +63,8 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 		Socket: filepath.Join(c.node.DataDir, api.SocketName), Listen: b.text("api"), TokenFile: b.text("api-token-file"),
 		TLSCert: b.text("tls-cert"), TLSKey: b.text("tls-key"), Insecure: c.node.Insecure, Logger: c.log,
 	}
+	// A closed API keeps nobody out while the cluster port is open.
+	c.node.SameUser = c.server.TokenFile != "" || cmpOr(c.server.Listen, "off") == "off"
 	c.apiConns = b.number("api-max-connections")
 	c.singletons = b.singletons()
 	c.groups = b.groups()

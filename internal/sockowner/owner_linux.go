@@ -1,0 +1,36 @@
+package sockowner
+
+import (
+	"errors"
+
+	"golang.org/x/sys/unix"
+)
+
+// Supported reports whether Peer works on this operating system.
+const Supported = true
+
+// socket is what the kernel reports about a socket.
+type socket struct {
+	state      uint8
+	uid, inode uint32
+}
+
+// owner asks sock_diag, which is a hash lookup, and falls back on scanning /proc:
+// sandboxes forbid netlink, and a kernel without the module answers "not found".
+func owner(q query) (uint32, error) {
+	s, err := lookupDiag(q)
+	if err != nil && !(errors.Is(err, ErrNotFound) && diagWorks[q.network].Load()) {
+		s, err = lookupProc(q)
+	}
+	// Sockets that no process holds are reported as root's, and a connection that
+	// is gone as the listener on its port. Neither says who the peer is.
+	switch {
+	case err != nil:
+		return 0, err
+	case q.network == "tcp" && s.state != unix.BPF_TCP_ESTABLISHED && s.state != unix.BPF_TCP_SYN_RECV:
+		return 0, ErrNotFound
+	case s.inode == 0:
+		return 0, ErrNotAccepted
+	}
+	return s.uid, nil
+}
