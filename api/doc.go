@@ -5,7 +5,7 @@
 //
 // [Handler] is an http.Handler of one node, to be mounted in any mux:
 //
-//	mux.Handle("/miw/", http.StripPrefix("/miw", api.Handler(n)))
+//	mux.Handle("/miw/", http.StripPrefix("/miw", api.Handler(n, api.WithToken(token))))
 //
 // The server that it is mounted in should have [ConnContext].
 //

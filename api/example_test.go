@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -19,7 +20,7 @@ func ExampleHandler() {
 		return
 	}
 	defer os.RemoveAll(dir)
-	n, err := node.New(node.Config{DataDir: dir, Bind: "127.0.0.1:0"})
+	n, err := node.New(node.Config{DataDir: dir, Bind: "127.0.0.1:0", SameUser: true})
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -30,12 +31,13 @@ func ExampleHandler() {
 	go func() { ended <- n.Run(ctx) }()
 	<-n.Ready()
 
+	token := rand.Text() // or api.ReadToken(path)
 	mux := http.NewServeMux()
-	mux.Handle("/miw/", http.StripPrefix("/miw", api.Handler(n)))
+	mux.Handle("/miw/", http.StripPrefix("/miw", api.Handler(n, api.WithToken(token))))
 	service := httptest.NewServer(mux)
 	defer service.Close()
 
-	client, err := api.NewClient(api.ClientConfig{Addr: service.URL + "/miw"})
+	client, err := api.NewClient(api.ClientConfig{Addr: service.URL + "/miw", Token: token})
 	if err != nil {
 		fmt.Println(err)
 		return

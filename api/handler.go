@@ -88,6 +88,7 @@ type handler struct {
 	node        Node
 	log         *slog.Logger
 	token       string
+	warnings    []string // for the status, beside the node's
 	allowedHost func(host string) bool
 	assigners   map[string]coord.Assigner // by group
 	catalog     Catalog                   // nil: workers are changed by what a node can do
@@ -107,12 +108,34 @@ type handler struct {
 // Handler serves n over HTTP. What a caller that hung up, or was told that the
 // outcome is uncertain, can't use any more is given back behind it, within ten
 // seconds; else nothing outlives the calls.
+//
+// Whoever can call the handler can run workers on the cluster's nodes. Without
+// [WithToken] it warns of that in GET /v1/status, and once in its log, or in
+// [slog.Default] if it has none.
 func Handler(n Node, opts ...Option) http.Handler {
-	return newHandler(n, opts)
+	h := newHandler(n, opts)
+	if h.token == "" {
+		h.warnOpen("api.Handler", "pass api.WithToken")
+	}
+	return h
+}
+
+// noLogger is the log of a handler without WithLogger.
+var noLogger = slog.New(slog.DiscardHandler)
+
+// warnOpen reports that the handler is served without a token.
+func (h *handler) warnOpen(what, fix string) {
+	warning := what + " has no token: anyone who can reach it, other local users included, can run workers as the node's user; " + fix
+	h.warnings = append(h.warnings, warning)
+	log := h.log
+	if log == noLogger || log == nil {
+		log = slog.Default()
+	}
+	log.Warn(warning)
 }
 
 func newHandler(n Node, opts []Option) *handler {
-	h := &handler{node: n, log: slog.New(slog.DiscardHandler), origin: http.NewCrossOriginProtection(), mux: http.NewServeMux(), assigners: map[string]coord.Assigner{}}
+	h := &handler{node: n, log: noLogger, origin: http.NewCrossOriginProtection(), mux: http.NewServeMux(), assigners: map[string]coord.Assigner{}}
 	h.uploads = make(chan struct{}, maxUploads)
 	for _, o := range opts {
 		o(h)

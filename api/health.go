@@ -3,6 +3,7 @@ package api
 import (
 	"log/slog"
 	"net/http"
+	"regexp"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -14,7 +15,7 @@ import (
 // healthz is 200 while the process serves.
 func (c *call) healthz() (any, int, error) {
 	if err := c.node.Healthy(); err != nil {
-		return nil, 0, fsm.Errorf(fsm.CodeNotReady, "%v", err)
+		return nil, 0, c.notReady(err)
 	}
 	return Health{Revision: c.node.View().Revision(), OK: true}, http.StatusOK, nil
 }
@@ -22,9 +23,21 @@ func (c *call) healthz() (any, int, error) {
 // readyz is 200 when the node knows a leader and its copy is caught up.
 func (c *call) readyz() (any, int, error) {
 	if err := c.node.ReadyErr(); err != nil {
-		return nil, 0, fsm.Errorf(fsm.CodeNotReady, "%v", err)
+		return nil, 0, c.notReady(err)
 	}
 	return Health{Revision: c.node.View().Revision(), OK: true}, http.StatusOK, nil
+}
+
+var uuidPattern = regexp.MustCompile(`([0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
+
+// notReady is a failed probe. Callers without the token see IDs abbreviated: gossip
+// without a key relies on outsiders not knowing the cluster ID.
+func (c *call) notReady(cause error) error {
+	reason := cause.Error()
+	if !c.h.authorized(c.r) {
+		reason = uuidPattern.ReplaceAllString(reason, "$1")
+	}
+	return fsm.Errorf(fsm.CodeNotReady, "%s", reason)
 }
 
 func (c *call) metrics() (any, int, error) {

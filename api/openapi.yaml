@@ -621,6 +621,7 @@ components:
         ready_reason: {type: string}
         draining: {type: boolean}
         quorum: {$ref: '#/components/schemas/Quorum'}
+        warnings: {type: array, items: {type: string}, description: 'What needs attention although the node works, such as an open port or a slow disk. For people: the text may change.'}
     Quorum:
       type: object
       properties:

@@ -177,7 +177,11 @@ func TestOpenAPI_Fields(t *testing.T) {
 			}
 			continue
 		}
-		got, want := slices.Sorted(maps.Keys(schema.Properties)), sortedKeys(jsonFields(typ))
+		fields := jsonFields(typ)
+		if name == "Status" {
+			maps.Copy(fields, jsonFields(reflect.TypeFor[statusResponse]()))
+		}
+		got, want := slices.Sorted(maps.Keys(schema.Properties)), sortedKeys(fields)
 		if !slices.Equal(got, want) {
 			t.Errorf("schema %s: describes %v, the type has %v", name, got, want)
 		}

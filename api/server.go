@@ -103,17 +103,22 @@ func NewServer(n Node, cfg ServerConfig, opts ...Option) (*Server, error) {
 }
 
 func (s *Server) bind(n Node, opts []Option) error {
+	local := newHandler(n, opts)
 	if s.cfg.Socket != "" {
 		l, err := listenUnix(s.cfg.Socket)
 		if err != nil {
 			return err
 		}
-		s.unix = &endpoint{s.server(newHandler(n, opts)), l}
+		s.unix = &endpoint{s.server(local), l}
 	}
 	if s.cfg.tcp() {
 		h, err := s.tcpHandler(n, slices.Clip(opts))
 		if err != nil {
 			return err
+		}
+		if h.token == "" {
+			h.warnOpen("the HTTP API on "+s.cfg.Listen, "set --api-token-file or --api off")
+			local.warnings = h.warnings
 		}
 		s.tcp = &endpoint{server: s.server(h)}
 		if err := s.listenTCP(); err != nil && !errors.Is(err, syscall.EADDRINUSE) {

@@ -3,7 +3,21 @@ package api
 import (
 	"net/http"
 	"time"
+
+	"github.com/miwnode/miwnode/node"
 )
+
+// statusResponse is the body of GET /v1/status. A slice in Status itself would
+// break the programs that compare Status values.
+type statusResponse struct {
+	Status
+	Warnings []string `json:"warnings"`
+}
+
+// warner is an optional part of Node.
+type warner interface{ Warnings() []string }
+
+var _ warner = (*node.Node)(nil)
 
 func (c *call) status() (any, int, error) {
 	view, age, err := c.readForDiagnosis()
@@ -11,7 +25,11 @@ func (c *call) status() (any, int, error) {
 		return nil, 0, err
 	}
 	s := c.node.Status()
-	return Status{
+	warnings := append([]string{}, c.h.warnings...)
+	if n, ok := c.node.(warner); ok {
+		warnings = append(warnings, n.Warnings()...)
+	}
+	return statusResponse{Warnings: warnings, Status: Status{
 		Revision: view.Revision(), Age: age,
 		NodeID: s.NodeID, InstanceID: s.InstanceID, Boot: s.Boot,
 		ClusterID: s.ClusterID, Generation: s.Generation, Version: s.Version,
@@ -19,7 +37,7 @@ func (c *call) status() (any, int, error) {
 		CommitIndex: s.CommitIndex, AppliedIndex: s.AppliedIndex,
 		Ready: s.Ready, ReadyReason: s.ReadyReason, Draining: s.Draining,
 		Quorum: Quorum{Voters: s.Quorum.Voters, Alive: s.Quorum.Alive, OK: s.Quorum.OK},
-	}, http.StatusOK, nil
+	}}, http.StatusOK, nil
 }
 
 func (c *call) members() (any, int, error) {

@@ -44,17 +44,20 @@ type cli struct {
 	env []string
 
 	binary string // to run instead of this build
+	attr   *syscall.SysProcAttr
 }
 
 func newCLI(t *testing.T) *cli { return &cli{t: t, dir: t.TempDir()} }
 
 // with is the same with more environment.
 func (c *cli) with(env ...string) *cli {
-	return &cli{t: c.t, dir: c.dir, binary: c.binary, env: append(append([]string{}, c.env...), env...)}
+	return &cli{t: c.t, dir: c.dir, binary: c.binary, attr: c.attr, env: append(append([]string{}, c.env...), env...)}
 }
 
 // in is the same in another test.
-func (c *cli) in(t *testing.T) *cli { return &cli{t: t, dir: c.dir, binary: c.binary, env: c.env} }
+func (c *cli) in(t *testing.T) *cli {
+	return &cli{t: t, dir: c.dir, binary: c.binary, attr: c.attr, env: c.env}
+}
 
 func (c *cli) path(name string) string { return filepath.Join(c.dir, name) }
 
@@ -72,7 +75,7 @@ func (c *cli) command(ctx context.Context, args ...string) *exec.Cmd {
 		c.t.Fatal(err)
 	}
 	cmd := exec.CommandContext(ctx, cmp.Or(c.binary, self), args...)
-	cmd.Dir = c.dir
+	cmd.Dir, cmd.SysProcAttr = c.dir, c.attr
 	for _, v := range os.Environ() {
 		if !strings.HasPrefix(v, "MIW_") {
 			cmd.Env = append(cmd.Env, v)

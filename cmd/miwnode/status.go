@@ -17,7 +17,10 @@ func (a *app) statusCommand() *cobra.Command {
   miwnode status --addr http://127.0.0.1:7480`,
 		path: "/v1/status",
 		show: func(raw []byte) error {
-			var s api.Status
+			var s struct {
+				api.Status
+				Warnings []string `json:"warnings"`
+			}
 			if err := json.Unmarshal(raw, &s); err != nil {
 				return err
 			}
@@ -44,6 +47,9 @@ func (a *app) statusCommand() *cobra.Command {
 			t.row("cluster", s.ClusterID)
 			t.row("generation", s.Generation)
 			t.row("version", s.Version)
+			for _, w := range s.Warnings {
+				t.row("warning", w)
+			}
 			return t.flush()
 		},
 	})
