@@ -25,7 +25,7 @@ func readYAML(path string) (*yaml.Node, error) {
 		case errors.Is(err, io.EOF):
 			return root, nil
 		case err != nil:
-			return nil, fmt.Errorf("%s is no YAML: %s", path, strings.TrimPrefix(err.Error(), "yaml: "))
+			return nil, fmt.Errorf("%s is no YAML: %s%s", path, strings.TrimPrefix(err.Error(), "yaml: "), syntaxHint(string(b)))
 		}
 		switch n := doc.Content[0]; {
 		case n.Kind == yaml.ScalarNode && n.Value == "":
@@ -35,4 +35,19 @@ func readYAML(path string) (*yaml.Node, error) {
 			root = n
 		}
 	}
+}
+
+// syntaxHint names a likely cause that the parser's message leaves out.
+func syntaxHint(text string) string {
+	for i, line := range strings.Split(text, "\n") {
+		switch line = strings.TrimLeft(line, " "); {
+		case strings.HasPrefix(line, "\t"):
+			return fmt.Sprintf(" (line %d is indented with a tab: use spaces)", i+1)
+		case strings.Contains(line, "\u00a0"):
+			return fmt.Sprintf(" (line %d has a no-break space: use a plain one)", i+1)
+		case strings.HasPrefix(line, "```"):
+			return fmt.Sprintf(" (line %d is a Markdown fence: remove it)", i+1)
+		}
+	}
+	return ""
 }
