@@ -21,6 +21,9 @@ const (
 	smallBody = 8 << 10
 	// bodyBudget bounds the total size of the bodies that a handler is working on.
 	bodyBudget = maxGroupBody
+	// minReservation is the least that a body takes of the budget. A short one can
+	// still hold 10,000 workloads.
+	minReservation = bodyBudget / 16
 )
 
 // bodyTimeout bounds the reading of a request's body: a sender that dribbles costs no goroutine for longer.
@@ -50,7 +53,7 @@ func (c *call) readBody(limit int64) error {
 		if size < int64(buf.Len()) { // not declared
 			size = limit
 		}
-		if err := c.reserve(size); err != nil {
+		if err := c.reserve(max(size, minReservation)); err != nil {
 			_ = read(io.Discard, body) // a client that is still sending would miss the response
 			return err
 		}

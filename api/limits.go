@@ -13,7 +13,7 @@ const (
 )
 
 // WithMaxConnections sets the connection limit: 4096 by default, at least 4, and
-// at most a quarter of the process's limit on open files. Event streams may take
+// at most an eighth of the process's limit on open files. Event streams may take
 // a quarter of it and waiting acquires half, so that keep-alives always get
 // through; further ones are refused as overloaded. A [Server] also holds each of
 // its listeners to that many connections. Zero selects the default.
@@ -21,13 +21,14 @@ func WithMaxConnections(n int) Option {
 	return func(h *handler) { h.maxConnections = n }
 }
 
-// connectionLimit is the limit of one listener. A Server has two, so half of the
-// file descriptors remain for raft, storage and workers.
+// connectionLimit is the limit of one listener. A Server has two, and the cluster
+// port may take half of the file descriptors. That leaves a quarter for storage,
+// workers and outgoing connections.
 func connectionLimit(configured int, openFiles uint64) int {
 	if configured <= 0 {
 		configured = defaultMaxConnections
 	}
-	return max(minConnections, int(min(uint64(configured), openFiles/4)))
+	return max(minConnections, int(min(uint64(configured), openFiles/8)))
 }
 
 // requestLimit bounds the long-running requests of one kind.

@@ -39,7 +39,7 @@ var startSettings = []setting{
 	{"bind", text, "127.0.0.1:7400", "host:port to listen on, UDP and TCP"},
 	{"advertise", text, "", "host:port that peers are told (default: --bind's)"},
 	{"api", text, "127.0.0.1:7480", "host:port of the HTTP API; off leaves the unix socket only"},
-	{"api-max-connections", text, "4096", "connections to the HTTP API, over TCP and the unix socket each; at most a quarter of ulimit -n"},
+	{"api-max-connections", text, "4096", "connections to the HTTP API, over TCP and the unix socket each; at most an eighth of ulimit -n"},
 	{"join", list, "", "a member to join: host:port (7400 without a port) of an address or a DNS name, or srv:NAME (repeatable)"},
 	{"bootstrap-expect", text, "", "nodes that found a new cluster together (default: 1 without --join)"},
 	{"voters", text, "5", "voting members to aim at: 1, 3, 5 or 7"},
