@@ -17,9 +17,7 @@ func (t *Transport) Identify(ctx context.Context, addr string, connectTimeout ti
 	ctx, cancel := context.WithTimeout(ctx, greetTimeout)
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
-	connecting, stop := context.WithTimeout(ctx, connectTimeout)
-	defer stop()
-	raw, err := t.cfg.Network.DialContext(connecting, addr)
+	raw, err := dialWithin(ctx, t.cfg.Network, addr, connectTimeout)
 	if err != nil {
 		return Identity{}, fmt.Errorf("identify %s: %w", addr, err)
 	}

@@ -73,7 +73,22 @@ func (n *sameUserNetwork) Listen(addr string) (net.Listener, net.PacketConn, err
 
 // DialContext sends nothing before the peer has accepted and its user is known.
 func (n *sameUserNetwork) DialContext(ctx context.Context, addr string) (net.Conn, error) {
-	conn, err := n.Network.DialContext(ctx, addr)
+	return n.dial(ctx, ctx, addr)
+}
+
+// dialWithin bounds the TCP connect by timeout. The wait for a slow peer to accept,
+// which only a sameUserNetwork has, is bounded by ctx alone.
+func dialWithin(ctx context.Context, network Network, addr string, timeout time.Duration) (net.Conn, error) {
+	connecting, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if n, ok := network.(*sameUserNetwork); ok {
+		return n.dial(ctx, connecting, addr)
+	}
+	return network.DialContext(connecting, addr)
+}
+
+func (n *sameUserNetwork) dial(ctx, connecting context.Context, addr string) (net.Conn, error) {
+	conn, err := n.Network.DialContext(connecting, addr)
 	if err != nil || !n.streams {
 		return conn, err
 	}

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 )
 
 // notifyWriter signals each log line.
@@ -87,4 +89,35 @@ func TestSameUser_RefusesOtherUsers(t *testing.T) {
 			t.Errorf("got %v, want a refusal", err)
 		}
 	})
+}
+
+// lateNetwork connects, and returns only when the time for that is over.
+type lateNetwork struct {
+	Network
+	then func()
+}
+
+func (n lateNetwork) DialContext(ctx context.Context, addr string) (net.Conn, error) {
+	<-ctx.Done()
+	defer time.AfterFunc(50*time.Millisecond, n.then)
+	return net.Dial("tcp", addr)
+}
+
+func TestSameUser_SlowAcceptIsNoConnectTimeout(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	network := Config{SameUser: true, Network: lateNetwork{then: func() {
+		if conn, err := l.Accept(); err == nil {
+			<-t.Context().Done()
+			conn.Close()
+		}
+	}}}.withDefaults().restrictedNetwork()
+	conn, err := dialWithin(t.Context(), network, l.Addr().String(), time.Millisecond)
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn.Close()
 }
