@@ -20,6 +20,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/openfiles"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -128,8 +129,9 @@ func (h *handler) warnOpen(what, fix string) {
 	warning := what + " has no token: anyone who can reach it, other local users included, can run workers as the node's user; " + fix
 	h.warnings = append(h.warnings, warning)
 	log := h.log
-	if log == noLogger || log == nil {
-		log = slog.Default()
+	if log == noLogger {
+		log = asynclog.Wrap(slog.Default())
+		defer asynclog.Flush(log)
 	}
 	log.Warn(warning)
 }
@@ -140,7 +142,7 @@ func newHandler(n Node, opts []Option) *handler {
 	for _, o := range opts {
 		o(h)
 	}
-	h.maxConnections = connectionLimit(h.maxConnections, openFileLimit())
+	h.maxConnections = connectionLimit(h.maxConnections, openfiles.Limit())
 	h.streams = newRequestLimit("event streams", h.maxConnections/4)
 	h.waiters = newRequestLimit("waiting acquires", h.maxConnections/2)
 	h.bodies = semaphore.NewWeighted(bodyBudget)

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/openfiles"
 )
 
 // Transport is one node's end of all streams and packets.
@@ -75,7 +77,7 @@ func newTransport(cfg Config) (*Transport, error) {
 	if err := errors.Join(cfg.Validate(), cfg.validateIdentity()); err != nil {
 		return nil, fmt.Errorf("transport configuration: %w", err)
 	}
-	t := &Transport{cfg: cfg.withDefaults(), limits: limitsFor(maxDescriptors())}
+	t := &Transport{cfg: cfg.withDefaults(), limits: limitsFor(openfiles.Limit())}
 	t.cfg.Network = t.cfg.restrictedNetwork()
 	t.log = t.cfg.Logger
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())

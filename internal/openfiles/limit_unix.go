@@ -1,14 +1,14 @@
 //go:build unix
 
-package api
+package openfiles
 
 import (
 	"math"
 	"syscall"
 )
 
-// openFileLimit returns how many files the process may have open.
-func openFileLimit() uint64 {
+// Limit returns how many files the process may have open.
+func Limit() uint64 {
 	var limit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
 		return math.MaxUint64

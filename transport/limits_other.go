@@ -1,7 +1,0 @@
-//go:build !unix
-
-package transport
-
-import "math"
-
-func maxDescriptors() uint64 { return math.MaxUint64 }
