@@ -20,7 +20,7 @@ import (
 // that was stopped early waits less.
 func (c *chamber) settle(ctx context.Context) {
 	c.t.say("healed: waiting until all is well again")
-	hctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 40*time.Second)
+	hctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.t.TTL+40*time.Second) // a node whose disk failed takes a TTL to stop
 	defer cancel()
 	for _, n := range c.Nodes() {
 		if err := c.Start(n, false); err != nil {
@@ -41,10 +41,15 @@ func (c *chamber) settle(ctx context.Context) {
 	}
 	c.t.say("at rest: comparing copies, events and totals")
 	c.stop()
-	c.rest(hctx)
+	c.operators.Wait()
+	rctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 80*time.Second)
+	defer cancel()
+	ids := c.recordWorkers(rctx)
+	c.rest(rctx)
 	c.blind()
 	c.workers.Wait()
-	c.measure(hctx, After)
+	c.deleteWorkers(rctx, ids)
+	c.measure(rctx, After)
 }
 
 // rest compares what the nodes have when nobody asks them for anything new.
@@ -170,6 +175,7 @@ func (c *chamber) close() error {
 	c.kill()
 	if c.Processes != nil {
 		c.workers.Wait()
+		c.operators.Wait()
 		c.eyes.Wait()
 	}
 	if c.obs != nil {

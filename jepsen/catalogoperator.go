@@ -245,7 +245,7 @@ func (o *CatalogOperator) change(ctx context.Context, c WorkerChange) {
 		etag, err = e.Change(ctx, key, by, c)
 		return err
 	})
-	if err == nil && c.Kind == KindDelete {
+	if c.Kind == KindDelete && (err == nil || fsm.CodeOf(err) == fsm.CodeNotFound) { // an earlier response may have been lost
 		o.Pool.remove(c.ID)
 		etag = 0
 	}

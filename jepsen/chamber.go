@@ -25,6 +25,11 @@ type chamber struct {
 	plagues,
 	all []Plague
 
+	sources   workerSources
+	pool      *CatalogPool // nil: workers can't run here
+	operators sync.WaitGroup
+	fullDisks map[string]func() // by node, ends the fault; owned by the nemesis
+
 	work    context.Context // ends clients and readers
 	stop    context.CancelFunc
 	workers sync.WaitGroup
@@ -42,7 +47,7 @@ var _ Machines = (*chamber)(nil)
 // open makes the network, the disks and the observer; nothing runs yet.
 func (c *chamber) open() error {
 	t := c.t
-	c.leaving = map[string]chan struct{}{}
+	c.leaving, c.fullDisks = map[string]chan struct{}{}, map[string]func(){}
 	c.work, c.stop = context.WithCancel(context.Background())
 	c.watch, c.blind = context.WithCancel(context.Background())
 	var nodes []string
@@ -63,18 +68,25 @@ func (c *chamber) open() error {
 	for _, w := range tortureGroup {
 		wanted = append(wanted, "g/"+w)
 	}
-	c.r = NewRecorder(Meta{Tier: "processes", Name: "torture", Seed: t.Seed, Nodes: nodes, Bounds: Bounds{
-		TTL: s.TTL, Election: 2 * time.Second, Slack: 2 * time.Second, Wanted: wanted,
-	}})
 	sock := filepath.Join(c.dir, "obs.sock")
+	s.Worker = append(append([]string(nil), t.Worker...), sock)
+	if c.sources, err = writeWorkerSources(c.dir, s.Worker); err != nil {
+		return err
+	}
+	c.r = NewRecorder(Meta{Tier: tierProcesses, Name: "torture", Seed: t.Seed, Nodes: nodes, Bounds: Bounds{
+		TTL: s.TTL, Election: 2 * time.Second, Slack: 2 * time.Second, Wanted: wanted,
+		Sound: []string{c.sources.Good}, Invalid: []string{c.sources.Invalid},
+	}})
 	if c.obs, err = Observe(c.r, sock); err != nil {
 		return err
 	}
-	s.Worker = append(append([]string(nil), t.Worker...), sock)
 	if c.Processes, err = NewProcesses(s, c.r, c.obs); err != nil {
 		return err
 	}
 	c.plagues, t.Setup.Missing = Available(t.Plagues, c)
+	if err := c.enableWorkers(); err != nil {
+		t.Setup.Missing = append(t.Setup.Missing, err.Error())
+	}
 	c.all = t.Plagues
 	t.Setup.Network, t.Setup.Machine, t.Setup.Nemesis = c.net.Name()+", "+c.disks.Kind(), machine(), PlagueNames(c.plagues)
 	t.Setup.Timing = map[string]string{
@@ -200,6 +212,7 @@ func (c *chamber) torment(ctx context.Context) []Step {
 			}
 		}
 	})
+	c.operateWorkers(ctx)
 	var faults []Fault
 	for _, p := range c.plagues {
 		faults = append(faults, p.Faults...)
@@ -211,8 +224,10 @@ func (c *chamber) torment(ctx context.Context) []Step {
 	c.t.mu.Unlock()
 	tctx, cancel := context.WithTimeout(ctx, c.t.Length)
 	defer cancel()
-	(&Nemesis{C: c, R: c.r, Faults: faults}).Run(tctx, steps)
+	nemesis := &Nemesis{C: c, R: c.r, Faults: faults}
+	nemesis.Run(tctx, steps)
 	<-tctx.Done()
+	steps = append(steps, c.coverUnseen(ctx, nemesis)...)
 	if ctx.Err() != nil {
 		c.t.Setup.Stopped = true
 		c.r.SetUp(c.t.Setup)
@@ -354,12 +369,6 @@ func (c *chamber) CrashHost(node string) {
 	}
 	c.Crash(node) // waits for its end
 }
-
-// FillDisk implements Machines.
-func (c *chamber) FillDisk(node string) error { return c.disks.Fill(node) }
-
-// FreeDisk implements Machines.
-func (c *chamber) FreeDisk(node string) error { return c.disks.Free(node) }
 
 // Drain implements Machines.
 func (c *chamber) Drain(ctx context.Context, node string) error {

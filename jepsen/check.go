@@ -53,6 +53,9 @@ type Bounds struct {
 	// Sound are the sources of workers that load and run for as long as they are
 	// to, whatever is done to the cluster.
 	Sound []string `json:"sound,omitempty"`
+	// Invalid are all the sources of workers that are not programs. Set it where
+	// loads can't be observed.
+	Invalid []string `json:"invalid,omitempty"`
 }
 
 // takeOver is the longest a wanted key may be without a run once a majority of

@@ -94,6 +94,21 @@ var (
 	atRest9   = shown("rest", 9*s, 4, "running")
 )
 
+// loadFails are the events of a started worker whose load fails at 4 s.
+func loadFails(errorType string) []jepsen.Event {
+	failed := told(3, 4*s, "load_failed", "", "load_failed!")
+	failed[0].Worker.Error = errorType
+	return slices.Concat(created, requested, failed)
+}
+
+func failsBesideFullDisk(fullFrom time.Duration) jepsen.History {
+	return jepsen.History{
+		Ops:     []jepsen.Op{creates, starts, failing(shown("rest", 9*s, 4, "load_failed!"), "good", "fetch_failed")},
+		Events:  loadFails("fetch_failed"),
+		Windows: []jepsen.Window{{Fault: jepsen.FaultDisk, Nodes: []string{"n1"}, From: fullFrom, To: 6 * s}},
+	}
+}
+
 var catalogHistories = []struct {
 	name string
 	h    jepsen.History
@@ -290,6 +305,17 @@ var catalogHistories = []struct {
 		Events: slices.Concat(running, told(4, 6*s, "reloading", "c.3", "loading"), told(5, 7*s, "load_failed", "", "running")),
 		Loads:  []jepsen.Loading{load("good", s, 2*s, false), load("good", 2*s, 3*s, true), load("slow", 6*s, 8*s, true)},
 	}, bad: []string{jepsen.CheckLoadedSource}},
+	{name: "unobserved: an invalid source loads", h: jepsen.History{
+		Ops: []jepsen.Op{from(creates, "invalid"), starts}, Events: running,
+	}, bad: []string{jepsen.CheckLoadedSource}},
+	{name: "unobserved: an invalid source is rejected", h: jepsen.History{
+		Ops: []jepsen.Op{from(creates, "invalid"), starts}, Events: loadFails("not_executable"),
+	}},
+	{name: "unobserved: a valid source is rejected", h: jepsen.History{
+		Ops: []jepsen.Op{creates, starts}, Events: loadFails("not_executable"),
+	}, bad: []string{jepsen.CheckLoadedSource}},
+	{name: "a sound source fails on a full disk", h: failsBesideFullDisk(3 * s)},
+	{name: "a sound source fails before a disk is full", h: failsBesideFullDisk(5 * s), bad: []string{jepsen.CheckLostStart}},
 	{name: "an unanswered creation", h: jepsen.History{
 		Ops: []jepsen.Op{func() jepsen.Op {
 			o := unanswered("c.1", jepsen.KindCreate, 0)
@@ -306,6 +332,7 @@ func TestCheck_Catalog(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			tc.h.Meta = meta(10 * s)
 			tc.h.Meta.Bounds.Wanted, tc.h.Meta.Bounds.Sound = nil, []string{"good"}
+			tc.h.Meta.Bounds.Invalid = []string{"invalid"}
 			var bad []string
 			for _, v := range jepsen.Check(&tc.h) {
 				switch v.Check {

@@ -74,3 +74,17 @@ func TestCheck_DiskTrouble(t *testing.T) {
 		})
 	}
 }
+
+// A real process gets the time that it was paused on top, and no more.
+func TestCheck_DiskTroublePaused(t *testing.T) {
+	for ended, want := range map[time.Duration]bool{28 * s: true, 30 * s: false} {
+		h := &jepsen.History{
+			Meta: meta(time.Minute), Troubles: []jepsen.Trouble{writeRefused(10*s, ended, refusal)},
+			Windows: []jepsen.Window{{Fault: "pause", Nodes: []string{"n1"}, From: 11 * s, To: 16 * s}, {Fault: "pause", Nodes: []string{"n2"}, From: 16 * s, To: 25 * s}},
+		}
+		h.Meta.Tier = "processes"
+		if v := verdictOf(t, jepsen.Check(h), jepsen.CheckDisk); v.OK != want {
+			t.Errorf("exit at %v: ok %t %q, want %t", ended, v.OK, v.Faults, want)
+		}
+	}
+}

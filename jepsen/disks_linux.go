@@ -56,10 +56,7 @@ func ballast(path string) string { return filepath.Join(path, "ballast") }
 // Fill leaves no room on a node's disk.
 func (d *Disks) Fill(node string) error {
 	if len(d.mounted) == 0 {
-		d.mu.Lock()
-		d.full[node] = true
-		d.mu.Unlock()
-		return d.forbid(node)
+		return d.failWrites(node)
 	}
 	f, err := os.Create(ballast(filepath.Join(d.dir, node)))
 	if err != nil {
@@ -79,26 +76,30 @@ func (d *Disks) Fill(node string) error {
 	return nil
 }
 
+// failWrites makes every write of a node to a file fail, until Free.
+func (d *Disks) failWrites(node string) error {
+	d.mu.Lock()
+	d.full[node] = true
+	d.mu.Unlock()
+	return d.forbid(node)
+}
+
 // Free makes room again.
 func (d *Disks) Free(node string) error {
-	if len(d.mounted) == 0 {
-		d.mu.Lock()
-		delete(d.full, node)
-		d.mu.Unlock()
-		return d.limit(node, unix.RLIM_INFINITY)
-	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.full, node)
 	if err := os.Remove(ballast(filepath.Join(d.dir, node))); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("free the disk of %s: %w", node, err)
 	}
-	return nil
+	return d.limit(node, unix.RLIM_INFINITY)
 }
 
 // forbid renews the limits of a node whose disk is full: it may have been started since.
 func (d *Disks) forbid(node string) error {
 	d.mu.Lock()
-	full := d.full[node]
-	d.mu.Unlock()
-	if !full {
+	defer d.mu.Unlock() // or the limit could be set after Free has lifted it
+	if !d.full[node] {
 		return nil
 	}
 	return d.limit(node, 0)

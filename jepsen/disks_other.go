@@ -39,3 +39,5 @@ func (d *Disks) forbid(string) error { return nil }
 func (d *Disks) Close() {}
 
 func unmount(string) {}
+
+func (d *Disks) failWrites(node string) error { return d.Fill(node) }

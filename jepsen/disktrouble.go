@@ -19,7 +19,8 @@ type Trouble struct {
 	Node string `json:"node"`
 	Proc string `json:"proc"`
 	What string `json:"what"` // the disk's error
-	// At is when it was first refused one without which it can't go on.
+	// At is when it was first refused one without which it can't go on. For a
+	// real process it is when that became visible from outside.
 	At time.Duration `json:"at"`
 	// Said is when the process said that it can't go on, Saying why. Never: it did not.
 	Said   time.Duration `json:"said"`
@@ -55,7 +56,12 @@ func checkDiskTrouble(h *History) Verdict {
 		case !strings.Contains(t.Saying, t.What):
 			faults = append(faults, fmt.Sprintf("%s and it said %q", told, t.Saying))
 		}
-		if limit := h.Meta.Bounds.TTL + stopLimit; !t.Killed && (t.Ended == Never && h.Meta.Length-t.At > limit || t.Ended != Never && t.Ended-t.At > limit) {
+		limit, grantedBy := h.Meta.Bounds.TTL+stopLimit, t.Said
+		if h.Meta.Tier == tierProcesses {
+			// SIGSTOP holds up a real exit, and events and log lines arrive in any order.
+			limit, grantedBy = limit+h.paused(t.Node, t.At, t.Ended), grantedBy+sayLimit
+		}
+		if !t.Killed && (t.Ended == Never && h.Meta.Length-t.At > limit || t.Ended != Never && t.Ended-t.At > limit) {
 			faults = append(faults, fmt.Sprintf("%s and it had not stopped %v later", told, limit))
 		}
 		for i := range h.Ops {
@@ -64,7 +70,7 @@ func checkDiskTrouble(h *History) Verdict {
 			}
 		}
 		for _, r := range h.Runs {
-			if r.Proc == t.Proc && r.Start > t.Said && !h.granted(r.Key, r.Token, t.Said) {
+			if r.Proc == t.Proc && r.Start > t.Said && !h.granted(r.Key, r.Token, grantedBy) {
 				faults = append(faults, fmt.Sprintf("%s, and %s began to run in it at %v", told, r.Key, r.Start))
 			}
 		}
@@ -76,4 +82,14 @@ func checkDiskTrouble(h *History) Verdict {
 // granted tells whether a grant had been seen by then.
 func (h *History) granted(key string, token uint64, by time.Duration) bool {
 	return slices.ContainsFunc(h.Events, func(e Event) bool { return e.Type == eventGranted && e.Key == key && e.Token == token && e.At <= by })
+}
+
+// paused is how long a node was not scheduled between two instants.
+func (h *History) paused(node string, from, until time.Duration) (d time.Duration) {
+	for _, w := range h.Windows {
+		if (w.Fault == "pause" || w.Fault == FaultStall) && slices.Contains(w.Nodes, node) {
+			d += max(0, min(w.To, until, h.Meta.Length)-max(w.From, from))
+		}
+	}
+	return d
 }

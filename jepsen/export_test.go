@@ -19,3 +19,9 @@ const MarkVariable = markVariable
 
 // Faults is what is wrong with a group at rest.
 func (r *Rest) Faults() []string { return r.faults() }
+
+// Parts of the torture that the process tests share.
+var (
+	WriteWorkerSources = writeWorkerSources
+	AwaitWorkers       = (*Processes).awaitWorkers
+)

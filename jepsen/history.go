@@ -156,7 +156,7 @@ type History struct {
 	Windows []Window
 	Notes   []Note
 
-	Troubles []Trouble // of the simulation only
+	Troubles []Trouble
 
 	// Of real processes only.
 	Gauges []Gauge

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/miwnode/miwnode/coord/worker"
 )
 
 // Loading is one time that a runtime was asked for the code of a worker.
@@ -42,10 +44,11 @@ const missing = "runtime_missing"
 
 // checkLoadedSource: what a record says that was loaded, or failed to, is the
 // source that was asked for last, tried since: how an earlier attempt ended never
-// counts.
+// counts. Where loads were not observed, the outcome must be the one of that source:
+// an invalid one never loads, and no other is rejected as invalid.
 func checkLoadedSource(h *History) Verdict {
-	if len(h.Loads) == 0 {
-		return verdict(CheckLoadedSource, 0, nil) // of commands, or a history by hand
+	if len(h.Loads) == 0 && len(h.Meta.Bounds.Invalid) == 0 {
+		return verdict(CheckLoadedSource, 0, nil)
 	}
 	loads := map[string][]Loading{}
 	for _, l := range h.Loads {
@@ -71,7 +74,12 @@ func checkLoadedSource(h *History) Verdict {
 					continue
 				}
 				checked++
-				if !slices.ContainsFunc(loads[l.key], func(x Loading) bool { return x.tells(source, ok, ask.Call, c.seen) }) {
+				if len(h.Loads) == 0 {
+					if invalid := slices.Contains(h.Meta.Bounds.Invalid, source); ok && invalid || !ok && !invalid && c.after.Error == worker.TypeNotExecutable {
+						faults = append(faults, fmt.Sprintf("%s: revision %d, %s: its source is %s since the %s of %s at %v, and this is the outcome of another source",
+							l.key, c.revision, c.what(), source, ask.Kind, ask.By, ask.Call))
+					}
+				} else if !slices.ContainsFunc(loads[l.key], func(x Loading) bool { return x.tells(source, ok, ask.Call, c.seen) }) {
 					faults = append(faults, fmt.Sprintf("%s: revision %d, %s: its source is %s since the %s of %s at %v, and no load of that has ended so by %v",
 						l.key, c.revision, c.what(), source, ask.Kind, ask.By, ask.Call, c.seen))
 				}

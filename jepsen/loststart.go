@@ -79,7 +79,7 @@ func (l *life) lost(h *History, rest *Op) string {
 			}
 		}
 		return "at rest it is to run, and nothing runs"
-	case (w.State == stateFailed || w.State == stateLoadFailed) && w.Error != "" && !sound:
+	case (w.State == stateFailed || w.State == stateLoadFailed) && w.Error != "" && (!sound || l.failedOnFullDisk(h)):
 		return ""
 	case w.State == stateStopped && !sound && l.endedItself():
 		return ""
@@ -97,6 +97,17 @@ func (l *life) sound(h *History) bool {
 		}
 	}
 	return true
+}
+
+// failedOnFullDisk reports whether the worker's last failure came while a real
+// node had no space to store its code.
+func (l *life) failedOnFullDisk(h *History) bool {
+	for _, c := range slices.Backward(l.changes) {
+		if c.events[0] == workerNotLoaded || c.events[0] == workerFailed {
+			return slices.ContainsFunc(h.Meta.Nodes, func(node string) bool { return h.hit(node, FaultDisk, c.seen) })
+		}
+	}
+	return false
 }
 
 // endedItself tells whether the last run of the worker ended by itself, well, as

@@ -30,7 +30,6 @@ type catalogRig struct {
 	pool    *jepsen.CatalogPool
 	sources []string
 	digests map[string]string
-	good    string
 	late    map[string]*lateCode // by its name
 }
 
@@ -46,23 +45,21 @@ type lateCode struct {
 func newCatalogRig(t *testing.T, name string) *catalogRig {
 	t.Helper()
 	c := &catalogRig{rig: bareRig(t), pool: &jepsen.CatalogPool{Most: 30, Alive: 12}, digests: map[string]string{}, late: map[string]*lateCode{}}
-	write := func(name, text string) string {
-		path := filepath.Join(c.dir, name)
-		if err := os.WriteFile(path, []byte(text), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		return path
+	sources, err := jepsen.WriteWorkerSources(c.dir, []string{c.self, "worker", c.sock()})
+	if err != nil {
+		t.Fatal(err)
 	}
-	text := fmt.Sprintf("#!/bin/sh\nd=${MIW_ADDR%%/*}\nexec '%s' worker '%s' \"${d##*/}\" 100ms\n", c.self, c.sock())
-	c.good = write("good.sh", text)
-	done, bad := write("done.sh", "#!/bin/sh\nexit 0\n"), write("bad", "no program\n")
-	c.sources = []string{c.good, c.good, c.good, done, bad}
-	c.serve(text, "left", "back", "late")
+	text, err := os.ReadFile(sources.Good)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.sources = sources.Weighted()
+	c.serve(string(text), "left", "back", "late")
 	c.wire(jepsen.Settings{
 		Nodes: 3, TTL: procSettings.TTL, Renew: procSettings.Renew, Margin: procSettings.Margin, StopBudget: procSettings.StopBudget,
 		DrainTimeout: procSettings.DrainTimeout, KillTimeout: procSettings.KillTimeout, RaftTimeout: procSettings.RaftTimeout,
 		Args: []string{"--allow-private-sources"},
-	}, name, jepsen.Bounds{Sound: []string{c.good, c.late["left"].source, c.late["back"].source, c.late["late"].source}})
+	}, name, jepsen.Bounds{Invalid: []string{sources.Invalid}, Sound: []string{sources.Good, c.late["left"].source, c.late["back"].source, c.late["late"].source}})
 	return c
 }
 
@@ -213,27 +210,6 @@ func (c *catalogRig) withGuards() jepsen.Fault {
 	}
 }
 
-// rested waits until no worker loads and what is to run has somebody who runs it,
-// and names all workers.
-func (c *catalogRig) rested(within time.Duration) (ids []string) {
-	for deadline := c.r.Now() + within; c.r.Now() < deadline; c.pause(100 * time.Millisecond) {
-		ctx, cancel := context.WithTimeout(c.t.Context(), 2*time.Second)
-		all, err := c.API("n1").Workers(ctx)
-		cancel()
-		rests := err == nil
-		ids = nil
-		for _, w := range all {
-			ids = append(ids, w.WorkerID)
-			runs := c.obs.Running(fsm.WorkerKey(w.WorkerID)) > 0
-			rests = rests && w.State != "loading" && !(w.State == "running" && !runs)
-		}
-		if rests {
-			break
-		}
-	}
-	return ids
-}
-
 // TestProcessCatalog has operators change the workers of three real nodes, over
 // HTTP, while drivers of loads are killed and stopped in the middle of them, and
 // whatever else the seed says.
@@ -260,7 +236,7 @@ func TestProcessCatalog(t *testing.T) {
 	stop()
 	operating.Wait()
 	c.ready(20*time.Second, c.Nodes()...)
-	if err := jepsen.CatalogAtRest(t.Context(), c.r, c.at("n2"), c.pool, c.rested(20*time.Second)); err != nil {
+	if err := jepsen.CatalogAtRest(t.Context(), c.r, c.at("n2"), c.pool, jepsen.AwaitWorkers(c.Processes, t.Context(), 20*time.Second)); err != nil {
 		t.Error(err)
 	}
 	rep := c.finish(steps)

@@ -60,6 +60,12 @@ type process struct {
 	endpoint *HTTPEndpoint
 }
 
+// proc names the latest process as its runs do.
+func (pr *process) proc() string { return fmt.Sprintf("%s/%d", pr.name, pr.boots) }
+
+// tierProcesses is the Meta.Tier of a cluster of real processes.
+const tierProcesses = "processes"
+
 var _ Cluster = (*Processes)(nil)
 
 // NewProcesses prepares a cluster; nothing runs until Start.
@@ -107,6 +113,12 @@ func (p *Processes) Pid(node string) int {
 		return pr.cmd.Process.Pid
 	}
 	return 0
+}
+
+func (p *Processes) procName(node string) string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.procs[node].proc()
 }
 
 // Leader implements Cluster: what most nodes that answer say.
@@ -186,7 +198,8 @@ func (p *Processes) Start(node string, _ bool) error {
 	}
 	cmd := p.Command(node, append([]string{p.s.Binary}, args...)...)
 	cmd.Env = append(cmd.Env, fmt.Sprintf("%s=%d", lifeVariable, pr.boots))
-	log, err := os.OpenFile(filepath.Join(p.s.Dir, node+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	exited := make(chan struct{})
+	log, flush, err := p.pipeLog(node, pr.proc(), cmd, exited)
 	if err != nil {
 		return fmt.Errorf("start %s: %w", node, err)
 	}
@@ -195,9 +208,9 @@ func (p *Processes) Start(node string, _ bool) error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", node, err)
 	}
-	pr.cmd, pr.exited, pr.wanted, pr.stopped = cmd, make(chan struct{}), true, false
+	pr.cmd, pr.exited, pr.wanted, pr.stopped = cmd, exited, true, false
 	p.r.Notef(node, "process %d started (boot %d)", cmd.Process.Pid, pr.boots)
-	go func(exited chan struct{}) {
+	go func() {
 		err := cmd.Wait()
 		p.mu.Lock()
 		if pr.cmd == cmd {
@@ -208,9 +221,10 @@ func (p *Processes) Start(node string, _ bool) error {
 		p.mu.Unlock()
 		close(exited)
 		if wanted && p.s.Ended != nil {
+			flush()
 			p.s.Ended(node, cmd.ProcessState.ExitCode())
 		}
-	}(pr.exited)
+	}()
 	return nil
 }
 
@@ -232,7 +246,12 @@ func (p *Processes) Command(node string, argv ...string) *exec.Cmd {
 
 // worker is the command line of a key's worker, in words of a shell.
 func (p *Processes) worker(node, key string) string {
-	words := append(slices.Clone(p.s.Worker), node, cmp.Or(p.s.Stops[key], p.s.WorkerStop))
+	return shellWords(append(slices.Clone(p.s.Worker), node, cmp.Or(p.s.Stops[key], p.s.WorkerStop)))
+}
+
+// shellWords quotes a command line for a shell.
+func shellWords(argv []string) string {
+	words := slices.Clone(argv)
 	for i, w := range words {
 		words[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
 	}

@@ -101,6 +101,9 @@ func TestProcessTorture(t *testing.T) {
 			t.Errorf("no %q in\n%s", want, out)
 		}
 	}
+	if strings.Contains(out, "unseen") {
+		t.Errorf("a check had nothing to look at:\n%s", out)
+	}
 	for _, name := range []string{"report.html", "report.txt", "report.json", "history.jsonl", "logs/n1.log", "logs/n2.log", "logs/n3.log"} {
 		if st, err := os.Stat(filepath.Join(dir, name)); err != nil || st.Size() == 0 {
 			t.Errorf("%s: %v, want a file with something in it", name, err)

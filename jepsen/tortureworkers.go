@@ -1,0 +1,119 @@
+package jepsen
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// workerSources are the paths of the programs that catalog workers are created from.
+type workerSources struct {
+	Good    string // reports to the observer until it is stopped
+	Done    string // exits at once
+	Invalid string // fails to load
+}
+
+// writeWorkerSources writes them to a cluster's directory. worker is Settings.Worker.
+func writeWorkerSources(dir string, worker []string) (workerSources, error) {
+	s := workerSources{filepath.Join(dir, "good.sh"), filepath.Join(dir, "done.sh"), filepath.Join(dir, "invalid")}
+	// A worker does not inherit its node's environment. MIW_ADDR is DIR/NODE/miw.sock.
+	good := fmt.Sprintf("#!/bin/sh\nd=${MIW_ADDR%%/*}\nexport %s=\"$d\"\nexec %s \"${d##*/}\" 100ms\n", markVariable, shellWords(worker))
+	return s, errors.Join(
+		os.WriteFile(s.Good, []byte(good), 0o755),
+		os.WriteFile(s.Done, []byte("#!/bin/sh\nexit 0\n"), 0o755),
+		os.WriteFile(s.Invalid, []byte("no program\n"), 0o755),
+	)
+}
+
+// Weighted lists the sources for an operator to draw from.
+func (s workerSources) Weighted() []string {
+	return []string{s.Good, s.Good, s.Good, s.Done, s.Invalid}
+}
+
+// enableWorkers creates the pool of workers, unless the nodes could not run them.
+func (c *chamber) enableWorkers() error {
+	if err := exec.Command(c.sources.Done).Run(); err != nil {
+		return fmt.Errorf("workers: %w; they need /bin/sh and a TMPDIR that allows programs to run", err)
+	}
+	c.pool = &CatalogPool{Most: math.MaxInt, Alive: 6}
+	return nil
+}
+
+func (c *chamber) catalog(node string) CatalogEndpoint {
+	return &HTTPCatalog{HTTPEndpoint: c.API(node), Runtime: "exec"}
+}
+
+// operateWorkers starts operators that create, change and delete workers.
+func (c *chamber) operateWorkers(ctx context.Context) {
+	if c.pool == nil {
+		return
+	}
+	operator := func(i int, pool *CatalogPool) *CatalogOperator {
+		return &CatalogOperator{
+			Name: fmt.Sprintf("o%d", i), R: c.r, Rng: rand.New(rand.NewPCG(uint64(c.t.Seed), uint64(200+i))), Nodes: c.Nodes(),
+			Endpoint: c.catalog, Pool: pool, Sources: c.sources.Weighted(), CallTimeout: 2 * time.Second, Pause: time.Second,
+		}
+	}
+	// One worker is outside the pool, so its start has to survive every fault.
+	if _, err := operator(0, &CatalogPool{}).CreateStarted(ctx, NewWorker{Name: "permanent", Source: c.sources.Good}); err != nil {
+		c.r.Notef("", "create the permanent worker: %v", err)
+	}
+	for i := range 2 {
+		o := operator(i+1, c.pool)
+		c.operators.Go(func() { o.Run(c.work) })
+	}
+}
+
+// awaitWorkers waits until no worker has been loading, moving or waiting to run for
+// a second, at most for limit, and returns the IDs of all workers.
+func (p *Processes) awaitWorkers(ctx context.Context, limit time.Duration) (ids []string) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	tokens := map[string]uint64{}
+	for busy := p.r.Now(); p.r.Now()-busy < time.Second && sleep(ctx, 100*time.Millisecond); {
+		all, err := p.API(p.names[0]).Workers(ctx)
+		if err != nil {
+			busy = p.r.Now()
+			continue
+		}
+		ids = nil
+		for _, w := range all {
+			ids = append(ids, w.WorkerID)
+			waits := w.State == stateRunning && p.obs.Running(fsm.WorkerKey(w.WorkerID)) == 0
+			if waits || w.State == stateLoading || w.Token != tokens[w.WorkerID] {
+				busy, tokens[w.WorkerID] = p.r.Now(), w.Token
+			}
+		}
+	}
+	return ids
+}
+
+// recordWorkers records the final state of every worker and returns their IDs.
+func (c *chamber) recordWorkers(ctx context.Context) (ids []string) {
+	if c.pool == nil {
+		return nil
+	}
+	ids = c.awaitWorkers(ctx, 40*time.Second)
+	if err := CatalogAtRest(ctx, c.r, c.catalog(c.Nodes()[0]), c.pool, ids); err != nil {
+		c.r.Found(CheckRecovery, "%v", err)
+	}
+	return ids
+}
+
+// deleteWorkers returns the nodes to their initial load for the leak check. Events
+// must no longer be recorded: a deletion would excuse a lost start.
+func (c *chamber) deleteWorkers(ctx context.Context, ids []string) {
+	for _, id := range ids {
+		if _, err := c.catalog(c.Nodes()[0]).Change(ctx, "", "torture", WorkerChange{Kind: KindDelete, ID: id}); err != nil {
+			c.r.Notef("", "delete worker %s: %v", id, err)
+		}
+	}
+}
