@@ -35,6 +35,17 @@ func TestDefect_Raft(t *testing.T) {
 	}
 }
 
+// TestDefect_HeartbeatFastPath lets raft change its term outside its main goroutine
+// (hashicorp/raft#695). If that goroutine is delayed after it has won an election,
+// it wakes up in its successor's term and appends entries under it. The ordinary
+// seeds of TestSim must find that.
+func TestDefect_HeartbeatFastPath(t *testing.T) {
+	plainOnly(t)
+	cfg := singletonsConfig(0, "heartbeat fast path")
+	plantBug(t, &cfg, "HeartbeatFastPath")
+	hunt(t, cfg, simFaults(), simSeeds, checkStored)
+}
+
 // disks holds up what nodes write to their logs.
 type disks struct {
 	mu    sync.Mutex

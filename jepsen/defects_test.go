@@ -17,7 +17,7 @@ import (
 
 // only returns the named faults.
 func only(names ...string) []jepsen.Fault {
-	return slices.DeleteFunc(jepsen.AllFaults(), func(f jepsen.Fault) bool { return !slices.Contains(names, f.Name) })
+	return slices.DeleteFunc(simFaults(), func(f jepsen.Fault) bool { return !slices.Contains(names, f.Name) })
 }
 
 // hunt runs seeds until one of the wanted checks fails, and says how many it
@@ -51,7 +51,7 @@ func huntBy(t *testing.T, simulate simulation, cfg simConfig, faults []jepsen.Fa
 			if slices.Contains(failed, w) {
 				t.Logf("%s: caught by %v after %d seeds, the last of %v of cluster time: %s", cfg.defect, failed, i+1, h.Meta.Length.Round(time.Second), firstOf(r.Verdicts, w))
 				// The same torment without the bug must pass.
-				cfg.defect, cfg.defects = "", node.Defects{}
+				cfg.defect, cfg.defects, cfg.fastPath = "", node.Defects{}, false
 				h, steps, extra := simulate(t, cfg, faults)
 				judge(t, h, steps, extra...)
 				return
@@ -81,7 +81,7 @@ func TestDefect(t *testing.T) {
 	t.Run("release_by_key", func(t *testing.T) {
 		t.Parallel()
 		hunt(t, simConfig{name: "release by key", defect: "release by key", defects: node.Defects{FSM: fsm.Defects{ReleaseByKey: true}}, singletons: solo},
-			jepsen.AllFaults(), 20, jepsen.CheckRegister, jepsen.CheckOverlap)
+			simFaults(), 20, jepsen.CheckRegister, jepsen.CheckOverlap)
 	})
 	t.Run("answer_before_commit", func(t *testing.T) {
 		t.Parallel()
@@ -139,6 +139,7 @@ func directed(t *testing.T, d drill) {
 
 func direct(t *testing.T, cfg simConfig, schedule func(t *testing.T, s *simCluster)) *jepsen.Report {
 	h := &jepsen.History{}
+	var logs []jepsen.Verdict
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, cfg)
 		if s.ready(30 * time.Second) {
@@ -147,8 +148,9 @@ func direct(t *testing.T, cfg simConfig, schedule func(t *testing.T, s *simClust
 			t.Error("the cluster was not ready within 30 s")
 		}
 		h, _ = s.finish()
+		logs = s.logs.verdicts()
 	})
-	return &jepsen.Report{History: h, Verdicts: jepsen.Check(h)}
+	return &jepsen.Report{History: h, Verdicts: append(jepsen.Check(h), logs...)}
 }
 
 // drillConfig is a quiet cluster of equal clocks, whose work always uses up its

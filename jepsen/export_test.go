@@ -25,3 +25,9 @@ var (
 	WriteWorkerSources = writeWorkerSources
 	AwaitWorkers       = (*Processes).awaitWorkers
 )
+
+// FaultDelay is faultDelay.
+const FaultDelay = faultDelay
+
+// NewVerdict is verdict.
+var NewVerdict = verdict

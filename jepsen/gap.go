@@ -15,6 +15,9 @@ const eventLeader = "leader.changed"
 // faultRestart is a graceful end and a new start.
 const faultRestart = "restart"
 
+// faultDelay blocks one goroutine of a simulated node.
+const faultDelay = "delay"
+
 // Gap is the time between two runs of a wanted key in which nobody ran it.
 type Gap struct {
 	Key      string
@@ -218,7 +221,7 @@ func (g *Gap) bound(b Bounds) (from, most time.Duration, ok bool) {
 	if g.Cause == nil || len(g.Cause.Nodes) > 1 {
 		return 0, 0, false
 	}
-	if g.Cause.Fault == DiskSlow || g.Cause.Fault == faultFlapping { // it may do its harm at any time
+	if g.Cause.Fault == DiskSlow || g.Cause.Fault == faultFlapping || g.Cause.Fault == faultDelay { // it may do its harm at any time
 		return max(g.Old.Stop, g.Cause.To), most + b.TTL, g.Cause.To != Never
 	}
 	switch k.name {

@@ -39,6 +39,7 @@ func TestScenario(t *testing.T) {
 	t.Run("B-87_lossy_node_moves_nothing", func(t *testing.T) {
 		t.Parallel()
 		var h *jepsen.History
+		var extra []jepsen.Verdict
 		synctest.Test(t, func(t *testing.T) {
 			s := newSim(t, simConfig{seed: 87, name: "lossy node", singletons: []string{"solo1", "solo2", "solo3"}, restless: -1})
 			if !s.ready(30 * time.Second) {
@@ -61,9 +62,9 @@ func TestScenario(t *testing.T) {
 			}
 			time.Sleep(10 * time.Minute)
 			healed()
-			h, _ = s.finish()
+			h, extra = s.finish()
 		})
-		judge(t, h, nil)
+		judge(t, h, nil, extra...)
 		if len(h.Runs) != 3 {
 			t.Errorf("runs of three keys in ten minutes: got %d, want 3: %+v", len(h.Runs), h.Runs)
 		}
@@ -125,7 +126,8 @@ func TestRegression(t *testing.T) {
 						t.Errorf("seed %d: acquire of %s was refused as %v, and is held", seed, r.key, r.code)
 					}
 				}
-				s.finish()
+				h, _ := s.finish()
+				judge(t, &jepsen.History{Meta: h.Meta}, nil, s.logs.verdicts()...)
 			})
 		}
 	})

@@ -20,12 +20,16 @@ var (
 	shrinkFlag   = flag.Bool("shrink", false, "shrink the schedule of a seed that fails to the smallest that still fails once in -replay tries (50 if not given)")
 	patienceFlag = flag.Duration("patience", 5*time.Minute, "how long replaying and shrinking one seed may take")
 	scheduleFlag = flag.String("schedule", "", "carry out the schedule of this report.json under its seed")
-	defectFlag   = flag.String("defect", "", "plant this bug, a field of node.Defects or fsm.Defects")
+	defectFlag   = flag.String("defect", "", "plant this bug: HeartbeatFastPath, or a field of node.Defects or fsm.Defects")
 )
 
 // plantBug switches on the bug of that name.
 func plantBug(t *testing.T, cfg *simConfig, name string) {
 	t.Helper()
+	if name == "HeartbeatFastPath" {
+		cfg.defect, cfg.fastPath = name, true
+		return
+	}
 	for _, v := range []reflect.Value{reflect.ValueOf(&cfg.defects).Elem(), reflect.ValueOf(&cfg.defects.FSM).Elem()} {
 		if f := v.FieldByName(name); f.IsValid() && f.Kind() == reflect.Bool {
 			f.SetBool(true)

@@ -398,7 +398,7 @@ func (s *simCluster) workersRest() {
 // which makes the cluster forget idempotency keys early; and the death of drivers.
 func catalogFaults(driver func() string) []jepsen.Fault {
 	var faults []jepsen.Fault
-	for _, f := range jepsen.AllFaults() {
+	for _, f := range simFaults() {
 		if f.Name != "wall-jump" {
 			faults = append(faults, f)
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testhook"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
@@ -26,6 +27,8 @@ type simConfig struct {
 	defect  string
 	defects node.Defects
 	timing  node.Timing
+	// fastPath plants the bug testhook.Hooks.HeartbeatFastPath.
+	fastPath bool
 	// rates of the nodes' clocks; nil: drawn within 2.5 % of the true one.
 	rates []float64
 	// singletons are run by every node; nil: none, a test runs its own work.
@@ -90,6 +93,7 @@ type simCluster struct {
 	slow  []string               // ends that took longer than they may
 
 	copies copies
+	logs   *logChecker
 
 	parked   atomic.Pointer[park]
 	changing atomic.Bool // a member is being changed
@@ -118,10 +122,11 @@ type simNode struct {
 	outdated atomic.Bool            // the next boot is of the state version before the newest
 	absent   atomic.Pointer[func()] // notes that a latecomer has come; nil: it is there
 
-	boot    *boot                  // the newest; guarded by simCluster.mu
-	doom    atomic.Pointer[doom]   // where it is to die
-	disk    atomic.Pointer[ailing] // in trouble; nil: it is well
-	revived atomic.Pointer[func()] // notes that it lives again after it died of a step
+	boot    *boot                     // the newest; guarded by simCluster.mu
+	doom    atomic.Pointer[doom]      // where it is to die
+	disk    atomic.Pointer[ailing]    // in trouble; nil: it is well
+	delay   atomic.Pointer[callDelay] // the latest; nil: none yet
+	revived atomic.Pointer[func()]    // notes that it lives again after it died of a step
 }
 
 // simLife is one boot of a node.
@@ -144,7 +149,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 	if cfg.timing == (node.Timing{}) {
 		cfg.timing = simTiming
 	}
-	s := &simCluster{t: t, cfg: cfg, nodes: map[string]*simNode{}, last: map[string]fsm.EventID{}}
+	s := &simCluster{t: t, cfg: cfg, logs: newLogChecker(), nodes: map[string]*simNode{}, last: map[string]fsm.EventID{}}
 	rng := rand.New(rand.NewPCG(uint64(cfg.seed), 0x636c6f636b))
 	for i := range cmp.Or(cfg.nodes, 3) {
 		name := fmt.Sprintf("n%d", i+1)
@@ -183,6 +188,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 			sn := s.nodes[s.names[i]]
 			sn.boot = &boot{s: s, sn: sn, proc: sn.proc()}
 			seams.Step, seams.LogStore = sn.boot.step, sn.boot.delay
+			testhook.Attach(seams, sn.boot.hooks())
 			if sn.outdated.Load() {
 				seams.Version = fsm.Version - 1
 			}
@@ -453,5 +459,5 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 		<-l.done
 	}
 	s.wg.Wait()
-	return h, []jepsen.Verdict{recovery, {Check: jepsen.CheckLeave, OK: len(s.slow) == 0, Checked: len(lives), Faults: s.slow}}
+	return h, append(s.logs.verdicts(), recovery, jepsen.Verdict{Check: jepsen.CheckLeave, OK: len(s.slow) == 0, Checked: len(lives), Faults: s.slow})
 }

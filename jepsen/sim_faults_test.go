@@ -109,7 +109,10 @@ func (s *simCluster) leaves(sn *simNode, l *simLife) {
 }
 
 // StepDown implements jepsen.Cluster.
-func (s *simCluster) StepDown(ctx context.Context) error {
+func (s *simCluster) StepDown(ctx context.Context) error { return s.transfer(ctx, "") }
+
+// transfer moves leadership to the node with that ID, or to any if it is empty.
+func (s *simCluster) transfer(ctx context.Context, to string) error {
 	name := s.Leader()
 	if name == "" {
 		return errors.New("nobody leads")
@@ -120,7 +123,7 @@ func (s *simCluster) StepDown(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	return l.n.StepDown(ctx, "")
+	return l.n.StepDown(ctx, to)
 }
 
 // Cut implements jepsen.Cluster.

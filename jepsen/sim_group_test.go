@@ -359,7 +359,7 @@ func TestSimGroup(t *testing.T) {
 		}
 	})
 	torments(t, groupSeeds, groupRaced, func(seed int64) torment {
-		return torment{run: simulateGroup, faults: jepsen.AllFaults(), cfg: simConfig{
+		return torment{run: simulateGroup, faults: simFaults(), cfg: simConfig{
 			seed: seed, name: "group under random faults", group: drawGroup(seed), operator: true, stubborn: 60,
 		}}
 	}, func(c jepsen.Counts) bool {

@@ -10,6 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/internal/testhook"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
 )
@@ -32,6 +35,23 @@ type boot struct {
 	proc string
 	dead atomic.Bool // of a step
 	ails atomic.Bool // its disk has refused what it can't do without
+}
+
+func (b *boot) hooks() testhook.Hooks {
+	return testhook.Hooks{
+		Call:     b.raftCall,
+		Stored:   func(entries []*raft.Log) { b.s.logs.stored(b.proc, entries...) },
+		Applied:  func(entry *raft.Log) { b.s.logs.applied(b.proc, entry) },
+		Diverged: func(err error) { b.s.logs.diverged(b.proc, err) },
+		// The free space of the machine that runs the test must not move leadership.
+		DiskSpace: func() (free, total uint64) {
+			if a := b.sn.disk.Load(); a != nil && a.kind == jepsen.DiskFull {
+				return 0, 1 << 40
+			}
+			return 1 << 39, 1 << 40
+		},
+		HeartbeatFastPath: b.s.cfg.fastPath,
+	}
 }
 
 // step is the seam of a node.
@@ -329,6 +349,7 @@ func judgeSteps(t *testing.T) {
 			unhit = append(unhit, string(step))
 		}
 	}
+	t.Logf("%d processes were refused a write; nodes died at %d steps", refusals.Load(), len(node.Steps())-len(unhit))
 	if n := refusals.Load(); n < leastRefusals {
 		t.Errorf("%d processes were refused a write, want %d at least", n, leastRefusals)
 	}

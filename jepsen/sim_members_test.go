@@ -28,7 +28,7 @@ func TestSimMembers(t *testing.T) {
 		case 1, 2:
 			cfg.nodes, cfg.latecomer = 4, true
 		}
-		return torment{run: simulate, faults: append(jepsen.AllFaults(), memberFaults()...), cfg: cfg}
+		return torment{run: simulate, faults: append(simFaults(), memberFaults()...), cfg: cfg}
 	}, enoughSingletons)
 }
 

@@ -1,0 +1,127 @@
+package jepsen_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/testhook"
+	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/node"
+)
+
+// Time in a bubble advances only while every goroutine is blocked, so no goroutine
+// falls behind the others by itself. The faults in this file make one do so.
+
+// delayTarget is a component, and how many different calls raft is likely to make to it.
+type delayTarget struct {
+	component testhook.Component
+	calls     int
+}
+
+var (
+	steadyTargets   = []delayTarget{{testhook.LogStore, 3}, {testhook.Transport, 3}, {testhook.FSM, 2}, {testhook.SnapshotStore, 1}, {testhook.Logger, 1}}
+	electionTargets = []delayTarget{{testhook.Logger, 9}, {testhook.Transport, 6}, {testhook.StableStore, 2}, {testhook.LogStore, 2}}
+)
+
+// simFaults are all faults of a simulated cluster with fixed members.
+func simFaults() []jepsen.Fault {
+	return append(jepsen.AllFaults(),
+		delayFault(jepsen.FaultDelay, 10, steadyTargets, false),
+		delayFault("delay-election", 14, electionTargets, true))
+}
+
+// delayFault blocks one goroutine of a node for Step.Jump, at the Doom.Nth different
+// call that raft makes to the component Doom.Step. Repeated calls don't count, so a
+// call made once per election is hit as often as a heartbeat. With election,
+// leadership moves to the node, or away from it if it leads.
+func delayFault(name string, weight int, targets []delayTarget, election bool) jepsen.Fault {
+	var points []jepsen.Doom
+	for _, t := range targets {
+		for n := range t.calls {
+			points = append(points, jepsen.Doom{Step: node.Step(t.component), Nth: n + 1})
+		}
+	}
+	return jepsen.Fault{
+		Name: name, Needs: []jepsen.Verb{jepsen.VerbStep}, Weight: weight, Late: true,
+		Draw: func(rng *rand.Rand, s *jepsen.Step) {
+			// Up to an election timeout, a few elections, or more than a session TTL.
+			most := []time.Duration{300 * time.Millisecond, 2 * time.Second, 2 * time.Second, 5 * time.Second}[rng.IntN(4)]
+			s.Doom, s.Jump = &points[rng.IntN(len(points))], time.Millisecond+time.Duration(rng.Int64N(int64(most)))
+			s.For = max(s.For, s.Jump)
+		},
+		Inject: func(ctx context.Context, n *jepsen.Nemesis, step jepsen.Step) error {
+			s := n.C.(*simCluster)
+			l := s.lifeOf(step.Node)
+			if l == nil {
+				return nil
+			}
+			s.node(step.Node).delay.Store(&callDelay{step: step, life: l, until: s.r.Now() + step.For, seen: map[string]bool{}})
+			if !election {
+				return nil
+			}
+			if s.Leader() == step.Node {
+				return s.StepDown(ctx)
+			}
+			return s.transfer(ctx, l.n.ID())
+		},
+	}
+}
+
+// callDelay is a delay that waits for its call.
+type callDelay struct {
+	step  jepsen.Step
+	life  *simLife
+	until time.Duration // when it expires unused
+
+	mu   sync.Mutex
+	seen map[string]bool // guarded by mu
+}
+
+// matches counts a call and reports whether it is the one to delay.
+func (d *callDelay) matches(c testhook.Component, name string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if node.Step(c) != d.step.Doom.Step || d.seen[name] {
+		return false
+	}
+	d.seen[name] = true
+	return len(d.seen) == d.step.Doom.Nth
+}
+
+// raftCall is testhook.Hooks.Call.
+func (b *boot) raftCall(c testhook.Component, name string) {
+	d := b.sn.delay.Load()
+	if d == nil || d.life.proc != b.proc || b.s.r.Now() >= d.until || !d.matches(c, name) {
+		return
+	}
+	delayed[c].Add(1)
+	over := b.s.r.Fault(jepsen.FaultDelay, []string{b.sn.name}, fmt.Sprintf("%s: a goroutine waits %v at %s %q", b.sn.name, d.step.Jump.Round(time.Millisecond), c, name))
+	defer over()
+	// A node that stops may wait for this goroutine on a mutex, which halts the bubble's clock.
+	select {
+	case <-time.After(d.step.Jump):
+	case <-d.life.dead:
+	case <-d.life.n.Closing():
+	}
+}
+
+// delayed counts the delays of all seeds.
+var delayed = map[testhook.Component]*atomic.Int64{
+	testhook.LogStore: {}, testhook.StableStore: {}, testhook.SnapshotStore: {}, testhook.Transport: {}, testhook.Logger: {}, testhook.FSM: {},
+}
+
+// judgeDelays fails a run of many seeds that never delayed a call to some component.
+func judgeDelays(t *testing.T) {
+	t.Helper()
+	for c, n := range delayed {
+		t.Logf("%-22s delayed %d times", c, n.Load())
+		if n.Load() == 0 {
+			t.Errorf("no call to the %s was delayed", c)
+		}
+	}
+}
