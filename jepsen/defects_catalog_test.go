@@ -17,7 +17,7 @@ func TestDefect_Catalog(t *testing.T) {
 	t.Run("lost_start", func(t *testing.T) {
 		t.Parallel()
 		huntBy(t, simulateCatalog, simConfig{name: "lost start", defect: "lost start", defects: node.Defects{FSM: fsm.Defects{LostStart: true}}, stubborn: 60},
-			nil, 40, jepsen.CheckLostStart)
+			nil, jepsen.CheckLostStart)
 	})
 	t.Run("late_load_commit", func(t *testing.T) {
 		t.Parallel()

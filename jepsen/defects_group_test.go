@@ -27,7 +27,7 @@ func TestDefect_Group(t *testing.T) {
 				return simulateGroup(t, cfg, faults)
 			}
 			huntBy(t, run, simConfig{name: d.name, defect: d.name, defects: node.Defects{FSM: d.defects}, operator: true},
-				only("cut", "crash", "pause", "restart"), 20, d.want)
+				only("cut", "crash", "pause", "restart"), d.want)
 		})
 	}
 }

@@ -19,9 +19,7 @@ import (
 // TestDefect_Lease switches on bugs in the rules by which a lease begins, is
 // trusted and ends.
 func TestDefect_Lease(t *testing.T) {
-	if raceEnabled {
-		t.Skip("planted bugs are hunted without the race detector")
-	}
+	plainOnly(t)
 	solo := []string{"solo1", "solo2", "solo3"}
 	for _, d := range []struct {
 		name    string
@@ -35,7 +33,7 @@ func TestDefect_Lease(t *testing.T) {
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
-			hunt(t, simConfig{name: d.name, defect: d.name, defects: d.defects, singletons: solo}, only(d.faults...), 20, d.want)
+			hunt(t, simConfig{name: d.name, defect: d.name, defects: d.defects, singletons: solo}, only(d.faults...), d.want)
 		})
 	}
 	for _, d := range []drill{

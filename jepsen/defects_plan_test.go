@@ -15,9 +15,7 @@ import (
 // TestDefect_StalePlan has a plan applied that was made before an operator
 // pinned what it moves.
 func TestDefect_StalePlan(t *testing.T) {
-	if raceEnabled {
-		t.Skip("planted bugs are hunted without the race detector")
-	}
+	plainOnly(t)
 	t.Parallel()
 	p := &ponderer{}
 	directed(t, drill{

@@ -16,9 +16,7 @@ import (
 
 // TestDefect_Raft switches on bugs in what the node does around raft.
 func TestDefect_Raft(t *testing.T) {
-	if raceEnabled {
-		t.Skip("planted bugs are hunted without the race detector")
-	}
+	plainOnly(t)
 	var (
 		d1, d2 = &disks{}, &disks{}
 		g      = &gate{}
@@ -43,7 +41,7 @@ func TestDefect_HeartbeatFastPath(t *testing.T) {
 	plainOnly(t)
 	cfg := singletonsConfig(0, "heartbeat fast path")
 	plantBug(t, &cfg, "HeartbeatFastPath")
-	hunt(t, cfg, simFaults(), simSeeds, checkStored)
+	hunt(t, cfg, simFaults(), checkStored)
 }
 
 // disks holds up what nodes write to their logs.

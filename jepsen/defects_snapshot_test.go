@@ -16,16 +16,15 @@ func TestDefect_Snapshot(t *testing.T) {
 		name    string
 		defects node.Defects
 		faults  []string
-		most    int
 		want    []string
 	}{
-		{"tokens_start_anew_with_a_snapshot", node.Defects{FSM: fsm.Defects{TokenResetOnRestore: true}}, []string{"crash", "restart", "isolate-leader"}, 20, []string{jepsen.CheckTokens, jepsen.CheckHash, jepsen.CheckRegister}},
-		{"answers_are_forgotten_with_a_snapshot", node.Defects{FSM: fsm.Defects{ResultsForgotten: true}}, []string{"crash", "restart", "isolate-leader"}, 20, []string{jepsen.CheckHash}},
+		{"tokens_start_anew_with_a_snapshot", node.Defects{FSM: fsm.Defects{TokenResetOnRestore: true}}, []string{"crash", "restart", "isolate-leader"}, []string{jepsen.CheckTokens, jepsen.CheckHash, jepsen.CheckRegister}},
+		{"answers_are_forgotten_with_a_snapshot", node.Defects{FSM: fsm.Defects{ResultsForgotten: true}}, []string{"crash", "restart", "isolate-leader"}, []string{jepsen.CheckHash}},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
 			hunt(t, simConfig{name: d.name, defect: d.name, defects: d.defects, singletons: solo, handles: []string{"raw1", "raw2"}, snapshots: true, late: true},
-				only(d.faults...), d.most, d.want...)
+				only(d.faults...), d.want...)
 		})
 	}
 }

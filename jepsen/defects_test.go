@@ -22,9 +22,9 @@ func only(names ...string) []jepsen.Fault {
 
 // hunt runs seeds until one of the wanted checks fails, and says how many it
 // took; the seed that did it must pass without the bug.
-func hunt(t *testing.T, cfg simConfig, faults []jepsen.Fault, most int, want ...string) {
+func hunt(t *testing.T, cfg simConfig, faults []jepsen.Fault, want ...string) {
 	t.Helper()
-	huntBy(t, simulate, cfg, faults, most, want...)
+	huntBy(t, simulate, cfg, faults, want...)
 }
 
 // firstOf is the first thing that a check found wrong.
@@ -40,8 +40,11 @@ func firstOf(vs []jepsen.Verdict, check string) string {
 // simulation runs one seed.
 type simulation func(*testing.T, simConfig, []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict)
 
-func huntBy(t *testing.T, simulate simulation, cfg simConfig, faults []jepsen.Fault, most int, want ...string) {
+func huntBy(t *testing.T, simulate simulation, cfg simConfig, faults []jepsen.Fault, want ...string) {
 	t.Helper()
+	// A seed does not decide the goroutine schedule. With this many, a bug that one seed
+	// in 25 finds is missed once in ten million hunts; only a miss pays for all of them.
+	const most = 400
 	for i := range most {
 		cfg.seed = *fromFlag + int64(i)
 		h, steps, extra := simulate(t, cfg, faults)
@@ -76,17 +79,17 @@ func TestDefect(t *testing.T) {
 		t.Parallel()
 		// Clocks at the ends of what is promised; cuts long enough for a session to expire.
 		hunt(t, simConfig{name: "no margin", rates: []float64{0.975, 1.025, 1.025}, defect: "no margin", defects: node.Defects{NoMargin: true}, singletons: solo, timing: longTiming, late: true, restless: 30, lasts: 12 * time.Second},
-			only("cut", "cut-outgoing", "step-down"), 30, jepsen.CheckOverlap)
+			only("cut", "cut-outgoing", "step-down"), jepsen.CheckOverlap)
 	})
 	t.Run("release_by_key", func(t *testing.T) {
 		t.Parallel()
 		hunt(t, simConfig{name: "release by key", defect: "release by key", defects: node.Defects{FSM: fsm.Defects{ReleaseByKey: true}}, singletons: solo},
-			simFaults(), 20, jepsen.CheckRegister, jepsen.CheckOverlap)
+			simFaults(), jepsen.CheckRegister, jepsen.CheckOverlap)
 	})
 	t.Run("answer_before_commit", func(t *testing.T) {
 		t.Parallel()
 		hunt(t, simConfig{name: "answer before commit", defect: "answer before commit", defects: node.Defects{AckBeforeCommit: true}, singletons: solo},
-			only("isolate-leader", "cut", "cut-outgoing", "crash"), 30, jepsen.CheckAcks)
+			only("isolate-leader", "cut", "cut-outgoing", "crash"), jepsen.CheckAcks)
 	})
 	t.Run("expiry_without_term", func(t *testing.T) {
 		t.Parallel()
@@ -114,9 +117,9 @@ type drill struct {
 // may be missed now and then.
 func directed(t *testing.T, d drill) {
 	t.Helper()
-	const tries = 5
+	const tries = 30
 	for try := range tries {
-		cfg := drillConfig(int64(2*try + 2)) // even: no snapshots but where a drill wants them
+		cfg := drillConfig(int64(2*(try%5) + 2)) // even: no snapshots but where a drill wants them
 		cfg.name = d.name
 		if d.edit != nil {
 			d.edit(&cfg)

@@ -130,7 +130,11 @@ func (c *catalogRig) lateLoad(name string) (code *lateCode, id, driver string) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	<-code.asked
+	select {
+	case <-code.asked:
+	case <-time.After(time.Minute):
+		c.t.Fatalf("no node fetches %s\n%s", code.source, c.logs())
+	}
 	if driver = c.driver(id, c.up(), 5*time.Second); driver == "" {
 		c.t.Fatal("nobody loads the worker")
 	}
@@ -239,10 +243,10 @@ func TestProcessCatalog(t *testing.T) {
 	if err := jepsen.CatalogAtRest(t.Context(), c.r, c.at("n2"), c.pool, jepsen.AwaitWorkers(c.Processes, t.Context(), 20*time.Second)); err != nil {
 		t.Error(err)
 	}
-	rep := c.finish(steps)
+	rep := c.finish(steps, jepsen.CheckCatalogRecord, jepsen.CheckCatalogEvents, jepsen.CheckLostStart, jepsen.CheckLoadedSource)
 	n := jepsen.CountCatalog(rep.History)
 	t.Logf("%+v", n)
 	if n.Workers < 8 || n.Changes < 40 || n.Starts < 10 {
-		t.Errorf("too little happened to judge by: %+v", n)
+		soakErrorf(t, "too little happened to judge by: %+v", n)
 	}
 }

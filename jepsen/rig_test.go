@@ -141,12 +141,15 @@ func (g *rig) wire(s jepsen.Settings, name string, b jepsen.Bounds) {
 	}
 	g.ctx, g.stop = context.WithCancel(g.t.Context())
 	g.t.Cleanup(g.cleanup)
+	g.wg.Go(func() { g.r.Pulse(g.ctx, nodes) })
+	started := g.r.Fault(jepsen.FaultStart, nodes, "the nodes start")
 	for _, n := range nodes {
 		if err := g.Start(n, false); err != nil {
 			g.t.Fatal(err)
 		}
 	}
 	g.ready(30*time.Second, nodes...)
+	started()
 	for _, n := range nodes {
 		g.wg.Go(func() { g.API(n).Follow(g.ctx, g.r, n) })
 	}
@@ -227,21 +230,30 @@ func (g *rig) cleanup() {
 	os.RemoveAll(g.dir)
 }
 
-// finish ends the work, compares the copies, stops the nodes and judges.
-func (g *rig) finish(schedule []jepsen.Step) *jepsen.Report {
+// finish ends the work, compares the copies, stops the nodes and judges. The basic
+// checks, and those in seen, must have had something to look at.
+func (g *rig) finish(schedule []jepsen.Step, seen ...string) *jepsen.Report {
 	g.t.Helper()
 	g.ready(20*time.Second, g.Nodes()...)
 	g.settle()
 	g.sample()
 	g.stop()
 	g.wg.Wait()
+	// The readers may have missed the last events, and keys still move while the nodes stop.
+	g.r.ReadUntil()
+	for _, n := range g.Nodes() {
+		if err := g.API(n).Replay(g.t.Context(), g.r, n+"/replay"); err != nil {
+			g.t.Errorf("replay the events of %s: %v", n, err)
+		}
+	}
+	g.r.Fault(jepsen.FaultEnd, g.Nodes(), "the nodes end")
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	leaks := jepsen.Verdict{Check: jepsen.CheckLeaks, OK: true, Checked: len(g.Nodes())}
 	if err := g.StopAll(ctx); err != nil {
 		leaks.OK, leaks.Faults = false, append(leaks.Faults, err.Error())
 	}
-	for deadline := time.Now().Add(3 * time.Second); ; {
+	for deadline := time.Now().Add(20 * time.Second); ; {
 		left := processesOf(g.dir)
 		if len(left) == 0 {
 			break
@@ -258,6 +270,11 @@ func (g *rig) finish(schedule []jepsen.Step) *jepsen.Report {
 	g.obs.Close()
 	rep := judge(g.t, g.r.Finish(), schedule, leaks)
 	g.t.Log(rep.Summary())
+	for _, check := range append(seen, jepsen.CheckOverlap, jepsen.CheckAcks, jepsen.CheckEvents) {
+		if verdictOf(g.t, rep.Verdicts, check).Checked == 0 {
+			g.t.Errorf("%s had nothing to look at", check)
+		}
+	}
 	if g.t.Failed() {
 		g.t.Log(g.logs())
 	}

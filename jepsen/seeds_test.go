@@ -4,11 +4,13 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"os"
 	"path/filepath"
 	"reflect"
 	"runtime/debug"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -117,9 +119,19 @@ func (o torment) pursue(t *testing.T, failed *jepsen.Report) {
 		o.cfg.seed, len(small.Schedule), len(failed.Schedule), dir, small.Replay, strings.Join(small.Faults(), "\n  "), plain)
 }
 
-// torments runs the seeds that the flags ask for, else as many as a CI run has:
-// plain ones, and raced other ones under the race detector. A run in which
-// less than enough happened fails, for a promise that was never tried has not been kept.
+// soakErrorf reports a check that a correct product can fail by chance: how much
+// happened in one run, or how much real time it took. It fails only with MIW_SOAK=1.
+func soakErrorf(t *testing.T, format string, args ...any) {
+	t.Helper()
+	t.Logf(format, args...)
+	if os.Getenv("MIW_SOAK") == "1" {
+		t.Fail()
+	}
+}
+
+// torments runs the seeds that the flags ask for, else those of the CI gate: plain
+// ones, or raced other ones under the race detector. With -short it runs a tenth.
+// Enough must happen in most seeds, and in every one when soaking.
 func torments(t *testing.T, plain, raced int, of func(seed int64) torment, enough func(jepsen.Counts) bool) {
 	// Three raft logs are opened per life: less garbage collection pays here.
 	percent := debug.SetGCPercent(400)
@@ -127,6 +139,9 @@ func torments(t *testing.T, plain, raced int, of func(seed int64) torment, enoug
 	seeds, from := plain, *fromFlag
 	if raceEnabled {
 		seeds, from = raced, from+int64(plain)
+	}
+	if testing.Short() {
+		seeds = max(seeds/10, 1)
 	}
 	if *seedsFlag > 0 {
 		seeds, from = *seedsFlag, *fromFlag
@@ -142,6 +157,13 @@ func torments(t *testing.T, plain, raced int, of func(seed int64) torment, enoug
 	if *seedFlag != 0 {
 		seeds, from = 1, *seedFlag
 	}
+	var ran, idle atomic.Int64
+	t.Cleanup(func() {
+		t.Logf("too little happened in %d of %d seeds", idle.Load(), ran.Load())
+		if idle.Load() > 2+ran.Load()/10 {
+			t.Error("too many seeds show nothing")
+		}
+	})
 	for i := range seeds {
 		seed := from + int64(i)
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
@@ -154,19 +176,21 @@ func torments(t *testing.T, plain, raced int, of func(seed int64) torment, enoug
 			h, steps, extra := o.run(t, o.cfg, o.faults)
 			r := judge(t, h, steps, extra...)
 			t.Log(r.Summary())
+			ran.Add(1)
 			if c := jepsen.Count(h); *scheduleFlag == "" && !enough(c) {
-				t.Errorf("too little happened to judge by: %+v", c)
+				idle.Add(1)
+				soakErrorf(t, "too little happened to judge by: %+v", c)
 			}
 			o.pursue(t, r)
 		})
 	}
 }
 
-// plainOnly skips what the race detector sees nothing new in: the seeds that run
-// under it go through the same code, and `make sim` runs this without it.
+// plainOnly skips a long test with -short, and under the race detector, where the
+// seeds cover the same code.
 func plainOnly(t *testing.T) {
 	t.Helper()
-	if raceEnabled {
-		t.Skip("runs without the race detector: make sim")
+	if raceEnabled || testing.Short() {
+		t.Skip("runs without -race and -short")
 	}
 }

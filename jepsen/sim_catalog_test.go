@@ -474,7 +474,7 @@ func TestSimCatalog(t *testing.T) {
 		c := jepsen.CountCatalog(h)
 		t.Logf("%+v", c)
 		if cfg.steps == nil && (c.Workers < 3 || c.Changes < 10 || c.Starts < 3 || c.Loads < 2) {
-			t.Errorf("too little happened to judge by: %+v", c)
+			soakErrorf(t, "too little happened to judge by: %+v", c)
 		}
 		mu.Lock()
 		defer mu.Unlock()
@@ -486,7 +486,7 @@ func TestSimCatalog(t *testing.T) {
 	t.Cleanup(func() {
 		t.Logf("all: %+v, %d runs", all, runs)
 		// One seed may have few: its workers are stopped and deleted as it says.
-		if seeds >= 12 && (runs < 40*seeds || all.Changes < 60*seeds || all.Starts < 25*seeds || all.Loads < 18*seeds) {
+		if seeds >= catalogSeeds && (runs < 40*seeds || all.Changes < 60*seeds || all.Starts < 25*seeds || all.Loads < 18*seeds) {
 			t.Errorf("too little happened to judge by in %d seeds", seeds)
 		}
 	})

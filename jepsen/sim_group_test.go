@@ -353,8 +353,9 @@ func (s *simCluster) settles(operator *jepsen.GroupOperator, rng *rand.Rand) {
 func TestSimGroup(t *testing.T) {
 	var seeds, runs atomic.Int64
 	t.Cleanup(func() {
+		t.Logf("%d runs in %d seeds", runs.Load(), seeds.Load())
 		// One seed may have few: under Primary, little moves unless the first instance is hit.
-		if seeds.Load() >= 12 && runs.Load() < 100*seeds.Load() {
+		if seeds.Load() >= groupSeeds && runs.Load() < 100*seeds.Load() {
 			t.Errorf("too little happened to judge by: %d runs in %d seeds", runs.Load(), seeds.Load())
 		}
 	})

@@ -78,7 +78,7 @@ func stretch(steps []jepsen.Step, d time.Duration) []jepsen.Step {
 // at another address, clocks that run at different rates and jump, planned
 // restarts and changes of leader.
 func TestSim(t *testing.T) {
-	if *seedsFlag == 0 && *seedFlag == 0 && *scheduleFlag == "" && !raceEnabled {
+	if *seedsFlag == 0 && *seedFlag == 0 && *scheduleFlag == "" && !raceEnabled && !testing.Short() {
 		t.Cleanup(func() { judgeSteps(t); judgeDelays(t) })
 	}
 	torments(t, simSeeds, simRaced, func(seed int64) torment {

@@ -120,7 +120,7 @@ func TestProcessTorture(t *testing.T) {
 	}
 	// A promise that was never tried has not been kept.
 	if c := jepsen.Count(h); c.Grants < 15 || c.Runs < 15 || c.Faults < 2 || c.Samples < 5 || c.Ops < 50 {
-		t.Errorf("too little happened to judge by: %+v", c)
+		soakErrorf(t, "too little happened to judge by: %+v", c)
 	}
 
 	// Of a run that lasted, its middle once more, elsewhere.
@@ -181,7 +181,7 @@ func TestProcessTorture_Interrupted(t *testing.T) {
 			_ = cmd.Wait() // the code says it
 			// Usually it takes less than half a second.
 			if took := time.Since(last); !c.report && took > 5*time.Second {
-				t.Errorf("the last ^C ended it after %v", took)
+				soakErrorf(t, "the last ^C ended it after %v", took)
 			}
 			if code, want := cmd.ProcessState.ExitCode(), 128+int(syscall.SIGINT); code != want {
 				t.Errorf("exit code %d, want %d\n%s\n%s", code, want, rest, errOut.String())

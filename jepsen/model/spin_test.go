@@ -66,6 +66,9 @@ func TestLease_RuleDropped(t *testing.T) {
 // check runs spin on the model with the macros and returns what the search printed.
 func check(t *testing.T, optimize string, macros ...string) string {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("the model needs spin and gcc: skipped by -short")
+	}
 	for _, tool := range []string{"spin", "gcc"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			t.Skipf("the model is not checked: it needs the program %s (Debian package %s)", tool, tool)
