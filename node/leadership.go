@@ -17,6 +17,9 @@ type leadership interface {
 	leading() (term uint64, ok bool)
 	// serving is leading once the term's barrier has been applied.
 	serving() (term uint64, ok bool)
+	// committed is the revision that the replica will have once it has applied every
+	// entry that is committed now.
+	committed() (revision uint64, err error)
 	// leader is the node ID of the known leader, "" for none.
 	leader() (nodeID string)
 	// voters are the node IDs of the voters of the newest configuration.

@@ -282,6 +282,8 @@ func (n *fakeNode) setLag(lags bool) {
 
 func (n *fakeNode) term() uint64 { n.c.mu.Lock(); defer n.c.mu.Unlock(); return n.now }
 
+func (n *fakeNode) committed() (uint64, error) { return n.machine.View().Revision(), nil }
+
 func (n *fakeNode) leading() (uint64, bool) {
 	n.c.mu.Lock()
 	defer n.c.mu.Unlock()

@@ -293,6 +293,28 @@ func (h *raftHost) serving() (uint64, bool) {
 	return term, ok && h.served.Load() == term
 }
 
+func (h *raftHost) committed() (uint64, error) {
+	run := h.run.Load()
+	if run == nil {
+		return 0, errNotLeader()
+	}
+	// Only commands advance the revision. What a leader has committed is on its disk.
+	for index := run.raft.CommitIndex(); index > h.machine.View().Revision(); index-- {
+		var entry raft.Log
+		err := h.store.disk.get(index, &entry)
+		if errors.Is(err, raft.ErrLogNotFound) {
+			break // compacted, so applied
+		}
+		if err != nil {
+			return 0, fsm.Errorf(fsm.CodeNotReady, "read log entry %d: %v", index, err)
+		}
+		if entry.Type == raft.LogCommand {
+			return index, nil
+		}
+	}
+	return h.machine.View().Revision(), nil
+}
+
 func (h *raftHost) leader() string {
 	if run := h.run.Load(); run != nil {
 		_, id := run.raft.LeaderWithID()

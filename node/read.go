@@ -206,9 +206,9 @@ func (r *reader) handle(ctx context.Context, _ *nodepb.ReadIndexRequest) (*nodep
 	return &nodepb.ReadIndexReply{Revision: revision}, nil
 }
 
-// proved is the leader's revision at the arrival of the question, once it is
-// proved that it led then. What it has acknowledged it has applied, and what
-// earlier leaders have acknowledged came with its barrier.
+// proved is the committed revision at the arrival of the question, once it is
+// proved that this node led then. Its applied revision would not do: a follower
+// may have applied more, and shown it to a reader.
 func (r *reader) proved(ctx context.Context) (uint64, error) {
 	if err := r.machine.Halted(); err != nil {
 		return 0, errNotServing(err)
@@ -217,7 +217,10 @@ func (r *reader) proved(ctx context.Context) (uint64, error) {
 	if !ok {
 		return 0, errNotLeader()
 	}
-	revision := r.machine.View().Revision()
+	revision, err := r.lead.committed()
+	if err != nil {
+		return 0, err
+	}
 	return revision, r.rounds.prove(ctx, term)
 }
 
