@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testhook"
 	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/node"
 )
 
 // TestScenario holds faults that users of such systems reported against the
@@ -75,6 +77,28 @@ func TestScenario(t *testing.T) {
 // way to it.
 func TestRegression(t *testing.T) {
 	plainOnly(t)
+	// A follower can apply an entry before the leader does. A linearizable read
+	// returned the grant there, and a later one on the leader found the key free.
+	t.Run("read_while_the_leader_applies_late", func(t *testing.T) {
+		t.Parallel()
+		r := direct(t, simConfig{seed: 2, name: "leader applies late"}, func(t *testing.T, s *simCluster) {
+			leader := s.leads("")
+			writer, reader := s.asker("c1"), s.asker("c2")
+			session := writer.open(s.ctx, leader)
+			time.Sleep(time.Second)
+			s.armDelay(jepsen.Step{Node: leader, For: time.Second, Jump: 200 * time.Millisecond, Doom: &jepsen.Doom{Step: node.Step(testhook.FSM), Nth: 1}})
+			s.wg.Go(func() { writer.acquire(s.ctx, leader, "raw1", session) })
+			for _, via := range []string{s.others(leader)[0], leader} {
+				time.Sleep(50 * time.Millisecond)
+				if err := reader.read(s.ctx, via, "raw1"); err != nil {
+					t.Errorf("read through %s: %v", via, err)
+				}
+			}
+		})
+		if !r.OK() || len(r.History.Windows) != 1 {
+			t.Errorf("%d delays, want 1; violations: %q", len(r.History.Windows), r.Faults())
+		}
+	})
 	// A command that was under way to the leader when its node stopped was
 	// answered "closing", which says that it was not applied, and was.
 	t.Run("command_under_way_when_its_node_leaves", func(t *testing.T) {

@@ -56,12 +56,8 @@ func delayFault(name string, weight int, targets []delayTarget, election bool) j
 		},
 		Inject: func(ctx context.Context, n *jepsen.Nemesis, step jepsen.Step) error {
 			s := n.C.(*simCluster)
-			l := s.lifeOf(step.Node)
-			if l == nil {
-				return nil
-			}
-			s.node(step.Node).delay.Store(&callDelay{step: step, life: l, until: s.r.Now() + step.For, seen: map[string]bool{}})
-			if !election {
+			l := s.armDelay(step)
+			if l == nil || !election {
 				return nil
 			}
 			if s.Leader() == step.Node {
@@ -70,6 +66,15 @@ func delayFault(name string, weight int, targets []delayTarget, election bool) j
 			return s.transfer(ctx, l.n.ID())
 		},
 	}
+}
+
+// armDelay sets the delay of a node's process and returns that, nil if the node is down.
+func (s *simCluster) armDelay(step jepsen.Step) *simLife {
+	l := s.lifeOf(step.Node)
+	if l != nil {
+		s.node(step.Node).delay.Store(&callDelay{step: step, life: l, until: s.r.Now() + step.For, seen: map[string]bool{}})
+	}
+	return l
 }
 
 // callDelay is a delay that waits for its call.
