@@ -99,6 +99,14 @@ func TestRegression(t *testing.T) {
 			t.Errorf("%d delays, want 1; violations: %q", len(r.History.Windows), r.Faults())
 		}
 	})
+	// The transfer timed out, the node restarted raft, and it stopped for good when
+	// raft took more than three seconds to shut down.
+	t.Run("leader_stalls_in_a_transfer", func(t *testing.T) {
+		t.Parallel()
+		stall := jepsen.Step{At: 2 * time.Second, For: 6 * time.Second, Jump: 5 * time.Second, Fault: "delay-election", Node: "leader", Doom: &jepsen.Doom{Step: node.Step(testhook.Logger), Nth: 1}}
+		h, steps, extra := simulate(t, simConfig{seed: 2, name: "stalled transfer", steps: []jepsen.Step{stall}}, simFaults())
+		judge(t, h, steps, extra...)
+	})
 	// A command that was under way to the leader when its node stopped was
 	// answered "closing", which says that it was not applied, and was.
 	t.Run("command_under_way_when_its_node_leaves", func(t *testing.T) {

@@ -91,6 +91,7 @@ type simCluster struct {
 	nodes map[string]*simNode
 	last  map[string]fsm.EventID // of each reader
 	slow  []string               // ends that took longer than they may
+	exits []string               // of nodes that stopped without a cause
 
 	copies copies
 	logs   *logChecker
@@ -132,6 +133,7 @@ type simNode struct {
 // simLife is one boot of a node.
 type simLife struct {
 	proc string
+	boot *boot
 	n    *node.Node
 	dead chan struct{}   // closed once nothing of it acts any more
 	done <-chan struct{} // Run has returned
@@ -303,7 +305,7 @@ func (s *simCluster) start(name string, newAddress bool, then func()) error {
 	if err != nil {
 		return fmt.Errorf("start %s: %w", name, err)
 	}
-	l := &simLife{proc: sn.boot.proc, n: s.c.Node(sn.index), done: s.c.Done(sn.index), dead: make(chan struct{})}
+	l := &simLife{proc: sn.boot.proc, boot: sn.boot, n: s.c.Node(sn.index), done: s.c.Done(sn.index), dead: make(chan struct{})}
 	sn.life, sn.last = l, l
 	s.r.Notef(name, "boot %d", sn.boots)
 	s.wg.Go(func() {
@@ -360,6 +362,9 @@ func (s *simCluster) ended(sn *simNode, l *simLife) {
 		sn.life = nil
 	}
 	killed := l.killed
+	if !killed && !l.leaving && !l.boot.dead.Load() && !l.boot.ails.Load() && s.ctx.Err() == nil {
+		s.exits = append(s.exits, fmt.Sprintf("%s stopped by itself at %v: %v", l.proc, s.r.Now(), s.c.Err(sn.index)))
+	}
 	s.mu.Unlock()
 	if !killed {
 		s.r.Notef(sn.name, "left: %v", cmp.Or(s.c.Err(sn.index), errors.New("well")))
@@ -459,5 +464,5 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 		<-l.done
 	}
 	s.wg.Wait()
-	return h, append(s.logs.verdicts(), recovery, jepsen.Verdict{Check: jepsen.CheckLeave, OK: len(s.slow) == 0, Checked: len(lives), Faults: s.slow})
+	return h, append(s.logs.verdicts(), recovery, jepsen.NewVerdict(jepsen.CheckLeave, len(lives), s.slow), jepsen.NewVerdict(jepsen.CheckExits, len(s.names), s.exits))
 }
