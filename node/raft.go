@@ -29,6 +29,9 @@ const (
 	raftIOTimeout         = 2 * time.Second
 	// raftStopLimit bounds how long raft may take to stop once its streams are closed.
 	raftStopLimit = 3 * time.Second
+	// raftRestartLimit takes its place in a restart, where giving up stops the node and
+	// what delays raft may be the very stall that led to the restart.
+	raftRestartLimit = 10 * time.Second
 	// raftRefusalLimit is how long a leader may refuse every command.
 	raftRefusalLimit = 2 * time.Second
 )
@@ -191,10 +194,10 @@ func (h *raftHost) startLocked() error {
 func (h *raftHost) stop() error {
 	h.starting.Lock()
 	defer h.starting.Unlock()
-	return h.stopLocked()
+	return h.stopLocked(raftStopLimit)
 }
 
-func (h *raftHost) stopLocked() error {
+func (h *raftHost) stopLocked(within time.Duration) error {
 	run := h.run.Swap(nil)
 	if run == nil {
 		return nil
@@ -210,13 +213,13 @@ func (h *raftHost) stopLocked() error {
 		run.inbox.Wait()
 		close(done)
 	}()
-	limit := time.NewTimer(raftStopLimit)
+	limit := time.NewTimer(within)
 	defer limit.Stop()
 	var err error
 	select {
 	case <-done:
 	case <-limit.C:
-		err = fmt.Errorf("raft did not stop within %v", raftStopLimit)
+		err = fmt.Errorf("raft did not stop within %v", within)
 	}
 	close(run.stopped)
 	run.wg.Wait()
@@ -237,7 +240,7 @@ func (h *raftHost) restart(why string) error {
 		return nil
 	}
 	h.log.Warn("restarting raft in the process", "why", why)
-	if err := h.stopLocked(); err != nil {
+	if err := h.stopLocked(raftRestartLimit); err != nil {
 		return err // two rafts on one log must not be
 	}
 	h.refused.reset()
