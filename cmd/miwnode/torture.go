@@ -28,8 +28,8 @@ func (a *app) tortureCommand() *cobra.Command {
 	var nemesis []string
 	cmd := &cobra.Command{
 		Use: "torture", Short: "Torment a cluster on this machine, and say which promises held", Args: noArgs,
-		Long: `Start nodes on this machine as processes of their own, set clients, singletons
-and a group to work on them, torment them as the seed says, and judge from outside
+		Long: `Start nodes on this machine as processes of their own, set clients, singletons, a
+group and workers to work, torment them as the seed says, and judge from outside
 whether every promise held: one owner at any instant, growing tokens, nothing lost
 that was acknowledged, take-overs within their bounds, equal copies, streams
 without a hole, nothing left behind. Of --nemesis (default: all):
