@@ -29,6 +29,7 @@ type chamber struct {
 	pool      *CatalogPool // nil: workers can't run here
 	operators sync.WaitGroup
 	fullDisks map[string]func() // by node, ends the fault; owned by the nemesis
+	fills     int               // how many there have been; owned by the nemesis
 
 	work    context.Context // ends clients and readers
 	stop    context.CancelFunc

@@ -76,12 +76,13 @@ func (d *Disks) Fill(node string) error {
 	return nil
 }
 
-// failWrites makes every write of a node to a file fail, until Free.
+// failWrites makes every write of a node to a file fail until Free, although its
+// disk shows free space.
 func (d *Disks) failWrites(node string) error {
 	d.mu.Lock()
 	d.full[node] = true
 	d.mu.Unlock()
-	return d.forbid(node)
+	return errors.Join(d.forbid(node), d.removeBallast(node))
 }
 
 // Free makes room again.
@@ -89,10 +90,14 @@ func (d *Disks) Free(node string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.full, node)
+	return errors.Join(d.limit(node, unix.RLIM_INFINITY), d.removeBallast(node))
+}
+
+func (d *Disks) removeBallast(node string) error {
 	if err := os.Remove(ballast(filepath.Join(d.dir, node))); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("free the disk of %s: %w", node, err)
 	}
-	return d.limit(node, unix.RLIM_INFINITY)
+	return nil
 }
 
 // forbid renews the limits of a node whose disk is full: it may have been started since.

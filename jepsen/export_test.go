@@ -26,8 +26,11 @@ var (
 	AwaitWorkers       = (*Processes).awaitWorkers
 )
 
-// FaultDelay is faultDelay.
-const FaultDelay = faultDelay
+// Faults that only the simulation injects.
+const (
+	FaultDelay   = faultDelay
+	FaultDiskLow = faultDiskLow
+)
 
 // NewVerdict is verdict.
 var NewVerdict = verdict

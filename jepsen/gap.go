@@ -18,6 +18,9 @@ const faultRestart = "restart"
 // faultDelay blocks one goroutine of a simulated node.
 const faultDelay = "delay"
 
+// faultDiskLow leaves a simulated node so little free space that it pauses its writes.
+const faultDiskLow = "disk-low"
+
 // Gap is the time between two runs of a wanted key in which nobody ran it.
 type Gap struct {
 	Key      string
@@ -230,7 +233,7 @@ func (g *Gap) bound(b Bounds) (from, most time.Duration, ok bool) {
 	case kindRestart:
 		return max(g.Old.Stop, g.Cause.To), most, g.Cause.To != Never
 	}
-	if g.Cause.Fault == FaultDisk { // the node renews until it has something to write that needs room
+	if g.Cause.Fault == FaultDisk || g.Cause.Fault == faultDiskLow { // the node renews until it has something to write that needs room
 		return max(g.Old.Stop, g.Led), most + b.TTL, true
 	}
 	return max(g.Cause.From, g.Led), most + b.TTL, true

@@ -148,7 +148,7 @@ var crashHost = Fault{
 
 var fullDisk = Fault{
 	Name: FaultDisk, Needs: []Verb{VerbDisk}, Weight: 5, Hits: hitsNode,
-	Draw:   func(_ *rand.Rand, s *Step) { s.For = max(s.For, overwritesFor+time.Second) },
+	Draw:   func(_ *rand.Rand, s *Step) { s.For = max(s.For, writesFailAfter+time.Second) },
 	Inject: onMachine(func(_ context.Context, m Machines, s Step) error { return m.FillDisk(s.Node) }),
 	Heal:   onMachine(func(_ context.Context, m Machines, s Step) error { return m.FreeDisk(s.Node) }),
 }

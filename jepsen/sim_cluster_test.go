@@ -127,6 +127,7 @@ type simNode struct {
 	doom    atomic.Pointer[doom]      // where it is to die
 	disk    atomic.Pointer[ailing]    // in trouble; nil: it is well
 	delay   atomic.Pointer[callDelay] // the latest; nil: none yet
+	diskLow atomic.Int32              // how many disk-low faults are active
 	revived atomic.Pointer[func()]    // notes that it lives again after it died of a step
 }
 

@@ -30,7 +30,7 @@ var (
 
 // simFaults are all faults of a simulated cluster with fixed members.
 func simFaults() []jepsen.Fault {
-	return append(jepsen.AllFaults(),
+	return append(jepsen.AllFaults(), diskLowFault(),
 		delayFault(jepsen.FaultDelay, 10, steadyTargets, false),
 		delayFault("delay-election", 14, electionTargets, true))
 }

@@ -1,6 +1,7 @@
 package jepsen_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -45,7 +46,7 @@ func (b *boot) hooks() testhook.Hooks {
 		Diverged: func(err error) { b.s.logs.diverged(b.proc, err) },
 		// The free space of the machine that runs the test must not move leadership.
 		DiskSpace: func() (free, total uint64) {
-			if a := b.sn.disk.Load(); a != nil && a.kind == jepsen.DiskFull {
+			if b.sn.diskLow.Load() > 0 {
 				return 0, 1 << 40
 			}
 			return 1 << 39, 1 << 40
@@ -195,6 +196,21 @@ func (b *boot) refused(a *ailing, step node.Step) {
 		now := s.r.Now()
 		change(func(t *jepsen.Trouble) { t.Ended, t.Killed = now, killed })
 	})
+}
+
+// diskLowFault reports no free space to a node. Under disk-full, by contrast, a
+// write fails without warning.
+func diskLowFault() jepsen.Fault {
+	add := func(delta int32) func(context.Context, *jepsen.Nemesis, jepsen.Step) error {
+		return func(_ context.Context, n *jepsen.Nemesis, step jepsen.Step) error {
+			n.C.(*simCluster).node(step.Node).diskLow.Add(delta)
+			return nil
+		}
+	}
+	return jepsen.Fault{
+		Name: jepsen.FaultDiskLow, Needs: []jepsen.Verb{jepsen.VerbAil}, Weight: 5, Inject: add(1), Heal: add(-1),
+		Hits: func(_ *jepsen.Nemesis, step jepsen.Step) []string { return []string{step.Node} },
+	}
 }
 
 // Ail implements jepsen.Insides.

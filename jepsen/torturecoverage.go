@@ -24,7 +24,7 @@ func (c *chamber) coverUnseen(ctx context.Context, n *Nemesis) (steps []Step) {
 			if err != nil {
 				return steps // the recovery and take-over checks report it
 			}
-			s := Step{At: time.Second, For: overwritesFor + time.Second, Fault: need.fault, Node: owner}
+			s := Step{At: time.Second, For: writesFailAfter + time.Second, Fault: need.fault, Node: owner}
 			at := c.r.Now() - c.t.began
 			n.Run(ctx, []Step{s})
 			s.At += at

@@ -12,13 +12,13 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// overwritesFor is how long a full disk still accepts writes to allocated blocks.
-// A node preallocates its journal and would otherwise outlast most faults without
-// a failed write.
-const overwritesFor = 2 * time.Second
+// writesFailAfter is when a full disk turns into one that fails every write.
+const writesFailAfter = 2 * time.Second
 
-// FillDisk implements Machines. The disk has no free space at once and fails every
-// write after overwritesFor, as a full copy-on-write file system does.
+// FillDisk implements Machines. A node that sees no free space pauses its writes,
+// and its journal is preallocated, so a full disk alone hardly ever fails a write.
+// Every other fault therefore goes on as an exceeded quota does: there is free
+// space, but writes fail.
 func (c *chamber) FillDisk(name string) error {
 	if c.fullDisks[name] != nil {
 		return nil
@@ -26,8 +26,12 @@ func (c *chamber) FillDisk(name string) error {
 	ctx, cancel := context.WithCancel(c.work)
 	var wg sync.WaitGroup
 	c.fullDisks[name] = func() { cancel(); wg.Wait() }
+	c.fills++
+	if err := c.disks.Fill(name); err != nil || c.fills%2 == 0 {
+		return err
+	}
 	wg.Go(func() {
-		if !sleep(ctx, overwritesFor) {
+		if !sleep(ctx, writesFailAfter) {
 			return
 		}
 		pid, proc := c.Pid(name), c.procName(name)
@@ -40,7 +44,7 @@ func (c *chamber) FillDisk(name string) error {
 			c.r.Trouble(Trouble{Node: name, Proc: proc, What: syscall.EFBIG.Error()})
 		}
 	})
-	return c.disks.Fill(name)
+	return nil
 }
 
 // FreeDisk implements Machines.
