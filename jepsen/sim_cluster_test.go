@@ -299,7 +299,7 @@ func (s *simCluster) start(name string, newAddress bool, then func()) error {
 	}
 	err := s.c.TryStart(sn.index)
 	sn.boots++
-	if err != nil && (sn.boot.dead.Load() || sn.boot.ails.Load()) {
+	if err != nil && (sn.boot.dead.Load() || sn.boot.ails.Load() || s.logs.alarmed()) {
 		s.r.Notef(name, "boot %d did not come up: %v", sn.boots, err)
 		return nil
 	}

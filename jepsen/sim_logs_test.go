@@ -84,6 +84,13 @@ func (c *logChecker) diverged(proc string, err error) {
 	c.faults[checkDiverged] = append(c.faults[checkDiverged], fmt.Sprintf("%s: %v", proc, err))
 }
 
+// alarmed reports whether divergence-alarm has failed. A diverged node refuses to start.
+func (c *logChecker) alarmed() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.faults[checkDiverged]) > 0
+}
+
 // verdicts also fails a check that compared nothing: every cluster replicates
 // entries, so its hook was not called.
 func (c *logChecker) verdicts() (all []jepsen.Verdict) {
