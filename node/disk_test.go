@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -173,6 +174,25 @@ func TestDisk_SlowOrNearlyFullOnlyWarns(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestDisk_FullAtStartIsNoDamage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSnapshotting(t, 1)
+		s.Crash(0)
+		s.victim.Store(0)
+		s.tell(func(step node.Step) error {
+			if step == node.StepLogMove {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		s.Start(0)
+		wantText(t, s.Err(0), "free space or make the directory writable")
+		s.victim.Store(-1)
+		s.Start(0)
+		s.WaitReady(0)
+	})
 }
 
 func TestSnapshots_RemovedDirectoryIsRestored(t *testing.T) {

@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -91,11 +93,26 @@ func openStore(f *folder, mustExist bool, seams *Seams, fatal func(error)) (s *s
 		}
 		s.disk, err = newLogDisk(to, j, logs, func(err error) { _ = s.fail("move entries from the journal", err) })
 	}
+	if diskRefused(err) {
+		return nil, errors.Join(&folderError{dir: f.dir, kind: ErrStorage, text: fmt.Sprintf(
+			"cannot write the raft log: %v; free space or make the directory writable, then start again", err)}, bolt.Close())
+	}
 	if err != nil {
 		return nil, errors.Join(damaged("%s: %v; the newest entries of this node's log are lost: remove the folder and join again as a new node",
 			journalName, err), bolt.Close())
 	}
 	return s, nil
+}
+
+// diskRefused reports whether err is a refused write, which says nothing about the data.
+func diskRefused(err error) bool {
+	for _, errno := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.EROFS, syscall.EACCES} {
+		// bbolt keeps only the text of some errors.
+		if err != nil && strings.Contains(err.Error(), errno.Error()) {
+			return true
+		}
+	}
+	return false
 }
 
 // openJournalOf opens the journal that belongs to bolt. A bolt file that has none
