@@ -93,16 +93,48 @@ var diskFaults = map[string]func(c *diskCluster, i int){
 	"disk is full":              func(c *diskCluster, i int) { c.usedMiB[i].Store(64) },
 }
 
-func TestDisk_OneNodeCannotWrite(t *testing.T) {
-	for cause, inject := range diskFaults {
+func TestScenario_DiskFaults(t *testing.T) {
+	t.Run("B-47 hung", oneNodeCannotWrite("raft log write is blocked"))
+	t.Run("B-49 full", oneNodeCannotWrite("disk is full"))
+	t.Run("B-51 read-only", readOnlyLeader)
+	t.Run("B-53 snapshots removed", removedSnapshots)
+}
+
+func readOnlyLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSnapshotting(t, 1)
+		leader := s.WaitLeader()
+		n, other := s.Node(leader), (leader+1)%3
+		token := acquire(t, s.Cluster, leader, "k")
+		run, err := n.Begin(s.Context(time.Second), "k", token)
+		must(t, err)
+		s.victim.Store(int32(leader))
+		s.tell(func(step node.Step) error {
+			if step == node.StepLogWrite {
+				return syscall.EROFS
+			}
+			return nil
+		})
+		acquire(t, s.Cluster, other, "another")
+		if !n.Draining() || !s.Running(leader) {
+			t.Error("the node must tell its work to stop, and wait for it")
+		}
+		n.Returned(run)
+		wantText(t, s.Err(leader), "read-only file system")
+		s.Until(node.DefaultSessionTTL+2*time.Second, "a free key", func() bool { return holderOf(s.Cluster, other, "k") < 0 })
+	})
+}
+
+func oneNodeCannotWrite(cause string) func(*testing.T) {
+	return func(t *testing.T) {
 		for offset, role := range []string{"leader", "follower"} {
-			t.Run(role+"/"+cause, func(t *testing.T) {
+			t.Run(role, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c := newDiskCluster(t, 3)
 					victim := (c.WaitLeader() + offset) % 3
 					defer c.hold((victim + 1) % 3)()
 					defer c.hold((victim + 2) % 3)()
-					inject(c, victim)
+					diskFaults[cause](c, victim)
 					must(t, c.write((victim+1)%3, 6*time.Second))
 					time.Sleep(30 * time.Second)
 					wantText(t, c.Node(victim).ReadyErr(), cause)
@@ -195,7 +227,7 @@ func TestDisk_FullAtStartIsNoDamage(t *testing.T) {
 	})
 }
 
-func TestSnapshots_RemovedDirectoryIsRestored(t *testing.T) {
+func removedSnapshots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSnapshotting(t, 1)
 		leader := s.WaitLeader()

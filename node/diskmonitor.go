@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -160,14 +161,16 @@ func (n *Node) watchDisk(ctx context.Context) error {
 		overdue := n.disk.overdue.wait()
 		s := n.disk.state()
 		err := s.writeErr()
-		switch warnings := s.warnings(); {
+		switch {
 		case err != nil && !failing:
 			n.log.Error("node is not ready", "err", err)
 		case err == nil && failing:
 			n.log.Info("disk accepts writes again")
-		case err == nil && len(warnings) > 0 && limiter.ok("disk"):
-			for _, w := range warnings {
-				n.log.Warn(w)
+		case err == nil:
+			for _, w := range s.warnings() {
+				if kind, _, _ := strings.Cut(w, ":"); limiter.ok(kind) {
+					n.log.Warn(w)
+				}
 			}
 		}
 		failing = err != nil
