@@ -311,6 +311,23 @@ func TestRaft_DeposedLeaderSendsNothing(t *testing.T) {
 	})
 }
 
+// Raft learns of a newer term only from appends, so they must not be held.
+func TestRaft_SlowPeerWithNewerTermGetsAppends(t *testing.T) {
+	runScripted(t, func(t *testing.T, s *scriptedRaft) {
+		p := newPeers("a", s.remote, nil)
+		heartbeat := &raft.AppendEntriesRequest{RPCHeader: headerOf("a"), Term: 2}
+		check(t, p.AppendEntries("f", "f", heartbeat, &raft.AppendEntriesResponse{}))
+		p.setSlow("f", true)
+		s.vote("b", 3, 1, 1)
+		if err := p.AppendEntries("f", "f", heartbeat, &raft.AppendEntriesResponse{}); !errors.Is(err, errReignOver) {
+			t.Errorf("heartbeat returned %v", err)
+		}
+		if p.contact["f"].slow {
+			t.Error("appends are still held")
+		}
+	})
+}
+
 // hashicorp/raft#696.
 func TestRaft_RefusalsAskForRestart(t *testing.T) {
 	for name, submit := range map[string]func(*raftHost){

@@ -100,10 +100,10 @@ func (p *peers) heartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.Appen
 		p.lose(id)
 		return err
 	}
+	p.setSlow(id, !r.Success && r.Term == q.Term)
 	if r.Term > q.Term {
 		return errReignOver // raft would count the response as support
 	}
-	p.setSlow(id, !r.Success)
 	p.answered(id, to, q, r, true)
 	return nil
 }
