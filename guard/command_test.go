@@ -485,3 +485,25 @@ func TestStart_Refused(t *testing.T) {
 		}
 	}
 }
+
+// os.Pipe returns non-blocking files, on which a burst of output fails with EAGAIN.
+func TestProcess_PipesAreBlocking(t *testing.T) {
+	g := start(t, guard.Config{})
+	stdin, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	defer stdin.Close()
+	p := spawn(t, g, guard.Spec{Argv: []string{"cat"}, Stdin: stdin, Stdout: newOutput(t).w, Stderr: newOutput(t).w})
+	for fd := range 3 {
+		info, err := os.ReadFile(fmt.Sprintf("/proc/%d/fdinfo/%d", p.PID(), fd))
+		if err != nil {
+			t.Fatalf("cat must wait for input: %v", err)
+		}
+		var pos, flags int
+		if _, err := fmt.Sscanf(string(info), "pos: %d\nflags: %o", &pos, &flags); err != nil || flags&syscall.O_NONBLOCK != 0 {
+			t.Errorf("descriptor %d has flags %#o (error %v), want no O_NONBLOCK", fd, flags, err)
+		}
+	}
+}

@@ -75,7 +75,7 @@ type Spec struct {
 	// Dir is the working directory. "" is this process's.
 	Dir string
 	// Stdin, Stdout and Stderr become the command's. Nil is /dev/null. The caller keeps its ends and may close them once Spawn
-	// has returned.
+	// has returned. As with os/exec, a pipe from os.Pipe is put into blocking mode.
 	Stdin, Stdout, Stderr *os.File
 	// Key and Token name the lease that the command runs under. They stand in the record and in logs.
 	Key   string

@@ -248,6 +248,8 @@ func dupFiles(m *spawnMessage, stdio ...*os.File) (files []int, err error) {
 		if f == nil {
 			continue
 		}
+		// Fd puts a file that package os made non-blocking back into blocking mode, as os/exec does. Most programs fail on EAGAIN.
+		_ = f.Fd()
 		conn, err := f.SyscallConn()
 		if err == nil {
 			cerr := conn.Control(func(fd uintptr) {
