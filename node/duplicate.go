@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,10 +24,11 @@ func (n *Node) identify(ctx context.Context, t *transport.Transport, addr string
 }
 
 // duplicates reports whether newcomer is a second process with the ID of member.
-// A join request carries no nonce.
+// A join request carries no nonce. A process without a cluster has a claim to its
+// ID only against another one without a cluster.
 func duplicates(newcomer, member transport.Identity) bool {
 	switch {
-	case newcomer.NodeID != member.NodeID, member.ClusterID == "":
+	case newcomer.NodeID != member.NodeID:
 		return false
 	case newcomer.ClusterID != "" && newcomer.ClusterID != member.ClusterID:
 		return false
@@ -82,12 +84,15 @@ func (n *Node) answeredSince(id string, since time.Time) bool {
 	return at.After(since)
 }
 
-// admitUnique is admit with a check for duplicate IDs. A peer without a cluster
-// is checked when it asks to join.
+// admitUnique is admit with a check for duplicate IDs. A member checks a peer
+// without a cluster when that asks to join.
 func (n *Node) admitUnique(k transport.Kind, peer transport.Identity) error {
-	if peer.ClusterID != "" && peer.ClusterID == n.ident.clusterID() {
+	if peer.ClusterID == n.ident.clusterID() {
 		if err := n.checkPeerID(context.Background(), peer); err != nil {
 			return err
+		}
+		if known, _ := n.book.lookup(peer.NodeID); peer.ClusterID == "" && peer.Boot < known.Boot {
+			n.book.forgetBoots(n.ident.id) // that of a duplicate which is gone
 		}
 	}
 	return n.admit(k, peer)
@@ -130,6 +135,9 @@ func (n *Node) mustYield(e *transport.RefusedError, self, other transport.Identi
 	switch {
 	case !duplicates(self, other):
 		return false
+	case other.ClusterID == "":
+		// Each may be the newcomer to some peer. The newer data directory yields.
+		return cmp.Or(cmp.Compare(self.Boot, other.Boot), cmp.Compare(self.Nonce, other.Nonce)) > 0
 	case n.ident.previous.ClusterID == "" && self.ClusterID != "" && self.Boot > other.Boot:
 		return false // the leader has just admitted it in place of the other
 	case e.Peer.NodeID == self.NodeID:

@@ -120,3 +120,66 @@ func TestDuplicateID_OriginalIsDead(t *testing.T) {
 		})
 	}
 }
+
+// bootstrapping returns an idle cluster of n0, n1 and n2 in which node 3 also has
+// the ID n1. Each node joins through the nodes that via lists for it.
+func bootstrapping(t *testing.T, via [4][]int) *nodetest.Cluster {
+	var c *nodetest.Cluster
+	c = nodetest.New(t, nodetest.Config{Nodes: 4, Expect: 3, Idle: true, Edit: func(i int, cfg *node.Config) {
+		cfg.ID, cfg.BootstrapExpect, cfg.Join = []string{"n0", "n1", "n2", "n1"}[i], 3, nil
+		for _, j := range via[i] {
+			cfg.Join = append(cfg.Join, addrOf(c, j))
+		}
+	}})
+	return c
+}
+
+func TestDuplicateID_BeforeBootstrap(t *testing.T) {
+	for name, via := range map[string][4][]int{
+		"via another node": {{1}, {0}, {0}, {0}},
+		"via the original": {{1}, {0}, {0}, {1}},
+		"all list all":     {{1, 2, 3}, {0, 2, 3}, {0, 1, 3}, {0, 1, 2}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := bootstrapping(t, via)
+				c.Start(0)
+				c.Start(1)
+				time.Sleep(time.Second)
+				for range 3 {
+					c.Start(3)
+					wantDuplicate(t, c, 3, 1)
+				}
+				c.Start(2)
+				c.WaitReady(0, 1, 2)
+			})
+		})
+	}
+}
+
+// The duplicate is accepted while the original is down. Its higher boot number
+// must not count once it is gone.
+func TestDuplicateID_GoneBeforeBootstrap(t *testing.T) {
+	for name, met := range map[string]int{"founder met it": 0, "other node met it": 2} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := bootstrapping(t, [4][]int{{1}, {0}, {0}, {met}})
+				c.Start(1)
+				time.Sleep(time.Second)
+				c.Crash(1)
+				c.Start(met)
+				c.Start(3)
+				time.Sleep(time.Second)
+				c.Crash(3)
+				time.Sleep(10 * time.Second)
+				c.Start(1)
+				c.Start(2 - met)
+				c.WaitReady(0, 1, 2)
+				c.Crash(0) // n1 and n2 must reach each other
+				c.WaitLeader()
+				acquire(t, c, 1, "k")
+				acquire(t, c, 2, "l")
+			})
+		})
+	}
+}

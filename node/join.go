@@ -246,6 +246,10 @@ func (m *membership) follow(_, clusterID string) {
 
 // adopt makes the node one of the cluster, for ever.
 func (m *membership) adopt(clusterID string) error {
+	if m.n.ident.clusterID() == "" {
+		// The node may have met duplicates that the cluster has not accepted.
+		defer m.n.book.forgetBoots(m.n.ident.id)
+	}
 	if err := m.n.ident.adopt(clusterID); err != nil {
 		if errors.Is(err, ErrStorage) {
 			m.n.fail(err)
@@ -348,8 +352,6 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 	}
 	if m.n.ident.clusterID() == "" {
 		m.n.log.Info("joined", "cluster", reply.ClusterId, "leader", reply.LeaderId)
-		// Until now the node believed everyone, including duplicates that were refused.
-		defer m.n.book.forgetBoots(m.n.ident.id)
 	}
 	return m.adopt(reply.ClusterId)
 }

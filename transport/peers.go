@@ -24,7 +24,7 @@ func (a *acquaintances) meet(peer Identity) (outdated bool, refused *RefusedErro
 	case !ok:
 	case peer.ClusterID == "" && old.ClusterID != "":
 		return false, nil
-	case peer.ClusterID != "" && old.ClusterID == "": // a process that never joined must not lock a member out
+	case old.ClusterID == "": // a process that never joined must not lock another out
 	case peer.Boot < old.Boot:
 		return false, &RefusedError{Refusal: RefusedOlderBoot, Peer: peer, Known: old, Reason: fmt.Sprintf(
 			"node %s greets with boot %d from %s, but boot %d has been seen at %s: an older process still runs, or its data folder is an old copy",
