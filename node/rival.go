@@ -67,6 +67,7 @@ func rivalWords(self, other transport.Identity) string {
 	if other.Boot == self.Boot {
 		return fmt.Sprintf("another process with boot %d of this node ID is at %s: there is a copy of this data folder; %s", other.Boot, other.Addr, remedy)
 	}
-	return fmt.Sprintf("a newer start of this node ID is at %s, boot %d > %d; if you started it, stop this one; if you did not, there is a copy of this data folder: %s",
+	return fmt.Sprintf("a newer start of this node ID is at %s, boot %d > %d; if you started it, stop this one, and run the node from "+
+		"the newer data directory or an empty one; if you did not, there is a copy of this data folder: %s",
 		other.Addr, other.Boot, self.Boot, remedy)
 }
