@@ -122,6 +122,15 @@ func TestGroups_UnknownWithoutQuorum(t *testing.T) {
 	}
 }
 
+// A node that has resigned knows no leader, although the others have one.
+func TestStatus_OwnDiskIsNoLostQuorum(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, `{"revision":40,"node_id":"n1","cluster_id":"blue","ready_reason":"not_ready: disk is full","quorum":{"voters":3,"alive":3,"ok":false}}`)
+	}))
+	defer node.Close()
+	newCLI(t).run("status", "--addr", node.URL).ends(69).complains("not ready: disk is full; this is the copy of node n1 at revision 40")
+}
+
 func TestGroups_BadInput(t *testing.T) {
 	c := newCLI(t)
 	for _, b := range []struct {

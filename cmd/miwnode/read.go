@@ -101,6 +101,9 @@ func (a *app) revision(ctx context.Context, c *api.Client) (uint64, error) {
 	if s.ClusterID == "" {
 		return s.Revision, fsm.Errorf(fsm.CodeNotReady, "%s", strings.TrimPrefix(s.ReadyReason, "not_ready: "))
 	}
+	if s.Quorum.Alive > s.Quorum.Voters/2 && s.ReadyReason != "" { // the cause may be this node alone, such as its disk
+		return s.Revision, fsm.Errorf(fsm.CodeNotReady, "%s; this is the copy of node %s at revision %d", strings.TrimPrefix(s.ReadyReason, "not_ready: "), s.NodeID, s.Revision)
+	}
 	return s.Revision, fsm.Errorf(fsm.CodeNoQuorum, "%d of %d voters are alive, this is the copy of node %s at revision %d", s.Quorum.Alive, s.Quorum.Voters, s.NodeID, s.Revision)
 }
 
