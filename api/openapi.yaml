@@ -975,7 +975,7 @@ components:
       additionalProperties: false
       properties:
         without: {oneOf: [{type: string}, {type: array, items: {type: string}}], description: Instance IDs.}
-        add: {type: integer, minimum: 0}
+        add: {type: integer, minimum: 0, maximum: 1000}
     Plan:
       type: object
       properties:
