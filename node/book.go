@@ -125,16 +125,19 @@ func (b *addressBook) locate(id string) (addr string, moved <-chan struct{}, err
 	return addr, c, nil
 }
 
-// owner is another node that was last heard of at addr, "" for none.
-func (b *addressBook) owner(addr, not string) string {
+// othersAt returns the nodes other than not that were last heard of at addr. They
+// include removed members, until prune forgets them.
+func (b *addressBook) othersAt(addr, not string) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	var ids []string
 	for id, e := range b.entries {
 		if e.Addr == addr && id != not {
-			return id
+			ids = append(ids, id)
 		}
 	}
-	return ""
+	slices.Sort(ids)
+	return ids
 }
 
 // all returns the known addresses by node ID.

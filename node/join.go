@@ -473,17 +473,17 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	if need := m.n.View().Cluster().Version; q.MaxVersion < need {
 		return nil, fsm.Errorf(fsm.CodeWrongState, "the cluster is at state version %d, node %s knows up to %d: run a newer version", need, q.NodeId, q.MaxVersion)
 	}
-	replaces := ""
+	var replaced []string
 	if q.Fresh {
-		replaces = m.n.book.owner(q.Addr, q.NodeId)
+		replaced = m.n.book.othersAt(q.Addr, q.NodeId)
 	}
 	m.n.book.learn(q.NodeId, q.Addr, q.Boot)
 	record := func(c memberChange) error {
 		m.n.log.Info("member "+changeWords[c.change], "member", c.id, "why", c.reason)
 		return m.n.record(ctx, c.op())
 	}
-	if replaces != "" {
-		if err := m.n.raft.replace(ctx, replaces, q.NodeId, record); err != nil {
+	for _, id := range replaced {
+		if err := m.n.raft.replace(ctx, id, q.NodeId, record); err != nil {
 			return nil, err
 		}
 	}

@@ -102,3 +102,25 @@ func TestNode_JoinOnAFullDisk(t *testing.T) {
 		}
 	})
 }
+
+// The leader remembers the address of removed members for a while. They must not
+// hide the member that had it last.
+func TestReplace_RepeatedlyAtOneAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{})
+		c.WaitReady()
+		leader := c.WaitLeader()
+		victim := (leader + 1) % 3
+		for range 6 {
+			old := c.Node(victim).ID()
+			c.Crash(victim)
+			c.Wipe(victim)
+			c.Start(victim)
+			c.WaitReady()
+			c.Until(5*time.Second, "the promotion", func() bool { return c.Node(victim).Status().Role == node.RoleFollower })
+			if voters := c.Node(leader).Status().Quorum.Voters; voters != 3 {
+				t.Fatalf("%d voters after %s was replaced, want 3", voters, old)
+			}
+		}
+	})
+}
