@@ -60,6 +60,8 @@ func delayFault(name string, weight int, targets []delayTarget, election bool) j
 			if l == nil || !election {
 				return nil
 			}
+			// A new leader restarts every TTL, so this is recorded like any other transfer.
+			defer s.r.Fault("step-down", nil, "leadership transfer for a delay on "+step.Node)()
 			if s.Leader() == step.Node {
 				return s.StepDown(ctx)
 			}
