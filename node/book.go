@@ -125,14 +125,14 @@ func (b *addressBook) locate(id string) (addr string, moved <-chan struct{}, err
 	return addr, c, nil
 }
 
-// othersAt returns the nodes other than not that were last heard of at addr. They
-// include removed members, until prune forgets them.
-func (b *addressBook) othersAt(addr, not string) []string {
+// othersAt returns the nodes whose last known address is addr, apart from except.
+// They include removed members, until prune forgets them.
+func (b *addressBook) othersAt(addr, except string) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var ids []string
 	for id, e := range b.entries {
-		if e.Addr == addr && id != not {
+		if e.Addr == addr && id != except {
 			ids = append(ids, id)
 		}
 	}

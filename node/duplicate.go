@@ -24,8 +24,8 @@ func (n *Node) identify(ctx context.Context, t *transport.Transport, addr string
 }
 
 // duplicates reports whether newcomer is a second process with the ID of member.
-// A join request carries no nonce. A process without a cluster has a claim to its
-// ID only against another one without a cluster.
+// A join request carries no nonce. If member has no cluster yet, only a newcomer
+// that has none either counts as its duplicate.
 func duplicates(newcomer, member transport.Identity) bool {
 	switch {
 	case newcomer.NodeID != member.NodeID:
@@ -84,15 +84,16 @@ func (n *Node) answeredSince(id string, since time.Time) bool {
 	return at.After(since)
 }
 
-// admitUnique is admit with a check for duplicate IDs. A member checks a peer
-// without a cluster when that asks to join.
+// admitUnique is admit with a check for duplicate IDs. If this node is in a cluster
+// and the peer is not, handleJoin makes the check instead.
 func (n *Node) admitUnique(k transport.Kind, peer transport.Identity) error {
 	if peer.ClusterID == n.ident.clusterID() {
 		if err := n.checkPeerID(context.Background(), peer); err != nil {
 			return err
 		}
 		if known, _ := n.book.lookup(peer.NodeID); peer.ClusterID == "" && peer.Boot < known.Boot {
-			n.book.forgetBoots(n.ident.id) // that of a duplicate which is gone
+			// The higher boot number came from a duplicate that no longer responds.
+			n.book.forgetBoots(n.ident.id)
 		}
 	}
 	return n.admit(k, peer)
@@ -136,7 +137,8 @@ func (n *Node) mustYield(e *transport.RefusedError, self, other transport.Identi
 	case !duplicates(self, other):
 		return false
 	case other.ClusterID == "":
-		// Each may be the newcomer to some peer. The newer data directory yields.
+		// Before bootstrap, peers may disagree about which process came first. Only
+		// the one with the newer data directory exits, so that one of them survives.
 		return cmp.Or(cmp.Compare(self.Boot, other.Boot), cmp.Compare(self.Nonce, other.Nonce)) > 0
 	case n.ident.previous.ClusterID == "" && self.ClusterID != "" && self.Boot > other.Boot:
 		return false // the leader has just admitted it in place of the other
