@@ -47,6 +47,17 @@ type Config struct {
 	// Voters is the number of voting members the leader aims at: 1, 3, 5
 	// (default) or 7.
 	Voters int
+	// MinVoters is the floor: a voter that stops or fails loses its vote without
+	// a replacement only while there are more voters than this. Default: the
+	// larger of 3 and BootstrapExpect, at most Voters.
+	MinVoters int
+	// Ephemeral says that DataDir does not outlive the process. The node is
+	// removed from the cluster when it stops, whatever MinVoters says, and
+	// bootstraps only after every Join address has answered that it has no cluster.
+	Ephemeral bool
+	// ReapAfter is how long a non-voter may be unreachable before this node, as
+	// leader, removes it. Default: 1 hour, or 1 minute with Ephemeral.
+	ReapAfter time.Duration
 	// APIAddr is what peers are told about where this node's HTTP API is.
 	APIAddr string
 
@@ -183,6 +194,11 @@ func (c Config) withDefaults() Config {
 	if c.BootstrapExpect == 0 && len(c.Join) == 0 {
 		c.BootstrapExpect = 1
 	}
+	c.MinVoters = cmp.Or(c.MinVoters, min(max(3, c.BootstrapExpect), c.Voters))
+	if c.Ephemeral {
+		c.ReapAfter = cmp.Or(c.ReapAfter, time.Minute)
+	}
+	c.ReapAfter = cmp.Or(c.ReapAfter, time.Hour)
 	c.Timing = c.Timing.WithDefaults()
 	c.Logger = asynclog.Wrap(c.Logger)
 	if c.Network == nil {
@@ -211,11 +227,17 @@ func (c Config) Validate() error {
 	}
 	switch c.Voters {
 	case 1, 3, 5, 7:
+		if c.MinVoters < 1 || c.MinVoters > c.Voters {
+			bad("MinVoters is %d: it must be between 1 and Voters (%d)", c.MinVoters, c.Voters)
+		}
 	default:
 		bad("Voters is %d: it must be 1, 3, 5 or 7", c.Voters)
 	}
 	if c.BootstrapExpect < 0 || c.BootstrapExpect > 100 {
 		bad("BootstrapExpect is %d: it must lie between 0 (never found a cluster) and 100", c.BootstrapExpect)
+	}
+	if c.ReapAfter < 0 {
+		bad("ReapAfter is %v: it must be positive", c.ReapAfter)
 	}
 	for _, j := range c.Join {
 		if err := checkJoin(j); err != nil {

@@ -68,7 +68,7 @@ var (
 )
 
 // startGossip begins to gossip within the cluster; label keeps others out.
-func startGossip(t *transport.Transport, id, label string, key []byte, meta gossipMeta, book *addressBook, l *slog.Logger) (*gossip, error) {
+func startGossip(t *transport.Transport, id, label string, secure func(*memberlist.Config), meta gossipMeta, book *addressBook, l *slog.Logger) (*gossip, error) {
 	g := &gossip{self: meta, book: book, seen: make(map[string]gossipSeen)}
 	if n := len(g.NodeMeta(memberlist.MetaMaxSize)); n == 0 {
 		return nil, fmt.Errorf("zone and addresses take more than the %d bytes that gossip carries", memberlist.MetaMaxSize)
@@ -77,7 +77,7 @@ func startGossip(t *transport.Transport, id, label string, key []byte, meta goss
 	cfg.Name, cfg.Label = id, label
 	cfg.Transport = t.Gossip()
 	cfg.AdvertiseAddr, cfg.AdvertisePort = "", 0 // the transport knows
-	cfg.SecretKey = key
+	secure(cfg)
 	cfg.GossipVerifyIncoming, cfg.GossipVerifyOutgoing = true, true
 	cfg.EnableCompression = false
 	cfg.ProbeInterval, cfg.ProbeTimeout = gossipProbeInterval, gossipProbeTimeout

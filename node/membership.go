@@ -51,7 +51,7 @@ func (m *membership) run(ctx context.Context) error {
 		return err
 	}
 	n := m.n
-	g, err := startGossip(n.trans.Load(), n.ident.id, n.ident.clusterID(), n.cfg.GossipKey, gossipMeta{
+	g, err := startGossip(n.trans.Load(), n.ident.id, n.ident.clusterID(), n.secureGossip, gossipMeta{
 		Boot: n.ident.boot(), Version: n.version(), Addr: n.advertised(), Zone: n.cfg.Zone, API: n.cfg.APIAddr, SameUser: n.cfg.sameUserOnly(),
 	}, n.book, n.log)
 	if err != nil {

@@ -106,6 +106,7 @@ type present struct{ n *Node }
 var (
 	descLeader   = prometheus.NewDesc("miw_is_leader", "1 on the raft leader.", nil, nil)
 	descQuorum   = prometheus.NewDesc("miw_quorum_ok", "1 if a majority of the voters is alive and a leader known.", nil, nil)
+	descFailures = prometheus.NewDesc("miw_failure_tolerance", "How many more voters can fail before the quorum is lost.", nil, nil)
 	descRevision = prometheus.NewDesc("miw_revision", "Revision of the local copy.", nil, nil)
 	descLog      = prometheus.NewDesc("miw_log_bytes", "Size of the log's file.", nil, nil)
 	descMembers  = prometheus.NewDesc("miw_members", "Members by what gossip says of them.", []string{"state"}, nil)
@@ -120,7 +121,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (p *present) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descLeader, descQuorum, descRevision, descLog, descMembers, descHeld, descStuck, descReady, descRenewAge, descDoubt, descWorkers, descRoutines} {
+	for _, d := range []*prometheus.Desc{descLeader, descQuorum, descFailures, descRevision, descLog, descMembers, descHeld, descStuck, descReady, descRenewAge, descDoubt, descWorkers, descRoutines} {
 		ch <- d
 	}
 }
@@ -133,7 +134,9 @@ func (p *present) Collect(ch chan<- prometheus.Metric) {
 	}
 	_, leads := n.raft.leading()
 	gauge(descLeader, truth(leads))
-	gauge(descQuorum, truth(n.quorum().OK))
+	quorum := n.quorum()
+	gauge(descQuorum, truth(quorum.OK))
+	gauge(descFailures, float64(quorum.FailureTolerance()))
 	gauge(descReady, truth(n.ReadyErr() == nil))
 	gauge(descRoutines, float64(runtime.NumGoroutine()))
 	view := n.View()

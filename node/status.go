@@ -38,6 +38,14 @@ type Quorum struct {
 	OK     bool
 }
 
+// FailureTolerance is how many more voters can fail before the quorum is lost.
+func (q Quorum) FailureTolerance() int {
+	if !q.OK {
+		return 0
+	}
+	return q.Alive - (q.Voters/2 + 1)
+}
+
 // Role is a node's part in raft.
 type Role string
 

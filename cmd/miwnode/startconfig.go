@@ -26,6 +26,7 @@ type startConfig struct {
 	node       node.Config
 	server     api.ServerConfig
 	apiConns   int
+	healthAddr string
 	singletons []singleton
 	groups     []groupFile
 	workers    workerConfig
@@ -47,6 +48,7 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 	c.node = node.Config{
 		DataDir: b.text("data-dir"), Moved: b.truth("moved"), Bind: b.text("bind"), Advertise: b.text("advertise"),
 		Join: s["join"].values, BootstrapExpect: b.number("bootstrap-expect"), ID: b.text("id"), Voters: b.number("voters"),
+		MinVoters: b.number("min-voters"), Ephemeral: b.truth("ephemeral"),
 		Zone: b.text("zone"), Labels: b.labels(), Insecure: b.truth("insecure"),
 		Timing: node.Timing{
 			SessionTTL: b.duration("session-ttl"), RenewInterval: b.duration("renew-interval"), Margin: b.duration("margin"),
@@ -58,6 +60,13 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 	if b.text("bootstrap-expect") == "0" {
 		b.fault("bootstrap-expect", "is 0: it must be 1 or more; leave it out where --join names a cluster that is there")
 	}
+	if b.text("min-voters") == "0" {
+		b.fault("min-voters", "is 0: it must be 1 or more")
+	}
+	if b.text("reap-after") != "" {
+		c.node.ReapAfter = b.duration("reap-after")
+	}
+	c.healthAddr = b.healthAddr()
 	secretsRead := b.secrets(&c.node)
 	c.server = api.ServerConfig{
 		Socket: filepath.Join(c.node.DataDir, api.SocketName), Listen: b.text("api"), TokenFile: b.text("api-token-file"),
@@ -158,7 +167,7 @@ func (b *builder) fault(name, format string, args ...any) {
 
 // fieldNames are the fields of the configurations and the settings they come from.
 var fieldNames = map[string]string{
-	"DataDir": "data-dir", "BootstrapExpect": "bootstrap-expect", "Voters": "voters", "Join": "join", "Zone": "zone", "Labels": "label",
+	"DataDir": "data-dir", "BootstrapExpect": "bootstrap-expect", "Voters": "voters", "MinVoters": "min-voters", "Join": "join", "Zone": "zone", "Labels": "label",
 	"Bind": "bind", "Advertise": "advertise", "ID": "id", "GossipKey": "gossip-key-file", "Insecure": "insecure",
 	"SessionTTL": "session-ttl", "RenewInterval": "renew-interval", "Margin": "margin", "StopBudget": "stop-budget",
 	"DrainTimeout": "drain-timeout", "KillTimeout": "kill-timeout", "RaftTimeout": "raft-timeout",
