@@ -4,7 +4,7 @@ import "github.com/miwnode/miwnode/fsm/fsmpb"
 
 // Version is the newest state version that this binary can apply. What may be
 // proposed is gated by the replicated version, see Cluster.Version.
-const Version uint32 = 4
+const Version uint32 = 5
 
 // The log: a Batch is one entry, a Proposal is what one boot of one node sent
 // together, a Command is one request of it. Field numbers only append.

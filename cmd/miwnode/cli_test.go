@@ -168,7 +168,7 @@ func TestCompletion(t *testing.T) {
 }
 
 func TestVersion(t *testing.T) {
-	newCLI(t).run("version").ends(0).shows("miwnode", "state version 4")
+	newCLI(t).run("version").ends(0).shows("miwnode", "state version 5")
 }
 
 func TestKeygen(t *testing.T) {
