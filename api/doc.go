@@ -17,7 +17,8 @@
 // # Guarantees
 //
 // Every call ends by its deadline (?timeout=, 5 s unless said, a waiting
-// acquire its wait and 5 s) in one of three ways: done, refused, or uncertain.
+// acquire its wait and 5 s, a leave 2 minutes) in one of three ways: done,
+// refused, or uncertain. Event streams and backups have no default deadline.
 // A body with an unknown field, a field given twice, trailing data, a wrong
 // type or more than 1 MiB (8 MiB for a group, 16 MiB for an artifact) changes nothing and is answered invalid_argument
 // with the name of what is wrong; so is an unknown query parameter. Every

@@ -95,6 +95,7 @@ type handler struct {
 	catalog     Catalog                   // nil: workers are changed by what a node can do
 	artifacts   *artifact.Store           // nil: none
 	uploads     chan struct{}             // a slot per upload
+	backups     chan struct{}             // a slot per backup
 	gatherers   prometheus.Gatherers      // beside the node's own
 	origin      *http.CrossOriginProtection
 	mux         *http.ServeMux
@@ -139,6 +140,7 @@ func (h *handler) warnOpen(what, fix string) {
 func newHandler(n Node, opts []Option) *handler {
 	h := &handler{node: n, log: noLogger, origin: http.NewCrossOriginProtection(), mux: http.NewServeMux(), assigners: map[string]coord.Assigner{}}
 	h.uploads = make(chan struct{}, maxUploads)
+	h.backups = make(chan struct{}, maxBackups)
 	for _, o := range opts {
 		o(h)
 	}
@@ -190,7 +192,10 @@ var routes = []route{
 
 	{method: "GET", path: "/v1/status", query: "consistency", do: (*call).status},
 	{method: "GET", path: "/v1/members", query: "consistency,limit,after", do: (*call).members},
+	{method: "DELETE", path: "/v1/members/{id}", write: true, do: (*call).removeMember},
+	{method: "POST", path: "/v1/leave", write: true, do: (*call).leave},
 	{method: "POST", path: "/v1/raft/step-down", write: true, do: (*call).stepDown},
+	{method: "GET", path: "/v1/backup", stream: true, do: (*call).backup},
 
 	{method: "GET", path: "/v1/instances", query: "consistency,limit,after", do: (*call).instances},
 	{method: "POST", path: "/v1/instances/{id}/drain", write: true, do: mark(fsm.MarkDrain)},
@@ -255,8 +260,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.refuse(w, fsm.Errorf(fsm.CodePermissionDenied, "this address is not called %q; without a token it answers to loopback names only", r.Host), false)
 		return
 	}
-	if err := h.origin.Check(r); err != nil {
-		h.refuse(w, fsm.Errorf(fsm.CodePermissionDenied, "a web page of another origin may not call this: %v", err), false)
+	if err := h.checkOrigin(r); err != nil {
+		h.refuse(w, err, false)
 		return
 	}
 	if strings.Contains(r.URL.EscapedPath(), "//") { // the mux would send the caller to another path
@@ -264,6 +269,14 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	h.mux.ServeHTTP(w, r)
+}
+
+// checkOrigin refuses a write from a web page of another origin.
+func (h *handler) checkOrigin(r *http.Request) error {
+	if err := h.origin.Check(r); err != nil {
+		return fsm.Errorf(fsm.CodePermissionDenied, "a web page of another origin may not call this: %v", err)
+	}
+	return nil
 }
 
 // call is one request being served.
@@ -384,12 +397,17 @@ func (rt route) parameters() map[string]bool {
 	return known
 }
 
-// answer writes a JSON body.
-func (h *handler) answer(w http.ResponseWriter, status int, body any) {
+// setHeaders sets the headers that all responses share.
+func (h *handler) setHeaders(w http.ResponseWriter) {
 	header := w.Header()
 	header.Set("Miw-Revision", strconv.FormatUint(h.node.View().Revision(), 10))
 	header.Set("Cache-Control", "no-store")
 	header.Set("X-Content-Type-Options", "nosniff")
+}
+
+// answer writes a JSON body.
+func (h *handler) answer(w http.ResponseWriter, status int, body any) {
+	h.setHeaders(w)
 	if status == http.StatusNoContent {
 		w.WriteHeader(status)
 		return
@@ -400,7 +418,7 @@ func (h *handler) answer(w http.ResponseWriter, status int, body any) {
 		http.Error(w, `{"error":{"code":"not_ready","message":"the answer could not be encoded"}}`, http.StatusServiceUnavailable)
 		return
 	}
-	header.Set("Content-Type", "application/json")
+	w.Header().Set("Content-Type", "application/json")
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout)) // not every server has one
 	w.WriteHeader(status)
 	_, _ = w.Write(append(b, '\n')) // a caller that is gone needs no answer

@@ -71,6 +71,48 @@ paths:
           description: The members.
           content: {application/json: {schema: {$ref: '#/components/schemas/Members'}}}
         default: {$ref: '#/components/responses/Error'}
+  /v1/members/{id}:
+    parameters: [{name: id, in: path, required: true, schema: {type: string}, description: Node ID.}]
+    delete:
+      summary: Remove a member that is gone.
+      description: |
+        Fails with not_found if there is no such member, and with wrong_state if the
+        member still responds (call /v1/leave on it), if its removal would cost the
+        quorum, or if a member runs a release without member removal.
+      operationId: removeMember
+      parameters: [{$ref: '#/components/parameters/timeout'}]
+      responses:
+        '204': {description: The removal has committed.}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/leave:
+    post:
+      summary: Drain the addressed node, remove it from the cluster and stop it.
+      description: |
+        Takes as long as the drain. Fails with wrong_state, changing nothing, if the
+        node is the only member, if its removal would cost the quorum, or if a member
+        runs a release without member removal. After uncertain, or if the caller hangs
+        up, the node goes on leaving. Do not send this through a load balancer: a retry
+        would remove another node.
+      operationId: leave
+      parameters: [{$ref: '#/components/parameters/timeout'}]
+      responses:
+        '204': {description: The removal has committed and the node is stopping.}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/backup:
+    get:
+      summary: A consistent backup of the replicated state and the workers' code, for miwnode restore.
+      description: |
+        Needs a quorum. The backup holds session secrets, so it is authorized like a
+        write. If it fails after the status was sent, the connection is aborted
+        before the end of the body: discard a response that does not end cleanly.
+        A node sends two backups at a time; further requests get overloaded.
+      operationId: backup
+      parameters: [{$ref: '#/components/parameters/timeout'}]
+      responses:
+        '200':
+          description: The backup.
+          content: {application/octet-stream: {}}
+        default: {$ref: '#/components/responses/Error'}
   /v1/raft/step-down:
     post:
       summary: Hand raft's leadership to another voter.
@@ -553,7 +595,7 @@ components:
   securitySchemes:
     token: {type: http, scheme: bearer, description: Over TCP where the node has a token file; the unix socket needs none.}
   parameters:
-    timeout: {name: timeout, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: 'Deadline of the call; default 5s, for a waiting acquire its wait and 5s; a stream of events has none unless it is given, and ends with it.'}
+    timeout: {name: timeout, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: 'Deadline of the call; default 5s, for a waiting acquire its wait and 5s, for leave 2m; a stream of events or a backup has none unless it is given, and ends with it.'}
     consistency: {name: consistency, in: query, schema: {type: string, default: local}, description: 'local, bounded:200ms (or another duration) or linearizable.'}
     limit: {name: limit, in: query, schema: {type: integer, minimum: 1, default: 1000}, description: At most so many entries; more than 10000 is cut to that.}
     after: {name: after, in: query, schema: {type: string}, description: The next of the answer before.}
@@ -628,6 +670,7 @@ components:
         voters: {type: integer}
         alive: {type: integer}
         ok: {type: boolean}
+        failure_tolerance: {type: integer, minimum: 0, description: How many more voters can fail before the quorum is lost; 0 without a quorum.}
     Members:
       type: object
       properties:
@@ -645,7 +688,7 @@ components:
         labels: {$ref: '#/components/schemas/Labels'}
         voter: {type: boolean}
         leader: {type: boolean}
-        gossip: {type: string, enum: [alive, suspect, dead, left]}
+        gossip: {type: string, enum: [alive, suspect, dead, left, unknown], description: 'unknown: the asked node has had no gossip about the member since it started.'}
         version: {type: integer}
         last_contact: {$ref: '#/components/schemas/Duration'}
     Instances:

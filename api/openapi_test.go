@@ -178,8 +178,11 @@ func TestOpenAPI_Fields(t *testing.T) {
 			continue
 		}
 		fields := jsonFields(typ)
-		if name == "Status" {
+		switch name {
+		case "Status":
 			maps.Copy(fields, jsonFields(reflect.TypeFor[statusResponse]()))
+		case "Quorum":
+			maps.Copy(fields, jsonFields(reflect.TypeFor[quorumResponse]()))
 		}
 		got, want := slices.Sorted(maps.Keys(schema.Properties)), sortedKeys(fields)
 		if !slices.Equal(got, want) {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"net/http"
 	"time"
 
@@ -11,7 +12,19 @@ import (
 // break the programs that compare Status values.
 type statusResponse struct {
 	Status
+	Quorum   quorumResponse `json:"quorum"`
 	Warnings []string `json:"warnings"`
+}
+
+// quorumResponse adds what Quorum has as a method, for clients in other languages.
+type quorumResponse struct {
+	Quorum
+	FailureTolerance int `json:"failure_tolerance"`
+}
+
+// FailureTolerance is how many more voters can fail before the quorum is lost.
+func (q Quorum) FailureTolerance() int {
+	return node.Quorum{Voters: q.Voters, Alive: q.Alive, OK: q.OK}.FailureTolerance()
 }
 
 // warner is an optional part of Node.
@@ -29,14 +42,14 @@ func (c *call) status() (any, int, error) {
 	if n, ok := c.node.(warner); ok {
 		warnings = append(warnings, n.Warnings()...)
 	}
-	return statusResponse{Warnings: warnings, Status: Status{
+	quorum := Quorum{Voters: s.Quorum.Voters, Alive: s.Quorum.Alive, OK: s.Quorum.OK}
+	return statusResponse{Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Warnings: warnings, Status: Status{
 		Revision: view.Revision(), Age: age,
 		NodeID: s.NodeID, InstanceID: s.InstanceID, Boot: s.Boot,
 		ClusterID: s.ClusterID, Generation: s.Generation, Version: s.Version,
 		Role: string(s.Role), LeaderID: s.LeaderID, Term: s.Term,
 		CommitIndex: s.CommitIndex, AppliedIndex: s.AppliedIndex,
 		Ready: s.Ready, ReadyReason: s.ReadyReason, Draining: s.Draining,
-		Quorum: Quorum{Voters: s.Quorum.Voters, Alive: s.Quorum.Alive, OK: s.Quorum.OK},
 	}}, http.StatusOK, nil
 }
 
@@ -60,7 +73,7 @@ func (c *call) members() (any, int, error) {
 		}
 		member := Member{
 			NodeID: m.NodeID, Addr: m.Addr, APIAddr: m.APIAddr, Zone: m.Zone, Labels: m.Labels,
-			Voter: m.Voter, Leader: m.Leader, Gossip: m.Gossip, Version: m.Version,
+			Voter: m.Voter, Leader: m.Leader, Gossip: cmp.Or(m.Gossip, "unknown"), Version: m.Version,
 		}
 		if m.LastContact >= 0 {
 			d := Duration(m.LastContact.Round(time.Millisecond))

@@ -52,7 +52,7 @@ type Member struct {
 	Labels  map[string]string `json:"labels"`
 	Voter   bool              `json:"voter"`
 	Leader  bool              `json:"leader"`
-	Gossip  string            `json:"gossip"`
+	Gossip  string            `json:"gossip"` // alive, suspect, dead, left or unknown
 	Version uint32            `json:"version"`
 	// LastContact is the time since the asked node heard of it; absent: never.
 	LastContact *Duration `json:"last_contact,omitempty"`

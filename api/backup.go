@@ -1,0 +1,122 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node"
+)
+
+const (
+	// maxBackups is how many backups a handler streams at a time.
+	maxBackups = 2
+	// backupChunk is how much the client must accept within each writeTimeout.
+	backupChunk = 64 << 10
+	backupType  = "application/octet-stream"
+)
+
+// backupSource is an optional part of Node.
+type backupSource interface {
+	Backup(ctx context.Context, w io.Writer) error
+}
+
+// backup streams a backup. It has no deadline unless the request names one.
+func (c *call) backup() (any, int, error) {
+	n, ok := c.node.(backupSource)
+	if !ok {
+		return nil, 0, unsupported("Backup")
+	}
+	// A backup holds session secrets, so it gets the cross-origin check of a write.
+	asWrite := *c.r
+	asWrite.Method = http.MethodPost
+	if err := c.h.checkOrigin(&asWrite); err != nil {
+		return nil, 0, err
+	}
+	select {
+	case c.h.backups <- struct{}{}:
+		defer func() { <-c.h.backups }()
+	default:
+		return nil, 0, fsm.Errorf(fsm.CodeOverloaded, "this node is sending %d backups already", maxBackups)
+	}
+	// The transfer may take long, but the wait for a leader must not.
+	ctx, cancel := context.WithTimeout(c.ctx, defaultTimeout)
+	defer cancel()
+	if _, _, err := c.node.Read(ctx, node.Linearizable); err != nil {
+		return nil, 0, err
+	}
+
+	w := &backupWriter{c: c, rc: http.NewResponseController(c.w)}
+	err := n.Backup(c.ctx, w)
+	switch {
+	case err == nil:
+		_ = w.rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // for the final chunk
+		return nil, 0, nil
+	case !w.started && fsm.CodeOf(err) == fsm.CodeInternal && c.ctx.Err() == nil:
+		return nil, 0, fsm.Errorf(fsm.CodeInternal, "backup failed: %v", err)
+	case !w.started:
+		return nil, 0, err
+	}
+	// The status has been sent, so only a broken response can report the failure.
+	// The deadline breaks it even under middleware that recovers from the panic.
+	c.h.log.Warn("backup aborted", "error", err)
+	_ = w.rc.Flush()
+	_ = w.rc.SetWriteDeadline(time.Now().Add(-time.Second))
+	panic(http.ErrAbortHandler)
+}
+
+// backupWriter sends the response header with the first byte, so that an earlier
+// failure can still be an error response.
+type backupWriter struct {
+	c       *call
+	rc      *http.ResponseController
+	started bool
+}
+
+func (w *backupWriter) Write(p []byte) (written int, err error) {
+	for chunk := range slices.Chunk(p, backupChunk) {
+		if err := w.c.ctx.Err(); err != nil {
+			return written, err
+		}
+		if !w.started {
+			w.started = true
+			w.c.h.setHeaders(w.c.w)
+			w.c.w.Header().Set("Content-Type", backupType)
+		}
+		_ = w.rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every server has one
+		n, err := w.c.w.Write(chunk)
+		if written += n; err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+// Backup writes a consistent backup of the cluster to w. Only ctx limits how long
+// that takes. After an error, what was written is incomplete and must be discarded.
+// A backup holds session secrets and worker code.
+func (c *Client) Backup(ctx context.Context, w io.Writer) error {
+	resp, err := c.send(ctx, Request{Method: "GET", Path: "/v1/backup", Query: timeoutQuery(ctx)})
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		raw, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
+		if err != nil {
+			return &UnreachableError{Addr: c.addr, Sent: true, Err: err}
+		}
+		return refusalOf(resp, raw)
+	}
+	if got := resp.Header.Get("Content-Type"); got != backupType {
+		return fmt.Errorf("the server at %s is not a miwnode: it sent %q instead of a backup", c.addr, got)
+	}
+	if n, err := io.Copy(w, resp.Body); err != nil {
+		return fmt.Errorf("backup from %s is incomplete after %d bytes: %w", c.addr, n, err)
+	}
+	return nil
+}

@@ -1,0 +1,112 @@
+package api_test
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/node/nodetest"
+)
+
+// leaveFunc is a node whose leave a test controls.
+type leaveFunc struct {
+	api.Node
+	leave func(context.Context) error
+}
+
+func (n leaveFunc) Leave(ctx context.Context) error { return n.leave(ctx) }
+
+// The process stops its server as soon as the node has left.
+func TestLeave_ResponseOutlivesServer(t *testing.T) {
+	running, stop := context.WithCancel(t.Context())
+	defer stop()
+	socket := filepath.Join(t.TempDir(), api.SocketName)
+	server, err := api.NewServer(leaveFunc{startReady(t), func(ctx context.Context) error {
+		stop()
+		select {
+		case <-ctx.Done():
+			return fsm.ErrUncertain
+		case <-time.After(200 * time.Millisecond):
+			return nil
+		}
+	}}, api.ServerConfig{Socket: socket})
+	if err != nil {
+		t.Fatal(err)
+	}
+	stopped := make(chan error)
+	go func() { stopped <- server.Run(running) }()
+	err = clientOf(t, socket, "").Leave(t.Context())
+	stop()
+	if err := errors.Join(err, <-stopped); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestLeave_Timeout(t *testing.T) {
+	n := startReady(t)
+	left := make(chan time.Duration, 1)
+	c := clientOf(t, serve(t, leaveFunc{n, func(ctx context.Context) error {
+		deadline, _ := ctx.Deadline()
+		left <- time.Until(deadline).Round(time.Minute)
+		return nil
+	}}).url, "")
+	hour, cancel := context.WithTimeout(t.Context(), time.Hour)
+	defer cancel()
+	for ctx, want := range map[context.Context]time.Duration{t.Context(): 2 * time.Minute, hour: time.Hour} {
+		if err := c.Leave(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if got := <-left; got != want {
+			t.Errorf("the node was given %v, want %v", got, want)
+		}
+	}
+}
+
+func TestMembership_Refusals(t *testing.T) {
+	n := startReady(t)
+	guarded, minimal := serve(t, n, api.WithToken("secret")), serve(t, struct{ api.Node }{n})
+	for _, r := range []struct{ method, path, missing string }{
+		{"POST", "/v1/leave", "Leave"}, {"DELETE", "/v1/members/n2", "RemoveMember"}, {"GET", "/v1/backup", "Backup"},
+	} {
+		guarded.call(r.method, r.path, "").refused(401, "unauthenticated")
+		minimal.call(r.method, r.path, "").refused(409, "wrong_state", r.missing)
+	}
+	// A caller that names another node must not stop this one.
+	s := serve(t, leaveFunc{n, func(context.Context) error { return errors.New("Leave was called") }})
+	s.call("POST", "/v1/leave", `{"node_id": "n2"}`).refused(400, "invalid_argument", "node_id")
+}
+
+func TestStatus_FailureTolerance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 1})
+		c.WaitReady()
+		leader := c.WaitLeader()
+		h := api.Handler(c.Node(leader))
+		for i, want := range []string{
+			`"quorum":{"voters":3,"alive":3,"ok":true,"failure_tolerance":1}`,
+			`"quorum":{"voters":3,"alive":2,"ok":true,"failure_tolerance":0}`,
+			`"quorum":{"voters":3,"alive":1,"ok":false,"failure_tolerance":0}`,
+		} {
+			if i > 0 {
+				c.Crash((leader + i) % 3)
+			}
+			time.Sleep(5 * time.Second)
+			expect(t, h, "GET /v1/status", 200, want)
+		}
+	})
+}
+
+// beforeGossip is a node that knows a member only from the raft configuration.
+type beforeGossip struct{ api.Node }
+
+func (beforeGossip) Members() []node.Member { return []node.Member{{NodeID: "n2"}} }
+
+func TestMembers_GossipUnknown(t *testing.T) {
+	expect(t, api.Handler(beforeGossip{startReady(t)}), "GET /v1/members", 200, `"gossip":"unknown"`)
+}
