@@ -88,6 +88,13 @@ func TestBadInput(t *testing.T) {
 		{[]string{"leases", "--api-token-file", "none"}, 2, []string{"--api-token-file", "none"}},
 		{[]string{"leases"}, 69, []string{"no node answers at", "miw.sock", "no socket", "miwnode start"}},
 		{[]string{"status", "--addr", "http://127.0.0.1:1"}, 69, []string{"http://127.0.0.1:1", "refused", "--addr"}},
+		{[]string{"leave", "n2"}, 2, []string{`unexpected argument "n2"`, "--addr", "members remove"}},
+		{[]string{"leave", "--timeout", "0s"}, 2, []string{"--timeout", "positive"}},
+		{[]string{"leave"}, 69, []string{"no node answers"}},
+		{[]string{"members", "remove"}, 2, []string{"NODE is missing"}},
+		{[]string{"members", "remove", ""}, 2, []string{"NODE is empty"}},
+		{[]string{"members", "remove", "a", "b"}, 2, []string{`unexpected argument "b"`}},
+		{[]string{"members", "rm", "a"}, 2, []string{`unexpected argument "rm"`}},
 		{[]string{"drain"}, 2, []string{"INSTANCE", "missing"}},
 		{[]string{"drain", ""}, 2, []string{"INSTANCE", "is empty"}},
 		{[]string{"undrain", ""}, 2, []string{"INSTANCE", "is empty"}},
@@ -223,7 +230,7 @@ func TestSplitWords(t *testing.T) {
 // Hints are for what the error does not say itself.
 func TestHint(t *testing.T) {
 	for text, want := range map[string]string{
-		"no leader is known: 1 of 3 voters answer, it takes 2":                                                 "bring back a majority of the voters (miwnode members shows them)",
+		"no leader is known: 1 of 3 voters answer, it takes 2":                                                 "bring back a majority of the voters (miwnode members shows them), or see miwnode recover --help and docs/recovery.md if they are gone for good",
 		"the node belongs to no cluster yet: 2 of 3 founding nodes seen":                                       "",
 		"no leader is known: a newer start of this node ID is at 10.0.0.4:7400, boot 3 > 2; if you":            "",
 		"no leader is known: another process with boot 2 of this node ID is at 10.0.0.4:7400: there is a copy": "",

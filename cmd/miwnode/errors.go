@@ -164,7 +164,7 @@ func hintOf(err error) string {
 		if strings.Contains(err.Error(), "found") { // one that is yet to be founded
 			return ""
 		}
-		return "bring back a majority of the voters (miwnode members shows them)"
+		return "bring back a majority of the voters (miwnode members shows them), or see miwnode recover --help and docs/recovery.md if they are gone for good"
 	case fsm.CodeNotReady:
 		return "wait until miwnode status says ready, or ask another node with --addr"
 	case fsm.CodeClosing:

@@ -1,5 +1,91 @@
 package main
 
-import "github.com/spf13/cobra"
+import (
+	"errors"
+	"fmt"
+	"time"
 
-func (a *app) membershipCommands() []*cobra.Command { return nil }
+	"github.com/spf13/cobra"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// leaveTimeout replaces the default of --timeout for leave, which waits for a drain.
+const leaveTimeout = 2 * time.Minute
+
+func (a *app) membershipCommands() []*cobra.Command { return []*cobra.Command{a.leaveCommand()} }
+
+func (a *app) leaveCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "leave", Short: "Drain a node, remove it from the cluster and stop it",
+		Long: `Drain the addressed node, remove it from the cluster and stop it, even if that takes
+the cluster below --min-voters. Use it to retire a node for good; a restart or a
+deploy needs only SIGTERM. For a node that is gone, use miwnode members remove.
+
+Nothing changes if the node is the only member, if its removal would cost the quorum,
+or during an upgrade from a release without this command.
+
+The command returns when the removal has committed. It waits for 2m unless --timeout
+is given; after that the node goes on leaving. A supervisor that restarts the node
+makes it join again.`,
+		Example: `  miwnode leave --data-dir n3
+  miwnode leave --addr http://127.0.0.1:7480 --timeout 10m`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return usage(cmd, "unexpected argument %q: name the node with --addr or --data-dir, or use miwnode members remove if it is gone", args[0])
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := a.client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			var s api.Status
+			if _, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/status"}, &s); err != nil {
+				return err
+			}
+			if _, set := a.lookupEnv("MIW_TIMEOUT"); !set && !cmd.Flag("timeout").Changed {
+				a.timeout = leaveTimeout
+			}
+			_, err = a.call(cmd.Context(), c, api.Request{Method: "POST", Path: "/v1/leave"}, nil)
+			if lost, ok := errors.AsType[*api.UnreachableError](err); ok && lost.Sent {
+				return fsm.Errorf(fsm.CodeUncertain, "no response from node %s (%v): miwnode members on another node shows whether it has left", s.NodeID, lost.Err)
+			}
+			if err != nil {
+				return err
+			}
+			_, err = fmt.Fprintf(a.stdout, "%s has left the cluster and is stopping\n", s.NodeID)
+			return err
+		},
+	}
+}
+
+func (a *app) removeMemberCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "remove NODE", Short: "Remove a member that is gone", Args: nArgs(1, "NODE"),
+		Long: `Remove a member that is gone for good, even if that takes the cluster below
+--min-voters. Any other member takes the request. The node's leases end when its
+session expires, as they would without the removal.
+
+Nothing changes if the node still responds (run miwnode leave on it), if its removal
+would cost the quorum, or during an upgrade from a release without this command.
+Removal needs a quorum: if a majority of the voters is gone, see miwnode recover.`,
+		Example:           `  miwnode members remove node-3`,
+		ValidArgsFunction: a.completeNodes,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := a.client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if _, err := a.call(cmd.Context(), c, api.Request{Method: "DELETE", Path: "/v1/members/" + api.PathEscape(args[0])}, nil); err != nil {
+				return err
+			}
+			_, err = fmt.Fprintf(a.stdout, "%s was removed from the cluster\n", args[0])
+			return err
+		},
+	}
+}

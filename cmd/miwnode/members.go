@@ -62,10 +62,11 @@ func (a *app) nothingAfter(p paging) error {
 
 func (a *app) membersCommand() *cobra.Command {
 	var page paging
-	return a.reading(readCommand{
+	cmd := a.reading(readCommand{
 		use: "members", short: "List the nodes of the cluster, who votes and who leads",
 		example: `  miwnode members
-  miwnode members -o json`,
+  miwnode members -o json
+  miwnode members remove node-3`,
 		path: "/v1/members", flags: page.flags, query: func([]string) url.Values { return page.query() },
 		show: func(raw []byte) error {
 			var answer api.Members
@@ -76,7 +77,7 @@ func (a *app) membersCommand() *cobra.Command {
 				return a.nothingAfter(page)
 			}
 			if len(answer.Members) == 0 {
-				return a.empty("No members: this node has neither founded nor joined a cluster yet.")
+				return a.empty("No members: this node has neither bootstrapped nor joined a cluster yet.")
 			}
 			t := newTable(a.stdout, "NODE", "ADDRESS", "VOTES", "LEADS", "GOSSIP", "SEEN", "VERSION", "ZONE", "LABELS")
 			for _, m := range answer.Members {
@@ -93,4 +94,6 @@ func (a *app) membersCommand() *cobra.Command {
 			return nil
 		},
 	})
+	cmd.AddCommand(a.removeMemberCommand())
+	return cmd
 }

@@ -37,6 +37,7 @@ func (a *app) statusCommand() *cobra.Command {
 			t.row("ready", ready)
 			t.row("draining", map[bool]string{true: "yes", false: "no"}[s.Draining])
 			t.row("quorum", quorum)
+			t.row("tolerance", toleranceText(s.Quorum))
 			t.row("leader", s.LeaderID)
 			t.row("term", s.Term)
 			t.row("revision", s.Revision)
@@ -53,4 +54,16 @@ func (a *app) statusCommand() *cobra.Command {
 			return t.flush()
 		},
 	})
+}
+
+// toleranceText says how many more voters can fail.
+func toleranceText(q api.Quorum) string {
+	switch n := q.FailureTolerance(); {
+	case !q.OK:
+		return "none: there is no quorum"
+	case n == 1:
+		return "1 more voter can fail"
+	default:
+		return fmt.Sprintf("%d more voters can fail", n)
+	}
 }
