@@ -58,6 +58,12 @@
 // or its pid namespace ends, the guard ends with it, and the TTL or the restart decides. A command that changes its user can't be killed by a guard without the rights to do so; it is reported as
 // left over. Only Linux (5.3 or newer, with /proc) has guards; elsewhere Start says so and Main does nothing.
 //
+// # Containers
+//
+// A program that calls [Main] needs no init process: as PID 1 it reaps orphans. It is also better off without one. The kernel kills
+// every process of a container when PID 1 exits, so [Leftovers] in the restarted container proves the commands of such an owner dead.
+// For an owner with another PID it cannot.
+//
 // # Concurrency
 //
 // All methods of [Guard] and [Process] may be called from any goroutine. Feed, Signal and Stop never block. The guard process

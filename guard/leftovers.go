@@ -28,6 +28,7 @@ var own = struct {
 // Leftovers ends what an earlier start left behind in the folder: it waits for an orphaned guard to finish (and kills one that does
 // not), kills the recorded process groups and every process that carries the folder's mark, and waits until they are gone, all within
 // the timeout. It returns what it could not end or can't prove to be gone: an empty list is proof that no run of the folder is left.
+// Runs in another pid namespace count as gone only if their owner was its PID 1 and has exited.
 // ErrFolderInUse says that the guard belongs to a process that lives. Where this process has a guard for the folder itself, it
 // returns what Start found before that.
 //
@@ -60,6 +61,10 @@ func Leftovers(dir string, timeout time.Duration) ([]Leftover, error) {
 		left = append(left, Leftover{Reason: err.Error()})
 	} else if err != nil {
 		return nil, err
+	}
+	if initExited(dir) {
+		// The kernel has killed those, and their namespace's number may be this one's by now.
+		records = slices.DeleteFunc(records, func(r record) bool { return r.Init })
 	}
 	keep, foreign := sortRecords(records, ns, BootTime())
 	for _, r := range foreign {

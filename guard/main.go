@@ -36,7 +36,8 @@ const (
 
 	watcherLineFD  = 3 // socket to the guard
 	watcherGuardFD = 4 // pidfd of the guard
-	watcherFDs     = 5
+	watcherLockFD  = 5 // init.lock if the owner is PID 1, else /dev/null
+	watcherFDs     = 6
 )
 
 // mainCalled tells Start that this binary knows how to be a guard.
@@ -63,10 +64,15 @@ func Available() error {
 
 // Main must be called first thing in main. In an ordinary process it returns at once. In a process that Start or a guard has
 // started it does that process's work and never returns.
+//
+// In a process with PID 1, Main also starts a goroutine that reaps orphans. It leaves the children of os/exec and
+// os.StartProcess alone. A child that was started in another way (syscall.ForkExec, C code) must be waited for within a second of its
+// exit. Signals other than SIGCHLD stay with the program.
 func Main() {
 	mainCalled.Store(true)
 	role := os.Getenv(roleVariable)
 	if role == "" {
+		startReaper()
 		return
 	}
 	os.Unsetenv(roleVariable)

@@ -38,6 +38,8 @@ func TestMain(m *testing.M) {
 			childMain(os.Args[3:])
 		case "nested":
 			nestedMain()
+		case "container":
+			containerMain(os.Args[3], os.Args[4:])
 		}
 		os.Exit(0)
 	}

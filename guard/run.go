@@ -67,7 +67,7 @@ func (w *warden) spawn(m *spawnMessage, files []int) {
 		w.fail(r, refusedSystem, 0, err)
 		return
 	}
-	w.journal.add(record{Run: r.id, Namespace: ns, PGID: pid, Start: r.start, SID: p.sid, Key: r.key, Token: r.token})
+	w.journal.add(record{Run: r.id, Namespace: ns, Init: w.initLock > 0, PGID: pid, Start: r.start, SID: p.sid, Key: r.key, Token: r.token})
 }
 
 // takeRecords lets those run whose record is on disk.

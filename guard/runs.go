@@ -32,6 +32,7 @@ type runsHeader struct {
 type record struct {
 	Run       uint64        `json:"run,omitempty"`
 	Namespace uint64        `json:"namespace,omitempty"`
+	Init      bool          `json:"init,omitempty"` // the owner is PID 1 of Namespace and holds init.lock
 	PGID      int           `json:"pgid,omitempty"` // also the PID of the command
 	Start     uint64        `json:"start,omitempty"`
 	SID       int           `json:"sid,omitempty"` // the guard's: a group that got the same number lies in another session

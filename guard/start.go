@@ -83,6 +83,11 @@ func Start(cfg Config) (*Guard, error) {
 		own.Lock()
 		own.left[g.cfg.Dir] = left
 		own.Unlock()
+		if os.Getpid() == 1 {
+			if err := holdInitLockAcrossExec(g.cfg.Dir); err != nil {
+				return nil, err
+			}
+		}
 	}
 	l, err := g.launch()
 	if err != nil {

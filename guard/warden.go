@@ -57,6 +57,8 @@ type warden struct {
 	folder  *folder      // nil without one, or when it has been left to others
 	journal *journal
 
+	initLock int // descriptor of init.lock; 0 unless the owner is PID 1
+
 	retryAt   time.Duration // 0 is not now
 	retryWait time.Duration
 	farewell  farewell
@@ -157,6 +159,11 @@ func (w *warden) takeFolder(init *initMessage) error {
 	}
 	if err := d.hold(holder{PID: os.Getpid(), Start: self.start, Namespace: ns, Owner: init.Owner, OwnerStart: init.OwnerStart}); err != nil {
 		return err
+	}
+	if init.Owner == 1 {
+		if w.initLock, err = holdInitLock(init.Dir); err != nil {
+			return err
+		}
 	}
 	boot, err := kernelBoot()
 	if err != nil {

@@ -3,6 +3,7 @@
 package guard
 
 import (
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -100,7 +101,7 @@ type watch struct {
 
 // startWatcher forks a watcher and tells it of all runs.
 func (w *warden) startWatcher(now time.Duration) {
-	pid, fd, err := forkWatcher(watcherInit{Mark: w.own, Guard: os.Getpid(), Notes: w.notes})
+	pid, fd, err := forkWatcher(watcherInit{Mark: w.own, Guard: os.Getpid(), Notes: w.notes}, w.initLock)
 	if err != nil {
 		w.watch.postpone(now)
 		if !w.watch.mute {
@@ -120,7 +121,7 @@ func (v *watch) postpone(now time.Duration) {
 	v.retryAt = now + v.retryWait
 }
 
-func forkWatcher(init watcherInit) (pid, fd int, err error) {
+func forkWatcher(init watcherInit, initLock int) (pid, fd int, err error) {
 	first, err := json.Marshal(init)
 	if err != nil {
 		return 0, -1, err
@@ -153,10 +154,13 @@ func forkWatcher(init watcherInit) (pid, fd int, err error) {
 		env = append(env, runVariable+"="+outer) // of a guard whose command this one's owner is
 	}
 	pid, err = syscall.ForkExec("/proc/self/exe", []string{watcherName}, &syscall.ProcAttr{
-		Dir:   "/",
-		Env:   env,
-		Files: []uintptr{uintptr(null), uintptr(null), 2, uintptr(pair[1]), uintptr(self)},
-		Sys:   &syscall.SysProcAttr{Setsid: true},
+		Dir: "/",
+		Env: env,
+		Files: []uintptr{
+			uintptr(null), uintptr(null), 2,
+			watcherLineFD: uintptr(pair[1]), watcherGuardFD: uintptr(self), watcherLockFD: uintptr(cmp.Or(initLock, null)),
+		},
+		Sys: &syscall.SysProcAttr{Setsid: true},
 	})
 	if err != nil {
 		return 0, -1, fmt.Errorf("fork: %w", err)
