@@ -1,9 +1,12 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"time"
+
+	"github.com/miwnode/miwnode/fsm"
 )
 
 // lockMark tells one lock file from another: a copied folder has another file,
@@ -14,6 +17,16 @@ type lockMark struct {
 	// Born is when the file was made. Nobody can set it, and new file systems
 	// give the same few inodes to the same few files.
 	Born time.Time `json:"lock_born,omitzero"`
+	// Disk is the kernel's sequence number of the disk behind Device. Unlike
+	// Device, it is not reused until the next reboot.
+	Disk uint64 `json:"lock_disk,omitempty"`
+	// PID is the process that holds the lock.
+	PID int `json:"lock_pid,omitempty"`
+}
+
+// sameFile reports whether m and other differ at most in their device.
+func (m lockMark) sameFile(other lockMark) bool {
+	return m.Inode == other.Inode && (m.Born.IsZero() || other.Born.IsZero() || m.Born.Equal(other.Born))
 }
 
 func (m lockMark) String() string {
@@ -36,13 +49,59 @@ func elsewhere(before, now identityRecord) string {
 	switch {
 	case before.Inode == 0 || now.Inode == 0:
 		return ""
-	case before.Inode != now.Inode:
-	case !before.Born.IsZero() && !now.Born.IsZero() && !before.Born.Equal(now.Born):
+	case !before.sameFile(now.lockMark):
 	case before.Device != now.Device && before.KernelBoot != "" && before.KernelBoot == now.KernelBoot:
 	default:
 		return ""
 	}
 	return fmt.Sprintf("its lock file was %s, and is %s", before.lockMark, now.lockMark)
+}
+
+// checkLocation refuses a data directory that is not where it was at its last
+// start, unless moved is set or it looks like a reattached volume: the same lock
+// file on another device, with no sign of the original on this machine.
+func (id *identity) checkLocation(moved bool) error {
+	before := id.previous
+	if id.moved = elsewhere(before, id.record); id.moved == "" || moved {
+		return nil
+	}
+	if !before.sameFile(id.record.lockMark) {
+		return copied(id.folder, id.id, id.moved)
+	}
+	if why := originalInUse(before.lockMark); why != "" {
+		return copied(id.folder, id.id, id.moved+"; "+why)
+	}
+	id.record.Reattached = true
+	return nil
+}
+
+// confirmLocation clears the Reattached flag once this start has a session and
+// no earlier one has. Until then the volume may be a clone whose original still
+// holds leases, and a restart on it must not end that session.
+func (n *Node) confirmLocation(ctx context.Context) error {
+	for n.ident.reattached() && pause(ctx, time.Second) == nil {
+		if onlyBoot(n.View(), n.ident.id, n.ident.boot()) {
+			if err := n.ident.clearReattached(); err != nil {
+				n.log.Warn("cannot record the data directory's new device: the next restart waits for the session TTL", "err", err)
+			}
+			break
+		}
+	}
+	<-ctx.Done()
+	return nil
+}
+
+// onlyBoot reports whether boot has a session and no other boot of the node has.
+func onlyBoot(v *fsm.View, nodeID string, boot uint64) (found bool) {
+	for s := range v.Sessions() {
+		if s.NodeID == nodeID && !s.Client {
+			if s.Boot != boot {
+				return false
+			}
+			found = true
+		}
+	}
+	return found
 }
 
 // copied is the refusal to start on a folder that is elsewhere.
@@ -58,6 +117,8 @@ func copied(f *folder, nodeID, why string) error {
 // sayMoved logs what came of Config.Moved.
 func (id *identity) sayMoved(log *slog.Logger, moved bool) {
 	switch {
+	case id.moved != "" && !moved:
+		log.Info("the data directory is on another device than at the last start: treating it as a reattached volume", "why", id.moved)
 	case id.moved != "":
 		log.Warn("the data folder is taken for the original because --moved (node.Config.Moved) says so: start no other copy of it", "why", id.moved)
 	case moved:

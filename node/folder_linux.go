@@ -1,7 +1,11 @@
 package node
 
 import (
+	"fmt"
 	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -16,4 +20,53 @@ func born(f *os.File) time.Time {
 		return time.Time{}
 	}
 	return time.Unix(st.Btime.Sec, int64(st.Btime.Nsec)).UTC()
+}
+
+func sysfsPath(device uint64) string {
+	return fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(device), unix.Minor(device))
+}
+
+// diskSequence returns the sequence number of a block device (Linux 5.15), or 0.
+func diskSequence(device uint64) uint64 {
+	for _, file := range []string{"/diskseq", "/../diskseq"} { // a disk, a partition
+		if b, err := os.ReadFile(sysfsPath(device) + file); err == nil {
+			n, _ := strconv.ParseUint(strings.TrimSpace(string(b)), 10, 64)
+			return n
+		}
+	}
+	return 0
+}
+
+// originalInUse returns evidence that the lock file of an earlier start under
+// this kernel is still in use on its former device, or "" if there is none.
+func originalInUse(before lockMark) string {
+	// sysfs lists mounted ext4, XFS and F2FS devices, also those of other containers.
+	if before.Disk != 0 && diskSequence(before.Device) == before.Disk {
+		target, _ := os.Readlink(sysfsPath(before.Device))
+		name := filepath.Base(target)
+		if mounts, _ := filepath.Glob("/sys/fs/*/" + name); target != "" && len(mounts) > 0 {
+			return fmt.Sprintf("the original is still mounted from %s", name)
+		}
+	}
+	locks, _ := os.ReadFile("/proc/locks")
+	if pid := lockHolder(string(locks), before, os.Getpid()); pid != 0 {
+		return fmt.Sprintf("process %d still holds the original's lock", pid)
+	}
+	return ""
+}
+
+// lockHolder finds the process other than self that holds the lock in the text
+// of /proc/locks, which covers this pid namespace only. It goes by PID where that
+// is known: device numbers are reused, and btrfs lists another one than stat gives.
+func lockHolder(locks string, m lockMark, self int) int {
+	for line := range strings.Lines(locks) {
+		var n, pid int
+		var major, minor uint32
+		var inode uint64
+		_, err := fmt.Sscanf(line, "%d: FLOCK ADVISORY WRITE %d %x:%x:%d", &n, &pid, &major, &minor, &inode)
+		if err == nil && pid != self && inode == m.Inode && (pid == m.PID || m.PID == 0 && unix.Mkdev(major, minor) == m.Device) {
+			return pid
+		}
+	}
+	return 0
 }

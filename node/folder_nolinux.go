@@ -9,3 +9,7 @@ import (
 
 // born is not asked for on this system.
 func born(*os.File) time.Time { return time.Time{} }
+
+func diskSequence(uint64) uint64 { return 0 }
+
+func originalInUse(lockMark) string { return "" }

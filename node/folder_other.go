@@ -13,3 +13,5 @@ func lockExclusive(*os.File) error { return errors.ErrUnsupported }
 func writable(string) error { return nil }
 
 func markOf(*os.File) (lockMark, error) { return lockMark{}, errors.ErrUnsupported }
+
+func originalInUse(lockMark) string { return "" }

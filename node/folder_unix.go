@@ -39,5 +39,6 @@ func markOf(f *os.File) (lockMark, error) {
 	if !ok {
 		return lockMark{}, errors.ErrUnsupported
 	}
-	return lockMark{Device: uint64(sys.Dev), Inode: sys.Ino, Born: born(f)}, nil
+	device := uint64(sys.Dev)
+	return lockMark{Device: device, Inode: sys.Ino, Born: born(f), Disk: diskSequence(device), PID: os.Getpid()}, nil
 }

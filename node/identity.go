@@ -36,12 +36,12 @@ type identityRecord struct {
 	ClusterID  string `json:"cluster_id,omitempty"`
 	Promised   bool   `json:"promised,omitempty"` // there is a promise.json, or was
 	KernelBoot string `json:"kernel_boot,omitempty"`
+	Reattached bool   `json:"reattached,omitempty"` // see confirmLocation
 	lockMark
 }
 
 // openIdentity reads or makes the identity in the folder and raises the boot
-// number, on disk before it is used. A folder that is not where it was last
-// started is taken only if moved says so.
+// number, on disk before it is used. See checkLocation for moved.
 func openIdentity(f *folder, wantID, kernelBoot string, moved bool) (*identity, error) {
 	var rec identityRecord
 	found, err := f.read(identityFile, &rec)
@@ -89,11 +89,11 @@ func openIdentity(f *folder, wantID, kernelBoot string, moved bool) (*identity, 
 	if rec.lockMark, err = f.mark(); err != nil {
 		rec.lockMark = lockMark{} // a system that can't tell
 	}
-	if id.moved = elsewhere(id.previous, rec); id.moved != "" && !moved {
-		return nil, copied(f, rec.NodeID, id.moved)
-	}
 	id.record = rec
-	if err := f.write(identityFile, rec); err != nil {
+	if err := id.checkLocation(moved); err != nil {
+		return nil, err
+	}
+	if err := f.write(identityFile, id.record); err != nil {
 		return nil, &folderError{dir: f.dir, kind: err, text: err.Error()}
 	}
 	return id, nil
@@ -157,6 +157,19 @@ func (id *identity) notePromise() error {
 	return nil
 }
 
+func (id *identity) reattached() bool {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	return id.record.Reattached
+}
+
+func (id *identity) clearReattached() error {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	id.record.Reattached = false
+	return id.folder.write(identityFile, id.record)
+}
+
 // restoreLocation records the lock file and the kernel of the previous start again.
 func (id *identity) restoreLocation() error {
 	id.mu.Lock()
@@ -181,6 +194,8 @@ func (id *identity) sameHost() (ok bool, why string) {
 		return false, "the machine was started anew"
 	case before.Inode == 0 || now.Inode == 0:
 		return false, "the file system gives its files no inodes"
+	case before.Reattached || now.Reattached:
+		return false, "the volume was reattached under another device number"
 	case id.moved != "":
 		return false, "the folder was moved or restored"
 	}

@@ -1,0 +1,40 @@
+package node_test
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miwnode/miwnode/node/nodetest"
+)
+
+// A reattached volume starts by itself. It may be a clone, so neither that start
+// nor the next one ends the session that was opened from the former device.
+func TestReattachedVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{Seed: 54})
+		c.WaitReady()
+		victim, other := (c.WaitLeader()+1)%3, (c.WaitLeader()+2)%3
+		acquire(t, c, victim, "k")
+		c.Crash(victim)
+		path := filepath.Join(c.Dir(victim), "node.json")
+		record, err := os.ReadFile(path)
+		must(t, err)
+		must(t, os.WriteFile(path, regexp.MustCompile(`"lock_device": \d+`).ReplaceAll(record, []byte(`"lock_device": 999999`)), 0o600))
+
+		for _, start := range []string{"first", "second"} {
+			c.Start(victim)
+			c.WaitReady()
+			time.Sleep(2 * time.Second)
+			if holderOf(c, other, "k") != victim {
+				t.Fatalf("the %s start after reattaching closed the former session", start)
+			}
+			c.Crash(victim)
+		}
+		c.Start(victim)
+		c.Until(12*time.Second, "the lease to expire", func() bool { return holderOf(c, other, "k") < 0 })
+	})
+}
