@@ -131,6 +131,14 @@ func runNode(ctx context.Context, cfg startConfig) error {
 	if err != nil {
 		return err
 	}
+	servers := []*api.Server{server}
+	if cfg.healthAddr != "" {
+		health, err := api.NewHealthServer(n, cfg.healthAddr, append(crew.options(), api.WithLogger(cfg.log))...)
+		if err != nil {
+			return errors.Join(fmt.Errorf("--health-addr: %w", err), server.Close())
+		}
+		servers = append(servers, health)
+	}
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -140,12 +148,14 @@ func runNode(ctx context.Context, cfg startConfig) error {
 	apiCtx, stopAPI := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopAPI()
 	var wg, served sync.WaitGroup
-	served.Go(func() {
-		if err := server.Run(apiCtx); err != nil {
-			log.Error("API ended", "error", err)
-			cancel(err)
-		}
-	})
+	for _, s := range servers {
+		served.Go(func() {
+			if err := s.Run(apiCtx); err != nil {
+				log.Error("API ended", "error", err)
+				cancel(err)
+			}
+		})
+	}
 	for _, s := range cfg.singletons {
 		r := newSingleton(n, s, cfg)
 		wg.Go(func() {

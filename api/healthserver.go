@@ -1,0 +1,46 @@
+package api
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"net/http"
+	"slices"
+	"syscall"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// maxHealthConnections is the default connection limit of a health server.
+const maxHealthConnections = 64
+
+var healthPaths = []string{"/healthz", "/readyz", "/metrics"}
+
+// NewHealthServer binds the TCP address addr for probes and metric scrapers. Run
+// serves /healthz, /readyz and /metrics there over plain HTTP, without a token,
+// and nothing else. [WithLogger], [WithMetrics] and [WithMaxConnections] apply.
+// As with [NewServer], Run retries a port that is taken.
+func NewHealthServer(n Node, addr string, opts ...Option) (*Server, error) {
+	if addr == "" {
+		return nil, errors.New("the health address is empty: it must be host:port")
+	}
+	h := newHandler(n, append([]Option{WithMaxConnections(maxHealthConnections)}, opts...))
+	h.token = rand.Text() // nobody has it, so every caller is treated as an outsider
+	h.mux = http.NewServeMux()
+	for _, rt := range routes {
+		if slices.Contains(healthPaths, rt.path) {
+			rt.open, rt.body = true, smallBody
+			h.mux.HandleFunc(rt.method+" "+rt.path, func(w http.ResponseWriter, r *http.Request) { h.serve(rt, w, r) })
+		}
+	}
+	h.mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
+		h.refuse(w, fsm.Errorf(fsm.CodeNotFound, "this address serves only GET /healthz, /readyz and /metrics"), false)
+	})
+	s := &Server{cfg: ServerConfig{Listen: addr}, log: h.log.With("listener", "health")}
+	s.base, s.hangUp = context.WithCancel(context.Background())
+	s.tcp = &endpoint{server: s.server(h)}
+	if err := s.listenTCP(); err != nil && !errors.Is(err, syscall.EADDRINUSE) {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+func TestHealthAddr(t *testing.T) {
+	addrs, err := freeAddrs(3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := newCLI(t)
+	health := addrs[2]
+	probe := c.with("MIW_HEALTH_ADDR=:" + port(health))
+	probe.run("health").ends(1).complains("127.0.0.1:" + port(health))
+
+	token := c.write("token", "0123456789abcdef0123")
+	first := c.launchNode("n1", "--bind", addrs[0], "--join", addrs[1], "--bootstrap-expect", "2", "--health-addr", health, "--api-token-file", token)
+	first.says("listener=health")
+	probe.run("health").ends(0).shows("healthy")
+	probe.run("health", "--ready").ends(1).complains("not ready")
+
+	second := c.startNode("n2", "--bind", addrs[1], "--join", addrs[0], "--bootstrap-expect", "2")
+	first.ready()
+	probe.run("health", "--ready").ends(0).shows("ready")
+
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	for _, call := range []struct {
+		method, path string
+		status       int
+		body         string
+	}{
+		{"GET", "/healthz", 200, `"ok":true`},
+		{"GET", "/readyz", 200, `"ok":true`},
+		{"GET", "/metrics", 200, "\nmiw_"},
+		{"GET", "/v1/status", 404, "serves only"},
+		{"GET", "/healthz/../v1/leases", 404, "serves only"},
+		{"POST", "/v1/workers", 404, "serves only"},
+		{"POST", "/metrics", 404, "serves only"},
+	} {
+		req, err := http.NewRequestWithContext(t.Context(), call.method, "http://"+health+call.path, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := client.Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, _ := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if resp.StatusCode != call.status || !strings.Contains(string(body), call.body) {
+			t.Errorf("%s %s: %d %.200s; want %d with %q", call.method, call.path, resp.StatusCode, body, call.status, call.body)
+		}
+	}
+
+	first.signal(syscall.SIGTERM)
+	first.ends(0)
+	probe.run("health").ends(1)
+	probe.run("health", "--data-dir", second.dir).ends(0) // the flag wins over the variable
+}
+
+func TestHealthAddr_Invalid(t *testing.T) {
+	c := newCLI(t)
+	for addr, want := range map[string]string{
+		"7481":                  "it must be host:port or :port",
+		"http://localhost:7481": "it must be host:port or :port",
+		":70000":                "it must be host:port or :port",
+		":7400":                 "--bind (127.0.0.1:7400) uses that port",
+		"localhost:7480":        "--api (127.0.0.1:7480) uses that port",
+	} {
+		c.run("start", "--check-config", "--health-addr", addr).ends(2).complains("--health-addr is", want)
+	}
+	c.run("start", "--check-config", "--health-addr", ":7481").ends(0)
+	c.with("MIW_HEALTH_ADDR=7481").run("health").ends(2).complains("MIW_HEALTH_ADDR is")
+
+	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer other.Close()
+	c.run("health", "--addr", other.URL).ends(1).complains("is not a miwnode")
+}
