@@ -37,6 +37,12 @@ type RPC struct {
 	CAFile   string `json:"ca_file,omitempty"`
 	CertFile string `json:"cert_file,omitempty"`
 	KeyFile  string `json:"key_file,omitempty"`
+	// PEM, if set, holds the contents of those three files, which are then not read.
+	PEM [][]byte `json:"pem,omitempty"`
+	// SharedName is the name given to transport.LoadSharedTLS, if any.
+	SharedName string `json:"shared_name,omitempty"`
+	// Secret is the text of the node's transport.Secret. It excludes the TLS material and GossipKey.
+	Secret string `json:"secret,omitempty"`
 	// GossipKey is the node's: peers with another one, or with one where this has none, turn the greeting away.
 	GossipKey []byte `json:"gossip_key,omitempty"`
 	// SameUser restricts calls without TLS to peers of the guard's own user.

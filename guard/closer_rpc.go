@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/miwnode/miwnode/internal/credential"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -29,12 +30,8 @@ func closeRPC(ctx context.Context, s Session) error {
 	cfg := transport.Config{GossipKey: r.GossipKey, SameUser: r.SameUser, Identity: func() transport.Identity {
 		return transport.Identity{ClusterID: r.ClusterID, NodeID: r.NodeID, Boot: r.Boot, Nonce: r.Nonce, Addr: r.Addr}
 	}}
-	if r.CAFile != "" || r.CertFile != "" || r.KeyFile != "" {
-		tls, err := transport.LoadTLS(r.CAFile, r.CertFile, r.KeyFile)
-		if err != nil {
-			return fmt.Errorf("load TLS material: %w", err)
-		}
-		cfg.TLS = tls
+	if err := r.authenticate(&cfg); err != nil {
+		return err
 	}
 	t, err := transport.NewClient(cfg)
 	if err != nil {
@@ -53,6 +50,25 @@ func closeRPC(ctx context.Context, s Session) error {
 		// Closed is false where the session was gone already; both are what is wanted.
 		return proto.Unmarshal(answer, new(nodepb.CloseCrashedReply))
 	})
+}
+
+// authenticate puts the node's secret or certificate into cfg.
+func (r *RPC) authenticate(cfg *transport.Config) (err error) {
+	switch {
+	case r.Secret != "":
+		cfg.Secret, err = transport.ParseSecret(r.Secret)
+	case len(r.PEM) == 3:
+		var c *credential.Certificate
+		if c, err = credential.ParseCertificate(r.PEM, [3]string{r.CAFile, r.CertFile, r.KeyFile}, r.SharedName); err == nil {
+			cfg.TLS = (*transport.TLS)(credential.Fixed(c))
+		}
+	case r.CAFile != "" || r.CertFile != "" || r.KeyFile != "":
+		cfg.TLS, err = transport.LoadSharedTLS(r.CAFile, r.CertFile, r.KeyFile, r.SharedName)
+	}
+	if err != nil {
+		return fmt.Errorf("load TLS material: %w", err)
+	}
+	return nil
 }
 
 // hedge calls ask for one peer after the other, without waiting longer than delay for the ones before, until one returns nil. It

@@ -12,7 +12,7 @@ import (
 // whyAnyUser says why peers are not restricted to the node's user and what to do
 // about it, or returns "" if they are.
 func (c Config) whyAnyUser() string {
-	const useKeys = "use TLS and a gossip key"
+	const useKeys = "use a secret (--secret-file)"
 	host, _ := splitAddr(cmp.Or(c.Advertise, c.Bind))
 	switch {
 	case c.Insecure:
@@ -30,10 +30,15 @@ func (c Config) whyAnyUser() string {
 // sameUserOnly reports whether SameUser is in effect.
 func (c Config) sameUserOnly() bool { return c.whyAnyUser() == "" }
 
-// accessWarnings says how somebody without credentials can join the cluster.
+// accessWarnings reports problems with who can join the cluster.
 func (n *Node) accessWarnings() []string {
+	return append(n.openPortWarnings(), n.credentialWarnings()...)
+}
+
+// openPortWarnings says how somebody without credentials can join the cluster.
+func (n *Node) openPortWarnings() []string {
 	// Who can reach a custom network is up to the program that provides it.
-	if n.cfg.TLS != nil || n.cfg.Network != transport.OS() && !n.cfg.SameUser {
+	if n.cfg.TLS != nil || n.cfg.Secret != nil || n.cfg.Network != transport.OS() && !n.cfg.SameUser {
 		return nil
 	}
 	if why := n.cfg.whyAnyUser(); why != "" {

@@ -30,7 +30,8 @@ type Config struct {
 	// 127.0.0.1:7400. Port 0 picks a free one.
 	Bind string
 	// Advertise is the host:port that peers are told; default: Bind's, or the
-	// first private address of the machine where Bind names none.
+	// first private address of the machine where Bind names none. Run waits for a
+	// name to resolve.
 	Advertise string
 	// Join lists where members may be found: host:port, a DNS name (port 7400
 	// unless it says another) or srv:NAME. Names are resolved anew at every try.
@@ -61,11 +62,17 @@ type Config struct {
 	// APIAddr is what peers are told about where this node's HTTP API is.
 	APIAddr string
 
-	// TLS secures all streams, GossipKey (32 bytes) the packets. A node that
-	// binds anything but loopback needs both, or Insecure.
-	TLS       *transport.TLS
-	GossipKey []byte
-	Insecure  bool
+	// Secret authenticates and encrypts all traffic between nodes. Get it from
+	// transport.LoadSecret or transport.ParseSecret. Whoever holds it can act as any
+	// node. A node that binds anything but loopback needs it, or both TLS and a
+	// gossip key instead, or Insecure.
+	Secret *transport.Secret
+	// TLS secures all streams, GossipKey (32 bytes) the packets. GossipKeys replaces
+	// GossipKey with a file whose keys can be rotated while the node runs.
+	TLS        *transport.TLS
+	GossipKey  []byte
+	GossipKeys *transport.GossipKeys
+	Insecure   bool
 	// SameUser keeps other local users out of a loopback cluster: streams without
 	// TLS and packets without GossipKey are exchanged only with processes of this
 	// process's user. It has no effect with Insecure, with an Advertise address
@@ -258,6 +265,14 @@ func (c Config) Validate() error {
 	if n := len(c.GossipKey); n != 0 && n != 16 && n != 24 && n != 32 {
 		bad("GossipKey has %d bytes: it must have 32 (16 and 24 do too); miwnode keygen makes one", n)
 	}
+	switch {
+	case c.Secret != nil && (c.TLS != nil || len(c.GossipKey) > 0 || c.GossipKeys != nil):
+		bad("Secret replaces TLS and the gossip key: remove it or them")
+	case c.GossipKeys != nil && len(c.GossipKey) > 0:
+		bad("GossipKeys replaces GossipKey: remove one of them")
+	case c.keys() != nil && c.keys().Last() == nil:
+		bad("Secret or GossipKeys is a zero value: get it from package transport's Load or Parse functions")
+	}
 	errs = append(errs, c.checkAddrs()...)
 	if err := c.Timing.Validate(); err != nil {
 		errs = append(errs, err)
@@ -294,8 +309,8 @@ func (c Config) checkAddrs() (errs []error) {
 			}
 		}
 	}
-	if !isLoopback(bind) && !c.Insecure && (c.TLS == nil || len(c.GossipKey) == 0) {
-		bad("Bind is %q, not loopback: set TLS and GossipKey (miwnode cert and keygen make them), or say Insecure", c.Bind)
+	if !isLoopback(bind) && !c.Insecure && c.Secret == nil && (c.TLS == nil || len(c.gossipKeys()) == 0) {
+		bad("Bind is %q, not loopback: set Secret (miwnode keygen makes one), or set TLS and GossipKey, or say Insecure", c.Bind)
 	}
 	return errs
 }

@@ -112,7 +112,7 @@ func (n *Node) checkOriginal(ctx context.Context) error {
 // checkOwnID returns ErrDuplicateID if a member with this node's ID responds at
 // addr. It works before the node listens.
 func (n *Node) checkOwnID(ctx context.Context, addr string) error {
-	t, err := transport.NewClient(transport.Config{Network: n.cfg.Network, TLS: n.cfg.TLS, GossipKey: n.cfg.GossipKey, SameUser: n.cfg.sameUserOnly(), Identity: n.identity})
+	t, err := transport.NewClient(n.clientConfig())
 	if err != nil {
 		return err
 	}

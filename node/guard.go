@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -91,7 +91,7 @@ func (w *warding) run(ctx context.Context) error {
 	}
 	var last ward
 	for {
-		joined := w.n.members.changed()
+		joined, reloaded := w.n.members.changed(), w.n.creds.changes.wait()
 		next, moved := w.n.lease.keeper.ward()
 		if next.session != "" {
 			if next.rpc = w.rpc(); !next.same(last) {
@@ -102,6 +102,7 @@ func (w *warding) run(ctx context.Context) error {
 		select {
 		case <-moved:
 		case <-joined:
+		case <-reloaded:
 		case <-ctx.Done():
 			return nil
 		}
@@ -116,8 +117,7 @@ type ward struct {
 }
 
 func (a ward) same(b ward) bool {
-	return a.session == b.session && a.stopAt == b.stopAt && a.rpc.ClusterID == b.rpc.ClusterID &&
-		a.rpc.Addr == b.rpc.Addr && slices.Equal(a.rpc.Peers, b.rpc.Peers)
+	return a.session == b.session && a.stopAt == b.stopAt && reflect.DeepEqual(a.rpc, b.rpc)
 }
 
 // ward is the session that new work runs under and when that is told to stop,
@@ -170,13 +170,16 @@ func (w *warding) rpc() *guard.RPC {
 		}
 	}
 	slices.SortFunc(r.Peers, func(a, b guard.Peer) int { return strings.Compare(a.NodeID, b.NodeID) })
-	if t := n.cfg.TLS; t != nil {
-		r.CAFile, r.CertFile, r.KeyFile = t.Files()
-		for _, file := range []*string{&r.CAFile, &r.CertFile, &r.KeyFile} {
-			if abs, err := filepath.Abs(*file); err == nil && *file != "" {
-				*file = abs // the guard stands in another folder
-			}
-		}
+	switch keys := n.cfg.keys().Last(); {
+	case n.cfg.Secret != nil:
+		r.Secret = keys.Text
+	case keys != nil:
+		r.GossipKey = keys.Gossip[0]
+	}
+	// The files may hold a bad renewal by the time the guard needs them.
+	if cert := n.cfg.certificate().Last(); cert != nil {
+		r.CAFile, r.CertFile, r.KeyFile = n.cfg.TLS.Files()
+		r.PEM, r.SharedName = cert.PEM, cert.SharedName
 	}
 	return r
 }

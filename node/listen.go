@@ -2,26 +2,42 @@ package node
 
 import (
 	"context"
+	"errors"
+	"net"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/transport"
 )
 
-// bind listens, trying for as long as somebody else has the port.
+// clientConfig holds what the node needs to dial a peer.
+func (n *Node) clientConfig() transport.Config {
+	c := n.cfg
+	return transport.Config{
+		Network: c.Network, Secret: c.Secret, TLS: c.TLS, GossipKey: c.GossipKey, GossipKeys: c.GossipKeys, SameUser: c.sameUserOnly(), Identity: n.identity,
+	}
+}
+
+// bind listens, trying for as long as somebody else has the port or a name does not resolve.
 func (n *Node) bind(ctx context.Context) error {
+	if err := n.awaitAdvertise(ctx); err != nil {
+		return err
+	}
+	cfg := n.clientConfig()
+	cfg.Bind, cfg.Advertise, cfg.Insecure = n.cfg.Bind, n.cfg.Advertise, n.cfg.Insecure
+	cfg.Admit, cfg.Answered, cfg.Logger = n.admitUnique, n.cfg.seams.answered(), n.log
+	cfg.Refused = func(e *transport.RefusedError) {
+		n.noteWrongSecret(e)
+		n.refused(e)
+	}
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 5*time.Second) {
-		t, err := transport.Listen(transport.Config{
-			Network: n.cfg.Network, Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, TLS: n.cfg.TLS, GossipKey: n.cfg.GossipKey,
-			Insecure: n.cfg.Insecure, Identity: n.identity, Admit: n.admitUnique, Refused: n.refused, Answered: n.cfg.seams.answered(), Logger: n.log,
-			SameUser: n.cfg.sameUserOnly(),
-		})
+		t, err := transport.Listen(cfg)
 		if err == nil {
 			n.trans.Store(t)
 			n.book.learn(n.ident.id, t.AdvertiseAddr(), n.ident.boot())
 			return nil
 		}
-		if !retryBind(err) {
+		if _, unresolved := errors.AsType[*net.DNSError](err); !unresolved && !retryBind(err) {
 			return err
 		}
 		n.setReady(fsm.Errorf(fsm.CodeNotReady, "can't listen on %s yet: %v", n.cfg.Bind, err))
@@ -30,6 +46,30 @@ func (n *Node) bind(ctx context.Context) error {
 			if err := n.checkOwnID(ctx, n.cfg.Bind); err != nil {
 				return err
 			}
+		}
+		if err := pause(ctx, wait); err != nil {
+			return err
+		}
+	}
+}
+
+// awaitAdvertise waits until the advertised name resolves. An orchestrator often
+// publishes a replica's name only after starting it, and a node that joined before
+// then would be a member that nobody can reach.
+func (n *Node) awaitAdvertise(ctx context.Context) error {
+	if host := hostOf(n.cfg.Advertise); host == "" || isIP(host) {
+		return nil
+	}
+	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 2*time.Second) {
+		lookup, cancel := context.WithTimeout(ctx, 10*time.Second)
+		_, err := n.cfg.Network.Lookup(lookup, n.cfg.Advertise)
+		cancel()
+		if err == nil || ctx.Err() != nil {
+			return ctx.Err()
+		}
+		n.setReady(fsm.Errorf(fsm.CodeNotReady, "the advertised name does not resolve yet: %v", err))
+		if n.members.rare.ok("advertise") {
+			n.log.Warn("the advertised name does not resolve yet, retrying: check --advertise if this persists", "advertise", n.cfg.Advertise, "err", err)
 		}
 		if err := pause(ctx, wait); err != nil {
 			return err

@@ -79,7 +79,7 @@ func newMetrics(n *Node) *metrics {
 		}, func() float64 { return float64(n.disk.state().free) }),
 	)
 	m.reg.MustRegister(m.grants, m.ended, m.gap, m.apply, m.commit, m.renew, m.stop, m.overlaps, m.duties, &present{n: n})
-	m.reg.MustRegister(droppedLogRecords)
+	m.reg.MustRegister(droppedLogRecords, credentialMetrics{&n.cfg})
 	return m
 }
 

@@ -59,12 +59,16 @@ type Config struct {
 	// Advertise is the host:port, or host alone, under which others reach this node. Defaults to the bound address, or to an address
 	// of this machine if that is unspecified (0.0.0.0).
 	Advertise string
+	// Secret stands for both TLS and GossipKey, and excludes them. Streams whose peer used a secret that has been removed since are closed.
+	Secret *Secret
 	// TLS is the material for mutual TLS on all streams. Nil is plain.
 	TLS *TLS
 	// GossipKey (16, 24 or 32 bytes) encrypts gossip. The Transport does not use it but to tell at the greeting that two nodes have
 	// different ones, and to refuse an open bind without it. Nil is plain.
 	GossipKey []byte
-	// Insecure allows a non-loopback bind without TLS and gossip key.
+	// GossipKeys is GossipKey for keys that change. It excludes GossipKey.
+	GossipKeys *GossipKeys
+	// Insecure allows a non-loopback bind without a secret, or TLS and gossip key.
 	Insecure bool
 	// SameUser restricts streams without TLS and packets without GossipKey, in both directions, to sockets of this process's user. It needs Linux
 	// and loopback addresses.
@@ -109,7 +113,7 @@ func (c Config) withDefaults() Config {
 
 // Validate reports all faults at once, each beginning with the name of the field and saying what would do.
 func (c Config) Validate() error {
-	return errors.Join(c.validateBind(), c.validateAdvertise(), c.validateGossipKey(), c.validatePeerTimeout())
+	return errors.Join(c.validateBind(), c.validateAdvertise(), c.validateGossipKey(), c.validateKeySources(), c.validatePeerTimeout())
 }
 
 func (c Config) validateBind() error {
@@ -121,20 +125,20 @@ func (c Config) validateBind() error {
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return fault("Bind", "port %q of %q is not a number up to 65535", port, bind)
 	}
-	if isLoopback(host) || c.Insecure {
+	if isLoopback(host) || c.Insecure || c.Secret != nil {
 		return nil
 	}
 	var missing []string
 	if c.TLS == nil {
 		missing = append(missing, "TLS")
 	}
-	if len(c.GossipKey) == 0 {
+	if len(c.gossipKeys()) == 0 {
 		missing = append(missing, "GossipKey")
 	}
 	if missing == nil {
 		return nil
 	}
-	return fault("Bind", "%s is reachable from other machines, but %s is not set: make the material with `miwnode cert ca`, `miwnode cert node` and "+
+	return fault("Bind", "%s is reachable from other machines, but %s is not set: set Secret, or make the material with `miwnode cert ca`, `miwnode cert node` and "+
 		"`miwnode keygen`, or bind a loopback address like %s, or set Insecure if the network keeps everybody else out",
 		bind, strings.Join(missing, " and "), DefaultBind)
 }
@@ -163,6 +167,31 @@ func (c Config) validateGossipKey() error {
 		return fault("GossipKey", "has %d bytes, must have 16, 24 or 32: make one with `miwnode keygen`", n)
 	}
 	return nil
+}
+
+func (c Config) validateKeySources() error {
+	switch {
+	case c.Secret != nil && (c.TLS != nil || len(c.GossipKey) > 0 || c.GossipKeys != nil):
+		return fault("Secret", "replaces TLS, GossipKey and GossipKeys: remove it or them")
+	case c.GossipKeys != nil && len(c.GossipKey) > 0:
+		return fault("GossipKeys", "replaces GossipKey: remove one of them")
+	case c.Secret != nil && len(c.gossipKeys()) == 0:
+		return fault("Secret", "is empty: use LoadSecret or ParseSecret")
+	case c.GossipKeys != nil && len(c.gossipKeys()) == 0:
+		return fault("GossipKeys", "is empty: use LoadGossipKeys")
+	}
+	return nil
+}
+
+// gossipKeys returns the keys that are accepted now.
+func (c Config) gossipKeys() [][]byte {
+	if keys := cmp.Or((*keyReloader)(c.Secret), (*keyReloader)(c.GossipKeys)).Current(); keys != nil {
+		return keys.Gossip
+	}
+	if len(c.GossipKey) == 0 {
+		return nil
+	}
+	return [][]byte{c.GossipKey}
 }
 
 func (c Config) validatePeerTimeout() error {

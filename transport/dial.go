@@ -58,10 +58,10 @@ type helloResponse struct {
 func (t *Transport) sendHello(ctx context.Context, raw net.Conn, kind Kind, self greeter) (*helloResponse, *RefusedError, error) {
 	conn := raw
 	var cert *tls.ConnectionState
-	if t.cfg.TLS != nil {
-		tc := tls.Client(raw, t.cfg.TLS.clientConfig())
+	if t.auth != nil {
+		tc := tls.Client(raw, tlsConfig(t.auth))
 		if err := tc.HandshakeContext(ctx); err != nil {
-			return nil, tlsRefusal(err, false), fmt.Errorf("TLS handshake: %w", err)
+			return nil, t.tlsRefusal(err, false), fmt.Errorf("TLS handshake: %w", err)
 		}
 		state := tc.ConnectionState()
 		conn, cert = tc, &state
@@ -71,14 +71,14 @@ func (t *Transport) sendHello(ctx context.Context, raw net.Conn, kind Kind, self
 		return nil, nil, err
 	}
 	if _, err := conn.Write(b); err != nil {
-		return nil, tlsRefusal(err, false), err
+		return nil, t.tlsRefusal(err, false), err
 	}
 	var head [prefaceSize]byte
 	if _, err := io.ReadFull(conn, head[:]); err != nil {
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			err = errors.New("the other end closed the connection without an answer: it is no miwnode, or it is closing")
 		}
-		return nil, tlsRefusal(err, false), err
+		return nil, t.tlsRefusal(err, false), err
 	}
 	if string(head[:3]) != magic || head[4] != kindWelcome {
 		return nil, &RefusedError{Refusal: RefusedBadGreeting, Reason: fmt.Sprintf("the answer begins with %q: what listens there is no miwnode", head[:])}, nil
@@ -124,5 +124,5 @@ func (t *Transport) introduce(ctx context.Context, raw net.Conn, kind Kind, want
 	if err := raw.SetDeadline(time.Time{}); err != nil {
 		return nil, nil, err
 	}
-	return &stream{Conn: conn, t: t, kind: kind, dialled: true, peer: peer.id, self: self.id, layer: owner}, nil, nil
+	return &stream{Conn: conn, t: t, kind: kind, dialled: true, peer: peer.id, peerCert: leafOf(cert), self: self.id, layer: owner}, nil, nil
 }

@@ -43,6 +43,7 @@ const (
 	RefusedBadCertificate Refusal = 12 // no certificate, one of another authority, or one that has run out
 	RefusedGossipKey      Refusal = 13 // the two ends have different gossip keys
 	RefusedDuplicateID    Refusal = 14 // Config.Admit found another running process with the same node ID
+	RefusedSecret         Refusal = 15 // one end does not accept the secret that the other uses
 )
 
 var refusalNames = map[Refusal]string{
@@ -60,6 +61,7 @@ var refusalNames = map[Refusal]string{
 	RefusedBadCertificate: "bad certificate",
 	RefusedGossipKey:      "other gossip key",
 	RefusedDuplicateID:    "duplicate node ID",
+	RefusedSecret:         "wrong secret",
 }
 
 // String returns the refusal in words.

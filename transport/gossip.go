@@ -65,7 +65,7 @@ func (t *Transport) readPackets() {
 }
 
 // FinalAdvertiseAddr implements memberlist.Transport. An address that memberlist was configured with goes first; a port alone (its default is one) does not
-// count.
+// count. A name that does not resolve is retried until the Transport closes.
 func (g *gossipLayer) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
 	t := g.layer.t
 	host, p, err := net.SplitHostPort(t.advertise)
@@ -80,11 +80,18 @@ func (g *gossipLayer) FinalAdvertiseAddr(ip string, port int) (net.IP, int, erro
 			return nil, 0, fmt.Errorf("advertised port: %w", err)
 		}
 	}
-	at, err := g.resolve(net.JoinHostPort(host, strconv.Itoa(port)))
-	if err != nil {
-		return nil, 0, fmt.Errorf("advertised address: %w", err)
+	for {
+		at, err := g.resolve(net.JoinHostPort(host, strconv.Itoa(port)))
+		if err == nil {
+			return at.Addr().AsSlice(), port, nil
+		}
+		if suppressed, ok := t.lines.allow("advertise"); ok {
+			t.log.Warn("the advertised name does not resolve, retrying", "name", host, "error", err, "suppressed", suppressed)
+		}
+		if !t.sleep(time.Second) {
+			return nil, 0, fmt.Errorf("advertised address: %w", err)
+		}
 	}
-	return at.Addr().AsSlice(), port, nil
 }
 
 // resolve finds the ip:port of an address that is mostly one already.

@@ -35,7 +35,7 @@ func (t *Transport) Identify(ctx context.Context, addr string, connectTimeout ti
 	}
 	id := identityOf(r.welcome.GetSelf())
 	if err = checkNodeID(id.NodeID); err == nil && r.cert != nil {
-		err = checkNames(r.cert.PeerCertificates[0], id.NodeID, id.Addr)
+		err = t.auth.checkName(r.cert.PeerCertificates[0], id.NodeID, id.Addr)
 	}
 	if err != nil {
 		return Identity{}, fmt.Errorf("identify %s: %w", addr, err)

@@ -230,11 +230,11 @@ func (t *Transport) welcome(g *greeting) (*stream, *RefusedError, error) {
 	}
 	isTLS := head[0] == tlsRecord
 	switch {
-	case isTLS && t.cfg.TLS == nil:
-		no := &RefusedError{Refusal: RefusedPlain, Reason: "the caller speaks TLS, this node has none: set tls-ca, tls-cert and tls-key on both or on none"}
+	case isTLS && t.auth == nil:
+		no := &RefusedError{Refusal: RefusedPlain, Reason: "the caller speaks TLS, this node has none: " + sameSecurity}
 		return nil, t.sendRefusal(raw, no), nil
-	case !isTLS && t.cfg.TLS != nil && head[0] == magic[0]:
-		no := &RefusedError{Refusal: RefusedNeedsTLS, Reason: "the caller speaks plain, this node needs TLS: set tls-ca, tls-cert and tls-key on both or on none"}
+	case !isTLS && t.auth != nil && head[0] == magic[0]:
+		no := &RefusedError{Refusal: RefusedNeedsTLS, Reason: "the caller speaks plain, this node needs TLS: " + sameSecurity}
 		return nil, t.sendRefusal(raw, no), nil
 	case !isTLS && head[0] != magic[0]:
 		return nil, t.garbage(raw, head[:1]), nil
@@ -243,9 +243,9 @@ func (t *Transport) welcome(g *greeting) (*stream, *RefusedError, error) {
 	var cert *tls.ConnectionState
 	if isTLS {
 		g.started.Store(true)
-		tc := tls.Server(&sniffed{Conn: raw, head: head[:1]}, t.cfg.TLS.serverConfig())
+		tc := tls.Server(&sniffed{Conn: raw, head: head[:1]}, tlsConfig(t.auth))
 		if err := tc.HandshakeContext(t.ctx); err != nil {
-			return nil, tlsRefusal(err, true), err
+			return nil, t.tlsRefusal(err, true), err
 		}
 		state := tc.ConnectionState()
 		conn, cert = tc, &state
@@ -307,7 +307,7 @@ func (t *Transport) answer(raw, conn net.Conn, kind Kind, peer greeter, cert *tl
 	if err := raw.SetDeadline(time.Time{}); err != nil {
 		return nil, nil, err
 	}
-	s := &stream{Conn: conn, t: t, kind: kind, peer: peer.id, self: self.id, layer: layer, serial: t.streams.accepted.Add(1)}
+	s := &stream{Conn: conn, t: t, kind: kind, peer: peer.id, peerCert: leafOf(cert), self: self.id, layer: layer, serial: t.streams.accepted.Add(1)}
 	if !t.track(s) {
 		return nil, nil, ErrClosed
 	}
@@ -321,7 +321,7 @@ func (t *Transport) judge(kind Kind, self, peer greeter, cert *tls.ConnectionSta
 		return refused
 	}
 	if cert != nil {
-		if err := checkNames(cert.PeerCertificates[0], peer.id.NodeID, peer.id.Addr); err != nil {
+		if err := t.auth.checkName(cert.PeerCertificates[0], peer.id.NodeID, peer.id.Addr); err != nil {
 			return &RefusedError{Refusal: RefusedWrongName, Reason: err.Error(), Peer: peer.id}
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/base64"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,6 +18,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/credential"
 )
 
 // Names of the files that NewCA and NewNodeCert write.
@@ -63,7 +64,7 @@ func NewCA(dir string) error {
 
 // NewNodeCert makes the certificate of node id, signed by the authority in caDir, and writes node.crt, node.key and a copy of ca.crt, mode 0600, into outDir,
 // which is made if need be. It overwrites nothing; the same ca.crt may be there. Where hosts (names or IP addresses) are given, the certificate is good
-// for a node that advertises one of them, or a loopback address, only.
+// for a node that advertises one of them, or a loopback address, only. An entry of the form scheme://... becomes a URI name, which nodes ignore.
 func NewNodeCert(caDir, id string, hosts []string, outDir string) error {
 	if err := checkNodeID(id); err != nil {
 		return fmt.Errorf("make certificate: %w", err)
@@ -86,6 +87,12 @@ func NewNodeCert(caDir, id string, hosts []string, outDir string) error {
 		switch ip := net.ParseIP(strings.Trim(h, "[]")); {
 		case ip != nil:
 			cert.IPAddresses = append(cert.IPAddresses, ip)
+		case strings.Contains(h, "://"):
+			uri, err := url.Parse(h)
+			if err != nil {
+				return fmt.Errorf("make certificate: %w", err)
+			}
+			cert.URIs = append(cert.URIs, uri)
 		case h == "" || strings.ContainsAny(h, ":/ \t\n"):
 			return fmt.Errorf("make certificate: host %q is neither a name nor an IP address (leave out the port)", h)
 		default:
@@ -125,7 +132,7 @@ func template(name string, life time.Duration) (*x509.Certificate, error) {
 	}, nil
 }
 
-// readCA reads what NewCA wrote.
+// readCA reads an authority made by NewCA or by another tool.
 func readCA(dir string) (cert *x509.Certificate, key any, certPEM []byte, err error) {
 	fail := func(err error) (*x509.Certificate, any, []byte, error) {
 		if errors.Is(err, fs.ErrNotExist) {
@@ -140,20 +147,17 @@ func readCA(dir string) (cert *x509.Certificate, key any, certPEM []byte, err er
 	if err != nil {
 		return fail(err)
 	}
-	block, _ := pem.Decode(certPEM)
-	if block == nil {
-		return fail(fmt.Errorf("%s holds no PEM", filepath.Join(dir, CACertFile)))
+	pair, err := credential.KeyPair(certPEM, keyPEM)
+	if err != nil {
+		return fail(fmt.Errorf("%s with %s: %w", filepath.Join(dir, CACertFile), CAKeyFile, err))
 	}
-	if cert, err = x509.ParseCertificate(block.Bytes); err != nil {
-		return fail(err)
+	if err = credential.CheckDates(pair.Leaf); err == nil && !pair.Leaf.IsCA && pair.Leaf.Version >= 3 {
+		err = errors.New("not a CA certificate: it lacks basicConstraints CA:TRUE")
 	}
-	if block, _ = pem.Decode(keyPEM); block == nil {
-		return fail(fmt.Errorf("%s holds no PEM", filepath.Join(dir, CAKeyFile)))
+	if err != nil {
+		return fail(fmt.Errorf("%s: %w", filepath.Join(dir, CACertFile), err))
 	}
-	if key, err = x509.ParsePKCS8PrivateKey(block.Bytes); err != nil {
-		return fail(err)
-	}
-	return cert, key, certPEM, nil
+	return pair.Leaf, pair.PrivateKey, certPEM, nil
 }
 
 // NewGossipKey returns a new random key.

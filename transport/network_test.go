@@ -164,7 +164,7 @@ func TestConfig_Validate(t *testing.T) {
 		{"all interfaces, said to be insecure", transport.Config{Bind: "0.0.0.0:7400", Insecure: true}, ""},
 		{"all interfaces with everything", transport.Config{Bind: ":7400", TLS: &transport.TLS{}, GossipKey: key}, ""},
 		{"all interfaces, plain", transport.Config{Bind: "0.0.0.0:7400"}, "Bind: 0.0.0.0:7400 is reachable from other machines, but TLS and GossipKey is not set: " +
-			"make the material with `miwnode cert ca`, `miwnode cert node` and `miwnode keygen`, or bind a loopback address like 127.0.0.1:7400, " +
+			"set Secret, or make the material with `miwnode cert ca`, `miwnode cert node` and `miwnode keygen`, or bind a loopback address like 127.0.0.1:7400, " +
 			"or set Insecure if the network keeps everybody else out"},
 		{"no host", transport.Config{Bind: ":7400", TLS: &transport.TLS{}}, "Bind: :7400 is reachable from other machines, but GossipKey is not set"},
 		{"an address", transport.Config{Bind: "10.1.2.3:7400", GossipKey: key}, "Bind: 10.1.2.3:7400 is reachable from other machines, but TLS is not set"},

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 )
@@ -150,6 +152,18 @@ func (t *Transport) try(k peerKey, p *poolPeer, a *attempt) {
 	p.mu.Unlock()
 	if err != nil {
 		t.forget(k, p)
+	}
+}
+
+// retireClients makes later calls use new connections. Calls in flight finish on the old ones.
+func (t *Transport) retireClients() {
+	t.rpc.mu.RLock()
+	peers := slices.Collect(maps.Values(t.rpc.peers))
+	t.rpc.mu.RUnlock()
+	for _, p := range peers {
+		if c := p.conn.Load(); c != nil {
+			c.retire()
+		}
 	}
 }
 

@@ -25,7 +25,7 @@ type sameUserNetwork struct {
 
 // restrictedNetwork returns c.Network with the checks that c.SameUser asks for.
 func (c Config) restrictedNetwork() Network {
-	streams, packets := c.TLS == nil, len(c.GossipKey) == 0
+	streams, packets := c.TLS == nil && c.Secret == nil, len(c.gossipKeys()) == 0
 	if !c.SameUser || !streams && !packets {
 		return c.Network
 	}
@@ -40,12 +40,12 @@ func (n *sameUserNetwork) check(local, remote net.Addr) error {
 	case errors.Is(err, sockowner.ErrNotFound), errors.Is(err, sockowner.ErrNotAccepted):
 		return err
 	case err != nil:
-		err = fmt.Errorf("cannot tell which user owns %s: %w; use TLS and a gossip key, or --insecure", remote, err)
+		err = fmt.Errorf("cannot tell which user owns %s: %w; use a secret (--secret-file), or --insecure", remote, err)
 	case uid == n.uid:
 		return nil
 	default:
 		err = &RefusedError{Refusal: RefusedNotAdmitted, PeerAddr: remote.String(), Reason: fmt.Sprintf(
-			"a node of uid %d does not talk to another user (uid %d): run all nodes as one user, or give them TLS and a gossip key", n.uid, uid)}
+			"a node of uid %d does not talk to another user (uid %d): run all nodes as one user, or give them a secret (--secret-file)", n.uid, uid)}
 	}
 	if suppressed, ok := n.lines.allow(fmt.Sprint(local.Network(), uid)); ok {
 		n.log.Warn("peer refused", "network", local.Network(), "error", err, "suppressed", suppressed)
@@ -59,7 +59,7 @@ func (n *sameUserNetwork) Listen(addr string) (net.Listener, net.PacketConn, err
 		return nil, nil, err
 	}
 	if _, err := sockowner.Peer(p.LocalAddr(), p.LocalAddr()); err != nil {
-		err = fmt.Errorf("cannot keep other users off %s, because socket owners cannot be looked up: %w; use TLS and a gossip key, or --insecure", addr, err)
+		err = fmt.Errorf("cannot keep other users off %s, because socket owners cannot be looked up: %w; use a secret (--secret-file), or --insecure", addr, err)
 		return nil, nil, errors.Join(err, l.Close(), p.Close())
 	}
 	if n.streams {

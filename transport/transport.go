@@ -2,6 +2,8 @@ package transport
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/credential"
 	"github.com/miwnode/miwnode/internal/openfiles"
 )
 
@@ -18,7 +21,7 @@ type Transport struct {
 	cfg       Config
 	log       *slog.Logger
 	advertise string
-	checks    [][]byte // of the gossip key
+	auth      authenticator // nil without TLS
 	listener  net.Listener
 	packets   net.PacketConn
 
@@ -58,6 +61,10 @@ func Listen(cfg Config) (*Transport, error) {
 	if err := t.settleAddress(); err != nil {
 		return nil, errors.Join(err, t.listener.Close(), t.packets.Close())
 	}
+	if secret := (*keyReloader)(cfg.Secret); secret != nil {
+		keys := secret.Last()
+		t.tasks.Go(func() { t.followSecret(secret, keys) })
+	}
 	t.tasks.Go(t.accept)
 	t.tasks.Go(t.readPackets)
 	return t, nil
@@ -81,8 +88,11 @@ func newTransport(cfg Config) (*Transport, error) {
 	t.cfg.Network = t.cfg.restrictedNetwork()
 	t.log = t.cfg.Logger
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
-	if len(cfg.GossipKey) > 0 {
-		t.checks = [][]byte{gossipCheck(cfg.GossipKey)}
+	switch {
+	case cfg.Secret != nil:
+		t.auth = &secretAuth{secret: (*keyReloader)(cfg.Secret), nodeID: cfg.Identity().NodeID}
+	case cfg.TLS != nil:
+		t.auth = cfg.TLS
 	}
 	t.streams.open = map[*stream]struct{}{}
 	t.streams.layers = map[Kind]*layer{}
@@ -118,9 +128,11 @@ func (t *Transport) settleAddress() error {
 		t.advertise = net.JoinHostPort(host, port)
 	}
 	if t.cfg.TLS != nil {
-		if err := t.cfg.TLS.CheckName(t.cfg.Identity().NodeID, t.advertise); err != nil {
+		files, id, addr := t.cfg.TLS, t.cfg.Identity().NodeID, t.advertise
+		if err := files.CheckName(id, addr); err != nil {
 			return fault("TLS", "the certificate of this node does not fit: %w", err)
 		}
+		files.reloader().Require(func(c *credential.Certificate) error { return files.checkName(c.Pair.Leaf, id, addr) })
 	}
 	return nil
 }
@@ -153,7 +165,11 @@ func (t *Transport) self() greeter {
 	if id.Addr == "" {
 		id.Addr = t.advertise
 	}
-	return greeter{id: id, checks: t.checks}
+	g := greeter{id: id}
+	for _, key := range t.cfg.gossipKeys() {
+		g.checks = append(g.checks, gossipCheck(key))
+	}
+	return g
 }
 
 // handlerGrace is how long Close waits for handlers that don't heed their context.
@@ -213,16 +229,24 @@ func (t *Transport) spawn(f func()) bool {
 // stream is a connection that has been greeted. Closing the Transport closes it.
 type stream struct {
 	net.Conn
-	t       *Transport
-	kind    Kind
-	dialled bool
-	peer    Identity
-	self    Identity // as we greeted
-	layer   *layer   // owner, for raft and gossip
+	t        *Transport
+	kind     Kind
+	dialled  bool
+	peer     Identity
+	peerCert *x509.Certificate // nil without TLS
+	self     Identity          // as we greeted
+	layer    *layer            // owner, for raft and gossip
 
 	// Values of streamTable.accepted.
 	serial   uint64        // when it was accepted
 	lastRead atomic.Uint64 // when data last arrived; 0 = never
+}
+
+func leafOf(state *tls.ConnectionState) *x509.Certificate {
+	if state == nil {
+		return nil
+	}
+	return state.PeerCertificates[0]
 }
 
 // track takes a stream into the table, unless the Transport is closed.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -56,12 +57,14 @@ var startSettings = []setting{
 	{"drain-timeout", text, "30s", "how long a draining run may go on"},
 	{"kill-timeout", text, "5s", "how long a cancelled run may take to return"},
 	{"raft-timeout", text, "500ms", "raft's heartbeat and election timeout"},
+	{"secret-file", text, "", "file with the cluster secret (miwnode keygen), in place of --tls-ca and --gossip-key-file; or set MIW_SECRET to the secret itself"},
 	{"tls-ca", text, "", "PEM file of the cluster's authority"},
-	{"tls-cert", text, "", "PEM file of this node's certificate"},
+	{"tls-cert", text, "", "PEM file of this node's certificate; it also serves --api, and with a secret only that"},
 	{"tls-key", text, "", "PEM file of its key"},
-	{"gossip-key-file", text, "", "file with the gossip key (miwnode keygen)"},
+	{"tls-shared-name", text, "", "accept any certificate valid for this DNS name instead of one per node ID, for a shared or wildcard certificate"},
+	{"gossip-key-file", text, "", "file with the gossip key (miwnode keygen), or several, one per line"},
 	{"api-token-file", text, "", "file with the token that callers of the API over TCP must send"},
-	{"insecure", truth, "false", "allow addresses beyond loopback without TLS, keys and tokens"},
+	{"insecure", truth, "false", "allow addresses beyond loopback without a secret, TLS or tokens"},
 	{"workers", truth, "true", "load and run workers of the catalog on this node"},
 	{"allow-private-sources", truth, "false", "let workers be fetched from URLs of private addresses, too"},
 	{"log-level", text, "info", "debug, info, warn or error"},
@@ -71,7 +74,11 @@ var startSettings = []setting{
 }
 
 // credentialSettings turn authentication or encryption off when they are empty.
-var credentialSettings = []string{"api-token-file", "gossip-key-file", "tls-ca", "tls-cert", "tls-key"}
+var credentialSettings = []string{"api-token-file", "gossip-key-file", "secret-file", "tls-ca", "tls-cert", "tls-key"}
+
+// secretVariable holds the cluster secret itself. It is deliberately neither a flag
+// nor a key of the config file.
+const secretVariable = "MIW_SECRET"
 
 func (s setting) env() string {
 	return "MIW_" + strings.ToUpper(strings.ReplaceAll(s.name, "-", "_"))
@@ -163,6 +170,10 @@ func (a *app) resolve(cmd *cobra.Command, configFlags []string) (settings, error
 			errs = append(errs, checkNotCleared(layers))
 		}
 	}
+	if value, _ := a.lookupEnv(secretVariable); value != "" {
+		all[secretVariable] = resolved{[]string{value}, secretVariable}
+	}
+	errs = append(errs, os.Unsetenv(secretVariable)) // no child process may inherit it
 	for _, path := range replaced {
 		errs = append(errs, all.checkNotDropped(path, file))
 	}
@@ -210,6 +221,7 @@ func (s settings) checkNotDropped(replaced, used string) error {
 	for _, name := range credentialSettings {
 		restricts[name] = resolved{values: values[name]}.text() != ""
 	}
+	restricts["secret-file"] = restricts["secret-file"] && s[secretVariable].text() == ""
 	for _, name := range sortedNames(restricts) {
 		if restricts[name] && (s[name].origin == "default" || s[name].text() == "") {
 			return fmt.Errorf("--config: %s replaces %s, whose %s would be lost: files are not merged, so name one or repeat the setting", used, replaced, name)
@@ -310,6 +322,9 @@ func yamlValues(k kind, n *yaml.Node) ([]string, error) {
 // nearest suggests the setting that was meant.
 func nearest(name string) string {
 	plain := strings.ToLower(strings.NewReplacer("_", "-", " ", "-").Replace(name))
+	if plain == "secret" {
+		return `, use "secret-file" or ` + secretVariable
+	}
 	for _, s := range startSettings {
 		if s.name == plain || strings.ReplaceAll(s.name, "-", "") == strings.ReplaceAll(plain, "-", "") {
 			return fmt.Sprintf(", did you mean %q?", s.name)
@@ -330,6 +345,10 @@ func (s settings) print(out io.Writer) error {
 		if _, err := fmt.Fprintf(out, "%-*s  # %s\n", width, texts[i], s[st.name].origin); err != nil {
 			return err
 		}
+	}
+	if s[secretVariable].text() != "" {
+		_, err := fmt.Fprintf(out, "# %s is set; its value is not shown\n", secretVariable)
+		return err
 	}
 	return nil
 }

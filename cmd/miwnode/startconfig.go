@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -168,7 +169,7 @@ func (b *builder) fault(name, format string, args ...any) {
 // fieldNames are the fields of the configurations and the settings they come from.
 var fieldNames = map[string]string{
 	"DataDir": "data-dir", "BootstrapExpect": "bootstrap-expect", "Voters": "voters", "MinVoters": "min-voters", "Join": "join", "Zone": "zone", "Labels": "label",
-	"Bind": "bind", "Advertise": "advertise", "ID": "id", "GossipKey": "gossip-key-file", "Insecure": "insecure",
+	"Bind": "bind", "Advertise": "advertise", "ID": "id", "Secret": "secret-file", "GossipKey": "gossip-key-file", "Insecure": "insecure",
 	"SessionTTL": "session-ttl", "RenewInterval": "renew-interval", "Margin": "margin", "StopBudget": "stop-budget",
 	"DrainTimeout": "drain-timeout", "KillTimeout": "kill-timeout", "RaftTimeout": "raft-timeout",
 	"Listen": "api", "TokenFile": "api-token-file", "TLSCert": "tls-cert", "TLSKey": "tls-key", "TLS": "tls-cert",
@@ -254,26 +255,63 @@ func (b *builder) labels() map[string]string {
 // secrets reads the files that hold them and tells whether it could.
 func (b *builder) secrets(c *node.Config) bool {
 	faults := len(b.errs)
-	ca, cert, key := b.text("tls-ca"), b.text("tls-cert"), b.text("tls-key")
+	if b.text("secret-file") != "" || b.text(secretVariable) != "" {
+		c.Secret = b.clusterSecret()
+		return len(b.errs) == faults
+	}
+	ca, cert, key, shared := b.text("tls-ca"), b.text("tls-cert"), b.text("tls-key"), b.text("tls-shared-name")
+	var err error
 	switch {
 	case ca == "" && cert == "" && key == "":
-	case ca == "" || cert == "" || key == "":
-		b.errs = append(b.errs, errors.New("--tls-ca, --tls-cert and --tls-key go together: give all three or none (miwnode cert makes them)"))
-	default:
-		tls, err := transport.LoadTLS(ca, cert, key)
-		if err != nil {
-			b.errs = append(b.errs, fmt.Errorf("--tls-ca, --tls-cert, --tls-key: %w", err))
+		if shared != "" {
+			b.fault("tls-shared-name", "needs --tls-ca, --tls-cert and --tls-key")
 		}
-		c.TLS = tls
+	case ca == "" || cert == "" || key == "":
+		b.errs = append(b.errs, errors.New("--tls-ca, --tls-cert and --tls-key go together: give all three or none (miwnode cert makes them), or use --secret-file"))
+		b.faulty["tls-cert"] = true
+	default:
+		if c.TLS, err = transport.LoadSharedTLS(ca, cert, key, shared); err != nil {
+			b.errs = append(b.errs, fmt.Errorf("--tls-ca, --tls-cert, --tls-key: %w", err))
+			b.faulty["tls-cert"] = true
+		}
 	}
 	if file := b.text("gossip-key-file"); file != "" {
-		secret, err := transport.ReadGossipKey(file)
-		if err != nil {
+		if c.GossipKeys, err = transport.LoadGossipKeys(file); err != nil {
 			b.errs = append(b.errs, fmt.Errorf("--gossip-key-file: %w", err))
 		}
-		c.GossipKey = secret
 	}
 	return len(b.errs) == faults
+}
+
+// clusterSecret reads --secret-file or MIW_SECRET. Its errors never quote the secret.
+func (b *builder) clusterSecret() (secret *transport.Secret) {
+	file, value := b.text("secret-file"), b.text(secretVariable)
+	origin, err := secretVariable, error(nil)
+	switch {
+	case file != "" && value != "":
+		b.fault("secret-file", "and %s are both set: remove one of them", secretVariable)
+	case file != "":
+		origin = b.settings["secret-file"].origin
+		secret, err = transport.LoadSecret(file)
+	case fileExists(value): // a path would make a secret that anybody can guess
+		err = errors.New("it names a file, but must hold the secret itself: use MIW_SECRET_FILE")
+	default:
+		secret, err = transport.ParseSecret(value)
+	}
+	if err != nil {
+		b.errs = append(b.errs, fmt.Errorf("%s: %w", origin, err))
+	}
+	for _, name := range []string{"tls-ca", "tls-shared-name", "gossip-key-file"} {
+		if b.text(name) != "" {
+			b.fault(name, "cannot be combined with a secret (%s), which replaces it: remove one of them", origin)
+		}
+	}
+	return secret
+}
+
+func fileExists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }
 
 func (b *builder) singletons() []singleton {

@@ -1,0 +1,91 @@
+package credential
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Certificate is a node's certificate and key with the authorities it trusts. It is immutable.
+type Certificate struct {
+	Pair tls.Certificate
+	// PEM holds the contents of the CA, certificate and key files.
+	PEM [][]byte
+	// SharedName, if set, is the name that every node's certificate must be valid for.
+	SharedName string
+	// IssuerNotAfter is when the first certificate above the node's own expires.
+	IssuerNotAfter time.Time
+
+	roots *x509.CertPool
+}
+
+// ParseCertificate parses and checks the contents of the CA, certificate and key
+// files. names are their names in errors.
+func ParseCertificate(pem [][]byte, names [3]string, sharedName string) (*Certificate, error) {
+	c := &Certificate{PEM: pem, SharedName: sharedName, roots: x509.NewCertPool()}
+	if !c.roots.AppendCertsFromPEM(pem[0]) {
+		return nil, fmt.Errorf("%s holds no certificate in PEM form", names[0])
+	}
+	var err error
+	if c.Pair, err = KeyPair(pem[1], pem[2]); err != nil {
+		return nil, fmt.Errorf("%s with %s: %w", names[1], names[2], err)
+	}
+	chains, err := c.Verify(c.Pair.Certificate)
+	if err != nil {
+		return nil, fmt.Errorf("%s is not good under %s: %w", names[1], names[0], err)
+	}
+	for _, chain := range chains {
+		issuers := chain[min(1, len(chain)-1):]
+		first := slices.MinFunc(issuers, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+		if first.NotAfter.After(c.IssuerNotAfter) {
+			c.IssuerNotAfter = first.NotAfter
+		}
+	}
+	if sharedName != "" {
+		if err := c.Pair.Leaf.VerifyHostname(sharedName); err != nil {
+			return nil, fmt.Errorf("%s is not valid for the shared name: %w", names[1], err)
+		}
+	}
+	return c, nil
+}
+
+// Verify checks a chain against the authorities, for any key usage and any name.
+func (c *Certificate) Verify(chain [][]byte) ([][]*x509.Certificate, error) {
+	leaf, err := x509.ParseCertificate(chain[0])
+	if err != nil {
+		return nil, err
+	}
+	intermediates := x509.NewCertPool()
+	for _, der := range chain[1:] {
+		cert, err := x509.ParseCertificate(der)
+		if err != nil {
+			return nil, err
+		}
+		intermediates.AddCert(cert)
+	}
+	return leaf.Verify(x509.VerifyOptions{Roots: c.roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
+}
+
+// CheckDates returns an error unless cert is valid now.
+func CheckDates(cert *x509.Certificate) error {
+	switch now := time.Now(); {
+	case now.After(cert.NotAfter):
+		return fmt.Errorf("the certificate expired at %s: renew it", cert.NotAfter.Format(time.RFC3339))
+	case now.Before(cert.NotBefore):
+		return fmt.Errorf("the certificate is not valid before %s: check the clock", cert.NotBefore.Format(time.RFC3339))
+	}
+	return nil
+}
+
+// KeyPair parses a certificate chain and its key in PKCS #8, PKCS #1 or SEC 1 form.
+func KeyPair(certPEM, keyPEM []byte) (tls.Certificate, error) {
+	pair, err := tls.X509KeyPair(certPEM, keyPEM)
+	if err != nil && bytes.Contains(keyPEM, []byte("ENCRYPTED")) {
+		err = errors.New("the key is encrypted: decrypt it with `openssl pkey`")
+	}
+	return pair, err
+}
