@@ -26,6 +26,7 @@ func wireOps() map[string]fsm.Op {
 		"set_version":    &fsm.SetVersion{Version: 1},
 		"record_leader":  &fsm.RecordLeader{NodeId: "n1", Term: 7},
 		"record_member":  &fsm.RecordMember{NodeId: "n1", Change: fsm.MemberPromoted, Reason: "caught up"},
+		"resume_grants":  &fsm.ResumeGrants{Term: 7},
 		"open_marked":    &fsm.OpenSession{SessionId: "s1", TtlMs: 10_000, InstanceId: "h:1:u", Marks: []*fsm.MarkInstance{{InstanceId: "h:1:u", Mark: fsm.MarkDrain, By: "op"}}},
 		"open_session":   &fsm.OpenSession{SessionId: "s1", TtlMs: 10_000, Name: "web", Labels: fsm.LabelsOf(map[string]string{"b": "2", "a": "1"}), NodeId: "n1", Boot: 3, Nonce: "x", RestartProved: true, InstanceId: "h:1:u", Zone: "z1", ViaNodeId: "n2"},
 		"close_session":  &fsm.CloseSession{SessionId: "s1", Reason: fsm.CloseCrashed},
@@ -74,6 +75,7 @@ func wireOps() map[string]fsm.Op {
 // laterFields are commands of before with what was appended to them since.
 func laterFields() map[string]fsm.Op {
 	return map[string]fsm.Op{
+		"init_cluster_floor":  &fsm.InitCluster{ClusterId: "c1", Version: 5, TokenFloor: clockFloor},
 		"release_failure":     &fsm.Release{Key: "k1", Token: 1<<40 + 1, SessionId: "s1", Failure: "no disk"},
 		"join_group_runtimes": &fsm.JoinGroup{Group: "workers", SessionId: "s1", Runtimes: []string{"exec", "func:mail"}},
 	}

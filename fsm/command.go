@@ -6,6 +6,10 @@ import "github.com/miwnode/miwnode/fsm/fsmpb"
 // proposed is gated by the replicated version, see Cluster.Version.
 const Version uint32 = 5
 
+// membershipVersion is the state version that brought recovery, the token floor
+// and the bound on the records of nodes that are not members.
+const membershipVersion = 5
+
 // The log: a Batch is one entry, a Proposal is what one boot of one node sent
 // together, a Command is one request of it. Field numbers only append.
 type (
@@ -24,6 +28,7 @@ type (
 	SetVersion    = fsmpb.SetVersion
 	RecordLeader  = fsmpb.RecordLeader
 	RecordMember  = fsmpb.RecordMember
+	ResumeGrants  = fsmpb.ResumeGrants
 	OpenSession   = fsmpb.OpenSession
 	CloseSession  = fsmpb.CloseSession
 	ExpireSession = fsmpb.ExpireSession
@@ -98,6 +103,8 @@ func NewCommand(op Op) *Command {
 		return &Command{Op: &fsmpb.Command_RecordLeader{RecordLeader: op}}
 	case *RecordMember:
 		return &Command{Op: &fsmpb.Command_RecordMember{RecordMember: op}}
+	case *ResumeGrants:
+		return &Command{Op: &fsmpb.Command_ResumeGrants{ResumeGrants: op}}
 	case *OpenSession:
 		return &Command{Op: &fsmpb.Command_OpenSession{OpenSession: op}}
 	case *CloseSession:
@@ -195,6 +202,8 @@ func OpOf(c *Command) Op {
 		return op.RecordLeader
 	case *fsmpb.Command_RecordMember:
 		return op.RecordMember
+	case *fsmpb.Command_ResumeGrants:
+		return op.ResumeGrants
 	case *fsmpb.Command_OpenSession:
 		return op.OpenSession
 	case *fsmpb.Command_CloseSession:
@@ -288,7 +297,14 @@ func Needs(op Op) uint32 {
 			return 4
 		}
 		return 1
-	case *InitCluster, *SetVersion, *RecordLeader, *RecordMember,
+	case *InitCluster:
+		if op.TokenFloor != 0 {
+			return membershipVersion
+		}
+		return 1
+	case *ResumeGrants:
+		return membershipVersion
+	case *SetVersion, *RecordLeader, *RecordMember,
 		*CloseSession, *ExpireSession,
 		*Acquire, *CancelWait, *Transfer, *Revoke, *FreeRevoked, *LiftBar,
 		*MarkInstance:

@@ -230,6 +230,7 @@ var newOp = map[protowire.Number]func() Op{
 	11: func() Op { return &SetVersion{} },
 	12: func() Op { return &RecordLeader{} },
 	13: func() Op { return &RecordMember{} },
+	14: func() Op { return &ResumeGrants{} },
 	20: func() Op { return &OpenSession{} },
 	21: func() Op { return &CloseSession{} },
 	22: func() Op { return &ExpireSession{} },

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 	"sort"
 	"strings"
@@ -12,7 +13,7 @@ type client struct {
 	nodeID   string
 	boot     uint64
 	lowWater uint64
-	retired  uint64        // revision at which its node left the cluster, 0 = it did not
+	retired  uint64        // revision since which its node is not a member, 0 = it is one
 	results  []*remembered // by seq; appended beyond what a View sees, or copied
 	epoch    uint64
 }
@@ -35,6 +36,11 @@ func (s *State) client(nodeID string, boot uint64) *client {
 	case !ok:
 		nodeID = strings.Clone(nodeID)
 		c = &client{nodeID: nodeID, boot: boot, epoch: s.epoch}
+		if s.cluster.version >= membershipVersion {
+			// A member got its record when it was added.
+			s.trimNonMembers()
+			c.retired = s.cluster.revision
+		}
 		s.clients.Set(nodeID, c)
 	case boot < c.boot:
 		return nil
@@ -44,7 +50,11 @@ func (s *State) client(nodeID string, boot uint64) *client {
 		s.clients.Set(c.nodeID, c)
 	}
 	if boot > c.boot {
-		*c = client{nodeID: c.nodeID, boot: boot, epoch: s.epoch}
+		next := client{nodeID: c.nodeID, boot: boot, epoch: s.epoch}
+		if s.cluster.version >= membershipVersion {
+			next.retired = c.retired
+		}
+		*c = next
 	}
 	return c
 }
@@ -159,8 +169,42 @@ func (s *State) replay(m *remembered, r *Result) *Result {
 	return r
 }
 
-// retireClient forgets the answers to a node that left the cluster, but not
-// which of its commands are spent. Few of those records are kept.
+// noteMembership marks the record of a node as that of a member or not. A removed
+// node may still be running and come back, so it keeps its answers and its session.
+func (s *State) noteMembership(op *RecordMember) {
+	var boot uint64
+	if c, ok := s.clients.Get(op.NodeId); ok {
+		boot = c.boot
+	}
+	switch op.Change {
+	case MemberAdded, MemberPromoted:
+		s.client(op.NodeId, boot).retired = 0
+	case MemberRemoved:
+		s.client(op.NodeId, boot).retired = s.cluster.revision
+		s.trimNonMembers()
+	}
+}
+
+// trimNonMembers drops the oldest records of nodes that are not members and have
+// no session, beyond maxNonMembers.
+func (s *State) trimNonMembers() {
+	var idle []*client
+	s.clients.Scan(func(_ string, c *client) bool {
+		if c.retired != 0 {
+			if _, live := s.nodeSession(c.nodeID); !live {
+				idle = append(idle, c)
+			}
+		}
+		return true
+	})
+	slices.SortStableFunc(idle, func(a, b *client) int { return cmp.Compare(a.retired, b.retired) })
+	for _, c := range idle[:max(0, len(idle)-maxNonMembers)] {
+		s.clients.Delete(c.nodeID)
+	}
+}
+
+// retireClient is the removal of a member below state version 5. It forgets the
+// answers to the node, but not which of its commands are spent.
 func (s *State) retireClient(nodeID string) {
 	c, ok := s.clients.Get(nodeID)
 	if !ok {

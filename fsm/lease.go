@@ -111,11 +111,15 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 	if sess.Cordoned() && !op.Wait {
 		return Errorf(CodeWrongState, "the instance %s is cordoned and takes nothing new", sess.InstanceID)
 	}
+	barred := s.cluster.grantBar != 0
+	if barred && !op.Wait {
+		return &Error{Code: CodeLeaseHeld, Message: s.whyBarred(), Detail: (&Lease{Key: strings.Clone(op.Key), State: Barred, Who: nobody, Note: noNote}).Record()}
+	}
 	if taken && !op.Wait {
 		return heldBy(l)
 	}
 	// A free key has no eligible waiter: nobody is overtaken here.
-	if taken || sess.Cordoned() {
+	if taken || barred || sess.Cordoned() {
 		err := s.enqueue(sess, op)
 		r.Queued = err == nil
 		return err
@@ -168,6 +172,9 @@ func (s *State) grantLease(sess *Session, l *Lease) *Lease {
 
 // grantNext grants a key that nobody holds to its next waiter; false if none may run.
 func (s *State) grantNext(key, successor string) bool {
+	if s.cluster.grantBar != 0 {
+		return false
+	}
 	w, sess := s.popWaiter(key, successor)
 	if w == nil {
 		return false

@@ -32,7 +32,8 @@ const (
 	MaxSessions        = 100_000
 	MaxIdempotencyKeys = 10_000
 	MaxResults         = 65_536 // remembered for one boot, above its low-water mark
-	maxRetiredClients  = 1_024  // whose node has left the cluster
+	maxRetiredClients  = 1_024  // whose node has left the cluster, below state version 5
+	maxNonMembers      = 128    // records of nodes that are not members and have no session
 
 	MinSessionTTL        = 2 * time.Second
 	DefaultMaxSessionTTL = 60 * time.Second
@@ -118,7 +119,12 @@ func checkOp(op Op) error {
 				return err
 			}
 		}
-		return id("cluster_id", op.ClusterId)
+		if need := Needs(op); need > op.Version {
+			return invalid("token_floor", "needs state version %d", need)
+		}
+		return first(id("cluster_id", op.ClusterId), checkTokenFloor(op.TokenFloor))
+	case *ResumeGrants:
+		return number("term", op.Term)
 	case *SetVersion:
 		if op.Version == 0 || op.Version > Version {
 			return invalid("version", "is %d, must be 1 to %d", op.Version, Version)

@@ -134,6 +134,8 @@ func (s *State) place(g *group, workload string, sess *Session, m *Member, p pla
 	key := WorkloadKey(g.Name, workload)
 	l, taken := s.leases.Get(key)
 	switch {
+	case s.cluster.grantBar != 0:
+		return false, Errorf(CodeWrongState, "%s", s.whyBarred())
 	case !taken && s.leases.Len() >= MaxLeases:
 		return false, Errorf(CodeOverloaded, "%d leases are held, no more are granted", s.leases.Len())
 	case !taken:
@@ -240,7 +242,7 @@ func (s *State) passOn(l *Lease, reason EndReason) bool {
 		s.touchGroup(g)
 	}
 	to := s.instance(l.Note.To)
-	if to == nil || s.mayRun(g, workload, to) != nil && !s.defects.SuccessorUnseen {
+	if to == nil || s.cluster.grantBar != 0 || s.mayRun(g, workload, to) != nil && !s.defects.SuccessorUnseen {
 		return false
 	}
 	event := EventWorkloadMoved

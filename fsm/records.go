@@ -74,6 +74,7 @@ func (c *cluster) record() *fsmpb.ClusterRecord {
 		ElapsedNs:       int64(c.elapsed),
 		DroppedRevision: c.dropped.Revision,
 		DroppedPosition: c.dropped.Position,
+		GrantBarMs:      c.grantBar.Milliseconds(),
 	}
 }
 
@@ -90,6 +91,7 @@ func clusterOf(r *fsmpb.ClusterRecord) cluster {
 		lastStamp:  r.LastStamp,
 		elapsed:    time.Duration(r.ElapsedNs),
 		dropped:    EventID{r.DroppedRevision, r.DroppedPosition},
+		grantBar:   milliseconds(r.GrantBarMs),
 	}
 }
 

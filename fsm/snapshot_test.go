@@ -104,7 +104,7 @@ func TestSnapshot_EveryField(t *testing.T) {
 	data := snapshotBytes(t, l.state.View())
 	set := map[protoreflect.FullName]bool{}
 	all := map[protoreflect.FullName]bool{}
-	for _, data := range [][]byte{data, snapshotBytes(t, richLog(t).state.View()), snapshotBytes(t, richGroupLog(t).state.View()), snapshotBytes(t, richWorkerLog(t).state.View())} {
+	for _, data := range [][]byte{data, snapshotBytes(t, richLog(t).state.View()), snapshotBytes(t, richGroupLog(t).state.View()), snapshotBytes(t, richWorkerLog(t).state.View()), snapshotBytes(t, recoveredLog(t).state.View())} {
 		for _, rec := range splitSnapshot(t, data) {
 			collectFields(rec.ProtoReflect(), set)
 		}

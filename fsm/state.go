@@ -47,7 +47,7 @@ type cluster struct {
 	id         string
 	generation uint64
 	version    uint32
-	counter    uint64 // of tokens in this generation
+	counter    uint64 // newest token less generation<<tokenBits
 	revision   uint64
 	maxTTL     time.Duration
 	leaderID   string
@@ -55,6 +55,7 @@ type cluster struct {
 	lastStamp  int64
 	elapsed    time.Duration // sum of the steps forward between stamps: never runs back
 	dropped    EventID       // newest event that has left the ring
+	grantBar   time.Duration // not 0: nothing is granted, see Cluster.GrantBar
 }
 
 // State is the replicated state. One goroutine owns it; readers take a View.
@@ -222,6 +223,8 @@ func (s *State) dispatch(op Op, r *Result) error {
 		return s.freeRevoked(op)
 	case *LiftBar:
 		return s.liftBar(op)
+	case *ResumeGrants:
+		return s.resumeGrants(op)
 	case *OpenSession:
 		return s.openSession(op, r)
 	case *CloseSession:
@@ -310,6 +313,7 @@ func (s *State) initCluster(op *InitCluster) error {
 	}
 	s.cluster.id = op.ClusterId
 	s.cluster.generation = 1
+	s.raiseTokens(op.TokenFloor)
 	s.cluster.version = op.Version
 	if op.MaxSessionTtlMs != 0 {
 		s.cluster.maxTTL = time.Duration(op.MaxSessionTtlMs) * time.Millisecond
@@ -350,6 +354,10 @@ var memberEvents = map[fsmpb.MemberChange]EventType{
 
 func (s *State) recordMember(op *RecordMember) error {
 	s.emit(Event{Type: memberEvents[op.Change], Who: &Identity{NodeID: op.NodeId}, Note: noteOf("", op.Reason, "")})
+	if s.cluster.version >= membershipVersion {
+		s.noteMembership(op)
+		return nil
+	}
 	if op.Change == MemberRemoved {
 		s.retireClient(op.NodeId)
 	}
@@ -359,8 +367,8 @@ func (s *State) recordMember(op *RecordMember) error {
 	return nil
 }
 
-// nextToken returns a token above every earlier one. A counter that is used up
-// carries into the generation.
+// nextToken returns a token above every earlier one. A counter that reaches
+// 1<<tokenBits carries into the generation; one that starts above never does.
 func (s *State) nextToken() uint64 {
 	s.cluster.counter++
 	if s.cluster.counter == 1<<tokenBits {
@@ -371,7 +379,22 @@ func (s *State) nextToken() uint64 {
 }
 
 // lastToken returns the newest token.
-func (s *State) lastToken() uint64 { return s.cluster.generation<<tokenBits + s.cluster.counter }
+func (t *tables) lastToken() uint64 { return t.cluster.generation<<tokenBits + t.cluster.counter }
+
+// raiseTokens makes every later token greater than floor.
+func (s *State) raiseTokens(floor uint64) {
+	if last := s.lastToken(); floor > last {
+		s.cluster.counter += floor - last
+	}
+}
+
+// checkTokenFloor keeps tokens exact in a JSON reader that uses float64.
+func checkTokenFloor(floor uint64) error {
+	if floor >= 1<<53 {
+		return invalid("token_floor", "is %d, must be below 2^53", floor)
+	}
+	return nil
+}
 
 const tokenBits = 40
 

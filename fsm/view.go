@@ -14,6 +14,9 @@ type Cluster struct {
 	LeaderID      string // of the last RecordLeader
 	LeaderTerm    uint64
 	MaxSessionTTL time.Duration
+	// GrantBar is not 0 while nothing is granted after a recovery. It is how long
+	// a leader must serve before it proposes ResumeGrants.
+	GrantBar time.Duration
 }
 
 // View is the state at one revision. It never changes and may be read by any
@@ -34,8 +37,12 @@ func (v *View) Cluster() Cluster {
 		LeaderID:      c.leaderID,
 		LeaderTerm:    c.leaderTerm,
 		MaxSessionTTL: c.maxTTL,
+		GrantBar:      c.grantBar,
 	}
 }
+
+// LastToken returns a token that no grant so far exceeds and every later one does.
+func (v *View) LastToken() uint64 { return v.lastToken() }
 
 // Session returns a live session.
 func (v *View) Session(id string) (*Session, bool) { return v.sessions.Get(id) }
@@ -61,10 +68,12 @@ func (v *View) SessionChanged(id string) (revision uint64, ok bool) {
 }
 
 // NodeSession returns the node's own session, of its newest boot if several are live.
-func (v *View) NodeSession(nodeID string) (session *Session, ok bool) {
+func (v *View) NodeSession(nodeID string) (session *Session, ok bool) { return v.nodeSession(nodeID) }
+
+func (t *tables) nodeSession(nodeID string) (session *Session, ok bool) {
 	last := nodeBoot(nodeID, ^uint64(0))
-	v.nodes.Descend(last, func(k, id string) bool {
-		if s, _ := v.sessions.Get(id); s.NodeID == nodeID && len(k) == len(last) {
+	t.nodes.Descend(last, func(k, id string) bool {
+		if s, _ := t.sessions.Get(id); s.NodeID == nodeID && len(k) == len(last) {
 			session, ok = s, true
 		}
 		return false

@@ -33,7 +33,7 @@ func ExampleNode_Spawn() {
 
 	report := coord.NewRunner(n, "report", func(ctx context.Context, l *coord.Lease) error {
 		p, err := n.Spawn(ctx, guard.Spec{
-			Argv: []string{"sh", "-c", "echo writing as $MIW_TOKEN"}, Env: append(os.Environ(), fmt.Sprintf("MIW_TOKEN=%d", l.Token())),
+			Argv: []string{"sh", "-c", `test "$MIW_TOKEN" -gt 0 && echo writing with a token`}, Env: append(os.Environ(), fmt.Sprintf("MIW_TOKEN=%d", l.Token())),
 			Stdout: os.Stdout, Key: l.Key(), Token: l.Token(),
 		})
 		if err != nil {
@@ -50,7 +50,7 @@ func ExampleNode_Spawn() {
 	leave()
 	fmt.Println("left:", <-ended)
 	// Output:
-	// writing as 1099511627777
+	// writing with a token
 	// exited, code 0
 	// done: <nil>
 	// left: <nil>

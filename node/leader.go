@@ -134,15 +134,25 @@ func (n *Node) inaugural(ctx context.Context, term uint64) ([]fsm.Op, error) {
 		}
 	}
 	if n.View().Cluster().ID == "" {
-		ops = append(ops, &fsm.InitCluster{
+		first := &fsm.InitCluster{
 			ClusterId: n.ident.clusterID(), Version: n.foundingVersion(), MaxSessionTtlMs: MaxSessionTTL.Milliseconds(),
-		})
+			TokenFloor: tokenFloor(n.clock.wall()),
+		}
+		if fsm.Needs(first) > first.Version {
+			first.TokenFloor = 0 // an older member could not apply it
+		}
+		ops = append(ops, first)
 		for _, s := range n.raft.servers() {
 			ops = append(ops, &fsm.RecordMember{NodeId: string(s.ID), Change: fsm.MemberAdded, Reason: "founded the cluster"})
 		}
 	}
 	return append(ops, &fsm.RecordLeader{NodeId: n.ident.id, Term: term}), nil
 }
+
+// tokenFloor is where the tokens of a new cluster or generation start: the wall
+// clock in microseconds, which no earlier cluster has counted up to. The limit is
+// the year 2112 and leaves room below 2^53.
+func tokenFloor(now time.Time) uint64 { return uint64(min(max(now.UnixMicro(), 0), 1<<52)) }
 
 // foundingVersion is the state version of a cluster that begins.
 func (n *Node) foundingVersion() uint32 {

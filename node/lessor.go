@@ -60,6 +60,7 @@ const (
 	cordonTimer
 	pinTimer
 	pauseTimer
+	grantBarTimer
 )
 
 // timerName names what runs out: a grant by its key and token, a mark by its
@@ -252,6 +253,11 @@ func (l *lessor) begin(term uint64) {
 	// From here on applied reports what is new; what follows finds the rest.
 	view := l.machine.View()
 	now := l.clock.boot()
+	if bar := view.Cluster().GrantBar; bar > 0 {
+		l.mu.Lock()
+		l.addTimer(timerName{kind: grantBarTimer}, now, bar)
+		l.mu.Unlock()
+	}
 	for s := range view.Sessions() {
 		l.mu.Lock()
 		l.addSession(s, now)
@@ -291,7 +297,8 @@ func (l *lessor) addLease(view *fsm.View, lease *fsm.Lease, now time.Duration) {
 			l.addTimer(timerName{revokeTimer, lease.Key, lease.Token}, now, s.TTL)
 		}
 	case fsm.Barred:
-		l.addTimer(timerName{barTimer, lease.Key, lease.Token}, now, lease.LockDelay)
+		// After a recovery the delay starts when the former holder's session has run out.
+		l.addTimer(timerName{barTimer, lease.Key, lease.Token}, now, view.Cluster().GrantBar+lease.LockDelay)
 	}
 }
 
@@ -437,6 +444,8 @@ func (l *lessor) decide(view *fsm.View, d *deadline, term uint64) fsm.Op {
 		if s, ok := view.Instance(d.name); ok && s.Cordon != nil && s.Cordon.Revision == d.number {
 			return &fsm.MarkInstance{InstanceId: d.name, Mark: fsm.MarkUncordon, MarkedRevision: d.number, Term: term, Reason: "expired"}
 		}
+	case grantBarTimer:
+		return &fsm.ResumeGrants{Term: term}
 	case pinTimer, pauseTimer:
 		return decideWorkload(view, d, term)
 	}
@@ -464,6 +473,9 @@ func (l *lessor) settle(under []*deadline, got dutyAnswer) bool {
 		for i, d := range under {
 			if d.kind == sessionTimer && got.results[i].GetCode() == 0 {
 				l.log.Info("session expired", "whose", d.whose, "ttl", d.ttl)
+			}
+			if d.kind == grantBarTimer && got.results[i].GetCode() == 0 {
+				l.log.Info("granting leases again: the sessions of the former generation have run out")
 			}
 			l.forget(d)
 		}

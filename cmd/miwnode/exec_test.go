@@ -30,13 +30,20 @@ func (c *cli) pidIn(name string) int {
 
 func gone(pid int) bool { return syscall.Kill(pid, 0) == syscall.ESRCH }
 
+// tokenBetween reports whether token is of a cluster that was bootstrapped in that period.
+func tokenBetween(token string, from, to time.Time) bool {
+	micros, err := strconv.ParseInt(token, 10, 64)
+	return err == nil && from.UnixMicro() < micros && micros < to.UnixMicro()
+}
+
 func TestExec(t *testing.T) {
+	began := time.Now()
 	c := newCLI(t)
 	n := c.startNode("miw-data", "--bind", "127.0.0.1:0")
 
 	t.Run("gives the command its lease", func(t *testing.T) {
 		r := c.in(t).run("exec", "--key", "k", "--", "sh", "-c", `echo "$MIW_KEY $MIW_TOKEN $MIW_ADDR"`).ends(0)
-		if got := strings.Fields(r.out); len(got) != 3 || got[0] != "k" || got[1] != "1099511627777" || got[2] != n.dir+"/"+api.SocketName {
+		if got := strings.Fields(r.out); len(got) != 3 || got[0] != "k" || !tokenBetween(got[1], began, time.Now()) || got[2] != n.dir+"/"+api.SocketName {
 			t.Errorf("got %q", r.out)
 		}
 		if node, _ := n.holder("k"); node != "" {

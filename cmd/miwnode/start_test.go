@@ -239,8 +239,10 @@ func TestSession(t *testing.T) {
 	c.run("leases", "--key", "k").ends(0).shows(`"k" is free.`)
 	c.run("leases", "--prefix", "k").ends(0).shows(`No key that begins with "k"`)
 	e := c.start("exec", "--key", "k", "--", "sh", "-c", `echo "has $MIW_KEY $MIW_TOKEN"; exec sleep 100`)
-	e.says("has k 1099511627777")
-	c.run("leases").ends(0).shows("KEY", "k", "1099511627777", "held", "exec:sh")
+	e.says("has k ")
+	_, token := n.holder("k")
+	e.says(fmt.Sprintln("has k", token))
+	c.run("leases").ends(0).shows("KEY", "k", fmt.Sprint(token), "held", "exec:sh")
 	raw := c.run("leases", "-o", "json").ends(0)
 	if !strings.HasPrefix(raw.out, `{"revision":`) || strings.Count(raw.out, "\n") != 1 {
 		t.Errorf("-o json is not the answer as it came: %q", raw.out)

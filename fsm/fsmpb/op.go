@@ -12,6 +12,7 @@ func (*InitCluster) op()   {}
 func (*SetVersion) op()    {}
 func (*RecordLeader) op()  {}
 func (*RecordMember) op()  {}
+func (*ResumeGrants) op()  {}
 func (*OpenSession) op()   {}
 func (*CloseSession) op()  {}
 func (*ExpireSession) op() {}

@@ -1,0 +1,80 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+)
+
+// Recovery describes the start of a new generation.
+type Recovery struct {
+	ClusterID  string // of the new generation
+	NodeID     string // its only member
+	TokenFloor uint64 // tokens continue above this and above every earlier one
+	Stamp      int64  // wall clock, Unix nanoseconds; for events
+	// AssumeDead says that every holder of a lease has stopped, so that neither
+	// the bar on grants nor lock delays apply.
+	AssumeDead bool
+}
+
+// Recover turns the state into the first of a new generation, as if by the entry
+// of that index. It ends all sessions and leases, bars grants for the maximum
+// session TTL and raises the state version. Groups, workers and history stay.
+//
+// It is not a command, because it must never reach a running cluster: the result
+// starts a new log as a snapshot.
+func (s *State) Recover(index uint64, r Recovery) error {
+	if err := first(id("cluster_id", r.ClusterID), id("node_id", r.NodeID), checkTokenFloor(r.TokenFloor)); err != nil {
+		return err
+	}
+	if s.cluster.id == "" || index <= s.cluster.revision {
+		return Errorf(CodeWrongState, "cannot recover cluster %q at revision %d by entry %d", s.cluster.id, s.cluster.revision, index)
+	}
+	s.begin(index, s.cluster.leaderTerm, r.Stamp)
+	defer func() { s.outcome = nil }()
+	if s.cluster.version < membershipVersion {
+		_ = s.setVersion(&SetVersion{Version: membershipVersion}) // refuses only a version that is not higher
+	}
+
+	// The bar comes first: a lease that ends must not pass to a waiter.
+	s.cluster.grantBar = cmp.Or(s.cluster.maxTTL, DefaultMaxSessionTTL)
+	for _, id := range s.sessions.Keys() {
+		sess, _ := s.sessions.Get(id)
+		s.endSession(sess, EndExpired)
+	}
+	if r.AssumeDead {
+		for _, l := range s.leases.Values() { // only lock delays are left
+			_ = s.liftBar(&LiftBar{Key: l.Key, Token: l.Token, Term: s.term})
+		}
+		s.cluster.grantBar = 0
+	}
+
+	floor := max(s.lastToken(), r.TokenFloor)
+	s.cluster.id, s.cluster.leaderID = r.ClusterID, ""
+	s.cluster.generation++
+	s.cluster.counter = 0
+	s.raiseTokens(floor)
+
+	s.clients = tree[*client]{}
+	return s.recordMember(&RecordMember{NodeId: r.NodeID, Change: MemberAdded, Reason: fmt.Sprintf("started generation %d", s.cluster.generation)})
+}
+
+// resumeGrants ends the bar and serves the queues, in the order of their keys.
+func (s *State) resumeGrants(op *ResumeGrants) error {
+	if err := s.otherTerm(op.Term); err != nil {
+		return err
+	}
+	if s.cluster.grantBar == 0 {
+		return Errorf(CodeWrongState, "grants are not barred")
+	}
+	s.cluster.grantBar = 0
+	for _, key := range s.queues.Keys() {
+		if _, taken := s.leases.Get(key); !taken {
+			s.grantNext(key, "")
+		}
+	}
+	return nil
+}
+
+func (s *State) whyBarred() string {
+	return fmt.Sprintf("the cluster was recovered and grants no lease until a leader has served for %v, because former holders may still be running", s.cluster.grantBar)
+}
