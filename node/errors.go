@@ -13,7 +13,8 @@ var (
 	ErrFolderDamaged = errors.New("data folder damaged")
 	// ErrFolderNewer: a newer version wrote the folder.
 	ErrFolderNewer = errors.New("data folder is of a newer version")
-	// ErrOtherCluster: the folder belongs to another cluster than its peers or its state.
+	// ErrOtherCluster: the folder belongs to another cluster than its peers or its state,
+	// or to an old generation of a cluster that was recovered or restored.
 	ErrOtherCluster = errors.New("data folder belongs to another cluster")
 	// ErrFolderCopied: it is not the folder on which its node was last started.
 	// See Config.Moved.

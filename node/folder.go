@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -51,17 +52,8 @@ func openFolder(dir string) (*folder, error) {
 	if err != nil {
 		return fail(err, "can't be locked: %v", err)
 	}
-	if err := lockExclusive(f); err != nil {
-		defer f.Close()
-		if !errors.Is(err, errLocked) {
-			return fail(err, "can't be locked: %v", err)
-		}
-		buf := make([]byte, 32)
-		n, _ := f.ReadAt(buf, 0)
-		if pid := strings.TrimSpace(string(buf[:n])); pid != "" {
-			return fail(ErrFolderInUse, "in use by process %s; stop it, or give this node a folder of its own", pid)
-		}
-		return fail(ErrFolderInUse, "in use by another process; stop it, or give this node a folder of its own")
+	if err := takeLock(dir, f, "stop it, or give this node a folder of its own"); err != nil {
+		return nil, err
 	}
 	// The pid is for people who meet the lock; nothing depends on it.
 	pid := fmt.Sprintf("%d\n", os.Getpid())
@@ -69,6 +61,47 @@ func openFolder(dir string) (*folder, error) {
 		_ = f.Truncate(int64(n))
 	}
 	return &folder{dir: dir, lock: f}, nil
+}
+
+// lockFolder locks an existing directory without writing to it. One without a lock
+// file is not in use, and stays unlocked.
+func lockFolder(dir string) (*folder, error) {
+	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
+		return nil, &folderError{dir: dir, kind: cmp.Or(err, fs.ErrInvalid), text: "no such directory"}
+	}
+	f, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_RDWR, 0) // NFS locks need write access
+	if err != nil {
+		f, err = os.Open(filepath.Join(dir, lockFile))
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return &folder{dir: dir}, nil
+	}
+	if err != nil {
+		return nil, &folderError{dir: dir, kind: err, text: fmt.Sprintf("can't be locked: %v", err)}
+	}
+	if err := takeLock(dir, f, "stop it first"); err != nil {
+		return nil, err
+	}
+	return &folder{dir: dir, lock: f}, nil
+}
+
+// takeLock locks f, or closes it and names the process that holds the lock.
+func takeLock(dir string, f *os.File, advice string) error {
+	err := lockExclusive(f)
+	if err == nil {
+		return nil
+	}
+	defer f.Close()
+	if !errors.Is(err, errLocked) {
+		return &folderError{dir: dir, kind: err, text: fmt.Sprintf("can't be locked: %v", err)}
+	}
+	holder := "another process"
+	buf := make([]byte, 32)
+	n, _ := f.ReadAt(buf, 0)
+	if pid := strings.TrimSpace(string(buf[:n])); pid != "" {
+		holder = "process " + pid
+	}
+	return &folderError{dir: dir, kind: ErrFolderInUse, text: fmt.Sprintf("in use by %s; %s", holder, advice)}
 }
 
 // makeFolder makes dir and what it lies in, and has each written down in its

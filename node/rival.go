@@ -18,10 +18,15 @@ type rival struct {
 	mu   sync.Mutex
 	last transport.Identity
 	at   time.Time // when it was told of last; zero = never
+
+	superseded sync.Once // a later generation has been met
 }
 
 // refused is told of every greeting that ended in a refusal.
 func (n *Node) refused(e *transport.RefusedError) {
+	if e.Refusal == transport.RefusedOtherCluster {
+		n.metGeneration(e.Peer)
+	}
 	self := n.identity()
 	other := e.Known
 	if e.Peer.NodeID == self.NodeID {

@@ -42,6 +42,7 @@ type store struct {
 
 const (
 	journalName     = "journal"
+	journalKey      = "miw/journal" // in bolt: the ID of the journal
 	storeCloseLimit = 3 * time.Second
 )
 
@@ -120,7 +121,7 @@ func diskRefused(err error) bool {
 func openJournalOf(f *folder, bolt *raftboltdb.BoltStore, seams *Seams) (*journal, []*raft.Log, error) {
 	var id journalID
 	path := f.path(journalName)
-	key := []byte("miw/journal")
+	key := []byte(journalKey)
 	b, err := bolt.Get(key)
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return nil, nil, err

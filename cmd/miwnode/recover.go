@@ -1,5 +1,249 @@
 package main
 
-import "github.com/spf13/cobra"
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
 
-func (a *app) recoveryCommands() []*cobra.Command { return nil }
+	"github.com/spf13/cobra"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node"
+)
+
+func (a *app) recoveryCommands() []*cobra.Command {
+	return []*cobra.Command{a.backupCommand(), a.restoreCommand(), a.recoverCommand(), a.inspectCommand()}
+}
+
+func (a *app) backupCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "backup FILE", Short: "Save the cluster's state and the workers' code to a file", Args: nArgs(1, "FILE"),
+		Long: `Save the cluster's state and the workers' code to a file, while the cluster runs.
+It needs a quorum. FILE is replaced only after the download has been verified. It
+has mode 0600 because it holds the workers' environment. There is no time limit
+unless --timeout is given.`,
+		Example: `  miwnode backup miw.backup`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := a.client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			ctx := cmd.Context()
+			if _, set := a.lookupEnv("MIW_TIMEOUT"); set || cmd.Flag("timeout").Changed {
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, a.timeout)
+				defer cancel()
+			}
+			in, err := downloadBackup(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			return a.empty("wrote %s: revision %d, %s", args[0], in.LastIndex, keptState(in.State))
+		},
+	}
+}
+
+// downloadBackup replaces path with a verified backup, or leaves it as it was.
+func downloadBackup(ctx context.Context, c *api.Client, path string) (*node.Inspection, error) {
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%s is not a regular file: name a file to write", path)
+	}
+	tmp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*") // mode 0600
+	if err != nil {
+		return nil, fmt.Errorf("cannot write %s: %w", path, errors.Unwrap(err))
+	}
+	defer os.Remove(tmp.Name())
+	defer tmp.Close()
+	if err := c.Backup(ctx, tmp); err != nil {
+		return nil, err
+	}
+	if err := tmp.Sync(); err != nil {
+		return nil, err
+	}
+	in, err := node.Inspect(tmp.Name())
+	if err != nil {
+		return nil, fmt.Errorf("the download cannot be verified, %s is unchanged: %w", path, err)
+	}
+	if err := os.Rename(tmp.Name(), path); err != nil {
+		return nil, err
+	}
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	return in, dir.Sync()
+}
+
+func (a *app) restoreCommand() *cobra.Command {
+	var opts node.RecoverOptions
+	cmd := &cobra.Command{
+		Use: "restore FILE", Short: "Make a new cluster from a backup, in an empty data directory", Args: nArgs(1, "FILE"),
+		Long: `Unpack a backup into an empty --data-dir, offline. The node started on it is the
+only voter of a new generation; the others join it with empty data directories.
+Sessions and leases are dropped. Nodes of the old generation stop when they meet
+the new one, so keep a trial restore away from the running cluster.`,
+		Example: `  miwnode restore miw.backup --data-dir n1`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := a.shared(cmd); err != nil {
+				return err
+			}
+			in, err := node.Restore(args[0], a.dataDir, opts)
+			if err != nil {
+				return err
+			}
+			return a.empty("restored revision %d into %s: %s\n%s", in.LastIndex, a.dataDir, keptState(in.State), nextSteps(in.State, opts))
+		},
+	}
+	return offline(withAssumeDead(cmd, &opts))
+}
+
+func (a *app) recoverCommand() *cobra.Command {
+	var opts node.RecoverOptions
+	var yes bool
+	cmd := &cobra.Command{
+		Use: "recover", Short: "Make a stopped survivor a one-voter cluster after the majority is lost", Args: noArgs,
+		Long: `Make the stopped node in --data-dir the only voter of a new generation, after a
+majority of the voters has been lost for good. Run it on one survivor only; miwnode
+inspect shows which is best. Sessions and leases are dropped, and writes that the
+survivor had not received are lost. The old files are kept in a subdirectory.
+Without --yes it only prints what it would do.`,
+		Example: `  miwnode recover --data-dir n3          # what would happen
+  miwnode recover --data-dir n3 --yes`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := a.shared(cmd); err != nil {
+				return err
+			}
+			if info, err := os.Stat(a.dataDir); err == nil && !info.IsDir() {
+				return usage(cmd, "--data-dir %s is not a directory; for a backup file use miwnode restore", a.dataDir)
+			}
+			in, err := node.Inspect(a.dataDir)
+			if err != nil {
+				return err
+			}
+			if err := a.showInspection(in); err != nil {
+				return err
+			}
+			change := fmt.Sprintf("node %s the only voter of generation %d, with %s and without its %s and %s", in.NodeID, in.State.Cluster().Generation+1,
+				keptState(in.State), count(uint64(in.State.SessionCount()), "session"), count(uint64(in.State.LeaseCount()), "lease"))
+			if !yes {
+				return a.empty("\nThis would make %s.\n%s\nNothing was changed; add --yes to do it.", change, grantsResume(in.State, opts))
+			}
+			kept, err := node.Recover(a.dataDir, opts)
+			if err != nil {
+				return err
+			}
+			return a.empty("\nMade %s.\nThe old files are in %s.\n%s", change, kept, nextSteps(in.State, opts))
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "do it")
+	return offline(withAssumeDead(cmd, &opts))
+}
+
+func withAssumeDead(cmd *cobra.Command, opts *node.RecoverOptions) *cobra.Command {
+	cmd.Flags().BoolVar(&opts.AssumeDead, "assume-dead", false, "grant leases at once: every former holder is known to have stopped")
+	return cmd
+}
+
+// offline hides the flags for calling a node from the help of cmd, and the named ones.
+func offline(cmd *cobra.Command, hidden ...string) *cobra.Command {
+	cmd.SetHelpFunc(func(c *cobra.Command, args []string) {
+		for _, name := range append(hidden, "addr", "timeout", "api-token-file", "tls-ca") {
+			flag := c.Flag(name)
+			flag.Hidden = true
+			defer func() { flag.Hidden = false }()
+		}
+		c.Root().HelpFunc()(c, args)
+	})
+	return cmd
+}
+
+func keptState(v *fsm.View) string {
+	return count(uint64(v.GroupCount()), "group") + ", " + count(uint64(v.WorkerCount()), "worker")
+}
+
+func grantsResume(v *fsm.View, opts node.RecoverOptions) string {
+	if opts.AssumeDead {
+		return "Leases are granted at once (--assume-dead)."
+	}
+	return fmt.Sprintf("No lease is granted for %v after the start, because former holders may still be running.", v.Cluster().MaxSessionTTL)
+}
+
+func nextSteps(v *fsm.View, opts node.RecoverOptions) string {
+	return "Start this node with its usual flags, then the others with empty data directories.\n" + grantsResume(v, opts)
+}
+
+func (a *app) inspectCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "inspect DIR", Short: "Show what a stopped node's data directory or a backup file holds", Args: nArgs(1, "DIR"),
+		Long: `Show what a stopped node's data directory holds, or verify a backup file. Nothing
+is changed. The best survivor has the highest last term and, among those, the
+highest last index.`,
+		Example: `  miwnode inspect n3
+  miwnode inspect miw.backup -o json`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if a.output != "" && a.output != "json" {
+				return usage(cmd, "-o is %q: it must be json", a.output)
+			}
+			in, err := node.Inspect(args[0])
+			if err != nil {
+				return err
+			}
+			if a.output == "json" {
+				return json.NewEncoder(a.stdout).Encode(inspectionJSON(in))
+			}
+			return a.showInspection(in)
+		},
+	}
+	cmd.Flags().StringVarP(&a.output, "output", "o", "", "json prints one JSON object")
+	completeWords(cmd, "output", "json")
+	return offline(cmd, "data-dir")
+}
+
+func (a *app) showInspection(in *node.Inspection) error {
+	cluster := in.State.Cluster()
+	t := newTable(a.stdout, "node", cell(in.NodeID))
+	t.row("cluster", cluster.ID)
+	t.row("generation", cluster.Generation)
+	t.row("version", cluster.Version)
+	t.row("last term", in.LastTerm)
+	t.row("last index", in.LastIndex)
+	t.row("last event", in.LastEvent)
+	t.row("last token", in.State.LastToken())
+	t.row("sessions", in.State.SessionCount())
+	t.row("leases", in.State.LeaseCount())
+	t.row("groups", in.State.GroupCount())
+	t.row("workers", in.State.WorkerCount())
+	for _, m := range in.Members {
+		t.row(map[bool]string{true: "voter", false: "learner"}[m.Voter], m.NodeID+" "+cell(m.Addr))
+	}
+	for _, w := range in.Warnings {
+		t.row("warning", w)
+	}
+	return t.flush()
+}
+
+func inspectionJSON(in *node.Inspection) any {
+	type member struct {
+		NodeID string `json:"node_id"`
+		Addr   string `json:"addr,omitempty"`
+		Voter  bool   `json:"voter"`
+	}
+	members := []member{}
+	for _, m := range in.Members {
+		members = append(members, member{m.NodeID, m.Addr, m.Voter})
+	}
+	cluster := in.State.Cluster()
+	return map[string]any{
+		"node_id": in.NodeID, "cluster_id": cluster.ID, "generation": cluster.Generation, "version": cluster.Version,
+		"last_term": in.LastTerm, "last_index": in.LastIndex, "last_event": in.LastEvent.UTC().Format(time.RFC3339Nano), "last_token": in.State.LastToken(),
+		"sessions": in.State.SessionCount(), "leases": in.State.LeaseCount(), "groups": in.State.GroupCount(), "workers": in.State.WorkerCount(),
+		"members": members, "warnings": append([]string{}, in.Warnings...),
+	}
+}

@@ -1,0 +1,96 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/transport"
+)
+
+// supersededFile marks the data directory of a node that has met a later generation.
+const supersededFile = "superseded.json"
+
+// generation is a parsed cluster ID. Recover and Restore give the cluster the ID
+// <origin>.<number>.<token floor>.<random>, so the handshake of every release keeps
+// the generations apart, and either end can tell which is the later one.
+type generation struct {
+	origin string // cluster ID at bootstrap
+	number uint64
+	floor  uint64 // 0 for the first generation
+	random string
+}
+
+func parseGeneration(clusterID string) generation {
+	if parts := strings.Split(clusterID, "."); len(parts) == 4 {
+		number, err1 := strconv.ParseUint(parts[1], 10, 64)
+		floor, err2 := strconv.ParseUint(parts[2], 10, 64)
+		if err1 == nil && err2 == nil {
+			return generation{parts[0], number, floor, parts[3]}
+		}
+	}
+	return generation{origin: clusterID, number: 1}
+}
+
+func (g generation) clusterID() string {
+	return fmt.Sprintf("%s.%d.%d.%s", g.origin, g.number, g.floor, g.random)
+}
+
+// supersedes reports whether cluster a is a later generation of cluster b. The token
+// floor decides, not the number: an old backup restored today has a low number.
+func supersedes(a, b string) bool {
+	x, y := parseGeneration(a), parseGeneration(b)
+	return x.origin == y.origin && cmp.Or(cmp.Compare(x.floor, y.floor), cmp.Compare(x.number, y.number), cmp.Compare(x.random, y.random)) > 0
+}
+
+// withoutSuperseded drops the peers whose generation another peer has replaced.
+func withoutSuperseded(peers []*nodepb.Peer) []*nodepb.Peer {
+	return slices.DeleteFunc(slices.Clone(peers), func(p *nodepb.Peer) bool {
+		return slices.ContainsFunc(peers, func(other *nodepb.Peer) bool { return supersedes(other.ClusterId, p.ClusterId) })
+	})
+}
+
+// supersededRecord is the content of supersededFile.
+type supersededRecord struct {
+	Format    int    `json:"format"`
+	ClusterID string `json:"cluster_id"` // of the later generation
+	NodeID    string `json:"node_id"`    // that was met
+	Addr      string `json:"addr"`
+}
+
+func (r supersededRecord) err(dir string) error {
+	return &folderError{dir: dir, kind: ErrOtherCluster, text: fmt.Sprintf(
+		"belongs to an old generation: the cluster was recovered or restored, and node %s at %s runs generation %d; "+
+			"move this directory aside and start with an empty one, which joins the new generation "+
+			"(if the recovery was a mistake, stop the new generation and delete %s)",
+		r.NodeID, r.Addr, parseGeneration(r.ClusterID).number, supersededFile)}
+}
+
+// metGeneration handles a peer of another cluster. A node of an old generation stops
+// for good: with others of its kind it could grant the same leases as the new one.
+func (n *Node) metGeneration(peer transport.Identity) {
+	switch mine := n.ident.clusterID(); {
+	case supersedes(peer.ClusterID, mine):
+		n.rival.superseded.Do(func() {
+			record := supersededRecord{Format: folderFormat, ClusterID: peer.ClusterID, NodeID: peer.NodeID, Addr: peer.Addr}
+			if err := n.folder.write(supersededFile, record); err != nil {
+				n.log.Error("cannot mark the data directory as superseded", "err", err)
+			}
+			n.fail(record.err(n.folder.dir))
+		})
+	case supersedes(mine, peer.ClusterID) && n.members.rare.ok("generation/"+peer.NodeID):
+		n.log.Warn("refused a node of an old generation: stop it, move its data directory aside and start it with an empty one", "peer", peer.NodeID, "addr", peer.Addr)
+	}
+}
+
+// recoveryWarnings explains why nothing is granted after a recovery.
+func (n *Node) recoveryWarnings() []string {
+	bar := n.View().Cluster().GrantBar
+	if bar == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("the cluster was recovered and grants no lease until a leader has served for %v, because former holders may still be running", bar)}
+}

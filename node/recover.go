@@ -1,0 +1,270 @@
+package node
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// Recover and Restore write the state to start from to recoveryStateFile, then a
+// plan to recoveryFile. The plan is the commit point: once it exists, any later
+// Recover or New completes it. Restore leaves that to New, which knows the node ID.
+const (
+	recoveryFile      = "recovery.json"
+	recoveryStateFile = "recovery.state"
+	artifactsDir      = "artifacts"
+)
+
+// RecoverOptions are the options of Recover and Restore.
+type RecoverOptions struct {
+	// AssumeDead lets the new generation grant leases at once. Set it only if
+	// every holder of a lease has stopped. Otherwise nothing is granted until a
+	// leader has served for the maximum session TTL.
+	AssumeDead bool
+
+	beforeStep func() error // tests interrupt here
+}
+
+// run takes the steps in order, up to the first error.
+func (o RecoverOptions) run(steps ...func() error) error {
+	for _, step := range steps {
+		if o.beforeStep != nil {
+			if err := o.beforeStep(); err != nil {
+				return err
+			}
+		}
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// recoveryPlan is the content of recoveryFile.
+type recoveryPlan struct {
+	Format     int    `json:"format"`
+	Term       uint64 `json:"term"` // of the last entry of the former generation
+	Index      uint64 `json:"index"`
+	AssumeDead bool   `json:"assume_dead,omitempty"`
+	Keep       string `json:"keep,omitempty"`       // subdirectory for the former files; none after Restore
+	Incomplete bool   `json:"incomplete,omitempty"` // Restore is still unpacking
+}
+
+func readRecovery(f *folder) (plan recoveryPlan, pending bool, err error) {
+	if pending, err = f.read(recoveryFile, &plan); pending && plan.Incomplete {
+		err = &folderError{dir: f.dir, kind: ErrFolderDamaged, text: "a restore into it was interrupted; run the restore again"}
+	}
+	return plan, pending, err
+}
+
+// Recover makes the stopped node in dir the only voter of a new generation of its
+// cluster, after the majority has been lost for good. The node keeps its ID and all
+// of its log; sessions and leases end, and tokens continue above the wall clock in
+// microseconds. Other nodes join with empty data directories. A node of the old
+// generation that meets the new one stops with ErrOtherCluster.
+//
+// Recover returns the subdirectory to which it has moved the former files. It can
+// be interrupted and run again. Its errors match those of New.
+func Recover(dir string, opts RecoverOptions) (kept string, err error) {
+	f, err := lockFolder(dir)
+	if err != nil {
+		return "", err
+	}
+	defer f.release()
+	r, err := readReplica(f)
+	if err != nil {
+		return "", err
+	}
+	plan, pending, err := readRecovery(f)
+	if err != nil {
+		return "", err
+	}
+	if pending && plan.Keep == "" {
+		return "", &folderError{dir: dir, kind: fs.ErrExist, text: "holds a restored backup and needs no recovery; start a node on it"}
+	}
+	var steps []func() error
+	if !pending {
+		view := r.state.View()
+		plan = recoveryPlan{Format: folderFormat, Term: r.term, Index: r.index, Keep: unusedName(f, fmt.Sprintf("generation-%d", view.Cluster().Generation))}
+		steps = append(steps, func() error { return writeState(f, view) })
+	}
+	plan.AssumeDead = opts.AssumeDead
+	err = opts.run(append(steps, func() error { return f.write(recoveryFile, plan) })...)
+	if err == nil {
+		_, err = startGeneration(f, plan, time.Now(), opts)
+	}
+	if err != nil {
+		return "", fmt.Errorf("recover %s: %w; fix the cause and run it again", dir, err)
+	}
+	return f.path(plan.Keep), nil
+}
+
+func unusedName(f *folder, base string) string {
+	for name, i := base, 2; ; name, i = fmt.Sprintf("%s.%d", base, i), i+1 {
+		if _, err := os.Lstat(f.path(name)); err != nil {
+			return name
+		}
+	}
+}
+
+func writeState(f *folder, view *fsm.View) error {
+	var b bytes.Buffer
+	if err := view.Snapshot(&b); err != nil {
+		return err
+	}
+	if err := writeSynced(f.path(recoveryStateFile), b.Bytes()); err != nil {
+		return err
+	}
+	return syncDir(f.dir)
+}
+
+// finishRecovery runs in New, after the identity is opened. It completes a Restore
+// or an interrupted Recover, and refuses a directory of an old generation.
+func (n *Node) finishRecovery() error {
+	plan, pending, err := readRecovery(n.folder)
+	if err != nil {
+		return err
+	}
+	if !pending {
+		var later supersededRecord
+		if found, err := n.folder.read(supersededFile, &later); !found {
+			return err
+		}
+		return later.err(n.folder.dir)
+	}
+	now := time.Now()
+	if clock := n.cfg.seams.Clock; clock != nil {
+		now = clock.wall()
+	}
+	if n.ident.record.ClusterID, err = startGeneration(n.folder, plan, now, RecoverOptions{}); err != nil {
+		return fmt.Errorf("start a new generation in %s: %w", n.folder.dir, err)
+	}
+	return nil
+}
+
+// startGeneration carries out a plan and returns the new cluster ID. Every step can
+// be repeated. The cluster ID in the identity says whether the raft files in the
+// directory are the former ones, to be kept, or those of an earlier attempt.
+func startGeneration(f *folder, plan recoveryPlan, now time.Time, opts RecoverOptions) (string, error) {
+	state, err := readState(f.path(recoveryStateFile))
+	if err != nil {
+		return "", err
+	}
+	var ident identityRecord
+	if _, err := f.read(identityFile, &ident); err != nil {
+		return "", err
+	}
+	former := state.View()
+	var steps []func() error
+	switch id := former.Cluster().ID; {
+	case supersedes(ident.ClusterID, id):
+	case plan.Keep == "" && ident.ClusterID == "", plan.Keep != "" && ident.ClusterID == id:
+		ident.ClusterID = generation{
+			origin: parseGeneration(id).origin, number: former.Cluster().Generation + 1,
+			floor: max(former.LastToken()+1, tokenFloor(now)), random: randomHex(4),
+		}.clusterID()
+		// This copy of the directory is the original from now on.
+		if mark, err := f.mark(); err == nil {
+			ident.lockMark = mark
+		} else {
+			ident.lockMark = lockMark{}
+		}
+		steps = append(keepSteps(f, plan.Keep), func() error { return f.write(identityFile, ident) })
+	default:
+		return "", &folderError{dir: f.dir, kind: ErrOtherCluster, text: fmt.Sprintf("belongs to cluster %s, but %s is for cluster %s; remove that file", ident.ClusterID, recoveryFile, id)}
+	}
+	index := plan.Index + 1
+	err = state.Recover(index, fsm.Recovery{
+		ClusterID: ident.ClusterID, NodeID: ident.NodeID, TokenFloor: parseGeneration(ident.ClusterID).floor, Stamp: now.UnixNano(), AssumeDead: plan.AssumeDead,
+	})
+	if err != nil {
+		return "", err
+	}
+	return ident.ClusterID, opts.run(append(steps,
+		func() error { return removeAll(f, raftFile, journalName, snapshotsDir) },
+		func() error { return writeFirstSnapshot(f, ident.NodeID, plan.Term, index, state.View()) },
+		func() error { return writeEmptyLog(f, plan.Term) },
+		func() error { return removeAll(f, recoveryFile) },
+		func() error { return removeAll(f, recoveryStateFile) },
+	)...)
+}
+
+// keepSteps move the files of the former generation to a subdirectory. Artifacts
+// and the addresses of peers remain in use.
+func keepSteps(f *folder, keep string) []func() error {
+	if keep == "" {
+		return nil
+	}
+	steps := []func() error{func() error {
+		identity, err := os.ReadFile(f.path(identityFile))
+		if err == nil {
+			err = makeFolder(f.path(keep))
+		}
+		if err != nil {
+			return err
+		}
+		return writeSynced(filepath.Join(f.path(keep), identityFile), identity)
+	}}
+	for _, name := range []string{raftFile, journalName, snapshotsDir, promiseFile, "joined.json", divergedFile, supersededFile} {
+		steps = append(steps, func() error {
+			if err := os.Rename(f.path(name), filepath.Join(f.path(keep), name)); !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+			return nil
+		})
+	}
+	return append(steps, func() error { return errors.Join(syncDir(f.path(keep)), syncDir(f.dir)) })
+}
+
+func removeAll(f *folder, names ...string) error {
+	for _, name := range names {
+		if err := os.RemoveAll(f.path(name)); err != nil {
+			return err
+		}
+	}
+	return syncDir(f.dir)
+}
+
+// idTransport gives raft's snapshot store the one method of a transport that it calls.
+type idTransport struct{ raft.Transport }
+
+func (idTransport) EncodePeer(id raft.ServerID, _ raft.ServerAddress) []byte { return []byte(id) }
+
+func writeFirstSnapshot(f *folder, nodeID string, term, index uint64, view *fsm.View) error {
+	store, err := raft.NewFileSnapshotStore(f.dir, raftSnapshotsKept, io.Discard)
+	if err != nil {
+		return err
+	}
+	alone := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(nodeID), Address: raft.ServerAddress(nodeID)}}}
+	if err := makePrivate(f.path(snapshotsDir)); err != nil {
+		return err
+	}
+	sink, err := store.Create(raft.SnapshotVersionMax, index, term, alone, index, idTransport{})
+	if err != nil {
+		return err
+	}
+	if err := view.Snapshot(sink); err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	return sink.Close()
+}
+
+// writeEmptyLog creates raft.db with a term and no entries. The journal is created
+// at the first start.
+func writeEmptyLog(f *folder, term uint64) error {
+	bolt, err := raftboltdb.New(raftboltdb.Options{Path: f.path(raftFile)})
+	if err != nil {
+		return err
+	}
+	return errors.Join(bolt.SetUint64([]byte("CurrentTerm"), term), bolt.Close(), syncDir(f.dir))
+}
