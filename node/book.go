@@ -195,12 +195,31 @@ func (b *addressBook) prune(members []raft.Server, now time.Time) (forgot bool) 
 			continue
 		}
 		if !slices.ContainsFunc(members, func(s raft.Server) bool { return string(s.ID) == id }) {
-			delete(b.entries, id)
-			delete(b.heard, id)
+			b.drop(id)
 			forgot = true
 		}
 	}
 	return forgot
+}
+
+// forget drops the address of a node that was removed.
+func (b *addressBook) forget(id string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.drop(id)
+	select {
+	case b.change <- struct{}{}:
+	default:
+	}
+}
+
+func (b *addressBook) drop(id string) {
+	delete(b.entries, id)
+	delete(b.heard, id)
+	if c := b.moved[id]; c != nil {
+		close(c)
+		delete(b.moved, id)
+	}
 }
 
 func (b *addressBook) save() error {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -185,6 +186,27 @@ func (m *membership) founders(peers []*nodepb.Peer) ([]*nodepb.Peer, error) {
 		}
 	}
 	return set, nil
+}
+
+// checkNoCluster asks every address that the join names resolve to once more, and
+// waits for all of them. An ephemeral node, or one that has seen a cluster, needs a
+// response from each: new replicas must not bootstrap beside old ones that they cannot
+// reach. Other nodes may list addresses that are not up yet.
+func (m *membership) checkNoCluster(ctx context.Context) error {
+	addrs, err := m.resolveJoin(ctx)
+	errs := make([]error, len(addrs))
+	var wg sync.WaitGroup
+	for i, addr := range addrs {
+		wg.Go(func() { errs[i] = m.greet(ctx, addr) })
+	}
+	wg.Wait()
+	if slices.ContainsFunc(m.recent(), func(p *nodepb.Peer) bool { return p.ClusterId != "" }) {
+		return errors.New("a cluster exists")
+	}
+	if err := cmp.Or(err, cmp.Or(errs...)); err != nil && (m.n.cfg.Ephemeral || m.sawCluster.Load()) {
+		return fmt.Errorf("it bootstraps only when every join address has answered that it has no cluster: %w", err)
+	}
+	return nil
 }
 
 // found asks the set for its promises and founds the cluster. It returns false

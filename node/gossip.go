@@ -26,7 +26,7 @@ const (
 	gossipInterval       = 500 * time.Millisecond
 	gossipSuspicion      = 4
 	gossipSuspicionMax   = 3
-	gossipReclaim        = 30 * time.Second
+	gossipReclaim        = time.Millisecond // a dead node may return at a new address at once
 	gossipLeaveTimeout   = 200 * time.Millisecond
 	gossipLeavePause     = 10 * time.Millisecond
 	gossipRejoinInterval = 15 * time.Second
@@ -150,6 +150,19 @@ func (g *gossip) members() map[string]gossipSeen {
 	return maps.Clone(g.seen)
 }
 
+// forget drops the nodes that are neither alive nor members, and returns their IDs.
+func (g *gossip) forget(members map[string]bool) (ids []string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for id, s := range g.seen {
+		if s.state != "alive" && !members[id] {
+			delete(g.seen, id)
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
 // mingle keeps the node in touch with every known peer that it does not hear
 // of: after a partition memberlist has forgotten those on the other side.
 func (g *gossip) mingle(ctx context.Context, missing func(context.Context) []string) error {
@@ -170,14 +183,18 @@ func (g *gossip) mingle(ctx context.Context, missing func(context.Context) []str
 			}
 			continue
 		}
+		var joins sync.WaitGroup // a member that is gone must not delay the others
 		for _, a := range addrs {
-			if ctx.Err() != nil {
+			joins.Go(func() { _, _ = g.list.Join([]string{a}) })
+		}
+		joins.Wait()
+		select {
+		case <-time.After(wait/2 + rand.N(wait)): // jittered, so that the two sides of a healed partition don't march in step
+		case <-changed:
+			if pause(ctx, 100*time.Millisecond) != nil {
 				return nil
 			}
-			_, _ = g.list.Join([]string{a})
-		}
-		// Jittered, so that the two sides of a healed partition don't march in step.
-		if pause(ctx, wait/2+rand.N(wait)) != nil {
+		case <-ctx.Done():
 			return nil
 		}
 		wait = min(2*wait, gossipRejoinInterval)

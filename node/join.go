@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,7 +66,7 @@ func (m *membership) resume(context.Context) error {
 			return err
 		}
 	}
-	if m.n.ident.clusterID() != "" && len(m.n.raft.servers()) == 1 {
+	if m.n.ident.clusterID() != "" && slices.Equal(m.n.raft.voters(), []string{m.n.ident.id}) {
 		m.n.raft.campaign() // nobody else to wait for
 	}
 	return nil
@@ -96,7 +97,7 @@ func (m *membership) attempt(ctx context.Context) error {
 			<-ctx.Done()
 			return err
 		} else if err != nil {
-			m.say("join/"+p.NodeId, "can't join yet", "through", p.NodeId, "err", err)
+			m.block(err)
 			continue
 		}
 		return nil
@@ -106,36 +107,36 @@ func (m *membership) attempt(ctx context.Context) error {
 		return err
 	}
 	if set != nil {
-		_, err := m.found(ctx, set)
-		return err
+		err := m.checkNoCluster(ctx)
+		if m.block(err); err == nil {
+			_, err := m.found(ctx, set)
+			return err
+		}
 	}
-	m.sayWhy(peers)
+	m.say("wait", "waiting for a cluster", "why", m.whyNoCluster())
 	return nil
 }
 
-// sayWhy tells now and then why the node waits.
-func (m *membership) sayWhy(peers []*nodepb.Peer) {
+// block notes why the node could not join or bootstrap.
+func (m *membership) block(err error) {
 	m.mu.Lock()
-	err := m.lastErr
-	m.mu.Unlock()
-	expect := m.n.cfg.BootstrapExpect
-	switch seen := len(peers) + 1; {
-	case expect > 0:
-		m.say("wait", "waiting for nodes to found a cluster with", "expected", expect, "seen", seen, "last_error", errText(err))
-	default:
-		m.say("wait", "waiting for a cluster to join", "tried", m.n.cfg.Join, "last_error", errText(err))
-	}
+	defer m.mu.Unlock()
+	m.blocked = err
 }
 
-// whyNoCluster says the same to who asks.
+// whyNoCluster says what the node waits for.
 func (m *membership) whyNoCluster() string {
 	peers, had := m.recent(), m.promises.get()
 	m.mu.Lock()
-	last := m.lastErr
+	last, blocked := m.lastErr, m.blocked
 	m.mu.Unlock()
 	expect, free := m.n.cfg.BootstrapExpect, 1
 	for _, p := range peers {
 		switch {
+		case p.ClusterId != "" && errors.Is(blocked, fsm.ErrNoQuorum):
+			return fmt.Sprintf("the node belongs to no cluster yet: cluster %s exists, but node %s knows no leader to admit this one; miwnode status on that node says why", p.ClusterId, p.NodeId)
+		case p.ClusterId != "" && blocked != nil:
+			return fmt.Sprintf("the node belongs to no cluster yet: it cannot join cluster %s through node %s: %v", p.ClusterId, p.NodeId, blocked)
 		case p.ClusterId != "":
 			return fmt.Sprintf("the node belongs to no cluster yet: it is joining cluster %s through node %s", p.ClusterId, p.NodeId)
 		case int(p.Expect) == expect:
@@ -143,12 +144,14 @@ func (m *membership) whyNoCluster() string {
 		}
 	}
 	switch {
+	case expect > 0 && free >= expect && blocked != nil:
+		return fmt.Sprintf("the node belongs to no cluster yet: %v", blocked)
 	case expect > 0 && free >= expect:
 		return fmt.Sprintf("the node belongs to no cluster yet: all %d founding nodes are seen, the cluster is being founded", expect)
 	case expect > 0 && had.ClusterID != "" && had.Asker != m.n.ident.id:
 		return fmt.Sprintf("the node belongs to no cluster yet: it waits for node %s, which began to found one; start that again", had.Asker)
 	case expect > 0:
-		return fmt.Sprintf("the node belongs to no cluster yet: %d of %d founding nodes seen; start the others and check the join addresses", free, expect)
+		return fmt.Sprintf("the node belongs to no cluster yet: %d of %d founding nodes seen; start the others and check the join addresses; last error: %s", free, expect, errText(last))
 	}
 	return fmt.Sprintf("the node belongs to no cluster yet: no member answers at %s; last error: %s", strings.Join(m.n.cfg.Join, ", "), errText(last))
 }
@@ -173,6 +176,7 @@ func (m *membership) self() *nodepb.Peer {
 	return &nodepb.Peer{
 		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID,
 		Expect: uint32(m.n.cfg.BootstrapExpect), PromisedTo: had.ClusterID, Abandoned: had.Abandoned, MaxVersion: m.n.version(),
+		Leaving: m.n.isClosing(),
 	}
 }
 
@@ -205,6 +209,9 @@ func (m *membership) hear(p *nodepb.Peer, boot uint64) {
 	// A stranger's word about an address counts only once it has joined.
 	if mine := m.n.ident.clusterID(); mine == "" || p.ClusterId == mine {
 		m.n.book.learn(p.NodeId, p.Addr, boot)
+	}
+	if p.ClusterId != "" {
+		m.sawCluster.Store(true)
 	}
 	m.mu.Lock()
 	before := m.seen[p.NodeId]
@@ -302,29 +309,39 @@ func (m *membership) greet(ctx context.Context, addr string) error {
 		return fmt.Errorf("%s: %w", addr, err)
 	}
 	m.hear(reply.Self, 0)
+	if !m.n.wasReady() {
+		m.absences.merge(reply.AbsentMs, time.Now())
+	}
 	for _, p := range reply.Known {
 		m.n.book.learn(p.NodeId, p.Addr, 0)
 	}
 	return nil
 }
 
-// candidates resolves the join names anew and adds the addresses last known.
+// candidates returns the join addresses and those last known.
 func (m *membership) candidates(ctx context.Context) []string {
+	addrs, err := m.resolveJoin(ctx)
+	if m.noteErr(err); err != nil {
+		m.say("lookup", "join name does not resolve", "err", err)
+	}
+	return m.withoutSelf(append(addrs, m.n.book.addrs(m.n.ident.id)...))
+}
+
+// resolveJoin resolves the join names anew. It returns what it found even with an error.
+func (m *membership) resolveJoin(ctx context.Context) (addrs []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
 	defer cancel()
-	var addrs []string
-	for _, j := range m.n.cfg.Join {
-		found, err := m.n.cfg.Network.Lookup(ctx, j)
-		if err != nil {
-			m.noteErr(err)
-			m.say("lookup/"+j, "join name does not resolve", "name", j, "err", err)
-		}
-		addrs = append(addrs, found...)
+	for _, name := range m.n.cfg.Join {
+		found, lookupErr := m.n.cfg.Network.Lookup(ctx, name)
+		addrs, err = append(addrs, found...), cmp.Or(err, lookupErr)
 	}
-	addrs = append(addrs, m.n.book.addrs(m.n.ident.id)...)
+	return m.withoutSelf(addrs), err
+}
+
+// withoutSelf sorts addresses and removes duplicates and the node's own.
+func (m *membership) withoutSelf(addrs []string) []string {
 	slices.Sort(addrs)
-	addrs = slices.Compact(addrs)
-	return slices.DeleteFunc(addrs, func(a string) bool { return a == m.n.Addr() || a == m.n.advertised() })
+	return slices.DeleteFunc(slices.Compact(addrs), func(a string) bool { return a == m.n.Addr() || a == m.n.advertised() })
 }
 
 // announce tells the founding set that the cluster is there, so that its
@@ -350,7 +367,12 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 		}
 		return err
 	}
+	m.joined.Store(true)
 	if m.n.ident.clusterID() == "" {
+		if err := m.n.raft.admission.set(admissionRecord{ClusterID: reply.ClusterId, Index: reply.Index, Term: reply.Term}); err != nil {
+			m.n.fail(err)
+			return err
+		}
 		m.n.log.Info("joined", "cluster", reply.ClusterId, "leader", reply.LeaderId)
 	}
 	return m.adopt(reply.ClusterId)
@@ -394,7 +416,7 @@ func (m *membership) stay(ctx context.Context) error {
 func (m *membership) rejoin(ctx context.Context) {
 	var last error
 	for _, p := range m.recent() {
-		if p.ClusterId != m.n.ident.clusterID() || m.n.raft.leader() != "" {
+		if p.ClusterId != m.n.ident.clusterID() || m.n.raft.leader() != "" || m.n.isClosing() {
 			continue
 		}
 		if last = m.join(ctx, p); last == nil {
@@ -416,7 +438,7 @@ func (m *membership) handleDiscover(_ context.Context, peer transport.Identity, 
 	for _, p := range q.Known {
 		m.n.book.learn(p.NodeId, p.Addr, 0)
 	}
-	return &nodepb.DiscoverReply{Self: m.self(), Known: m.recent()}, nil
+	return &nodepb.DiscoverReply{Self: m.self(), Known: m.recent(), AbsentMs: m.absences.report(time.Now())}, nil
 }
 
 // handleJoin takes a node in as a learner, or passes the request to the leader.
@@ -470,6 +492,11 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 		return nil, fsm.Errorf(fsm.CodeNotReady, "another change of members is under way: %v", err)
 	}
 	defer m.door.Release(1)
+	term, leads := m.n.raft.serving()
+	if r := m.reconciler.Load(); !leads || r != nil && r.record(m.n.ident.id).exited {
+		// A node that joined a last member just before its exit would wait for it for ever.
+		return nil, fsm.Errorf(fsm.CodeNoQuorum, "node %s no longer leads", m.n.ident.id)
+	}
 	if need := m.n.View().Cluster().Version; q.MaxVersion < need {
 		return nil, fsm.Errorf(fsm.CodeWrongState, "the cluster is at state version %d, node %s knows up to %d: run a newer version", need, q.NodeId, q.MaxVersion)
 	}
@@ -478,10 +505,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 		replaced = m.n.book.othersAt(q.Addr, q.NodeId)
 	}
 	m.n.book.learn(q.NodeId, q.Addr, q.Boot)
-	record := func(c memberChange) error {
-		m.n.log.Info("member "+changeWords[c.change], "member", c.id, "why", c.reason)
-		return m.n.record(ctx, c.op())
-	}
+	record := func(c memberChange) error { return m.n.recordChange(ctx, c) }
 	for _, id := range replaced {
 		if err := m.n.raft.replace(ctx, id, q.NodeId, record); err != nil {
 			return nil, err
@@ -491,7 +515,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 		return nil, err
 	}
 	m.changes.send()
-	return &nodepb.JoinReply{ClusterId: m.n.ident.clusterID(), LeaderId: m.n.ident.id}, nil
+	return &nodepb.JoinReply{ClusterId: m.n.ident.clusterID(), LeaderId: m.n.ident.id, Index: m.n.raft.confirmed.Load(), Term: term}, nil
 }
 
 // stillOutside asks a voter that is about to lose its vote whether it still belongs to

@@ -52,4 +52,7 @@ const (
 	methodReadArtifact transport.Method = 11
 	methodKeepArtifact transport.Method = 12
 	methodChecksum     transport.Method = 13
+	methodSettle       transport.Method = 14
+	methodLeave        transport.Method = 15
+	methodRemoveMember transport.Method = 16
 )

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -21,8 +20,8 @@ var (
 
 const (
 	drainMarkPatience = 500 * time.Millisecond // to mark the instance draining before its runs are waited for
-	leaveLimit        = 2 * time.Second        // to hand over leadership and close the session
-	leftoverLimit     = 5 * time.Second        // to kill and await what an earlier start left
+	closeSessionLimit = 2 * time.Second
+	leftoverLimit     = 5 * time.Second // to kill and await what an earlier start left
 	runsSayAfter      = 10 * time.Second
 )
 
@@ -68,94 +67,29 @@ type partError struct {
 func (e *partError) Error() string { return e.part + ": " + e.err.Error() }
 func (e *partError) Unwrap() error { return e.err }
 
-// Ready is closed once the node knows a leader and its copy has caught up.
-func (n *Node) Ready() <-chan struct{} { return n.life.ready }
-
-// ReadyErr is nil when the node knows a leader and its replica is caught up and
-// writable, else it says what is wrong. It never depends on leadership or ownership.
-func (n *Node) ReadyErr() error {
-	n.life.mu.Lock()
-	err := n.life.unready
-	n.life.mu.Unlock()
-	if n.Healthy() == nil {
-		if cause := cmp.Or(n.disk.state().writeErr(), n.snapshots.lostErr()); cause != nil {
-			return fsm.Errorf(fsm.CodeNotReady, "%v", cause)
-		}
-		err = cmp.Or(n.leaderMismatch(), err)
-	}
-	if errors.Is(err, errNoLeader) {
-		return fsm.Errorf(fsm.CodeNotReady, "%s", n.whyNoLeader())
-	}
-	return err
-}
-
-// setReady reports whether the node is ready for the first time.
-func (n *Node) setReady(err error) (first bool) {
-	n.life.mu.Lock()
-	n.life.unready = err
-	n.life.mu.Unlock()
-	if err == nil {
-		n.life.readyOnce.Do(func() {
-			close(n.life.ready)
-			first = true
-		})
-	}
-	return first
-}
-
-// watchReady keeps ReadyErr true: each time a leader comes up the copy must
-// have caught up with it before the node is ready again.
-func (n *Node) watchReady(ctx context.Context) error {
-	following := "" // the leader with which the copy has caught up
-	for {
-		changed := n.raft.changed()
-		leader := n.raft.leader()
-		switch {
-		case n.ident.clusterID() == "":
-			n.setReady(errNoLeader)
-		case leader == "":
-			following = ""
-			n.setReady(errNoLeader)
-		case leader != following:
-			following = "" // should the former one lead again meanwhile, the node has yet to be ready anew
-			limit, cancel := context.WithTimeout(ctx, n.cfg.Timing.RaftTimeout)
-			err := n.Barrier(limit)
-			cancel()
-			if err != nil {
-				n.setReady(fsm.Errorf(fsm.CodeNotReady, "catching up with leader %s: %v", leader, err))
-				if pause(ctx, 20*time.Millisecond) != nil {
-					return nil
-				}
-				continue
-			}
-			if got, want := n.View().Cluster().ID, n.ident.clusterID(); got != want {
-				return &folderError{dir: n.cfg.DataDir, kind: ErrOtherCluster, text: "is of cluster " + want + " but its log of cluster " + got}
-			}
-			following = leader
-			if n.setReady(nil) {
-				n.log.Info("node is ready", "cluster", n.ident.clusterID(), "leader", leader)
-			}
-		}
-		select {
-		case <-changed:
-		case <-n.members.changed():
-		case <-ctx.Done():
-			return nil
-		}
-	}
-}
-
 // closeNow tells all that the node leaves.
 func (n *Node) closeNow() { n.life.closeOnce.Do(func() { close(n.life.closing) }) }
+
+func (n *Node) isClosing() bool {
+	select {
+	case <-n.life.closing:
+		return true
+	default:
+		return false
+	}
+}
 
 // Closing is closed when the node begins to leave.
 func (n *Node) Closing() <-chan struct{} { return n.life.closing }
 
-// live returns when the node has left, which it begins to when ctx ends, or has
-// failed or been killed, be it while it leaves.
+// live returns when the node has left, which it begins to when ctx ends or
+// Leave is called, or has failed or been killed, be it while it leaves.
 func (n *Node) live(ctx context.Context) (killed bool, err error) {
 	leaving, abort := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer abort(nil)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(n.life.stopping, cancel)()
 	left := make(chan struct{})
 	stay := context.AfterFunc(ctx, func() {
 		defer close(left)
@@ -176,36 +110,6 @@ func (n *Node) live(ctx context.Context) (killed bool, err error) {
 		n.quit()
 	}
 	return killed, err
-}
-
-// leave is the graceful end, up to where the parts are stopped. It gives up when ctx ends.
-func (n *Node) leave(ctx context.Context) {
-	n.log.Info("node leaving")
-	n.closeNow()
-	if n.ident.clusterID() == "" {
-		return
-	}
-	marking, marked := context.WithCancel(ctx)
-	done := n.markDraining(marking)
-	returned := n.awaitRuns(ctx.Done())
-	marked()
-	<-done
-	if !returned {
-		return
-	}
-	limit, cancel := context.WithTimeout(ctx, leaveLimit)
-	defer cancel()
-	if _, leads := n.raft.leading(); leads {
-		if err := n.raft.transfer(limit, ""); err != nil {
-			n.log.Info("leadership not handed over", "why", err)
-		}
-	}
-	if err := n.lease.closeSession(limit); err != nil {
-		n.log.Warn("session not closed; it runs out by itself", "err", err)
-	}
-	if ctx.Err() == nil {
-		n.members.leaveGossip()
-	}
 }
 
 // markDraining has everybody see that the instance takes nothing new. It waits

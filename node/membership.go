@@ -2,8 +2,8 @@ package node
 
 import (
 	"context"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -17,13 +17,18 @@ type membership struct {
 	n        *Node
 	promises *promises
 	rare     *rarely
-	// door is held by a leader while it admits a node or raises the state version: each
-	// rests on what the other changes.
-	door *semaphore.Weighted
+	// door is held by a leader while it changes the members or raises the state version:
+	// each rests on what the other changes.
+	door       *semaphore.Weighted
+	reconciler atomic.Pointer[reconciler] // nil unless this node leads
+	absences   absences
+	joined     atomic.Bool // during this start
+	sawCluster atomic.Bool // before it belonged to one
 
 	mu      sync.Mutex
 	seen    map[string]*seenPeer // by node ID: who spoke to us
 	lastErr error                // why the last round found nothing
+	blocked error                // why the last join or bootstrap did not go ahead
 	gossip  *gossip              // nil until the node belongs
 
 	asked   time.Time     // since when an attempt of ours waits; of belong's goroutine
@@ -64,6 +69,7 @@ func (m *membership) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = g.mingle(ctx, m.missing) })
 	wg.Go(func() { m.pass(ctx, g) })
+	wg.Go(func() { m.tidy(ctx, g) })
 	err = m.stay(ctx)
 	wg.Wait()
 	return err
@@ -107,9 +113,7 @@ func (m *membership) missing(ctx context.Context) []string {
 			addrs = append(addrs, found...)
 		}
 	}
-	slices.Sort(addrs)
-	mine := m.n.advertised()
-	return slices.DeleteFunc(slices.Compact(addrs), func(a string) bool { return a == mine || a == m.n.Addr() })
+	return m.withoutSelf(addrs)
 }
 
 // leaveGossip tells the others that this node goes on purpose.
@@ -134,6 +138,16 @@ func (m *membership) stopGossip() error {
 
 // changed is closed at the next change of who is a member or what is known of one.
 func (m *membership) changed() <-chan struct{} { return m.changes.wait() }
+
+// heardAt is when a peer last spoke to this node in discovery; zero if not of late.
+func (m *membership) heardAt(id string) time.Time {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if s := m.seen[id]; s != nil {
+		return s.at
+	}
+	return time.Time{}
+}
 
 // version is the newest state version a member has said it can apply, 0 unknown.
 func (m *membership) version(id string) uint32 {

@@ -7,52 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/miwnode/miwnode/node/nodepb"
 )
-
-func TestPlan(t *testing.T) {
-	const v, l = raft.Voter, raft.Nonvoter
-	server := func(id string, s raft.ServerSuffrage) raft.Server {
-		return raft.Server{ID: raft.ServerID(id), Suffrage: s}
-	}
-	up := func(id, zone string) memberState { return memberState{id: id, zone: zone, alive: true, caughtUp: true} }
-	for _, c := range []struct {
-		name    string
-		members []memberState
-		config  []raft.Server
-		voters  int
-		want    string
-	}{
-		{"nothing to do", []memberState{up("a", "")}, []raft.Server{server("a", v)}, 3, ""},
-		{"a learner that caught up", []memberState{up("a", ""), up("b", "")}, []raft.Server{server("a", v), server("b", l)}, 3, "b"},
-		{"one that lags", []memberState{up("a", ""), {id: "b", alive: true}}, []raft.Server{server("a", v), server("b", l)}, 3, ""},
-		{"one that is silent", []memberState{up("a", ""), {id: "b", caughtUp: true}}, []raft.Server{server("a", v), server("b", l)}, 3, ""},
-		{"one that nobody knows", []memberState{up("a", "")}, []raft.Server{server("a", v), server("b", l)}, 3, ""},
-		{"voters enough", []memberState{up("a", ""), up("b", "")}, []raft.Server{server("a", v), server("b", l)}, 1, ""},
-		{
-			"as many as are missing, by ID",
-			[]memberState{up("a", ""), up("d", ""), up("c", ""), up("b", "")},
-			[]raft.Server{server("a", v), server("d", l), server("c", l), server("b", l)},
-			3, "b c",
-		},
-		{
-			"zones without a voter first",
-			[]memberState{up("a", "z1"), up("b", "z1"), up("c", "z2"), up("d", "z3")},
-			[]raft.Server{server("a", v), server("b", l), server("c", l), server("d", l)},
-			3, "c d",
-		},
-	} {
-		var got []string
-		for _, ch := range plan(c.members, c.config, c.voters) {
-			got = append(got, ch.id)
-		}
-		if s := strings.Join(got, " "); s != c.want {
-			t.Errorf("%s: promote %q, want %q", c.name, s, c.want)
-		}
-	}
-}
 
 func TestFoundingSet(t *testing.T) {
 	peer := func(id string, expect uint32, promised, cluster string) *nodepb.Peer {

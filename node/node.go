@@ -55,6 +55,12 @@ type lifecycle struct {
 
 	readyOnce, closeOnce sync.Once
 
+	stopping context.Context // ended by stop, for Leave
+	stop     context.CancelFunc
+	remove   atomic.Bool   // Leave was called
+	removed  atomic.Bool   // the leader has confirmed the removal
+	left     chan struct{} // closed when the node has left, or failed to
+
 	leftover leftovers
 
 	mu      sync.Mutex
@@ -79,8 +85,9 @@ func New(cfg Config) (*Node, error) {
 	folder.seams = cfg.seams
 	n := &Node{cfg: cfg, folder: folder, life: lifecycle{
 		ready: make(chan struct{}), closing: make(chan struct{}), failed: make(chan error, 1),
-		unready: errNotStarted,
+		left: make(chan struct{}), unready: errNotStarted,
 	}}
+	n.life.stopping, n.life.stop = context.WithCancel(context.Background())
 	if err := n.assemble(); err != nil {
 		folder.release()
 		asynclog.Flush(cfg.Logger)
@@ -109,6 +116,10 @@ func (n *Node) assemble() (err error) {
 	if err != nil {
 		return err
 	}
+	admission, err := openAdmission(n.folder, n.ident.clusterID())
+	if err != nil {
+		return err
+	}
 	n.clock = newMachineClock()
 	if cfg.seams.Clock != nil {
 		n.clock = cfg.seams.Clock
@@ -121,7 +132,8 @@ func (n *Node) assemble() (err error) {
 	})
 	n.raft = &raftHost{
 		id: n.ident.id, log: n.log, timeout: cfg.Timing.RaftTimeout, machine: n.machine, disk: n.disk, wedged: make(chan string, 1),
-		layer: func() raft.StreamLayer { return n.trans.Load().Raft(n.book.locate) },
+		admission: admission,
+		layer:     func() raft.StreamLayer { return n.trans.Load().Raft(n.book.locate) },
 	}
 	n.raft.checksums.loaded(n.View())
 	n.metrics = newMetrics(n)
@@ -180,8 +192,8 @@ func (n *Node) steps(bg *background) []step {
 }
 
 // Run starts the node and blocks until ctx ends, then leaves gracefully: the
-// instance is marked draining, outstanding runs are waited for, leadership is
-// handed over, the session closed, gossip told, and all stopped. Run then
+// instance is marked draining, outstanding runs are waited for, the session is
+// closed, leadership and the vote are handed over, and all is stopped. Run then
 // returns nil. It returns an error if the node could not start or could not go
 // on: its storage failed (ErrStorage), its replica differs from the majority
 // (ErrFolderDamaged), or the state met an entry that only a newer version understands.
@@ -211,6 +223,7 @@ func (n *Node) Run(ctx context.Context) error {
 		err = nil // told to stop while starting
 	}
 	n.closeNow()
+	close(n.life.left)
 	n.life.running.Store(false)
 	n.setReady(errStopped)
 	// Nobody is left to talk to, and a part that waits for a peer must not keep

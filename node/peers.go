@@ -154,7 +154,7 @@ func (p *peers) pace(id raft.ServerID) {
 func (p *peers) lose(id raft.ServerID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c := p.contact[id]; !c.failed.IsZero() {
+	if c := p.contact[id]; c != nil && !c.failed.IsZero() {
 		c.lost = true
 	}
 }
@@ -163,9 +163,10 @@ func (p *peers) lose(id raft.ServerID) {
 func (p *peers) setSlow(id raft.ServerID, slow bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c := p.contact[id]
-	c.slow = slow
-	c.wakeAll()
+	if c := p.contact[id]; c != nil {
+		c.slow = slow
+		c.wakeAll()
+	}
 }
 
 // available reports whether the peer has responded within the limit and can write.
@@ -174,6 +175,35 @@ func (p *peers) available(id string, limit time.Duration) bool {
 	defer p.mu.Unlock()
 	c := p.contact[raft.ServerID(id)]
 	return c != nil && !c.slow && time.Since(c.answered) < limit
+}
+
+// failing reports whether the last call to the peer failed.
+func (p *peers) failing(id string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c := p.contact[raft.ServerID(id)]
+	return c != nil && !c.failed.IsZero()
+}
+
+// forget drops what is known of peers that are no members, and their connections.
+func (p *peers) forget(members map[string]bool) {
+	var gone []raft.ServerID
+	p.mu.Lock()
+	for id, c := range p.contact {
+		if !members[string(id)] && c.flying == 0 {
+			delete(p.contact, id)
+			delete(p.known, id)
+			gone = append(gone, id)
+		}
+	}
+	p.mu.Unlock()
+	// Raft closes a pooled connection only when a request on it fails. A peer that
+	// still runs rejects this one, which has no term.
+	for _, id := range gone {
+		for range raftMaxPool {
+			_ = p.NetworkTransport.AppendEntries(id, raft.ServerAddress(id), &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
+		}
+	}
 }
 
 // awaitPeer holds what is to be sent to a lost or slow peer until a heartbeat

@@ -63,6 +63,10 @@ type raftHost struct {
 	refused  refusals
 	changes  broadcast
 
+	admission *admission
+	confirmed atomic.Uint64 // index of the last configuration or barrier that this node committed as leader
+	changing  atomic.Bool   // the latest configuration may be uncommitted
+
 	checksums checksumRecorder
 
 	// Told how long an entry took to apply here, and to commit from here.
@@ -119,7 +123,7 @@ func (h *raftHost) startLocked() error {
 	if !h.store.seams.Defects.VerifyLeaderProof { // which takes raft's own heartbeats for a proof
 		run.peers.space = heartbeatSpace(h.timeout)
 	}
-	inbox := &raftInbox{logs: cache, disk: h.disk, out: make(chan raft.RPC), closing: run.peers.closing, maxWait: h.timeout / 20}
+	inbox := &raftInbox{admission: h.admission, logs: cache, disk: h.disk, out: make(chan raft.RPC), closing: run.peers.closing, maxWait: h.timeout / 20}
 	run.peers.calls = inbox.out
 	if h.store.seams.Step != nil {
 		run.peers.calls = watchedCalls(run.peers.calls, run.peers.closing, h.store.seams.Step)
@@ -142,7 +146,7 @@ func (h *raftHost) startLocked() error {
 		if newest != nil && dropSuperseded(cache, newest.Index, newest.Term) != nil {
 			return
 		}
-		run.raft, failure = h.store.seams.hooks.NewRaft(cfg, forward{h.machine, h.store.seams, h.sawApply, &h.checksums}, heldLog{cache, run.peers}, h.store, h.snaps, run.peers)
+		run.raft, failure = h.store.seams.hooks.NewRaft(cfg, forward{h.machine, h.store.seams, h.sawApply, &h.checksums}, heldLog{cache, run.peers}, voteGate{h.store, h}, h.snaps, run.peers)
 		// Raft falls back to the older snapshot even if the log does not make up for it.
 		if failure == nil && newest != nil && run.raft.LastIndex() < newest.Index {
 			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", ErrFolderDamaged, newest.ID, rebuildAdvice)

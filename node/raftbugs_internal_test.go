@@ -84,7 +84,8 @@ func runScripted(t *testing.T, test func(t *testing.T, s *scriptedRaft)) {
 func (s *scriptedRaft) open(seams *Seams) (err error) {
 	f, log, layer := &folder{dir: s.dir}, slog.New(slog.DiscardHandler), newPipeLayer(nil)
 	s.raftHost = &raftHost{
-		id: "f", log: log, timeout: DefaultRaftTimeout, machine: fsm.NewMachine(fsm.MachineOptions{}), wedged: make(chan string, 1),
+		admission: &admission{},
+		id:        "f", log: log, timeout: DefaultRaftTimeout, machine: fsm.NewMachine(fsm.MachineOptions{}), wedged: make(chan string, 1),
 		disk: newDiskMonitor(Config{seams: seams}), layer: func() raft.StreamLayer { return layer }, sawApply: func(time.Duration) {},
 	}
 	s.checksums.loaded(s.machine.View())

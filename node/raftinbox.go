@@ -15,11 +15,12 @@ const snapshotIdleTimeout = 3 * time.Second
 // raftInbox passes the requests of peers to raft's main goroutine, and corrects
 // those that raft would mishandle. docs/raft.md lists the cases.
 type raftInbox struct {
-	raft    *raft.Raft
-	logs    raft.LogStore
-	disk    *diskMonitor
-	out     chan raft.RPC // to raft
-	closing <-chan struct{}
+	raft      *raft.Raft
+	admission *admission
+	logs      raft.LogStore
+	disk      *diskMonitor
+	out       chan raft.RPC // to raft
+	closing   <-chan struct{}
 	// maxWait is how long a heartbeat waits for raft before the inbox responds.
 	maxWait time.Duration
 }
@@ -33,6 +34,12 @@ func (in *raftInbox) run(requests <-chan raft.RPC) {
 			case *raft.InstallSnapshotRequest:
 				in.installSnapshot(rpc, q)
 				continue
+			case *raft.RequestVoteRequest:
+				// Raft refuses a candidate that is no voter in its own, possibly stale,
+				// configuration, unless the request has no ID. The vote goes to Addr.
+				q.ID = nil
+			case *raft.RequestPreVoteRequest:
+				q.ID = in.anyVoter() // the same, except that the ID is required
 			case *raft.AppendEntriesRequest:
 				limitCommitIndex(q)
 				if applied := in.raft.AppliedIndex(); q.PrevLogEntry <= applied && termAt(in.logs, q.PrevLogEntry) == 0 {
@@ -44,6 +51,16 @@ func (in *raftInbox) run(requests <-chan raft.RPC) {
 			return
 		}
 	}
+}
+
+// anyVoter returns the ID of a voter in the latest configuration, if there is one.
+func (in *raftInbox) anyVoter() []byte {
+	for _, s := range in.raft.GetConfiguration().Configuration().Servers {
+		if s.Suffrage == raft.Voter {
+			return []byte(s.ID)
+		}
+	}
+	return nil
 }
 
 // skipApplied removes the applied entries from a request whose previous entry is
@@ -60,6 +77,10 @@ func skipApplied(q *raft.AppendEntriesRequest, applied uint64) {
 // does not cost the leader its quorum, and with an error while the disk is
 // unusable, so that requests and their connections do not pile up.
 func (in *raftInbox) deliver(rpc raft.RPC) {
+	if term, ok := requestTerm(rpc.Command); ok && term < in.admission.get().Term {
+		rpc.Respond(nil, errBeforeAdmission)
+		return
+	}
 	select {
 	case in.out <- rpc:
 		return

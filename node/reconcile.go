@@ -2,103 +2,64 @@ package node
 
 import (
 	"context"
-	"errors"
-	"slices"
-	"strings"
 	"time"
 
-	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// reconcileInterval is how often the leader looks at learners that it waits for.
-const reconcileInterval = 50 * time.Millisecond
+const (
+	// reconcileInterval is how often the leader looks at the members while it waits
+	// for one to catch up, and settlePoll while a member waits for the leader.
+	reconcileInterval = 50 * time.Millisecond
+	settlePoll        = 5 * time.Millisecond
 
-// memberState is what the leader knows of one server of the configuration.
-type memberState struct {
-	id       string
-	zone     string
-	alive    bool // answers raft
-	caughtUp bool
+	// In raft timeouts; see clusterState.
+	failTimeouts         = 4
+	failTogetherTimeouts = 60
+)
+
+// reconciler applies the voter rules during one term of leadership. Its state is
+// guarded by membership.door.
+type reconciler struct {
+	n    *Node
+	term uint64
+	wake chan struct{} // one slot
+
+	records map[string]*memberRecord
+	// A member is caught up if it has the older of two recent commit indexes.
+	older, newer commitSample
 }
 
-// memberChange is one step towards the wanted configuration.
-type memberChange struct {
-	id     string
-	change fsmpb.MemberChange
-	reason string
+type commitSample struct {
+	index uint64
+	at    time.Time
 }
 
-// changeWords name the changes in the log.
-var changeWords = map[fsmpb.MemberChange]string{
-	fsm.MemberAdded: "added", fsm.MemberPromoted: "promoted", fsm.MemberDemoted: "demoted", fsm.MemberRemoved: "removed",
-}
-
-func (c memberChange) op() fsm.Op {
-	return &fsm.RecordMember{NodeId: c.id, Change: c.change, Reason: c.reason}
-}
-
-// plan says what to change so that the configuration has up to voters voters:
-// learners that answer and have caught up are promoted, those of a zone with
-// fewer voters first.
-func plan(members []memberState, config []raft.Server, voters int) []memberChange {
-	zones := make(map[string]int)
-	known := make(map[string]memberState, len(members))
-	for _, m := range members {
-		known[m.id] = m
-	}
-	have := 0
-	var ready []memberState
-	for _, s := range config {
-		m := known[string(s.ID)]
-		switch {
-		case s.Suffrage == raft.Voter:
-			have++
-			zones[m.zone]++
-		case m.alive && m.caughtUp:
-			ready = append(ready, m)
-		}
-	}
-	var changes []memberChange
-	for have < voters && len(ready) > 0 {
-		next := slices.MinFunc(ready, func(a, b memberState) int {
-			if d := zones[a.zone] - zones[b.zone]; d != 0 {
-				return d
-			}
-			return strings.Compare(a.id, b.id)
-		})
-		ready = slices.DeleteFunc(ready, func(m memberState) bool { return m.id == next.id })
-		changes = append(changes, memberChange{next.id, fsm.MemberPromoted, "caught up"})
-		zones[next.zone]++
-		have++
-	}
-	return changes
+// memberRecord is what the leader remembers of one start of a member.
+type memberRecord struct {
+	boot                      uint64
+	unreachableSince, lagging time.Time // zero while it is reachable, or healthy
+	skipUntil                 time.Time // it did not confirm a promotion
+	exited                    bool      // it was told that it may exit
+	departure
 }
 
 // reconcile is the leader's duty that keeps the configuration at its plan.
-func (n *Node) reconcile(ctx context.Context, _ uint64) error {
+func (n *Node) reconcile(ctx context.Context, term uint64) error {
+	r := &reconciler{n: n, term: term, wake: make(chan struct{}, 1), records: make(map[string]*memberRecord)}
+	n.members.reconciler.Store(r)
+	defer n.members.reconciler.Store(nil)
 	for {
 		changed := n.members.changed()
-		servers := n.raft.servers()
-		for _, c := range plan(n.memberStates(servers), servers, n.cfg.Voters) {
-			if err := n.raft.promote(ctx, c.id); err != nil {
-				n.members.say("promote/"+c.id, "not promoted yet", "member", c.id, "err", err)
-				break
-			}
-			n.log.Info("member promoted to voter", "member", c.id)
-			if err := n.record(ctx, c.op()); err != nil {
-				n.log.Debug("promotion not recorded", "member", c.id, "err", err)
-			}
+		if n.members.door.Acquire(ctx, 1) != nil {
+			return nil
 		}
-		var look <-chan time.Time
-		if slices.ContainsFunc(n.raft.servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter }) && len(n.raft.voters()) < n.cfg.Voters {
-			look = time.After(reconcileInterval)
-		}
+		wait := r.step(ctx)
+		n.members.door.Release(1)
 		select {
-		case <-look:
+		case <-time.After(wait):
+		case <-r.wake:
 		case <-changed:
 		case <-ctx.Done():
 			return nil
@@ -106,147 +67,174 @@ func (n *Node) reconcile(ctx context.Context, _ uint64) error {
 	}
 }
 
-// memberStates looks at each server of the configuration.
-func (n *Node) memberStates(servers []raft.Server) []memberState {
-	run := n.raft.run.Load()
-	if run == nil {
-		return nil
+// step makes at most one change, and returns how soon to look again.
+func (r *reconciler) step(ctx context.Context) time.Duration {
+	s, err := r.observe(ctx)
+	if err != nil {
+		return reconcileInterval
 	}
-	gossiped := n.members.gossiped()
-	commit := run.raft.CommitIndex()
-	var list []memberState
-	for _, s := range servers {
-		m := memberState{id: string(s.ID), zone: gossiped[string(s.ID)].meta.Zone}
-		if m.id == n.ident.id {
-			m.zone, m.alive, m.caughtUp = n.cfg.Zone, true, true
-		} else if at, ok := run.peers.lastContact(m.id); ok {
-			m.alive = time.Since(at) < n.cfg.Timing.RaftTimeout
-			index, acked := run.peers.acked(m.id)
-			m.caughtUp = acked && index >= commit
+	c, ok := s.plan()
+	switch {
+	case ok:
+		if err := r.apply(ctx, c); err != nil {
+			r.n.members.say("change", "membership change failed; trying again", "member", c.id, "err", err)
+			return reconcileInterval
 		}
-		list = append(list, m)
+		return 0
+	case s.count(s.staying) < s.target && s.any(func(m memberState) bool { return !m.voter && m.reachable }):
+		return reconcileInterval
 	}
-	return list
+	return r.n.cfg.Timing.RaftTimeout / 2
 }
 
-// promote gives a learner its vote.
-func (h *raftHost) promote(ctx context.Context, id string) error {
-	run := h.run.Load()
-	if run == nil {
-		return fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")
+func (r *reconciler) apply(ctx context.Context, c memberChange) error {
+	if c.transfer {
+		return r.n.raft.transfer(ctx, c.id)
 	}
-	return h.configured(ctx, run, run.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, h.timeout))
-}
-
-// addLearner makes id a learner unless it is a member already. A member whose
-// log is gone loses its vote first: it has forgotten whom it voted for.
-func (h *raftHost) addLearner(ctx context.Context, id string, fresh bool, record func(memberChange) error) error {
-	run := h.run.Load()
-	if run == nil {
-		return fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")
-	}
-	for _, s := range h.servers() {
-		if string(s.ID) != id {
-			continue
-		}
-		if !fresh {
-			return nil
-		}
-		if s.Suffrage != raft.Voter {
-			// Raft shows a configuration from its appending on. Until it is committed the
-			// node is a voter to those who lack it, and must stay out of their reach.
-			return h.configured(ctx, run, run.raft.Barrier(h.timeout))
-		}
-		if err := h.configured(ctx, run, run.raft.DemoteVoter(s.ID, 0, h.timeout)); err != nil {
+	if c.candidate != "" {
+		if err := r.confirmCandidate(ctx, c.candidate); err != nil {
 			return err
 		}
-		return record(memberChange{id, fsm.MemberDemoted, "came back without its log"})
 	}
-	if err := h.configured(ctx, run, run.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), 0, h.timeout)); err != nil {
+	if err := r.n.raft.change(ctx, c); err != nil {
 		return err
 	}
-	return record(memberChange{id, fsm.MemberAdded, "joined"})
+	if err := r.n.recordChange(ctx, c); err != nil {
+		r.n.log.Debug("membership change not recorded", "member", c.id, "err", err)
+	}
+	return nil
 }
 
-// replace removes a member that does not answer any more and at whose address
-// another, new one has come up: a wiped folder, most likely. A member that is
-// still alive elsewhere answers, or else asks to be taken in again.
-func (h *raftHost) replace(ctx context.Context, old, by string, record func(memberChange) error) error {
-	run := h.run.Load()
-	if run == nil || old == h.id || !slices.ContainsFunc(h.servers(), func(s raft.Server) bool { return string(s.ID) == old }) {
-		return nil
-	}
-	if at, ok := run.peers.lastContact(old); ok && time.Since(at) < 2*h.timeout {
-		return fsm.Errorf(fsm.CodeNotReady, "node %s was last heard of at the same address, a moment ago", old)
-	}
-	if err := h.configured(ctx, run, run.raft.RemoveServer(raft.ServerID(old), 0, h.timeout)); err != nil {
-		return err
-	}
-	return record(memberChange{old, fsm.MemberRemoved, "silent, and node " + by + " has come up at its address"})
+// recordChange logs a change that has committed and adds it to the history.
+func (n *Node) recordChange(ctx context.Context, c memberChange) error {
+	n.log.Info("member "+changeWords[c.change], "member", c.id, "why", c.reason)
+	return n.record(ctx, c.op())
 }
 
-// configured waits for a change of the configuration.
-func (h *raftHost) configured(ctx context.Context, run *raftRun, f raft.Future) error {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+// confirmCandidate asks a learner whether it is shutting down. It may have told
+// only the previous leader.
+func (r *reconciler) confirmCandidate(ctx context.Context, id string) error {
+	timeout := failTimeouts * r.n.cfg.Timing.RaftTimeout
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	err := run.wait(ctx, f)
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrEnqueueTimeout), errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return fsm.Errorf(fsm.CodeNoQuorum, "change of members: %v", err)
+	var reply nodepb.DiscoverReply
+	err := r.n.call(ctx, id, methodDiscover, &nodepb.DiscoverRequest{Self: r.n.members.self()}, &reply)
+	switch rec := r.record(id); {
+	case err != nil:
+		rec.skipUntil = time.Now().Add(timeout)
+	case reply.Self.GetLeaving():
+		rec.leaving = true
+		err = fsm.Errorf(fsm.CodeClosing, "node %s is shutting down", id)
 	}
-	return fsm.Errorf(fsm.CodeUncertain, "change of members: %v", err)
+	return err
 }
 
-// hasState tells whether raft holds anything that a wipe would lose.
-func (h *raftHost) hasState() bool {
-	if half, err := h.halfFounded(); half || err != nil {
-		return err != nil
+// record returns the record of the member's latest start.
+func (r *reconciler) record(id string) *memberRecord {
+	entry, _ := r.n.book.lookup(id)
+	rec := r.records[id]
+	if rec == nil || rec.boot < entry.Boot {
+		rec = &memberRecord{boot: entry.Boot}
+		r.records[id] = rec
 	}
-	ok, err := raft.HasExistingState(h.store, h.store, h.snaps)
-	return ok || err != nil
+	return rec
 }
 
-// The term of the entry that founds a cluster, which raft saves before that entry.
-// Nobody ever leads in it.
-const foundingTerm = 1
-
-var termKey = []byte("CurrentTerm")
-
-// halfFounded tells whether a founding was cut off between the two: the log is as
-// empty as before, but raft would take no configuration any more.
-func (h *raftHost) halfFounded() (bool, error) {
-	term, err := h.store.GetUint64(termKey)
-	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
-		return false, nil
+// observe returns the state of the members under a committed configuration.
+func (r *reconciler) observe(ctx context.Context) (clusterState, error) {
+	n, timeout := r.n, r.n.cfg.Timing.RaftTimeout
+	if n.raft.changing.Load() {
+		if err := n.raft.confirm(ctx); err != nil {
+			return clusterState{}, err
+		}
 	}
-	if err != nil || term != foundingTerm {
-		return false, err
+	run, servers := n.raft.run.Load(), n.raft.servers()
+	if term, ok := n.raft.serving(); !ok || term != r.term || run == nil {
+		return clusterState{}, errNotLeader()
 	}
-	last, err := h.store.LastIndex()
-	if err != nil || last > 0 {
-		return false, err
+	s := clusterState{
+		leader: n.ident.id, target: n.cfg.Voters, floor: n.cfg.MinVoters, shrink: n.View().Cluster().Version >= shrinkVersion,
+		failAfter: failTimeouts * timeout, failTogetherAfter: failTogetherTimeouts * timeout, reapAfter: n.cfg.ReapAfter,
 	}
-	snaps, err := h.snaps.List()
-	return len(snaps) == 0, err
+	now, gossiped := time.Now(), n.members.gossiped()
+	need := max(r.recentCommit(run.raft.CommitIndex(), now), n.raft.confirmed.Load())
+	records := make(map[string]*memberRecord, len(servers))
+	for _, server := range servers {
+		id := string(server.ID)
+		rec := r.record(id)
+		records[id] = rec
+		m := memberState{id: id, zone: n.cfg.Zone, voter: isVoter(servers, id), reachable: true, caughtUp: true, departure: rec.departure}
+		if id != n.ident.id {
+			index, acked := run.peers.acked(id)
+			m.zone, m.absentFor = gossiped[id].meta.Zone, n.members.absences.of(id, now)
+			m.reachable = run.peers.available(id, timeout) && !run.peers.failing(id) && !rec.exited && !now.Before(rec.skipUntil)
+			m.caughtUp = acked && index >= need
+		}
+		m.unreachableFor = elapsed(&rec.unreachableSince, !m.reachable, now)
+		m.laggingFor = elapsed(&rec.lagging, !m.healthy(), now)
+		s.members = append(s.members, m)
+	}
+	r.records = records
+	return s, nil
 }
 
-// unfound takes back what such a founding has left.
-func (h *raftHost) unfound() error {
-	half, err := h.halfFounded()
-	if err != nil || !half {
-		return err
+// recentCommit returns a commit index that is less than a raft timeout old. Under
+// load no follower has the very latest.
+func (r *reconciler) recentCommit(commit uint64, now time.Time) uint64 {
+	timeout := r.n.cfg.Timing.RaftTimeout
+	if now.Sub(r.newer.at) >= timeout/4 {
+		r.older, r.newer = r.newer, commitSample{commit, now}
 	}
-	return h.store.save(termKey, func() error { return h.store.bolt.SetUint64(termKey, 0) })
+	if now.Sub(r.older.at) > timeout {
+		return r.newer.index
+	}
+	return r.older.index
 }
 
-// campaign starts an election now rather than after a heartbeat timeout: for a
-// cluster just founded, and for a node that is all of its cluster.
-func (h *raftHost) campaign() {
-	if run := h.run.Load(); run != nil {
-		_ = run.peers.TimeoutNow(raft.ServerID(h.id), raft.ServerAddress(h.id), &raft.TimeoutNowRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.id), Addr: []byte(h.id)},
-		}, &raft.TimeoutNowResponse{})
+// elapsed returns how long a condition has held, and keeps its start in since.
+func elapsed(since *time.Time, holds bool, now time.Time) time.Duration {
+	if !holds {
+		*since = time.Time{}
+		return 0
 	}
+	if since.IsZero() {
+		*since = now
+	}
+	return now.Sub(*since)
+}
+
+// withMembers calls f on the leader, between two membership changes.
+func (n *Node) withMembers(ctx context.Context, f func(*reconciler) error) error {
+	if err := n.members.door.Acquire(ctx, 1); err != nil {
+		return fsm.Errorf(fsm.CodeNotReady, "another membership change is under way: %v", err)
+	}
+	defer n.members.door.Release(1)
+	r := n.members.reconciler.Load()
+	if r == nil {
+		return errNotLeader()
+	}
+	return f(r)
+}
+
+// awaitMembers serves a member's request on the leader. It calls begin once, and
+// then decide until that returns true or failTimeouts have passed.
+func (n *Node) awaitMembers(ctx context.Context, begin func(*reconciler) error, decide func(*reconciler, clusterState) bool) error {
+	err := n.withMembers(ctx, begin)
+	for end := time.Now().Add(failTimeouts * n.cfg.Timing.RaftTimeout); err == nil; {
+		done := false
+		err = n.withMembers(ctx, func(r *reconciler) error {
+			s, err := r.observe(ctx)
+			done = err == nil && decide(r, s)
+			select {
+			case r.wake <- struct{}{}:
+			default:
+			}
+			return err
+		})
+		if err != nil || done || time.Now().After(end) {
+			break
+		}
+		err = pause(ctx, settlePoll)
+	}
+	return err
 }

@@ -52,6 +52,9 @@ func (p *peers) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.A
 	if isHeartbeat(q) {
 		return p.heartbeat(id, to, q, r)
 	}
+	if err := p.awaitConfiguration(id, q); err != nil {
+		return err
+	}
 	for sent := 0; ; {
 		part := appendPart(q, sent)
 		var response raft.AppendEntriesResponse
@@ -68,6 +71,35 @@ func (p *peers) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.A
 			return nil
 		}
 	}
+}
+
+// awaitConfiguration keeps an uncommitted configuration from a peer that has no
+// vote in it. A demoted voter that alone had the entry would neither campaign nor,
+// with the longer log, vote for the others. The commit does not depend on the peer.
+func (p *peers) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesRequest) error {
+	var index uint64
+	for _, entry := range q.Entries {
+		if entry.Type == raft.LogConfiguration {
+			index = entry.Index
+		}
+	}
+	if index == 0 {
+		return nil
+	}
+	p.mu.Lock()
+	r := p.raft
+	p.mu.Unlock()
+	for r != nil && r.CommitIndex() < index && !isVoter(r.GetConfiguration().Configuration().Servers, string(id)) {
+		if r.CurrentTerm() != q.Term || r.State() != raft.Leader {
+			return errReignOver
+		}
+		select {
+		case <-time.After(settlePoll):
+		case <-p.closing:
+			return raft.ErrTransportShutdown
+		}
+	}
+	return nil
 }
 
 func (p *peers) append(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {

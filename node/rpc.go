@@ -49,6 +49,9 @@ func (n *Node) methods() map[transport.Method]handler {
 		methodReadArtifact: handle(n.artifacts.handleRead),
 		methodKeepArtifact: handle(n.artifacts.handleKeep),
 		methodChecksum:     handle(anybody(n.handleChecksum)),
+		methodSettle:       handle(n.handleSettle),
+		methodLeave:        handle(n.handleLeave),
+		methodRemoveMember: handle(anybody(n.handleRemoveMember)),
 	}
 }
 

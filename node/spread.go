@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -97,4 +98,69 @@ func (a *artifacts) handleKeep(ctx context.Context, peer transport.Identity, q *
 		}
 	}
 	return &nodepb.KeepArtifactReply{}, a.fetch(ctx, d, s, []string{peer.NodeID}, nil)
+}
+
+// workerCode returns the digests of the code that workers run or load.
+func (a *artifacts) workerCode() map[artifact.Digest]bool {
+	digests := make(map[artifact.Digest]bool)
+	for w := range a.n.View().Workers("") {
+		for _, src := range []*fsm.Source{w.Current, w.Next} {
+			if src == nil {
+				continue
+			}
+			if d, err := artifact.ParseDigest(src.SHA256); err == nil {
+				digests[d] = true
+			}
+		}
+	}
+	return digests
+}
+
+// fetchMissing tries once to get the code of every worker.
+func (a *artifacts) fetchMissing(ctx context.Context) {
+	s := a.store.Load()
+	if s == nil {
+		return
+	}
+	for d := range a.workerCode() {
+		if err := a.n.FetchArtifact(ctx, d, s); err != nil {
+			a.n.log.Debug("code of a worker not fetched", "sha256", d.String(), "err", err)
+		}
+	}
+}
+
+// handOver copies the code of workers to the running members that lack it.
+func (a *artifacts) handOver(ctx context.Context) {
+	s := a.store.Load()
+	if s == nil {
+		return
+	}
+	digests := slices.DeleteFunc(slices.Collect(maps.Keys(a.workerCode())), func(d artifact.Digest) bool { return !s.Has(d) })
+	ctx, cancel := context.WithTimeout(ctx, settleTimeouts*a.n.cfg.Timing.RaftTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, m := range a.n.Members() {
+		if m.NodeID == a.n.ident.id || m.Gossip != "alive" && !a.n.answers(m.NodeID) && !m.Leader {
+			continue
+		}
+		wg.Go(func() {
+			for _, d := range digests {
+				if err := a.copyTo(ctx, d, m.NodeID); err != nil {
+					a.n.log.Debug("code of a worker not handed over", "member", m.NodeID, "sha256", d.String(), "err", err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// copyTo has a member fetch an artifact, if it responds at once that it lacks it.
+func (a *artifacts) copyTo(ctx context.Context, d artifact.Digest, id string) error {
+	probe, cancel := context.WithTimeout(ctx, 2*a.n.cfg.Timing.RaftTimeout)
+	defer cancel()
+	if _, err := a.read(probe, d, artifact.MaxSize, id); !errors.Is(err, fsm.ErrNotFound) {
+		return err
+	}
+	return a.n.call(ctx, id, methodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
 }

@@ -174,13 +174,14 @@ func (n *Node) silent(id string) bool {
 }
 
 // lost tells whether the peer led when this node last knew a leader, and has
-// gone silent since.
+// not been heard of since.
 func (n *Node) lost(id string) bool {
 	run := n.raft.run.Load()
 	if run == nil || n.raft.former.Load() != raft.ServerID(id) {
 		return false
 	}
-	return time.Since(run.raft.LastContact()) > n.cfg.Timing.RaftTimeout
+	silentFrom := run.raft.LastContact().Add(n.cfg.Timing.RaftTimeout)
+	return time.Now().After(silentFrom) && n.members.heardAt(id).Before(silentFrom)
 }
 
 // whyNoLeader says what a leader takes that is not there.
@@ -199,7 +200,11 @@ func (n *Node) whyNoLeader() string {
 	case q.Alive >= most:
 		return fmt.Sprintf("no leader is known: %d of %d voters seem alive, an election is under way", q.Alive, q.Voters)
 	}
-	return fmt.Sprintf("no leader is known: %d of %d voters answer, it takes %d", q.Alive, q.Voters, most)
+	why := fmt.Sprintf("no leader is known: %d of %d voters answer, it takes %d", q.Alive, q.Voters, most)
+	if n.cfg.Ephemeral {
+		why += "; if the others are gone for good, scale to zero and back to start an empty cluster, or run miwnode recover on a survivor"
+	}
+	return why
 }
 
 // unled gives an error of a call that changed nothing for want of a leader the
@@ -233,6 +238,9 @@ func (n *Node) Members() []Member {
 		m.Voter = s.Suffrage == raft.Voter
 	}
 	for id, g := range gossiped {
+		if all[id] == nil && g.state != "alive" {
+			continue // removed
+		}
 		m := get(id)
 		m.Addr, m.APIAddr, m.Zone, m.Version, m.Gossip = g.meta.Addr, g.meta.API, g.meta.Zone, g.meta.Version, g.state
 	}

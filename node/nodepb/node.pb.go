@@ -521,6 +521,7 @@ type DiscoverReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Self          *Peer                  `protobuf:"bytes,1,opt,name=self,proto3" json:"self,omitempty"`
 	Known         []*Peer                `protobuf:"bytes,2,rep,name=known,proto3" json:"known,omitempty"`
+	AbsentMs      map[string]int64       `protobuf:"bytes,3,rep,name=absent_ms,json=absentMs,proto3" json:"absent_ms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by node ID: how long a member has been absent
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -569,6 +570,13 @@ func (x *DiscoverReply) GetKnown() []*Peer {
 	return nil
 }
 
+func (x *DiscoverReply) GetAbsentMs() map[string]int64 {
+	if x != nil {
+		return x.AbsentMs
+	}
+	return nil
+}
+
 type Peer struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	NodeId     string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -580,6 +588,7 @@ type Peer struct {
 	// promised to one of them is free.
 	Abandoned     []string `protobuf:"bytes,6,rep,name=abandoned,proto3" json:"abandoned,omitempty"`
 	MaxVersion    uint32   `protobuf:"varint,7,opt,name=max_version,json=maxVersion,proto3" json:"max_version,omitempty"` // newest state version it can apply; 0 = the oldest
+	Leaving       bool     `protobuf:"varint,8,opt,name=leaving,proto3" json:"leaving,omitempty"`                         // it is shutting down, and must not be promoted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -661,6 +670,13 @@ func (x *Peer) GetMaxVersion() uint32 {
 		return x.MaxVersion
 	}
 	return 0
+}
+
+func (x *Peer) GetLeaving() bool {
+	if x != nil {
+		return x.Leaving
+	}
+	return false
 }
 
 // Promise binds a stateless node to one bootstrap set for ever.
@@ -865,6 +881,8 @@ type JoinReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	LeaderId      string                 `protobuf:"bytes,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
+	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"` // of a committed entry at which a fresh joiner is no voter
+	Term          uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`   // of the leader
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -913,6 +931,303 @@ func (x *JoinReply) GetLeaderId() string {
 	return ""
 }
 
+func (x *JoinReply) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *JoinReply) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+// Settle returns once the voter changes that a new member makes possible have committed.
+type SettleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SettleRequest) Reset() {
+	*x = SettleRequest{}
+	mi := &file_node_nodepb_node_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SettleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SettleRequest) ProtoMessage() {}
+
+func (x *SettleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
+func (*SettleRequest) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{16}
+}
+
+type SettleReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	WaitingFor    string                 `protobuf:"bytes,1,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SettleReply) Reset() {
+	*x = SettleReply{}
+	mi := &file_node_nodepb_node_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SettleReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SettleReply) ProtoMessage() {}
+
+func (x *SettleReply) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SettleReply.ProtoReflect.Descriptor instead.
+func (*SettleReply) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *SettleReply) GetWaitingFor() string {
+	if x != nil {
+		return x.WaitingFor
+	}
+	return ""
+}
+
+// Leave tells the leader that the caller is shutting down.
+type LeaveRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remove        bool                   `protobuf:"varint,1,opt,name=remove,proto3" json:"remove,omitempty"`               // from the cluster, ignoring the floor
+	Drained       bool                   `protobuf:"varint,2,opt,name=drained,proto3" json:"drained,omitempty"`             // it needs the cluster no longer, and exits once it may
+	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only check that it can be removed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaveRequest) Reset() {
+	*x = LeaveRequest{}
+	mi := &file_node_nodepb_node_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaveRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaveRequest) ProtoMessage() {}
+
+func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
+func (*LeaveRequest) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *LeaveRequest) GetRemove() bool {
+	if x != nil {
+		return x.Remove
+	}
+	return false
+}
+
+func (x *LeaveRequest) GetDrained() bool {
+	if x != nil {
+		return x.Drained
+	}
+	return false
+}
+
+func (x *LeaveRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+type LeaveReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	WaitingFor    string                 `protobuf:"bytes,1,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`     // "" = the leader has done what it can
+	Member        bool                   `protobuf:"varint,2,opt,name=member,proto3" json:"member,omitempty"`                              // the caller is still a member
+	CostsQuorum   bool                   `protobuf:"varint,3,opt,name=costs_quorum,json=costsQuorum,proto3" json:"costs_quorum,omitempty"` // and the other voters that respond are no majority
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaveReply) Reset() {
+	*x = LeaveReply{}
+	mi := &file_node_nodepb_node_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaveReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaveReply) ProtoMessage() {}
+
+func (x *LeaveReply) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaveReply.ProtoReflect.Descriptor instead.
+func (*LeaveReply) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *LeaveReply) GetWaitingFor() string {
+	if x != nil {
+		return x.WaitingFor
+	}
+	return ""
+}
+
+func (x *LeaveReply) GetMember() bool {
+	if x != nil {
+		return x.Member
+	}
+	return false
+}
+
+func (x *LeaveReply) GetCostsQuorum() bool {
+	if x != nil {
+		return x.CostsQuorum
+	}
+	return false
+}
+
+// RemoveMember asks the leader to remove a member that is gone.
+type RemoveMemberRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveMemberRequest) Reset() {
+	*x = RemoveMemberRequest{}
+	mi := &file_node_nodepb_node_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveMemberRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveMemberRequest) ProtoMessage() {}
+
+func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
+func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *RemoveMemberRequest) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+type RemoveMemberReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveMemberReply) Reset() {
+	*x = RemoveMemberReply{}
+	mi := &file_node_nodepb_node_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveMemberReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveMemberReply) ProtoMessage() {}
+
+func (x *RemoveMemberReply) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveMemberReply.ProtoReflect.Descriptor instead.
+func (*RemoveMemberReply) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{21}
+}
+
 type StepDownRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	To            string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
@@ -922,7 +1237,7 @@ type StepDownRequest struct {
 
 func (x *StepDownRequest) Reset() {
 	*x = StepDownRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[16]
+	mi := &file_node_nodepb_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -934,7 +1249,7 @@ func (x *StepDownRequest) String() string {
 func (*StepDownRequest) ProtoMessage() {}
 
 func (x *StepDownRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[16]
+	mi := &file_node_nodepb_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -947,7 +1262,7 @@ func (x *StepDownRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepDownRequest.ProtoReflect.Descriptor instead.
 func (*StepDownRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{16}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StepDownRequest) GetTo() string {
@@ -965,7 +1280,7 @@ type StepDownReply struct {
 
 func (x *StepDownReply) Reset() {
 	*x = StepDownReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[17]
+	mi := &file_node_nodepb_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -977,7 +1292,7 @@ func (x *StepDownReply) String() string {
 func (*StepDownReply) ProtoMessage() {}
 
 func (x *StepDownReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[17]
+	mi := &file_node_nodepb_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -990,7 +1305,7 @@ func (x *StepDownReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepDownReply.ProtoReflect.Descriptor instead.
 func (*StepDownReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{17}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{23}
 }
 
 // CloseCrashed is a guard's: the process of that boot is gone, so are its commands.
@@ -1005,7 +1320,7 @@ type CloseCrashedRequest struct {
 
 func (x *CloseCrashedRequest) Reset() {
 	*x = CloseCrashedRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[18]
+	mi := &file_node_nodepb_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1017,7 +1332,7 @@ func (x *CloseCrashedRequest) String() string {
 func (*CloseCrashedRequest) ProtoMessage() {}
 
 func (x *CloseCrashedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[18]
+	mi := &file_node_nodepb_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1030,7 +1345,7 @@ func (x *CloseCrashedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseCrashedRequest.ProtoReflect.Descriptor instead.
 func (*CloseCrashedRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{18}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CloseCrashedRequest) GetSessionId() string {
@@ -1063,7 +1378,7 @@ type CloseCrashedReply struct {
 
 func (x *CloseCrashedReply) Reset() {
 	*x = CloseCrashedReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[19]
+	mi := &file_node_nodepb_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1075,7 +1390,7 @@ func (x *CloseCrashedReply) String() string {
 func (*CloseCrashedReply) ProtoMessage() {}
 
 func (x *CloseCrashedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[19]
+	mi := &file_node_nodepb_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1088,7 +1403,7 @@ func (x *CloseCrashedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseCrashedReply.ProtoReflect.Descriptor instead.
 func (*CloseCrashedReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{19}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CloseCrashedReply) GetClosed() bool {
@@ -1119,7 +1434,7 @@ type RunReport struct {
 
 func (x *RunReport) Reset() {
 	*x = RunReport{}
-	mi := &file_node_nodepb_node_proto_msgTypes[20]
+	mi := &file_node_nodepb_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1131,7 +1446,7 @@ func (x *RunReport) String() string {
 func (*RunReport) ProtoMessage() {}
 
 func (x *RunReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[20]
+	mi := &file_node_nodepb_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1144,7 +1459,7 @@ func (x *RunReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunReport.ProtoReflect.Descriptor instead.
 func (*RunReport) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{20}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RunReport) GetTerm() uint64 {
@@ -1225,7 +1540,7 @@ type RunInterval struct {
 
 func (x *RunInterval) Reset() {
 	*x = RunInterval{}
-	mi := &file_node_nodepb_node_proto_msgTypes[21]
+	mi := &file_node_nodepb_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1237,7 +1552,7 @@ func (x *RunInterval) String() string {
 func (*RunInterval) ProtoMessage() {}
 
 func (x *RunInterval) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[21]
+	mi := &file_node_nodepb_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1250,7 +1565,7 @@ func (x *RunInterval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunInterval.ProtoReflect.Descriptor instead.
 func (*RunInterval) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{21}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RunInterval) GetRun() uint64 {
@@ -1312,7 +1627,7 @@ type RunReply struct {
 
 func (x *RunReply) Reset() {
 	*x = RunReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[22]
+	mi := &file_node_nodepb_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1324,7 +1639,7 @@ func (x *RunReply) String() string {
 func (*RunReply) ProtoMessage() {}
 
 func (x *RunReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[22]
+	mi := &file_node_nodepb_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1337,7 +1652,7 @@ func (x *RunReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunReply.ProtoReflect.Descriptor instead.
 func (*RunReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{22}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RunReply) GetTerm() uint64 {
@@ -1366,7 +1681,7 @@ type ReadArtifactRequest struct {
 
 func (x *ReadArtifactRequest) Reset() {
 	*x = ReadArtifactRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[23]
+	mi := &file_node_nodepb_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1378,7 +1693,7 @@ func (x *ReadArtifactRequest) String() string {
 func (*ReadArtifactRequest) ProtoMessage() {}
 
 func (x *ReadArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[23]
+	mi := &file_node_nodepb_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1391,7 +1706,7 @@ func (x *ReadArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadArtifactRequest.ProtoReflect.Descriptor instead.
 func (*ReadArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{23}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReadArtifactRequest) GetSha256() []byte {
@@ -1418,7 +1733,7 @@ type ReadArtifactReply struct {
 
 func (x *ReadArtifactReply) Reset() {
 	*x = ReadArtifactReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[24]
+	mi := &file_node_nodepb_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1430,7 +1745,7 @@ func (x *ReadArtifactReply) String() string {
 func (*ReadArtifactReply) ProtoMessage() {}
 
 func (x *ReadArtifactReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[24]
+	mi := &file_node_nodepb_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1443,7 +1758,7 @@ func (x *ReadArtifactReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadArtifactReply.ProtoReflect.Descriptor instead.
 func (*ReadArtifactReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{24}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReadArtifactReply) GetSize() int64 {
@@ -1471,7 +1786,7 @@ type KeepArtifactRequest struct {
 
 func (x *KeepArtifactRequest) Reset() {
 	*x = KeepArtifactRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	mi := &file_node_nodepb_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1798,7 @@ func (x *KeepArtifactRequest) String() string {
 func (*KeepArtifactRequest) ProtoMessage() {}
 
 func (x *KeepArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	mi := &file_node_nodepb_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1811,7 @@ func (x *KeepArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepArtifactRequest.ProtoReflect.Descriptor instead.
 func (*KeepArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{25}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *KeepArtifactRequest) GetSha256() []byte {
@@ -1514,7 +1829,7 @@ type KeepArtifactReply struct {
 
 func (x *KeepArtifactReply) Reset() {
 	*x = KeepArtifactReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	mi := &file_node_nodepb_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1526,7 +1841,7 @@ func (x *KeepArtifactReply) String() string {
 func (*KeepArtifactReply) ProtoMessage() {}
 
 func (x *KeepArtifactReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	mi := &file_node_nodepb_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1539,7 +1854,7 @@ func (x *KeepArtifactReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepArtifactReply.ProtoReflect.Descriptor instead.
 func (*KeepArtifactReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{26}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{32}
 }
 
 // Checksum asks for the checksums of a replica over a range of revisions.
@@ -1553,7 +1868,7 @@ type ChecksumRequest struct {
 
 func (x *ChecksumRequest) Reset() {
 	*x = ChecksumRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[27]
+	mi := &file_node_nodepb_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1565,7 +1880,7 @@ func (x *ChecksumRequest) String() string {
 func (*ChecksumRequest) ProtoMessage() {}
 
 func (x *ChecksumRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[27]
+	mi := &file_node_nodepb_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1578,7 +1893,7 @@ func (x *ChecksumRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumRequest.ProtoReflect.Descriptor instead.
 func (*ChecksumRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{27}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ChecksumRequest) GetFrom() uint64 {
@@ -1608,7 +1923,7 @@ type ChecksumReply struct {
 
 func (x *ChecksumReply) Reset() {
 	*x = ChecksumReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[28]
+	mi := &file_node_nodepb_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1620,7 +1935,7 @@ func (x *ChecksumReply) String() string {
 func (*ChecksumReply) ProtoMessage() {}
 
 func (x *ChecksumReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[28]
+	mi := &file_node_nodepb_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1633,7 +1948,7 @@ func (x *ChecksumReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumReply.ProtoReflect.Descriptor instead.
 func (*ChecksumReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{28}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ChecksumReply) GetFrom() uint64 {
@@ -1702,10 +2017,14 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\"i\n" +
 	"\x0fDiscoverRequest\x12)\n" +
 	"\x04self\x18\x01 \x01(\v2\x15.miwnode.node.v1.PeerR\x04self\x12+\n" +
-	"\x05known\x18\x02 \x03(\v2\x15.miwnode.node.v1.PeerR\x05known\"g\n" +
+	"\x05known\x18\x02 \x03(\v2\x15.miwnode.node.v1.PeerR\x05known\"\xef\x01\n" +
 	"\rDiscoverReply\x12)\n" +
 	"\x04self\x18\x01 \x01(\v2\x15.miwnode.node.v1.PeerR\x04self\x12+\n" +
-	"\x05known\x18\x02 \x03(\v2\x15.miwnode.node.v1.PeerR\x05known\"\xca\x01\n" +
+	"\x05known\x18\x02 \x03(\v2\x15.miwnode.node.v1.PeerR\x05known\x12I\n" +
+	"\tabsent_ms\x18\x03 \x03(\v2,.miwnode.node.v1.DiscoverReply.AbsentMsEntryR\babsentMs\x1a;\n" +
+	"\rAbsentMsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xe4\x01\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -1716,7 +2035,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"promisedTo\x12\x1c\n" +
 	"\tabandoned\x18\x06 \x03(\tR\tabandoned\x12\x1f\n" +
 	"\vmax_version\x18\a \x01(\rR\n" +
-	"maxVersion\"`\n" +
+	"maxVersion\x12\x18\n" +
+	"\aleaving\x18\b \x01(\bR\aleaving\"`\n" +
 	"\x0ePromiseRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12/\n" +
@@ -1732,11 +2052,30 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x04zone\x18\x04 \x01(\tR\x04zone\x12\x14\n" +
 	"\x05fresh\x18\x05 \x01(\bR\x05fresh\x12\x1c\n" +
 	"\tforwarded\x18\x06 \x01(\bR\tforwarded\x12\x12\n" +
-	"\x04boot\x18\a \x01(\x04R\x04boot\"G\n" +
+	"\x04boot\x18\a \x01(\x04R\x04boot\"q\n" +
 	"\tJoinReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1b\n" +
-	"\tleader_id\x18\x02 \x01(\tR\bleaderId\"!\n" +
+	"\tleader_id\x18\x02 \x01(\tR\bleaderId\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x12\n" +
+	"\x04term\x18\x04 \x01(\x04R\x04term\"\x0f\n" +
+	"\rSettleRequest\".\n" +
+	"\vSettleReply\x12\x1f\n" +
+	"\vwaiting_for\x18\x01 \x01(\tR\n" +
+	"waitingFor\"Y\n" +
+	"\fLeaveRequest\x12\x16\n" +
+	"\x06remove\x18\x01 \x01(\bR\x06remove\x12\x18\n" +
+	"\adrained\x18\x02 \x01(\bR\adrained\x12\x17\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"h\n" +
+	"\n" +
+	"LeaveReply\x12\x1f\n" +
+	"\vwaiting_for\x18\x01 \x01(\tR\n" +
+	"waitingFor\x12\x16\n" +
+	"\x06member\x18\x02 \x01(\bR\x06member\x12!\n" +
+	"\fcosts_quorum\x18\x03 \x01(\bR\vcostsQuorum\".\n" +
+	"\x13RemoveMemberRequest\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"\x13\n" +
+	"\x11RemoveMemberReply\"!\n" +
 	"\x0fStepDownRequest\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\"\x0f\n" +
 	"\rStepDownReply\"a\n" +
@@ -1800,7 +2139,7 @@ func file_node_nodepb_node_proto_rawDescGZIP() []byte {
 	return file_node_nodepb_node_proto_rawDescData
 }
 
-var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_node_nodepb_node_proto_goTypes = []any{
 	(*ProposeRequest)(nil),      // 0: miwnode.node.v1.ProposeRequest
 	(*ProposeReply)(nil),        // 1: miwnode.node.v1.ProposeReply
@@ -1818,37 +2157,45 @@ var file_node_nodepb_node_proto_goTypes = []any{
 	(*PromiseReply)(nil),        // 13: miwnode.node.v1.PromiseReply
 	(*JoinRequest)(nil),         // 14: miwnode.node.v1.JoinRequest
 	(*JoinReply)(nil),           // 15: miwnode.node.v1.JoinReply
-	(*StepDownRequest)(nil),     // 16: miwnode.node.v1.StepDownRequest
-	(*StepDownReply)(nil),       // 17: miwnode.node.v1.StepDownReply
-	(*CloseCrashedRequest)(nil), // 18: miwnode.node.v1.CloseCrashedRequest
-	(*CloseCrashedReply)(nil),   // 19: miwnode.node.v1.CloseCrashedReply
-	(*RunReport)(nil),           // 20: miwnode.node.v1.RunReport
-	(*RunInterval)(nil),         // 21: miwnode.node.v1.RunInterval
-	(*RunReply)(nil),            // 22: miwnode.node.v1.RunReply
-	(*ReadArtifactRequest)(nil), // 23: miwnode.node.v1.ReadArtifactRequest
-	(*ReadArtifactReply)(nil),   // 24: miwnode.node.v1.ReadArtifactReply
-	(*KeepArtifactRequest)(nil), // 25: miwnode.node.v1.KeepArtifactRequest
-	(*KeepArtifactReply)(nil),   // 26: miwnode.node.v1.KeepArtifactReply
-	(*ChecksumRequest)(nil),     // 27: miwnode.node.v1.ChecksumRequest
-	(*ChecksumReply)(nil),       // 28: miwnode.node.v1.ChecksumReply
-	(*fsmpb.Result)(nil),        // 29: miwnode.fsm.v1.Result
+	(*SettleRequest)(nil),       // 16: miwnode.node.v1.SettleRequest
+	(*SettleReply)(nil),         // 17: miwnode.node.v1.SettleReply
+	(*LeaveRequest)(nil),        // 18: miwnode.node.v1.LeaveRequest
+	(*LeaveReply)(nil),          // 19: miwnode.node.v1.LeaveReply
+	(*RemoveMemberRequest)(nil), // 20: miwnode.node.v1.RemoveMemberRequest
+	(*RemoveMemberReply)(nil),   // 21: miwnode.node.v1.RemoveMemberReply
+	(*StepDownRequest)(nil),     // 22: miwnode.node.v1.StepDownRequest
+	(*StepDownReply)(nil),       // 23: miwnode.node.v1.StepDownReply
+	(*CloseCrashedRequest)(nil), // 24: miwnode.node.v1.CloseCrashedRequest
+	(*CloseCrashedReply)(nil),   // 25: miwnode.node.v1.CloseCrashedReply
+	(*RunReport)(nil),           // 26: miwnode.node.v1.RunReport
+	(*RunInterval)(nil),         // 27: miwnode.node.v1.RunInterval
+	(*RunReply)(nil),            // 28: miwnode.node.v1.RunReply
+	(*ReadArtifactRequest)(nil), // 29: miwnode.node.v1.ReadArtifactRequest
+	(*ReadArtifactReply)(nil),   // 30: miwnode.node.v1.ReadArtifactReply
+	(*KeepArtifactRequest)(nil), // 31: miwnode.node.v1.KeepArtifactRequest
+	(*KeepArtifactReply)(nil),   // 32: miwnode.node.v1.KeepArtifactReply
+	(*ChecksumRequest)(nil),     // 33: miwnode.node.v1.ChecksumRequest
+	(*ChecksumReply)(nil),       // 34: miwnode.node.v1.ChecksumReply
+	nil,                         // 35: miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	(*fsmpb.Result)(nil),        // 36: miwnode.fsm.v1.Result
 }
 var file_node_nodepb_node_proto_depIdxs = []int32{
-	29, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
-	20, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
+	36, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
+	26, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
 	4,  // 2: miwnode.node.v1.KeepAliveReply.answers:type_name -> miwnode.node.v1.SessionAnswer
-	22, // 3: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
+	28, // 3: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
 	11, // 4: miwnode.node.v1.DiscoverRequest.self:type_name -> miwnode.node.v1.Peer
 	11, // 5: miwnode.node.v1.DiscoverRequest.known:type_name -> miwnode.node.v1.Peer
 	11, // 6: miwnode.node.v1.DiscoverReply.self:type_name -> miwnode.node.v1.Peer
 	11, // 7: miwnode.node.v1.DiscoverReply.known:type_name -> miwnode.node.v1.Peer
-	11, // 8: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
-	21, // 9: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	35, // 8: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	11, // 9: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
+	27, // 10: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_node_nodepb_node_proto_init() }
@@ -1862,7 +2209,7 @@ func file_node_nodepb_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_nodepb_node_proto_rawDesc), len(file_node_nodepb_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   29,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

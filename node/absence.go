@@ -1,0 +1,91 @@
+package node
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+)
+
+// tidyInterval is how often a node notes absent members and forgets removed ones.
+const tidyInterval = 5 * time.Second
+
+// absences records since when members have been absent. Every node keeps them and
+// passes them to those that start, so that ReapAfter outlasts leaders and deploys.
+type absences struct {
+	mu    sync.Mutex
+	since map[string]time.Time // by node ID
+}
+
+// of returns how long a member has been absent.
+func (a *absences) of(id string, now time.Time) time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if since, ok := a.since[id]; ok {
+		return now.Sub(since)
+	}
+	return 0
+}
+
+// set replaces the absent members. Those that were absent before keep their time.
+func (a *absences) set(ids []string, now time.Time) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	since := make(map[string]time.Time, len(ids))
+	for _, id := range ids {
+		since[id] = now
+		if before, ok := a.since[id]; ok {
+			since[id] = before
+		}
+	}
+	a.since = since
+}
+
+func (a *absences) report(now time.Time) map[string]int64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	millis := make(map[string]int64, len(a.since))
+	for id, since := range a.since {
+		millis[id] = now.Sub(since).Milliseconds()
+	}
+	return millis
+}
+
+// merge takes in a peer's report.
+func (a *absences) merge(millis map[string]int64, now time.Time) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	since := make(map[string]time.Time, len(millis))
+	maps.Copy(since, a.since)
+	for id, ms := range millis {
+		at := now.Add(-time.Duration(ms) * time.Millisecond)
+		if before, ok := since[id]; !ok || at.Before(before) {
+			since[id] = at
+		}
+	}
+	a.since = since
+}
+
+// tidy keeps the absences, and drops what the node remembers of former members.
+func (m *membership) tidy(ctx context.Context, g *gossip) {
+	for pause(ctx, tidyInterval) == nil {
+		run, servers := m.n.raft.run.Load(), m.n.raft.present()
+		if run == nil || len(servers) == 0 || !m.n.wasReady() { // the configuration may be an old one
+			continue
+		}
+		gossiped, members := g.members(), make(map[string]bool, len(servers))
+		var absent []string
+		for _, s := range servers {
+			id := string(s.ID)
+			members[id] = true
+			if gossiped[id].state != "alive" && !m.n.answers(id) {
+				absent = append(absent, id)
+			}
+		}
+		m.absences.set(absent, time.Now())
+		for _, id := range g.forget(members) {
+			m.n.book.forget(id)
+		}
+		run.peers.forget(members)
+	}
+}

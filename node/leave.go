@@ -1,0 +1,250 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/transport"
+)
+
+// Limits of a leaving node's wait for the leader, in raft timeouts.
+const (
+	handOverTimeouts = 20
+	electionTimeouts = 6 // while no leader responds
+)
+
+// Leave drains the node, removes it from the cluster and stops it: Run returns nil.
+// Leave returns nil once the removal has committed. A later start on the same data
+// directory joins again.
+//
+// It changes nothing if it fails with fsm.ErrWrongState (the node is the last one,
+// the quorum depends on it, or some members run an older version) or
+// fsm.ErrNoQuorum. With fsm.ErrUncertain the node stops but may still be a member.
+func (n *Node) Leave(ctx context.Context) error {
+	err := n.askLeader(ctx, methodLeave, &nodepb.LeaveRequest{Remove: true, DryRun: true}, &nodepb.LeaveReply{})
+	if err != nil {
+		return err
+	}
+	n.life.remove.Store(true)
+	n.life.stop()
+	select {
+	case <-n.life.left:
+		if n.life.removed.Load() {
+			return nil
+		}
+		return fsm.Errorf(fsm.CodeUncertain, "node %s stops but may still be a member: if miwnode members lists it, remove it", n.ident.id)
+	case <-ctx.Done():
+		return fsm.Errorf(fsm.CodeUncertain, "node %s is still leaving: %v", n.ident.id, context.Cause(ctx))
+	}
+}
+
+// RemoveMember removes a member that is gone from the cluster. Its session expires
+// as usual, and it joins again if it comes back.
+//
+// It changes nothing if it fails with fsm.ErrNotFound, fsm.ErrWrongState (the member
+// still responds, or no majority of the other voters does) or fsm.ErrNoQuorum. With
+// fsm.ErrUncertain the removal may still commit.
+func (n *Node) RemoveMember(ctx context.Context, id string) error {
+	err := n.askLeader(ctx, methodRemoveMember, &nodepb.RemoveMemberRequest{NodeId: id}, &nodepb.RemoveMemberReply{})
+	if err != nil && fsm.CodeOf(err) == fsm.CodeInternal {
+		return fsm.Errorf(fsm.CodeUncertain, "the leader did not respond: %v", err)
+	}
+	return err
+}
+
+// askLeader calls the leader for an operator, and waits for an election if it must.
+func (n *Node) askLeader(ctx context.Context, m transport.Method, q, reply proto.Message) error {
+	end := time.Now().Add(electionTimeouts * n.cfg.Timing.RaftTimeout)
+	for {
+		err := n.callLeader(ctx, m, q, reply)
+		switch {
+		case errors.Is(err, fsm.ErrInvalidArgument):
+			return fsm.Errorf(fsm.CodeWrongState, "the leader runs a version without this command: upgrade it first")
+		case !errors.Is(err, fsm.ErrNoQuorum) && !errors.Is(err, fsm.ErrNotReady) && !errors.Is(err, transport.ErrNotSent):
+			return err
+		case time.Now().After(end) || pause(ctx, reconcileInterval) != nil:
+			return n.unled(fsm.Errorf(fsm.CodeNoQuorum, "no leader took the request: %v", err))
+		}
+	}
+}
+
+// callLeader calls the leader once, and gives up when another one is known.
+func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply proto.Message) error {
+	changed, leader := n.raft.changed(), n.raft.leader()
+	if leader == "" {
+		return fsm.Errorf(fsm.CodeNoQuorum, "no leader is known")
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if leader != n.ident.id {
+		go func() {
+			for ; n.raft.leader() == leader; changed = n.raft.changed() {
+				select {
+				case <-changed:
+				case <-ctx.Done():
+					return
+				}
+			}
+			cancel()
+		}()
+	}
+	return n.call(ctx, leader, m, q, reply)
+}
+
+// leave is the graceful end, up to where the parts are stopped. It gives up when ctx ends.
+func (n *Node) leave(ctx context.Context) {
+	n.log.Info("node leaving")
+	n.closeNow()
+	if n.ident.clusterID() == "" {
+		return
+	}
+	// The vote is handed over after a short drain, so as not to delay the successors,
+	// and during a long one, which a supervisor may end with SIGKILL.
+	early, stopEarly := context.WithCancel(ctx)
+	defer stopEarly()
+	sessionClosed, earlyDone := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(earlyDone)
+		select {
+		case <-sessionClosed:
+		case <-time.After(n.cfg.Timing.RaftTimeout):
+		case <-early.Done():
+			return
+		}
+		_, _ = n.handOver(early, false)
+	}()
+	if n.drain(ctx) {
+		close(sessionClosed)
+		n.artifacts.handOver(ctx)
+	}
+	stopEarly()
+	<-earlyDone
+	if ctx.Err() != nil {
+		return
+	}
+	switch reply, err := n.handOver(ctx, true); {
+	case err != nil:
+		n.log.Info("exiting without the leader's confirmation", "err", err)
+	case reply.CostsQuorum:
+		n.log.Warn("the cluster has no quorum without this node until a stopped voter starts again; to shrink a cluster, use miwnode leave or --ephemeral")
+	default:
+		n.life.removed.Store(!reply.Member)
+	}
+	if ctx.Err() == nil {
+		n.members.leaveGossip()
+	}
+}
+
+// drain waits for the node's runs and closes its session. It returns false if ctx
+// ends before the runs do.
+func (n *Node) drain(ctx context.Context) bool {
+	marking, marked := context.WithCancel(ctx)
+	done := n.markDraining(marking)
+	returned := n.awaitRuns(ctx.Done())
+	marked()
+	<-done
+	if !returned {
+		return false
+	}
+	limit, cancel := context.WithTimeout(ctx, closeSessionLimit)
+	defer cancel()
+	if err := n.lease.closeSession(limit); err != nil {
+		n.log.Warn("session not closed; it runs out by itself", "err", err)
+	}
+	return true
+}
+
+// handOver tells the leader that the node is shutting down, and waits a bounded time
+// until it has moved leadership and the vote as far as the voter rules allow.
+func (n *Node) handOver(ctx context.Context, drained bool) (*nodepb.LeaveReply, error) {
+	timeout := n.cfg.Timing.RaftTimeout
+	ctx, cancel := context.WithTimeout(ctx, handOverTimeouts*timeout)
+	defer cancel()
+	q := &nodepb.LeaveRequest{Remove: n.cfg.Ephemeral || n.life.remove.Load(), Drained: drained}
+	for responded := time.Now(); ; {
+		reply := &nodepb.LeaveReply{}
+		err := n.callLeader(ctx, methodLeave, q, reply)
+		switch {
+		case err == nil && reply.WaitingFor == "":
+			return reply, nil
+		case err == nil:
+			responded, err = time.Now(), errors.New("still waiting for "+reply.WaitingFor)
+		case errors.Is(err, fsm.ErrInvalidArgument): // an older leader
+			return nil, err
+		case time.Since(responded) > electionTimeouts*timeout, !q.Remove && !n.voteCanMove():
+			return nil, err
+		}
+		if pause(ctx, settlePoll) != nil {
+			return nil, err
+		}
+	}
+}
+
+// voteCanMove reports whether waiting for a leader could relieve this node of a vote
+// or of leadership.
+func (n *Node) voteCanMove() bool {
+	servers, gossiped := n.raft.servers(), n.members.gossiped()
+	_, leads := n.raft.leading()
+	successor := slices.ContainsFunc(servers, func(s raft.Server) bool {
+		return s.Suffrage != raft.Voter && gossiped[string(s.ID)].state == "alive"
+	})
+	return leads || isVoter(servers, n.ident.id) && (successor || len(n.raft.voters()) > n.cfg.MinVoters)
+}
+
+// handleLeave is the leader's half of handOver.
+func (n *Node) handleLeave(ctx context.Context, peer transport.Identity, q *nodepb.LeaveRequest) (*nodepb.LeaveReply, error) {
+	id, reply := peer.NodeID, &nodepb.LeaveReply{}
+	if q.DryRun {
+		return reply, n.checkChange(ctx, func(s clusterState) error { return s.checkLeave(id) }, nil)
+	}
+	return reply, n.awaitMembers(ctx, func(r *reconciler) error {
+		rec := r.record(id)
+		if peer.Boot < rec.boot {
+			return fsm.Errorf(fsm.CodeWrongState, "node %s has been started again", id)
+		}
+		rec.boot = peer.Boot
+		rec.departure = departure{leaving: true, remove: rec.remove || q.Remove, drained: rec.drained || q.Drained}
+		return n.raft.confirm(ctx)
+	}, func(r *reconciler, s clusterState) bool {
+		_, reply.Member = s.member(id)
+		reply.WaitingFor, reply.CostsQuorum = s.exitWait(id), s.costsQuorum(id)
+		if reply.WaitingFor == "" && q.Drained {
+			r.record(id).exited = true
+		}
+		return reply.WaitingFor == ""
+	})
+}
+
+func (n *Node) handleRemoveMember(ctx context.Context, q *nodepb.RemoveMemberRequest) (*nodepb.RemoveMemberReply, error) {
+	return &nodepb.RemoveMemberReply{}, n.checkChange(ctx,
+		func(s clusterState) error { return s.checkRemoval(q.NodeId) },
+		&memberChange{id: q.NodeId, change: fsm.MemberRemoved, reason: "removed by an operator"})
+}
+
+// checkChange checks an operator's request against the members that respond now, and
+// then makes the change, if any. A leader in a minority appends no configuration.
+func (n *Node) checkChange(ctx context.Context, check func(clusterState) error, c *memberChange) error {
+	var result error
+	err := n.awaitMembers(ctx, func(*reconciler) error { return n.raft.confirm(ctx) }, func(r *reconciler, s clusterState) bool {
+		// A member that responds but lacks the latest entry will have it, or time out.
+		if s.any(func(m memberState) bool { return m.reachable && !m.caughtUp && m.laggingFor < s.failAfter/2 }) {
+			result = fsm.Errorf(fsm.CodeNotReady, "waiting for %s", waitVoters)
+			return false
+		}
+		if result = check(s); result == nil && c != nil {
+			result = r.apply(ctx, *c)
+		}
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	return result
+}

@@ -1,0 +1,149 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/transport"
+)
+
+// settleTimeouts bounds, in raft timeouts, how long a new member waits for the voter
+// changes, and again for the code of workers, before it is ready regardless.
+const settleTimeouts = 60
+
+// Ready is closed once the node knows a leader and its replica has caught up. A node
+// that joins also waits for the promotion or swap that it is needed for, so a deploy
+// may then stop the next replica.
+func (n *Node) Ready() <-chan struct{} { return n.life.ready }
+
+// ReadyErr is nil when the node knows a leader and its replica is caught up and
+// writable, else it says what is wrong. It never depends on leadership or ownership.
+func (n *Node) ReadyErr() error {
+	n.life.mu.Lock()
+	err := n.life.unready
+	n.life.mu.Unlock()
+	if n.Healthy() == nil {
+		if cause := cmp.Or(n.disk.state().writeErr(), n.snapshots.lostErr()); cause != nil {
+			return fsm.Errorf(fsm.CodeNotReady, "%v", cause)
+		}
+		err = cmp.Or(n.leaderMismatch(), err)
+	}
+	if errors.Is(err, errNoLeader) {
+		return fsm.Errorf(fsm.CodeNotReady, "%s", n.whyNoLeader())
+	}
+	return err
+}
+
+func (n *Node) wasReady() bool {
+	select {
+	case <-n.life.ready:
+		return true
+	default:
+		return false
+	}
+}
+
+// setReady reports whether the node is ready for the first time.
+func (n *Node) setReady(err error) (first bool) {
+	n.life.mu.Lock()
+	n.life.unready = err
+	n.life.mu.Unlock()
+	if err == nil {
+		n.life.readyOnce.Do(func() {
+			close(n.life.ready)
+			first = true
+		})
+	}
+	return first
+}
+
+// watchReady keeps ReadyErr true: each time a leader comes up the copy must
+// have caught up with it before the node is ready again.
+func (n *Node) watchReady(ctx context.Context) error {
+	following := ""        // the leader with which the copy has caught up
+	var deadline time.Time // of a new member's wait
+	for {
+		changed := n.raft.changed()
+		leader := n.raft.leader()
+		switch {
+		case n.ident.clusterID() == "":
+			n.setReady(errNoLeader)
+		case leader == "":
+			following = ""
+			n.setReady(errNoLeader)
+		case leader != following:
+			following = "" // should the former one lead again meanwhile, the node has yet to be ready anew
+			limit, cancel := context.WithTimeout(ctx, n.cfg.Timing.RaftTimeout)
+			err := n.Barrier(limit)
+			cancel()
+			if err != nil {
+				n.setReady(fsm.Errorf(fsm.CodeNotReady, "catching up with leader %s: %v", leader, err))
+				if pause(ctx, 20*time.Millisecond) != nil {
+					return nil
+				}
+				continue
+			}
+			if got, want := n.View().Cluster().ID, n.ident.clusterID(); got != want {
+				return &folderError{dir: n.cfg.DataDir, kind: ErrOtherCluster, text: "is of cluster " + want + " but its log of cluster " + got}
+			}
+			if !n.wasReady() && (n.members.joined.Load() || !isVoter(n.raft.servers(), n.ident.id)) {
+				if deadline.IsZero() {
+					deadline = time.Now().Add(settleTimeouts * n.cfg.Timing.RaftTimeout)
+				}
+				if !n.settle(ctx, deadline) {
+					if pause(ctx, settlePoll) != nil {
+						return nil
+					}
+					continue
+				}
+			}
+			following = leader
+			if n.setReady(nil) {
+				n.log.Info("node is ready", "cluster", n.ident.clusterID(), "leader", leader)
+			}
+		}
+		select {
+		case <-changed:
+		case <-n.members.changed():
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// settle reports whether a new member can stand in for the next one that stops: the
+// leader has made its voter changes, and the node has the code of the workers.
+func (n *Node) settle(ctx context.Context, deadline time.Time) bool {
+	limit, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	n.setReady(fsm.Errorf(fsm.CodeNotReady, "joined, and waiting for the leader to update the voters"))
+	var reply nodepb.SettleReply
+	err := n.callLeader(limit, methodSettle, &nodepb.SettleRequest{}, &reply)
+	switch {
+	case err == nil && reply.WaitingFor == "":
+		_ = n.Barrier(limit) // so that Status shows the changes
+	case errors.Is(err, fsm.ErrInvalidArgument): // an older leader
+	case time.Now().Before(deadline):
+		return false
+	default:
+		n.log.Warn("the voter changes for this node have not finished: check miwnode status before stopping another node", "waiting_for", reply.WaitingFor, "err", err)
+	}
+	n.setReady(fsm.Errorf(fsm.CodeNotReady, "joined, and fetching the code of workers"))
+	limit, cancel = context.WithTimeout(ctx, settleTimeouts*n.cfg.Timing.RaftTimeout)
+	defer cancel()
+	n.artifacts.fetchMissing(limit)
+	return true
+}
+
+// handleSettle is the leader's half of settle.
+func (n *Node) handleSettle(ctx context.Context, peer transport.Identity, _ *nodepb.SettleRequest) (*nodepb.SettleReply, error) {
+	reply := &nodepb.SettleReply{}
+	return reply, n.awaitMembers(ctx, func(*reconciler) error { return n.raft.confirm(ctx) }, func(_ *reconciler, s clusterState) bool {
+		reply.WaitingFor = s.joinWait(peer.NodeID)
+		return reply.WaitingFor == ""
+	})
+}
