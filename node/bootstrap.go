@@ -189,11 +189,12 @@ func (m *membership) founders(peers []*nodepb.Peer) ([]*nodepb.Peer, error) {
 }
 
 // checkNoCluster asks every address that the join names resolve to once more, and
-// waits for all of them. An ephemeral node, or one that has seen a cluster, needs a
-// response from each: new replicas must not bootstrap beside old ones that they cannot
-// reach. Other nodes may list addresses that are not up yet.
+// waits for all of them. New replicas must not bootstrap beside old ones that they
+// cannot reach, so each address has to respond if the node is ephemeral, has seen a
+// cluster, or finds more replicas under one name than it expects. Otherwise Join may
+// list addresses that are not up yet.
 func (m *membership) checkNoCluster(ctx context.Context) error {
-	addrs, err := m.resolveJoin(ctx)
+	addrs, widest, err := m.resolveJoin(ctx)
 	errs := make([]error, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
@@ -203,10 +204,11 @@ func (m *membership) checkNoCluster(ctx context.Context) error {
 	if slices.ContainsFunc(m.recent(), func(p *nodepb.Peer) bool { return p.ClusterId != "" }) {
 		return errors.New("a cluster exists")
 	}
-	if err := cmp.Or(err, cmp.Or(errs...)); err != nil && (m.n.cfg.Ephemeral || m.sawCluster.Load()) {
+	strict := m.n.cfg.Ephemeral || m.sawCluster.Load() || widest > m.n.cfg.BootstrapExpect
+	if err := cmp.Or(err, cmp.Or(errs...)); err != nil && strict {
 		return fmt.Errorf("it bootstraps only when every join address has answered that it has no cluster: %w", err)
 	}
-	return nil
+	return m.n.wrongSecret()
 }
 
 // found asks the set for its promises and founds the cluster. It returns false

@@ -320,22 +320,23 @@ func (m *membership) greet(ctx context.Context, addr string) error {
 
 // candidates returns the join addresses and those last known.
 func (m *membership) candidates(ctx context.Context) []string {
-	addrs, err := m.resolveJoin(ctx)
+	addrs, _, err := m.resolveJoin(ctx)
 	if m.noteErr(err); err != nil {
 		m.say("lookup", "join name does not resolve", "err", err)
 	}
 	return m.withoutSelf(append(addrs, m.n.book.addrs(m.n.ident.id)...))
 }
 
-// resolveJoin resolves the join names anew. It returns what it found even with an error.
-func (m *membership) resolveJoin(ctx context.Context) (addrs []string, err error) {
+// resolveJoin resolves the join names anew. It returns what it found even with an
+// error; widest is the most addresses of one name.
+func (m *membership) resolveJoin(ctx context.Context) (addrs []string, widest int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
 	defer cancel()
 	for _, name := range m.n.cfg.Join {
 		found, lookupErr := m.n.cfg.Network.Lookup(ctx, name)
-		addrs, err = append(addrs, found...), cmp.Or(err, lookupErr)
+		addrs, widest, err = append(addrs, found...), max(widest, len(found)), cmp.Or(err, lookupErr)
 	}
-	return m.withoutSelf(addrs), err
+	return m.withoutSelf(addrs), widest, err
 }
 
 // withoutSelf sorts addresses and removes duplicates and the node's own.

@@ -17,7 +17,7 @@ import (
 // Limits of a leaving node's wait for the leader, in raft timeouts.
 const (
 	handOverTimeouts = 20
-	electionTimeouts = 6 // while no leader responds
+	electionTimeouts = 5 // while there is none
 )
 
 // Leave drains the node, removes it from the cluster and stops it: Run returns nil.
@@ -168,17 +168,17 @@ func (n *Node) handOver(ctx context.Context, drained bool) (*nodepb.LeaveReply, 
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeouts*timeout)
 	defer cancel()
 	q := &nodepb.LeaveRequest{Remove: n.cfg.Ephemeral || n.life.remove.Load(), Drained: drained}
-	for responded := time.Now(); ; {
+	for {
 		reply := &nodepb.LeaveReply{}
 		err := n.callLeader(ctx, methodLeave, q, reply)
 		switch {
 		case err == nil && reply.WaitingFor == "":
 			return reply, nil
 		case err == nil:
-			responded, err = time.Now(), errors.New("still waiting for "+reply.WaitingFor)
+			err = errors.New("still waiting for "+reply.WaitingFor)
 		case errors.Is(err, fsm.ErrInvalidArgument): // an older leader
 			return nil, err
-		case time.Since(responded) > electionTimeouts*timeout, !q.Remove && !n.voteCanMove():
+		case n.raft.leaderlessFor() > electionTimeouts*timeout, !q.Remove && !n.voteCanMove():
 			return nil, err
 		}
 		if pause(ctx, settlePoll) != nil {

@@ -175,6 +175,7 @@ func (n *Node) steps(bg *background) []step {
 		{"background", func(context.Context) error {
 			n.sayListening()
 			bg.run("data folder", n.folder.watch)
+			bg.run("data location", n.confirmLocation)
 			bg.run("credentials", n.watchCredentials)
 			bg.run("disk space", n.disk.run)
 			bg.run("disk", n.watchDisk)

@@ -277,7 +277,7 @@ func (s clusterState) checkLeave(id string) error {
 	case !s.shrink:
 		return fsm.Errorf(fsm.CodeWrongState, "some members run a version without this command: upgrade them, or remove those that are gone")
 	case m.voter && !successor:
-		return fsm.Errorf(fsm.CodeWrongState, "node %s is the last running member: start another one first, or just stop it", id)
+		return fsm.Errorf(fsm.CodeWrongState, "node %s is the only member that is running: start another one first, or just stop it", id)
 	case m.voter && s.voters() > 1 && !s.quorate(id, false):
 		return errCostsQuorum(id)
 	}

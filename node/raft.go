@@ -336,6 +336,15 @@ func (h *raftHost) leader() string {
 	return ""
 }
 
+// leaderlessFor is how long this node has neither led nor heard from a leader.
+func (h *raftHost) leaderlessFor() time.Duration {
+	run := h.run.Load()
+	if run == nil || run.raft.State() == raft.Leader {
+		return 0
+	}
+	return time.Since(run.raft.LastContact())
+}
+
 func (h *raftHost) servers() []raft.Server {
 	run := h.run.Load()
 	if run == nil {

@@ -186,6 +186,9 @@ func (n *Node) lost(id string) bool {
 
 // whyNoLeader says what a leader takes that is not there.
 func (n *Node) whyNoLeader() string {
+	if err := n.wrongSecret(); err != nil {
+		return "no leader is known: " + err.Error()
+	}
 	if why := n.shutOut(); why != "" {
 		return "no leader is known: " + why
 	}
