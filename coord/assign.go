@@ -57,6 +57,9 @@ type WorkloadInfo struct {
 	Key    string
 	Weight float64 // how much work it is, compared to others; 0 means 1
 	Labels map[string]string
+	// MovedRevision is the revision at which it was granted to its owner or, if
+	// it has none, lost the last one. 0 means that it never had an owner.
+	MovedRevision uint64
 }
 
 // InstanceInfo is an instance of a Problem. Those that are not live are no part

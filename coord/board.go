@@ -25,6 +25,7 @@ type board struct {
 	search   search
 
 	uniform bool  // all weights are equal, and counted as 1
+	started bool  // some workload has had an owner
 	largest int64 // weight
 	total   int64 // load of those that take something
 	takers  int   // how many those are
@@ -46,17 +47,23 @@ type desk struct {
 // shelf holds the workloads of a class that a desk has; where weights differ the
 // lightest come first.
 type shelf struct {
-	class int32
-	works []int32
+	class  int32
+	sorted bool // by work.moved; only where weights are equal
+	works  []int32
 }
 
 // work is a workload.
 type work struct {
-	index  int   // in the problem
-	weight int64 // in units of the board
+	index  int    // in the problem
+	weight int64  // in units of the board
+	moved  uint64 // MovedRevision, or movedNow
 	class  int32
 	desk   int32 // -1: none
 }
+
+// movedNow is work.moved for a workload that this assignment already moves.
+// Sending it somewhere else instead costs no further move.
+const movedNow = math.MaxUint64
 
 func (s *desk) room() int64 { return s.capacity - s.load }
 
@@ -135,7 +142,8 @@ func (b *board) weigh() (u unit) {
 		u.shift = 40 - exponent
 	}
 	for k, w := range b.p.KeyOrder() {
-		b.works[k] = work{index: w, weight: u.of(b.p.weight(w)), desk: -1}
+		b.works[k] = work{index: w, weight: u.of(b.p.weight(w)), moved: b.p.Workloads[w].MovedRevision, desk: -1}
+		b.started = b.started || b.works[k].moved > 0
 		b.largest = max(b.largest, b.works[k].weight)
 	}
 	return u
@@ -225,7 +233,7 @@ func (b *board) put(k, s int32) {
 		to.shelves = slices.Insert(to.shelves, n, shelf{class: class, works: make([]int32, 0, len(b.works)/len(b.desks)/len(b.classes)+2)})
 	}
 	sh := &to.shelves[n]
-	at := len(sh.works) // where weights are equal, who came last leaves first
+	at := len(sh.works)
 	if !b.uniform {
 		at, _ = slices.BinarySearchFunc(sh.works, k, func(x, y int32) int {
 			return cmp.Or(cmp.Compare(b.works[x].weight, b.works[y].weight), cmp.Compare(x, y))
@@ -252,14 +260,24 @@ func (b *board) move(k, to int32) {
 	from.load -= w.weight
 	b.zones[from.zone] -= w.weight
 	b.total -= w.weight // both take something
+	w.moved = movedNow
 	b.put(k, to)
 }
 
 // less orders desks to give to: the least load, then the zone with the least,
-// then who joined first.
+// then the newest, which a rolling restart has already replaced. The first
+// placement of a group goes in join order.
 func (b *board) less(x, y int32) bool {
 	s, t := &b.desks[x], &b.desks[y]
-	return cmp.Or(cmp.Compare(s.load, t.load), cmp.Compare(b.zones[s.zone], b.zones[t.zone]), cmp.Compare(x, y)) < 0
+	switch {
+	case s.load != t.load:
+		return s.load < t.load
+	case b.zones[s.zone] != b.zones[t.zone]:
+		return b.zones[s.zone] < b.zones[t.zone]
+	case b.started:
+		return x > y
+	}
+	return x < y
 }
 
 // heavier orders workloads by weight, then key.
@@ -326,13 +344,12 @@ func (b *board) byLoad() []int32 {
 type search struct {
 	seen    []uint64
 	parent  []int32 // the desk before, -1: none
-	via     []int32 // the class of what goes from there to here
 	at, far []int32 // the desks of this distance, and of the next
 }
 
 func (s *search) init(desks, words int) {
 	s.seen = make([]uint64, words)
-	s.parent, s.via = make([]int32, desks), make([]int32, desks)
+	s.parent = make([]int32, desks)
 	s.at, s.far = make([]int32, 0, desks), make([]int32, 0, desks)
 }
 
@@ -357,7 +374,7 @@ func (b *board) reach(row []uint64, load int64) int32 {
 					f.seen[n] |= x
 					for ; x != 0; x &= x - 1 {
 						t := int32(64*n + bits.TrailingZeros64(x))
-						f.parent[t], f.via[t] = s, sh.class
+						f.parent[t] = s
 						f.far = append(f.far, t)
 						if b.desks[t].room() > 0 && b.desks[t].load <= load && (best < 0 || b.less(t, best)) {
 							best = t
@@ -382,12 +399,29 @@ func (b *board) shift(end int32) (start int32) {
 		if from < 0 {
 			return to
 		}
-		shelves := b.desks[from].shelves
-		n, _ := slices.BinarySearchFunc(shelves, b.search.via[to], func(sh shelf, c int32) int { return cmp.Compare(sh.class, c) })
-		works := shelves[n].works
-		b.move(works[len(works)-1], to)
+		b.move(b.latest(from, to), to)
 		to = from
 	}
+}
+
+// latest returns the workload that arrived last at one desk, of those that may
+// go to the other. Weights are equal.
+func (b *board) latest(from, to int32) int32 {
+	best := int32(-1)
+	for n := range b.desks[from].shelves {
+		sh := &b.desks[from].shelves[n]
+		if !has(b.row(sh.class), to) {
+			continue
+		}
+		if !sh.sorted { // once is enough: whatever is put there later has movedNow
+			slices.SortStableFunc(sh.works, func(x, y int32) int { return cmp.Compare(b.works[x].moved, b.works[y].moved) })
+			sh.sorted = true
+		}
+		if k := sh.works[len(sh.works)-1]; best < 0 || b.works[k].moved > b.works[best].moved {
+			best = k
+		}
+	}
+	return best
 }
 
 // answer is where all workloads ended up.

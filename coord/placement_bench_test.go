@@ -26,6 +26,9 @@ func large(t testing.TB, kind string) coord.Problem {
 		}
 	}
 	p.Current = must(t, coord.Sticky{}, p)
+	for w := range p.Workloads {
+		p.Workloads[w].MovedRevision = uint64(1000 + w*7907%5003)
+	}
 	p.Instances = append(p.Instances, joined("new", 9_999))
 	return p
 }
@@ -72,6 +75,19 @@ func BenchmarkSticky_Fresh(b *testing.B) {
 			p := large(b, kind)
 			p.Current = nil
 			b.ReportAllocs()
+			for b.Loop() {
+				coord.Sticky{}.Assign(p)
+			}
+		})
+	}
+}
+
+// The most that one plan moves for balance: a second instance takes half.
+func BenchmarkSticky_Split(b *testing.B) {
+	for _, kind := range kinds {
+		b.Run(kind, func(b *testing.B) {
+			p := large(b, kind)
+			p.Instances, p.Current = p.Instances[:2], make([]int, len(p.Workloads))
 			for b.Loop() {
 				coord.Sticky{}.Assign(p)
 			}

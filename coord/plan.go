@@ -129,11 +129,15 @@ func (d *draft) add(w *fsm.Workload) {
 	bound, suits := None, None
 	pin := members.pinOf(w.Pin)
 	if l := w.Lease; l == nil {
+		if w.Last != nil {
+			info.MovedRevision = w.Last.Revision
+		}
 		// A cordoned instance keeps what it has, but the state grants it nothing.
 		if back := members.returned(w.Last); back != None && d.problem.Instances[back].Eligible {
 			suits = back
 		}
 	} else {
+		info.MovedRevision = l.AcquiredRevision
 		suits = members.at(l.Who.InstanceID)
 		bound = suits
 		if to := l.Note.To; to != "" {

@@ -30,7 +30,13 @@ import (
 //     problem). Beyond that, load is shared out over capacity, since work that
 //     runs slowly beats work that does not.
 //   - Among instances with the same load, one of the zone with the least comes
-//     first, then who joined first.
+//     first, then the newest: a rolling restart has replaced it already. While
+//     no workload has had an owner (see [WorkloadInfo]), it is the oldest.
+//   - An instance with a surplus gives up the workloads that it received last.
+//     A replacement thus takes over what was displaced, and the rest stays. With
+//     equal weights and interchangeable instances, a rolling restart that begins
+//     with the oldest and lets loads even out moves a workload twice at most.
+//     With different weights, balance and the bound on moves come first.
 //   - The answer, given again as Current, changes nothing more, and the order of
 //     the input means nothing.
 //
@@ -72,7 +78,8 @@ func (s Sticky) bound(b *board) int64 {
 }
 
 // keep leaves every workload where it may stay, and returns the others, the
-// heaviest first.
+// heaviest first. Among equals, those that moved last come first: the first
+// picks are the emptiest and newest instances, where they are likely to stay.
 func (b *board) keep() (loose []int32) {
 	for k := range b.works {
 		w := b.works[k].index
@@ -91,8 +98,11 @@ func (b *board) keep() (loose []int32) {
 			b.add(int32(k), b.deskOf[i])
 		}
 	}
-	if !b.uniform {
-		slices.SortStableFunc(loose, func(x, y int32) int { return cmp.Compare(b.works[y].weight, b.works[x].weight) })
+	if !b.uniform || b.started {
+		slices.SortFunc(loose, func(x, y int32) int {
+			v, w := &b.works[x], &b.works[y]
+			return cmp.Or(cmp.Compare(w.weight, v.weight), cmp.Compare(w.moved, v.moved), cmp.Compare(x, y))
+		})
 	}
 	return loose
 }
@@ -100,6 +110,7 @@ func (b *board) keep() (loose []int32) {
 // place finds an owner for a workload that has none.
 func (b *board) place(k int32) {
 	w := &b.works[k]
+	w.moved = movedNow
 	row := b.row(w.class)
 	if to := b.lightest(row, w.weight); to >= 0 {
 		b.put(k, to)
@@ -213,10 +224,6 @@ func (b *board) relieve(desk int32) bool {
 // instance has workloads on average.
 func (b *board) settle(bound int64) {
 	b.left = 10*len(b.works) + 1000 // no input, however odd, keeps it busy
-	budget := 0
-	if b.takers > 0 {
-		budget = (len(b.works) + b.takers - 1) / b.takers
-	}
 	moves := 0
 	for {
 		n := b.shed() + b.even(bound, math.MaxInt, b.urgent) + b.fill()
@@ -224,7 +231,7 @@ func (b *board) settle(bound int64) {
 			return
 		}
 		moves += n
-		moves += b.even(bound/2, budget-moves, b.careful)
+		moves += b.even(bound/2, b.share()-moves, b.careful)
 	}
 }
 
@@ -248,13 +255,53 @@ func (b *board) even(limit int64, most int, next func(from int32, limit int64) (
 				stuck[from] = true
 				continue
 			}
-			b.move(k, to)
+			b.move(b.substitute(k, to), to)
 			b.left--
 			moves++
 			moved = true
 		}
 	}
 	return moves
+}
+
+// maxSubstitutes is how many workloads of a shelf substitute compares. A longer
+// shelf is sampled evenly, so that a plan does not take quadratic time.
+const maxSubstitutes = 64
+
+// substitute returns the workload to move instead of k, which may be k: the one
+// that arrived last at k's desk, of those with a suitable weight. It must be
+// heavy enough for the receiver to get near the mean load with no more than its
+// share of the workloads, and light enough to leave both desks within the bound.
+func (b *board) substitute(k, to int32) int32 {
+	if !b.started {
+		return k
+	}
+	f, t := &b.desks[b.works[k].desk], &b.desks[to]
+	mean, weight := b.total/int64(b.takers), b.works[k].weight
+	lack := max(mean-t.load, f.load-mean) - b.largest/4
+	least := min(weight, lack/int64(max(1, b.share()-t.count)))
+	most := max(weight, min(f.load-t.load-1, t.room(), b.side(f, t)+b.largest/2))
+	for i := range f.shelves {
+		sh := &f.shelves[i]
+		if !has(b.row(sh.class), to) {
+			continue
+		}
+		suitable := sh.works[b.from(sh, least):b.from(sh, most+1)]
+		for n := 0; n < len(suitable); n += 1 + len(suitable)/maxSubstitutes {
+			if c := suitable[n]; b.works[c].moved > b.works[k].moved {
+				k = c
+			}
+		}
+	}
+	return k
+}
+
+// share is how many workloads an instance has on average, rounded up.
+func (b *board) share() int {
+	if b.takers == 0 {
+		return 0
+	}
+	return (len(b.works) + b.takers - 1) / b.takers
 }
 
 // fill gives one workload to each instance that has none, where another has two.

@@ -11,7 +11,7 @@ import (
 )
 
 // randomProblem has everything: different weights or not, capacities, zones,
-// instances that declared a part, drains, cordons, pins and failures.
+// instances that declared a part, drains, cordons, pins, failures and past moves.
 func randomProblem(rng *rand.Rand) coord.Problem {
 	p := coord.Problem{Workloads: numbered(rng.IntN(60)), Instances: fleet(rng.IntN(10))}
 	n := len(p.Instances)
@@ -69,6 +69,11 @@ func randomProblem(rng *rand.Rand) coord.Problem {
 	}
 	if on(9) {
 		p.Avoid = wishes(20)
+	}
+	if on(10) {
+		for w := range p.Workloads {
+			p.Workloads[w].MovedRevision = rng.Uint64N(20)
+		}
 	}
 	return p
 }
@@ -189,6 +194,7 @@ func TestSticky_MovesOnlyTheSurplus(t *testing.T) {
 		lopsided := 1 + rng.IntN(n)
 		for k := range p.Current {
 			p.Current[k] = rng.IntN(lopsided+1) - 1
+			p.Workloads[k].MovedRevision = rng.Uint64N(uint64(lopsided))
 		}
 		a := must(t, coord.Sticky{}, p)
 		got := counts(p, a)
@@ -253,6 +259,11 @@ func TestSticky_Histories(t *testing.T) {
 			a = must(t, coord.Sticky{}, p)
 			if err := promises(p, a); err != nil {
 				t.Fatalf("seed %d step %d: %v", seed, step, err)
+			}
+			for w := range a {
+				if a[w] != p.Current[w] {
+					p.Workloads[w].MovedRevision = uint64(100 + step)
+				}
 			}
 			got, most := moved(p.Current, a), 0
 			if did == "join" {
@@ -365,6 +376,14 @@ func matching(p coord.Problem, capacity func(i int) int) (n int) {
 	return n
 }
 
+// movedAt returns workloads 1, 2, … that last moved at these revisions.
+func movedAt(revisions ...uint64) (all []coord.WorkloadInfo) {
+	for i, r := range revisions {
+		all = append(all, coord.WorkloadInfo{Key: fmt.Sprint(i + 1), MovedRevision: r})
+	}
+	return all
+}
+
 func TestSticky_Table(t *testing.T) {
 	two := []coord.InstanceInfo{joined("a", 1), joined("b", 2)}
 	none := coord.None
@@ -385,6 +404,15 @@ func TestSticky_Table(t *testing.T) {
 		{"only the surplus", coord.Problem{
 			Workloads: workloads("1", "2", "3", "4"), Instances: two, Current: []int{0, 0, 0, 1},
 		}, "a: 1 2 | b: 3 4"},
+		{"the surplus is what arrived last", coord.Problem{
+			Workloads: movedAt(9, 5, 7, 6), Instances: two, Current: []int{0, 0, 0, 0},
+		}, "a: 2 4 | b: 1 3"},
+		{"what arrived last, whoever else declared it", coord.Problem{
+			Workloads: movedAt(5, 9, 5), Instances: []coord.InstanceInfo{joined("a", 1), joined("b", 2), joined("c", 3)},
+			Current: []int{0, 0, 2}, Can: func(i, w int) bool { return i != 2 || w != 1 },
+		}, "a: 1 | b: 2 | c: 3"},
+		{"a tie goes to the newest", coord.Problem{Workloads: movedAt(5), Instances: two}, "a: | b: 1"},
+		{"what moved last goes to the newest", coord.Problem{Workloads: movedAt(5, 9), Instances: two}, "a: 1 | b: 2"},
 		{"cordoned keeps, gets nothing", coord.Problem{
 			Workloads: workloads("1", "2", "3", "4"), Current: []int{0, none, none, none},
 			Instances: []coord.InstanceInfo{{ID: "a", JoinedRevision: 1}, joined("b", 2)},
