@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -45,3 +46,8 @@ func (n *Node) AdmitFresh(ctx context.Context, joiner *Node) error {
 
 // GossipChanged wakes whoever waits for news of the members.
 func (n *Node) GossipChanged() { n.members.changes.send() }
+
+// Demote has the leader demote a member, whatever the voter rules say.
+func (n *Node) Demote(ctx context.Context, id string) error {
+	return n.raft.change(ctx, memberChange{id: id, change: fsm.MemberDemoted})
+}

@@ -78,7 +78,7 @@ func (m *membership) attempt(ctx context.Context) error {
 	if m.n.ident.clusterID() != "" || m.n.Healthy() != nil { // it may have met a member with its ID
 		return nil
 	}
-	peers := m.recent()
+	peers := withoutSuperseded(m.recent())
 	for _, p := range peers {
 		if p.ClusterId == "" {
 			continue
@@ -328,13 +328,15 @@ func (m *membership) candidates(ctx context.Context) []string {
 }
 
 // resolveJoin resolves the join names anew. It returns what it found even with an
-// error; widest is the most addresses of one name.
+// error; widest is the most addresses of one name and IP version.
 func (m *membership) resolveJoin(ctx context.Context) (addrs []string, widest int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
 	defer cancel()
 	for _, name := range m.n.cfg.Join {
 		found, lookupErr := m.n.cfg.Network.Lookup(ctx, name)
-		addrs, widest, err = append(addrs, found...), max(widest, len(found)), cmp.Or(err, lookupErr)
+		addrs, err = append(addrs, found...), cmp.Or(err, lookupErr)
+		ipv4 := slices.DeleteFunc(slices.Clone(found), func(a string) bool { return strings.HasPrefix(a, "[") })
+		widest = max(widest, len(ipv4), len(found)-len(ipv4))
 	}
 	return m.withoutSelf(addrs), widest, err
 }

@@ -99,6 +99,7 @@ func (r *reconciler) apply(ctx context.Context, c memberChange) error {
 	if err := r.n.raft.change(ctx, c); err != nil {
 		return err
 	}
+	r.n.members.changes.send()
 	if err := r.n.recordChange(ctx, c); err != nil {
 		r.n.log.Debug("membership change not recorded", "member", c.id, "err", err)
 	}

@@ -1,0 +1,147 @@
+package node
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// stateOf parses members such as "A B:down c:leaving". Capitals vote, and the first leads.
+func stateOf(t *testing.T, text string) clusterState {
+	s := clusterState{target: 5, floor: 3, shrink: true, failAfter: 2 * time.Second, failTogetherAfter: 30 * time.Second, reapAfter: time.Hour}
+	for _, field := range strings.Fields(text) {
+		words := strings.Split(field, ":")
+		m := memberState{id: strings.ToLower(words[0]), reachable: true, caughtUp: true}
+		m.voter = m.id != words[0]
+		for _, word := range words[1:] {
+			silence, unreachable := map[string]time.Duration{"silent": time.Second, "down": 3 * time.Second, "gone": time.Minute, "old": 2 * time.Hour}[word]
+			switch {
+			case unreachable:
+				m.reachable, m.unreachableFor, m.laggingFor, m.absentFor = false, silence, silence, silence
+			case word == "gossips":
+				m.absentFor = 0
+			case word == "behind":
+				m.caughtUp = false
+			case word == "slow":
+				m.caughtUp, m.laggingFor = false, time.Minute
+			case word == "leaving":
+				m.leaving = true
+			case word == "ephemeral":
+				m.departure = departure{leaving: true, remove: true, drained: true}
+			case word == "draining":
+				m.departure = departure{leaving: true, remove: true}
+			case strings.HasPrefix(word, "z"):
+				m.zone = word
+			default:
+				t.Fatalf("unknown word %q", word)
+			}
+		}
+		s.members = append(s.members, m)
+	}
+	s.leader = s.members[0].id
+	return s
+}
+
+// planAll applies the plan until it has no change left.
+func planAll(s clusterState) string {
+	var steps []string
+	for c, ok := s.plan(); ok && len(steps) < 20; c, ok = s.plan() {
+		if c.transfer {
+			steps, s.leader = append(steps, ">"+c.id), c.id
+			continue
+		}
+		steps = append(steps, map[bool]string{true: "+", false: "-"}[c.change == fsm.MemberPromoted]+c.id)
+		for i := range s.members {
+			if s.members[i].id == c.id {
+				s.members[i].voter = c.change == fsm.MemberPromoted
+			}
+		}
+		if c.change == fsm.MemberRemoved {
+			steps[len(steps)-1] = "x" + c.id
+			s.members = s.where(func(m memberState) bool { return m.id != c.id })
+		}
+	}
+	return strings.Join(steps, " ")
+}
+
+func TestPlan(t *testing.T) {
+	target := func(n int) func(*clusterState) { return func(s *clusterState) { s.target, s.floor = n, min(n, 3) } }
+	old := func(s *clusterState) { s.shrink = false }
+	for _, c := range []struct {
+		name, members string
+		want          string // + promote, - demote, x remove, > transfer leadership
+		edit          func(*clusterState)
+	}{
+		{"nothing to do", "A B C", "", nil},
+		{"a learner that lags", "A b:behind", "", nil},
+		{"a learner that is silent", "A b:silent", "", nil},
+		{"a learner that is leaving", "A b:leaving", "", nil},
+		{"enough voters", "A b", "", target(1)},
+		{"as many as are missing, by ID", "A d c b", "+b +c", target(3)},
+		{"zones without a voter first", "A:z1 b:z1 c:z2 d:z3", "+c +d", target(3)},
+		{"too many voters", "A:z1 B:z2 C:z2 D:z3", "-b", target(3)},
+
+		{"a leaving voter with a successor", "A B C:leaving d", "+d -c", target(3)},
+		{"a leaving voter above the floor", "A B C D:leaving", "-d", nil},
+		{"a leaving voter at the floor", "A B C:leaving", "", nil},
+		{"several down to the floor", "A B C:leaving D:leaving E:leaving", "-c -d", nil},
+		{"surge of three", "A:leaving B:leaving C:leaving D E f", ">e +f -a -b -c", nil},
+		{"the only voter", "A:leaving b", "+b >b -a", target(1)},
+		{"ephemeral down to one", "A:ephemeral B:ephemeral C:ephemeral", "-b -c xb xc", nil},
+		{"ephemeral leader", "A:ephemeral B C", ">c -a xa", nil},
+		{"not removed while it drains", "A B C:draining", "-c", nil},
+		{"a leaver waits for a silent voter", "A B:silent C:ephemeral", "", nil},
+		{"and outlasts it", "A B:down C:ephemeral", "-b -c xc", nil},
+		{"a leaver ends the longer grace", "A B:down C:down D:leaving E", "-b -c", nil},
+		{"a leader without a vote", "a B C D", ">d", target(3)},
+
+		{"a swap demotes first", "A B C:down d", "-c +d", nil},
+		{"the successor is of the failed voter's zone", "A:z1 B:z2 C:z3:down d:z1 e:z3", "-c +e", target(3)},
+		{"no growth while a swap may be due", "A B C:silent d", "", nil},
+		{"nor before the voters have the join", "A B C:behind d", "", nil},
+		{"a slow voter does not stop growth", "A B C:slow d", "+d", nil},
+		{"a voter that has exited needs no timeout", "A B C:leaving:silent d", "-c +d", nil},
+		{"a failed voter above the floor", "A B C D:down", "-d", nil},
+		{"a failed voter at the floor", "A B C:old", "", nil},
+		{"two that failed together", "A B C D:down E:down", "", nil},
+		{"after the longer grace", "A B C D:gone E:gone", "-d -e", nil},
+		{"no change without a healthy majority", "A B:behind C:behind D:down e", "", nil},
+
+		{"a learner that is long gone", "A B C d:gone e:old", "xe", nil},
+		{"unless gossip hears it", "A B C d:old:gossips", "", nil},
+
+		{"older members: promotion only", "A B C:down D:ephemeral e f:old", "+e", old},
+		{"older members: leadership moves", "A:leaving B C", ">c", old},
+	} {
+		s := stateOf(t, c.members)
+		if c.edit != nil {
+			c.edit(&s)
+		}
+		if got := planAll(s); got != c.want {
+			t.Errorf("%s: %q gives %q, want %q", c.name, c.members, got, c.want)
+		}
+	}
+}
+
+func TestPlan_Waits(t *testing.T) {
+	for _, c := range []struct{ members, id, join, exit string }{
+		{"A B C D", "d", "", ""},
+		{"A B C d", "d", waitChange, waitChange},
+		{"A B C d:behind", "d", waitPromotion, ""},
+		{"A B C:silent D", "d", waitVoters, ""},
+		{"A B C D E f", "f", "", ""},
+		{"A B C:leaving", "c", "", ""},
+		{"A B C:leaving d:behind", "c", "", waitCatchUp},
+		{"A B:silent C:ephemeral", "c", waitVoters, waitVoters},
+		{"A:leaving B:behind C:behind", "a", waitVoters, waitCatchUp},
+		{"A:ephemeral b:draining", "a", "", waitLeavers},
+		{"A:ephemeral", "a", "", ""},
+	} {
+		s := stateOf(t, c.members)
+		if join, exit := s.joinWait(c.id), s.exitWait(c.id); join != c.join || exit != c.exit {
+			t.Errorf("%q: %s waits for %q to join and %q to exit, want %q and %q", c.members, c.id, join, exit, c.join, c.exit)
+		}
+	}
+}
