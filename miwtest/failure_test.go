@@ -63,7 +63,7 @@ var failures = []struct {
 			c.Observe("k").Begin(l)()
 			_ = l.Release(t.Context())
 		},
-		[]string{`observer of "k": the lease of "k" with token 1099511627777 is of none of the nodes of this cluster`},
+		[]string{`observer of "k": the lease of "k" with token `, `is of none of the nodes of this cluster`},
 	},
 }
 

@@ -107,6 +107,9 @@ func (n *Node) assemble() (err error) {
 	if n.ident, err = openIdentity(n.folder, cfg.ID, cfg.seams.KernelBoot, cfg.Moved); err != nil {
 		return err
 	}
+	if err := n.finishRecovery(); err != nil {
+		return err
+	}
 	n.log = cfg.Logger.With("node", n.ident.id)
 	n.ident.sayMoved(n.log, cfg.Moved)
 	if n.book, err = openBook(n.folder); err != nil {
