@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/transport"
 )
 
 // SocketName is the unix socket's name in a data folder.
@@ -33,9 +35,12 @@ type ServerConfig struct {
 	// TokenFile holds the token that callers over TCP must send. Empty: none
 	// is asked for, and web browsers are kept out by the names they call.
 	TokenFile string
-	// TLSCert and TLSKey are PEM files; both or none. They are read anew at
-	// each handshake, so a renewed certificate needs no restart.
+	// TLSCert and TLSKey are PEM files; both or none. A renewal needs no restart;
+	// one that is unreadable, expired or does not match its key is logged and ignored.
 	TLSCert, TLSKey string
+	// TLS serves the node's own certificate in place of TLSCert and TLSKey, so that
+	// the API ignores every renewal that the node rejects.
+	TLS *transport.TLS
 	// Insecure allows an address beyond loopback without token and TLS.
 	Insecure bool
 	// Logger takes what callers can't be told; nil discards it.
@@ -48,6 +53,8 @@ func (c ServerConfig) Validate() error {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if (c.TLSCert == "") != (c.TLSKey == "") {
 		bad("TLSCert is %q and TLSKey is %q: give both or neither", c.TLSCert, c.TLSKey)
+	} else if c.TLSCert != "" && c.TLS != nil {
+		bad("TLS replaces TLSCert and TLSKey: remove it or them")
 	}
 	if c.TokenFile != "" {
 		if _, err := ReadToken(c.TokenFile); err != nil {
@@ -60,8 +67,8 @@ func (c ServerConfig) Validate() error {
 			bad("Listen is %q: it must be host:port or off", c.Listen)
 		} else if _, err := net.LookupPort("tcp", port); err != nil {
 			bad("Listen is %q: %q is not a port", c.Listen, port)
-		} else if !isLoopback(host) && !c.Insecure && (c.TokenFile == "" || c.TLSCert == "") {
-			bad("Listen is %q, not loopback: it needs TokenFile and TLS (TLSCert, TLSKey), or Insecure", c.Listen)
+		} else if !isLoopback(host) && !c.Insecure && (c.TokenFile == "" || !c.hasTLS()) {
+			bad("Listen is %q, not loopback: it needs TokenFile, TLSCert and TLSKey, or Insecure", c.Listen)
 		}
 	}
 	return errors.Join(errs...)
@@ -75,6 +82,7 @@ type Server struct {
 	log    *slog.Logger
 	base   context.Context // of every call
 	hangUp context.CancelFunc
+	cert   *credential.Reloader[tls.Certificate] // nil unless TLSCert is served
 
 	unix, tcp *endpoint // nil: none
 	addr      atomic.Pointer[string]
@@ -102,7 +110,13 @@ func NewServer(n Node, cfg ServerConfig, opts ...Option) (*Server, error) {
 	return s, nil
 }
 
-func (s *Server) bind(n Node, opts []Option) error {
+func (s *Server) bind(n Node, opts []Option) (err error) {
+	if s.cfg.tcp() && s.cfg.TLSCert != "" {
+		if s.cert, err = credential.LoadKeyPair(s.cfg.TLSCert, s.cfg.TLSKey); err != nil {
+			return fmt.Errorf("TLS of the API: %w", err)
+		}
+		opts = append(opts, WithMetrics(s.certificateMetrics()))
+	}
 	local := newHandler(n, opts)
 	if s.cfg.Socket != "" {
 		l, err := listenUnix(s.cfg.Socket)
@@ -174,6 +188,9 @@ func (s *Server) Run(ctx context.Context) error {
 	if s.tcp != nil {
 		serving.Go(func() { failed <- s.serveTCP(stop) })
 	}
+	if s.cert != nil {
+		serving.Go(func() { s.watchCertificate(stop) })
+	}
 	var err error
 	select {
 	case <-ctx.Done():
@@ -241,9 +258,9 @@ func (s *Server) listenTCP() error {
 	}
 	addr := l.Addr().String()
 	s.addr.Store(&addr)
-	if s.cfg.TLSCert != "" {
+	if s.cfg.hasTLS() {
 		l = tls.NewListener(l, &tls.Config{
-			GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.certificate() },
+			GetCertificate: s.certificate,
 			NextProtos:     []string{"http/1.1"}, MinVersion: tls.VersionTLS12,
 		})
 	}
@@ -251,21 +268,8 @@ func (s *Server) listenTCP() error {
 	return nil
 }
 
-func (s *Server) certificate() (*tls.Certificate, error) {
-	cert, err := tls.LoadX509KeyPair(s.cfg.TLSCert, s.cfg.TLSKey)
-	if err != nil {
-		return nil, fmt.Errorf("TLS of the API: %w", err)
-	}
-	return &cert, nil
-}
-
 // tcpHandler is what is served over TCP: with a token, or for loopback names only.
 func (s *Server) tcpHandler(n Node, opts []Option) (*handler, error) {
-	if s.cfg.TLSCert != "" {
-		if _, err := s.certificate(); err != nil {
-			return nil, err
-		}
-	}
 	if s.cfg.TokenFile != "" {
 		token, err := ReadToken(s.cfg.TokenFile)
 		if err != nil {

@@ -175,7 +175,7 @@ func (n *Node) credentialWarnings() (all []string) {
 
 var (
 	descKey    = prometheus.NewDesc("miw_key_info", "One series per accepted secret or gossip key: 1 for the one in use, 0 for the others.", []string{"fingerprint"}, nil)
-	descExpiry = prometheus.NewDesc("miw_certificate_expiry_timestamp_seconds", "When the node's certificate in use expires, and the first of its issuers.", []string{"certificate"}, nil)
+	descExpiry = prometheus.NewDesc(credential.ExpiryMetric, credential.ExpiryHelp, []string{"certificate"}, nil)
 	descReload = prometheus.NewDesc("miw_credentials_reload_failed", "1 while the secret, gossip key or TLS files are invalid and the previous ones are in use.", nil, nil)
 )
 

@@ -52,13 +52,17 @@ are not overwritten.`,
 
 func (a *app) certNodeCommand() *cobra.Command {
 	var ca, id, out string
-	var hosts []string
+	var hosts, uris []string
 	cmd := &cobra.Command{
 		Use: "node", Short: "Make a node's certificate: node.crt, node.key and a copy of ca.crt", Args: noArgs,
 		Long: `Make a node's certificate: node.crt, node.key and a copy of ca.crt. It is good for
 5 years and for the node that start --id names so, no other. To renew it, make a new
 one into another folder and put its files in place of the old: a node that runs takes
-them up by itself.`,
+them up by itself.
+
+With start --tls-shared-name NAME, one certificate made with --host NAME serves all
+nodes, whatever its --id. The CA may come from another tool: its key is read in
+PKCS #8, PKCS #1 or SEC 1 form. A cluster that uses --secret-file needs no certificates.`,
 		Example: `  miwnode cert node --ca pki --id node-1 --host 10.0.0.5 --host node-1.example.org --out pki/node-1
   miwnode start --id node-1 --bind 10.0.0.5:7400 --gossip-key-file gossip.key \
     --tls-ca pki/node-1/ca.crt --tls-cert pki/node-1/node.crt --tls-key pki/node-1/node.key`,
@@ -74,7 +78,17 @@ them up by itself.`,
 			if len(hosts) == 0 {
 				return usage(cmd, "--host is missing: name every host name and address that the node is reached by")
 			}
-			if err := transport.NewNodeCert(ca, id, hosts, out); err != nil {
+			for _, uri := range uris {
+				if !strings.Contains(uri, "://") {
+					return usage(cmd, "--uri is %q: it must look like spiffe://example.org/miwnode", uri)
+				}
+			}
+			for _, host := range hosts {
+				if strings.Contains(host, "://") {
+					return usage(cmd, "--host is %q: give only the host, or use --uri", host)
+				}
+			}
+			if err := transport.NewNodeCert(ca, id, append(hosts, uris...), out); err != nil {
 				return err
 			}
 			return a.wrote(out, transport.NodeCertFile, transport.NodeKeyFile, transport.CACertFile)
@@ -82,7 +96,8 @@ them up by itself.`,
 	}
 	cmd.Flags().StringVar(&ca, "ca", "", "folder with ca.crt and ca.key")
 	cmd.Flags().StringVar(&id, "id", "", "the node's ID (start --id)")
-	cmd.Flags().StringArrayVar(&hosts, "host", nil, "host name or address of the node (repeatable)")
+	cmd.Flags().StringArrayVar(&hosts, "host", nil, "DNS name, wildcard or IP address that the node is reached by (repeatable)")
+	cmd.Flags().StringArrayVar(&uris, "uri", nil, "additional URI name, such as a SPIFFE ID (repeatable)")
 	cmd.Flags().StringVar(&out, "out", "", "folder for the files")
 	return cmd
 }

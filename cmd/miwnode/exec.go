@@ -89,6 +89,9 @@ type execution struct {
 // run holds the lease and runs the command under it.
 func (e *execution) run(ctx context.Context) error {
 	asynclog.CatchSIGPIPE()
+	if err := os.Unsetenv(secretVariable); err != nil { // a node's container has it in every process
+		return err
+	}
 	if _, err := exec.LookPath(e.argv[0]); err != nil && !errors.Is(err, exec.ErrDot) {
 		return e.unrunnable(err)
 	}

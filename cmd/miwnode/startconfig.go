@@ -32,6 +32,9 @@ type startConfig struct {
 	groups     []groupFile
 	workers    workerConfig
 	log        *slog.Logger
+
+	settings settings
+	valid    bool // build found no fault
 }
 
 // singleton is a command that runs on exactly one node.
@@ -73,6 +76,9 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 		Socket: filepath.Join(c.node.DataDir, api.SocketName), Listen: b.text("api"), TokenFile: b.text("api-token-file"),
 		TLSCert: b.text("tls-cert"), TLSKey: b.text("tls-key"), Insecure: c.node.Insecure, Logger: c.log,
 	}
+	if c.node.TLS != nil {
+		c.server.TLS, c.server.TLSCert, c.server.TLSKey = c.node.TLS, "", ""
+	}
 	// A closed API keeps nobody out while the cluster port is open.
 	c.node.SameUser = c.server.TokenFile != "" || cmpOr(c.server.Listen, "off") == "off"
 	c.apiConns = b.number("api-max-connections")
@@ -86,6 +92,7 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 	if port(c.server.Listen) != "" && port(c.server.Listen) == port(cmpOr(c.node.Bind, node.DefaultBind)) {
 		b.fault("api", "is %s: that is the port of --bind (%s), give it another", c.server.Listen, c.node.Bind)
 	}
+	c.settings, c.valid = s, len(b.errs) == 0
 	return c, errors.Join(b.errs...)
 }
 
@@ -113,6 +120,9 @@ func (c startConfig) remarks() (all []string) {
 			all = append(all, fmt.Sprintf("the key %q has a blank in it", s.key))
 		}
 	}
+	if c.node.Secret != nil && c.server.TLSCert != "" {
+		all = append(all, "with a secret, --tls-cert and --tls-key serve only the API")
+	}
 	told := map[string]bool{}
 	for _, g := range c.groups {
 		for _, w := range g.workloads {
@@ -125,10 +135,13 @@ func (c startConfig) remarks() (all []string) {
 	return all
 }
 
-// commandless are the singletons whose command can't be run on this machine as it
-// is now.
+// commandless reports what is wrong with the settings on this machine as it is
+// now: commands that can't be run, and whatever start refuses only after build.
 func (c startConfig) commandless() error {
 	var errs []error
+	if c.valid {
+		errs = c.preflight()
+	}
 	for _, s := range c.singletons {
 		if err := unrunnable(s.argv); err != nil {
 			errs = append(errs, fmt.Errorf("--singleton %s: %w", s.key, err))

@@ -10,6 +10,12 @@ import (
 	"time"
 )
 
+// The metric for expiry. Every registry that exports it must use the same help text.
+const (
+	ExpiryMetric = "miw_certificate_expiry_timestamp_seconds"
+	ExpiryHelp   = "When a certificate in use expires: the node's, the first of its issuers, or one that serves only the API."
+)
+
 // Certificate is a node's certificate and key with the authorities it trusts. It is immutable.
 type Certificate struct {
 	Pair tls.Certificate
@@ -68,6 +74,20 @@ func (c *Certificate) Verify(chain [][]byte) ([][]*x509.Certificate, error) {
 		intermediates.AddCert(cert)
 	}
 	return leaf.Verify(x509.VerifyOptions{Roots: c.roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
+}
+
+// LoadKeyPair reads a server certificate that must be valid now, and its key.
+func LoadKeyPair(certFile, keyFile string) (*Reloader[tls.Certificate], error) {
+	return Load(func(files [][]byte) (*tls.Certificate, error) {
+		pair, err := KeyPair(files[0], files[1])
+		if err == nil {
+			err = CheckDates(pair.Leaf)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s with %s: %w", certFile, keyFile, err)
+		}
+		return &pair, nil
+	}, certFile, keyFile)
 }
 
 // CheckDates returns an error unless cert is valid now.

@@ -1,0 +1,41 @@
+package api
+
+import (
+	"context"
+	"crypto/tls"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/miwnode/miwnode/internal/credential"
+)
+
+func (c ServerConfig) hasTLS() bool { return c.TLS != nil || c.TLSCert != "" }
+
+// certificate returns the last valid certificate.
+func (s *Server) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	if s.cfg.TLS != nil {
+		return &(*credential.Reloader[credential.Certificate])(s.cfg.TLS).Current().Pair, nil
+	}
+	return s.cert.Current(), nil
+}
+
+// watchCertificate logs renewals of TLSCert and TLSKey, good and bad, until ctx ends.
+func (s *Server) watchCertificate(ctx context.Context) {
+	poll := s.cert.Poller(s.log, "API certificate", func(c *tls.Certificate) []any { return []any{"expires", c.Leaf.NotAfter} })
+	for tick := time.Tick(credential.ReloadInterval); ; poll() {
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (s *Server) certificateMetrics() prometheus.Gatherer {
+	r := prometheus.NewRegistry()
+	r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: credential.ExpiryMetric, Help: credential.ExpiryHelp, ConstLabels: prometheus.Labels{"certificate": "api"},
+	}, func() float64 { return float64(s.cert.Last().Leaf.NotAfter.Unix()) }))
+	return r
+}

@@ -1,0 +1,108 @@
+package node
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+
+	"github.com/miwnode/miwnode/transport"
+)
+
+// Check is Validate plus what New and Run would refuse on this machine: a data
+// directory that is unusable, copied or another node's, and a certificate that does
+// not fit the node's ID or address. It writes nothing and works while the node runs.
+// It does not read the raft log or contact peers.
+func (c Config) Check() error {
+	if err := c.Validate(); err != nil {
+		return err
+	}
+	c = c.withDefaults()
+	id, err := c.checkDataDir()
+	addrErr := transport.Config{Bind: c.Bind, Advertise: c.Advertise, Insecure: true}.Validate()
+	if err == nil && addrErr == nil {
+		return c.checkCertificate(id)
+	}
+	return errors.Join(err, addrErr)
+}
+
+// checkDataDir returns the ID that the node would have, or "" if it would get a random one.
+func (c Config) checkDataDir() (id string, err error) {
+	f := &folder{dir: c.DataDir}
+	if err := checkWritableDir(c.DataDir); err != nil {
+		return "", &folderError{dir: f.dir, kind: err, text: "can't be used: " + err.Error()}
+	}
+	if err := checkNotDiverged(f); err != nil {
+		return "", err
+	}
+	var rec identityRecord
+	if found, err := f.read(identityFile, &rec); !found {
+		if _, noLog := os.Stat(f.path(raftFile)); err == nil && noLog == nil {
+			err = &folderError{dir: f.dir, kind: ErrFolderDamaged, text: identityFile + " is missing but " + raftFile + " is there"}
+		}
+		return c.ID, err
+	}
+	if c.ID != "" && c.ID != rec.NodeID {
+		return "", &folderError{dir: f.dir, kind: ErrOtherID, text: fmt.Sprintf("belongs to node %s, not to %s; drop the ID or use another directory", rec.NodeID, c.ID)}
+	}
+	now := rec
+	if lock, err := os.Open(f.path(lockFile)); err == nil {
+		defer lock.Close()
+		now.lockMark, _ = markOf(lock) // the zero value skips the comparison
+	}
+	now.KernelBoot = readKernelBoot()
+	return rec.NodeID, (&identity{folder: f, id: rec.NodeID, previous: rec, record: now}).checkLocation(c.Moved)
+}
+
+// checkWritableDir checks dir or, if it does not exist yet, its nearest ancestor.
+func checkWritableDir(dir string) error {
+	info, err := os.Stat(dir)
+	switch parent := filepath.Dir(dir); {
+	case errors.Is(err, fs.ErrNotExist) && parent != dir:
+		return checkWritableDir(parent)
+	case err != nil:
+		return err
+	case !info.IsDir():
+		return fmt.Errorf("%s is not a directory", dir)
+	}
+	if err := writable(dir); err != nil {
+		return fmt.Errorf("%s is not writable: %w", dir, err)
+	}
+	return nil
+}
+
+func (c Config) checkCertificate(id string) error {
+	if c.TLS == nil || c.certificate().Last().SharedName != "" {
+		return nil
+	}
+	if id == "" {
+		return errors.New("ID is not set, so the node would get a random one that its certificate does not name: set it, or set --tls-shared-name")
+	}
+	host := hostOf(cmp.Or(c.Advertise, c.Bind))
+	if c.Advertise == "" && !isIP(host) || isUnspecified(host) {
+		host = c.boundHost(host)
+	}
+	if err := c.TLS.CheckName(id, host); err != nil {
+		return fmt.Errorf("TLS does not fit this node: %w", err)
+	}
+	return nil
+}
+
+// boundHost returns the IP address that a node advertises if it binds a name or
+// every interface, or "" if that is not known yet.
+func (c Config) boundHost(host string) string {
+	if host != "" && !isUnspecified(host) {
+		if addr, err := net.ResolveIPAddr("ip", host); err == nil {
+			return addr.IP.String()
+		}
+	} else if local, ok := c.Network.(interface{ LocalAddrs() ([]netip.Addr, error) }); ok {
+		if addrs, _ := local.LocalAddrs(); len(addrs) > 0 {
+			return addrs[0].String()
+		}
+	}
+	return ""
+}
