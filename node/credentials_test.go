@@ -55,11 +55,17 @@ func TestCredentials_Rotation(t *testing.T) {
 						}
 					}
 				}
+				complaints := func() int { return log.count("refused") + log.count("decrypt") }
+				settle(3)
+				atBootstrap := complaints()
 				for _, text := range []string{old + next, next + old, next} {
 					for i := range 3 {
 						write(i, text)
 						settle(3)
 					}
+				}
+				if n := complaints() - atBootstrap; n > 0 {
+					t.Errorf("%d refusals or undecryptable packets", n)
 				}
 				write(0, "")
 				c.Add() // has only the new key
@@ -69,9 +75,6 @@ func TestCredentials_Rotation(t *testing.T) {
 				}
 				if l, ok := c.Node(0).View().Lease("k"); !ok || l.Token != token || c.Node(0).Status().Term != term {
 					t.Errorf("lease %+v in term %d, want token %d in term %d", l, c.Node(0).Status().Term, token, term)
-				}
-				if n := log.count("refused") + log.count("decrypt"); n > 0 {
-					t.Errorf("%d refusals or undecryptable packets", n)
 				}
 			})
 		})

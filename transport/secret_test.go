@@ -135,7 +135,6 @@ func TestSecret_NeverExpires(t *testing.T) {
 		n := memnet.New(1)
 		defer n.Close()
 		secret, _ := withSecret(t, oldSecret)
-		b := listen(t, n, "b", secret)
 		var cfg transport.Config
 		secret.config(&cfg)
 		cfg.Network, cfg.Identity = n.Host("a"), func() transport.Identity { return transport.Identity{NodeID: "a"} }
@@ -144,13 +143,13 @@ func TestSecret_NeverExpires(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer a.Close()
-		for range 2 {
-			if err := ask(&member{Transport: a}, b.Addr(), "b"); err != nil {
+		for _, id := range []string{"b", "c"} {
+			peer := listen(t, n, id, secret)
+			if err := ask(&member{Transport: a}, peer.Addr(), id); err != nil {
 				t.Fatal(err)
 			}
-			_ = b.Close()
+			_ = peer.Close()
 			time.Sleep(50 * 365 * 24 * time.Hour)
-			b = listen(t, n, "b", secret)
 		}
 	})
 }
