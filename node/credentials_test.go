@@ -20,8 +20,11 @@ func newKeyLine() string { return transport.EncodeGossipKey(transport.NewGossipK
 // Each step of a rotation reaches one node at a time. Gossip must keep hearing every member.
 func TestCredentials_Rotation(t *testing.T) {
 	for name, load := range map[string]func(*node.Config, string) error{
-		"secret":     func(c *node.Config, path string) (err error) { c.Secret, err = transport.LoadSecret(path); return err },
-		"gossip key": func(c *node.Config, path string) (err error) { c.GossipKeys, err = transport.LoadGossipKeys(path); return err },
+		"secret": func(c *node.Config, path string) (err error) { c.Secret, err = transport.LoadSecret(path); return err },
+		"gossip key": func(c *node.Config, path string) (err error) {
+			c.GossipKeys, err = transport.LoadGossipKeys(path)
+			return err
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

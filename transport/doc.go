@@ -2,23 +2,23 @@
 //
 // # Overview
 //
-// [Listen] binds TCP and UDP on one number. Every TCP stream, inside mutual TLS if there is material for it ([LoadTLS]), begins with a greeting in which
+// [Listen] binds TCP and UDP on one number. Every TCP stream, inside mutual TLS if there is a [Secret] or a certificate ([LoadTLS]), begins with a greeting in which
 // both ends say who they are ([Identity]) and what the stream is for ([Kind]). Then it belongs to its kind:
 //
 //   - [Transport.Raft] is the stream layer of raft.NetworkTransport. Its addresses are node IDs.
 //   - [Transport.Gossip] is the transport of memberlist, packets included.
 //   - [Transport.Call] and [Transport.Serve] are remote procedure calls: many at once over one connection per peer, made when it is needed.
 //
-// The package knows addresses and frames, never what a lease is. [NewCA], [NewNodeCert] and [NewGossipKey] make what a secure cluster needs.
+// The package knows addresses and frames, never what a lease is. One [Secret] secures a cluster; [NewCA], [NewNodeCert] and [NewGossipKey] are the alternative.
 //
 // # Guarantees
 //
 // Nobody gets a stream who does not pass the greeting: nodes of different clusters, an older boot of a node, a second process with the same node ID and
-// boot (a copied data folder), another node than the one that was looked for, another gossip key, a certificate of another authority or for another node
+// boot (a copied data folder), another node than the one that was looked for, another secret or gossip key, a certificate of another authority or for another node
 // or host, and whomever Config.Admit turns away. Each refusal is a typed error at the dialling end and one log line at either end, with the reason and
 // both addresses, at most once a minute for one peer.
 //
-// A bind that other machines can reach is refused without TLS and gossip key, unless Config.Insecure is said.
+// A bind that other machines can reach is refused without a secret, or TLS and gossip key, unless Config.Insecure is said.
 //
 // A greeting ends within five seconds. 256 silent strangers delay a node by a second at most. A slow handler holds up no other call; a dead
 // peer costs the calls to it and nothing else, and those end within Config.PeerTimeout whatever their deadlines. Frames, calls at once and bytes at once are

@@ -122,9 +122,12 @@ func TestProcess_SecretRotation(t *testing.T) {
 	victim.again()
 	victim.ready()
 
-	c.with("MIW_SECRET="+next).startNode("n4", "--bind", addrs[3], "--join", addrs[0])
+	joined := c.with("MIW_SECRET="+next).startNode("n4", "--bind", addrs[3], "--join", addrs[0])
 	late := c.with("MIW_SECRET="+old).launchNode("n5", "--bind", "127.0.0.1:0", "--join", addrs[0])
 	late.says("wrong secret")
+	for _, n := range append(nodes, joined) { // together, or the last one waits for a quorum
+		n.signal(syscall.SIGTERM)
+	}
 }
 
 // A node of the last release takes one gossip key, and gets the new one by a restart.
