@@ -215,7 +215,7 @@ func keepSteps(f *folder, keep string) []func() error {
 		}
 		return writeSynced(filepath.Join(f.path(keep), identityFile), identity)
 	}}
-	for _, name := range []string{raftFile, journalName, snapshotsDir, promiseFile, "joined.json", divergedFile, supersededFile} {
+	for _, name := range []string{raftFile, journalName, snapshotsDir, promiseFile, admissionFile, divergedFile, supersededFile} {
 		steps = append(steps, func() error {
 			if err := os.Rename(f.path(name), filepath.Join(f.path(keep), name)); !errors.Is(err, fs.ErrNotExist) {
 				return err

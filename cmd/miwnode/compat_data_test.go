@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/encoding/protodelim"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
@@ -23,22 +24,7 @@ import (
 // A node started on a data directory of the release has all the state that the
 // release recorded, keeps it over a second start, and continues from it.
 func TestReleasedDataDirectory(t *testing.T) {
-	root := t.TempDir()
-	z, err := zip.OpenReader("testdata/b5662ae/data.zip")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer z.Close()
-	if err := os.CopyFS(root, z); err != nil {
-		t.Fatal(err)
-	}
-	state, err := os.ReadFile(filepath.Join(root, "state"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := snapshotRecords(t, state)
-	dir := filepath.Join(root, "data")
-
+	dir, want := unpackRelease(t)
 	synctest.Test(t, func(t *testing.T) { checkReleasedState(t, startOnFixture(t, dir, true).View(), want) })
 	synctest.Test(t, func(t *testing.T) {
 		n := startOnFixture(t, dir, false)
@@ -60,6 +46,54 @@ func TestReleasedDataDirectory(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Inspect reads all of the release's state, including the journal, and Recover
+// continues from it without Moved.
+func TestReleasedDataDirectory_Recover(t *testing.T) {
+	dir, want := unpackRelease(t)
+	in, err := node.Inspect(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var state bytes.Buffer
+	if err := in.State.Snapshot(&state); err != nil {
+		t.Fatal(err)
+	}
+	equal := func(a, b *fsmpb.Record) bool { return proto.Equal(a, b) }
+	if !slices.EqualFunc(snapshotRecords(t, state.Bytes()), want, equal) || len(in.Warnings) > 0 {
+		t.Errorf("the state at revision %d is not the release's; warnings: %q", in.State.Revision(), in.Warnings)
+	}
+	if _, err := node.Recover(dir, node.RecoverOptions{AssumeDead: true}); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		n := startOnFixture(t, dir, false)
+		checkReleasedArtifacts(t, n)
+		v := n.View()
+		if _, ok := v.Group("journal"); !ok || v.Cluster().Generation != 2 || v.LeaseCount() != 0 || v.LastToken() <= in.State.LastToken() {
+			t.Errorf("%+v with %d groups, %d leases and last token %d", v.Cluster(), v.GroupCount(), v.LeaseCount(), v.LastToken())
+		}
+	})
+}
+
+// unpackRelease returns a copy of the release's data directory and its state.
+func unpackRelease(t *testing.T) (dir string, records []*fsmpb.Record) {
+	t.Helper()
+	root := t.TempDir()
+	z, err := zip.OpenReader("testdata/b5662ae/data.zip")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer z.Close()
+	if err := os.CopyFS(root, z); err != nil {
+		t.Fatal(err)
+	}
+	state, err := os.ReadFile(filepath.Join(root, "state"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return filepath.Join(root, "data"), snapshotRecords(t, state)
 }
 
 // startOnFixture runs a node until the test ends and waits for it to be ready.

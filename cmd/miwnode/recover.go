@@ -34,7 +34,8 @@ unless --timeout is given.`,
 				return err
 			}
 			defer c.Close()
-			ctx := cmd.Context()
+			ctx, stop := interruptible(cmd.Context()) // so that the partial file is removed
+			defer stop()
 			if _, set := a.lookupEnv("MIW_TIMEOUT"); set || cmd.Flag("timeout").Changed {
 				var cancel context.CancelFunc
 				ctx, cancel = context.WithTimeout(ctx, a.timeout)

@@ -1,0 +1,150 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/miwnode/miwnode/api"
+)
+
+// runbook runs the commands of docs/recovery.md on a cluster.
+type runbook struct {
+	*cli
+	nodes    []*nodeProcess
+	sections map[string]string // those that have commands and have not been run
+}
+
+func readRunbook(t *testing.T) map[string]string {
+	b, err := os.ReadFile("../../docs/recovery.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	sections := map[string]string{}
+	for _, section := range strings.Split(string(b), "\n## ") {
+		title, _, _ := strings.Cut(section, "\n")
+		for _, block := range strings.Split(section, "```sh\n")[1:] {
+			commands, _, _ := strings.Cut(block, "```")
+			sections[title] += commands
+		}
+	}
+	return sections
+}
+
+// follow runs a section and returns the output of its commands.
+func (r *runbook) follow(title string) result {
+	r.t.Helper()
+	all := result{t: r.t, line: title}
+	var starting []*nodeProcess
+	for line := range strings.Lines(r.sections[title]) {
+		switch words := strings.Fields(line); {
+		case words[0] == "mv":
+			if err := os.Rename(r.path(words[1]), r.path(words[2])); err != nil {
+				r.t.Fatal(err)
+			}
+		case words[0] != "miwnode":
+			r.t.Fatalf("cannot run %q", line)
+		case words[1] == "start":
+			n := r.nodes[slices.IndexFunc(r.nodes, func(n *nodeProcess) bool { return line == "miwnode start --data-dir "+id(n)+" $FLAGS\n" })]
+			n.again()
+			starting = append(starting, n)
+		default:
+			for _, n := range starting {
+				n.ready()
+			}
+			all.out += r.run(words[1:]...).ends(0).out
+		}
+	}
+	delete(r.sections, title)
+	return all
+}
+
+// stop stops all nodes and removes the directories of those in lost.
+func (r *runbook) stop(signal syscall.Signal, lost ...string) {
+	for _, n := range r.nodes {
+		n.signal(signal)
+	}
+	for _, n := range r.nodes {
+		<-n.done
+		if slices.Contains(lost, id(n)) {
+			eventually(r.t, "the directory is removed", func() bool { return os.RemoveAll(n.dir) == nil }) // its guard may still write
+		}
+	}
+}
+
+func (r *runbook) waitVoters() {
+	eventually(r.t, "three voters", func() bool {
+		var s api.Status
+		r.nodes[0].get("/v1/status", &s)
+		return s.Quorum.Voters == 3 && s.Quorum.Alive == 3
+	})
+}
+
+// tokenAbove waits until key is held and wants a token above last.
+func (r *runbook) tokenAbove(key string, last uint64) (token uint64) {
+	r.t.Helper()
+	eventually(r.t, key+" is held", func() bool { _, token = r.nodes[0].holder(key); return token != 0 })
+	if token <= last {
+		r.t.Fatalf("token %d of %s after %d", token, key, last)
+	}
+	return token
+}
+
+func TestProcess_Runbook(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts three processes; runs without -short")
+	}
+	examples, err := filepath.Abs("../../examples")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := &runbook{cli: newCLI(t), sections: readRunbook(t)}
+	r.nodes = r.startCluster(3, "--group", examples+"/shards.yaml")
+	n1, n3 := r.nodes[0], r.nodes[2]
+	script := r.write("job.sh", "#!/bin/sh\necho the worker runs\nexec sleep 1000\n")
+	n1.cli.run("worker", "create", "job", "--source", script, "--start", "--wait").ends(0)
+	n1.cli.run("pause", "shards/s02").ends(0)
+	if err := os.Remove(script); err != nil {
+		t.Fatal(err)
+	}
+	token := r.tokenAbove("shards/s01", 0)
+
+	n1.signal(syscall.SIGKILL)
+	<-n1.done
+	r.follow("One disk lost").shows("n1", "n2", "n3")
+	r.waitVoters()
+
+	r.run("recover", "--data-dir", "n3", "--yes").ends(1).complains("in use by process")
+	r.stop(syscall.SIGKILL, "n1", "n2")
+	r.follow("Majority lost").shows("last index", "Nothing was changed", "The old files are in n3/generation-1", "grants no lease", "job")
+	r.waitVoters()
+	n3.cli.run("exec", "--key", "k", "--wait", "0", "--", "true").ends(exitWaitTimeout)
+
+	r.follow("Backup").shows("wrote miw.backup", "1 worker")
+	if info, err := os.Stat(r.path("miw.backup")); err != nil || info.Mode() != 0o600 {
+		t.Errorf("the backup: %v, %v", info, err)
+	}
+	r.stop(syscall.SIGTERM, "n1", "n2", "n3")
+	r.run("backup", "miw.backup", "--data-dir", "n1").ends(exitUnreachable) // and leaves the file
+	r.follow("Restore").shows("restored revision", "job")
+	r.waitVoters()
+	token = r.tokenAbove("shards/s01", token)
+	eventually(t, "the worker runs", func() bool {
+		return slices.ContainsFunc(r.nodes, func(n *nodeProcess) bool { return strings.Contains(n.text(), "the worker runs") })
+	})
+	n1.cli.run("why", "shards/s02").ends(0).shows("paused")
+
+	r.stop(syscall.SIGTERM, "n2", "n3")
+	for _, n := range r.nodes {
+		n.args = append(n.args, "--ephemeral")
+	}
+	r.follow("Ephemeral cluster without a majority").shows("quorum")
+	r.tokenAbove("shards/s01", token)
+
+	for title := range r.sections {
+		t.Errorf("the commands of %q were not run", title)
+	}
+}
