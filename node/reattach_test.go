@@ -36,5 +36,11 @@ func TestReattachedVolume(t *testing.T) {
 		}
 		c.Start(victim)
 		c.Until(12*time.Second, "the lease to expire", func() bool { return holderOf(c, other, "k") < 0 })
+
+		time.Sleep(12 * time.Second) // the sessions of the two crashed starts expire
+		acquire(t, c, victim, "k")
+		c.Crash(victim)
+		c.Start(victim)
+		c.Until(3*time.Second, "an ordinary restart to free the lease", func() bool { return holderOf(c, other, "k") < 0 })
 	})
 }
