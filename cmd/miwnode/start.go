@@ -30,7 +30,10 @@ once.
 Every flag is also an environment variable (in brackets) and a key of the YAML
 file that --config names; flag beats environment beats file. Repeatable flags are
 lists in the file, and separated by commas in the environment (--singleton by
-newlines). An empty value over a token, key or TLS file is an error.
+newlines). An empty value over a secret, token, key or TLS file is an error.
+
+Beyond loopback, give every node the same --secret-file (miwnode keygen makes one),
+or the secret itself in MIW_SECRET. Whoever has it can act as any node.
 
 --singleton runs a command on exactly one node of all that name the same key. It
 is run without a shell, with MIW_KEY, MIW_TOKEN and MIW_ADDR in its environment;
@@ -59,7 +62,7 @@ Workers (miwnode worker) run on every node, save with --workers=false. By them
 whoever can call the API runs commands as the user of the node: on a machine with
 other users give an --api-token-file, or --api off, to every node. On Linux either one
 also closes a loopback cluster port without TLS to other users, unless --insecure is
-set; elsewhere use TLS and a gossip key. miwnode status warns of what is left open.`,
+set; elsewhere use --secret-file. miwnode status warns of what is left open.`,
 		Example: `  miwnode start
   miwnode start --singleton mailer='./mailer --queue main'
   miwnode start --group shards.yaml
