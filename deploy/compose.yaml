@@ -1,0 +1,17 @@
+# One service that scales. See docs/deploy.md.
+services:
+  node:
+    image: ${MIW_IMAGE:-miwnode}
+    environment:
+      MIW_JOIN: node # resolves to every replica of this service
+      MIW_BOOTSTRAP_EXPECT: "3"
+      MIW_EPHEMERAL: "true"
+      MIW_SECRET: ${MIW_SECRET:?set it to the output of miwnode keygen}
+      # MIW_SINGLETON: mailer=/usr/local/bin/mailer --queue main
+    deploy:
+      replicas: 3
+    restart: unless-stopped
+    stop_grace_period: 60s # --drain-timeout, --kill-timeout and leaving the cluster
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]

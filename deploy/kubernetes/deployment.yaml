@@ -1,0 +1,108 @@
+# Ephemeral replicas: the state lasts as long as a majority of the pods does.
+#
+#   miwnode keygen > secret && kubectl create secret generic miwnode --from-file=secret
+#
+# Set the image to one that you have pushed. See docs/deploy.md.
+apiVersion: v1
+kind: Service
+metadata:
+  name: miwnode
+spec:
+  clusterIP: None
+  # A pod is ready only once it has found its peers, so they must resolve before that.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: miwnode
+  ports:
+    - {name: cluster, port: 7400, protocol: TCP}
+    - {name: gossip, port: 7400, protocol: UDP}
+    - {name: health, port: 7481, protocol: TCP}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: miwnode
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: miwnode
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: miwnode
+spec:
+  replicas: 3
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: miwnode
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: miwnode
+    spec:
+      # --drain-timeout, --kill-timeout and the handover of the vote
+      terminationGracePeriodSeconds: 60
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: miwnode
+      containers:
+        - name: miwnode
+          image: miwnode
+          imagePullPolicy: IfNotPresent
+          args:
+            - start
+            - --id=$(POD_NAME)
+            - --advertise=[$(POD_IP)]:7400
+            - --join=miwnode
+            - --bootstrap-expect=3
+            - --ephemeral
+            - --secret-file=/etc/miwnode/secret
+            # - --singleton=mailer=/usr/local/bin/mailer --queue main
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+          ports:
+            - {name: cluster, containerPort: 7400, protocol: TCP}
+            - {name: gossip, containerPort: 7400, protocol: UDP}
+            - {name: health, containerPort: 7481, protocol: TCP}
+          readinessProbe:
+            httpGet: {path: /readyz, port: health}
+            periodSeconds: 2
+          # Not /readyz: restarting pods does not bring a quorum back.
+          livenessProbe:
+            httpGet: {path: /healthz, port: health}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources:
+            requests: {cpu: 100m, memory: 128Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: secret, mountPath: /etc/miwnode, readOnly: true}
+      volumes:
+        - name: data
+          emptyDir: {}
+        - name: secret
+          secret: {secretName: miwnode, defaultMode: 0440}
