@@ -8,12 +8,12 @@ RACE    = GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864" $(GO) 
 # Every package but the simulations.
 UNIT    = $(shell $(GO) list ./... | grep -v /jepsen)
 
-.PHONY: help check test lint fmt api race sim process soak fuzz golden proto bench build
+.PHONY: help check test lint fmt api race sim process deploy soak fuzz golden proto bench build
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
 
-check: test lint api race sim process ## everything that CI runs
+check: test lint api race sim process deploy ## everything that CI runs
 
 test: ## the short tests; they need only Go
 	$(GO) test -short ./...
@@ -44,9 +44,14 @@ process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in n
 	$(GO) test -timeout 30m -count=1 -run '^TestProcess' ./...
 	$(RACE) -count=1 -run '^TestProcess' ./guard ./node
 
+deploy: ## deploy/: Compose on the local Docker engine, the manifests, the systemd unit
+	cd deploy && $(GO) vet ./... && $(GO) mod tidy -diff && $(GO) test -count=1 -timeout 20m .
+	cd deploy && $$(cd .. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) ./...
+
 soak: export MIW_SOAK = 1
 soak: ## every test with activity floors and real-time limits, then many seeds: make soak SEEDS=100000
 	$(GO) test -timeout 2h -count=1 -p 1 ./...
+	cd deploy && $(GO) test -count=1 -timeout 30m .
 	$(GO) test ./jepsen -run '^TestSim(Group|Catalog|Members)?$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 3) / 4))
 
 fuzz: ## every fuzz target for 30 seconds
