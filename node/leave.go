@@ -102,6 +102,7 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
 	n.closeNow()
+	began := time.Now()
 	if n.ident.clusterID() == "" {
 		return
 	}
@@ -118,7 +119,7 @@ func (n *Node) leave(ctx context.Context) {
 		case <-early.Done():
 			return
 		}
-		_, _ = n.handOver(early, false)
+		_, _ = n.handOver(early, began, false)
 	}()
 	if n.drain(ctx) {
 		close(sessionClosed)
@@ -129,7 +130,7 @@ func (n *Node) leave(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	switch reply, err := n.handOver(ctx, true); {
+	switch reply, err := n.handOver(ctx, began, true); {
 	case err != nil:
 		n.log.Info("exiting without the leader's confirmation", "err", err)
 	case reply.CostsQuorum:
@@ -163,7 +164,7 @@ func (n *Node) drain(ctx context.Context) bool {
 
 // handOver tells the leader that the node is shutting down, and waits a bounded time
 // until it has moved leadership and the vote as far as the voter rules allow.
-func (n *Node) handOver(ctx context.Context, drained bool) (*nodepb.LeaveReply, error) {
+func (n *Node) handOver(ctx context.Context, began time.Time, drained bool) (*nodepb.LeaveReply, error) {
 	timeout := n.cfg.Timing.RaftTimeout
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeouts*timeout)
 	defer cancel()
@@ -175,10 +176,10 @@ func (n *Node) handOver(ctx context.Context, drained bool) (*nodepb.LeaveReply, 
 		case err == nil && reply.WaitingFor == "":
 			return reply, nil
 		case err == nil:
-			err = errors.New("still waiting for "+reply.WaitingFor)
+			err = errors.New("still waiting for " + reply.WaitingFor)
 		case errors.Is(err, fsm.ErrInvalidArgument): // an older leader
 			return nil, err
-		case n.raft.leaderlessFor() > electionTimeouts*timeout, !q.Remove && !n.voteCanMove():
+		case min(time.Since(began), n.raft.leaderlessFor()) > electionTimeouts*timeout, !q.Remove && !n.voteCanMove():
 			return nil, err
 		}
 		if pause(ctx, settlePoll) != nil {

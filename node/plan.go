@@ -75,7 +75,7 @@ func (s clusterState) where(ok func(memberState) bool) []memberState {
 }
 
 func (s clusterState) count(ok func(memberState) bool) int { return len(s.where(ok)) }
-func (s clusterState) any(ok func(memberState) bool) bool { return slices.ContainsFunc(s.members, ok) }
+func (s clusterState) any(ok func(memberState) bool) bool  { return slices.ContainsFunc(s.members, ok) }
 
 func (s clusterState) voters() int { return s.count(func(m memberState) bool { return m.voter }) }
 
@@ -95,6 +95,11 @@ func (s clusterState) failed(m memberState) bool {
 // undecided reports whether m is a voter that may turn out to have failed.
 func (s clusterState) undecided(m memberState) bool {
 	return s.shrink && m.voter && !s.failed(m) && (!m.reachable || !m.caughtUp && m.laggingFor < s.failAfter)
+}
+
+// mayReturn reports whether m is a non-voter that has only just become unreachable.
+func (s clusterState) mayReturn(m memberState) bool {
+	return !m.voter && !m.reachable && !m.leaving && max(m.unreachableFor, m.absentFor) < s.failTogetherAfter
 }
 
 // staying reports whether m is a voter that needs no replacement.
@@ -231,7 +236,7 @@ func (s clusterState) joinWait(id string) string {
 	switch {
 	case pending || !known:
 		return waitChange
-	case s.any(s.undecided):
+	case s.any(s.undecided), s.voters() < min(3, s.floor) && s.any(s.mayReturn):
 		return waitVoters
 	case !m.voter && !m.leaving && s.count(s.staying) < s.target:
 		return waitPromotion

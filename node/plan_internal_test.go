@@ -131,6 +131,8 @@ func TestPlan_Waits(t *testing.T) {
 		{"A B C d", "d", waitChange, waitChange},
 		{"A B C d:behind", "d", waitPromotion, ""},
 		{"A B C:silent D", "d", waitVoters, ""},
+		{"A b:down C", "c", waitVoters, ""},
+		{"A b:gone C", "c", "", ""},
 		{"A B C D E f", "f", "", ""},
 		{"A B C:leaving", "c", "", ""},
 		{"A B C:leaving d:behind", "c", "", waitCatchUp},

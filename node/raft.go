@@ -64,8 +64,9 @@ type raftHost struct {
 	changes  broadcast
 
 	admission *admission
-	confirmed atomic.Uint64 // index of the last configuration or barrier that this node committed as leader
-	changing  atomic.Bool   // the latest configuration may be uncommitted
+	ledAt     atomic.Pointer[time.Time] // a recent moment of its last leadership
+	confirmed atomic.Uint64             // index of the last configuration or barrier that this node committed as leader
+	changing  atomic.Bool               // the latest configuration may be uncommitted
 
 	checksums checksumRecorder
 
@@ -342,7 +343,11 @@ func (h *raftHost) leaderlessFor() time.Duration {
 	if run == nil || run.raft.State() == raft.Leader {
 		return 0
 	}
-	return time.Since(run.raft.LastContact())
+	since := time.Since(run.raft.LastContact())
+	if led := h.ledAt.Load(); led != nil { // raft updates its last contact only after it has stepped down
+		since = min(since, time.Since(*led))
+	}
+	return since
 }
 
 func (h *raftHost) servers() []raft.Server {

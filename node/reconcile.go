@@ -158,6 +158,7 @@ func (r *reconciler) observe(ctx context.Context) (clusterState, error) {
 		failAfter: failTimeouts * timeout, failTogetherAfter: failTogetherTimeouts * timeout, reapAfter: n.cfg.ReapAfter,
 	}
 	now, gossiped := time.Now(), n.members.gossiped()
+	n.raft.ledAt.Store(&now)
 	need := max(r.recentCommit(run.raft.CommitIndex(), now), n.raft.confirmed.Load())
 	records := make(map[string]*memberRecord, len(servers))
 	for _, server := range servers {

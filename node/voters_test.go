@@ -192,12 +192,13 @@ func TestVoters_Failure(t *testing.T) {
 			t.Errorf("peers.json: %s, %v", b, err)
 		}
 	})
-	bubble(t, "nothing shrinks while a member is old", nodetest.Config{Nodes: 4, Expect: 3, Edit: ephemeral, Seams: func(i int, s *node.Seams) {
+	bubble(t, "nothing shrinks while a member is old", nodetest.Config{Edit: ephemeral, Seams: func(i int, s *node.Seams) {
 		if i == 0 {
 			s.Version = 4
 		}
 	}}, func(t *testing.T, c *nodetest.Cluster) {
 		makeLeader(t, c, 1)
+		c.WaitReady(c.Add())
 		if err := c.Node(3).Leave(c.Context(5 * time.Second)); !errors.Is(err, fsm.ErrWrongState) {
 			t.Errorf("Leave: %v", err)
 		}
@@ -223,7 +224,7 @@ func TestVoters_LiveMajorityElects(t *testing.T) {
 		c.Start(2)
 		acquire(t, c, c.WaitLeader(), "k")
 	})
-	bubble(t, "only the demoted voter could get its demotion", nodetest.Config{Nodes: 4, Expect: 3}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "only the demoted voter could get its demotion", nodetest.Config{Nodes: 4}, func(t *testing.T, c *nodetest.Cluster) {
 		makeLeader(t, c, 0)
 		// Node 3 is leaving. The leader's next configuration can reach nobody else.
 		for _, i := range []int{1, 2} {
@@ -264,7 +265,7 @@ func TestVoters_ProofAndDurabilityFollowTheConfiguration(t *testing.T) {
 				t.Errorf("an acquire with %d blocked writes: %v, want uncertain", disk.held.Load(), err)
 			}
 			disk.node.Store(-1)
-			disk.over <- nil
+			close(disk.over)
 			c.Until(time.Second, "the grant", func() bool { _, ok := c.Node(0).View().Lease("k"); return ok })
 
 			c.Isolate(0)
