@@ -25,6 +25,8 @@ type backupSource interface {
 	Backup(ctx context.Context, w io.Writer) error
 }
 
+var _ backupSource = (*node.Node)(nil)
+
 // backup streams a backup. It has no deadline unless the request names one.
 func (c *call) backup() (any, int, error) {
 	n, ok := c.node.(backupSource)

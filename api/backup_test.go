@@ -3,6 +3,7 @@ package api_test
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"io"
 	"net/http"
@@ -48,7 +49,19 @@ func TestBackup_Stream(t *testing.T) {
 	large := bytes.Repeat([]byte("0123456789"), 2<<20) // beyond every limit on bodies
 	broken := errors.New("disk failed")
 
-	t.Run("complete", func(t *testing.T) {
+	t.Run("of a node", func(t *testing.T) {
+		s := serve(t, n)
+		s.call("POST", "/v1/leases/acquire", acquireBody("backed-up-key", s.session(`{"ttl": "1m"}`))).ok(200)
+		var got bytes.Buffer
+		if err := clientOf(t, s.url, "").Backup(t.Context(), &got); err != nil {
+			t.Fatal(err)
+		}
+		content, sum := got.Bytes()[:got.Len()-sha256.Size], got.Bytes()[got.Len()-sha256.Size:]
+		if sha256.Sum256(content) != [sha256.Size]byte(sum) || !bytes.Contains(content, []byte("backed-up-key")) {
+			t.Errorf("the backup fails its checksum or lacks the lease: %q", got.Bytes())
+		}
+	})
+	t.Run("large", func(t *testing.T) {
 		var got bytes.Buffer
 		err := clientOf(t, serve(t, sending(n, large, nil)).url, "").Backup(t.Context(), &got)
 		if err != nil || !bytes.Equal(got.Bytes(), large) {

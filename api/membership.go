@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node"
 )
 
 // leaveTimeout bounds a leave that names no timeout. It covers the default drain
@@ -21,6 +22,11 @@ type (
 	memberRemover interface {
 		RemoveMember(ctx context.Context, id string) error
 	}
+)
+
+var (
+	_ leaver        = (*node.Node)(nil)
+	_ memberRemover = (*node.Node)(nil)
 )
 
 // unsupported is the error for a Node that lacks an optional method.

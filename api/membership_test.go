@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -80,6 +81,62 @@ func TestMembership_Refusals(t *testing.T) {
 	// A caller that names another node must not stop this one.
 	s := serve(t, leaveFunc{n, func(context.Context) error { return errors.New("Leave was called") }})
 	s.call("POST", "/v1/leave", `{"node_id": "n2"}`).refused(400, "invalid_argument", "node_id")
+}
+
+func TestMembership_Shrink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 1})
+		c.WaitReady()
+		c.WaitVoters(3)
+		time.Sleep(5 * time.Second)
+		first, second := api.Handler(c.Node(0)), api.Handler(c.Node(1))
+		remove := "DELETE /v1/members/" + c.Node(2).ID()
+		expect(t, first, "DELETE /v1/members/nobody", 404, "not_found")
+		expect(t, first, remove, 409, "wrong_state")
+
+		c.Crash(2)
+		time.Sleep(5 * time.Second)
+		expect(t, second, "POST /v1/leave", 409, "no majority")
+		expect(t, first, remove, 204, "")
+		expect(t, second, "POST /v1/leave", 204, "")
+		<-c.Done(1)
+		if err := c.Err(1); err != nil {
+			t.Errorf("the node that left ended with %v", err)
+		}
+		time.Sleep(5 * time.Second)
+		expect(t, first, "GET /v1/status", 200, `"voters":1,"alive":1,"ok":true`)
+		expect(t, first, "POST /v1/leave", 409, "wrong_state")
+	})
+}
+
+// Without a quorum the refusal must not take the two minutes that a drain may.
+func TestMembership_NoQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 1})
+		c.WaitReady()
+		h, gone := api.Handler(c.Node(0)), c.Node(2).ID()
+		c.Crash(1)
+		c.Crash(2)
+		time.Sleep(5 * time.Second)
+		for _, request := range []string{"POST /v1/leave", "DELETE /v1/members/" + gone} {
+			began := time.Now()
+			expect(t, h, request, 503, "no_quorum")
+			if took := time.Since(began); took > 5*time.Second {
+				t.Errorf("%s took %v", request, took)
+			}
+		}
+		expect(t, h, "GET /healthz", 200, "")
+	})
+}
+
+func TestClient_RemoveMember(t *testing.T) {
+	c := clientOf(t, serve(t, startReady(t)).url, "")
+	if err := c.RemoveMember(t.Context(), "zone/a?b"); !errors.Is(err, fsm.ErrNotFound) || !strings.Contains(err.Error(), "zone/a?b") {
+		t.Errorf("an unknown member: %v", err)
+	}
+	if err := c.RemoveMember(t.Context(), ""); fsm.CodeOf(err) != fsm.CodeInvalidArgument {
+		t.Errorf("no ID: %v", err)
+	}
 }
 
 func TestStatus_FailureTolerance(t *testing.T) {

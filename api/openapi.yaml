@@ -34,7 +34,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /readyz:
     get:
-      summary: 200 when the node knows a leader and its copy is caught up; never depends on who leads or owns.
+      summary: 200 when the node knows a leader, its replica is caught up and, after joining, it has any vote it is needed for; never depends on who leads or owns.
       operationId: readyz
       security: [{}]
       parameters: [{$ref: '#/components/parameters/timeout'}]
@@ -78,7 +78,7 @@ paths:
       description: |
         Fails with not_found if there is no such member, and with wrong_state if the
         member still responds (call /v1/leave on it), if its removal would cost the
-        quorum, or if a member runs a release without member removal.
+        quorum, or if the leader runs a release without member removal.
       operationId: removeMember
       parameters: [{$ref: '#/components/parameters/timeout'}]
       responses:
