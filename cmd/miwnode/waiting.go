@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
 	"time"
 
@@ -172,14 +173,17 @@ func (w *waiting) tellHolder(ctx context.Context, own string) {
 	w.say("%s", holder)
 }
 
-// look tells who holds the lease, "" if that is not known or nobody does.
+// look tells who holds the lease or why nobody may, "" if that is not known.
 func (w *waiting) look(ctx context.Context, own string) string {
 	ctx, cancel := context.WithTimeout(ctx, min(w.e.a.timeout, time.Second))
 	defer cancel()
 	var page api.Leases
 	req := api.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"key": {w.e.key}}}
-	if _, err := w.e.client.Do(ctx, req, &page); err != nil || len(page.Leases) == 0 {
+	if _, err := w.e.client.Do(ctx, req, &page); err != nil {
 		return ""
+	}
+	if len(page.Leases) == 0 {
+		return w.recoveryWarning(ctx)
 	}
 	text := ""
 	switch l := page.Leases[0]; {
@@ -194,6 +198,20 @@ func (w *waiting) look(ctx context.Context, own string) string {
 	defer w.mu.Unlock()
 	w.holder = text
 	return text
+}
+
+// recoveryWarning returns the node's warning that grants are barred after a recovery, if any.
+func (w *waiting) recoveryWarning(ctx context.Context) string {
+	var status struct{ Warnings []string }
+	if _, err := w.e.client.Do(ctx, api.Request{Method: "GET", Path: "/v1/status"}, &status); err != nil {
+		return ""
+	}
+	for _, warning := range status.Warnings {
+		if strings.Contains(warning, "was recovered") {
+			return warning
+		}
+	}
+	return ""
 }
 
 // inVain is the error of a wait that is over.
