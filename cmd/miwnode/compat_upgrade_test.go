@@ -20,49 +20,61 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Three nodes of the last release are upgraded one at a time while a client
-// holds a lease and writes under it. Every node leads in every mix of versions.
+// Three nodes of the last release are upgraded one at a time under load. Every
+// node leads in every mix of versions. A fourth voter keeps the cluster above
+// --min-voters, where only the old members prevent a demotion.
 func TestProcess_RollingUpgrade(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds the last release and starts three processes; runs without -short")
+	t.Parallel()
+	d := newDeployment(t, "--renew-interval", "200ms")
+	d.binary = buildRelease(t)
+	d.begin()
+	d.binary = ""
+	old := d.replicas
+	extra := d.add(1)[0]
+	all := d.replicas
+	d.awaitVoters(all)
+	keepsVoters := func(when string) {
+		t.Helper()
+		for _, p := range d.replicas {
+			if voters := p.voters(); !slices.Equal(voters, ids(all)) {
+				t.Fatalf("%s: %s sees the voters %v, want %v", when, id(p), voters, ids(all))
+			}
+		}
 	}
-	c := newCLI(t)
-	c.binary = buildRelease(t)
-	nodes := c.startCluster(3, "--renew-interval", "200ms")
-	w := newFencedWriter(t, nodes)
-	stop := w.start()
-	defer stop()
 
-	for _, n := range nodes {
-		makeLeader(t, n, nodes)
-		n.signal(syscall.SIGTERM)
-		n.ends(0)
-		w.awaitWrites()
+	for i, n := range old {
+		if i == len(old)-1 { // one old member is enough, also under a new leader
+			makeLeader(t, old[0], all)
+			extra.cli.run("leave").ends(1).complains("wrong state", "version")
+			d.stop(syscall.SIGTERM, extra)()
+			d.writer.awaitCount(200) // 4 s: long enough to count as unreachable
+			keepsVoters("with a new node stopped")
+			d.restart(extra)
+		}
+		makeLeader(t, n, all)
+		d.stop(syscall.SIGTERM, n)()
+		d.writer.awaitWrites()
+		keepsVoters("with an old node stopped")
 		n.cli.binary = ""
-		n.again()
-		n.ready()
-		for _, next := range nodes {
-			makeLeader(t, next, nodes)
-			w.awaitWrites()
-			for _, o := range nodes {
+		d.restart(n)
+		for _, next := range old {
+			makeLeader(t, next, all)
+			d.writer.awaitWrites()
+			for _, o := range all {
 				o.ready() // not continuously: a node is unready while the leader changes
 				o.get("/healthz", nil)
 			}
 		}
+		keepsVoters("after an upgrade")
+		d.awaitWork()
 	}
-	stop()
 
-	for _, n := range nodes {
-		var jobs api.Jobs
-		n.get("/v1/jobs?key=held&consistency=linearizable", &jobs)
-		if want := w.writes.Load(); len(jobs.Jobs) != 1 || jobs.Jobs[0].Total != want {
-			t.Errorf("%s has %+v, want %d writes", id(n), jobs.Jobs, want)
-		}
-		if _, token := n.holder("held"); token != w.lease.Token {
-			t.Errorf("%s has the lease under token %d, want %d", id(n), token, w.lease.Token)
-		}
-	}
-	t.Logf("%d writes", w.writes.Load())
+	extra.cli.run("leave").ends(0)
+	extra.ends(0)
+	d.route(old)
+	d.roll(3, 1, syscall.SIGTERM)
+	d.awaitVoters(d.replicas)
+	d.verify()
 }
 
 // buildRelease builds the commit in .ci/release and returns the binary's path.
@@ -110,19 +122,18 @@ func makeLeader(t *testing.T, n *nodeProcess, nodes []*nodeProcess) {
 // through each node in turn.
 type fencedWriter struct {
 	t       *testing.T
-	clients []*api.Client
+	clients atomic.Pointer[[]*api.Client]
 	calls   int
 	session api.Session
 	lease   api.Acquired
 	writes  atomic.Uint64 // acknowledged
+	slowest time.Duration // of the writes, retries included; read it after stop
 }
 
 func newFencedWriter(t *testing.T, nodes []*nodeProcess) *fencedWriter {
 	t.Helper()
 	w := &fencedWriter{t: t}
-	for _, n := range nodes {
-		w.clients = append(w.clients, n.client())
-	}
+	w.use(nodes)
 	if err := w.post("/v1/sessions", "open", api.OpenSessionRequest{TTL: api.Duration(30 * time.Second)}, &w.session); err != nil {
 		t.Fatal(err)
 	}
@@ -132,16 +143,29 @@ func newFencedWriter(t *testing.T, nodes []*nodeProcess) *fencedWriter {
 	return w
 }
 
+// use sends further requests to these nodes.
+func (w *fencedWriter) use(nodes []*nodeProcess) {
+	var clients []*api.Client
+	for _, n := range nodes {
+		clients = append(clients, n.client())
+	}
+	w.clients.Store(&clients)
+}
+
 // start writes in the background. stop waits for the write in progress.
 func (w *fencedWriter) start() (stop func()) {
 	var stopping atomic.Bool
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for tick := time.Tick(20 * time.Millisecond); !stopping.Load(); <-tick {
+			began := time.Now()
 			if err := w.write(); err != nil {
-				w.t.Errorf("after %d writes: %v", w.writes.Load(), err)
+				if w.t.Context().Err() == nil { // else the test has failed already
+					w.t.Errorf("after %d writes: %v", w.writes.Load(), err)
+				}
 				return
 			}
+			w.slowest = max(w.slowest, time.Since(began))
 		}
 	})
 	return func() {
@@ -178,7 +202,8 @@ func (w *fencedWriter) post(path, idempotencyKey string, body, out any) error {
 	req := api.Request{Method: "POST", Path: path, Query: url.Values{"timeout": {"2s"}}, Body: body, IdempotencyKey: idempotencyKey}
 	for tick := time.Tick(5 * time.Millisecond); ; <-tick {
 		w.calls++
-		_, err := w.clients[w.calls%len(w.clients)].Do(ctx, req, out)
+		clients := *w.clients.Load()
+		_, err := clients[w.calls%len(clients)].Do(ctx, req, out)
 		_, down := errors.AsType[*api.UnreachableError](err)
 		temporary := down || slices.Contains([]fsm.Code{fsm.CodeNoQuorum, fsm.CodeNotReady, fsm.CodeUncertain, fsm.CodeClosing}, fsm.CodeOf(err))
 		if !temporary || ctx.Err() != nil {
@@ -190,7 +215,13 @@ func (w *fencedWriter) post(path, idempotencyKey string, body, out any) error {
 // awaitWrites waits for enough writes to span several of the nodes' keep-alives.
 func (w *fencedWriter) awaitWrites() {
 	w.t.Helper()
-	want := w.writes.Load() + 50
+	w.awaitCount(50)
+}
+
+// awaitCount waits for n more writes, which are at least 20 ms apart.
+func (w *fencedWriter) awaitCount(n uint64) {
+	w.t.Helper()
+	want := w.writes.Load() + n
 	eventually(w.t, "writes succeed", func() bool { return w.writes.Load() >= want || w.t.Failed() })
 	if w.t.Failed() {
 		w.t.FailNow()

@@ -161,7 +161,7 @@ func hintOf(err error) string {
 	}
 	switch fsm.CodeOf(err) {
 	case fsm.CodeNoQuorum:
-		if strings.Contains(err.Error(), "found") { // one that is yet to be founded
+		if strings.Contains(err.Error(), "no cluster yet") { // no quorum was lost
 			return ""
 		}
 		return "bring back a majority of the voters (miwnode members shows them), or see miwnode recover --help and docs/recovery.md if they are gone for good"

@@ -71,7 +71,7 @@ func (a *app) removeMemberCommand() *cobra.Command {
 session expires, as they would without the removal.
 
 Nothing changes if the node still responds (run miwnode leave on it), if its removal
-would cost the quorum, or during an upgrade from a release without this command.
+would cost the quorum, or if the leader runs a release without this command.
 Removal needs a quorum: if a majority of the voters is gone, see miwnode recover.`,
 		Example:           `  miwnode members remove node-3`,
 		ValidArgsFunction: a.completeNodes,
