@@ -102,7 +102,6 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
 	n.closeNow()
-	began := time.Now()
 	if n.ident.clusterID() == "" {
 		return
 	}
@@ -119,9 +118,12 @@ func (n *Node) leave(ctx context.Context) {
 		case <-early.Done():
 			return
 		}
-		_, _ = n.handOver(early, began, false)
+		_, _ = n.handOver(early, time.Now(), false)
 	}()
-	if n.drain(ctx) {
+	drained := n.drain(ctx)
+	since := time.Now()
+	if drained {
+		n.closeSession(ctx)
 		close(sessionClosed)
 		n.artifacts.handOver(ctx)
 	}
@@ -130,7 +132,7 @@ func (n *Node) leave(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	switch reply, err := n.handOver(ctx, began, true); {
+	switch reply, err := n.handOver(ctx, since, true); {
 	case err != nil:
 		n.log.Info("exiting without the leader's confirmation", "err", err)
 	case reply.CostsQuorum:
@@ -143,32 +145,37 @@ func (n *Node) leave(ctx context.Context) {
 	}
 }
 
-// drain waits for the node's runs and closes its session. It returns false if ctx
-// ends before the runs do.
+// drain waits for the node's runs. It returns false if ctx ends before they do.
 func (n *Node) drain(ctx context.Context) bool {
 	marking, marked := context.WithCancel(ctx)
 	done := n.markDraining(marking)
 	returned := n.awaitRuns(ctx.Done())
 	marked()
 	<-done
-	if !returned {
-		return false
-	}
-	limit, cancel := context.WithTimeout(ctx, closeSessionLimit)
+	return returned
+}
+
+func (n *Node) closeSession(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, closeSessionLimit)
 	defer cancel()
-	if err := n.lease.closeSession(limit); err != nil {
+	if err := n.lease.closeSession(ctx); err != nil {
 		n.log.Warn("session not closed; it runs out by itself", "err", err)
 	}
-	return true
 }
 
 // handOver tells the leader that the node is shutting down, and waits a bounded time
-// until it has moved leadership and the vote as far as the voter rules allow.
-func (n *Node) handOver(ctx context.Context, began time.Time, drained bool) (*nodepb.LeaveReply, error) {
-	timeout := n.cfg.Timing.RaftTimeout
-	ctx, cancel := context.WithTimeout(ctx, handOverTimeouts*timeout)
-	defer cancel()
+// until it has moved leadership and the vote as far as the voter rules allow. A node
+// that has no leader, or nothing but leadership to hand over, gives up soon after since.
+func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*nodepb.LeaveReply, error) {
 	q := &nodepb.LeaveRequest{Remove: n.cfg.Ephemeral || n.life.remove.Load(), Drained: drained}
+	timeout := n.cfg.Timing.RaftTimeout
+	soon, deadline := since.Add((electionTimeouts-1)*timeout), time.Now().Add(handOverTimeouts*timeout)
+	optional := !q.Remove && !n.voteCanMove()
+	if optional {
+		deadline = soon
+	}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
 	for {
 		reply := &nodepb.LeaveReply{}
 		err := n.callLeader(ctx, methodLeave, q, reply)
@@ -177,9 +184,9 @@ func (n *Node) handOver(ctx context.Context, began time.Time, drained bool) (*no
 			return reply, nil
 		case err == nil:
 			err = errors.New("still waiting for " + reply.WaitingFor)
-		case errors.Is(err, fsm.ErrInvalidArgument): // an older leader
-			return nil, err
-		case min(time.Since(began), n.raft.leaderlessFor()) > electionTimeouts*timeout, !q.Remove && !n.voteCanMove():
+		case errors.Is(err, fsm.ErrInvalidArgument), // an older leader
+			optional && time.Since(since) > timeout,
+			time.Now().After(soon) && n.raft.leaderlessFor() > electionTimeouts*timeout:
 			return nil, err
 		}
 		if pause(ctx, settlePoll) != nil {
@@ -188,15 +195,13 @@ func (n *Node) handOver(ctx context.Context, began time.Time, drained bool) (*no
 	}
 }
 
-// voteCanMove reports whether waiting for a leader could relieve this node of a vote
-// or of leadership.
+// voteCanMove reports whether the node has a vote that the leader could demote.
 func (n *Node) voteCanMove() bool {
 	servers, gossiped := n.raft.servers(), n.members.gossiped()
-	_, leads := n.raft.leading()
 	successor := slices.ContainsFunc(servers, func(s raft.Server) bool {
-		return s.Suffrage != raft.Voter && gossiped[string(s.ID)].state == "alive"
+		return s.Suffrage != raft.Voter && (gossiped[string(s.ID)].state == "alive" || n.answers(string(s.ID)))
 	})
-	return leads || isVoter(servers, n.ident.id) && (successor || len(n.raft.voters()) > n.cfg.MinVoters)
+	return isVoter(servers, n.ident.id) && (successor || len(n.raft.voters()) > n.cfg.MinVoters)
 }
 
 // handleLeave is the leader's half of handOver.

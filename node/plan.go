@@ -44,7 +44,7 @@ type memberChange struct {
 	reason string
 	// transfer hands leadership to id and leaves the configuration as it is.
 	transfer bool
-	// candidate is the learner that this step or the next promotes, if any.
+	// candidate, if any, is to gain leadership or a vote by this step or the next.
 	candidate string
 }
 
@@ -154,7 +154,7 @@ func (s clusterState) planTransfer() (memberChange, bool) {
 	}
 	for _, m := range slices.Backward(s.members) {
 		if m.voter && m.healthy() && !m.leaving {
-			return memberChange{id: m.id, transfer: true}, true
+			return memberChange{id: m.id, transfer: true, candidate: m.id}, true
 		}
 	}
 	return memberChange{}, false

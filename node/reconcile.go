@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -40,7 +41,7 @@ type commitSample struct {
 type memberRecord struct {
 	boot                      uint64
 	unreachableSince, lagging time.Time // zero while it is reachable, or healthy
-	skipUntil                 time.Time // it did not confirm a promotion
+	skipUntil                 time.Time // it did not respond as a candidate
 	exited                    bool      // it was told that it may exit
 	departure
 }
@@ -76,7 +77,7 @@ func (r *reconciler) step(ctx context.Context) time.Duration {
 	c, ok := s.plan()
 	switch {
 	case ok:
-		if err := r.apply(ctx, c); err != nil {
+		if err := r.apply(ctx, c); err != nil && !errors.Is(err, fsm.ErrClosing) {
 			r.n.members.say("change", "membership change failed; trying again", "member", c.id, "err", err)
 			return reconcileInterval
 		}
@@ -88,13 +89,13 @@ func (r *reconciler) step(ctx context.Context) time.Duration {
 }
 
 func (r *reconciler) apply(ctx context.Context, c memberChange) error {
-	if c.transfer {
-		return r.n.raft.transfer(ctx, c.id)
-	}
 	if c.candidate != "" {
 		if err := r.confirmCandidate(ctx, c.candidate); err != nil {
 			return err
 		}
+	}
+	if c.transfer {
+		return r.n.raft.transfer(ctx, c.id)
 	}
 	if err := r.n.raft.change(ctx, c); err != nil {
 		return err
@@ -112,17 +113,17 @@ func (n *Node) recordChange(ctx context.Context, c memberChange) error {
 	return n.record(ctx, c.op())
 }
 
-// confirmCandidate asks a learner whether it is shutting down. It may have told
+// confirmCandidate asks a member whether it is shutting down. It may have told
 // only the previous leader.
 func (r *reconciler) confirmCandidate(ctx context.Context, id string) error {
-	timeout := failTimeouts * r.n.cfg.Timing.RaftTimeout
+	timeout := r.n.cfg.Timing.RaftTimeout
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var reply nodepb.DiscoverReply
 	err := r.n.call(ctx, id, methodDiscover, &nodepb.DiscoverRequest{Self: r.n.members.self()}, &reply)
 	switch rec := r.record(id); {
 	case err != nil:
-		rec.skipUntil = time.Now().Add(timeout)
+		rec.skipUntil = time.Now().Add(2 * timeout)
 	case reply.Self.GetLeaving():
 		rec.leaving = true
 		err = fsm.Errorf(fsm.CodeClosing, "node %s is shutting down", id)

@@ -225,7 +225,7 @@ func (n *Node) unled(err error) error {
 }
 
 // Members returns the members in the order of their node IDs: the servers of
-// raft's configuration and whoever else gossips.
+// raft's configuration and, while no leader is known, whoever else gossips.
 func (n *Node) Members() []Member {
 	gossiped := n.members.gossiped()
 	leader := n.raft.leader()
@@ -241,7 +241,7 @@ func (n *Node) Members() []Member {
 		m.Voter = s.Suffrage == raft.Voter
 	}
 	for id, g := range gossiped {
-		if all[id] == nil && g.state != "alive" {
+		if all[id] == nil && (leader != "" || g.state != "alive") {
 			continue // removed
 		}
 		m := get(id)

@@ -133,6 +133,9 @@ func TestVoters_GracefulStop(t *testing.T) {
 		awaitMembers(c, time.Second, fmt.Sprint(last))
 		acquire(t, c, last, "k")
 		term := c.Node(last).Status().Term
+		if term > 4 {
+			t.Errorf("term %d: leadership went from one leaving node to the next", term)
+		}
 		for _, i := range others {
 			c.Start(i)
 		}
