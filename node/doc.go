@@ -7,7 +7,8 @@
 // starts them, blocks, and leaves gracefully when its context ends. A node
 // finds its peers by the addresses in Config.Join, founds a cluster with them
 // or joins theirs, and is ready (Ready, ReadyErr) once it knows a leader and
-// its copy of the state has caught up.
+// its copy of the state has caught up. The leader promotes, demotes and removes
+// members as replicas come and go; see Config.MinVoters and Config.Ephemeral.
 //
 //	n, err := node.New(node.Config{DataDir: "data", Join: []string{"app:7400"}, BootstrapExpect: 3})
 //	if err != nil {
@@ -28,8 +29,8 @@
 // drains. *Node satisfies coord.Cluster. Package api makes it an http.Handler.
 //
 // What the node keeps in its folder: lock (held while it lives), node.json
-// (who it is), promise.json, peers.json (where peers were last), raft.db (log,
-// term, vote), snapshots/, and guard.lock and runs, which are the guard's.
+// (who it is), promise.json, joined.json, peers.json (where peers were last),
+// journal and raft.db (log, term, vote), snapshots/, and guard.lock and runs, which are the guard's.
 //
 // # Guarantees
 //
