@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/miwnode/miwnode/internal/asynclog"
@@ -38,11 +39,14 @@ type raftLogger struct {
 	rare *rarely // keeps what raft repeats at every try to one line in a while
 	name string
 	args []any
+	// nonVoter reports a peer whose failure needs no warning, such as a replica that
+	// a deploy has replaced. It may be nil.
+	nonVoter func(id string) bool
 }
 
 var _ hclog.Logger = (*raftLogger)(nil)
 
-func newRaftLogger(l *slog.Logger) hclog.Logger {
+func newRaftLogger(l *slog.Logger) *raftLogger {
 	return &raftLogger{log: l.With("part", "raft"), rare: newRarely(raftSayInterval)}
 }
 
@@ -64,6 +68,9 @@ func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	}
 	if msg == "failed to decode incoming command" && strings.Contains(fmt.Sprint(args...), net.ErrClosed.Error()) {
 		to = slog.LevelDebug // so are its connections
+	}
+	if id := peerID(args); id != "" && l.nonVoter != nil && l.nonVoter(id) {
+		to = slog.LevelDebug
 	}
 	if !l.log.Enabled(context.Background(), to) {
 		return
@@ -91,6 +98,19 @@ func aboutPeer(args []any) string {
 		switch args[i] {
 		case "peer", "target", "id":
 			return fmt.Sprintf(" %v", args[i+1])
+		}
+	}
+	return ""
+}
+
+// peerID is the ID of the peer that replication failed to reach, "" for other lines.
+func peerID(args []any) string {
+	if len(args) >= 2 && args[0] == "peer" {
+		switch peer := args[1].(type) {
+		case raft.Server:
+			return string(peer.ID)
+		case raft.ServerAddress:
+			return string(peer)
 		}
 	}
 	return ""

@@ -74,8 +74,16 @@ func (s clusterState) where(ok func(memberState) bool) []memberState {
 	return slices.DeleteFunc(slices.Clone(s.members), func(m memberState) bool { return !ok(m) })
 }
 
-func (s clusterState) count(ok func(memberState) bool) int { return len(s.where(ok)) }
-func (s clusterState) any(ok func(memberState) bool) bool  { return slices.ContainsFunc(s.members, ok) }
+func (s clusterState) count(ok func(memberState) bool) (n int) {
+	for _, m := range s.members {
+		if ok(m) {
+			n++
+		}
+	}
+	return n
+}
+
+func (s clusterState) any(ok func(memberState) bool) bool { return slices.ContainsFunc(s.members, ok) }
 
 func (s clusterState) voters() int { return s.count(func(m memberState) bool { return m.voter }) }
 
@@ -119,9 +127,12 @@ func (s clusterState) mayDemote(m memberState) bool {
 	return s.shrink && m.voter && m.leaving && (m.remove || s.voters() > s.floor)
 }
 
-// stayingIn counts the staying voters of a zone.
-func (s clusterState) stayingIn(zone string) int {
-	return s.count(func(m memberState) bool { return m.zone == zone && s.staying(m) })
+func (s clusterState) stayingByZone() map[string]int {
+	zones := make(map[string]int)
+	for _, m := range s.where(s.staying) {
+		zones[m.zone]++
+	}
+	return zones
 }
 
 // candidate returns the learner to promote next, from the zone with the fewest
@@ -131,8 +142,9 @@ func (s clusterState) candidate() string {
 	if len(fit) == 0 || s.count(s.staying) >= s.target {
 		return ""
 	}
+	zones := s.stayingByZone()
 	return slices.MinFunc(fit, func(a, b memberState) int {
-		return cmp.Or(s.stayingIn(a.zone)-s.stayingIn(b.zone), cmp.Compare(a.id, b.id))
+		return cmp.Or(zones[a.zone]-zones[b.zone], cmp.Compare(a.id, b.id))
 	}).id
 }
 
@@ -202,15 +214,19 @@ func (s clusterState) planDemotion() (memberChange, bool) {
 	if len(others) == 0 || s.count(s.staying) <= s.target || s.any(s.undecided) {
 		return memberChange{}, false
 	}
-	m := slices.MaxFunc(others, func(a, b memberState) int { return s.stayingIn(a.zone) - s.stayingIn(b.zone) })
+	zones := s.stayingByZone()
+	m := slices.MaxFunc(others, func(a, b memberState) int { return zones[a.zone] - zones[b.zone] })
 	return memberChange{id: m.id, change: fsm.MemberDemoted, reason: "too many voters"}, true
 }
 
 // planRemoval removes a non-voter that has left or is long gone.
 func (s clusterState) planRemoval() (memberChange, bool) {
+	if !s.shrink || !s.quorate("", false) {
+		return memberChange{}, false
+	}
 	for _, m := range s.members {
 		switch {
-		case !s.shrink || m.voter || m.id == s.leader || !s.quorate(m.id, false):
+		case m.voter || m.id == s.leader:
 		case m.remove && m.drained:
 			return memberChange{id: m.id, change: fsm.MemberRemoved, reason: "left"}, true
 		case m.absentFor >= s.reapAfter && m.unreachableFor >= s.failAfter:

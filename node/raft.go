@@ -95,6 +95,7 @@ func (h *raftHost) start() error {
 
 func (h *raftHost) startLocked() error {
 	logger := newRaftLogger(h.log)
+	logger.nonVoter = func(id string) bool { return !isVoter(h.servers(), id) }
 	cfg := raft.DefaultConfig()
 	cfg.LocalID = raft.ServerID(h.id)
 	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = h.timeout, h.timeout, heartbeatLease(h.timeout)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -166,7 +168,7 @@ func (r *reconciler) observe(ctx context.Context) (clusterState, error) {
 		id := string(server.ID)
 		rec := r.record(id)
 		records[id] = rec
-		m := memberState{id: id, zone: n.cfg.Zone, voter: isVoter(servers, id), reachable: true, caughtUp: true, departure: rec.departure}
+		m := memberState{id: id, zone: n.cfg.Zone, voter: server.Suffrage == raft.Voter, reachable: true, caughtUp: true, departure: rec.departure}
 		if id != n.ident.id {
 			index, acked := run.peers.acked(id)
 			m.zone, m.absentFor = gossiped[id].meta.Zone, n.members.absences.of(id, now)
