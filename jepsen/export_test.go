@@ -34,3 +34,19 @@ const (
 
 // NewVerdict is verdict.
 var NewVerdict = verdict
+
+// The orchestrator, which the simulation shares with the torture.
+type DeployCounts = deployCounts
+
+var (
+	NewOrchestrator = newOrchestrator
+	HostOf          = hostOf
+	ReplaceFaults   = replaceFaults
+	ScaleFaults     = scaleFaults
+	ForEphemeral    = forEphemeral
+)
+
+const (
+	SpareHosts    = spareHosts
+	DefaultVoters = defaultVoters
+)

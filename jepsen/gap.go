@@ -219,7 +219,7 @@ func (g *Gap) bound(b Bounds) (from, most time.Duration, ok bool) {
 	}
 	if k.name == kindHandOver {
 		// What is cut off or stands still can't hand over, and a dead planner names no successor.
-		return max(g.Old.Stop, g.Unplanned), most, g.Cause == nil || g.Cause.Fault == faultRestart
+		return max(g.Old.Stop, g.Unplanned), most, g.Cause == nil || g.Cause.Fault == faultRestart || g.Cause.Fault == faultStop
 	}
 	if g.Cause == nil || len(g.Cause.Nodes) > 1 {
 		return 0, 0, false

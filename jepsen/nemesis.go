@@ -127,6 +127,8 @@ type Nemesis struct {
 
 	cuts map[[2]string]int // how many faults want the direction cut; owner: Run
 	last string            // who led when it was last known
+
+	orchestrator *orchestrator // nil: the members are fixed
 }
 
 // Run carries out steps and heals what it injected before it returns, also when
@@ -199,6 +201,9 @@ func (n *Nemesis) Run(ctx context.Context, steps []Step) {
 		f := n.fault(s.Fault)
 		if l := n.C.Leader(); l != "" {
 			n.last = l
+		}
+		if n.orchestrator != nil {
+			s = n.orchestrator.aim(s)
 		}
 		if s.Node == leader {
 			s.Node = cmp.Or(n.last, n.C.Nodes()[0])

@@ -11,7 +11,7 @@ const (
 	faultCordon = "cordon"
 	faultKept   = "pause-workload"
 	FaultAway   = "left-group" // a node's Coordinator is not there
-	FaultAbsent = "absent"     // a node has yet to join: no majority counts on it
+	FaultAbsent = "absent"     // a node has yet to join, or a host is vacant: no majority counts on it
 )
 
 const (

@@ -28,6 +28,7 @@ const (
 // catalogConfig is what the workers of a simulated cluster have in common. Their
 // sources tell how they load, and how they run.
 type catalogConfig struct {
+	runtime  string // worker.RuntimeFunc, or another whose code is an artifact
 	pool     *jepsen.CatalogPool
 	mu       sync.Mutex
 	catalogs map[*simLife]*worker.Catalog // guarded by mu; of lives
@@ -38,7 +39,7 @@ type catalogConfig struct {
 var simSources = []string{"good", "slow", "flaky", "good", "slow", "flaky", "hung", "bad", "crash", "done"}
 
 func newCatalogConfig() *catalogConfig {
-	return &catalogConfig{pool: &jepsen.CatalogPool{Most: 26, Alive: 10}, catalogs: map[*simLife]*worker.Catalog{}, marked: map[string]string{}}
+	return &catalogConfig{runtime: worker.RuntimeFunc, pool: &jepsen.CatalogPool{Most: 26, Alive: 10}, catalogs: map[*simLife]*worker.Catalog{}, marked: map[string]string{}}
 }
 
 // script is the runtime of one life of a node: what it loads does as its source
@@ -53,9 +54,12 @@ type script struct {
 	tries map[string]int // guarded by mu; loads of a worker here
 }
 
-func (r *script) Name() string { return worker.RuntimeFunc }
+func (r *script) Name() string { return r.s.cfg.catalog.runtime }
 
 func (r *script) Provides() (all []string) {
+	if r.Name() != worker.RuntimeFunc {
+		return []string{r.Name()}
+	}
 	for _, s := range slices.Compact(slices.Sorted(slices.Values(simSources))) {
 		all = append(all, worker.RuntimeFunc+":"+s)
 	}
@@ -147,6 +151,9 @@ func (s *simCluster) works(sn *simNode, l *simLife, cfg *catalogConfig) {
 	rng := rand.New(rand.NewPCG(uint64(s.cfg.seed), uint64(7000+sn.index*1000+sn.boots)))
 	r := &script{s: s, sn: sn, l: l, rng: rand.New(rand.NewPCG(rng.Uint64(), 1)), tries: map[string]int{}}
 	cat, err := worker.NewCatalog(l.n, func(c *worker.Config) {
+		if l.store != nil {
+			c.Artifacts = &worker.Depot{Store: l.store, Peers: l.n}
+		}
 		c.Runtimes = []worker.Runtime{r}
 		c.LoadTimeout = 15 * time.Second
 		c.RunRestarts, c.RunBackoff = 2, coord.Backoff{Initial: 200 * time.Millisecond, Max: time.Second}
@@ -229,7 +236,7 @@ func (k keyed) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 // Create implements jepsen.CatalogEndpoint.
 func (e *simCatalog) Create(ctx context.Context, key, by string, w jepsen.NewWorker) (id string, etag uint64, err error) {
 	err = e.through(ctx, func(ctx context.Context) error {
-		got, err := e.cat.Create(ctx, worker.Spec{Name: w.Name, Runtime: worker.RuntimeFunc, Source: w.Source, Tags: w.Tags, Start: w.Start}, worker.By(by), worker.Via(keyed{e.l.n, key}))
+		got, err := e.cat.Create(ctx, worker.Spec{Name: w.Name, Runtime: e.s.cfg.catalog.runtime, Source: w.Source, Tags: w.Tags, Start: w.Start}, worker.By(by), worker.Via(keyed{e.l.n, key}))
 		if err == nil {
 			id, etag = got.ID, got.Etag
 		}
@@ -384,7 +391,7 @@ func (s *simCluster) workersRest() {
 	for w := range v.Workers("") {
 		ids = append(ids, w.ID)
 	}
-	if err := jepsen.CatalogAtRest(s.ctx, s.r, s.catalogEndpoint(l.n.ID()), s.cfg.catalog.pool, ids); err != nil {
+	if err := jepsen.CatalogAtRest(s.ctx, s.r, s.catalogEndpoint(jepsen.HostOf(l.n.ID())), s.cfg.catalog.pool, ids); err != nil {
 		s.t.Error(err)
 	}
 	g, ok := v.Group(fsm.WorkersGroup)

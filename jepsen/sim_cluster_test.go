@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testhook"
 	"github.com/miwnode/miwnode/jepsen"
@@ -58,6 +60,8 @@ type simConfig struct {
 	nodes int
 	// latecomer: the last node is no founder, and absent until a fault has it join.
 	latecomer bool
+	// deploy: nodes is the number of hosts, on which replicas come and go; nil: the voters are fixed.
+	deploy *deployConfig
 	// outdated: the founders know the state version before the newest, until they are upgraded.
 	outdated bool
 	// dooms are where nodes die in their first start, by name.
@@ -92,6 +96,8 @@ type simCluster struct {
 	last  map[string]fsm.EventID // of each reader
 	slow  []string               // ends that took longer than they may
 	exits []string               // of nodes that stopped without a cause
+
+	clusters map[string]string // a process of each cluster, by cluster ID
 
 	copies copies
 	logs   *logChecker
@@ -133,12 +139,13 @@ type simNode struct {
 
 // simLife is one boot of a node.
 type simLife struct {
-	proc string
-	boot *boot
-	n    *node.Node
-	dead chan struct{}   // closed once nothing of it acts any more
-	done <-chan struct{} // Run has returned
-	once sync.Once
+	proc  string
+	boot  *boot
+	n     *node.Node
+	store *artifact.Store // nil: it serves no artifacts
+	dead  chan struct{}   // closed once nothing of it acts any more
+	done  <-chan struct{} // Run has returned
+	once  sync.Once
 	// killed: it did not end by itself. Guarded by simCluster.mu.
 	killed bool
 	// leaving: told to end gracefully. Guarded by simCluster.mu.
@@ -152,7 +159,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 	if cfg.timing == (node.Timing{}) {
 		cfg.timing = simTiming
 	}
-	s := &simCluster{t: t, cfg: cfg, logs: newLogChecker(), nodes: map[string]*simNode{}, last: map[string]fsm.EventID{}}
+	s := &simCluster{t: t, cfg: cfg, logs: newLogChecker(), nodes: map[string]*simNode{}, last: map[string]fsm.EventID{}, clusters: map[string]string{}}
 	rng := rand.New(rand.NewPCG(uint64(cfg.seed), 0x636c6f636b))
 	for i := range cmp.Or(cfg.nodes, 3) {
 		name := fmt.Sprintf("n%d", i+1)
@@ -182,10 +189,22 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 		last.absent.Store(new(s.r.Fault(jepsen.FaultAbsent, []string{last.name}, last.name+" is no member yet")))
 		last.outdated.Store(false)
 	}
+	if cfg.deploy != nil {
+		for _, name := range s.names[cfg.deploy.size:] {
+			s.nodes[name].absent.Store(new(func() {}))
+		}
+	}
 	s.c = nodetest.New(t, nodetest.Config{
 		Nodes: len(s.names), Expect: len(s.present()), Seed: uint64(cfg.seed), Timing: cfg.timing, Idle: true, Log: s.logger(), Unchecked: cfg.defect != "",
 		Clock: func(i int) (float64, time.Duration) { sn := s.nodes[s.names[i]]; return sn.rate, sn.offset },
-		Edit:  func(i int, c *node.Config) { c.ID = s.nodes[s.names[i]].id },
+		Edit: func(i int, c *node.Config) {
+			c.ID = s.nodes[s.names[i]].id
+			if cfg.deploy == nil {
+				c.MinVoters = len(s.names)
+			} else {
+				c.Join, c.Ephemeral, c.ReapAfter = []string{serviceName}, cfg.deploy.ephemeral, cfg.deploy.reapAfter
+			}
+		},
 		Seams: func(i int, seams *node.Seams) {
 			seams.Defects = cfg.defects
 			sn := s.nodes[s.names[i]]
@@ -209,6 +228,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 		},
 	})
 	s.net = s.c.Net
+	s.publish()
 	s.net.SetDefault(time.Millisecond, time.Millisecond, 0)
 	s.work = jepsen.NewWork(s.r, cfg.seed, cfg.timing.StopBudget)
 	s.work.Stubborn, s.work.Late = cfg.stubborn, cfg.late
@@ -307,6 +327,12 @@ func (s *simCluster) start(name string, newAddress bool, then func()) error {
 		return fmt.Errorf("start %s: %w", name, err)
 	}
 	l := &simLife{proc: sn.boot.proc, boot: sn.boot, n: s.c.Node(sn.index), done: s.c.Done(sn.index), dead: make(chan struct{})}
+	if s.cfg.deploy != nil {
+		if l.store, err = artifact.Open(filepath.Join(s.c.Dir(sn.index), "artifacts")); err != nil {
+			return err
+		}
+		l.n.ServeArtifacts(l.store)
+	}
 	sn.life, sn.last = l, l
 	s.r.Notef(name, "boot %d", sn.boots)
 	s.wg.Go(func() {
@@ -363,6 +389,9 @@ func (s *simCluster) ended(sn *simNode, l *simLife) {
 		sn.life = nil
 	}
 	killed := l.killed
+	if st := l.n.Status(); st.Revision > 0 {
+		s.clusters[st.ClusterID] = l.proc
+	}
 	if !killed && !l.leaving && !l.boot.dead.Load() && !l.boot.ails.Load() && s.ctx.Err() == nil {
 		s.exits = append(s.exits, fmt.Sprintf("%s stopped by itself at %v: %v", l.proc, s.r.Now(), s.c.Err(sn.index)))
 	}
@@ -453,6 +482,9 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	h := s.r.Finish()
+	for _, f := range h.Found { // by an orchestrator
+		recovery.OK, recovery.Faults = false, append(recovery.Faults, fmt.Sprintf("at %v: %s", f.At, f.What))
+	}
 	s.stop()
 	var lives []*simLife
 	for _, name := range s.names {
@@ -465,5 +497,14 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 		<-l.done
 	}
 	s.wg.Wait()
-	return h, append(s.logs.verdicts(), recovery, jepsen.NewVerdict(jepsen.CheckLeave, len(lives), s.slow), jepsen.NewVerdict(jepsen.CheckExits, len(s.names), s.exits))
+	return h, append(s.logs.verdicts(), recovery, s.oneCluster(), jepsen.NewVerdict(jepsen.CheckLeave, len(lives), s.slow), jepsen.NewVerdict(jepsen.CheckExits, len(s.names), s.exits))
+}
+
+// oneCluster checks that all processes that applied anything were of the same cluster.
+func (s *simCluster) oneCluster() jepsen.Verdict {
+	var faults []string
+	if len(s.clusters) > 1 {
+		faults = append(faults, fmt.Sprintf("there were %d clusters: %v", len(s.clusters), s.clusters))
+	}
+	return jepsen.NewVerdict("one-cluster", len(s.clusters), faults)
 }

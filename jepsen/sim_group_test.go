@@ -156,7 +156,7 @@ func (g simSteering) Members() (all []jepsen.GroupInstance) {
 		for _, sess := range group.Members() {
 			i := jepsen.GroupInstance{ID: sess.InstanceID, Draining: sess.Draining(), Cordoned: sess.Cordoned()}
 			if !sess.Client {
-				i.Node = sess.NodeID
+				i.Node = jepsen.HostOf(sess.NodeID)
 			}
 			all = append(all, i)
 		}

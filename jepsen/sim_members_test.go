@@ -3,6 +3,7 @@ package jepsen_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -112,12 +113,9 @@ func (s *simCluster) upgrade() {
 	}
 }
 
-// present are the nodes but for a latecomer that has yet to come.
+// present are the nodes but for vacant hosts and a latecomer that has yet to come.
 func (s *simCluster) present() []string {
-	if last := len(s.names) - 1; s.node(s.names[last]).absent.Load() != nil {
-		return s.names[:last]
-	}
-	return s.names
+	return slices.DeleteFunc(slices.Clone(s.names), func(name string) bool { return s.node(name).absent.Load() != nil })
 }
 
 // unwell says which nodes are not ready, or don't know all of them, and no others, as voters.
@@ -127,7 +125,7 @@ func (s *simCluster) unwell() (faults []string) {
 		l := s.lifeOf(name)
 		if l == nil {
 			faults = append(faults, name+" is down")
-		} else if st := l.n.Status(); !st.Ready || st.Quorum.Voters != len(present) {
+		} else if st := l.n.Status(); !st.Ready || st.Quorum.Voters != min(len(present), jepsen.DefaultVoters) {
 			faults = append(faults, fmt.Sprintf("%s is %s and knows %d voters of %d; %s", name, st.Role, st.Quorum.Voters, len(present), st.ReadyReason))
 		}
 	}

@@ -1,0 +1,265 @@
+package jepsen_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miwnode/miwnode/artifact"
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/worker"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/jepsen"
+)
+
+// How many seeds with deploys a CI run has, without and with the race detector.
+const (
+	deploySeeds = 48
+	deployRaced = 6
+)
+
+// serviceName is the one name that every replica joins.
+const serviceName = "srv:app"
+
+// deployConfig describes a simulated deployment. All replicas have the same settings.
+type deployConfig struct {
+	size      int // at first
+	ephemeral bool
+	reapAfter time.Duration
+	// reuse: a new replica has the address of the one that was on its host before.
+	reuse bool
+	// calm: there are no other faults, so no loss of quorum is ever rolled back.
+	calm bool
+
+	addresses int // given out so far; guarded by simCluster.mu
+	counts    jepsen.DeployCounts
+}
+
+// TestSimDeploy replaces and scales the replicas of a simulated application under
+// all the other faults, while it runs singletons, a group and an uploaded worker.
+func TestSimDeploy(t *testing.T) {
+	var mu sync.Mutex
+	var all jepsen.DeployCounts
+	seeds := 0
+	t.Cleanup(func() {
+		t.Logf("%d seeds: %+v", seeds, all)
+		if seeds >= deploySeeds && (all.Started < 6*seeds || all.Killed < seeds/2 || all.Left < seeds/2 || all.Disturbed < 2*seeds || all.ToOne < seeds/4 || all.Removed == 0) {
+			t.Errorf("too little happened to judge by in %d seeds", seeds)
+		}
+	})
+	run := func(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
+		cfg.deploy = drawDeploy(cfg.seed)
+		h, steps, extra := simulateDeploy(t, cfg, faults)
+		mu.Lock()
+		defer mu.Unlock()
+		c := cfg.deploy.counts
+		seeds++
+		all = jepsen.DeployCounts{
+			Started: all.Started + c.Started, Stopped: all.Stopped + c.Stopped, Killed: all.Killed + c.Killed, Left: all.Left + c.Left, Removed: all.Removed + c.Removed,
+			Disturbed: all.Disturbed + c.Disturbed, RolledBack: all.RolledBack + c.RolledBack, ToOne: all.ToOne + c.ToOne, FromOne: all.FromOne + c.FromOne,
+		}
+		return h, steps, extra
+	}
+	torments(t, deploySeeds, deployRaced, func(seed int64) torment {
+		group := &groupConfig{group: coord.Group{Name: "g"}}
+		for i := range 6 {
+			group.group.Workloads = append(group.group.Workloads, coord.Workload{Key: fmt.Sprintf("w%d", i)})
+		}
+		return torment{run: run, faults: simFaults(), cfg: simConfig{
+			seed: seed, name: "deploys under random faults", singletons: []string{"solo1", "solo2"}, group: group, stubborn: 60,
+		}}
+	}, func(c jepsen.Counts) bool { return c.Grants >= 20 && c.Runs >= 20 && c.Samples >= 5 })
+}
+
+func drawDeploy(seed int64) *deployConfig {
+	rng := rand.New(rand.NewPCG(uint64(seed), 0x6465706c))
+	c := &deployConfig{size: 3, ephemeral: rng.IntN(2) == 0, reuse: rng.IntN(5) == 0, calm: rng.IntN(6) == 0}
+	if rng.IntN(2) == 0 { // short enough to reap a node that comes back
+		c.reapAfter = 3 * time.Second
+	}
+	return c
+}
+
+// simulateDeploy runs one seed and returns what was seen, to be judged.
+func simulateDeploy(t *testing.T, cfg simConfig, faults []jepsen.Fault) (h *jepsen.History, steps []jepsen.Step, extra []jepsen.Verdict) {
+	synctest.Test(t, func(t *testing.T) {
+		d := cfg.deploy
+		cfg.nodes, cfg.catalog = d.size+jepsen.SpareHosts, newCatalogConfig()
+		cfg.catalog.runtime = worker.RuntimeWasm
+		s := newSim(t, cfg)
+		s.r.Notef("", "deployment: %+v", *d)
+		o := jepsen.NewOrchestrator(s, s.r, d.size, d.ephemeral, 25*time.Millisecond)
+		if d.ephemeral {
+			faults = jepsen.ForEphemeral(faults)
+		}
+		deploys := append(jepsen.ReplaceFaults(), jepsen.ScaleFaults()...)
+		if steps = cfg.steps; steps == nil {
+			const length = 45 * time.Second
+			steps = jepsen.Schedule(^cfg.seed, deploys, s.names, length)
+			if !d.calm {
+				steps = append(steps, jepsen.Schedule(cfg.seed, faults, s.names, length)...)
+			}
+			slices.SortStableFunc(steps, func(a, b jepsen.Step) int { return cmp.Compare(a.At, b.At) })
+		}
+		if !s.ready(30 * time.Second) {
+			t.Error("the cluster was not ready within 30 s")
+		}
+		code := s.uploadWorker()
+		for i := range 2 {
+			rng := rand.New(rand.NewPCG(uint64(cfg.seed), uint64(i)))
+			c := &jepsen.Client{
+				Name: fmt.Sprintf("c%d", i+1), R: s.r, Rng: rng, Rate: jepsen.ClockRate(rng), Nodes: s.names,
+				Load:     jepsen.Load{Keys: []string{"raw1"}, TTL: 3 * time.Second, Renew: 500 * time.Millisecond, Hold: 1500 * time.Millisecond, CallTimeout: 2 * time.Second},
+				Endpoint: func(n string) jepsen.Endpoint { return s.endpoint(n, rng) },
+			}
+			s.wg.Go(func() { c.Run(s.ctx) })
+		}
+		o.Start(s.ctx)
+		o.Nemesis(append(deploys, faults...)).Run(s.ctx, steps)
+
+		s.calm.Store(true)
+		s.work.Calm()
+		s.mend()
+		var err error
+		if d.counts, err = o.Finish(2 * time.Minute); err != nil {
+			s.r.Found(jepsen.CheckRecovery, "%v\n%s", err, s.c.Describe())
+		} else {
+			s.checkWorker(code)
+		}
+		h, extra = s.finish()
+		h.Meta.Bounds.Sound = []string{"sha256:" + code.String()}
+	})
+	return h, steps, extra
+}
+
+// uploadWorker does what `miwnode worker create --start` does with a local file.
+func (s *simCluster) uploadWorker() artifact.Digest {
+	ctx, cancel := context.WithTimeout(s.ctx, 10*time.Second)
+	defer cancel()
+	l := s.lifeOf(s.names[0])
+	code, _, err := l.store.Put(strings.NewReader("the code of a worker"), artifact.MaxUpload)
+	if err == nil {
+		err = l.n.SpreadArtifact(ctx, code)
+	}
+	if err == nil {
+		o := &jepsen.CatalogOperator{
+			Name: "o1", R: s.r, Rng: rand.New(rand.NewPCG(uint64(s.cfg.seed), 200)), Nodes: s.present(),
+			Endpoint: s.catalogEndpoint, Pool: s.cfg.catalog.pool, CallTimeout: 2 * time.Second,
+		}
+		_, err = o.CreateStarted(ctx, jepsen.NewWorker{Name: "uploaded", Source: "sha256:" + code.String()})
+	}
+	if err != nil {
+		s.t.Errorf("upload a worker: %v", err)
+	}
+	return code
+}
+
+// checkWorker lets the healed cluster come to rest, records the worker for the
+// lost-start check, and verifies that its code has survived.
+func (s *simCluster) checkWorker(code artifact.Digest) {
+	time.Sleep(s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout + 6*time.Second) // a catalog may be away for 5.5 s
+	s.workersRest()
+	if !slices.ContainsFunc(s.present(), func(name string) bool { l := s.lifeOf(name); return l != nil && l.store.Has(code) }) {
+		s.r.Found(jepsen.CheckRecovery, "no replica has the code of the uploaded worker")
+	}
+}
+
+// publish makes serviceName resolve to all replicas, ready or not.
+func (s *simCluster) publish() {
+	var targets []string
+	for _, name := range s.present() {
+		targets = append(targets, name+":7400")
+	}
+	s.net.SetName(serviceName, targets...)
+}
+
+// The rest of this file is the platform of an orchestrator.
+
+func (s *simCluster) Endpoint(name string) jepsen.Endpoint { return s.endpoint(name, nil) }
+
+func (s *simCluster) Provision(name, id string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sn, d := s.nodes[name], s.cfg.deploy
+	sn.id, sn.wiped = id, true
+	if !d.reuse {
+		d.addresses++
+		s.net.SetAddr(name, fmt.Sprintf("10.10.%d.%d", d.addresses/250, 1+d.addresses%250))
+	}
+	return nil
+}
+
+func (s *simCluster) Supervise(name string, on bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if on {
+		s.nodes[name].absent.Store(nil)
+	} else {
+		s.nodes[name].absent.Store(new(func() {}))
+	}
+	s.publish()
+}
+
+// stopping marks the life of a node as told to stop and returns it, nil if it is down.
+func (s *simCluster) stopping(name string) *simLife {
+	s.Resume(name)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l := s.nodes[name].life
+	if l != nil {
+		l.leaving = true
+	}
+	return l
+}
+
+func (s *simCluster) Terminate(name string) {
+	if l := s.stopping(name); l != nil {
+		s.leaves(s.node(name), l)
+		<-l.done
+		<-l.dead
+	}
+}
+
+func (s *simCluster) Decommission(ctx context.Context, name string) error {
+	l := s.stopping(name)
+	if l == nil {
+		return fsm.ErrNotReady
+	}
+	return any(l.n).(interface{ Leave(context.Context) error }).Leave(ctx)
+}
+
+func (s *simCluster) RemoveMember(ctx context.Context, via, id string) error {
+	l := s.lifeOf(via)
+	if l == nil {
+		return fsm.ErrNotReady
+	}
+	e := &simEndpoint{s: s, name: via, l: l}
+	return e.through(ctx, func(ctx context.Context) error {
+		return any(l.n).(interface {
+			RemoveMember(context.Context, string) error
+		}).RemoveMember(ctx, id)
+	})
+}
+
+func (s *simCluster) Ready(_ context.Context, name string) bool {
+	l := s.lifeOf(name)
+	return l != nil && !s.paused(name) && l.n.ReadyErr() == nil
+}
+
+func (s *simCluster) Voters(_ context.Context, name string) (ids []string) {
+	if l := s.lifeOf(name); l != nil {
+		for _, m := range l.n.Members() {
+			if m.Voter {
+				ids = append(ids, m.NodeID)
+			}
+		}
+	}
+	return ids
+}
