@@ -22,7 +22,7 @@ func (c *chamber) settle(ctx context.Context) {
 	c.t.say("healed: waiting until all is well again")
 	hctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.t.TTL+40*time.Second) // a node whose disk failed takes a TTL to stop
 	defer cancel()
-	for _, n := range c.Nodes() {
+	for _, n := range c.present() {
 		if err := c.Start(n, false); err != nil {
 			c.r.Notef(n, "start: %v", err)
 		}
@@ -30,7 +30,7 @@ func (c *chamber) settle(ctx context.Context) {
 			c.r.Found(CheckRecovery, "%s is not ready though all is healed: %v; %s", n, err, c.lastLine(n))
 		}
 	}
-	for _, n := range c.Nodes() {
+	for _, n := range c.present() {
 		if err := c.Undrain(hctx, n); err != nil {
 			c.r.Notef(n, "%v", err)
 		}
@@ -45,6 +45,7 @@ func (c *chamber) settle(ctx context.Context) {
 	rctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 80*time.Second)
 	defer cancel()
 	ids := c.recordWorkers(rctx)
+	c.checkOneCluster(rctx)
 	c.rest(rctx)
 	c.blind()
 	c.workers.Wait()
@@ -55,8 +56,8 @@ func (c *chamber) settle(ctx context.Context) {
 // rest compares what the nodes have when nobody asks them for anything new.
 func (c *chamber) rest(ctx context.Context) {
 	for i := range tortureJobs {
-		keeper := &Bookkeeper{Name: "auditor", R: c.r, Rng: rand.New(rand.NewPCG(uint64(c.t.Seed), 1000)), Nodes: c.Nodes(), Endpoint: c.up}
-		for _, n := range c.Nodes() {
+		keeper := &Bookkeeper{Name: "auditor", R: c.r, Rng: rand.New(rand.NewPCG(uint64(c.t.Seed), 1000)), Nodes: c.present(), Endpoint: c.up}
+		for _, n := range c.present() {
 			keeper.ReadTotal(ctx, tortureJobs[i], n)
 		}
 	}
@@ -72,7 +73,7 @@ func (c *chamber) rest(ctx context.Context) {
 	}
 	sleep(ctx, 300*time.Millisecond) // what readers are still to get
 	c.r.ReadUntil()
-	for _, n := range c.Nodes() {
+	for _, n := range c.present() {
 		if err := c.API(n).Replay(ctx, c.r, n+"/replay"); err != nil {
 			c.r.Notef(n, "replay of events: %v", err)
 		}

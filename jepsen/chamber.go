@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -24,6 +25,7 @@ type chamber struct {
 	obs   *Observer
 	plagues,
 	all []Plague
+	orchestrator *orchestrator // nil: the members are fixed
 
 	sources   workerSources
 	pool      *CatalogPool // nil: workers can't run here
@@ -52,7 +54,11 @@ func (c *chamber) open() error {
 	c.work, c.stop = context.WithCancel(context.Background())
 	c.watch, c.blind = context.WithCancel(context.Background())
 	var nodes []string
-	for i := range t.Nodes {
+	hosts := t.Nodes
+	if deploys(t.Plagues) {
+		hosts += spareHosts
+	}
+	for i := range hosts {
 		nodes = append(nodes, NodeName(i))
 	}
 	var err error
@@ -65,6 +71,9 @@ func (c *chamber) open() error {
 	s := t.timing()
 	s.Binary, s.Dir, s.Nodes, s.Net, s.Ended = t.Binary, c.dir, t.Nodes, c.net, c.ended
 	s.Singletons, s.Group, s.WorkerStop, s.Stops = tortureSingletons, tortureGroup, "100ms", tortureStops
+	if t.Ephemeral {
+		s.Args = []string{"--ephemeral"}
+	}
 	wanted := append([]string(nil), tortureSingletons...)
 	for _, w := range tortureGroup {
 		wanted = append(wanted, "g/"+w)
@@ -76,13 +85,16 @@ func (c *chamber) open() error {
 	}
 	c.r = NewRecorder(Meta{Tier: tierProcesses, Name: "torture", Seed: t.Seed, Nodes: nodes, Bounds: Bounds{
 		TTL: s.TTL, Election: 2 * time.Second, Slack: 2 * time.Second, Wanted: wanted,
-		Sound: []string{c.sources.Good}, Invalid: []string{c.sources.Invalid},
+		Sound: []string{c.sources.Good, c.sources.uploaded}, Invalid: []string{c.sources.Invalid},
 	}})
 	if c.obs, err = Observe(c.r, sock); err != nil {
 		return err
 	}
-	if c.Processes, err = NewProcesses(s, c.r, c.obs); err != nil {
+	if c.Processes, err = newProcesses(s, hosts, c.r, c.obs); err != nil {
 		return err
+	}
+	if t.orchestrated() {
+		c.orchestrator = newOrchestrator(c, c.r, t.Nodes, t.Ephemeral, 50*time.Millisecond)
 	}
 	c.plagues, t.Setup.Missing = Available(t.Plagues, c)
 	if err := c.enableWorkers(); err != nil {
@@ -112,7 +124,7 @@ func (t *Torture) network(nodes []string, dir string) (Network, error) {
 		err := NamespacesAvailable()
 		if err == nil {
 			n, nerr := NewNamespaces(nodes)
-			if nerr == nil && (t.Network == NetworkNamespaces || !t.shapes() || n.Can(VerbShape) == nil) {
+			if nerr == nil && (t.Network == NetworkNamespaces || !needs(t.Plagues, VerbShape) || n.Can(VerbShape) == nil) {
 				return n, nil
 			}
 			err = nerr
@@ -129,20 +141,6 @@ func (t *Torture) network(nodes []string, dir string) (Network, error) {
 	return NewLoopback(nodes, dir)
 }
 
-// shapes tells whether packets are to be delayed or lost.
-func (t *Torture) shapes() bool {
-	for _, p := range t.Plagues {
-		for _, f := range p.Faults {
-			for _, v := range f.Needs {
-				if v == VerbShape {
-					return true
-				}
-			}
-		}
-	}
-	return false
-}
-
 // start starts the nodes and waits until all work runs.
 func (c *chamber) start(ctx context.Context) error {
 	c.eyes.Go(func() { c.r.Pulse(c.watch, c.Nodes()) })
@@ -156,7 +154,7 @@ func (c *chamber) start(ctx context.Context) error {
 	}
 	rctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	if err := c.WaitReady(rctx, c.Nodes()...); err != nil {
+	if err := c.WaitReady(rctx, c.present()...); err != nil {
 		return fmt.Errorf("%w\n%s", err, c.lastLines())
 	}
 	begun()
@@ -193,6 +191,9 @@ func (c *chamber) torment(ctx context.Context) []Step {
 	for i, n := range nodes {
 		c.workers.Go(func() { c.API(n).Follow(c.watch, c.r, n) })
 		c.workers.Go(func() { c.execute(n) })
+		if i >= c.t.Nodes {
+			continue
+		}
 		client := &Client{
 			Name: fmt.Sprintf("c%d", i+1), R: c.r, Rng: rng(i), Rate: 1, Nodes: nodes, Endpoint: c.Endpoint,
 			Load: Load{Keys: tortureRaw, TTL: 3 * time.Second, Renew: 400 * time.Millisecond, Hold: time.Second, CallTimeout: 2 * time.Second},
@@ -225,10 +226,16 @@ func (c *chamber) torment(ctx context.Context) []Step {
 	c.t.mu.Unlock()
 	tctx, cancel := context.WithTimeout(ctx, c.t.Length)
 	defer cancel()
-	nemesis := &Nemesis{C: c, R: c.r, Faults: faults}
-	nemesis.Run(tctx, steps)
+	if c.t.Ephemeral {
+		faults = forEphemeral(faults)
+	}
+	if c.orchestrator != nil {
+		c.orchestrator.Start(c.work)
+	}
+	(&Nemesis{C: c, R: c.r, Faults: faults, orchestrator: c.orchestrator}).Run(tctx, steps)
 	<-tctx.Done()
-	steps = append(steps, c.coverUnseen(ctx, nemesis)...)
+	c.finishDeploy()
+	steps = append(steps, c.coverUnseen(ctx, &Nemesis{C: c, R: c.r, Faults: faults})...)
 	if ctx.Err() != nil {
 		c.t.Setup.Stopped = true
 		c.r.SetUp(c.t.Setup)
@@ -304,7 +311,9 @@ func (c *chamber) ended(node string, code int) {
 	}
 	rctx, cancel := context.WithTimeout(c.watch, 30*time.Second)
 	defer cancel()
-	_ = c.WaitReady(rctx, node) // what comes of it is seen when all must be ready
+	// What comes of it is seen when all must be ready.
+	for slices.Contains(c.present(), node) && !c.Ready(rctx, node) && sleep(rctx, 20*time.Millisecond) {
+	}
 }
 
 // Start implements Cluster: when the node has left, if it was told to, and not
@@ -340,7 +349,7 @@ func (c *chamber) lastLine(node string) string {
 // lastLines are the ends of all nodes' logs.
 func (c *chamber) lastLines() string {
 	var b strings.Builder
-	for _, n := range c.Nodes() {
+	for _, n := range c.present() {
 		raw, _ := os.ReadFile(c.log(n))
 		lines := strings.Split(strings.TrimSpace(string(raw)), "\n")
 		fmt.Fprintf(&b, "%s: %s\n", n, strings.Join(lines[max(0, len(lines)-3):], "\n    "))
@@ -351,7 +360,7 @@ func (c *chamber) lastLines() string {
 // Can implements Cluster.
 func (c *chamber) Can(v Verb) error {
 	switch v {
-	case VerbCrashHost, VerbDisk, VerbDrain:
+	case VerbCrashHost, VerbDisk, VerbDrain, verbDeploy:
 		return nil
 	}
 	return c.Processes.Can(v)
@@ -396,12 +405,16 @@ func (c *chamber) Undrain(ctx context.Context, node string) error {
 func (c *chamber) mark(ctx context.Context, node, mark string, tries int) error {
 	err := errors.New("no node answers")
 	for i := range tries {
+		id, gone := c.nodeID(node)
+		if gone != nil {
+			return nil
+		}
 		for _, via := range c.Nodes() {
 			if via == node && i%2 == 0 || !c.Up(via) {
 				continue
 			}
 			mctx, cancel := context.WithTimeout(ctx, 1500*time.Millisecond)
-			err = c.API(via).MarkNode(mctx, node, mark)
+			err = c.API(via).MarkNode(mctx, id, mark)
 			cancel()
 			if err == nil {
 				return nil

@@ -55,14 +55,17 @@ func Plagues() []Plague {
 		{"full-disk", "nothing more can be written on a node", []Fault{fullDisk}},
 		{"step-down", "another node leads", some("step-down")},
 		{"drain", "an operator drains a node, and takes that back", []Fault{drained}},
+		{"replace", "rolling deploys: replicas get a new ID, address and disk, paced by readiness", replaceFaults()},
+		{"scale", "the number of replicas changes, between 1 and 7", scaleFaults()},
 	}
 }
 
-// ChoosePlagues returns those that are named, all for none.
+// ChoosePlagues returns those that are named; for none, all that leave the members
+// as they are.
 func ChoosePlagues(names []string) ([]Plague, error) {
 	all := Plagues()
 	if len(names) == 0 {
-		return all, nil
+		return slices.DeleteFunc(all, func(p Plague) bool { return deploys([]Plague{p}) }), nil
 	}
 	var chosen []Plague
 	for _, name := range names {
@@ -75,6 +78,13 @@ func ChoosePlagues(names []string) ([]Plague, error) {
 		}
 	}
 	return chosen, nil
+}
+
+// needs reports whether a fault of the plagues needs v.
+func needs(plagues []Plague, v Verb) bool {
+	return slices.ContainsFunc(plagues, func(p Plague) bool {
+		return slices.ContainsFunc(p.Faults, func(f Fault) bool { return slices.Contains(f.Needs, v) })
+	})
 }
 
 // PlagueNames are the names of plagues.

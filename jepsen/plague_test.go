@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// TestChoosePlagues ensures that names are checked, and that none means all.
+// TestChoosePlagues ensures that names are checked, and that none means all with fixed members.
 func TestChoosePlagues(t *testing.T) {
 	all, err := jepsen.ChoosePlagues(nil)
 	if err != nil {
@@ -24,8 +24,8 @@ func TestChoosePlagues(t *testing.T) {
 			t.Errorf("%s has %d faults and says %q", p.Name, len(p.Faults), p.What)
 		}
 	}
-	some, err := jepsen.ChoosePlagues([]string{"pause", "kill", "pause"})
-	if err != nil || !slices.Equal(jepsen.PlagueNames(some), []string{"pause", "kill"}) {
+	some, err := jepsen.ChoosePlagues([]string{"pause", "scale", "kill", "pause"})
+	if err != nil || !slices.Equal(jepsen.PlagueNames(some), []string{"pause", "scale", "kill"}) {
 		t.Errorf("%v, %v", jepsen.PlagueNames(some), err)
 	}
 	if _, err := jepsen.ChoosePlagues([]string{"flood"}); err == nil || !strings.Contains(err.Error(), `"flood"`) || !strings.Contains(err.Error(), "partition") {

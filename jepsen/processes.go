@@ -52,6 +52,8 @@ type Processes struct {
 
 type process struct {
 	name     string
+	id       string // the node ID of its next start
+	vacant   bool   // there is no replica to start
 	boots    int
 	cmd      *exec.Cmd // nil: down
 	exited   chan struct{}
@@ -70,15 +72,20 @@ var _ Cluster = (*Processes)(nil)
 
 // NewProcesses prepares a cluster; nothing runs until Start.
 func NewProcesses(s Settings, r *Recorder, obs *Observer) (*Processes, error) {
+	return newProcesses(s, s.Nodes, r, obs)
+}
+
+// newProcesses is NewProcesses on a number of hosts, of which those beyond s.Nodes are vacant.
+func newProcesses(s Settings, hosts int, r *Recorder, obs *Observer) (*Processes, error) {
 	p := &Processes{s: s, r: r, obs: obs, procs: map[string]*process{}}
-	for i := range s.Nodes {
+	for i := range hosts {
 		name := NodeName(i)
 		e, err := NewHTTPEndpoint(filepath.Join(s.Dir, name, "miw.sock"))
 		if err != nil {
 			return nil, err
 		}
 		p.names = append(p.names, name)
-		p.procs[name] = &process{name: name, endpoint: e}
+		p.procs[name] = &process{name: name, id: name, vacant: i >= s.Nodes, endpoint: e}
 	}
 	return p, nil
 }
@@ -137,7 +144,7 @@ func (p *Processes) Leader() string {
 			defer cancel()
 			if s, err := p.API(n).Status(ctx); err == nil && s.LeaderID != "" {
 				mu.Lock()
-				votes[s.LeaderID]++
+				votes[hostOf(s.LeaderID)]++
 				mu.Unlock()
 			}
 		})
@@ -161,6 +168,8 @@ func (p *Processes) Can(v Verb) error {
 		return fmt.Errorf("%s can't be done to a real machine from here", v)
 	case VerbStep, VerbAil:
 		return errNoInsides
+	case verbDeploy:
+		return errNoOrchestrator
 	}
 	return nil
 }
@@ -170,19 +179,19 @@ func (p *Processes) Start(node string, _ bool) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pr := p.procs[node]
-	if pr.cmd != nil {
+	if pr.cmd != nil || pr.vacant {
 		return nil
 	}
 	pr.boots++
 	args := []string{
-		"start", "--data-dir", filepath.Join(p.s.Dir, node), "--id", node, "--api", "off",
+		"start", "--data-dir", filepath.Join(p.s.Dir, node), "--id", pr.id, "--api", "off",
 		"--bootstrap-expect", fmt.Sprint(p.s.Nodes),
 		"--session-ttl", p.s.TTL.String(), "--renew-interval", p.s.Renew.String(), "--margin", p.s.Margin.String(), "--stop-budget", p.s.StopBudget.String(),
 		"--drain-timeout", p.s.DrainTimeout.String(), "--kill-timeout", p.s.KillTimeout.String(), "--raft-timeout", p.s.RaftTimeout.String(),
 	}
 	args = append(append(args, p.s.Args...), p.s.Net.flags(node)...)
 	for _, n := range p.names {
-		if n != node {
+		if !p.procs[n].vacant { // its own address too, as a DNS name would have it
 			args = append(args, "--join", p.s.Net.address(n))
 		}
 	}

@@ -22,6 +22,8 @@ type Torture struct {
 	Seed   int64
 	// Plagues are what the cluster suffers; those that it can't here are left out.
 	Plagues []Plague
+	// Ephemeral starts the nodes with --ephemeral.
+	Ephemeral bool
 	// Network is one of the names of networks, or "" for the best that there is.
 	Network string
 	// Setup names versions and the command line; the rest is filled in.

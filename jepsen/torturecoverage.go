@@ -38,7 +38,7 @@ func (c *chamber) coverUnseen(ctx context.Context, n *Nemesis) (steps []Step) {
 func (c *chamber) awaitOwner(ctx context.Context, key string) (node string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.t.TTL+30*time.Second)
 	defer cancel()
-	if err := c.WaitReady(ctx, c.Nodes()...); err != nil {
+	if err := c.WaitReady(ctx, c.present()...); err != nil {
 		return "", err
 	}
 	run, err := c.obs.Started(ctx, key, 0)

@@ -2,13 +2,16 @@ package jepsen
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -19,13 +22,19 @@ type workerSources struct {
 	Good    string // reports to the observer until it is stopped
 	Done    string // exits at once
 	Invalid string // fails to load
+
+	// code does what Good does but is in no file: it exists only where it was uploaded.
+	code     string
+	uploaded string // its source
 }
 
 // writeWorkerSources writes them to a cluster's directory. worker is Settings.Worker.
 func writeWorkerSources(dir string, worker []string) (workerSources, error) {
-	s := workerSources{filepath.Join(dir, "good.sh"), filepath.Join(dir, "done.sh"), filepath.Join(dir, "invalid")}
+	s := workerSources{Good: filepath.Join(dir, "good.sh"), Done: filepath.Join(dir, "done.sh"), Invalid: filepath.Join(dir, "invalid")}
 	// A worker does not inherit its node's environment. MIW_ADDR is DIR/NODE/miw.sock.
 	good := fmt.Sprintf("#!/bin/sh\nd=${MIW_ADDR%%/*}\nexport %s=\"$d\"\nexec %s \"${d##*/}\" 100ms\n", markVariable, shellWords(worker))
+	s.code = good + "# uploaded\n"
+	s.uploaded = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(s.code)))
 	return s, errors.Join(
 		os.WriteFile(s.Good, []byte(good), 0o755),
 		os.WriteFile(s.Done, []byte("#!/bin/sh\nexit 0\n"), 0o755),
@@ -48,6 +57,9 @@ func (c *chamber) enableWorkers() error {
 }
 
 func (c *chamber) catalog(node string) CatalogEndpoint {
+	if _, vacant := c.nodeID(node); vacant != nil {
+		return nil
+	}
 	return &HTTPCatalog{HTTPEndpoint: c.API(node), Runtime: "exec"}
 }
 
@@ -62,8 +74,12 @@ func (c *chamber) operateWorkers(ctx context.Context) {
 			Endpoint: c.catalog, Pool: pool, Sources: c.sources.Weighted(), CallTimeout: 2 * time.Second, Pause: time.Second,
 		}
 	}
-	// One worker is outside the pool, so its start has to survive every fault.
-	if _, err := operator(0, &CatalogPool{}).CreateStarted(ctx, NewWorker{Name: "permanent", Source: c.sources.Good}); err != nil {
+	// One worker is outside the pool, so its start and its code have to survive every fault.
+	err := c.API(c.present()[0]).do(ctx, http.MethodPut, "/v1/artifacts", nil, strings.NewReader(c.sources.code), nil)
+	if err == nil {
+		_, err = operator(0, &CatalogPool{}).CreateStarted(ctx, NewWorker{Name: "permanent", Source: c.sources.uploaded})
+	}
+	if err != nil {
 		c.r.Notef("", "create the permanent worker: %v", err)
 	}
 	for i := range 2 {
@@ -79,7 +95,7 @@ func (p *Processes) awaitWorkers(ctx context.Context, limit time.Duration) (ids 
 	defer cancel()
 	tokens := map[string]uint64{}
 	for busy := p.r.Now(); p.r.Now()-busy < time.Second && sleep(ctx, 100*time.Millisecond); {
-		all, err := p.API(p.names[0]).Workers(ctx)
+		all, err := p.API(p.present()[0]).Workers(ctx)
 		if err != nil {
 			busy = p.r.Now()
 			continue
@@ -102,7 +118,7 @@ func (c *chamber) recordWorkers(ctx context.Context) (ids []string) {
 		return nil
 	}
 	ids = c.awaitWorkers(ctx, 40*time.Second)
-	if err := CatalogAtRest(ctx, c.r, c.catalog(c.Nodes()[0]), c.pool, ids); err != nil {
+	if err := CatalogAtRest(ctx, c.r, c.catalog(c.present()[0]), c.pool, ids); err != nil {
 		c.r.Found(CheckRecovery, "%v", err)
 	}
 	return ids
@@ -112,7 +128,7 @@ func (c *chamber) recordWorkers(ctx context.Context) (ids []string) {
 // must no longer be recorded: a deletion would excuse a lost start.
 func (c *chamber) deleteWorkers(ctx context.Context, ids []string) {
 	for _, id := range ids {
-		if _, err := c.catalog(c.Nodes()[0]).Change(ctx, "", "torture", WorkerChange{Kind: KindDelete, ID: id}); err != nil {
+		if _, err := c.catalog(c.present()[0]).Change(ctx, "", "torture", WorkerChange{Kind: KindDelete, ID: id}); err != nil {
 			c.r.Notef("", "delete worker %s: %v", id, err)
 		}
 	}

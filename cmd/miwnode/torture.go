@@ -32,7 +32,9 @@ func (a *app) tortureCommand() *cobra.Command {
 group and workers to work, torment them as the seed says, and judge from outside
 whether every promise held: one owner at any instant, growing tokens, nothing lost
 that was acknowledged, take-overs within their bounds, equal copies, streams
-without a hole, nothing left behind. Of --nemesis (default: all):
+without a hole, nothing left behind.
+
+Of --nemesis (default: all but replace and scale):
 
 ` + plagueTable() + `
 As root each node has a network namespace and a disk of its own. Without, all is on
@@ -44,11 +46,12 @@ The exit code is 0 only if all promises held, else 1. Ctrl-C ends the torment ea
 and judges what there is; a second one ends at once.`,
 		Example: `  miwnode torture
   miwnode torture --nodes 5 --for 2m --nemesis partition,kill,pause
+  miwnode torture --nemesis replace,scale,partition,pause,kill --ephemeral
   miwnode torture --binary ./my-build/miwnode --seed 7
   miwnode torture --check miw-report-20260102-150405`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if check != "" {
-				for _, name := range []string{"nodes", "for", "nemesis", "seed", "report", "binary", "network", "ttl"} {
+				for _, name := range []string{"nodes", "for", "nemesis", "seed", "report", "binary", "network", "ttl", "ephemeral"} {
 					if cmd.Flags().Changed(name) {
 						return usage(cmd, "--check judges what was recorded: it goes with no --%s", name)
 					}
@@ -68,7 +71,8 @@ and judges what there is; a second one ends at once.`,
 	f := cmd.Flags()
 	f.IntVar(&t.Nodes, "nodes", 3, "how many nodes")
 	f.DurationVar(&t.Length, "for", 2*time.Minute, "how long they are tormented; starting, healing and judging come on top")
-	f.StringSliceVar(&nemesis, "nemesis", nil, "what they suffer, separated by commas (default: all)")
+	f.StringSliceVar(&nemesis, "nemesis", nil, "what they suffer, separated by commas (default: all but replace and scale)")
+	f.BoolVar(&t.Ephemeral, "ephemeral", false, "start the nodes with --ephemeral")
 	f.Int64Var(&t.Seed, "seed", 0, "repeat the schedule and the clients of a run (default: drawn)")
 	f.StringVar(&t.Report, "report", "", "folder of the report (default: miw-report-<time>)")
 	f.StringVar(&t.Binary, "binary", "", "another build of miwnode to torment (default: this one)")
