@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/soak"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -264,5 +265,31 @@ func await(t *testing.T, lines *bufio.Reader, want string) {
 		if strings.Contains(line, want) {
 			return
 		}
+	}
+}
+
+// TestProcessTorture_Deploy replaces and scales real replicas under other faults.
+func TestProcessTorture_Deploy(t *testing.T) {
+	runs := [][]string{{"--for", "8s", "--network", "loopback", "--seed", "34", "--ephemeral"}}
+	if soak.Enabled() {
+		runs = append(runs, []string{"--for", "1m", "--network", "loopback"})
+		if jepsen.NamespacesAvailable() == nil {
+			runs = append(runs, []string{"--for", "1m", "--network", "namespaces"}, []string{"--for", "1m", "--network", "namespaces", "--ephemeral"})
+		}
+	}
+	for _, args := range runs {
+		t.Run(strings.Join(args, " "), func(t *testing.T) {
+			x := newTortures(t)
+			dir := filepath.Join(t.TempDir(), "report")
+			code, out, errOut := x.run(append(args, "--nemesis", "replace,scale,partition,pause,kill", "--report", dir)...)
+			if code != 0 {
+				t.Fatalf("exit code %d\n%s\n%s", code, out, errOut)
+			}
+			x.leavesNothing()
+			timeline, err := os.ReadFile(filepath.Join(dir, "report.txt"))
+			if err != nil || !strings.Contains(string(timeline), "-3 is ready") {
+				t.Errorf("fewer than three replicas were replaced (%v):\n%s", err, out)
+			}
+		})
 	}
 }
