@@ -234,8 +234,9 @@ func (c *chamber) torment(ctx context.Context) []Step {
 	}
 	(&Nemesis{C: c, R: c.r, Faults: faults, orchestrator: c.orchestrator}).Run(tctx, steps)
 	<-tctx.Done()
-	c.finishDeploy()
-	steps = append(steps, c.coverUnseen(ctx, &Nemesis{C: c, R: c.r, Faults: faults})...)
+	if c.finishDeploy() {
+		steps = append(steps, c.coverUnseen(ctx, &Nemesis{C: c, R: c.r, Faults: faults})...)
+	}
 	if ctx.Err() != nil {
 		c.t.Setup.Stopped = true
 		c.r.SetUp(c.t.Setup)

@@ -99,6 +99,8 @@ type simCluster struct {
 
 	clusters map[string]string // a process of each cluster, by cluster ID
 
+	atRest func() // if set, finish calls it once the cluster has recovered
+
 	copies copies
 	logs   *logChecker
 
@@ -469,6 +471,9 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 	rest := s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout + 4*time.Second
 	time.Sleep(rest)
 	recovery := s.recovery()
+	if s.atRest != nil {
+		s.atRest()
+	}
 	for range 40 { // until no entry is under way
 		revisions := map[uint64]bool{}
 		for _, name := range s.names {

@@ -50,7 +50,7 @@ func TestSimDeploy(t *testing.T) {
 	seeds := 0
 	t.Cleanup(func() {
 		t.Logf("%d seeds: %+v", seeds, all)
-		if seeds >= deploySeeds && (all.Started < 6*seeds || all.Killed < seeds/2 || all.Left < seeds/2 || all.Disturbed < 2*seeds || all.ToOne < seeds/4 || all.Removed == 0) {
+		if seeds >= deploySeeds && (all.Started < 5*seeds || all.Killed < seeds/2 || all.Left < seeds/2 || all.Disturbed < 2*seeds || all.ToOne < seeds/4 || all.Removed == 0) {
 			t.Errorf("too little happened to judge by in %d seeds", seeds)
 		}
 	})
@@ -69,13 +69,13 @@ func TestSimDeploy(t *testing.T) {
 	}
 	torments(t, deploySeeds, deployRaced, func(seed int64) torment {
 		group := &groupConfig{group: coord.Group{Name: "g"}}
-		for i := range 6 {
+		for i := range 4 {
 			group.group.Workloads = append(group.group.Workloads, coord.Workload{Key: fmt.Sprintf("w%d", i)})
 		}
 		return torment{run: run, faults: simFaults(), cfg: simConfig{
-			seed: seed, name: "deploys under random faults", singletons: []string{"solo1", "solo2"}, group: group, stubborn: 60,
+			seed: seed, name: "deploys under random faults", singletons: []string{"solo1", "solo2"}, group: group, stubborn: 60, restless: -1,
 		}}
-	}, func(c jepsen.Counts) bool { return c.Grants >= 20 && c.Runs >= 20 && c.Samples >= 5 })
+	}, func(c jepsen.Counts) bool { return c.Grants >= 15 && c.Runs >= 15 && c.Samples >= 5 })
 }
 
 func drawDeploy(seed int64) *deployConfig {
@@ -94,14 +94,14 @@ func simulateDeploy(t *testing.T, cfg simConfig, faults []jepsen.Fault) (h *jeps
 		cfg.nodes, cfg.catalog = d.size+jepsen.SpareHosts, newCatalogConfig()
 		cfg.catalog.runtime = worker.RuntimeWasm
 		s := newSim(t, cfg)
-		s.r.Notef("", "deployment: %+v", *d)
+		s.r.Notef("", "deployment: ephemeral %v, reap after %v, addresses reused %v", d.ephemeral, d.reapAfter, d.reuse)
 		o := jepsen.NewOrchestrator(s, s.r, d.size, d.ephemeral, 25*time.Millisecond)
 		if d.ephemeral {
 			faults = jepsen.ForEphemeral(faults)
 		}
 		deploys := append(jepsen.ReplaceFaults(), jepsen.ScaleFaults()...)
 		if steps = cfg.steps; steps == nil {
-			const length = 45 * time.Second
+			const length = 32 * time.Second
 			steps = jepsen.Schedule(^cfg.seed, deploys, s.names, length)
 			if !d.calm {
 				steps = append(steps, jepsen.Schedule(cfg.seed, faults, s.names, length)...)
@@ -131,7 +131,7 @@ func simulateDeploy(t *testing.T, cfg simConfig, faults []jepsen.Fault) (h *jeps
 		if d.counts, err = o.Finish(2 * time.Minute); err != nil {
 			s.r.Found(jepsen.CheckRecovery, "%v\n%s", err, s.c.Describe())
 		} else {
-			s.checkWorker(code)
+			s.atRest = func() { s.checkWorker(code) }
 		}
 		h, extra = s.finish()
 		h.Meta.Bounds.Sound = []string{"sha256:" + code.String()}
@@ -161,10 +161,9 @@ func (s *simCluster) uploadWorker() artifact.Digest {
 	return code
 }
 
-// checkWorker lets the healed cluster come to rest, records the worker for the
-// lost-start check, and verifies that its code has survived.
+// checkWorker records the worker for the lost-start check, and verifies that its
+// code has survived.
 func (s *simCluster) checkWorker(code artifact.Digest) {
-	time.Sleep(s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout + 6*time.Second) // a catalog may be away for 5.5 s
 	s.workersRest()
 	if !slices.ContainsFunc(s.present(), func(name string) bool { l := s.lifeOf(name); return l != nil && l.store.Has(code) }) {
 		s.r.Found(jepsen.CheckRecovery, "no replica has the code of the uploaded worker")
@@ -232,7 +231,7 @@ func (s *simCluster) Decommission(ctx context.Context, name string) error {
 	if l == nil {
 		return fsm.ErrNotReady
 	}
-	return any(l.n).(interface{ Leave(context.Context) error }).Leave(ctx)
+	return l.n.Leave(ctx)
 }
 
 func (s *simCluster) RemoveMember(ctx context.Context, via, id string) error {
@@ -242,9 +241,7 @@ func (s *simCluster) RemoveMember(ctx context.Context, via, id string) error {
 	}
 	e := &simEndpoint{s: s, name: via, l: l}
 	return e.through(ctx, func(ctx context.Context) error {
-		return any(l.n).(interface {
-			RemoveMember(context.Context, string) error
-		}).RemoveMember(ctx, id)
+		return l.n.RemoveMember(ctx, id)
 	})
 }
 

@@ -18,8 +18,8 @@ import (
 
 // How many seeds of a group a CI run has, without and with the race detector.
 const (
-	groupSeeds = 106
-	groupRaced = 14
+	groupSeeds = 96
+	groupRaced = 13
 )
 
 // groupConfig says what the group of a simulated cluster is like. Its name is

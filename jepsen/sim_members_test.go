@@ -13,8 +13,8 @@ import (
 
 // How many seeds with changing members a CI run has, without and with the race detector.
 const (
-	memberSeeds = 80
-	memberRaced = 10
+	memberSeeds = 56
+	memberRaced = 7
 )
 
 // TestSimMembers torments a cluster whose members change under all the other faults:

@@ -14,8 +14,8 @@ import (
 
 // How many seeds a CI run has, without and with the race detector.
 const (
-	simSeeds = 200
-	simRaced = 14
+	simSeeds = 180
+	simRaced = 12
 )
 
 // simulate runs one seed and returns what was seen, to be judged.

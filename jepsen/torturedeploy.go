@@ -22,10 +22,10 @@ func deploys(plagues []Plague) bool { return needs(plagues, verbDeploy) }
 // orchestrated reports whether the torture needs an orchestrator.
 func (t *Torture) orchestrated() bool { return t.Ephemeral || deploys(t.Plagues) }
 
-// finishDeploy waits until the deployment is back at its initial size.
-func (c *chamber) finishDeploy() {
+// finishDeploy waits until the deployment is back at its initial size, and reports whether it is.
+func (c *chamber) finishDeploy() bool {
 	if c.orchestrator == nil {
-		return
+		return true
 	}
 	c.t.say("healed: completing the deploy")
 	for _, n := range c.present() { // the orchestrator restarts nothing that is down
@@ -38,6 +38,7 @@ func (c *chamber) finishDeploy() {
 	if err != nil {
 		c.r.Found(CheckRecovery, "%v\n%s", err, c.lastLines())
 	}
+	return err == nil
 }
 
 // checkOneCluster records a finding if the nodes are of different clusters.

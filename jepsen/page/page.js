@@ -154,7 +154,7 @@
           if (w > 60) {
             g.fillStyle = colors.on;
             g.font = "11px system-ui, -apple-system, 'Segoe UI', Roboto, sans-serif";
-            g.fillText(clip(g, (r.n < 0 ? r.p : data.nodes[r.n]) + " #" + (r.t % 1099511627776), w - 10), l + 6, row.y + 11.5);
+            g.fillText(clip(g, (r.n < 0 ? r.p : data.nodes[r.n]) + " #" + (r.t % 1000000), w - 10), l + 6, row.y + 11.5);
             g.font = "12px system-ui, -apple-system, 'Segoe UI', Roboto, sans-serif";
           }
           g.globalAlpha = 1;
