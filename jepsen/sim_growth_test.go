@@ -55,7 +55,7 @@ func TestReplacementsLevelOff(t *testing.T) {
 					t.Error("the cluster remembers replicas that are gone")
 				}
 				if late.records > early.records || late.state > early.state+early.state/20 {
-					t.Error("the replicated state grows")
+					t.Errorf("the replicated state grows from %v to %v", early.kinds, late.kinds)
 				}
 				if late.goroutines > early.goroutines+15 {
 					t.Error("the number of goroutines grows")
@@ -112,6 +112,7 @@ func (d *churn) start(hosts ...int) {
 		}
 	}
 	d.c.Net.SetName(serviceName, targets...)
+	killed := func(int) {} // a node that is killed gives its work no time to return
 	for _, i := range hosts {
 		d.c.Start(i)
 		n, done := d.c.Node(i), d.c.Done(i)
@@ -122,11 +123,12 @@ func (d *churn) start(hosts ...int) {
 			case <-l.Draining():
 			}
 			return nil
-		})
+		}, func(c *coord.CoordinatorConfig) { c.Stuck.Exit = killed })
 		if err != nil {
 			d.t.Fatal(err)
 		}
-		solo := coord.NewRunner(n, "solo", func(ctx context.Context, _ *coord.Lease) error { <-ctx.Done(); return nil })
+		solo := coord.NewRunner(n, "solo", func(ctx context.Context, _ *coord.Lease) error { <-ctx.Done(); return nil },
+			func(c *coord.RunnerConfig) { c.Stuck.Exit = killed })
 		ctx, cancel := context.WithCancel(context.Background())
 		d.work.Go(func() { <-done; cancel() })
 		d.work.Go(func() { _ = co.Run(ctx) })
@@ -159,6 +161,7 @@ type footprint struct {
 	// The rings of events and runs keep 65,536 entries each, and are counted apart
 	// from the rest of the snapshot.
 	records, state    int
+	kinds             map[string]int // of the records
 	history, snapshot int
 	goroutines        int
 	heap              int // outside the replicated state
@@ -190,7 +193,7 @@ func (d *churn) footprint() (f footprint) {
 	if err := n.View().Snapshot(&snapshot); err != nil {
 		d.t.Fatal(err)
 	}
-	f.snapshot = snapshot.Len()
+	f.snapshot, f.kinds = snapshot.Len(), map[string]int{}
 	snapshot.Next(12) // magic and version
 	for r := new(fsmpb.Record); r.GetEnd() == nil; {
 		if err := protodelim.UnmarshalFrom(&snapshot, r); err != nil {
@@ -201,6 +204,7 @@ func (d *churn) footprint() (f footprint) {
 			continue
 		}
 		f.records++
+		f.kinds[strings.TrimPrefix(fmt.Sprintf("%T", r.Record), "*fsmpb.Record_")]++
 		f.state += proto.Size(r)
 	}
 
