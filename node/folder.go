@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -66,8 +65,10 @@ func openFolder(dir string) (*folder, error) {
 // lockFolder locks an existing directory without writing to it. One without a lock
 // file is not in use, and stays unlocked.
 func lockFolder(dir string) (*folder, error) {
-	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
-		return nil, &folderError{dir: dir, kind: cmp.Or(err, fs.ErrInvalid), text: "no such directory"}
+	if info, err := os.Stat(dir); err != nil {
+		return nil, &folderError{dir: dir, kind: err, text: errors.Unwrap(err).Error()}
+	} else if !info.IsDir() {
+		return nil, &folderError{dir: dir, kind: fs.ErrInvalid, text: "is a file, not a directory"}
 	}
 	f, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_RDWR, 0) // NFS locks need write access
 	if err != nil {

@@ -246,9 +246,7 @@ func writeFirstSnapshot(f *folder, nodeID string, term, index uint64, view *fsm.
 		return err
 	}
 	alone := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(nodeID), Address: raft.ServerAddress(nodeID)}}}
-	if err := makePrivate(f.path(snapshotsDir)); err != nil {
-		return err
-	}
+	_ = makePrivate(f.path(snapshotsDir)) // the node warns at its start if the file system has no modes
 	sink, err := store.Create(raft.SnapshotVersionMax, index, term, alone, index, idTransport{})
 	if err != nil {
 		return err

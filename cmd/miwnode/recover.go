@@ -121,12 +121,12 @@ Without --yes it only prints what it would do.`,
 			if err := a.shared(cmd); err != nil {
 				return err
 			}
-			if info, err := os.Stat(a.dataDir); err == nil && !info.IsDir() {
-				return usage(cmd, "--data-dir %s is not a directory; for a backup file use miwnode restore", a.dataDir)
-			}
 			in, err := node.Inspect(a.dataDir)
 			if err != nil {
 				return err
+			}
+			if in.NodeID == "" {
+				return fmt.Errorf("%s holds a backup, not a survivor: restore a backup file, and start a node on a restored directory", a.dataDir)
 			}
 			if err := a.showInspection(in); err != nil {
 				return err

@@ -129,6 +129,7 @@ func TestProcess_Runbook(t *testing.T) {
 	}
 	r.stop(syscall.SIGTERM, "n1", "n2", "n3")
 	r.run("backup", "miw.backup", "--data-dir", "n1").ends(exitUnreachable) // and leaves the file
+	r.run("recover", "--data-dir", "miw.backup").ends(1).complains("not a survivor")
 	r.follow("Restore").shows("restored revision", "job")
 	r.waitVoters()
 	token = r.tokenAbove("shards/s01", token)
