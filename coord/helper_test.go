@@ -83,7 +83,7 @@ func (o *observer) of(key string) []interval {
 	return slices.Clone(o.runs[key])
 }
 
-func (o *observer) check(t *testing.T) {
+func (o *observer) check(t testing.TB) {
 	t.Helper()
 	o.mu.Lock()
 	defer o.mu.Unlock()
