@@ -245,6 +245,8 @@ func (d *draft) sayNobodyHasIt(v *fsm.View, w *fsm.Workload, members []Judgement
 	can := slices.ContainsFunc(members, func(j Judgement) bool { return j.Can })
 	planner, planned := v.Lease(fsm.PlannerKey(d.group.Name))
 	switch {
+	case v.Cluster().GrantBar > 0:
+		say("nobody has it: the cluster was recovered and grants nothing until a leader has served for %v", v.Cluster().GrantBar)
 	case len(members) == 0:
 		say("nobody has it: the group has no members")
 	case !can:

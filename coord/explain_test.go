@@ -1,6 +1,7 @@
 package coord_test
 
 import (
+	"bytes"
 	"fmt"
 	"regexp"
 	"slices"
@@ -143,5 +144,28 @@ func TestWhatIf(t *testing.T) {
 		_, err = a.co.WhatIf(coord.Change{Add: -1})
 		wantErr(t, err, fsm.ErrInvalidArgument)
 		equal(t, w.Entries()-entries, 0, "entries")
+	})
+}
+
+// Ensures that the bar on grants after a recovery is named as the cause; in a bubble.
+func TestWhy_Recovered(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		do(t, w, &fsm.PutGroup{Group: "g", Settings: &fsm.GroupSettings{}, CatalogHash: putCatalog(t, w, "w1"), By: "op"})
+		var snapshot bytes.Buffer
+		if err := w.View().Snapshot(&snapshot); err != nil {
+			t.Fatal(err)
+		}
+		s, err := fsm.ReadSnapshot(&snapshot)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := s.Recover(s.View().Revision()+1, fsm.Recovery{ClusterID: "c2", NodeID: "a"}); err != nil {
+			t.Fatal(err)
+		}
+		e, err := coord.Why(s.View(), "g", "w1", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		equal(t, e.Because[0], "nobody has it: the cluster was recovered and grants nothing until a leader has served for 1m0s", "first reason")
 	})
 }
