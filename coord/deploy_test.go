@@ -20,6 +20,9 @@ import (
 // Disks and processors take no time in a bubble, so a long gap is a back-off or a
 // timeout. BenchmarkDeployGap measures real time.
 func TestNode_DeployGap(t *testing.T) {
+	if testing.Short() && scale > 1 {
+		t.Skip("this many nodes take long under the race detector; make test runs it without")
+	}
 	replacements := 6
 	if soak.Enabled() {
 		replacements = 45
@@ -31,7 +34,7 @@ func TestNode_DeployGap(t *testing.T) {
 				t.Run(fmt.Sprintf("ephemeral=%v/surge=%d/finish=%v", ephemeral, surge, finish), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						gaps := deployGaps(t, replacements, surge, ephemeral, finish)
-						t.Logf("%d handovers: median %v, longest %v", len(gaps), gaps[len(gaps)/2], gaps[max(0, len(gaps)-4):])
+						t.Logf("%d handovers: median %v, longest %v", len(gaps), gaps[len(gaps)/2], gaps[len(gaps)-1])
 						if worst := gaps[len(gaps)-1]; worst > 50*time.Millisecond {
 							t.Errorf("a gap of %v", worst)
 						}

@@ -127,6 +127,9 @@ func TestSticky_RollingRestartWeighted(t *testing.T) {
 // Ensures the same on real nodes, where the planner moves too and sees releases
 // one by one.
 func TestFleet_RollingRestart(t *testing.T) {
+	if testing.Short() && scale > 1 {
+		t.Skip("this many nodes take long under the race detector; make test runs it without")
+	}
 	sizes := []int{1, 6, 60}
 	for _, nodes := range []int{3, 6} {
 		for _, mode := range []string{"in_place", "surge_0", "surge_1"} {
