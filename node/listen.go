@@ -60,6 +60,7 @@ func (n *Node) awaitAdvertise(ctx context.Context) error {
 	if host := hostOf(n.cfg.Advertise); host == "" || isIP(host) {
 		return nil
 	}
+	n.setReady(fsm.Errorf(fsm.CodeNotReady, "resolving the advertised name %s", n.cfg.Advertise)) // a lookup can take seconds to fail
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 2*time.Second) {
 		lookup, cancel := context.WithTimeout(ctx, 10*time.Second)
 		_, err := n.cfg.Network.Lookup(lookup, n.cfg.Advertise)
