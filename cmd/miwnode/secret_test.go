@@ -159,6 +159,26 @@ func TestProcess_GossipKeyRotationWithRelease(t *testing.T) {
 	}
 }
 
+// Three nodes share one certificate. After a bad renewal, the guard of a killed
+// node still closes its session.
+func TestProcess_BadRenewal(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts three processes; runs without -short")
+	}
+	c := newCLI(t)
+	c.run("cert", "ca", "--out", ".").ends(0)
+	c.run("cert", "node", "--ca", ".", "--id", "shared", "--host", "*.miw.example", "--out", ".").ends(0)
+	nodes := c.startCluster(3, "--tls-ca", "ca.crt", "--tls-cert", "node.crt", "--tls-key", "node.key", "--tls-shared-name", "node.miw.example")
+	c.write("node.crt", "half")
+	victim := nodes[2]
+	victim.says("cannot reload the TLS certificate")
+	victim.signal(syscall.SIGKILL)
+	victim.says("closed the dead owner's session")
+	for _, n := range nodes[:2] {
+		n.signal(syscall.SIGTERM)
+	}
+}
+
 // MIW_SECRET reaches no output and no child process.
 func TestStart_SecretStaysPrivate(t *testing.T) {
 	c := newCLI(t)
