@@ -9,6 +9,7 @@
 // evidence. Two clusters satisfy the interface: one whose nodes live in a
 // testing/synctest bubble on an in-memory network (sim_test.go), and one of real
 // processes (proc_test.go). Both write the same history and meet the same judge.
+// In both, an orchestrator can replace and scale the replicas during the faults.
 //
 // # Guarantees
 //

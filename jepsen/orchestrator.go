@@ -91,7 +91,7 @@ func newOrchestrator(p platform, r *Recorder, size int, ephemeral bool, poll tim
 	return o
 }
 
-// hostOf returns the host of a node ID that an orchestrator has made.
+// hostOf returns the host of a node ID: an orchestrator names replicas HOST-N.
 func hostOf(id string) string {
 	host, _, _ := strings.Cut(id, "-")
 	return host

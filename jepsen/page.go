@@ -278,7 +278,7 @@ func (h *History) fill(d *pageData) {
 	}
 	for _, e := range h.log() {
 		if e.Type == eventLeader {
-			d.Leaders = append(d.Leaders, pageLeader{Node: slices.Index(d.Nodes, e.Node), At: ms(e.At)})
+			d.Leaders = append(d.Leaders, pageLeader{Node: slices.Index(d.Nodes, hostOf(e.Node)), At: ms(e.At)})
 		}
 	}
 	for _, g := range h.Gauges {

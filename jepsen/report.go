@@ -55,7 +55,7 @@ func Count(h *History) Counts {
 		}
 	}
 	for i := range h.Windows {
-		if !h.Windows[i].frames() {
+		if w := &h.Windows[i]; !w.frames() && w.Fault != FaultAbsent {
 			c.Faults++
 		}
 	}

@@ -203,6 +203,7 @@ func (r *Recorder) progress(p *Progress) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p.Ops, p.Runs, p.Faults = len(r.h.Ops), len(r.h.Runs), slices.Clone(r.h.Windows)
+	p.Faults = slices.DeleteFunc(p.Faults, func(w Window) bool { return w.Fault == FaultAbsent })
 	p.Uncertain, p.Grants = r.uncertain, r.grants
 }
 

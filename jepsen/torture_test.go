@@ -270,7 +270,7 @@ func await(t *testing.T, lines *bufio.Reader, want string) {
 
 // TestProcessTorture_Deploy replaces and scales real replicas under other faults.
 func TestProcessTorture_Deploy(t *testing.T) {
-	runs := [][]string{{"--for", "8s", "--network", "loopback", "--seed", "34", "--ephemeral"}}
+	runs := [][]string{{"--for", "8s", "--network", "loopback", "--seed", "28", "--ephemeral"}}
 	if soak.Enabled() {
 		runs = append(runs, []string{"--for", "1m", "--network", "loopback"})
 		if jepsen.NamespacesAvailable() == nil {
