@@ -7,6 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// Every test that sleeps here runs in a bubble.
+
 func TestRaft_VotesForCandidateItDoesNotKnow(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
 		s.append(2, 1, 1, 3, 1)

@@ -19,6 +19,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
+// Every test in this file runs in a bubble.
+
 func ephemeral(_ int, cfg *node.Config) { cfg.Ephemeral = true }
 
 // membersOf lists the members that node i knows by number: "0 1 (3)" has the learner 3.
