@@ -55,7 +55,7 @@ func TestCompose(t *testing.T) {
 			}
 			return nil
 		})
-		if p.saveLogs(); strings.Contains(p.logs[owner], "its session runs out by itself") {
+		if p.remember(); strings.Contains(p.logs[owner], "its session runs out by itself") {
 			t.Error("the restart did not prove the old commands dead")
 		}
 	})
@@ -87,14 +87,14 @@ func TestCompose(t *testing.T) {
 			p.scale(3)
 		})
 		step("recreate all at once", 3, func() {
-			p.saveLogs()
+			p.remember()
 			p.compose("up", "-d", "--force-recreate")
 		})
 	}
 
 	var before int
 	step("down and up", 3, func() {
-		p.saveLogs()
+		p.remember()
 		p.compose("down", "--volumes")
 		before = len(p.runs())
 		p.compose("up", "-d")
@@ -112,6 +112,7 @@ type project struct {
 	env      []string
 	runsFile string
 	logs     map[string]string // by container
+	volumes  []string
 }
 
 func newProject(t *testing.T) *project {
@@ -154,14 +155,16 @@ networks:
 	p.command = append(p.command, "-p", name, "-f", "compose.yaml", "-f", override)
 	p.env = []string{"MIW_IMAGE=" + name, "MIW_SECRET=" + run(t, nil, miwnode(), "keygen")}
 	t.Cleanup(func() {
-		if t.Failed() {
-			p.saveLogs()
+		if p.remember(); t.Failed() {
 			t.Logf("runs:\n%s", read(t, p.runsFile))
 			for id, log := range p.logs {
 				t.Logf("container %s:\n%s", id, log)
 			}
 		}
 		p.compose("down", "--volumes", "--timeout", "0")
+		if slices.Sort(p.volumes); len(p.volumes) > 0 {
+			p.docker(append([]string{"volume", "rm", "--force"}, slices.Compact(p.volumes)...)...)
+		}
 	})
 	return p
 }
@@ -178,13 +181,13 @@ func (p *project) compose(args ...string) string {
 
 func (p *project) scale(replicas int) {
 	p.t.Helper()
-	p.saveLogs()
+	p.remember()
 	p.compose("up", "-d", "--no-recreate", "--scale", fmt.Sprint("node=", replicas))
 }
 
 func (p *project) remove(container string) {
 	p.t.Helper()
-	p.saveLogs()
+	p.remember()
 	p.docker("rm", "--volumes", container)
 }
 
@@ -193,12 +196,19 @@ func (p *project) containers() []string {
 	return strings.Fields(p.docker("ps", "-aq", "--filter", "label=com.docker.compose.project="+p.name))
 }
 
-// saveLogs keeps the logs of containers that may be removed next.
-func (p *project) saveLogs() {
-	for _, id := range p.containers() {
+// remember notes the logs and volumes of containers that may be removed next.
+// Compose leaves the volumes behind when it scales down.
+func (p *project) remember() {
+	containers := p.containers()
+	if len(containers) == 0 {
+		return
+	}
+	for _, id := range containers {
 		out, _ := exec.Command("docker", "logs", id).CombinedOutput()
 		p.logs[id] = string(out)
 	}
+	names := p.docker(append([]string{"inspect", "-f", `{{range .Mounts}}{{if eq .Type "volume"}}{{.Name}} {{end}}{{end}}`}, containers...)...)
+	p.volumes = append(p.volumes, strings.Fields(names)...)
 }
 
 // runs returns the host of each run of the singleton so far.
