@@ -11,7 +11,7 @@ services:
     deploy:
       replicas: 3
     restart: unless-stopped
-    stop_grace_period: 60s # --drain-timeout, --kill-timeout and leaving the cluster
+    stop_grace_period: 90s # --drain-timeout, --kill-timeout and leaving the cluster
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]

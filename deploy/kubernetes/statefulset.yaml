@@ -45,8 +45,8 @@ spec:
       labels:
         app.kubernetes.io/name: miwnode
     spec:
-      # --drain-timeout, --kill-timeout and the handover of the vote
-      terminationGracePeriodSeconds: 60
+      # --drain-timeout, --kill-timeout and the handover of worker code and the vote
+      terminationGracePeriodSeconds: 90
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
