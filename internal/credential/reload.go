@@ -22,7 +22,6 @@ const maxFileSize = 4 << 20
 // Reloader holds the last valid value parsed from a set of files. It compares
 // contents, not modification times, so it notices a swapped symlink too.
 type Reloader[T any] struct {
-	paths   []string
 	state   atomic.Pointer[state[T]]
 	require atomic.Pointer[func(*T) error]
 	source  *source[T] // nil if the value never changes
@@ -34,6 +33,7 @@ type state[T any] struct {
 }
 
 type source[T any] struct {
+	paths []string
 	parse func(files [][]byte) (*T, error)
 
 	mu      sync.Mutex
@@ -51,7 +51,7 @@ func Fixed[T any](value *T) *Reloader[T] {
 
 // Load reads the files and parses them. A pipe is read only once.
 func Load[T any](parse func(files [][]byte) (*T, error), paths ...string) (*Reloader[T], error) {
-	s := &source[T]{parse: parse, pipes: map[string][]byte{}, checked: time.Now()}
+	s := &source[T]{paths: paths, parse: parse, pipes: map[string][]byte{}, checked: time.Now()}
 	for _, path := range paths {
 		info, err := os.Stat(path)
 		if err == nil && !info.Mode().IsRegular() && s.pipes[path] == nil {
@@ -61,7 +61,7 @@ func Load[T any](parse func(files [][]byte) (*T, error), paths ...string) (*Relo
 			return nil, err
 		}
 	}
-	files, sum, err := s.read(paths)
+	files, sum, err := s.read()
 	if err != nil {
 		return nil, err
 	}
@@ -70,12 +70,12 @@ func Load[T any](parse func(files [][]byte) (*T, error), paths ...string) (*Relo
 		return nil, err
 	}
 	r := Fixed(value)
-	r.paths, r.source, s.sum = paths, s, sum
+	r.source, s.sum = s, sum
 	return r, nil
 }
 
-func (s *source[T]) read(paths []string) (files [][]byte, sum [sha256.Size]byte, err error) {
-	for _, path := range paths {
+func (s *source[T]) read() (files [][]byte, sum [sha256.Size]byte, err error) {
+	for _, path := range s.paths {
 		data, ok := s.pipes[path]
 		if !ok {
 			if data, err = readFile(path); err != nil {
@@ -101,7 +101,12 @@ func readFile(path string) ([]byte, error) {
 }
 
 // Paths returns the files, or nil for a fixed value.
-func (r *Reloader[T]) Paths() []string { return r.paths }
+func (r *Reloader[T]) Paths() []string {
+	if r.source == nil {
+		return nil
+	}
+	return r.source.paths
+}
 
 // Require makes later reloads reject a value that fails check.
 func (r *Reloader[T]) Require(check func(*T) error) { r.require.Store(&check) }
@@ -134,7 +139,7 @@ func (r *Reloader[T]) Current() *T {
 	}
 	s.checked = time.Now()
 	value := r.Last()
-	files, sum, err := s.read(r.paths)
+	files, sum, err := s.read()
 	if err == nil && sum != s.sum {
 		var next *T
 		next, err = s.parse(files)
