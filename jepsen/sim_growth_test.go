@@ -64,7 +64,7 @@ func TestReplacementsLevelOff(t *testing.T) {
 					t.Error("the number of goroutines grows")
 				}
 				// Each of raft's pooled connections has 512 KiB of buffers, and their number varies.
-				if late.heap > early.heap+512<<10 || late.connections > 8<<20 {
+				if late.heap > early.heap+512<<10 || late.capped > 2<<20 || late.connections > 8<<20 {
 					t.Errorf("the heap grows, most of all in\n%s", late.growthSince(early))
 				}
 			})
@@ -169,7 +169,8 @@ type footprint struct {
 	kinds             map[string]int // of the records
 	history, snapshot int
 	goroutines        int
-	heap              int // outside the replicated state and connections
+	heap              int // outside the replicated state and the next two
+	capped            int // bytes allocated at cappedSites
 	connections       int // bytes of raft's buffers
 	sites             map[string]int
 }
@@ -178,8 +179,8 @@ type footprint struct {
 func (f footprint) other() int { return f.records - f.kinds["Client"] - f.kinds["Result"] }
 
 func (f footprint) String() string {
-	return fmt.Sprintf("%d members, %d servers, %d addresses, %d goroutines, heap %d KiB and %d KiB of connections; snapshot %d B: %d records of %d B, and %d history entries",
-		f.members, f.servers, f.addresses, f.goroutines, f.heap>>10, f.connections>>10, f.snapshot, f.records, f.state, f.history)
+	return fmt.Sprintf("%d members, %d servers, %d addresses, %d goroutines, heap %d KiB + %d in capped tables + %d in connections; snapshot %d B: %d records of %d B, and %d history entries",
+		f.members, f.servers, f.addresses, f.goroutines, f.heap>>10, f.capped>>10, f.connections>>10, f.snapshot, f.records, f.state, f.history)
 }
 
 // footprint lets the cluster come to rest and measures it.
@@ -219,13 +220,25 @@ func (d *churn) footprint() (f footprint) {
 
 	f.goroutines, f.sites = runtime.NumGoroutine(), heapSites()
 	for site, size := range f.sites {
-		if strings.HasPrefix(site, "hashicorp/raft.(*NetworkTransport).") {
+		switch {
+		case strings.HasPrefix(site, "hashicorp/raft.(*NetworkTransport)."):
 			f.connections += size
-		} else {
+		case slices.Contains(cappedSites, site):
+			f.capped += size
+		default:
 			f.heap += size
 		}
 	}
 	return f
+}
+
+// cappedSites allocate tables that have a limit of their own, which 1,000 replacements
+// don't reach: recent checksums, known peers, and rate limits of log lines.
+var cappedSites = []string{
+	"miwnode/miwnode/node.(*checksumRecorder).applied",
+	"miwnode/miwnode/transport.(*acquaintances).meet",
+	"miwnode/miwnode/transport.(*lineLimiter).allow",
+	"miwnode/miwnode/transport.(*Transport).logRefusal",
 }
 
 // heapSampling is the runtime.MemProfileRate of the test.
