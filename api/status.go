@@ -13,7 +13,7 @@ import (
 type statusResponse struct {
 	Status
 	Quorum   quorumResponse `json:"quorum"`
-	Warnings []string `json:"warnings"`
+	Warnings []string       `json:"warnings"`
 }
 
 // quorumResponse adds what Quorum has as a method, for clients in other languages.
