@@ -191,7 +191,9 @@ func (b *boot) refused(a *ailing, step node.Step) {
 			}
 		}
 		s.mu.Lock()
-		killed := l.killed
+		// A node that has left saves its peers' addresses as it exits. They are only a
+		// hint, and like a killed node it has no time to report the error.
+		killed := l.killed || l.leaving && step == node.StepAddressesWrite
 		s.mu.Unlock()
 		now := s.r.Now()
 		change(func(t *jepsen.Trouble) { t.Ended, t.Killed = now, killed })
