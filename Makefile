@@ -35,7 +35,7 @@ race: ## the short tests under the race detector
 	$(RACE) -short $(filter-out %/fsm,$(UNIT))
 	$(RACE) -short -run Machine ./fsm
 
-sim: ## simulated clusters: 500 seeds, 50 under the race detector; planted bugs; the model
+sim: ## simulated clusters: 444 seeds, 50 under the race detector; planted bugs; the model
 	$(GO) test -timeout 30m -skip '^TestProcess' ./jepsen/...
 	$(RACE) -skip '^TestProcess' ./jepsen
 	$(GO) test -run ShutdownInTime ./node
@@ -52,7 +52,7 @@ soak: export MIW_SOAK = 1
 soak: ## every test with activity floors and real-time limits, then many seeds: make soak SEEDS=100000
 	$(GO) test -timeout 2h -count=1 -p 1 ./...
 	cd deploy && $(GO) test -count=1 -timeout 30m .
-	$(GO) test ./jepsen -run '^TestSim(Group|Catalog|Members)?$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 3) / 4))
+	$(GO) test ./jepsen -run '^TestSim(Group|Catalog|Members|Deploy)?$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 4) / 5))
 
 fuzz: ## every fuzz target for 30 seconds
 	@for p in $$($(GO) list ./...); do for f in $$($(GO) test $$p -list '^Fuzz' | grep ^Fuzz); do \

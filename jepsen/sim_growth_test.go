@@ -51,6 +51,7 @@ func TestReplacementsLevelOff(t *testing.T) {
 				late := d.footprint()
 				t.Logf("after %4d: %v", total/3, early)
 				t.Logf("after %4d: %v", total, late)
+				t.Logf("heap growth by site:\n%s", late.growthSince(early))
 				if late.members != 3 || late.servers != 3 || late.addresses > 3 {
 					t.Error("the cluster remembers replicas that are gone")
 				}
@@ -65,7 +66,7 @@ func TestReplacementsLevelOff(t *testing.T) {
 				}
 				// Each of raft's pooled connections has 512 KiB of buffers, and their number varies.
 				if late.heap > early.heap+512<<10 || late.capped > 2<<20 || late.connections > 8<<20 {
-					t.Errorf("the heap grows, most of all in\n%s", late.growthSince(early))
+					t.Error("the heap grows")
 				}
 			})
 		})

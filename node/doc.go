@@ -30,7 +30,8 @@
 //
 // What the node keeps in its folder: lock (held while it lives), node.json
 // (who it is), promise.json, joined.json, peers.json (where peers were last),
-// journal and raft.db (log, term, vote), snapshots/, and guard.lock and runs, which are the guard's.
+// journal and raft.db (log, term, vote), snapshots/, and guard.lock, init.lock
+// and runs, which are the guard's.
 //
 // # Guarantees
 //
