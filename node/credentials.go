@@ -118,6 +118,9 @@ func (n *Node) watchCredentials(ctx context.Context) error {
 		if keys.Last() == lastKeys && cert.Last() == lastCert {
 			continue
 		}
+		if lastKeys != nil && !keys.Last().HasGossip(lastKeys.Gossip[0]) {
+			n.log.Warn("the reloaded file lacks the " + n.cfg.keysName() + " that was in use, so nodes that still use it are cut off: add a new one before you drop the old one")
+		}
 		lastKeys, lastCert = keys.Last(), cert.Last()
 		n.creds.changes.send()
 		if err := n.updateKeyring(); err != nil {

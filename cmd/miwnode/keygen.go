@@ -21,8 +21,8 @@ all are accepted. To rotate without downtime, make each of these changes on all 
 before the next: add the new secret as the last line, move it to the top, remove the
 old one. Running nodes reload the file every second.`,
 		Example: `  miwnode keygen --out miw.secret     # for start --secret-file
-  miwnode keygen >> miw.secret        # the first step of a rotation
-  miwnode keygen --out api.token      # for start --api-token-file`,
+  (echo; miwnode keygen) >> miw.secret   # the first step of a rotation
+  miwnode keygen --out api.token         # for start --api-token-file`,
 		RunE: func(_ *cobra.Command, _ []string) error {
 			key := transport.NewGossipKey()
 			if out != "" {

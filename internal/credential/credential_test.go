@@ -44,6 +44,9 @@ func TestParseSecrets(t *testing.T) {
 		{text: first + "\n" + second[1:], err: "line 2 has 31 characters and needs at least 32"},
 		{text: first + " " + second, err: "line 1 is not a secret"},
 		{text: "\xff\xfe" + first, err: "line 1 is not a secret"},
+		{text: first + "==", want: first + "==\n"},
+		{text: first + "=" + second + "=", err: "a line of its own"},
+		{text: `"` + first + `"`, err: "without quotes"},
 		{text: many, err: "more than 16"},
 	} {
 		k, err := ParseSecrets(tt.text)

@@ -64,7 +64,9 @@ func ParseSecrets(text string) (*Keys, error) {
 	for n, secret := range lines(text) {
 		switch {
 		case strings.ContainsFunc(secret, func(r rune) bool { return r <= ' ' || r > '~' }):
-			return nil, fmt.Errorf("line %d is not a secret, which is printable ASCII without spaces, one per line: %s", n, hint)
+			return nil, fmt.Errorf("line %d is not a secret, which is printable ASCII without spaces: remove any comment after it, and save the file as UTF-8", n)
+		case strings.ContainsAny(strings.TrimRight(secret, "="), `="'`):
+			return nil, fmt.Errorf("line %d has a quote or an inner '=': put each secret on a line of its own, without quotes or a variable name", n)
 		case len(secret) < minSecretLen:
 			return nil, fmt.Errorf("the secret on line %d has %d characters and needs at least %d: %s", n, len(secret), minSecretLen, hint)
 		}
