@@ -39,6 +39,13 @@ func (c Config) checkDataDir() (id string, err error) {
 	if err := checkNotDiverged(f); err != nil {
 		return "", err
 	}
+	_, pending, err := readRecovery(f)
+	if err == nil && !pending {
+		err = checkNotSuperseded(f)
+	}
+	if err != nil {
+		return "", err
+	}
 	var rec identityRecord
 	if found, err := f.read(identityFile, &rec); !found {
 		if _, noLog := os.Stat(f.path(raftFile)); err == nil && noLog == nil {

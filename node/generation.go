@@ -63,10 +63,19 @@ type supersededRecord struct {
 
 func (r supersededRecord) err(dir string) error {
 	return &folderError{dir: dir, kind: ErrOtherCluster, text: fmt.Sprintf(
-		"belongs to an old generation: the cluster was recovered or restored, and node %s at %s runs generation %d; "+
+		"belongs to an old generation: the cluster was recovered or restored, and node %s at %s runs the result; "+
 			"move this directory aside and start with an empty one, which joins the new generation "+
 			"(if the recovery was a mistake, stop the new generation and delete %s)",
-		r.NodeID, r.Addr, parseGeneration(r.ClusterID).number, supersededFile)}
+		r.NodeID, r.Addr, supersededFile)}
+}
+
+// checkNotSuperseded refuses the data directory of an old generation.
+func checkNotSuperseded(f *folder) error {
+	var later supersededRecord
+	if found, err := f.read(supersededFile, &later); !found {
+		return err
+	}
+	return later.err(f.dir)
 }
 
 // metGeneration handles a peer of another cluster. A node of an old generation stops

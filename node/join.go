@@ -147,7 +147,7 @@ func (m *membership) whyNoCluster() string {
 	case expect > 0 && free >= expect && blocked != nil:
 		return fmt.Sprintf("the node belongs to no cluster yet: %v", blocked)
 	case expect > 0 && free >= expect:
-		return fmt.Sprintf("the node belongs to no cluster yet: all %d founding nodes are seen, the cluster is being founded", expect)
+		return fmt.Sprintf("the node belongs to no cluster yet: all %d founding nodes are seen; the one with the lowest ID bootstraps the cluster, or its status says why not; last error: %s", expect, errText(last))
 	case expect > 0 && had.ClusterID != "" && had.Asker != m.n.ident.id:
 		return fmt.Sprintf("the node belongs to no cluster yet: it waits for node %s, which began to found one; start that again", had.Asker)
 	case expect > 0:

@@ -136,11 +136,7 @@ func (n *Node) finishRecovery() error {
 		return err
 	}
 	if !pending {
-		var later supersededRecord
-		if found, err := n.folder.read(supersededFile, &later); !found {
-			return err
-		}
-		return later.err(n.folder.dir)
+		return checkNotSuperseded(n.folder)
 	}
 	now := time.Now()
 	if clock := n.cfg.seams.Clock; clock != nil {

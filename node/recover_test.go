@@ -90,6 +90,7 @@ func wantSuperseded(t *testing.T, c *nodetest.Cluster, i int) {
 	c.Until(30*time.Second, "the old node stops", func() bool { return !c.Running(i) })
 	wantFailure(t, c.Err(i), node.ErrOtherCluster, "move this directory aside and start with an empty one")
 	wantFailure(t, c.TryStart(i), node.ErrOtherCluster, "old generation")
+	wantFailure(t, c.Config(i).Check(), node.ErrOtherCluster, "old generation")
 }
 
 // The old generation has other states at the same revisions, so these clusters are unchecked.

@@ -31,7 +31,7 @@ other command. Flags take precedence over environment variables.`,
 				origin = "MIW_HEALTH_ADDR"
 				healthAddr, _ = a.lookupEnv(origin)
 			}
-			if healthAddr != "" {
+			if healthAddr != "" && healthAddr != "off" {
 				if cmd.Flag("addr").Changed {
 					return usage(cmd, "give either --addr or --health-addr")
 				}
@@ -78,7 +78,7 @@ func (a *app) probe(cmd *cobra.Command, ready bool) error {
 // healthAddr returns the setting --health-addr.
 func (b *builder) healthAddr() string {
 	addr := b.text("health-addr")
-	if addr == "" {
+	if addr == "" || addr == "off" {
 		return ""
 	}
 	host, healthPort, err := splitHealthAddr(addr)

@@ -24,9 +24,9 @@ func (a *app) backupCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "backup FILE", Short: "Save the cluster's state and the workers' code to a file", Args: nArgs(1, "FILE"),
 		Long: `Save the cluster's state and the workers' code to a file, while the cluster runs.
-It needs a quorum. FILE is replaced only after the download has been verified. It
-has mode 0600 because it holds the workers' environment. There is no time limit
-unless --timeout is given.`,
+It needs a quorum. An earlier backup in FILE is replaced only after the download has
+been verified. It has mode 0600 because it holds the workers' environment. There is
+no time limit unless --timeout is given.`,
 		Example: `  miwnode backup miw.backup`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.client(cmd)
@@ -54,6 +54,13 @@ unless --timeout is given.`,
 func downloadBackup(ctx context.Context, c *api.Client, path string) (*node.Inspection, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file: name a file to write", path)
+	} else if err == nil && info.Size() > 0 {
+		if _, err := node.Inspect(path); err != nil {
+			return nil, fmt.Errorf("%s exists and is not a valid backup: remove it or name another file", path)
+		}
+	}
+	if path == "-" {
+		return nil, errors.New("a backup is verified before it is stored, so it cannot go to standard output: name a file, or use GET /v1/backup")
 	}
 	tmp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*") // mode 0600
 	if err != nil {
@@ -88,8 +95,11 @@ func (a *app) restoreCommand() *cobra.Command {
 		Use: "restore FILE", Short: "Make a new cluster from a backup, in an empty data directory", Args: nArgs(1, "FILE"),
 		Long: `Unpack a backup into an empty --data-dir, offline. The node started on it is the
 only voter of a new generation; the others join it with empty data directories.
-Sessions and leases are dropped. Nodes of the old generation stop when they meet
-the new one, so keep a trial restore away from the running cluster.`,
+Sessions and leases are dropped.
+
+Nodes of the old generation stop when they meet the new one, and the new one runs
+the backup's workers with higher tokens. To try a backup beside a running cluster,
+start the node with a new secret, --workers=false, and no --join, --singleton or --group.`,
 		Example: `  miwnode restore miw.backup --data-dir n1`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := a.shared(cmd); err != nil {
@@ -177,7 +187,8 @@ func grantsResume(v *fsm.View, opts node.RecoverOptions) string {
 }
 
 func nextSteps(v *fsm.View, opts node.RecoverOptions) string {
-	return "Start this node with its usual flags, then the others with empty data directories.\n" + grantsResume(v, opts)
+	return "Start this node with its usual flags, then the others with empty data directories.\n" +
+		"That stops any node of the former cluster that still runs; for a trial, see miwnode restore --help.\n" + grantsResume(v, opts)
 }
 
 func (a *app) inspectCommand() *cobra.Command {

@@ -127,6 +127,8 @@ func TestProcess_Runbook(t *testing.T) {
 	if info, err := os.Stat(r.path("miw.backup")); err != nil || info.Mode() != 0o600 {
 		t.Errorf("the backup: %v, %v", info, err)
 	}
+	r.run("backup", "miw.backup", "--data-dir", "n1").ends(0)
+	r.run("backup", r.write("notes.txt", "keep me"), "--data-dir", "n1").ends(1).complains("not a valid backup")
 	r.stop(syscall.SIGTERM, "n1", "n2", "n3")
 	r.run("backup", "miw.backup", "--data-dir", "n1").ends(exitUnreachable) // and leaves the file
 	r.run("recover", "--data-dir", "miw.backup").ends(1).complains("not a survivor")
