@@ -65,7 +65,6 @@ func (n *Node) setReady(err error) (first bool) {
 // have caught up with it before the node is ready again.
 func (n *Node) watchReady(ctx context.Context) error {
 	following := ""        // the leader with which the copy has caught up
-	var deadline time.Time // of a new member's wait
 	for {
 		changed := n.raft.changed()
 		leader := n.raft.leader()
@@ -90,16 +89,12 @@ func (n *Node) watchReady(ctx context.Context) error {
 			if got, want := n.View().Cluster().ID, n.ident.clusterID(); got != want {
 				return &folderError{dir: n.cfg.DataDir, kind: ErrOtherCluster, text: "is of cluster " + want + " but its log of cluster " + got}
 			}
-			if !n.wasReady() && (n.members.joined.Load() || !isVoter(n.raft.servers(), n.ident.id)) {
-				if deadline.IsZero() {
-					deadline = time.Now().Add(settleTimeouts * n.cfg.Timing.RaftTimeout)
+			joining := !n.wasReady() && (n.members.joined.Load() || !isVoter(n.raft.servers(), n.ident.id))
+			if joining && !n.settle(ctx) {
+				if pause(ctx, settlePoll) != nil {
+					return nil
 				}
-				if !n.settle(ctx, deadline) {
-					if pause(ctx, settlePoll) != nil {
-						return nil
-					}
-					continue
-				}
+				continue
 			}
 			following = leader
 			if n.setReady(nil) {
@@ -116,27 +111,43 @@ func (n *Node) watchReady(ctx context.Context) error {
 }
 
 // settle reports whether a new member can stand in for the next one that stops: the
-// leader has made its voter changes, and the node has the code of the workers.
-func (n *Node) settle(ctx context.Context, deadline time.Time) bool {
-	limit, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
+// leader has made its voter changes, and the node has the code of the workers. It
+// returns false if the leader does not respond, so an outage does not use up the wait.
+func (n *Node) settle(ctx context.Context) bool {
+	limit := settleTimeouts * n.cfg.Timing.RaftTimeout
 	n.setReady(fsm.Errorf(fsm.CodeNotReady, "joined, and waiting for the leader to update the voters"))
-	var reply nodepb.SettleReply
-	err := n.callLeader(limit, methodSettle, &nodepb.SettleRequest{}, &reply)
-	switch {
-	case err == nil && reply.WaitingFor == "":
-		_ = n.Barrier(limit) // so that Status shows the changes
-	case errors.Is(err, fsm.ErrInvalidArgument): // an older leader
-	case time.Now().Before(deadline):
-		return false
-	default:
-		n.log.Warn("the voter changes for this node have not finished: check miwnode status before stopping another node", "waiting_for", reply.WaitingFor, "err", err)
+	for start := time.Now(); ; {
+		waitingFor, err := n.askSettled(ctx)
+		if errors.Is(err, fsm.ErrInvalidArgument) { // an older leader
+			break
+		}
+		if err != nil {
+			return false
+		}
+		if waitingFor == "" {
+			break
+		}
+		if time.Since(start) > limit {
+			n.log.Warn("the voter changes for this node have not finished: check miwnode status before stopping another node", "waiting_for", waitingFor)
+			break
+		}
 	}
 	n.setReady(fsm.Errorf(fsm.CodeNotReady, "joined, and fetching the code of workers"))
-	limit, cancel = context.WithTimeout(ctx, settleTimeouts*n.cfg.Timing.RaftTimeout)
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	n.artifacts.fetchMissing(limit)
+	n.artifacts.fetchMissing(ctx)
 	return true
+}
+
+// askSettled returns what the leader is still waiting for, or "".
+func (n *Node) askSettled(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*failTimeouts*n.cfg.Timing.RaftTimeout)
+	defer cancel()
+	var reply nodepb.SettleReply
+	if err := n.callLeader(ctx, methodSettle, &nodepb.SettleRequest{}, &reply); err != nil {
+		return "", err
+	}
+	return reply.WaitingFor, n.Barrier(ctx) // so that Status shows the changes
 }
 
 // handleSettle is the leader's half of settle.

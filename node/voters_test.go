@@ -158,6 +158,17 @@ func TestVoters_Failure(t *testing.T) {
 		c.WaitReady(c.Add())
 		wantMembers(t, c, "(0) 1 2 3")
 	})
+	bubble(t, "an outage does not use up the wait for readiness", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
+		makeLeader(t, c, 2)
+		c.Crash(0)
+		joiner := c.Add()
+		time.Sleep(time.Second)
+		c.Isolate(2)
+		time.Sleep(time.Minute)
+		c.Rejoin(2)
+		c.WaitReady(joiner)
+		wantMembers(t, c, "(0) 1 2 3")
+	})
 	bubble(t, "two together get a longer grace", nodetest.Config{Nodes: 5, Edit: func(_ int, cfg *node.Config) { cfg.MinVoters = 3 }}, func(t *testing.T, c *nodetest.Cluster) {
 		makeLeader(t, c, 4)
 		c.Crash(0)
