@@ -68,9 +68,13 @@ func (a *absences) merge(millis map[string]int64, now time.Time) {
 
 // tidy keeps the absences, and drops what the node remembers of former members.
 func (m *membership) tidy(ctx context.Context, g *gossip) {
-	for pause(ctx, tidyInterval) == nil {
+	select {
+	case <-m.n.Ready(): // until then the configuration may be an old one
+	case <-ctx.Done():
+	}
+	for ; ctx.Err() == nil; _ = pause(ctx, tidyInterval) {
 		run, servers := m.n.raft.run.Load(), m.n.raft.present()
-		if run == nil || len(servers) == 0 || !m.n.wasReady() { // the configuration may be an old one
+		if run == nil || len(servers) == 0 {
 			continue
 		}
 		gossiped, members := g.members(), make(map[string]bool, len(servers))
