@@ -64,7 +64,7 @@ func (n *Node) setReady(err error) (first bool) {
 // watchReady keeps ReadyErr true: each time a leader comes up the copy must
 // have caught up with it before the node is ready again.
 func (n *Node) watchReady(ctx context.Context) error {
-	following := ""        // the leader with which the copy has caught up
+	following := "" // the leader with which the copy has caught up
 	for {
 		changed := n.raft.changed()
 		leader := n.raft.leader()
