@@ -108,6 +108,10 @@ func (k *sessionKeeper) announce() {
 func (k *sessionKeeper) session(ctx context.Context) (string, error) {
 	for {
 		now := k.look()
+		// Taken before the view, which may lack a session that opens in between.
+		k.mu.Lock()
+		moved := k.moved
+		k.mu.Unlock()
 		view := k.machine.View()
 		k.mu.Lock()
 		if s := k.current; s != nil {
@@ -118,7 +122,6 @@ func (k *sessionKeeper) session(ctx context.Context) (string, error) {
 				return s.id, nil
 			}
 		}
-		moved := k.moved
 		k.mu.Unlock()
 		select {
 		case <-moved:
