@@ -176,7 +176,7 @@ func (m *membership) self() *nodepb.Peer {
 	return &nodepb.Peer{
 		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID,
 		Expect: uint32(m.n.cfg.BootstrapExpect), PromisedTo: had.ClusterID, Abandoned: had.Abandoned, MaxVersion: m.n.version(),
-		Leaving: m.n.isClosing(),
+		Leaving: isClosed(m.n.Closing()),
 	}
 }
 
@@ -309,7 +309,7 @@ func (m *membership) greet(ctx context.Context, addr string) error {
 		return fmt.Errorf("%s: %w", addr, err)
 	}
 	m.hear(reply.Self, 0)
-	if !m.n.wasReady() {
+	if !isClosed(m.n.Ready()) {
 		m.absences.merge(reply.AbsentMs, time.Now())
 	}
 	for _, p := range reply.Known {
@@ -328,7 +328,7 @@ func (m *membership) candidates(ctx context.Context) []string {
 }
 
 // resolveJoin resolves the join names anew. It returns what it found even with an
-// error; widest is the most addresses of one name and IP version.
+// error; widest is the largest number of IPv4 or IPv6 addresses that one name has.
 func (m *membership) resolveJoin(ctx context.Context) (addrs []string, widest int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
 	defer cancel()
@@ -419,7 +419,7 @@ func (m *membership) stay(ctx context.Context) error {
 func (m *membership) rejoin(ctx context.Context) {
 	var last error
 	for _, p := range m.recent() {
-		if p.ClusterId != m.n.ident.clusterID() || m.n.raft.leader() != "" || m.n.isClosing() {
+		if p.ClusterId != m.n.ident.clusterID() || m.n.raft.leader() != "" || isClosed(m.n.Closing()) {
 			continue
 		}
 		if last = m.join(ctx, p); last == nil {
@@ -497,7 +497,8 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	defer m.door.Release(1)
 	term, leads := m.n.raft.serving()
 	if r := m.reconciler.Load(); !leads || r != nil && r.record(m.n.ident.id).exited {
-		// A node that joined a last member just before its exit would wait for it for ever.
+		// A leader that is about to exit admits nobody: if it is the last voter, the
+		// joiner would belong to a cluster that can never elect another.
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "node %s no longer leads", m.n.ident.id)
 	}
 	if need := m.n.View().Cluster().Version; q.MaxVersion < need {

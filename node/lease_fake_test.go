@@ -450,13 +450,4 @@ func (n *fakeNode) openSession() string {
 	return id
 }
 
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
 var discardLog = slog.New(slog.DiscardHandler)

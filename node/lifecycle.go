@@ -70,9 +70,10 @@ func (e *partError) Unwrap() error { return e.err }
 // closeNow tells all that the node leaves.
 func (n *Node) closeNow() { n.life.closeOnce.Do(func() { close(n.life.closing) }) }
 
-func (n *Node) isClosing() bool {
+// isClosed reports whether c is closed. Nothing may be sent on c.
+func isClosed(c <-chan struct{}) bool {
 	select {
-	case <-n.life.closing:
+	case <-c:
 		return true
 	default:
 		return false

@@ -44,7 +44,8 @@ type memberChange struct {
 	reason string
 	// transfer hands leadership to id and leaves the configuration as it is.
 	transfer bool
-	// candidate, if any, is to gain leadership or a vote by this step or the next.
+	// candidate is the member that this change, or the promotion after it, gives
+	// leadership or a vote. It is first asked whether it is shutting down.
 	candidate string
 }
 
@@ -159,7 +160,7 @@ func (s clusterState) plan() (memberChange, bool) {
 }
 
 // planTransfer moves leadership off a leaving node, which never demotes itself.
-// The newest voter is the last that a deploy stops.
+// It picks the newest voter, which a rolling deploy stops last.
 func (s clusterState) planTransfer() (memberChange, bool) {
 	if self, _ := s.member(s.leader); self.voter && !self.leaving {
 		return memberChange{}, false
@@ -177,7 +178,7 @@ func (s clusterState) planTransfer() (memberChange, bool) {
 func (s clusterState) planFailed() (memberChange, bool) {
 	candidate, voters := s.candidate(), s.voters()
 	alone := s.count(func(m memberState) bool { return m.voter && !m.reachable }) == 1
-	// The quorum has to outlast those that are leaving.
+	// A failed voter may block the demotion of a leaving one, so it goes first.
 	leaver := s.any(func(m memberState) bool { return m.reachable && s.mayDemote(m) })
 	belowFloor := s.any(func(m memberState) bool { return m.reachable && m.voter && m.remove })
 	for _, m := range s.members {
@@ -276,7 +277,7 @@ func (s clusterState) exitWait(id string) string {
 	case s.shrink && s.count(s.staying) < s.target && s.any(func(o memberState) bool { return !o.voter && o.reachable && !o.leaving }),
 		leads && s.any(func(o memberState) bool { return o.voter && o.reachable && !o.leaving }):
 		return waitCatchUp
-	case !leads && s.mayDemote(m), leads && s.mayDemote(m) && s.any(s.undecided):
+	case s.mayDemote(m) && (!leads || s.any(s.undecided)):
 		return waitVoters
 	case leads && m.drained && s.any(func(o memberState) bool { return o.id != id && o.reachable && o.leaving }):
 		return waitLeavers

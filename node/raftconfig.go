@@ -11,17 +11,23 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
+func isMember(servers []raft.Server, id string) bool {
+	return slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == id })
+}
+
 func isVoter(servers []raft.Server, id string) bool {
 	return slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == id && s.Suffrage == raft.Voter })
 }
 
-// change promotes, demotes or removes a member.
+// change adds, promotes, demotes or removes a member.
 func (h *raftHost) change(ctx context.Context, c memberChange) error {
 	run := h.run.Load()
 	if run == nil {
 		return fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")
 	}
 	switch id := raft.ServerID(c.id); c.change {
+	case fsm.MemberAdded:
+		return h.configured(ctx, run, run.raft.AddNonvoter(id, raft.ServerAddress(id), 0, h.timeout))
 	case fsm.MemberPromoted:
 		return h.configured(ctx, run, run.raft.AddVoter(id, raft.ServerAddress(id), 0, h.timeout))
 	case fsm.MemberDemoted:
@@ -47,31 +53,22 @@ func (h *raftHost) confirm(ctx context.Context) error {
 // addLearner makes id a learner unless it is a member already. A member whose
 // log is gone loses its vote first: it has forgotten whom it voted for.
 func (h *raftHost) addLearner(ctx context.Context, id string, fresh bool, record func(memberChange) error) error {
-	run := h.run.Load()
-	if run == nil {
-		return fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")
+	c := memberChange{id: id, change: fsm.MemberAdded, reason: "joined"}
+	switch servers := h.servers(); {
+	case !isMember(servers, id):
+	case !fresh:
+		return nil
+	case isVoter(servers, id):
+		c.change, c.reason = fsm.MemberDemoted, "came back without its log"
+	default:
+		// Raft shows a configuration from its appending on. Until it is committed the
+		// node is a voter to those who lack it, and must stay out of their reach.
+		return h.confirm(ctx)
 	}
-	for _, s := range h.servers() {
-		if string(s.ID) != id {
-			continue
-		}
-		if !fresh {
-			return nil
-		}
-		if s.Suffrage != raft.Voter {
-			// Raft shows a configuration from its appending on. Until it is committed the
-			// node is a voter to those who lack it, and must stay out of their reach.
-			return h.confirm(ctx)
-		}
-		if err := h.configured(ctx, run, run.raft.DemoteVoter(s.ID, 0, h.timeout)); err != nil {
-			return err
-		}
-		return record(memberChange{id: id, change: fsm.MemberDemoted, reason: "came back without its log"})
-	}
-	if err := h.configured(ctx, run, run.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), 0, h.timeout)); err != nil {
+	if err := h.change(ctx, c); err != nil {
 		return err
 	}
-	return record(memberChange{id: id, change: fsm.MemberAdded, reason: "joined"})
+	return record(c)
 }
 
 // replace removes a member that does not answer any more and at whose address
@@ -79,16 +76,17 @@ func (h *raftHost) addLearner(ctx context.Context, id string, fresh bool, record
 // still alive elsewhere answers, or else asks to be taken in again.
 func (h *raftHost) replace(ctx context.Context, old, by string, record func(memberChange) error) error {
 	run := h.run.Load()
-	if run == nil || old == h.id || !slices.ContainsFunc(h.servers(), func(s raft.Server) bool { return string(s.ID) == old }) {
+	if run == nil || old == h.id || !isMember(h.servers(), old) {
 		return nil
 	}
 	if at, ok := run.peers.lastContact(old); ok && time.Since(at) < 2*h.timeout {
 		return fsm.Errorf(fsm.CodeNotReady, "node %s was last heard of at the same address, a moment ago", old)
 	}
-	if err := h.configured(ctx, run, run.raft.RemoveServer(raft.ServerID(old), 0, h.timeout)); err != nil {
+	c := memberChange{id: old, change: fsm.MemberRemoved, reason: "silent, and node " + by + " has come up at its address"}
+	if err := h.change(ctx, c); err != nil {
 		return err
 	}
-	return record(memberChange{id: old, change: fsm.MemberRemoved, reason: "silent, and node " + by + " has come up at its address"})
+	return record(c)
 }
 
 // configured waits for a change of the configuration, or a barrier, to commit.

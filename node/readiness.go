@@ -38,15 +38,6 @@ func (n *Node) ReadyErr() error {
 	return err
 }
 
-func (n *Node) wasReady() bool {
-	select {
-	case <-n.life.ready:
-		return true
-	default:
-		return false
-	}
-}
-
 // setReady reports whether the node is ready for the first time.
 func (n *Node) setReady(err error) (first bool) {
 	n.life.mu.Lock()
@@ -89,7 +80,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 			if got, want := n.View().Cluster().ID, n.ident.clusterID(); got != want {
 				return &folderError{dir: n.cfg.DataDir, kind: ErrOtherCluster, text: "is of cluster " + want + " but its log of cluster " + got}
 			}
-			joining := !n.wasReady() && (n.members.joined.Load() || !isVoter(n.raft.servers(), n.ident.id))
+			joining := !isClosed(n.Ready()) && (n.members.joined.Load() || !isVoter(n.raft.servers(), n.ident.id))
 			if joining && !n.settle(ctx) {
 				if pause(ctx, settlePoll) != nil {
 					return nil

@@ -120,14 +120,7 @@ func (s *Seams) around(before, after Step, do func() error) error {
 }
 
 // killed tells whether the node is to end as by kill -9.
-func (s *Seams) killed() bool {
-	select {
-	case <-s.Kill:
-		return true
-	default:
-		return false
-	}
-}
+func (s *Seams) killed() bool { return isClosed(s.Kill) }
 
 // watchedJournal tells of what is written to the journal. Its writer is one at a time.
 type watchedJournal struct {
