@@ -84,9 +84,8 @@ also gives its command's own.`,
 	group("run", a.startCommand(), a.demoCommand(), a.execCommand())
 	group("read", a.statusCommand(), a.membersCommand(), a.instancesCommand(), a.leasesCommand(), a.groupsCommand(), a.workersCommand("workers", "  miwnode workers"), a.jobsCommand(), a.historyCommand(), a.eventsCommand(), a.whyCommand(), a.planCommand())
 	group("operate", a.workerCommand(), a.drainCommand(), a.undrainCommand(), a.cordonCommand(), a.uncordonCommand(), a.moveCommand(), a.pinCommand(), a.unpinCommand(), a.pauseCommand(), a.resumeCommand(), a.revokeCommand(), a.stepDownCommand())
-	group("operate", a.membershipCommands()...)
-	group("operate", a.recoveryCommands()...)
-	group("read", a.healthCommands()...)
+	group("read", a.healthCommand())
+	group("operate", a.leaveCommand(), a.backupCommand(), a.restoreCommand(), a.recoverCommand(), a.inspectCommand())
 	group("prove", a.benchCommand(), a.tortureCommand())
 	group("prepare", a.keygenCommand(), a.certCommand(), a.versionCommand(), a.completionCommand())
 	root.SetHelpCommand(helpCommand())
@@ -256,4 +255,10 @@ func (a *app) author() string {
 		return name
 	}
 	return name + "@" + host
+}
+
+// timeoutGiven reports whether the user has set --timeout or its variable.
+func (a *app) timeoutGiven(cmd *cobra.Command) bool {
+	_, set := a.lookupEnv("MIW_TIMEOUT")
+	return set || cmd.Flag("timeout").Changed
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-func (a *app) healthCommands() []*cobra.Command {
+func (a *app) healthCommand() *cobra.Command {
 	var ready bool
 	var healthAddr string
 	cmd := &cobra.Command{
@@ -51,7 +51,7 @@ other command. Flags take precedence over environment variables.`,
 	}
 	cmd.Flags().BoolVar(&ready, "ready", false, "probe readiness instead of liveness")
 	cmd.Flags().StringVar(&healthAddr, "health-addr", "", "the node's --health-addr [$MIW_HEALTH_ADDR]")
-	return []*cobra.Command{cmd}
+	return cmd
 }
 
 func (a *app) probe(cmd *cobra.Command, ready bool) error {

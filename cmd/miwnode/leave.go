@@ -14,8 +14,6 @@ import (
 // leaveTimeout replaces the default of --timeout for leave, which waits for a drain.
 const leaveTimeout = 2 * time.Minute
 
-func (a *app) membershipCommands() []*cobra.Command { return []*cobra.Command{a.leaveCommand()} }
-
 func (a *app) leaveCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "leave", Short: "Drain a node, remove it from the cluster and stop it",
@@ -47,7 +45,7 @@ makes it join again.`,
 			if _, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/status"}, &s); err != nil {
 				return err
 			}
-			if _, set := a.lookupEnv("MIW_TIMEOUT"); !set && !cmd.Flag("timeout").Changed {
+			if !a.timeoutGiven(cmd) {
 				a.timeout = leaveTimeout
 			}
 			_, err = a.call(cmd.Context(), c, api.Request{Method: "POST", Path: "/v1/leave"}, nil)

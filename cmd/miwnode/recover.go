@@ -16,10 +16,6 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-func (a *app) recoveryCommands() []*cobra.Command {
-	return []*cobra.Command{a.backupCommand(), a.restoreCommand(), a.recoverCommand(), a.inspectCommand()}
-}
-
 func (a *app) backupCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "backup FILE", Short: "Save the cluster's state and the workers' code to a file", Args: nArgs(1, "FILE"),
@@ -36,7 +32,7 @@ no time limit unless --timeout is given.`,
 			defer c.Close()
 			ctx, stop := interruptible(cmd.Context()) // so that the partial file is removed
 			defer stop()
-			if _, set := a.lookupEnv("MIW_TIMEOUT"); set || cmd.Flag("timeout").Changed {
+			if a.timeoutGiven(cmd) {
 				var cancel context.CancelFunc
 				ctx, cancel = context.WithTimeout(ctx, a.timeout)
 				defer cancel()
