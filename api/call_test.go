@@ -107,11 +107,11 @@ func (s stubNode) Propose(ctx context.Context, op fsm.Op, opts ...node.ProposeOp
 	return s.propose(ctx, op)
 }
 
-func (s stubNode) KeepAlive(ctx context.Context, id string) (node.KeepAliveAnswer, error) {
+func (s stubNode) KeepAlive(ctx context.Context, id string) (node.KeepAliveResponse, error) {
 	if s.keepAlive == nil {
 		return s.Node.KeepAlive(ctx, id)
 	}
-	return node.KeepAliveAnswer{}, s.keepAlive(ctx)
+	return node.KeepAliveResponse{}, s.keepAlive(ctx)
 }
 
 func (s stubNode) Read(ctx context.Context, c node.Consistency) (*fsm.View, node.Freshness, error) {

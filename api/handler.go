@@ -37,7 +37,7 @@ type Node interface {
 	Watch(topics ...string) (wake <-chan struct{}, stop func())
 	Read(ctx context.Context, c node.Consistency) (*fsm.View, node.Freshness, error)
 	Propose(ctx context.Context, op fsm.Op, opts ...node.ProposeOption) (*fsm.Result, error)
-	KeepAlive(ctx context.Context, sessionID string) (node.KeepAliveAnswer, error)
+	KeepAlive(ctx context.Context, sessionID string) (node.KeepAliveResponse, error)
 	TrustedFor(ttl time.Duration) time.Duration
 	StepDown(ctx context.Context, to string) error
 	Closing() <-chan struct{}

@@ -80,7 +80,7 @@ func newFactory(t *testing.T) *factory {
 	})
 	cat, err := worker.NewCatalog(f.node, func(c *worker.Config) {
 		c.Runtimes = []worker.Runtime{funcs, loader{f}}
-		c.Artifacts = &worker.Depot{Store: store}
+		c.Artifacts = &worker.ArtifactFetcher{Store: store}
 		c.RunRestarts = -1
 	})
 	if err != nil {

@@ -19,11 +19,11 @@ type Explanation struct {
 	// first.
 	Because []string
 	// Instances are the members of the group, in join order.
-	Instances []Judgement
+	Instances []Eligibility
 }
 
-// Judgement says whether an instance could be given a workload, and why.
-type Judgement struct {
+// Eligibility says whether an instance could be given a workload, and why.
+type Eligibility struct {
 	InstanceID string
 	Can        bool
 	Because    string
@@ -238,11 +238,11 @@ func saySomebodyHasIt(w *fsm.Workload, say func(string, ...any)) {
 	}
 }
 
-func (d *draft) sayNobodyHasIt(v *fsm.View, w *fsm.Workload, members []Judgement, say func(string, ...any)) {
+func (d *draft) sayNobodyHasIt(v *fsm.View, w *fsm.Workload, members []Eligibility, say func(string, ...any)) {
 	if w.Pause != nil {
 		return
 	}
-	can := slices.ContainsFunc(members, func(j Judgement) bool { return j.Can })
+	can := slices.ContainsFunc(members, func(j Eligibility) bool { return j.Can })
 	planner, planned := v.Lease(fsm.PlannerKey(d.group.Name))
 	switch {
 	case v.Cluster().GrantBar > 0:
@@ -315,13 +315,13 @@ func (d *draft) sayAssigner(w *fsm.Workload, own Assigner, say func(string, ...a
 }
 
 // judge says of each member whether it could have the workload.
-func (d *draft) judge(w *fsm.Workload) []Judgement {
+func (d *draft) judge(w *fsm.Workload) []Eligibility {
 	loads := newDiff(d.asBound())
-	var all []Judgement
+	var all []Eligibility
 	i := -1
 	for m, s := range d.group.Members() {
 		i++
-		j := Judgement{InstanceID: s.InstanceID}
+		j := Eligibility{InstanceID: s.InstanceID}
 		owns := w.Lease != nil && w.Lease.Who.InstanceID == s.InstanceID && w.Lease.State != fsm.Barred
 		load := "it has " + loads.amount(i)
 		if m.Capacity > 0 {

@@ -173,8 +173,8 @@ func ExitCode(err error) int {
 	return 1
 }
 
-// Leftover is something of an earlier start that Leftovers could not end, or can't prove to be gone.
-type Leftover struct {
+// Orphan is something of an earlier start that Leftovers could not end, or can't prove to be gone.
+type Orphan struct {
 	PID    int    // a process; 0 if it is a group or a guard of another pid namespace
 	PGID   int    // its group, as recorded
 	Key    string // of the lease it ran under, if it was recorded
@@ -183,7 +183,7 @@ type Leftover struct {
 }
 
 // String names the process and the reason.
-func (l Leftover) String() string {
+func (l Orphan) String() string {
 	switch {
 	case l.Key != "":
 		return fmt.Sprintf("command of %q (group %d): %s", l.Key, l.PGID, l.Reason)

@@ -22,8 +22,8 @@ const exitGrace = 500 * time.Millisecond
 // own remembers what Start found in a folder whose guard is now this process's own: by the folder's real path.
 var own = struct {
 	sync.Mutex
-	left map[string][]Leftover
-}{left: map[string][]Leftover{}}
+	left map[string][]Orphan
+}{left: map[string][]Orphan{}}
 
 // Leftovers ends what an earlier start left behind in the folder: it waits for an orphaned guard to finish (and kills one that does
 // not), kills the recorded process groups and every process that carries the folder's mark, and waits until they are gone, all within
@@ -33,7 +33,7 @@ var own = struct {
 // returns what Start found before that.
 //
 // The caller must hold the data folder's own lock.
-func Leftovers(dir string, timeout time.Duration) ([]Leftover, error) {
+func Leftovers(dir string, timeout time.Duration) ([]Orphan, error) {
 	end := BootTime() + timeout
 	d, err := openFolder(dir, false)
 	if errors.Is(err, os.ErrNotExist) {
@@ -54,11 +54,11 @@ func Leftovers(dir string, timeout time.Duration) ([]Leftover, error) {
 	if err != nil {
 		return nil, err
 	}
-	var left []Leftover
+	var left []Orphan
 	records, err := readRuns(dir, d.mark, boot)
 	if errors.Is(err, errRunsDamaged) {
 		// What it named can't be known. The mark still finds what kept its environment, but that is no proof.
-		left = append(left, Leftover{Reason: err.Error()})
+		left = append(left, Orphan{Reason: err.Error()})
 	} else if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func Leftovers(dir string, timeout time.Duration) ([]Leftover, error) {
 	}
 	keep, foreign := sortRecords(records, ns, BootTime())
 	for _, r := range foreign {
-		left = append(left, Leftover{PGID: r.PGID, Key: r.Key, Token: r.Token, Reason: "ran in another pid namespace, out of sight"})
+		left = append(left, Orphan{PGID: r.PGID, Key: r.Key, Token: r.Token, Reason: "ran in another pid namespace, out of sight"})
 	}
 	ended, err := endRuns(trail{records: keep, mark: d.mark}, end)
 	if err != nil {
@@ -88,7 +88,7 @@ func Leftovers(dir string, timeout time.Duration) ([]Leftover, error) {
 }
 
 // awaitLock locks the folder, for which it waits out, or ends, a guard whose owner is dead.
-func awaitLock(d *folder, ns uint64, end time.Duration) ([]Leftover, error) {
+func awaitLock(d *folder, ns uint64, end time.Duration) ([]Orphan, error) {
 	began := BootTime()
 	patience := began + (end-began)/2
 	for killed := false; ; {
@@ -104,7 +104,7 @@ func awaitLock(d *folder, ns uint64, end time.Duration) ([]Leftover, error) {
 			left := slices.Clone(own.left[realPath(d.dir)])
 			own.Unlock()
 			if left == nil {
-				left = []Leftover{}
+				left = []Orphan{}
 			}
 			return left, nil
 		case h.Namespace == ns && alive(h.Owner, h.OwnerStart):
@@ -116,9 +116,9 @@ func awaitLock(d *folder, ns uint64, end time.Duration) ([]Leftover, error) {
 		case h.Namespace == ns && !killed && now >= patience:
 			killed = proc{pid: h.PID, start: h.Start}.signal(syscall.SIGKILL) == nil
 		case now >= end && h.Namespace != ns:
-			return []Leftover{{Reason: "a guard of another pid namespace has not finished"}}, nil
+			return []Orphan{{Reason: "a guard of another pid namespace has not finished"}}, nil
 		case now >= end:
-			return []Leftover{{PID: h.PID, Reason: "an earlier guard has not finished"}}, nil
+			return []Orphan{{PID: h.PID, Reason: "an earlier guard has not finished"}}, nil
 		}
 		pause(min(5*time.Millisecond, max(0, end-BootTime())))
 	}
@@ -148,9 +148,9 @@ func sortRecords(records []record, ns uint64, now time.Duration) (mine, foreign 
 }
 
 // stillLeft returns the records that a leftover speaks of.
-func stillLeft(records []record, left []Leftover) (kept []record) {
+func stillLeft(records []record, left []Orphan) (kept []record) {
 	for _, r := range records {
-		if slices.ContainsFunc(left, func(l Leftover) bool { return l.PGID == r.PGID }) {
+		if slices.ContainsFunc(left, func(l Orphan) bool { return l.PGID == r.PGID }) {
 			kept = append(kept, r)
 		}
 	}
@@ -179,7 +179,7 @@ const dyingPatience = time.Second
 
 // endRuns kills the recorded groups and whatever carries the mark, again and again until nothing of them is left or the
 // time is over. It returns what is left then.
-func endRuns(l trail, end time.Duration) ([]Leftover, error) {
+func endRuns(l trail, end time.Duration) ([]Orphan, error) {
 	known := map[int]found{}
 	maps.Copy(known, l.known)
 	var dying map[int]proc // by PID: whose they are can't be told any more; nil before the first look
@@ -229,10 +229,10 @@ func endRuns(l trail, end time.Duration) ([]Leftover, error) {
 			}
 			return nil, nil
 		}
-		var left []Leftover
+		var left []Orphan
 		var procs []proc
 		for _, f := range known {
-			one := Leftover{PID: f.proc.pid, PGID: f.proc.pgid, Key: f.record.Key, Token: f.record.Token, Reason: "does not end"}
+			one := Orphan{PID: f.proc.pid, PGID: f.proc.pgid, Key: f.record.Key, Token: f.record.Token, Reason: "does not end"}
 			if f.proc.pid == os.Getpid() {
 				one.Reason = "is this process itself, started by a command of an earlier guard"
 				left = append(left, one)

@@ -24,7 +24,7 @@ type Process struct{}
 func Start(Config) (*Guard, error) { return nil, ErrUnsupported }
 
 // Leftovers returns ErrUnsupported on this system.
-func Leftovers(string, time.Duration) ([]Leftover, error) { return nil, ErrUnsupported }
+func Leftovers(string, time.Duration) ([]Orphan, error) { return nil, ErrUnsupported }
 
 // BootTime returns 0 on this system.
 func BootTime() time.Duration { return 0 }

@@ -177,7 +177,7 @@ func TestLeftovers_NoProof(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	look := func() []guard.Leftover {
+	look := func() []guard.Orphan {
 		t.Helper()
 		left, err := guard.Leftovers(dir, 0)
 		if err != nil {

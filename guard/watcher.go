@@ -359,7 +359,7 @@ func (v *watcher) endOverdue() {
 	t, err := readTable()
 	if err == nil {
 		overdue.known = t.below(v.init.Guard)
-		var left []Leftover
+		var left []Orphan
 		if left, err = endRuns(overdue, BootTime()+hardStopRound); err == nil && len(left) == 0 {
 			v.enforced = v.killAt
 			return

@@ -56,7 +56,7 @@ func (c *chamber) settle(ctx context.Context) {
 // rest compares what the nodes have when nobody asks them for anything new.
 func (c *chamber) rest(ctx context.Context) {
 	for i := range tortureJobs {
-		keeper := &Bookkeeper{Name: "auditor", R: c.r, Rng: rand.New(rand.NewPCG(uint64(c.t.Seed), 1000)), Nodes: c.present(), Endpoint: c.up}
+		keeper := &JobClient{Name: "auditor", R: c.r, Rng: rand.New(rand.NewPCG(uint64(c.t.Seed), 1000)), Nodes: c.present(), Endpoint: c.up}
 		for _, n := range c.present() {
 			keeper.ReadTotal(ctx, tortureJobs[i], n)
 		}

@@ -12,10 +12,10 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Bookkeeper records executions of jobs, each under a request ID of its own that
+// JobClient records executions of jobs, each under a request ID of its own that
 // it repeats through one node after the other until it is answered; and some
 // again after that. However often it had to ask, each counts once.
-type Bookkeeper struct {
+type JobClient struct {
 	Name string
 	Jobs []string
 	R    *Recorder
@@ -29,7 +29,7 @@ type Bookkeeper struct {
 }
 
 // Run records until ctx ends.
-func (b *Bookkeeper) Run(ctx context.Context) {
+func (b *JobClient) Run(ctx context.Context) {
 	b.stream = b.R.Stream(b.Name)
 	for sleep(ctx, draw(b.Rng, 50*time.Millisecond, 700*time.Millisecond)) {
 		job := b.Jobs[b.Rng.IntN(len(b.Jobs))]
@@ -41,7 +41,7 @@ func (b *Bookkeeper) Run(ctx context.Context) {
 	}
 }
 
-func (b *Bookkeeper) record(ctx context.Context, job string) {
+func (b *JobClient) record(ctx context.Context, job string) {
 	b.asked++
 	id := fmt.Sprintf("%s-%d-%x", b.Name, b.asked, b.Rng.Uint64())
 	p := b.stream.Call(Op{Kind: KindRecord, Key: job})
@@ -56,7 +56,7 @@ func (b *Bookkeeper) record(ctx context.Context, job string) {
 }
 
 // insist repeats a record until its outcome is known or ctx ends.
-func (b *Bookkeeper) insist(ctx context.Context, job, id string) (total uint64, err error) {
+func (b *JobClient) insist(ctx context.Context, job, id string) (total uint64, err error) {
 	err = fsm.ErrUncertain
 	sent := false
 	for i := b.Rng.IntN(len(b.Nodes)); ctx.Err() == nil; i++ {
@@ -80,7 +80,7 @@ func (b *Bookkeeper) insist(ctx context.Context, job, id string) (total uint64, 
 }
 
 // ReadTotal reads a job's total through a node, linearizably.
-func (b *Bookkeeper) ReadTotal(ctx context.Context, job, node string) {
+func (b *JobClient) ReadTotal(ctx context.Context, job, node string) {
 	e := b.Endpoint(node)
 	if e == nil {
 		return

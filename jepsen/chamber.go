@@ -24,7 +24,7 @@ type chamber struct {
 	r     *Recorder
 	obs   *Observer
 	plagues,
-	all []Plague
+	all []FaultSet
 	orchestrator *orchestrator // nil: the members are fixed
 
 	sources   workerSources
@@ -199,7 +199,7 @@ func (c *chamber) torment(ctx context.Context) []Step {
 			Load: Load{Keys: tortureRaw, TTL: 3 * time.Second, Renew: 400 * time.Millisecond, Hold: time.Second, CallTimeout: 2 * time.Second},
 		}
 		c.workers.Go(func() { client.Run(c.work) })
-		keeper := &Bookkeeper{Name: fmt.Sprintf("b%d", i+1), Jobs: tortureJobs, R: c.r, Rng: rng(100 + i), Nodes: nodes, Endpoint: c.up}
+		keeper := &JobClient{Name: fmt.Sprintf("b%d", i+1), Jobs: tortureJobs, R: c.r, Rng: rng(100 + i), Nodes: nodes, Endpoint: c.up}
 		c.workers.Go(func() { keeper.Run(c.work) })
 	}
 	c.workers.Go(func() {
@@ -219,7 +219,7 @@ func (c *chamber) torment(ctx context.Context) []Step {
 	for _, p := range c.plagues {
 		faults = append(faults, p.Faults...)
 	}
-	steps := Visitation(seed, c.plagues, nodes, c.t.Length)
+	steps := BalancedSchedule(seed, c.plagues, nodes, c.t.Length)
 	c.t.say("tormenting")
 	c.t.mu.Lock()
 	c.t.began = c.r.Now()

@@ -11,11 +11,11 @@ import (
 const refusal = "no space left on device"
 
 // writeRefused is a write that n1's disk refused at 10 s.
-func writeRefused(said, ended time.Duration, saying string) jepsen.Trouble {
-	return jepsen.Trouble{Node: "n1", Proc: "n1/1", What: refusal, At: 10 * s, Said: said, Saying: saying, Ended: ended}
+func writeRefused(said, ended time.Duration, saying string) jepsen.DiskFailure {
+	return jepsen.DiskFailure{Node: "n1", Proc: "n1/1", What: refusal, At: 10 * s, Said: said, Saying: saying, Ended: ended}
 }
 
-func killed(t jepsen.Trouble) jepsen.Trouble {
+func killed(t jepsen.DiskFailure) jepsen.DiskFailure {
 	t.Killed = true
 	return t
 }
@@ -35,7 +35,7 @@ func granted(token uint64, at time.Duration) []jepsen.Event {
 // Bounds of meta: TTL 4 s; the recording ends after a minute.
 var troubles = []struct {
 	name    string
-	trouble jepsen.Trouble
+	trouble jepsen.DiskFailure
 	ops     []jepsen.Op
 	runs    []jepsen.Run
 	events  []jepsen.Event
@@ -66,7 +66,7 @@ var troubles = []struct {
 func TestCheck_DiskTrouble(t *testing.T) {
 	for _, c := range troubles {
 		t.Run(c.name, func(t *testing.T) {
-			h := &jepsen.History{Meta: meta(time.Minute), Ops: c.ops, Runs: c.runs, Events: c.events, Troubles: []jepsen.Trouble{c.trouble}}
+			h := &jepsen.History{Meta: meta(time.Minute), Ops: c.ops, Runs: c.runs, Events: c.events, Troubles: []jepsen.DiskFailure{c.trouble}}
 			v := verdictOf(t, jepsen.Check(h), jepsen.CheckDisk)
 			if v.OK != (c.bad == "") || v.Checked != 1 || !strings.Contains(strings.Join(v.Faults, "\n"), c.bad) {
 				t.Errorf("ok %t, checked %d: %q; want %q", v.OK, v.Checked, v.Faults, c.bad)
@@ -79,7 +79,7 @@ func TestCheck_DiskTrouble(t *testing.T) {
 func TestCheck_DiskTroublePaused(t *testing.T) {
 	for ended, want := range map[time.Duration]bool{28 * s: true, 30 * s: false} {
 		h := &jepsen.History{
-			Meta: meta(time.Minute), Troubles: []jepsen.Trouble{writeRefused(10*s, ended, refusal)},
+			Meta: meta(time.Minute), Troubles: []jepsen.DiskFailure{writeRefused(10*s, ended, refusal)},
 			Windows: []jepsen.Window{{Fault: "pause", Nodes: []string{"n1"}, From: 11 * s, To: 16 * s}, {Fault: "pause", Nodes: []string{"n2"}, From: 16 * s, To: 25 * s}},
 		}
 		h.Meta.Tier = "processes"

@@ -30,8 +30,8 @@ func marked(rev uint64, mark, instance string) []jepsen.Event {
 	return []jepsen.Event{{Revision: rev, Position: 1, Type: "instance." + mark, Instance: instance, Reader: "n1"}}
 }
 
-func atRest(assigner string, wanted int, nobody []string, shares ...jepsen.Share) []jepsen.Rest {
-	return []jepsen.Rest{{Node: "n1", At: 20 * s, Revision: 9, Group: "g", Assigner: assigner, Wanted: wanted, Nobody: nobody, Shares: shares}}
+func atRest(assigner string, wanted int, nobody []string, shares ...jepsen.Share) []jepsen.SteadyState {
+	return []jepsen.SteadyState{{Node: "n1", At: 20 * s, Revision: 9, Group: "g", Assigner: assigner, Wanted: wanted, Nobody: nobody, Shares: shares}}
 }
 
 // groupHistories are judged by hand, by the two checks of groups.

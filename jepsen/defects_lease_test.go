@@ -131,7 +131,7 @@ func copiedFolder(t *testing.T, s *simCluster) {
 	host := s.net.Host("copy")
 	cfg := s.c.Config(i)
 	cfg.DataDir, cfg.Network, cfg.Bind, cfg.Moved = dir, host, host.IP()+":7400", true
-	node.SetSeams(&cfg, node.Seams{Clock: node.NewTestClock(1, 0), Kill: kill, KernelBoot: "kernel-of-" + s.c.Host(i), JournalBytes: nodetest.JournalBytes, Defects: s.cfg.defects})
+	node.SetTestHooks(&cfg, node.TestHooks{Clock: node.NewTestClock(1, 0), Kill: kill, KernelBoot: "kernel-of-" + s.c.Host(i), JournalBytes: nodetest.JournalBytes, Defects: s.cfg.defects})
 	n, err := node.New(cfg)
 	if err != nil {
 		t.Errorf("start the copy: %v", err)

@@ -53,7 +53,7 @@ type disks struct {
 func (d *disks) install(cfg *simConfig) {
 	d.hangs = map[string]chan struct{}{}
 	cfg.singletons = nil
-	cfg.seams = func(name string, s *node.Seams) {
+	cfg.seams = func(name string, s *node.TestHooks) {
 		s.LogStore = func(int) error {
 			d.mu.Lock()
 			c := d.hangs[name]
@@ -232,7 +232,7 @@ func (g *gate) install(cfg *simConfig) {
 	// Nobody may lose a session meanwhile: what a leader writes is counted.
 	cfg.timing.SessionTTL, cfg.timing.Margin = 20*time.Second, 2*time.Second
 	cfg.singletons = nil
-	cfg.seams = func(name string, seams *node.Seams) {
+	cfg.seams = func(name string, seams *node.TestHooks) {
 		seams.Dispatch = func() {
 			h := g.held.Load()
 			if h == nil || h.name != name {

@@ -14,8 +14,8 @@ const (
 	DiskFull    = "disk-full"    // none that needs more room
 )
 
-// Trouble is one process that was refused a write by its disk.
-type Trouble struct {
+// DiskFailure is one process that was refused a write by its disk.
+type DiskFailure struct {
 	Node string `json:"node"`
 	Proc string `json:"proc"`
 	What string `json:"what"` // the disk's error

@@ -18,7 +18,7 @@ var SocketOwner = socketOwner
 const MarkVariable = markVariable
 
 // Faults is what is wrong with a group at rest.
-func (r *Rest) Faults() []string { return r.faults() }
+func (r *SteadyState) Faults() []string { return r.faults() }
 
 // Parts of the torture that the process tests share.
 var (

@@ -113,9 +113,9 @@ type Window struct {
 	Text  string        `json:"text,omitempty"`
 }
 
-// Rest is a group as one node's copy showed it at a moment when nothing had been
+// SteadyState is a group as one node's copy showed it at a moment when nothing had been
 // done to the cluster for so long that nothing may be under way any more.
-type Rest struct {
+type SteadyState struct {
 	Node     string        `json:"node"`
 	At       time.Duration `json:"at"`
 	Revision uint64        `json:"revision"`
@@ -152,11 +152,11 @@ type History struct {
 	Loads   []Loading // of the worker catalog; in a simulation only
 	Events  []Event
 	Samples []Sample
-	Rests   []Rest
+	Rests   []SteadyState
 	Windows []Window
 	Notes   []Note
 
-	Troubles []Trouble
+	Troubles []DiskFailure
 
 	// Of real processes only.
 	Gauges []Gauge
@@ -185,22 +185,22 @@ func (h *History) unread(r *Run) bool { return h.Meta.Read > 0 && r.Start > h.Me
 
 // line is one line of the file format: exactly one field beside Type is set.
 type line struct {
-	Type   string   `json:"type"`
-	Meta   *Meta    `json:"meta,omitempty"`
-	Op     *Op      `json:"op,omitempty"`
-	Run    *Run     `json:"run,omitempty"`
-	Load   *Loading `json:"load,omitempty"`
-	Event  *Event   `json:"event,omitempty"`
-	Sample *Sample  `json:"sample,omitempty"`
-	Rest   *Rest    `json:"rest,omitempty"`
-	Window *Window  `json:"window,omitempty"`
-	Note   *Note    `json:"note,omitempty"`
-	Gauge  *Gauge   `json:"gauge,omitempty"`
-	Exit   *Exit    `json:"exit,omitempty"`
-	Leave  *Leave   `json:"leave,omitempty"`
+	Type   string       `json:"type"`
+	Meta   *Meta        `json:"meta,omitempty"`
+	Op     *Op          `json:"op,omitempty"`
+	Run    *Run         `json:"run,omitempty"`
+	Load   *Loading     `json:"load,omitempty"`
+	Event  *Event       `json:"event,omitempty"`
+	Sample *Sample      `json:"sample,omitempty"`
+	Rest   *SteadyState `json:"rest,omitempty"`
+	Window *Window      `json:"window,omitempty"`
+	Note   *Note        `json:"note,omitempty"`
+	Gauge  *Gauge       `json:"gauge,omitempty"`
+	Exit   *Exit        `json:"exit,omitempty"`
+	Leave  *Leave       `json:"leave,omitempty"`
 
-	Finding *Finding `json:"finding,omitempty"`
-	Trouble *Trouble `json:"trouble,omitempty"`
+	Finding *Finding     `json:"finding,omitempty"`
+	Trouble *DiskFailure `json:"trouble,omitempty"`
 }
 
 // WriteJSONL writes the history, one JSON object per line, the meta data first.

@@ -15,16 +15,16 @@ const (
 	VerbAil  Verb = "ail"  // its disk is slow, full or fails
 )
 
-// Insides is a Cluster that reaches into its nodes. Methods bear nodes that are
+// FailpointCluster is a Cluster that reaches into its nodes. Methods bear nodes that are
 // down. What they do begins when the node comes to it: the cluster itself
 // tells the recorder when a node is hit and when no longer.
-type Insides interface {
+type FailpointCluster interface {
 	Cluster
 	// Doom has the node die as by kill -9 when it comes to a step for the n-th
 	// time from now: nothing that follows is done.
-	Doom(node string, d Doom)
+	Doom(node string, d CrashPoint)
 	// DoomStart is Doom for a node that is killed and started for it.
-	DoomStart(node string, d Doom) error
+	DoomStart(node string, d CrashPoint) error
 	// Revive takes a doom back; who has died of it is started.
 	Revive(node string) error
 	// Ail has a node's disk suffer from one of the ailments: a slow one takes delay
@@ -33,10 +33,10 @@ type Insides interface {
 	Cure(node string) error
 }
 
-// Doom is where a node dies.
-type Doom struct {
-	Step node.Step `json:"step"`
-	Nth  int       `json:"nth"`
+// CrashPoint is where a node dies.
+type CrashPoint struct {
+	Step node.Failpoint `json:"step"`
+	Nth  int            `json:"nth"`
 	// Torn: with the power lost, so that half of what was being written is.
 	Torn bool `json:"torn,omitempty"`
 }
@@ -55,28 +55,28 @@ const (
 var dooms = []struct {
 	when  occasion
 	most  int
-	steps []node.Step
+	steps []node.Failpoint
 }{
-	{running, 40, []node.Step{
+	{running, 40, []node.Failpoint{
 		node.StepLogWrite, node.StepLogSync, node.StepLogSynced, node.StepAppendAnswer, node.StepAppendAnswered,
 		node.StepTermAnswer, node.StepTermAnswered,
 	}},
-	{running, 8, []node.Step{node.StepGrantAnswer, node.StepReleaseAnswer}},
-	{running, 2, []node.Step{
+	{running, 8, []node.Failpoint{node.StepGrantAnswer, node.StepReleaseAnswer}},
+	{running, 2, []node.Failpoint{
 		node.StepLogBegin, node.StepLogBegun, node.StepLogMove, node.StepLogMoved, node.StepLogCut, node.StepLogWasCut,
 		node.StepSnapshotCreate, node.StepSnapshotCreated, node.StepSnapshotWrote, node.StepSnapshotClose, node.StepSnapshotClosed,
 		node.StepAddressesWrite, node.StepAddressesRenamed, node.StepAddressesWritten,
 	}},
-	{leading, 30, []node.Step{
+	{leading, 30, []node.Failpoint{
 		node.StepCommandsPropose, node.StepCommandsCommitted, node.StepCommandsAnswer, node.StepCommandsAnswered,
 		node.StepKeepAliveAnswer, node.StepKeepAliveAnswered,
 	}},
-	{leading, 5, []node.Step{node.StepReadAnswer, node.StepReadAnswered}},
-	{electing, 1, []node.Step{
+	{leading, 5, []node.Failpoint{node.StepReadAnswer, node.StepReadAnswered}},
+	{electing, 1, []node.Failpoint{
 		node.StepTermSave, node.StepTermSaved, node.StepVoteTermSave, node.StepVoteTermSaved, node.StepVoteSave, node.StepVoteSaved,
 		node.StepVoteAnswer, node.StepVoteAnswered,
 	}},
-	{starting, 1, []node.Step{
+	{starting, 1, []node.Failpoint{
 		node.StepIdentityWrite, node.StepIdentityRenamed, node.StepIdentityWritten, node.StepAddressesWrite, node.StepAddressesRenamed,
 		node.StepLogBegin, node.StepLogBegun, node.StepLogMove, node.StepLogMoved, node.StepSnapshotRestore, node.StepSnapshotRestored,
 		node.StepRestartProof, node.StepSessionOpened,
@@ -88,7 +88,7 @@ func doom(when ...occasion) func(rng *rand.Rand, s *Step) {
 	type choice struct {
 		when occasion
 		most int
-		step node.Step
+		step node.Failpoint
 	}
 	var choices []choice
 	for _, d := range dooms {
@@ -102,7 +102,7 @@ func doom(when ...occasion) func(rng *rand.Rand, s *Step) {
 	}
 	return func(rng *rand.Rand, s *Step) {
 		c := choices[rng.IntN(len(choices))]
-		s.Doom = &Doom{Step: c.step, Nth: 1 + rng.IntN(c.most), Torn: c.step == node.StepLogSync && rng.IntN(2) == 0}
+		s.Doom = &CrashPoint{Step: c.step, Nth: 1 + rng.IntN(c.most), Torn: c.step == node.StepLogSync && rng.IntN(2) == 0}
 		if c.when == leading && rng.IntN(4) > 0 {
 			s.Node = leader
 		}
@@ -112,9 +112,9 @@ func doom(when ...occasion) func(rng *rand.Rand, s *Step) {
 var errNoInsides = errors.New("this needs nodes that can be reached into")
 
 // inside makes half of a fault of a node's insides.
-func inside(do func(ctx context.Context, c Insides, s Step) error) func(context.Context, *Nemesis, Step) error {
+func inside(do func(ctx context.Context, c FailpointCluster, s Step) error) func(context.Context, *Nemesis, Step) error {
 	return func(ctx context.Context, n *Nemesis, s Step) error {
-		c, ok := n.C.(Insides)
+		c, ok := n.C.(FailpointCluster)
 		if !ok {
 			return errNoInsides
 		}
@@ -124,12 +124,12 @@ func inside(do func(ctx context.Context, c Insides, s Step) error) func(context.
 
 // insideFaults are those of the simulation alone.
 func insideFaults() []Fault {
-	revive := inside(func(_ context.Context, c Insides, s Step) error { return c.Revive(s.Node) })
+	revive := inside(func(_ context.Context, c FailpointCluster, s Step) error { return c.Revive(s.Node) })
 	ail := func(name string, weight int) Fault {
 		return Fault{
 			Name: name, Needs: []Verb{VerbAil}, Weight: weight, Late: true,
-			Inject: inside(func(_ context.Context, c Insides, s Step) error { c.Ail(s.Node, s.Fault, s.Jump); return nil }),
-			Heal:   inside(func(_ context.Context, c Insides, s Step) error { return c.Cure(s.Node) }),
+			Inject: inside(func(_ context.Context, c FailpointCluster, s Step) error { c.Ail(s.Node, s.Fault, s.Jump); return nil }),
+			Heal:   inside(func(_ context.Context, c FailpointCluster, s Step) error { return c.Cure(s.Node) }),
 		}
 	}
 	slow := ail(DiskSlow, 5)
@@ -139,12 +139,12 @@ func insideFaults() []Fault {
 		slow, ail(DiskFailing, 5), ail(DiskFull, 5),
 		{
 			Name: "crash-at", Needs: []Verb{VerbStep}, Weight: 14, Late: true, Draw: doom(running, leading),
-			Inject: inside(func(_ context.Context, c Insides, s Step) error { c.Doom(s.Node, *s.Doom); return nil }),
+			Inject: inside(func(_ context.Context, c FailpointCluster, s Step) error { c.Doom(s.Node, *s.Doom); return nil }),
 			Heal:   revive,
 		},
 		{
 			Name: "crash-voting", Needs: []Verb{VerbStep, VerbStepDown}, Weight: 6, Late: true, Draw: doom(electing),
-			Inject: inside(func(ctx context.Context, c Insides, s Step) error {
+			Inject: inside(func(ctx context.Context, c FailpointCluster, s Step) error {
 				c.Doom(s.Node, *s.Doom)
 				return c.StepDown(ctx)
 			}),
@@ -152,7 +152,7 @@ func insideFaults() []Fault {
 		},
 		{
 			Name: "crash-starting", Needs: []Verb{VerbStep, VerbCrash}, Weight: 8, Late: true, Draw: doom(starting),
-			Inject: inside(func(_ context.Context, c Insides, s Step) error { return c.DoomStart(s.Node, *s.Doom) }),
+			Inject: inside(func(_ context.Context, c FailpointCluster, s Step) error { return c.DoomStart(s.Node, *s.Doom) }),
 			Heal:   revive,
 		},
 	}

@@ -22,7 +22,7 @@ type Step struct {
 	Other  string        `json:"other,omitempty"`
 	Amount float64       `json:"amount,omitempty"` // loss, or rate
 	Jump   time.Duration `json:"jump,omitempty"`   // of a clock, or delay
-	Doom   *Doom         `json:"doom,omitempty"`   // where the node dies
+	Doom   *CrashPoint   `json:"doom,omitempty"`   // where the node dies
 }
 
 func (s Step) String() string {

@@ -50,7 +50,7 @@ type fact struct{ Name, Value string }
 
 type pageVerdict struct {
 	Verdict
-	Promise  Promise
+	Promise  Guarantee
 	Evidence [][]passage
 }
 

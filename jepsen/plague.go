@@ -29,14 +29,14 @@ type Machines interface {
 	Undrain(ctx context.Context, node string) error
 }
 
-// Plague is a kind of torment that a user may ask for by name.
-type Plague struct {
+// FaultSet is a kind of torment that a user may ask for by name.
+type FaultSet struct {
 	Name, What string
 	Faults     []Fault
 }
 
 // Plagues are those that there are.
-func Plagues() []Plague {
+func Plagues() []FaultSet {
 	all := AllFaults()
 	some := func(names ...string) (picked []Fault) {
 		for _, f := range all {
@@ -46,7 +46,7 @@ func Plagues() []Plague {
 		}
 		return picked
 	}
-	return []Plague{
+	return []FaultSet{
 		{"partition", "nodes are cut off from each other, both ways or one way", some("cut", "cut-link", "cut-outgoing", "cut-incoming", "cut-one-way", "cut-all", "isolate-leader")},
 		{"kill", "kill -9 of a node, of all that runs on its machine, of two nodes", append(some("crash", "crash-two"), crashHost)},
 		{"pause", "SIGSTOP of a node, longer and shorter than its sessions live", some("pause")},
@@ -62,18 +62,18 @@ func Plagues() []Plague {
 
 // ChoosePlagues returns those that are named; for none, all that leave the members
 // as they are.
-func ChoosePlagues(names []string) ([]Plague, error) {
+func ChoosePlagues(names []string) ([]FaultSet, error) {
 	all := Plagues()
 	if len(names) == 0 {
-		return slices.DeleteFunc(all, func(p Plague) bool { return deploys([]Plague{p}) }), nil
+		return slices.DeleteFunc(all, func(p FaultSet) bool { return deploys([]FaultSet{p}) }), nil
 	}
-	var chosen []Plague
+	var chosen []FaultSet
 	for _, name := range names {
-		i := slices.IndexFunc(all, func(p Plague) bool { return p.Name == name })
+		i := slices.IndexFunc(all, func(p FaultSet) bool { return p.Name == name })
 		if i < 0 {
 			return nil, fmt.Errorf("%q is no nemesis; there are %s", name, strings.Join(PlagueNames(all), ", "))
 		}
-		if !slices.ContainsFunc(chosen, func(p Plague) bool { return p.Name == name }) {
+		if !slices.ContainsFunc(chosen, func(p FaultSet) bool { return p.Name == name }) {
 			chosen = append(chosen, all[i])
 		}
 	}
@@ -81,14 +81,14 @@ func ChoosePlagues(names []string) ([]Plague, error) {
 }
 
 // needs reports whether a fault of the plagues needs v.
-func needs(plagues []Plague, v Verb) bool {
-	return slices.ContainsFunc(plagues, func(p Plague) bool {
+func needs(plagues []FaultSet, v Verb) bool {
+	return slices.ContainsFunc(plagues, func(p FaultSet) bool {
 		return slices.ContainsFunc(p.Faults, func(f Fault) bool { return slices.Contains(f.Needs, v) })
 	})
 }
 
 // PlagueNames are the names of plagues.
-func PlagueNames(all []Plague) (names []string) {
+func PlagueNames(all []FaultSet) (names []string) {
 	for _, p := range all {
 		names = append(names, p.Name)
 	}
@@ -97,7 +97,7 @@ func PlagueNames(all []Plague) (names []string) {
 
 // Available are the plagues with those of their faults that c can suffer; of each
 // fault that it can't, missing says why.
-func Available(all []Plague, c Cluster) (can []Plague, missing []string) {
+func Available(all []FaultSet, c Cluster) (can []FaultSet, missing []string) {
 	for _, p := range all {
 		var faults []Fault
 		for _, f := range p.Faults {
@@ -114,10 +114,10 @@ func Available(all []Plague, c Cluster) (can []Plague, missing []string) {
 	return can, missing
 }
 
-// Visitation draws a schedule in which each plague comes as often as any other,
+// BalancedSchedule draws a schedule in which each plague comes as often as any other,
 // one fault every 2 to 9 s, over in time for the last to be healed by length. The
 // seed decides everything but who leads.
-func Visitation(seed int64, plagues []Plague, nodes []string, length time.Duration) []Step {
+func BalancedSchedule(seed int64, plagues []FaultSet, nodes []string, length time.Duration) []Step {
 	rng := rand.New(rand.NewPCG(uint64(seed), 0x746f7274))
 	var steps []Step
 	var deck []int

@@ -39,11 +39,11 @@ func TestVisitation(t *testing.T) {
 	all := jepsen.Plagues()
 	nodes := []string{"n1", "n2", "n3"}
 	const length = 10 * time.Minute
-	steps := jepsen.Visitation(7, all, nodes, length)
-	if !reflect.DeepEqual(steps, jepsen.Visitation(7, all, nodes, length)) {
+	steps := jepsen.BalancedSchedule(7, all, nodes, length)
+	if !reflect.DeepEqual(steps, jepsen.BalancedSchedule(7, all, nodes, length)) {
 		t.Error("one seed, two schedules")
 	}
-	if reflect.DeepEqual(steps, jepsen.Visitation(8, all, nodes, length)) {
+	if reflect.DeepEqual(steps, jepsen.BalancedSchedule(8, all, nodes, length)) {
 		t.Error("two seeds, one schedule")
 	}
 	of := map[string]string{}

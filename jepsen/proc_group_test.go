@@ -49,7 +49,7 @@ func (g *rig) steering() jepsen.HTTPSteering {
 // even in time is noted too, for the judge.
 func (g *rig) rest(within time.Duration) {
 	g.t.Helper()
-	var r jepsen.Rest
+	var r jepsen.SteadyState
 	for deadline := g.r.Now() + within; ; {
 		r = g.atRest()
 		least, most := len(procWorkloads), 0
@@ -66,7 +66,7 @@ func (g *rig) rest(within time.Duration) {
 	}
 }
 
-func (g *rig) atRest() (r jepsen.Rest) {
+func (g *rig) atRest() (r jepsen.SteadyState) {
 	e := g.steering().Any()
 	if e == nil {
 		return r
@@ -77,7 +77,7 @@ func (g *rig) atRest() (r jepsen.Rest) {
 	if err != nil {
 		return r
 	}
-	r = jepsen.Rest{Node: "any", Revision: group.Revision, Group: "g", Assigner: group.Assigner, Wanted: len(group.Workloads)}
+	r = jepsen.SteadyState{Node: "any", Revision: group.Revision, Group: "g", Assigner: group.Assigner, Wanted: len(group.Workloads)}
 	for _, w := range group.Workloads {
 		if w.Owner == "" {
 			r.Nobody = append(r.Nobody, w.Key)

@@ -33,11 +33,11 @@ func (p *Processes) pipeLog(node, proc string, cmd *exec.Cmd, exited <-chan stru
 			_, _ = log.WriteString(line) // keep reading, or the node would block
 			if cause, failed := storageFailure(line); failed && !recorded {
 				recorded = true
-				change := p.r.Trouble(Trouble{Node: node, Proc: proc, What: cause})
-				change(func(t *Trouble) { t.Said, t.Saying = t.At, strings.TrimSpace(line) })
+				change := p.r.Trouble(DiskFailure{Node: node, Proc: proc, What: cause})
+				change(func(t *DiskFailure) { t.Said, t.Saying = t.At, strings.TrimSpace(line) })
 				go func() {
 					<-exited
-					change(func(t *Trouble) { t.Ended, t.Killed = p.r.Now(), !cmd.ProcessState.Exited() })
+					change(func(t *DiskFailure) { t.Ended, t.Killed = p.r.Now(), !cmd.ProcessState.Exited() })
 				}()
 			}
 			if err != nil {

@@ -1,12 +1,12 @@
 package jepsen
 
-// Promise is what a check holds the product to.
-type Promise struct {
+// Guarantee is what a check holds the product to.
+type Guarantee struct {
 	Name, Text string
 }
 
 // promises are by the checks that try them.
-var promises = map[string]Promise{
+var promises = map[string]Guarantee{
 	CheckOverlap:       {"P1 one owner", "At no instant do two instances run the work of one key."},
 	CheckTokens:        {"P2 fencing tokens", "The tokens of a key strictly grow; each start has a larger one, except a restart under the same grant."},
 	CheckRegister:      {"P1, P4 linearizable leases", "Every key behaves as one lease register, calls without an answer included."},
@@ -32,9 +32,9 @@ var promises = map[string]Promise{
 }
 
 // PromiseOf is what a check holds the product to; of a check that is not known here, its name.
-func PromiseOf(check string) Promise {
+func PromiseOf(check string) Guarantee {
 	if p, ok := promises[check]; ok {
 		return p
 	}
-	return Promise{Name: check}
+	return Guarantee{Name: check}
 }

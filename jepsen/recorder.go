@@ -239,7 +239,7 @@ func (r *Recorder) Sample(node string, revision uint64, hash string) {
 }
 
 // Rest notes a group at rest.
-func (r *Recorder) Rest(s Rest) {
+func (r *Recorder) Rest(s SteadyState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.closed {
@@ -250,13 +250,13 @@ func (r *Recorder) Rest(s Rest) {
 
 // Trouble notes that a process was refused a write; the returned function changes
 // what is known of it.
-func (r *Recorder) Trouble(t Trouble) (change func(func(t *Trouble))) {
+func (r *Recorder) Trouble(t DiskFailure) (change func(func(t *DiskFailure))) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	i := len(r.h.Troubles)
 	t.At, t.Said, t.Ended = r.Now(), Never, Never
 	r.h.Troubles = append(r.h.Troubles, t)
-	return func(f func(t *Trouble)) {
+	return func(f func(t *DiskFailure)) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if !r.closed {

@@ -56,7 +56,7 @@ func checkPlan(h *History) Verdict {
 	return verdict(CheckPlan, checked, faults)
 }
 
-func (r *Rest) faults() (faults []string) {
+func (r *SteadyState) faults() (faults []string) {
 	bad := func(format string, args ...any) {
 		faults = append(faults, fmt.Sprintf("%s at rest at %v (revision %d on %s): ", r.Group, r.At, r.Revision, r.Node)+fmt.Sprintf(format, args...))
 	}

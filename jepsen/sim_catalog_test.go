@@ -152,7 +152,7 @@ func (s *simCluster) works(sn *simNode, l *simLife, cfg *catalogConfig) {
 	r := &script{s: s, sn: sn, l: l, rng: rand.New(rand.NewPCG(rng.Uint64(), 1)), tries: map[string]int{}}
 	cat, err := worker.NewCatalog(l.n, func(c *worker.Config) {
 		if l.store != nil {
-			c.Artifacts = &worker.Depot{Store: l.store, Peers: l.n}
+			c.Artifacts = &worker.ArtifactFetcher{Store: l.store, Peers: l.n}
 		}
 		c.Runtimes = []worker.Runtime{r}
 		c.LoadTimeout = 15 * time.Second

@@ -65,9 +65,9 @@ type simConfig struct {
 	// outdated: the founders know the state version before the newest, until they are upgraded.
 	outdated bool
 	// dooms are where nodes die in their first start, by name.
-	dooms map[string]jepsen.Doom
+	dooms map[string]jepsen.CrashPoint
 	// seams, if set, changes those of a node before each of its starts.
-	seams func(name string, s *node.Seams)
+	seams func(name string, s *node.TestHooks)
 }
 
 // simTiming is what the simulation runs on: short enough for many faults a
@@ -154,7 +154,7 @@ type simLife struct {
 	leaving bool
 }
 
-var _ jepsen.Insides = (*simCluster)(nil)
+var _ jepsen.FailpointCluster = (*simCluster)(nil)
 
 // newSim makes a cluster of three nodes and starts them. Call it in a bubble.
 func newSim(t *testing.T, cfg simConfig) *simCluster {
@@ -207,7 +207,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 				c.Join, c.Ephemeral, c.ReapAfter = []string{serviceName}, cfg.deploy.ephemeral, cfg.deploy.reapAfter
 			}
 		},
-		Seams: func(i int, seams *node.Seams) {
+		Seams: func(i int, seams *node.TestHooks) {
 			seams.Defects = cfg.defects
 			sn := s.nodes[s.names[i]]
 			sn.boot = &boot{s: s, sn: sn, proc: sn.proc()}

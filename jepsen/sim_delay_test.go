@@ -40,10 +40,10 @@ func simFaults() []jepsen.Fault {
 // call made once per election is hit as often as a heartbeat. With election,
 // leadership moves to the node, or away from it if it leads.
 func delayFault(name string, weight int, targets []delayTarget, election bool) jepsen.Fault {
-	var points []jepsen.Doom
+	var points []jepsen.CrashPoint
 	for _, t := range targets {
 		for n := range t.calls {
-			points = append(points, jepsen.Doom{Step: node.Step(t.component), Nth: n + 1})
+			points = append(points, jepsen.CrashPoint{Step: node.Failpoint(t.component), Nth: n + 1})
 		}
 	}
 	return jepsen.Fault{
@@ -93,7 +93,7 @@ type callDelay struct {
 func (d *callDelay) matches(c testhook.Component, name string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if node.Step(c) != d.step.Doom.Step || d.seen[name] {
+	if node.Failpoint(c) != d.step.Doom.Step || d.seen[name] {
 		return false
 	}
 	d.seen[name] = true

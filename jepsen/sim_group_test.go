@@ -215,8 +215,8 @@ func (s *simCluster) rest() {
 }
 
 // restOf is how a copy shows a group.
-func (s *simCluster) restOf(l *simLife, v *fsm.View, g *fsm.Group) jepsen.Rest {
-	r := jepsen.Rest{Node: l.n.ID(), Revision: v.Revision(), Group: g.Name, Assigner: g.Settings.Assigner, Wanted: g.WantedCount()}
+func (s *simCluster) restOf(l *simLife, v *fsm.View, g *fsm.Group) jepsen.SteadyState {
+	r := jepsen.SteadyState{Node: l.n.ID(), Revision: v.Revision(), Group: g.Name, Assigner: g.Settings.Assigner, Wanted: g.WantedCount()}
 	if s.cfg.group != nil && s.cfg.group.deploys {
 		r.Assigner += ", not all can run all"
 	}

@@ -92,7 +92,7 @@ func newChurn(t *testing.T, mode string) *churn {
 		Edit: func(_ int, c *node.Config) {
 			c.Join, c.Ephemeral, c.ReapAfter = []string{serviceName}, mode == "ephemeral", 2*time.Second
 		},
-		Seams: func(i int, s *node.Seams) {
+		Seams: func(i int, s *node.TestHooks) {
 			s.SnapshotEntries = 200
 			testhook.Attach(s, testhook.Hooks{Stored: func(entries []*raft.Log) {
 				for _, e := range entries {

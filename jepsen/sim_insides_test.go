@@ -25,7 +25,7 @@ var errDead = errors.New("the process is dead")
 
 // doom is where a node is to die.
 type doom struct {
-	jepsen.Doom
+	jepsen.CrashPoint
 	left atomic.Int64
 }
 
@@ -56,7 +56,7 @@ func (b *boot) hooks() testhook.Hooks {
 }
 
 // step is the seam of a node.
-func (b *boot) step(step node.Step) error {
+func (b *boot) step(step node.Failpoint) error {
 	if b.dead.Load() {
 		return errDead
 	}
@@ -109,25 +109,25 @@ type ailing struct {
 
 // Where a slow disk is waited for: nobody waits for a lock of the node's there,
 // which would hold up the time of the bubble. The log has a place of its own, delay.
-var slowSteps = map[node.Step]bool{
+var slowSteps = map[node.Failpoint]bool{
 	node.StepTermSave: true, node.StepVoteTermSave: true, node.StepVoteSave: true, node.StepLogCut: true,
 	node.StepSnapshotCreate: true, node.StepSnapshotClose: true, node.StepAddressesWrite: true,
 }
 
 // What a disk refuses that is full: the journal has its room from the beginning.
-var fullSteps = map[node.Step]bool{
+var fullSteps = map[node.Failpoint]bool{
 	node.StepLogMove: true, node.StepLogCut: true, node.StepTermSave: true, node.StepVoteTermSave: true, node.StepVoteSave: true,
 	node.StepSnapshotCreate: true, node.StepSnapshotClose: true, node.StepIdentityWrite: true, node.StepPromiseWrite: true, node.StepAddressesWrite: true,
 }
 
 // What a disk refuses besides that fails.
-var failingSteps = map[node.Step]bool{node.StepLogSync: true, node.StepLogBegin: true}
+var failingSteps = map[node.Failpoint]bool{node.StepLogSync: true, node.StepLogBegin: true}
 
 // snapshotSteps may be refused and the node go on: it has its log.
-var snapshotSteps = map[node.Step]bool{node.StepSnapshotCreate: true, node.StepSnapshotClose: true}
+var snapshotSteps = map[node.Failpoint]bool{node.StepSnapshotCreate: true, node.StepSnapshotClose: true}
 
 // write is what the disk has to say to a step.
-func (b *boot) write(step node.Step) error {
+func (b *boot) write(step node.Failpoint) error {
 	a := b.sn.disk.Load()
 	switch {
 	case a == nil:
@@ -154,7 +154,7 @@ func (b *boot) delay(int) error {
 
 // refused notes that the disk refused what the node can't do without, the first
 // time, and what the node makes of it.
-func (b *boot) refused(a *ailing, step node.Step) {
+func (b *boot) refused(a *ailing, step node.Failpoint) {
 	if !b.ails.CompareAndSwap(false, true) {
 		return
 	}
@@ -164,11 +164,11 @@ func (b *boot) refused(a *ailing, step node.Step) {
 		(*before)()
 	}
 	refusals.Add(1)
-	change := s.r.Trouble(jepsen.Trouble{Node: b.sn.name, Proc: b.proc, What: a.err.Error()})
+	change := s.r.Trouble(jepsen.DiskFailure{Node: b.sn.name, Proc: b.proc, What: a.err.Error()})
 	s.wg.Go(func() {
 		l := s.lifeOf(b.sn.name)
 		if l == nil || l.proc != b.proc { // New has said so, or it was killed
-			change(func(t *jepsen.Trouble) { t.Said, t.Saying, t.Ended = t.At, t.What, t.At })
+			change(func(t *jepsen.DiskFailure) { t.Said, t.Saying, t.Ended = t.At, t.What, t.At })
 			return
 		}
 		t := time.NewTicker(20 * time.Millisecond)
@@ -178,7 +178,7 @@ func (b *boot) refused(a *ailing, step node.Step) {
 			if err := l.n.Healthy(); err != nil && !said {
 				said = true
 				now := s.r.Now()
-				change(func(t *jepsen.Trouble) { t.Said, t.Saying = now, err.Error() })
+				change(func(t *jepsen.DiskFailure) { t.Said, t.Saying = now, err.Error() })
 			}
 			if gone {
 				break
@@ -196,7 +196,7 @@ func (b *boot) refused(a *ailing, step node.Step) {
 		killed := l.killed || l.leaving && step == node.StepAddressesWrite
 		s.mu.Unlock()
 		now := s.r.Now()
-		change(func(t *jepsen.Trouble) { t.Ended, t.Killed = now, killed })
+		change(func(t *jepsen.DiskFailure) { t.Ended, t.Killed = now, killed })
 	})
 }
 
@@ -251,14 +251,14 @@ func (s *simCluster) Cure(name string) error {
 }
 
 // Doom implements jepsen.Insides.
-func (s *simCluster) Doom(name string, d jepsen.Doom) {
-	armed := &doom{Doom: d}
+func (s *simCluster) Doom(name string, d jepsen.CrashPoint) {
+	armed := &doom{CrashPoint: d}
 	armed.left.Store(int64(d.Nth))
 	s.node(name).doom.Store(armed)
 }
 
 // DoomStart implements jepsen.Insides.
-func (s *simCluster) DoomStart(name string, d jepsen.Doom) error {
+func (s *simCluster) DoomStart(name string, d jepsen.CrashPoint) error {
 	started := s.r.Fault("crash-starting", []string{name}, name+" is killed and started, to die at "+string(d.Step))
 	defer started()
 	s.Crash(name)
@@ -282,20 +282,20 @@ func TestSimFounding(t *testing.T) {
 	plainOnly(t)
 	for _, c := range []struct {
 		nth   int
-		steps []node.Step
+		steps []node.Failpoint
 	}{
-		{1, []node.Step{
+		{1, []node.Failpoint{
 			node.StepIdentityWrite, node.StepIdentityRenamed, node.StepIdentityWritten, node.StepPromiseWrite, node.StepPromiseRenamed, node.StepPromiseWritten,
 			node.StepPromiseAnswer, node.StepPromiseAnswered, node.StepLogBegin, node.StepLogBegun, node.StepLogWrite, node.StepLogSync, node.StepLogSynced,
 			node.StepTermSave, node.StepTermSaved, node.StepVoteTermSave, node.StepVoteTermSaved, node.StepVoteSave, node.StepVoteSaved,
 			node.StepVoteAnswer, node.StepVoteAnswered, node.StepAppendAnswer, node.StepAppendAnswered, node.StepAddressesWrite,
 			node.StepCommandsPropose, node.StepCommandsCommitted, node.StepSessionOpened,
 		}},
-		{2, []node.Step{
+		{2, []node.Failpoint{
 			node.StepIdentityWrite, node.StepIdentityRenamed, node.StepIdentityWritten, node.StepLogWrite, node.StepLogSync, node.StepLogSynced,
 			node.StepTermSave, node.StepTermSaved, node.StepAppendAnswered,
 		}},
-		{3, []node.Step{node.StepIdentityWrite, node.StepIdentityRenamed, node.StepLogSync, node.StepTermSaved}},
+		{3, []node.Failpoint{node.StepIdentityWrite, node.StepIdentityRenamed, node.StepLogSync, node.StepTermSaved}},
 	} {
 		for _, step := range c.steps {
 			t.Run(fmt.Sprintf("%s_%d", strings.ReplaceAll(string(step), " ", "_"), c.nth), func(t *testing.T) {
@@ -306,7 +306,7 @@ func TestSimFounding(t *testing.T) {
 						name := fmt.Sprintf("n%d", i+1)
 						s := newSim(t, simConfig{
 							seed: int64(c.nth), name: "founding", singletons: []string{"solo1"}, handles: []string{"raw1"}, restless: -1,
-							dooms: map[string]jepsen.Doom{name: {Step: step, Nth: c.nth, Torn: i == 0 && step == node.StepLogSync}},
+							dooms: map[string]jepsen.CrashPoint{name: {Step: step, Nth: c.nth, Torn: i == 0 && step == node.StepLogSync}},
 						})
 						time.Sleep(4 * time.Second)
 						if s.node(name).revived.Load() != nil {
@@ -335,8 +335,8 @@ func TestSimFounding(t *testing.T) {
 // died at it.
 type stepCount struct{ passed, hit atomic.Int64 }
 
-var taken = func() map[node.Step]*stepCount {
-	m := map[node.Step]*stepCount{}
+var taken = func() map[node.Failpoint]*stepCount {
+	m := map[node.Failpoint]*stepCount{}
 	for _, step := range node.Steps() {
 		m[step] = &stepCount{}
 	}

@@ -21,7 +21,7 @@ type Torture struct {
 	TTL    time.Duration // of the nodes' sessions; the other timings follow from it
 	Seed   int64
 	// Plagues are what the cluster suffers; those that it can't here are left out.
-	Plagues []Plague
+	Plagues []FaultSet
 	// Ephemeral starts the nodes with --ephemeral.
 	Ephemeral bool
 	// Network is one of the names of networks, or "" for the best that there is.

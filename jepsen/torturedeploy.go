@@ -17,7 +17,7 @@ import (
 var _ platform = (*chamber)(nil)
 
 // deploys reports whether replicas come and go under these plagues.
-func deploys(plagues []Plague) bool { return needs(plagues, verbDeploy) }
+func deploys(plagues []FaultSet) bool { return needs(plagues, verbDeploy) }
 
 // orchestrated reports whether the torture needs an orchestrator.
 func (t *Torture) orchestrated() bool { return t.Ephemeral || deploys(t.Plagues) }

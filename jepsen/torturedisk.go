@@ -41,7 +41,7 @@ func (c *chamber) FillDisk(name string) error {
 		}
 		if c.API(name).appliesWrite(ctx) && c.Pid(name) == pid {
 			// It can't have stored that entry, so it ignored the error.
-			c.r.Trouble(Trouble{Node: name, Proc: proc, What: syscall.EFBIG.Error()})
+			c.r.Trouble(DiskFailure{Node: name, Proc: proc, What: syscall.EFBIG.Error()})
 		}
 	})
 	return nil

@@ -69,7 +69,7 @@ func TestAdmission_NoElectionFromReplayedConfiguration(t *testing.T) {
 }
 
 func TestAdmission_IsStoredForOneCluster(t *testing.T) {
-	f := &folder{dir: t.TempDir(), seams: &Seams{}}
+	f := &folder{dir: t.TempDir(), seams: &TestHooks{}}
 	a, err := openAdmission(f, "")
 	check(t, err)
 	check(t, a.set(admissionRecord{ClusterID: "one", Index: 7, Term: 2}))

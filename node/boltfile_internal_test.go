@@ -135,7 +135,7 @@ func soundStores(t testing.TB) map[string]*folder {
 			t.Fatal(err)
 		}
 		f := &folder{dir: dir}
-		s, err := openStore(f, false, &Seams{}, func(error) {})
+		s, err := openStore(f, false, &TestHooks{}, func(error) {})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -210,7 +210,7 @@ func TestBoltFile_Damaged(t *testing.T) {
 			what += "; journal: " + damage(t, rng, f.path(journalName), []int{0, 1, 2, 3})
 		}
 		err := use(f)
-		if errors.Is(err, ErrFolderDamaged) {
+		if errors.Is(err, ErrDataDirDamaged) {
 			refused++
 			err = nil
 		}
@@ -234,7 +234,7 @@ func use(f *folder) (err error) {
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
-	s, err := openStore(f, true, &Seams{}, func(error) {})
+	s, err := openStore(f, true, &TestHooks{}, func(error) {})
 	if err != nil {
 		return err
 	}
@@ -284,14 +284,14 @@ func TestStore_WrongEntry(t *testing.T) {
 	} {
 		f := &folder{dir: memoryDir(t)}
 		var fault error
-		s, err := openStore(f, false, &Seams{}, func(err error) { fault = err })
+		s, err := openStore(f, false, &TestHooks{}, func(err error) { fault = err })
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := errors.Join(s.StoreLogs(entries(rand.New(rand.NewPCG(1, 1)), 1, 10, func() int { return 50 })), s.close()); err != nil {
 			t.Fatal(err)
 		}
-		if s, err = openStore(f, true, &Seams{}, func(err error) { fault = err }); err != nil { // what is in the journal goes to bolt
+		if s, err = openStore(f, true, &TestHooks{}, func(err error) { fault = err }); err != nil { // what is in the journal goes to bolt
 			t.Fatal(err)
 		}
 		if err := s.close(); err != nil {
@@ -308,7 +308,7 @@ func TestStore_WrongEntry(t *testing.T) {
 		}), db.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if s, err = openStore(f, true, &Seams{}, func(err error) { fault = err }); err != nil {
+		if s, err = openStore(f, true, &TestHooks{}, func(err error) { fault = err }); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		answered, done := false, make(chan struct{})

@@ -51,7 +51,7 @@ func openPromises(f *folder, ident *identity) (*promises, error) {
 	case found: // the note may be what a crash left out
 		err = ident.notePromise()
 	case ident.promised():
-		err = &folderError{dir: f.dir, kind: ErrFolderDamaged, text: promiseFile + " is missing, and this node has promised itself to a founding set: " +
+		err = &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: promiseFile + " is missing, and this node has promised itself to a founding set: " +
 			"with a second promise two clusters could be founded; restore the file, or, if no cluster was founded, remove the folder and start an empty one"}
 	}
 	return p, err

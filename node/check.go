@@ -49,7 +49,7 @@ func (c Config) checkDataDir() (id string, err error) {
 	var rec identityRecord
 	if found, err := f.read(identityFile, &rec); !found {
 		if _, noLog := os.Stat(f.path(raftFile)); err == nil && noLog == nil {
-			err = &folderError{dir: f.dir, kind: ErrFolderDamaged, text: identityFile + " is missing but " + raftFile + " is there"}
+			err = &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: identityFile + " is missing but " + raftFile + " is there"}
 		}
 		return c.ID, err
 	}

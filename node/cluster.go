@@ -35,7 +35,7 @@ func (n *Node) Propose(ctx context.Context, op fsm.Op, opts ...ProposeOption) (*
 // KeepAlive renews a session on behalf of a client and returns once the local
 // copy covers the answer. The client counts TrustedFor from the moment it sent
 // its request. fsm.ErrSessionExpired: the session is gone.
-func (n *Node) KeepAlive(ctx context.Context, sessionID string) (KeepAliveAnswer, error) {
+func (n *Node) KeepAlive(ctx context.Context, sessionID string) (KeepAliveResponse, error) {
 	a, err := n.lease.renewals.keepAlive(ctx, sessionID)
 	return a, n.unled(err)
 }

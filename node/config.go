@@ -90,7 +90,7 @@ type Config struct {
 	// node has no guard process.
 	Network transport.Network
 
-	seams *Seams
+	seams *TestHooks
 }
 
 // Timing holds the durations of a node. Zero means the default in brackets.

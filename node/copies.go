@@ -106,7 +106,7 @@ func onlyBoot(v *fsm.View, nodeID string, boot uint64) (found bool) {
 
 // copied is the refusal to start on a folder that is elsewhere.
 func copied(f *folder, nodeID, why string) error {
-	return &folderError{dir: f.dir, kind: ErrFolderCopied, text: fmt.Sprintf(
+	return &folderError{dir: f.dir, kind: ErrDataDirCopied, text: fmt.Sprintf(
 		"it is not the folder on which node %s was last started but a copy, or it was moved, restored or mounted anew: %s. "+
 			"A copy that runs beside the original is one voter twice: two leaders are possible then, and two owners of a key. "+
 			"If this is all that is left of the original, as it was when the node last stopped, start it once with --moved (node.Config.Moved). "+

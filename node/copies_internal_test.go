@@ -75,7 +75,7 @@ func TestCopies_Refused(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = start(copied, false)
-	if !errors.Is(err, ErrFolderCopied) {
+	if !errors.Is(err, ErrDataDirCopied) {
 		t.Fatalf("on a copy: %v", err)
 	}
 	for _, says := range []string{

@@ -27,7 +27,7 @@ func TestCopies_Moved(t *testing.T) {
 		dir := c.Dir(victim)
 		must(t, os.Rename(dir, dir+".original"))
 		must(t, os.CopyFS(dir, os.DirFS(dir+".original")))
-		if err := c.TryStart(victim); !errors.Is(err, node.ErrFolderCopied) {
+		if err := c.TryStart(victim); !errors.Is(err, node.ErrDataDirCopied) {
 			t.Fatalf("a start on a copy: %v", err)
 		}
 		moved = true

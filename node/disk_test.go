@@ -29,7 +29,7 @@ type diskCluster struct {
 func newDiskCluster(t *testing.T, nodes int) *diskCluster {
 	c := &diskCluster{t: t}
 	timing := node.Timing{SessionTTL: 8 * time.Second, RenewInterval: time.Second}
-	c.Cluster = nodetest.New(t, nodetest.Config{Nodes: nodes, Timing: timing, Seams: func(i int, s *node.Seams) {
+	c.Cluster = nodetest.New(t, nodetest.Config{Nodes: nodes, Timing: timing, Seams: func(i int, s *node.TestHooks) {
 		s.LogStore = func(int) error {
 			for start := time.Now(); time.Since(start) < time.Duration(c.latency[i].Load()); {
 				time.Sleep(20 * time.Millisecond)
@@ -109,7 +109,7 @@ func readOnlyLeader(t *testing.T) {
 		run, err := n.Begin(s.Context(time.Second), "k", token)
 		must(t, err)
 		s.victim.Store(int32(leader))
-		s.tell(func(step node.Step) error {
+		s.tell(func(step node.Failpoint) error {
 			if step == node.StepLogWrite {
 				return syscall.EROFS
 			}
@@ -213,7 +213,7 @@ func TestDisk_FullAtStartIsNoDamage(t *testing.T) {
 		s := newSnapshotting(t, 1)
 		s.Crash(0)
 		s.victim.Store(0)
-		s.tell(func(step node.Step) error {
+		s.tell(func(step node.Failpoint) error {
 			if step == node.StepLogMove {
 				return syscall.ENOSPC
 			}

@@ -29,7 +29,7 @@ type divergedRecord struct {
 }
 
 func (r divergedRecord) err(dir string) error {
-	return &folderError{dir: dir, kind: ErrFolderDamaged, text: r.Reason + "; to rebuild this node, " + rebuildAdvice}
+	return &folderError{dir: dir, kind: ErrDataDirDamaged, text: r.Reason + "; to rebuild this node, " + rebuildAdvice}
 }
 
 // checkNotDiverged refuses a data directory that has the mark.

@@ -21,7 +21,7 @@ import (
 // applies "wrong" where an entry says "right".
 func newCorrupting(t *testing.T, offset int) (c *nodetest.Cluster, victim int) {
 	var corrupt [3]atomic.Bool
-	c = nodetest.New(t, nodetest.Config{Unchecked: true, Seams: func(i int, s *node.Seams) {
+	c = nodetest.New(t, nodetest.Config{Unchecked: true, Seams: func(i int, s *node.TestHooks) {
 		corrupt[i].Store(false)
 		testhook.Attach(s, testhook.Hooks{Corrupt: func(entry *raft.Log) []byte {
 			if !corrupt[i].Load() {
@@ -53,7 +53,7 @@ func TestDivergence_MinorityStopsUntilRebuilt(t *testing.T) {
 				wantText(t, n.Healthy(), "replica differs from the majority")
 				n.Returned(run)
 				wantText(t, c.Err(victim), "move its data directory aside")
-				if err := c.TryStart(victim); !errors.Is(err, node.ErrFolderDamaged) {
+				if err := c.TryStart(victim); !errors.Is(err, node.ErrDataDirDamaged) {
 					t.Fatalf("restart returned %v", err)
 				}
 

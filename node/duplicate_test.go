@@ -76,7 +76,7 @@ func TestDuplicateID(t *testing.T) {
 					}
 					if moved {
 						moved = false
-						if err := c.TryStart(newcomer); !errors.Is(err, node.ErrFolderCopied) {
+						if err := c.TryStart(newcomer); !errors.Is(err, node.ErrDataDirCopied) {
 							t.Errorf("start of the refused copy without Moved: %v", err)
 						}
 					}

@@ -7,18 +7,18 @@ import (
 
 // Faults of a data folder, returned by New.
 var (
-	// ErrFolderInUse: another process (or another Node of this one) holds the folder.
-	ErrFolderInUse = errors.New("data folder in use")
-	// ErrFolderDamaged: a file of the folder can't be read or is cut short.
-	ErrFolderDamaged = errors.New("data folder damaged")
-	// ErrFolderNewer: a newer version wrote the folder.
-	ErrFolderNewer = errors.New("data folder is of a newer version")
+	// ErrDataDirInUse: another process (or another Node of this one) holds the folder.
+	ErrDataDirInUse = errors.New("data folder in use")
+	// ErrDataDirDamaged: a file of the folder can't be read or is cut short.
+	ErrDataDirDamaged = errors.New("data folder damaged")
+	// ErrDataDirNewer: a newer version wrote the folder.
+	ErrDataDirNewer = errors.New("data folder is of a newer version")
 	// ErrOtherCluster: the folder belongs to another cluster than its peers or its state,
 	// or to an old generation of a cluster that was recovered or restored.
 	ErrOtherCluster = errors.New("data folder belongs to another cluster")
-	// ErrFolderCopied: it is not the folder on which its node was last started.
+	// ErrDataDirCopied: it is not the folder on which its node was last started.
 	// See Config.Moved.
-	ErrFolderCopied = errors.New("data folder is a copy, or was moved")
+	ErrDataDirCopied = errors.New("data folder is a copy, or was moved")
 	// ErrOtherID: the folder has a node ID and it is not the one asked for.
 	ErrOtherID = errors.New("data folder has another node ID")
 )

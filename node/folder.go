@@ -31,7 +31,7 @@ var errLocked = errors.New("locked")
 // folder is a locked data folder.
 type folder struct {
 	dir     string
-	seams   *Seams       // nil: none
+	seams   *TestHooks   // nil: none
 	monitor *diskMonitor // nil: none
 
 	mu   sync.Mutex
@@ -102,7 +102,7 @@ func takeLock(dir string, f *os.File, advice string) error {
 	if pid := strings.TrimSpace(string(buf[:n])); pid != "" {
 		holder = "process " + pid
 	}
-	return &folderError{dir: dir, kind: ErrFolderInUse, text: fmt.Sprintf("in use by %s; %s", holder, advice)}
+	return &folderError{dir: dir, kind: ErrDataDirInUse, text: fmt.Sprintf("in use by %s; %s", holder, advice)}
 }
 
 // makeFolder makes dir and what it lies in, and has each written down in its
@@ -195,25 +195,25 @@ func (f *folder) read(name string, v any) (found bool, err error) {
 		return false, nil
 	}
 	if err != nil {
-		return false, &folderError{dir: f.dir, kind: ErrFolderDamaged, text: fmt.Sprintf("%s can't be read: %v", name, err)}
+		return false, &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: fmt.Sprintf("%s can't be read: %v", name, err)}
 	}
 	var head struct {
 		Format int `json:"format"`
 	}
 	if err := json.Unmarshal(b, &head); err != nil || head.Format < 1 {
 		return false, &folderError{
-			dir: f.dir, kind: ErrFolderDamaged,
+			dir: f.dir, kind: ErrDataDirDamaged,
 			text: fmt.Sprintf("%s is damaged or cut short (%d bytes); restore the folder, or start with an empty one as a new node", name, len(b)),
 		}
 	}
 	if head.Format > folderFormat {
 		return false, &folderError{
-			dir: f.dir, kind: ErrFolderNewer,
+			dir: f.dir, kind: ErrDataDirNewer,
 			text: fmt.Sprintf("%s has format %d, this version knows up to %d; run the newer version", name, head.Format, folderFormat),
 		}
 	}
 	if err := json.Unmarshal(b, v); err != nil {
-		return false, &folderError{dir: f.dir, kind: ErrFolderDamaged, text: fmt.Sprintf("%s is damaged: %v", name, err)}
+		return false, &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: fmt.Sprintf("%s is damaged: %v", name, err)}
 	}
 	return true, nil
 }

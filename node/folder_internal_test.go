@@ -29,12 +29,12 @@ func TestFolder_Faults(t *testing.T) {
 	}{
 		{"sound", write(identityFile, sound), "", nil, ""},
 		{"another ID", write(identityFile, sound), "n2", ErrOtherID, "belongs to node n1, not to n2"},
-		{"truncated", write(identityFile, sound[:20]), "", ErrFolderDamaged, "cut short"},
-		{"empty", write(identityFile, ""), "", ErrFolderDamaged, "cut short"},
-		{"newer", write(identityFile, `{"format":2,"node":"?"}`), "", ErrFolderNewer, "run the newer version"},
-		{"no node in it", write(identityFile, `{"format":1}`), "", ErrFolderDamaged, "names no node"},
-		{"unreadable", func(t *testing.T, dir string) { _ = os.Mkdir(filepath.Join(dir, identityFile), 0o700) }, "", ErrFolderDamaged, "can't be read"},
-		{"log without identity", write(raftFile, "x"), "", ErrFolderDamaged, "node.json is missing"},
+		{"truncated", write(identityFile, sound[:20]), "", ErrDataDirDamaged, "cut short"},
+		{"empty", write(identityFile, ""), "", ErrDataDirDamaged, "cut short"},
+		{"newer", write(identityFile, `{"format":2,"node":"?"}`), "", ErrDataDirNewer, "run the newer version"},
+		{"no node in it", write(identityFile, `{"format":1}`), "", ErrDataDirDamaged, "names no node"},
+		{"unreadable", func(t *testing.T, dir string) { _ = os.Mkdir(filepath.Join(dir, identityFile), 0o700) }, "", ErrDataDirDamaged, "can't be read"},
+		{"log without identity", write(raftFile, "x"), "", ErrDataDirDamaged, "node.json is missing"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -72,7 +72,7 @@ func TestFolder_InUse(t *testing.T) {
 		t.Errorf("the folder has mode %v", st.Mode())
 	}
 	_, err = openFolder(dir)
-	if !errors.Is(err, ErrFolderInUse) || !strings.Contains(err.Error(), "in use by process") {
+	if !errors.Is(err, ErrDataDirInUse) || !strings.Contains(err.Error(), "in use by process") {
 		t.Errorf("second lock: %v", err)
 	}
 	f.release()
@@ -146,7 +146,7 @@ func TestIdentity_OneCluster(t *testing.T) {
 func TestStore_Truncated(t *testing.T) {
 	f := &folder{dir: t.TempDir()}
 	path := f.path(raftFile)
-	s, err := openStore(f, false, &Seams{}, func(error) {})
+	s, err := openStore(f, false, &TestHooks{}, func(error) {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -169,20 +169,20 @@ func TestStore_Truncated(t *testing.T) {
 		if err := os.WriteFile(path, whole[:size], 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := openStore(f, true, &Seams{}, func(error) {}); !errors.Is(err, ErrFolderDamaged) {
+		if _, err := openStore(f, true, &TestHooks{}, func(error) {}); !errors.Is(err, ErrDataDirDamaged) {
 			t.Errorf("cut to %d bytes: %v", size, err)
 		}
 	}
 	if err := os.WriteFile(path, []byte(strings.Repeat("garbage ", 10000)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openStore(f, true, &Seams{}, func(error) {}); !errors.Is(err, ErrFolderDamaged) {
+	if _, err := openStore(f, true, &TestHooks{}, func(error) {}); !errors.Is(err, ErrDataDirDamaged) {
 		t.Errorf("garbage: %v", err)
 	}
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openStore(f, true, &Seams{}, func(error) {}); !errors.Is(err, ErrFolderDamaged) {
+	if _, err := openStore(f, true, &TestHooks{}, func(error) {}); !errors.Is(err, ErrDataDirDamaged) {
 		t.Errorf("missing though the node has state: %v", err)
 	}
 }

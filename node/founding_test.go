@@ -118,11 +118,11 @@ func TestNode_FounderDiesBeforeItsFirstEntry(t *testing.T) {
 				c = nodetest.New(t, nodetest.Config{
 					Nodes: nodes, Seed: 12, Idle: true,
 					Edit: func(i int, cfg *node.Config) { cfg.ID = fmt.Sprintf("n%d", i) },
-					Seams: func(i int, s *node.Seams) {
+					Seams: func(i int, s *node.TestHooks) {
 						if i != 0 {
 							return
 						}
-						s.Step = func(step node.Step) error {
+						s.Step = func(step node.Failpoint) error {
 							select {
 							case <-died:
 								return nil // it has been started again
@@ -252,7 +252,7 @@ func TestNode_FolderInUse(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 11})
 		c.WaitReady()
 		_, err := node.New(c.Config(0))
-		if !errors.Is(err, node.ErrFolderInUse) {
+		if !errors.Is(err, node.ErrDataDirInUse) {
 			t.Errorf("a second node on the folder: %v", err)
 		}
 		if err := c.Node(0).Run(t.Context()); !errors.Is(err, node.ErrAlreadyRun) {

@@ -49,14 +49,14 @@ func openIdentity(f *folder, wantID, kernelBoot string, moved bool) (*identity, 
 		return nil, err
 	}
 	if found && rec.NodeID == "" {
-		return nil, &folderError{dir: f.dir, kind: ErrFolderDamaged, text: identityFile + " names no node"}
+		return nil, &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: identityFile + " names no node"}
 	}
 	if !found {
 		// A log without an identity is half a folder: guessing an ID could put a
 		// vote of one node under the name of another.
 		if _, err := os.Stat(f.path(raftFile)); err == nil {
 			return nil, &folderError{
-				dir: f.dir, kind: ErrFolderDamaged,
+				dir: f.dir, kind: ErrDataDirDamaged,
 				text: fmt.Sprintf("%s is missing but %s is there; restore it, or start with an empty folder as a new node", identityFile, raftFile),
 			}
 		}

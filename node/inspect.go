@@ -70,7 +70,7 @@ type replica struct {
 }
 
 func damagedFolder(f *folder, format string, args ...any) error {
-	return &folderError{dir: f.dir, kind: ErrFolderDamaged, text: fmt.Sprintf(format, args...) + "; use another survivor or a backup"}
+	return &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: fmt.Sprintf(format, args...) + "; use another survivor or a backup"}
 }
 
 // readReplica loads the newest snapshot and applies the log after it, without writing.
@@ -105,7 +105,7 @@ func readReplica(f *folder) (*replica, error) {
 		err = r.replay(log)
 	}
 	if _, newer := errors.AsType[*fsm.VersionError](err); newer {
-		return nil, &folderError{dir: f.dir, kind: ErrFolderNewer, text: err.Error()}
+		return nil, &folderError{dir: f.dir, kind: ErrDataDirNewer, text: err.Error()}
 	}
 	switch {
 	case err != nil:

@@ -17,8 +17,8 @@ const (
 	renewalFlights = 2
 )
 
-// KeepAliveAnswer is what a client's keep-alive brings.
-type KeepAliveAnswer struct {
+// KeepAliveResponse is what a client's keep-alive brings.
+type KeepAliveResponse struct {
 	// Revision is that of the local copy which Leases was read from.
 	Revision uint64
 	TTL      time.Duration
@@ -259,37 +259,37 @@ func (r *renewals) handle(ctx context.Context, from sender, q *nodepb.KeepAliveR
 
 // keepAlive renews a client's session and waits for the local copy to cover the
 // answer, so that the leases it lists are those that were confirmed.
-func (r *renewals) keepAlive(ctx context.Context, id string) (KeepAliveAnswer, error) {
+func (r *renewals) keepAlive(ctx context.Context, id string) (KeepAliveResponse, error) {
 	for try := 0; ; try++ {
 		c, err := r.renew(ctx, id)
 		switch {
 		case err == nil:
 			return r.covered(ctx, id, c)
 		case errors.Is(err, fsm.ErrSessionExpired), errors.Is(err, fsm.ErrClosing), errors.Is(err, fsm.ErrInvalidArgument):
-			return KeepAliveAnswer{}, err
+			return KeepAliveResponse{}, err
 		case ctx.Err() != nil:
-			return KeepAliveAnswer{}, gaveUp(ctx, "the keep-alive was not confirmed")
+			return KeepAliveResponse{}, gaveUp(ctx, "the keep-alive was not confirmed")
 		}
 		if retryPause(ctx, r.clock, r.lead, try) != nil {
-			return KeepAliveAnswer{}, gaveUp(ctx, "the keep-alive was not confirmed: "+err.Error())
+			return KeepAliveResponse{}, gaveUp(ctx, "the keep-alive was not confirmed: "+err.Error())
 		}
 	}
 }
 
-func (r *renewals) covered(ctx context.Context, id string, c confirmation) (KeepAliveAnswer, error) {
+func (r *renewals) covered(ctx context.Context, id string, c confirmation) (KeepAliveResponse, error) {
 	for _, revision := range []uint64{c.changed, c.revision} {
 		if err := r.machine.Wait(ctx, revision); err != nil {
-			return KeepAliveAnswer{}, gaveUp(ctx, "the local copy lags behind the answer")
+			return KeepAliveResponse{}, gaveUp(ctx, "the local copy lags behind the answer")
 		}
 		view := r.machine.View()
 		if _, ok := view.Session(id); !ok {
 			continue // this copy may not have its opening yet
 		}
-		a := KeepAliveAnswer{Revision: view.Revision(), TTL: c.ttl, TrustedFor: c.ttl - max(r.margin, c.ttl/10)}
+		a := KeepAliveResponse{Revision: view.Revision(), TTL: c.ttl, TrustedFor: c.ttl - max(r.margin, c.ttl/10)}
 		for l := range view.SessionLeases(id) {
 			a.Leases = append(a.Leases, l)
 		}
 		return a, nil
 	}
-	return KeepAliveAnswer{}, unrenewed(fsm.CodeSessionExpired)
+	return KeepAliveResponse{}, unrenewed(fsm.CodeSessionExpired)
 }

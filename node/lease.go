@@ -49,7 +49,7 @@ type leaseConfig struct {
 	// verify is raft.VerifyLeader, for Defects.VerifyLeaderProof only.
 	verify  func() error
 	defects Defects
-	seams   *Seams // nil: none
+	seams   *TestHooks // nil: none
 	observe observer
 }
 

@@ -205,7 +205,7 @@ func (n *Node) restartProved(context.Context) bool {
 }
 
 // leftovers kills and awaits what earlier starts have left.
-func (s *Seams) leftovers(dir string, limit time.Duration) ([]guard.Leftover, error) {
+func (s *TestHooks) leftovers(dir string, limit time.Duration) ([]guard.Orphan, error) {
 	left, err := guard.Leftovers(dir, limit)
 	if errors.Is(err, guard.ErrUnsupported) {
 		return nil, nil // no guard, so nothing was spawned through one

@@ -19,7 +19,7 @@ type heldDisk struct {
 	over chan error   // what becomes of them
 }
 
-func (d *heldDisk) seams(i int, s *node.Seams) {
+func (d *heldDisk) seams(i int, s *node.TestHooks) {
 	s.LogStore = func(int) error {
 		if int(d.node.Load()) != i {
 			return nil

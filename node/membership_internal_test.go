@@ -121,7 +121,7 @@ func TestPromises_Lost(t *testing.T) {
 		t.Fatal(err)
 	}
 	lose()
-	if _, _, err = open(); !errors.Is(err, ErrFolderDamaged) || !strings.Contains(err.Error(), "promise.json is missing, and this node has promised itself to a founding set") {
+	if _, _, err = open(); !errors.Is(err, ErrDataDirDamaged) || !strings.Contains(err.Error(), "promise.json is missing, and this node has promised itself to a founding set") {
 		t.Fatalf("without the promise that was given: %v", err)
 	}
 	if err := f.write(promiseFile, promise{Format: folderFormat, ClusterID: "X", Asker: "a"}); err != nil {

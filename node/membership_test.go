@@ -319,8 +319,8 @@ func TestScenario_Membership(t *testing.T) {
 // can commit nothing: it must not keep the others from electing one who can.
 func TestNode_StorageFailsWhileItLeaves(t *testing.T) {
 	var broken [3]atomic.Bool
-	bubble(t, "leader", nodetest.Config{Seed: 6, Seams: func(i int, s *node.Seams) {
-		s.Step = func(step node.Step) error {
+	bubble(t, "leader", nodetest.Config{Seed: 6, Seams: func(i int, s *node.TestHooks) {
+		s.Step = func(step node.Failpoint) error {
 			if step == node.StepLogWrite && broken[i].Load() {
 				return syscall.EIO
 			}

@@ -78,7 +78,7 @@ type proposer struct {
 	tenure  *tenure
 	limit   int  // maxQueued, less in tests
 	early   bool // answer before commit: a planted defect
-	seams   *Seams
+	seams   *TestHooks
 	// granted is told of each answer, for Defects.AcquireTrusts only.
 	granted func(op fsm.Op, sent time.Duration, r *fsm.Result)
 	wake    chan struct{} // one slot: there is something to do

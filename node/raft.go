@@ -139,7 +139,7 @@ func (h *raftHost) startLocked() error {
 		defer close(done)
 		defer func() {
 			if p := recover(); p != nil {
-				failure = fmt.Errorf("%w: the log or a snapshot is incomplete (%v); to rebuild this node, %s", ErrFolderDamaged, p, rebuildAdvice)
+				failure = fmt.Errorf("%w: the log or a snapshot is incomplete (%v); to rebuild this node, %s", ErrDataDirDamaged, p, rebuildAdvice)
 			}
 		}()
 		failure = ErrStorage
@@ -151,7 +151,7 @@ func (h *raftHost) startLocked() error {
 		run.raft, failure = h.store.seams.hooks.NewRaft(cfg, forward{h.machine, h.store.seams, h.sawApply, &h.checksums}, heldLog{cache, run.peers}, voteGate{h.store, h}, h.snaps, run.peers)
 		// Raft falls back to the older snapshot even if the log does not make up for it.
 		if failure == nil && newest != nil && run.raft.LastIndex() < newest.Index {
-			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", ErrFolderDamaged, newest.ID, rebuildAdvice)
+			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", ErrDataDirDamaged, newest.ID, rebuildAdvice)
 		}
 	}()
 	<-done

@@ -74,14 +74,14 @@ func check(t *testing.T, err error) {
 func runScripted(t *testing.T, test func(t *testing.T, s *scriptedRaft)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedRaft{t: t, dir: t.TempDir()}
-		check(t, s.open(&Seams{}))
+		check(t, s.open(&TestHooks{}))
 		defer func() { s.close() }()
 		check(t, s.run.Load().raft.BootstrapCluster(scriptedVoters).Error())
 		test(t, s)
 	})
 }
 
-func (s *scriptedRaft) open(seams *Seams) (err error) {
+func (s *scriptedRaft) open(seams *TestHooks) (err error) {
 	f, log, layer := &folder{dir: s.dir}, slog.New(slog.DiscardHandler), newPipeLayer(nil)
 	s.raftHost = &raftHost{
 		admission: &admission{},
@@ -102,7 +102,7 @@ func (s *scriptedRaft) close() {
 	time.Sleep(time.Second)
 }
 
-func (s *scriptedRaft) reopen(seams *Seams) {
+func (s *scriptedRaft) reopen(seams *TestHooks) {
 	s.close()
 	check(s.t, s.open(seams))
 }
@@ -148,8 +148,8 @@ func (s *scriptedRaft) vote(candidate string, term, last, lastTerm uint64) bool 
 	return s.remote.RequestVote("f", "f", q, &r) == nil && r.Granted
 }
 
-func failAt(steps ...Step) *Seams {
-	return &Seams{Step: func(step Step) error {
+func failAt(steps ...Failpoint) *TestHooks {
+	return &TestHooks{Step: func(step Failpoint) error {
 		for _, s := range steps {
 			if s == step {
 				return errors.New("power failure")
@@ -162,7 +162,7 @@ func failAt(steps ...Step) *Seams {
 // hashicorp/raft#695.
 func TestRaft_TermChangesOnlyOnMainGoroutine(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
-		s.reopen(&Seams{hooks: testhook.Hooks{Call: func(_ testhook.Component, name string) {
+		s.reopen(&TestHooks{hooks: testhook.Hooks{Call: func(_ testhook.Component, name string) {
 			if name == "entering follower state" {
 				time.Sleep(time.Second)
 			}
@@ -192,7 +192,7 @@ func TestRaft_SnapshotReplacesStaleLog(t *testing.T) {
 					t.Fatalf("crash %v: unexpected result of the snapshot", crash)
 				}
 				if crash {
-					s.reopen(&Seams{})
+					s.reopen(&TestHooks{})
 				}
 				// The second time, the leader has missed the response.
 				for _, commit := range []uint64{10, 12} {
@@ -227,7 +227,7 @@ func TestRaft_LateSnapshotChangesNothing(t *testing.T) {
 // hashicorp/raft#248.
 func TestRaft_SlowLocalSnapshotDoesNotHideNewer(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
-		s.reopen(&Seams{hooks: testhook.Hooks{Call: func(_ testhook.Component, name string) {
+		s.reopen(&TestHooks{hooks: testhook.Hooks{Call: func(_ testhook.Component, name string) {
 			if name == "starting snapshot up to" {
 				time.Sleep(time.Second)
 			}
@@ -249,7 +249,7 @@ func TestRaft_NoFallbackToSnapshotBehindTheLog(t *testing.T) {
 		s.install(20, 2)
 		s.close()
 		check(t, os.Truncate(filepath.Join(s.snaps.dir, s.snaps.newest.Load().ID, "state.bin"), 5))
-		if err := s.open(&Seams{}); !errors.Is(err, ErrFolderDamaged) {
+		if err := s.open(&TestHooks{}); !errors.Is(err, ErrDataDirDamaged) {
 			t.Errorf("start returned %v, want ErrFolderDamaged", err)
 		}
 	})
@@ -278,14 +278,14 @@ func TestRaft_TornVoteElectsNoStaleCandidate(t *testing.T) {
 		}
 		s.reopen(failAt(StepVoteSaved, StepVoteTermSaved))
 		s.vote("a", 4, 6, 3)
-		s.reopen(&Seams{})
+		s.reopen(&TestHooks{})
 		if s.vote("b", 4, 1, 1) {
 			t.Error("voted for a candidate that lacks committed entries")
 		}
 		if !s.vote("a", 4, 6, 3) {
 			t.Error("no vote for an up-to-date candidate")
 		}
-		s.reopen(&Seams{})
+		s.reopen(&TestHooks{})
 		if s.vote("b", 4, 6, 3) {
 			t.Error("voted twice in one term")
 		}
@@ -338,7 +338,7 @@ func TestRaft_RefusalsAskForRestart(t *testing.T) {
 		runScripted(t, func(t *testing.T, s *scriptedRaft) {
 			stuck := make(chan struct{})
 			defer close(stuck)
-			s.reopen(&Seams{hooks: testhook.Hooks{Call: func(_ testhook.Component, name string) {
+			s.reopen(&TestHooks{hooks: testhook.Hooks{Call: func(_ testhook.Component, name string) {
 				if name == "entering follower state" {
 					<-stuck
 				}

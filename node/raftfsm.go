@@ -14,7 +14,7 @@ import (
 // it: raft then replays what the machine has applied already.
 type forward struct {
 	*fsm.Machine
-	seams     *Seams
+	seams     *TestHooks
 	saw       func(time.Duration)
 	checksums *checksumRecorder
 }

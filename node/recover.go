@@ -62,7 +62,7 @@ type recoveryPlan struct {
 
 func readRecovery(f *folder) (plan recoveryPlan, pending bool, err error) {
 	if pending, err = f.read(recoveryFile, &plan); pending && plan.Incomplete {
-		err = &folderError{dir: f.dir, kind: ErrFolderDamaged, text: "a restore into it was interrupted; run the restore again"}
+		err = &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: "a restore into it was interrupted; run the restore again"}
 	}
 	return plan, pending, err
 }

@@ -331,7 +331,7 @@ func TestRestore_Interrupted(t *testing.T) {
 			}
 			if !done {
 				if step > 0 {
-					wantFailure(t, c.TryStart(0), node.ErrFolderDamaged, "run the restore again")
+					wantFailure(t, c.TryStart(0), node.ErrDataDirDamaged, "run the restore again")
 				}
 				_, err = node.Restore(file, c.Dir(0), assumeDead)
 				must(t, err)
@@ -371,11 +371,11 @@ func TestRecovery_BadInputChangesNothing(t *testing.T) {
 		synctest.Wait()
 		before := fileSums(t, dir)
 		_, err = node.Restore(file, dir, assumeDead)
-		wantFailure(t, err, node.ErrFolderInUse, "stop it first")
+		wantFailure(t, err, node.ErrDataDirInUse, "stop it first")
 		_, err = node.Recover(dir, assumeDead)
-		wantFailure(t, err, node.ErrFolderInUse, "stop it first")
+		wantFailure(t, err, node.ErrDataDirInUse, "stop it first")
 		_, err = node.Inspect(dir)
-		wantFailure(t, err, node.ErrFolderInUse, "stop it first")
+		wantFailure(t, err, node.ErrDataDirInUse, "stop it first")
 		c.Crash(0)
 		_, err = node.Restore(file, dir, assumeDead)
 		wantFailure(t, err, fs.ErrExist, "is not empty")
@@ -384,7 +384,7 @@ func TestRecovery_BadInputChangesNothing(t *testing.T) {
 		must(t, os.Truncate(filepath.Join(dir, "raft.db"), 5000))
 		before = fileSums(t, dir)
 		_, err = node.Recover(dir, assumeDead)
-		wantFailure(t, err, node.ErrFolderDamaged, "use another survivor or a backup")
+		wantFailure(t, err, node.ErrDataDirDamaged, "use another survivor or a backup")
 		wantUnchanged(t, dir, before)
 
 		empty := t.TempDir()
@@ -417,7 +417,7 @@ func TestInspect_ReadsSnapshotLogAndJournal(t *testing.T) {
 			must(t, os.Truncate(state, 100))
 		}
 		_, err = node.Inspect(s.Dir(1))
-		wantFailure(t, err, node.ErrFolderDamaged, "not in a usable snapshot")
+		wantFailure(t, err, node.ErrDataDirDamaged, "not in a usable snapshot")
 	})
 }
 
@@ -456,7 +456,7 @@ func TestBootstrap_TokensGrowAcrossClusters(t *testing.T) {
 			c.Start(0)
 		}
 	})
-	older := func(i int, s *node.Seams) { s.Version = uint32(min(5, 4+i)) }
+	older := func(i int, s *node.TestHooks) { s.Version = uint32(min(5, 4+i)) }
 	bubble(t, "with an older member", nodetest.Config{Seams: older}, func(t *testing.T, c *nodetest.Cluster) {
 		if token := acquire(t, c, 0, "k"); token != 1<<40+1 {
 			t.Errorf("token %d, want 2^40+1", token)

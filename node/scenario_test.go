@@ -426,12 +426,12 @@ func TestNode_StorageFails(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var broken [3]atomic.Bool
-				c := nodetest.New(t, nodetest.Config{Seed: 8, Seams: func(i int, s *node.Seams) {
+				c := nodetest.New(t, nodetest.Config{Seed: 8, Seams: func(i int, s *node.TestHooks) {
 					before := node.StepLogWrite
 					if what == "stable" {
 						before = node.StepTermSave
 					}
-					s.Step = func(step node.Step) error {
+					s.Step = func(step node.Failpoint) error {
 						if step == before && broken[i].Load() {
 							return errors.New("input/output error")
 						}

@@ -5,11 +5,11 @@ import (
 	"github.com/miwnode/miwnode/internal/testhook"
 )
 
-// Seams are the places where tests of whole clusters (package nodetest, the
+// TestHooks are the places where tests of whole clusters (package nodetest, the
 // suites of package jepsen) reach into a node. A product never sets them: the
 // zero value is the real thing, but for the guard process, which a node with
 // seams has not.
-type Seams struct {
+type TestHooks struct {
 	// Clock gives the node a clock of its own rate and offset; nil is the machine's.
 	Clock *TestClock
 	// Kill ends Run as kill -9 would end the process: nothing is left,
@@ -33,7 +33,7 @@ type Seams struct {
 	// Step is told of each step by which something becomes durable or is answered,
 	// on the goroutine that takes it, which goes on when it returns. With an error
 	// the step is not taken: before a write to the disk it is the disk's.
-	Step func(Step) error
+	Step func(Failpoint) error
 	// KernelBoot stands in for the kernel's boot ID; empty reads it.
 	KernelBoot string
 	// Defects are planted bugs that a suite must catch.
@@ -43,7 +43,7 @@ type Seams struct {
 }
 
 func init() {
-	testhook.Attach = func(seams any, h testhook.Hooks) { seams.(*Seams).hooks = h }
+	testhook.Attach = func(seams any, h testhook.Hooks) { seams.(*TestHooks).hooks = h }
 }
 
 // Defects are planted bugs, each named after what it breaks.
@@ -78,7 +78,7 @@ type Defects struct {
 }
 
 // noSeams are those of a node that nobody reaches into.
-var noSeams Seams
+var noSeams TestHooks
 
-// SetSeams sets the seams of a configuration.
-func SetSeams(c *Config, s Seams) { c.seams = &s }
+// SetTestHooks sets the seams of a configuration.
+func SetTestHooks(c *Config, s TestHooks) { c.seams = &s }

@@ -31,7 +31,7 @@ type sessionKeeper struct {
 	proved   func(ctx context.Context) bool // of a restart
 	rule     trustRule
 	defects  Defects
-	seams    *Seams
+	seams    *TestHooks
 	sleep    *sleepDetector
 	sleeps   *sleepLog
 	observe  observer

@@ -31,7 +31,7 @@ func TestSession_MarksOutliveIt(t *testing.T) {
 		{name: "at state version 3", version: 3, before: []fsmpb.Mark{fsm.MarkDrain, fsm.MarkCordon}, drained: true, cordon: true},
 		{name: "never marked"},
 	} {
-		bubble(t, tc.name, nodetest.Config{Seed: 7, Seams: func(_ int, s *node.Seams) { s.Version = tc.version }}, func(t *testing.T, c *nodetest.Cluster) {
+		bubble(t, tc.name, nodetest.Config{Seed: 7, Seams: func(_ int, s *node.TestHooks) { s.Version = tc.version }}, func(t *testing.T, c *nodetest.Cluster) {
 			c.WaitReady()
 			leader := c.WaitLeader()
 			victim := (leader + 1) % 3

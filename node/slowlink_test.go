@@ -62,7 +62,7 @@ func TestReplication_CatchesUpOverSlowLink(t *testing.T) {
 				var perByte atomic.Int64
 				c := nodetest.New(t, nodetest.Config{
 					Edit:  func(_ int, cfg *node.Config) { cfg.Network = throttledNetwork{cfg.Network, &perByte} },
-					Seams: func(_ int, s *node.Seams) { s.SnapshotEntries = tc.snapshotEntries },
+					Seams: func(_ int, s *node.TestHooks) { s.SnapshotEntries = tc.snapshotEntries },
 				})
 				c.WaitReady()
 				leader := c.Node(c.WaitLeader())

@@ -23,15 +23,15 @@ type snapshotting struct {
 	*nodetest.Cluster
 	t      *testing.T
 	victim atomic.Int32
-	told   atomic.Pointer[func(step node.Step) error]
+	told   atomic.Pointer[func(step node.Failpoint) error]
 }
 
 func newSnapshotting(t *testing.T, seed uint64) *snapshotting {
 	s := &snapshotting{t: t}
 	s.victim.Store(-1)
-	s.Cluster = nodetest.New(t, nodetest.Config{Seed: seed, Seams: func(i int, seams *node.Seams) {
+	s.Cluster = nodetest.New(t, nodetest.Config{Seed: seed, Seams: func(i int, seams *node.TestHooks) {
 		seams.SnapshotEntries = 64
-		seams.Step = func(step node.Step) error {
+		seams.Step = func(step node.Failpoint) error {
 			if told := s.told.Load(); told != nil && int32(i) == s.victim.Load() {
 				return (*told)(step)
 			}
@@ -71,7 +71,7 @@ func (s *snapshotting) lagging() (victim, leader int) {
 	return victim, leader
 }
 
-func (s *snapshotting) tell(f func(step node.Step) error) { s.told.Store(&f) }
+func (s *snapshotting) tell(f func(step node.Failpoint) error) { s.told.Store(&f) }
 
 // disk is what raft keeps in a folder.
 func disk(t *testing.T, dir string) map[string][]byte {
@@ -129,7 +129,7 @@ func TestScenario_Snapshots(t *testing.T) {
 			var stalled atomic.Bool
 			goOn := make(chan struct{})
 			defer close(goOn)
-			s.tell(func(step node.Step) error {
+			s.tell(func(step node.Failpoint) error {
 				if step == node.StepSnapshotCreated {
 					stalled.Store(true)
 					<-goOn
@@ -155,13 +155,13 @@ func TestScenario_Snapshots(t *testing.T) {
 			s := newSnapshotting(t, 63)
 			victim, leader := s.lagging()
 			type moment struct {
-				step  node.Step
+				step  node.Failpoint
 				files map[string][]byte
 			}
 			var moments []moment
 			turn := make(chan struct{}, 1)
 			turn <- struct{}{}
-			s.tell(func(step node.Step) error {
+			s.tell(func(step node.Failpoint) error {
 				if !strings.HasPrefix(string(step), "snapshot ") && step != node.StepLogCut && step != node.StepLogWasCut {
 					return nil
 				}
@@ -177,13 +177,13 @@ func TestScenario_Snapshots(t *testing.T) {
 			s.Converge()
 			s.Crash(victim)
 			s.told.Store(nil)
-			var steps []node.Step
+			var steps []node.Failpoint
 			halves := 0
 			for _, m := range moments {
 				steps = append(steps, m.step)
 				halves += len(partial(m.files))
 			}
-			want := []node.Step{
+			want := []node.Failpoint{
 				node.StepSnapshotCreate, node.StepSnapshotCreated, node.StepSnapshotWrote, node.StepSnapshotClose, node.StepSnapshotClosed,
 				node.StepSnapshotRestore, node.StepSnapshotRestored,
 			}

@@ -25,17 +25,17 @@ var errStaleSnapshot = errors.New("a newer snapshot was installed meanwhile")
 type snapshotStore struct {
 	raft.SnapshotStore
 	dir    string
-	seams  *Seams
+	seams  *TestHooks
 	health *snapshotHealth
 	newest atomic.Pointer[raft.SnapshotMeta] // nil if there is none
 }
 
 // openSnapshots opens or makes the store of snapshots, and removes what a start
 // before this one left half-written: raft passes it over, and keeps it for ever.
-func openSnapshots(f *folder, seams *Seams, l *slog.Logger, health *snapshotHealth) (*snapshotStore, error) {
+func openSnapshots(f *folder, seams *TestHooks, l *slog.Logger, health *snapshotHealth) (*snapshotStore, error) {
 	s := &snapshotStore{dir: f.path(snapshotsDir), seams: seams, health: health}
 	if err := s.open(l); err != nil {
-		return nil, &folderError{dir: f.dir, kind: ErrFolderDamaged, text: err.Error()}
+		return nil, &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: err.Error()}
 	}
 	return s, nil
 }

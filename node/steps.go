@@ -10,77 +10,77 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Step is a place in the work of a node before or after which a crash must do no
+// Failpoint is a place in the work of a node before or after which a crash must do no
 // harm: where something becomes durable, and where something is answered that a
-// promise hangs on. Seams.Step is told of each.
-type Step string
+// promise hangs on. Seams.Failpoint is told of each.
+type Failpoint string
 
 // The steps. What is written is durable only at the step that is in the past
 // tense; before that a crash may leave all, half or nothing of it.
 const (
-	StepLogWrite  Step = "log write" // of entries, to the journal
-	StepLogSync   Step = "log sync"  // they are written but not synced
-	StepLogSynced Step = "log synced"
-	StepLogBegin  Step = "log begin" // of the journal's next epoch, which forgets what is in it
-	StepLogBegun  Step = "log begun"
-	StepLogMove   Step = "log move" // of entries from the journal to bolt
-	StepLogMoved  Step = "log moved"
-	StepLogCut    Step = "log cut" // behind a snapshot, or of what another leader overwrites
-	StepLogWasCut Step = "log was cut"
+	StepLogWrite  Failpoint = "log write" // of entries, to the journal
+	StepLogSync   Failpoint = "log sync"  // they are written but not synced
+	StepLogSynced Failpoint = "log synced"
+	StepLogBegin  Failpoint = "log begin" // of the journal's next epoch, which forgets what is in it
+	StepLogBegun  Failpoint = "log begun"
+	StepLogMove   Failpoint = "log move" // of entries from the journal to bolt
+	StepLogMoved  Failpoint = "log moved"
+	StepLogCut    Failpoint = "log cut" // behind a snapshot, or of what another leader overwrites
+	StepLogWasCut Failpoint = "log was cut"
 
-	StepTermSave      Step = "term save"
-	StepTermSaved     Step = "term saved"
-	StepVoteTermSave  Step = "vote term save"
-	StepVoteTermSaved Step = "vote term saved"
-	StepVoteSave      Step = "vote save"
-	StepVoteSaved     Step = "vote saved"
+	StepTermSave      Failpoint = "term save"
+	StepTermSaved     Failpoint = "term saved"
+	StepVoteTermSave  Failpoint = "vote term save"
+	StepVoteTermSaved Failpoint = "vote term saved"
+	StepVoteSave      Failpoint = "vote save"
+	StepVoteSaved     Failpoint = "vote saved"
 
-	StepSnapshotCreate   Step = "snapshot create"
-	StepSnapshotCreated  Step = "snapshot created"
-	StepSnapshotWrote    Step = "snapshot wrote" // a part of it
-	StepSnapshotClose    Step = "snapshot close" // syncs it and gives it its name
-	StepSnapshotClosed   Step = "snapshot closed"
-	StepSnapshotRestore  Step = "snapshot restore" // an error is the reader's
-	StepSnapshotRestored Step = "snapshot restored"
+	StepSnapshotCreate   Failpoint = "snapshot create"
+	StepSnapshotCreated  Failpoint = "snapshot created"
+	StepSnapshotWrote    Failpoint = "snapshot wrote" // a part of it
+	StepSnapshotClose    Failpoint = "snapshot close" // syncs it and gives it its name
+	StepSnapshotClosed   Failpoint = "snapshot closed"
+	StepSnapshotRestore  Failpoint = "snapshot restore" // an error is the reader's
+	StepSnapshotRestored Failpoint = "snapshot restored"
 
-	StepIdentityWrite    Step = "identity write"
-	StepIdentityRenamed  Step = "identity renamed"
-	StepIdentityWritten  Step = "identity written"
-	StepPromiseWrite     Step = "promise write"
-	StepPromiseRenamed   Step = "promise renamed"
-	StepPromiseWritten   Step = "promise written"
-	StepAddressesWrite   Step = "addresses write"
-	StepAddressesRenamed Step = "addresses renamed"
-	StepAddressesWritten Step = "addresses written"
+	StepIdentityWrite    Failpoint = "identity write"
+	StepIdentityRenamed  Failpoint = "identity renamed"
+	StepIdentityWritten  Failpoint = "identity written"
+	StepPromiseWrite     Failpoint = "promise write"
+	StepPromiseRenamed   Failpoint = "promise renamed"
+	StepPromiseWritten   Failpoint = "promise written"
+	StepAddressesWrite   Failpoint = "addresses write"
+	StepAddressesRenamed Failpoint = "addresses renamed"
+	StepAddressesWritten Failpoint = "addresses written"
 
 	// Of raft's calls, at the end that answers. What is answered to is on its way
 	// to the peer when the step after it is told of.
-	StepVoteAnswer     Step = "vote answer"
-	StepVoteAnswered   Step = "vote answered"
-	StepAppendAnswer   Step = "append answer"
-	StepAppendAnswered Step = "append answered"
+	StepVoteAnswer     Failpoint = "vote answer"
+	StepVoteAnswered   Failpoint = "vote answered"
+	StepAppendAnswer   Failpoint = "append answer"
+	StepAppendAnswered Failpoint = "append answered"
 
-	StepRestartProof  Step = "restart proof"  // made; the session is opened next
-	StepSessionOpened Step = "session opened" // the node's own
+	StepRestartProof  Failpoint = "restart proof"  // made; the session is opened next
+	StepSessionOpened Failpoint = "session opened" // the node's own
 
-	StepCommandsPropose   Step = "commands propose" // by the leader, to raft
-	StepCommandsCommitted Step = "commands committed"
-	StepGrantAnswer       Step = "grant answer" // to who asked this node
-	StepReleaseAnswer     Step = "release answer"
+	StepCommandsPropose   Failpoint = "commands propose" // by the leader, to raft
+	StepCommandsCommitted Failpoint = "commands committed"
+	StepGrantAnswer       Failpoint = "grant answer" // to who asked this node
+	StepReleaseAnswer     Failpoint = "release answer"
 
-	StepCommandsAnswer    Step = "commands answer" // by the leader, to the node that sent them
-	StepCommandsAnswered  Step = "commands answered"
-	StepKeepAliveAnswer   Step = "keep-alive answer"
-	StepKeepAliveAnswered Step = "keep-alive answered"
-	StepTermAnswer        Step = "term answer" // a part of the proof of leadership
-	StepTermAnswered      Step = "term answered"
-	StepReadAnswer        Step = "read answer"
-	StepReadAnswered      Step = "read answered"
-	StepPromiseAnswer     Step = "promise answer"
-	StepPromiseAnswered   Step = "promise answered"
+	StepCommandsAnswer    Failpoint = "commands answer" // by the leader, to the node that sent them
+	StepCommandsAnswered  Failpoint = "commands answered"
+	StepKeepAliveAnswer   Failpoint = "keep-alive answer"
+	StepKeepAliveAnswered Failpoint = "keep-alive answered"
+	StepTermAnswer        Failpoint = "term answer" // a part of the proof of leadership
+	StepTermAnswered      Failpoint = "term answered"
+	StepReadAnswer        Failpoint = "read answer"
+	StepReadAnswered      Failpoint = "read answered"
+	StepPromiseAnswer     Failpoint = "promise answer"
+	StepPromiseAnswered   Failpoint = "promise answered"
 )
 
-var allSteps = []Step{
+var allSteps = []Failpoint{
 	StepLogWrite, StepLogSync, StepLogSynced, StepLogBegin, StepLogBegun, StepLogMove, StepLogMoved, StepLogCut, StepLogWasCut,
 	StepTermSave, StepTermSaved, StepVoteTermSave, StepVoteTermSaved, StepVoteSave, StepVoteSaved,
 	StepSnapshotCreate, StepSnapshotCreated, StepSnapshotWrote, StepSnapshotClose, StepSnapshotClosed, StepSnapshotRestore, StepSnapshotRestored,
@@ -94,14 +94,14 @@ var allSteps = []Step{
 }
 
 // Steps lists all steps.
-func Steps() []Step { return slices.Clone(allSteps) }
+func Steps() []Failpoint { return slices.Clone(allSteps) }
 
 // ErrTorn, returned at StepLogSync, is a loss of power: half of what was written
 // and not synced is lost.
 var ErrTorn = errors.New("half of it was written")
 
 // step tells of a step. An error says that it is not taken. Nil seams are none.
-func (s *Seams) step(name Step) error {
+func (s *TestHooks) step(name Failpoint) error {
 	if s == nil || s.Step == nil || name == "" {
 		return nil
 	}
@@ -109,7 +109,7 @@ func (s *Seams) step(name Step) error {
 }
 
 // around tells of the steps before and after do.
-func (s *Seams) around(before, after Step, do func() error) error {
+func (s *TestHooks) around(before, after Failpoint, do func() error) error {
 	if err := s.step(before); err != nil {
 		return err
 	}
@@ -120,12 +120,12 @@ func (s *Seams) around(before, after Step, do func() error) error {
 }
 
 // killed tells whether the node is to end as by kill -9.
-func (s *Seams) killed() bool { return isClosed(s.Kill) }
+func (s *TestHooks) killed() bool { return isClosed(s.Kill) }
 
 // watchedJournal tells of what is written to the journal. Its writer is one at a time.
 type watchedJournal struct {
 	journalFile
-	seams *Seams
+	seams *TestHooks
 
 	at    int64 // of the last write
 	bytes int
@@ -165,7 +165,7 @@ func (w *watchedJournal) Sync() error {
 // watchedBolt tells of the entries that are moved to bolt.
 type watchedBolt struct {
 	boltLog
-	seams *Seams
+	seams *TestHooks
 }
 
 // StoreLogs implements boltLog.
@@ -174,7 +174,7 @@ func (w watchedBolt) StoreLogs(logs []*raft.Log) error {
 }
 
 // stableSteps are those around the saving of a key beside the log.
-func stableSteps(key []byte) (before, after Step) {
+func stableSteps(key []byte) (before, after Failpoint) {
 	switch string(key) {
 	case voteTermKey:
 		return StepVoteTermSave, StepVoteTermSaved
@@ -185,7 +185,7 @@ func stableSteps(key []byte) (before, after Step) {
 }
 
 // fileSteps are those around the writing of a file of the folder.
-type fileSteps struct{ write, renamed, written Step }
+type fileSteps struct{ write, renamed, written Failpoint }
 
 var stepsOfFile = map[string]fileSteps{
 	identityFile: {StepIdentityWrite, StepIdentityRenamed, StepIdentityWritten},
@@ -194,7 +194,7 @@ var stepsOfFile = map[string]fileSteps{
 }
 
 // answerSteps are those around the answer to a call.
-type answerSteps struct{ answer, answered Step }
+type answerSteps struct{ answer, answered Failpoint }
 
 var stepsOfMethod = map[transport.Method]answerSteps{
 	methodPropose:   {StepCommandsAnswer, StepCommandsAnswered},
@@ -205,7 +205,7 @@ var stepsOfMethod = map[transport.Method]answerSteps{
 }
 
 // answer tells of the step before an answer to a call is given.
-func (s *Seams) answer(m transport.Method) error {
+func (s *TestHooks) answer(m transport.Method) error {
 	if s.Step == nil {
 		return nil
 	}
@@ -217,7 +217,7 @@ func (s *Seams) answer(m transport.Method) error {
 
 // answered is told by the transport of an answer that was given; nil if nobody
 // wants to know.
-func (s *Seams) answered() func(transport.Method) {
+func (s *TestHooks) answered() func(transport.Method) {
 	if s.Step == nil {
 		return nil
 	}
@@ -229,7 +229,7 @@ func (s *Seams) answered() func(transport.Method) {
 }
 
 // stepOf is the step before the answer to a command of this node's own.
-func stepOf(op fsm.Op) (Step, bool) {
+func stepOf(op fsm.Op) (Failpoint, bool) {
 	switch op.(type) {
 	case *fsm.Acquire:
 		return StepGrantAnswer, true
@@ -241,7 +241,7 @@ func stepOf(op fsm.Op) (Step, bool) {
 
 // watchedCalls passes the calls of raft's peers on to raft, one after the other
 // as raft takes them, and tells of its answers; it ends when closing is closed.
-func watchedCalls(calls <-chan raft.RPC, closing <-chan struct{}, step func(Step) error) <-chan raft.RPC {
+func watchedCalls(calls <-chan raft.RPC, closing <-chan struct{}, step func(Failpoint) error) <-chan raft.RPC {
 	passed := make(chan raft.RPC)
 	go func() {
 		for {

@@ -26,7 +26,7 @@ type store struct {
 	bolt    *raftboltdb.BoltStore
 	disk    *logDisk
 	monitor *diskMonitor
-	seams   *Seams
+	seams   *TestHooks
 	fatal   func(error) // must not block
 
 	writer logWriter
@@ -59,9 +59,9 @@ var (
 
 // openStore opens or makes the file. mustExist says that the node has state, so
 // that an empty file is a loss and not a beginning.
-func openStore(f *folder, mustExist bool, seams *Seams, fatal func(error)) (s *store, err error) {
+func openStore(f *folder, mustExist bool, seams *TestHooks, fatal func(error)) (s *store, err error) {
 	damaged := func(format string, args ...any) error {
-		return &folderError{dir: f.dir, kind: ErrFolderDamaged, text: fmt.Sprintf(format, args...)}
+		return &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: fmt.Sprintf(format, args...)}
 	}
 	path := f.path(raftFile)
 	if err := checkBolt(path); err != nil {
@@ -118,7 +118,7 @@ func diskRefused(err error) bool {
 
 // openJournalOf opens the journal that belongs to bolt. A bolt file that has none
 // gets one: only then does it name it.
-func openJournalOf(f *folder, bolt *raftboltdb.BoltStore, seams *Seams) (*journal, []*raft.Log, error) {
+func openJournalOf(f *folder, bolt *raftboltdb.BoltStore, seams *TestHooks) (*journal, []*raft.Log, error) {
 	var id journalID
 	path := f.path(journalName)
 	key := []byte(journalKey)

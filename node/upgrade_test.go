@@ -18,7 +18,7 @@ import (
 // versions are those that the nodes of a cluster know, each as of its next start.
 type versions [4]atomic.Uint32
 
-func (v *versions) seams(i int, s *node.Seams) { s.Version = v[i].Load() }
+func (v *versions) seams(i int, s *node.TestHooks) { s.Version = v[i].Load() }
 
 func (v *versions) set(version uint32, nodes ...int) {
 	for _, i := range nodes {

@@ -208,7 +208,7 @@ func TestVoters_Failure(t *testing.T) {
 			t.Errorf("peers.json: %s, %v", b, err)
 		}
 	})
-	bubble(t, "nothing shrinks while a member is old", nodetest.Config{Edit: ephemeral, Seams: func(i int, s *node.Seams) {
+	bubble(t, "nothing shrinks while a member is old", nodetest.Config{Edit: ephemeral, Seams: func(i int, s *node.TestHooks) {
 		if i == 0 {
 			s.Version = 4
 		}

@@ -25,7 +25,7 @@ func TestScenario_Wiped(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var hangs [3]atomic.Bool
 			powerOff := make(chan struct{})
-			c := nodetest.New(t, nodetest.Config{Seed: 77, Edit: named, Seams: func(i int, s *node.Seams) {
+			c := nodetest.New(t, nodetest.Config{Seed: 77, Edit: named, Seams: func(i int, s *node.TestHooks) {
 				s.LogStore = func(int) error {
 					if !hangs[i].Load() {
 						return nil
@@ -86,8 +86,8 @@ func TestScenario_Wiped(t *testing.T) {
 func TestNode_JoinOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var writes atomic.Int32
-		c := nodetest.New(t, nodetest.Config{Seams: func(i int, s *node.Seams) {
-			s.Step = func(step node.Step) error {
+		c := nodetest.New(t, nodetest.Config{Seams: func(i int, s *node.TestHooks) {
+			s.Step = func(step node.Failpoint) error {
 				if i == 3 && step == node.StepIdentityWrite && writes.Add(1) > 1 {
 					return syscall.ENOSPC
 				}

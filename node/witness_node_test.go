@@ -20,7 +20,7 @@ func TestNode_DoubleRun(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := nodetest.New(t, nodetest.Config{
 					Seed: 60, Unchecked: tc.bug,
-					Seams: func(_ int, s *node.Seams) { s.Defects.DoubleRun = tc.bug },
+					Seams: func(_ int, s *node.TestHooks) { s.Defects.DoubleRun = tc.bug },
 					Clock: func(i int) (float64, time.Duration) {
 						return []float64{1, 0.975, 1.025}[i], time.Duration(i) * 100 * time.Hour
 					},

@@ -81,7 +81,7 @@ func (t *Transport) sendHello(ctx context.Context, raw net.Conn, kind Kind, self
 		return nil, t.tlsRefusal(err, false), err
 	}
 	if string(head[:3]) != magic || head[4] != kindWelcome {
-		return nil, &RefusedError{Refusal: RefusedBadGreeting, Reason: fmt.Sprintf("the answer begins with %q: what listens there is no miwnode", head[:])}, nil
+		return nil, &RefusedError{Refusal: RefusedBadHandshake, Reason: fmt.Sprintf("the answer begins with %q: what listens there is no miwnode", head[:])}, nil
 	}
 	var welcome transportpb.Welcome
 	if err := readMessage(conn, &welcome); err != nil {

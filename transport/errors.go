@@ -31,13 +31,13 @@ type Refusal uint32
 const (
 	RefusedOtherCluster   Refusal = 1  // the two nodes belong to different clusters
 	RefusedOlderBoot      Refusal = 2  // a newer start of the same node has been seen
-	RefusedTwin           Refusal = 3  // another process greets with the same node ID and boot: a copied data folder
+	RefusedSameBoot       Refusal = 3  // another process greets with the same node ID and boot: a copied data folder
 	RefusedWrongNode      Refusal = 4  // the dialled address belongs to another node than the caller wants
 	RefusedVersion        Refusal = 5  // the greeting speaks a version that this end does not know
 	RefusedWrongName      Refusal = 6  // the certificate does not name the node ID, or not the advertised host
 	RefusedNotAdmitted    Refusal = 7  // Config.Admit said no
 	RefusedNotServing     Refusal = 8  // this kind of stream is not served at the moment: starting or stopping
-	RefusedBadGreeting    Refusal = 9  // what arrived is no greeting
+	RefusedBadHandshake   Refusal = 9  // what arrived is no greeting
 	RefusedNeedsTLS       Refusal = 10 // a plain stranger at a port that speaks TLS
 	RefusedPlain          Refusal = 11 // a TLS stranger at a port that speaks plain
 	RefusedBadCertificate Refusal = 12 // no certificate, one of another authority, or one that has run out
@@ -49,13 +49,13 @@ const (
 var refusalNames = map[Refusal]string{
 	RefusedOtherCluster:   "other cluster",
 	RefusedOlderBoot:      "older boot",
-	RefusedTwin:           "same boot, other process",
+	RefusedSameBoot:       "same boot, other process",
 	RefusedWrongNode:      "not this node",
 	RefusedVersion:        "unknown version",
 	RefusedWrongName:      "wrong name in certificate",
 	RefusedNotAdmitted:    "not admitted",
 	RefusedNotServing:     "not serving",
-	RefusedBadGreeting:    "no greeting",
+	RefusedBadHandshake:   "no greeting",
 	RefusedNeedsTLS:       "needs TLS",
 	RefusedPlain:          "does not speak TLS",
 	RefusedBadCertificate: "bad certificate",

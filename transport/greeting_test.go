@@ -65,7 +65,7 @@ func TestRefusals(t *testing.T) {
 				}
 				return listen(t, s.net, "x", change{host: "copy-of-x"})
 			},
-			want:   transport.RefusedTwin,
+			want:   transport.RefusedSameBoot,
 			byGood: "node ID x with boot 1 is used by two processes, at 10.0.0.3:7400 and at 10.0.0.4:7400",
 			byX:    "one of the data folders is a copy",
 		},
@@ -74,7 +74,7 @@ func TestRefusals(t *testing.T) {
 			stranger: func(t *testing.T, s setting) *member {
 				return listen(t, s.net, "good-1", change{host: "copy-of-good-1", id: transport.Identity{Boot: 2}})
 			},
-			want:   transport.RefusedTwin,
+			want:   transport.RefusedSameBoot,
 			byGood: "node ID good-1 is used by two processes: boot 1 at 10.0.0.1:7400 and boot 2 at 10.0.0.3:7400",
 			byX:    "node ID good-1 is used by two processes",
 		},

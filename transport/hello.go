@@ -159,7 +159,7 @@ func compare(self, peer greeter) *RefusedError {
 		return &RefusedError{Refusal: r, Reason: fmt.Sprintf(format, args...), Peer: peer.id}
 	}
 	if err := checkNodeID(peer.id.NodeID); err != nil {
-		return no(RefusedBadGreeting, "%v", err)
+		return no(RefusedBadHandshake, "%v", err)
 	}
 	if a, b := self.id.ClusterID, peer.id.ClusterID; a != "" && b != "" && a != b {
 		return no(RefusedOtherCluster, "%s belongs to cluster %s, %s to cluster %s", self.id.NodeID, a, peer.id.NodeID, b)
@@ -175,7 +175,7 @@ func compare(self, peer greeter) *RefusedError {
 		if self.id.ClusterID != peer.id.ClusterID {
 			why = "the one that belongs to no cluster yet needs another node ID"
 		}
-		twin := no(RefusedTwin, "node ID %s is used by two processes: boot %d at %s and boot %d at %s: %s",
+		twin := no(RefusedSameBoot, "node ID %s is used by two processes: boot %d at %s and boot %d at %s: %s",
 			self.id.NodeID, self.id.Boot, self.id.Addr, peer.id.Boot, peer.id.Addr, why)
 		twin.Known = self.id
 		return twin

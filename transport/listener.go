@@ -273,7 +273,7 @@ func (t *Transport) welcome(g *greeting) (*stream, *RefusedError, error) {
 		if isTimeout(err) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			return nil, nil, fmt.Errorf("read greeting: %w", err)
 		}
-		return nil, t.sendRefusal(conn, &RefusedError{Refusal: RefusedBadGreeting, Reason: err.Error()}), nil
+		return nil, t.sendRefusal(conn, &RefusedError{Refusal: RefusedBadHandshake, Reason: err.Error()}), nil
 	}
 	g.started.Store(true)
 	return t.answer(raw, conn, kind, greeterOf(&hello), cert)
@@ -346,14 +346,14 @@ func (t *Transport) judge(kind Kind, self, peer greeter, cert *tls.ConnectionSta
 // garbage refuses what is no greeting at all.
 func (t *Transport) garbage(conn net.Conn, head []byte) *RefusedError {
 	// Closing without an answer is all a stranger's protocol understands.
-	return &RefusedError{Refusal: RefusedBadGreeting, Reason: fmt.Sprintf("what arrived begins with %q and is no greeting of a miwnode", head)}
+	return &RefusedError{Refusal: RefusedBadHandshake, Reason: fmt.Sprintf("what arrived begins with %q and is no greeting of a miwnode", head)}
 }
 
 // sendRefusal tells the peer why and gives it time to read that.
 func (t *Transport) sendRefusal(conn net.Conn, refused *RefusedError) *RefusedError {
 	w := &transportpb.Welcome{Refused: uint32(refused.Refusal), Reason: refused.Reason}
 	switch refused.Refusal {
-	case RefusedNeedsTLS, RefusedPlain, RefusedVersion, RefusedBadGreeting: // a stranger learns no names
+	case RefusedNeedsTLS, RefusedPlain, RefusedVersion, RefusedBadHandshake: // a stranger learns no names
 	default:
 		w.Self, w.Known = t.self().hello(), known(refused)
 	}

@@ -49,7 +49,7 @@ func TestRefusals_KnownLife(t *testing.T) {
 
 		// Two that call each other by one ID know it at once.
 		refused, ok = errors.AsType[*transport.RefusedError](ask(old, newer.Addr(), "x"))
-		if !ok || refused.Refusal != transport.RefusedTwin || refused.Known != want {
+		if !ok || refused.Refusal != transport.RefusedSameBoot || refused.Known != want {
 			t.Errorf("a twin is told %+v", refused)
 		}
 	})

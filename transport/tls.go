@@ -197,7 +197,7 @@ func (t *Transport) tlsRefusal(err error, listening bool) *RefusedError {
 		if !listening && bytes.HasPrefix(record.RecordHeader[:], appendPreface(nil, kindWelcome)) {
 			return &RefusedError{Refusal: RefusedPlain, ByPeer: true, Reason: "this node speaks TLS, the other has none: " + sameSecurity}
 		}
-		return &RefusedError{Refusal: RefusedBadGreeting, Reason: fmt.Sprintf("what arrived begins with %q and is no TLS", record.RecordHeader[:])}
+		return &RefusedError{Refusal: RefusedBadHandshake, Reason: fmt.Sprintf("what arrived begins with %q and is no TLS", record.RecordHeader[:])}
 	}
 	if errors.Is(err, credential.ErrOtherSecret) || errors.Is(err, credential.ErrNoSecret) {
 		return &RefusedError{Refusal: RefusedSecret, Reason: err.Error() + ": " + sameSecret}

@@ -35,7 +35,7 @@ func (n *demoNode) start(join []string, expect int) error {
 		bind = n.addr
 	}
 	cfg := node.Config{DataDir: n.dir, Bind: bind, Join: join, BootstrapExpect: expect, ID: n.name, Timing: demoTiming}
-	node.SetSeams(&cfg, node.Seams{Kill: n.die}) // a demonstration of a death needs one
+	node.SetTestHooks(&cfg, node.TestHooks{Kill: n.die}) // a demonstration of a death needs one
 	var err error
 	if n.node, err = node.New(cfg); err != nil {
 		return fmt.Errorf("make %s: %w", n.name, err)

@@ -79,7 +79,7 @@ func (w *workforce) open(cfg startConfig) error {
 	var err error
 	w.catalog, err = worker.NewCatalog(w.node, func(c *worker.Config) {
 		c.Runtimes = runtimes
-		c.Artifacts = &worker.Depot{Store: w.store, Peers: w.node, Web: artifact.NewWeb(artifact.WebConfig{AllowPrivate: cfg.workers.private})}
+		c.Artifacts = &worker.ArtifactFetcher{Store: w.store, Peers: w.node, Web: artifact.NewWeb(artifact.WebConfig{AllowPrivate: cfg.workers.private})}
 		c.Hooks = w.metrics.hooks()
 		c.Logger = cfg.log
 		// The guard kills a command by the instant at which this would have to end

@@ -32,7 +32,7 @@ type Worker struct {
 	// Token is that of its lease, 0 while nobody has it.
 	Token uint64
 	// Failing says that its runs fail; nil: not that is known.
-	Failing *Failing
+	Failing *FailureStatus
 	// Lacks says why no instance can load or run it though one should, as when
 	// nobody has its runtime: a sentence for people. "" if one can.
 	Lacks string

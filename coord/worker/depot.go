@@ -17,10 +17,10 @@ type Peers interface {
 	FetchArtifact(ctx context.Context, d artifact.Digest, into *artifact.Store) error
 }
 
-// Depot is the Artifacts of a node: it gets code from its store, else from the
+// ArtifactFetcher is the Artifacts of a node: it gets code from its store, else from the
 // other nodes, else from where the source says, and keeps it in the store. Its
 // fields are set once, before it is used.
-type Depot struct {
+type ArtifactFetcher struct {
 	Store *artifact.Store
 	Peers Peers         // nil: there are none
 	Web   *artifact.Web // nil: URLs are refused
@@ -28,11 +28,11 @@ type Depot struct {
 	_ struct{}
 }
 
-var _ Artifacts = (*Depot)(nil)
+var _ Artifacts = (*ArtifactFetcher)(nil)
 
 // Fetch implements Artifacts. Code from a URL is fetched only by its digest. A
 // path is one of this node: another node gets its content by the digest.
-func (d *Depot) Fetch(ctx context.Context, source, sha256 string) (Code, error) {
+func (d *ArtifactFetcher) Fetch(ctx context.Context, source, sha256 string) (Code, error) {
 	digest, err := d.fetch(ctx, source, sha256)
 	if err == nil {
 		var c Code
@@ -62,7 +62,7 @@ func typeOf(err error) string {
 }
 
 // fetch has the code of a source in the store when it returns nil.
-func (d *Depot) fetch(ctx context.Context, source, sha256 string) (digest artifact.Digest, err error) {
+func (d *ArtifactFetcher) fetch(ctx context.Context, source, sha256 string) (digest artifact.Digest, err error) {
 	text, named := strings.CutPrefix(source, artifact.Scheme)
 	switch {
 	case !named && sha256 == "" && artifact.IsURL(source):
@@ -98,7 +98,7 @@ func (d *Depot) fetch(ctx context.Context, source, sha256 string) (digest artifa
 }
 
 // origin gets code from where its source says.
-func (d *Depot) origin(ctx context.Context, source string, digest artifact.Digest) error {
+func (d *ArtifactFetcher) origin(ctx context.Context, source string, digest artifact.Digest) error {
 	if artifact.IsURL(source) {
 		if d.Web == nil {
 			return fmt.Errorf("%w: this node fetches no URLs", artifact.ErrRefused)
@@ -113,7 +113,7 @@ func (d *Depot) origin(ctx context.Context, source string, digest artifact.Diges
 }
 
 // verified is the code of a digest, compared with it.
-func (d *Depot) verified(digest artifact.Digest) (*stored, error) {
+func (d *ArtifactFetcher) verified(digest artifact.Digest) (*stored, error) {
 	f, err := d.Store.Open(digest)
 	if err != nil {
 		return nil, err

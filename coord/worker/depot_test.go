@@ -99,7 +99,7 @@ func TestDepot(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			d := &worker.Depot{Store: store, Peers: c.peers, Web: artifact.NewWeb(artifact.WebConfig{AllowPrivate: true, RootCAs: roots})}
+			d := &worker.ArtifactFetcher{Store: store, Peers: c.peers, Web: artifact.NewWeb(artifact.WebConfig{AllowPrivate: true, RootCAs: roots})}
 			code, err := d.Fetch(t.Context(), c.source, c.sha256)
 			if c.want != "" {
 				if !errors.Is(err, &worker.Error{Type: c.want}) || code != nil {
@@ -140,7 +140,7 @@ func TestDepot_Heals(t *testing.T) {
 		t.Fatal(err)
 	}
 	asked := 0
-	d := &worker.Depot{Store: store, Peers: peers(func(_ artifact.Digest, s *artifact.Store) error {
+	d := &worker.ArtifactFetcher{Store: store, Peers: peers(func(_ artifact.Digest, s *artifact.Store) error {
 		asked++
 		_, _, err := s.Put(strings.NewReader(script), artifact.MaxSize)
 		return err
@@ -169,7 +169,7 @@ func TestDepot_Cancelled(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancelCause(t.Context())
-	d := &worker.Depot{Store: store, Peers: peers(func(artifact.Digest, *artifact.Store) error {
+	d := &worker.ArtifactFetcher{Store: store, Peers: peers(func(artifact.Digest, *artifact.Store) error {
 		cancel(errAway)
 		return context.Canceled
 	})}

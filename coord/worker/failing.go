@@ -12,9 +12,9 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Failing says that the runs of a worker that is to run fail, or that who was
+// FailureStatus says that the runs of a worker that is to run fail, or that who was
 // granted it can't load it. It never changes.
-type Failing struct {
+type FailureStatus struct {
 	Count    int             // of failures in a row
 	Error    fsm.WorkerError // of the last one
 	Instance fsm.Identity    // where that was
@@ -40,7 +40,7 @@ const wellAfter = 10
 func runsKey(id string) string { return "miw/worker/" + id + "/runs" }
 
 // failing reads how it stands with the runs of a worker.
-func failing(v *fsm.View, w Worker) *Failing {
+func failing(v *fsm.View, w Worker) *FailureStatus {
 	if !w.Wanted() {
 		return nil
 	}
@@ -60,10 +60,10 @@ func failing(v *fsm.View, w Worker) *Failing {
 	if s, live := v.Instance(f.InstanceID); live {
 		who = *s.Identity
 	}
-	return &Failing{Count: f.Count, Error: fsm.WorkerError{Type: TypeLoadFailed, Message: f.Error}, Instance: who, At: f.At}
+	return &FailureStatus{Count: f.Count, Error: fsm.WorkerError{Type: TypeLoadFailed, Message: f.Error}, Instance: who, At: f.At}
 }
 
-func failingRuns(v *fsm.View, w Worker) *Failing {
+func failingRuns(v *fsm.View, w Worker) *FailureStatus {
 	job, known := v.Job(runsKey(w.ID))
 	if !known {
 		return nil
@@ -75,7 +75,7 @@ func failingRuns(v *fsm.View, w Worker) *Failing {
 	if last == nil || last.Token != w.Token || last.Outcome != runFailed {
 		return nil
 	}
-	f := &Failing{Instance: *last.Who, At: last.EndedAt}
+	f := &FailureStatus{Instance: *last.Who, At: last.EndedAt}
 	var after string
 	if _, err := fmt.Sscanf(last.Detail, "%d in a row, the next run in %s", &f.Count, &after); err != nil {
 		return nil

@@ -15,8 +15,8 @@ import (
 // mirrorPause is the least time between two looks of a Mirror at all workers.
 const mirrorPause = time.Second
 
-// Watched is what a Mirror needs of a node; *node.Node satisfies it.
-type Watched interface {
+// MirrorNode is what a Mirror needs of a node; *node.Node satisfies it.
+type MirrorNode interface {
 	// View is the local copy of the replicated state.
 	View() *fsm.View
 	// Watch wakes when the copy has changed in one of the topics, until stop.
@@ -27,7 +27,7 @@ type Watched interface {
 // whether it runs there or not: so the code outlives the nodes that it came through,
 // also when all of them are replaced one after the other. Each node runs its own.
 type Mirror struct {
-	State  Watched
+	State  MirrorNode
 	Store  *artifact.Store
 	Peers  Peers
 	Logger *slog.Logger // nil discards

@@ -21,8 +21,8 @@ const (
 	sweepEvery = 10 * time.Minute
 )
 
-// Named is what a Sweeper needs of a node; *node.Node satisfies it.
-type Named interface {
+// SweeperNode is what a Sweeper needs of a node; *node.Node satisfies it.
+type SweeperNode interface {
 	// View is the local copy of the replicated state.
 	View() *fsm.View
 	// Barrier waits until the copy covers whatever was answered before.
@@ -33,7 +33,7 @@ type Named interface {
 // node: neither as what it runs or loads nor in its history, which it may be
 // reloaded from. Each node sweeps its own store.
 type Sweeper struct {
-	State Named
+	State SweeperNode
 	Store *artifact.Store
 	// Grace is how long an artifact is kept that no worker names, from when it
 	// was stored by the wall clock. Defaults to ArtifactGrace.

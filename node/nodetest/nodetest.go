@@ -41,7 +41,7 @@ type Config struct {
 	// Edit changes the configuration of node i before each start.
 	Edit func(i int, cfg *node.Config)
 	// Seams changes the seams of node i before each start.
-	Seams func(i int, s *node.Seams)
+	Seams func(i int, s *node.TestHooks)
 	// Clock is the rate and the offset of node i's clock; default 1 and 0.
 	Clock func(i int) (rate float64, offset time.Duration)
 	// Idle leaves the nodes unstarted.
@@ -248,11 +248,11 @@ func (c *Cluster) TryStart(i int) error {
 	}
 	cfg := c.Config(i)
 	kill := make(chan struct{})
-	seams := node.Seams{Clock: m.clock, Kill: kill, KernelBoot: "kernel-of-" + m.host, JournalBytes: JournalBytes}
+	seams := node.TestHooks{Clock: m.clock, Kill: kill, KernelBoot: "kernel-of-" + m.host, JournalBytes: JournalBytes}
 	if c.cfg.Seams != nil {
 		c.cfg.Seams(i, &seams)
 	}
-	node.SetSeams(&cfg, seams)
+	node.SetTestHooks(&cfg, seams)
 	n, err := node.New(cfg)
 	if err != nil {
 		return err

@@ -79,7 +79,7 @@ func cluster(t *testing.T, log *slog.Logger) (members []*member) {
 		}
 		m.Catalog, err = worker.NewCatalog(n, func(c *worker.Config) {
 			c.Runtimes = []worker.Runtime{commands, modules}
-			c.Artifacts = &worker.Depot{Store: m.store, Peers: n}
+			c.Artifacts = &worker.ArtifactFetcher{Store: m.store, Peers: n}
 			c.Logger = log
 		})
 		if err != nil {

@@ -1,0 +1,6 @@
+package coord
+
+// Judgement is the former name of [Eligibility].
+//
+// Deprecated: Use [Eligibility].
+type Judgement = Eligibility

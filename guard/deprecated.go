@@ -1,0 +1,6 @@
+package guard
+
+// Leftover is the former name of [Orphan].
+//
+// Deprecated: Use [Orphan].
+type Leftover = Orphan
