@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -52,19 +53,9 @@ var (
 	errHindered = errors.New("the node can't begin the run")
 )
 
-// PanicError is the error of a run, or of a Prepare, that panicked.
-type PanicError struct {
-	Value any
-	Stack []byte // of the panicking goroutine
-}
-
-func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v", e.Value) }
-
-// Unwrap returns the panic's value when it is an error.
-func (e *PanicError) Unwrap() error {
-	err, _ := e.Value.(error)
-	return err
-}
+// PanicError is the error of a run, a Prepare function or an [Assigner] that
+// panicked. It holds the panic's Value and the Stack of the goroutine.
+type PanicError = placement.PanicError
 
 // FailedError is returned by Run when its restart policy allows no further try.
 type FailedError struct {

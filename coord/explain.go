@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/miwnode/miwnode/coord/internal/loads"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -310,22 +311,22 @@ func (d *draft) sayAssigner(w *fsm.Workload, own Assigner, say func(string, ...a
 		}
 	}
 	if to := d.bound[at]; to != None {
-		say("the assigner %s leaves it with %s, which has %s", name, d.id(to), newDiff(d.asBound()).amount(to))
+		say("the assigner %s leaves it with %s, which has %s", name, d.id(to), d.loads().Describe(to))
 	}
 }
 
 // judge says of each member whether it could have the workload.
 func (d *draft) judge(w *fsm.Workload) []Eligibility {
-	loads := newDiff(d.asBound())
+	table := d.loads()
 	var all []Eligibility
 	i := -1
 	for m, s := range d.group.Members() {
 		i++
 		j := Eligibility{InstanceID: s.InstanceID}
 		owns := w.Lease != nil && w.Lease.Who.InstanceID == s.InstanceID && w.Lease.State != fsm.Barred
-		load := "it has " + loads.amount(i)
+		load := "it has " + table.Describe(i)
 		if m.Capacity > 0 {
-			load += " and room for " + number(loads.capacity(i))
+			load += " and room for " + loads.Format(table.Capacity(i))
 		}
 		switch {
 		case !m.Declares(w.Spec):
@@ -348,4 +349,18 @@ func (d *draft) judge(w *fsm.Workload) []Eligibility {
 		all = append(all, j)
 	}
 	return all
+}
+
+// loads returns the load of each member according to the replicated state.
+func (d *draft) loads() *loads.Table {
+	p := &d.problem
+	weights := make([]float64, len(p.Workloads))
+	for w := range p.Workloads {
+		weights[w] = p.Workloads[w].Weight
+	}
+	instances := make([]loads.Instance, len(p.Instances))
+	for i, in := range p.Instances {
+		instances[i] = loads.Instance{ID: in.ID, Capacity: in.Capacity}
+	}
+	return loads.New(weights, instances, p.JoinOrder(), d.bound)
 }

@@ -408,3 +408,77 @@ func TestFleet_CrashOfOneOfTen(t *testing.T) {
 		})
 	}
 }
+
+// Ensures the same on real nodes, where the planner moves too and sees releases
+// one by one.
+func TestFleet_RollingRestart(t *testing.T) {
+	if testing.Short() && scale > 1 {
+		t.Skip("this many nodes take long under the race detector; make test runs it without")
+	}
+	sizes := []int{1, 6, 60}
+	for _, nodes := range []int{3, 6} {
+		for _, mode := range []string{"in_place", "surge_0", "surge_1"} {
+			t.Run(fmt.Sprintf("%d_%s", nodes, mode), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					f := &troop{t: t, c: nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 31}), boots: map[int]int{}}
+					for _, n := range sizes {
+						f.groups = append(f.groups, coord.Group{Name: fmt.Sprint("g", n), Workloads: many(n), Rebalance: coord.RebalanceGraceful})
+					}
+					f.c.WaitReady()
+					// The first three nodes only vote, so the quorum plays no part.
+					add := func() int {
+						i := f.c.AddIdle()
+						f.start(i)
+						return i
+					}
+					settle := func() { time.Sleep(6 * time.Second) }
+					var old []int
+					for range nodes {
+						old = append(old, add())
+					}
+					settle()
+					settle()
+					start := time.Now()
+					for _, i := range old {
+						if mode == "surge_1" {
+							add()
+							settle()
+						}
+						f.stop(i)
+						switch mode {
+						case "in_place":
+							f.start(i)
+						case "surge_0":
+							add()
+						}
+						settle()
+					}
+					equal(t, total(&f.watch), 67, "workloads that run")
+					for _, g := range f.groups {
+						most, all := 0, 0
+						for _, w := range g.Workloads {
+							n := 0
+							for _, run := range f.watch.of(g.Name + "/" + w.Key) {
+								if !run.start.Before(start) {
+									n++
+								}
+							}
+							most, all = max(most, n), all+n
+						}
+						t.Logf("%d workloads: %d moves, at most %d of one", len(g.Workloads), all, most)
+						if most > 2 {
+							t.Errorf("one of %d workloads moved %d times, want at most 2", len(g.Workloads), most)
+						}
+					}
+					f.watch.check(t)
+					for i := f.c.Len() - 1; i >= 3; i-- {
+						if f.c.Running(i) {
+							f.stop(i)
+						}
+					}
+					f.parts.Wait()
+				})
+			})
+		}
+	}
+}

@@ -1,11 +1,12 @@
-package coord
+package placement
 
 import (
 	"cmp"
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
+
+	"github.com/miwnode/miwnode/coord/internal/loads"
 )
 
 // Move is one workload that an assignment gives to somebody else than who has
@@ -66,7 +67,7 @@ func Moves(p Problem, to Assignment, limits MoveLimits) (now, later []Move) {
 		if w >= len(to) {
 			continue
 		}
-		m := Move{Workload: w, From: d.canon(p.at(p.Current, w)), To: d.canon(p.at(to, w))}
+		m := Move{Workload: w, From: d.Canonical(p.at(p.Current, w)), To: d.Canonical(p.at(to, w))}
 		switch m.Cause = d.cause(m); {
 		case m.From == m.To:
 		case m.Cause == CauseRebalance:
@@ -85,66 +86,22 @@ func Moves(p Problem, to Assignment, limits MoveLimits) (now, later []Move) {
 	return append(now, chosen...), later
 }
 
-// diff keeps the loads as they are after the moves so far.
+// diff tracks the load of each instance as moves are applied.
 type diff struct {
-	p       Problem
-	order   []int     // by instance: its place in join order, that of the first of its ID
-	first   []int     // by place: the instance
-	load    []float64 // by instance
-	uniform bool      // all weights are equal, and counted as 1
+	*loads.Table
+	p Problem
 }
 
 func newDiff(p Problem) *diff {
-	d := &diff{p: p, order: make([]int, len(p.Instances)), first: p.JoinOrder(), load: make([]float64, len(p.Instances)), uniform: true}
-	place := make(map[string]int, len(d.first))
-	for n, i := range d.first {
-		place[p.Instances[i].ID] = n
-	}
-	for i := range p.Instances {
-		d.order[i] = place[p.Instances[i].ID]
-	}
+	weights := make([]float64, len(p.Workloads))
 	for w := range p.Workloads {
-		d.uniform = d.uniform && p.weight(w) == p.weight(0)
+		weights[w] = p.Workloads[w].Weight
 	}
-	for w := range p.Workloads {
-		if i := d.canon(p.at(p.Current, w)); i != None {
-			d.load[i] += d.size(w)
-		}
+	instances := make([]loads.Instance, len(p.Instances))
+	for i, in := range p.Instances {
+		instances[i] = loads.Instance{ID: in.ID, Capacity: in.Capacity}
 	}
-	return d
-}
-
-// canon is the one index of an instance that may be there twice.
-func (d *diff) canon(i int) int {
-	if i == None {
-		return None
-	}
-	return d.first[d.order[i]]
-}
-
-// size is what a workload counts.
-func (d *diff) size(w int) float64 {
-	if d.uniform {
-		return 1
-	}
-	return d.p.weight(w)
-}
-
-// room is what an instance can still take.
-func (d *diff) room(i int) float64 {
-	if c := d.capacity(i); c > 0 {
-		return c - d.load[i]
-	}
-	return math.Inf(1)
-}
-
-// capacity is what an instance takes, 0 being no bound.
-func (d *diff) capacity(i int) float64 {
-	c := d.p.Instances[i].Capacity
-	if c > 0 && d.uniform {
-		return math.Floor(c/d.p.weight(0) + 1e-9)
-	}
-	return max(c, 0)
+	return &diff{Table: loads.New(weights, instances, p.JoinOrder(), p.Current), p: p}
 }
 
 func (d *diff) cause(m Move) Cause {
@@ -155,7 +112,7 @@ func (d *diff) cause(m Move) Cause {
 		return CauseDraining
 	case !d.p.Takes(m.From, m.Workload):
 		return CauseUndeclared
-	case m.To != None && m.To == d.canon(d.p.pin(m.Workload)):
+	case m.To != None && m.To == d.Canonical(d.p.pin(m.Workload)):
 		return CausePinned
 	}
 	return CauseRebalance
@@ -165,10 +122,10 @@ func (d *diff) cause(m Move) Cause {
 func (d *diff) make(m *Move) {
 	m.Because = d.because(m)
 	if m.From != None {
-		d.load[m.From] -= d.size(m.Workload)
+		d.Load[m.From] -= d.Size(m.Workload)
 	}
 	if m.To != None {
-		d.load[m.To] += d.size(m.Workload)
+		d.Load[m.To] += d.Size(m.Workload)
 	}
 }
 
@@ -194,10 +151,10 @@ func (d *diff) because(m *Move) string {
 	switch {
 	case m.To == None:
 		return why + ", and no other instance can have it"
-	case m.To == d.canon(d.p.pin(m.Workload)):
+	case m.To == d.Canonical(d.p.pin(m.Workload)):
 		return why + ", and it is pinned to " + d.id(m.To)
 	}
-	return why + ", and " + d.id(m.To) + " has " + d.amount(m.To)
+	return why + ", and " + d.id(m.To) + " has " + d.Describe(m.To)
 }
 
 // better says why a move for the sake of balance is made.
@@ -205,30 +162,15 @@ func (d *diff) better(m *Move) string {
 	switch {
 	case m.To == None:
 		return "the assigner gives it to nobody"
-	case d.room(m.From) < -1e-9:
-		return fmt.Sprintf("%s has %s and room for %s, %s has %s", d.id(m.From), d.amount(m.From), number(d.capacity(m.From)), d.id(m.To), d.amount(m.To))
-	case d.load[m.From] > d.load[m.To]:
-		return fmt.Sprintf("%s has %s, %s has %s", d.id(m.From), d.amount(m.From), d.id(m.To), d.amount(m.To))
+	case d.Room(m.From) < -1e-9:
+		return fmt.Sprintf("%s has %s and room for %s, %s has %s", d.id(m.From), d.Describe(m.From), loads.Format(d.Capacity(m.From)), d.id(m.To), d.Describe(m.To))
+	case d.Load[m.From] > d.Load[m.To]:
+		return fmt.Sprintf("%s has %s, %s has %s", d.id(m.From), d.Describe(m.From), d.id(m.To), d.Describe(m.To))
 	}
 	return "the assigner places it on " + d.id(m.To)
 }
 
 func (d *diff) id(i int) string { return d.p.Instances[i].ID }
-
-// amount says how much an instance has.
-func (d *diff) amount(i int) string {
-	switch {
-	case d.load[i] < 1e-9:
-		return "none"
-	case !d.uniform:
-		return "a load of " + number(d.load[i])
-	case d.load[i] == 1:
-		return "1 workload"
-	}
-	return number(d.load[i]) + " workloads"
-}
-
-func number(x float64) string { return strconv.FormatFloat(math.Round(x*1000)/1000, 'f', -1, 64) }
 
 // route is all moves from one instance to another, those of the same size in
 // key order.
@@ -251,7 +193,7 @@ func (d *diff) choose(all []Move, most int) (chosen, others []Move) {
 	at := make(map[of]int)
 	var routes []route
 	for _, m := range all {
-		key := of{m.From, m.To, d.size(m.Workload)}
+		key := of{m.From, m.To, d.Size(m.Workload)}
 		n, known := at[key]
 		if !known {
 			n = len(routes)
@@ -286,11 +228,11 @@ func (d *diff) choose(all []Move, most int) (chosen, others []Move) {
 // prefer reports whether a move of x comes before one of y. Routes begin with
 // their first key, so where nothing else tells them apart the keys do.
 func (d *diff) prefer(x, y *route) bool {
-	xRoom, yRoom := d.room(x.to) >= x.size-1e-9, d.room(y.to) >= y.size-1e-9
+	xRoom, yRoom := d.Room(x.to) >= x.size-1e-9, d.Room(y.to) >= y.size-1e-9
 	if xRoom != yRoom {
 		return xRoom
 	}
-	if c := cmp.Compare(d.load[x.from]-d.load[x.to], d.load[y.from]-d.load[y.to]); c != 0 {
+	if c := cmp.Compare(d.Load[x.from]-d.Load[x.to], d.Load[y.from]-d.Load[y.to]); c != 0 {
 		return c > 0
 	}
 	if c := cmp.Compare(x.size, y.size); c != 0 {

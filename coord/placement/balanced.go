@@ -1,4 +1,4 @@
-package coord
+package placement
 
 // Balanced cuts the workloads, ordered by key, into one contiguous slice for
 // each instance, ordered by when it joined. Slices differ by at most one; those

@@ -1,4 +1,4 @@
-package coord
+package placement
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/miwnode/miwnode/coord/internal/loads"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -109,10 +110,7 @@ func (p *Problem) pin(workload int) int {
 }
 
 func (p *Problem) weight(workload int) float64 {
-	if w := p.Workloads[workload].Weight; w > 0 && !math.IsInf(w, 1) {
-		return w
-	}
-	return 1
+	return loads.Weight(p.Workloads[workload].Weight)
 }
 
 // JoinOrder returns the indexes of the instances, the one that joined first
@@ -303,6 +301,10 @@ func (p *Problem) fault(workload, i int) (instance, why string) {
 func AssignerName(a Assigner) string {
 	if s, ok := a.(fmt.Stringer); ok {
 		return fmt.Sprint(s) // contains a panic of String
+	}
+	switch a.(type) {
+	case AssignerFunc, *AssignerFunc:
+		return "coord.AssignerFunc" // the released name, which %T no longer prints
 	}
 	return strings.TrimPrefix(fmt.Sprintf("%T", a), "*")
 }

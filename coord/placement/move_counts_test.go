@@ -1,4 +1,4 @@
-package coord_test
+package placement_test
 
 import (
 	"fmt"
@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 )
 
 // Ensures the figures of DESIGN.md: what the two assigners move when one
@@ -22,8 +22,8 @@ func TestPlacement_Table(t *testing.T) {
 		{10_000, 200, 201, 1_225, 49, 49},
 	} {
 		moves := map[string]int{}
-		for _, a := range []coord.Assigner{coord.Balanced{}, coord.Sticky{}} {
-			p := coord.Problem{Workloads: numbered(c.workloads), Instances: fleet(max(c.from, c.to))[:c.from]}
+		for _, a := range []placement.Assigner{placement.Balanced{}, placement.Sticky{}} {
+			p := placement.Problem{Workloads: numbered(c.workloads), Instances: fleet(max(c.from, c.to))[:c.from]}
 			before := must(t, a, p)
 			lost := 0
 			if c.to > c.from {
@@ -32,7 +32,7 @@ func TestPlacement_Table(t *testing.T) {
 				lost = counts(p, before)[0]
 				p = without(p, before, 0)
 			}
-			moves[coord.AssignerName(a)] = lost + moved(p.Current, must(t, a, p))
+			moves[placement.AssignerName(a)] = lost + moved(p.Current, must(t, a, p))
 		}
 		equal(t, moves["balanced"], c.balanced, fmt.Sprintf("moves of Balanced, %d workloads over %d then %d", c.workloads, c.from, c.to))
 		equal(t, moves["sticky"], c.sticky, fmt.Sprintf("moves of Sticky, %d workloads over %d then %d", c.workloads, c.from, c.to))

@@ -1,4 +1,4 @@
-package coord_test
+package placement_test
 
 import (
 	"fmt"
@@ -7,13 +7,13 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 )
 
 // randomProblem has everything: different weights or not, capacities, zones,
 // instances that declared a part, drains, cordons, pins, failures and past moves.
-func randomProblem(rng *rand.Rand) coord.Problem {
-	p := coord.Problem{Workloads: numbered(rng.IntN(60)), Instances: fleet(rng.IntN(10))}
+func randomProblem(rng *rand.Rand) placement.Problem {
+	p := placement.Problem{Workloads: numbered(rng.IntN(60)), Instances: fleet(rng.IntN(10))}
 	n := len(p.Instances)
 	kind := rng.Uint32()
 	on := func(bit int) bool { return kind>>bit&1 == 1 }
@@ -53,7 +53,7 @@ func randomProblem(rng *rand.Rand) coord.Problem {
 	}
 	wishes := func(chance int) (all []int) {
 		for range p.Workloads {
-			i := coord.None
+			i := placement.None
 			if n > 0 && rng.IntN(100) < chance {
 				i = rng.IntN(n)
 			}
@@ -79,7 +79,7 @@ func randomProblem(rng *rand.Rand) coord.Problem {
 }
 
 // promises checks what Sticky says of every answer, and returns what is broken.
-func promises(p coord.Problem, a coord.Assignment) error {
+func promises(p placement.Problem, a placement.Assignment) error {
 	pinned := make([]bool, len(a))
 	room, free := make([]float64, len(p.Instances)), loads(p, a)
 	largest := 0.0
@@ -97,14 +97,14 @@ func promises(p coord.Problem, a coord.Assignment) error {
 	}
 	wish := func(of []int, w int) int {
 		if of == nil {
-			return coord.None
+			return placement.None
 		}
 		return of[w]
 	}
 	for w := range a {
 		largest = max(largest, weight(w))
 	}
-	bounded := slices.ContainsFunc(p.Instances, func(in coord.InstanceInfo) bool { return in.Capacity > 0 })
+	bounded := slices.ContainsFunc(p.Instances, func(in placement.InstanceInfo) bool { return in.Capacity > 0 })
 	gives := func(i, w int) bool { // what it does not have
 		return p.Instances[i].Eligible && !p.Instances[i].Draining && (p.Can == nil || p.Can(i, w))
 	}
@@ -116,7 +116,7 @@ func promises(p coord.Problem, a coord.Assignment) error {
 				candidates++
 			}
 		}
-		if i == coord.None {
+		if i == placement.None {
 			if candidates > 0 {
 				return fmt.Errorf("%s has no owner, and %d could", key, candidates)
 			}
@@ -125,14 +125,14 @@ func promises(p coord.Problem, a coord.Assignment) error {
 		if !p.Takes(i, w) {
 			return fmt.Errorf("%s is on %s, which can't have it", key, p.Instances[i].ID)
 		}
-		if pin := wish(p.Pinned, w); pin != coord.None && p.Takes(pin, w) {
+		if pin := wish(p.Pinned, w); pin != placement.None && p.Takes(pin, w) {
 			pinned[w] = true
 			if i != pin {
 				return fmt.Errorf("%s is on %s, and pinned to %s", key, p.Instances[i].ID, p.Instances[pin].ID)
 			}
 			continue
 		}
-		if cur != coord.None && !p.Instances[cur].Eligible && p.Takes(cur, w) && i != cur {
+		if cur != placement.None && !p.Instances[cur].Eligible && p.Takes(cur, w) && i != cur {
 			return fmt.Errorf("%s left %s, which is cordoned", key, p.Instances[cur].ID)
 		}
 		if i == wish(p.Avoid, w) && i != cur && !bounded {
@@ -146,7 +146,7 @@ func promises(p coord.Problem, a coord.Assignment) error {
 	tiny := 1e-9 * largest // weights are counted in integers
 	// No single move makes loads more even by more than is promised, nor takes load off where there is too much.
 	for w, i := range a {
-		if i == coord.None || pinned[w] || !p.Instances[i].Eligible {
+		if i == placement.None || pinned[w] || !p.Instances[i].Eligible {
 			continue
 		}
 		for j := range p.Instances {
@@ -170,16 +170,16 @@ func TestSticky_Promises(t *testing.T) {
 	for seed := range uint64(20_000 / scale) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		p := randomProblem(rng)
-		a := must(t, coord.Sticky{}, p)
+		a := must(t, placement.Sticky{}, p)
 		if err := promises(p, a); err != nil {
 			t.Fatalf("seed %d: %v\n%+v\n%v", seed, err, p, a)
 		}
 		q := shuffled(rng, p)
-		if got, want := byID(q, must(t, coord.Sticky{}, q)), byID(p, a); !maps.Equal(got, want) {
+		if got, want := byID(q, must(t, placement.Sticky{}, q)), byID(p, a); !maps.Equal(got, want) {
 			t.Fatalf("seed %d: in another order\ngot  %v\nwant %v", seed, got, want)
 		}
 		p.Current = a
-		if again := must(t, coord.Sticky{}, p); !slices.Equal(again, a) {
+		if again := must(t, placement.Sticky{}, p); !slices.Equal(again, a) {
 			t.Fatalf("seed %d: asked again, it moves %d\n%+v", seed, moved(a, again), p)
 		}
 	}
@@ -190,13 +190,13 @@ func TestSticky_MovesOnlyTheSurplus(t *testing.T) {
 	rng := rand.New(rand.NewPCG(4, 4))
 	for range 10_000 / scale {
 		w, n := rng.IntN(200), 1+rng.IntN(20)
-		p := coord.Problem{Workloads: numbered(w), Instances: fleet(n), Current: make([]int, w)}
+		p := placement.Problem{Workloads: numbered(w), Instances: fleet(n), Current: make([]int, w)}
 		lopsided := 1 + rng.IntN(n)
 		for k := range p.Current {
 			p.Current[k] = rng.IntN(lopsided+1) - 1
 			p.Workloads[k].MovedRevision = rng.Uint64N(uint64(lopsided))
 		}
-		a := must(t, coord.Sticky{}, p)
+		a := must(t, placement.Sticky{}, p)
 		got := counts(p, a)
 		if slices.Max(got)-slices.Min(got) > 1 {
 			t.Fatalf("%d over %d: %v", w, n, got)
@@ -221,7 +221,7 @@ func TestSticky_Histories(t *testing.T) {
 	for seed := range uint64(1000 / scale) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		weighted := seed%2 == 1
-		p := coord.Problem{Workloads: numbered(1 + rng.IntN(150)), Instances: fleet(1 + rng.IntN(5))}
+		p := placement.Problem{Workloads: numbered(1 + rng.IntN(150)), Instances: fleet(1 + rng.IntN(5))}
 		if weighted {
 			for w := range p.Workloads {
 				p.Workloads[w].Weight = []float64{1, 1, 1, 2, 5, 0.3, 0.01}[rng.IntN(7)] * (1 + rng.Float64()/10)
@@ -230,7 +230,7 @@ func TestSticky_Histories(t *testing.T) {
 		for i := range p.Instances {
 			p.Instances[i].Zone = fmt.Sprint(rng.IntN(3))
 		}
-		a := must(t, coord.Sticky{}, p)
+		a := must(t, placement.Sticky{}, p)
 		for step := range 40 {
 			before, did := p, ""
 			switch n := len(p.Instances); {
@@ -244,7 +244,7 @@ func TestSticky_Histories(t *testing.T) {
 					p.Current = slices.Clone(a)
 					p.Instances = slices.Clone(p.Instances)
 					p.Instances[gone].Draining, p.Instances[gone].Eligible = true, false
-					drained := must(t, coord.Sticky{}, p)
+					drained := must(t, placement.Sticky{}, p)
 					if got, had := moved(a, drained), counts(p, a)[gone]; got != had {
 						t.Fatalf("seed %d step %d: drain of one that had %d moved %d", seed, step, had, got)
 					}
@@ -254,9 +254,9 @@ func TestSticky_Histories(t *testing.T) {
 			default:
 				did = "join"
 				p.Current = slices.Clone(a)
-				p.Instances = append(slices.Clone(p.Instances), coord.InstanceInfo{ID: fmt.Sprintf("n%d", step), JoinedRevision: uint64(100 + step), Zone: fmt.Sprint(rng.IntN(3)), Eligible: true})
+				p.Instances = append(slices.Clone(p.Instances), placement.InstanceInfo{ID: fmt.Sprintf("n%d", step), JoinedRevision: uint64(100 + step), Zone: fmt.Sprint(rng.IntN(3)), Eligible: true})
 			}
-			a = must(t, coord.Sticky{}, p)
+			a = must(t, placement.Sticky{}, p)
 			if err := promises(p, a); err != nil {
 				t.Fatalf("seed %d step %d: %v", seed, step, err)
 			}
@@ -302,7 +302,7 @@ func TestSticky_EqualWeightsAreExact(t *testing.T) {
 	for seed := range uint64(4000 / scale) {
 		rng := rand.New(rand.NewPCG(seed, 6))
 		w, n := 1+rng.IntN(24), 1+rng.IntN(5)
-		p := coord.Problem{Workloads: numbered(w), Instances: fleet(n)}
+		p := placement.Problem{Workloads: numbered(w), Instances: fleet(n)}
 		for i := range p.Instances {
 			p.Instances[i].Capacity = float64(1 + rng.IntN(2*w/n+2))
 		}
@@ -319,7 +319,7 @@ func TestSticky_EqualWeightsAreExact(t *testing.T) {
 				p.Current = append(p.Current, rng.IntN(n+1)-1)
 			}
 		}
-		a := must(t, coord.Sticky{}, p)
+		a := must(t, placement.Sticky{}, p)
 		got := counts(p, a)
 		fits := matching(p, func(i int) int { return int(p.Instances[i].Capacity) }) == w
 		over := false
@@ -346,7 +346,7 @@ func TestSticky_EqualWeightsAreExact(t *testing.T) {
 }
 
 // matching is the most workloads that find an owner when each instance takes so many.
-func matching(p coord.Problem, capacity func(i int) int) (n int) {
+func matching(p placement.Problem, capacity func(i int) int) (n int) {
 	has := make([][]int, len(p.Instances))
 	var try func(w int, seen []bool) bool
 	try = func(w int, seen []bool) bool {
@@ -377,128 +377,128 @@ func matching(p coord.Problem, capacity func(i int) int) (n int) {
 }
 
 // movedAt returns workloads 1, 2, … that last moved at these revisions.
-func movedAt(revisions ...uint64) (all []coord.WorkloadInfo) {
+func movedAt(revisions ...uint64) (all []placement.WorkloadInfo) {
 	for i, r := range revisions {
-		all = append(all, coord.WorkloadInfo{Key: fmt.Sprint(i + 1), MovedRevision: r})
+		all = append(all, placement.WorkloadInfo{Key: fmt.Sprint(i + 1), MovedRevision: r})
 	}
 	return all
 }
 
 func TestSticky_Table(t *testing.T) {
-	two := []coord.InstanceInfo{joined("a", 1), joined("b", 2)}
-	none := coord.None
+	two := []placement.InstanceInfo{joined("a", 1), joined("b", 2)}
+	none := placement.None
 	for _, c := range []struct {
 		name string
-		p    coord.Problem
+		p    placement.Problem
 		want string
 	}{
-		{"fresh", coord.Problem{Workloads: workloads("1", "2", "3", "4", "5"), Instances: two}, "a: 1 3 5 | b: 2 4"},
-		{"nothing", coord.Problem{Instances: two}, "a: | b:"},
-		{"nobody", coord.Problem{Workloads: workloads("1")}, "nobody: 1"},
-		{"heaviest first", coord.Problem{
-			Workloads: []coord.WorkloadInfo{{Key: "light", Weight: 1}, {Key: "heavy", Weight: 3}, {Key: "middle", Weight: 2}}, Instances: two,
+		{"fresh", placement.Problem{Workloads: workloads("1", "2", "3", "4", "5"), Instances: two}, "a: 1 3 5 | b: 2 4"},
+		{"nothing", placement.Problem{Instances: two}, "a: | b:"},
+		{"nobody", placement.Problem{Workloads: workloads("1")}, "nobody: 1"},
+		{"heaviest first", placement.Problem{
+			Workloads: []placement.WorkloadInfo{{Key: "light", Weight: 1}, {Key: "heavy", Weight: 3}, {Key: "middle", Weight: 2}}, Instances: two,
 		}, "a: heavy | b: light middle"},
-		{"what is there stays", coord.Problem{
+		{"what is there stays", placement.Problem{
 			Workloads: workloads("1", "2", "3", "4"), Instances: two, Current: []int{1, 1, 0, 0},
 		}, "a: 3 4 | b: 1 2"},
-		{"only the surplus", coord.Problem{
+		{"only the surplus", placement.Problem{
 			Workloads: workloads("1", "2", "3", "4"), Instances: two, Current: []int{0, 0, 0, 1},
 		}, "a: 1 2 | b: 3 4"},
-		{"the surplus is what arrived last", coord.Problem{
+		{"the surplus is what arrived last", placement.Problem{
 			Workloads: movedAt(9, 5, 7, 6), Instances: two, Current: []int{0, 0, 0, 0},
 		}, "a: 2 4 | b: 1 3"},
-		{"what arrived last, whoever else declared it", coord.Problem{
-			Workloads: movedAt(5, 9, 5), Instances: []coord.InstanceInfo{joined("a", 1), joined("b", 2), joined("c", 3)},
+		{"what arrived last, whoever else declared it", placement.Problem{
+			Workloads: movedAt(5, 9, 5), Instances: []placement.InstanceInfo{joined("a", 1), joined("b", 2), joined("c", 3)},
 			Current: []int{0, 0, 2}, Can: func(i, w int) bool { return i != 2 || w != 1 },
 		}, "a: 1 | b: 2 | c: 3"},
-		{"a tie goes to the newest", coord.Problem{Workloads: movedAt(5), Instances: two}, "a: | b: 1"},
-		{"what moved last goes to the newest", coord.Problem{Workloads: movedAt(5, 9), Instances: two}, "a: 1 | b: 2"},
-		{"cordoned keeps, gets nothing", coord.Problem{
+		{"a tie goes to the newest", placement.Problem{Workloads: movedAt(5), Instances: two}, "a: | b: 1"},
+		{"what moved last goes to the newest", placement.Problem{Workloads: movedAt(5, 9), Instances: two}, "a: 1 | b: 2"},
+		{"cordoned keeps, gets nothing", placement.Problem{
 			Workloads: workloads("1", "2", "3", "4"), Current: []int{0, none, none, none},
-			Instances: []coord.InstanceInfo{{ID: "a", JoinedRevision: 1}, joined("b", 2)},
+			Instances: []placement.InstanceInfo{{ID: "a", JoinedRevision: 1}, joined("b", 2)},
 		}, "a: 1 | b: 2 3 4"},
-		{"draining gives away", coord.Problem{
+		{"draining gives away", placement.Problem{
 			Workloads: workloads("1", "2"), Current: []int{0, 0},
-			Instances: []coord.InstanceInfo{{ID: "a", JoinedRevision: 1, Draining: true}, joined("b", 2)},
+			Instances: []placement.InstanceInfo{{ID: "a", JoinedRevision: 1, Draining: true}, joined("b", 2)},
 		}, "a: | b: 1 2"},
-		{"draining never takes, whatever else is said of it", coord.Problem{
+		{"draining never takes, whatever else is said of it", placement.Problem{
 			Workloads: workloads("1", "2"), Pinned: []int{0, 0},
-			Instances: []coord.InstanceInfo{{ID: "a", JoinedRevision: 1, Draining: true, Eligible: true}, joined("b", 2)},
+			Instances: []placement.InstanceInfo{{ID: "a", JoinedRevision: 1, Draining: true, Eligible: true}, joined("b", 2)},
 		}, "a: | b: 1 2"},
-		{"pins win over balance and capacity", coord.Problem{
+		{"pins win over balance and capacity", placement.Problem{
 			Workloads: workloads("1", "2", "3", "4"), Pinned: []int{0, 0, 0, none}, Current: []int{1, 0, 0, 0},
-			Instances: []coord.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 2}, joined("b", 2)},
+			Instances: []placement.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 2}, joined("b", 2)},
 		}, "a: 1 2 3 | b: 4"},
-		{"a pin is no way round a cordon", coord.Problem{
+		{"a pin is no way round a cordon", placement.Problem{
 			Workloads: workloads("1", "2"), Pinned: []int{0, 0}, Current: []int{none, 0},
-			Instances: []coord.InstanceInfo{{ID: "a", JoinedRevision: 1}, joined("b", 2)},
+			Instances: []placement.InstanceInfo{{ID: "a", JoinedRevision: 1}, joined("b", 2)},
 		}, "a: 2 | b: 1"},
-		{"a pin calls off a cordoned instance", coord.Problem{
+		{"a pin calls off a cordoned instance", placement.Problem{
 			Workloads: workloads("1"), Pinned: []int{1}, Current: []int{0},
-			Instances: []coord.InstanceInfo{{ID: "a", JoinedRevision: 1}, joined("b", 2)},
+			Instances: []placement.InstanceInfo{{ID: "a", JoinedRevision: 1}, joined("b", 2)},
 		}, "a: | b: 1"},
-		{"not where it failed", coord.Problem{
+		{"not where it failed", placement.Problem{
 			Workloads: workloads("1"), Instances: two, Avoid: []int{0},
 		}, "a: | b: 1"},
-		{"where it failed, for want of another", coord.Problem{
+		{"where it failed, for want of another", placement.Problem{
 			Workloads: workloads("1"), Instances: two[:1], Avoid: []int{0},
 		}, "a: 1"},
-		{"where it failed, for want of room elsewhere", coord.Problem{
+		{"where it failed, for want of room elsewhere", placement.Problem{
 			Workloads: workloads("1", "2"), Avoid: []int{0, none}, Current: []int{none, 1},
-			Instances: []coord.InstanceInfo{joined("a", 1), {ID: "b", JoinedRevision: 2, Eligible: true, Capacity: 1}},
+			Instances: []placement.InstanceInfo{joined("a", 1), {ID: "b", JoinedRevision: 2, Eligible: true, Capacity: 1}},
 		}, "a: 2 | b: 1"},
-		{"it runs where it failed once", coord.Problem{
+		{"it runs where it failed once", placement.Problem{
 			Workloads: workloads("1"), Instances: two, Avoid: []int{0}, Current: []int{0},
 		}, "a: 1 | b:"},
-		{"capacity", coord.Problem{
+		{"capacity", placement.Problem{
 			Workloads: workloads("1", "2", "3", "4"),
-			Instances: []coord.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 1}, joined("b", 2)},
+			Instances: []placement.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 1}, joined("b", 2)},
 		}, "a: 1 | b: 2 3 4"},
-		{"beyond all capacities", coord.Problem{
+		{"beyond all capacities", placement.Problem{
 			Workloads: workloads("1", "2", "3", "4"),
-			Instances: []coord.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 1}, {ID: "b", JoinedRevision: 2, Eligible: true, Capacity: 1}},
+			Instances: []placement.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 1}, {ID: "b", JoinedRevision: 2, Eligible: true, Capacity: 1}},
 		}, "a: 1 3 | b: 2 4"},
-		{"capacity in weights, filled to the last bit", coord.Problem{
-			Workloads: []coord.WorkloadInfo{{Key: "1", Weight: 0.1}, {Key: "2", Weight: 0.2}, {Key: "3", Weight: 0.3}, {Key: "4", Weight: 0.3}},
-			Instances: []coord.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 0.6}, {ID: "b", JoinedRevision: 2, Eligible: true, Capacity: 0.3}},
+		{"capacity in weights, filled to the last bit", placement.Problem{
+			Workloads: []placement.WorkloadInfo{{Key: "1", Weight: 0.1}, {Key: "2", Weight: 0.2}, {Key: "3", Weight: 0.3}, {Key: "4", Weight: 0.3}},
+			Instances: []placement.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 0.6}, {ID: "b", JoinedRevision: 2, Eligible: true, Capacity: 0.3}},
 		}, "a: 1 2 3 | b: 4"},
-		{"a heavy one gets room", coord.Problem{
-			Workloads: []coord.WorkloadInfo{{Key: "1", Weight: 3}, {Key: "2", Weight: 2}, {Key: "3", Weight: 2}}, Current: []int{none, 0, 1},
-			Instances: []coord.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 4}, {ID: "b", JoinedRevision: 2, Eligible: true, Capacity: 4}},
+		{"a heavy one gets room", placement.Problem{
+			Workloads: []placement.WorkloadInfo{{Key: "1", Weight: 3}, {Key: "2", Weight: 2}, {Key: "3", Weight: 2}}, Current: []int{none, 0, 1},
+			Instances: []placement.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 4}, {ID: "b", JoinedRevision: 2, Eligible: true, Capacity: 4}},
 		}, "a: 1 | b: 2 3"},
-		{"capacity that shrank", coord.Problem{
+		{"capacity that shrank", placement.Problem{
 			Workloads: workloads("1", "2", "3"), Current: []int{0, 0, 0},
-			Instances: []coord.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 1}, joined("b", 2)},
+			Instances: []placement.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 1}, joined("b", 2)},
 		}, "a: 1 | b: 2 3"},
-		{"zones first", coord.Problem{
+		{"zones first", placement.Problem{
 			Workloads: workloads("1", "2", "3", "4", "5", "6"),
-			Instances: []coord.InstanceInfo{
+			Instances: []placement.InstanceInfo{
 				{ID: "x1", JoinedRevision: 1, Zone: "x", Eligible: true},
 				{ID: "x2", JoinedRevision: 2, Zone: "x", Eligible: true},
 				{ID: "y1", JoinedRevision: 3, Zone: "y", Eligible: true},
 				{ID: "y2", JoinedRevision: 4, Zone: "y", Eligible: true},
 			},
 		}, "x1: 1 5 | x2: 3 | y1: 2 6 | y2: 4"},
-		{"declared by one", coord.Problem{
+		{"declared by one", placement.Problem{
 			Workloads: workloads("1", "2", "3"), Instances: two, Can: func(i, w int) bool { return i == 0 || w == 2 },
 		}, "a: 1 2 | b: 3"},
-		{"declared by nobody", coord.Problem{
+		{"declared by nobody", placement.Problem{
 			Workloads: workloads("1", "2"), Instances: two, Can: func(_, w int) bool { return w == 1 }, Current: []int{0, none},
 		}, "a: 2 | b: | nobody: 1"},
-		{"a chain of moves", coord.Problem{ // 1 and 2 can't go to c; 3 can
-			Workloads: workloads("1", "2", "3"), Instances: []coord.InstanceInfo{joined("a", 1), joined("b", 2), joined("c", 3)},
+		{"a chain of moves", placement.Problem{ // 1 and 2 can't go to c; 3 can
+			Workloads: workloads("1", "2", "3"), Instances: []placement.InstanceInfo{joined("a", 1), joined("b", 2), joined("c", 3)},
 			Current: []int{0, 0, 1}, Can: func(i, w int) bool { return i != 2 || w == 2 },
 		}, "a: 1 | b: 2 | c: 3"},
-		{"nobody idles while another has two", coord.Problem{
-			Workloads: []coord.WorkloadInfo{{Key: "heavy", Weight: 10}, {Key: "1", Weight: 1}, {Key: "2", Weight: 1}, {Key: "3", Weight: 1}},
-			Instances: []coord.InstanceInfo{joined("a", 1), joined("b", 2), joined("c", 3)}, Current: []int{0, 1, 1, 1},
+		{"nobody idles while another has two", placement.Problem{
+			Workloads: []placement.WorkloadInfo{{Key: "heavy", Weight: 10}, {Key: "1", Weight: 1}, {Key: "2", Weight: 1}, {Key: "3", Weight: 1}},
+			Instances: []placement.InstanceInfo{joined("a", 1), joined("b", 2), joined("c", 3)}, Current: []int{0, 1, 1, 1},
 		}, "a: heavy | b: 1 2 | c: 3"},
-		{"twice the same instance", coord.Problem{
-			Workloads: workloads("1", "2"), Instances: []coord.InstanceInfo{joined("a", 1), joined("a", 1), joined("b", 2)}, Current: []int{1, 1},
+		{"twice the same instance", placement.Problem{
+			Workloads: workloads("1", "2"), Instances: []placement.InstanceInfo{joined("a", 1), joined("a", 1), joined("b", 2)}, Current: []int{1, 1},
 		}, "a: 1 | b: 2"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			equal(t, placed(c.p, must(t, coord.Sticky{}, c.p)), c.want, "placement")
+			equal(t, placed(c.p, must(t, placement.Sticky{}, c.p)), c.want, "placement")
 		})
 	}
 }
@@ -508,11 +508,11 @@ func TestSticky_ZonesSpread(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	for range 2000 / scale {
 		n, zones := 2+rng.IntN(12), 2+rng.IntN(3)
-		p := coord.Problem{Workloads: numbered(rng.IntN(60)), Instances: fleet(n)}
+		p := placement.Problem{Workloads: numbered(rng.IntN(60)), Instances: fleet(n)}
 		for i := range p.Instances {
 			p.Instances[i].Zone = fmt.Sprint(i % zones)
 		}
-		a := must(t, coord.Sticky{}, p)
+		a := must(t, placement.Sticky{}, p)
 		total := map[string]int{}
 		for i, c := range counts(p, a) {
 			total[p.Instances[i].Zone] += c
@@ -532,40 +532,40 @@ func TestSticky_ZonesSpread(t *testing.T) {
 func TestSticky_DeadBand(t *testing.T) {
 	rng := rand.New(rand.NewPCG(8, 8))
 	for range 300 / scale {
-		p := coord.Problem{Workloads: numbered(30 + rng.IntN(60)), Instances: fleet(3 + rng.IntN(3))}
+		p := placement.Problem{Workloads: numbered(30 + rng.IntN(60)), Instances: fleet(3 + rng.IntN(3))}
 		weights := make([]float64, len(p.Workloads))
 		for w := range weights {
 			weights[w] = float64(1 + rng.IntN(4))
 			p.Workloads[w].Weight = weights[w]
 		}
-		p.Current = must(t, coord.Sticky{}, p)
+		p.Current = must(t, placement.Sticky{}, p)
 		for range 20 {
 			p.Workloads = slices.Clone(p.Workloads)
 			for w := range weights {
 				p.Workloads[w].Weight = weights[w] * (0.98 + 0.04*rng.Float64())
 			}
-			if a := must(t, coord.Sticky{}, p); moved(p.Current, a) != 0 {
+			if a := must(t, placement.Sticky{}, p); moved(p.Current, a) != 0 {
 				t.Fatalf("%d moved within the band: loads %v", moved(p.Current, a), loads(p, p.Current))
 			}
 		}
 	}
 
 	// Many light workloads, measured: a's became a tenth heavier at once.
-	p := coord.Problem{Workloads: numbered(400), Instances: fleet(2)}
+	p := placement.Problem{Workloads: numbered(400), Instances: fleet(2)}
 	for w := range p.Workloads {
 		p.Workloads[w].Weight = 1 + float64(w%7)/10
 	}
-	p.Current = must(t, coord.Sticky{}, p)
+	p.Current = must(t, placement.Sticky{}, p)
 	for w, i := range p.Current {
 		if i == 0 {
 			p.Workloads[w].Weight *= 1.1
 		}
 	}
-	equal(t, moved(p.Current, must(t, coord.Sticky{DeadBand: 0.15}, p)), 0, "moves within a dead band of 15 %")
-	a := must(t, coord.Sticky{}, p)
+	equal(t, moved(p.Current, must(t, placement.Sticky{DeadBand: 0.15}, p)), 0, "moves within a dead band of 15 %")
+	a := must(t, placement.Sticky{}, p)
 	equal(t, moved(p.Current, a), 8, "moves without one")
 	p.Current = a
-	equal(t, moved(p.Current, must(t, coord.Sticky{}, p)), 0, "moves after that")
+	equal(t, moved(p.Current, must(t, placement.Sticky{}, p)), 0, "moves after that")
 }
 
 // FuzzSticky: whatever it is given, it keeps its promises and does not panic.
@@ -579,22 +579,22 @@ func FuzzSticky(f *testing.F) {
 		for w := range min(len(weights), len(p.Workloads)) {
 			p.Workloads[w].Weight = float64(weights[w]) * float64(kind%1000+1) / 8
 		}
-		a := must(t, coord.Sticky{}, p)
+		a := must(t, placement.Sticky{}, p)
 		if err := promises(p, a); err != nil {
 			t.Fatalf("%v\n%+v\n%v", err, p, a)
 		}
 		q := shuffled(rng, p)
-		if got, want := byID(q, must(t, coord.Sticky{}, q)), byID(p, a); !maps.Equal(got, want) {
+		if got, want := byID(q, must(t, placement.Sticky{}, q)), byID(p, a); !maps.Equal(got, want) {
 			t.Fatalf("in another order\ngot  %v\nwant %v", got, want)
 		}
-		now, later := coord.Moves(p, a, coord.MoveLimits{})
+		now, later := placement.Moves(p, a, placement.MoveLimits{})
 		for _, m := range append(now, later...) {
 			if m.Because == "" {
 				t.Fatalf("%+v has no reason", m)
 			}
 		}
 		p.Current = a
-		if again := must(t, coord.Sticky{}, p); !slices.Equal(again, a) {
+		if again := must(t, placement.Sticky{}, p); !slices.Equal(again, a) {
 			t.Fatalf("asked again, it moves %d\n%+v", moved(a, again), p)
 		}
 		// What Place would refuse must not break it either.
@@ -602,6 +602,6 @@ func FuzzSticky(f *testing.F) {
 		for w := range p.Workloads {
 			p.Workloads[w].Weight = -float64(w)
 		}
-		coord.Sticky{DeadBand: float64(kind) - 1e9}.Assign(p)
+		placement.Sticky{DeadBand: float64(kind) - 1e9}.Assign(p)
 	})
 }

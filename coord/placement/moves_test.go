@@ -1,4 +1,4 @@
-package coord_test
+package placement_test
 
 import (
 	"fmt"
@@ -6,13 +6,13 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 )
 
 // told reads moves as text.
-func told(p coord.Problem, moves []coord.Move) (lines []string) {
+func told(p placement.Problem, moves []placement.Move) (lines []string) {
 	id := func(i int) string {
-		if i == coord.None {
+		if i == placement.None {
 			return "nobody"
 		}
 		return p.Instances[i].ID
@@ -25,10 +25,10 @@ func told(p coord.Problem, moves []coord.Move) (lines []string) {
 
 // Ensures that each cause has its sentence, and the urgent ones come first.
 func TestMoves_Because(t *testing.T) {
-	none := coord.None
-	p := coord.Problem{
+	none := placement.None
+	p := placement.Problem{
 		Workloads: workloads("drained", "failed", "free", "gone", "lost", "more", "pinned", "stays", "stranded"),
-		Instances: []coord.InstanceInfo{joined("a", 1), joined("b", 2), {ID: "d", JoinedRevision: 3, Draining: true}},
+		Instances: []placement.InstanceInfo{joined("a", 1), joined("b", 2), {ID: "d", JoinedRevision: 3, Draining: true}},
 		Can: func(i, w int) bool {
 			return i == 2 || w != 8 && (i != 0 || w != 3) // a no longer declares gone, and nobody else stranded
 		},
@@ -36,8 +36,8 @@ func TestMoves_Because(t *testing.T) {
 		Pinned:  []int{none, none, none, none, 1, none, 1, none, none},
 		Avoid:   []int{none, 0, none, none, none, none, none, none, none},
 	}
-	to := coord.Assignment{0, 1, 1, 1, 1, 1, 1, 0, none}
-	now, later := coord.Moves(p, to, coord.MoveLimits{})
+	to := placement.Assignment{0, 1, 1, 1, 1, 1, 1, 0, none}
+	now, later := placement.Moves(p, to, placement.MoveLimits{})
 	equalLines(t, told(p, now),
 		"failed: nobody → b, ownerless: it failed last on a, and b has none",
 		"free: nobody → b, ownerless: nobody has it, and b has 1 workload",
@@ -50,23 +50,23 @@ func TestMoves_Because(t *testing.T) {
 	)
 	equalLines(t, told(p, later))
 
-	heavy := coord.Problem{
-		Workloads: []coord.WorkloadInfo{{Key: "1", Weight: 2}, {Key: "2", Weight: 1.5}, {Key: "3", Weight: 0.25}, {Key: "4", Weight: 0.1}},
-		Instances: []coord.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 3}, joined("b", 2)}, Current: []int{0, 0, 0, 1},
+	heavy := placement.Problem{
+		Workloads: []placement.WorkloadInfo{{Key: "1", Weight: 2}, {Key: "2", Weight: 1.5}, {Key: "3", Weight: 0.25}, {Key: "4", Weight: 0.1}},
+		Instances: []placement.InstanceInfo{{ID: "a", JoinedRevision: 1, Eligible: true, Capacity: 3}, joined("b", 2)}, Current: []int{0, 0, 0, 1},
 	}
-	now, _ = coord.Moves(heavy, must(t, coord.Sticky{}, heavy), coord.MoveLimits{})
+	now, _ = placement.Moves(heavy, must(t, placement.Sticky{}, heavy), placement.MoveLimits{})
 	equalLines(t, told(heavy, now), "2: a → b, rebalance: a has a load of 3.75 and room for 3, b has a load of 0.1")
 }
 
 // Ensures that only what moves for balance is limited, and that those moves go
 // first which even out most.
 func TestMoves_Limits(t *testing.T) {
-	p := coord.Problem{Workloads: numbered(30), Instances: fleet(4)}
+	p := placement.Problem{Workloads: numbered(30), Instances: fleet(4)}
 	for w := range p.Workloads {
 		p.Current = append(p.Current, []int{0, 0, 0, 0, 0, 1, 1, 1, 1, 2}[w%10])
 	}
-	a := must(t, coord.Sticky{}, p)
-	now, later := coord.Moves(p, a, coord.MoveLimits{})
+	a := must(t, placement.Sticky{}, p)
+	now, later := placement.Moves(p, a, placement.MoveLimits{})
 	equalLines(t, told(p, now),
 		"w0013: i000 → i003, rebalance: i000 has 15 workloads, i003 has none",
 		"w0014: i000 → i003, rebalance: i000 has 14 workloads, i003 has 1 workload",
@@ -74,37 +74,37 @@ func TestMoves_Limits(t *testing.T) {
 	)
 	equal(t, len(later), moved(p.Current, a)-3, "later")
 	for _, c := range []struct {
-		limits coord.MoveLimits
+		limits placement.MoveLimits
 		now    int
 	}{
-		{coord.MoveLimits{UnderWay: 2}, 1},
-		{coord.MoveLimits{UnderWay: 5}, 0},
-		{coord.MoveLimits{Most: 7}, 7},
-		{coord.MoveLimits{Most: 7, UnderWay: 3}, 4},
-		{coord.MoveLimits{Most: -1, UnderWay: 99}, moved(p.Current, a)},
+		{placement.MoveLimits{UnderWay: 2}, 1},
+		{placement.MoveLimits{UnderWay: 5}, 0},
+		{placement.MoveLimits{Most: 7}, 7},
+		{placement.MoveLimits{Most: 7, UnderWay: 3}, 4},
+		{placement.MoveLimits{Most: -1, UnderWay: 99}, moved(p.Current, a)},
 	} {
-		now, later := coord.Moves(p, a, c.limits)
+		now, later := placement.Moves(p, a, c.limits)
 		equal(t, len(now), c.now, fmt.Sprintf("moves with %+v", c.limits))
 		equal(t, len(now)+len(later), moved(p.Current, a), fmt.Sprintf("all moves with %+v", c.limits))
 	}
-	small := coord.Problem{Workloads: numbered(4), Instances: fleet(2), Current: []int{0, 0, 0, 0}}
-	now, _ = coord.Moves(small, must(t, coord.Sticky{}, small), coord.MoveLimits{})
+	small := placement.Problem{Workloads: numbered(4), Instances: fleet(2), Current: []int{0, 0, 0, 0}}
+	now, _ = placement.Moves(small, must(t, placement.Sticky{}, small), placement.MoveLimits{})
 	equal(t, len(now), 1, "of a small group, one at a time")
 
 	// A chain through a full instance: what makes room there goes first, though it evens out less.
-	chain := coord.Problem{
+	chain := placement.Problem{
 		Workloads: workloads("1", "2", "3", "4", "5", "6", "7", "8"), Current: []int{0, 0, 0, 0, 0, 1, 1, 2}, Can: func(i, w int) bool { return i != 2 || w > 4 },
-		Instances: []coord.InstanceInfo{joined("a", 1), {ID: "b", JoinedRevision: 2, Eligible: true, Capacity: 2}, joined("c", 3)},
+		Instances: []placement.InstanceInfo{joined("a", 1), {ID: "b", JoinedRevision: 2, Eligible: true, Capacity: 2}, joined("c", 3)},
 	}
-	now, _ = coord.Moves(chain, must(t, coord.Sticky{}, chain), coord.MoveLimits{Most: 2})
+	now, _ = placement.Moves(chain, must(t, placement.Sticky{}, chain), placement.MoveLimits{Most: 2})
 	equalLines(t, told(chain, now),
 		"6: b → c, rebalance: b has 2 workloads, c has 1 workload",
 		"4: a → b, rebalance: a has 5 workloads, b has 1 workload",
 	)
 
 	p.Instances[0].Draining = true
-	a = must(t, coord.Sticky{}, p)
-	now, later = coord.Moves(p, a, coord.MoveLimits{Most: 1, UnderWay: 1})
+	a = must(t, placement.Sticky{}, p)
+	now, later = placement.Moves(p, a, placement.MoveLimits{Most: 1, UnderWay: 1})
 	equal(t, len(now), 15, "moves off a draining instance")
 	equal(t, len(later), 2, "later, of one that had more than the mean")
 }
@@ -119,15 +119,15 @@ func TestMoves_StepByStep(t *testing.T) {
 		if p.Current == nil {
 			p.Current = make([]int, len(p.Workloads))
 			for w := range p.Current {
-				p.Current[w] = coord.None
+				p.Current[w] = placement.None
 			}
 		}
 		most := 1 + rng.IntN(4)
 		for round := 0; ; round++ {
-			a := must(t, coord.Sticky{}, p)
-			now, later := coord.Moves(p, a, coord.MoveLimits{Most: most})
+			a := must(t, placement.Sticky{}, p)
+			now, later := placement.Moves(p, a, placement.MoveLimits{Most: most})
 			q := shuffled(rng, p)
-			elsewhere, _ := coord.Moves(q, must(t, coord.Sticky{}, q), coord.MoveLimits{Most: most})
+			elsewhere, _ := placement.Moves(q, must(t, placement.Sticky{}, q), placement.MoveLimits{Most: most})
 			equalLines(t, told(q, elsewhere), told(p, now)...)
 			limited, next := 0, slices.Clone(p.Current)
 			for _, m := range append(slices.Clone(now), later...) {
@@ -136,13 +136,13 @@ func TestMoves_StepByStep(t *testing.T) {
 				}
 			}
 			for _, m := range now {
-				if m.Cause == coord.CauseRebalance {
+				if m.Cause == placement.CauseRebalance {
 					limited++
 				}
 				next[m.Workload] = m.To
 			}
 			for _, m := range later {
-				if m.Cause != coord.CauseRebalance {
+				if m.Cause != placement.CauseRebalance {
 					t.Fatalf("seed %d: %+v is made to wait", seed, m)
 				}
 			}

@@ -1,4 +1,4 @@
-package coord
+package placement
 
 // Primary gives all workloads to the instance that joined first; the others
 // stand by. When that one leaves or drains, the next earliest takes over; a

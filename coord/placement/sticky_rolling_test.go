@@ -1,4 +1,4 @@
-package coord_test
+package placement_test
 
 import (
 	"fmt"
@@ -6,11 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"testing/synctest"
-	"time"
 
-	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/coord/placement"
 )
 
 // rollout replaces every instance of a Problem, one at a time.
@@ -26,17 +23,17 @@ type rollout struct {
 // one of them, and the moves of all workloads in all of them.
 func (r rollout) run(t *testing.T) (most, total int) {
 	rng := rand.New(rand.NewPCG(uint64(r.workloads), uint64(r.instances)))
-	p := coord.Problem{Workloads: numbered(r.workloads), Instances: fleet(r.instances)}
+	p := placement.Problem{Workloads: numbered(r.workloads), Instances: fleet(r.instances)}
 	if r.weighted {
 		for w := range p.Workloads {
 			p.Workloads[w].Weight = 1 + 3*rng.Float64()
 		}
 	}
 	revision, moves := uint64(100), make([]int, r.workloads)
-	p.Current = slices.Repeat([]int{coord.None}, r.workloads)
+	p.Current = slices.Repeat([]int{placement.None}, r.workloads)
 	plan := func(times int) {
 		for range times {
-			now, _ := coord.Moves(p, must(t, coord.Sticky{}, p), coord.MoveLimits{})
+			now, _ := placement.Moves(p, must(t, placement.Sticky{}, p), placement.MoveLimits{})
 			if len(now) == 0 {
 				return
 			}
@@ -67,7 +64,7 @@ func (r rollout) run(t *testing.T) (most, total int) {
 			if r.surge {
 				join()
 			}
-			i := slices.IndexFunc(p.Instances, func(x coord.InstanceInfo) bool { return x.ID == in.ID })
+			i := slices.IndexFunc(p.Instances, func(x placement.InstanceInfo) bool { return x.ID == in.ID })
 			p.Instances[i].Draining, p.Instances[i].Eligible = true, false
 			plan(1)
 			p = without(p, p.Current, i)
@@ -120,80 +117,6 @@ func TestSticky_RollingRestartWeighted(t *testing.T) {
 		t.Logf("surge %v: the workload that moves most moves %.1f times on average", surge, mean)
 		if mean > 4 {
 			t.Errorf("surge %v: want at most 4", surge)
-		}
-	}
-}
-
-// Ensures the same on real nodes, where the planner moves too and sees releases
-// one by one.
-func TestFleet_RollingRestart(t *testing.T) {
-	if testing.Short() && scale > 1 {
-		t.Skip("this many nodes take long under the race detector; make test runs it without")
-	}
-	sizes := []int{1, 6, 60}
-	for _, nodes := range []int{3, 6} {
-		for _, mode := range []string{"in_place", "surge_0", "surge_1"} {
-			t.Run(fmt.Sprintf("%d_%s", nodes, mode), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					f := &troop{t: t, c: nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 31}), boots: map[int]int{}}
-					for _, n := range sizes {
-						f.groups = append(f.groups, coord.Group{Name: fmt.Sprint("g", n), Workloads: many(n), Rebalance: coord.RebalanceGraceful})
-					}
-					f.c.WaitReady()
-					// The first three nodes only vote, so the quorum plays no part.
-					add := func() int {
-						i := f.c.AddIdle()
-						f.start(i)
-						return i
-					}
-					settle := func() { time.Sleep(6 * time.Second) }
-					var old []int
-					for range nodes {
-						old = append(old, add())
-					}
-					settle()
-					settle()
-					start := time.Now()
-					for _, i := range old {
-						if mode == "surge_1" {
-							add()
-							settle()
-						}
-						f.stop(i)
-						switch mode {
-						case "in_place":
-							f.start(i)
-						case "surge_0":
-							add()
-						}
-						settle()
-					}
-					equal(t, total(&f.watch), 67, "workloads that run")
-					for _, g := range f.groups {
-						most, all := 0, 0
-						for _, w := range g.Workloads {
-							n := 0
-							for _, run := range f.watch.of(g.Name + "/" + w.Key) {
-								if !run.start.Before(start) {
-									n++
-								}
-							}
-							most, all = max(most, n), all+n
-						}
-						t.Logf("%d workloads: %d moves, at most %d of one", len(g.Workloads), all, most)
-						if most > 2 {
-							t.Errorf("one of %d workloads moved %d times, want at most 2", len(g.Workloads), most)
-						}
-					}
-					f.watch.check(t)
-					for i := f.c.Len() - 1; i >= 3; i-- {
-						if f.c.Running(i) {
-							f.stop(i)
-						}
-					}
-					f.parts.Wait()
-				})
-			})
 		}
 	}
 }

@@ -1,38 +1,39 @@
-package coord_test
+package placement_test
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 )
 
 // workloads are those of the keys.
-func workloads(keys ...string) (all []coord.WorkloadInfo) {
+func workloads(keys ...string) (all []placement.WorkloadInfo) {
 	for _, k := range keys {
-		all = append(all, coord.WorkloadInfo{Key: k})
+		all = append(all, placement.WorkloadInfo{Key: k})
 	}
 	return all
 }
 
 // numbered are n workloads w0000, w0001, …
-func numbered(n int) (all []coord.WorkloadInfo) {
+func numbered(n int) (all []placement.WorkloadInfo) {
 	for i := range n {
-		all = append(all, coord.WorkloadInfo{Key: fmt.Sprintf("w%04d", i)})
+		all = append(all, placement.WorkloadInfo{Key: fmt.Sprintf("w%04d", i)})
 	}
 	return all
 }
 
 // joined is an instance that may take anything.
-func joined(id string, revision uint64) coord.InstanceInfo {
-	return coord.InstanceInfo{ID: id, JoinedRevision: revision, Eligible: true}
+func joined(id string, revision uint64) placement.InstanceInfo {
+	return placement.InstanceInfo{ID: id, JoinedRevision: revision, Eligible: true}
 }
 
 // fleet are n instances i000, i001, … that joined in this order.
-func fleet(n int) (all []coord.InstanceInfo) {
+func fleet(n int) (all []placement.InstanceInfo) {
 	for i := range n {
 		all = append(all, joined(fmt.Sprintf("i%03d", i), uint64(10+i)))
 	}
@@ -40,9 +41,9 @@ func fleet(n int) (all []coord.InstanceInfo) {
 }
 
 // must asks an assigner by way of all checks.
-func must(t testing.TB, a coord.Assigner, p coord.Problem) coord.Assignment {
+func must(t testing.TB, a placement.Assigner, p placement.Problem) placement.Assignment {
 	t.Helper()
-	answer, err := coord.Place(a, p)
+	answer, err := placement.Place(a, p)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,10 +51,10 @@ func must(t testing.TB, a coord.Assigner, p coord.Problem) coord.Assignment {
 }
 
 // keysOf is what the instance got, by key; "" when it is not there.
-func keysOf(p coord.Problem, a coord.Assignment, id string) string {
+func keysOf(p placement.Problem, a placement.Assignment, id string) string {
 	var keys []string
 	for w, i := range a {
-		if i != coord.None && p.Instances[i].ID == id {
+		if i != placement.None && p.Instances[i].ID == id {
 			keys = append(keys, p.Workloads[w].Key)
 		}
 	}
@@ -63,7 +64,7 @@ func keysOf(p coord.Problem, a coord.Assignment, id string) string {
 
 // placed reads an assignment as text: "a: w1 w2 | b: w3", with instances in join
 // order, and what nobody has at the end.
-func placed(p coord.Problem, a coord.Assignment) string {
+func placed(p placement.Problem, a placement.Assignment) string {
 	var parts []string
 	for _, i := range p.JoinOrder() {
 		id := p.Instances[i].ID
@@ -71,7 +72,7 @@ func placed(p coord.Problem, a coord.Assignment) string {
 	}
 	var nobody []string
 	for _, w := range p.KeyOrder() {
-		if a[w] == coord.None {
+		if a[w] == placement.None {
 			nobody = append(nobody, p.Workloads[w].Key)
 		}
 	}
@@ -82,11 +83,11 @@ func placed(p coord.Problem, a coord.Assignment) string {
 }
 
 // byID reads an assignment so that the order of the input does not show.
-func byID(p coord.Problem, a coord.Assignment) map[string]string {
+func byID(p placement.Problem, a placement.Assignment) map[string]string {
 	m := make(map[string]string, len(a))
 	for w, i := range a {
 		m[p.Workloads[w].Key] = ""
-		if i != coord.None {
+		if i != placement.None {
 			m[p.Workloads[w].Key] = p.Instances[i].ID
 		}
 	}
@@ -94,9 +95,9 @@ func byID(p coord.Problem, a coord.Assignment) map[string]string {
 }
 
 // moved counts the workloads that had a live owner and have another now.
-func moved(current []int, a coord.Assignment) (n int) {
+func moved(current []int, a placement.Assignment) (n int) {
 	for w, i := range current {
-		if i != coord.None && a[w] != i {
+		if i != placement.None && a[w] != i {
 			n++
 		}
 	}
@@ -104,13 +105,13 @@ func moved(current []int, a coord.Assignment) (n int) {
 }
 
 // without is the problem after that instance left, with the assignment as it was.
-func without(p coord.Problem, a coord.Assignment, gone int) coord.Problem {
+func without(p placement.Problem, a placement.Assignment, gone int) placement.Problem {
 	p.Instances = slices.Delete(slices.Clone(p.Instances), gone, gone+1)
 	p.Current = slices.Clone(a)
 	for w, i := range a {
 		switch {
 		case i == gone:
-			p.Current[w] = coord.None
+			p.Current[w] = placement.None
 		case i > gone:
 			p.Current[w]--
 		}
@@ -119,10 +120,10 @@ func without(p coord.Problem, a coord.Assignment, gone int) coord.Problem {
 }
 
 // counts is how many workloads each instance has.
-func counts(p coord.Problem, a coord.Assignment) []int {
+func counts(p placement.Problem, a placement.Assignment) []int {
 	n := make([]int, len(p.Instances))
 	for _, i := range a {
-		if i != coord.None {
+		if i != placement.None {
 			n[i]++
 		}
 	}
@@ -130,10 +131,10 @@ func counts(p coord.Problem, a coord.Assignment) []int {
 }
 
 // loads is the weight each instance has.
-func loads(p coord.Problem, a coord.Assignment) []float64 {
+func loads(p placement.Problem, a placement.Assignment) []float64 {
 	n := make([]float64, len(p.Instances))
 	for w, i := range a {
-		if i == coord.None {
+		if i == placement.None {
 			continue
 		}
 		if weight := p.Workloads[w].Weight; weight > 0 {
@@ -146,13 +147,13 @@ func loads(p coord.Problem, a coord.Assignment) []float64 {
 }
 
 // shuffled is the same problem in another order.
-func shuffled(rng *rand.Rand, p coord.Problem) coord.Problem {
+func shuffled(rng *rand.Rand, p placement.Problem) placement.Problem {
 	workloads, instances := rng.Perm(len(p.Workloads)), rng.Perm(len(p.Instances)) // old index by new
 	nowAt := make([]int, len(instances))
 	for now, old := range instances {
 		nowAt[old] = now
 	}
-	q := coord.Problem{}
+	q := placement.Problem{}
 	for _, old := range workloads {
 		q.Workloads = append(q.Workloads, p.Workloads[old])
 	}
@@ -165,7 +166,7 @@ func shuffled(rng *rand.Rand, p coord.Problem) coord.Problem {
 				return nil
 			}
 			i := wishes[old]
-			if i != coord.None {
+			if i != placement.None {
 				i = nowAt[i]
 			}
 			out = append(out, i)
@@ -179,4 +180,25 @@ func shuffled(rng *rand.Rand, p coord.Problem) coord.Problem {
 	return q
 }
 
-var assigners = []coord.Assigner{coord.Sticky{}, coord.Balanced{}, coord.Primary{}}
+var assigners = []placement.Assigner{placement.Sticky{}, placement.Balanced{}, placement.Primary{}}
+
+func wantErr(t *testing.T, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Errorf("got error %v, want %v", got, want)
+	}
+}
+
+func equal[T comparable](t *testing.T, got, want T, what string) {
+	t.Helper()
+	if got != want {
+		t.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+func equalLines(t *testing.T, got []string, want ...string) {
+	t.Helper()
+	if !slices.Equal(got, want) {
+		t.Errorf("got\n\t%q\nwant\n\t%q", got, want)
+	}
+}

@@ -1,19 +1,19 @@
-package coord_test
+package placement_test
 
 import (
 	"fmt"
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/internal/soak"
 )
 
 // large is 10,000 workloads on 200 instances that share them evenly, and one
 // more instance. Kinds: plain; catalogs, where who can run what is asked, and
 // half of the instances lack a tenth of the workloads; weights.
-func large(t testing.TB, kind string) coord.Problem {
-	p := coord.Problem{Workloads: numbered(10_000), Instances: fleet(200)}
+func large(t testing.TB, kind string) placement.Problem {
+	p := placement.Problem{Workloads: numbered(10_000), Instances: fleet(200)}
 	for i := range p.Instances {
 		p.Instances[i].Zone = fmt.Sprint("zone ", i%3)
 	}
@@ -25,7 +25,7 @@ func large(t testing.TB, kind string) coord.Problem {
 			p.Workloads[w].Weight = 1 + float64(w*7919%100)/50
 		}
 	}
-	p.Current = must(t, coord.Sticky{}, p)
+	p.Current = must(t, placement.Sticky{}, p)
 	for w := range p.Workloads {
 		p.Workloads[w].MovedRevision = uint64(1000 + w*7907%5003)
 	}
@@ -43,8 +43,8 @@ func TestSticky_Large(t *testing.T) {
 		best := time.Hour
 		for range 5 {
 			start := time.Now()
-			a := must(t, coord.Sticky{}, p)
-			now, later := coord.Moves(p, a, coord.MoveLimits{})
+			a := must(t, placement.Sticky{}, p)
+			now, later := placement.Moves(p, a, placement.MoveLimits{})
 			best = min(best, time.Since(start))
 			if n := moved(p.Current, a); n == 0 || n > 51 || len(now)+len(later) != n {
 				t.Fatalf("%s: %d moved, %d of them now, %d later", kind, n, len(now), len(later))
@@ -62,9 +62,9 @@ func BenchmarkSticky_Join(b *testing.B) {
 			p := large(b, kind)
 			b.ReportAllocs()
 			for b.Loop() {
-				coord.Sticky{}.Assign(p)
+				placement.Sticky{}.Assign(p)
 			}
-			b.ReportMetric(float64(moved(p.Current, coord.Sticky{}.Assign(p))), "moves")
+			b.ReportMetric(float64(moved(p.Current, placement.Sticky{}.Assign(p))), "moves")
 		})
 	}
 }
@@ -76,7 +76,7 @@ func BenchmarkSticky_Fresh(b *testing.B) {
 			p.Current = nil
 			b.ReportAllocs()
 			for b.Loop() {
-				coord.Sticky{}.Assign(p)
+				placement.Sticky{}.Assign(p)
 			}
 		})
 	}
@@ -89,7 +89,7 @@ func BenchmarkSticky_Split(b *testing.B) {
 			p := large(b, kind)
 			p.Instances, p.Current = p.Instances[:2], make([]int, len(p.Workloads))
 			for b.Loop() {
-				coord.Sticky{}.Assign(p)
+				placement.Sticky{}.Assign(p)
 			}
 		})
 	}
@@ -99,10 +99,10 @@ func BenchmarkPlace_Join(b *testing.B) {
 	p := large(b, "catalogs")
 	b.ReportAllocs()
 	for b.Loop() {
-		a, err := coord.Place(coord.Sticky{}, p)
+		a, err := placement.Place(placement.Sticky{}, p)
 		if err != nil {
 			b.Fatal(err)
 		}
-		coord.Moves(p, a, coord.MoveLimits{})
+		placement.Moves(p, a, placement.MoveLimits{})
 	}
 }

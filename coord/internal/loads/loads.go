@@ -1,0 +1,111 @@
+// Package loads adds up the load of each instance of a group and formats it.
+// Move reasons (package placement) and explanations (package coord) both use
+// it, so that they report the same figures.
+package loads
+
+import (
+	"math"
+	"strconv"
+)
+
+// Instance is the part of an instance that a Table needs.
+type Instance struct {
+	ID       string
+	Capacity float64 // sum of weights; 0 means unlimited
+}
+
+// Table holds the load of each instance. Workloads and instances are identified
+// by index. If all weights are equal, each workload counts as 1.
+type Table struct {
+	// Load is indexed by instance. An ID that occurs twice has all its load at
+	// its canonical index.
+	Load []float64
+
+	weights   []float64
+	instances []Instance
+	canonical []int
+	uniform   bool // all weights are equal
+}
+
+// New returns the loads that result when owners[w] runs workload w. A missing
+// or out-of-range owner means none. joinOrder holds one index per instance ID,
+// which becomes the canonical index of that ID.
+func New(weights []float64, instances []Instance, joinOrder, owners []int) *Table {
+	t := &Table{Load: make([]float64, len(instances)), weights: weights, instances: instances, canonical: make([]int, len(instances)), uniform: true}
+	byID := make(map[string]int, len(joinOrder))
+	for _, i := range joinOrder {
+		byID[instances[i].ID] = i
+	}
+	for i, in := range instances {
+		t.canonical[i] = byID[in.ID]
+	}
+	for _, w := range weights {
+		t.uniform = t.uniform && Weight(w) == Weight(weights[0])
+	}
+	for w, i := range owners[:min(len(owners), len(weights))] {
+		if i >= 0 && i < len(instances) {
+			t.Load[t.canonical[i]] += t.Size(w)
+		}
+	}
+	return t
+}
+
+// Weight returns the effective value of a declared weight: w if it is positive
+// and finite, otherwise 1.
+func Weight(w float64) float64 {
+	if w > 0 && !math.IsInf(w, 1) {
+		return w
+	}
+	return 1
+}
+
+// Canonical returns the index that stands for all instances with the ID of
+// instance i. A negative index, which means no instance, is returned unchanged.
+func (t *Table) Canonical(i int) int {
+	if i < 0 {
+		return i
+	}
+	return t.canonical[i]
+}
+
+// Size returns the load that workload w adds to its owner.
+func (t *Table) Size(w int) float64 {
+	if t.uniform {
+		return 1
+	}
+	return Weight(t.weights[w])
+}
+
+// Room returns the spare capacity of instance i.
+func (t *Table) Room(i int) float64 {
+	if c := t.Capacity(i); c > 0 {
+		return c - t.Load[i]
+	}
+	return math.Inf(1)
+}
+
+// Capacity returns the capacity of instance i in the unit of Load; 0 means
+// unlimited.
+func (t *Table) Capacity(i int) float64 {
+	c := t.instances[i].Capacity
+	if c > 0 && t.uniform {
+		return math.Floor(c/Weight(t.weights[0]) + 1e-9)
+	}
+	return max(c, 0)
+}
+
+// Describe returns the load of instance i as text, such as "3 workloads".
+func (t *Table) Describe(i int) string {
+	switch {
+	case t.Load[i] < 1e-9:
+		return "none"
+	case !t.uniform:
+		return "a load of " + Format(t.Load[i])
+	case t.Load[i] == 1:
+		return "1 workload"
+	}
+	return Format(t.Load[i]) + " workloads"
+}
+
+// Format formats a load with at most three decimals.
+func Format(x float64) string { return strconv.FormatFloat(math.Round(x*1000)/1000, 'f', -1, 64) }
