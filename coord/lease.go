@@ -360,17 +360,6 @@ func ready(lo *lookout, p *seat, try bool) (run uint64, err error) {
 	return run, nil
 }
 
-// keepFor runs f in the background and keeps the lookout until it is done.
-func (lo *lookout) keepFor(f func()) {
-	lookouts.Lock()
-	lo.refs++
-	lookouts.Unlock()
-	go func() {
-		defer lo.leave()
-		f()
-	}()
-}
-
 func notNegative(field string, d time.Duration) error {
 	if d < 0 {
 		return fmt.Errorf("%s is %v: it must not be negative", field, d)
