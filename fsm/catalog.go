@@ -9,8 +9,9 @@ import (
 	"sort"
 	"strings"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
 // Spec is a declared workload. It never changes.

@@ -7,8 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/miwnode/miwnode/fsm"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/miwnode/miwnode/fsm"
 )
 
 // The hash is of the content: no order, and the weight that is not given is 1.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/soak"
 )

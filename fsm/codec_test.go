@@ -12,11 +12,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
 // wireOps is one command of each kind, with every field set.
@@ -76,6 +77,7 @@ func wireOps() map[string]fsm.Op {
 func laterFields() map[string]fsm.Op {
 	return map[string]fsm.Op{
 		"init_cluster_floor":  &fsm.InitCluster{ClusterId: "c1", Version: 5, TokenFloor: clockFloor},
+		"record_job_failure":  &fsm.RecordJob{Key: "j", Token: 1<<40 + 1, Outcome: "failed", Failure: jobFailure()},
 		"release_failure":     &fsm.Release{Key: "k1", Token: 1<<40 + 1, SessionId: "s1", Failure: "no disk"},
 		"join_group_runtimes": &fsm.JoinGroup{Group: "workers", SessionId: "s1", Runtimes: []string{"exec", "func:mail"}},
 	}
@@ -200,20 +202,21 @@ func TestDecodeBatch_Strict(t *testing.T) {
 		want string
 		need uint32 // of the VersionError, 0 = none
 	}{
-		{"unknown in batch", varint(3, 1), "unknown field 3", 6},
-		{"unknown in proposal", field(1, varint(6, 1)), "unknown field 6", 6},
-		{"unknown in command", field(1, field(4, join(varint(4, 1), field(30, acquire)))), "unknown field 4", 6},
-		{"unknown op", op(99, nil), "unknown field 99", 6},
-		{"unknown op, version named", field(1, join(field(4, field(99, nil)), varint(5, 7))), "version 7", 7},
-		{"unknown in acquire", op(30, join(acquire, varint(77, 1))), "unknown field 77", 6},
-		{"unknown in cancel", op(31, varint(77, 1)), "unknown field 77", 6},
-		{"unknown in release", op(32, varint(77, 1)), "unknown field 77", 6},
-		{"unknown in revoke", op(34, varint(77, 1)), "unknown field 77", 6},
-		{"unknown in label", op(20, field(4, varint(77, 1))), "unknown field 77", 6},
-		{"another wire type", op(30, field(5, nil)), "unknown field 5", 6},
-		{"known commands, newer meaning", field(1, join(field(4, field(30, acquire)), varint(5, 6))), "version 6", 6},
-		{"version beyond ours", op(11, varint(1, 6)), "version 6", 6},
-		{"cluster beyond ours", op(10, varint(2, 6)), "version 6", 6},
+		{"unknown in batch", varint(3, 1), "unknown field 3", 7},
+		{"unknown in proposal", field(1, varint(6, 1)), "unknown field 6", 7},
+		{"unknown in command", field(1, field(4, join(varint(4, 1), field(30, acquire)))), "unknown field 4", 7},
+		{"unknown op", op(99, nil), "unknown field 99", 7},
+		{"unknown op, version named", field(1, join(field(4, field(99, nil)), varint(5, 8))), "version 8", 8},
+		{"unknown in acquire", op(30, join(acquire, varint(77, 1))), "unknown field 77", 7},
+		{"unknown in cancel", op(31, varint(77, 1)), "unknown field 77", 7},
+		{"unknown in release", op(32, varint(77, 1)), "unknown field 77", 7},
+		{"unknown in revoke", op(34, varint(77, 1)), "unknown field 77", 7},
+		{"unknown in label", op(20, field(4, varint(77, 1))), "unknown field 77", 7},
+		{"unknown in job failure", op(60, field(7, varint(77, 1))), "unknown field 77", 7},
+		{"another wire type", op(30, field(5, nil)), "unknown field 5", 7},
+		{"known commands, newer meaning", field(1, join(field(4, field(30, acquire)), varint(5, 7))), "version 7", 7},
+		{"version beyond ours", op(11, varint(1, 7)), "version 7", 7},
+		{"cluster beyond ours", op(10, varint(2, 7)), "version 7", 7},
 		{"no op", field(1, field(4, varint(1, 6))), "without an op", 0},
 		{"two ops", field(1, field(4, join(field(30, acquire), field(32, nil)))), "two ops", 0},
 		{"bad UTF-8", op(30, field(1, []byte{0xff})), "UTF-8", 0},

@@ -4,11 +4,14 @@ import "github.com/miwnode/miwnode/fsm/fsmpb"
 
 // Version is the newest state version that this binary can apply. What may be
 // proposed is gated by the replicated version, see Cluster.Version.
-const Version uint32 = 5
+const Version uint32 = 6
 
 // membershipVersion is the state version that brought recovery, the token floor
 // and the bound on the records of nodes that are not members.
 const membershipVersion = 5
+
+// jobFailureVersion is the state version that added RecordJob.Failure.
+const jobFailureVersion = 6
 
 // The log: a Batch is one entry, a Proposal is what one boot of one node sent
 // together, a Command is one request of it. Field numbers only append.
@@ -74,6 +77,11 @@ type (
 	GroupSettings = fsmpb.GroupSettings
 	Assignment    = fsmpb.Assignment
 )
+
+// JobFailure describes a failed run of a job, in [RecordJob] and in [JobRun]. It
+// requires state version 6: leave it out of a command while [Needs] exceeds the
+// cluster's version.
+type JobFailure = fsmpb.JobFailure
 
 // Values of the enumerations in commands.
 const (
@@ -302,6 +310,11 @@ func Needs(op Op) uint32 {
 			return membershipVersion
 		}
 		return 1
+	case *RecordJob:
+		if op.Failure != nil {
+			return jobFailureVersion
+		}
+		return 2
 	case *ResumeGrants:
 		return membershipVersion
 	case *SetVersion, *RecordLeader, *RecordMember,
@@ -309,7 +322,7 @@ func Needs(op Op) uint32 {
 		*Acquire, *CancelWait, *Transfer, *Revoke, *FreeRevoked, *LiftBar,
 		*MarkInstance:
 		return 1
-	case *PutCatalog, *PutGroup, *LeaveGroup, *PlanGroup, *MoveWorkload, *SetPin, *SetPause, *Prepared, *ForgetFailure, *RecordJob, *RecordOverlap, *RecordStuck:
+	case *PutCatalog, *PutGroup, *LeaveGroup, *PlanGroup, *MoveWorkload, *SetPin, *SetPause, *Prepared, *ForgetFailure, *RecordOverlap, *RecordStuck:
 		return 2
 	case *DeleteGroup, *RecordSleep,
 		*CreateWorker, *StartWorker, *StopWorker, *ReloadWorker, *DeleteWorker, *SetWorkerTags, *BeginLoad, *FinishLoad, *FinishRun:

@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"unicode/utf8"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
 // The envelope and the commands of the hot path are read by hand, several times

@@ -160,6 +160,9 @@ func showGroups(v *fsm.View, out *strings.Builder) {
 		fmt.Fprintf(out, "    job %s total=%d owner=%s\n", j.Key, j.Total, j.Owner.InstanceID)
 		for r := range j.Recent() {
 			fmt.Fprintf(out, "      %s token=%s %s %q\n", r.Outcome, tokenString(r.Token), r.Who.InstanceID, r.Detail)
+			if f := r.Failure; f != nil {
+				fmt.Fprintf(out, "        failure count=%d retry=%dms %s %q\n", f.Count, f.RetryDelayMs, f.ErrorType, f.Message)
+			}
 		}
 	}
 }
@@ -233,7 +236,11 @@ func parseGroupOp(w words, verb string) fsm.Op {
 	case "forget":
 		return &fsm.ForgetFailure{Group: group, Workload: p["w"], Token: w.token(), SessionId: p["s"]}
 	case "job":
-		return &fsm.RecordJob{Key: p["key"], LeaseKey: p["lease"], Token: w.token(), Outcome: p["outcome"], Detail: p["detail"], InstanceId: p["instance"]}
+		op := &fsm.RecordJob{Key: p["key"], LeaseKey: p["lease"], Token: w.token(), Outcome: p["outcome"], Detail: p["detail"], InstanceId: p["instance"]}
+		if p["error"] != "" {
+			op.Failure = &fsm.JobFailure{Count: uint32(w.number("count", 0)), RetryDelayMs: w.ms("retry"), ErrorType: p["error"], Message: p["message"]}
+		}
+		return op
 	case "overlap":
 		return &fsm.RecordOverlap{Key: p["key"], TokenA: token(w.number("a", 0)), TokenB: token(w.number("b", 0)), InstanceA: p["ia"], InstanceB: p["ib"], CertainNs: w.ms("certain") * 1e6, UncertaintyNs: w.ms("unsure") * 1e6, Term: w.number("term", w.l.term)}
 	case "delete-group":

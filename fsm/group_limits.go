@@ -3,11 +3,13 @@ package fsm
 import (
 	"math"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
 // Limits of groups and jobs.
@@ -34,6 +36,7 @@ const (
 	MaxOpenRuns     = 32 // under one grant
 	MaxOutcomeBytes = 64
 	MaxDetailBytes  = 512
+	maxRetryDelay   = 366 * 24 * time.Hour
 )
 
 func checkGroupOp(op Op) error {
@@ -291,13 +294,23 @@ func checkRecordJob(op *RecordJob) error {
 		return invalid("token", "must be set where lease_key is")
 	case op.Token != 0 && op.InstanceId != "":
 		return invalid("instance_id", "is for records without a token")
+	case op.Failure != nil && op.Outcome == OutcomeStarted:
+		return invalid("failure", "must not be set to start a run")
 	case op.LeaseKey != "":
 		if err := text("lease_key", op.LeaseKey, 1, MaxKeyBytes); err != nil {
 			return err
 		}
 	}
 	return first(key(op.Key), text("outcome", op.Outcome, 0, MaxOutcomeBytes), lines("detail", op.Detail, MaxDetailBytes),
-		text("instance_id", op.InstanceId, 0, MaxIDBytes))
+		text("instance_id", op.InstanceId, 0, MaxIDBytes), checkJobFailure(op.Failure))
+}
+
+func checkJobFailure(f *JobFailure) error {
+	if f == nil {
+		return nil
+	}
+	return first(number("failure.count", uint64(f.Count)), span("failure.retry_delay", f.RetryDelayMs, 0, maxRetryDelay),
+		text("failure.error_type", f.ErrorType, 1, MaxErrorTypeBytes), lines("failure.message", f.Message, MaxDetailBytes))
 }
 
 // lines is text of several lines.

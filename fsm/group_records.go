@@ -172,7 +172,7 @@ func (j *Job) record() *fsmpb.JobRecord {
 		r.Recent = append(r.Recent, &fsmpb.JobRunRecord{
 			At: run.At, EndedAt: run.EndedAt, Token: run.Token, LeaseKey: run.LeaseKey,
 			InstanceId: run.Who.InstanceID, NodeId: run.Who.NodeID, Name: run.Who.Name,
-			Outcome: run.Outcome, Detail: run.Detail,
+			Outcome: run.Outcome, Detail: run.Detail, Failure: run.Failure,
 		})
 	}
 	return r
@@ -335,7 +335,7 @@ func (l *loader) job(r *fsmpb.JobRecord) error {
 		j.recent = append(j.recent, JobRun{
 			At: run.At, EndedAt: run.EndedAt, Token: run.Token, LeaseKey: l.key(run.LeaseKey),
 			Who:     l.identity(Identity{InstanceID: run.InstanceId, NodeID: run.NodeId, Name: run.Name}),
-			Outcome: run.Outcome, Detail: run.Detail,
+			Outcome: run.Outcome, Detail: run.Detail, Failure: run.Failure,
 		})
 		if run.Outcome == OutcomeStarted {
 			l.s.isOpen(run.LeaseKey, j.Key)

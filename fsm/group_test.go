@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/miwnode/miwnode/fsm"
 )
 

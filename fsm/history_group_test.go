@@ -133,5 +133,9 @@ func (g *generator) groupOp() fsm.Op {
 	case 23:
 		return &fsm.RecordSleep{Key: key, Token: token, InstanceId: instance, SleptNs: 30 * second}
 	}
-	return &fsm.RecordJob{Key: pick(g, []string{"j1", "j2"}), LeaseKey: key, Token: token, Outcome: pick(g, []string{"", "ok", "started", "started"})}
+	op := &fsm.RecordJob{Key: pick(g, []string{"j1", "j2"}), LeaseKey: key, Token: token, Outcome: pick(g, []string{"", "ok", "started", "started"})}
+	if op.Outcome == "ok" && t.index%3 != 0 {
+		op.Outcome, op.Failure = "failed", &fsm.JobFailure{Count: uint32(t.index), ErrorType: "exited"}
+	}
+	return op
 }

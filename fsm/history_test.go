@@ -43,7 +43,7 @@ func newGenerator(seed uint64) *generator {
 	case g.workers:
 		g.twin.version = 2
 	case g.groups:
-		g.twin.version = 4
+		g.twin.version = 4 + uint32(seed/4%3) // job failures are refused below 6
 	}
 	return g
 }

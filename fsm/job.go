@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 )
 
 // Outcomes with a meaning of their own.
@@ -24,6 +26,7 @@ type JobRun struct {
 	Who      *Identity // never nil
 	Outcome  string
 	Detail   string
+	Failure  *JobFailure // nil unless the record that ended the run had one
 }
 
 // Job is the record of the executions of one key. It never changes.
@@ -87,6 +90,9 @@ func (v *View) Jobs(prefix, after string) iter.Seq[*Job] {
 
 func (s *State) recordJob(op *RecordJob, r *Result) error {
 	run := JobRun{At: s.stamp, EndedAt: s.stamp, Token: op.Token, Who: nobody, Outcome: op.Outcome, Detail: op.Detail}
+	if op.Failure != nil {
+		run.Failure = proto.CloneOf(op.Failure)
+	}
 	if run.Outcome == "" {
 		run.Outcome = OutcomeDone
 	}
@@ -127,11 +133,11 @@ func (s *State) recordJob(op *RecordJob, r *Result) error {
 func (s *State) addRun(job *Job, run JobRun) *Job {
 	i := job.open(run.Token)
 	if i >= 0 && run.Outcome == OutcomeStarted {
-		job = s.closeRun(job, i, OutcomeLost, "")
+		job = s.closeRun(job, i, OutcomeLost, "", nil)
 		i = -1
 	}
 	if i >= 0 {
-		return s.closeRun(job, i, run.Outcome, run.Detail)
+		return s.closeRun(job, i, run.Outcome, run.Detail, run.Failure)
 	}
 	next := *job
 	next.Total++
@@ -156,11 +162,11 @@ func (j *Job) open(token uint64) int {
 	return slices.IndexFunc(j.recent, func(r JobRun) bool { return r.Token == token && r.Outcome == OutcomeStarted })
 }
 
-func (s *State) closeRun(job *Job, i int, outcome, detail string) *Job {
+func (s *State) closeRun(job *Job, i int, outcome, detail string, failure *JobFailure) *Job {
 	next := *job
 	next.recent = slices.Clone(next.recent)
 	run := &next.recent[i]
-	run.EndedAt, run.Outcome = s.stamp, outcome
+	run.EndedAt, run.Outcome, run.Failure = s.stamp, outcome, failure
 	if detail != "" {
 		run.Detail = detail
 	}
@@ -242,7 +248,7 @@ func (s *State) loseRuns(l *Lease) {
 	for _, key := range jobs {
 		job, _ := s.jobs.Get(key)
 		if i := job.open(l.Token); i >= 0 {
-			s.closeRun(job, i, OutcomeLost, "")
+			s.closeRun(job, i, OutcomeLost, "", nil)
 		}
 	}
 }

@@ -13,8 +13,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/miwnode/miwnode/fsm"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/miwnode/miwnode/fsm"
 )
 
 // machineLog feeds a Machine.
@@ -58,20 +59,20 @@ func woken(ch <-chan struct{}) bool {
 // A Machine that meets what it can't apply halts: the copy is frozen, nothing
 // later is applied, and it says which version is needed.
 func TestMachine_Halt(t *testing.T) {
-	unknown := field(1, join(field(4, field(99, nil)), varint(5, 6)))
+	unknown := field(1, join(field(4, field(99, nil)), varint(5, 7)))
 	cases := []struct {
 		name  string
 		entry func(l *machineLog) *fsm.Outcome
 		want  string
 	}{
-		{"unknown command", func(l *machineLog) *fsm.Outcome { return l.data(unknown) }, "version 6 is needed"},
+		{"unknown command", func(l *machineLog) *fsm.Outcome { return l.data(unknown) }, "version 7 is needed"},
 		{"unknown field", func(l *machineLog) *fsm.Outcome {
 			return l.data(field(1, field(4, field(30, protowire.AppendVarint(protowire.AppendTag(nil, 40, protowire.VarintType), 1)))))
-		}, "version 6 is needed"},
+		}, "version 7 is needed"},
 		{"damaged entry", func(l *machineLog) *fsm.Outcome { return l.data([]byte{0x0a, 200}) }, "truncated"},
 		{"version raised beyond ours", func(l *machineLog) *fsm.Outcome {
-			return l.data(encode(t, &fsm.Proposal{Commands: []*fsm.Command{fsm.NewCommand(&fsm.SetVersion{Version: 6})}}))
-		}, "version 6 is needed"},
+			return l.data(encode(t, &fsm.Proposal{Commands: []*fsm.Command{fsm.NewCommand(&fsm.SetVersion{Version: 7})}}))
+		}, "version 7 is needed"},
 		{"index that runs back", func(l *machineLog) *fsm.Outcome {
 			l.index -= 2
 			return l.data(nil)

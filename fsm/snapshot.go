@@ -8,8 +8,9 @@ import (
 	"hash"
 	"io"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
 // A snapshot is: magic (8 bytes), state version (4, big endian; that of the

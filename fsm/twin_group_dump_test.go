@@ -79,7 +79,7 @@ func dumpGroups(v *fsm.View) (out []string) {
 	for j := range v.Jobs("", "") {
 		var runs []twinRun
 		for r := range j.Recent() {
-			runs = append(runs, twinRun{r.Token, r.Who.InstanceID, r.Outcome})
+			runs = append(runs, twinRun{r.Token, r.Who.InstanceID, r.Outcome, r.Failure.GetCount()})
 		}
 		out = append(out, fmt.Sprintf("job %s %d %s %v", j.Key, j.Total, j.Owner.InstanceID, runs))
 	}

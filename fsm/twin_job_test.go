@@ -17,10 +17,11 @@ type twinJob struct {
 type twinRun struct {
 	token             uint64
 	instance, outcome string
+	failures          uint32
 }
 
 func (t *twin) recordJob(op *fsm.RecordJob) *twinAnswer {
-	run := twinRun{token: op.Token, instance: op.InstanceId, outcome: cmp.Or(op.Outcome, "done")}
+	run := twinRun{token: op.Token, instance: op.InstanceId, outcome: cmp.Or(op.Outcome, "done"), failures: op.Failure.GetCount()}
 	if op.Token != 0 {
 		l := t.leases[cmp.Or(op.LeaseKey, op.Key)]
 		if l == nil || l.state == "barred" || l.token != op.Token {
@@ -38,6 +39,7 @@ func (t *twin) recordJob(op *fsm.RecordJob) *twinAnswer {
 		open = nil
 	}
 	if open != nil {
+		open.failures = run.failures
 		t.closeRun(op.Key, open, run.outcome)
 	} else {
 		j.total++

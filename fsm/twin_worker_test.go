@@ -66,6 +66,10 @@ func (t *twin) gate(op fsm.Op) *twinAnswer {
 		reserved = op.Group == "workers"
 	case *fsm.DeleteGroup:
 		newer, reserved = true, op.Group == "workers"
+	case *fsm.RecordJob:
+		if op.Failure != nil && t.version < 6 {
+			return refusal(fsm.CodeWrongState)
+		}
 	}
 	switch {
 	case newer && t.version < 3:

@@ -7,9 +7,10 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
-	"google.golang.org/protobuf/proto"
 )
 
 // Each limit of workers from both sides, before proposing and in apply.
