@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/errdetail"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -71,6 +72,9 @@ func TestCopies_Rival(t *testing.T) {
 				says := func(i int, want string) {
 					t.Helper()
 					c.Until(30*time.Second, "node to say: "+want, func() bool { return strings.Contains(c.Node(i).Status().ReadyReason, want) })
+					if got := errdetail.ReasonOf(c.Node(i).ReadyErr()); got != errdetail.IDConflict {
+						t.Errorf("reason is %q, want id_conflict", got)
+					}
 					synctest.Wait() // for the log
 					if len(log.with(strings.TrimPrefix(want, "no leader is known: "))) == 0 {
 						t.Errorf("the log does not say %q", want)

@@ -3,6 +3,8 @@ package node
 import (
 	"errors"
 	"fmt"
+
+	"github.com/miwnode/miwnode/internal/errdetail"
 )
 
 // Faults of a data folder, returned by New.
@@ -47,3 +49,6 @@ type folderError struct {
 
 func (e *folderError) Error() string { return fmt.Sprintf("data folder %s: %s", e.dir, e.text) }
 func (e *folderError) Unwrap() error { return e.kind }
+
+// Reason lets [errdetail.ReasonOf] recognize the error.
+func (e *folderError) Reason() errdetail.Reason { return errdetail.DataDir }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/errdetail"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -124,6 +125,9 @@ func TestStatus_BeforeTheCluster(t *testing.T) {
 			_, err := c.Node(0).Submit(c.Context(time.Second), &fsm.CloseSession{SessionId: "s", Reason: fsm.CloseClosed})
 			if !errors.Is(err, fsm.ErrNoQuorum) || fsm.CodeOf(err) != fsm.CodeNotReady || !strings.Contains(err.Error(), want) {
 				t.Errorf("a command: %v, want %q", err, want)
+			}
+			if got := errdetail.ReasonOf(err); got != errdetail.NoCluster {
+				t.Errorf("reason is %q, want no_cluster", got)
 			}
 		}
 		c.Start(2)

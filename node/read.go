@@ -78,7 +78,7 @@ func (n *Node) awaitLoaded(ctx context.Context) error {
 	}
 	leader := n.raft.leader()
 	if leader == "" {
-		return fsm.Errorf(fsm.CodeNotReady, "the replica is not loaded yet: %s", n.whyNoLeader())
+		return n.noLeaderError(fsm.CodeNotReady, "the replica is not loaded yet: ")
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()

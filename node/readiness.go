@@ -33,7 +33,7 @@ func (n *Node) ReadyErr() error {
 		err = cmp.Or(n.leaderMismatch(), err)
 	}
 	if errors.Is(err, errNoLeader) {
-		return fsm.Errorf(fsm.CodeNotReady, "%s", n.whyNoLeader())
+		return n.noLeaderError(fsm.CodeNotReady, "")
 	}
 	return err
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/errdetail"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -31,7 +32,8 @@ func (n *Node) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
 	select {
 	case <-n.Ready(): // it knows the voters
 	case <-ctx.Done():
-		return fsm.Errorf(fsm.CodeNoQuorum, "the code is on this node only: %v", n.ReadyErr())
+		err := n.ReadyErr()
+		return errdetail.New(fsm.CodeNoQuorum, errdetail.ReasonOf(err), fmt.Sprintf("the code is on this node only: %v", err))
 	}
 	var asking sync.WaitGroup
 	defer asking.Wait()

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/errdetail"
 )
 
 // Status is what a node knows about itself and its cluster.
@@ -184,30 +185,35 @@ func (n *Node) lost(id string) bool {
 	return time.Now().After(silentFrom) && n.members.heardAt(id).Before(silentFrom)
 }
 
-// whyNoLeader says what a leader takes that is not there.
-func (n *Node) whyNoLeader() string {
+// noLeaderError returns an error whose message, after prefix, explains why no leader is known.
+func (n *Node) noLeaderError(code fsm.Code, prefix string) error {
+	why, reason := n.whyNoLeader()
+	return errdetail.New(code, reason, prefix+why)
+}
+
+func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	if err := n.wrongSecret(); err != nil {
-		return "no leader is known: " + err.Error()
+		return "no leader is known: " + err.Error(), ""
 	}
 	if why := n.shutOut(); why != "" {
-		return "no leader is known: " + why
+		return "no leader is known: " + why, errdetail.IDConflict
 	}
 	if n.ident.clusterID() == "" {
-		return n.members.whyNoCluster()
+		return n.members.whyNoCluster(), errdetail.NoCluster
 	}
 	q := n.quorum()
 	most := q.Voters/2 + 1
 	switch {
 	case q.Voters == 0:
-		return "no leader is known: no member has told this node of the cluster yet"
+		return "no leader is known: no member has told this node of the cluster yet", ""
 	case q.Alive >= most:
-		return fmt.Sprintf("no leader is known: %d of %d voters seem alive, an election is under way", q.Alive, q.Voters)
+		return fmt.Sprintf("no leader is known: %d of %d voters seem alive, an election is under way", q.Alive, q.Voters), ""
 	}
 	why := fmt.Sprintf("no leader is known: %d of %d voters answer, it takes %d", q.Alive, q.Voters, most)
 	if n.cfg.Ephemeral {
 		why += "; if the others are gone for good, scale to zero and back to start an empty cluster, or run miwnode recover on a survivor"
 	}
-	return why
+	return why, ""
 }
 
 // unled gives an error of a call that changed nothing for want of a leader the
@@ -221,7 +227,7 @@ func (n *Node) unled(err error) error {
 	if n.ident.clusterID() == "" {
 		code = fsm.CodeNotReady
 	}
-	return &endedError{error: fsm.Errorf(code, "%s", n.whyNoLeader()), cause: err}
+	return &endedError{error: n.noLeaderError(code, ""), cause: err}
 }
 
 // Members returns the members in the order of their node IDs: the servers of

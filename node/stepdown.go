@@ -27,7 +27,7 @@ func (n *Node) StepDown(ctx context.Context, to string) error {
 	}
 	leader := n.raft.leader()
 	if leader == "" || leader == n.ident.id {
-		return fsm.Errorf(fsm.CodeNoQuorum, "%s", n.whyNoLeader())
+		return n.noLeaderError(fsm.CodeNoQuorum, "")
 	}
 	err := n.call(ctx, leader, methodStepDown, &nodepb.StepDownRequest{To: to}, &nodepb.StepDownReply{})
 	if err != nil && fsm.CodeOf(err) == fsm.CodeInternal {
