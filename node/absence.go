@@ -5,6 +5,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // tidyInterval is how often a node notes absent members and forgets removed ones.
@@ -72,7 +74,7 @@ func (m *membership) tidy(ctx context.Context, g *gossip) {
 	case <-m.n.Ready(): // until then the configuration may be an old one
 	case <-ctx.Done():
 	}
-	for ; ctx.Err() == nil; _ = pause(ctx, tidyInterval) {
+	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, tidyInterval) {
 		run, servers := m.n.raft.run.Load(), m.n.raft.present()
 		if run == nil || len(servers) == 0 {
 			continue

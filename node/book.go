@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // addressBook knows where each node was last heard of. It lives on what peers
@@ -161,7 +163,7 @@ func (b *addressBook) keep(ctx context.Context, members func() []raft.Server) er
 		select {
 		case <-b.change:
 			changed = true
-			_ = pause(ctx, time.Second)
+			_ = syncutil.Sleep(ctx, time.Second)
 		case <-aging.C:
 		case <-ctx.Done():
 			return nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // lockMark tells one lock file from another: a copied folder has another file,
@@ -79,7 +80,7 @@ func (id *identity) checkLocation(moved bool) error {
 // no earlier one has. Until then the volume may be a clone whose original still
 // holds leases, and a restart on it must not end that session.
 func (n *Node) confirmLocation(ctx context.Context) error {
-	for n.ident.reattached() && pause(ctx, time.Second) == nil {
+	for n.ident.reattached() && syncutil.Sleep(ctx, time.Second) == nil {
 		if onlyBoot(n.View(), n.ident.id, n.ident.boot()) {
 			if err := n.ident.clearReattached(); err != nil {
 				n.log.Warn("cannot record the data directory's new device: the next restart waits for the session TTL", "err", err)

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -24,7 +25,7 @@ const wrongSecretMemory = 6 * time.Second
 
 // credentials passes reloaded keys on to gossip and the guard.
 type credentials struct {
-	changes broadcast
+	changes syncutil.Broadcast
 	refusal atomic.Pointer[secretRefusal] // the latest
 
 	mu      sync.Mutex
@@ -112,7 +113,7 @@ func (n *Node) watchCredentials(ctx context.Context) error {
 	}
 	var lastKeys *credential.Keys
 	var lastCert *credential.Certificate
-	for pause(ctx, credential.ReloadInterval) == nil {
+	for syncutil.Sleep(ctx, credential.ReloadInterval) == nil {
 		pollKeys()
 		pollCert()
 		if keys.Last() == lastKeys && cert.Last() == lastCert {
@@ -122,7 +123,7 @@ func (n *Node) watchCredentials(ctx context.Context) error {
 			n.log.Warn("the reloaded file lacks the " + n.cfg.keysName() + " that was in use, so nodes that still use it are cut off: add a new one before you drop the old one")
 		}
 		lastKeys, lastCert = keys.Last(), cert.Last()
-		n.creds.changes.send()
+		n.creds.changes.Send()
 		if err := n.updateKeyring(); err != nil {
 			return err
 		}

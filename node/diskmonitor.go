@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 const (
@@ -66,7 +68,7 @@ func (s diskState) warnings() []string {
 type diskMonitor struct {
 	slowAfter time.Duration
 	space     func() (free, total uint64)
-	overdue   broadcast // a write is taking long
+	overdue   syncutil.Broadcast // a write is taking long
 
 	mu          sync.Mutex
 	running     context.Context // writes wait for space until it ends; nil during startup
@@ -110,8 +112,8 @@ func (m *diskMonitor) awaitSpace() {
 		if running == nil || !m.state().full() {
 			return
 		}
-		m.overdue.send()
-		if pause(running, diskPollInterval) != nil {
+		m.overdue.Send()
+		if syncutil.Sleep(running, diskPollInterval) != nil {
 			return
 		}
 	}
@@ -126,7 +128,7 @@ func (m *diskMonitor) track(write func() error) error {
 	start := time.Now()
 	m.writes = append(m.writes, start)
 	m.mu.Unlock()
-	overdue := time.AfterFunc(m.slowAfter/2, m.overdue.send)
+	overdue := time.AfterFunc(m.slowAfter/2, m.overdue.Send)
 	defer func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -147,7 +149,7 @@ func (m *diskMonitor) run(ctx context.Context) error {
 	m.mu.Unlock()
 	for {
 		m.awaitSpace()
-		if pause(ctx, folderLook) != nil {
+		if syncutil.Sleep(ctx, folderLook) != nil {
 			return nil
 		}
 	}
@@ -158,7 +160,7 @@ func (m *diskMonitor) run(ctx context.Context) error {
 func (n *Node) watchDisk(ctx context.Context) error {
 	limiter, failing := newRarely(slowWriteMemory), false
 	for {
-		overdue := n.disk.overdue.wait()
+		overdue := n.disk.overdue.Wait()
 		s := n.disk.state()
 		err := s.writeErr()
 		switch {

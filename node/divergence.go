@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -90,7 +91,7 @@ func (n *Node) handleChecksum(_ context.Context, q *nodepb.ChecksumRequest) (*no
 // differs from those of a majority of the voters.
 func (n *Node) compareReplicas(ctx context.Context) error {
 	var verified checksum // the last one that a majority shared
-	for pause(ctx, compareInterval) == nil {
+	for syncutil.Sleep(ctx, compareInterval) == nil {
 		own, voters := n.raft.checksums.history(), n.raft.voters()
 		if own.last() == verified && n.leaderMismatch() == nil {
 			continue

@@ -45,7 +45,7 @@ func (n *Node) AdmitFresh(ctx context.Context, joiner *Node) error {
 }
 
 // GossipChanged wakes whoever waits for news of the members.
-func (n *Node) GossipChanged() { n.members.changes.send() }
+func (n *Node) GossipChanged() { n.members.changes.Send() }
 
 // Demote has the leader demote a member, whatever the voter rules say.
 func (n *Node) Demote(ctx context.Context, id string) error {

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // Names in the data folder.
@@ -146,7 +148,7 @@ const folderLook = 5 * time.Second
 // that what they take will not be there at the next start.
 func (f *folder) watch(ctx context.Context) error {
 	for {
-		if err := pause(ctx, folderLook); err != nil {
+		if err := syncutil.Sleep(ctx, folderLook); err != nil {
 			return nil
 		}
 		if err := f.check(); err != nil {

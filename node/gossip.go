@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -41,7 +42,7 @@ type gossip struct {
 
 	mu      sync.Mutex
 	seen    map[string]gossipSeen
-	changes broadcast
+	changes syncutil.Broadcast
 }
 
 // gossipMeta is what a node says of itself, at most 512 bytes.
@@ -140,7 +141,7 @@ func (g *gossip) note(n *memberlist.Node, state string) {
 	if state == "alive" {
 		g.book.learn(n.Name, meta.Addr, meta.Boot)
 	}
-	g.changes.send()
+	g.changes.Send()
 }
 
 // members returns what gossip knows by node ID.
@@ -168,14 +169,14 @@ func (g *gossip) forget(members map[string]bool) (ids []string) {
 func (g *gossip) mingle(ctx context.Context, missing func(context.Context) []string) error {
 	wait := 100 * time.Millisecond
 	for {
-		changed := g.changes.wait()
+		changed := g.changes.Wait()
 		addrs := missing(ctx)
 		if len(addrs) == 0 {
 			wait = 100 * time.Millisecond
 			select {
 			case <-changed:
 				// A burst of changes is one.
-				if pause(ctx, 100*time.Millisecond) != nil {
+				if syncutil.Sleep(ctx, 100*time.Millisecond) != nil {
 					return nil
 				}
 			case <-ctx.Done():
@@ -191,7 +192,7 @@ func (g *gossip) mingle(ctx context.Context, missing func(context.Context) []str
 		select {
 		case <-time.After(wait/2 + rand.N(wait)): // jittered, so that the two sides of a healed partition don't march in step
 		case <-changed:
-			if pause(ctx, 100*time.Millisecond) != nil {
+			if syncutil.Sleep(ctx, 100*time.Millisecond) != nil {
 				return nil
 			}
 		case <-ctx.Done():
@@ -225,7 +226,7 @@ func (g *gossip) leave() {
 func (g *gossip) push(ctx context.Context, name string, at *net.UDPAddr) {
 	for {
 		_, _ = g.list.Ping(name, at)
-		if pause(ctx, gossipLeavePause) != nil {
+		if syncutil.Sleep(ctx, gossipLeavePause) != nil {
 			return
 		}
 	}

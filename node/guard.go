@@ -91,7 +91,7 @@ func (w *warding) run(ctx context.Context) error {
 	}
 	var last ward
 	for {
-		joined, reloaded := w.n.members.changed(), w.n.creds.changes.wait()
+		joined, reloaded := w.n.members.changed(), w.n.creds.changes.Wait()
 		next, moved := w.n.lease.keeper.ward()
 		if next.session != "" {
 			if next.rpc = w.rpc(); !next.same(last) {

@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -176,7 +177,7 @@ func (m *membership) self() *nodepb.Peer {
 	return &nodepb.Peer{
 		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID,
 		Expect: uint32(m.n.cfg.BootstrapExpect), PromisedTo: had.ClusterID, Abandoned: had.Abandoned, MaxVersion: m.n.version(),
-		Leaving: isClosed(m.n.Closing()),
+		Leaving: syncutil.IsClosed(m.n.Closing()),
 	}
 }
 
@@ -267,7 +268,7 @@ func (m *membership) adopt(clusterID string) error {
 	case m.wake <- struct{}{}:
 	default:
 	}
-	m.changes.send()
+	m.changes.Send()
 	return nil
 }
 
@@ -309,7 +310,7 @@ func (m *membership) greet(ctx context.Context, addr string) error {
 		return fmt.Errorf("%s: %w", addr, err)
 	}
 	m.hear(reply.Self, 0)
-	if !isClosed(m.n.Ready()) {
+	if !syncutil.IsClosed(m.n.Ready()) {
 		m.absences.merge(reply.AbsentMs, time.Now())
 	}
 	for _, p := range reply.Known {
@@ -404,7 +405,7 @@ func (m *membership) stay(ctx context.Context) error {
 			continue
 		}
 		// An election under way needs no help.
-		if pause(ctx, 2*m.n.cfg.Timing.RaftTimeout+wait/2+rand.N(wait)) != nil {
+		if syncutil.Sleep(ctx, 2*m.n.cfg.Timing.RaftTimeout+wait/2+rand.N(wait)) != nil {
 			return nil
 		}
 		wait = min(2*wait, joinWaitMax)
@@ -419,7 +420,7 @@ func (m *membership) stay(ctx context.Context) error {
 func (m *membership) rejoin(ctx context.Context) {
 	var last error
 	for _, p := range m.recent() {
-		if p.ClusterId != m.n.ident.clusterID() || m.n.raft.leader() != "" || isClosed(m.n.Closing()) {
+		if p.ClusterId != m.n.ident.clusterID() || m.n.raft.leader() != "" || syncutil.IsClosed(m.n.Closing()) {
 			continue
 		}
 		if last = m.join(ctx, p); last == nil {
@@ -518,7 +519,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	if err := m.n.raft.addLearner(ctx, q.NodeId, q.Fresh, record); err != nil {
 		return nil, err
 	}
-	m.changes.send()
+	m.changes.Send()
 	return &nodepb.JoinReply{ClusterId: m.n.ident.clusterID(), LeaderId: m.n.ident.id, Index: m.n.raft.confirmed.Load(), Term: term}, nil
 }
 

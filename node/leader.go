@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // duty is what only the leader does, from the barrier of its term until ctx
@@ -66,7 +67,7 @@ func (n *Node) lead(ctx context.Context) error {
 		}
 		select {
 		case <-leaderCh:
-			n.raft.changes.send()
+			n.raft.changes.Send()
 		case <-changed:
 		case why := <-n.raft.wedged:
 			if err := n.raft.restart(why); err != nil {
@@ -101,7 +102,7 @@ func (n *Node) begin(ctx context.Context, term uint64) *reign {
 func (n *Node) takeOffice(ctx context.Context, term uint64) error {
 	if n.cfg.seams.Defects.NoBarrier && n.View().Cluster().ID != "" {
 		n.raft.served.Store(term)
-		n.raft.changes.send()
+		n.raft.changes.Send()
 		return nil
 	}
 	for wait := 10 * time.Millisecond; ; wait = min(2*wait, 500*time.Millisecond) {
@@ -111,12 +112,12 @@ func (n *Node) takeOffice(ctx context.Context, term uint64) error {
 		}
 		if err == nil {
 			n.raft.served.Store(term)
-			n.raft.changes.send()
+			n.raft.changes.Send()
 			n.log.Info("leading", "term", term)
 			return nil
 		}
 		n.log.Debug("first entry of the term not committed", "term", term, "err", err)
-		if err := pause(ctx, wait); err != nil {
+		if err := syncutil.Sleep(ctx, wait); err != nil {
 			return err
 		}
 	}
@@ -185,7 +186,7 @@ func (n *Node) keepDoing(ctx context.Context, term uint64, d duty) {
 		}
 		n.log.Error("leader's duty ended early; starting it again", "duty", d.name, "err", err)
 		n.metrics.dutyFailed(d.name)
-		if pause(ctx, wait) != nil {
+		if syncutil.Sleep(ctx, wait) != nil {
 			return
 		}
 	}
@@ -240,15 +241,3 @@ func (n *Node) commonVersion() uint32 {
 
 // version is the newest state version that this node can apply.
 func (n *Node) version() uint32 { return cmp.Or(n.cfg.seams.Version, fsm.Version) }
-
-// pause waits for d or the end of ctx.
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // The machine's clock runs, and its alarms and ticks are heard.
@@ -87,7 +89,7 @@ func TestClock_Freeze(t *testing.T) {
 		a.setAt(time.Second)
 		c.Freeze()
 		time.Sleep(5 * time.Second)
-		if isClosed(a.ring()) {
+		if syncutil.IsClosed(a.ring()) {
 			t.Fatal("rang while frozen")
 		}
 		c.Thaw()

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -73,7 +74,7 @@ func TestSession_Close(t *testing.T) {
 		if _, ok := c.nodes[0].machine.View().Session(id); ok {
 			t.Error("the session is still there")
 		}
-		if !isClosed(n.lease.keeper.ended(id)) {
+		if !syncutil.IsClosed(n.lease.keeper.ended(id)) {
 			t.Error("work under a closed session is not told")
 		}
 		if _, err := n.lease.keeper.session(t.Context()); !errors.Is(err, fsm.ErrClosing) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -103,7 +104,7 @@ func TestSession_ElectionCostsNothing(t *testing.T) {
 			lead = 2 - lead
 			c.elect(lead)
 		}
-		if isClosed(n.lease.keeper.ending(id)) || n.openSession() != id {
+		if syncutil.IsClosed(n.lease.keeper.ending(id)) || n.openSession() != id {
 			t.Error("elections of 2s each lost a session of 6s")
 		}
 	})
@@ -161,11 +162,11 @@ func TestSession_RevokeOvertaking(t *testing.T) {
 		}
 		revoked := time.Now()
 		c.nodes[0].must(&fsm.Revoke{Key: "k", Token: token})
-		took, ok := holds(time.Minute, func() bool { return isClosed(n.lease.keeper.ending(id)) })
+		took, ok := holds(time.Minute, func() bool { return syncutil.IsClosed(n.lease.keeper.ending(id)) })
 		if !ok || took > 4010*time.Millisecond {
 			t.Errorf("told to stop %v after the revoke, want within T-M-S = 4s", took)
 		}
-		if took, ok := holds(time.Minute, func() bool { return isClosed(n.lease.keeper.ended(id)) }); !ok || time.Since(revoked) > 5010*time.Millisecond {
+		if took, ok := holds(time.Minute, func() bool { return syncutil.IsClosed(n.lease.keeper.ended(id)) }); !ok || time.Since(revoked) > 5010*time.Millisecond {
 			t.Errorf("made to stop %v later, %v after the revoke; want within T-M = 5s", took, time.Since(revoked))
 		}
 		if l, ok := c.nodes[0].machine.View().Lease("k"); !ok || l.State != fsm.Revoked {
@@ -195,7 +196,7 @@ func TestSession_LaggingCopyCatchesUp(t *testing.T) {
 			n.setLag(false)
 			time.Sleep(500 * time.Millisecond)
 		}
-		if isClosed(n.lease.keeper.ending(id)) {
+		if syncutil.IsClosed(n.lease.keeper.ending(id)) {
 			t.Error("lost though the copy never lagged for longer than 2s")
 		}
 	})
@@ -230,7 +231,7 @@ func TestSession_ClockRates(t *testing.T) {
 					if !ok {
 						t.Fatal("never passed on")
 					}
-					if !isClosed(over) {
+					if !syncutil.IsClosed(over) {
 						t.Fatalf("round %d: granted elsewhere while the holder trusted its lease", round)
 					}
 					c.heal(a)
@@ -257,7 +258,7 @@ func TestSession_Suspend(t *testing.T) {
 		if left := k.trusted(id); left != 0 {
 			t.Errorf("trusted for %v right after a suspend, want 0", left)
 		}
-		if isClosed(k.ending(id)) {
+		if syncutil.IsClosed(k.ending(id)) {
 			t.Error("a short suspend ended the session")
 		}
 		if err := k.confirm(timeoutIn(t, time.Second), id); err == nil {
@@ -274,7 +275,7 @@ func TestSession_Suspend(t *testing.T) {
 		if left := k.trusted(id); left != 0 {
 			t.Errorf("trusted for %v after a suspend of 30s", left)
 		}
-		if !isClosed(k.ending(id)) || !isClosed(k.ended(id)) {
+		if !syncutil.IsClosed(k.ending(id)) || !syncutil.IsClosed(k.ended(id)) {
 			t.Error("the session outlived a suspend of 30s")
 		}
 		if err := k.confirm(timeoutIn(t, time.Second), id); !errors.Is(err, fsm.ErrSessionExpired) {
@@ -367,7 +368,7 @@ func TestSession_RunsOutlastTrust(t *testing.T) {
 		if l, ok := b.machine.View().Lease("k"); !ok || l.Token != token {
 			t.Fatalf("lease %+v: it must stay with the run", l)
 		}
-		if !isClosed(n.lease.keeper.ended(id)) {
+		if !syncutil.IsClosed(n.lease.keeper.ended(id)) {
 			t.Error("the end of trust moved with keep-alives that came later")
 		}
 		if _, err := n.lease.keeper.session(timeoutIn(t, time.Second)); !errors.Is(err, fsm.ErrNoQuorum) {
@@ -393,7 +394,7 @@ func TestSession_GoneFromTheState(t *testing.T) {
 		id := n.openSession()
 		c.nodes[0].must(&fsm.CloseSession{SessionId: id, Reason: fsm.CloseCrashed})
 		synctest.Wait()
-		if !isClosed(n.lease.keeper.ending(id)) || !isClosed(n.lease.keeper.ended(id)) {
+		if !syncutil.IsClosed(n.lease.keeper.ending(id)) || !syncutil.IsClosed(n.lease.keeper.ended(id)) {
 			t.Error("a session that is gone goes on")
 		}
 		if left := n.lease.keeper.trusted(id); left != 0 {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // A grant that nobody here claims, because its acquire was cancelled or its
@@ -127,7 +128,7 @@ func TestSlots_OneRunPerKey(t *testing.T) {
 		if got := s.runs()[0]; got != want {
 			t.Errorf("run %+v\nwant %+v", got, want)
 		}
-		if isClosed(s.idle()) {
+		if syncutil.IsClosed(s.idle()) {
 			t.Error("idle while runs are outstanding")
 		}
 		s.returned(first)
@@ -138,7 +139,7 @@ func TestSlots_OneRunPerKey(t *testing.T) {
 		}
 		s.returned(second)
 		s.returned(2)
-		if !isClosed(s.idle()) || len(s.runs()) != 0 {
+		if !syncutil.IsClosed(s.idle()) || len(s.runs()) != 0 {
 			t.Errorf("not idle: %+v", s.runs())
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -69,7 +70,7 @@ func (n *Node) askLeader(ctx context.Context, m transport.Method, q, reply proto
 			return fsm.Errorf(fsm.CodeWrongState, "the leader runs a version without this command: upgrade it first")
 		case !errors.Is(err, fsm.ErrNoQuorum) && !errors.Is(err, fsm.ErrNotReady) && !errors.Is(err, transport.ErrNotSent):
 			return err
-		case time.Now().After(end) || pause(ctx, reconcileInterval) != nil:
+		case time.Now().After(end) || syncutil.Sleep(ctx, reconcileInterval) != nil:
 			return n.unled(fsm.Errorf(fsm.CodeNoQuorum, "no leader took the request: %v", err))
 		}
 	}
@@ -189,7 +190,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 			time.Now().After(soon) && n.raft.leaderlessFor() > electionTimeouts*timeout:
 			return nil, err
 		}
-		if pause(ctx, settlePoll) != nil {
+		if syncutil.Sleep(ctx, settlePoll) != nil {
 			return nil, err
 		}
 	}

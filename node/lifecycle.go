@@ -70,16 +70,6 @@ func (e *partError) Unwrap() error { return e.err }
 // closeNow tells all that the node leaves.
 func (n *Node) closeNow() { n.life.closeOnce.Do(func() { close(n.life.closing) }) }
 
-// isClosed reports whether c is closed. Nothing may be sent on c.
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
 // Closing is closed when the node begins to leave.
 func (n *Node) Closing() <-chan struct{} { return n.life.closing }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -47,7 +48,7 @@ func (n *Node) bind(ctx context.Context) error {
 				return err
 			}
 		}
-		if err := pause(ctx, wait); err != nil {
+		if err := syncutil.Sleep(ctx, wait); err != nil {
 			return err
 		}
 	}
@@ -72,7 +73,7 @@ func (n *Node) awaitAdvertise(ctx context.Context) error {
 		if n.members.rare.ok("advertise") {
 			n.log.Warn("the advertised name does not resolve yet, retrying: check --advertise if this persists", "advertise", n.cfg.Advertise, "err", err)
 		}
-		if err := pause(ctx, wait); err != nil {
+		if err := syncutil.Sleep(ctx, wait); err != nil {
 			return err
 		}
 	}

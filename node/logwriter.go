@@ -5,6 +5,8 @@ import (
 	"sync"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // logWriter writes a leader's entries while they go out to its followers, so
@@ -25,7 +27,7 @@ type logWriter struct {
 	running bool        // the goroutine that writes the queue
 	closed  bool
 	err     error
-	changes broadcast // after each write, and when closed
+	changes syncutil.Broadcast // after each write, and when closed
 }
 
 // maxQueuedLogs bounds what a leader may hand out before its own disk has it.
@@ -80,7 +82,7 @@ func (w *logWriter) run() {
 		if len(batch) == 0 || w.closed || w.err != nil {
 			w.running = false
 			w.mu.Unlock()
-			w.changes.send()
+			w.changes.Send()
 			return
 		}
 		w.mu.Unlock()
@@ -92,7 +94,7 @@ func (w *logWriter) run() {
 			w.queue = nil
 		}
 		w.mu.Unlock()
-		w.changes.send()
+		w.changes.Send()
 	}
 }
 
@@ -124,7 +126,7 @@ func (w *logWriter) durable(index uint64, stopped <-chan struct{}) error {
 		case err != nil:
 			return err
 		case changed == nil: // look again once a change can't be missed
-			changed = w.changes.wait()
+			changed = w.changes.Wait()
 			continue
 		}
 		select {
@@ -145,9 +147,9 @@ func (w *logWriter) close() {
 	w.mu.Lock()
 	w.closed = true
 	w.mu.Unlock()
-	w.changes.send()
+	w.changes.Send()
 	for {
-		changed := w.changes.wait()
+		changed := w.changes.Wait()
 		w.mu.Lock()
 		running := w.running
 		w.mu.Unlock()

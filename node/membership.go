@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -34,7 +35,7 @@ type membership struct {
 	asked   time.Time     // since when an attempt of ours waits; of belong's goroutine
 	wake    chan struct{} // one slot: somebody new was seen
 	asking  sync.WaitGroup
-	changes broadcast
+	changes syncutil.Broadcast
 }
 
 type seenPeer struct {
@@ -65,7 +66,7 @@ func (m *membership) run(ctx context.Context) error {
 	m.mu.Lock()
 	m.gossip = g
 	m.mu.Unlock()
-	m.changes.send()
+	m.changes.Send()
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = g.mingle(ctx, m.missing) })
 	wg.Go(func() { m.pass(ctx, g) })
@@ -78,8 +79,8 @@ func (m *membership) run(ctx context.Context) error {
 // pass hands on gossip's changes, a burst of them at once.
 func (m *membership) pass(ctx context.Context, g *gossip) {
 	for {
-		changed := g.changes.wait()
-		m.changes.send()
+		changed := g.changes.Wait()
+		m.changes.Send()
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -137,7 +138,7 @@ func (m *membership) stopGossip() error {
 }
 
 // changed is closed at the next change of who is a member or what is known of one.
-func (m *membership) changed() <-chan struct{} { return m.changes.wait() }
+func (m *membership) changed() <-chan struct{} { return m.changes.Wait() }
 
 // heardAt is when a peer last spoke to this node in discovery; zero if not of late.
 func (m *membership) heardAt(id string) time.Time {

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // Settings of raft that are no user's business. The commit timeout is long
@@ -61,7 +62,7 @@ type raftHost struct {
 	served   atomic.Uint64 // newest term whose barrier has been applied here
 	former   atomic.Value  // raft.ServerID of the leader that was known last
 	refused  refusals
-	changes  broadcast
+	changes  syncutil.Broadcast
 
 	admission *admission
 	ledAt     atomic.Pointer[time.Time] // a recent moment of its last leadership
@@ -184,14 +185,14 @@ func (h *raftHost) startLocked() error {
 		for {
 			select {
 			case <-run.watch:
-				h.changes.send()
+				h.changes.Send()
 			case <-run.stopped:
 				return
 			}
 		}
 	})
 	h.run.Store(run)
-	h.changes.send()
+	h.changes.Send()
 	return nil
 }
 
@@ -208,7 +209,7 @@ func (h *raftHost) stopLocked(within time.Duration) error {
 	if run == nil {
 		return nil
 	}
-	h.changes.send()
+	h.changes.Send()
 	h.store.raft.Store(nil)
 	stopping := run.raft.Shutdown()
 	run.peers.CloseStreams()
@@ -229,7 +230,7 @@ func (h *raftHost) stopLocked(within time.Duration) error {
 	}
 	close(run.stopped)
 	run.wg.Wait()
-	h.changes.send()
+	h.changes.Send()
 	return err
 }
 
@@ -378,7 +379,7 @@ func (h *raftHost) voters() []string {
 	return ids
 }
 
-func (h *raftHost) changed() <-chan struct{} { return h.changes.wait() }
+func (h *raftHost) changed() <-chan struct{} { return h.changes.Wait() }
 
 func (h *raftHost) apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
 	run := h.run.Load()
@@ -454,30 +455,6 @@ func (r *refusals) count() time.Duration {
 		r.since = time.Now()
 	}
 	return time.Since(r.since)
-}
-
-// broadcast wakes all who wait.
-type broadcast struct {
-	mu sync.Mutex
-	ch chan struct{}
-}
-
-func (b *broadcast) wait() <-chan struct{} {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.ch == nil {
-		b.ch = make(chan struct{})
-	}
-	return b.ch
-}
-
-func (b *broadcast) send() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.ch != nil {
-		close(b.ch)
-		b.ch = nil
-	}
 }
 
 // verify is raft's own proof of leadership, which is none.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -72,7 +73,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 			cancel()
 			if err != nil {
 				n.setReady(fsm.Errorf(fsm.CodeNotReady, "catching up with leader %s: %v", leader, err))
-				if pause(ctx, 20*time.Millisecond) != nil {
+				if syncutil.Sleep(ctx, 20*time.Millisecond) != nil {
 					return nil
 				}
 				continue
@@ -80,9 +81,9 @@ func (n *Node) watchReady(ctx context.Context) error {
 			if got, want := n.View().Cluster().ID, n.ident.clusterID(); got != want {
 				return &folderError{dir: n.cfg.DataDir, kind: ErrOtherCluster, text: "is of cluster " + want + " but its log of cluster " + got}
 			}
-			joining := !isClosed(n.Ready()) && (n.members.joined.Load() || !isVoter(n.raft.servers(), n.ident.id))
+			joining := !syncutil.IsClosed(n.Ready()) && (n.members.joined.Load() || !isVoter(n.raft.servers(), n.ident.id))
 			if joining && !n.settle(ctx) {
-				if pause(ctx, settlePoll) != nil {
+				if syncutil.Sleep(ctx, settlePoll) != nil {
 					return nil
 				}
 				continue

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -102,7 +103,7 @@ func (r *reconciler) apply(ctx context.Context, c memberChange) error {
 	if err := r.n.raft.change(ctx, c); err != nil {
 		return err
 	}
-	r.n.members.changes.send()
+	r.n.members.changes.Send()
 	if err := r.n.recordChange(ctx, c); err != nil {
 		r.n.log.Debug("membership change not recorded", "member", c.id, "err", err)
 	}
@@ -239,7 +240,7 @@ func (n *Node) awaitMembers(ctx context.Context, begin func(*reconciler) error, 
 		if err != nil || done || time.Now().After(end) {
 			break
 		}
-		err = pause(ctx, settlePoll)
+		err = syncutil.Sleep(ctx, settlePoll)
 	}
 	return err
 }

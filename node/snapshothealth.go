@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // snapshotHealth is the outcome of the node's attempts to keep a snapshot on disk.
@@ -54,7 +56,7 @@ func (h *snapshotHealth) lostErr() error {
 // watchSnapshots replaces a snapshot that has been removed. Without it the node
 // could neither restart nor bring a follower up to date.
 func (n *Node) watchSnapshots(ctx context.Context) error {
-	for pause(ctx, folderLook) == nil {
+	for syncutil.Sleep(ctx, folderLook) == nil {
 		err := n.raft.snaps.check()
 		if err != nil {
 			n.log.Warn("snapshot is missing; taking a new one", "err", n.snapshots.record(err))

@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/errdetail"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -77,7 +78,7 @@ func (a *artifacts) entrust(ctx context.Context, d artifact.Digest, id string) e
 			return nil
 		case errors.Is(err, fsm.ErrWrongState), errors.Is(err, fsm.ErrInvalidArgument):
 			return errKeepsNone
-		case pause(ctx, spreadRetry) != nil:
+		case syncutil.Sleep(ctx, spreadRetry) != nil:
 			return fmt.Errorf("%s: %w", id, err)
 		}
 	}

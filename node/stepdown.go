@@ -129,7 +129,7 @@ func (h *raftHost) resign(cause error) {
 	if available > len(voters)/2 {
 		h.log.Warn("resigning leadership", "term", term, "err", cause)
 		run.peers.resigned.Store(term)
-		h.changes.send()
+		h.changes.Send()
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -120,7 +121,7 @@ func (s *TestHooks) around(before, after Failpoint, do func() error) error {
 }
 
 // killed tells whether the node is to end as by kill -9.
-func (s *TestHooks) killed() bool { return isClosed(s.Kill) }
+func (s *TestHooks) killed() bool { return syncutil.IsClosed(s.Kill) }
 
 // watchedJournal tells of what is written to the journal. Its writer is one at a time.
 type watchedJournal struct {
