@@ -24,9 +24,9 @@ const (
 	KindShow   Kind = "show" // linearizable
 )
 
-// atRest is who shows every worker when all is healed and nothing may be under
+// finalReader is who shows every worker when all is healed and nothing may be under
 // way any more.
-const atRest = "rest"
+const finalReader = "rest"
 
 // WorkerSeen is a worker as a call names it, or as an answer or an event shows it.
 type WorkerSeen struct {
@@ -73,26 +73,26 @@ type change struct {
 
 func (c *change) what() string { return strings.Join(c.events, "+") }
 
-func (c *change) gone() bool { return c.events[0] == workerDeleted }
+func (c *change) deleted() bool { return c.events[0] == workerDeleted }
 
-// life is all that was seen of one worker.
-type life struct {
-	key     string
-	changes []change
-	calls   []Op
-	asked   map[string]int // the change that a call asked for, by By
-	faults  []string       // changes that no worker goes through
-	count   int            // events
+// workerLifecycle is all that was seen of one worker.
+type workerLifecycle struct {
+	key          string
+	changes      []change
+	calls        []Op
+	changeByCall map[string]int // the change that a call asked for, by By
+	faults       []string       // changes that no worker goes through
+	count        int            // events
 }
 
 // catalog sorts what was seen of workers by their keys.
-func (h *History) catalog() []*life {
-	lives := map[string]*life{}
-	of := func(key string) *life {
-		if lives[key] == nil {
-			lives[key] = &life{key: key, asked: map[string]int{}}
+func (h *History) catalog() []*workerLifecycle {
+	workers := map[string]*workerLifecycle{}
+	of := func(key string) *workerLifecycle {
+		if workers[key] == nil {
+			workers[key] = &workerLifecycle{key: key, changeByCall: map[string]int{}}
 		}
-		return lives[key]
+		return workers[key]
 	}
 	names := map[string]string{} // of those that were created, to their keys
 	seen := h.firstSeen()
@@ -121,8 +121,8 @@ func (h *History) catalog() []*life {
 			l.calls = append(l.calls, o)
 		}
 	}
-	all := slices.Collect(maps.Values(lives))
-	slices.SortFunc(all, func(a, b *life) int { return cmp.Compare(a.key, b.key) })
+	all := slices.Collect(maps.Values(workers))
+	slices.SortFunc(all, func(a, b *workerLifecycle) int { return cmp.Compare(a.key, b.key) })
 	for _, l := range all {
 		l.walk()
 	}
@@ -151,8 +151,8 @@ func (o *Op) ofCatalog() bool {
 }
 
 // add adds an event, in the order of the log.
-func (l *life) add(e *Event, what string, seen time.Duration) {
-	if n := len(l.changes); n > 0 && l.changes[n-1].goesOn(e, what) {
+func (l *workerLifecycle) add(e *Event, what string, seen time.Duration) {
+	if n := len(l.changes); n > 0 && l.changes[n-1].continues(e, what) {
 		c := &l.changes[n-1]
 		c.events, c.after, c.seen = append(c.events, what), *e.Worker, min(c.seen, seen)
 		return
@@ -160,9 +160,9 @@ func (l *life) add(e *Event, what string, seen time.Duration) {
 	l.changes = append(l.changes, change{revision: e.Revision, events: []string{what}, by: e.By, seen: seen, after: *e.Worker})
 }
 
-// goesOn tells whether an event is of the same change. One entry of the log, and so one
+// continues tells whether an event is of the same change. One entry of the log, and so one
 // revision, may have several commands.
-func (c *change) goesOn(e *Event, what string) bool {
+func (c *change) continues(e *Event, what string) bool {
 	if c.revision != e.Revision || c.by != e.By || len(c.events) > 1 {
 		return false
 	}
@@ -172,16 +172,16 @@ func (c *change) goesOn(e *Event, what string) bool {
 
 // walk follows the worker through its changes, fills in what events don't tell
 // of the record, and notes what no worker goes through.
-func (l *life) walk() {
+func (l *workerLifecycle) walk() {
 	var at *WorkerSeen // nil: there is none
 	gone := false
 	for i := range l.changes {
 		c := &l.changes[i]
-		if j, twice := l.asked[c.by]; twice && c.by != "" {
+		if j, twice := l.changeByCall[c.by]; twice && c.by != "" {
 			l.faultf(c, "%s asked for it, and for %s at revision %d: one call, two changes", c.by, l.changes[j].what(), l.changes[j].revision)
 		}
-		l.asked[c.by] = i
-		next, legal := follows(at, c)
+		l.changeByCall[c.by] = i
+		next, legal := transition(at, c)
 		switch {
 		case gone:
 			l.faultf(c, "after it was deleted")
@@ -190,14 +190,14 @@ func (l *life) walk() {
 		case !legal:
 			l.faultf(c, "leads from %s to %s", at.brief(), c.after.brief())
 		}
-		gone = c.gone()
+		gone = c.deleted()
 		c.after.KeepsRunning = next.KeepsRunning
 		at = &c.after
 	}
-	delete(l.asked, "")
+	delete(l.changeByCall, "")
 }
 
-func (l *life) faultf(c *change, format string, args ...any) {
+func (l *workerLifecycle) faultf(c *change, format string, args ...any) {
 	l.faults = append(l.faults, fmt.Sprintf("%s: revision %d, %s: ", l.key, c.revision, c.what())+fmt.Sprintf(format, args...))
 }
 
@@ -213,9 +213,9 @@ func (w *WorkerSeen) brief() string {
 	return s
 }
 
-// follows is the state machine of a worker: what the record is after the events
+// transition is the state machine of a worker: what the record is after the events
 // of one change, and whether they can follow what was before, nil for nothing.
-func follows(was *WorkerSeen, c *change) (next WorkerSeen, legal bool) {
+func transition(was *WorkerSeen, c *change) (next WorkerSeen, legal bool) {
 	what := c.what()
 	if was == nil {
 		next = WorkerSeen{State: stateLoading, StartRequested: c.after.StartRequested}
@@ -300,13 +300,13 @@ func checkCatalogEvents(h *History) Verdict {
 		}
 		for i := range l.calls {
 			o := &l.calls[i]
-			_, told := l.asked[o.By]
+			_, hasEvent := l.changeByCall[o.By]
 			must := o.Kind == KindCreate || o.Kind == KindReload || o.Kind == KindDelete
 			switch {
-			case o.Outcome == OK && must && !told:
+			case o.Outcome == OK && must && !hasEvent:
 				faults = append(faults, fmt.Sprintf("%s: the %s of %s was answered at %v and has no event", l.key, o.Kind, o.By, o.Return))
-			case (o.Outcome == Refused || o.Outcome == Failed) && told:
-				faults = append(faults, fmt.Sprintf("%s: the %s of %s was answered %s at %v and has an event at revision %d", l.key, o.Kind, o.By, o.Code, o.Return, l.changes[l.asked[o.By]].revision))
+			case (o.Outcome == Refused || o.Outcome == Failed) && hasEvent:
+				faults = append(faults, fmt.Sprintf("%s: the %s of %s was answered %s at %v and has an event at revision %d", l.key, o.Kind, o.By, o.Code, o.Return, l.changes[l.changeByCall[o.By]].revision))
 			}
 		}
 	}

@@ -16,27 +16,27 @@ import (
 
 // record is what is known of a worker at one moment.
 type record struct {
-	n      int    // changes so far
-	extra  uint64 // and those without an event, as far as an etag has told
-	loose  bool   // there may have been more of them since
-	tags   string
-	source string // the last that was asked for
+	n       int    // changes so far
+	extra   uint64 // and those without an event, as far as an etag has told
+	inexact bool   // there may have been more of them since
+	tags    string
+	source  string // the last that was asked for
 }
 
-// exactly is the record if its etag is that one.
-func (r record) exactly(etag uint64) (record, bool) {
+// withEtag is the record if its etag is that one.
+func (r record) withEtag(etag uint64) (record, bool) {
 	if etag < uint64(r.n) {
 		return r, false
 	}
 	extra := etag - uint64(r.n)
-	ok := extra == r.extra || r.loose && extra > r.extra
-	r.extra, r.loose = extra, false
+	ok := extra == r.extra || r.inexact && extra > r.extra
+	r.extra, r.inexact = extra, false
 	return r, ok
 }
 
-// may is false if the etag can't be that one.
-func (r record) may(etag uint64) bool {
-	_, ok := r.exactly(etag)
+// allowsEtag is false if the etag can't be that one.
+func (r record) allowsEtag(etag uint64) bool {
+	_, ok := r.withEtag(etag)
 	return ok
 }
 
@@ -47,7 +47,7 @@ type catalogCall struct {
 	cut bool // before its return, so it may not have happened
 }
 
-const kindOver Kind = "over"
+const kindEnd Kind = "over"
 
 func (c catalogCall) String() string {
 	s := fmt.Sprintf("%s %s", c.By, c.Kind)
@@ -64,9 +64,9 @@ func (c catalogCall) String() string {
 	return s
 }
 
-// came are the records that r may have become by itself when something is
+// advance are the records that r may have become by itself when something is
 // called: what was seen before that has happened.
-func (l *life) came(r record, called time.Duration) (all []record) {
+func (l *workerLifecycle) advance(r record, called time.Duration) (all []record) {
 	must := 0
 	for i := range l.changes {
 		if l.changes[i].seen < called {
@@ -75,20 +75,20 @@ func (l *life) came(r record, called time.Duration) (all []record) {
 	}
 	for {
 		if r.n > 0 && l.changes[r.n-1].after.State == stateLoading {
-			r.loose = true // an attempt may have begun
+			r.inexact = true // an attempt may have begun
 		}
 		if r.n >= must {
 			all = append(all, r)
 		}
-		if r.n == len(l.changes) || !l.changes[r.n].byItself() {
+		if r.n == len(l.changes) || !l.changes[r.n].spontaneous() {
 			return all
 		}
 		r.n++
 	}
 }
 
-// byItself tells whether nobody need have asked for the change.
-func (c *change) byItself() bool {
+// spontaneous tells whether nobody need have asked for the change.
+func (c *change) spontaneous() bool {
 	switch c.events[0] {
 	case workerLoaded, workerNotLoaded, workerStopped, workerFailed:
 		return c.by == ""
@@ -97,53 +97,53 @@ func (c *change) byItself() bool {
 }
 
 // next returns every record that can follow; none: c can't happen now.
-func (l *life) next(r record, c catalogCall) (all []record) {
+func (l *workerLifecycle) next(r record, c catalogCall) (all []record) {
 	if c.cut {
 		c.cut = false
 		return append(l.next(r, c), r)
 	}
-	change, told := l.asked[c.By]
-	if c.Outcome == Uncertain && !told {
+	change, hasEvent := l.changeByCall[c.By]
+	if c.Outcome == Uncertain && !hasEvent {
 		all = append(all, r) // it was not carried out, or changed nothing
 		if c.Kind != KindTag {
 			return all
 		}
 	}
-	for _, r := range l.came(r, c.Call) {
-		if c.Kind == kindOver {
+	for _, r := range l.advance(r, c.Call) {
+		if c.Kind == kindEnd {
 			if r.n == len(l.changes) {
 				all = append(all, r)
 			}
 			continue
 		}
 		if c.Kind == KindCreate {
-			if r.n == 0 && told && change == 0 && c.Outcome != Refused {
+			if r.n == 0 && hasEvent && change == 0 && c.Outcome != Refused {
 				r.n, r.tags, r.source = 1, c.Worker.Tags, c.Worker.Source
-				all = append(all, l.answered(r, c)...)
+				all = append(all, l.matchEtag(r, c)...)
 			}
 			continue
 		}
-		there := r.n > 0 && !l.changes[r.n-1].gone()
+		exists := r.n > 0 && !l.changes[r.n-1].deleted()
 		switch {
 		case c.Outcome == Refused:
-			if l.refuses(r, c, there) {
+			if l.refuses(r, c, exists) {
 				all = append(all, r)
 			}
-		case !there:
-		case c.Token != 0 && !r.may(c.Token):
+		case !exists:
+		case c.Token != 0 && !r.allowsEtag(c.Token):
 		default:
 			if c.Token != 0 {
-				r, _ = r.exactly(c.Token)
+				r, _ = r.withEtag(c.Token)
 			}
 			if c.Kind == KindShow {
-				all = append(all, l.shows(r, c)...)
+				all = append(all, l.matchShow(r, c)...)
 				continue
 			}
-			if told && change != r.n {
+			if hasEvent && change != r.n {
 				continue // it is another change's turn
 			}
-			if r, ok := l.carriedOut(r, c, told); ok {
-				all = append(all, l.answered(r, c)...)
+			if r, ok := l.apply(r, c, hasEvent); ok {
+				all = append(all, l.matchEtag(r, c)...)
 			}
 		}
 	}
@@ -151,15 +151,15 @@ func (l *life) next(r record, c catalogCall) (all []record) {
 }
 
 // refuses tells whether the call is refused with its code.
-func (l *life) refuses(r record, c catalogCall, there bool) bool {
+func (l *workerLifecycle) refuses(r record, c catalogCall, exists bool) bool {
 	switch c.Code {
 	case "not_found":
-		return !there
+		return !exists
 	case "etag_mismatch":
 		// One etag is not excluded as long as others are possible.
-		return there && (r.loose || !r.may(c.Token))
+		return exists && (r.inexact || !r.allowsEtag(c.Token))
 	case "wrong_state":
-		if !there || c.Token != 0 && !r.may(c.Token) {
+		if !exists || c.Token != 0 && !r.allowsEtag(c.Token) {
 			return false
 		}
 		state := l.changes[r.n-1].after.State
@@ -168,10 +168,10 @@ func (l *life) refuses(r record, c catalogCall, there bool) bool {
 	return true // says nothing about the record
 }
 
-// carriedOut is the record after a call; told: it was a change that events tell of.
-func (l *life) carriedOut(r record, c catalogCall, told bool) (record, bool) {
+// apply is the record after a call; told: it was a change that events tell of.
+func (l *workerLifecycle) apply(r record, c catalogCall, hasEvent bool) (record, bool) {
 	now := l.changes[r.n-1].after
-	if told {
+	if hasEvent {
 		what := l.changes[r.n].what()
 		r.n++
 		switch c.Kind {
@@ -202,28 +202,28 @@ func (l *life) carriedOut(r record, c catalogCall, told bool) (record, bool) {
 	return r, false // it always changes something
 }
 
-// answered is the record if it has the etag that the call was answered with.
-func (l *life) answered(r record, c catalogCall) []record {
+// matchEtag is the record if it has the etag that the call was answered with.
+func (l *workerLifecycle) matchEtag(r record, c catalogCall) []record {
 	if c.Outcome != OK || c.Kind == KindDelete {
 		return []record{r}
 	}
-	if r, ok := r.exactly(c.Got); ok {
+	if r, ok := r.withEtag(c.Got); ok {
 		return []record{r}
 	}
 	return nil
 }
 
-// shows is the record if it is as it was shown.
-func (l *life) shows(r record, c catalogCall) []record {
+// matchShow is the record if it is as it was shown.
+func (l *workerLifecycle) matchShow(r record, c catalogCall) []record {
 	now, w := l.changes[r.n-1].after, c.Worker
 	if now.State != w.State || now.StartRequested != w.StartRequested || now.KeepsRunning != w.KeepsRunning || r.tags != w.Tags || r.source != w.Source {
 		return nil
 	}
-	return l.answered(r, c)
+	return l.matchEtag(r, c)
 }
 
 // model is the record for porcupine.
-func (l *life) model() porcupine.Model {
+func (l *workerLifecycle) model() porcupine.Model {
 	m := porcupine.NondeterministicModel{
 		Init: func() []any { return []any{record{}} },
 		Step: func(state, input, _ any) (all []any) {
@@ -238,7 +238,7 @@ func (l *life) model() porcupine.Model {
 }
 
 // operations are the calls of the worker, and the end.
-func (l *life) operations(length time.Duration) []porcupine.Operation {
+func (l *workerLifecycle) operations(length time.Duration) []porcupine.Operation {
 	var ops []porcupine.Operation
 	ids := map[int]int{}
 	add := func(stream int, c catalogCall) {
@@ -253,7 +253,7 @@ func (l *life) operations(length time.Duration) []porcupine.Operation {
 		if o.Outcome == Failed || o.Outcome == Uncertain && o.Kind == KindShow {
 			continue
 		}
-		if i, told := l.asked[o.By]; told {
+		if i, hasEvent := l.changeByCall[o.By]; hasEvent {
 			o.Return = min(o.Return, max(o.Call, l.changes[i].seen)) // it had happened by then
 		}
 		add(o.Stream, catalogCall{Op: o})
@@ -261,7 +261,7 @@ func (l *life) operations(length time.Duration) []porcupine.Operation {
 	for _, c := range l.changes {
 		length = max(length, c.seen+1)
 	}
-	add(-1, catalogCall{Op: Op{Kind: kindOver, By: "the end", Call: length, Return: length}})
+	add(-1, catalogCall{Op: Op{Kind: kindEnd, By: "the end", Call: length, Return: length}})
 	return ops
 }
 

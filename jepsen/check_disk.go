@@ -32,8 +32,8 @@ type DiskFailure struct {
 }
 
 const (
-	// sayLimit is how long a node may take to say that its disk fails.
-	sayLimit = time.Second
+	// reportLimit is how long a node may take to say that its disk fails.
+	reportLimit = time.Second
 	// stopLimit is how long beyond a TTL it may take to stop: runs are given up first.
 	stopLimit = 10 * time.Second
 )
@@ -44,34 +44,34 @@ const (
 func checkDiskTrouble(h *History) Verdict {
 	var faults []string
 	for _, t := range h.Troubles {
-		told := fmt.Sprintf("%s: a write was refused at %v (%s)", t.Proc, t.At, t.What)
+		prefix := fmt.Sprintf("%s: a write was refused at %v (%s)", t.Proc, t.At, t.What)
 		switch {
-		case t.Killed && t.Ended-t.At <= sayLimit:
+		case t.Killed && t.Ended-t.At <= reportLimit:
 			continue // it had no time to say anything
 		case t.Said == Never:
-			faults = append(faults, told+" and it never said so")
+			faults = append(faults, prefix+" and it never said so")
 			continue
-		case t.Said-t.At > sayLimit:
-			faults = append(faults, fmt.Sprintf("%s and it said so only at %v", told, t.Said))
+		case t.Said-t.At > reportLimit:
+			faults = append(faults, fmt.Sprintf("%s and it said so only at %v", prefix, t.Said))
 		case !strings.Contains(t.Saying, t.What):
-			faults = append(faults, fmt.Sprintf("%s and it said %q", told, t.Saying))
+			faults = append(faults, fmt.Sprintf("%s and it said %q", prefix, t.Saying))
 		}
 		limit, grantedBy := h.Meta.Bounds.TTL+stopLimit, t.Said
 		if h.Meta.Tier == tierProcesses {
 			// SIGSTOP holds up a real exit, and events and log lines arrive in any order.
-			limit, grantedBy = limit+h.paused(t.Node, t.At, t.Ended), grantedBy+sayLimit
+			limit, grantedBy = limit+h.paused(t.Node, t.At, t.Ended), grantedBy+reportLimit
 		}
 		if !t.Killed && (t.Ended == Never && h.Meta.Length-t.At > limit || t.Ended != Never && t.Ended-t.At > limit) {
-			faults = append(faults, fmt.Sprintf("%s and it had not stopped %v later", told, limit))
+			faults = append(faults, fmt.Sprintf("%s and it had not stopped %v later", prefix, limit))
 		}
 		for i := range h.Ops {
 			if o := &h.Ops[i]; o.Node == t.Node && o.Outcome == OK && o.Call > t.Said && o.Return <= t.Ended {
-				faults = append(faults, fmt.Sprintf("%s, and %s of %s that was sent to it at %v was answered at %v", told, o.Kind, o.Key, o.Call, o.Return))
+				faults = append(faults, fmt.Sprintf("%s, and %s of %s that was sent to it at %v was answered at %v", prefix, o.Kind, o.Key, o.Call, o.Return))
 			}
 		}
 		for _, r := range h.Runs {
 			if r.Proc == t.Proc && r.Start > t.Said && !h.granted(r.Key, r.Token, grantedBy) {
-				faults = append(faults, fmt.Sprintf("%s, and %s began to run in it at %v", told, r.Key, r.Start))
+				faults = append(faults, fmt.Sprintf("%s, and %s began to run in it at %v", prefix, r.Key, r.Start))
 			}
 		}
 	}

@@ -33,7 +33,7 @@ func granted(token uint64, at time.Duration) []jepsen.Event {
 }
 
 // Bounds of meta: TTL 4 s; the recording ends after a minute.
-var troubles = []struct {
+var diskFailures = []struct {
 	name    string
 	trouble jepsen.DiskFailure
 	ops     []jepsen.Op
@@ -62,9 +62,9 @@ var troubles = []struct {
 	{"killed while it stopped", killed(writeRefused(10*s, 30*s, refusal)), nil, nil, nil, ""},
 }
 
-// TestCheck_DiskTrouble judges what processes made of a write that was refused.
-func TestCheck_DiskTrouble(t *testing.T) {
-	for _, c := range troubles {
+// TestCheck_DiskFailure judges what processes made of a write that was refused.
+func TestCheck_DiskFailure(t *testing.T) {
+	for _, c := range diskFailures {
 		t.Run(c.name, func(t *testing.T) {
 			h := &jepsen.History{Meta: meta(time.Minute), Ops: c.ops, Runs: c.runs, Events: c.events, Troubles: []jepsen.DiskFailure{c.trouble}}
 			v := verdictOf(t, jepsen.Check(h), jepsen.CheckDisk)
@@ -76,7 +76,7 @@ func TestCheck_DiskTrouble(t *testing.T) {
 }
 
 // A real process gets the time that it was paused on top, and no more.
-func TestCheck_DiskTroublePaused(t *testing.T) {
+func TestCheck_DiskFailureWhilePaused(t *testing.T) {
 	for ended, want := range map[time.Duration]bool{28 * s: true, 30 * s: false} {
 		h := &jepsen.History{
 			Meta: meta(time.Minute), Troubles: []jepsen.DiskFailure{writeRefused(10*s, ended, refusal)},

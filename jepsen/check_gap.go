@@ -84,8 +84,8 @@ func (h *History) gaps() []Gap {
 			if after.Token != g.New.Token {
 				g.Passed = after.At
 			}
-			h.blame(&g)
-			since := g.since()
+			h.findCause(&g)
+			since := g.start()
 			for _, e := range leaders {
 				if e.At >= since && e.Revision < after.Revision {
 					g.Led = max(g.Led, e.At)
@@ -103,28 +103,28 @@ func (h *History) gaps() []Gap {
 	return all
 }
 
-// over is when the key had an owner again. Where one that ran nothing is between
+// end is when the key had an owner again. Where one that ran nothing is between
 // the runs, what the bounds promise is that this one was granted it in time: how
 // long it then kept the key to itself is held to the widest bound alone, by
 // checkTakeOver.
-func (g *Gap) over() time.Duration {
+func (g *Gap) end() time.Duration {
 	if g.Passed != 0 {
 		return min(g.Passed, g.New.Start)
 	}
 	return g.New.Start
 }
 
-// since is when what ended the old run began.
-func (g *Gap) since() time.Duration {
+// start is when what ended the old run began.
+func (g *Gap) start() time.Duration {
 	if g.Cause != nil {
 		return min(g.Cause.From, g.Old.Stop)
 	}
 	return g.Old.Stop
 }
 
-// blame finds the cause of a gap. A fault that was over for more than a TTL
+// findCause finds the cause of a gap. A fault that was over for more than a TTL
 // and an election when the run stopped is not to blame for it.
-func (h *History) blame(g *Gap) {
+func (h *History) findCause(g *Gap) {
 	near := h.Meta.Bounds.TTL + h.Meta.Bounds.Election
 	var hit []*Window
 	for i := range h.Windows {
@@ -139,11 +139,11 @@ func (h *History) blame(g *Gap) {
 	g.Alone = len(hit) <= 1
 	for i := range h.Windows {
 		w := &h.Windows[i]
-		if w != g.Cause && (w.disturbs() || slices.Contains(w.Keys, g.Key)) && w.From <= g.over() && w.To >= g.since() {
+		if w != g.Cause && (w.disturbs() || slices.Contains(w.Keys, g.Key)) && w.From <= g.end() && w.To >= g.start() {
 			g.Alone = false
 		}
 	}
-	g.Nobody = h.allHit(g.since(), g.over())
+	g.Nobody = h.allHit(g.start(), g.end())
 }
 
 // allHit tells whether at some instant between two all nodes were hit, by faults
@@ -168,8 +168,8 @@ const (
 	FaultEnd   = "end"
 )
 
-// frames tells whether a window is one of those.
-func (w *Window) frames() bool { return w.Fault == FaultStart || w.Fault == FaultEnd }
+// isStartOrEnd tells whether a window is one of those.
+func (w *Window) isStartOrEnd() bool { return w.Fault == FaultStart || w.Fault == FaultEnd }
 
 // disturbs tells whether a window is a fault, not an order that the cluster
 // carries out without a hitch.
@@ -184,23 +184,23 @@ const (
 	kindLost     = "lost"
 )
 
-// kind is which of the promised bounds a gap is to be judged by.
-type kind struct {
+// gapKind is which of the promised bounds a gap is to be judged by.
+type gapKind struct {
 	name, what string
 	reasons    []string
 }
 
-var kinds = []kind{
+var gapKinds = []gapKind{
 	{kindHandOver, "drain, deploy, rebalance: the old run's stop and a commit", []string{"released", "moved", "closed"}},
 	{kindCrash, "the process died, its guard lived: two commits, an election if it led", []string{"crashed"}},
 	{kindRestart, "the holder started again on its folder: its start, no TTL", []string{"restarted"}},
 	{kindLost, "the host died, was cut off or stood still: the TTL and a commit, an election if it led", []string{"expired"}},
 }
 
-func (g *Gap) kind() *kind {
-	for i := range kinds {
-		if slices.Contains(kinds[i].reasons, g.Reason) {
-			return &kinds[i]
+func (g *Gap) kind() *gapKind {
+	for i := range gapKinds {
+		if slices.Contains(gapKinds[i].reasons, g.Reason) {
+			return &gapKinds[i]
 		}
 	}
 	return nil
@@ -251,7 +251,7 @@ func checkBounds(h *History) Verdict {
 			continue
 		}
 		checked++
-		took := g.over() - from
+		took := g.end() - from
 		if took <= most {
 			continue
 		}

@@ -39,8 +39,8 @@ func (r *Recorder) Load(l Loading) (over func(ok bool)) {
 	}
 }
 
-// missing is the error of a worker that no instance can load.
-const missing = "runtime_missing"
+// runtimeMissing is the error of a worker that no instance can load.
+const runtimeMissing = "runtime_missing"
 
 // checkLoadedSource: what a record says that was loaded, or failed to, is the
 // source that was asked for last, tried since: how an earlier attempt ended never
@@ -70,7 +70,7 @@ func checkLoadedSource(h *History) Verdict {
 				source = cmp.Or(ask.Worker.Source, source)
 			case workerLoaded, workerNotLoaded:
 				ok := c.events[0] == workerLoaded
-				if ask == nil || source == "" || !ok && c.after.Error == missing {
+				if ask == nil || source == "" || !ok && c.after.Error == runtimeMissing {
 					continue
 				}
 				checked++
@@ -79,7 +79,7 @@ func checkLoadedSource(h *History) Verdict {
 						faults = append(faults, fmt.Sprintf("%s: revision %d, %s: its source is %s since the %s of %s at %v, and this is the outcome of another source",
 							l.key, c.revision, c.what(), source, ask.Kind, ask.By, ask.Call))
 					}
-				} else if !slices.ContainsFunc(loads[l.key], func(x Loading) bool { return x.tells(source, ok, ask.Call, c.seen) }) {
+				} else if !slices.ContainsFunc(loads[l.key], func(x Loading) bool { return x.matches(source, ok, ask.Call, c.seen) }) {
 					faults = append(faults, fmt.Sprintf("%s: revision %d, %s: its source is %s since the %s of %s at %v, and no load of that has ended so by %v",
 						l.key, c.revision, c.what(), source, ask.Kind, ask.By, ask.Call, c.seen))
 				}
@@ -89,14 +89,14 @@ func checkLoadedSource(h *History) Verdict {
 	return verdict(CheckLoadedSource, checked, faults)
 }
 
-// tells whether a load is one of that source, made in that time, with that end. One
+// matches whether a load is one of that source, made in that time, with that end. One
 // that hangs is given up before it ends.
-func (x *Loading) tells(source string, ok bool, from, until time.Duration) bool {
+func (x *Loading) matches(source string, ok bool, from, until time.Duration) bool {
 	return x.Source == source && x.OK == ok && x.Start >= from && (x.Stop <= until || !ok && x.Start <= until)
 }
 
 // call is the call of that name, nil if there is none.
-func (l *life) call(by string) *Op {
+func (l *workerLifecycle) call(by string) *Op {
 	i := slices.IndexFunc(l.calls, func(o Op) bool { return by != "" && o.By == by })
 	if i < 0 {
 		return nil

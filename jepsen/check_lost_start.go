@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// restless is how long ago a run may have ended of a worker that is run again.
-const restless = 2 * time.Second
+// restartWindow is how long ago a run may have ended of a worker that is run again.
+const restartWindow = 2 * time.Second
 
 // checkLostStart: a start that was acknowledged, and neither stopped nor deleted
 // afterwards, runs when all is healed and at rest; or the worker has failed, and
@@ -16,8 +16,8 @@ func checkLostStart(h *History) Verdict {
 	var faults []string
 	checked := 0
 	for _, l := range h.catalog() {
-		rest := l.rest()
-		if rest == nil {
+		final := l.finalRead()
+		if final == nil {
 			continue
 		}
 		for i := range l.calls {
@@ -26,8 +26,8 @@ func checkLostStart(h *History) Verdict {
 				continue
 			}
 			checked++
-			if !l.ended(o) {
-				if why := l.lost(h, rest); why != "" {
+			if !l.cancelled(o) {
+				if why := l.lost(h, final); why != "" {
 					faults = append(faults, fmt.Sprintf("%s: %s was acknowledged to %s at %v and never taken back; %s", l.key, o.Kind, o.By, o.Return, why))
 				}
 			}
@@ -40,24 +40,24 @@ func (o *Op) acknowledgedStart() bool {
 	return o.Outcome == OK && (o.Kind == KindStart || o.Kind == KindCreate && o.Worker.StartRequested)
 }
 
-// rest is how the worker was at rest, nil if nobody has looked.
-func (l *life) rest() *Op {
-	i := slices.IndexFunc(l.calls, func(o Op) bool { return o.Who == atRest })
+// finalRead is how the worker was at rest, nil if nobody has looked.
+func (l *workerLifecycle) finalRead() *Op {
+	i := slices.IndexFunc(l.calls, func(o Op) bool { return o.Who == finalReader })
 	if i < 0 {
 		return nil
 	}
 	return &l.calls[i]
 }
 
-// ended tells whether somebody may have stopped or deleted the worker after the
+// cancelled tells whether somebody may have stopped or deleted the worker after the
 // start, or beside it where the log can't tell.
-func (l *life) ended(start *Op) bool {
-	at, told := l.asked[start.By]
+func (l *workerLifecycle) cancelled(start *Op) bool {
+	at, hasEvent := l.changeByCall[start.By]
 	for i := range l.changes {
 		c := &l.changes[i]
 		switch {
 		case c.by == "" || c.events[0] != workerDeleted && !slices.Contains(c.events, workerStopped) && !slices.Contains(c.events, workerWithdrawn):
-		case told && i > at, !told && c.seen > start.Call:
+		case hasEvent && i > at, !hasEvent && c.seen > start.Call:
 			return true
 		}
 	}
@@ -65,30 +65,30 @@ func (l *life) ended(start *Op) bool {
 }
 
 // lost says why a worker that is to run has lost that; "" if it has not.
-func (l *life) lost(h *History, rest *Op) string {
-	if rest.Outcome != OK {
-		return fmt.Sprintf("at rest it is gone: %s", rest.Code)
+func (l *workerLifecycle) lost(h *History, final *Op) string {
+	if final.Outcome != OK {
+		return fmt.Sprintf("at rest it is gone: %s", final.Code)
 	}
-	w := rest.Worker
+	w := final.Worker
 	sound := l.sound(h)
 	switch {
 	case w.State == stateRunning:
 		for _, r := range h.runsOf(l.key) {
-			if r.Start <= rest.Return && (r.Stop >= rest.Call || !sound && r.Stop >= rest.Call-restless) {
+			if r.Start <= final.Return && (r.Stop >= final.Call || !sound && r.Stop >= final.Call-restartWindow) {
 				return ""
 			}
 		}
 		return "at rest it is to run, and nothing runs"
 	case (w.State == stateFailed || w.State == stateLoadFailed) && w.Error != "" && (!sound || l.failedOnFullDisk(h)):
 		return ""
-	case w.State == stateStopped && !sound && l.endedItself():
+	case w.State == stateStopped && !sound && l.completed():
 		return ""
 	}
 	return fmt.Sprintf("at rest its source is %s, it is %s, error %q", w.Source, w.State, w.Error)
 }
 
 // sound tells whether all that the worker was ever made of is.
-func (l *life) sound(h *History) bool {
+func (l *workerLifecycle) sound(h *History) bool {
 	for i := range l.calls {
 		o := &l.calls[i]
 		asks := (o.Kind == KindCreate || o.Kind == KindReload) && o.Worker.Source != ""
@@ -101,7 +101,7 @@ func (l *life) sound(h *History) bool {
 
 // failedOnFullDisk reports whether the worker's last failure came while a real
 // node had no space to store its code.
-func (l *life) failedOnFullDisk(h *History) bool {
+func (l *workerLifecycle) failedOnFullDisk(h *History) bool {
 	for _, c := range slices.Backward(l.changes) {
 		if c.events[0] == workerNotLoaded || c.events[0] == workerFailed {
 			return slices.ContainsFunc(h.Meta.Nodes, func(node string) bool { return h.hit(node, FaultDisk, c.seen) })
@@ -110,9 +110,9 @@ func (l *life) failedOnFullDisk(h *History) bool {
 	return false
 }
 
-// endedItself tells whether the last run of the worker ended by itself, well, as
+// completed tells whether the last run of the worker ended by itself, well, as
 // far as its events tell.
-func (l *life) endedItself() bool {
+func (l *workerLifecycle) completed() bool {
 	for i := len(l.changes) - 1; i >= 0; i-- {
 		switch c := &l.changes[i]; {
 		case slices.Contains(c.events, workerStopped):
@@ -145,7 +145,7 @@ func CountCatalog(h *History) (c CatalogCounts) {
 		c.Calls += len(l.calls)
 		c.Events += l.count
 		c.Changes += len(l.changes)
-		rest := l.rest()
+		final := l.finalRead()
 		for i := range l.changes {
 			x := &l.changes[i]
 			if x.events[0] == workerLoaded || x.events[0] == workerNotLoaded {
@@ -156,9 +156,9 @@ func CountCatalog(h *History) (c CatalogCounts) {
 			o := &l.calls[i]
 			if o.acknowledgedStart() {
 				c.Starts++
-				if rest != nil && !l.ended(o) {
+				if final != nil && !l.cancelled(o) {
 					c.Outstanding++
-					if l.lost(h, rest) != "" {
+					if l.lost(h, final) != "" {
 						c.Lost++
 					}
 				}

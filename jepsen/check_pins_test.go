@@ -13,8 +13,8 @@ func pinned(rev uint64, what, by string) []jepsen.Event {
 	return []jepsen.Event{{Revision: rev, Position: 1, Type: what, Key: "k", Token: 10, Instance: "a", By: by, Reader: "n1", At: s}}
 }
 
-// TestCheckPins judges by hand what a planner does with what is pinned.
-func TestCheckPins(t *testing.T) {
+// TestCheck_Pins judges by hand what a planner does with what is pinned.
+func TestCheck_Pins(t *testing.T) {
 	has := gave(1, "assigned", 10, "a", s)
 	for _, c := range []struct {
 		name   string

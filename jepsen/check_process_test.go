@@ -275,9 +275,9 @@ func TestCheck_Bounds(t *testing.T) {
 	}
 }
 
-// TestCheck_TakeOver_Passed ensures that a start that got lost is found though
+// TestCheck_TakeOverAfterUnusedGrant ensures that a start that got lost is found though
 // somebody was granted the key in time.
-func TestCheck_TakeOver_Passed(t *testing.T) {
+func TestCheck_TakeOverAfterUnusedGrant(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		runs []jepsen.Run
@@ -324,7 +324,7 @@ func gauge(node string, boot int, when jepsen.GaugeTime, goroutines, handles int
 }
 
 // Each is judged by hand: which check must fail, "" for none.
-var conduct = []struct {
+var processHistories = []struct {
 	name string
 	h    jepsen.History
 	bad  string
@@ -362,7 +362,7 @@ var conduct = []struct {
 
 // TestCheck_Processes ensures that the conduct of processes is judged.
 func TestCheck_Processes(t *testing.T) {
-	for _, c := range conduct {
+	for _, c := range processHistories {
 		t.Run(c.name, func(t *testing.T) {
 			h := c.h
 			h.Meta = jepsen.Meta{Nodes: []string{"n1", "n2", "n3"}, Length: 20 * s}

@@ -14,32 +14,32 @@ import (
 func checkTakeOver(h *History) Verdict {
 	var faults []string
 	checked, bound := 0, h.Meta.Bounds.takeOver()
-	calm := h.calmStretch()
+	stable := h.stablePeriod()
 	for _, key := range h.Meta.Bounds.Wanted {
 		free := time.Duration(0) // since when nothing runs
-		judge := func(until time.Duration, what string) {
+		check := func(until time.Duration, what string) {
 			checked++
-			if from, d := calm(key, free, until); d > bound {
+			if from, d := stable(key, free, until); d > bound {
 				faults = append(faults, fmt.Sprintf("%s: %s at %v, free since %v, undisturbed for %v from %v on; the bound is %v", key, what, until, free, d, from, bound))
 			}
 		}
 		for _, r := range h.runsOf(key) {
 			if r.Start > free {
-				judge(r.Start, fmt.Sprintf("token %d started in %s", r.Token, r.Proc))
+				check(r.Start, fmt.Sprintf("token %d started in %s", r.Token, r.Proc))
 			}
 			free = max(free, r.Stop)
 		}
 		if free < h.Meta.Length {
-			judge(h.Meta.Length, "nothing runs")
+			check(h.Meta.Length, "nothing runs")
 		}
 	}
 	return verdict(CheckTakeOver, checked, faults)
 }
 
-// calmStretch returns a function that finds the longest part of a span in which
+// stablePeriod returns a function that finds the longest part of a span in which
 // no fault begins or ends, and those under way hit no majority of the nodes and
 // not the key.
-func (h *History) calmStretch() func(key string, from, until time.Duration) (at, d time.Duration) {
+func (h *History) stablePeriod() func(key string, from, until time.Duration) (at, d time.Duration) {
 	type edge struct {
 		at    time.Duration
 		w     *Window
@@ -58,9 +58,9 @@ func (h *History) calmStretch() func(key string, from, until time.Duration) (at,
 	return func(key string, from, until time.Duration) (at, longest time.Duration) {
 		faults := map[string]int{} // under way, by node
 		kept := 0                  // that keep the key from everybody
-		begin, calm := from, true
+		begin, stable := from, true
 		close := func(end time.Duration) {
-			if calm && end-begin > longest {
+			if stable && end-begin > longest {
 				at, longest = begin, end-begin
 			}
 			begin = max(begin, end)
@@ -82,7 +82,7 @@ func (h *History) calmStretch() func(key string, from, until time.Duration) (at,
 					hit++
 				}
 			}
-			calm = hit <= minority && kept == 0
+			stable = hit <= minority && kept == 0
 		}
 		close(until)
 		return at, longest

@@ -13,15 +13,15 @@ import (
 // TestDefect_Catalog switches on bugs in how the outcome of a load meets the
 // record of its worker.
 func TestDefect_Catalog(t *testing.T) {
-	plainOnly(t)
+	skipIfRaceOrShort(t)
 	t.Run("lost_start", func(t *testing.T) {
 		t.Parallel()
-		huntBy(t, simulateCatalog, simConfig{name: "lost start", defect: "lost start", defects: node.Defects{FSM: fsm.Defects{LostStart: true}}, stubborn: 60},
+		searchSeedsWith(t, simulateCatalog, simConfig{name: "lost start", defect: "lost start", defects: node.Defects{FSM: fsm.Defects{LostStart: true}}, stubborn: 60},
 			nil, jepsen.CheckLostStart)
 	})
 	t.Run("late_load_commit", func(t *testing.T) {
 		t.Parallel()
-		directed(t, drill{
+		runDirected(t, directedCase{
 			name: "late load commit", defects: node.Defects{FSM: fsm.Defects{LateLoad: true}}, want: jepsen.CheckLoadedSource,
 			edit:     func(cfg *simConfig) { cfg.singletons, cfg.catalog = nil, newCatalogConfig() },
 			schedule: lateOutcome,
@@ -59,7 +59,7 @@ func lateOutcome(t *testing.T, s *simCluster) {
 	}
 	s.attempt(ctx, t, id, func(w *fsm.Worker) bool { return w.State == fsm.WorkerLoading && w.DriverToken != 0 })
 	s.r.Notef(via, "the proposal of attempt %d arrives", first.Attempt)
-	_, err = s.lifeOf(via).n.Submit(ctx, late)
+	_, err = s.processOf(via).n.Submit(ctx, late)
 	s.r.Notef(via, "and is answered: %v", err)
 	time.Sleep(3 * time.Second)
 }
@@ -67,8 +67,8 @@ func lateOutcome(t *testing.T, s *simCluster) {
 // attempt waits until the record of a worker is as it is to be.
 func (s *simCluster) attempt(ctx context.Context, t *testing.T, id string, is func(w *fsm.Worker) bool) *fsm.Worker {
 	for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
-		if l := s.any(); l != nil {
-			if w, there := l.n.View().Worker(id); there && is(w) {
+		if p := s.any(); p != nil {
+			if w, there := p.n.View().Worker(id); there && is(w) {
 				return w
 			}
 		}

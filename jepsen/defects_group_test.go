@@ -10,7 +10,7 @@ import (
 
 // TestDefect_Group switches on bugs in how the state shares groups out.
 func TestDefect_Group(t *testing.T) {
-	plainOnly(t)
+	skipIfRaceOrShort(t)
 	for _, d := range []struct {
 		name    string
 		defects fsm.Defects
@@ -26,7 +26,7 @@ func TestDefect_Group(t *testing.T) {
 				cfg.group = drawGroup(cfg.seed)
 				return simulateGroup(t, cfg, faults)
 			}
-			huntBy(t, run, simConfig{name: d.name, defect: d.name, defects: node.Defects{FSM: d.defects}, operator: true},
+			searchSeedsWith(t, run, simConfig{name: d.name, defect: d.name, defects: node.Defects{FSM: d.defects}, operator: true},
 				only("cut", "crash", "pause", "restart"), d.want)
 		})
 	}

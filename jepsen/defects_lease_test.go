@@ -19,7 +19,7 @@ import (
 // TestDefect_Lease switches on bugs in the rules by which a lease begins, is
 // trusted and ends.
 func TestDefect_Lease(t *testing.T) {
-	plainOnly(t)
+	skipIfRaceOrShort(t)
 	solo := []string{"solo1", "solo2", "solo3"}
 	for _, d := range []struct {
 		name    string
@@ -33,18 +33,18 @@ func TestDefect_Lease(t *testing.T) {
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
-			hunt(t, simConfig{name: d.name, defect: d.name, defects: d.defects, singletons: solo}, only(d.faults...), d.want)
+			searchSeeds(t, simConfig{name: d.name, defect: d.name, defects: d.defects, singletons: solo}, only(d.faults...), d.want)
 		})
 	}
-	for _, d := range []drill{
+	for _, d := range []directedCase{
 		{name: "renewal counted before its revision is local", defects: node.Defects{UncoveredAnswers: true}, schedule: laggingHolder},
 		{name: "trust from the sending of an acquire", defects: node.Defects{AcquireTrusts: true}, schedule: acquiringHolder, edit: renewSeldom},
-		{name: "restart proof of a copied folder", defects: node.Defects{CopyProof: true}, schedule: copiedFolder},
+		{name: "restart proof of a copied folder", defects: node.Defects{CopyProof: true}, schedule: copiedDataDir},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
 			d.want = jepsen.CheckOverlap
-			directed(t, d)
+			runDirected(t, d)
 		})
 	}
 }
@@ -56,7 +56,7 @@ func (s *simCluster) follower(t *testing.T, key string) string {
 	if a == s.Leader() {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if err := s.lifeOf(a).n.StepDown(ctx, ""); err != nil {
+		if err := s.processOf(a).n.StepDown(ctx, ""); err != nil {
 			t.Errorf("step down: %v", err)
 		}
 		s.leads(a)
@@ -77,18 +77,18 @@ func (s *simCluster) others(but ...string) []string {
 // answered, but its copy has not heard of the revoke when the key is freed.
 func laggingHolder(t *testing.T, s *simCluster) {
 	a := s.follower(t, "solo1")
-	l := s.lifeOf(s.Leader())
-	lease, _ := l.n.View().Lease("solo1")
+	p := s.processOf(s.Leader())
+	lease, _ := p.n.View().Lease("solo1")
 	healed := s.r.Fault("slow-disk", []string{a}, a+" can't write to its log")
-	p := &park{node: a, until: make(chan struct{})}
-	s.parked.Store(p)
+	held := &park{node: a, until: make(chan struct{})}
+	s.parked.Store(held)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
-	_, err := l.n.Submit(ctx, &fsm.Revoke{Key: "solo1", Token: lease.Token, By: "operator"})
+	_, err := p.n.Submit(ctx, &fsm.Revoke{Key: "solo1", Token: lease.Token, By: "operator"})
 	s.r.Notef(a, "token %d of solo1 is revoked: %v", lease.Token, err)
 	time.Sleep(8 * time.Second)
 	s.parked.Store(nil)
-	close(p.until)
+	close(held.until)
 	healed()
 }
 
@@ -99,7 +99,7 @@ func renewSeldom(cfg *simConfig) { cfg.timing.RenewInterval = 2 * time.Second }
 // acquiringHolder cuts off a holder that acquires one key after the other.
 func acquiringHolder(t *testing.T, s *simCluster) {
 	a := s.follower(t, "solo1")
-	n := s.lifeOf(a).n
+	n := s.processOf(a).n
 	sess, _ := n.View().NodeSession(a)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
@@ -116,9 +116,9 @@ func acquiringHolder(t *testing.T, s *simCluster) {
 	healed()
 }
 
-// copiedFolder copies the folder of a holder that goes on, and starts the copy
+// copiedDataDir copies the folder of a holder that goes on, and starts the copy
 // on the same machine, as somebody does who restores a backup too early.
-func copiedFolder(t *testing.T, s *simCluster) {
+func copiedDataDir(t *testing.T, s *simCluster) {
 	a := s.follower(t, "solo1")
 	i := s.node(a).index
 	dir := filepath.Join(filepath.Dir(s.c.Dir(i)), "copy")

@@ -15,10 +15,10 @@ import (
 // TestDefect_StalePlan has a plan applied that was made before an operator
 // pinned what it moves.
 func TestDefect_StalePlan(t *testing.T) {
-	plainOnly(t)
+	skipIfRaceOrShort(t)
 	t.Parallel()
-	p := &ponderer{}
-	directed(t, drill{
+	p := &slowAssigner{}
+	runDirected(t, directedCase{
 		name: "a stale plan is applied", defects: node.Defects{FSM: fsm.Defects{StalePlan: true}}, want: jepsen.CheckPlan,
 		edit: func(cfg *simConfig) {
 			cfg.singletons = nil
@@ -28,28 +28,28 @@ func TestDefect_StalePlan(t *testing.T) {
 	})
 }
 
-// ponderer is an Assigner that takes its time, and has a mind of its own.
-type ponderer struct {
+// slowAssigner is an Assigner that takes its time, and has a mind of its own.
+type slowAssigner struct {
 	mu     sync.Mutex
-	wish   map[string]string // workload → instance
-	thinks time.Duration
+	forced map[string]string // workload → instance
+	delay  time.Duration
 }
 
-func (p *ponderer) set(wish map[string]string, d time.Duration) {
+func (p *slowAssigner) set(forced map[string]string, d time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.wish, p.thinks = wish, d
+	p.forced, p.delay = forced, d
 }
 
 // Assign implements coord.Assigner, in a bubble.
-func (p *ponderer) Assign(x coord.Problem) coord.Assignment {
+func (p *slowAssigner) Assign(x coord.Problem) coord.Assignment {
 	p.mu.Lock()
-	wish, d := p.wish, p.thinks
+	forced, d := p.forced, p.delay
 	p.mu.Unlock()
 	answer := coord.Sticky{}.Assign(x)
 	for w, info := range x.Workloads {
 		for i, in := range x.Instances {
-			if in.ID == wish[info.Key] {
+			if in.ID == forced[info.Key] {
 				answer[w] = i
 			}
 		}
@@ -59,12 +59,12 @@ func (p *ponderer) Assign(x coord.Problem) coord.Assignment {
 }
 
 // overtaken pins a workload to its owner while a planner thinks of moving it.
-func (p *ponderer) overtaken(t *testing.T, s *simCluster) {
+func (p *slowAssigner) overtaken(t *testing.T, s *simCluster) {
 	s.calm.Store(true) // nobody leaves the group
 	owner := s.holder("g/w00")
 	other := s.holder("g/w01")
 	time.Sleep(5 * time.Second)
-	instance := func(n string) string { return s.lifeOf(n).n.InstanceID() }
+	instance := func(n string) string { return s.processOf(n).n.InstanceID() }
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	pin := func(workload, to string) {

@@ -16,19 +16,19 @@ import (
 
 // TestDefect_Raft switches on bugs in what the node does around raft.
 func TestDefect_Raft(t *testing.T) {
-	plainOnly(t)
+	skipIfRaceOrShort(t)
 	var (
 		d1, d2 = &disks{}, &disks{}
 		g      = &gate{}
 	)
-	for _, d := range []drill{
+	for _, d := range []directedCase{
 		{name: "a new leader serves before its barrier", defects: node.Defects{NoBarrier: true}, want: jepsen.CheckRegister, edit: d1.install, schedule: d1.unheardCommit},
 		{name: "acknowledged before the leader's disk has it", defects: node.Defects{AckBeforeDisk: true}, want: jepsen.CheckRegister, edit: d2.install, schedule: d2.hangingLeader},
 		{name: "a nudge with the state of an earlier term", defects: node.Defects{FormerNudge: true}, want: jepsen.CheckHash, edit: g.install, schedule: g.wrongSuffix},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
-			directed(t, d)
+			runDirected(t, d)
 		})
 	}
 }
@@ -38,10 +38,10 @@ func TestDefect_Raft(t *testing.T) {
 // it wakes up in its successor's term and appends entries under it. The ordinary
 // seeds of TestSim must find that.
 func TestDefect_HeartbeatFastPath(t *testing.T) {
-	plainOnly(t)
+	skipIfRaceOrShort(t)
 	cfg := singletonsConfig(0, "heartbeat fast path")
 	plantBug(t, &cfg, "HeartbeatFastPath")
-	hunt(t, cfg, simFaults(), checkStored)
+	searchSeeds(t, cfg, simFaults(), checkStored)
 }
 
 // disks holds up what nodes write to their logs.
@@ -53,7 +53,7 @@ type disks struct {
 func (d *disks) install(cfg *simConfig) {
 	d.hangs = map[string]chan struct{}{}
 	cfg.singletons = nil
-	cfg.seams = func(name string, s *node.TestHooks) {
+	cfg.hooks = func(name string, s *node.TestHooks) {
 		s.LogStore = func(int) error {
 			d.mu.Lock()
 			c := d.hangs[name]
@@ -82,19 +82,19 @@ func (d *disks) hang(name string) (die func()) {
 	}
 }
 
-// asker is a client whose calls a schedule makes one by one, in a bubble.
-type asker struct {
+// scriptedClient is a client whose calls a schedule makes one by one, in a bubble.
+type scriptedClient struct {
 	s   *simCluster
 	st  *jepsen.Stream
 	rng *rand.Rand
 }
 
-func (s *simCluster) asker(name string) *asker {
-	return &asker{s: s, st: s.r.Stream(name), rng: rand.New(rand.NewPCG(uint64(s.cfg.seed), 0x61736b))}
+func (s *simCluster) newScriptedClient(name string) *scriptedClient {
+	return &scriptedClient{s: s, st: s.r.Stream(name), rng: rand.New(rand.NewPCG(uint64(s.cfg.seed), 0x61736b))}
 }
 
 // open opens a session through a node.
-func (a *asker) open(ctx context.Context, via string) string {
+func (a *scriptedClient) open(ctx context.Context, via string) string {
 	p := a.st.Call(jepsen.Op{Node: via, Kind: jepsen.KindOpen})
 	id, _, err := a.s.endpoint(via, a.rng).Open(ctx, "asker", 60*time.Second, false)
 	a.ends(p, 0, err)
@@ -102,7 +102,7 @@ func (a *asker) open(ctx context.Context, via string) string {
 }
 
 // acquire asks for a key, and tells whether it was granted.
-func (a *asker) acquire(ctx context.Context, via, key, session string) bool {
+func (a *scriptedClient) acquire(ctx context.Context, via, key, session string) bool {
 	p := a.st.Call(jepsen.Op{Node: via, Kind: jepsen.KindAcquire, Key: key})
 	token, _, err := a.s.endpoint(via, a.rng).Acquire(ctx, key, session, "asker")
 	a.ends(p, token, err)
@@ -110,14 +110,14 @@ func (a *asker) acquire(ctx context.Context, via, key, session string) bool {
 }
 
 // read reads who holds a key.
-func (a *asker) read(ctx context.Context, via, key string) error {
+func (a *scriptedClient) read(ctx context.Context, via, key string) error {
 	p := a.st.Call(jepsen.Op{Node: via, Kind: jepsen.KindRead, Key: key})
 	token, err := a.s.endpoint(via, a.rng).Read(ctx, key)
 	a.ends(p, token, err)
 	return err
 }
 
-func (a *asker) ends(p *jepsen.Pending, got uint64, err error) {
+func (a *scriptedClient) ends(p *jepsen.Pending, got uint64, err error) {
 	if err != nil {
 		p.Uncertain(err.Error())
 		return
@@ -139,7 +139,7 @@ func (d *disks) unheardCommit(t *testing.T, s *simCluster) {
 	defer cancel()
 	a := s.leads("")
 	b, c := s.others(a)[0], s.others(a)[1]
-	client := s.asker("c1")
+	client := s.newScriptedClient("c1")
 	session := client.open(ctx, a)
 	time.Sleep(time.Second)
 
@@ -183,7 +183,7 @@ func (d *disks) hangingLeader(t *testing.T, s *simCluster) {
 	defer cancel()
 	a := s.leads("")
 	b, c := s.others(a)[0], s.others(a)[1]
-	client := s.asker("c1")
+	client := s.newScriptedClient("c1")
 	session := client.open(ctx, a)
 	time.Sleep(time.Second)
 
@@ -232,13 +232,13 @@ func (g *gate) install(cfg *simConfig) {
 	// Nobody may lose a session meanwhile: what a leader writes is counted.
 	cfg.timing.SessionTTL, cfg.timing.Margin = 20*time.Second, 2*time.Second
 	cfg.singletons = nil
-	cfg.seams = func(name string, seams *node.TestHooks) {
-		seams.Dispatch = func() {
+	cfg.hooks = func(name string, hooks *node.TestHooks) {
+		hooks.Dispatch = func() {
 			h := g.held.Load()
 			if h == nil || h.name != name {
 				return
 			}
-			if l := h.sim.lifeOf(name); l == nil || l.n.Status().Role != node.RoleLeader {
+			if p := h.sim.processOf(name); p == nil || p.n.Status().Role != node.RoleLeader {
 				return
 			}
 			h.once.Do(func() { close(h.reached) })
@@ -302,7 +302,7 @@ func (g *gate) wrongSuffix(t *testing.T, s *simCluster) {
 		pass()
 		for range 100 { // until it has missed the majority; c has what it wrote
 			time.Sleep(10 * time.Millisecond)
-			if s.lifeOf(a).n.Status().Role != node.RoleLeader {
+			if s.processOf(a).n.Status().Role != node.RoleLeader {
 				break
 			}
 		}
@@ -327,18 +327,18 @@ func (g *gate) wrongSuffix(t *testing.T, s *simCluster) {
 		s.net.Heal(a, x)
 	}
 	for range 1000 {
-		if s.lifeOf(a).n.View().Revision() >= s.lifeOf(second).n.View().Revision() && s.lifeOf(a).n.Status().LeaderID == second {
+		if s.processOf(a).n.View().Revision() >= s.processOf(second).n.View().Revision() && s.processOf(a).n.Status().LeaderID == second {
 			break
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	s.r.Notef(a, "follows %s: revision %d", second, s.lifeOf(a).n.View().Revision())
+	s.r.Notef(a, "follows %s: revision %d", second, s.processOf(a).n.View().Revision())
 	s.net.Heal(a, c)
 	s.net.SetDelay(a, c, 50*time.Millisecond, 0)
 	s.net.SetDelay(c, a, 50*time.Millisecond, 0)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
-	if err := s.lifeOf(second).n.StepDown(ctx, a); err != nil {
+	if err := s.processOf(second).n.StepDown(ctx, a); err != nil {
 		t.Errorf("hand over to %s: %v", a, err)
 	}
 	time.Sleep(2 * time.Second)

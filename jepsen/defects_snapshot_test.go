@@ -10,7 +10,7 @@ import (
 
 // TestDefect_Snapshot switches on bugs in what a snapshot keeps.
 func TestDefect_Snapshot(t *testing.T) {
-	plainOnly(t)
+	skipIfRaceOrShort(t)
 	solo := []string{"solo1", "solo2", "solo3"}
 	for _, d := range []struct {
 		name    string
@@ -23,7 +23,7 @@ func TestDefect_Snapshot(t *testing.T) {
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
-			hunt(t, simConfig{name: d.name, defect: d.name, defects: d.defects, singletons: solo, handles: []string{"raw1", "raw2"}, snapshots: true, late: true},
+			searchSeeds(t, simConfig{name: d.name, defect: d.name, defects: d.defects, singletons: solo, handles: []string{"raw1", "raw2"}, snapshots: true, late: true},
 				only(d.faults...), d.want...)
 		})
 	}

@@ -20,11 +20,11 @@ func only(names ...string) []jepsen.Fault {
 	return slices.DeleteFunc(simFaults(), func(f jepsen.Fault) bool { return !slices.Contains(names, f.Name) })
 }
 
-// hunt runs seeds until one of the wanted checks fails, and says how many it
+// searchSeeds runs seeds until one of the wanted checks fails, and says how many it
 // took; the seed that did it must pass without the bug.
-func hunt(t *testing.T, cfg simConfig, faults []jepsen.Fault, want ...string) {
+func searchSeeds(t *testing.T, cfg simConfig, faults []jepsen.Fault, want ...string) {
 	t.Helper()
-	huntBy(t, simulate, cfg, faults, want...)
+	searchSeedsWith(t, simulate, cfg, faults, want...)
 }
 
 // firstOf is the first thing that a check found wrong.
@@ -40,7 +40,7 @@ func firstOf(vs []jepsen.Verdict, check string) string {
 // simulation runs one seed.
 type simulation func(*testing.T, simConfig, []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict)
 
-func huntBy(t *testing.T, simulate simulation, cfg simConfig, faults []jepsen.Fault, want ...string) {
+func searchSeedsWith(t *testing.T, simulate simulation, cfg simConfig, faults []jepsen.Fault, want ...string) {
 	t.Helper()
 	// A seed does not decide the goroutine schedule. With this many, a bug that one seed
 	// in 25 finds is missed once in ten million hunts; only a miss pays for all of them.
@@ -56,7 +56,7 @@ func huntBy(t *testing.T, simulate simulation, cfg simConfig, faults []jepsen.Fa
 				// The same torment without the bug must pass.
 				cfg.defect, cfg.defects, cfg.fastPath = "", node.Defects{}, false
 				h, steps, extra := simulate(t, cfg, faults)
-				judge(t, h, steps, extra...)
+				verify(t, h, steps, extra...)
 				return
 			}
 		}
@@ -72,38 +72,38 @@ var longTiming = node.Timing{
 
 // TestDefect switches planted bugs on, one by one.
 func TestDefect(t *testing.T) {
-	plainOnly(t)
+	skipIfRaceOrShort(t)
 	solo := []string{"solo1", "solo2", "solo3"}
 
 	t.Run("no_margin", func(t *testing.T) {
 		t.Parallel()
 		// Clocks at the ends of what is promised; cuts long enough for a session to expire.
-		hunt(t, simConfig{name: "no margin", rates: []float64{0.975, 1.025, 1.025}, defect: "no margin", defects: node.Defects{NoMargin: true}, singletons: solo, timing: longTiming, late: true, restless: 30, lasts: 12 * time.Second},
+		searchSeeds(t, simConfig{name: "no margin", rates: []float64{0.975, 1.025, 1.025}, defect: "no margin", defects: node.Defects{NoMargin: true}, singletons: solo, timing: longTiming, late: true, restless: 30, lasts: 12 * time.Second},
 			only("cut", "cut-outgoing", "step-down"), jepsen.CheckOverlap)
 	})
 	t.Run("release_by_key", func(t *testing.T) {
 		t.Parallel()
-		hunt(t, simConfig{name: "release by key", defect: "release by key", defects: node.Defects{FSM: fsm.Defects{ReleaseByKey: true}}, singletons: solo},
+		searchSeeds(t, simConfig{name: "release by key", defect: "release by key", defects: node.Defects{FSM: fsm.Defects{ReleaseByKey: true}}, singletons: solo},
 			simFaults(), jepsen.CheckRegister, jepsen.CheckOverlap)
 	})
 	t.Run("answer_before_commit", func(t *testing.T) {
 		t.Parallel()
-		hunt(t, simConfig{name: "answer before commit", defect: "answer before commit", defects: node.Defects{AckBeforeCommit: true}, singletons: solo},
+		searchSeeds(t, simConfig{name: "answer before commit", defect: "answer before commit", defects: node.Defects{AckBeforeCommit: true}, singletons: solo},
 			only("isolate-leader", "cut", "cut-outgoing", "crash"), jepsen.CheckAcks)
 	})
 	t.Run("expiry_without_term", func(t *testing.T) {
 		t.Parallel()
-		directed(t, drill{name: "expiry without term", defects: node.Defects{FSM: fsm.Defects{ExpiryWithoutTerm: true}}, schedule: staleExpiry, want: jepsen.CheckOverlap})
+		runDirected(t, directedCase{name: "expiry without term", defects: node.Defects{FSM: fsm.Defects{ExpiryWithoutTerm: true}}, schedule: staleExpiry, want: jepsen.CheckOverlap})
 	})
 	t.Run("verify_leader_as_proof", func(t *testing.T) {
 		t.Parallel()
-		directed(t, drill{name: "VerifyLeader as proof", defects: node.Defects{VerifyLeaderProof: true}, schedule: frozenLeader, want: jepsen.CheckOverlap})
+		runDirected(t, directedCase{name: "VerifyLeader as proof", defects: node.Defects{VerifyLeaderProof: true}, schedule: frozenLeader, want: jepsen.CheckOverlap})
 	})
 }
 
-// drill is a schedule that chance would hardly ever draw, and the bug that it
+// directedCase is a schedule that chance would hardly ever draw, and the bug that it
 // brings to light.
-type drill struct {
+type directedCase struct {
 	name     string
 	defects  node.Defects
 	schedule func(t *testing.T, s *simCluster)
@@ -112,25 +112,25 @@ type drill struct {
 	edit func(*simConfig)
 }
 
-// directed runs a drill on the product as it is, which must pass, and with the
+// runDirected runs a drill on the product as it is, which must pass, and with the
 // bug, which must be caught. Elections take their own time, so the interleaving
 // may be missed now and then.
-func directed(t *testing.T, d drill) {
+func runDirected(t *testing.T, d directedCase) {
 	t.Helper()
 	const tries = 30
 	for try := range tries {
-		cfg := drillConfig(int64(2*(try%5) + 2)) // even: no snapshots but where a drill wants them
+		cfg := directedConfig(int64(2*(try%5) + 2)) // even: no snapshots but where a drill wants them
 		cfg.name = d.name
 		if d.edit != nil {
 			d.edit(&cfg)
 		}
-		r := direct(t, cfg, d.schedule)
+		r := runSchedule(t, cfg, d.schedule)
 		if failed := jepsen.FailedChecks(r.Verdicts); len(failed) > 0 {
 			_ = r.Write(reportDir(t))
 			t.Fatalf("%s: the product without the bug failed %v: %v", d.name, failed, r.Faults())
 		}
 		cfg.defect, cfg.defects = d.name, d.defects
-		r = direct(t, cfg, d.schedule)
+		r = runSchedule(t, cfg, d.schedule)
 		if failed := jepsen.FailedChecks(r.Verdicts); slices.Contains(failed, d.want) {
 			t.Logf("%s: caught by %v, %d runs of a directed schedule: %s", d.name, failed, try+1, firstOf(r.Verdicts, d.want))
 			return
@@ -140,7 +140,7 @@ func directed(t *testing.T, d drill) {
 	t.Errorf("%s was not caught by %s in %d runs of its directed schedule", d.name, d.want, tries)
 }
 
-func direct(t *testing.T, cfg simConfig, schedule func(t *testing.T, s *simCluster)) *jepsen.Report {
+func runSchedule(t *testing.T, cfg simConfig, schedule func(t *testing.T, s *simCluster)) *jepsen.Report {
 	h := &jepsen.History{}
 	var logs []jepsen.Verdict
 	synctest.Test(t, func(t *testing.T) {
@@ -156,9 +156,9 @@ func direct(t *testing.T, cfg simConfig, schedule func(t *testing.T, s *simClust
 	return &jepsen.Report{History: h, Verdicts: append(jepsen.Check(h), logs...)}
 }
 
-// drillConfig is a quiet cluster of equal clocks, whose work always uses up its
+// directedConfig is a quiet cluster of equal clocks, whose work always uses up its
 // stop budget.
-func drillConfig(seed int64) simConfig {
+func directedConfig(seed int64) simConfig {
 	return simConfig{
 		seed: seed, singletons: []string{"solo1"}, rates: []float64{1, 1, 1}, late: true, restless: -1,
 		timing: node.Timing{
@@ -172,8 +172,8 @@ func drillConfig(seed int64) simConfig {
 func (s *simCluster) holder(key string) string {
 	for range 500 {
 		for _, name := range s.names {
-			if l := s.lifeOf(name); l != nil {
-				if lease, ok := l.n.View().Lease(key); ok && lease.State == fsm.Held {
+			if p := s.processOf(name); p != nil {
+				if lease, ok := p.n.View().Lease(key); ok && lease.State == fsm.Held {
 					return lease.Who.NodeID
 				}
 			}
@@ -200,8 +200,8 @@ func (s *simCluster) leads(not string) string {
 func staleExpiry(t *testing.T, s *simCluster) {
 	holder := s.holder("solo1")
 	first := s.Leader()
-	st := s.lifeOf(first).n.Status()
-	sess, ok := s.lifeOf(holder).n.View().NodeSession(holder)
+	st := s.processOf(first).n.Status()
+	sess, ok := s.processOf(holder).n.View().NodeSession(holder)
 	if !ok {
 		t.Errorf("%s has no session", holder)
 		return
@@ -210,7 +210,7 @@ func staleExpiry(t *testing.T, s *simCluster) {
 	s.r.Notef(first, "decides in term %d to expire the session of %s; the proposal is held up", st.Term, holder)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	if err := s.lifeOf(first).n.StepDown(ctx, ""); err != nil {
+	if err := s.processOf(first).n.StepDown(ctx, ""); err != nil {
 		t.Errorf("step down: %v", err)
 		return
 	}
@@ -225,7 +225,7 @@ func staleExpiry(t *testing.T, s *simCluster) {
 		via = s.leads(holder)
 	}
 	s.r.Notef(via, "the proposal of term %d arrives", st.Term)
-	_, err := s.lifeOf(via).n.Submit(ctx, late)
+	_, err := s.processOf(via).n.Submit(ctx, late)
 	s.r.Notef(via, "and is answered: %v", err)
 	time.Sleep(2 * time.Second)
 	s.net.Rejoin(holder)
@@ -248,7 +248,7 @@ func frozenLeader(t *testing.T, s *simCluster) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	if l := s.Leader(); l != a {
-		if err := s.lifeOf(l).n.StepDown(ctx, a); err != nil {
+		if err := s.processOf(l).n.StepDown(ctx, a); err != nil {
 			t.Errorf("step down: %v", err)
 			return
 		}
@@ -273,7 +273,7 @@ func frozenLeader(t *testing.T, s *simCluster) {
 	at(70 * ms)
 	s.parked.Store(&park{node: a, until: make(chan struct{})})
 	go func() { // any write parks raft's main loop
-		_, _ = s.lifeOf(a).n.Submit(ctx, &fsm.OpenSession{SessionId: "0123456789abcdef0123456789abcdef", TtlMs: 5000, Name: "any write"})
+		_, _ = s.processOf(a).n.Submit(ctx, &fsm.OpenSession{SessionId: "0123456789abcdef0123456789abcdef", TtlMs: 5000, Name: "any write"})
 	}()
 	s.clock(a).Freeze()
 	s.net.SetDelay(a, others[0], 30*time.Second, 0)
@@ -295,7 +295,7 @@ func frozenLeader(t *testing.T, s *simCluster) {
 // leaderAmong returns the node of these that leads and serves.
 func (s *simCluster) leaderAmong(names []string) string {
 	for _, n := range names {
-		if l := s.lifeOf(n); l != nil && l.n.Status().Role == "leader" {
+		if p := s.processOf(n); p != nil && p.n.Status().Role == "leader" {
 			return n
 		}
 	}

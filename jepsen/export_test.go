@@ -7,9 +7,9 @@ func NewLoopbackFrom(nodes []string, sender string) (*Loopback, error) {
 	return newLoopback(nodes, func(_, _ netip.AddrPort) string { return sender })
 }
 
-// Own is the address that a node binds, Told the one that others are told.
-func (l *Loopback) Own(node string) netip.AddrPort  { return l.own(node) }
-func (l *Loopback) Told(node string) netip.AddrPort { return l.told(node) }
+// BindAddr is the address that a node binds, Told the one that others are told.
+func (l *Loopback) BindAddr(node string) netip.AddrPort      { return l.bindAddr(node) }
+func (l *Loopback) AdvertiseAddr(node string) netip.AddrPort { return l.advertiseAddr(node) }
 
 // SocketOwner is socketOwner.
 var SocketOwner = socketOwner

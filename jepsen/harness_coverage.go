@@ -9,23 +9,23 @@ import (
 // coverUnseen injects single faults into the healed cluster for checks that have no
 // evidence yet, and returns the steps. A random schedule may fill only the disks of
 // nodes that are down, or overlap every hand-over with another fault.
-func (c *chamber) coverUnseen(ctx context.Context, n *Nemesis) (steps []Step) {
+func (h *harness) coverUnseen(ctx context.Context, n *Nemesis) (steps []Step) {
 	const tries = 4
 	for _, need := range []struct {
 		check func(*History) Verdict
 		fault string
 	}{{checkHandOver, faultDrain}, {checkBounds, faultDrain}, {checkDiskTrouble, FaultDisk}} {
 		for range tries {
-			if ctx.Err() != nil || n.fault(need.fault) == nil || need.check(c.r.snapshot()).Checked > 0 {
+			if ctx.Err() != nil || n.fault(need.fault) == nil || need.check(h.r.snapshot()).Checked > 0 {
 				break
 			}
-			c.t.say("adding faults for checks that have seen nothing")
-			owner, err := c.awaitOwner(ctx, "g/"+tortureGroup[0])
+			h.t.setStage("adding faults for checks that have seen nothing")
+			owner, err := h.awaitOwner(ctx, "g/"+tortureGroup[0])
 			if err != nil {
 				return steps // the recovery and take-over checks report it
 			}
 			s := Step{At: time.Second, For: writesFailAfter + time.Second, Fault: need.fault, Node: owner}
-			at := c.r.Now() - c.t.began
+			at := h.r.Now() - h.t.began
 			n.Run(ctx, []Step{s})
 			s.At += at
 			steps = append(steps, s)
@@ -35,13 +35,13 @@ func (c *chamber) coverUnseen(ctx context.Context, n *Nemesis) (steps []Step) {
 }
 
 // awaitOwner waits until all nodes are ready and returns the one that ran key last.
-func (c *chamber) awaitOwner(ctx context.Context, key string) (node string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.t.TTL+30*time.Second)
+func (h *harness) awaitOwner(ctx context.Context, key string) (node string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, h.t.TTL+30*time.Second)
 	defer cancel()
-	if err := c.WaitReady(ctx, c.present()...); err != nil {
+	if err := h.WaitReady(ctx, h.present()...); err != nil {
 		return "", err
 	}
-	run, err := c.obs.Started(ctx, key, 0)
+	run, err := h.obs.Started(ctx, key, 0)
 	return run.Node, err
 }
 

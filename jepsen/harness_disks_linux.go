@@ -82,7 +82,7 @@ func (d *Disks) failWrites(node string) error {
 	d.mu.Lock()
 	d.full[node] = true
 	d.mu.Unlock()
-	return errors.Join(d.forbid(node), d.removeBallast(node))
+	return errors.Join(d.reapplyLimit(node), d.removeBallast(node))
 }
 
 // Free makes room again.
@@ -100,8 +100,8 @@ func (d *Disks) removeBallast(node string) error {
 	return nil
 }
 
-// forbid renews the limits of a node whose disk is full: it may have been started since.
-func (d *Disks) forbid(node string) error {
+// reapplyLimit renews the limits of a node whose disk is full: it may have been started since.
+func (d *Disks) reapplyLimit(node string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock() // or the limit could be set after Free has lifted it
 	if !d.full[node] {

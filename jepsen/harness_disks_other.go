@@ -33,7 +33,7 @@ func (d *Disks) Fill(string) error { return errNoDisks }
 // Free is not available here.
 func (d *Disks) Free(string) error { return errNoDisks }
 
-func (d *Disks) forbid(string) error { return nil }
+func (d *Disks) reapplyLimit(string) error { return nil }
 
 // Close has nothing to do.
 func (d *Disks) Close() {}

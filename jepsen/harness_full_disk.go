@@ -19,41 +19,41 @@ const writesFailAfter = 2 * time.Second
 // and its journal is preallocated, so a full disk alone hardly ever fails a write.
 // Every other fault therefore goes on as an exceeded quota does: there is free
 // space, but writes fail.
-func (c *chamber) FillDisk(name string) error {
-	if c.fullDisks[name] != nil {
+func (h *harness) FillDisk(name string) error {
+	if h.fullDisks[name] != nil {
 		return nil
 	}
-	ctx, cancel := context.WithCancel(c.work)
+	ctx, cancel := context.WithCancel(h.work)
 	var wg sync.WaitGroup
-	c.fullDisks[name] = func() { cancel(); wg.Wait() }
-	c.fills++
-	if err := c.disks.Fill(name); err != nil || c.fills%2 == 0 {
+	h.fullDisks[name] = func() { cancel(); wg.Wait() }
+	h.fills++
+	if err := h.disks.Fill(name); err != nil || h.fills%2 == 0 {
 		return err
 	}
 	wg.Go(func() {
 		if !sleep(ctx, writesFailAfter) {
 			return
 		}
-		pid, proc := c.Pid(name), c.procName(name)
-		if err := c.disks.failWrites(name); err != nil {
-			c.r.Notef(name, "%v", err)
+		pid, proc := h.Pid(name), h.procName(name)
+		if err := h.disks.failWrites(name); err != nil {
+			h.r.Notef(name, "%v", err)
 			return
 		}
-		if c.API(name).appliesWrite(ctx) && c.Pid(name) == pid {
+		if h.API(name).appliesWrite(ctx) && h.Pid(name) == pid {
 			// It can't have stored that entry, so it ignored the error.
-			c.r.Trouble(DiskFailure{Node: name, Proc: proc, What: syscall.EFBIG.Error()})
+			h.r.Trouble(DiskFailure{Node: name, Proc: proc, What: syscall.EFBIG.Error()})
 		}
 	})
 	return nil
 }
 
 // FreeDisk implements Machines.
-func (c *chamber) FreeDisk(name string) error {
-	if stop := c.fullDisks[name]; stop != nil {
+func (h *harness) FreeDisk(name string) error {
+	if stop := h.fullDisks[name]; stop != nil {
 		stop()
-		delete(c.fullDisks, name)
+		delete(h.fullDisks, name)
 	}
-	return c.disks.Free(name)
+	return h.disks.Free(name)
 }
 
 // appliesWrite commits a new entry and reports whether the node applied it and is

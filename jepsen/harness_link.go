@@ -14,120 +14,120 @@ import (
 // before it sends one again.
 const retransmit = 200 * time.Millisecond
 
-// direction is everything that passes from one node to another.
-type direction struct {
+// link is everything that passes from one node to another.
+type link struct {
 	mu            sync.Mutex
 	open          chan struct{} // guarded by mu; closed unless the direction is cut
 	delay, jitter time.Duration // guarded by mu
 	loss          float64       // guarded by mu
 }
 
-func newDirection() *direction {
-	d := &direction{open: make(chan struct{})}
-	close(d.open)
-	return d
+func newLink() *link {
+	l := &link{open: make(chan struct{})}
+	close(l.open)
+	return l
 }
 
-func (d *direction) cut() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.isOpen() {
-		d.open = make(chan struct{})
+func (l *link) cut() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.isOpen() {
+		l.open = make(chan struct{})
 	}
 }
 
-func (d *direction) mend() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if !d.isOpen() {
-		close(d.open)
+func (l *link) mend() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.isOpen() {
+		close(l.open)
 	}
 }
 
 // isOpen is called with mu held.
-func (d *direction) isOpen() bool {
+func (l *link) isOpen() bool {
 	select {
-	case <-d.open:
+	case <-l.open:
 		return true
 	default:
 		return false
 	}
 }
 
-func (d *direction) shape(delay, jitter time.Duration, loss float64) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.delay, d.jitter, d.loss = delay, jitter, loss
+func (l *link) shape(delay, jitter time.Duration, loss float64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.delay, l.jitter, l.loss = delay, jitter, loss
 }
 
 // wait waits until the direction is not cut; false if ctx ends before.
-func (d *direction) wait(ctx context.Context) bool {
+func (l *link) wait(ctx context.Context) bool {
 	for {
-		d.mu.Lock()
-		open := d.open
-		d.mu.Unlock()
+		l.mu.Lock()
+		open := l.open
+		l.mu.Unlock()
 		select {
 		case <-open:
 		case <-ctx.Done():
 			return false
 		}
-		d.mu.Lock()
-		same := d.open == open
-		d.mu.Unlock()
+		l.mu.Lock()
+		same := l.open == open
+		l.mu.Unlock()
 		if same {
 			return true
 		}
 	}
 }
 
-// packet draws how late a packet is, or that it never arrives.
-func (d *direction) packet() (lag time.Duration, lost bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.lag(), !d.isOpen() || rand.Float64() < d.loss
+// packetDelay draws how late a packet is, or that it never arrives.
+func (l *link) packetDelay() (lag time.Duration, lost bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.lag(), !l.isOpen() || rand.Float64() < l.loss
 }
 
-// segment draws how late a part of a stream is, what was lost and sent again included.
-func (d *direction) segment() (lag time.Duration) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	lag = d.lag()
-	for again := retransmit; rand.Float64() < d.loss; again *= 2 {
+// segmentDelay draws how late a part of a stream is, what was lost and sent again included.
+func (l *link) segmentDelay() (lag time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	lag = l.lag()
+	for again := retransmit; rand.Float64() < l.loss; again *= 2 {
 		lag += again
 	}
 	return lag
 }
 
-func (d *direction) lag() time.Duration {
-	lag := d.delay
-	if d.jitter > 0 {
-		lag += time.Duration((2*rand.Float64() - 1) * float64(d.jitter))
+func (l *link) lag() time.Duration {
+	lag := l.delay
+	if l.jitter > 0 {
+		lag += time.Duration((2*rand.Float64() - 1) * float64(l.jitter))
 	}
 	return max(0, lag)
 }
 
-// parcel is a part of a stream under way.
-type parcel struct {
+// segment is a part of a stream under way.
+type segment struct {
 	data []byte
 	due  time.Time
 	end  error // instead of data: how the stream ended
 }
 
-// carry carries one direction of a stream to its end, in order. What a cut holds
+// relay carries one direction of a stream to its end, in order. What a cut holds
 // up arrives when it is mended, as TCP's repeats would.
-func carry(ctx context.Context, from, to *net.TCPConn, there, back *direction) {
-	queue := make(chan parcel, 64)
+func relay(ctx context.Context, from, to *net.TCPConn, there, back *link) {
+	queue := make(chan segment, 64)
 	go func() {
 		defer close(queue)
 		for {
 			buf := make([]byte, 16<<10)
 			n, err := from.Read(buf)
-			due := time.Now().Add(there.segment())
+			due := time.Now().Add(there.segmentDelay())
 			if n > 0 {
-				queue <- parcel{data: buf[:n], due: due}
+				queue <- segment{data: buf[:n], due: due}
 			}
 			if err != nil {
-				queue <- parcel{end: err, due: due}
+				queue <- segment{end: err, due: due}
 				return
 			}
 		}
@@ -136,20 +136,20 @@ func carry(ctx context.Context, from, to *net.TCPConn, there, back *direction) {
 		for range queue { // so that the reader ends
 		}
 	}()
-	for p := range queue {
-		if !sleep(ctx, time.Until(p.due)) || !there.wait(ctx) {
+	for seg := range queue {
+		if !sleep(ctx, time.Until(seg.due)) || !there.wait(ctx) {
 			reset(from)
 			return
 		}
 		switch {
-		case errors.Is(p.end, io.EOF):
+		case errors.Is(seg.end, io.EOF):
 			_ = to.CloseWrite()
 			return
-		case p.end != nil:
+		case seg.end != nil:
 			reset(to)
 			return
 		}
-		if _, err := to.Write(p.data); err != nil {
+		if _, err := to.Write(seg.data); err != nil {
 			back.wait(ctx) // the word that the receiver is gone must pass, too
 			reset(from)
 			return

@@ -30,15 +30,15 @@ type Loopback struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	directions map[[2]string]*direction // from, to; not changed
-	doors      []*door                  // one for each node
+	links     map[[2]string]*link // from, to; not changed
+	listeners []*proxyListener    // one for each node
 
 	mu      sync.Mutex
 	streams map[*net.TCPConn]struct{} // guarded by mu; open
 }
 
-// door is where others come in to a node.
-type door struct {
+// proxyListener is where others come in to a node.
+type proxyListener struct {
 	node    string
 	listen  *net.TCPListener
 	packets *net.UDPConn
@@ -57,24 +57,24 @@ func newLoopback(nodes []string, owner func(stream, to netip.AddrPort) string) (
 	if len(nodes) > most {
 		return nil, fmt.Errorf("loopback: %d nodes are more than the %d that fit", len(nodes), most)
 	}
-	l := &Loopback{nodes: nodes, owner: owner, directions: map[[2]string]*direction{}, streams: map[*net.TCPConn]struct{}{}}
+	l := &Loopback{nodes: nodes, owner: owner, links: map[[2]string]*link{}, streams: map[*net.TCPConn]struct{}{}}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	for _, from := range nodes {
 		for _, to := range nodes {
-			l.directions[[2]string{from, to}] = newDirection()
+			l.links[[2]string{from, to}] = newLink()
 		}
 	}
 	var err error
 	for range 20 { // another process may have the addresses
 		l.block, l.port = [2]byte{byte(1 + rand.IntN(254)), byte(rand.IntN(256))}, uint16(20000+rand.IntN(10000))
 		if err = l.open(); err == nil {
-			for _, d := range l.doors {
-				l.wg.Go(func() { l.accept(d) })
-				l.wg.Go(func() { l.receive(d) })
+			for _, pl := range l.listeners {
+				l.wg.Go(func() { l.accept(pl) })
+				l.wg.Go(func() { l.receive(pl) })
 			}
 			return l, nil
 		}
-		l.shut()
+		l.closeListeners()
 	}
 	l.cancel()
 	return nil, fmt.Errorf("loopback: %w", err)
@@ -83,40 +83,40 @@ func newLoopback(nodes []string, owner func(stream, to netip.AddrPort) string) (
 // open opens every door, and tries whether the nodes can bind theirs.
 func (l *Loopback) open() error {
 	for _, n := range l.nodes {
-		at := net.TCPAddrFromAddrPort(l.own(n))
+		at := net.TCPAddrFromAddrPort(l.bindAddr(n))
 		probe, err := net.ListenTCP("tcp", at)
 		if err != nil {
 			return err
 		}
 		probe.Close()
-		d := &door{node: n}
-		l.doors = append(l.doors, d)
-		if d.listen, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(l.told(n))); err != nil {
+		pl := &proxyListener{node: n}
+		l.listeners = append(l.listeners, pl)
+		if pl.listen, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(l.advertiseAddr(n))); err != nil {
 			return err
 		}
-		if d.packets, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(l.told(n))); err != nil {
+		if pl.packets, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(l.advertiseAddr(n))); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (l *Loopback) shut() {
-	for _, d := range l.doors {
-		if d.listen != nil {
-			d.listen.Close()
+func (l *Loopback) closeListeners() {
+	for _, pl := range l.listeners {
+		if pl.listen != nil {
+			pl.listen.Close()
 		}
-		if d.packets != nil {
-			d.packets.Close()
+		if pl.packets != nil {
+			pl.packets.Close()
 		}
 	}
-	l.doors = nil
+	l.listeners = nil
 }
 
 // Host numbers of the addresses that nodes bind, and of those that others are told.
 const (
-	ownHosts  = 1
-	toldHosts = 101
+	bindHosts      = 1
+	advertiseHosts = 101
 )
 
 func (l *Loopback) at(node string, first int) netip.AddrPort {
@@ -128,8 +128,8 @@ func (l *Loopback) at(node string, first int) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-func (l *Loopback) own(node string) netip.AddrPort  { return l.at(node, ownHosts) }
-func (l *Loopback) told(node string) netip.AddrPort { return l.at(node, toldHosts) }
+func (l *Loopback) bindAddr(node string) netip.AddrPort      { return l.at(node, bindHosts) }
+func (l *Loopback) advertiseAddr(node string) netip.AddrPort { return l.at(node, advertiseHosts) }
 
 // Name implements Network.
 func (l *Loopback) Name() string { return "loopback" }
@@ -144,26 +144,26 @@ func (l *Loopback) Can(v Verb) error {
 
 // Cut implements Network.
 func (l *Loopback) Cut(from, to string) error {
-	l.directions[[2]string{from, to}].cut()
+	l.links[[2]string{from, to}].cut()
 	return nil
 }
 
 // Mend implements Network.
 func (l *Loopback) Mend(from, to string) error {
-	l.directions[[2]string{from, to}].mend()
+	l.links[[2]string{from, to}].mend()
 	return nil
 }
 
 // Shape implements Network.
 func (l *Loopback) Shape(from, to string, delay, jitter time.Duration, loss float64) error {
-	l.directions[[2]string{from, to}].shape(delay, jitter, loss)
+	l.links[[2]string{from, to}].shape(delay, jitter, loss)
 	return nil
 }
 
-func (l *Loopback) address(node string) string { return l.told(node).String() }
+func (l *Loopback) address(node string) string { return l.advertiseAddr(node).String() }
 
 func (l *Loopback) flags(node string) []string {
-	return []string{"--bind", l.own(node).String(), "--advertise", l.told(node).String()}
+	return []string{"--bind", l.bindAddr(node).String(), "--advertise", l.advertiseAddr(node).String()}
 }
 
 func (l *Loopback) exec(string) []string { return nil }
@@ -171,7 +171,7 @@ func (l *Loopback) exec(string) []string { return nil }
 // Close implements Network: every stream breaks.
 func (l *Loopback) Close() {
 	l.cancel()
-	l.shut()
+	l.closeListeners()
 	l.mu.Lock()
 	for c := range l.streams {
 		reset(c)
@@ -181,15 +181,15 @@ func (l *Loopback) Close() {
 }
 
 // receive carries the packets for one node.
-func (l *Loopback) receive(d *door) {
+func (l *Loopback) receive(pl *proxyListener) {
 	senders := map[netip.AddrPort]string{}
 	for _, n := range l.nodes {
-		senders[l.own(n)] = n
+		senders[l.bindAddr(n)] = n
 	}
-	to := l.own(d.node)
+	to := l.bindAddr(pl.node)
 	buf := make([]byte, 64<<10)
 	for {
-		n, from, err := d.packets.ReadFromUDPAddrPort(buf)
+		n, from, err := pl.packets.ReadFromUDPAddrPort(buf)
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
@@ -197,13 +197,13 @@ func (l *Loopback) receive(d *door) {
 		if err != nil || !ok {
 			continue // a node that is down answers with an error, strangers don't count
 		}
-		lag, lost := l.directions[[2]string{sender, d.node}].packet()
+		lag, lost := l.links[[2]string{sender, pl.node}].packetDelay()
 		if lost {
 			continue
 		}
 		packet := append([]byte(nil), buf[:n]...)
 		// It comes from where the receiver knows the sender.
-		send := func() { _, _ = l.doorOf(sender).packets.WriteToUDPAddrPort(packet, to) }
+		send := func() { _, _ = l.listenerOf(sender).packets.WriteToUDPAddrPort(packet, to) }
 		if lag == 0 {
 			send()
 			continue
@@ -212,36 +212,36 @@ func (l *Loopback) receive(d *door) {
 	}
 }
 
-func (l *Loopback) doorOf(node string) *door {
+func (l *Loopback) listenerOf(node string) *proxyListener {
 	for i, n := range l.nodes {
 		if n == node {
-			return l.doors[i]
+			return l.listeners[i]
 		}
 	}
 	panic("no such node: " + node)
 }
 
 // accept takes the streams to one node.
-func (l *Loopback) accept(d *door) {
+func (l *Loopback) accept(pl *proxyListener) {
 	for {
-		c, err := d.listen.AcceptTCP()
+		c, err := pl.listen.AcceptTCP()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
 		if err != nil {
 			continue
 		}
-		if l.keep(c) {
+		if l.track(c) {
 			l.wg.Go(func() {
-				defer l.drop(c)
-				l.connect(c, d.node)
+				defer l.untrack(c)
+				l.connect(c, pl.node)
 			})
 		}
 	}
 }
 
-// keep notes an open stream; false once the network is closed.
-func (l *Loopback) keep(c *net.TCPConn) bool {
+// track notes an open stream; false once the network is closed.
+func (l *Loopback) track(c *net.TCPConn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.ctx.Err() != nil {
@@ -252,7 +252,7 @@ func (l *Loopback) keep(c *net.TCPConn) bool {
 	return true
 }
 
-func (l *Loopback) drop(c *net.TCPConn) {
+func (l *Loopback) untrack(c *net.TCPConn) {
 	c.Close()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -265,8 +265,8 @@ const connectTimeout = 15 * time.Second
 
 // connect carries a stream to a node until both of its directions have ended.
 func (l *Loopback) connect(client *net.TCPConn, to string) {
-	from := l.owner(netip.MustParseAddrPort(client.RemoteAddr().String()), l.told(to))
-	there, back := l.directions[[2]string{from, to}], l.directions[[2]string{to, from}]
+	from := l.owner(netip.MustParseAddrPort(client.RemoteAddr().String()), l.advertiseAddr(to))
+	there, back := l.links[[2]string{from, to}], l.links[[2]string{to, from}]
 	if there == nil {
 		return // its process has ended, or is no node's
 	}
@@ -275,18 +275,18 @@ func (l *Loopback) connect(client *net.TCPConn, to string) {
 	if !there.wait(ctx) || !back.wait(ctx) {
 		return
 	}
-	raw, err := (&net.Dialer{}).DialContext(ctx, "tcp", l.own(to).String())
+	raw, err := (&net.Dialer{}).DialContext(ctx, "tcp", l.bindAddr(to).String())
 	if err != nil {
 		reset(client) // as the node's machine would answer
 		return
 	}
 	server := raw.(*net.TCPConn)
-	if !l.keep(server) {
+	if !l.track(server) {
 		return
 	}
-	defer l.drop(server)
+	defer l.untrack(server)
 	var both sync.WaitGroup
-	both.Go(func() { carry(l.ctx, client, server, there, back) })
-	both.Go(func() { carry(l.ctx, server, client, back, there) })
+	both.Go(func() { relay(l.ctx, client, server, there, back) })
+	both.Go(func() { relay(l.ctx, server, client, back, there) })
 	both.Wait()
 }

@@ -46,12 +46,12 @@ func loopback(t *testing.T) *jepsen.Loopback {
 // pair is a stream from a to b, both of its ends.
 func pair(t *testing.T, l *jepsen.Loopback) (client, server net.Conn) {
 	t.Helper()
-	ln, err := net.Listen("tcp", l.Own("b").String())
+	ln, err := net.Listen("tcp", l.BindAddr("b").String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	if client, err = net.Dial("tcp", l.Told("b").String()); err != nil {
+	if client, err = net.Dial("tcp", l.AdvertiseAddr("b").String()); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { client.Close() })
@@ -62,14 +62,14 @@ func pair(t *testing.T, l *jepsen.Loopback) (client, server net.Conn) {
 	return client, server
 }
 
-func say(t *testing.T, c net.Conn, text string) {
+func sendLine(t *testing.T, c net.Conn, text string) {
 	t.Helper()
 	if _, err := c.Write([]byte(text + "\n")); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func hear(t *testing.T, c net.Conn, want string) {
+func expectLine(t *testing.T, c net.Conn, want string) {
 	t.Helper()
 	got, err := bufio.NewReaderSize(c, 16).ReadString('\n')
 	if err != nil || got != want+"\n" {
@@ -82,8 +82,8 @@ func hear(t *testing.T, c net.Conn, want string) {
 func TestLoopback_Stream(t *testing.T) {
 	l := loopback(t)
 	client, server := pair(t, l)
-	say(t, client, "one")
-	hear(t, server, "one")
+	sendLine(t, client, "one")
+	expectLine(t, server, "one")
 
 	if err := l.Cut("a", "b"); err != nil {
 		t.Fatal(err)
@@ -91,12 +91,12 @@ func TestLoopback_Stream(t *testing.T) {
 	var mended atomic.Bool
 	heard := make(chan bool, 1)
 	go func() {
-		hear(t, server, "two")
+		expectLine(t, server, "two")
 		heard <- mended.Load()
 	}()
-	say(t, client, "two")
-	say(t, server, "back")
-	hear(t, client, "back")
+	sendLine(t, client, "two")
+	sendLine(t, server, "back")
+	expectLine(t, client, "back")
 	mended.Store(true)
 	if err := l.Mend("a", "b"); err != nil {
 		t.Fatal(err)
@@ -109,8 +109,8 @@ func TestLoopback_Stream(t *testing.T) {
 	if n, err := server.Read(make([]byte, 1)); err != io.EOF {
 		t.Errorf("read %d, %v after the other side had ended; want EOF", n, err)
 	}
-	say(t, server, "still")
-	hear(t, client, "still")
+	sendLine(t, server, "still")
+	expectLine(t, client, "still")
 	server.(*net.TCPConn).SetLinger(0)
 	server.Close()
 	if n, err := client.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
@@ -121,7 +121,7 @@ func TestLoopback_Stream(t *testing.T) {
 // TestLoopback_NobodyListens ensures that a node that is down answers as such.
 func TestLoopback_NobodyListens(t *testing.T) {
 	l := loopback(t)
-	c, err := net.Dial("tcp", l.Told("b").String())
+	c, err := net.Dial("tcp", l.AdvertiseAddr("b").String())
 	if err == nil {
 		defer c.Close()
 		_, err = c.Read(make([]byte, 1))
@@ -135,19 +135,19 @@ func TestLoopback_NobodyListens(t *testing.T) {
 // known, and that a cut loses them.
 func TestLoopback_Packets(t *testing.T) {
 	l := loopback(t)
-	a, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(l.Own("a")))
+	a, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(l.BindAddr("a")))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer a.Close()
-	b, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(l.Own("b")))
+	b, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(l.BindAddr("b")))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer b.Close()
 	send := func(from *net.UDPConn, text string) {
 		t.Helper()
-		if _, err := from.WriteToUDPAddrPort([]byte(text), l.Told("b")); err != nil {
+		if _, err := from.WriteToUDPAddrPort([]byte(text), l.AdvertiseAddr("b")); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -155,8 +155,8 @@ func TestLoopback_Packets(t *testing.T) {
 		t.Helper()
 		buf := make([]byte, 100)
 		n, from, err := b.ReadFromUDPAddrPort(buf)
-		if err != nil || string(buf[:n]) != want || from != l.Told(sender) {
-			t.Fatalf("received %q from %v, %v; want %q from %v", buf[:n], from, err, want, l.Told(sender))
+		if err != nil || string(buf[:n]) != want || from != l.AdvertiseAddr(sender) {
+			t.Fatalf("received %q from %v, %v; want %q from %v", buf[:n], from, err, want, l.AdvertiseAddr(sender))
 		}
 	}
 	send(a, "one")

@@ -25,20 +25,20 @@ var _ Network = (*Namespaces)(nil)
 
 // filter is the program that drops packets.
 type filter struct {
-	name                string
-	setUp               []string // commands within a node's namespace
-	cut, mend           string   // %s is the sender's address
-	needs, debianPacket string
+	name                 string
+	setUp                []string // commands within a node's namespace
+	cut, mend            string   // %s is the sender's address
+	needs, debianPackage string
 }
 
 var filters = []filter{
 	{
-		name: "nftables", needs: "nft", debianPacket: "nftables",
+		name: "nftables", needs: "nft", debianPackage: "nftables",
 		setUp: []string{"nft add table inet miw; add set inet miw cut { type ipv4_addr; }; add chain inet miw in { type filter hook input priority 0; }; add rule inet miw in ip saddr @cut drop"},
 		cut:   "nft add element inet miw cut { %s }", mend: "nft delete element inet miw cut { %s }",
 	},
 	{
-		name: "iptables", needs: "iptables", debianPacket: "iptables",
+		name: "iptables", needs: "iptables", debianPackage: "iptables",
 		cut: "iptables -w -A INPUT -s %s -j DROP", mend: "iptables -w -D INPUT -s %s -j DROP",
 	},
 }
@@ -67,7 +67,7 @@ func (n *Namespaces) chooseFilter(node string) error {
 	errs := []error{errors.New("network namespaces need nftables or iptables to drop packets")}
 	for _, f := range filters {
 		if _, err := exec.LookPath(f.needs); err != nil {
-			errs = append(errs, fmt.Errorf("there is no program %s (Debian: %s)", f.needs, f.debianPacket))
+			errs = append(errs, fmt.Errorf("there is no program %s (Debian: %s)", f.needs, f.debianPackage))
 			continue
 		}
 		err := n.within(node, slices.Concat(f.setUp, []string{fmt.Sprintf(f.cut, "192.0.2.1"), fmt.Sprintf(f.mend, "192.0.2.1")})...)

@@ -22,18 +22,18 @@ import (
 // no network namespace touches. What is killed without a word ends, for the
 // judge, when it last said that it was alive: less can't be blamed on anybody.
 
-// lifeVariable is the environment variable that tells which boot of its node a
+// bootVariable is the environment variable that tells which boot of its node a
 // process belongs to, from 1.
-const lifeVariable = "MIW_TORTURE_LIFE"
+const bootVariable = "MIW_TORTURE_LIFE"
 
-// ownLife names the life of the node that this command runs in: another one that
+// ownBoot names the life of the node that this command runs in: another one that
 // the same life starts under the same grant is no new owner. Not all that a node
 // starts gets its environment, but its guard does, and is above all commands. A
 // command of no node is an owner of its own.
-func ownLife() string {
+func ownBoot() string {
 	for pid := os.Getpid(); pid > 1; pid = parentOf(pid) {
-		if life := variableOf(pid, lifeVariable); life != "" {
-			return life
+		if boot := variableOf(pid, bootVariable); boot != "" {
+			return boot
 		}
 	}
 	return fmt.Sprintf("pid%d", os.Getpid())
@@ -190,8 +190,8 @@ func Worker(args []string) int {
 		fmt.Fprintln(os.Stderr, "worker SOCKET NODE STOP")
 		return 2
 	}
-	told := make(chan os.Signal, 1)
-	signal.Notify(told, syscall.SIGTERM, syscall.SIGINT)
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	c, err := net.Dial("unix", args[0])
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -204,17 +204,17 @@ func Worker(args []string) int {
 	}
 	stamp := func() { writeStamp(stamps) }
 	stamp()
-	say := func(what, rest string) {
+	send := func(what, rest string) {
 		fmt.Fprintf(c, "%s %d%s\n", what, monotonic(), rest)
 	}
-	say("start", fmt.Sprintf(" %s %s %s %s %s", os.Getenv("MIW_KEY"), os.Getenv("MIW_TOKEN"), args[1], ownLife(), filepath.Base(stamps.Name())))
+	send("start", fmt.Sprintf(" %s %s %s %s %s", os.Getenv("MIW_KEY"), os.Getenv("MIW_TOKEN"), args[1], ownBoot(), filepath.Base(stamps.Name())))
 	alive := time.NewTicker(aliveEvery)
 	var stops <-chan time.Time
 	for {
 		select {
 		case <-alive.C:
 			stamp()
-		case <-told:
+		case <-signals:
 			if args[2] == "deaf" || stops != nil {
 				continue
 			}
@@ -224,7 +224,7 @@ func Worker(args []string) int {
 			}
 			stops = time.After(d)
 		case <-stops:
-			say("stop", "")
+			send("stop", "")
 			return 0
 		}
 	}

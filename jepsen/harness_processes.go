@@ -167,7 +167,7 @@ func (p *Processes) Can(v Verb) error {
 	case VerbRate, VerbSuspend, VerbWall:
 		return fmt.Errorf("%s can't be done to a real machine from here", v)
 	case VerbStep, VerbAil:
-		return errNoInsides
+		return errNoFailpoints
 	case verbDeploy:
 		return errNoOrchestrator
 	}
@@ -206,7 +206,7 @@ func (p *Processes) Start(node string, _ bool) error {
 		args = append(args, "--group", path)
 	}
 	cmd := p.Command(node, append([]string{p.s.Binary}, args...)...)
-	cmd.Env = append(cmd.Env, fmt.Sprintf("%s=%d", lifeVariable, pr.boots))
+	cmd.Env = append(cmd.Env, fmt.Sprintf("%s=%d", bootVariable, pr.boots))
 	exited := make(chan struct{})
 	log, flush, err := p.pipeLog(node, pr.proc(), cmd, exited)
 	if err != nil {

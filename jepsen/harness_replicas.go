@@ -15,38 +15,38 @@ import (
 // as far as its API does.
 var statePaths = []string{"/v1/leases", "/v1/instances", "/v1/groups/g", "/v1/jobs", "/v1/history"}
 
-// copied is a copy at one revision.
-type copied struct {
+// replicaDigest is a copy at one revision.
+type replicaDigest struct {
 	revision uint64
 	hash     string
 }
 
-// copyOf reads a node's copy; false if it changed meanwhile, or the node doesn't answer.
-func copyOf(ctx context.Context, e *HTTPEndpoint) (c copied, ok bool) {
+// readReplica reads a node's copy; false if it changed meanwhile, or the node doesn't answer.
+func readReplica(ctx context.Context, e *HTTPEndpoint) (d replicaDigest, ok bool) {
 	h := sha256.New()
 	for _, path := range statePaths {
 		rctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		raw, err := e.Get(rctx, path, nil)
 		cancel()
 		if err != nil {
-			return c, false
+			return d, false
 		}
 		var body map[string]any
 		dec := json.NewDecoder(bytes.NewReader(raw))
 		dec.UseNumber()
 		if dec.Decode(&body) != nil {
-			return c, false
+			return d, false
 		}
 		revision, _ := strconv.ParseUint(fmt.Sprint(body["revision"]), 10, 64)
-		if c.revision != 0 && revision != c.revision {
-			return c, false
+		if d.revision != 0 && revision != d.revision {
+			return d, false
 		}
-		c.revision = revision
+		d.revision = revision
 		delete(body, "age")                 // of the copy
 		_ = json.NewEncoder(h).Encode(body) // a hash takes all
 	}
-	c.hash = fmt.Sprintf("%x", h.Sum(nil)[:8])
-	return c, true
+	d.hash = fmt.Sprintf("%x", h.Sum(nil)[:8])
+	return d, true
 }
 
 // SampleCopies reads the copies of all nodes at once and notes those that did not
@@ -62,13 +62,13 @@ func (p *Processes) SampleCopies(ctx context.Context) (together bool) {
 			continue
 		}
 		wg.Go(func() {
-			c, ok := copyOf(ctx, p.API(n))
+			d, ok := readReplica(ctx, p.API(n))
 			if !ok {
 				return
 			}
-			p.r.Sample(n, c.revision, c.hash)
+			p.r.Sample(n, d.revision, d.hash)
 			mu.Lock()
-			seen[c.revision]++
+			seen[d.revision]++
 			mu.Unlock()
 		})
 	}

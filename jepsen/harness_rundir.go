@@ -15,7 +15,7 @@ import (
 // nobody does any more.
 const lockFile = "lock"
 
-func lockFolder(dir string) (release func(), err error) {
+func lockDir(dir string) (release func(), err error) {
 	f, err := os.Create(filepath.Join(dir, lockFile))
 	if err != nil {
 		return nil, fmt.Errorf("lock %s: %w", dir, err)
@@ -27,9 +27,9 @@ func lockFolder(dir string) (release func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-// newFolder makes the folder of a run and locks it. It gets its name only then, so
+// newRunDir makes the folder of a run and locks it. It gets its name only then, so
 // that one whose lock is free is a dead run's.
-func newFolder() (dir string, release func(), err error) {
+func newRunDir() (dir string, release func(), err error) {
 	// Sockets lie in it, whose paths must be short.
 	fresh, err := os.MkdirTemp("", "miwn-")
 	if err != nil {
@@ -44,12 +44,12 @@ func newFolder() (dir string, release func(), err error) {
 	if err != nil {
 		return "", nil, err
 	}
-	dir = filepath.Join(parent, runFolder+strings.TrimPrefix(filepath.Base(fresh), "miwn-"))
+	dir = filepath.Join(parent, runDirPrefix+strings.TrimPrefix(filepath.Base(fresh), "miwn-"))
 	const longest = 80
 	if len(dir) > longest {
 		return "", nil, fmt.Errorf("%s is too long a path for sockets: set TMPDIR to a folder with a short one", dir)
 	}
-	if release, err = lockFolder(fresh); err != nil {
+	if release, err = lockDir(fresh); err != nil {
 		return "", nil, err
 	}
 	if err := os.Rename(fresh, dir); err != nil {
@@ -59,15 +59,15 @@ func newFolder() (dir string, release func(), err error) {
 	return dir, release, nil
 }
 
-// runFolder is what the names of runs' folders begin with.
-const runFolder = "miwt-"
+// runDirPrefix is what the names of runs' folders begin with.
+const runDirPrefix = "miwt-"
 
-// sweep removes what runs left that were killed: their processes, mounts, namespaces
+// removeStaleRuns removes what runs left that were killed: their processes, mounts, namespaces
 // and folders; and says what that was.
-func sweep(parent string) (said []string) {
+func removeStaleRuns(parent string) (notices []string) {
 	var parts []string
-	folders, _ := filepath.Glob(filepath.Join(parent, runFolder+"*"))
-	for _, dir := range folders {
+	dirs, _ := filepath.Glob(filepath.Join(parent, runDirPrefix+"*"))
+	for _, dir := range dirs {
 		f, err := os.Open(filepath.Join(dir, lockFile))
 		if err != nil {
 			continue // another's
@@ -79,7 +79,7 @@ func sweep(parent string) (said []string) {
 				unmount(n)
 			}
 			if err := os.RemoveAll(dir); err != nil {
-				said = append(said, fmt.Sprintf("%s is left of a torture that was killed, and can't be removed: %v", dir, err))
+				notices = append(notices, fmt.Sprintf("%s is left of a torture that was killed, and can't be removed: %v", dir, err))
 			}
 		}
 		f.Close()
@@ -91,9 +91,9 @@ func sweep(parent string) (said []string) {
 		parts = append(parts, "the network namespaces "+strings.Join(spaces, ", "))
 	}
 	if len(parts) > 0 {
-		said = append(said, "removed what was left of a torture that was killed: "+strings.Join(parts, "; "))
+		notices = append(notices, "removed what was left of a torture that was killed: "+strings.Join(parts, "; "))
 	}
-	return said
+	return notices
 }
 
 var namespaceName = regexp.MustCompile(`^miw(\d+)-\S+`)

@@ -29,13 +29,13 @@ type Torture struct {
 	// Setup names versions and the command line; the rest is filled in.
 	Setup Setup
 
-	mu       sync.Mutex
-	stage    string    // guarded by mu
-	r        *Recorder // guarded by mu; nil before the nodes start
-	began    time.Duration
-	leader   string
-	outcries []string // guarded by mu; violations that were seen at once
-	notices  []string // guarded by mu
+	mu         sync.Mutex
+	stage      string    // guarded by mu
+	r          *Recorder // guarded by mu; nil before the nodes start
+	began      time.Duration
+	leader     string
+	violations []string // guarded by mu; violations that were seen at once
+	notices    []string // guarded by mu
 }
 
 // Names of networks.
@@ -70,63 +70,63 @@ const tortureExec = "exec1"
 // judges what it has; when hurry ends it kills what is left, judges nothing and
 // waits for nobody. Whatever happens, nothing of it stays on the machine but the
 // report; what runs left that were killed themselves is removed.
-func (t *Torture) Run(ctx, hurry context.Context) (rep *Report, err error) {
-	dir, release, err := newFolder()
+func (t *Torture) Run(ctx, abort context.Context) (rep *Report, err error) {
+	dir, release, err := newRunDir()
 	if err != nil {
 		return nil, fmt.Errorf("torture: %w", err)
 	}
-	c := &chamber{t: t, dir: dir}
+	h := &harness{t: t, dir: dir}
 	defer func() {
-		if cerr := c.close(); cerr != nil {
+		if cerr := h.close(); cerr != nil {
 			err = errors.Join(err, cerr)
 		}
 		release()
 	}()
-	swept := sweep(filepath.Dir(dir))
-	t.notice(swept)
-	if err := c.open(); err != nil {
+	removed := removeStaleRuns(filepath.Dir(dir))
+	t.addNotices(removed)
+	if err := h.open(); err != nil {
 		return nil, fmt.Errorf("torture: %w", err)
 	}
-	t.notice(swept)
-	judged := make(chan *Report, 1)
+	t.addNotices(removed)
+	checked := make(chan *Report, 1)
 	failed := make(chan error, 1)
 	go func() {
-		if err := c.start(ctx); err != nil {
+		if err := h.start(ctx); err != nil {
 			failed <- err
 			return
 		}
-		judged <- t.play(ctx, c)
+		checked <- t.runAndCheck(ctx, h)
 	}()
 	select {
-	case rep = <-judged:
+	case rep = <-checked:
 	case err := <-failed:
 		if ctx.Err() != nil { // nothing has failed, it was not waited for
 			return nil, context.Cause(ctx)
 		}
-		return nil, errors.Join(err, c.keepLogs())
-	case <-hurry.Done(): // what it does finds no cluster any more
-		return nil, context.Cause(hurry)
+		return nil, errors.Join(err, h.keepLogs())
+	case <-abort.Done(): // what it does finds no cluster any more
+		return nil, context.Cause(abort)
 	}
 	if err := rep.Write(t.Report); err != nil {
 		return nil, err
 	}
-	if err := c.keepLogs(); err != nil {
+	if err := h.keepLogs(); err != nil {
 		return rep, err
 	}
 	if !rep.OK() {
-		return rep, c.keepFolders()
+		return rep, h.keepDataDirs()
 	}
 	return rep, nil
 }
 
-// play torments a cluster that has started, ends it and judges.
-func (t *Torture) play(ctx context.Context, c *chamber) *Report {
-	steps := c.torment(ctx)
-	c.settle(ctx)
-	c.stopAll()
-	t.say("judging")
-	h := c.r.Finish()
-	return &Report{History: h, Schedule: steps, Verdicts: CheckProcesses(h), Replay: Replay(h.Meta)}
+// runAndCheck torments a cluster that has started, ends it and judges.
+func (t *Torture) runAndCheck(ctx context.Context, h *harness) *Report {
+	steps := h.injectFaults(ctx)
+	h.settle(ctx)
+	h.stopAll()
+	t.setStage("judging")
+	history := h.r.Finish()
+	return &Report{History: history, Schedule: steps, Verdicts: CheckProcesses(history), Replay: Replay(history.Meta)}
 }
 
 // Replay is the command line that repeats a run, with a report of its own.
@@ -175,7 +175,7 @@ type Progress struct {
 func (t *Torture) Progress() Progress {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	p := Progress{Stage: t.stage, Length: t.Length, Leader: t.leader, Violations: t.outcries, Notices: t.notices}
+	p := Progress{Stage: t.stage, Length: t.Length, Leader: t.leader, Violations: t.violations, Notices: t.notices}
 	if t.r == nil {
 		return p
 	}
@@ -186,13 +186,13 @@ func (t *Torture) Progress() Progress {
 	return p
 }
 
-func (t *Torture) notice(notices []string) {
+func (t *Torture) addNotices(notices []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.notices = append(t.notices, notices...)
 }
 
-func (t *Torture) say(stage string) {
+func (t *Torture) setStage(stage string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.stage = stage

@@ -19,15 +19,15 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// tortures runs the command as a user does, with a folder for temporary files of
+// tortureRunner runs the command as a user does, with a folder for temporary files of
 // its own that must be empty afterwards.
-type tortures struct {
+type tortureRunner struct {
 	t   *testing.T
 	bin string
 	tmp string
 }
 
-func newTortures(t *testing.T) *tortures {
+func newTortureRunner(t *testing.T) *tortureRunner {
 	t.Helper()
 	processTier(t)
 	bin, err := binary()
@@ -39,17 +39,17 @@ func newTortures(t *testing.T) *tortures {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(tmp) })
-	return &tortures{t: t, bin: bin, tmp: tmp}
+	return &tortureRunner{t: t, bin: bin, tmp: tmp}
 }
 
-func (x *tortures) command(ctx context.Context, args ...string) *exec.Cmd {
+func (x *tortureRunner) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, x.bin, append([]string{"torture"}, args...)...)
 	cmd.Env = append(os.Environ(), "TMPDIR="+x.tmp)
 	return cmd
 }
 
 // run runs it to its end.
-func (x *tortures) run(args ...string) (code int, stdout, stderr string) {
+func (x *tortureRunner) run(args ...string) (code int, stdout, stderr string) {
 	x.t.Helper()
 	ctx, cancel := context.WithTimeout(x.t.Context(), 3*time.Minute)
 	defer cancel()
@@ -68,7 +68,7 @@ func isExit(err error) bool {
 }
 
 // leavesNothing looks for folders, processes and namespaces of runs.
-func (x *tortures) leavesNothing() {
+func (x *tortureRunner) leavesNothing() {
 	x.t.Helper()
 	entries, err := os.ReadDir(x.tmp)
 	if err != nil {
@@ -90,7 +90,7 @@ func (x *tortures) leavesNothing() {
 // report, nothing left on the machine; and a violation that is planted in what was
 // recorded is found when it is judged again.
 func TestProcessTorture(t *testing.T) {
-	x := newTortures(t)
+	x := newTortureRunner(t)
 	dir := filepath.Join(t.TempDir(), "report")
 	code, out, errOut := x.run("--nodes", "3", "--for", "15s", "--network", "loopback", "--seed", "11", "--report", dir)
 	if code != 0 {
@@ -157,7 +157,7 @@ func TestProcessTorture_Interrupted(t *testing.T) {
 		{"while it starts", 1, []string{" nodes, 10m0s"}, false}, // its first line
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			x := newTortures(t)
+			x := newTortureRunner(t)
 			dir := filepath.Join(t.TempDir(), "report")
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 			defer cancel()
@@ -211,7 +211,7 @@ func started(t *testing.T, cmd *exec.Cmd) *bufio.Reader {
 // TestProcessTorture_Killed ensures that what a killed one left is removed by the
 // next, at once, and that it says so.
 func TestProcessTorture_Killed(t *testing.T) {
-	x := newTortures(t)
+	x := newTortureRunner(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	args := []string{"--for", "10m", "--report", filepath.Join(t.TempDir(), "report")}
@@ -279,7 +279,7 @@ func TestProcessTorture_Deploy(t *testing.T) {
 	}
 	for _, args := range runs {
 		t.Run(strings.Join(args, " "), func(t *testing.T) {
-			x := newTortures(t)
+			x := newTortureRunner(t)
 			dir := filepath.Join(t.TempDir(), "report")
 			code, out, errOut := x.run(append(args, "--nemesis", "replace,scale,partition,pause,kill", "--report", dir)...)
 			if code != 0 {

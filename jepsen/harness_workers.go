@@ -48,43 +48,43 @@ func (s workerSources) Weighted() []string {
 }
 
 // enableWorkers creates the pool of workers, unless the nodes could not run them.
-func (c *chamber) enableWorkers() error {
-	if err := exec.Command(c.sources.Done).Run(); err != nil {
+func (h *harness) enableWorkers() error {
+	if err := exec.Command(h.sources.Done).Run(); err != nil {
 		return fmt.Errorf("workers: %w; they need /bin/sh and a TMPDIR that allows programs to run", err)
 	}
-	c.pool = &CatalogPool{Most: math.MaxInt, Alive: 6}
+	h.pool = &CatalogPool{Most: math.MaxInt, Alive: 6}
 	return nil
 }
 
-func (c *chamber) catalog(node string) CatalogEndpoint {
-	if _, vacant := c.nodeID(node); vacant != nil {
+func (h *harness) catalog(node string) CatalogEndpoint {
+	if _, vacant := h.nodeID(node); vacant != nil {
 		return nil
 	}
-	return &HTTPCatalog{HTTPEndpoint: c.API(node), Runtime: "exec"}
+	return &HTTPCatalog{HTTPEndpoint: h.API(node), Runtime: "exec"}
 }
 
 // operateWorkers starts operators that create, change and delete workers.
-func (c *chamber) operateWorkers(ctx context.Context) {
-	if c.pool == nil {
+func (h *harness) operateWorkers(ctx context.Context) {
+	if h.pool == nil {
 		return
 	}
 	operator := func(i int, pool *CatalogPool) *CatalogOperator {
 		return &CatalogOperator{
-			Name: fmt.Sprintf("o%d", i), R: c.r, Rng: rand.New(rand.NewPCG(uint64(c.t.Seed), uint64(200+i))), Nodes: c.Nodes(),
-			Endpoint: c.catalog, Pool: pool, Sources: c.sources.Weighted(), CallTimeout: 2 * time.Second, Pause: time.Second,
+			Name: fmt.Sprintf("o%d", i), R: h.r, Rng: rand.New(rand.NewPCG(uint64(h.t.Seed), uint64(200+i))), Nodes: h.Nodes(),
+			Endpoint: h.catalog, Pool: pool, Sources: h.sources.Weighted(), CallTimeout: 2 * time.Second, Pause: time.Second,
 		}
 	}
 	// One worker is outside the pool, so its start and its code have to survive every fault.
-	err := c.API(c.present()[0]).do(ctx, http.MethodPut, "/v1/artifacts", nil, strings.NewReader(c.sources.code), nil)
+	err := h.API(h.present()[0]).do(ctx, http.MethodPut, "/v1/artifacts", nil, strings.NewReader(h.sources.code), nil)
 	if err == nil {
-		_, err = operator(0, &CatalogPool{}).CreateStarted(ctx, NewWorker{Name: "permanent", Source: c.sources.uploaded})
+		_, err = operator(0, &CatalogPool{}).CreateStarted(ctx, NewWorker{Name: "permanent", Source: h.sources.uploaded})
 	}
 	if err != nil {
-		c.r.Notef("", "create the permanent worker: %v", err)
+		h.r.Notef("", "create the permanent worker: %v", err)
 	}
 	for i := range 2 {
-		o := operator(i+1, c.pool)
-		c.operators.Go(func() { o.Run(c.work) })
+		o := operator(i+1, h.pool)
+		h.operators.Go(func() { o.Run(h.work) })
 	}
 }
 
@@ -113,23 +113,23 @@ func (p *Processes) awaitWorkers(ctx context.Context, limit time.Duration) (ids 
 }
 
 // recordWorkers records the final state of every worker and returns their IDs.
-func (c *chamber) recordWorkers(ctx context.Context) (ids []string) {
-	if c.pool == nil {
+func (h *harness) recordWorkers(ctx context.Context) (ids []string) {
+	if h.pool == nil {
 		return nil
 	}
-	ids = c.awaitWorkers(ctx, 40*time.Second)
-	if err := CatalogAtRest(ctx, c.r, c.catalog(c.present()[0]), c.pool, ids); err != nil {
-		c.r.Found(CheckRecovery, "%v", err)
+	ids = h.awaitWorkers(ctx, 40*time.Second)
+	if err := CatalogAtRest(ctx, h.r, h.catalog(h.present()[0]), h.pool, ids); err != nil {
+		h.r.Found(CheckRecovery, "%v", err)
 	}
 	return ids
 }
 
 // deleteWorkers returns the nodes to their initial load for the leak check. Events
 // must no longer be recorded: a deletion would excuse a lost start.
-func (c *chamber) deleteWorkers(ctx context.Context, ids []string) {
+func (h *harness) deleteWorkers(ctx context.Context, ids []string) {
 	for _, id := range ids {
-		if _, err := c.catalog(c.present()[0]).Change(ctx, "", "torture", WorkerChange{Kind: KindDelete, ID: id}); err != nil {
-			c.r.Notef("", "delete worker %s: %v", id, err)
+		if _, err := h.catalog(h.present()[0]).Change(ctx, "", "torture", WorkerChange{Kind: KindDelete, ID: id}); err != nil {
+			h.r.Notef("", "delete worker %s: %v", id, err)
 		}
 	}
 }

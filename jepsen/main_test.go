@@ -41,8 +41,8 @@ func reportDir(t *testing.T) string {
 	return t.ArtifactDir()
 }
 
-// judge checks h, and when a promise was broken leaves a report and fails t.
-func judge(t *testing.T, h *jepsen.History, schedule []jepsen.Step, extra ...jepsen.Verdict) *jepsen.Report {
+// verify checks h, and when a promise was broken leaves a report and fails t.
+func verify(t *testing.T, h *jepsen.History, schedule []jepsen.Step, extra ...jepsen.Verdict) *jepsen.Report {
 	t.Helper()
 	r := &jepsen.Report{History: h, Schedule: schedule, Verdicts: append(jepsen.Check(h), extra...)}
 	r.Replay = "go test ./jepsen -run '" + t.Name() + "' -seed " + strconv.FormatInt(h.Meta.Seed, 10)

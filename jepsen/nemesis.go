@@ -142,7 +142,7 @@ func (n *Nemesis) Run(ctx context.Context, steps []Step) {
 		f      *Fault
 		healed func()
 	}
-	var sick []healing
+	var active []healing
 	heal := func(h healing) {
 		if h.f.Heal != nil && !h.off {
 			if err := h.f.Heal(ctx, n, h.s); err != nil {
@@ -163,20 +163,20 @@ func (n *Nemesis) Run(ctx context.Context, steps []Step) {
 			return false
 		}
 	}
-	for len(steps) > 0 || len(sick) > 0 {
+	for len(steps) > 0 || len(active) > 0 {
 		if ctx.Err() != nil {
-			for _, h := range sick {
+			for _, h := range active {
 				heal(h)
 			}
 			return
 		}
-		slices.SortStableFunc(sick, func(a, b healing) int { return cmp.Compare(a.at, b.at) })
-		if len(sick) > 0 && (len(steps) == 0 || sick[0].at <= steps[0].At) {
-			h := sick[0]
+		slices.SortStableFunc(active, func(a, b healing) int { return cmp.Compare(a.at, b.at) })
+		if len(active) > 0 && (len(steps) == 0 || active[0].at <= steps[0].At) {
+			h := active[0]
 			if !wait(h.at) {
 				continue
 			}
-			sick = sick[1:]
+			active = active[1:]
 			end := h.s.At + h.s.For
 			if h.at >= end {
 				heal(h)
@@ -190,7 +190,7 @@ func (n *Nemesis) Run(ctx context.Context, steps []Step) {
 				n.R.Notef(h.s.Node, "%s: %v", h.f.Name, err)
 			}
 			h.off, h.at = !h.off, min(end, h.at+h.s.Jump)
-			sick = append(sick, h)
+			active = append(active, h)
 			continue
 		}
 		s := steps[0]
@@ -237,7 +237,7 @@ func (n *Nemesis) Run(ctx context.Context, steps []Step) {
 		if f.Flaps && s.Jump > 0 {
 			h.at = min(h.at, s.At+s.Jump)
 		}
-		sick = append(sick, h)
+		active = append(active, h)
 	}
 }
 

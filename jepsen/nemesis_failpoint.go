@@ -42,18 +42,18 @@ type CrashPoint struct {
 }
 
 // When a step is taken, so that a doom is likely to come to pass.
-type occasion uint8
+type phase uint8
 
 const (
-	running  occasion = iota // by any node, often
-	leading                  // by the leader, often
-	electing                 // by all, in an election
-	starting                 // by a node that starts
+	running  phase = iota // by any node, often
+	leading               // by the leader, often
+	electing              // by all, in an election
+	starting              // by a node that starts
 )
 
-// dooms are the steps by the occasion on which they are tried, with the largest n.
-var dooms = []struct {
-	when  occasion
+// crashPoints are the steps by the occasion on which they are tried, with the largest n.
+var crashPoints = []struct {
+	when  phase
 	most  int
 	steps []node.Failpoint
 }{
@@ -83,15 +83,15 @@ var dooms = []struct {
 	}},
 }
 
-// doom returns the Draw of a fault: a step of one of the occasions.
-func doom(when ...occasion) func(rng *rand.Rand, s *Step) {
+// drawCrashPoint returns the Draw of a fault: a step of one of the occasions.
+func drawCrashPoint(when ...phase) func(rng *rand.Rand, s *Step) {
 	type choice struct {
-		when occasion
+		when phase
 		most int
 		step node.Failpoint
 	}
 	var choices []choice
-	for _, d := range dooms {
+	for _, d := range crashPoints {
 		for _, w := range when {
 			for _, step := range d.steps {
 				if w == d.when {
@@ -109,50 +109,50 @@ func doom(when ...occasion) func(rng *rand.Rand, s *Step) {
 	}
 }
 
-var errNoInsides = errors.New("this needs nodes that can be reached into")
+var errNoFailpoints = errors.New("this needs nodes that can be reached into")
 
-// inside makes half of a fault of a node's insides.
-func inside(do func(ctx context.Context, c FailpointCluster, s Step) error) func(context.Context, *Nemesis, Step) error {
+// onFailpointCluster makes half of a fault of a node's insides.
+func onFailpointCluster(do func(ctx context.Context, c FailpointCluster, s Step) error) func(context.Context, *Nemesis, Step) error {
 	return func(ctx context.Context, n *Nemesis, s Step) error {
 		c, ok := n.C.(FailpointCluster)
 		if !ok {
-			return errNoInsides
+			return errNoFailpoints
 		}
 		return do(ctx, c, s)
 	}
 }
 
-// insideFaults are those of the simulation alone.
-func insideFaults() []Fault {
-	revive := inside(func(_ context.Context, c FailpointCluster, s Step) error { return c.Revive(s.Node) })
-	ail := func(name string, weight int) Fault {
+// failpointFaults are those of the simulation alone.
+func failpointFaults() []Fault {
+	revive := onFailpointCluster(func(_ context.Context, c FailpointCluster, s Step) error { return c.Revive(s.Node) })
+	diskFault := func(name string, weight int) Fault {
 		return Fault{
 			Name: name, Needs: []Verb{VerbAil}, Weight: weight, Late: true,
-			Inject: inside(func(_ context.Context, c FailpointCluster, s Step) error { c.Ail(s.Node, s.Fault, s.Jump); return nil }),
-			Heal:   inside(func(_ context.Context, c FailpointCluster, s Step) error { return c.Cure(s.Node) }),
+			Inject: onFailpointCluster(func(_ context.Context, c FailpointCluster, s Step) error { c.Ail(s.Node, s.Fault, s.Jump); return nil }),
+			Heal:   onFailpointCluster(func(_ context.Context, c FailpointCluster, s Step) error { return c.Cure(s.Node) }),
 		}
 	}
-	slow := ail(DiskSlow, 5)
+	slow := diskFault(DiskSlow, 5)
 	slow.Draw = func(rng *rand.Rand, s *Step) { s.Jump = draw(rng, 5*time.Millisecond, 500*time.Millisecond) }
 	slow.Late, slow.Hits = false, hitsNode
 	return []Fault{
-		slow, ail(DiskFailing, 5), ail(DiskFull, 5),
+		slow, diskFault(DiskFailing, 5), diskFault(DiskFull, 5),
 		{
-			Name: "crash-at", Needs: []Verb{VerbStep}, Weight: 14, Late: true, Draw: doom(running, leading),
-			Inject: inside(func(_ context.Context, c FailpointCluster, s Step) error { c.Doom(s.Node, *s.Doom); return nil }),
+			Name: "crash-at", Needs: []Verb{VerbStep}, Weight: 14, Late: true, Draw: drawCrashPoint(running, leading),
+			Inject: onFailpointCluster(func(_ context.Context, c FailpointCluster, s Step) error { c.Doom(s.Node, *s.Doom); return nil }),
 			Heal:   revive,
 		},
 		{
-			Name: "crash-voting", Needs: []Verb{VerbStep, VerbStepDown}, Weight: 6, Late: true, Draw: doom(electing),
-			Inject: inside(func(ctx context.Context, c FailpointCluster, s Step) error {
+			Name: "crash-voting", Needs: []Verb{VerbStep, VerbStepDown}, Weight: 6, Late: true, Draw: drawCrashPoint(electing),
+			Inject: onFailpointCluster(func(ctx context.Context, c FailpointCluster, s Step) error {
 				c.Doom(s.Node, *s.Doom)
 				return c.StepDown(ctx)
 			}),
 			Heal: revive,
 		},
 		{
-			Name: "crash-starting", Needs: []Verb{VerbStep, VerbCrash}, Weight: 8, Late: true, Draw: doom(starting),
-			Inject: inside(func(_ context.Context, c FailpointCluster, s Step) error { return c.DoomStart(s.Node, *s.Doom) }),
+			Name: "crash-starting", Needs: []Verb{VerbStep, VerbCrash}, Weight: 8, Late: true, Draw: drawCrashPoint(starting),
+			Inject: onFailpointCluster(func(_ context.Context, c FailpointCluster, s Step) error { return c.DoomStart(s.Node, *s.Doom) }),
 			Heal:   revive,
 		},
 	}

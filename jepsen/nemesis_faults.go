@@ -25,8 +25,8 @@ func AllFaults() []Fault {
 	cut.Inject, cut.Heal = cuts(func(n *Nemesis, s Step, do func(from, to string)) {
 		n.others(s.Node, func(o string) { do(s.Node, o); do(o, s.Node) })
 	})
-	link := Fault{Name: "cut-link", Needs: []Verb{VerbCut}, Weight: 6, Hits: hitsBoth}
-	link.Inject, link.Heal = cuts(func(_ *Nemesis, s Step, do func(from, to string)) {
+	cutLink := Fault{Name: "cut-link", Needs: []Verb{VerbCut}, Weight: 6, Hits: hitsBoth}
+	cutLink.Inject, cutLink.Heal = cuts(func(_ *Nemesis, s Step, do func(from, to string)) {
 		do(s.Node, s.Other)
 		do(s.Other, s.Node)
 	})
@@ -71,7 +71,7 @@ func AllFaults() []Fault {
 	flapping.Inject, flapping.Heal = cut.Inject, cut.Heal
 
 	return append([]Fault{
-		cut, link, out, in, oneWay, all, leads, bridge, flapping,
+		cut, cutLink, out, in, oneWay, all, leads, bridge, flapping,
 		{
 			// Each packet and each stream takes a time of its own, so that what was sent
 			// later overtakes what was sent before; within one stream nothing does.
@@ -141,7 +141,7 @@ func AllFaults() []Fault {
 			Draw:   func(rng *rand.Rand, s *Step) { s.Jump = draw(rng, -time.Hour, time.Hour) },
 			Inject: func(_ context.Context, n *Nemesis, s Step) error { n.C.StepWall(s.Node, s.Jump); return nil },
 		},
-	}, insideFaults()...)
+	}, failpointFaults()...)
 }
 
 // ClockRate draws the rate of a node's clock: within 2.5 % of the true one, so

@@ -81,8 +81,8 @@ func ChoosePlagues(names []string) ([]FaultSet, error) {
 }
 
 // needs reports whether a fault of the plagues needs v.
-func needs(plagues []FaultSet, v Verb) bool {
-	return slices.ContainsFunc(plagues, func(p FaultSet) bool {
+func needs(sets []FaultSet, v Verb) bool {
+	return slices.ContainsFunc(sets, func(p FaultSet) bool {
 		return slices.ContainsFunc(p.Faults, func(f Fault) bool { return slices.Contains(f.Needs, v) })
 	})
 }
@@ -117,15 +117,15 @@ func Available(all []FaultSet, c Cluster) (can []FaultSet, missing []string) {
 // BalancedSchedule draws a schedule in which each plague comes as often as any other,
 // one fault every 2 to 9 s, over in time for the last to be healed by length. The
 // seed decides everything but who leads.
-func BalancedSchedule(seed int64, plagues []FaultSet, nodes []string, length time.Duration) []Step {
+func BalancedSchedule(seed int64, sets []FaultSet, nodes []string, length time.Duration) []Step {
 	rng := rand.New(rand.NewPCG(uint64(seed), 0x746f7274))
 	var steps []Step
 	var deck []int
 	for at := draw(rng, time.Second, 3*time.Second); at < length; at += draw(rng, 2*time.Second, 9*time.Second) {
 		if len(deck) == 0 {
-			deck = rng.Perm(len(plagues))
+			deck = rng.Perm(len(sets))
 		}
-		f := drawFault(rng, plagues[deck[0]].Faults)
+		f := drawFault(rng, sets[deck[0]].Faults)
 		deck = deck[1:]
 		s := newStep(rng, f, nodes, at)
 		s.For = min(s.For, max(length-at, 500*time.Millisecond))

@@ -10,8 +10,8 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// TestChoosePlagues ensures that names are checked, and that none means all with fixed members.
-func TestChoosePlagues(t *testing.T) {
+// TestFaultSetSelection ensures that names are checked, and that none means all with fixed members.
+func TestFaultSetSelection(t *testing.T) {
 	all, err := jepsen.ChoosePlagues(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -33,9 +33,9 @@ func TestChoosePlagues(t *testing.T) {
 	}
 }
 
-// TestVisitation ensures that a seed gives one schedule, that each plague comes as
+// TestBalancedSchedule ensures that a seed gives one schedule, that each plague comes as
 // often as any other, and that all is over in time.
-func TestVisitation(t *testing.T) {
+func TestBalancedSchedule(t *testing.T) {
 	all := jepsen.Plagues()
 	nodes := []string{"n1", "n2", "n3"}
 	const length = 10 * time.Minute

@@ -51,11 +51,11 @@ func TestShrink(t *testing.T) {
 	}
 }
 
-// TestShrink_Planted follows a bug all the way, as who finds one does: the schedule
+// TestShrink_PlantedBug follows a bug all the way, as who finds one does: the schedule
 // of a report fails again with -replay, -shrink finds the part of it that matters,
 // what that keeps fails by itself, and does so for no other reason than the bug.
-func TestShrink_Planted(t *testing.T) {
-	plainOnly(t)
+func TestShrink_PlantedBug(t *testing.T) {
+	skipIfRaceOrShort(t)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

@@ -18,9 +18,9 @@ import (
 // procWorkloads are what real processes share out.
 var procWorkloads = []string{"w00", "w01", "w02", "w03", "w04", "w05", "w06", "w07", "w08", "w09", "w10", "w11"}
 
-// sharers are two programs over HTTP that take part in the group beside the
+// startMembers are two programs over HTTP that take part in the group beside the
 // nodes; they stay as they are once calm is set.
-func (g *rig) sharers(calm *atomic.Bool) {
+func (g *rig) startMembers(calm *atomic.Bool) {
 	for i := range 2 {
 		m := &jepsen.Member{
 			Name: fmt.Sprintf("m%d", i+1), Group: "g", TTL: 3 * time.Second, Renew: 400 * time.Millisecond, Stop: 200 * time.Millisecond,
@@ -183,15 +183,15 @@ func TestProcessGroup(t *testing.T) {
 	g.rest(20 * time.Second)
 
 	// And whatever the seed says.
-	g.tormentGroup(g.schedule(25 * time.Second))
+	g.runGroupFaults(g.schedule(25 * time.Second))
 }
 
-// tormentGroup carries a schedule out while members and an operator are at work,
+// runGroupFaults carries a schedule out while members and an operator are at work,
 // and judges.
-func (g *rig) tormentGroup(steps []jepsen.Step) {
+func (g *rig) runGroupFaults(steps []jepsen.Step) {
 	g.t.Helper()
 	var calm atomic.Bool
-	g.sharers(&calm)
+	g.startMembers(&calm)
 	operator := &jepsen.GroupOperator{R: g.r, Rng: rand.New(rand.NewPCG(uint64(cmp.Or(*seedFlag, 1)), 7)), Group: "g", Workloads: procWorkloads, S: g.steering()}
 	octx, stop := context.WithCancel(g.ctx)
 	var operating sync.WaitGroup
@@ -234,5 +234,5 @@ func TestProcessGroupPartition(t *testing.T) {
 		s.At += 32 * time.Second
 		steps = append(steps, s)
 	}
-	g.tormentGroup(steps)
+	g.runGroupFaults(steps)
 }

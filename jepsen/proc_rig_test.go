@@ -268,7 +268,7 @@ func (g *rig) finish(schedule []jepsen.Step, seen ...string) *jepsen.Report {
 		<-time.After(50 * time.Millisecond)
 	}
 	g.obs.Close()
-	rep := judge(g.t, g.r.Finish(), schedule, leaks)
+	rep := verify(g.t, g.r.Finish(), schedule, leaks)
 	g.t.Log(rep.Summary())
 	for _, check := range append(seen, jepsen.CheckOverlap, jepsen.CheckAcks, jepsen.CheckEvents) {
 		if verdictOf(g.t, rep.Verdicts, check).Checked == 0 {

@@ -55,7 +55,7 @@ func Count(h *History) Counts {
 		}
 	}
 	for i := range h.Windows {
-		if w := &h.Windows[i]; !w.frames() && w.Fault != FaultAbsent {
+		if w := &h.Windows[i]; !w.isStartOrEnd() && w.Fault != FaultAbsent {
 			c.Faults++
 		}
 	}
@@ -73,7 +73,7 @@ func Count(h *History) Counts {
 // Files of a report's folder.
 const (
 	historyFile  = "history.jsonl"
-	judgedFile   = "report.json"
+	verdictFile  = "report.json"
 	pageFile     = "report.html"
 	timelineFile = "report.txt"
 )
@@ -86,12 +86,12 @@ func (r *Report) Write(dir string) error {
 	if err := writeFile(dir, historyFile, r.History.WriteJSONL); err != nil {
 		return err
 	}
-	return r.writeJudgement(dir)
+	return r.writeVerdicts(dir)
 }
 
-// writeJudgement writes everything but the history.
-func (r *Report) writeJudgement(dir string) error {
-	if err := writeFile(dir, judgedFile, func(w io.Writer) error {
+// writeVerdicts writes everything but the history.
+func (r *Report) writeVerdicts(dir string) error {
+	if err := writeFile(dir, verdictFile, func(w io.Writer) error {
 		enc := json.NewEncoder(w)
 		enc.SetIndent("", "  ")
 		return enc.Encode(reportFile{Meta: r.History.Meta, OK: r.OK(), Replay: r.Replay, Verdicts: r.Verdicts, Schedule: r.Schedule, Counts: Count(r.History)})
@@ -132,16 +132,16 @@ func Recheck(dir string) (*Report, error) {
 		return nil, fmt.Errorf("%s: %w", f.Name(), err)
 	}
 	var was reportFile // for the schedule, which is no part of the history
-	if raw, err := os.ReadFile(filepath.Join(dir, judgedFile)); err == nil {
+	if raw, err := os.ReadFile(filepath.Join(dir, verdictFile)); err == nil {
 		if err := json.Unmarshal(raw, &was); err != nil {
-			return nil, fmt.Errorf("%s in %s: %w", judgedFile, dir, err)
+			return nil, fmt.Errorf("%s in %s: %w", verdictFile, dir, err)
 		}
 	}
 	r := &Report{History: h, Schedule: was.Schedule, Replay: was.Replay, Verdicts: Check(h)}
 	if h.Meta.Setup != nil {
 		r.Verdicts = CheckProcesses(h)
 	}
-	return r, r.writeJudgement(dir)
+	return r, r.writeVerdicts(dir)
 }
 
 // Summary is one line.

@@ -5,8 +5,8 @@ type Guarantee struct {
 	Name, Text string
 }
 
-// promises are by the checks that try them.
-var promises = map[string]Guarantee{
+// guarantees are by the checks that try them.
+var guarantees = map[string]Guarantee{
 	CheckOverlap:       {"P1 one owner", "At no instant do two instances run the work of one key."},
 	CheckTokens:        {"P2 fencing tokens", "The tokens of a key strictly grow; each start has a larger one, except a restart under the same grant."},
 	CheckRegister:      {"P1, P4 linearizable leases", "Every key behaves as one lease register, calls without an answer included."},
@@ -33,7 +33,7 @@ var promises = map[string]Guarantee{
 
 // PromiseOf is what a check holds the product to; of a check that is not known here, its name.
 func PromiseOf(check string) Guarantee {
-	if p, ok := promises[check]; ok {
+	if p, ok := guarantees[check]; ok {
 		return p
 	}
 	return Guarantee{Name: check}

@@ -44,8 +44,8 @@ func (h *History) Calls() []Measure {
 // election where the leader changed meanwhile.
 func (h *History) Gaps() []Measure {
 	b := h.Meta.Bounds
-	all := make([]Measure, len(kinds))
-	for i, k := range kinds {
+	all := make([]Measure, len(gapKinds))
+	for i, k := range gapKinds {
 		all[i] = Measure{Name: k.name, What: k.what, Bound: b.Slack + b.Election}
 		if k.name == kindLost {
 			all[i].Bound += b.TTL

@@ -50,8 +50,8 @@ type fact struct{ Name, Value string }
 
 type pageVerdict struct {
 	Verdict
-	Promise  Guarantee
-	Evidence [][]passage
+	Guarantee Guarantee
+	Evidence  [][]passage
 }
 
 // passage is part of a text; it may be an instant.
@@ -149,7 +149,7 @@ func (r *Report) page() page {
 		p.Notices = h.Meta.Setup.notices()
 	}
 	for _, v := range r.Verdicts {
-		pv := pageVerdict{Verdict: v, Promise: PromiseOf(v.Check)}
+		pv := pageVerdict{Verdict: v, Guarantee: PromiseOf(v.Check)}
 		for _, f := range v.Faults {
 			passages := instants(f)
 			pv.Evidence = append(pv.Evidence, passages)
@@ -159,7 +159,7 @@ func (r *Report) page() page {
 			}
 		}
 		if !v.OK {
-			p.Broken = append(p.Broken, pv.Promise.Name)
+			p.Broken = append(p.Broken, pv.Guarantee.Name)
 		}
 		p.Verdicts = append(p.Verdicts, pv)
 	}
@@ -267,7 +267,7 @@ func (h *History) fill(d *pageData) {
 		d.Keys = append(d.Keys, k)
 	}
 	for _, w := range h.Windows {
-		if w.frames() {
+		if w.isStartOrEnd() {
 			continue
 		}
 		f := pageFault{Name: w.Fault, Nodes: []int{}, Keys: w.Keys, From: ms(w.From), To: end(w.To), Text: w.Text, Order: !w.disturbs()}

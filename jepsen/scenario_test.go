@@ -17,7 +17,7 @@ import (
 // TestScenario holds faults that users of such systems reported against the
 // whole cluster and the whole judge.
 func TestScenario(t *testing.T) {
-	plainOnly(t)
+	skipIfRaceOrShort(t)
 	// A link flaps 50 times, with outages from 0.1 to 8 s: never two owners, one
 	// owner afterwards, nothing left of a dead session.
 	t.Run("B-09_flapping_link_under_load", func(t *testing.T) {
@@ -33,7 +33,7 @@ func TestScenario(t *testing.T) {
 			at += s.For + 200*time.Millisecond + time.Duration(rng.Int64N(int64(2*time.Second)))
 		}
 		h, steps, extra := simulate(t, simConfig{seed: 9, name: "flapping link", singletons: []string{"solo1", "solo2"}, handles: []string{"raw1"}, steps: steps}, jepsen.AllFaults())
-		t.Log(judge(t, h, steps, extra...).Summary())
+		t.Log(verify(t, h, steps, extra...).Summary())
 	})
 
 	// One node loses a fifth of its packets for ten minutes: whatever gossip makes
@@ -66,7 +66,7 @@ func TestScenario(t *testing.T) {
 			healed()
 			h, extra = s.finish()
 		})
-		judge(t, h, nil, extra...)
+		verify(t, h, nil, extra...)
 		if len(h.Runs) != 3 {
 			t.Errorf("runs of three keys in ten minutes: got %d, want 3: %+v", len(h.Runs), h.Runs)
 		}
@@ -76,14 +76,14 @@ func TestScenario(t *testing.T) {
 // TestRegression holds the bugs that this suite found, each as the shortest
 // way to it.
 func TestRegression(t *testing.T) {
-	plainOnly(t)
+	skipIfRaceOrShort(t)
 	// A follower can apply an entry before the leader does. A linearizable read
 	// returned the grant there, and a later one on the leader found the key free.
 	t.Run("read_while_the_leader_applies_late", func(t *testing.T) {
 		t.Parallel()
-		r := direct(t, simConfig{seed: 2, name: "leader applies late"}, func(t *testing.T, s *simCluster) {
+		r := runSchedule(t, simConfig{seed: 2, name: "leader applies late"}, func(t *testing.T, s *simCluster) {
 			leader := s.leads("")
-			writer, reader := s.asker("c1"), s.asker("c2")
+			writer, reader := s.newScriptedClient("c1"), s.newScriptedClient("c2")
 			session := writer.open(s.ctx, leader)
 			time.Sleep(time.Second)
 			s.armDelay(jepsen.Step{Node: leader, For: time.Second, Jump: 200 * time.Millisecond, Doom: &jepsen.CrashPoint{Step: node.Failpoint(testhook.FSM), Nth: 1}})
@@ -105,7 +105,7 @@ func TestRegression(t *testing.T) {
 		t.Parallel()
 		stall := jepsen.Step{At: 2 * time.Second, For: 6 * time.Second, Jump: 5 * time.Second, Fault: "delay-election", Node: "leader", Doom: &jepsen.CrashPoint{Step: node.Failpoint(testhook.Logger), Nth: 1}}
 		h, steps, extra := simulate(t, simConfig{seed: 2, name: "stalled transfer", steps: []jepsen.Step{stall}}, simFaults())
-		judge(t, h, steps, extra...)
+		verify(t, h, steps, extra...)
 	})
 	// A command that was under way to the leader when its node stopped was
 	// answered "closing", which says that it was not applied, and was.
@@ -121,11 +121,11 @@ func TestRegression(t *testing.T) {
 				if s.Leader() == via {
 					via = "n2"
 				}
-				l := s.lifeOf(via)
+				p := s.processOf(via)
 				ctx, cancel := context.WithTimeout(s.ctx, 20*time.Second)
 				defer cancel()
 				const session = "00000000000000000000000000000abc"
-				if _, err := l.n.Submit(ctx, &fsm.OpenSession{SessionId: session, TtlMs: 60000, Name: "c"}); err != nil {
+				if _, err := p.n.Submit(ctx, &fsm.OpenSession{SessionId: session, TtlMs: 60000, Name: "c"}); err != nil {
 					t.Error(err)
 				}
 				type refusal struct {
@@ -137,7 +137,7 @@ func TestRegression(t *testing.T) {
 					s.wg.Go(func() {
 						for n := 0; ctx.Err() == nil; n++ {
 							key := fmt.Sprintf("k%d/%d", i, n)
-							_, err := l.n.Submit(ctx, &fsm.Acquire{Key: key, SessionId: session})
+							_, err := p.n.Submit(ctx, &fsm.Acquire{Key: key, SessionId: session})
 							if code := fsm.CodeOf(err); code != fsm.CodeDone {
 								if code != fsm.CodeUncertain {
 									refused <- refusal{key, code}
@@ -149,9 +149,9 @@ func TestRegression(t *testing.T) {
 				}
 				time.Sleep(300 * time.Millisecond)
 				_ = s.Leave(ctx, via)
-				<-l.done
+				<-p.done
 				time.Sleep(2 * time.Second)
-				other := s.lifeOf(s.leaderAmong([]string{"n1", "n2", "n3"}))
+				other := s.processOf(s.leaderAmong([]string{"n1", "n2", "n3"}))
 				for len(refused) > 0 {
 					r := <-refused
 					if _, ok := other.n.View().Lease(r.key); ok {
@@ -159,7 +159,7 @@ func TestRegression(t *testing.T) {
 					}
 				}
 				h, _ := s.finish()
-				judge(t, &jepsen.History{Meta: h.Meta}, nil, s.logs.verdicts()...)
+				verify(t, &jepsen.History{Meta: h.Meta}, nil, s.logs.verdicts()...)
 			})
 		}
 	})

@@ -31,32 +31,32 @@ type catalogConfig struct {
 	runtime  string // worker.RuntimeFunc, or another whose code is an artifact
 	pool     *jepsen.CatalogPool
 	mu       sync.Mutex
-	catalogs map[*simLife]*worker.Catalog // guarded by mu; of lives
-	marked   map[string]string            // guarded by mu; the worker that an operator means by a name
+	catalogs map[*simProcess]*worker.Catalog // guarded by mu; of lives
+	marked   map[string]string               // guarded by mu; the worker that an operator means by a name
 }
 
 // simSources are what workers of the simulation are made of, the sound ones first.
 var simSources = []string{"good", "slow", "flaky", "good", "slow", "flaky", "hung", "bad", "crash", "done"}
 
 func newCatalogConfig() *catalogConfig {
-	return &catalogConfig{runtime: worker.RuntimeFunc, pool: &jepsen.CatalogPool{Most: 26, Alive: 10}, catalogs: map[*simLife]*worker.Catalog{}, marked: map[string]string{}}
+	return &catalogConfig{runtime: worker.RuntimeFunc, pool: &jepsen.CatalogPool{Most: 26, Alive: 10}, catalogs: map[*simProcess]*worker.Catalog{}, marked: map[string]string{}}
 }
 
-// script is the runtime of one life of a node: what it loads does as its source
+// scriptedRuntime is the runtime of one life of a node: what it loads does as its source
 // says.
-type script struct {
+type scriptedRuntime struct {
 	s  *simCluster
 	sn *simNode
-	l  *simLife
+	l  *simProcess
 
 	mu    sync.Mutex
 	rng   *rand.Rand     // guarded by mu
 	tries map[string]int // guarded by mu; loads of a worker here
 }
 
-func (r *script) Name() string { return r.s.cfg.catalog.runtime }
+func (r *scriptedRuntime) Name() string { return r.s.cfg.catalog.runtime }
 
-func (r *script) Provides() (all []string) {
+func (r *scriptedRuntime) Provides() (all []string) {
 	if r.Name() != worker.RuntimeFunc {
 		return []string{r.Name()}
 	}
@@ -66,17 +66,17 @@ func (r *script) Provides() (all []string) {
 	return all
 }
 
-func (r *script) Check(worker.Spec) error { return nil }
+func (r *scriptedRuntime) Check(worker.Spec) error { return nil }
 
 // Load implements worker.Runtime, in a bubble.
-func (r *script) Load(ctx context.Context, p worker.Program) (_ worker.Unit, err error) {
+func (r *scriptedRuntime) Load(ctx context.Context, p worker.Program) (_ worker.Unit, err error) {
 	over := r.s.r.Load(jepsen.Loading{Proc: r.l.proc, Key: fsm.WorkerKey(p.WorkerID), Source: p.Source})
 	defer func() { over(err == nil) }()
 	r.mu.Lock()
 	r.tries[p.WorkerID]++
 	try, slow, deaf := r.tries[p.WorkerID], time.Duration(r.rng.Int64N(int64(2*time.Second))), r.rng.IntN(2) == 0
 	r.mu.Unlock()
-	unit := &scriptUnit{r, p}
+	unit := &scriptedUnit{r, p}
 	switch p.Source {
 	case "slow":
 		return unit, r.wait(ctx, slow)
@@ -97,7 +97,7 @@ func (r *script) Load(ctx context.Context, p worker.Program) (_ worker.Unit, err
 
 // wait waits for d, for the end of ctx, or of the process, whose loads tell nobody
 // anything any more.
-func (r *script) wait(ctx context.Context, d time.Duration) error {
+func (r *scriptedRuntime) wait(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -113,15 +113,15 @@ func (r *script) wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-type scriptUnit struct {
-	r *script
+type scriptedUnit struct {
+	r *scriptedRuntime
 	p worker.Program
 }
 
-func (u *scriptUnit) Unload() error { return nil }
+func (u *scriptedUnit) Unload() error { return nil }
 
 // Run implements worker.Unit.
-func (u *scriptUnit) Run(ctx context.Context, run worker.Run) error {
+func (u *scriptedUnit) Run(ctx context.Context, run worker.Run) error {
 	g := jepsen.Grant{Proc: u.r.l.proc, Node: u.r.sn.name, Key: run.Key, Token: run.Token, Valid: run.Lease.Valid, Draining: run.Draining(), Dead: u.r.l.dead}
 	if u.p.Source != "crash" && u.p.Source != "done" {
 		return u.r.s.work.Do(ctx, g)
@@ -144,21 +144,21 @@ func (u *scriptUnit) Run(ctx context.Context, run worker.Run) error {
 	return nil
 }
 
-// works has a life of a node load and run workers, as `miwnode start` does. Its
+// runCatalog has a life of a node load and run workers, as `miwnode start` does. Its
 // Catalog leaves now and then, and comes back. It runs in a bubble.
-func (s *simCluster) works(sn *simNode, l *simLife, cfg *catalogConfig) {
-	ctx := s.during(l)
+func (s *simCluster) runCatalog(sn *simNode, p *simProcess, cfg *catalogConfig) {
+	ctx := s.during(p)
 	rng := rand.New(rand.NewPCG(uint64(s.cfg.seed), uint64(7000+sn.index*1000+sn.boots)))
-	r := &script{s: s, sn: sn, l: l, rng: rand.New(rand.NewPCG(rng.Uint64(), 1)), tries: map[string]int{}}
-	cat, err := worker.NewCatalog(l.n, func(c *worker.Config) {
-		if l.store != nil {
-			c.Artifacts = &worker.ArtifactFetcher{Store: l.store, Peers: l.n}
+	r := &scriptedRuntime{s: s, sn: sn, l: p, rng: rand.New(rand.NewPCG(rng.Uint64(), 1)), tries: map[string]int{}}
+	cat, err := worker.NewCatalog(p.n, func(c *worker.Config) {
+		if p.store != nil {
+			c.Artifacts = &worker.ArtifactFetcher{Store: p.store, Peers: p.n}
 		}
 		c.Runtimes = []worker.Runtime{r}
 		c.LoadTimeout = 15 * time.Second
 		c.RunRestarts, c.RunBackoff = 2, coord.Backoff{Initial: 200 * time.Millisecond, Max: time.Second}
 		c.Planning.Backoff = coord.Backoff{Initial: 200 * time.Millisecond, Max: time.Second}
-		c.Stuck.Exit = func(int) { s.exit(sn, l, "a worker") }
+		c.Stuck.Exit = func(int) { s.exit(sn, p, "a worker") }
 		c.Logger = s.c.Config(sn.index).Logger
 	})
 	if err != nil {
@@ -166,13 +166,13 @@ func (s *simCluster) works(sn *simNode, l *simLife, cfg *catalogConfig) {
 		return
 	}
 	cfg.mu.Lock()
-	cfg.catalogs[l] = cat
+	cfg.catalogs[p] = cat
 	cfg.mu.Unlock()
-	s.wg.Go(func() { s.stays(ctx, sn, rng, cat.Run) })
+	s.wg.Go(func() { s.leaveAndRejoin(ctx, sn, rng, cat.Run) })
 }
 
-// stays has what a node runs leave now and then, and come back.
-func (s *simCluster) stays(ctx context.Context, sn *simNode, rng *rand.Rand, run func(context.Context) error) {
+// leaveAndRejoin has what a node runs leave now and then, and come back.
+func (s *simCluster) leaveAndRejoin(ctx context.Context, sn *simNode, rng *rand.Rand, run func(context.Context) error) {
 	for ctx.Err() == nil {
 		stay := 10*time.Second + time.Duration(rng.Int64N(int64(50*time.Second)))
 		away := 500*time.Millisecond + time.Duration(rng.Int64N(int64(5*time.Second)))
@@ -204,17 +204,17 @@ type simCatalog struct {
 
 // catalogEndpoint returns the way in through a node, nil while it is down.
 func (s *simCluster) catalogEndpoint(name string) jepsen.CatalogEndpoint {
-	l := s.lifeOf(name)
-	if l == nil {
+	p := s.processOf(name)
+	if p == nil {
 		return nil
 	}
 	s.cfg.catalog.mu.Lock()
-	cat := s.cfg.catalog.catalogs[l]
+	cat := s.cfg.catalog.catalogs[p]
 	s.cfg.catalog.mu.Unlock()
 	if cat == nil {
 		return nil
 	}
-	return &simCatalog{simEndpoint{s: s, name: name, l: l}, cat}
+	return &simCatalog{simEndpoint{s: s, name: name, l: p}, cat}
 }
 
 // keyed proposes under an idempotency key, as the HTTP API does.
@@ -296,12 +296,12 @@ func (e *simCatalog) Show(ctx context.Context, id string) (w jepsen.WorkerSeen, 
 
 // driver is the node that loads a worker just now, "" for none.
 func (s *simCluster) driver() string {
-	l := s.any()
-	if l == nil {
+	p := s.any()
+	if p == nil {
 		return ""
 	}
-	for w := range l.n.View().LoadingWorkers() {
-		if lease, driven := l.n.View().Lease(fsm.LoadKey(w.ID)); driven {
+	for w := range p.n.View().LoadingWorkers() {
+		if lease, driven := p.n.View().Lease(fsm.LoadKey(w.ID)); driven {
 			return lease.Who.NodeID
 		}
 	}
@@ -367,13 +367,13 @@ func (g workerSteering) Steer(ctx context.Context, verb, name, to string) error 
 	return g.s.submit(ctx, &fsm.SetPin{Group: fsm.WorkersGroup, Workload: id, InstanceId: to, By: "operator"})
 }
 
-// relieved takes back what operators have left of pins and pauses.
-func (s *simCluster) relieved() {
-	l := s.any()
-	if l == nil {
+// clearPinsAndPauses takes back what operators have left of pins and pauses.
+func (s *simCluster) clearPinsAndPauses() {
+	p := s.any()
+	if p == nil {
 		return
 	}
-	for w := range l.n.View().Workers("") {
+	for w := range p.n.View().Workers("") {
 		_ = s.submit(s.ctx, &fsm.SetPin{Group: fsm.WorkersGroup, Workload: w.ID, By: "operator"})
 		_ = s.submit(s.ctx, &fsm.SetPause{Group: fsm.WorkersGroup, Workload: w.ID, By: "operator"})
 	}
@@ -381,24 +381,24 @@ func (s *simCluster) relieved() {
 
 // workersRest notes how every worker is at rest, and who has how many.
 func (s *simCluster) workersRest() {
-	l := s.any()
-	if l == nil {
+	p := s.any()
+	if p == nil {
 		s.t.Error("no node is ready though nothing hinders it")
 		return
 	}
-	v := l.n.View()
+	v := p.n.View()
 	var ids []string
 	for w := range v.Workers("") {
 		ids = append(ids, w.ID)
 	}
-	if err := jepsen.CatalogAtRest(s.ctx, s.r, s.catalogEndpoint(jepsen.HostOf(l.n.ID())), s.cfg.catalog.pool, ids); err != nil {
+	if err := jepsen.CatalogAtRest(s.ctx, s.r, s.catalogEndpoint(jepsen.HostOf(p.n.ID())), s.cfg.catalog.pool, ids); err != nil {
 		s.t.Error(err)
 	}
 	g, ok := v.Group(fsm.WorkersGroup)
 	if !ok {
 		return
 	}
-	s.r.Rest(s.restOf(l, v, g))
+	s.r.Rest(s.restOf(p, v, g))
 }
 
 // catalogFaults are those of the other workloads but a wall clock that jumps,
@@ -453,13 +453,13 @@ func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.His
 		s.work.Calm()
 		s.mend()
 		time.Sleep(s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout) // whoever has died is gone
-		s.relieved()
+		s.clearPinsAndPauses()
 		marks.Relieve(s.ctx)
-		s.settled(50*time.Second, func(l *simLife, v *fsm.View) bool { // loads that hang, one after the other on a node, are given up
+		s.settled(50*time.Second, func(p *simProcess, v *fsm.View) bool { // loads that hang, one after the other on a node, are given up
 			for range v.LoadingWorkers() {
 				return false
 			}
-			return s.even(l, v, fsm.WorkersGroup)
+			return s.even(p, v, fsm.WorkersGroup)
 		})
 		s.workersRest()
 		h, extra = s.finish()
@@ -497,8 +497,8 @@ func TestSimCatalog(t *testing.T) {
 			t.Errorf("too little happened to judge by in %d seeds", seeds)
 		}
 	})
-	torments(t, catalogSeeds, catalogRaced, func(seed int64) torment {
-		return torment{run: run, cfg: simConfig{seed: seed, name: "workers under random faults", stubborn: 60}}
+	runSeeds(t, catalogSeeds, catalogRaced, func(seed int64) seedRun {
+		return seedRun{run: run, cfg: simConfig{seed: seed, name: "workers under random faults", stubborn: 60}}
 	}, func(c jepsen.Counts) bool {
 		return c.Grants >= 8 && c.Runs >= 2 && c.Faults >= 2 && c.Rests == 1
 	})

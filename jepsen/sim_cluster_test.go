@@ -64,10 +64,10 @@ type simConfig struct {
 	deploy *deployConfig
 	// outdated: the founders know the state version before the newest, until they are upgraded.
 	outdated bool
-	// dooms are where nodes die in their first start, by name.
-	dooms map[string]jepsen.CrashPoint
-	// seams, if set, changes those of a node before each of its starts.
-	seams func(name string, s *node.TestHooks)
+	// crashPoints are where nodes die in their first start, by name.
+	crashPoints map[string]jepsen.CrashPoint
+	// hooks, if set, changes those of a node before each of its starts.
+	hooks func(name string, s *node.TestHooks)
 }
 
 // simTiming is what the simulation runs on: short enough for many faults a
@@ -101,8 +101,8 @@ type simCluster struct {
 
 	atRest func() // if set, finish calls it once the cluster has recovered
 
-	copies copies
-	logs   *logChecker
+	replicas replicaSamples
+	logs     *logChecker
 
 	parked   atomic.Pointer[park]
 	changing atomic.Bool // a member is being changed
@@ -117,30 +117,30 @@ type park struct {
 
 // simNode is one member, through all its lives.
 type simNode struct {
-	name   string
-	index  int // in nodetest.Cluster
-	rate   float64
-	offset time.Duration
-	life   *simLife // nil: down
-	last   *simLife // or the one before; nil: none yet
-	boots  int
-	paused chan struct{} // open while paused; nil: not
+	name    string
+	index   int // in nodetest.Cluster
+	rate    float64
+	offset  time.Duration
+	process *simProcess // nil: down
+	last    *simProcess // or the one before; nil: none yet
+	boots   int
+	paused  chan struct{} // open while paused; nil: not
 
 	id       string                 // of the next boot; guarded by simCluster.mu
 	wiped    bool                   // the next boot finds an empty folder; guarded by simCluster.mu
 	outdated atomic.Bool            // the next boot is of the state version before the newest
 	absent   atomic.Pointer[func()] // notes that a latecomer has come; nil: it is there
 
-	boot    *boot                     // the newest; guarded by simCluster.mu
-	doom    atomic.Pointer[doom]      // where it is to die
-	disk    atomic.Pointer[ailing]    // in trouble; nil: it is well
-	delay   atomic.Pointer[callDelay] // the latest; nil: none yet
-	diskLow atomic.Int32              // how many disk-low faults are active
-	revived atomic.Pointer[func()]    // notes that it lives again after it died of a step
+	boot    *boot                      // the newest; guarded by simCluster.mu
+	crash   atomic.Pointer[armedCrash] // where it is to die
+	disk    atomic.Pointer[diskFault]  // in trouble; nil: it is well
+	delay   atomic.Pointer[callDelay]  // the latest; nil: none yet
+	diskLow atomic.Int32               // how many disk-low faults are active
+	revived atomic.Pointer[func()]     // notes that it lives again after it died of a step
 }
 
-// simLife is one boot of a node.
-type simLife struct {
+// simProcess is one boot of a node.
+type simProcess struct {
 	proc  string
 	boot  *boot
 	n     *node.Node
@@ -207,25 +207,25 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 				c.Join, c.Ephemeral, c.ReapAfter = []string{serviceName}, cfg.deploy.ephemeral, cfg.deploy.reapAfter
 			}
 		},
-		Seams: func(i int, seams *node.TestHooks) {
-			seams.Defects = cfg.defects
+		Seams: func(i int, hooks *node.TestHooks) {
+			hooks.Defects = cfg.defects
 			sn := s.nodes[s.names[i]]
 			sn.boot = &boot{s: s, sn: sn, proc: sn.proc()}
-			seams.Step, seams.LogStore = sn.boot.step, sn.boot.delay
-			testhook.Attach(seams, sn.boot.hooks())
+			hooks.Step, hooks.LogStore = sn.boot.step, sn.boot.delay
+			testhook.Attach(hooks, sn.boot.hooks())
 			if sn.outdated.Load() {
-				seams.Version = fsm.Version - 1
+				hooks.Version = fsm.Version - 1
 			}
 			if cfg.snapshots || cfg.seed%2 == 1 {
-				seams.SnapshotEntries = 50
+				hooks.SnapshotEntries = 50
 			}
-			seams.Dispatch = func() {
+			hooks.Dispatch = func() {
 				if p := s.parked.Load(); p != nil && p.node == s.names[i] {
 					<-p.until
 				}
 			}
-			if cfg.seams != nil {
-				cfg.seams(s.names[i], seams)
+			if cfg.hooks != nil {
+				cfg.hooks(s.names[i], hooks)
 			}
 		},
 	})
@@ -241,7 +241,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 	for _, name := range s.names {
 		sn := s.nodes[name]
 		s.r.Notef(name, "clock at rate %.4f, offset %v", sn.rate, sn.offset.Round(time.Second))
-		if d, ok := cfg.dooms[name]; ok {
+		if d, ok := cfg.crashPoints[name]; ok {
 			s.Doom(name, d)
 		}
 		if err := s.Start(name, false); err != nil {
@@ -258,22 +258,22 @@ func (s *simCluster) node(name string) *simNode { return s.nodes[name] }
 
 func (s *simCluster) clock(name string) *node.TestClock { return s.c.Clock(s.nodes[name].index) }
 
-// lifeOf returns the running life of a node, nil if it is down.
-func (s *simCluster) lifeOf(name string) *simLife {
+// processOf returns the running life of a node, nil if it is down.
+func (s *simCluster) processOf(name string) *simProcess {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.nodes[name].life
+	return s.nodes[name].process
 }
 
 // Up implements jepsen.Cluster.
-func (s *simCluster) Up(name string) bool { return s.lifeOf(name) != nil }
+func (s *simCluster) Up(name string) bool { return s.processOf(name) != nil }
 
 // Leader implements jepsen.Cluster: the one that leads in the highest term.
 func (s *simCluster) Leader() string {
 	best, term := "", uint64(0)
 	for _, name := range s.names {
-		if l := s.lifeOf(name); l != nil {
-			if st := l.n.Status(); st.Role == "leader" && st.Term > term {
+		if p := s.processOf(name); p != nil {
+			if st := p.n.Status(); st.Role == "leader" && st.Term > term {
 				best, term = name, st.Term
 			}
 		}
@@ -298,10 +298,10 @@ func (s *simCluster) start(name string, newAddress bool, then func()) error {
 	if s.ctx.Err() != nil {
 		return nil
 	}
-	if l := sn.last; l != nil && (sn.life == nil || l.leaving) && !l.gone() {
+	if p := sn.last; p != nil && (sn.process == nil || p.leaving) && !p.gone() {
 		s.wg.Go(func() {
-			<-l.done
-			<-l.dead // and so it is no longer the node's life
+			<-p.done
+			<-p.dead // and so it is no longer the node's life
 			if err := s.start(name, newAddress, then); err != nil {
 				s.r.Notef(name, "%v", err)
 			}
@@ -309,7 +309,7 @@ func (s *simCluster) start(name string, newAddress bool, then func()) error {
 		return nil
 	}
 	defer then()
-	if sn.life != nil || sn.absent.Load() != nil {
+	if sn.process != nil || sn.absent.Load() != nil {
 		return nil
 	}
 	if sn.wiped {
@@ -321,40 +321,40 @@ func (s *simCluster) start(name string, newAddress bool, then func()) error {
 	}
 	err := s.c.TryStart(sn.index)
 	sn.boots++
-	if err != nil && (sn.boot.dead.Load() || sn.boot.ails.Load() || s.logs.alarmed()) {
+	if err != nil && (sn.boot.dead.Load() || sn.boot.diskFailed.Load() || s.logs.alarmed()) {
 		s.r.Notef(name, "boot %d did not come up: %v", sn.boots, err)
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("start %s: %w", name, err)
 	}
-	l := &simLife{proc: sn.boot.proc, boot: sn.boot, n: s.c.Node(sn.index), done: s.c.Done(sn.index), dead: make(chan struct{})}
+	p := &simProcess{proc: sn.boot.proc, boot: sn.boot, n: s.c.Node(sn.index), done: s.c.Done(sn.index), dead: make(chan struct{})}
 	if s.cfg.deploy != nil {
-		if l.store, err = artifact.Open(filepath.Join(s.c.Dir(sn.index), "artifacts")); err != nil {
+		if p.store, err = artifact.Open(filepath.Join(s.c.Dir(sn.index), "artifacts")); err != nil {
 			return err
 		}
-		l.n.ServeArtifacts(l.store)
+		p.n.ServeArtifacts(p.store)
 	}
-	sn.life, sn.last = l, l
+	sn.process, sn.last = p, p
 	s.r.Notef(name, "boot %d", sn.boots)
 	s.wg.Go(func() {
-		<-l.done
-		s.ended(sn, l)
+		<-p.done
+		s.ended(sn, p)
 	})
 	for _, key := range s.cfg.singletons {
-		s.singleton(sn, l, key)
+		s.singleton(sn, p, key)
 	}
 	if len(s.cfg.handles) > 0 {
-		s.handles(sn, l, s.cfg.handles)
+		s.handles(sn, p, s.cfg.handles)
 	}
 	if s.cfg.group != nil {
-		s.shares(sn, l, s.cfg.group)
+		s.runGroup(sn, p, s.cfg.group)
 	}
 	if s.cfg.catalog != nil {
-		s.works(sn, l, s.cfg.catalog)
+		s.runCatalog(sn, p, s.cfg.catalog)
 	}
-	s.wg.Go(func() { s.follow(sn, l) })
-	s.wg.Go(func() { s.sampleEvery(sn, l, 4*time.Second) })
+	s.wg.Go(func() { s.follow(sn, p) })
+	s.wg.Go(func() { s.sampleEvery(sn, p, 4*time.Second) })
 	return nil
 }
 
@@ -362,11 +362,11 @@ func (s *simCluster) start(name string, newAddress bool, then func()) error {
 func (sn *simNode) proc() string { return fmt.Sprintf("%s/%d", sn.name, sn.boots+1) }
 
 // during returns a context that ends with the life.
-func (s *simCluster) during(l *simLife) context.Context {
+func (s *simCluster) during(p *simProcess) context.Context {
 	ctx, cancel := context.WithCancel(s.ctx)
 	s.wg.Go(func() {
 		select {
-		case <-l.dead:
+		case <-p.dead:
 		case <-ctx.Done():
 		}
 		cancel()
@@ -375,9 +375,9 @@ func (s *simCluster) during(l *simLife) context.Context {
 }
 
 // gone tells whether the life is over and its folder free.
-func (l *simLife) gone() bool {
+func (p *simProcess) gone() bool {
 	select {
-	case <-l.done:
+	case <-p.done:
 		return true
 	default:
 		return false
@@ -385,38 +385,38 @@ func (l *simLife) gone() bool {
 }
 
 // ended notes that a life is over, however it ended.
-func (s *simCluster) ended(sn *simNode, l *simLife) {
+func (s *simCluster) ended(sn *simNode, p *simProcess) {
 	s.mu.Lock()
-	if sn.life == l {
-		sn.life = nil
+	if sn.process == p {
+		sn.process = nil
 	}
-	killed := l.killed
-	if st := l.n.Status(); st.Revision > 0 {
-		s.clusters[st.ClusterID] = l.proc
+	killed := p.killed
+	if st := p.n.Status(); st.Revision > 0 {
+		s.clusters[st.ClusterID] = p.proc
 	}
-	if !killed && !l.leaving && !l.boot.dead.Load() && !l.boot.ails.Load() && s.ctx.Err() == nil {
-		s.exits = append(s.exits, fmt.Sprintf("%s stopped by itself at %v: %v", l.proc, s.r.Now(), s.c.Err(sn.index)))
+	if !killed && !p.leaving && !p.boot.dead.Load() && !p.boot.diskFailed.Load() && s.ctx.Err() == nil {
+		s.exits = append(s.exits, fmt.Sprintf("%s stopped by itself at %v: %v", p.proc, s.r.Now(), s.c.Err(sn.index)))
 	}
 	s.mu.Unlock()
 	if !killed {
 		s.r.Notef(sn.name, "left: %v", cmp.Or(s.c.Err(sn.index), errors.New("well")))
 	}
-	l.over(s.r, "left")
+	p.over(s.r, "left")
 }
 
 // over ends everything that the process does, as far as anybody can see.
-func (l *simLife) over(r *jepsen.Recorder, how string) {
-	l.once.Do(func() {
-		r.Kill(l.proc, how)
-		close(l.dead)
+func (p *simProcess) over(r *jepsen.Recorder, how string) {
+	p.once.Do(func() {
+		r.Kill(p.proc, how)
+		close(p.dead)
 	})
 }
 
 // exit is the end of a process whose work would not stop; as a supervisor
 // would, the cluster starts it again soon.
-func (s *simCluster) exit(sn *simNode, l *simLife, key string) {
+func (s *simCluster) exit(sn *simNode, p *simProcess, key string) {
 	healed := s.r.Fault("exit", []string{sn.name}, sn.name+" ends itself: "+key+" would not stop")
-	s.end(sn, l, "exit")
+	s.end(sn, p, "exit")
 	s.wg.Go(func() {
 		defer healed()
 		t := time.NewTimer(2 * time.Second)
@@ -436,17 +436,17 @@ func (s *simCluster) ready(d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	for _, name := range s.present() {
-		l := s.lifeOf(name)
-		if l == nil {
+		p := s.processOf(name)
+		if p == nil {
 			return false
 		}
 		select {
-		case <-l.n.Ready():
-		case <-l.done:
+		case <-p.n.Ready():
+		case <-p.done:
 			s.t.Logf("%s ended: %v", name, s.c.Err(s.nodes[name].index))
 			return false
 		case <-t.C:
-			s.t.Logf("%s: %v", name, l.n.ReadyErr())
+			s.t.Logf("%s: %v", name, p.n.ReadyErr())
 			return false
 		}
 	}
@@ -477,8 +477,8 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 	for range 40 { // until no entry is under way
 		revisions := map[uint64]bool{}
 		for _, name := range s.names {
-			if l := s.lifeOf(name); l != nil {
-				revisions[s.sample(name, l, l.n.View())] = true
+			if p := s.processOf(name); p != nil {
+				revisions[s.sample(name, p, p.n.View())] = true
 			}
 		}
 		if len(revisions) == 1 {
@@ -491,18 +491,18 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 		recovery.OK, recovery.Faults = false, append(recovery.Faults, fmt.Sprintf("at %v: %s", f.At, f.What))
 	}
 	s.stop()
-	var lives []*simLife
+	var procs []*simProcess
 	for _, name := range s.names {
-		if l := s.lifeOf(name); l != nil {
-			lives = append(lives, l)
-			s.wg.Go(func() { s.leaves(s.nodes[name], l) })
+		if p := s.processOf(name); p != nil {
+			procs = append(procs, p)
+			s.wg.Go(func() { s.leaves(s.nodes[name], p) })
 		}
 	}
-	for _, l := range lives {
-		<-l.done
+	for _, p := range procs {
+		<-p.done
 	}
 	s.wg.Wait()
-	return h, append(s.logs.verdicts(), recovery, s.oneCluster(), jepsen.NewVerdict(jepsen.CheckLeave, len(lives), s.slow), jepsen.NewVerdict(jepsen.CheckExits, len(s.names), s.exits))
+	return h, append(s.logs.verdicts(), recovery, s.oneCluster(), jepsen.NewVerdict(jepsen.CheckLeave, len(procs), s.slow), jepsen.NewVerdict(jepsen.CheckExits, len(s.names), s.exits))
 }
 
 // oneCluster checks that all processes that applied anything were of the same cluster.

@@ -56,8 +56,8 @@ func delayFault(name string, weight int, targets []delayTarget, election bool) j
 		},
 		Inject: func(ctx context.Context, n *jepsen.Nemesis, step jepsen.Step) error {
 			s := n.C.(*simCluster)
-			l := s.armDelay(step)
-			if l == nil || !election {
+			p := s.armDelay(step)
+			if p == nil || !election {
 				return nil
 			}
 			// A new leader restarts every TTL, so this is recorded like any other transfer.
@@ -65,24 +65,24 @@ func delayFault(name string, weight int, targets []delayTarget, election bool) j
 			if s.Leader() == step.Node {
 				return s.StepDown(ctx)
 			}
-			return s.transfer(ctx, l.n.ID())
+			return s.transfer(ctx, p.n.ID())
 		},
 	}
 }
 
 // armDelay sets the delay of a node's process and returns that, nil if the node is down.
-func (s *simCluster) armDelay(step jepsen.Step) *simLife {
-	l := s.lifeOf(step.Node)
-	if l != nil {
-		s.node(step.Node).delay.Store(&callDelay{step: step, life: l, until: s.r.Now() + step.For, seen: map[string]bool{}})
+func (s *simCluster) armDelay(step jepsen.Step) *simProcess {
+	p := s.processOf(step.Node)
+	if p != nil {
+		s.node(step.Node).delay.Store(&callDelay{step: step, life: p, until: s.r.Now() + step.For, seen: map[string]bool{}})
 	}
-	return l
+	return p
 }
 
 // callDelay is a delay that waits for its call.
 type callDelay struct {
 	step  jepsen.Step
-	life  *simLife
+	life  *simProcess
 	until time.Duration // when it expires unused
 
 	mu   sync.Mutex
@@ -122,8 +122,8 @@ var delayed = map[testhook.Component]*atomic.Int64{
 	testhook.LogStore: {}, testhook.StableStore: {}, testhook.SnapshotStore: {}, testhook.Transport: {}, testhook.Logger: {}, testhook.FSM: {},
 }
 
-// judgeDelays fails a run of many seeds that never delayed a call to some component.
-func judgeDelays(t *testing.T) {
+// checkDelayCoverage fails a run of many seeds that never delayed a call to some component.
+func checkDelayCoverage(t *testing.T) {
 	t.Helper()
 	for c, n := range delayed {
 		t.Logf("%-22s delayed %d times", c, n.Load())

@@ -67,12 +67,12 @@ func TestSimDeploy(t *testing.T) {
 		}
 		return h, steps, extra
 	}
-	torments(t, deploySeeds, deployRaced, func(seed int64) torment {
+	runSeeds(t, deploySeeds, deployRaced, func(seed int64) seedRun {
 		group := &groupConfig{group: coord.Group{Name: "g"}}
 		for i := range 4 {
 			group.group.Workloads = append(group.group.Workloads, coord.Workload{Key: fmt.Sprintf("w%d", i)})
 		}
-		return torment{run: run, faults: simFaults(), cfg: simConfig{
+		return seedRun{run: run, faults: simFaults(), cfg: simConfig{
 			seed: seed, name: "deploys under random faults", singletons: []string{"solo1", "solo2"}, group: group, stubborn: 60, restless: -1,
 		}}
 	}, func(c jepsen.Counts) bool { return c.Grants >= 15 && c.Runs >= 15 && c.Samples >= 5 })
@@ -143,10 +143,10 @@ func simulateDeploy(t *testing.T, cfg simConfig, faults []jepsen.Fault) (h *jeps
 func (s *simCluster) uploadWorker() artifact.Digest {
 	ctx, cancel := context.WithTimeout(s.ctx, 10*time.Second)
 	defer cancel()
-	l := s.lifeOf(s.names[0])
-	code, _, err := l.store.Put(strings.NewReader("the code of a worker"), artifact.MaxUpload)
+	p := s.processOf(s.names[0])
+	code, _, err := p.store.Put(strings.NewReader("the code of a worker"), artifact.MaxUpload)
 	if err == nil {
-		err = l.n.SpreadArtifact(ctx, code)
+		err = p.n.SpreadArtifact(ctx, code)
 	}
 	if err == nil {
 		o := &jepsen.CatalogOperator{
@@ -165,7 +165,7 @@ func (s *simCluster) uploadWorker() artifact.Digest {
 // code has survived.
 func (s *simCluster) checkWorker(code artifact.Digest) {
 	s.workersRest()
-	if !slices.ContainsFunc(s.present(), func(name string) bool { l := s.lifeOf(name); return l != nil && l.store.Has(code) }) {
+	if !slices.ContainsFunc(s.present(), func(name string) bool { p := s.processOf(name); return p != nil && p.store.Has(code) }) {
 		s.r.Found(jepsen.CheckRecovery, "no replica has the code of the uploaded worker")
 	}
 }
@@ -207,52 +207,52 @@ func (s *simCluster) Supervise(name string, on bool) {
 }
 
 // stopping marks the life of a node as told to stop and returns it, nil if it is down.
-func (s *simCluster) stopping(name string) *simLife {
+func (s *simCluster) stopping(name string) *simProcess {
 	s.Resume(name)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l := s.nodes[name].life
-	if l != nil {
-		l.leaving = true
+	p := s.nodes[name].process
+	if p != nil {
+		p.leaving = true
 	}
-	return l
+	return p
 }
 
 func (s *simCluster) Terminate(name string) {
-	if l := s.stopping(name); l != nil {
-		s.leaves(s.node(name), l)
-		<-l.done
-		<-l.dead
+	if p := s.stopping(name); p != nil {
+		s.leaves(s.node(name), p)
+		<-p.done
+		<-p.dead
 	}
 }
 
 func (s *simCluster) Decommission(ctx context.Context, name string) error {
-	l := s.stopping(name)
-	if l == nil {
+	p := s.stopping(name)
+	if p == nil {
 		return fsm.ErrNotReady
 	}
-	return l.n.Leave(ctx)
+	return p.n.Leave(ctx)
 }
 
 func (s *simCluster) RemoveMember(ctx context.Context, via, id string) error {
-	l := s.lifeOf(via)
-	if l == nil {
+	p := s.processOf(via)
+	if p == nil {
 		return fsm.ErrNotReady
 	}
-	e := &simEndpoint{s: s, name: via, l: l}
+	e := &simEndpoint{s: s, name: via, l: p}
 	return e.through(ctx, func(ctx context.Context) error {
-		return l.n.RemoveMember(ctx, id)
+		return p.n.RemoveMember(ctx, id)
 	})
 }
 
 func (s *simCluster) Ready(_ context.Context, name string) bool {
-	l := s.lifeOf(name)
-	return l != nil && !s.paused(name) && l.n.ReadyErr() == nil
+	p := s.processOf(name)
+	return p != nil && !s.paused(name) && p.n.ReadyErr() == nil
 }
 
 func (s *simCluster) Voters(_ context.Context, name string) (ids []string) {
-	if l := s.lifeOf(name); l != nil {
-		for _, m := range l.n.Members() {
+	if p := s.processOf(name); p != nil {
+		for _, m := range p.n.Members() {
 			if m.Voter {
 				ids = append(ids, m.NodeID)
 			}

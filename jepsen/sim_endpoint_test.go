@@ -20,14 +20,14 @@ import (
 type simEndpoint struct {
 	s    *simCluster
 	name string
-	l    *simLife
+	l    *simProcess
 	rng  *rand.Rand
 }
 
 // endpoint returns the way in through a node for one client.
 func (s *simCluster) endpoint(name string, rng *rand.Rand) jepsen.Endpoint {
-	if l := s.lifeOf(name); l != nil {
-		return &simEndpoint{s: s, name: name, l: l, rng: rng}
+	if p := s.processOf(name); p != nil {
+		return &simEndpoint{s: s, name: name, l: p, rng: rng}
 	}
 	return nil
 }
@@ -38,7 +38,7 @@ func (e *simEndpoint) through(ctx context.Context, call func(ctx context.Context
 	awake := func() bool {
 		e.s.mu.Lock()
 		paused := e.s.nodes[e.name].paused
-		if e.s.nodes[e.name].life != e.l {
+		if e.s.nodes[e.name].process != e.l {
 			paused = nil
 		}
 		e.s.mu.Unlock()

@@ -23,19 +23,19 @@ import (
 // errDead is what a node finds at each step after it died of one.
 var errDead = errors.New("the process is dead")
 
-// doom is where a node is to die.
-type doom struct {
+// armedCrash is where a node is to die.
+type armedCrash struct {
 	jepsen.CrashPoint
 	left atomic.Int64
 }
 
 // boot is one start of a node as its steps see it, from before there is a node.
 type boot struct {
-	s    *simCluster
-	sn   *simNode
-	proc string
-	dead atomic.Bool // of a step
-	ails atomic.Bool // its disk has refused what it can't do without
+	s          *simCluster
+	sn         *simNode
+	proc       string
+	dead       atomic.Bool // of a step
+	diskFailed atomic.Bool // its disk has refused what it can't do without
 }
 
 func (b *boot) hooks() testhook.Hooks {
@@ -64,7 +64,7 @@ func (b *boot) step(step node.Failpoint) error {
 	if err := b.write(step); err != nil {
 		return err
 	}
-	d := b.sn.doom.Load()
+	d := b.sn.crash.Load()
 	if d == nil || d.Step != step || d.left.Add(-1) != 0 {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (b *boot) step(step node.Failpoint) error {
 
 // die is kill -9 by the node's own hand: nothing of it acts after this, though its
 // goroutines go on until they come to a step.
-func (b *boot) die(d *doom) bool {
+func (b *boot) die(d *armedCrash) bool {
 	if !b.dead.CompareAndSwap(false, true) {
 		return false
 	}
@@ -92,15 +92,15 @@ func (b *boot) die(d *doom) bool {
 		(*before)() // somebody else has started it
 	}
 	s.wg.Go(func() { // its locks may be held here
-		if l := s.lifeOf(b.sn.name); l != nil && l.proc == b.proc {
-			s.end(b.sn, l, "crash")
+		if p := s.processOf(b.sn.name); p != nil && p.proc == b.proc {
+			s.end(b.sn, p, "crash")
 		}
 	})
 	return true
 }
 
-// ailing is a disk in trouble.
-type ailing struct {
+// diskFault is a disk in trouble.
+type diskFault struct {
 	kind  string
 	delay time.Duration
 	err   error
@@ -154,8 +154,8 @@ func (b *boot) delay(int) error {
 
 // refused notes that the disk refused what the node can't do without, the first
 // time, and what the node makes of it.
-func (b *boot) refused(a *ailing, step node.Failpoint) {
-	if !b.ails.CompareAndSwap(false, true) {
+func (b *boot) refused(a *diskFault, step node.Failpoint) {
+	if !b.diskFailed.CompareAndSwap(false, true) {
 		return
 	}
 	s := b.s
@@ -166,16 +166,16 @@ func (b *boot) refused(a *ailing, step node.Failpoint) {
 	refusals.Add(1)
 	change := s.r.Trouble(jepsen.DiskFailure{Node: b.sn.name, Proc: b.proc, What: a.err.Error()})
 	s.wg.Go(func() {
-		l := s.lifeOf(b.sn.name)
-		if l == nil || l.proc != b.proc { // New has said so, or it was killed
+		p := s.processOf(b.sn.name)
+		if p == nil || p.proc != b.proc { // New has said so, or it was killed
 			change(func(t *jepsen.DiskFailure) { t.Said, t.Saying, t.Ended = t.At, t.What, t.At })
 			return
 		}
 		t := time.NewTicker(20 * time.Millisecond)
 		defer t.Stop()
 		for said := false; ; {
-			gone := l.gone() // it may say so and end between two looks
-			if err := l.n.Healthy(); err != nil && !said {
+			gone := p.gone() // it may say so and end between two looks
+			if err := p.n.Healthy(); err != nil && !said {
 				said = true
 				now := s.r.Now()
 				change(func(t *jepsen.DiskFailure) { t.Said, t.Saying = now, err.Error() })
@@ -185,15 +185,15 @@ func (b *boot) refused(a *ailing, step node.Failpoint) {
 			}
 			select {
 			case <-t.C:
-			case <-l.done:
-			case <-l.dead:
-				<-l.done
+			case <-p.done:
+			case <-p.dead:
+				<-p.done
 			}
 		}
 		s.mu.Lock()
 		// A node that has left saves its peers' addresses as it exits. They are only a
 		// hint, and like a killed node it has no time to report the error.
-		killed := l.killed || l.leaving && step == node.StepAddressesWrite
+		killed := p.killed || p.leaving && step == node.StepAddressesWrite
 		s.mu.Unlock()
 		now := s.r.Now()
 		change(func(t *jepsen.DiskFailure) { t.Ended, t.Killed = now, killed })
@@ -215,16 +215,16 @@ func diskLowFault() jepsen.Fault {
 	}
 }
 
-// Ail implements jepsen.Insides.
+// Ail implements jepsen.FailpointCluster.
 func (s *simCluster) Ail(name, ailment string, delay time.Duration) {
-	a := &ailing{kind: ailment, delay: delay, err: syscall.EIO}
+	a := &diskFault{kind: ailment, delay: delay, err: syscall.EIO}
 	if ailment == jepsen.DiskFull {
 		a.err = syscall.ENOSPC
 	}
 	s.node(name).disk.Store(a)
 }
 
-// Cure implements jepsen.Insides.
+// Cure implements jepsen.FailpointCluster.
 func (s *simCluster) Cure(name string) error {
 	a := s.node(name).disk.Swap(nil)
 	if a == nil {
@@ -236,11 +236,11 @@ func (s *simCluster) Cure(name string) error {
 		}
 	}
 	s.mu.Lock()
-	l, b := s.nodes[name].life, s.nodes[name].boot
+	p, b := s.nodes[name].process, s.nodes[name].boot
 	s.mu.Unlock()
-	if l != nil && b.ails.Load() {
+	if p != nil && b.diskFailed.Load() {
 		s.wg.Go(func() { // and a supervisor starts it again
-			<-l.dead
+			<-p.dead
 			if err := s.start(name, false, over); err != nil {
 				s.r.Notef(name, "%v", err)
 			}
@@ -250,14 +250,14 @@ func (s *simCluster) Cure(name string) error {
 	return s.start(name, false, over)
 }
 
-// Doom implements jepsen.Insides.
+// Doom implements jepsen.FailpointCluster.
 func (s *simCluster) Doom(name string, d jepsen.CrashPoint) {
-	armed := &doom{CrashPoint: d}
+	armed := &armedCrash{CrashPoint: d}
 	armed.left.Store(int64(d.Nth))
-	s.node(name).doom.Store(armed)
+	s.node(name).crash.Store(armed)
 }
 
-// DoomStart implements jepsen.Insides.
+// DoomStart implements jepsen.FailpointCluster.
 func (s *simCluster) DoomStart(name string, d jepsen.CrashPoint) error {
 	started := s.r.Fault("crash-starting", []string{name}, name+" is killed and started, to die at "+string(d.Step))
 	defer started()
@@ -266,9 +266,9 @@ func (s *simCluster) DoomStart(name string, d jepsen.CrashPoint) error {
 	return s.Start(name, false)
 }
 
-// Revive implements jepsen.Insides.
+// Revive implements jepsen.FailpointCluster.
 func (s *simCluster) Revive(name string) error {
-	s.node(name).doom.Store(nil)
+	s.node(name).crash.Store(nil)
 	return s.start(name, false, func() {
 		if over := s.node(name).revived.Swap(nil); over != nil {
 			(*over)()
@@ -276,10 +276,10 @@ func (s *simCluster) Revive(name string) error {
 	})
 }
 
-// TestSimFounding has each node in turn die at each step of the founding of its
+// TestSimBootstrap has each node in turn die at each step of the founding of its
 // cluster. Once it is started again there is one cluster, and all are of it.
-func TestSimFounding(t *testing.T) {
-	plainOnly(t)
+func TestSimBootstrap(t *testing.T) {
+	skipIfRaceOrShort(t)
 	for _, c := range []struct {
 		nth   int
 		steps []node.Failpoint
@@ -306,7 +306,7 @@ func TestSimFounding(t *testing.T) {
 						name := fmt.Sprintf("n%d", i+1)
 						s := newSim(t, simConfig{
 							seed: int64(c.nth), name: "founding", singletons: []string{"solo1"}, handles: []string{"raw1"}, restless: -1,
-							dooms: map[string]jepsen.CrashPoint{name: {Step: step, Nth: c.nth, Torn: i == 0 && step == node.StepLogSync}},
+							crashPoints: map[string]jepsen.CrashPoint{name: {Step: step, Nth: c.nth, Torn: i == 0 && step == node.StepLogSync}},
 						})
 						time.Sleep(4 * time.Second)
 						if s.node(name).revived.Load() != nil {
@@ -320,7 +320,7 @@ func TestSimFounding(t *testing.T) {
 							t.Errorf("%s died at %q: not ready 30 s after it was started again", name, step)
 						}
 						h, extra := s.finish()
-						judge(t, h, nil, extra...)
+						verify(t, h, nil, extra...)
 					})
 				}
 				if deaths == 0 {
@@ -353,8 +353,8 @@ const leastRefusals = 60
 // those that belong to the founding have a test of their own.
 const leastHit = 40
 
-// judgeSteps fails a run of many seeds in which steps were never taken or hit.
-func judgeSteps(t *testing.T) {
+// checkFailpointCoverage fails a run of many seeds in which steps were never taken or hit.
+func checkFailpointCoverage(t *testing.T) {
 	t.Helper()
 	var never, unhit []string
 	for _, step := range node.Steps() {

@@ -12,23 +12,23 @@ import (
 // Crash implements jepsen.Cluster.
 func (s *simCluster) Crash(name string) {
 	sn := s.node(name)
-	if l := s.lifeOf(name); l != nil {
-		s.end(sn, l, "crash")
-		<-l.done // its files are closed; nothing of it was told to anybody
+	if p := s.processOf(name); p != nil {
+		s.end(sn, p, "crash")
+		<-p.done // its files are closed; nothing of it was told to anybody
 	}
 }
 
 // end is kill -9 of one life.
-func (s *simCluster) end(sn *simNode, l *simLife, how string) {
+func (s *simCluster) end(sn *simNode, p *simProcess, how string) {
 	s.mu.Lock()
-	if sn.life != l {
+	if sn.process != p {
 		s.mu.Unlock()
 		return
 	}
-	sn.life, l.killed = nil, true
+	sn.process, p.killed = nil, true
 	s.mu.Unlock()
 	s.resume(sn)
-	l.over(s.r, how)
+	p.over(s.r, how)
 	s.wg.Go(func() { s.c.Crash(sn.index) }) // not waited for: it may be the node's own goroutine that ends here
 }
 
@@ -37,14 +37,14 @@ func (s *simCluster) end(sn *simNode, l *simLife, how string) {
 func (s *simCluster) Pause(name string) {
 	s.mu.Lock()
 	sn := s.nodes[name]
-	if sn.life == nil || sn.paused != nil {
+	if sn.process == nil || sn.paused != nil {
 		s.mu.Unlock()
 		return
 	}
-	l := sn.life
+	p := sn.process
 	sn.paused = make(chan struct{})
 	s.mu.Unlock()
-	s.r.Pause(l.proc)
+	s.r.Pause(p.proc)
 	s.c.Pause(sn.index)
 }
 
@@ -59,7 +59,7 @@ func (s *simCluster) Resume(name string) { s.resume(s.node(name)) }
 
 func (s *simCluster) resume(sn *simNode) {
 	s.mu.Lock()
-	paused, l := sn.paused, sn.life
+	paused, p := sn.paused, sn.process
 	sn.paused = nil
 	s.mu.Unlock()
 	if paused == nil {
@@ -67,8 +67,8 @@ func (s *simCluster) resume(sn *simNode) {
 	}
 	s.c.Resume(sn.index)
 	close(paused)
-	if l != nil {
-		s.r.Resume(l.proc)
+	if p != nil {
+		s.r.Resume(p.proc)
 	}
 }
 
@@ -78,33 +78,33 @@ func (s *simCluster) Leave(_ context.Context, name string) error {
 	s.resume(s.node(name))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l := s.nodes[name].life
-	if l == nil || l.leaving {
+	p := s.nodes[name].process
+	if p == nil || p.leaving {
 		return nil
 	}
-	l.leaving = true
+	p.leaving = true
 	healed := s.r.Fault("leaving", []string{name}, "leaving "+name)
 	s.wg.Go(func() {
 		defer healed()
-		s.leaves(s.nodes[name], l)
+		s.leaves(s.nodes[name], p)
 	})
 	return nil
 }
 
 // leaves ends a life gracefully and holds that to its bound: drain and kill
 // time-outs, a TTL for work that can't be handed over, and what the calls may take.
-func (s *simCluster) leaves(sn *simNode, l *simLife) {
+func (s *simCluster) leaves(sn *simNode, p *simProcess) {
 	s.wg.Go(func() { _ = s.c.Stop(sn.index) }) // noted by ended
 	bound := s.cfg.timing.DrainTimeout + s.cfg.timing.KillTimeout + s.cfg.timing.SessionTTL + 10*time.Second
 	t := time.NewTimer(bound)
 	defer t.Stop()
 	select {
-	case <-l.done:
+	case <-p.done:
 	case <-t.C:
 		s.mu.Lock()
-		s.slow = append(s.slow, fmt.Sprintf("%s has not left %v after it was told to; runs: %+v", l.proc, bound, l.n.Runs()))
+		s.slow = append(s.slow, fmt.Sprintf("%s has not left %v after it was told to; runs: %+v", p.proc, bound, p.n.Runs()))
 		s.mu.Unlock()
-		s.end(sn, l, "crash")
+		s.end(sn, p, "crash")
 	}
 }
 
@@ -117,13 +117,13 @@ func (s *simCluster) transfer(ctx context.Context, to string) error {
 	if name == "" {
 		return errors.New("nobody leads")
 	}
-	l := s.lifeOf(name)
-	if l == nil {
+	p := s.processOf(name)
+	if p == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	return l.n.StepDown(ctx, to)
+	return p.n.StepDown(ctx, to)
 }
 
 // Cut implements jepsen.Cluster.

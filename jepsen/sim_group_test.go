@@ -88,17 +88,17 @@ func (c *groupConfig) declares(rng *rand.Rand) coord.Group {
 	return g
 }
 
-// shares has a life of a node take part in the group, as `miwnode start --group`
+// runGroup has a life of a node take part in the group, as `miwnode start --group`
 // does. Its Coordinator leaves now and then, and comes back. It runs in a bubble.
-func (s *simCluster) shares(sn *simNode, l *simLife, cfg *groupConfig) {
-	ctx := s.during(l)
+func (s *simCluster) runGroup(sn *simNode, p *simProcess, cfg *groupConfig) {
+	ctx := s.during(p)
 	rng := rand.New(rand.NewPCG(uint64(s.cfg.seed), uint64(sn.index*1000+sn.boots)))
 	work := func(ctx context.Context, w coord.Workload, lease *coord.Lease) error {
-		return s.work.Do(ctx, jepsen.Grant{Proc: l.proc, Node: sn.name, Key: lease.Key(), Token: lease.Token(), Valid: lease.Valid, Draining: lease.Draining(), Dead: l.dead})
+		return s.work.Do(ctx, jepsen.Grant{Proc: p.proc, Node: sn.name, Key: lease.Key(), Token: lease.Token(), Valid: lease.Valid, Draining: lease.Draining(), Dead: p.dead})
 	}
-	co, err := coord.NewCoordinator(l.n, cfg.declares(rng), work, func(c *coord.CoordinatorConfig) {
+	co, err := coord.NewCoordinator(p.n, cfg.declares(rng), work, func(c *coord.CoordinatorConfig) {
 		c.Planning.Backoff = coord.Backoff{Initial: 200 * time.Millisecond, Max: time.Second}
-		c.Stuck.Exit = func(int) { s.exit(sn, l, "a workload of the group") }
+		c.Stuck.Exit = func(int) { s.exit(sn, p, "a workload of the group") }
 		c.Logger = s.c.Config(sn.index).Logger
 		if cfg.prepares {
 			c.Prepare, c.PrepareTimeout = preparing(uint64(s.cfg.seed)), 3*time.Second
@@ -108,13 +108,13 @@ func (s *simCluster) shares(sn *simNode, l *simLife, cfg *groupConfig) {
 		s.t.Error(err)
 		return
 	}
-	planner, err := coord.NewPlanner(l.n)
+	planner, err := coord.NewPlanner(p.n)
 	if err != nil {
 		s.t.Error(err)
 		return
 	}
 	s.wg.Go(func() { _ = planner.Run(ctx) })
-	s.wg.Go(func() { s.stays(ctx, sn, rng, co.Run) })
+	s.wg.Go(func() { s.leaveAndRejoin(ctx, sn, rng, co.Run) })
 }
 
 // preparing is a Prepare that takes up to a second, and fails one time in ten.
@@ -140,8 +140,8 @@ func preparing(seed uint64) func(context.Context, coord.Workload) error {
 type simSteering struct{ s *simCluster }
 
 func (g simSteering) view() *fsm.View {
-	if l := g.s.any(); l != nil {
-		return l.n.View()
+	if p := g.s.any(); p != nil {
+		return p.n.View()
 	}
 	return nil
 }
@@ -200,23 +200,23 @@ func (g simSteering) Steer(ctx context.Context, verb, workload, to string) error
 
 // rest notes how a copy shows the group.
 func (s *simCluster) rest() {
-	l := s.any()
-	if l == nil {
+	p := s.any()
+	if p == nil {
 		s.t.Error("no node is ready though nothing hinders it")
 		return
 	}
-	v := l.n.View()
+	v := p.n.View()
 	g, ok := v.Group("g")
 	if !ok {
 		s.t.Error("there is no group")
 		return
 	}
-	s.r.Rest(s.restOf(l, v, g))
+	s.r.Rest(s.restOf(p, v, g))
 }
 
 // restOf is how a copy shows a group.
-func (s *simCluster) restOf(l *simLife, v *fsm.View, g *fsm.Group) jepsen.SteadyState {
-	r := jepsen.SteadyState{Node: l.n.ID(), Revision: v.Revision(), Group: g.Name, Assigner: g.Settings.Assigner, Wanted: g.WantedCount()}
+func (s *simCluster) restOf(p *simProcess, v *fsm.View, g *fsm.Group) jepsen.SteadyState {
+	r := jepsen.SteadyState{Node: p.n.ID(), Revision: v.Revision(), Group: g.Name, Assigner: g.Settings.Assigner, Wanted: g.WantedCount()}
 	if s.cfg.group != nil && s.cfg.group.deploys {
 		r.Assigner += ", not all can run all"
 	}
@@ -236,12 +236,12 @@ func (s *simCluster) restOf(l *simLife, v *fsm.View, g *fsm.Group) jepsen.Steady
 }
 
 // even tells whether a copy shows a group as it should be at rest.
-func (s *simCluster) even(l *simLife, v *fsm.View, group string) bool {
+func (s *simCluster) even(p *simProcess, v *fsm.View, group string) bool {
 	g, ok := v.Group(group)
 	if !ok {
 		return false
 	}
-	r := s.restOf(l, v, g)
+	r := s.restOf(p, v, g)
 	return len(r.Faults()) == 0
 }
 
@@ -252,16 +252,16 @@ const quiet = 8 * time.Second
 // settled waits until all is well and nothing changes any more, but most at the
 // longest. With one seed of four it waits that long in any case: what is at rest
 // stays so.
-func (s *simCluster) settled(most time.Duration, well func(l *simLife, v *fsm.View) bool) {
+func (s *simCluster) settled(most time.Duration, well func(p *simProcess, v *fsm.View) bool) {
 	revision, since, end := uint64(0), time.Now(), time.Now().Add(most)
 	for time.Until(end) > 0 {
 		time.Sleep(min(time.Second, time.Until(end)))
-		l := s.any()
-		if l == nil || s.cfg.seed%4 == 0 {
+		p := s.any()
+		if p == nil || s.cfg.seed%4 == 0 {
 			revision = 0
 			continue
 		}
-		if v := l.n.View(); v.Revision() != revision || !well(l, v) {
+		if v := p.n.View(); v.Revision() != revision || !well(p, v) {
 			revision, since = v.Revision(), time.Now()
 		}
 		if time.Since(since) >= quiet {
@@ -329,7 +329,7 @@ func (s *simCluster) settles(operator *jepsen.GroupOperator, rng *rand.Rand) {
 	s.mend()
 	time.Sleep(s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout) // whoever has died is gone
 	operator.Relieve(s.ctx)
-	well := func(l *simLife, v *fsm.View) bool { return s.even(l, v, "g") }
+	well := func(p *simProcess, v *fsm.View) bool { return s.even(p, v, "g") }
 	s.settled(40*time.Second, well)
 	s.rest()
 	all := operator.S.Members()
@@ -359,8 +359,8 @@ func TestSimGroup(t *testing.T) {
 			t.Errorf("too little happened to judge by: %d runs in %d seeds", runs.Load(), seeds.Load())
 		}
 	})
-	torments(t, groupSeeds, groupRaced, func(seed int64) torment {
-		return torment{run: simulateGroup, faults: simFaults(), cfg: simConfig{
+	runSeeds(t, groupSeeds, groupRaced, func(seed int64) seedRun {
+		return seedRun{run: simulateGroup, faults: simFaults(), cfg: simConfig{
 			seed: seed, name: "group under random faults", group: drawGroup(seed), operator: true, stubborn: 60,
 		}}
 	}, func(c jepsen.Counts) bool {

@@ -34,7 +34,7 @@ import (
 // again, and compares its footprint after a third of the replacements and after all.
 // One node is never replaced, so whatever it fails to forget accumulates.
 func TestReplacementsLevelOff(t *testing.T) {
-	plainOnly(t)
+	skipIfRaceOrShort(t)
 	total := 18
 	if soak.Enabled() {
 		total = 1000

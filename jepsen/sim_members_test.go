@@ -20,7 +20,7 @@ const (
 // TestSimMembers torments a cluster whose members change under all the other faults:
 // folders are lost, nodes replaced, a fourth joins, and all are upgraded one by one.
 func TestSimMembers(t *testing.T) {
-	torments(t, memberSeeds, memberRaced, func(seed int64) torment {
+	runSeeds(t, memberSeeds, memberRaced, func(seed int64) seedRun {
 		cfg := singletonsConfig(seed, "changing members under random faults")
 		cfg.outdated = true
 		switch seed % 5 {
@@ -29,7 +29,7 @@ func TestSimMembers(t *testing.T) {
 		case 1, 2:
 			cfg.nodes, cfg.latecomer = 4, true
 		}
-		return torment{run: simulate, faults: append(simFaults(), memberFaults()...), cfg: cfg}
+		return seedRun{run: simulate, faults: append(simFaults(), memberFaults()...), cfg: cfg}
 	}, enoughSingletons)
 }
 
@@ -89,7 +89,7 @@ func (s *simCluster) change(what string, sn *simNode) bool {
 	}
 	over := s.r.Fault(what, []string{sn.name}, what+" "+sn.name)
 	s.wg.Go(func() {
-		for whole := false; !whole && s.ctx.Err() == nil; whole = len(s.unwell()) == 0 {
+		for whole := false; !whole && s.ctx.Err() == nil; whole = len(s.notReady()) == 0 {
 			time.Sleep(100 * time.Millisecond) // in a bubble
 		}
 		over()
@@ -118,14 +118,14 @@ func (s *simCluster) present() []string {
 	return slices.DeleteFunc(slices.Clone(s.names), func(name string) bool { return s.node(name).absent.Load() != nil })
 }
 
-// unwell says which nodes are not ready, or don't know all of them, and no others, as voters.
-func (s *simCluster) unwell() (faults []string) {
+// notReady says which nodes are not ready, or don't know all of them, and no others, as voters.
+func (s *simCluster) notReady() (faults []string) {
 	present := s.present()
 	for _, name := range present {
-		l := s.lifeOf(name)
-		if l == nil {
+		p := s.processOf(name)
+		if p == nil {
 			faults = append(faults, name+" is down")
-		} else if st := l.n.Status(); !st.Ready || st.Quorum.Voters != min(len(present), jepsen.DefaultVoters) {
+		} else if st := p.n.Status(); !st.Ready || st.Quorum.Voters != min(len(present), jepsen.DefaultVoters) {
 			faults = append(faults, fmt.Sprintf("%s is %s and knows %d voters of %d; %s", name, st.Role, st.Quorum.Voters, len(present), st.ReadyReason))
 		}
 	}
@@ -135,14 +135,14 @@ func (s *simCluster) unwell() (faults []string) {
 // unrecovered says what is amiss in a cluster that nothing hinders: also that its state
 // version is not the newest that all members know.
 func (s *simCluster) unrecovered() []string {
-	faults, want := s.unwell(), fsm.Version
+	faults, want := s.notReady(), fsm.Version
 	for _, sn := range s.nodes {
 		if sn.outdated.Load() {
 			want = fsm.Version - 1
 		}
 	}
-	if l := s.any(); l != nil && l.n.View().Cluster().Version != want {
-		faults = append(faults, fmt.Sprintf("the state version is %d, want %d", l.n.View().Cluster().Version, want))
+	if p := s.any(); p != nil && p.n.View().Cluster().Version != want {
+		faults = append(faults, fmt.Sprintf("the state version is %d, want %d", p.n.View().Cluster().Version, want))
 	}
 	return faults
 }

@@ -13,12 +13,12 @@ import (
 // What goes on in one life of a simulated node: its work, and who watches it.
 
 // singleton runs key's work under a Runner, as an application does. It runs in a bubble.
-func (s *simCluster) singleton(sn *simNode, l *simLife, key string) {
-	run := coord.NewRunner(l.n, key, func(ctx context.Context, lease *coord.Lease) error {
-		return s.work.Do(ctx, jepsen.Grant{Proc: l.proc, Node: sn.name, Key: key, Token: lease.Token(), Valid: lease.Valid, Dead: l.dead})
+func (s *simCluster) singleton(sn *simNode, p *simProcess, key string) {
+	run := coord.NewRunner(p.n, key, func(ctx context.Context, lease *coord.Lease) error {
+		return s.work.Do(ctx, jepsen.Grant{Proc: p.proc, Node: sn.name, Key: key, Token: lease.Token(), Valid: lease.Valid, Dead: p.dead})
 	}, func(c *coord.RunnerConfig) {
 		c.Stuck.Exit = func(int) {
-			s.exit(sn, l, key)
+			s.exit(sn, p, key)
 		}
 	})
 	s.wg.Go(func() {
@@ -26,14 +26,14 @@ func (s *simCluster) singleton(sn *simNode, l *simLife, key string) {
 		defer cancel()
 		go func() {
 			select {
-			case <-l.dead:
+			case <-p.dead:
 				cancel()
 			case <-ctx.Done():
 			}
 		}()
 		for ctx.Err() == nil {
 			_ = run.Run(ctx) // a drain ends it; once that is taken back, it goes on
-			for l.n.Draining() && ctx.Err() == nil {
+			for p.n.Draining() && ctx.Err() == nil {
 				time.Sleep(100 * time.Millisecond)
 			}
 			time.Sleep(100 * time.Millisecond)
@@ -42,9 +42,9 @@ func (s *simCluster) singleton(sn *simNode, l *simLife, key string) {
 }
 
 // handles takes leases of keys by hand on one life of a node.
-func (s *simCluster) handles(sn *simNode, l *simLife, keys []string) {
+func (s *simCluster) handles(sn *simNode, p *simProcess, keys []string) {
 	s.wg.Go(func() {
-		s.work.Handles(s.ctx, l.n, l.proc, sn.name, keys, l.dead, func() { s.exit(sn, l, "a handle") })
+		s.work.Handles(s.ctx, p.n, p.proc, sn.name, keys, p.dead, func() { s.exit(sn, p, "a handle") })
 	})
 }
 
@@ -53,14 +53,14 @@ func (s *simCluster) operator(keys []string) *jepsen.Operator {
 	return &jepsen.Operator{
 		R: s.r, Rng: rand.New(rand.NewPCG(uint64(s.cfg.seed), 0x6f70)), Keys: keys, Nodes: s.names, Submit: s.submit,
 		View: func() *fsm.View {
-			if l := s.any(); l != nil {
-				return l.n.View()
+			if p := s.any(); p != nil {
+				return p.n.View()
 			}
 			return nil
 		},
 		InstanceOf: func(name string) string {
-			if l := s.lifeOf(name); l != nil {
-				return l.n.InstanceID()
+			if p := s.processOf(name); p != nil {
+				return p.n.InstanceID()
 			}
 			return ""
 		},
@@ -68,10 +68,10 @@ func (s *simCluster) operator(keys []string) *jepsen.Operator {
 }
 
 // any is the life of a node that answers, nil if none does.
-func (s *simCluster) any() *simLife {
+func (s *simCluster) any() *simProcess {
 	for _, name := range s.names {
-		if l := s.lifeOf(name); l != nil && l.n.ReadyErr() == nil && !s.paused(name) {
-			return l
+		if p := s.processOf(name); p != nil && p.n.ReadyErr() == nil && !s.paused(name) {
+			return p
 		}
 	}
 	return nil
@@ -79,11 +79,11 @@ func (s *simCluster) any() *simLife {
 
 // submit commits an operator's command through such a node.
 func (s *simCluster) submit(ctx context.Context, op fsm.Op) error {
-	l := s.any()
-	if l == nil {
+	p := s.any()
+	if p == nil {
 		return fsm.ErrNotReady
 	}
-	r, err := l.n.Submit(ctx, op)
+	r, err := p.n.Submit(ctx, op)
 	if err != nil {
 		return err
 	}
@@ -92,15 +92,15 @@ func (s *simCluster) submit(ctx context.Context, op fsm.Op) error {
 
 // follow reads the events of one life, going on where the node's earlier life
 // was, until it ends.
-func (s *simCluster) follow(sn *simNode, l *simLife) {
-	wake, stop := l.n.Watch(fsm.AllTopic)
+func (s *simCluster) follow(sn *simNode, p *simProcess) {
+	wake, stop := p.n.Watch(fsm.AllTopic)
 	defer stop()
 	resync := false
 	for {
 		s.mu.Lock()
 		since := s.last[sn.name]
 		s.mu.Unlock()
-		v := l.n.View()
+		v := p.n.View()
 		events, ok := v.Events(since)
 		if !ok {
 			resync = true
@@ -108,9 +108,9 @@ func (s *simCluster) follow(sn *simNode, l *simLife) {
 			events, _ = v.Events(since)
 		}
 		if v.Revision()%32 == 0 { // so that copies are compared at one revision while they work
-			s.sample(sn.name, l, v)
+			s.sample(sn.name, p, v)
 		}
-		if !s.r.Dead(l.proc) {
+		if !s.r.Dead(p.proc) {
 			for e := range events {
 				seen := jepsen.Event{
 					Revision: e.ID.Revision, Position: e.ID.Position, Type: e.Type.String(), Key: e.Key, Token: e.Token,
@@ -134,7 +134,7 @@ func (s *simCluster) follow(sn *simNode, l *simLife) {
 		}
 		select {
 		case <-wake:
-		case <-l.dead:
+		case <-p.dead:
 			return
 		case <-s.ctx.Done():
 			return
@@ -143,14 +143,14 @@ func (s *simCluster) follow(sn *simNode, l *simLife) {
 }
 
 // sampleEvery notes the state of a life's copy now and then.
-func (s *simCluster) sampleEvery(sn *simNode, l *simLife, d time.Duration) {
+func (s *simCluster) sampleEvery(sn *simNode, p *simProcess, d time.Duration) {
 	t := time.NewTicker(d)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C:
-			s.sample(sn.name, l, l.n.View())
-		case <-l.dead:
+			s.sample(sn.name, p, p.n.View())
+		case <-p.dead:
 			return
 		case <-s.ctx.Done():
 			return

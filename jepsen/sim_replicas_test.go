@@ -8,32 +8,32 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// copies are the states that processes were seen in, by revision. A hash costs as
+// replicaSamples are the states that processes were seen in, by revision. A hash costs as
 // much as a snapshot and tells nothing by itself: it is taken once a second process
 // is seen at the same revision.
-type copies struct {
+type replicaSamples struct {
 	mu sync.Mutex
-	at map[uint64][]*copied // guarded by mu
+	at map[uint64][]*replicaSample // guarded by mu
 }
 
-// copied is one process's copy at one revision.
-type copied struct {
+// replicaSample is one process's copy at one revision.
+type replicaSample struct {
 	node, proc string
 	view       *fsm.View // nil once it was hashed
 }
 
 // add notes a copy and returns those that can be compared now.
-func (c *copies) add(node, proc string, v *fsm.View) (compare []copied) {
+func (c *replicaSamples) add(node, proc string, v *fsm.View) (compare []replicaSample) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.at == nil {
-		c.at = map[uint64][]*copied{}
+		c.at = map[uint64][]*replicaSample{}
 	}
 	all := c.at[v.Revision()]
-	if slices.ContainsFunc(all, func(o *copied) bool { return o.proc == proc }) {
+	if slices.ContainsFunc(all, func(o *replicaSample) bool { return o.proc == proc }) {
 		return nil
 	}
-	all = append(all, &copied{node, proc, v})
+	all = append(all, &replicaSample{node, proc, v})
 	c.at[v.Revision()] = all
 	if len(all) < 2 {
 		return nil
@@ -48,9 +48,9 @@ func (c *copies) add(node, proc string, v *fsm.View) (compare []copied) {
 }
 
 // sample notes the copy of a life and returns its revision.
-func (s *simCluster) sample(name string, l *simLife, v *fsm.View) uint64 {
-	if v.Revision() > 0 && !s.r.Dead(l.proc) {
-		for _, c := range s.copies.add(name, l.proc, v) {
+func (s *simCluster) sample(name string, p *simProcess, v *fsm.View) uint64 {
+	if v.Revision() > 0 && !s.r.Dead(p.proc) {
+		for _, c := range s.replicas.add(name, p.proc, v) {
 			h := c.view.Hash()
 			s.r.Sample(c.node, v.Revision(), hex.EncodeToString(h[:8]))
 		}

@@ -42,15 +42,15 @@ func plantBug(t *testing.T, cfg *simConfig, name string) {
 	t.Fatalf("-defect %s: there is no such bug in node.Defects or fsm.Defects", name)
 }
 
-// torment is one seed of a simulation, to be run as often as one likes.
-type torment struct {
+// seedRun is one seed of a simulation, to be run as often as one likes.
+type seedRun struct {
 	run    simulation
 	cfg    simConfig
 	faults []jepsen.Fault
 }
 
 // once runs it, with other steps than those that the seed draws unless steps is nil.
-func (o torment) once(t *testing.T, steps []jepsen.Step) *jepsen.Report {
+func (o seedRun) once(t *testing.T, steps []jepsen.Step) *jepsen.Report {
 	if steps != nil {
 		o.cfg.steps, o.cfg.lasts = steps, 0
 	}
@@ -58,10 +58,10 @@ func (o torment) once(t *testing.T, steps []jepsen.Step) *jepsen.Report {
 	return &jepsen.Report{History: h, Schedule: steps, Verdicts: append(jepsen.Check(h), extra...)}
 }
 
-// again runs a torment that failed until it has failed three times more, but not
+// rerun runs a torment that failed until it has failed three times more, but not
 // more than most times nor after deadline, and returns the first that failed.
 // Only what fails a check that failed before counts as a failure.
-func (o torment) again(t *testing.T, failed *jepsen.Report, steps []jepsen.Step, enough, most int, deadline time.Time) (first *jepsen.Report, failures, runs int) {
+func (o seedRun) rerun(t *testing.T, failed *jepsen.Report, steps []jepsen.Step, enough, most int, deadline time.Time) (first *jepsen.Report, failures, runs int) {
 	names := jepsen.FailedChecks(failed.Verdicts)
 	for runs < most && failures < enough && time.Now().Before(deadline) {
 		r := o.once(t, steps)
@@ -77,10 +77,10 @@ func (o torment) again(t *testing.T, failed *jepsen.Report, steps []jepsen.Step,
 
 // smallest is the report of the smallest schedule that fails at least once in
 // tries runs.
-func (o torment) smallest(t *testing.T, failed *jepsen.Report, tries int, deadline time.Time) *jepsen.Report {
+func (o seedRun) smallest(t *testing.T, failed *jepsen.Report, tries int, deadline time.Time) *jepsen.Report {
 	last := failed
 	jepsen.Shrink(failed.Schedule, func(steps []jepsen.Step) bool {
-		r, _, _ := o.again(t, failed, steps, 1, tries, deadline)
+		r, _, _ := o.rerun(t, failed, steps, 1, tries, deadline)
 		if r != nil {
 			last = r
 		}
@@ -89,8 +89,8 @@ func (o torment) smallest(t *testing.T, failed *jepsen.Report, tries int, deadli
 	return last
 }
 
-// pursue replays and shrinks what failed, as the flags say.
-func (o torment) pursue(t *testing.T, failed *jepsen.Report) {
+// investigate replays and shrinks what failed, as the flags say.
+func (o seedRun) investigate(t *testing.T, failed *jepsen.Report) {
 	t.Helper()
 	if failed.OK() || *replayFlag == 0 && !*shrinkFlag {
 		return
@@ -99,7 +99,7 @@ func (o torment) pursue(t *testing.T, failed *jepsen.Report) {
 	if tries == 0 {
 		tries = 50
 	}
-	_, failures, runs := o.again(t, failed, failed.Schedule, 3, tries, deadline)
+	_, failures, runs := o.rerun(t, failed, failed.Schedule, 3, tries, deadline)
 	t.Logf("seed %d failed %d times more in %d runs", o.cfg.seed, failures, runs)
 	if !*shrinkFlag {
 		return
@@ -129,10 +129,10 @@ func soakErrorf(t *testing.T, format string, args ...any) {
 	}
 }
 
-// torments runs the seeds that the flags ask for, else those of the CI gate: plain
+// runSeeds runs the seeds that the flags ask for, else those of the CI gate: plain
 // ones, or raced other ones under the race detector. With -short it runs a tenth.
 // Enough must happen in most seeds, and in every one when soaking.
-func torments(t *testing.T, plain, raced int, of func(seed int64) torment, enough func(jepsen.Counts) bool) {
+func runSeeds(t *testing.T, plain, raced int, of func(seed int64) seedRun, enough func(jepsen.Counts) bool) {
 	// Three raft logs are opened per life: less garbage collection pays here.
 	percent := debug.SetGCPercent(400)
 	t.Cleanup(func() { debug.SetGCPercent(percent) })
@@ -174,21 +174,21 @@ func torments(t *testing.T, plain, raced int, of func(seed int64) torment, enoug
 				plantBug(t, &o.cfg, *defectFlag)
 			}
 			h, steps, extra := o.run(t, o.cfg, o.faults)
-			r := judge(t, h, steps, extra...)
+			r := verify(t, h, steps, extra...)
 			t.Log(r.Summary())
 			ran.Add(1)
 			if c := jepsen.Count(h); *scheduleFlag == "" && !enough(c) {
 				idle.Add(1)
 				soakErrorf(t, "too little happened to judge by: %+v", c)
 			}
-			o.pursue(t, r)
+			o.investigate(t, r)
 		})
 	}
 }
 
-// plainOnly skips a long test with -short, and under the race detector, where the
+// skipIfRaceOrShort skips a long test with -short, and under the race detector, where the
 // seeds cover the same code.
-func plainOnly(t *testing.T) {
+func skipIfRaceOrShort(t *testing.T) {
 	t.Helper()
 	if raceEnabled || testing.Short() {
 		t.Skip("runs without -race and -short")

@@ -79,10 +79,10 @@ func stretch(steps []jepsen.Step, d time.Duration) []jepsen.Step {
 // restarts and changes of leader.
 func TestSim(t *testing.T) {
 	if *seedsFlag == 0 && *seedFlag == 0 && *scheduleFlag == "" && !raceEnabled && !testing.Short() {
-		t.Cleanup(func() { judgeSteps(t); judgeDelays(t) })
+		t.Cleanup(func() { checkFailpointCoverage(t); checkDelayCoverage(t) })
 	}
-	torments(t, simSeeds, simRaced, func(seed int64) torment {
-		return torment{run: simulate, faults: simFaults(), cfg: singletonsConfig(seed, "random faults")}
+	runSeeds(t, simSeeds, simRaced, func(seed int64) seedRun {
+		return seedRun{run: simulate, faults: simFaults(), cfg: singletonsConfig(seed, "random faults")}
 	}, enoughSingletons)
 }
 

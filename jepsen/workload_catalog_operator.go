@@ -91,8 +91,8 @@ func (p *CatalogPool) etag(id string) uint64 {
 	return p.etags[id]
 }
 
-// room takes a place for one more worker.
-func (p *CatalogPool) room() bool {
+// reserve takes a place for one more worker.
+func (p *CatalogPool) reserve() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.created >= p.Most || len(p.ids) >= p.Alive {
@@ -149,7 +149,7 @@ func (o *CatalogOperator) Run(ctx context.Context) {
 		id := o.Pool.pick(o.Rng)
 		switch d := o.Rng.IntN(100); {
 		case d < 20 || id == "":
-			if o.Pool.room() {
+			if o.Pool.reserve() {
 				o.create(ctx)
 			}
 		case d < 45:
@@ -176,8 +176,8 @@ func (o *CatalogOperator) tags() map[string]string {
 	return map[string]string{"team": fmt.Sprint(o.Rng.IntN(3))}
 }
 
-// by names the next call.
-func (o *CatalogOperator) by() string {
+// nextCallName names the next call.
+func (o *CatalogOperator) nextCallName() string {
 	o.calls++
 	return fmt.Sprintf("%s.%d", o.Name, o.calls)
 }
@@ -191,7 +191,7 @@ func (o *CatalogOperator) call(op Op) *Pending {
 }
 
 func (o *CatalogOperator) create(ctx context.Context) {
-	by := o.by()
+	by := o.nextCallName()
 	w := NewWorker{Name: "w-" + by, Source: o.Sources[o.Rng.IntN(len(o.Sources))], Start: o.Rng.IntN(3) == 0}
 	if o.Rng.IntN(2) == 0 {
 		w.Tags = o.tags()
@@ -199,7 +199,7 @@ func (o *CatalogOperator) create(ctx context.Context) {
 	p := o.call(Op{Kind: KindCreate, By: by, Worker: &WorkerSeen{Name: w.Name, Source: w.Source, StartRequested: w.Start, Tags: TagText(w.Tags)}})
 	var id string
 	var etag uint64
-	err := o.ask(ctx, p, by, func(ctx context.Context, e CatalogEndpoint, key string) (err error) {
+	err := o.send(ctx, p, by, func(ctx context.Context, e CatalogEndpoint, key string) (err error) {
 		id, etag, err = e.Create(ctx, key, by, w)
 		return err
 	})
@@ -208,17 +208,17 @@ func (o *CatalogOperator) create(ctx context.Context) {
 		o.Pool.put(id)
 		o.Pool.saw(id, etag)
 	}
-	settle(p, err, etag, 0)
+	recordOutcome(p, err, etag, 0)
 }
 
 // CreateStarted creates a worker and asks that it starts, through two nodes, as
 // a test's own word.
 func (o *CatalogOperator) CreateStarted(ctx context.Context, w NewWorker) (id string, err error) {
-	by := o.by()
+	by := o.nextCallName()
 	p := o.call(Op{Kind: KindCreate, By: by, Worker: &WorkerSeen{Name: w.Name, Source: w.Source}})
 	id, etag, err := o.Endpoint(o.Nodes[0]).Create(ctx, "", by, w)
 	p.op.Key = fsm.WorkerKey(id)
-	if settle(p, err, etag, 0); err != nil {
+	if recordOutcome(p, err, etag, 0); err != nil {
 		return "", err
 	}
 	o.Pool.put(id)
@@ -227,21 +227,21 @@ func (o *CatalogOperator) CreateStarted(ctx context.Context, w NewWorker) (id st
 
 // Do makes a change, but no deletion, through a node, as a test's own word.
 func (o *CatalogOperator) Do(ctx context.Context, node string, c WorkerChange) error {
-	by := o.by()
+	by := o.nextCallName()
 	p := o.call(Op{Kind: c.Kind, Key: fsm.WorkerKey(c.ID), By: by, Worker: &WorkerSeen{Source: c.Source, Tags: TagText(c.Tags)}})
 	etag, err := o.Endpoint(node).Change(ctx, "", by, c)
-	settle(p, err, etag, 0)
+	recordOutcome(p, err, etag, 0)
 	return err
 }
 
 func (o *CatalogOperator) change(ctx context.Context, c WorkerChange) {
-	by := o.by()
+	by := o.nextCallName()
 	if o.Rng.IntN(4) == 0 {
 		c.Etag = o.Pool.etag(c.ID)
 	}
 	p := o.call(Op{Kind: c.Kind, Key: fsm.WorkerKey(c.ID), By: by, Token: c.Etag, Worker: &WorkerSeen{Source: c.Source, Tags: TagText(c.Tags)}})
 	var etag uint64
-	err := o.ask(ctx, p, by, func(ctx context.Context, e CatalogEndpoint, key string) (err error) {
+	err := o.send(ctx, p, by, func(ctx context.Context, e CatalogEndpoint, key string) (err error) {
 		etag, err = e.Change(ctx, key, by, c)
 		return err
 	})
@@ -252,7 +252,7 @@ func (o *CatalogOperator) change(ctx context.Context, c WorkerChange) {
 	if err == nil {
 		o.Pool.saw(c.ID, etag)
 	}
-	settle(p, err, etag, 0)
+	recordOutcome(p, err, etag, 0)
 }
 
 func (o *CatalogOperator) show(ctx context.Context, id string) {
@@ -263,29 +263,29 @@ func (o *CatalogOperator) show(ctx context.Context, id string) {
 		o.Pool.saw(id, etag)
 		return err
 	})
-	settle(p, err, p.op.Got, 0)
+	recordOutcome(p, err, p.op.Got, 0)
 }
 
-// ask makes a call: once, or under a key until it is answered, each time through
+// send makes a call: once, or under a key until it is answered, each time through
 // another node. What was perhaps done and then not answered stays uncertain.
-func (o *CatalogOperator) ask(ctx context.Context, p *Pending, by string, call func(context.Context, CatalogEndpoint, string) error) error {
+func (o *CatalogOperator) send(ctx context.Context, p *Pending, by string, call func(context.Context, CatalogEndpoint, string) error) error {
 	key, tries := "", 1
 	if o.Rng.IntN(2) == 0 {
 		key, tries = "key-"+by, 12
 	}
-	var doubt error
+	var uncertain error
 	for {
 		err := o.once(ctx, p, func(ctx context.Context, e CatalogEndpoint) error { return call(ctx, e, key) })
-		switch settled(err) {
+		switch outcomeOf(err) {
 		case Uncertain:
-			doubt = err
+			uncertain = err
 		case OK, Refused:
 			// An answer under a key is the first one's, whichever try it was.
 			return err
 		}
 		if tries--; tries == 0 || !sleep(ctx, draw(o.Rng, 50*time.Millisecond, 500*time.Millisecond)) {
-			if doubt != nil {
-				return doubt
+			if uncertain != nil {
+				return uncertain
 			}
 			return err
 		}
@@ -310,12 +310,12 @@ func (o *CatalogOperator) once(ctx context.Context, p *Pending, call func(contex
 func CatalogAtRest(ctx context.Context, r *Recorder, e CatalogEndpoint, p *CatalogPool, more []string) error {
 	ids := append(p.all(), more...)
 	slices.Sort(ids)
-	s := r.Stream(atRest)
+	s := r.Stream(finalReader)
 	for _, id := range slices.Compact(ids) {
 		call := s.Call(Op{Kind: KindShow, Key: fsm.WorkerKey(id)})
 		w, etag, err := e.Show(ctx, id)
 		call.op.Worker = &w
-		if o := settle(call, err, etag, 0); o != OK && o != Refused {
+		if o := recordOutcome(call, err, etag, 0); o != OK && o != Refused {
 			return fmt.Errorf("worker %s at rest: %w", id, err)
 		}
 	}

@@ -41,9 +41,9 @@ type Client struct {
 	Nodes    []string
 	Endpoint func(node string) Endpoint
 
-	stream *Stream
-	life   int // sessions opened so far
-	late   []releaseArgs
+	stream   *Stream
+	sessions int // sessions opened so far
+	late     []releaseArgs
 	// unsettled are releases without an answer. Their keys are not asked for:
 	// the same holder would be given the same grant again if the release has not
 	// been applied yet, and lose it under its feet when it is.
@@ -109,7 +109,7 @@ func (c *Client) Run(ctx context.Context) {
 		}
 		switch d := c.Rng.IntN(100); {
 		case d < 55:
-			c.own(ctx, s, c.Load.Keys[c.Rng.IntN(len(c.Load.Keys))])
+			c.holdLease(ctx, s, c.Load.Keys[c.Rng.IntN(len(c.Load.Keys))])
 		case d < 85:
 			c.read(ctx, c.Load.Keys[c.Rng.IntN(len(c.Load.Keys))])
 		case d < 95:
@@ -153,8 +153,8 @@ func (c *Client) open(ctx context.Context) *session {
 	if e == nil {
 		return nil
 	}
-	c.life++
-	who := fmt.Sprintf("%s.%d", c.Name, c.life)
+	c.sessions++
+	who := fmt.Sprintf("%s.%d", c.Name, c.sessions)
 	if c.stream == nil {
 		c.stream = c.R.Stream(who)
 	}
@@ -164,7 +164,7 @@ func (c *Client) open(ctx context.Context) *session {
 	sent := c.R.Now()
 	p := c.stream.Call(Op{Node: node, Kind: KindOpen})
 	id, trusted, err := e.Open(dctx, who, c.Load.TTL, false)
-	settle(p, err, 0, 0)
+	recordOutcome(p, err, 0, 0)
 	if err != nil {
 		return nil
 	}
@@ -212,8 +212,8 @@ func (c *Client) keepAlive(ctx context.Context, s *session) {
 	}
 }
 
-// own tries to get key, works under it for a while, and gives it back.
-func (c *Client) own(ctx context.Context, s *session, key string) {
+// holdLease tries to get key, works under it for a while, and gives it back.
+func (c *Client) holdLease(ctx context.Context, s *session, key string) {
 	if r, ok := c.unsettled[key]; ok && r.session == s.id {
 		c.release(ctx, r)
 		return
@@ -226,7 +226,7 @@ func (c *Client) own(ctx context.Context, s *session, key string) {
 	defer cancel()
 	p := c.stream.Call(Op{Node: node, Kind: KindAcquire, Key: key})
 	token, heldBy, err := e.Acquire(dctx, key, s.id, c.stream.who)
-	settle(p, err, token, heldBy)
+	recordOutcome(p, err, token, heldBy)
 	if err != nil {
 		return
 	}
@@ -274,7 +274,7 @@ func (c *Client) repeatLate(ctx context.Context, key string, token uint64, sessi
 	go func() {
 		defer close(done)
 		defer cancel()
-		settle(p, e.Release(dctx, r.key, r.token, r.session), 0, 0)
+		recordOutcome(p, e.Release(dctx, r.key, r.token, r.session), 0, 0)
 	}()
 	return func() { <-done }
 }
@@ -288,7 +288,7 @@ func (c *Client) release(ctx context.Context, r releaseArgs) {
 	defer cancel()
 	p := c.stream.Call(Op{Node: node, Kind: KindRelease, Key: r.key, Token: r.token})
 	err := e.Release(dctx, r.key, r.token, r.session)
-	switch settle(p, err, 0, 0) {
+	switch recordOutcome(p, err, 0, 0) {
 	case Uncertain:
 		if c.unsettled == nil {
 			c.unsettled = map[string]releaseArgs{}
@@ -317,7 +317,7 @@ func (c *Client) read(ctx context.Context, key string) {
 	defer cancel()
 	p := c.stream.Call(Op{Node: node, Kind: KindRead, Key: key})
 	token, err := e.Read(dctx, key)
-	settle(p, err, token, 0)
+	recordOutcome(p, err, token, 0)
 }
 
 func (c *Client) close(ctx context.Context, s *session) {
@@ -328,12 +328,12 @@ func (c *Client) close(ctx context.Context, s *session) {
 	dctx, cancel := c.deadline(ctx)
 	defer cancel()
 	p := c.stream.Call(Op{Node: node, Kind: KindClose})
-	settle(p, e.Close(dctx, s.id), 0, 0)
+	recordOutcome(p, e.Close(dctx, s.id), 0, 0)
 }
 
-// settled is the outcome that err tells of: done, refused, surely not applied, or
+// outcomeOf is the outcome that err tells of: done, refused, surely not applied, or
 // uncertain.
-func settled(err error) Outcome {
+func outcomeOf(err error) Outcome {
 	switch fsm.CodeOf(err) {
 	case fsm.CodeDone:
 		return OK
@@ -345,9 +345,9 @@ func settled(err error) Outcome {
 	return Refused
 }
 
-// settle ends p as err says.
-func settle(p *Pending, err error, got, heldBy uint64) Outcome {
-	code, outcome := fsm.CodeOf(err).String(), settled(err)
+// recordOutcome ends p as err says.
+func recordOutcome(p *Pending, err error, got, heldBy uint64) Outcome {
+	code, outcome := fsm.CodeOf(err).String(), outcomeOf(err)
 	switch outcome {
 	case OK:
 		p.OK(got)

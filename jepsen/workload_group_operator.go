@@ -35,8 +35,8 @@ type GroupOperator struct {
 	Workloads []string
 	S         Steering
 
-	mu   sync.Mutex
-	left []func() // guarded by mu; each notes the end of what is left to Relieve
+	mu        sync.Mutex
+	notUndone []func() // guarded by mu; each notes the end of what is left to Relieve
 }
 
 // Run works until ctx ends. Marks and pins may be left: Relieve takes them back.
@@ -84,9 +84,9 @@ func (o *GroupOperator) mark(ctx context.Context, who GroupInstance, mark string
 		hits = []string{who.Node}
 	}
 	healed := o.R.Fault(mark, hits, mark+" "+who.ID)
-	o.say(mark+" "+who.ID, o.within(ctx, func(ctx context.Context) error { return o.S.Mark(ctx, mark, who.ID) }))
+	o.note(mark+" "+who.ID, o.withTimeout(ctx, func(ctx context.Context) error { return o.S.Mark(ctx, mark, who.ID) }))
 	sleep(ctx, lasts)
-	o.takeBack(ctx, "un"+mark+" "+who.ID, healed, func(ctx context.Context) error {
+	o.undo(ctx, "un"+mark+" "+who.ID, healed, func(ctx context.Context) error {
 		if o.replaced(who) {
 			return nil // the mark has died with its process
 		}
@@ -110,32 +110,32 @@ func (o *GroupOperator) pause(ctx context.Context, workload string, lasts time.D
 	over := o.R.Kept(faultKept, o.Group+"/"+workload, "pause of "+workload)
 	o.steer(ctx, "pause", workload, "")
 	sleep(ctx, lasts)
-	o.takeBack(ctx, "resume "+workload, over, func(ctx context.Context) error { return o.S.Steer(ctx, "resume", workload, "") })
+	o.undo(ctx, "resume "+workload, over, func(ctx context.Context) error { return o.S.Steer(ctx, "resume", workload, "") })
 }
 
-// takeBack ends a mark or a pause, and calls over once it has. What it can't end, for
+// undo ends a mark or a pause, and calls over once it has. What it can't end, for
 // want of a quorum or of a session that bears the mark just now, lasts until Relieve.
-func (o *GroupOperator) takeBack(ctx context.Context, what string, over func(), call func(context.Context) error) {
-	if o.repeat(context.WithoutCancel(ctx), what, call) {
+func (o *GroupOperator) undo(ctx context.Context, what string, over func(), call func(context.Context) error) {
+	if o.retry(context.WithoutCancel(ctx), what, call) {
 		over()
 		return
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.left = append(o.left, over)
+	o.notUndone = append(o.notUndone, over)
 }
 
 func (o *GroupOperator) steer(ctx context.Context, verb, workload, to string) {
-	o.say(verb+" "+workload+" "+to, o.within(ctx, func(ctx context.Context) error { return o.S.Steer(ctx, verb, workload, to) }))
+	o.note(verb+" "+workload+" "+to, o.withTimeout(ctx, func(ctx context.Context) error { return o.S.Steer(ctx, verb, workload, to) }))
 }
 
-func (o *GroupOperator) within(ctx context.Context, call func(context.Context) error) error {
+func (o *GroupOperator) withTimeout(ctx context.Context, call func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
 	defer cancel()
 	return call(ctx)
 }
 
-func (o *GroupOperator) say(what string, err error) {
+func (o *GroupOperator) note(what string, err error) {
 	if err != nil {
 		what += ": " + err.Error()
 	}
@@ -148,37 +148,37 @@ func (o *GroupOperator) say(what string, err error) {
 func (o *GroupOperator) Relieve(ctx context.Context) {
 	for _, i := range o.S.Members() {
 		if i.Draining {
-			o.repeat(ctx, "undrain "+i.ID, func(ctx context.Context) error { return o.S.Mark(ctx, "undrain", i.ID) })
+			o.retry(ctx, "undrain "+i.ID, func(ctx context.Context) error { return o.S.Mark(ctx, "undrain", i.ID) })
 		}
 		if i.Cordoned {
-			o.repeat(ctx, "uncordon "+i.ID, func(ctx context.Context) error { return o.S.Mark(ctx, "uncordon", i.ID) })
+			o.retry(ctx, "uncordon "+i.ID, func(ctx context.Context) error { return o.S.Mark(ctx, "uncordon", i.ID) })
 		}
 	}
 	for _, w := range o.Workloads {
 		for _, verb := range []string{"unpin", "resume"} {
-			o.repeat(ctx, verb+" "+w, func(ctx context.Context) error { return o.S.Steer(ctx, verb, w, "") })
+			o.retry(ctx, verb+" "+w, func(ctx context.Context) error { return o.S.Steer(ctx, verb, w, "") })
 		}
 	}
 	o.mu.Lock()
-	for _, over := range o.left {
+	for _, over := range o.notUndone {
 		over()
 	}
-	o.left = nil
+	o.notUndone = nil
 	o.mu.Unlock()
 	if all := o.S.Members(); len(all) > 0 { // a pin and its end change what is planned for
 		i := all[slices.IndexFunc(all, func(i GroupInstance) bool { return i.Node != "" })]
-		o.repeat(ctx, "pin", func(ctx context.Context) error { return o.S.Steer(ctx, "pin", o.Workloads[0], i.ID) })
-		o.repeat(ctx, "unpin", func(ctx context.Context) error { return o.S.Steer(ctx, "unpin", o.Workloads[0], "") })
+		o.retry(ctx, "pin", func(ctx context.Context) error { return o.S.Steer(ctx, "pin", o.Workloads[0], i.ID) })
+		o.retry(ctx, "unpin", func(ctx context.Context) error { return o.S.Steer(ctx, "unpin", o.Workloads[0], "") })
 	}
 }
 
-func (o *GroupOperator) repeat(ctx context.Context, what string, call func(context.Context) error) (done bool) {
+func (o *GroupOperator) retry(ctx context.Context, what string, call func(context.Context) error) (done bool) {
 	for range 10 {
-		err := o.within(ctx, call)
+		err := o.withTimeout(ctx, call)
 		if err == nil {
 			return true
 		}
-		o.say(what, err)
+		o.note(what, err)
 		sleep(ctx, 200*time.Millisecond)
 	}
 	return false

@@ -86,13 +86,13 @@ func (o *Operator) Run(ctx context.Context) {
 		case 0:
 			if v := o.View(); v != nil {
 				if l, ok := v.Lease(key); ok && l.State == fsm.Held {
-					o.say(node, "revoke "+key, o.submit(ctx, &fsm.Revoke{Key: key, Token: l.Token, By: "operator", Reason: "as the seed says"}))
+					o.note(node, "revoke "+key, o.submit(ctx, &fsm.Revoke{Key: key, Token: l.Token, By: "operator", Reason: "as the seed says"}))
 				}
 			}
 		case 1:
 			if v := o.View(); v != nil {
 				if l, ok := v.Lease(key); ok && l.State == fsm.Held {
-					o.say(node, "transfer "+key, o.submit(ctx, &fsm.Transfer{Key: key, Token: l.Token, ToInstance: o.InstanceOf(node), By: "operator"}))
+					o.note(node, "transfer "+key, o.submit(ctx, &fsm.Transfer{Key: key, Token: l.Token, ToInstance: o.InstanceOf(node), By: "operator"}))
 				}
 			}
 		case 2:
@@ -109,7 +109,7 @@ func (o *Operator) submit(ctx context.Context, op fsm.Op) error {
 	return o.Submit(ctx, op)
 }
 
-func (o *Operator) say(node, what string, err error) {
+func (o *Operator) note(node, what string, err error) {
 	if err != nil {
 		what += ": " + err.Error()
 	}
@@ -125,12 +125,12 @@ func (o *Operator) mark(ctx context.Context, node string, lasts time.Duration, s
 	}
 	healed := o.R.Fault(what, []string{node}, what+" "+node)
 	defer healed()
-	o.say(node, what, o.submit(ctx, &fsm.MarkInstance{InstanceId: id, Mark: set, By: "operator", Reason: "as the seed says"}))
+	o.note(node, what, o.submit(ctx, &fsm.MarkInstance{InstanceId: id, Mark: set, By: "operator", Reason: "as the seed says"}))
 	sleep(ctx, lasts)
 	// Between two sessions the instance is not found, and comes back with its mark.
 	for try := 0; try < 20 || ctx.Err() == nil; try++ {
 		err := o.submit(ctx, &fsm.MarkInstance{InstanceId: id, Mark: clear, By: "operator"})
-		o.say(node, "un"+what, err)
+		o.note(node, "un"+what, err)
 		if err == nil || o.InstanceOf(node) != id || !sleep(context.WithoutCancel(ctx), 200*time.Millisecond) {
 			return
 		}

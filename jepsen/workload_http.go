@@ -32,10 +32,10 @@ func NewHTTPEndpoint(sock string) (*HTTPEndpoint, error) {
 }
 
 func (e *HTTPEndpoint) do(ctx context.Context, method, path string, query url.Values, body, out any) error {
-	return e.ask(ctx, api.Request{Method: method, Path: path, Query: query, Body: body}, out)
+	return e.send(ctx, api.Request{Method: method, Path: path, Query: query, Body: body}, out)
 }
 
-func (e *HTTPEndpoint) ask(ctx context.Context, req api.Request, out any) error {
+func (e *HTTPEndpoint) send(ctx context.Context, req api.Request, out any) error {
 	if req.Query == nil {
 		req.Query = url.Values{}
 	}

@@ -22,7 +22,7 @@ var _ CatalogEndpoint = (*HTTPCatalog)(nil)
 // Create implements CatalogEndpoint.
 func (e *HTTPCatalog) Create(ctx context.Context, key, by string, w NewWorker) (id string, etag uint64, err error) {
 	var made api.WorkerChanged
-	err = e.ask(ctx, api.Request{Method: http.MethodPost, Path: "/v1/workers", IdempotencyKey: key, Body: api.CreateWorkerRequest{
+	err = e.send(ctx, api.Request{Method: http.MethodPost, Path: "/v1/workers", IdempotencyKey: key, Body: api.CreateWorkerRequest{
 		Name: w.Name, Runtime: e.Runtime, Source: w.Source, SHA256: e.Digests[w.Source], Tags: w.Tags, Start: w.Start, By: by,
 	}}, &made)
 	return made.WorkerID, made.Etag, err
@@ -45,7 +45,7 @@ func (e *HTTPCatalog) Change(ctx context.Context, key, by string, c WorkerChange
 		req.Body = api.WorkerRequest{By: by}
 	}
 	var changed api.WorkerChanged
-	err = e.ask(ctx, req, &changed)
+	err = e.send(ctx, req, &changed)
 	return changed.Etag, err
 }
 

@@ -24,47 +24,47 @@ type JobClient struct {
 	Nodes    []string
 	Endpoint func(node string) *HTTPEndpoint
 
-	stream *Stream
-	asked  int
+	stream   *Stream
+	requests int
 }
 
 // Run records until ctx ends.
-func (b *JobClient) Run(ctx context.Context) {
-	b.stream = b.R.Stream(b.Name)
-	for sleep(ctx, draw(b.Rng, 50*time.Millisecond, 700*time.Millisecond)) {
-		job := b.Jobs[b.Rng.IntN(len(b.Jobs))]
-		if b.Rng.IntN(5) == 0 {
-			b.ReadTotal(ctx, job, b.Nodes[b.Rng.IntN(len(b.Nodes))])
+func (c *JobClient) Run(ctx context.Context) {
+	c.stream = c.R.Stream(c.Name)
+	for sleep(ctx, draw(c.Rng, 50*time.Millisecond, 700*time.Millisecond)) {
+		job := c.Jobs[c.Rng.IntN(len(c.Jobs))]
+		if c.Rng.IntN(5) == 0 {
+			c.ReadTotal(ctx, job, c.Nodes[c.Rng.IntN(len(c.Nodes))])
 			continue
 		}
-		b.record(ctx, job)
+		c.record(ctx, job)
 	}
 }
 
-func (b *JobClient) record(ctx context.Context, job string) {
-	b.asked++
-	id := fmt.Sprintf("%s-%d-%x", b.Name, b.asked, b.Rng.Uint64())
-	p := b.stream.Call(Op{Kind: KindRecord, Key: job})
-	total, err := b.insist(ctx, job, id)
-	if settle(p, err, total, 0) != OK || b.Rng.IntN(4) > 0 {
+func (c *JobClient) record(ctx context.Context, job string) {
+	c.requests++
+	id := fmt.Sprintf("%s-%d-%x", c.Name, c.requests, c.Rng.Uint64())
+	p := c.stream.Call(Op{Kind: KindRecord, Key: job})
+	total, err := c.recordWithRetry(ctx, job, id)
+	if recordOutcome(p, err, total, 0) != OK || c.Rng.IntN(4) > 0 {
 		return
 	}
 	// An answer may have been late only: its repeat is answered as it was.
-	p = b.stream.Call(Op{Kind: KindRepeat, Key: job, Token: total})
-	again, err := b.insist(ctx, job, id)
-	settle(p, err, again, 0)
+	p = c.stream.Call(Op{Kind: KindRepeat, Key: job, Token: total})
+	again, err := c.recordWithRetry(ctx, job, id)
+	recordOutcome(p, err, again, 0)
 }
 
-// insist repeats a record until its outcome is known or ctx ends.
-func (b *JobClient) insist(ctx context.Context, job, id string) (total uint64, err error) {
+// recordWithRetry repeats a record until its outcome is known or ctx ends.
+func (c *JobClient) recordWithRetry(ctx context.Context, job, id string) (total uint64, err error) {
 	err = fsm.ErrUncertain
 	sent := false
-	for i := b.Rng.IntN(len(b.Nodes)); ctx.Err() == nil; i++ {
-		if e := b.Endpoint(b.Nodes[i%len(b.Nodes)]); e != nil {
-			rctx, cancel := context.WithTimeout(ctx, draw(b.Rng, 300*time.Millisecond, 2*time.Second))
+	for i := c.Rng.IntN(len(c.Nodes)); ctx.Err() == nil; i++ {
+		if e := c.Endpoint(c.Nodes[i%len(c.Nodes)]); e != nil {
+			rctx, cancel := context.WithTimeout(ctx, draw(c.Rng, 300*time.Millisecond, 2*time.Second))
 			total, err = e.Record(rctx, job, id)
 			cancel()
-			switch settled(err) {
+			switch outcomeOf(err) {
 			case OK, Refused:
 				return total, err
 			case Uncertain:
@@ -80,32 +80,32 @@ func (b *JobClient) insist(ctx context.Context, job, id string) (total uint64, e
 }
 
 // ReadTotal reads a job's total through a node, linearizably.
-func (b *JobClient) ReadTotal(ctx context.Context, job, node string) {
-	e := b.Endpoint(node)
+func (c *JobClient) ReadTotal(ctx context.Context, job, node string) {
+	e := c.Endpoint(node)
 	if e == nil {
 		return
 	}
-	if b.stream == nil {
-		b.stream = b.R.Stream(b.Name)
+	if c.stream == nil {
+		c.stream = c.R.Stream(c.Name)
 	}
 	rctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	p := b.stream.Call(Op{Node: node, Kind: KindTotal, Key: job})
+	p := c.stream.Call(Op{Node: node, Kind: KindTotal, Key: job})
 	total, err := e.Total(rctx, job)
-	settle(p, err, total, 0)
+	recordOutcome(p, err, total, 0)
 }
 
 // Record notes one execution of a job and returns their number.
 func (e *HTTPEndpoint) Record(ctx context.Context, job, requestID string) (uint64, error) {
 	var r api.JobRecorded
-	err := e.ask(ctx, api.Request{Method: http.MethodPost, Path: "/v1/jobs/record", Body: api.RecordJobRequest{Key: job}, IdempotencyKey: requestID}, &r)
+	err := e.send(ctx, api.Request{Method: http.MethodPost, Path: "/v1/jobs/record", Body: api.RecordJobRequest{Key: job}, IdempotencyKey: requestID}, &r)
 	return r.Total, err
 }
 
 // Total returns how often a job was executed; linearizable.
 func (e *HTTPEndpoint) Total(ctx context.Context, job string) (uint64, error) {
 	var j api.Jobs
-	err := e.ask(ctx, api.Request{Method: http.MethodGet, Path: "/v1/jobs", Query: url.Values{"key": {job}, "consistency": {"linearizable"}}}, &j)
+	err := e.send(ctx, api.Request{Method: http.MethodGet, Path: "/v1/jobs", Query: url.Values{"key": {job}, "consistency": {"linearizable"}}}, &j)
 	if err != nil || len(j.Jobs) == 0 {
 		return 0, err
 	}

@@ -58,13 +58,13 @@ type Grant struct {
 func (w *Work) Do(ctx context.Context, g Grant) error {
 	w.mu.Lock()
 	var (
-		how   = w.rng.IntN(100)
-		lasts = draw(w.rng, time.Second, 15*time.Second)
-		stops = draw(w.rng, 0, w.Budget*9/10)
-		late  = w.rng.IntN(3) == 0
-		deaf  = w.Stubborn > 0 && w.rng.IntN(w.Stubborn) == 0
-		most  = w.Restless
-		obeys = g.Draining != nil && w.rng.IntN(3) > 0
+		how         = w.rng.IntN(100)
+		lasts       = draw(w.rng, time.Second, 15*time.Second)
+		stops       = draw(w.rng, 0, w.Budget*9/10)
+		late        = w.rng.IntN(3) == 0
+		ignoresLoss = w.Stubborn > 0 && w.rng.IntN(w.Stubborn) == 0
+		most        = w.Restless
+		obeys       = g.Draining != nil && w.rng.IntN(3) > 0
 	)
 	w.mu.Unlock()
 	if late || w.Late {
@@ -99,7 +99,7 @@ func (w *Work) Do(ctx context.Context, g Grant) error {
 	}
 	// Work that won't stop is held for ever while its lease is kept, and must be
 	// ended by force once the lease is lost.
-	if deaf && errors.Is(context.Cause(ctx), coord.ErrLost) {
+	if ignoresLoss && errors.Is(context.Cause(ctx), coord.ErrLost) {
 		<-g.Dead
 		return context.Canceled
 	}
