@@ -61,8 +61,8 @@ func BenchmarkCall(b *testing.B) {
 	}
 }
 
-// BenchmarkGreeting measures a new connection with its first call.
-func BenchmarkGreeting(b *testing.B) {
+// BenchmarkHandshake measures a new connection with its first call.
+func BenchmarkHandshake(b *testing.B) {
 	to := onLoopback(b, "to", nil)
 	from := onLoopback(b, "from", nil)
 	layer := from.Gossip()

@@ -78,57 +78,59 @@ func (t *slotTable) wake() {
 
 // clientConn is the calling end of an RPC connection.
 type clientConn struct {
-	t    *Transport
-	s    *stream
-	out  *outbox
-	over func()      // called when the connection has ended; may be called again
-	gone atomic.Bool // failed or retired
+	t        *Transport
+	s        *stream
+	out      *outbox
+	onClose  func()      // called when the connection has ended; may be called again
+	unusable atomic.Bool // failed or retired
 
 	// Guarded by out.mu.
-	slots   slotTable
-	watch   watch
-	retired bool // takes no new calls and ends with its last
+	slots    slotTable
+	liveness liveness
+	retired  bool // takes no new calls and ends with its last
 }
 
-func newClientConn(t *Transport, s *stream, over func()) *clientConn {
-	c := &clientConn{t: t, s: s, out: newOutbox(s), over: over}
+func newClientConn(t *Transport, s *stream, onClose func()) *clientConn {
+	c := &clientConn{t: t, s: s, out: newOutbox(s), onClose: onClose}
 	c.out.mu.Lock()
-	c.watch = watch{tick: t.cfg.PeerTimeout / silentLooks, idleFrom: time.Now(), timer: time.AfterFunc(clientIdle, c.look)}
+	c.liveness = liveness{tick: t.cfg.PeerTimeout / maxSilentChecks, idleFrom: time.Now(), timer: time.AfterFunc(clientIdle, c.checkLiveness)}
 	c.out.mu.Unlock()
 	t.tasks.Go(c.out.run)
-	t.tasks.Go(func() { c.end(c.read()) })
+	t.tasks.Go(func() { c.close(c.read()) })
 	return c
 }
 
 // settled tells whether both ends knew their cluster at the greeting. Another greeting may tell more.
-func (c *clientConn) settled() bool { return c.s.self.ClusterID != "" && c.s.peer.ClusterID != "" }
+func (c *clientConn) clustersKnown() bool {
+	return c.s.self.ClusterID != "" && c.s.peer.ClusterID != ""
+}
 
 // usable tells whether new calls may go this way.
 func (c *clientConn) usable(self Identity) bool {
-	return !c.gone.Load() && c.s.self.ClusterID == self.ClusterID
+	return !c.unusable.Load() && c.s.self.ClusterID == self.ClusterID
 }
 
 // end fails the connection and all its calls.
-func (c *clientConn) end(err error) {
-	c.gone.Store(true)
+func (c *clientConn) close(err error) {
+	c.unusable.Store(true)
 	c.out.fail(err)
 	c.out.mu.Lock()
-	c.watch.timer.Stop()
+	c.liveness.timer.Stop()
 	c.slots.wake()
 	c.out.mu.Unlock()
 	// The calls hear of it by out.dead.
-	c.over()
+	c.onClose()
 }
 
 // retire lets the connection end with its last call.
 func (c *clientConn) retire() {
-	c.gone.Store(true)
+	c.unusable.Store(true)
 	c.out.mu.Lock()
 	c.retired = true
 	last := c.slots.active == 0
 	c.out.mu.Unlock()
 	if last {
-		c.end(errIdle)
+		c.close(errIdle)
 	}
 }
 
@@ -141,7 +143,7 @@ func (c *clientConn) read() error {
 		}
 		var failure *RPCError
 		switch f.kind {
-		case frameAnswer, framePong, frameVoid:
+		case frameResponse, framePong, frameVoid:
 		case frameFailure:
 			if failure, err = decodeFailure(f.body); err != nil {
 				return err
@@ -150,8 +152,8 @@ func (c *clientConn) read() error {
 			return fmt.Errorf("%w: type %d at the calling end", errFrame, f.kind)
 		}
 		c.out.mu.Lock()
-		c.watch.heard()
-		if f.kind == frameAnswer || f.kind == frameFailure {
+		c.liveness.frameReceived()
+		if f.kind == frameResponse || f.kind == frameFailure {
 			if i := int(f.call & (1<<slotBits - 1)); i < len(c.slots.all) && c.slots.all[i].call == f.call {
 				s := c.slots.all[i]
 				s.call = 0
@@ -190,7 +192,7 @@ func (c *clientConn) take(ctx context.Context) (int, error) {
 func (c *clientConn) put(i int) {
 	c.slots.put(i)
 	if c.slots.active == 0 {
-		c.watch.idleFrom = time.Now()
+		c.liveness.idleFrom = time.Now()
 	}
 }
 
@@ -215,22 +217,22 @@ func (c *clientConn) call(ctx context.Context, m Method, body []byte) ([]byte, e
 	c.out.others.Store(int32(c.slots.active - 1))
 	s.batch, s.at = c.out.batch, len(c.out.buf)
 	c.out.buf = appendRequest(c.out.buf, s.call, m, limit, body)
-	c.watch.called()
+	c.liveness.requestSent()
 	c.out.mu.Unlock()
 	c.out.wakeWriter()
 
 	select {
 	case <-s.done:
-		return c.answer(i)
+		return c.takeResponse(i)
 	case <-ctx.Done():
-		return c.giveUp(ctx, i)
+		return c.cancelCall(ctx, i)
 	case <-c.out.dead:
-		return c.lost(i)
+		return c.failCall(i)
 	}
 }
 
 // answer takes the answer out of a slot whose channel has been drained.
-func (c *clientConn) answer(i int) ([]byte, error) {
+func (c *clientConn) takeResponse(i int) ([]byte, error) {
 	c.out.mu.Lock()
 	s := c.slots.all[i]
 	body, failure := s.body, s.failure
@@ -238,7 +240,7 @@ func (c *clientConn) answer(i int) ([]byte, error) {
 	last := c.retired && c.slots.active == 0
 	c.out.mu.Unlock()
 	if last {
-		c.end(errIdle)
+		c.close(errIdle)
 	}
 	if failure != nil {
 		return nil, failure
@@ -247,13 +249,13 @@ func (c *clientConn) answer(i int) ([]byte, error) {
 }
 
 // giveUp takes a call back if it has not left yet, else tells the peer.
-func (c *clientConn) giveUp(ctx context.Context, i int) ([]byte, error) {
+func (c *clientConn) cancelCall(ctx context.Context, i int) ([]byte, error) {
 	c.out.mu.Lock()
 	s := c.slots.all[i]
 	if s.call == 0 { // the answer came meanwhile
 		c.out.mu.Unlock()
 		<-s.done
-		return c.answer(i)
+		return c.takeResponse(i)
 	}
 	err := contextError(ctx)
 	switch {
@@ -271,20 +273,20 @@ func (c *clientConn) giveUp(ctx context.Context, i int) ([]byte, error) {
 	last := c.retired && c.slots.active == 0
 	c.out.mu.Unlock()
 	if last {
-		c.end(errIdle)
+		c.close(errIdle)
 	}
 	c.out.wakeWriter()
 	return nil, err
 }
 
 // lost ends a call with its connection.
-func (c *clientConn) lost(i int) ([]byte, error) {
+func (c *clientConn) failCall(i int) ([]byte, error) {
 	c.out.mu.Lock()
 	s := c.slots.all[i]
 	if s.call == 0 { // the answer came first
 		c.out.mu.Unlock()
 		<-s.done
-		return c.answer(i)
+		return c.takeResponse(i)
 	}
 	err := c.out.err
 	unsent := s.batch == c.out.batch

@@ -120,10 +120,10 @@ func (c Config) validateBind() error {
 	bind := cmp.Or(c.Bind, DefaultBind)
 	host, port, err := net.SplitHostPort(bind)
 	if err != nil {
-		return fault("Bind", "%q is not host:port: write it like %s", bind, DefaultBind)
+		return fieldError("Bind", "%q is not host:port: write it like %s", bind, DefaultBind)
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-		return fault("Bind", "port %q of %q is not a number up to 65535", port, bind)
+		return fieldError("Bind", "port %q of %q is not a number up to 65535", port, bind)
 	}
 	if isLoopback(host) || c.Insecure || c.Secret != nil {
 		return nil
@@ -138,7 +138,7 @@ func (c Config) validateBind() error {
 	if missing == nil {
 		return nil
 	}
-	return fault("Bind", "%s is reachable from other machines, but %s is not set: set Secret, or make the material with `miwnode cert ca`, `miwnode cert node` and "+
+	return fieldError("Bind", "%s is reachable from other machines, but %s is not set: set Secret, or make the material with `miwnode cert ca`, `miwnode cert node` and "+
 		"`miwnode keygen`, or bind a loopback address like %s, or set Insecure if the network keeps everybody else out",
 		bind, strings.Join(missing, " and "), DefaultBind)
 }
@@ -149,14 +149,14 @@ func (c Config) validateAdvertise() error {
 	}
 	host, _, err := splitHostPort(c.Advertise, "0")
 	if err != nil {
-		return fault("Advertise", "%w: write the host, or host:port, under which other nodes reach this one", err)
+		return fieldError("Advertise", "%w: write the host, or host:port, under which other nodes reach this one", err)
 	}
 	if isUnspecified(host) {
-		return fault("Advertise", "nobody reaches %s: write the host, or host:port, under which other nodes reach this one", c.Advertise)
+		return fieldError("Advertise", "nobody reaches %s: write the host, or host:port, under which other nodes reach this one", c.Advertise)
 	}
 	// An unparsable Bind is a fault of its own.
 	if bound, _, err := net.SplitHostPort(cmp.Or(c.Bind, DefaultBind)); err == nil && isLoopback(host) && !isLoopback(bound) {
-		return fault("Advertise", "%s is reachable from this machine only, but Bind %s is open to others, who would be told to reach it there: "+
+		return fieldError("Advertise", "%s is reachable from this machine only, but Bind %s is open to others, who would be told to reach it there: "+
 			"advertise an address of this machine, or bind a loopback address", c.Advertise, c.Bind)
 	}
 	return nil
@@ -164,7 +164,7 @@ func (c Config) validateAdvertise() error {
 
 func (c Config) validateGossipKey() error {
 	if n := len(c.GossipKey); n != 0 && !slices.Contains([]int{16, 24, 32}, n) {
-		return fault("GossipKey", "has %d bytes, must have 16, 24 or 32: make one with `miwnode keygen`", n)
+		return fieldError("GossipKey", "has %d bytes, must have 16, 24 or 32: make one with `miwnode keygen`", n)
 	}
 	return nil
 }
@@ -172,13 +172,13 @@ func (c Config) validateGossipKey() error {
 func (c Config) validateKeySources() error {
 	switch {
 	case c.Secret != nil && (c.TLS != nil || len(c.GossipKey) > 0 || c.GossipKeys != nil):
-		return fault("Secret", "replaces TLS, GossipKey and GossipKeys: remove it or them")
+		return fieldError("Secret", "replaces TLS, GossipKey and GossipKeys: remove it or them")
 	case c.GossipKeys != nil && len(c.GossipKey) > 0:
-		return fault("GossipKeys", "replaces GossipKey: remove one of them")
+		return fieldError("GossipKeys", "replaces GossipKey: remove one of them")
 	case c.Secret != nil && len(c.gossipKeys()) == 0:
-		return fault("Secret", "is empty: use LoadSecret or ParseSecret")
+		return fieldError("Secret", "is empty: use LoadSecret or ParseSecret")
 	case c.GossipKeys != nil && len(c.gossipKeys()) == 0:
-		return fault("GossipKeys", "is empty: use LoadGossipKeys")
+		return fieldError("GossipKeys", "is empty: use LoadGossipKeys")
 	}
 	return nil
 }
@@ -196,7 +196,7 @@ func (c Config) gossipKeys() [][]byte {
 
 func (c Config) validatePeerTimeout() error {
 	if c.PeerTimeout != 0 && c.PeerTimeout < 100*time.Millisecond {
-		return fault("PeerTimeout", "%v is too short to tell a dead peer from a busy one: at least 100ms", c.PeerTimeout)
+		return fieldError("PeerTimeout", "%v is too short to tell a dead peer from a busy one: at least 100ms", c.PeerTimeout)
 	}
 	return nil
 }
@@ -204,15 +204,15 @@ func (c Config) validatePeerTimeout() error {
 // validateIdentity checks what only a running Transport needs.
 func (c Config) validateIdentity() error {
 	if c.Identity == nil {
-		return fault("Identity", "is required")
+		return fieldError("Identity", "is required")
 	}
 	if err := checkNodeID(c.Identity().NodeID); err != nil {
-		return fault("Identity", "%w", err)
+		return fieldError("Identity", "%w", err)
 	}
 	return nil
 }
 
 // fault is an error that begins with the name of the field it is about.
-func fault(field, format string, args ...any) error {
+func fieldError(field, format string, args ...any) error {
 	return fmt.Errorf("%s: %w", field, fmt.Errorf(format, args...))
 }

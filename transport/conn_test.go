@@ -17,26 +17,26 @@ import (
 
 // A peer that restarts, here or at another address, is reached by the next call.
 func TestCall_PeerRestarts(t *testing.T) {
-	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *servant) {
+	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *testServer) {
 		for boot := uint64(2); boot < 5; boot++ {
-			if err := ask(a, b.Addr(), "b"); err != nil {
+			if err := callEcho(a, b.Addr(), "b"); err != nil {
 				t.Fatal(err)
 			}
 			n.Crash("b")
 			_ = b.Close()
 			n.SetAddr("b", fmt.Sprintf("10.0.1.%d", boot))
-			b = listen(t, n, "b", change{id: transport.Identity{Boot: boot}})
-			if err := ask(a, b.Addr(), "b"); err != nil {
+			b = listen(t, n, "b", option{id: transport.Identity{Boot: boot}})
+			if err := callEcho(a, b.Addr(), "b"); err != nil {
 				t.Fatalf("boot %d: %v", boot, err)
 			}
 		}
 		n.Crash("b")
-		same := listen(t, n, "b", change{id: transport.Identity{Boot: 9}})
+		same := listen(t, n, "b", option{id: transport.Identity{Boot: 9}})
 		synctest.Wait() // the old connection's reset has not come yet: the call must cope
-		if err := ask(a, same.Addr(), "b"); err != nil && !errors.Is(err, transport.ErrConnLost) {
+		if err := callEcho(a, same.Addr(), "b"); err != nil && !errors.Is(err, transport.ErrConnLost) {
 			t.Fatal(err)
 		}
-		if err := ask(a, same.Addr(), "b"); err != nil {
+		if err := callEcho(a, same.Addr(), "b"); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -44,9 +44,9 @@ func TestCall_PeerRestarts(t *testing.T) {
 
 // A slow handler holds up nobody, and a dead peer costs its own calls only.
 func TestCall_NoHeadOfLine(t *testing.T) {
-	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, s *servant) {
+	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, s *testServer) {
 		c := listen(t, n, "c")
-		if err := ask(a, c.Addr(), "c"); err != nil {
+		if err := callEcho(a, c.Addr(), "c"); err != nil {
 			t.Fatal(err)
 		}
 		n.Isolate("c")
@@ -54,12 +54,12 @@ func TestCall_NoHeadOfLine(t *testing.T) {
 		for range 20 {
 			calls.Go(func() { _, _, _ = a.Call(t.Context(), b.Addr(), "b", sleepMethod, nil) })
 			calls.Go(func() {
-				if err := ask(a, c.Addr(), "c"); err == nil {
+				if err := callEcho(a, c.Addr(), "c"); err == nil {
 					t.Error("a call to a host that is cut off was answered")
 				}
 			})
 			calls.Go(func() {
-				if err := ask(a, "10.0.0.77:7400", "d"); err == nil {
+				if err := callEcho(a, "10.0.0.77:7400", "d"); err == nil {
 					t.Error("a call to an address without a host was answered")
 				}
 			})
@@ -68,7 +68,7 @@ func TestCall_NoHeadOfLine(t *testing.T) {
 			<-s.started
 		}
 		begin := time.Now()
-		if err := ask(a, b.Addr(), "b"); err != nil {
+		if err := callEcho(a, b.Addr(), "b"); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(begin); took > 10*time.Millisecond {
@@ -92,7 +92,7 @@ func TestCall_SilentPeer(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, s *servant) {
+			bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, s *testServer) {
 				result := make(chan error, 1)
 				go func() {
 					_, _, err := a.Call(t.Context(), b.Addr(), "b", waitMethod, nil)
@@ -116,7 +116,7 @@ func TestCall_SilentPeer(t *testing.T) {
 				}
 				tt.heal(n)
 				time.Sleep(time.Second)
-				if err := ask(a, b.Addr(), "b"); err != nil {
+				if err := callEcho(a, b.Addr(), "b"); err != nil {
 					t.Errorf("after the heal: %v", err)
 				}
 				if err := <-s.ended; !errors.Is(err, context.Canceled) {
@@ -129,7 +129,7 @@ func TestCall_SilentPeer(t *testing.T) {
 
 // Calls above the limit of one connection wait for a place; a peer that does not wait is told that it was not started.
 func TestCall_Limits(t *testing.T) {
-	bubble(t, func(t *testing.T, _ *memnet.Net, a, b *member, s *servant) {
+	bubble(t, func(t *testing.T, _ *memnet.Net, a, b *member, s *testServer) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var calls sync.WaitGroup
 		for range 1024 {
@@ -138,25 +138,25 @@ func TestCall_Limits(t *testing.T) {
 		for range 1024 {
 			<-s.started
 		}
-		if err := ask(a, b.Addr(), "b"); !errors.Is(err, transport.ErrNotSent) || !errors.Is(err, context.DeadlineExceeded) {
+		if err := callEcho(a, b.Addr(), "b"); !errors.Is(err, transport.ErrNotSent) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("call 1025: got %v, want a deadline and not sent", err)
 		}
 		cancel()
 		calls.Wait()
-		if err := ask(a, b.Addr(), "b"); err != nil {
+		if err := callEcho(a, b.Addr(), "b"); err != nil {
 			t.Errorf("after the others ended: %v", err)
 		}
 	})
 }
 
 // Requests that were taken back before they left never reach a handler: the writer is held up by a large one, so they are still ours.
-func TestCall_TakenBack(t *testing.T) {
+func TestCall_CancelledBeforeSend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1, memnet.Options{Window: 64 << 10})
 		defer n.Close()
 		a, b := listen(t, n, "a"), listen(t, n, "b")
-		s := newServant(b)
-		if err := ask(a, b.Addr(), "b"); err != nil {
+		s := newTestServer(b)
+		if err := callEcho(a, b.Addr(), "b"); err != nil {
 			t.Fatal(err)
 		}
 		before := s.runs.Load()
@@ -183,7 +183,7 @@ func TestCall_TakenBack(t *testing.T) {
 		if got := s.runs.Load() - before; got != 1 {
 			t.Errorf("%d handlers ran, want that of the large request only", got)
 		}
-		if err := ask(a, b.Addr(), "b"); err != nil {
+		if err := callEcho(a, b.Addr(), "b"); err != nil {
 			t.Errorf("the connection did not survive: %v", err)
 		}
 	})
@@ -199,7 +199,7 @@ func TestClose_WithCallsInFlight(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := newServant(b)
+		s := newTestServer(b)
 		var calls sync.WaitGroup
 		for range 50 {
 			calls.Go(func() {
@@ -218,7 +218,7 @@ func TestClose_WithCallsInFlight(t *testing.T) {
 			t.Errorf("%d handlers had ended when Close returned, want 50", got)
 		}
 		calls.Wait()
-		if err := ask(b, a.Addr(), "a"); !errors.Is(err, transport.ErrClosed) || !errors.Is(err, transport.ErrNotSent) {
+		if err := callEcho(b, a.Addr(), "a"); !errors.Is(err, transport.ErrClosed) || !errors.Is(err, transport.ErrNotSent) {
 			t.Errorf("call after Close: got %v", err)
 		}
 
@@ -226,7 +226,7 @@ func TestClose_WithCallsInFlight(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s = newServant(stubborn)
+		s = newTestServer(stubborn)
 		calls.Go(func() { _, _, _ = a.Call(t.Context(), stubborn.Addr(), "stubborn", sleepMethod, nil) })
 		<-s.started
 		if err := stubborn.Close(); err == nil || !strings.Contains(err.Error(), "a handler has not returned for 5s") {
@@ -239,7 +239,7 @@ func TestClose_WithCallsInFlight(t *testing.T) {
 
 // A client transport calls and listens to nobody.
 func TestNewClient(t *testing.T) {
-	bubble(t, func(t *testing.T, n *memnet.Net, _, b *member, _ *servant) {
+	bubble(t, func(t *testing.T, n *memnet.Net, _, b *member, _ *testServer) {
 		guard, err := transport.NewClient(transport.Config{Network: n.Host("guard"), Identity: func() transport.Identity {
 			return transport.Identity{ClusterID: "blue", NodeID: "g", Boot: 1, Nonce: "g", Addr: "10.0.0.3:7400"}
 		}})
@@ -261,9 +261,9 @@ func TestNewClient(t *testing.T) {
 
 // A connection without calls is closed after a minute and made anew when it is needed.
 func TestIdleConnections(t *testing.T) {
-	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *servant) {
+	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *testServer) {
 		for range 3 {
-			if err := ask(a, b.Addr(), "b"); err != nil {
+			if err := callEcho(a, b.Addr(), "b"); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(3 * time.Minute)
@@ -272,7 +272,7 @@ func TestIdleConnections(t *testing.T) {
 			t.Errorf("%d connections were made for three calls, three minutes apart, want 3", got)
 		}
 		for range 100 {
-			if err := ask(a, b.Addr(), "b"); err != nil {
+			if err := callEcho(a, b.Addr(), "b"); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(2 * time.Second)
@@ -284,8 +284,8 @@ func TestIdleConnections(t *testing.T) {
 }
 
 // Calls from both sides, much at once, with payloads of all sizes: what comes back is what was sent.
-func TestCall_Storm(t *testing.T) {
-	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *servant) {
+func TestCall_ConcurrentPayloads(t *testing.T) {
+	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *testServer) {
 		n.SetDefault(100*time.Microsecond, 300*time.Microsecond, 0.01)
 		a.Serve(echo)
 		b.Serve(echo)

@@ -15,7 +15,7 @@ import (
 // dial opens a stream and does the dialling half of the greeting, in greetTimeout at most. want "" takes any node. The layer, if
 // any, owns the stream.
 func (t *Transport) dial(ctx context.Context, kind Kind, addr, want string, owner *layer) (*stream, error) {
-	ctx, cancel := context.WithTimeout(ctx, greetTimeout)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	raw, err := t.cfg.Network.DialContext(ctx, addr)
 	if err != nil {
@@ -23,7 +23,7 @@ func (t *Transport) dial(ctx context.Context, kind Kind, addr, want string, owne
 	}
 	// Whatever the greeting waits for, it ends with ctx.
 	stop := context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Unix(1, 0)) })
-	s, refused, err := t.introduce(ctx, raw, kind, want, owner)
+	s, refused, err := t.dialHandshake(ctx, raw, kind, want, owner)
 	if !stop() && s != nil {
 		s, err = nil, context.Cause(ctx)
 	}
@@ -35,7 +35,7 @@ func (t *Transport) dial(ctx context.Context, kind Kind, addr, want string, owne
 	}
 	if refused != nil {
 		refused.PeerAddr = addr
-		t.tellRefusal(refused, raw, true)
+		t.reportRefusal(refused, raw, true)
 		return nil, refused
 	}
 	if err != nil {
@@ -55,7 +55,7 @@ type helloResponse struct {
 }
 
 // sendHello performs the TLS handshake, sends a Hello and reads the Welcome.
-func (t *Transport) sendHello(ctx context.Context, raw net.Conn, kind Kind, self greeter) (*helloResponse, *RefusedError, error) {
+func (t *Transport) sendHello(ctx context.Context, raw net.Conn, kind Kind, self handshakeInfo) (*helloResponse, *RefusedError, error) {
 	conn := raw
 	var cert *tls.ConnectionState
 	if t.auth != nil {
@@ -90,25 +90,25 @@ func (t *Transport) sendHello(ctx context.Context, raw net.Conn, kind Kind, self
 	return &helloResponse{conn, cert, &welcome}, nil, nil
 }
 
-func (t *Transport) introduce(ctx context.Context, raw net.Conn, kind Kind, want string, owner *layer) (*stream, *RefusedError, error) {
+func (t *Transport) dialHandshake(ctx context.Context, raw net.Conn, kind Kind, want string, owner *layer) (*stream, *RefusedError, error) {
 	self := t.self()
 	r, refused, err := t.sendHello(ctx, raw, kind, self)
 	if r == nil {
 		return nil, refused, err
 	}
 	conn, cert, welcome := r.conn, r.cert, r.welcome
-	peer := greeterOf(welcome.GetSelf())
+	peer := handshakeInfoOf(welcome.GetSelf())
 	if welcome.GetRefused() != 0 {
 		return nil, &RefusedError{Refusal: Refusal(welcome.GetRefused()), Reason: welcome.GetReason(), Peer: peer.id, ByPeer: true, Known: identityOf(welcome.GetKnown())}, nil
 	}
-	refused = t.judge(kind, self, peer, cert)
+	refused = t.checkPeer(kind, self, peer, cert)
 	if refused == nil && want != "" && peer.id.NodeID != want {
 		refused = &RefusedError{Refusal: RefusedWrongNode, Peer: peer.id, Reason: fmt.Sprintf("node %s looked for node %s at %s and met node %s",
 			self.id.NodeID, want, raw.RemoteAddr(), peer.id.NodeID)}
 	}
 	var b []byte
 	if refused != nil {
-		b, err = appendMessage(nil, &transportpb.Verdict{Refused: uint32(refused.Refusal), Reason: refused.Reason, Known: known(refused)})
+		b, err = appendMessage(nil, &transportpb.Verdict{Refused: uint32(refused.Refusal), Reason: refused.Reason, Known: knownIncarnation(refused)})
 	} else {
 		b, err = appendMessage(nil, nil)
 	}

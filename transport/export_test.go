@@ -10,8 +10,8 @@ import (
 )
 
 // Greet does the dialling half of a plain greeting by hand, for tests that then speak nonsense.
-func Greet(c net.Conn, kind Kind, id Identity) error {
-	b, err := appendMessage(appendPreface(nil, byte(kind)), greeter{id: id}.hello())
+func Handshake(c net.Conn, kind Kind, id Identity) error {
+	b, err := appendMessage(appendPreface(nil, byte(kind)), handshakeInfo{id: id}.hello())
 	if err != nil {
 		return err
 	}
@@ -59,9 +59,9 @@ func AppendFailure(b []byte, e *RPCError) []byte { return appendFailure(b, 1, e)
 func ReadHello(r io.Reader) (Identity, error) {
 	var h transportpb.Hello
 	err := readMessage(r, &h)
-	return greeterOf(&h).id, err
+	return handshakeInfoOf(&h).id, err
 }
 
 func AppendHello(b []byte, id Identity) ([]byte, error) {
-	return appendMessage(b, greeter{id: id}.hello())
+	return appendMessage(b, handshakeInfo{id: id}.hello())
 }

@@ -23,27 +23,27 @@ const (
 	// MaxBody bounds the body of a request or an answer.
 	MaxBody = 8 << 20
 
-	lengthSize   = 4
-	headSize     = 9 // call, type
-	requestSize  = 9 // method, time
-	failureSize  = 6 // code, length of message
-	maxFrame     = headSize + requestSize + MaxBody
-	maxMessage   = 8 << 10 // of a failure
-	readAhead    = 32 << 10
-	growthFrames = 64 << 10 // a longer frame is not allocated before its bytes come
+	lengthSize    = 4
+	headSize      = 9 // call, type
+	requestSize   = 9 // method, time
+	failureSize   = 6 // code, length of message
+	maxFrame      = headSize + requestSize + MaxBody
+	maxMessage    = 8 << 10 // of a failure
+	readAhead     = 32 << 10
+	preallocLimit = 64 << 10 // a longer frame is not allocated before its bytes come
 )
 
 // frameType says what a frame is. ONLY APPEND.
 type frameType uint8
 
 const (
-	frameVoid    frameType = 0 // a request that was taken back before it left
-	frameRequest frameType = 1
-	frameAnswer  frameType = 2
-	frameFailure frameType = 3
-	frameCancel  frameType = 4
-	framePing    frameType = 5
-	framePong    frameType = 6
+	frameVoid     frameType = 0 // a request that was taken back before it left
+	frameRequest  frameType = 1
+	frameResponse frameType = 2
+	frameFailure  frameType = 3
+	frameCancel   frameType = 4
+	framePing     frameType = 5
+	framePong     frameType = 6
 )
 
 var errFrame = errors.New("broken frame")
@@ -74,8 +74,8 @@ func appendRequest(b []byte, call uint64, m Method, limit time.Duration, body []
 	return append(b, body...)
 }
 
-func appendAnswer(b []byte, call uint64, body []byte) []byte {
-	b = appendHead(b, len(body), call, frameAnswer)
+func appendResponse(b []byte, call uint64, body []byte) []byte {
+	b = appendHead(b, len(body), call, frameResponse)
 	return append(b, body...)
 }
 
@@ -159,12 +159,12 @@ func unexpected(err error) error {
 
 // readBody reads n bytes, allocating no more than has come for a length that may be a lie.
 func readBody(r *bufio.Reader, n int) ([]byte, error) {
-	if n <= growthFrames {
+	if n <= preallocLimit {
 		b := make([]byte, n)
 		_, err := io.ReadFull(r, b)
 		return b, err
 	}
-	b := make([]byte, 0, growthFrames)
+	b := make([]byte, 0, preallocLimit)
 	for len(b) < n {
 		if len(b) == cap(b) {
 			grown := make([]byte, len(b), min(2*cap(b), n))

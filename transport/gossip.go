@@ -43,7 +43,7 @@ func (t *Transport) readPackets() {
 				return
 			}
 			delay = min(max(2*delay, time.Millisecond), time.Second)
-			if suppressed, ok := t.lines.allow("packets"); ok {
+			if suppressed, ok := t.logLimit.allow("packets"); ok {
 				t.log.Error("cannot read packets", "error", err, "retry_in", delay, "suppressed", suppressed)
 			}
 			if !t.sleep(delay) {
@@ -85,7 +85,7 @@ func (g *gossipLayer) FinalAdvertiseAddr(ip string, port int) (net.IP, int, erro
 		if err == nil {
 			return at.Addr().AsSlice(), port, nil
 		}
-		if suppressed, ok := t.lines.allow("advertise"); ok {
+		if suppressed, ok := t.logLimit.allow("advertise"); ok {
 			t.log.Warn("the advertised name does not resolve, retrying", "name", host, "error", err, "suppressed", suppressed)
 		}
 		if !t.sleep(time.Second) {
@@ -99,7 +99,7 @@ func (g *gossipLayer) resolve(addr string) (netip.AddrPort, error) {
 	if at, err := netip.ParseAddrPort(addr); err == nil {
 		return netip.AddrPortFrom(at.Addr().Unmap(), at.Port()), nil
 	}
-	ctx, cancel := context.WithTimeout(g.layer.t.ctx, greetTimeout)
+	ctx, cancel := context.WithTimeout(g.layer.t.ctx, handshakeTimeout)
 	defer cancel()
 	addrs, err := g.layer.t.cfg.Network.Lookup(ctx, addr)
 	if err != nil {
@@ -150,7 +150,7 @@ func (g *gossipLayer) DialAddressTimeout(addr memberlist.Address, timeout time.D
 	if g.layer.isShut() {
 		return nil, ErrClosed
 	}
-	ctx, cancel := context.WithTimeout(g.layer.t.ctx, cmp.Or(timeout, greetTimeout))
+	ctx, cancel := context.WithTimeout(g.layer.t.ctx, cmp.Or(timeout, handshakeTimeout))
 	defer cancel()
 	return g.layer.dial(ctx, addr.Addr, addr.Name)
 }

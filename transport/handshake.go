@@ -97,12 +97,12 @@ func readMessage(r io.Reader, m proto.Message) error {
 }
 
 // greeter is what one end says of itself in a greeting.
-type greeter struct {
+type handshakeInfo struct {
 	id     Identity
 	checks [][]byte
 }
 
-func (g greeter) hello() *transportpb.Hello {
+func (g handshakeInfo) hello() *transportpb.Hello {
 	h := helloOf(g.id)
 	h.GossipChecks = g.checks
 	return h
@@ -112,8 +112,8 @@ func helloOf(id Identity) *transportpb.Hello {
 	return &transportpb.Hello{ClusterId: id.ClusterID, NodeId: id.NodeID, Boot: id.Boot, Nonce: id.Nonce, Addr: id.Addr}
 }
 
-func greeterOf(h *transportpb.Hello) greeter {
-	return greeter{id: identityOf(h), checks: h.GetGossipChecks()}
+func handshakeInfoOf(h *transportpb.Hello) handshakeInfo {
+	return handshakeInfo{id: identityOf(h), checks: h.GetGossipChecks()}
 }
 
 func identityOf(h *transportpb.Hello) Identity {
@@ -121,7 +121,7 @@ func identityOf(h *transportpb.Hello) Identity {
 }
 
 // known is the other life that a refusal tells of, nil for none.
-func known(refused *RefusedError) *transportpb.Hello {
+func knownIncarnation(refused *RefusedError) *transportpb.Hello {
 	if refused.Known.NodeID == "" {
 		return nil
 	}
@@ -154,31 +154,31 @@ func sameGossip(a, b [][]byte) bool {
 }
 
 // compare decides what one end can tell of the other from the two greetings alone.
-func compare(self, peer greeter) *RefusedError {
-	no := func(r Refusal, format string, args ...any) *RefusedError {
+func compareHandshakes(self, peer handshakeInfo) *RefusedError {
+	refusal := func(r Refusal, format string, args ...any) *RefusedError {
 		return &RefusedError{Refusal: r, Reason: fmt.Sprintf(format, args...), Peer: peer.id}
 	}
 	if err := checkNodeID(peer.id.NodeID); err != nil {
-		return no(RefusedBadHandshake, "%v", err)
+		return refusal(RefusedBadHandshake, "%v", err)
 	}
 	if a, b := self.id.ClusterID, peer.id.ClusterID; a != "" && b != "" && a != b {
-		return no(RefusedOtherCluster, "%s belongs to cluster %s, %s to cluster %s", self.id.NodeID, a, peer.id.NodeID, b)
+		return refusal(RefusedOtherCluster, "%s belongs to cluster %s, %s to cluster %s", self.id.NodeID, a, peer.id.NodeID, b)
 	}
 	if !sameGossip(self.checks, peer.checks) {
 		if len(self.checks) == 0 || len(peer.checks) == 0 {
-			return no(RefusedGossipKey, "one of %s and %s has a gossip key, the other has none", self.id.NodeID, peer.id.NodeID)
+			return refusal(RefusedGossipKey, "one of %s and %s has a gossip key, the other has none", self.id.NodeID, peer.id.NodeID)
 		}
-		return no(RefusedGossipKey, "%s and %s have different gossip keys", self.id.NodeID, peer.id.NodeID)
+		return refusal(RefusedGossipKey, "%s and %s have different gossip keys", self.id.NodeID, peer.id.NodeID)
 	}
 	if peer.id.NodeID == self.id.NodeID && peer.id.Nonce != self.id.Nonce {
 		why := "one of the data folders is a copy"
 		if self.id.ClusterID != peer.id.ClusterID {
 			why = "the one that belongs to no cluster yet needs another node ID"
 		}
-		twin := no(RefusedSameBoot, "node ID %s is used by two processes: boot %d at %s and boot %d at %s: %s",
+		duplicate := refusal(RefusedSameBoot, "node ID %s is used by two processes: boot %d at %s and boot %d at %s: %s",
 			self.id.NodeID, self.id.Boot, self.id.Addr, peer.id.Boot, peer.id.Addr, why)
-		twin.Known = self.id
-		return twin
+		duplicate.Known = self.id
+		return duplicate
 	}
 	return nil
 }

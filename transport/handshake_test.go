@@ -20,7 +20,7 @@ import (
 // Every stranger gets a typed error, both ends write one line with both addresses, however often it tries, and the others go on.
 func TestRefusals(t *testing.T) {
 	key1, key2 := transport.NewGossipKey(), transport.NewGossipKey()
-	gossipKey := func(k []byte) change { return change{config: func(c *transport.Config) { c.GossipKey = k }} }
+	gossipKey := func(k []byte) option { return option{config: func(c *transport.Config) { c.GossipKey = k }} }
 	type setting struct {
 		ca, otherCA string
 		net         *memnet.Net
@@ -38,7 +38,7 @@ func TestRefusals(t *testing.T) {
 		{
 			name: "other cluster",
 			stranger: func(t *testing.T, s setting) *member {
-				return listen(t, s.net, "x", change{id: transport.Identity{ClusterID: "red"}})
+				return listen(t, s.net, "x", option{id: transport.Identity{ClusterID: "red"}})
 			},
 			want:   transport.RefusedOtherCluster,
 			byGood: "good-1 belongs to cluster blue, x to cluster red by=us direction=incoming",
@@ -47,11 +47,11 @@ func TestRefusals(t *testing.T) {
 		{
 			name: "older boot",
 			stranger: func(t *testing.T, s setting) *member {
-				newer := listen(t, s.net, "x", change{id: transport.Identity{Boot: 7}})
-				if err := ask(newer, "10.0.0.1:7400", "good-1"); err != nil {
+				newer := listen(t, s.net, "x", option{id: transport.Identity{Boot: 7}})
+				if err := callEcho(newer, "10.0.0.1:7400", "good-1"); err != nil {
 					t.Error(err)
 				}
-				return listen(t, s.net, "x", change{host: "old-x", id: transport.Identity{Boot: 6}})
+				return listen(t, s.net, "x", option{host: "old-x", id: transport.Identity{Boot: 6}})
 			},
 			want:   transport.RefusedOlderBoot,
 			byGood: "node x greets with boot 6 from 10.0.0.4:7400, but boot 7 has been seen at 10.0.0.3:7400",
@@ -60,10 +60,10 @@ func TestRefusals(t *testing.T) {
 		{
 			name: "twin process",
 			stranger: func(t *testing.T, s setting) *member {
-				if err := ask(listen(t, s.net, "x"), "10.0.0.1:7400", "good-1"); err != nil {
+				if err := callEcho(listen(t, s.net, "x"), "10.0.0.1:7400", "good-1"); err != nil {
 					t.Error(err)
 				}
-				return listen(t, s.net, "x", change{host: "copy-of-x"})
+				return listen(t, s.net, "x", option{host: "copy-of-x"})
 			},
 			want:   transport.RefusedSameBoot,
 			byGood: "node ID x with boot 1 is used by two processes, at 10.0.0.3:7400 and at 10.0.0.4:7400",
@@ -72,7 +72,7 @@ func TestRefusals(t *testing.T) {
 		{
 			name: "twin of the node that is asked",
 			stranger: func(t *testing.T, s setting) *member {
-				return listen(t, s.net, "good-1", change{host: "copy-of-good-1", id: transport.Identity{Boot: 2}})
+				return listen(t, s.net, "good-1", option{host: "copy-of-good-1", id: transport.Identity{Boot: 2}})
 			},
 			want:   transport.RefusedSameBoot,
 			byGood: "node ID good-1 is used by two processes: boot 1 at 10.0.0.1:7400 and boot 2 at 10.0.0.3:7400",
@@ -89,7 +89,7 @@ func TestRefusals(t *testing.T) {
 		{
 			name: "not admitted, with the reason",
 			stranger: func(t *testing.T, s setting) *member {
-				return listen(t, s.net, "x", change{config: func(c *transport.Config) {
+				return listen(t, s.net, "x", option{config: func(c *transport.Config) {
 					c.Admit = func(transport.Kind, transport.Identity) error { return errors.New("boot 1 was closed") }
 				}})
 			},
@@ -145,7 +145,7 @@ func TestRefusals(t *testing.T) {
 			tls:  true,
 			stranger: func(t *testing.T, s setting) *member {
 				// The name is checked at the start already, so this one greets with a name that it changes afterwards.
-				m := listen(t, s.net, "y", change{host: "x"}, withTLS(certificate(t, s.ca, "y")))
+				m := listen(t, s.net, "y", option{host: "x"}, withTLS(certificate(t, s.ca, "y")))
 				m.mu.Lock()
 				m.who.NodeID = "x"
 				m.mu.Unlock()
@@ -173,18 +173,18 @@ func TestRefusals(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := setting{ca: authority(t), otherCA: authority(t), net: memnet.New(1)}
+				s := setting{ca: newCA(t), otherCA: newCA(t), net: memnet.New(1)}
 				defer s.net.Close()
 				var good [2]*member
 				for i := range good {
 					id := fmt.Sprintf("good-%d", i+1)
-					changes := []change{gossipKey(tt.key)}
+					options := []option{gossipKey(tt.key)}
 					if tt.tls {
-						changes = append(changes, withTLS(certificate(t, s.ca, id)))
+						options = append(options, withTLS(certificate(t, s.ca, id)))
 					}
-					good[i] = listen(t, s.net, id, changes...)
+					good[i] = listen(t, s.net, id, options...)
 				}
-				if err := ask(good[1], good[0].Addr(), "good-1"); err != nil {
+				if err := callEcho(good[1], good[0].Addr(), "good-1"); err != nil {
 					t.Fatalf("before: %v", err)
 				}
 				x := tt.stranger(t, s)
@@ -193,13 +193,13 @@ func TestRefusals(t *testing.T) {
 					want = "good-1"
 				}
 				for range 5 {
-					wantRefusal(t, ask(x, good[0].Addr(), want), tt.want)
+					wantRefusal(t, callEcho(x, good[0].Addr(), want), tt.want)
 				}
 				synctest.Wait()
 				xAddr := x.Addr()[:len("10.0.0.3")]
 				wantLine(t, "good-1", good[0].log, "stream refused refusal="+tt.want.String(), tt.byGood, "local=10.0.0.1:7400", "remote="+xAddr)
 				wantLine(t, "x", x.log, "stream refused refusal="+tt.want.String(), tt.byX, "local="+xAddr, "remote=10.0.0.1:7400")
-				if err := ask(good[1], good[0].Addr(), "good-1"); err != nil {
+				if err := callEcho(good[1], good[0].Addr(), "good-1"); err != nil {
 					t.Errorf("after: %v", err)
 				}
 			})
@@ -208,7 +208,7 @@ func TestRefusals(t *testing.T) {
 }
 
 // What is no miwnode at all costs one line at most, and keeps nobody out.
-func TestStrangers(t *testing.T) {
+func TestHandshake_ForeignProtocols(t *testing.T) {
 	write := func(s string) func(t *testing.T, c net.Conn) {
 		return func(_ *testing.T, c net.Conn) { _, _ = io.WriteString(c, s) }
 	}
@@ -246,10 +246,10 @@ func TestStrangers(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := memnet.New(1)
 				defer n.Close()
-				var one, two []change
+				var one, two []option
 				if tt.tls {
-					ca := authority(t)
-					one, two = []change{withTLS(certificate(t, ca, "n1"))}, []change{withTLS(certificate(t, ca, "n2"))}
+					ca := newCA(t)
+					one, two = []option{withTLS(certificate(t, ca, "n1"))}, []option{withTLS(certificate(t, ca, "n2"))}
 				}
 				n1, n2 := listen(t, n, "n1", one...), listen(t, n, "n2", two...)
 				for range 3 {
@@ -270,7 +270,7 @@ func TestStrangers(t *testing.T) {
 				} else if lines := n1.log.all(); len(lines) != 0 {
 					t.Errorf("log: %v", lines)
 				}
-				if err := ask(n2, n1.Addr(), "n1"); err != nil {
+				if err := callEcho(n2, n1.Addr(), "n1"); err != nil {
 					t.Error(err)
 				}
 			})
@@ -345,11 +345,11 @@ func TestWithoutCluster(t *testing.T) {
 		n := memnet.New(1)
 		defer n.Close()
 		old := listen(t, n, "old")
-		fresh := listen(t, n, "fresh", change{id: transport.Identity{ClusterID: "none"}})
+		fresh := listen(t, n, "fresh", option{id: transport.Identity{ClusterID: "none"}})
 		old.Raft(nil)
 		resolve := func(string) (string, <-chan struct{}, error) { return old.Addr(), nil, nil }
 		raftOf := fresh.Raft(resolve)
-		if err := ask(fresh, old.Addr(), "old"); err != nil {
+		if err := callEcho(fresh, old.Addr(), "old"); err != nil {
 			t.Errorf("call: %v", err)
 		}
 		_, err := raftOf.Dial("old", time.Second)
@@ -364,7 +364,7 @@ func TestWithoutCluster(t *testing.T) {
 			seen = peer
 			return body, nil
 		})
-		if err := ask(fresh, old.Addr(), "old"); err != nil || seen.ClusterID != "blue" {
+		if err := callEcho(fresh, old.Addr(), "old"); err != nil || seen.ClusterID != "blue" {
 			t.Errorf("after joining: got %v as %+v", err, seen)
 		}
 		if c, err := raftOf.Dial("old", time.Second); err != nil {
@@ -373,7 +373,7 @@ func TestWithoutCluster(t *testing.T) {
 			_ = c.Close()
 		}
 		fresh.join("red")
-		wantRefusal(t, ask(fresh, old.Addr(), "old"), transport.RefusedOtherCluster)
+		wantRefusal(t, callEcho(fresh, old.Addr(), "old"), transport.RefusedOtherCluster)
 	})
 }
 
@@ -396,9 +396,9 @@ func TestNewerBootEndsOlderStreams(t *testing.T) {
 			result <- err
 		}()
 		<-started
-		newer := listen(t, n, "x", change{host: "elsewhere", id: transport.Identity{Boot: 2}})
+		newer := listen(t, n, "x", option{host: "elsewhere", id: transport.Identity{Boot: 2}})
 		n1.Serve(echo)
-		if err := ask(newer, n1.Addr(), "n1"); err != nil {
+		if err := callEcho(newer, n1.Addr(), "n1"); err != nil {
 			t.Fatal(err)
 		}
 		<-ended

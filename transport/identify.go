@@ -14,7 +14,7 @@ const probeCluster = "identity-probe"
 // stream and neither end calls Admit, so Admit may use it. It fails if there is no
 // connection within connectTimeout or no response before ctx ends.
 func (t *Transport) Identify(ctx context.Context, addr string, connectTimeout time.Duration) (Identity, error) {
-	ctx, cancel := context.WithTimeout(ctx, greetTimeout)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
 	raw, err := dialWithin(ctx, t.cfg.Network, addr, connectTimeout)

@@ -9,14 +9,14 @@ import (
 const maxKnown = 4096
 
 // acquaintances remembers the newest life of each node that greeted us or answered us.
-type acquaintances struct {
+type peerIncarnations struct {
 	mu    sync.Mutex
 	known map[string]Identity
 }
 
 // meet checks a peer against what is remembered and remembers it. outdated tells that an older life of the node was known. Boots are compared within a
 // cluster: a node that belongs to none, though it did, has an empty folder; it may ask its way (Admit keeps it from more) and learn which boot comes next.
-func (a *acquaintances) meet(peer Identity) (outdated bool, refused *RefusedError) {
+func (a *peerIncarnations) observe(peer Identity) (outdated bool, refused *RefusedError) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	old, ok := a.known[peer.NodeID]

@@ -51,7 +51,7 @@ func issue(t *testing.T, ca, dir string, names ...string) (caFile, certFile, key
 }
 
 func TestTLS_ExtraNames(t *testing.T) {
-	ca := authority(t)
+	ca := newCA(t)
 	for _, tt := range []struct {
 		names, advertise string
 		ok               bool
@@ -76,17 +76,17 @@ func TestTLS_Shared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
 		defer n.Close()
-		ca := authority(t)
+		ca := newCA(t)
 		start := func(id, certName, sharedName string) *member {
 			caFile, cert, key := issue(t, ca, t.TempDir(), certName)
 			return listen(t, n, id, withTLS(must(transport.LoadSharedTLS(caFile, cert, key, sharedName))))
 		}
 		a, b := start("a", "*.miw.example", "node.miw.example"), start("b", "node.miw.example", "node.miw.example")
-		if err := ask(a, b.Addr(), "b"); err != nil {
+		if err := callEcho(a, b.Addr(), "b"); err != nil {
 			t.Error(err)
 		}
-		wantRefusal(t, ask(start("shop", "shop.example", "shop.example"), a.Addr(), "a"), transport.RefusedWrongName)
-		wantRefusal(t, ask(a, start("strict", "strict", "").Addr(), "strict"), transport.RefusedWrongName)
+		wantRefusal(t, callEcho(start("shop", "shop.example", "shop.example"), a.Addr(), "a"), transport.RefusedWrongName)
+		wantRefusal(t, callEcho(a, start("strict", "strict", "").Addr(), "strict"), transport.RefusedWrongName)
 	})
 }
 
@@ -95,12 +95,12 @@ func TestTLS_RenewalForAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
 		defer n.Close()
-		ca, dir := authority(t), t.TempDir()
+		ca, dir := newCA(t), t.TempDir()
 		files := must(transport.LoadTLS(issue(t, ca, dir, "a")))
 		a, b := listen(t, n, "a", withTLS(files)), listen(t, n, "b", withTLS(certificate(t, ca, "b")))
 		issue(t, ca, dir, "c")
 		time.Sleep(2 * time.Second)
-		if err := ask(b, a.Addr(), "a"); err != nil {
+		if err := callEcho(b, a.Addr(), "a"); err != nil {
 			t.Error(err)
 		}
 		if err := files.ReloadErr(); err == nil || !strings.Contains(err.Error(), "not node a") {

@@ -31,10 +31,10 @@ const (
 )
 
 const (
-	caLife       = 10 * 365 * 24 * time.Hour
-	nodeCertLife = 5 * 365 * 24 * time.Hour
-	clockSlack   = time.Hour // for clocks that are behind
-	gossipKeyLen = 32
+	caLifetime       = 10 * 365 * 24 * time.Hour
+	nodeCertLifetime = 5 * 365 * 24 * time.Hour
+	clockSlack       = time.Hour // for clocks that are behind
+	gossipKeyLen     = 32
 )
 
 // NewCA makes a certificate authority and writes ca.crt and ca.key, mode 0600, into dir, which is made if need be. It overwrites nothing.
@@ -43,7 +43,7 @@ func NewCA(dir string) error {
 	if err != nil {
 		return fmt.Errorf("make authority: %w", err)
 	}
-	cert, err := template("miwnode authority", caLife)
+	cert, err := template("miwnode authority", caLifetime)
 	if err != nil {
 		return fmt.Errorf("make authority: %w", err)
 	}
@@ -59,7 +59,7 @@ func NewCA(dir string) error {
 	if err != nil {
 		return fmt.Errorf("make authority: %w", err)
 	}
-	return writeNew(dir, file{CACertFile, serialPEM("CERTIFICATE", der)}, file{CAKeyFile, serialPEM("PRIVATE KEY", keyDER)})
+	return writeNew(dir, file{CACertFile, encodePEM("CERTIFICATE", der)}, file{CAKeyFile, encodePEM("PRIVATE KEY", keyDER)})
 }
 
 // NewNodeCert makes the certificate of node id, signed by the authority in caDir, and writes node.crt, node.key and a copy of ca.crt, mode 0600, into outDir,
@@ -73,7 +73,7 @@ func NewNodeCert(caDir, id string, hosts []string, outDir string) error {
 	if err != nil {
 		return err
 	}
-	cert, err := template(id, nodeCertLife)
+	cert, err := template(id, nodeCertLifetime)
 	if err != nil {
 		return fmt.Errorf("make certificate: %w", err)
 	}
@@ -111,14 +111,14 @@ func NewNodeCert(caDir, id string, hosts []string, outDir string) error {
 	if err != nil {
 		return fmt.Errorf("make certificate: %w", err)
 	}
-	files := []file{{NodeCertFile, serialPEM("CERTIFICATE", der)}, {NodeKeyFile, serialPEM("PRIVATE KEY", keyDER)}}
-	if there, err := os.ReadFile(filepath.Join(outDir, CACertFile)); err != nil || !bytes.Equal(there, caPEM) {
+	files := []file{{NodeCertFile, encodePEM("CERTIFICATE", der)}, {NodeKeyFile, encodePEM("PRIVATE KEY", keyDER)}}
+	if existing, err := os.ReadFile(filepath.Join(outDir, CACertFile)); err != nil || !bytes.Equal(existing, caPEM) {
 		files = append(files, file{CACertFile, caPEM})
 	}
 	return writeNew(outDir, files...)
 }
 
-func template(name string, life time.Duration) (*x509.Certificate, error) {
+func template(name string, lifetime time.Duration) (*x509.Certificate, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
 		return nil, err
@@ -128,7 +128,7 @@ func template(name string, life time.Duration) (*x509.Certificate, error) {
 		SerialNumber: serial,
 		Subject:      pkix.Name{CommonName: name},
 		NotBefore:    now.Add(-clockSlack),
-		NotAfter:     now.Add(life),
+		NotAfter:     now.Add(lifetime),
 	}, nil
 }
 

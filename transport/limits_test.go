@@ -24,7 +24,7 @@ func TestStalledHandshakesDoNotDelayPeers(t *testing.T) {
 	}{{"silent", "", 50}, {"partial TLS record", "\x16\x03", 1}} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				n, ca := memnet.New(1), authority(t)
+				n, ca := memnet.New(1), newCA(t)
 				a, b := listen(t, n, "a", withTLS(certificate(t, ca, "a"))), listen(t, n, "b", withTLS(certificate(t, ca, "b")))
 				b.Raft(nil)
 				raft := a.Raft(func(string) (string, <-chan struct{}, error) { return b.Addr(), nil, nil })
@@ -57,7 +57,7 @@ func TestIdleStreamsAreLimited(t *testing.T) {
 		limit   int64
 	}{{transport.KindRaft, "blue", 128}, {transport.KindRPC, "", 256}, {transport.KindRPC, "blue", 2048}} {
 		t.Run(fmt.Sprint(tt.kind, " ", tt.cluster), func(t *testing.T) {
-			bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *servant) {
+			bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *testServer) {
 				must := func(c net.Conn, err error) net.Conn {
 					t.Helper()
 					if err != nil {
@@ -85,7 +85,7 @@ func TestIdleStreamsAreLimited(t *testing.T) {
 				var open atomic.Int64
 				for i := range tt.limit + 50 {
 					c := must(n.Host("idle").DialContext(t.Context(), b.Addr()))
-					must(c, transport.Greet(c, tt.kind, transport.Identity{ClusterID: tt.cluster, NodeID: fmt.Sprint("x", i)}))
+					must(c, transport.Handshake(c, tt.kind, transport.Identity{ClusterID: tt.cluster, NodeID: fmt.Sprint("x", i)}))
 					open.Add(1)
 					go func() {
 						_, _ = io.Copy(io.Discard, c)
@@ -98,7 +98,7 @@ func TestIdleStreamsAreLimited(t *testing.T) {
 				}
 				ping(established)
 				ping(must(raft.Dial("b", time.Second)))
-				if err := ask(a, b.Addr(), "b"); err != nil {
+				if err := callEcho(a, b.Addr(), "b"); err != nil {
 					t.Error(err)
 				}
 			})

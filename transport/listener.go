@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	greetTimeout  = 5 * time.Second // for a whole greeting, TLS included
-	greetGrace    = time.Second     // after which a greeting yields its place to a newer one
-	lingerTimeout = time.Second     // for a refused peer to read why
-	lingerBytes   = 64 << 10
+	handshakeTimeout = 5 * time.Second // for a whole greeting, TLS included
+	handshakeGrace   = time.Second     // after which a greeting yields its place to a newer one
+	lingerTimeout    = time.Second     // for a refused peer to read why
+	lingerBytes      = 64 << 10
 
 	// stalledGrace, times the number of slots, replaces greetGrace while stalled handshakes crowd the slots. The listen backlog then drains at
 	// 10,000 connections a second.
@@ -28,43 +28,43 @@ const (
 )
 
 // greetings are the accepted connections that have not said yet who they are.
-type greetings struct {
+type pendingHandshakes struct {
 	mu     sync.Mutex
 	oldest list.List // of *greeting
 }
 
-type greeting struct {
+type pendingHandshake struct {
 	conn    net.Conn
 	began   time.Time
 	host    string
 	started atomic.Bool   // a whole Hello or the start of a TLS record has arrived
-	place   *list.Element // nil: gave up its place
+	elem    *list.Element // nil: gave up its place
 }
 
-func (g *greetings) begin(c net.Conn) *greeting {
+func (g *pendingHandshakes) begin(c net.Conn) *pendingHandshake {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
-	x := &greeting{conn: c, host: host, began: time.Now()}
-	x.place = g.oldest.PushBack(x)
+	x := &pendingHandshake{conn: c, host: host, began: time.Now()}
+	x.elem = g.oldest.PushBack(x)
 	return x
 }
 
-func (g *greetings) end(x *greeting) {
+func (g *pendingHandshakes) end(x *pendingHandshake) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if x.place != nil {
-		g.oldest.Remove(x.place)
-		x.place = nil
+	if x.elem != nil {
+		g.oldest.Remove(x.elem)
+		x.elem = nil
 	}
 }
 
 // nextToEvict returns the handshake to close when all slots are taken, and the age it must have. Called with g.mu held and a list that is not empty.
-func (g *greetings) nextToEvict() (*greeting, time.Duration) {
-	var silent, busiest, oldest *greeting
+func (g *pendingHandshakes) nextToEvict() (*pendingHandshake, time.Duration) {
+	var silent, busiest, oldest *pendingHandshake
 	total, silents, perHost := g.oldest.Len(), 0, map[string]int{}
 	for e := g.oldest.Back(); e != nil; e = e.Prev() {
-		oldest = e.Value.(*greeting) // the list holds nothing else
+		oldest = e.Value.(*pendingHandshake) // the list holds nothing else
 		if !oldest.started.Load() {
 			silent, silents = oldest, silents+1
 		}
@@ -78,11 +78,11 @@ func (g *greetings) nextToEvict() (*greeting, time.Duration) {
 	case busiest != nil:
 		return busiest, short
 	}
-	return oldest, greetGrace
+	return oldest, handshakeGrace
 }
 
 // evict closes a handshake if one has had its grace; else it tells how long that takes.
-func (g *greetings) evict(slots int) (wait time.Duration) {
+func (g *pendingHandshakes) evict(slots int) (wait time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.oldest.Len() < slots { // one is about to be freed
@@ -92,17 +92,17 @@ func (g *greetings) evict(slots int) (wait time.Duration) {
 	if wait = grace - time.Since(x.began); wait > 0 {
 		return wait
 	}
-	g.oldest.Remove(x.place)
-	x.place = nil
+	g.oldest.Remove(x.elem)
+	x.elem = nil
 	_ = x.conn.Close()
 	return 0
 }
 
-func (g *greetings) closeAll() {
+func (g *pendingHandshakes) closeAll() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for e := g.oldest.Front(); e != nil; e = e.Next() {
-		_ = e.Value.(*greeting).conn.Close() // the list holds nothing else
+		_ = e.Value.(*pendingHandshake).conn.Close() // the list holds nothing else
 	}
 }
 
@@ -119,7 +119,7 @@ func (t *Transport) accept() {
 			}
 			// Out of file handles, most likely: they come back when others close theirs.
 			delay = min(max(2*delay, 5*time.Millisecond), time.Second)
-			if suppressed, ok := t.lines.allow("accept"); ok {
+			if suppressed, ok := t.logLimit.allow("accept"); ok {
 				t.log.Error("cannot accept connections", "error", err, "retry_in", delay, "suppressed", suppressed)
 			}
 			if !t.sleep(delay) {
@@ -134,13 +134,13 @@ func (t *Transport) accept() {
 				return
 			}
 		}
-		g := t.greetings.begin(c)
+		g := t.handshakes.begin(c)
 		t.tasks.Go(func() {
-			s := t.greet(g)
-			t.greetings.end(g)
+			s := t.acceptHandshake(g)
+			t.handshakes.end(g)
 			<-slots
 			if s != nil {
-				t.hand(s)
+				t.dispatch(s)
 			}
 		})
 		if t.ctx.Err() != nil { // Close may have looked before this one was there
@@ -156,7 +156,7 @@ func (t *Transport) takeSlot(slots chan struct{}) bool {
 		return true
 	default:
 	}
-	wait := time.NewTimer(max(t.greetings.evict(cap(slots)), time.Millisecond))
+	wait := time.NewTimer(max(t.handshakes.evict(cap(slots)), time.Millisecond))
 	defer wait.Stop()
 	select {
 	case slots <- struct{}{}:
@@ -180,23 +180,23 @@ func (t *Transport) sleep(d time.Duration) bool {
 }
 
 // hand gives a greeted stream to whom it is for.
-func (t *Transport) hand(s *stream) {
+func (t *Transport) dispatch(s *stream) {
 	if s.kind == KindRPC {
 		t.serveConn(s)
 		return
 	}
-	s.layer.offer(s, greetTimeout)
+	s.layer.offer(s, handshakeTimeout)
 }
 
 // greet does the listening half of a greeting. It returns nil if nothing came of it; then the connection is closed and a line logged.
-func (t *Transport) greet(g *greeting) *stream {
+func (t *Transport) acceptHandshake(g *pendingHandshake) *stream {
 	raw := g.conn
-	s, refused, err := t.welcome(g)
+	s, refused, err := t.readHello(g)
 	switch {
 	case refused != nil:
-		t.tellRefusal(refused, raw, false)
+		t.reportRefusal(refused, raw, false)
 	case err != nil && t.ctx.Err() == nil:
-		t.logBroken(err, raw)
+		t.logIncompleteHandshake(err, raw)
 	}
 	if s == nil {
 		_ = raw.Close()
@@ -219,9 +219,9 @@ func (c *sniffed) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-func (t *Transport) welcome(g *greeting) (*stream, *RefusedError, error) {
+func (t *Transport) readHello(g *pendingHandshake) (*stream, *RefusedError, error) {
 	raw := g.conn
-	if err := raw.SetDeadline(time.Now().Add(greetTimeout)); err != nil {
+	if err := raw.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return nil, nil, err
 	}
 	var head [prefaceSize]byte
@@ -231,13 +231,13 @@ func (t *Transport) welcome(g *greeting) (*stream, *RefusedError, error) {
 	isTLS := head[0] == tlsRecord
 	switch {
 	case isTLS && t.auth == nil:
-		no := &RefusedError{Refusal: RefusedPlain, Reason: "the caller speaks TLS, this node has none: " + sameSecurity}
-		return nil, t.sendRefusal(raw, no), nil
+		refusal := &RefusedError{Refusal: RefusedPlain, Reason: "the caller speaks TLS, this node has none: " + sameSecurity}
+		return nil, t.sendRefusal(raw, refusal), nil
 	case !isTLS && t.auth != nil && head[0] == magic[0]:
-		no := &RefusedError{Refusal: RefusedNeedsTLS, Reason: "the caller speaks plain, this node needs TLS: " + sameSecurity}
-		return nil, t.sendRefusal(raw, no), nil
+		refusal := &RefusedError{Refusal: RefusedNeedsTLS, Reason: "the caller speaks plain, this node needs TLS: " + sameSecurity}
+		return nil, t.sendRefusal(raw, refusal), nil
 	case !isTLS && head[0] != magic[0]:
-		return nil, t.garbage(raw, head[:1]), nil
+		return nil, t.refuseUnknownProtocol(raw, head[:1]), nil
 	}
 	conn := raw
 	var cert *tls.ConnectionState
@@ -259,14 +259,14 @@ func (t *Transport) welcome(g *greeting) (*stream, *RefusedError, error) {
 	kind := Kind(head[4])
 	switch {
 	case string(head[:3]) != magic:
-		return nil, t.garbage(conn, head[:]), nil
+		return nil, t.refuseUnknownProtocol(conn, head[:]), nil
 	case head[3] != version:
-		no := &RefusedError{Refusal: RefusedVersion, Reason: fmt.Sprintf("the caller greets in version %q, this node knows version %q: run releases that know a common one",
+		refusal := &RefusedError{Refusal: RefusedVersion, Reason: fmt.Sprintf("the caller greets in version %q, this node knows version %q: run releases that know a common one",
 			head[3], byte(version))}
-		return nil, t.sendRefusal(conn, no), nil
+		return nil, t.sendRefusal(conn, refusal), nil
 	case kind != KindGossip && kind != KindRaft && kind != KindRPC:
-		no := &RefusedError{Refusal: RefusedVersion, Reason: fmt.Sprintf("the caller wants a stream of %s, which this node does not know", kind)}
-		return nil, t.sendRefusal(conn, no), nil
+		refusal := &RefusedError{Refusal: RefusedVersion, Reason: fmt.Sprintf("the caller wants a stream of %s, which this node does not know", kind)}
+		return nil, t.sendRefusal(conn, refusal), nil
 	}
 	var hello transportpb.Hello
 	if err := readMessage(conn, &hello); err != nil {
@@ -276,17 +276,17 @@ func (t *Transport) welcome(g *greeting) (*stream, *RefusedError, error) {
 		return nil, t.sendRefusal(conn, &RefusedError{Refusal: RefusedBadHandshake, Reason: err.Error()}), nil
 	}
 	g.started.Store(true)
-	return t.answer(raw, conn, kind, greeterOf(&hello), cert)
+	return t.respondToHello(raw, conn, kind, handshakeInfoOf(&hello), cert)
 }
 
 // answer checks a Hello, sends the Welcome and waits for the Verdict.
-func (t *Transport) answer(raw, conn net.Conn, kind Kind, peer greeter, cert *tls.ConnectionState) (*stream, *RefusedError, error) {
+func (t *Transport) respondToHello(raw, conn net.Conn, kind Kind, peer handshakeInfo, cert *tls.ConnectionState) (*stream, *RefusedError, error) {
 	if peer.id.ClusterID == probeCluster {
 		t.sendRefusal(conn, &RefusedError{Refusal: RefusedOtherCluster})
 		return nil, nil, nil
 	}
 	self := t.self()
-	refused := t.judge(kind, self, peer, cert)
+	refused := t.checkPeer(kind, self, peer, cert)
 	layer := t.layerOf(kind)
 	if refused == nil && kind != KindRPC && layer == nil {
 		refused = &RefusedError{Refusal: RefusedNotServing, Peer: peer.id, Reason: fmt.Sprintf("%s of node %s is not running", kind, self.id.NodeID)}
@@ -294,7 +294,7 @@ func (t *Transport) answer(raw, conn net.Conn, kind Kind, peer greeter, cert *tl
 	if refused != nil {
 		return nil, t.sendRefusal(conn, refused), nil
 	}
-	if err := sendMessage(conn, kindWelcome, &transportpb.Welcome{Self: self.hello()}); err != nil {
+	if err := sendWelcome(conn, kindWelcome, &transportpb.Welcome{Self: self.hello()}); err != nil {
 		return nil, nil, err
 	}
 	var verdict transportpb.Verdict
@@ -316,8 +316,8 @@ func (t *Transport) answer(raw, conn net.Conn, kind Kind, peer greeter, cert *tl
 }
 
 // judge makes all checks of a peer, at either end of a stream.
-func (t *Transport) judge(kind Kind, self, peer greeter, cert *tls.ConnectionState) *RefusedError {
-	if refused := compare(self, peer); refused != nil {
+func (t *Transport) checkPeer(kind Kind, self, peer handshakeInfo, cert *tls.ConnectionState) *RefusedError {
+	if refused := compareHandshakes(self, peer); refused != nil {
 		return refused
 	}
 	if cert != nil {
@@ -327,13 +327,13 @@ func (t *Transport) judge(kind Kind, self, peer greeter, cert *tls.ConnectionSta
 	}
 	if err := t.cfg.Admit(kind, peer.id); err != nil {
 		if refused, ok := errors.AsType[*RefusedError](err); ok {
-			no := *refused
-			no.Peer = peer.id
-			return &no
+			refusal := *refused
+			refusal.Peer = peer.id
+			return &refusal
 		}
 		return &RefusedError{Refusal: RefusedNotAdmitted, Reason: err.Error(), Peer: peer.id}
 	}
-	outdated, refused := t.peers.meet(peer.id)
+	outdated, refused := t.peers.observe(peer.id)
 	if refused != nil {
 		return refused
 	}
@@ -344,7 +344,7 @@ func (t *Transport) judge(kind Kind, self, peer greeter, cert *tls.ConnectionSta
 }
 
 // garbage refuses what is no greeting at all.
-func (t *Transport) garbage(conn net.Conn, head []byte) *RefusedError {
+func (t *Transport) refuseUnknownProtocol(conn net.Conn, head []byte) *RefusedError {
 	// Closing without an answer is all a stranger's protocol understands.
 	return &RefusedError{Refusal: RefusedBadHandshake, Reason: fmt.Sprintf("what arrived begins with %q and is no greeting of a miwnode", head)}
 }
@@ -355,9 +355,9 @@ func (t *Transport) sendRefusal(conn net.Conn, refused *RefusedError) *RefusedEr
 	switch refused.Refusal {
 	case RefusedNeedsTLS, RefusedPlain, RefusedVersion, RefusedBadHandshake: // a stranger learns no names
 	default:
-		w.Self, w.Known = t.self().hello(), known(refused)
+		w.Self, w.Known = t.self().hello(), knownIncarnation(refused)
 	}
-	if sendMessage(conn, kindWelcome, w) != nil {
+	if sendWelcome(conn, kindWelcome, w) != nil {
 		return refused
 	}
 	if half, ok := conn.(interface{ CloseWrite() error }); ok {
@@ -370,7 +370,7 @@ func (t *Transport) sendRefusal(conn net.Conn, refused *RefusedError) *RefusedEr
 	return refused
 }
 
-func sendMessage(conn net.Conn, kind byte, m *transportpb.Welcome) error {
+func sendWelcome(conn net.Conn, kind byte, m *transportpb.Welcome) error {
 	b, err := appendMessage(appendPreface(nil, kind), m)
 	if err != nil {
 		return err
@@ -385,7 +385,7 @@ func isTimeout(err error) bool {
 }
 
 // tellRefusal makes a refusal known, at whichever end this is.
-func (t *Transport) tellRefusal(refused *RefusedError, conn net.Conn, dialled bool) {
+func (t *Transport) reportRefusal(refused *RefusedError, conn net.Conn, dialled bool) {
 	if t.cfg.Refused != nil {
 		t.cfg.Refused(refused)
 	}
@@ -399,7 +399,7 @@ func (t *Transport) logRefusal(refused *RefusedError, conn net.Conn, dialled boo
 	if err != nil || dialled {
 		host = remote
 	}
-	suppressed, ok := t.lines.allow(fmt.Sprintf("refused %d %t %s %s", refused.Refusal, dialled, refused.Peer.NodeID, host))
+	suppressed, ok := t.logLimit.allow(fmt.Sprintf("refused %d %t %s %s", refused.Refusal, dialled, refused.Peer.NodeID, host))
 	if !ok {
 		return
 	}
@@ -429,7 +429,7 @@ func (t *Transport) logRefusal(refused *RefusedError, conn net.Conn, dialled boo
 }
 
 // logBroken writes a line about a greeting that ended before its end. A probe that connects and leaves is not worth one.
-func (t *Transport) logBroken(err error, conn net.Conn) {
+func (t *Transport) logIncompleteHandshake(err error, conn net.Conn) {
 	remote := conn.RemoteAddr().String()
 	if !isTimeout(err) {
 		t.log.Debug("greeting ended early", "error", err, "local", conn.LocalAddr().String(), "remote", remote)
@@ -439,7 +439,7 @@ func (t *Transport) logBroken(err error, conn net.Conn) {
 	if serr != nil {
 		host = remote
 	}
-	if suppressed, ok := t.lines.allow("slow " + host); ok {
-		t.log.Warn("greeting not finished in time", "limit", greetTimeout, "error", err, "local", conn.LocalAddr().String(), "remote", remote, "suppressed", suppressed)
+	if suppressed, ok := t.logLimit.allow("slow " + host); ok {
+		t.log.Warn("greeting not finished in time", "limit", handshakeTimeout, "error", err, "local", conn.LocalAddr().String(), "remote", remote, "suppressed", suppressed)
 	}
 }

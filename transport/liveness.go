@@ -6,11 +6,11 @@ import (
 )
 
 // silentLooks is how often in a row a peer that owes an answer may be found silent; after the first it is asked with a ping.
-const silentLooks = 3
+const maxSilentChecks = 3
 
 // watch is what a calling end knows of the life of its peer. It runs a short timer while calls are under way and a long one otherwise. Guarded by the
 // connection's lock.
-type watch struct {
+type liveness struct {
 	tick     time.Duration
 	timer    *time.Timer
 	ticking  bool // the short timer runs
@@ -22,7 +22,7 @@ type watch struct {
 }
 
 // called notes that a request goes out.
-func (w *watch) called() {
+func (w *liveness) requestSent() {
 	w.sent, w.used = true, true
 	if !w.ticking {
 		w.ticking = true
@@ -32,20 +32,20 @@ func (w *watch) called() {
 }
 
 // heard notes that the peer said something.
-func (w *watch) heard() { w.sent, w.read = false, true }
+func (w *liveness) frameReceived() { w.sent, w.read = false, true }
 
 // look is the timer: it asks a silent peer for life, gives it up, and closes an idle connection.
-func (c *clientConn) look() {
+func (c *clientConn) checkLiveness() {
 	c.out.mu.Lock()
 	if c.out.err != nil {
 		c.out.mu.Unlock()
 		return
 	}
-	w := &c.watch
+	w := &c.liveness
 	var cause error
 	switch active := c.slots.active > 0; {
 	case (active || w.sent) && !w.read:
-		if w.silent++; w.silent >= silentLooks {
+		if w.silent++; w.silent >= maxSilentChecks {
 			cause = fmt.Errorf("%w: nothing came for %v", ErrPeerSilent, c.t.cfg.PeerTimeout)
 			break
 		}
@@ -66,7 +66,7 @@ func (c *clientConn) look() {
 	w.read, w.used = false, false
 	c.out.mu.Unlock()
 	if cause != nil {
-		c.end(cause)
+		c.close(cause)
 		return
 	}
 	c.out.wakeWriter()

@@ -11,7 +11,7 @@ const (
 )
 
 // lineLimiter keeps a stranger from filling the log.
-type lineLimiter struct {
+type logLimiter struct {
 	mu    sync.Mutex
 	lines map[string]*limitedLine
 }
@@ -22,7 +22,7 @@ type limitedLine struct {
 }
 
 // allow tells whether a line about key may be written now, and how many were left out since the last.
-func (l *lineLimiter) allow(key string) (suppressed int, ok bool) {
+func (l *logLimiter) allow(key string) (suppressed int, ok bool) {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -19,15 +19,17 @@ import (
 func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 // logbook is a slog.Handler that keeps lines of Info and above.
-type logbook struct {
+type logRecorder struct {
 	mu    sync.Mutex
 	lines []string
 }
 
-func (l *logbook) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }
-func (l *logbook) WithAttrs([]slog.Attr) slog.Handler               { return l }
-func (l *logbook) WithGroup(string) slog.Handler                    { return l }
-func (l *logbook) Handle(_ context.Context, r slog.Record) error {
+func (l *logRecorder) Enabled(_ context.Context, level slog.Level) bool {
+	return level >= slog.LevelInfo
+}
+func (l *logRecorder) WithAttrs([]slog.Attr) slog.Handler { return l }
+func (l *logRecorder) WithGroup(string) slog.Handler      { return l }
+func (l *logRecorder) Handle(_ context.Context, r slog.Record) error {
 	var b strings.Builder
 	b.WriteString(r.Message)
 	r.Attrs(func(a slog.Attr) bool {
@@ -40,7 +42,7 @@ func (l *logbook) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-func (l *logbook) all() []string {
+func (l *logRecorder) all() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return append([]string(nil), l.lines...)
@@ -50,7 +52,7 @@ func (l *logbook) all() []string {
 type member struct {
 	*transport.Transport
 	id  string
-	log *logbook
+	log *logRecorder
 	mu  sync.Mutex
 	who transport.Identity
 }
@@ -68,16 +70,16 @@ func (m *member) join(cluster string) {
 }
 
 // change is what a test wants different from the usual node: cluster "blue", boot 1, nonce of its own, plain, no gossip key.
-type change struct {
+type option struct {
 	host    string // defaults to the ID
 	id      transport.Identity
 	config  func(*transport.Config)
 	network func(transport.Network) transport.Network // wraps that of the host
 }
 
-func listen(t *testing.T, n *memnet.Net, id string, changes ...change) *member {
+func listen(t *testing.T, n *memnet.Net, id string, options ...option) *member {
 	t.Helper()
-	m, err := tryListen(n, id, changes...)
+	m, err := tryListen(n, id, options...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,13 +103,13 @@ func nonce() string {
 	return fmt.Sprint("process-", lastNonce)
 }
 
-func tryListen(n *memnet.Net, id string, changes ...change) (*member, error) {
-	m := &member{id: id, log: &logbook{}}
+func tryListen(n *memnet.Net, id string, options ...option) (*member, error) {
+	m := &member{id: id, log: &logRecorder{}}
 	m.who = transport.Identity{ClusterID: "blue", NodeID: id, Boot: 1, Nonce: nonce()}
 	host := id
 	wrap := func(n transport.Network) transport.Network { return n }
 	cfg := transport.Config{Insecure: true, Bind: ":7400", Identity: m.identity, Logger: slog.New(m.log)}
-	for _, c := range changes {
+	for _, c := range options {
 		if c.host != "" {
 			host = c.host
 		}
@@ -145,7 +147,7 @@ func echo(_ context.Context, _ transport.Identity, _ transport.Method, body []by
 }
 
 // ask makes one call with a second's patience.
-func ask(from *member, addr, want string) error {
+func callEcho(from *member, addr, want string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	answer, _, err := from.Call(ctx, addr, want, 1, []byte("ping"))
@@ -156,7 +158,7 @@ func ask(from *member, addr, want string) error {
 }
 
 // authority is a folder with a CA.
-func authority(t *testing.T) string {
+func newCA(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	if err := transport.NewCA(dir); err != nil {
@@ -179,8 +181,8 @@ func certificate(t *testing.T, ca, id string, hosts ...string) *transport.TLS {
 	return m
 }
 
-func withTLS(m *transport.TLS) change {
-	return change{config: func(c *transport.Config) { c.TLS = m }}
+func withTLS(m *transport.TLS) option {
+	return option{config: func(c *transport.Config) { c.TLS = m }}
 }
 
 // wantRefusal expects err to be this refusal.
@@ -197,7 +199,7 @@ func wantRefusal(t *testing.T, err error, want transport.Refusal) {
 }
 
 // wantLine expects one line in the log and that it holds all the words.
-func wantLine(t *testing.T, who string, l *logbook, words ...string) {
+func wantLine(t *testing.T, who string, l *logRecorder, words ...string) {
 	t.Helper()
 	lines := l.all()
 	if len(lines) != 1 {

@@ -16,7 +16,7 @@ const (
 	keepBuffer = 64 << 10
 	// writeTimeout ends a connection that takes none of writePiece bytes for so long.
 	writeTimeout = 10 * time.Second
-	writePiece   = 256 << 10
+	writeChunk   = 256 << 10
 )
 
 // outbox collects frames for one connection; its one writer goroutine sends all that waits with one write.
@@ -122,7 +122,7 @@ func (o *outbox) run() {
 					return
 				}
 			}
-			n := min(len(p), writePiece)
+			n := min(len(p), writeChunk)
 			if _, err := o.conn.Write(p[:n]); err != nil {
 				o.fail(err)
 				return

@@ -54,7 +54,7 @@ func (r *raftLayer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn
 	if r.layer.isShut() {
 		return nil, ErrClosed
 	}
-	ctx, cancel := context.WithTimeout(r.layer.t.ctx, cmp.Or(timeout, greetTimeout))
+	ctx, cancel := context.WithTimeout(r.layer.t.ctx, cmp.Or(timeout, handshakeTimeout))
 	defer cancel()
 	for {
 		addr, moved, err := r.resolve(string(id))

@@ -44,12 +44,12 @@ type replica struct {
 }
 
 // book finds nodes as an address book would.
-type book struct {
+type addressBook struct {
 	mu    sync.Mutex
 	addrs map[string]string
 }
 
-func (b *book) set(id, addr string) {
+func (b *addressBook) set(id, addr string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.addrs == nil {
@@ -58,7 +58,7 @@ func (b *book) set(id, addr string) {
 	b.addrs[id] = addr
 }
 
-func (b *book) find(id string) (string, <-chan struct{}, error) {
+func (b *addressBook) find(id string) (string, <-chan struct{}, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if a, ok := b.addrs[id]; ok {
@@ -74,7 +74,7 @@ type stores struct {
 
 func newStores() stores { return stores{raft.NewInmemStore(), raft.NewInmemSnapshotStore()} }
 
-func startRaft(t *testing.T, m *member, b *book, s stores) *replica {
+func startRaft(t *testing.T, m *member, b *addressBook, s stores) *replica {
 	t.Helper()
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(m.id)
@@ -129,14 +129,14 @@ func TestRaft(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := memnet.New(1)
 				defer n.Close()
-				var b book
-				ca := authority(t)
+				var b addressBook
+				ca := newCA(t)
 				start := func(id string, boot uint64) *member {
-					changes := []change{{id: transport.Identity{Boot: boot}}}
+					options := []option{{id: transport.Identity{Boot: boot}}}
 					if secure {
-						changes = append(changes, withTLS(certificate(t, ca, id)))
+						options = append(options, withTLS(certificate(t, ca, id)))
 					}
-					m := listen(t, n, id, changes...)
+					m := listen(t, n, id, options...)
 					b.set(id, m.AdvertiseAddr())
 					return m
 				}
@@ -220,7 +220,7 @@ func TestRaft_RestartInProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
 		defer n.Close()
-		var b book
+		var b addressBook
 		var rs []*replica
 		var servers raft.Configuration
 		disk := newStores()
@@ -245,7 +245,7 @@ func TestRaft_RestartInProcess(t *testing.T) {
 			if err := l.Apply([]byte("x"), time.Second).Error(); err != nil {
 				t.Fatal(err)
 			}
-			if err := ask(rs[0].m, rs[1].m.Addr(), "n2"); err != nil {
+			if err := callEcho(rs[0].m, rs[1].m.Addr(), "n2"); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -288,14 +288,14 @@ func TestGossip(t *testing.T) {
 				n := memnet.New(1)
 				defer n.Close()
 				var key []byte
-				ca := authority(t)
+				ca := newCA(t)
 				start := func(id string, boot uint64) *gossiper {
-					changes := []change{{id: transport.Identity{Boot: boot}}}
+					options := []option{{id: transport.Identity{Boot: boot}}}
 					if secure {
 						key = []byte("0123456789abcdef0123456789abcdef")
-						changes = append(changes, withTLS(certificate(t, ca, id)), change{config: func(c *transport.Config) { c.GossipKey = key }})
+						options = append(options, withTLS(certificate(t, ca, id)), option{config: func(c *transport.Config) { c.GossipKey = key }})
 					}
-					return startGossip(t, listen(t, n, id, changes...), key, io.Discard)
+					return startGossip(t, listen(t, n, id, options...), key, io.Discard)
 				}
 				var gs []*gossiper
 				for i := range 5 {
@@ -392,7 +392,7 @@ func TestGossip_FinalAdvertiseAddr(t *testing.T) {
 		{"", "192.0.2.8", 55, "192.0.2.8:55"},
 		{"", "", 7946, "10.0.0.1:7400"},
 	} {
-		m, err := tryListen(n, "n1", change{config: func(c *transport.Config) { c.Advertise = tt.advertise }})
+		m, err := tryListen(n, "n1", option{config: func(c *transport.Config) { c.Advertise = tt.advertise }})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -411,7 +411,7 @@ func TestSoak(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(7)
 		defer n.Close()
-		var b book
+		var b addressBook
 		var rs []*replica
 		var gs []*gossiper
 		var servers raft.Configuration
@@ -448,7 +448,7 @@ func TestSoak(t *testing.T) {
 				if r.State() == raft.Leader {
 					r.Apply([]byte(strings.Repeat("x", i)), time.Second)
 				}
-				_ = ask(r.m, rs[0].m.Addr(), "n1")
+				_ = callEcho(r.m, rs[0].m.Addr(), "n1")
 			}
 			time.Sleep(8 * time.Second)
 			n.HealAll()
@@ -472,7 +472,7 @@ func TestSoak(t *testing.T) {
 			if got := gs[i].NumMembers(); got != 3 {
 				t.Errorf("%s sees %d members, want 3", r.m.id, got)
 			}
-			if err := ask(r.m, l.m.Addr(), l.m.id); err != nil {
+			if err := callEcho(r.m, l.m.Addr(), l.m.id); err != nil {
 				t.Error(err)
 			}
 		}

@@ -62,12 +62,12 @@ func (t *Transport) Call(ctx context.Context, addr, wantNodeID string, m Method,
 		if err != nil {
 			return nil, Identity{}, notSent(fmt.Errorf("call %s: %w", addr, err))
 		}
-		answer, err := c.call(ctx, m, body)
-		if !c.settled() { // the next greeting may tell which cluster the other end belongs to
+		response, err := c.call(ctx, m, body)
+		if !c.clustersKnown() { // the next greeting may tell which cluster the other end belongs to
 			c.retire()
 		}
 		if err == nil {
-			return answer, c.s.peer, nil
+			return response, c.s.peer, nil
 		}
 		if failure, ok := errors.AsType[*RPCError](err); ok {
 			return nil, c.s.peer, failure
@@ -104,7 +104,7 @@ func (t *Transport) connTo(ctx context.Context, k peerKey) (*clientConn, error) 
 	a := p.attempt
 	if a == nil {
 		a = &attempt{done: make(chan struct{})}
-		if !t.spawn(func() { t.try(k, p, a) }) {
+		if !t.spawn(func() { t.dialPeer(k, p, a) }) {
 			p.mu.Unlock()
 			return nil, ErrClosed
 		}
@@ -139,7 +139,7 @@ func (t *Transport) poolPeer(k peerKey) *poolPeer {
 }
 
 // try makes one connection for all who wait for it. It is not bound to any caller's context.
-func (t *Transport) try(k peerKey, p *poolPeer, a *attempt) {
+func (t *Transport) dialPeer(k peerKey, p *poolPeer, a *attempt) {
 	s, err := t.dial(t.ctx, KindRPC, k.addr, k.want, nil)
 	p.mu.Lock()
 	if err == nil {
@@ -173,7 +173,7 @@ func (t *Transport) forget(k peerKey, p *poolPeer) {
 	defer t.rpc.mu.Unlock()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c := p.conn.Load(); (c == nil || c.gone.Load()) && p.attempt == nil && t.rpc.peers[k] == p {
+	if c := p.conn.Load(); (c == nil || c.unusable.Load()) && p.attempt == nil && t.rpc.peers[k] == p {
 		delete(t.rpc.peers, k)
 	}
 }

@@ -34,19 +34,19 @@ const (
 )
 
 // servant serves the methods above and tells how its waiting handlers ended.
-type servant struct {
+type testServer struct {
 	started chan struct{}
 	ended   chan error
 	runs    atomic.Int64
 }
 
-func newServant(m *member) *servant {
-	s := &servant{started: make(chan struct{}, 5000), ended: make(chan error, 5000)}
+func newTestServer(m *member) *testServer {
+	s := &testServer{started: make(chan struct{}, 5000), ended: make(chan error, 5000)}
 	m.Serve(s.serve)
 	return s
 }
 
-func (s *servant) serve(ctx context.Context, peer transport.Identity, m transport.Method, body []byte) ([]byte, error) {
+func (s *testServer) serve(ctx context.Context, peer transport.Identity, m transport.Method, body []byte) ([]byte, error) {
 	s.runs.Add(1)
 	switch m {
 	case echoMethod:
@@ -72,18 +72,18 @@ func (s *servant) serve(ctx context.Context, peer transport.Identity, m transpor
 }
 
 // bubble runs a test with two members, the second serving.
-func bubble(t *testing.T, run func(t *testing.T, n *memnet.Net, a, b *member, s *servant)) {
+func bubble(t *testing.T, run func(t *testing.T, n *memnet.Net, a, b *member, s *testServer)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
 		defer n.Close()
 		a, b := listen(t, n, "a"), listen(t, n, "b")
-		run(t, n, a, b, newServant(b))
+		run(t, n, a, b, newTestServer(b))
 	})
 }
 
-func TestCall_Answers(t *testing.T) {
-	bubble(t, func(t *testing.T, _ *memnet.Net, a, b *member, _ *servant) {
+func TestCall_Responses(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *memnet.Net, a, b *member, _ *testServer) {
 		call := func(m transport.Method, body string) ([]byte, error) {
 			answer, peer, err := a.Call(t.Context(), b.Addr(), "b", m, []byte(body))
 			if peer.NodeID != "b" || peer.ClusterID != "blue" || peer.Addr != "10.0.0.2:7400" {
@@ -173,7 +173,7 @@ func TestCall_NotSentOrUnknown(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, s *servant) {
+			bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, s *testServer) {
 				addr := b.Addr()
 				if tt.addr != "" {
 					addr = tt.addr
@@ -201,8 +201,8 @@ func TestCall_NotSentOrUnknown(t *testing.T) {
 }
 
 // A caller that gives up ends the context of its handler, at once.
-func TestCall_CancelTravels(t *testing.T) {
-	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, s *servant) {
+func TestCall_CancelPropagates(t *testing.T) {
+	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, s *testServer) {
 		n.SetDefault(10*time.Millisecond, 0, 0)
 		ctx, cancel := context.WithCancelCause(t.Context())
 		reason := errors.New("the user hung up")
@@ -227,8 +227,8 @@ func TestCall_CancelTravels(t *testing.T) {
 }
 
 // The deadline of the caller is the deadline of the handler, also if the caller's word can't reach it.
-func TestCall_DeadlineTravels(t *testing.T) {
-	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, s *servant) {
+func TestCall_DeadlinePropagates(t *testing.T) {
+	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, s *testServer) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		begin := time.Now()
@@ -246,7 +246,7 @@ func TestCall_DeadlineTravels(t *testing.T) {
 
 // The context of a handler is a full one: contexts derived from it end with it.
 func TestCall_DerivedContexts(t *testing.T) {
-	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *servant) {
+	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *testServer) {
 		type key struct{}
 		result := make(chan error, 4)
 		b.Serve(func(ctx context.Context, _ transport.Identity, _ transport.Method, _ []byte) ([]byte, error) {
@@ -291,8 +291,8 @@ func TestServe_BrokenFrames(t *testing.T) {
 	}
 	for name, f := range frames {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *servant) {
-				c := greeted(t, n, b)
+			bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *testServer) {
+				c := dialHandshaken(t, n, b)
 				_, _ = io.WriteString(c, f)
 				if _, err := io.Copy(io.Discard, c); err != nil && !strings.Contains(err.Error(), "reset") {
 					t.Error(err)
@@ -300,7 +300,7 @@ func TestServe_BrokenFrames(t *testing.T) {
 				_ = c.Close()
 				synctest.Wait()
 				wantLine(t, "b", b.log, "the peer broke the protocol", "peer=stranger", "remote=10.0.0.3:")
-				if err := ask(a, b.Addr(), "b"); err != nil {
+				if err := callEcho(a, b.Addr(), "b"); err != nil {
 					t.Error(err)
 				}
 			})
@@ -309,14 +309,14 @@ func TestServe_BrokenFrames(t *testing.T) {
 }
 
 // greeted opens an RPC stream to b whose other end is the test itself.
-func greeted(t *testing.T, n *memnet.Net, b *member) io.ReadWriteCloser {
+func dialHandshaken(t *testing.T, n *memnet.Net, b *member) io.ReadWriteCloser {
 	t.Helper()
 	c, err := n.Host("stranger").DialContext(t.Context(), b.Addr())
 	if err != nil {
 		t.Fatal(err)
 	}
 	id := transport.Identity{ClusterID: "blue", NodeID: "stranger", Boot: 1, Nonce: "s"}
-	if err := transport.Greet(c, transport.KindRPC, id); err != nil {
+	if err := transport.Handshake(c, transport.KindRPC, id); err != nil {
 		t.Fatal(err)
 	}
 	return c
@@ -324,8 +324,8 @@ func greeted(t *testing.T, n *memnet.Net, b *member) io.ReadWriteCloser {
 
 // A peer that starts more calls than a connection may have is told which were not started.
 func TestServe_TooManyCalls(t *testing.T) {
-	bubble(t, func(t *testing.T, n *memnet.Net, _, b *member, s *servant) {
-		c := greeted(t, n, b)
+	bubble(t, func(t *testing.T, n *memnet.Net, _, b *member, s *testServer) {
+		c := dialHandshaken(t, n, b)
 		defer func() { _ = c.Close() }()
 		for i := range 2050 {
 			if _, err := c.Write(transport.AppendFrame(nil, transport.Frame{Call: uint64(i), Kind: 1, Method: waitMethod})); err != nil {

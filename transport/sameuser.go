@@ -20,7 +20,7 @@ type sameUserNetwork struct {
 	uid              uint32
 	streams, packets bool // what is checked
 	log              *slog.Logger
-	lines            lineLimiter
+	logLimit         logLimiter
 }
 
 // restrictedNetwork returns c.Network with the checks that c.SameUser asks for.
@@ -47,7 +47,7 @@ func (n *sameUserNetwork) check(local, remote net.Addr) error {
 		err = &RefusedError{Refusal: RefusedNotAdmitted, PeerAddr: remote.String(), Reason: fmt.Sprintf(
 			"a node of uid %d does not talk to another user (uid %d): run all nodes as one user, or give them a secret (--secret-file)", n.uid, uid)}
 	}
-	if suppressed, ok := n.lines.allow(fmt.Sprint(local.Network(), uid)); ok {
+	if suppressed, ok := n.logLimit.allow(fmt.Sprint(local.Network(), uid)); ok {
 		n.log.Warn("peer refused", "network", local.Network(), "error", err, "suppressed", suppressed)
 	}
 	return err
@@ -127,7 +127,7 @@ func (l sameUserListener) Accept() (net.Conn, error) {
 		}
 		if refused, ok := errors.AsType[*RefusedError](err); ok {
 			// This fits into the empty send buffer, so it does not block.
-			_ = sendMessage(conn, kindWelcome, &transportpb.Welcome{Refused: uint32(refused.Refusal), Reason: refused.Reason})
+			_ = sendWelcome(conn, kindWelcome, &transportpb.Welcome{Refused: uint32(refused.Refusal), Reason: refused.Reason})
 		}
 		_ = conn.Close()
 	}

@@ -88,45 +88,45 @@ func TestWipedNode(t *testing.T) {
 		defer n.Close()
 		n1 := listen(t, n, "n1")
 		n1.Raft(nil)
-		x := listen(t, n, "x", change{id: transport.Identity{Boot: 5}})
-		if err := ask(x, n1.Addr(), "n1"); err != nil {
+		x := listen(t, n, "x", option{id: transport.Identity{Boot: 5}})
+		if err := callEcho(x, n1.Addr(), "n1"); err != nil {
 			t.Fatal(err)
 		}
 		n.Crash("x")
-		wiped := listen(t, n, "x", change{id: transport.Identity{ClusterID: "none"}})
-		if err := ask(wiped, n1.Addr(), "n1"); err != nil {
+		wiped := listen(t, n, "x", option{id: transport.Identity{ClusterID: "none"}})
+		if err := callEcho(wiped, n1.Addr(), "n1"); err != nil {
 			t.Errorf("asking its way: %v", err)
 		}
 		_, err := wiped.Raft(func(string) (string, <-chan struct{}, error) { return n1.Addr(), nil, nil }).Dial("n1", time.Second)
 		wantRefusal(t, err, transport.RefusedNotAdmitted)
 		wiped.join("blue")
-		wantRefusal(t, ask(wiped, n1.Addr(), "n1"), transport.RefusedOlderBoot)
+		wantRefusal(t, callEcho(wiped, n1.Addr(), "n1"), transport.RefusedOlderBoot)
 		wiped.mu.Lock()
 		wiped.who.Boot = 6
 		wiped.mu.Unlock()
-		if err := ask(wiped, n1.Addr(), "n1"); err != nil {
+		if err := callEcho(wiped, n1.Addr(), "n1"); err != nil {
 			t.Errorf("with the boot that comes next: %v", err)
 		}
 	})
 }
 
 // starved is a network whose listener has no file handles left for a while.
-type starved struct {
+type fdExhaustedNetwork struct {
 	transport.Network
 	failures int
 }
 
-func (s *starved) Listen(addr string) (net.Listener, net.PacketConn, error) {
+func (s *fdExhaustedNetwork) Listen(addr string) (net.Listener, net.PacketConn, error) {
 	l, p, err := s.Network.Listen(addr)
-	return &starvedListener{l, s}, p, err
+	return &fdExhaustedListener{l, s}, p, err
 }
 
-type starvedListener struct {
+type fdExhaustedListener struct {
 	net.Listener
-	s *starved
+	s *fdExhaustedNetwork
 }
 
-func (l *starvedListener) Accept() (net.Conn, error) {
+func (l *fdExhaustedListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err == nil && l.s.failures > 0 {
 		l.s.failures--
@@ -137,15 +137,15 @@ func (l *starvedListener) Accept() (net.Conn, error) {
 }
 
 // Running out of file handles is survived, with one line.
-func TestListener_OutOfHandles(t *testing.T) {
+func TestListener_OutOfFileDescriptors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
 		defer n.Close()
 		a := listen(t, n, "a")
-		m := listen(t, n, "poor", change{network: func(net transport.Network) transport.Network { return &starved{net, 20} }})
+		m := listen(t, n, "poor", option{network: func(net transport.Network) transport.Network { return &fdExhaustedNetwork{net, 20} }})
 		failed := 0
 		begin := time.Now()
-		for ask(a, m.Addr(), "poor") != nil {
+		for callEcho(a, m.Addr(), "poor") != nil {
 			if failed++; failed > 100 {
 				t.Fatal("it never accepts again")
 			}
@@ -157,7 +157,7 @@ func TestListener_OutOfHandles(t *testing.T) {
 			t.Errorf("back after %v: it did not back off", took)
 		}
 		wantLine(t, "poor", m.log, "cannot accept connections", "too many open files", "retry_in=5ms")
-		if err := ask(a, m.Addr(), "poor"); err != nil {
+		if err := callEcho(a, m.Addr(), "poor"); err != nil {
 			t.Error(err)
 		}
 	})
@@ -181,7 +181,7 @@ func TestClose_HalfOpen(t *testing.T) {
 			open = append(open, c)
 			if i%3 == 0 {
 				id := transport.Identity{ClusterID: "blue", NodeID: fmt.Sprint("x", i), Boot: 1, Nonce: "x"}
-				if err := transport.Greet(c, transport.KindRPC, id); err != nil {
+				if err := transport.Handshake(c, transport.KindRPC, id); err != nil {
 					t.Fatal(err)
 				}
 			}

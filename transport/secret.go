@@ -90,7 +90,7 @@ func (a *secretAuth) checkName(leaf *x509.Certificate, nodeID, _ string) error {
 
 // withdrawalGrace is how long calls in flight may take to finish after the secret of their connection is removed. It exceeds greetTimeout, so that
 // a handshake that began before the removal is covered too.
-const withdrawalGrace = greetTimeout + time.Second
+const withdrawalGrace = handshakeTimeout + time.Second
 
 // followSecret ends the streams of peers whose secret has been removed, until Close.
 func (t *Transport) followSecret(secret *keyReloader, keys *credential.Keys) {

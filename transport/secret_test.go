@@ -28,7 +28,7 @@ func writeFile(t *testing.T, path, text string) {
 }
 
 // withSecret secures a node with a secret file and returns its path.
-func withSecret(t *testing.T, text string) (change, string) {
+func withSecret(t *testing.T, text string) (option, string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "secret")
 	writeFile(t, path, text)
@@ -39,7 +39,7 @@ func withSecret(t *testing.T, text string) (change, string) {
 	if printed := fmt.Sprintf("%v %+v %#v", s, s, s); strings.Contains(printed, text[:8]) {
 		t.Errorf("printing a Secret shows it: %s", printed)
 	}
-	return change{config: func(c *transport.Config) { c.Secret, c.Insecure = s, false }}, path
+	return option{config: func(c *transport.Config) { c.Secret, c.Insecure = s, false }}, path
 }
 
 func TestSecret_Handshake(t *testing.T) {
@@ -60,7 +60,7 @@ func TestSecret_Handshake(t *testing.T) {
 			ca, _ := withSecret(t, tt.a)
 			cb, _ := withSecret(t, tt.b)
 			a, b := listen(t, n, "a", ca), listen(t, n, "b", cb)
-			for _, err := range []error{ask(a, b.Addr(), "b"), ask(b, a.Addr(), "a")} {
+			for _, err := range []error{callEcho(a, b.Addr(), "b"), callEcho(b, a.Addr(), "a")} {
 				if !tt.ok {
 					wantRefusal(t, err, transport.RefusedSecret)
 				} else if err != nil {
@@ -76,10 +76,10 @@ func TestSecret_PeerWithoutOne(t *testing.T) {
 		n := memnet.New(1)
 		defer n.Close()
 		secret, _ := withSecret(t, oldSecret)
-		a, plain, files := listen(t, n, "a", secret), listen(t, n, "plain"), listen(t, n, "files", withTLS(certificate(t, authority(t), "files")))
-		wantRefusal(t, ask(plain, a.Addr(), "a"), transport.RefusedNeedsTLS)
-		wantRefusal(t, ask(files, a.Addr(), "a"), transport.RefusedBadCertificate)
-		wantRefusal(t, ask(a, files.Addr(), "files"), transport.RefusedSecret)
+		a, plain, files := listen(t, n, "a", secret), listen(t, n, "plain"), listen(t, n, "files", withTLS(certificate(t, newCA(t), "files")))
+		wantRefusal(t, callEcho(plain, a.Addr(), "a"), transport.RefusedNeedsTLS)
+		wantRefusal(t, callEcho(files, a.Addr(), "a"), transport.RefusedBadCertificate)
+		wantRefusal(t, callEcho(a, files.Addr(), "files"), transport.RefusedSecret)
 	})
 }
 
@@ -115,7 +115,7 @@ func TestSecret_Withdrawal(t *testing.T) {
 			writeFile(t, serverFile, text)
 			writeFile(t, clientFile, text)
 			for range 15 {
-				if err := ask(client, server.Addr(), "server"); err != nil {
+				if err := callEcho(client, server.Addr(), "server"); err != nil {
 					t.Fatalf("with %q: %v", text, err)
 				}
 			}
@@ -126,7 +126,7 @@ func TestSecret_Withdrawal(t *testing.T) {
 		if err := <-waiting; !errors.Is(err, transport.ErrConnLost) {
 			t.Errorf("got %v, want a lost connection", err)
 		}
-		wantRefusal(t, ask(stale, server.Addr(), "server"), transport.RefusedSecret)
+		wantRefusal(t, callEcho(stale, server.Addr(), "server"), transport.RefusedSecret)
 	})
 }
 
@@ -145,7 +145,7 @@ func TestSecret_NeverExpires(t *testing.T) {
 		defer a.Close()
 		for _, id := range []string{"b", "c"} {
 			peer := listen(t, n, id, secret)
-			if err := ask(&member{Transport: a}, peer.Addr(), id); err != nil {
+			if err := callEcho(&member{Transport: a}, peer.Addr(), id); err != nil {
 				t.Fatal(err)
 			}
 			_ = peer.Close()

@@ -30,7 +30,7 @@ type serverConn struct {
 	out  *outbox
 
 	mu      sync.Mutex
-	running map[uint64]*incoming // guarded by mu, like all below
+	running map[uint64]*serverCall // guarded by mu, like all below
 	bytes   int
 	used    bool // since the idle timer looked last
 	idle    *time.Timer
@@ -38,7 +38,7 @@ type serverConn struct {
 
 // serveConn serves one connection until it ends.
 func (t *Transport) serveConn(s *stream) {
-	c := &serverConn{t: t, peer: s.peer, out: newOutbox(s), running: map[uint64]*incoming{}, used: true}
+	c := &serverConn{t: t, peer: s.peer, out: newOutbox(s), running: map[uint64]*serverCall{}, used: true}
 	c.mu.Lock()
 	c.idle = time.AfterFunc(serverIdle, c.checkIdle)
 	c.mu.Unlock()
@@ -109,14 +109,14 @@ func (c *serverConn) signal(call uint64, kind frameType) {
 
 // start runs the handler of a request on a goroutine of its own.
 func (c *serverConn) start(f frame) {
-	in := &incoming{conn: c, call: f.call, method: f.method, body: f.body}
+	in := &serverCall{conn: c, call: f.call, method: f.method, body: f.body}
 	if f.limit > 0 {
 		in.deadline = time.Now().Add(f.limit)
 	}
 	h := c.t.rpc.handler.Load()
 	c.mu.Lock()
 	c.used = true
-	refuse := c.refuse(f, h)
+	refuse := c.admissionError(f, h)
 	if refuse == nil {
 		c.running[f.call] = in
 		c.out.others.Store(int32(len(c.running)))
@@ -125,14 +125,14 @@ func (c *serverConn) start(f frame) {
 	}
 	c.mu.Unlock()
 	if refuse != nil {
-		c.refusal(f.call, refuse)
+		c.reject(f.call, refuse)
 		return
 	}
 	go in.run(*h)
 }
 
 // refuse tells why a call can't be started. Called with c.mu held.
-func (c *serverConn) refuse(f frame, h *Handler) *RPCError {
+func (c *serverConn) admissionError(f frame, h *Handler) *RPCError {
 	switch {
 	case h == nil || c.t.ctx.Err() != nil:
 		return &RPCError{Code: CodeNotServing, Message: fmt.Sprintf("node %s is not serving calls", c.t.cfg.Identity().NodeID)}
@@ -145,7 +145,7 @@ func (c *serverConn) refuse(f frame, h *Handler) *RPCError {
 }
 
 // refusal answers a call that was not started, without waiting.
-func (c *serverConn) refusal(call uint64, e *RPCError) {
+func (c *serverConn) reject(call uint64, e *RPCError) {
 	c.out.mu.Lock()
 	full := len(c.out.buf) >= 2*outboxLimit
 	if c.out.err == nil && !full {
@@ -160,10 +160,10 @@ func (c *serverConn) refusal(call uint64, e *RPCError) {
 }
 
 // run calls the handler and sends its answer.
-func (c *incoming) run(h Handler) {
+func (c *serverCall) run(h Handler) {
 	conn := c.conn
 	defer conn.t.rpc.handlers.Done()
-	answer, failure := c.invoke(h)
+	response, failure := c.invoke(h)
 	wanted := c.finish()
 	conn.mu.Lock()
 	if conn.running != nil {
@@ -175,8 +175,8 @@ func (c *incoming) run(h Handler) {
 	if !wanted {
 		return
 	}
-	if failure == nil && len(answer) > MaxBody {
-		failure = &RPCError{Code: CodeTooLarge, Message: fmt.Sprintf("the answer has %d bytes, at most %d fit", len(answer), MaxBody)}
+	if failure == nil && len(response) > MaxBody {
+		failure = &RPCError{Code: CodeTooLarge, Message: fmt.Sprintf("the answer has %d bytes, at most %d fit", len(response), MaxBody)}
 	}
 	if failure != nil && len(failure.Detail) > MaxBody-maxMessage {
 		failure = &RPCError{Code: failure.Code, Message: failure.Message}
@@ -188,29 +188,29 @@ func (c *incoming) run(h Handler) {
 	if failure != nil {
 		out.buf = appendFailure(out.buf, c.call, failure)
 	} else {
-		out.buf = appendAnswer(out.buf, c.call, answer)
+		out.buf = appendResponse(out.buf, c.call, response)
 	}
 	out.mu.Unlock()
 	out.wakeWriter()
-	if told := conn.t.cfg.Answered; told != nil {
-		told(c.method)
+	if notify := conn.t.cfg.Answered; notify != nil {
+		notify(c.method)
 	}
 }
 
 // invoke calls the handler; a panic becomes an error and a line with its stack.
-func (c *incoming) invoke(h Handler) (answer []byte, failure *RPCError) {
+func (c *serverCall) invoke(h Handler) (response []byte, failure *RPCError) {
 	t := c.conn.t
 	defer func() {
 		if p := recover(); p != nil {
 			t.log.Error("handler panicked", "method", c.method, "peer", c.conn.peer.NodeID, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
-			answer, failure = nil, &RPCError{Code: CodePanic, Message: fmt.Sprintf("handler of method %d panicked: %v", c.method, p)}
+			response, failure = nil, &RPCError{Code: CodePanic, Message: fmt.Sprintf("handler of method %d panicked: %v", c.method, p)}
 		}
 	}()
-	answer, err := h(c, c.conn.peer, c.method, c.body)
+	response, err := h(c, c.conn.peer, c.method, c.body)
 	if err != nil {
 		return nil, failureOf(err)
 	}
-	return answer, nil
+	return response, nil
 }
 
 // errIdle is the cause of a connection that was closed because nobody used it.

@@ -8,31 +8,31 @@ import (
 )
 
 // incoming is one call that is being served, and the context of its handler. As a context it costs nothing until somebody waits on it.
-type incoming struct {
+type serverCall struct {
 	conn     *serverConn
 	call     uint64
 	method   Method
 	body     []byte
 	deadline time.Time // zero = none
 
-	mu     sync.Mutex
-	err    error         // guarded by mu, like all below
-	done   chan struct{} // nil until asked for
-	timer  *time.Timer
-	after  map[*func()]struct{}
-	silent bool // the caller does not want the answer any more
+	mu        sync.Mutex
+	err       error         // guarded by mu, like all below
+	done      chan struct{} // nil until asked for
+	timer     *time.Timer
+	after     map[*func()]struct{}
+	abandoned bool // the caller does not want the answer any more
 }
 
-var _ context.Context = (*incoming)(nil)
+var _ context.Context = (*serverCall)(nil)
 
 // Deadline implements context.Context.
-func (c *incoming) Deadline() (time.Time, bool) { return c.deadline, !c.deadline.IsZero() }
+func (c *serverCall) Deadline() (time.Time, bool) { return c.deadline, !c.deadline.IsZero() }
 
 // Value implements context.Context.
-func (c *incoming) Value(any) any { return nil }
+func (c *serverCall) Value(any) any { return nil }
 
 // Err implements context.Context.
-func (c *incoming) Err() error {
+func (c *serverCall) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err == nil && !c.deadline.IsZero() && !time.Now().Before(c.deadline) {
@@ -42,7 +42,7 @@ func (c *incoming) Err() error {
 }
 
 // Done implements context.Context.
-func (c *incoming) Done() <-chan struct{} {
+func (c *serverCall) Done() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.done == nil {
@@ -50,13 +50,13 @@ func (c *incoming) Done() <-chan struct{} {
 		if c.err != nil {
 			close(c.done)
 		}
-		c.watch()
+		c.startTimer()
 	}
 	return c.done
 }
 
 // AfterFunc lets package context derive from this one without a goroutine.
-func (c *incoming) AfterFunc(f func()) func() bool {
+func (c *serverCall) AfterFunc(f func()) func() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err != nil {
@@ -68,7 +68,7 @@ func (c *incoming) AfterFunc(f func()) func() bool {
 	}
 	key := &f
 	c.after[key] = struct{}{}
-	c.watch()
+	c.startTimer()
 	return func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -79,14 +79,14 @@ func (c *incoming) AfterFunc(f func()) func() bool {
 }
 
 // watch starts the timer of the deadline. Called with c.mu held.
-func (c *incoming) watch() {
+func (c *serverCall) startTimer() {
 	if c.err == nil && c.timer == nil && !c.deadline.IsZero() {
 		c.timer = time.AfterFunc(time.Until(c.deadline), func() { c.cancel(context.DeadlineExceeded, false) })
 	}
 }
 
 // end ends the context. Called with c.mu held.
-func (c *incoming) end(err error) {
+func (c *serverCall) end(err error) {
 	if c.err != nil {
 		return
 	}
@@ -104,19 +104,19 @@ func (c *incoming) end(err error) {
 }
 
 // cancel ends the context from outside; silent: nobody waits for the answer.
-func (c *incoming) cancel(err error, silent bool) {
+func (c *serverCall) cancel(err error, silent bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.end(err)
-	c.silent = c.silent || silent
+	c.abandoned = c.abandoned || silent
 }
 
 // finish ends the context after the handler returned and tells whether the answer is wanted.
-func (c *incoming) finish() bool {
+func (c *serverCall) finish() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.end(context.Canceled)
-	return !c.silent
+	return !c.abandoned
 }
 
 // failureOf turns the error of a handler into what travels.

@@ -143,7 +143,7 @@ func checkNames(cert *x509.Certificate, nodeID, advertise string) error {
 	}
 	if !slices.Contains(nodes, nodeID) {
 		return fmt.Errorf("the certificate of %q names %s, not node %s: make one with `miwnode cert node --id %s`, "+
-			"or set --tls-shared-name if all nodes share it", cert.Subject.CommonName, orNobody(nodes), nodeID, nodeID)
+			"or set --tls-shared-name if all nodes share it", cert.Subject.CommonName, joinNames(nodes), nodeID, nodeID)
 	}
 	if advertise == "" || len(hosts)+len(cert.IPAddresses) == 0 {
 		return nil
@@ -175,10 +175,10 @@ func checkNames(cert *x509.Certificate, nodeID, advertise string) error {
 		all = append(all, c.String())
 	}
 	return fmt.Errorf("the certificate of node %s is for %s, not for %s, which it advertises: make one with `miwnode cert node --id %s --host %s`",
-		nodeID, orNobody(all), host, nodeID, host)
+		nodeID, joinNames(all), host, nodeID, host)
 }
 
-func orNobody(names []string) string {
+func joinNames(names []string) string {
 	if len(names) == 0 {
 		return "nobody"
 	}
@@ -225,6 +225,6 @@ func (t *Transport) tlsRefusal(err error, listening bool) *RefusedError {
 }
 
 // serialPEM returns the PEM form of one block.
-func serialPEM(kind string, der []byte) []byte {
+func encodePEM(kind string, der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 }

@@ -20,7 +20,7 @@ func load(dir string) (*transport.TLS, error) {
 
 // A node certificate is good for its ID, and where it names hosts, for these (and loopback) only.
 func TestTLS_CheckName(t *testing.T) {
-	ca := authority(t)
+	ca := newCA(t)
 	for _, tt := range []struct {
 		id    string
 		hosts []string
@@ -52,7 +52,7 @@ func TestTLS_CheckName(t *testing.T) {
 
 // A node whose own certificate can't work does not start.
 func TestTLS_OwnNameChecked(t *testing.T) {
-	ca := authority(t)
+	ca := newCA(t)
 	n := memnet.New(1)
 	defer n.Close()
 	_, err := tryListen(n, "n1", withTLS(certificate(t, ca, "n2")))
@@ -66,8 +66,8 @@ func TestTLS_OwnNameChecked(t *testing.T) {
 	}
 }
 
-func TestLoadTLS_Faults(t *testing.T) {
-	ca, other := authority(t), authority(t)
+func TestLoadTLS_Errors(t *testing.T) {
+	ca, other := newCA(t), newCA(t)
 	good := t.TempDir()
 	if err := transport.NewNodeCert(ca, "n1", nil, good); err != nil {
 		t.Fatal(err)
@@ -99,7 +99,7 @@ func TestTLS_Expiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
 		defer n.Close()
-		ca := authority(t)
+		ca := newCA(t)
 		oldDir := t.TempDir()
 		if err := transport.NewNodeCert(ca, "old", nil, oldDir); err != nil {
 			t.Fatal(err)
@@ -114,7 +114,7 @@ func TestTLS_Expiry(t *testing.T) {
 		old := listen(t, n, "old", withTLS(m))
 		time.Sleep(6 * 365 * 24 * time.Hour)
 		fresh := listen(t, n, "fresh", withTLS(certificate(t, ca, "fresh")))
-		wantRefusal(t, ask(old, fresh.Addr(), "fresh"), transport.RefusedBadCertificate)
+		wantRefusal(t, callEcho(old, fresh.Addr(), "fresh"), transport.RefusedBadCertificate)
 		wantLine(t, "fresh", fresh.log, "refusal=bad certificate", "certificate has expired")
 		wantLine(t, "old", old.log, "refusal=bad certificate", "did not take the certificate of this one")
 		if _, err := load(oldDir); err == nil || !strings.Contains(err.Error(), "expired") {
@@ -128,7 +128,7 @@ func TestTLS_Reload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
 		defer n.Close()
-		oldCA, newCA := authority(t), authority(t)
+		oldCA, newCA := newCA(t), newCA(t)
 		dir := t.TempDir()
 		if err := transport.NewNodeCert(oldCA, "n1", nil, dir); err != nil {
 			t.Fatal(err)
@@ -140,10 +140,10 @@ func TestTLS_Reload(t *testing.T) {
 		n1 := listen(t, n, "n1", withTLS(m))
 		fromOld := listen(t, n, "old", withTLS(certificate(t, oldCA, "old")))
 		fromNew := listen(t, n, "new", withTLS(certificate(t, newCA, "new")))
-		if err := ask(fromOld, n1.Addr(), "n1"); err != nil {
+		if err := callEcho(fromOld, n1.Addr(), "n1"); err != nil {
 			t.Fatal(err)
 		}
-		wantRefusal(t, ask(fromNew, n1.Addr(), "n1"), transport.RefusedBadCertificate)
+		wantRefusal(t, callEcho(fromNew, n1.Addr(), "n1"), transport.RefusedBadCertificate)
 
 		// Half-written: the old material stays in use, and that is told.
 		write := func(name string, data []byte) {
@@ -169,7 +169,7 @@ func TestTLS_Reload(t *testing.T) {
 		write("node.crt", []byte("half"))
 		time.Sleep(2 * time.Second)
 		again := listen(t, n, "again", withTLS(certificate(t, oldCA, "again")))
-		if err := ask(again, n1.Addr(), "n1"); err != nil {
+		if err := callEcho(again, n1.Addr(), "n1"); err != nil {
 			t.Errorf("with broken files: %v", err)
 		}
 		if err := m.ReloadErr(); err == nil || !strings.Contains(err.Error(), "failed to find any PEM data") {
@@ -184,23 +184,23 @@ func TestTLS_Reload(t *testing.T) {
 			write(f, read(filepath.Join(next, f)))
 		}
 		time.Sleep(2 * time.Second)
-		if err := ask(fromNew, n1.Addr(), "n1"); err != nil {
+		if err := callEcho(fromNew, n1.Addr(), "n1"); err != nil {
 			t.Errorf("with new files: %v", err)
 		}
 		if err := m.ReloadErr(); err != nil {
 			t.Errorf("reload: got %v", err)
 		}
 		third := listen(t, n, "third", withTLS(certificate(t, oldCA, "third")))
-		wantRefusal(t, ask(third, n1.Addr(), "n1"), transport.RefusedBadCertificate)
+		wantRefusal(t, callEcho(third, n1.Addr(), "n1"), transport.RefusedBadCertificate)
 		// What is open goes on.
-		if err := ask(fromOld, n1.Addr(), "n1"); err != nil {
+		if err := callEcho(fromOld, n1.Addr(), "n1"); err != nil {
 			t.Errorf("open connection: %v", err)
 		}
 	})
 }
 
 // Material is written once, for its owner only, and never over something.
-func TestMaterial(t *testing.T) {
+func TestKeygen(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new", "folder")
 	if err := transport.NewCA(dir); err != nil {
 		t.Fatal(err)
@@ -252,8 +252,8 @@ func TestMaterial(t *testing.T) {
 	}
 }
 
-func TestMaterial_Faults(t *testing.T) {
-	ca, empty := authority(t), t.TempDir()
+func TestKeygen_Errors(t *testing.T) {
+	ca, empty := newCA(t), t.TempDir()
 	for _, tt := range []struct {
 		name string
 		err  error

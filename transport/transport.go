@@ -29,13 +29,13 @@ type Transport struct {
 	cancel context.CancelCauseFunc
 	tasks  sync.WaitGroup // every goroutine of ours but the handlers
 
-	limits    limits
-	greetings greetings
-	peers     acquaintances
-	lines     lineLimiter
-	streams   streamTable
-	gossip    atomic.Pointer[gossipLayer] // the latest
-	rpc       rpc
+	limits     limits
+	handshakes pendingHandshakes
+	peers      peerIncarnations
+	logLimit   logLimiter
+	streams    streamTable
+	gossip     atomic.Pointer[gossipLayer] // the latest
+	rpc        rpc
 }
 
 // streamTable holds every open stream and who takes the new ones.
@@ -58,7 +58,7 @@ func Listen(cfg Config) (*Transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := t.settleAddress(); err != nil {
+	if err := t.resolveAdvertiseAddr(); err != nil {
 		return nil, errors.Join(err, t.listener.Close(), t.packets.Close())
 	}
 	if secret := (*keyReloader)(cfg.Secret); secret != nil {
@@ -101,7 +101,7 @@ func newTransport(cfg Config) (*Transport, error) {
 }
 
 // settleAddress works out the advertised address and checks it against the certificate.
-func (t *Transport) settleAddress() error {
+func (t *Transport) resolveAdvertiseAddr() error {
 	_, port, err := net.SplitHostPort(t.listener.Addr().String())
 	if err != nil {
 		return fmt.Errorf("bound address: %w", err)
@@ -109,7 +109,7 @@ func (t *Transport) settleAddress() error {
 	if t.cfg.Advertise != "" {
 		host, p, err := splitHostPort(t.cfg.Advertise, port)
 		if err != nil {
-			return fault("Advertise", "%w", err)
+			return fieldError("Advertise", "%w", err)
 		}
 		if p == "0" {
 			p = port
@@ -130,7 +130,7 @@ func (t *Transport) settleAddress() error {
 	if t.cfg.TLS != nil {
 		files, id, addr := t.cfg.TLS, t.cfg.Identity().NodeID, t.advertise
 		if err := files.CheckName(id, addr); err != nil {
-			return fault("TLS", "the certificate of this node does not fit: %w", err)
+			return fieldError("TLS", "the certificate of this node does not fit: %w", err)
 		}
 		files.reloader().Require(func(c *credential.Certificate) error { return files.checkName(c.Pair.Leaf, id, addr) })
 	}
@@ -145,7 +145,7 @@ func (t *Transport) ownHost() (string, error) {
 			return addrs[0].String(), nil
 		}
 	}
-	return "", fault("Advertise", "this machine has no address that stands for %s: set the one under which other nodes reach this one", t.cfg.Bind)
+	return "", fieldError("Advertise", "this machine has no address that stands for %s: set the one under which other nodes reach this one", t.cfg.Bind)
 }
 
 // Addr returns the bound host:port; "" for a client.
@@ -160,12 +160,12 @@ func (t *Transport) Addr() string {
 func (t *Transport) AdvertiseAddr() string { return t.advertise }
 
 // self is what we say of ourselves at the moment.
-func (t *Transport) self() greeter {
+func (t *Transport) self() handshakeInfo {
 	id := t.cfg.Identity()
 	if id.Addr == "" {
 		id.Addr = t.advertise
 	}
-	g := greeter{id: id}
+	g := handshakeInfo{id: id}
 	for _, key := range t.cfg.gossipKeys() {
 		g.checks = append(g.checks, gossipCheck(key))
 	}
@@ -184,7 +184,7 @@ func (t *Transport) Close() error {
 		_ = t.listener.Close()
 		_ = t.packets.Close()
 	}
-	t.greetings.closeAll()
+	t.handshakes.closeAll()
 	t.streams.mu.Lock()
 	t.streams.closed = true
 	open := t.streams.open

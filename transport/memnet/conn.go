@@ -10,39 +10,39 @@ import (
 )
 
 // end is one side of a connection. Guarded by Net.mu.
-type end struct {
+type endpoint struct {
 	n             *Net
 	host          *Host
-	peer          *end
+	peer          *endpoint
 	local, remote *net.TCPAddr
 	in            flow // towards this end
 	closed        bool // by Close, or by the death of its host
-	ended         bool // own half closed: CloseWrite
+	writeClosed   bool // own half closed: CloseWrite
 	err           error
-	readBy        instant // deadlines
-	writeBy       instant
+	readDeadline  instant // deadlines
+	writeDeadline instant
 	reader        waiter
 	writer        waiter
 }
 
-var _ net.Conn = (*end)(nil)
+var _ net.Conn = (*endpoint)(nil)
 
 // connect makes the two ends of a connection. Called with n.mu held.
-func (n *Net) connect(from, to *Host, local, remote *net.TCPAddr) (dialled, accepted *end) {
-	fwd, rev := n.link(from.place, to.place), n.link(to.place, from.place)
-	a := &end{n: n, host: from, local: local, remote: remote, readBy: never, writeBy: never}
-	b := &end{n: n, host: to, local: remote, remote: local, readBy: never, writeBy: never}
+func (n *Net) connect(from, to *Host, local, remote *net.TCPAddr) (dialled, accepted *endpoint) {
+	fwd, rev := n.link(from.machine, to.machine), n.link(to.machine, from.machine)
+	a := &endpoint{n: n, host: from, local: local, remote: remote, readDeadline: never, writeDeadline: never}
+	b := &endpoint{n: n, host: to, local: remote, remote: local, readDeadline: never, writeDeadline: never}
 	a.peer, b.peer = b, a
 	a.in = flow{n: n, to: a, fwd: rev, rev: fwd, resetDue: never}
 	b.in = flow{n: n, to: b, fwd: fwd, rev: rev, resetDue: never}
-	from.ends[a] = struct{}{}
-	to.ends[b] = struct{}{}
+	from.endpoints[a] = struct{}{}
+	to.endpoints[b] = struct{}{}
 	n.count(fwd, Stats{Conns: 1})
 	return a, b
 }
 
 // diesAt returns when the connection ends for want of progress, as seen from this end.
-func (e *end) diesAt() instant {
+func (e *endpoint) timeoutAt() instant {
 	at := never
 	out := &e.peer.in
 	if out.stuckSince != 0 {
@@ -57,45 +57,45 @@ func (e *end) diesAt() instant {
 }
 
 // settle lets the end die if its time has come.
-func (e *end) settle(now instant) {
+func (e *endpoint) checkTimeout(now instant) {
 	if e.err != nil || e.closed {
 		return
 	}
-	if e.diesAt() <= now {
+	if e.timeoutAt() <= now {
 		e.err = os.NewSyscallError("read", syscall.ETIMEDOUT)
 		e.peer.in.dropUnsent()
 		e.peer.in.push(now, segReset, nil)
 	}
 }
 
-func (e *end) wakeReader(now, due instant) { e.reader.arm(e.n, now, due) }
+func (e *endpoint) wakeReader(now, due instant) { e.reader.arm(e.n, now, due) }
 
-func (e *end) opError(op string, err error) error {
+func (e *endpoint) opError(op string, err error) error {
 	return &net.OpError{Op: op, Net: "tcp", Source: e.local, Addr: e.remote, Err: err}
 }
 
 // Read implements net.Conn.
-func (e *end) Read(p []byte) (int, error) {
+func (e *endpoint) Read(p []byte) (int, error) {
 	n := e.n
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for {
 		now := n.now()
-		e.settle(now)
+		e.checkTimeout(now)
 		switch {
 		case e.closed:
 			return 0, e.opError("read", e.closeError())
-		case e.readBy <= now:
+		case e.readDeadline <= now:
 			return 0, e.opError("read", os.ErrDeadlineExceeded)
 		case len(p) == 0:
 			return 0, nil
 		}
-		wake := min(e.readBy, e.diesAt())
-		if !e.host.place.paused {
+		wake := min(e.readDeadline, e.timeoutAt())
+		if !e.host.machine.paused {
 			full := e.in.size() >= n.opts.Window
 			if k := e.in.take(now, p); k > 0 {
 				if full {
-					e.peer.writer.poke()
+					e.peer.writer.notify()
 				}
 				return k, nil
 			}
@@ -116,7 +116,7 @@ func (e *end) Read(p []byte) (int, error) {
 }
 
 // closeError tells a use after Close from one after the death of the host.
-func (e *end) closeError() error {
+func (e *endpoint) closeError() error {
 	if e.host.down {
 		return errDown
 	}
@@ -124,20 +124,20 @@ func (e *end) closeError() error {
 }
 
 // Write implements net.Conn.
-func (e *end) Write(p []byte) (int, error) {
+func (e *endpoint) Write(p []byte) (int, error) {
 	n := e.n
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	written := 0
 	for {
 		now := n.now()
-		e.settle(now)
+		e.checkTimeout(now)
 		switch {
 		case e.closed:
 			return written, e.opError("write", e.closeError())
-		case e.writeBy <= now:
+		case e.writeDeadline <= now:
 			return written, e.opError("write", os.ErrDeadlineExceeded)
-		case e.ended:
+		case e.writeClosed:
 			return written, e.opError("write", syscall.EPIPE)
 		case e.err == nil && e.in.resetDue <= now:
 			e.err = os.NewSyscallError("write", syscall.ECONNRESET)
@@ -151,7 +151,7 @@ func (e *end) Write(p []byte) (int, error) {
 		out := &e.peer.in
 		if e.peer.closed { // nobody will read it: the answer is a reset, a round trip later
 			if e.in.resetDue == never {
-				e.in.push(now+n.travel(out.fwd), segReset, nil)
+				e.in.push(now+n.latency(out.fwd), segReset, nil)
 			}
 			return written + len(p), nil
 		}
@@ -161,12 +161,12 @@ func (e *end) Write(p []byte) (int, error) {
 			p, written = p[k:], written+k
 			continue
 		}
-		e.writer.wait(n, now, min(e.writeBy, e.diesAt(), e.in.resetDue))
+		e.writer.wait(n, now, min(e.writeDeadline, e.timeoutAt(), e.in.resetDue))
 	}
 }
 
 // CloseWrite ends the stream to the peer; reading goes on.
-func (e *end) CloseWrite() error {
+func (e *endpoint) CloseWrite() error {
 	e.n.mu.Lock()
 	defer e.n.mu.Unlock()
 	if e.closed {
@@ -177,26 +177,26 @@ func (e *end) CloseWrite() error {
 }
 
 // finish sends the end of the stream. Called with Net.mu held.
-func (e *end) finish(now instant) {
-	if e.ended {
+func (e *endpoint) finish(now instant) {
+	if e.writeClosed {
 		return
 	}
-	e.ended = true
+	e.writeClosed = true
 	if e.err == nil && !e.peer.closed {
 		e.peer.in.push(now, segEnd, nil)
 	}
-	e.writer.poke()
+	e.writer.notify()
 }
 
 // Close implements net.Conn. What was written is still delivered; what the peer sent and was not read makes a reset.
-func (e *end) Close() error {
+func (e *endpoint) Close() error {
 	e.n.mu.Lock()
 	defer e.n.mu.Unlock()
 	if e.closed {
 		return e.opError("close", e.closeError())
 	}
 	now := e.n.now()
-	e.settle(now)
+	e.checkTimeout(now)
 	e.finish(now)
 	unread := e.in.size() > 0
 	e.shut()
@@ -207,19 +207,19 @@ func (e *end) Close() error {
 }
 
 // shut marks the end closed and wakes all that wait on it. Called with Net.mu held.
-func (e *end) shut() {
+func (e *endpoint) shut() {
 	e.closed = true
-	delete(e.host.ends, e)
+	delete(e.host.endpoints, e)
 	e.in.drop()
-	e.reader.poke()
-	e.writer.poke()
+	e.reader.notify()
+	e.writer.notify()
 	if e.peer.closed {
 		e.peer.in.drop()
 	}
 }
 
 // crash ends the connection with its host. Called with Net.mu held.
-func (e *end) crash(now instant) {
+func (e *endpoint) crash(now instant) {
 	if e.closed {
 		return
 	}
@@ -231,21 +231,21 @@ func (e *end) crash(now instant) {
 }
 
 // LocalAddr implements net.Conn.
-func (e *end) LocalAddr() net.Addr { return e.local }
+func (e *endpoint) LocalAddr() net.Addr { return e.local }
 
 // RemoteAddr implements net.Conn.
-func (e *end) RemoteAddr() net.Addr { return e.remote }
+func (e *endpoint) RemoteAddr() net.Addr { return e.remote }
 
 // SetDeadline implements net.Conn.
-func (e *end) SetDeadline(t time.Time) error { return e.setDeadlines(t, true, true) }
+func (e *endpoint) SetDeadline(t time.Time) error { return e.setDeadlines(t, true, true) }
 
 // SetReadDeadline implements net.Conn.
-func (e *end) SetReadDeadline(t time.Time) error { return e.setDeadlines(t, true, false) }
+func (e *endpoint) SetReadDeadline(t time.Time) error { return e.setDeadlines(t, true, false) }
 
 // SetWriteDeadline implements net.Conn.
-func (e *end) SetWriteDeadline(t time.Time) error { return e.setDeadlines(t, false, true) }
+func (e *endpoint) SetWriteDeadline(t time.Time) error { return e.setDeadlines(t, false, true) }
 
-func (e *end) setDeadlines(t time.Time, read, write bool) error {
+func (e *endpoint) setDeadlines(t time.Time, read, write bool) error {
 	e.n.mu.Lock()
 	defer e.n.mu.Unlock()
 	if e.closed {
@@ -253,12 +253,12 @@ func (e *end) setDeadlines(t time.Time, read, write bool) error {
 	}
 	at := e.n.instantOf(t)
 	if read {
-		e.readBy = at
-		e.reader.poke()
+		e.readDeadline = at
+		e.reader.notify()
 	}
 	if write {
-		e.writeBy = at
-		e.writer.poke()
+		e.writeDeadline = at
+		e.writer.notify()
 	}
 	return nil
 }

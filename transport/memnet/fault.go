@@ -6,26 +6,26 @@ import (
 	"time"
 )
 
-type linkKey struct{ from, to *place }
+type linkKey struct{ from, to *machine }
 
 // quality is what a direction does to what passes.
-type quality struct {
+type linkQuality struct {
 	delay, jitter time.Duration
 	loss          float64
 }
 
 // link is one direction between two hosts. Guarded by Net.mu.
 type link struct {
-	from, to *place
-	cut      bool     // by Cut or CutOneWay
-	cutSince instant  // 0 = open; counts isolation too
-	own      *quality // nil: the network's default
+	from, to *machine
+	cut      bool         // by Cut or CutOneWay
+	cutSince instant      // 0 = open; counts isolation too
+	override *linkQuality // nil: the network's default
 	rng      *rand.Rand
 	stats    Stats
 }
 
 // link finds or makes the direction from → to. Called with n.mu held.
-func (n *Net) link(from, to *place) *link {
+func (n *Net) link(from, to *machine) *link {
 	k := linkKey{from, to}
 	if l := n.links[k]; l != nil {
 		return l
@@ -34,7 +34,7 @@ func (n *Net) link(from, to *place) *link {
 	_, _ = h.Write([]byte(from.name + "\x00" + to.name)) // a hash writer never fails
 	l := &link{from: from, to: to, rng: rand.New(rand.NewPCG(n.seed, h.Sum64()))}
 	if from == to {
-		l.own = &quality{}
+		l.override = &linkQuality{}
 	}
 	n.links[k] = l
 	l.refresh(n.now())
@@ -53,15 +53,15 @@ func (l *link) refresh(now instant) {
 
 func (l *link) open() bool { return l.cutSince == 0 }
 
-func (n *Net) quality(l *link) quality {
-	if l.own != nil {
-		return *l.own
+func (n *Net) quality(l *link) linkQuality {
+	if l.override != nil {
+		return *l.override
 	}
 	return n.def
 }
 
 // travel draws the time that something takes over the link. Called with n.mu held.
-func (n *Net) travel(l *link) instant {
+func (n *Net) latency(l *link) instant {
 	q := n.quality(l)
 	d := q.delay
 	if q.jitter > 0 {
@@ -102,32 +102,32 @@ func (n *Net) nextTry(since, now instant) instant {
 }
 
 // change applies f to the network and then brings everything under way in line with it.
-func (n *Net) change(f func()) {
+func (n *Net) applyFault(f func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	now := n.now()
 	// Connections that had to die before this change die of it no more.
-	n.eachEnd(func(e *end) { e.settle(now) })
+	n.eachEndpoint(func(e *endpoint) { e.checkTimeout(now) })
 	f()
 	for _, l := range n.links {
 		l.refresh(now)
 	}
-	n.eachEnd(func(e *end) {
+	n.eachEndpoint(func(e *endpoint) {
 		e.in.update(now)
 		e.peer.in.update(now)
 	})
-	n.eachEnd(func(e *end) {
-		e.reader.poke()
-		e.writer.poke()
+	n.eachEndpoint(func(e *endpoint) {
+		e.reader.notify()
+		e.writer.notify()
 	})
 }
 
-func (n *Net) eachEnd(f func(*end)) {
+func (n *Net) eachEndpoint(f func(*endpoint)) {
 	for _, p := range n.hosts {
-		if p.life == nil {
+		if p.current == nil {
 			continue
 		}
-		for e := range p.life.ends {
+		for e := range p.current.endpoints {
 			f(e)
 		}
 	}
@@ -135,42 +135,42 @@ func (n *Net) eachEnd(f func(*end)) {
 
 // Cut stops everything between a and b, both ways.
 func (n *Net) Cut(a, b string) {
-	n.change(func() {
-		n.link(n.place(a), n.place(b)).cut = true
-		n.link(n.place(b), n.place(a)).cut = true
+	n.applyFault(func() {
+		n.link(n.machine(a), n.machine(b)).cut = true
+		n.link(n.machine(b), n.machine(a)).cut = true
 	})
 }
 
 // CutOneWay stops everything from one host to the other. Packets the other way pass. So does what a connection sends the other way
 // at first; without acknowledgements it stalls after the first retransmission time-out.
 func (n *Net) CutOneWay(from, to string) {
-	n.change(func() { n.link(n.place(from), n.place(to)).cut = true })
+	n.applyFault(func() { n.link(n.machine(from), n.machine(to)).cut = true })
 }
 
 // Isolate cuts host off from all others, also from those that come later, until Rejoin or HealAll.
-func (n *Net) Isolate(host string) { n.change(func() { n.place(host).isolated = true }) }
+func (n *Net) Isolate(host string) { n.applyFault(func() { n.machine(host).isolated = true }) }
 
 // Rejoin ends Isolate.
-func (n *Net) Rejoin(host string) { n.change(func() { n.place(host).isolated = false }) }
+func (n *Net) Rejoin(host string) { n.applyFault(func() { n.machine(host).isolated = false }) }
 
 // Heal ends the cuts between a and b, both ways. Delay, loss and isolation stay.
 func (n *Net) Heal(a, b string) {
-	n.change(func() {
-		n.link(n.place(a), n.place(b)).cut = false
-		n.link(n.place(b), n.place(a)).cut = false
+	n.applyFault(func() {
+		n.link(n.machine(a), n.machine(b)).cut = false
+		n.link(n.machine(b), n.machine(a)).cut = false
 	})
 }
 
 // HealAll ends all cuts and isolations, and all delays and losses set on single links. Paused hosts stay paused.
 func (n *Net) HealAll() {
-	n.change(func() {
+	n.applyFault(func() {
 		for _, p := range n.hosts {
 			p.isolated = false
 		}
 		for _, l := range n.links {
 			l.cut = false
 			if l.from != l.to {
-				l.own = nil
+				l.override = nil
 			}
 		}
 	})
@@ -178,41 +178,41 @@ func (n *Net) HealAll() {
 
 // SetDelay sets the delay of one direction: d plus up to jitter. Unequal delays reorder packets, never streams.
 func (n *Net) SetDelay(from, to string, d, jitter time.Duration) {
-	n.set(from, to, func(q *quality) { q.delay, q.jitter = max(d, 0), max(jitter, 0) })
+	n.set(from, to, func(q *linkQuality) { q.delay, q.jitter = max(d, 0), max(jitter, 0) })
 }
 
 // SetLoss sets the part (0 … 1) of packets that is lost in one direction. Segments of streams are delayed by their
 // retransmission instead.
 func (n *Net) SetLoss(from, to string, p float64) {
-	n.set(from, to, func(q *quality) { q.loss = p })
+	n.set(from, to, func(q *linkQuality) { q.loss = p })
 }
 
-func (n *Net) set(from, to string, f func(*quality)) {
+func (n *Net) set(from, to string, f func(*linkQuality)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	l := n.link(n.place(from), n.place(to))
+	l := n.link(n.machine(from), n.machine(to))
 	q := n.quality(l)
 	f(&q)
-	l.own = &q
+	l.override = &q
 }
 
 // SetDefault sets delay, jitter and loss of all links that were not set by themselves.
 func (n *Net) SetDefault(d, jitter time.Duration, loss float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.def = quality{delay: max(d, 0), jitter: max(jitter, 0), loss: loss}
+	n.def = linkQuality{delay: max(d, 0), jitter: max(jitter, 0), loss: loss}
 }
 
 // Pause holds everything into and out of host until Resume, as if its process were stopped: what is sent to it waits in its
 // buffers (packets beyond Options.PacketQueue are dropped), what it sends does not leave, it accepts nothing. No connection dies of it.
-func (n *Net) Pause(host string) { n.change(func() { n.place(host).paused = true }) }
+func (n *Net) Pause(host string) { n.applyFault(func() { n.machine(host).paused = true }) }
 
 // Resume ends Pause.
 func (n *Net) Resume(host string) {
-	n.change(func() {
-		p := n.place(host)
+	n.applyFault(func() {
+		p := n.machine(host)
 		p.paused = false
-		if h := p.life; h != nil {
+		if h := p.current; h != nil {
 			h.resume()
 		}
 	})
@@ -220,5 +220,5 @@ func (n *Net) Resume(host string) {
 
 // HealOneWay ends what CutOneWay began, or one direction of Cut.
 func (n *Net) HealOneWay(from, to string) {
-	n.change(func() { n.link(n.place(from), n.place(to)).cut = false })
+	n.applyFault(func() { n.link(n.machine(from), n.machine(to)).cut = false })
 }

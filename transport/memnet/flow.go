@@ -19,7 +19,7 @@ type segment struct {
 // time. Nothing moves them: a reader looks at the clock. Guarded by Net.mu.
 type flow struct {
 	n        *Net
-	to       *end // the reader
+	to       *endpoint // the reader
 	fwd, rev *link
 	buf      []byte // bytes unread, from off
 	off      int
@@ -98,7 +98,7 @@ func (f *flow) passes(now instant, kind segKind) bool {
 }
 
 func (f *flow) schedule(s *segment, now instant) {
-	s.due = max(f.lastDue, now+f.n.travel(f.fwd)+f.n.retransmission(f.fwd))
+	s.due = max(f.lastDue, now+f.n.latency(f.fwd)+f.n.retransmission(f.fwd))
 	f.lastDue = s.due
 }
 

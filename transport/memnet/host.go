@@ -17,13 +17,13 @@ import (
 
 // Host is one life of a host: what a process sees of the network. It implements transport.Network.
 type Host struct {
-	n      *Net
-	place  *place
-	downCh chan struct{} // closed by Crash
+	n       *Net
+	machine *machine
+	downCh  chan struct{} // closed by Crash
 
 	// Guarded by n.mu.
 	down      bool
-	ends      map[*end]struct{} // open
+	endpoints map[*endpoint]struct{} // open
 	listeners map[netip.AddrPort]*listener
 	sockets   map[netip.AddrPort]*socket
 	held      []heldPacket // what a paused host wants to send
@@ -31,32 +31,32 @@ type Host struct {
 
 var _ transport.Network = (*Host)(nil)
 
-func newHost(n *Net, p *place) *Host {
+func newHost(n *Net, p *machine) *Host {
 	return &Host{
 		n:         n,
-		place:     p,
+		machine:   p,
 		downCh:    make(chan struct{}),
-		ends:      map[*end]struct{}{},
+		endpoints: map[*endpoint]struct{}{},
 		listeners: map[netip.AddrPort]*listener{},
 		sockets:   map[netip.AddrPort]*socket{},
 	}
 }
 
 // Name returns the host's name.
-func (h *Host) Name() string { return h.place.name }
+func (h *Host) Name() string { return h.machine.name }
 
 // IP returns the host's address at the moment.
 func (h *Host) IP() string {
 	h.n.mu.Lock()
 	defer h.n.mu.Unlock()
-	return h.place.ip.String()
+	return h.machine.ip.String()
 }
 
 // LocalAddrs returns the host's addresses: what an unspecified bind address stands for.
 func (h *Host) LocalAddrs() ([]netip.Addr, error) {
 	h.n.mu.Lock()
 	defer h.n.mu.Unlock()
-	return []netip.Addr{h.place.ip}, nil
+	return []netip.Addr{h.machine.ip}, nil
 }
 
 // crash ends this life. Called with n.mu held.
@@ -67,7 +67,7 @@ func (h *Host) crash() {
 	now := h.n.now()
 	h.down = true
 	close(h.downCh)
-	for e := range h.ends {
+	for e := range h.endpoints {
 		e.crash(now)
 	}
 	for _, l := range h.listeners {
@@ -85,24 +85,24 @@ func (h *Host) resume() {
 	held := h.held
 	h.held = nil
 	for _, p := range held {
-		h.n.deliver(now, h.place, p.to, p.packet)
+		h.n.deliver(now, h.machine, p.to, p.packet)
 	}
 	for _, l := range h.listeners {
-		l.waiter.poke()
+		l.waiter.notify()
 	}
 	for _, s := range h.sockets {
-		s.waiter.poke()
+		s.waiter.notify()
 	}
 }
 
 func (h *Host) nextPort(used func(uint16) bool) uint16 {
 	for {
-		h.place.lastPort++
-		if h.place.lastPort < 30000 {
-			h.place.lastPort = 30000
+		h.machine.lastPort++
+		if h.machine.lastPort < 30000 {
+			h.machine.lastPort = 30000
 		}
-		if !used(h.place.lastPort) {
-			return h.place.lastPort
+		if !used(h.machine.lastPort) {
+			return h.machine.lastPort
 		}
 	}
 }
@@ -127,7 +127,7 @@ func (h *Host) Listen(addr string) (net.Listener, net.PacketConn, error) {
 	if h.down {
 		return fail(errDown)
 	}
-	ip := h.place.ip
+	ip := h.machine.ip
 	switch a, err := netip.ParseAddr(name); {
 	case name == "":
 	case name == "localhost":
@@ -151,7 +151,7 @@ func (h *Host) Listen(addr string) (net.Listener, net.PacketConn, error) {
 	}
 	at := netip.AddrPortFrom(ip, p)
 	l := &listener{host: h, at: at}
-	s := &socket{host: h, at: at, readBy: never}
+	s := &socket{host: h, at: at, readDeadline: never}
 	h.listeners[at] = l
 	h.sockets[at] = s
 	return l, s, nil
@@ -244,13 +244,13 @@ func (h *Host) DialContext(ctx context.Context, addr string) (net.Conn, error) {
 	n := h.n
 	begin := n.now()
 	n.mu.Lock()
-	n.count(n.link(h.place, h.place), Stats{Dials: 1})
+	n.count(n.link(h.machine, h.machine), Stats{Dials: 1})
 	n.mu.Unlock()
 	for {
 		if err := ctx.Err(); err != nil {
 			return fail(err)
 		}
-		e, again, err := h.try(ctx, to)
+		e, again, err := h.tryConnect(ctx, to)
 		if err != nil {
 			return fail(err)
 		}
@@ -271,7 +271,7 @@ func (h *Host) DialContext(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // try sends one connection request. It returns no end and no error if the request or its answer gets lost.
-func (h *Host) try(ctx context.Context, to netip.AddrPort) (e *end, again instant, err error) {
+func (h *Host) tryConnect(ctx context.Context, to netip.AddrPort) (e *endpoint, again instant, err error) {
 	n := h.n
 	n.mu.Lock()
 	if h.down {
@@ -280,7 +280,7 @@ func (h *Host) try(ctx context.Context, to netip.AddrPort) (e *end, again instan
 	}
 	p := n.byIP[to.Addr()]
 	if to.Addr().IsLoopback() {
-		p = h.place
+		p = h.machine
 	}
 	if p == nil {
 		n.mu.Unlock()
@@ -289,12 +289,12 @@ func (h *Host) try(ctx context.Context, to netip.AddrPort) (e *end, again instan
 		}
 		return nil, 0, os.NewSyscallError("connect", syscall.EHOSTUNREACH)
 	}
-	fwd, rev := n.link(h.place, p), n.link(p, h.place)
-	if h.place.paused || !fwd.open() || !rev.open() || n.lost(fwd) || n.lost(rev) {
+	fwd, rev := n.link(h.machine, p), n.link(p, h.machine)
+	if h.machine.paused || !fwd.open() || !rev.open() || n.lost(fwd) || n.lost(rev) {
 		n.mu.Unlock()
 		return nil, 0, nil
 	}
-	out, back := n.travel(fwd), n.travel(rev)
+	out, back := n.latency(fwd), n.latency(rev)
 	n.mu.Unlock()
 	if err := h.sleep(ctx, out); err != nil {
 		return nil, 0, err
@@ -310,8 +310,8 @@ func (h *Host) try(ctx context.Context, to netip.AddrPort) (e *end, again instan
 		return nil, 0, nil
 	}
 	var l *listener
-	if p.life != nil {
-		l = p.life.listeners[to]
+	if p.current != nil {
+		l = p.current.listeners[to]
 	}
 	switch {
 	case l == nil:
@@ -320,14 +320,14 @@ func (h *Host) try(ctx context.Context, to netip.AddrPort) (e *end, again instan
 		n.mu.Unlock()
 		return nil, 0, nil
 	default:
-		ip := h.place.ip
+		ip := h.machine.ip
 		if to.Addr().IsLoopback() {
 			ip = to.Addr()
 		}
 		port := h.nextPort(func(q uint16) bool { return h.listeners[netip.AddrPortFrom(ip, q)] != nil })
 		local := net.TCPAddrFromAddrPort(netip.AddrPortFrom(ip, port))
-		var peer *end
-		e, peer = n.connect(h, p.life, local, net.TCPAddrFromAddrPort(to))
+		var peer *endpoint
+		e, peer = n.connect(h, p.current, local, net.TCPAddrFromAddrPort(to))
 		now := n.now()
 		l.offer(now, peer, now+back+out)
 	}

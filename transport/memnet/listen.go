@@ -15,27 +15,27 @@ const backlogSize = 128
 type listener struct {
 	host    *Host
 	at      netip.AddrPort
-	backlog []incoming // by time
+	backlog []pendingConn // by time
 	closed  bool
 	waiter  waiter
 }
 
-type incoming struct {
-	e   *end
+type pendingConn struct {
+	e   *endpoint
 	due instant
 }
 
 var _ net.Listener = (*listener)(nil)
 
 // offer puts a connection into the backlog. Called with Net.mu held.
-func (l *listener) offer(now instant, e *end, due instant) {
-	i, _ := slices.BinarySearchFunc(l.backlog, due, func(c incoming, at instant) int {
+func (l *listener) offer(now instant, e *endpoint, due instant) {
+	i, _ := slices.BinarySearchFunc(l.backlog, due, func(c pendingConn, at instant) int {
 		if c.due <= at {
 			return -1
 		}
 		return 1
 	})
-	l.backlog = slices.Insert(l.backlog, i, incoming{e, due})
+	l.backlog = slices.Insert(l.backlog, i, pendingConn{e, due})
 	l.waiter.arm(l.host.n, now, due)
 }
 
@@ -50,7 +50,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		}
 		now := n.now()
 		until := never
-		if len(l.backlog) > 0 && !l.host.place.paused {
+		if len(l.backlog) > 0 && !l.host.machine.paused {
 			if until = l.backlog[0].due; until <= now {
 				e := l.backlog[0].e
 				l.backlog = slices.Delete(l.backlog, 0, 1)
@@ -72,7 +72,7 @@ func (l *listener) shut(now instant) {
 		c.e.crash(now)
 	}
 	l.backlog = nil
-	l.waiter.poke()
+	l.waiter.notify()
 }
 
 // Close implements net.Listener.
@@ -103,12 +103,12 @@ type heldPacket struct {
 
 // socket is a packet socket. Guarded by Net.mu.
 type socket struct {
-	host   *Host
-	at     netip.AddrPort
-	queue  []packet // by time of arrival
-	closed bool
-	readBy instant
-	waiter waiter
+	host         *Host
+	at           netip.AddrPort
+	queue        []packet // by time of arrival
+	closed       bool
+	readDeadline instant
+	waiter       waiter
 }
 
 var _ net.PacketConn = (*socket)(nil)
@@ -141,18 +141,18 @@ func (s *socket) WriteTo(b []byte, addr net.Addr) (int, error) {
 		return fail(os.NewSyscallError("sendto", syscall.EMSGSIZE))
 	}
 	p := packet{data: slices.Clone(b), from: s.at}
-	if s.host.place.paused {
+	if s.host.machine.paused {
 		if len(s.host.held) < n.opts.PacketQueue {
 			s.host.held = append(s.host.held, heldPacket{p, to})
 		}
 		return len(b), nil
 	}
-	n.deliver(n.now(), s.host.place, to, p)
+	n.deliver(n.now(), s.host.machine, to, p)
 	return len(b), nil
 }
 
 // deliver sends a packet on its way, or drops it. Called with n.mu held.
-func (n *Net) deliver(now instant, from *place, at netip.AddrPort, p packet) {
+func (n *Net) deliver(now instant, from *machine, at netip.AddrPort, p packet) {
 	to := n.byIP[at.Addr()]
 	if at.Addr().IsLoopback() {
 		to = from
@@ -164,14 +164,14 @@ func (n *Net) deliver(now instant, from *place, at netip.AddrPort, p packet) {
 	l := n.link(from, to)
 	n.count(l, Stats{Packets: 1, PacketBytes: uint64(len(p.data))})
 	var s *socket
-	if to.life != nil {
-		s = to.life.sockets[at]
+	if to.current != nil {
+		s = to.current.sockets[at]
 	}
 	if s == nil || !l.open() || n.lost(l) || len(s.queue) >= n.opts.PacketQueue {
 		n.count(l, Stats{PacketsDropped: 1})
 		return
 	}
-	p.due = now + n.travel(l)
+	p.due = now + n.latency(l)
 	i := len(s.queue)
 	for i > 0 && s.queue[i-1].due > p.due {
 		i--
@@ -195,11 +195,11 @@ func (s *socket) ReadFrom(b []byte) (int, net.Addr, error) {
 		switch {
 		case s.closed:
 			return fail(net.ErrClosed)
-		case s.readBy <= now:
+		case s.readDeadline <= now:
 			return fail(os.ErrDeadlineExceeded)
 		}
-		until := s.readBy
-		if len(s.queue) > 0 && !s.host.place.paused {
+		until := s.readDeadline
+		if len(s.queue) > 0 && !s.host.machine.paused {
 			if p := s.queue[0]; p.due <= now {
 				s.queue = slices.Delete(s.queue, 0, 1)
 				return copy(b, p.data), net.UDPAddrFromAddrPort(p.from), nil
@@ -218,7 +218,7 @@ func (s *socket) shut() {
 	s.closed = true
 	delete(s.host.sockets, s.at)
 	s.queue = nil
-	s.waiter.poke()
+	s.waiter.notify()
 }
 
 // Close implements net.PacketConn.
@@ -242,8 +242,8 @@ func (s *socket) SetDeadline(t time.Time) error { return s.SetReadDeadline(t) }
 func (s *socket) SetReadDeadline(t time.Time) error {
 	s.host.n.mu.Lock()
 	defer s.host.n.mu.Unlock()
-	s.readBy = s.host.n.instantOf(t)
-	s.waiter.poke()
+	s.readDeadline = s.host.n.instantOf(t)
+	s.waiter.notify()
 	return nil
 }
 

@@ -63,23 +63,23 @@ type Net struct {
 	start time.Time
 
 	mu     sync.Mutex // guards everything below and all of hosts, links, ends; never held while waiting
-	hosts  map[string]*place
-	byIP   map[netip.Addr]*place
+	hosts  map[string]*machine
+	byIP   map[netip.Addr]*machine
 	links  map[linkKey]*link
 	names  map[string][]string
 	lastIP uint32
-	def    quality
+	def    linkQuality
 	stats  Stats
 	closed bool
 }
 
 // place is a machine's lasting part: its name, address and faults. What runs on it is a Host, one life after another.
-type place struct {
+type machine struct {
 	name     string
 	ip       netip.Addr
 	paused   bool
 	isolated bool
-	life     *Host
+	current  *Host
 	lastPort uint16
 }
 
@@ -94,11 +94,11 @@ func New(seed uint64, opts ...Options) *Net {
 		seed:  seed,
 		opts:  o,
 		start: time.Now(),
-		hosts: map[string]*place{},
-		byIP:  map[netip.Addr]*place{},
+		hosts: map[string]*machine{},
+		byIP:  map[netip.Addr]*machine{},
 		links: map[linkKey]*link{},
 		names: map[string][]string{},
-		def:   quality{delay: o.Delay, jitter: o.Jitter},
+		def:   linkQuality{delay: o.Delay, jitter: o.Jitter},
 	}
 }
 
@@ -116,19 +116,19 @@ func (n *Net) instantOf(t time.Time) instant {
 func (n *Net) Host(name string) *Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	p := n.place(name)
-	if p.life == nil {
-		p.life = newHost(n, p)
+	p := n.machine(name)
+	if p.current == nil {
+		p.current = newHost(n, p)
 		if n.closed {
-			p.life.down = true
-			close(p.life.downCh)
+			p.current.down = true
+			close(p.current.downCh)
 		}
 	}
-	return p.life
+	return p.current
 }
 
 // place finds a host by name or address, or makes it. Called with n.mu held.
-func (n *Net) place(name string) *place {
+func (n *Net) machine(name string) *machine {
 	if name == "" {
 		panic("memnet: host without a name")
 	}
@@ -149,7 +149,7 @@ func (n *Net) place(name string) *place {
 			}
 		}
 	}
-	p := &place{name: name, ip: ip, lastPort: 30000}
+	p := &machine{name: name, ip: ip, lastPort: 30000}
 	n.hosts[name] = p
 	n.byIP[ip] = p
 	return p
@@ -163,7 +163,7 @@ func (n *Net) SetAddr(host, ip string) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	p := n.place(host)
+	p := n.machine(host)
 	if q := n.byIP[a]; q != nil && q != p {
 		panic(fmt.Sprintf("memnet: address %s belongs to %s", ip, q.name))
 	}
@@ -190,11 +190,11 @@ func (n *Net) SetName(name string, addrs ...string) {
 func (n *Net) Crash(host string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	p := n.place(host)
+	p := n.machine(host)
 	p.paused = false
-	if p.life != nil {
-		p.life.crash()
-		p.life = nil
+	if p.current != nil {
+		p.current.crash()
+		p.current = nil
 	}
 }
 
@@ -205,8 +205,8 @@ func (n *Net) Close() {
 	n.closed = true
 	for _, p := range n.hosts {
 		p.paused = false
-		if p.life != nil {
-			p.life.crash()
+		if p.current != nil {
+			p.current.crash()
 		}
 	}
 }

@@ -40,5 +40,5 @@ func (n *Net) Stats() Stats {
 func (n *Net) LinkStats(from, to string) Stats {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.link(n.place(from), n.place(to)).stats
+	return n.link(n.machine(from), n.machine(to)).stats
 }

@@ -37,12 +37,12 @@ func (w *waiter) wait(n *Net, now, until instant) {
 	w.timer.Stop()
 	w.at = never
 	if w.waiting > 0 { // they share one channel and one timer
-		w.poke()
+		w.notify()
 	}
 }
 
 // poke makes a waiting operation look again.
-func (w *waiter) poke() {
+func (w *waiter) notify() {
 	if w.waiting == 0 {
 		return
 	}
@@ -58,7 +58,7 @@ func (w *waiter) arm(n *Net, now, at instant) {
 		return
 	}
 	if at <= now {
-		w.poke()
+		w.notify()
 		return
 	}
 	w.at = at
