@@ -40,20 +40,20 @@ func (c *call) acquire() (any, int, error) {
 	caller, hangUp := context.WithCancel(c.r.Context())
 	defer hangUp()
 	c.r = c.r.WithContext(caller)
-	ctx, cancel := context.WithTimeout(c.r.Context(), c.within(time.Duration(req.Wait)+defaultTimeout))
+	ctx, cancel := context.WithTimeout(c.r.Context(), c.timeoutOr(time.Duration(req.Wait)+defaultTimeout))
 	defer cancel()
 	c.ctx = ctx
 
 	// Watch before asking: a grant in between must not be missed.
 	wake, stop := c.node.Watch(fsm.GrantTopic(req.Key, req.SessionID, req.Holder), fsm.SessionTopic(req.SessionID))
 	defer stop()
-	w := waiting{c: c, req: req, ask: rand.Uint64() | 1, hangUp: hangUp}
+	w := pendingAcquire{c: c, req: req, ref: rand.Uint64() | 1, hangUp: hangUp}
 	res, err := c.propose(&fsm.Acquire{
-		Key: req.Key, SessionId: req.SessionID, Holder: req.Holder, Wait: req.Wait > 0, LockDelayMs: delay, Ask: w.ask,
+		Key: req.Key, SessionId: req.SessionID, Holder: req.Holder, Wait: req.Wait > 0, LockDelayMs: delay, Ask: w.ref,
 	})
 	if err != nil {
-		w.forget(err)
-		return nil, 0, heldBy(c.node.View(), err)
+		w.withdrawIfUncertain(err)
+		return nil, 0, withHolder(c.node.View(), err)
 	}
 	token := res.GetToken()
 	if res.GetQueued() {
@@ -66,47 +66,47 @@ func (c *call) acquire() (any, int, error) {
 }
 
 // waiting is an acquire that has been asked for and not yet answered.
-type waiting struct {
+type pendingAcquire struct {
 	c   *call
 	req AcquireRequest
-	ask uint64 // the number by which it can be taken back
+	ref uint64 // the number by which it can be taken back
 	// hangUp ends the context of the caller.
 	hangUp context.CancelFunc
 }
 
 // wait returns the token once the local copy shows the grant.
-func (w *waiting) wait(wake <-chan struct{}, left time.Duration) (uint64, error) {
+func (w *pendingAcquire) wait(wake <-chan struct{}, left time.Duration) (uint64, error) {
 	timer := time.NewTimer(left)
 	defer timer.Stop()
-	there := time.NewTicker(hangUpLook)
-	defer there.Stop()
+	hangUpCheck := time.NewTicker(hangUpCheckInterval)
+	defer hangUpCheck.Stop()
 	for {
-		if token, over, err := w.look(); over || err != nil {
+		if token, over, err := w.check(); over || err != nil {
 			return token, err
 		}
 		select {
 		case <-wake:
-		case <-there.C:
+		case <-hangUpCheck.C:
 			if hungUp(w.c.r.Context()) {
 				w.c.w.Header().Set("Connection", "close") // what it sent behind this is not wanted either
 				w.hangUp()
 			}
 		case <-timer.C:
-			return 0, w.leave(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within %v", w.req.Key, w.req.Wait))
+			return 0, w.leaveQueue(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within %v", w.req.Key, w.req.Wait))
 		case <-w.c.node.Closing():
-			return 0, w.leave(fsm.Errorf(fsm.CodeClosing, "this node is leaving; ask another one"))
+			return 0, w.leaveQueue(fsm.Errorf(fsm.CodeClosing, "this node is leaving; ask another one"))
 		case <-w.c.ctx.Done():
 			if w.c.r.Context().Err() != nil {
-				w.giveBack()
+				w.withdraw()
 				return 0, w.c.r.Context().Err()
 			}
-			return 0, w.leave(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within the call's timeout", w.req.Key))
+			return 0, w.leaveQueue(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within the call's timeout", w.req.Key))
 		}
 	}
 }
 
 // look tells what the local copy says of the wait.
-func (w *waiting) look() (token uint64, over bool, err error) {
+func (w *pendingAcquire) check() (token uint64, over bool, err error) {
 	view := w.c.node.View()
 	l, held := view.Lease(w.req.Key)
 	if held && l.SessionID == w.req.SessionID && l.Holder == w.req.Holder && (l.State == fsm.Held || l.State == fsm.Transferring) {
@@ -122,28 +122,28 @@ func (w *waiting) look() (token uint64, over bool, err error) {
 }
 
 // deliver answers with the token; a caller that is gone by then can't have seen it.
-func (w *waiting) deliver(token uint64) (any, int, error) {
+func (w *pendingAcquire) deliver(token uint64) (any, int, error) {
 	if w.c.r.Context().Err() != nil {
-		w.giveBack()
+		w.withdraw()
 		return nil, 0, w.c.r.Context().Err()
 	}
-	w.c.h.answer(w.c.w, http.StatusOK, Acquired{Revision: w.c.node.View().Revision(), Key: w.req.Key, Token: token})
+	w.c.h.writeJSON(w.c.w, http.StatusOK, Acquired{Revision: w.c.node.View().Revision(), Key: w.req.Key, Token: token})
 	// The caller may hang up as soon as it has read the answer, so from here on
 	// only a failed write says that it has not.
 	if err := http.NewResponseController(w.c.w).Flush(); err != nil && !errors.Is(err, http.ErrNotSupported) {
-		w.giveBack()
+		w.withdraw()
 	}
 	return nil, 0, nil
 }
 
 // leave ends the wait before answering why. If the queue can't be left for
 // certain, that is the answer: the place, or a grant, may be there still.
-func (w *waiting) leave(why error) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.c.ctx), w.left())
+func (w *pendingAcquire) leaveQueue(why error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.c.ctx), w.timeLeft())
 	defer cancel()
 	if err := w.cancel(ctx); err != nil {
 		uncertain := fsm.Errorf(fsm.CodeUncertain, "%v; the queue could not be left: %v", why, err)
-		w.forget(uncertain)
+		w.withdrawIfUncertain(uncertain)
 		return uncertain
 	}
 	return why
@@ -152,22 +152,22 @@ func (w *waiting) leave(why error) error {
 // forget goes on giving back, behind an answer of uncertain, what the call may
 // have got: its caller will ask anew. One that named an Idempotency-Key asks
 // for the same again, and finds it.
-func (w *waiting) forget(err error) {
+func (w *pendingAcquire) withdrawIfUncertain(err error) {
 	if fsm.CodeOf(err) == fsm.CodeUncertain && (w.c.r.Header.Get("Idempotency-Key") == "" || w.c.r.Context().Err() != nil) {
-		go w.giveBack()
+		go w.withdraw()
 	}
 }
 
 // left is what remains of the call's time, and a second where nothing does.
-func (w *waiting) left() time.Duration {
+func (w *pendingAcquire) timeLeft() time.Duration {
 	deadline, _ := w.c.ctx.Deadline()
 	return max(time.Until(deadline), time.Second)
 }
 
 // giveBack leaves the queue and returns a grant that nobody has seen, in the
 // background of a caller that is gone.
-func (w *waiting) giveBack() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.c.ctx), giveBackTimeout)
+func (w *pendingAcquire) withdraw() {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.c.ctx), withdrawTimeout)
 	defer cancel()
 	if err := w.cancel(ctx); err != nil {
 		w.c.h.log.Warn("place in a queue not given back; the session's end will", "key", w.req.Key, "error", err)
@@ -176,9 +176,9 @@ func (w *waiting) giveBack() {
 
 // cancel takes back the call's own asking: neither a grant from before it nor
 // one that another call of the holder waits for or was answered with.
-func (w *waiting) cancel(ctx context.Context) error {
+func (w *pendingAcquire) cancel(ctx context.Context) error {
 	_, err := w.c.h.propose(ctx, &fsm.CancelWait{
-		Key: w.req.Key, SessionId: w.req.SessionID, Holder: w.req.Holder, Ask: w.ask,
+		Key: w.req.Key, SessionId: w.req.SessionID, Holder: w.req.Holder, Ask: w.ref,
 	})
 	switch fsm.CodeOf(err) {
 	case fsm.CodeSessionExpired, fsm.CodeNotFound:

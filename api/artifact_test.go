@@ -13,7 +13,7 @@ import (
 
 // Code is uploaded once and used by its digest.
 func TestArtifacts(t *testing.T) {
-	f := newFactory(t)
+	f := newWorkerFixture(t)
 	got := f.call("PUT", "/v1/artifacts", "good code").ok(200)
 	if got.text("sha256") != digestOf("good code") || got.number("size") != 9 {
 		t.Errorf("got %s", got.raw)
@@ -52,7 +52,7 @@ func TestArtifacts(t *testing.T) {
 // Four uploads at a time are taken; those that are broken off make room and leave
 // nothing behind.
 func TestArtifacts_Bounded(t *testing.T) {
-	f := newFactory(t)
+	f := newWorkerFixture(t)
 	var stalled []net.Conn
 	for range 4 {
 		conn, err := net.Dial("tcp", strings.TrimPrefix(f.url, "http://"))
@@ -65,14 +65,14 @@ func TestArtifacts_Bounded(t *testing.T) {
 		}
 		stalled = append(stalled, conn)
 	}
-	upload := func() *answer { return f.call("PUT", "/v1/artifacts?timeout=20ms", "more") }
-	until(t, f.node, "all four are under way", func() bool { return upload().status == 429 })
+	upload := func() *response { return f.call("PUT", "/v1/artifacts?timeout=20ms", "more") }
+	waitUntil(t, f.node, "all four are under way", func() bool { return upload().status == 429 })
 	upload().refused(429, "overloaded", "4 artifacts")
 	for _, conn := range stalled {
 		conn.Close()
 	}
-	until(t, f.node, "there is room again", func() bool { return upload().status == 200 })
-	until(t, f.node, "what was broken off is gone", func() bool {
+	waitUntil(t, f.node, "there is room again", func() bool { return upload().status == 200 })
+	waitUntil(t, f.node, "what was broken off is gone", func() bool {
 		files, err := os.ReadDir(f.dir)
 		return err == nil && len(files) == 1 && files[0].Name() == digestOf("more")
 	})
@@ -80,7 +80,7 @@ func TestArtifacts_Bounded(t *testing.T) {
 
 // That a node can't keep code is no fault of who sends it.
 func TestArtifacts_NotStored(t *testing.T) {
-	f := newFactory(t)
+	f := newWorkerFixture(t)
 	path := f.file("good")
 	if err := os.RemoveAll(f.dir); err != nil {
 		t.Fatal(err)
@@ -97,7 +97,7 @@ func TestArtifacts_NotStored(t *testing.T) {
 // A client that is still sending when its upload passes the limit gets the response, not a
 // connection reset.
 func TestArtifacts_TooLargeWhileSending(t *testing.T) {
-	f := newFactory(t)
+	f := newWorkerFixture(t)
 	code := strings.Repeat("y", 2*artifact.MaxUpload)
 	for range 10 {
 		req, err := http.NewRequestWithContext(t.Context(), "PUT", f.url+"/v1/artifacts", struct{ *strings.Reader }{strings.NewReader(code)})

@@ -63,11 +63,11 @@ func (c *call) putArtifact() (any, int, error) {
 	case errors.Is(err, errBody):
 		return nil, 0, invalid("%v", err)
 	case err != nil:
-		return nil, 0, notStored(err)
+		return nil, 0, storeError(err)
 	}
 	c.w.Header().Del("Connection")
 	// The time of the call may have gone into the upload.
-	ctx, cancel := context.WithTimeout(c.r.Context(), c.within(c.spreadTimeout(size)))
+	ctx, cancel := context.WithTimeout(c.r.Context(), c.timeoutOr(c.replicationTimeout(size)))
 	defer cancel()
 	if err := c.node.SpreadArtifact(ctx, digest); err != nil {
 		return nil, 0, err
@@ -77,7 +77,7 @@ func (c *call) putArtifact() (any, int, error) {
 
 // spreadTimeout is the default timeout of a call that copies size bytes to the voters. A node
 // that is not ready does not make its caller wait longer for the error.
-func (c *call) spreadTimeout(size int64) time.Duration {
+func (c *call) replicationTimeout(size int64) time.Duration {
 	if c.node.ReadyErr() != nil {
 		return defaultTimeout
 	}
@@ -89,7 +89,7 @@ var errBody = errors.New("the body could not be read")
 
 // paced is the body of the call, from a sender that must go on sending.
 func (c *call) paced() io.Reader {
-	return &pacedBody{body: c.r.Body, rc: http.NewResponseController(c.w), until: time.Now().Add(c.within(uploadTimeout))}
+	return &pacedBody{body: c.r.Body, rc: http.NewResponseController(c.w), until: time.Now().Add(c.timeoutOr(uploadTimeout))}
 }
 
 type pacedBody struct {
@@ -119,7 +119,7 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 // content goes into the stores of a majority, and its digest beside it. Whether it is what
 // sha256 says, and what it is good for, loading will tell. So it will where there
 // is no such file, and missing says so.
-func (c *call) takeIn(runtime string, s worker.Source) (taken worker.Source, missing bool, err error) {
+func (c *call) importSource(runtime string, s worker.Source) (taken worker.Source, missing bool, err error) {
 	switch {
 	case c.h.artifacts == nil, runtime == worker.RuntimeFunc, s.Text == "", strings.HasPrefix(s.Text, artifact.Scheme):
 		return s, false, nil
@@ -143,13 +143,13 @@ func (c *call) takeIn(runtime string, s worker.Source) (taken worker.Source, mis
 	case errors.Is(err, artifact.ErrRefused), errors.Is(err, artifact.ErrTooLarge), unreadable(s.Text, err):
 		return s, false, invalid("source: %v", err)
 	case err != nil:
-		return s, false, notStored(err)
+		return s, false, storeError(err)
 	}
 	if s.SHA256 == "" {
 		s.SHA256 = digest.String()
 	}
 	if c.timeout == 0 { // the new deadline also covers the write that follows
-		ctx, cancel := context.WithTimeout(c.r.Context(), c.spreadTimeout(size))
+		ctx, cancel := context.WithTimeout(c.r.Context(), c.replicationTimeout(size))
 		context.AfterFunc(c.r.Context(), cancel)
 		c.ctx = ctx
 	}
@@ -164,7 +164,7 @@ func unreadable(path string, err error) bool {
 
 // notStored is the error of a store that could not take what it was given, for
 // which the caller is not to blame.
-func notStored(err error) error {
+func storeError(err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fsm.Errorf(fsm.CodeInternal, "the disk of this node is full, so it can't keep the code: %v; make room in its data folder, or ask another node", err)
 	}

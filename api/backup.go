@@ -112,7 +112,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 		if err != nil {
 			return &UnreachableError{Addr: c.addr, Sent: true, Err: err}
 		}
-		return refusalOf(resp, raw)
+		return errorFromResponse(resp, raw)
 	}
 	if got := resp.Header.Get("Content-Type"); got != backupType {
 		return fmt.Errorf("the server at %s is not a miwnode: it sent %q instead of a backup", c.addr, got)

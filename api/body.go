@@ -74,7 +74,7 @@ func (c *call) readBody(limit int64) error {
 // reserve waits for size bytes of the handler's budget.
 func (c *call) reserve(size int64) error {
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(c.ctx, c.within(defaultTimeout))
+	ctx, cancel := context.WithTimeout(c.ctx, c.timeoutOr(defaultTimeout))
 	defer cancel()
 	if c.h.bodies.Acquire(ctx, size) != nil {
 		return fsm.Errorf(fsm.CodeOverloaded, "too many large requests at once (%d MiB are processed at a time): retry later", bodyBudget>>20)

@@ -114,7 +114,7 @@ func (c *Client) Do(ctx context.Context, req Request, out any) ([]byte, error) {
 		return nil, &UnreachableError{Addr: c.addr, Sent: true, Err: err}
 	}
 	if resp.StatusCode >= 300 {
-		return raw, refusalOf(resp, raw)
+		return raw, errorFromResponse(resp, raw)
 	}
 	if out != nil && len(raw) > 0 {
 		if err := json.Unmarshal(raw, out); err != nil {
@@ -171,20 +171,20 @@ func (c *Client) send(ctx context.Context, req Request) (*http.Response, error) 
 	return resp, nil
 }
 
-func refusalOf(resp *http.Response, raw []byte) error {
-	var answer struct {
+func errorFromResponse(resp *http.Response, raw []byte) error {
+	var body struct {
 		Error struct {
 			Code    string          `json:"code"`
 			Message string          `json:"message"`
 			Detail  json.RawMessage `json:"detail"`
 		} `json:"error"`
 	}
-	if err := json.Unmarshal(raw, &answer); err == nil {
+	if err := json.Unmarshal(raw, &body); err == nil {
 		for code := fsm.CodeInvalidArgument; code <= fsm.CodeInternal; code++ {
-			if code.String() == answer.Error.Code {
-				e := &fsm.Error{Code: code, Message: answer.Error.Message}
-				if len(answer.Error.Detail) > 0 {
-					e.Detail = answer.Error.Detail
+			if code.String() == body.Error.Code {
+				e := &fsm.Error{Code: code, Message: body.Error.Message}
+				if len(body.Error.Detail) > 0 {
+					e.Detail = body.Error.Detail
 				}
 				return e
 			}

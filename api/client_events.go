@@ -24,7 +24,7 @@ type StreamEvent struct {
 
 // silence is how long a stream may say nothing, its heartbeats included,
 // before its node is held to be gone.
-const silence = 3 * heartbeat
+const streamIdleTimeout = 3 * heartbeat
 
 // maxEvent bounds a line of a stream.
 const maxEvent = 1 << 20
@@ -33,7 +33,7 @@ const maxEvent = 1 << 20
 // each event to each until it returns false or ctx ends. A broken stream is
 // taken up after the last event; when no node answers for the patience, Events
 // returns the *UnreachableError.
-func (c *Client) Events(ctx context.Context, query url.Values, patience time.Duration, each func(StreamEvent) bool) error {
+func (c *Client) Events(ctx context.Context, query url.Values, retryFor time.Duration, each func(StreamEvent) bool) error {
 	s := &subscription{c: c, query: query, each: each}
 	broken := time.Time{}
 	for {
@@ -48,7 +48,7 @@ func (c *Client) Events(ctx context.Context, query url.Values, patience time.Dur
 		if s.received > before || broken.IsZero() {
 			broken = time.Now()
 		}
-		if time.Since(broken) > patience {
+		if time.Since(broken) > retryFor {
 			return err
 		}
 		pause := time.NewTimer(50*time.Millisecond + rand.N(100*time.Millisecond))
@@ -93,7 +93,7 @@ func (s *subscription) read(ctx context.Context) (done bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	req := Request{Method: http.MethodGet, Path: "/v1/events", Query: s.query, lastEventID: s.last}
-	quiet := time.AfterFunc(silence, cancel)
+	quiet := time.AfterFunc(streamIdleTimeout, cancel)
 	defer quiet.Stop()
 	resp, err := s.c.send(ctx, req)
 	if err != nil {
@@ -102,13 +102,13 @@ func (s *subscription) read(ctx context.Context) (done bool, err error) {
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
 		raw, _ := io.ReadAll(io.LimitReader(resp.Body, maxBody))
-		return false, refusalOf(resp, raw)
+		return false, errorFromResponse(resp, raw)
 	}
 	lines := bufio.NewScanner(resp.Body)
 	lines.Buffer(make([]byte, 0, 4096), maxEvent)
 	var e StreamEvent
 	for lines.Scan() {
-		quiet.Reset(silence)
+		quiet.Reset(streamIdleTimeout)
 		s.received++
 		name, value, _ := strings.Cut(lines.Text(), ":")
 		value = strings.TrimPrefix(value, " ")

@@ -110,7 +110,7 @@ func decodeStruct(raw json.RawMessage, v reflect.Value, path string) error {
 		seen[name] = true
 		if isCollection(v.Field(i).Type()) {
 			if n := countElements(value); n > maxElements[name] {
-				return faultsError([]string{fmt.Sprintf("%s are %d, at most %d are allowed", full, n, maxElements[name])})
+				return validationError([]string{fmt.Sprintf("%s are %d, at most %d are allowed", full, n, maxElements[name])})
 			}
 		}
 		if err := decodeValue(value, v.Field(i), full); err != nil {
@@ -139,7 +139,7 @@ func decodeValue(raw json.RawMessage, v reflect.Value, path string) error {
 	}
 	if err := json.Unmarshal(raw, v.Addr().Interface()); err != nil {
 		if wrong := (*json.UnmarshalTypeError)(nil); errors.As(err, &wrong) {
-			return invalid("%s must be %s, not %.100s", path, article(v.Type()), wrong.Value)
+			return invalid("%s must be %s, not %.100s", path, describeType(v.Type()), wrong.Value)
 		}
 		return invalid("%s %v", path, err)
 	}
@@ -175,10 +175,10 @@ func jsonFields(t reflect.Type) map[string]int {
 	return fields
 }
 
-func article(t reflect.Type) string {
+func describeType(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Pointer:
-		return article(t.Elem())
+		return describeType(t.Elem())
 	case reflect.Float64:
 		return "a number"
 	case reflect.String:

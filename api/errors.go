@@ -32,7 +32,7 @@ var statuses = map[string]int{
 }
 
 // errorAnswer is the body of every refusal.
-type errorAnswer struct {
+type errorResponse struct {
 	Error    ErrorBody `json:"error"`
 	Revision uint64    `json:"revision"`
 }

@@ -159,7 +159,7 @@ func appendEvent(out *bytes.Buffer, id, kind string, data any) {
 
 func eventOf(e *fsm.Event) Event {
 	event := Event{
-		Revision: e.ID.Revision, Position: e.ID.Position, Type: e.Type.String(), At: stamp(e.At),
+		Revision: e.ID.Revision, Position: e.ID.Position, Type: e.Type.String(), At: timestamp(e.At),
 		Key: e.Key, Token: e.Token, InstanceID: e.Who.InstanceID, NodeID: e.Who.NodeID, Name: e.Who.Name,
 		Reason: e.EndReason.String(), By: e.Note.By, Detail: e.Note.Reason, To: e.Note.To,
 	}

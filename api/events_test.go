@@ -20,7 +20,7 @@ import (
 )
 
 // stream opens an event stream and returns a function that reads the next event.
-func (s *site) stream(ctx context.Context, path string, header ...string) func() api.StreamEvent {
+func (s *testAPI) stream(ctx context.Context, path string, header ...string) func() api.StreamEvent {
 	s.t.Helper()
 	req, err := http.NewRequestWithContext(ctx, "GET", s.url+path, nil)
 	if err != nil {
@@ -119,12 +119,12 @@ func TestEvents(t *testing.T) {
 	}
 	// Two events of one entry have one revision and follow each other.
 	b := s.session(`{"ttl": "30s", "name": "b"}`)
-	waited := make(chan *answer, 1)
+	waited := make(chan *response, 1)
 	go func() {
 		a, _ := s.try(ctx, "POST", "/v1/leases/acquire", acquireBody("k2", b, "wait", "10s"))
 		waited <- a
 	}()
-	until(t, n, "b waits", func() bool { return n.View().WaiterCount("k2") == 1 })
+	waitUntil(t, n, "b waits", func() bool { return n.View().WaiterCount("k2") == 1 })
 	s.call("POST", "/v1/leases/release", tokenBody("k2", token2, "session_id", a)).ok(200)
 	(<-waited).ok(200)
 	first, second := dataOf(t, only()), dataOf(t, only())

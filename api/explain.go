@@ -20,39 +20,39 @@ func (c *call) why() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	if w, there := view.Worker(workload); there && name == fsm.WorkersGroup && !w.Wanted() {
-		answer := whyIdle(view, w)
-		answer.Age = age
-		return answer, http.StatusOK, nil
+	if w, exists := view.Worker(workload); exists && name == fsm.WorkersGroup && !w.Wanted() {
+		resp := whyIdle(view, w)
+		resp.Age = age
+		return resp, http.StatusOK, nil
 	}
 	e, err := coord.Why(view, name, workload, c.h.assigners[name])
 	if err != nil {
-		return nil, 0, refusalOfAssigner(err)
+		return nil, 0, assignerError(err)
 	}
-	answer := Why{
+	resp := Why{
 		Revision: view.Revision(), Age: age, Group: e.Group, Workload: e.Workload, Status: e.Status.String(),
 		Owner: e.Owner, Successor: e.Successor, Because: append([]string{}, e.Because...), Instances: []Judgement{},
 	}
 	for _, j := range e.Instances {
-		answer.Instances = append(answer.Instances, Judgement(j))
+		resp.Instances = append(resp.Instances, Judgement(j))
 	}
-	return answer, http.StatusOK, nil
+	return resp, http.StatusOK, nil
 }
 
 // whyIdle explains a worker that is not to run, of which its group knows nothing.
 func whyIdle(view *fsm.View, w *fsm.Worker) Why {
-	answer := Why{
+	resp := Why{
 		Revision: view.Revision(), Group: fsm.WorkersGroup, Workload: w.ID, Status: fsm.StatusInactive.String(), Instances: []Judgement{},
 		Because: []string{fmt.Sprintf("the worker %s is %s: only one that is loaded and started is given to a node", w.Name, w.State)},
 	}
 	if e := w.Error; e != nil {
-		answer.Because = append(answer.Because, fmt.Sprintf("its last error is %s: %s", e.Type, e.Message))
+		resp.Because = append(resp.Because, fmt.Sprintf("its last error is %s: %s", e.Type, e.Message))
 	}
 	if l, ok := view.Lease(fsm.WorkerKey(w.ID)); ok && l.Group == fsm.WorkersGroup && l.State != fsm.Barred {
-		answer.Status, answer.Owner = fsm.StatusTransferring.String(), l.Who.InstanceID
-		answer.Because = append(answer.Because, "its run is told to stop")
+		resp.Status, resp.Owner = fsm.StatusTransferring.String(), l.Who.InstanceID
+		resp.Because = append(resp.Because, "its run is told to stop")
 	}
-	return answer
+	return resp
 }
 
 // plan tells what would move; it changes nothing.
@@ -75,17 +75,17 @@ func (c *call) plan() (any, int, error) {
 	}
 	moves, err := coord.WhatIf(view, name, coord.Change{Without: req.Without, Add: req.Add}, c.h.assigners[name])
 	if err != nil {
-		return nil, 0, refusalOfAssigner(err)
+		return nil, 0, assignerError(err)
 	}
-	answer := Plan{Revision: view.Revision(), Age: age, Inputs: g.Inputs, Moves: []PlannedMove{}}
+	resp := Plan{Revision: view.Revision(), Age: age, Inputs: g.Inputs, Moves: []PlannedMove{}}
 	for _, m := range moves {
-		answer.Moves = append(answer.Moves, PlannedMove(m))
+		resp.Moves = append(resp.Moves, PlannedMove(m))
 	}
-	return answer, http.StatusOK, nil
+	return resp, http.StatusOK, nil
 }
 
 // refusalOfAssigner tells the caller what a program's own function did wrong.
-func refusalOfAssigner(err error) error {
+func assignerError(err error) error {
 	if e := (*coord.AssignError)(nil); errors.As(err, &e) {
 		return fsm.Errorf(fsm.CodeWrongState, "the group can't be planned: %v", err)
 	}

@@ -18,24 +18,24 @@ import (
 )
 
 // sharded is a node with a group and an HTTP member that takes all of it.
-type sharded struct {
-	*site
+type groupFixture struct {
+	*testAPI
 	node     *node.Node
 	session  string
 	instance string
 }
 
-func newSharded(t *testing.T, body string) *sharded {
+func newGroupFixture(t *testing.T, body string) *groupFixture {
 	t.Helper()
 	n := startReady(t)
-	g := &sharded{site: serve(t, n), node: n}
+	g := &groupFixture{testAPI: serve(t, n), node: n}
 	g.call("PUT", "/v1/groups/shards", body).ok(200)
 	g.session, g.instance = g.member("py")
 	return g
 }
 
 // member opens a session and joins.
-func (g *sharded) member(name string) (session, instance string) {
+func (g *groupFixture) member(name string) (session, instance string) {
 	g.t.Helper()
 	a := g.call("POST", "/v1/sessions", `{"ttl": "60s", "instance": true, "name": "`+name+`"}`).ok(201)
 	joined := g.call("POST", "/v1/groups/shards/join", `{"session_id": "`+a.text("session_id")+`"}`).ok(200)
@@ -46,7 +46,7 @@ func (g *sharded) member(name string) (session, instance string) {
 }
 
 // plan makes the node the planner and has it give workloads to an instance.
-func (g *sharded) plan(instance string, workloads ...string) {
+func (g *groupFixture) plan(instance string, workloads ...string) {
 	g.t.Helper()
 	ctx, cancel := context.WithTimeout(g.t.Context(), 20*time.Second)
 	defer cancel()
@@ -68,7 +68,7 @@ func (g *sharded) plan(instance string, workloads ...string) {
 	}
 }
 
-func (g *sharded) keepAlive() *answer {
+func (g *groupFixture) keepAlive() *response {
 	g.t.Helper()
 	return g.call("POST", "/v1/sessions/"+g.session+"/keepalive", "").ok(200)
 }
@@ -77,7 +77,7 @@ const threeShards = `{"assigner": "balanced", "rebalance": "graceful", "max_move
 	{"key": "a"}, {"key": "b", "weight": 2.5, "display_name": "B"}, {"key": "c/d", "labels": {"disk": "ssd"}}]}`
 
 func TestGroup(t *testing.T) {
-	g := newSharded(t, threeShards)
+	g := newGroupFixture(t, threeShards)
 	g.plan(g.instance, "a", "b")
 
 	got := g.call("GET", "/v1/groups/shards", "").ok(200)
@@ -110,7 +110,7 @@ func TestGroup(t *testing.T) {
 
 // A program outside Go is granted work by its keep-alives, and gives it back.
 func TestGroup_HTTPMember(t *testing.T) {
-	g := newSharded(t, threeShards)
+	g := newGroupFixture(t, threeShards)
 	since := g.node.View().Revision()
 	g.plan(g.instance, "a", "c/d")
 	kept := g.keepAlive()
@@ -146,7 +146,7 @@ func TestGroup_HTTPMember(t *testing.T) {
 
 // A group goes when nobody is in it or has a workload of it, and not before.
 func TestGroup_Delete(t *testing.T) {
-	g := newSharded(t, threeShards)
+	g := newGroupFixture(t, threeShards)
 	g.plan(g.instance, "a")
 	since := g.node.View().Revision()
 	g.call("DELETE", "/v1/groups/shards", "").refused(409, "wrong_state", "members (1)")
@@ -167,7 +167,7 @@ func TestGroup_Delete(t *testing.T) {
 }
 
 // event is the first of its type since a revision.
-func (g *sharded) event(since uint64, kind string) (e api.Event) {
+func (g *groupFixture) event(since uint64, kind string) (e api.Event) {
 	g.t.Helper()
 	ctx, cancel := context.WithTimeout(g.t.Context(), 20*time.Second)
 	defer cancel()
@@ -193,11 +193,11 @@ func (g *sharded) event(since uint64, kind string) (e api.Event) {
 }
 
 func TestGroup_Steer(t *testing.T) {
-	g := newSharded(t, threeShards)
+	g := newGroupFixture(t, threeShards)
 	_, second := g.member("second")
 	g.plan(g.instance, "a", "b", "c/d")
-	group := func() *answer { return g.call("GET", "/v1/groups/shards", "").ok(200) }
-	steer := func(verb, body string) *answer { return g.call("POST", "/v1/groups/shards/"+verb, body) }
+	group := func() *response { return g.call("GET", "/v1/groups/shards", "").ok(200) }
+	steer := func(verb, body string) *response { return g.call("POST", "/v1/groups/shards/"+verb, body) }
 
 	steer("move", `{"workload": "a", "to": "`+second+`", "reason": "test", "by": "op"}`).ok(202)
 	if got := group(); got.text("workloads.0.status") != "transferring" || got.text("workloads.0.successor") != second || got.text("workloads.0.by") != "op" || got.text("workloads.0.reason") != "test" {
@@ -240,7 +240,7 @@ func TestGroup_Steer(t *testing.T) {
 		{"no workload", "pause", `{}`, 400, "invalid_argument", "workload"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := *g.site
+			s := *g.testAPI
 			s.t = t
 			s.call("POST", "/v1/groups/shards/"+c.verb, c.body).refused(c.status, c.code, c.word)
 		})
@@ -249,7 +249,7 @@ func TestGroup_Steer(t *testing.T) {
 }
 
 // Every fault of a group is named at once, and nothing changes.
-func TestGroup_Faults(t *testing.T) {
+func TestGroup_Validation(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
 	before := n.View().Revision()
@@ -290,9 +290,9 @@ func TestGroup_Faults(t *testing.T) {
 	}
 }
 
-func TestGroup_JoinFaults(t *testing.T) {
-	g := newSharded(t, threeShards)
-	without := g.site.session(`{"ttl": "10s"}`)
+func TestGroup_JoinValidation(t *testing.T) {
+	g := newGroupFixture(t, threeShards)
+	without := g.testAPI.session(`{"ttl": "10s"}`)
 	for _, c := range []struct {
 		name, body string
 		status     int
@@ -307,7 +307,7 @@ func TestGroup_JoinFaults(t *testing.T) {
 		{"capacity as text", `{"session_id": "` + g.session + `", "capacity": "1"}`, 400, "invalid_argument", "capacity must be a number"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := *g.site
+			s := *g.testAPI
 			s.t = t
 			s.call("POST", "/v1/groups/shards/join", c.body).refused(c.status, c.code, c.word)
 		})
@@ -387,13 +387,13 @@ func TestGroup_Idempotency(t *testing.T) {
 }
 
 func TestGroup_Why(t *testing.T) {
-	g := newSharded(t, threeShards)
+	g := newGroupFixture(t, threeShards)
 	_, second := g.member("second")
 	g.plan(g.instance, "a", "b")
 	steer := func(verb, body string) { g.t.Helper(); g.call("POST", "/v1/groups/shards/"+verb, body).ok(202) }
 	steer("pin", `{"workload": "b", "to": "`+second+`", "reason": "cache", "by": "op"}`)
 	steer("pause", `{"workload": "c/d", "reason": "noisy", "by": "op"}`)
-	why := func(workload string) *answer {
+	why := func(workload string) *response {
 		return g.call("GET", "/v1/groups/shards/why?workload="+url.QueryEscape(workload), "").ok(200)
 	}
 
@@ -421,12 +421,12 @@ func TestGroup_Why(t *testing.T) {
 }
 
 func TestGroup_Plan(t *testing.T) {
-	g := newSharded(t, threeShards)
+	g := newGroupFixture(t, threeShards)
 	_, second := g.member("second")
 	g.plan(g.instance, "a")
 	g.plan(second, "b", "c/d")
 	before := g.node.View().Revision()
-	plan := func(body string) *answer { return g.call("POST", "/v1/groups/shards/plan", body) }
+	plan := func(body string) *response { return g.call("POST", "/v1/groups/shards/plan", body) }
 
 	if now := plan("").ok(200); now.number("inputs") == 0 {
 		t.Errorf("got %s", now.raw)
@@ -452,7 +452,7 @@ func TestGroup_Plan(t *testing.T) {
 // A group that is placed by a function of a Go program is explained by that
 // program's own API, and planned by no other.
 func TestGroup_CustomAssigner(t *testing.T) {
-	g := newSharded(t, threeShards)
+	g := newGroupFixture(t, threeShards)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	res, err := g.node.Propose(ctx, &fsm.JoinGroup{Group: "own", SessionId: g.session, Keys: []string{"a"}, Settings: &fsm.GroupSettings{Assigner: fsm.AssignCustom}})

@@ -30,11 +30,11 @@ func (c *call) joinGroup() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	answer := Joined{Revision: res.GetRevision()}
+	resp := Joined{Revision: res.GetRevision()}
 	if s, live := c.node.View().Session(req.SessionID); live {
-		answer.InstanceID = s.InstanceID
+		resp.InstanceID = s.InstanceID
 	}
-	return answer, http.StatusOK, nil
+	return resp, http.StatusOK, nil
 }
 
 // leaveGroup takes the instance out; what it has of the group it must stop and release.
@@ -43,7 +43,7 @@ func (c *call) leaveGroup() (any, int, error) {
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
-	return c.done(http.StatusOK, &fsm.LeaveGroup{Group: c.r.PathValue("name"), SessionId: req.SessionID})
+	return c.proposeAndAccept(http.StatusOK, &fsm.LeaveGroup{Group: c.r.PathValue("name"), SessionId: req.SessionID})
 }
 
 // deleteGroup forgets a group that has no members.
@@ -52,11 +52,11 @@ func (c *call) deleteGroup() (any, int, error) {
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
-	return c.done(http.StatusOK, &fsm.DeleteGroup{Group: c.r.PathValue("name"), By: req.By})
+	return c.proposeAndAccept(http.StatusOK, &fsm.DeleteGroup{Group: c.r.PathValue("name"), By: req.By})
 }
 
 // steer is one of the calls by which an operator decides about a workload.
-func steer(make func(group string, req SteerRequest, expires int64) (fsm.Op, error)) func(*call) (any, int, error) {
+func steer(makeOp func(group string, req SteerRequest, expires int64) (fsm.Op, error)) func(*call) (any, int, error) {
 	return func(c *call) (any, int, error) {
 		var req SteerRequest
 		if err := decodeJSON(c.body, &req); err != nil {
@@ -66,11 +66,11 @@ func steer(make func(group string, req SteerRequest, expires int64) (fsm.Op, err
 		if err != nil {
 			return nil, 0, err
 		}
-		op, err := make(c.r.PathValue("name"), req, expires)
+		op, err := makeOp(c.r.PathValue("name"), req, expires)
 		if err != nil {
 			return nil, 0, err
 		}
-		return c.done(http.StatusAccepted, op)
+		return c.proposeAndAccept(http.StatusAccepted, op)
 	}
 }
 

@@ -22,7 +22,7 @@ func (c *call) groups() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	answer := Groups{Revision: view.Revision(), Age: age, Groups: []Group{}}
+	resp := Groups{Revision: view.Revision(), Age: age, Groups: []Group{}}
 	shown := 0
 	for g := range view.Groups() {
 		if g.Name <= c.query["after"] && c.query["after"] != "" {
@@ -33,8 +33,8 @@ func (c *call) groups() (any, int, error) {
 				continue
 			}
 		}
-		if n := len(answer.Groups); n == limit || shown > pageWorkloads {
-			answer.Next = answer.Groups[n-1].Name
+		if n := len(resp.Groups); n == limit || shown > pageWorkloads {
+			resp.Next = resp.Groups[n-1].Name
 			break
 		}
 		page := workloadPage{limit: fsm.MaxWorkloads}
@@ -43,9 +43,9 @@ func (c *call) groups() (any, int, error) {
 		}
 		group := groupOf(view, g, page)
 		shown += len(group.Workloads)
-		answer.Groups = append(answer.Groups, group)
+		resp.Groups = append(resp.Groups, group)
 	}
-	return answer, http.StatusOK, nil
+	return resp, http.StatusOK, nil
 }
 
 // group shows one group, its workloads in pages.
@@ -62,9 +62,9 @@ func (c *call) group() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	answer := groupOf(view, g, workloadPage{limit: limit, after: c.query["after"]})
-	answer.Revision, answer.Age = view.Revision(), age
-	return answer, http.StatusOK, nil
+	resp := groupOf(view, g, workloadPage{limit: limit, after: c.query["after"]})
+	resp.Revision, resp.Age = view.Revision(), age
+	return resp, http.StatusOK, nil
 }
 
 func findGroup(view *fsm.View, name string) (*fsm.Group, error) {
@@ -85,7 +85,7 @@ type workloadPage struct {
 func groupOf(view *fsm.View, g *fsm.Group, page workloadPage) Group {
 	group := Group{
 		Name: g.Name, Assigner: g.Settings.Assigner, Rebalance: g.Settings.Rebalance, MaxMoves: g.Settings.MaxMoves,
-		By: g.By, UpdatedAt: stamp(g.UpdatedAt), Inputs: g.Inputs, PlannedInputs: g.PlannedInputs, PlannedAt: stamp(g.PlannedAt),
+		By: g.By, UpdatedAt: timestamp(g.UpdatedAt), Inputs: g.Inputs, PlannedInputs: g.PlannedInputs, PlannedAt: timestamp(g.PlannedAt),
 		Counts: map[string]int{}, Members: []GroupMember{}, Workloads: []GroupWorkload{}, Pins: []Pin{},
 	}
 	if l, ok := view.Lease(fsm.PlannerKey(g.Name)); ok && l.State != fsm.Barred {
@@ -128,14 +128,14 @@ func workloadOf(w *fsm.Workload) GroupWorkload {
 	if owned(w) {
 		l := w.Lease
 		out.Owner, out.NodeID, out.Name = l.Who.InstanceID, l.Who.NodeID, l.Who.Name
-		out.Token, out.Since, out.Stuck = l.Token, stamp(l.AcquiredAt), stuckOf(l.Stuck)
+		out.Token, out.Since, out.Stuck = l.Token, timestamp(l.AcquiredAt), stuckOf(l.Stuck)
 		out.Successor, out.Preparing, out.By, out.Reason = w.Successor(), w.Preparing(), l.Note.By, l.Note.Reason
 	}
 	if f := w.Failure; f != nil {
-		out.Failure = &Failure{InstanceID: f.InstanceID, Count: f.Count, Error: f.Error, At: stamp(f.At)}
+		out.Failure = &Failure{InstanceID: f.InstanceID, Count: f.Count, Error: f.Error, At: timestamp(f.At)}
 	}
 	if o := w.Last; o != nil {
-		out.LastOwner = &LastOwner{InstanceID: o.InstanceID, NodeID: o.NodeID, Name: o.Name, EndedAt: stamp(o.At), EndReason: o.Reason.String()}
+		out.LastOwner = &LastOwner{InstanceID: o.InstanceID, NodeID: o.NodeID, Name: o.Name, EndedAt: timestamp(o.At), EndReason: o.Reason.String()}
 	}
 	return out
 }
@@ -153,7 +153,7 @@ func groupMemberOf(m *fsm.Member, s *fsm.Session, has int) GroupMember {
 	return GroupMember{
 		InstanceID: s.InstanceID, NodeID: s.NodeID, Name: s.Name, Zone: s.Zone,
 		Declares: declares, Runtimes: m.Runtimes, Capacity: m.Capacity, Embedded: m.Embedded,
-		Draining: s.Draining(), Cordoned: s.Cordoned(), JoinedAt: stamp(m.JoinedAt), Workloads: has,
+		Draining: s.Draining(), Cordoned: s.Cordoned(), JoinedAt: timestamp(m.JoinedAt), Workloads: has,
 	}
 }
 
@@ -163,7 +163,7 @@ func pinOf(workload string, p *fsm.Pin) *Pin {
 	}
 	return &Pin{
 		Workload: workload, InstanceID: p.InstanceID, NodeID: p.NodeID,
-		Reason: p.Reason, By: p.By, At: stamp(p.At), ExpiresIn: Duration(p.ExpiresIn),
+		Reason: p.Reason, By: p.By, At: timestamp(p.At), ExpiresIn: Duration(p.ExpiresIn),
 	}
 }
 
@@ -171,5 +171,5 @@ func stuckOf(s *fsm.Stuck) *Stuck {
 	if s == nil {
 		return nil
 	}
-	return &Stuck{At: stamp(s.At), Detail: s.Detail}
+	return &Stuck{At: timestamp(s.At), Detail: s.Detail}
 }

@@ -117,7 +117,7 @@ type handler struct {
 func Handler(n Node, opts ...Option) http.Handler {
 	h := newHandler(n, opts)
 	if h.token == "" {
-		h.warnOpen("api.Handler", "pass api.WithToken")
+		h.warnNoToken("api.Handler", "pass api.WithToken")
 	}
 	return h
 }
@@ -126,7 +126,7 @@ func Handler(n Node, opts ...Option) http.Handler {
 var noLogger = slog.New(slog.DiscardHandler)
 
 // warnOpen reports that the handler is served without a token.
-func (h *handler) warnOpen(what, fix string) {
+func (h *handler) warnNoToken(what, fix string) {
 	warning := what + " has no token: anyone who can reach it, other local users included, can run workers as the node's user; " + fix
 	h.warnings = append(h.warnings, warning)
 	log := h.log
@@ -158,11 +158,11 @@ func newHandler(n Node, opts []Option) *handler {
 		h.mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Allow", strings.Join(methods, ", "))
 			body, _ := bodyOf(fsm.Errorf(fsm.CodeNotFound, "%s %s does not exist; %s does", r.Method, r.URL.Path, strings.Join(methods, ", ")), false)
-			h.answer(w, http.StatusMethodNotAllowed, errorAnswer{Error: body, Revision: h.node.View().Revision()})
+			h.writeJSON(w, http.StatusMethodNotAllowed, errorResponse{Error: body, Revision: h.node.View().Revision()})
 		})
 	}
 	h.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		h.refuse(w, fsm.Errorf(fsm.CodeNotFound, "there is nothing at %s", r.URL.Path), false)
+		h.writeError(w, fsm.Errorf(fsm.CodeNotFound, "there is nothing at %s", r.URL.Path), false)
 	})
 	return h
 }
@@ -174,74 +174,74 @@ type route struct {
 	// may be repeated.
 	query string
 	// open calls need no token.
-	open bool
+	public bool
 	// write calls may change something: an end without a verdict is uncertain.
 	write bool
 	// stream calls answer by themselves and have no deadline unless they name one.
 	stream bool
 	// body is the most bytes that it takes; 0 means maxBody, less that it reads
 	// the body itself.
-	body int64
-	do   func(*call) (answer any, status int, err error)
+	body   int64
+	handle func(*call) (resp any, status int, err error)
 }
 
 var routes = []route{
-	{method: "GET", path: "/healthz", open: true, body: smallBody, do: (*call).healthz},
-	{method: "GET", path: "/readyz", open: true, body: smallBody, do: (*call).readyz},
-	{method: "GET", path: "/metrics", stream: true, do: (*call).metrics},
+	{method: "GET", path: "/healthz", public: true, body: smallBody, handle: (*call).healthz},
+	{method: "GET", path: "/readyz", public: true, body: smallBody, handle: (*call).readyz},
+	{method: "GET", path: "/metrics", stream: true, handle: (*call).metrics},
 
-	{method: "GET", path: "/v1/status", query: "consistency", do: (*call).status},
-	{method: "GET", path: "/v1/members", query: "consistency,limit,after", do: (*call).members},
-	{method: "DELETE", path: "/v1/members/{id}", write: true, do: (*call).removeMember},
-	{method: "POST", path: "/v1/leave", write: true, do: (*call).leave},
-	{method: "POST", path: "/v1/raft/step-down", write: true, do: (*call).stepDown},
-	{method: "GET", path: "/v1/backup", stream: true, do: (*call).backup},
+	{method: "GET", path: "/v1/status", query: "consistency", handle: (*call).status},
+	{method: "GET", path: "/v1/members", query: "consistency,limit,after", handle: (*call).members},
+	{method: "DELETE", path: "/v1/members/{id}", write: true, handle: (*call).removeMember},
+	{method: "POST", path: "/v1/leave", write: true, handle: (*call).leave},
+	{method: "POST", path: "/v1/raft/step-down", write: true, handle: (*call).stepDown},
+	{method: "GET", path: "/v1/backup", stream: true, handle: (*call).backup},
 
-	{method: "GET", path: "/v1/instances", query: "consistency,limit,after", do: (*call).instances},
-	{method: "POST", path: "/v1/instances/{id}/drain", write: true, do: mark(fsm.MarkDrain)},
-	{method: "POST", path: "/v1/instances/{id}/undrain", write: true, do: mark(fsm.MarkUndrain)},
-	{method: "POST", path: "/v1/instances/{id}/cordon", write: true, do: mark(fsm.MarkCordon)},
-	{method: "POST", path: "/v1/instances/{id}/uncordon", write: true, do: mark(fsm.MarkUncordon)},
+	{method: "GET", path: "/v1/instances", query: "consistency,limit,after", handle: (*call).instances},
+	{method: "POST", path: "/v1/instances/{id}/drain", write: true, handle: mark(fsm.MarkDrain)},
+	{method: "POST", path: "/v1/instances/{id}/undrain", write: true, handle: mark(fsm.MarkUndrain)},
+	{method: "POST", path: "/v1/instances/{id}/cordon", write: true, handle: mark(fsm.MarkCordon)},
+	{method: "POST", path: "/v1/instances/{id}/uncordon", write: true, handle: mark(fsm.MarkUncordon)},
 
-	{method: "POST", path: "/v1/sessions", write: true, do: (*call).openSession},
-	{method: "POST", path: "/v1/sessions/{id}/keepalive", do: (*call).keepAlive},
-	{method: "DELETE", path: "/v1/sessions/{id}", write: true, do: (*call).closeSession},
+	{method: "POST", path: "/v1/sessions", write: true, handle: (*call).openSession},
+	{method: "POST", path: "/v1/sessions/{id}/keepalive", handle: (*call).keepAlive},
+	{method: "DELETE", path: "/v1/sessions/{id}", write: true, handle: (*call).closeSession},
 
-	{method: "GET", path: "/v1/leases", query: "consistency,limit,after,key,prefix", do: (*call).leases},
-	{method: "POST", path: "/v1/leases/acquire", write: true, do: (*call).acquire},
-	{method: "POST", path: "/v1/leases/release", write: true, do: (*call).release},
-	{method: "POST", path: "/v1/leases/transfer", write: true, do: (*call).transfer},
-	{method: "POST", path: "/v1/leases/revoke", write: true, do: (*call).revoke},
+	{method: "GET", path: "/v1/leases", query: "consistency,limit,after,key,prefix", handle: (*call).leases},
+	{method: "POST", path: "/v1/leases/acquire", write: true, handle: (*call).acquire},
+	{method: "POST", path: "/v1/leases/release", write: true, handle: (*call).release},
+	{method: "POST", path: "/v1/leases/transfer", write: true, handle: (*call).transfer},
+	{method: "POST", path: "/v1/leases/revoke", write: true, handle: (*call).revoke},
 
-	{method: "GET", path: "/v1/groups", query: "consistency,limit,after,workload", do: (*call).groups},
-	{method: "GET", path: "/v1/groups/{name}", query: "consistency,limit,after", do: (*call).group},
-	{method: "PUT", path: "/v1/groups/{name}", write: true, body: maxGroupBody, do: (*call).putGroup},
-	{method: "DELETE", path: "/v1/groups/{name}", write: true, do: (*call).deleteGroup},
-	{method: "POST", path: "/v1/groups/{name}/join", write: true, do: (*call).joinGroup},
-	{method: "POST", path: "/v1/groups/{name}/leave", write: true, do: (*call).leaveGroup},
-	{method: "POST", path: "/v1/groups/{name}/move", write: true, do: steer(moveOp)},
-	{method: "POST", path: "/v1/groups/{name}/pin", write: true, do: steer(pinOp)},
-	{method: "POST", path: "/v1/groups/{name}/unpin", write: true, do: steer(unpinOp)},
-	{method: "POST", path: "/v1/groups/{name}/pause", write: true, do: steer(pauseOp)},
-	{method: "POST", path: "/v1/groups/{name}/resume", write: true, do: steer(resumeOp)},
-	{method: "GET", path: "/v1/groups/{name}/why", query: "consistency,workload", do: (*call).why},
-	{method: "POST", path: "/v1/groups/{name}/plan", query: "consistency", do: (*call).plan},
+	{method: "GET", path: "/v1/groups", query: "consistency,limit,after,workload", handle: (*call).groups},
+	{method: "GET", path: "/v1/groups/{name}", query: "consistency,limit,after", handle: (*call).group},
+	{method: "PUT", path: "/v1/groups/{name}", write: true, body: maxGroupBody, handle: (*call).putGroup},
+	{method: "DELETE", path: "/v1/groups/{name}", write: true, handle: (*call).deleteGroup},
+	{method: "POST", path: "/v1/groups/{name}/join", write: true, handle: (*call).joinGroup},
+	{method: "POST", path: "/v1/groups/{name}/leave", write: true, handle: (*call).leaveGroup},
+	{method: "POST", path: "/v1/groups/{name}/move", write: true, handle: steer(moveOp)},
+	{method: "POST", path: "/v1/groups/{name}/pin", write: true, handle: steer(pinOp)},
+	{method: "POST", path: "/v1/groups/{name}/unpin", write: true, handle: steer(unpinOp)},
+	{method: "POST", path: "/v1/groups/{name}/pause", write: true, handle: steer(pauseOp)},
+	{method: "POST", path: "/v1/groups/{name}/resume", write: true, handle: steer(resumeOp)},
+	{method: "GET", path: "/v1/groups/{name}/why", query: "consistency,workload", handle: (*call).why},
+	{method: "POST", path: "/v1/groups/{name}/plan", query: "consistency", handle: (*call).plan},
 
-	{method: "POST", path: "/v1/workers", write: true, do: (*call).createWorker},
-	{method: "GET", path: "/v1/workers", query: "consistency,limit,after,state,runtime,name,tag...", do: (*call).workers},
-	{method: "GET", path: "/v1/workers/{id}", query: "consistency", do: (*call).worker},
-	{method: "DELETE", path: "/v1/workers/{id}", write: true, do: (*call).deleteWorker},
-	{method: "POST", path: "/v1/workers/{id}/start", write: true, do: changing(Catalog.Start)},
-	{method: "POST", path: "/v1/workers/{id}/stop", write: true, do: changing(Catalog.Stop)},
-	{method: "POST", path: "/v1/workers/{id}/reload", write: true, do: (*call).reloadWorker},
-	{method: "PUT", path: "/v1/workers/{id}/tags", write: true, do: (*call).tagWorker},
-	{method: "PUT", path: "/v1/artifacts", body: -1, do: (*call).putArtifact},
+	{method: "POST", path: "/v1/workers", write: true, handle: (*call).createWorker},
+	{method: "GET", path: "/v1/workers", query: "consistency,limit,after,state,runtime,name,tag...", handle: (*call).workers},
+	{method: "GET", path: "/v1/workers/{id}", query: "consistency", handle: (*call).worker},
+	{method: "DELETE", path: "/v1/workers/{id}", write: true, handle: (*call).deleteWorker},
+	{method: "POST", path: "/v1/workers/{id}/start", write: true, handle: workerAction(Catalog.Start)},
+	{method: "POST", path: "/v1/workers/{id}/stop", write: true, handle: workerAction(Catalog.Stop)},
+	{method: "POST", path: "/v1/workers/{id}/reload", write: true, handle: (*call).reloadWorker},
+	{method: "PUT", path: "/v1/workers/{id}/tags", write: true, handle: (*call).tagWorker},
+	{method: "PUT", path: "/v1/artifacts", body: -1, handle: (*call).putArtifact},
 
-	{method: "POST", path: "/v1/jobs/record", write: true, do: (*call).recordJob},
-	{method: "GET", path: "/v1/jobs", query: "consistency,limit,after,key,prefix", do: (*call).jobs},
+	{method: "POST", path: "/v1/jobs/record", write: true, handle: (*call).recordJob},
+	{method: "GET", path: "/v1/jobs", query: "consistency,limit,after,key,prefix", handle: (*call).jobs},
 
-	{method: "GET", path: "/v1/history", query: "consistency,limit,after,key,since", do: (*call).history},
-	{method: "GET", path: "/v1/events", query: "since,type,key", stream: true, do: (*call).events},
+	{method: "GET", path: "/v1/history", query: "consistency,limit,after,key,since", handle: (*call).history},
+	{method: "GET", path: "/v1/events", query: "since,type,key", stream: true, handle: (*call).events},
 }
 
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -257,15 +257,15 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}()
 	}
 	if h.allowedHost != nil && !h.allowedHost(r.Host) {
-		h.refuse(w, fsm.Errorf(fsm.CodePermissionDenied, "this address is not called %q; without a token it answers to loopback names only", r.Host), false)
+		h.writeError(w, fsm.Errorf(fsm.CodePermissionDenied, "this address is not called %q; without a token it answers to loopback names only", r.Host), false)
 		return
 	}
 	if err := h.checkOrigin(r); err != nil {
-		h.refuse(w, err, false)
+		h.writeError(w, err, false)
 		return
 	}
 	if strings.Contains(r.URL.EscapedPath(), "//") { // the mux would send the caller to another path
-		h.refuse(w, invalid("the path %s has an empty name in it", r.URL.EscapedPath()), false)
+		h.writeError(w, invalid("the path %s has an empty name in it", r.URL.EscapedPath()), false)
 		return
 	}
 	h.mux.ServeHTTP(w, r)
@@ -295,25 +295,25 @@ type call struct {
 	ctx     context.Context
 	timeout time.Duration // 0: not given
 	// changed is the revision of its change of a worker; of a repeat, the first one's.
-	changed uint64
+	changeRevision uint64
 }
 
 func (h *handler) serve(rt route, w http.ResponseWriter, r *http.Request) {
-	if !rt.open && !h.authorized(r) {
+	if !rt.public && !h.authorized(r) {
 		w.Header().Set("WWW-Authenticate", "Bearer")
-		h.refuse(w, fsm.Errorf(fsm.CodeUnauthenticated, "send the token of this node's token file as Authorization: Bearer"), false)
+		h.writeError(w, fsm.Errorf(fsm.CodeUnauthenticated, "send the token of this node's token file as Authorization: Bearer"), false)
 		return
 	}
-	if !rt.open && h.conns != nil && !h.conns.markBusy(r) {
+	if !rt.public && h.conns != nil && !h.conns.markBusy(r) {
 		return
 	}
 	c := &call{h: h, node: h.node, w: w, r: r, ctx: r.Context()}
-	answer, status, err := c.run(rt)
+	resp, status, err := c.run(rt)
 	switch {
 	case err != nil:
-		h.refuse(w, err, rt.write)
+		h.writeError(w, err, rt.write)
 	case status != 0: // else the call has answered by itself
-		h.answer(w, status, answer)
+		h.writeJSON(w, status, resp)
 	}
 }
 
@@ -338,16 +338,16 @@ func (c *call) run(rt route) (any, int, error) {
 		c.releaseBody()
 	}
 	if rt.stream && c.timeout == 0 {
-		return rt.do(c)
+		return rt.handle(c)
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, c.within(defaultTimeout)-c.queued)
+	ctx, cancel := context.WithTimeout(c.ctx, c.timeoutOr(defaultTimeout)-c.queued)
 	defer cancel()
 	c.ctx = ctx
-	return rt.do(c)
+	return rt.handle(c)
 }
 
 // within is the call's timeout, or d where it named none.
-func (c *call) within(d time.Duration) time.Duration {
+func (c *call) timeoutOr(d time.Duration) time.Duration {
 	if c.timeout > 0 {
 		return c.timeout
 	}
@@ -406,7 +406,7 @@ func (h *handler) setHeaders(w http.ResponseWriter) {
 }
 
 // answer writes a JSON body.
-func (h *handler) answer(w http.ResponseWriter, status int, body any) {
+func (h *handler) writeJSON(w http.ResponseWriter, status int, body any) {
 	h.setHeaders(w)
 	if status == http.StatusNoContent {
 		w.WriteHeader(status)
@@ -425,10 +425,10 @@ func (h *handler) answer(w http.ResponseWriter, status int, body any) {
 }
 
 // refuse writes an error body.
-func (h *handler) refuse(w http.ResponseWriter, err error, write bool) {
+func (h *handler) writeError(w http.ResponseWriter, err error, write bool) {
 	body, status := bodyOf(err, write)
 	if e := (*fsm.Error)(nil); !errors.As(err, &e) && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
 		h.log.Warn("call ended without a verdict", "error", err)
 	}
-	h.answer(w, status, errorAnswer{Error: body, Revision: h.node.View().Revision()})
+	h.writeJSON(w, status, errorResponse{Error: body, Revision: h.node.View().Revision()})
 }

@@ -185,7 +185,7 @@ func TestCodes_UncertainDetail(t *testing.T) {
 }
 
 // An end without a verdict is uncertain where something may have been changed.
-func TestCodes_NoVerdict(t *testing.T) {
+func TestCodes_UnclassifiedError(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, stubNode{
 		Node:      n,
@@ -209,12 +209,12 @@ func TestAcquire_Closing(t *testing.T) {
 	s := serve(t, stubNode{Node: n, closing: closing})
 	a, b := s.session(`{"ttl": "30s"}`), s.session(`{"ttl": "30s"}`)
 	s.call("POST", "/v1/leases/acquire", acquireBody("k", a)).ok(200)
-	ended := make(chan *answer, 1)
+	ended := make(chan *response, 1)
 	go func() {
 		a, _ := s.try(t.Context(), "POST", "/v1/leases/acquire", acquireBody("k", b, "wait", "1h"))
 		ended <- a
 	}()
-	until(t, n, "b waits", func() bool { return n.View().WaiterCount("k") == 1 })
+	waitUntil(t, n, "b waits", func() bool { return n.View().WaiterCount("k") == 1 })
 	close(closing)
 	(<-ended).refused(503, "closing")
 	if got := n.View().WaiterCount("k"); got != 0 {
@@ -252,7 +252,7 @@ func TestAcquire_GrantLost(t *testing.T) {
 	// The server notices a closed connection by itself; wait for that signal.
 	srvSaw := time.AfterFunc(200*time.Millisecond, func() { close(gone) })
 	defer srvSaw.Stop()
-	until(t, n, "the grant is given back", func() bool { _, held := n.View().Lease("k"); return !held })
+	waitUntil(t, n, "the grant is given back", func() bool { _, held := n.View().Lease("k"); return !held })
 }
 
 func TestLists(t *testing.T) {
@@ -341,8 +341,8 @@ func TestLists(t *testing.T) {
 	}
 }
 
-// TestChecklist: the rows that this package answers for.
-func TestChecklist(t *testing.T) {
+// TestHandler_ClusterViews: the rows that this package answers for.
+func TestHandler_ClusterViews(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
 	t.Run("081_health_diagnostics_instances_drain", func(t *testing.T) {
@@ -390,7 +390,7 @@ func TestChecklist(t *testing.T) {
 	case <-time.After(30 * time.Second):
 		t.Fatalf("the second node is not ready: %v", second.ReadyErr())
 	}
-	both := []*site{s, serve(t, second)}
+	both := []*testAPI{s, serve(t, second)}
 	t.Run("075_all_workloads_are_listed_the_same_from_any_instance", func(t *testing.T) {
 		for _, g := range []string{"one", "two"} {
 			s.call("PUT", "/v1/groups/"+g, `{"workloads": [{"key": "a"}, {"key": "b"}]}`).ok(200)

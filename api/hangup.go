@@ -8,7 +8,7 @@ import (
 )
 
 // hangUpLook is how often a call that waits looks whether its caller is there.
-const hangUpLook = time.Second
+const hangUpCheckInterval = time.Second
 
 type connKey struct{}
 

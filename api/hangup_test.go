@@ -34,10 +34,10 @@ func TestAcquire_PipelinedHangUp(t *testing.T) {
 				}
 			}
 			send("/v1/leases/acquire", acquireBody("k", waiter, "wait", "1h"))
-			until(t, n, "it waits", func() bool { return n.View().WaiterCount("k") == 1 })
+			waitUntil(t, n, "it waits", func() bool { return n.View().WaiterCount("k") == 1 })
 			send("/v1/leases/acquire", acquireBody("other", waiter))
 			conn.Close()
-			until(t, n, "it has left the queue", func() bool { return n.View().WaiterCount("k") == 0 })
+			waitUntil(t, n, "it has left the queue", func() bool { return n.View().WaiterCount("k") == 0 })
 			if _, held := n.View().Lease("other"); held {
 				t.Error("a request of a caller that hung up was served")
 			}

@@ -29,15 +29,15 @@ func NewHealthServer(n Node, addr string, opts ...Option) (*Server, error) {
 	h.mux = http.NewServeMux()
 	for _, rt := range routes {
 		if slices.Contains(healthPaths, rt.path) {
-			rt.open, rt.body = true, smallBody
+			rt.public, rt.body = true, smallBody
 			h.mux.HandleFunc(rt.method+" "+rt.path, func(w http.ResponseWriter, r *http.Request) { h.serve(rt, w, r) })
 		}
 	}
 	h.mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
-		h.refuse(w, fsm.Errorf(fsm.CodeNotFound, "this address serves only GET /healthz, /readyz and /metrics"), false)
+		h.writeError(w, fsm.Errorf(fsm.CodeNotFound, "this address serves only GET /healthz, /readyz and /metrics"), false)
 	})
 	s := &Server{cfg: ServerConfig{Listen: addr}, log: h.log.With("listener", "health")}
-	s.base, s.hangUp = context.WithCancel(context.Background())
+	s.base, s.cancelRequests = context.WithCancel(context.Background())
 	s.tcp = &endpoint{server: s.server(h)}
 	if err := s.listenTCP(); err != nil && !errors.Is(err, syscall.EADDRINUSE) {
 		return nil, errors.Join(err, s.Close())

@@ -60,7 +60,7 @@ func startReady(t *testing.T) *node.Node {
 }
 
 // site is a node's API over HTTP.
-type site struct {
+type testAPI struct {
 	t    *testing.T
 	node api.Node
 	url  string
@@ -68,29 +68,29 @@ type site struct {
 	srv  *httptest.Server
 }
 
-func serve(t *testing.T, n api.Node, opts ...api.Option) *site {
+func serve(t *testing.T, n api.Node, opts ...api.Option) *testAPI {
 	t.Helper()
 	opts = append([]api.Option{api.WithLogger(slog.New(slog.NewTextHandler(t.Output(), nil)))}, opts...)
 	return serveHandler(t, n, api.Handler(n, opts...))
 }
 
-func serveHandler(t *testing.T, n api.Node, h http.Handler) *site {
+func serveHandler(t *testing.T, n api.Node, h http.Handler) *testAPI {
 	t.Helper()
 	srv := httptest.NewServer(h)
 	t.Cleanup(func() {
 		srv.CloseClientConnections()
 		srv.Close()
 	})
-	return &site{t: t, node: n, url: srv.URL, http: srv.Client(), srv: srv}
+	return &testAPI{t: t, node: n, url: srv.URL, http: srv.Client(), srv: srv}
 }
 
 // breakStreams cuts every connection.
-func (s *site) breakStreams() { s.srv.CloseClientConnections() }
+func (s *testAPI) breakStreams() { s.srv.CloseClientConnections() }
 
 func asError[T error](err error, into *T) bool { return errors.As(err, into) }
 
 // answer is what came back.
-type answer struct {
+type response struct {
 	t      *testing.T
 	call   string
 	status int
@@ -100,7 +100,7 @@ type answer struct {
 }
 
 // call makes one call; body is JSON text, "" sends none.
-func (s *site) call(method, path, body string, header ...string) *answer {
+func (s *testAPI) call(method, path, body string, header ...string) *response {
 	s.t.Helper()
 	a, err := s.try(s.t.Context(), method, path, body, header...)
 	if err != nil {
@@ -109,7 +109,7 @@ func (s *site) call(method, path, body string, header ...string) *answer {
 	return a
 }
 
-func (s *site) try(ctx context.Context, method, path, body string, header ...string) (*answer, error) {
+func (s *testAPI) try(ctx context.Context, method, path, body string, header ...string) (*response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, s.url+path, strings.NewReader(body))
 	if err != nil {
 		return nil, err
@@ -122,7 +122,7 @@ func (s *site) try(ctx context.Context, method, path, body string, header ...str
 		return nil, err
 	}
 	defer resp.Body.Close()
-	a := &answer{t: s.t, call: method + " " + path, status: resp.StatusCode, header: resp.Header}
+	a := &response{t: s.t, call: method + " " + path, status: resp.StatusCode, header: resp.Header}
 	if a.raw, err = io.ReadAll(resp.Body); err != nil {
 		return nil, err
 	}
@@ -137,7 +137,7 @@ func (s *site) try(ctx context.Context, method, path, body string, header ...str
 }
 
 // ok wants a status and a revision, in the body or (without one) in the header.
-func (a *answer) ok(status int) *answer {
+func (a *response) ok(status int) *response {
 	a.t.Helper()
 	if a.status != status {
 		a.t.Fatalf("%s: status %d, want %d: %s", a.call, a.status, status, a.raw)
@@ -152,7 +152,7 @@ func (a *answer) ok(status int) *answer {
 }
 
 // refused wants a code with its status, and the words in its message.
-func (a *answer) refused(status int, code string, words ...string) *answer {
+func (a *response) refused(status int, code string, words ...string) *response {
 	a.t.Helper()
 	e, _ := a.body["error"].(map[string]any)
 	if a.status != status || e["code"] != code {
@@ -170,7 +170,7 @@ func (a *answer) refused(status int, code string, words ...string) *answer {
 }
 
 // at is a field by its path: leases.0.key.
-func (a *answer) at(path string) any {
+func (a *response) at(path string) any {
 	var v any = a.body
 	for _, step := range strings.Split(path, ".") {
 		switch x := v.(type) {
@@ -189,7 +189,7 @@ func (a *answer) at(path string) any {
 	return v
 }
 
-func (a *answer) text(path string) string {
+func (a *response) text(path string) string {
 	a.t.Helper()
 	s, ok := a.at(path).(string)
 	if !ok {
@@ -198,7 +198,7 @@ func (a *answer) text(path string) string {
 	return s
 }
 
-func (a *answer) number(path string) uint64 {
+func (a *response) number(path string) uint64 {
 	a.t.Helper()
 	n, ok := a.at(path).(json.Number)
 	if !ok {
@@ -211,13 +211,13 @@ func (a *answer) number(path string) uint64 {
 	return uint64(v)
 }
 
-func (a *answer) count(path string) int {
+func (a *response) count(path string) int {
 	l, _ := a.at(path).([]any)
 	return len(l)
 }
 
 // session opens one and returns its ID.
-func (s *site) session(body string) string {
+func (s *testAPI) session(body string) string {
 	s.t.Helper()
 	return s.call("POST", "/v1/sessions", body).ok(201).text("session_id")
 }
@@ -241,7 +241,7 @@ func tokenBody(key string, token uint64, more ...string) string {
 }
 
 // until waits for a condition of the local copy.
-func until(t *testing.T, n api.Node, what string, ok func() bool) {
+func waitUntil(t *testing.T, n api.Node, what string, ok func() bool) {
 	t.Helper()
 	wake, stop := n.Watch("*")
 	defer stop()

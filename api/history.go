@@ -37,22 +37,22 @@ func (c *call) history() (any, int, error) {
 	}
 	entries := view.History(query)
 	entries = slices.DeleteFunc(entries, func(e *fsm.LedgerEntry) bool { return e.Token >= before })
-	answer := History{Revision: view.Revision(), Age: age, Entries: []HistoryEntry{}}
+	resp := History{Revision: view.Revision(), Age: age, Entries: []HistoryEntry{}}
 	if len(entries) > limit {
 		entries = entries[len(entries)-limit:]
-		answer.Next = strconv.FormatUint(entries[0].Token, 10)
+		resp.Next = strconv.FormatUint(entries[0].Token, 10)
 	}
 	for _, e := range entries {
-		answer.Entries = append(answer.Entries, historyEntryOf(e))
+		resp.Entries = append(resp.Entries, historyEntryOf(e))
 	}
-	return answer, http.StatusOK, nil
+	return resp, http.StatusOK, nil
 }
 
 func historyEntryOf(e *fsm.LedgerEntry) HistoryEntry {
 	entry := HistoryEntry{
 		Key: e.Key, Token: e.Token, InstanceID: e.Who.InstanceID, NodeID: e.Who.NodeID, Name: e.Who.Name,
-		GrantedAt: stamp(e.GrantedAt), GrantedRevision: e.GrantedRevision,
-		EndedAt: stamp(e.EndedAt), EndedRevision: e.EndedRevision, EndReason: e.EndReason.String(),
+		GrantedAt: timestamp(e.GrantedAt), GrantedRevision: e.GrantedRevision,
+		EndedAt: timestamp(e.EndedAt), EndedRevision: e.EndedRevision, EndReason: e.EndReason.String(),
 		Gap: Duration(e.Gap.Round(time.Microsecond)), FormerToken: e.Former,
 	}
 	if e.Note != nil {

@@ -25,27 +25,27 @@ func (c *call) instances() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	answer := Instances{Revision: view.Revision(), Age: age, Instances: []Instance{}}
+	resp := Instances{Revision: view.Revision(), Age: age, Instances: []Instance{}}
 	var last fsm.EventID
 	for s := range view.Instances() {
 		at := fsm.EventID{Revision: s.Revision, Position: s.Position}
 		if c.query["after"] != "" && !after.Less(at) {
 			continue
 		}
-		if len(answer.Instances) == limit {
-			answer.Next = formatPosition(last.Revision, last.Position)
+		if len(resp.Instances) == limit {
+			resp.Next = formatPosition(last.Revision, last.Position)
 			break
 		}
 		last = at
-		answer.Instances = append(answer.Instances, instanceOf(s))
+		resp.Instances = append(resp.Instances, instanceOf(s))
 	}
-	return answer, http.StatusOK, nil
+	return resp, http.StatusOK, nil
 }
 
 func instanceOf(s *fsm.Session) Instance {
 	return Instance{
 		InstanceID: s.InstanceID, NodeID: s.NodeID, Name: s.Name,
-		JoinedAt: stamp(s.At), JoinedRevision: s.Revision,
+		JoinedAt: timestamp(s.At), JoinedRevision: s.Revision,
 		Draining: s.Draining(), Cordoned: s.Cordoned(), Drain: markOf(s.Drain), Cordon: markOf(s.Cordon),
 		Zone: s.Zone, Labels: labelsOf(s.Labels), Leases: s.LeaseCount(),
 	}
@@ -55,7 +55,7 @@ func markOf(m *fsm.Mark) *Mark {
 	if m == nil {
 		return nil
 	}
-	return &Mark{Reason: m.Reason, By: m.By, At: stamp(m.At), ExpiresIn: Duration(m.ExpiresIn)}
+	return &Mark{Reason: m.Reason, By: m.By, At: timestamp(m.At), ExpiresIn: Duration(m.ExpiresIn)}
 }
 
 // mark is drain, undrain, cordon or uncordon.
@@ -80,9 +80,9 @@ func mark(kind fsmpb.Mark) func(*call) (any, int, error) {
 }
 
 // millis turns a duration of a body into the state's milliseconds, rounded up.
-func millis(name string, d Duration, most time.Duration) (int64, error) {
-	if d < 0 || time.Duration(d) > most {
-		return 0, invalid("%s is %v: it must lie between 0s and %v", name, d, most)
+func millis(name string, d Duration, limit time.Duration) (int64, error) {
+	if d < 0 || time.Duration(d) > limit {
+		return 0, invalid("%s is %v: it must lie between 0s and %v", name, d, limit)
 	}
 	return int64(math.Ceil(float64(d) / float64(time.Millisecond))), nil
 }

@@ -11,7 +11,7 @@ func TestJobs(t *testing.T) {
 	s := serve(t, n)
 	session := s.session(`{"ttl": "60s", "name": "cron", "instance": true}`)
 	token := s.call("POST", "/v1/leases/acquire", acquireBody("lock", session)).ok(200).number("token")
-	record := func(body string) *answer { return s.call("POST", "/v1/jobs/record", body) }
+	record := func(body string) *response { return s.call("POST", "/v1/jobs/record", body) }
 
 	if got := record(`{"key": "nightly"}`).ok(200).number("total"); got != 1 {
 		t.Errorf("total is %d, want 1", got)

@@ -43,33 +43,33 @@ func (c *call) jobs() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	answer := Jobs{Revision: view.Revision(), Age: age, Jobs: []Job{}}
+	resp := Jobs{Revision: view.Revision(), Age: age, Jobs: []Job{}}
 	if one {
 		job := Job{Key: key, Recent: []JobRun{}}
 		if j, ok := view.Job(key); ok {
 			job = jobOf(j)
 		}
-		answer.Jobs = append(answer.Jobs, job)
-		return answer, http.StatusOK, nil
+		resp.Jobs = append(resp.Jobs, job)
+		return resp, http.StatusOK, nil
 	}
 	for j := range view.Jobs(prefix, c.query["after"]) {
-		if len(answer.Jobs) == limit {
-			answer.Next = answer.Jobs[limit-1].Key
+		if len(resp.Jobs) == limit {
+			resp.Next = resp.Jobs[limit-1].Key
 			break
 		}
-		answer.Jobs = append(answer.Jobs, jobOf(j))
+		resp.Jobs = append(resp.Jobs, jobOf(j))
 	}
-	return answer, http.StatusOK, nil
+	return resp, http.StatusOK, nil
 }
 
 func jobOf(j *fsm.Job) Job {
 	job := Job{
 		Key: j.Key, Total: j.Total, Owner: cmp.Or(j.Owner.InstanceID, j.Owner.Name), NodeID: j.Owner.NodeID,
-		LastAt: stamp(j.LastAt), Recent: []JobRun{},
+		LastAt: timestamp(j.LastAt), Recent: []JobRun{},
 	}
 	for r := range j.Recent() {
 		job.Recent = append(job.Recent, JobRun{
-			At: stamp(r.At), EndedAt: stamp(r.EndedAt), Token: r.Token, LeaseKey: r.LeaseKey,
+			At: timestamp(r.At), EndedAt: timestamp(r.EndedAt), Token: r.Token, LeaseKey: r.LeaseKey,
 			InstanceID: r.Who.InstanceID, NodeID: r.Who.NodeID, Name: r.Who.Name, Outcome: r.Outcome, Detail: r.Detail,
 		})
 	}

@@ -108,12 +108,12 @@ func TestLeases(t *testing.T) {
 	c := s.call("POST", "/v1/sessions", `{"ttl": "30s", "name": "c", "instance": true}`).ok(201)
 	token = s.call("POST", "/v1/leases/acquire", acquireBody("k", a)).ok(200).number("token")
 	s.call("POST", "/v1/leases/transfer", tokenBody("k", token, "to", c.text("instance_id"))).refused(409, "wrong_state")
-	granted := make(chan *answer, 1)
+	granted := make(chan *response, 1)
 	go func() {
 		a, _ := s.try(t.Context(), "POST", "/v1/leases/acquire", acquireBody("k", c.text("session_id"), "wait", "20s"))
 		granted <- a
 	}()
-	until(t, n, "c waits", func() bool { return n.View().WaiterCount("k") == 1 })
+	waitUntil(t, n, "c waits", func() bool { return n.View().WaiterCount("k") == 1 })
 	if got := s.call("GET", "/v1/leases?key=k", "").ok(200).number("leases.0.waiters"); got != 1 {
 		t.Errorf("%d waiters, want 1", got)
 	}
@@ -158,7 +158,7 @@ func TestAcquire_Wait(t *testing.T) {
 		if a.status != 504 { // a disk may take longer than that
 			a.refused(408, "wait_timeout", "timeout")
 		}
-		until(t, n, "b has left the queue", alone)
+		waitUntil(t, n, "b has left the queue", alone)
 	})
 	t.Run("caller hangs up", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -167,13 +167,13 @@ func TestAcquire_Wait(t *testing.T) {
 			_, err := s.try(ctx, "POST", "/v1/leases/acquire", acquireBody("k", b, "wait", "1h"))
 			ended <- err
 		}()
-		until(t, n, "b waits", waits)
+		waitUntil(t, n, "b waits", waits)
 		began := time.Now()
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {
 			t.Fatalf("got %v", err)
 		}
-		until(t, n, "b has left the queue", alone)
+		waitUntil(t, n, "b has left the queue", alone)
 		if took := time.Since(began); soak.Enabled() && took > 2*time.Second {
 			t.Errorf("left the queue after %v", took)
 		}
@@ -185,18 +185,18 @@ func TestAcquire_Wait(t *testing.T) {
 			defer close(firstEnded)
 			_, _ = s.try(first, "POST", "/v1/leases/acquire", acquireBody("k", b, "wait", "1h"))
 		}()
-		until(t, n, "b waits", waits)
+		waitUntil(t, n, "b waits", waits)
 		revision := n.View().Revision()
-		second := make(chan *answer, 1)
+		second := make(chan *response, 1)
 		go func() {
 			a, _ := s.try(t.Context(), "POST", "/v1/leases/acquire", acquireBody("k", b, "wait", "1h"))
 			second <- a
 		}()
-		until(t, n, "the second call is in", func() bool { return n.View().Revision() > revision })
+		waitUntil(t, n, "the second call is in", func() bool { return n.View().Revision() > revision })
 		revision = n.View().Revision()
 		hangUp()
 		<-firstEnded
-		until(t, n, "the first call has left", func() bool { return n.View().Revision() > revision })
+		waitUntil(t, n, "the first call has left", func() bool { return n.View().Revision() > revision })
 		s := *s
 		s.t = t
 		s.call("POST", "/v1/leases/release", tokenBody("k", token, "session_id", a)).ok(200)
@@ -209,12 +209,12 @@ func TestAcquire_Wait(t *testing.T) {
 	t.Run("grant", func(t *testing.T) {
 		s := *s
 		s.t = t
-		granted := make(chan *answer, 1)
+		granted := make(chan *response, 1)
 		go func() {
 			a, _ := s.try(t.Context(), "POST", "/v1/leases/acquire", acquireBody("k", b, "wait", "20s"))
 			granted <- a
 		}()
-		until(t, n, "b waits", waits)
+		waitUntil(t, n, "b waits", waits)
 		s.call("POST", "/v1/leases/release", tokenBody("k", token, "session_id", a)).ok(200)
 		got := (<-granted).ok(200)
 		if got.number("token") <= token {
@@ -232,12 +232,12 @@ func TestScenario(t *testing.T) {
 		s.t = t
 		a, c := s.session(`{"ttl": "30s"}`), s.session(`{"ttl": "2s"}`)
 		s.call("POST", "/v1/leases/acquire", acquireBody("w", a)).ok(200)
-		ended := make(chan *answer, 1)
+		ended := make(chan *response, 1)
 		go func() {
 			a, _ := s.try(t.Context(), "POST", "/v1/leases/acquire", acquireBody("w", c, "wait", "1h"))
 			ended <- a
 		}()
-		until(t, n, "c waits", func() bool { return n.View().WaiterCount("w") == 1 })
+		waitUntil(t, n, "c waits", func() bool { return n.View().WaiterCount("w") == 1 })
 		// Nobody keeps it alive: it expires by itself.
 		select {
 		case a := <-ended:
@@ -293,7 +293,7 @@ func TestScenario(t *testing.T) {
 				done <- struct{}{}
 			}()
 		}
-		until(t, n, "all wait", func() bool { return n.View().WaiterCount("herd") == waiters })
+		waitUntil(t, n, "all wait", func() bool { return n.View().WaiterCount("herd") == waiters })
 		before := n.View().Revision()
 		s.call("POST", "/v1/leases/release", tokenBody("herd", token, "session_id", a)).ok(200)
 		<-granted
@@ -327,7 +327,7 @@ func settled() int {
 func TestIdempotency(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
-	once := func(method, path, body, key string) *answer {
+	once := func(method, path, body, key string) *response {
 		t.Helper()
 		return s.call(method, path, body, "Idempotency-Key", key)
 	}

@@ -21,26 +21,26 @@ func (c *call) leases() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	answer := Leases{Revision: view.Revision(), Age: age, Leases: []Lease{}}
+	resp := Leases{Revision: view.Revision(), Age: age, Leases: []Lease{}}
 	if one {
 		if l, ok := view.Lease(key); ok {
-			answer.Leases = append(answer.Leases, leaseOf(view, l))
+			resp.Leases = append(resp.Leases, leaseOf(view, l))
 		}
-		return answer, http.StatusOK, nil
+		return resp, http.StatusOK, nil
 	}
 	for l := range view.Leases(prefix, c.query["after"]) {
-		if len(answer.Leases) == limit {
-			answer.Next = answer.Leases[limit-1].Key
+		if len(resp.Leases) == limit {
+			resp.Next = resp.Leases[limit-1].Key
 			break
 		}
-		answer.Leases = append(answer.Leases, leaseOf(view, l))
+		resp.Leases = append(resp.Leases, leaseOf(view, l))
 	}
-	return answer, http.StatusOK, nil
+	return resp, http.StatusOK, nil
 }
 
 func leaseOf(view *fsm.View, l *fsm.Lease) Lease {
 	lease := Lease{
-		Key: l.Key, Token: l.Token, AcquiredAt: stamp(l.AcquiredAt), AcquiredRevision: l.AcquiredRevision,
+		Key: l.Key, Token: l.Token, AcquiredAt: timestamp(l.AcquiredAt), AcquiredRevision: l.AcquiredRevision,
 		State: l.State.String(), Waiters: view.WaiterCount(l.Key), Group: l.Group, Stuck: stuckOf(l.Stuck),
 	}
 	if l.Note != nil {
@@ -61,7 +61,7 @@ func (c *call) release() (any, int, error) {
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
-	return c.done(http.StatusOK, &fsm.Release{Key: req.Key, Token: req.Token, SessionId: req.SessionID, Failure: req.Failure})
+	return c.proposeAndAccept(http.StatusOK, &fsm.Release{Key: req.Key, Token: req.Token, SessionId: req.SessionID, Failure: req.Failure})
 }
 
 // transfer asks the holder to hand the lease to a waiter of another instance.
@@ -70,7 +70,7 @@ func (c *call) transfer() (any, int, error) {
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
-	return c.done(http.StatusAccepted, &fsm.Transfer{Key: req.Key, Token: req.Token, ToInstance: req.To, By: req.By, Reason: req.Reason})
+	return c.proposeAndAccept(http.StatusAccepted, &fsm.Transfer{Key: req.Key, Token: req.Token, ToInstance: req.To, By: req.By, Reason: req.Reason})
 }
 
 // revoke takes a lease from whoever holds it: the holder stops by then.
@@ -79,10 +79,10 @@ func (c *call) revoke() (any, int, error) {
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
-	return c.done(http.StatusAccepted, &fsm.Revoke{Key: req.Key, Token: req.Token, Reason: req.Reason, By: req.By})
+	return c.proposeAndAccept(http.StatusAccepted, &fsm.Revoke{Key: req.Key, Token: req.Token, Reason: req.Reason, By: req.By})
 }
 
-func (c *call) done(status int, op fsm.Op) (any, int, error) {
+func (c *call) proposeAndAccept(status int, op fsm.Op) (any, int, error) {
 	res, err := c.propose(op)
 	if err != nil {
 		return nil, 0, err
@@ -91,7 +91,7 @@ func (c *call) done(status int, op fsm.Op) (any, int, error) {
 }
 
 // heldBy puts the present holder, as lists show it, into a refusal.
-func heldBy(view *fsm.View, err error) error {
+func withHolder(view *fsm.View, err error) error {
 	var e *fsm.Error
 	if !errors.As(err, &e) || e.Code != fsm.CodeLeaseHeld {
 		return err

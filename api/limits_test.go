@@ -71,7 +71,7 @@ func TestLimits_CollectionsAtTheLimit(t *testing.T) {
 		`,"args":`+jsonList(256, `"],\""`)+`,"env":`+jsonMap(256)+`,"tags":`+jsonMap(50)+`}`).ok(201)
 }
 
-func TestLimits_LargeBodiesTakeTurns(t *testing.T) {
+func TestLimits_LargeBodiesQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 1})
 		c.WaitReady()

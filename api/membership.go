@@ -45,7 +45,7 @@ func (c *call) leave() (any, int, error) {
 	}
 	// A successful leave stops the server, which cancels its requests. That must
 	// not turn the result into "uncertain".
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), c.within(leaveTimeout))
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), c.timeoutOr(leaveTimeout))
 	defer cancel()
 	return nil, http.StatusNoContent, n.Leave(ctx)
 }

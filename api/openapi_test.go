@@ -96,7 +96,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 	doc := readOpenAPI(t)
 	types := map[string]reflect.Type{}
 	for _, v := range []any{
-		errorAnswer{},
+		errorResponse{},
 		ErrorBody{},
 		Health{},
 		Status{},
@@ -164,7 +164,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		Resync{},
 	} {
 		name := reflect.TypeOf(v).Name()
-		if name == "errorAnswer" {
+		if name == "errorResponse" {
 			name = "Error"
 		}
 		types[name] = reflect.TypeOf(v)

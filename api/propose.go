@@ -22,13 +22,13 @@ func (c *call) propose(op fsm.Op) (*fsm.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := c.outliving()
+	ctx, cancel := c.detachedContext()
 	defer cancel()
 	return c.h.propose(ctx, op, opts...)
 }
 
 // outliving has the call's deadline and does not end when its caller hangs up.
-func (c *call) outliving() (context.Context, context.CancelFunc) {
+func (c *call) detachedContext() (context.Context, context.CancelFunc) {
 	ctx := context.WithoutCancel(c.ctx)
 	if deadline, ok := c.ctx.Deadline(); ok {
 		return context.WithDeadline(ctx, deadline)
@@ -58,14 +58,14 @@ func (c *call) idempotency() ([]node.ProposeOption, error) {
 	if len(values) > 1 || key == "" || len(key) > maxIdempotencyKey || !utf8.ValidString(key) {
 		return nil, invalid("Idempotency-Key must be given once and have 1 to %d bytes of UTF-8", maxIdempotencyKey)
 	}
-	asked := sha256.New()
+	fingerprint := sha256.New()
 	for _, part := range [][]byte{[]byte(c.r.Method), []byte(c.r.URL.Path), c.body} {
-		asked.Write(part)
-		asked.Write([]byte{0})
+		fingerprint.Write(part)
+		fingerprint.Write([]byte{0})
 	}
-	asked.Write([]byte(strings.Join(c.r.Header.Values("If-Match"), ","))) // nothing, for what has none
-	return []node.ProposeOption{node.WithIdempotency(key, asked.Sum(nil))}, nil
+	fingerprint.Write([]byte(strings.Join(c.r.Header.Values("If-Match"), ","))) // nothing, for what has none
+	return []node.ProposeOption{node.WithIdempotency(key, fingerprint.Sum(nil))}, nil
 }
 
 // giveBackTimeout bounds the giving back of what a caller did not wait for.
-const giveBackTimeout = 10 * time.Second
+const withdrawTimeout = 10 * time.Second

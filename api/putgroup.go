@@ -15,7 +15,7 @@ import (
 
 const (
 	// maxFaults is how many faults of a body are named.
-	maxFaults = 20
+	maxProblems = 20
 	// putTries is how often a catalog is put anew that was dropped, because
 	// others came, before the group referred to it.
 	putTries = 3
@@ -43,7 +43,7 @@ func (c *call) putGroup() (any, int, error) {
 			return nil, 0, err
 		}
 	}
-	res, err := c.putCatalogAnd(op, puts)
+	res, err := c.putCatalogAndGroup(op, puts)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -52,12 +52,12 @@ func (c *call) putGroup() (any, int, error) {
 
 // putCatalogAnd puts the catalog, save where the group has it already, and then
 // the group.
-func (c *call) putCatalogAnd(op *fsm.PutGroup, puts []*fsm.PutCatalog) (*fsm.Result, error) {
+func (c *call) putCatalogAndGroup(op *fsm.PutGroup, puts []*fsm.PutCatalog) (*fsm.Result, error) {
 	opts, err := c.idempotency()
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := c.outliving()
+	ctx, cancel := c.detachedContext()
 	defer cancel()
 	g, known := c.node.View().Group(op.Group)
 	has := known && g.CatalogHash == op.CatalogHash
@@ -90,18 +90,18 @@ func (c *call) putCatalog(ctx context.Context, puts []*fsm.PutCatalog) error {
 
 // checkGroup names every fault of a group at once.
 func (c *call) checkGroup(op *fsm.PutGroup, workloads []WorkloadRequest) ([]fsm.Spec, error) {
-	faults := settingFaults(op)
+	problems := settingProblems(op)
 	if op.Settings.Assigner == fsm.AssignCustom {
 		view, err := c.readForWrite()
 		if err != nil {
 			return nil, err
 		}
 		if g, known := view.Group(op.Group); !known || g.Settings.Assigner != fsm.AssignCustom {
-			faults = append(faults, "assigner is custom: that is a function of a Go program, which brings it by itself")
+			problems = append(problems, "assigner is custom: that is a function of a Go program, which brings it by itself")
 		}
 	}
 	if workloads == nil {
-		faults = append(faults, "workloads is missing: an empty list would do for a group whose members bring them")
+		problems = append(problems, "workloads is missing: an empty list would do for a group whose members bring them")
 	}
 	specs := make([]fsm.Spec, len(workloads))
 	first := make(map[string]int, len(workloads))
@@ -109,18 +109,18 @@ func (c *call) checkGroup(op *fsm.PutGroup, workloads []WorkloadRequest) ([]fsm.
 		name := fmt.Sprintf("workloads[%d]: ", i)
 		specs[i] = specOf(w)
 		if w.Weight != nil && *w.Weight == 0 { // absent is 1, but a zero that was written is a fault
-			faults = append(faults, fmt.Sprintf("%sworkload %.512s: weight is 0, must be above 0 and finite", name, w.Key))
+			problems = append(problems, fmt.Sprintf("%sworkload %.512s: weight is 0, must be above 0 and finite", name, w.Key))
 		}
 		if _, _, err := fsm.NewCatalog(specs[i : i+1]); err != nil {
-			faults = append(faults, name+messageOf(err))
+			problems = append(problems, name+messageOf(err))
 		}
 		if before, twice := first[w.Key]; twice {
-			faults = append(faults, fmt.Sprintf("%skey %.512q is that of workloads[%d], too", name, w.Key, before))
+			problems = append(problems, fmt.Sprintf("%skey %.512q is that of workloads[%d], too", name, w.Key, before))
 		} else {
 			first[w.Key] = i
 		}
 	}
-	return specs, faultsError(faults)
+	return specs, validationError(problems)
 }
 
 func specOf(w WorkloadRequest) fsm.Spec {
@@ -135,7 +135,7 @@ func specOf(w WorkloadRequest) fsm.Spec {
 }
 
 // settingFaults asks for each part of op alone, so that none hides another.
-func settingFaults(op *fsm.PutGroup) (faults []string) {
+func settingProblems(op *fsm.PutGroup) (problems []string) {
 	s := op.Settings
 	for _, part := range []*fsm.PutGroup{
 		{Group: op.Group},
@@ -146,23 +146,23 @@ func settingFaults(op *fsm.PutGroup) (faults []string) {
 	} {
 		part.Group = cmp.Or(part.Group, "any")
 		if err := fsm.Check(part, fsm.Version); err != nil {
-			faults = append(faults, fmt.Sprintf("%.1024s", messageOf(err)))
+			problems = append(problems, fmt.Sprintf("%.1024s", messageOf(err)))
 		}
 	}
-	return faults
+	return problems
 }
 
 // faultsError is one refusal for all faults, nil without any. The first of them
 // are named in the message, all that are named in the detail.
-func faultsError(faults []string) error {
-	if len(faults) == 0 {
+func validationError(problems []string) error {
+	if len(problems) == 0 {
 		return nil
 	}
 	more := ""
-	if n := len(faults); n > maxFaults {
-		faults, more = faults[:maxFaults], fmt.Sprintf("; and %d more", n-maxFaults)
+	if n := len(problems); n > maxProblems {
+		problems, more = problems[:maxProblems], fmt.Sprintf("; and %d more", n-maxProblems)
 	}
-	return &fsm.Error{Code: fsm.CodeInvalidArgument, Message: strings.Join(faults, "; ") + more, Detail: map[string][]string{"faults": faults}}
+	return &fsm.Error{Code: fsm.CodeInvalidArgument, Message: strings.Join(problems, "; ") + more, Detail: map[string][]string{"faults": problems}}
 }
 
 func messageOf(err error) string {

@@ -78,11 +78,11 @@ func (c ServerConfig) tcp() bool { return c.Listen != "" && c.Listen != "off" }
 
 // Server serves one node's API on a unix socket and a TCP address.
 type Server struct {
-	cfg    ServerConfig
-	log    *slog.Logger
-	base   context.Context // of every call
-	hangUp context.CancelFunc
-	cert   *credential.Reloader[tls.Certificate] // nil unless TLSCert is served
+	cfg            ServerConfig
+	log            *slog.Logger
+	base           context.Context // of every call
+	cancelRequests context.CancelFunc
+	cert           *credential.Reloader[tls.Certificate] // nil unless TLSCert is served
 
 	unix, tcp *endpoint // nil: none
 	addr      atomic.Pointer[string]
@@ -103,7 +103,7 @@ func NewServer(n Node, cfg ServerConfig, opts ...Option) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{cfg: cfg, log: asynclog.Wrap(cfg.Logger)}
-	s.base, s.hangUp = context.WithCancel(context.Background())
+	s.base, s.cancelRequests = context.WithCancel(context.Background())
 	if err := s.bind(n, append([]Option{WithLogger(s.log)}, opts...)); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
@@ -131,7 +131,7 @@ func (s *Server) bind(n Node, opts []Option) (err error) {
 			return err
 		}
 		if h.token == "" {
-			h.warnOpen("the HTTP API on "+s.cfg.Listen, "set --api-token-file or --api off")
+			h.warnNoToken("the HTTP API on "+s.cfg.Listen, "set --api-token-file or --api off")
 			local.warnings = h.warnings
 		}
 		s.tcp = &endpoint{server: s.server(h)}
@@ -162,7 +162,7 @@ func (s *Server) Addr() string {
 
 // Close gives back what NewServer bound, for a server that is not run.
 func (s *Server) Close() error {
-	s.hangUp()
+	s.cancelRequests()
 	for _, e := range []*endpoint{s.unix, s.tcp} {
 		if e != nil && e.listener != nil {
 			_ = e.listener.Close()
@@ -197,7 +197,7 @@ func (s *Server) Run(ctx context.Context) error {
 	case err = <-failed:
 	}
 	cancel()
-	s.hangUp()
+	s.cancelRequests()
 	grace, done := context.WithTimeout(context.Background(), 2*time.Second)
 	defer done()
 	for _, e := range []*endpoint{s.unix, s.tcp} {
@@ -228,16 +228,16 @@ func (e *endpoint) serve() error {
 
 // serveTCP waits until the port is free, if it is not, and serves.
 func (s *Server) serveTCP(ctx context.Context) error {
-	for said := false; s.tcp.listener == nil; {
+	for logged := false; s.tcp.listener == nil; {
 		err := s.listenTCP()
 		switch {
 		case err == nil:
 			continue
 		case !errors.Is(err, syscall.EADDRINUSE):
 			return err
-		case !said:
+		case !logged:
 			s.log.Warn("the API's port is taken; it is tried again each second", "addr", s.cfg.Listen, "error", err)
-			said = true
+			logged = true
 		}
 		pause := time.NewTimer(time.Second)
 		select {

@@ -102,7 +102,7 @@ func shortPath(t *testing.T, path string) string {
 	return filepath.Join(link, filepath.Base(path))
 }
 
-func TestServer_SocketPlaceTaken(t *testing.T) {
+func TestServer_SocketPathOccupied(t *testing.T) {
 	n := startReady(t)
 	path := filepath.Join(t.TempDir(), api.SocketName)
 	if err := os.WriteFile(path, []byte("mine"), 0o600); err != nil {
@@ -123,7 +123,7 @@ func TestServer_Token(t *testing.T) {
 		t.Fatal(err)
 	}
 	srv := runServer(t, n, api.ServerConfig{Listen: "127.0.0.1:0", TokenFile: token})
-	s := &site{t: t, node: n, url: "http://" + srv.Addr(), http: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
+	s := &testAPI{t: t, node: n, url: "http://" + srv.Addr(), http: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
 
 	s.call("GET", "/v1/status", "", "Authorization", "Bearer 0123456789abcdef").ok(200)
 	s.call("GET", "/v1/status", "", "Authorization", "bearer  0123456789abcdef").ok(200)
@@ -146,7 +146,7 @@ func TestServer_Token(t *testing.T) {
 func TestServer_Browsers(t *testing.T) {
 	n := startReady(t)
 	srv := runServer(t, n, api.ServerConfig{Listen: "127.0.0.1:0"})
-	s := &site{t: t, node: n, url: "http://" + srv.Addr(), http: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
+	s := &testAPI{t: t, node: n, url: "http://" + srv.Addr(), http: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
 	path := "/v1/instances/" + n.InstanceID() + "/cordon"
 
 	s.call("POST", path, "", "Origin", "https://evil.example").refused(403, "permission_denied")
@@ -273,7 +273,7 @@ func TestServer_PortTaken(t *testing.T) {
 }
 
 // The end of the server ends streams and waits, and takes its socket away.
-func TestServer_End(t *testing.T) {
+func TestServer_Shutdown(t *testing.T) {
 	n := startReady(t)
 	path := filepath.Join(t.TempDir(), api.SocketName)
 	srv, err := api.NewServer(n, api.ServerConfig{Socket: path, Listen: "127.0.0.1:0"})
@@ -283,7 +283,7 @@ func TestServer_End(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- srv.Run(ctx) }()
-	s := &site{t: t, node: n, url: "http://" + srv.Addr(), http: &http.Client{Transport: &http.Transport{}}}
+	s := &testAPI{t: t, node: n, url: "http://" + srv.Addr(), http: &http.Client{Transport: &http.Transport{}}}
 	defer s.http.CloseIdleConnections()
 	s.stream(t.Context(), "/v1/events")
 	a, b := s.session(`{"ttl": "30s"}`), s.session(`{"ttl": "30s"}`)
@@ -293,7 +293,7 @@ func TestServer_End(t *testing.T) {
 		defer close(waited)
 		_, _ = s.try(t.Context(), "POST", "/v1/leases/acquire", acquireBody("k", b, "wait", "1h"))
 	}()
-	until(t, n, "b waits", func() bool { return n.View().WaiterCount("k") == 1 })
+	waitUntil(t, n, "b waits", func() bool { return n.View().WaiterCount("k") == 1 })
 	cancel()
 	select {
 	case err := <-done:

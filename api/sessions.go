@@ -22,14 +22,14 @@ func (c *call) openSession() (any, int, error) {
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
-	most := c.node.View().Cluster().MaxSessionTTL
+	limit := c.node.View().Cluster().MaxSessionTTL
 	if req.TTL == 0 {
-		return nil, 0, invalid(`ttl is missing: give a duration such as "10s", from %v to %v`, fsm.MinSessionTTL, most)
+		return nil, 0, invalid(`ttl is missing: give a duration such as "10s", from %v to %v`, fsm.MinSessionTTL, limit)
 	}
-	if d := time.Duration(req.TTL); d < fsm.MinSessionTTL || d > most {
-		return nil, 0, invalid("ttl is %v: it must lie between %v and %v", d, fsm.MinSessionTTL, most)
+	if d := time.Duration(req.TTL); d < fsm.MinSessionTTL || d > limit {
+		return nil, 0, invalid("ttl is %v: it must lie between %v and %v", d, fsm.MinSessionTTL, limit)
 	}
-	ttl, err := millis("ttl", req.TTL, most)
+	ttl, err := millis("ttl", req.TTL, limit)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -44,7 +44,7 @@ func (c *call) openSession() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	answer := Session{
+	resp := Session{
 		Revision: res.GetRevision(), SessionID: op.SessionId, InstanceID: op.InstanceId, TTL: Duration(ttl) * Duration(time.Millisecond),
 	}
 	// A repeat under the same Idempotency-Key is answered with the first one's session.
@@ -53,10 +53,10 @@ func (c *call) openSession() (any, int, error) {
 		if !live {
 			return nil, 0, fsm.Errorf(fsm.CodeSessionExpired, "the session that this Idempotency-Key opened is gone")
 		}
-		answer.SessionID, answer.InstanceID = s.ID, s.InstanceID
+		resp.SessionID, resp.InstanceID = s.ID, s.InstanceID
 	}
-	answer.TrustedFor = Duration(c.node.TrustedFor(time.Duration(answer.TTL)))
-	return answer, http.StatusCreated, nil
+	resp.TrustedFor = Duration(c.node.TrustedFor(time.Duration(resp.TTL)))
+	return resp, http.StatusCreated, nil
 }
 
 func newSessionID() string {
@@ -74,15 +74,15 @@ func (c *call) keepAlive() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	answer := KeptAlive{Revision: ka.Revision, TTL: Duration(ka.TTL), TrustedFor: Duration(ka.TrustedFor), Leases: []KeptLease{}}
+	resp := KeptAlive{Revision: ka.Revision, TTL: Duration(ka.TTL), TrustedFor: Duration(ka.TrustedFor), Leases: []KeptLease{}}
 	for _, l := range ka.Leases {
 		kept := KeptLease{Key: l.Key, Token: l.Token, State: l.State.String(), Group: l.Group}
 		if l.Group != "" {
 			kept.Workload = strings.TrimPrefix(l.Key, fsm.WorkloadKey(l.Group, ""))
 		}
-		answer.Leases = append(answer.Leases, kept)
+		resp.Leases = append(resp.Leases, kept)
 	}
-	return answer, http.StatusOK, nil
+	return resp, http.StatusOK, nil
 }
 
 // closeSession ends a session and frees its leases.

@@ -47,7 +47,7 @@ func TestHandler_StalledBody(t *testing.T) {
 }
 
 // Ensures that the product's own keys can't be taken through the API.
-func TestAcquire_OwnKeys(t *testing.T) {
+func TestAcquire_ReservedKeys(t *testing.T) {
 	s := serve(t, startReady(t))
 	s.call("POST", "/v1/leases/acquire", acquireBody("miw/group/g/planner", s.session(`{"ttl": "10s"}`))).
 		refused(400, "invalid_argument", "miw/")

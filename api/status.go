@@ -62,13 +62,13 @@ func (c *call) members() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	answer := Members{Revision: view.Revision(), Age: age, Members: []Member{}}
+	resp := Members{Revision: view.Revision(), Age: age, Members: []Member{}}
 	for _, m := range c.node.Members() {
 		if m.NodeID <= c.query["after"] && c.query["after"] != "" {
 			continue
 		}
-		if len(answer.Members) == limit {
-			answer.Next = answer.Members[limit-1].NodeID
+		if len(resp.Members) == limit {
+			resp.Next = resp.Members[limit-1].NodeID
 			break
 		}
 		member := Member{
@@ -82,9 +82,9 @@ func (c *call) members() (any, int, error) {
 		if member.Labels == nil {
 			member.Labels = map[string]string{}
 		}
-		answer.Members = append(answer.Members, member)
+		resp.Members = append(resp.Members, member)
 	}
-	return answer, http.StatusOK, nil
+	return resp, http.StatusOK, nil
 }
 
 // stepDown hands raft's leadership over, to the node named or to whoever is furthest.
@@ -100,7 +100,7 @@ func (c *call) stepDown() (any, int, error) {
 }
 
 // stamp is a time of the state, zero where there is none.
-func stamp(ns int64) time.Time {
+func timestamp(ns int64) time.Time {
 	if ns == 0 {
 		return time.Time{}
 	}

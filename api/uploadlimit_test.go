@@ -17,7 +17,7 @@ import (
 )
 
 // storeSparse puts count files of a size into the artifact directory, as earlier uploads would.
-func (f *factory) storeSparse(count int, size int64) {
+func (f *workerFixture) storeSparse(count int, size int64) {
 	f.t.Helper()
 	for i := range count {
 		path := filepath.Join(f.dir, digestOf(fmt.Sprint("earlier ", i)))
@@ -38,9 +38,9 @@ func TestArtifacts_StoredLimit(t *testing.T) {
 		size  int64
 	}{"count": {4096 - 3, 1}, "bytes": {1, 1<<30 - 3*7}} { // room for three uploads of 7 bytes
 		t.Run(name, func(t *testing.T) {
-			f := newFactory(t)
+			f := newWorkerFixture(t)
 			f.storeSparse(c.count, c.size)
-			upload := func(code string) *answer { return f.call("PUT", "/v1/artifacts?timeout=1m", code) }
+			upload := func(code string) *response { return f.call("PUT", "/v1/artifacts?timeout=1m", code) }
 			upload("good 00").ok(200)
 			var accepted atomic.Int32
 			var wg sync.WaitGroup
@@ -66,7 +66,7 @@ func TestArtifacts_StoredLimit(t *testing.T) {
 
 // A store that is already over the limit opens, and takes the code of workers.
 func TestArtifacts_OverLimit(t *testing.T) {
-	f := newFactory(t)
+	f := newWorkerFixture(t)
 	f.storeSparse(5, artifact.MaxSize)
 	f.call("PUT", "/v1/artifacts", "good upload").refused(429, "overloaded", "5 uploads (1280 MiB)")
 	f.create(`{"name": "x", "runtime": "exec", "source": "sha256:` + digestOf("good upload") + `"}`)
@@ -87,12 +87,12 @@ func TestArtifacts_OverLimit(t *testing.T) {
 }
 
 // spreadDeadlines is a node that reports the deadline of each SpreadArtifact.
-type spreadDeadlines struct {
+type replicationDeadlines struct {
 	api.Node
 	deadlines chan time.Time
 }
 
-func (n spreadDeadlines) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
+func (n replicationDeadlines) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
 	deadline, _ := ctx.Deadline()
 	n.deadlines <- deadline
 	return n.Node.SpreadArtifact(ctx, d)
@@ -102,12 +102,12 @@ func (n spreadDeadlines) SpreadArtifact(ctx context.Context, d artifact.Digest) 
 // A timeout that the caller gives is kept.
 func TestArtifacts_SpreadTimeout(t *testing.T) {
 	const needed = 6 * artifact.MaxUpload * 8 * time.Second / 50e6
-	f := newFactory(t)
+	f := newWorkerFixture(t)
 	store, err := artifact.Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := spreadDeadlines{f.node, make(chan time.Time, 1)}
+	n := replicationDeadlines{f.node, make(chan time.Time, 1)}
 	s := serve(t, n, api.WithArtifacts(store))
 	code := strings.Repeat("x", artifact.MaxUpload)
 	for _, c := range []struct {

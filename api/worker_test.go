@@ -19,8 +19,8 @@ import (
 )
 
 // factory is a node that runs workers, with its API.
-type factory struct {
-	*site
+type workerFixture struct {
+	*testAPI
 	node *node.Node
 	dir  string // of its artifacts
 	// slow holds up the load of the code "slow" until something comes or it is closed.
@@ -29,7 +29,7 @@ type factory struct {
 
 // loader is a runtime of kind exec that reads the code, runs nothing and is held
 // up by a source whose code is slow.
-type loader struct{ f *factory }
+type loader struct{ f *workerFixture }
 
 func (l loader) Name() string            { return worker.RuntimeExec }
 func (l loader) Provides() []string      { return []string{worker.RuntimeExec} }
@@ -66,9 +66,9 @@ func (idle) Run(ctx context.Context, r worker.Run) error {
 
 func (idle) Unload() error { return nil }
 
-func newFactory(t *testing.T) *factory {
+func newWorkerFixture(t *testing.T) *workerFixture {
 	t.Helper()
-	f := &factory{node: startReady(t), slow: make(chan struct{})}
+	f := &workerFixture{node: startReady(t), slow: make(chan struct{})}
 	f.dir = filepath.Join(t.TempDir(), "artifacts")
 	store, err := artifact.Open(f.dir)
 	if err != nil {
@@ -95,12 +95,12 @@ func newFactory(t *testing.T) *factory {
 			t.Errorf("catalog ended with %v", err)
 		}
 	})
-	f.site = serve(t, f.node, api.WithCatalog(cat), api.WithArtifacts(store))
+	f.testAPI = serve(t, f.node, api.WithCatalog(cat), api.WithArtifacts(store))
 	return f
 }
 
 // file makes a file with this code and returns its path.
-func (f *factory) file(code string) string {
+func (f *workerFixture) file(code string) string {
 	f.t.Helper()
 	path := filepath.Join(f.t.TempDir(), "code")
 	if err := os.WriteFile(path, []byte(code), 0o644); err != nil {
@@ -115,15 +115,15 @@ func digestOf(code string) string {
 }
 
 // create makes a worker and returns its ID.
-func (f *factory) create(body string) string {
+func (f *workerFixture) create(body string) string {
 	f.t.Helper()
 	return f.call("POST", "/v1/workers", body).ok(201).text("worker_id")
 }
 
 // is waits until the worker is in that state.
-func (f *factory) is(id, state string) *answer {
+func (f *workerFixture) is(id, state string) *response {
 	f.t.Helper()
-	until(f.t, f.node, "worker is "+state, func() bool {
+	waitUntil(f.t, f.node, "worker is "+state, func() bool {
 		w, ok := f.node.View().Worker(id)
 		return ok && w.State.String() == state
 	})
@@ -131,7 +131,7 @@ func (f *factory) is(id, state string) *answer {
 }
 
 // events are the types of the events of a worker, in order.
-func (f *factory) events(id string) (types []string) {
+func (f *workerFixture) events(id string) (types []string) {
 	events, _ := f.node.View().Events(fsm.EventID{})
 	for e := range events {
 		if e.Key == "workers/"+id && e.Worker != nil {
@@ -143,7 +143,7 @@ func (f *factory) events(id string) (types []string) {
 
 // The whole life of a worker over HTTP.
 func TestWorkers(t *testing.T) {
-	f := newFactory(t)
+	f := newWorkerFixture(t)
 	made := f.call("POST", "/v1/workers", `{"name": "mailer", "runtime": "func", "source": "idle", "by": "ann", "tags": {"team": "a", "env": "x"},
 		"config": {"queue": "main"}, "args": ["-v"], "env": {"A": "1"}}`).ok(201)
 	id := made.text("worker_id")
@@ -171,7 +171,7 @@ func TestWorkers(t *testing.T) {
 		t.Errorf("got %s", started.raw)
 	}
 	f.call("POST", "/v1/workers/"+id+"/start", "").ok(200) // again changes nothing
-	until(t, f.node, "it has an instance", func() bool { l, ok := f.node.View().Lease("workers/" + id); return ok && l.Token != 0 })
+	waitUntil(t, f.node, "it has an instance", func() bool { l, ok := f.node.View().Lease("workers/" + id); return ok && l.Token != 0 })
 	running := f.call("GET", "/v1/workers/"+id, "").ok(200)
 	if running.text("instance_id") != f.node.InstanceID() || running.text("node_id") != "n1" || running.number("token") == 0 || running.number("etag") != started.number("etag") {
 		t.Errorf("got %s", running.raw)
@@ -201,14 +201,14 @@ func TestWorkers(t *testing.T) {
 
 // What the code is, loading finds out, and says so in the record and the event.
 func TestWorkers_LoadFails(t *testing.T) {
-	f := newFactory(t)
+	f := newWorkerFixture(t)
 	since := f.node.View().Revision()
 	bad := f.create(fmt.Sprintf(`{"name": "bad", "runtime": "exec", "source": %q, "start": true}`, f.file("bad")))
 	got := f.is(bad, "load_failed")
 	if got.text("error.type") != "not_executable" || got.text("error.message") != "the code is bad" || got.number("attempts") != 1 || got.at("start_requested") != true {
 		t.Errorf("got %s", got.raw)
 	}
-	if e := (&sharded{site: f.site}).event(since, "worker.load_failed"); e.WorkerID != bad || e.Name != "bad" || e.Runtime != "exec" || e.State != "load_failed" ||
+	if e := (&groupFixture{testAPI: f.testAPI}).event(since, "worker.load_failed"); e.WorkerID != bad || e.Name != "bad" || e.Runtime != "exec" || e.State != "load_failed" ||
 		e.Error == nil || e.Error.Type != "not_executable" || e.InstanceID != f.node.InstanceID() || e.Key != "workers/"+bad {
 		t.Errorf("got event %+v", e)
 	}
@@ -234,7 +234,7 @@ func TestWorkers_LoadFails(t *testing.T) {
 
 // A worker that fails for good says why.
 func TestWorkers_RunFails(t *testing.T) {
-	f := newFactory(t)
+	f := newWorkerFixture(t)
 	id := f.create(`{"name": "x", "runtime": "func", "source": "fail", "start": true}`)
 	if got := f.is(id, "failed"); got.text("error.type") != "exited" || got.text("error.message") != "code 3" {
 		t.Errorf("got %s", got.raw)
@@ -245,7 +245,7 @@ func TestWorkers_RunFails(t *testing.T) {
 // A create answers before anything is loaded; what is asked of a worker that is
 // loading waits for the load.
 func TestWorkers_WhileLoading(t *testing.T) {
-	f := newFactory(t)
+	f := newWorkerFixture(t)
 	id := f.create(fmt.Sprintf(`{"name": "slow", "runtime": "exec", "source": %q}`, f.file("slow")))
 	if got := f.call("POST", "/v1/workers/"+id+"/start", "").ok(202); got.text("state") != "loading" || got.at("start_requested") != true {
 		t.Errorf("got %s", got.raw)
@@ -275,7 +275,7 @@ func TestWorkers_WhileLoading(t *testing.T) {
 
 // What can be seen at once is refused with the name of what is wrong, and leaves no record.
 func TestWorkers_BadInput(t *testing.T) {
-	f := newFactory(t)
+	f := newWorkerFixture(t)
 	tags := func(n int) string {
 		m := map[string]string{}
 		for i := range n {
@@ -317,7 +317,7 @@ func TestWorkers_BadInput(t *testing.T) {
 		{"a large file", fmt.Sprintf(`{"name": "x", "runtime": "exec", "source": %q}`, big), "268435456"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := *f.site
+			s := *f.testAPI
 			s.t = t
 			s.call("POST", "/v1/workers", c.body).refused(400, "invalid_argument", c.word)
 		})
@@ -341,7 +341,7 @@ func TestWorkers_BadInput(t *testing.T) {
 
 // Lists take filters, all of which must match, and come in pages.
 func TestWorkers_List(t *testing.T) {
-	f := newFactory(t)
+	f := newWorkerFixture(t)
 	ids := map[string]string{}
 	for _, w := range []struct{ name, more string }{
 		{"a", `"tags": {"team": "red", "zone": "1"}`},
@@ -395,7 +395,7 @@ func TestWorkers_List(t *testing.T) {
 
 // A repeat under the same key is the first one's, and of the same etag.
 func TestWorkers_Idempotency(t *testing.T) {
-	f := newFactory(t)
+	f := newWorkerFixture(t)
 	path := f.file("code")
 	body := fmt.Sprintf(`{"name": "x", "runtime": "exec", "source": %q}`, path)
 	first := f.call("POST", "/v1/workers", body, "Idempotency-Key", "c").ok(201)
@@ -442,8 +442,8 @@ func TestWorkers_WithoutCatalog(t *testing.T) {
 }
 
 // Create answers at once that nobody has the runtime, if so.
-func TestWorkers_Lacks(t *testing.T) {
-	f := newFactory(t)
+func TestWorkers_RuntimeUnavailable(t *testing.T) {
+	f := newWorkerFixture(t)
 	path := f.file("good")
 	got := f.call("POST", "/v1/workers", `{"name": "x", "runtime": "exec", "source": "`+path+`"}`).ok(201)
 	if got.at("lacks") != nil {
@@ -460,8 +460,8 @@ func TestWorkers_Lacks(t *testing.T) {
 }
 
 // What is seen to be wrong is told before a file is taken into the store.
-func TestWorkers_RefusedFirst(t *testing.T) {
-	f := newFactory(t)
+func TestWorkers_ValidatedBeforeImport(t *testing.T) {
+	f := newWorkerFixture(t)
 	path := f.file("good")
 	for body, words := range map[string]string{
 		`"name": "x", "runtime": "nonsense"`:                               `no runtime "nonsense"`,

@@ -34,17 +34,17 @@ func WithCatalog(cat Catalog) Option {
 
 // proposing is the node as a call may use it: what is proposed outlives its
 // caller, under the call's Idempotency-Key.
-type proposing struct{ c *call }
+type callSubmitter struct{ c *call }
 
-func (p proposing) View() *fsm.View { return p.c.node.View() }
+func (p callSubmitter) View() *fsm.View { return p.c.node.View() }
 
-func (p proposing) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
+func (p callSubmitter) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 	opts, err := p.c.idempotency()
 	if err != nil {
 		return nil, err
 	}
 	res, err := p.c.node.Propose(ctx, op, opts...)
-	p.c.changed = res.GetRevision()
+	p.c.changeRevision = res.GetRevision()
 	return res, err
 }
 
@@ -53,11 +53,11 @@ func (c *call) catalog() Catalog {
 	if c.h.catalog != nil {
 		return c.h.catalog
 	}
-	return c.recorder()
+	return c.recordOnlyCatalog()
 }
 
 // recorder only records what is asked for, and has nothing loaded here first.
-func (c *call) recorder() Catalog { return worker.NewClient(proposing{c}) }
+func (c *call) recordOnlyCatalog() Catalog { return worker.NewClient(callSubmitter{c}) }
 
 // createWorker records a worker. What its source is, loading finds out; but a
 // file of this node is taken into the store at once, so that other nodes can
@@ -78,38 +78,38 @@ func (c *call) createWorker() (any, int, error) {
 	if err := cat.Check(spec); err != nil {
 		return nil, 0, err
 	}
-	source, missing, err := c.takeIn(req.Runtime, worker.Source{Text: req.Source, SHA256: req.SHA256})
+	source, missing, err := c.importSource(req.Runtime, worker.Source{Text: req.Source, SHA256: req.SHA256})
 	if err != nil {
 		return nil, 0, err
 	}
 	if missing {
-		cat = c.recorder()
+		cat = c.recordOnlyCatalog()
 	}
 	spec.Source, spec.SHA256 = source.Text, source.SHA256
-	ctx, cancel := c.outliving()
+	ctx, cancel := c.detachedContext()
 	defer cancel()
-	w, err := cat.Create(ctx, spec, worker.By(req.By), worker.Via(proposing{c}))
+	w, err := cat.Create(ctx, spec, worker.By(req.By), worker.Via(callSubmitter{c}))
 	if err != nil {
 		return nil, 0, err
 	}
 	c.setEtag(w.Etag)
 	return WorkerChanged{
-		Revision: w.Revision, WorkerID: w.ID, State: w.State.String(), StartRequested: w.StartRequested, Etag: w.Etag, Lacks: c.lacks(ctx, w.ID),
+		Revision: w.Revision, WorkerID: w.ID, State: w.State.String(), StartRequested: w.StartRequested, Etag: w.Etag, Lacks: c.unloadableReason(ctx, w.ID),
 	}, http.StatusCreated, nil
 }
 
 // joinTime is what the nodes of a cluster without workers have to join once the
 // first is created, before it is said that nobody can load it.
-const joinTime = 500 * time.Millisecond
+const workerJoinGrace = 500 * time.Millisecond
 
 // lacks tells whether no node can load a worker that was created just now.
-func (c *call) lacks(ctx context.Context, id string) string {
-	ctx, cancel := context.WithTimeout(ctx, joinTime)
+func (c *call) unloadableReason(ctx context.Context, id string) string {
+	ctx, cancel := context.WithTimeout(ctx, workerJoinGrace)
 	defer cancel()
 	wake, stop := c.node.Watch(fsm.GroupTopic(fsm.WorkersGroup), fsm.WorkerTopic(id))
 	defer stop()
 	for {
-		w, err := worker.NewClient(frozen{c.node.View()}).Get(id)
+		w, err := worker.NewClient(readOnlyView{c.node.View()}).Get(id)
 		if err != nil || w.Lacks == "" {
 			return ""
 		}
@@ -137,7 +137,7 @@ func (c *call) knownRuntime(name string) error {
 }
 
 // changing is one of the calls that change a worker by a word alone.
-func changing(change func(cat Catalog, ctx context.Context, id string, options ...worker.Option) (uint64, error)) func(*call) (any, int, error) {
+func workerAction(change func(cat Catalog, ctx context.Context, id string, options ...worker.Option) (uint64, error)) func(*call) (any, int, error) {
 	return func(c *call) (any, int, error) {
 		var req WorkerRequest
 		if err := decodeJSON(c.body, &req); err != nil {
@@ -156,22 +156,22 @@ func (c *call) changeWorker(by string, change func(ctx context.Context, cat Cata
 	if err != nil {
 		return nil, 0, err
 	}
-	ctx, cancel := c.outliving()
+	ctx, cancel := c.detachedContext()
 	defer cancel()
 	id := c.r.PathValue("id")
-	if etag, err = change(ctx, c.catalog(), id, []worker.Option{worker.IfEtag(etag), worker.By(by), worker.Via(proposing{c})}); err != nil {
+	if etag, err = change(ctx, c.catalog(), id, []worker.Option{worker.IfEtag(etag), worker.By(by), worker.Via(callSubmitter{c})}); err != nil {
 		return nil, 0, err
 	}
 	view := c.node.View()
-	answer := WorkerChanged{Revision: c.changed, WorkerID: id, Etag: etag, State: "deleted"} // by another call, meanwhile
-	if w, there := view.Worker(id); there {
-		answer.State, answer.StartRequested = w.State.String(), w.StartRequested
+	resp := WorkerChanged{Revision: c.changeRevision, WorkerID: id, Etag: etag, State: "deleted"} // by another call, meanwhile
+	if w, exists := view.Worker(id); exists {
+		resp.State, resp.StartRequested = w.State.String(), w.StartRequested
 	}
 	c.setEtag(etag)
-	if answer.State == fsm.WorkerLoading.String() {
-		return answer, http.StatusAccepted, nil
+	if resp.State == fsm.WorkerLoading.String() {
+		return resp, http.StatusAccepted, nil
 	}
-	return answer, http.StatusOK, nil
+	return resp, http.StatusOK, nil
 }
 
 func (c *call) reloadWorker() (any, int, error) {
@@ -187,14 +187,14 @@ func (c *call) reloadWorker() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	if w, there := view.Worker(c.r.PathValue("id")); there && source.Text != "" {
-		if source, missing, err = c.takeIn(w.Runtime, source); err != nil {
+	if w, exists := view.Worker(c.r.PathValue("id")); exists && source.Text != "" {
+		if source, missing, err = c.importSource(w.Runtime, source); err != nil {
 			return nil, 0, err
 		}
 	}
 	return c.changeWorker(req.By, func(ctx context.Context, cat Catalog, id string, options []worker.Option) (uint64, error) {
 		if missing {
-			cat = c.recorder()
+			cat = c.recordOnlyCatalog()
 		}
 		return cat.Reload(ctx, id, source, options...)
 	})
@@ -223,10 +223,10 @@ func (c *call) deleteWorker() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	ctx, cancel := c.outliving()
+	ctx, cancel := c.detachedContext()
 	defer cancel()
-	if err := c.catalog().Delete(ctx, c.r.PathValue("id"), worker.IfEtag(etag), worker.By(req.By), worker.Via(proposing{c})); err != nil {
+	if err := c.catalog().Delete(ctx, c.r.PathValue("id"), worker.IfEtag(etag), worker.By(req.By), worker.Via(callSubmitter{c})); err != nil {
 		return nil, 0, err
 	}
-	return Accepted{Revision: c.changed}, http.StatusOK, nil
+	return Accepted{Revision: c.changeRevision}, http.StatusOK, nil
 }

@@ -29,20 +29,20 @@ func (c *call) workers() (any, int, error) {
 		return nil, 0, err
 	}
 	name, named := c.query["name"]
-	answer := Workers{Revision: view.Revision(), Age: age, Workers: []Worker{}}
+	resp := Workers{Revision: view.Revision(), Age: age, Workers: []Worker{}}
 	size := 0
-	for w := range worker.NewClient(frozen{view}).List(filter) {
+	for w := range worker.NewClient(readOnlyView{view}).List(filter) {
 		if named && w.Name != name {
 			continue
 		}
-		if n := len(answer.Workers); n == limit || size > pageWorkerBytes {
-			answer.Next = answer.Workers[n-1].WorkerID
+		if n := len(resp.Workers); n == limit || size > pageWorkerBytes {
+			resp.Next = resp.Workers[n-1].WorkerID
 			break
 		}
 		size += sizeOf(w.Worker)
-		answer.Workers = append(answer.Workers, workerOf(view, w))
+		resp.Workers = append(resp.Workers, workerOf(view, w))
 	}
-	return answer, http.StatusOK, nil
+	return resp, http.StatusOK, nil
 }
 
 func (c *call) workerFilter() (worker.Filter, error) {
@@ -96,14 +96,14 @@ func (c *call) worker() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	w, err := worker.NewClient(frozen{view}).Get(c.r.PathValue("id"))
+	w, err := worker.NewClient(readOnlyView{view}).Get(c.r.PathValue("id"))
 	if err != nil {
 		return nil, 0, err
 	}
-	answer := workerOf(view, w)
-	answer.Revision, answer.Age = view.Revision(), age
+	resp := workerOf(view, w)
+	resp.Revision, resp.Age = view.Revision(), age
 	c.setEtag(w.Etag)
-	return answer, http.StatusOK, nil
+	return resp, http.StatusOK, nil
 }
 
 func workerOf(view *fsm.View, w worker.Worker) Worker {
@@ -111,7 +111,7 @@ func workerOf(view *fsm.View, w worker.Worker) Worker {
 		WorkerID: w.ID, Name: w.Name, Runtime: w.Runtime, State: w.State.String(),
 		StartRequested: w.StartRequested, KeepsRunning: w.KeepsRunning, Attempts: int(w.Tries), Lacks: w.Lacks,
 		InstanceID: w.InstanceID, Token: w.Token, Restart: w.Restart, Args: w.Args, Config: w.Config, Tags: labelsOf(w.Tags),
-		CreatedAt: stamp(w.CreatedAt), ChangedAt: stamp(w.ChangedAt), Etag: w.Etag, History: []WorkerSource{},
+		CreatedAt: timestamp(w.CreatedAt), ChangedAt: timestamp(w.ChangedAt), Etag: w.Etag, History: []WorkerSource{},
 	}
 	if len(w.Env) > 0 {
 		out.Env = labelsOf(w.Env)
@@ -132,10 +132,10 @@ func workerOf(view *fsm.View, w worker.Worker) Worker {
 	}
 	if f := w.Failing; f != nil {
 		out.Failing = &WorkerFailing{
-			Count: f.Count, Error: WorkerError{Type: f.Error.Type, Message: f.Error.Message}, NodeID: f.Instance.NodeID, At: stamp(f.At),
+			Count: f.Count, Error: WorkerError{Type: f.Error.Type, Message: f.Error.Message}, NodeID: f.Instance.NodeID, At: timestamp(f.At),
 		}
 		if f.Next != 0 {
-			next := stamp(f.Next)
+			next := timestamp(f.Next)
 			out.Failing.NextTry = &next
 		}
 	}
@@ -154,15 +154,15 @@ func workerOf(view *fsm.View, w worker.Worker) Worker {
 }
 
 func sourceOf(s *fsm.Source) WorkerSource {
-	return WorkerSource{Source: s.Text, SHA256: s.SHA256, Size: s.Size, By: s.By, At: stamp(s.At)}
+	return WorkerSource{Source: s.Text, SHA256: s.SHA256, Size: s.Size, By: s.By, At: timestamp(s.At)}
 }
 
 // frozen is one view of the state, to be read as a catalog.
-type frozen struct{ view *fsm.View }
+type readOnlyView struct{ view *fsm.View }
 
-func (f frozen) View() *fsm.View { return f.view }
+func (f readOnlyView) View() *fsm.View { return f.view }
 
-func (f frozen) Submit(context.Context, fsm.Op) (*fsm.Result, error) {
+func (f readOnlyView) Submit(context.Context, fsm.Op) (*fsm.Result, error) {
 	return nil, fsm.Errorf(fsm.CodeInternal, "a view can't be changed")
 }
 
