@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/errdetail"
 )
 
 // healthz is 200 while the process serves.
@@ -33,11 +34,11 @@ var uuidPattern = regexp.MustCompile(`([0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12
 // notReady is a failed probe. Callers without the token see IDs abbreviated: gossip
 // without a key relies on outsiders not knowing the cluster ID.
 func (c *call) notReady(cause error) error {
-	reason := cause.Error()
+	message := cause.Error()
 	if !c.h.authorized(c.r) {
-		reason = uuidPattern.ReplaceAllString(reason, "$1")
+		message = uuidPattern.ReplaceAllString(message, "$1")
 	}
-	return fsm.Errorf(fsm.CodeNotReady, "%s", reason)
+	return notReadyError(cause, message)
 }
 
 func (c *call) metrics() (any, int, error) {
@@ -51,4 +52,14 @@ func metricsHandler(g prometheus.Gatherer, log *slog.Logger) http.Handler {
 		ErrorLog:      slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 		ErrorHandling: promhttp.ContinueOnError,
 	})
+}
+
+// notReadyError returns a not_ready error that keeps the reason of cause, if that
+// reason is part of the HTTP API.
+func notReadyError(cause error, message string) error {
+	reason := errdetail.ReasonOf(cause)
+	if reason == errdetail.DataDir {
+		reason = ""
+	}
+	return errdetail.New(fsm.CodeNotReady, reason, message)
 }

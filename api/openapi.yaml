@@ -636,7 +636,7 @@ components:
           type: string
           enum: [already_exists, closing, draining, etag_mismatch, internal, invalid_argument, lease_held, no_quorum, not_found, not_ready, overloaded, permission_denied, session_expired, stale_token, unauthenticated, uncertain, wait_timeout, wrong_state]
         message: {type: string}
-        detail: {description: 'For lease_held the lease as lists show it; for a group that is refused its faults; for uncertain how this node names the command: boot and seq.'}
+        detail: {description: 'Depends on the code. lease_held: the Lease. invalid_argument for a group or an oversized collection: faults, a list of messages. uncertain: boot and seq, which identify the command on this node. no_quorum and not_ready: an ErrorReason, if one of its reasons applies.'}
     Health:
       type: object
       required: [revision, ok]
@@ -664,6 +664,7 @@ components:
         draining: {type: boolean}
         quorum: {$ref: '#/components/schemas/Quorum'}
         warnings: {type: array, items: {type: string}, description: 'What needs attention although the node works, such as an open port or a slow disk. For people: the text may change.'}
+        grant_bar: {$ref: '#/components/schemas/Duration', description: 'Present while the cluster grants no lease after a recovery. It is the total time that a leader must serve before grants resume, not the time remaining.'}
     Quorum:
       type: object
       properties:
@@ -1241,3 +1242,14 @@ components:
       type: object
       properties:
         revision: {$ref: '#/components/schemas/Revision'}
+    ErrorReason:
+      type: object
+      description: The detail of some no_quorum and not_ready errors. Later releases may add reasons.
+      required: [reason]
+      properties:
+        reason:
+          type: string
+          enum: [no_cluster, id_conflict]
+          description: |
+            no_cluster: the node has neither bootstrapped nor joined a cluster yet.
+            id_conflict: peers refuse the node because another process has its node ID.

@@ -11,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/errdetail"
 )
 
 type openAPIDoc struct {
@@ -169,6 +170,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		}
 		types[name] = reflect.TypeOf(v)
 	}
+	types["ErrorReason"] = reflect.TypeFor[errdetail.Detail]()
 	for name, schema := range doc.Components.Schemas {
 		typ, ok := types[name]
 		if !ok {

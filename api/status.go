@@ -14,6 +14,7 @@ type statusResponse struct {
 	Status
 	Quorum   quorumResponse `json:"quorum"`
 	Warnings []string       `json:"warnings"`
+	GrantBar Duration       `json:"grant_bar,omitempty"` // see fsm.Cluster.GrantBar
 }
 
 // quorumResponse adds what Quorum has as a method, for clients in other languages.
@@ -43,7 +44,8 @@ func (c *call) status() (any, int, error) {
 		warnings = append(warnings, n.Warnings()...)
 	}
 	quorum := Quorum{Voters: s.Quorum.Voters, Alive: s.Quorum.Alive, OK: s.Quorum.OK}
-	return statusResponse{Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Warnings: warnings, Status: Status{
+	grantBar := Duration(view.Cluster().GrantBar)
+	return statusResponse{Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Warnings: warnings, GrantBar: grantBar, Status: Status{
 		Revision: view.Revision(), Age: age,
 		NodeID: s.NodeID, InstanceID: s.InstanceID, Boot: s.Boot,
 		ClusterID: s.ClusterID, Generation: s.Generation, Version: s.Version,

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"fmt"
+
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
@@ -27,7 +29,7 @@ func (c *call) admitUpload(d artifact.Digest, size int64, stored map[artifact.Di
 		return nil
 	}
 	if err := c.node.ReadyErr(); err != nil { // the replica may not have its workers yet
-		return fsm.Errorf(fsm.CodeNotReady, "this node cannot tell whether it has room for the upload: %v", err)
+		return notReadyError(err, fmt.Sprintf("this node cannot tell whether it has room for the upload: %v", err))
 	}
 	return fsm.Errorf(fsm.CodeOverloaded, "no room for the upload: this node stores %d uploads (%d MiB) that no worker uses, and the limit is %d uploads or %d MiB; "+
 		"create workers from them, or retry when they expire, about %.0f minutes after they were uploaded",
