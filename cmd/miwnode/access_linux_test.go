@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 // otherUserCLI runs miwnode as another user, from a directory that it can use.
@@ -38,7 +39,7 @@ func TestProcessOtherUserIsKeptOut(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c, other := newCLI(t), otherUserCLI(t)
 			c.write("token", "0123456789abcdef")
-			addrs, err := freeAddrs(2)
+			addrs, err := cmdutil.FreeAddrs(2)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -61,7 +62,7 @@ func TestProcessAccessWarnings(t *testing.T) {
 		t.Skip("starts processes")
 	}
 	c := newCLI(t)
-	addrs, err := freeAddrs(1)
+	addrs, err := cmdutil.FreeAddrs(1)
 	if err != nil {
 		t.Fatal(err)
 	}

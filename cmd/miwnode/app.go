@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -16,6 +15,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/bench"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/demo"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/server"
 )
 
 // app is the command line: the process and the flags that all commands share.
@@ -30,10 +33,7 @@ type app struct {
 	output    string
 }
 
-const (
-	defaultDataDir = "miw-data"
-	defaultTimeout = 5 * time.Second
-)
+const defaultTimeout = 5 * time.Second
 
 // root is the command tree. What is not here does not exist: each command has a
 // file of its own.
@@ -54,7 +54,7 @@ also gives its command's own.`,
   miwnode exec --key nightly -- ./report.sh    # run a command while holding a lease`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		Args:          noArgs,
+		Args:          cmdutil.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return cmd.Help()
 		},
@@ -63,7 +63,7 @@ also gives its command's own.`,
 	root.SetFlagErrorFunc(flagFault)
 	flags := root.PersistentFlags()
 	flags.StringVar(&a.addr, "addr", "", "the node to talk to: unix socket or http(s) URL (default: miw.sock in --data-dir) [$MIW_ADDR]")
-	flags.StringVar(&a.dataDir, "data-dir", defaultDataDir, "data folder of the node [$MIW_DATA_DIR]")
+	flags.StringVar(&a.dataDir, "data-dir", cmdutil.DefaultDataDir, "data folder of the node [$MIW_DATA_DIR]")
 	flags.DurationVar(&a.timeout, "timeout", defaultTimeout, "deadline of each call [$MIW_TIMEOUT]")
 	flags.StringVar(&a.tokenFile, "api-token-file", "", "file with the token of a node that is called over TCP [$MIW_API_TOKEN_FILE]")
 	flags.StringVar(&a.tlsCA, "tls-ca", "", "PEM file of the authority of an https node [$MIW_TLS_CA]")
@@ -81,12 +81,12 @@ also gives its command's own.`,
 			root.AddCommand(c)
 		}
 	}
-	group("run", a.startCommand(), a.demoCommand(), a.execCommand())
+	group("run", server.Command(a.lookupEnv), demo.Command(), a.execCommand())
 	group("read", a.statusCommand(), a.membersCommand(), a.instancesCommand(), a.leasesCommand(), a.groupsCommand(), a.workersCommand("workers", "  miwnode workers"), a.jobsCommand(), a.historyCommand(), a.eventsCommand(), a.whyCommand(), a.planCommand())
 	group("operate", a.workerCommand(), a.drainCommand(), a.undrainCommand(), a.cordonCommand(), a.uncordonCommand(), a.moveCommand(), a.pinCommand(), a.unpinCommand(), a.pauseCommand(), a.resumeCommand(), a.revokeCommand(), a.stepDownCommand())
 	group("read", a.healthCommand())
 	group("operate", a.leaveCommand(), a.backupCommand(), a.restoreCommand(), a.recoverCommand(), a.inspectCommand())
-	group("prove", a.benchCommand(), a.tortureCommand())
+	group("prove", bench.Command(), a.tortureCommand())
 	group("prepare", a.keygenCommand(), a.certCommand(), a.versionCommand(), a.completionCommand())
 	root.SetHelpCommand(helpCommand())
 	root.SetHelpCommandGroupID("prepare")
@@ -131,39 +131,13 @@ func helpCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			at, rest, err := cmd.Root().Find(args)
 			if err != nil || len(rest) > 0 {
-				return unknownCommand(cmd.Root(), strings.Join(args, " "))
+				return cmdutil.UnknownCommand(cmd.Root(), strings.Join(args, " "))
 			}
 			at.InitDefaultHelpFlag()
 			at.InitDefaultVersionFlag()
 			return at.Help()
 		},
 	}
-}
-
-// noArgs and nArgs refuse arguments in the words of a usage error.
-func noArgs(cmd *cobra.Command, args []string) error { return nArgs(0, "")(cmd, args) }
-
-func nArgs(n int, what string) cobra.PositionalArgs {
-	return func(cmd *cobra.Command, args []string) error {
-		switch {
-		case len(args) > n && !cmd.HasParent():
-			return unknownCommand(cmd, args[0])
-		case len(args) > n:
-			return usage(cmd, "unexpected argument %q", args[n])
-		case len(args) < n:
-			return usage(cmd, "%s is missing", what)
-		case slices.Contains(args, ""):
-			return usage(cmd, "%s is empty", what)
-		}
-		return nil
-	}
-}
-
-func unknownCommand(cmd *cobra.Command, name string) error {
-	if near := cmd.SuggestionsFor(name); len(near) > 0 {
-		return usage(cmd, "unknown command %q, did you mean %s?", name, strings.Join(near, " or "))
-	}
-	return usage(cmd, "unknown command %q", name)
 }
 
 // shared fills the shared flags that were not given from the environment.
@@ -175,12 +149,12 @@ func (a *app) shared(cmd *cobra.Command) error {
 		flag := cmd.Flag(name)
 		if value, ok := a.lookupEnv(env); ok && flag != nil && !flag.Changed {
 			if err := flag.Value.Set(value); err != nil {
-				return usage(cmd, "%s is %q: it must be a duration such as 10s", env, value)
+				return cmdutil.UsageError(cmd, "%s is %q: it must be a duration such as 10s", env, value)
 			}
 		}
 	}
 	if a.timeout <= 0 {
-		return usage(cmd, "--timeout is %v: it must be positive", a.timeout)
+		return cmdutil.UsageError(cmd, "--timeout is %v: it must be positive", a.timeout)
 	}
 	return nil
 }
@@ -197,18 +171,18 @@ func (a *app) client(cmd *cobra.Command) (*api.Client, error) {
 	if a.tokenFile != "" {
 		token, err := api.ReadToken(a.tokenFile)
 		if err != nil {
-			return nil, usage(cmd, "--api-token-file: %v", err)
+			return nil, cmdutil.UsageError(cmd, "--api-token-file: %v", err)
 		}
 		cfg.Token = token
 	}
 	if _, port, err := net.SplitHostPort(cfg.Addr); err == nil && !strings.ContainsAny(cfg.Addr, "/") {
 		if _, err := strconv.ParseUint(port, 10, 16); err == nil {
-			return nil, usage(cmd, "--addr is %q: did you mean http://%s or https://%s?", cfg.Addr, cfg.Addr, cfg.Addr)
+			return nil, cmdutil.UsageError(cmd, "--addr is %q: did you mean http://%s or https://%s?", cfg.Addr, cfg.Addr, cfg.Addr)
 		}
 	}
 	c, err := api.NewClient(cfg)
 	if err != nil {
-		return nil, usage(cmd, "--addr: %v", err)
+		return nil, cmdutil.UsageError(cmd, "--addr: %v", err)
 	}
 	return c, nil
 }
@@ -235,7 +209,7 @@ func (a *app) where() string {
 	switch {
 	case a.addr != "":
 		return " --addr " + a.addr
-	case a.dataDir != defaultDataDir:
+	case a.dataDir != cmdutil.DefaultDataDir:
 		return " --data-dir " + a.dataDir
 	}
 	return ""

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -18,7 +19,7 @@ func (a *app) certCommand() *cobra.Command {
   miwnode cert node --ca pki --id node-1 --host 10.0.0.5 --out pki/node-1`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return unknownCommand(cmd, args[0])
+				return cmdutil.UnknownCommand(cmd, args[0])
 			}
 			return nil
 		},
@@ -31,14 +32,14 @@ func (a *app) certCommand() *cobra.Command {
 func (a *app) certCACommand() *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
-		Use: "ca", Short: "Make a certificate authority: ca.crt and ca.key", Args: noArgs,
+		Use: "ca", Short: "Make a certificate authority: ca.crt and ca.key", Args: cmdutil.NoArgs,
 		Long: `Make a certificate authority: ca.crt, which every node needs, and ca.key, which
 signs certificates and belongs on no node. It is good for 10 years. Files that exist
 are not overwritten.`,
 		Example: "  miwnode cert ca --out pki",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if out == "" {
-				return usage(cmd, "--out is missing")
+				return cmdutil.UsageError(cmd, "--out is missing")
 			}
 			if err := transport.NewCA(out); err != nil {
 				return err
@@ -54,7 +55,7 @@ func (a *app) certNodeCommand() *cobra.Command {
 	var ca, id, out string
 	var hosts, uris []string
 	cmd := &cobra.Command{
-		Use: "node", Short: "Make a node's certificate: node.crt, node.key and a copy of ca.crt", Args: noArgs,
+		Use: "node", Short: "Make a node's certificate: node.crt, node.key and a copy of ca.crt", Args: cmdutil.NoArgs,
 		Long: `Make a node's certificate: node.crt, node.key and a copy of ca.crt. It is good for
 5 years and for the node that start --id names so, no other. To renew it, make a new
 one into another folder and put its files in place of the old: a node that runs takes
@@ -69,23 +70,23 @@ PKCS #8, PKCS #1 or SEC 1 form. A cluster that uses --secret-file needs no certi
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			for _, f := range []struct{ name, value string }{{"--ca", ca}, {"--id", id}, {"--out", out}} {
 				if f.value == "" {
-					return usage(cmd, "%s is missing", f.name)
+					return cmdutil.UsageError(cmd, "%s is missing", f.name)
 				}
 			}
 			if strings.ContainsFunc(id, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) {
-				return usage(cmd, "--id is %q: it has white space or control characters", id)
+				return cmdutil.UsageError(cmd, "--id is %q: it has white space or control characters", id)
 			}
 			if len(hosts) == 0 {
-				return usage(cmd, "--host is missing: name every host name and address that the node is reached by")
+				return cmdutil.UsageError(cmd, "--host is missing: name every host name and address that the node is reached by")
 			}
 			for _, uri := range uris {
 				if !strings.Contains(uri, "://") {
-					return usage(cmd, "--uri is %q: it must look like spiffe://example.org/miwnode", uri)
+					return cmdutil.UsageError(cmd, "--uri is %q: it must look like spiffe://example.org/miwnode", uri)
 				}
 			}
 			for _, host := range hosts {
 				if strings.Contains(host, "://") {
-					return usage(cmd, "--host is %q: give only the host, or use --uri", host)
+					return cmdutil.UsageError(cmd, "--host is %q: give only the host, or use --uri", host)
 				}
 			}
 			if err := transport.NewNodeCert(ca, id, append(hosts, uris...), out); err != nil {

@@ -175,7 +175,7 @@ func checkReleasedState(t *testing.T, v *fsm.View, want []*fsmpb.Record) {
 
 func checkReleasedArtifacts(t *testing.T, n *node.Node) {
 	t.Helper()
-	store, err := artifact.Open(filepath.Join(n.DataDir(), artifactFolder))
+	store, err := artifact.Open(filepath.Join(n.DataDir(), "artifacts"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,12 +6,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
-
-// completeWords completes a flag that takes one of a few words.
-func completeWords(cmd *cobra.Command, flag string, words ...string) {
-	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
-}
 
 // completeKeys completes keys that are held.
 func (a *app) completeKeys(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
@@ -62,7 +58,7 @@ func (a *app) completionCommand() *cobra.Command {
 		Use: "completion bash|zsh|fish|powershell", Short: "Print a script that completes commands, flags, keys and instances in your shell",
 		Example: `  source <(miwnode completion bash)
   miwnode completion fish > ~/.config/fish/completions/miwnode.fish`,
-		Args:      nArgs(1, "the shell (bash, zsh, fish or powershell)"),
+		Args:      cmdutil.ExactArgs(1, "the shell (bash, zsh, fish or powershell)"),
 		ValidArgs: []string{"bash", "zsh", "fish", "powershell"},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			root := cmd.Root()
@@ -76,7 +72,7 @@ func (a *app) completionCommand() *cobra.Command {
 			case "powershell":
 				return root.GenPowerShellCompletionWithDesc(a.stdout)
 			}
-			return usage(cmd, "unknown shell %q: it must be bash, zsh, fish or powershell", args[0])
+			return cmdutil.UsageError(cmd, "unknown shell %q: it must be bash, zsh, fish or powershell", args[0])
 		},
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 func (a *app) drainCommand() *cobra.Command {
@@ -39,12 +41,12 @@ clients (exec, HTTP) that came in through its node are theirs and stay.`,
 			if err != nil {
 				return err
 			}
-			return a.empty("%s: drains, %s to hand over (miwnode instances shows how far it is)%s", shortID(i.InstanceID), count(uint64(i.Leases), "lease"), h.strangersStay())
+			return a.empty("%s: drains, %s to hand over (miwnode instances shows how far it is)%s", shortID(i.InstanceID), cmdutil.Count(uint64(i.Leases), "lease"), h.strangersStay())
 		}
 		if wait != "forever" {
 			limit, err := time.ParseDuration(wait)
 			if err != nil || limit <= 0 {
-				return &exitError{exitUsage, fmt.Errorf("--wait is %q: it must be a duration such as 2m", wait)}
+				return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--wait is %q: it must be a duration such as 2m", wait))
 			}
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeoutCause(ctx, limit, errWaitedEnough)
@@ -57,7 +59,7 @@ clients (exec, HTTP) that came in through its node are theirs and stay.`,
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 2 && wait == "forever" {
 			if _, err := time.ParseDuration(args[1]); err == nil {
-				return usage(cmd, "unexpected argument %q: write --wait=%s", args[1], args[1])
+				return cmdutil.UsageError(cmd, "unexpected argument %q: write --wait=%s", args[1], args[1])
 			}
 		}
 		return one(cmd, args)
@@ -66,7 +68,7 @@ clients (exec, HTTP) that came in through its node are theirs and stay.`,
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if wait != "" && wait != "forever" {
 			if d, err := time.ParseDuration(wait); err != nil || d <= 0 {
-				return usage(cmd, "--wait is %q: it must be a duration such as 2m", wait)
+				return cmdutil.UsageError(cmd, "--wait is %q: it must be a duration such as 2m", wait)
 			}
 		}
 		return check(cmd, args)
@@ -200,8 +202,8 @@ func (a *app) drainUnfinished(ctx context.Context, err error, left map[string]ui
 	if errors.Is(context.Cause(ctx), errWaitedEnough) {
 		return fmt.Errorf("the instance still holds %d leases (%s): it goes on draining, look at its log for what does not stop", len(left), strings.Join(keys, ", "))
 	}
-	if errors.Is(context.Cause(ctx), errInterrupted) {
-		return &exitError{exitSignal + 2, fmt.Errorf("interrupted; the instance goes on draining and still holds %d leases", len(left))}
+	if errors.Is(context.Cause(ctx), cmdutil.ErrInterrupted) {
+		return cmdutil.WithExitCode(cmdutil.ExitSignal+2, fmt.Errorf("interrupted; the instance goes on draining and still holds %d leases", len(left)))
 	}
 	return err
 }
@@ -237,18 +239,18 @@ func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d 
 	}
 	if lost := uint64(len(ended) - moved); lost > 0 {
 		verb := map[bool]string{true: "has", false: "have"}[lost == 1]
-		stays = fmt.Sprintf("; WARNING: %s %s no owner now, what it covers runs nowhere (undrain it, or start another node that takes it)%s", count(lost, "lease"), verb, stays)
+		stays = fmt.Sprintf("; WARNING: %s %s no owner now, what it covers runs nowhere (undrain it, or start another node that takes it)%s", cmdutil.Count(lost, "lease"), verb, stays)
 	}
 	if moved > 0 {
-		stays = ", longest gap between leases " + short(longest) + stays
+		stays = ", longest gap between leases " + cmdutil.ShortDuration(longest) + stays
 	}
-	return a.empty("%s: %s in %s; %d of %d leases moved%s.", shortID(i.InstanceID), end, short(took), moved, len(ended), stays)
+	return a.empty("%s: %s in %s; %d of %d leases moved%s.", shortID(i.InstanceID), end, cmdutil.ShortDuration(took), moved, len(ended), stays)
 }
 
 // grantee is what people call who got a grant: its name, or its node.
 func grantee(e *api.HistoryEntry) string {
 	if strings.HasPrefix(e.InstanceID, "http:") || e.InstanceID == "" {
-		return cmpOr(e.Name, e.InstanceID)
+		return cmp.Or(e.Name, e.InstanceID)
 	}
 	return e.NodeID
 }
@@ -267,13 +269,6 @@ func (a *app) grantAfter(ctx context.Context, c *api.Client, key string, revisio
 		}
 	}
 	return nil, nil
-}
-
-func cmpOr(s, or string) string {
-	if s == "" {
-		return or
-	}
-	return s
 }
 
 func sorted(set map[string]bool) []string { return slices.Sorted(maps.Keys(set)) }

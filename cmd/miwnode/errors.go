@@ -12,71 +12,40 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Exit codes.
-const (
-	exitFailed        = 1
-	exitUsage         = 2
-	exitUnreachable   = 69 // no quorum, or no node
-	exitLeaseLost     = 75
-	exitWaitTimeout   = 124
-	exitNotExecutable = 126
-	exitNotFound      = 127
-	exitSignal        = 128
-)
-
-// exitError carries an exit code. Without an err it says nothing.
-type exitError struct {
-	code int
-	err  error
-}
-
-func (e *exitError) Error() string {
-	if e.err == nil {
-		return fmt.Sprintf("exit code %d", e.code)
-	}
-	return e.err.Error()
-}
-
-func (e *exitError) Unwrap() error { return e.err }
-
-// usage is a fault of the command line.
-func usage(cmd *cobra.Command, format string, args ...any) error {
-	return &exitError{exitUsage, fmt.Errorf(format+"; see %s --help", append(args, cmd.CommandPath())...)}
-}
-
 // codeOf is the exit code of an error.
 func codeOf(err error) int {
-	if exit, ok := errors.AsType[*exitError](err); ok {
-		return exit.code
+	if exit, ok := errors.AsType[*cmdutil.ExitError](err); ok {
+		return exit.Code
 	}
 	if _, ok := errors.AsType[*api.UnreachableError](err); ok {
-		return exitUnreachable
+		return cmdutil.ExitUnreachable
 	}
 	switch fsm.CodeOf(err) {
 	case fsm.CodeNoQuorum, fsm.CodeNotReady, fsm.CodeClosing, fsm.CodeUncertain:
-		return exitUnreachable
+		return cmdutil.ExitUnreachable
 	case fsm.CodeInvalidArgument:
-		return exitUsage
+		return cmdutil.ExitUsage
 	case fsm.CodeWaitTimeout:
-		return exitWaitTimeout
+		return cmdutil.ExitWaitTimeout
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
-		return exitUnreachable
+		return cmdutil.ExitUnreachable
 	}
-	return exitFailed
+	return cmdutil.ExitFailed
 }
 
 // report writes an error as one line (one for each where several were joined):
 // what, why and what to do. It returns the exit code.
 func (a *app) report(cmd *cobra.Command, err error) int {
 	code := codeOf(err)
-	if exit, ok := errors.AsType[*exitError](err); ok && exit.err == nil {
+	if exit, ok := errors.AsType[*cmdutil.ExitError](err); ok && exit.Err == nil {
 		return code
 	}
-	for _, e := range flatten(err) {
+	for _, e := range cmdutil.Flatten(err) {
 		line := strings.Join(strings.Fields(words(e)), " ")
 		if hint := hintOf(e); hint != "" && !(cmd.Name() == "status" && fsm.CodeOf(e) == fsm.CodeNotReady) { // it would send to itself
 			line += "; " + hint
@@ -103,7 +72,7 @@ func words(err error) string {
 func flagFault(cmd *cobra.Command, err error) error {
 	m := unreadable.FindStringSubmatch(err.Error())
 	if m == nil {
-		return usage(cmd, "%v", err)
+		return cmdutil.UsageError(cmd, "%v", err)
 	}
 	must := "it can't be read"
 	if f := cmd.Flag(m[2]); f != nil {
@@ -118,26 +87,11 @@ func flagFault(cmd *cobra.Command, err error) error {
 			must = "it must be true or false"
 		}
 	}
-	return usage(cmd, "--%s is %s: %s", m[2], m[1], must)
+	return cmdutil.UsageError(cmd, "--%s is %s: %s", m[2], m[1], must)
 }
 
 // unreadable is how cobra says that a flag's value is of the wrong kind.
 var unreadable = regexp.MustCompile(`^invalid argument (".*") for "(?:-., )?--([a-z-]+)" flag: `)
-
-// flatten returns the errors that errors.Join put together, or err itself.
-func flatten(err error) []error {
-	if exit, ok := err.(*exitError); ok && exit.err != nil { //nolint:errorlint // the wrapper itself is looked through
-		return flatten(exit.err)
-	}
-	if joined, ok := err.(interface{ Unwrap() []error }); ok {
-		var all []error
-		for _, e := range joined.Unwrap() {
-			all = append(all, flatten(e)...)
-		}
-		return all
-	}
-	return []error{err}
-}
 
 // hintOf is what to do about an error.
 func hintOf(err error) string {

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -21,7 +22,7 @@ func (a *app) eventsCommand() *cobra.Command {
 	var kind, key string
 	var count int
 	cmd := &cobra.Command{
-		Use: "events", Short: "Follow what happens in the cluster", Args: noArgs,
+		Use: "events", Short: "Follow what happens in the cluster", Args: cmdutil.NoArgs,
 		Long: `Follow what happens in the cluster, without a hole: when the connection breaks,
 the stream goes on after the last event shown, if the node is back within --timeout.
 If not, it ends with code 69: raise --timeout to sit out a restart. A reader that fell
@@ -32,20 +33,20 @@ too far behind is told to resync. Ends on Ctrl-C, or after --count events.`,
   miwnode events --since 0 --count 20 -o json`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if a.output != "" && a.output != "json" {
-				return usage(cmd, "-o is %q: it must be json", a.output)
+				return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
 			}
 			c, err := a.client(cmd)
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			ctx, stop := interruptible(cmd.Context())
+			ctx, stop := cmdutil.Interruptible(cmd.Context())
 			defer stop()
 			if err := knownType(kind); err != nil {
-				return usage(cmd, "--type is %q: %v", kind, err)
+				return cmdutil.UsageError(cmd, "--type is %q: %v", kind, err)
 			}
 			if count < 0 {
-				return usage(cmd, "--count is %d: it must not be negative", count)
+				return cmdutil.UsageError(cmd, "--count is %d: it must not be negative", count)
 			}
 			now, err := a.revision(ctx, c)
 			if err != nil {
@@ -60,7 +61,7 @@ too far behind is told to resync. Ends on Ctrl-C, or after --count events.`,
 				now = page.Revision
 			}
 			if since > 0 && uint64(since) > now {
-				return usage(cmd, "--since is %d, and the revision is %d now: what is to come is shown without --since", since, now)
+				return cmdutil.UsageError(cmd, "--since is %d, and the revision is %d now: what is to come is shown without --since", since, now)
 			}
 			// Now is a revision, for a stream that breaks before its first event.
 			query := url.Values{"since": {strconv.FormatUint(now, 10)}}
@@ -118,7 +119,7 @@ func (a *app) follow(ctx context.Context, c *api.Client, query url.Values, count
 		shown++
 		return shown != count
 	})
-	if errors.Is(context.Cause(ctx), errInterrupted) {
+	if errors.Is(context.Cause(ctx), cmdutil.ErrInterrupted) {
 		return nil
 	}
 	if _, gone := errors.AsType[*api.UnreachableError](err); gone {

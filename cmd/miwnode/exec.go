@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node"
@@ -44,20 +45,20 @@ it or the wait, 69 when no node or no quorum was there for all of --wait.`,
   miwnode exec --key migrate --ttl 30s -- sh -c 'echo "token $MIW_TOKEN"; ./migrate'`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return usage(cmd, "the command is missing: write it after --")
+				return cmdutil.UsageError(cmd, "the command is missing: write it after --")
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := checkKey(e.key); err != nil {
-				return usage(cmd, "--key: %v", err)
+			if err := cmdutil.CheckKey(e.key); err != nil {
+				return cmdutil.UsageError(cmd, "--key: %v", err)
 			}
 			if e.ttl < node.MinSessionTTL || e.ttl > node.MaxSessionTTL {
-				return usage(cmd, "--ttl is %v: it must lie between %v and %v", e.ttl, node.MinSessionTTL, node.MaxSessionTTL)
+				return cmdutil.UsageError(cmd, "--ttl is %v: it must lie between %v and %v", e.ttl, node.MinSessionTTL, node.MaxSessionTTL)
 			}
 			e.limited = cmd.Flags().Changed("wait")
 			if e.wait < 0 {
-				return usage(cmd, "--wait is %v: it must not be negative", e.wait)
+				return cmdutil.UsageError(cmd, "--wait is %v: it must not be negative", e.wait)
 			}
 			c, err := a.client(cmd)
 			if err != nil {
@@ -89,7 +90,7 @@ type execution struct {
 // run holds the lease and runs the command under it.
 func (e *execution) run(ctx context.Context) error {
 	asynclog.CatchSIGPIPE()
-	if err := os.Unsetenv(secretVariable); err != nil { // a node's container has it in every process
+	if err := os.Unsetenv(cmdutil.SecretVariable); err != nil { // a node's container has it in every process
 		return err
 	}
 	if _, err := exec.LookPath(e.argv[0]); err != nil && !errors.Is(err, exec.ErrDot) {
@@ -100,10 +101,10 @@ func (e *execution) run(ctx context.Context) error {
 		return fmt.Errorf("the guard of the command does not start: %w", err)
 	}
 	defer g.Close(context.WithoutCancel(ctx))
-	signals := forwardable()
-	defer signals.stop()
+	signals := cmdutil.NotifyForwardable()
+	defer signals.Stop()
 
-	asking, cancel := signals.interruptible(ctx)
+	asking, cancel := signals.Interruptible(ctx)
 	s, token, err := e.acquire(asking)
 	cancel()
 	if err != nil {
@@ -115,26 +116,26 @@ func (e *execution) run(ctx context.Context) error {
 }
 
 func (e *execution) unrunnable(err error) error {
-	code := exitNotExecutable
+	code := cmdutil.ExitNotExecutable
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, os.ErrNotExist) {
-		code = exitNotFound
+		code = cmdutil.ExitNotFound
 	}
 	if inner := (*exec.Error)(nil); errors.As(err, &inner) {
 		err = inner.Err
 	}
-	return &exitError{code, fmt.Errorf("%s can't be run: %w", e.argv[0], err)}
+	return cmdutil.WithExitCode(code, fmt.Errorf("%s can't be run: %w", e.argv[0], err))
 }
 
 func (e *execution) interrupted(ctx context.Context, err error) error {
-	if sig, ok := errors.AsType[*signalError](context.Cause(ctx)); ok {
-		return &exitError{exitSignal + int(sig.signal), fmt.Errorf("%v while waiting for %q", sig, e.key)}
+	if sig, ok := errors.AsType[*cmdutil.SignalError](context.Cause(ctx)); ok {
+		return cmdutil.WithExitCode(cmdutil.ExitSignal+int(sig.Signal), fmt.Errorf("%v while waiting for %q", sig, e.key))
 	}
 	return err
 }
 
 // supervise runs the command under the lease. The guard kills it when it is not
 // fed; this loop feeds it with every confirmed keep-alive that lists the lease.
-func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSession, lease heldLease, signals *signalQueue) error {
+func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSession, lease heldLease, signals *cmdutil.SignalQueue) error {
 	if err := g.Feed(s.feed()); err != nil {
 		return err
 	}
@@ -144,8 +145,8 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSessio
 		Key: e.key, Token: lease.token,
 	})
 	if err != nil {
-		if code := guard.ExitCode(err); code == exitNotFound || code == exitNotExecutable {
-			return &exitError{code, err}
+		if code := guard.ExitCode(err); code == cmdutil.ExitNotFound || code == cmdutil.ExitNotExecutable {
+			return cmdutil.WithExitCode(code, err)
 		}
 		return fmt.Errorf("start %s: %w", e.argv[0], err)
 	}
@@ -161,16 +162,16 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSessio
 		lost = errors.New("its guard died")
 	}
 	if lost != nil {
-		return &exitError{exitLeaseLost, fmt.Errorf("the lease of %q is gone: %w; the command was stopped", e.key, lost)}
+		return cmdutil.WithExitCode(cmdutil.ExitLeaseLost, fmt.Errorf("the lease of %q is gone: %w; the command was stopped", e.key, lost))
 	}
 	if code := status.ExitCode(); code != 0 {
-		return &exitError{code: code}
+		return cmdutil.WithExitCode(code, nil)
 	}
 	return nil
 }
 
 // watch returns when the command has ended, and why its lease was lost, if it was.
-func (e *execution) watch(ctx context.Context, g *guard.Guard, p *guard.Process, s *execSession, lease heldLease, signals *signalQueue) (lost error) {
+func (e *execution) watch(ctx context.Context, g *guard.Guard, p *guard.Process, s *execSession, lease heldLease, signals *cmdutil.SignalQueue) (lost error) {
 	beat := time.NewTicker(renewEvery(e.ttl))
 	defer beat.Stop()
 	answers := make(chan keptAlive, 1) // one is asked for at a time
@@ -182,7 +183,7 @@ func (e *execution) watch(ctx context.Context, g *guard.Guard, p *guard.Process,
 		select {
 		case <-p.Done():
 			return lost
-		case sig := <-signals.ch:
+		case sig := <-signals.C:
 			_ = p.Signal(sig.(syscall.Signal)) // a command that is gone needs none
 		case <-patience.C:
 			_ = p.Stop(stopBudget(e.ttl))

@@ -2,7 +2,9 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -25,7 +27,7 @@ func (n *nodeProcess) owners(group string) map[string]string {
 	owners := map[string]string{}
 	for _, w := range g.Workloads {
 		if owners[w.Key] = ""; w.Status == "active" {
-			owners[w.Key] = cmpOr(w.Name, w.NodeID)
+			owners[w.Key] = cmp.Or(w.Name, w.NodeID)
 		}
 	}
 	return owners
@@ -166,7 +168,7 @@ func TestProcess_Group(t *testing.T) {
 
 // keyOf is a workload that the owner has.
 func keyOf(owners map[string]string, owner string) string {
-	for _, key := range sortedNames(owners) {
+	for _, key := range slices.Sorted(maps.Keys(owners)) {
 		if owners[key] == owner {
 			return key
 		}

@@ -3,44 +3,9 @@ package main
 import (
 	"fmt"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"testing"
 )
-
-func TestGroupFile(t *testing.T) {
-	c := newCLI(t)
-	path := c.write("shards.yaml", `
-group: shards
-assigner: balanced
-rebalance: graceful
-max_moves: 3
-capacity: 4.5
-workloads:
-  - key: a
-    weight: 2
-    run: ["sh", "-c", "exec ./shard a"]
-  - key: b/1
-    display_name: second
-    labels: {disk: ssd}
-    run: ./shard 'b 1'
-`)
-	got, err := readGroupFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := groupFile{
-		path: path, name: "shards", assigner: "balanced", rebalance: "graceful", maxMoves: 3, capacity: 4.5,
-		workloads: []groupWorkload{
-			{key: "a", weight: 2, argv: []string{"sh", "-c", "exec ./shard a"}},
-			{key: "b/1", displayName: "second", weight: 1, labels: map[string]string{"disk": "ssd"}, argv: []string{"./shard", "b 1"}},
-		},
-	}
-	if !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, want %+v", got, want)
-	}
-	c.run("start", "--group", path, "--check-config").ends(0).shows("good")
-}
 
 // Every fault of a file is told at once, each with its line.
 func TestGroupFile_Faults(t *testing.T) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 func (a *app) groupsCommand() *cobra.Command {
@@ -58,7 +60,7 @@ func (a *app) deleteGroupCommand() *cobra.Command {
 or a workload of it is still running: end the programs that are in it first. One
 that joins later makes the group anew.`,
 		Example: "  miwnode groups delete shards",
-		Args:    nArgs(1, "GROUP"), ValidArgsFunction: a.completeGroupNames,
+		Args:    cmdutil.ExactArgs(1, "GROUP"), ValidArgsFunction: a.completeGroupNames,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.client(cmd)
 			if err != nil {
@@ -68,7 +70,7 @@ that joins later makes the group anew.`,
 			if err := checkWords(cmd, req.By, ""); err != nil {
 				return err
 			}
-			req.By = cmpOr(req.By, a.author())
+			req.By = cmp.Or(req.By, a.author())
 			if _, err := a.call(cmd.Context(), c, api.Request{Method: "DELETE", Path: "/v1/groups/" + api.PathEscape(args[0]), Body: req}, nil); err != nil {
 				return err
 			}
@@ -81,10 +83,10 @@ that joins later makes the group anew.`,
 
 func atMostOne(cmd *cobra.Command, args []string) error {
 	if len(args) > 1 {
-		return usage(cmd, "unexpected argument %q", args[1])
+		return cmdutil.UsageError(cmd, "unexpected argument %q", args[1])
 	}
 	if slices.Contains(args, "") {
-		return usage(cmd, "the argument is empty")
+		return cmdutil.UsageError(cmd, "the argument is empty")
 	}
 	return nil
 }
@@ -125,7 +127,7 @@ func others(counts map[string]int) string {
 func plannerOf(g api.Group, called names) string {
 	switch {
 	case g.Planner != "":
-		return cmpOr(called.of[g.Planner], shortID(g.Planner))
+		return cmp.Or(called.of[g.Planner], shortID(g.Planner))
 	case len(g.Members) == 0:
 		return "nobody: no members"
 	}

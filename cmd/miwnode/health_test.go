@@ -2,22 +2,26 @@ package main
 
 import (
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 func TestHealthAddr(t *testing.T) {
-	addrs, err := freeAddrs(3)
+	addrs, err := cmdutil.FreeAddrs(3)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := newCLI(t)
 	health := addrs[2]
-	probe := c.with("MIW_HEALTH_ADDR=:" + port(health))
-	probe.run("health").ends(1).complains("127.0.0.1:" + port(health))
+	_, port, _ := net.SplitHostPort(health)
+	probe := c.with("MIW_HEALTH_ADDR=:" + port)
+	probe.run("health").ends(1).complains("127.0.0.1:" + port)
 
 	token := c.write("token", "0123456789abcdef0123")
 	first := c.launchNode("n1", "--bind", addrs[0], "--join", addrs[1], "--bootstrap-expect", "2", "--health-addr", health, "--api-token-file", token)

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -100,5 +101,5 @@ func leaseGap(e api.HistoryEntry) string {
 	if e.FormerToken == 0 {
 		return ""
 	}
-	return short(time.Duration(e.Gap))
+	return cmdutil.ShortDuration(time.Duration(e.Gap))
 }

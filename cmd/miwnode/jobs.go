@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/url"
@@ -76,7 +77,7 @@ func (a *app) showJob(j api.Job) error {
 	}
 	t := newTable(a.stdout, "FROM", "UNTIL", "OUTCOME", "BY", "NODE", "TOKEN", "DETAIL")
 	for _, r := range j.Recent {
-		t.row(r.At, r.EndedAt, r.Outcome, cmpOr(r.Name, r.InstanceID), r.NodeID, r.Token, r.Detail)
+		t.row(r.At, r.EndedAt, r.Outcome, cmp.Or(r.Name, r.InstanceID), r.NodeID, r.Token, r.Detail)
 	}
 	return t.flush()
 }

@@ -5,13 +5,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/transport"
 )
 
 func (a *app) keygenCommand() *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
-		Use: "keygen", Short: "Make a cluster secret, an API token or a gossip key: 32 random bytes in base64", Args: noArgs,
+		Use: "keygen", Short: "Make a cluster secret, an API token or a gossip key: 32 random bytes in base64", Args: cmdutil.NoArgs,
 		Long: `Make a cluster secret, an API token or a gossip key: 32 random bytes in base64.
 Make a new one for each purpose and each cluster.
 

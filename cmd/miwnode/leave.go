@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -31,7 +32,7 @@ makes it join again.`,
   miwnode leave --addr http://127.0.0.1:7480 --timeout 10m`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return usage(cmd, "unexpected argument %q: name the node with --addr or --data-dir, or use miwnode members remove if it is gone", args[0])
+				return cmdutil.UsageError(cmd, "unexpected argument %q: name the node with --addr or --data-dir, or use miwnode members remove if it is gone", args[0])
 			}
 			return nil
 		},
@@ -63,7 +64,7 @@ makes it join again.`,
 
 func (a *app) removeMemberCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "remove NODE", Short: "Remove a member that is gone", Args: nArgs(1, "NODE"),
+		Use: "remove NODE", Short: "Remove a member that is gone", Args: cmdutil.ExactArgs(1, "NODE"),
 		Long: `Remove a member that is gone for good, even if that takes the cluster below
 --min-voters. Any other member takes the request. The node's leases end when its
 session expires, as they would without the removal.

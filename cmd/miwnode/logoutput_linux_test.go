@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 // brokenOutput returns a file that accepts no writes.
@@ -78,11 +79,11 @@ func TestProcessBrokenLogOutput(t *testing.T) {
 
 			holder := c.startWithOutput(out, "exec", "--key", "k", "--ttl", "60s", "--", "sh", "-c", "touch held; exec sleep 600")
 			created("held")
-			c.startWithOutput(out, "exec", "--key", "k", "--wait", "2s", "--", "true").ends(exitWaitTimeout)
+			c.startWithOutput(out, "exec", "--key", "k", "--wait", "2s", "--", "true").ends(cmdutil.ExitWaitTimeout)
 			holder.signal(syscall.SIGKILL) // its guard logs, then closes the session long before the TTL
 			c.startWithOutput(out, "exec", "--key", "k", "--wait", "30s", "--", "true").ends(0)
 
-			c.startWithOutput(out, "start", "--api", "off").ends(exitFailed) // the data directory is in use
+			c.startWithOutput(out, "start", "--api", "off").ends(cmdutil.ExitFailed) // the data directory is in use
 			n.signal(syscall.SIGTERM)
 			n.ends(0)
 		})

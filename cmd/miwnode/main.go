@@ -4,14 +4,10 @@ import (
 	"context"
 	"io"
 	"os"
-	"time"
 
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
-
-// stderrTimeout is how long urgent work waits for a line on standard error.
-const stderrTimeout = 200 * time.Millisecond
 
 func main() {
 	guard.Main() // returns at once, except in a guard's own processes

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/leakcheck"
 )
@@ -370,7 +371,7 @@ func (n *nodeProcess) holder(key string) (node string, token uint64) {
 // startCluster starts n nodes named n1, n2, …, and waits until all are ready.
 func (c *cli) startCluster(n int, args ...string) []*nodeProcess {
 	c.t.Helper()
-	addrs, err := freeAddrs(n)
+	addrs, err := cmdutil.FreeAddrs(n)
 	if err != nil {
 		c.t.Fatal(err)
 	}

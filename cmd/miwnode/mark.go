@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -58,7 +59,7 @@ func (a *app) marking(m marking) *cobra.Command {
 	var req api.MarkRequest
 	var expires time.Duration
 	cmd := &cobra.Command{
-		Use: m.verb + " INSTANCE", Short: m.short, Long: m.long, Example: m.example, Args: nArgs(1, "INSTANCE (an instance's ID, the beginning of one, or a node's ID)"),
+		Use: m.verb + " INSTANCE", Short: m.short, Long: m.long, Example: m.example, Args: cmdutil.ExactArgs(1, "INSTANCE (an instance's ID, the beginning of one, or a node's ID)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkExpiry(cmd, expires); err != nil {
 				return err
@@ -71,7 +72,7 @@ func (a *app) marking(m marking) *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			ctx, stop := interruptible(cmd.Context())
+			ctx, stop := cmdutil.Interruptible(cmd.Context())
 			defer stop()
 			i, err := a.instance(ctx, c, args[0])
 			if err != nil {
@@ -117,7 +118,7 @@ const maxExpiry = 366 * 24 * time.Hour
 
 func checkExpiry(cmd *cobra.Command, d time.Duration) error {
 	if cmd.Flags().Changed("expires-in") && (d <= 0 || d > maxExpiry) {
-		return usage(cmd, "--expires-in is %v: it must be more than 0s and at most 366 days", d)
+		return cmdutil.UsageError(cmd, "--expires-in is %v: it must be more than 0s and at most 366 days", d)
 	}
 	return nil
 }
@@ -127,9 +128,9 @@ func checkWords(cmd *cobra.Command, by, reason string) error {
 	for _, f := range []struct{ name, text string }{{"by", by}, {"reason", reason}} {
 		switch {
 		case !utf8.ValidString(f.text):
-			return usage(cmd, "--%s is %q: it is not valid UTF-8", f.name, f.text)
+			return cmdutil.UsageError(cmd, "--%s is %q: it is not valid UTF-8", f.name, f.text)
 		case strings.ContainsFunc(f.text, unicode.IsControl):
-			return usage(cmd, "--%s is %q: it has a control character", f.name, f.text)
+			return cmdutil.UsageError(cmd, "--%s is %q: it has a control character", f.name, f.text)
 		}
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 // paging is the flags of a list.
@@ -83,7 +84,7 @@ func (a *app) membersCommand() *cobra.Command {
 			for _, m := range answer.Members {
 				seen := ""
 				if m.LastContact != nil {
-					seen = short(time.Duration(*m.LastContact)) + " ago"
+					seen = cmdutil.ShortDuration(time.Duration(*m.LastContact)) + " ago"
 				}
 				t.row(m.NodeID, m.Addr, m.Voter, m.Leader, m.Gossip, seen, m.Version, m.Zone, m.Labels)
 			}

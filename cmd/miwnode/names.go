@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -22,7 +23,7 @@ func namesOf(g api.Group) names {
 	for _, m := range g.Members {
 		name := m.NodeID
 		if strings.HasPrefix(m.InstanceID, "http:") {
-			name = cmpOr(m.Name, m.InstanceID)
+			name = cmp.Or(m.Name, m.InstanceID)
 		}
 		n.of[m.InstanceID] = name
 		often[name]++
@@ -56,13 +57,13 @@ func namesOf(g api.Group) names {
 // nameOf is what people call an instance that is there.
 func nameOf(i api.Instance) string {
 	if strings.HasPrefix(i.InstanceID, "http:") {
-		return cmpOr(i.Name, i.InstanceID)
+		return cmp.Or(i.Name, i.InstanceID)
 	}
 	return i.NodeID
 }
 
 // name is what the instance is called, its ID where it has no name here.
-func (n names) name(instance string) string { return cmpOr(n.of[instance], instance) }
+func (n names) name(instance string) string { return cmp.Or(n.of[instance], instance) }
 
 // in puts names in place of IDs in a sentence.
 func (n names) in(sentence string) string { return n.text.Replace(sentence) }

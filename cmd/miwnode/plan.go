@@ -1,19 +1,21 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 func (a *app) planCommand() *cobra.Command {
 	var without []string
 	var add int
 	cmd := &cobra.Command{
-		Use: "plan GROUP", Short: "Show what would move, changing nothing", Args: nArgs(1, "GROUP"),
+		Use: "plan GROUP", Short: "Show what would move, changing nothing", Args: cmdutil.ExactArgs(1, "GROUP"),
 		Long: `Show what the next plans of a group would move, and why; what if instances were
 gone, or so many more joined. Nothing is changed. Moves that even out the load are
 made a few at a time: those marked "later" wait for the others.`,
@@ -22,10 +24,10 @@ made a few at a time: those marked "later" wait for the others.`,
   miwnode plan shards --add 2             # before two more join`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if a.output != "" && a.output != "json" {
-				return usage(cmd, "-o is %q: it must be json", a.output)
+				return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
 			}
 			if add < 0 {
-				return usage(cmd, "--add is %d: it must not be negative", add)
+				return cmdutil.UsageError(cmd, "--add is %d: it must not be negative", add)
 			}
 			c, err := a.client(cmd)
 			if err != nil {
@@ -79,7 +81,7 @@ func (a *app) showPlan(group string, plan api.Plan, called names) error {
 			when = "later"
 			later++
 		}
-		t.row(m.Workload, cmpOr(called.name(m.From), "nobody"), cmpOr(called.name(m.To), "nobody"), when, called.in(m.Because))
+		t.row(m.Workload, cmp.Or(called.name(m.From), "nobody"), cmp.Or(called.name(m.To), "nobody"), when, called.in(m.Because))
 	}
 	if err := t.flush(); err != nil {
 		return err

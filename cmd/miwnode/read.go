@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -36,7 +38,7 @@ func (a *app) reading(r readCommand) *cobra.Command {
 		Use: r.use, Short: r.short, Long: r.long, Example: r.example, Args: r.args,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if a.output != "" && a.output != "json" {
-				return usage(cmd, "-o is %q: it must be json", a.output)
+				return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
 			}
 			c, err := a.client(cmd)
 			if err != nil {
@@ -71,12 +73,12 @@ func (a *app) reading(r readCommand) *cobra.Command {
 		},
 	}
 	if cmd.Args == nil {
-		cmd.Args = noArgs
+		cmd.Args = cmdutil.NoArgs
 	}
 	cmd.Flags().StringVarP(&a.output, "output", "o", "", "json prints the answer exactly as it came")
 	cmd.Flags().StringVar(&consistency, "consistency", "", "local (default), bounded:200ms or linearizable")
-	completeWords(cmd, "consistency", "local", "bounded:200ms", "linearizable")
-	completeWords(cmd, "output", "json")
+	cmdutil.CompleteWords(cmd, "consistency", "local", "bounded:200ms", "linearizable")
+	cmdutil.CompleteWords(cmd, "output", "json")
 	if r.flags != nil {
 		r.flags(cmd)
 	}
@@ -118,7 +120,7 @@ func (a *app) unknown(ctx context.Context, c *api.Client, err error) error {
 	if code := fsm.CodeOf(without); code != fsm.CodeNoQuorum && code != fsm.CodeNotReady {
 		return err
 	}
-	return fmt.Errorf("%w, which may be old: %s", without, cmpOr(refusal.Message, refusal.Error()))
+	return fmt.Errorf("%w, which may be old: %s", without, cmp.Or(refusal.Message, refusal.Error()))
 }
 
 // empty says in words that a list is empty.
@@ -138,5 +140,5 @@ func age(at time.Time) string {
 	if at.IsZero() {
 		return "-"
 	}
-	return short(time.Since(at).Round(time.Second))
+	return cmdutil.ShortDuration(time.Since(at).Round(time.Second))
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 // commandsOf are the lines of the n-th sh block, from 0, of a section of the README.
@@ -63,7 +65,7 @@ func TestProcess_ReadmeWorkers(t *testing.T) {
 			c = c.with(v)
 			continue
 		}
-		words, err := splitWords(line)
+		words, err := cmdutil.SplitWords(line)
 		if err != nil || words[0] != "./miwnode" {
 			t.Fatalf("%q is no command of miwnode: %v", line, err)
 		}
@@ -136,7 +138,7 @@ func TestProcess_ReadmeGroup(t *testing.T) {
 			even(6, "n1", "n3")
 			continue
 		}
-		words, err := splitWords(line)
+		words, err := cmdutil.SplitWords(line)
 		if err != nil || words[0] != "./miwnode" {
 			t.Fatalf("%q is no command of miwnode: %v", line, err)
 		}

@@ -12,13 +12,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node"
 )
 
 func (a *app) backupCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "backup FILE", Short: "Save the cluster's state and the workers' code to a file", Args: nArgs(1, "FILE"),
+		Use: "backup FILE", Short: "Save the cluster's state and the workers' code to a file", Args: cmdutil.ExactArgs(1, "FILE"),
 		Long: `Save the cluster's state and the workers' code to a file, while the cluster runs.
 It needs a quorum. An earlier backup in FILE is replaced only after the download has
 been verified. It has mode 0600 because it holds the workers' environment. There is
@@ -30,7 +31,7 @@ no time limit unless --timeout is given.`,
 				return err
 			}
 			defer c.Close()
-			ctx, stop := interruptible(cmd.Context()) // so that the partial file is removed
+			ctx, stop := cmdutil.Interruptible(cmd.Context()) // so that the partial file is removed
 			defer stop()
 			if a.timeoutGiven(cmd) {
 				var cancel context.CancelFunc
@@ -88,7 +89,7 @@ func downloadBackup(ctx context.Context, c *api.Client, path string) (*node.Insp
 func (a *app) restoreCommand() *cobra.Command {
 	var opts node.RecoverOptions
 	cmd := &cobra.Command{
-		Use: "restore FILE", Short: "Make a new cluster from a backup, in an empty data directory", Args: nArgs(1, "FILE"),
+		Use: "restore FILE", Short: "Make a new cluster from a backup, in an empty data directory", Args: cmdutil.ExactArgs(1, "FILE"),
 		Long: `Unpack a backup into an empty --data-dir, offline. The node started on it is the
 only voter of a new generation; the others join it with empty data directories.
 Sessions and leases are dropped.
@@ -115,7 +116,7 @@ func (a *app) recoverCommand() *cobra.Command {
 	var opts node.RecoverOptions
 	var yes bool
 	cmd := &cobra.Command{
-		Use: "recover", Short: "Make a stopped survivor a one-voter cluster after the majority is lost", Args: noArgs,
+		Use: "recover", Short: "Make a stopped survivor a one-voter cluster after the majority is lost", Args: cmdutil.NoArgs,
 		Long: `Make the stopped node in --data-dir the only voter of a new generation, after a
 majority of the voters has been lost for good. Run it on one survivor only; miwnode
 inspect shows which is best. Sessions and leases are dropped, and writes that the
@@ -138,7 +139,7 @@ Without --yes it only prints what it would do.`,
 				return err
 			}
 			change := fmt.Sprintf("node %s the only voter of generation %d, with %s and without its %s and %s", in.NodeID, in.State.Cluster().Generation+1,
-				keptState(in.State), count(uint64(in.State.SessionCount()), "session"), count(uint64(in.State.LeaseCount()), "lease"))
+				keptState(in.State), cmdutil.Count(uint64(in.State.SessionCount()), "session"), cmdutil.Count(uint64(in.State.LeaseCount()), "lease"))
 			if !yes {
 				return a.empty("\nThis would make %s.\n%s\nNothing was changed; add --yes to do it.", change, grantsResume(in.State, opts))
 			}
@@ -172,7 +173,7 @@ func offline(cmd *cobra.Command, hidden ...string) *cobra.Command {
 }
 
 func keptState(v *fsm.View) string {
-	return count(uint64(v.GroupCount()), "group") + ", " + count(uint64(v.WorkerCount()), "worker")
+	return cmdutil.Count(uint64(v.GroupCount()), "group") + ", " + cmdutil.Count(uint64(v.WorkerCount()), "worker")
 }
 
 func grantsResume(v *fsm.View, opts node.RecoverOptions) string {
@@ -189,7 +190,7 @@ func nextSteps(v *fsm.View, opts node.RecoverOptions) string {
 
 func (a *app) inspectCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "inspect DIR", Short: "Show what a stopped node's data directory or a backup file holds", Args: nArgs(1, "DIR"),
+		Use: "inspect DIR", Short: "Show what a stopped node's data directory or a backup file holds", Args: cmdutil.ExactArgs(1, "DIR"),
 		Long: `Show what a stopped node's data directory holds, or verify a backup file. Nothing
 is changed. The best survivor has the highest last term and, among those, the
 highest last index.`,
@@ -197,7 +198,7 @@ highest last index.`,
   miwnode inspect miw.backup -o json`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if a.output != "" && a.output != "json" {
-				return usage(cmd, "-o is %q: it must be json", a.output)
+				return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
 			}
 			in, err := node.Inspect(args[0])
 			if err != nil {
@@ -210,7 +211,7 @@ highest last index.`,
 		},
 	}
 	cmd.Flags().StringVarP(&a.output, "output", "o", "", "json prints one JSON object")
-	completeWords(cmd, "output", "json")
+	cmdutil.CompleteWords(cmd, "output", "json")
 	return offline(cmd, "data-dir")
 }
 

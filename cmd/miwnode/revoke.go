@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -21,7 +22,7 @@ pass on. The lease that is revoked is the one that is held now: a later one of
 the same key is never hit.`,
 		Example: `  miwnode revoke mailer --reason "hangs since noon"
   miwnode revoke mailer --token 1099511627790`,
-		Args: nArgs(1, "KEY"), ValidArgsFunction: a.completeKeys,
+		Args: cmdutil.ExactArgs(1, "KEY"), ValidArgsFunction: a.completeKeys,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.client(cmd)
 			if err != nil {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 // runbook runs the commands of docs/recovery.md on a cluster.
@@ -121,7 +122,7 @@ func TestProcess_Runbook(t *testing.T) {
 	r.stop(syscall.SIGKILL, "n1", "n2")
 	r.follow("Majority lost").shows("last index", "Nothing was changed", "The old files are in n3/generation-1", "grants no lease", "job")
 	r.waitVoters()
-	n3.cli.run("exec", "--key", "k", "--wait", "0", "--", "true").ends(exitWaitTimeout)
+	n3.cli.run("exec", "--key", "k", "--wait", "0", "--", "true").ends(cmdutil.ExitWaitTimeout)
 
 	r.follow("Backup").shows("wrote miw.backup", "1 worker")
 	if info, err := os.Stat(r.path("miw.backup")); err != nil || info.Mode() != 0o600 {
@@ -130,7 +131,7 @@ func TestProcess_Runbook(t *testing.T) {
 	r.run("backup", "miw.backup", "--data-dir", "n1").ends(0)
 	r.run("backup", r.write("notes.txt", "keep me"), "--data-dir", "n1").ends(1).complains("not a valid backup")
 	r.stop(syscall.SIGTERM, "n1", "n2", "n3")
-	r.run("backup", "miw.backup", "--data-dir", "n1").ends(exitUnreachable) // and leaves the file
+	r.run("backup", "miw.backup", "--data-dir", "n1").ends(cmdutil.ExitUnreachable) // and leaves the file
 	r.run("recover", "--data-dir", "miw.backup").ends(1).complains("not a survivor")
 	r.follow("Restore").shows("restored revision", "job")
 	r.waitVoters()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/internal/soak"
 )
 
@@ -47,7 +48,7 @@ func replaceKeys(t *testing.T, nodes []*nodeProcess, text string) {
 // binaries names another build for some of them.
 func (c *cli) startKeyed(flag, key string, binaries [3]string, args ...string) (nodes []*nodeProcess, addrs []string) {
 	c.t.Helper()
-	addrs, err := freeAddrs(4)
+	addrs, err := cmdutil.FreeAddrs(4)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -230,7 +231,7 @@ func TestStart_CheckCredentials(t *testing.T) {
 			r.ends(2).complains(tt.want)
 		}
 	}
-	if _, err := os.Stat(c.path(defaultDataDir)); !os.IsNotExist(err) {
+	if _, err := os.Stat(c.path(cmdutil.DefaultDataDir)); !os.IsNotExist(err) {
 		t.Errorf("--check-config made the data directory: %v", err)
 	}
 

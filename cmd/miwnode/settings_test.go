@@ -10,7 +10,7 @@ func TestSettings_CredentialIsNeverCleared(t *testing.T) {
 	for _, name := range []string{"api-token-file", "gossip-key-file", "tls-ca", "tls-cert", "tls-key"} {
 		t.Run(name, func(t *testing.T) {
 			c := c.in(t)
-			env, flag := setting{name: name}.env(), "--"+name
+			env, flag := "MIW_"+strings.ToUpper(strings.ReplaceAll(name, "-", "_")), "--"+name
 			c.write("miw.yaml", name+": secret\n")
 			c.with(env+"=").run("start", "--print-config", "--config=miw.yaml").ends(2).complains(env+" is empty", "miw.yaml: "+name)
 			c.run("start", "--print-config", "--config=miw.yaml", flag+"=").ends(2).complains(flag+" is empty", "miw.yaml")

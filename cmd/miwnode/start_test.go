@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/server"
 )
 
 // Flag beats environment beats file beats default, and --print-config says which.
@@ -187,7 +188,7 @@ func TestStart_SecondSignal(t *testing.T) {
 	select {
 	case <-n.done:
 		t.Error("a signal that came twice at once was taken for two")
-	case <-time.After(sameSignal / 2):
+	case <-time.After(server.RepeatSignalWindow / 2):
 	}
 	eventually(t, "the second signal ends it", func() bool {
 		_ = n.cmd.Process.Signal(syscall.SIGTERM) // it may be gone

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -85,10 +86,10 @@ func (a *app) steering(s steering) *cobra.Command {
 	var to string
 	var expires time.Duration
 	cmd := &cobra.Command{
-		Use: s.verb + " WORKLOAD", Short: s.short, Long: s.long, Example: s.example, Args: nArgs(1, workloadArg),
+		Use: s.verb + " WORKLOAD", Short: s.short, Long: s.long, Example: s.example, Args: cmdutil.ExactArgs(1, workloadArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if s.target && to == "" {
-				return usage(cmd, "--to is missing: name the instance, or its node")
+				return cmdutil.UsageError(cmd, "--to is missing: name the instance, or its node")
 			}
 			if err := checkExpiry(cmd, expires); err != nil {
 				return err

@@ -8,13 +8,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
 func (a *app) stepDownCommand() *cobra.Command {
 	var req api.StepDownRequest
 	cmd := &cobra.Command{
-		Use: "step-down", Short: "Hand raft's leadership to another voter", Args: noArgs,
+		Use: "step-down", Short: "Hand raft's leadership to another voter", Args: cmdutil.NoArgs,
 		Long: `Hand raft's leadership to another voter. Leases stay where they are: leadership
 has nothing to do with who owns what.`,
 		Example: `  miwnode step-down

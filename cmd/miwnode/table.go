@@ -8,6 +8,8 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 // table writes aligned columns; the first row is the heading.
@@ -52,7 +54,7 @@ func cell(v any) string {
 		}
 		return v.UTC().Format("2006-01-02 15:04:05.000Z")
 	case time.Duration:
-		return short(v)
+		return cmdutil.ShortDuration(v)
 	case map[string]string:
 		pairs := make([]string, 0, len(v))
 		for k, value := range v {
@@ -62,26 +64,6 @@ func cell(v any) string {
 		return cell(strings.Join(pairs, ","))
 	}
 	return fmt.Sprint(v)
-}
-
-// short rounds a duration to what a person wants to know.
-func short(d time.Duration) string {
-	switch {
-	case d >= time.Minute || d <= -time.Minute:
-		return d.Round(time.Second).String()
-	case d >= time.Second || d <= -time.Second:
-		return d.Round(10 * time.Millisecond).String()
-	default:
-		return d.Round(10 * time.Microsecond).String()
-	}
-}
-
-// count is a number and what it counts: 1 lease, 2 leases.
-func count(n uint64, what string) string {
-	if n != 1 {
-		what += "s"
-	}
-	return fmt.Sprintf("%d %s", n, what)
 }
 
 // uuidTail is the random end of an instance's ID after its first eight digits.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -27,7 +28,7 @@ func (a *app) tortureCommand() *cobra.Command {
 	var check string
 	var nemesis []string
 	cmd := &cobra.Command{
-		Use: "torture", Short: "Torment a cluster on this machine, and say which promises held", Args: noArgs,
+		Use: "torture", Short: "Torment a cluster on this machine, and say which promises held", Args: cmdutil.NoArgs,
 		Long: `Start nodes on this machine as processes of their own, set clients, singletons, a
 group and workers to work, torment them as the seed says, and judge from outside
 whether every promise held: one owner at any instant, growing tokens, nothing lost
@@ -53,14 +54,14 @@ and judges what there is; a second one ends at once.`,
 			if check != "" {
 				for _, name := range []string{"nodes", "for", "nemesis", "seed", "report", "binary", "network", "ttl", "ephemeral"} {
 					if cmd.Flags().Changed(name) {
-						return usage(cmd, "--check judges what was recorded: it goes with no --%s", name)
+						return cmdutil.UsageError(cmd, "--check judges what was recorded: it goes with no --%s", name)
 					}
 				}
 				return a.recheck(check)
 			}
 			var err error
 			if t.Plagues, err = jepsen.ChoosePlagues(nemesis); err != nil {
-				return usage(cmd, "--nemesis: %v", err)
+				return cmdutil.UsageError(cmd, "--nemesis: %v", err)
 			}
 			if err := checkTorture(cmd, &t); err != nil {
 				return err
@@ -98,21 +99,21 @@ func plagueTable() string {
 func checkTorture(cmd *cobra.Command, t *jepsen.Torture) error {
 	switch {
 	case runtime.GOOS != "linux":
-		return usage(cmd, "torture needs Linux: work is stopped by guards, and watched by the clock that all processes share")
+		return cmdutil.UsageError(cmd, "torture needs Linux: work is stopped by guards, and watched by the clock that all processes share")
 	case t.Nodes < 2 || t.Nodes > maxTortureNodes:
-		return usage(cmd, "--nodes is %d: it must be from 2 to %d", t.Nodes, maxTortureNodes)
+		return cmdutil.UsageError(cmd, "--nodes is %d: it must be from 2 to %d", t.Nodes, maxTortureNodes)
 	case t.Length < 5*time.Second || t.Length > 24*time.Hour:
-		return usage(cmd, "--for is %v: it must be from 5s to 24h", t.Length)
+		return cmdutil.UsageError(cmd, "--for is %v: it must be from 5s to 24h", t.Length)
 	case t.TTL < 3*time.Second || t.TTL > time.Minute:
-		return usage(cmd, "--ttl is %v: it must be from 3s to 1m", t.TTL)
+		return cmdutil.UsageError(cmd, "--ttl is %v: it must be from 3s to 1m", t.TTL)
 	case t.Network != "" && t.Network != jepsen.NetworkNamespaces && t.Network != jepsen.NetworkLoopback:
-		return usage(cmd, "--network is %q: it must be %s or %s", t.Network, jepsen.NetworkNamespaces, jepsen.NetworkLoopback)
+		return cmdutil.UsageError(cmd, "--network is %q: it must be %s or %s", t.Network, jepsen.NetworkNamespaces, jepsen.NetworkLoopback)
 	case t.Seed < 0:
-		return usage(cmd, "--seed is %d: it must not be negative", t.Seed)
+		return cmdutil.UsageError(cmd, "--seed is %d: it must not be negative", t.Seed)
 	}
 	if t.Binary != "" {
-		if err := unrunnable([]string{t.Binary}); err != nil {
-			return usage(cmd, "--binary: %v", err)
+		if err := cmdutil.CheckCommand([]string{t.Binary}); err != nil {
+			return cmdutil.UsageError(cmd, "--binary: %v", err)
 		}
 	}
 	return nil
@@ -144,14 +145,14 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 		t.Report = "miw-report-" + time.Now().Format("20060102-150405")
 	}
 	if entries, err := os.ReadDir(t.Report); err == nil && len(entries) > 0 {
-		return &exitError{exitUsage, fmt.Errorf("--report: %s is not empty; give another folder", t.Report)}
+		return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--report: %s is not empty; give another folder", t.Report))
 	}
 	t.Worker = []string{self, "torture", "worker"}
 	t.Setup = jepsen.Setup{Command: os.Args, Version: versionLine(), Binary: t.Binary, Tested: strings.TrimSpace(string(tested))}
 
-	q := listen(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	defer q.stop()
-	tctx, stop := q.interruptible(ctx)
+	q := cmdutil.NotifySignals(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer q.Stop()
+	tctx, stop := q.Interruptible(ctx)
 	defer stop()
 	hurry, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer end(nil)
@@ -169,8 +170,8 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 		}
 		show.line("Stopping early; what was seen is judged. Again Ctrl-C ends at once, without a report.")
 		select {
-		case s := <-q.ch:
-			end(&signalError{s.(syscall.Signal)})
+		case s := <-q.C:
+			end(&cmdutil.SignalError{Signal: s.(syscall.Signal)})
 		case <-hurry.Done():
 		}
 	}()
@@ -181,22 +182,22 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 	end(nil)
 	<-done
 	if err != nil {
-		if errors.Is(err, errInterrupted) {
-			return &exitError{exitSignal + signalOf(err), errors.New("ended at once; there is no report")}
+		if errors.Is(err, cmdutil.ErrInterrupted) {
+			return cmdutil.WithExitCode(cmdutil.ExitSignal+signalOf(err), errors.New("ended at once; there is no report"))
 		}
 		return err
 	}
 	verdictErr := a.sentence(rep, t.Report)
-	if verdictErr == nil && errors.Is(interrupted, errInterrupted) {
-		return &exitError{exitSignal + signalOf(interrupted), nil}
+	if verdictErr == nil && errors.Is(interrupted, cmdutil.ErrInterrupted) {
+		return cmdutil.WithExitCode(cmdutil.ExitSignal+signalOf(interrupted), nil)
 	}
 	return verdictErr
 }
 
 // signalOf is the number of the signal that ended a context.
 func signalOf(err error) int {
-	if s, ok := errors.AsType[*signalError](err); ok {
-		return int(s.signal)
+	if s, ok := errors.AsType[*cmdutil.SignalError](err); ok {
+		return int(s.Signal)
 	}
 	return int(syscall.SIGINT)
 }
@@ -221,7 +222,7 @@ func (a *app) sentence(rep *jepsen.Report, dir string) error {
 	for _, check := range jepsen.FailedChecks(rep.Verdicts) {
 		broken = append(broken, fmt.Sprintf("%s (%s)", jepsen.PromiseOf(check).Name, check))
 	}
-	return &exitError{exitFailed, fmt.Errorf("not held: %s; look at %s", strings.Join(broken, ", "), filepath.Join(dir, "report.html"))}
+	return cmdutil.WithExitCode(cmdutil.ExitFailed, fmt.Errorf("not held: %s; look at %s", strings.Join(broken, ", "), filepath.Join(dir, "report.html")))
 }
 
 func writeVerdicts(w io.Writer, rep *jepsen.Report) {
@@ -231,7 +232,7 @@ func writeVerdicts(w io.Writer, rep *jepsen.Report) {
 		if !v.OK {
 			state = "BROKEN"
 		}
-		fmt.Fprintf(w, "  %-7s %-26s %s\n", state, jepsen.PromiseOf(v.Check).Name, count(uint64(v.Checked), "thing")+" looked at")
+		fmt.Fprintf(w, "  %-7s %-26s %s\n", state, jepsen.PromiseOf(v.Check).Name, cmdutil.Count(uint64(v.Checked), "thing")+" looked at")
 		for _, f := range v.Faults {
 			fmt.Fprintf(w, "            %s\n", f)
 		}
@@ -246,7 +247,7 @@ func tortureWorkerCommand() *cobra.Command {
 		Example: "  miwnode torture worker /tmp/observer.sock n1 100ms",
 		RunE: func(_ *cobra.Command, args []string) error {
 			if code := jepsen.Worker(args); code != 0 {
-				return &exitError{code: code}
+				return cmdutil.WithExitCode(code, nil)
 			}
 			return nil
 		},

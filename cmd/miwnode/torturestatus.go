@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -167,5 +168,5 @@ func clock(p jepsen.Progress) string {
 func figures(p jepsen.Progress, faults []string) string {
 	length := jepsen.Progress{Elapsed: p.Length}
 	return fmt.Sprintf("%s/%s  ops %d (%d uncertain)  grants %d  leader %s  faults: %s  violations %d",
-		clock(p), clock(length), p.Ops, p.Uncertain, p.Grants, cmpOr(p.Leader, "none"), cmpOr(strings.Join(faults, ", "), "none"), len(p.Violations))
+		clock(p), clock(length), p.Ops, p.Uncertain, p.Grants, cmp.Or(p.Leader, "none"), cmp.Or(strings.Join(faults, ", "), "none"), len(p.Violations))
 }

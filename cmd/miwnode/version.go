@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"runtime"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -20,7 +22,7 @@ func release() string {
 	if info, ok := debug.ReadBuildInfo(); ok && v == "" {
 		v = info.Main.Version
 	}
-	return cmpOr(v, "(devel)")
+	return cmp.Or(v, "(devel)")
 }
 
 func versionLine() string {
@@ -29,7 +31,7 @@ func versionLine() string {
 
 func (a *app) versionCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "version", Short: "Show the version of this binary and of the state it can apply", Args: noArgs,
+		Use: "version", Short: "Show the version of this binary and of the state it can apply", Args: cmdutil.NoArgs,
 		Example: `  miwnode version
   miwnode version -o json`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -41,10 +43,10 @@ func (a *app) versionCommand() *cobra.Command {
 					"version": release(), "state_version": fsm.Version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
 				})
 			}
-			return usage(cmd, "-o is %q: it must be json", a.output)
+			return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
 		},
 	}
 	cmd.Flags().StringVarP(&a.output, "output", "o", "", "json prints it as JSON")
-	completeWords(cmd, "output", "json")
+	cmdutil.CompleteWords(cmd, "output", "json")
 	return cmd
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
@@ -55,7 +56,7 @@ func (e *execution) acquire(ctx context.Context) (*execSession, uint64, error) {
 		switch {
 		case err == nil:
 			return s, token, nil
-		case errors.Is(context.Cause(ctx), errInterrupted):
+		case errors.Is(context.Cause(ctx), cmdutil.ErrInterrupted):
 			return nil, 0, e.interrupted(ctx, err)
 		case !mends(err) && !errors.Is(err, errSessionLost) && !errors.Is(err, errNotFree):
 			return nil, 0, err
@@ -81,7 +82,7 @@ func (w *waiting) try(ctx context.Context) (*execSession, uint64, error) {
 	if err == nil {
 		err = s.confirm(ctx, lease)
 		if errors.Is(err, errRevoked) {
-			err = &exitError{exitLeaseLost, fmt.Errorf("the lease of %q was lost before the command began: %w", w.e.key, err)}
+			err = cmdutil.WithExitCode(cmdutil.ExitLeaseLost, fmt.Errorf("the lease of %q was lost before the command began: %w", w.e.key, err))
 		}
 	}
 	if err != nil {
@@ -151,7 +152,7 @@ func (w *waiting) note(err error) {
 
 func (w *waiting) say(format string, args ...any) {
 	why := fmt.Sprintf(format, args...)
-	asynclog.Within(stderrTimeout, func() { fmt.Fprintf(w.e.a.stderr, "miwnode exec: waiting for %q: %s\n", w.e.key, why) })
+	asynclog.Within(cmdutil.StderrTimeout, func() { fmt.Fprintf(w.e.a.stderr, "miwnode exec: waiting for %q: %s\n", w.e.key, why) })
 }
 
 // tellHolder says who holds the lease when the wait is not over soon.
@@ -221,9 +222,9 @@ func (w *waiting) inVain(ctx context.Context) error {
 	w.mu.Unlock()
 	switch {
 	case !reached && blocked != nil:
-		return &exitError{exitUnreachable, fmt.Errorf("waited %v for %q: %w", w.e.wait, w.e.key, blocked)}
+		return cmdutil.WithExitCode(cmdutil.ExitUnreachable, fmt.Errorf("waited %v for %q: %w", w.e.wait, w.e.key, blocked))
 	case blocked != nil:
-		return &exitError{exitWaitTimeout, fmt.Errorf("%q could not be had within %v: %s", w.e.key, w.e.wait, words(blocked))}
+		return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("%q could not be had within %v: %s", w.e.key, w.e.wait, words(blocked)))
 	}
 	holder := w.look(ctx, "")
 	if holder == "" {
@@ -234,7 +235,7 @@ func (w *waiting) inVain(ctx context.Context) error {
 	if holder == "" {
 		holder = "miwnode leases --key shows who holds it"
 	}
-	return &exitError{exitWaitTimeout, fmt.Errorf("%q was not free within %v: %s", w.e.key, w.e.wait, holder)}
+	return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("%q was not free within %v: %s", w.e.key, w.e.wait, holder))
 }
 
 // mends tells whether a failure may pass without a hand: no node, no quorum, a
@@ -243,5 +244,5 @@ func mends(err error) bool {
 	if _, is := errors.AsType[*tls.CertificateVerificationError](err); is || errors.Is(err, http.ErrSchemeMismatch) {
 		return false
 	}
-	return codeOf(err) == exitUnreachable || fsm.CodeOf(err) == fsm.CodeOverloaded
+	return codeOf(err) == cmdutil.ExitUnreachable || fsm.CodeOf(err) == fsm.CodeOverloaded
 }

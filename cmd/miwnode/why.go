@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 func (a *app) whyCommand() *cobra.Command {
@@ -17,7 +18,7 @@ func (a *app) whyCommand() *cobra.Command {
 		use: "why WORKLOAD", short: "Explain why a workload is where it is, or nowhere",
 		example: `  miwnode why shards/a
   miwnode why a -o json`,
-		args: nArgs(1, workloadArg),
+		args: cmdutil.ExactArgs(1, workloadArg),
 		find: func(ctx context.Context, c *api.Client, args []string) (string, url.Values, error) {
 			r, err := a.workload(ctx, c, args[0])
 			if err != nil {

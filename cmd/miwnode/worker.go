@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -35,7 +36,7 @@ where a workload is called the same. A pin or pause outlives a stop.`,
   miwnode worker delete mailer`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return unknownCommand(cmd, args[0])
+				return cmdutil.UnknownCommand(cmd, args[0])
 			}
 			return nil
 		},
@@ -62,8 +63,8 @@ func (a *app) workersCommand(use, command string) *cobra.Command {
 			cmd.Flags().StringVar(&state, "state", "", "only those in this state")
 			cmd.Flags().StringVar(&runtime, "runtime", "", "only those of this runtime")
 			cmd.Flags().StringArrayVar(&tags, "tag", nil, "only those with this tag, as k=v (repeatable: with all of them)")
-			completeWords(cmd, "state", "loading", "stopped", "running", "load_failed", "failed")
-			completeWords(cmd, "runtime", "exec", "wasm", "func")
+			cmdutil.CompleteWords(cmd, "state", "loading", "stopped", "running", "load_failed", "failed")
+			cmdutil.CompleteWords(cmd, "runtime", "exec", "wasm", "func")
 		},
 		query: func([]string) url.Values {
 			q := page.query()
@@ -163,7 +164,7 @@ func failingRemark(f api.WorkerFailing, now time.Time) string {
 	case f.NextTry == nil:
 		return fmt.Sprintf("could not be loaded where it was to run, on node %s, %s, last %s ago: %s", f.NodeID, times, age(f.At), why)
 	case now.Before(*f.NextTry):
-		return fmt.Sprintf("is failing: its run failed %s, the next is in %s: %s", times, short(f.NextTry.Sub(now).Round(100*time.Millisecond)), why)
+		return fmt.Sprintf("is failing: its run failed %s, the next is in %s: %s", times, cmdutil.ShortDuration(f.NextTry.Sub(now).Round(100*time.Millisecond)), why)
 	}
 	return fmt.Sprintf("is failing: its run failed %s, last %s ago, and was begun again: %s", times, age(f.At), why)
 }
@@ -175,7 +176,7 @@ func (a *app) workerShowCommand() *cobra.Command {
 		use: "show WORKER", short: "Show a worker, its sources, where it ran, and its last events",
 		example: `  miwnode worker show mailer
   miwnode worker show mailer -o json`,
-		args: nArgs(1, workerArg),
+		args: cmdutil.ExactArgs(1, workerArg),
 		find: func(asking context.Context, c *api.Client, args []string) (string, url.Values, error) {
 			client, ctx = c, asking
 			w, err := a.worker(asking, c, args[0])
@@ -326,7 +327,7 @@ func (w *waitFlag) check(cmd *cobra.Command) error {
 		return nil
 	}
 	if d, err := time.ParseDuration(w.text); err != nil || d <= 0 {
-		return usage(cmd, "--wait is %q: it must be a duration such as 2m", w.text)
+		return cmdutil.UsageError(cmd, "--wait is %q: it must be a duration such as 2m", w.text)
 	}
 	return nil
 }

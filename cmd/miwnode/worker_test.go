@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 // script is a worker that says that it began, appends its process number to a
@@ -152,7 +153,7 @@ func (n *nodeProcess) metrics() string {
 // Over TCP a file is uploaded; a node that runs no workers keeps it all the same.
 func TestWorker_Upload(t *testing.T) {
 	c := newCLI(t)
-	addrs, err := freeAddrs(1)
+	addrs, err := cmdutil.FreeAddrs(1)
 	if err != nil {
 		t.Fatal(err)
 	}

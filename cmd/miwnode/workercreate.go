@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/artifact"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/workercode"
@@ -52,7 +54,7 @@ any other code is a failure, and it is run again with a growing pause, some ten 
 		Example: `  miwnode worker create mailer --source ./mailer.sh --start
   miwnode worker create mailer --source ./mailer.sh --arg=-v --env QUEUE=main --config @mailer.json
   miwnode worker create sums --source ./sums.wasm --restart always --start --wait=1m`,
-		Args: nArgs(1, "NAME"),
+		Args: cmdutil.ExactArgs(1, "NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			k.req.Name = args[0]
 			if err := k.read(cmd); err != nil {
@@ -78,9 +80,9 @@ any other code is a failure, and it is run again with a growing pause, some ten 
 	f.StringVar(&k.req.By, "by", "", "who asks (default: user@host)")
 	f.StringVarP(&a.output, "output", "o", "", "json prints the answer exactly as it came")
 	k.wait.declare(cmd, "wait until it is loaded, with --start until a node has it, at most so long")
-	completeWords(cmd, "runtime", "exec", "wasm", "func")
-	completeWords(cmd, "restart", "on_failure", "always", "never")
-	completeWords(cmd, "output", "json")
+	cmdutil.CompleteWords(cmd, "runtime", "exec", "wasm", "func")
+	cmdutil.CompleteWords(cmd, "restart", "on_failure", "always", "never")
+	cmdutil.CompleteWords(cmd, "output", "json")
 	return cmd
 }
 
@@ -92,10 +94,10 @@ func sourceFlags(cmd *cobra.Command, source, digest *string) {
 // read makes the request of what the flags say.
 func (k *creation) read(cmd *cobra.Command) error {
 	if k.a.output != "" && k.a.output != "json" {
-		return usage(cmd, "-o is %q: it must be json", k.a.output)
+		return cmdutil.UsageError(cmd, "-o is %q: it must be json", k.a.output)
 	}
 	if k.req.Source == "" {
-		return usage(cmd, "--source is missing")
+		return cmdutil.UsageError(cmd, "--source is missing")
 	}
 	if err := texts(cmd, slices.Concat([]string{k.req.Name, k.req.Source, k.req.By}, k.req.Args, k.env, k.tags)...); err != nil {
 		return err
@@ -112,7 +114,7 @@ func (k *creation) read(cmd *cobra.Command) error {
 	}
 	for _, key := range slices.Sorted(maps.Keys(k.req.Env)) {
 		if strings.HasPrefix(key, "MIW_") {
-			return usage(cmd, "--env %s is reserved: the node itself sets what begins with MIW_, as MIW_CONFIG from --config", key)
+			return cmdutil.UsageError(cmd, "--env %s is reserved: the node itself sets what begins with MIW_, as MIW_CONFIG from --config", key)
 		}
 	}
 	if k.req.Tags, err = pairs(cmd, "tag", k.tags); err != nil {
@@ -121,16 +123,16 @@ func (k *creation) read(cmd *cobra.Command) error {
 	text := []byte(k.config)
 	if file, ok := strings.CutPrefix(k.config, "@"); ok {
 		if text, err = os.ReadFile(file); err != nil {
-			return usage(cmd, "--config: %v", err)
+			return cmdutil.UsageError(cmd, "--config: %v", err)
 		}
 	}
 	if len(text) > 0 {
 		if !json.Valid(text) {
-			return usage(cmd, "--config is no JSON: %.60s", text)
+			return cmdutil.UsageError(cmd, "--config is no JSON: %.60s", text)
 		}
 		k.req.Config = text
 	}
-	k.req.By = cmpOr(k.req.By, k.a.author())
+	k.req.By = cmp.Or(k.req.By, k.a.author())
 	return k.wait.check(cmd)
 }
 
@@ -138,7 +140,7 @@ func (k *creation) read(cmd *cobra.Command) error {
 func texts(cmd *cobra.Command, words ...string) error {
 	for _, word := range words {
 		if !utf8.ValidString(word) {
-			return usage(cmd, "%q is not valid UTF-8", word)
+			return cmdutil.UsageError(cmd, "%q is not valid UTF-8", word)
 		}
 	}
 	return nil
@@ -150,10 +152,10 @@ func pairs(cmd *cobra.Command, flag string, values []string) (map[string]string,
 	for _, value := range values {
 		k, v, ok := strings.Cut(value, "=")
 		if !ok || k == "" {
-			return nil, usage(cmd, "--%s is %q: it must be k=v", flag, value)
+			return nil, cmdutil.UsageError(cmd, "--%s is %q: it must be k=v", flag, value)
 		}
 		if _, twice := m[k]; twice {
-			return nil, usage(cmd, "--%s gives %q twice", flag, k)
+			return nil, cmdutil.UsageError(cmd, "--%s gives %q twice", flag, k)
 		}
 		m[k] = v
 	}
@@ -211,7 +213,7 @@ func (k *creation) knownRuntime(ctx context.Context, c *api.Client) error {
 			return nil
 		}
 	}
-	return &exitError{exitUsage, fmt.Errorf("--runtime is %q: it must be %s, and no node has one of its own that is called so", k.req.Runtime, strings.Join(ours, ", "))}
+	return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--runtime is %q: it must be %s, and no node has one of its own that is called so", k.req.Runtime, strings.Join(ours, ", ")))
 }
 
 // namesakes tells of other workers of the same name, which may not be meant.
@@ -248,7 +250,7 @@ func (a *app) bring(ctx context.Context, c *api.Client, runtime, source string) 
 	case err != nil:
 		return "", fmt.Errorf("--source: %w", err)
 	case !st.Mode().IsRegular():
-		return "", &exitError{exitUsage, fmt.Errorf("--source: %s is no regular file", source)}
+		return "", cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--source: %s is no regular file", source))
 	}
 	if !isURL(c.Addr()) {
 		path, err := filepath.Abs(source)
@@ -261,7 +263,7 @@ func (a *app) bring(ctx context.Context, c *api.Client, runtime, source string) 
 		return path, nil
 	}
 	if st.Size() > artifact.MaxUpload {
-		return "", &exitError{exitUsage, fmt.Errorf("--source: %s has %d bytes, at most %d can be uploaded; ask a node on its own machine by its socket, or name an https URL", source, st.Size(), artifact.MaxUpload)}
+		return "", cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--source: %s has %d bytes, at most %d can be uploaded; ask a node on its own machine by its socket, or name an https URL", source, st.Size(), artifact.MaxUpload))
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(a.timeout, uploadTimeout))
 	defer cancel()

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -34,7 +36,7 @@ func (a *app) workerOp(o workerOp) *cobra.Command {
 	var etag positive
 	var wait waitFlag
 	cmd := &cobra.Command{
-		Use: cmpOr(o.use, o.verb+" WORKER"), Short: o.short, Long: o.long, Example: o.example, Args: o.args, ValidArgsFunction: a.completeWorkers,
+		Use: cmp.Or(o.use, o.verb+" WORKER"), Short: o.short, Long: o.long, Example: o.example, Args: o.args, ValidArgsFunction: a.completeWorkers,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := wait.check(cmd); err != nil {
 				return err
@@ -49,7 +51,7 @@ func (a *app) workerOp(o workerOp) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			req, err := o.request(ctx, c, w, cmpOr(by, a.author()))
+			req, err := o.request(ctx, c, w, cmp.Or(by, a.author()))
 			if err != nil {
 				return err
 			}
@@ -70,7 +72,7 @@ func (a *app) workerOp(o workerOp) *cobra.Command {
 		},
 	}
 	if cmd.Args == nil {
-		cmd.Args = nArgs(1, workerArg)
+		cmd.Args = cmdutil.ExactArgs(1, workerArg)
 	}
 	cmd.Flags().StringVar(&by, "by", "", "who asks (default: user@host)")
 	cmd.Flags().Var(&etag, "etag", "only if the worker's record is at this etag")
@@ -215,7 +217,7 @@ func runs(w api.Worker) (bool, error) {
 func (a *app) awaitWorker(ctx context.Context, c *api.Client, w api.Worker, wait waitFlag, there func(api.Worker) (bool, error)) (api.Worker, error) {
 	ctx, cancel := wait.limit(ctx)
 	defer cancel()
-	ctx, stop := interruptible(ctx)
+	ctx, stop := cmdutil.Interruptible(ctx)
 	defer stop()
 	look := func() (bool, error) {
 		var now api.Worker
@@ -243,10 +245,10 @@ func (a *app) waitedFor(ctx context.Context, w api.Worker, err error) error {
 		return nil
 	}
 	if errors.Is(context.Cause(ctx), errWaitedEnough) {
-		return &exitError{exitWaitTimeout, fmt.Errorf("the wait is over: %s is %s", w.Name, standing(w))}
+		return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("the wait is over: %s is %s", w.Name, standing(w)))
 	}
-	if sig, ok := errors.AsType[*signalError](context.Cause(ctx)); ok {
-		return &exitError{exitSignal + int(sig.signal), fmt.Errorf("%v: %s is %s", sig, w.Name, standing(w))}
+	if sig, ok := errors.AsType[*cmdutil.SignalError](context.Cause(ctx)); ok {
+		return cmdutil.WithExitCode(cmdutil.ExitSignal+int(sig.Signal), fmt.Errorf("%v: %s is %s", sig, w.Name, standing(w)))
 	}
 	return err
 }
@@ -259,7 +261,7 @@ func (a *app) workerTagCommand() *cobra.Command {
   miwnode worker tag mailer zone-`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) < 2 {
-				return usage(cmd, "%s is missing", [...]string{workerArg, "KEY=VALUE"}[len(args)])
+				return cmdutil.UsageError(cmd, "%s is missing", [...]string{workerArg, "KEY=VALUE"}[len(args)])
 			}
 			return nil
 		},
@@ -274,7 +276,7 @@ func (a *app) workerTagCommand() *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			return a.tagWorker(cmd.Context(), c, args[0], change, cmpOr(by, a.author()))
+			return a.tagWorker(cmd.Context(), c, args[0], change, cmp.Or(by, a.author()))
 		},
 	}
 	cmd.Flags().StringVar(&by, "by", "", "who asks (default: user@host)")
@@ -294,11 +296,11 @@ func tagChanges(cmd *cobra.Command, words []string) (func(tags map[string]string
 		}
 		switch before, twice := set[k]; {
 		case k == "" || !ok && k == word:
-			return nil, usage(cmd, "%q is no tag: it must be KEY=VALUE, or KEY- to remove one", word)
+			return nil, cmdutil.UsageError(cmd, "%q is no tag: it must be KEY=VALUE, or KEY- to remove one", word)
 		case twice && !ok, ok && drop[k]:
-			return nil, usage(cmd, "tag %q is to be set and removed: one of them", k)
+			return nil, cmdutil.UsageError(cmd, "tag %q is to be set and removed: one of them", k)
 		case twice && before != v:
-			return nil, usage(cmd, "tag %q is to be %q and %q: one of them", k, before, v)
+			return nil, cmdutil.UsageError(cmd, "tag %q is to be %q and %q: one of them", k, before, v)
 		case ok:
 			set[k] = v
 		default:

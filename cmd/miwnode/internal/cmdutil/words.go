@@ -1,15 +1,15 @@
-package main
+package cmdutil
 
 import (
 	"fmt"
 	"strings"
 )
 
-// splitWords splits a command line as a POSIX shell would: blanks separate,
+// SplitWords splits a command line as a POSIX shell would: blanks separate,
 // quotes and backslashes keep together. Nothing is expanded or redirected: an
 // operator of the shell outside quotes is refused, since whoever writes one
 // means a shell.
-func splitWords(line string) ([]string, error) {
+func SplitWords(line string) ([]string, error) {
 	var words []string
 	var word strings.Builder
 	begun := false

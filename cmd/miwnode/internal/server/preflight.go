@@ -1,6 +1,7 @@
-package main
+package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -34,7 +35,7 @@ func (c startConfig) preflight() []error {
 			b.fault("health-addr", "is %s: %w", c.healthAddr, err)
 		}
 	}
-	if cmpOr(c.server.Listen, "off") == "off" {
+	if cmp.Or(c.server.Listen, "off") == "off" {
 		return b.errs
 	}
 	if err := tryListen(c.server.Listen); err != nil {

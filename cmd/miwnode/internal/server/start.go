@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"context"
@@ -13,16 +13,18 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node"
 )
 
-func (a *app) startCommand() *cobra.Command {
+// Command returns the start command, which reads its environment with lookupEnv.
+func Command(lookupEnv func(string) (string, bool)) *cobra.Command {
 	var file textFlag
 	var printConfig, checkConfig bool
 	cmd := &cobra.Command{
-		Use: "start", Short: "Run a node until SIGINT or SIGTERM, then leave gracefully", Args: noArgs,
+		Use: "start", Short: "Run a node until SIGINT or SIGTERM, then leave gracefully", Args: cmdutil.NoArgs,
 		Long: `Run a node until SIGINT or SIGTERM, then leave gracefully: drain, release, hand
 leadership over. A second signal, half a second later or more, ends the process at
 once.
@@ -74,27 +76,29 @@ set; elsewhere use --secret-file. miwnode status warns of what is left open.`,
 
   miwnode start --config miw.yaml --check-config`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, fileErr := a.resolve(cmd, file.given)
+			stdout := cmd.OutOrStdout()
+			s, fileErr := resolve(cmd, file.given, lookupEnv)
 			if printConfig {
 				if fileErr != nil {
-					return &exitError{exitUsage, fileErr}
+					return cmdutil.WithExitCode(cmdutil.ExitUsage, fileErr)
 				}
-				return s.print(a.stdout)
+				return s.print(stdout)
 			}
-			cfg, err := s.build(a.stderr)
+			cfg, err := s.build(cmd.ErrOrStderr())
 			if checkConfig {
 				err = errors.Join(err, cfg.commandless())
 			}
 			if err := errors.Join(fileErr, err); err != nil {
-				return &exitError{exitUsage, err}
+				return cmdutil.WithExitCode(cmdutil.ExitUsage, err)
 			}
 			if checkConfig {
 				for _, remark := range cfg.remarks() {
-					if err := a.empty("note: %s", remark); err != nil {
+					if _, err := fmt.Fprintln(stdout, "note:", remark); err != nil {
 						return err
 					}
 				}
-				return a.empty("the configuration is good")
+				_, err := fmt.Fprintln(stdout, "the configuration is good")
+				return err
 			}
 			return runNode(cmd.Context(), cfg)
 		},
@@ -109,8 +113,8 @@ set; elsewhere use --secret-file. miwnode status warns of what is left open.`,
 // runNode runs a node, its API, singletons, groups and workers until a signal ends
 // it or the node can't go on. It returns at the end of the process.
 func runNode(ctx context.Context, cfg startConfig) error {
-	q := listen(os.Interrupt, syscall.SIGTERM) // from here on no signal ends the process by default
-	defer q.stop()
+	q := cmdutil.NotifySignals(os.Interrupt, syscall.SIGTERM) // from here on no signal ends the process by default
+	defer q.Stop()
 	asynclog.CatchSIGPIPE()
 	defer asynclog.Flush(cfg.log)
 	if err := guard.Available(); err != nil && len(cfg.singletons)+len(cfg.groups) > 0 {
@@ -175,7 +179,7 @@ func runNode(ctx context.Context, cfg startConfig) error {
 	close(leaving)
 	stopAPI()
 	served.Wait()
-	if _, signalled := errors.AsType[*signalError](context.Cause(ctx)); err == nil && !signalled && context.Cause(ctx) != nil {
+	if _, signalled := errors.AsType[*cmdutil.SignalError](context.Cause(ctx)); err == nil && !signalled && context.Cause(ctx) != nil {
 		err = context.Cause(ctx)
 	}
 	if errors.Is(err, context.Canceled) {
@@ -186,32 +190,32 @@ func runNode(ctx context.Context, cfg startConfig) error {
 
 // awaitSignals begins the graceful leave with the first signal and ends the
 // process with the second: the guard then stops its commands.
-func awaitSignals(ctx context.Context, q *signalQueue, cancel context.CancelCauseFunc, log *slog.Logger, left <-chan struct{}) {
+func awaitSignals(ctx context.Context, q *cmdutil.SignalQueue, cancel context.CancelCauseFunc, log *slog.Logger, left <-chan struct{}) {
 	var first time.Time
 	select {
-	case s := <-q.ch:
+	case s := <-q.C:
 		first = time.Now()
 		log.Info("leaving: work is drained and handed over; a second signal ends the process at once", "signal", s.String())
-		cancel(&signalError{s.(syscall.Signal)})
+		cancel(&cmdutil.SignalError{Signal: s.(syscall.Signal)})
 	case <-left:
 		return
 	case <-ctx.Done():
 	}
 	for {
 		select {
-		case s := <-q.ch:
-			if time.Since(first) < sameSignal {
+		case s := <-q.C:
+			if time.Since(first) < RepeatSignalWindow {
 				continue
 			}
 			log.Warn("ended by a second signal")
-			asynclog.Wait(log, stderrTimeout)
-			os.Exit(exitSignal + int(s.(syscall.Signal)))
+			asynclog.Wait(log, cmdutil.StderrTimeout)
+			os.Exit(cmdutil.ExitSignal + int(s.(syscall.Signal)))
 		case <-left:
 			return
 		}
 	}
 }
 
-// sameSignal is how soon a repeat of a signal is the same one: timeout(1) and
+// RepeatSignalWindow is how soon a repeat of a signal is the same one: timeout(1) and
 // others signal a process and then its group.
-const sameSignal = time.Second
+const RepeatSignalWindow = time.Second

@@ -1,4 +1,4 @@
-package main
+package demo
 
 import (
 	"fmt"
@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 // narrator writes the commentary, each line with the time since the beginning.
@@ -152,7 +154,7 @@ func (o *observer) board() (lines []string) {
 		for _, t := range o.fresh {
 			longest = max(longest, t.gap)
 		}
-		lines = append(lines, fmt.Sprintf("  %d taken over; the longest that nobody ran one of them: %s", len(o.fresh), short(longest)))
+		lines = append(lines, fmt.Sprintf("  %d taken over; the longest that nobody ran one of them: %s", len(o.fresh), cmdutil.ShortDuration(longest)))
 		o.fresh = nil
 	}
 	return lines
@@ -163,7 +165,7 @@ func (o *observer) sums() (runs int, gaps string, overlaps int) {
 	defer o.mu.Unlock()
 	gaps = "no gap to measure"
 	if o.longest > 0 {
-		gaps = fmt.Sprintf("%d of them take-overs, the longest gap %s", o.gaps, short(o.longest))
+		gaps = fmt.Sprintf("%d of them take-overs, the longest gap %s", o.gaps, cmdutil.ShortDuration(o.longest))
 	}
 	return o.runs, gaps, o.overlaps
 }
@@ -179,7 +181,7 @@ func (o *observer) close() {
 		}
 		gap := time.Since(t.last.ended)
 		o.longest = max(o.longest, gap)
-		o.say.line("Nobody has run %s for %s.", w, short(gap))
+		o.say.line("Nobody has run %s for %s.", w, cmdutil.ShortDuration(gap))
 	}
 }
 

@@ -1,4 +1,10 @@
-package main
+// Package bench implements "miwnode bench", which measures latency, throughput and
+// failover times on local three-node clusters.
+//
+// Each measurement, called a cell, starts a cluster of its own: in this process
+// (cluster.go), or as child processes if the cell kills a node or reads its resource
+// usage (processes.go).
+package bench
 
 import (
 	"context"
@@ -14,6 +20,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/load"
 )
 
@@ -61,11 +68,13 @@ type bench struct {
 	progress io.Writer
 }
 
-func (a *app) benchCommand() *cobra.Command {
+// Command returns the bench command.
+func Command() *cobra.Command {
 	var (
-		cells []string
-		runs  int
-		b     bench
+		cells  []string
+		runs   int
+		output string
+		b      bench
 	)
 	cmd := &cobra.Command{
 		Use:   "bench",
@@ -76,23 +85,23 @@ runs' 99th percentiles. Cells that take minutes (idle, hold) run only when named
 		Example: `  miwnode bench
   miwnode bench --cells pairs/spread,handover --runs 5
   miwnode bench --cells idle,hold --window 60s -o json`,
-		Args: noArgs,
+		Args: cmdutil.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if runs < 1 || b.duration <= 0 || b.window <= 0 {
-				return usage(cmd, "--runs, --duration and --window must be positive")
+				return cmdutil.UsageError(cmd, "--runs, --duration and --window must be positive")
 			}
-			if a.output != "" && a.output != "json" {
-				return usage(cmd, "-o is %q: it must be json, or left out for a table", a.output)
+			if output != "" && output != "json" {
+				return cmdutil.UsageError(cmd, "-o is %q: it must be json, or left out for a table", output)
 			}
 			chosen, err := chooseCells(cells)
 			if err != nil {
-				return usage(cmd, "%v", err)
+				return cmdutil.UsageError(cmd, "%v", err)
 			}
 			if b.self, err = os.Executable(); err != nil {
 				return err
 			}
-			b.progress = a.stderr
-			return b.measure(cmd.Context(), chosen, runs, a.output, a.stdout)
+			b.progress = cmd.ErrOrStderr()
+			return b.measure(cmd.Context(), chosen, runs, output, cmd.OutOrStdout())
 		},
 	}
 	f := cmd.Flags()
@@ -101,7 +110,7 @@ runs' 99th percentiles. Cells that take minutes (idle, hold) run only when named
 	f.DurationVar(&b.duration, "duration", 3*time.Second, "measured time of a run, where a cell counts calls")
 	f.DurationVar(&b.window, "window", 60*time.Second, "length of a CPU reading")
 	f.StringVar(&b.dir, "dir", "", "folder for the clusters' data (default a temporary one)")
-	f.StringVarP(&a.output, "output", "o", "", "json prints a line for each cell")
+	f.StringVarP(&output, "output", "o", "", "json prints a line for each cell")
 	cmd.AddCommand(benchWorkerCommand())
 	return cmd
 }

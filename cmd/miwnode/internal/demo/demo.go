@@ -1,4 +1,6 @@
-package main
+// Package demo implements "miwnode demo", which runs three nodes in one process, kills
+// and drains them, and reports how their workloads move.
+package demo
 
 import (
 	"bufio"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
@@ -53,10 +56,11 @@ var demoTiming = node.Timing{
 	StopBudget: 300 * time.Millisecond, DrainTimeout: 2 * time.Second, KillTimeout: time.Second, RaftTimeout: 300 * time.Millisecond,
 }
 
-func (a *app) demoCommand() *cobra.Command {
+// Command returns the demo command.
+func Command() *cobra.Command {
 	var length, killAfter, restartAfter time.Duration
 	cmd := &cobra.Command{
-		Use: "demo", Short: "Watch three nodes in one process share work out and take it over from each other", Args: noArgs,
+		Use: "demo", Short: "Watch three nodes in one process share work out and take it over from each other", Args: cmdutil.NoArgs,
 		Long: `Run three nodes in one process, in a temporary folder, over loopback. They share
 out six workloads evenly, and two more run on one of them while the others stand
 by. A node is killed as if its machine had lost power; the others take over; it
@@ -71,17 +75,17 @@ first in place of the scripted kill.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			for name, d := range map[string]time.Duration{"--for": length, "--kill-after": killAfter, "--restart-after": restartAfter} {
 				if d < 0 {
-					return usage(cmd, "%s is %v: it must not be negative", name, d)
+					return cmdutil.UsageError(cmd, "%s is %v: it must not be negative", name, d)
 				}
 			}
 			if length > 0 && killAfter >= length {
-				return usage(cmd, "--kill-after is %v: it must be less than --for (%v)", killAfter, length)
+				return cmdutil.UsageError(cmd, "--kill-after is %v: it must be less than --for (%v)", killAfter, length)
 			}
-			ctx, stop := interruptible(cmd.Context())
+			ctx, stop := cmdutil.Interruptible(cmd.Context())
 			defer stop()
-			d := newDemo(a.stdout)
+			d := newDemo(cmd.OutOrStdout())
 			if length == 0 {
-				d.commands = readLines(ctx, a.stdin)
+				d.commands = readLines(ctx, cmd.InOrStdin())
 			}
 			return d.run(ctx, script{length, killAfter, restartAfter})
 		},
@@ -363,7 +367,7 @@ func (d *demo) stop() {
 // verdict sums up; an overlap is a failure.
 func (d *demo) verdict() error {
 	runs, gaps, overlaps := d.seen.sums()
-	d.say.line("%s, %s.", count(uint64(runs), "run"), gaps)
+	d.say.line("%s, %s.", cmdutil.Count(uint64(runs), "run"), gaps)
 	if overlaps > 0 {
 		return fmt.Errorf("a workload ran twice at once %d times: this must never happen, please report it", overlaps)
 	}

@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"bufio"
@@ -8,12 +8,11 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
@@ -33,15 +32,7 @@ func newSingleton(n *node.Node, s singleton, cfg startConfig) *coord.Runner {
 }
 
 func newCommand(n *node.Node, s singleton, cfg startConfig) *command {
-	return &command{singleton: s, node: n, addr: socketOf(cfg), timing: cfg.node.Timing.WithDefaults(), log: cfg.log.With("node", n.ID(), "key", s.key)}
-}
-
-func socketOf(cfg startConfig) string {
-	abs, err := filepath.Abs(filepath.Join(cfg.node.DataDir, api.SocketName))
-	if err != nil {
-		return cfg.server.Socket
-	}
-	return abs
+	return &command{singleton: s, node: n, addr: cmdutil.SocketPath(cfg.node.DataDir), timing: cfg.node.Timing.WithDefaults(), log: cfg.log.With("node", n.ID(), "key", s.key)}
 }
 
 // command is the work of a singleton, or of a workload of a group.

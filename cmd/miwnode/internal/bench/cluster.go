@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/load"
@@ -34,7 +35,7 @@ func (b *bench) startCluster(ctx context.Context) (*benchCluster, error) {
 		return nil, err
 	}
 	c := &benchCluster{stop: func() {}, dir: dir}
-	if c.addrs, err = freeAddrs(3); err == nil {
+	if c.addrs, err = cmdutil.FreeAddrs(3); err == nil {
 		err = c.boot(ctx)
 	}
 	if err == nil {

@@ -1,22 +1,23 @@
-package main
+package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
 	"time"
 	"unicode"
-	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
@@ -80,7 +81,7 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 		c.server.TLS, c.server.TLSCert, c.server.TLSKey = c.node.TLS, "", ""
 	}
 	// A closed API keeps nobody out while the cluster port is open.
-	c.node.SameUser = c.server.TokenFile != "" || cmpOr(c.server.Listen, "off") == "off"
+	c.node.SameUser = c.server.TokenFile != "" || cmp.Or(c.server.Listen, "off") == "off"
 	c.apiConns = b.number("api-max-connections")
 	c.singletons = b.singletons()
 	c.groups = b.groups()
@@ -89,7 +90,7 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 	judged.Insecure = judged.Insecure || !secretsRead // that they are missing has been said
 	b.add(judged.Validate())
 	b.add(c.server.Validate())
-	if port(c.server.Listen) != "" && port(c.server.Listen) == port(cmpOr(c.node.Bind, node.DefaultBind)) {
+	if port(c.server.Listen) != "" && port(c.server.Listen) == port(cmp.Or(c.node.Bind, node.DefaultBind)) {
 		b.fault("api", "is %s: that is the port of --bind (%s), give it another", c.server.Listen, c.node.Bind)
 	}
 	c.settings, c.valid = s, len(b.errs) == 0
@@ -126,7 +127,7 @@ func (c startConfig) remarks() (all []string) {
 	told := map[string]bool{}
 	for _, g := range c.groups {
 		for _, w := range g.workloads {
-			if err := unrunnable(w.argv); err != nil && !told[w.argv[0]] {
+			if err := cmdutil.CheckCommand(w.argv); err != nil && !told[w.argv[0]] {
 				told[w.argv[0]] = true
 				all = append(all, fmt.Sprintf("%s: workload %s: %v", g.path, w.key, err))
 			}
@@ -143,26 +144,11 @@ func (c startConfig) commandless() error {
 		errs = c.preflight()
 	}
 	for _, s := range c.singletons {
-		if err := unrunnable(s.argv); err != nil {
+		if err := cmdutil.CheckCommand(s.argv); err != nil {
 			errs = append(errs, fmt.Errorf("--singleton %s: %w", s.key, err))
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// unrunnable tells why a command can't be run here.
-func unrunnable(argv []string) error {
-	if len(argv) == 0 {
-		return nil // that is told elsewhere
-	}
-	_, err := exec.LookPath(argv[0])
-	if err == nil || errors.Is(err, exec.ErrDot) {
-		return nil
-	}
-	if inner := (*exec.Error)(nil); errors.As(err, &inner) {
-		err = inner.Err
-	}
-	return fmt.Errorf("%s can't be run: %w", argv[0], err)
 }
 
 // builder collects faults.
@@ -197,7 +183,7 @@ func (b *builder) add(err error) {
 	if err == nil {
 		return
 	}
-	for _, e := range flatten(err) {
+	for _, e := range cmdutil.Flatten(err) {
 		about := ""
 		text := fieldName.ReplaceAllStringFunc(e.Error(), func(word string) string {
 			name, ok := fieldNames[word]
@@ -268,7 +254,7 @@ func (b *builder) labels() map[string]string {
 // secrets reads the files that hold them and tells whether it could.
 func (b *builder) secrets(c *node.Config) bool {
 	faults := len(b.errs)
-	if b.text("secret-file") != "" || b.text(secretVariable) != "" {
+	if b.text("secret-file") != "" || b.text(cmdutil.SecretVariable) != "" {
 		c.Secret = b.clusterSecret()
 		return len(b.errs) == faults
 	}
@@ -298,11 +284,11 @@ func (b *builder) secrets(c *node.Config) bool {
 
 // clusterSecret reads --secret-file or MIW_SECRET. Its errors never quote the secret.
 func (b *builder) clusterSecret() (secret *transport.Secret) {
-	file, value := b.text("secret-file"), b.text(secretVariable)
-	origin, err := secretVariable, error(nil)
+	file, value := b.text("secret-file"), b.text(cmdutil.SecretVariable)
+	origin, err := cmdutil.SecretVariable, error(nil)
 	switch {
 	case file != "" && value != "":
-		b.fault("secret-file", "and %s are both set: remove one of them", secretVariable)
+		b.fault("secret-file", "and %s are both set: remove one of them", cmdutil.SecretVariable)
 	case file != "":
 		origin = b.settings["secret-file"].origin
 		secret, err = transport.LoadSecret(file)
@@ -336,11 +322,11 @@ func (b *builder) singletons() []singleton {
 			b.fault("singleton", "is %q: it must be key=CMD", s)
 			continue
 		}
-		if err := checkKey(key); err != nil {
+		if err := cmdutil.CheckKey(key); err != nil {
 			b.fault("singleton", "is %.60q: %w", s, err)
 			continue
 		}
-		argv, err := splitWords(line)
+		argv, err := cmdutil.SplitWords(line)
 		switch {
 		case err != nil:
 			b.fault("singleton", "%s: %w", key, err)
@@ -353,25 +339,6 @@ func (b *builder) singletons() []singleton {
 		all = append(all, singleton{key, argv})
 	}
 	return all
-}
-
-// checkKey tells what is wrong with a lease key that a user gave.
-func checkKey(key string) error {
-	switch {
-	case key == "":
-		return errors.New("the key is empty")
-	case strings.TrimSpace(key) == "":
-		return errors.New("the key is blank")
-	case len(key) > 512:
-		return fmt.Errorf("the key has %d bytes, at most 512 are taken", len(key))
-	case !utf8.ValidString(key):
-		return errors.New("the key is not valid UTF-8")
-	case strings.ContainsFunc(key, unicode.IsControl):
-		return errors.New("the key has a control character")
-	case strings.HasPrefix(key, "miw/"):
-		return errors.New("keys under miw/ are the product's own")
-	}
-	return nil
 }
 
 func (b *builder) logger(stderr io.Writer) *slog.Logger {
@@ -388,4 +355,29 @@ func (b *builder) logger(stderr io.Writer) *slog.Logger {
 		b.fault("log-format", "is %q: it must be text or json", format)
 	}
 	return asynclog.Wrap(slog.New(slog.NewTextHandler(stderr, opts)))
+}
+
+// healthAddr returns the setting --health-addr.
+func (b *builder) healthAddr() string {
+	addr := b.text("health-addr")
+	if addr == "" || addr == "off" {
+		return ""
+	}
+	host, healthPort, err := cmdutil.SplitHealthAddr(addr)
+	if err != nil {
+		b.fault("health-addr", "%v", err)
+		return ""
+	}
+	for _, other := range [][2]string{{"bind", cmp.Or(b.text("bind"), node.DefaultBind)}, {"api", b.text("api")}} {
+		otherHost, _, _ := net.SplitHostPort(other[1])
+		if port(other[1]) == healthPort && (host == otherHost || !isSpecificIP(host) || !isSpecificIP(otherHost)) {
+			b.fault("health-addr", "is %s: --%s (%s) uses that port, choose another", addr, other[0], other[1])
+		}
+	}
+	return addr
+}
+
+func isSpecificIP(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return err == nil && !ip.IsUnspecified()
 }

@@ -1,4 +1,4 @@
-package main
+package demo
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/node"
 )
@@ -40,7 +41,7 @@ func (n *demoNode) start(join []string, expect int) error {
 	if n.node, err = node.New(cfg); err != nil {
 		return fmt.Errorf("make %s: %w", n.name, err)
 	}
-	server, err := api.NewServer(n.node, api.ServerConfig{Socket: socketOf(startConfig{node: cfg})})
+	server, err := api.NewServer(n.node, api.ServerConfig{Socket: cmdutil.SocketPath(n.dir)})
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"errors"
@@ -10,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -240,7 +241,7 @@ func (r *groupReader) command(n *yaml.Node) (argv []string) {
 	switch n.Kind {
 	case yaml.ScalarNode:
 		var err error
-		if argv, err = splitWords(n.Value); err != nil {
+		if argv, err = cmdutil.SplitWords(n.Value); err != nil {
 			r.fault(n, "run: %w", err)
 			return argv
 		}
@@ -274,7 +275,7 @@ func (b *builder) groups() []groupFile {
 	paths := map[string]string{}
 	for _, path := range b.settings["group"].values {
 		g, err := readGroupFile(path)
-		for _, e := range flatten(err) {
+		for _, e := range cmdutil.Flatten(err) {
 			if e != nil {
 				b.fault("group", "%w", e)
 			}

@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/artifact"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/coord/worker/execrt"
@@ -69,7 +70,7 @@ func (w *workforce) open(cfg startConfig) error {
 	} else {
 		timing := cfg.node.Timing.WithDefaults()
 		exec, err := execrt.New(execrt.Config{
-			Spawner: w.node, Dir: filepath.Join(cfg.node.DataDir, runFolder), Addr: socketOf(cfg), StopBudget: timing.StopBudget, KillTimeout: timing.KillTimeout,
+			Spawner: w.node, Dir: filepath.Join(cfg.node.DataDir, runFolder), Addr: cmdutil.SocketPath(cfg.node.DataDir), StopBudget: timing.StopBudget, KillTimeout: timing.KillTimeout,
 		})
 		if err != nil {
 			return err

@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"errors"
@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 // A setting of start is a flag, an environment variable MIW_<FLAG> and a key of
@@ -35,7 +37,7 @@ type setting struct {
 
 var startSettings = []setting{
 	{"id", text, "", "node ID (default: made at the first start and kept in the data folder)"},
-	{"data-dir", text, defaultDataDir, "data folder: identity, log, snapshots, miw.sock"},
+	{"data-dir", text, cmdutil.DefaultDataDir, "data folder: identity, log, snapshots, miw.sock"},
 	{"moved", truth, "false", "the data folder was moved or restored and nothing else of it is left: for one start, to take it for the original"},
 	{"bind", text, "127.0.0.1:7400", "host:port to listen on, UDP and TCP"},
 	{"advertise", text, "", "host:port that peers are told (default: --bind's)"},
@@ -75,10 +77,6 @@ var startSettings = []setting{
 
 // credentialSettings turn authentication or encryption off when they are empty.
 var credentialSettings = []string{"api-token-file", "gossip-key-file", "secret-file", "tls-ca", "tls-cert", "tls-key"}
-
-// secretVariable holds the cluster secret itself. It is deliberately neither a flag
-// nor a key of the config file.
-const secretVariable = "MIW_SECRET"
 
 func (s setting) env() string {
 	return "MIW_" + strings.ToUpper(strings.ReplaceAll(s.name, "-", "_"))
@@ -129,16 +127,16 @@ func settingFlags(cmd *cobra.Command) {
 	for name, words := range map[string][]string{
 		"log-level": {"debug", "info", "warn", "error"}, "log-format": {"text", "json"}, "voters": {"1", "3", "5", "7"},
 	} {
-		completeWords(cmd, name, words...)
+		cmdutil.CompleteWords(cmd, name, words...)
 	}
 }
 
 // resolve lays flags over environment over file over defaults. Faults of the
 // file are all reported.
-func (a *app) resolve(cmd *cobra.Command, configFlags []string) (settings, error) {
+func resolve(cmd *cobra.Command, configFlags []string, lookupEnv func(string) (string, bool)) (settings, error) {
 	var errs []error
 	fromFile := map[string][]string{}
-	file, _ := a.lookupEnv("MIW_CONFIG")
+	file, _ := lookupEnv("MIW_CONFIG")
 	var replaced []string
 	for _, next := range configFlags {
 		if next != "" {
@@ -161,7 +159,7 @@ func (a *app) resolve(cmd *cobra.Command, configFlags []string) (settings, error
 		if values, ok := fromFile[s.name]; ok {
 			layers = append(layers, resolved{values, file + ": " + s.name})
 		}
-		if value, ok := a.lookupEnv(s.env()); ok {
+		if value, ok := lookupEnv(s.env()); ok {
 			layers = append(layers, resolved{splitEnv(s.kind, value), s.env()})
 		}
 		layers = append(layers, s.flagLayers(cmd)...)
@@ -170,10 +168,10 @@ func (a *app) resolve(cmd *cobra.Command, configFlags []string) (settings, error
 			errs = append(errs, checkNotCleared(layers))
 		}
 	}
-	if value, _ := a.lookupEnv(secretVariable); value != "" {
-		all[secretVariable] = resolved{[]string{value}, secretVariable}
+	if value, _ := lookupEnv(cmdutil.SecretVariable); value != "" {
+		all[cmdutil.SecretVariable] = resolved{[]string{value}, cmdutil.SecretVariable}
 	}
-	errs = append(errs, os.Unsetenv(secretVariable)) // no child process may inherit it
+	errs = append(errs, os.Unsetenv(cmdutil.SecretVariable)) // no child process may inherit it
 	for _, path := range replaced {
 		errs = append(errs, all.checkNotDropped(path, file))
 	}
@@ -221,7 +219,7 @@ func (s settings) checkNotDropped(replaced, used string) error {
 	for _, name := range credentialSettings {
 		restricts[name] = resolved{values: values[name]}.text() != ""
 	}
-	restricts["secret-file"] = restricts["secret-file"] && s[secretVariable].text() == ""
+	restricts["secret-file"] = restricts["secret-file"] && s[cmdutil.SecretVariable].text() == ""
 	for _, name := range sortedNames(restricts) {
 		if restricts[name] && (s[name].origin == "default" || s[name].text() == "") {
 			return fmt.Errorf("--config: %s replaces %s, whose %s would be lost: files are not merged, so name one or repeat the setting", used, replaced, name)
@@ -323,7 +321,7 @@ func yamlValues(k kind, n *yaml.Node) ([]string, error) {
 func nearest(name string) string {
 	plain := strings.ToLower(strings.NewReplacer("_", "-", " ", "-").Replace(name))
 	if plain == "secret" {
-		return `, use "secret-file" or ` + secretVariable
+		return `, use "secret-file" or ` + cmdutil.SecretVariable
 	}
 	for _, s := range startSettings {
 		if s.name == plain || strings.ReplaceAll(s.name, "-", "") == strings.ReplaceAll(plain, "-", "") {
@@ -346,8 +344,8 @@ func (s settings) print(out io.Writer) error {
 			return err
 		}
 	}
-	if s[secretVariable].text() != "" {
-		_, err := fmt.Fprintf(out, "# %s is set; its value is not shown\n", secretVariable)
+	if s[cmdutil.SecretVariable].text() != "" {
+		_, err := fmt.Fprintf(out, "# %s is set; its value is not shown\n", cmdutil.SecretVariable)
 		return err
 	}
 	return nil

@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"bufio"
@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/load"
 )
@@ -51,7 +52,7 @@ func (b *bench) startProcessesWith(ctx context.Context, env []string, args ...st
 		return nil, err
 	}
 	c := &benchProcesses{b: b, dir: dir, args: args, env: env}
-	if c.addrs, err = freeAddrs(3); err != nil {
+	if c.addrs, err = cmdutil.FreeAddrs(3); err != nil {
 		return nil, err
 	}
 	for i := range c.addrs {
@@ -225,7 +226,7 @@ func (b *bench) failover(ctx context.Context, args ...string) (row load.Row, err
 // it runs, over a connection that ends with it.
 func benchWorkerCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "worker SOCKET", Hidden: true, Args: nArgs(1, "the observer's socket"),
+		Use: "worker SOCKET", Hidden: true, Args: cmdutil.ExactArgs(1, "the observer's socket"),
 		Short:   "Tell an observer that this runs, until TERM (used by bench itself)",
 		Example: "  miwnode bench worker /tmp/observer.sock",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -511,18 +512,4 @@ func (b *bench) reading(ctx context.Context, c *benchCluster) (cpu, entries floa
 	}
 	after, err := cpuOf(self)
 	return 100 * (after - before).Seconds() / b.window.Seconds(), float64(c.nodes[0].Status().AppliedIndex - index), err
-}
-
-// freeAddrs are loopback addresses that nobody listens on now.
-func freeAddrs(n int) ([]string, error) {
-	var addrs []string
-	for range n {
-		ln, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return nil, err
-		}
-		defer ln.Close()
-		addrs = append(addrs, ln.Addr().String())
-	}
-	return addrs, nil
 }

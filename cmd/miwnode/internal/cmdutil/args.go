@@ -1,0 +1,89 @@
+package cmdutil
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+)
+
+// NoArgs and ExactArgs refuse arguments in the words of a usage error.
+func NoArgs(cmd *cobra.Command, args []string) error { return ExactArgs(0, "")(cmd, args) }
+
+func ExactArgs(n int, what string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		switch {
+		case len(args) > n && !cmd.HasParent():
+			return UnknownCommand(cmd, args[0])
+		case len(args) > n:
+			return UsageError(cmd, "unexpected argument %q", args[n])
+		case len(args) < n:
+			return UsageError(cmd, "%s is missing", what)
+		case slices.Contains(args, ""):
+			return UsageError(cmd, "%s is empty", what)
+		}
+		return nil
+	}
+}
+
+func UnknownCommand(cmd *cobra.Command, name string) error {
+	if near := cmd.SuggestionsFor(name); len(near) > 0 {
+		return UsageError(cmd, "unknown command %q, did you mean %s?", name, strings.Join(near, " or "))
+	}
+	return UsageError(cmd, "unknown command %q", name)
+}
+
+// CompleteWords completes a flag that takes one of a few words.
+func CompleteWords(cmd *cobra.Command, flag string, words ...string) {
+	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
+}
+
+// CheckKey tells what is wrong with a lease key that a user gave.
+func CheckKey(key string) error {
+	switch {
+	case key == "":
+		return errors.New("the key is empty")
+	case strings.TrimSpace(key) == "":
+		return errors.New("the key is blank")
+	case len(key) > 512:
+		return fmt.Errorf("the key has %d bytes, at most 512 are taken", len(key))
+	case !utf8.ValidString(key):
+		return errors.New("the key is not valid UTF-8")
+	case strings.ContainsFunc(key, unicode.IsControl):
+		return errors.New("the key has a control character")
+	case strings.HasPrefix(key, "miw/"):
+		return errors.New("keys under miw/ are the product's own")
+	}
+	return nil
+}
+
+func SplitHealthAddr(addr string) (host, port string, err error) {
+	host, port, err = net.SplitHostPort(addr)
+	number, portErr := strconv.ParseUint(port, 10, 16)
+	if err != nil || portErr != nil {
+		return "", "", fmt.Errorf("is %q: it must be host:port or :port, such as :7481", addr)
+	}
+	return host, strconv.FormatUint(number, 10), nil
+}
+
+// CheckCommand tells why a command can't be run here.
+func CheckCommand(argv []string) error {
+	if len(argv) == 0 {
+		return nil // that is told elsewhere
+	}
+	_, err := exec.LookPath(argv[0])
+	if err == nil || errors.Is(err, exec.ErrDot) {
+		return nil
+	}
+	if inner := (*exec.Error)(nil); errors.As(err, &inner) {
+		err = inner.Err
+	}
+	return fmt.Errorf("%s can't be run: %w", argv[0], err)
+}

@@ -1,0 +1,45 @@
+// Package cmdutil holds the helpers that the commands of miwnode share: exit codes,
+// argument validation, signal handling and formatting.
+package cmdutil
+
+import (
+	"net"
+	"path/filepath"
+	"time"
+
+	"github.com/miwnode/miwnode/api"
+)
+
+// DefaultDataDir is the default of --data-dir.
+const DefaultDataDir = "miw-data"
+
+// StderrTimeout is how long urgent work waits for a line on standard error.
+const StderrTimeout = 200 * time.Millisecond
+
+// SecretVariable holds the cluster secret itself. It is deliberately neither a flag
+// nor a key of the config file.
+const SecretVariable = "MIW_SECRET"
+
+// SocketPath returns the path of the API socket in dataDir. The path is absolute unless
+// the working directory cannot be determined.
+func SocketPath(dataDir string) string {
+	path := filepath.Join(dataDir, api.SocketName)
+	if abs, err := filepath.Abs(path); err == nil {
+		return abs
+	}
+	return path
+}
+
+// FreeAddrs are loopback addresses that nobody listens on now.
+func FreeAddrs(n int) ([]string, error) {
+	var addrs []string
+	for range n {
+		ln, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			return nil, err
+		}
+		defer ln.Close()
+		addrs = append(addrs, ln.Addr().String())
+	}
+	return addrs, nil
+}

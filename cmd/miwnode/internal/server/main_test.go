@@ -1,0 +1,13 @@
+package server
+
+import (
+	"testing"
+
+	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/leakcheck"
+)
+
+func TestMain(m *testing.M) {
+	guard.Main() // --check-config rejects --group without a guard
+	leakcheck.Main(m)
+}
