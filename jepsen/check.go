@@ -11,31 +11,31 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// Names of the checks. A planted bug is demanded by one of these.
+// Names of the checks, as they appear in reports.
 const (
-	CheckHistory  = "history"             // the recording itself makes sense
+	CheckHistory  = "history"             // the recording is well-formed
 	CheckRegister = "lease-register"      // every key is a linearizable lease register
 	CheckOverlap  = "run-overlap"         // two runs of one key never overlap
-	CheckTokens   = "token-order"         // tokens only grow
-	CheckAcks     = "acknowledged-writes" // what was acknowledged is there
+	CheckTokens   = "token-order"         // tokens only increase
+	CheckAcks     = "acknowledged-writes" // acknowledged writes are in the log
 	CheckTakeOver = "take-over"           // a wanted key runs again within the widest bound
-	CheckBounds   = "take-over-bounds"    // and within that of its kind, where one fault is to blame
-	CheckHandOver = "hand-over"           // a key that is moved runs again a commit after the old run's stop
-	CheckPlan     = "group-plan"          // nothing is given to who takes nothing; loads are even at rest
-	CheckHash     = "state-hash"          // equal revision, equal state
-	CheckEvents   = "event-stream"        // no hole, no difference between readers
-	CheckRecords  = "exactly-once"        // executions of jobs are counted once
-	CheckDisk     = "disk-trouble"        // a node whose disk refuses a write says so and stops serving
+	CheckBounds   = "take-over-bounds"    // a gap with at most one cause is within the bound for its kind
+	CheckHandOver = "hand-over"           // a moved key runs within a commit of the old run's stop
+	CheckPlan     = "group-plan"          // plans respect drains, cordons and pins, and end up balanced
+	CheckHash     = "state-hash"          // replicas at the same revision are equal
+	CheckEvents   = "event-stream"        // event streams have no gaps, and readers agree
+	CheckRecords  = "exactly-once"        // each job execution is counted once
+	CheckDisk     = "disk-trouble"        // a node reports a failed disk write and stops serving
 
 	CheckCatalogRecord = "catalog-record" // every worker is a linearizable record with an etag
-	CheckCatalogEvents = "catalog-events" // one event for each transition, all on the paths of the state machine
-	CheckLostStart     = "lost-start"     // an acknowledged start runs, or the worker says why not
-	CheckLoadedSource  = "loaded-source"  // what was loaded is the source of the record, by an attempt that counts
+	CheckCatalogEvents = "catalog-events" // each transition has one event and is legal
+	CheckLostStart     = "lost-start"     // an acknowledged start runs, or the worker reports an error
+	CheckLoadedSource  = "loaded-source"  // a load result belongs to the current source and attempt
 
-	CheckExits    = "exits"         // no process ends by itself
-	CheckRecovery = "recovery"      // every node is ready again once all is healed
-	CheckLeave    = "bounded-leave" // a node that is told to leave is gone in time
-	CheckLeaks    = "leaks"         // nothing is left behind
+	CheckExits    = "exits"         // no process exits unexpectedly
+	CheckRecovery = "recovery"      // every node is ready after all faults are healed
+	CheckLeave    = "bounded-leave" // a graceful stop finishes in time
+	CheckLeaks    = "leaks"         // no processes, goroutines or handles are leaked
 )
 
 const (
@@ -43,35 +43,34 @@ const (
 	eventEnded   = "lease.ended"
 )
 
-// Bounds are the settings that the take-over bounds are made of.
+// Bounds holds the parameters from which the checks derive their expectations.
 type Bounds struct {
 	TTL      time.Duration `json:"ttl"`
-	Election time.Duration `json:"election"` // longest until a leader serves, once a majority can talk
-	Slack    time.Duration `json:"slack"`    // commits, clock rates, and what the tier's own machinery costs
-	// Wanted are the keys that every node's runners want for as long as it is up.
+	Election time.Duration `json:"election"` // longest time until a leader serves, once a majority is connected
+	Slack    time.Duration `json:"slack"`    // allowance for commits, clock rates and the tier's overhead
+	// Wanted lists the keys that every node tries to run while it is up.
 	Wanted []string `json:"wanted,omitempty"`
-	// Sound are the sources of workers that load and run for as long as they are
-	// to, whatever is done to the cluster.
+	// Sound lists the worker sources that must load and keep running under any fault.
 	Sound []string `json:"sound,omitempty"`
-	// Invalid are all the sources of workers that are not programs. Set it where
-	// loads can't be observed.
+	// Invalid lists all worker sources that are not executable. Set it where loads cannot be
+	// observed.
 	Invalid []string `json:"invalid,omitempty"`
 }
 
-// takeOver is the longest a wanted key may be without a run once a majority of
-// the nodes is undisturbed: election, TTL and a commit.
+// takeOver returns the longest time a wanted key may go without a run once a majority of the
+// nodes is undisturbed: an election, a TTL and a commit.
 func (b Bounds) takeOver() time.Duration { return b.Election + b.TTL + b.Slack }
 
 // Verdict is the outcome of one check.
 type Verdict struct {
 	Check   string   `json:"check"`
 	OK      bool     `json:"ok"`
-	Checked int      `json:"checked"` // how many things it looked at
+	Checked int      `json:"checked"` // number of items examined
 	Faults  []string `json:"faults,omitempty"`
 }
 
-// Outcome is "held", "broken", or "unseen" where there was nothing to look at,
-// which shows nothing.
+// Outcome returns "held" or "broken", or "unseen" if the check had nothing to examine and so
+// proves nothing.
 func (v Verdict) Outcome() string {
 	switch {
 	case !v.OK:
@@ -90,7 +89,7 @@ func verdict(check string, checked int, faults []string) Verdict {
 	return Verdict{Check: check, OK: len(faults) == 0, Checked: checked, Faults: faults}
 }
 
-// Check judges a history.
+// Check runs the checks that apply to both tiers.
 func Check(h *History) []Verdict {
 	return []Verdict{
 		checkHistory(h), checkRegister(h), checkOverlap(h), checkTokens(h), checkAcks(h),
@@ -99,10 +98,10 @@ func Check(h *History) []Verdict {
 	}
 }
 
-// CheckProcesses judges a history of real processes: their conduct, too. What
-// matters most comes first.
+// CheckProcesses is [Check] plus the checks for real processes. The most important verdicts
+// come first.
 func CheckProcesses(h *History) []Verdict {
-	first := []string{CheckTokens, CheckOverlap} // the last of them before all
+	first := []string{CheckTokens, CheckOverlap} // in reverse order of importance
 	all := append(Check(h), checkExits(h), checkRecovery(h), checkLeaves(h), checkLeaks(h))
 	slices.SortStableFunc(all, func(a, b Verdict) int {
 		return cmp.Compare(slices.Index(first, b.Check), slices.Index(first, a.Check))
@@ -121,8 +120,8 @@ func FailedChecks(vs []Verdict) []string {
 	return names
 }
 
-// checkHistory: calls of one stream follow one another, and runs have not
-// ended before they began. Nothing else can be concluded from a bad recording.
+// checkHistory checks that the calls of a stream do not overlap and that nothing ends before
+// it starts. The other checks mean nothing on a malformed recording.
 func checkHistory(h *History) Verdict {
 	var faults []string
 	last := map[int]Op{}
@@ -133,7 +132,7 @@ func checkHistory(h *History) Verdict {
 			faults = append(faults, fmt.Sprintf("stream %d: %s %s returned at %v, called at %v", o.Stream, o.Kind, o.Key, o.Return, o.Call))
 		}
 		if p, ok := last[o.Stream]; ok && o.Call < p.Return {
-			faults = append(faults, fmt.Sprintf("stream %d: %s called at %v while %s was under way until %v", o.Stream, o.Kind, o.Call, p.Kind, p.Return))
+			faults = append(faults, fmt.Sprintf("stream %d: %s called at %v while %s was in flight until %v", o.Stream, o.Kind, o.Call, p.Kind, p.Return))
 		}
 		last[o.Stream] = o
 	}
@@ -145,8 +144,8 @@ func checkHistory(h *History) Verdict {
 	return verdict(CheckHistory, len(h.Ops)+len(h.Runs), faults)
 }
 
-// searchLimit bounds the search for one key's order. A search that is not done
-// by then has decided nothing: that is a failure of the check.
+// searchLimit bounds the linearizability search for one key. A search that times out fails the
+// check.
 const searchLimit = 30 * time.Second
 
 func checkRegister(h *History) Verdict {
@@ -157,9 +156,9 @@ func checkRegister(h *History) Verdict {
 		checked += len(steps)
 		switch porcupine.CheckOperationsTimeout(model, steps, searchLimit) {
 		case porcupine.Illegal:
-			fault := fmt.Sprintf("%s: no order of its %d operations is legal", key, len(steps))
-			if len(faults) == 0 { // which takes seconds; the first key is where to look
-				fault += "; the shortest bad prefix ends with " + badPrefix(model, steps, leftOpen)
+			fault := fmt.Sprintf("%s: its %d operations are not linearizable", key, len(steps))
+			if len(faults) == 0 { // the search takes seconds, so do it for the first key only
+				fault += "; the shortest illegal prefix ends with " + badPrefix(model, steps, leftOpen)
 			}
 			faults = append(faults, fault)
 		case porcupine.Unknown:
@@ -169,16 +168,17 @@ func checkRegister(h *History) Verdict {
 	return verdict(CheckRegister, checked, faults)
 }
 
-// leftOpen is an operation without its return; not ok: it says nothing then.
+// leftOpen returns the operation as if it had not returned. ok is false if it then reveals
+// nothing.
 func leftOpen(input any) (open any, ok bool) {
 	s := input.(step)
 	s.open = true
 	return s, s.kind != KindRead && s.outcome != Refused
 }
 
-// badPrefix names the operation whose return makes the history illegal. What
-// was under way at a cut is left open there, so a prefix of a legal history is
-// legal and the search may halve.
+// badPrefix describes the operation whose return makes the history illegal. Operations in
+// flight at a cut are left open, so every prefix of a legal history is legal and binary search
+// applies.
 func badPrefix(m porcupine.Model, ops []porcupine.Operation, leftOpen func(input any) (open any, ok bool)) string {
 	ends := slices.Clone(ops)
 	slices.SortStableFunc(ends, func(a, b porcupine.Operation) int { return cmp.Compare(a.Return, b.Return) })
@@ -227,16 +227,16 @@ func (h *History) runsOf(key string) []Run {
 	return runs
 }
 
-// checkOverlap: the promise itself. At no instant two runs of one key.
+// checkOverlap checks the central guarantee: two runs of one key never overlap.
 func checkOverlap(h *History) Verdict {
 	var faults []string
 	for _, key := range h.keys() {
 		runs := h.runsOf(key)
 		for i := 1; i < len(runs); i++ {
-			// Compare with the run that ends last among those before.
+			// Compare with the earlier run that stops last.
 			latest := slices.MaxFunc(runs[:i], func(a, b Run) int { return cmp.Compare(a.Stop, b.Stop) })
 			if runs[i].Start < latest.Stop {
-				faults = append(faults, fmt.Sprintf("%s: token %d in %s started at %v, token %d in %s ran until %v (%s): %v of two owners",
+				faults = append(faults, fmt.Sprintf("%s: token %d in %s started at %v, token %d in %s ran until %v (%s): %v with two owners",
 					key, runs[i].Token, runs[i].Proc, runs[i].Start, latest.Token, latest.Proc, latest.Stop, latest.End, min(latest.Stop, runs[i].Stop)-runs[i].Start))
 			}
 		}
@@ -244,9 +244,8 @@ func checkOverlap(h *History) Verdict {
 	return verdict(CheckOverlap, len(h.Runs), faults)
 }
 
-// checkTokens: each start has a larger token than every earlier start of its
-// key, except a restart under the same grant; grants of all keys grow in the
-// order of the log.
+// checkTokens checks that each run has a larger token than all earlier runs of its key, except
+// for a restart under the same grant, and that the tokens of all keys increase in log order.
 func checkTokens(h *History) Verdict {
 	var faults []string
 	for _, key := range h.keys() {
@@ -275,19 +274,19 @@ func checkTokens(h *History) Verdict {
 	return verdict(CheckTokens, len(h.Runs)+grants, faults)
 }
 
-// log is the event stream as all readers together saw it, one event of each
-// number (checkEvents says whether they agree).
+// log merges the events of all readers into one stream without duplicates. checkEvents
+// verifies that the readers agree.
 func (h *History) log() []Event {
 	events := slices.Clone(h.Events)
 	slices.SortStableFunc(events, func(a, b Event) int { return cmp.Or(a.before(&b), cmp.Compare(a.At, b.At)) })
 	return slices.CompactFunc(events, func(a, b Event) bool { return a.before(&b) == 0 })
 }
 
-// checkAcks: every acknowledged grant and release is in the log exactly once,
-// and nothing ran without a grant.
+// checkAcks checks that every acknowledged grant and release is in the log exactly once, and
+// that nothing ran without a grant.
 func checkAcks(h *History) Verdict {
 	if len(h.Events) == 0 {
-		return verdict(CheckAcks, 0, nil) // a history without readers, by hand
+		return verdict(CheckAcks, 0, nil) // a test history without readers
 	}
 	var faults []string
 	type grant struct {
@@ -323,12 +322,12 @@ func checkAcks(h *History) Verdict {
 		case KindAcquire:
 			checked++
 			if granted[grant{o.Key, o.Got}] == 0 {
-				faults = append(faults, fmt.Sprintf("%s: token %d was answered to %s at %v and is not in the log", o.Key, o.Got, o.Who, o.Return))
+				faults = append(faults, fmt.Sprintf("%s: token %d was granted to %s at %v but is not in the log", o.Key, o.Got, o.Who, o.Return))
 			}
 		case KindRelease:
 			checked++
 			if r := ended[grant{o.Key, o.Token}]; !slices.ContainsFunc(r, byHolder) {
-				faults = append(faults, fmt.Sprintf("%s: release of token %d was answered to %s at %v; the log says %v", o.Key, o.Token, o.Who, o.Return, r))
+				faults = append(faults, fmt.Sprintf("%s: release of token %d was acknowledged to %s at %v, but the log has end reasons %v", o.Key, o.Token, o.Who, o.Return, r))
 			}
 		}
 	}
@@ -346,13 +345,13 @@ func checkAcks(h *History) Verdict {
 	return verdict(CheckAcks, checked, faults)
 }
 
-// byHolder tells whether a grant ended by its holder's word: it may have been
-// asked to hand it over or to stop before.
+// byHolder reports whether a grant with this end reason was released by its holder, possibly
+// in response to a transfer or a revoke.
 func byHolder(reason string) bool {
 	return reason == "released" || reason == "moved" || reason == "revoked"
 }
 
-// checkHash: copies at one revision are equal.
+// checkHash checks that replicas at the same revision are equal.
 func checkHash(h *History) Verdict {
 	var faults []string
 	first := map[uint64]Sample{}
@@ -371,8 +370,8 @@ func checkHash(h *History) Verdict {
 	return verdict(CheckHash, compared, faults)
 }
 
-// checkEvents: readers agree on every event, get them in order, and miss none
-// between two that they got unless they were told so.
+// checkEvents checks that readers agree on every event, receive events in order, and skip none
+// without a resync notice.
 func checkEvents(h *History) Verdict {
 	var faults []string
 	log := h.log()
@@ -400,9 +399,9 @@ func checkEvents(h *History) Verdict {
 		}
 		switch j := at[number{p.Revision, p.Position}]; {
 		case i <= j:
-			faults = append(faults, fmt.Sprintf("%s got event %d.%d after %d.%d", e.Reader, e.Revision, e.Position, p.Revision, p.Position))
+			faults = append(faults, fmt.Sprintf("%s received event %d.%d after %d.%d", e.Reader, e.Revision, e.Position, p.Revision, p.Position))
 		case i > j+1:
-			faults = append(faults, fmt.Sprintf("%s got event %d.%d right after %d.%d and missed %d, first %d.%d %s", e.Reader, e.Revision, e.Position, p.Revision, p.Position, i-j-1, log[j+1].Revision, log[j+1].Position, log[j+1].Type))
+			faults = append(faults, fmt.Sprintf("%s received event %d.%d directly after %d.%d and missed %d, first %d.%d %s", e.Reader, e.Revision, e.Position, p.Revision, p.Position, i-j-1, log[j+1].Revision, log[j+1].Position, log[j+1].Type))
 		}
 	}
 	return verdict(CheckEvents, len(h.Events), faults)

@@ -11,9 +11,9 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Kinds of call of the worker catalog. Their Key is that of the worker's lease,
-// Token the etag that the caller demands (0: any), Got the etag of the answer,
-// and Worker what was asked for or, of a show, what was answered.
+// Operations on the worker catalog. In their Op, Key is the key of the worker's lease, Token
+// is the required etag (0 for any), Got is the etag in the response, and Worker holds the
+// request or, for a show, the response.
 const (
 	KindCreate Kind = "create"
 	KindStart  Kind = "start"
@@ -24,22 +24,22 @@ const (
 	KindShow   Kind = "show" // linearizable
 )
 
-// finalReader is who shows every worker when all is healed and nothing may be under
-// way any more.
+// finalReader is the caller that reads every worker after the cluster has settled. The value
+// is stored in recordings.
 const finalReader = "rest"
 
-// WorkerSeen is a worker as a call names it, or as an answer or an event shows it.
+// WorkerSeen is a worker as it appears in a request, a response or an event.
 type WorkerSeen struct {
 	Name           string `json:"name,omitempty"`
-	Source         string `json:"source,omitempty"` // the last that was asked for
+	Source         string `json:"source,omitempty"` // the most recently requested source
 	State          string `json:"state,omitempty"`
 	StartRequested bool   `json:"start_requested,omitempty"`
 	KeepsRunning   bool   `json:"keeps_running,omitempty"`
 	Tags           string `json:"tags,omitempty"`  // k=v, sorted
-	Error          string `json:"error,omitempty"` // its type
+	Error          string `json:"error,omitempty"` // the error type
 }
 
-// States of a worker.
+// Worker states.
 var (
 	stateLoading    = fsm.WorkerLoading.String()
 	stateStopped    = fsm.WorkerStopped.String()
@@ -48,7 +48,7 @@ var (
 	stateFailed     = fsm.WorkerFailed.String()
 )
 
-// Events of a worker, without "worker.".
+// Worker event types, without the prefix "worker.".
 const (
 	workerCreated   = "created"
 	workerRequested = "start_requested"
@@ -62,12 +62,12 @@ const (
 	workerDeleted   = "deleted"
 )
 
-// change is one change of a worker's record that events tell of, one or two.
+// change is one update of a worker's record, which emits one or two events.
 type change struct {
 	revision uint64
 	events   []string
-	by       string        // who asked for it; "" = nobody: a load or a run ended
-	seen     time.Duration // first
+	by       string        // the call that requested it, or "" if a load or a run ended
+	seen     time.Duration // when it was first observed
 	after    WorkerSeen
 }
 
@@ -75,17 +75,17 @@ func (c *change) what() string { return strings.Join(c.events, "+") }
 
 func (c *change) deleted() bool { return c.events[0] == workerDeleted }
 
-// workerLifecycle is all that was seen of one worker.
+// workerLifecycle is everything observed about one worker.
 type workerLifecycle struct {
 	key          string
 	changes      []change
 	calls        []Op
-	changeByCall map[string]int // the change that a call asked for, by By
-	faults       []string       // changes that no worker goes through
-	count        int            // events
+	changeByCall map[string]int // index into changes, by Op.By
+	faults       []string       // illegal changes
+	count        int            // number of events
 }
 
-// catalog sorts what was seen of workers by their keys.
+// catalog groups the events and calls of the history by worker, sorted by key.
 func (h *History) catalog() []*workerLifecycle {
 	workers := map[string]*workerLifecycle{}
 	of := func(key string) *workerLifecycle {
@@ -94,7 +94,7 @@ func (h *History) catalog() []*workerLifecycle {
 		}
 		return workers[key]
 	}
-	names := map[string]string{} // of those that were created, to their keys
+	names := map[string]string{} // keys of created workers, by name
 	seen := h.firstSeen()
 	for _, e := range h.log() {
 		what, isWorker := strings.CutPrefix(e.Type, "worker.")
@@ -129,7 +129,7 @@ func (h *History) catalog() []*workerLifecycle {
 	return all
 }
 
-// firstSeen is when any reader first saw each event, by revision and position.
+// firstSeen returns when each event was first received, by revision and position.
 func (h *History) firstSeen() map[[2]uint64]time.Duration {
 	seen := map[[2]uint64]time.Duration{}
 	for i := range h.Events {
@@ -150,7 +150,7 @@ func (o *Op) ofCatalog() bool {
 	return false
 }
 
-// add adds an event, in the order of the log.
+// add appends an event. Events must be added in log order.
 func (l *workerLifecycle) add(e *Event, what string, seen time.Duration) {
 	if n := len(l.changes); n > 0 && l.changes[n-1].continues(e, what) {
 		c := &l.changes[n-1]
@@ -160,8 +160,8 @@ func (l *workerLifecycle) add(e *Event, what string, seen time.Duration) {
 	l.changes = append(l.changes, change{revision: e.Revision, events: []string{what}, by: e.By, seen: seen, after: *e.Worker})
 }
 
-// continues tells whether an event is of the same change. One entry of the log, and so one
-// revision, may have several commands.
+// continues reports whether e belongs to change c. The revision alone does not decide that,
+// because a log entry may hold several commands.
 func (c *change) continues(e *Event, what string) bool {
 	if c.revision != e.Revision || c.by != e.By || len(c.events) > 1 {
 		return false
@@ -170,25 +170,25 @@ func (c *change) continues(e *Event, what string) bool {
 		c.events[0] == workerLoaded && what == workerStarted && c.by == ""
 }
 
-// walk follows the worker through its changes, fills in what events don't tell
-// of the record, and notes what no worker goes through.
+// walk replays the worker's changes, fills in the fields that events omit, and records illegal
+// transitions.
 func (l *workerLifecycle) walk() {
-	var at *WorkerSeen // nil: there is none
+	var at *WorkerSeen // nil until the worker exists
 	gone := false
 	for i := range l.changes {
 		c := &l.changes[i]
 		if j, twice := l.changeByCall[c.by]; twice && c.by != "" {
-			l.faultf(c, "%s asked for it, and for %s at revision %d: one call, two changes", c.by, l.changes[j].what(), l.changes[j].revision)
+			l.faultf(c, "call %s also caused %s at revision %d", c.by, l.changes[j].what(), l.changes[j].revision)
 		}
 		l.changeByCall[c.by] = i
 		next, legal := transition(at, c)
 		switch {
 		case gone:
-			l.faultf(c, "after it was deleted")
+			l.faultf(c, "the worker was already deleted")
 		case !legal && at == nil:
-			l.faultf(c, "its first event")
+			l.faultf(c, "illegal as the first event")
 		case !legal:
-			l.faultf(c, "leads from %s to %s", at.brief(), c.after.brief())
+			l.faultf(c, "illegal transition from %s to %s", at.brief(), c.after.brief())
 		}
 		gone = c.deleted()
 		c.after.KeepsRunning = next.KeepsRunning
@@ -201,11 +201,11 @@ func (l *workerLifecycle) faultf(c *change, format string, args ...any) {
 	l.faults = append(l.faults, fmt.Sprintf("%s: revision %d, %s: ", l.key, c.revision, c.what())+fmt.Sprintf(format, args...))
 }
 
-// brief is the state in a word or two.
+// brief describes the state for a violation message.
 func (w *WorkerSeen) brief() string {
 	s := w.State
 	if w.StartRequested {
-		s += ", to start"
+		s += ", start requested"
 	}
 	if w.KeepsRunning {
 		s += ", still running"
@@ -213,8 +213,8 @@ func (w *WorkerSeen) brief() string {
 	return s
 }
 
-// transition is the state machine of a worker: what the record is after the events
-// of one change, and whether they can follow what was before, nil for nothing.
+// transition is the worker state machine. It returns the record after c and whether c is legal
+// in state was, which is nil before the worker exists.
 func transition(was *WorkerSeen, c *change) (next WorkerSeen, legal bool) {
 	what := c.what()
 	if was == nil {
@@ -224,7 +224,7 @@ func transition(was *WorkerSeen, c *change) (next WorkerSeen, legal bool) {
 	next = WorkerSeen{State: was.State, StartRequested: was.StartRequested, KeepsRunning: was.KeepsRunning}
 	loading := was.State == stateLoading
 	wanted := was.State == stateRunning || was.KeepsRunning
-	// stop is the end of what ran, by a stop or by itself.
+	// stop applies the end of a run, requested or not.
 	stop := func(state string) {
 		next.KeepsRunning = false
 		if !loading {
@@ -242,7 +242,7 @@ func transition(was *WorkerSeen, c *change) (next WorkerSeen, legal bool) {
 		legal = was.StartRequested && wanted
 		next.StartRequested = false
 		stop(stateStopped)
-	case workerLoaded: // and it starts only if it is not to, or has run all the time
+	case workerLoaded: // no started event: either no start was requested, or it never stopped
 		legal = loading && (!was.StartRequested || was.KeepsRunning)
 		next = WorkerSeen{State: stateStopped}
 		if was.KeepsRunning {
@@ -275,20 +275,19 @@ func transition(was *WorkerSeen, c *change) (next WorkerSeen, legal bool) {
 	default:
 		return next, false
 	}
-	// A deleted one's event shows it as it was.
+	// The deleted event shows the worker's previous state.
 	return next, legal && c.after.State == next.State && c.after.StartRequested == next.StartRequested
 }
 
-// checkCatalogEvents: each transition of a worker has exactly one event, the
-// transitions are a path of its state machine, and whatever was answered as done
-// that must have changed it has its event.
+// checkCatalogEvents checks that each transition of a worker has exactly one event, that the
+// transitions are legal, and that every successful create, reload and delete has its event.
 func checkCatalogEvents(h *History) Verdict {
 	if len(h.Events) == 0 {
-		return verdict(CheckCatalogEvents, 0, nil) // a history without readers, by hand
+		return verdict(CheckCatalogEvents, 0, nil) // a test history without readers
 	}
 	var faults []string
 	checked := 0
-	created := map[string]string{} // by the call that asked for it
+	created := map[string]string{} // worker keys, by the call that created them
 	for _, l := range h.catalog() {
 		checked += l.count
 		faults = append(faults, l.faults...)
@@ -304,9 +303,9 @@ func checkCatalogEvents(h *History) Verdict {
 			must := o.Kind == KindCreate || o.Kind == KindReload || o.Kind == KindDelete
 			switch {
 			case o.Outcome == OK && must && !hasEvent:
-				faults = append(faults, fmt.Sprintf("%s: the %s of %s was answered at %v and has no event", l.key, o.Kind, o.By, o.Return))
+				faults = append(faults, fmt.Sprintf("%s: %s call %s succeeded at %v but has no event", l.key, o.Kind, o.By, o.Return))
 			case (o.Outcome == Refused || o.Outcome == Failed) && hasEvent:
-				faults = append(faults, fmt.Sprintf("%s: the %s of %s was answered %s at %v and has an event at revision %d", l.key, o.Kind, o.By, o.Code, o.Return, l.changes[l.changeByCall[o.By]].revision))
+				faults = append(faults, fmt.Sprintf("%s: %s call %s failed with %s at %v but has an event at revision %d", l.key, o.Kind, o.By, o.Code, o.Return, l.changes[l.changeByCall[o.By]].revision))
 			}
 		}
 	}

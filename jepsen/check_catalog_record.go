@@ -8,22 +8,22 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// The record of a worker, one register for each. What its events tell is the
-// order of its changes: a call that was carried out is the change that names it,
-// and what nobody asked for, ends of loads and of runs, may happen at any time
-// before it was seen. The etag counts all changes, those without an event, too:
-// new tags, and the beginning of an attempt to load, which nobody sees.
+// This file models each worker's record as a register. Events give the order of its changes.
+// An applied call corresponds to the change that carries its name. A change without a caller,
+// such as the end of a load or a run, may happen at any time before it was observed. The etag
+// also counts changes that emit no event: new tags, and the start of a load attempt, which is
+// not observable.
 
-// record is what is known of a worker at one moment.
+// record is the known state of a worker at one moment.
 type record struct {
-	n       int    // changes so far
-	extra   uint64 // and those without an event, as far as an etag has told
-	inexact bool   // there may have been more of them since
+	n       int    // number of changes with events
+	extra   uint64 // number of changes without events, according to the last etag
+	inexact bool   // extra may have grown since that etag
 	tags    string
-	source  string // the last that was asked for
+	source  string // the most recently requested source
 }
 
-// withEtag is the record if its etag is that one.
+// withEtag returns r updated to match etag, and whether that etag is possible.
 func (r record) withEtag(etag uint64) (record, bool) {
 	if etag < uint64(r.n) {
 		return r, false
@@ -34,17 +34,17 @@ func (r record) withEtag(etag uint64) (record, bool) {
 	return r, ok
 }
 
-// allowsEtag is false if the etag can't be that one.
+// allowsEtag reports whether the record can have that etag.
 func (r record) allowsEtag(etag uint64) bool {
 	_, ok := r.withEtag(etag)
 	return ok
 }
 
-// catalogCall is one call on a record. kind kindOver is no call: at the end
-// everything that was seen has happened.
+// catalogCall is one call on a record. The pseudo-call kindEnd comes last and requires that
+// all observed changes have happened.
 type catalogCall struct {
 	Op
-	cut bool // before its return, so it may not have happened
+	cut bool // cut off before its return, so it may not have happened
 }
 
 const kindEnd Kind = "over"
@@ -64,8 +64,8 @@ func (c catalogCall) String() string {
 	return s
 }
 
-// advance are the records that r may have become by itself when something is
-// called: what was seen before that has happened.
+// advance returns the records that r can reach through spontaneous changes. Changes observed
+// before called must have happened.
 func (l *workerLifecycle) advance(r record, called time.Duration) (all []record) {
 	must := 0
 	for i := range l.changes {
@@ -75,7 +75,7 @@ func (l *workerLifecycle) advance(r record, called time.Duration) (all []record)
 	}
 	for {
 		if r.n > 0 && l.changes[r.n-1].after.State == stateLoading {
-			r.inexact = true // an attempt may have begun
+			r.inexact = true // a load attempt may have started
 		}
 		if r.n >= must {
 			all = append(all, r)
@@ -87,7 +87,7 @@ func (l *workerLifecycle) advance(r record, called time.Duration) (all []record)
 	}
 }
 
-// spontaneous tells whether nobody need have asked for the change.
+// spontaneous reports whether the change can happen without a call.
 func (c *change) spontaneous() bool {
 	switch c.events[0] {
 	case workerLoaded, workerNotLoaded, workerStopped, workerFailed:
@@ -96,7 +96,7 @@ func (c *change) spontaneous() bool {
 	return false
 }
 
-// next returns every record that can follow; none: c can't happen now.
+// next returns the possible records after c, or none if c is illegal in r.
 func (l *workerLifecycle) next(r record, c catalogCall) (all []record) {
 	if c.cut {
 		c.cut = false
@@ -104,7 +104,7 @@ func (l *workerLifecycle) next(r record, c catalogCall) (all []record) {
 	}
 	change, hasEvent := l.changeByCall[c.By]
 	if c.Outcome == Uncertain && !hasEvent {
-		all = append(all, r) // it was not carried out, or changed nothing
+		all = append(all, r) // the call was not applied, or changed nothing
 		if c.Kind != KindTag {
 			return all
 		}
@@ -140,7 +140,7 @@ func (l *workerLifecycle) next(r record, c catalogCall) (all []record) {
 				continue
 			}
 			if hasEvent && change != r.n {
-				continue // it is another change's turn
+				continue // another change comes first
 			}
 			if r, ok := l.apply(r, c, hasEvent); ok {
 				all = append(all, l.matchEtag(r, c)...)
@@ -150,13 +150,13 @@ func (l *workerLifecycle) next(r record, c catalogCall) (all []record) {
 	return all
 }
 
-// refuses tells whether the call is refused with its code.
+// refuses reports whether the call can be refused with its error code in state r.
 func (l *workerLifecycle) refuses(r record, c catalogCall, exists bool) bool {
 	switch c.Code {
 	case "not_found":
 		return !exists
 	case "etag_mismatch":
-		// One etag is not excluded as long as others are possible.
+		// While the etag is inexact, any value can mismatch.
 		return exists && (r.inexact || !r.allowsEtag(c.Token))
 	case "wrong_state":
 		if !exists || c.Token != 0 && !r.allowsEtag(c.Token) {
@@ -165,10 +165,11 @@ func (l *workerLifecycle) refuses(r record, c catalogCall, exists bool) bool {
 		state := l.changes[r.n-1].after.State
 		return c.Kind == KindStart && state == stateLoadFailed || c.Kind == KindReload && state == stateLoading
 	}
-	return true // says nothing about the record
+	return true // other codes reveal nothing about the record
 }
 
-// apply is the record after a call; told: it was a change that events tell of.
+// apply returns the record after a call, and whether the call is legal. hasEvent is set if the
+// call caused a change with events.
 func (l *workerLifecycle) apply(r record, c catalogCall, hasEvent bool) (record, bool) {
 	now := l.changes[r.n-1].after
 	if hasEvent {
@@ -199,10 +200,10 @@ func (l *workerLifecycle) apply(r record, c catalogCall, hasEvent bool) (record,
 		}
 		return r, true
 	}
-	return r, false // it always changes something
+	return r, false // reload and delete always emit an event
 }
 
-// matchEtag is the record if it has the etag that the call was answered with.
+// matchEtag returns the record if it is consistent with the etag in the response.
 func (l *workerLifecycle) matchEtag(r record, c catalogCall) []record {
 	if c.Outcome != OK || c.Kind == KindDelete {
 		return []record{r}
@@ -213,7 +214,7 @@ func (l *workerLifecycle) matchEtag(r record, c catalogCall) []record {
 	return nil
 }
 
-// matchShow is the record if it is as it was shown.
+// matchShow returns the record if it is consistent with the response to a show.
 func (l *workerLifecycle) matchShow(r record, c catalogCall) []record {
 	now, w := l.changes[r.n-1].after, c.Worker
 	if now.State != w.State || now.StartRequested != w.StartRequested || now.KeepsRunning != w.KeepsRunning || r.tags != w.Tags || r.source != w.Source {
@@ -222,7 +223,7 @@ func (l *workerLifecycle) matchShow(r record, c catalogCall) []record {
 	return l.matchEtag(r, c)
 }
 
-// model is the record for porcupine.
+// model returns the porcupine model of the record.
 func (l *workerLifecycle) model() porcupine.Model {
 	m := porcupine.NondeterministicModel{
 		Init: func() []any { return []any{record{}} },
@@ -237,7 +238,7 @@ func (l *workerLifecycle) model() porcupine.Model {
 	return m.ToModel()
 }
 
-// operations are the calls of the worker, and the end.
+// operations returns the worker's calls, followed by kindEnd.
 func (l *workerLifecycle) operations(length time.Duration) []porcupine.Operation {
 	var ops []porcupine.Operation
 	ids := map[int]int{}
@@ -254,7 +255,7 @@ func (l *workerLifecycle) operations(length time.Duration) []porcupine.Operation
 			continue
 		}
 		if i, hasEvent := l.changeByCall[o.By]; hasEvent {
-			o.Return = min(o.Return, max(o.Call, l.changes[i].seen)) // it had happened by then
+			o.Return = min(o.Return, max(o.Call, l.changes[i].seen)) // it was applied before its event was seen
 		}
 		add(o.Stream, catalogCall{Op: o})
 	}
@@ -265,20 +266,20 @@ func (l *workerLifecycle) operations(length time.Duration) []porcupine.Operation
 	return ops
 }
 
-// checkCatalogRecord: every worker is one linearizable record, etags and calls
-// without an answer included.
+// checkCatalogRecord checks that every worker is a linearizable record, including etags and
+// calls with an unknown outcome.
 func checkCatalogRecord(h *History) Verdict {
 	var faults []string
 	checked := 0
 	for _, l := range h.catalog() {
 		if len(l.changes) == 0 {
-			continue // its creation was not answered; or nobody watched
+			continue // no events were recorded for it
 		}
 		ops, model := l.operations(h.Meta.Length), l.model()
 		checked += len(ops) - 1
 		switch porcupine.CheckOperationsTimeout(model, ops, searchLimit) {
 		case porcupine.Illegal:
-			faults = append(faults, fmt.Sprintf("%s: no order of its %d calls and %d changes is legal; the shortest bad prefix ends with %s", l.key, len(ops)-1, len(l.changes), badPrefix(model, ops, leftOpenCall)))
+			faults = append(faults, fmt.Sprintf("%s: its %d calls and %d changes are not linearizable; the shortest illegal prefix ends with %s", l.key, len(ops)-1, len(l.changes), badPrefix(model, ops, leftOpenCall)))
 		case porcupine.Unknown:
 			faults = append(faults, fmt.Sprintf("%s: undecided after %v (%d calls)", l.key, searchLimit, len(ops)-1))
 		}
@@ -286,7 +287,7 @@ func checkCatalogRecord(h *History) Verdict {
 	return verdict(CheckCatalogRecord, checked, faults)
 }
 
-// leftOpenCall is leftOpen for a call.
+// leftOpenCall is leftOpen for a catalogCall.
 func leftOpenCall(input any) (open any, ok bool) {
 	c := input.(catalogCall)
 	c.cut = true

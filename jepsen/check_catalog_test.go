@@ -9,11 +9,11 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// wk is the worker of the histories below.
+// wk is the key of the worker in the histories below.
 const wk = "workers/x"
 
-// workerEvents is what events of one revision tell of the worker: their types, who asked
-// for it and the state after it, "!" for one that is to start.
+// workerEvents returns the events of one revision, given their types, their caller and the
+// resulting state. A "!" after the state means that a start is requested.
 func workerEvents(rev uint64, at time.Duration, types, by, state string) (all []jepsen.Event) {
 	state, starts := strings.CutSuffix(state, "!")
 	for i, what := range strings.Fields(types) {
@@ -25,7 +25,7 @@ func workerEvents(rev uint64, at time.Duration, types, by, state string) (all []
 	return all
 }
 
-// workerCall is a call on the worker that was answered with an etag.
+// workerCall returns a successful call on the worker.
 func workerCall(by string, kind jepsen.Kind, call, ret time.Duration, etag uint64) jepsen.Op {
 	return jepsen.Op{Stream: 1, Kind: kind, Key: wk, By: by, Call: call, Return: ret, Outcome: jepsen.OK, Got: etag, Worker: &jepsen.WorkerSeen{Source: "good"}}
 }
@@ -36,14 +36,14 @@ func refused(by string, kind jepsen.Kind, call, ret time.Duration, demands uint6
 	return o
 }
 
-// unanswered is one whose outcome nobody knows.
+// unanswered returns a call with an unknown outcome.
 func unanswered(by string, kind jepsen.Kind, call time.Duration) jepsen.Op {
 	o := workerCall(by, kind, call, jepsen.Never, 0)
 	o.Stream, o.Outcome, o.Code = 2, jepsen.Uncertain, "uncertain"
 	return o
 }
 
-// shown is how a read showed it; who is "rest" at rest.
+// shown returns a read of the worker. who is "rest" for the final read.
 func shown(who string, at time.Duration, etag uint64, state string) jepsen.Op {
 	state, starts := strings.CutSuffix(state, "!")
 	o := workerCall("", jepsen.KindShow, at, at+s/10, etag)
@@ -51,7 +51,7 @@ func shown(who string, at time.Duration, etag uint64, state string) jepsen.Op {
 	return o
 }
 
-// failing is a show whose worker has a source that is not sound, and an error.
+// failing sets the source and the error of the worker in a read.
 func failing(o jepsen.Op, source, err string) jepsen.Op {
 	return with(o, func(w *jepsen.WorkerSeen) { w.Source, w.Error = source, err })
 }
@@ -73,7 +73,7 @@ func from(o jepsen.Op, source string) jepsen.Op {
 	return with(o, func(w *jepsen.WorkerSeen) { w.Source = source })
 }
 
-// load is one of the worker's code that ended, ok or not.
+// load returns a load of the worker's code.
 func load(source string, from, until time.Duration, ok bool) jepsen.Loading {
 	return jepsen.Loading{Proc: "n1/1", Key: wk, Source: source, Start: from, Stop: until, OK: ok}
 }
@@ -82,8 +82,8 @@ func workerRun(from, until time.Duration) jepsen.Run {
 	return jepsen.Run{Proc: "n1/1", Node: "n1", Key: wk, Token: 9, Start: from, Stop: until, End: "open"}
 }
 
-// the life that most of the histories below begin with: created, loaded by an
-// attempt that counts, and started while it was loading.
+// Most histories below begin with a worker that is created, started while loading, and then
+// loaded.
 var (
 	creates   = workerCall("c.1", jepsen.KindCreate, 0, s, 1)
 	starts    = workerCall("c.2", jepsen.KindStart, 2*s, 3*s, 3)
@@ -94,7 +94,7 @@ var (
 	atRest9   = shown("rest", 9*s, 4, "running")
 )
 
-// loadFails are the events of a started worker whose load fails at 4 s.
+// loadFails returns the events of a started worker whose load fails at 4 s.
 func loadFails(errorType string) []jepsen.Event {
 	failed := workerEvents(3, 4*s, "load_failed", "", "load_failed!")
 	failed[0].Worker.Error = errorType
@@ -114,63 +114,63 @@ var catalogHistories = []struct {
 	h    jepsen.History
 	bad  []string
 }{
-	{name: "started while it loads", h: jepsen.History{
+	{name: "started while loading", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, shown("c", 5*s, 4, "running"), atRest9}, Events: running, Runs: []jepsen.Run{workerRun(5*s, 10*s)},
 	}},
-	{name: "the request is lost when the load ends", h: jepsen.History{
+	{name: "start request lost when the load ends", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, shown("rest", 9*s, 4, "stopped")}, Events: slices.Concat(created, requested, workerEvents(3, 4*s, "loaded", "", "stopped")),
 	}, bad: []string{jepsen.CheckCatalogEvents, jepsen.CheckLostStart}},
-	{name: "the start is answered and nowhere", h: jepsen.History{
+	{name: "acknowledged start has no effect", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, shown("rest", 9*s, 4, "stopped")}, Events: slices.Concat(created, workerEvents(3, 4*s, "loaded", "", "stopped")),
 	}, bad: []string{jepsen.CheckCatalogRecord, jepsen.CheckLostStart}},
-	{name: "it is to run, and nothing runs", h: jepsen.History{
+	{name: "state is running but nothing runs", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, atRest9}, Events: running, Runs: []jepsen.Run{workerRun(5*s, 6*s)},
 	}, bad: []string{jepsen.CheckLostStart}},
-	{name: "it is gone", h: jepsen.History{
+	{name: "worker disappears", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, refused("", jepsen.KindShow, 6*s, 7*s, 0, "not_found")}, Events: running,
 	}, bad: []string{jepsen.CheckCatalogRecord}},
-	{name: "stopped afterwards", h: jepsen.History{
+	{name: "stop after the start", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, workerCall("c.3", jepsen.KindStop, 5*s, 6*s, 5), shown("rest", 9*s, 5, "stopped")},
 		Events: slices.Concat(running, workerEvents(4, 6*s, "stopped", "c.3", "stopped")),
 	}},
-	{name: "stopped before", h: jepsen.History{
+	{name: "stop before the start", h: jepsen.History{
 		Ops: []jepsen.Op{
 			creates, workerCall("c.0", jepsen.KindStop, s, s+s/2, 1), starts, shown("rest", 9*s, 4, "stopped"),
 		}, Events: slices.Concat(created, requested, workerEvents(3, 4*s, "loaded", "", "stopped")),
 	}, bad: []string{jepsen.CheckCatalogEvents, jepsen.CheckLostStart}},
-	{name: "an unanswered stop that was carried out", h: jepsen.History{
+	{name: "uncertain stop was applied", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, unanswered("c.3", jepsen.KindStop, 5*s), shown("rest", 9*s, 5, "stopped")},
 		Events: slices.Concat(running, workerEvents(4, 8*s, "stopped", "c.3", "stopped")),
 	}},
-	{name: "an unanswered stop that was not", h: jepsen.History{
+	{name: "uncertain stop was not applied", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, unanswered("c.3", jepsen.KindStop, 5*s), atRest9}, Events: running, Runs: []jepsen.Run{workerRun(5*s, 10*s)},
 	}},
-	{name: "stopped by an event that a call carried out before it was made", h: jepsen.History{
+	{name: "stop event precedes its call", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, unanswered("c.3", jepsen.KindStop, 8*s)},
 		Events: slices.Concat(running, workerEvents(4, 6*s, "stopped", "c.3", "stopped")),
 	}, bad: []string{jepsen.CheckCatalogRecord}},
-	{name: "its load fails for good", h: jepsen.History{
+	{name: "load fails with an error", h: jepsen.History{
 		Ops:    []jepsen.Op{from(creates, "bad"), starts, failing(shown("rest", 9*s, 4, "load_failed!"), "bad", "invalid_module")},
 		Events: slices.Concat(created, requested, workerEvents(3, 4*s, "load_failed", "", "load_failed!")),
 	}},
-	{name: "its load fails, and nobody says why", h: jepsen.History{
+	{name: "load fails without an error", h: jepsen.History{
 		Ops:    []jepsen.Op{from(creates, "bad"), starts, failing(shown("rest", 9*s, 4, "load_failed!"), "bad", "")},
 		Events: slices.Concat(created, requested, workerEvents(3, 4*s, "load_failed", "", "load_failed!")),
 	}, bad: []string{jepsen.CheckLostStart}},
-	{name: "what is sound does not load", h: jepsen.History{
+	{name: "sound source fails to load", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, failing(shown("rest", 9*s, 4, "load_failed!"), "good", "load_failed")},
 		Events: slices.Concat(created, requested, workerEvents(3, 4*s, "load_failed", "", "load_failed!")),
 	}, bad: []string{jepsen.CheckLostStart}},
-	{name: "its run ends by itself", h: jepsen.History{
+	{name: "run completes on its own", h: jepsen.History{
 		Ops:    []jepsen.Op{from(creates, "done"), starts, failing(shown("rest", 9*s, 5, "stopped"), "done", "")},
 		Events: slices.Concat(running, workerEvents(4, 6*s, "stopped", "", "stopped")),
 	}},
-	{name: "its run ended by itself, before it was reloaded with what is sound", h: jepsen.History{
+	{name: "run completes before a reload with a sound source", h: jepsen.History{
 		Ops: []jepsen.Op{from(creates, "done"), starts, workerCall("c.3", jepsen.KindReload, 6*s, 7*s, 6), shown("rest", 9*s, 7, "stopped")},
 		Events: slices.Concat(running, workerEvents(4, 5*s, "stopped", "", "stopped"), workerEvents(5, 7*s, "reloading", "c.3", "loading"),
 			workerEvents(6, 8*s, "loaded", "", "stopped")),
 	}},
-	{name: "two calls in one entry of the log", h: jepsen.History{
+	{name: "two calls in one log entry", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, workerCall("c.3", jepsen.KindStop, 5*s, 6*s, 5), func() jepsen.Op {
 			o := workerCall("c.4", jepsen.KindStart, 5*s, 6*s, 6)
 			o.Stream = 2
@@ -183,39 +183,39 @@ var catalogHistories = []struct {
 		}()),
 		Runs: []jepsen.Run{workerRun(8*s, 10*s)},
 	}},
-	{name: "still loading at rest", h: jepsen.History{
+	{name: "still loading at the end", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, shown("rest", 9*s, 4, "loading!")}, Events: slices.Concat(created, requested),
 	}, bad: []string{jepsen.CheckLostStart}},
 
-	{name: "an event is missing", h: jepsen.History{
+	{name: "missing event", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts}, Events: slices.Concat(created, requested, workerEvents(4, 6*s, "stopped", "c.3", "stopped")),
 	}, bad: []string{jepsen.CheckCatalogRecord, jepsen.CheckCatalogEvents}},
-	{name: "an event comes twice", h: jepsen.History{
+	{name: "duplicate event", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts}, Events: slices.Concat(running, workerEvents(4, 6*s, "started", "", "running")),
 	}, bad: []string{jepsen.CheckCatalogRecord, jepsen.CheckCatalogEvents}},
-	{name: "one call changes it twice", h: jepsen.History{
+	{name: "one call causes two changes", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, workerCall("c.3", jepsen.KindReload, 5*s, 6*s, 5)},
 		Events: slices.Concat(running, workerEvents(4, 6*s, "reloading", "c.3", "loading"), workerEvents(5, 6*s, "loaded", "", "running"),
 			workerEvents(6, 6*s, "reloading", "c.3", "loading")),
 	}, bad: []string{jepsen.CheckCatalogRecord, jepsen.CheckCatalogEvents}},
-	{name: "a load ends without a start that was asked for", h: jepsen.History{
+	{name: "running after the load without a started event", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts}, Events: slices.Concat(created, requested, workerEvents(3, 4*s, "loaded", "", "running")),
 	}, bad: []string{jepsen.CheckCatalogEvents}},
-	{name: "a reload that is answered has no event", h: jepsen.History{
+	{name: "acknowledged reload has no event", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, workerCall("c.3", jepsen.KindReload, 5*s, 6*s, 5)}, Events: running,
 	}, bad: []string{jepsen.CheckCatalogRecord, jepsen.CheckCatalogEvents}},
-	{name: "what was refused has an event", h: jepsen.History{
+	{name: "refused call has an event", h: jepsen.History{
 		Ops: []jepsen.Op{creates, refused("c.2", jepsen.KindStart, 2*s, 3*s, 1, "etag_mismatch")}, Events: running,
 	}, bad: []string{jepsen.CheckCatalogRecord, jepsen.CheckCatalogEvents}},
-	{name: "an event after the last", h: jepsen.History{
+	{name: "event after the deletion", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, workerCall("c.3", jepsen.KindDelete, 5*s, 6*s, 0)},
 		Events: slices.Concat(running, workerEvents(4, 6*s, "deleted", "c.3", "running"), workerEvents(5, 7*s, "loaded", "", "running")),
 	}, bad: []string{jepsen.CheckCatalogEvents}},
-	{name: "a running worker goes on while it is reloaded, and if that fails", h: jepsen.History{
+	{name: "running worker survives a failed reload", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, from(workerCall("c.3", jepsen.KindReload, 5*s, 6*s, 5), "bad")},
 		Events: slices.Concat(running, workerEvents(4, 6*s, "reloading", "c.3", "loading"), workerEvents(5, 7*s, "load_failed", "", "running")),
 	}},
-	{name: "a stopped one does not", h: jepsen.History{
+	{name: "stopped worker runs after a failed reload", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, workerCall("c.3", jepsen.KindReload, 5*s, 6*s, 4)},
 		Events: slices.Concat(created, workerEvents(3, 4*s, "loaded", "", "stopped"), workerEvents(4, 6*s, "reloading", "c.3", "loading"), workerEvents(5, 7*s, "load_failed", "", "running")),
 	}, bad: []string{jepsen.CheckCatalogEvents}},
@@ -225,82 +225,82 @@ var catalogHistories = []struct {
 		}}),
 	}, bad: []string{jepsen.CheckCatalogRecord, jepsen.CheckCatalogEvents}},
 
-	{name: "under the etag that it has", h: jepsen.History{
+	{name: "matching etag is accepted", h: jepsen.History{
 		Ops: []jepsen.Op{creates, demands(workerCall("c.2", jepsen.KindStart, 2*s, 3*s, 3), 2), shown("c", 5*s, 4, "running")}, Events: running,
 	}},
-	{name: "under an etag that it has no more", h: jepsen.History{
+	{name: "stale etag is accepted", h: jepsen.History{
 		Ops: []jepsen.Op{creates, tagged(workerCall("c.9", jepsen.KindTag, s, 2*s, 2), "a=b"), demands(workerCall("c.2", jepsen.KindStart, 2*s, 3*s, 3), 1)}, Events: running,
 	}, bad: []string{jepsen.CheckCatalogRecord}},
-	{name: "refused under an etag that it has", h: jepsen.History{
+	{name: "matching etag is refused", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, shown("c", 5*s, 4, "running"), refused("c.3", jepsen.KindStop, 6*s, 7*s, 4, "etag_mismatch")},
 		Events: running,
 	}, bad: []string{jepsen.CheckCatalogRecord}},
-	{name: "refused under another", h: jepsen.History{
+	{name: "stale etag is refused", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, shown("c", 5*s, 4, "running"), refused("c.3", jepsen.KindStop, 6*s, 7*s, 3, "etag_mismatch")},
 		Events: running,
 	}},
-	{name: "an etag that goes back", h: jepsen.History{
+	{name: "etag decreases", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, shown("c", 5*s, 6, "running"), shown("c", 6*s, 5, "running")}, Events: running,
 	}, bad: []string{jepsen.CheckCatalogRecord}},
-	{name: "tags are there", h: jepsen.History{
+	{name: "tags are stored", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, tagged(workerCall("c.9", jepsen.KindTag, 5*s, 6*s, 5), "a=b"), tagged(shown("c", 6*s, 5, "running"), "a=b")},
 		Events: running,
 	}},
 	{name: "tags are lost", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, tagged(workerCall("c.9", jepsen.KindTag, 5*s, 6*s, 5), "a=b"), shown("c", 6*s, 5, "running")}, Events: running,
 	}, bad: []string{jepsen.CheckCatalogRecord}},
-	{name: "unanswered tags are there, or not", h: jepsen.History{
+	{name: "uncertain tags are applied late", h: jepsen.History{
 		Ops: []jepsen.Op{
 			creates, starts, tagged(unanswered("c.9", jepsen.KindTag, 5*s), "a=b"),
 			shown("c", 6*s, 4, "running"), tagged(shown("c", 7*s, 5, "running"), "a=b"),
 		}, Events: running,
 	}},
-	{name: "a read shows what is over", h: jepsen.History{
+	{name: "read returns a stale state", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, shown("c", 5*s, 3, "loading!")}, Events: running,
 	}, bad: []string{jepsen.CheckCatalogRecord}},
-	{name: "a read shows the source of before", h: jepsen.History{
+	{name: "read returns a stale source", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, from(workerCall("c.3", jepsen.KindReload, 5*s, 6*s, 5), "slow"), shown("c", 7*s, 6, "running")},
 		Events: slices.Concat(running, workerEvents(4, 6*s, "reloading", "c.3", "loading"), workerEvents(5, 6*s+s/2, "loaded", "", "running")),
 	}, bad: []string{jepsen.CheckCatalogRecord}},
-	{name: "a stop that nobody asked for", h: jepsen.History{
+	{name: "stop event without a call", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts}, Events: slices.Concat(running, workerEvents(4, 6*s, "stopped", "c.7", "stopped")),
 	}, bad: []string{jepsen.CheckCatalogRecord}},
-	{name: "refused though its load has not failed", h: jepsen.History{
+	{name: "wrong_state although the load did not fail", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts, refused("c.3", jepsen.KindStart, 5*s, 6*s, 0, "wrong_state")}, Events: running,
 	}, bad: []string{jepsen.CheckCatalogRecord}},
-	{name: "it was loaded", h: jepsen.History{
+	{name: "load succeeds", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts}, Events: running, Loads: []jepsen.Loading{load("good", s, 3*s, true)},
 	}},
-	{name: "it was loaded by the second who tried", h: jepsen.History{
+	{name: "second load attempt succeeds", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts}, Events: running, Loads: []jepsen.Loading{load("good", s, jepsen.Never, false), load("good", 2*s, 3*s, true)},
 	}},
-	{name: "it is said to be loaded before it is", h: jepsen.History{
+	{name: "loaded before the load returns", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts}, Events: running, Loads: []jepsen.Loading{load("good", s, 5*s, true)},
 	}, bad: []string{jepsen.CheckLoadedSource}},
-	{name: "it is said to be loaded, and its loads have failed", h: jepsen.History{
+	{name: "loaded although all loads failed", h: jepsen.History{
 		Ops: []jepsen.Op{creates, starts}, Events: running, Loads: []jepsen.Loading{load("good", s, 3*s, false)},
 	}, bad: []string{jepsen.CheckLoadedSource}},
-	{name: "it is reloaded, and the outcome of before counts", h: jepsen.History{
+	{name: "earlier result counts after a reload", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, from(workerCall("c.3", jepsen.KindReload, 5*s, 6*s, 5), "slow")},
 		Events: slices.Concat(running, workerEvents(4, 6*s, "reloading", "c.3", "loading"), workerEvents(5, 7*s, "loaded", "", "running")),
 		Loads:  []jepsen.Loading{load("good", s, 3*s, true), load("good", 2*s, 6*s+s/2, true), load("slow", 6*s, 9*s, true)},
 	}, bad: []string{jepsen.CheckLoadedSource}},
-	{name: "the same source is reloaded, and the outcome of before counts", h: jepsen.History{
+	{name: "earlier result counts after a reload of the same source", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, from(workerCall("c.3", jepsen.KindReload, 5*s, 6*s, 5), "")},
 		Events: slices.Concat(running, workerEvents(4, 6*s, "reloading", "c.3", "loading"), workerEvents(5, 7*s, "loaded", "", "running")),
 		Loads:  []jepsen.Loading{load("good", s, 3*s, true), load("good", 2*s, 6*s+s/2, true)},
 	}, bad: []string{jepsen.CheckLoadedSource}},
-	{name: "it is reloaded, and loaded again", h: jepsen.History{
+	{name: "reload loads the new source", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, from(workerCall("c.3", jepsen.KindReload, 5*s, 6*s, 5), "slow")},
 		Events: slices.Concat(running, workerEvents(4, 6*s, "reloading", "c.3", "loading"), workerEvents(5, 7*s, "loaded", "", "running")),
 		Loads:  []jepsen.Loading{load("good", s, 3*s, true), load("slow", 6*s, 7*s, true)},
 	}},
-	{name: "its load is given up while it hangs", h: jepsen.History{
+	{name: "hung load is abandoned", h: jepsen.History{
 		Ops:    []jepsen.Op{from(creates, "hung"), starts},
 		Events: slices.Concat(created, requested, workerEvents(3, 4*s, "load_failed", "", "load_failed!")),
 		Loads:  []jepsen.Loading{load("hung", s, jepsen.Never, false)},
 	}},
-	{name: "the failure of before counts", h: jepsen.History{
+	{name: "earlier failure counts after a reload", h: jepsen.History{
 		Ops:    []jepsen.Op{creates, starts, from(workerCall("c.3", jepsen.KindReload, 5*s, 6*s, 5), "slow")},
 		Events: slices.Concat(running, workerEvents(4, 6*s, "reloading", "c.3", "loading"), workerEvents(5, 7*s, "load_failed", "", "running")),
 		Loads:  []jepsen.Loading{load("good", s, 2*s, false), load("good", 2*s, 3*s, true), load("slow", 6*s, 8*s, true)},
@@ -316,7 +316,7 @@ var catalogHistories = []struct {
 	}, bad: []string{jepsen.CheckLoadedSource}},
 	{name: "a sound source fails on a full disk", h: failsBesideFullDisk(3 * s)},
 	{name: "a sound source fails before a disk is full", h: failsBesideFullDisk(5 * s), bad: []string{jepsen.CheckLostStart}},
-	{name: "an unanswered creation", h: jepsen.History{
+	{name: "uncertain create", h: jepsen.History{
 		Ops: []jepsen.Op{func() jepsen.Op {
 			o := unanswered("c.1", jepsen.KindCreate, 0)
 			o.Key, o.Worker.Name = "", "w"
@@ -325,8 +325,7 @@ var catalogHistories = []struct {
 	}},
 }
 
-// TestCheck_Catalog ensures that the checks of workers find what they are there
-// for, and nothing else.
+// TestCheck_Catalog ensures that each history fails exactly the expected worker checks.
 func TestCheck_Catalog(t *testing.T) {
 	for _, tc := range catalogHistories {
 		t.Run(tc.name, func(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 const refusal = "no space left on device"
 
-// writeRefused is a write that n1's disk refused at 10 s.
+// writeRefused returns a write that failed on n1 at 10 s.
 func writeRefused(said, ended time.Duration, saying string) jepsen.DiskFailure {
 	return jepsen.DiskFailure{Node: "n1", Proc: "n1/1", What: refusal, At: 10 * s, Said: said, Saying: saying, Ended: ended}
 }
@@ -20,12 +20,12 @@ func killed(t jepsen.DiskFailure) jepsen.DiskFailure {
 	return t
 }
 
-// acquired is what was answered through a node.
+// acquired returns a successful acquire through a node.
 func acquired(node string, call, ret time.Duration) jepsen.Op {
 	return jepsen.Op{Stream: 1, Node: node, Kind: jepsen.KindAcquire, Key: "k", Who: "c", Token: 0, Call: call, Return: ret, Outcome: jepsen.OK, Got: 1}
 }
 
-// early is a grant of k that was seen before the write was refused, late one after that.
+// early is a grant of k observed before the failed write, and late one observed after it.
 var early, late = granted(1, 9*s), granted(1, 11*s)
 
 func granted(token uint64, at time.Duration) []jepsen.Event {
@@ -39,30 +39,30 @@ var diskFailures = []struct {
 	ops     []jepsen.Op
 	runs    []jepsen.Run
 	events  []jepsen.Event
-	bad     string // part of what is found, "" for nothing
+	bad     string // part of the expected violation, or "" for none
 }{
 	{
-		"said at once, stopped in time", writeRefused(10100*time.Millisecond, 15*s, "storage failed: append to the log: "+refusal),
+		"reported at once, stopped in time", writeRefused(10100*time.Millisecond, 15*s, "storage failed: append to the log: "+refusal),
 		[]jepsen.Op{acquired("n1", 9*s, 9500*time.Millisecond), acquired("n1", 9900*time.Millisecond, 10200*time.Millisecond), acquired("n2", 12*s, 13*s), acquired("n1", 20*s, 21*s)},
 		[]jepsen.Run{on("n1", 1, 5*s, 13*s), on("n2", 2, 15*s, 20*s)},
 		nil, "",
 	},
-	{"never said", writeRefused(jepsen.Never, jepsen.Never, ""), nil, nil, nil, "never said so"},
-	{"never said, though it ended in the end", writeRefused(jepsen.Never, 12*s, ""), nil, nil, nil, "never said so"},
-	{"said too late", writeRefused(11100*time.Millisecond, 15*s, refusal), nil, nil, nil, "only at 11.1s"},
-	{"said something else", writeRefused(10100*time.Millisecond, 15*s, "no leader"), nil, nil, nil, `it said "no leader"`},
-	{"went on for too long", writeRefused(10100*time.Millisecond, 25*s, refusal), nil, nil, nil, "had not stopped 14s later"},
-	{"went on for ever", writeRefused(10100*time.Millisecond, jepsen.Never, refusal), nil, nil, nil, "had not stopped 14s later"},
-	{"answered after that", writeRefused(10100*time.Millisecond, 15*s, refusal), []jepsen.Op{acquired("n1", 11*s, 12*s)}, nil, nil, "acquire of k that was sent to it at 11s was answered at 12s"},
-	{"began work after that", writeRefused(10100*time.Millisecond, 15*s, refusal), nil, []jepsen.Run{on("n1", 1, 11*s, 12*s)}, nil, "k began to run in it at 11s"},
-	{"began what it was granted before", writeRefused(10100*time.Millisecond, 15*s, refusal), nil, []jepsen.Run{on("n1", 1, 11*s, 12*s)}, early, ""},
-	{"began what it was granted after that", writeRefused(10100*time.Millisecond, 15*s, refusal), nil, []jepsen.Run{on("n1", 1, 11*s, 12*s)}, late, "k began to run in it at 11s"},
-	{"killed before it could say so", killed(writeRefused(jepsen.Never, 10500*time.Millisecond, "")), nil, nil, nil, ""},
-	{"killed when it should long have said so", killed(writeRefused(jepsen.Never, 12*s, "")), nil, nil, nil, "never said so"},
-	{"killed while it stopped", killed(writeRefused(10*s, 30*s, refusal)), nil, nil, nil, ""},
+	{"never reported", writeRefused(jepsen.Never, jepsen.Never, ""), nil, nil, nil, "never reported it"},
+	{"never reported, but stopped", writeRefused(jepsen.Never, 12*s, ""), nil, nil, nil, "never reported it"},
+	{"reported too late", writeRefused(11100*time.Millisecond, 15*s, refusal), nil, nil, nil, "only at 11.1s"},
+	{"reported another error", writeRefused(10100*time.Millisecond, 15*s, "no leader"), nil, nil, nil, `the node reported "no leader"`},
+	{"stopped too late", writeRefused(10100*time.Millisecond, 25*s, refusal), nil, nil, nil, "had not stopped 14s later"},
+	{"never stopped", writeRefused(10100*time.Millisecond, jepsen.Never, refusal), nil, nil, nil, "had not stopped 14s later"},
+	{"served a call afterwards", writeRefused(10100*time.Millisecond, 15*s, refusal), []jepsen.Op{acquired("n1", 11*s, 12*s)}, nil, nil, "acquire of k, sent to the node at 11s, succeeded at 12s"},
+	{"started work afterwards", writeRefused(10100*time.Millisecond, 15*s, refusal), nil, []jepsen.Run{on("n1", 1, 11*s, 12*s)}, nil, "k started on the node at 11s"},
+	{"started work under an earlier grant", writeRefused(10100*time.Millisecond, 15*s, refusal), nil, []jepsen.Run{on("n1", 1, 11*s, 12*s)}, early, ""},
+	{"started work under a later grant", writeRefused(10100*time.Millisecond, 15*s, refusal), nil, []jepsen.Run{on("n1", 1, 11*s, 12*s)}, late, "k started on the node at 11s"},
+	{"killed before it could report", killed(writeRefused(jepsen.Never, 10500*time.Millisecond, "")), nil, nil, nil, ""},
+	{"killed after it should have reported", killed(writeRefused(jepsen.Never, 12*s, "")), nil, nil, nil, "never reported it"},
+	{"killed while stopping", killed(writeRefused(10*s, 30*s, refusal)), nil, nil, nil, ""},
 }
 
-// TestCheck_DiskFailure judges what processes made of a write that was refused.
+// TestCheck_DiskFailure checks the verdicts on a process's reaction to a failed write.
 func TestCheck_DiskFailure(t *testing.T) {
 	for _, c := range diskFailures {
 		t.Run(c.name, func(t *testing.T) {
@@ -75,7 +75,7 @@ func TestCheck_DiskFailure(t *testing.T) {
 	}
 }
 
-// A real process gets the time that it was paused on top, and no more.
+// The stop limit of a real process grows by exactly the time that it was paused.
 func TestCheck_DiskFailureWhilePaused(t *testing.T) {
 	for ended, want := range map[time.Duration]bool{28 * s: true, 30 * s: false} {
 		h := &jepsen.History{

@@ -12,7 +12,7 @@ import (
 
 const eventLeader = "leader.changed"
 
-// faultRestart is a graceful end and a new start.
+// faultRestart stops a node gracefully and starts it again.
 const faultRestart = "restart"
 
 // faultDelay blocks one goroutine of a simulated node.
@@ -21,42 +21,40 @@ const faultDelay = "delay"
 // faultDiskLow leaves a simulated node so little free space that it pauses its writes.
 const faultDiskLow = "disk-low"
 
-// Gap is the time between two runs of a wanted key in which nobody ran it.
+// Gap is the time between two consecutive runs of a wanted key.
 type Gap struct {
 	Key      string
 	Old, New Run
-	// Reason is why the old grant ended, as the log says: released, crashed, …
+	// Reason is the end reason of the old grant in the log, such as released or crashed.
 	Reason string
-	// Cause is the fault that hit the old run's node; nil if none did, or more
-	// than one: then nothing can be said of why it took as long as it did.
+	// Cause is the fault that hit the old run's node. It is nil if there was none, or if there
+	// were several and the length of the gap cannot be attributed.
 	Cause *Window
-	// Alone says that no other fault was under way since the cause began, or since
-	// the old run stopped, and nobody kept the key from all.
+	// Alone is set if no other fault was active, and the key was not withheld, since the cause
+	// began or the old run stopped.
 	Alone bool
-	// Nobody says that at some instant nobody was there who might have taken the key.
+	// Nobody is set if at some instant no node was eligible for the key.
 	Nobody bool
-	// Passed is when somebody else was granted the key in between, who ran nothing,
-	// as first observed; 0 if nobody was.
+	// Passed is when an intermediate grant that never ran was first observed, or 0.
 	Passed time.Duration
-	// Led is when the leader changed before the key was granted again, as first
-	// observed; 0 if it didn't.
+	// Led is when a leader change before the next grant was first observed, or 0.
 	Led time.Duration
-	// Unplanned is until when a dead instance was the planner of the key's group: when
-	// its lease expired, before the key was granted again; 0 if none did.
+	// Unplanned is when the lease of the group's dead planner expired, if that was before the
+	// next grant, or else 0.
 	Unplanned time.Duration
 }
 
-// Length is how long nobody ran it.
+// Length returns how long the key did not run.
 func (g *Gap) Length() time.Duration { return g.New.Start - g.Old.Stop }
 
-// gaps lists those of the wanted keys.
+// gaps returns the gaps of all wanted keys.
 func (h *History) gaps() []Gap {
 	type grant struct {
 		key   string
 		token uint64
 	}
-	reasons, next := map[grant]string{}, map[grant]Event{} // next: the grant after one
-	last := map[string]uint64{}                            // token
+	reasons, next := map[grant]string{}, map[grant]Event{} // next: the following grant of the key
+	last := map[string]uint64{}                            // latest token, by key
 	var leaders, expiries []Event
 	for _, e := range h.log() {
 		switch e.Type {
@@ -77,7 +75,7 @@ func (h *History) gaps() []Gap {
 		for i := 1; i < len(runs); i++ {
 			g := Gap{Key: key, Old: runs[i-1], New: runs[i]}
 			if g.Length() < 0 || g.Old.Token == g.New.Token {
-				continue // an overlap is told elsewhere, and a restart under one grant is no hand-over
+				continue // checkOverlap reports overlaps, and a restart under one grant is not a handover
 			}
 			g.Reason = reasons[grant{key, g.Old.Token}]
 			after := next[grant{key, g.Old.Token}]
@@ -103,10 +101,9 @@ func (h *History) gaps() []Gap {
 	return all
 }
 
-// end is when the key had an owner again. Where one that ran nothing is between
-// the runs, what the bounds promise is that this one was granted it in time: how
-// long it then kept the key to itself is held to the widest bound alone, by
-// checkTakeOver.
+// end returns when the key had an owner again. If an intermediate owner never ran it, the
+// bound applies to that owner's grant. How long that owner then held the key is subject only
+// to the widest bound, in checkTakeOver.
 func (g *Gap) end() time.Duration {
 	if g.Passed != 0 {
 		return min(g.Passed, g.New.Start)
@@ -114,7 +111,7 @@ func (g *Gap) end() time.Duration {
 	return g.New.Start
 }
 
-// start is when what ended the old run began.
+// start returns when the cause began or the old run stopped, whichever is earlier.
 func (g *Gap) start() time.Duration {
 	if g.Cause != nil {
 		return min(g.Cause.From, g.Old.Stop)
@@ -122,8 +119,8 @@ func (g *Gap) start() time.Duration {
 	return g.Old.Stop
 }
 
-// findCause finds the cause of a gap. A fault that was over for more than a TTL
-// and an election when the run stopped is not to blame for it.
+// findCause sets the Cause, Alone and Nobody fields of a gap. It ignores faults that ended
+// more than a TTL and an election before the run stopped.
 func (h *History) findCause(g *Gap) {
 	near := h.Meta.Bounds.TTL + h.Meta.Bounds.Election
 	var hit []*Window
@@ -146,9 +143,9 @@ func (h *History) findCause(g *Gap) {
 	g.Nobody = h.allHit(g.start(), g.end())
 }
 
-// allHit tells whether at some instant between two all nodes were hit, by faults
-// or by orders such as to drain or to leave a group: one crashed, say, while the
-// others took nothing.
+// allHit reports whether at some instant between from and until every node was under a fault
+// or an operator action, for example one crashed while the others were drained or had left the
+// group.
 func (h *History) allHit(from, until time.Duration) bool {
 	begins := []time.Duration{from}
 	for i := range h.Windows {
@@ -161,18 +158,17 @@ func (h *History) allHit(from, until time.Duration) bool {
 	})
 }
 
-// Names of what is no fault but the time before and after the torment, in which
-// nodes start and end.
+// Pseudo-faults that cover the startup and the shutdown of the cluster.
 const (
 	FaultStart = "start"
 	FaultEnd   = "end"
 )
 
-// isStartOrEnd tells whether a window is one of those.
+// isStartOrEnd reports whether w is FaultStart or FaultEnd.
 func (w *Window) isStartOrEnd() bool { return w.Fault == FaultStart || w.Fault == FaultEnd }
 
-// disturbs tells whether a window is a fault, not an order that the cluster
-// carries out without a hitch.
+// disturbs reports whether w is a real fault, as opposed to an operator action that the
+// cluster should carry out without delay.
 func (w *Window) disturbs() bool {
 	return !slices.Contains([]string{faultDrain, faultCordon, faultKept, FaultAway, FaultAbsent}, w.Fault)
 }
@@ -184,17 +180,17 @@ const (
 	kindLost     = "lost"
 )
 
-// gapKind is which of the promised bounds a gap is to be judged by.
+// gapKind selects the bound that applies to a gap, by the end reason of the old grant.
 type gapKind struct {
 	name, what string
 	reasons    []string
 }
 
 var gapKinds = []gapKind{
-	{kindHandOver, "drain, deploy, rebalance: the old run's stop and a commit", []string{"released", "moved", "closed"}},
-	{kindCrash, "the process died, its guard lived: two commits, an election if it led", []string{"crashed"}},
-	{kindRestart, "the holder started again on its folder: its start, no TTL", []string{"restarted"}},
-	{kindLost, "the host died, was cut off or stood still: the TTL and a commit, an election if it led", []string{"expired"}},
+	{kindHandOver, "drain, deploy or rebalance: one commit after the old run stops", []string{"released", "moved", "closed"}},
+	{kindCrash, "the process died and its guard survived: two commits, plus an election if it was the leader", []string{"crashed"}},
+	{kindRestart, "the holder restarted on its data directory: its startup time, without a TTL", []string{"restarted"}},
+	{kindLost, "the host died, was partitioned or was paused: a TTL and a commit, plus an election if it was the leader", []string{"expired"}},
 }
 
 func (g *Gap) kind() *gapKind {
@@ -206,8 +202,8 @@ func (g *Gap) kind() *gapKind {
 	return nil
 }
 
-// bound is the longest that the gap may be, counted from which instant; false
-// if no bound applies by itself.
+// bound returns the maximum length of the gap and the instant from which it counts. ok is
+// false if no specific bound applies.
 func (g *Gap) bound(b Bounds) (from, most time.Duration, ok bool) {
 	k := g.kind()
 	if k == nil || !g.Alone || g.Nobody || g.Old.Own || g.New.Own {
@@ -218,13 +214,14 @@ func (g *Gap) bound(b Bounds) (from, most time.Duration, ok bool) {
 		most += b.Election
 	}
 	if k.name == kindHandOver {
-		// What is cut off or stands still can't hand over, and a dead planner names no successor.
+		// A partitioned or paused node cannot hand over, and a dead planner names no
+		// successor.
 		return max(g.Old.Stop, g.Unplanned), most, g.Cause == nil || g.Cause.Fault == faultRestart || g.Cause.Fault == faultStop
 	}
 	if g.Cause == nil || len(g.Cause.Nodes) > 1 {
 		return 0, 0, false
 	}
-	if g.Cause.Fault == DiskSlow || g.Cause.Fault == faultFlapping || g.Cause.Fault == faultDelay { // it may do its harm at any time
+	if g.Cause.Fault == DiskSlow || g.Cause.Fault == faultFlapping || g.Cause.Fault == faultDelay { // the session may expire at any time during these
 		return max(g.Old.Stop, g.Cause.To), most + b.TTL, g.Cause.To != Never
 	}
 	switch k.name {
@@ -233,15 +230,14 @@ func (g *Gap) bound(b Bounds) (from, most time.Duration, ok bool) {
 	case kindRestart:
 		return max(g.Old.Stop, g.Cause.To), most, g.Cause.To != Never
 	}
-	if g.Cause.Fault == FaultDisk || g.Cause.Fault == faultDiskLow { // the node renews until it has something to write that needs room
+	if g.Cause.Fault == FaultDisk || g.Cause.Fault == faultDiskLow { // the node keeps renewing until a write needs space
 		return max(g.Old.Stop, g.Led), most + b.TTL, true
 	}
 	return max(g.Cause.From, g.Led), most + b.TTL, true
 }
 
-// checkBounds: every gap that has one fault or none behind it is within the
-// bound that is promised for its kind. checkTakeOver holds what happens under
-// several faults to the widest of them.
+// checkBounds checks that every gap with at most one cause is within the bound for its kind.
+// Under several faults, checkTakeOver applies the widest bound.
 func checkBounds(h *History) Verdict {
 	var faults []string
 	checked := 0
@@ -261,9 +257,9 @@ func checkBounds(h *History) Verdict {
 		}
 		passed := ""
 		if g.Passed != 0 {
-			passed = fmt.Sprintf(" after another was granted it at %v", g.Passed)
+			passed = fmt.Sprintf(" after an intermediate grant at %v", g.Passed)
 		}
-		faults = append(faults, fmt.Sprintf("%s: token %d in %s stopped at %v (%s), token %d in %s started at %v%s: %v from %v on, the bound is %v (%s; %s)",
+		faults = append(faults, fmt.Sprintf("%s: token %d in %s stopped at %v (%s), token %d in %s started at %v%s: %v counted from %v, the bound is %v (%s; %s)",
 			g.Key, g.Old.Token, g.Old.Proc, g.Old.Stop, g.Reason, g.New.Token, g.New.Proc, g.New.Start, passed, took, from, most, g.kind().name, cause))
 	}
 	return verdict(CheckBounds, checked, faults)

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// Names of what is no fault but may keep work from somewhere.
+// Windows that are not faults but restrict where work may run.
 const (
 	faultDrain  = "drain"
 	faultCordon = "cordon"
 	faultKept   = "pause-workload"
-	FaultAway   = "left-group" // a node's Coordinator is not there
-	FaultAbsent = "absent"     // a node has yet to join, or a host is vacant: no majority counts on it
+	FaultAway   = "left-group" // a node's Coordinator has left the group
+	FaultAbsent = "absent"     // a node has not joined yet, or a host is vacant; no majority depends on it
 )
 
 const (
@@ -23,11 +23,10 @@ const (
 	eventMoved      = "workload.moved"
 )
 
-// checkPlan: in the order of the log, no group gives a workload to an instance
-// that drains or is cordoned, and no plan takes one from the instance that it is
-// pinned to. And at rest everything that is wanted has an
-// owner, nothing is left on an instance that drains, and under Sticky the loads
-// of those that take work differ by one at most.
+// checkPlan checks that, in log order, no group assigns a workload to a draining or cordoned
+// instance, and no plan moves a workload off the instance it is pinned to. In a steady state,
+// every wanted workload must have an owner, draining instances must be empty, and under Sticky
+// the loads of eligible instances may differ by at most one.
 func checkPlan(h *History) Verdict {
 	var faults []string
 	draining, cordoned := map[string]bool{}, map[string]bool{}
@@ -44,7 +43,7 @@ func checkPlan(h *History) Verdict {
 		case eventAssigned, eventMoved:
 			checked++
 			if draining[e.Instance] || cordoned[e.Instance] {
-				faults = append(faults, fmt.Sprintf("%s: token %d was given to %s at revision %d (draining %v, cordoned %v)",
+				faults = append(faults, fmt.Sprintf("%s: token %d was assigned to %s at revision %d (draining %v, cordoned %v)",
 					e.Key, e.Token, e.Instance, e.Revision, draining[e.Instance], cordoned[e.Instance]))
 			}
 		}
@@ -58,13 +57,13 @@ func checkPlan(h *History) Verdict {
 
 func (r *SteadyState) faults() (faults []string) {
 	bad := func(format string, args ...any) {
-		faults = append(faults, fmt.Sprintf("%s at rest at %v (revision %d on %s): ", r.Group, r.At, r.Revision, r.Node)+fmt.Sprintf(format, args...))
+		faults = append(faults, fmt.Sprintf("%s in steady state at %v (revision %d on %s): ", r.Group, r.At, r.Revision, r.Node)+fmt.Sprintf(format, args...))
 	}
 	takers, least, most := 0, r.Wanted, 0
 	for _, s := range r.Shares {
 		switch {
 		case s.Draining && s.Has > 0:
-			bad("%s drains and has %d workloads", s.Instance, s.Has)
+			bad("%s is draining but has %d workloads", s.Instance, s.Has)
 		case s.Draining, s.Cordoned:
 		default:
 			takers++
@@ -75,7 +74,7 @@ func (r *SteadyState) faults() (faults []string) {
 		return faults
 	}
 	if len(r.Nobody) > 0 {
-		bad("nobody has %v, and %d instances could", r.Nobody, takers)
+		bad("%v have no owner although %d instances are eligible", r.Nobody, takers)
 	}
 	if r.Assigner == "sticky" && most-least > 1 {
 		bad("loads differ by %d: %+v", most-least, r.Shares)
@@ -83,19 +82,18 @@ func (r *SteadyState) faults() (faults []string) {
 	return faults
 }
 
-// checkHandOver: where a group moved a workload from an owner that gave it up to
-// the named successor, and no fault was under way meanwhile, the successor runs a
-// commit after the old run's stop, however long that took. Programs that are told
-// by the answers to their keep-alives only are not held to that. A worker whose
-// code the successor has yet to load, because it was not asked to prepare or a
-// reload has brought other code since, runs a commit after that.
+// checkHandOver checks that a moved workload starts on its successor within a commit of the
+// old run's stop, provided that the old owner released it and no fault was active. External
+// members are exempt, because they learn of a grant only from keep-alive responses. Time that
+// the successor spends loading a worker's code is not counted: it may not have been asked to
+// prepare, or a reload may have changed the code since.
 func checkHandOver(h *History) Verdict {
 	var faults []string
 	type grant struct {
 		key   string
 		token uint64
 	}
-	from := map[grant]uint64{} // of a grant by a move: the token that was given up for it
+	from := map[grant]uint64{} // for a grant made by a move, the token released for it
 	given := map[string]uint64{}
 	for _, e := range h.log() {
 		switch {
@@ -120,7 +118,7 @@ func checkHandOver(h *History) Verdict {
 			}
 			checked++
 			if gap := next.Start - old.Stop - h.loading(&next, old.Stop); gap > bound {
-				faults = append(faults, fmt.Sprintf("%s: token %d in %s stopped at %v, token %d in %s, to whom it was moved, started %v later; the bound is %v",
+				faults = append(faults, fmt.Sprintf("%s: token %d in %s stopped at %v, and its successor, token %d in %s, started %v later; the bound is %v",
 					key, old.Token, old.Proc, old.Stop, next.Token, next.Proc, gap, bound))
 			}
 		}
@@ -128,8 +126,8 @@ func checkHandOver(h *History) Verdict {
 	return verdict(CheckHandOver, checked, faults)
 }
 
-// loading is how long, since then, the process of a run was busy with loads of its
-// worker before it, pauses between tries included.
+// loading returns how long the process of next spent loading its worker between since and the
+// start of next, including the pauses between attempts.
 func (h *History) loading(next *Run, since time.Duration) time.Duration {
 	from, to := next.Start, since
 	for _, l := range h.Loads {
@@ -140,9 +138,8 @@ func (h *History) loading(next *Run, since time.Duration) time.Duration {
 	return max(0, to-from)
 }
 
-// disturbed tells whether any fault was under way between two instants. That an
-// instance was drained or cordoned, or left the group, or that a workload was
-// paused, disturbs nobody.
+// disturbed reports whether any fault was active between from and until. Draining, cordoning,
+// leaving the group and pausing a workload do not count.
 func (h *History) disturbed(from, until time.Duration) bool {
 	for _, w := range h.Windows {
 		if w.From <= until && w.To >= from && w.disturbs() {

@@ -8,8 +8,8 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// gave is what a group did to key k: an entry that ends what was, for a reason,
-// and one that gives it to an instance; it is named as moved or assigned.
+// gave returns the events by which a group grants key k to an instance. what is "assigned" or
+// "moved".
 func gave(rev uint64, what string, token uint64, to string, at time.Duration) []jepsen.Event {
 	return []jepsen.Event{
 		{Revision: rev, Position: 1, Type: "lease.granted", Key: "k", Token: token, Instance: to, Reader: "n1", At: at},
@@ -21,7 +21,7 @@ func took(rev uint64, token uint64, reason string, at time.Duration) []jepsen.Ev
 	return []jepsen.Event{{Revision: rev, Position: 1, Type: "lease.ended", Key: "k", Token: token, Reason: reason, Reader: "n1", At: at}}
 }
 
-// loads is a load of k by a process.
+// loads returns a load of k by a process.
 func loads(proc string, from, until time.Duration) jepsen.Loading {
 	return jepsen.Loading{Proc: proc, Key: "k", Start: from, Stop: until, OK: true}
 }
@@ -34,7 +34,7 @@ func atRest(assigner string, wanted int, nobody []string, shares ...jepsen.Share
 	return []jepsen.SteadyState{{Node: "n1", At: 20 * s, Revision: 9, Group: "g", Assigner: assigner, Wanted: wanted, Nobody: nobody, Shares: shares}}
 }
 
-// groupHistories are judged by hand, by the two checks of groups.
+// groupHistories lists histories with the group checks that each must fail.
 var groupHistories = []struct {
 	name string
 	h    jepsen.History
@@ -50,66 +50,65 @@ var groupHistories = []struct {
 		Runs:   []jepsen.Run{run("a", 10, 1*s, 5*s), run("b", 11, 6*s+s/2, 30*s)},
 		Events: slices.Concat(gave(1, "assigned", 10, "a", s), took(2, 10, "moved", 5*s), gave(3, "moved", 11, "b", 5*s)),
 	}, bad: []string{jepsen.CheckHandOver}},
-	{name: "late, for its successor had to load it first", h: jepsen.History{
+	{name: "late because the successor had to load the code", h: jepsen.History{
 		Meta:   meta(30 * s),
 		Runs:   []jepsen.Run{run("a", 10, 1*s, 5*s), run("b", 11, 7*s+s/2, 30*s)},
 		Events: slices.Concat(gave(1, "assigned", 10, "a", s), took(2, 10, "moved", 5*s), gave(3, "moved", 11, "b", 5*s)),
 		Loads:  []jepsen.Loading{loads("b", 5*s, 5*s+s/2), loads("b", 6*s, 7*s)},
 	}},
-	{name: "late, and its successor had loaded it before", h: jepsen.History{
+	{name: "late although the successor had loaded the code", h: jepsen.History{
 		Meta:   meta(30 * s),
 		Runs:   []jepsen.Run{run("a", 10, 1*s, 5*s), run("b", 11, 7*s+s/2, 30*s)},
 		Events: slices.Concat(gave(1, "assigned", 10, "a", s), took(2, 10, "moved", 5*s), gave(3, "moved", 11, "b", 5*s)),
 		Loads:  []jepsen.Loading{loads("b", 3*s, 4*s), loads("a", 5*s, 7*s)},
 	}, bad: []string{jepsen.CheckHandOver}},
-	{name: "late, and long after its successor has loaded it", h: jepsen.History{
+	{name: "late long after the successor loaded the code", h: jepsen.History{
 		Meta:   meta(30 * s),
 		Runs:   []jepsen.Run{run("a", 10, 1*s, 5*s), run("b", 11, 7*s+s/2, 30*s)},
 		Events: slices.Concat(gave(1, "assigned", 10, "a", s), took(2, 10, "moved", 5*s), gave(3, "moved", 11, "b", 5*s)),
 		Loads:  []jepsen.Loading{loads("b", 5*s, 5*s+s/2)},
 	}, bad: []string{jepsen.CheckHandOver}},
-	{name: "late, but something was cut", h: jepsen.History{
+	{name: "late during a partition", h: jepsen.History{
 		Meta:    meta(30 * s),
 		Runs:    []jepsen.Run{run("a", 10, 1*s, 5*s), run("b", 11, 6*s+s/2, 30*s)},
 		Events:  slices.Concat(gave(1, "assigned", 10, "a", s), took(2, 10, "moved", 5*s), gave(3, "moved", 11, "b", 5*s)),
 		Windows: []jepsen.Window{{Fault: "cut", Nodes: []string{"n1"}, From: 6 * s, To: 7 * s}},
 	}},
-	{name: "late, and somebody was drained", h: jepsen.History{
+	{name: "late during a drain", h: jepsen.History{
 		Meta:    meta(30 * s),
 		Runs:    []jepsen.Run{run("a", 10, 1*s, 5*s), run("b", 11, 6*s+s/2, 30*s)},
 		Events:  slices.Concat(gave(1, "assigned", 10, "a", s), took(2, 10, "moved", 5*s), gave(3, "moved", 11, "b", 5*s)),
 		Windows: []jepsen.Window{{Fault: "drain", Nodes: []string{"n1"}, From: 4 * s, To: 9 * s}},
 	}, bad: []string{jepsen.CheckHandOver}},
-	{name: "late, for the old owner never gave it up", h: jepsen.History{
+	{name: "late because the old lease expired", h: jepsen.History{
 		Meta:   meta(30 * s),
 		Runs:   []jepsen.Run{run("a", 10, 1*s, 5*s), run("b", 11, 8*s, 30*s)},
 		Events: slices.Concat(gave(1, "assigned", 10, "a", s), took(2, 10, "expired", 8*s), gave(3, "moved", 11, "b", 8*s)),
 	}},
-	{name: "late, for another had it in between and never ran it", h: jepsen.History{
+	{name: "late because an intermediate owner never ran it", h: jepsen.History{
 		Meta:   meta(30 * s),
 		Runs:   []jepsen.Run{run("a", 10, 1*s, 5*s), run("c", 12, 8*s, 30*s)},
 		Events: slices.Concat(gave(1, "assigned", 10, "a", s), took(2, 10, "moved", 5*s), gave(3, "moved", 11, "b", 5*s), took(4, 11, "moved", 8*s), gave(5, "moved", 12, "c", 8*s)),
 	}},
-	{name: "given to one that drained before, and no longer does", h: jepsen.History{
+	{name: "assigned to an undrained instance", h: jepsen.History{
 		Events: slices.Concat(marked(1, "draining", "a"), marked(2, "undrained", "a"), gave(3, "assigned", 10, "a", s)),
 	}},
-	{name: "given to one that drains", h: jepsen.History{
+	{name: "assigned to a draining instance", h: jepsen.History{
 		Events: slices.Concat(marked(1, "draining", "a"), gave(2, "moved", 10, "a", s)),
 	}, bad: []string{jepsen.CheckPlan}},
-	{name: "given to one that is cordoned", h: jepsen.History{
+	{name: "assigned to a cordoned instance", h: jepsen.History{
 		Events: slices.Concat(marked(1, "cordoned", "a"), marked(2, "undrained", "a"), gave(3, "assigned", 10, "a", s)),
 	}, bad: []string{jepsen.CheckPlan}},
-	{name: "even at rest", h: jepsen.History{Rests: atRest("sticky", 7, nil, jepsen.Share{Instance: "a", Has: 4}, jepsen.Share{Instance: "b", Has: 3})}},
-	{name: "uneven at rest", h: jepsen.History{Rests: atRest("sticky", 8, nil, jepsen.Share{Instance: "a", Has: 5}, jepsen.Share{Instance: "b", Has: 3})}, bad: []string{jepsen.CheckPlan}},
-	{name: "uneven, as primary is", h: jepsen.History{Rests: atRest("primary", 8, nil, jepsen.Share{Instance: "a", Has: 8}, jepsen.Share{Instance: "b"})}},
-	{name: "uneven, for one is cordoned", h: jepsen.History{Rests: atRest("sticky", 8, nil, jepsen.Share{Instance: "a", Has: 6, Cordoned: true}, jepsen.Share{Instance: "b", Has: 1}, jepsen.Share{Instance: "c", Has: 1})}},
-	{name: "something is left on one that drains", h: jepsen.History{Rests: atRest("sticky", 5, nil, jepsen.Share{Instance: "a", Has: 1, Draining: true}, jepsen.Share{Instance: "b", Has: 4})}, bad: []string{jepsen.CheckPlan}},
-	{name: "nobody has it", h: jepsen.History{Rests: atRest("sticky", 5, []string{"w1"}, jepsen.Share{Instance: "a", Has: 2}, jepsen.Share{Instance: "b", Has: 2})}, bad: []string{jepsen.CheckPlan}},
-	{name: "nobody has it, and nobody may", h: jepsen.History{Rests: atRest("sticky", 1, []string{"w1"}, jepsen.Share{Instance: "a", Draining: true}, jepsen.Share{Instance: "b", Cordoned: true})}},
+	{name: "balanced", h: jepsen.History{Rests: atRest("sticky", 7, nil, jepsen.Share{Instance: "a", Has: 4}, jepsen.Share{Instance: "b", Has: 3})}},
+	{name: "unbalanced", h: jepsen.History{Rests: atRest("sticky", 8, nil, jepsen.Share{Instance: "a", Has: 5}, jepsen.Share{Instance: "b", Has: 3})}, bad: []string{jepsen.CheckPlan}},
+	{name: "unbalanced under the primary assigner", h: jepsen.History{Rests: atRest("primary", 8, nil, jepsen.Share{Instance: "a", Has: 8}, jepsen.Share{Instance: "b"})}},
+	{name: "unbalanced because of a cordon", h: jepsen.History{Rests: atRest("sticky", 8, nil, jepsen.Share{Instance: "a", Has: 6, Cordoned: true}, jepsen.Share{Instance: "b", Has: 1}, jepsen.Share{Instance: "c", Has: 1})}},
+	{name: "workload left on a draining instance", h: jepsen.History{Rests: atRest("sticky", 5, nil, jepsen.Share{Instance: "a", Has: 1, Draining: true}, jepsen.Share{Instance: "b", Has: 4})}, bad: []string{jepsen.CheckPlan}},
+	{name: "workload without an owner", h: jepsen.History{Rests: atRest("sticky", 5, []string{"w1"}, jepsen.Share{Instance: "a", Has: 2}, jepsen.Share{Instance: "b", Has: 2})}, bad: []string{jepsen.CheckPlan}},
+	{name: "no owner and no eligible instance", h: jepsen.History{Rests: atRest("sticky", 1, []string{"w1"}, jepsen.Share{Instance: "a", Draining: true}, jepsen.Share{Instance: "b", Cordoned: true})}},
 }
 
-// TestCheck_Groups ensures that the checks of groups find what they are there
-// for, and nothing else.
+// TestCheck_Groups ensures that each history fails exactly the expected group checks.
 func TestCheck_Groups(t *testing.T) {
 	for _, tc := range groupHistories {
 		t.Run(tc.name, func(t *testing.T) {

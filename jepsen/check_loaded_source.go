@@ -9,18 +9,18 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 )
 
-// Loading is one time that a runtime was asked for the code of a worker.
+// Loading is one request to a runtime to load a worker's code.
 type Loading struct {
-	Proc   string        `json:"proc"` // process (or boot of a node) that loaded it
+	Proc   string        `json:"proc"` // the process (or boot of a node) that loaded it
 	Key    string        `json:"key"`
 	Source string        `json:"source"`
 	Start  time.Duration `json:"start"`
-	Stop   time.Duration `json:"stop"` // Never: it had not ended when the recording did
-	OK     bool          `json:"ok"`   // it had the code in the end
+	Stop   time.Duration `json:"stop"` // Never if it was still in progress when the recording ended
+	OK     bool          `json:"ok"`   // the load succeeded
 }
 
-// Load notes that a load begins; the returned function notes how it ended. That
-// of a process that is dead by then counts for nothing.
+// Load records the start of a load. The returned function records its result, unless the
+// process is dead by then.
 func (r *Recorder) Load(l Loading) (over func(ok bool)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -39,13 +39,13 @@ func (r *Recorder) Load(l Loading) (over func(ok bool)) {
 	}
 }
 
-// runtimeMissing is the error of a worker that no instance can load.
+// runtimeMissing is the error type of a worker that no instance can load.
 const runtimeMissing = "runtime_missing"
 
-// checkLoadedSource: what a record says that was loaded, or failed to, is the
-// source that was asked for last, tried since: how an earlier attempt ended never
-// counts. Where loads were not observed, the outcome must be the one of that source:
-// an invalid one never loads, and no other is rejected as invalid.
+// checkLoadedSource checks that each load result comes from an attempt on the most recently
+// requested source that started after the request. The result of an earlier attempt must never
+// count. Where loads are not observed, the result must fit the source: an invalid one never
+// loads, and no other is rejected as invalid.
 func checkLoadedSource(h *History) Verdict {
 	if len(h.Loads) == 0 && len(h.Meta.Bounds.Invalid) == 0 {
 		return verdict(CheckLoadedSource, 0, nil)
@@ -57,7 +57,7 @@ func checkLoadedSource(h *History) Verdict {
 	var faults []string
 	checked := 0
 	for _, l := range h.catalog() {
-		var ask *Op // the last that asked for a load; nil: nobody knows
+		var ask *Op // the last call that requested a load, or nil if unknown
 		source := ""
 		for i := range l.changes {
 			c := &l.changes[i]
@@ -76,11 +76,11 @@ func checkLoadedSource(h *History) Verdict {
 				checked++
 				if len(h.Loads) == 0 {
 					if invalid := slices.Contains(h.Meta.Bounds.Invalid, source); ok && invalid || !ok && !invalid && c.after.Error == worker.TypeNotExecutable {
-						faults = append(faults, fmt.Sprintf("%s: revision %d, %s: its source is %s since the %s of %s at %v, and this is the outcome of another source",
+						faults = append(faults, fmt.Sprintf("%s: revision %d, %s: source %s was set by %s call %s at %v, but this result belongs to another source",
 							l.key, c.revision, c.what(), source, ask.Kind, ask.By, ask.Call))
 					}
 				} else if !slices.ContainsFunc(loads[l.key], func(x Loading) bool { return x.matches(source, ok, ask.Call, c.seen) }) {
-					faults = append(faults, fmt.Sprintf("%s: revision %d, %s: its source is %s since the %s of %s at %v, and no load of that has ended so by %v",
+					faults = append(faults, fmt.Sprintf("%s: revision %d, %s: source %s was set by %s call %s at %v, but no load of it had this result by %v",
 						l.key, c.revision, c.what(), source, ask.Kind, ask.By, ask.Call, c.seen))
 				}
 			}
@@ -89,13 +89,13 @@ func checkLoadedSource(h *History) Verdict {
 	return verdict(CheckLoadedSource, checked, faults)
 }
 
-// matches whether a load is one of that source, made in that time, with that end. One
-// that hangs is given up before it ends.
+// matches reports whether x loaded source between from and until with that result. A hung load
+// may be reported as failed before it returns.
 func (x *Loading) matches(source string, ok bool, from, until time.Duration) bool {
 	return x.Source == source && x.OK == ok && x.Start >= from && (x.Stop <= until || !ok && x.Start <= until)
 }
 
-// call is the call of that name, nil if there is none.
+// call returns the call named by, or nil.
 func (l *workerLifecycle) call(by string) *Op {
 	i := slices.IndexFunc(l.calls, func(o Op) bool { return by != "" && o.By == by })
 	if i < 0 {

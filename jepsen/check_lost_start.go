@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// restartWindow is how long ago a run may have ended of a worker that is run again.
+// restartWindow is how long a worker that exits on its own may be between two runs.
 const restartWindow = 2 * time.Second
 
-// checkLostStart: a start that was acknowledged, and neither stopped nor deleted
-// afterwards, runs when all is healed and at rest; or the worker has failed, and
-// says why. What is known to be good (Bounds.Sound) must run.
+// checkLostStart checks that a worker whose start was acknowledged, and which was neither
+// stopped nor deleted afterwards, either runs once the cluster has settled or has failed with
+// an error. A worker with a source in Bounds.Sound must run.
 func checkLostStart(h *History) Verdict {
 	var faults []string
 	checked := 0
@@ -28,7 +28,7 @@ func checkLostStart(h *History) Verdict {
 			checked++
 			if !l.cancelled(o) {
 				if why := l.lost(h, final); why != "" {
-					faults = append(faults, fmt.Sprintf("%s: %s was acknowledged to %s at %v and never taken back; %s", l.key, o.Kind, o.By, o.Return, why))
+					faults = append(faults, fmt.Sprintf("%s: %s was acknowledged to %s at %v and never cancelled; %s", l.key, o.Kind, o.By, o.Return, why))
 				}
 			}
 		}
@@ -40,7 +40,7 @@ func (o *Op) acknowledgedStart() bool {
 	return o.Outcome == OK && (o.Kind == KindStart || o.Kind == KindCreate && o.Worker.StartRequested)
 }
 
-// finalRead is how the worker was at rest, nil if nobody has looked.
+// finalRead returns the read of the worker after the cluster settled, or nil.
 func (l *workerLifecycle) finalRead() *Op {
 	i := slices.IndexFunc(l.calls, func(o Op) bool { return o.Who == finalReader })
 	if i < 0 {
@@ -49,8 +49,8 @@ func (l *workerLifecycle) finalRead() *Op {
 	return &l.calls[i]
 }
 
-// cancelled tells whether somebody may have stopped or deleted the worker after the
-// start, or beside it where the log can't tell.
+// cancelled reports whether a call may have stopped or deleted the worker after start. If
+// start has no event, a concurrent call counts too.
 func (l *workerLifecycle) cancelled(start *Op) bool {
 	at, hasEvent := l.changeByCall[start.By]
 	for i := range l.changes {
@@ -64,10 +64,10 @@ func (l *workerLifecycle) cancelled(start *Op) bool {
 	return false
 }
 
-// lost says why a worker that is to run has lost that; "" if it has not.
+// lost describes how a requested start was lost, or returns "" if it was not.
 func (l *workerLifecycle) lost(h *History, final *Op) string {
 	if final.Outcome != OK {
-		return fmt.Sprintf("at rest it is gone: %s", final.Code)
+		return fmt.Sprintf("the final read failed: %s", final.Code)
 	}
 	w := final.Worker
 	sound := l.sound(h)
@@ -78,16 +78,16 @@ func (l *workerLifecycle) lost(h *History, final *Op) string {
 				return ""
 			}
 		}
-		return "at rest it is to run, and nothing runs"
+		return "its final state is running, but no process runs it"
 	case (w.State == stateFailed || w.State == stateLoadFailed) && w.Error != "" && (!sound || l.failedOnFullDisk(h)):
 		return ""
 	case w.State == stateStopped && !sound && l.completed():
 		return ""
 	}
-	return fmt.Sprintf("at rest its source is %s, it is %s, error %q", w.Source, w.State, w.Error)
+	return fmt.Sprintf("its final source is %s, state %s, error %q", w.Source, w.State, w.Error)
 }
 
-// sound tells whether all that the worker was ever made of is.
+// sound reports whether every source the worker may have had is in Bounds.Sound.
 func (l *workerLifecycle) sound(h *History) bool {
 	for i := range l.calls {
 		o := &l.calls[i]
@@ -110,8 +110,8 @@ func (l *workerLifecycle) failedOnFullDisk(h *History) bool {
 	return false
 }
 
-// completed tells whether the last run of the worker ended by itself, well, as
-// far as its events tell.
+// completed reports whether, according to its events, the worker's last run finished on its
+// own without an error.
 func (l *workerLifecycle) completed() bool {
 	for i := len(l.changes) - 1; i >= 0; i-- {
 		switch c := &l.changes[i]; {
@@ -124,19 +124,19 @@ func (l *workerLifecycle) completed() bool {
 	return false
 }
 
-// CatalogCounts say how much a history holds of workers.
+// CatalogCounts summarizes the worker activity in a history.
 type CatalogCounts struct {
-	Workers     int // that were created
+	Workers     int // workers created
 	Calls       int
-	Changes     int // of records that events tell of
-	Events      int // a change may be two transitions: loaded and started, withdrawn and stopped
-	Starts      int // acknowledged
-	Outstanding int // of them, never taken back
-	Lost        int // of those
-	Loads       int // outcomes
+	Changes     int // record changes that emitted events
+	Events      int // a change may emit two: loaded and started, or withdrawn and stopped
+	Starts      int // acknowledged starts
+	Outstanding int // starts that were never cancelled
+	Lost        int // outstanding starts that were lost
+	Loads       int // load results
 }
 
-// CountCatalog counts what h holds of workers.
+// CountCatalog counts the worker activity in h.
 func CountCatalog(h *History) (c CatalogCounts) {
 	for _, l := range h.catalog() {
 		if len(l.changes) > 0 {
@@ -168,7 +168,7 @@ func CountCatalog(h *History) (c CatalogCounts) {
 	return c
 }
 
-// Add adds those of another history.
+// Add adds the counts of another history.
 func (c *CatalogCounts) Add(d CatalogCounts) {
 	c.Workers, c.Calls, c.Changes, c.Events = c.Workers+d.Workers, c.Calls+d.Calls, c.Changes+d.Changes, c.Events+d.Events
 	c.Starts, c.Outstanding, c.Lost, c.Loads = c.Starts+d.Starts, c.Outstanding+d.Outstanding, c.Lost+d.Lost, c.Loads+d.Loads

@@ -16,20 +16,20 @@ const (
 	eventGroup        = "group.updated"
 )
 
-// pins follows, in the order of the log, what is pinned to whom. A planner takes
-// nothing away from the instance that it is pinned to, unless that was under way
-// when it was pinned: a plan that does was made before, and is not to be applied.
+// pins tracks pinned workloads in log order. A planner must not move a workload off the
+// instance it is pinned to, unless the move began before the pin. A plan that does so is stale
+// and must not be applied.
 type pins struct {
-	to map[string]string // workload's key → instance
-	// leaving are the grants that somebody else was named for.
+	to map[string]string // instance, by workload key
+	// leaving holds the grants for which a successor has been named.
 	leaving map[string]uint64
 	checked int
 }
 
 func newPins() *pins { return &pins{to: map[string]string{}, leaving: map[string]uint64{}} }
 
-// step is one event; it returns what is wrong with it, "" if nothing is.
-// fit tells whether the instance takes work.
+// step processes one event and returns a violation, or "". fit reports whether an instance is
+// eligible for work.
 func (p *pins) step(e *Event, fit func(instance string) bool) (fault string) {
 	switch e.Type {
 	case eventPinned:
@@ -37,7 +37,7 @@ func (p *pins) step(e *Event, fit func(instance string) bool) (fault string) {
 	case eventUnpinned:
 		delete(p.to, e.Key)
 	case eventLeft, eventGroup:
-		// An instance that is gone, or declares something else, may run none of it.
+		// The instance has left or changed its declaration, so it may no longer run these.
 		for key, to := range p.to {
 			if to == e.Instance {
 				delete(p.to, key)
@@ -52,7 +52,7 @@ func (p *pins) step(e *Event, fit func(instance string) bool) (fault string) {
 			break
 		}
 		p.checked++
-		fault = fmt.Sprintf("%s: at revision %d a plan takes token %d from %s, which it is pinned to", e.Key, e.Revision, e.Token, e.Instance)
+		fault = fmt.Sprintf("%s: at revision %d a plan moves token %d off %s, to which the workload is pinned", e.Key, e.Revision, e.Token, e.Instance)
 	}
 	return fault
 }

@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// FaultDisk is the fault of a node whose disk is full: it may end by itself.
+// FaultDisk is the fault that fills a real node's disk. The node may exit under it.
 const FaultDisk = "full-disk"
 
-// checkRecords: the totals of a job count each execution once, in an order that
-// fits with when the records were asked for and answered, whatever was repeated.
+// checkRecords checks that a job's totals count each execution once despite retries, in an
+// order consistent with the call and return times of the records.
 func checkRecords(h *History) Verdict {
 	var faults []string
 	records, totals := map[string][]Op{}, map[string][]Op{}
@@ -26,7 +26,7 @@ func checkRecords(h *History) Verdict {
 		case KindRepeat:
 			checked++
 			if o.Outcome == OK && o.Got != o.Token {
-				faults = append(faults, fmt.Sprintf("%s: the repeat of a record that was answered %d was answered %d at %v", o.Key, o.Token, o.Got, o.Return))
+				faults = append(faults, fmt.Sprintf("%s: a record returned total %d, but its retry returned %d at %v", o.Key, o.Token, o.Got, o.Return))
 			}
 		}
 	}
@@ -46,10 +46,10 @@ func checkRecords(h *History) Verdict {
 		latestCall := Op{}
 		for i, o := range done {
 			if i > 0 && o.Got == done[i-1].Got {
-				faults = append(faults, fmt.Sprintf("%s: total %d was answered twice, at %v and at %v", job, o.Got, done[i-1].Return, o.Return))
+				faults = append(faults, fmt.Sprintf("%s: total %d was returned twice, at %v and at %v", job, o.Got, done[i-1].Return, o.Return))
 			}
 			if o.Return < latestCall.Call {
-				faults = append(faults, fmt.Sprintf("%s: total %d was answered at %v, before %d was asked for at %v", job, o.Got, o.Return, latestCall.Got, latestCall.Call))
+				faults = append(faults, fmt.Sprintf("%s: total %d was returned at %v, before the record with total %d was sent at %v", job, o.Got, o.Return, latestCall.Got, latestCall.Call))
 			}
 			if o.Call > latestCall.Call {
 				latestCall = o
@@ -60,7 +60,8 @@ func checkRecords(h *History) Verdict {
 				continue
 			}
 			checked++
-			// Answered before the read was sent: in it. Asked for after it was answered: not.
+			// The total includes records acknowledged before the read was sent, and excludes
+			// those sent after it returned.
 			least, most := uint64(0), uint64(0)
 			for _, o := range records[job] {
 				if o.Outcome == OK && o.Return <= t.Call {
@@ -71,17 +72,17 @@ func checkRecords(h *History) Verdict {
 				}
 			}
 			if t.Got < least || t.Got > most {
-				faults = append(faults, fmt.Sprintf("%s: total %d was read at %v; %d records had been answered by then, %d sent", job, t.Got, t.Return, least, most))
+				faults = append(faults, fmt.Sprintf("%s: total %d was read at %v; %d records had been acknowledged by then, and %d sent", job, t.Got, t.Return, least, most))
 			}
 		}
 		if n := len(done); n > 0 && done[n-1].Got > uint64(n+open) {
-			faults = append(faults, fmt.Sprintf("%s: total %d was answered at %v for %d records, %d of them without an answer", job, done[n-1].Got, done[n-1].Return, n+open, open))
+			faults = append(faults, fmt.Sprintf("%s: total %d was returned at %v for only %d records, %d of them uncertain", job, done[n-1].Got, done[n-1].Return, n+open, open))
 		}
 	}
 	return verdict(CheckRecords, checked, faults)
 }
 
-// checkExits: no node's process ends by itself, save one whose disk is full.
+// checkExits checks that no node exits unexpectedly, unless its disk is full.
 func checkExits(h *History) Verdict {
 	var faults []string
 	for _, e := range h.Exits {
@@ -90,15 +91,15 @@ func checkExits(h *History) Verdict {
 		}
 		how := fmt.Sprintf("with code %d", e.Code)
 		if e.Code < 0 {
-			how = "by a signal"
+			how = "on a signal"
 		}
-		faults = append(faults, fmt.Sprintf("%s ended by itself at %v %s: %s", e.Node, e.At, how, cmp.Or(e.Last, "its log is empty")))
+		faults = append(faults, fmt.Sprintf("%s exited unexpectedly at %v %s: %s", e.Node, e.At, how, cmp.Or(e.Last, "its log is empty")))
 	}
 	return verdict(CheckExits, len(h.Meta.Nodes)+len(h.Exits), faults)
 }
 
-// hit tells whether a node was under a fault at an instant, or had just been: it
-// may drain its work before it ends.
+// hit reports whether a node was under the fault at that time or shortly before. The grace
+// period lets the node drain its work before it exits.
 func (h *History) hit(node, fault string, at time.Duration) bool {
 	const after = 15 * time.Second
 	return slices.ContainsFunc(h.Windows, func(w Window) bool {
@@ -106,30 +107,30 @@ func (h *History) hit(node, fault string, at time.Duration) bool {
 	})
 }
 
-// checkLeaves: a node that is told to leave is gone within its bound.
+// checkLeaves checks that every graceful stop finishes within its bound.
 func checkLeaves(h *History) Verdict {
 	var faults []string
 	for _, l := range h.Leaves {
 		switch {
 		case !l.Done:
-			faults = append(faults, fmt.Sprintf("%s was told to leave at %v and was still there after %v; the bound is %v", l.Node, l.From, l.Took, l.Bound))
+			faults = append(faults, fmt.Sprintf("%s began a graceful stop at %v and was still running after %v; the bound is %v", l.Node, l.From, l.Took, l.Bound))
 		case l.Took > l.Bound:
-			faults = append(faults, fmt.Sprintf("%s was told to leave at %v and took %v; the bound is %v", l.Node, l.From, l.Took, l.Bound))
+			faults = append(faults, fmt.Sprintf("%s began a graceful stop at %v and took %v; the bound is %v", l.Node, l.From, l.Took, l.Bound))
 		}
 	}
 	return verdict(CheckLeave, len(h.Leaves), faults)
 }
 
-// What a process may have more after the torment than before without leaking:
-// connections that the torment has moved, and what rest does not end at once.
+// Growth during a run that does not count as a leak. Faults move connections between nodes,
+// and some resources are released with a delay.
 const (
 	spareGoroutines = 40
 	spareHandles    = 24
 )
 
-// checkLeaks: no process is left behind, and no node has more goroutines and
-// handles at rest than any had before. Which one that was says nothing: a leader
-// has more than the others.
+// checkLeaks checks that no process is left behind, and that no idle node has more goroutines
+// or handles than the maximum of all nodes before the faults. Nodes are not compared with
+// themselves, because a leader uses more than a follower.
 func checkLeaks(h *History) Verdict {
 	faults := h.found(CheckLeaks)
 	checked := len(h.Meta.Nodes)
@@ -145,21 +146,21 @@ func checkLeaks(h *History) Verdict {
 		}
 		checked++
 		if g.Goroutines > base.Goroutines+spareGoroutines {
-			faults = append(faults, fmt.Sprintf("%s has %d goroutines at rest at %v; before the torment none had more than %d", g.Node, g.Goroutines, g.At, base.Goroutines))
+			faults = append(faults, fmt.Sprintf("%s has %d goroutines while idle at %v; the maximum before the faults was %d", g.Node, g.Goroutines, g.At, base.Goroutines))
 		}
 		if g.Handles > base.Handles+spareHandles {
-			faults = append(faults, fmt.Sprintf("%s has %d open handles at rest at %v; before the torment none had more than %d", g.Node, g.Handles, g.At, base.Handles))
+			faults = append(faults, fmt.Sprintf("%s has %d open handles while idle at %v; the maximum before the faults was %d", g.Node, g.Handles, g.At, base.Handles))
 		}
 	}
 	return verdict(CheckLeaks, checked, faults)
 }
 
-// checkRecovery: once everything is healed, every node is ready again.
+// checkRecovery checks that every node is ready after all faults are healed.
 func checkRecovery(h *History) Verdict {
 	return verdict(CheckRecovery, len(h.Meta.Nodes), h.found(CheckRecovery))
 }
 
-// found are the findings that fail a check.
+// found returns the findings that fail a check.
 func (h *History) found(check string) (faults []string) {
 	for _, f := range h.Found {
 		if f.Check == check {

@@ -9,19 +9,19 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// The lease register, one per key: free, or held under a token by somebody.
-// Tokens only grow. A grant whose answer was lost has a token nobody knows
-// until somebody reads it.
+// This file models each key as a lease register, which is either free or held by one holder
+// under a token. Tokens only increase. If the response to an acquire is lost, the grant's
+// token is unknown until a later operation reveals it.
 
-// register is the state of one key. The zero value is a key never granted.
+// register is the state of one key. The zero value is a key that was never granted.
 type register struct {
 	held  bool
-	token uint64 // 0 while held: granted by an answer that was lost
-	who   string // holder, "" if only its grant was seen
+	token uint64 // 0 while held if the response to the acquire was lost
+	who   string // the holder, or "" if only the grant was observed
 	max   uint64 // largest token known to have been granted
 }
 
-// is tells whether the present grant can be that of the token that s names.
+// is reports whether the current grant can have the token named by s.
 func (r register) is(token uint64, s step) bool {
 	return r.held && (r.token == token || r.token == 0 && token > r.max && s.before <= r.max)
 }
@@ -31,10 +31,10 @@ func (r register) freed(token uint64) register {
 	return register{max: max(r.max, token)}
 }
 
-// kinds of operation that only the judge makes, from what was seen.
+// Operations that the checker derives from events and runs.
 const (
-	kindGranted Kind = "granted" // a grant that was seen, whoever asked for it
-	kindEnded   Kind = "ended"   // a grant that was seen to have ended
+	kindGranted Kind = "granted" // an observed grant, whichever client requested it
+	kindEnded   Kind = "ended"   // the observed end of a grant
 )
 
 // step is one operation on a register.
@@ -42,15 +42,14 @@ type step struct {
 	kind    Kind
 	key     string
 	who     string
-	token   uint64 // of release, granted, ended
+	token   uint64 // for release, granted and ended
 	outcome Outcome
 	got     uint64
-	// before is the largest token known to have been granted that is smaller
-	// than the one named here. Since tokens only grow, any order of the history
-	// that is legal at all has granted it before this one: requiring that loses no
-	// order and keeps the search from trying all others.
+	// before is the largest granted token below the one named here. Tokens only increase, so
+	// every legal order grants it first. Requiring that excludes no legal order and prunes the
+	// search.
 	before uint64
-	// open: cut off before its return, so it may not have happened.
+	// open marks an operation cut off before its return, which may not have happened.
 	open bool
 }
 
@@ -64,7 +63,7 @@ func (s step) String() string {
 	return fmt.Sprintf("%s %s %d: %s", s.who, s.kind, s.token, s.outcome)
 }
 
-// next returns every register that can follow; none: s can't happen now.
+// next returns the possible states after s, or none if s is illegal in r.
 func (r register) next(s step) []register {
 	if s.open {
 		s.open = false
@@ -75,7 +74,7 @@ func (r register) next(s step) []register {
 		case !r.held && token > r.max && s.before <= r.max:
 			return []register{{held: true, token: token, who: s.who, max: token}}
 		case r.is(token, s) && (r.who == s.who || r.who == "" || s.who == ""):
-			// The same holder asks again (its first answer was lost), or a grant is seen twice.
+			// The holder retries after a lost response, or a grant is observed twice.
 			return []register{{held: true, token: token, who: cmp.Or(r.who, s.who), max: max(r.max, token)}}
 		}
 		return nil
@@ -139,8 +138,8 @@ func (r register) next(s step) []register {
 	return nil
 }
 
-// registerModel is the register for porcupine: a set of registers, since a lost
-// answer leaves more than one possible.
+// registerModel returns the porcupine model. It is nondeterministic, because a lost response
+// leaves several states possible.
 func registerModel() porcupine.Model {
 	m := porcupine.NondeterministicModel{
 		Init: func() []any { return []any{register{}} },
@@ -156,14 +155,14 @@ func registerModel() porcupine.Model {
 	return m.ToModel()
 }
 
-// registerSteps turns what was seen of one key into operations of the model.
+// registerSteps converts the observations of one key into operations of the model.
 func registerSteps(h *History, key string) []porcupine.Operation {
 	var ops []porcupine.Operation
 	add := func(client int, s step, call, ret time.Duration) {
 		s.key = key
 		ops = append(ops, porcupine.Operation{ClientId: client, Input: s, Call: int64(call), Return: int64(ret)})
 	}
-	// Grants seen from outside: the earliest proof of each token.
+	// The earliest evidence of each granted token.
 	seen := map[uint64]time.Duration{}
 	note := func(token uint64, at time.Duration) {
 		if old, ok := seen[token]; !ok || at < old {
@@ -191,8 +190,8 @@ func registerSteps(h *History, key string) []porcupine.Operation {
 			note(r.Token, r.Start)
 		}
 	}
-	called := map[uint64]time.Duration{} // call of the acquire that was answered with the token
-	released := map[uint64]bool{}        // a release of it was answered ok
+	called := map[uint64]time.Duration{} // when the acquire that returned the token was called
+	released := map[uint64]bool{}        // a release of the token succeeded
 	for i := range h.Ops {
 		o := &h.Ops[i]
 		if o.Key != key {
@@ -219,7 +218,7 @@ func registerSteps(h *History, key string) []porcupine.Operation {
 		}
 		return 0
 	}
-	// Client operations. Those that say nothing about the register are left out.
+	// Add client operations, except those that reveal nothing about the register.
 	for i := range h.Ops {
 		o := &h.Ops[i]
 		if o.Key != key || o.Outcome == Failed {
@@ -232,7 +231,7 @@ func registerSteps(h *History, key string) []porcupine.Operation {
 		case KindAcquire, KindRelease, KindRead:
 			if o.Kind == KindRelease && o.Outcome == Uncertain {
 				if _, ok := ended[o.Token]; ok {
-					continue // seen to have ended: below, with a return
+					continue // the end was observed, and is added below with a return time
 				}
 			}
 			add(o.Stream, step{kind: o.Kind, who: o.Who, token: o.Token, outcome: o.Outcome, got: o.Got, before: before(max(o.Got, o.Token))}, o.Call, o.Return)
@@ -243,11 +242,11 @@ func registerSteps(h *History, key string) []porcupine.Operation {
 		if _, ok := called[t]; ok {
 			continue
 		}
-		// It can't have been granted before the clock began; nothing else is sure.
+		// The only lower bound for the grant is the start of the recording.
 		add(client, step{kind: kindGranted, token: t, outcome: OK, before: before(t)}, 0, seen[t])
 		client--
 		if len(h.Events) == 0 {
-			// Nobody watched: it may have ended at any time.
+			// Without events, the grant may have ended at any time.
 			add(client, step{kind: kindEnded, token: t, outcome: OK, before: before(t), open: true}, 0, Never)
 			client--
 		}
@@ -256,11 +255,11 @@ func registerSteps(h *History, key string) []porcupine.Operation {
 		if released[t] {
 			continue
 		}
-		// Not before its grant was asked for.
+		// A grant cannot end before it was requested.
 		add(client, step{kind: kindEnded, token: t, outcome: OK, before: before(t)}, called[t], at)
 		client--
 	}
-	// Porcupine wants small client IDs only for pictures; keep them unique and not negative.
+	// Porcupine uses client IDs only for visualization; keep them unique and non-negative.
 	ids := map[int]int{}
 	for i := range ops {
 		id, ok := ids[ops[i].ClientId]

@@ -8,9 +8,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// TestRegister_AgreesWithState ensures that the register of the judge and the
-// replicated state say the same of random histories of one key, so that neither
-// forbids what the other allows.
+// TestRegister_AgreesWithState ensures that the register model accepts what the real state
+// machine does in random histories of one key.
 func TestRegister_AgreesWithState(t *testing.T) {
 	for seed := range uint64(200) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -52,7 +51,7 @@ func TestRegister_AgreesWithState(t *testing.T) {
 				}
 				st = step{kind: KindRelease, who: sessions[who], token: tokens[rng.IntN(len(tokens))], outcome: OK}
 				if l, ok := s.View().Lease("k"); ok && l.Token == st.token && l.SessionID != sessions[who] {
-					continue // the register asks for no session: others don't know the token
+					continue // the model has no sessions, and other clients would not know the token
 				}
 				if err := fsm.ResultErr(apply(&fsm.Release{Key: "k", Token: st.token, SessionId: sessions[who]})); err != nil {
 					st.outcome = Refused

@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// checkTakeOver: once a majority of the nodes is undisturbed, a wanted key runs
-// again within an election, a TTL and a commit. A gap without a run is judged by
-// its longest calm stretch: a fault that begins or ends starts the bound anew,
-// and faults that hit a majority, or keep the key from everybody, suspend it.
+// checkTakeOver checks that a wanted key runs again within an election, a TTL and a commit
+// once a majority of the nodes is undisturbed. It measures the longest stable period of each
+// gap. The start or end of any fault restarts the bound, and faults that hit a majority or
+// withhold the key suspend it.
 func checkTakeOver(h *History) Verdict {
 	var faults []string
 	checked, bound := 0, h.Meta.Bounds.takeOver()
 	stable := h.stablePeriod()
 	for _, key := range h.Meta.Bounds.Wanted {
-		free := time.Duration(0) // since when nothing runs
+		free := time.Duration(0) // when the last run stopped
 		check := func(until time.Duration, what string) {
 			checked++
 			if from, d := stable(key, free, until); d > bound {
-				faults = append(faults, fmt.Sprintf("%s: %s at %v, free since %v, undisturbed for %v from %v on; the bound is %v", key, what, until, free, d, from, bound))
+				faults = append(faults, fmt.Sprintf("%s: %s at %v, free since %v, undisturbed for %v from %v; the bound is %v", key, what, until, free, d, from, bound))
 			}
 		}
 		for _, r := range h.runsOf(key) {
@@ -30,15 +30,15 @@ func checkTakeOver(h *History) Verdict {
 			free = max(free, r.Stop)
 		}
 		if free < h.Meta.Length {
-			check(h.Meta.Length, "nothing runs")
+			check(h.Meta.Length, "still not running")
 		}
 	}
 	return verdict(CheckTakeOver, checked, faults)
 }
 
-// stablePeriod returns a function that finds the longest part of a span in which
-// no fault begins or ends, and those under way hit no majority of the nodes and
-// not the key.
+// stablePeriod returns a function that finds the longest period between from and until in
+// which no fault starts or ends, a majority of the nodes is unaffected, and the key is not
+// withheld.
 func (h *History) stablePeriod() func(key string, from, until time.Duration) (at, d time.Duration) {
 	type edge struct {
 		at    time.Duration
@@ -56,8 +56,8 @@ func (h *History) stablePeriod() func(key string, from, until time.Duration) (at
 	slices.SortStableFunc(edges, func(a, b edge) int { return cmp.Compare(a.at, b.at) })
 	minority := (len(h.Meta.Nodes) - 1) / 2
 	return func(key string, from, until time.Duration) (at, longest time.Duration) {
-		faults := map[string]int{} // under way, by node
-		kept := 0                  // that keep the key from everybody
+		faults := map[string]int{} // active faults, by node
+		kept := 0                  // active windows that withhold the key
 		begin, stable := from, true
 		close := func(end time.Duration) {
 			if stable && end-begin > longest {

@@ -55,7 +55,7 @@ func meta(length time.Duration) jepsen.Meta {
 	return jepsen.Meta{Nodes: []string{"n1", "n2", "n3"}, Length: length, Bounds: jepsen.Bounds{TTL: 4 * s, Election: 2 * s, Slack: s, Wanted: []string{"k"}}}
 }
 
-// Each history is judged by hand: which checks must fail, and no other may.
+// histories lists histories with exactly the checks that each must fail.
 var histories = []struct {
 	name string
 	h    jepsen.History
@@ -88,29 +88,29 @@ var histories = []struct {
 	{name: "read of a free key that is held", h: jepsen.History{Ops: []jepsen.Op{
 		acq(1, "a", 1*s, 2*s, 10), read(2, 5*s, 6*s, 0),
 	}}, bad: []string{jepsen.CheckRegister}},
-	{name: "lost answer: granted after all", h: jepsen.History{Ops: []jepsen.Op{
+	{name: "lost response: granted", h: jepsen.History{Ops: []jepsen.Op{
 		lost(acq(1, "a", 1*s, 0, 0)), held(2, "b", 3*s, 4*s, 0), read(3, 5*s, 6*s, 12), acq(4, "a", 7*s, 8*s, 12), rel(4, "a", 9*s, 10*s, 12), acq(2, "b", 11*s, 12*s, 13),
 	}}},
-	{name: "lost answer: never granted", h: jepsen.History{Ops: []jepsen.Op{
+	{name: "lost response: never granted", h: jepsen.History{Ops: []jepsen.Op{
 		lost(acq(1, "a", 1*s, 0, 0)), read(3, 3*s, 4*s, 0), acq(2, "b", 5*s, 6*s, 12),
 	}}},
-	{name: "lost answer does not excuse two grants", h: jepsen.History{Ops: []jepsen.Op{
+	{name: "lost response does not excuse two grants", h: jepsen.History{Ops: []jepsen.Op{
 		lost(acq(1, "a", 1*s, 0, 0)), read(3, 3*s, 4*s, 12), acq(2, "b", 5*s, 6*s, 13),
 	}}, bad: []string{jepsen.CheckRegister}},
 	{name: "lost release, applied late", h: jepsen.History{Ops: []jepsen.Op{
 		acq(1, "a", 1*s, 2*s, 10), lost(rel(1, "a", 3*s, 0, 10)), read(3, 4*s, 5*s, 10), acq(2, "b", 6*s, 7*s, 11), stale(rel(4, "a", 8*s, 9*s, 10)),
 	}}},
-	{name: "late repeat of a release frees the next grant", h: jepsen.History{
+	{name: "late retry of a release frees the next grant", h: jepsen.History{
 		Ops: []jepsen.Op{
 			acq(1, "a", 1*s, 2*s, 10), rel(1, "a", 3*s, 4*s, 10), acq(2, "b", 5*s, 6*s, 11), rel(1, "a", 7*s, 8*s, 10), acq(3, "c", 9*s, 10*s, 12),
 		},
 		Runs: []jepsen.Run{run("b", 11, 6*s, 12*s), run("c", 12, 10*s, 11*s)},
 	}, bad: []string{jepsen.CheckRegister, jepsen.CheckOverlap}},
-	{name: "refused as not applied, and applied", h: jepsen.History{Ops: []jepsen.Op{
+	{name: "reported as not applied, but applied", h: jepsen.History{Ops: []jepsen.Op{
 		{Stream: 1, Kind: jepsen.KindAcquire, Key: "k", Who: "a", Call: 1 * s, Return: 2 * s, Outcome: jepsen.Failed, Code: "closing"},
 		held(2, "b", 3*s, 4*s, 12), acq(1, "a", 5*s, 6*s, 12),
 	}}, bad: []string{jepsen.CheckRegister}},
-	{name: "a stream that does two things at once", h: jepsen.History{Ops: []jepsen.Op{
+	{name: "overlapping calls in one stream", h: jepsen.History{Ops: []jepsen.Op{
 		read(1, 1*s, 5*s, 0), read(1, 2*s, 3*s, 0),
 	}}, bad: []string{jepsen.CheckHistory}},
 	{name: "runs one after the other", h: jepsen.History{Runs: []jepsen.Run{run("a", 10, 1*s, 5*s), run("b", 11, 5*s, 9*s)}}},
@@ -127,17 +127,17 @@ var histories = []struct {
 		Runs:   []jepsen.Run{run("a", 12, 12*s, 13*s)},
 		Events: []jepsen.Event{event("n1", 5, "lease.granted", 11, 9*s), event("n1", 6, "lease.ended", 11, 10*s)},
 	}, bad: []string{jepsen.CheckAcks}},
-	{name: "ran without a grant that was read", h: jepsen.History{
+	{name: "grant after the last read of the log", h: jepsen.History{
 		Meta:   jepsen.Meta{Read: 3 * s},
 		Events: []jepsen.Event{event("n1", 5, "lease.granted", 10, s), event("n1", 6, "lease.ended", 10, 2*s)},
 		Runs:   []jepsen.Run{run("a", 10, 1*s, 2*s), run("b", 11, 4*s, 5*s)},
 	}},
-	{name: "ran without a grant while grants were read", h: jepsen.History{
+	{name: "missing grant before the last read of the log", h: jepsen.History{
 		Meta:   jepsen.Meta{Read: 5 * s},
 		Events: []jepsen.Event{event("n1", 5, "lease.granted", 10, s), event("n1", 6, "lease.ended", 10, 2*s)},
 		Runs:   []jepsen.Run{run("a", 10, 1*s, 2*s), run("b", 11, 4*s, 6*s)},
 	}, bad: []string{jepsen.CheckAcks}},
-	{name: "tokens fall in the log", h: jepsen.History{
+	{name: "tokens decrease in the log", h: jepsen.History{
 		Events: []jepsen.Event{{Revision: 4, Type: "lease.granted", Key: "x", Token: 12, Reader: "n1", At: s}, {Revision: 5, Type: "lease.granted", Key: "y", Token: 11, Reader: "n1", At: 2 * s}},
 	}, bad: []string{jepsen.CheckTokens}},
 	{name: "one revision, two states", h: jepsen.History{Samples: []jepsen.Sample{{Node: "n1", Revision: 7, Hash: "aa"}, {Node: "n2", Revision: 8, Hash: "bb"}, {Node: "n2", Revision: 7, Hash: "cc"}}}, bad: []string{jepsen.CheckHash}},
@@ -147,7 +147,7 @@ var histories = []struct {
 		event("n1", 5, "lease.granted", 10, s), event("n1", 6, "lease.ended", 10, 2*s), event("n1", 7, "lease.granted", 11, 3*s),
 		event("n2", 5, "lease.granted", 10, s), event("n2", 7, "lease.granted", 11, 3*s),
 	}}, bad: []string{jepsen.CheckEvents}},
-	{name: "a reader misses one and is told", h: jepsen.History{Events: []jepsen.Event{
+	{name: "a reader misses one and resyncs", h: jepsen.History{Events: []jepsen.Event{
 		event("n1", 5, "lease.granted", 10, s), event("n1", 6, "lease.ended", 10, 2*s), event("n1", 7, "lease.granted", 11, 3*s),
 		event("n2", 5, "lease.granted", 10, s),
 		{Revision: 7, Type: "lease.granted", Key: "k", Token: 11, Reader: "n2", At: 3 * s, Resync: true},
@@ -165,13 +165,13 @@ var histories = []struct {
 		Meta: meta(30 * s), Runs: []jepsen.Run{run("a", 10, 1*s, 8*s), run("b", 11, 20*s, 30*s)},
 		Windows: []jepsen.Window{{Fault: "pause", Nodes: []string{"n1"}, From: 7 * s, To: 25 * s}},
 	}, bad: []string{jepsen.CheckTakeOver}},
-	{name: "late, but faults came and went", h: jepsen.History{
+	{name: "late, but faults kept changing", h: jepsen.History{
 		Meta: meta(30 * s), Runs: []jepsen.Run{run("a", 10, 1*s, 8*s), run("b", 11, 20*s, 30*s)},
 		Windows: []jepsen.Window{{Fault: "pause", Nodes: []string{"n1"}, From: 7 * s, To: 13 * s}, {Fault: "pause", Nodes: []string{"n2"}, From: 14 * s, To: 18 * s}},
 	}},
 }
 
-// TestCheck ensures that the judge passes what is right and fails what is wrong, under its name.
+// TestCheck ensures that valid histories pass and invalid ones fail the expected checks.
 func TestCheck(t *testing.T) {
 	for _, tc := range histories {
 		t.Run(strings.ReplaceAll(tc.name, " ", "_"), func(t *testing.T) {
@@ -217,8 +217,8 @@ func TestHistory_JSONL(t *testing.T) {
 	}
 }
 
-// TestRecorder_Streams ensures that an uncertain call stays open, its client
-// goes on as a new stream, and reads without an answer leave no trace.
+// TestRecorder_Streams ensures that an uncertain call stays open, that its client continues as
+// a new stream, and that failed reads are not recorded.
 func TestRecorder_Streams(t *testing.T) {
 	r := jepsen.NewRecorder(jepsen.Meta{})
 	st := r.Stream("a")
@@ -238,8 +238,8 @@ func TestRecorder_Streams(t *testing.T) {
 	}
 }
 
-// TestRecorder_Kill ensures that the runs of a dead process end with it and
-// that its ghosts say nothing more.
+// TestRecorder_Kill ensures that the runs of a killed process stop with it, and that its later
+// runs are ignored.
 func TestRecorder_Kill(t *testing.T) {
 	r := jepsen.NewRecorder(jepsen.Meta{})
 	a := r.Start(jepsen.Run{Proc: "n1/1", Key: "k", Token: 7}, nil)
@@ -254,8 +254,8 @@ func TestRecorder_Kill(t *testing.T) {
 	}
 }
 
-// TestRecorder_Pause ensures that a paused process owns nothing while it
-// stands still, and goes on only with work whose lease is still valid.
+// TestRecorder_Pause ensures that a paused process runs nothing, and resumes only work whose
+// lease is still valid.
 func TestRecorder_Pause(t *testing.T) {
 	r := jepsen.NewRecorder(jepsen.Meta{})
 	kept := r.Start(jepsen.Run{Proc: "n1/1", Key: "a", Token: 7}, func() bool { return true })

@@ -10,8 +10,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// TestDefect_Catalog switches on bugs in how the outcome of a load meets the
-// record of its worker.
+// TestDefect_Catalog plants bugs in how a load result is applied to a worker's record.
 func TestDefect_Catalog(t *testing.T) {
 	skipIfRaceOrShort(t)
 	t.Run("lost_start", func(t *testing.T) {
@@ -29,10 +28,10 @@ func TestDefect_Catalog(t *testing.T) {
 	})
 }
 
-// lateOutcome, in a bubble, delivers late how the load of a driver ended that has died since:
-// another has loaded the worker, and it is being reloaded with what never loads.
+// lateOutcome, in a bubble, delivers the load result of a driver that has since died. By then
+// another node has loaded the worker, and it is being reloaded with a source that hangs.
 func lateOutcome(t *testing.T, s *simCluster) {
-	s.calm.Store(true) // nobody leaves
+	s.calm.Store(true) // no node leaves the group
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	o := &jepsen.CatalogOperator{Name: "o", R: s.r, Nodes: s.names, Endpoint: s.catalogEndpoint, Pool: s.cfg.catalog.pool}
@@ -44,7 +43,7 @@ func lateOutcome(t *testing.T, s *simCluster) {
 	first := s.attempt(ctx, t, id, func(w *fsm.Worker) bool { return w.DriverToken != 0 })
 	late := &fsm.FinishLoad{WorkerId: id, Attempt: first.Attempt, Ok: true, Tries: 3}
 	driver := s.driver()
-	s.r.Notef(driver, "has loaded the worker by attempt %d; the proposal that says so is held up", first.Attempt)
+	s.r.Notef(driver, "loaded the worker in attempt %d; the proposal with the result is delayed", first.Attempt)
 	healed := s.r.Fault("crash", []string{driver}, "crash "+driver)
 	s.Crash(driver)
 	via := s.others(driver)[0]
@@ -60,11 +59,11 @@ func lateOutcome(t *testing.T, s *simCluster) {
 	s.attempt(ctx, t, id, func(w *fsm.Worker) bool { return w.State == fsm.WorkerLoading && w.DriverToken != 0 })
 	s.r.Notef(via, "the proposal of attempt %d arrives", first.Attempt)
 	_, err = s.processOf(via).n.Submit(ctx, late)
-	s.r.Notef(via, "and is answered: %v", err)
+	s.r.Notef(via, "result: %v", err)
 	time.Sleep(3 * time.Second)
 }
 
-// attempt waits until the record of a worker is as it is to be.
+// attempt waits until the worker's record satisfies is.
 func (s *simCluster) attempt(ctx context.Context, t *testing.T, id string, is func(w *fsm.Worker) bool) *fsm.Worker {
 	for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 		if p := s.any(); p != nil {
@@ -73,6 +72,6 @@ func (s *simCluster) attempt(ctx context.Context, t *testing.T, id string, is fu
 			}
 		}
 	}
-	t.Errorf("worker %s never came to be as it was to", id)
+	t.Errorf("worker %s never reached the expected state", id)
 	return &fsm.Worker{}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// TestDefect_Group switches on bugs in how the state shares groups out.
+// TestDefect_Group plants bugs in how the state machine assigns a group's workloads.
 func TestDefect_Group(t *testing.T) {
 	skipIfRaceOrShort(t)
 	for _, d := range []struct {
@@ -16,9 +16,9 @@ func TestDefect_Group(t *testing.T) {
 		defects fsm.Defects
 		want    string
 	}{
-		{"a_move_does_not_wait_for_the_stop", fsm.Defects{MoveAtOnce: true}, jepsen.CheckOverlap},
-		{"a_successor_is_not_looked_at_again", fsm.Defects{SuccessorUnseen: true}, jepsen.CheckPlan},
-		{"what_becomes_free_is_not_seen", fsm.Defects{FreeUnseen: true}, jepsen.CheckTakeOver},
+		{"move_does_not_wait_for_the_stop", fsm.Defects{MoveAtOnce: true}, jepsen.CheckOverlap},
+		{"successor_is_not_rechecked", fsm.Defects{SuccessorUnseen: true}, jepsen.CheckPlan},
+		{"free_workload_wakes_no_planner", fsm.Defects{FreeUnseen: true}, jepsen.CheckTakeOver},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()

@@ -16,8 +16,7 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// TestDefect_Lease switches on bugs in the rules by which a lease begins, is
-// trusted and ends.
+// TestDefect_Lease plants bugs in the rules for granting, validating and ending a lease.
 func TestDefect_Lease(t *testing.T) {
 	skipIfRaceOrShort(t)
 	solo := []string{"solo1", "solo2", "solo3"}
@@ -28,7 +27,7 @@ func TestDefect_Lease(t *testing.T) {
 		want    string
 	}{
 		{"grant to a dead session", node.Defects{FSM: fsm.Defects{DeadGrant: true}}, []string{"crash", "cut"}, jepsen.CheckTakeOver},
-		{"a former leader goes on with its old deadlines", node.Defects{OldDeadlines: true}, []string{"step-down"}, jepsen.CheckOverlap},
+		{"re-elected leader keeps its old deadlines", node.Defects{OldDeadlines: true}, []string{"step-down"}, jepsen.CheckOverlap},
 		{"a drain forgets a run", node.Defects{DrainForgets: true}, []string{"restart"}, jepsen.CheckOverlap},
 	} {
 		t.Run(d.name, func(t *testing.T) {
@@ -38,8 +37,8 @@ func TestDefect_Lease(t *testing.T) {
 	}
 	for _, d := range []directedCase{
 		{name: "renewal counted before its revision is local", defects: node.Defects{UncoveredAnswers: true}, schedule: laggingHolder},
-		{name: "trust from the sending of an acquire", defects: node.Defects{AcquireTrusts: true}, schedule: acquiringHolder, edit: renewSeldom},
-		{name: "restart proof of a copied folder", defects: node.Defects{CopyProof: true}, schedule: copiedDataDir},
+		{name: "grant extends validity", defects: node.Defects{AcquireTrusts: true}, schedule: acquiringHolder, edit: renewSeldom},
+		{name: "restart proof from a copied data directory", defects: node.Defects{CopyProof: true}, schedule: copiedDataDir},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
@@ -49,8 +48,7 @@ func TestDefect_Lease(t *testing.T) {
 	}
 }
 
-// follower is a node that holds key and does not lead: whoever leads is made to
-// hand that over.
+// follower returns the holder of key, after transferring leadership away from it if necessary.
 func (s *simCluster) follower(t *testing.T, key string) string {
 	a := s.holder(key)
 	if a == s.Leader() {
@@ -61,20 +59,20 @@ func (s *simCluster) follower(t *testing.T, key string) string {
 		}
 		s.leads(a)
 	}
-	time.Sleep(2 * time.Second) // everybody has heard of it, and renewed
+	time.Sleep(2 * time.Second) // let all nodes learn of the leader and renew
 	if b := s.holder(key); b != a || s.Leader() == a {
-		t.Errorf("%s holds %s and %s leads: %s was to hold it, and not to lead", b, key, s.Leader(), a)
+		t.Errorf("%s holds %s and %s is the leader; want %s to hold it as a follower", b, key, s.Leader(), a)
 	}
 	return a
 }
 
-// others are the nodes but those.
+// others returns all nodes except the given ones.
 func (s *simCluster) others(but ...string) []string {
 	return slices.DeleteFunc(slices.Clone(s.names), func(n string) bool { return slices.Contains(but, n) })
 }
 
-// laggingHolder revokes a lease whose holder's disk hangs: its keep-alives are
-// answered, but its copy has not heard of the revoke when the key is freed.
+// laggingHolder revokes a lease while its holder's disk hangs. The holder's keep-alives
+// succeed, but its replica lacks the revoke when the key is freed.
 func laggingHolder(t *testing.T, s *simCluster) {
 	a := s.follower(t, "solo1")
 	p := s.processOf(s.Leader())
@@ -92,21 +90,21 @@ func laggingHolder(t *testing.T, s *simCluster) {
 	healed()
 }
 
-// renewSeldom has a holder renew so seldom that what it asks for between two
-// keep-alives is more than the margin later than the first.
+// renewSeldom makes the renew interval longer than the margin, so that an acquire can be sent
+// more than a margin after the last keep-alive.
 func renewSeldom(cfg *simConfig) { cfg.timing.RenewInterval = 2 * time.Second }
 
-// acquiringHolder cuts off a holder that acquires one key after the other.
+// acquiringHolder partitions a holder that keeps acquiring other keys.
 func acquiringHolder(t *testing.T, s *simCluster) {
 	a := s.follower(t, "solo1")
 	n := s.processOf(a).n
 	sess, _ := n.View().NodeSession(a)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	// Each try ends at another moment between two keep-alives.
+	// Each seed stops at a different point between two keep-alives.
 	until := s.r.Now() + 4*time.Second + time.Duration(s.cfg.seed)*350*time.Millisecond
 	for i := 0; s.r.Now() < until; i++ {
-		_, _ = n.Submit(ctx, &fsm.Acquire{Key: fmt.Sprintf("other/%d", i), SessionId: sess.ID, Holder: "by hand"}) // given back by the node
+		_, _ = n.Submit(ctx, &fsm.Acquire{Key: fmt.Sprintf("other/%d", i), SessionId: sess.ID, Holder: "by hand"}) // the node releases it
 		time.Sleep(50 * time.Millisecond)
 	}
 	s.net.Isolate(a)
@@ -116,13 +114,13 @@ func acquiringHolder(t *testing.T, s *simCluster) {
 	healed()
 }
 
-// copiedDataDir copies the folder of a holder that goes on, and starts the copy
-// on the same machine, as somebody does who restores a backup too early.
+// copiedDataDir copies the data directory of a running holder and starts the copy on the same
+// machine, like a backup that is restored too early.
 func copiedDataDir(t *testing.T, s *simCluster) {
 	a := s.follower(t, "solo1")
 	i := s.node(a).index
 	dir := filepath.Join(filepath.Dir(s.c.Dir(i)), "copy")
-	synctest.Wait() // nothing is being written
+	synctest.Wait() // no write is in progress
 	if err := os.CopyFS(dir, os.DirFS(s.c.Dir(i))); err != nil {
 		t.Errorf("copy: %v", err)
 		return
@@ -139,7 +137,7 @@ func copiedDataDir(t *testing.T, s *simCluster) {
 	}
 	s.net.Isolate(a) // a copy is refused while the original responds
 	defer s.net.Rejoin(a)
-	healed := s.r.Fault("copy", []string{a}, "a copy of the folder of "+a+" is started")
+	healed := s.r.Fault("copy", []string{a}, "a copy of the data directory of "+a+" is started")
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -148,6 +146,6 @@ func copiedDataDir(t *testing.T, s *simCluster) {
 	time.Sleep(10 * time.Second)
 	close(kill)
 	<-done
-	s.Crash(a) // who has been shut out for good
+	s.Crash(a) // the original is locked out permanently
 	healed()
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// TestDefect_StalePlan has a plan applied that was made before an operator
-// pinned what it moves.
+// TestDefect_StalePlan applies a plan that was made before an operator pinned the workload it
+// moves.
 func TestDefect_StalePlan(t *testing.T) {
 	skipIfRaceOrShort(t)
 	t.Parallel()
@@ -28,7 +28,7 @@ func TestDefect_StalePlan(t *testing.T) {
 	})
 }
 
-// slowAssigner is an Assigner that takes its time, and has a mind of its own.
+// slowAssigner is an Assigner with a configurable delay and forced placements.
 type slowAssigner struct {
 	mu     sync.Mutex
 	forced map[string]string // workload → instance
@@ -58,9 +58,9 @@ func (p *slowAssigner) Assign(x coord.Problem) coord.Assignment {
 	return answer
 }
 
-// overtaken pins a workload to its owner while a planner thinks of moving it.
+// overtaken pins a workload to its owner while the planner is computing a move for it.
 func (p *slowAssigner) overtaken(t *testing.T, s *simCluster) {
-	s.calm.Store(true) // nobody leaves the group
+	s.calm.Store(true) // no node leaves the group
 	owner := s.holder("g/w00")
 	other := s.holder("g/w01")
 	time.Sleep(5 * time.Second)
@@ -75,7 +75,7 @@ func (p *slowAssigner) overtaken(t *testing.T, s *simCluster) {
 		}
 	}
 	p.set(map[string]string{"w00": instance(s.others(owner)[0])}, 2*time.Second)
-	pin("w01", instance(other)) // the planner begins to think
+	pin("w01", instance(other)) // triggers a plan
 	time.Sleep(time.Second)
 	pin("w00", instance(owner))
 	time.Sleep(5 * time.Second)

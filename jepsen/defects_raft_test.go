@@ -14,7 +14,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// TestDefect_Raft switches on bugs in what the node does around raft.
+// TestDefect_Raft plants bugs in the node's use of raft.
 func TestDefect_Raft(t *testing.T) {
 	skipIfRaceOrShort(t)
 	var (
@@ -24,7 +24,7 @@ func TestDefect_Raft(t *testing.T) {
 	for _, d := range []directedCase{
 		{name: "a new leader serves before its barrier", defects: node.Defects{NoBarrier: true}, want: jepsen.CheckRegister, edit: d1.install, schedule: d1.unheardCommit},
 		{name: "acknowledged before the leader's disk has it", defects: node.Defects{AckBeforeDisk: true}, want: jepsen.CheckRegister, edit: d2.install, schedule: d2.hangingLeader},
-		{name: "a nudge with the state of an earlier term", defects: node.Defects{FormerNudge: true}, want: jepsen.CheckHash, edit: g.install, schedule: g.wrongSuffix},
+		{name: "commit notice with the state of an earlier term", defects: node.Defects{FormerNudge: true}, want: jepsen.CheckHash, edit: g.install, schedule: g.wrongSuffix},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
@@ -44,7 +44,7 @@ func TestDefect_HeartbeatFastPath(t *testing.T) {
 	searchSeeds(t, cfg, simFaults(), checkStored)
 }
 
-// disks holds up what nodes write to their logs.
+// disks blocks the log writes of chosen nodes.
 type disks struct {
 	mu    sync.Mutex
 	hangs map[string]chan struct{} // by node; a write fails once its channel is closed
@@ -82,7 +82,7 @@ func (d *disks) hang(name string) (die func()) {
 	}
 }
 
-// scriptedClient is a client whose calls a schedule makes one by one, in a bubble.
+// scriptedClient makes single recorded calls for a directed schedule, in a bubble.
 type scriptedClient struct {
 	s   *simCluster
 	st  *jepsen.Stream
@@ -101,7 +101,7 @@ func (a *scriptedClient) open(ctx context.Context, via string) string {
 	return id
 }
 
-// acquire asks for a key, and tells whether it was granted.
+// acquire requests a key and reports whether it was granted.
 func (a *scriptedClient) acquire(ctx context.Context, via, key, session string) bool {
 	p := a.st.Call(jepsen.Op{Node: via, Kind: jepsen.KindAcquire, Key: key})
 	token, _, err := a.s.endpoint(via, a.rng).Acquire(ctx, key, session, "asker")
@@ -109,7 +109,7 @@ func (a *scriptedClient) acquire(ctx context.Context, via, key, session string) 
 	return err == nil
 }
 
-// read reads who holds a key.
+// read reads the holder of a key.
 func (a *scriptedClient) read(ctx context.Context, via, key string) error {
 	p := a.st.Call(jepsen.Op{Node: via, Kind: jepsen.KindRead, Key: key})
 	token, err := a.s.endpoint(via, a.rng).Read(ctx, key)
@@ -125,15 +125,15 @@ func (a *scriptedClient) ends(p *jepsen.Pending, got uint64, err error) {
 	p.OK(got)
 }
 
-// unheardCommit has a leader commit and answer what a follower has in its log
-// but has not heard to be committed, and makes that one lead: it may not be
-// asked before its first entry is committed, for which a disk lets it wait.
+// unheardCommit has a leader acknowledge an entry that a follower has stored but does not know
+// to be committed, and then elects that follower. The new leader must not serve reads until
+// its first entry commits, which a hung disk delays.
 //
-//	a leads; c is cut off; answers of b take 100 ms
-//	 0 ms  the grant reaches b
-//	50 ms  b does not hear from a any more
-//	100 ms a has b's answer: committed, and answered to the client
-//	  …    a is gone, c is back, and gives b its vote, but its disk hangs
+//	a is the leader; c is partitioned; b's responses take 100 ms
+//	  0 ms  the grant reaches b
+//	 50 ms  b stops receiving from a
+//	100 ms  a receives b's response, commits and acknowledges
+//	 later  a is isolated; c returns and votes for b, but its disk hangs
 func (d *disks) unheardCommit(t *testing.T, s *simCluster) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -162,7 +162,7 @@ func (d *disks) unheardCommit(t *testing.T, s *simCluster) {
 	rctx, stop := context.WithTimeout(ctx, time.Second)
 	err := client.read(rctx, b, "raw1")
 	stop()
-	s.r.Notef(b, "leads, and was asked: %v", err)
+	s.r.Notef(b, "is the leader; read result: %v", err)
 	go s.Crash(c)
 	time.Sleep(100 * time.Millisecond)
 	die()
@@ -175,9 +175,8 @@ func (d *disks) unheardCommit(t *testing.T, s *simCluster) {
 	}
 }
 
-// hangingLeader has one follower write what the leader's disk does not, and
-// takes both away: what the leader died with is on the disk of the follower that
-// does not come back.
+// hangingLeader has one follower store an entry while the leader's disk hangs. The leader then
+// dies and that follower is isolated, so no reachable node has the entry.
 func (d *disks) hangingLeader(t *testing.T, s *simCluster) {
 	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
 	defer cancel()
@@ -193,7 +192,7 @@ func (d *disks) hangingLeader(t *testing.T, s *simCluster) {
 	actx, stop := context.WithTimeout(ctx, time.Second)
 	answered := client.acquire(actx, a, "raw1", session)
 	stop()
-	s.r.Notef(a, "its disk hangs; the acquire was answered: %v", answered)
+	s.r.Notef(a, "disk hangs; acquire succeeded: %v", answered)
 	go s.Crash(a)
 	s.net.Isolate(b)
 	time.Sleep(100 * time.Millisecond)
@@ -213,8 +212,7 @@ func (d *disks) hangingLeader(t *testing.T, s *simCluster) {
 	healed()
 }
 
-// gate holds up a node that has just been elected, before the first entry of
-// its term goes out.
+// gate blocks a newly elected leader before it sends the first entry of its term.
 type gate struct {
 	held atomic.Pointer[heldLeader]
 }
@@ -229,7 +227,7 @@ type heldLeader struct {
 
 func (g *gate) install(cfg *simConfig) {
 	cfg.nodes, cfg.rates = 5, []float64{1, 1, 1, 1, 1}
-	// Nobody may lose a session meanwhile: what a leader writes is counted.
+	// No session may expire, because the schedule depends on the number of log entries.
 	cfg.timing.SessionTTL, cfg.timing.Margin = 20*time.Second, 2*time.Second
 	cfg.singletons = nil
 	cfg.hooks = func(name string, hooks *node.TestHooks) {
@@ -247,8 +245,8 @@ func (g *gate) install(cfg *simConfig) {
 	}
 }
 
-// elect has only the links of a left, so that nobody else can win, and returns
-// once it has, but before its first entry has gone out; pass lets that go.
+// elect cuts all links except those of a, so that only a can win. It returns once a has won
+// and before a sends its first entry. pass unblocks a.
 func (g *gate) elect(t *testing.T, s *simCluster, a string) (pass func()) {
 	h := &heldLeader{sim: s, name: a, reached: make(chan struct{}), until: make(chan struct{})}
 	g.held.Store(h)
@@ -264,7 +262,7 @@ func (g *gate) elect(t *testing.T, s *simCluster, a string) (pass func()) {
 	return func() { close(h.until) }
 }
 
-// star cuts all links but those of a.
+// star cuts all links except those of a.
 func (s *simCluster) star(a string) {
 	s.net.HealAll()
 	others := s.others(a)
@@ -275,7 +273,7 @@ func (s *simCluster) star(a string) {
 	}
 }
 
-// apart cuts the nodes off from the others.
+// apart partitions the nodes from all others.
 func (s *simCluster) apart(nodes ...string) {
 	for _, x := range nodes {
 		for _, y := range s.others(nodes...) {
@@ -284,23 +282,23 @@ func (s *simCluster) apart(nodes ...string) {
 	}
 }
 
-// wrongSuffix has a follower keep entries of a reign that was overwritten, and
-// makes the leader of that reign lead again:
+// wrongSuffix leaves a follower with entries from a term that was overwritten, and then
+// re-elects the leader of that term:
 //
-//	a is elected three times, and each time reaches nobody but c
-//	the others elect one of themselves; a follows it and loses what it wrote, c does not
-//	a leads again: it commits less than c once acknowledged, of the reign before
+//	a is elected three times, and each time reaches only c
+//	the others elect a leader; a follows it and loses its entries, c keeps them
+//	a leads again, and commits less than c acknowledged in the earlier term
 func (g *gate) wrongSuffix(t *testing.T, s *simCluster) {
 	first := s.leads("")
 	a, c := s.others(first)[0], s.others(first)[1]
 	rest := s.others(a, c)
 	time.Sleep(2 * time.Second)
-	healed := s.r.Fault("cut", slices.Clone(s.names), "nobody but "+a+" can be elected, and reaches nobody but "+c)
+	healed := s.r.Fault("cut", slices.Clone(s.names), "only "+a+" can be elected, and it reaches only "+c)
 	for range 3 {
 		pass := g.elect(t, s, a)
 		s.apart(a, c)
 		pass()
-		for range 100 { // until it has missed the majority; c has what it wrote
+		for range 100 { // until a steps down for lack of a majority; c keeps a's entries
 			time.Sleep(10 * time.Millisecond)
 			if s.processOf(a).n.Status().Role != node.RoleLeader {
 				break
@@ -310,7 +308,7 @@ func (g *gate) wrongSuffix(t *testing.T, s *simCluster) {
 	s.net.HealAll()
 	s.apart(a)
 	s.apart(c)
-	s.r.Notef("", "%v are among themselves", rest)
+	s.r.Notef("", "only %v are connected", rest)
 	var second string
 	for range 500 {
 		if second = s.leaderAmong(rest); second != "" {
@@ -319,7 +317,7 @@ func (g *gate) wrongSuffix(t *testing.T, s *simCluster) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	if second == "" {
-		t.Errorf("none of %v leads", rest)
+		t.Errorf("none of %v is the leader", rest)
 		return
 	}
 	time.Sleep(20 * time.Millisecond) // its first entries are committed

@@ -8,7 +8,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// TestDefect_Snapshot switches on bugs in what a snapshot keeps.
+// TestDefect_Snapshot plants bugs that omit state from a snapshot.
 func TestDefect_Snapshot(t *testing.T) {
 	skipIfRaceOrShort(t)
 	solo := []string{"solo1", "solo2", "solo3"}
@@ -18,8 +18,8 @@ func TestDefect_Snapshot(t *testing.T) {
 		faults  []string
 		want    []string
 	}{
-		{"tokens_start_anew_with_a_snapshot", node.Defects{FSM: fsm.Defects{TokenResetOnRestore: true}}, []string{"crash", "restart", "isolate-leader"}, []string{jepsen.CheckTokens, jepsen.CheckHash, jepsen.CheckRegister}},
-		{"answers_are_forgotten_with_a_snapshot", node.Defects{FSM: fsm.Defects{ResultsForgotten: true}}, []string{"crash", "restart", "isolate-leader"}, []string{jepsen.CheckHash}},
+		{"snapshot_resets_tokens", node.Defects{FSM: fsm.Defects{TokenResetOnRestore: true}}, []string{"crash", "restart", "isolate-leader"}, []string{jepsen.CheckTokens, jepsen.CheckHash, jepsen.CheckRegister}},
+		{"snapshot_omits_cached_results", node.Defects{FSM: fsm.Defects{ResultsForgotten: true}}, []string{"crash", "restart", "isolate-leader"}, []string{jepsen.CheckHash}},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()

@@ -12,22 +12,22 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// The judge proves its worth: each bug below is switched on in the product, and
-// the suite must catch it, by the name of the check that it violates.
+// These tests validate the checks. Each enables a bug in the product, and the expected check
+// must catch it.
 
 // only returns the named faults.
 func only(names ...string) []jepsen.Fault {
 	return slices.DeleteFunc(simFaults(), func(f jepsen.Fault) bool { return !slices.Contains(names, f.Name) })
 }
 
-// searchSeeds runs seeds until one of the wanted checks fails, and says how many it
-// took; the seed that did it must pass without the bug.
+// searchSeeds runs seeds until one of the wanted checks fails, and logs how many it took. That
+// seed must pass without the bug.
 func searchSeeds(t *testing.T, cfg simConfig, faults []jepsen.Fault, want ...string) {
 	t.Helper()
 	searchSeedsWith(t, simulate, cfg, faults, want...)
 }
 
-// firstOf is the first thing that a check found wrong.
+// firstOf returns the first violation of a check.
 func firstOf(vs []jepsen.Verdict, check string) string {
 	for _, v := range vs {
 		if v.Check == check && len(v.Faults) > 0 {
@@ -42,8 +42,8 @@ type simulation func(*testing.T, simConfig, []jepsen.Fault) (*jepsen.History, []
 
 func searchSeedsWith(t *testing.T, simulate simulation, cfg simConfig, faults []jepsen.Fault, want ...string) {
 	t.Helper()
-	// A seed does not decide the goroutine schedule. With this many, a bug that one seed
-	// in 25 finds is missed once in ten million hunts; only a miss pays for all of them.
+	// A seed does not determine goroutine scheduling. With this limit, a bug that one seed in
+	// 25 finds is missed once in ten million searches. Only a miss runs all seeds.
 	const most = 400
 	for i := range most {
 		cfg.seed = *fromFlag + int64(i)
@@ -52,8 +52,8 @@ func searchSeedsWith(t *testing.T, simulate simulation, cfg simConfig, faults []
 		failed := jepsen.FailedChecks(r.Verdicts)
 		for _, w := range want {
 			if slices.Contains(failed, w) {
-				t.Logf("%s: caught by %v after %d seeds, the last of %v of cluster time: %s", cfg.defect, failed, i+1, h.Meta.Length.Round(time.Second), firstOf(r.Verdicts, w))
-				// The same torment without the bug must pass.
+				t.Logf("%s: caught by %v after %d seeds, the last with %v of cluster time: %s", cfg.defect, failed, i+1, h.Meta.Length.Round(time.Second), firstOf(r.Verdicts, w))
+				// The same seed must pass without the bug.
 				cfg.defect, cfg.defects, cfg.fastPath = "", node.Defects{}, false
 				h, steps, extra := simulate(t, cfg, faults)
 				verify(t, h, steps, extra...)
@@ -70,14 +70,14 @@ var longTiming = node.Timing{
 	DrainTimeout: 2 * time.Second, KillTimeout: time.Second, RaftTimeout: 300 * time.Millisecond,
 }
 
-// TestDefect switches planted bugs on, one by one.
+// TestDefect plants bugs in the core of the lease protocol.
 func TestDefect(t *testing.T) {
 	skipIfRaceOrShort(t)
 	solo := []string{"solo1", "solo2", "solo3"}
 
 	t.Run("no_margin", func(t *testing.T) {
 		t.Parallel()
-		// Clocks at the ends of what is promised; cuts long enough for a session to expire.
+		// Clock rates at the assumed limits, and cuts long enough for a session to expire.
 		searchSeeds(t, simConfig{name: "no margin", rates: []float64{0.975, 1.025, 1.025}, defect: "no margin", defects: node.Defects{NoMargin: true}, singletons: solo, timing: longTiming, late: true, restless: 30, lasts: 12 * time.Second},
 			only("cut", "cut-outgoing", "step-down"), jepsen.CheckOverlap)
 	})
@@ -86,9 +86,9 @@ func TestDefect(t *testing.T) {
 		searchSeeds(t, simConfig{name: "release by key", defect: "release by key", defects: node.Defects{FSM: fsm.Defects{ReleaseByKey: true}}, singletons: solo},
 			simFaults(), jepsen.CheckRegister, jepsen.CheckOverlap)
 	})
-	t.Run("answer_before_commit", func(t *testing.T) {
+	t.Run("ack_before_commit", func(t *testing.T) {
 		t.Parallel()
-		searchSeeds(t, simConfig{name: "answer before commit", defect: "answer before commit", defects: node.Defects{AckBeforeCommit: true}, singletons: solo},
+		searchSeeds(t, simConfig{name: "ack before commit", defect: "ack before commit", defects: node.Defects{AckBeforeCommit: true}, singletons: solo},
 			only("isolate-leader", "cut", "cut-outgoing", "crash"), jepsen.CheckAcks)
 	})
 	t.Run("expiry_without_term", func(t *testing.T) {
@@ -101,25 +101,24 @@ func TestDefect(t *testing.T) {
 	})
 }
 
-// directedCase is a schedule that chance would hardly ever draw, and the bug that it
-// brings to light.
+// directedCase is a bug with a scripted schedule that exposes it, for interleavings that
+// random schedules rarely produce.
 type directedCase struct {
 	name     string
 	defects  node.Defects
 	schedule func(t *testing.T, s *simCluster)
-	want     string // the check that must notice
-	// edit, if set, changes what the cluster is like.
+	want     string // the check that must fail
+	// edit, if set, changes the cluster's configuration.
 	edit func(*simConfig)
 }
 
-// runDirected runs a drill on the product as it is, which must pass, and with the
-// bug, which must be caught. Elections take their own time, so the interleaving
-// may be missed now and then.
+// runDirected runs a case without the bug, which must pass, and with it, which must be caught.
+// Election timing is random, so it retries if the interleaving is missed.
 func runDirected(t *testing.T, d directedCase) {
 	t.Helper()
 	const tries = 30
 	for try := range tries {
-		cfg := directedConfig(int64(2*(try%5) + 2)) // even: no snapshots but where a drill wants them
+		cfg := directedConfig(int64(2*(try%5) + 2)) // even seeds take no extra snapshots
 		cfg.name = d.name
 		if d.edit != nil {
 			d.edit(&cfg)
@@ -156,7 +155,7 @@ func runSchedule(t *testing.T, cfg simConfig, schedule func(t *testing.T, s *sim
 	return &jepsen.Report{History: h, Verdicts: append(jepsen.Check(h), logs...)}
 }
 
-// directedConfig is a quiet cluster of equal clocks, whose work always uses up its
+// directedConfig returns a quiet cluster with equal clocks, whose work always uses its whole
 // stop budget.
 func directedConfig(seed int64) simConfig {
 	return simConfig{
@@ -183,7 +182,7 @@ func (s *simCluster) holder(key string) string {
 	return ""
 }
 
-// leads waits until another node than not leads, and serves.
+// leads waits for a serving leader other than not, and returns it.
 func (s *simCluster) leads(not string) string {
 	for range 500 {
 		if l := s.Leader(); l != "" && l != not {
@@ -194,9 +193,8 @@ func (s *simCluster) leads(not string) string {
 	return ""
 }
 
-// staleExpiry delivers, late, a decision to expire that an earlier reign made:
-// since then another leader has renewed the session, and its holder rightly
-// works on.
+// staleExpiry delivers an expiry that was decided in an earlier term. A new leader has renewed
+// the session since, so its holder correctly keeps working.
 func staleExpiry(t *testing.T, s *simCluster) {
 	holder := s.holder("solo1")
 	first := s.Leader()
@@ -207,7 +205,7 @@ func staleExpiry(t *testing.T, s *simCluster) {
 		return
 	}
 	late := &fsm.ExpireSession{SessionId: sess.ID, Term: st.Term}
-	s.r.Notef(first, "decides in term %d to expire the session of %s; the proposal is held up", st.Term, holder)
+	s.r.Notef(first, "decides in term %d to expire the session of %s; the proposal is delayed", st.Term, holder)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	if err := s.processOf(first).n.StepDown(ctx, ""); err != nil {
@@ -215,9 +213,9 @@ func staleExpiry(t *testing.T, s *simCluster) {
 		return
 	}
 	second := s.leads(first)
-	time.Sleep(time.Second) // the new leader renews the session, again and again
-	// The holder is cut off for a moment, so that it does not hear of the entry at
-	// once; its trust is good for seconds yet.
+	time.Sleep(time.Second) // the new leader renews the session several times
+	// Partition the holder briefly, so that it does not see the entry at once. Its session is
+	// valid for several more seconds.
 	s.net.Isolate(holder)
 	healed := s.r.Fault("cut", []string{holder}, "cut "+holder)
 	via := second
@@ -226,23 +224,22 @@ func staleExpiry(t *testing.T, s *simCluster) {
 	}
 	s.r.Notef(via, "the proposal of term %d arrives", st.Term)
 	_, err := s.processOf(via).n.Submit(ctx, late)
-	s.r.Notef(via, "and is answered: %v", err)
+	s.r.Notef(via, "result: %v", err)
 	time.Sleep(2 * time.Second)
 	s.net.Rejoin(holder)
 	healed()
 }
 
-// frozenLeader stops the leader with answers to its heartbeats under way to it,
-// lets another be elected, and thaws it for the moment in which it may take the
-// old answers for new ones:
+// frozenLeader freezes the leader while heartbeat responses are in flight, lets another node
+// be elected, and thaws it just when it could mistake the old responses for new ones:
 //
-//	 0 ms  answers of both followers are held up, one 80 ms longer than the other
-//	70 ms  the leader stops: its main loop in a write to the log, its clock, what it sends
-//	  …    a follower is elected and gives every session a full TTL
-//	1700+  the first old answer is read: raft's own lease looks fresh
-//	1775   the leader goes on and asks for a proof for its keep-alive, sent now
-//	1780+  the second old answer is read after that question, and counts
-//	1850   the leader is cut off, before it hears of its successor
+//	   0 ms  both followers' responses are delayed, one 80 ms more than the other
+//	  70 ms  the leader freezes: its main loop in a log write, its clock, its messages
+//	  later  a follower is elected and gives every session a full TTL
+//	1700+    the first old response arrives, so raft's leader lease looks fresh
+//	1775     the leader resumes and verifies its leadership for a new keep-alive
+//	1780+    the second old response arrives after that request, and counts
+//	1850     the leader is partitioned before it learns of its successor
 func frozenLeader(t *testing.T, s *simCluster) {
 	a := s.holder("solo1")
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -292,7 +289,7 @@ func frozenLeader(t *testing.T, s *simCluster) {
 	healed()
 }
 
-// leaderAmong returns the node of these that leads and serves.
+// leaderAmong returns the serving leader if it is one of names, or else "".
 func (s *simCluster) leaderAmong(names []string) string {
 	for _, n := range names {
 		if p := s.processOf(n); p != nil && p.n.Status().Role == "leader" {

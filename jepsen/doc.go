@@ -1,37 +1,39 @@
-// Package jepsen checks that the promises of the cluster hold while its
-// network, processes and clocks are tormented.
+// Package jepsen injects faults into miwnode clusters, records what clients and work observe,
+// and checks that history against the guarantees.
 //
 // # Overview
 //
-// A run has four parts. A [Cluster] is tormented by faults from a seeded
-// [Schedule]; seeded clients work on it and write everything they see to one
-// [Recorder]; afterwards [Check] judges the [History]; and a [Report] keeps the
-// evidence. Two clusters satisfy the interface: one whose nodes live in a
-// testing/synctest bubble on an in-memory network (sim_test.go), and one of real
-// processes (proc_test.go). Both write the same history and meet the same judge.
-// In both, an orchestrator can replace and scale the replicas during the faults.
+// A run has four parts. A [Nemesis] injects the faults of a seeded [Schedule] into a
+// [Cluster]. Seeded clients use the cluster and write what they observe to one [Recorder].
+// [Check] then checks the resulting [History], and a [Report] saves the evidence.
+//
+// There are two tiers. The simulation, which exists only in this package's tests, runs nodes
+// in a testing/synctest bubble on an in-memory network. [Processes] runs real processes, and
+// [Torture] builds `miwnode torture` on it. Both tiers record the same kind of history and
+// pass it to the same checks. In both, an orchestrator can replace and scale replicas during
+// the faults.
 //
 // # Guarantees
 //
-// All times of a history come from one monotonic observer, never from a node. An
-// operation whose outcome is unknown has no end, and its client goes on as a new
-// stream. A run of work ends, for the judge, when its process could last have
-// done anything. So a verdict of "failed" is a violation that happened, not one
-// that clocks or lost answers could explain.
+// All times in a history come from the observer's monotonic clock, never from a node. An
+// operation with an unknown outcome has no return time, and its client continues as a new
+// stream. A run of work counts as stopped at the last instant at which its process could act.
+// A failed check is therefore a real violation, which clock skew or a lost response cannot
+// explain.
 //
 // # Concurrency
 //
-// A Recorder is safe for concurrent use; a [Stream] belongs to one goroutine. A
-// History and everything that judges it are plain values.
+// A Recorder is safe for concurrent use. A [Stream] belongs to one goroutine. Histories and
+// verdicts are plain values.
 //
 // # Errors
 //
-// Check never fails: what is wrong with a history (overlapping calls of one
-// stream, two starts of one run) is a failed verdict named "history".
+// Check returns no error. A malformed history, such as one with overlapping calls in one
+// stream, fails the check named "history".
 //
 // # Testing
 //
-// The judge is itself judged: check_test.go has small histories, good and bad,
-// written by hand; defects_test.go switches bugs on in the product and demands
-// that each is caught under its name.
+// The checks are tested too. The check_*_test.go files hold small valid and invalid histories,
+// and the defects_*_test.go files enable planted bugs in the product and require that the
+// expected check catches each.
 package jepsen

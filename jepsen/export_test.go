@@ -2,12 +2,12 @@ package jepsen
 
 import "net/netip"
 
-// NewLoopbackFrom is a Loopback that takes every stream for one of the node's.
+// NewLoopbackFrom returns a Loopback that attributes every stream to sender.
 func NewLoopbackFrom(nodes []string, sender string) (*Loopback, error) {
 	return newLoopback(nodes, func(_, _ netip.AddrPort) string { return sender })
 }
 
-// BindAddr is the address that a node binds, Told the one that others are told.
+// BindAddr and AdvertiseAddr return the two addresses of a node.
 func (l *Loopback) BindAddr(node string) netip.AddrPort      { return l.bindAddr(node) }
 func (l *Loopback) AdvertiseAddr(node string) netip.AddrPort { return l.advertiseAddr(node) }
 
@@ -17,7 +17,7 @@ var SocketOwner = socketOwner
 // MarkVariable is markVariable.
 const MarkVariable = markVariable
 
-// Faults is what is wrong with a group at rest.
+// Faults returns the violations in a group's steady state.
 func (r *SteadyState) Faults() []string { return r.faults() }
 
 // Parts of the torture that the process tests share.

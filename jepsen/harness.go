@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// harness is a cluster of processes with everything that torments and watches it.
+// harness is the cluster of a Torture run, with its network, disks, clients and observer.
 type harness struct {
 	*Processes
 	t     *Torture
@@ -28,26 +28,26 @@ type harness struct {
 	orchestrator *orchestrator // nil: the members are fixed
 
 	sources   workerSources
-	pool      *CatalogPool // nil: workers can't run here
+	pool      *CatalogPool // nil if workers cannot run on this machine
 	operators sync.WaitGroup
-	fullDisks map[string]func() // by node, ends the fault; owned by the nemesis
-	fills     int               // how many there have been; owned by the nemesis
+	fullDisks map[string]func() // owned by the nemesis; ends the fault, by node
+	fills     int               // owned by the nemesis; number of full-disk faults so far
 
-	work         context.Context // ends clients and readers
+	work         context.Context // stops the clients
 	stop         context.CancelFunc
 	clients      sync.WaitGroup
-	watch        context.Context // ends those that watch
+	watch        context.Context // stops the event readers and the monitors
 	stopWatching context.CancelFunc
 	watchers     sync.WaitGroup
 
 	mu      sync.Mutex
-	ending  bool                     // guarded by mu; no node is started any more
-	leaving map[string]chan struct{} // guarded by mu; closed when the node has left
+	ending  bool                     // guarded by mu; no more nodes may be started
+	leaving map[string]chan struct{} // guarded by mu; closed when the node has stopped
 }
 
 var _ Machines = (*harness)(nil)
 
-// open makes the network, the disks and the observer; nothing runs yet.
+// open creates the network, the disks and the observer. It starts no nodes.
 func (h *harness) open() error {
 	t := h.t
 	h.leaving, h.fullDisks = map[string]chan struct{}{}, map[string]func(){}
@@ -109,7 +109,7 @@ func (h *harness) open() error {
 	t.Setup.Began = time.Now().Round(time.Second)
 	h.r.SetUp(t.Setup)
 	if len(h.faultSets) == 0 {
-		return fmt.Errorf("nothing that was asked for can be done here: %s", strings.Join(t.Setup.Missing, "; "))
+		return fmt.Errorf("none of the selected faults is available on this machine: %s", strings.Join(t.Setup.Missing, "; "))
 	}
 	t.mu.Lock()
 	t.r, t.notices = h.r, t.Setup.notices()
@@ -117,8 +117,8 @@ func (h *harness) open() error {
 	return nil
 }
 
-// network is the one that is asked for; namespaces where they can do everything,
-// else loopback.
+// network creates the requested network. The default is namespaces if they support all
+// selected faults, and loopback otherwise.
 func (t *Torture) network(nodes []string, dir string) (Network, error) {
 	if t.Network != NetworkLoopback {
 		err := NamespacesAvailable()
@@ -141,12 +141,12 @@ func (t *Torture) network(nodes []string, dir string) (Network, error) {
 	return NewLoopback(nodes, dir)
 }
 
-// start starts the nodes and waits until all work runs.
+// start starts the nodes and waits until all wanted keys run.
 func (h *harness) start(ctx context.Context) error {
 	h.watchers.Go(func() { h.r.Pulse(h.watch, h.Nodes()) })
 	h.watchers.Go(h.monitor)
 	h.t.setStage(fmt.Sprintf("starting %d nodes", h.t.Nodes))
-	begun := h.r.Fault(FaultStart, h.Nodes(), "the nodes start")
+	begun := h.r.Fault(FaultStart, h.Nodes(), "cluster startup")
 	for _, n := range h.Nodes() {
 		if err := h.Start(n, false); err != nil {
 			return err
@@ -158,15 +158,16 @@ func (h *harness) start(ctx context.Context) error {
 		return fmt.Errorf("%w\n%s", err, h.lastLines())
 	}
 	begun()
-	h.t.setStage("waiting until all work runs")
+	h.t.setStage("waiting for all work to start")
 	if !h.awaitAllRunning(ctx, h.r.h.Meta.Bounds.takeOver()) && ctx.Err() == nil {
-		h.r.Notef("", "not all work runs after the start")
+		h.r.Notef("", "some work is not running after startup")
 	}
 	h.measure(ctx, Before)
 	return context.Cause(ctx)
 }
 
-// awaitAllRunning waits until every wanted key runs.
+// awaitAllRunning waits until every wanted key runs, and reports whether that happened in
+// time.
 func (h *harness) awaitAllRunning(ctx context.Context, within time.Duration) bool {
 	for until := h.r.Now() + within; ; {
 		idle := 0
@@ -184,7 +185,8 @@ func (h *harness) awaitAllRunning(ctx context.Context, within time.Duration) boo
 	}
 }
 
-// injectFaults sets clients and readers to work and carries out what the seed says.
+// injectFaults starts the clients and event readers, executes the seed's schedule and returns
+// its steps.
 func (h *harness) injectFaults(ctx context.Context) []Step {
 	nodes, seed := h.Nodes(), h.t.Seed
 	rng := func(i int) *rand.Rand { return rand.New(rand.NewPCG(uint64(seed), uint64(i))) }
@@ -220,7 +222,7 @@ func (h *harness) injectFaults(ctx context.Context) []Step {
 		faults = append(faults, p.Faults...)
 	}
 	steps := BalancedSchedule(seed, h.faultSets, nodes, h.t.Length)
-	h.t.setStage("tormenting")
+	h.t.setStage("injecting faults")
 	h.t.mu.Lock()
 	h.t.began = h.r.Now()
 	h.t.mu.Unlock()
@@ -240,12 +242,12 @@ func (h *harness) injectFaults(ctx context.Context) []Step {
 	if ctx.Err() != nil {
 		h.t.Setup.Stopped = true
 		h.r.SetUp(h.t.Setup)
-		h.r.Notef("", "stopped before its time: %v", context.Cause(ctx))
+		h.r.Notef("", "stopped early: %v", context.Cause(ctx))
 	}
 	return steps
 }
 
-// up is a node's API, nil while its process is down.
+// up returns a node's API, or nil while its process is down.
 func (h *harness) up(node string) *HTTPEndpoint {
 	if !h.Up(node) {
 		return nil
@@ -253,7 +255,7 @@ func (h *harness) up(node string) *HTTPEndpoint {
 	return h.API(node)
 }
 
-// execute runs a worker under `miwnode exec` on node again and again.
+// execute repeatedly runs a command under `miwnode exec` on node.
 func (h *harness) execute(node string) {
 	for h.work.Err() == nil {
 		if h.Up(node) {
@@ -274,7 +276,7 @@ func (h *harness) execute(node string) {
 	}
 }
 
-// monitor looks who leads, and for violations that can be seen at once.
+// monitor polls for the leader and for violations that are detectable during the run.
 func (h *harness) monitor() {
 	for i := 0; sleep(h.watch, 500*time.Millisecond); i++ {
 		l := h.Leader()
@@ -292,8 +294,7 @@ func (h *harness) monitor() {
 	}
 }
 
-// handleExit is told that a node's process has ended by itself: it is started again, as
-// a supervisor would.
+// handleExit records an unexpected exit and restarts the node, as a supervisor would.
 func (h *harness) handleExit(node string, code int) {
 	h.mu.Lock()
 	ending := h.ending
@@ -302,7 +303,7 @@ func (h *harness) handleExit(node string, code int) {
 		return
 	}
 	h.r.Exit(Exit{Node: node, Code: code, Last: h.lastLine(node)})
-	back := h.r.Fault("down", []string{node}, node+" has ended by itself")
+	back := h.r.Fault("down", []string{node}, node+" exited unexpectedly")
 	defer back()
 	if !sleep(h.watch, time.Second) {
 		return
@@ -312,19 +313,19 @@ func (h *harness) handleExit(node string, code int) {
 	}
 	rctx, cancel := context.WithTimeout(h.watch, 30*time.Second)
 	defer cancel()
-	// What comes of it is seen when all must be ready.
+	// If the node does not become ready, the recovery check reports it.
 	for slices.Contains(h.present(), node) && !h.Ready(rctx, node) && sleep(rctx, 20*time.Millisecond) {
 	}
 }
 
-// Start implements Cluster: when the node has left, if it was told to, and not
-// while everything ends.
+// Start implements Cluster. It first waits for a graceful stop in progress, and does nothing
+// once shutdown has begun.
 func (h *harness) Start(node string, newAddress bool) error {
 	h.mu.Lock()
 	left := h.leaving[node]
 	h.mu.Unlock()
 	if left != nil {
-		h.Resume(node) // who waits here is who would end its pause
+		h.Resume(node) // the caller is the nemesis, which cannot heal a pause while it waits here
 		<-left
 	}
 	h.mu.Lock()
@@ -338,7 +339,7 @@ func (h *harness) Start(node string, newAddress bool) error {
 	return h.disks.reapplyLimit(node)
 }
 
-// log is the path of a node's log.
+// log returns the path of a node's log.
 func (h *harness) log(node string) string { return filepath.Join(h.dir, node+".log") }
 
 func (h *harness) lastLine(node string) string {
@@ -347,7 +348,7 @@ func (h *harness) lastLine(node string) string {
 	return text[strings.LastIndexByte(text, '\n')+1:]
 }
 
-// lastLines are the ends of all nodes' logs.
+// lastLines returns the last lines of every node's log.
 func (h *harness) lastLines() string {
 	var b strings.Builder
 	for _, n := range h.present() {
@@ -371,14 +372,14 @@ func (h *harness) Can(v Verb) error {
 func (h *harness) CrashHost(node string) {
 	victims := marked(h.dir)
 	if pid := h.Pid(node); pid != 0 {
-		h.signal(node, syscall.SIGKILL) // before its guard finds out
+		h.signal(node, syscall.SIGKILL) // the rest is killed before the guard notices
 	}
 	for pid, of := range victims {
 		if of == node {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // gone already
+			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited already
 		}
 	}
-	h.Crash(node) // waits for its end
+	h.Crash(node) // waits for the exit
 }
 
 // Drain implements Machines.
@@ -386,8 +387,8 @@ func (h *harness) Drain(ctx context.Context, node string) error {
 	return h.mark(ctx, node, faultDrain, 2)
 }
 
-// Undrain implements Machines. It insists, since a drain outlives the process that
-// was drained: what can't be done now is done when the node is back.
+// Undrain implements Machines. A drain outlives the drained process, so after a failure
+// Undrain keeps retrying in the background.
 func (h *harness) Undrain(ctx context.Context, node string) error {
 	err := h.mark(context.WithoutCancel(ctx), node, "un"+faultDrain, 3)
 	if err == nil || h.work.Err() != nil {
@@ -402,9 +403,9 @@ func (h *harness) Undrain(ctx context.Context, node string) error {
 	return nil
 }
 
-// mark marks a node's present instance through whichever node answers.
+// mark marks a node's current instance through any node that responds.
 func (h *harness) mark(ctx context.Context, node, mark string, tries int) error {
-	err := errors.New("no node answers")
+	err := errors.New("no node responds")
 	for i := range tries {
 		id, gone := h.nodeID(node)
 		if gone != nil {
@@ -428,13 +429,13 @@ func (h *harness) mark(ctx context.Context, node, mark string, tries int) error 
 	return fmt.Errorf("%s %s: %w", mark, node, err)
 }
 
-// leaveBound is how long a node may take to leave.
+// leaveBound returns how long a graceful stop may take.
 func (h *harness) leaveBound() time.Duration {
 	return h.s.DrainTimeout + h.s.KillTimeout + h.s.TTL + 10*time.Second
 }
 
-// Leave implements Cluster. It does not wait for the end, so that other faults
-// may strike meanwhile: Start does.
+// Leave implements Cluster. It returns without waiting for the exit, so that other faults can
+// overlap the stop. Start waits instead.
 func (h *harness) Leave(_ context.Context, node string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -453,7 +454,7 @@ func (h *harness) Leave(_ context.Context, node string) error {
 	return nil
 }
 
-// leave ends a node gracefully; who takes too long is killed.
+// leave stops a node gracefully, and kills it if that exceeds leaveBound.
 func (h *harness) leave(node string) {
 	if !h.Up(node) {
 		return

@@ -8,7 +8,7 @@ import (
 
 // coverUnseen injects single faults into the healed cluster for checks that have no
 // evidence yet, and returns the steps. A random schedule may fill only the disks of
-// nodes that are down, or overlap every hand-over with another fault.
+// nodes that are down, or overlap every handover with another fault.
 func (h *harness) coverUnseen(ctx context.Context, n *Nemesis) (steps []Step) {
 	const tries = 4
 	for _, need := range []struct {
@@ -19,7 +19,7 @@ func (h *harness) coverUnseen(ctx context.Context, n *Nemesis) (steps []Step) {
 			if ctx.Err() != nil || n.fault(need.fault) == nil || need.check(h.r.snapshot()).Checked > 0 {
 				break
 			}
-			h.t.setStage("adding faults for checks that have seen nothing")
+			h.t.setStage("adding faults for checks without evidence")
 			owner, err := h.awaitOwner(ctx, "g/"+tortureGroup[0])
 			if err != nil {
 				return steps // the recovery and take-over checks report it

@@ -16,10 +16,10 @@ import (
 
 var _ platform = (*harness)(nil)
 
-// deploys reports whether replicas come and go under these plagues.
+// deploys reports whether any of the sets adds or removes replicas.
 func deploys(sets []FaultSet) bool { return needs(sets, verbDeploy) }
 
-// orchestrated reports whether the torture needs an orchestrator.
+// orchestrated reports whether the run needs an orchestrator.
 func (t *Torture) orchestrated() bool { return t.Ephemeral || deploys(t.Plagues) }
 
 // finishDeploy waits until the deployment is back at its initial size, and reports whether it is.
@@ -27,8 +27,8 @@ func (h *harness) finishDeploy() bool {
 	if h.orchestrator == nil {
 		return true
 	}
-	h.t.setStage("healed: completing the deploy")
-	for _, n := range h.present() { // the orchestrator restarts nothing that is down
+	h.t.setStage("faults healed, completing the deploy")
+	for _, n := range h.present() { // the orchestrator does not restart nodes that are down
 		if err := h.Start(n, false); err != nil {
 			h.r.Notef(n, "start: %v", err)
 		}
@@ -41,7 +41,7 @@ func (h *harness) finishDeploy() bool {
 	return err == nil
 }
 
-// checkOneCluster records a finding if the nodes are of different clusters.
+// checkOneCluster records a finding if the nodes belong to different clusters.
 func (h *harness) checkOneCluster(ctx context.Context) {
 	clusters := map[string]string{}
 	for _, n := range h.present() {
@@ -88,7 +88,7 @@ func (h *harness) Decommission(ctx context.Context, host string) error {
 	}
 	for h.Up(host) {
 		if !sleep(ctx, 10*time.Millisecond) {
-			return fmt.Errorf("it has left and still runs: %w", context.Cause(ctx))
+			return fmt.Errorf("node left the cluster but is still running: %w", context.Cause(ctx))
 		}
 	}
 	return nil

@@ -10,28 +10,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// diskSize is that of a node's own file system, where it has one.
+// diskSize is the size of a node's tmpfs.
 const diskSize = 128 << 20
 
-// Disks are what the nodes of a cluster keep their data on. With the rights to
-// mount, each is a small file system of its own, in memory, which is filled to
-// the last byte. Without, a node whose disk is full is forbidden to write to
-// files: every write fails, if with another error than a full disk gives.
+// Disks holds the data directories of a cluster. With permission to mount, each is a small
+// tmpfs that can be filled completely. Without it, a full disk is simulated by a file size
+// limit on the node's processes, under which every write fails with EFBIG instead of ENOSPC.
 type Disks struct {
 	dir     string
 	mounted []string
 
 	mu   sync.Mutex
-	full map[string]bool // guarded by mu; nodes that are forbidden to write
+	full map[string]bool // guarded by mu; nodes under the file size limit
 }
 
-// NewDisks makes the data folders of the nodes in a cluster's folder.
+// NewDisks creates the nodes' data directories in the cluster's directory.
 func NewDisks(dir string, nodes []string) (*Disks, error) {
 	d := &Disks{dir: dir, full: map[string]bool{}}
 	for _, n := range nodes {
 		path := filepath.Join(dir, n)
 		if err := os.MkdirAll(path, 0o700); err != nil {
-			return nil, fmt.Errorf("data folder: %w", err)
+			return nil, fmt.Errorf("create data directory: %w", err)
 		}
 		if err := unix.Mount("tmpfs", path, "tmpfs", 0, fmt.Sprintf("size=%d,mode=0700", diskSize)); err == nil {
 			d.mounted = append(d.mounted, path)
@@ -43,17 +42,17 @@ func NewDisks(dir string, nodes []string) (*Disks, error) {
 	return d, nil
 }
 
-// Kind says what they are.
+// Kind describes the disks for a report.
 func (d *Disks) Kind() string {
 	if len(d.mounted) > 0 {
 		return fmt.Sprintf("tmpfs of %d MiB for each node", diskSize>>20)
 	}
-	return "the folder for temporary files; a full one is a limit of 0 on the sizes of files"
+	return "temporary directory (a file size limit of 0 simulates a full disk)"
 }
 
 func ballast(path string) string { return filepath.Join(path, "ballast") }
 
-// Fill leaves no room on a node's disk.
+// Fill uses up all space on a node's disk.
 func (d *Disks) Fill(node string) error {
 	if len(d.mounted) == 0 {
 		return d.failWrites(node)
@@ -68,7 +67,7 @@ func (d *Disks) Fill(node string) error {
 		_, err := f.Write(chunk)
 		switch {
 		case errors.Is(err, unix.ENOSPC):
-			chunk = chunk[:len(chunk)/2] // to the last byte
+			chunk = chunk[:len(chunk)/2] // retry with less, down to the last byte
 		case err != nil:
 			return fmt.Errorf("fill the disk of %s: %w", node, err)
 		}
@@ -85,7 +84,7 @@ func (d *Disks) failWrites(node string) error {
 	return errors.Join(d.reapplyLimit(node), d.removeBallast(node))
 }
 
-// Free makes room again.
+// Free undoes Fill.
 func (d *Disks) Free(node string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -100,10 +99,11 @@ func (d *Disks) removeBallast(node string) error {
 	return nil
 }
 
-// reapplyLimit renews the limits of a node whose disk is full: it may have been started since.
+// reapplyLimit sets the file size limit of a node with a full disk, whose process may have
+// been restarted since.
 func (d *Disks) reapplyLimit(node string) error {
 	d.mu.Lock()
-	defer d.mu.Unlock() // or the limit could be set after Free has lifted it
+	defer d.mu.Unlock() // held throughout, or the limit could be set after Free has lifted it
 	if !d.full[node] {
 		return nil
 	}
@@ -118,16 +118,16 @@ func (d *Disks) limit(node string, size uint64) error {
 		}
 		var old unix.Rlimit
 		if err := unix.Prlimit(pid, unix.RLIMIT_FSIZE, nil, &old); err != nil {
-			continue // it has just ended
+			continue // it has just exited
 		}
 		if err := unix.Prlimit(pid, unix.RLIMIT_FSIZE, &unix.Rlimit{Cur: min(size, old.Max), Max: old.Max}, nil); err != nil && !errors.Is(err, unix.ESRCH) {
-			errs = append(errs, fmt.Errorf("limit the files of %s: %w", node, err))
+			errs = append(errs, fmt.Errorf("set the file size limit of %s: %w", node, err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// Close unmounts them; nothing may run on them any more.
+// Close unmounts the disks. All processes that use them must have exited.
 func (d *Disks) Close() {
 	for _, path := range d.mounted {
 		unmount(path)
@@ -135,6 +135,6 @@ func (d *Disks) Close() {
 	d.mounted = nil
 }
 
-// unmount unmounts what may be mounted at a path; what stays can't be removed,
-// which is told.
+// unmount unmounts path if it is a mount point. A failure is reported later, when the
+// directory cannot be removed.
 func unmount(path string) { _ = unix.Unmount(path, unix.MNT_DETACH) }

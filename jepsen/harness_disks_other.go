@@ -9,33 +9,33 @@ import (
 	"path/filepath"
 )
 
-// Disks are what the nodes of a cluster keep their data on.
+// Disks holds the data directories of a cluster.
 type Disks struct{}
 
-// NewDisks makes the data folders of the nodes in a cluster's folder.
+// NewDisks creates the nodes' data directories in the cluster's directory.
 func NewDisks(dir string, nodes []string) (*Disks, error) {
 	for _, n := range nodes {
 		if err := os.MkdirAll(filepath.Join(dir, n), 0o700); err != nil {
-			return nil, fmt.Errorf("data folder: %w", err)
+			return nil, fmt.Errorf("create data directory: %w", err)
 		}
 	}
 	return &Disks{}, nil
 }
 
-var errNoDisks = errors.New("a disk can be filled on Linux only")
+var errNoDisks = errors.New("filling a disk needs Linux")
 
-// Kind says what they are.
-func (d *Disks) Kind() string { return "the folder for temporary files" }
+// Kind describes the disks for a report.
+func (d *Disks) Kind() string { return "temporary directory" }
 
-// Fill is not available here.
+// Fill is supported only on Linux.
 func (d *Disks) Fill(string) error { return errNoDisks }
 
-// Free is not available here.
+// Free is supported only on Linux.
 func (d *Disks) Free(string) error { return errNoDisks }
 
 func (d *Disks) reapplyLimit(string) error { return nil }
 
-// Close has nothing to do.
+// Close does nothing.
 func (d *Disks) Close() {}
 
 func unmount(string) {}

@@ -12,13 +12,12 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// writesFailAfter is when a full disk turns into one that fails every write.
+// writesFailAfter is how long a disk is full before every write starts to fail.
 const writesFailAfter = 2 * time.Second
 
-// FillDisk implements Machines. A node that sees no free space pauses its writes,
-// and its journal is preallocated, so a full disk alone hardly ever fails a write.
-// Every other fault therefore goes on as an exceeded quota does: there is free
-// space, but writes fail.
+// FillDisk implements Machines. A node that sees no free space pauses its writes, and its
+// write-ahead log is preallocated, so a full disk alone rarely fails a write. Every second
+// fault therefore continues like an exceeded quota: there is free space, but writes fail.
 func (h *harness) FillDisk(name string) error {
 	if h.fullDisks[name] != nil {
 		return nil
@@ -40,7 +39,7 @@ func (h *harness) FillDisk(name string) error {
 			return
 		}
 		if h.API(name).appliesWrite(ctx) && h.Pid(name) == pid {
-			// It can't have stored that entry, so it ignored the error.
+			// The node cannot have stored that entry, so it ignored the error.
 			h.r.Trouble(DiskFailure{Node: name, Proc: proc, What: syscall.EFBIG.Error()})
 		}
 	})
@@ -66,8 +65,9 @@ func (e *HTTPEndpoint) appliesWrite(ctx context.Context) bool {
 		e.do(ctx, http.MethodGet, "/healthz", nil, nil, &health) == nil && health.Revision >= opened.Revision
 }
 
-// storageFailure reports whether a line of a node's output announces a storage
-// failure, and which of the two errors of a full disk it must name.
+// storageFailure reports whether a line of a node's output announces a storage failure, and
+// which of the two full-disk errors it must name. Released binaries are tested too, so the
+// text of node.ErrStorage must not change.
 func storageFailure(line string) (cause string, failed bool) {
 	cause = syscall.ENOSPC.Error()
 	if !strings.Contains(line, cause) {

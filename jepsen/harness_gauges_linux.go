@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// gauge reads what a node's process has of the machine; false if it is down.
+// gauge samples the resource use of a node's process. ok is false if the node is down.
 func (p *Processes) gauge(ctx context.Context, node string) (g Gauge, ok bool) {
 	pid := p.Pid(node)
 	if pid == 0 {
@@ -49,7 +49,7 @@ func (p *Processes) gauge(ctx context.Context, node string) (g Gauge, ok bool) {
 	return g, true
 }
 
-// machine says in a line what this is.
+// machine returns the name, release and architecture of the kernel.
 func machine() string {
 	var u unix.Utsname
 	if err := unix.Uname(&u); err != nil {

@@ -10,14 +10,13 @@ import (
 	"time"
 )
 
-// retransmit is how late a stream gets a segment that was lost: TCP's first wait
-// before it sends one again.
+// retransmit is TCP's initial retransmission timeout, by which a lost segment is delayed.
 const retransmit = 200 * time.Millisecond
 
-// link is everything that passes from one node to another.
+// link is the one-way path from one node to another.
 type link struct {
 	mu            sync.Mutex
-	open          chan struct{} // guarded by mu; closed unless the direction is cut
+	open          chan struct{} // guarded by mu; closed unless the link is cut
 	delay, jitter time.Duration // guarded by mu
 	loss          float64       // guarded by mu
 }
@@ -44,7 +43,7 @@ func (l *link) mend() {
 	}
 }
 
-// isOpen is called with mu held.
+// isOpen requires that mu is held.
 func (l *link) isOpen() bool {
 	select {
 	case <-l.open:
@@ -60,7 +59,7 @@ func (l *link) shape(delay, jitter time.Duration, loss float64) {
 	l.delay, l.jitter, l.loss = delay, jitter, loss
 }
 
-// wait waits until the direction is not cut; false if ctx ends before.
+// wait blocks while the link is cut. It returns false if ctx is done first.
 func (l *link) wait(ctx context.Context) bool {
 	for {
 		l.mu.Lock()
@@ -80,14 +79,14 @@ func (l *link) wait(ctx context.Context) bool {
 	}
 }
 
-// packetDelay draws how late a packet is, or that it never arrives.
+// packetDelay draws the delay of a packet, and whether it is lost.
 func (l *link) packetDelay() (lag time.Duration, lost bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.lag(), !l.isOpen() || rand.Float64() < l.loss
 }
 
-// segmentDelay draws how late a part of a stream is, what was lost and sent again included.
+// segmentDelay draws the delay of a stream segment, including retransmissions.
 func (l *link) segmentDelay() (lag time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -106,15 +105,15 @@ func (l *link) lag() time.Duration {
 	return max(0, lag)
 }
 
-// segment is a part of a stream under way.
+// segment is a part of a stream in flight.
 type segment struct {
 	data []byte
 	due  time.Time
-	end  error // instead of data: how the stream ended
+	end  error // set instead of data when the stream has ended
 }
 
-// relay carries one direction of a stream to its end, in order. What a cut holds
-// up arrives when it is mended, as TCP's repeats would.
+// relay copies one direction of a stream, in order, until it ends. Data held up by a cut is
+// delivered when the link is mended, as TCP's retransmissions would be.
 func relay(ctx context.Context, from, to *net.TCPConn, there, back *link) {
 	queue := make(chan segment, 64)
 	go func() {
@@ -133,7 +132,7 @@ func relay(ctx context.Context, from, to *net.TCPConn, there, back *link) {
 		}
 	}()
 	defer func() {
-		for range queue { // so that the reader ends
+		for range queue { // unblock the reader
 		}
 	}()
 	for seg := range queue {
@@ -150,14 +149,14 @@ func relay(ctx context.Context, from, to *net.TCPConn, there, back *link) {
 			return
 		}
 		if _, err := to.Write(seg.data); err != nil {
-			back.wait(ctx) // the word that the receiver is gone must pass, too
+			back.wait(ctx) // the reset has to cross the reverse link
 			reset(from)
 			return
 		}
 	}
 }
 
-// reset ends a stream as a process does that has died.
+// reset closes a connection with RST, as the death of a process does.
 func reset(c *net.TCPConn) {
 	_ = c.SetLinger(0)
 	c.Close()

@@ -11,18 +11,17 @@ import (
 	"time"
 )
 
-// Loopback is a network on the loopback interface that needs no rights. Each
-// node binds an address of its own within 127.0.0.0/8 and tells the others
-// another one, where this process listens: whatever one node sends another
-// passes through here, and is cut, delayed and lost in each direction by itself.
+// Loopback is a Network on the loopback interface that needs no privileges. Each node binds
+// its own address in 127.0.0.0/8 and advertises a second one, on which this process listens as
+// a proxy. All traffic between nodes passes through the proxy, which cuts, delays and drops
+// each direction independently.
 //
-// A packet tells by its source who sent it. A stream does not: the kernel gives
-// it the source 127.0.0.1, so its sender is found by the process that has the
-// socket. One thing is unlike a real network: a stream that is opened across a
-// cut looks open, and nothing passes.
+// The sender of a packet is identified by its source address. The kernel gives every stream
+// the source 127.0.0.1, so a stream's sender is identified by the process that owns the
+// socket. Unlike on a real network, connecting across a cut succeeds, although no data passes.
 type Loopback struct {
 	nodes []string
-	block [2]byte // 127.a.b.0/24 is ours
+	block [2]byte // the network uses 127.a.b.0/24
 	port  uint16
 	owner func(stream, to netip.AddrPort) (node string)
 
@@ -30,21 +29,21 @@ type Loopback struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	links     map[[2]string]*link // from, to; not changed
-	listeners []*proxyListener    // one for each node
+	links     map[[2]string]*link // by sender and receiver; immutable
+	listeners []*proxyListener    // one per node
 
 	mu      sync.Mutex
-	streams map[*net.TCPConn]struct{} // guarded by mu; open
+	streams map[*net.TCPConn]struct{} // guarded by mu; open connections
 }
 
-// proxyListener is where others come in to a node.
+// proxyListener receives the traffic sent to one node's advertised address.
 type proxyListener struct {
 	node    string
 	listen  *net.TCPListener
 	packets *net.UDPConn
 }
 
-// NewLoopback opens the network for the cluster whose folder is dir.
+// NewLoopback creates the network for the cluster whose directory is dir.
 func NewLoopback(nodes []string, dir string) (*Loopback, error) {
 	if err := tracesAvailable(); err != nil {
 		return nil, fmt.Errorf("loopback: %w", err)
@@ -55,7 +54,7 @@ func NewLoopback(nodes []string, dir string) (*Loopback, error) {
 func newLoopback(nodes []string, owner func(stream, to netip.AddrPort) string) (*Loopback, error) {
 	const most = 100
 	if len(nodes) > most {
-		return nil, fmt.Errorf("loopback: %d nodes are more than the %d that fit", len(nodes), most)
+		return nil, fmt.Errorf("loopback: %d nodes exceed the limit of %d", len(nodes), most)
 	}
 	l := &Loopback{nodes: nodes, owner: owner, links: map[[2]string]*link{}, streams: map[*net.TCPConn]struct{}{}}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
@@ -65,7 +64,7 @@ func newLoopback(nodes []string, owner func(stream, to netip.AddrPort) string) (
 		}
 	}
 	var err error
-	for range 20 { // another process may have the addresses
+	for range 20 { // another process may be using the addresses
 		l.block, l.port = [2]byte{byte(1 + rand.IntN(254)), byte(rand.IntN(256))}, uint16(20000+rand.IntN(10000))
 		if err = l.open(); err == nil {
 			for _, pl := range l.listeners {
@@ -80,7 +79,7 @@ func newLoopback(nodes []string, owner func(stream, to netip.AddrPort) string) (
 	return nil, fmt.Errorf("loopback: %w", err)
 }
 
-// open opens every door, and tries whether the nodes can bind theirs.
+// open opens all listeners, and checks that the nodes' bind addresses are free.
 func (l *Loopback) open() error {
 	for _, n := range l.nodes {
 		at := net.TCPAddrFromAddrPort(l.bindAddr(n))
@@ -113,7 +112,7 @@ func (l *Loopback) closeListeners() {
 	l.listeners = nil
 }
 
-// Host numbers of the addresses that nodes bind, and of those that others are told.
+// The first host numbers of the bind addresses and of the advertised addresses.
 const (
 	bindHosts      = 1
 	advertiseHosts = 101
@@ -137,7 +136,7 @@ func (l *Loopback) Name() string { return "loopback" }
 // Can implements Network.
 func (l *Loopback) Can(v Verb) error {
 	if v == VerbAddress {
-		return errors.New("addresses on loopback are fixed")
+		return errors.New("addresses cannot change on the loopback network")
 	}
 	return nil
 }
@@ -168,7 +167,7 @@ func (l *Loopback) flags(node string) []string {
 
 func (l *Loopback) exec(string) []string { return nil }
 
-// Close implements Network: every stream breaks.
+// Close implements Network. It resets all connections.
 func (l *Loopback) Close() {
 	l.cancel()
 	l.closeListeners()
@@ -180,7 +179,7 @@ func (l *Loopback) Close() {
 	l.wg.Wait()
 }
 
-// receive carries the packets for one node.
+// receive forwards the packets sent to one node.
 func (l *Loopback) receive(pl *proxyListener) {
 	senders := map[netip.AddrPort]string{}
 	for _, n := range l.nodes {
@@ -195,14 +194,14 @@ func (l *Loopback) receive(pl *proxyListener) {
 		}
 		sender, ok := senders[netip.AddrPortFrom(from.Addr().Unmap(), from.Port())]
 		if err != nil || !ok {
-			continue // a node that is down answers with an error, strangers don't count
+			continue // ignore errors caused by a node that is down, and unknown senders
 		}
 		lag, lost := l.links[[2]string{sender, pl.node}].packetDelay()
 		if lost {
 			continue
 		}
 		packet := append([]byte(nil), buf[:n]...)
-		// It comes from where the receiver knows the sender.
+		// Send from the sender's advertised address, which the receiver knows.
 		send := func() { _, _ = l.listenerOf(sender).packets.WriteToUDPAddrPort(packet, to) }
 		if lag == 0 {
 			send()
@@ -221,7 +220,7 @@ func (l *Loopback) listenerOf(node string) *proxyListener {
 	panic("no such node: " + node)
 }
 
-// accept takes the streams to one node.
+// accept accepts the connections to one node.
 func (l *Loopback) accept(pl *proxyListener) {
 	for {
 		c, err := pl.listen.AcceptTCP()
@@ -240,7 +239,7 @@ func (l *Loopback) accept(pl *proxyListener) {
 	}
 }
 
-// track notes an open stream; false once the network is closed.
+// track registers an open connection. If the network is closed, it closes c and returns false.
 func (l *Loopback) track(c *net.TCPConn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -259,16 +258,16 @@ func (l *Loopback) untrack(c *net.TCPConn) {
 	delete(l.streams, c)
 }
 
-// connectTimeout is how long a stream is tried to be opened across a cut: longer
-// than nodes try.
+// connectTimeout is how long the proxy holds a new connection across a cut. It exceeds the
+// nodes' dial timeout.
 const connectTimeout = 15 * time.Second
 
-// connect carries a stream to a node until both of its directions have ended.
+// connect relays a connection to a node until both directions have ended.
 func (l *Loopback) connect(client *net.TCPConn, to string) {
 	from := l.owner(netip.MustParseAddrPort(client.RemoteAddr().String()), l.advertiseAddr(to))
 	there, back := l.links[[2]string{from, to}], l.links[[2]string{to, from}]
 	if there == nil {
-		return // its process has ended, or is no node's
+		return // the sender has exited, or is not a node
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, connectTimeout)
 	defer cancel()
@@ -277,7 +276,7 @@ func (l *Loopback) connect(client *net.TCPConn, to string) {
 	}
 	raw, err := (&net.Dialer{}).DialContext(ctx, "tcp", l.bindAddr(to).String())
 	if err != nil {
-		reset(client) // as the node's machine would answer
+		reset(client) // as the host of a stopped node would
 		return
 	}
 	server := raw.(*net.TCPConn)

@@ -33,7 +33,7 @@ func dial(addr string) int {
 func loopback(t *testing.T) *jepsen.Loopback {
 	t.Helper()
 	if runtime.GOOS != "linux" {
-		t.Skip("who sends is known on Linux only")
+		t.Skip("identifying the sender needs Linux")
 	}
 	l, err := jepsen.NewLoopbackFrom([]string{"a", "b"}, "a")
 	if err != nil {
@@ -43,7 +43,7 @@ func loopback(t *testing.T) *jepsen.Loopback {
 	return l
 }
 
-// pair is a stream from a to b, both of its ends.
+// pair returns both ends of a connection from a to b.
 func pair(t *testing.T, l *jepsen.Loopback) (client, server net.Conn) {
 	t.Helper()
 	ln, err := net.Listen("tcp", l.BindAddr("b").String())
@@ -73,12 +73,12 @@ func expectLine(t *testing.T, c net.Conn, want string) {
 	t.Helper()
 	got, err := bufio.NewReaderSize(c, 16).ReadString('\n')
 	if err != nil || got != want+"\n" {
-		t.Fatalf("heard %q, %v; want %q", got, err, want)
+		t.Fatalf("read %q, %v; want %q", got, err, want)
 	}
 }
 
-// TestLoopback_Stream ensures that a cut holds up one direction and not the
-// other, that nothing is lost when it is mended, and that ends pass.
+// TestLoopback_Stream ensures that a cut blocks only one direction, that no data is lost when
+// it is mended, and that EOF and resets are forwarded.
 func TestLoopback_Stream(t *testing.T) {
 	l := loopback(t)
 	client, server := pair(t, l)
@@ -102,23 +102,23 @@ func TestLoopback_Stream(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !<-heard {
-		t.Error("it passed while the direction was cut")
+		t.Error("data passed while the link was cut")
 	}
 
 	client.(*net.TCPConn).CloseWrite()
 	if n, err := server.Read(make([]byte, 1)); err != io.EOF {
-		t.Errorf("read %d, %v after the other side had ended; want EOF", n, err)
+		t.Errorf("read %d, %v after the peer closed; want EOF", n, err)
 	}
 	sendLine(t, server, "still")
 	expectLine(t, client, "still")
 	server.(*net.TCPConn).SetLinger(0)
 	server.Close()
 	if n, err := client.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("read %d, %v after the other side had died; want a reset", n, err)
+		t.Errorf("read %d, %v after the peer reset; want a reset", n, err)
 	}
 }
 
-// TestLoopback_NobodyListens ensures that a node that is down answers as such.
+// TestLoopback_NobodyListens ensures that a connection to a stopped node is reset.
 func TestLoopback_NobodyListens(t *testing.T) {
 	l := loopback(t)
 	c, err := net.Dial("tcp", l.AdvertiseAddr("b").String())
@@ -131,8 +131,8 @@ func TestLoopback_NobodyListens(t *testing.T) {
 	}
 }
 
-// TestLoopback_Packets ensures that packets arrive from where their sender is
-// known, and that a cut loses them.
+// TestLoopback_Packets ensures that packets arrive from the sender's advertised address, and
+// that a cut drops them.
 func TestLoopback_Packets(t *testing.T) {
 	l := loopback(t)
 	a, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(l.BindAddr("a")))
@@ -165,7 +165,7 @@ func TestLoopback_Packets(t *testing.T) {
 		t.Fatal(err)
 	}
 	send(a, "lost")
-	send(b, "own") // comes the same way, after it
+	send(b, "own") // passes through the same listener, after the lost packet
 	receive("own", "b")
 	if err := l.Mend("a", "b"); err != nil {
 		t.Fatal(err)
@@ -174,10 +174,10 @@ func TestLoopback_Packets(t *testing.T) {
 	receive("two", "a")
 }
 
-// TestSocketOwner ensures that the sender of a stream is found by its process.
+// TestSocketOwner ensures that the sender of a stream is identified by its process.
 func TestSocketOwner(t *testing.T) {
 	if runtime.GOOS != "linux" {
-		t.Skip("who sends is known on Linux only")
+		t.Skip("identifying the sender needs Linux")
 	}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -6,5 +6,5 @@ import "time"
 
 var started = time.Now()
 
-// monotonic is good within one process only: the process tier needs Linux.
+// monotonic is comparable only within one process. The process tier needs Linux.
 func monotonic() time.Duration { return time.Since(started) }

@@ -12,13 +12,13 @@ import (
 	"time"
 )
 
-// Namespaces are network namespaces of our own, one for each node and one with
-// the bridge between them. Nothing of the machine's own network is touched.
+// Namespaces is a Network with one network namespace per node and one for the bridge between
+// them. It does not change the host's own network.
 type Namespaces struct {
 	prefix  string
 	nodes   []string
 	filter  filter
-	noShape error // why nothing can be delayed and lost here
+	noShape error // why delay and loss are unavailable, or nil
 }
 
 var _ Network = (*Namespaces)(nil)
@@ -26,7 +26,7 @@ var _ Network = (*Namespaces)(nil)
 // filter is the program that drops packets.
 type filter struct {
 	name                 string
-	setUp                []string // commands within a node's namespace
+	setUp                []string // commands to run in each node's namespace
 	cut, mend            string   // %s is the sender's address
 	needs, debianPackage string
 }
@@ -43,7 +43,7 @@ var filters = []filter{
 	},
 }
 
-// NamespacesAvailable returns nil, or why there can be none here.
+// NamespacesAvailable returns nil if this machine supports Namespaces, or else the reason.
 func NamespacesAvailable() error {
 	if runtime.GOOS != "linux" {
 		return errors.New("network namespaces need Linux")
@@ -52,7 +52,7 @@ func NamespacesAvailable() error {
 		return errors.New("network namespaces need root")
 	}
 	if _, err := exec.LookPath("ip"); err != nil {
-		return errors.New("network namespaces need the program ip (Debian: iproute2)")
+		return errors.New("network namespaces need the ip command (Debian: iproute2)")
 	}
 	probe := &Namespaces{prefix: fmt.Sprintf("miw%d-probe", os.Getpid())}
 	if err := command("ip", "netns", "add", probe.name("x")); err != nil {
@@ -62,12 +62,12 @@ func NamespacesAvailable() error {
 	return probe.chooseFilter("x")
 }
 
-// chooseFilter takes the first that works in a node's namespace.
+// chooseFilter selects the first filter that works in a node's namespace.
 func (n *Namespaces) chooseFilter(node string) error {
 	errs := []error{errors.New("network namespaces need nftables or iptables to drop packets")}
 	for _, f := range filters {
 		if _, err := exec.LookPath(f.needs); err != nil {
-			errs = append(errs, fmt.Errorf("there is no program %s (Debian: %s)", f.needs, f.debianPackage))
+			errs = append(errs, fmt.Errorf("command %s not found (Debian: %s)", f.needs, f.debianPackage))
 			continue
 		}
 		err := n.within(node, slices.Concat(f.setUp, []string{fmt.Sprintf(f.cut, "192.0.2.1"), fmt.Sprintf(f.mend, "192.0.2.1")})...)
@@ -87,7 +87,7 @@ func command(name string, args ...string) error {
 	return nil
 }
 
-// within runs commands, each of words without blanks, in a node's namespace.
+// within runs commands in a node's namespace. Each is split at white space, without quoting.
 func (n *Namespaces) within(node string, lines ...string) error {
 	for _, line := range lines {
 		if err := command("ip", append([]string{"netns", "exec", n.name(node)}, strings.Fields(line)...)...); err != nil {
@@ -97,7 +97,7 @@ func (n *Namespaces) within(node string, lines ...string) error {
 	return nil
 }
 
-// NewNamespaces makes them.
+// NewNamespaces creates and connects the namespaces for the nodes.
 func NewNamespaces(nodes []string) (*Namespaces, error) {
 	n := &Namespaces{prefix: fmt.Sprintf("miw%d", os.Getpid()), nodes: nodes}
 	if err := n.make(); err != nil {
@@ -140,11 +140,11 @@ func (n *Namespaces) make() error {
 	return nil
 }
 
-// prepareShape gives each other node a class of its own on a node's way out, in
-// which netem may delay and lose; what is in no class passes untouched.
+// prepareShape creates an egress class on node for each peer, to which Shape attaches netem.
+// Unclassified traffic is not affected.
 func (n *Namespaces) prepareShape(node string) error {
 	if _, err := exec.LookPath("tc"); err != nil {
-		return errors.New("slow networks need the program tc (Debian: iproute2)")
+		return errors.New("delay and loss need the tc command (Debian: iproute2)")
 	}
 	lines := []string{"tc qdisc add dev eth0 root handle 1: htb default 0"}
 	for _, to := range n.nodes {
@@ -158,9 +158,9 @@ func (n *Namespaces) prepareShape(node string) error {
 		}
 	}
 	if err := n.within(node, lines...); err != nil {
-		_ = n.within(node, "tc qdisc del dev eth0 root") // as it was
+		_ = n.within(node, "tc qdisc del dev eth0 root") // undo the partial setup
 		text := err.Error()
-		return fmt.Errorf("slow networks in namespaces need the kernel's htb, u32 and netem (modprobe sch_netem); tc says %q", text[strings.LastIndex(text, ": ")+2:])
+		return fmt.Errorf("delay and loss in namespaces need the kernel's htb, u32 and netem (modprobe sch_netem); tc reported %q", text[strings.LastIndex(text, ": ")+2:])
 	}
 	return nil
 }
@@ -169,7 +169,7 @@ func (n *Namespaces) class(node string) string { return "1:" + strconv.Itoa(10+n
 
 func (n *Namespaces) name(node string) string { return n.prefix + "-" + node }
 
-// number is that of a node, from 1.
+// number returns a node's position, counting from 1.
 func (n *Namespaces) number(node string) int {
 	for i, o := range n.nodes {
 		if o == node {
@@ -190,7 +190,7 @@ func (n *Namespaces) Can(v Verb) error {
 	case VerbShape:
 		return n.noShape
 	case VerbAddress:
-		return errors.New("addresses of namespaces are fixed")
+		return errors.New("addresses cannot change in network namespaces")
 	}
 	return nil
 }
@@ -217,7 +217,7 @@ func (n *Namespaces) Mend(from, to string) error {
 
 // Shape implements Network.
 func (n *Namespaces) Shape(from, to string, delay, jitter time.Duration, loss float64) error {
-	// Not there if nothing is delayed yet.
+	// This fails if the link is not shaped yet.
 	_ = n.within(from, fmt.Sprintf("tc qdisc del dev eth0 parent %s", n.class(to)))
 	if delay == 0 && loss == 0 {
 		return nil
@@ -228,6 +228,6 @@ func (n *Namespaces) Shape(from, to string, delay, jitter time.Duration, loss fl
 // Close implements Network.
 func (n *Namespaces) Close() {
 	for _, node := range append([]string{"br"}, n.nodes...) {
-		_ = command("ip", "netns", "del", n.name(node)) // one that was never made
+		_ = command("ip", "netns", "del", n.name(node)) // it may never have been created
 	}
 }

@@ -2,25 +2,27 @@ package jepsen
 
 import "time"
 
-// Network is what the nodes of a cluster of processes reach each other through:
-// Namespaces, or Loopback where there are no rights.
+// Network connects the nodes of a cluster of processes. The implementations are [Namespaces],
+// which needs root, and [Loopback].
 type Network interface {
-	// Name says in a word what it is.
+	// Name returns the name of the implementation.
 	Name() string
-	// Can returns nil, or why it can't do one of VerbCut, VerbShape and VerbAddress.
+	// Can returns nil if the network supports VerbCut, VerbShape or VerbAddress, or else the
+	// reason.
 	Can(Verb) error
-	// Cut drops everything from one node to another, without a word; Mend ends that.
+	// Cut silently drops all traffic from one node to another, until Mend.
 	Cut(from, to string) error
 	Mend(from, to string) error
-	// Shape delays and loses part of what one node sends another; zeros end that.
+	// Shape delays and drops some of the traffic from one node to another. Zero values restore
+	// the link.
 	Shape(from, to string, delay, jitter time.Duration, loss float64) error
-	// Close leaves nothing of it behind.
+	// Close releases all resources of the network.
 	Close()
 
-	// address is where the other nodes find a node.
+	// address returns the address at which other nodes reach a node.
 	address(node string) string
-	// flags are what `miwnode start` is told of it.
+	// flags returns the node's network flags for `miwnode start`.
 	flags(node string) []string
-	// exec is what to put before a command that shall run as on the node's machine.
+	// exec returns the prefix that runs a command on the node's host.
 	exec(node string) []string
 }

@@ -16,20 +16,20 @@ import (
 	"time"
 )
 
-// The observer of real processes: work runs in commands of its own, each of
-// which says over one socket when it starts and when it stops, and in a file beside it
-// that it is alive (which wakes nobody), all by CLOCK_MONOTONIC of the one machine, which no wall-clock step and
-// no network namespace touches. What is killed without a word ends, for the
-// judge, when it last said that it was alive: less can't be blamed on anybody.
+// In the process tier, work runs in separate commands. Each reports its start and stop over a
+// socket, and regularly writes a timestamp to a file, which does not wake the observer. All
+// times are CLOCK_MONOTONIC, which neither wall-clock steps nor network namespaces affect. A
+// killed command counts as stopped at its last timestamp, the latest time at which it provably
+// ran.
 
-// bootVariable is the environment variable that tells which boot of its node a
-// process belongs to, from 1.
+// bootVariable is the environment variable that holds the boot number of a process's node,
+// counting from 1.
 const bootVariable = "MIW_TORTURE_LIFE"
 
-// ownBoot names the life of the node that this command runs in: another one that
-// the same life starts under the same grant is no new owner. Not all that a node
-// starts gets its environment, but its guard does, and is above all commands. A
-// command of no node is an owner of its own.
+// ownBoot identifies the boot of the node that started this command. A command restarted by
+// the same boot under the same grant is not a new owner. Not every command inherits the node's
+// environment, but the guard does, and it is an ancestor of all of them. A command without a
+// node is its own owner.
 func ownBoot() string {
 	for pid := os.Getpid(); pid > 1; pid = parentOf(pid) {
 		if boot := variableOf(pid, bootVariable); boot != "" {
@@ -39,13 +39,14 @@ func ownBoot() string {
 	return fmt.Sprintf("pid%d", os.Getpid())
 }
 
-// aliveEvery is how often a worker says so, and so how exact a killed one's end is.
+// aliveEvery is the interval between timestamps, and so the precision of a killed command's
+// stop time.
 const aliveEvery = 5 * time.Millisecond
 
-// Observer listens to the workers.
+// Observer records the runs of the commands that call [Worker].
 type Observer struct {
 	r    *Recorder
-	mono time.Duration // CLOCK_MONOTONIC at the recorder's beginning
+	mono time.Duration // CLOCK_MONOTONIC at the start of the recording
 	l    net.Listener
 	wg   sync.WaitGroup
 
@@ -56,7 +57,7 @@ type Observer struct {
 	last  map[string]Run           // guarded by mu; the latest run of a key
 }
 
-// Observe listens on a unix socket at path.
+// Observe listens on a Unix socket at path.
 func Observe(r *Recorder, path string) (*Observer, error) {
 	l, err := net.Listen("unix", path)
 	if err != nil {
@@ -81,7 +82,8 @@ func Observe(r *Recorder, path string) (*Observer, error) {
 	return o, nil
 }
 
-// Close ends the listening; workers still there are noted as open.
+// Close stops listening. Commands that are still running count as stopped at their last
+// timestamp.
 func (o *Observer) Close() {
 	o.l.Close()
 	o.mu.Lock()
@@ -92,8 +94,8 @@ func (o *Observer) Close() {
 	o.wg.Wait()
 }
 
-// Started returns the run of key that began last at or after since, waiting for
-// it until ctx ends.
+// Started returns the latest run of key if it started at or after since. Otherwise it waits
+// for such a run until ctx is done.
 func (o *Observer) Started(ctx context.Context, key string, since time.Duration) (Run, error) {
 	for {
 		o.mu.Lock()
@@ -110,12 +112,12 @@ func (o *Observer) Started(ctx context.Context, key string, since time.Duration)
 		select {
 		case <-next:
 		case <-ctx.Done():
-			return Run{}, fmt.Errorf("%s did not start since %v: %w", key, since, context.Cause(ctx))
+			return Run{}, fmt.Errorf("%s has not started since %v: %w", key, since, context.Cause(ctx))
 		}
 	}
 }
 
-// Running counts the workers of a key that live.
+// Running returns the number of commands that are running key.
 func (o *Observer) Running(key string) int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -130,7 +132,7 @@ func (o *Observer) listen(c net.Conn) {
 		o.mu.Unlock()
 	}()
 	var run Run
-	var stamps string // where it says that it is alive
+	var stamps string // path of the command's timestamp file
 	lines := bufio.NewScanner(c)
 	for lines.Scan() {
 		f := strings.Fields(lines.Text())
@@ -171,23 +173,23 @@ func (o *Observer) listen(c net.Conn) {
 	}
 }
 
-// lastAlive is when a worker that is gone last said that it was alive. Where that can't be
-// read, it was until now.
+// lastAlive returns the last timestamp of a command that has exited, or the current time if
+// the file cannot be read.
 func (o *Observer) lastAlive(stamps string) time.Duration {
 	b, err := os.ReadFile(stamps)
 	if err != nil || len(b) != 8 {
-		o.r.Notef("", "the end of a killed worker is not known: %s has %d bytes (%v)", stamps, len(b), err)
+		o.r.Notef("", "stop time of a killed command is unknown: %s has %d bytes (%v)", stamps, len(b), err)
 		return o.r.Now()
 	}
 	return time.Duration(binary.LittleEndian.Uint64(b)) - o.mono
 }
 
-// Worker is the main function of a worker: args are the observer's socket, the
-// node that runs it, and how long it takes to stop once told ("deaf": it never
-// does). Key and token come from its environment. It returns the exit code.
+// Worker is the main function of an observed command, and returns its exit code. args are the
+// observer's socket, the name of the node, and how long to take to stop after SIGTERM ("deaf"
+// ignores the signal). The key and the token come from the environment.
 func Worker(args []string) int {
 	if len(args) != 3 {
-		fmt.Fprintln(os.Stderr, "worker SOCKET NODE STOP")
+		fmt.Fprintln(os.Stderr, "usage: worker SOCKET NODE STOP")
 		return 2
 	}
 	signals := make(chan os.Signal, 1)
@@ -230,14 +232,14 @@ func Worker(args []string) int {
 	}
 }
 
-// writeStamp records that this process is alive. The file is the observer's, so the
-// limit that the full-disk fault puts on the node's processes is lifted for it.
+// writeStamp writes the current time to f. The file belongs to the observer, so writeStamp
+// lifts the limit that the full-disk fault puts on the node's processes.
 func writeStamp(f *os.File) {
 	now := binary.LittleEndian.AppendUint64(nil, uint64(monotonic()))
 	var limit syscall.Rlimit
 	if _, err := f.WriteAt(now, 0); err != nil && syscall.Getrlimit(syscall.RLIMIT_FSIZE, &limit) == nil {
 		limit.Cur = limit.Max
-		_ = syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit) // the next stamp tries again
+		_ = syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit) // on failure the next call tries again
 		_, _ = f.WriteAt(now, 0)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// A worker that is killed has run until it last said that it was alive.
+// A killed command counts as running until its last timestamp.
 func TestProcessObserver(t *testing.T) {
 	processTier(t)
 	dir, r := t.TempDir(), jepsen.NewRecorder(jepsen.Meta{})
@@ -30,7 +30,7 @@ func TestProcessObserver(t *testing.T) {
 	lived := r.Now()
 	files, _ := filepath.Glob(filepath.Join(dir, "alive-*"))
 	if len(files) != 1 {
-		t.Fatalf("stamps are in %v, want one file", files)
+		t.Fatalf("timestamp files: %v, want one", files)
 	}
 	var last []byte
 	for stamps := 0; stamps < 5 && r.Now() < time.Minute; <-time.After(time.Millisecond) {

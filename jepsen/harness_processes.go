@@ -15,27 +15,27 @@ import (
 	"time"
 )
 
-// Settings are those of a cluster of processes.
+// Settings configures a cluster of processes.
 type Settings struct {
-	Binary string // miwnode
+	Binary string // path of the miwnode binary
 	Worker []string
-	Dir    string // data folders, logs, sockets; short, since socket paths are
+	Dir    string // holds data directories, logs and sockets; must be short for the sockets
 	Nodes  int
 	TTL, Renew, Margin, StopBudget,
 	DrainTimeout, KillTimeout, RaftTimeout time.Duration
-	// Singletons are the keys that every node runs a worker for.
+	// Singletons are the keys for which every node runs the Worker command.
 	Singletons []string
-	// Group are workloads that the nodes share out as the group "g", each a
-	// worker's key within it; nil: there is no group.
+	// Group lists the workloads of group "g", each of which runs the Worker command. If it is
+	// nil, there is no group.
 	Group []string
-	// Args are more flags of start.
+	// Args are additional flags for `miwnode start`.
 	Args []string
-	// WorkerStop is how long a worker takes to stop: a duration, or "deaf"; of a
-	// key in Stops, what that says.
+	// WorkerStop is how long a command takes to stop: a duration, or "deaf" for never. Stops
+	// overrides it by key.
 	WorkerStop string
 	Stops      map[string]string
 	Net        Network
-	// Ended, if not nil, is told that a node's process has ended by itself.
+	// Ended, if not nil, is called when a node's process exits unexpectedly.
 	Ended func(node string, code int)
 }
 
@@ -55,14 +55,14 @@ type process struct {
 	id       string // the node ID of its next start
 	vacant   bool   // there is no replica to start
 	boots    int
-	cmd      *exec.Cmd // nil: down
+	cmd      *exec.Cmd // nil while the node is down
 	exited   chan struct{}
-	stopped  bool // SIGSTOP was sent last
-	wanted   bool // not told to end
+	stopped  bool // paused by SIGSTOP
+	wanted   bool // no stop was requested
 	endpoint *HTTPEndpoint
 }
 
-// proc names the latest process as its runs do.
+// proc returns the name of the latest process, as used in Run.Proc.
 func (pr *process) proc() string { return fmt.Sprintf("%s/%d", pr.name, pr.boots) }
 
 // tierProcesses is the Meta.Tier of a cluster of real processes.
@@ -70,7 +70,7 @@ const tierProcesses = "processes"
 
 var _ Cluster = (*Processes)(nil)
 
-// NewProcesses prepares a cluster; nothing runs until Start.
+// NewProcesses prepares a cluster. No node runs until Start is called.
 func NewProcesses(s Settings, r *Recorder, obs *Observer) (*Processes, error) {
 	return newProcesses(s, s.Nodes, r, obs)
 }
@@ -90,13 +90,13 @@ func newProcesses(s Settings, hosts int, r *Recorder, obs *Observer) (*Processes
 	return p, nil
 }
 
-// NodeName is the name of the i-th node of a cluster of processes, from 0.
+// NodeName returns the name of the i-th node of a cluster of processes, counting from 0.
 func NodeName(i int) string { return fmt.Sprintf("n%d", i+1) }
 
 // Nodes implements Cluster.
 func (p *Processes) Nodes() []string { return p.names }
 
-// Endpoint returns the node's API, nil while its process is down.
+// Endpoint returns the node's API, or nil while its process is down.
 func (p *Processes) Endpoint(node string) Endpoint {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -106,13 +106,13 @@ func (p *Processes) Endpoint(node string) Endpoint {
 	return nil
 }
 
-// API returns the node's API, up or down.
+// API returns the node's API, whether or not the node is up.
 func (p *Processes) API(node string) *HTTPEndpoint { return p.procs[node].endpoint }
 
 // Up implements Cluster.
 func (p *Processes) Up(node string) bool { return p.Endpoint(node) != nil }
 
-// Pid returns the process of a node, 0 while it is down.
+// Pid returns the process ID of a node, or 0 while it is down.
 func (p *Processes) Pid(node string) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -128,7 +128,7 @@ func (p *Processes) procName(node string) string {
 	return p.procs[node].proc()
 }
 
-// Leader implements Cluster: what most nodes that answer say.
+// Leader implements Cluster. It returns the leader that most responding nodes report.
 func (p *Processes) Leader() string {
 	var (
 		mu    sync.Mutex
@@ -165,7 +165,7 @@ func (p *Processes) Can(v Verb) error {
 	case VerbCut, VerbShape, VerbAddress:
 		return p.s.Net.Can(v)
 	case VerbRate, VerbSuspend, VerbWall:
-		return fmt.Errorf("%s can't be done to a real machine from here", v)
+		return fmt.Errorf("%s is not supported for real processes", v)
 	case VerbStep, VerbAil:
 		return errNoFailpoints
 	case verbDeploy:
@@ -191,7 +191,7 @@ func (p *Processes) Start(node string, _ bool) error {
 	}
 	args = append(append(args, p.s.Args...), p.s.Net.flags(node)...)
 	for _, n := range p.names {
-		if !p.procs[n].vacant { // its own address too, as a DNS name would have it
+		if !p.procs[n].vacant { // including its own address, as a DNS name would
 			args = append(args, "--join", p.s.Net.address(n))
 		}
 	}
@@ -226,7 +226,7 @@ func (p *Processes) Start(node string, _ bool) error {
 			pr.cmd = nil
 		}
 		wanted := pr.wanted
-		p.r.Notef(node, "process %d ended: %s", cmd.Process.Pid, cmp.Or(errText(err), "exit 0"))
+		p.r.Notef(node, "process %d exited: %s", cmd.Process.Pid, cmp.Or(errText(err), "exit 0"))
 		p.mu.Unlock()
 		close(exited)
 		if wanted && p.s.Ended != nil {
@@ -237,9 +237,9 @@ func (p *Processes) Start(node string, _ bool) error {
 	return nil
 }
 
-// Command is a command on a node's machine, marked as of this cluster. It leads a
-// process group: a ^C at the terminal must not reach it first. The settings of
-// nodes that the environment may hold are not those of these.
+// Command returns a command that runs on a node's host and is marked as part of this cluster.
+// It gets its own process group, so that Ctrl-C at the terminal reaches only the harness. It
+// does not inherit MIW_ variables, which are meant for other nodes.
 func (p *Processes) Command(node string, argv ...string) *exec.Cmd {
 	argv = append(p.s.Net.exec(node), argv...)
 	cmd := exec.Command(argv[0], argv[1:]...)
@@ -253,7 +253,7 @@ func (p *Processes) Command(node string, argv ...string) *exec.Cmd {
 	return cmd
 }
 
-// worker is the command line of a key's worker, in words of a shell.
+// worker returns the shell command line that runs key on node.
 func (p *Processes) worker(node, key string) string {
 	return shellWords(append(slices.Clone(p.s.Worker), node, cmp.Or(p.s.Stops[key], p.s.WorkerStop)))
 }
@@ -267,7 +267,7 @@ func shellWords(argv []string) string {
 	return strings.Join(words, " ")
 }
 
-// groupFile writes what a node has of the group.
+// groupFile writes the node's group file and returns its path.
 func (p *Processes) groupFile(node string) (path string, err error) {
 	var b strings.Builder
 	b.WriteString("group: g\nrebalance: graceful\nworkloads:\n")
@@ -318,7 +318,7 @@ func (p *Processes) signal(node string, sig syscall.Signal) (exited chan struct{
 	case syscall.SIGCONT:
 		pr.stopped = false
 	}
-	_ = pr.cmd.Process.Signal(sig) // gone already: the waiter says so
+	_ = pr.cmd.Process.Signal(sig) // if it has exited, the waiting goroutine records that
 	return pr.exited
 }
 
@@ -328,7 +328,7 @@ func (p *Processes) Pause(node string) { p.signal(node, syscall.SIGSTOP) }
 // Resume implements Cluster with SIGCONT.
 func (p *Processes) Resume(node string) { p.signal(node, syscall.SIGCONT) }
 
-// Crash implements Cluster with SIGKILL and waits until the process is gone.
+// Crash implements Cluster with SIGKILL and waits for the process to exit.
 func (p *Processes) Crash(node string) {
 	if exited := p.signal(node, syscall.SIGKILL); exited != nil {
 		<-exited
@@ -337,7 +337,7 @@ func (p *Processes) Crash(node string) {
 
 // Leave implements Cluster with SIGTERM.
 func (p *Processes) Leave(ctx context.Context, node string) error {
-	p.Resume(node) // a stopped process hears nothing else
+	p.Resume(node) // a stopped process does not handle SIGTERM
 	exited := p.signal(node, syscall.SIGTERM)
 	if exited == nil {
 		return nil
@@ -346,7 +346,7 @@ func (p *Processes) Leave(ctx context.Context, node string) error {
 	case <-exited:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%s did not leave: %w", node, context.Cause(ctx))
+		return fmt.Errorf("%s did not stop: %w", node, context.Cause(ctx))
 	}
 }
 
@@ -354,7 +354,7 @@ func (p *Processes) Leave(ctx context.Context, node string) error {
 func (p *Processes) StepDown(ctx context.Context) error {
 	l := p.Leader()
 	if l == "" {
-		return errors.New("nobody leads")
+		return errors.New("no leader")
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -382,17 +382,17 @@ func (p *Processes) Shape(from, to string, delay, jitter time.Duration, loss flo
 	}
 }
 
-// SetRate is not available here.
+// SetRate does nothing for real processes.
 func (p *Processes) SetRate(string, float64) {}
 
-// Suspend is not available here.
+// Suspend does nothing for real processes.
 func (p *Processes) Suspend(string, time.Duration) {}
 
-// StepWall is not available here.
+// StepWall does nothing for real processes.
 func (p *Processes) StepWall(string, time.Duration) {}
 
-// StopAll ends every node, one after the other gracefully, and kills what does
-// not end until ctx does.
+// StopAll stops all nodes gracefully and concurrently, and kills those that are still running
+// when ctx is done.
 func (p *Processes) StopAll(ctx context.Context) error {
 	var errs []error
 	var wg sync.WaitGroup
@@ -411,18 +411,17 @@ func (p *Processes) StopAll(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// killMarked kills every process of a cluster, whoever has become its parent, and
-// returns how many there were.
+// killMarked kills every process of a cluster, including orphans, and returns their number.
 func killMarked(dir string) int {
 	killed := map[int]struct{}{}
-	for range 40 { // what is killed may just have started something
+	for range 40 { // a process may have forked just before it was killed
 		left := marked(dir)
 		if len(left) == 0 {
 			break
 		}
 		for pid := range left {
 			killed[pid] = struct{}{}
-			_ = syscall.Kill(pid, syscall.SIGKILL) // gone already
+			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited already
 		}
 		sleep(context.Background(), 50*time.Millisecond)
 	}

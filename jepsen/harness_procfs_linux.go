@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// markVariable is the environment variable by which the processes of a cluster
-// are known, whoever has become their parent: folder of the cluster, slash, node.
+// markVariable is the environment variable that identifies the processes of a cluster, even
+// after they are reparented. Its value is DIR/NODE.
 const markVariable = "MIW_TORTURE"
 
 func tracesAvailable() error {
@@ -21,7 +21,7 @@ func tracesAvailable() error {
 	return err
 }
 
-// marked lists the live processes of a cluster, with the node that each belongs to.
+// marked returns the node of each live process of a cluster, by process ID.
 func marked(dir string) map[int]string {
 	all := map[int]string{}
 	entries, _ := os.ReadDir("/proc")
@@ -37,8 +37,8 @@ func marked(dir string) map[int]string {
 	return all
 }
 
-// variableOf is a variable of the environment that a process was started with, ""
-// if it has none, has ended or is not ours.
+// variableOf returns a variable from a process's initial environment. It returns "" if the
+// variable is unset, or the process has exited or belongs to another user.
 func variableOf(pid int, name string) string {
 	env, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
 	if err != nil {
@@ -52,7 +52,7 @@ func variableOf(pid int, name string) string {
 	return ""
 }
 
-// parentOf is the parent of a process, 0 if it has ended.
+// parentOf returns the parent of a process, or 0 if the process has exited.
 func parentOf(pid int) int {
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -66,14 +66,14 @@ func parentOf(pid int) int {
 	return parent
 }
 
-// commandLine is what a process was started with.
+// commandLine returns the command line of a process.
 func commandLine(pid int) string {
 	raw, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	return strings.TrimSpace(string(bytes.ReplaceAll(raw, []byte{0}, []byte{' '})))
 }
 
-// socketOwner finds the node whose process opened a stream from an address to
-// another; "" if there is none (any more).
+// socketOwner returns the node whose process owns the connection between from and to, or "" if
+// there is none.
 func socketOwner(dir string, from, to netip.AddrPort) string {
 	inode := socketInode(from, to)
 	if inode == "" {
@@ -95,7 +95,7 @@ func socketOwner(dir string, from, to netip.AddrPort) string {
 	return ""
 }
 
-// socketInode finds the socket with the local address from and the remote one to.
+// socketInode returns the inode of the socket with local address from and remote address to.
 func socketInode(from, to netip.AddrPort) string {
 	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
 		raw, err := os.ReadFile(table)
@@ -112,8 +112,8 @@ func socketInode(from, to netip.AddrPort) string {
 	return ""
 }
 
-// kernelAddr reads an address as /proc/net/tcp writes it: words of 32 bits in the
-// machine's order, as hexadecimal digits.
+// kernelAddr parses an address in the format of /proc/net/tcp: hexadecimal 32-bit words in
+// native byte order.
 func kernelAddr(s string) netip.AddrPort {
 	host, port, _ := strings.Cut(s, ":")
 	raw, err := hex.DecodeString(host)

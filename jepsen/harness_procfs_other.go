@@ -10,7 +10,7 @@ import (
 const markVariable = "MIW_TORTURE"
 
 func tracesAvailable() error {
-	return errors.New("who has opened a connection is known on Linux only")
+	return errors.New("finding the owner of a connection needs Linux")
 }
 
 func marked(string) map[int]string { return nil }

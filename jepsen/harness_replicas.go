@@ -11,17 +11,17 @@ import (
 	"time"
 )
 
-// statePaths are the reads that together show a node's whole copy of the state,
-// as far as its API does.
+// statePaths are the API routes that together show the visible state of a replica.
 var statePaths = []string{"/v1/leases", "/v1/instances", "/v1/groups/g", "/v1/jobs", "/v1/history"}
 
-// replicaDigest is a copy at one revision.
+// replicaDigest is the hash of a replica at one revision.
 type replicaDigest struct {
 	revision uint64
 	hash     string
 }
 
-// readReplica reads a node's copy; false if it changed meanwhile, or the node doesn't answer.
+// readReplica hashes a node's replica. ok is false if the replica changed during the reads or
+// the node did not respond.
 func readReplica(ctx context.Context, e *HTTPEndpoint) (d replicaDigest, ok bool) {
 	h := sha256.New()
 	for _, path := range statePaths {
@@ -42,15 +42,15 @@ func readReplica(ctx context.Context, e *HTTPEndpoint) (d replicaDigest, ok bool
 			return d, false
 		}
 		d.revision = revision
-		delete(body, "age")                 // of the copy
-		_ = json.NewEncoder(h).Encode(body) // a hash takes all
+		delete(body, "age")                 // differs between replicas
+		_ = json.NewEncoder(h).Encode(body) // writing to a hash cannot fail
 	}
 	d.hash = fmt.Sprintf("%x", h.Sum(nil)[:8])
 	return d, true
 }
 
-// SampleCopies reads the copies of all nodes at once and notes those that did not
-// change meanwhile. It tells whether all nodes were seen at one revision.
+// SampleCopies reads the replicas of all nodes concurrently and records those that did not
+// change meanwhile. It reports whether all nodes were at the same revision.
 func (p *Processes) SampleCopies(ctx context.Context) (together bool) {
 	var (
 		wg   sync.WaitGroup

@@ -11,8 +11,8 @@ import (
 	"syscall"
 )
 
-// lockFile is held by whoever works in a folder, so that a later run can tell that
-// nobody does any more.
+// lockFile is locked by the run that owns a directory, so that a later run can tell whether
+// the directory is abandoned.
 const lockFile = "lock"
 
 func lockDir(dir string) (release func(), err error) {
@@ -27,10 +27,10 @@ func lockDir(dir string) (release func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-// newRunDir makes the folder of a run and locks it. It gets its name only then, so
-// that one whose lock is free is a dead run's.
+// newRunDir creates and locks the directory of a run. The directory gets its final name only
+// once it is locked, so an unlocked one always belongs to a dead run.
 func newRunDir() (dir string, release func(), err error) {
-	// Sockets lie in it, whose paths must be short.
+	// The path must be short, because the directory holds Unix sockets.
 	fresh, err := os.MkdirTemp("", "miwn-")
 	if err != nil {
 		return "", nil, err
@@ -47,7 +47,7 @@ func newRunDir() (dir string, release func(), err error) {
 	dir = filepath.Join(parent, runDirPrefix+strings.TrimPrefix(filepath.Base(fresh), "miwn-"))
 	const longest = 80
 	if len(dir) > longest {
-		return "", nil, fmt.Errorf("%s is too long a path for sockets: set TMPDIR to a folder with a short one", dir)
+		return "", nil, fmt.Errorf("path %s is too long for Unix sockets: set TMPDIR to a shorter path", dir)
 	}
 	if release, err = lockDir(fresh); err != nil {
 		return "", nil, err
@@ -59,46 +59,46 @@ func newRunDir() (dir string, release func(), err error) {
 	return dir, release, nil
 }
 
-// runDirPrefix is what the names of runs' folders begin with.
+// runDirPrefix starts the name of every run's directory.
 const runDirPrefix = "miwt-"
 
-// removeStaleRuns removes what runs left that were killed: their processes, mounts, namespaces
-// and folders; and says what that was.
+// removeStaleRuns removes the processes, mounts, namespaces and directories of runs that were
+// killed, and returns notices that describe them.
 func removeStaleRuns(parent string) (notices []string) {
 	var parts []string
 	dirs, _ := filepath.Glob(filepath.Join(parent, runDirPrefix+"*"))
 	for _, dir := range dirs {
 		f, err := os.Open(filepath.Join(dir, lockFile))
 		if err != nil {
-			continue // another's
+			continue // it belongs to another user
 		}
-		if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil { // nobody works there
+		if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil { // its run is dead
 			parts = append(parts, fmt.Sprintf("%s with %d processes", dir, killMarked(dir)))
 			nodes, _ := filepath.Glob(filepath.Join(dir, "n*"))
 			for _, n := range nodes {
 				unmount(n)
 			}
 			if err := os.RemoveAll(dir); err != nil {
-				notices = append(notices, fmt.Sprintf("%s is left of a torture that was killed, and can't be removed: %v", dir, err))
+				notices = append(notices, fmt.Sprintf("cannot remove %s, left by a killed run: %v", dir, err))
 			}
 		}
 		f.Close()
 	}
 	if spaces := deadNamespaces(); len(spaces) > 0 {
 		for _, s := range spaces {
-			_ = command("ip", "netns", "del", s) // the next sweep tries again
+			_ = command("ip", "netns", "del", s) // the next run tries again
 		}
 		parts = append(parts, "the network namespaces "+strings.Join(spaces, ", "))
 	}
 	if len(parts) > 0 {
-		notices = append(notices, "removed what was left of a torture that was killed: "+strings.Join(parts, "; "))
+		notices = append(notices, "removed leftovers of a killed run: "+strings.Join(parts, "; "))
 	}
 	return notices
 }
 
 var namespaceName = regexp.MustCompile(`^miw(\d+)-\S+`)
 
-// deadNamespaces are those whose maker is no more.
+// deadNamespaces returns the namespaces whose creator has exited.
 func deadNamespaces() (dead []string) {
 	if os.Geteuid() != 0 {
 		return nil

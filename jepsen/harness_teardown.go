@@ -16,18 +16,18 @@ import (
 	"time"
 )
 
-// settle waits until the cluster is whole again and at rest, and compares. A run
-// that was stopped early waits less.
+// settle waits for the cluster to recover and then records its final state. It waits less if
+// the run was interrupted.
 func (h *harness) settle(ctx context.Context) {
-	h.t.setStage("healed: waiting until all is well again")
-	hctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), h.t.TTL+40*time.Second) // a node whose disk failed takes a TTL to stop
+	h.t.setStage("faults healed, waiting for recovery")
+	hctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), h.t.TTL+40*time.Second) // a node with a failed disk takes a TTL to stop
 	defer cancel()
 	for _, n := range h.present() {
 		if err := h.Start(n, false); err != nil {
 			h.r.Notef(n, "start: %v", err)
 		}
 		if err := h.WaitReady(hctx, n); err != nil {
-			h.r.Found(CheckRecovery, "%s is not ready though all is healed: %v; %s", n, err, h.lastLine(n))
+			h.r.Found(CheckRecovery, "%s is not ready although all faults are healed: %v; %s", n, err, h.lastLine(n))
 		}
 	}
 	for _, n := range h.present() {
@@ -35,11 +35,11 @@ func (h *harness) settle(ctx context.Context) {
 			h.r.Notef(n, "%v", err)
 		}
 	}
-	// Whatever is not running after the widest bound, and a second, is a fault.
+	// A key that is not running a second after the widest bound fails the take-over check.
 	if h.awaitAllRunning(hctx, h.r.h.Meta.Bounds.takeOver()+time.Second) && ctx.Err() == nil {
 		sleep(hctx, h.t.TTL/2)
 	}
-	h.t.setStage("at rest: comparing copies, events and totals")
+	h.t.setStage("comparing replicas, events and totals")
 	h.stop()
 	h.operators.Wait()
 	rctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 80*time.Second)
@@ -53,7 +53,8 @@ func (h *harness) settle(ctx context.Context) {
 	h.measure(rctx, After)
 }
 
-// recordFinalState compares what the nodes have when nobody asks them for anything new.
+// recordFinalState records the job totals, replica hashes and events of every node, after the
+// clients have stopped.
 func (h *harness) recordFinalState(ctx context.Context) {
 	for i := range tortureJobs {
 		jobs := &JobClient{Name: "auditor", R: h.r, Rng: rand.New(rand.NewPCG(uint64(h.t.Seed), 1000)), Nodes: h.present(), Endpoint: h.up}
@@ -69,24 +70,24 @@ func (h *harness) recordFinalState(ctx context.Context) {
 		sleep(ctx, 100*time.Millisecond)
 	}
 	if !together {
-		h.r.Notef("", "the copies were never seen at one revision")
+		h.r.Notef("", "the replicas were never sampled at the same revision")
 	}
-	sleep(ctx, 300*time.Millisecond) // what readers are still to get
+	sleep(ctx, 300*time.Millisecond) // let the readers catch up
 	h.r.ReadUntil()
 	for _, n := range h.present() {
 		if err := h.API(n).Replay(ctx, h.r, n+"/replay"); err != nil {
-			h.r.Notef(n, "replay of events: %v", err)
+			h.r.Notef(n, "replay events: %v", err)
 		}
 	}
 }
 
-// measure notes what the processes have of the machine, at rest: what goes back
-// slowly is given time.
+// measure records the resource use of the idle nodes. After the faults, it retries for a while
+// to let them release resources.
 func (h *harness) measure(ctx context.Context, when GaugeTime) {
 	var gauges []Gauge
 	for try := 0; ; try++ {
 		for _, n := range h.Nodes() {
-			h.API(n).c.Close() // idle connections are ours, not the node's
+			h.API(n).c.Close() // do not count the harness's idle connections against the node
 		}
 		sleep(ctx, 100*time.Millisecond)
 		gauges = h.gauges(ctx, when)
@@ -100,7 +101,7 @@ func (h *harness) measure(ctx context.Context, when GaugeTime) {
 	}
 }
 
-// gauges are what the processes that live have now.
+// gauges samples the resource use of every running node.
 func (h *harness) gauges(ctx context.Context, when GaugeTime) (all []Gauge) {
 	for _, n := range h.Nodes() {
 		if g, ok := h.gauge(ctx, n); ok {
@@ -117,10 +118,10 @@ func (h *harness) before() []Gauge {
 	return h.r.h.Gauges
 }
 
-// stopAll ends the nodes gracefully and sees that nothing of them is left.
+// stopAll stops the nodes gracefully and records any process that outlives them.
 func (h *harness) stopAll() {
-	h.t.setStage("ending")
-	h.r.Fault(FaultEnd, h.Nodes(), "the nodes end")
+	h.t.setStage("stopping nodes")
+	h.r.Fault(FaultEnd, h.Nodes(), "cluster shutdown")
 	h.mu.Lock()
 	h.ending = true
 	h.mu.Unlock()
@@ -141,7 +142,7 @@ func (h *harness) stopAll() {
 		}
 		if h.r.Now() > until {
 			for pid, node := range left {
-				h.r.Found(CheckLeaks, "process %d of %s is there %v after its node has ended: %s", pid, node, patience, commandLine(pid))
+				h.r.Found(CheckLeaks, "process %d of %s is still running %v after its node stopped: %s", pid, node, patience, commandLine(pid))
 			}
 			break
 		}
@@ -150,7 +151,7 @@ func (h *harness) stopAll() {
 	h.obs.Close()
 }
 
-// kill ends everything at once.
+// kill kills all processes of the cluster.
 func (h *harness) kill() {
 	h.mu.Lock()
 	h.ending = true
@@ -159,19 +160,19 @@ func (h *harness) kill() {
 		h.stop()
 		h.stopWatching()
 	}
-	for range 5 { // what is killed may just have started something
+	for range 5 { // a process may have forked just before it was killed
 		left := marked(h.dir)
 		if len(left) == 0 {
 			return
 		}
 		for pid := range left {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // gone already
+			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited already
 		}
 		sleep(context.Background(), 50*time.Millisecond)
 	}
 }
 
-// close leaves nothing on the machine.
+// close removes all processes, namespaces, mounts and files of the run.
 func (h *harness) close() error {
 	h.kill()
 	if h.Processes != nil {
@@ -189,37 +190,37 @@ func (h *harness) close() error {
 		h.disks.Close()
 	}
 	if err := os.RemoveAll(h.dir); err != nil {
-		return fmt.Errorf("torture: could not leave the machine as it was: %w", err)
+		return fmt.Errorf("torture: clean up: %w", err)
 	}
 	return nil
 }
 
-// keepLogs copies the nodes' logs into the report, and what a node tells of owners.
+// keepLogs copies the nodes' logs into the report.
 func (h *harness) keepLogs() error {
 	if h.Processes == nil {
 		return nil
 	}
 	to := filepath.Join(h.t.Report, "logs")
 	if err := os.MkdirAll(to, 0o755); err != nil {
-		return fmt.Errorf("keep logs: %w", err)
+		return fmt.Errorf("save logs: %w", err)
 	}
 	var errs []error
 	for _, n := range h.Nodes() {
 		if err := copyFile(filepath.Join(to, n+".log"), h.log(n)); err != nil && !errors.Is(err, os.ErrNotExist) {
-			errs = append(errs, fmt.Errorf("keep logs: %w", err))
+			errs = append(errs, fmt.Errorf("save logs: %w", err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// keepDataDirs copies the nodes' data folders into the report of a failed run.
+// keepDataDirs copies the nodes' data directories into the report of a failed run.
 func (h *harness) keepDataDirs() error {
 	var errs []error
 	for _, n := range h.Nodes() {
 		from, to := filepath.Join(h.dir, n), filepath.Join(h.t.Report, "nodes", n)
 		errs = append(errs, filepath.WalkDir(from, func(path string, d os.DirEntry, err error) error {
 			if err != nil {
-				return fmt.Errorf("keep folders: %w", err)
+				return fmt.Errorf("save data directories: %w", err)
 			}
 			at := filepath.Join(to, strings.TrimPrefix(path, from))
 			switch {
@@ -251,7 +252,7 @@ func copyFile(to, from string) error {
 	return out.Close()
 }
 
-// Replay hands every event that the node still has to the recorder.
+// Replay records every event that the node still retains.
 func (e *HTTPEndpoint) Replay(ctx context.Context, r *Recorder, reader string) error {
 	rctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()

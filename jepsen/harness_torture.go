@@ -11,22 +11,23 @@ import (
 	"time"
 )
 
-// Torture torments a cluster of real processes and judges what was seen.
+// Torture runs a fault-injection test on a cluster of real processes and checks its history.
 type Torture struct {
-	Binary string   // miwnode
-	Worker []string // command of the workers, to which Worker's arguments are added
-	Report string   // folder
+	Binary string   // path of the miwnode binary under test
+	Worker []string // command that calls [Worker]; its arguments are appended
+	Report string   // directory for the report
 	Nodes  int
-	Length time.Duration // of the torment
-	TTL    time.Duration // of the nodes' sessions; the other timings follow from it
+	Length time.Duration // how long faults are injected
+	TTL    time.Duration // session TTL; the other timings are derived from it
 	Seed   int64
-	// Plagues are what the cluster suffers; those that it can't here are left out.
+	// Plagues are the fault sets to inject. Faults that this machine does not support are
+	// skipped.
 	Plagues []FaultSet
 	// Ephemeral starts the nodes with --ephemeral.
 	Ephemeral bool
-	// Network is one of the names of networks, or "" for the best that there is.
+	// Network is NetworkNamespaces, NetworkLoopback, or "" to choose automatically.
 	Network string
-	// Setup names versions and the command line; the rest is filled in.
+	// The caller sets the versions and the command line in Setup. Run fills in the rest.
 	Setup Setup
 
 	mu         sync.Mutex
@@ -34,18 +35,18 @@ type Torture struct {
 	r          *Recorder // guarded by mu; nil before the nodes start
 	began      time.Duration
 	leader     string
-	violations []string // guarded by mu; violations that were seen at once
+	violations []string // guarded by mu; detected during the run
 	notices    []string // guarded by mu
 }
 
-// Names of networks.
+// Values of Torture.Network.
 const (
 	NetworkNamespaces = "namespaces"
 	NetworkLoopback   = "loopback"
 )
 
-// timing makes a take-over visible in seconds: short of what users have, in the
-// same proportions.
+// timing returns timings shorter than the defaults but in similar proportions, so that a
+// takeover completes in seconds.
 func (t *Torture) timing() Settings {
 	return Settings{
 		TTL: t.TTL, Renew: t.TTL / 8, Margin: max(t.TTL/10, 100*time.Millisecond), StopBudget: t.TTL / 8,
@@ -53,23 +54,23 @@ func (t *Torture) timing() Settings {
 	}
 }
 
-// Keys of the workers: singletons, workloads of the group "g", and those that
-// programs with sessions of their own fight for.
+// Keys of the singletons, of the workloads of group "g", of the leases that API clients
+// compete for, and of the jobs.
 var (
 	tortureSingletons = []string{"solo1", "solo2", "solo3"}
 	tortureGroup      = []string{"a", "b", "c", "d", "e"}
 	tortureRaw        = []string{"raw1", "raw2"}
 	tortureJobs       = []string{"job1", "job2"}
-	// How long workers take to stop; one must always be killed.
+	// How long commands take to stop. One ignores SIGTERM and must be killed.
 	tortureStops = map[string]string{"solo2": "300ms", "solo3": "deaf", "g/b": "20ms", "g/c": "400ms"}
 )
 
 const tortureExec = "exec1"
 
-// Run torments, judges and leaves the report. When ctx ends it stops early and
-// judges what it has; when hurry ends it kills what is left, judges nothing and
-// waits for nobody. Whatever happens, nothing of it stays on the machine but the
-// report; what runs left that were killed themselves is removed.
+// Run injects faults, checks the history and writes the report. If ctx is done, it stops early
+// and checks what it has recorded. If abort is done, it kills all processes and returns at
+// once without a report. In every case it leaves nothing on the machine but the report. It
+// also removes the leftovers of earlier runs that were killed.
 func (t *Torture) Run(ctx, abort context.Context) (rep *Report, err error) {
 	dir, release, err := newRunDir()
 	if err != nil {
@@ -100,11 +101,11 @@ func (t *Torture) Run(ctx, abort context.Context) (rep *Report, err error) {
 	select {
 	case rep = <-checked:
 	case err := <-failed:
-		if ctx.Err() != nil { // nothing has failed, it was not waited for
+		if ctx.Err() != nil { // interrupted during startup, which is not a failure
 			return nil, context.Cause(ctx)
 		}
 		return nil, errors.Join(err, h.keepLogs())
-	case <-abort.Done(): // what it does finds no cluster any more
+	case <-abort.Done(): // the goroutine's remaining calls fail once the cluster is gone
 		return nil, context.Cause(abort)
 	}
 	if err := rep.Write(t.Report); err != nil {
@@ -119,17 +120,17 @@ func (t *Torture) Run(ctx, abort context.Context) (rep *Report, err error) {
 	return rep, nil
 }
 
-// runAndCheck torments a cluster that has started, ends it and judges.
+// runAndCheck injects faults into a started cluster, stops it and checks the history.
 func (t *Torture) runAndCheck(ctx context.Context, h *harness) *Report {
 	steps := h.injectFaults(ctx)
 	h.settle(ctx)
 	h.stopAll()
-	t.setStage("judging")
+	t.setStage("checking the history")
 	history := h.r.Finish()
 	return &Report{History: history, Schedule: steps, Verdicts: CheckProcesses(history), Replay: Replay(history.Meta)}
 }
 
-// Replay is the command line that repeats a run, with a report of its own.
+// Replay returns the command line that repeats a run, without its --report flag.
 func Replay(m Meta) string {
 	if m.Setup == nil {
 		return ""
@@ -159,19 +160,19 @@ func Replay(m Meta) string {
 	return strings.Join(words, " ")
 }
 
-// Progress is how far a run is.
+// Progress is the state of a running Torture.
 type Progress struct {
 	Stage           string
-	Elapsed, Length time.Duration // of the torment
+	Elapsed, Length time.Duration // of the fault injection
 	Ops, Uncertain  int
 	Grants, Runs    int
 	Leader          string
-	Faults          []Window // so far
-	Violations      []string // that were seen at once; the judge may find more
-	Notices         []string // what is not as it could be
+	Faults          []Window // all faults so far
+	Violations      []string // detected during the run; the final check may find more
+	Notices         []string // limitations of the run, and leftovers that were removed
 }
 
-// Progress tells how far the run is.
+// Progress returns the current state of the run.
 func (t *Torture) Progress() Progress {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -198,7 +199,7 @@ func (t *Torture) setStage(stage string) {
 	t.stage = stage
 }
 
-// progress fills in what is recorded.
+// progress fills in the counts and faults recorded so far.
 func (r *Recorder) progress(p *Progress) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -207,7 +208,7 @@ func (r *Recorder) progress(p *Progress) {
 	p.Uncertain, p.Grants = r.uncertain, r.grants
 }
 
-// runsSoFar are the runs that have ended.
+// runsSoFar returns the runs that have stopped.
 func (r *Recorder) runsSoFar() []Run {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -19,8 +19,8 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// tortureRunner runs the command as a user does, with a folder for temporary files of
-// its own that must be empty afterwards.
+// tortureRunner runs `miwnode torture` as a user would, with its own TMPDIR, which must be
+// empty afterwards.
 type tortureRunner struct {
 	t   *testing.T
 	bin string
@@ -34,7 +34,7 @@ func newTortureRunner(t *testing.T) *tortureRunner {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tmp, err := os.MkdirTemp("", "miwq-") // short: sockets lie in it
+	tmp, err := os.MkdirTemp("", "miwq-") // short, because it holds sockets
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func (x *tortureRunner) command(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// run runs it to its end.
+// run runs the command to completion.
 func (x *tortureRunner) run(args ...string) (code int, stdout, stderr string) {
 	x.t.Helper()
 	ctx, cancel := context.WithTimeout(x.t.Context(), 3*time.Minute)
@@ -67,7 +67,7 @@ func isExit(err error) bool {
 	return ok
 }
 
-// leavesNothing looks for folders, processes and namespaces of runs.
+// leavesNothing checks that no directories, processes or mounts are left.
 func (x *tortureRunner) leavesNothing() {
 	x.t.Helper()
 	entries, err := os.ReadDir(x.tmp)
@@ -86,9 +86,8 @@ func (x *tortureRunner) leavesNothing() {
 	}
 }
 
-// TestProcessTorture runs a short torture on loopback as a user does: exit code,
-// report, nothing left on the machine; and a violation that is planted in what was
-// recorded is found when it is judged again.
+// TestProcessTorture runs a short test on loopback and checks the exit code, the report and
+// the cleanup. A violation added to the recording must be found by --check.
 func TestProcessTorture(t *testing.T) {
 	x := newTortureRunner(t)
 	dir := filepath.Join(t.TempDir(), "report")
@@ -97,17 +96,17 @@ func TestProcessTorture(t *testing.T) {
 		t.Fatalf("exit code %d\n%s\n%s", code, out, errOut)
 	}
 	x.leavesNothing()
-	for _, want := range []string{"all promises held", "held    P1 one owner", "report.html", "--seed 11"} {
+	for _, want := range []string{"all guarantees held", "held    P1 one owner", "report.html", "--seed 11"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("no %q in\n%s", want, out)
 		}
 	}
 	if strings.Contains(out, "unseen") {
-		t.Errorf("a check had nothing to look at:\n%s", out)
+		t.Errorf("a check had nothing to examine:\n%s", out)
 	}
 	for _, name := range []string{"report.html", "report.txt", "report.json", "history.jsonl", "logs/n1.log", "logs/n2.log", "logs/n3.log"} {
 		if st, err := os.Stat(filepath.Join(dir, name)); err != nil || st.Size() == 0 {
-			t.Errorf("%s: %v, want a file with something in it", name, err)
+			t.Errorf("%s: %v, want a non-empty file", name, err)
 		}
 	}
 	f, err := os.Open(filepath.Join(dir, "history.jsonl"))
@@ -119,12 +118,12 @@ func TestProcessTorture(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A promise that was never tried has not been kept.
+	// A run with too little activity proves nothing.
 	if c := jepsen.Count(h); c.Grants < 15 || c.Runs < 15 || c.Faults < 2 || c.Samples < 5 || c.Ops < 50 {
-		soakErrorf(t, "too little happened to judge by: %+v", c)
+		soakErrorf(t, "too little activity: %+v", c)
 	}
 
-	// Of a run that lasted, its middle once more, elsewhere.
+	// Duplicate the second half of the longest run on another node.
 	twin := h.Runs[0]
 	for _, r := range h.Runs {
 		if r.Node != "" && r.Stop-r.Start > twin.Stop-twin.Start {
@@ -135,25 +134,25 @@ func TestProcessTorture(t *testing.T) {
 	plant(t, filepath.Join(dir, "history.jsonl"), twin)
 	code, out, errOut = x.run("--check", dir)
 	if code != 1 || !strings.Contains(errOut, "P1 one owner (run-overlap)") || !strings.Contains(out, twin.Key) {
-		t.Errorf("a planted overlap: exit code %d, want 1 and the promise by name\n%s\n%s", code, out, errOut)
+		t.Errorf("planted overlap: exit code %d, want 1 and the name of the guarantee\n%s\n%s", code, out, errOut)
 	}
 	page, err := os.ReadFile(filepath.Join(dir, "report.html"))
-	if err != nil || !strings.Contains(string(page), "Not held: ") {
+	if err != nil || !strings.Contains(string(page), "Violated: ") {
 		t.Errorf("the page was not rewritten: %v", err)
 	}
 }
 
-// TestProcessTorture_Interrupted ensures that ^C ends it with a report, and a second
-// one at once and without, and that neither leaves anything behind.
+// TestProcessTorture_Interrupted ensures that Ctrl-C stops the run with a report, that a
+// second one stops it at once without a report, and that neither leaves anything behind.
 func TestProcessTorture_Interrupted(t *testing.T) {
 	for _, c := range []struct {
 		name   string
-		signal int // how often
+		signal int // number of signals
 		awaits []string
 		report bool
 	}{
-		{"once", 1, []string{"tormenting", " + "}, true}, // " + " is a fault
-		{"twice", 2, []string{"tormenting", " + "}, false},
+		{"once", 1, []string{"injecting faults", " + "}, true}, // " + " is a fault
+		{"twice", 2, []string{"injecting faults", " + "}, false},
 		{"while it starts", 1, []string{" nodes, 10m0s"}, false}, // its first line
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -179,7 +178,7 @@ func TestProcessTorture_Interrupted(t *testing.T) {
 				}
 			}
 			rest, _ := io.ReadAll(lines)
-			_ = cmd.Wait() // the code says it
+			_ = cmd.Wait() // the exit code is checked below
 			// Usually it takes less than half a second.
 			if took := time.Since(last); !c.report && took > 5*time.Second {
 				soakErrorf(t, "the last ^C ended it after %v", took)
@@ -195,7 +194,7 @@ func TestProcessTorture_Interrupted(t *testing.T) {
 	}
 }
 
-// started starts cmd and returns what it writes.
+// started starts cmd and returns its standard output.
 func started(t *testing.T, cmd *exec.Cmd) *bufio.Reader {
 	t.Helper()
 	out, err := cmd.StdoutPipe()
@@ -208,33 +207,33 @@ func started(t *testing.T, cmd *exec.Cmd) *bufio.Reader {
 	return bufio.NewReader(out)
 }
 
-// TestProcessTorture_Killed ensures that what a killed one left is removed by the
-// next, at once, and that it says so.
+// TestProcessTorture_Killed ensures that a run removes and reports the leftovers of a killed
+// run at startup.
 func TestProcessTorture_Killed(t *testing.T) {
 	x := newTortureRunner(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	args := []string{"--for", "10m", "--report", filepath.Join(t.TempDir(), "report")}
 	first := x.command(ctx, args...)
-	await(t, started(t, first), "tormenting")
+	await(t, started(t, first), "injecting faults")
 	if err := first.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	_ = first.Wait() // it was killed
-	folders, err := filepath.Glob(filepath.Join(x.tmp, "*"))
-	if err != nil || len(folders) != 1 || len(processesOf(folders[0])) == 0 {
-		t.Fatalf("%v is left (%v): want one folder, and processes of it", folders, err)
+	dirs, err := filepath.Glob(filepath.Join(x.tmp, "*"))
+	if err != nil || len(dirs) != 1 || len(processesOf(dirs[0])) == 0 {
+		t.Fatalf("leftovers %v (%v): want one directory with running processes", dirs, err)
 	}
 	second := x.command(ctx, args...)
 	lines := started(t, second)
-	await(t, lines, "note: removed what was left of a torture that was killed: "+folders[0]+" with ")
-	if left := processesOf(folders[0]); len(left) > 0 {
+	await(t, lines, "note: removed leftovers of a killed run: "+dirs[0]+" with ")
+	if left := processesOf(dirs[0]); len(left) > 0 {
 		t.Errorf("processes %v are left", left)
 	}
-	if _, err := os.Lstat(folders[0]); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("%s is left: %v", folders[0], err)
+	if _, err := os.Lstat(dirs[0]); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("%s is left: %v", dirs[0], err)
 	}
-	await(t, lines, "tormenting")
+	await(t, lines, "injecting faults")
 	for _, until := range []string{"Stopping early", ""} {
 		if err := second.Process.Signal(os.Interrupt); err != nil {
 			t.Fatal(err)

@@ -23,12 +23,12 @@ type workerSources struct {
 	Done    string // exits at once
 	Invalid string // fails to load
 
-	// code does what Good does but is in no file: it exists only where it was uploaded.
+	// code behaves like Good but has no file, so it exists only where it was uploaded.
 	code     string
-	uploaded string // its source
+	uploaded string // the source that refers to code
 }
 
-// writeWorkerSources writes them to a cluster's directory. worker is Settings.Worker.
+// writeWorkerSources writes the programs to a cluster's directory. worker is Settings.Worker.
 func writeWorkerSources(dir string, worker []string) (workerSources, error) {
 	s := workerSources{Good: filepath.Join(dir, "good.sh"), Done: filepath.Join(dir, "done.sh"), Invalid: filepath.Join(dir, "invalid")}
 	// A worker does not inherit its node's environment. MIW_ADDR is DIR/NODE/miw.sock.

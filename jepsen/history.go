@@ -11,69 +11,69 @@ import (
 	"time"
 )
 
-// Never is the return time of an operation whose outcome is unknown, and the
-// stop time of a run that had not ended when the recording did.
+// Never is the return time of an operation with an unknown outcome, and the stop time of a run
+// that was still active when the recording ended.
 const Never = time.Duration(math.MaxInt64)
 
-// Kind is what a client asked for.
+// Kind is the type of a client operation.
 type Kind string
 
 const (
 	KindAcquire Kind = "acquire" // Got: the token
-	KindRelease Kind = "release" // Token: of the grant to end
-	KindRead    Kind = "read"    // Got: token of the grant that holds the key, 0 = free; linearizable
-	KindOpen    Kind = "open"    // a session; Who names it
-	KindClose   Kind = "close"   // a session
-	KindRecord  Kind = "record"  // of a job's execution; Got: the new total. Repeated until it was answered
-	KindRepeat  Kind = "repeat"  // of a record that was answered; Token: its total, Got: that of the repeat
-	KindTotal   Kind = "total"   // Got: a job's total; linearizable
+	KindRelease Kind = "release" // Token: the grant to release
+	KindRead    Kind = "read"    // linearizable; Got: the holder's token, 0 if the key is free
+	KindOpen    Kind = "open"    // opens a session; Who names it
+	KindClose   Kind = "close"   // closes a session
+	KindRecord  Kind = "record"  // records a job execution, retried until answered; Got: the new total
+	KindRepeat  Kind = "repeat"  // resends an answered record; Token: the first total, Got: the second
+	KindTotal   Kind = "total"   // linearizable; Got: a job's total
 )
 
-// Outcome is how an operation ended.
+// Outcome is the result of an operation.
 type Outcome string
 
 const (
 	OK        Outcome = "ok"
-	Refused   Outcome = "refused"   // by the state: Code says why
-	Failed    Outcome = "failed"    // surely not applied; says nothing about the state
-	Uncertain Outcome = "uncertain" // may have been applied, or be applied later
+	Refused   Outcome = "refused"   // rejected by the state machine; Code gives the reason
+	Failed    Outcome = "failed"    // certainly not applied; reveals nothing about the state
+	Uncertain Outcome = "uncertain" // may have been applied, or may be applied later
 )
 
 // Op is one operation of one client.
 type Op struct {
 	Stream  int           `json:"stream"`
-	Node    string        `json:"node,omitempty"` // it went in through
+	Node    string        `json:"node,omitempty"` // the node that received the request
 	Kind    Kind          `json:"kind"`
 	Key     string        `json:"key,omitempty"`
-	Who     string        `json:"who,omitempty"`   // asks: one holder of one session
-	Token   uint64        `json:"token,omitempty"` // asked about
+	Who     string        `json:"who,omitempty"`   // the caller: one holder in one session
+	Token   uint64        `json:"token,omitempty"` // the token in the request
 	Call    time.Duration `json:"call"`
 	Return  time.Duration `json:"return"`
 	Outcome Outcome       `json:"outcome"`
-	Got     uint64        `json:"got,omitempty"` // token answered; of a refused acquire: the holder's, if told
+	Got     uint64        `json:"got,omitempty"` // the token in the response; for a refused acquire, the holder's if known
 	Code    string        `json:"code,omitempty"`
-	// By names the call to the cluster, which names it in the events that follow.
+	// By is a unique name for the call, which the cluster copies into the resulting events.
 	By     string      `json:"by,omitempty"`
-	Worker *WorkerSeen `json:"worker,omitempty"` // of a call of the worker catalog
+	Worker *WorkerSeen `json:"worker,omitempty"` // set for calls to the worker catalog
 }
 
 // Run is one execution of work under a grant.
 type Run struct {
-	Proc  string        `json:"proc"` // process (or boot of a node) that ran it
+	Proc  string        `json:"proc"` // the process (or boot of a node) that ran it
 	Node  string        `json:"node,omitempty"`
 	Key   string        `json:"key"`
 	Token uint64        `json:"token"`
 	Start time.Duration `json:"start"`
-	// Stop is when the work returned, or the last instant at which it is known
-	// to have been able to act (its process was alive).
+	// Stop is when the work returned, or the last instant at which its process is known to
+	// have been alive.
 	Stop time.Duration `json:"stop"`
-	// End says what ended it: returned, crash, exit, open.
+	// End is how the run ended, such as returned, crash, exit or open.
 	End string `json:"end"`
-	// Own marks a run of a client with a session of its own, not of a node.
+	// Own marks a run of a client with its own session, as opposed to a node.
 	Own bool `json:"own,omitempty"`
 }
 
-// Event is one event of the replicated stream as a reader on a node got it.
+// Event is an event of the replicated stream, as received by a reader on one node.
 type Event struct {
 	Revision uint64        `json:"revision"`
 	Position uint32        `json:"position"`
@@ -82,12 +82,12 @@ type Event struct {
 	Token    uint64        `json:"token,omitempty"`
 	Reason   string        `json:"reason,omitempty"`
 	Instance string        `json:"instance,omitempty"`
-	Node     string        `json:"node,omitempty"` // that it is about
-	By       string        `json:"by,omitempty"`   // asked for
+	Node     string        `json:"node,omitempty"` // the node that the event concerns
+	By       string        `json:"by,omitempty"`   // the caller that caused it
 	Worker   *WorkerSeen   `json:"worker,omitempty"`
 	Reader   string        `json:"reader"`
-	At       time.Duration `json:"at"` // observed
-	// Resync marks that the reader was told that it missed events before this.
+	At       time.Duration `json:"at"` // when the reader received it
+	// Resync is set if the reader was notified that it missed events before this one.
 	Resync bool `json:"resync,omitempty"`
 }
 
@@ -95,7 +95,7 @@ func (e *Event) before(o *Event) int {
 	return cmp.Or(cmp.Compare(e.Revision, o.Revision), cmp.Compare(e.Position, o.Position))
 }
 
-// Sample is the state of one node's copy.
+// Sample is the state hash of one node's replica at one revision.
 type Sample struct {
 	Node     string        `json:"node"`
 	At       time.Duration `json:"at"`
@@ -103,35 +103,34 @@ type Sample struct {
 	Hash     string        `json:"hash"`
 }
 
-// Window is one fault from its injection to its healing.
+// Window is the time from the injection of a fault until it is healed.
 type Window struct {
 	Fault string        `json:"fault"`
-	Nodes []string      `json:"nodes"`          // hit
-	Keys  []string      `json:"keys,omitempty"` // that nobody is to run while it lasts
+	Nodes []string      `json:"nodes"`          // the affected nodes
+	Keys  []string      `json:"keys,omitempty"` // keys that must not run during the window
 	From  time.Duration `json:"from"`
 	To    time.Duration `json:"to"`
 	Text  string        `json:"text,omitempty"`
 }
 
-// SteadyState is a group as one node's copy showed it at a moment when nothing had been
-// done to the cluster for so long that nothing may be under way any more.
+// SteadyState is a group as one replica showed it after the cluster had been undisturbed long
+// enough for all moves to finish.
 type SteadyState struct {
 	Node     string        `json:"node"`
 	At       time.Duration `json:"at"`
 	Revision uint64        `json:"revision"`
 	Group    string        `json:"group"`
 	Assigner string        `json:"assigner"`
-	// Wanted counts the workloads that the group wants, Nobody names those among
-	// them that nobody has.
+	// Wanted is the number of workloads that should run. Nobody lists those without an owner.
 	Wanted int      `json:"wanted"`
 	Nobody []string `json:"nobody,omitempty"`
-	Shares []Share  `json:"shares"` // of the members
+	Shares []Share  `json:"shares"` // one per member
 }
 
-// Share is what one instance has of a group.
+// Share is one instance's part of a group.
 type Share struct {
 	Instance string `json:"instance"`
-	Has      int    `json:"has"` // workloads
+	Has      int    `json:"has"` // number of workloads
 	Draining bool   `json:"draining,omitempty"`
 	Cordoned bool   `json:"cordoned,omitempty"`
 }
@@ -143,13 +142,13 @@ type Note struct {
 	Text string        `json:"text"`
 }
 
-// History is everything that was observed. Times count from its beginning on
-// the observer's monotonic clock.
+// History is everything observed during a run. Times are offsets from its start on the
+// observer's monotonic clock.
 type History struct {
 	Meta    Meta
 	Ops     []Op
 	Runs    []Run
-	Loads   []Loading // of the worker catalog; in a simulation only
+	Loads   []Loading // loads of catalog workers; simulation only
 	Events  []Event
 	Samples []Sample
 	Rests   []SteadyState
@@ -158,14 +157,14 @@ type History struct {
 
 	Troubles []DiskFailure
 
-	// Of real processes only.
+	// The remaining fields are set only for real processes.
 	Gauges []Gauge
 	Exits  []Exit
 	Leaves []Leave
 	Found  []Finding
 }
 
-// Meta says what was run.
+// Meta describes a run.
 type Meta struct {
 	Tier   string        `json:"tier"`
 	Name   string        `json:"name"`
@@ -173,17 +172,18 @@ type Meta struct {
 	Nodes  []string      `json:"nodes"`
 	Bounds Bounds        `json:"bounds"`
 	Length time.Duration `json:"length"`
-	Defect string        `json:"defect,omitempty"` // planted, by name
-	Setup  *Setup        `json:"setup,omitempty"`  // of real processes
-	// Read is until when the log was read to its end; 0 = until the end. What was
-	// granted afterwards, while the nodes ended, nobody wrote down.
+	Defect string        `json:"defect,omitempty"` // the name of the planted bug
+	Setup  *Setup        `json:"setup,omitempty"`  // real processes only
+	// Read is when the event log was last read to its end; 0 means the end of the recording.
+	// Grants made after that, while the nodes stopped, are not recorded.
 	Read time.Duration `json:"read,omitempty"`
 }
 
-// unread tells whether the run began when nobody read the log any more.
+// unread reports whether the run started after the log was last read.
 func (h *History) unread(r *Run) bool { return h.Meta.Read > 0 && r.Start > h.Meta.Read }
 
-// line is one line of the file format: exactly one field beside Type is set.
+// line is one line of history.jsonl. Exactly one field besides Type is set. Saved recordings
+// must stay readable, so the JSON names in a history are frozen.
 type line struct {
 	Type   string       `json:"type"`
 	Meta   *Meta        `json:"meta,omitempty"`
@@ -203,7 +203,7 @@ type line struct {
 	Trouble *DiskFailure `json:"trouble,omitempty"`
 }
 
-// WriteJSONL writes the history, one JSON object per line, the meta data first.
+// WriteJSONL writes the history as one JSON object per line, metadata first.
 func (h *History) WriteJSONL(w io.Writer) error {
 	out := bufio.NewWriter(w)
 	enc := json.NewEncoder(out)
@@ -255,7 +255,7 @@ func (h *History) WriteJSONL(w io.Writer) error {
 	return out.Flush()
 }
 
-// ReadJSONL reads what WriteJSONL wrote.
+// ReadJSONL reads a history written by [History.WriteJSONL].
 func ReadJSONL(r io.Reader) (*History, error) {
 	h := &History{}
 	dec := json.NewDecoder(r)
@@ -302,7 +302,7 @@ func ReadJSONL(r io.Reader) (*History, error) {
 	}
 }
 
-// sortByTime puts everything in the order in which it was observed.
+// sortByTime sorts operations, runs, windows and notes by their start times.
 func (h *History) sortByTime() {
 	slices.SortStableFunc(h.Ops, func(a, b Op) int { return cmp.Compare(a.Call, b.Call) })
 	slices.SortStableFunc(h.Runs, func(a, b Run) int { return cmp.Compare(a.Start, b.Start) })

@@ -5,22 +5,22 @@ import (
 	"time"
 )
 
-// What is observed of processes beside what they do for their clients.
+// This file holds the observations that exist only for real processes.
 
-// Gauge is what a node's process had of the machine.
+// Gauge is a sample of the resources used by a node's process.
 type Gauge struct {
 	Node string        `json:"node"`
-	Boot int           `json:"boot"` // how often it had been started
+	Boot int           `json:"boot"` // how many times the node had been started
 	At   time.Duration `json:"at"`
-	// When is before, during or after the torment; before and after it is at rest.
+	// When is the phase of the run. Before and After are sampled with the cluster idle.
 	When       GaugeTime `json:"when"`
-	Goroutines int       `json:"goroutines"` // -1: not told
+	Goroutines int       `json:"goroutines"` // -1 if the node does not report it
 	Handles    int       `json:"handles"`    // open files and sockets
 	Threads    int       `json:"threads"`
 	Memory     int64     `json:"memory"` // resident bytes
 }
 
-// GaugeTime is when a Gauge was read.
+// GaugeTime is the phase of a run, relative to the faults, in which a Gauge was sampled.
 type GaugeTime string
 
 const (
@@ -29,63 +29,62 @@ const (
 	After  GaugeTime = "after"
 )
 
-// Exit is the end of a node's process that nobody asked for.
+// Exit is an unexpected exit of a node's process.
 type Exit struct {
 	Node string        `json:"node"`
 	At   time.Duration `json:"at"`
-	Code int           `json:"code"`           // -1: by a signal
-	Last string        `json:"last,omitempty"` // line of its log
+	Code int           `json:"code"`           // -1 if killed by a signal
+	Last string        `json:"last,omitempty"` // the last line of its log
 }
 
-// Leave is a graceful end that was asked for.
+// Leave is a requested graceful stop of a node.
 type Leave struct {
 	Node  string        `json:"node"`
 	From  time.Duration `json:"from"`
 	Took  time.Duration `json:"took"`
 	Bound time.Duration `json:"bound"`
-	Done  bool          `json:"done"` // else it was killed after Took
+	Done  bool          `json:"done"` // if false, the node was killed after Took
 }
 
-// Finding is something that whoever torments saw to be wrong, under the name of
-// the check that it fails.
+// Finding is a violation that the harness detected during the run. It fails the named check.
 type Finding struct {
 	Check string        `json:"check"`
 	At    time.Duration `json:"at"`
 	What  string        `json:"what"`
 }
 
-// Setup is what a run in the process tier was made of: what it takes to run it again.
+// Setup describes a run of real processes in enough detail to repeat it.
 type Setup struct {
 	Command []string  `json:"command"`
 	Began   time.Time `json:"began"`
-	// Versions of the program that tormented and of the one that was tormented.
+	// Version is the version of the harness, and Tested that of the Binary under test.
 	Version string `json:"version"`
 	Binary  string `json:"binary"`
 	Tested  string `json:"tested"`
 	Machine string `json:"machine"`
 	Network string `json:"network"`
-	// Loopback says why there are no namespaces.
+	// Loopback is the reason why network namespaces were not used.
 	Loopback string   `json:"loopback,omitempty"`
 	Nemesis  []string `json:"nemesis"`
-	// Missing says what could not be done here and why.
+	// Missing lists the faults and workloads that were unavailable, with the reasons.
 	Missing []string `json:"missing,omitempty"`
-	// Stopped says that it was ended before its time.
+	// Stopped is set if the run was interrupted.
 	Stopped bool              `json:"stopped,omitempty"`
-	Timing  map[string]string `json:"timing"` // flags of the nodes
+	Timing  map[string]string `json:"timing"` // the nodes' timing flags
 }
 
-// notices are what is not as it could be, in sentences.
+// notices describes the limitations of the run for the user.
 func (s *Setup) notices() (all []string) {
 	if s.Loopback != "" {
-		all = append(all, "no network namespaces, so all is on loopback, through a proxy of ours: "+s.Loopback)
+		all = append(all, "network namespaces are unavailable, using a proxy on loopback: "+s.Loopback)
 	}
 	for _, m := range s.Missing {
-		all = append(all, "left out: "+m)
+		all = append(all, "skipped: "+m)
 	}
 	return all
 }
 
-// Gauge notes what a process has of the machine.
+// Gauge records a sample of a process's resources.
 func (r *Recorder) Gauge(g Gauge) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -95,7 +94,7 @@ func (r *Recorder) Gauge(g Gauge) {
 	}
 }
 
-// Exit notes that a node's process ended by itself.
+// Exit records an unexpected exit of a node's process.
 func (r *Recorder) Exit(e Exit) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,7 +104,7 @@ func (r *Recorder) Exit(e Exit) {
 	}
 }
 
-// Leave notes a graceful end.
+// Leave records a graceful stop.
 func (r *Recorder) Leave(l Leave) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -114,7 +113,7 @@ func (r *Recorder) Leave(l Leave) {
 	}
 }
 
-// Found notes something that is wrong.
+// Found records a violation of the named check.
 func (r *Recorder) Found(check, format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -123,7 +122,7 @@ func (r *Recorder) Found(check, format string, args ...any) {
 	}
 }
 
-// SetUp notes what the run is made of.
+// SetUp records the setup of the run.
 func (r *Recorder) SetUp(s Setup) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

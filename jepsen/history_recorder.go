@@ -6,21 +6,22 @@ import (
 	"time"
 )
 
-// Recorder collects a history. Its clock is the one common observer.
+// Recorder collects a history. Its clock is the observer's clock, from which all times are
+// taken.
 type Recorder struct {
 	base time.Time
 
 	mu     sync.Mutex
 	h      History             // guarded by mu
-	stream int                 // guarded by mu; last stream ID given
+	stream int                 // guarded by mu; the last stream ID assigned
 	open   map[*RunHandle]bool // guarded by mu; runs that have not stopped
-	dead   map[string]bool     // guarded by mu; processes that can't act any more
-	paused map[string]bool     // guarded by mu; processes that can't act at present
+	dead   map[string]bool     // guarded by mu; processes that can never act again
+	paused map[string]bool     // guarded by mu; processes that cannot act at present
 	closed bool                // guarded by mu
 
-	uncertain int   // guarded by mu; operations without an outcome
-	grants    int   // guarded by mu; seen by any reader
-	newest    Event // guarded by mu; that any reader has seen
+	uncertain int   // guarded by mu; operations with an unknown outcome
+	grants    int   // guarded by mu; grants seen by any reader
+	newest    Event // guarded by mu; the newest event seen by any reader
 }
 
 // NewRecorder returns a recorder whose time starts now.
@@ -28,18 +29,18 @@ func NewRecorder(meta Meta) *Recorder {
 	return &Recorder{base: time.Now(), h: History{Meta: meta}, open: map[*RunHandle]bool{}, dead: map[string]bool{}, paused: map[string]bool{}}
 }
 
-// Now is the observer's time.
+// Now returns the time on the observer's clock.
 func (r *Recorder) Now() time.Duration { return time.Since(r.base) }
 
-// Stream is a sequence of operations that never overlap. After an operation of
-// unknown outcome it goes on under a new ID, because that operation has no end.
+// Stream is a sequence of operations that never overlap. An operation with an unknown outcome
+// never returns, so the stream continues under a new ID after one.
 type Stream struct {
 	r   *Recorder
 	id  int
 	who string
 }
 
-// Stream returns a new stream; who names the holder that asks.
+// Stream returns a new stream for the caller named who.
 func (r *Recorder) Stream(who string) *Stream {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -47,13 +48,13 @@ func (r *Recorder) Stream(who string) *Stream {
 	return &Stream{r: r, id: r.stream, who: who}
 }
 
-// Pending is an operation that has been called.
+// Pending is an operation in flight.
 type Pending struct {
 	s  *Stream
 	op Op
 }
 
-// Call notes that op is about to be sent.
+// Call records that op is about to be sent.
 func (s *Stream) Call(op Op) *Pending {
 	op.Stream, op.Call = s.id, s.r.Now()
 	if op.Who == "" {
@@ -74,7 +75,7 @@ func (p *Pending) end(o Outcome, got uint64, code string) {
 		r.stream++
 		p.s.id = r.stream
 		if p.op.Kind == KindRead {
-			return // a read without an answer says nothing
+			return // a read without a response reveals nothing
 		}
 		r.uncertain++
 	}
@@ -86,16 +87,17 @@ func (p *Pending) end(o Outcome, got uint64, code string) {
 	}
 }
 
-// OK ends the operation as done; got is the token answered.
+// OK completes the operation successfully. got is the token in the response.
 func (p *Pending) OK(got uint64) { p.end(OK, got, "") }
 
-// Refused ends it as refused by the state; got is the holder's token if told.
+// Refused completes the operation as rejected by the state machine. got is the holder's token,
+// if known.
 func (p *Pending) Refused(code string, got uint64) { p.end(Refused, got, code) }
 
-// Failed ends it as surely not applied. Failed reads leave no trace.
+// Failed completes the operation as certainly not applied. Failed reads are not recorded.
 func (p *Pending) Failed(code string) { p.end(Failed, 0, code) }
 
-// Uncertain leaves it open for ever.
+// Uncertain records the operation without a return time.
 func (p *Pending) Uncertain(code string) { p.end(Uncertain, 0, code) }
 
 // RunHandle is a run that has started.
@@ -103,14 +105,15 @@ type RunHandle struct {
 	r     *Recorder
 	run   Run
 	valid func() bool
-	// away: its process is paused, so it can't act and no run is counted.
+	// away is set while the run's process is paused. That time does not count as running.
 	away bool
 }
 
-// Start notes that work begins in a process. Nil if that process is known to be
-// dead: in a simulation its goroutines live on as ghosts that count for nothing.
-// valid tells whether the work's lease is still good; it is asked when a paused
-// process goes on, as the work itself must. Nil: always.
+// Start records that work starts in a process. It returns nil if the process was killed: in a
+// simulation its goroutines continue, but nothing they do counts.
+//
+// valid reports whether the work's lease is still valid. It is called when a paused process
+// resumes, where real work must make the same check. A nil valid means always valid.
 func (r *Recorder) Start(run Run, valid func() bool) *RunHandle {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -123,7 +126,7 @@ func (r *Recorder) Start(run Run, valid func() bool) *RunHandle {
 	return h
 }
 
-// Stop notes that the work has returned. Only the first call counts.
+// Stop records that the work has returned. Only the first call has an effect.
 func (h *RunHandle) Stop() {
 	if h == nil {
 		return
@@ -136,7 +139,7 @@ func (h *RunHandle) Stop() {
 	}
 }
 
-// close ends the interval that is counted at present; r.mu is held.
+// close records the current interval of a run. The caller must hold r.mu.
 func (r *Recorder) close(h *RunHandle, end string) {
 	if h.away {
 		return
@@ -146,7 +149,7 @@ func (r *Recorder) close(h *RunHandle, end string) {
 	r.h.Runs = append(r.h.Runs, run)
 }
 
-// Pause notes that proc stands still: nothing of it acts until Resume.
+// Pause records that proc is paused. Its runs do not count until Resume.
 func (r *Recorder) Pause(proc string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -159,8 +162,8 @@ func (r *Recorder) Pause(proc string) {
 	}
 }
 
-// Resume notes that proc goes on. Work whose lease is no longer valid by then
-// doesn't: whoever goes by the lease finds out before it acts.
+// Resume records that proc continues. A run whose lease has become invalid does not continue,
+// because correct work checks its lease before it acts.
 func (r *Recorder) Resume(proc string) {
 	r.mu.Lock()
 	var away []*RunHandle
@@ -172,7 +175,7 @@ func (r *Recorder) Resume(proc string) {
 	}
 	r.mu.Unlock()
 	for _, h := range away {
-		valid := h.valid == nil || h.valid() // may ask the node: not under mu
+		valid := h.valid == nil || h.valid() // may call into the node, so mu must not be held
 		r.mu.Lock()
 		switch {
 		case !r.open[h]:
@@ -185,8 +188,8 @@ func (r *Recorder) Resume(proc string) {
 	}
 }
 
-// Kill notes that proc is dead from this instant: its runs have ended, and
-// nothing it says later counts.
+// Kill records that proc is dead from this instant. Its runs stop now, and any that it starts
+// later are ignored.
 func (r *Recorder) Kill(proc, end string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -199,21 +202,21 @@ func (r *Recorder) Kill(proc, end string) {
 	}
 }
 
-// Dead tells whether proc was killed.
+// Dead reports whether proc was killed.
 func (r *Recorder) Dead(proc string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.dead[proc]
 }
 
-// AddRun notes a run whose times were taken elsewhere on the observer's clock.
+// AddRun records a run whose times were measured elsewhere on the observer's clock.
 func (r *Recorder) AddRun(run Run) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.h.Runs = append(r.h.Runs, run)
 }
 
-// Event notes an event that a reader was given.
+// Event records an event that a reader received.
 func (r *Recorder) Event(e Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -229,7 +232,7 @@ func (r *Recorder) Event(e Event) {
 	}
 }
 
-// Sample notes the state of a node's copy.
+// Sample records the state hash of a node's replica.
 func (r *Recorder) Sample(node string, revision uint64, hash string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -238,7 +241,7 @@ func (r *Recorder) Sample(node string, revision uint64, hash string) {
 	}
 }
 
-// Rest notes a group at rest.
+// Rest records the steady state of a group.
 func (r *Recorder) Rest(s SteadyState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -248,8 +251,8 @@ func (r *Recorder) Rest(s SteadyState) {
 	}
 }
 
-// Trouble notes that a process was refused a write; the returned function changes
-// what is known of it.
+// Trouble records that a disk write failed in a process. The returned function updates the
+// record.
 func (r *Recorder) Trouble(t DiskFailure) (change func(func(t *DiskFailure))) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -265,22 +268,22 @@ func (r *Recorder) Trouble(t DiskFailure) (change func(func(t *DiskFailure))) {
 	}
 }
 
-// Fault notes a fault that begins; the returned function notes its end.
+// Fault records the start of a fault. The returned function records its end.
 func (r *Recorder) Fault(name string, nodes []string, text string) (healed func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.window(Window{Fault: name, Nodes: nodes, Text: text})
 }
 
-// Kept notes that a key is kept from everybody; the returned function notes that
-// it no longer is.
+// Kept records that key is withheld from all instances. The returned function records the end
+// of that period.
 func (r *Recorder) Kept(name, key, text string) (over func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.window(Window{Fault: name, Keys: []string{key}, Text: text})
 }
 
-// window begins a window; r.mu is held.
+// window opens a window. The caller must hold r.mu.
 func (r *Recorder) window(w Window) (over func()) {
 	i := len(r.h.Windows)
 	w.From, w.To = r.Now(), Never
@@ -303,16 +306,16 @@ func (r *Recorder) Notef(node, format string, args ...any) {
 	}
 }
 
-// ReadUntil notes that the log is being read to its end for the last time, and so
-// that nothing is known of what is granted from now on.
+// ReadUntil records that the event log is about to be read to its end for the last time. Later
+// grants are unknown to the checks.
 func (r *Recorder) ReadUntil() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.h.Meta.Read = r.Now()
 }
 
-// Finish closes the recording and returns what was seen. Runs that are still
-// open end now, as "open".
+// Finish closes the recording and returns the history. Runs that are still active stop now,
+// with End set to "open".
 func (r *Recorder) Finish() *History {
 	r.mu.Lock()
 	defer r.mu.Unlock()

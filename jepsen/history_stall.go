@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// FaultStall is a machine that did not run this process for a while: nobody may
-// be blamed for what was late meanwhile.
+// FaultStall is a period in which the machine did not schedule this process. The checks treat
+// it as a fault on all nodes.
 const FaultStall = "machine-stall"
 
 const (
@@ -14,7 +14,7 @@ const (
 	pulseLate  = 300 * time.Millisecond
 )
 
-// Pulse notes when the machine stood still, until ctx ends.
+// Pulse records stalls of the machine until ctx is done.
 func (r *Recorder) Pulse(ctx context.Context, nodes []string) {
 	tick := time.NewTicker(pulseEvery)
 	defer tick.Stop()
@@ -26,13 +26,13 @@ func (r *Recorder) Pulse(ctx context.Context, nodes []string) {
 		}
 		now := r.Now()
 		if now-last > pulseLate {
-			r.AddWindow(Window{Fault: FaultStall, Nodes: nodes, From: last, To: now, Text: "the machine stood still for " + (now - last).Round(time.Millisecond).String()})
+			r.AddWindow(Window{Fault: FaultStall, Nodes: nodes, From: last, To: now, Text: "the machine stalled for " + (now - last).Round(time.Millisecond).String()})
 		}
 		last = now
 	}
 }
 
-// AddWindow notes a fault that is over.
+// AddWindow records a fault that has already ended.
 func (r *Recorder) AddWindow(w Window) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,13 +12,13 @@ import (
 )
 
 var (
-	seedFlag  = flag.Int64("seed", 0, "run this one seed (0: as many as -seeds says)")
-	seedsFlag = flag.Int("seeds", 0, "how many seeds of the simulation to run (0: as many as a CI run has)")
+	seedFlag  = flag.Int64("seed", 0, "run only this seed (0: use -seeds)")
+	seedsFlag = flag.Int("seeds", 0, "number of simulation seeds to run (0: the CI default)")
 	fromFlag  = flag.Int64("from", 1, "first seed")
-	keepFlag  = flag.String("report", "", "folder for the reports of failed runs (default: the test's artifact folder)")
+	keepFlag  = flag.String("report", "", "directory for the reports of failed runs (default: the test's artifact directory)")
 )
 
-// The test binary is the worker of the process tier, too.
+// The test binary also serves as the observed command of the process tier.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "worker" {
 		os.Exit(jepsen.Worker(os.Args[2:]))
@@ -33,7 +33,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// reportDir is where the evidence of t goes.
+// reportDir returns the directory for the reports of t.
 func reportDir(t *testing.T) string {
 	if *keepFlag != "" {
 		return filepath.Join(*keepFlag, strings.ReplaceAll(t.Name(), "/", "_"))
@@ -41,7 +41,7 @@ func reportDir(t *testing.T) string {
 	return t.ArtifactDir()
 }
 
-// verify checks h, and when a promise was broken leaves a report and fails t.
+// verify checks h. On a violation it writes a report and fails t.
 func verify(t *testing.T, h *jepsen.History, schedule []jepsen.Step, extra ...jepsen.Verdict) *jepsen.Report {
 	t.Helper()
 	r := &jepsen.Report{History: h, Schedule: schedule, Verdicts: append(jepsen.Check(h), extra...)}
@@ -51,7 +51,7 @@ func verify(t *testing.T, h *jepsen.History, schedule []jepsen.Step, extra ...je
 		if err := r.Write(dir); err != nil {
 			t.Errorf("report: %v", err)
 		}
-		t.Errorf("%s\n  report in %s (kept with -artifacts or -report DIR)\n  again: %s\n  %s", r.Summary(), dir, r.Replay, strings.Join(r.Faults(), "\n  "))
+		t.Errorf("%s\n  report in %s (kept with -artifacts or -report DIR)\n  replay: %s\n  %s", r.Summary(), dir, r.Replay, strings.Join(r.Faults(), "\n  "))
 	}
 	return r
 }

@@ -10,19 +10,19 @@ import (
 	"time"
 )
 
-// Step is one fault of a schedule: plain data, so that a schedule can be
-// printed, replayed and shrunk.
+// Step is one fault in a schedule. It is plain data, so that a schedule can be printed,
+// replayed and shrunk.
 type Step struct {
 	At    time.Duration `json:"at"`
-	For   time.Duration `json:"for"` // until it is healed
+	For   time.Duration `json:"for"` // time until it is healed
 	Fault string        `json:"fault"`
-	// Node is who is hit, "leader" for whoever leads then; Other is its peer
-	// where a fault has two ends.
+	// Node is the target, or "leader" for the leader at that time. Other is the second target
+	// of a fault that involves two nodes.
 	Node   string        `json:"node,omitempty"`
 	Other  string        `json:"other,omitempty"`
-	Amount float64       `json:"amount,omitempty"` // loss, or rate
-	Jump   time.Duration `json:"jump,omitempty"`   // of a clock, or delay
-	Doom   *CrashPoint   `json:"doom,omitempty"`   // where the node dies
+	Amount float64       `json:"amount,omitempty"` // packet loss, clock rate, surge or number of replicas
+	Jump   time.Duration `json:"jump,omitempty"`   // clock jump, or delay
+	Doom   *CrashPoint   `json:"doom,omitempty"`   // where the node crashes
 }
 
 func (s Step) String() string {
@@ -49,21 +49,22 @@ func (s Step) String() string {
 type Fault struct {
 	Name   string
 	Needs  []Verb
-	Weight int // how often a schedule draws it
-	// Draw fills in what the seed decides.
+	Weight int // relative frequency in a schedule
+	// Draw fills in the random parameters of a step.
 	Draw func(rng *rand.Rand, s *Step)
-	// Hits names the nodes that can't be counted on while it lasts.
+	// Hits returns the nodes that are unreliable while the fault lasts.
 	Hits func(n *Nemesis, s Step) []string
-	// Inject begins it, Heal ends it. Both must bear nodes that are down.
+	// Inject starts the fault and Heal ends it. Both must tolerate nodes that are down.
 	Inject func(ctx context.Context, n *Nemesis, s Step) error
-	// Late: it hits when the node comes to it, if ever, which the cluster tells.
+	// Late marks a fault that takes effect later, if at all. The cluster records its window,
+	// not the Nemesis.
 	Late bool
-	// Flaps: it is healed and injected anew each Jump of the step for as long as it lasts.
+	// Flaps marks a fault that is alternately healed and injected, every Step.Jump.
 	Flaps bool
 	Heal  func(ctx context.Context, n *Nemesis, s Step) error
 }
 
-// Available returns nil, or why c can't suffer the fault.
+// Available returns nil if c supports the fault, or else the reason.
 func (f *Fault) Available(c Cluster) error {
 	for _, v := range f.Needs {
 		if err := c.Can(v); err != nil {
@@ -73,8 +74,8 @@ func (f *Fault) Available(c Cluster) error {
 	return nil
 }
 
-// Schedule draws faults until length, one every 2 to 12 s. The seed decides
-// everything but who leads.
+// Schedule draws one fault every 2 to 12 s until length. The seed determines everything except
+// which node is the leader.
 func Schedule(seed int64, faults []Fault, nodes []string, length time.Duration) []Step {
 	rng := rand.New(rand.NewPCG(uint64(seed), 0x6d6977))
 	var steps []Step
@@ -84,7 +85,7 @@ func Schedule(seed int64, faults []Fault, nodes []string, length time.Duration) 
 	return steps
 }
 
-// drawFault picks one by weight.
+// drawFault picks a fault by weight.
 func drawFault(rng *rand.Rand, faults []Fault) Fault {
 	total := 0
 	for _, f := range faults {
@@ -99,7 +100,7 @@ func drawFault(rng *rand.Rand, faults []Fault) Fault {
 	panic("no fault has a weight")
 }
 
-// newStep draws whom a fault hits, for how long and how hard.
+// newStep draws the targets, duration and parameters of a fault.
 func newStep(rng *rand.Rand, f Fault, nodes []string, at time.Duration) Step {
 	s := Step{At: at, For: draw(rng, 100*time.Millisecond, 9*time.Second), Fault: f.Name}
 	i := rng.IntN(len(nodes))
@@ -119,25 +120,25 @@ func draw(rng *rand.Rand, from, to time.Duration) time.Duration {
 	return from + time.Duration(rng.Int64N(int64(to-from)))
 }
 
-// Nemesis carries a schedule out.
+// Nemesis executes a schedule against a cluster.
 type Nemesis struct {
 	C      Cluster
 	R      *Recorder
 	Faults []Fault
 
-	cuts map[[2]string]int // how many faults want the direction cut; owner: Run
-	last string            // who led when it was last known
+	cuts map[[2]string]int // owned by Run; number of active cuts, by direction
+	last string            // the last known leader
 
 	orchestrator *orchestrator // nil: the members are fixed
 }
 
-// Run carries out steps and heals what it injected before it returns, also when
-// ctx ends early.
+// Run executes steps. It heals every injected fault before it returns, even if ctx is done
+// early.
 func (n *Nemesis) Run(ctx context.Context, steps []Step) {
 	n.cuts = map[[2]string]int{}
 	type healing struct {
-		at     time.Duration // of the healing, or of the next change of one that flaps
-		off    bool          // it is healed for the moment
+		at     time.Duration // when to heal the fault, or to toggle it if it flaps
+		off    bool          // a flapping fault is currently healed
 		s      Step
 		f      *Fault
 		healed func()
@@ -213,7 +214,7 @@ func (n *Nemesis) Run(ctx context.Context, steps []Step) {
 			}
 		}
 		if f == nil {
-			n.R.Notef(s.Node, "no such fault: %s", s.Fault)
+			n.R.Notef(s.Node, "unknown fault: %s", s.Fault)
 			continue
 		}
 		if err := f.Available(n.C); err != nil {
@@ -250,7 +251,7 @@ func (n *Nemesis) fault(name string) *Fault {
 	return nil
 }
 
-// cut and mend count, so that two faults may want one direction cut.
+// cut and mend keep a count, so that overlapping faults can cut the same direction.
 func (n *Nemesis) cut(from, to string) {
 	if from == to {
 		return
@@ -269,7 +270,7 @@ func (n *Nemesis) mend(from, to string) {
 	}
 }
 
-// others calls f with every node but one.
+// others calls f for every node except node.
 func (n *Nemesis) others(node string, f func(other string)) {
 	for _, o := range n.C.Nodes() {
 		if o != node {

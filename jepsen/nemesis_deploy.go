@@ -83,7 +83,7 @@ func (o *orchestrator) on(host string) []replica {
 // replace replaces the old replicas, surge at a time. With surge 0 it stops one
 // before it starts its successor.
 func (o *orchestrator) replace(ctx context.Context, old []replica, surge int, how stopMethod) {
-	if size := len(o.current()); size < 3 { // it can't spare a replica
+	if size := len(o.current()); size < 3 { // too small to spare a replica
 		surge = max(surge, 1)
 		if how == byKill {
 			how = o.graceful(size)
@@ -129,7 +129,7 @@ func (o *orchestrator) killAndRemove(ctx context.Context, s Step) {
 	if len(victim) == 0 || len(o.current()) < 3 || !o.remove(ctx, victim, byKill) {
 		return
 	}
-	// The cluster may refuse, or have no leader; the new replica must do without then.
+	// The cluster may refuse or have no leader. The new replica must join regardless.
 	rest := o.current()
 	for try := 0; try < 6 && !o.removeMember(ctx, rest[try%len(rest)].host, victim[0].id); try++ {
 		sleep(ctx, 500*time.Millisecond)

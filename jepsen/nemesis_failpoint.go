@@ -9,49 +9,50 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// What only a node suffers that can be reached into.
+// Verbs that need a FailpointCluster.
 const (
-	VerbStep Verb = "step" // it dies at a step of its own work
-	VerbAil  Verb = "ail"  // its disk is slow, full or fails
+	VerbStep Verb = "step" // crash a node at a failpoint
+	VerbAil  Verb = "ail"  // make a node's disk slow, full or failing
 )
 
-// FailpointCluster is a Cluster that reaches into its nodes. Methods bear nodes that are
-// down. What they do begins when the node comes to it: the cluster itself
-// tells the recorder when a node is hit and when no longer.
+// FailpointCluster is a Cluster that can inject faults inside its nodes. Its methods tolerate
+// nodes that are down. A fault takes effect only when the node reaches the failpoint, so the
+// cluster itself records the fault's window.
 type FailpointCluster interface {
 	Cluster
-	// Doom has the node die as by kill -9 when it comes to a step for the n-th
-	// time from now: nothing that follows is done.
+	// Doom crashes the node, as kill -9 would, when it reaches d.Step for the d.Nth time from
+	// now.
 	Doom(node string, d CrashPoint)
-	// DoomStart is Doom for a node that is killed and started for it.
+	// DoomStart kills the node, arms the crash point and starts the node again.
 	DoomStart(node string, d CrashPoint) error
-	// Revive takes a doom back; who has died of it is started.
+	// Revive disarms the crash point, and restarts the node if it has crashed.
 	Revive(node string) error
-	// Ail has a node's disk suffer from one of the ailments: a slow one takes delay
-	// for each write. Cure ends that; whose node has stopped for it is started.
+	// Ail injects DiskSlow, DiskFailing or DiskFull. A slow disk takes delay for each write.
+	// Cure heals the disk, and restarts the node if it has stopped.
 	Ail(node, ailment string, delay time.Duration)
 	Cure(node string) error
 }
 
-// CrashPoint is where a node dies.
+// CrashPoint is where a node crashes: the Nth time it reaches the failpoint Step.
 type CrashPoint struct {
 	Step node.Failpoint `json:"step"`
 	Nth  int            `json:"nth"`
-	// Torn: with the power lost, so that half of what was being written is.
+	// Torn simulates a power loss that leaves the current write half done.
 	Torn bool `json:"torn,omitempty"`
 }
 
-// When a step is taken, so that a doom is likely to come to pass.
+// phase is when a failpoint is reached. Faults choose failpoints by phase so that the crash is
+// likely to happen.
 type phase uint8
 
 const (
-	running  phase = iota // by any node, often
-	leading               // by the leader, often
-	electing              // by all, in an election
-	starting              // by a node that starts
+	running  phase = iota // often, on any node
+	leading               // often, on the leader
+	electing              // on all nodes, during an election
+	starting              // during startup
 )
 
-// crashPoints are the steps by the occasion on which they are tried, with the largest n.
+// crashPoints lists the failpoints of each phase, with the largest Nth to draw.
 var crashPoints = []struct {
 	when  phase
 	most  int
@@ -83,7 +84,7 @@ var crashPoints = []struct {
 	}},
 }
 
-// drawCrashPoint returns the Draw of a fault: a step of one of the occasions.
+// drawCrashPoint returns a Fault.Draw that picks a failpoint from the given phases.
 func drawCrashPoint(when ...phase) func(rng *rand.Rand, s *Step) {
 	type choice struct {
 		when phase
@@ -109,9 +110,9 @@ func drawCrashPoint(when ...phase) func(rng *rand.Rand, s *Step) {
 	}
 }
 
-var errNoFailpoints = errors.New("this needs nodes that can be reached into")
+var errNoFailpoints = errors.New("this fault needs simulated nodes with failpoints")
 
-// onFailpointCluster makes half of a fault of a node's insides.
+// onFailpointCluster adapts do to Fault.Inject or Fault.Heal.
 func onFailpointCluster(do func(ctx context.Context, c FailpointCluster, s Step) error) func(context.Context, *Nemesis, Step) error {
 	return func(ctx context.Context, n *Nemesis, s Step) error {
 		c, ok := n.C.(FailpointCluster)
@@ -122,7 +123,7 @@ func onFailpointCluster(do func(ctx context.Context, c FailpointCluster, s Step)
 	}
 }
 
-// failpointFaults are those of the simulation alone.
+// failpointFaults returns the faults that need a FailpointCluster.
 func failpointFaults() []Fault {
 	revive := onFailpointCluster(func(_ context.Context, c FailpointCluster, s Step) error { return c.Revive(s.Node) })
 	diskFault := func(name string, weight int) Fault {

@@ -10,16 +10,17 @@ func hitsNode(_ *Nemesis, s Step) []string { return []string{s.Node} }
 func hitsBoth(_ *Nemesis, s Step) []string { return []string{s.Node, s.Other} }
 func hitsAll(n *Nemesis, _ Step) []string  { return n.C.Nodes() }
 
-// cuts makes a fault that cuts directions and mends the same ones.
+// cuts returns functions that cut and mend the same set of directions.
 func cuts(directions func(n *Nemesis, s Step, do func(from, to string))) (inject, heal func(context.Context, *Nemesis, Step) error) {
 	return func(_ context.Context, n *Nemesis, s Step) error { directions(n, s, n.cut); return nil },
 		func(_ context.Context, n *Nemesis, s Step) error { directions(n, s, n.mend); return nil }
 }
 
-// faultFlapping is a cut that comes and goes.
+// faultFlapping is an intermittent partition.
 const faultFlapping = "flapping"
 
-// AllFaults are the faults of this suite.
+// AllFaults returns the general network, process, clock, disk and crash point faults.
+// [Fault.Available] reports which of them a cluster supports.
 func AllFaults() []Fault {
 	cut := Fault{Name: "cut", Needs: []Verb{VerbCut}, Weight: 10, Hits: hitsNode}
 	cut.Inject, cut.Heal = cuts(func(n *Nemesis, s Step, do func(from, to string)) {
@@ -49,7 +50,7 @@ func AllFaults() []Fault {
 	leads := Fault{Name: "isolate-leader", Needs: []Verb{VerbCut}, Weight: 8, Hits: hitsNode, Draw: func(_ *rand.Rand, s *Step) { s.Node = leader }}
 	leads.Inject, leads.Heal = cut.Inject, cut.Heal
 
-	// The others are two halves that don't see each other; the node sees both.
+	// The other nodes are split into two halves, and the target reaches both.
 	bridge := Fault{Name: "bridge", Needs: []Verb{VerbCut}, Weight: 4, Hits: func(n *Nemesis, s Step) (hit []string) {
 		n.others(s.Node, func(o string) { hit = append(hit, o) })
 		return hit
@@ -73,8 +74,8 @@ func AllFaults() []Fault {
 	return append([]Fault{
 		cut, cutLink, out, in, oneWay, all, leads, bridge, flapping,
 		{
-			// Each packet and each stream takes a time of its own, so that what was sent
-			// later overtakes what was sent before; within one stream nothing does.
+			// Each packet and each stream gets its own delay, so messages are reordered,
+			// though never within one stream.
 			Name: "jumble", Needs: []Verb{VerbShape}, Weight: 3, Hits: hitsAll,
 			Draw:   func(rng *rand.Rand, s *Step) { s.Jump = draw(rng, 10*time.Millisecond, 150*time.Millisecond) },
 			Inject: func(_ context.Context, n *Nemesis, s Step) error { n.shapeAll(0, s.Jump, 0); return nil },
@@ -144,8 +145,8 @@ func AllFaults() []Fault {
 	}, failpointFaults()...)
 }
 
-// ClockRate draws the rate of a node's clock: within 2.5 % of the true one, so
-// that two differ by 5 % at most, the promise's limit; often at its ends.
+// ClockRate draws a clock rate within 2.5% of true time, so that two clocks differ by at most
+// 5%, the limit that the guarantees assume. It favors the extremes.
 func ClockRate(rng *rand.Rand) float64 {
 	switch rng.IntN(3) {
 	case 0:

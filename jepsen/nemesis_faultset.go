@@ -10,32 +10,32 @@ import (
 	"time"
 )
 
-// What only real machines can suffer.
+// Verbs that need real processes.
 const (
 	VerbCrashHost Verb = "crash-host" // kill -9 of the node, its guard and its commands
-	VerbDisk      Verb = "disk"       // nothing more can be written
-	VerbDrain     Verb = "drain"      // by an operator
+	VerbDisk      Verb = "disk"       // disk writes fail
+	VerbDrain     Verb = "drain"      // an operator drains the node
 )
 
-// Machines is a Cluster of real processes. Methods bear nodes that are down.
+// Machines is a Cluster of real processes. Its methods tolerate nodes that are down.
 type Machines interface {
 	Cluster
 	// CrashHost kills everything that runs on a node's machine.
 	CrashHost(node string)
 	FillDisk(node string) error
 	FreeDisk(node string) error
-	// Drain drains a node through whichever other answers; Undrain takes that back.
+	// Drain drains a node through any node that responds. Undrain reverses that.
 	Drain(ctx context.Context, node string) error
 	Undrain(ctx context.Context, node string) error
 }
 
-// FaultSet is a kind of torment that a user may ask for by name.
+// FaultSet is a named group of faults that a user can select with --nemesis.
 type FaultSet struct {
 	Name, What string
 	Faults     []Fault
 }
 
-// Plagues are those that there are.
+// Plagues returns all fault sets.
 func Plagues() []FaultSet {
 	all := AllFaults()
 	some := func(names ...string) (picked []Fault) {
@@ -47,21 +47,21 @@ func Plagues() []FaultSet {
 		return picked
 	}
 	return []FaultSet{
-		{"partition", "nodes are cut off from each other, both ways or one way", some("cut", "cut-link", "cut-outgoing", "cut-incoming", "cut-one-way", "cut-all", "isolate-leader")},
-		{"kill", "kill -9 of a node, of all that runs on its machine, of two nodes", append(some("crash", "crash-two"), crashHost)},
-		{"pause", "SIGSTOP of a node, longer and shorter than its sessions live", some("pause")},
-		{"restart", "a node leaves gracefully and starts again", some(faultRestart)},
-		{"slow-network", "packets are delayed and lost", append(some("lossy"), slowNode)},
-		{"full-disk", "nothing more can be written on a node", []Fault{fullDisk}},
-		{"step-down", "another node leads", some("step-down")},
-		{"drain", "an operator drains a node, and takes that back", []Fault{drained}},
-		{"replace", "rolling deploys: replicas get a new ID, address and disk, paced by readiness", replaceFaults()},
-		{"scale", "the number of replicas changes, between 1 and 7", scaleFaults()},
+		{"partition", "cut the network between nodes, in one or both directions", some("cut", "cut-link", "cut-outgoing", "cut-incoming", "cut-one-way", "cut-all", "isolate-leader")},
+		{"kill", "SIGKILL one node, two nodes, or every process of a node's host", append(some("crash", "crash-two"), crashHost)},
+		{"pause", "SIGSTOP a node for more or less than the session TTL", some("pause")},
+		{"restart", "stop a node gracefully and start it again", some(faultRestart)},
+		{"slow-network", "delay and drop packets", append(some("lossy"), slowNode)},
+		{"full-disk", "fill a node's disk, or make its writes fail", []Fault{fullDisk}},
+		{"step-down", "transfer raft leadership", some("step-down")},
+		{"drain", "drain a node, then undrain it", []Fault{drained}},
+		{"replace", "rolling deploy: give replicas a new ID, address and disk", replaceFaults()},
+		{"scale", "scale to between 1 and 7 replicas", scaleFaults()},
 	}
 }
 
-// ChoosePlagues returns those that are named; for none, all that leave the members
-// as they are.
+// ChoosePlagues returns the named fault sets. Without names it returns all sets that do not
+// change the membership.
 func ChoosePlagues(names []string) ([]FaultSet, error) {
 	all := Plagues()
 	if len(names) == 0 {
@@ -71,7 +71,7 @@ func ChoosePlagues(names []string) ([]FaultSet, error) {
 	for _, name := range names {
 		i := slices.IndexFunc(all, func(p FaultSet) bool { return p.Name == name })
 		if i < 0 {
-			return nil, fmt.Errorf("%q is no nemesis; there are %s", name, strings.Join(PlagueNames(all), ", "))
+			return nil, fmt.Errorf("unknown fault set %q (valid: %s)", name, strings.Join(PlagueNames(all), ", "))
 		}
 		if !slices.ContainsFunc(chosen, func(p FaultSet) bool { return p.Name == name }) {
 			chosen = append(chosen, all[i])
@@ -80,14 +80,14 @@ func ChoosePlagues(names []string) ([]FaultSet, error) {
 	return chosen, nil
 }
 
-// needs reports whether a fault of the plagues needs v.
+// needs reports whether any fault in the sets needs v.
 func needs(sets []FaultSet, v Verb) bool {
 	return slices.ContainsFunc(sets, func(p FaultSet) bool {
 		return slices.ContainsFunc(p.Faults, func(f Fault) bool { return slices.Contains(f.Needs, v) })
 	})
 }
 
-// PlagueNames are the names of plagues.
+// PlagueNames returns the names of the fault sets.
 func PlagueNames(all []FaultSet) (names []string) {
 	for _, p := range all {
 		names = append(names, p.Name)
@@ -95,8 +95,8 @@ func PlagueNames(all []FaultSet) (names []string) {
 	return names
 }
 
-// Available are the plagues with those of their faults that c can suffer; of each
-// fault that it can't, missing says why.
+// Available returns the fault sets reduced to the faults that c supports. missing gives the
+// reason for each fault that was dropped.
 func Available(all []FaultSet, c Cluster) (can []FaultSet, missing []string) {
 	for _, p := range all {
 		var faults []Fault
@@ -114,9 +114,9 @@ func Available(all []FaultSet, c Cluster) (can []FaultSet, missing []string) {
 	return can, missing
 }
 
-// BalancedSchedule draws a schedule in which each plague comes as often as any other,
-// one fault every 2 to 9 s, over in time for the last to be healed by length. The
-// seed decides everything but who leads.
+// BalancedSchedule draws a schedule in which all fault sets occur equally often, with one
+// fault every 2 to 9 s. The last faults are shortened to end at about length. The seed
+// determines everything except which node is the leader.
 func BalancedSchedule(seed int64, sets []FaultSet, nodes []string, length time.Duration) []Step {
 	rng := rand.New(rand.NewPCG(uint64(seed), 0x746f7274))
 	var steps []Step
@@ -130,16 +130,16 @@ func BalancedSchedule(seed int64, sets []FaultSet, nodes []string, length time.D
 		s := newStep(rng, f, nodes, at)
 		s.For = min(s.For, max(length-at, 500*time.Millisecond))
 		if f.Heal == nil {
-			s.For = time.Second // it is over at once: what follows from it is not
+			s.For = time.Second // the action is instantaneous, but its effects are not
 		}
 		steps = append(steps, s)
 	}
 	return steps
 }
 
-var errNoMachine = errors.New("this needs real processes")
+var errNoMachine = errors.New("this fault needs real processes")
 
-// onMachine makes half of a fault of real machines.
+// onMachine adapts do to Fault.Inject or Fault.Heal.
 func onMachine(do func(ctx context.Context, m Machines, s Step) error) func(context.Context, *Nemesis, Step) error {
 	return func(ctx context.Context, n *Nemesis, s Step) error {
 		m, ok := n.C.(Machines)
@@ -169,7 +169,7 @@ var drained = Fault{
 	Heal:   onMachine(func(ctx context.Context, m Machines, s Step) error { return m.Undrain(ctx, s.Node) }),
 }
 
-// slowNode delays what goes to and comes from one node, and loses little of it.
+// slowNode delays all traffic to and from one node, and drops a little of it.
 var slowNode = Fault{
 	Name: "slow-node", Needs: []Verb{VerbShape}, Weight: 4, Hits: hitsNode,
 	Draw: func(rng *rand.Rand, s *Step) {

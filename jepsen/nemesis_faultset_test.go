@@ -10,7 +10,8 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// TestFaultSetSelection ensures that names are checked, and that none means all with fixed members.
+// TestFaultSetSelection ensures that names are validated, and that the default is all sets
+// with fixed membership.
 func TestFaultSetSelection(t *testing.T) {
 	all, err := jepsen.ChoosePlagues(nil)
 	if err != nil {
@@ -21,7 +22,7 @@ func TestFaultSetSelection(t *testing.T) {
 	}
 	for _, p := range all {
 		if len(p.Faults) == 0 || p.What == "" {
-			t.Errorf("%s has %d faults and says %q", p.Name, len(p.Faults), p.What)
+			t.Errorf("%s has %d faults and the description %q", p.Name, len(p.Faults), p.What)
 		}
 	}
 	some, err := jepsen.ChoosePlagues([]string{"pause", "scale", "kill", "pause"})
@@ -29,22 +30,22 @@ func TestFaultSetSelection(t *testing.T) {
 		t.Errorf("%v, %v", jepsen.PlagueNames(some), err)
 	}
 	if _, err := jepsen.ChoosePlagues([]string{"flood"}); err == nil || !strings.Contains(err.Error(), `"flood"`) || !strings.Contains(err.Error(), "partition") {
-		t.Errorf("%v: want it to name what there is", err)
+		t.Errorf("%v: want an error that lists the valid names", err)
 	}
 }
 
-// TestBalancedSchedule ensures that a seed gives one schedule, that each plague comes as
-// often as any other, and that all is over in time.
+// TestBalancedSchedule ensures that a seed determines the schedule, that all fault sets occur
+// equally often, and that all faults end in time.
 func TestBalancedSchedule(t *testing.T) {
 	all := jepsen.Plagues()
 	nodes := []string{"n1", "n2", "n3"}
 	const length = 10 * time.Minute
 	steps := jepsen.BalancedSchedule(7, all, nodes, length)
 	if !reflect.DeepEqual(steps, jepsen.BalancedSchedule(7, all, nodes, length)) {
-		t.Error("one seed, two schedules")
+		t.Error("the same seed gave different schedules")
 	}
 	if reflect.DeepEqual(steps, jepsen.BalancedSchedule(8, all, nodes, length)) {
-		t.Error("two seeds, one schedule")
+		t.Error("different seeds gave the same schedule")
 	}
 	of := map[string]string{}
 	for _, p := range all {
@@ -56,12 +57,12 @@ func TestBalancedSchedule(t *testing.T) {
 	for _, s := range steps {
 		seen[of[s.Fault]]++
 		if s.At >= length || s.At+s.For > length+time.Second {
-			t.Errorf("%v goes on after %v", s, length)
+			t.Errorf("%v lasts beyond %v", s, length)
 		}
 	}
 	for _, p := range all {
 		if n, each := seen[p.Name], len(steps)/len(all); n < each || n > each+1 {
-			t.Errorf("%s comes %d times of %d", p.Name, n, len(steps))
+			t.Errorf("%s occurs %d times in %d steps", p.Name, n, len(steps))
 		}
 	}
 }

@@ -16,7 +16,7 @@ type platform interface {
 	Endpoint(host string) Endpoint
 	// Provision gives a vacant host an empty data directory and a new node ID.
 	Provision(host, id string) error
-	// Supervise sets whether the host's replica exists. Start ignores one that doesn't.
+	// Supervise sets whether the host's replica exists. Start ignores one that does not.
 	Supervise(host string, on bool)
 	// Terminate stops a replica gracefully and waits for it to exit.
 	Terminate(host string)
@@ -24,14 +24,15 @@ type platform interface {
 	Decommission(ctx context.Context, host string) error
 	RemoveMember(ctx context.Context, via, id string) error
 	Ready(ctx context.Context, host string) bool
-	// Voters returns the sorted IDs of the voters that a replica knows, nil if it doesn't answer.
+	// Voters returns the sorted IDs of the voters that a replica knows, or nil if it does not
+	// respond.
 	Voters(ctx context.Context, host string) []string
 }
 
 // Faults that an orchestrator records.
 const (
-	faultStop       = "stop"        // a replica stops gracefully, for good
-	faultKill       = "kill"        // a replica is killed, for good
+	faultStop       = "stop"        // a replica stops gracefully and permanently
+	faultKill       = "kill"        // a replica is killed permanently
 	faultNoMajority = "no-majority" // at least half of the voters are hit or deleted
 )
 
@@ -68,7 +69,7 @@ type replica struct{ host, id string }
 
 type operation func(ctx context.Context)
 
-// deployCounts is what an orchestrator has done.
+// deployCounts counts the actions of an orchestrator.
 type deployCounts struct {
 	Started, Stopped, Killed, Left, Removed int
 	// Disturbed counts the stops that overlapped another fault, RolledBack those of them that were undone.
@@ -122,12 +123,12 @@ func (o *orchestrator) Finish(limit time.Duration) (deployCounts, error) {
 	o.cancel()
 	o.watching.Wait()
 	if o.stuckAt != "" {
-		return o.counts, fmt.Errorf("%v after all faults were healed, the deployment still waits for %s", limit, o.stuckAt)
+		return o.counts, fmt.Errorf("%v after all faults were healed, the deployment is still waiting for %s", limit, o.stuckAt)
 	}
 	return o.counts, nil
 }
 
-// Nemesis returns one whose faults hit only hosts that have a replica.
+// Nemesis returns a Nemesis whose faults hit only hosts that have a replica.
 func (o *orchestrator) Nemesis(faults []Fault) *Nemesis {
 	return &Nemesis{C: o.p, R: o.r, Faults: faults, orchestrator: o}
 }
@@ -136,12 +137,12 @@ func (o *orchestrator) Nemesis(faults []Fault) *Nemesis {
 func (o *orchestrator) submit(s Step, op operation) {
 	select {
 	case o.ops <- func(ctx context.Context) {
-		o.r.Notef("", "orchestrator: begins %v", s)
+		o.r.Notef("", "orchestrator: starting %v", s)
 		o.paced = false // the previous operation may have ended a moment ago
 		op(ctx)
 	}:
 	default:
-		o.r.Notef("", "orchestrator: busy, skips %v", s)
+		o.r.Notef("", "orchestrator: busy, skipping %v", s)
 	}
 }
 
@@ -171,7 +172,7 @@ func (o *orchestrator) vacate(host string) {
 	o.absent[host] = o.r.Fault(FaultAbsent, []string{host}, host+" has no replica")
 }
 
-// await polls until ok. It returns false if ctx ends first.
+// await polls until ok returns true. It returns false if ctx is done first.
 func (o *orchestrator) await(ctx context.Context, what string, ok func() bool) bool {
 	for ctx.Err() == nil {
 		if ok() {
@@ -219,7 +220,7 @@ func (o *orchestrator) run(ctx context.Context, batch []replica) bool {
 		o.p.Supervise(r.host, true)
 	}
 	for _, r := range batch {
-		o.r.Notef(r.host, "orchestrator: starts %s", r.id)
+		o.r.Notef(r.host, "orchestrator: starting replica %s", r.id)
 		if err := o.p.Start(r.host, false); err != nil {
 			o.r.Found(CheckRecovery, "start %s: %v", r.id, err)
 		}
@@ -245,8 +246,8 @@ const (
 // floor is the default of node.Config.MinVoters.
 func (o *orchestrator) floor() int { return min(max(3, o.size), defaultVoters) }
 
-// graceful is how to stop replicas of a deployment that is to have size of them.
-// Below the floor a persistent node keeps its vote unless it is told to leave.
+// graceful returns the stop method for a deployment that will have size replicas. Below the
+// floor, a persistent node keeps its vote unless it leaves explicitly.
 func (o *orchestrator) graceful(size int) stopMethod {
 	if size < o.floor() && !o.ephemeral {
 		return byLeave
@@ -272,7 +273,7 @@ func (o *orchestrator) remove(ctx context.Context, batch []replica, how stopMeth
 		o.counts.Disturbed += len(batch)
 		if (len(batch) > 1 || len(before) < 3) && !o.serves(ctx, rest) {
 			o.counts.RolledBack += len(batch)
-			o.r.Notef("", "orchestrator: no quorum after a stop that a fault disturbed; rolls back")
+			o.r.Notef("", "orchestrator: no quorum after a stop that overlapped a fault; rolling back")
 			o.run(ctx, batch)
 			return false
 		}
@@ -289,7 +290,7 @@ func (o *orchestrator) remove(ctx context.Context, batch []replica, how stopMeth
 	return true
 }
 
-// stop ends the processes of replicas and returns a function that ends the fault.
+// stop stops the processes of replicas and returns a function that closes the fault's window.
 func (o *orchestrator) stop(ctx context.Context, batch []replica, how stopMethod) (over func()) {
 	fault, count := faultStop, &o.counts.Stopped
 	switch how {
@@ -329,7 +330,7 @@ func (o *orchestrator) stop(ctx context.Context, batch []replica, how stopMethod
 }
 
 // disturbedSince reports whether a fault that the orchestrator did not cause was
-// active since t, or so shortly before that an election may have been under way.
+// active since t, or so shortly before that an election may have been in progress.
 func (o *orchestrator) disturbedSince(t time.Duration) bool {
 	o.r.mu.Lock()
 	defer o.r.mu.Unlock()
@@ -339,7 +340,7 @@ func (o *orchestrator) disturbedSince(t time.Duration) bool {
 	})
 }
 
-// serves reports whether one of the replicas answers a linearizable read within an election.
+// serves reports whether one of the replicas serves a linearizable read within an election.
 func (o *orchestrator) serves(ctx context.Context, replicas []replica) bool {
 	ctx, cancel := context.WithTimeout(ctx, o.r.h.Meta.Bounds.Election)
 	defer cancel()
@@ -358,7 +359,7 @@ func (o *orchestrator) serves(ctx context.Context, replicas []replica) bool {
 // the floor the cluster keeps a dead voter by design, so an operator removes it.
 func (o *orchestrator) awaitVoters(ctx context.Context) bool {
 	all := o.current()
-	return o.await(ctx, "the voters to be the replicas that exist", func() bool {
+	return o.await(ctx, "the voters to match the existing replicas", func() bool {
 		agree := map[string]int{}
 		for _, r := range all {
 			voters := o.p.Voters(ctx, r.host)
@@ -383,14 +384,14 @@ func (o *orchestrator) removeMember(ctx context.Context, via, id string) bool {
 	if o.p.RemoveMember(ctx, via, id) != nil {
 		return false
 	}
-	o.r.Notef(via, "orchestrator: has removed member %s", id)
+	o.r.Notef(via, "orchestrator: removed member %s", id)
 	o.counts.Removed++
 	return true
 }
 
-// watchMajority records the times at which a running replica knows a set of voters
-// of which no majority is undisturbed. The take-over bounds don't apply then. If it
-// lasts because too many voters were deleted, the recovery check fails.
+// watchMajority records the periods in which a running replica knows a voter set without an
+// undisturbed majority. The takeover bounds do not apply then. If such a period lasts because
+// too many voters were deleted, the recovery check fails.
 func (o *orchestrator) watchMajority(ctx context.Context) {
 	var over func()
 	for sleep(ctx, 4*o.poll) {

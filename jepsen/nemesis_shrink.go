@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// Shrink returns the smallest schedule it can find that still fails: first it
-// drops faults, halves of the schedule before single ones, then it makes those
-// that are left shorter and has them come sooner. What fails is asked as often
-// as that takes; once it answers false for good, the smallest so far is returned.
+// Shrink returns the smallest schedule it can find for which fails returns true. It first
+// drops faults, large parts before single ones, then shortens the remaining faults and moves
+// them earlier. fails is called many times. To stop early, make it return false from then on;
+// Shrink returns the smallest schedule so far.
 func Shrink(steps []Step, fails func([]Step) bool) []Step {
 	steps = dropFaults(slices.Clone(steps), fails)
 	for i := range steps {
@@ -20,7 +20,7 @@ func Shrink(steps []Step, fails func([]Step) bool) []Step {
 			return s[i].For >= 100*time.Millisecond
 		})
 	}
-	for i := range steps { // the pause before each
+	for i := range steps { // shorten the pause before each fault
 		before := time.Duration(0)
 		if i > 0 {
 			before = steps[i-1].At
@@ -36,8 +36,8 @@ func Shrink(steps []Step, fails func([]Step) bool) []Step {
 	return steps
 }
 
-// dropFaults leaves out parts of the schedule, smaller and smaller ones, until no
-// single fault can be spared (Zeller's delta debugging).
+// dropFaults removes ever smaller parts of the schedule until no single fault can be removed
+// (Zeller's delta debugging).
 func dropFaults(steps []Step, fails func([]Step) bool) []Step {
 	for size := (len(steps) + 1) / 2; size > 0; {
 		dropped := false
@@ -59,8 +59,8 @@ func dropFaults(steps []Step, fails func([]Step) bool) []Step {
 	return steps
 }
 
-// shorten applies less to steps for as long as less says that it may and the
-// outcome fails.
+// shorten applies less to steps repeatedly, as long as less returns true and the result still
+// fails.
 func shorten(steps []Step, fails func([]Step) bool, less func([]Step) bool) {
 	for {
 		next := slices.Clone(steps)
@@ -71,7 +71,7 @@ func shorten(steps []Step, fails func([]Step) bool, less func([]Step) bool) {
 	}
 }
 
-// ReadSchedule reads the seed and the schedule of a report.json.
+// ReadSchedule reads the seed and the schedule from a report.json.
 func ReadSchedule(file string) (seed int64, steps []Step, err error) {
 	raw, err := os.ReadFile(file)
 	if err != nil {
@@ -79,10 +79,10 @@ func ReadSchedule(file string) (seed int64, steps []Step, err error) {
 	}
 	var r reportFile
 	if err := json.Unmarshal(raw, &r); err != nil {
-		return 0, nil, fmt.Errorf("schedule: %s is no report.json: %w", file, err)
+		return 0, nil, fmt.Errorf("schedule: %s is not a valid report.json: %w", file, err)
 	}
 	if r.Schedule == nil {
-		r.Schedule = []Step{} // none, which is not the one that the seed draws
+		r.Schedule = []Step{} // an empty schedule; nil would mean drawing one from the seed
 	}
 	return r.Meta.Seed, r.Schedule, nil
 }

@@ -15,8 +15,7 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// TestShrink ensures that what does not matter is left out, and what is left made
-// short.
+// TestShrink ensures that irrelevant faults are dropped and the rest are shortened.
 func TestShrink(t *testing.T) {
 	var steps []jepsen.Step
 	for i := range 13 {
@@ -30,14 +29,14 @@ func TestShrink(t *testing.T) {
 		fails func([]jepsen.Step) bool
 		want  []jepsen.Step
 	}{
-		{"two that are far apart, one of them for a while", func(s []jepsen.Step) bool { return has(s, "f2", 3*time.Second) && has(s, "f11", 0) }, []jepsen.Step{
+		{"two distant faults, one with a minimum duration", func(s []jepsen.Step) bool { return has(s, "f2", 3*time.Second) && has(s, "f11", 0) }, []jepsen.Step{
 			{At: 750 * time.Millisecond, For: 4 * s, Fault: "f2"}, {At: 1312500 * time.Microsecond, For: 125 * time.Millisecond, Fault: "f11"},
 		}},
 		{"any three", func(s []jepsen.Step) bool { return len(s) >= 3 }, []jepsen.Step{
 			{At: 687500 * time.Microsecond, For: 125 * time.Millisecond, Fault: "f10"}, {At: 1187500 * time.Microsecond, For: 125 * time.Millisecond, Fault: "f11"}, {At: 1687500 * time.Microsecond, For: 125 * time.Millisecond, Fault: "f12"},
 		}},
 		{"no fault at all", func([]jepsen.Step) bool { return true }, nil},
-		{"never again", func([]jepsen.Step) bool { return false }, steps},
+		{"never fails again", func([]jepsen.Step) bool { return false }, steps},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got := jepsen.Shrink(steps, c.fails)
@@ -47,13 +46,13 @@ func TestShrink(t *testing.T) {
 		})
 	}
 	if steps[2].For != 8*s || len(steps) != 13 {
-		t.Errorf("the schedule that was given has changed: %v", steps)
+		t.Errorf("Shrink modified its input: %v", steps)
 	}
 }
 
-// TestShrink_PlantedBug follows a bug all the way, as who finds one does: the schedule
-// of a report fails again with -replay, -shrink finds the part of it that matters,
-// what that keeps fails by itself, and does so for no other reason than the bug.
+// TestShrink_PlantedBug follows the debugging workflow end to end. A report's schedule fails
+// again with -replay, -shrink reduces it, and the result fails with the bug and passes without
+// it.
 func TestShrink_PlantedBug(t *testing.T) {
 	skipIfRaceOrShort(t)
 	self, err := os.Executable()
@@ -69,8 +68,8 @@ func TestShrink_PlantedBug(t *testing.T) {
 		return string(raw), err != nil
 	}
 	dir := t.TempDir()
-	// A queue keeps the place of a session that has ended: it takes two crashes for
-	// what is granted to the dead to stay with them.
+	// With DeadGrant, a queue keeps the place of an ended session. It takes two crashes for a
+	// key to stay with a dead session.
 	whole := filepath.Join(dir, "report.json")
 	schedule := []jepsen.Step{
 		{At: 2 * s, For: s, Fault: "wall-jump", Node: "n3", Jump: time.Minute},
@@ -90,8 +89,8 @@ func TestShrink_PlantedBug(t *testing.T) {
 	if !failed || !strings.Contains(out, jepsen.CheckTakeOver+": ") {
 		t.Fatalf("the bug was not caught by %s:\n%s", jepsen.CheckTakeOver, out)
 	}
-	if !regexp.MustCompile(`seed 4 failed [1-3] times more in [1-4] runs`).MatchString(out) {
-		t.Errorf("it is not said how often it failed again:\n%s", out)
+	if !regexp.MustCompile(`seed 4 failed [1-3] more times in [1-4] runs`).MatchString(out) {
+		t.Errorf("the output lacks the number of repeated failures:\n%s", out)
 	}
 	small := filepath.Join(dir, "TestSim_seed=4", "smallest", "report.json")
 	seed, steps, err := jepsen.ReadSchedule(small)
@@ -101,13 +100,13 @@ func TestShrink_PlantedBug(t *testing.T) {
 	if seed != 4 || len(steps) < 1 || len(steps) > 3 || slices.ContainsFunc(steps, func(s jepsen.Step) bool { return s.Fault != "crash" }) {
 		t.Errorf("seed %d, shrunk to %v, want one to three crashes of seed 4", seed, steps)
 	}
-	if !strings.Contains(out, fmt.Sprintf("%d of 5 faults will do", len(steps))) || !strings.Contains(out, "-schedule "+small) {
-		t.Errorf("it is not said what is left and how to run that:\n%s", out)
+	if !strings.Contains(out, fmt.Sprintf("%d of 5 faults suffice", len(steps))) || !strings.Contains(out, "-schedule "+small) {
+		t.Errorf("the output lacks the shrunk schedule or its command:\n%s", out)
 	}
 	if out, failed := run("-schedule", small, "-defect", "DeadGrant", "-test.count", "30", "-test.failfast", "-report", filepath.Join(dir, "again")); !failed || !strings.Contains(out, jepsen.CheckTakeOver+": ") {
-		t.Errorf("what is left does not fail %s by itself:\n%s", jepsen.CheckTakeOver, out)
+		t.Errorf("the shrunk schedule does not fail %s:\n%s", jepsen.CheckTakeOver, out)
 	}
 	if out, failed := run("-schedule", small, "-report", filepath.Join(dir, "sound")); failed {
-		t.Errorf("it fails without the bug:\n%s", out)
+		t.Errorf("the shrunk schedule fails without the bug:\n%s", out)
 	}
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-var catalogFlag = flag.Duration("catalog", 0, "how long TestProcessCatalog goes on as the seed says (0: as long as in a CI run)")
+var catalogFlag = flag.Duration("catalog", 0, "duration of the random faults in TestProcessCatalog (0: the CI default)")
 
 // catalogRig is a cluster of real processes that load and run workers.
 type catalogRig struct {
@@ -30,18 +30,18 @@ type catalogRig struct {
 	pool    *jepsen.CatalogPool
 	sources []string
 	digests map[string]string
-	late    map[string]*lateCode // by its name
+	late    map[string]*lateCode // by name
 }
 
-// lateCode is code that an https server gives out only when it is let.
+// lateCode is code that an HTTPS server withholds until its gate is closed.
 type lateCode struct {
 	source, text string
-	asked        chan struct{} // one for each time that somebody asks for it
-	gate         chan struct{} // closed: it comes
+	asked        chan struct{} // receives once per request
+	gate         chan struct{} // close it to serve the code
 }
 
-// newCatalogRig starts the nodes and what watches them. Workers are commands: one
-// that tells the observer what it does, one that is done at once, one that is none.
+// newCatalogRig starts the nodes and their observers. The workers are commands: one reports to
+// the observer, one exits at once, and one is not executable.
 func newCatalogRig(t *testing.T, name string) *catalogRig {
 	t.Helper()
 	c := &catalogRig{rig: bareRig(t), pool: &jepsen.CatalogPool{Most: 30, Alive: 12}, digests: map[string]string{}, late: map[string]*lateCode{}}
@@ -63,7 +63,7 @@ func newCatalogRig(t *testing.T, name string) *catalogRig {
 	return c
 }
 
-// serve gives code out from an https server that the nodes trust.
+// serve serves code from an HTTPS server that the nodes trust.
 func (c *catalogRig) serve(text string, names ...string) {
 	origin := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		code := c.late[r.URL.Path[1:]]
@@ -98,7 +98,7 @@ func (c *catalogRig) endpoint(node string) jepsen.CatalogEndpoint {
 	return c.at(node)
 }
 
-// operator asks for changes through any node.
+// operator returns an operator that uses any node.
 func (c *catalogRig) operator(i int) *jepsen.CatalogOperator {
 	return &jepsen.CatalogOperator{
 		Name: fmt.Sprintf("o%d", i+1), R: c.r, Rng: rand.New(rand.NewPCG(uint64(cmp.Or(*seedFlag, 1)), uint64(200+i))), Nodes: c.Nodes(),
@@ -106,7 +106,8 @@ func (c *catalogRig) operator(i int) *jepsen.CatalogOperator {
 	}
 }
 
-// driver waits until somebody loads the worker, and says who: "" = anybody just now.
+// driver waits until a node loads the worker, or any worker if id is "", and returns that
+// node.
 func (c *catalogRig) driver(id, via string, within time.Duration) (node string) {
 	for deadline := c.r.Now() + within; ; {
 		ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
@@ -119,13 +120,13 @@ func (c *catalogRig) driver(id, via string, within time.Duration) (node string) 
 	}
 }
 
-// lateLoad has a worker created and started whose code does not come, and returns
-// who loads it.
+// lateLoad creates and starts a worker whose code is withheld, and returns the node that loads
+// it.
 func (c *catalogRig) lateLoad(name string) (code *lateCode, id, driver string) {
 	c.t.Helper()
 	code = c.late[name]
 	o := c.operator(9)
-	o.Name, o.Pool = "director-"+name, &jepsen.CatalogPool{} // nobody else touches it
+	o.Name, o.Pool = "director-"+name, &jepsen.CatalogPool{} // keep it from the other operators
 	id, err := o.CreateStarted(c.t.Context(), jepsen.NewWorker{Name: name, Source: code.source})
 	if err != nil {
 		c.t.Fatal(err)
@@ -136,20 +137,19 @@ func (c *catalogRig) lateLoad(name string) (code *lateCode, id, driver string) {
 		c.t.Fatalf("no node fetches %s\n%s", code.source, c.logs())
 	}
 	if driver = c.driver(id, c.up(), 5*time.Second); driver == "" {
-		c.t.Fatal("nobody loads the worker")
+		c.t.Fatal("no node is loading the worker")
 	}
 	return code, id, driver
 }
 
-// up is a node that is there.
+// up returns a node that is probably running.
 func (c *catalogRig) up() string {
 	return cmp.Or(c.Leader(), c.Nodes()[0])
 }
 
-// killDriver kills the node that loads a worker whose code does not come, with
-// its guard; the code comes, and another node finishes the load. again: the killed
-// node is started at once. It returns how long it took from the death until the
-// worker runs.
+// killDriver kills a node and its guard while it waits for a worker's code, and then serves
+// the code so that another node finishes the load. With again, the killed node restarts at
+// once. It returns the time from the kill until the worker runs.
 func (c *catalogRig) killDriver(name string, again bool) time.Duration {
 	c.t.Helper()
 	code, id, driver := c.lateLoad(name)
@@ -163,8 +163,8 @@ func (c *catalogRig) killDriver(name string, again bool) time.Duration {
 	return c.finishedAfter(at, id, driver, c.again, healed)
 }
 
-// pauseDriver stops the node that loads a worker for longer than its lease lasts:
-// another loads it, and what the first has to say when it goes on comes too late.
+// pauseDriver pauses the loading node for longer than its lease. Another node loads the
+// worker, and the first one's result arrives too late.
 func (c *catalogRig) pauseDriver(name string) time.Duration {
 	c.t.Helper()
 	code, id, driver := c.lateLoad(name)
@@ -175,8 +175,8 @@ func (c *catalogRig) pauseDriver(name string) time.Duration {
 	return c.finishedAfter(at, id, driver, c.Resume, healed)
 }
 
-// finishedAfter waits until a worker runs whose driver was struck, has the driver
-// come back, and returns how long the first took; 0 if it was not to be seen.
+// finishedAfter waits until the worker runs, brings its failed driver back, and returns the
+// time since at, or 0 if the worker did not run.
 func (c *catalogRig) finishedAfter(at time.Duration, id, driver string, back func(node string), healed func()) time.Duration {
 	c.t.Helper()
 	run, ok := c.owner(fsm.WorkerKey(id), at, procSettings.TTL+8*time.Second)
@@ -189,7 +189,7 @@ func (c *catalogRig) finishedAfter(at time.Duration, id, driver string, back fun
 	return run.Start - at
 }
 
-// crashAll kills a node and all that belongs to it, its guard first of all.
+// crashAll kills a node, its guard and its commands.
 func (c *catalogRig) crashAll(node string) {
 	kids := descendants(c.Pid(node))
 	c.Crash(node)
@@ -205,7 +205,7 @@ func (c *catalogRig) again(node string) {
 	}
 }
 
-// withGuards is a fault: the death of a node with its guard and all that it runs.
+// withGuards returns a fault that calls crashAll.
 func (c *catalogRig) withGuards() jepsen.Fault {
 	return jepsen.Fault{
 		Name: "kill-all", Needs: []jepsen.Verb{jepsen.VerbCrash}, Weight: 14,
@@ -214,9 +214,8 @@ func (c *catalogRig) withGuards() jepsen.Fault {
 	}
 }
 
-// TestProcessCatalog has operators change the workers of three real nodes, over
-// HTTP, while drivers of loads are killed and stopped in the middle of them, and
-// whatever else the seed says.
+// TestProcessCatalog changes the workers of three real nodes over HTTP. It kills and pauses
+// nodes in the middle of loads, and then injects random faults.
 func TestProcessCatalog(t *testing.T) {
 	processTier(t)
 	c := newCatalogRig(t, "workers of processes on loopback")
@@ -247,6 +246,6 @@ func TestProcessCatalog(t *testing.T) {
 	n := jepsen.CountCatalog(rep.History)
 	t.Logf("%+v", n)
 	if n.Workers < 8 || n.Changes < 40 || n.Starts < 10 {
-		soakErrorf(t, "too little happened to judge by: %+v", n)
+		soakErrorf(t, "too little activity: %+v", n)
 	}
 }

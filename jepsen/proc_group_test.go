@@ -15,11 +15,10 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// procWorkloads are what real processes share out.
+// procWorkloads are the workloads of the group in the process tests.
 var procWorkloads = []string{"w00", "w01", "w02", "w03", "w04", "w05", "w06", "w07", "w08", "w09", "w10", "w11"}
 
-// startMembers are two programs over HTTP that take part in the group beside the
-// nodes; they stay as they are once calm is set.
+// startMembers starts two external members of the group. They stop leaving once calm is set.
 func (g *rig) startMembers(calm *atomic.Bool) {
 	for i := range 2 {
 		m := &jepsen.Member{
@@ -30,7 +29,7 @@ func (g *rig) startMembers(calm *atomic.Bool) {
 	}
 }
 
-// steering steers the group through a node that is up and goes on.
+// steering returns a Steering that uses any ready node.
 func (g *rig) steering() jepsen.HTTPSteering {
 	return jepsen.HTTPSteering{Name: "g", Any: func() *jepsen.HTTPEndpoint {
 		for _, n := range g.Nodes() {
@@ -45,8 +44,8 @@ func (g *rig) steering() jepsen.HTTPSteering {
 	}}
 }
 
-// rest waits until the group is as even as it gets, and notes that; what is not
-// even in time is noted too, for the judge.
+// rest waits until the group is balanced or the time is up, and records its state for the
+// checks.
 func (g *rig) rest(within time.Duration) {
 	g.t.Helper()
 	var r jepsen.SteadyState
@@ -89,8 +88,7 @@ func (g *rig) atRest() (r jepsen.SteadyState) {
 	return r
 }
 
-// worst waits until every workload of owner runs elsewhere since a moment, and
-// returns the longest time that took.
+// worst waits until every key has started a run after since, and returns the longest delay.
 func (g *rig) worst(keys []string, since, within time.Duration) (longest time.Duration) {
 	for _, k := range keys {
 		if run, ok := g.owner(k, since, within); ok {
@@ -100,7 +98,7 @@ func (g *rig) worst(keys []string, since, within time.Duration) (longest time.Du
 	return longest
 }
 
-// workloadsOf are the keys whose latest run is a node's.
+// workloadsOf returns the keys whose latest run is on node.
 func (g *rig) workloadsOf(node string) (keys []string) {
 	for _, w := range procWorkloads {
 		if run, ok := g.owner("g/"+w, 0, time.Second); ok && run.Node == node {
@@ -110,10 +108,9 @@ func (g *rig) workloadsOf(node string) (keys []string) {
 	return keys
 }
 
-// TestProcessGroup has three real nodes share out commands, and torments them:
-// kill -9 with and without the guard, SIGSTOP longer than the TTL, a rolling
-// restart; then programs over HTTP join and leave, and an operator drains,
-// cordons and moves, under faults as the seed says.
+// TestProcessGroup runs a group of commands on three real nodes under kill -9 with and without
+// the guard, SIGSTOP longer than the TTL, and a rolling restart. Then external members join
+// and leave, and an operator drains, cordons and moves, under random faults.
 func TestProcessGroup(t *testing.T) {
 	processTier(t)
 	g := newRig(t, "a group of processes on loopback", nil, procWorkloads)
@@ -123,7 +120,7 @@ func TestProcessGroup(t *testing.T) {
 		}
 	}
 	g.rest(20 * time.Second)
-	const bound = 4*time.Second + 4*time.Second // TTL, an election and what processes cost
+	const bound = 4*time.Second + 4*time.Second // a TTL, an election and process overhead
 
 	kill := func(name string, guard bool, victim string) {
 		t.Helper()
@@ -145,7 +142,7 @@ func TestProcessGroup(t *testing.T) {
 		healed()
 		g.rest(20 * time.Second)
 	}
-	other := func() string { // one that does not lead
+	other := func() string { // a follower
 		l := g.Leader()
 		return g.Nodes()[(slices.Index(g.Nodes(), l)+1)%3]
 	}
@@ -164,7 +161,7 @@ func TestProcessGroup(t *testing.T) {
 	healed()
 	g.rest(20 * time.Second)
 
-	// A rolling restart, as a deploy does it.
+	// A rolling restart, as in a deploy.
 	for _, n := range g.Nodes() {
 		healed = g.r.Fault("roll", []string{n}, "rolling restart of "+n)
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -182,12 +179,12 @@ func TestProcessGroup(t *testing.T) {
 	}
 	g.rest(20 * time.Second)
 
-	// And whatever the seed says.
+	// Random faults.
 	g.runGroupFaults(g.schedule(25 * time.Second))
 }
 
-// runGroupFaults carries a schedule out while members and an operator are at work,
-// and judges.
+// runGroupFaults executes a schedule while members and an operator are active, and checks the
+// history.
 func (g *rig) runGroupFaults(steps []jepsen.Step) {
 	g.t.Helper()
 	var calm atomic.Bool
@@ -206,12 +203,12 @@ func (g *rig) runGroupFaults(steps []jepsen.Step) {
 	g.finish(steps)
 }
 
-// TestProcessGroupPartition cuts the nodes of a group off from each other, each
-// of them in a network namespace of its own.
+// TestProcessGroupPartition partitions the nodes of a group, each in its own network
+// namespace.
 func TestProcessGroupPartition(t *testing.T) {
 	processTier(t)
 	if err := jepsen.NamespacesAvailable(); err != nil {
-		t.Skipf("no partition of real processes here: %v", err)
+		t.Skipf("cannot partition real processes on this machine: %v", err)
 	}
 	ns, err := jepsen.NewNamespaces([]string{"n1", "n2", "n3"})
 	if err != nil {

@@ -23,22 +23,22 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// rig is a cluster of real processes with everything that watches it.
+// rig is a cluster of real processes with its observer and clients.
 type rig struct {
 	*jepsen.Processes
 	t      *testing.T
 	r      *jepsen.Recorder
 	obs    *jepsen.Observer
 	dir    string
-	bin    string // of miwnode
-	self   string // of these tests, which are the work, too
+	bin    string // path of miwnode
+	self   string // path of the test binary, which is also the observed command
 	faults []jepsen.Fault
-	stop   context.CancelFunc // ends clients and readers
+	stop   context.CancelFunc // stops clients and readers
 	wg     sync.WaitGroup
 	ctx    context.Context
 }
 
-// binaryDir is where binary has built; TestMain removes it.
+// binaryDir is the output directory of binary. TestMain removes it.
 var binaryDir string
 
 // binary builds miwnode once for all tests of the process.
@@ -62,9 +62,8 @@ var procSettings = jepsen.Settings{
 	Singletons: []string{"solo1", "solo2", "solo3"}, WorkerStop: "100ms",
 }
 
-// newRig starts the nodes, each with runners of the singletons; group, if not
-// nil, are workloads that they share out instead. The network is loopback unless
-// one is given.
+// newRig starts nodes that run the singletons or, if group is not nil, those workloads. A nil
+// network means loopback.
 func newRig(t *testing.T, name string, network jepsen.Network, group []string) *rig {
 	t.Helper()
 	g := bareRig(t)
@@ -93,7 +92,7 @@ func newRig(t *testing.T, name string, network jepsen.Network, group []string) *
 	return g
 }
 
-// bareRig is a rig without nodes.
+// bareRig returns a rig without nodes.
 func bareRig(t *testing.T) *rig {
 	t.Helper()
 	bin, err := binary()
@@ -111,13 +110,13 @@ func bareRig(t *testing.T) *rig {
 	return &rig{t: t, dir: dir, bin: bin, self: self}
 }
 
-// sock is where the observer listens.
+// sock returns the observer's socket.
 func (g *rig) sock() string { return filepath.Join(g.dir, "obs.sock") }
 
 func rigSeed() int64 { return cmp.Or(*seedFlag, 1) }
 
-// wire starts three nodes, their observer and the readers of their events. The
-// network is loopback unless s has one; of the bounds, those that all share are set.
+// wire starts three nodes, their observer and their event readers. The network defaults to
+// loopback. It fills in the time bounds of b.
 func (g *rig) wire(s jepsen.Settings, name string, b jepsen.Bounds) {
 	g.t.Helper()
 	nodes := []string{"n1", "n2", "n3"}
@@ -142,7 +141,7 @@ func (g *rig) wire(s jepsen.Settings, name string, b jepsen.Bounds) {
 	g.ctx, g.stop = context.WithCancel(g.t.Context())
 	g.t.Cleanup(g.cleanup)
 	g.wg.Go(func() { g.r.Pulse(g.ctx, nodes) })
-	started := g.r.Fault(jepsen.FaultStart, nodes, "the nodes start")
+	started := g.r.Fault(jepsen.FaultStart, nodes, "cluster startup")
 	for _, n := range nodes {
 		if err := g.Start(n, false); err != nil {
 			g.t.Fatal(err)
@@ -155,7 +154,7 @@ func (g *rig) wire(s jepsen.Settings, name string, b jepsen.Bounds) {
 	}
 }
 
-// execute runs a worker under `miwnode exec` on node again and again.
+// execute repeatedly runs a command under `miwnode exec` on node.
 func (g *rig) execute(node string) {
 	self, _ := os.Executable()
 	for g.ctx.Err() == nil {
@@ -178,7 +177,7 @@ func (g *rig) execute(node string) {
 	}
 }
 
-// pause waits, or less when the rig ends.
+// pause sleeps for d, or until the rig stops.
 func (g *rig) pause(d time.Duration) {
 	select {
 	case <-time.After(d):
@@ -195,7 +194,7 @@ func (g *rig) ready(within time.Duration, nodes ...string) {
 	}
 }
 
-// logs is the end of every node's log.
+// logs returns the last lines of every node's log.
 func (g *rig) logs() string {
 	var b strings.Builder
 	for _, n := range g.Nodes() {
@@ -230,8 +229,8 @@ func (g *rig) cleanup() {
 	os.RemoveAll(g.dir)
 }
 
-// finish ends the work, compares the copies, stops the nodes and judges. The basic
-// checks, and those in seen, must have had something to look at.
+// finish stops the work, compares the replicas, stops the nodes and checks the history. The
+// basic checks, and those in seen, must have examined something.
 func (g *rig) finish(schedule []jepsen.Step, seen ...string) *jepsen.Report {
 	g.t.Helper()
 	g.ready(20*time.Second, g.Nodes()...)
@@ -246,7 +245,7 @@ func (g *rig) finish(schedule []jepsen.Step, seen ...string) *jepsen.Report {
 			g.t.Errorf("replay the events of %s: %v", n, err)
 		}
 	}
-	g.r.Fault(jepsen.FaultEnd, g.Nodes(), "the nodes end")
+	g.r.Fault(jepsen.FaultEnd, g.Nodes(), "cluster shutdown")
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	leaks := jepsen.Verdict{Check: jepsen.CheckLeaks, OK: true, Checked: len(g.Nodes())}
@@ -272,7 +271,7 @@ func (g *rig) finish(schedule []jepsen.Step, seen ...string) *jepsen.Report {
 	g.t.Log(rep.Summary())
 	for _, check := range append(seen, jepsen.CheckOverlap, jepsen.CheckAcks, jepsen.CheckEvents) {
 		if verdictOf(g.t, rep.Verdicts, check).Checked == 0 {
-			g.t.Errorf("%s had nothing to look at", check)
+			g.t.Errorf("%s had nothing to check", check)
 		}
 	}
 	if g.t.Failed() {
@@ -281,14 +280,14 @@ func (g *rig) finish(schedule []jepsen.Step, seen ...string) *jepsen.Report {
 	return rep
 }
 
-// settle gives every reader time to catch up and every key its owner.
+// settle gives the readers time to catch up and the keys time to get an owner.
 func (g *rig) settle() {
 	since := g.r.Now()
 	g.pause(procSettings.TTL + 5*time.Second)
 	g.r.Notef("", "settled since %v", since)
 }
 
-// sample compares the copies of all nodes at one revision.
+// sample records the replica hashes of all nodes at one revision.
 func (g *rig) sample() {
 	type copied struct {
 		revision uint64
@@ -336,7 +335,7 @@ func (g *rig) sample() {
 		}
 		g.pause(50 * time.Millisecond)
 	}
-	g.r.Notef("", "the copies were never seen at one revision")
+	g.r.Notef("", "the replicas were never sampled at the same revision")
 }
 
 // descendants lists all processes below pid.
@@ -375,7 +374,7 @@ func pids() []int {
 	return all
 }
 
-// processesOf lists the processes (zombies not) whose command line names dir.
+// processesOf lists the processes, except zombies, whose command line contains dir.
 func processesOf(dir string) []int {
 	var all []int
 	for _, p := range pids() {
@@ -412,14 +411,14 @@ func (g *rig) owner(key string, since, within time.Duration) (jepsen.Run, bool) 
 func processTier(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("the process tier takes minutes: left out by -short")
+		t.Skip("the process tier takes minutes; skipped with -short")
 	}
 	if runtime.GOOS != "linux" {
 		t.Skip("the process tier needs Linux")
 	}
 }
 
-// schedule draws from the faults that this cluster can suffer.
+// schedule draws from the faults that this cluster supports.
 func (g *rig) schedule(length time.Duration) []jepsen.Step {
 	seed := cmp.Or(*seedFlag, 1)
 	can := slices.DeleteFunc(jepsen.AllFaults(), func(f jepsen.Fault) bool { return f.Available(g) != nil })

@@ -9,21 +9,21 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// TestProcess torments three real nodes on loopback: kill -9 with and without
-// the guard, SIGSTOP shorter and longer than the TTL, a rolling restart, then
-// faults as the seed says.
+// TestProcess runs three real nodes on loopback under kill -9 with and without the guard,
+// SIGSTOP shorter and longer than the TTL, a rolling restart, and then random faults.
 func TestProcess(t *testing.T) {
 	processTier(t)
 	g := newRig(t, "processes on loopback", nil, nil)
-	slack := g.r.Now() // nothing before this counts below
+	slack := g.r.Now() // the baseline for the log line below
 	for _, k := range procSettings.Singletons {
 		if _, ok := g.owner(k, 0, 20*time.Second); !ok {
 			return
 		}
 	}
-	t.Logf("first runs %v after the observer's beginning", g.r.Now()-slack)
+	t.Logf("first runs after %v", g.r.Now()-slack)
 
-	// kill -9 of a holder, the guard lives: its commands die and the key passes on by proof.
+	// kill -9 of a holder: its guard kills the commands and proves the death, so the key
+	// passes on.
 	run, _ := g.owner("solo1", 0, time.Second)
 	healed := g.r.Fault("kill", []string{run.Node}, "kill -9 "+run.Node+", its guard lives")
 	at := g.r.Now()
@@ -37,7 +37,7 @@ func TestProcess(t *testing.T) {
 	g.ready(15*time.Second, run.Node)
 	healed()
 
-	// kill -9 of a holder and all that belongs to it, and the restart proves the death.
+	// kill -9 of a holder with its guard and commands: the restart proves the death.
 	g.settled()
 	run, _ = g.owner("solo1", 0, time.Second)
 	healed = g.r.Fault("kill-all", []string{run.Node}, "kill -9 "+run.Node+" with its guard")
@@ -77,7 +77,7 @@ func TestProcess(t *testing.T) {
 		healed()
 	}
 
-	// A rolling restart, one after the other as a deploy does it.
+	// A rolling restart, as in a deploy.
 	for _, n := range g.Nodes() {
 		healed = g.r.Fault("roll", []string{n}, "rolling restart of "+n)
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -94,18 +94,17 @@ func TestProcess(t *testing.T) {
 		healed()
 	}
 
-	// And whatever the seed says.
+	// Random faults.
 	steps := g.schedule(25 * time.Second)
 	(&jepsen.Nemesis{C: g, R: g.r, Faults: g.faults}).Run(t.Context(), steps)
 	g.finish(steps)
 }
 
-// TestProcessPartition cuts real nodes off from each other, each of them in a
-// network namespace of its own.
+// TestProcessPartition partitions real nodes, each in its own network namespace.
 func TestProcessPartition(t *testing.T) {
 	processTier(t)
 	if err := jepsen.NamespacesAvailable(); err != nil {
-		t.Skipf("no partition of real processes here: %v", err)
+		t.Skipf("cannot partition real processes on this machine: %v", err)
 	}
 	ns, err := jepsen.NewNamespaces([]string{"n1", "n2", "n3"})
 	if err != nil {

@@ -11,19 +11,19 @@ import (
 	"time"
 )
 
-// Report is the evidence of one run.
+// Report is the result of one run, with its evidence.
 type Report struct {
 	History  *History
 	Schedule []Step
 	Verdicts []Verdict
-	// Replay is the command that runs it again.
+	// Replay is the command that repeats the run.
 	Replay string
 }
 
-// OK tells whether every check passed.
+// OK reports whether every check passed.
 func (r *Report) OK() bool { return len(FailedChecks(r.Verdicts)) == 0 }
 
-// reportFile is report.json.
+// reportFile is the format of report.json.
 type reportFile struct {
 	Meta     Meta      `json:"meta"`
 	OK       bool      `json:"ok"`
@@ -33,7 +33,8 @@ type reportFile struct {
 	Counts   Counts    `json:"counts"`
 }
 
-// Counts say how much a history holds, so that an empty success is seen as such.
+// Counts summarizes the activity in a history, so that a run that passed without testing
+// anything can be recognized.
 type Counts struct {
 	Ops       int `json:"ops"`
 	Uncertain int `json:"uncertain"`
@@ -42,11 +43,11 @@ type Counts struct {
 	Events    int `json:"events"`
 	Faults    int `json:"faults"`
 	Samples   int `json:"samples"`
-	Moves     int `json:"moves"` // of workloads of groups
+	Moves     int `json:"moves"` // moves of group workloads
 	Rests     int `json:"rests"`
 }
 
-// Count counts what h holds.
+// Count counts the activity in h.
 func Count(h *History) Counts {
 	c := Counts{Ops: len(h.Ops), Runs: len(h.Runs), Events: len(h.Events), Samples: len(h.Samples), Rests: len(h.Rests)}
 	for i := range h.Ops {
@@ -70,7 +71,7 @@ func Count(h *History) Counts {
 	return c
 }
 
-// Files of a report's folder.
+// Files in a report directory.
 const (
 	historyFile  = "history.jsonl"
 	verdictFile  = "report.json"
@@ -78,7 +79,7 @@ const (
 	timelineFile = "report.txt"
 )
 
-// Write leaves report.html, report.txt, report.json and history.jsonl in dir.
+// Write writes report.html, report.txt, report.json and history.jsonl to dir.
 func (r *Report) Write(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("write report: %w", err)
@@ -89,7 +90,7 @@ func (r *Report) Write(dir string) error {
 	return r.writeVerdicts(dir)
 }
 
-// writeVerdicts writes everything but the history.
+// writeVerdicts writes all files except the history.
 func (r *Report) writeVerdicts(dir string) error {
 	if err := writeFile(dir, verdictFile, func(w io.Writer) error {
 		enc := json.NewEncoder(w)
@@ -119,8 +120,8 @@ func writeFile(dir, name string, fill func(io.Writer) error) error {
 	return nil
 }
 
-// Recheck judges the history in a report's folder again and rewrites the rest of
-// the report.
+// Recheck checks the history in a report directory again, and rewrites the other files of the
+// report.
 func Recheck(dir string) (*Report, error) {
 	f, err := os.Open(filepath.Join(dir, historyFile))
 	if err != nil {
@@ -131,7 +132,7 @@ func Recheck(dir string) (*Report, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", f.Name(), err)
 	}
-	var was reportFile // for the schedule, which is no part of the history
+	var was reportFile // the schedule is not part of the history
 	if raw, err := os.ReadFile(filepath.Join(dir, verdictFile)); err == nil {
 		if err := json.Unmarshal(raw, &was); err != nil {
 			return nil, fmt.Errorf("%s in %s: %w", verdictFile, dir, err)
@@ -144,10 +145,10 @@ func Recheck(dir string) (*Report, error) {
 	return r, r.writeVerdicts(dir)
 }
 
-// Summary is one line.
+// Summary returns the result in one line.
 func (r *Report) Summary() string {
 	m, c := r.History.Meta, Count(r.History)
-	what := "all promises held"
+	what := "all guarantees held"
 	if !r.OK() {
 		what = "FAILED: " + strings.Join(FailedChecks(r.Verdicts), ", ")
 	}
@@ -155,7 +156,7 @@ func (r *Report) Summary() string {
 		m.Length.Round(time.Second), c.Faults, c.Ops, c.Uncertain, c.Grants, c.Runs, c.Events)
 }
 
-// Faults lists what the failed checks found, each with the name of its check.
+// Faults returns all violations, each prefixed with the name of its check.
 func (r *Report) Faults() []string {
 	var all []string
 	for _, v := range r.Verdicts {
@@ -182,12 +183,12 @@ func (r *Report) text(w io.Writer) error {
 		if !v.OK {
 			state = "FAILED"
 		}
-		fmt.Fprintf(w, "  %-20s %-7s looked at %d\n", v.Check, state, v.Checked)
+		fmt.Fprintf(w, "  %-20s %-7s %d checked\n", v.Check, state, v.Checked)
 		for _, f := range v.Faults {
 			fmt.Fprintf(w, "      %s\n", f)
 		}
 	}
-	fmt.Fprint(w, "\nTimeline (observer's seconds; own = a client with its own session)\n")
+	fmt.Fprint(w, "\nTimeline (seconds since the start; own = a client with its own session)\n")
 	for _, l := range r.timeline() {
 		fmt.Fprintf(w, "  %9.3f  %s\n", l.at.Seconds(), l.text)
 	}
@@ -199,8 +200,7 @@ type timed struct {
 	text string
 }
 
-// timeline is faults, notes, and runs of the wanted keys and of any key that a
-// failed check names, in order of time.
+// timeline returns the faults, notes, runs and events in time order.
 func (r *Report) timeline() []timed {
 	h := r.History
 	var all []timed

@@ -5,15 +5,16 @@ import (
 	"time"
 )
 
-// Measure is how long something took, each time that it happened.
+// Measure is the distribution of one kind of duration.
 type Measure struct {
 	Name, What string
-	Took       []time.Duration // in order of length
-	// Bound is the longest that is promised; 0: nothing is promised, or it depends.
+	Took       []time.Duration // sorted in ascending order
+	// Bound is the guaranteed maximum, or 0 if there is no fixed one.
 	Bound time.Duration
 }
 
-// Quantile is the value that a part of all does not exceed; 0 of nothing.
+// Quantile returns the quantile for part, between 0 and 1. It returns 0 if there are no
+// values.
 func (m *Measure) Quantile(part float64) time.Duration {
 	if len(m.Took) == 0 {
 		return 0
@@ -21,14 +22,14 @@ func (m *Measure) Quantile(part float64) time.Duration {
 	return m.Took[min(int(part*float64(len(m.Took))), len(m.Took)-1)]
 }
 
-// Calls measures the calls of clients that were answered.
+// Calls returns the latencies of successful client calls.
 func (h *History) Calls() []Measure {
 	all := []Measure{
-		{Name: "acquire", What: "a grant, from asking to the answer"},
-		{Name: "release", What: "a release"},
+		{Name: "acquire", What: "acquiring a lease"},
+		{Name: "release", What: "releasing a lease"},
 		{Name: "read", What: "a linearizable read of a lease"},
-		{Name: "record", What: "the record of an execution, repeats included"},
-		{Name: "open", What: "a session"},
+		{Name: "record", What: "recording a job execution, including retries"},
+		{Name: "open", What: "opening a session"},
 	}
 	kinds := map[Kind]*Measure{KindAcquire: &all[0], KindRelease: &all[1], KindRead: &all[2], KindRecord: &all[3], KindOpen: &all[4]}
 	for _, o := range h.Ops {
@@ -39,9 +40,8 @@ func (h *History) Calls() []Measure {
 	return present(all)
 }
 
-// Gaps measures how long nobody ran a wanted key, by why the run before ended.
-// The bound is for those that one fault at most is to blame for; it counts an
-// election where the leader changed meanwhile.
+// Gaps returns the times between runs of wanted keys, grouped by the kind of gap. Each Bound
+// applies to gaps with at most one cause, and includes an election.
 func (h *History) Gaps() []Measure {
 	b := h.Meta.Bounds
 	all := make([]Measure, len(gapKinds))

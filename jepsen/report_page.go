@@ -20,16 +20,16 @@ var pageTemplate = template.Must(template.New("page.html").Funcs(template.FuncMa
 		raw, err := pageFiles.ReadFile("page/" + name)
 		return string(raw), err
 	},
-	"css": func(s string) template.CSS { return template.CSS(s) }, //nolint:gosec // our own file
-	"js":  func(s string) template.JS { return template.JS(s) },   //nolint:gosec // our own file
+	"css": func(s string) template.CSS { return template.CSS(s) }, // embedded file
+	"js":  func(s string) template.JS { return template.JS(s) },   // embedded file
 }).ParseFS(pageFiles, "page/page.html"))
 
-// WriteHTML writes the report as one page that needs nothing else.
+// WriteHTML writes the report as a self-contained HTML page.
 func (r *Report) WriteHTML(w io.Writer) error {
 	return pageTemplate.Execute(w, r.page())
 }
 
-// page is what the page shows. Times are in milliseconds where its script uses them.
+// page is the data for the HTML template. Times used by the script are in milliseconds.
 type page struct {
 	Title, Summary string
 	OK             bool
@@ -45,7 +45,7 @@ type page struct {
 	Data           pageData
 }
 
-// fact is one line of what was run.
+// fact is one row of the description of the run.
 type fact struct{ Name, Value string }
 
 type pageVerdict struct {
@@ -54,11 +54,11 @@ type pageVerdict struct {
 	Evidence  [][]passage
 }
 
-// passage is part of a text; it may be an instant.
+// passage is a part of a violation message: plain text, or a time that links to the timeline.
 type passage struct {
 	Text string
 	At   float64
-	Is   bool // an instant
+	Is   bool // the passage is a time
 }
 
 type pageMeasure struct {
@@ -71,7 +71,7 @@ type pageMeasure struct {
 	BoundMS             float64
 }
 
-// pageData is for the script.
+// pageData is the input of page.js.
 type pageData struct {
 	Nodes   []string     `json:"nodes"`
 	Length  float64      `json:"length"`
@@ -90,7 +90,7 @@ type pageKey struct {
 }
 
 type pageRun struct {
-	Node  int     `json:"n"` // -1: a program of its own
+	Node  int     `json:"n"` // -1 for a client with its own session
 	Proc  string  `json:"p"`
 	Token uint64  `json:"t"`
 	From  float64 `json:"a"`
@@ -105,7 +105,7 @@ type pageFault struct {
 	From  float64  `json:"a"`
 	To    float64  `json:"b"`
 	Text  string   `json:"text"`
-	Order bool     `json:"order"` // no fault: nothing may be late for it
+	Order bool     `json:"order"` // an operator action, which excuses no delay
 }
 
 type pageLeader struct {
@@ -113,7 +113,7 @@ type pageLeader struct {
 	At   float64 `json:"a"`
 }
 
-// pageRate are counts of calls by when they ended, or would have.
+// pageRate counts calls per interval by return time, or by call time if they never returned.
 type pageRate struct {
 	Step      float64 `json:"step"`
 	Done      []int   `json:"done"`
@@ -173,13 +173,13 @@ func (r *Report) page() page {
 	return p
 }
 
-// facts are what was run, and on what.
+// facts describes the run and its environment.
 func (h *History) facts() []fact {
 	all := []fact{
 		{"nodes", fmt.Sprintf("%d (%s)", len(h.Meta.Nodes), strings.Join(h.Meta.Nodes, ", "))},
 		{"seed", fmt.Sprint(h.Meta.Seed)},
-		{"observed for", h.Meta.Length.Round(time.Millisecond).String()},
-		{"bounds", fmt.Sprintf("TTL %v, election %v, commits and machinery %v", h.Meta.Bounds.TTL, h.Meta.Bounds.Election, h.Meta.Bounds.Slack)},
+		{"duration", h.Meta.Length.Round(time.Millisecond).String()},
+		{"bounds", fmt.Sprintf("TTL %v, election %v, commits and overhead %v", h.Meta.Bounds.TTL, h.Meta.Bounds.Election, h.Meta.Bounds.Slack)},
 	}
 	s := h.Meta.Setup
 	if s == nil {
@@ -190,26 +190,27 @@ func (h *History) facts() []fact {
 		timing = append(timing, "--"+name+" "+s.Timing[name])
 	}
 	all = append(all,
-		fact{"begun", s.Began.Format(time.RFC3339)},
+		fact{"started", s.Began.Format(time.RFC3339)},
 		fact{"nemesis", strings.Join(s.Nemesis, ", ")},
 		fact{"network", s.Network},
 		fact{"machine", s.Machine},
-		fact{"tested", s.Tested},
+		fact{"tested version", s.Tested},
 		fact{"binary", s.Binary},
-		fact{"tormented by", s.Version},
-		fact{"nodes' settings", strings.Join(timing, " ")},
+		fact{"harness version", s.Version},
+		fact{"node flags", strings.Join(timing, " ")},
 		fact{"command", strings.Join(s.Command, " ")},
 	)
 	if s.Stopped {
-		all = append(all, fact{"stopped", "before its time"})
+		all = append(all, fact{"stopped", "early"})
 	}
 	return all
 }
 
-// anInstant is how evidence tells one.
+// anInstant matches a time in a violation message. The page links only times that follow one
+// of these words.
 var anInstant = regexp.MustCompile(`\b(?:at|from|until|since) ((?:\d+h)?(?:\d+m)?\d+(?:\.\d+)?(?:ms|µs|s))\b`)
 
-// instants splits a text at the instants in it.
+// instants splits text into passages at the times in it.
 func instants(text string) (all []passage) {
 	from := 0
 	for _, m := range anInstant.FindAllStringSubmatchIndex(text, -1) {
@@ -223,7 +224,7 @@ func instants(text string) (all []passage) {
 	return append(all, passage{Text: text[from:]})
 }
 
-// mostValues is how many of a measure's values the page draws.
+// mostValues is the maximum number of values drawn for one measure.
 const mostValues = 400
 
 func pageMeasureOf(m Measure) pageMeasure {
@@ -241,7 +242,7 @@ func pageMeasureOf(m Measure) pageMeasure {
 	return p
 }
 
-// short is a duration in three digits.
+// short formats a duration with three significant digits.
 func short(d time.Duration) string {
 	switch {
 	case d >= 100*time.Second:
@@ -254,7 +255,7 @@ func short(d time.Duration) string {
 	return fmt.Sprintf("%.3g µs", float64(d)/float64(time.Microsecond))
 }
 
-// fill brings the history into the form that the script draws.
+// fill converts the history into the input of the script.
 func (h *History) fill(d *pageData) {
 	d.Nodes, d.Length = h.Meta.Nodes, ms(h.Meta.Length)
 	end := func(t time.Duration) float64 { return ms(min(t, h.Meta.Length)) }
@@ -287,7 +288,7 @@ func (h *History) fill(d *pageData) {
 	d.Rate = h.rate()
 }
 
-// unwanted are the keys that ran and that no node wants for itself, in order.
+// unwanted returns, sorted, the keys that ran but are not in Bounds.Wanted.
 func (h *History) unwanted() (keys []string) {
 	for _, k := range h.keys() {
 		if !slices.Contains(h.Meta.Bounds.Wanted, k) && len(h.runsOf(k)) > 0 {
@@ -297,7 +298,7 @@ func (h *History) unwanted() (keys []string) {
 	return keys
 }
 
-// rate counts calls in steps of a second, or longer ones in a long history.
+// rate counts calls per second, or per longer interval in a long history.
 func (h *History) rate() pageRate {
 	step := time.Second
 	for h.Meta.Length/step > 600 {

@@ -15,7 +15,7 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// reported is a history of processes with something of everything.
+// reported returns a process-tier history with most kinds of records.
 func reported() *jepsen.History {
 	m := meta(20 * s)
 	m.Tier, m.Name, m.Seed = "processes", "torture", 7
@@ -38,7 +38,8 @@ func reported() *jepsen.History {
 	}
 }
 
-// TestHistory_Processes ensures that what real processes add survives the file.
+// TestHistory_Processes ensures that the records of real processes survive being written and
+// read.
 func TestHistory_Processes(t *testing.T) {
 	h := reported()
 	h.Exits = []jepsen.Exit{{Node: "n1", At: s, Code: 2, Last: "why"}}
@@ -56,7 +57,7 @@ func TestHistory_Processes(t *testing.T) {
 	}
 }
 
-// TestReplay ensures that a run can be repeated as it was, with another report.
+// TestReplay ensures that the replay command keeps the seed and drops --report.
 func TestReplay(t *testing.T) {
 	m := reported().Meta
 	if got, want := jepsen.Replay(m), "./miwnode torture --for 20s --seed 7"; got != want {
@@ -68,14 +69,14 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// TestRecheck ensures that a report is judged anew from its history: a violation
-// that is planted there is found, told, and shown on the page.
+// TestRecheck ensures that a violation added to a saved history is found and shown on the
+// page.
 func TestRecheck(t *testing.T) {
 	dir := t.TempDir()
 	h := reported()
 	rep := &jepsen.Report{History: h, Schedule: []jepsen.Step{{At: 12 * s, For: s, Fault: "crash", Node: "n3"}}, Verdicts: jepsen.CheckProcesses(h), Replay: jepsen.Replay(h.Meta)}
 	if !rep.OK() {
-		t.Fatalf("the history is bad as it is: %v", rep.Faults())
+		t.Fatalf("the base history fails: %v", rep.Faults())
 	}
 	if err := rep.Write(dir); err != nil {
 		t.Fatal(err)
@@ -85,18 +86,18 @@ func TestRecheck(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !reflect.DeepEqual(again, rep) {
-		t.Errorf("judged %+v, was %+v", again, rep)
+		t.Errorf("recheck returned %+v, want %+v", again, rep)
 	}
 	page, err := os.ReadFile(filepath.Join(dir, "report.html"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(string(page), "All promises held") {
-		t.Error("the page does not say that all promises held")
+	if !strings.Contains(string(page), "All guarantees held") {
+		t.Error("the page does not report that all guarantees held")
 	}
-	for _, want := range []string{`<td class="state">held</td><th scope="row">P1 one owner</th>`, `<td class="state">unseen</td><th scope="row">no start is lost</th>`} {
+	for _, want := range []string{`<td class="state">held</td><th scope="row">P1 one owner</th>`, `<td class="state">unseen</td><th scope="row">no lost start</th>`} {
 		if !strings.Contains(string(page), want) {
-			t.Errorf("no %s on the page: a history without workers shows nothing of them", want)
+			t.Errorf("no %s on the page", want)
 		}
 	}
 
@@ -111,7 +112,7 @@ func TestRecheck(t *testing.T) {
 	if page, err = os.ReadFile(filepath.Join(dir, "report.html")); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"Not held: P1 one owner, P1, P4 linearizable leases, P3 durability", `data-at="15000">15s</a>`, "1s of two owners"} {
+	for _, want := range []string{"Violated: P1 one owner, P1, P4 linearizable leases, P3 durability", `data-at="15000">15s</a>`, "1s with two owners"} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("no %q on the page", want)
 		}
@@ -133,8 +134,8 @@ func plant(t *testing.T, path string, r jepsen.Run) {
 
 var elsewhere = regexp.MustCompile(`(?i)(src|href)\s*=\s*"?(https?:)?//|@import|url\(|fetch\(|XMLHttpRequest`)
 
-// TestReport_Page ensures that the page needs nothing from elsewhere, and that
-// nothing of a history can break out of it.
+// TestReport_Page ensures that the page is self-contained and escapes all text from the
+// history.
 func TestReport_Page(t *testing.T) {
 	h := reported()
 	h.Runs[0].Proc = "</script><script>alert(1)</script>"
@@ -143,13 +144,13 @@ func TestReport_Page(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := elsewhere.FindString(b.String()); got != "" {
-		t.Errorf("the page asks for something from elsewhere: %q", got)
+		t.Errorf("the page loads an external resource: %q", got)
 	}
 	if strings.Contains(b.String(), "<script>alert(1)") {
 		t.Error("a name from the history became a script")
 	}
 	if !strings.Contains(b.String(), "&lt;no netem&gt;") {
-		t.Error("the page does not say what is missing")
+		t.Error("the page does not list the skipped faults")
 	}
 }
 

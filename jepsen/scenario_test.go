@@ -14,12 +14,12 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// TestScenario holds faults that users of such systems reported against the
-// whole cluster and the whole judge.
+// TestScenario reproduces failures reported for similar systems, on a whole cluster and with
+// all checks.
 func TestScenario(t *testing.T) {
 	skipIfRaceOrShort(t)
-	// A link flaps 50 times, with outages from 0.1 to 8 s: never two owners, one
-	// owner afterwards, nothing left of a dead session.
+	// A link flaps 50 times, with outages of 0.1 to 8 s. There are never two owners, there is
+	// one afterwards, and dead sessions leave nothing behind.
 	t.Run("B-09_flapping_link_under_load", func(t *testing.T) {
 		t.Parallel()
 		rng := rand.New(rand.NewPCG(9, 9))
@@ -36,8 +36,8 @@ func TestScenario(t *testing.T) {
 		t.Log(verify(t, h, steps, extra...).Summary())
 	})
 
-	// One node loses a fifth of its packets for ten minutes: whatever gossip makes
-	// of it, no lease moves.
+	// One node loses a fifth of its packets for ten minutes. No lease moves, whatever gossip
+	// concludes.
 	t.Run("B-87_lossy_node_moves_nothing", func(t *testing.T) {
 		t.Parallel()
 		var h *jepsen.History
@@ -73,8 +73,7 @@ func TestScenario(t *testing.T) {
 	})
 }
 
-// TestRegression holds the bugs that this suite found, each as the shortest
-// way to it.
+// TestRegression has a minimal schedule for each of several bugs that this suite found.
 func TestRegression(t *testing.T) {
 	skipIfRaceOrShort(t)
 	// A follower can apply an entry before the leader does. A linearizable read
@@ -107,13 +106,13 @@ func TestRegression(t *testing.T) {
 		h, steps, extra := simulate(t, simConfig{seed: 2, name: "stalled transfer", steps: []jepsen.Step{stall}}, simFaults())
 		verify(t, h, steps, extra...)
 	})
-	// A command that was under way to the leader when its node stopped was
-	// answered "closing", which says that it was not applied, and was.
-	t.Run("command_under_way_when_its_node_leaves", func(t *testing.T) {
+	// A command in flight to the leader when its node stopped failed with "closing", which
+	// means not applied, although it was applied.
+	t.Run("command_in_flight_when_its_node_stops", func(t *testing.T) {
 		t.Parallel()
 		for seed := range int64(5) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newSim(t, simConfig{seed: seed + 1, name: "leaving with commands under way", restless: -1})
+				s := newSim(t, simConfig{seed: seed + 1, name: "stop with commands in flight", restless: -1})
 				if !s.ready(30 * time.Second) {
 					t.Error("the cluster was not ready within 30 s")
 				}

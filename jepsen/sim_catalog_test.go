@@ -19,31 +19,31 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// How many seeds of the catalog a CI run has, without and with the race detector.
+// The number of catalog seeds in CI, without and with the race detector.
 const (
 	catalogSeeds = 64
 	catalogRaced = 12
 )
 
-// catalogConfig is what the workers of a simulated cluster have in common. Their
-// sources tell how they load, and how they run.
+// catalogConfig is shared by the workers of a simulated cluster. A worker's source determines
+// how it loads and runs.
 type catalogConfig struct {
 	runtime  string // worker.RuntimeFunc, or another whose code is an artifact
 	pool     *jepsen.CatalogPool
 	mu       sync.Mutex
-	catalogs map[*simProcess]*worker.Catalog // guarded by mu; of lives
-	marked   map[string]string               // guarded by mu; the worker that an operator means by a name
+	catalogs map[*simProcess]*worker.Catalog // guarded by mu
+	marked   map[string]string               // guarded by mu; worker IDs, by the operator's workload name
 }
 
-// simSources are what workers of the simulation are made of, the sound ones first.
+// simSources are the worker sources of the simulation, the sound ones first.
 var simSources = []string{"good", "slow", "flaky", "good", "slow", "flaky", "hung", "bad", "crash", "done"}
 
 func newCatalogConfig() *catalogConfig {
 	return &catalogConfig{runtime: worker.RuntimeFunc, pool: &jepsen.CatalogPool{Most: 26, Alive: 10}, catalogs: map[*simProcess]*worker.Catalog{}, marked: map[string]string{}}
 }
 
-// scriptedRuntime is the runtime of one life of a node: what it loads does as its source
-// says.
+// scriptedRuntime is the worker runtime of one simulated process. Its behavior depends on the
+// worker's source.
 type scriptedRuntime struct {
 	s  *simCluster
 	sn *simNode
@@ -51,7 +51,7 @@ type scriptedRuntime struct {
 
 	mu    sync.Mutex
 	rng   *rand.Rand     // guarded by mu
-	tries map[string]int // guarded by mu; loads of a worker here
+	tries map[string]int // guarded by mu; load attempts in this process, by worker
 }
 
 func (r *scriptedRuntime) Name() string { return r.s.cfg.catalog.runtime }
@@ -80,12 +80,12 @@ func (r *scriptedRuntime) Load(ctx context.Context, p worker.Program) (_ worker.
 	switch p.Source {
 	case "slow":
 		return unit, r.wait(ctx, slow)
-	case "flaky": // twice on each node
+	case "flaky": // fails twice on each node
 		if try <= 2 {
-			return nil, errors.New("not yet, as the seed says")
+			return nil, errors.New("injected transient load failure")
 		}
 	case "bad":
-		return nil, worker.Errorf(worker.TypeInvalidModule, "never, as the seed says")
+		return nil, worker.Errorf(worker.TypeInvalidModule, "injected invalid module")
 	case "hung":
 		if deaf {
 			ctx = context.Background()
@@ -95,8 +95,7 @@ func (r *scriptedRuntime) Load(ctx context.Context, p worker.Program) (_ worker.
 	return unit, r.wait(ctx, slow/100)
 }
 
-// wait waits for d, for the end of ctx, or of the process, whose loads tell nobody
-// anything any more.
+// wait waits for d or until ctx is done. If the process dies, the load never completes.
 func (r *scriptedRuntime) wait(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -133,7 +132,7 @@ func (u *scriptedUnit) Run(ctx context.Context, run worker.Run) error {
 	select {
 	case <-t.C:
 		if u.p.Source == "crash" {
-			return worker.Errorf(worker.TypeExited, "it crashes, as the seed says")
+			return worker.Errorf(worker.TypeExited, "injected crash")
 		}
 	case <-run.Draining():
 	case <-ctx.Done():
@@ -144,8 +143,8 @@ func (u *scriptedUnit) Run(ctx context.Context, run worker.Run) error {
 	return nil
 }
 
-// runCatalog has a life of a node load and run workers, as `miwnode start` does. Its
-// Catalog leaves now and then, and comes back. It runs in a bubble.
+// runCatalog loads and runs workers in a process, as `miwnode start` does. Its Catalog
+// occasionally leaves and rejoins. It runs in a bubble.
 func (s *simCluster) runCatalog(sn *simNode, p *simProcess, cfg *catalogConfig) {
 	ctx := s.during(p)
 	rng := rand.New(rand.NewPCG(uint64(s.cfg.seed), uint64(7000+sn.index*1000+sn.boots)))
@@ -171,7 +170,7 @@ func (s *simCluster) runCatalog(sn *simNode, p *simProcess, cfg *catalogConfig) 
 	s.wg.Go(func() { s.leaveAndRejoin(ctx, sn, rng, cat.Run) })
 }
 
-// leaveAndRejoin has what a node runs leave now and then, and come back.
+// leaveAndRejoin calls run repeatedly, cancelling it at random times and pausing in between.
 func (s *simCluster) leaveAndRejoin(ctx context.Context, sn *simNode, rng *rand.Rand, run func(context.Context) error) {
 	for ctx.Err() == nil {
 		stay := 10*time.Second + time.Duration(rng.Int64N(int64(50*time.Second)))
@@ -196,13 +195,13 @@ func (s *simCluster) leaveAndRejoin(ctx context.Context, sn *simNode, rng *rand.
 	}
 }
 
-// simCatalog is one life of a node to an operator of workers.
+// simCatalog is the jepsen.CatalogEndpoint of one simulated process.
 type simCatalog struct {
 	simEndpoint
 	cat *worker.Catalog
 }
 
-// catalogEndpoint returns the way in through a node, nil while it is down.
+// catalogEndpoint returns a node's endpoint, or nil while it is down.
 func (s *simCluster) catalogEndpoint(name string) jepsen.CatalogEndpoint {
 	p := s.processOf(name)
 	if p == nil {
@@ -229,7 +228,7 @@ func (k keyed) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 	if k.key == "" {
 		return k.n.Propose(ctx, op)
 	}
-	hash := sha256.Sum256([]byte(k.key)) // the same request each time
+	hash := sha256.Sum256([]byte(k.key)) // every attempt is the same request
 	return k.n.Propose(ctx, op, node.WithIdempotency(k.key, hash[:]))
 }
 
@@ -294,7 +293,7 @@ func (e *simCatalog) Show(ctx context.Context, id string) (w jepsen.WorkerSeen, 
 	return w, etag, err
 }
 
-// driver is the node that loads a worker just now, "" for none.
+// driver returns a node that is loading a worker, or "".
 func (s *simCluster) driver() string {
 	p := s.any()
 	if p == nil {
@@ -308,8 +307,8 @@ func (s *simCluster) driver() string {
 	return ""
 }
 
-// workerSteering steers the group of the workers. The names of its workloads
-// stand for whichever worker was meant first.
+// workerSteering steers the group of the workers. It maps the operator's workload names to
+// existing workers.
 type workerSteering struct{ simSteering }
 
 func (g workerSteering) Members() (all []jepsen.GroupInstance) {
@@ -367,7 +366,7 @@ func (g workerSteering) Steer(ctx context.Context, verb, name, to string) error 
 	return g.s.submit(ctx, &fsm.SetPin{Group: fsm.WorkersGroup, Workload: id, InstanceId: to, By: "operator"})
 }
 
-// clearPinsAndPauses takes back what operators have left of pins and pauses.
+// clearPinsAndPauses removes the pins and pauses that operators have left.
 func (s *simCluster) clearPinsAndPauses() {
 	p := s.any()
 	if p == nil {
@@ -379,11 +378,11 @@ func (s *simCluster) clearPinsAndPauses() {
 	}
 }
 
-// workersRest notes how every worker is at rest, and who has how many.
+// workersRest records the final state of every worker and of their group.
 func (s *simCluster) workersRest() {
 	p := s.any()
 	if p == nil {
-		s.t.Error("no node is ready though nothing hinders it")
+		s.t.Error("no node is ready although all faults are healed")
 		return
 	}
 	v := p.n.View()
@@ -401,8 +400,8 @@ func (s *simCluster) workersRest() {
 	s.r.Rest(s.restOf(p, v, g))
 }
 
-// catalogFaults are those of the other workloads but a wall clock that jumps,
-// which makes the cluster forget idempotency keys early; and the death of drivers.
+// catalogFaults returns simFaults plus driver crashes. It omits wall-clock jumps, which expire
+// idempotency keys early.
 func catalogFaults(driver func() string) []jepsen.Fault {
 	var faults []jepsen.Fault
 	for _, f := range simFaults() {
@@ -413,8 +412,7 @@ func catalogFaults(driver func() string) []jepsen.Fault {
 	return append(faults, jepsen.CrashDriver(driver))
 }
 
-// simulateCatalog runs one seed of the catalog and returns what was seen, to be
-// judged. Its faults are catalogFaults.
+// simulateCatalog runs one catalog seed under catalogFaults and returns its history.
 func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
 	var (
 		h     *jepsen.History
@@ -425,7 +423,7 @@ func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.His
 		rng := rand.New(rand.NewPCG(uint64(cfg.seed), 0x6c6f6164))
 		length := 30*time.Second + time.Duration(rng.Int64N(int64(40*time.Second)))
 		cfg.catalog = newCatalogConfig()
-		cfg.restless = -1 // what ends by itself says so by its source
+		cfg.restless = -1 // only the source decides whether a run ends on its own
 		s := newSim(t, cfg)
 		faults := catalogFaults(s.driver)
 		if steps = cfg.steps; steps == nil {
@@ -452,10 +450,10 @@ func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.His
 		s.calm.Store(true)
 		s.work.Calm()
 		s.mend()
-		time.Sleep(s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout) // whoever has died is gone
+		time.Sleep(s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout) // let the sessions of dead nodes expire
 		s.clearPinsAndPauses()
 		marks.Relieve(s.ctx)
-		s.settled(50*time.Second, func(p *simProcess, v *fsm.View) bool { // loads that hang, one after the other on a node, are given up
+		s.settled(50*time.Second, func(p *simProcess, v *fsm.View) bool { // a node's hung loads time out one after another
 			for range v.LoadingWorkers() {
 				return false
 			}
@@ -468,10 +466,9 @@ func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.His
 	return h, steps, extra
 }
 
-// TestSimCatalog torments the workers of a simulated cluster, one seed after the
-// other: operators on all nodes create, start, stop, reload, tag and delete them
-// while nodes, the drivers of loads first, die, stand still, restart and are cut
-// off.
+// TestSimCatalog has operators create, start, stop, reload, tag and delete workers on all
+// nodes of a simulated cluster, while nodes, especially those loading a worker, crash, pause,
+// restart and are partitioned.
 func TestSimCatalog(t *testing.T) {
 	var mu sync.Mutex
 	var all jepsen.CatalogCounts
@@ -481,7 +478,7 @@ func TestSimCatalog(t *testing.T) {
 		c := jepsen.CountCatalog(h)
 		t.Logf("%+v", c)
 		if cfg.steps == nil && (c.Workers < 3 || c.Changes < 10 || c.Starts < 3 || c.Loads < 2) {
-			soakErrorf(t, "too little happened to judge by: %+v", c)
+			soakErrorf(t, "too little activity: %+v", c)
 		}
 		mu.Lock()
 		defer mu.Unlock()
@@ -492,9 +489,9 @@ func TestSimCatalog(t *testing.T) {
 	}
 	t.Cleanup(func() {
 		t.Logf("all: %+v, %d runs", all, runs)
-		// One seed may have few: its workers are stopped and deleted as it says.
+		// A single seed may have few, if it stops and deletes its workers early.
 		if seeds >= catalogSeeds && (runs < 40*seeds || all.Changes < 60*seeds || all.Starts < 25*seeds || all.Loads < 18*seeds) {
-			t.Errorf("too little happened to judge by in %d seeds", seeds)
+			t.Errorf("too little activity in %d seeds", seeds)
 		}
 	})
 	runSeeds(t, catalogSeeds, catalogRaced, func(seed int64) seedRun {

@@ -22,7 +22,7 @@ import (
 	"github.com/miwnode/miwnode/transport/memnet"
 )
 
-// simConfig says what a simulated cluster is like.
+// simConfig configures a simulated cluster.
 type simConfig struct {
 	seed    int64
 	name    string
@@ -31,54 +31,53 @@ type simConfig struct {
 	timing  node.Timing
 	// fastPath plants the bug testhook.Hooks.HeartbeatFastPath.
 	fastPath bool
-	// rates of the nodes' clocks; nil: drawn within 2.5 % of the true one.
+	// rates are the clock rates of the nodes. If nil, they are drawn within 2.5% of true time.
 	rates []float64
-	// singletons are run by every node; nil: none, a test runs its own work.
+	// singletons are the keys that every node tries to run.
 	singletons []string
-	// handles are the keys that every node takes by hand, too.
+	// handles are the keys that every node takes with coord.Acquire.
 	handles []string
-	// group is shared out over the nodes and others; nil: there is none.
+	// group, if set, is run by the nodes and by external members.
 	group *groupConfig
-	// catalog: every node loads and runs workers; nil: there are none.
+	// catalog, if set, makes every node load and run workers.
 	catalog *catalogConfig
-	// operator: somebody drains, cordons, revokes and transfers.
+	// operator adds an operator that drains, cordons, revokes and transfers.
 	operator bool
-	// stubborn, if not 0, is one in how many runs must be ended by force.
+	// stubborn is Work.Stubborn.
 	stubborn int
-	// late work always uses up its stop budget.
+	// late is Work.Late.
 	late bool
-	// restless, if not 0, is how many runs of a hundred end by themselves; -1 none.
+	// restless, if not 0, overrides Work.Restless; -1 means none.
 	restless int
-	// steps are carried out instead of what the seed draws.
+	// steps, if set, replace the seed's schedule.
 	steps []jepsen.Step
-	// lasts is the shortest time that a fault lasts.
+	// lasts is the minimum duration of a fault.
 	lasts time.Duration
-	// snapshots are taken every few entries, and few entries kept; so it is with
-	// every other seed anyway.
+	// snapshots forces frequent snapshots and a short log, which odd seeds have anyway.
 	snapshots bool
-	// nodes is how many there are; 0: three.
+	// nodes is the number of nodes; the default is three.
 	nodes int
-	// latecomer: the last node is no founder, and absent until a fault has it join.
+	// latecomer keeps the last node out of the bootstrap, until a fault makes it join.
 	latecomer bool
-	// deploy: nodes is the number of hosts, on which replicas come and go; nil: the voters are fixed.
+	// deploy, if set, makes replicas come and go on a pool of hosts. Otherwise the voters are
+	// fixed.
 	deploy *deployConfig
-	// outdated: the founders know the state version before the newest, until they are upgraded.
+	// outdated starts the initial nodes at an older state version, until they are upgraded.
 	outdated bool
-	// crashPoints are where nodes die in their first start, by name.
+	// crashPoints are armed for the first start of the nodes, by name.
 	crashPoints map[string]jepsen.CrashPoint
-	// hooks, if set, changes those of a node before each of its starts.
+	// hooks, if set, edits a node's test hooks before each start.
 	hooks func(name string, s *node.TestHooks)
 }
 
-// simTiming is what the simulation runs on: short enough for many faults a
-// minute, within the rules of node.Config.
+// simTiming is short enough for many faults per minute, and valid for node.Config.
 var simTiming = node.Timing{
 	SessionTTL: 4 * time.Second, RenewInterval: 800 * time.Millisecond, Margin: 400 * time.Millisecond, StopBudget: 500 * time.Millisecond,
 	DrainTimeout: 2 * time.Second, KillTimeout: time.Second, RaftTimeout: 300 * time.Millisecond,
 }
 
-// simCluster is a cluster in a bubble: real raft, real transport code, real
-// files, on a network in memory and clocks that differ. It implements Cluster.
+// simCluster is a cluster in a bubble, with real raft, transport code and files, an in-memory
+// network and drifting clocks. It implements jepsen.Cluster.
 type simCluster struct {
 	t    *testing.T
 	cfg  simConfig
@@ -86,16 +85,16 @@ type simCluster struct {
 	net  *memnet.Net
 	r    *jepsen.Recorder
 	work *jepsen.Work
-	ctx  context.Context // ends the work, the readers and the clients
+	ctx  context.Context // stops the work, the readers and the clients
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 
 	mu    sync.Mutex
 	names []string
 	nodes map[string]*simNode
-	last  map[string]fsm.EventID // of each reader
-	slow  []string               // ends that took longer than they may
-	exits []string               // of nodes that stopped without a cause
+	last  map[string]fsm.EventID // by reader
+	slow  []string               // graceful stops that exceeded their bound
+	exits []string               // unexpected exits
 
 	clusters map[string]string // a process of each cluster, by cluster ID
 
@@ -105,38 +104,38 @@ type simCluster struct {
 	logs     *logChecker
 
 	parked   atomic.Pointer[park]
-	changing atomic.Bool // a member is being changed
-	calm     atomic.Bool // who takes part in a group is to stay as it is
+	changing atomic.Bool // a membership change is in progress
+	calm     atomic.Bool // group members must not leave any more
 }
 
-// park holds a node's writes to its log up.
+// park blocks a node's log writes.
 type park struct {
 	node  string
 	until chan struct{}
 }
 
-// simNode is one member, through all its lives.
+// simNode is one member, across all its restarts.
 type simNode struct {
 	name    string
 	index   int // in nodetest.Cluster
 	rate    float64
 	offset  time.Duration
-	process *simProcess // nil: down
-	last    *simProcess // or the one before; nil: none yet
+	process *simProcess // nil while the node is down
+	last    *simProcess // the current or most recent process; nil before the first
 	boots   int
-	paused  chan struct{} // open while paused; nil: not
+	paused  chan struct{} // open while the node is paused, otherwise nil
 
 	id       string                 // of the next boot; guarded by simCluster.mu
-	wiped    bool                   // the next boot finds an empty folder; guarded by simCluster.mu
-	outdated atomic.Bool            // the next boot is of the state version before the newest
-	absent   atomic.Pointer[func()] // notes that a latecomer has come; nil: it is there
+	wiped    bool                   // the next boot has an empty data directory; guarded by simCluster.mu
+	outdated atomic.Bool            // the next boot uses the older state version
+	absent   atomic.Pointer[func()] // closes the FaultAbsent window; nil if the node is present
 
 	boot    *boot                      // the newest; guarded by simCluster.mu
-	crash   atomic.Pointer[armedCrash] // where it is to die
-	disk    atomic.Pointer[diskFault]  // in trouble; nil: it is well
-	delay   atomic.Pointer[callDelay]  // the latest; nil: none yet
+	crash   atomic.Pointer[armedCrash] // the armed crash point
+	disk    atomic.Pointer[diskFault]  // nil if the disk is healthy
+	delay   atomic.Pointer[callDelay]  // the latest, or nil
 	diskLow atomic.Int32               // how many disk-low faults are active
-	revived atomic.Pointer[func()]     // notes that it lives again after it died of a step
+	revived atomic.Pointer[func()]     // closes the window of a crash at a failpoint
 }
 
 // simProcess is one boot of a node.
@@ -144,19 +143,19 @@ type simProcess struct {
 	proc  string
 	boot  *boot
 	n     *node.Node
-	store *artifact.Store // nil: it serves no artifacts
-	dead  chan struct{}   // closed once nothing of it acts any more
-	done  <-chan struct{} // Run has returned
+	store *artifact.Store // nil if it serves no artifacts
+	dead  chan struct{}   // closed once the process can no longer act
+	done  <-chan struct{} // closed when Run has returned
 	once  sync.Once
-	// killed: it did not end by itself. Guarded by simCluster.mu.
+	// killed is set if the process did not exit on its own. Guarded by simCluster.mu.
 	killed bool
-	// leaving: told to end gracefully. Guarded by simCluster.mu.
+	// leaving is set once a graceful stop was requested. Guarded by simCluster.mu.
 	leaving bool
 }
 
 var _ jepsen.FailpointCluster = (*simCluster)(nil)
 
-// newSim makes a cluster of three nodes and starts them. Call it in a bubble.
+// newSim creates a cluster and starts its nodes. Call it in a bubble.
 func newSim(t *testing.T, cfg simConfig) *simCluster {
 	if cfg.timing == (node.Timing{}) {
 		cfg.timing = simTiming
@@ -171,7 +170,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 		}
 		s.names = append(s.names, name)
 		offset := time.Duration(rng.Int64N(int64(240 * time.Hour)))
-		if cfg.catalog != nil { // the wall clock has it too, and would jump with each change of leader
+		if cfg.catalog != nil { // the offset applies to the wall clock too, which would jump at each leader change
 			offset %= time.Second
 		}
 		s.nodes[name] = &simNode{name: name, id: name, index: i, rate: rate, offset: offset}
@@ -180,7 +179,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 	wanted, slack := cfg.singletons, 1500*time.Millisecond
 	if cfg.group != nil {
 		if cfg.group.prepares {
-			slack += time.Second // what the work itself takes to get ready
+			slack += time.Second // the duration of Prepare
 		}
 		wanted = append(slices.Clone(wanted), cfg.group.wanted()...)
 	}
@@ -188,7 +187,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 		TTL: cfg.timing.SessionTTL, Election: 8 * cfg.timing.RaftTimeout, Slack: slack, Wanted: wanted,
 	}})
 	if last := s.nodes[s.names[len(s.names)-1]]; cfg.latecomer {
-		last.absent.Store(new(s.r.Fault(jepsen.FaultAbsent, []string{last.name}, last.name+" is no member yet")))
+		last.absent.Store(new(s.r.Fault(jepsen.FaultAbsent, []string{last.name}, last.name+" has not joined yet")))
 		last.outdated.Store(false)
 	}
 	if cfg.deploy != nil {
@@ -258,7 +257,7 @@ func (s *simCluster) node(name string) *simNode { return s.nodes[name] }
 
 func (s *simCluster) clock(name string) *node.TestClock { return s.c.Clock(s.nodes[name].index) }
 
-// processOf returns the running life of a node, nil if it is down.
+// processOf returns the running process of a node, or nil if it is down.
 func (s *simCluster) processOf(name string) *simProcess {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -268,7 +267,7 @@ func (s *simCluster) processOf(name string) *simProcess {
 // Up implements jepsen.Cluster.
 func (s *simCluster) Up(name string) bool { return s.processOf(name) != nil }
 
-// Leader implements jepsen.Cluster: the one that leads in the highest term.
+// Leader implements jepsen.Cluster. It returns the leader with the highest term.
 func (s *simCluster) Leader() string {
 	best, term := "", uint64(0)
 	for _, name := range s.names {
@@ -289,8 +288,8 @@ func (s *simCluster) Start(name string, newAddress bool) error {
 	return s.start(name, newAddress, func() {})
 }
 
-// start starts a node that is down and calls then once it has done so. A node
-// that is leaving or about to be gone is waited for, as a supervisor does it.
+// start starts a node that is down, and then calls then. Like a supervisor, it first waits for
+// a process that is still exiting.
 func (s *simCluster) start(name string, newAddress bool, then func()) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -301,7 +300,7 @@ func (s *simCluster) start(name string, newAddress bool, then func()) error {
 	if p := sn.last; p != nil && (sn.process == nil || p.leaving) && !p.gone() {
 		s.wg.Go(func() {
 			<-p.done
-			<-p.dead // and so it is no longer the node's life
+			<-p.dead // by now it is no longer the node's process
 			if err := s.start(name, newAddress, then); err != nil {
 				s.r.Notef(name, "%v", err)
 			}
@@ -316,13 +315,13 @@ func (s *simCluster) start(name string, newAddress bool, then func()) error {
 		s.c.Wipe(sn.index)
 		sn.wiped = false
 	}
-	if newAddress && !s.changing.Load() { // a node is replaced by who comes up at its address
+	if newAddress && !s.changing.Load() { // a replacement must start at the old node's address
 		s.c.Move(sn.index)
 	}
 	err := s.c.TryStart(sn.index)
 	sn.boots++
 	if err != nil && (sn.boot.dead.Load() || sn.boot.diskFailed.Load() || s.logs.alarmed()) {
-		s.r.Notef(name, "boot %d did not come up: %v", sn.boots, err)
+		s.r.Notef(name, "boot %d failed to start: %v", sn.boots, err)
 		return nil
 	}
 	if err != nil {
@@ -361,7 +360,7 @@ func (s *simCluster) start(name string, newAddress bool, then func()) error {
 // proc names the process of the next boot.
 func (sn *simNode) proc() string { return fmt.Sprintf("%s/%d", sn.name, sn.boots+1) }
 
-// during returns a context that ends with the life.
+// during returns a context that is cancelled when the process dies.
 func (s *simCluster) during(p *simProcess) context.Context {
 	ctx, cancel := context.WithCancel(s.ctx)
 	s.wg.Go(func() {
@@ -374,7 +373,7 @@ func (s *simCluster) during(p *simProcess) context.Context {
 	return ctx
 }
 
-// gone tells whether the life is over and its folder free.
+// gone reports whether the process has exited and released its data directory.
 func (p *simProcess) gone() bool {
 	select {
 	case <-p.done:
@@ -384,7 +383,7 @@ func (p *simProcess) gone() bool {
 	}
 }
 
-// ended notes that a life is over, however it ended.
+// ended records the exit of a process, whatever its cause.
 func (s *simCluster) ended(sn *simNode, p *simProcess) {
 	s.mu.Lock()
 	if sn.process == p {
@@ -395,16 +394,16 @@ func (s *simCluster) ended(sn *simNode, p *simProcess) {
 		s.clusters[st.ClusterID] = p.proc
 	}
 	if !killed && !p.leaving && !p.boot.dead.Load() && !p.boot.diskFailed.Load() && s.ctx.Err() == nil {
-		s.exits = append(s.exits, fmt.Sprintf("%s stopped by itself at %v: %v", p.proc, s.r.Now(), s.c.Err(sn.index)))
+		s.exits = append(s.exits, fmt.Sprintf("%s stopped unexpectedly at %v: %v", p.proc, s.r.Now(), s.c.Err(sn.index)))
 	}
 	s.mu.Unlock()
 	if !killed {
-		s.r.Notef(sn.name, "left: %v", cmp.Or(s.c.Err(sn.index), errors.New("well")))
+		s.r.Notef(sn.name, "left: %v", cmp.Or(s.c.Err(sn.index), errors.New("no error")))
 	}
 	p.over(s.r, "left")
 }
 
-// over ends everything that the process does, as far as anybody can see.
+// over marks the process as dead for all observers.
 func (p *simProcess) over(r *jepsen.Recorder, how string) {
 	p.once.Do(func() {
 		r.Kill(p.proc, how)
@@ -412,10 +411,9 @@ func (p *simProcess) over(r *jepsen.Recorder, how string) {
 	})
 }
 
-// exit is the end of a process whose work would not stop; as a supervisor
-// would, the cluster starts it again soon.
+// exit kills a process whose work did not stop, and restarts it soon, as a supervisor would.
 func (s *simCluster) exit(sn *simNode, p *simProcess, key string) {
-	healed := s.r.Fault("exit", []string{sn.name}, sn.name+" ends itself: "+key+" would not stop")
+	healed := s.r.Fault("exit", []string{sn.name}, sn.name+" exits: "+key+" did not stop")
 	s.end(sn, p, "exit")
 	s.wg.Go(func() {
 		defer healed()
@@ -431,7 +429,7 @@ func (s *simCluster) exit(sn *simNode, p *simProcess, key string) {
 	})
 }
 
-// ready waits until every node is ready; false: not within d.
+// ready reports whether every node becomes ready within d.
 func (s *simCluster) ready(d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -453,7 +451,7 @@ func (s *simCluster) ready(d time.Duration) bool {
 	return true
 }
 
-// mend takes back everything that was done to the network and the nodes.
+// mend heals all faults of the network and the nodes.
 func (s *simCluster) mend() {
 	s.net.HealAll()
 	for _, name := range s.names {
@@ -464,8 +462,8 @@ func (s *simCluster) mend() {
 	}
 }
 
-// finish heals everything, lets the cluster come to rest, compares the copies,
-// ends the nodes gracefully and returns what was seen.
+// finish heals all faults, lets the cluster settle, samples the replicas, stops the nodes
+// gracefully and returns the history.
 func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 	s.mend()
 	rest := s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout + 4*time.Second
@@ -474,7 +472,7 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 	if s.atRest != nil {
 		s.atRest()
 	}
-	for range 40 { // until no entry is under way
+	for range 40 { // until no entry is in flight
 		revisions := map[uint64]bool{}
 		for _, name := range s.names {
 			if p := s.processOf(name); p != nil {
@@ -487,7 +485,7 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	h := s.r.Finish()
-	for _, f := range h.Found { // by an orchestrator
+	for _, f := range h.Found { // findings of the orchestrator
 		recovery.OK, recovery.Faults = false, append(recovery.Faults, fmt.Sprintf("at %v: %s", f.At, f.What))
 	}
 	s.stop()
@@ -505,7 +503,7 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 	return h, append(s.logs.verdicts(), recovery, s.oneCluster(), jepsen.NewVerdict(jepsen.CheckLeave, len(procs), s.slow), jepsen.NewVerdict(jepsen.CheckExits, len(s.names), s.exits))
 }
 
-// oneCluster checks that all processes that applied anything were of the same cluster.
+// oneCluster checks that all processes that applied anything belonged to the same cluster.
 func (s *simCluster) oneCluster() jepsen.Verdict {
 	var faults []string
 	if len(s.clusters) > 1 {

@@ -70,7 +70,8 @@ func delayFault(name string, weight int, targets []delayTarget, election bool) j
 	}
 }
 
-// armDelay sets the delay of a node's process and returns that, nil if the node is down.
+// armDelay arms a delay in a node's process and returns the process, or nil if the node is
+// down.
 func (s *simCluster) armDelay(step jepsen.Step) *simProcess {
 	p := s.processOf(step.Node)
 	if p != nil {

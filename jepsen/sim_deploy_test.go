@@ -19,7 +19,7 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// How many seeds with deploys a CI run has, without and with the race detector.
+// The number of deploy seeds in CI, without and with the race detector.
 const (
 	deploySeeds = 48
 	deployRaced = 6
@@ -30,7 +30,7 @@ const serviceName = "srv:app"
 
 // deployConfig describes a simulated deployment. All replicas have the same settings.
 type deployConfig struct {
-	size      int // at first
+	size      int // initial number of replicas
 	ephemeral bool
 	reapAfter time.Duration
 	// reuse: a new replica has the address of the one that was on its host before.
@@ -51,7 +51,7 @@ func TestSimDeploy(t *testing.T) {
 	t.Cleanup(func() {
 		t.Logf("%d seeds: %+v", seeds, all)
 		if seeds >= deploySeeds && (all.Started < 5*seeds || all.Killed < seeds/2 || all.Left < seeds/2 || all.Disturbed < 2*seeds || all.ToOne < seeds/4 || all.Removed == 0) {
-			t.Errorf("too little happened to judge by in %d seeds", seeds)
+			t.Errorf("too little activity in %d seeds", seeds)
 		}
 	})
 	run := func(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
@@ -87,7 +87,7 @@ func drawDeploy(seed int64) *deployConfig {
 	return c
 }
 
-// simulateDeploy runs one seed and returns what was seen, to be judged.
+// simulateDeploy runs one seed and returns its history.
 func simulateDeploy(t *testing.T, cfg simConfig, faults []jepsen.Fault) (h *jepsen.History, steps []jepsen.Step, extra []jepsen.Verdict) {
 	synctest.Test(t, func(t *testing.T) {
 		d := cfg.deploy
@@ -206,7 +206,7 @@ func (s *simCluster) Supervise(name string, on bool) {
 	s.publish()
 }
 
-// stopping marks the life of a node as told to stop and returns it, nil if it is down.
+// stopping marks a node's process as stopping and returns it, or nil if the node is down.
 func (s *simCluster) stopping(name string) *simProcess {
 	s.Resume(name)
 	s.mu.Lock()

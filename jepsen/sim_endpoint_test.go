@@ -14,9 +14,8 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// simEndpoint is one life of a simulated node to clients with a session of
-// their own, doing what the HTTP API does. What it was asked when its process
-// died is uncertain; what it is asked while it is paused waits.
+// simEndpoint is the jepsen.Endpoint of one simulated process, and behaves like the HTTP API.
+// A call is uncertain if the process dies during it, and blocks while the process is paused.
 type simEndpoint struct {
 	s    *simCluster
 	name string
@@ -24,7 +23,7 @@ type simEndpoint struct {
 	rng  *rand.Rand
 }
 
-// endpoint returns the way in through a node for one client.
+// endpoint returns a node's endpoint for one client, or nil while the node is down.
 func (s *simCluster) endpoint(name string, rng *rand.Rand) jepsen.Endpoint {
 	if p := s.processOf(name); p != nil {
 		return &simEndpoint{s: s, name: name, l: p, rng: rng}
@@ -32,8 +31,8 @@ func (s *simCluster) endpoint(name string, rng *rand.Rand) jepsen.Endpoint {
 	return nil
 }
 
-// through runs call as a request to the process: it waits while the process is
-// paused, before and after, and hears nothing from a dead one.
+// through runs call as a request to the process. Both the request and the response wait while
+// the process is paused, and a dead process does not respond.
 func (e *simEndpoint) through(ctx context.Context, call func(ctx context.Context) error) error {
 	awake := func() bool {
 		e.s.mu.Lock()
@@ -53,7 +52,7 @@ func (e *simEndpoint) through(ctx context.Context, call func(ctx context.Context
 		}
 	}
 	if !awake() {
-		return fsm.Errorf(fsm.CodeNotReady, "never sent: the process stands still")
+		return fsm.Errorf(fsm.CodeNotReady, "not sent: the process is paused")
 	}
 	select {
 	case <-e.l.dead:
@@ -78,7 +77,7 @@ func (e *simEndpoint) through(ctx context.Context, call func(ctx context.Context
 	default:
 	}
 	if !awake() {
-		return fsm.Errorf(fsm.CodeUncertain, "no answer: the process stands still")
+		return fsm.Errorf(fsm.CodeUncertain, "no response: the process is paused")
 	}
 	return err
 }

@@ -18,24 +18,24 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// How a simulated cluster reaches into its nodes.
+// This file implements jepsen.FailpointCluster for the simulation.
 
-// errDead is what a node finds at each step after it died of one.
+// errDead is returned by every failpoint of a node that has crashed at one.
 var errDead = errors.New("the process is dead")
 
-// armedCrash is where a node is to die.
+// armedCrash is a crash point and the number of hits left until it fires.
 type armedCrash struct {
 	jepsen.CrashPoint
 	left atomic.Int64
 }
 
-// boot is one start of a node as its steps see it, from before there is a node.
+// boot is the failpoint state of one start of a node. It exists before the node does.
 type boot struct {
 	s          *simCluster
 	sn         *simNode
 	proc       string
-	dead       atomic.Bool // of a step
-	diskFailed atomic.Bool // its disk has refused what it can't do without
+	dead       atomic.Bool // crashed at a failpoint
+	diskFailed atomic.Bool // an essential write has failed
 }
 
 func (b *boot) hooks() testhook.Hooks {
@@ -55,7 +55,7 @@ func (b *boot) hooks() testhook.Hooks {
 	}
 }
 
-// step is the seam of a node.
+// step is the node's TestHooks.Step.
 func (b *boot) step(step node.Failpoint) error {
 	if b.dead.Load() {
 		return errDead
@@ -69,7 +69,7 @@ func (b *boot) step(step node.Failpoint) error {
 		return nil
 	}
 	if strings.HasSuffix(string(step), " answered") {
-		time.Sleep(time.Microsecond) // the answer gets out first
+		time.Sleep(time.Microsecond) // let the response out first
 	}
 	if !b.die(d) || !d.Torn {
 		return errDead
@@ -77,8 +77,8 @@ func (b *boot) step(step node.Failpoint) error {
 	return node.ErrTorn
 }
 
-// die is kill -9 by the node's own hand: nothing of it acts after this, though its
-// goroutines go on until they come to a step.
+// die simulates kill -9 from inside the node. Nothing it does afterwards has an effect,
+// although its goroutines run on until their next failpoint.
 func (b *boot) die(d *armedCrash) bool {
 	if !b.dead.CompareAndSwap(false, true) {
 		return false
@@ -89,9 +89,9 @@ func (b *boot) die(d *armedCrash) bool {
 	s.r.Kill(b.proc, "crash")
 	over := s.r.Fault("crash-at", []string{b.sn.name}, b.sn.name+" dies at "+string(d.Step))
 	if before := b.sn.revived.Swap(&over); before != nil {
-		(*before)() // somebody else has started it
+		(*before)() // another fault has restarted it since
 	}
-	s.wg.Go(func() { // its locks may be held here
+	s.wg.Go(func() { // this goroutine may hold the node's locks
 		if p := s.processOf(b.sn.name); p != nil && p.proc == b.proc {
 			s.end(b.sn, p, "crash")
 		}
@@ -99,34 +99,34 @@ func (b *boot) die(d *armedCrash) bool {
 	return true
 }
 
-// diskFault is a disk in trouble.
+// diskFault is an injected disk fault.
 type diskFault struct {
 	kind  string
 	delay time.Duration
 	err   error
-	over  atomic.Pointer[func()] // notes that it hurts no more, once it has
+	over  atomic.Pointer[func()] // closes the fault's window, once a write has failed
 }
 
-// Where a slow disk is waited for: nobody waits for a lock of the node's there,
-// which would hold up the time of the bubble. The log has a place of its own, delay.
+// slowSteps are delayed by a slow disk. No goroutine waits for one of the node's locks there,
+// which would halt the bubble's clock. Log writes are delayed in boot.delay.
 var slowSteps = map[node.Failpoint]bool{
 	node.StepTermSave: true, node.StepVoteTermSave: true, node.StepVoteSave: true, node.StepLogCut: true,
 	node.StepSnapshotCreate: true, node.StepSnapshotClose: true, node.StepAddressesWrite: true,
 }
 
-// What a disk refuses that is full: the journal has its room from the beginning.
+// fullSteps fail on a full disk. The write-ahead log is preallocated, so appends succeed.
 var fullSteps = map[node.Failpoint]bool{
 	node.StepLogMove: true, node.StepLogCut: true, node.StepTermSave: true, node.StepVoteTermSave: true, node.StepVoteSave: true,
 	node.StepSnapshotCreate: true, node.StepSnapshotClose: true, node.StepIdentityWrite: true, node.StepPromiseWrite: true, node.StepAddressesWrite: true,
 }
 
-// What a disk refuses besides that fails.
+// failingSteps fail on a failing disk, in addition to fullSteps.
 var failingSteps = map[node.Failpoint]bool{node.StepLogSync: true, node.StepLogBegin: true}
 
-// snapshotSteps may be refused and the node go on: it has its log.
+// snapshotSteps may fail without stopping the node, which still has its log.
 var snapshotSteps = map[node.Failpoint]bool{node.StepSnapshotCreate: true, node.StepSnapshotClose: true}
 
-// write is what the disk has to say to a step.
+// write applies the current disk fault to a failpoint.
 func (b *boot) write(step node.Failpoint) error {
 	a := b.sn.disk.Load()
 	switch {
@@ -144,7 +144,7 @@ func (b *boot) write(step node.Failpoint) error {
 	return nil
 }
 
-// delay is the time of one write to the log.
+// delay delays one log write on a slow disk.
 func (b *boot) delay(int) error {
 	if a := b.sn.disk.Load(); a != nil && a.kind == jepsen.DiskSlow {
 		time.Sleep(a.delay)
@@ -152,8 +152,7 @@ func (b *boot) delay(int) error {
 	return nil
 }
 
-// refused notes that the disk refused what the node can't do without, the first
-// time, and what the node makes of it.
+// refused records the first failure of an essential write, and the node's reaction.
 func (b *boot) refused(a *diskFault, step node.Failpoint) {
 	if !b.diskFailed.CompareAndSwap(false, true) {
 		return
@@ -167,14 +166,14 @@ func (b *boot) refused(a *diskFault, step node.Failpoint) {
 	change := s.r.Trouble(jepsen.DiskFailure{Node: b.sn.name, Proc: b.proc, What: a.err.Error()})
 	s.wg.Go(func() {
 		p := s.processOf(b.sn.name)
-		if p == nil || p.proc != b.proc { // New has said so, or it was killed
+		if p == nil || p.proc != b.proc { // New returned the error, or the process was killed
 			change(func(t *jepsen.DiskFailure) { t.Said, t.Saying, t.Ended = t.At, t.What, t.At })
 			return
 		}
 		t := time.NewTicker(20 * time.Millisecond)
 		defer t.Stop()
 		for said := false; ; {
-			gone := p.gone() // it may say so and end between two looks
+			gone := p.gone() // read first, since it may report and exit between two polls
 			if err := p.n.Healthy(); err != nil && !said {
 				said = true
 				now := s.r.Now()
@@ -239,7 +238,7 @@ func (s *simCluster) Cure(name string) error {
 	p, b := s.nodes[name].process, s.nodes[name].boot
 	s.mu.Unlock()
 	if p != nil && b.diskFailed.Load() {
-		s.wg.Go(func() { // and a supervisor starts it again
+		s.wg.Go(func() { // restart it after it exits, as a supervisor would
 			<-p.dead
 			if err := s.start(name, false, over); err != nil {
 				s.r.Notef(name, "%v", err)
@@ -276,8 +275,8 @@ func (s *simCluster) Revive(name string) error {
 	})
 }
 
-// TestSimBootstrap has each node in turn die at each step of the founding of its
-// cluster. Once it is started again there is one cluster, and all are of it.
+// TestSimBootstrap crashes each node in turn at each failpoint of the bootstrap. After a
+// restart, all nodes must belong to one cluster.
 func TestSimBootstrap(t *testing.T) {
 	skipIfRaceOrShort(t)
 	for _, c := range []struct {
@@ -305,7 +304,7 @@ func TestSimBootstrap(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						name := fmt.Sprintf("n%d", i+1)
 						s := newSim(t, simConfig{
-							seed: int64(c.nth), name: "founding", singletons: []string{"solo1"}, handles: []string{"raw1"}, restless: -1,
+							seed: int64(c.nth), name: "bootstrap", singletons: []string{"solo1"}, handles: []string{"raw1"}, restless: -1,
 							crashPoints: map[string]jepsen.CrashPoint{name: {Step: step, Nth: c.nth, Torn: i == 0 && step == node.StepLogSync}},
 						})
 						time.Sleep(4 * time.Second)
@@ -324,15 +323,15 @@ func TestSimBootstrap(t *testing.T) {
 					})
 				}
 				if deaths == 0 {
-					t.Errorf("no node died at %q: the test shows nothing", step)
+					t.Errorf("no node crashed at %q, so nothing was tested", step)
 				}
 			})
 		}
 	}
 }
 
-// stepCount counts over all seeds how often each step was taken, and how often a node
-// died at it.
+// stepCount counts, over all seeds, how often a failpoint was reached and how often a node
+// crashed at it.
 type stepCount struct{ passed, hit atomic.Int64 }
 
 var taken = func() map[node.Failpoint]*stepCount {
@@ -343,23 +342,23 @@ var taken = func() map[node.Failpoint]*stepCount {
 	return m
 }()
 
-// refusals counts over all seeds the processes that were refused a write.
+// refusals counts, over all seeds, the processes that had a failed write.
 var refusals atomic.Int64
 
-// leastRefusals is how many there must be in a run of all seeds.
+// leastRefusals is the minimum of refusals in a run of all seeds.
 const leastRefusals = 60
 
-// leastHit is at how many of the steps nodes must have died in a run of all seeds:
-// those that belong to the founding have a test of their own.
+// leastHit is the minimum number of failpoints at which nodes must crash in a run of all
+// seeds. TestSimBootstrap covers those of the bootstrap.
 const leastHit = 40
 
-// checkFailpointCoverage fails a run of many seeds in which steps were never taken or hit.
+// checkFailpointCoverage fails a run of many seeds that missed too many failpoints.
 func checkFailpointCoverage(t *testing.T) {
 	t.Helper()
 	var never, unhit []string
 	for _, step := range node.Steps() {
 		c := taken[step]
-		t.Logf("%-22s taken %7d times, died at %d times", step, c.passed.Load(), c.hit.Load())
+		t.Logf("%-22s reached %7d times, %d crashes", step, c.passed.Load(), c.hit.Load())
 		if c.passed.Load() == 0 {
 			never = append(never, string(step))
 		}
@@ -367,14 +366,14 @@ func checkFailpointCoverage(t *testing.T) {
 			unhit = append(unhit, string(step))
 		}
 	}
-	t.Logf("%d processes were refused a write; nodes died at %d steps", refusals.Load(), len(node.Steps())-len(unhit))
+	t.Logf("%d processes had a failed write; nodes crashed at %d failpoints", refusals.Load(), len(node.Steps())-len(unhit))
 	if n := refusals.Load(); n < leastRefusals {
-		t.Errorf("%d processes were refused a write, want %d at least", n, leastRefusals)
+		t.Errorf("%d processes had a failed write, want at least %d", n, leastRefusals)
 	}
 	if len(never) > 0 {
-		t.Errorf("never taken: %q", never)
+		t.Errorf("failpoints never reached: %q", never)
 	}
 	if n := len(node.Steps()) - len(unhit); n < leastHit {
-		t.Errorf("nodes died at %d steps, want %d at least; at none of %q", n, leastHit, unhit)
+		t.Errorf("nodes crashed at %d failpoints, want at least %d; none at %q", n, leastHit, unhit)
 	}
 }

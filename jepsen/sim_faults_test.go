@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// What is done to a simulated cluster from outside its nodes.
+// Faults that act on a simulated node from outside.
 
 // Crash implements jepsen.Cluster.
 func (s *simCluster) Crash(name string) {
 	sn := s.node(name)
 	if p := s.processOf(name); p != nil {
 		s.end(sn, p, "crash")
-		<-p.done // its files are closed; nothing of it was told to anybody
+		<-p.done // its files are closed; peers were not notified
 	}
 }
 
-// end is kill -9 of one life.
+// end kills a process, as kill -9 would.
 func (s *simCluster) end(sn *simNode, p *simProcess, how string) {
 	s.mu.Lock()
 	if sn.process != p {
@@ -29,11 +29,11 @@ func (s *simCluster) end(sn *simNode, p *simProcess, how string) {
 	s.mu.Unlock()
 	s.resume(sn)
 	p.over(s.r, how)
-	s.wg.Go(func() { s.c.Crash(sn.index) }) // not waited for: it may be the node's own goroutine that ends here
+	s.wg.Go(func() { s.c.Crash(sn.index) }) // asynchronous, because the caller may be one of the node's goroutines
 }
 
-// Pause implements jepsen.Cluster: nothing goes in or out, its clock rings no
-// alarm, its work stands still, and what clients ask it waits.
+// Pause implements jepsen.Cluster. The node's traffic, timers and work stop, and client calls
+// block.
 func (s *simCluster) Pause(name string) {
 	s.mu.Lock()
 	sn := s.nodes[name]
@@ -72,8 +72,8 @@ func (s *simCluster) resume(sn *simNode) {
 	}
 }
 
-// Leave implements jepsen.Cluster. It returns at once: the node ends by itself,
-// and must do so within bounds.
+// Leave implements jepsen.Cluster. It returns at once, and the node must stop within its
+// bound.
 func (s *simCluster) Leave(_ context.Context, name string) error {
 	s.resume(s.node(name))
 	s.mu.Lock()
@@ -91,10 +91,10 @@ func (s *simCluster) Leave(_ context.Context, name string) error {
 	return nil
 }
 
-// leaves ends a life gracefully and holds that to its bound: drain and kill
-// time-outs, a TTL for work that can't be handed over, and what the calls may take.
+// leaves stops a process gracefully and checks the bound: the drain and kill timeouts, a TTL
+// for work that cannot be handed over, and time for the calls.
 func (s *simCluster) leaves(sn *simNode, p *simProcess) {
-	s.wg.Go(func() { _ = s.c.Stop(sn.index) }) // noted by ended
+	s.wg.Go(func() { _ = s.c.Stop(sn.index) }) // ended records the result
 	bound := s.cfg.timing.DrainTimeout + s.cfg.timing.KillTimeout + s.cfg.timing.SessionTTL + 10*time.Second
 	t := time.NewTimer(bound)
 	defer t.Stop()
@@ -102,7 +102,7 @@ func (s *simCluster) leaves(sn *simNode, p *simProcess) {
 	case <-p.done:
 	case <-t.C:
 		s.mu.Lock()
-		s.slow = append(s.slow, fmt.Sprintf("%s has not left %v after it was told to; runs: %+v", p.proc, bound, p.n.Runs()))
+		s.slow = append(s.slow, fmt.Sprintf("%s has not stopped %v after the request; runs: %+v", p.proc, bound, p.n.Runs()))
 		s.mu.Unlock()
 		s.end(sn, p, "crash")
 	}
@@ -115,7 +115,7 @@ func (s *simCluster) StepDown(ctx context.Context) error { return s.transfer(ctx
 func (s *simCluster) transfer(ctx context.Context, to string) error {
 	name := s.Leader()
 	if name == "" {
-		return errors.New("nobody leads")
+		return errors.New("no leader")
 	}
 	p := s.processOf(name)
 	if p == nil {

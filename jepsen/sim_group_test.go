@@ -16,23 +16,22 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// How many seeds of a group a CI run has, without and with the race detector.
+// The number of group seeds in CI, without and with the race detector.
 const (
 	groupSeeds = 96
 	groupRaced = 13
 )
 
-// groupConfig says what the group of a simulated cluster is like. Its name is
-// "g"; every node has a Coordinator of it.
+// groupConfig configures the group "g" of a simulated cluster. Every node runs a Coordinator
+// for it.
 type groupConfig struct {
 	workloads int
-	members   int // that are no nodes
+	members   int // external members
 	group     coord.Group
-	// prepares: successors get ready first, which takes up to a second and fails
-	// now and then.
+	// prepares gives successors a Prepare step that takes up to a second and sometimes fails.
 	prepares bool
-	// deploys: what a Coordinator declares differs from one life to the next, but
-	// for the first half of the workloads.
+	// deploys varies the second half of the workloads that a Coordinator declares from one
+	// boot to the next.
 	deploys bool
 }
 
@@ -53,7 +52,7 @@ func drawGroup(seed int64) *groupConfig {
 	return c
 }
 
-// keys are the workloads' names.
+// names returns the names of the workloads.
 func (c *groupConfig) names() (names []string) {
 	for _, w := range c.group.Workloads {
 		names = append(names, w.Key)
@@ -61,7 +60,7 @@ func (c *groupConfig) names() (names []string) {
 	return names
 }
 
-// wanted are the keys that every Coordinator declares.
+// wanted returns the keys that every Coordinator declares.
 func (c *groupConfig) wanted() (keys []string) {
 	for _, w := range c.group.Workloads[:c.common()] {
 		keys = append(keys, fsm.WorkloadKey("g", w.Key))
@@ -76,7 +75,7 @@ func (c *groupConfig) common() int {
 	return len(c.group.Workloads)
 }
 
-// declares is the group as one Coordinator declares it.
+// declares draws one Coordinator's declaration of the group.
 func (c *groupConfig) declares(rng *rand.Rand) coord.Group {
 	g := c.group
 	g.Workloads = slices.Clone(g.Workloads[:c.common()])
@@ -88,8 +87,8 @@ func (c *groupConfig) declares(rng *rand.Rand) coord.Group {
 	return g
 }
 
-// runGroup has a life of a node take part in the group, as `miwnode start --group`
-// does. Its Coordinator leaves now and then, and comes back. It runs in a bubble.
+// runGroup joins a process to the group, as `miwnode start --group` does. Its Coordinator
+// occasionally leaves and rejoins. It runs in a bubble.
 func (s *simCluster) runGroup(sn *simNode, p *simProcess, cfg *groupConfig) {
 	ctx := s.during(p)
 	rng := rand.New(rand.NewPCG(uint64(s.cfg.seed), uint64(sn.index*1000+sn.boots)))
@@ -130,13 +129,13 @@ func preparing(seed uint64) func(context.Context, coord.Workload) error {
 			return ctx.Err()
 		}
 		if rng.IntN(10) == 0 {
-			return fmt.Errorf("not ready, as the seed says")
+			return fmt.Errorf("injected prepare failure")
 		}
 		return nil
 	}
 }
 
-// simSteering steers the group through whichever node answers.
+// simSteering steers the group through any ready node.
 type simSteering struct{ s *simCluster }
 
 func (g simSteering) view() *fsm.View {
@@ -173,7 +172,7 @@ func (g simSteering) Mark(ctx context.Context, mark, instance string) error {
 		"uncordon": func() *fsm.MarkInstance { return &fsm.MarkInstance{Mark: fsm.MarkUncordon} },
 	}
 	op := marks[mark]()
-	op.InstanceId, op.By, op.Reason = instance, "operator", "as the seed says"
+	op.InstanceId, op.By, op.Reason = instance, "operator", "fault injection"
 	return g.s.submit(ctx, op)
 }
 
@@ -198,11 +197,11 @@ func (g simSteering) Steer(ctx context.Context, verb, workload, to string) error
 	return g.s.submit(ctx, &fsm.SetPin{Group: "g", Workload: workload, InstanceId: to, By: "operator"})
 }
 
-// rest notes how a copy shows the group.
+// rest records the steady state of the group.
 func (s *simCluster) rest() {
 	p := s.any()
 	if p == nil {
-		s.t.Error("no node is ready though nothing hinders it")
+		s.t.Error("no node is ready although all faults are healed")
 		return
 	}
 	v := p.n.View()
@@ -214,7 +213,7 @@ func (s *simCluster) rest() {
 	s.r.Rest(s.restOf(p, v, g))
 }
 
-// restOf is how a copy shows a group.
+// restOf returns the state of a group in one view.
 func (s *simCluster) restOf(p *simProcess, v *fsm.View, g *fsm.Group) jepsen.SteadyState {
 	r := jepsen.SteadyState{Node: p.n.ID(), Revision: v.Revision(), Group: g.Name, Assigner: g.Settings.Assigner, Wanted: g.WantedCount()}
 	if s.cfg.group != nil && s.cfg.group.deploys {
@@ -235,7 +234,7 @@ func (s *simCluster) restOf(p *simProcess, v *fsm.View, g *fsm.Group) jepsen.Ste
 	return r
 }
 
-// even tells whether a copy shows a group as it should be at rest.
+// even reports whether a view shows the group in a valid steady state.
 func (s *simCluster) even(p *simProcess, v *fsm.View, group string) bool {
 	g, ok := v.Group(group)
 	if !ok {
@@ -245,13 +244,12 @@ func (s *simCluster) even(p *simProcess, v *fsm.View, group string) bool {
 	return len(r.Faults()) == 0
 }
 
-// quiet is how long nothing has changed once all is at rest: longer than anybody
-// waits before the next try.
+// quiet is how long nothing must change for the cluster to count as settled. It exceeds every
+// retry backoff.
 const quiet = 8 * time.Second
 
-// settled waits until all is well and nothing changes any more, but most at the
-// longest. With one seed of four it waits that long in any case: what is at rest
-// stays so.
+// settled waits at most most until well holds and the revision stops changing. One seed in
+// four always waits the full time, to check that a settled cluster stays settled.
 func (s *simCluster) settled(most time.Duration, well func(p *simProcess, v *fsm.View) bool) {
 	revision, since, end := uint64(0), time.Now(), time.Now().Add(most)
 	for time.Until(end) > 0 {
@@ -270,7 +268,7 @@ func (s *simCluster) settled(most time.Duration, well func(p *simProcess, v *fsm
 	}
 }
 
-// could tells whether anybody may be given the workload.
+// could reports whether any member is able to run the workload.
 func (s *simCluster) could(g *fsm.Group, workload *fsm.Spec) bool {
 	for _, sess := range g.Members() {
 		if g.CanRun(sess.InstanceID, workload.Key) {
@@ -280,7 +278,7 @@ func (s *simCluster) could(g *fsm.Group, workload *fsm.Spec) bool {
 	return false
 }
 
-// simulateGroup runs one seed of a group and returns what was seen, to be judged.
+// simulateGroup runs one group seed and returns its history.
 func simulateGroup(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
 	var (
 		h     *jepsen.History
@@ -321,20 +319,20 @@ func simulateGroup(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.
 	return h, steps, extra
 }
 
-// settles lets the group come to rest twice: with everybody there, and with one
-// instance drained or cordoned.
+// settles records two steady states of the group: with all members eligible, and with one
+// drained or cordoned.
 func (s *simCluster) settles(operator *jepsen.GroupOperator, rng *rand.Rand) {
 	s.calm.Store(true)
 	s.work.Calm()
 	s.mend()
-	time.Sleep(s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout) // whoever has died is gone
+	time.Sleep(s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout) // let the sessions of dead nodes expire
 	operator.Relieve(s.ctx)
 	well := func(p *simProcess, v *fsm.View) bool { return s.even(p, v, "g") }
 	s.settled(40*time.Second, well)
 	s.rest()
 	all := operator.S.Members()
 	if len(all) < 2 {
-		s.t.Errorf("members though nothing hinders them: %v", all)
+		s.t.Errorf("too few members although all faults are healed: %v", all)
 		return
 	}
 	who, mark := all[rng.IntN(len(all))], []string{"drain", "cordon"}[rng.IntN(2)]
@@ -347,16 +345,16 @@ func (s *simCluster) settles(operator *jepsen.GroupOperator, rng *rand.Rand) {
 	healed()
 }
 
-// TestSimGroup torments a group in a simulated cluster, one seed after the other:
-// instances join and leave, are drained and cordoned, crash, pause, restart and
-// are cut off, while every workload's run stamps its start and stop.
+// TestSimGroup runs a group in a simulated cluster while instances join, leave, crash, pause
+// and restart, and are drained, cordoned and partitioned.
 func TestSimGroup(t *testing.T) {
 	var seeds, runs atomic.Int64
 	t.Cleanup(func() {
 		t.Logf("%d runs in %d seeds", runs.Load(), seeds.Load())
-		// One seed may have few: under Primary, little moves unless the first instance is hit.
+		// A single seed may have few: under Primary, little moves unless the first instance is
+		// hit.
 		if seeds.Load() >= groupSeeds && runs.Load() < 100*seeds.Load() {
-			t.Errorf("too little happened to judge by: %d runs in %d seeds", runs.Load(), seeds.Load())
+			t.Errorf("too little activity: %d runs in %d seeds", runs.Load(), seeds.Load())
 		}
 	})
 	runSeeds(t, groupSeeds, groupRaced, func(seed int64) seedRun {

@@ -184,7 +184,7 @@ func (f footprint) String() string {
 		f.members, f.servers, f.addresses, f.goroutines, f.heap>>10, f.capped>>10, f.connections>>10, f.snapshot, f.records, f.state, f.history)
 }
 
-// footprint lets the cluster come to rest and measures it.
+// footprint lets the cluster settle and measures it.
 func (d *churn) footprint() (f footprint) {
 	time.Sleep(90 * time.Second)
 	n := d.c.Node(0)

@@ -11,14 +11,14 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// How many seeds with changing members a CI run has, without and with the race detector.
+// The number of membership seeds in CI, without and with the race detector.
 const (
 	memberSeeds = 56
 	memberRaced = 7
 )
 
-// TestSimMembers torments a cluster whose members change under all the other faults:
-// folders are lost, nodes replaced, a fourth joins, and all are upgraded one by one.
+// TestSimMembers changes the membership under all other faults: data directories are lost,
+// nodes are replaced, a fourth joins, and all are upgraded one at a time.
 func TestSimMembers(t *testing.T) {
 	runSeeds(t, memberSeeds, memberRaced, func(seed int64) seedRun {
 		cfg := singletonsConfig(seed, "changing members under random faults")
@@ -33,7 +33,7 @@ func TestSimMembers(t *testing.T) {
 	}, enoughSingletons)
 }
 
-// memberFaults change who the members are. Each tells the recorder itself whom it hits.
+// memberFaults returns the faults that change the membership. Each records its own window.
 func memberFaults() []jepsen.Fault {
 	fault := func(name string, weight int, do func(s *simCluster, sn *simNode)) jepsen.Fault {
 		return jepsen.Fault{
@@ -54,7 +54,8 @@ func memberFaults() []jepsen.Fault {
 	}
 }
 
-// wipe kills a node and has it start on an empty folder next time, as another node if renamed.
+// wipe kills a node and empties its data directory for the next start. If renamed, the node
+// also gets a new ID.
 func (s *simCluster) wipe(sn *simNode, renamed bool) {
 	if !s.Up(sn.name) || !s.change("wipe", sn) {
 		return
@@ -80,9 +81,9 @@ func (s *simCluster) join() {
 	}
 }
 
-// change begins a change of one member, which can't be counted on until all know it as
-// a voter. It is false while another is under way: who loses two folders of three has
-// lost the cluster.
+// change begins a change of one member, which counts as faulty until all nodes know it as a
+// voter. It returns false while another change is in progress, because losing two of three
+// data directories loses the cluster.
 func (s *simCluster) change(what string, sn *simNode) bool {
 	if !s.changing.CompareAndSwap(false, true) {
 		return false
@@ -98,7 +99,7 @@ func (s *simCluster) change(what string, sn *simNode) bool {
 	return true
 }
 
-// upgrade has the next node that is outdated leave, and start with the newest state version.
+// upgrade restarts the next outdated node with the newest state version.
 func (s *simCluster) upgrade() {
 	for _, name := range s.names {
 		if !s.Up(name) || !s.node(name).outdated.Swap(false) {
@@ -113,12 +114,12 @@ func (s *simCluster) upgrade() {
 	}
 }
 
-// present are the nodes but for vacant hosts and a latecomer that has yet to come.
+// present returns all nodes except vacant hosts and a latecomer that has not joined.
 func (s *simCluster) present() []string {
 	return slices.DeleteFunc(slices.Clone(s.names), func(name string) bool { return s.node(name).absent.Load() != nil })
 }
 
-// notReady says which nodes are not ready, or don't know all of them, and no others, as voters.
+// notReady describes the nodes that are not ready or know the wrong number of voters.
 func (s *simCluster) notReady() (faults []string) {
 	present := s.present()
 	for _, name := range present {
@@ -132,8 +133,8 @@ func (s *simCluster) notReady() (faults []string) {
 	return faults
 }
 
-// unrecovered says what is amiss in a cluster that nothing hinders: also that its state
-// version is not the newest that all members know.
+// unrecovered is notReady plus a check that the state version is the newest that all members
+// support.
 func (s *simCluster) unrecovered() []string {
 	faults, want := s.notReady(), fsm.Version
 	for _, sn := range s.nodes {
@@ -147,7 +148,7 @@ func (s *simCluster) unrecovered() []string {
 	return faults
 }
 
-// recovery gives a cluster in which all is healed its time, and judges it.
+// recovery gives a healed cluster time to recover, and returns the verdict.
 func (s *simCluster) recovery() jepsen.Verdict {
 	faults := s.unrecovered()
 	for end := time.Now().Add(10 * time.Second); len(faults) > 0 && time.Now().Before(end); faults = s.unrecovered() {

@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// What goes on in one life of a simulated node: its work, and who watches it.
+// The work and the observers of one simulated process.
 
 // singleton runs key's work under a Runner, as an application does. It runs in a bubble.
 func (s *simCluster) singleton(sn *simNode, p *simProcess, key string) {
@@ -32,7 +32,7 @@ func (s *simCluster) singleton(sn *simNode, p *simProcess, key string) {
 			}
 		}()
 		for ctx.Err() == nil {
-			_ = run.Run(ctx) // a drain ends it; once that is taken back, it goes on
+			_ = run.Run(ctx) // a drain makes it return; run again after the undrain
 			for p.n.Draining() && ctx.Err() == nil {
 				time.Sleep(100 * time.Millisecond)
 			}
@@ -41,14 +41,14 @@ func (s *simCluster) singleton(sn *simNode, p *simProcess, key string) {
 	})
 }
 
-// handles takes leases of keys by hand on one life of a node.
+// handles starts Work.Handles in a process.
 func (s *simCluster) handles(sn *simNode, p *simProcess, keys []string) {
 	s.wg.Go(func() {
 		s.work.Handles(s.ctx, p.n, p.proc, sn.name, keys, p.dead, func() { s.exit(sn, p, "a handle") })
 	})
 }
 
-// operator drains, cordons, revokes and transfers as the seed says.
+// operator returns an operator that drains, cordons, revokes and transfers at random.
 func (s *simCluster) operator(keys []string) *jepsen.Operator {
 	return &jepsen.Operator{
 		R: s.r, Rng: rand.New(rand.NewPCG(uint64(s.cfg.seed), 0x6f70)), Keys: keys, Nodes: s.names, Submit: s.submit,
@@ -67,7 +67,7 @@ func (s *simCluster) operator(keys []string) *jepsen.Operator {
 	}
 }
 
-// any is the life of a node that answers, nil if none does.
+// any returns a process that is ready and not paused, or nil.
 func (s *simCluster) any() *simProcess {
 	for _, name := range s.names {
 		if p := s.processOf(name); p != nil && p.n.ReadyErr() == nil && !s.paused(name) {
@@ -77,7 +77,7 @@ func (s *simCluster) any() *simProcess {
 	return nil
 }
 
-// submit commits an operator's command through such a node.
+// submit commits an operator's command through any ready node.
 func (s *simCluster) submit(ctx context.Context, op fsm.Op) error {
 	p := s.any()
 	if p == nil {
@@ -90,8 +90,8 @@ func (s *simCluster) submit(ctx context.Context, op fsm.Op) error {
 	return fsm.ResultErr(r)
 }
 
-// follow reads the events of one life, going on where the node's earlier life
-// was, until it ends.
+// follow records the events of a process until it dies, resuming where the node's previous
+// process stopped.
 func (s *simCluster) follow(sn *simNode, p *simProcess) {
 	wake, stop := p.n.Watch(fsm.AllTopic)
 	defer stop()
@@ -107,7 +107,7 @@ func (s *simCluster) follow(sn *simNode, p *simProcess) {
 			since = v.OldestEvent()
 			events, _ = v.Events(since)
 		}
-		if v.Revision()%32 == 0 { // so that copies are compared at one revision while they work
+		if v.Revision()%32 == 0 { // all nodes sample the same revisions, so replicas are compared under load
 			s.sample(sn.name, p, v)
 		}
 		if !s.r.Dead(p.proc) {
@@ -142,7 +142,7 @@ func (s *simCluster) follow(sn *simNode, p *simProcess) {
 	}
 }
 
-// sampleEvery notes the state of a life's copy now and then.
+// sampleEvery samples the replica of a process at intervals of d.
 func (s *simCluster) sampleEvery(sn *simNode, p *simProcess, d time.Duration) {
 	t := time.NewTicker(d)
 	defer t.Stop()

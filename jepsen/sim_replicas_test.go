@@ -8,21 +8,21 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// replicaSamples are the states that processes were seen in, by revision. A hash costs as
-// much as a snapshot and tells nothing by itself: it is taken once a second process
-// is seen at the same revision.
+// replicaSamples holds the views of processes by revision. A hash costs as much as a snapshot
+// and is useless alone, so it is computed only once a second process is seen at the same
+// revision.
 type replicaSamples struct {
 	mu sync.Mutex
 	at map[uint64][]*replicaSample // guarded by mu
 }
 
-// replicaSample is one process's copy at one revision.
+// replicaSample is one process's replica at one revision.
 type replicaSample struct {
 	node, proc string
 	view       *fsm.View // nil once it was hashed
 }
 
-// add notes a copy and returns those that can be compared now.
+// add stores a view and returns those that can now be compared.
 func (c *replicaSamples) add(node, proc string, v *fsm.View) (compare []replicaSample) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -47,7 +47,7 @@ func (c *replicaSamples) add(node, proc string, v *fsm.View) (compare []replicaS
 	return compare
 }
 
-// sample notes the copy of a life and returns its revision.
+// sample records the replica of a process and returns its revision.
 func (s *simCluster) sample(name string, p *simProcess, v *fsm.View) uint64 {
 	if v.Revision() > 0 && !s.r.Dead(p.proc) {
 		for _, c := range s.replicas.add(name, p.proc, v) {

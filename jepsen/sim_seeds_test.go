@@ -18,14 +18,14 @@ import (
 )
 
 var (
-	replayFlag   = flag.Int("replay", 0, "run a seed that fails again up to so many times and say how often it fails")
-	shrinkFlag   = flag.Bool("shrink", false, "shrink the schedule of a seed that fails to the smallest that still fails once in -replay tries (50 if not given)")
-	patienceFlag = flag.Duration("patience", 5*time.Minute, "how long replaying and shrinking one seed may take")
-	scheduleFlag = flag.String("schedule", "", "carry out the schedule of this report.json under its seed")
+	replayFlag   = flag.Int("replay", 0, "rerun a failed seed up to this many times and report how often it fails")
+	shrinkFlag   = flag.Bool("shrink", false, "shrink a failed seed's schedule to the smallest that still fails once in -replay runs (default 50)")
+	patienceFlag = flag.Duration("patience", 5*time.Minute, "time limit for replaying and shrinking one seed")
+	scheduleFlag = flag.String("schedule", "", "run the schedule and seed of this report.json")
 	defectFlag   = flag.String("defect", "", "plant this bug: HeartbeatFastPath, or a field of node.Defects or fsm.Defects")
 )
 
-// plantBug switches on the bug of that name.
+// plantBug enables the named bug.
 func plantBug(t *testing.T, cfg *simConfig, name string) {
 	t.Helper()
 	if name == "HeartbeatFastPath" {
@@ -39,17 +39,17 @@ func plantBug(t *testing.T, cfg *simConfig, name string) {
 			return
 		}
 	}
-	t.Fatalf("-defect %s: there is no such bug in node.Defects or fsm.Defects", name)
+	t.Fatalf("-defect %s: no such field in node.Defects or fsm.Defects", name)
 }
 
-// seedRun is one seed of a simulation, to be run as often as one likes.
+// seedRun is one seed of a simulation, which can be run repeatedly.
 type seedRun struct {
 	run    simulation
 	cfg    simConfig
 	faults []jepsen.Fault
 }
 
-// once runs it, with other steps than those that the seed draws unless steps is nil.
+// once runs the seed. Non-nil steps replace the seed's own schedule.
 func (o seedRun) once(t *testing.T, steps []jepsen.Step) *jepsen.Report {
 	if steps != nil {
 		o.cfg.steps, o.cfg.lasts = steps, 0
@@ -58,9 +58,8 @@ func (o seedRun) once(t *testing.T, steps []jepsen.Step) *jepsen.Report {
 	return &jepsen.Report{History: h, Schedule: steps, Verdicts: append(jepsen.Check(h), extra...)}
 }
 
-// rerun runs a torment that failed until it has failed three times more, but not
-// more than most times nor after deadline, and returns the first that failed.
-// Only what fails a check that failed before counts as a failure.
+// rerun repeats a failed seed until it has failed enough times, for at most most runs and
+// until deadline, and returns the first failure. Only a check that failed originally counts.
 func (o seedRun) rerun(t *testing.T, failed *jepsen.Report, steps []jepsen.Step, enough, most int, deadline time.Time) (first *jepsen.Report, failures, runs int) {
 	names := jepsen.FailedChecks(failed.Verdicts)
 	for runs < most && failures < enough && time.Now().Before(deadline) {
@@ -75,8 +74,7 @@ func (o seedRun) rerun(t *testing.T, failed *jepsen.Report, steps []jepsen.Step,
 	return first, failures, runs
 }
 
-// smallest is the report of the smallest schedule that fails at least once in
-// tries runs.
+// smallest returns the report of the smallest schedule that fails at least once in tries runs.
 func (o seedRun) smallest(t *testing.T, failed *jepsen.Report, tries int, deadline time.Time) *jepsen.Report {
 	last := failed
 	jepsen.Shrink(failed.Schedule, func(steps []jepsen.Step) bool {
@@ -89,7 +87,7 @@ func (o seedRun) smallest(t *testing.T, failed *jepsen.Report, tries int, deadli
 	return last
 }
 
-// investigate replays and shrinks what failed, as the flags say.
+// investigate replays and shrinks a failure if -replay or -shrink is set.
 func (o seedRun) investigate(t *testing.T, failed *jepsen.Report) {
 	t.Helper()
 	if failed.OK() || *replayFlag == 0 && !*shrinkFlag {
@@ -100,7 +98,7 @@ func (o seedRun) investigate(t *testing.T, failed *jepsen.Report) {
 		tries = 50
 	}
 	_, failures, runs := o.rerun(t, failed, failed.Schedule, 3, tries, deadline)
-	t.Logf("seed %d failed %d times more in %d runs", o.cfg.seed, failures, runs)
+	t.Logf("seed %d failed %d more times in %d runs", o.cfg.seed, failures, runs)
 	if !*shrinkFlag {
 		return
 	}
@@ -113,14 +111,14 @@ func (o seedRun) investigate(t *testing.T, failed *jepsen.Report) {
 	}
 	plain, _ := json.MarshalIndent(small.Schedule, "  ", "  ")
 	if time.Now().After(deadline) {
-		t.Logf("seed %d: %v were over before the schedule was as small as it gets: -patience", o.cfg.seed, *patienceFlag)
+		t.Logf("seed %d: shrinking stopped after %v; raise -patience", o.cfg.seed, *patienceFlag)
 	}
-	t.Logf("seed %d: %d of %d faults will do, report in %s\n  again: %s\n  %s\n  %s",
+	t.Logf("seed %d: %d of %d faults suffice, report in %s\n  replay: %s\n  %s\n  %s",
 		o.cfg.seed, len(small.Schedule), len(failed.Schedule), dir, small.Replay, strings.Join(small.Faults(), "\n  "), plain)
 }
 
-// soakErrorf reports a check that a correct product can fail by chance: how much
-// happened in one run, or how much real time it took. It fails only with MIW_SOAK=1.
+// soakErrorf reports a condition that a correct product can miss at random: the activity in
+// one run, or a limit in real time. It fails the test only with MIW_SOAK=1.
 func soakErrorf(t *testing.T, format string, args ...any) {
 	t.Helper()
 	t.Logf(format, args...)
@@ -129,11 +127,11 @@ func soakErrorf(t *testing.T, format string, args ...any) {
 	}
 }
 
-// runSeeds runs the seeds that the flags ask for, else those of the CI gate: plain
-// ones, or raced other ones under the race detector. With -short it runs a tenth.
-// Enough must happen in most seeds, and in every one when soaking.
+// runSeeds runs the seeds selected by the flags. The default is plain seeds, or raced
+// different ones under the race detector, and a tenth of that with -short. Most seeds must
+// have enough activity, and all of them when soaking.
 func runSeeds(t *testing.T, plain, raced int, of func(seed int64) seedRun, enough func(jepsen.Counts) bool) {
-	// Three raft logs are opened per life: less garbage collection pays here.
+	// Every node start opens a raft log, so less frequent garbage collection pays off.
 	percent := debug.SetGCPercent(400)
 	t.Cleanup(func() { debug.SetGCPercent(percent) })
 	seeds, from := plain, *fromFlag
@@ -159,9 +157,9 @@ func runSeeds(t *testing.T, plain, raced int, of func(seed int64) seedRun, enoug
 	}
 	var ran, idle atomic.Int64
 	t.Cleanup(func() {
-		t.Logf("too little happened in %d of %d seeds", idle.Load(), ran.Load())
+		t.Logf("too little activity in %d of %d seeds", idle.Load(), ran.Load())
 		if idle.Load() > 2+ran.Load()/10 {
-			t.Error("too many seeds show nothing")
+			t.Error("too many seeds had too little activity")
 		}
 	})
 	for i := range seeds {
@@ -179,7 +177,7 @@ func runSeeds(t *testing.T, plain, raced int, of func(seed int64) seedRun, enoug
 			ran.Add(1)
 			if c := jepsen.Count(h); *scheduleFlag == "" && !enough(c) {
 				idle.Add(1)
-				soakErrorf(t, "too little happened to judge by: %+v", c)
+				soakErrorf(t, "too little activity: %+v", c)
 			}
 			o.investigate(t, r)
 		})
@@ -191,6 +189,6 @@ func runSeeds(t *testing.T, plain, raced int, of func(seed int64) seedRun, enoug
 func skipIfRaceOrShort(t *testing.T) {
 	t.Helper()
 	if raceEnabled || testing.Short() {
-		t.Skip("runs without -race and -short")
+		t.Skip("skipped with -race and -short")
 	}
 }

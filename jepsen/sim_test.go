@@ -12,13 +12,13 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// How many seeds a CI run has, without and with the race detector.
+// The number of seeds in CI, without and with the race detector.
 const (
 	simSeeds = 180
 	simRaced = 12
 )
 
-// simulate runs one seed and returns what was seen, to be judged.
+// simulate runs one seed and returns its history.
 func simulate(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
 	var (
 		h     *jepsen.History
@@ -73,10 +73,9 @@ func stretch(steps []jepsen.Step, d time.Duration) []jepsen.Step {
 	return steps
 }
 
-// TestSim torments a simulated cluster, one seed after the other: cuts both
-// ways and one way, loss and delay, pauses, crashes and restarts at the same and
-// at another address, clocks that run at different rates and jump, planned
-// restarts and changes of leader.
+// TestSim runs a simulated cluster under random faults: symmetric and one-way partitions, loss
+// and delay, pauses, crashes with restarts at the same or a new address, clock drift and
+// jumps, graceful restarts and leadership transfers.
 func TestSim(t *testing.T) {
 	if *seedsFlag == 0 && *seedFlag == 0 && *scheduleFlag == "" && !raceEnabled && !testing.Short() {
 		t.Cleanup(func() { checkFailpointCoverage(t); checkDelayCoverage(t) })
@@ -86,7 +85,7 @@ func TestSim(t *testing.T) {
 	}, enoughSingletons)
 }
 
-// singletonsConfig is a cluster with singletons, leases taken by hand, and an operator.
+// singletonsConfig returns a cluster with singletons, direct acquires and an operator.
 func singletonsConfig(seed int64, name string) simConfig {
 	return simConfig{seed: seed, name: name, singletons: []string{"solo1", "solo2", "solo3"}, handles: []string{"raw1", "raw2"}, operator: true, stubborn: 30}
 }

@@ -13,14 +13,13 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// CatalogEndpoint is how an operator asks one node for changes of workers. key,
-// if not empty, makes a repeat safe; an etag of 0 demands none. Errors are those
-// of an Endpoint.
+// CatalogEndpoint is the worker API of one node. A non-empty key is an idempotency key, and an
+// etag of 0 matches any. Errors are as for [Endpoint].
 type CatalogEndpoint interface {
 	Create(ctx context.Context, key, by string, w NewWorker) (id string, etag uint64, err error)
-	// Change does one of start, stop, reload, tag and delete.
+	// Change starts, stops, reloads, tags or deletes a worker.
 	Change(ctx context.Context, key, by string, c WorkerChange) (etag uint64, err error)
-	// Show reads a worker, linearizably.
+	// Show reads a worker. It is linearizable.
 	Show(ctx context.Context, id string) (w WorkerSeen, etag uint64, err error)
 }
 
@@ -31,16 +30,16 @@ type NewWorker struct {
 	Start        bool
 }
 
-// WorkerChange is a change of a worker.
+// WorkerChange is a request to change a worker.
 type WorkerChange struct {
 	Kind   Kind
 	ID     string
 	Etag   uint64
-	Source string            // of a reload; "" = the same again
-	Tags   map[string]string // of a tag
+	Source string            // for a reload; "" reloads the same source
+	Tags   map[string]string // for a tag
 }
 
-// TagText is how a history has tags.
+// TagText formats tags as a history stores them.
 func TagText(tags map[string]string) string {
 	var all []string
 	for _, k := range slices.Sorted(maps.Keys(tags)) {
@@ -49,15 +48,15 @@ func TagText(tags map[string]string) string {
 	return strings.Join(all, ",")
 }
 
-// CatalogPool is the workers that the operators of one cluster share.
+// CatalogPool is the set of workers shared by the operators of one cluster.
 type CatalogPool struct {
-	Most  int // that are created
-	Alive int // at a time, about
+	Most  int // maximum number of workers to create
+	Alive int // approximate maximum at one time
 
 	mu      sync.Mutex
-	ids     []string          // guarded by mu; not deleted, as far as anybody was told
+	ids     []string          // guarded by mu; workers not known to be deleted
 	gone    []string          // guarded by mu
-	etags   map[string]uint64 // guarded by mu; last seen
+	etags   map[string]uint64 // guarded by mu; the latest etag seen
 	created int               // guarded by mu
 }
 
@@ -91,7 +90,7 @@ func (p *CatalogPool) etag(id string) uint64 {
 	return p.etags[id]
 }
 
-// reserve takes a place for one more worker.
+// reserve reports whether another worker may be created, and counts it if so.
 func (p *CatalogPool) reserve() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -102,7 +101,7 @@ func (p *CatalogPool) reserve() bool {
 	return true
 }
 
-// pick is one of the workers, now and then one that is gone; "" if there is none.
+// pick returns a random worker, occasionally a deleted one, or "" if there is none.
 func (p *CatalogPool) pick(rng *rand.Rand) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -116,34 +115,32 @@ func (p *CatalogPool) pick(rng *rand.Rand) string {
 	return from[rng.IntN(len(from))]
 }
 
-// all are the workers that anybody was told of.
+// all returns every worker that is known to have been created.
 func (p *CatalogPool) all() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Concat(p.ids, p.gone)
 }
 
-// CatalogOperator does to a catalog of workers what people and programs do, as
-// the seed says: it creates, starts, stops, reloads, tags, deletes and reads
-// workers, through any node, some of it under an etag, some of it under a key
-// that it repeats until it is answered.
+// CatalogOperator creates, starts, stops, reloads, tags, deletes and reads workers at random,
+// through any node. Some calls require an etag, and some are retried under an idempotency key.
 type CatalogOperator struct {
 	Name     string
 	R        *Recorder
 	Rng      *rand.Rand // owned by Run
 	Nodes    []string
-	Endpoint func(node string) CatalogEndpoint // nil while the node is down
+	Endpoint func(node string) CatalogEndpoint // returns nil while the node is down
 	Pool     *CatalogPool
 	Sources  []string
-	// CallTimeout is the longest deadline of a call, Pause the longest time
-	// between two.
+	// CallTimeout is the longest timeout of a call, and Pause the longest time between two
+	// calls.
 	CallTimeout, Pause time.Duration
 
 	stream *Stream // nil before the first call
 	calls  int
 }
 
-// Run works until ctx ends; a call that is under way then is ended.
+// Run issues calls until ctx is done, which also cancels a call in flight.
 func (o *CatalogOperator) Run(ctx context.Context) {
 	for sleep(ctx, draw(o.Rng, o.Pause/20, o.Pause)) {
 		id := o.Pool.pick(o.Rng)
@@ -176,13 +173,13 @@ func (o *CatalogOperator) tags() map[string]string {
 	return map[string]string{"team": fmt.Sprint(o.Rng.IntN(3))}
 }
 
-// nextCallName names the next call.
+// nextCallName returns a unique name for the next call.
 func (o *CatalogOperator) nextCallName() string {
 	o.calls++
 	return fmt.Sprintf("%s.%d", o.Name, o.calls)
 }
 
-// call notes a call on the operator's stream.
+// call records a call on the operator's stream.
 func (o *CatalogOperator) call(op Op) *Pending {
 	if o.stream == nil {
 		o.stream = o.R.Stream(o.Name)
@@ -211,8 +208,8 @@ func (o *CatalogOperator) create(ctx context.Context) {
 	recordOutcome(p, err, etag, 0)
 }
 
-// CreateStarted creates a worker and asks that it starts, through two nodes, as
-// a test's own word.
+// CreateStarted creates a worker through one node and starts it through another. It is for
+// scripted tests.
 func (o *CatalogOperator) CreateStarted(ctx context.Context, w NewWorker) (id string, err error) {
 	by := o.nextCallName()
 	p := o.call(Op{Kind: KindCreate, By: by, Worker: &WorkerSeen{Name: w.Name, Source: w.Source}})
@@ -225,7 +222,7 @@ func (o *CatalogOperator) CreateStarted(ctx context.Context, w NewWorker) (id st
 	return id, o.Do(ctx, o.Nodes[1], WorkerChange{Kind: KindStart, ID: id})
 }
 
-// Do makes a change, but no deletion, through a node, as a test's own word.
+// Do makes one change, other than a delete, through the given node. It is for scripted tests.
 func (o *CatalogOperator) Do(ctx context.Context, node string, c WorkerChange) error {
 	by := o.nextCallName()
 	p := o.call(Op{Kind: c.Kind, Key: fsm.WorkerKey(c.ID), By: by, Worker: &WorkerSeen{Source: c.Source, Tags: TagText(c.Tags)}})
@@ -266,8 +263,9 @@ func (o *CatalogOperator) show(ctx context.Context, id string) {
 	recordOutcome(p, err, p.op.Got, 0)
 }
 
-// send makes a call: once, or under a key until it is answered, each time through
-// another node. What was perhaps done and then not answered stays uncertain.
+// send makes a call either once, or with retries through random nodes under an idempotency
+// key. If an attempt was uncertain and no later one succeeds or is refused, the outcome is
+// uncertain.
 func (o *CatalogOperator) send(ctx context.Context, p *Pending, by string, call func(context.Context, CatalogEndpoint, string) error) error {
 	key, tries := "", 1
 	if o.Rng.IntN(2) == 0 {
@@ -280,7 +278,7 @@ func (o *CatalogOperator) send(ctx context.Context, p *Pending, by string, call 
 		case Uncertain:
 			uncertain = err
 		case OK, Refused:
-			// An answer under a key is the first one's, whichever try it was.
+			// Under a key, every attempt returns the result of the first one applied.
 			return err
 		}
 		if tries--; tries == 0 || !sleep(ctx, draw(o.Rng, 50*time.Millisecond, 500*time.Millisecond)) {
@@ -292,7 +290,7 @@ func (o *CatalogOperator) send(ctx context.Context, p *Pending, by string, call 
 	}
 }
 
-// once makes a call through a node that is up.
+// once makes one attempt through a node that is up.
 func (o *CatalogOperator) once(ctx context.Context, p *Pending, call func(context.Context, CatalogEndpoint) error) error {
 	for _, i := range o.Rng.Perm(len(o.Nodes)) {
 		if e := o.Endpoint(o.Nodes[i]); e != nil {
@@ -305,8 +303,8 @@ func (o *CatalogOperator) once(ctx context.Context, p *Pending, call func(contex
 	return fsm.Errorf(fsm.CodeNotReady, "no node is up")
 }
 
-// CatalogAtRest shows every worker, once all is healed, for the judge; more are
-// those that a copy shows.
+// CatalogAtRest records a final read of every worker in p and in more, for the lost-start
+// check. Call it after all faults are healed.
 func CatalogAtRest(ctx context.Context, r *Recorder, e CatalogEndpoint, p *CatalogPool, more []string) error {
 	ids := append(p.all(), more...)
 	slices.Sort(ids)
@@ -316,17 +314,16 @@ func CatalogAtRest(ctx context.Context, r *Recorder, e CatalogEndpoint, p *Catal
 		w, etag, err := e.Show(ctx, id)
 		call.op.Worker = &w
 		if o := recordOutcome(call, err, etag, 0); o != OK && o != Refused {
-			return fmt.Errorf("worker %s at rest: %w", id, err)
+			return fmt.Errorf("final read of worker %s: %w", id, err)
 		}
 	}
 	return nil
 }
 
-// CrashDriver is a fault: the node that loads a worker just now is killed, and
-// started again when it heals. driver names one, "" if nobody loads anything:
-// then it is whom the seed says.
+// CrashDriver returns a fault that kills the node that is loading a worker, and restarts it on
+// healing. driver returns that node, or "" to use the step's target.
 func CrashDriver(driver func() string) Fault {
-	hit := map[time.Duration]string{} // by the step
+	hit := map[time.Duration]string{} // by Step.At
 	return Fault{
 		Name: "crash-driver", Needs: []Verb{VerbCrash}, Weight: 14,
 		Hits: func(_ *Nemesis, s Step) []string {

@@ -12,41 +12,39 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Load says what the clients of a run do.
+// Load configures the behavior of a Client.
 type Load struct {
-	// Keys are those that clients with sessions of their own fight for.
+	// Keys are the keys that the clients compete for.
 	Keys []string
 	TTL  time.Duration
-	// Renew is the interval of their keep-alives.
+	// Renew is the keep-alive interval.
 	Renew time.Duration
-	// Hold is the longest that one of them holds a key.
+	// Hold is the longest time a client holds a key.
 	Hold time.Duration
-	// CallTimeout is the longest deadline of a call.
+	// CallTimeout is the longest timeout of a call.
 	CallTimeout time.Duration
 }
 
-// Client is a client with a session of its own, as programs in other languages
-// are: it acquires and releases, reads, repeats releases whose answer was lost
-// (and some that were answered) long after, and now and then goes away without
-// a word. It trusts its session as the contract says: from the sending of the
-// last confirmed keep-alive, on its own clock.
+// Client simulates a program that uses the API with its own session. It acquires, releases and
+// reads keys, resends releases much later (all uncertain ones and some successful ones), and
+// sometimes disappears without closing its session. As the protocol requires, it counts its
+// session's validity on its own clock from when it sent the last confirmed keep-alive.
 type Client struct {
 	Name string
 	Load Load
 	R    *Recorder
 	Rng  *rand.Rand // owned by the client
-	// Rate is that of the client's clock.
+	// Rate is the rate of the client's clock.
 	Rate float64
-	// Nodes and Endpoint are the ways in; an endpoint is nil while its node is down.
+	// Endpoint returns the API of one of the Nodes, or nil while that node is down.
 	Nodes    []string
 	Endpoint func(node string) Endpoint
 
 	stream   *Stream
-	sessions int // sessions opened so far
+	sessions int // number opened so far
 	late     []releaseArgs
-	// unsettled are releases without an answer. Their keys are not asked for:
-	// the same holder would be given the same grant again if the release has not
-	// been applied yet, and lose it under its feet when it is.
+	// unsettled holds the releases with an unknown outcome. The client does not acquire their
+	// keys: it could get the same grant back, and then lose it when the release is applied.
 	unsettled map[string]releaseArgs
 }
 
@@ -60,14 +58,14 @@ type releaseArgs struct {
 type session struct {
 	id    string
 	mu    sync.Mutex
-	until time.Duration            // trusted, by the observer's clock
-	held  map[uint64]time.Duration // of a lease, by token, as answers listed it as held
-	gone  chan struct{}            // closed when the cluster said that it is gone
-	stop  func()                   // ends its keep-alives and waits for that
+	until time.Duration            // end of validity, on the observer's clock
+	held  map[uint64]time.Duration // end of validity of each confirmed lease, by token
+	gone  chan struct{}            // closed when the cluster reports that the session has expired
+	stop  func()                   // stops the keep-alives and waits for them
 }
 
-// confirmed is how long the lease of the token is trusted: from the sending of
-// the last keep-alive whose answer listed it as held.
+// confirmed returns until when the lease with that token is valid, counted from the last
+// keep-alive whose response listed it as held.
 func (s *session) confirmed(token uint64) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,7 +87,7 @@ func (s *session) lost() bool {
 	}
 }
 
-// Run works until ctx ends, then stops what it holds.
+// Run issues operations until ctx is done.
 func (c *Client) Run(ctx context.Context) {
 	var s *session
 	defer func() {
@@ -123,7 +121,7 @@ func (c *Client) Run(ctx context.Context) {
 			s.stop()
 			s = nil
 		case d < 98:
-			// It goes away without a word: the session runs out.
+			// Disappear, and let the session expire.
 			s.stop()
 			s = nil
 		}
@@ -131,7 +129,7 @@ func (c *Client) Run(ctx context.Context) {
 	}
 }
 
-// via picks a node that is up; nil if none is.
+// via picks a random node that is up. e is nil if there is none.
 func (c *Client) via() (node string, e Endpoint) {
 	for _, i := range c.Rng.Perm(len(c.Nodes)) {
 		if e = c.Endpoint(c.Nodes[i]); e != nil {
@@ -145,7 +143,7 @@ func (c *Client) deadline(ctx context.Context) (context.Context, context.CancelF
 	return context.WithTimeout(ctx, draw(c.Rng, c.Load.CallTimeout/4, c.Load.CallTimeout))
 }
 
-// local turns a duration on the client's clock into the observer's.
+// local converts a duration on the client's clock to the observer's clock.
 func (c *Client) local(d time.Duration) time.Duration { return time.Duration(float64(d) / c.Rate) }
 
 func (c *Client) open(ctx context.Context) *session {
@@ -179,8 +177,8 @@ func (c *Client) open(ctx context.Context) *session {
 	return s
 }
 
-// keepAlive renews s until ctx ends or the session is gone. It draws nothing
-// from the client's generator, which belongs to another goroutine.
+// keepAlive renews s until ctx is done or the session expires. It must not use c.Rng, which
+// belongs to another goroutine.
 func (c *Client) keepAlive(ctx context.Context, s *session) {
 	for i := 0; ; i++ {
 		if !sleep(ctx, c.local(c.Load.Renew)) {
@@ -212,7 +210,7 @@ func (c *Client) keepAlive(ctx context.Context, s *session) {
 	}
 }
 
-// holdLease tries to get key, works under it for a while, and gives it back.
+// holdLease tries to acquire key, works under it for a while, and releases it.
 func (c *Client) holdLease(ctx context.Context, s *session, key string) {
 	if r, ok := c.unsettled[key]; ok && r.session == s.id {
 		c.release(ctx, r)
@@ -230,8 +228,8 @@ func (c *Client) holdLease(ctx context.Context, s *session, key string) {
 	if err != nil {
 		return
 	}
-	// A grant adds no trust: what the session has left must do until an answer
-	// lists the lease.
+	// A grant does not extend validity. The session's remaining time applies until a
+	// keep-alive response lists the lease.
 	first := s.trusted()
 	if s.lost() || first <= c.R.Now() {
 		return
@@ -253,11 +251,11 @@ func (c *Client) holdLease(ctx context.Context, s *session, key string) {
 	c.release(ctx, releaseArgs{key, token, s.id})
 }
 
-// repeatLate sends an old release of key once more, while the client holds it
-// anew, as a retry that was under way all the time would come. The returned
-// function waits for its answer.
+// repeatLate resends an old release of key while the client holds a newer grant, like a retry
+// that was delayed in the network. The returned function waits for the response.
 func (c *Client) repeatLate(ctx context.Context, key string, token uint64, session string) (wait func()) {
-	// Not of the present grant, which a release that failed leaves to it.
+	// Skip the current token, which the client can get back after a release that was not
+	// applied.
 	i := slices.IndexFunc(c.late, func(r releaseArgs) bool { return r.key == key && r.session == session && r.token != token })
 	if i < 0 || c.Rng.IntN(3) > 0 {
 		return func() {}
@@ -297,7 +295,7 @@ func (c *Client) release(ctx context.Context, r releaseArgs) {
 		c.late = append(c.late, r)
 		return
 	case Failed:
-		return // as it was before
+		return // nothing changed
 	case OK:
 		if c.Rng.IntN(4) == 0 {
 			c.late = append(c.late, r)
@@ -331,8 +329,7 @@ func (c *Client) close(ctx context.Context, s *session) {
 	recordOutcome(p, e.Close(dctx, s.id), 0, 0)
 }
 
-// outcomeOf is the outcome that err tells of: done, refused, surely not applied, or
-// uncertain.
+// outcomeOf classifies the error of a call.
 func outcomeOf(err error) Outcome {
 	switch fsm.CodeOf(err) {
 	case fsm.CodeDone:
@@ -345,7 +342,7 @@ func outcomeOf(err error) Outcome {
 	return Refused
 }
 
-// recordOutcome ends p as err says.
+// recordOutcome completes p according to err.
 func recordOutcome(p *Pending, err error, got, heldBy uint64) Outcome {
 	code, outcome := fsm.CodeOf(err).String(), outcomeOf(err)
 	switch outcome {
@@ -361,7 +358,7 @@ func recordOutcome(p *Pending, err error, got, heldBy uint64) Outcome {
 	return outcome
 }
 
-// sleep waits for d and tells whether ctx still lives.
+// sleep waits for d. It returns false if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

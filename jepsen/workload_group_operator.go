@@ -8,14 +8,13 @@ import (
 	"time"
 )
 
-// Steering is how an operator steers a group.
+// Steering is an operator's interface to a group.
 type Steering interface {
-	// Members are the instances that have joined, in join order; node is "" for
-	// one that is no node.
+	// Members returns the instances in join order. Node is "" for an external member.
 	Members() []GroupInstance
-	// Mark does one of drain, undrain, cordon and uncordon to an instance.
+	// Mark applies drain, undrain, cordon or uncordon to an instance.
 	Mark(ctx context.Context, mark, instance string) error
-	// Steer does one of move, pin, unpin, pause, resume and revoke to a workload.
+	// Steer applies move, pin, unpin, pause, resume or revoke to a workload.
 	Steer(ctx context.Context, verb, workload, to string) error
 }
 
@@ -25,9 +24,8 @@ type GroupInstance struct {
 	Draining, Cordoned bool
 }
 
-// GroupOperator does to a group what operators do, as the seed says: it drains
-// and cordons instances and takes that back, moves, pins, pauses and revokes
-// workloads.
+// GroupOperator simulates an operator who, at random, temporarily drains or cordons instances,
+// and moves, pins, pauses and revokes workloads.
 type GroupOperator struct {
 	R         *Recorder
 	Rng       *rand.Rand // owned by Run
@@ -36,10 +34,10 @@ type GroupOperator struct {
 	S         Steering
 
 	mu        sync.Mutex
-	notUndone []func() // guarded by mu; each notes the end of what is left to Relieve
+	notUndone []func() // guarded by mu; each closes the window of an action left for Relieve
 }
 
-// Run works until ctx ends. Marks and pins may be left: Relieve takes them back.
+// Run acts until ctx is done. It may leave marks, pins and pauses, which Relieve removes.
 func (o *GroupOperator) Run(ctx context.Context) {
 	var marks sync.WaitGroup
 	defer marks.Wait()
@@ -76,8 +74,8 @@ func (o *GroupOperator) Run(ctx context.Context) {
 	}
 }
 
-// mark sets a mark for a while. A node that has one takes nothing, which the
-// judge of take-overs must know.
+// mark drains or cordons an instance for a while. It records a window, because the takeover
+// checks must know that the node accepts no new work.
 func (o *GroupOperator) mark(ctx context.Context, who GroupInstance, mark string, lasts time.Duration) {
 	var hits []string
 	if who.Node != "" {
@@ -88,13 +86,14 @@ func (o *GroupOperator) mark(ctx context.Context, who GroupInstance, mark string
 	sleep(ctx, lasts)
 	o.undo(ctx, "un"+mark+" "+who.ID, healed, func(ctx context.Context) error {
 		if o.replaced(who) {
-			return nil // the mark has died with its process
+			return nil // the mark disappeared with its process
 		}
 		return o.S.Mark(ctx, "un"+mark, who.ID)
 	})
 }
 
-// replaced tells whether the node of an instance takes part by another one only.
+// replaced reports whether the instance has left the group and its node has joined with a new
+// one.
 func (o *GroupOperator) replaced(who GroupInstance) (replaced bool) {
 	for _, i := range o.S.Members() {
 		if i.ID == who.ID {
@@ -113,8 +112,8 @@ func (o *GroupOperator) pause(ctx context.Context, workload string, lasts time.D
 	o.undo(ctx, "resume "+workload, over, func(ctx context.Context) error { return o.S.Steer(ctx, "resume", workload, "") })
 }
 
-// undo ends a mark or a pause, and calls over once it has. What it can't end, for
-// want of a quorum or of a session that bears the mark just now, lasts until Relieve.
+// undo removes a mark or a pause and then calls over. If that fails, because there is no
+// quorum or the instance is between sessions, the window stays open until Relieve.
 func (o *GroupOperator) undo(ctx context.Context, what string, over func(), call func(context.Context) error) {
 	if o.retry(context.WithoutCancel(ctx), what, call) {
 		over()
@@ -142,9 +141,8 @@ func (o *GroupOperator) note(what string, err error) {
 	o.R.Notef("", "operator: %s", what)
 }
 
-// Relieve takes back every mark of an instance, every pin and every pause, and has the group
-// planned anew, as an operator's moves may have left it uneven. It may be called
-// on a cluster that is whole only.
+// Relieve removes all marks, pins and pauses, and triggers a new plan, since manual moves may
+// have left the group unbalanced. The cluster must be healthy.
 func (o *GroupOperator) Relieve(ctx context.Context) {
 	for _, i := range o.S.Members() {
 		if i.Draining {
@@ -165,7 +163,7 @@ func (o *GroupOperator) Relieve(ctx context.Context) {
 	}
 	o.notUndone = nil
 	o.mu.Unlock()
-	if all := o.S.Members(); len(all) > 0 { // a pin and its end change what is planned for
+	if all := o.S.Members(); len(all) > 0 { // pinning and unpinning changes the planner's input
 		i := all[slices.IndexFunc(all, func(i GroupInstance) bool { return i.Node != "" })]
 		o.retry(ctx, "pin", func(ctx context.Context) error { return o.S.Steer(ctx, "pin", o.Workloads[0], i.ID) })
 		o.retry(ctx, "unpin", func(ctx context.Context) error { return o.S.Steer(ctx, "unpin", o.Workloads[0], "") })

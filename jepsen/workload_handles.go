@@ -11,9 +11,9 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// Handles takes leases by hand on one node, as an embedding program does with
-// coord.Acquire: it waits for a while, works, and gives the lease back or drops
-// it when told. It returns when ctx or the process (dead) ends.
+// Handles acquires leases on one node with coord.Acquire, as an embedding program would. It
+// repeatedly waits for a key, works until it is done or the lease is lost, and releases it. It
+// returns when ctx is done or dead is closed.
 func (w *Work) Handles(ctx context.Context, c coord.Cluster, proc, node string, keys []string, dead <-chan struct{}, exit func()) {
 	w.mu.Lock()
 	rng := rand.New(rand.NewPCG(w.rng.Uint64(), w.rng.Uint64()))
@@ -48,35 +48,33 @@ func (w *Work) Handles(ctx context.Context, c coord.Cluster, proc, node string, 
 			if !errors.Is(context.Cause(l.Context()), coord.ErrLost) {
 				break
 			}
-			sleep(ctx, draw(rng, 0, w.Budget*9/10)) // it takes its time, but no more than it has
+			sleep(ctx, draw(rng, 0, w.Budget*9/10)) // stop slowly, but within the budget
 		case <-ctx.Done():
 		}
 		t.Stop()
 		run.Stop()
-		// Giving back is not hindered by the end of the program; a release whose
-		// answer is lost is repeated by the node.
+		// Release even if ctx is done. The node retries a release whose response is lost.
 		rctx, done := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
 		_ = l.Release(rctx)
 		done()
 	}
 }
 
-// Operator does what operators do, as the seed says: it revokes leases, has
-// them handed over, drains and cordons instances and takes that back. It asks
-// through whichever node answers.
+// Operator simulates an operator who, at random, revokes and transfers leases, and temporarily
+// drains or cordons instances.
 type Operator struct {
 	R    *Recorder
 	Rng  *rand.Rand
 	Keys []string
-	// Nodes are those that may be drained; Submit and View ask one of the others.
+	// Nodes lists the nodes that may be drained. Submit and View use any node that responds.
 	Nodes  []string
 	Submit func(ctx context.Context, op fsm.Op) error
 	View   func() *fsm.View
-	// InstanceOf names the present instance of a node.
+	// InstanceOf returns the ID of a node's current instance.
 	InstanceOf func(node string) string
 }
 
-// Run works until ctx ends and leaves nothing drained or cordoned.
+// Run acts until ctx is done. It leaves no instance drained or cordoned.
 func (o *Operator) Run(ctx context.Context) {
 	for sleep(ctx, draw(o.Rng, 4*time.Second, 15*time.Second)) {
 		node := o.Nodes[o.Rng.IntN(len(o.Nodes))]
@@ -86,7 +84,7 @@ func (o *Operator) Run(ctx context.Context) {
 		case 0:
 			if v := o.View(); v != nil {
 				if l, ok := v.Lease(key); ok && l.State == fsm.Held {
-					o.note(node, "revoke "+key, o.submit(ctx, &fsm.Revoke{Key: key, Token: l.Token, By: "operator", Reason: "as the seed says"}))
+					o.note(node, "revoke "+key, o.submit(ctx, &fsm.Revoke{Key: key, Token: l.Token, By: "operator", Reason: "fault injection"}))
 				}
 			}
 		case 1:
@@ -116,8 +114,8 @@ func (o *Operator) note(node, what string, err error) {
 	o.R.Notef(node, "operator: %s", what)
 }
 
-// mark sets a mark for a while. The node takes nothing new meanwhile, which the
-// judge of take-overs must know.
+// mark drains or cordons a node for a while. It records a window, because the takeover checks
+// must know that the node accepts no new work.
 func (o *Operator) mark(ctx context.Context, node string, lasts time.Duration, set, clear fsmpb.Mark, what string) {
 	id := o.InstanceOf(node)
 	if id == "" {
@@ -125,9 +123,9 @@ func (o *Operator) mark(ctx context.Context, node string, lasts time.Duration, s
 	}
 	healed := o.R.Fault(what, []string{node}, what+" "+node)
 	defer healed()
-	o.note(node, what, o.submit(ctx, &fsm.MarkInstance{InstanceId: id, Mark: set, By: "operator", Reason: "as the seed says"}))
+	o.note(node, what, o.submit(ctx, &fsm.MarkInstance{InstanceId: id, Mark: set, By: "operator", Reason: "fault injection"}))
 	sleep(ctx, lasts)
-	// Between two sessions the instance is not found, and comes back with its mark.
+	// Between two sessions the instance is not found, and it returns with its mark, so retry.
 	for try := 0; try < 20 || ctx.Err() == nil; try++ {
 		err := o.submit(ctx, &fsm.MarkInstance{InstanceId: id, Mark: clear, By: "operator"})
 		o.note(node, "un"+what, err)

@@ -16,13 +16,13 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// HTTPEndpoint is a node's API as a client in any language sees it.
+// HTTPEndpoint is a client for one node's HTTP API.
 type HTTPEndpoint struct {
 	c    *api.Client
 	sock string
 }
 
-// NewHTTPEndpoint returns the endpoint behind a node's unix socket.
+// NewHTTPEndpoint returns an endpoint for a node's Unix socket.
 func NewHTTPEndpoint(sock string) (*HTTPEndpoint, error) {
 	c, err := api.NewClient(api.ClientConfig{Addr: sock})
 	if err != nil {
@@ -40,12 +40,12 @@ func (e *HTTPEndpoint) send(ctx context.Context, req api.Request, out any) error
 		req.Query = url.Values{}
 	}
 	if d, ok := ctx.Deadline(); ok {
-		// The node answers by itself before the caller hangs up.
+		// Let the node time out and respond before the caller disconnects.
 		req.Query.Set("timeout", max(50*time.Millisecond, time.Until(d)-50*time.Millisecond).Round(time.Millisecond).String())
 	}
 	_, err := e.c.Do(ctx, req, out)
 	if u, ok := errors.AsType[*api.UnreachableError](err); ok && !u.Sent {
-		return fsm.Errorf(fsm.CodeNotReady, "%v", err) // surely not applied
+		return fsm.Errorf(fsm.CodeNotReady, "%v", err) // certainly not applied
 	}
 	return err
 }
@@ -121,10 +121,10 @@ func (e *HTTPEndpoint) Group(ctx context.Context, name string) (g api.Group, err
 	return g, e.do(ctx, http.MethodGet, "/v1/groups/"+name, nil, nil, &g)
 }
 
-// HTTPSteering steers a group through whichever node answers.
+// HTTPSteering implements Steering over the HTTP API.
 type HTTPSteering struct {
 	Name string
-	Any  func() *HTTPEndpoint // a node that is up, nil if there is none
+	Any  func() *HTTPEndpoint // returns a node that is up, or nil
 }
 
 func (s HTTPSteering) via(call func(e *HTTPEndpoint) error) error {
@@ -156,7 +156,7 @@ func (s HTTPSteering) Members() (all []GroupInstance) {
 // Mark implements Steering.
 func (s HTTPSteering) Mark(ctx context.Context, mark, instance string) error {
 	return s.via(func(e *HTTPEndpoint) error {
-		return e.do(ctx, http.MethodPost, "/v1/instances/"+instance+"/"+mark, nil, api.MarkRequest{By: "operator", Reason: "as the seed says"}, nil)
+		return e.do(ctx, http.MethodPost, "/v1/instances/"+instance+"/"+mark, nil, api.MarkRequest{By: "operator", Reason: "fault injection"}, nil)
 	})
 }
 
@@ -175,24 +175,24 @@ func (s HTTPSteering) Steer(ctx context.Context, verb, workload, to string) erro
 	})
 }
 
-// Status asks the node how it is.
+// Status returns the node's status.
 func (e *HTTPEndpoint) Status(ctx context.Context) (api.Status, error) {
 	var s api.Status
 	return s, e.do(ctx, http.MethodGet, "/v1/status", nil, nil, &s)
 }
 
-// StepDown asks the cluster for another leader.
+// StepDown requests a leadership transfer.
 func (e *HTTPEndpoint) StepDown(ctx context.Context) error {
 	return e.do(ctx, http.MethodPost, "/v1/raft/step-down", nil, api.StepDownRequest{}, nil)
 }
 
-// Get returns the raw answer of a read.
+// Get returns the body of a GET request.
 func (e *HTTPEndpoint) Get(ctx context.Context, path string, query url.Values) ([]byte, error) {
 	return e.c.Do(ctx, api.Request{Method: http.MethodGet, Path: path, Query: query}, nil)
 }
 
-// Follow hands every event to the recorder under the reader's name, resuming
-// where it was whenever the stream breaks, until ctx ends.
+// Follow records the node's events under the name reader until ctx is done. If the stream
+// breaks, it resumes after the last event received.
 func (e *HTTPEndpoint) Follow(ctx context.Context, r *Recorder, reader string) {
 	client := &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, "unix", e.sock)
@@ -226,7 +226,7 @@ func (e *HTTPEndpoint) Follow(ctx context.Context, r *Recorder, reader string) {
 					}
 					e, err := decodeEvent([]byte(value), reader)
 					if err != nil {
-						r.Notef(reader, "event %s can't be read: %v", id, err)
+						r.Notef(reader, "cannot decode event %s: %v", id, err)
 						continue
 					}
 					e.Resync = resync
@@ -256,8 +256,8 @@ func decodeEvent(raw []byte, reader string) (Event, error) {
 	return e, err
 }
 
-// MarkNode drains, undrains, cordons or uncordons the present instance of a node.
-// To undo what is not there is no error.
+// MarkNode drains, undrains, cordons or uncordons a node's current instance. Removing a mark
+// that is not set is not an error.
 func (e *HTTPEndpoint) MarkNode(ctx context.Context, node, mark string) error {
 	var all api.Instances
 	if err := e.do(ctx, http.MethodGet, "/v1/instances", nil, nil, &all); err != nil {
@@ -265,7 +265,7 @@ func (e *HTTPEndpoint) MarkNode(ctx context.Context, node, mark string) error {
 	}
 	for _, i := range all.Instances {
 		if i.NodeID == node && !strings.HasPrefix(i.InstanceID, "http:") {
-			return e.do(ctx, http.MethodPost, "/v1/instances/"+api.PathEscape(i.InstanceID)+"/"+mark, nil, api.MarkRequest{By: "torture", Reason: "as the seed says"}, nil)
+			return e.do(ctx, http.MethodPost, "/v1/instances/"+api.PathEscape(i.InstanceID)+"/"+mark, nil, api.MarkRequest{By: "torture", Reason: "fault injection"}, nil)
 		}
 	}
 	return fsm.Errorf(fsm.CodeNotFound, "%s has no instance", node)

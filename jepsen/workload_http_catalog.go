@@ -10,11 +10,11 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// HTTPCatalog is the workers of a cluster through the API of one node.
+// HTTPCatalog implements CatalogEndpoint over one node's HTTP API.
 type HTTPCatalog struct {
 	*HTTPEndpoint
 	Runtime string
-	Digests map[string]string // of sources that need theirs, in hex
+	Digests map[string]string // hex SHA-256 of the sources that require one
 }
 
 var _ CatalogEndpoint = (*HTTPCatalog)(nil)
@@ -65,15 +65,15 @@ func (e *HTTPCatalog) Show(ctx context.Context, id string) (w WorkerSeen, etag u
 	return w, got.Etag, nil
 }
 
-// Workers lists the workers as this node's copy shows them.
+// Workers lists the workers in this node's replica.
 func (e *HTTPEndpoint) Workers(ctx context.Context) (all []api.Worker, err error) {
 	var page api.Workers
 	err = e.do(ctx, http.MethodGet, "/v1/workers", url.Values{"limit": {"1000"}}, nil, &page)
 	return page.Workers, err
 }
 
-// Driver is the node that loads the worker just now, or any if id is empty; ""
-// if this node's copy shows none.
+// Driver returns the node that is loading the worker, or any worker if id is empty. It returns
+// "" if this node's replica shows none.
 func (e *HTTPEndpoint) Driver(ctx context.Context, id string) string {
 	var all api.Leases
 	if e.do(ctx, http.MethodGet, "/v1/leases", url.Values{"prefix": {"miw/worker/"}}, nil, &all) != nil {

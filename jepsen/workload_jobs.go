@@ -12,15 +12,15 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// JobClient records executions of jobs, each under a request ID of its own that
-// it repeats through one node after the other until it is answered; and some
-// again after that. However often it had to ask, each counts once.
+// JobClient records job executions, each under its own request ID. It retries a request
+// through one node after another until the outcome is known, and resends some requests after
+// that. Each execution must count once.
 type JobClient struct {
 	Name string
 	Jobs []string
 	R    *Recorder
 	Rng  *rand.Rand // owned by Run
-	// Nodes and Endpoint are the ways in; an endpoint is nil while its node is down.
+	// Endpoint returns the API of one of the Nodes, or nil while that node is down.
 	Nodes    []string
 	Endpoint func(node string) *HTTPEndpoint
 
@@ -28,7 +28,7 @@ type JobClient struct {
 	requests int
 }
 
-// Run records until ctx ends.
+// Run records executions and reads totals until ctx is done.
 func (c *JobClient) Run(ctx context.Context) {
 	c.stream = c.R.Stream(c.Name)
 	for sleep(ctx, draw(c.Rng, 50*time.Millisecond, 700*time.Millisecond)) {
@@ -49,13 +49,13 @@ func (c *JobClient) record(ctx context.Context, job string) {
 	if recordOutcome(p, err, total, 0) != OK || c.Rng.IntN(4) > 0 {
 		return
 	}
-	// An answer may have been late only: its repeat is answered as it was.
+	// A client may retry because the response is late. The retry must return the same total.
 	p = c.stream.Call(Op{Kind: KindRepeat, Key: job, Token: total})
 	again, err := c.recordWithRetry(ctx, job, id)
 	recordOutcome(p, err, again, 0)
 }
 
-// recordWithRetry repeats a record until its outcome is known or ctx ends.
+// recordWithRetry retries a record until its outcome is known or ctx is done.
 func (c *JobClient) recordWithRetry(ctx context.Context, job, id string) (total uint64, err error) {
 	err = fsm.ErrUncertain
 	sent := false
@@ -95,14 +95,14 @@ func (c *JobClient) ReadTotal(ctx context.Context, job, node string) {
 	recordOutcome(p, err, total, 0)
 }
 
-// Record notes one execution of a job and returns their number.
+// Record records one execution of a job and returns the new total.
 func (e *HTTPEndpoint) Record(ctx context.Context, job, requestID string) (uint64, error) {
 	var r api.JobRecorded
 	err := e.send(ctx, api.Request{Method: http.MethodPost, Path: "/v1/jobs/record", Body: api.RecordJobRequest{Key: job}, IdempotencyKey: requestID}, &r)
 	return r.Total, err
 }
 
-// Total returns how often a job was executed; linearizable.
+// Total returns the number of executions of a job. It is linearizable.
 func (e *HTTPEndpoint) Total(ctx context.Context, job string) (uint64, error) {
 	var j api.Jobs
 	err := e.send(ctx, api.Request{Method: http.MethodGet, Path: "/v1/jobs", Query: url.Values{"key": {job}, "consistency": {"linearizable"}}}, &j)

@@ -12,35 +12,34 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Member is a program in another language that takes part in a group: an
-// instance with a session of its own, which is granted workloads by its
-// keep-alives. It runs each from the answer that lists it, for as long as the
-// contract lets it, and gives back what has ended. As the seed says it joins,
-// leaves, closes its session, and goes away without a word.
+// Member simulates an external program that takes part in a group through the API. It has its
+// own session and learns of its workloads from keep-alive responses. It runs each workload
+// while the lease is valid, and releases it afterwards. At random it joins, leaves, closes its
+// session or disappears.
 type Member struct {
 	Name, Group string
-	// TTL is that of its sessions, Renew the interval of its keep-alives.
+	// TTL is the session TTL, and Renew the keep-alive interval.
 	TTL, Renew time.Duration
-	// Stop is the longest that its work takes to stop when it is told to.
+	// Stop is the longest time its work takes to stop once cancelled.
 	Stop time.Duration
 	R    *Recorder
 	Rng  *rand.Rand // owned by the member
-	Rate float64    // of its clock
-	// Nodes and Endpoint are the ways in; an endpoint is nil while its node is down.
+	Rate float64    // the rate of its clock
+	// Endpoint returns the API of one of the Nodes, or nil while that node is down.
 	Nodes    []string
 	Endpoint func(node string) Endpoint
-	// Calm tells whether it is to stay as it is; nil: never.
+	// While Calm returns true, the member stays in the group. It may be nil.
 	Calm func() bool
 
-	sessions int // sessions opened so far
+	sessions int // number opened so far
 }
 
-// assignment is one workload that a member has.
+// assignment is one workload that a member holds.
 type assignment struct {
 	token    uint64
-	stop     func()        // tells the work to end
-	done     chan struct{} // closed when it has
-	released atomic.Bool   // the cluster was told that it has
+	stop     func()        // cancels the work
+	done     chan struct{} // closed when the work has returned
+	released atomic.Bool   // the cluster has answered the release
 }
 
 // memberSession is one session of a member.
@@ -48,16 +47,16 @@ type memberSession struct {
 	m      *Member
 	who    string
 	id     string
-	active context.Context // ends when it says nothing any more
+	active context.Context // done when the session sends no more requests
 
 	mu          sync.Mutex
-	until       map[uint64]time.Duration // guarded by mu; of a grant, by the observer's clock
-	assignments map[string]*assignment   // owned by tend
-	last        map[string]uint64        // owned by tend: the newest token that was dealt with
+	until       map[uint64]time.Duration // guarded by mu; end of validity by token, on the observer's clock
+	assignments map[string]*assignment   // owned by keepAlive
+	last        map[string]uint64        // owned by keepAlive; the newest token handled, by key
 	wg          sync.WaitGroup
 }
 
-// Run takes part until ctx ends; what runs then has ended when it returns.
+// Run takes part in the group until ctx is done. All work has stopped when it returns.
 func (m *Member) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if s := m.open(ctx); s != nil {
@@ -78,7 +77,7 @@ func (m *Member) via() Endpoint {
 
 func (m *Member) local(d time.Duration) time.Duration { return time.Duration(float64(d) / m.Rate) }
 
-// open opens a session and joins the group with it; nil if that fails.
+// open opens a session and joins the group. It returns nil if it cannot open a session.
 func (m *Member) open(ctx context.Context) *memberSession {
 	e := m.via()
 	if e == nil {
@@ -102,25 +101,25 @@ func (m *Member) open(ctx context.Context) *memberSession {
 		if err == nil || errors.Is(err, fsm.ErrSessionExpired) || ctx.Err() != nil {
 			break
 		}
-		m.R.Notef(s.who, "join %s, try %d: %v", m.Group, try+1, err)
+		m.R.Notef(s.who, "join %s, attempt %d: %v", m.Group, try+1, err)
 	}
-	// An answer that was lost may have been a yes: it tends what it is granted.
+	// A join with a lost response may have succeeded, so handle grants in any case.
 	return s
 }
 
-// Ways in which an attendance ends.
+// Ways in which a member's session ends.
 const (
-	leavesGroup = iota // it leaves the group, gives back what it has, and closes its session
-	closes             // it stops what it has and closes its session
-	vanishes           // it says nothing any more, and stops what it has when its trust is used up
+	leavesGroup = iota // leave the group, release all workloads, then close the session
+	closes             // stop all work, then close the session
+	vanishes           // send nothing more, and stop work when its validity runs out
 )
 
-// run keeps the session alive until the seed says otherwise, or it is lost.
+// run keeps the session alive for a random time, or until it is lost.
 func (s *memberSession) run(ctx context.Context) {
 	m := s.m
 	active, deactivate := context.WithCancel(ctx)
 	defer deactivate()
-	defer s.wg.Wait() // for what is to be given back
+	defer s.wg.Wait() // for pending releases
 	s.active = active
 	how := [...]int{leavesGroup, leavesGroup, leavesGroup, closes, vanishes}[m.Rng.IntN(5)]
 	leaveAt := m.R.Now() + draw(m.Rng, 5*time.Second, 40*time.Second)
@@ -130,7 +129,7 @@ func (s *memberSession) run(ctx context.Context) {
 		switch now := m.R.Now(); {
 		case now < leaveAt || m.Calm != nil && m.Calm():
 		case how == vanishes:
-			m.R.Notef(s.who, "says nothing any more")
+			m.R.Notef(s.who, "stops sending requests")
 			deactivate()
 			return
 		case how == closes:
@@ -151,14 +150,14 @@ func (s *memberSession) run(ctx context.Context) {
 	s.stopAll()
 }
 
-// close closes the session after its work.
+// close stops all work and then closes the session.
 func (s *memberSession) close(ctx context.Context) {
 	s.stopAll()
 	s.m.R.Notef(s.who, "closes its session")
 	if e := s.m.via(); e != nil {
 		cctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		_ = e.Close(cctx, s.id) // else it runs out
+		_ = e.Close(cctx, s.id) // on failure the session expires
 	}
 }
 
@@ -171,14 +170,14 @@ func (s *memberSession) stopAll() {
 	}
 }
 
-// keepAlive is one keep-alive and what follows from it; false when the session is
-// lost or ctx has ended.
+// keepAlive sends one keep-alive and starts or stops work according to the response. It
+// returns false if the session is lost or ctx is done.
 func (s *memberSession) keepAlive(ctx context.Context) bool {
 	e := s.m.via()
 	if e == nil {
 		return ctx.Err() == nil
 	}
-	sent := s.m.R.Now() // trust counts from here, however late the answer comes
+	sent := s.m.R.Now() // validity counts from here, however late the response is
 	kctx, cancel := context.WithTimeout(ctx, s.m.Renew)
 	trusted, leases, err := e.KeepAlive(kctx, s.id)
 	cancel()
@@ -186,7 +185,7 @@ func (s *memberSession) keepAlive(ctx context.Context) bool {
 		return false
 	}
 	if err != nil {
-		return true // what it has ends by itself when its trust does
+		return true // work stops on its own when its validity runs out
 	}
 	held := map[string]uint64{}
 	s.mu.Lock()
@@ -208,7 +207,7 @@ func (s *memberSession) keepAlive(ctx context.Context) bool {
 	for _, l := range leases {
 		switch {
 		case l.Group != s.m.Group || s.assignments[l.Key] != nil || l.Token <= s.last[l.Key]:
-			// An answer that is older than the end of a duty still lists it.
+			// A response that predates the release still lists the lease.
 		case l.Held:
 			s.last[l.Key] = l.Token
 			s.begin(ctx, l.Key, l.Token)
@@ -220,13 +219,13 @@ func (s *memberSession) keepAlive(ctx context.Context) bool {
 	return true
 }
 
-// begin runs a workload and gives it back when it has ended.
+// begin runs a workload and releases it afterwards.
 func (s *memberSession) begin(ctx context.Context, key string, token uint64) {
 	m := s.m
 	workCtx, stop := context.WithCancel(ctx)
 	a := &assignment{token: token, stop: stop, done: make(chan struct{})}
 	s.assignments[key] = a
-	var ends time.Duration // by itself
+	var ends time.Duration // when the work finishes on its own; 0 for never
 	if m.Rng.IntN(8) == 0 {
 		ends = m.R.Now() + draw(m.Rng, 0, 20*time.Second)
 	}
@@ -241,8 +240,8 @@ func (s *memberSession) begin(ctx context.Context, key string, token uint64) {
 	})
 }
 
-// work returns when it is told to and has taken its time, when it ends by
-// itself, or when its trust is used up, whatever comes first.
+// work returns at the earliest of three times: stops after it is cancelled, at ends, or when
+// the lease's validity runs out.
 func (s *memberSession) work(workCtx context.Context, token uint64, ends, stops time.Duration) {
 	now := s.m.R.Now
 	trusted := func() time.Duration {
@@ -262,7 +261,7 @@ func (s *memberSession) work(workCtx context.Context, token uint64, ends, stops 
 	}
 }
 
-// release releases a grant whose work has ended, until that is answered.
+// release releases a grant whose work has stopped, retrying until the outcome is known.
 func (s *memberSession) release(a *assignment, key string) {
 	for i := 0; s.active.Err() == nil; i++ {
 		if e := s.m.Endpoint(s.m.Nodes[i%len(s.m.Nodes)]); e != nil {

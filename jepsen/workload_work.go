@@ -10,51 +10,51 @@ import (
 	"github.com/miwnode/miwnode/coord"
 )
 
-// Work makes the bodies of runs: they stamp start and stop, and end as the seed
-// says: mostly when told to, sometimes by themselves, well, by an error or a
-// panic, sometimes only when nearly all of the stop budget is used up.
+// Work is the function that simulated runs execute. It records each start and stop. A run
+// usually lasts until it is cancelled, but at random it may return, fail or panic on its own,
+// or use nearly all of its stop budget.
 type Work struct {
 	R *Recorder
-	// Budget is the time that work has to stop once it is told to.
+	// Budget is how long work may take to stop once it is cancelled.
 	Budget time.Duration
-	// Stubborn, if not 0, is one in how many runs ignores that its lease is lost,
-	// so that the process must end.
+	// If Stubborn is not 0, one in that many runs ignores the loss of its lease, which forces
+	// the process to exit.
 	Stubborn int
-	// Late work always uses nearly all of the budget.
+	// Late makes every run use nearly all of the budget.
 	Late bool
-	// Restless is how many runs of a hundred end by themselves; half of them fail,
-	// which passes the key on.
+	// Restless is the percentage of runs that finish on their own. Half of those fail, which
+	// passes the key on.
 	Restless int
 
-	mu  sync.Mutex // guards Restless and Stubborn too, once there are runs
-	rng *rand.Rand // guarded by mu: runs of all nodes draw
+	mu  sync.Mutex // also guards Restless and Stubborn once runs have started
+	rng *rand.Rand // guarded by mu; shared by the runs of all nodes
 }
 
-// Calm has later runs go on until they are told to stop.
+// Calm makes later runs last until they are cancelled, and then stop.
 func (w *Work) Calm() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.Restless, w.Stubborn = 0, 0
 }
 
-// NewWork returns work whose behaviour follows from seed.
+// NewWork returns a Work whose random choices are determined by seed.
 func NewWork(r *Recorder, seed int64, budget time.Duration) *Work {
 	return &Work{R: r, Budget: budget, Restless: 15, rng: rand.New(rand.NewPCG(uint64(seed), 0x776f726b))}
 }
 
-// errWork is how a run ends that fails.
-var errWork = errors.New("work failed, as the seed says")
+// errWork is the error of a run that fails.
+var errWork = errors.New("injected work failure")
 
-// Grant is what a run is under.
+// Grant describes the lease and the process of a run.
 type Grant struct {
 	Proc, Node, Key string
 	Token           uint64
-	Valid           func() bool     // the lease is
-	Draining        <-chan struct{} // closed when the run is asked to finish; nil: it is not asked
-	Dead            <-chan struct{} // closed when the process is
+	Valid           func() bool     // reports whether the lease is valid
+	Draining        <-chan struct{} // closed when the run is asked to finish; may be nil
+	Dead            <-chan struct{} // closed when the process dies
 }
 
-// Do is one run.
+// Do executes one run.
 func (w *Work) Do(ctx context.Context, g Grant) error {
 	w.mu.Lock()
 	var (
@@ -81,7 +81,7 @@ func (w *Work) Do(ctx context.Context, g Grant) error {
 	}
 	finish := g.Draining
 	if !obeys {
-		finish = nil // it goes on until it must stop
+		finish = nil // ignore the request and run until cancelled
 	}
 	select {
 	case <-ends:
@@ -97,8 +97,8 @@ func (w *Work) Do(ctx context.Context, g Grant) error {
 	case <-g.Dead:
 		return context.Canceled
 	}
-	// Work that won't stop is held for ever while its lease is kept, and must be
-	// ended by force once the lease is lost.
+	// Work that does not stop keeps its lease indefinitely, and must be stopped by force once
+	// the lease is lost.
 	if ignoresLoss && errors.Is(context.Cause(ctx), coord.ErrLost) {
 		<-g.Dead
 		return context.Canceled
@@ -110,7 +110,7 @@ func (w *Work) Do(ctx context.Context, g Grant) error {
 	case <-g.Dead:
 	}
 	if ctx.Err() == nil {
-		return nil // it was asked to finish, and has
+		return nil // finished on request
 	}
 	return context.Cause(ctx)
 }

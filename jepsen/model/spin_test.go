@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// drops are the rules that the model can do without, and the promise that is
-// broken then.
+// drops lists the macros that remove a rule from the model, and the assertion that must then
+// fail.
 var drops = []struct {
 	macro, rule, broken string
 }{
@@ -35,24 +35,23 @@ const (
 	p2 = "assertion violated (tok>most)"
 )
 
-// Ensures that the whole protocol keeps P1 and P2 in every state within the
-// bounds, and that no line of the model is idle.
+// Ensures that the full protocol satisfies P1 and P2 in every state within the bounds, and
+// that every line of the model is reachable.
 func TestLease_AllRules(t *testing.T) {
 	out := check(t, "-O2")
 	if !strings.Contains(out, "errors: 0") || strings.Contains(out, "not completed") || strings.Contains(out, "max search depth too small") {
 		keepTrail(t)
-		t.Fatalf("the model breaks a promise or was not searched to its end:\n%s", out)
+		t.Fatalf("the model violates a guarantee, or the search was incomplete:\n%s", out)
 	}
 	for _, line := range regexp.MustCompile(`(?m)^\s.*, state \d+, .*$`).FindAllString(out, -1) {
 		if !strings.Contains(line, `"-end-"`) {
-			t.Errorf("no run of the model gets here: %s", strings.TrimSpace(line))
+			t.Errorf("unreachable in the model: %s", strings.TrimSpace(line))
 		}
 	}
 	t.Log(regexp.MustCompile(`\d+ states, stored`).FindString(out))
 }
 
-// Ensures that each rule is needed: without it the same model breaks the
-// promise that the rule is there for.
+// Ensures that each rule is needed: without it, the model violates a guarantee.
 func TestLease_RuleDropped(t *testing.T) {
 	for _, d := range drops {
 		t.Run("rule "+d.rule+" "+d.macro, func(t *testing.T) {
@@ -71,10 +70,10 @@ func check(t *testing.T, optimize string, macros ...string) string {
 	}
 	for _, tool := range []string{"spin", "gcc"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("the model is not checked: it needs the program %s (Debian package %s)", tool, tool)
+			t.Skipf("the model check needs %s (Debian package %s)", tool, tool)
 		}
 	}
-	model, err := os.ReadFile("lease.pml") // read here, so that a cached result ends with a change of it
+	model, err := os.ReadFile("lease.pml") // reading it here invalidates the test cache when it changes
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +82,7 @@ func check(t *testing.T, optimize string, macros ...string) string {
 		t.Fatal(err)
 	}
 	run(t, "spin", append(append([]string{"-a"}, macros...), "lease.pml")...)
-	// Only assertions: the end of time is a deadlock that means nothing.
+	// Check only assertions: the deadlock at the end of time is meaningless.
 	run(t, "gcc", optimize, "-w", "-DSAFETY", "-DMEMLIM=2048", "-o", "pan", "pan.c")
 	return run(t, "./pan", "-E", "-m5000")
 }
@@ -97,7 +96,7 @@ func run(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-// keepTrail keeps the way to the violation: README.md tells how to read it.
+// keepTrail saves the counterexample. README.md explains how to read it.
 func keepTrail(t *testing.T) {
 	if trail, err := os.ReadFile("lease.pml.trail"); err == nil {
 		path := filepath.Join(t.ArtifactDir(), "lease.pml.trail")

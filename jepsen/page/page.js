@@ -25,7 +25,7 @@
     return ms < 100000 ? (ms / 1000).toPrecision(3) + " s" : clock(ms);
   }
 
-  // Faults of one node that go on at once lie one below the other.
+  // Overlapping faults of one node are stacked vertically.
   function stack(faults) {
     const ends = [];
     for (const f of faults) {
@@ -51,7 +51,7 @@
       add({ kind: "faults", label: n, node: i, faults: mine }, levels * 15 + 3);
     });
     const others = faults.filter((f) => f.nodes.length === 0).map((f) => ({ ...f }));
-    if (others.length) add({ kind: "faults", label: "orders", node: -1, faults: others }, stack(others) * 15 + 3);
+    if (others.length) add({ kind: "faults", label: "cluster", node: -1, faults: others }, stack(others) * 15 + 3);
     y += 10;
     let wanted = true;
     for (const k of data.keys) {
@@ -147,7 +147,7 @@
           g.globalAlpha = alone >= 0 && r.n !== alone ? 0.14 : 1;
           g.fillStyle = nodeColor(r.n);
           g.fillRect(l, row.y + 3, w, 16);
-          if (w > 4) { // where one run ends and the next begins
+          if (w > 4) { // mark the boundary between two runs
             g.fillStyle = colors.card;
             g.fillRect(l + w - 1, row.y + 3, 1, 16);
           }
@@ -257,7 +257,7 @@
     show(at - (at - view.a) * by, at + (view.b - at) * by);
   };
 
-  // What is under the pointer, as lines of text.
+  // Returns the tooltip lines for the item under the pointer.
   function found(px, py) {
     const row = rows.find((r) => py >= r.y && py < r.y + r.h);
     if (!row || px < pad.left) return null;
@@ -267,12 +267,12 @@
       const runs = row.key.runs, r = runs.filter((r) => hit(r.a, r.b)).sort((p, q) => (p.b - p.a) - (q.b - q.a))[0];
       if (r) {
         const i = runs.indexOf(r), gap = i > 0 ? r.a - Math.max(...runs.slice(0, i).map((p) => p.b)) : NaN;
-        return [row.label + " in " + r.p, "token " + r.t, clock(r.a, 3) + " to " + clock(r.b, 3) + ", " + took(r.b - r.a), "ended: " + r.e, gap >= 0 ? "nobody ran it for " + took(gap) + " before" : gap < 0 ? "overlaps the run before by " + took(-gap) : ""];
+        return [row.label + " in " + r.p, "token " + r.t, clock(r.a, 3) + " to " + clock(r.b, 3) + ", " + took(r.b - r.a), "ended: " + r.e, gap >= 0 ? "preceded by a gap of " + took(gap) : gap < 0 ? "overlaps the previous run by " + took(-gap) : ""];
       }
       const next = runs.find((r) => r.a > at), last = runs.filter((r) => r.b < at).pop();
       if (row.key.wanted && (next || last)) {
         const a = last ? last.b : 0, b = next ? next.a : data.length;
-        return [row.label + ": nobody", clock(a, 3) + " to " + clock(b, 3) + ", " + took(b - a)];
+        return [row.label + ": not running", clock(a, 3) + " to " + clock(b, 3) + ", " + took(b - a)];
       }
     }
     if (row.kind === "faults") {
@@ -285,7 +285,7 @@
     }
     if (row.kind === "rate") {
       const r = data.rate, i = Math.floor(at / r.step);
-      if (i >= 0 && i < r.done.length) return ["calls from " + clock(i * r.step) + " to " + clock((i + 1) * r.step), r.done[i] + " done, " + r.refused[i] + " refused, " + r.uncertain[i] + " without an answer"];
+      if (i >= 0 && i < r.done.length) return ["calls from " + clock(i * r.step) + " to " + clock((i + 1) * r.step), r.done[i] + " done, " + r.refused[i] + " refused, " + r.uncertain[i] + " uncertain"];
     }
     return null;
   }
@@ -371,7 +371,7 @@
     return el;
   }
 
-  // Strips: one dot for each time that it took, on a logarithmic axis.
+  // Strip charts: one dot per measured duration, on a logarithmic axis.
   for (const td of document.querySelectorAll("td.strip")) {
     const values = (td.dataset.values || "").replace(/[[\]]/g, "").split(/\s+/).filter(Boolean).map(Number);
     const marks = td.dataset.marks.split(" ").map(Number), bound = Number(td.dataset.bound);
@@ -389,7 +389,7 @@
     td.append(t);
   }
 
-  // Small charts of what the nodes had of the machine.
+  // Small charts of the nodes' resource use.
   const gauges = document.getElementById("gauges");
   if (gauges) {
     for (const [field, title] of [["m", "memory, MiB"], ["g", "goroutines"], ["h", "open files and sockets"]]) {
