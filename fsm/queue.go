@@ -170,9 +170,3 @@ func (s *State) popWaiter(key, successor string) (*Waiter, *Session) {
 	sess.addWait(key, -1)
 	return w, sess
 }
-
-// deadSession is what a waiter's session was, for the planted defect that leaves
-// it its place.
-func deadSession(w *Waiter) *Session {
-	return &Session{Opening: &Opening{ID: w.SessionID, Identity: nobody, Client: true}}
-}

@@ -7,22 +7,6 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// Defects are planted bugs for the torture suite, which must catch each by its
-// name. All are off in production.
-type Defects struct {
-	ReleaseByKey        bool // release doesn't look at the token
-	ExpiryWithoutTerm   bool // a leader's decision of an earlier reign is applied
-	TokenResetOnRestore bool // the token counter starts anew with a snapshot
-	MoveAtOnce          bool // a workload that is to move is granted before its owner has stopped
-	SuccessorUnseen     bool // a named successor gets what it was named for, drained or not
-	FreeUnseen          bool // what becomes free wakes no planner
-	ResultsForgotten    bool // a snapshot loses which commands were answered
-	DeadGrant           bool // a session that ends keeps its places in queues
-	StalePlan           bool // a plan is applied whatever has changed since it was made
-	LateLoad            bool // the outcome of a load is taken from whichever attempt comes
-	LostStart           bool // the outcome of a load doesn't look at what was asked for meanwhile
-}
-
 // tables is all that is replicated. State changes it, View is a copy of it.
 type tables struct {
 	cluster   cluster
@@ -81,9 +65,6 @@ type State struct {
 
 // Option sets up a State.
 type Option func(*State)
-
-// WithDefects plants bugs.
-func WithDefects(d Defects) Option { return func(s *State) { s.defects = d } }
 
 // NewState returns the state before the first entry.
 func NewState(opts ...Option) *State {
