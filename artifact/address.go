@@ -7,7 +7,7 @@ import (
 
 // special are the ranges that are not of the public internet, or lead out of it, beside those that netip names itself. From the registries of
 // special-purpose addresses (RFC 6890).
-var special = prefixes(
+var specialRanges = prefixes(
 	"0.0.0.0/8",       // this network
 	"100.64.0.0/10",   // shared by customers of a carrier
 	"192.0.0.0/24",    // protocol assignments
@@ -40,7 +40,7 @@ func prefixes(list ...string) (all []netip.Prefix) {
 func checkPublic(addr netip.Addr) error {
 	addr = addr.Unmap().WithZone("")
 	public := addr.IsGlobalUnicast() && !addr.IsPrivate()
-	for _, p := range special {
+	for _, p := range specialRanges {
 		public = public && !p.Contains(addr)
 	}
 	if !public {

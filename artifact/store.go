@@ -164,7 +164,7 @@ func (s *Store) commit(f *os.File, d Digest) error {
 	if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
 		return err
 	}
-	s.endTransfers(d)
+	s.cancelTransfers(d)
 	return nil
 }
 

@@ -60,7 +60,7 @@ func (s *Store) runTransfer(ctx context.Context, key transferKey, receive func(c
 
 // endTransfers cancels the transfers of an artifact that has been stored, and removes its
 // part file unless a Fill has it open.
-func (s *Store) endTransfers(d Digest) {
+func (s *Store) cancelTransfers(d Digest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, t := range s.transfers {

@@ -55,7 +55,7 @@ func NewWeb(cfg WebConfig) *Web {
 	}
 	dialer := net.Dialer{Timeout: dialTimeout, Control: w.control}
 	w.client = &http.Client{
-		CheckRedirect: redirect,
+		CheckRedirect: checkRedirect,
 		Transport: &http.Transport{
 			Proxy:                  nil, // one of the environment would dial for us, wherever it likes
 			DialContext:            dialer.DialContext,
@@ -79,7 +79,7 @@ func (w *Web) control(_, address string, _ syscall.RawConn) error {
 	return w.refuse(ap.Addr())
 }
 
-func redirect(q *http.Request, via []*http.Request) error {
+func checkRedirect(q *http.Request, via []*http.Request) error {
 	if len(via) > maxRedirects {
 		return fmt.Errorf("%w: more than %d redirects", ErrRefused, maxRedirects)
 	}
@@ -120,14 +120,14 @@ func (w *Web) Fetch(ctx context.Context, s *Store, source string, d Digest, limi
 	}
 	return s.download(ctx, d, source, limit, func(ctx context.Context, p *Part) error {
 		if err := w.get(ctx, u, p, limit); err != nil {
-			return fmt.Errorf("fetch %s: %w", shown(u), err)
+			return fmt.Errorf("fetch %s: %w", redactURL(u), err)
 		}
 		return nil
 	})
 }
 
 // shown is a URL without its query, which may hold what is not to be logged.
-func shown(u *url.URL) string {
+func redactURL(u *url.URL) string {
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
 }
 
@@ -157,7 +157,7 @@ func (w *Web) get(ctx context.Context, u *url.URL, p *Part, limit int64) error {
 	}
 	watch := time.AfterFunc(w.stall, func() { cancel(fmt.Errorf("the server sent nothing for %v", w.stall)) })
 	defer watch.Stop()
-	_, err = io.Copy(p, &paced{resp.Body, func() { watch.Reset(w.stall) }})
+	_, err = io.Copy(p, &progressReader{resp.Body, func() { watch.Reset(w.stall) }})
 	return causeOf(ctx, err) // a body that was cut off because of ctx may seem to have ended
 }
 
@@ -170,15 +170,15 @@ func causeOf(ctx context.Context, err error) error {
 }
 
 // paced says when something was read.
-type paced struct {
-	r    io.Reader
-	read func()
+type progressReader struct {
+	r      io.Reader
+	onRead func()
 }
 
-func (r *paced) Read(b []byte) (int, error) {
+func (r *progressReader) Read(b []byte) (int, error) {
 	n, err := r.r.Read(b)
 	if n > 0 {
-		r.read()
+		r.onRead()
 	}
 	return n, err
 }

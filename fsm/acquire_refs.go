@@ -6,32 +6,32 @@ import "slices"
 // that wait for it or were answered with it. Each may be taken back by its
 // number; the last one takes the place or grant with it. Without any, nobody
 // but the holder gives it up. An asks never changes.
-type asks []uint64
+type acquireRefs []uint64
 
 // maxAsks bounds the askings of one place.
-const maxAsks = 8
+const maxAcquireRefs = 8
 
-func asksOf(ask uint64) asks {
+func refsOf(ask uint64) acquireRefs {
 	if ask == 0 {
 		return nil
 	}
-	return asks{ask}
+	return acquireRefs{ask}
 }
 
 // with adds an asking. One without a number, and one too many, can't be taken
 // back, so from then on none can.
-func (a asks) with(ask uint64) asks {
+func (a acquireRefs) with(ask uint64) acquireRefs {
 	switch {
 	case len(a) == 0, slices.Contains(a, ask):
 		return a
-	case ask == 0, len(a) == maxAsks:
+	case ask == 0, len(a) == maxAcquireRefs:
 		return nil
 	}
 	return append(slices.Clip(a), ask)
 }
 
 // without takes an asking back; last says that it was the only one.
-func (a asks) without(ask uint64) (rest asks, last bool) {
+func (a acquireRefs) without(ask uint64) (rest acquireRefs, last bool) {
 	i := slices.Index(a, ask)
 	switch {
 	case i < 0:
@@ -43,20 +43,20 @@ func (a asks) without(ask uint64) (rest asks, last bool) {
 }
 
 // askAgain adds an asking to the place or grant that p has.
-func (s *State) askAgain(sess *Session, p place, ask uint64) {
-	s.changeAsks(sess, p, func(a asks) asks { return a.with(ask) })
+func (s *State) addRef(sess *Session, p claim, ask uint64) {
+	s.changeRefs(sess, p, func(a acquireRefs) acquireRefs { return a.with(ask) })
 }
 
 // askedAnew is askAgain for a repeat that was answered without being applied.
-func (s *State) askedAnew(p place, ask uint64) {
+func (s *State) addReplayRef(p claim, ask uint64) {
 	if sess, ok := s.sessions.Get(p.session); ok {
-		s.askAgain(sess, p, ask)
+		s.addRef(sess, p, ask)
 	}
 }
 
 // unask takes an asking back and tells whether it was the last one of p.
-func (s *State) unask(sess *Session, p place, ask uint64) (last bool) {
-	s.changeAsks(sess, p, func(a asks) (rest asks) {
+func (s *State) removeRef(sess *Session, p claim, ask uint64) (last bool) {
+	s.changeRefs(sess, p, func(a acquireRefs) (rest acquireRefs) {
 		rest, last = a.without(ask)
 		return rest
 	})
@@ -65,10 +65,10 @@ func (s *State) unask(sess *Session, p place, ask uint64) (last bool) {
 
 // changeAsks changes the asks of p's place in the queue, else of its grant.
 // Nothing that anybody watches changes by it.
-func (s *State) changeAsks(sess *Session, p place, change func(asks) asks) {
-	if w := s.placeOf(sess, p.key, p.holder); w != nil {
+func (s *State) changeRefs(sess *Session, p claim, change func(acquireRefs) acquireRefs) {
+	if w := s.findWaiter(sess, p.key, p.holder); w != nil {
 		next := *w
-		if next.asks = change(w.asks); slices.Equal(next.asks, w.asks) {
+		if next.refs = change(w.refs); slices.Equal(next.refs, w.refs) {
 			return
 		}
 		q := s.queue(p.key)
@@ -81,9 +81,9 @@ func (s *State) changeAsks(sess *Session, p place, change func(asks) asks) {
 		return
 	}
 	next := *l
-	if next.asks = change(l.asks); slices.Equal(next.asks, l.asks) {
+	if next.refs = change(l.refs); slices.Equal(next.refs, l.refs) {
 		return
 	}
 	s.leases.Set(l.Key, &next)
-	s.own(sess).setLease(&next)
+	s.mutableSession(sess).setLease(&next)
 }

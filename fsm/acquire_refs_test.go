@@ -10,28 +10,28 @@ import (
 // A call that is taken back leaves the queue, or gives back the grant that it
 // alone would have been answered with; never what another call of the same
 // holder waits for or was answered with.
-func TestAsk(t *testing.T) {
+func TestCancelWait_ByAsk(t *testing.T) {
 	const key, a, b = "k", "aaaa", "bbbb"
-	setup := func(t *testing.T) *logbook {
-		l := newLogbook(t)
+	setup := func(t *testing.T) *testLog {
+		l := newTestLog(t)
 		for _, id := range []string{a, b} {
 			l.done(&fsm.OpenSession{SessionId: id, TtlMs: 10_000})
 		}
 		return l
 	}
-	acquire := func(l *logbook, session string, ask uint64) *fsm.Result {
+	acquire := func(l *testLog, session string, ask uint64) *fsm.Result {
 		return l.done(&fsm.Acquire{Key: key, SessionId: session, Wait: true, Ask: ask})
 	}
-	cancel := func(l *logbook, session string, ask uint64) {
+	cancel := func(l *testLog, session string, ask uint64) {
 		l.done(&fsm.CancelWait{Key: key, SessionId: session, Ask: ask})
 	}
-	holder := func(l *logbook) string {
+	holder := func(l *testLog) string {
 		if lease, ok := l.state.View().Lease(key); ok {
 			return lease.SessionID
 		}
 		return ""
 	}
-	waiting := func(l *logbook, session string) bool { return l.state.View().Waiting(key, session, "") }
+	waiting := func(l *testLog, session string) bool { return l.state.View().Waiting(key, session, "") }
 
 	t.Run("the only asking takes the place with it", func(t *testing.T) {
 		l := setup(t)

@@ -98,7 +98,7 @@ func neededVersion(data []byte) (need uint32) {
 
 // knownTo tells whether a binary that knows the state versions up to that one
 // could apply b.
-func knownTo(version uint32, b *Batch) error {
+func checkKnownVersion(version uint32, b *Batch) error {
 	for _, p := range b.GetProposals() {
 		if p.Version > version {
 			return &VersionError{Need: p.Version, What: "commands of node " + p.NodeId, known: version}

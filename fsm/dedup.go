@@ -13,20 +13,20 @@ type client struct {
 	nodeID   string
 	boot     uint64
 	lowWater uint64
-	retired  uint64        // revision since which its node is not a member, 0 = it is one
-	results  []*remembered // by seq; appended beyond what a View sees, or copied
+	retired  uint64          // revision since which its node is not a member, 0 = it is one
+	results  []*cachedResult // by seq; appended beyond what a View sees, or copied
 	epoch    uint64
 }
 
 // remembered is the answer to one command. It never changes.
-type remembered struct {
-	seq    uint64
-	result *Result
-	got    place // of an acquire that was granted or queued: a repeat is checked against the present
+type cachedResult struct {
+	seq      uint64
+	result   *Result
+	acquired claim // of an acquire that was granted or queued: a repeat is checked against the present
 }
 
 // place is who asked for what; no key = nobody.
-type place struct{ key, session, holder string }
+type claim struct{ key, session, holder string }
 
 // client returns the record of the node to change, raised to boot; nil if the
 // boot is closed.
@@ -60,7 +60,7 @@ func (s *State) client(nodeID string, boot uint64) *client {
 }
 
 // raise forgets the answers below the low-water mark.
-func (c *client) raise(lowWater uint64) {
+func (c *client) raiseLowWater(lowWater uint64) {
 	if lowWater <= c.lowWater {
 		return
 	}
@@ -78,7 +78,7 @@ func (c *client) find(seq uint64) (int, bool) {
 	return i, c.results[i].seq == seq
 }
 
-func (c *client) remember(i int, m *remembered) {
+func (c *client) cache(i int, m *cachedResult) {
 	if i == len(c.results) {
 		c.results = append(c.results, m)
 		return
@@ -102,20 +102,20 @@ func (s *State) applyProposal(p *Proposal) []*Result {
 			}
 			return out
 		}
-		c.raise(p.LowWater)
+		c.raiseLowWater(p.LowWater)
 	}
 	for i, cmd := range p.Commands {
-		out[i] = s.once(c, cmd, out[i])
+		out[i] = s.runOnce(c, cmd, out[i])
 	}
 	return out
 }
 
 // once runs a command, unless it is a repeat, and returns its answer.
-func (s *State) once(c *client, cmd *Command, r *Result) *Result {
-	s.got = place{}
+func (s *State) runOnce(c *client, cmd *Command, r *Result) *Result {
+	s.acquired = claim{}
 	seq := cmd.GetSeq()
 	if seq == 0 {
-		return s.onceKeyed(cmd, r)
+		return s.runOncePerKey(cmd, r)
 	}
 	if c == nil {
 		refuse(r, invalid("node_id", "must be set where a command has a sequence number"))
@@ -133,39 +133,39 @@ func (s *State) once(c *client, cmd *Command, r *Result) *Result {
 		refuse(r, Errorf(CodeOverloaded, "%d answers of this boot are remembered, no more are: raise the low-water mark", len(c.results)))
 		return r
 	}
-	r = s.onceKeyed(cmd, r)
-	c.remember(i, &remembered{seq: seq, result: r, got: s.got})
+	r = s.runOncePerKey(cmd, r)
+	c.cache(i, &cachedResult{seq: seq, result: r, acquired: s.acquired})
 	return r
 }
 
 // replay answers a repeat with the first answer. An acquire and an opening are
 // checked against the present: they never answer with what is gone.
-func (s *State) replay(m *remembered, r *Result) *Result {
+func (s *State) replay(m *cachedResult, r *Result) *Result {
 	if id := m.result.SessionId; id != "" {
-		if _, err := s.live(id); err != nil {
+		if _, err := s.liveSession(id); err != nil {
 			refuse(r, err)
 			return r
 		}
 	}
-	if m.got.key == "" {
+	if m.acquired.key == "" {
 		return m.result
 	}
-	sess, err := s.live(m.got.session)
+	sess, err := s.liveSession(m.acquired.session)
 	if err != nil {
 		refuse(r, err)
 		return r
 	}
-	l, ok := s.leases.Get(m.got.key)
+	l, ok := s.leases.Get(m.acquired.key)
 	switch {
-	case ok && l.belongs(sess, m.got.holder) && (m.result.Queued || m.result.Token == l.Token):
+	case ok && l.activeFor(sess, m.acquired.holder) && (m.result.Queued || m.result.Token == l.Token):
 		r.Token = l.Token
-	case m.result.Queued && s.placeOf(sess, m.got.key, m.got.holder) != nil:
+	case m.result.Queued && s.findWaiter(sess, m.acquired.key, m.acquired.holder) != nil:
 		r.Queued = true
 	default:
 		refuse(r, Errorf(CodeStaleToken, "the acquire was answered before and what it got is gone"))
 		return r
 	}
-	s.got = m.got
+	s.acquired = m.acquired
 	return r
 }
 

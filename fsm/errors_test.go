@@ -66,7 +66,7 @@ func TestCodes(t *testing.T) {
 
 // A refused acquire says who holds the key, but never by which session.
 func TestResult_HeldBy(t *testing.T) {
-	l := newLogbook(t)
+	l := newTestLog(t)
 	l.open("a")
 	l.open("b")
 	l.done(&fsm.Acquire{Key: "k", SessionId: "a", Holder: "runner-1", Ask: 77})

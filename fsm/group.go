@@ -90,7 +90,7 @@ func WorkloadKey(group, workload string) string { return group + "/" + workload 
 func PlannerKey(group string) string { return "miw/group/" + group + "/planner" }
 
 // sharding is the tables of groups.
-type sharding struct {
+type groupTables struct {
 	groups       tree[*group]
 	catalogs     tree[*catalogEntry]
 	idle         []string // hashes of catalogs that nobody refers to, oldest first; replaced on change
@@ -99,7 +99,7 @@ type sharding struct {
 }
 
 // copyFor gives v its own copy; what is empty needs none.
-func (t *sharding) copyFor(v *sharding) {
+func (t *groupTables) copyFor(v *groupTables) {
 	if t.catalogs.Len() > 0 {
 		v.catalogs = *t.catalogs.IsoCopy()
 	}
@@ -201,7 +201,7 @@ func (s *State) group(name string) (*group, error) {
 
 // ownGroup returns the group as a copy that no View sees, made once per epoch.
 // Its caller may have an older one.
-func (s *State) ownGroup(g *group) *group {
+func (s *State) mutableGroup(g *group) *group {
 	g, _ = s.groups.Get(g.Name)
 	if g.epoch == s.epoch {
 		return g
@@ -222,8 +222,8 @@ func (s *State) touchGroup(g *group) {
 }
 
 // raise notes that the inputs of the group's plan have changed.
-func (s *State) raise(g *group) *group {
-	g = s.ownGroup(g)
+func (s *State) raiseInputs(g *group) *group {
+	g = s.mutableGroup(g)
 	g.Inputs++
 	g.UpdatedRevision, g.UpdatedAt = s.cluster.revision, s.stamp
 	s.touchGroup(g)
@@ -231,15 +231,15 @@ func (s *State) raise(g *group) *group {
 }
 
 // raiseFor raises the inputs of all groups of a session.
-func (s *State) raiseFor(sess *Session) {
+func (s *State) raiseInputsFor(sess *Session) {
 	for _, name := range sess.groups {
 		g, _ := s.groups.Get(name)
-		s.raise(g)
+		s.raiseInputs(g)
 	}
 }
 
 func (s *State) putGroup(op *PutGroup) error {
-	catalog, err := s.wholeCatalog(op.CatalogHash)
+	catalog, err := s.completeCatalog(op.CatalogHash)
 	if err != nil {
 		return err
 	}
@@ -249,28 +249,28 @@ func (s *State) putGroup(op *PutGroup) error {
 		return nil
 	}
 	if known {
-		err = fits(g.sourcesWith(g.own(), -1, true, catalog, 1))
+		err = checkWorkloadCount(g.sourcesWith(g.ownCatalog(), -1, true, catalog, 1))
 	} else {
-		err = s.roomForGroup()
+		err = s.checkGroupCapacity()
 	}
 	if err != nil {
 		return err
 	}
-	s.refer(catalog, 1)
+	s.addCatalogRefs(catalog, 1)
 	if !known {
 		g = s.makeGroup(op.Group)
 	}
-	g = s.raise(g)
-	former := g.own()
+	g = s.raiseInputs(g)
+	former := g.ownCatalog()
 	g.Put, g.By, g.Settings, g.CatalogHash = true, op.By, settings, op.CatalogHash
 	s.emit(Event{Type: EventGroupUpdated, Key: g.Name, Note: noteOf(op.By, "put", "")})
 	s.setSources(g, g.sourcesWith(former, -1, true, catalog, 1))
-	s.refer(former, -1)
+	s.addCatalogRefs(former, -1)
 	return nil
 }
 
 // roomForGroup refuses one more group if the table is full and all are in use.
-func (s *State) roomForGroup() error {
+func (s *State) checkGroupCapacity() error {
 	if s.groups.Len() < MaxGroups || s.unusedGroup() != nil {
 		return nil
 	}
@@ -300,7 +300,7 @@ func (s *State) makeGroup(name string) *group {
 // dropGroup forgets a group without members, whose leases are all free.
 func (s *State) dropGroup(g *group) {
 	s.groups.Delete(g.Name)
-	s.refer(g.own(), -1)
+	s.addCatalogRefs(g.ownCatalog(), -1)
 	s.touchGroup(g)
 }
 
@@ -347,7 +347,7 @@ func (s *State) holdsAny(g *group) (held bool) {
 }
 
 // own returns the group's own catalog, nil if it has none.
-func (g *group) own() *Catalog {
+func (g *group) ownCatalog() *Catalog {
 	if len(g.sources) > 0 && g.sources[0].put {
 		return g.sources[0].Catalog
 	}
@@ -400,7 +400,7 @@ func (g *group) sourcesWith(less *Catalog, lessBy int, put bool, more *Catalog, 
 }
 
 // fits refuses sources that want more workloads together than a group may have.
-func fits(sources []*source) error {
+func checkWorkloadCount(sources []*source) error {
 	n := 0
 	for _, src := range sources {
 		n += len(src.specs)
@@ -439,7 +439,7 @@ func (s *State) setSources(g *group, next []*source) {
 		}
 		for i := range src.specs {
 			if _, wanted := g.find(src.specs[i].Key); !wanted {
-				s.tellKey(WorkloadKey(g.Name, src.specs[i].Key), g, noteOf(ByGroup, "unwanted", ""))
+				s.requestStopByKey(WorkloadKey(g.Name, src.specs[i].Key), g, noteOf(ByGroup, "unwanted", ""))
 			}
 		}
 	}
@@ -455,14 +455,14 @@ func sameCatalogs(a, b []*source) bool {
 }
 
 // tellKey asks whoever has a lease of the group to stop.
-func (s *State) tellKey(key string, g *group, note *Note) {
+func (s *State) requestStopByKey(key string, g *group, note *Note) {
 	if l, ok := s.leases.Get(key); ok && l.Group == g.Name {
-		s.tell(l, note)
+		s.requestStop(l, note)
 	}
 }
 
 // tell asks the owner to stop and names no successor.
-func (s *State) tell(l *Lease, note *Note) {
+func (s *State) requestStop(l *Lease, note *Note) {
 	if l.State == Revoked || l.State == Transferring && l.Note.To == "" {
 		return
 	}

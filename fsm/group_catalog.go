@@ -168,7 +168,7 @@ func (s *State) putCatalog(op *PutCatalog) error {
 		return Errorf(CodeOverloaded, "the catalogs have %d bytes, no more are taken", s.catalogBytes)
 	}
 	if !known {
-		next.made = s.nextPlace()
+		next.made = s.nextOrder()
 		next.idle = next.made
 		if next.catalog != nil {
 			next.catalog.made = next.made
@@ -183,9 +183,9 @@ func (s *State) putCatalog(op *PutCatalog) error {
 }
 
 // nextPlace orders what is made in one entry.
-func (s *State) nextPlace() EventID {
-	s.places++
-	return EventID{s.cluster.revision, s.places}
+func (s *State) nextOrder() EventID {
+	s.lastOrder++
+	return EventID{s.cluster.revision, s.lastOrder}
 }
 
 func (e *catalogEntry) size() (n int) {
@@ -237,7 +237,7 @@ func (e *catalogEntry) assemble() error {
 }
 
 // wholeCatalog returns the catalog of a hash, nil for "".
-func (s *State) wholeCatalog(hash string) (*Catalog, error) {
+func (s *State) completeCatalog(hash string) (*Catalog, error) {
 	if hash == "" {
 		return nil, nil
 	}
@@ -249,7 +249,7 @@ func (s *State) wholeCatalog(hash string) (*Catalog, error) {
 }
 
 // refer counts n more referrers to a catalog; nil is none.
-func (s *State) refer(c *Catalog, n int) {
+func (s *State) addCatalogRefs(c *Catalog, n int) {
 	if c == nil || n == 0 {
 		return
 	}
@@ -261,7 +261,7 @@ func (s *State) refer(c *Catalog, n int) {
 		next.idle = EventID{}
 		s.idle = slices.DeleteFunc(slices.Clone(s.idle), func(hash string) bool { return hash == e.hash })
 	case next.refs == 0:
-		next.idle = s.nextPlace()
+		next.idle = s.nextOrder()
 	}
 	s.catalogs.Set(e.hash, &next)
 	if next.refs == 0 {

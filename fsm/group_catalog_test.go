@@ -138,7 +138,7 @@ func TestPutCatalog_Parts(t *testing.T) {
 }
 
 // unchanged applies a command that is done and changes nothing.
-func (l *logbook) unchanged(op fsm.Op) {
+func (l *testLog) unchanged(op fsm.Op) {
 	l.t.Helper()
 	before := l.content()
 	l.done(op)
@@ -211,7 +211,7 @@ func TestPutCatalog_Idle(t *testing.T) {
 }
 
 // A group wants at most 10,000 workloads, over all its catalogs together.
-func TestGroup_TooManyTogether(t *testing.T) {
+func TestGroup_CombinedWorkloadLimit(t *testing.T) {
 	keys := func(prefix string, n int) (out []string) {
 		for i := range n {
 			out = append(out, fmt.Sprintf("%s%05d", prefix, i))
@@ -245,7 +245,7 @@ func TestGroup_TooManyTogether(t *testing.T) {
 }
 
 // The group's own word counts, then that of the newest catalog.
-func TestGroup_SpecsThatDiffer(t *testing.T) {
+func TestGroup_ConflictingSpecs(t *testing.T) {
 	l := newGroupLog(t)
 	join := func(id string, weight float64) {
 		hash, puts, err := fsm.NewCatalog([]fsm.Spec{{Key: "w", Weight: weight}, {Key: fmt.Sprint("w", id)}})

@@ -7,7 +7,7 @@ import (
 )
 
 // newDeleteLog is a log of a cluster in which groups can be deleted.
-func newDeleteLog(t *testing.T) *logbook {
+func newDeleteLog(t *testing.T) *testLog {
 	l := newGroupLog(t)
 	l.done(&fsm.SetVersion{Version: 3})
 	return l
@@ -45,7 +45,7 @@ func TestGroup_Delete(t *testing.T) {
 }
 
 // planAfter is what a planner proposes that has not heard of the end of its group.
-func (l *logbook) planAfter(token uint64) *fsm.PlanGroup {
+func (l *testLog) planAfter(token uint64) *fsm.PlanGroup {
 	return &fsm.PlanGroup{Group: "g", Inputs: 3, PlannerToken: token}
 }
 

@@ -29,18 +29,18 @@ type Stuck struct {
 }
 
 // runFailed notes that the run under a lease, which is being given up, has failed.
-func (s *State) runFailed(l *Lease, message string) {
+func (s *State) recordRunFailure(l *Lease, message string) {
 	s.emit(Event{Type: EventWorkloadFailed, Key: l.Key, Token: l.Token, Who: l.Who, Note: noteOf("", message, "")})
 	if l.Group != "" {
 		g, _ := s.groups.Get(l.Group)
-		s.hasFailed(g, workloadOf(l), l.Who.InstanceID, message)
+		s.recordFailure(g, workloadOf(l), l.Who.InstanceID, message)
 	}
 }
 
 // keeps reports whether notes of a workload are kept. Those of what nobody wants
 // now are too, to a bound: who declared it may come back. Those of a worker are
 // kept as long as its record.
-func (s *State) keeps(g *group, workload string) bool {
+func (s *State) tracksWorkload(g *group, workload string) bool {
 	if g.derived != nil {
 		_, known := s.workers.Get(workload)
 		return known
@@ -52,8 +52,8 @@ func (s *State) keeps(g *group, workload string) bool {
 	return wanted || g.state(workload) != noState
 }
 
-func (s *State) hasFailed(g *group, workload, instanceID, message string) {
-	if !s.keeps(g, workload) {
+func (s *State) recordFailure(g *group, workload, instanceID, message string) {
+	if !s.tracksWorkload(g, workload) {
 		return
 	}
 	next := g.stateOf(workload)
@@ -66,8 +66,8 @@ func (s *State) hasFailed(g *group, workload, instanceID, message string) {
 }
 
 // hadLast notes who had a workload, so that a planner can give it back.
-func (s *State) hadLast(g *group, workload string, l *Lease, reason EndReason) {
-	if !s.keeps(g, workload) {
+func (s *State) recordLastOwner(g *group, workload string, l *Lease, reason EndReason) {
+	if !s.tracksWorkload(g, workload) {
 		return
 	}
 	sess, live := s.sessions.Get(l.SessionID)
@@ -80,7 +80,7 @@ func (s *State) hadLast(g *group, workload string, l *Lease, reason EndReason) {
 }
 
 func (s *State) forgetFailure(op *ForgetFailure) error {
-	sess, err := s.live(op.SessionId)
+	sess, err := s.liveSession(op.SessionId)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (s *State) forgetFailure(op *ForgetFailure) error {
 	if err != nil {
 		return err
 	}
-	l, err := s.named(WorkloadKey(g.Name, op.Workload), op.Token)
+	l, err := s.leaseByToken(WorkloadKey(g.Name, op.Workload), op.Token)
 	if err != nil {
 		return err
 	}
@@ -104,11 +104,11 @@ func (s *State) forgetFailure(op *ForgetFailure) error {
 }
 
 func (s *State) recordStuck(op *RecordStuck) error {
-	sess, err := s.live(op.SessionId)
+	sess, err := s.liveSession(op.SessionId)
 	if err != nil {
 		return err
 	}
-	l, err := s.named(op.Key, op.Token)
+	l, err := s.leaseByToken(op.Key, op.Token)
 	if err != nil {
 		return err
 	}

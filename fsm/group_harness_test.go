@@ -10,8 +10,8 @@ import (
 )
 
 // newGroupLog returns a log of a cluster that knows groups; entry 2 says so.
-func newGroupLog(t testing.TB) *logbook {
-	l := newLogbook(t)
+func newGroupLog(t testing.TB) *testLog {
+	l := newTestLog(t)
 	l.done(&fsm.SetVersion{Version: 2})
 	return l
 }
@@ -26,7 +26,7 @@ func specsOf(keys ...string) (specs []fsm.Spec) {
 }
 
 // catalog puts a catalog of these keys and returns its hash.
-func (l *logbook) catalog(keys ...string) string {
+func (l *testLog) catalog(keys ...string) string {
 	l.t.Helper()
 	hash, puts, err := fsm.NewCatalog(specsOf(keys...))
 	if err != nil {
@@ -39,13 +39,13 @@ func (l *logbook) catalog(keys ...string) string {
 }
 
 // put puts the group g with these workloads.
-func (l *logbook) put(keys ...string) {
+func (l *testLog) put(keys ...string) {
 	l.t.Helper()
 	l.done(&fsm.PutGroup{Group: "g", CatalogHash: l.catalog(keys...)})
 }
 
 // member opens the session of a node and has it join the group g for all it wants.
-func (l *logbook) member(ids ...string) {
+func (l *testLog) member(ids ...string) {
 	l.t.Helper()
 	for _, id := range ids {
 		l.open(id)
@@ -54,7 +54,7 @@ func (l *logbook) member(ids ...string) {
 }
 
 // group returns the group g.
-func (l *logbook) group() *fsm.Group {
+func (l *testLog) group() *fsm.Group {
 	l.t.Helper()
 	g, ok := l.state.View().Group("g")
 	if !ok {
@@ -64,13 +64,13 @@ func (l *logbook) group() *fsm.Group {
 }
 
 // planner makes session id the planner of g and returns its token.
-func (l *logbook) planner(id string) uint64 {
+func (l *testLog) planner(id string) uint64 {
 	l.t.Helper()
 	return l.done(&fsm.Acquire{Key: fsm.PlannerKey("g"), SessionId: id}).Token
 }
 
 // plan makes a plan for the present inputs: "workload=instance" each.
-func (l *logbook) planOp(token uint64, assignments ...string) *fsm.PlanGroup {
+func (l *testLog) planOp(token uint64, assignments ...string) *fsm.PlanGroup {
 	l.t.Helper()
 	op := &fsm.PlanGroup{Group: "g", Inputs: l.group().Inputs, PlannerToken: token}
 	for _, a := range assignments {
@@ -85,13 +85,13 @@ func (l *logbook) planOp(token uint64, assignments ...string) *fsm.PlanGroup {
 	return op
 }
 
-func (l *logbook) plan(token uint64, assignments ...string) *fsm.Result {
+func (l *testLog) plan(token uint64, assignments ...string) *fsm.Result {
 	l.t.Helper()
 	return l.done(l.planOp(token, assignments...))
 }
 
 // row describes a workload of g: its status, owner, token, state and successor.
-func (l *logbook) row(workload string) string {
+func (l *testLog) row(workload string) string {
 	l.t.Helper()
 	w, ok := l.group().Workload(workload)
 	if !ok {
@@ -317,7 +317,7 @@ func checkGroups(t testing.TB, v *fsm.View) {
 
 // richGroupLog has a record of every kind of groups and jobs with, together,
 // every field of each set.
-func richGroupLog(t testing.TB) *logbook {
+func richGroupLog(t testing.TB) *testLog {
 	l := newGroupLog(t)
 	l.term = 3
 	a := openNode("a")

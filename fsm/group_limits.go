@@ -44,48 +44,48 @@ func checkGroupOp(op Op) error {
 	case *PutCatalog:
 		return checkPutCatalog(op)
 	case *PutGroup:
-		return first(groupName(op.Group), checkSettings(op.Settings), optionalHash(op.CatalogHash), author(op.By, ""))
+		return first(checkGroupName(op.Group), checkSettings(op.Settings), checkOptionalHash(op.CatalogHash), checkAuthor(op.By, ""))
 	case *JoinGroup:
 		return checkJoinGroup(op)
 	case *LeaveGroup:
-		return first(groupName(op.Group), id("session_id", op.SessionId))
+		return first(checkGroupName(op.Group), checkID("session_id", op.SessionId))
 	case *PlanGroup:
 		return checkPlanGroup(op)
 	case *MoveWorkload:
-		return first(groupName(op.Group), workloadKey(op.Workload), id("to_instance", op.ToInstance), author(op.By, op.Reason))
+		return first(checkGroupName(op.Group), checkWorkloadKey(op.Workload), checkID("to_instance", op.ToInstance), checkAuthor(op.By, op.Reason))
 	case *SetPin:
-		return first(groupName(op.Group), workloadKey(op.Workload), text("instance_id", op.InstanceId, 0, MaxIDBytes), author(op.By, op.Reason),
+		return first(checkGroupName(op.Group), checkWorkloadKey(op.Workload), checkText("instance_id", op.InstanceId, 0, MaxIDBytes), checkAuthor(op.By, op.Reason),
 			checkMark(op.InstanceId != "", op.ExpiresInMs, op.MarkedRevision, op.Term))
 	case *SetPause:
-		return first(groupName(op.Group), workloadKey(op.Workload), author(op.By, op.Reason),
+		return first(checkGroupName(op.Group), checkWorkloadKey(op.Workload), checkAuthor(op.By, op.Reason),
 			checkMark(op.Paused, op.ExpiresInMs, op.MarkedRevision, op.Term))
 	case *Prepared:
-		return first(groupName(op.Group), workloadKey(op.Workload), number("token", op.Token), id("session_id", op.SessionId),
-			text("message", op.Message, 0, MaxFailureBytes))
+		return first(checkGroupName(op.Group), checkWorkloadKey(op.Workload), checkNonZero("token", op.Token), checkID("session_id", op.SessionId),
+			checkText("message", op.Message, 0, MaxFailureBytes))
 	case *ForgetFailure:
-		return first(groupName(op.Group), workloadKey(op.Workload), number("token", op.Token), id("session_id", op.SessionId))
+		return first(checkGroupName(op.Group), checkWorkloadKey(op.Workload), checkNonZero("token", op.Token), checkID("session_id", op.SessionId))
 	case *RecordJob:
 		return checkRecordJob(op)
 	case *RecordOverlap:
 		if op.CertainNs <= 0 || op.UncertaintyNs < 0 {
 			return invalid("certain", "must be above 0 and uncertainty not below")
 		}
-		return first(key(op.Key), number("token_a", op.TokenA), number("token_b", op.TokenB), number("term", op.Term),
-			text("instance_a", op.InstanceA, 0, MaxIDBytes), text("instance_b", op.InstanceB, 0, MaxIDBytes))
+		return first(checkKey(op.Key), checkNonZero("token_a", op.TokenA), checkNonZero("token_b", op.TokenB), checkNonZero("term", op.Term),
+			checkText("instance_a", op.InstanceA, 0, MaxIDBytes), checkText("instance_b", op.InstanceB, 0, MaxIDBytes))
 	case *RecordStuck:
-		return first(key(op.Key), number("token", op.Token), id("session_id", op.SessionId), lines("detail", op.Detail, MaxStuckBytes))
+		return first(checkKey(op.Key), checkNonZero("token", op.Token), checkID("session_id", op.SessionId), checkLines("detail", op.Detail, MaxStuckBytes))
 	case *RecordSleep:
 		return checkRecordSleep(op)
 	case *DeleteGroup:
-		return first(groupName(op.Group), author(op.By, ""))
+		return first(checkGroupName(op.Group), checkAuthor(op.By, ""))
 	}
 	return checkWorkerOp(op)
 }
 
 // groupName checks the name of a group. It has no slash, so that the keys of two
 // groups' leases never meet, and is not that of the product's own keys.
-func groupName(s string) error {
-	if err := text("group", s, 1, MaxGroupNameBytes); err != nil {
+func checkGroupName(s string) error {
+	if err := checkText("group", s, 1, MaxGroupNameBytes); err != nil {
 		return err
 	}
 	switch {
@@ -99,8 +99,8 @@ func groupName(s string) error {
 	return nil
 }
 
-func workloadKey(s string) error {
-	if err := text("workload", s, 1, MaxWorkloadKeyBytes); err != nil {
+func checkWorkloadKey(s string) error {
+	if err := checkText("workload", s, 1, MaxWorkloadKeyBytes); err != nil {
 		return err
 	}
 	if strings.TrimSpace(s) == "" {
@@ -109,18 +109,18 @@ func workloadKey(s string) error {
 	return nil
 }
 
-func catalogHash(s string) error {
+func checkCatalogHash(s string) error {
 	if len(s) != 64 || strings.Trim(s, "0123456789abcdef") != "" {
 		return invalid("catalog_hash", "must be 64 hexadecimal digits")
 	}
 	return nil
 }
 
-func optionalHash(s string) error {
+func checkOptionalHash(s string) error {
 	if s == "" {
 		return nil
 	}
-	return catalogHash(s)
+	return checkCatalogHash(s)
 }
 
 func checkSettings(s *GroupSettings) error {
@@ -141,7 +141,7 @@ func checkSettings(s *GroupSettings) error {
 }
 
 func checkPutCatalog(op *PutCatalog) error {
-	if err := catalogHash(op.Hash); err != nil {
+	if err := checkCatalogHash(op.Hash); err != nil {
 		return err
 	}
 	if op.Parts == 0 || op.Parts > maxCatalogParts || op.Part >= op.Parts {
@@ -176,11 +176,11 @@ func checkSpecs(specs []*WorkloadSpec) error {
 }
 
 func checkSpec(w *WorkloadSpec) error {
-	if err := workloadKey(w.GetKey()); err != nil {
+	if err := checkWorkloadKey(w.GetKey()); err != nil {
 		return err
 	}
 	name := "workload " + w.GetKey()
-	if err := text(name+": display_name", w.GetDisplayName(), 0, MaxNameBytes); err != nil {
+	if err := checkText(name+": display_name", w.GetDisplayName(), 0, MaxNameBytes); err != nil {
 		return err
 	}
 	if x := w.GetWeight(); !(x > 0) || math.IsInf(x, 0) {
@@ -194,10 +194,10 @@ func checkLabels(prefix string, labels []*fsmpb.Label) error {
 		return invalid(prefix+"labels", "are %d, at most %d are allowed", len(labels), MaxLabels)
 	}
 	for i, l := range labels {
-		if err := text(prefix+"label key", l.GetKey(), 1, MaxLabelKeyBytes); err != nil {
+		if err := checkText(prefix+"label key", l.GetKey(), 1, MaxLabelKeyBytes); err != nil {
 			return err
 		}
-		if err := text(prefix+"label "+l.GetKey(), l.GetValue(), 0, MaxLabelValueBytes); err != nil {
+		if err := checkText(prefix+"label "+l.GetKey(), l.GetValue(), 0, MaxLabelValueBytes); err != nil {
 			return err
 		}
 		if i > 0 && labels[i-1].GetKey() >= l.GetKey() {
@@ -225,7 +225,7 @@ func checkJoinGroup(op *JoinGroup) error {
 	}
 	size := 0
 	for i, k := range op.Keys {
-		if err := workloadKey(k); err != nil {
+		if err := checkWorkloadKey(k); err != nil {
 			return err
 		}
 		if i > 0 && op.Keys[i-1] >= k {
@@ -236,11 +236,11 @@ func checkJoinGroup(op *JoinGroup) error {
 	if size > maxPartBytes {
 		return invalid("workloads", "have %d bytes together, at most %d are allowed: declare all, or a catalog", size, maxPartBytes)
 	}
-	return first(groupName(op.Group), id("session_id", op.SessionId), optionalHash(op.CatalogHash), checkRuntimes(op.Runtimes), checkSettings(op.Settings))
+	return first(checkGroupName(op.Group), checkID("session_id", op.SessionId), checkOptionalHash(op.CatalogHash), checkRuntimes(op.Runtimes), checkSettings(op.Settings))
 }
 
 func checkPlanGroup(op *PlanGroup) error {
-	if err := first(groupName(op.Group), number("inputs", op.Inputs), number("planner_token", op.PlannerToken)); err != nil {
+	if err := first(checkGroupName(op.Group), checkNonZero("inputs", op.Inputs), checkNonZero("planner_token", op.PlannerToken)); err != nil {
 		return err
 	}
 	if len(op.Instances) > maxPlanInstances || len(op.Assignments) > MaxWorkloads || len(op.Reasons) > maxPlanReasons {
@@ -248,17 +248,17 @@ func checkPlanGroup(op *PlanGroup) error {
 			len(op.Instances), len(op.Assignments), len(op.Reasons), maxPlanInstances, MaxWorkloads, maxPlanReasons)
 	}
 	for _, i := range op.Instances {
-		if err := id("instance_id", i); err != nil {
+		if err := checkID("instance_id", i); err != nil {
 			return err
 		}
 	}
 	for _, r := range op.Reasons {
-		if err := text("reason", r, 0, MaxReasonBytes); err != nil {
+		if err := checkText("reason", r, 0, MaxReasonBytes); err != nil {
 			return err
 		}
 	}
 	for _, a := range op.Assignments {
-		if err := workloadKey(a.GetWorkload()); err != nil {
+		if err := checkWorkloadKey(a.GetWorkload()); err != nil {
 			return err
 		}
 		if int(a.GetInstance()) >= len(op.Instances) || int(a.GetReason()) > len(op.Reasons) {
@@ -281,7 +281,7 @@ func checkMark(set bool, expiresInMs int64, markedRevision, term uint64) error {
 	case (markedRevision == 0) != (term == 0):
 		return invalid("marked_revision", "and term go together")
 	}
-	return span("expires_in", expiresInMs, 0, MaxMarkExpiry)
+	return checkDuration("expires_in", expiresInMs, 0, MaxMarkExpiry)
 }
 
 func checkRecordJob(op *RecordJob) error {
@@ -297,24 +297,24 @@ func checkRecordJob(op *RecordJob) error {
 	case op.Failure != nil && op.Outcome == OutcomeStarted:
 		return invalid("failure", "must not be set to start a run")
 	case op.LeaseKey != "":
-		if err := text("lease_key", op.LeaseKey, 1, MaxKeyBytes); err != nil {
+		if err := checkText("lease_key", op.LeaseKey, 1, MaxKeyBytes); err != nil {
 			return err
 		}
 	}
-	return first(key(op.Key), text("outcome", op.Outcome, 0, MaxOutcomeBytes), lines("detail", op.Detail, MaxDetailBytes),
-		text("instance_id", op.InstanceId, 0, MaxIDBytes), checkJobFailure(op.Failure))
+	return first(checkKey(op.Key), checkText("outcome", op.Outcome, 0, MaxOutcomeBytes), checkLines("detail", op.Detail, MaxDetailBytes),
+		checkText("instance_id", op.InstanceId, 0, MaxIDBytes), checkJobFailure(op.Failure))
 }
 
 func checkJobFailure(f *JobFailure) error {
 	if f == nil {
 		return nil
 	}
-	return first(number("failure.count", uint64(f.Count)), span("failure.retry_delay", f.RetryDelayMs, 0, maxRetryDelay),
-		text("failure.error_type", f.ErrorType, 1, MaxErrorTypeBytes), lines("failure.message", f.Message, MaxDetailBytes))
+	return first(checkNonZero("failure.count", uint64(f.Count)), checkDuration("failure.retry_delay", f.RetryDelayMs, 0, maxRetryDelay),
+		checkText("failure.error_type", f.ErrorType, 1, MaxErrorTypeBytes), checkLines("failure.message", f.Message, MaxDetailBytes))
 }
 
 // lines is text of several lines.
-func lines(field, s string, high int) error {
+func checkLines(field, s string, high int) error {
 	if len(s) > high {
 		return invalid(field, "has %d bytes, at most %d are allowed", len(s), high)
 	}

@@ -157,7 +157,7 @@ func TestGroupLimits(t *testing.T) {
 
 // Before every member knows groups, nothing of them gets into the log.
 func TestGroupLimits_Version(t *testing.T) {
-	l := newLogbook(t)
+	l := newTestLog(t)
 	for name, op := range wireOps() {
 		switch op.(type) {
 		case *fsm.PutCatalog, *fsm.PutGroup, *fsm.JoinGroup, *fsm.LeaveGroup, *fsm.PlanGroup, *fsm.MoveWorkload, *fsm.SetPin, *fsm.SetPause,

@@ -53,7 +53,7 @@ func (g *group) state(workload string) *workloadState {
 
 // setState replaces what is kept of a workload.
 func (s *State) setState(g *group, next *workloadState) {
-	g = s.ownGroup(g)
+	g = s.mutableGroup(g)
 	former := g.state(next.key)
 	if former.marked() {
 		g.marked--
@@ -89,7 +89,7 @@ func (s *State) sweepStates(g *group) {
 }
 
 // roomForMark refuses a mark on what the group doesn't want, and one too many.
-func (g *group) roomForMark(st *workloadState) error {
+func (g *group) checkCanMark(st *workloadState) error {
 	if _, wanted := g.find(st.key); !wanted {
 		return Errorf(CodeNotFound, "the group doesn't want %s", st.key)
 	}
@@ -100,7 +100,7 @@ func (g *group) roomForMark(st *workloadState) error {
 }
 
 // clears refuses the clearing of another mark than the present one, nil if there is none.
-func clears(present *Mark, revision uint64) error {
+func checkMarkRevision(present *Mark, revision uint64) error {
 	if present != nil && revision != 0 && revision != present.Revision {
 		return Errorf(CodeWrongState, "the mark was set anew at revision %d", present.Revision)
 	}
@@ -118,7 +118,7 @@ func (s *State) mark(g *group, workload string, kind MarkKind, by, reason string
 
 func (s *State) setPin(op *SetPin) error {
 	if op.MarkedRevision != 0 {
-		if err := s.otherTerm(op.Term); err != nil {
+		if err := s.checkTerm(op.Term); err != nil {
 			return err
 		}
 	}
@@ -131,7 +131,7 @@ func (s *State) setPin(op *SetPin) error {
 	if op.InstanceId == "" {
 		return s.unpin(g, next, op)
 	}
-	if err := g.roomForMark(next); err != nil {
+	if err := g.checkCanMark(next); err != nil {
 		return err
 	}
 	sess := s.instance(op.InstanceId)
@@ -155,7 +155,7 @@ func (s *State) setPin(op *SetPin) error {
 	}
 	s.setState(g, next)
 	if former == nil || former.InstanceID != next.pin.InstanceID {
-		s.raise(g)
+		s.raiseInputs(g)
 		s.emit(Event{Type: EventWorkloadPinned, Key: WorkloadKey(g.Name, op.Workload), Who: sess.Identity, Note: noteOf(op.By, op.Reason, "")})
 	}
 	return nil
@@ -165,19 +165,19 @@ func (s *State) unpin(g *group, next *workloadState, op *SetPin) error {
 	if next.pin == nil {
 		return nil
 	}
-	if err := clears(&next.pin.Mark, op.MarkedRevision); err != nil {
+	if err := checkMarkRevision(&next.pin.Mark, op.MarkedRevision); err != nil {
 		return err
 	}
 	next.pin = nil
 	s.setState(g, next)
-	s.raise(g)
+	s.raiseInputs(g)
 	s.emit(Event{Type: EventWorkloadUnpinned, Key: WorkloadKey(g.Name, op.Workload), Note: noteOf(op.By, op.Reason, "")})
 	return nil
 }
 
 func (s *State) setPause(op *SetPause) error {
 	if op.MarkedRevision != 0 {
-		if err := s.otherTerm(op.Term); err != nil {
+		if err := s.checkTerm(op.Term); err != nil {
 			return err
 		}
 	}
@@ -192,24 +192,24 @@ func (s *State) setPause(op *SetPause) error {
 		if former == nil {
 			return nil
 		}
-		if err := clears(former, op.MarkedRevision); err != nil {
+		if err := checkMarkRevision(former, op.MarkedRevision); err != nil {
 			return err
 		}
 		next.pause, next.failure = nil, nil
 		s.setState(g, next)
-		s.raise(g)
+		s.raiseInputs(g)
 		s.emit(Event{Type: EventWorkloadResumed, Key: key, Note: noteOf(op.By, op.Reason, "")})
 		return nil
 	}
-	if err := g.roomForMark(next); err != nil {
+	if err := g.checkCanMark(next); err != nil {
 		return err
 	}
 	next.pause = s.mark(g, op.Workload, PauseMark, op.By, op.Reason, op.ExpiresInMs)
 	s.setState(g, next)
 	if former == nil {
-		s.raise(g)
+		s.raiseInputs(g)
 		s.emit(Event{Type: EventWorkloadPaused, Key: key, Note: noteOf(op.By, op.Reason, "")})
-		s.tellKey(key, g, noteOf(ByPause, op.Reason, ""))
+		s.requestStopByKey(key, g, noteOf(ByPause, op.Reason, ""))
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func (m *Member) Provides(runtime string) bool {
 }
 
 // saysTheSame reports whether two joinings declare the same.
-func (m *Member) saysTheSame(o *Member) bool {
+func (m *Member) sameDeclaration(o *Member) bool {
 	return m.CatalogHash == o.CatalogHash && slices.Equal(m.Keys, o.Keys) && m.All == o.All && slices.Equal(m.Runtimes, o.Runtimes) &&
 		m.Capacity == o.Capacity && m.Embedded == o.Embedded && m.Prepares == o.Prepares
 }
@@ -63,14 +63,14 @@ func memberOf(op *JoinGroup, catalog *Catalog) *Member {
 var noMember = &Member{}
 
 func (s *State) joinGroup(op *JoinGroup) error {
-	sess, err := s.live(op.SessionId)
+	sess, err := s.liveSession(op.SessionId)
 	if err != nil {
 		return err
 	}
 	if sess.InstanceID == "" {
 		return Errorf(CodeWrongState, "the session has no instance: open one that has")
 	}
-	catalog, err := s.wholeCatalog(op.CatalogHash)
+	catalog, err := s.completeCatalog(op.CatalogHash)
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (s *State) joinGroup(op *JoinGroup) error {
 		if !rejoins && g.members.Len() >= MaxMembers {
 			return Errorf(CodeOverloaded, "the group has %d members, no more are taken", g.members.Len())
 		}
-		if err := fits(g.sourcesWith(former.catalog, -1, false, catalog, 1)); err != nil {
+		if err := checkWorkloadCount(g.sourcesWith(former.catalog, -1, false, catalog, 1)); err != nil {
 			return err
 		}
 	}
@@ -95,19 +95,19 @@ func (s *State) joinGroup(op *JoinGroup) error {
 		return Errorf(CodeOverloaded, "members declare %d keys one by one, no more are taken: declare all, or a catalog", s.memberKeys)
 	}
 	resets := op.Settings != nil && (!known || !g.Put && g.Settings != settingsOf(op.Settings))
-	if rejoins && former.saysTheSame(next) && !resets {
+	if rejoins && former.sameDeclaration(next) && !resets {
 		return nil
 	}
 	if !known {
-		if err := s.roomForGroup(); err != nil {
+		if err := s.checkGroupCapacity(); err != nil {
 			return err
 		}
 	}
-	s.refer(catalog, 1)
+	s.addCatalogRefs(catalog, 1)
 	if !known {
 		g = s.makeGroup(op.Group)
 	}
-	g = s.raise(g)
+	g = s.raiseInputs(g)
 	if resets {
 		g.Settings = settingsOf(op.Settings)
 	}
@@ -116,7 +116,7 @@ func (s *State) joinGroup(op *JoinGroup) error {
 		what = "declared"
 	}
 	s.emit(Event{Type: EventGroupUpdated, Key: g.Name, Who: sess.Identity, Note: noteOf("", what, "")})
-	s.putMember(g, s.own(sess), former, next)
+	s.putMember(g, s.mutableSession(sess), former, next)
 	return nil
 }
 
@@ -131,7 +131,7 @@ func (s *State) putMember(g *group, sess *Session, former, next *Member) {
 	g.planners += embedded(next) - embedded(former)
 	s.memberKeys += next.listed() - former.listed()
 	s.setSources(g, g.sourcesWith(former.catalog, -1, false, next.catalog, 1))
-	s.refer(former.catalog, -1)
+	s.addCatalogRefs(former.catalog, -1)
 	if former == noMember {
 		i, _ := slices.BinarySearch(sess.groups, g.Name)
 		sess.groups = slices.Insert(slices.Clone(sess.groups), i, g.Name)
@@ -139,7 +139,7 @@ func (s *State) putMember(g *group, sess *Session, former, next *Member) {
 	}
 	for _, l := range s.groupLeases(g, sess) {
 		if !next.Declares(g.specOf(workloadOf(l))) {
-			s.tell(l, noteOf(ByGroup, "undeclared", ""))
+			s.requestStop(l, noteOf(ByGroup, "undeclared", ""))
 		}
 	}
 }
@@ -176,7 +176,7 @@ func (s *State) groupLeases(g *group, sess *Session) (out []*Lease) {
 func workloadOf(l *Lease) string { return l.Key[len(l.Group)+1:] }
 
 func (s *State) leaveGroup(op *LeaveGroup) error {
-	sess, err := s.live(op.SessionId)
+	sess, err := s.liveSession(op.SessionId)
 	if err != nil {
 		return err
 	}
@@ -193,22 +193,22 @@ func (s *State) leaveGroup(op *LeaveGroup) error {
 // leave takes a member that lives on out of a group, and asks it to stop what
 // it has of it.
 func (s *State) leave(g *group, sess *Session) {
-	sess = s.own(sess)
+	sess = s.mutableSession(sess)
 	sess.groups = slices.DeleteFunc(slices.Clone(sess.groups), func(name string) bool { return name == g.Name })
-	s.takeOut(g, sess)
+	s.removeMember(g, sess)
 	for _, l := range s.groupLeases(g, sess) {
-		s.tell(l, noteOf(ByGroup, "left", ""))
+		s.requestStop(l, noteOf(ByGroup, "left", ""))
 	}
-	s.notComing(sess, g.Name)
+	s.cancelSuccessions(sess, g.Name)
 }
 
 // takeOut takes a member out of a group.
-func (s *State) takeOut(g *group, sess *Session) {
-	g = s.raise(g)
+func (s *State) removeMember(g *group, sess *Session) {
+	g = s.raiseInputs(g)
 	m, _ := g.members.Delete(joinOrder(sess.Opening))
 	g.planners -= embedded(m)
 	s.memberKeys -= m.listed()
-	s.refer(m.catalog, -1)
+	s.addCatalogRefs(m.catalog, -1)
 	s.emit(Event{Type: EventGroupUpdated, Key: g.Name, Who: sess.Identity, Note: noteOf("", "left", "")})
 	s.setSources(g, g.sourcesWith(m.catalog, -1, false, nil, 0))
 }
@@ -218,31 +218,31 @@ func (s *State) takeOut(g *group, sess *Session) {
 func (s *State) leaveAll(sess *Session) {
 	for _, name := range sess.groups {
 		g, _ := s.groups.Get(name)
-		s.takeOut(g, sess)
+		s.removeMember(g, sess)
 	}
-	s.notComing(sess, "")
+	s.cancelSuccessions(sess, "")
 }
 
 // notComing takes back that a session's instance was named a successor, in one
 // group or in all ("").
-func (s *State) notComing(sess *Session, group string) {
-	if sess.coming == nil {
+func (s *State) cancelSuccessions(sess *Session, group string) {
+	if sess.successions == nil {
 		return
 	}
-	for _, key := range sess.coming.Keys() {
+	for _, key := range sess.successions.Keys() {
 		l, _ := s.leases.Get(key)
 		if l.Note.To != sess.InstanceID || group != "" && l.Group != group {
 			continue // of a session that has ended, the keys of others may be old
 		}
 		if _, live := s.sessions.Get(l.SessionID); live {
-			s.withoutSuccessor(l)
+			s.clearSuccessor(l)
 		}
 	}
 }
 
 // withoutSuccessor takes back that a lease of a group has a named successor.
 // Its owner keeps it, unless it was asked to stop already.
-func (s *State) withoutSuccessor(l *Lease) {
+func (s *State) clearSuccessor(l *Lease) {
 	note := noteOf(l.Note.By, l.Note.Reason, "")
 	switch l.State {
 	case Held:
@@ -253,7 +253,7 @@ func (s *State) withoutSuccessor(l *Lease) {
 		// Nothing that its holder acts on.
 		next := *l
 		next.Note = note
-		s.nameSuccessor(l, "")
+		s.indexSuccessor(l, "")
 		s.putLease(&next)
 	}
 }

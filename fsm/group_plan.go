@@ -6,17 +6,17 @@ import "strings"
 type planTarget struct {
 	sess   *Session // nil = it may be given nothing
 	member *Member
-	notes  map[uint32]placing // by reason: many assignments share them
+	notes  map[uint32]assignmentNotes // by reason: many assignments share them
 }
 
 // placing is what is noted of a workload that is given to an instance.
-type placing struct {
-	granted *Note
-	named   *Note // with To
+type assignmentNotes struct {
+	granted   *Note
+	successor *Note // with To
 }
 
-func placingOf(by, reason, to string) placing {
-	return placing{noteOf(by, reason, ""), noteOf(by, reason, to)}
+func assignmentNotesOf(by, reason, to string) assignmentNotes {
+	return assignmentNotes{noteOf(by, reason, ""), noteOf(by, reason, to)}
 }
 
 func (s *State) planGroup(op *PlanGroup, r *Result) error {
@@ -34,7 +34,7 @@ func (s *State) planGroup(op *PlanGroup, r *Result) error {
 	if op.Inputs != g.Inputs && !s.defects.StalePlan {
 		return Errorf(CodeWrongState, "the plan is for the inputs %d, but they are at %d: plan anew", op.Inputs, g.Inputs)
 	}
-	g = s.ownGroup(g)
+	g = s.mutableGroup(g)
 	targets := s.planTargets(g, op.Instances)
 	for _, a := range op.Assignments {
 		t := &targets[a.Instance]
@@ -47,14 +47,14 @@ func (s *State) planGroup(op *PlanGroup, r *Result) error {
 		}
 		p, known := t.notes[a.Reason]
 		if !known {
-			p = placingOf(ByPlanner, reason, t.sess.InstanceID)
+			p = assignmentNotesOf(ByPlanner, reason, t.sess.InstanceID)
 			t.notes[a.Reason] = p
 		}
-		if changed, _ := s.place(g, a.Workload, t.sess, t.member, p); changed {
+		if changed, _ := s.assign(g, a.Workload, t.sess, t.member, p); changed {
 			r.Total++
 		}
 	}
-	s.planned(g, op, l.Who, r.Total)
+	s.recordPlan(g, op, l.Who, r.Total)
 	return nil
 }
 
@@ -67,14 +67,14 @@ func (s *State) planTargets(g *group, instances []string) []planTarget {
 			continue
 		}
 		if m, ok := g.memberOf(sess); ok {
-			targets[i] = planTarget{sess: s.own(sess), member: m, notes: map[uint32]placing{}}
+			targets[i] = planTarget{sess: s.mutableSession(sess), member: m, notes: map[uint32]assignmentNotes{}}
 		}
 	}
 	return targets
 }
 
 // planned notes that the plan was applied, by its last part.
-func (s *State) planned(g *group, op *PlanGroup, planner *Identity, changes uint64) {
+func (s *State) recordPlan(g *group, op *PlanGroup, planner *Identity, changes uint64) {
 	if changes > 0 || !op.More && g.PlannedInputs != op.Inputs {
 		note := &Note{By: ByPlanner, Number: changes}
 		s.emit(Event{Type: EventGroupPlanned, Key: g.Name, Who: planner, Note: note})
@@ -127,7 +127,7 @@ func (g *group) grantable(workload string, m *Member, sess *Session) error {
 
 // place gives a workload to an eligible member: grants it if it is free, else
 // names the member its successor. It tells whether something changed.
-func (s *State) place(g *group, workload string, sess *Session, m *Member, p placing) (changed bool, err error) {
+func (s *State) assign(g *group, workload string, sess *Session, m *Member, p assignmentNotes) (changed bool, err error) {
 	if err := g.grantable(workload, m, sess); err != nil {
 		return false, err
 	}
@@ -135,7 +135,7 @@ func (s *State) place(g *group, workload string, sess *Session, m *Member, p pla
 	l, taken := s.leases.Get(key)
 	switch {
 	case s.cluster.grantBar != 0:
-		return false, Errorf(CodeWrongState, "%s", s.whyBarred())
+		return false, Errorf(CodeWrongState, "%s", s.grantBarMessage())
 	case !taken && s.leases.Len() >= MaxLeases:
 		return false, Errorf(CodeOverloaded, "%d leases are held, no more are granted", s.leases.Len())
 	case !taken:
@@ -145,24 +145,24 @@ func (s *State) place(g *group, workload string, sess *Session, m *Member, p pla
 		return false, heldBy(l)
 	case l.State == Revoked:
 		return false, Errorf(CodeWrongState, "the lease is revoked: wait until it is free")
-	case p.named.By == ByPlanner && s.operatorsMove(g, workload, l):
+	case p.successor.By == ByPlanner && s.operatorsMove(g, workload, l):
 		return false, nil
 	case l.SessionID == sess.ID && l.State == Held:
 		if l.Note.To != "" {
-			s.withoutSuccessor(l)
+			s.clearSuccessor(l)
 		}
 		return l.Note.To != "", nil
 	case l.Note.To == sess.InstanceID:
 		return false, nil
 	case l.State == Held && m.Prepares:
-		s.changeLease(l, Held, p.named, EventWorkloadPreparing)
+		s.changeLease(l, Held, p.successor, EventWorkloadPreparing)
 	default:
 		// An owner that was asked to stop already can't be told to go on: it
 		// becomes its own successor.
-		s.changeLease(l, Transferring, p.named, EventLeaseTransferring)
+		s.changeLease(l, Transferring, p.successor, EventLeaseTransferring)
 		if s.defects.MoveAtOnce {
 			l, _ = s.leases.Get(key)
-			s.giveUp(l)
+			s.releaseLease(l)
 		}
 	}
 	s.touchGroup(g)
@@ -203,25 +203,25 @@ func (s *State) moveWorkload(op *MoveWorkload) error {
 		return Errorf(CodeWrongState, "%s is pinned to the instance %s", op.Workload, p.InstanceID)
 	}
 	m, _ := g.memberOf(sess)
-	_, err = s.place(s.ownGroup(g), op.Workload, s.own(sess), m, placingOf(op.By, op.Reason, op.ToInstance))
+	_, err = s.assign(s.mutableGroup(g), op.Workload, s.mutableSession(sess), m, assignmentNotesOf(op.By, op.Reason, op.ToInstance))
 	return err
 }
 
 // nameSuccessor keeps the successors' side of what a lease of a group says.
-func (s *State) nameSuccessor(l *Lease, to string) {
+func (s *State) indexSuccessor(l *Lease, to string) {
 	if l.Group == "" || l.Note.To == to {
 		return
 	}
-	if sess := s.instance(l.Note.To); sess != nil && sess.coming != nil {
-		s.own(sess).coming.Delete(l.Key)
+	if sess := s.instance(l.Note.To); sess != nil && sess.successions != nil {
+		s.mutableSession(sess).successions.Delete(l.Key)
 		s.touch(topic{kind: topicSession, name: sess.ID})
 	}
 	if sess := s.instance(to); sess != nil {
-		sess = s.own(sess)
-		if sess.coming == nil {
-			sess.coming = newTree[struct{}]()
+		sess = s.mutableSession(sess)
+		if sess.successions == nil {
+			sess.successions = newTree[struct{}]()
 		}
-		sess.coming.Set(l.Key, struct{}{})
+		sess.successions.Set(l.Key, struct{}{})
 		s.touch(topic{kind: topicSession, name: sess.ID})
 	}
 }
@@ -229,15 +229,15 @@ func (s *State) nameSuccessor(l *Lease, to string) {
 // passOn grants what a group's lease that has ended was about to its named
 // successor; false if there is none that may run it. What becomes free, the
 // planner sees.
-func (s *State) passOn(l *Lease, reason EndReason) bool {
+func (s *State) grantToSuccessor(l *Lease, reason EndReason) bool {
 	if l.Group == "" {
 		s.touchKey(l.Key)
 		return false
 	}
 	g, _ := s.groups.Get(l.Group)
 	workload := workloadOf(l)
-	s.nameSuccessor(l, "")
-	s.hadLast(g, workload, l, reason)
+	s.indexSuccessor(l, "")
+	s.recordLastOwner(g, workload, l, reason)
 	if !s.defects.FreeUnseen {
 		s.touchGroup(g)
 	}
@@ -264,7 +264,7 @@ func (s *State) touchKey(key string) {
 }
 
 func (s *State) prepared(op *Prepared) error {
-	sess, err := s.live(op.SessionId)
+	sess, err := s.liveSession(op.SessionId)
 	if err != nil {
 		return err
 	}
@@ -272,7 +272,7 @@ func (s *State) prepared(op *Prepared) error {
 	if err != nil {
 		return err
 	}
-	l, err := s.named(WorkloadKey(g.Name, op.Workload), op.Token)
+	l, err := s.leaseByToken(WorkloadKey(g.Name, op.Workload), op.Token)
 	if err != nil {
 		return err
 	}
@@ -287,9 +287,9 @@ func (s *State) prepared(op *Prepared) error {
 		s.touchGroup(g)
 		return nil
 	}
-	s.hasFailed(g, op.Workload, sess.InstanceID, op.Message)
+	s.recordFailure(g, op.Workload, sess.InstanceID, op.Message)
 	s.emit(Event{Type: EventWorkloadFailed, Key: l.Key, Token: l.Token, Who: sess.Identity, Note: noteOf("", "prepare: "+op.Message, "")})
-	s.withoutSuccessor(l)
+	s.clearSuccessor(l)
 	s.touchGroup(g)
 	return nil
 }

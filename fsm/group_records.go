@@ -212,7 +212,7 @@ func (l *loader) addGroupRecord(rec *fsmpb.Record) error {
 
 func (l *loader) catalog(r *fsmpb.CatalogRecord) error {
 	op := r.Put
-	if err := l.in(recCatalog, fmt.Sprintf("%s %08d", op.GetHash(), op.GetPart())); err != nil {
+	if err := l.checkOrder(recCatalog, fmt.Sprintf("%s %08d", op.GetHash(), op.GetPart())); err != nil {
 		return err
 	}
 	if err := checkPutCatalog(op); err != nil {
@@ -233,13 +233,13 @@ func (l *loader) catalog(r *fsmpb.CatalogRecord) error {
 }
 
 func (l *loader) groupRecord(r *fsmpb.GroupRecord) error {
-	if err := l.in(recGroup, r.Name); err != nil {
+	if err := l.checkOrder(recGroup, r.Name); err != nil {
 		return err
 	}
-	if err := first(groupName(r.Name), checkSettings(r.Settings)); err != nil {
+	if err := first(checkGroupName(r.Name), checkSettings(r.Settings)); err != nil {
 		return err
 	}
-	catalog, err := l.s.wholeCatalog(r.CatalogHash)
+	catalog, err := l.s.completeCatalog(r.CatalogHash)
 	if err != nil {
 		return err
 	}
@@ -277,7 +277,7 @@ func (l *loader) member(r *fsmpb.MemberRecord) error {
 		return errOrder
 	}
 	l.groupPart = order
-	catalog, err := l.s.wholeCatalog(r.Join.CatalogHash)
+	catalog, err := l.s.completeCatalog(r.Join.CatalogHash)
 	if err != nil {
 		return err
 	}
@@ -317,7 +317,7 @@ func (l *loader) workload(r *fsmpb.WorkloadRecord) error {
 }
 
 func (l *loader) job(r *fsmpb.JobRecord) error {
-	if err := l.in(recJob, r.Key); err != nil {
+	if err := l.checkOrder(recJob, r.Key); err != nil {
 		return err
 	}
 	j := &Job{
@@ -338,7 +338,7 @@ func (l *loader) job(r *fsmpb.JobRecord) error {
 			Outcome: run.Outcome, Detail: run.Detail, Failure: run.Failure,
 		})
 		if run.Outcome == OutcomeStarted {
-			l.s.isOpen(run.LeaseKey, j.Key)
+			l.s.indexOpenRun(run.LeaseKey, j.Key)
 		}
 	}
 	l.s.byAge.Set(j.age(), j.Key)
@@ -362,10 +362,10 @@ func (l *loader) groupLease(lease *Lease) error {
 	if to == nil {
 		return fmt.Errorf("the successor %s is not live", lease.Note.To)
 	}
-	if to.coming == nil {
-		to.coming = newTree[struct{}]()
+	if to.successions == nil {
+		to.successions = newTree[struct{}]()
 	}
-	to.coming.Set(lease.Key, struct{}{})
+	to.successions.Set(lease.Key, struct{}{})
 	return nil
 }
 
@@ -378,7 +378,7 @@ func (l *loader) finishGroups() (err error) {
 		}
 	}
 	s.groups.Scan(func(_ string, g *group) bool {
-		if err = fits(g.sources); err == nil {
+		if err = checkWorkloadCount(g.sources); err == nil {
 			g.wanted = g.count()
 		}
 		return err == nil
@@ -395,7 +395,7 @@ func (l *loader) finishGroups() (err error) {
 	if len(idle) > MaxIdleCatalogs {
 		return fmt.Errorf("%d catalogs are idle", len(idle))
 	}
-	slices.SortFunc(idle, func(a, b *catalogEntry) int { return strings.Compare(placeOrder(a.idle), placeOrder(b.idle)) })
+	slices.SortFunc(idle, func(a, b *catalogEntry) int { return strings.Compare(orderKey(a.idle), orderKey(b.idle)) })
 	for _, e := range idle {
 		s.idle = append(s.idle, e.hash)
 	}

@@ -61,35 +61,35 @@ func TestGroup_Inputs(t *testing.T) {
 	}
 	cases := []struct {
 		name  string
-		op    func(l *logbook) fsm.Op
+		op    func(l *testLog) fsm.Op
 		raise uint64
 	}{
-		{"joined again", func(*logbook) fsm.Op { return join(func(*fsm.JoinGroup) {}) }, 0},
-		{"another capacity", func(*logbook) fsm.Op { return join(func(o *fsm.JoinGroup) { o.Capacity = 2 }) }, 1},
-		{"prepares now", func(*logbook) fsm.Op { return join(func(o *fsm.JoinGroup) { o.Prepares = true }) }, 1},
-		{"not embedded any more", func(*logbook) fsm.Op { return join(func(o *fsm.JoinGroup) { o.Embedded = false }) }, 1},
-		{"another assigner of a group that was put", func(*logbook) fsm.Op {
+		{"joined again", func(*testLog) fsm.Op { return join(func(*fsm.JoinGroup) {}) }, 0},
+		{"another capacity", func(*testLog) fsm.Op { return join(func(o *fsm.JoinGroup) { o.Capacity = 2 }) }, 1},
+		{"prepares now", func(*testLog) fsm.Op { return join(func(o *fsm.JoinGroup) { o.Prepares = true }) }, 1},
+		{"not embedded any more", func(*testLog) fsm.Op { return join(func(o *fsm.JoinGroup) { o.Embedded = false }) }, 1},
+		{"another assigner of a group that was put", func(*testLog) fsm.Op {
 			return join(func(o *fsm.JoinGroup) { o.Settings = &fsm.GroupSettings{Assigner: "primary"} })
 		}, 0},
-		{"put again", func(l *logbook) fsm.Op { return &fsm.PutGroup{Group: "g", CatalogHash: l.group().CatalogHash} }, 0},
-		{"put with other settings", func(l *logbook) fsm.Op {
+		{"put again", func(l *testLog) fsm.Op { return &fsm.PutGroup{Group: "g", CatalogHash: l.group().CatalogHash} }, 0},
+		{"put with other settings", func(l *testLog) fsm.Op {
 			return &fsm.PutGroup{Group: "g", CatalogHash: l.group().CatalogHash, Settings: &fsm.GroupSettings{MaxMoves: 3}}
 		}, 1},
-		{"put with another catalog", func(*logbook) fsm.Op { return &fsm.PutGroup{Group: "g"} }, 1},
-		{"left", func(*logbook) fsm.Op { return &fsm.LeaveGroup{Group: "g", SessionId: "a"} }, 1},
-		{"expired", func(*logbook) fsm.Op { return &fsm.ExpireSession{SessionId: "a", Term: 1} }, 1},
-		{"drain of a member", func(*logbook) fsm.Op { return &fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkDrain} }, 1},
-		{"cordon of a member", func(*logbook) fsm.Op { return &fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkCordon} }, 1},
-		{"uncordon of nothing", func(*logbook) fsm.Op { return &fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkUncordon} }, 0},
-		{"drain of another", func(*logbook) fsm.Op { return &fsm.MarkInstance{InstanceId: "i-z", Mark: fsm.MarkDrain} }, 0},
-		{"another instance", func(*logbook) fsm.Op { return openNode("y") }, 0},
-		{"pin", func(*logbook) fsm.Op { return &fsm.SetPin{Group: "g", Workload: "x", InstanceId: "i-b"} }, 1},
-		{"unpin of nothing", func(*logbook) fsm.Op { return &fsm.SetPin{Group: "g", Workload: "x"} }, 0},
-		{"pause", func(*logbook) fsm.Op { return &fsm.SetPause{Group: "g", Workload: "x", Paused: true} }, 1},
-		{"resume of nothing", func(*logbook) fsm.Op { return &fsm.SetPause{Group: "g", Workload: "x"} }, 0},
-		{"move", func(*logbook) fsm.Op { return &fsm.MoveWorkload{Group: "g", Workload: "x", ToInstance: "i-b"} }, 0},
-		{"release", func(*logbook) fsm.Op { return &fsm.Release{Key: "g/x", SessionId: "a", Token: token(2)} }, 0},
-		{"a catalog", func(*logbook) fsm.Op {
+		{"put with another catalog", func(*testLog) fsm.Op { return &fsm.PutGroup{Group: "g"} }, 1},
+		{"left", func(*testLog) fsm.Op { return &fsm.LeaveGroup{Group: "g", SessionId: "a"} }, 1},
+		{"expired", func(*testLog) fsm.Op { return &fsm.ExpireSession{SessionId: "a", Term: 1} }, 1},
+		{"drain of a member", func(*testLog) fsm.Op { return &fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkDrain} }, 1},
+		{"cordon of a member", func(*testLog) fsm.Op { return &fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkCordon} }, 1},
+		{"uncordon of nothing", func(*testLog) fsm.Op { return &fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkUncordon} }, 0},
+		{"drain of another", func(*testLog) fsm.Op { return &fsm.MarkInstance{InstanceId: "i-z", Mark: fsm.MarkDrain} }, 0},
+		{"another instance", func(*testLog) fsm.Op { return openNode("y") }, 0},
+		{"pin", func(*testLog) fsm.Op { return &fsm.SetPin{Group: "g", Workload: "x", InstanceId: "i-b"} }, 1},
+		{"unpin of nothing", func(*testLog) fsm.Op { return &fsm.SetPin{Group: "g", Workload: "x"} }, 0},
+		{"pause", func(*testLog) fsm.Op { return &fsm.SetPause{Group: "g", Workload: "x", Paused: true} }, 1},
+		{"resume of nothing", func(*testLog) fsm.Op { return &fsm.SetPause{Group: "g", Workload: "x"} }, 0},
+		{"move", func(*testLog) fsm.Op { return &fsm.MoveWorkload{Group: "g", Workload: "x", ToInstance: "i-b"} }, 0},
+		{"release", func(*testLog) fsm.Op { return &fsm.Release{Key: "g/x", SessionId: "a", Token: token(2)} }, 0},
+		{"a catalog", func(*testLog) fsm.Op {
 			_, puts, _ := fsm.NewCatalog(specsOf("q"))
 			return puts[0]
 		}, 0},
@@ -112,7 +112,7 @@ func TestGroup_Inputs(t *testing.T) {
 
 // A mark set anew changes its author and expiry, and no inputs; the outcome and
 // the view tell the leader what runs out.
-func TestGroup_MarksThatRunOut(t *testing.T) {
+func TestGroup_ExpiringMarks(t *testing.T) {
 	l := newGroupLog(t)
 	l.put("x", "y")
 	l.member("a", "b")
@@ -185,7 +185,7 @@ func TestPlanGroup_Parts(t *testing.T) {
 
 // Who waits for a group's key like a stranger gets it only where the group has
 // nobody for it.
-func TestGroup_StrangersInTheQueue(t *testing.T) {
+func TestGroup_DirectWaitersOnWorkloadKey(t *testing.T) {
 	l := newGroupLog(t)
 	l.put("x")
 	l.member("a", "b")

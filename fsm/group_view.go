@@ -163,10 +163,10 @@ func (g *Group) Workloads(after string) iter.Seq[Workload] {
 func (v *View) Successions(sessionID string) iter.Seq[*Lease] {
 	return func(yield func(*Lease) bool) {
 		s, ok := v.sessions.Get(sessionID)
-		if !ok || s.coming == nil {
+		if !ok || s.successions == nil {
 			return
 		}
-		s.coming.Scan(func(key string, _ struct{}) bool {
+		s.successions.Scan(func(key string, _ struct{}) bool {
 			l, _ := v.leases.Get(key)
 			return yield(l)
 		})

@@ -8,7 +8,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-func (l *logbook) rows() (out []string) {
+func (l *testLog) rows() (out []string) {
 	for w := range l.group().Workloads("") {
 		out = append(out, w.Key+" "+workloadLine(&w))
 	}
@@ -16,8 +16,8 @@ func (l *logbook) rows() (out []string) {
 }
 
 // The behaviours of workloads, their statuses and jobs.
-func groupChecklist(t *testing.T) {
-	t.Run("049_a_plan_leaves_what_runs_untouched", func(t *testing.T) {
+func TestGroup_WorkloadsAndJobs(t *testing.T) {
+	t.Run("a_plan_leaves_what_runs_untouched", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x", "y", "z")
 		l.member("a", "b")
@@ -31,7 +31,7 @@ func groupChecklist(t *testing.T) {
 		})
 		l.unchangedButPlan(l.planOp(plan, "x=i-a", "y=i-b", "z=i-b"))
 	})
-	t.Run("053_a_moved_workload_runs_once_more_and_not_where_it_was", func(t *testing.T) {
+	t.Run("a_moved_workload_runs_once_more_and_not_where_it_was", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x")
 		l.member("a", "b")
@@ -42,7 +42,7 @@ func groupChecklist(t *testing.T) {
 		equalLines(t, "rows", l.rows(), []string{"x active i-b token=3 last=i-a,moved"})
 		l.refused(&fsm.Release{Key: "g/x", SessionId: "a", Token: token(2)}, fsm.ErrStaleToken)
 	})
-	t.Run("054_there_and_back_before_the_old_run_has_ended", func(t *testing.T) {
+	t.Run("a_move_is_reversed_before_the_old_run_stops", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x")
 		l.member("a", "b")
@@ -54,7 +54,7 @@ func groupChecklist(t *testing.T) {
 		l.done(&fsm.Release{Key: "g/x", SessionId: "a", Token: token(2)})
 		equalLines(t, "rows", l.rows(), []string{"x active i-a token=3 last=i-a,moved"})
 	})
-	t.Run("055_the_successor_starts_in_the_entry_of_the_release_and_no_earlier", func(t *testing.T) {
+	t.Run("the_successor_starts_in_the_entry_of_the_release_and_no_earlier", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x")
 		l.member("a", "b")
@@ -77,7 +77,7 @@ func groupChecklist(t *testing.T) {
 			t.Errorf("got %q", row)
 		}
 	})
-	t.Run("056_a_crashed_owner_unblocks_its_successor_at_once", func(t *testing.T) {
+	t.Run("a_crashed_owner_unblocks_its_successor_at_once", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x")
 		l.member("a", "b")
@@ -87,7 +87,7 @@ func groupChecklist(t *testing.T) {
 		l.done(&fsm.CloseSession{SessionId: "a", Reason: fsm.CloseCrashed})
 		equalLines(t, "rows", l.rows(), []string{"x active i-b token=3 last=i-a,crashed"})
 	})
-	t.Run("062_one_member_that_leaves_takes_no_other_along", func(t *testing.T) {
+	t.Run("leaving_one_group_keeps_the_other_membership", func(t *testing.T) {
 		// Two coordinators of one process: its instance stays, and the other group.
 		l := newGroupLog(t)
 		l.open("a")
@@ -102,7 +102,7 @@ func groupChecklist(t *testing.T) {
 			t.Errorf("got %+v", *h.GroupHead)
 		}
 	})
-	t.Run("063_a_draining_instance_finishes_and_gets_nothing_new", func(t *testing.T) {
+	t.Run("a_draining_instance_finishes_and_gets_nothing_new", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x", "y", "z")
 		l.member("a", "b")
@@ -115,7 +115,7 @@ func groupChecklist(t *testing.T) {
 			t.Error("CanRun says otherwise")
 		}
 	})
-	t.Run("064_each_workload_has_one_owner", func(t *testing.T) {
+	t.Run("each_workload_has_one_owner", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("w1", "w2", "w3")
 		l.member("a", "b", "c")
@@ -133,7 +133,7 @@ func groupChecklist(t *testing.T) {
 			"w3 transferring i-a token=4 by=planner to=i-c",
 		})
 	})
-	t.Run("072_the_life_of_a_status", func(t *testing.T) {
+	t.Run("status_transitions", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x")
 		l.member("a", "b")
@@ -165,7 +165,7 @@ func groupChecklist(t *testing.T) {
 		l.done(&fsm.ExpireSession{SessionId: "b", Term: 1})
 		status("failed") // until a run goes well
 	})
-	t.Run("073_what_nobody_wants_has_no_status", func(t *testing.T) {
+	t.Run("an_unwanted_workload_has_no_status", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x")
 		if _, ok := l.group().Workload("y"); ok {
@@ -179,7 +179,7 @@ func groupChecklist(t *testing.T) {
 			t.Error("an unknown group is there")
 		}
 	})
-	t.Run("075_the_list_is_the_same_from_everywhere", func(t *testing.T) {
+	t.Run("the_list_is_the_same_from_everywhere", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("c", "a")
 		l.open("a")
@@ -189,7 +189,7 @@ func groupChecklist(t *testing.T) {
 		l.state = reload(t, l.state)
 		equalLines(t, "restored", l.rows(), want)
 	})
-	t.Run("077_a_job_has_a_total_that_everybody_sees", func(t *testing.T) {
+	t.Run("a_job_has_a_total_that_everybody_sees", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.open("a")
 		l.done(&fsm.Acquire{Key: "tick", SessionId: "a"})
@@ -213,7 +213,7 @@ func groupChecklist(t *testing.T) {
 }
 
 // unchangedButPlan applies a plan that changes nothing but that it was made.
-func (l *logbook) unchangedButPlan(op *fsm.PlanGroup) {
+func (l *testLog) unchangedButPlan(op *fsm.PlanGroup) {
 	l.t.Helper()
 	before := l.rows()
 	if r := l.done(op); r.Total != 0 || len(l.last.Events) != 0 {
@@ -223,7 +223,7 @@ func (l *logbook) unchangedButPlan(op *fsm.PlanGroup) {
 }
 
 func groupScenarios(t *testing.T) {
-	t.Run("B-35_a_move_to_one_that_goes_away_goes_elsewhere", func(t *testing.T) {
+	t.Run("B-35_a_move_to_a_departing_instance_goes_elsewhere", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x")
 		l.member("a", "b", "c")
@@ -237,7 +237,7 @@ func groupScenarios(t *testing.T) {
 		l.done(&fsm.Release{Key: "g/x", SessionId: "a", Token: token(2)})
 		equalLines(t, "rows", l.rows(), []string{"x active i-c token=3 last=i-a,moved"})
 	})
-	t.Run("B-35_nothing_goes_to_one_that_drains", func(t *testing.T) {
+	t.Run("B-35_a_draining_instance_gets_no_workload", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x")
 		l.member("a", "b")
@@ -250,7 +250,7 @@ func groupScenarios(t *testing.T) {
 		l.done(&fsm.Release{Key: "g/x", SessionId: "a", Token: token(2)})
 		equalLines(t, "rows", l.rows(), []string{"x inactive last=i-a,moved"})
 	})
-	t.Run("B-69_death_and_freedom_are_one_entry", func(t *testing.T) {
+	t.Run("B-69_one_entry_ends_a_session_and_frees_its_workloads", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x", "y")
 		l.member("a", "b")

@@ -16,8 +16,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// logbook feeds one State entry by entry.
-type logbook struct {
+// testLog feeds one State entry by entry.
+type testLog struct {
 	t     testing.TB
 	state *fsm.State
 	index uint64
@@ -28,15 +28,15 @@ type logbook struct {
 
 const second = int64(time.Second)
 
-// newLogbook returns a log whose cluster is initialised by entry 1.
-func newLogbook(t testing.TB, opts ...fsm.Option) *logbook {
-	l := &logbook{t: t, state: fsm.NewState(opts...), term: 1, stamp: 1_700_000_000 * second}
+// newTestLog returns a log whose cluster is initialised by entry 1.
+func newTestLog(t testing.TB, opts ...fsm.Option) *testLog {
+	l := &testLog{t: t, state: fsm.NewState(opts...), term: 1, stamp: 1_700_000_000 * second}
 	l.done(&fsm.InitCluster{ClusterId: "c1", Version: 1})
 	return l
 }
 
 // batch applies one entry, through the bytes of the log.
-func (l *logbook) batch(proposals ...*fsm.Proposal) *fsm.Outcome {
+func (l *testLog) batch(proposals ...*fsm.Proposal) *fsm.Outcome {
 	l.t.Helper()
 	data, err := fsm.EncodeBatch(&fsm.Batch{Proposals: proposals, Stamp: l.stamp})
 	if err != nil {
@@ -52,13 +52,13 @@ func (l *logbook) batch(proposals ...*fsm.Proposal) *fsm.Outcome {
 }
 
 // do applies one command without a sequence number.
-func (l *logbook) do(op fsm.Op) *fsm.Result {
+func (l *testLog) do(op fsm.Op) *fsm.Result {
 	l.t.Helper()
 	return l.batch(&fsm.Proposal{Commands: []*fsm.Command{fsm.NewCommand(op)}}).Proposals[0].Results[0]
 }
 
 // done applies a command that must not be refused.
-func (l *logbook) done(op fsm.Op) *fsm.Result {
+func (l *testLog) done(op fsm.Op) *fsm.Result {
 	l.t.Helper()
 	r := l.do(op)
 	if err := fsm.ResultErr(r); err != nil {
@@ -68,7 +68,7 @@ func (l *logbook) done(op fsm.Op) *fsm.Result {
 }
 
 // refused applies a command that must be refused so, and change nothing.
-func (l *logbook) refused(op fsm.Op, want error) {
+func (l *testLog) refused(op fsm.Op, want error) {
 	l.t.Helper()
 	before := l.content()
 	r := l.do(op)
@@ -84,13 +84,13 @@ func (l *logbook) refused(op fsm.Op, want error) {
 }
 
 // content is a snapshot without its checksum and cluster record, which has the revision.
-func (l *logbook) content() []byte {
+func (l *testLog) content() []byte {
 	data := snapshotBytes(l.t, l.state.View())
 	size, n := binary.Uvarint(data[headBytes:])
 	return data[headBytes+n+int(size) : len(data)-32]
 }
 
-func (l *logbook) open(id string) *fsm.Result {
+func (l *testLog) open(id string) *fsm.Result {
 	l.t.Helper()
 	return l.done(openNode(id))
 }
@@ -104,7 +104,7 @@ func openClient(id string) *fsm.OpenSession {
 	return &fsm.OpenSession{SessionId: id, TtlMs: 10_000, Name: "client " + id}
 }
 
-func (l *logbook) events() (out []string) {
+func (l *testLog) events() (out []string) {
 	for _, e := range l.last.Events {
 		out = append(out, eventLine(e))
 	}

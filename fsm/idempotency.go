@@ -8,54 +8,54 @@ import (
 )
 
 // keyed is the table of commands that came with an Idempotency-Key.
-type keyed struct {
-	byKey tree[*keyedEntry]
-	order []*keyedEntry // oldest first; appended beyond what a View sees
+type idempotencyTable struct {
+	byKey tree[*idempotencyEntry]
+	order []*idempotencyEntry // oldest first; appended beyond what a View sees
 }
 
 // keyedEntry is the first answer to a key. It never changes.
-type keyedEntry struct {
+type idempotencyEntry struct {
 	key      string
 	hash     []byte
 	elapsed  time.Duration // cluster.elapsed when it was applied
 	revision uint64        // order: (revision, position)
 	position uint32
-	answer   remembered
+	cached   cachedResult
 }
 
 // forget drops what is older than the window.
-func (k *keyed) forget(now time.Duration) {
+func (k *idempotencyTable) expire(now time.Duration) {
 	for len(k.order) > 0 && now-k.order[0].elapsed >= IdempotencyWindow {
 		k.byKey.Delete(k.order[0].key)
 		k.order = k.order[1:]
 	}
 }
 
-func (k *keyed) add(e *keyedEntry) {
+func (k *idempotencyTable) add(e *idempotencyEntry) {
 	k.byKey.Set(e.key, e)
 	k.order = append(k.order, e)
 }
 
 // onceKeyed runs a command, unless its idempotency key has been used.
-func (s *State) onceKeyed(cmd *Command, r *Result) *Result {
+func (s *State) runOncePerKey(cmd *Command, r *Result) *Result {
 	key := cmd.GetIdempotencyKey()
 	if key == "" {
 		s.run(cmd, r)
 		return r
 	}
-	if e, ok := s.keyed.byKey.Get(key); ok {
+	if e, ok := s.idempotency.byKey.Get(key); ok {
 		if !bytes.Equal(e.hash, cmd.IdempotencyHash) {
 			refuse(r, Errorf(CodeInvalidArgument, "the idempotency key (in HTTP the header Idempotency-Key) was used with another body; give each new request a key of its own"))
 			return r
 		}
-		r = s.replay(&e.answer, r)
+		r = s.replay(&e.cached, r)
 		if a := cmd.GetAcquire(); a != nil && r.Code == 0 {
-			s.askedAnew(s.got, a.Ask)
+			s.addReplayRef(s.acquired, a.Ask)
 		}
 		return r
 	}
-	if len(s.keyed.order) >= MaxIdempotencyKeys {
-		refuse(r, Errorf(CodeOverloaded, "%d idempotency keys are kept for %v, no more are taken", len(s.keyed.order), IdempotencyWindow))
+	if len(s.idempotency.order) >= MaxIdempotencyKeys {
+		refuse(r, Errorf(CodeOverloaded, "%d idempotency keys are kept for %v, no more are taken", len(s.idempotency.order), IdempotencyWindow))
 		return r
 	}
 	s.run(cmd, r)
@@ -65,14 +65,14 @@ func (s *State) onceKeyed(cmd *Command, r *Result) *Result {
 	case CodeOverloaded: // to be tried again
 		return r
 	}
-	s.places++
-	s.keyed.add(&keyedEntry{
+	s.lastOrder++
+	s.idempotency.add(&idempotencyEntry{
 		key:      strings.Clone(key),
 		hash:     slices.Clone(cmd.IdempotencyHash),
 		elapsed:  s.cluster.elapsed,
 		revision: s.cluster.revision,
-		position: s.places,
-		answer:   remembered{result: r, got: s.got},
+		position: s.lastOrder,
+		cached:   cachedResult{result: r, acquired: s.acquired},
 	})
 	return r
 }

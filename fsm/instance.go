@@ -25,7 +25,7 @@ var markEvents = map[fsmpb.Mark]EventType{
 
 func (s *State) markInstance(op *MarkInstance) error {
 	if op.MarkedRevision != 0 {
-		if err := s.otherTerm(op.Term); err != nil {
+		if err := s.checkTerm(op.Term); err != nil {
 			return err
 		}
 	}
@@ -52,7 +52,7 @@ func (s *State) markInstance(op *MarkInstance) error {
 	} else if op.MarkedRevision != 0 && op.MarkedRevision != present.Revision {
 		return Errorf(CodeWrongState, "the mark was set anew at revision %d", present.Revision)
 	}
-	sess = s.own(sess)
+	sess = s.mutableSession(sess)
 	if op.Mark == MarkDrain || op.Mark == MarkUndrain {
 		sess.Drain = next
 	} else {
@@ -64,17 +64,17 @@ func (s *State) markInstance(op *MarkInstance) error {
 	}
 	if (present == nil) != (next == nil) {
 		s.emit(Event{Type: markEvents[op.Mark], Who: sess.Identity, Note: noteOf(op.By, op.Reason, "")})
-		s.raiseFor(sess)
+		s.raiseInputsFor(sess)
 	}
 	if next == nil && sess.eligible() {
-		s.serveWaiter(sess)
+		s.grantFreeKeys(sess)
 	}
 	return nil
 }
 
 // serveWaiter grants the free keys that an instance waits for, after a mark
 // kept it from them, in the order of the keys.
-func (s *State) serveWaiter(sess *Session) {
+func (s *State) grantFreeKeys(sess *Session) {
 	if sess.waits == nil {
 		return
 	}

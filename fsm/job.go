@@ -101,7 +101,7 @@ func (s *State) recordJob(op *RecordJob, r *Result) error {
 		if run.LeaseKey == "" {
 			run.LeaseKey = op.Key
 		}
-		l, err := s.named(run.LeaseKey, op.Token)
+		l, err := s.leaseByToken(run.LeaseKey, op.Token)
 		if err != nil {
 			return Errorf(CodeStaleToken, "token %d is not that of a present grant of %s", op.Token, run.LeaseKey)
 		}
@@ -113,13 +113,13 @@ func (s *State) recordJob(op *RecordJob, r *Result) error {
 	}
 	if run.Outcome == OutcomeStarted {
 		run.EndedAt = 0
-		if err := s.roomForRun(op.Key, run.LeaseKey); err != nil {
+		if err := s.checkOpenRunCapacity(op.Key, run.LeaseKey); err != nil {
 			return err
 		}
 	}
 	job, known := s.jobs.Get(op.Key)
 	if !known {
-		if err := s.roomForJob(); err != nil {
+		if err := s.makeRoomForJob(); err != nil {
 			return err
 		}
 		job = &Job{Key: op.Key, Owner: nobody}
@@ -144,12 +144,12 @@ func (s *State) addRun(job *Job, run JobRun) *Job {
 	next.recent = append(slices.Clone(next.recent), run)
 	if n := len(next.recent); n > MaxJobRuns {
 		if gone := &next.recent[0]; gone.Outcome == OutcomeStarted {
-			s.notOpen(gone.LeaseKey, job.Key)
+			s.unindexOpenRun(gone.LeaseKey, job.Key)
 		}
 		next.recent = next.recent[n-MaxJobRuns:]
 	}
 	if run.Outcome == OutcomeStarted {
-		s.isOpen(run.LeaseKey, job.Key)
+		s.indexOpenRun(run.LeaseKey, job.Key)
 	}
 	return s.putJob(&next, &run)
 }
@@ -170,7 +170,7 @@ func (s *State) closeRun(job *Job, i int, outcome, detail string, failure *JobFa
 	if detail != "" {
 		run.Detail = detail
 	}
-	s.notOpen(run.LeaseKey, job.Key)
+	s.unindexOpenRun(run.LeaseKey, job.Key)
 	return s.putJob(&next, run)
 }
 
@@ -179,7 +179,7 @@ func (s *State) putJob(next *Job, run *JobRun) *Job {
 	if next.LastRevision != 0 {
 		s.byAge.Delete(next.age())
 	}
-	place := s.nextPlace()
+	place := s.nextOrder()
 	next.Owner, next.LastAt, next.LastRevision, next.position = run.Who, s.stamp, place.Revision, place.Position
 	s.byAge.Set(next.age(), next.Key)
 	s.jobs.Set(next.Key, next)
@@ -189,17 +189,17 @@ func (s *State) putJob(next *Job, run *JobRun) *Job {
 	return next
 }
 
-func (j *Job) age() string { return placeOrder(EventID{j.LastRevision, j.position}) }
+func (j *Job) age() string { return orderKey(EventID{j.LastRevision, j.position}) }
 
 // isOpen notes that a job has an open run under the grant of a lease.
-func (s *State) isOpen(leaseKey, job string) {
+func (s *State) indexOpenRun(leaseKey, job string) {
 	jobs, _ := s.openRuns.Get(leaseKey)
 	if i, ok := slices.BinarySearch(jobs, job); !ok {
 		s.openRuns.Set(leaseKey, slices.Insert(slices.Clone(jobs), i, job))
 	}
 }
 
-func (s *State) notOpen(leaseKey, job string) {
+func (s *State) unindexOpenRun(leaseKey, job string) {
 	jobs, _ := s.openRuns.Get(leaseKey)
 	i, ok := slices.BinarySearch(jobs, job)
 	switch {
@@ -212,7 +212,7 @@ func (s *State) notOpen(leaseKey, job string) {
 }
 
 // roomForRun bounds the open runs under one grant.
-func (s *State) roomForRun(job, leaseKey string) error {
+func (s *State) checkOpenRunCapacity(job, leaseKey string) error {
 	jobs, _ := s.openRuns.Get(leaseKey)
 	if _, open := slices.BinarySearch(jobs, job); !open && len(jobs) >= MaxOpenRuns {
 		return Errorf(CodeOverloaded, "%d jobs run under this grant, no more are taken", len(jobs))
@@ -222,7 +222,7 @@ func (s *State) roomForRun(job, leaseKey string) error {
 
 // roomForJob drops the job without an open run whose last record is the oldest,
 // if the table is full.
-func (s *State) roomForJob() error {
+func (s *State) makeRoomForJob() error {
 	if s.jobs.Len() < MaxJobs {
 		return nil
 	}
@@ -254,7 +254,7 @@ func (s *State) loseRuns(l *Lease) {
 }
 
 func (s *State) recordOverlap(op *RecordOverlap) error {
-	if err := s.otherTerm(op.Term); err != nil {
+	if err := s.checkTerm(op.Term); err != nil {
 		return err
 	}
 	reason := fmt.Sprintf("the runs of %s (token %d) and %s (token %d) overlapped for at least %v (uncertainty %v)",

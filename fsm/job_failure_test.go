@@ -18,7 +18,7 @@ func jobFailure() *fsm.JobFailure {
 }
 
 // jobFailureLog sets every field that state version 6 added to snapshots.
-func jobFailureLog(t testing.TB) *logbook {
+func jobFailureLog(t testing.TB) *testLog {
 	l := richLog(t)
 	l.done(&fsm.SetVersion{Version: 6})
 	l.done(&fsm.RecordJob{Key: "j", LeaseKey: "k1", Token: token(1)})

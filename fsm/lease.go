@@ -85,24 +85,24 @@ type Lease struct {
 	Group            string // that granted it; "" = its holder acquired it
 	Stuck            *Stuck // nil = its run returns, as far as anybody knows
 
-	asks asks
+	refs acquireRefs
 }
 
 // belongs reports whether (session, holder) holds the lease and may go on.
-func (l *Lease) belongs(sess *Session, holder string) bool {
+func (l *Lease) activeFor(sess *Session, holder string) bool {
 	return l.SessionID == sess.ID && l.Holder == holder && (l.State == Held || l.State == Transferring)
 }
 
 func (s *State) acquire(op *Acquire, r *Result) error {
-	sess, err := s.live(op.SessionId)
+	sess, err := s.liveSession(op.SessionId)
 	if err != nil {
 		return err
 	}
 	l, taken := s.leases.Get(op.Key)
-	if taken && l.belongs(sess, op.Holder) {
+	if taken && l.activeFor(sess, op.Holder) {
 		r.Token = l.Token
-		s.got = place{l.Key, l.SessionID, l.Holder}
-		s.askAgain(sess, s.got, op.Ask)
+		s.acquired = claim{l.Key, l.SessionID, l.Holder}
+		s.addRef(sess, s.acquired, op.Ask)
 		return nil
 	}
 	if sess.Draining() {
@@ -113,7 +113,7 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 	}
 	barred := s.cluster.grantBar != 0
 	if barred && !op.Wait {
-		return &Error{Code: CodeLeaseHeld, Message: s.whyBarred(), Detail: (&Lease{Key: strings.Clone(op.Key), State: Barred, Who: nobody, Note: noNote}).Record()}
+		return &Error{Code: CodeLeaseHeld, Message: s.grantBarMessage(), Detail: (&Lease{Key: strings.Clone(op.Key), State: Barred, Who: nobody, Note: noNote}).Record()}
 	}
 	if taken && !op.Wait {
 		return heldBy(l)
@@ -128,9 +128,9 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 		return Errorf(CodeOverloaded, "%d leases are held, no more are granted", s.leases.Len())
 	}
 	delay := time.Duration(op.LockDelayMs) * time.Millisecond
-	l = s.grant(sess, strings.Clone(op.Key), strings.Clone(op.Holder), delay, asksOf(op.Ask))
+	l = s.grant(sess, strings.Clone(op.Key), strings.Clone(op.Holder), delay, refsOf(op.Ask))
 	r.Token = l.Token
-	s.got = place{l.Key, l.SessionID, l.Holder}
+	s.acquired = claim{l.Key, l.SessionID, l.Holder}
 	return nil
 }
 
@@ -153,8 +153,8 @@ func heldBy(l *Lease) error {
 }
 
 // grant gives a key that is free, or that ends in this entry, to (session, holder).
-func (s *State) grant(sess *Session, key, holder string, delay time.Duration, a asks) *Lease {
-	return s.grantLease(sess, &Lease{Key: key, Holder: holder, LockDelay: delay, asks: a})
+func (s *State) grant(sess *Session, key, holder string, delay time.Duration, a acquireRefs) *Lease {
+	return s.grantLease(sess, &Lease{Key: key, Holder: holder, LockDelay: delay, refs: a})
 }
 
 func (s *State) grantLease(sess *Session, l *Lease) *Lease {
@@ -164,7 +164,7 @@ func (s *State) grantLease(sess *Session, l *Lease) *Lease {
 	l.AcquiredAt = s.stamp
 	l.AcquiredRevision, l.ChangedRevision = s.cluster.revision, s.cluster.revision
 	s.leases.Set(l.Key, l)
-	s.changed(sess).setLease(l)
+	s.markLeasesChanged(sess).setLease(l)
 	s.emit(Event{Type: EventLeaseGranted, Key: l.Key, Token: l.Token, Who: l.Who})
 	s.touchLease(l)
 	return l
@@ -179,7 +179,7 @@ func (s *State) grantNext(key, successor string) bool {
 	if w == nil {
 		return false
 	}
-	s.grant(sess, w.Key, w.Holder, w.LockDelay, w.asks)
+	s.grant(sess, w.Key, w.Holder, w.LockDelay, w.refs)
 	return true
 }
 
@@ -205,19 +205,19 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool) {
 	s.emit(Event{Type: EventLeaseEnded, Key: l.Key, Token: l.Token, Who: l.Who, Note: note, EndReason: reason})
 	s.touchLease(l)
 	if sess, ok := s.sessions.Get(l.SessionID); ok {
-		s.changed(sess).leases.Delete(l.Key)
+		s.markLeasesChanged(sess).leases.Delete(l.Key)
 	}
 	if s.openRuns.Len() > 0 {
 		s.loseRuns(l)
 	}
 	if l.LockDelay > 0 && lost {
 		barred := *l
-		barred.State, barred.SessionID, barred.Holder, barred.asks, barred.Stuck = Barred, "", "", nil, nil
+		barred.State, barred.SessionID, barred.Holder, barred.refs, barred.Stuck = Barred, "", "", nil, nil
 		barred.ChangedRevision = s.cluster.revision
 		s.leases.Set(l.Key, &barred)
 		return
 	}
-	if s.groups.Len() > 0 && s.passOn(l, reason) {
+	if s.groups.Len() > 0 && s.grantToSuccessor(l, reason) {
 		return
 	}
 	if !s.grantNext(l.Key, l.Note.To) {
@@ -226,7 +226,7 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool) {
 }
 
 func (s *State) transfer(op *Transfer) error {
-	l, err := s.named(op.Key, op.Token)
+	l, err := s.leaseByToken(op.Key, op.Token)
 	if err != nil {
 		return err
 	}
@@ -252,7 +252,7 @@ func (s *State) transfer(op *Transfer) error {
 }
 
 func (s *State) revoke(op *Revoke) error {
-	l, err := s.named(op.Key, op.Token)
+	l, err := s.leaseByToken(op.Key, op.Token)
 	if err != nil || l.State == Revoked {
 		return err
 	}
@@ -261,34 +261,34 @@ func (s *State) revoke(op *Revoke) error {
 }
 
 // named returns the lease of key if somebody holds it under that token.
-func (s *State) named(key string, token uint64) (*Lease, error) {
+func (s *State) leaseByToken(key string, token uint64) (*Lease, error) {
 	l, ok := s.leases.Get(key)
 	if !ok || l.State == Barred {
 		return nil, Errorf(CodeNotFound, "nobody holds the key")
 	}
 	if l.Token != token {
-		return nil, stale(token, l.Token)
+		return nil, staleToken(token, l.Token)
 	}
 	return l, nil
 }
 
-func stale(token, present uint64) error {
+func staleToken(token, present uint64) error {
 	return Errorf(CodeStaleToken, "token %d is not the present one, %d", token, present)
 }
 
 func (s *State) changeLease(l *Lease, state LeaseState, note *Note, event EventType) {
 	next := *l
 	next.State, next.Note, next.ChangedRevision = state, note, s.cluster.revision
-	s.nameSuccessor(l, note.To)
+	s.indexSuccessor(l, note.To)
 	s.leases.Set(l.Key, &next)
 	sess, _ := s.sessions.Get(l.SessionID)
-	s.changed(sess).setLease(&next)
+	s.markLeasesChanged(sess).setLease(&next)
 	s.emit(Event{Type: event, Key: l.Key, Token: l.Token, Who: l.Who, Note: note})
 	s.touchLease(&next)
 }
 
 func (s *State) release(op *Release) error {
-	sess, err := s.live(op.SessionId)
+	sess, err := s.liveSession(op.SessionId)
 	if err != nil {
 		return err
 	}
@@ -297,20 +297,20 @@ func (s *State) release(op *Release) error {
 		return Errorf(CodeStaleToken, "nobody holds the key: token %d was released or lost before", op.Token)
 	}
 	if l.Token != op.Token && !s.defects.ReleaseByKey {
-		return stale(op.Token, l.Token)
+		return staleToken(op.Token, l.Token)
 	}
 	if l.SessionID != sess.ID {
 		return Errorf(CodeStaleToken, "token %d is not a grant of this session", op.Token)
 	}
 	if op.Failure != "" {
-		s.runFailed(l, op.Failure)
+		s.recordRunFailure(l, op.Failure)
 	}
-	s.giveUp(l)
+	s.releaseLease(l)
 	return nil
 }
 
 // giveUp ends a lease by its holder's word that the work has stopped.
-func (s *State) giveUp(l *Lease) {
+func (s *State) releaseLease(l *Lease) {
 	reason := EndReleased
 	switch l.State {
 	case Transferring:
@@ -322,27 +322,27 @@ func (s *State) giveUp(l *Lease) {
 }
 
 func (s *State) cancelWait(op *CancelWait) error {
-	sess, err := s.live(op.SessionId)
+	sess, err := s.liveSession(op.SessionId)
 	if err != nil {
 		return err
 	}
-	if op.Ask != 0 && !s.unask(sess, place{op.Key, sess.ID, op.Holder}, op.Ask) {
+	if op.Ask != 0 && !s.removeRef(sess, claim{op.Key, sess.ID, op.Holder}, op.Ask) {
 		return nil
 	}
 	left := s.leaveQueue(sess, op.Key, op.Holder)
 	// The wait may have been granted meanwhile. A revoked lease beside a place
 	// in the queue is the former run's, which releases it by its token.
 	if l, ok := s.leases.Get(op.Key); ok && !left && l.SessionID == sess.ID && l.Holder == op.Holder {
-		s.giveUp(l)
+		s.releaseLease(l)
 	}
 	return nil
 }
 
 func (s *State) freeRevoked(op *FreeRevoked) error {
-	if err := s.otherTerm(op.Term); err != nil {
+	if err := s.checkTerm(op.Term); err != nil {
 		return err
 	}
-	l, err := s.named(op.Key, op.Token)
+	l, err := s.leaseByToken(op.Key, op.Token)
 	if err != nil {
 		return err
 	}
@@ -354,7 +354,7 @@ func (s *State) freeRevoked(op *FreeRevoked) error {
 }
 
 func (s *State) liftBar(op *LiftBar) error {
-	if err := s.otherTerm(op.Term); err != nil {
+	if err := s.checkTerm(op.Term); err != nil {
 		return err
 	}
 	l, ok := s.leases.Get(op.Key)
@@ -362,7 +362,7 @@ func (s *State) liftBar(op *LiftBar) error {
 		return Errorf(CodeNotFound, "the key is not barred")
 	}
 	if l.Token != op.Token {
-		return stale(op.Token, l.Token)
+		return staleToken(op.Token, l.Token)
 	}
 	s.emit(Event{Type: EventLeaseUnbarred, Key: l.Key, Token: l.Token, Who: l.Who})
 	s.touchLease(l)
@@ -376,7 +376,7 @@ func (s *State) liftBar(op *LiftBar) error {
 func (s *State) putLease(next *Lease) {
 	s.leases.Set(next.Key, next)
 	if sess, ok := s.sessions.Get(next.SessionID); ok {
-		s.own(sess).setLease(next)
+		s.mutableSession(sess).setLease(next)
 	}
 }
 

@@ -31,17 +31,17 @@ func mustInstance(t *testing.T, v *fsm.View, id string) *fsm.Session {
 }
 
 // The behaviours that the state owes to those who come from systems with a store.
-func TestChecklist(t *testing.T) {
-	t.Run("002_an_opened_session_is_in_the_list", func(t *testing.T) {
-		l := newLogbook(t)
+func TestSessionsAndLeases(t *testing.T) {
+	t.Run("an_opened_session_is_in_the_list", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		equalLines(t, "instances", instances(l.state.View()), []string{"i-a"})
 		if s, ok := l.state.View().NodeSession("n-a"); !ok || s.InstanceID != "i-a" {
 			t.Errorf("NodeSession: %v, %v", s, ok)
 		}
 	})
-	t.Run("003_it_leaves_the_list_by_the_entry_of_its_expiry", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("an_expired_session_leaves_the_list_in_the_same_entry", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		l.stamp += 3600 * second // time alone does nothing: expiry is an entry
 		l.open("b")
@@ -49,8 +49,8 @@ func TestChecklist(t *testing.T) {
 		l.done(&fsm.ExpireSession{SessionId: "a", Term: 1})
 		equalLines(t, "after", instances(l.state.View()), []string{"i-b"})
 	})
-	t.Run("004_join_time_never_changes", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("join_time_never_changes", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		first := *mustInstance(t, l.state.View(), "i-a").Opening
 		for range 100 {
@@ -62,15 +62,15 @@ func TestChecklist(t *testing.T) {
 			t.Errorf("joined at %d in entry %d, first %d in %d", now.At, now.Revision, first.At, first.Revision)
 		}
 	})
-	t.Run("005_who_came_first_joined_first", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("instances_are_listed_in_join_order", func(t *testing.T) {
+		l := newTestLog(t)
 		for _, id := range []string{"c", "a", "b"} {
 			l.open(id)
 		}
 		equalLines(t, "instances", instances(l.state.View()), []string{"i-c", "i-a", "i-b"})
 	})
-	t.Run("006_a_draining_instance_is_shown_and_gets_nothing", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("a_draining_instance_is_shown_and_gets_nothing", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		l.done(&fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkDrain})
 		if !mustInstance(t, l.state.View(), "i-a").Draining() {
@@ -79,17 +79,17 @@ func TestChecklist(t *testing.T) {
 		l.refused(&fsm.Acquire{Key: "k", SessionId: "a"}, fsm.ErrDraining)
 		l.refused(&fsm.Acquire{Key: "k", SessionId: "a", Wait: true}, fsm.ErrDraining)
 	})
-	t.Run("007_begin_drain_is_idempotent", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("begin_drain_is_idempotent", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		l.done(&fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkDrain})
 		equalLines(t, "first", l.events(), []string{"instance.draining instance=i-a node=n-a"})
 		l.done(&fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkDrain})
 		equalLines(t, "second", l.events(), nil)
 	})
-	for _, n := range []string{"008_removal_takes_everything_along", "009_nothing_of_a_dead_instance_survives"} {
+	for _, n := range []string{"expiry_removes_leases_waiters_and_marks", "a_rejoined_instance_starts_fresh"} {
 		t.Run(n, func(t *testing.T) {
-			l := newLogbook(t)
+			l := newTestLog(t)
 			l.open("a")
 			l.open("b")
 			l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
@@ -113,8 +113,8 @@ func TestChecklist(t *testing.T) {
 			equalLines(t, "instances", instances(l.state.View()), []string{"i-b", "i-a"})
 		})
 	}
-	t.Run("010_order_does_not_depend_on_clocks", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("order_does_not_depend_on_clocks", func(t *testing.T) {
+		l := newTestLog(t)
 		for _, id := range []string{"a", "b", "c"} {
 			l.open(id)
 			l.stamp -= 3600 * second
@@ -122,15 +122,15 @@ func TestChecklist(t *testing.T) {
 		equalLines(t, "instances", instances(l.state.View()), []string{"i-a", "i-b", "i-c"})
 		equalLines(t, "restored", instances(reload(t, l.state).View()), []string{"i-a", "i-b", "i-c"})
 	})
-	t.Run("011_the_first_caller_gets_a_free_lease", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("the_first_caller_gets_a_free_lease", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		if r := l.done(&fsm.Acquire{Key: "k", SessionId: "a"}); r.Token != token(1) || r.Queued {
 			t.Errorf("got %v", r)
 		}
 	})
-	t.Run("012_others_are_refused_and_the_owner_gets_its_token_again", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("others_are_refused_and_the_owner_gets_its_token_again", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		l.open("b")
 		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
@@ -139,8 +139,8 @@ func TestChecklist(t *testing.T) {
 			t.Errorf("got %v", r)
 		}
 	})
-	t.Run("014_after_an_expiry_another_acquires", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("after_an_expiry_another_acquires", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		l.open("b")
 		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
@@ -149,8 +149,8 @@ func TestChecklist(t *testing.T) {
 			t.Errorf("got %v", r)
 		}
 	})
-	t.Run("015_release_by_the_owner_frees_by_another_changes_nothing", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("release_by_the_owner_frees_by_another_changes_nothing", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		l.open("b")
 		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
@@ -160,8 +160,8 @@ func TestChecklist(t *testing.T) {
 			t.Error("still held")
 		}
 	})
-	t.Run("016_of_1000_acquirers_one_succeeds", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("of_1000_acquirers_one_succeeds", func(t *testing.T) {
+		l := newTestLog(t)
 		for i := range 3 {
 			l.open(fmt.Sprint("s", i))
 		}
@@ -177,8 +177,8 @@ func TestChecklist(t *testing.T) {
 			t.Errorf("got %v", got)
 		}
 	})
-	t.Run("017_a_cancelled_acquire_leaves_nothing", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("a_cancelled_acquire_leaves_nothing", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		l.open("b")
 		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
@@ -189,8 +189,8 @@ func TestChecklist(t *testing.T) {
 			t.Error("something is left")
 		}
 	})
-	t.Run("018_tokens_rise_over_all_grants", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("tokens_rise_over_all_grants", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		last := uint64(0)
 		for i := range 100 {
@@ -208,8 +208,8 @@ func TestChecklist(t *testing.T) {
 			t.Error("a token that JSON readers can't hold")
 		}
 	})
-	t.Run("074_the_time_of_a_grant_stays_and_is_new_with_the_next", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("grant_time_changes_only_with_a_new_grant", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
 		first := l.stamp
@@ -226,8 +226,8 @@ func TestChecklist(t *testing.T) {
 			t.Errorf("acquired at %d, want %d", lease.AcquiredAt, first+second)
 		}
 	})
-	t.Run("075_all_leases_are_listed_without_knowing_their_keys", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("all_leases_are_listed_without_knowing_their_keys", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		for _, key := range []string{"b/2", "a", "b/1", "b", "c", "b/3"} {
 			l.done(&fsm.Acquire{Key: key, SessionId: "a"})
@@ -245,8 +245,8 @@ func TestChecklist(t *testing.T) {
 		equalLines(t, "after the last", keys("b/", "b/3"), nil)
 		equalLines(t, "no match", keys("x", ""), nil)
 	})
-	t.Run("076_who_never_owned_changes_nothing_of_the_owner", func(t *testing.T) {
-		l := newLogbook(t)
+	t.Run("a_non-owner_cannot_change_the_lease", func(t *testing.T) {
+		l := newTestLog(t)
 		l.open("a")
 		l.open("b")
 		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
@@ -258,15 +258,13 @@ func TestChecklist(t *testing.T) {
 			t.Errorf("got %+v", lease)
 		}
 	})
-	groupChecklist(t)
-	workerChecklist(t)
 }
 
 // Faults that users of such systems reported, as far as the state decides them.
 func TestScenario(t *testing.T) {
 	groupScenarios(t)
 	t.Run("B-17_a_retried_release_spares_the_newer_grant", func(t *testing.T) {
-		l := newLogbook(t)
+		l := newTestLog(t)
 		l.open("a")
 		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
 		l.done(&fsm.Release{Key: "k", SessionId: "a", Token: token(1)})
@@ -277,7 +275,7 @@ func TestScenario(t *testing.T) {
 		}
 	})
 	t.Run("B-19_an_expired_session_leaves_its_queues_in_that_entry", func(t *testing.T) {
-		l := newLogbook(t)
+		l := newTestLog(t)
 		l.open("a")
 		l.open("c")
 		l.done(&fsm.Acquire{Key: "w", SessionId: "a"})
@@ -323,7 +321,7 @@ func TestScenario(t *testing.T) {
 		l.apply(&fsm.Acquire{Key: "k", SessionId: "a"}) // and it goes on
 	})
 	t.Run("B-65_a_retry_after_an_unclear_commit_is_applied_once", func(t *testing.T) {
-		l := newLogbook(t)
+		l := newTestLog(t)
 		l.open("a")
 		acquire := fsm.NewCommand(&fsm.Acquire{Key: "k", SessionId: "a", Holder: "r1"})
 		acquire.Seq = 1
@@ -410,7 +408,7 @@ func TestView_LeaseAllocatesNothing(t *testing.T) {
 
 // A counter of tokens that is used up carries into the generation.
 func TestToken_Carry(t *testing.T) {
-	l := newLogbook(t)
+	l := newTestLog(t)
 	l.open("a")
 	records := splitSnapshot(t, snapshotBytes(t, l.state.View()))
 	records[0].GetCluster().TokenCounter = 1<<40 - 2

@@ -57,7 +57,7 @@ func Check(op Op, version uint32) error {
 		return Errorf(CodeWrongState, "the cluster is at state version %d, the command needs %d", version, need)
 	}
 	if version >= workersVersion {
-		if err := reserved(op); err != nil {
+		if err := checkReserved(op); err != nil {
 			return err
 		}
 	}
@@ -72,7 +72,7 @@ func checkCommand(c *Command, op Op, version uint32) error {
 		return invalid("op", "is missing")
 	}
 	if c.GetIdempotencyKey() != "" || len(c.GetIdempotencyHash()) != 0 {
-		if err := text("idempotency_key", c.IdempotencyKey, 1, MaxIdempotencyKeyBytes); err != nil {
+		if err := checkText("idempotency_key", c.IdempotencyKey, 1, MaxIdempotencyKeyBytes); err != nil {
 			return err
 		}
 		if len(c.IdempotencyHash) != 32 {
@@ -85,29 +85,29 @@ func checkCommand(c *Command, op Op, version uint32) error {
 func checkOp(op Op) error {
 	switch op := op.(type) {
 	case *Acquire:
-		return first(key(op.Key), id("session_id", op.SessionId), holder(op.Holder),
-			span("lock_delay", op.LockDelayMs, 0, MaxLockDelay))
+		return first(checkKey(op.Key), checkID("session_id", op.SessionId), checkHolder(op.Holder),
+			checkDuration("lock_delay", op.LockDelayMs, 0, MaxLockDelay))
 	case *Release:
-		return first(key(op.Key), id("session_id", op.SessionId), number("token", op.Token), text("failure", op.Failure, 0, MaxFailureBytes))
+		return first(checkKey(op.Key), checkID("session_id", op.SessionId), checkNonZero("token", op.Token), checkText("failure", op.Failure, 0, MaxFailureBytes))
 	case *CancelWait:
-		return first(key(op.Key), id("session_id", op.SessionId), holder(op.Holder))
+		return first(checkKey(op.Key), checkID("session_id", op.SessionId), checkHolder(op.Holder))
 	case *Transfer:
-		return first(key(op.Key), number("token", op.Token), id("to_instance", op.ToInstance), author(op.By, op.Reason))
+		return first(checkKey(op.Key), checkNonZero("token", op.Token), checkID("to_instance", op.ToInstance), checkAuthor(op.By, op.Reason))
 	case *Revoke:
-		return first(key(op.Key), number("token", op.Token), author(op.By, op.Reason))
+		return first(checkKey(op.Key), checkNonZero("token", op.Token), checkAuthor(op.By, op.Reason))
 	case *FreeRevoked:
-		return first(key(op.Key), number("token", op.Token), number("term", op.Term))
+		return first(checkKey(op.Key), checkNonZero("token", op.Token), checkNonZero("term", op.Term))
 	case *LiftBar:
-		return first(key(op.Key), number("token", op.Token), number("term", op.Term))
+		return first(checkKey(op.Key), checkNonZero("token", op.Token), checkNonZero("term", op.Term))
 	case *OpenSession:
 		return checkOpenSession(op)
 	case *CloseSession:
 		if op.Reason != CloseClosed && op.Reason != CloseCrashed {
 			return invalid("reason", "must be closed or crashed")
 		}
-		return id("session_id", op.SessionId)
+		return checkID("session_id", op.SessionId)
 	case *ExpireSession:
-		return first(id("session_id", op.SessionId), number("term", op.Term))
+		return first(checkID("session_id", op.SessionId), checkNonZero("term", op.Term))
 	case *MarkInstance:
 		return checkMarkInstance(op)
 	case *InitCluster:
@@ -115,28 +115,28 @@ func checkOp(op Op) error {
 			return invalid("version", "is %d, must be 1 to %d", op.Version, Version)
 		}
 		if op.MaxSessionTtlMs != 0 {
-			if err := span("max_session_ttl", op.MaxSessionTtlMs, MinSessionTTL, maxMaxSessionTTL); err != nil {
+			if err := checkDuration("max_session_ttl", op.MaxSessionTtlMs, MinSessionTTL, maxMaxSessionTTL); err != nil {
 				return err
 			}
 		}
 		if need := Needs(op); need > op.Version {
 			return invalid("token_floor", "needs state version %d", need)
 		}
-		return first(id("cluster_id", op.ClusterId), checkTokenFloor(op.TokenFloor))
+		return first(checkID("cluster_id", op.ClusterId), checkTokenFloor(op.TokenFloor))
 	case *ResumeGrants:
-		return number("term", op.Term)
+		return checkNonZero("term", op.Term)
 	case *SetVersion:
 		if op.Version == 0 || op.Version > Version {
 			return invalid("version", "is %d, must be 1 to %d", op.Version, Version)
 		}
 		return nil
 	case *RecordLeader:
-		return first(id("node_id", op.NodeId), number("term", op.Term))
+		return first(checkID("node_id", op.NodeId), checkNonZero("term", op.Term))
 	case *RecordMember:
 		if memberEvents[op.Change] == 0 {
 			return invalid("change", "is unknown")
 		}
-		return first(id("node_id", op.NodeId), author("", op.Reason))
+		return first(checkID("node_id", op.NodeId), checkAuthor("", op.Reason))
 	}
 	return checkGroupOp(op)
 }
@@ -156,14 +156,14 @@ func checkOpenSession(op *OpenSession) error {
 		return err
 	}
 	return first(
-		id("session_id", op.SessionId),
-		ttl(op.TtlMs),
-		text("name", op.Name, 0, MaxNameBytes),
-		text("node_id", op.NodeId, 0, MaxIDBytes),
-		text("nonce", op.Nonce, 0, MaxIDBytes),
-		text("instance_id", op.InstanceId, 0, MaxIDBytes),
-		text("zone", op.Zone, 0, MaxIDBytes),
-		text("via_node_id", op.ViaNodeId, 0, MaxIDBytes))
+		checkID("session_id", op.SessionId),
+		checkTTL(op.TtlMs),
+		checkText("name", op.Name, 0, MaxNameBytes),
+		checkText("node_id", op.NodeId, 0, MaxIDBytes),
+		checkText("nonce", op.Nonce, 0, MaxIDBytes),
+		checkText("instance_id", op.InstanceId, 0, MaxIDBytes),
+		checkText("zone", op.Zone, 0, MaxIDBytes),
+		checkText("via_node_id", op.ViaNodeId, 0, MaxIDBytes))
 }
 
 func checkOwnMarks(op *OpenSession) error {
@@ -182,8 +182,8 @@ func checkOwnMarks(op *OpenSession) error {
 }
 
 func checkMarkInstance(op *MarkInstance) error {
-	if err := first(id("instance_id", op.InstanceId), author(op.By, op.Reason),
-		span("expires_in", op.ExpiresInMs, 0, MaxMarkExpiry)); err != nil {
+	if err := first(checkID("instance_id", op.InstanceId), checkAuthor(op.By, op.Reason),
+		checkDuration("expires_in", op.ExpiresInMs, 0, MaxMarkExpiry)); err != nil {
 		return err
 	}
 	switch op.Mark {
@@ -222,23 +222,23 @@ func invalid(field, format string, args ...any) error {
 	return Errorf(CodeInvalidArgument, "%s %s", field, fmt.Sprintf(format, args...))
 }
 
-func key(s string) error    { return text("key", s, 1, MaxKeyBytes) }
-func holder(s string) error { return text("holder", s, 0, MaxHolderBytes) }
+func checkKey(s string) error    { return checkText("key", s, 1, MaxKeyBytes) }
+func checkHolder(s string) error { return checkText("holder", s, 0, MaxHolderBytes) }
 
-func id(field, s string) error { return text(field, s, 1, MaxIDBytes) }
+func checkID(field, s string) error { return checkText(field, s, 1, MaxIDBytes) }
 
-func author(by, reason string) error {
-	return first(text("by", by, 0, MaxByBytes), text("reason", reason, 0, MaxReasonBytes))
+func checkAuthor(by, reason string) error {
+	return first(checkText("by", by, 0, MaxByBytes), checkText("reason", reason, 0, MaxReasonBytes))
 }
 
-func number(field string, v uint64) error {
+func checkNonZero(field string, v uint64) error {
 	if v == 0 {
 		return invalid(field, "must not be 0")
 	}
 	return nil
 }
 
-func span(field string, ms int64, low, high time.Duration) error {
+func checkDuration(field string, ms int64, low, high time.Duration) error {
 	if ms < low.Milliseconds() || ms > high.Milliseconds() {
 		return invalid(field, "is %s, must be %v to %v", inMillis(ms), low, high)
 	}
@@ -247,7 +247,7 @@ func span(field string, ms int64, low, high time.Duration) error {
 
 // ttl checks what no state need be known for; the cluster's own maximum is
 // looked at when the command is applied.
-func ttl(ms int64) error {
+func checkTTL(ms int64) error {
 	if ms < MinSessionTTL.Milliseconds() || ms > maxMaxSessionTTL.Milliseconds() {
 		return invalid("ttl", "is %s, must be %v to the cluster's maximum", inMillis(ms), MinSessionTTL)
 	}
@@ -263,7 +263,7 @@ func inMillis(ms int64) string {
 }
 
 // text checks a string of low to high bytes: valid UTF-8, no control characters.
-func text(field, s string, low, high int) error {
+func checkText(field, s string, low, high int) error {
 	if len(s) < low {
 		return invalid(field, "must not be empty")
 	}
@@ -272,13 +272,13 @@ func text(field, s string, low, high int) error {
 	}
 	for i := 0; i < len(s); i++ {
 		if c := s[i]; c < ' ' || c >= 0x7f {
-			return textSlow(field, s)
+			return checkTextSlow(field, s)
 		}
 	}
 	return nil
 }
 
-func textSlow(field, s string) error {
+func checkTextSlow(field, s string) error {
 	if !utf8.ValidString(s) {
 		return invalid(field, "is not valid UTF-8")
 	}

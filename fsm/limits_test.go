@@ -94,7 +94,7 @@ func TestLimits(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			l := newLogbook(t)
+			l := newTestLog(t)
 			l.open("a")
 			err := fsm.ResultErr(l.do(c.op))
 			if c.want == "" {
@@ -147,7 +147,7 @@ func TestLimits(t *testing.T) {
 		} {
 			cmd := fsm.NewCommand(acquire("k", "", 0))
 			cmd.IdempotencyKey, cmd.IdempotencyHash = long(c.key), make([]byte, c.hash)
-			l := newLogbook(t)
+			l := newTestLog(t)
 			l.open("a")
 			applied := fsm.ResultErr(l.batch(&fsm.Proposal{Commands: []*fsm.Command{cmd}}).Proposals[0].Results[0])
 			for _, err := range []error{applied, fsm.CheckCommand(cmd, 1)} {
@@ -161,7 +161,7 @@ func TestLimits(t *testing.T) {
 
 // A full table is refused, and the next one that leaves makes room.
 func TestLimits_Tables(t *testing.T) {
-	many := func(l *logbook, n int, op func(i int) fsm.Op) {
+	many := func(l *testLog, n int, op func(i int) fsm.Op) {
 		t.Helper()
 		for from := 0; from < n; from += 5000 {
 			p := &fsm.Proposal{}
@@ -176,7 +176,7 @@ func TestLimits_Tables(t *testing.T) {
 		}
 	}
 	t.Run("sessions", func(t *testing.T) {
-		l := newLogbook(t)
+		l := newTestLog(t)
 		many(l, fsm.MaxSessions, func(i int) fsm.Op { return openClient(fmt.Sprintf("s%06d", i)) })
 		if err := fsm.ResultErr(l.do(openClient("more"))); !isErr(err, fsm.ErrOverloaded) {
 			t.Errorf("got %v", err)
@@ -185,7 +185,7 @@ func TestLimits_Tables(t *testing.T) {
 		l.done(openClient("more"))
 	})
 	t.Run("idempotency keys", func(t *testing.T) {
-		l := newLogbook(t)
+		l := newTestLog(t)
 		keyed := func(i int) *fsm.Command {
 			c := fsm.NewCommand(&fsm.Revoke{Key: "k", Token: 1})
 			c.IdempotencyKey, c.IdempotencyHash = fmt.Sprint("key", i), bytes.Repeat([]byte{1}, 32)
@@ -211,7 +211,7 @@ func TestLimits_Tables(t *testing.T) {
 		}
 	})
 	t.Run("answers of a boot", func(t *testing.T) {
-		l := newLogbook(t)
+		l := newTestLog(t)
 		send := func(low, from, to uint64) *fsm.Result {
 			p := &fsm.Proposal{NodeId: "n1", Boot: 1, LowWater: low}
 			for seq := from; seq <= to; seq++ {
@@ -234,7 +234,7 @@ func TestLimits_Tables(t *testing.T) {
 		}
 	})
 	t.Run("records of nodes that left", func(t *testing.T) {
-		l := newLogbook(t)
+		l := newTestLog(t)
 		for i := range 1100 {
 			node := fmt.Sprintf("n%04d", i)
 			c := fsm.NewCommand(&fsm.RecordMember{NodeId: node, Change: fsm.MemberRemoved})
@@ -246,7 +246,7 @@ func TestLimits_Tables(t *testing.T) {
 		}
 	})
 	t.Run("waiters of a key", func(t *testing.T) {
-		l := newLogbook(t)
+		l := newTestLog(t)
 		l.open("a")
 		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
 		// Each holder in a session of its own, or every acquire would look for its former place.
@@ -263,7 +263,7 @@ func TestLimits_Tables(t *testing.T) {
 		if testing.Short() {
 			t.Skip("two million records")
 		}
-		l := newLogbook(t)
+		l := newTestLog(t)
 		l.open("a")
 		l.open("b")
 		many(l, fsm.MaxLeases, func(i int) fsm.Op { return &fsm.Acquire{Key: fmt.Sprint(i), SessionId: "a"} })
@@ -283,7 +283,7 @@ func TestLimits_Tables(t *testing.T) {
 
 // Nothing but the founding is done before a cluster has its ID.
 func TestBeforeInit(t *testing.T) {
-	l := &logbook{t: t, state: fsm.NewState(), term: 1, stamp: second}
+	l := &testLog{t: t, state: fsm.NewState(), term: 1, stamp: second}
 	for name, op := range wireOps() {
 		err := fsm.ResultErr(l.do(op))
 		switch name {
@@ -297,7 +297,7 @@ func TestBeforeInit(t *testing.T) {
 				t.Errorf("%s was done", name)
 			}
 		}
-		l = &logbook{t: t, state: fsm.NewState(), term: 1, stamp: second}
+		l = &testLog{t: t, state: fsm.NewState(), term: 1, stamp: second}
 	}
 	l.done(&fsm.RecordLeader{NodeId: "n1", Term: 1})
 	l.done(&fsm.InitCluster{ClusterId: "c1", Version: 1, MaxSessionTtlMs: 5000})
@@ -311,7 +311,7 @@ func TestBeforeInit(t *testing.T) {
 }
 
 // A session opens with a drain and a cordon of its own instance, and with nothing else.
-func TestLimits_MarksOfAnOpening(t *testing.T) {
+func TestLimits_OpenSessionMarks(t *testing.T) {
 	drain := &fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkDrain}
 	for _, c := range []struct {
 		version uint32

@@ -72,10 +72,10 @@ func (m *Machine) Apply(l *raft.Log) any {
 }
 
 func (m *Machine) apply(l *raft.Log) (out *Outcome, err error) {
-	defer contain(&err)
+	defer recoverAsError(&err)
 	b, err := DecodeBatch(l.Data)
 	if err == nil && m.options.Version != 0 {
-		err = knownTo(m.options.Version, b)
+		err = checkKnownVersion(m.options.Version, b)
 	}
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (m *Machine) apply(l *raft.Log) (out *Outcome, err error) {
 // contain turns a panic into an error: raft would meet the same entry at every
 // start, and the process around us is not ours to end. What the panic left half
 // done is never published.
-func contain(err *error) {
+func recoverAsError(err *error) {
 	if r := recover(); r != nil {
 		*err = fmt.Errorf("broken invariant: %v\n%s", r, debug.Stack())
 	}
@@ -153,7 +153,7 @@ func (p persister) Release() {}
 // Restore replaces the state by a snapshot, all of it or nothing.
 func (m *Machine) Restore(r io.ReadCloser) (err error) {
 	defer r.Close()
-	defer contain(&err)
+	defer recoverAsError(&err)
 	if err := m.Halted(); err != nil {
 		return fmt.Errorf("restore: the machine has halted: %w", err)
 	}

@@ -376,18 +376,18 @@ func (s *memorySink) Cancel() error { s.cancelled = true; return nil }
 // The planted bugs of the torture suite do what their names say.
 func TestDefects(t *testing.T) {
 	t.Run("ReleaseByKey", func(t *testing.T) {
-		l := newLogbook(t, fsm.WithDefects(fsm.Defects{ReleaseByKey: true}))
+		l := newTestLog(t, fsm.WithDefects(fsm.Defects{ReleaseByKey: true}))
 		l.open("a")
 		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
 		l.done(&fsm.Release{Key: "k", SessionId: "a", Token: token(99)})
 	})
 	t.Run("ExpiryWithoutTerm", func(t *testing.T) {
-		l := newLogbook(t, fsm.WithDefects(fsm.Defects{ExpiryWithoutTerm: true}))
+		l := newTestLog(t, fsm.WithDefects(fsm.Defects{ExpiryWithoutTerm: true}))
 		l.open("a")
 		l.done(&fsm.ExpireSession{SessionId: "a", Term: 77})
 	})
 	t.Run("TokenResetOnRestore", func(t *testing.T) {
-		l := newLogbook(t)
+		l := newTestLog(t)
 		l.open("a")
 		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
 		s, err := fsm.ReadSnapshot(bytes.NewReader(snapshotBytes(t, l.state.View())), fsm.WithDefects(fsm.Defects{TokenResetOnRestore: true}))

@@ -11,12 +11,12 @@ import (
 )
 
 // dump and dumpView describe the same state in the same words.
-func (t *twin) dump() (out []string) {
+func (t *model) dump() (out []string) {
 	for _, id := range slices.Sorted(maps.Keys(t.sessions)) {
 		s := t.sessions[id]
 		out = append(out, fmt.Sprintf("session %s %s changed=%d drain=%d cordon=%d", id, s.open.InstanceId, s.changed, s.marks["drain"], s.marks["cordon"]))
 	}
-	byOrder := slices.SortedFunc(maps.Values(t.sessions), func(a, b *twinSession) int { return cmp.Compare(a.order, b.order) })
+	byOrder := slices.SortedFunc(maps.Values(t.sessions), func(a, b *modelSession) int { return cmp.Compare(a.order, b.order) })
 	for _, s := range byOrder {
 		if s.open.InstanceId != "" {
 			out = append(out, "instance "+s.open.InstanceId)

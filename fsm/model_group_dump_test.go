@@ -9,14 +9,14 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// twinWorkload is how both sides describe a workload.
-type twinWorkload struct {
+// modelWorkload is how both sides describe a workload.
+type modelWorkload struct {
 	group, key, status, pin, failed, last string
 	pinned, paused                        uint64
 	failures                              int
 }
 
-func (t *twin) dumpGroups() (out []string) {
+func (t *model) dumpGroups() (out []string) {
 	for _, name := range slices.Sorted(maps.Keys(t.groups)) {
 		g := t.groups[name]
 		out = append(out, fmt.Sprintf("group %s %s put=%v inputs=%d planned=%d wanted=%v", name, g.assigner, g.put, g.inputs, g.planned, t.wanted(g)))
@@ -24,7 +24,7 @@ func (t *twin) dumpGroups() (out []string) {
 		out = append(out, fmt.Sprintf("members %v", members))
 		for _, w := range t.wanted(g) {
 			n, l := g.note(w), t.leases[fsm.WorkloadKey(name, w)]
-			row := twinWorkload{name, w, "inactive", n.pin, n.failed, n.last, n.pinned, n.paused, n.failures}
+			row := modelWorkload{name, w, "inactive", n.pin, n.failed, n.last, n.pinned, n.paused, n.failures}
 			switch {
 			case l == nil && n.paused != 0:
 				row.status = "paused"
@@ -60,7 +60,7 @@ func dumpGroups(v *fsm.View) (out []string) {
 		out = append(out, fmt.Sprintf("group %s %s put=%v inputs=%d planned=%d wanted=%v", g.Name, g.Settings.Assigner, g.Put, g.Inputs, g.PlannedInputs, wanted))
 		out = append(out, fmt.Sprintf("members %v", members))
 		for w := range g.Workloads("") {
-			row := twinWorkload{group: g.Name, key: w.Key, status: w.Status.String()}
+			row := modelWorkload{group: g.Name, key: w.Key, status: w.Status.String()}
 			if w.Pin != nil {
 				row.pin, row.pinned = w.Pin.InstanceID, w.Pin.Revision
 			}
@@ -77,9 +77,9 @@ func dumpGroups(v *fsm.View) (out []string) {
 		}
 	}
 	for j := range v.Jobs("", "") {
-		var runs []twinRun
+		var runs []modelRun
 		for r := range j.Recent() {
-			runs = append(runs, twinRun{r.Token, r.Who.InstanceID, r.Outcome, r.Failure.GetCount()})
+			runs = append(runs, modelRun{r.Token, r.Who.InstanceID, r.Outcome, r.Failure.GetCount()})
 		}
 		out = append(out, fmt.Sprintf("job %s %d %s %v", j.Key, j.Total, j.Owner.InstanceID, runs))
 	}

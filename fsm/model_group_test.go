@@ -10,23 +10,23 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// The rules of groups and jobs again, for the twin.
+// The rules of groups and jobs again, for the model.
 
-type twinGroups struct {
+type modelGroups struct {
 	catalogs map[string][]string // by hash
-	groups   map[string]*twinGroup
-	jobs     map[string]*twinJob
+	groups   map[string]*modelGroup
+	jobs     map[string]*modelJob
 }
 
-type twinGroup struct {
+type modelGroup struct {
 	name, assigner, catalog string
 	put                     bool
 	inputs, planned         uint64
 	members                 map[string]*fsm.JoinGroup // by session
-	notes                   map[string]*twinNotes     // by workload
+	notes                   map[string]*modelNotes    // by workload
 }
 
-type twinNotes struct {
+type modelNotes struct {
 	pin            string
 	pinned, paused uint64 // revisions
 	failed         string
@@ -34,11 +34,11 @@ type twinNotes struct {
 	last           string
 }
 
-func newTwinGroups() twinGroups {
-	return twinGroups{catalogs: map[string][]string{}, groups: map[string]*twinGroup{}, jobs: map[string]*twinJob{}}
+func newModelGroups() modelGroups {
+	return modelGroups{catalogs: map[string][]string{}, groups: map[string]*modelGroup{}, jobs: map[string]*modelJob{}}
 }
 
-func (t *twin) runGroup(op fsm.Op) *twinAnswer {
+func (t *model) runGroup(op fsm.Op) *modelResult {
 	switch op := op.(type) {
 	case *fsm.PutCatalog:
 		var keys []string
@@ -46,7 +46,7 @@ func (t *twin) runGroup(op fsm.Op) *twinAnswer {
 			keys = append(keys, w.Key)
 		}
 		t.catalogs[op.Hash] = keys
-		return twinDone
+		return modelDone
 	case *fsm.PutGroup:
 		return t.putGroup(op)
 	case *fsm.JoinGroup:
@@ -70,7 +70,7 @@ func (t *twin) runGroup(op fsm.Op) *twinAnswer {
 		}
 		n := t.groups[op.Group].note(op.Workload)
 		n.failed, n.failures = "", 0
-		return twinDone
+		return modelDone
 	case *fsm.RecordStuck:
 		l, a := t.ownLease(op.Key, op.Token, op.SessionId, "")
 		if l == nil {
@@ -80,11 +80,11 @@ func (t *twin) runGroup(op fsm.Op) *twinAnswer {
 			l.stuck = true
 			t.emit("workload.stuck %s %d %s", l.key, l.token, l.instance)
 		}
-		return twinDone
+		return modelDone
 	case *fsm.RecordSleep:
 		t.ledger = append(t.ledger, fmt.Sprintf("%s %d %s %d-%d slept", op.Key, op.Token, op.InstanceId, t.index, t.index))
 		t.emit("lease.slept %s %d %s", op.Key, op.Token, op.InstanceId)
-		return twinDone
+		return modelDone
 	case *fsm.RecordJob:
 		return t.recordJob(op)
 	case *fsm.DeleteGroup:
@@ -94,7 +94,7 @@ func (t *twin) runGroup(op fsm.Op) *twinAnswer {
 }
 
 // ownLease finds the lease that a session has under a token, or the refusal.
-func (t *twin) ownLease(key string, token uint64, session, group string) (*twinLease, *twinAnswer) {
+func (t *model) ownLease(key string, token uint64, session, group string) (*modelLease, *modelResult) {
 	l := t.leases[key]
 	switch {
 	case t.sessions[session] == nil:
@@ -107,15 +107,15 @@ func (t *twin) ownLease(key string, token uint64, session, group string) (*twinL
 	return l, nil
 }
 
-func (g *twinGroup) note(workload string) *twinNotes {
+func (g *modelGroup) note(workload string) *modelNotes {
 	if g.notes[workload] == nil {
-		g.notes[workload] = &twinNotes{}
+		g.notes[workload] = &modelNotes{}
 	}
 	return g.notes[workload]
 }
 
 // wanted is the sorted union of the group's catalog and those of its members.
-func (t *twin) wanted(g *twinGroup) (out []string) {
+func (t *model) wanted(g *modelGroup) (out []string) {
 	if g.name == "workers" && t.version >= 3 {
 		for id, w := range t.workers {
 			if w.wanted() {
@@ -133,11 +133,11 @@ func (t *twin) wanted(g *twinGroup) (out []string) {
 	return slices.Compact(out)
 }
 
-func (t *twin) wants(g *twinGroup, workload string) bool {
+func (t *model) wants(g *modelGroup, workload string) bool {
 	return slices.Contains(t.wanted(g), workload)
 }
 
-func (t *twin) declares(m *fsm.JoinGroup, workload string) bool {
+func (t *model) declares(m *fsm.JoinGroup, workload string) bool {
 	if len(m.Runtimes) > 0 {
 		w := t.workers[workload]
 		return w.wanted() && slices.Contains(m.Runtimes, w.needs())
@@ -146,7 +146,7 @@ func (t *twin) declares(m *fsm.JoinGroup, workload string) bool {
 }
 
 // changed runs change and asks the owners of what is not wanted any more to stop.
-func (t *twin) changed(g *twinGroup, change func()) {
+func (t *model) changed(g *modelGroup, change func()) {
 	before := t.wanted(g)
 	change()
 	for _, w := range before {
@@ -156,43 +156,43 @@ func (t *twin) changed(g *twinGroup, change func()) {
 	}
 }
 
-func (t *twin) tell(l *twinLease, g *twinGroup, by string) {
+func (t *model) tell(l *modelLease, g *modelGroup, by string) {
 	if l == nil || l.group != g.name || t.sessions[l.session] == nil || l.state == "revoked" || l.state == "transferring" && l.to == "" {
 		return
 	}
 	t.change(l, "transferring", by, "", "lease.transferring")
 }
 
-func (t *twin) change(l *twinLease, state, by, to, event string) {
+func (t *model) change(l *modelLease, state, by, to, event string) {
 	l.state, l.by, l.to, l.changed, t.sessions[l.session].changed = state, by, to, t.index, t.index
 	t.emit("%s %s %d %s", event, l.key, l.token, l.instance)
 }
 
-func twinAssigner(s *fsm.GroupSettings) string { return cmp.Or(s.GetAssigner(), "sticky") }
+func modelAssigner(s *fsm.GroupSettings) string { return cmp.Or(s.GetAssigner(), "sticky") }
 
-func (t *twin) newGroup(name string) *twinGroup {
-	t.groups[name] = &twinGroup{name: name, assigner: "sticky", members: map[string]*fsm.JoinGroup{}, notes: map[string]*twinNotes{}}
+func (t *model) newGroup(name string) *modelGroup {
+	t.groups[name] = &modelGroup{name: name, assigner: "sticky", members: map[string]*fsm.JoinGroup{}, notes: map[string]*modelNotes{}}
 	return t.groups[name]
 }
 
-func (t *twin) putGroup(op *fsm.PutGroup) *twinAnswer {
+func (t *model) putGroup(op *fsm.PutGroup) *modelResult {
 	if op.CatalogHash != "" && t.catalogs[op.CatalogHash] == nil {
 		return refusal(fsm.CodeNotFound)
 	}
 	g := t.groups[op.Group]
 	if g == nil {
 		g = t.newGroup(op.Group)
-	} else if g.put && g.assigner == twinAssigner(op.Settings) && g.catalog == op.CatalogHash {
-		return twinDone
+	} else if g.put && g.assigner == modelAssigner(op.Settings) && g.catalog == op.CatalogHash {
+		return modelDone
 	}
 	g.inputs++
 	t.emit("group.updated %s 0", g.name)
-	g.put, g.assigner = true, twinAssigner(op.Settings)
+	g.put, g.assigner = true, modelAssigner(op.Settings)
 	t.changed(g, func() { g.catalog = op.CatalogHash })
-	return twinDone
+	return modelDone
 }
 
-func (t *twin) deleteGroup(op *fsm.DeleteGroup) *twinAnswer {
+func (t *model) deleteGroup(op *fsm.DeleteGroup) *modelResult {
 	g := t.groups[op.Group]
 	if g == nil {
 		return refusal(fsm.CodeNotFound)
@@ -207,10 +207,10 @@ func (t *twin) deleteGroup(op *fsm.DeleteGroup) *twinAnswer {
 	}
 	t.emit("group.updated %s 0", g.name)
 	delete(t.groups, g.name)
-	return twinDone
+	return modelDone
 }
 
-func (t *twin) joinGroup(op *fsm.JoinGroup) *twinAnswer {
+func (t *model) joinGroup(op *fsm.JoinGroup) *modelResult {
 	s, g := t.sessions[op.SessionId], t.groups[op.Group]
 	switch {
 	case s == nil:
@@ -220,18 +220,18 @@ func (t *twin) joinGroup(op *fsm.JoinGroup) *twinAnswer {
 	case op.CatalogHash != "" && t.catalogs[op.CatalogHash] == nil, g == nil && op.Settings == nil && len(op.Runtimes) == 0:
 		return refusal(fsm.CodeNotFound)
 	}
-	resets := op.Settings != nil && (g == nil || !g.put && g.assigner != twinAssigner(op.Settings))
+	resets := op.Settings != nil && (g == nil || !g.put && g.assigner != modelAssigner(op.Settings))
 	if g == nil {
 		g = t.newGroup(op.Group)
 	}
 	former := g.members[op.SessionId]
 	if former != nil && !resets && former.CatalogHash == op.CatalogHash && slices.Equal(former.Keys, op.Keys) && slices.Equal(former.Runtimes, op.Runtimes) &&
 		former.All == op.All && former.Embedded == op.Embedded && former.Prepares == op.Prepares {
-		return twinDone
+		return modelDone
 	}
 	g.inputs++
 	if resets {
-		g.assigner = twinAssigner(op.Settings)
+		g.assigner = modelAssigner(op.Settings)
 	}
 	t.emit("group.updated %s 0 %s", g.name, s.open.InstanceId)
 	t.changed(g, func() { g.members[op.SessionId] = op })
@@ -242,12 +242,12 @@ func (t *twin) joinGroup(op *fsm.JoinGroup) *twinAnswer {
 			}
 		}
 	}
-	return twinDone
+	return modelDone
 }
 
-func (l *twinLease) workload() string { return strings.TrimPrefix(l.key, l.group+"/") }
+func (l *modelLease) workload() string { return strings.TrimPrefix(l.key, l.group+"/") }
 
-func (t *twin) leasesOf(session string, g *twinGroup) (out []*twinLease) {
+func (t *model) leasesOf(session string, g *modelGroup) (out []*modelLease) {
 	for _, key := range slices.Sorted(maps.Keys(t.leases)) {
 		if l := t.leases[key]; l.session == session && l.group == g.name {
 			out = append(out, l)
@@ -256,7 +256,7 @@ func (t *twin) leasesOf(session string, g *twinGroup) (out []*twinLease) {
 	return out
 }
 
-func (t *twin) leaveGroup(op *fsm.LeaveGroup) *twinAnswer {
+func (t *model) leaveGroup(op *fsm.LeaveGroup) *modelResult {
 	s, g := t.sessions[op.SessionId], t.groups[op.Group]
 	switch {
 	case s == nil:
@@ -264,24 +264,24 @@ func (t *twin) leaveGroup(op *fsm.LeaveGroup) *twinAnswer {
 	case g == nil:
 		return refusal(fsm.CodeNotFound)
 	case g.members[op.SessionId] == nil:
-		return twinDone
+		return modelDone
 	}
 	t.takeOut(g, s)
 	for _, l := range t.leasesOf(op.SessionId, g) {
 		t.tell(l, g, fsm.ByGroup)
 	}
 	t.notComing(s, g.name)
-	return twinDone
+	return modelDone
 }
 
-func (t *twin) takeOut(g *twinGroup, s *twinSession) {
+func (t *model) takeOut(g *modelGroup, s *modelSession) {
 	g.inputs++
 	t.emit("group.updated %s 0 %s", g.name, s.open.InstanceId)
 	t.changed(g, func() { delete(g.members, s.open.SessionId) })
 }
 
 // leaveAll is for a session that is not in the table any more.
-func (t *twin) leaveAll(s *twinSession) {
+func (t *model) leaveAll(s *modelSession) {
 	for _, name := range slices.Sorted(maps.Keys(t.groups)) {
 		if t.groups[name].members[s.open.SessionId] != nil {
 			t.takeOut(t.groups[name], s)
@@ -290,7 +290,7 @@ func (t *twin) leaveAll(s *twinSession) {
 	t.notComing(s, "")
 }
 
-func (t *twin) notComing(s *twinSession, group string) {
+func (t *model) notComing(s *modelSession, group string) {
 	for _, key := range slices.Sorted(maps.Keys(t.leases)) {
 		l := t.leases[key]
 		if l.group != "" && (group == "" || l.group == group) && l.to == s.open.InstanceId && l.to != "" && t.sessions[l.session] != nil {
@@ -299,7 +299,7 @@ func (t *twin) notComing(s *twinSession, group string) {
 	}
 }
 
-func (t *twin) withoutSuccessor(l *twinLease) {
+func (t *model) withoutSuccessor(l *modelLease) {
 	switch l.state {
 	case "held":
 		t.change(l, "held", "", "", "workload.kept")
@@ -311,7 +311,7 @@ func (t *twin) withoutSuccessor(l *twinLease) {
 }
 
 // grantable returns why a member may not have a workload, CodeDone if it may.
-func (t *twin) grantable(g *twinGroup, workload string, s *twinSession) fsm.Code {
+func (t *model) grantable(g *modelGroup, workload string, s *modelSession) fsm.Code {
 	m := g.members[s.open.SessionId]
 	switch {
 	case m == nil:
@@ -329,7 +329,7 @@ func (t *twin) grantable(g *twinGroup, workload string, s *twinSession) fsm.Code
 }
 
 // place gives a workload to an instance as far as that may be.
-func (t *twin) place(g *twinGroup, workload string, s *twinSession, by string) (changed bool, code fsm.Code) {
+func (t *model) place(g *modelGroup, workload string, s *modelSession, by string) (changed bool, code fsm.Code) {
 	if c := t.grantable(g, workload, s); c != fsm.CodeDone {
 		return false, c
 	}
@@ -368,13 +368,13 @@ func (t *twin) place(g *twinGroup, workload string, s *twinSession, by string) (
 	return true, fsm.CodeDone
 }
 
-func (t *twin) grantTo(g *twinGroup, key string, s *twinSession, event string) {
-	l := t.grant(key, &twinWaiter{session: s.open.SessionId, holder: fsm.GroupHolder(g.name)})
+func (t *model) grantTo(g *modelGroup, key string, s *modelSession, event string) {
+	l := t.grant(key, &modelWaiter{session: s.open.SessionId, holder: fsm.GroupHolder(g.name)})
 	l.group = g.name
 	t.emit("%s %s %d %s", event, key, l.token, l.instance)
 }
 
-func (t *twin) planGroup(op *fsm.PlanGroup) *twinAnswer {
+func (t *model) planGroup(op *fsm.PlanGroup) *modelResult {
 	g := t.groups[op.Group]
 	if g == nil {
 		return refusal(fsm.CodeNotFound)
@@ -394,7 +394,7 @@ func (t *twin) planGroup(op *fsm.PlanGroup) *twinAnswer {
 	if g.inputs != op.Inputs {
 		return refusal(fsm.CodeWrongState)
 	}
-	a := &twinAnswer{}
+	a := &modelResult{}
 	for _, as := range op.Assignments {
 		if s := t.sessions[t.instance(op.Instances[as.Instance])]; s != nil {
 			if changed, _ := t.place(g, as.Workload, s, fsm.ByPlanner); changed {
@@ -411,7 +411,7 @@ func (t *twin) planGroup(op *fsm.PlanGroup) *twinAnswer {
 	return a
 }
 
-func (t *twin) moveWorkload(op *fsm.MoveWorkload) *twinAnswer {
+func (t *model) moveWorkload(op *fsm.MoveWorkload) *modelResult {
 	g := t.groups[op.Group]
 	if g == nil || !t.wants(g, op.Workload) || t.instance(op.ToInstance) == "" {
 		return refusal(fsm.CodeNotFound)
@@ -427,7 +427,7 @@ func (t *twin) moveWorkload(op *fsm.MoveWorkload) *twinAnswer {
 	return refusal(code)
 }
 
-func (t *twin) prepared(op *fsm.Prepared) *twinAnswer {
+func (t *model) prepared(op *fsm.Prepared) *modelResult {
 	s, g := t.sessions[op.SessionId], t.groups[op.Group]
 	if s == nil {
 		return refusal(fsm.CodeSessionExpired)
@@ -444,18 +444,18 @@ func (t *twin) prepared(op *fsm.Prepared) *twinAnswer {
 	case l.group != g.name || l.to == "" || l.to != s.open.InstanceId:
 		return refusal(fsm.CodeWrongState)
 	case l.state != "held":
-		return twinDone
+		return modelDone
 	case op.Ok:
 		t.change(l, "transferring", l.by, l.to, "lease.transferring")
-		return twinDone
+		return modelDone
 	}
 	t.failed(g, op.Workload, s.open.InstanceId)
 	t.emit("workload.failed %s %d %s", l.key, l.token, s.open.InstanceId)
 	t.withoutSuccessor(l)
-	return twinDone
+	return modelDone
 }
 
-func (t *twin) failed(g *twinGroup, workload, instance string) {
+func (t *model) failed(g *modelGroup, workload, instance string) {
 	if !t.keeps(g, workload) {
 		return
 	}
@@ -465,7 +465,7 @@ func (t *twin) failed(g *twinGroup, workload, instance string) {
 }
 
 // passOn grants a group's key that nobody holds any more to its successor.
-func (t *twin) passOn(l *twinLease, reason string) bool {
+func (t *model) passOn(l *modelLease, reason string) bool {
 	if l.group == "" {
 		return false
 	}
@@ -485,7 +485,7 @@ func (t *twin) passOn(l *twinLease, reason string) bool {
 	return true
 }
 
-func (t *twin) raiseFor(s *twinSession) {
+func (t *model) raiseFor(s *modelSession) {
 	for _, g := range t.groups {
 		if g.members[s.open.SessionId] != nil {
 			g.inputs++

@@ -8,20 +8,20 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-type twinJob struct {
+type modelJob struct {
 	total uint64
 	owner string
-	runs  []twinRun
+	runs  []modelRun
 }
 
-type twinRun struct {
+type modelRun struct {
 	token             uint64
 	instance, outcome string
 	failures          uint32
 }
 
-func (t *twin) recordJob(op *fsm.RecordJob) *twinAnswer {
-	run := twinRun{token: op.Token, instance: op.InstanceId, outcome: cmp.Or(op.Outcome, "done"), failures: op.Failure.GetCount()}
+func (t *model) recordJob(op *fsm.RecordJob) *modelResult {
+	run := modelRun{token: op.Token, instance: op.InstanceId, outcome: cmp.Or(op.Outcome, "done"), failures: op.Failure.GetCount()}
 	if op.Token != 0 {
 		l := t.leases[cmp.Or(op.LeaseKey, op.Key)]
 		if l == nil || l.state == "barred" || l.token != op.Token {
@@ -30,7 +30,7 @@ func (t *twin) recordJob(op *fsm.RecordJob) *twinAnswer {
 		run.instance = l.instance
 	}
 	if t.jobs[op.Key] == nil {
-		t.jobs[op.Key] = &twinJob{}
+		t.jobs[op.Key] = &modelJob{}
 	}
 	j := t.jobs[op.Key]
 	open := t.openRun(j, op.Token)
@@ -48,10 +48,10 @@ func (t *twin) recordJob(op *fsm.RecordJob) *twinAnswer {
 		j.runs = j.runs[max(0, len(j.runs)-32):]
 		t.emit("job.recorded %s %d %s", op.Key, run.token, run.instance)
 	}
-	return &twinAnswer{total: j.total}
+	return &modelResult{total: j.total}
 }
 
-func (t *twin) openRun(j *twinJob, token uint64) *twinRun {
+func (t *model) openRun(j *modelJob, token uint64) *modelRun {
 	for i := range j.runs {
 		if token != 0 && j.runs[i].token == token && j.runs[i].outcome == "started" {
 			return &j.runs[i]
@@ -60,12 +60,12 @@ func (t *twin) openRun(j *twinJob, token uint64) *twinRun {
 	return nil
 }
 
-func (t *twin) closeRun(key string, r *twinRun, outcome string) {
+func (t *model) closeRun(key string, r *modelRun, outcome string) {
 	r.outcome, t.jobs[key].owner = outcome, r.instance
 	t.emit("job.recorded %s %d %s", key, r.token, r.instance)
 }
 
-func (t *twin) loseRuns(l *twinLease) {
+func (t *model) loseRuns(l *modelLease) {
 	for _, key := range slices.Sorted(maps.Keys(t.jobs)) {
 		if r := t.openRun(t.jobs[key], l.token); r != nil {
 			t.closeRun(key, r, "lost")

@@ -2,7 +2,7 @@ package fsm_test
 
 import "github.com/miwnode/miwnode/fsm"
 
-func (t *twin) setPin(op *fsm.SetPin) *twinAnswer {
+func (t *model) setPin(op *fsm.SetPin) *modelResult {
 	if op.MarkedRevision != 0 && op.Term != t.term {
 		return refusal(fsm.CodeWrongState)
 	}
@@ -13,7 +13,7 @@ func (t *twin) setPin(op *fsm.SetPin) *twinAnswer {
 	n, key := g.note(op.Workload), fsm.WorkloadKey(op.Group, op.Workload)
 	if op.InstanceId == "" {
 		if n.pin == "" {
-			return twinDone
+			return modelDone
 		}
 		if op.MarkedRevision != 0 && op.MarkedRevision != n.pinned {
 			return refusal(fsm.CodeWrongState)
@@ -21,7 +21,7 @@ func (t *twin) setPin(op *fsm.SetPin) *twinAnswer {
 		n.pin, n.pinned = "", 0
 		g.inputs++
 		t.emit("workload.unpinned %s 0", key)
-		return twinDone
+		return modelDone
 	}
 	s := t.sessions[t.instance(op.InstanceId)]
 	if !t.wants(g, op.Workload) || s == nil {
@@ -36,10 +36,10 @@ func (t *twin) setPin(op *fsm.SetPin) *twinAnswer {
 		t.emit("workload.pinned %s 0 %s", key, op.InstanceId)
 	}
 	n.pin, n.pinned = op.InstanceId, t.index
-	return twinDone
+	return modelDone
 }
 
-func (t *twin) setPause(op *fsm.SetPause) *twinAnswer {
+func (t *model) setPause(op *fsm.SetPause) *modelResult {
 	if op.MarkedRevision != 0 && op.Term != t.term {
 		return refusal(fsm.CodeWrongState)
 	}
@@ -51,14 +51,14 @@ func (t *twin) setPause(op *fsm.SetPause) *twinAnswer {
 	if !op.Paused {
 		switch {
 		case n.paused == 0:
-			return twinDone
+			return modelDone
 		case op.MarkedRevision != 0 && op.MarkedRevision != n.paused:
 			return refusal(fsm.CodeWrongState)
 		}
 		n.paused, n.failed, n.failures = 0, "", 0
 		g.inputs++
 		t.emit("workload.resumed %s 0", key)
-		return twinDone
+		return modelDone
 	}
 	if !t.wants(g, op.Workload) {
 		return refusal(fsm.CodeNotFound)
@@ -69,5 +69,5 @@ func (t *twin) setPause(op *fsm.SetPause) *twinAnswer {
 		t.tell(t.leases[key], g, fsm.ByPause)
 	}
 	n.paused = t.index
-	return twinDone
+	return modelDone
 }

@@ -7,11 +7,11 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-var twinCatalogs = [][]string{{"w1", "w2", "w3"}, {"w2", "w3", "w4"}, {"w1"}, {"w3", "w4"}}
+var modelCatalogs = [][]string{{"w1", "w2", "w3"}, {"w2", "w3", "w4"}, {"w1"}, {"w3", "w4"}}
 
 // memberOf returns a session, for the most part a member of the group.
 func (g *generator) memberOf(name string) string {
-	tg := g.twin.groups[name]
+	tg := g.model.groups[name]
 	if tg == nil || len(tg.members) == 0 || g.r.IntN(8) == 0 {
 		return g.session()
 	}
@@ -20,11 +20,11 @@ func (g *generator) memberOf(name string) string {
 
 // plannerOp sees to it now and then that one who may plan has the planner's lease.
 func (g *generator) plannerOp(name string) fsm.Op {
-	tg, key := g.twin.groups[name], fsm.PlannerKey(name)
+	tg, key := g.model.groups[name], fsm.PlannerKey(name)
 	if tg == nil || len(tg.members) == 0 || g.r.IntN(3) != 0 {
 		return nil
 	}
-	l := g.twin.leases[key]
+	l := g.model.leases[key]
 	if l == nil {
 		return &fsm.Acquire{Key: key, SessionId: g.memberOf(name)}
 	}
@@ -36,7 +36,7 @@ func (g *generator) plannerOp(name string) fsm.Op {
 
 // groupOp makes a command of groups or jobs in the same small world.
 func (g *generator) groupOp() fsm.Op {
-	t := g.twin
+	t := g.model
 	workloads := []string{"w1", "w2", "w3", "w4"}
 	name := pick(g, []string{"g", "g", "g", "g", "h"})
 	if g.workers {
@@ -44,12 +44,12 @@ func (g *generator) groupOp() fsm.Op {
 			return g.workerOp()
 		}
 		if name = pick(g, []string{"g", "workers", "workers"}); name == fsm.WorkersGroup && t.version >= 3 {
-			workloads = twinWorkerIDs
+			workloads = modelWorkerIDs
 		}
 	}
 	workload, s := pick(g, workloads), g.session()
 	key := fsm.WorkloadKey(name, workload)
-	hash := fsm.CatalogHash(specsOf(pick(g, twinCatalogs)...))
+	hash := fsm.CatalogHash(specsOf(pick(g, modelCatalogs)...))
 	instance := "n1-1"
 	if s := t.sessions[g.memberOf(name)]; s != nil && s.open.InstanceId != "" {
 		instance = s.open.InstanceId
@@ -69,7 +69,7 @@ func (g *generator) groupOp() fsm.Op {
 	}
 	switch g.r.IntN(25) {
 	case 0:
-		_, puts, _ := fsm.NewCatalog(specsOf(pick(g, twinCatalogs)...))
+		_, puts, _ := fsm.NewCatalog(specsOf(pick(g, modelCatalogs)...))
 		return puts[0]
 	case 2:
 		return &fsm.PutGroup{Group: name, CatalogHash: pick(g, []string{"", hash, hash}), Settings: settings}
@@ -87,7 +87,7 @@ func (g *generator) groupOp() fsm.Op {
 			op.All = true
 		}
 		if name == fsm.WorkersGroup && t.version >= 3 && g.r.IntN(20) != 0 {
-			op.Keys, op.CatalogHash, op.All, op.Runtimes = nil, "", false, pick(g, twinRuntimes)
+			op.Keys, op.CatalogHash, op.All, op.Runtimes = nil, "", false, pick(g, modelRuntimes)
 		}
 		return op
 	case 7:

@@ -16,7 +16,7 @@ import (
 // generator makes random entries in a small world, so that commands meet.
 type generator struct {
 	r     *rand.Rand
-	twin  *twin // to name tokens and revisions that exist
+	model *model // to name tokens and revisions that exist
 	boots map[string]uint64
 	seq   map[string]uint64
 	sent  []*fsm.Proposal // to repeat
@@ -29,21 +29,21 @@ type generator struct {
 }
 
 var (
-	twinKeys      = []string{"k1", "k2", "k3", "k4"}
-	twinGroupKeys = []string{"g/w1", "g/w2", "g/w3", "g/w4", "h/w1", "h/w3", "k1"}
+	modelKeys      = []string{"k1", "k2", "k3", "k4"}
+	modelGroupKeys = []string{"g/w1", "g/w2", "g/w3", "g/w4", "h/w1", "h/w3", "k1"}
 )
 
 func pick[T any](g *generator, from []T) T { return from[g.r.IntN(len(from))] }
 
 func newGenerator(seed uint64) *generator {
-	g := &generator{r: rand.New(rand.NewPCG(seed, 1)), twin: newTwin(), boots: map[string]uint64{}, seq: map[string]uint64{}}
+	g := &generator{r: rand.New(rand.NewPCG(seed, 1)), model: newModel(), boots: map[string]uint64{}, seq: map[string]uint64{}}
 	g.groups, g.workers = seed%2 == 1, seed%4 == 3
-	g.twin.version = 1
+	g.model.version = 1
 	switch {
 	case g.workers:
-		g.twin.version = 2
+		g.model.version = 2
 	case g.groups:
-		g.twin.version = 4 + uint32(seed/4%3) // job failures are refused below 6
+		g.model.version = 4 + uint32(seed/4%3) // job failures are refused below 6
 	}
 	return g
 }
@@ -52,17 +52,17 @@ func newGenerator(seed uint64) *generator {
 func (g *generator) keys() []string {
 	switch {
 	case g.workers:
-		return slices.Concat(twinGroupKeys, twinWorkerKeys)
+		return slices.Concat(modelGroupKeys, modelWorkerKeys)
 	case g.groups:
-		return twinGroupKeys
+		return modelGroupKeys
 	}
-	return twinKeys
+	return modelKeys
 }
 
 func (g *generator) session() string { return pick(g, []string{"a", "b", "c", "d", "e"}) }
 
 func (g *generator) token(key string) uint64 {
-	if l := g.twin.leases[key]; l != nil && g.r.IntN(8) != 0 {
+	if l := g.model.leases[key]; l != nil && g.r.IntN(8) != 0 {
 		return l.token
 	}
 	return token(uint64(1 + g.r.IntN(10)))
@@ -70,9 +70,9 @@ func (g *generator) token(key string) uint64 {
 
 func (g *generator) termOf() uint64 {
 	if g.r.IntN(6) == 0 {
-		return g.twin.term - 1
+		return g.model.term - 1
 	}
-	return g.twin.term
+	return g.model.term
 }
 
 func (g *generator) op() fsm.Op {
@@ -98,7 +98,7 @@ func (g *generator) op() fsm.Op {
 		}
 		g.boots[node] = max(boot, g.boots[node])
 		open := &fsm.OpenSession{SessionId: s, TtlMs: 10_000, NodeId: node, Boot: boot, Nonce: "x", InstanceId: fmt.Sprintf("%s-%d", node, boot), RestartProved: g.r.IntN(2) == 0}
-		if g.twin.version >= 4 && boot%3 == 0 {
+		if g.model.version >= 4 && boot%3 == 0 {
 			open.Marks = []*fsm.MarkInstance{{InstanceId: open.InstanceId, Mark: fsm.MarkCordon}}
 		}
 		return open
@@ -116,14 +116,14 @@ func (g *generator) op() fsm.Op {
 		if g.groups { // few strangers, so that groups get their keys
 			key = pick(g, []string{"k1", "k1", "k1", "g/w1"})
 			if g.workers && g.r.IntN(2) == 0 {
-				key = fsm.LoadKey(pick(g, twinWorkerIDs))
+				key = fsm.LoadKey(pick(g, modelWorkerIDs))
 			}
 		}
 		return &fsm.Acquire{Key: key, SessionId: s, Holder: holder, Wait: g.r.IntN(3) != 0, LockDelayMs: int64(g.r.IntN(2)) * 1000, Ask: ask}
 	case 13, 14:
 		return &fsm.CancelWait{Key: key, SessionId: s, Holder: holder, Ask: ask}
 	case 15, 16, 17:
-		if l := g.twin.leases[key]; l != nil && l.session != "" && g.r.IntN(4) != 0 {
+		if l := g.model.leases[key]; l != nil && l.session != "" && g.r.IntN(4) != 0 {
 			s = l.session
 		}
 		release := &fsm.Release{Key: key, Token: g.token(key), SessionId: s}
@@ -133,8 +133,8 @@ func (g *generator) op() fsm.Op {
 		return release
 	case 18, 19:
 		to := "n1-1"
-		if w := g.twin.queues[key]; len(w) > 0 {
-			if s := g.twin.sessions[pick(g, w).session]; s.open.InstanceId != "" {
+		if w := g.model.queues[key]; len(w) > 0 {
+			if s := g.model.sessions[pick(g, w).session]; s.open.InstanceId != "" {
 				to = s.open.InstanceId
 			}
 		}
@@ -150,7 +150,7 @@ func (g *generator) op() fsm.Op {
 	if g.groups && g.r.IntN(2) == 0 {
 		m.Mark = fsm.MarkUndrain
 	}
-	if s := g.twin.sessions[s]; s != nil && s.open.InstanceId != "" {
+	if s := g.model.sessions[s]; s != nil && s.open.InstanceId != "" {
 		m.InstanceId = s.open.InstanceId
 		if revision := s.marks["drain"]; (m.Mark == fsm.MarkUndrain || m.Mark == fsm.MarkUncordon) && revision != 0 && g.r.IntN(2) == 0 {
 			m.MarkedRevision, m.Term = revision, g.termOf()
@@ -168,7 +168,7 @@ func (g *generator) proposal() *fsm.Proposal {
 		return pick(g, g.sent) // a retry, maybe a very late one
 	}
 	node := pick(g, []string{"p1", "p2"})
-	p := &fsm.Proposal{NodeId: node, Boot: 1 + g.twin.index/100}
+	p := &fsm.Proposal{NodeId: node, Boot: 1 + g.model.index/100}
 	for range 1 + g.r.IntN(3) {
 		c := fsm.NewCommand(g.op())
 		if g.r.IntN(3) != 0 {
@@ -191,31 +191,31 @@ func (g *generator) proposal() *fsm.Proposal {
 	return p
 }
 
-var histories = flag.Int("histories", 60, "how many random histories TestTwin compares")
+var histories = flag.Int("histories", 60, "how many random histories TestModel compares")
 
-// State and twin agree on every answer, event and record of random histories;
+// State and model agree on every answer, event and record of random histories;
 // going on from a snapshot at any point changes nothing; and a View that was
 // taken on the way is the same at the end.
-func TestTwin(t *testing.T) {
+func TestModel(t *testing.T) {
 	n := *histories
 	if testing.Short() {
 		n = 15
 	}
 	for seed := range n {
-		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) { compareTwin(t, uint64(seed), 300) })
+		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) { compareModel(t, uint64(seed), 300) })
 	}
 }
 
-func compareTwin(t *testing.T, seed uint64, entries int) {
+func compareModel(t *testing.T, seed uint64, entries int) {
 	g := newGenerator(seed)
-	l := newLogbook(t)
+	l := newTestLog(t)
 	l.term = 2
 	other := fsm.NewState() // never restored
 	replay(t, other, 1, 1, l.stamp, []*fsm.Proposal{{Commands: []*fsm.Command{fsm.NewCommand(&fsm.InitCluster{ClusterId: "c1", Version: 1})}}})
-	g.twin.index, g.twin.term, g.twin.lastSeen = 1, 2, l.stamp
+	g.model.index, g.model.term, g.model.lastSeen = 1, 2, l.stamp
 	keys := g.keys()
 	if g.groups {
-		raise := &fsm.SetVersion{Version: g.twin.version}
+		raise := &fsm.SetVersion{Version: g.model.version}
 		l.done(raise)
 		replay(t, other, l.index, l.term, l.stamp, []*fsm.Proposal{{Commands: []*fsm.Command{fsm.NewCommand(raise)}}})
 	}
@@ -234,24 +234,24 @@ func compareTwin(t *testing.T, seed uint64, entries int) {
 		}
 		if g.r.IntN(30) == 0 {
 			l.term++
-			g.twin.term = l.term
+			g.model.term = l.term
 		}
 		var proposals []*fsm.Proposal
 		for range 1 + g.r.IntN(2) {
 			proposals = append(proposals, g.proposal())
 		}
-		g.twin.events = nil
-		want := g.twin.apply(l.index+1, l.term, l.stamp, proposals)
+		g.model.events = nil
+		want := g.model.apply(l.index+1, l.term, l.stamp, proposals)
 		got := l.batch(proposals...)
-		compareAnswers(t, l.index, proposals, got, want)
+		compareResults(t, l.index, proposals, got, want)
 		var events []string
 		for i, e := range got.Events {
 			if want := (fsm.EventID{Revision: l.index, Position: uint32(i + 1)}); e.ID != want {
 				t.Errorf("event %v, want %v", e.ID, want)
 			}
-			events = append(events, twinEventLine(e))
+			events = append(events, modelEventLine(e))
 		}
-		equalLines(t, fmt.Sprintf("events of entry %d", l.index), events, g.twin.events)
+		equalLines(t, fmt.Sprintf("events of entry %d", l.index), events, g.model.events)
 		replay(t, other, l.index, l.term, l.stamp, proposals)
 		switch g.r.IntN(12) {
 		case 0:
@@ -261,7 +261,7 @@ func compareTwin(t *testing.T, seed uint64, entries int) {
 			views = append(views, kept{v, v.Hash()})
 			checkInvariants(t, v)
 			checkQueues(t, v, keys)
-			equalLines(t, fmt.Sprintf("state at %d", l.index), dumpView(v, keys), g.twin.dump())
+			equalLines(t, fmt.Sprintf("state at %d", l.index), dumpView(v, keys), g.model.dump())
 		}
 		if t.Failed() {
 			t.FailNow()
@@ -289,12 +289,12 @@ func replay(t *testing.T, s *fsm.State, index, term uint64, stamp int64, proposa
 	s.Apply(index, term, b)
 }
 
-func compareAnswers(t *testing.T, index uint64, proposals []*fsm.Proposal, got *fsm.Outcome, want [][]*twinAnswer) {
+func compareResults(t *testing.T, index uint64, proposals []*fsm.Proposal, got *fsm.Outcome, want [][]*modelResult) {
 	t.Helper()
 	for i, p := range proposals {
 		for j, cmd := range p.Commands {
 			r, w := got.Proposals[i].Results[j], want[i][j]
-			g := twinAnswer{code: uint64(r.Code), token: r.Token, queued: r.Queued, total: r.Total}
+			g := modelResult{code: uint64(r.Code), token: r.Token, queued: r.Queued, total: r.Total}
 			if g.code != w.code || g.token != w.token || g.queued != w.queued || g.total != w.total {
 				t.Errorf("entry %d, %T{%v} seq %d key %q: got code %v token %d queued %v (%s), want code %v token %d queued %v",
 					index, fsm.OpOf(cmd), fsm.OpOf(cmd), cmd.Seq, cmd.IdempotencyKey, fsm.Code(r.Code), g.token, r.Queued, r.Message, fsm.Code(w.code), w.token, w.queued)
@@ -303,7 +303,7 @@ func compareAnswers(t *testing.T, index uint64, proposals []*fsm.Proposal, got *
 	}
 }
 
-func twinEventLine(e *fsm.Event) string {
+func modelEventLine(e *fsm.Event) string {
 	words := []string{e.Type.String()}
 	if e.Key != "" {
 		words = append(words, e.Key, fmt.Sprint(e.Token))
@@ -327,20 +327,20 @@ func twinEventLine(e *fsm.Event) string {
 }
 
 // The world of the generator is busy enough: every event happens in it.
-func TestTwin_Coverage(t *testing.T) {
+func TestModel_Coverage(t *testing.T) {
 	seen := map[string]bool{}
 	codes := map[fsm.Code]bool{}
 	for seed := range uint64(20) {
 		g := newGenerator(seed)
-		g.twin.term = 2
+		g.model.term = 2
 		for i := range uint64(300 * (1 + 3*(seed%2))) {
-			for _, answers := range g.twin.apply(i+2, 2, int64(i+1)*second, []*fsm.Proposal{g.proposal()}) {
+			for _, answers := range g.model.apply(i+2, 2, int64(i+1)*second, []*fsm.Proposal{g.proposal()}) {
 				for _, a := range answers {
 					codes[fsm.Code(a.code)] = true
 				}
 			}
 		}
-		for _, e := range g.twin.events {
+		for _, e := range g.model.events {
 			seen[strings.Fields(e)[0]] = true
 			if f := strings.Fields(e); f[0] == "lease.ended" {
 				seen["ended "+f[len(f)-1]] = true

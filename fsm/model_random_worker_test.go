@@ -8,22 +8,22 @@ import (
 )
 
 var (
-	twinWorkerIDs  = []string{workerID("x"), workerID("y"), workerID("z")}
-	twinWorkerKeys = []string{
+	modelWorkerIDs  = []string{workerID("x"), workerID("y"), workerID("z")}
+	modelWorkerKeys = []string{
 		fsm.WorkerKey(workerID("x")), fsm.WorkerKey(workerID("y")), fsm.WorkerKey(workerID("z")),
 		fsm.LoadKey(workerID("x")), fsm.LoadKey(workerID("y")), fsm.LoadKey(workerID("z")),
 		"workers/w1", "workers/w2",
 	}
-	twinRuntimes = [][]string{{"exec"}, {"exec", "func:one"}, {"exec", "func:one", "func:two"}, {"func:two"}}
+	modelRuntimes = [][]string{{"exec"}, {"exec", "func:one"}, {"exec", "func:one", "func:two"}, {"func:two"}}
 )
 
 // workerOp makes a command of workers in the same small world.
 func (g *generator) workerOp() fsm.Op {
-	t := g.twin
+	t := g.model
 	if t.version < 3 && g.r.IntN(15) == 0 {
 		return &fsm.SetVersion{Version: 3}
 	}
-	id := pick(g, twinWorkerIDs)
+	id := pick(g, modelWorkerIDs)
 	w, etag, attempt, sha := t.workers[id], uint64(0), uint64(1), ""
 	if w != nil {
 		attempt, sha = w.attempt, w.next.sha
@@ -85,7 +85,7 @@ func (g *generator) workerOp() fsm.Op {
 	if s := t.sessions[g.memberOf(fsm.WorkersGroup)]; s != nil && s.open.InstanceId != "" && t.version >= 3 {
 		switch g.r.IntN(4) {
 		case 0: // more than plans do, for which many things have to come together
-			return &fsm.JoinGroup{Group: fsm.WorkersGroup, SessionId: g.session(), Runtimes: pick(g, twinRuntimes), Prepares: g.r.IntN(2) == 0}
+			return &fsm.JoinGroup{Group: fsm.WorkersGroup, SessionId: g.session(), Runtimes: pick(g, modelRuntimes), Prepares: g.r.IntN(2) == 0}
 		case 1, 2:
 			return &fsm.MoveWorkload{Group: fsm.WorkersGroup, Workload: id, ToInstance: s.open.InstanceId}
 		}

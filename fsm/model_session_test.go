@@ -8,9 +8,9 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// The twin's rules of sessions and instances.
+// The model's rules of sessions and instances.
 
-func (t *twin) instance(id string) string {
+func (t *model) instance(id string) string {
 	for _, s := range t.sessions {
 		if id != "" && s.open.InstanceId == id {
 			return s.open.SessionId
@@ -19,14 +19,14 @@ func (t *twin) instance(id string) string {
 	return ""
 }
 
-func (t *twin) open(op *fsm.OpenSession) *twinAnswer {
+func (t *model) open(op *fsm.OpenSession) *modelResult {
 	if s := t.sessions[op.SessionId]; s != nil {
 		if s.open.NodeId == op.NodeId && s.open.Boot == op.Boot && s.open.InstanceId == op.InstanceId {
-			return &twinAnswer{session: op.SessionId}
+			return &modelResult{session: op.SessionId}
 		}
 		return refusal(fsm.CodeAlreadyExists)
 	}
-	var earlier []*twinSession
+	var earlier []*modelSession
 	newest := uint64(0)
 	for _, s := range t.sessions {
 		if op.NodeId != "" && s.open.NodeId == op.NodeId {
@@ -45,12 +45,12 @@ func (t *twin) open(op *fsm.OpenSession) *twinAnswer {
 	if taken := t.sessions[t.instance(op.InstanceId)]; taken != nil && !slices.Contains(earlier, taken) {
 		return refusal(fsm.CodeAlreadyExists)
 	}
-	slices.SortFunc(earlier, func(a, b *twinSession) int { return cmp.Compare(a.open.Boot, b.open.Boot) })
+	slices.SortFunc(earlier, func(a, b *modelSession) int { return cmp.Compare(a.open.Boot, b.open.Boot) })
 	for _, s := range earlier {
 		t.end(s.open.SessionId, "restarted")
 	}
 	t.opened++
-	t.sessions[op.SessionId] = &twinSession{open: op, order: t.opened, marks: map[string]uint64{}}
+	t.sessions[op.SessionId] = &modelSession{open: op, order: t.opened, marks: map[string]uint64{}}
 	t.emit("session.opened %s", op.InstanceId)
 	if op.InstanceId != "" {
 		t.emit("instance.joined %s", op.InstanceId)
@@ -58,10 +58,10 @@ func (t *twin) open(op *fsm.OpenSession) *twinAnswer {
 	for _, m := range op.Marks {
 		t.mark(m)
 	}
-	return &twinAnswer{session: op.SessionId}
+	return &modelResult{session: op.SessionId}
 }
 
-func (t *twin) end(id, reason string) {
+func (t *model) end(id, reason string) {
 	s := t.sessions[id]
 	delete(t.sessions, id)
 	if reason == "expired" {
@@ -73,7 +73,7 @@ func (t *twin) end(id, reason string) {
 		t.emit("instance.left %s %s", s.open.InstanceId, reason)
 	}
 	for key := range t.queues {
-		t.queues[key] = slices.DeleteFunc(t.queues[key], func(w *twinWaiter) bool { return w.session == id })
+		t.queues[key] = slices.DeleteFunc(t.queues[key], func(w *modelWaiter) bool { return w.session == id })
 	}
 	t.leaveAll(s)
 	for _, key := range slices.Sorted(maps.Keys(t.leases)) {
@@ -83,7 +83,7 @@ func (t *twin) end(id, reason string) {
 	}
 }
 
-func (t *twin) mark(op *fsm.MarkInstance) *twinAnswer {
+func (t *model) mark(op *fsm.MarkInstance) *modelResult {
 	if op.MarkedRevision != 0 && op.Term != t.term {
 		return refusal(fsm.CodeWrongState)
 	}
@@ -98,10 +98,10 @@ func (t *twin) mark(op *fsm.MarkInstance) *twinAnswer {
 			t.raiseFor(s)
 		}
 		s.marks[name] = t.index
-		return twinDone
+		return modelDone
 	}
 	if s.marks[name] == 0 {
-		return twinDone
+		return modelDone
 	}
 	if op.MarkedRevision != 0 && op.MarkedRevision != s.marks[name] {
 		return refusal(fsm.CodeWrongState)
@@ -114,5 +114,5 @@ func (t *twin) mark(op *fsm.MarkInstance) *twinAnswer {
 			t.serve(key, "")
 		}
 	}
-	return twinDone
+	return modelDone
 }

@@ -10,34 +10,34 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// twin is the rules again, in plain maps and slices, with no thought of speed.
+// model is the rules again, in plain maps and slices, with no thought of speed.
 // It is compared with State over random histories.
-type twin struct {
+type model struct {
 	index, term     uint64
 	stamp, lastSeen int64
 	elapsed         int64
 	tokens          uint64
-	sessions        map[string]*twinSession
+	sessions        map[string]*modelSession
 	opened          int
-	leases          map[string]*twinLease
-	queues          map[string][]*twinWaiter
-	clients         map[string]*twinClient
-	keyed           []*twinKeyed
+	leases          map[string]*modelLease
+	queues          map[string][]*modelWaiter
+	clients         map[string]*modelClient
+	keyed           []*modelKeyed
 	events          []string
 	ledger          []string
 	version         uint32
-	twinGroups
-	workers map[string]*twinWorker
+	modelGroups
+	workers map[string]*modelWorker
 }
 
-type twinSession struct {
+type modelSession struct {
 	open    *fsm.OpenSession
 	order   int
 	changed uint64
 	marks   map[string]uint64 // "drain", "cordon": revision
 }
 
-type twinLease struct {
+type modelLease struct {
 	key, session, holder, instance, state, to string
 	token, granted, changed                   uint64
 	delay                                     bool
@@ -46,18 +46,18 @@ type twinLease struct {
 	stuck                                     bool
 }
 
-type twinWaiter struct {
+type modelWaiter struct {
 	session, holder string
 	delay           bool
 	asks            []uint64
 }
 
-type twinClient struct {
+type modelClient struct {
 	boot, low uint64
-	answers   map[uint64]*twinAnswer
+	answers   map[uint64]*modelResult
 }
 
-type twinAnswer struct {
+type modelResult struct {
 	code, token uint64
 	total       uint64
 	queued      bool
@@ -65,46 +65,46 @@ type twinAnswer struct {
 	acquire     *fsm.Acquire // that was granted or queued
 }
 
-type twinKeyed struct {
+type modelKeyed struct {
 	key, hash string
 	elapsed   int64
-	answer    *twinAnswer
+	answer    *modelResult
 }
 
-func newTwin() *twin {
-	return &twin{
+func newModel() *model {
+	return &model{
 		tokens:   1 << 40,
-		sessions: map[string]*twinSession{},
-		leases:   map[string]*twinLease{},
-		queues:   map[string][]*twinWaiter{},
-		clients:  map[string]*twinClient{},
+		sessions: map[string]*modelSession{},
+		leases:   map[string]*modelLease{},
+		queues:   map[string][]*modelWaiter{},
+		clients:  map[string]*modelClient{},
 
-		twinGroups: newTwinGroups(),
-		workers:    map[string]*twinWorker{},
+		modelGroups: newModelGroups(),
+		workers:     map[string]*modelWorker{},
 	}
 }
 
-func refusal(c fsm.Code) *twinAnswer { return &twinAnswer{code: uint64(c)} }
+func refusal(c fsm.Code) *modelResult { return &modelResult{code: uint64(c)} }
 
-var twinDone = &twinAnswer{}
+var modelDone = &modelResult{}
 
-func (t *twin) apply(index, term uint64, stamp int64, proposals []*fsm.Proposal) (out [][]*twinAnswer) {
+func (t *model) apply(index, term uint64, stamp int64, proposals []*fsm.Proposal) (out [][]*modelResult) {
 	t.index, t.term, t.stamp = index, term, stamp
 	if t.lastSeen != 0 && stamp > t.lastSeen {
 		t.elapsed += stamp - t.lastSeen
 	}
 	t.lastSeen = stamp
-	t.keyed = slices.DeleteFunc(t.keyed, func(k *twinKeyed) bool { return t.elapsed-k.elapsed >= int64(10*time.Minute) })
+	t.keyed = slices.DeleteFunc(t.keyed, func(k *modelKeyed) bool { return t.elapsed-k.elapsed >= int64(10*time.Minute) })
 	for _, p := range proposals {
 		out = append(out, t.proposal(p))
 	}
 	return out
 }
 
-func (t *twin) proposal(p *fsm.Proposal) (out []*twinAnswer) {
+func (t *model) proposal(p *fsm.Proposal) (out []*modelResult) {
 	c := t.clients[p.NodeId]
 	if c == nil || p.Boot > c.boot {
-		c = &twinClient{boot: p.Boot, answers: map[uint64]*twinAnswer{}}
+		c = &modelClient{boot: p.Boot, answers: map[uint64]*modelResult{}}
 		if p.NodeId != "" {
 			t.clients[p.NodeId] = c
 		}
@@ -112,7 +112,7 @@ func (t *twin) proposal(p *fsm.Proposal) (out []*twinAnswer) {
 	closed := p.Boot < c.boot
 	if !closed {
 		c.low = max(c.low, p.LowWater)
-		maps.DeleteFunc(c.answers, func(seq uint64, _ *twinAnswer) bool { return seq < c.low })
+		maps.DeleteFunc(c.answers, func(seq uint64, _ *modelResult) bool { return seq < c.low })
 	}
 	for _, cmd := range p.Commands {
 		known, repeated := c.answers[cmd.Seq]
@@ -134,7 +134,7 @@ func (t *twin) proposal(p *fsm.Proposal) (out []*twinAnswer) {
 	return out
 }
 
-func (t *twin) command(cmd *fsm.Command) *twinAnswer {
+func (t *model) command(cmd *fsm.Command) *modelResult {
 	op := fsm.OpOf(cmd)
 	if cmd.IdempotencyKey == "" {
 		return t.run(op)
@@ -154,13 +154,13 @@ func (t *twin) command(cmd *fsm.Command) *twinAnswer {
 	}
 	a := t.run(op)
 	if a.code != uint64(fsm.CodeInvalidArgument) {
-		t.keyed = append(t.keyed, &twinKeyed{cmd.IdempotencyKey, string(cmd.IdempotencyHash), t.elapsed, a})
+		t.keyed = append(t.keyed, &modelKeyed{cmd.IdempotencyKey, string(cmd.IdempotencyHash), t.elapsed, a})
 	}
 	return a
 }
 
 // present is a former answer checked against the present.
-func (t *twin) present(a *twinAnswer) *twinAnswer {
+func (t *model) present(a *modelResult) *modelResult {
 	if a.session != "" && t.sessions[a.session] == nil {
 		return refusal(fsm.CodeSessionExpired)
 	}
@@ -168,20 +168,20 @@ func (t *twin) present(a *twinAnswer) *twinAnswer {
 		return a
 	}
 	if t.sessions[a.acquire.SessionId] == nil {
-		return &twinAnswer{code: uint64(fsm.CodeSessionExpired), acquire: a.acquire}
+		return &modelResult{code: uint64(fsm.CodeSessionExpired), acquire: a.acquire}
 	}
 	l := t.leases[a.acquire.Key]
 	if l != nil && l.session == a.acquire.SessionId && l.holder == a.acquire.Holder &&
 		(l.state == "held" || l.state == "transferring") && (a.queued || a.token == l.token) {
-		return &twinAnswer{token: l.token, acquire: a.acquire}
+		return &modelResult{token: l.token, acquire: a.acquire}
 	}
 	if a.queued && t.waits(a.acquire.Key, a.acquire.SessionId, a.acquire.Holder) != nil {
-		return &twinAnswer{queued: true, acquire: a.acquire}
+		return &modelResult{queued: true, acquire: a.acquire}
 	}
-	return &twinAnswer{code: uint64(fsm.CodeStaleToken), acquire: a.acquire}
+	return &modelResult{code: uint64(fsm.CodeStaleToken), acquire: a.acquire}
 }
 
-func (t *twin) waits(key, session, holder string) *twinWaiter {
+func (t *model) waits(key, session, holder string) *modelWaiter {
 	for _, w := range t.queues[key] {
 		if w.session == session && w.holder == holder {
 			return w
@@ -190,11 +190,11 @@ func (t *twin) waits(key, session, holder string) *twinWaiter {
 	return nil
 }
 
-func (t *twin) emit(format string, args ...any) {
+func (t *model) emit(format string, args ...any) {
 	t.events = append(t.events, strings.Join(strings.Fields(fmt.Sprintf(format, args...)), " "))
 }
 
-func (t *twin) run(op fsm.Op) *twinAnswer {
+func (t *model) run(op fsm.Op) *modelResult {
 	if a := t.gate(op); a != nil {
 		return a
 	}
@@ -208,7 +208,7 @@ func (t *twin) run(op fsm.Op) *twinAnswer {
 			return refusal(fsm.CodeSessionExpired)
 		}
 		t.end(op.SessionId, map[bool]string{true: "crashed", false: "closed"}[op.Reason == fsm.CloseCrashed])
-		return twinDone
+		return modelDone
 	case *fsm.ExpireSession:
 		if op.Term != t.term {
 			return refusal(fsm.CodeWrongState)
@@ -217,7 +217,7 @@ func (t *twin) run(op fsm.Op) *twinAnswer {
 			return refusal(fsm.CodeSessionExpired)
 		}
 		t.end(op.SessionId, "expired")
-		return twinDone
+		return modelDone
 	case *fsm.Acquire:
 		return t.acquire(op)
 	case *fsm.CancelWait:
@@ -237,7 +237,7 @@ func (t *twin) run(op fsm.Op) *twinAnswer {
 			}
 		}
 		t.giveUp(l)
-		return twinDone
+		return modelDone
 	case *fsm.Transfer:
 		return t.transfer(op)
 	case *fsm.Revoke:
@@ -251,7 +251,7 @@ func (t *twin) run(op fsm.Op) *twinAnswer {
 			l.state, l.by, l.changed, t.sessions[l.session].changed = "revoked", "", t.index, t.index
 			t.emit("lease.revoked %s %d %s", l.key, l.token, l.instance)
 		}
-		return twinDone
+		return modelDone
 	case *fsm.FreeRevoked:
 		l := t.leases[op.Key]
 		switch {
@@ -265,7 +265,7 @@ func (t *twin) run(op fsm.Op) *twinAnswer {
 			return refusal(fsm.CodeWrongState)
 		}
 		t.endLease(l, "revoked", true)
-		return twinDone
+		return modelDone
 	case *fsm.LiftBar:
 		l := t.leases[op.Key]
 		switch {
@@ -279,21 +279,21 @@ func (t *twin) run(op fsm.Op) *twinAnswer {
 		t.emit("lease.unbarred %s %d %s", l.key, l.token, l.instance)
 		delete(t.leases, l.key)
 		t.serve(l.key, l.to)
-		return twinDone
+		return modelDone
 	case *fsm.MarkInstance:
 		return t.mark(op)
 	}
 	return t.runGroup(op)
 }
 
-func (t *twin) acquire(op *fsm.Acquire) *twinAnswer {
+func (t *model) acquire(op *fsm.Acquire) *modelResult {
 	s, l := t.sessions[op.SessionId], t.leases[op.Key]
 	switch {
 	case s == nil:
 		return refusal(fsm.CodeSessionExpired)
 	case l != nil && l.session == op.SessionId && l.holder == op.Holder && (l.state == "held" || l.state == "transferring"):
 		t.askAgain(op, op.Ask)
-		return &twinAnswer{token: l.token, acquire: op}
+		return &modelResult{token: l.token, acquire: op}
 	case s.marks["drain"] != 0:
 		return refusal(fsm.CodeDraining)
 	case s.marks["cordon"] != 0 && !op.Wait:
@@ -301,18 +301,18 @@ func (t *twin) acquire(op *fsm.Acquire) *twinAnswer {
 	case l != nil && !op.Wait:
 		return refusal(fsm.CodeLeaseHeld)
 	case l == nil && s.marks["cordon"] == 0:
-		l := t.grant(op.Key, &twinWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, twinAsks(op.Ask)})
-		return &twinAnswer{token: l.token, acquire: op}
+		l := t.grant(op.Key, &modelWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, modelRefs(op.Ask)})
+		return &modelResult{token: l.token, acquire: op}
 	}
 	if t.waits(op.Key, op.SessionId, op.Holder) != nil {
 		t.askAgain(op, op.Ask)
 	} else {
-		t.queues[op.Key] = append(t.queues[op.Key], &twinWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, twinAsks(op.Ask)})
+		t.queues[op.Key] = append(t.queues[op.Key], &modelWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, modelRefs(op.Ask)})
 	}
-	return &twinAnswer{queued: true, acquire: op}
+	return &modelResult{queued: true, acquire: op}
 }
 
-func twinAsks(ask uint64) []uint64 {
+func modelRefs(ask uint64) []uint64 {
 	if ask == 0 {
 		return nil
 	}
@@ -320,7 +320,7 @@ func twinAsks(ask uint64) []uint64 {
 }
 
 // asks finds the askings of a place in the queue, else of a grant.
-func (t *twin) asks(key, session, holder string) *[]uint64 {
+func (t *model) asks(key, session, holder string) *[]uint64 {
 	if w := t.waits(key, session, holder); w != nil {
 		return &w.asks
 	}
@@ -330,7 +330,7 @@ func (t *twin) asks(key, session, holder string) *[]uint64 {
 	return nil
 }
 
-func (t *twin) askAgain(op *fsm.Acquire, ask uint64) {
+func (t *model) askAgain(op *fsm.Acquire, ask uint64) {
 	asks := t.asks(op.Key, op.SessionId, op.Holder)
 	switch {
 	case asks == nil, len(*asks) == 0, slices.Contains(*asks, ask):
@@ -341,29 +341,29 @@ func (t *twin) askAgain(op *fsm.Acquire, ask uint64) {
 	}
 }
 
-func (t *twin) cancel(op *fsm.CancelWait) *twinAnswer {
+func (t *model) cancel(op *fsm.CancelWait) *modelResult {
 	if t.sessions[op.SessionId] == nil {
 		return refusal(fsm.CodeSessionExpired)
 	}
 	if op.Ask != 0 {
 		asks := t.asks(op.Key, op.SessionId, op.Holder)
 		if asks == nil || !slices.Contains(*asks, op.Ask) {
-			return twinDone
+			return modelDone
 		}
 		if len(*asks) > 1 {
 			*asks = slices.DeleteFunc(slices.Clone(*asks), func(a uint64) bool { return a == op.Ask })
-			return twinDone
+			return modelDone
 		}
 	}
 	if w := t.waits(op.Key, op.SessionId, op.Holder); w != nil {
-		t.queues[op.Key] = slices.DeleteFunc(t.queues[op.Key], func(o *twinWaiter) bool { return o == w })
+		t.queues[op.Key] = slices.DeleteFunc(t.queues[op.Key], func(o *modelWaiter) bool { return o == w })
 	} else if l := t.leases[op.Key]; l != nil && l.session == op.SessionId && l.holder == op.Holder {
 		t.giveUp(l)
 	}
-	return twinDone
+	return modelDone
 }
 
-func (t *twin) transfer(op *fsm.Transfer) *twinAnswer {
+func (t *model) transfer(op *fsm.Transfer) *modelResult {
 	l := t.leases[op.Key]
 	switch {
 	case l == nil || l.state == "barred":
@@ -379,23 +379,23 @@ func (t *twin) transfer(op *fsm.Transfer) *twinAnswer {
 		return refusal(fsm.CodeNotFound)
 	case !t.mayRun(to.open.SessionId):
 		return refusal(fsm.CodeWrongState)
-	case !slices.ContainsFunc(t.queues[op.Key], func(w *twinWaiter) bool { return w.session == to.open.SessionId }):
+	case !slices.ContainsFunc(t.queues[op.Key], func(w *modelWaiter) bool { return w.session == to.open.SessionId }):
 		return refusal(fsm.CodeWrongState)
 	case l.state == "transferring" && l.to == op.ToInstance:
-		return twinDone
+		return modelDone
 	}
 	l.state, l.by, l.to, l.changed, t.sessions[l.session].changed = "transferring", op.By, op.ToInstance, t.index, t.index
 	t.emit("lease.transferring %s %d %s", l.key, l.token, l.instance)
-	return twinDone
+	return modelDone
 }
 
-func (t *twin) mayRun(session string) bool { return len(t.sessions[session].marks) == 0 }
+func (t *model) mayRun(session string) bool { return len(t.sessions[session].marks) == 0 }
 
-func (t *twin) grant(key string, w *twinWaiter) *twinLease {
+func (t *model) grant(key string, w *modelWaiter) *modelLease {
 	t.tokens++
 	s := t.sessions[w.session]
 	s.changed = t.index
-	l := &twinLease{
+	l := &modelLease{
 		key: key, session: w.session, holder: w.holder, instance: s.open.InstanceId, state: "held",
 		token: t.tokens, granted: t.index, changed: t.index, delay: w.delay, asks: w.asks,
 	}
@@ -404,7 +404,7 @@ func (t *twin) grant(key string, w *twinWaiter) *twinLease {
 	return l
 }
 
-func (t *twin) serve(key, successor string) {
+func (t *model) serve(key, successor string) {
 	next := -1
 	for i, w := range t.queues[key] {
 		if t.mayRun(w.session) && successor != "" && t.sessions[w.session].open.InstanceId == successor {
@@ -424,11 +424,11 @@ func (t *twin) serve(key, successor string) {
 	}
 }
 
-func (t *twin) giveUp(l *twinLease) {
+func (t *model) giveUp(l *modelLease) {
 	t.endLease(l, map[string]string{"held": "released", "transferring": "moved", "revoked": "revoked"}[l.state], false)
 }
 
-func (t *twin) endLease(l *twinLease, reason string, lost bool) {
+func (t *model) endLease(l *modelLease, reason string, lost bool) {
 	t.ledger = append(t.ledger, fmt.Sprintf("%s %d %s %d-%d %s", l.key, l.token, l.instance, l.granted, t.index, reason))
 	t.emit("lease.ended %s %d %s %s", l.key, l.token, l.instance, reason)
 	if s := t.sessions[l.session]; s != nil {

@@ -11,14 +11,14 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// The rules of workers again, for the twin.
+// The rules of workers again, for the model.
 
-type twinWorker struct {
+type modelWorker struct {
 	op               *fsm.CreateWorker
 	state            string
 	start, keeps     bool
-	current, next    twinSource
-	history          []twinSource
+	current, next    modelSource
+	history          []modelSource
 	err, tags        string
 	attempt, driver  uint64
 	loaded           uint64
@@ -28,23 +28,23 @@ type twinWorker struct {
 	created, changed int64
 }
 
-type twinSource struct {
+type modelSource struct {
 	text, sha string
 	size      int64
 	by        string
 	at        int64
 }
 
-func (w *twinWorker) wanted() bool { return w != nil && (w.state == "running" || w.keeps) }
+func (w *modelWorker) wanted() bool { return w != nil && (w.state == "running" || w.keeps) }
 
-func (w *twinWorker) needs() string {
+func (w *modelWorker) needs() string {
 	if w.op.Runtime == "func" {
 		return "func:" + w.current.text
 	}
 	return w.op.Runtime
 }
 
-func twinTags(tags []*fsmpb.Label) string {
+func modelTags(tags []*fsmpb.Label) string {
 	var out []string
 	for _, l := range tags {
 		out = append(out, l.Key+"="+l.Value)
@@ -53,7 +53,7 @@ func twinTags(tags []*fsmpb.Label) string {
 }
 
 // gate refuses what the cluster doesn't know yet, and the name of the workers' group.
-func (t *twin) gate(op fsm.Op) *twinAnswer {
+func (t *model) gate(op fsm.Op) *modelResult {
 	newer, reserved := false, false
 	switch op := op.(type) {
 	case *fsm.CreateWorker, *fsm.StartWorker, *fsm.StopWorker, *fsm.ReloadWorker, *fsm.DeleteWorker, *fsm.SetWorkerTags, *fsm.BeginLoad, *fsm.FinishLoad, *fsm.FinishRun,
@@ -80,7 +80,7 @@ func (t *twin) gate(op fsm.Op) *twinAnswer {
 	return nil
 }
 
-func (t *twin) setVersion(op *fsm.SetVersion) *twinAnswer {
+func (t *model) setVersion(op *fsm.SetVersion) *modelResult {
 	if op.Version <= t.version {
 		return refusal(fsm.CodeWrongState)
 	}
@@ -93,14 +93,14 @@ func (t *twin) setVersion(op *fsm.SetVersion) *twinAnswer {
 		for _, id := range members {
 			t.leaveGroup(&fsm.LeaveGroup{Group: g.name, SessionId: id})
 		}
-		g.notes = map[string]*twinNotes{}
+		g.notes = map[string]*modelNotes{}
 	}
 	t.version = op.Version
 	t.emit("version.raised")
-	return twinDone
+	return modelDone
 }
 
-func (t *twin) runWorker(op fsm.Op) *twinAnswer {
+func (t *model) runWorker(op fsm.Op) *modelResult {
 	if op, ok := op.(*fsm.CreateWorker); ok {
 		return t.createWorker(op)
 	}
@@ -123,7 +123,7 @@ func (t *twin) runWorker(op fsm.Op) *twinAnswer {
 	case *fsm.FinishRun:
 		id = op.WorkerId
 	default:
-		panic(fmt.Sprintf("twin: %T", op))
+		panic(fmt.Sprintf("model: %T", op))
 	}
 	w := t.workers[id]
 	switch {
@@ -135,21 +135,21 @@ func (t *twin) runWorker(op fsm.Op) *twinAnswer {
 	return t.changeWorker(op, id, w)
 }
 
-func (t *twin) createWorker(op *fsm.CreateWorker) *twinAnswer {
+func (t *model) createWorker(op *fsm.CreateWorker) *modelResult {
 	if t.workers[op.WorkerId] != nil {
 		return refusal(fsm.CodeAlreadyExists)
 	}
 	if t.groups["workers"] == nil {
 		t.newGroup("workers").inputs = 1
 	}
-	src := twinSource{text: op.Source, sha: op.Sha256, by: op.By, at: t.stamp}
-	w := &twinWorker{op: op, state: "loading", start: op.Start, next: src, history: []twinSource{src}, tags: twinTags(op.Tags), attempt: 1, created: t.stamp}
+	src := modelSource{text: op.Source, sha: op.Sha256, by: op.By, at: t.stamp}
+	w := &modelWorker{op: op, state: "loading", start: op.Start, next: src, history: []modelSource{src}, tags: modelTags(op.Tags), attempt: 1, created: t.stamp}
 	t.tellWorker("created", w, "", "")
 	return t.putWorker(nil, w)
 }
 
 // putWorker replaces a record, and has the group follow.
-func (t *twin) putWorker(former, next *twinWorker) *twinAnswer {
+func (t *model) putWorker(former, next *modelWorker) *modelResult {
 	next.etag++
 	next.revision, next.changed = t.index, t.stamp
 	if next.wanted() && !former.wanted() {
@@ -157,10 +157,10 @@ func (t *twin) putWorker(former, next *twinWorker) *twinAnswer {
 	}
 	t.workers[next.op.WorkerId] = next
 	t.follow(former, next)
-	return &twinAnswer{total: next.etag}
+	return &modelResult{total: next.etag}
 }
 
-func (t *twin) follow(former, next *twinWorker) {
+func (t *model) follow(former, next *modelWorker) {
 	if !former.wanted() && !next.wanted() {
 		return
 	}
@@ -181,7 +181,7 @@ func (t *twin) follow(former, next *twinWorker) {
 	}
 }
 
-func (t *twin) tellWorker(verb string, w *twinWorker, instance, err string) {
+func (t *model) tellWorker(verb string, w *modelWorker, instance, err string) {
 	start := ""
 	if w.start {
 		start = "start"
@@ -189,15 +189,15 @@ func (t *twin) tellWorker(verb string, w *twinWorker, instance, err string) {
 	t.emit("worker.%s %s 0 %s %s %s %s", verb, fsm.WorkerKey(w.op.WorkerId), instance, w.state, start, err)
 }
 
-func (t *twin) runnerOf(id string) string {
+func (t *model) runnerOf(id string) string {
 	if l := t.leases[fsm.WorkerKey(id)]; l != nil && l.group == "workers" {
 		return l.instance
 	}
 	return ""
 }
 
-func (t *twin) changeWorker(op fsm.Op, id string, w *twinWorker) *twinAnswer {
-	same := &twinAnswer{total: w.etag}
+func (t *model) changeWorker(op fsm.Op, id string, w *modelWorker) *modelResult {
+	same := &modelResult{total: w.etag}
 	next := *w
 	switch op := op.(type) {
 	case *fsm.StartWorker:
@@ -237,10 +237,10 @@ func (t *twin) changeWorker(op fsm.Op, id string, w *twinWorker) *twinAnswer {
 			return refusal(fsm.CodeWrongState)
 		}
 		if op.Source != "" {
-			next.next = twinSource{text: op.Source, sha: op.Sha256, by: op.By, at: t.stamp}
+			next.next = modelSource{text: op.Source, sha: op.Sha256, by: op.By, at: t.stamp}
 			next.history = append(slices.Clone(w.history), next.next)
 			next.history = next.history[max(0, len(next.history)-32):]
-		} else if w.next == (twinSource{}) {
+		} else if w.next == (modelSource{}) {
 			next.next = w.current
 		}
 		next.state, next.keeps = "loading", w.state == "running"
@@ -253,7 +253,7 @@ func (t *twin) changeWorker(op fsm.Op, id string, w *twinWorker) *twinAnswer {
 		delete(t.groups["workers"].notes, id)
 		return same
 	case *fsm.SetWorkerTags:
-		if next.tags = twinTags(op.Tags); next.tags == w.tags {
+		if next.tags = modelTags(op.Tags); next.tags == w.tags {
 			return same
 		}
 	case *fsm.BeginLoad:
@@ -264,7 +264,7 @@ func (t *twin) changeWorker(op fsm.Op, id string, w *twinWorker) *twinAnswer {
 		case w.state != "loading":
 			return refusal(fsm.CodeWrongState)
 		case w.driver == op.Token:
-			return &twinAnswer{token: w.attempt, total: w.etag}
+			return &modelResult{token: w.attempt, total: w.etag}
 		}
 		next.attempt, next.driver = w.attempt+1, op.Token
 		a := t.putWorker(w, &next)
@@ -295,7 +295,7 @@ func (t *twin) changeWorker(op fsm.Op, id string, w *twinWorker) *twinAnswer {
 	return t.putWorker(w, &next)
 }
 
-func (t *twin) finishLoad(op *fsm.FinishLoad, next *twinWorker) {
+func (t *model) finishLoad(op *fsm.FinishLoad, next *modelWorker) {
 	driver := ""
 	if l := t.leases[fsm.LoadKey(op.WorkerId)]; l != nil && l.token == next.driver {
 		driver = l.instance
@@ -314,7 +314,7 @@ func (t *twin) finishLoad(op *fsm.FinishLoad, next *twinWorker) {
 	next.history = append(slices.Clone(next.history[:len(next.history)-1]), next.current)
 	starts := next.start && !next.keeps
 	next.state = map[bool]string{true: "running", false: "stopped"}[next.start || next.keeps]
-	next.next, next.err, next.start, next.keeps = twinSource{}, "", false, false
+	next.next, next.err, next.start, next.keeps = modelSource{}, "", false, false
 	t.tellWorker("loaded", next, driver, "")
 	if starts {
 		t.tellWorker("started", next, "", "")
@@ -322,17 +322,17 @@ func (t *twin) finishLoad(op *fsm.FinishLoad, next *twinWorker) {
 	t.forgetRun(op.WorkerId)
 }
 
-func (t *twin) forgetRun(id string) {
+func (t *model) forgetRun(id string) {
 	n := t.groups["workers"].note(id)
 	n.failed, n.failures = "", 0
 }
 
 // keeps tells whether notes of a workload are kept.
-func (t *twin) keeps(g *twinGroup, workload string) bool {
+func (t *model) keeps(g *modelGroup, workload string) bool {
 	return g.name != "workers" || t.version < 3 || t.workers[workload] != nil
 }
 
-func (t *twin) dumpWorkers() (out []string) {
+func (t *model) dumpWorkers() (out []string) {
 	for _, id := range slices.Sorted(maps.Keys(t.workers)) {
 		w := t.workers[id]
 		out = append(out, fmt.Sprintf("worker %s %s start=%v keeps=%v %v %v %v err=%s tags=%s %d %d %d %d %d %d at %d, %d %d",
@@ -342,14 +342,14 @@ func (t *twin) dumpWorkers() (out []string) {
 }
 
 func dumpWorkers(v *fsm.View) (out []string) {
-	source := func(s *fsm.Source) twinSource {
+	source := func(s *fsm.Source) modelSource {
 		if s == nil {
-			return twinSource{}
+			return modelSource{}
 		}
-		return twinSource{s.Text, s.SHA256, s.Size, s.By, s.At}
+		return modelSource{s.Text, s.SHA256, s.Size, s.By, s.At}
 	}
 	for w := range v.Workers("") {
-		var history []twinSource
+		var history []modelSource
 		for i := range w.History {
 			history = append(history, source(&w.History[i]))
 		}

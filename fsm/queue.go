@@ -14,7 +14,7 @@ type Waiter struct {
 	Revision  uint64 // order: (Revision, Position)
 	Position  uint32
 
-	asks asks
+	refs acquireRefs
 }
 
 // queue is who waits for one key, first come first. Values are appended beyond
@@ -27,9 +27,9 @@ type queue struct {
 // enqueue gives (session, holder) a place in the queue of key. One that has a
 // place keeps it.
 func (s *State) enqueue(sess *Session, op *Acquire) error {
-	if w := s.placeOf(sess, op.Key, op.Holder); w != nil {
-		s.got = place{w.Key, w.SessionID, w.Holder}
-		s.askAgain(sess, s.got, op.Ask)
+	if w := s.findWaiter(sess, op.Key, op.Holder); w != nil {
+		s.acquired = claim{w.Key, w.SessionID, w.Holder}
+		s.addRef(sess, s.acquired, op.Ask)
 		return nil
 	}
 	if s.waiters >= MaxWaiters {
@@ -38,21 +38,21 @@ func (s *State) enqueue(sess *Session, op *Acquire) error {
 	if n := s.queueLen(op.Key); n >= MaxWaitersPerKey {
 		return Errorf(CodeOverloaded, "%d waiters are queued for the key, no more are taken", n)
 	}
-	s.places++
+	s.lastOrder++
 	w := &Waiter{
 		Key:       strings.Clone(op.Key),
 		SessionID: sess.ID,
 		Holder:    strings.Clone(op.Holder),
 		LockDelay: time.Duration(op.LockDelayMs) * time.Millisecond,
 		Revision:  s.cluster.revision,
-		Position:  s.places,
-		asks:      asksOf(op.Ask),
+		Position:  s.lastOrder,
+		refs:      refsOf(op.Ask),
 	}
 	q := s.queue(w.Key)
 	q.waiters = append(q.waiters, w)
 	s.waiters++
-	s.own(sess).addWait(w.Key, 1)
-	s.got = place{w.Key, w.SessionID, w.Holder}
+	s.mutableSession(sess).addWait(w.Key, 1)
+	s.acquired = claim{w.Key, w.SessionID, w.Holder}
 	s.touch(topic{kind: topicQueue, name: w.Key})
 	return nil
 }
@@ -79,7 +79,7 @@ func (t *tables) queueLen(key string) int {
 }
 
 // placeOf returns the place of (session, holder) in the queue of key, nil if it has none.
-func (t *tables) placeOf(sess *Session, key, holder string) *Waiter {
+func (t *tables) findWaiter(sess *Session, key, holder string) *Waiter {
 	if sess.waitsFor(key) == 0 {
 		return nil
 	}
@@ -117,12 +117,12 @@ func (s *State) setQueue(key string, waiters []*Waiter) {
 
 // leaveQueue takes the place of (session, holder) away; false if it has none.
 func (s *State) leaveQueue(sess *Session, key, holder string) bool {
-	place := s.placeOf(sess, key, holder)
+	place := s.findWaiter(sess, key, holder)
 	if place == nil {
 		return false
 	}
 	s.dequeue(place.Key, func(w *Waiter) bool { return w == place })
-	s.own(sess).addWait(place.Key, -1)
+	s.mutableSession(sess).addWait(place.Key, -1)
 	return true
 }
 
@@ -166,7 +166,7 @@ func (s *State) popWaiter(key, successor string) (*Waiter, *Session) {
 	}
 	s.setQueue(key, rest)
 	s.waiters--
-	sess = s.own(sess)
+	sess = s.mutableSession(sess)
 	sess.addWait(key, -1)
 	return w, sess
 }

@@ -23,7 +23,7 @@ type Recovery struct {
 // It is not a command, because it must never reach a running cluster: the result
 // starts a new log as a snapshot.
 func (s *State) Recover(index uint64, r Recovery) error {
-	if err := first(id("cluster_id", r.ClusterID), id("node_id", r.NodeID), checkTokenFloor(r.TokenFloor)); err != nil {
+	if err := first(checkID("cluster_id", r.ClusterID), checkID("node_id", r.NodeID), checkTokenFloor(r.TokenFloor)); err != nil {
 		return err
 	}
 	if s.cluster.id == "" || index <= s.cluster.revision {
@@ -60,7 +60,7 @@ func (s *State) Recover(index uint64, r Recovery) error {
 
 // resumeGrants ends the bar and serves the queues, in the order of their keys.
 func (s *State) resumeGrants(op *ResumeGrants) error {
-	if err := s.otherTerm(op.Term); err != nil {
+	if err := s.checkTerm(op.Term); err != nil {
 		return err
 	}
 	if s.cluster.grantBar == 0 {
@@ -75,6 +75,6 @@ func (s *State) resumeGrants(op *ResumeGrants) error {
 	return nil
 }
 
-func (s *State) whyBarred() string {
+func (s *State) grantBarMessage() string {
 	return fmt.Sprintf("the cluster was recovered and grants no lease until a leader has served for %v, because former holders may still be running", s.cluster.grantBar)
 }

@@ -14,7 +14,7 @@ import (
 
 const clockFloor = 1_800_000_000_000_000 // microseconds in 2027
 
-func (l *logbook) recover(r fsm.Recovery) {
+func (l *testLog) recover(r fsm.Recovery) {
 	l.t.Helper()
 	l.index += 2 // the last entry need not be a command
 	r.ClusterID, r.NodeID, r.Stamp = "c2", "n1", l.stamp
@@ -26,7 +26,7 @@ func (l *logbook) recover(r fsm.Recovery) {
 }
 
 // recoveredLog has every field that state version 5 added to snapshots.
-func recoveredLog(t testing.TB) *logbook {
+func recoveredLog(t testing.TB) *testLog {
 	l := richLog(t)
 	l.recover(fsm.Recovery{TokenFloor: clockFloor})
 	return l
@@ -34,7 +34,7 @@ func recoveredLog(t testing.TB) *logbook {
 
 func TestInitCluster_TokenFloor(t *testing.T) {
 	for floor, want := range map[uint64]uint64{0: 1<<40 + 1, 5: 1<<40 + 1, 2 << 40: 2<<40 + 1, clockFloor: clockFloor + 1} {
-		l := &logbook{t: t, state: fsm.NewState(), term: 1}
+		l := &testLog{t: t, state: fsm.NewState(), term: 1}
 		l.refused(&fsm.InitCluster{ClusterId: "c1", Version: 4, TokenFloor: clockFloor}, fsm.ErrInvalidArgument)
 		l.refused(&fsm.InitCluster{ClusterId: "c1", Version: 5, TokenFloor: 1 << 53}, fsm.ErrInvalidArgument)
 		l.done(&fsm.InitCluster{ClusterId: "c1", Version: 5, TokenFloor: floor})
@@ -103,7 +103,7 @@ func TestRecover_AssumeDead(t *testing.T) {
 // No lease passes to a waiter or successor while the sessions end, and what does
 // not depend on a session stays.
 func TestRecover_KeepsGroupsAndWorkers(t *testing.T) {
-	for name, l := range map[string]*logbook{"groups": richGroupLog(t), "workers": richWorkerLog(t)} {
+	for name, l := range map[string]*testLog{"groups": richGroupLog(t), "workers": richWorkerLog(t)} {
 		before := l.state.View()
 		l.recover(fsm.Recovery{TokenFloor: clockFloor})
 		v := l.state.View()
@@ -160,7 +160,7 @@ func TestSnapshot_GoldenV5(t *testing.T) {
 }
 
 // from applies a command with a sequence number.
-func (l *logbook) from(node string, boot, seq uint64, op fsm.Op) *fsm.Result {
+func (l *testLog) from(node string, boot, seq uint64, op fsm.Op) *fsm.Result {
 	cmd := fsm.NewCommand(op)
 	cmd.Seq = seq
 	return l.batch(&fsm.Proposal{NodeId: node, Boot: boot, Commands: []*fsm.Command{cmd}}).Proposals[0].Results[0]
@@ -168,7 +168,7 @@ func (l *logbook) from(node string, boot, seq uint64, op fsm.Op) *fsm.Result {
 
 // replace adds a node, has it hold a lease and removes it. Some nodes are removed
 // before their session ends, propose afterwards, restart, or never propose as members.
-func (l *logbook) replace(i int) {
+func (l *testLog) replace(i int) {
 	id := fmt.Sprintf("%04d", i)
 	node, remove := "n-"+id, &fsm.RecordMember{NodeId: "n-" + id, Change: fsm.MemberRemoved}
 	l.done(&fsm.RecordMember{NodeId: node, Change: fsm.MemberAdded})
@@ -189,8 +189,8 @@ func (l *logbook) replace(i int) {
 	}
 }
 
-func TestRemovedMembers_StateLevelsOff(t *testing.T) {
-	l := newLogbook(t)
+func TestRemovedMembers_StateIsBounded(t *testing.T) {
+	l := newTestLog(t)
 	l.done(&fsm.SetVersion{Version: 5})
 	records := func() (n int) { // without the two rings, which have a fixed size
 		for _, r := range splitSnapshot(t, snapshotBytes(t, l.state.View())) {
@@ -212,8 +212,8 @@ func TestRemovedMembers_StateLevelsOff(t *testing.T) {
 	}
 }
 
-func TestRemovedMembers_KeepSessionAndAnswers(t *testing.T) {
-	l := newLogbook(t)
+func TestRemovedMembers_KeepSessionAndResults(t *testing.T) {
+	l := newTestLog(t)
 	l.done(&fsm.SetVersion{Version: 5})
 	l.done(&fsm.RecordMember{NodeId: "idle", Change: fsm.MemberAdded})
 	l.from("idle", 3, 1, &fsm.Revoke{Key: "k", Token: 1})

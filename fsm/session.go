@@ -46,11 +46,11 @@ type Session struct {
 	Drain           *Mark // nil = not draining
 	Cordon          *Mark // nil = not cordoned
 
-	leases *leaseTree      // held, transferring and revoked, by key; nil = none
-	waits  *tree[int]      // places in queues, by key; nil = none
-	coming *tree[struct{}] // keys of which a group named it the successor; nil = none
-	groups []string        // that its instance is a member of, sorted; replaced on change
-	epoch  uint64          // in which the State may still change it
+	leases      *leaseTree      // held, transferring and revoked, by key; nil = none
+	waits       *tree[int]      // places in queues, by key; nil = none
+	successions *tree[struct{}] // keys of which a group named it the successor; nil = none
+	groups      []string        // that its instance is a member of, sorted; replaced on change
+	epoch       uint64          // in which the State may still change it
 }
 
 // Draining reports whether the instance drains.
@@ -101,7 +101,7 @@ func (s *Session) setLease(l *Lease) {
 }
 
 // own returns the session as a copy that no View sees, made once per epoch.
-func (s *State) own(sess *Session) *Session {
+func (s *State) mutableSession(sess *Session) *Session {
 	if sess.epoch == s.epoch {
 		return sess
 	}
@@ -113,23 +113,23 @@ func (s *State) own(sess *Session) *Session {
 	if c.waits != nil {
 		c.waits = c.waits.IsoCopy()
 	}
-	if c.coming != nil {
-		c.coming = c.coming.IsoCopy()
+	if c.successions != nil {
+		c.successions = c.successions.IsoCopy()
 	}
 	s.sessions.Set(c.ID, &c)
 	return &c
 }
 
 // changed returns the session to change, with a change to one of its leases noted.
-func (s *State) changed(sess *Session) *Session {
-	sess = s.own(sess)
+func (s *State) markLeasesChanged(sess *Session) *Session {
+	sess = s.mutableSession(sess)
 	sess.ChangedRevision = s.cluster.revision
 	s.touch(topic{kind: topicSession, name: sess.ID})
 	return sess
 }
 
 // live returns the session of that ID. Whether it ended or never was makes no difference.
-func (s *State) live(id string) (*Session, error) {
+func (s *State) liveSession(id string) (*Session, error) {
 	sess, ok := s.sessions.Get(id)
 	if !ok {
 		return nil, Errorf(CodeSessionExpired, "the session is not live: open a new one")
@@ -138,9 +138,9 @@ func (s *State) live(id string) (*Session, error) {
 }
 
 // joinOrder sorts instances by (revision, position) of their opening.
-func joinOrder(o *Opening) string { return placeOrder(EventID{o.Revision, o.Position}) }
+func joinOrder(o *Opening) string { return orderKey(EventID{o.Revision, o.Position}) }
 
-func placeOrder(id EventID) string {
+func orderKey(id EventID) string {
 	var b [12]byte
 	binary.BigEndian.PutUint64(b[:], id.Revision)
 	binary.BigEndian.PutUint32(b[8:], id.Position)
@@ -180,8 +180,8 @@ func (s *State) openSession(op *OpenSession, r *Result) error {
 		sess, _ := s.sessions.Get(id)
 		s.endSession(sess, EndRestarted)
 	}
-	s.places++
-	sess := &Session{Opening: openingOf(op, s.stamp, s.cluster.revision, s.places), epoch: s.epoch}
+	s.lastOrder++
+	sess := &Session{Opening: openingOf(op, s.stamp, s.cluster.revision, s.lastOrder), epoch: s.epoch}
 	s.addSession(sess)
 	s.emit(Event{Type: EventSessionOpened, Who: sess.Identity})
 	s.touch(topic{kind: topicSession, name: sess.ID})
@@ -256,7 +256,7 @@ func (s *State) addSession(sess *Session) {
 }
 
 func (s *State) closeSession(op *CloseSession) error {
-	sess, err := s.live(op.SessionId)
+	sess, err := s.liveSession(op.SessionId)
 	if err != nil {
 		return err
 	}
@@ -265,10 +265,10 @@ func (s *State) closeSession(op *CloseSession) error {
 }
 
 func (s *State) expireSession(op *ExpireSession) error {
-	if err := s.otherTerm(op.Term); err != nil {
+	if err := s.checkTerm(op.Term); err != nil {
 		return err
 	}
-	sess, err := s.live(op.SessionId)
+	sess, err := s.liveSession(op.SessionId)
 	if err != nil {
 		return err
 	}
@@ -301,7 +301,7 @@ func (s *State) endSession(sess *Session, reason EndReason) {
 			s.dequeue(key, func(w *Waiter) bool { return w.SessionID == sess.ID })
 		}
 	}
-	if len(sess.groups) > 0 || sess.coming != nil {
+	if len(sess.groups) > 0 || sess.successions != nil {
 		s.leaveAll(sess)
 	}
 	if sess.leases != nil {

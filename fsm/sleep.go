@@ -9,7 +9,7 @@ func checkRecordSleep(op *RecordSleep) error {
 	if op.SleptNs <= 0 {
 		return invalid("slept", "must be above 0")
 	}
-	return first(key(op.Key), number("token", op.Token), id("instance_id", op.InstanceId))
+	return first(checkKey(op.Key), checkNonZero("token", op.Token), checkID("instance_id", op.InstanceId))
 }
 
 // recordSleep notes the sleep beside the grant, which may have ended meanwhile.

@@ -54,7 +54,7 @@ func (l *loader) add(rec *fsmpb.Record) error {
 	case *fsmpb.Record_Result:
 		return l.result(r.Result)
 	case *fsmpb.Record_Keyed:
-		return l.keyed(r.Keyed)
+		return l.idempotencyRecord(r.Keyed)
 	case *fsmpb.Record_Event:
 		return l.event(r.Event)
 	case *fsmpb.Record_Ledger:
@@ -69,7 +69,7 @@ var (
 )
 
 // in checks that records come kind by kind and, within a kind, by rising keys.
-func (l *loader) in(kind int, key string) error {
+func (l *loader) checkOrder(kind int, key string) error {
 	switch {
 	case key == "":
 		return errors.New("a record without a key")
@@ -98,7 +98,7 @@ func (l *loader) cluster(r *fsmpb.ClusterRecord) error {
 }
 
 func (l *loader) session(r *fsmpb.SessionRecord) error {
-	if err := l.in(recSession, r.GetOpen().GetSessionId()); err != nil {
+	if err := l.checkOrder(recSession, r.GetOpen().GetSessionId()); err != nil {
 		return err
 	}
 	sess := sessionOf(r)
@@ -137,7 +137,7 @@ func (l *loader) key(k string) string {
 }
 
 func (l *loader) lease(r *LeaseRecord) error {
-	if err := l.in(recLease, r.Key); err != nil {
+	if err := l.checkOrder(recLease, r.Key); err != nil {
 		return err
 	}
 	if r.State < fsmpb.LeaseState(Held) || r.State > fsmpb.LeaseState(Barred) {
@@ -166,7 +166,7 @@ func (l *loader) waiter(r *fsmpb.WaiterRecord) error {
 		if !(EventID{w.Revision, w.Position}).Less(EventID{r.Revision, r.Position}) {
 			return errOrder
 		}
-	} else if err := l.in(recWaiter, r.Key); err != nil {
+	} else if err := l.checkOrder(recWaiter, r.Key); err != nil {
 		return err
 	}
 	w := waiterOf(r)
@@ -187,7 +187,7 @@ func (l *loader) waiter(r *fsmpb.WaiterRecord) error {
 }
 
 func (l *loader) clientRecord(r *fsmpb.ClientRecord) error {
-	if err := l.in(recClient, r.NodeId); err != nil {
+	if err := l.checkOrder(recClient, r.NodeId); err != nil {
 		return err
 	}
 	l.client = &client{nodeID: r.NodeId, boot: r.Boot, lowWater: r.LowWater, retired: r.RemovedRevision, epoch: l.s.epoch}
@@ -205,13 +205,13 @@ func (l *loader) result(r *fsmpb.SeqResult) error {
 	if l.s.defects.ResultsForgotten {
 		return nil
 	}
-	m := rememberedOf(r)
+	m := cachedResultOf(r)
 	l.client.results = append(l.client.results, &m)
 	return nil
 }
 
-func (l *loader) keyed(r *fsmpb.KeyedRecord) error {
-	k := &l.s.keyed
+func (l *loader) idempotencyRecord(r *fsmpb.KeyedRecord) error {
+	k := &l.s.idempotency
 	if n := len(k.order); n > 0 && !(EventID{k.order[n-1].revision, k.order[n-1].position}).Less(EventID{r.Revision, r.Position}) {
 		return errOrder
 	}
@@ -222,13 +222,13 @@ func (l *loader) keyed(r *fsmpb.KeyedRecord) error {
 	if _, twice := k.byKey.Get(r.Key); twice {
 		return errOrder
 	}
-	k.add(&keyedEntry{
+	k.add(&idempotencyEntry{
 		key:      r.Key,
 		hash:     r.Hash,
 		elapsed:  time.Duration(r.ElapsedNs),
 		revision: r.Revision,
 		position: r.Position,
-		answer:   rememberedOf(r.Result),
+		cached:   cachedResultOf(r.Result),
 	})
 	return nil
 }

@@ -39,9 +39,9 @@ func (v *View) writeRecords(put func(*fsmpb.Record)) {
 		}
 		return true
 	})
-	for _, e := range v.keyed.order {
+	for _, e := range v.idempotency.order {
 		put(&fsmpb.Record{Record: &fsmpb.Record_Keyed{Keyed: &fsmpb.KeyedRecord{
-			Key: e.key, Hash: e.hash, ElapsedNs: int64(e.elapsed), Revision: e.revision, Position: e.position, Result: e.answer.record(),
+			Key: e.key, Hash: e.hash, ElapsedNs: int64(e.elapsed), Revision: e.revision, Position: e.position, Result: e.cached.record(),
 		}}})
 	}
 
@@ -172,7 +172,7 @@ func (l *Lease) fill(r *LeaseRecord) {
 	r.InstanceId = l.Who.InstanceID
 	r.NodeId = l.Who.NodeID
 	r.Name = l.Who.Name
-	r.Asks = l.asks
+	r.Asks = l.refs
 	r.Group = l.Group
 	r.Stuck = l.Stuck.record()
 }
@@ -193,7 +193,7 @@ func LeaseOf(r *LeaseRecord) *Lease {
 		Note:             noteOf(r.GetBy(), r.GetReason(), r.GetSuccessor()),
 		Group:            r.GetGroup(),
 		Stuck:            stuckOf(r.GetStuck()),
-		asks:             r.GetAsks(),
+		refs:             r.GetAsks(),
 	}
 }
 
@@ -205,7 +205,7 @@ func (w *Waiter) record() *fsmpb.WaiterRecord {
 		LockDelayMs: w.LockDelay.Milliseconds(),
 		Revision:    w.Revision,
 		Position:    w.Position,
-		Asks:        w.asks,
+		Asks:        w.refs,
 	}
 }
 
@@ -217,25 +217,25 @@ func waiterOf(r *fsmpb.WaiterRecord) *Waiter {
 		LockDelay: milliseconds(r.LockDelayMs),
 		Revision:  r.Revision,
 		Position:  r.Position,
-		asks:      r.Asks,
+		refs:      r.Asks,
 	}
 }
 
-func (m *remembered) record() *fsmpb.SeqResult {
+func (m *cachedResult) record() *fsmpb.SeqResult {
 	return &fsmpb.SeqResult{
 		Seq:            m.seq,
 		Result:         m.result,
-		AcquireKey:     m.got.key,
-		AcquireSession: m.got.session,
-		AcquireHolder:  m.got.holder,
+		AcquireKey:     m.acquired.key,
+		AcquireSession: m.acquired.session,
+		AcquireHolder:  m.acquired.holder,
 	}
 }
 
-func rememberedOf(r *fsmpb.SeqResult) remembered {
-	return remembered{
-		seq:    r.GetSeq(),
-		result: r.GetResult(),
-		got:    place{r.GetAcquireKey(), r.GetAcquireSession(), r.GetAcquireHolder()},
+func cachedResultOf(r *fsmpb.SeqResult) cachedResult {
+	return cachedResult{
+		seq:      r.GetSeq(),
+		result:   r.GetResult(),
+		acquired: claim{r.GetAcquireKey(), r.GetAcquireSession(), r.GetAcquireHolder()},
 	}
 }
 

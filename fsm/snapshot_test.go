@@ -23,8 +23,8 @@ import (
 )
 
 // richLog has a record of every kind with, together, every field of each set.
-func richLog(t testing.TB) *logbook {
-	l := newLogbook(t)
+func richLog(t testing.TB) *testLog {
+	l := newTestLog(t)
 	l.term = 3
 	l.done(&fsm.RecordLeader{NodeId: "n1", Term: 3})
 	a := openNode("a")
@@ -336,7 +336,7 @@ func (w *failingWriter) Write(p []byte) (int, error) {
 
 // The rings leave their oldest, and a reader that is too far behind is told.
 func TestEvents_Ring(t *testing.T) {
-	l := newLogbook(t)
+	l := newTestLog(t)
 	l.open("a")
 	if _, ok := l.state.View().Events(fsm.EventID{}); !ok {
 		t.Error("nothing has left the ring yet")
@@ -384,7 +384,7 @@ func TestEvents_Ring(t *testing.T) {
 }
 
 func TestHistory(t *testing.T) {
-	l := newLogbook(t)
+	l := newTestLog(t)
 	l.open("a")
 	grant := func(key string, held, gap int64) {
 		l.stamp += gap * second

@@ -9,19 +9,19 @@ import (
 
 // tables is all that is replicated. State changes it, View is a copy of it.
 type tables struct {
-	cluster   cluster
-	sessions  tree[*Session]
-	instances tree[string] // instance ID → session ID
-	joined    tree[string] // order of joining → session ID, instances only
-	nodes     tree[string] // node ID and boot → session ID of a node's own sessions
-	leases    leaseTree
-	queues    tree[*queue] // never an empty queue
-	waiters   int          // in all queues
-	clients   tree[*client]
-	keyed     keyed
-	events    ring[Event]
-	ledger    ring[LedgerEntry]
-	sharding
+	cluster     cluster
+	sessions    tree[*Session]
+	instances   tree[string] // instance ID → session ID
+	joined      tree[string] // order of joining → session ID, instances only
+	nodes       tree[string] // node ID and boot → session ID of a node's own sessions
+	leases      leaseTree
+	queues      tree[*queue] // never an empty queue
+	waiters     int          // in all queues
+	clients     tree[*client]
+	idempotency idempotencyTable
+	events      ring[Event]
+	ledger      ring[LedgerEntry]
+	groupTables
 	jobTables
 	workerTables
 }
@@ -53,14 +53,14 @@ type State struct {
 	epoch   uint64
 
 	// Of the entry being applied.
-	term     uint64
-	stamp    int64
-	position uint32 // of the last event
-	places   uint32 // of the last waiter, session or keyed command
-	outcome  *Outcome
-	touched  []topic  // what changed, for watchers
-	got      place    // what the present command got, if it is an acquire
-	ending   *Session // whose leases are being ended
+	term      uint64
+	stamp     int64
+	position  uint32 // of the last event
+	lastOrder uint32 // of the last waiter, session or keyed command
+	outcome   *Outcome
+	touched   []topic  // what changed, for watchers
+	acquired  claim    // what the present command got, if it is an acquire
+	ending    *Session // whose leases are being ended
 }
 
 // Option sets up a State.
@@ -93,8 +93,8 @@ func (s *State) View() *View {
 	v.leases = *s.leases.IsoCopy()
 	v.queues = *s.queues.IsoCopy()
 	v.clients = *s.clients.IsoCopy()
-	v.keyed.byKey = *s.keyed.byKey.IsoCopy()
-	s.sharding.copyFor(&v.sharding)
+	v.idempotency.byKey = *s.idempotency.byKey.IsoCopy()
+	s.groupTables.copyFor(&v.groupTables)
 	s.jobTables.copyFor(&v.jobTables)
 	s.workerTables.copyFor(&v.workerTables)
 	return v
@@ -135,7 +135,7 @@ func (s *State) Apply(index, term uint64, b *Batch) *Outcome {
 }
 
 func (s *State) begin(index, term uint64, stamp int64) {
-	s.cluster.revision, s.term, s.position, s.places = index, term, 0, 0
+	s.cluster.revision, s.term, s.position, s.lastOrder = index, term, 0, 0
 	s.outcome = &Outcome{Revision: index}
 	s.touched = s.touched[:0]
 	if stamp != 0 {
@@ -143,7 +143,7 @@ func (s *State) begin(index, term uint64, stamp int64) {
 			s.cluster.elapsed += time.Duration(step)
 		}
 		s.cluster.lastStamp = stamp
-		s.keyed.forget(s.cluster.elapsed)
+		s.idempotency.expire(s.cluster.elapsed)
 	}
 	s.stamp = stamp
 }
@@ -281,7 +281,7 @@ func (s *State) dispatchWorker(op Op, r *Result) error {
 // otherTerm refuses a leader's decision under any term but its own: what was
 // left over from an earlier reign must not hit what a leader in between has
 // renewed.
-func (s *State) otherTerm(term uint64) error {
+func (s *State) checkTerm(term uint64) error {
 	if term == s.term || s.defects.ExpiryWithoutTerm {
 		return nil
 	}
@@ -315,7 +315,7 @@ func (s *State) setVersion(op *SetVersion) error {
 }
 
 func (s *State) recordLeader(op *RecordLeader) error {
-	if err := s.otherTerm(op.Term); err != nil {
+	if err := s.checkTerm(op.Term); err != nil {
 		return err
 	}
 	if s.cluster.leaderID == op.NodeId && s.cluster.leaderTerm == op.Term {

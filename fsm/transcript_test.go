@@ -43,7 +43,7 @@ func TestTranscript(t *testing.T) {
 }
 
 func transcribe(t *testing.T, text string) string {
-	l := &logbook{t: t, state: fsm.NewState(), term: 1, stamp: 1_700_000_000 * second}
+	l := &testLog{t: t, state: fsm.NewState(), term: 1, stamp: 1_700_000_000 * second}
 	l.done(&fsm.InitCluster{ClusterId: "c1", Version: 1})
 	var out strings.Builder
 	var pending []string
@@ -104,7 +104,7 @@ func nextIsJoined(lines []string) bool {
 	return false
 }
 
-func runLines(l *logbook, lines []string, out *strings.Builder) {
+func runLines(l *testLog, lines []string, out *strings.Builder) {
 	p := &fsm.Proposal{NodeId: "n1", Boot: 1}
 	for _, line := range lines {
 		p.Commands = append(p.Commands, parseCommand(l, p, line))
@@ -144,7 +144,7 @@ func resultLine(r *fsm.Result) string {
 
 // words of a line: the verb, key=value pairs and flags.
 type words struct {
-	l     *logbook
+	l     *testLog
 	pairs map[string]string
 	flags map[string]bool
 }
@@ -178,7 +178,7 @@ func (w words) token() uint64 {
 	return 0
 }
 
-func parseCommand(l *logbook, p *fsm.Proposal, line string) *fsm.Command {
+func parseCommand(l *testLog, p *fsm.Proposal, line string) *fsm.Command {
 	fields := strings.Fields(line)
 	w := words{l: l, pairs: map[string]string{}, flags: map[string]bool{}}
 	for _, f := range fields[1:] {

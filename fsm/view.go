@@ -158,7 +158,7 @@ func (v *View) WaiterCount(key string) int { return v.queueLen(key) }
 // Waiting reports whether (session, holder) has a place in the queue of key.
 func (v *View) Waiting(key, sessionID, holder string) bool {
 	s, ok := v.sessions.Get(sessionID)
-	return ok && v.placeOf(s, key, holder) != nil
+	return ok && v.findWaiter(s, key, holder) != nil
 }
 
 // ClientBoot returns the newest boot of the node that has proposed, 0 if none has.

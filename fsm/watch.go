@@ -162,9 +162,9 @@ func (w *watchers) wake(touched []topic, changed bool) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.ring(topic{kind: topicAll})
+	w.notify(topic{kind: topicAll})
 	for _, t := range touched {
-		w.ring(t)
+		w.notify(t)
 	}
 }
 
@@ -172,11 +172,11 @@ func (w *watchers) wakeAll() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for t := range w.by {
-		w.ring(t)
+		w.notify(t)
 	}
 }
 
-func (w *watchers) ring(t topic) {
+func (w *watchers) notify(t topic) {
 	for ch := range w.by[t] {
 		select {
 		case ch <- struct{}{}:

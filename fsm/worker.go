@@ -116,7 +116,7 @@ func (w *Worker) spec() *Spec {
 }
 
 // again is the source that a reload without one loads.
-func (w *Worker) again() Source {
+func (w *Worker) reloadSource() Source {
 	if w.Next != nil {
 		return *w.Next
 	}

@@ -20,7 +20,7 @@ func (s *State) putWorker(former, next *Worker, r *Result) {
 	}
 	s.workerBytes += next.size() - former.size()
 	s.touchWorker(next)
-	s.want(former, next)
+	s.syncWorkerGroup(former, next)
 	r.Total = next.Etag
 }
 
@@ -29,7 +29,7 @@ func (s *State) dropWorker(w *Worker) {
 	s.loading.Delete(w.ID)
 	s.workerBytes -= w.size()
 	s.touchWorker(w)
-	s.want(w, nil)
+	s.syncWorkerGroup(w, nil)
 	g, _ := s.groups.Get(WorkersGroup)
 	if g.state(w.ID) != noState {
 		s.setState(g, &workloadState{key: w.ID})
@@ -42,7 +42,7 @@ func (s *State) touchWorker(w *Worker) {
 }
 
 // roomForBytes refuses a record that would make all of them together too large.
-func (s *State) roomForBytes(former, next *Worker) error {
+func (s *State) checkWorkerCapacity(former, next *Worker) error {
 	if n := next.size() - former.size(); n > 0 && s.workerBytes+n > maxAllWorkers {
 		return Errorf(CodeOverloaded, "the workers have %d bytes, no more are taken", s.workerBytes)
 	}
@@ -50,17 +50,17 @@ func (s *State) roomForBytes(former, next *Worker) error {
 }
 
 // want keeps the group in step with a record that changed, is new or is gone.
-func (s *State) want(former, next *Worker) {
+func (s *State) syncWorkerGroup(former, next *Worker) {
 	was, is := former != nil && former.Wanted(), next != nil && next.Wanted()
 	if !was && !is {
 		return
 	}
 	g, _ := s.groups.Get(WorkersGroup)
 	if !is {
-		g = s.raise(g)
+		g = s.raiseInputs(g)
 		g.derived.Delete(former.ID)
 		g.wanted = g.derived.Len()
-		s.tellKey(WorkerKey(former.ID), g, noteOf(ByGroup, "unwanted", ""))
+		s.requestStopByKey(WorkerKey(former.ID), g, noteOf(ByGroup, "unwanted", ""))
 		return
 	}
 	spec := next.spec()
@@ -70,15 +70,15 @@ func (s *State) want(former, next *Worker) {
 			return
 		}
 	}
-	g = s.raise(g)
+	g = s.raiseInputs(g)
 	g.derived.Set(next.ID, spec)
 	g.wanted = g.derived.Len()
-	s.tellUndeclared(g, spec)
+	s.stopIfUndeclared(g, spec)
 }
 
 // tellUndeclared asks the owner of a worker to stop it if it doesn't provide
 // what the worker needs now.
-func (s *State) tellUndeclared(g *group, spec *Spec) {
+func (s *State) stopIfUndeclared(g *group, spec *Spec) {
 	l, ok := s.leases.Get(WorkloadKey(g.Name, spec.Key))
 	if !ok || l.Group != g.Name {
 		return
@@ -88,12 +88,12 @@ func (s *State) tellUndeclared(g *group, spec *Spec) {
 		return
 	}
 	if m, member := g.memberOf(sess); member && !m.Declares(spec) {
-		s.tell(l, noteOf(ByGroup, "undeclared", ""))
+		s.requestStop(l, noteOf(ByGroup, "undeclared", ""))
 	}
 }
 
 // forgetRun clears what was noted of failed runs: what runs next is begun anew.
-func (s *State) forgetRun(id string) {
+func (s *State) clearRunFailure(id string) {
 	g, _ := s.groups.Get(WorkersGroup)
 	if next := g.stateOf(id); next.failure != nil {
 		next.failure = nil
@@ -108,17 +108,17 @@ func (s *State) reserveWorkers() {
 	if !known {
 		return
 	}
-	g = s.raise(g)
-	own := g.own()
+	g = s.raiseInputs(g)
+	own := g.ownCatalog()
 	g.Put, g.By, g.CatalogHash, g.Settings = false, "", "", settingsOf(nil)
 	s.emit(Event{Type: EventGroupUpdated, Key: g.Name, Note: noteOf("", "reserved", "")})
 	s.setSources(g, g.sourcesWith(own, -1, true, nil, 0))
-	s.refer(own, -1)
+	s.addCatalogRefs(own, -1)
 	for _, m := range g.members.Values() {
 		sess, _ := s.sessions.Get(m.SessionID)
 		s.leave(g, sess)
 	}
-	g = s.ownGroup(g)
+	g = s.mutableGroup(g)
 	for _, key := range g.states.Keys() {
 		s.setState(g, &workloadState{key: key})
 	}

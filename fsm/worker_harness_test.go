@@ -11,8 +11,8 @@ import (
 )
 
 // newWorkerLog returns a log of a cluster that knows workers; entry 2 says so.
-func newWorkerLog(t testing.TB) *logbook {
-	l := newLogbook(t)
+func newWorkerLog(t testing.TB) *testLog {
+	l := newTestLog(t)
 	l.done(&fsm.SetVersion{Version: 3})
 	return l
 }
@@ -23,13 +23,13 @@ func workerID(name string) string {
 }
 
 // create creates a worker of the runtime exec with that short name.
-func (l *logbook) create(name string, start bool) {
+func (l *testLog) create(name string, start bool) {
 	l.t.Helper()
 	l.done(&fsm.CreateWorker{WorkerId: workerID(name), Name: name, Runtime: "exec", Source: "./" + name, Start: start})
 }
 
 // worker returns the worker of that short name.
-func (l *logbook) worker(name string) *fsm.Worker {
+func (l *testLog) worker(name string) *fsm.Worker {
 	l.t.Helper()
 	w, ok := l.state.View().Worker(workerID(name))
 	if !ok {
@@ -39,7 +39,7 @@ func (l *logbook) worker(name string) *fsm.Worker {
 }
 
 // finish tells that the present attempt went well, or failed.
-func (l *logbook) finish(name string, ok bool) {
+func (l *testLog) finish(name string, ok bool) {
 	l.t.Helper()
 	op := &fsm.FinishLoad{WorkerId: workerID(name), Attempt: l.worker(name).Attempt, Ok: ok, Tries: 1}
 	if !ok {
@@ -49,10 +49,10 @@ func (l *logbook) finish(name string, ok bool) {
 }
 
 // loaded is the attempt by which the code of a worker was loaded, 1 if none was.
-func (l *logbook) loaded(name string) uint64 { return max(1, l.worker(name).Loaded) }
+func (l *testLog) loaded(name string) uint64 { return max(1, l.worker(name).Loaded) }
 
 // runner opens the session of a node that provides these runtimes.
-func (l *logbook) runner(id string, runtimes ...string) {
+func (l *testLog) runner(id string, runtimes ...string) {
 	l.t.Helper()
 	l.open(id)
 	l.done(&fsm.JoinGroup{Group: fsm.WorkersGroup, SessionId: id, Runtimes: runtimes, Embedded: true})
@@ -80,7 +80,7 @@ func workerLine(w *fsm.Worker) string {
 }
 
 // is fails if the worker is not as the line says.
-func (l *logbook) is(name, want string) {
+func (l *testLog) is(name, want string) {
 	l.t.Helper()
 	if got := workerLine(l.worker(name)); got != want {
 		l.t.Errorf("worker %s\ngot  %s\nwant %s", name, got, want)
@@ -88,7 +88,7 @@ func (l *logbook) is(name, want string) {
 }
 
 // wanted returns the workloads of the group of the workers, by their names.
-func (l *logbook) wanted() (names []string) {
+func (l *testLog) wanted() (names []string) {
 	l.t.Helper()
 	g, ok := l.state.View().Group(fsm.WorkersGroup)
 	if !ok {
@@ -104,7 +104,7 @@ func (l *logbook) wanted() (names []string) {
 }
 
 // token returns that of the present grant of key, of none another.
-func (l *logbook) token(key string) uint64 {
+func (l *testLog) token(key string) uint64 {
 	if lease, ok := l.state.View().Lease(key); ok {
 		return lease.Token
 	}
@@ -112,14 +112,14 @@ func (l *logbook) token(key string) uint64 {
 }
 
 // drives has a session take the lease under which a worker is loaded.
-func (l *logbook) drives(name, session string) uint64 {
+func (l *testLog) drives(name, session string) uint64 {
 	l.t.Helper()
 	return l.done(&fsm.Acquire{Key: fsm.LoadKey(workerID(name)), SessionId: session}).Token
 }
 
 // runs has the instance of a session granted a worker, by a plan of its own, and
 // returns the token.
-func (l *logbook) runs(name, session string) uint64 {
+func (l *testLog) runs(name, session string) uint64 {
 	l.t.Helper()
 	plan := l.done(&fsm.Acquire{Key: fsm.PlannerKey(fsm.WorkersGroup), SessionId: session}).Token
 	g, _ := l.state.View().Group(fsm.WorkersGroup)

@@ -46,14 +46,14 @@ func (s *State) createWorker(op *CreateWorker, r *Result) error {
 		Attempt:        1,
 		CreatedAt:      s.stamp,
 	}
-	if err := s.roomForBytes(nil, next); err != nil {
+	if err := s.checkWorkerCapacity(nil, next); err != nil {
 		return err
 	}
 	if _, known := s.groups.Get(WorkersGroup); !known {
-		if err := s.roomForGroup(); err != nil {
+		if err := s.checkGroupCapacity(); err != nil {
 			return err
 		}
-		s.raise(s.makeGroup(WorkersGroup))
+		s.raiseInputs(s.makeGroup(WorkersGroup))
 	}
 	s.emitWorker(EventWorkerCreated, next, nobody, op.By, nil)
 	s.putWorker(nil, next, r)
@@ -89,7 +89,7 @@ func (s *State) startWorker(op *StartWorker, r *Result) error {
 			next.Error = nil
 		}
 		s.emitWorker(EventWorkerStarted, &next, nobody, op.By, nil)
-		s.forgetRun(w.ID)
+		s.clearRunFailure(w.ID)
 	}
 	s.putWorker(w, &next, r)
 	return nil
@@ -129,13 +129,13 @@ func (s *State) reloadWorker(op *ReloadWorker, r *Result) error {
 		return Errorf(CodeWrongState, "the worker is loading already")
 	}
 	next := *w
-	src := w.again()
+	src := w.reloadSource()
 	if op.Source != "" {
 		src = s.sourceOf(op.Source, op.Sha256, op.By)
 		next.History = append(slices.Clone(w.History), src)
 		next.History = next.History[max(0, len(next.History)-MaxSources):]
 	}
-	if err := s.roomForBytes(w, &next); err != nil {
+	if err := s.checkWorkerCapacity(w, &next); err != nil {
 		return err
 	}
 	next.Next, next.State, next.KeepsRunning = &src, WorkerLoading, w.State == WorkerRunning
@@ -167,7 +167,7 @@ func (s *State) setWorkerTags(op *SetWorkerTags, r *Result) error {
 		r.Total = w.Etag
 		return nil
 	}
-	if err := s.roomForBytes(w, &next); err != nil {
+	if err := s.checkWorkerCapacity(w, &next); err != nil {
 		return err
 	}
 	s.putWorker(w, &next, r)
@@ -183,7 +183,7 @@ func (s *State) beginLoad(op *BeginLoad, r *Result) error {
 	if !ok || l.Token != op.Token || l.State != Held && l.State != Transferring {
 		return Errorf(CodeStaleToken, "token %d is not that of who may load the worker", op.Token)
 	}
-	if err := loading(w); err != nil {
+	if err := checkLoading(w); err != nil {
 		return err
 	}
 	if w.DriverToken == op.Token {
@@ -198,7 +198,7 @@ func (s *State) beginLoad(op *BeginLoad, r *Result) error {
 }
 
 // loading refuses what is for a worker that is loading.
-func loading(w *Worker) error {
+func checkLoading(w *Worker) error {
 	if w.State == WorkerLoading {
 		return nil
 	}
@@ -210,7 +210,7 @@ func (s *State) finishLoad(op *FinishLoad, r *Result) error {
 	if err != nil {
 		return err
 	}
-	if err := loading(w); err != nil {
+	if err := checkLoading(w); err != nil {
 		return err
 	}
 	if op.Attempt != w.Attempt && !s.defects.LateLoad {
@@ -245,7 +245,7 @@ func (s *State) loaded(next *Worker, op *FinishLoad, driver *Identity) {
 		next.State = WorkerRunning
 	}
 	next.StartRequested, next.KeepsRunning = false, false
-	s.forgetRun(next.ID)
+	s.clearRunFailure(next.ID)
 	s.emitWorker(EventWorkerLoaded, next, driver, "", nil)
 	if starts {
 		s.emitWorker(EventWorkerStarted, next, nobody, "", nil)
@@ -266,7 +266,7 @@ func (s *State) finishRun(op *FinishRun, r *Result) error {
 	if err != nil {
 		return err
 	}
-	l, err := s.named(WorkerKey(w.ID), op.Token)
+	l, err := s.leaseByToken(WorkerKey(w.ID), op.Token)
 	// A run that was told to stop ends nothing that was started since.
 	if err != nil || l.Group != WorkersGroup || w.Wanted() && l.Token <= w.StartedAfter {
 		return Errorf(CodeStaleToken, "token %d is not that of who runs the worker", op.Token)

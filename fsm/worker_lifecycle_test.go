@@ -9,7 +9,7 @@ import (
 )
 
 // verbs are the transitions of one worker that the ring of events has, oldest first.
-func (l *logbook) verbs(name string) (out []string) {
+func (l *testLog) verbs(name string) (out []string) {
 	events, _ := l.state.View().Events(fsm.EventID{})
 	for e := range events {
 		if e.Worker != nil && e.Key == fsm.WorkerKey(workerID(name)) {
@@ -20,7 +20,7 @@ func (l *logbook) verbs(name string) (out []string) {
 }
 
 // same applies a command that must be done and change nothing.
-func (l *logbook) same(op fsm.Op) {
+func (l *testLog) same(op fsm.Op) {
 	l.t.Helper()
 	before := l.content()
 	l.done(op)
@@ -30,12 +30,12 @@ func (l *logbook) same(op fsm.Op) {
 }
 
 // The behaviours of workers, as far as the state decides them.
-func workerChecklist(t *testing.T) {
+func TestWorker_Transitions(t *testing.T) {
 	id := workerID("x")
 	start, stop := &fsm.StartWorker{WorkerId: id}, &fsm.StopWorker{WorkerId: id}
 	key := fsm.WorkerKey(id)
 
-	t.Run("083_a_worker_is_loading_before_anybody_loads_it", func(t *testing.T) {
+	t.Run("a_worker_is_loading_before_anybody_loads_it", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.create("x", false) // there is no instance at all
 		l.is("x", "loading etag=1 attempt=1 next=./x")
@@ -43,7 +43,7 @@ func workerChecklist(t *testing.T) {
 			t.Errorf("%d are loading", n)
 		}
 	})
-	t.Run("084_a_load_leaves_loading_once", func(t *testing.T) {
+	t.Run("a_load_leaves_loading_once", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.create("x", false)
 		done := &fsm.FinishLoad{WorkerId: id, Attempt: 1, Ok: true}
@@ -54,7 +54,7 @@ func workerChecklist(t *testing.T) {
 			t.Errorf("%d are loading", n)
 		}
 	})
-	t.Run("085_a_failed_load_says_why_and_starts_nothing", func(t *testing.T) {
+	t.Run("a_failed_load_says_why_and_starts_nothing", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.create("x", true)
 		l.done(&fsm.FinishLoad{WorkerId: id, Attempt: 1, Tries: 3, ErrorType: "digest_mismatch", Message: "it is another file"})
@@ -70,7 +70,7 @@ func workerChecklist(t *testing.T) {
 		l.finish("x", true)
 		l.is("x", "running etag=4 attempt=2 current=./x")
 	})
-	t.Run("086_a_start_while_loading_is_recorded_at_once", func(t *testing.T) {
+	t.Run("a_start_while_loading_is_recorded_at_once", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.create("x", false)
 		l.done(start)
@@ -79,7 +79,7 @@ func workerChecklist(t *testing.T) {
 		equalLines(t, "events", l.events(), []string{"worker.loaded " + key + " exec x running", "worker.started " + key + " exec x running"})
 		equalLines(t, "wanted", l.wanted(), []string{"x"})
 	})
-	t.Run("087_start_and_commit_meet_in_either_order_and_in_one_entry", func(t *testing.T) {
+	t.Run("start_and_commit_meet_in_either_order_and_in_one_entry", func(t *testing.T) {
 		for _, order := range []string{"start, commit", "commit, start", "one entry", "one entry, commit first"} {
 			l := newWorkerLog(t)
 			l.create("x", false)
@@ -101,14 +101,14 @@ func workerChecklist(t *testing.T) {
 			}
 		}
 	})
-	t.Run("088_a_start_after_the_load_is_an_ordinary_one", func(t *testing.T) {
+	t.Run("a_start_after_the_load_is_an_ordinary_one", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.create("x", false)
 		l.finish("x", true)
 		l.done(start)
 		equalLines(t, "events", l.events(), []string{"worker.started " + key + " exec x running"})
 	})
-	t.Run("089_a_withdrawn_start_leaves_it_stopped", func(t *testing.T) {
+	t.Run("a_withdrawn_start_leaves_it_stopped", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.create("x", true)
 		l.done(stop)
@@ -116,7 +116,7 @@ func workerChecklist(t *testing.T) {
 		l.is("x", "stopped etag=3 attempt=1 current=./x")
 		equalLines(t, "verbs", l.verbs("x"), []string{"created", "start_withdrawn", "loaded"})
 	})
-	t.Run("090_a_stale_writer_is_refused_and_may_read_again", func(t *testing.T) {
+	t.Run("a_stale_writer_is_refused_and_may_read_again", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.create("x", false)
 		l.finish("x", true)
@@ -132,7 +132,7 @@ func workerChecklist(t *testing.T) {
 			t.Errorf("etag %d in the answer, %d in the record", r.Total, l.worker("x").Etag)
 		}
 	})
-	t.Run("091_repeats_change_nothing", func(t *testing.T) {
+	t.Run("repeats_change_nothing", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.open("a")
 		l.create("x", false)
@@ -148,7 +148,7 @@ func workerChecklist(t *testing.T) {
 		l.same(stop)
 		equalLines(t, "verbs", l.verbs("x"), []string{"created", "start_requested", "loaded", "started", "stopped"})
 	})
-	t.Run("092_a_driver_that_died_is_replaced_and_can_commit_nothing", func(t *testing.T) {
+	t.Run("a_driver_that_died_is_replaced_and_can_commit_nothing", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.open("a")
 		l.open("b")
@@ -170,7 +170,7 @@ func workerChecklist(t *testing.T) {
 			"worker.started " + key + " exec x running",
 		})
 	})
-	t.Run("093_of_several_commits_one_wins", func(t *testing.T) {
+	t.Run("of_several_commits_one_wins", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.create("x", false)
 		ok := &fsm.FinishLoad{WorkerId: id, Attempt: 1, Ok: true}
@@ -183,7 +183,7 @@ func workerChecklist(t *testing.T) {
 		equalLines(t, "codes", codes, []string{"done", "wrong_state", "wrong_state"})
 		equalLines(t, "verbs", l.verbs("x"), []string{"created", "loaded"})
 	})
-	t.Run("097_start_of_a_running_and_stop_of_a_stopped_one_are_nothing", func(t *testing.T) {
+	t.Run("redundant_start_and_stop_are_no-ops", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.create("x", true)
 		l.finish("x", true)
@@ -191,7 +191,7 @@ func workerChecklist(t *testing.T) {
 		l.done(stop)
 		l.same(stop)
 	})
-	t.Run("098_nothing_is_found_under_an_unknown_ID", func(t *testing.T) {
+	t.Run("nothing_is_found_under_an_unknown_ID", func(t *testing.T) {
 		l := newWorkerLog(t)
 		for _, op := range []fsm.Op{
 			start, stop, &fsm.ReloadWorker{WorkerId: id}, &fsm.DeleteWorker{WorkerId: id}, &fsm.SetWorkerTags{WorkerId: id},
@@ -200,7 +200,7 @@ func workerChecklist(t *testing.T) {
 			l.refused(op, fsm.ErrNotFound)
 		}
 	})
-	t.Run("099_delete_wins_over_a_late_commit", func(t *testing.T) {
+	t.Run("delete_wins_over_a_late_commit", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.runner("a", "exec")
 		l.create("x", true)
@@ -220,7 +220,7 @@ func workerChecklist(t *testing.T) {
 			t.Errorf("its lease is %v", lease.State)
 		}
 	})
-	t.Run("100_stop_and_start_keep_everything", func(t *testing.T) {
+	t.Run("stop_and_start_keep_everything", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.done(&fsm.CreateWorker{
 			WorkerId: id, Name: "x", Runtime: "exec", Source: "./x", Config: []byte(`{}`), Args: []string{"-v"}, Restart: "never",
@@ -239,7 +239,7 @@ func workerChecklist(t *testing.T) {
 			t.Errorf("got %s, before %s", got, before)
 		}
 	})
-	t.Run("102_a_reload_of_a_running_worker_lets_it_go_on", func(t *testing.T) {
+	t.Run("a_reload_of_a_running_worker_lets_it_go_on", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.runner("a", "exec")
 		l.create("x", true)
@@ -263,7 +263,7 @@ func workerChecklist(t *testing.T) {
 		}
 		equalLines(t, "history", history, []string{"./x by ", "./y by ann", "./z by "})
 	})
-	t.Run("103_tags_are_replaced_all_at_once_and_tell_nobody", func(t *testing.T) {
+	t.Run("tags_are_replaced_atomically_without_an_event", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.create("x", true)
 		l.finish("x", true)
@@ -279,7 +279,7 @@ func workerChecklist(t *testing.T) {
 			t.Errorf("tags %v", tags)
 		}
 	})
-	t.Run("104_the_configuration_stays", func(t *testing.T) {
+	t.Run("the_configuration_stays", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.done(&fsm.CreateWorker{WorkerId: id, Name: "x", Runtime: "exec", Source: "./x", Config: []byte(`{"a": 1}`)})
 		l.finish("x", true)
@@ -289,7 +289,7 @@ func workerChecklist(t *testing.T) {
 			t.Errorf("config %s", got)
 		}
 	})
-	t.Run("105_each_transition_has_its_event", func(t *testing.T) {
+	t.Run("each_transition_has_its_event", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.runner("a", "exec")
 		l.create("x", true)
@@ -313,7 +313,7 @@ func workerChecklist(t *testing.T) {
 			"created", "start_withdrawn", "start_requested", "load_failed", "reloading", "loaded", "started", "failed", "started", "stopped", "deleted",
 		})
 	})
-	t.Run("087_a_start_is_not_lost_to_a_run_that_was_stopped_before", func(t *testing.T) {
+	t.Run("a_start_is_not_lost_to_a_run_that_was_stopped_before", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.runner("a", "exec")
 		l.create("x", true)
@@ -328,7 +328,7 @@ func workerChecklist(t *testing.T) {
 		l.done(&fsm.FinishRun{WorkerId: id, Token: l.runs("x", "a"), Attempt: l.loaded("x"), ErrorType: "exited"})
 		l.is("x", "failed etag=5 attempt=1 current=./x error=exited()")
 	})
-	t.Run("102_a_run_of_the_code_of_before_ends_nothing_of_what_was_reloaded", func(t *testing.T) {
+	t.Run("a_run_of_the_old_code_cannot_stop_the_reloaded_worker", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.runner("a", "exec")
 		l.create("x", true)
@@ -347,7 +347,7 @@ func workerChecklist(t *testing.T) {
 		l.finish("x", true)
 		l.is("x", "stopped etag=7 attempt=3 current=./next")
 	})
-	t.Run("108_whoever_has_it_hears_of_commands_that_were_made_elsewhere", func(t *testing.T) {
+	t.Run("the_owner_sees_commands_from_other_nodes", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.runner("a", "exec")
 		l.create("x", true)
@@ -356,7 +356,7 @@ func workerChecklist(t *testing.T) {
 		l.batch(&fsm.Proposal{NodeId: "n9", Boot: 1, Commands: []*fsm.Command{fsm.NewCommand(stop)}})
 		equalLines(t, "events", l.events()[1:], []string{"lease.transferring " + key + ` token=2 instance=i-a node=n-a by=group reason="unwanted"`})
 	})
-	t.Run("110_after_a_restart_of_all_workers_are_as_they_were_saved", func(t *testing.T) {
+	t.Run("after_a_restart_of_all_workers_are_as_they_were_saved", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.runner("a", "exec")
 		for _, name := range []string{"r", "s", "l", "f"} {
@@ -376,7 +376,7 @@ func workerChecklist(t *testing.T) {
 		l.runner("b", "exec")
 		l.runs("r", "b")
 	})
-	t.Run("111_a_bad_worker_is_deleted_alone", func(t *testing.T) {
+	t.Run("a_bad_worker_is_deleted_alone", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.create("x", true)
 		l.create("y", true)
@@ -385,7 +385,7 @@ func workerChecklist(t *testing.T) {
 		l.done(&fsm.DeleteWorker{WorkerId: id})
 		equalLines(t, "wanted", l.wanted(), []string{"y"})
 	})
-	t.Run("115_a_record_under_a_former_ID_has_nothing_of_the_former_one", func(t *testing.T) {
+	t.Run("a_reused_ID_inherits_nothing", func(t *testing.T) {
 		l := newWorkerLog(t)
 		l.runner("a", "exec")
 		l.create("x", true)

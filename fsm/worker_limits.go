@@ -31,9 +31,9 @@ func checkWorkerOp(op Op) error {
 	case *CreateWorker:
 		return checkCreateWorker(op)
 	case *StartWorker:
-		return first(workerID(op.WorkerId), author(op.By, ""))
+		return first(checkWorkerID(op.WorkerId), checkAuthor(op.By, ""))
 	case *StopWorker:
-		return first(workerID(op.WorkerId), author(op.By, ""))
+		return first(checkWorkerID(op.WorkerId), checkAuthor(op.By, ""))
 	case *ReloadWorker:
 		if op.Source == "" && op.Sha256 != "" {
 			return invalid("sha256", "is for another source")
@@ -43,13 +43,13 @@ func checkWorkerOp(op Op) error {
 				return err
 			}
 		}
-		return first(workerID(op.WorkerId), author(op.By, ""))
+		return first(checkWorkerID(op.WorkerId), checkAuthor(op.By, ""))
 	case *DeleteWorker:
-		return first(workerID(op.WorkerId), author(op.By, ""))
+		return first(checkWorkerID(op.WorkerId), checkAuthor(op.By, ""))
 	case *SetWorkerTags:
-		return first(workerID(op.WorkerId), checkTags(op.Tags), author(op.By, ""))
+		return first(checkWorkerID(op.WorkerId), checkTags(op.Tags), checkAuthor(op.By, ""))
 	case *BeginLoad:
-		return first(workerID(op.WorkerId), number("token", op.Token))
+		return first(checkWorkerID(op.WorkerId), checkNonZero("token", op.Token))
 	case *FinishLoad:
 		if op.Size < 0 {
 			return invalid("size", "is %d, must not be below 0", op.Size)
@@ -57,9 +57,9 @@ func checkWorkerOp(op Op) error {
 		if !op.Ok && (op.Sha256 != "" || op.Size != 0) {
 			return invalid("sha256", "and size are for what was loaded")
 		}
-		return first(workerID(op.WorkerId), number("attempt", op.Attempt), optionalDigest(op.Sha256), checkOutcome(op.Ok, op.ErrorType, op.Message))
+		return first(checkWorkerID(op.WorkerId), checkNonZero("attempt", op.Attempt), checkOptionalDigest(op.Sha256), checkOutcome(op.Ok, op.ErrorType, op.Message))
 	case *FinishRun:
-		return first(workerID(op.WorkerId), number("token", op.Token), number("attempt", op.Attempt), checkOutcome(op.Ok, op.ErrorType, op.Message))
+		return first(checkWorkerID(op.WorkerId), checkNonZero("token", op.Token), checkNonZero("attempt", op.Attempt), checkOutcome(op.Ok, op.ErrorType, op.Message))
 	}
 	return invalid("op", "is unknown")
 }
@@ -73,13 +73,13 @@ func checkCreateWorker(op *CreateWorker) error {
 	if strings.TrimSpace(op.Name) == "" {
 		return invalid("name", "must not be blank")
 	}
-	return first(workerID(op.WorkerId), text("name", op.Name, 1, MaxNameBytes), runtimeName(op.Runtime), checkSource(op.Source, op.Sha256),
-		checkArgs(op.Args, op.Env), checkConfig(op.Config), checkTags(op.Tags), author(op.By, ""))
+	return first(checkWorkerID(op.WorkerId), checkText("name", op.Name, 1, MaxNameBytes), checkRuntimeName(op.Runtime), checkSource(op.Source, op.Sha256),
+		checkArgs(op.Args, op.Env), checkConfig(op.Config), checkTags(op.Tags), checkAuthor(op.By, ""))
 }
 
 // workerID checks that an ID has the form of random ones: what is not random
 // might be used again.
-func workerID(s string) error {
+func checkWorkerID(s string) error {
 	if len(s) != workerIDBytes || s[0] != 'w' || strings.Trim(s[1:], "abcdefghijklmnopqrstuvwxyz234567") != "" {
 		return invalid("worker_id", "must be w and 26 characters of base32 in lower case")
 	}
@@ -87,8 +87,8 @@ func workerID(s string) error {
 }
 
 // runtimeName leaves no room for a colon, which divides runtime and function.
-func runtimeName(s string) error {
-	if err := text("runtime", s, 1, MaxRuntimeBytes); err != nil {
+func checkRuntimeName(s string) error {
+	if err := checkText("runtime", s, 1, MaxRuntimeBytes); err != nil {
 		return err
 	}
 	if strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789_-") != "" {
@@ -98,7 +98,7 @@ func runtimeName(s string) error {
 }
 
 func checkSource(source, sha256 string) error {
-	if err := first(text("source", source, 1, MaxSourceBytes), optionalDigest(sha256)); err != nil {
+	if err := first(checkText("source", source, 1, MaxSourceBytes), checkOptionalDigest(sha256)); err != nil {
 		return err
 	}
 	digest, ok := strings.CutPrefix(source, "sha256:")
@@ -116,7 +116,7 @@ func checkSource(source, sha256 string) error {
 
 func hexDigest(s string) bool { return len(s) == 64 && strings.Trim(s, "0123456789abcdef") == "" }
 
-func optionalDigest(s string) error {
+func checkOptionalDigest(s string) error {
 	if s == "" || hexDigest(s) {
 		return nil
 	}
@@ -132,19 +132,19 @@ func checkArgs(args []string, env []*fsmpb.Label) error {
 	}
 	size := 0
 	for _, a := range args {
-		if err := lines("args", a, MaxWorkerArgBytes); err != nil {
+		if err := checkLines("args", a, MaxWorkerArgBytes); err != nil {
 			return err
 		}
 		size += len(a)
 	}
 	for i, l := range env {
-		if err := text("env key", l.GetKey(), 1, MaxLabelKeyBytes); err != nil {
+		if err := checkText("env key", l.GetKey(), 1, MaxLabelKeyBytes); err != nil {
 			return err
 		}
 		if strings.Contains(l.Key, "=") {
 			return invalid("env key", "must not contain an equals sign: %q", l.Key)
 		}
-		if err := lines("env "+l.Key, l.Value, MaxWorkerArgBytes); err != nil {
+		if err := checkLines("env "+l.Key, l.Value, MaxWorkerArgBytes); err != nil {
 			return err
 		}
 		if i > 0 && env[i-1].Key >= l.Key {
@@ -177,10 +177,10 @@ func checkTags(tags []*fsmpb.Label) error {
 		return invalid("tags", "are %d, at most %d are allowed", len(tags), MaxWorkerTags)
 	}
 	for i, l := range tags {
-		if err := text("tag key", l.GetKey(), 1, MaxLabelKeyBytes); err != nil {
+		if err := checkText("tag key", l.GetKey(), 1, MaxLabelKeyBytes); err != nil {
 			return err
 		}
-		if err := text("tag "+l.GetKey(), l.GetValue(), 0, MaxLabelValueBytes); err != nil {
+		if err := checkText("tag "+l.GetKey(), l.GetValue(), 0, MaxLabelValueBytes); err != nil {
 			return err
 		}
 		if i > 0 && tags[i-1].GetKey() >= l.GetKey() {
@@ -198,7 +198,7 @@ func checkOutcome(ok bool, errorType, message string) error {
 	if ok {
 		return nil
 	}
-	return first(text("error_type", errorType, 1, MaxErrorTypeBytes), lines("message", message, MaxWorkerErrorBytes))
+	return first(checkText("error_type", errorType, 1, MaxErrorTypeBytes), checkLines("message", message, MaxWorkerErrorBytes))
 }
 
 // checkRuntimes checks what a member says it provides.
@@ -223,20 +223,20 @@ func checkRuntimes(runtimes []string) error {
 
 func checkProvided(s string) error {
 	name, function, of := strings.Cut(s, ":")
-	if err := runtimeName(name); err != nil {
+	if err := checkRuntimeName(name); err != nil {
 		return err
 	}
 	if of != (name == RuntimeFunc) {
 		return invalid("runtimes", "must be names of runtimes, or func:<name>: %q", s)
 	}
 	if of {
-		return text("runtimes: function", function, 1, MaxSourceBytes)
+		return checkText("runtimes: function", function, 1, MaxSourceBytes)
 	}
 	return nil
 }
 
 // reserved keeps the group of the workers for them.
-func reserved(op Op) error {
+func checkReserved(op Op) error {
 	switch op := op.(type) {
 	case *PutGroup:
 		if op.Group == WorkersGroup {

@@ -120,7 +120,7 @@ func workerNoteOf(r *fsmpb.WorkerNoteRecord) *WorkerNote {
 }
 
 func (l *loader) worker(r *fsmpb.WorkerRecord) error {
-	if err := l.in(recWorker, r.WorkerId); err != nil {
+	if err := l.checkOrder(recWorker, r.WorkerId); err != nil {
 		return err
 	}
 	if !knownState(r.State) {
@@ -134,7 +134,7 @@ func (l *loader) worker(r *fsmpb.WorkerRecord) error {
 		return errors.New("a worker without the group of the workers")
 	}
 	w := workerFrom(r)
-	if err := first(workerID(w.ID), runtimeName(w.Runtime), w.consistent()); err != nil {
+	if err := first(checkWorkerID(w.ID), checkRuntimeName(w.Runtime), w.consistent()); err != nil {
 		return err
 	}
 	l.s.workers.Set(w.ID, w)

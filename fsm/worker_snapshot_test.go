@@ -12,7 +12,7 @@ import (
 )
 
 // richWorkerLog has workers in every state with, together, every field.
-func richWorkerLog(t testing.TB) *logbook {
+func richWorkerLog(t testing.TB) *testLog {
 	l := newWorkerLog(t)
 	l.term = 3
 	l.runner("a", "exec", "func:mail", "wasm")

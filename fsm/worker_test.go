@@ -10,7 +10,7 @@ import (
 
 // A worker is created loading, loaded, run, stopped and deleted; each step makes
 // its event, and the group of the workers wants it while it is to run.
-func TestWorker_Life(t *testing.T) {
+func TestWorker_Lifecycle(t *testing.T) {
 	l := newWorkerLog(t)
 	l.runner("a", "exec")
 	id := workerID("x")
@@ -95,25 +95,25 @@ func TestWorker_EveryTransition(t *testing.T) {
 	reloadOp := &fsm.ReloadWorker{WorkerId: id, Source: "./new"}
 	states := []struct {
 		name string
-		make func(l *logbook)
+		make func(l *testLog)
 	}{
-		{"loading", func(l *logbook) { l.create("x", false) }},
-		{"loading, to be started", func(l *logbook) { l.create("x", true) }},
-		{"stopped", func(l *logbook) { l.create("x", false); l.finish("x", true) }},
-		{"running", func(l *logbook) { l.create("x", true); l.finish("x", true) }},
-		{"running, owned", func(l *logbook) { l.create("x", true); l.finish("x", true); l.runs("x", "a") }},
-		{"load_failed", func(l *logbook) { l.create("x", false); l.finish("x", false) }},
-		{"load_failed, to be started", func(l *logbook) { l.create("x", true); l.finish("x", false) }},
-		{"failed", func(l *logbook) {
+		{"loading", func(l *testLog) { l.create("x", false) }},
+		{"loading, to be started", func(l *testLog) { l.create("x", true) }},
+		{"stopped", func(l *testLog) { l.create("x", false); l.finish("x", true) }},
+		{"running", func(l *testLog) { l.create("x", true); l.finish("x", true) }},
+		{"running, owned", func(l *testLog) { l.create("x", true); l.finish("x", true); l.runs("x", "a") }},
+		{"load_failed", func(l *testLog) { l.create("x", false); l.finish("x", false) }},
+		{"load_failed, to be started", func(l *testLog) { l.create("x", true); l.finish("x", false) }},
+		{"failed", func(l *testLog) {
 			l.create("x", true)
 			l.finish("x", true)
 			l.done(&fsm.FinishRun{WorkerId: id, Token: l.runs("x", "a"), Attempt: l.loaded("x"), ErrorType: "exited", Message: "with 1"})
 		}},
-		{"reloading while it runs", func(l *logbook) { l.create("x", true); l.finish("x", true); l.runs("x", "a"); l.done(reloadOp) }},
-		{"reloading while it runs, to be started", func(l *logbook) { l.create("x", true); l.finish("x", true); l.done(reloadOp); l.done(start) }},
-		{"reloading, stopped", func(l *logbook) { l.create("x", false); l.finish("x", true); l.done(reloadOp) }},
-		{"running after a failed reload", func(l *logbook) { l.create("x", true); l.finish("x", true); l.done(reloadOp); l.finish("x", false) }},
-		{"stopped after a failed reload", func(l *logbook) {
+		{"reloading while it runs", func(l *testLog) { l.create("x", true); l.finish("x", true); l.runs("x", "a"); l.done(reloadOp) }},
+		{"reloading while it runs, to be started", func(l *testLog) { l.create("x", true); l.finish("x", true); l.done(reloadOp); l.done(start) }},
+		{"reloading, stopped", func(l *testLog) { l.create("x", false); l.finish("x", true); l.done(reloadOp) }},
+		{"running after a failed reload", func(l *testLog) { l.create("x", true); l.finish("x", true); l.done(reloadOp); l.finish("x", false) }},
+		{"stopped after a failed reload", func(l *testLog) {
 			l.create("x", true)
 			l.finish("x", true)
 			l.done(reloadOp)
@@ -123,30 +123,30 @@ func TestWorker_EveryTransition(t *testing.T) {
 	}
 	commands := []struct {
 		name string
-		op   func(l *logbook) fsm.Op
+		op   func(l *testLog) fsm.Op
 	}{
-		{"start", func(*logbook) fsm.Op { return start }},
-		{"stop", func(*logbook) fsm.Op { return stop }},
-		{"reload", func(*logbook) fsm.Op { return &fsm.ReloadWorker{WorkerId: id} }},
-		{"reload ./other", func(*logbook) fsm.Op { return &fsm.ReloadWorker{WorkerId: id, Source: "./other"} }},
-		{"delete", func(*logbook) fsm.Op { return &fsm.DeleteWorker{WorkerId: id} }},
-		{"tags", func(*logbook) fsm.Op {
+		{"start", func(*testLog) fsm.Op { return start }},
+		{"stop", func(*testLog) fsm.Op { return stop }},
+		{"reload", func(*testLog) fsm.Op { return &fsm.ReloadWorker{WorkerId: id} }},
+		{"reload ./other", func(*testLog) fsm.Op { return &fsm.ReloadWorker{WorkerId: id, Source: "./other"} }},
+		{"delete", func(*testLog) fsm.Op { return &fsm.DeleteWorker{WorkerId: id} }},
+		{"tags", func(*testLog) fsm.Op {
 			return &fsm.SetWorkerTags{WorkerId: id, Tags: fsm.LabelsOf(map[string]string{"a": "b"})}
 		}},
-		{"begin", func(l *logbook) fsm.Op { return &fsm.BeginLoad{WorkerId: id, Token: l.drives("x", "a")} }},
-		{"loaded", func(l *logbook) fsm.Op {
+		{"begin", func(l *testLog) fsm.Op { return &fsm.BeginLoad{WorkerId: id, Token: l.drives("x", "a")} }},
+		{"loaded", func(l *testLog) fsm.Op {
 			return &fsm.FinishLoad{WorkerId: id, Attempt: l.worker("x").Attempt, Ok: true}
 		}},
-		{"load failed", func(l *logbook) fsm.Op {
+		{"load failed", func(l *testLog) fsm.Op {
 			return &fsm.FinishLoad{WorkerId: id, Attempt: l.worker("x").Attempt, ErrorType: "too_large", Message: "of 1 GiB"}
 		}},
-		{"ended", func(l *logbook) fsm.Op {
+		{"ended", func(l *testLog) fsm.Op {
 			return &fsm.FinishRun{WorkerId: id, Token: l.token(fsm.WorkerKey(id)), Attempt: l.loaded("x"), Ok: true}
 		}},
-		{"run failed", func(l *logbook) fsm.Op {
+		{"run failed", func(l *testLog) fsm.Op {
 			return &fsm.FinishRun{WorkerId: id, Token: l.token(fsm.WorkerKey(id)), Attempt: l.loaded("x"), ErrorType: "exited", Message: "with 2"}
 		}},
-		{"another etag", func(l *logbook) fsm.Op { return &fsm.StartWorker{WorkerId: id, Etag: l.worker("x").Etag + 1} }},
+		{"another etag", func(l *testLog) fsm.Op { return &fsm.StartWorker{WorkerId: id, Etag: l.worker("x").Etag + 1} }},
 	}
 	var out strings.Builder
 	for _, s := range states {
