@@ -3,13 +3,13 @@ package artifact
 import "errors"
 
 var (
-	// ErrNotFound is matched by an error that says: nobody who was asked has the artifact.
+	// ErrNotFound means that no queried source has the artifact.
 	ErrNotFound = errors.New("artifact not found")
-	// ErrMismatch is matched when content has another digest than the one that was asked for.
+	// ErrMismatch means that the content does not have the expected digest.
 	ErrMismatch = errors.New("digest mismatch")
-	// ErrTooLarge is matched when content is over its limit.
+	// ErrTooLarge means that the content exceeds its size limit.
 	ErrTooLarge = errors.New("artifact too large")
-	// ErrRefused is matched when a source is one that must not be used: no https URL, or an address that is not of the
-	// public internet.
+	// ErrRefused means that a source is not allowed, such as a URL that is not https, an
+	// address that is not on the public internet, or a path that is not a regular file.
 	ErrRefused = errors.New("source refused")
 )

@@ -2,8 +2,8 @@ package artifact
 
 import "net/netip"
 
-// SetRefuse replaces the rule about addresses.
+// SetRefuse replaces the address check.
 func (w *Web) SetRefuse(refuse func(netip.Addr) error) { w.refuse = refuse }
 
-// CheckPublic is the rule about addresses.
+// CheckPublic is the default address check.
 var CheckPublic = checkPublic

@@ -8,10 +8,12 @@ import (
 	"os"
 )
 
-// Fill gets the artifact d, of at most limit bytes, into the store if it is not there yet: fill has to write what is missing of
-// it. When fill has returned nil the content is compared with the digest. After ErrMismatch and ErrTooLarge nothing is kept,
-// after any other error the part that was written is, and the next Fill goes on there. If a Fill of d is under way this one
-// waits for it, until ctx ends. It never waits for a Put or for a download by a Web.
+// Fill stores the artifact d, of at most limit bytes, unless it is already stored. It calls
+// fill to write the missing bytes and, if fill returns nil, verifies the digest.
+//
+// After ErrMismatch or ErrTooLarge nothing is kept. After any other error the partial content
+// is kept, and the next Fill resumes from it. If another Fill of d is in progress, Fill waits
+// for it until ctx is done. It never waits for a Put or for a download by a Web.
 func (s *Store) Fill(ctx context.Context, d Digest, limit int64, fill func(*Part) error) error {
 	return s.runTransfer(ctx, transferKey{digest: d}, func(context.Context) error {
 		p, err := s.openPart(d, limit)
@@ -23,7 +25,7 @@ func (s *Store) Fill(ctx context.Context, d Digest, limit int64, fill func(*Part
 			err = p.finish()
 		}
 		if errors.Is(err, ErrTooLarge) || errors.Is(err, ErrMismatch) || s.Has(d) {
-			_ = os.Remove(p.f.Name()) // nobody can go on with it
+			_ = os.Remove(p.f.Name()) // the part cannot be resumed, or is no longer needed
 		}
 		return err
 	})
@@ -49,7 +51,7 @@ func (s *Store) download(ctx context.Context, d Digest, url string, limit int64,
 	})
 }
 
-// Part is an artifact that is not complete yet. It belongs to the function that Fill calls.
+// Part is an incomplete artifact. Only the function that [Store.Fill] calls may use it.
 type Part struct {
 	s      *Store
 	d      Digest
@@ -74,10 +76,11 @@ func (s *Store) openPart(d Digest, limit int64) (*Part, error) {
 	return p, nil
 }
 
-// Offset is how many bytes are there.
+// Offset returns the number of bytes received so far.
 func (p *Part) Offset() int64 { return p.offset }
 
-// Write implements io.Writer. ErrTooLarge is returned, and nothing written, for more than the limit.
+// Write implements io.Writer. If b would exceed the limit, Write writes nothing and returns
+// ErrTooLarge.
 func (p *Part) Write(b []byte) (int, error) {
 	if p.offset+int64(len(b)) > p.limit {
 		return 0, tooLarge("the content", p.limit)
@@ -87,7 +90,7 @@ func (p *Part) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Reset drops what is there.
+// Reset discards the bytes received so far.
 func (p *Part) Reset() error {
 	if err := p.f.Truncate(0); err != nil {
 		return err
@@ -97,7 +100,7 @@ func (p *Part) Reset() error {
 	return err
 }
 
-// finish makes the part the artifact, if it is it.
+// finish verifies the digest and commits the part as the artifact.
 func (p *Part) finish() error {
 	got, err := digestOf(p.f)
 	if err != nil {

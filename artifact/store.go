@@ -13,21 +13,21 @@ import (
 	"syscall"
 )
 
-// Limits.
+// Size limits.
 const (
-	// MaxUpload bounds an artifact that is uploaded, in bytes.
+	// MaxUpload is the maximum size of an uploaded artifact, in bytes.
 	MaxUpload = 16 << 20
-	// MaxSize bounds an artifact that is imported, fetched or received, in bytes.
+	// MaxSize is the maximum size of an imported, fetched or received artifact, in bytes.
 	MaxSize = 256 << 20
 )
 
-// Names in the folder, beside the artifacts themselves.
+// Names of the files in the directory that are not complete artifacts.
 const (
 	tempPattern = "put-*.tmp"
 	partSuffix  = ".part"
 )
 
-// Store is a folder of artifacts, each in a file named by its digest.
+// Store is a directory of artifacts, each in a file named by its digest.
 type Store struct {
 	dir string
 
@@ -37,8 +37,9 @@ type Store struct {
 	transfers map[transferKey]*transfer // guarded by mu
 }
 
-// Open returns the store in dir, which is made (0700) if missing. What a put that was cut short has left there is removed;
-// parts of artifacts are kept, for Fill to go on with.
+// Open opens the store in dir, creating the directory with mode 0700 if needed. It removes the
+// temporary files of interrupted puts and downloads, and keeps partial artifacts for Fill to
+// resume.
 func Open(dir string) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open artifact store: %w", err)
@@ -59,23 +60,26 @@ func Open(dir string) (*Store, error) {
 	return &Store{dir: abs, transfers: map[transferKey]*transfer{}}, nil
 }
 
-// Path is where the artifact is, or would be. What is there must not be changed.
+// Path returns the path of the artifact, whether or not it is stored. The caller must not
+// modify the file.
 func (s *Store) Path(d Digest) string { return filepath.Join(s.dir, d.String()) }
 
-// Has tells whether the artifact is there.
+// Has reports whether the artifact is stored.
 func (s *Store) Has(d Digest) bool {
 	_, err := os.Stat(s.Path(d))
 	return err == nil
 }
 
-// Put stores what r yields, at most limit bytes; more is ErrTooLarge. An error of r is in its error.
+// Put stores the content of r. It returns ErrTooLarge if r has more than limit bytes, and
+// wraps any error from r.
 func (s *Store) Put(r io.Reader, limit int64) (d Digest, size int64, err error) {
 	return s.PutIf(r, limit, nil)
 }
 
-// PutIf is like Put, but stores a new artifact only if admit is nil or returns nil; its error wraps that of admit. admit gets
-// the digest and size of the content, and the bytes that the store holds of every other artifact, complete or not. Calls
-// of admit are serialized, and each sees what the previous ones admitted.
+// PutIf is like Put, but stores a new artifact only if admit is nil or returns nil. It wraps
+// any error from admit. admit receives the digest and size of the content, and the stored size
+// of every other artifact, complete or not. Calls to admit are serialized, and each sees the
+// artifacts admitted before it.
 func (s *Store) PutIf(r io.Reader, limit int64, admit func(d Digest, size int64, stored map[Digest]int64) error) (d Digest, size int64, err error) {
 	f, err := os.CreateTemp(s.dir, tempPattern) // mode 0600
 	if err != nil {
@@ -133,7 +137,7 @@ func (s *Store) walk(visit func(Digest, fs.FileInfo) error) error {
 	for _, e := range entries {
 		name := strings.TrimSuffix(e.Name(), partSuffix)
 		d, err := ParseDigest(name)
-		if err != nil || d.String() != name { // a put under way, or nothing of ours
+		if err != nil || d.String() != name { // a temporary or unrelated file
 			continue
 		}
 		if file, err := e.Info(); err == nil {
@@ -149,7 +153,7 @@ func tooLarge(what string, limit int64) error {
 	return fmt.Errorf("%w: %s has more than %d bytes", ErrTooLarge, what, limit)
 }
 
-// commit makes a file of the folder the artifact d, for good.
+// commit durably renames f, which must be in the store's directory, to the artifact d.
 func (s *Store) commit(f *os.File, d Digest) error {
 	if err := f.Sync(); err != nil {
 		return err
@@ -168,9 +172,9 @@ func (s *Store) commit(f *os.File, d Digest) error {
 	return nil
 }
 
-// Import stores a copy of a regular file of this machine, of at most MaxSize bytes.
+// Import stores a copy of a local regular file of at most MaxSize bytes.
 func (s *Store) Import(path string) (d Digest, size int64, err error) {
-	// Opening a pipe that nobody writes to would block without O_NONBLOCK.
+	// Without O_NONBLOCK, opening a pipe that has no writer would block.
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Digest{}, 0, fmt.Errorf("%w: %w", ErrNotFound, err)
@@ -184,7 +188,7 @@ func (s *Store) Import(path string) (d Digest, size int64, err error) {
 		return Digest{}, 0, fmt.Errorf("import artifact: %w", err)
 	}
 	if !st.Mode().IsRegular() {
-		return Digest{}, 0, fmt.Errorf("%w: %s is no regular file", ErrRefused, path)
+		return Digest{}, 0, fmt.Errorf("%w: %s is not a regular file", ErrRefused, path)
 	}
 	if st.Size() > MaxSize {
 		return Digest{}, 0, tooLarge(path, MaxSize)
@@ -192,8 +196,8 @@ func (s *Store) Import(path string) (d Digest, size int64, err error) {
 	return s.Put(f, MaxSize)
 }
 
-// Open opens the artifact for reading, after it was read once and compared with its digest. If it has another one by now it is
-// removed, and the error is ErrNotFound as for one that never was there.
+// Open verifies the artifact's digest and opens it for reading. It removes a damaged artifact
+// and returns ErrNotFound, as for a missing one.
 func (s *Store) Open(d Digest) (*os.File, error) {
 	f, err := os.Open(s.Path(d))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -218,7 +222,7 @@ func (s *Store) Open(d Digest) (*os.File, error) {
 	return nil, fmt.Errorf("open artifact: %w", err)
 }
 
-// digestOf reads the whole of a file.
+// digestOf hashes f from its start.
 func digestOf(f *os.File) (d Digest, err error) {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return Digest{}, err
@@ -231,8 +235,9 @@ func digestOf(f *os.File) (d Digest, err error) {
 	return d, nil
 }
 
-// ReadAt reads a part of an artifact, unverified, for somebody who verifies the whole of it. It returns how much was read and
-// the artifact's size. The only error beside those of the disk is ErrNotFound; an offset past the end reads nothing.
+// ReadAt reads part of an artifact without verifying it; the receiver must verify the whole.
+// It returns the number of bytes read and the size of the artifact. It fails only with
+// ErrNotFound or a disk error. An offset past the end reads nothing.
 func (s *Store) ReadAt(d Digest, b []byte, offset int64) (n int, size int64, err error) {
 	f, err := os.Open(s.Path(d))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// Sweep removes the artifacts that were stored before a moment and that keep does not want, and parts of those that nobody has
-// gone on with since then. It returns how many artifacts it has removed. keep is called for each that is old enough, just before
-// it is removed.
+// Sweep removes the complete and partial artifacts that were last modified before the given
+// time and for which keep returns false. It calls keep just before each removal. It returns
+// the number of complete artifacts removed.
 func (s *Store) Sweep(before time.Time, keep func(Digest) bool) (removed int, err error) {
 	err = s.walk(func(d Digest, file fs.FileInfo) error {
 		if !file.ModTime().Before(before) || keep(d) {
@@ -30,8 +30,8 @@ func (s *Store) Sweep(before time.Time, keep func(Digest) bool) (removed int, er
 	return removed, nil
 }
 
-// Renew has an artifact count as stored just now, after it was compared with its digest.
-// One that is missing or damaged is ErrNotFound.
+// Renew verifies an artifact's digest and sets its modification time to now, which protects it
+// from Sweep. It returns ErrNotFound if the artifact is missing or damaged.
 func (s *Store) Renew(d Digest) error {
 	f, err := s.Open(d)
 	if err != nil {
@@ -44,7 +44,7 @@ func (s *Store) Renew(d Digest) error {
 	return nil
 }
 
-// drop removes a file of an artifact, unless the artifact is being received.
+// drop removes a file of the artifact d, unless a Fill of d is in progress.
 func (s *Store) drop(d Digest, name string) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

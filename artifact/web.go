@@ -20,18 +20,20 @@ const (
 	maxRedirects = 5
 	maxURL       = 2048 // bytes
 
-	// DefaultStallTimeout is how long a server may send nothing.
+	// DefaultStallTimeout is the default for WebConfig.StallTimeout.
 	DefaultStallTimeout = 30 * time.Second
 	dialTimeout         = 10 * time.Second
 )
 
-// WebConfig says what a Web may do.
+// WebConfig configures a Web.
 type WebConfig struct {
-	// AllowPrivate lets it call loopback, private, link-local and other addresses that are not of the public internet.
+	// AllowPrivate permits loopback, private, link-local and other addresses that are not on
+	// the public internet.
 	AllowPrivate bool
-	// StallTimeout ends a transfer whose server has sent nothing for so long. Defaults to DefaultStallTimeout.
+	// StallTimeout aborts a transfer when the server has sent nothing for this long. The
+	// default is DefaultStallTimeout.
 	StallTimeout time.Duration
-	// RootCAs are the authorities that servers are checked with. Nil is the system's.
+	// RootCAs are the CAs used to verify servers. If nil, the system's are used.
 	RootCAs *x509.CertPool
 
 	_ struct{}
@@ -44,7 +46,7 @@ type Web struct {
 	refuse func(netip.Addr) error
 }
 
-// NewWeb returns a Web. It keeps no connections between its calls.
+// NewWeb returns a Web. It does not keep connections open between calls.
 func NewWeb(cfg WebConfig) *Web {
 	w := &Web{stall: cfg.StallTimeout, refuse: checkPublic}
 	if w.stall <= 0 {
@@ -57,24 +59,24 @@ func NewWeb(cfg WebConfig) *Web {
 	w.client = &http.Client{
 		CheckRedirect: checkRedirect,
 		Transport: &http.Transport{
-			Proxy:                  nil, // one of the environment would dial for us, wherever it likes
+			Proxy:                  nil, // a proxy would bypass the address check
 			DialContext:            dialer.DialContext,
 			TLSClientConfig:        &tls.Config{RootCAs: cfg.RootCAs, MinVersion: tls.VersionTLS12},
 			TLSHandshakeTimeout:    dialTimeout,
 			ResponseHeaderTimeout:  w.stall,
 			MaxResponseHeaderBytes: 64 << 10,
-			DisableCompression:     true, // the digest is of the bytes that are sent
+			DisableCompression:     true, // the digest covers the bytes as sent
 			DisableKeepAlives:      true,
 		},
 	}
 	return w
 }
 
-// control is called with the address that is about to be dialled, after all names were resolved.
+// control checks each address just before it is dialed, after name resolution.
 func (w *Web) control(_, address string, _ syscall.RawConn) error {
 	ap, err := netip.ParseAddrPort(address)
 	if err != nil {
-		return fmt.Errorf("%w: %q is no IP address", ErrRefused, address)
+		return fmt.Errorf("%w: %q is not an IP address", ErrRefused, address)
 	}
 	return w.refuse(ap.Addr())
 }
@@ -83,36 +85,38 @@ func checkRedirect(q *http.Request, via []*http.Request) error {
 	if len(via) > maxRedirects {
 		return fmt.Errorf("%w: more than %d redirects", ErrRefused, maxRedirects)
 	}
-	q.Header.Del("Referer") // it would hand on what the first URL has in its query
+	q.Header.Del("Referer") // it would leak the query of the previous URL
 	_, err := CheckURL(q.URL.String())
 	return err
 }
 
-// IsURL tells a source that is a URL from one that is a path or a digest.
+// IsURL reports whether source is a URL rather than a path or a digest.
 func IsURL(source string) bool {
 	scheme, _, found := strings.Cut(source, "://")
 	return found && !strings.ContainsAny(scheme, "/.")
 }
 
-// CheckURL returns ErrRefused for a text that is no https URL which can be fetched. Its host is looked at when it is dialled.
+// CheckURL parses source and returns ErrRefused unless it is an acceptable https URL. The
+// address of the host is checked later, when it is dialed.
 func CheckURL(source string) (*url.URL, error) {
 	u, err := url.Parse(source)
 	switch {
 	case len(source) > maxURL:
 		return nil, fmt.Errorf("%w: the URL has %d bytes, at most %d are allowed", ErrRefused, len(source), maxURL)
 	case err != nil:
-		return nil, fmt.Errorf("%w: %q is no URL", ErrRefused, source)
+		return nil, fmt.Errorf("%w: %q is not a valid URL", ErrRefused, source)
 	case u.Scheme != "https":
-		return nil, fmt.Errorf("%w: %q is no https URL", ErrRefused, source)
+		return nil, fmt.Errorf("%w: %q is not an https URL", ErrRefused, source)
 	case u.Hostname() == "":
-		return nil, fmt.Errorf("%w: %q names no host", ErrRefused, source)
+		return nil, fmt.Errorf("%w: %q has no host", ErrRefused, source)
 	case u.User != nil:
-		return nil, fmt.Errorf("%w: the URL has a user or a password in it, which would be stored for all to read", ErrRefused)
+		return nil, fmt.Errorf("%w: the URL contains a user name or password, which would be stored where every client can read it", ErrRefused)
 	}
 	return u, nil
 }
 
-// Fetch gets the artifact d, of at most limit bytes, from an https URL into the store, unless it is there.
+// Fetch downloads the artifact d, of at most limit bytes, from an https URL into the store,
+// unless it is already stored.
 func (w *Web) Fetch(ctx context.Context, s *Store, source string, d Digest, limit int64) error {
 	u, err := CheckURL(source)
 	if err != nil {
@@ -126,7 +130,7 @@ func (w *Web) Fetch(ctx context.Context, s *Store, source string, d Digest, limi
 	})
 }
 
-// shown is a URL without its query, which may hold what is not to be logged.
+// redactURL returns u without its query, which may hold secrets that must not be logged.
 func redactURL(u *url.URL) string {
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
 }
@@ -140,7 +144,7 @@ func (w *Web) get(ctx context.Context, u *url.URL, p *Part, limit int64) error {
 	}
 	resp, err := w.client.Do(q)
 	if err != nil {
-		// The text of a url.Error has the whole URL in it.
+		// The message of a url.Error contains the whole URL.
 		if e, ok := errors.AsType[*url.Error](err); ok {
 			err = e.Err
 		}
@@ -149,19 +153,19 @@ func (w *Web) get(ctx context.Context, u *url.URL, p *Part, limit int64) error {
 	defer resp.Body.Close()
 	switch {
 	case resp.StatusCode == http.StatusNotFound, resp.StatusCode == http.StatusGone:
-		return fmt.Errorf("%w: the server says %s", ErrNotFound, resp.Status)
+		return fmt.Errorf("%w: the server responded with %s", ErrNotFound, resp.Status)
 	case resp.StatusCode != http.StatusOK:
-		return fmt.Errorf("the server says %s", resp.Status)
+		return fmt.Errorf("the server responded with %s", resp.Status)
 	case resp.ContentLength > limit:
 		return tooLarge("the content", limit)
 	}
 	watch := time.AfterFunc(w.stall, func() { cancel(fmt.Errorf("the server sent nothing for %v", w.stall)) })
 	defer watch.Stop()
 	_, err = io.Copy(p, &progressReader{resp.Body, func() { watch.Reset(w.stall) }})
-	return causeOf(ctx, err) // a body that was cut off because of ctx may seem to have ended
+	return causeOf(ctx, err) // a body that was cut off by ctx can look complete
 }
 
-// causeOf is why ctx ended, if it has, instead of what that led to.
+// causeOf returns the cause of ctx if ctx is done, and otherwise err.
 func causeOf(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
@@ -169,7 +173,7 @@ func causeOf(ctx context.Context, err error) error {
 	return err
 }
 
-// paced says when something was read.
+// progressReader calls onRead after every read that returns data.
 type progressReader struct {
 	r      io.Reader
 	onRead func()

@@ -2,13 +2,13 @@ package fsm
 
 import "slices"
 
-// asks are the askings that a place in a queue, or a grant, rests on: the calls
-// that wait for it or were answered with it. Each may be taken back by its
-// number; the last one takes the place or grant with it. Without any, nobody
-// but the holder gives it up. An asks never changes.
+// acquireRefs lists the ask numbers (Acquire.Ask) of the calls that wait on a queue position
+// or were given a grant. CancelWait removes one number; removing the last one also gives up
+// the position or grant. If the list is empty, only the holder can give it up. Values are
+// immutable.
 type acquireRefs []uint64
 
-// maxAsks bounds the askings of one place.
+// maxAcquireRefs limits the references to one queue position or grant.
 const maxAcquireRefs = 8
 
 func refsOf(ask uint64) acquireRefs {
@@ -18,8 +18,8 @@ func refsOf(ask uint64) acquireRefs {
 	return acquireRefs{ask}
 }
 
-// with adds an asking. One without a number, and one too many, can't be taken
-// back, so from then on none can.
+// with adds a reference. A call without a number, or one over the limit, cannot be tracked, so
+// it empties the list and no call can cancel by number any more.
 func (a acquireRefs) with(ask uint64) acquireRefs {
 	switch {
 	case len(a) == 0, slices.Contains(a, ask):
@@ -30,7 +30,8 @@ func (a acquireRefs) with(ask uint64) acquireRefs {
 	return append(slices.Clip(a), ask)
 }
 
-// without takes an asking back; last says that it was the only one.
+// without removes a reference. If it is the only one, without reports last and leaves the list
+// unchanged.
 func (a acquireRefs) without(ask uint64) (rest acquireRefs, last bool) {
 	i := slices.Index(a, ask)
 	switch {
@@ -42,19 +43,19 @@ func (a acquireRefs) without(ask uint64) (rest acquireRefs, last bool) {
 	return slices.Delete(slices.Clone(a), i, i+1), false
 }
 
-// askAgain adds an asking to the place or grant that p has.
+// addRef adds a reference to the queue position or grant of p.
 func (s *State) addRef(sess *Session, p claim, ask uint64) {
 	s.changeRefs(sess, p, func(a acquireRefs) acquireRefs { return a.with(ask) })
 }
 
-// askedAnew is askAgain for a repeat that was answered without being applied.
+// addReplayRef is addRef for a duplicate acquire that was served from a cached result.
 func (s *State) addReplayRef(p claim, ask uint64) {
 	if sess, ok := s.sessions.Get(p.session); ok {
 		s.addRef(sess, p, ask)
 	}
 }
 
-// unask takes an asking back and tells whether it was the last one of p.
+// removeRef removes a reference of p and reports whether it was the last one.
 func (s *State) removeRef(sess *Session, p claim, ask uint64) (last bool) {
 	s.changeRefs(sess, p, func(a acquireRefs) (rest acquireRefs) {
 		rest, last = a.without(ask)
@@ -63,8 +64,8 @@ func (s *State) removeRef(sess *Session, p claim, ask uint64) (last bool) {
 	return last
 }
 
-// changeAsks changes the asks of p's place in the queue, else of its grant.
-// Nothing that anybody watches changes by it.
+// changeRefs updates the references of p's queue position or, if it has none, of its grant.
+// Watchers are not woken.
 func (s *State) changeRefs(sess *Session, p claim, change func(acquireRefs) acquireRefs) {
 	if w := s.findWaiter(sess, p.key, p.holder); w != nil {
 		next := *w

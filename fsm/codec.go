@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// EncodeBatch returns the bytes of b, deterministic, without a check of its
-// commands but for the size. It fills in the version of each proposal.
+// EncodeBatch sets the version of each proposal in b and returns the deterministic encoding of
+// b. It checks the total size but does not validate the commands.
 func EncodeBatch(b *Batch) ([]byte, error) {
 	for _, p := range b.GetProposals() {
 		for _, c := range p.GetCommands() {
@@ -28,24 +28,24 @@ func EncodeBatch(b *Batch) ([]byte, error) {
 	return data, nil
 }
 
-// AppendStamp appends the stamp to serialized batches, which may have been
-// concatenated: together they are one batch.
+// AppendStamp appends the timestamp field to one or more concatenated serialized batches,
+// which together decode as one batch.
 func AppendStamp(dst []byte, stamp int64) []byte {
 	return binary.AppendUvarint(append(dst, stampTag), uint64(stamp))
 }
 
 const stampTag = 2<<3 | byte(protowire.VarintType)
 
-// DecodeBatch is the reverse of EncodeBatch, and strict: unknown fields at any
-// depth, commands without an op or with two, and commands that need a newer
-// binary are errors, the last a *VersionError. It says nothing of limits.
+// DecodeBatch is the strict inverse of [EncodeBatch]. It rejects commands without exactly one
+// op. For an unknown field at any depth, or a command that needs a newer binary, the error
+// wraps a [*VersionError]. It does not check limits.
 func DecodeBatch(data []byte) (*Batch, error) {
 	b, err := decodeBatch(data)
 	if err == nil {
 		return b, nil
 	}
-	// What this binary doesn't understand was written by a newer one, which
-	// says so in the proposal.
+	// Data that this binary does not understand came from a newer one, which names the
+	// required version in the proposal.
 	if _, ok := errors.AsType[*VersionError](err); !ok {
 		if need := neededVersion(data); need > Version || errors.Is(err, errUnknown) {
 			err = &VersionError{Need: max(need, Version+1), What: err.Error()}
@@ -54,10 +54,10 @@ func DecodeBatch(data []byte) (*Batch, error) {
 	return nil, fmt.Errorf("decode batch: %w", err)
 }
 
-// errUnknown marks a field that this binary doesn't know.
+// errUnknown marks a field that this binary does not know.
 var errUnknown = errors.New("unknown field")
 
-// noUnknown looks for unknown fields at any depth.
+// noUnknown returns an error if m has an unknown field at any depth.
 func noUnknown(m protoreflect.Message) (err error) {
 	if u := m.GetUnknown(); len(u) > 0 {
 		n, _, _ := protowire.ConsumeTag(u)
@@ -80,7 +80,7 @@ func noUnknown(m protoreflect.Message) (err error) {
 	return err
 }
 
-// neededVersion is the largest version that a proposal in data names.
+// neededVersion returns the highest version that any proposal in data names.
 func neededVersion(data []byte) (need uint32) {
 	eachField(data, func(n protowire.Number, t protowire.Type, v []byte) {
 		if n != 1 || t != protowire.BytesType {
@@ -96,8 +96,8 @@ func neededVersion(data []byte) (need uint32) {
 	return need
 }
 
-// knownTo tells whether a binary that knows the state versions up to that one
-// could apply b.
+// checkKnownVersion returns an error if a binary whose newest state version is version could
+// not apply b.
 func checkKnownVersion(version uint32, b *Batch) error {
 	for _, p := range b.GetProposals() {
 		if p.Version > version {
@@ -112,15 +112,15 @@ func checkKnownVersion(version uint32, b *Batch) error {
 				raised = op.Version
 			}
 			if raised > version {
-				return &VersionError{Need: raised, What: "the cluster is raised to it", known: version}
+				return &VersionError{Need: raised, What: "entry sets the cluster version", known: version}
 			}
 		}
 	}
 	return nil
 }
 
-// eachField calls f for the fields of a message as far as it can be read; v of a
-// length-delimited field is its content.
+// eachField calls f for each field of a message, stopping at malformed data. For a
+// length-delimited field, v is the content without the length.
 func eachField(data []byte, f func(n protowire.Number, t protowire.Type, v []byte)) {
 	for len(data) > 0 {
 		n, t, tag := protowire.ConsumeTag(data)

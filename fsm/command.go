@@ -2,19 +2,19 @@ package fsm
 
 import "github.com/miwnode/miwnode/fsm/fsmpb"
 
-// Version is the newest state version that this binary can apply. What may be
-// proposed is gated by the replicated version, see Cluster.Version.
+// Version is the newest state version that this binary can apply. The replicated
+// [Cluster.Version] determines which commands may be proposed.
 const Version uint32 = 6
 
-// membershipVersion is the state version that brought recovery, the token floor
-// and the bound on the records of nodes that are not members.
+// membershipVersion is the state version that added recovery, the token floor and the limit on
+// client records of non-members.
 const membershipVersion = 5
 
 // jobFailureVersion is the state version that added RecordJob.Failure.
 const jobFailureVersion = 6
 
-// The log: a Batch is one entry, a Proposal is what one boot of one node sent
-// together, a Command is one request of it. Field numbers only append.
+// The messages of the log. A Batch is one entry, a Proposal holds the commands that one boot
+// of one node sent together, and a Command is one request. Field numbers are append-only.
 type (
 	Batch    = fsmpb.Batch
 	Proposal = fsmpb.Proposal
@@ -22,7 +22,7 @@ type (
 	Result   = fsmpb.Result
 )
 
-// Op is one of the messages below: what a Command does.
+// Op is the operation that a Command carries: one of the messages below.
 type Op = fsmpb.Op
 
 // The commands. Their fields and rules are described in fsmpb/fsm.proto.
@@ -71,7 +71,7 @@ type (
 	FinishRun     = fsmpb.FinishRun
 )
 
-// Parts of the commands of groups.
+// Messages nested in the group commands.
 type (
 	WorkloadSpec  = fsmpb.WorkloadSpec
 	GroupSettings = fsmpb.GroupSettings
@@ -99,8 +99,8 @@ const (
 	CloseCrashed = fsmpb.EndReason_END_REASON_CRASHED
 )
 
-// NewCommand wraps op. The sequence number and the idempotency key are the
-// caller's to fill in. A nil op gives a command that nothing accepts.
+// NewCommand wraps op in a Command. The caller sets the sequence number and the idempotency
+// key. A nil op yields an invalid command.
 func NewCommand(op Op) *Command {
 	switch op := op.(type) {
 	case *InitCluster:
@@ -199,7 +199,7 @@ func newWorkerCommand(op Op) *Command {
 	return &Command{}
 }
 
-// OpOf returns what c does, nil if it has no op.
+// OpOf returns the operation of c, or nil if it has none.
 func OpOf(c *Command) Op {
 	switch op := c.GetOp().(type) {
 	case *fsmpb.Command_InitCluster:
@@ -286,8 +286,8 @@ func OpOf(c *Command) Op {
 	return nil
 }
 
-// Needs is the smallest state version in which op may be proposed: that in which
-// it, with what it says, came into the log.
+// Needs returns the lowest state version at which op may be proposed. It depends on the type
+// of op and on which fields are set.
 func Needs(op Op) uint32 {
 	switch op := op.(type) {
 	case *Release:

@@ -11,10 +11,10 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// The envelope and the commands of the hot path are read by hand, several times
-// faster than by reflection: strings are cut from one copy of the entry, and a
-// command costs one allocation. Everything else goes through proto.Unmarshal. A
-// fuzzer holds the two together.
+// This file decodes the envelope and the hot-path commands by hand, which is several times
+// faster than reflection. Strings are substrings of one copy of the entry, and a command costs
+// one allocation. All other commands use proto.Unmarshal. FuzzDecodeBatch checks that both
+// decoders agree.
 
 // reader walks the fields of one message in data[i:end]. text is string(data).
 type reader struct {
@@ -24,7 +24,7 @@ type reader struct {
 	err    error
 }
 
-// next returns the next field; 0 at the end or at an error.
+// next returns the tag of the next field, or 0 at the end or after an error.
 func (r *reader) next() (n protowire.Number, t protowire.Type) {
 	if r.i == r.end || r.err != nil {
 		return 0, 0
@@ -148,7 +148,8 @@ func decodeProposal(r reader) (*Proposal, error) {
 	}
 }
 
-// countCommands counts without looking closely; faults are found later.
+// countCommands counts the commands without validating them. decodeProposal reports any
+// errors.
 func countCommands(r reader) (count int) {
 	for {
 		n, t := r.next()
@@ -169,7 +170,7 @@ func countCommands(r reader) (count int) {
 }
 
 func decodeCommand(r reader) (*Command, error) {
-	// The op is made first, since it brings the memory of its command along.
+	// decodeOp allocates the Command together with its op, so the other fields are set last.
 	c := &Command{}
 	var seq uint64
 	var key string
@@ -225,7 +226,8 @@ func decodeOp(n protowire.Number, r reader) (*Command, error) {
 	return nil, r.err
 }
 
-// newOp makes the ops that are read by reflection, by their numbers in Command.
+// newOp maps field numbers of Command to constructors of the ops that are decoded by
+// reflection.
 var newOp = map[protowire.Number]func() Op{
 	10: func() Op { return &InitCluster{} },
 	11: func() Op { return &SetVersion{} },
@@ -281,7 +283,7 @@ func decodeCold(op Op, r reader) (*Command, error) {
 		version = op.Version
 	}
 	if version > Version {
-		return nil, &VersionError{Need: version, What: "the cluster is raised to it"}
+		return nil, &VersionError{Need: version, What: "entry sets the cluster version"}
 	}
 	return NewCommand(op), nil
 }

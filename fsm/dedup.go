@@ -7,29 +7,29 @@ import (
 	"strings"
 )
 
-// client is what is known of a node that proposes: its boot and the answers
-// that its callers may not have had yet.
+// client is the deduplication record of a proposing node: its boot and the results that its
+// callers may not have received yet.
 type client struct {
 	nodeID   string
 	boot     uint64
 	lowWater uint64
-	retired  uint64          // revision since which its node is not a member, 0 = it is one
-	results  []*cachedResult // by seq; appended beyond what a View sees, or copied
+	retired  uint64          // revision since which the node is not a member; 0 for a member
+	results  []*cachedResult // sorted by seq; shared with Views, so only appended to or copied
 	epoch    uint64
 }
 
-// remembered is the answer to one command. It never changes.
+// cachedResult is the stored result of one command. It is immutable.
 type cachedResult struct {
 	seq      uint64
 	result   *Result
-	acquired claim // of an acquire that was granted or queued: a repeat is checked against the present
+	acquired claim // set for a granted or queued acquire; replay checks it against the current state
 }
 
-// place is who asked for what; no key = nobody.
+// claim identifies a queue position or a grant. An empty key means none.
 type claim struct{ key, session, holder string }
 
-// client returns the record of the node to change, raised to boot; nil if the
-// boot is closed.
+// client returns a mutable record of the node, advanced to boot. It returns nil if a later
+// boot has already proposed.
 func (s *State) client(nodeID string, boot uint64) *client {
 	c, ok := s.clients.Get(nodeID)
 	switch {
@@ -37,7 +37,7 @@ func (s *State) client(nodeID string, boot uint64) *client {
 		nodeID = strings.Clone(nodeID)
 		c = &client{nodeID: nodeID, boot: boot, epoch: s.epoch}
 		if s.cluster.version >= membershipVersion {
-			// A member got its record when it was added.
+			// A member already has a record, created when it was added.
 			s.trimNonMembers()
 			c.retired = s.cluster.revision
 		}
@@ -59,7 +59,7 @@ func (s *State) client(nodeID string, boot uint64) *client {
 	return c
 }
 
-// raise forgets the answers below the low-water mark.
+// raiseLowWater drops the results below the new low-water mark.
 func (c *client) raiseLowWater(lowWater uint64) {
 	if lowWater <= c.lowWater {
 		return
@@ -83,7 +83,7 @@ func (c *client) cache(i int, m *cachedResult) {
 		c.results = append(c.results, m)
 		return
 	}
-	// Out of order: the slice may be a View's too.
+	// Out of order. Copy the slice, because a View may share it.
 	c.results = slices.Insert(slices.Clone(c.results), i, m)
 }
 
@@ -110,7 +110,7 @@ func (s *State) applyProposal(p *Proposal) []*Result {
 	return out
 }
 
-// once runs a command, unless it is a repeat, and returns its answer.
+// runOnce applies a command unless its sequence number is a duplicate, and returns its result.
 func (s *State) runOnce(c *client, cmd *Command, r *Result) *Result {
 	s.acquired = claim{}
 	seq := cmd.GetSeq()
@@ -138,8 +138,9 @@ func (s *State) runOnce(c *client, cmd *Command, r *Result) *Result {
 	return r
 }
 
-// replay answers a repeat with the first answer. An acquire and an opening are
-// checked against the present: they never answer with what is gone.
+// replay returns the cached result for a duplicate command. The results of Acquire and
+// OpenSession are checked against the current state, so they never report a grant, queue
+// position or session that has ended.
 func (s *State) replay(m *cachedResult, r *Result) *Result {
 	if id := m.result.SessionId; id != "" {
 		if _, err := s.liveSession(id); err != nil {
@@ -169,8 +170,8 @@ func (s *State) replay(m *cachedResult, r *Result) *Result {
 	return r
 }
 
-// noteMembership marks the record of a node as that of a member or not. A removed
-// node may still be running and come back, so it keeps its answers and its session.
+// noteMembership records whether a node is a member. A removed node may still be running and
+// rejoin, so it keeps its cached results and its session.
 func (s *State) noteMembership(op *RecordMember) {
 	var boot uint64
 	if c, ok := s.clients.Get(op.NodeId); ok {
@@ -203,8 +204,8 @@ func (s *State) trimNonMembers() {
 	}
 }
 
-// retireClient is the removal of a member below state version 5. It forgets the
-// answers to the node, but not which of its commands are spent.
+// retireClient handles the removal of a member below state version 5. It drops the node's
+// cached results but raises the low-water mark, so that duplicates are still refused.
 func (s *State) retireClient(nodeID string) {
 	c, ok := s.clients.Get(nodeID)
 	if !ok {

@@ -1,26 +1,26 @@
 package fsm
 
-// Defects are planted bugs for the torture suite, which must catch each by its
-// name. All are off in production.
+// Defects switches on deliberate bugs, so that the fault-injection tests can show that they
+// detect each one. It is for tests only: every field breaks a guarantee of the package and
+// must be false in production.
 type Defects struct {
-	ReleaseByKey        bool // release doesn't look at the token
-	ExpiryWithoutTerm   bool // a leader's decision of an earlier reign is applied
-	TokenResetOnRestore bool // the token counter starts anew with a snapshot
-	MoveAtOnce          bool // a workload that is to move is granted before its owner has stopped
-	SuccessorUnseen     bool // a named successor gets what it was named for, drained or not
-	FreeUnseen          bool // what becomes free wakes no planner
-	ResultsForgotten    bool // a snapshot loses which commands were answered
-	DeadGrant           bool // a session that ends keeps its places in queues
-	StalePlan           bool // a plan is applied whatever has changed since it was made
-	LateLoad            bool // the outcome of a load is taken from whichever attempt comes
-	LostStart           bool // the outcome of a load doesn't look at what was asked for meanwhile
+	ReleaseByKey        bool // Release ignores the token
+	ExpiryWithoutTerm   bool // a leader's decision from an earlier term is applied
+	TokenResetOnRestore bool // restoring a snapshot resets the token counter
+	MoveAtOnce          bool // a moved workload is granted before its owner has stopped
+	SuccessorUnseen     bool // a successor is granted the workload even if it is no longer eligible
+	FreeUnseen          bool // freeing a workload does not wake the planner
+	ResultsForgotten    bool // restoring a snapshot loses the cached results
+	DeadGrant           bool // an ended session keeps its queue positions
+	StalePlan           bool // a plan is applied even if its inputs have changed
+	LateLoad            bool // FinishLoad accepts the outcome of any attempt
+	LostStart           bool // FinishLoad ignores a start requested during the load
 }
 
-// WithDefects plants bugs.
+// WithDefects switches on deliberate bugs. It is for tests only.
 func WithDefects(d Defects) Option { return func(s *State) { s.defects = d } }
 
-// deadSession is what a waiter's session was, for the planted defect that leaves
-// it its place.
+// deadSession returns a stand-in for a waiter's ended session, for [Defects.DeadGrant].
 func deadSession(w *Waiter) *Session {
 	return &Session{Opening: &Opening{ID: w.SessionID, Identity: nobody, Client: true}}
 }

@@ -1,60 +1,61 @@
-// Package fsm is the replicated state of miwnode: sessions, instances, leases
-// with their queues, groups with their workloads, workers, executions of jobs,
-// what has been answered, what has happened. It is pure: no clock, no I/O, no
-// goroutine. Machine makes it the finite state machine of hashicorp/raft.
+// Package fsm implements the replicated state machine of miwnode. The state holds
+// sessions, instances, leases and their queues, groups and their workloads, workers,
+// job executions, cached results and the event history. The package is pure: it uses
+// no clock, no I/O and no goroutines. [Machine] adapts it to hashicorp/raft.
 //
 // # Overview
 //
-// One entry of the log is a [Batch] of commands ([Acquire], [OpenSession], …),
-// each wrapped by [NewCommand]. [State.Apply] applies an entry and returns an
-// [Outcome]: one [Result] per command, in order, and the [Event]s of what
-// changed. [State.View] is the state at that revision, in constant time;
-// everything is read from a [View]. [View.Snapshot] and [ReadSnapshot] carry the
-// state from node to node.
+// A log entry is a [Batch] of commands such as [Acquire] and [OpenSession], each
+// wrapped by [NewCommand]. [State.Apply] applies an entry and returns an [Outcome],
+// which has one [Result] per command, in order, and an [Event] for each change.
+// [State.View] returns an immutable [View] of the current revision in constant time,
+// and all reads go through a View. [View.Snapshot] and [ReadSnapshot] copy the state
+// between nodes.
 //
 // # Guarantees
 //
-//   - Determinism: equal entries make equal states, byte for byte ([View.Hash]),
-//     whatever snapshots were taken and restored on the way.
-//   - A refusal is a Result with a stable [Code]. It changes nothing.
-//   - One holder per key. The entry that ends a grant makes the next one, or
-//     leaves the key free because nobody may have it.
-//   - Tokens rise over all grants of all keys, for ever, and stay below 2^53.
-//     Release, transfer and revoke name the token, never just the key.
-//   - A workload of a group is granted only to a live member that declares it and
-//     neither drains nor is cordoned, while the group wants it and it is not
-//     paused; a plan counts only for the inputs that it was made for.
-//   - The outcome of a worker's load counts once, for the attempt that it names. A
-//     start that was asked for while it loads is never lost, and what was deleted
-//     never comes back.
-//   - A decision of a leader (expiry, freeing a revoked or barred key, clearing
-//     a mark) is refused under any term but the one it carries.
-//   - A command with a sequence number is applied once, however often it is
-//     proposed; a repeat gets the first answer, checked against the present.
-//   - Every transition has one event, in the entry that made it. A reader of
-//     events is told when it has a hole.
-//   - An entry that this binary doesn't understand halts the Machine before it
-//     changes anything: the copy stays as it was, nothing later is applied.
-//   - Session IDs are secrets: they are in no event, no history and no refusal.
+//   - Equal entries produce equal states, byte for byte ([View.Hash]), regardless of
+//     which snapshots were taken and restored in between.
+//   - A refused command changes nothing. Its Result has a stable [Code].
+//   - A key has at most one holder. The entry that ends a grant also makes the next
+//     one, unless no waiter may have the key.
+//   - Tokens increase over all grants of all keys and stay below 2^53. Release,
+//     transfer and revoke name the token, never just the key.
+//   - A group grants a workload only while it is wanted and not paused, and only to a
+//     live member that declares it and is neither draining nor cordoned. A plan is
+//     applied only if its inputs are unchanged.
+//   - The outcome of a worker's load is applied once, and only for the attempt that it
+//     names. A start requested during a load is never lost, and a deleted worker never
+//     reappears.
+//   - A leader's decision (expiring a session, freeing a revoked or barred key,
+//     clearing a mark) is refused in any term other than the one it carries.
+//   - A command with a sequence number is applied once, however often it is proposed.
+//     A duplicate gets the first result, checked against the current state.
+//   - Every transition emits one event, in the entry that made it. A reader can detect
+//     that it has missed events.
+//   - An entry that this binary does not understand halts the Machine. The replica is
+//     left unchanged and no later entry is applied.
+//   - Session IDs are secrets. They never appear in events, history or errors.
 //
 // # Concurrency
 //
-// A State belongs to one goroutine; a Machine's is raft's apply goroutine. A View
-// never changes and may be read by any number of goroutines for as long as they
-// like; apply never waits for them. What a View hands out is shared: don't
-// change it. Machine.View, Wait, Watch and Halted are safe for everybody.
+// One goroutine owns a State; in a Machine it is raft's apply goroutine. Any number of
+// goroutines may read a View for any length of time, and Apply never waits for them.
+// Values returned by a View are shared and must not be modified. The Machine methods
+// View, Wait, Watch and Halted are safe for concurrent use.
 //
 // # Errors
 //
-// [ResultErr] makes an error of a Result; it is an [*Error] that matches the
-// sentinel of its code with errors.Is. [CodeOf] is the reverse. A
-// [*VersionError] says that a newer binary is needed, and which. Panics are for
-// broken invariants of our own, and the Machine halts on them.
+// [ResultErr] converts a Result to an [*Error], which matches the sentinel of its code
+// with errors.Is. [CodeOf] returns the code of an error. A [*VersionError] reports
+// that a newer binary is needed. The package panics only on a broken internal
+// invariant, and the Machine then halts.
 //
 // # Testing
 //
-// testdata/scenario are transcripts of the rules, testdata/wire and
-// testdata/snapshot the bytes of everything ever shipped; go test ./fsm -update
-// rewrites them, for eyes to see in the diff. twin_test.go is a plain second
-// implementation that random histories are compared with.
+// The transcripts in testdata/scenario document the rules. testdata/wire and
+// testdata/snapshot hold every released encoding. "go test ./fsm -update" rewrites
+// these files; review the diff, because released encodings must not change. The
+// model_*_test.go files hold a simple reference model, which the tests compare with
+// State on random histories.
 package fsm

@@ -8,11 +8,11 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// Code says how a command ended. Numbers are part of the log (remembered
-// results) and of the RPC: only append.
+// Code is the result code of a command. The numbers are stored in snapshots and sent over RPC,
+// so they are append-only.
 type Code uint32
 
-// Codes. CodeDone is the one that is no error.
+// Result codes. Every code except CodeDone is an error.
 const (
 	CodeDone             Code = 0
 	CodeInvalidArgument  Code = 1
@@ -35,49 +35,51 @@ const (
 	CodeInternal         Code = 18
 )
 
-// The sentinels, one for each code. Every refusal of this package matches one
-// of them with errors.Is; those that say nothing of state (ErrUnauthenticated,
-// ErrNoQuorum and their like) live here so that each code has one error only.
+// Sentinel errors, one per code. Every refusal from this package matches one of them with
+// errors.Is. Errors that the state machine never returns, such as ErrUnauthenticated and
+// ErrNoQuorum, are defined here too, so that each code has exactly one sentinel.
 var (
-	// ErrInvalidArgument is returned for a command whose shape is wrong or over a limit.
+	// ErrInvalidArgument is returned for a command that is malformed or exceeds a limit.
 	ErrInvalidArgument error = sentinel(CodeInvalidArgument)
 	// ErrUnauthenticated is returned for a call without a valid credential.
 	ErrUnauthenticated error = sentinel(CodeUnauthenticated)
-	// ErrPermissionDenied is returned for a call that its caller may not make.
+	// ErrPermissionDenied is returned when the caller is not allowed to make the call.
 	ErrPermissionDenied error = sentinel(CodePermissionDenied)
-	// ErrNotFound is returned when what is named does not exist: an instance, a lease to revoke.
+	// ErrNotFound is returned when the named object, such as an instance or a lease, does not
+	// exist.
 	ErrNotFound error = sentinel(CodeNotFound)
-	// ErrWaitTimeout is returned when a bounded wait for a lease ended without it.
+	// ErrWaitTimeout is returned when a bounded wait for a lease times out.
 	ErrWaitTimeout error = sentinel(CodeWaitTimeout)
-	// ErrLeaseHeld is returned for an acquire that does not wait and finds the
-	// key taken or barred. Its Detail is the *LeaseRecord of the present holder.
+	// ErrLeaseHeld is returned when a non-waiting acquire finds the key held or barred. The
+	// Detail of the error is the current *LeaseRecord.
 	ErrLeaseHeld error = sentinel(CodeLeaseHeld)
-	// ErrStaleToken is returned when a token is not that of the present grant;
-	// nothing was changed.
+	// ErrStaleToken is returned when a token does not belong to the current grant. Nothing was
+	// changed.
 	ErrStaleToken error = sentinel(CodeStaleToken)
-	// ErrDraining is returned for new work on an instance that drains.
+	// ErrDraining is returned for new work on a draining instance.
 	ErrDraining error = sentinel(CodeDraining)
-	// ErrAlreadyExists is returned when what is made is there already.
+	// ErrAlreadyExists is returned when the object to create already exists.
 	ErrAlreadyExists error = sentinel(CodeAlreadyExists)
-	// ErrWrongState is returned when the thing named is not in a state that allows the command.
+	// ErrWrongState is returned when the state of the named object does not allow the command.
 	ErrWrongState error = sentinel(CodeWrongState)
-	// ErrSessionExpired is returned for a session that is not live, whether it
-	// ended or never was.
+	// ErrSessionExpired is returned for a session that has ended or never existed.
 	ErrSessionExpired error = sentinel(CodeSessionExpired)
 	// ErrETagMismatch is returned when a record changed since it was read.
 	ErrETagMismatch error = sentinel(CodeETagMismatch)
 	// ErrOverloaded is returned when a table or queue is full. Nothing was changed.
 	ErrOverloaded error = sentinel(CodeOverloaded)
-	// ErrNoQuorum is returned when the command has surely not been applied for lack of a quorum.
+	// ErrNoQuorum is returned when there is no quorum and the command was definitely not
+	// applied.
 	ErrNoQuorum error = sentinel(CodeNoQuorum)
-	// ErrNotReady is returned by a node that has no leader or no caught-up copy yet.
+	// ErrNotReady is returned by a node that has no leader yet or whose replica has not caught
+	// up.
 	ErrNotReady error = sentinel(CodeNotReady)
 	// ErrClosing is returned by a node that is leaving.
 	ErrClosing error = sentinel(CodeClosing)
 	// ErrUncertain is returned when the command may or may not have been applied.
 	// Repeating it under its request ID never applies it twice.
 	ErrUncertain error = sentinel(CodeUncertain)
-	// ErrInternal is returned for a broken invariant of our own.
+	// ErrInternal is returned when an internal invariant is broken.
 	ErrInternal error = sentinel(CodeInternal)
 )
 
@@ -103,7 +105,7 @@ var codeNames = [...]string{
 	CodeInternal:         "internal",
 }
 
-// String returns the name that the HTTP contract uses.
+// String returns the name used in the HTTP API.
 func (c Code) String() string {
 	if int(c) < len(codeNames) {
 		return codeNames[c]
@@ -116,7 +118,7 @@ func (c Code) String() string {
 type Error struct {
 	Code    Code
 	Message string
-	// Detail is more for a machine to read, nil for most codes.
+	// Detail holds machine-readable details. It is nil for most codes.
 	Detail any
 }
 
@@ -136,13 +138,13 @@ func (e *Error) Is(target error) bool {
 	return ok && t.Code == e.Code
 }
 
-// Errorf makes an Error.
+// Errorf returns an [*Error] with the given code and a formatted message.
 func Errorf(code Code, format string, args ...any) error {
 	return &Error{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
-// CodeOf returns the code of the first Error that err wraps, CodeDone for nil
-// and CodeInternal for an error without one.
+// CodeOf returns the code of the first [*Error] in err's chain. It returns CodeDone for nil
+// and CodeInternal if the chain has no *Error.
 func CodeOf(err error) Code {
 	if err == nil {
 		return CodeDone
@@ -153,8 +155,8 @@ func CodeOf(err error) Code {
 	return CodeInternal
 }
 
-// ResultErr returns the refusal that r carries, nil if it was done. A queued
-// acquire is done: the place in the queue is there.
+// ResultErr returns the error that r carries, or nil if the command succeeded. An acquire that
+// was queued counts as a success.
 func ResultErr(r *Result) error {
 	if r.GetCode() == 0 {
 		return nil
@@ -166,17 +168,17 @@ func ResultErr(r *Result) error {
 	return e
 }
 
-// LeaseRecord is a lease on the wire.
+// LeaseRecord is the wire form of a lease.
 type LeaseRecord = fsmpb.LeaseRecord
 
-// VersionError says that an entry of the log or a snapshot needs a newer
-// binary. A Machine that meets it halts.
+// VersionError reports that a log entry or a snapshot needs a newer binary. A Machine halts
+// when an entry causes one.
 type VersionError struct {
-	// Need is the smallest state version that would do, 0 if the bytes don't say.
+	// Need is the lowest sufficient state version, or 0 if it is unknown.
 	Need uint32
 	What string
 
-	known uint32 // 0: Version
+	known uint32 // newest version of this binary; 0 means Version
 }
 
 func (e *VersionError) Error() string {
@@ -184,5 +186,5 @@ func (e *VersionError) Error() string {
 	if e.Need != 0 {
 		need = fmt.Sprintf("version %d", e.Need)
 	}
-	return fmt.Sprintf("state version: %s; this binary knows up to version %d, %s is needed: start a newer miwnode on this data folder", e.What, cmp.Or(e.known, Version), need)
+	return fmt.Sprintf("state version: %s; this binary knows up to version %d, %s is needed: start a newer miwnode on this data directory", e.What, cmp.Or(e.known, Version), need)
 }

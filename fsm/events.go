@@ -1,14 +1,14 @@
 package fsm
 
-// EventID orders events: by the revision of the entry, then by position in it,
-// counted from 1.
+// EventID orders events by the revision of their entry, then by their position in it, counted
+// from 1.
 type EventID struct {
 	Revision uint64
 	Position uint32
 }
 
-// AfterRevision is the ID to resume from for a reader that has seen the state
-// of that revision.
+// AfterRevision returns the ID to resume from for a reader that has seen the state at the
+// given revision.
 func AfterRevision(revision uint64) EventID { return EventID{revision, ^uint32(0)} }
 
 // Less reports whether a comes before b.
@@ -16,7 +16,8 @@ func (a EventID) Less(b EventID) bool {
 	return a.Revision < b.Revision || a.Revision == b.Revision && a.Position < b.Position
 }
 
-// EventType is the kind of an Event. Numbers are in snapshots: only append.
+// EventType is the kind of an Event. The numbers are stored in snapshots, so they are
+// append-only.
 type EventType uint8
 
 // Event types.
@@ -32,40 +33,40 @@ const (
 	EventInstanceUncordoned   EventType = 9
 	EventLeaseGranted         EventType = 10
 	EventLeaseTransferring    EventType = 11
-	EventLeaseRevoked         EventType = 12 // marked: its holder must stop
+	EventLeaseRevoked         EventType = 12 // the holder must stop
 	EventLeaseEnded           EventType = 13
-	EventLeaseUnbarred        EventType = 14 // a lock delay is over
+	EventLeaseUnbarred        EventType = 14 // a lock delay ended
 	EventMemberAdded          EventType = 15
 	EventMemberPromoted       EventType = 16
 	EventMemberDemoted        EventType = 17
 	EventMemberRemoved        EventType = 18
 	EventLeaderChanged        EventType = 19
 	EventVersionRaised        EventType = 20
-	EventGroupUpdated         EventType = 21 // Note.Reason says what
-	EventGroupPlanned         EventType = 22 // Note.Number: how many assignments changed something
+	EventGroupUpdated         EventType = 21 // Note.Reason names the change
+	EventGroupPlanned         EventType = 22 // Note.Number is the number of assignments that changed something
 	EventWorkloadAssigned     EventType = 23 // granted to Who by a group
 	EventWorkloadMoved        EventType = 24 // granted to Who, the named successor
-	EventWorkloadPreparing    EventType = 25 // Note.To prepares while Who goes on
-	EventWorkloadKept         EventType = 26 // Who keeps it after all
+	EventWorkloadPreparing    EventType = 25 // Note.To prepares while Who keeps running
+	EventWorkloadKept         EventType = 26 // the move was canceled; Who keeps the workload
 	EventWorkloadPaused       EventType = 27
 	EventWorkloadResumed      EventType = 28
 	EventWorkloadPinned       EventType = 29
 	EventWorkloadUnpinned     EventType = 30
-	EventWorkloadStuck        EventType = 31 // told to stop, and it doesn't return
-	EventWorkloadFailed       EventType = 32 // a run, or a successor's preparation
-	EventJobRecorded          EventType = 33 // Note.Reason: the outcome, Note.Number: the total
-	EventLeaseOverlap         EventType = 34 // two runs certainly overlapped; Note.Number: for how many nanoseconds
-	EventWorkerCreated        EventType = 35 // Worker.StartRequested says whether it is to start
+	EventWorkloadStuck        EventType = 31 // the run was asked to stop and has not returned
+	EventWorkloadFailed       EventType = 32 // a run or a successor's preparation failed
+	EventJobRecorded          EventType = 33 // Note.Reason is the outcome, Note.Number the total
+	EventLeaseOverlap         EventType = 34 // two runs definitely overlapped, for Note.Number nanoseconds
+	EventWorkerCreated        EventType = 35 // Worker.StartRequested is set if it starts once loaded
 	EventWorkerLoaded         EventType = 36
 	EventWorkerLoadFailed     EventType = 37
 	EventWorkerReloading      EventType = 38
-	EventWorkerStartRequested EventType = 39 // of a worker that is loading
+	EventWorkerStartRequested EventType = 39 // the worker is still loading
 	EventWorkerStartWithdrawn EventType = 40
 	EventWorkerStarted        EventType = 41
 	EventWorkerStopped        EventType = 42
 	EventWorkerFailed         EventType = 43
 	EventWorkerDeleted        EventType = 44
-	EventLeaseSlept           EventType = 45 // the holder's machine slept; Note.Number: for how many nanoseconds
+	EventLeaseSlept           EventType = 45 // the holder's host was suspended for Note.Number nanoseconds
 )
 
 var eventNames = [...]string{
@@ -116,7 +117,7 @@ var eventNames = [...]string{
 	EventLeaseSlept:           "lease.slept",
 }
 
-// String returns the name that the HTTP contract uses.
+// String returns the name used in the HTTP API.
 func (t EventType) String() string {
 	if t.known() {
 		return eventNames[t]
@@ -126,33 +127,33 @@ func (t EventType) String() string {
 
 func (t EventType) known() bool { return t != 0 && int(t) < len(eventNames) }
 
-// Event is one transition. It never changes and never carries a session ID.
+// Event is one state transition. It is immutable and never contains a session ID.
 type Event struct {
 	ID    EventID
-	At    int64 // stamp, Unix nanoseconds; for show
+	At    int64 // Unix nanoseconds; informational
 	Key   string
 	Token uint64
 	Who   *Identity // never nil
 	Note  *Note     // never nil
-	// Worker is what the event tells of its worker, whose lease has the key; nil
-	// in events of anything else.
+	// Worker describes the worker in a worker event, and Key is then its lease key. It is nil
+	// in other events.
 	Worker *WorkerNote
 	Type   EventType
 	// EndReason is set in lease.ended, session.closed, session.expired and instance.left.
 	EndReason EndReason
 }
 
-// WorkerNote is a worker after a transition, or of worker.deleted before it. It
-// never changes.
+// WorkerNote describes a worker after a transition or, in worker.deleted, before it. It is
+// immutable.
 type WorkerNote struct {
 	Name           string
 	Runtime        string
 	State          WorkerState
 	StartRequested bool
-	Error          *WorkerError // of worker.load_failed and worker.failed, else nil
+	Error          *WorkerError // set in worker.load_failed and worker.failed
 }
 
-// emit gives e its ID and puts it into the ring and the outcome.
+// emit assigns e an ID and appends it to the ring and the Outcome.
 func (s *State) emit(e Event) {
 	s.position++
 	e.ID = EventID{s.cluster.revision, s.position}

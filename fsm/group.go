@@ -12,24 +12,24 @@ const (
 	AssignSticky   = "sticky" // the default
 	AssignBalanced = "balanced"
 	AssignPrimary  = "primary"
-	AssignCustom   = "custom" // a function of the embedding program
+	AssignCustom   = "custom" // a function supplied by the embedding program
 
 	RebalanceImmediate = "immediate" // the default
 	RebalanceGraceful  = "graceful"
 )
 
-// Who has an owner stop where no operator did: Note.By of its lease.
+// Values of a lease's Note.By when something other than an operator asks the owner to stop.
 const (
 	ByPlanner = "planner" // a plan
-	ByPause   = "pause"   // the workload is paused; Note.Reason says why
-	ByGroup   = "group"   // nobody wants it any more, or its owner doesn't declare it
+	ByPause   = "pause"   // the workload is paused; Note.Reason has the reason
+	ByGroup   = "group"   // the workload is no longer wanted, or its owner no longer declares it
 )
 
-// Settings of a group.
+// Settings are the placement settings of a group.
 type Settings struct {
 	Assigner  string
 	Rebalance string
-	MaxMoves  int // at a time; 0 = 10 % of the group, at least 1
+	MaxMoves  int // concurrent moves; 0 = 10% of the group, at least 1
 }
 
 func settingsOf(s *GroupSettings) Settings {
@@ -40,65 +40,64 @@ func settingsOf(s *GroupSettings) Settings {
 	}
 }
 
-// GroupHead is what is known of a group as a whole.
+// GroupHead holds the group-wide fields of a group.
 type GroupHead struct {
 	Name            string
 	Settings        Settings
-	CatalogHash     string // of its own catalog, "" = it has none
-	Put             bool   // by PutGroup, not only by the joining of a member
+	CatalogHash     string // hash of the group's own catalog; "" = none
+	Put             bool   // defined by PutGroup, not only by a member joining
 	By              string // author of the last PutGroup
 	MadeRevision    uint64
-	UpdatedRevision uint64 // of the last change of inputs
-	UpdatedAt       int64  // stamp, Unix nanoseconds
-	// Inputs is raised by every change of members, catalogs, settings, pins and
-	// pauses, and by drains and cordons of members. A plan names it.
+	UpdatedRevision uint64 // revision of the last change of Inputs
+	UpdatedAt       int64  // Unix nanoseconds
+	// Inputs is incremented by every change of members, catalogs, settings, pins and pauses,
+	// and by drains and cordons of members. A plan names the value it was made for.
 	Inputs          uint64
-	PlannedInputs   uint64 // of the last whole plan; 0 = none yet
+	PlannedInputs   uint64 // Inputs of the last complete plan; 0 = none yet
 	PlannedRevision uint64
-	PlannedAt       int64     // stamp
-	Planner         *Identity // who made it, never nil
+	PlannedAt       int64     // Unix nanoseconds
+	Planner         *Identity // author of the last complete plan; never nil
 }
 
-// group is a group in the state. As a Session, it is copied once per epoch.
+// group is the stored form of a group. Like a Session, it is copied once per epoch.
 type group struct {
 	GroupHead
-	holder   string                // of its leases
+	holder   string                // holder name of its leases
 	members  *tree[*Member]        // by the join order of their instances
-	states   *tree[*workloadState] // by workload, only of those that have one
-	sources  []*source             // the own catalog first, then the newest; replaced on change
-	derived  *tree[*Spec]          // of the workers that are to run; nil in any other group, which has sources
+	states   *tree[*workloadState] // by workload; only workloads with non-empty state
+	sources  []*source             // the group's own catalog first, then newest first; replaced on change
+	derived  *tree[*Spec]          // workers that should run; nil in every other group, which uses sources
 	wanted   int                   // workloads in sources or derived
 	marked   int                   // states with a pin or pause
-	planners int                   // members that are embedded
+	planners int                   // embedded members
 	epoch    uint64
 }
 
-// source is a catalog that a group wants its workloads from. It never changes.
+// source is a catalog that contributes workloads to a group. It is immutable.
 type source struct {
 	*Catalog
-	members int  // how many declare it
-	put     bool // it is the group's own
+	members int  // number of members that declare it
+	put     bool // it is the group's own catalog
 }
 
-// GroupHolder is the holder of the leases that the group grants.
+// GroupHolder returns the holder name of the leases that the group grants.
 func GroupHolder(group string) string { return "group:" + group }
 
-// WorkloadKey is the key of the lease of a group's workload.
+// WorkloadKey returns the lease key of a group's workload.
 func WorkloadKey(group, workload string) string { return group + "/" + workload }
 
-// PlannerKey is the key of the lease whose holder plans for the group.
+// PlannerKey returns the key of the lease whose holder plans for the group.
 func PlannerKey(group string) string { return "miw/group/" + group + "/planner" }
 
-// sharding is the tables of groups.
 type groupTables struct {
 	groups       tree[*group]
 	catalogs     tree[*catalogEntry]
-	idle         []string // hashes of catalogs that nobody refers to, oldest first; replaced on change
-	catalogBytes int      // of all catalogs
-	memberKeys   int      // of all members
+	idle         []string // hashes of unreferenced catalogs, oldest first; replaced on change
+	catalogBytes int      // total over all catalogs
+	memberKeys   int      // total over all members
 }
 
-// copyFor gives v its own copy; what is empty needs none.
+// copyFor gives v its own copy of the non-empty tables.
 func (t *groupTables) copyFor(v *groupTables) {
 	if t.catalogs.Len() > 0 {
 		v.catalogs = *t.catalogs.IsoCopy()
@@ -121,7 +120,7 @@ func (g *group) find(workload string) (*Spec, bool) {
 	return nil, false
 }
 
-// specOf returns a workload, with no more than its key if nobody wants it.
+// specOf returns a workload's spec. For an unwanted workload only Key is set.
 func (g *group) specOf(workload string) *Spec {
 	if spec, wanted := g.find(workload); wanted {
 		return spec
@@ -129,7 +128,7 @@ func (g *group) specOf(workload string) *Spec {
 	return &Spec{Key: workload}
 }
 
-// specs yields the wanted workloads after the key after, in the order of their keys.
+// specs yields, in key order, the wanted workloads whose key is greater than after.
 func (g *group) specs(after string) iter.Seq[*Spec] {
 	if g.derived == nil {
 		return specs(g.sources, after)
@@ -141,7 +140,7 @@ func (g *group) specs(after string) iter.Seq[*Spec] {
 	}
 }
 
-// count counts the wanted workloads.
+// count returns the number of wanted workloads.
 func (g *group) count() int {
 	if g.derived != nil {
 		return g.derived.Len()
@@ -149,8 +148,8 @@ func (g *group) count() int {
 	return countSpecs(g.sources)
 }
 
-// specs yields the workloads of sources after the key after, each once, in the
-// order of their keys. Of a key that several have, the first source counts.
+// specs merges sources and yields, in key order, the workloads whose key is greater than
+// after. If several sources have a key, the first one wins.
 func specs(sources []*source, after string) iter.Seq[*Spec] {
 	return func(yield func(*Spec) bool) {
 		next := make([]int, len(sources))
@@ -199,8 +198,8 @@ func (s *State) group(name string) (*group, error) {
 	return g, nil
 }
 
-// ownGroup returns the group as a copy that no View sees, made once per epoch.
-// Its caller may have an older one.
+// mutableGroup returns a copy of the group that no View can see. It copies at most once per
+// epoch. g may be an outdated copy.
 func (s *State) mutableGroup(g *group) *group {
 	g, _ = s.groups.Get(g.Name)
 	if g.epoch == s.epoch {
@@ -221,7 +220,7 @@ func (s *State) touchGroup(g *group) {
 	s.touch(topic{kind: topicGroups})
 }
 
-// raise notes that the inputs of the group's plan have changed.
+// raiseInputs records that the inputs of the group's plan have changed.
 func (s *State) raiseInputs(g *group) *group {
 	g = s.mutableGroup(g)
 	g.Inputs++
@@ -230,7 +229,7 @@ func (s *State) raiseInputs(g *group) *group {
 	return g
 }
 
-// raiseFor raises the inputs of all groups of a session.
+// raiseInputsFor raises the inputs of every group that a session belongs to.
 func (s *State) raiseInputsFor(sess *Session) {
 	for _, name := range sess.groups {
 		g, _ := s.groups.Get(name)
@@ -269,7 +268,7 @@ func (s *State) putGroup(op *PutGroup) error {
 	return nil
 }
 
-// roomForGroup refuses one more group if the table is full and all are in use.
+// checkGroupCapacity refuses a new group if the table is full and every group is in use.
 func (s *State) checkGroupCapacity() error {
 	if s.groups.Len() < MaxGroups || s.unusedGroup() != nil {
 		return nil
@@ -277,8 +276,8 @@ func (s *State) checkGroupCapacity() error {
 	return Errorf(CodeOverloaded, "there are %d groups, no more are taken", s.groups.Len())
 }
 
-// makeGroup makes a group that wants nothing yet. Where the table is full, it
-// takes the place of the one that has been without use for the longest time.
+// makeGroup creates an empty group. If the table is full, it evicts the group that has been
+// unused the longest.
 func (s *State) makeGroup(name string) *group {
 	if s.groups.Len() >= MaxGroups {
 		s.dropGroup(s.unusedGroup())
@@ -297,15 +296,15 @@ func (s *State) makeGroup(name string) *group {
 	return g
 }
 
-// dropGroup forgets a group without members, whose leases are all free.
+// dropGroup deletes a group that has no members and no leases.
 func (s *State) dropGroup(g *group) {
 	s.groups.Delete(g.Name)
 	s.addCatalogRefs(g.ownCatalog(), -1)
 	s.touchGroup(g)
 }
 
-// deleteGroup refuses while anybody may still run a workload of the group: who
-// has left it keeps what it has until it has stopped.
+// deleteGroup refuses while a workload of the group may still be running. A member that has
+// left keeps its leases until its runs stop.
 func (s *State) deleteGroup(op *DeleteGroup) error {
 	g, err := s.group(op.Group)
 	if err != nil {
@@ -322,8 +321,8 @@ func (s *State) deleteGroup(op *DeleteGroup) error {
 	return nil
 }
 
-// unusedGroup returns the group that has been without members, workloads and
-// marks for the longest time, nil if there is none.
+// unusedGroup returns the group that has had no members, workloads or marks for the longest
+// time, or nil.
 func (s *State) unusedGroup() (oldest *group) {
 	s.groups.Scan(func(_ string, g *group) bool {
 		unused := g.wanted == 0 && g.members.Len() == 0 && g.marked == 0 && (g.derived == nil || s.workers.Len() == 0)
@@ -335,7 +334,7 @@ func (s *State) unusedGroup() (oldest *group) {
 	return oldest
 }
 
-// holdsAny reports whether a lease that the group has granted is left.
+// holdsAny reports whether any lease granted by the group still exists.
 func (s *State) holdsAny(g *group) (held bool) {
 	prefix := WorkloadKey(g.Name, "")
 	s.leases.Ascend(prefix, func(key string, l *Lease) bool {
@@ -346,7 +345,7 @@ func (s *State) holdsAny(g *group) (held bool) {
 	return held
 }
 
-// own returns the group's own catalog, nil if it has none.
+// ownCatalog returns the group's own catalog, or nil.
 func (g *group) ownCatalog() *Catalog {
 	if len(g.sources) > 0 && g.sources[0].put {
 		return g.sources[0].Catalog
@@ -354,8 +353,8 @@ func (g *group) ownCatalog() *Catalog {
 	return nil
 }
 
-// sourcesWith returns what the sources are with one catalog less and one more,
-// which may be nil and the same. put says whose they are: the group's or a member's.
+// sourcesWith returns the sources with one catalog removed and one added. Either may be nil,
+// and they may be the same. put selects the group's own catalog rather than a member's.
 func (g *group) sourcesWith(less *Catalog, lessBy int, put bool, more *Catalog, moreBy int) []*source {
 	out := make([]*source, 0, len(g.sources)+1)
 	change := func(c *Catalog, by int) {
@@ -399,7 +398,7 @@ func (g *group) sourcesWith(less *Catalog, lessBy int, put bool, more *Catalog, 
 	return out
 }
 
-// fits refuses sources that want more workloads together than a group may have.
+// checkWorkloadCount refuses sources whose union exceeds MaxWorkloads.
 func checkWorkloadCount(sources []*source) error {
 	n := 0
 	for _, src := range sources {
@@ -424,8 +423,8 @@ func countSpecs(sources []*source) (n int) {
 	return n
 }
 
-// setSources changes what the group wants. Who has a workload that nobody wants
-// any more is asked to stop it. Where catalogs stay the same it costs nothing.
+// setSources replaces the group's sources and asks the owners of workloads that are no longer
+// wanted to stop. It scans no workloads if the set of catalogs is unchanged.
 func (s *State) setSources(g *group, next []*source) {
 	former := g.sources
 	g.sources = next
@@ -454,14 +453,14 @@ func sameCatalogs(a, b []*source) bool {
 	})
 }
 
-// tellKey asks whoever has a lease of the group to stop.
+// requestStopByKey calls requestStop if g granted the lease of key.
 func (s *State) requestStopByKey(key string, g *group, note *Note) {
 	if l, ok := s.leases.Get(key); ok && l.Group == g.Name {
 		s.requestStop(l, note)
 	}
 }
 
-// tell asks the owner to stop and names no successor.
+// requestStop asks the owner to stop, without naming a successor.
 func (s *State) requestStop(l *Lease, note *Note) {
 	if l.State == Revoked || l.State == Transferring && l.Note.To == "" {
 		return

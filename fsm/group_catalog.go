@@ -14,28 +14,28 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// Spec is a declared workload. It never changes.
+// Spec is a declared workload. It is immutable.
 type Spec struct {
 	Key         string
 	DisplayName string
-	Weight      float64 // above 0
+	Weight      float64 // greater than 0
 	Labels      []Label // sorted by key
 
-	needs string // of a worker, see Worker.Needs
+	needs string // set for a worker; see Worker.Needs
 }
 
-// Catalog is a set of declared workloads, named by the hash of its content. It
-// never changes.
+// Catalog is a set of declared workloads, identified by the hash of its content. It is
+// immutable.
 type Catalog struct {
 	Hash  string
 	specs []Spec // sorted by key
 	made  EventID
 }
 
-// Len returns how many workloads it declares.
+// Len returns the number of workloads.
 func (c *Catalog) Len() int { return len(c.specs) }
 
-// Find returns the workload of that key.
+// Find returns the workload with the given key.
 func (c *Catalog) Find(key string) (*Spec, bool) {
 	i := sort.Search(len(c.specs), func(i int) bool { return c.specs[i].Key >= key })
 	if i == len(c.specs) || c.specs[i].Key != key {
@@ -44,9 +44,9 @@ func (c *Catalog) Find(key string) (*Spec, bool) {
 	return &c.specs[i], true
 }
 
-// NewCatalog returns the hash of a catalog and the commands that bring it into
-// the state, in any order of specs: it sorts them and their labels, and takes a
-// weight of 0 for 1. It refuses what Check or apply would, naming the workload.
+// NewCatalog returns the hash of a catalog and the commands that store it. It sorts specs and
+// their labels, and treats a weight of 0 as 1. It rejects anything that Check or Apply would
+// reject, with an error that names the workload.
 func NewCatalog(specs []Spec) (hash string, puts []*PutCatalog, err error) {
 	sorted := slices.Clone(specs)
 	for i := range sorted {
@@ -90,18 +90,18 @@ func NewCatalog(specs []Spec) (hash string, puts []*PutCatalog, err error) {
 	return hash, puts, nil
 }
 
-// CatalogHash returns the hash that NewCatalog gives specs that it accepts.
+// CatalogHash returns the hash that [NewCatalog] returns for specs, or "" if they are invalid.
 func CatalogHash(specs []Spec) string {
 	hash, _, _ := NewCatalog(specs)
 	return hash
 }
 
-// specSize is what w adds to its part.
+// specSize returns the number of bytes that w adds to a part.
 func specSize(w *WorkloadSpec) int { return proto.Size(w) + 4 }
 
-// hashSpecs hashes the canonical encoding: the number of workloads, then of each
-// its key, display name, weight (IEEE 754, big endian), the number of its labels
-// and these; lengths and numbers are varints.
+// hashSpecs hashes the canonical encoding: the number of workloads, then for each its key,
+// display name, weight (IEEE 754, big endian), number of labels and labels. Lengths and counts
+// are varints.
 func hashSpecs(sorted []Spec) string {
 	h := sha256.New()
 	var b []byte
@@ -125,17 +125,17 @@ func hashSpecs(sorted []Spec) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// catalogEntry is a catalog in the table. It never changes, it is replaced.
+// catalogEntry is a stored catalog. It is immutable.
 type catalogEntry struct {
 	hash    string
-	catalog *Catalog       // nil until all parts are there
+	catalog *Catalog       // nil until all parts have arrived
 	parts   []*catalogPart // nil = missing
 	refs    int            // groups and members that refer to it
-	made    EventID        // its first part
-	idle    EventID        // since when nobody refers to it; zero = somebody does
+	made    EventID        // when its first part arrived
+	idle    EventID        // when it became unreferenced; zero while it is referenced
 }
 
-// catalogPart is what one PutCatalog brought. It never changes.
+// catalogPart is the content of one PutCatalog. It is immutable.
 type catalogPart struct {
 	specs []Spec
 	size  int // bytes on the wire
@@ -154,7 +154,7 @@ func (s *State) putCatalog(op *PutCatalog) error {
 	if len(next.parts) == int(op.Parts) {
 		next.parts = slices.Clone(next.parts)
 	} else {
-		next.parts = make([]*catalogPart, op.Parts) // anew, if it was cut otherwise before
+		next.parts = make([]*catalogPart, op.Parts) // start over if the number of parts changed
 	}
 	next.parts[op.Part] = part
 	if err := next.assemble(); err != nil {
@@ -182,7 +182,7 @@ func (s *State) putCatalog(op *PutCatalog) error {
 	return nil
 }
 
-// nextPlace orders what is made in one entry.
+// nextOrder returns an ID that orders the records created within one entry.
 func (s *State) nextOrder() EventID {
 	s.lastOrder++
 	return EventID{s.cluster.revision, s.lastOrder}
@@ -197,7 +197,7 @@ func (e *catalogEntry) size() (n int) {
 	return n
 }
 
-// assemble makes the catalog once all parts are there.
+// assemble builds the catalog once all parts have arrived.
 func (e *catalogEntry) assemble() error {
 	n, size := 0, 0
 	for _, p := range e.parts {
@@ -226,7 +226,7 @@ func (e *catalogEntry) assemble() error {
 		return invalid("hash", "is %s, but its parts have %s", e.hash, hash)
 	}
 	e.catalog = c
-	// One copy is enough: the parts are cut from it.
+	// Make the parts slices of the catalog, so that the specs are stored once.
 	from := 0
 	for i, p := range e.parts {
 		to := from + len(p.specs)
@@ -236,7 +236,7 @@ func (e *catalogEntry) assemble() error {
 	return nil
 }
 
-// wholeCatalog returns the catalog of a hash, nil for "".
+// completeCatalog returns the fully assembled catalog with the given hash, or nil for "".
 func (s *State) completeCatalog(hash string) (*Catalog, error) {
 	if hash == "" {
 		return nil, nil
@@ -248,7 +248,7 @@ func (s *State) completeCatalog(hash string) (*Catalog, error) {
 	return e.catalog, nil
 }
 
-// refer counts n more referrers to a catalog; nil is none.
+// addCatalogRefs adds n to the reference count of c, which may be nil.
 func (s *State) addCatalogRefs(c *Catalog, n int) {
 	if c == nil || n == 0 {
 		return
@@ -269,8 +269,8 @@ func (s *State) addCatalogRefs(c *Catalog, n int) {
 	}
 }
 
-// idleCatalog notes that nobody refers to a catalog, and drops the one that has
-// been so for the longest time if there are too many.
+// idleCatalog records that a catalog is unreferenced. If there are too many such catalogs, it
+// evicts the oldest.
 func (s *State) idleCatalog(hash string) {
 	s.idle = append(slices.Clip(s.idle), hash)
 	if len(s.idle) <= MaxIdleCatalogs {
@@ -290,7 +290,7 @@ func specsOf(workloads []*WorkloadSpec) []Spec {
 	return out
 }
 
-// wire is the reverse of specsOf.
+// wire is the inverse of specsOf.
 func (s *Spec) wire() *WorkloadSpec {
 	return &WorkloadSpec{Key: s.Key, DisplayName: s.DisplayName, Weight: s.Weight, Labels: wireLabels(s.Labels)}
 }
@@ -302,7 +302,7 @@ func labelsFrom(wire []*fsmpb.Label) (out []Label) {
 	return out
 }
 
-// wireLabels is the reverse of labelsFrom.
+// wireLabels is the inverse of labelsFrom.
 func wireLabels(labels []Label) (out []*fsmpb.Label) {
 	for _, l := range labels {
 		out = append(out, &fsmpb.Label{Key: l.Key, Value: l.Value})

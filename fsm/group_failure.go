@@ -1,34 +1,34 @@
 package fsm
 
-// Failure says that runs of a workload have failed, or the preparation of a
-// successor, and that none ran well since. It never changes.
+// Failure records that a workload's runs, or a successor's preparation, have failed with no
+// healthy run since. It is immutable.
 type Failure struct {
-	InstanceID string // of the last one
-	Count      int    // in a row
-	Error      string // of the last one
+	InstanceID string // where the last failure occurred
+	Count      int    // consecutive failures
+	Error      string // message of the last failure
 	Revision   uint64
-	At         int64 // stamp, Unix nanoseconds
+	At         int64 // Unix nanoseconds
 }
 
-// LastOwner is who had a workload before the present grant, or before it became
-// free. It never changes.
+// LastOwner is the owner of a workload before the current grant, or before it became free. It
+// is immutable.
 type LastOwner struct {
 	*Identity
-	Client   bool // NodeID is only the node that the client came in through
+	Client   bool // if set, NodeID is only the node that the client connected through
 	Revision uint64
-	At       int64 // stamp, Unix nanoseconds
+	At       int64 // Unix nanoseconds
 	Reason   EndReason
 }
 
-// Stuck says that the run under a lease was told to stop and doesn't return. It
-// never changes.
+// Stuck records that the run under a lease was asked to stop and has not returned. It is
+// immutable.
 type Stuck struct {
 	Revision uint64
-	At       int64  // stamp, Unix nanoseconds
-	Detail   string // its stack
+	At       int64  // Unix nanoseconds
+	Detail   string // stack trace of the run
 }
 
-// runFailed notes that the run under a lease, which is being given up, has failed.
+// recordRunFailure records that the run under a lease that is being released has failed.
 func (s *State) recordRunFailure(l *Lease, message string) {
 	s.emit(Event{Type: EventWorkloadFailed, Key: l.Key, Token: l.Token, Who: l.Who, Note: noteOf("", message, "")})
 	if l.Group != "" {
@@ -37,9 +37,9 @@ func (s *State) recordRunFailure(l *Lease, message string) {
 	}
 }
 
-// keeps reports whether notes of a workload are kept. Those of what nobody wants
-// now are too, to a bound: who declared it may come back. Those of a worker are
-// kept as long as its record.
+// tracksWorkload reports whether the failure and last owner of a workload are stored. They are
+// stored for unwanted workloads too, up to a limit, because the member that declared them may
+// return. For a worker they are stored as long as its record exists.
 func (s *State) tracksWorkload(g *group, workload string) bool {
 	if g.derived != nil {
 		_, known := s.workers.Get(workload)
@@ -65,7 +65,8 @@ func (s *State) recordFailure(g *group, workload, instanceID, message string) {
 	s.setState(g, next)
 }
 
-// hadLast notes who had a workload, so that a planner can give it back.
+// recordLastOwner stores the owner of an ended lease, so that a planner can give the workload
+// back.
 func (s *State) recordLastOwner(g *group, workload string, l *Lease, reason EndReason) {
 	if !s.tracksWorkload(g, workload) {
 		return

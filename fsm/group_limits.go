@@ -15,14 +15,14 @@ import (
 // Limits of groups and jobs.
 const (
 	MaxGroups       = 1_000
-	MaxWorkloads    = 10_000    // of a group, and of a catalog
-	MaxMembers      = 10_000    // of a group
-	MaxMemberKeys   = 1_000_000 // declared one by one, of all members together; runtimes too
+	MaxWorkloads    = 10_000    // per group and per catalog
+	MaxMembers      = 10_000    // per group
+	MaxMemberKeys   = 1_000_000 // individually declared keys and runtimes, over all members
 	MaxCatalogBytes = 16 << 20
-	MaxIdleCatalogs = 16        // that no group or member refers to
-	maxAllCatalogs  = 512 << 20 // bytes of all catalogs together
+	MaxIdleCatalogs = 16        // catalogs that no group or member refers to
+	maxAllCatalogs  = 512 << 20 // total bytes of all catalogs
 	maxCatalogParts = 64
-	maxPartBytes    = MaxCommandBytes - 64<<10 // leaves room for its record
+	maxPartBytes    = MaxCommandBytes - 64<<10 // leaves room for the enclosing snapshot record
 
 	MaxGroupNameBytes   = 128
 	MaxWorkloadKeyBytes = MaxKeyBytes - MaxGroupNameBytes - 1
@@ -32,8 +32,8 @@ const (
 	maxPlanReasons      = 1_000
 
 	MaxJobs         = 20_000
-	MaxJobRuns      = 32 // of a job, that are kept
-	MaxOpenRuns     = 32 // under one grant
+	MaxJobRuns      = 32 // runs kept per job
+	MaxOpenRuns     = 32 // per grant
 	MaxOutcomeBytes = 64
 	MaxDetailBytes  = 512
 	maxRetryDelay   = 366 * 24 * time.Hour
@@ -82,8 +82,8 @@ func checkGroupOp(op Op) error {
 	return checkWorkerOp(op)
 }
 
-// groupName checks the name of a group. It has no slash, so that the keys of two
-// groups' leases never meet, and is not that of the product's own keys.
+// checkGroupName rejects slashes, so that the lease keys of two groups cannot collide, and the
+// name miw, which prefixes miwnode's own keys.
 func checkGroupName(s string) error {
 	if err := checkText("group", s, 1, MaxGroupNameBytes); err != nil {
 		return err
@@ -271,7 +271,7 @@ func checkPlanGroup(op *PlanGroup) error {
 	return nil
 }
 
-// checkMark checks what a pin and a pause have in common with the marks of an instance.
+// checkMark applies the expiry and clearing rules of instance marks to a pin or pause.
 func checkMark(set bool, expiresInMs int64, markedRevision, term uint64) error {
 	switch {
 	case set && (markedRevision != 0 || term != 0):
@@ -313,7 +313,7 @@ func checkJobFailure(f *JobFailure) error {
 		checkText("failure.error_type", f.ErrorType, 1, MaxErrorTypeBytes), checkLines("failure.message", f.Message, MaxDetailBytes))
 }
 
-// lines is text of several lines.
+// checkLines is like checkText but allows newlines, tabs and the empty string.
 func checkLines(field, s string, high int) error {
 	if len(s) > high {
 		return invalid(field, "has %d bytes, at most %d are allowed", len(s), high)
@@ -329,13 +329,13 @@ func checkLines(field, s string, high int) error {
 	return nil
 }
 
-// Clip makes s fit for a field of at most limit bytes of one line: control
-// characters become spaces, faulty UTF-8 and what is too long goes.
+// Clip makes s valid for a single-line field of at most limit bytes. It replaces control
+// characters with spaces and invalid UTF-8 with "?", and truncates the result.
 func Clip(s string, limit int) string {
 	return clip(s, limit, false)
 }
 
-// ClipLines is Clip for a field of several lines.
+// ClipLines is like [Clip] but keeps newlines and tabs.
 func ClipLines(s string, limit int) string {
 	return clip(s, limit, true)
 }
@@ -358,7 +358,7 @@ func tooManyWorkloads(n int) error {
 	return invalid("workloads", "are %d, a group has at most %d", n, MaxWorkloads)
 }
 
-// partSize is what workloads add to a part, their lengths included.
+// partSize returns the encoded size of specs, including length prefixes.
 func partSize(specs []*WorkloadSpec) (n int) {
 	for _, w := range specs {
 		n += specSize(w)

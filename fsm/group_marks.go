@@ -1,14 +1,14 @@
 package fsm
 
-// Pin ties a workload to an instance. One to an instance that is gone stays: the
-// planner may hold it to be of the same node. It never changes.
+// Pin ties a workload to an instance. It is immutable. A pin outlives its instance, because
+// the planner may apply it to a later instance of the same node.
 type Pin struct {
 	Mark
 	InstanceID string
-	NodeID     string // of that instance
+	NodeID     string // node of that instance
 }
 
-// workloadState is what is kept of a workload besides its lease. It never changes.
+// workloadState is the stored state of a workload other than its lease. It is immutable.
 type workloadState struct {
 	key     string
 	pin     *Pin
@@ -21,17 +21,17 @@ func (st *workloadState) marked() bool { return st.pin != nil || st.pause != nil
 
 func (st *workloadState) empty() bool { return !st.marked() && st.failure == nil && st.last == nil }
 
-// MarkKind tells the marks of a workload apart.
+// MarkKind distinguishes a pin from a pause.
 type MarkKind uint8
 
-// Kinds.
+// Mark kinds.
 const (
 	PinMark   MarkKind = 1
 	PauseMark MarkKind = 2
 )
 
-// WorkloadMark names a pin or pause that runs out. The leader clears it by
-// SetPin or SetPause with its revision and the term.
+// WorkloadMark identifies a pin or pause that expires. The leader clears it with a SetPin or
+// SetPause that carries the mark's revision and the leader's term.
 type WorkloadMark struct {
 	Group    string
 	Workload string
@@ -41,7 +41,7 @@ type WorkloadMark struct {
 
 var noState = &workloadState{}
 
-// state returns what is kept of a workload, never nil.
+// state returns the state of a workload. It never returns nil.
 func (g *group) state(workload string) *workloadState {
 	if g.states.Len() > 0 {
 		if st, ok := g.states.Get(workload); ok {
@@ -51,7 +51,6 @@ func (g *group) state(workload string) *workloadState {
 	return noState
 }
 
-// setState replaces what is kept of a workload.
 func (s *State) setState(g *group, next *workloadState) {
 	g = s.mutableGroup(g)
 	former := g.state(next.key)
@@ -68,15 +67,15 @@ func (s *State) setState(g *group, next *workloadState) {
 	}
 }
 
-// stateOf returns a copy of what is kept of a workload, to change and set.
+// stateOf returns a copy of a workload's state, to modify and pass to setState.
 func (g *group) stateOf(workload string) *workloadState {
 	next := *g.state(workload)
 	next.key = workload
 	return &next
 }
 
-// sweepStates forgets what was noted of workloads that nobody wants any more,
-// pins and pauses apart.
+// sweepStates drops the failure and last owner of unwanted workloads. It keeps pins and
+// pauses.
 func (s *State) sweepStates(g *group) {
 	for _, st := range g.states.Values() {
 		if _, wanted := g.find(st.key); wanted || st.failure == nil && st.last == nil {
@@ -88,7 +87,7 @@ func (s *State) sweepStates(g *group) {
 	}
 }
 
-// roomForMark refuses a mark on what the group doesn't want, and one too many.
+// checkCanMark refuses a mark on an unwanted workload, or one over the limit.
 func (g *group) checkCanMark(st *workloadState) error {
 	if _, wanted := g.find(st.key); !wanted {
 		return Errorf(CodeNotFound, "the group doesn't want %s", st.key)
@@ -99,7 +98,8 @@ func (g *group) checkCanMark(st *workloadState) error {
 	return nil
 }
 
-// clears refuses the clearing of another mark than the present one, nil if there is none.
+// checkMarkRevision refuses to clear a mark that was set again after revision. Revision 0
+// matches any mark.
 func checkMarkRevision(present *Mark, revision uint64) error {
 	if present != nil && revision != 0 && revision != present.Revision {
 		return Errorf(CodeWrongState, "the mark was set anew at revision %d", present.Revision)
@@ -107,7 +107,8 @@ func checkMarkRevision(present *Mark, revision uint64) error {
 	return nil
 }
 
-// mark makes a mark and tells the leader if it runs out.
+// mark creates a mark. If the mark expires, it is listed in the Outcome for the leader to
+// time.
 func (s *State) mark(g *group, workload string, kind MarkKind, by, reason string, expiresInMs int64) *Mark {
 	m := &Mark{Revision: s.cluster.revision, Reason: reason, By: by, At: s.stamp, ExpiresIn: milliseconds(expiresInMs)}
 	if m.ExpiresIn > 0 {
@@ -138,7 +139,7 @@ func (s *State) setPin(op *SetPin) error {
 	if sess == nil {
 		return Errorf(CodeNotFound, "no live instance %s", op.InstanceId)
 	}
-	// Pausing it meanwhile is no reason against a pin.
+	// Unlike mayRun, this accepts a paused workload.
 	m, member := g.memberOf(sess)
 	switch {
 	case !member:

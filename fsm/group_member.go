@@ -2,18 +2,18 @@ package fsm
 
 import "slices"
 
-// Member is an instance that joined a group. It never changes.
+// Member is an instance that joined a group. It is immutable.
 type Member struct {
 	SessionID      string   // a secret
-	CatalogHash    string   // of the catalog that it declares; "" = Keys or All say what it runs
-	Keys           []string // sorted; nil = one of the others says it
-	All            bool     // it runs whatever the group wants
-	Runtimes       []string // sorted; it runs the workers that need these, see Worker.Needs
+	CatalogHash    string   // catalog that it declares; "" if it uses Keys, All or Runtimes
+	Keys           []string // workloads that it can run, sorted; nil if it declares them another way
+	All            bool     // it can run every workload that the group wants
+	Runtimes       []string // sorted; it can run the workers that need one of these, see Worker.Needs
 	Capacity       float64  // in weights; 0 = no limit
-	Embedded       bool     // a coordinator inside its process joined it: it can plan
-	Prepares       bool     // it wants to prepare before it takes over
-	JoinedRevision uint64   // of the entry by which it joined
-	JoinedAt       int64    // stamp, Unix nanoseconds
+	Embedded       bool     // joined by an in-process coordinator, so it can plan
+	Prepares       bool     // it prepares before taking over a workload
+	JoinedRevision uint64   // revision at which it joined
+	JoinedAt       int64    // Unix nanoseconds
 
 	catalog *Catalog
 }
@@ -33,13 +33,12 @@ func (m *Member) Declares(w *Spec) bool {
 	return ok
 }
 
-// Provides reports whether the member has what Worker.Needs names.
+// Provides reports whether the member provides a runtime, as named by [Worker.Needs].
 func (m *Member) Provides(runtime string) bool {
 	_, ok := slices.BinarySearch(m.Runtimes, runtime)
 	return ok
 }
 
-// saysTheSame reports whether two joinings declare the same.
 func (m *Member) sameDeclaration(o *Member) bool {
 	return m.CatalogHash == o.CatalogHash && slices.Equal(m.Keys, o.Keys) && m.All == o.All && slices.Equal(m.Runtimes, o.Runtimes) &&
 		m.Capacity == o.Capacity && m.Embedded == o.Embedded && m.Prepares == o.Prepares
@@ -59,7 +58,7 @@ func memberOf(op *JoinGroup, catalog *Catalog) *Member {
 	}
 }
 
-// noMember stands for the former declaration of one who joins.
+// noMember is the previous declaration of an instance that is joining.
 var noMember = &Member{}
 
 func (s *State) joinGroup(op *JoinGroup) error {
@@ -120,8 +119,8 @@ func (s *State) joinGroup(op *JoinGroup) error {
 	return nil
 }
 
-// putMember sets what a session declares; former is what it declared before.
-// What it has and no longer declares, it is asked to stop.
+// putMember replaces a session's declaration former with next. It asks the session to stop the
+// workloads that it holds and no longer declares.
 func (s *State) putMember(g *group, sess *Session, former, next *Member) {
 	next.JoinedRevision, next.JoinedAt = s.cluster.revision, s.stamp
 	if former != noMember {
@@ -144,7 +143,7 @@ func (s *State) putMember(g *group, sess *Session, former, next *Member) {
 	}
 }
 
-// listed counts what the member declares one by one.
+// listed returns the number of individually declared keys and runtimes.
 func (m *Member) listed() int { return len(m.Keys) + len(m.Runtimes) }
 
 func embedded(m *Member) int {
@@ -154,7 +153,7 @@ func embedded(m *Member) int {
 	return 0
 }
 
-// groupLeases returns the leases of a group that a session has.
+// groupLeases returns the leases of a group that a session holds.
 func (s *State) groupLeases(g *group, sess *Session) (out []*Lease) {
 	if sess.leases == nil {
 		return nil
@@ -190,8 +189,7 @@ func (s *State) leaveGroup(op *LeaveGroup) error {
 	return nil
 }
 
-// leave takes a member that lives on out of a group, and asks it to stop what
-// it has of it.
+// leave removes a live member from a group and asks it to stop the group's workloads.
 func (s *State) leave(g *group, sess *Session) {
 	sess = s.mutableSession(sess)
 	sess.groups = slices.DeleteFunc(slices.Clone(sess.groups), func(name string) bool { return name == g.Name })
@@ -202,7 +200,6 @@ func (s *State) leave(g *group, sess *Session) {
 	s.cancelSuccessions(sess, g.Name)
 }
 
-// takeOut takes a member out of a group.
 func (s *State) removeMember(g *group, sess *Session) {
 	g = s.raiseInputs(g)
 	m, _ := g.members.Delete(joinOrder(sess.Opening))
@@ -213,8 +210,7 @@ func (s *State) removeMember(g *group, sess *Session) {
 	s.setSources(g, g.sourcesWith(m.catalog, -1, false, nil, 0))
 }
 
-// leaveAll takes a session that has ended out of its groups, and as a successor
-// out of their leases.
+// leaveAll removes an ended session from its groups and cancels its successions.
 func (s *State) leaveAll(sess *Session) {
 	for _, name := range sess.groups {
 		g, _ := s.groups.Get(name)
@@ -223,8 +219,8 @@ func (s *State) leaveAll(sess *Session) {
 	s.cancelSuccessions(sess, "")
 }
 
-// notComing takes back that a session's instance was named a successor, in one
-// group or in all ("").
+// cancelSuccessions removes a session's instance as the successor of leases in one group, or
+// in all groups if group is "".
 func (s *State) cancelSuccessions(sess *Session, group string) {
 	if sess.successions == nil {
 		return
@@ -232,7 +228,7 @@ func (s *State) cancelSuccessions(sess *Session, group string) {
 	for _, key := range sess.successions.Keys() {
 		l, _ := s.leases.Get(key)
 		if l.Note.To != sess.InstanceID || group != "" && l.Group != group {
-			continue // of a session that has ended, the keys of others may be old
+			continue // the index of an ended session may be stale
 		}
 		if _, live := s.sessions.Get(l.SessionID); live {
 			s.clearSuccessor(l)
@@ -240,8 +236,8 @@ func (s *State) cancelSuccessions(sess *Session, group string) {
 	}
 }
 
-// withoutSuccessor takes back that a lease of a group has a named successor.
-// Its owner keeps it, unless it was asked to stop already.
+// clearSuccessor removes the successor from a group's lease. The owner keeps the lease unless
+// it has already been asked to stop.
 func (s *State) clearSuccessor(l *Lease) {
 	note := noteOf(l.Note.By, l.Note.Reason, "")
 	switch l.State {
@@ -250,7 +246,7 @@ func (s *State) clearSuccessor(l *Lease) {
 	case Transferring:
 		s.changeLease(l, Transferring, note, EventLeaseTransferring)
 	case Revoked:
-		// Nothing that its holder acts on.
+		// The holder does not need to act on this.
 		next := *l
 		next.Note = note
 		s.indexSuccessor(l, "")

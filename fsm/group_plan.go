@@ -4,15 +4,15 @@ import "strings"
 
 // planTarget is one of the instances that a plan names.
 type planTarget struct {
-	sess   *Session // nil = it may be given nothing
+	sess   *Session // nil if the instance is not eligible
 	member *Member
-	notes  map[uint32]assignmentNotes // by reason: many assignments share them
+	notes  map[uint32]assignmentNotes // by reason index; shared by many assignments
 }
 
-// placing is what is noted of a workload that is given to an instance.
+// assignmentNotes holds the notes for the two ways of assigning a workload.
 type assignmentNotes struct {
 	granted   *Note
-	successor *Note // with To
+	successor *Note // has To set
 }
 
 func assignmentNotesOf(by, reason, to string) assignmentNotes {
@@ -58,7 +58,7 @@ func (s *State) planGroup(op *PlanGroup, r *Result) error {
 	return nil
 }
 
-// planTargets looks up the instances once: as many assignments name each.
+// planTargets looks up each instance once, because many assignments name the same one.
 func (s *State) planTargets(g *group, instances []string) []planTarget {
 	targets := make([]planTarget, len(instances))
 	for i, id := range instances {
@@ -73,7 +73,7 @@ func (s *State) planTargets(g *group, instances []string) []planTarget {
 	return targets
 }
 
-// planned notes that the plan was applied, by its last part.
+// recordPlan emits the event for one part of a plan. The last part marks the plan as applied.
 func (s *State) recordPlan(g *group, op *PlanGroup, planner *Identity, changes uint64) {
 	if changes > 0 || !op.More && g.PlannedInputs != op.Inputs {
 		note := &Note{By: ByPlanner, Number: changes}
@@ -85,7 +85,7 @@ func (s *State) recordPlan(g *group, op *PlanGroup, planner *Identity, changes u
 	}
 }
 
-// instance returns the session of a live instance, nil if there is none.
+// instance returns the session of a live instance, or nil.
 func (s *State) instance(id string) *Session {
 	sessionID, ok := s.instances.Get(id)
 	if !ok || id == "" {
@@ -95,7 +95,7 @@ func (s *State) instance(id string) *Session {
 	return sess
 }
 
-// mayRun refuses an instance that a workload may not be granted to.
+// mayRun returns an error if the workload may not be granted to the session's instance.
 func (s *State) mayRun(g *group, workload string, sess *Session) error {
 	m, ok := g.memberOf(sess)
 	if !ok {
@@ -110,7 +110,7 @@ func (s *State) mayRun(g *group, workload string, sess *Session) error {
 	return g.grantable(workload, m, sess)
 }
 
-// grantable refuses a workload that a member may not have now.
+// grantable returns an error if the workload is unwanted, paused or not declared by m.
 func (g *group) grantable(workload string, m *Member, sess *Session) error {
 	spec, wanted := g.find(workload)
 	if !wanted {
@@ -125,8 +125,8 @@ func (g *group) grantable(workload string, m *Member, sess *Session) error {
 	return nil
 }
 
-// place gives a workload to an eligible member: grants it if it is free, else
-// names the member its successor. It tells whether something changed.
+// assign gives a workload to an eligible member. It grants a free workload, and otherwise
+// names the member as the successor. It reports whether anything changed.
 func (s *State) assign(g *group, workload string, sess *Session, m *Member, p assignmentNotes) (changed bool, err error) {
 	if err := g.grantable(workload, m, sess); err != nil {
 		return false, err
@@ -157,8 +157,8 @@ func (s *State) assign(g *group, workload string, sess *Session, m *Member, p as
 	case l.State == Held && m.Prepares:
 		s.changeLease(l, Held, p.successor, EventWorkloadPreparing)
 	default:
-		// An owner that was asked to stop already can't be told to go on: it
-		// becomes its own successor.
+		// A stop request cannot be withdrawn, so an owner that has received one becomes its
+		// own successor.
 		s.changeLease(l, Transferring, p.successor, EventLeaseTransferring)
 		if s.defects.MoveAtOnce {
 			l, _ = s.leases.Get(key)
@@ -207,7 +207,8 @@ func (s *State) moveWorkload(op *MoveWorkload) error {
 	return err
 }
 
-// nameSuccessor keeps the successors' side of what a lease of a group says.
+// indexSuccessor updates Session.successions when the successor of a group's lease changes to
+// the instance to.
 func (s *State) indexSuccessor(l *Lease, to string) {
 	if l.Group == "" || l.Note.To == to {
 		return
@@ -226,9 +227,8 @@ func (s *State) indexSuccessor(l *Lease, to string) {
 	}
 }
 
-// passOn grants what a group's lease that has ended was about to its named
-// successor; false if there is none that may run it. What becomes free, the
-// planner sees.
+// grantToSuccessor grants the key of an ended group lease to its named successor. It returns
+// false if there is no eligible successor; the planner then sees a free workload.
 func (s *State) grantToSuccessor(l *Lease, reason EndReason) bool {
 	if l.Group == "" {
 		s.touchKey(l.Key)
@@ -253,8 +253,8 @@ func (s *State) grantToSuccessor(l *Lease, reason EndReason) bool {
 	return true
 }
 
-// touchKey tells the planner that a key of its group, which somebody held
-// outside it, is free.
+// touchKey wakes a group's planner when a key in the group's namespace that was held directly
+// becomes free.
 func (s *State) touchKey(key string) {
 	if name, _, ok := strings.Cut(key, "/"); ok {
 		if g, ok := s.groups.Get(name); ok {
@@ -280,7 +280,7 @@ func (s *State) prepared(op *Prepared) error {
 		return Errorf(CodeWrongState, "the instance %s is not the successor", sess.InstanceID)
 	}
 	if l.State != Held {
-		return nil // its owner stops already
+		return nil // the owner is already stopping
 	}
 	if op.Ok {
 		s.changeLease(l, Transferring, l.Note, EventLeaseTransferring)

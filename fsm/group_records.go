@@ -9,11 +9,11 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// The records of groups and jobs in a snapshot, and how they are read.
+// This file writes and reads the snapshot records of groups and jobs.
 
 const (
 	recCatalog = 20
-	recGroup   = 21 // with its members and workloads between
+	recGroup   = 21 // each followed by its members and workloads
 	recJob     = 24
 	recWorker  = 25
 )
@@ -248,7 +248,7 @@ func (l *loader) groupRecord(r *fsmpb.GroupRecord) error {
 	}
 	g := l.s.makeGroup(r.Name)
 	if g.derived != nil && (catalog != nil || r.Put) {
-		return errors.New("the group of the workers has a catalog")
+		return errors.New("the workers group has a catalog")
 	}
 	g.GroupHead = l.headOf(r)
 	g.sources = g.sourcesWith(nil, 0, true, catalog, 1)
@@ -285,7 +285,7 @@ func (l *loader) member(r *fsmpb.MemberRecord) error {
 	m.SessionID, m.JoinedRevision, m.JoinedAt = sess.ID, r.JoinedRevision, r.JoinedAt
 	g := l.group
 	if (g.derived != nil) != (len(m.Runtimes) > 0) {
-		return errors.New("runtimes are what members of the group of the workers declare, and nobody else")
+		return errors.New("a member must declare runtimes if and only if it is in the workers group")
 	}
 	g.members.Set(joinOrder(sess.Opening), m)
 	g.planners += embedded(m)
@@ -310,7 +310,7 @@ func (l *loader) workload(r *fsmpb.WorkloadRecord) error {
 	}
 	st := l.stateOf(r)
 	if st.empty() {
-		return errors.New("a workload of which nothing is kept")
+		return errors.New("empty workload record")
 	}
 	l.s.setState(l.group, st)
 	return nil
@@ -346,13 +346,13 @@ func (l *loader) job(r *fsmpb.JobRecord) error {
 	return nil
 }
 
-// groupLease checks a lease that a group has granted, and notes its successor.
+// groupLease validates a lease granted by a group and indexes its successor.
 func (l *loader) groupLease(lease *Lease) error {
 	if lease.Group == "" {
 		return nil
 	}
 	if lease.State == Barred || !strings.HasPrefix(lease.Key, lease.Group+"/") {
-		return fmt.Errorf("lease %q is of no workload of the group %q", lease.Key, lease.Group)
+		return fmt.Errorf("lease %q is not a workload of group %q", lease.Key, lease.Group)
 	}
 	l.grouped = append(l.grouped, lease)
 	if lease.Note.To == "" {
@@ -369,12 +369,12 @@ func (l *loader) groupLease(lease *Lease) error {
 	return nil
 }
 
-// finishGroups counts what is derived, once all is read.
+// finishGroups computes the derived data after all records are read.
 func (l *loader) finishGroups() (err error) {
 	s := l.s
 	for _, lease := range l.grouped {
 		if _, ok := s.groups.Get(lease.Group); !ok {
-			return fmt.Errorf("lease %q is of a group that is not there", lease.Key)
+			return fmt.Errorf("lease %q belongs to an unknown group", lease.Key)
 		}
 	}
 	s.groups.Scan(func(_ string, g *group) bool {

@@ -113,7 +113,7 @@ func TestGroupSnapshot_Broken(t *testing.T) {
 			r[i].GetWorkload().Reset()
 			r[i].GetWorkload().Key = "w0"
 			return r
-		}, "nothing is kept"},
+		}, "empty workload record"},
 		{"workload for an unknown reason", func(r []*fsmpb.Record) []*fsmpb.Record {
 			i := find(r, func(r *fsmpb.Record) bool { return r.GetWorkload().GetLast() != nil })
 			r[i].GetWorkload().Last.Reason = 99
@@ -128,15 +128,15 @@ func TestGroupSnapshot_Broken(t *testing.T) {
 			l := lease(r, "cron")
 			l.Key, l.Group = "a/x", "a"
 			return r
-		}, "of a group that is not there"},
+		}, "belongs to an unknown group"},
 		{"lease with another group's key", func(r []*fsmpb.Record) []*fsmpb.Record {
 			lease(r, "g/w1").Group = "h"
 			return r
-		}, "of no workload of the group"},
+		}, "not a workload of group"},
 		{"barred lease of a group", func(r []*fsmpb.Record) []*fsmpb.Record {
 			lease(r, "g/w1").State = fsmpb.LeaseState_LEASE_STATE_BARRED
 			return r
-		}, "of no workload of the group"},
+		}, "not a workload of group"},
 		{"successor that is not live", func(r []*fsmpb.Record) []*fsmpb.Record {
 			lease(r, "g/w1").Successor = "nobody"
 			return r

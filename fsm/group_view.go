@@ -2,30 +2,30 @@ package fsm
 
 import "iter"
 
-// Group is a group at the revision of a View. What its methods return must not
-// be changed.
+// Group is a group at the revision of a View. Callers must not modify the values that its
+// methods return.
 type Group struct {
 	*GroupHead
 	group *group
 	view  *View
 }
 
-// WorkloadStatus says how a workload does.
+// WorkloadStatus summarizes the state of a workload.
 type WorkloadStatus uint8
 
-// Statuses.
+// Workload statuses.
 const (
-	StatusInactive     WorkloadStatus = 1 // nobody has it
+	StatusInactive     WorkloadStatus = 1 // has no owner
 	StatusActive       WorkloadStatus = 2
-	StatusTransferring WorkloadStatus = 3 // its owner is asked to stop
+	StatusTransferring WorkloadStatus = 3 // the owner was asked to stop
 	StatusPaused       WorkloadStatus = 4
-	StatusStuck        WorkloadStatus = 5 // its run doesn't return
-	StatusFailed       WorkloadStatus = 6 // nobody has it, and its last run failed
+	StatusStuck        WorkloadStatus = 5 // the run was asked to stop and has not returned
+	StatusFailed       WorkloadStatus = 6 // has no owner, and the last run failed
 )
 
 var statusNames = [...]string{"unknown", "inactive", "active", "transferring", "paused", "stuck", "failed"}
 
-// String returns the name that the HTTP contract uses.
+// String returns the name used in the HTTP API.
 func (s WorkloadStatus) String() string {
 	if int(s) < len(statusNames) {
 		return statusNames[s]
@@ -38,14 +38,14 @@ type Workload struct {
 	*Spec
 	LeaseKey string
 	Status   WorkloadStatus
-	Lease    *Lease     // nil = nobody has it
+	Lease    *Lease     // nil = no owner
 	Pin      *Pin       // nil = not pinned
 	Pause    *Mark      // nil = not paused
-	Failure  *Failure   // nil = its last run didn't fail
-	Last     *LastOwner // nil = nobody had it before
+	Failure  *Failure   // nil = the last run did not fail
+	Last     *LastOwner // nil = no previous owner
 }
 
-// Successor returns the instance that gets the workload next, "" if none is named.
+// Successor returns the instance that is named as the next owner, or "".
 func (w *Workload) Successor() string {
 	if w.Lease == nil {
 		return ""
@@ -53,13 +53,12 @@ func (w *Workload) Successor() string {
 	return w.Lease.Note.To
 }
 
-// Preparing reports whether a successor is named that has yet to prepare, while
-// the owner goes on.
+// Preparing reports whether a successor is preparing while the owner keeps running.
 func (w *Workload) Preparing() bool {
 	return w.Lease != nil && w.Lease.State == Held && w.Lease.Note.To != ""
 }
 
-// Group returns the group of that name.
+// Group returns the group with the given name.
 func (v *View) Group(name string) (*Group, bool) {
 	g, ok := v.groups.Get(name)
 	if !ok {
@@ -68,17 +67,17 @@ func (v *View) Group(name string) (*Group, bool) {
 	return &Group{&g.GroupHead, g, v}, true
 }
 
-// GroupCount returns how many groups there are.
+// GroupCount returns the number of groups.
 func (v *View) GroupCount() int { return v.groups.Len() }
 
-// Groups yields the groups in the order of their names.
+// Groups yields the groups in name order.
 func (v *View) Groups() iter.Seq[*Group] {
 	return func(yield func(*Group) bool) {
 		v.groups.Scan(func(_ string, g *group) bool { return yield(&Group{&g.GroupHead, g, v}) })
 	}
 }
 
-// MemberCount returns how many members the group has.
+// MemberCount returns the number of members.
 func (g *Group) MemberCount() int { return g.group.members.Len() }
 
 // Members yields the members with their sessions, in the order in which their
@@ -92,7 +91,7 @@ func (g *Group) Members() iter.Seq2[*Member, *Session] {
 	}
 }
 
-// Member returns the member of that instance.
+// Member returns the member with the given instance ID.
 func (g *Group) Member(instanceID string) (*Member, bool) {
 	s, ok := g.view.Instance(instanceID)
 	if !ok {
@@ -101,11 +100,13 @@ func (g *Group) Member(instanceID string) (*Member, bool) {
 	return g.group.members.Get(joinOrder(s.Opening))
 }
 
-// Embedded reports whether a member can plan: if none can, any node does.
+// Embedded reports whether the group has a member that can plan. If it has none, the nodes
+// plan for it.
 func (g *Group) Embedded() bool { return g.group.planners > 0 }
 
-// Candidates yields those who may plan for the group, in join order: its
-// embedded members; where it has members and none is embedded, the nodes.
+// Candidates yields, in join order, the instances that may plan for the group: its embedded
+// members or, if it has members but none is embedded, the nodes. Nodes never plan for a group
+// with a custom assigner.
 func (g *Group) Candidates() iter.Seq[*Session] {
 	return func(yield func(*Session) bool) {
 		for s := range g.view.Instances() {
@@ -119,15 +120,15 @@ func (g *Group) Candidates() iter.Seq[*Session] {
 // MayPlan reports whether the instance of s is one of the Candidates.
 func (g *Group) MayPlan(s *Session) bool { return g.group.mayPlan(s) }
 
-// WantedCount returns how many workloads the group wants.
+// WantedCount returns the number of workloads that the group wants.
 func (g *Group) WantedCount() int { return g.group.wanted }
 
-// Wanted returns the workload if the group wants it: it is in its own catalog or
-// in that of a member. Where they differ, the own one counts, else the newest.
+// Wanted returns a workload if it is in the group's own catalog or in a member's. If the
+// catalogs disagree, the group's own wins, then the newest.
 func (g *Group) Wanted(workload string) (*Spec, bool) { return g.group.find(workload) }
 
-// CanRun reports whether the instance may be granted the workload: it is a
-// member that declares it and neither drains nor is cordoned.
+// CanRun reports whether the instance may be granted the workload: it is a member that
+// declares the workload and is neither draining nor cordoned.
 func (g *Group) CanRun(instanceID, workload string) bool {
 	s, ok := g.view.Instance(instanceID)
 	if !ok || !s.eligible() {
@@ -146,7 +147,7 @@ func (g *Group) Workload(key string) (Workload, bool) {
 	return g.workload(spec), true
 }
 
-// Workloads yields the wanted workloads after the key after, in the order of the keys.
+// Workloads yields, in key order, the wanted workloads whose key is greater than after.
 func (g *Group) Workloads(after string) iter.Seq[Workload] {
 	return func(yield func(Workload) bool) {
 		for spec := range g.group.specs(after) {
@@ -157,9 +158,8 @@ func (g *Group) Workloads(after string) iter.Seq[Workload] {
 	}
 }
 
-// Successions yields the leases for which the session's instance is the named
-// successor of a group, in the order of their keys: those that are Held wait for
-// its Prepared.
+// Successions yields, in key order, the group leases that name the session's instance as their
+// successor. Those in state Held are waiting for its Prepared command.
 func (v *View) Successions(sessionID string) iter.Seq[*Lease] {
 	return func(yield func(*Lease) bool) {
 		s, ok := v.sessions.Get(sessionID)
@@ -173,7 +173,8 @@ func (v *View) Successions(sessionID string) iter.Seq[*Lease] {
 	}
 }
 
-// PendingMarks yields the pins and pauses that run out. It looks at all of them.
+// PendingMarks yields the pins and pauses that have an expiry. It scans the workload state of
+// every group.
 func (v *View) PendingMarks() iter.Seq[WorkloadMark] {
 	return func(yield func(WorkloadMark) bool) {
 		for g := range v.Groups() {
@@ -194,7 +195,7 @@ func (v *View) PendingMarks() iter.Seq[WorkloadMark] {
 	}
 }
 
-// Catalog returns the catalog of that hash if it is known and whole.
+// Catalog returns the catalog with the given hash, if all its parts are stored.
 func (v *View) Catalog(hash string) (*Catalog, bool) {
 	e, ok := v.catalogs.Get(hash)
 	if !ok || e.catalog == nil {

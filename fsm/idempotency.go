@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// keyed is the table of commands that came with an Idempotency-Key.
+// idempotencyTable holds the results of commands that carried an idempotency key.
 type idempotencyTable struct {
 	byKey tree[*idempotencyEntry]
-	order []*idempotencyEntry // oldest first; appended beyond what a View sees
+	order []*idempotencyEntry // oldest first; shared with Views, so never modified in place
 }
 
-// keyedEntry is the first answer to a key. It never changes.
+// idempotencyEntry is the first result for a key. It is immutable.
 type idempotencyEntry struct {
 	key      string
 	hash     []byte
@@ -23,7 +23,7 @@ type idempotencyEntry struct {
 	cached   cachedResult
 }
 
-// forget drops what is older than the window.
+// expire drops the entries that are older than IdempotencyWindow.
 func (k *idempotencyTable) expire(now time.Duration) {
 	for len(k.order) > 0 && now-k.order[0].elapsed >= IdempotencyWindow {
 		k.byKey.Delete(k.order[0].key)
@@ -36,7 +36,7 @@ func (k *idempotencyTable) add(e *idempotencyEntry) {
 	k.order = append(k.order, e)
 }
 
-// onceKeyed runs a command, unless its idempotency key has been used.
+// runOncePerKey applies a command unless its idempotency key has been used.
 func (s *State) runOncePerKey(cmd *Command, r *Result) *Result {
 	key := cmd.GetIdempotencyKey()
 	if key == "" {
@@ -60,9 +60,9 @@ func (s *State) runOncePerKey(cmd *Command, r *Result) *Result {
 	}
 	s.run(cmd, r)
 	switch Code(r.Code) {
-	case CodeInvalidArgument: // a faulty key or hash must not get into the table
+	case CodeInvalidArgument: // a malformed key or hash must not enter the table
 		return r
-	case CodeOverloaded: // to be tried again
+	case CodeOverloaded: // the caller should retry
 		return r
 	}
 	s.lastOrder++

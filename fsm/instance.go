@@ -6,16 +6,16 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// Mark is a drain or cordon of an instance.
+// Mark is a drain or cordon of an instance, or a pin or pause of a workload.
 type Mark struct {
-	Revision  uint64 // of the entry that set it; names the mark when the leader clears it
+	Revision  uint64 // revision that set it; identifies the mark when the leader clears it
 	Reason    string
 	By        string
-	At        int64         // stamp, Unix nanoseconds
-	ExpiresIn time.Duration // counted by the leader from its apply; 0 = never
+	At        int64         // Unix nanoseconds
+	ExpiresIn time.Duration // timed by the leader from when it applies the mark; 0 = never
 }
 
-// markEvents are the events of setting and clearing.
+// markEvents maps each mark operation to its event.
 var markEvents = map[fsmpb.Mark]EventType{
 	MarkDrain:    EventInstanceDraining,
 	MarkUndrain:  EventInstanceUndrained,
@@ -72,8 +72,8 @@ func (s *State) markInstance(op *MarkInstance) error {
 	return nil
 }
 
-// serveWaiter grants the free keys that an instance waits for, after a mark
-// kept it from them, in the order of the keys.
+// grantFreeKeys grants, in key order, the free keys that a session is waiting for. It is
+// called when the session becomes eligible again.
 func (s *State) grantFreeKeys(sess *Session) {
 	if sess.waits == nil {
 		return

@@ -10,17 +10,17 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Outcomes with a meaning of their own.
+// Job outcomes that the state machine interprets.
 const (
 	OutcomeStarted = "started" // opens a run
-	OutcomeDone    = "done"    // taken for ""
-	OutcomeLost    = "lost"    // the lease of an open run ended; only the state says so
+	OutcomeDone    = "done"    // the default
+	OutcomeLost    = "lost"    // the lease of an open run ended; set only by the state machine
 )
 
-// JobRun is one execution. It never changes.
+// JobRun is one execution of a job. It is immutable.
 type JobRun struct {
-	At       int64 // stamp of its record, Unix nanoseconds
-	EndedAt  int64 // stamp; 0 = open
+	At       int64 // when it was recorded, in Unix nanoseconds
+	EndedAt  int64 // Unix nanoseconds; 0 while the run is open
 	Token    uint64
 	LeaseKey string    // "" without a token
 	Who      *Identity // never nil
@@ -29,19 +29,19 @@ type JobRun struct {
 	Failure  *JobFailure // nil unless the record that ended the run had one
 }
 
-// Job is the record of the executions of one key. It never changes.
+// Job records the executions of one job key. It is immutable.
 type Job struct {
 	Key          string
-	Total        uint64    // executions, all of them
-	Owner        *Identity // of the last record, never nil
-	LastAt       int64     // stamp
+	Total        uint64    // number of executions ever recorded
+	Owner        *Identity // author of the last record; never nil
+	LastAt       int64     // time of the last record, in Unix nanoseconds
 	LastRevision uint64
 
 	position uint32
 	recent   []JobRun // oldest first
 }
 
-// Recent yields the last executions, at most MaxJobRuns, oldest first.
+// Recent yields the last MaxJobRuns executions at most, oldest first.
 func (j *Job) Recent() iter.Seq[*JobRun] {
 	return func(yield func(*JobRun) bool) {
 		for i := range j.recent {
@@ -52,14 +52,13 @@ func (j *Job) Recent() iter.Seq[*JobRun] {
 	}
 }
 
-// jobTables is the tables of jobs.
 type jobTables struct {
 	jobs     tree[*Job]
-	byAge    tree[string]   // order of the last record → key
+	byAge    tree[string]   // orderKey of the last record → job key
 	openRuns tree[[]string] // lease key → jobs with an open run under its grant; replaced on change
 }
 
-// copyFor gives v its own copy; what is empty needs none.
+// copyFor gives v its own copy of the non-empty tables.
 func (t *jobTables) copyFor(v *jobTables) {
 	if t.jobs.Len() == 0 {
 		return
@@ -69,14 +68,13 @@ func (t *jobTables) copyFor(v *jobTables) {
 	v.openRuns = *t.openRuns.IsoCopy()
 }
 
-// Job returns the record of a key.
+// Job returns the job with the given key.
 func (v *View) Job(key string) (*Job, bool) { return v.jobs.Get(key) }
 
-// JobCount returns how many jobs are on record.
+// JobCount returns the number of recorded jobs.
 func (v *View) JobCount() int { return v.jobs.Len() }
 
-// Jobs yields the jobs whose key begins with prefix and comes after after, in
-// the order of the keys.
+// Jobs yields, in key order, the jobs whose key has the prefix and is greater than after.
 func (v *View) Jobs(prefix, after string) iter.Seq[*Job] {
 	return func(yield func(*Job) bool) {
 		v.jobs.Ascend(max(prefix, after), func(key string, j *Job) bool {
@@ -128,8 +126,9 @@ func (s *State) recordJob(op *RecordJob, r *Result) error {
 	return nil
 }
 
-// addRun puts a run on record. It closes the open one under the same token, or
-// opens one: then one that is open already was lost.
+// addRun records a run. If the job has an open run under the same token, the new record closes
+// it, unless the new record is a start: then the open run is closed as lost and another is
+// opened.
 func (s *State) addRun(job *Job, run JobRun) *Job {
 	i := job.open(run.Token)
 	if i >= 0 && run.Outcome == OutcomeStarted {
@@ -154,7 +153,7 @@ func (s *State) addRun(job *Job, run JobRun) *Job {
 	return s.putJob(&next, &run)
 }
 
-// open returns the place of the open run under a token, -1 if there is none.
+// open returns the index of the open run under token, or -1.
 func (j *Job) open(token uint64) int {
 	if token == 0 {
 		return -1
@@ -174,7 +173,7 @@ func (s *State) closeRun(job *Job, i int, outcome, detail string, failure *JobFa
 	return s.putJob(&next, run)
 }
 
-// putJob replaces the record of a job, whose last record is run.
+// putJob stores a job whose latest record is run.
 func (s *State) putJob(next *Job, run *JobRun) *Job {
 	if next.LastRevision != 0 {
 		s.byAge.Delete(next.age())
@@ -191,7 +190,7 @@ func (s *State) putJob(next *Job, run *JobRun) *Job {
 
 func (j *Job) age() string { return orderKey(EventID{j.LastRevision, j.position}) }
 
-// isOpen notes that a job has an open run under the grant of a lease.
+// indexOpenRun records that a job has an open run under a lease.
 func (s *State) indexOpenRun(leaseKey, job string) {
 	jobs, _ := s.openRuns.Get(leaseKey)
 	if i, ok := slices.BinarySearch(jobs, job); !ok {
@@ -211,7 +210,7 @@ func (s *State) unindexOpenRun(leaseKey, job string) {
 	}
 }
 
-// roomForRun bounds the open runs under one grant.
+// checkOpenRunCapacity limits the number of open runs under one grant.
 func (s *State) checkOpenRunCapacity(job, leaseKey string) error {
 	jobs, _ := s.openRuns.Get(leaseKey)
 	if _, open := slices.BinarySearch(jobs, job); !open && len(jobs) >= MaxOpenRuns {
@@ -220,8 +219,8 @@ func (s *State) checkOpenRunCapacity(job, leaseKey string) error {
 	return nil
 }
 
-// roomForJob drops the job without an open run whose last record is the oldest,
-// if the table is full.
+// makeRoomForJob evicts the least recently recorded job without an open run, if the table is
+// full.
 func (s *State) makeRoomForJob() error {
 	if s.jobs.Len() < MaxJobs {
 		return nil
@@ -242,7 +241,7 @@ func (s *State) makeRoomForJob() error {
 	return nil
 }
 
-// loseRuns closes what was begun under a lease that has ended.
+// loseRuns closes the open runs under an ended lease as lost.
 func (s *State) loseRuns(l *Lease) {
 	jobs, _ := s.openRuns.Get(l.Key)
 	for _, key := range jobs {

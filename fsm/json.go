@@ -2,12 +2,12 @@ package fsm
 
 import "strings"
 
-// maxJSONDepth bounds how deep arrays and objects are nested.
+// maxJSONDepth limits the nesting of arrays and objects.
 const maxJSONDepth = 1_000
 
-// validJSON reports whether data, which is valid UTF-8, is one JSON value
-// (RFC 8259). It is our own, so that no other release of the standard library
-// ever takes an entry of the log for something else.
+// validJSON reports whether data, which must be valid UTF-8, is one JSON value (RFC 8259). The
+// set of accepted inputs is a replicated rule and must not change. It does not use
+// encoding/json, so that replicas built with different Go releases agree.
 func validJSON(data []byte) bool {
 	s := jsonScanner{text: string(data)}
 	return s.value(0) && s.rest() == ""
@@ -18,7 +18,7 @@ type jsonScanner struct {
 	i    int
 }
 
-// rest skips white space and returns what is left.
+// rest skips white space and returns the remaining input.
 func (s *jsonScanner) rest() string {
 	for s.i < len(s.text) && strings.IndexByte(" \t\r\n", s.text[s.i]) >= 0 {
 		s.i++
@@ -26,7 +26,7 @@ func (s *jsonScanner) rest() string {
 	return s.text[s.i:]
 }
 
-// take skips white space and then c, if it is there.
+// take skips white space and consumes c if it comes next.
 func (s *jsonScanner) take(c byte) bool {
 	if rest := s.rest(); rest == "" || rest[0] != c {
 		return false
@@ -59,7 +59,7 @@ func (s *jsonScanner) value(depth int) bool {
 	return s.number()
 }
 
-// list reads items with commas between up to the closing character.
+// list reads comma-separated items up to the closing character.
 func (s *jsonScanner) list(closing byte, item func() bool) bool {
 	if s.take(closing) {
 		return true
@@ -95,7 +95,7 @@ func (s *jsonScanner) string() bool {
 	return false
 }
 
-// escape reads what follows a backslash, up to its last character.
+// escape reads an escape sequence and stops on its last character.
 func (s *jsonScanner) escape() bool {
 	s.i++
 	if s.i == len(s.text) {
@@ -128,7 +128,7 @@ func (s *jsonScanner) number() bool {
 
 func (s *jsonScanner) digits() int { return s.skip("0123456789", len(s.text)) }
 
-// skip skips up to most characters of a set and returns how many.
+// skip skips at most most characters from set and returns how many it skipped.
 func (s *jsonScanner) skip(set string, most int) (n int) {
 	for ; n < most && s.i < len(s.text) && strings.IndexByte(set, s.text[s.i]) >= 0; n++ {
 		s.i++

@@ -8,15 +8,15 @@ import (
 // LeaseState is the state of a lease that is not free.
 type LeaseState uint8
 
-// States of a lease; numbers are those of fsmpb.LeaseState.
+// Lease states. The numbers match fsmpb.LeaseState.
 const (
 	Held         LeaseState = 1
-	Transferring LeaseState = 2 // held, and its holder is asked to hand it to Note.To
-	Revoked      LeaseState = 3 // the holder must stop; freed when it releases or when the leader's timer has run
-	Barred       LeaseState = 4 // nobody holds it; a lock delay runs
+	Transferring LeaseState = 2 // held, and the holder is asked to hand it to Note.To
+	Revoked      LeaseState = 3 // the holder must stop; freed on release or when the leader's timer fires
+	Barred       LeaseState = 4 // not held; a lock delay is running
 )
 
-// String returns the name that the HTTP contract uses.
+// String returns the name used in the HTTP API.
 func (s LeaseState) String() string {
 	switch s {
 	case Held:
@@ -31,10 +31,10 @@ func (s LeaseState) String() string {
 	return "free"
 }
 
-// EndReason says why a grant or a session ended; numbers are those of fsmpb.EndReason.
+// EndReason is the reason a grant or a session ended. The numbers match fsmpb.EndReason.
 type EndReason uint8
 
-// Reasons.
+// End reasons.
 const (
 	EndReleased  EndReason = 1
 	EndExpired   EndReason = 2
@@ -43,16 +43,16 @@ const (
 	EndClosed    EndReason = 5
 	EndRestarted EndReason = 6
 	EndCrashed   EndReason = 7
-	EndOverlap   EndReason = 8 // in the ledger only: no end, but two runs that overlapped
-	EndSlept     EndReason = 9 // in the ledger only: no end, but the holder's machine slept
+	EndOverlap   EndReason = 8 // ledger only: records that two runs overlapped, and ends nothing
+	EndSlept     EndReason = 9 // ledger only: records that the holder's host was suspended, and ends nothing
 )
 
 var endReasons = [...]string{"", "released", "expired", "revoked", "moved", "closed", "restarted", "crashed", "overlap", "slept"}
 
-// ends tells whether r ended anything, or only notes something about a grant.
+// ends reports whether r is the end of a grant rather than an annotation.
 func (r EndReason) ends() bool { return r != EndOverlap && r != EndSlept }
 
-// String returns the name that the HTTP contract uses, "" for none.
+// String returns the name used in the HTTP API, or "" for the zero value.
 func (r EndReason) String() string {
 	if int(r) < len(endReasons) {
 		return endReasons[r]
@@ -60,35 +60,35 @@ func (r EndReason) String() string {
 	return "unknown"
 }
 
-// Note is what an author said: shared, must not be changed, never nil in a
-// record of this package.
+// Note holds the author and reason of a change. It is shared and must not be modified. Records
+// of this package never have a nil Note.
 type Note struct {
 	By     string
 	Reason string
-	To     string // instance that a transfer names
-	Number uint64 // term of leader.changed, version of version.raised
+	To     string // target instance of a transfer
+	Number uint64 // depends on the event: the term of leader.changed, the version of version.raised
 }
 
-// Lease is a key that is not free. A Lease that a View hands out never changes.
+// Lease is a key that is not free. A Lease returned by a View is immutable.
 type Lease struct {
 	Key              string
-	Token            uint64    // of a barred key: of the grant that ended
+	Token            uint64    // if barred, the token of the grant that ended
 	SessionID        string    // a secret; "" when barred
-	Holder           string    // who in the session holds it; "" = the session itself
-	Who              *Identity // never nil; of a barred key: of the grant that ended
+	Holder           string    // holder within the session; "" means the session itself
+	Who              *Identity // never nil; if barred, the owner of the grant that ended
 	State            LeaseState
-	AcquiredAt       int64  // stamp, Unix nanoseconds
-	AcquiredRevision uint64 // of the entry that granted it
-	ChangedRevision  uint64 // of the last change of state, the grant included
+	AcquiredAt       int64  // Unix nanoseconds
+	AcquiredRevision uint64 // revision of the grant
+	ChangedRevision  uint64 // revision of the last state change, including the grant
 	LockDelay        time.Duration
-	Note             *Note  // of a transfer or revoke, or with To only: who prepares; never nil
-	Group            string // that granted it; "" = its holder acquired it
-	Stuck            *Stuck // nil = its run returns, as far as anybody knows
+	Note             *Note  // describes a transfer, a revoke or a preparing successor; never nil
+	Group            string // group that granted it; "" if the holder acquired it directly
+	Stuck            *Stuck // nil unless the run was reported as stuck
 
 	refs acquireRefs
 }
 
-// belongs reports whether (session, holder) holds the lease and may go on.
+// activeFor reports whether (session, holder) holds the lease and it is not revoked.
 func (l *Lease) activeFor(sess *Session, holder string) bool {
 	return l.SessionID == sess.ID && l.Holder == holder && (l.State == Held || l.State == Transferring)
 }
@@ -118,7 +118,7 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 	if taken && !op.Wait {
 		return heldBy(l)
 	}
-	// A free key has no eligible waiter: nobody is overtaken here.
+	// A free key has no eligible waiter, so granting it below does not jump the queue.
 	if taken || barred || sess.Cordoned() {
 		err := s.enqueue(sess, op)
 		r.Queued = err == nil
@@ -134,7 +134,8 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 	return nil
 }
 
-// heldBy is the refusal of an acquire that does not wait. The holder's session is its secret.
+// heldBy returns the error for a non-waiting acquire of a taken key. It omits the holder's
+// session ID, which is a secret.
 func heldBy(l *Lease) error {
 	record := l.Record()
 	record.SessionId, record.Holder, record.Asks = "", "", nil
@@ -152,7 +153,7 @@ func heldBy(l *Lease) error {
 	return e
 }
 
-// grant gives a key that is free, or that ends in this entry, to (session, holder).
+// grant gives (session, holder) a key that is free or whose lease ends in this entry.
 func (s *State) grant(sess *Session, key, holder string, delay time.Duration, a acquireRefs) *Lease {
 	return s.grantLease(sess, &Lease{Key: key, Holder: holder, LockDelay: delay, refs: a})
 }
@@ -170,7 +171,7 @@ func (s *State) grantLease(sess *Session, l *Lease) *Lease {
 	return l
 }
 
-// grantNext grants a key that nobody holds to its next waiter; false if none may run.
+// grantNext grants an unheld key to its next eligible waiter and reports whether it did.
 func (s *State) grantNext(key, successor string) bool {
 	if s.cluster.grantBar != 0 {
 		return false
@@ -183,9 +184,9 @@ func (s *State) grantNext(key, successor string) bool {
 	return true
 }
 
-// endLease ends a grant and passes its key on in the same entry: to the named
-// successor, else to the first waiter. Where the holder is lost, time and not
-// its own word saying that it has stopped, a lock delay keeps the key first.
+// endLease ends a grant and, in the same entry, passes the key to the named successor or else
+// the first waiter. lost means that the lease timed out and the holder never confirmed that it
+// stopped; a lock delay then bars the key first.
 func (s *State) endLease(l *Lease, reason EndReason, lost bool) {
 	note := noNote
 	if reason == EndRevoked || reason == EndMoved {
@@ -260,7 +261,7 @@ func (s *State) revoke(op *Revoke) error {
 	return nil
 }
 
-// named returns the lease of key if somebody holds it under that token.
+// leaseByToken returns the lease of key if it is held under token.
 func (s *State) leaseByToken(key string, token uint64) (*Lease, error) {
 	l, ok := s.leases.Get(key)
 	if !ok || l.State == Barred {
@@ -309,7 +310,7 @@ func (s *State) release(op *Release) error {
 	return nil
 }
 
-// giveUp ends a lease by its holder's word that the work has stopped.
+// releaseLease ends a lease whose holder has confirmed that its work stopped.
 func (s *State) releaseLease(l *Lease) {
 	reason := EndReleased
 	switch l.State {
@@ -330,8 +331,8 @@ func (s *State) cancelWait(op *CancelWait) error {
 		return nil
 	}
 	left := s.leaveQueue(sess, op.Key, op.Holder)
-	// The wait may have been granted meanwhile. A revoked lease beside a place
-	// in the queue is the former run's, which releases it by its token.
+	// The wait may have been granted meanwhile. If the holder was also queued, the lease is a
+	// revoked one from its previous run, which releases it by token.
 	if l, ok := s.leases.Get(op.Key); ok && !left && l.SessionID == sess.ID && l.Holder == op.Holder {
 		s.releaseLease(l)
 	}
@@ -372,7 +373,7 @@ func (s *State) liftBar(op *LiftBar) error {
 	return nil
 }
 
-// putLease replaces a lease by one that differs in nothing that its holder acts on.
+// putLease stores a change that the holder does not need to act on.
 func (s *State) putLease(next *Lease) {
 	s.leases.Set(next.Key, next)
 	if sess, ok := s.sessions.Get(next.SessionID); ok {
@@ -380,7 +381,7 @@ func (s *State) putLease(next *Lease) {
 	}
 }
 
-// touchLease wakes who watches the key, and who waits for or holds it as l does.
+// touchLease wakes the watchers of the key and of l's (session, holder).
 func (s *State) touchLease(l *Lease) {
 	s.touch(topic{kind: topicLease, name: l.Key})
 	s.touch(topic{kind: topicGrant, name: l.Key, session: l.SessionID, holder: l.Holder})

@@ -6,26 +6,25 @@ import (
 	"time"
 )
 
-// LedgerEntry is one grant of the ownership history, or a note about one: the word
-// of the leader that its run overlapped with one of an earlier grant (EndOverlap),
-// or of its holder that the machine slept (EndSlept).
+// LedgerEntry is one grant in the ownership history, or an annotation of a grant: the leader's
+// report that its run overlapped with that of an earlier grant (EndOverlap), or the holder's
+// report that its host was suspended (EndSlept).
 type LedgerEntry struct {
 	Key             string
 	Token           uint64
 	Who             *Identity // never nil
-	GrantedAt       int64     // stamp, Unix nanoseconds
+	GrantedAt       int64     // Unix nanoseconds
 	GrantedRevision uint64
-	EndedAt         int64  // stamp; 0 = still open
+	EndedAt         int64  // Unix nanoseconds; 0 = still open
 	EndedRevision   uint64 // 0 = still open
 	EndReason       EndReason
 	Note            *Note // never nil
-	// Former is the token of the key's grant before this one; 0 when there was none
-	// or it has left the ring. It is computed when read.
+	// Former is the token of the key's previous grant, or 0 if there was none or it was
+	// evicted from the ledger. It is computed on read.
 	Former uint64
-	// Gap is how long the key had belonged to nobody when it was granted, by
-	// stamps. It is computed when read, from the entry of the key's former grant;
-	// 0 when that has left the ring, and when one entry ended the former grant
-	// and made this one.
+	// Gap is how long the key was unowned before this grant, according to the timestamps. It
+	// is computed on read. It is 0 if the previous grant was evicted from the ledger, or ended
+	// in the entry that made this grant.
 	Gap time.Duration
 }
 
@@ -33,13 +32,13 @@ type LedgerEntry struct {
 type HistoryQuery struct {
 	Key   string // "" = all keys
 	Since uint64 // only grants that began or ended after this revision
-	Limit int    // the newest so many; <= 0 = 1000
+	Limit int    // return at most this many of the newest; <= 0 means 1000
 }
 
 const defaultHistoryLimit = 1000
 
-// History returns grants, the newest last, open ones included. It looks at the
-// whole ledger and, without a key, at all leases.
+// History returns the matching grants, including open ones, oldest first. It scans the whole
+// ledger and, if q.Key is empty, all leases.
 func (v *View) History(q HistoryQuery) []*LedgerEntry {
 	var out []*LedgerEntry
 	for e := range v.ledger.from(0) {
@@ -78,10 +77,10 @@ func (v *View) History(q HistoryQuery) []*LedgerEntry {
 	return v.withGaps(out)
 }
 
-// withGaps returns copies of entries with their gaps. The ledger holds the
-// grants of a key in order, so going back the first older one is the former.
+// withGaps returns copies of entries with Former and Gap set. The ledger holds a key's grants
+// in order, so the first older grant in a backward scan is the previous one.
 func (v *View) withGaps(entries []*LedgerEntry) []*LedgerEntry {
-	open := make(map[string][]*LedgerEntry, len(entries)) // without a former grant as yet, newest last
+	open := make(map[string][]*LedgerEntry, len(entries)) // previous grant not found yet; newest last
 	out := make([]*LedgerEntry, len(entries))
 	for i, e := range entries {
 		c := *e

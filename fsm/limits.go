@@ -9,13 +9,13 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// Limits, checked before a command is proposed and again when it is applied.
-// The limits of its fields keep every command far below MaxCommandBytes.
+// Limits are checked before a command is proposed and again when it is applied. The field
+// limits keep every command far below MaxCommandBytes.
 const (
 	MaxKeyBytes            = 512
 	MaxHolderBytes         = 512
 	MaxNameBytes           = 256
-	MaxIDBytes             = 256 // of sessions, instances, nodes, clusters; nonces and zones too
+	MaxIDBytes             = 256 // session, instance, node and cluster IDs; also nonces and zones
 	MaxByBytes             = 128
 	MaxReasonBytes         = 512
 	MaxLabels              = 64
@@ -28,12 +28,12 @@ const (
 
 	MaxLeases          = 1_000_000 // barred keys included
 	MaxWaiters         = 1_000_000 // in all queues
-	MaxWaitersPerKey   = 10_000    // a queue is looked through from its front
+	MaxWaitersPerKey   = 10_000    // a queue is scanned linearly
 	MaxSessions        = 100_000
 	MaxIdempotencyKeys = 10_000
-	MaxResults         = 65_536 // remembered for one boot, above its low-water mark
-	maxRetiredClients  = 1_024  // whose node has left the cluster, below state version 5
-	maxNonMembers      = 128    // records of nodes that are not members and have no session
+	MaxResults         = 65_536 // cached results per boot, above its low-water mark
+	maxRetiredClients  = 1_024  // client records of removed nodes, below state version 5
+	maxNonMembers      = 128    // client records of non-members without a session
 
 	MinSessionTTL        = 2 * time.Second
 	DefaultMaxSessionTTL = 60 * time.Second
@@ -41,17 +41,16 @@ const (
 	MaxLockDelay         = time.Hour
 	MaxMarkExpiry        = 366 * 24 * time.Hour
 
-	// IdempotencyWindow is how long the first answer to an Idempotency-Key is kept.
+	// IdempotencyWindow is how long the result for an idempotency key is kept.
 	IdempotencyWindow = 10 * time.Minute
 
 	EventRingSize  = 65_536
 	LedgerRingSize = 65_536
 )
 
-// Check says whether op may be proposed in a cluster of that state version: its
-// shape, the limits of its fields and the version that it needs. Apply does the
-// same again. It returns an Error of CodeInvalidArgument that names the field,
-// or of CodeWrongState if the version is too small.
+// Check validates op for a cluster at the given state version: its shape, the limits of its
+// fields and the version it needs. Apply repeats the check. Check returns an [Error] with
+// CodeInvalidArgument that names the field, or with CodeWrongState if the version is too low.
 func Check(op Op, version uint32) error {
 	if need := Needs(op); need > version {
 		return Errorf(CodeWrongState, "the cluster is at state version %d, the command needs %d", version, need)
@@ -64,7 +63,7 @@ func Check(op Op, version uint32) error {
 	return checkOp(op)
 }
 
-// CheckCommand is Check for a whole command, its idempotency key included.
+// CheckCommand is like [Check] but also validates the idempotency key.
 func CheckCommand(c *Command, version uint32) error { return checkCommand(c, OpOf(c), version) }
 
 func checkCommand(c *Command, op Op, version uint32) error {
@@ -142,7 +141,7 @@ func checkOp(op Op) error {
 }
 
 func checkOpenSession(op *OpenSession) error {
-	// A client's session may come without any node, a node's own has its boot.
+	// A client session needs no node; a node's own session needs a boot and a nonce.
 	if op.NodeId != "" && (op.Boot == 0 || op.Nonce == "") {
 		return invalid("boot", "and nonce must be set in a node's own session")
 	}
@@ -204,7 +203,7 @@ func checkMarkInstance(op *MarkInstance) error {
 	return nil
 }
 
-// LabelsOf sorts labels for OpenSession.
+// LabelsOf converts labels to the sorted form that commands require.
 func LabelsOf(labels map[string]string) []*fsmpb.Label {
 	return labelsOf(labels)
 }
@@ -245,8 +244,8 @@ func checkDuration(field string, ms int64, low, high time.Duration) error {
 	return nil
 }
 
-// ttl checks what no state need be known for; the cluster's own maximum is
-// looked at when the command is applied.
+// checkTTL applies the limits that do not depend on the state. openSession checks the
+// cluster's own maximum.
 func checkTTL(ms int64) error {
 	if ms < MinSessionTTL.Milliseconds() || ms > maxMaxSessionTTL.Milliseconds() {
 		return invalid("ttl", "is %s, must be %v to the cluster's maximum", inMillis(ms), MinSessionTTL)
@@ -254,7 +253,7 @@ func checkTTL(ms int64) error {
 	return nil
 }
 
-// inMillis is a duration in words, also one that is beyond what a Duration holds.
+// inMillis formats a number of milliseconds, even if it overflows a Duration.
 func inMillis(ms int64) string {
 	if d := time.Duration(ms) * time.Millisecond; d.Milliseconds() == ms {
 		return d.String()
@@ -262,7 +261,7 @@ func inMillis(ms int64) string {
 	return fmt.Sprintf("%d ms", ms)
 }
 
-// text checks a string of low to high bytes: valid UTF-8, no control characters.
+// checkText requires low to high bytes of valid UTF-8 without control characters.
 func checkText(field, s string, low, high int) error {
 	if len(s) < low {
 		return invalid(field, "must not be empty")

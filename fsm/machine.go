@@ -12,23 +12,23 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// MachineOptions sets up a Machine. All fields are optional.
+// MachineOptions configures a Machine. All fields are optional.
 type MachineOptions struct {
-	// OnHalt is called once, with the reason, when the Machine meets an entry
-	// that it can't apply. It is called by raft's apply goroutine.
+	// OnHalt is called once, on raft's apply goroutine, when the Machine cannot apply an
+	// entry.
 	OnHalt func(error)
-	// OnApplied is called for every entry once its View is published, by raft's
-	// apply goroutine, and must not block. The Outcome must not be changed.
+	// OnApplied is called for every entry after its View is published. It runs on raft's apply
+	// goroutine and must not block or modify the Outcome.
 	OnApplied func(*Outcome)
-	// Version, if set, is the newest state version that the Machine knows, for
-	// tests of older binaries; 0 is Version, that of this one.
+	// Version is the newest state version that the Machine accepts. Tests set it to imitate an
+	// older binary. The default is [Version].
 	Version uint32
-	// Defects are planted bugs, none in production.
+	// Defects switches on deliberate bugs. It is for tests only.
 	Defects Defects
 }
 
-// Machine makes a State the finite state machine of raft. Apply, Snapshot and
-// Restore are raft's to call, from one goroutine; the rest is for everybody.
+// Machine adapts a State to raft.FSM. Only raft may call Apply, Snapshot and Restore, from one
+// goroutine. The other methods are safe for concurrent use.
 type Machine struct {
 	options MachineOptions
 	state   *State // owned by raft's apply goroutine
@@ -51,8 +51,8 @@ func NewMachine(o MachineOptions) *Machine {
 	return m
 }
 
-// Apply applies one entry. It always returns an *Outcome; its Err is set when
-// the Machine has halted, and then the entry was not applied.
+// Apply applies one entry and returns an *Outcome. If the Machine has halted, the entry is not
+// applied and Outcome.Err is set.
 func (m *Machine) Apply(l *raft.Log) any {
 	if err := m.Halted(); err != nil {
 		return &Outcome{Revision: m.View().Revision(), Err: err}
@@ -81,14 +81,14 @@ func (m *Machine) apply(l *raft.Log) (out *Outcome, err error) {
 		return nil, err
 	}
 	if l.Index <= m.state.cluster.revision {
-		return nil, fmt.Errorf("the copy is at revision %d already", m.state.cluster.revision)
+		return nil, fmt.Errorf("replica is already at revision %d", m.state.cluster.revision)
 	}
 	return m.state.Apply(l.Index, l.Term, b), nil
 }
 
-// contain turns a panic into an error: raft would meet the same entry at every
-// start, and the process around us is not ours to end. What the panic left half
-// done is never published.
+// recoverAsError turns a panic into an error. Crashing would not help: raft would replay the
+// same entry at every start, and the process belongs to the embedding program. The partly
+// modified state is never published.
 func recoverAsError(err *error) {
 	if r := recover(); r != nil {
 		*err = fmt.Errorf("broken invariant: %v\n%s", r, debug.Stack())
@@ -105,8 +105,8 @@ func (m *Machine) halt(err error) {
 	})
 }
 
-// Halted returns why the machine halted, nil while it runs. A halted machine
-// keeps its copy as it was and neither applies, restores nor snapshots.
+// Halted returns the reason the Machine halted, or nil. A halted Machine keeps its last View
+// and refuses to apply, restore or snapshot.
 func (m *Machine) Halted() error {
 	select {
 	case <-m.halted:
@@ -116,13 +116,13 @@ func (m *Machine) Halted() error {
 	}
 }
 
-// HaltedCh is closed when the machine halts.
+// HaltedCh returns a channel that is closed when the Machine halts.
 func (m *Machine) HaltedCh() <-chan struct{} { return m.halted }
 
-// Snapshot returns the present View for raft to write, in constant time.
+// Snapshot returns the current View for raft to persist, in constant time.
 func (m *Machine) Snapshot() (raft.FSMSnapshot, error) {
 	if err := m.Halted(); err != nil {
-		return nil, fmt.Errorf("snapshot: the machine has halted: %w", err)
+		return nil, fmt.Errorf("snapshot: state machine has halted: %w", err)
 	}
 	return persister{m.View()}, nil
 }
@@ -150,19 +150,19 @@ func cancelled(sink raft.SnapshotSink, err error) error {
 
 func (p persister) Release() {}
 
-// Restore replaces the state by a snapshot, all of it or nothing.
+// Restore replaces the state with a snapshot. On error the state is unchanged.
 func (m *Machine) Restore(r io.ReadCloser) (err error) {
 	defer r.Close()
 	defer recoverAsError(&err)
 	if err := m.Halted(); err != nil {
-		return fmt.Errorf("restore: the machine has halted: %w", err)
+		return fmt.Errorf("restore: state machine has halted: %w", err)
 	}
 	s, err := ReadSnapshot(bufio.NewReaderSize(r, 1<<16), WithDefects(m.options.Defects))
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
 	if known := m.options.Version; known != 0 && s.cluster.version > known {
-		return fmt.Errorf("restore: %w", &VersionError{Need: s.cluster.version, What: "snapshot of a cluster raised to it", known: known})
+		return fmt.Errorf("restore: %w", &VersionError{Need: s.cluster.version, What: "snapshot is from a newer cluster", known: known})
 	}
 	m.state = s
 	m.view.Store(s.View())
@@ -174,8 +174,8 @@ func (m *Machine) Restore(r io.ReadCloser) (err error) {
 // View returns the newest state.
 func (m *Machine) View() *View { return m.view.Load() }
 
-// Wait returns nil once the copy has revision, else ctx's cause, or why the
-// machine has halted.
+// Wait blocks until the replica has applied revision. It returns the cause of ctx if ctx is
+// done first, or the error from Halted if the Machine halts.
 func (m *Machine) Wait(ctx context.Context, revision uint64) error {
 	reached := func() bool { return m.View().Revision() >= revision }
 	if reached() {
@@ -190,10 +190,9 @@ func (m *Machine) Wait(ctx context.Context, revision uint64) error {
 	return m.Halted()
 }
 
-// Watch returns a channel of size 1 that holds a value whenever one of topics
-// has changed since it was last drained: read the View after each value, and
-// once after Watch. A Restore wakes everybody. stop ends it and may be called
-// more than once.
+// Watch returns a channel with a buffer of one that receives a value whenever one of the
+// topics changes. Read the View once after calling Watch and again after each value. Restore
+// wakes every watcher. stop ends the watch and may be called more than once.
 func (m *Machine) Watch(topics ...string) (wake <-chan struct{}, stop func()) {
 	return m.watch.watch(topics)
 }

@@ -76,7 +76,7 @@ func TestMachine_Halt(t *testing.T) {
 		{"index that runs back", func(l *machineLog) *fsm.Outcome {
 			l.index -= 2
 			return l.data(nil)
-		}, "the copy is at revision 4"},
+		}, "replica is already at revision 4"},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {

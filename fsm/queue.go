@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Waiter is a place in the queue of a key. It never changes.
+// Waiter is a position in the queue of a key. It is immutable.
 type Waiter struct {
 	Key       string
 	SessionID string // a secret
@@ -17,15 +17,15 @@ type Waiter struct {
 	refs acquireRefs
 }
 
-// queue is who waits for one key, first come first. Values are appended beyond
-// what a View can see or the slice is copied, so a View keeps its own.
+// queue holds the waiters for one key in arrival order. Views share the slice, so it is
+// appended to or copied, never modified in place.
 type queue struct {
 	waiters []*Waiter
 	epoch   uint64
 }
 
-// enqueue gives (session, holder) a place in the queue of key. One that has a
-// place keeps it.
+// enqueue adds (session, holder) to the queue of op.Key. An existing waiter keeps its
+// position.
 func (s *State) enqueue(sess *Session, op *Acquire) error {
 	if w := s.findWaiter(sess, op.Key, op.Holder); w != nil {
 		s.acquired = claim{w.Key, w.SessionID, w.Holder}
@@ -57,7 +57,7 @@ func (s *State) enqueue(sess *Session, op *Acquire) error {
 	return nil
 }
 
-// queue returns the queue of key to change, a new one if there is none.
+// queue returns the mutable queue of key, creating it if needed.
 func (s *State) queue(key string) *queue {
 	q, ok := s.queues.Get(key)
 	if ok && q.epoch == s.epoch {
@@ -78,7 +78,7 @@ func (t *tables) queueLen(key string) int {
 	return 0
 }
 
-// placeOf returns the place of (session, holder) in the queue of key, nil if it has none.
+// findWaiter returns the waiter of (session, holder) in the queue of key, or nil.
 func (t *tables) findWaiter(sess *Session, key, holder string) *Waiter {
 	if sess.waitsFor(key) == 0 {
 		return nil
@@ -92,7 +92,7 @@ func (t *tables) findWaiter(sess *Session, key, holder string) *Waiter {
 	return nil
 }
 
-// dequeue takes every waiter of key that gone says has left out of the queue.
+// dequeue removes the waiters of key for which gone returns true.
 func (s *State) dequeue(key string, gone func(*Waiter) bool) {
 	q, _ := s.queues.Get(key)
 	kept := make([]*Waiter, 0, len(q.waiters))
@@ -111,11 +111,11 @@ func (s *State) setQueue(key string, waiters []*Waiter) {
 		s.queues.Delete(key)
 		return
 	}
-	// Not key, which may be cut from an entry and would keep all of it alive.
+	// Do not store key: it may be a substring of a log entry and would keep the entry alive.
 	s.queue(waiters[0].Key).waiters = waiters
 }
 
-// leaveQueue takes the place of (session, holder) away; false if it has none.
+// leaveQueue removes the waiter of (session, holder) and reports whether there was one.
 func (s *State) leaveQueue(sess *Session, key, holder string) bool {
 	place := s.findWaiter(sess, key, holder)
 	if place == nil {
@@ -126,9 +126,9 @@ func (s *State) leaveQueue(sess *Session, key, holder string) bool {
 	return true
 }
 
-// popWaiter takes the next in line for key out of the queue: the successor's
-// first waiter if it has one, else the first one that may run. Those that may
-// not, because their instance drains or is cordoned, keep their places.
+// popWaiter removes and returns the next waiter for key: the successor's first waiter if it is
+// eligible, otherwise the first eligible one. Waiters whose instance is draining or cordoned
+// keep their positions.
 func (s *State) popWaiter(key, successor string) (*Waiter, *Session) {
 	if s.queues.Len() == 0 {
 		return nil, nil

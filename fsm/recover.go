@@ -7,21 +7,21 @@ import (
 
 // Recovery describes the start of a new generation.
 type Recovery struct {
-	ClusterID  string // of the new generation
+	ClusterID  string // ID of the recovered cluster
 	NodeID     string // its only member
-	TokenFloor uint64 // tokens continue above this and above every earlier one
-	Stamp      int64  // wall clock, Unix nanoseconds; for events
-	// AssumeDead says that every holder of a lease has stopped, so that neither
-	// the bar on grants nor lock delays apply.
+	TokenFloor uint64 // new tokens exceed this value and every earlier token
+	Stamp      int64  // wall-clock time for events, in Unix nanoseconds
+	// AssumeDead asserts that every lease holder has stopped, so that neither the bar on
+	// grants nor lock delays apply.
 	AssumeDead bool
 }
 
-// Recover turns the state into the first of a new generation, as if by the entry
-// of that index. It ends all sessions and leases, bars grants for the maximum
-// session TTL and raises the state version. Groups, workers and history stay.
+// Recover starts a new generation, as if by an entry with the given index. It ends all
+// sessions and leases, bars grants for the maximum session TTL and raises the state version to
+// at least 5. Groups, workers and history are kept.
 //
-// It is not a command, because it must never reach a running cluster: the result
-// starts a new log as a snapshot.
+// Recover is not a command, because it must never reach a running cluster. The caller writes
+// the result as the snapshot that starts a new log.
 func (s *State) Recover(index uint64, r Recovery) error {
 	if err := first(checkID("cluster_id", r.ClusterID), checkID("node_id", r.NodeID), checkTokenFloor(r.TokenFloor)); err != nil {
 		return err
@@ -35,7 +35,7 @@ func (s *State) Recover(index uint64, r Recovery) error {
 		_ = s.setVersion(&SetVersion{Version: membershipVersion}) // refuses only a version that is not higher
 	}
 
-	// The bar comes first: a lease that ends must not pass to a waiter.
+	// Set the bar first, so that an ended lease does not pass to a waiter.
 	s.cluster.grantBar = cmp.Or(s.cluster.maxTTL, DefaultMaxSessionTTL)
 	for _, id := range s.sessions.Keys() {
 		sess, _ := s.sessions.Get(id)
@@ -58,7 +58,7 @@ func (s *State) Recover(index uint64, r Recovery) error {
 	return s.recordMember(&RecordMember{NodeId: r.NodeID, Change: MemberAdded, Reason: fmt.Sprintf("started generation %d", s.cluster.generation)})
 }
 
-// resumeGrants ends the bar and serves the queues, in the order of their keys.
+// resumeGrants lifts the bar and serves the queues in key order.
 func (s *State) resumeGrants(op *ResumeGrants) error {
 	if err := s.checkTerm(op.Term); err != nil {
 		return err

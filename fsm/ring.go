@@ -4,11 +4,11 @@ import "iter"
 
 const chunkSize = 256
 
-// ring keeps the last max values. It only ever writes beyond the end of what
-// any copy of it can see, so that a copy of the struct is a snapshot of it.
+// ring keeps the last max values. It writes only past the end of what any copy can see, so a
+// copy of the struct is a snapshot.
 type ring[T any] struct {
 	chunks []*[chunkSize]T
-	skip   int // values at the start of the first chunk that have left
+	skip   int // evicted values at the start of the first chunk
 	n      int
 	max    int
 }
@@ -24,8 +24,8 @@ func (r *ring[T]) at(i int) *T {
 	return &r.chunks[i/chunkSize][i%chunkSize]
 }
 
-// push appends v, dropping the oldest value when the ring is full, and returns
-// its place, which stays valid after v has left the ring.
+// push appends v, evicting the oldest value if the ring is full. The returned pointer stays
+// valid after v is evicted.
 func (r *ring[T]) push(v T) *T {
 	if r.full() {
 		r.n--

@@ -9,57 +9,57 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// Identity says who holds or did something, as the public may see it: it never
-// carries a session ID. It is shared and must not be changed.
+// Identity is the public description of a lease holder or author. It never contains a session
+// ID. It is shared and must not be modified.
 type Identity struct {
 	InstanceID string // "" for a session without an instance
-	NodeID     string // of the node itself, or that a client came in through
+	NodeID     string // the node itself, or the node that a client connected through
 	Name       string
 }
 
 // Label is one label of a session.
 type Label struct{ Key, Value string }
 
-// Opening is what a session was opened with. It never changes.
+// Opening holds the parameters that a session was opened with. It is immutable.
 type Opening struct {
-	ID        string // a secret: whoever knows it may act for the session
+	ID        string // a secret: anyone who knows it can act for the session
 	*Identity        // never nil
-	Client    bool   // opened for a client of the API: it outlives the node it came in through
-	Boot      uint64 // of a node's own session
+	Client    bool   // opened for an API client; outlives the node it connected through
+	Boot      uint64 // set for a node's own session
 	Nonce     string
 	TTL       time.Duration
 	Zone      string
 	Labels    []Label // sorted by key
-	At        int64   // stamp, Unix nanoseconds; for show
+	At        int64   // Unix nanoseconds; informational
 	Revision  uint64  // order of opening: (Revision, Position)
 	Position  uint32
 }
 
-// Session is a live session and, if InstanceID is set, its instance. A Session
-// that a View hands out never changes.
+// Session is a live session and, if InstanceID is set, its instance. A Session returned by a
+// View is immutable.
 type Session struct {
 	*Opening
-	// ChangedRevision is the revision of the last grant, revoke, transfer or
-	// free that touched a lease of this session. An answer to a keep-alive
-	// counts only for a copy that has applied it.
+	// ChangedRevision is the revision of the last grant, revoke, transfer or end of one of the
+	// session's leases. A keep-alive response is valid only on a replica that has applied this
+	// revision.
 	ChangedRevision uint64
 	Drain           *Mark // nil = not draining
 	Cordon          *Mark // nil = not cordoned
 
 	leases      *leaseTree      // held, transferring and revoked, by key; nil = none
-	waits       *tree[int]      // places in queues, by key; nil = none
-	successions *tree[struct{}] // keys of which a group named it the successor; nil = none
-	groups      []string        // that its instance is a member of, sorted; replaced on change
-	epoch       uint64          // in which the State may still change it
+	waits       *tree[int]      // number of queue positions, by key; nil = none
+	successions *tree[struct{}] // keys for which a group named it the successor; nil = none
+	groups      []string        // groups that its instance belongs to, sorted; replaced on change
+	epoch       uint64          // epoch in which the State may modify it in place
 }
 
-// Draining reports whether the instance drains.
+// Draining reports whether the instance is draining.
 func (s *Session) Draining() bool { return s.Drain != nil }
 
 // Cordoned reports whether the instance is cordoned.
 func (s *Session) Cordoned() bool { return s.Cordon != nil }
 
-// LeaseCount returns how many leases hang on the session.
+// LeaseCount returns the number of leases that the session holds.
 func (s *Session) LeaseCount() int {
 	if s.leases == nil {
 		return 0
@@ -81,7 +81,7 @@ func (s *Session) waitsFor(key string) int {
 	return n
 }
 
-// addWait and the like change a session that the State owns.
+// addWait and setLease require a session returned by mutableSession.
 func (s *Session) addWait(key string, n int) {
 	if s.waits == nil {
 		s.waits = newTree[int]()
@@ -100,7 +100,8 @@ func (s *Session) setLease(l *Lease) {
 	s.leases.Set(l.Key, l)
 }
 
-// own returns the session as a copy that no View sees, made once per epoch.
+// mutableSession returns a copy of sess that no View can see. It copies at most once per
+// epoch.
 func (s *State) mutableSession(sess *Session) *Session {
 	if sess.epoch == s.epoch {
 		return sess
@@ -120,7 +121,8 @@ func (s *State) mutableSession(sess *Session) *Session {
 	return &c
 }
 
-// changed returns the session to change, with a change to one of its leases noted.
+// markLeasesChanged returns the mutable session after recording that one of its leases
+// changed.
 func (s *State) markLeasesChanged(sess *Session) *Session {
 	sess = s.mutableSession(sess)
 	sess.ChangedRevision = s.cluster.revision
@@ -128,7 +130,8 @@ func (s *State) markLeasesChanged(sess *Session) *Session {
 	return sess
 }
 
-// live returns the session of that ID. Whether it ended or never was makes no difference.
+// liveSession returns the session with the given ID. An ended session and an unknown one
+// produce the same error.
 func (s *State) liveSession(id string) (*Session, error) {
 	sess, ok := s.sessions.Get(id)
 	if !ok {
@@ -137,7 +140,7 @@ func (s *State) liveSession(id string) (*Session, error) {
 	return sess, nil
 }
 
-// joinOrder sorts instances by (revision, position) of their opening.
+// joinOrder returns a key that sorts instances by the (revision, position) of their opening.
 func joinOrder(o *Opening) string { return orderKey(EventID{o.Revision, o.Position}) }
 
 func orderKey(id EventID) string {
@@ -147,7 +150,8 @@ func orderKey(id EventID) string {
 	return string(b[:])
 }
 
-// nodeBoot sorts a node's own sessions by boot. IDs have no control characters.
+// nodeBoot returns a key that sorts a node's own sessions by boot. The NUL separator is safe
+// because IDs contain no control characters.
 func nodeBoot(nodeID string, boot uint64) string {
 	return string(binary.BigEndian.AppendUint64(append([]byte(nodeID), 0), boot))
 }
@@ -156,7 +160,7 @@ func (s *State) openSession(op *OpenSession, r *Result) error {
 	if present, ok := s.sessions.Get(op.SessionId); ok {
 		if present.Client == (op.NodeId == "") && present.Boot == op.Boot && present.Nonce == op.Nonce && present.InstanceID == op.InstanceId {
 			r.SessionId = present.ID
-			return nil // a repeat
+			return nil // a duplicate
 		}
 		return Errorf(CodeAlreadyExists, "another session has this ID")
 	}
@@ -190,14 +194,14 @@ func (s *State) openSession(op *OpenSession, r *Result) error {
 		s.touch(topic{kind: topicInstance, name: sess.InstanceID})
 	}
 	for _, m := range op.Marks {
-		_ = s.markInstance(m) // setting one on a live instance is never refused
+		_ = s.markInstance(m) // marking a live instance cannot fail
 	}
 	r.SessionId = sess.ID
 	return nil
 }
 
-// earlierBoots returns the sessions of the node that op's restart proof closes,
-// or why the boot may not open.
+// earlierBoots returns the node's sessions that op's restart proof closes, or an error if this
+// boot may not open a session.
 func (s *State) earlierBoots(op *OpenSession) (earlier []string, err error) {
 	last := nodeBoot(op.NodeId, ^uint64(0))
 	s.nodes.Descend(last, func(k, id string) bool {
@@ -243,7 +247,7 @@ func openingOf(op *OpenSession, at int64, revision uint64, position uint32) *Ope
 	return o
 }
 
-// addSession puts a session into the tables that find it.
+// addSession stores a session and indexes it.
 func (s *State) addSession(sess *Session) {
 	s.sessions.Set(sess.ID, sess)
 	if sess.InstanceID != "" {
@@ -276,9 +280,8 @@ func (s *State) expireSession(op *ExpireSession) error {
 	return nil
 }
 
-// endSession takes the session, its places in queues and its instance out of
-// the state, then ends its leases in the order of their keys, each granted to
-// its next waiter.
+// endSession removes the session, its queue positions and its instance. It then ends the
+// session's leases in key order, granting each to its next waiter.
 func (s *State) endSession(sess *Session, reason EndReason) {
 	s.sessions.Delete(sess.ID)
 	if !sess.Client {
@@ -313,7 +316,7 @@ func (s *State) endSession(sess *Session, reason EndReason) {
 	}
 }
 
-// labelsOf sorts labels for the wire.
+// labelsOf converts labels to their sorted wire form.
 func labelsOf(labels map[string]string) []*fsmpb.Label {
 	out := make([]*fsmpb.Label, 0, len(labels))
 	for k, v := range labels {

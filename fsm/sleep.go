@@ -12,7 +12,7 @@ func checkRecordSleep(op *RecordSleep) error {
 	return first(checkKey(op.Key), checkNonZero("token", op.Token), checkID("instance_id", op.InstanceId))
 }
 
-// recordSleep notes the sleep beside the grant, which may have ended meanwhile.
+// recordSleep adds a host suspend to the ledger. The grant may already have ended.
 func (s *State) recordSleep(op *RecordSleep) error {
 	who := &Identity{InstanceID: op.InstanceId}
 	if l, held := s.leases.Get(op.Key); held && l.Token == op.Token && l.Who.InstanceID == op.InstanceId {

@@ -13,20 +13,25 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// A snapshot is: magic (8 bytes), state version (4, big endian; that of the
-// cluster, so that every member can read it), records (each a
-// varint of its length and a fsmpb.Record), the last of them an EndRecord with
-// the number of records before it, and the SHA-256 of all that. Records come in
-// the order of their field numbers, those of a client or a group after it, sorted
-// within, so that equal states have equal bytes.
+// A snapshot consists of:
+//
+//   - the magic (8 bytes);
+//   - the cluster's state version (4 bytes, big endian), not the binary's, so that every
+//     member can read it;
+//   - the records, each a varint length and an fsmpb.Record, ending with an EndRecord that
+//     counts the others;
+//   - the SHA-256 of everything before it.
+//
+// Records are ordered by field number and then by key, and the records of a client or a group
+// follow it, so equal states produce equal bytes.
 
 const (
 	snapshotMagic  = "MIWSNAP\x01"
 	maxRecordBytes = MaxCommandBytes
 )
 
-// Snapshot writes the state. It takes time in proportion to the state and
-// blocks nobody.
+// Snapshot writes the state to w. It takes time proportional to the size of the state and does
+// not block Apply or other readers.
 func (v *View) Snapshot(w io.Writer) error {
 	sw := &snapshotWriter{w: w, sum: sha256.New()}
 	v.write(sw)
@@ -75,7 +80,7 @@ func (sw *snapshotWriter) record(r *fsmpb.Record) {
 		return
 	}
 	sw.buf = b
-	// The length goes right before the record, so that both are one write.
+	// Put the length directly before the record, so that both take one write.
 	var length [room]byte
 	n := binary.PutUvarint(length[:], uint64(len(b)-room))
 	from := room - n
@@ -90,8 +95,9 @@ func (v *View) write(sw *snapshotWriter) {
 	sw.record(&fsmpb.Record{Record: &fsmpb.Record_End{End: &fsmpb.EndRecord{Records: sw.records}}})
 }
 
-// ReadSnapshot reads what View.Snapshot wrote: all of it, with nothing after it,
-// or an error. A *VersionError says that it needs a newer binary.
+// ReadSnapshot reads a snapshot written by [View.Snapshot]. It fails unless r holds exactly
+// one complete, valid snapshot. The error wraps a [*VersionError] if the snapshot needs a
+// newer binary.
 func ReadSnapshot(r io.Reader, opts ...Option) (*State, error) {
 	s, err := readSnapshot(r, opts)
 	if err != nil {
@@ -107,7 +113,7 @@ func readSnapshot(r io.Reader, opts []Option) (*State, error) {
 		return nil, err
 	}
 	if string(head[:len(snapshotMagic)]) != snapshotMagic {
-		return nil, errors.New("this is not a snapshot of miwnode")
+		return nil, errors.New("not a miwnode snapshot")
 	}
 	if version := binary.BigEndian.Uint32(head[len(snapshotMagic):]); version == 0 || version > Version {
 		return nil, &VersionError{Need: version, What: "snapshot"}
@@ -120,7 +126,7 @@ func readSnapshot(r io.Reader, opts []Option) (*State, error) {
 		}
 		if end := rec.GetEnd(); end != nil {
 			if end.Records != sr.records-1 {
-				return nil, fmt.Errorf("it has %d records and says %d", sr.records-1, end.Records)
+				return nil, fmt.Errorf("found %d records, but the end record counts %d", sr.records-1, end.Records)
 			}
 			break
 		}
@@ -166,7 +172,7 @@ func (sr *snapshotReader) length() (n uint64, err error) {
 			return n, nil
 		}
 	}
-	return 0, fmt.Errorf("a record of more than %d bytes", maxRecordBytes)
+	return 0, fmt.Errorf("record is larger than %d bytes", maxRecordBytes)
 }
 
 func (sr *snapshotReader) record() (*fsmpb.Record, error) {
@@ -202,10 +208,10 @@ func (sr *snapshotReader) finish() error {
 		return fmt.Errorf("checksum: %w", err)
 	}
 	if string(got) != string(want) {
-		return errors.New("the checksum doesn't match: the snapshot is damaged")
+		return errors.New("checksum mismatch: the snapshot is damaged")
 	}
 	if _, err := io.ReadFull(sr.r, got[:1]); !errors.Is(err, io.EOF) {
-		return errors.New("there is something after the checksum")
+		return errors.New("unexpected data after the checksum")
 	}
 	return nil
 }

@@ -8,32 +8,32 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// loader builds a State from records. It trusts nothing: a snapshot that breaks
-// an invariant is an error, whatever its checksum says.
+// loader builds a State from snapshot records. It validates them: a snapshot that breaks an
+// invariant is an error even if its checksum is correct.
 type loader struct {
 	s      *State
 	last   int // field number of the last record
 	order  string
-	who    map[Identity]*Identity // shared as in the original
+	who    map[Identity]*Identity // interned, so that records share them as in the original
 	keys   map[string]string
 	client *client
 
-	group     *group   // of the last group record
-	groupPart string   // order of what was read of it
-	grouped   []*Lease // that groups have granted
+	group     *group   // from the last group record
+	groupPart string   // sort key of the last member or workload record of that group
+	grouped   []*Lease // leases granted by groups
 }
 
 func newLoader(opts []Option) *loader {
 	return &loader{s: NewState(opts...), who: map[Identity]*Identity{}, keys: map[string]string{}}
 }
 
-// field numbers of fsmpb.Record, in the order of the snapshot
+// Field numbers of fsmpb.Record, in snapshot order.
 const (
 	recCluster = 1
 	recSession = 2
 	recLease   = 3
 	recWaiter  = 4
-	recClient  = 5 // with its results between
+	recClient  = 5 // each followed by its results
 	recKeyed   = 6
 	recEvent   = 7
 	recLedger  = 8
@@ -68,11 +68,11 @@ var (
 	errSession = errors.New("its session is not live")
 )
 
-// in checks that records come kind by kind and, within a kind, by rising keys.
+// checkOrder requires records to be sorted by kind and then by strictly increasing key.
 func (l *loader) checkOrder(kind int, key string) error {
 	switch {
 	case key == "":
-		return errors.New("a record without a key")
+		return errors.New("record without a key")
 	case l.last == 0, kind < l.last:
 		return errOrder
 	case kind == l.last && key <= l.order:
@@ -88,7 +88,7 @@ func (l *loader) cluster(r *fsmpb.ClusterRecord) error {
 	}
 	l.last = recCluster
 	if r.Version > Version {
-		return &VersionError{Need: r.Version, What: "snapshot of a cluster raised to it"}
+		return &VersionError{Need: r.Version, What: "snapshot is from a newer cluster"}
 	}
 	l.s.cluster = clusterOf(r)
 	if l.s.defects.TokenResetOnRestore {
@@ -104,12 +104,12 @@ func (l *loader) session(r *fsmpb.SessionRecord) error {
 	sess := sessionOf(r)
 	if sess.InstanceID != "" {
 		if _, taken := l.s.instances.Get(sess.InstanceID); taken {
-			return fmt.Errorf("instance %s is there twice", sess.InstanceID)
+			return fmt.Errorf("instance %s appears twice", sess.InstanceID)
 		}
 	}
 	if !sess.Client {
 		if _, taken := l.s.nodes.Get(nodeBoot(sess.NodeID, sess.Boot)); taken {
-			return fmt.Errorf("boot %d of node %s is there twice", sess.Boot, sess.NodeID)
+			return fmt.Errorf("boot %d of node %s appears twice", sess.Boot, sess.NodeID)
 		}
 	}
 	sess.Identity = l.identity(*sess.Identity)
@@ -267,7 +267,7 @@ func (l *loader) ledger(r *fsmpb.LedgerRecord) error {
 
 func (l *loader) finish() (*State, error) {
 	if l.last == 0 {
-		return nil, errors.New("it has no cluster record")
+		return nil, errors.New("no cluster record")
 	}
 	if err := l.finishGroups(); err != nil {
 		return nil, err

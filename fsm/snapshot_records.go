@@ -6,10 +6,11 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// The records of a snapshot, and how each is made. The reverse is in load.go.
+// This file converts between the state and snapshot records. snapshot_load.go validates the
+// records and rebuilds the state.
 
-// writeRecords yields all records in their order. A record is only good until
-// the next one: most of them share their memory.
+// writeRecords passes every record to put, in snapshot order. A record is valid only during
+// the call, because most records reuse their memory.
 func (v *View) writeRecords(put func(*fsmpb.Record)) {
 	put(&fsmpb.Record{Record: &fsmpb.Record_Cluster{Cluster: v.cluster.record()}})
 	v.sessions.Scan(func(_ string, s *Session) bool {
@@ -149,7 +150,7 @@ func markOf(r *fsmpb.MarkRecord) *Mark {
 	return &Mark{Revision: r.Revision, Reason: r.Reason, By: r.By, At: r.At, ExpiresIn: milliseconds(r.ExpiresInMs)}
 }
 
-// Record returns l on the wire, its session and holder included.
+// Record returns the wire form of l, including its session ID and holder.
 func (l *Lease) Record() *LeaseRecord {
 	r := &LeaseRecord{}
 	l.fill(r)
@@ -177,7 +178,7 @@ func (l *Lease) fill(r *LeaseRecord) {
 	r.Stuck = l.Stuck.record()
 }
 
-// LeaseOf is the reverse of Record.
+// LeaseOf is the inverse of [Lease.Record].
 func LeaseOf(r *LeaseRecord) *Lease {
 	return &Lease{
 		Key:              r.GetKey(),

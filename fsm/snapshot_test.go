@@ -228,7 +228,7 @@ func TestSnapshot_Broken(t *testing.T) {
 	}{
 		{"nothing", []any{end(0)}, "no cluster record", false},
 		{"fine", []any{cluster, session("a"), session("b"), lease("k", "a", 1), waiter("k", "b", 1), event(1, 1), end(6)}, "", false},
-		{"wrong count", []any{cluster, end(2)}, "says 2", false},
+		{"wrong count", []any{cluster, end(2)}, "end record counts 2", false},
 		{"no end", []any{cluster}, "record 1", false},
 		{"unknown record", []any{cluster, protowire.AppendBytes(protowire.AppendTag(nil, 14, protowire.BytesType), nil), end(2)}, "unknown field 14", true},
 		{"unknown field in a record", []any{cluster, join(marshal(t, session("a")), field(2, varint(99, 1))), end(2)}, "unknown field 99", true},
@@ -251,7 +251,7 @@ func TestSnapshot_Broken(t *testing.T) {
 		{"unknown event", []any{cluster, event(2, 99), end(2)}, "event type 99", true},
 		{"unknown event beyond a byte", []any{cluster, event(2, 257), end(2)}, "event type 257", true},
 		{"event before session", []any{cluster, event(2, 1), session("a"), end(3)}, "out of order", false},
-		{"huge record", []any{make([]byte, 2<<20), end(1)}, "more than", false},
+		{"huge record", []any{make([]byte, 2<<20), end(1)}, "larger than", false},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -271,7 +271,7 @@ func TestSnapshot_Broken(t *testing.T) {
 		})
 	}
 	t.Run("another kind of file", func(t *testing.T) {
-		if err := read([]byte(strings.Repeat("SQLite format 3", 10))); err == nil || !strings.Contains(err.Error(), "not a snapshot") {
+		if err := read([]byte(strings.Repeat("SQLite format 3", 10))); err == nil || !strings.Contains(err.Error(), "not a miwnode snapshot") {
 			t.Errorf("got %v", err)
 		}
 	})

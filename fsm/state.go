@@ -7,15 +7,15 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// tables is all that is replicated. State changes it, View is a copy of it.
+// tables holds all replicated data. State changes it; a View is a copy of it.
 type tables struct {
 	cluster     cluster
 	sessions    tree[*Session]
 	instances   tree[string] // instance ID → session ID
 	joined      tree[string] // order of joining → session ID, instances only
-	nodes       tree[string] // node ID and boot → session ID of a node's own sessions
+	nodes       tree[string] // node ID and boot → ID of the node's own session
 	leases      leaseTree
-	queues      tree[*queue] // never an empty queue
+	queues      tree[*queue] // contains no empty queue
 	waiters     int          // in all queues
 	clients     tree[*client]
 	idempotency idempotencyTable
@@ -26,44 +26,44 @@ type tables struct {
 	workerTables
 }
 
-// cluster is the one record of the cluster as a whole.
+// cluster holds the cluster-wide state.
 type cluster struct {
 	id         string
 	generation uint64
 	version    uint32
-	counter    uint64 // newest token less generation<<tokenBits
+	counter    uint64 // newest token minus generation<<tokenBits
 	revision   uint64
 	maxTTL     time.Duration
 	leaderID   string
 	leaderTerm uint64
 	lastStamp  int64
-	elapsed    time.Duration // sum of the steps forward between stamps: never runs back
-	dropped    EventID       // newest event that has left the ring
-	grantBar   time.Duration // not 0: nothing is granted, see Cluster.GrantBar
+	elapsed    time.Duration // sum of the forward steps between timestamps; never decreases
+	dropped    EventID       // newest event evicted from the ring
+	grantBar   time.Duration // if not 0, nothing is granted; see Cluster.GrantBar
 }
 
-// State is the replicated state. One goroutine owns it; readers take a View.
+// State is the replicated state. One goroutine owns it; readers take a [View].
 //
-// A record that a View may see is never changed. Records are replaced; sessions,
-// queues and clients, which change often, are copied once per epoch, and an
-// epoch ends with each View.
+// A record that is visible to a View is never modified, only replaced. Sessions, queues,
+// clients and groups change often, so they are copied once per epoch and then modified in
+// place. Each call to View ends an epoch.
 type State struct {
 	tables
 	defects Defects
 	epoch   uint64
 
-	// Of the entry being applied.
+	// These fields describe the entry being applied.
 	term      uint64
 	stamp     int64
-	position  uint32 // of the last event
-	lastOrder uint32 // of the last waiter, session or keyed command
+	position  uint32 // position of the last event
+	lastOrder uint32 // position of the last waiter, session or other ordered record; see nextOrder
 	outcome   *Outcome
-	touched   []topic  // what changed, for watchers
-	acquired  claim    // what the present command got, if it is an acquire
-	ending    *Session // whose leases are being ended
+	touched   []topic  // changed topics, for watchers
+	acquired  claim    // set if the current command is an acquire that was granted or queued
+	ending    *Session // the session whose leases endSession is ending
 }
 
-// Option sets up a State.
+// Option configures a State.
 type Option func(*State)
 
 // NewState returns the state before the first entry.
@@ -81,8 +81,7 @@ func NewState(opts ...Option) *State {
 	return s
 }
 
-// View returns the state as of now, in constant time. It stays as it is while
-// the State goes on.
+// View returns an immutable copy of the current state, in constant time.
 func (s *State) View() *View {
 	s.epoch++
 	v := &View{tables: s.tables}
@@ -107,22 +106,22 @@ type ProposalOutcome struct {
 	Results []*Result
 }
 
-// Outcome is what applying one entry did.
+// Outcome is the result of applying one entry.
 type Outcome struct {
 	Revision  uint64
-	Proposals []ProposalOutcome // as in the Batch, in order
+	Proposals []ProposalOutcome // in the order of the Batch
 	Events    []*Event          // in order
-	// Marked are the instances whose drain or cordon was set, also where it was
-	// set before: its expiry counts anew, which no event tells.
+	// Marked lists the instances whose drain or cordon was set. It includes marks that were
+	// already set: that restarts their expiry but emits no event.
 	Marked []string
-	// MarkedWorkloads are the pins and pauses that were set and run out.
+	// MarkedWorkloads lists the pins and pauses that were set with an expiry.
 	MarkedWorkloads []WorkloadMark
-	// Err is set by a Machine that has halted: the entry was not applied.
+	// Err is set if the Machine has halted and did not apply the entry.
 	Err error
 }
 
-// Apply applies the entry of that index and term. Refusals are Results and
-// change nothing. The Outcome is the caller's; b must not be changed afterwards.
+// Apply applies the log entry with the given index and term. A refused command changes nothing
+// and is reported in its Result. The caller owns the Outcome and must not modify b afterwards.
 func (s *State) Apply(index, term uint64, b *Batch) *Outcome {
 	s.begin(index, term, b.GetStamp())
 	out := s.outcome
@@ -148,7 +147,7 @@ func (s *State) begin(index, term uint64, stamp int64) {
 	s.stamp = stamp
 }
 
-// run applies one command that is neither a repeat nor closed.
+// run validates and applies one command that has passed deduplication.
 func (s *State) run(c *Command, r *Result) {
 	r.Revision = s.cluster.revision
 	version := s.cluster.version
@@ -165,6 +164,12 @@ func (s *State) run(c *Command, r *Result) {
 	}
 }
 
+// refuse stores err in r.
+//
+// The message is replicated state: results are cached for deduplication, written to
+// snapshots and hashed. Rewording a message that Apply can produce, including those
+// of Check, makes replicas diverge during a rolling upgrade. The same holds for text
+// in events, notes and the ledger. Change such text only under a new state version.
 func refuse(r *Result, err error) {
 	r.Code = uint32(CodeOf(err))
 	if e, ok := errors.AsType[*Error](err); ok {
@@ -278,9 +283,8 @@ func (s *State) dispatchWorker(op Op, r *Result) error {
 	return Errorf(CodeInternal, "no rule for %T", op)
 }
 
-// otherTerm refuses a leader's decision under any term but its own: what was
-// left over from an earlier reign must not hit what a leader in between has
-// renewed.
+// checkTerm refuses a leader's decision that is applied in a different term. A leader in
+// between may have renewed the session or lease that the decision would end.
 func (s *State) checkTerm(term uint64) error {
 	if term == s.term || s.defects.ExpiryWithoutTerm {
 		return nil
@@ -348,8 +352,8 @@ func (s *State) recordMember(op *RecordMember) error {
 	return nil
 }
 
-// nextToken returns a token above every earlier one. A counter that reaches
-// 1<<tokenBits carries into the generation; one that starts above never does.
+// nextToken returns a token greater than every earlier one. A counter that reaches
+// 1<<tokenBits carries into the generation; a counter that starts above it never carries.
 func (s *State) nextToken() uint64 {
 	s.cluster.counter++
 	if s.cluster.counter == 1<<tokenBits {
@@ -369,7 +373,7 @@ func (s *State) raiseTokens(floor uint64) {
 	}
 }
 
-// checkTokenFloor keeps tokens exact in a JSON reader that uses float64.
+// checkTokenFloor keeps tokens exact for JSON decoders that use float64.
 func checkTokenFloor(floor uint64) error {
 	if floor >= 1<<53 {
 		return invalid("token_floor", "is %d, must be below 2^53", floor)

@@ -6,28 +6,27 @@ import (
 	"time"
 )
 
-// Cluster is what the state knows of the cluster as a whole.
+// Cluster holds the cluster-wide state.
 type Cluster struct {
 	ID            string // "" before InitCluster
 	Generation    uint64
-	Version       uint32 // what may be proposed
-	LeaderID      string // of the last RecordLeader
+	Version       uint32 // state version; determines which commands may be proposed
+	LeaderID      string // from the last RecordLeader
 	LeaderTerm    uint64
 	MaxSessionTTL time.Duration
-	// GrantBar is not 0 while nothing is granted after a recovery. It is how long
-	// a leader must serve before it proposes ResumeGrants.
+	// GrantBar is non-zero while grants are barred after a recovery. It is how long a leader
+	// must serve before it proposes ResumeGrants.
 	GrantBar time.Duration
 }
 
-// View is the state at one revision. It never changes and may be read by any
-// number of goroutines; holding one keeps its memory alive. What its methods
-// return must not be changed.
+// View is the state at one revision. It is immutable and safe for concurrent use. Holding a
+// View keeps its memory alive. Callers must not modify the values that its methods return.
 type View struct{ tables }
 
-// Revision is the index of the last applied entry.
+// Revision returns the index of the last applied entry.
 func (v *View) Revision() uint64 { return v.cluster.revision }
 
-// Cluster returns what is known of the cluster as a whole.
+// Cluster returns the cluster-wide state.
 func (v *View) Cluster() Cluster {
 	c := &v.cluster
 	return Cluster{
@@ -41,24 +40,25 @@ func (v *View) Cluster() Cluster {
 	}
 }
 
-// LastToken returns a token that no grant so far exceeds and every later one does.
+// LastToken returns a value that is at least every token granted so far and less than every
+// later one.
 func (v *View) LastToken() uint64 { return v.lastToken() }
 
 // Session returns a live session.
 func (v *View) Session(id string) (*Session, bool) { return v.sessions.Get(id) }
 
-// SessionCount returns how many sessions are live.
+// SessionCount returns the number of live sessions.
 func (v *View) SessionCount() int { return v.sessions.Len() }
 
-// Sessions yields the live sessions in the order of their IDs.
+// Sessions yields the live sessions in ID order.
 func (v *View) Sessions() iter.Seq[*Session] {
 	return func(yield func(*Session) bool) {
 		v.sessions.Scan(func(_ string, s *Session) bool { return yield(s) })
 	}
 }
 
-// SessionChanged returns the revision of the last change to the session's
-// leases; ok is false when it is not live.
+// SessionChanged returns the revision of the last change to the session's leases. ok is false
+// if the session is not live.
 func (v *View) SessionChanged(id string) (revision uint64, ok bool) {
 	s, ok := v.sessions.Get(id)
 	if !ok {
@@ -67,7 +67,8 @@ func (v *View) SessionChanged(id string) (revision uint64, ok bool) {
 	return s.ChangedRevision, true
 }
 
-// NodeSession returns the node's own session, of its newest boot if several are live.
+// NodeSession returns the node's own session. If several are live, it returns that of the
+// newest boot.
 func (v *View) NodeSession(nodeID string) (session *Session, ok bool) { return v.nodeSession(nodeID) }
 
 func (t *tables) nodeSession(nodeID string) (session *Session, ok bool) {
@@ -90,8 +91,7 @@ func (v *View) Instance(id string) (*Session, bool) {
 	return v.sessions.Get(sessionID)
 }
 
-// Instances yields the live instances in the order in which they joined, marked
-// ones included.
+// Instances yields the live instances in join order, including draining and cordoned ones.
 func (v *View) Instances() iter.Seq[*Session] {
 	return func(yield func(*Session) bool) {
 		v.joined.Scan(func(_, id string) bool {
@@ -101,14 +101,14 @@ func (v *View) Instances() iter.Seq[*Session] {
 	}
 }
 
-// Lease returns the lease of key, false if the key is free.
+// Lease returns the lease of key, or false if the key is free.
 func (v *View) Lease(key string) (*Lease, bool) { return v.leases.Get(key) }
 
-// LeaseCount returns how many keys are not free.
+// LeaseCount returns the number of keys that are not free.
 func (v *View) LeaseCount() int { return v.leases.Len() }
 
-// Leases yields the leases, barred keys included, whose key begins with prefix
-// and comes after after, in the order of the keys.
+// Leases yields, in key order, the leases whose key has the prefix and is greater than after.
+// It includes barred keys.
 func (v *View) Leases(prefix, after string) iter.Seq[*Lease] {
 	return func(yield func(*Lease) bool) {
 		v.leases.Ascend(max(prefix, after), func(key string, l *Lease) bool {
@@ -120,8 +120,8 @@ func (v *View) Leases(prefix, after string) iter.Seq[*Lease] {
 	}
 }
 
-// PendingLeases yields the leases whose end the leader has to bring about: the
-// revoked and the barred. It looks at all leases.
+// PendingLeases yields the revoked and barred leases, which the leader must end. It scans all
+// leases.
 func (v *View) PendingLeases() iter.Seq[*Lease] {
 	return func(yield func(*Lease) bool) {
 		v.leases.Scan(func(_ string, l *Lease) bool {
@@ -130,7 +130,7 @@ func (v *View) PendingLeases() iter.Seq[*Lease] {
 	}
 }
 
-// SessionLeases yields the leases that hang on the session, in the order of their keys.
+// SessionLeases yields the session's leases in key order.
 func (v *View) SessionLeases(sessionID string) iter.Seq[*Lease] {
 	return func(yield func(*Lease) bool) {
 		if s, ok := v.sessions.Get(sessionID); ok && s.leases != nil {
@@ -139,7 +139,7 @@ func (v *View) SessionLeases(sessionID string) iter.Seq[*Lease] {
 	}
 }
 
-// Waiters yields the queue of key, first come first.
+// Waiters yields the waiters for key in arrival order.
 func (v *View) Waiters(key string) iter.Seq[*Waiter] {
 	return func(yield func(*Waiter) bool) {
 		if q, ok := v.queues.Get(key); ok {
@@ -155,13 +155,13 @@ func (v *View) Waiters(key string) iter.Seq[*Waiter] {
 // WaiterCount returns the length of the queue of key.
 func (v *View) WaiterCount(key string) int { return v.queueLen(key) }
 
-// Waiting reports whether (session, holder) has a place in the queue of key.
+// Waiting reports whether (session, holder) is in the queue of key.
 func (v *View) Waiting(key, sessionID, holder string) bool {
 	s, ok := v.sessions.Get(sessionID)
 	return ok && v.findWaiter(s, key, holder) != nil
 }
 
-// ClientBoot returns the newest boot of the node that has proposed, 0 if none has.
+// ClientBoot returns the node's newest boot that has proposed a command, or 0.
 func (v *View) ClientBoot(nodeID string) uint64 {
 	if c, ok := v.clients.Get(nodeID); ok {
 		return c.boot
@@ -169,8 +169,8 @@ func (v *View) ClientBoot(nodeID string) uint64 {
 	return 0
 }
 
-// Events yields the events after since, oldest first. ok is false when some of
-// them have left the ring: the reader has a hole and must read the state anew.
+// Events yields the events after since, oldest first. ok is false if some of them were evicted
+// from the ring; the reader has then missed events and must read the state again.
 func (v *View) Events(since EventID) (events iter.Seq[*Event], ok bool) {
 	low, high := 0, v.events.len()
 	for low < high {
@@ -183,7 +183,8 @@ func (v *View) Events(since EventID) (events iter.Seq[*Event], ok bool) {
 	return v.events.from(low), !since.Less(v.cluster.dropped)
 }
 
-// OldestEvent returns the ID of the oldest event in the ring, the zero ID if it is empty.
+// OldestEvent returns the ID of the oldest event in the ring, or the zero ID if the ring is
+// empty.
 func (v *View) OldestEvent() EventID {
 	if v.events.len() == 0 {
 		return EventID{}

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 )
 
-// AllTopic is woken by every entry that changed something.
+// AllTopic is the topic for every entry that changes something.
 const AllTopic = "*"
 
 const (
@@ -22,39 +22,40 @@ const (
 	workerPrefix   = "worker/"
 )
 
-// GroupsTopic is woken when any group changes.
+// GroupsTopic is the topic for changes to any group.
 const GroupsTopic = "groups"
 
-// GroupTopic is woken when the group's inputs are raised, when it was planned,
-// and when a workload of it fails, is moved or becomes free.
+// GroupTopic returns the topic that fires when the group's inputs are raised, when a plan is
+// applied, and when one of its workloads fails, moves or becomes free.
 func GroupTopic(name string) string { return groupPrefix + name }
 
-// WorkersTopic is woken when the record of any worker changes.
+// WorkersTopic is the topic for changes to any worker.
 const WorkersTopic = "workers"
 
-// WorkerTopic is woken when the record of the worker changes or goes.
+// WorkerTopic returns the topic that fires when the worker changes or is deleted.
 func WorkerTopic(id string) string { return workerPrefix + id }
 
-// JobTopic is woken when an execution of the job is recorded.
+// JobTopic returns the topic that fires when an execution of the job is recorded.
 func JobTopic(key string) string { return jobPrefix + key }
 
-// LeaseTopic is woken by every event of the lease of key.
+// LeaseTopic returns the topic that fires on every event of the lease of key.
 func LeaseTopic(key string) string { return leasePrefix + key }
 
-// QueueTopic is woken when the queue of key changes.
+// QueueTopic returns the topic that fires when the queue of key changes.
 func QueueTopic(key string) string { return queuePrefix + key }
 
-// GrantTopic is woken by the events of the lease of key that concern (session,
-// holder) as its holder: who waits watches this, and not LeaseTopic, so that a
-// grant wakes only the one that got it.
+// GrantTopic returns the topic that fires on events of the lease of key whose holder is
+// (session, holder). Waiters should watch it instead of LeaseTopic, so that a grant wakes only
+// its recipient.
 func GrantTopic(key, sessionID, holder string) string {
 	return grantPrefix + sessionID + "\x00" + holder + "\x00" + key
 }
 
-// SessionTopic is woken when the session opens or ends, and when a lease of it changes.
+// SessionTopic returns the topic that fires when the session opens or ends, or one of its
+// leases changes.
 func SessionTopic(id string) string { return sessionPrefix + id }
 
-// InstanceTopic is woken when the instance joins, leaves or is marked.
+// InstanceTopic returns the topic that fires when the instance joins, leaves or is marked.
 func InstanceTopic(id string) string { return instancePrefix + id }
 
 type topicKind uint8
@@ -74,7 +75,7 @@ const (
 	topicWorker
 )
 
-// topic is what a topic string says, made without allocation.
+// topic is the parsed form of a topic string. Building one does not allocate.
 type topic struct {
 	kind                  topicKind
 	name, session, holder string
@@ -116,7 +117,7 @@ func parseTopic(s string) topic {
 
 func (s *State) touch(t topic) { s.touched = append(s.touched, t) }
 
-// watchers wakes by topic. It costs one atomic load while nobody watches.
+// watchers notifies channels by topic. Without watchers it costs one atomic load per entry.
 type watchers struct {
 	count atomic.Int64
 	mu    sync.Mutex
@@ -154,8 +155,8 @@ func (w *watchers) unwatch(ch chan struct{}, topics []string) {
 	}
 }
 
-// wake is called after the View that shows the change is published: who began to
-// watch too late to be counted here reads that View.
+// wake must be called after the new View is published, so that a watcher that registers too
+// late to be counted here still reads the change.
 func (w *watchers) wake(touched []topic, changed bool) {
 	if w.count.Load() == 0 || len(touched) == 0 && !changed {
 		return
@@ -180,12 +181,12 @@ func (w *watchers) notify(t topic) {
 	for ch := range w.by[t] {
 		select {
 		case ch <- struct{}{}:
-		default: // it has a wake-up that it has not taken yet
+		default: // a notification is already pending
 		}
 	}
 }
 
-// waits holds those who wait for a revision.
+// waits tracks the goroutines that wait for a revision.
 type waits struct {
 	count atomic.Int64
 	mu    sync.Mutex
@@ -195,7 +196,7 @@ type waits struct {
 type revisionWait struct {
 	revision uint64
 	done     chan struct{}
-	n        int // who waits
+	n        int // number of waiters
 }
 
 func (w *waits) find(revision uint64) (int, bool) {
@@ -210,8 +211,8 @@ func (w *waits) find(revision uint64) (int, bool) {
 	})
 }
 
-// wait blocks until reached says so, having been called once with the caller
-// counted, or done is closed.
+// wait blocks until revision is reached, halted is closed or ctx is done. It calls reached
+// once after registering, so that it cannot miss a concurrent reach.
 func (w *waits) wait(ctx context.Context, revision uint64, reached func() bool, halted <-chan struct{}) error {
 	w.count.Add(1)
 	defer w.count.Add(-1)
@@ -248,7 +249,7 @@ func (w *waits) leave(r *revisionWait) {
 	}
 }
 
-// reach wakes who waits for revision or an earlier one.
+// reach wakes the waiters for revision and earlier ones.
 func (w *waits) reach(revision uint64) {
 	if w.count.Load() == 0 {
 		return

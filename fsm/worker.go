@@ -5,11 +5,11 @@ import (
 	"slices"
 )
 
-// WorkersGroup is the group that runs the workers. It is the state's own: what
-// it wants follows from the records of the workers.
+// WorkersGroup is the group that runs the workers. The state machine manages it and derives
+// its workloads from the worker records.
 const WorkersGroup = "workers"
 
-// workersVersion is the state version from which on the name is reserved.
+// workersVersion is the state version from which the name WorkersGroup is reserved.
 const workersVersion = 3
 
 // Restart policies of a worker.
@@ -19,25 +19,25 @@ const (
 	RestartNever     = "never"
 )
 
-// RuntimeFunc is the runtime of which an instance provides not all, but
-// functions by their names.
+// RuntimeFunc is the runtime of workers that are Go functions. An instance provides individual
+// functions by name, not the runtime as a whole.
 const RuntimeFunc = "func"
 
-// WorkerState is the state of a worker; numbers are those of fsmpb.WorkerState.
+// WorkerState is the state of a worker. The numbers match fsmpb.WorkerState.
 type WorkerState uint8
 
 // States of a worker.
 const (
 	WorkerLoading    WorkerState = 1
 	WorkerStopped    WorkerState = 2
-	WorkerRunning    WorkerState = 3 // it is to run; its lease says whether it does
+	WorkerRunning    WorkerState = 3 // should run; its lease shows whether it does
 	WorkerLoadFailed WorkerState = 4
-	WorkerFailed     WorkerState = 5 // its run failed and is not tried again
+	WorkerFailed     WorkerState = 5 // the run failed and is not retried
 )
 
 var workerStates = [...]string{"unknown", "loading", "stopped", "running", "load_failed", "failed"}
 
-// String returns the name that the HTTP contract uses.
+// String returns the name used in the HTTP API.
 func (s WorkerState) String() string {
 	if int(s) < len(workerStates) {
 		return workerStates[s]
@@ -45,30 +45,30 @@ func (s WorkerState) String() string {
 	return workerStates[0]
 }
 
-// Source says where the code of a worker comes from. It never changes.
+// Source describes where a worker's code comes from. It is immutable.
 type Source struct {
-	Text   string // path, https URL, sha256:…, name of a function
-	SHA256 string // in hex; "" = of a function, or not known yet
-	Size   int64  // in bytes; 0 = of a function, or not known yet
+	Text   string // path, https URL, sha256:… or function name
+	SHA256 string // in hex; "" for a function, or if not known yet
+	Size   int64  // in bytes; 0 for a function, or if not known yet
 	By     string
-	At     int64 // stamp, Unix nanoseconds
+	At     int64 // Unix nanoseconds
 }
 
-// WorkerError says what failed. It never changes.
+// WorkerError describes a failed load or run. It is immutable.
 type WorkerError struct {
-	Type    string // a stable word
+	Type    string // a stable identifier
 	Message string
 }
 
-// Worker is the record of a worker. One that a View hands out never changes.
+// Worker is the record of a worker. A Worker returned by a View is immutable.
 type Worker struct {
 	ID      string
-	Name    string  // shown, need not be unique
+	Name    string  // display name; need not be unique
 	Runtime string  // func, exec, wasm
-	Current *Source // loaded; nil = never
-	// Next is being loaded, or its load failed; nil = neither.
+	Current *Source // the loaded source; nil if none was ever loaded
+	// Next is the source that is being loaded or failed to load, or nil.
 	Next    *Source
-	History []Source // oldest first, the last MaxSources
+	History []Source // the last MaxSources sources, oldest first
 
 	Args    []string
 	Env     []Label // sorted by key
@@ -77,32 +77,32 @@ type Worker struct {
 	Restart string  // RestartOnFailure, RestartAlways, RestartNever
 
 	State          WorkerState
-	StartRequested bool         // it starts once it is loaded; of loading and load_failed
-	KeepsRunning   bool         // it runs Current while Next is loaded
-	Error          *WorkerError // of the last load or run, if it failed
-	Attempt        uint64       // to load: raised by create, reload and each new driver
-	DriverToken    uint64       // of who drives this attempt; 0 = nobody yet
-	Loaded         uint64       // the attempt by which Current was loaded; 0 = none
-	StartedAfter   uint64       // newest token when it was last started: who runs it now has a greater one
-	Tries          uint32       // of the last load whose outcome is known
+	StartRequested bool         // start once loaded; set only in loading and load_failed
+	KeepsRunning   bool         // Current keeps running while Next loads
+	Error          *WorkerError // set if the last load or run failed
+	Attempt        uint64       // load attempt; incremented by create, reload and each new driver
+	DriverToken    uint64       // load lease token of this attempt's driver; 0 = none yet
+	Loaded         uint64       // attempt that loaded Current; 0 = none
+	StartedAfter   uint64       // newest token at the last start; the current run has a greater one
+	Tries          uint32       // tries made by the last finished load
 
 	Etag      uint64 // counts the changes of the record, from 1
-	CreatedAt int64  // stamp, Unix nanoseconds
-	ChangedAt int64  // stamp
-	Revision  uint64 // of the last change
+	CreatedAt int64  // Unix nanoseconds
+	ChangedAt int64  // Unix nanoseconds
+	Revision  uint64 // revision of the last change
 }
 
-// WorkerKey is the key of the lease under which a worker runs.
+// WorkerKey returns the key of the lease under which a worker runs.
 func WorkerKey(id string) string { return WorkloadKey(WorkersGroup, id) }
 
-// LoadKey is the key of the lease whose holder loads a worker.
+// LoadKey returns the key of the lease whose holder, the driver, loads a worker.
 func LoadKey(id string) string { return "miw/worker/" + id + "/load" }
 
-// Wanted reports whether the worker is to run, with Current.
+// Wanted reports whether the worker should be running its Current source.
 func (w *Worker) Wanted() bool { return w.State == WorkerRunning || w.KeepsRunning }
 
-// Needs says what an instance must provide to load or run a source of the
-// worker: its runtime, and of functions the one (func:<name>).
+// Needs returns what an instance must provide to load or run src: the worker's runtime, or
+// func:<name> for a function.
 func (w *Worker) Needs(src *Source) string {
 	if w.Runtime == RuntimeFunc {
 		return RuntimeFunc + ":" + src.Text
@@ -110,12 +110,12 @@ func (w *Worker) Needs(src *Source) string {
 	return w.Runtime
 }
 
-// spec is the worker as a workload of its group.
+// spec returns the worker as a workload of WorkersGroup.
 func (w *Worker) spec() *Spec {
 	return &Spec{Key: w.ID, DisplayName: w.Name, Weight: 1, Labels: w.Tags, needs: w.Needs(w.Current)}
 }
 
-// again is the source that a reload without one loads.
+// reloadSource returns the source for a reload that does not name one.
 func (w *Worker) reloadSource() Source {
 	if w.Next != nil {
 		return *w.Next
@@ -123,7 +123,7 @@ func (w *Worker) reloadSource() Source {
 	return *w.Current
 }
 
-// size is about what the record takes in memory and in a snapshot.
+// size estimates the size of the record in memory and in a snapshot.
 func (w *Worker) size() int {
 	if w == nil {
 		return 0
@@ -141,14 +141,13 @@ func (w *Worker) size() int {
 	return n
 }
 
-// workerTables is the tables of workers.
 type workerTables struct {
 	workers     tree[*Worker]
-	loading     tree[*Worker] // those that are loading
-	workerBytes int           // of all records
+	loading     tree[*Worker] // index of the workers in state loading
+	workerBytes int           // total size of all records
 }
 
-// copyFor gives v its own copy; what is empty needs none.
+// copyFor gives v its own copy of the non-empty tables.
 func (t *workerTables) copyFor(v *workerTables) {
 	if t.workers.Len() > 0 {
 		v.workers = *t.workers.IsoCopy()
@@ -158,13 +157,13 @@ func (t *workerTables) copyFor(v *workerTables) {
 	}
 }
 
-// Worker returns the worker of that ID.
+// Worker returns the worker with the given ID.
 func (v *View) Worker(id string) (*Worker, bool) { return v.workers.Get(id) }
 
-// WorkerCount returns how many workers there are.
+// WorkerCount returns the number of workers.
 func (v *View) WorkerCount() int { return v.workers.Len() }
 
-// Workers yields the workers after the ID after, in the order of their IDs.
+// Workers yields, in ID order, the workers whose ID is greater than after.
 func (v *View) Workers(after string) iter.Seq[*Worker] {
 	return func(yield func(*Worker) bool) {
 		v.workers.Ascend(after, func(id string, w *Worker) bool {
@@ -173,7 +172,7 @@ func (v *View) Workers(after string) iter.Seq[*Worker] {
 	}
 }
 
-// LoadingWorkers yields the workers that are loading, in the order of their IDs.
+// LoadingWorkers yields the workers that are loading, in ID order.
 func (v *View) LoadingWorkers() iter.Seq[*Worker] {
 	return func(yield func(*Worker) bool) {
 		v.loading.Scan(func(_ string, w *Worker) bool { return yield(w) })

@@ -2,8 +2,8 @@ package fsm
 
 import "slices"
 
-// The group of the workers follows their records: each that is to run is one of
-// its workloads. It wants nothing from catalogs.
+// This file keeps WorkersGroup in step with the worker records. Each worker that should run is
+// a workload of the group, which has no catalogs.
 
 // putWorker replaces the record of a worker; former is nil for a new one.
 func (s *State) putWorker(former, next *Worker, r *Result) {
@@ -41,7 +41,8 @@ func (s *State) touchWorker(w *Worker) {
 	s.touch(topic{kind: topicWorkers})
 }
 
-// roomForBytes refuses a record that would make all of them together too large.
+// checkWorkerCapacity refuses a change that would take the total size of the records over the
+// limit.
 func (s *State) checkWorkerCapacity(former, next *Worker) error {
 	if n := next.size() - former.size(); n > 0 && s.workerBytes+n > maxAllWorkers {
 		return Errorf(CodeOverloaded, "the workers have %d bytes, no more are taken", s.workerBytes)
@@ -49,7 +50,8 @@ func (s *State) checkWorkerCapacity(former, next *Worker) error {
 	return nil
 }
 
-// want keeps the group in step with a record that changed, is new or is gone.
+// syncWorkerGroup updates the group after a worker was created (former is nil), changed or
+// deleted (next is nil).
 func (s *State) syncWorkerGroup(former, next *Worker) {
 	was, is := former != nil && former.Wanted(), next != nil && next.Wanted()
 	if !was && !is {
@@ -76,8 +78,8 @@ func (s *State) syncWorkerGroup(former, next *Worker) {
 	s.stopIfUndeclared(g, spec)
 }
 
-// tellUndeclared asks the owner of a worker to stop it if it doesn't provide
-// what the worker needs now.
+// stopIfUndeclared asks a worker's owner to stop if it does not provide the runtime that the
+// worker now needs.
 func (s *State) stopIfUndeclared(g *group, spec *Spec) {
 	l, ok := s.leases.Get(WorkloadKey(g.Name, spec.Key))
 	if !ok || l.Group != g.Name {
@@ -92,7 +94,8 @@ func (s *State) stopIfUndeclared(g *group, spec *Spec) {
 	}
 }
 
-// forgetRun clears what was noted of failed runs: what runs next is begun anew.
+// clearRunFailure resets a worker's failure record, so that the next run starts counting from
+// zero.
 func (s *State) clearRunFailure(id string) {
 	g, _ := s.groups.Get(WorkersGroup)
 	if next := g.stateOf(id); next.failure != nil {
@@ -101,8 +104,8 @@ func (s *State) clearRunFailure(id string) {
 	}
 }
 
-// reserveWorkers makes a group that had the name before it was reserved the
-// state's own: it wants nothing any more, and its members leave.
+// reserveWorkers takes over a group that was named WorkersGroup before the name was reserved.
+// It removes the group's catalog, members and workload state.
 func (s *State) reserveWorkers() {
 	g, known := s.groups.Get(WorkersGroup)
 	if !known {

@@ -7,10 +7,11 @@ import (
 	"strings"
 )
 
-// The lives of workers: loading → stopped, running or load_failed; running ⇄
-// stopped, running → failed; a reload leads from any of them to loading again.
+// This file implements the state transitions of a worker: loading → stopped, running or
+// load_failed; running ⇄ stopped; running → failed. A reload leads from any other state back
+// to loading.
 
-// worker returns the record that a command names, with the etag that it expects.
+// worker returns the worker with the given ID. Unless etag is 0, it must match.
 func (s *State) worker(id string, etag uint64) (*Worker, error) {
 	w, ok := s.workers.Get(id)
 	if !ok {
@@ -197,7 +198,7 @@ func (s *State) beginLoad(op *BeginLoad, r *Result) error {
 	return nil
 }
 
-// loading refuses what is for a worker that is loading.
+// checkLoading returns an error unless the worker is loading.
 func checkLoading(w *Worker) error {
 	if w.State == WorkerLoading {
 		return nil
@@ -230,11 +231,11 @@ func (s *State) finishLoad(op *FinishLoad, r *Result) error {
 	return nil
 }
 
-// loaded makes what was loaded current, and starts what was to start.
+// loaded makes the loaded source current, and starts the worker if a start was requested.
 func (s *State) loaded(next *Worker, op *FinishLoad, driver *Identity) {
 	src := *next.Next
 	src.SHA256, src.Size = op.Sha256, op.Size
-	// What is loaded is the last that was asked for.
+	// The loaded source is always the last one in the history.
 	next.History = slices.Clone(next.History)
 	next.History[len(next.History)-1] = src
 	next.Current, next.Next, next.Error = &src, nil, nil
@@ -267,14 +268,14 @@ func (s *State) finishRun(op *FinishRun, r *Result) error {
 		return err
 	}
 	l, err := s.leaseByToken(WorkerKey(w.ID), op.Token)
-	// A run that was told to stop ends nothing that was started since.
+	// A run from before the last start must not end the worker.
 	if err != nil || l.Group != WorkersGroup || w.Wanted() && l.Token <= w.StartedAfter {
 		return Errorf(CodeStaleToken, "token %d is not that of who runs the worker", op.Token)
 	}
 	if !w.Wanted() {
 		return Errorf(CodeWrongState, "the worker is not to run, it is %v", w.State)
 	}
-	// Nor does one of the code that a reload has replaced end what came after it.
+	// Nor may a run of code that a reload has replaced.
 	if op.Attempt != w.Loaded {
 		return Errorf(CodeWrongState, "what ran was loaded by attempt %d, and has been replaced by that of attempt %d", op.Attempt, w.Loaded)
 	}
@@ -293,7 +294,7 @@ func (s *State) finishRun(op *FinishRun, r *Result) error {
 	return nil
 }
 
-// driverOf returns who loads a worker, as far as that is known.
+// driverOf returns the instance that is loading a worker, if it is known.
 func (s *State) driverOf(w *Worker) *Identity {
 	if l, ok := s.leases.Get(LoadKey(w.ID)); ok && l.Token == w.DriverToken {
 		return l.Who
@@ -301,7 +302,7 @@ func (s *State) driverOf(w *Worker) *Identity {
 	return nobody
 }
 
-// runnerOf returns who has the lease of a worker.
+// runnerOf returns the holder of a worker's lease.
 func (s *State) runnerOf(w *Worker) *Identity {
 	if l, ok := s.leases.Get(WorkerKey(w.ID)); ok && l.Group == WorkersGroup {
 		return l.Who

@@ -12,16 +12,16 @@ const (
 	MaxWorkers           = 10_000
 	MaxRuntimeBytes      = 64
 	MaxSourceBytes       = 2048
-	MaxSources           = 32 // of a worker, that are kept
+	MaxSources           = 32 // sources kept in a worker's history
 	MaxWorkerArgs        = 256
 	MaxWorkerEnv         = 256
 	MaxWorkerArgBytes    = 64 << 10 // arguments and environment together
 	MaxWorkerConfigBytes = 64 << 10
-	MaxWorkerTags        = 50 // keys and values are limited as those of labels
+	MaxWorkerTags        = 50 // keys and values have the same limits as labels
 	MaxErrorTypeBytes    = 64
 	MaxWorkerErrorBytes  = 1024
-	MaxMemberRuntimes    = 1_000    // that an instance declares
-	maxAllWorkers        = 64 << 20 // bytes of all records together
+	MaxMemberRuntimes    = 1_000    // runtimes that one instance may declare
+	maxAllWorkers        = 64 << 20 // total bytes of all worker records
 
 	workerIDBytes = 27
 )
@@ -77,8 +77,7 @@ func checkCreateWorker(op *CreateWorker) error {
 		checkArgs(op.Args, op.Env), checkConfig(op.Config), checkTags(op.Tags), checkAuthor(op.By, ""))
 }
 
-// workerID checks that an ID has the form of random ones: what is not random
-// might be used again.
+// checkWorkerID requires the format of a random ID, because a chosen ID might be reused.
 func checkWorkerID(s string) error {
 	if len(s) != workerIDBytes || s[0] != 'w' || strings.Trim(s[1:], "abcdefghijklmnopqrstuvwxyz234567") != "" {
 		return invalid("worker_id", "must be w and 26 characters of base32 in lower case")
@@ -86,7 +85,7 @@ func checkWorkerID(s string) error {
 	return nil
 }
 
-// runtimeName leaves no room for a colon, which divides runtime and function.
+// checkRuntimeName excludes the colon, which separates the runtime from a function name.
 func checkRuntimeName(s string) error {
 	if err := checkText("runtime", s, 1, MaxRuntimeBytes); err != nil {
 		return err
@@ -190,7 +189,7 @@ func checkTags(tags []*fsmpb.Label) error {
 	return nil
 }
 
-// checkOutcome checks that what failed says so, and nothing else does.
+// checkOutcome requires an error type for a failure, and no error fields for a success.
 func checkOutcome(ok bool, errorType, message string) error {
 	if ok && (errorType != "" || message != "") {
 		return invalid("error_type", "and message are for failures")
@@ -201,7 +200,7 @@ func checkOutcome(ok bool, errorType, message string) error {
 	return first(checkText("error_type", errorType, 1, MaxErrorTypeBytes), checkLines("message", message, MaxWorkerErrorBytes))
 }
 
-// checkRuntimes checks what a member says it provides.
+// checkRuntimes validates the runtimes that a member declares.
 func checkRuntimes(runtimes []string) error {
 	if len(runtimes) > MaxMemberRuntimes {
 		return invalid("runtimes", "are %d, at most %d are allowed", len(runtimes), MaxMemberRuntimes)
@@ -235,7 +234,8 @@ func checkProvided(s string) error {
 	return nil
 }
 
-// reserved keeps the group of the workers for them.
+// checkReserved refuses commands that would use WorkersGroup as an ordinary group, or declare
+// runtimes in another group.
 func checkReserved(op Op) error {
 	switch op := op.(type) {
 	case *PutGroup:

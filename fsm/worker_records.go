@@ -7,7 +7,7 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// The records of workers in a snapshot, and how they are read.
+// This file writes and reads the snapshot records of workers.
 
 func (w *Worker) record() *fsmpb.WorkerRecord {
 	r := &fsmpb.WorkerRecord{
@@ -131,7 +131,7 @@ func (l *loader) worker(r *fsmpb.WorkerRecord) error {
 	}
 	g, ok := l.s.groups.Get(WorkersGroup)
 	if !ok || g.derived == nil {
-		return errors.New("a worker without the group of the workers")
+		return errors.New("worker record without the workers group")
 	}
 	w := workerFrom(r)
 	if err := first(checkWorkerID(w.ID), checkRuntimeName(w.Runtime), w.consistent()); err != nil {
@@ -148,9 +148,9 @@ func (l *loader) worker(r *fsmpb.WorkerRecord) error {
 	return nil
 }
 
-var errWorker = errors.New("a worker contradicts itself")
+var errWorker = errors.New("inconsistent worker record")
 
-// consistent checks what the rules rest on.
+// consistent checks the invariants that the state transitions rely on.
 func (w *Worker) consistent() error {
 	loads := w.State == WorkerLoading || w.State == WorkerLoadFailed
 	n := len(w.History)

@@ -114,44 +114,44 @@ func TestWorkerSnapshot_Broken(t *testing.T) {
 			r[n-1], r[n-2] = r[n-2], r[n-1]
 			return r
 		}, "out of order"},
-		{"loading nothing", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "l").Next = nil; return r }, "contradicts itself"},
-		{"running nothing", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "r").Current = nil; return r }, "contradicts itself"},
+		{"loading nothing", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "l").Next = nil; return r }, "inconsistent worker record"},
+		{"running nothing", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "r").Current = nil; return r }, "inconsistent worker record"},
 		{"stopped without code", func(r []*fsmpb.Record) []*fsmpb.Record {
 			w := worker(r, "s")
 			w.Current, w.Next = nil, w.Current
 			return r
-		}, "contradicts itself"},
-		{"stopped that goes on", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").KeepsRunning = true; return r }, "contradicts itself"},
-		{"stopped that starts", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").StartRequested = true; return r }, "contradicts itself"},
-		{"stopped that somebody loads", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").DriverToken = 1; return r }, "contradicts itself"},
-		{"without a history", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").History = nil; return r }, "contradicts itself"},
+		}, "inconsistent worker record"},
+		{"stopped that goes on", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").KeepsRunning = true; return r }, "inconsistent worker record"},
+		{"stopped that starts", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").StartRequested = true; return r }, "inconsistent worker record"},
+		{"stopped that somebody loads", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").DriverToken = 1; return r }, "inconsistent worker record"},
+		{"without a history", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").History = nil; return r }, "inconsistent worker record"},
 		{"too long a history", func(r []*fsmpb.Record) []*fsmpb.Record {
 			w := worker(r, "s")
 			for range fsm.MaxSources {
 				w.History = append(w.History, w.History[0])
 			}
 			return r
-		}, "contradicts itself"},
-		{"without an etag", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").Etag = 0; return r }, "contradicts itself"},
-		{"without an attempt", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").Attempt = 0; return r }, "contradicts itself"},
-		{"loaded by no attempt", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").Loaded = 0; return r }, "contradicts itself"},
-		{"loaded by an attempt to come", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").Loaded = 9; return r }, "contradicts itself"},
+		}, "inconsistent worker record"},
+		{"without an etag", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").Etag = 0; return r }, "inconsistent worker record"},
+		{"without an attempt", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").Attempt = 0; return r }, "inconsistent worker record"},
+		{"loaded by no attempt", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").Loaded = 0; return r }, "inconsistent worker record"},
+		{"loaded by an attempt to come", func(r []*fsmpb.Record) []*fsmpb.Record { worker(r, "s").Loaded = 9; return r }, "inconsistent worker record"},
 		{"without the group", func(r []*fsmpb.Record) []*fsmpb.Record {
 			return slices.DeleteFunc(r, func(r *fsmpb.Record) bool {
 				return r.GetGroup() != nil || r.GetMember() != nil || r.GetWorkload() != nil || r.GetLease().GetGroup() != ""
 			})
-		}, "without the group of the workers"},
+		}, "without the workers group"},
 		{"group with a catalog", func(r []*fsmpb.Record) []*fsmpb.Record {
 			i := slices.IndexFunc(r, func(r *fsmpb.Record) bool { return r.GetGroup() != nil })
 			r[i].GetGroup().Put = true
 			return r
-		}, "the group of the workers has a catalog"},
+		}, "the workers group has a catalog"},
 		{"member without runtimes", func(r []*fsmpb.Record) []*fsmpb.Record {
 			i := slices.IndexFunc(r, func(r *fsmpb.Record) bool { return r.GetMember() != nil })
 			r[i].GetMember().Join.Runtimes, r[i].GetMember().Join.All = nil, true
 			return r
-		}, "runtimes are what members"},
-		{"in a cluster that knows none", func(r []*fsmpb.Record) []*fsmpb.Record { r[0].GetCluster().Version = 2; return r }, "runtimes are what members"},
+		}, "must declare runtimes"},
+		{"in a cluster that knows none", func(r []*fsmpb.Record) []*fsmpb.Record { r[0].GetCluster().Version = 2; return r }, "must declare runtimes"},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
