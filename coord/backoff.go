@@ -61,7 +61,7 @@ func (b Backoff) Validate() error {
 
 // Delay is the time to wait after the given number of failures in a row;
 // chance lies in [0, 1). No failure, no delay.
-func (b Backoff) Delay(failures int, chance float64) time.Duration {
+func (b Backoff) Delay(failures int, random float64) time.Duration {
 	if failures <= 0 {
 		return 0
 	}
@@ -70,5 +70,5 @@ func (b Backoff) Delay(failures int, chance float64) time.Duration {
 	if n := float64(b.Initial) * math.Pow(b.Factor, float64(failures-1)); n < d {
 		d = n
 	}
-	return time.Duration(d - d*max(0, b.Jitter)*chance)
+	return time.Duration(d - d*max(0, b.Jitter)*random)
 }

@@ -25,8 +25,8 @@ func faults(err error) (fields []string) {
 	return fields
 }
 
-var configRows = []row{
-	{name: "020_each_of_the_five_must_be_positive", test: func(t *testing.T, _ *coordtest.World) {
+var configCases = []testCase{
+	{name: "required_timings_must_be_positive", test: func(t *testing.T, _ *coordtest.World) {
 		for _, field := range []string{"LeaseTTL", "RenewInterval", "HeartbeatTTL", "HeartbeatInterval", "DrainTimeout"} {
 			for _, bad := range []time.Duration{0, -1} {
 				ts := coord.DefaultTimings()
@@ -43,7 +43,7 @@ var configRows = []row{
 		}
 		equalLines(t, faults(coord.Timings{}.Validate()), "LeaseTTL", "RenewInterval", "HeartbeatTTL", "HeartbeatInterval", "DrainTimeout")
 	}},
-	{name: "021_equal_is_rejected_and_the_size_rule_says_what_would_do", test: func(t *testing.T, _ *coordtest.World) {
+	{name: "interval_equal_to_TTL_is_rejected_with_a_remedy", test: func(t *testing.T, _ *coordtest.World) {
 		ts := coord.DefaultTimings()
 		ts.RenewInterval = ts.LeaseTTL
 		if f := faults(ts.Validate()); len(f) == 0 || f[0] != "RenewInterval" {
@@ -66,7 +66,7 @@ var configRows = []row{
 		equal(t, f.Remedy, 3500*time.Millisecond, "remedy")
 		equal(t, f.Other, "LeaseTTL 13.4s with Margin 1.34s", "other way out")
 	}},
-	{name: "022_the_engine_validates_at_construction", test: func(t *testing.T, w *coordtest.World) {
+	{name: "configuration_is_validated_at_construction", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		r := coord.NewRunner(a, "k", untilDone, func(c *coord.RunnerConfig) {
 			c.Drain.Timeout, c.Backoff.Max, c.MaxFailures = -1, -2, -3
@@ -82,7 +82,7 @@ var configRows = []row{
 		wantErr(t, r.Run(t.Context()), fsm.ErrInvalidArgument)
 		equal(t, a.Calls("Acquire"), 0, "acquires sent")
 	}},
-	{name: "023_blank_keys_and_names_are_rejected", test: func(t *testing.T, w *coordtest.World) {
+	{name: "blank_keys_and_names_are_rejected", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		for _, key := range []string{"", " \t", "a\nb", "\xff", strings.Repeat("k", 513), "miw/group/g/planner"} {
 			wantErr(t, coord.NewRunner(a, key, untilDone).Err(), fsm.ErrInvalidArgument)
@@ -94,3 +94,5 @@ var configRows = []row{
 		equal(t, a.Calls("Acquire"), 0, "acquires sent")
 	}},
 }
+
+func TestConfig_Validation(t *testing.T) { runCases(t, configCases) }

@@ -102,10 +102,10 @@ type Coordinator struct {
 	running   atomic.Bool
 	stopping  atomic.Bool // Run is to return: runs may finish
 
-	mu     sync.Mutex
-	posts  map[string]*post // by workload
-	joined bool
-	fault  string // why it has not joined
+	mu      sync.Mutex
+	local   map[string]*localWorkload // by workload
+	joined  bool
+	joinErr string // why it has not joined
 }
 
 // NewCoordinator makes a Coordinator of g for this instance; each option may
@@ -139,7 +139,7 @@ func NewCoordinator(c Cluster, g Group, run WorkloadFunc, options ...func(*Coord
 		return nil, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: fmt.Sprintf("group %q: %v", g.Name, err)}
 	}
 	co := &Coordinator{
-		c: c, group: g, run: run, cfg: cfg.withDefaults(c), catalog: hash, parts: parts, posts: make(map[string]*post),
+		c: c, group: g, run: run, cfg: cfg.withDefaults(c), catalog: hash, parts: parts, local: make(map[string]*localWorkload),
 	}
 	co.group.Workloads, co.group.Runtimes = slices.Clone(g.Workloads), slices.Compact(slices.Sorted(slices.Values(g.Runtimes)))
 	if len(g.Runtimes) == 0 {
@@ -174,13 +174,13 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	}
 	defer c.running.Store(false)
 	defer asynclog.Flush(c.log)
-	lo := lookoutFor(c.c)
-	defer lo.leave()
-	if !lo.enlist(c.group.Name) {
+	mon := monitorFor(c.c)
+	defer mon.unref()
+	if !mon.registerGroup(c.group.Name) {
 		return fsm.Errorf(fsm.CodeWrongState, "a coordinator of the group %q runs on this node already", c.group.Name)
 	}
-	defer lo.discharge(c.group.Name)
-	newShift(c, lo).run(ctx)
+	defer mon.unregisterGroup(c.group.Name)
+	newCoordinatorLoop(c, mon).run(ctx)
 	return nil
 }
 
@@ -245,9 +245,9 @@ type CoordinatorStatus struct {
 // Status tells what the Coordinator is doing.
 func (c *Coordinator) Status() CoordinatorStatus {
 	c.mu.Lock()
-	s := CoordinatorStatus{Group: c.group.Name, Joined: c.joined, Error: c.fault}
-	for _, p := range c.posts {
-		s.Runs = append(s.Runs, p.runner.Status())
+	s := CoordinatorStatus{Group: c.group.Name, Joined: c.joined, Error: c.joinErr}
+	for _, lw := range c.local {
+		s.Runs = append(s.Runs, lw.runner.Status())
 	}
 	c.mu.Unlock()
 	slices.SortFunc(s.Runs, func(a, b Status) int { return cmp.Compare(a.Key, b.Key) })

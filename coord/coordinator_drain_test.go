@@ -27,15 +27,15 @@ func TestCoordinator_DrainWaitsForPrepare(t *testing.T) {
 			}
 		}
 	}
-	drain := func(w *coordtest.World, a *mate) { _ = w.Drain(a.InstanceID()) }
-	leave := func(_ *coordtest.World, a *mate) { a.Leave() }
-	leaveWhole := func(_ *coordtest.World, a *mate) { // the program's context is that of node and Coordinator
+	drain := func(w *coordtest.World, a *member) { _ = w.Drain(a.InstanceID()) }
+	leave := func(_ *coordtest.World, a *member) { a.Leave() }
+	leaveWhole := func(_ *coordtest.World, a *member) { // the program's context is that of node and Coordinator
 		a.stop()
 		a.Leave()
 	}
 	for _, tc := range []struct {
 		name  string
-		ends  func(w *coordtest.World, a *mate)
+		ends  func(w *coordtest.World, a *member)
 		takes time.Duration // Prepare does
 		alone bool          // there is nobody else
 		asked time.Duration // after the beginning of the end, the run is
@@ -52,7 +52,7 @@ func TestCoordinator_DrainWaitsForPrepare(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-				m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}, takes(tc.takes))
+				m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}, takes(tc.takes))
 				var asked atomic.Int64
 				var start time.Time
 				m.work = func(ctx context.Context, who string, _ coord.Workload, l *coord.Lease) error {
@@ -88,7 +88,7 @@ func TestCoordinator_DrainWaitsForPrepare(t *testing.T) {
 
 	t.Run("taken back", func(t *testing.T) {
 		bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-			m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}, MaxMoves: 2}, takes(10*time.Second))
+			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}, MaxMoves: 2}, takes(10*time.Second))
 			var cause atomic.Value
 			m.work = func(ctx context.Context, _ string, _ coord.Workload, l *coord.Lease) error {
 				<-l.Draining()

@@ -16,19 +16,19 @@ import (
 // Ensures, for many histories of joins, leaves, drains, crashes, cuts, failures,
 // moves, pins and pauses, that no workload ever runs twice at once, and that once
 // things calm down each has one owner and the load is even; in a bubble.
-func TestCoordinator_Torture(t *testing.T) {
+func TestCoordinator_RandomFaults(t *testing.T) {
 	for seed := range 60 / scale {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			bubble(t, coordtest.Timing{Latency: time.Millisecond}, func(t *testing.T, w *coordtest.World) {
-				tortureGroup(t, w, rand.New(rand.NewPCG(uint64(seed), 3)))
+				injectGroupFaults(t, w, rand.New(rand.NewPCG(uint64(seed), 3)))
 			})
 		})
 	}
 }
 
-func tortureGroup(t *testing.T, w *coordtest.World, rng *rand.Rand) {
+func injectGroupFaults(t *testing.T, w *coordtest.World, rng *rand.Rand) {
 	const workloads = 24
-	m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(workloads), Rebalance: coord.Rebalance(rng.IntN(2)), MaxMoves: rng.IntN(6)},
+	m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(workloads), Rebalance: coord.Rebalance(rng.IntN(2)), MaxMoves: rng.IntN(6)},
 		planning(coord.Planning{RestartGrace: time.Duration(rng.IntN(2)) * 5 * time.Second, Backoff: coord.Backoff{Max: 5 * time.Second}}))
 	if rng.IntN(2) == 0 {
 		m.options = append(m.options, func(c *coord.CoordinatorConfig) {
@@ -62,19 +62,19 @@ func tortureGroup(t *testing.T, w *coordtest.World, rng *rand.Rand) {
 			return errBroken
 		}
 	}
-	var live []*mate
+	var live []*member
 	next := 0
 	join := func() {
 		live = append(live, m.join(fmt.Sprintf("i%02d", next)))
 		next++
 	}
-	take := func() *mate {
+	take := func() *member {
 		n := rng.IntN(len(live))
 		a := live[n]
 		live = append(live[:n], live[n+1:]...)
 		return a
 	}
-	one := func() *mate { return live[rng.IntN(len(live))] }
+	one := func() *member { return live[rng.IntN(len(live))] }
 	workload := func() string { return fmt.Sprintf("w%05d", rng.IntN(workloads)) }
 	try := func(op fsm.Op) { _, _ = w.Propose(op) } // refusals are among the histories
 	for range 3 {

@@ -14,9 +14,9 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-var groupRows = []row{
-	{name: "048_each_change_is_followed_at_once", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), Assigner: coord.Primary{}})
+var handoverCases = []testCase{
+	{name: "each_change_is_followed_at_once", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), Assigner: coord.Primary{}})
 		start := time.Now()
 		a := m.join("a")
 		await(func() bool { return m.starts("w2") == 1 })
@@ -31,8 +31,8 @@ var groupRows = []row{
 		equal(t, statusOf(w, "g", "w1"), "transferring", "status, no tick later")
 		at(t, start, 0, "asked to move")
 	}},
-	{name: "049_one_run_each_and_what_runs_is_left_alone", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(9)})
+	{name: "one_run_per_workload_and_running_work_is_left_alone", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(9)})
 		m.join("a")
 		settle()
 		m.join("b")
@@ -46,9 +46,9 @@ var groupRows = []row{
 		equal(t, moved, 6, "runs begun anew")
 		m.watch.check(t)
 	}},
-	{name: "050_rebalance_cancels_at_once", test: func(t *testing.T, w *coordtest.World) {
+	{name: "rebalance_cancels_at_once", test: func(t *testing.T, w *coordtest.World) {
 		var cause atomic.Value
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2")})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2")})
 		m.work = func(ctx context.Context, who string, _ coord.Workload, l *coord.Lease) error {
 			<-ctx.Done()
 			if who == "a" {
@@ -65,8 +65,8 @@ var groupRows = []row{
 		wantErr(t, cause.Load().(error), coord.ErrMoved)
 		equal(t, a.Draining(), false, "a drains")
 	}},
-	{name: "050_rebalance_gracefully_lets_finish", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), Rebalance: coord.RebalanceGraceful})
+	{name: "rebalance_gracefully_lets_finish", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), Rebalance: coord.RebalanceGraceful})
 		m.work = finishing(20 * time.Second)
 		a := m.join("a")
 		settle()
@@ -78,8 +78,8 @@ var groupRows = []row{
 		equal(t, a.Draining(), false, "a drains")
 		m.watch.check(t)
 	}},
-	{name: "051_what_leaves_a_draining_instance_is_left_to_finish", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), Rebalance: coord.RebalanceImmediate})
+	{name: "a_workload_leaving_a_draining_instance_may_finish", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), Rebalance: coord.RebalanceImmediate})
 		m.work = finishing(20 * time.Second)
 		a := m.join("a")
 		settle()
@@ -96,8 +96,8 @@ var groupRows = []row{
 		equal(t, len(a.Runs())+a.Claims(), 0, "runs and claims left with a")
 		m.watch.check(t)
 	}},
-	{name: "052_a_stuck_run_blocks_nothing_else", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(8), MaxMoves: 8})
+	{name: "a_stuck_run_blocks_nothing_else", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(8), MaxMoves: 8})
 		released := make(chan struct{})
 		m.work = func(ctx context.Context, who string, x coord.Workload, _ *coord.Lease) error {
 			<-ctx.Done()
@@ -129,8 +129,8 @@ var groupRows = []row{
 		equal(t, m.watch.count(), "a 4, b 4", "runs")
 		m.watch.check(t)
 	}},
-	{name: "053_a_moved_workload_is_not_restarted_where_it_was", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2")})
+	{name: "a_moved_workload_is_not_restarted_where_it_was", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2")})
 		m.join("a")
 		settle()
 		m.join("b")
@@ -144,8 +144,8 @@ var groupRows = []row{
 		slices.Sort(who)
 		equalLines(t, who, "a", "a", "b")
 	}},
-	{name: "054_there_and_back_before_the_run_ended_runs_once_more", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1"), Rebalance: coord.RebalanceGraceful})
+	{name: "moved_away_and_back_before_the_run_returns_runs_once_more", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Rebalance: coord.RebalanceGraceful})
 		m.work = finishing(10 * time.Second)
 		a := m.join("a")
 		settle()
@@ -165,8 +165,8 @@ var groupRows = []row{
 		equal(t, b.Calls("Release"), 0, "releases by b")
 		m.watch.check(t)
 	}},
-	{name: "055_nobody_starts_what_still_runs_elsewhere", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}})
+	{name: "a_workload_still_running_elsewhere_is_not_started", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}})
 		m.work = finishing(7 * time.Second)
 		a := m.join("a")
 		settle()
@@ -184,8 +184,8 @@ var groupRows = []row{
 		at(t, start, 7*time.Second, "followed")
 		m.watch.check(t)
 	}},
-	{name: "056_an_owner_that_dies_while_it_hands_over_blocks_nothing", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}})
+	{name: "an_owner_that_dies_while_it_hands_over_blocks_nothing", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}})
 		m.work = finishing(time.Hour)
 		a := m.join("a")
 		settle()
@@ -203,8 +203,8 @@ var groupRows = []row{
 		}
 		m.watch.check(t)
 	}},
-	{name: "057_a_copy_that_lags_never_causes_a_second_run", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(10), MaxMoves: 10})
+	{name: "a_lagging_replica_never_causes_a_second_run", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(10), MaxMoves: 10})
 		a, b := m.join("a"), m.join("b")
 		settle()
 		b.Lag(3 * time.Second)
@@ -221,8 +221,8 @@ var groupRows = []row{
 		equal(t, m.watch.count(), "a 5, b 5", "runs")
 		m.watch.check(t)
 	}},
-	{name: "058_a_host_that_stops_is_marked_draining_before_anything_stops", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(6)})
+	{name: "a_host_that_stops_is_marked_draining_before_anything_stops", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(6)})
 		var marked atomic.Int64
 		m.work = func(ctx context.Context, who string, _ coord.Workload, l *coord.Lease) error {
 			<-l.Draining()
@@ -241,8 +241,8 @@ var groupRows = []row{
 		synctest.Wait()
 		equal(t, m.watch.count(), "b 6", "runs")
 	}},
-	{name: "062_two_coordinators_share_a_node", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "balanced", Workloads: many(4), Assigner: coord.Balanced{}})
+	{name: "two_coordinators_share_a_node", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "balanced", Workloads: many(4), Assigner: coord.Balanced{}})
 		primary := coord.Group{Name: "primary", Workloads: works("p1", "p2"), Assigner: coord.Primary{}}
 		a, b := m.join("a"), m.join("b")
 		a2 := m.coordinate(a.Instance, "a", primary)
@@ -267,8 +267,8 @@ var groupRows = []row{
 		equal(t, b2.leave(), nil, "Run")
 		m.watch.check(t)
 	}},
-	{name: "063_a_draining_instance_is_taken_over_with_no_second_owner", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(30), Rebalance: coord.RebalanceGraceful})
+	{name: "a_draining_instance_is_taken_over_with_no_second_owner", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(30), Rebalance: coord.RebalanceGraceful})
 		m.work = func(ctx context.Context, who string, x coord.Workload, l *coord.Lease) error {
 			return finishing(time.Duration(len(m.watch.of(l.Key()))*137%3000)*time.Millisecond)(ctx, who, x, l)
 		}
@@ -285,8 +285,8 @@ var groupRows = []row{
 		equal(t, m.watch.count(), "b 15, c 15", "runs")
 		m.watch.check(t)
 	}},
-	{name: "064_each_workload_converges_to_one_owner", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(7)})
+	{name: "each_workload_converges_to_one_owner", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(7)})
 		m.join("a")
 		m.join("b")
 		settle()
@@ -295,8 +295,8 @@ var groupRows = []row{
 			equal(t, m.starts(x.Key), 1, "runs of "+x.Key)
 		}
 	}},
-	{name: "065_slow_work_stays_until_it_ends_and_no_other_moves", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), Rebalance: coord.RebalanceGraceful})
+	{name: "slow_work_stays_until_it_ends_and_no_other_moves", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), Rebalance: coord.RebalanceGraceful})
 		m.work = finishing(3 * time.Second)
 		m.join("a")
 		settle()
@@ -307,7 +307,7 @@ var groupRows = []row{
 		equal(t, m.watch.count(), "a 1, b 1", "runs later")
 		equal(t, m.starts("w1")+m.starts("w2"), 3, "runs in all")
 	}},
-	{name: "071_a_function_assigns", test: func(t *testing.T, w *coordtest.World) {
+	{name: "custom_assigner_function_is_used", test: func(t *testing.T, w *coordtest.World) {
 		last := coord.AssignerFunc(func(p coord.Problem) coord.Assignment {
 			a := make(coord.Assignment, len(p.Workloads))
 			order := p.JoinOrder()
@@ -316,7 +316,7 @@ var groupRows = []row{
 			}
 			return a
 		})
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(3), Assigner: last, MaxMoves: 3})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(3), Assigner: last, MaxMoves: 3})
 		m.join("a")
 		settle()
 		equal(t, m.watch.count(), "a 3", "runs")
@@ -325,8 +325,8 @@ var groupRows = []row{
 		equal(t, m.watch.count(), "b 3", "runs: the last to join has all")
 		equal(t, group(t, w, "g").Settings.Assigner, "custom", "assigner")
 	}},
-	{name: "072_active_transferring_inactive", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1")})
+	{name: "active_transferring_inactive", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1")})
 		m.work = finishing(5 * time.Second)
 		a := m.join("a")
 		settle()
@@ -344,8 +344,8 @@ var groupRows = []row{
 		settle()
 		equal(t, statusOf(w, "g", "w1"), "inactive", "status: there is nobody for it")
 	}},
-	{name: "073_unknown_keys_are_absent_and_the_dead_own_nothing", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1")})
+	{name: "unknown_keys_are_absent_and_dead_instances_own_nothing", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1")})
 		do(t, w, &fsm.PutGroup{Group: "g", Settings: &fsm.GroupSettings{}, CatalogHash: putCatalog(t, w, "w1"), By: "op"})
 		a := m.join("a")
 		settle()
@@ -355,8 +355,8 @@ var groupRows = []row{
 		equal(t, statusOf(w, "g", "w1"), "inactive", "status after its owner died")
 		equal(t, holder(w, "g/w1"), "", "owner")
 	}},
-	{name: "074_since_when_survives_changes_and_begins_anew_with_a_grant", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}, Rebalance: coord.RebalanceGraceful})
+	{name: "owned_since_survives_changes_and_resets_with_a_grant", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}, Rebalance: coord.RebalanceGraceful})
 		m.work = finishing(5 * time.Second)
 		a := m.join("a")
 		settle()
@@ -373,8 +373,8 @@ var groupRows = []row{
 		l, _ = w.View().Lease("g/w1")
 		equal(t, l.AcquiredAt > before.AcquiredAt, true, "a new beginning under the next owner")
 	}},
-	{name: "075_every_instance_lists_all_workloads_alike", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(5)})
+	{name: "every_instance_lists_all_workloads_alike", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(5)})
 		a, b := m.join("a"), m.join("b")
 		settle()
 		list := func(v *fsm.View) (lines []string) {
@@ -387,8 +387,8 @@ var groupRows = []row{
 		equal(t, len(list(a.View())), 5, "workloads")
 		equalLines(t, list(a.View()), list(b.View())...)
 	}},
-	{name: "076_who_never_owned_changes_no_status", test: func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}})
+	{name: "a_non_owner_changes_no_status", test: func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}})
 		m.join("a")
 		settle()
 		before, _ := w.View().Lease("g/w1")
@@ -399,7 +399,7 @@ var groupRows = []row{
 		equal(t, fmt.Sprint(l.Token, l.State, l.Who.InstanceID, l.ChangedRevision), fmt.Sprint(before.Token, before.State, before.Who.InstanceID, before.ChangedRevision), "the lease")
 		equal(t, statusOf(w, "g", "w1"), "active", "status")
 	}},
-	{name: "077_job_records", test: func(t *testing.T, w *coordtest.World) {
+	{name: "job_records", test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		for n := range 3 {
 			total, err := coord.Record(t.Context(), []coord.Cluster{a, b}[n%2], coord.Execution{Key: "tick"})
@@ -432,9 +432,9 @@ var groupRows = []row{
 		j, _ := b.View().Job("k")
 		equal(t, j.Total, 1, "total of what ran under a lease")
 	}},
-	{name: "078_a_drainable_for_each_run", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_drainable_for_each_run", test: func(t *testing.T, w *coordtest.World) {
 		var tr trace
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}, Rebalance: coord.RebalanceGraceful},
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}, Rebalance: coord.RebalanceGraceful},
 			func(c *coord.CoordinatorConfig) {
 				c.Drainable = func(coord.Workload) coord.Drainable {
 					tr.add("new")
@@ -445,7 +445,7 @@ var groupRows = []row{
 		a := m.join("a")
 		b := m.join("b")
 		settle()
-		for _, to := range []*mate{b, a} {
+		for _, to := range []*member{b, a} {
 			do(t, w, &fsm.MoveWorkload{Group: "g", Workload: "w1", ToInstance: to.InstanceID(), By: "op"})
 			settle()
 		}
@@ -454,3 +454,5 @@ var groupRows = []row{
 		equal(t, tr.count("RequestDrain"), 2, "drains asked")
 	}},
 }
+
+func TestCoordinator_Handover(t *testing.T) { runCases(t, handoverCases) }

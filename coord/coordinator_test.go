@@ -32,8 +32,8 @@ func many(n int) (all []coord.Workload) {
 	return all
 }
 
-// team runs Coordinators of one group, and sees their runs.
-type team struct {
+// testGroup runs Coordinators of one group, and sees their runs.
+type testGroup struct {
 	t     *testing.T
 	w     *coordtest.World
 	group coord.Group
@@ -43,12 +43,12 @@ type team struct {
 	options []func(*coord.CoordinatorConfig)
 }
 
-func newTeam(t *testing.T, w *coordtest.World, g coord.Group, options ...func(*coord.CoordinatorConfig)) *team {
-	return &team{t: t, w: w, group: g, options: options}
+func newTestGroup(t *testing.T, w *coordtest.World, g coord.Group, options ...func(*coord.CoordinatorConfig)) *testGroup {
+	return &testGroup{t: t, w: w, group: g, options: options}
 }
 
-// mate is one of them.
-type mate struct {
+// member is one of them.
+type member struct {
 	*coordtest.Instance
 	name string
 	co   *coord.Coordinator
@@ -58,20 +58,20 @@ type mate struct {
 	dead atomic.Bool
 }
 
-// join adds an instance with a Coordinator of the team's group.
-func (m *team) join(name string) *mate {
+// join adds an instance with a Coordinator of the testGroup's group.
+func (m *testGroup) join(name string) *member {
 	m.t.Helper()
 	return m.joinWith(name, m.group)
 }
 
-func (m *team) joinWith(name string, g coord.Group, options ...func(*coord.CoordinatorConfig)) *mate {
+func (m *testGroup) joinWith(name string, g coord.Group, options ...func(*coord.CoordinatorConfig)) *member {
 	m.t.Helper()
 	return m.coordinate(m.w.Join(name), name, g, options...)
 }
 
-func (m *team) coordinate(i *coordtest.Instance, name string, g coord.Group, options ...func(*coord.CoordinatorConfig)) *mate {
+func (m *testGroup) coordinate(i *coordtest.Instance, name string, g coord.Group, options ...func(*coord.CoordinatorConfig)) *member {
 	m.t.Helper()
-	a := &mate{Instance: i, name: name, done: make(chan struct{})}
+	a := &member{Instance: i, name: name, done: make(chan struct{})}
 	co, err := coord.NewCoordinator(i, g, func(ctx context.Context, w coord.Workload, l *coord.Lease) error {
 		if a.dead.Load() { // nothing runs there any more, but for the test's own sake
 			<-ctx.Done()
@@ -100,14 +100,14 @@ func (m *team) coordinate(i *coordtest.Instance, name string, g coord.Group, opt
 }
 
 // leave stops the Coordinator and waits for it.
-func (a *mate) leave() error {
+func (a *member) leave() error {
 	a.stop()
 	<-a.done
 	return a.err
 }
 
 // crash ends the process.
-func (m *team) crash(a *mate) {
+func (m *testGroup) crash(a *member) {
 	a.dead.Store(true)
 	a.Crash()
 	m.watch.kill(a.name)
@@ -159,15 +159,15 @@ func (o *observer) count() string {
 }
 
 // starts counts the runs of a workload so far.
-func (m *team) starts(workload string) int {
+func (m *testGroup) starts(workload string) int {
 	return len(m.watch.of(fsm.WorkloadKey(m.group.Name, workload)))
 }
 
 // Ensures that instances that declare a group share its workloads, that one that
 // joins gets its part, and that one that leaves leaves nothing behind.
-func TestCoordinator_SharesOut(t *testing.T) {
+func TestCoordinator_DistributesWorkloads(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(12)})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(12)})
 		a, b := m.join("a"), m.join("b")
 		settle()
 		equal(t, m.watch.count(), "a 6, b 6", "runs")

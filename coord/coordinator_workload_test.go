@@ -11,7 +11,7 @@ import (
 )
 
 // Ensures that no move waits for ever for a successor who believes to have answered.
-func TestCoordinator_SuccessorAnswersAgain(t *testing.T) {
+func TestCoordinator_SuccessorReportsAgain(t *testing.T) {
 	for name, tc := range map[string]struct {
 		fails    bool // the successor's first Prepare
 		prepares int32
@@ -22,7 +22,7 @@ func TestCoordinator_SuccessorAnswersAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 				var prepares, answers atomic.Int32
-				m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1")}, func(c *coord.CoordinatorConfig) {
+				m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1")}, func(c *coord.CoordinatorConfig) {
 					c.Prepare = func(context.Context, coord.Workload) error {
 						if prepares.Add(1) == 2 && tc.fails {
 							return errBroken

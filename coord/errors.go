@@ -49,8 +49,8 @@ var (
 	// errAborted is the outcome of a run that was called off before it began.
 	errAborted = errors.New("called off before it began")
 
-	// errHindered is the outcome of a run that the node could not begin.
-	errHindered = errors.New("the node can't begin the run")
+	// errBeginFailed is the outcome of a run that the node could not begin.
+	errBeginFailed = errors.New("the node can't begin the run")
 )
 
 // PanicError is the error of a run, a Prepare function or an [Assigner] that

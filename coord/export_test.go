@@ -3,4 +3,4 @@ package coord
 import "io"
 
 // SetStderr replaces standard error for a StuckConfig that has its own Exit.
-func (s *StuckConfig) SetStderr(w io.Writer) { s.farewell = w }
+func (s *StuckConfig) SetStderr(w io.Writer) { s.stderr = w }

@@ -90,13 +90,13 @@ func (g Group) Validate() error {
 	return errors.Join(errs...)
 }
 
-// maxFaults bounds how many faults of workloads are told one by one.
-const maxFaults = 20
+// maxWorkloadErrors bounds how many faults of workloads are told one by one.
+const maxWorkloadErrors = 20
 
 func checkWorkloads(workloads []Workload) (errs []error) {
 	faults := 0
 	bad := func(format string, args ...any) {
-		if faults++; faults <= maxFaults {
+		if faults++; faults <= maxWorkloadErrors {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
@@ -120,17 +120,17 @@ func checkWorkloads(workloads []Workload) (errs []error) {
 		}
 		// What else there is to say of one workload, the state says.
 		if _, _, err := fsm.NewCatalog([]fsm.Spec{w.spec()}); err != nil {
-			bad("workload %q: %s", w.Key, faultOf(err))
+			bad("workload %q: %s", w.Key, messageOf(err))
 		}
 	}
-	if faults > maxFaults {
-		errs = append(errs, fmt.Errorf("and %d more workloads are wrong", faults-maxFaults))
+	if faults > maxWorkloadErrors {
+		errs = append(errs, fmt.Errorf("and %d more workloads are wrong", faults-maxWorkloadErrors))
 	}
 	return errs
 }
 
-// faultOf is the message of a refusal without its code.
-func faultOf(err error) string {
+// messageOf is the message of a refusal without its code.
+func messageOf(err error) string {
 	if e, ok := errors.AsType[*fsm.Error](err); ok {
 		return e.Message
 	}

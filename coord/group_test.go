@@ -73,7 +73,7 @@ func TestGroup_Validate(t *testing.T) {
 	equal(t, strings.Count(odd.Validate().Error(), "\n"), 1, "faults of names and labels")
 }
 
-func TestNewCoordinator_Refuses(t *testing.T) {
+func TestNewCoordinator_RejectsInvalidConfig(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		run := func(context.Context, coord.Workload, *coord.Lease) error { return nil }

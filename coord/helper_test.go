@@ -224,3 +224,17 @@ func holder(w *coordtest.World, key string) string {
 	}
 	return l.Who.InstanceID
 }
+
+// testCase is a subtest that runs against a cluster of its own.
+type testCase struct {
+	name   string
+	timing coordtest.Timing
+	test   func(t *testing.T, w *coordtest.World)
+}
+
+// runCases runs each case in a bubble.
+func runCases(t *testing.T, cases []testCase) {
+	for _, c := range cases {
+		t.Run(c.name, func(t *testing.T) { bubble(t, c.timing, c.test) })
+	}
+}

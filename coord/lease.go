@@ -26,26 +26,26 @@ const (
 // [Runner] hands it to its function, and then the Runner releases it.
 type Lease struct {
 	c        Cluster
-	seat     *seat
+	grant    *grant
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
 	draining chan struct{} // closed when the work is asked to finish
 	handle   *handle       // nil: a Runner's
 }
 
-func newLease(ctx context.Context, c Cluster, s *seat) *Lease {
-	l := &Lease{c: c, seat: s, draining: make(chan struct{})}
+func newLease(ctx context.Context, c Cluster, g *grant) *Lease {
+	l := &Lease{c: c, grant: g, draining: make(chan struct{})}
 	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	return l
 }
 
 // Key is the key that the lease owns.
-func (l *Lease) Key() string { return l.seat.key }
+func (l *Lease) Key() string { return l.grant.key }
 
 // Token is the fencing token of the grant. Tokens of a key grow from grant to
 // grant: hand it to whatever the work writes to, and have that refuse smaller
 // ones. A run that is run again under the same grant keeps the token.
-func (l *Lease) Token() uint64 { return l.seat.token }
+func (l *Lease) Token() uint64 { return l.grant.token }
 
 // Context ends when the work under the lease must stop. context.Cause tells
 // why: ErrLost, ErrRevoked, ErrMoved, ErrDrained, ErrShutDown or ErrReleased.
@@ -66,10 +66,10 @@ func (l *Lease) Valid() bool {
 	if l.handle != nil && l.handle.released() {
 		return false
 	}
-	if l.c.Trusted(l.seat.session.id) <= 0 {
+	if l.c.Trusted(l.grant.session.id) <= 0 {
 		return false
 	}
-	st, _ := l.seat.look(l.c.View())
+	st, _ := l.grant.status(l.c.View())
 	return st == held || st == moving
 }
 
@@ -83,17 +83,17 @@ func (l *Lease) Confirm(ctx context.Context) error {
 		return ErrReleased
 	}
 	select {
-	case <-l.seat.session.ending.Done():
+	case <-l.grant.session.ending.Done():
 		return ErrLost
 	default:
 	}
-	if err := l.c.Confirm(ctx, l.seat.session.id); err != nil {
+	if err := l.c.Confirm(ctx, l.grant.session.id); err != nil {
 		if errors.Is(err, fsm.ErrSessionExpired) {
 			return ErrLost
 		}
-		return fmt.Errorf("confirm lease %q: %w", l.seat.key, err)
+		return fmt.Errorf("confirm lease %q: %w", l.grant.key, err)
 	}
-	switch st, _ := l.seat.look(l.c.View()); st {
+	switch st, _ := l.grant.status(l.c.View()); st {
 	case revoked:
 		return ErrRevoked
 	case gone:
@@ -109,12 +109,12 @@ func (l *Lease) Confirm(ctx context.Context) error {
 // fsm.ErrWrongState (nobody of that instance waits, or another transfer or a
 // revoke is under way).
 func (l *Lease) Transfer(ctx context.Context, toInstance string) error {
-	res, err := l.c.Submit(ctx, &fsm.Transfer{Key: l.seat.key, Token: l.seat.token, ToInstance: toInstance, By: l.c.InstanceID()})
+	res, err := l.c.Submit(ctx, &fsm.Transfer{Key: l.grant.key, Token: l.grant.token, ToInstance: toInstance, By: l.c.InstanceID()})
 	if err == nil {
 		err = fsm.ResultErr(res)
 	}
 	if err != nil {
-		return fmt.Errorf("transfer lease %q: %w", l.seat.key, err)
+		return fmt.Errorf("transfer lease %q: %w", l.grant.key, err)
 	}
 	return nil
 }
@@ -134,25 +134,25 @@ func (l *Lease) Transfer(ctx context.Context, toInstance string) error {
 // function Release is refused (fsm.ErrWrongState): return instead.
 func (l *Lease) Release(ctx context.Context) error {
 	if l.handle == nil {
-		return fsm.Errorf(fsm.CodeWrongState, "the runner releases lease %q when the run has returned: return from it", l.seat.key)
+		return fsm.Errorf(fsm.CodeWrongState, "the runner releases lease %q when the run has returned: return from it", l.grant.key)
 	}
 	if err := l.handle.release(ctx, l); err != nil {
-		return fmt.Errorf("release lease %q: %w", l.seat.key, err)
+		return fmt.Errorf("release lease %q: %w", l.grant.key, err)
 	}
 	return nil
 }
 
 // handle is what a Lease of Acquire has beyond the grant.
 type handle struct {
-	log  *slog.Logger
-	lo   *lookout
-	run  uint64
-	over chan struct{} // closed by the first Release
+	log       *slog.Logger
+	monitor   *sessionMonitor
+	run       uint64
+	releasing chan struct{} // closed by the first Release
 	// acquiredAt is the stack of the Acquire, for a report that it is still held.
 	acquiredAt []uintptr
 
-	once  sync.Once
-	alone sync.WaitGroup // the goroutine that watches over the lease
+	once    sync.Once
+	watcher sync.WaitGroup // the goroutine that watches over the lease
 
 	mu    sync.Mutex // held while a release is tried
 	tried bool       // a release was sent whose fate is not known
@@ -162,7 +162,7 @@ type handle struct {
 
 func (h *handle) released() bool {
 	select {
-	case <-h.over:
+	case <-h.releasing:
 		return true
 	default:
 		return false
@@ -180,12 +180,12 @@ func (h *handle) release(ctx context.Context, l *Lease) error {
 		first = true
 		l.c.Finished(h.run)
 		l.cancel(ErrReleased)
-		close(h.over)
-		h.alone.Wait()
+		close(h.releasing)
+		h.watcher.Wait()
 	})
 
 	limit := releaseTimeout
-	if l.seat.session.ending.Err() != nil {
+	if l.grant.session.ending.Err() != nil {
 		limit = lostReleaseTimeout
 	}
 	if deadline, ok := ctx.Deadline(); ok {
@@ -193,8 +193,8 @@ func (h *handle) release(ctx context.Context, l *Lease) error {
 			limit = min(limit, left)
 		}
 	}
-	defer asynclog.Wait(h.log, reportPatience)
-	err := l.seat.free(ctx, limit)
+	defer asynclog.Wait(h.log, reportTimeout)
+	err := l.grant.release(ctx, limit)
 	switch {
 	case err == nil:
 		h.done = true
@@ -203,15 +203,15 @@ func (h *handle) release(ctx context.Context, l *Lease) error {
 		if h.tried { // an earlier try, or the node after it, did it
 			err = nil
 		} else {
-			err = fsm.Errorf(fsm.CodeStaleToken, "the grant with token %d had ended before", l.seat.token)
+			err = fsm.Errorf(fsm.CodeStaleToken, "the grant with token %d had ended before", l.grant.token)
 		}
 	}
 	h.tried, h.err = true, err
 	if first {
 		// The claim goes last: what this release could not free, the node does.
 		l.c.Returned(h.run)
-		l.seat.drop()
-		h.lo.leave()
+		l.grant.drop()
+		h.monitor.unref()
 	}
 	return err
 }
@@ -289,45 +289,45 @@ func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOptio
 	if err := errors.Join(o.stuck.Validate(), notNegative("lock delay", o.lockDelay), notNegative("drain timeout", o.drainTimeout)); err != nil {
 		return nil, fmt.Errorf("acquire %q: %w", key, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: err.Error()})
 	}
-	lo := lookoutFor(c)
-	l, err := acquire(ctx, lo, key, o)
+	mon := monitorFor(c)
+	l, err := acquire(ctx, mon, key, o)
 	if err != nil {
-		lo.leave()
+		mon.unref()
 		return nil, fmt.Errorf("acquire %q: %w", key, err)
 	}
 	return l, nil
 }
 
-func acquire(ctx context.Context, lo *lookout, key string, o acquireOptions) (*Lease, error) {
+func acquire(ctx context.Context, mon *sessionMonitor, key string, o acquireOptions) (*Lease, error) {
 	bounded := ctx
 	if o.waitAtMost > 0 {
 		var cancel context.CancelFunc
 		bounded, cancel = context.WithTimeoutCause(ctx, o.waitAtMost, fsm.Errorf(fsm.CodeWaitTimeout, "not granted within %v", o.waitAtMost))
 		defer cancel()
 	}
-	s := &seeker{lo: lo, key: key, kind: "handle", wait: !o.try, lockDelay: o.lockDelay}
-	s.cleaning = func(leave func()) { lo.keepFor(leave) }
-	seat, err := s.seek(bounded)
+	a := &acquirer{monitor: mon, key: key, kind: "handle", wait: !o.try, lockDelay: o.lockDelay}
+	a.runCleanup = func(leave func()) { mon.background(leave) }
+	g, err := a.acquire(bounded)
 	if err != nil {
 		return nil, err
 	}
-	l := newLease(ctx, lo.c, seat)
+	l := newLease(ctx, mon.c, g)
 	pcs := make([]uintptr, 16)
-	l.handle = &handle{lo: lo, log: o.log, over: make(chan struct{}), acquiredAt: pcs[:runtime.Callers(3, pcs)]}
-	l.handle.run, err = ready(lo, seat, o.try)
-	seat.asked.end()
+	l.handle = &handle{monitor: mon, log: o.log, releasing: make(chan struct{}), acquiredAt: pcs[:runtime.Callers(3, pcs)]}
+	l.handle.run, err = awaitUsable(mon, g, o.try)
+	g.acquireCtx.end()
 	if err != nil {
 		l.cancel(ErrReleased)
-		lo.keepFor(func() {
-			_ = seat.free(ctx, leaveTimeout) // what it can't free, the node does
-			seat.drop()
+		mon.background(func() {
+			_ = g.release(ctx, leaveTimeout) // what it can't free, the node does
+			g.drop()
 		})
 		return nil, err
 	}
-	lo.c.Started(l.handle.run)
+	mon.c.Started(l.handle.run)
 	// What the caller does after the context has ended nobody knows.
-	context.AfterFunc(l.ctx, func() { lo.c.Finished(l.handle.run) })
-	l.handle.alone.Go(func() { l.keep(o) })
+	context.AfterFunc(l.ctx, func() { mon.c.Finished(l.handle.run) })
+	l.handle.watcher.Go(func() { l.watch(o) })
 	return l, nil
 }
 
@@ -335,27 +335,27 @@ func acquire(ctx context.Context, lo *lookout, key string, o acquireOptions) (*L
 // earlier run of this process under the same key.
 const slotTimeout = time.Second
 
-// ready waits until the grant may be used: the slot of the key is free in this
+// awaitUsable waits until the grant may be used: the slot of the key is free in this
 // process, and the session has trust enough.
-func ready(lo *lookout, p *seat, try bool) (run uint64, err error) {
-	slot, ctx := context.Context(p.asked), context.Context(p.asked)
+func awaitUsable(mon *sessionMonitor, g *grant, try bool) (run uint64, err error) {
+	slot, ctx := context.Context(g.acquireCtx), context.Context(g.acquireCtx)
 	if try {
 		var cancel context.CancelFunc
 		slot, cancel = context.WithTimeoutCause(ctx, slotTimeout, fsm.Errorf(fsm.CodeLeaseHeld, "an earlier run of this process under the key has not returned"))
 		defer cancel()
 	}
-	run, err = lo.c.Begin(slot, p.key, p.token)
+	run, err = mon.c.Begin(slot, g.key, g.token)
 	if err != nil {
-		return 0, explain(slot, err)
+		return 0, contextError(slot, err)
 	}
-	if err = p.session.secure(ctx); err == nil {
-		if st, _ := p.look(lo.c.View()); st == revoked || st == gone {
+	if err = g.session.ensureValid(ctx); err == nil {
+		if st, _ := g.status(mon.c.View()); st == revoked || st == gone {
 			err = ErrSessionLost
 		}
 	}
 	if err != nil {
-		lo.c.Returned(run)
-		return 0, explain(ctx, err)
+		mon.c.Returned(run)
+		return 0, contextError(ctx, err)
 	}
 	return run, nil
 }

@@ -28,71 +28,71 @@ var holders atomic.Uint64
 
 func newHolder(kind string) string { return kind + "-" + strconv.FormatUint(holders.Add(1), 10) }
 
-// seeker asks for one key.
-type seeker struct {
-	lo        *lookout
+// acquirer asks for one key.
+type acquirer struct {
+	monitor   *sessionMonitor
 	key       string
 	kind      string // first part of the holder's name
 	wait      bool
 	lockDelay time.Duration
 	// next, if set, is called whenever the copy shows the seeker first in line.
-	next func()
-	// cleaning runs the leaving of the queue; it may do so in the background.
-	cleaning func(leave func())
+	onFirstInLine func()
+	// runCleanup runs the leaving of the queue; it may do so in the background.
+	runCleanup func(leave func())
 }
 
-// seat is a grant to a holder of this process.
-type seat struct {
+// grant is a grant to a holder of this process.
+type grant struct {
 	key, holder string
 	session     *session
 	token       uint64
 	unclaim     func()
-	// asked ends when the asking must: with its ctx, a halt of the instance,
+	// acquireCtx ends when the asking must: with its ctx, a halt of the instance,
 	// the session. Who got the seat ends it.
-	asked *scope
+	acquireCtx *scope
 }
 
 // drop ends the claim and gives the session up. It must be called once.
-func (p *seat) drop() {
-	p.unclaim()
-	p.session.leave()
+func (g *grant) drop() {
+	g.unclaim()
+	g.session.unref()
 }
 
-// look reads the standing of the grant from the copy.
-func (p *seat) look(v *fsm.View) (standing, *fsm.Lease) {
-	return look(v, p.key, p.session.id, p.token)
+// status reads the standing of the grant from the copy.
+func (g *grant) status(v *fsm.View) (grantStatus, *fsm.Lease) {
+	return lookupGrant(v, g.key, g.session.id, g.token)
 }
 
-// free releases the grant by its token, whatever becomes of ctx. nil means that
+// release releases the grant by its token, whatever becomes of ctx. nil means that
 // it was released by this call. A refusal (fsm.ErrStaleToken, of a dead session
 // fsm.ErrSessionExpired) means that it had ended before; everything else that
 // it may still be there.
-func (p *seat) free(ctx context.Context, timeout time.Duration) error {
-	return p.freeAfter(ctx, timeout, nil)
+func (g *grant) release(ctx context.Context, timeout time.Duration) error {
+	return g.releaseWithFailure(ctx, timeout, nil)
 }
 
-// freeAfter is free after a run that failed, which the release says.
-func (p *seat) freeAfter(ctx context.Context, timeout time.Duration, failure error) error {
+// releaseWithFailure is free after a run that failed, which the release says.
+func (g *grant) releaseWithFailure(ctx context.Context, timeout time.Duration, failure error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
-	release := &fsm.Release{Key: p.key, Token: p.token, SessionId: p.session.id}
-	if failure != nil && p.session.lo.knowsGroups() {
+	release := &fsm.Release{Key: g.key, Token: g.token, SessionId: g.session.id}
+	if failure != nil && g.session.monitor.supportsGroups() {
 		release.Failure = fsm.Clip(cmp.Or(failure.Error(), "failed"), fsm.MaxFailureBytes)
 	}
-	res, err := p.session.lo.c.Submit(ctx, release)
+	res, err := g.session.monitor.c.Submit(ctx, release)
 	if err == nil {
 		err = fsm.ResultErr(res)
 	}
 	return err
 }
 
-// seek returns with the grant, or with the reason why there is none; then the
+// acquire returns with the grant, or with the reason why there is none; then the
 // place in the queue has been, or is being, given up.
-func (s *seeker) seek(ctx context.Context) (*seat, error) {
+func (a *acquirer) acquire(ctx context.Context) (*grant, error) {
 	for {
-		seat, err := s.try(ctx)
+		g, err := a.try(ctx)
 		if !errors.Is(err, errPlaceLost) {
-			return seat, err
+			return g, err
 		}
 		if err := pause(ctx, 50*time.Millisecond); err != nil {
 			return nil, err
@@ -101,26 +101,26 @@ func (s *seeker) seek(ctx context.Context) (*seat, error) {
 }
 
 // try seeks under one session, as one holder.
-func (s *seeker) try(ctx context.Context) (*seat, error) {
-	c := s.lo.c
+func (a *acquirer) try(ctx context.Context) (*grant, error) {
+	c := a.monitor.c
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	if cause := s.lo.refresh(); cause != nil {
-		return nil, refusal(cause)
+	if cause := a.monitor.refresh(); cause != nil {
+		return nil, haltError(cause)
 	}
-	asked := within(ctx, s.lo.halted())
-	id, err := c.Session(asked)
-	if err = explain(asked, err); err != nil {
-		asked.end()
+	scoped := within(ctx, a.monitor.halted())
+	id, err := c.Session(scoped)
+	if err = contextError(scoped, err); err != nil {
+		scoped.end()
 		return nil, fmt.Errorf("wait for a session with trust: %w", err)
 	}
-	place := &seat{key: s.key, session: s.lo.session(id), holder: newHolder(s.kind), asked: asked}
-	asked.also(place.session.ending)
-	place.unclaim = c.Claim(s.key, place.holder)
+	g := &grant{key: a.key, session: a.monitor.session(id), holder: newHolder(a.kind), acquireCtx: scoped}
+	scoped.also(g.session.ending)
+	g.unclaim = c.Claim(a.key, g.holder)
 
-	res, err := c.Submit(asked, &fsm.Acquire{
-		Key: s.key, SessionId: id, Holder: place.holder, Wait: s.wait, LockDelayMs: s.lockDelay.Milliseconds(),
+	res, err := c.Submit(scoped, &fsm.Acquire{
+		Key: a.key, SessionId: id, Holder: g.holder, Wait: a.wait, LockDelayMs: a.lockDelay.Milliseconds(),
 	})
 	applied := true // perhaps
 	if err == nil {
@@ -128,11 +128,11 @@ func (s *seeker) try(ctx context.Context) (*seat, error) {
 	}
 	switch {
 	case err == nil && !res.Queued:
-		place.token = res.Token
-		return place, nil
+		g.token = res.Token
+		return g, nil
 	case err == nil:
-		if err = s.queued(place); err == nil {
-			return place, nil
+		if err = a.waitInQueue(g); err == nil {
+			return g, nil
 		}
 		_, applied = c.View().Session(id) // else everything of it is gone
 		applied = applied && !errors.Is(err, errPlaceLost)
@@ -142,65 +142,65 @@ func (s *seeker) try(ctx context.Context) (*seat, error) {
 		err, applied = errPlaceLost, false
 	default:
 		applied = applied && !errors.Is(err, fsm.ErrNoQuorum)
-		err = explain(asked, err)
+		err = contextError(scoped, err)
 	}
-	asked.end()
+	scoped.end()
 	if applied {
-		s.cleaning(func() { place.leave(ctx, c) })
+		a.runCleanup(func() { g.cancelWait(ctx, c) })
 	} else {
-		place.drop()
+		g.drop()
 	}
 	return nil, err
 }
 
-// queued waits in the queue until the key is granted.
-func (s *seeker) queued(p *seat) error {
-	c := s.lo.c
+// waitInQueue waits in the queue until the key is granted.
+func (a *acquirer) waitInQueue(g *grant) error {
+	c := a.monitor.c
 	// A grant wakes only the one that got it; who wants to know its rank
 	// watches the queue as well.
-	topics := []string{fsm.GrantTopic(p.key, p.session.id, p.holder)}
-	if s.next != nil {
-		topics = append(topics, fsm.QueueTopic(p.key))
+	topics := []string{fsm.GrantTopic(g.key, g.session.id, g.holder)}
+	if a.onFirstInLine != nil {
+		topics = append(topics, fsm.QueueTopic(g.key))
 	}
 	wake, unwatch := c.Watch(topics...)
 	defer unwatch()
 	for {
 		v := c.View()
-		if l, ok := v.Lease(p.key); ok && l.SessionID == p.session.id && l.Holder == p.holder {
-			p.token = l.Token
+		if l, ok := v.Lease(g.key); ok && l.SessionID == g.session.id && l.Holder == g.holder {
+			g.token = l.Token
 			return nil
 		}
-		if !v.Waiting(p.key, p.session.id, p.holder) {
-			if _, live := v.Session(p.session.id); !live {
+		if !v.Waiting(g.key, g.session.id, g.holder) {
+			if _, live := v.Session(g.session.id); !live {
 				return ErrSessionLost
 			}
 			return errPlaceLost
 		}
-		if s.next != nil && firstInLine(v, p) {
-			s.next()
+		if a.onFirstInLine != nil && firstInLine(v, g) {
+			a.onFirstInLine()
 		}
 		select {
 		case <-wake:
-		case <-p.asked.Done():
-			return explain(p.asked, nil)
+		case <-g.acquireCtx.Done():
+			return contextError(g.acquireCtx, nil)
 		}
 	}
 }
 
-// leave gives up the place in the queue, and the grant that may have come of it.
-func (p *seat) leave(ctx context.Context, c Cluster) {
-	defer p.drop()
+// cancelWait gives up the place in the queue, and the grant that may have come of it.
+func (g *grant) cancelWait(ctx context.Context, c Cluster) {
+	defer g.drop()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	// The node gives back what this could not: nobody claims it any more.
-	_, _ = c.Submit(ctx, &fsm.CancelWait{Key: p.key, SessionId: p.session.id, Holder: p.holder})
+	_, _ = c.Submit(ctx, &fsm.CancelWait{Key: g.key, SessionId: g.session.id, Holder: g.holder})
 }
 
 // firstInLine tells whether the next grant of the key would go to p.
-func firstInLine(v *fsm.View, p *seat) bool {
-	for w := range v.Waiters(p.key) {
-		if w.SessionID == p.session.id {
-			return w.Holder == p.holder
+func firstInLine(v *fsm.View, g *grant) bool {
+	for w := range v.Waiters(g.key) {
+		if w.SessionID == g.session.id {
+			return w.Holder == g.holder
 		}
 		if s, ok := v.Session(w.SessionID); ok && !s.Draining() && !s.Cordoned() {
 			return false
@@ -209,24 +209,24 @@ func firstInLine(v *fsm.View, p *seat) bool {
 	return false
 }
 
-// explain says why a call under ctx failed. The end of ctx outranks what the
+// contextError says why a call under ctx failed. The end of ctx outranks what the
 // call made of it, but keeps the word on whether the command was applied.
-func explain(ctx context.Context, err error) error {
+func contextError(ctx context.Context, err error) error {
 	if ctx.Err() == nil {
 		return err
 	}
 	cause := context.Cause(ctx)
 	switch {
 	case errors.Is(cause, ErrDrained), errors.Is(cause, ErrShutDown):
-		return refusal(cause)
+		return haltError(cause)
 	case errors.Is(cause, ErrSessionLost), err == nil, errors.Is(err, cause):
 		return cause
 	}
 	return fmt.Errorf("%w (%w)", err, cause)
 }
 
-// refusal is what an acquire answers on an instance that takes nothing new.
-func refusal(cause error) error {
+// haltError is what an acquire answers on an instance that takes nothing new.
+func haltError(cause error) error {
 	if errors.Is(cause, ErrShutDown) {
 		return fsm.Errorf(fsm.CodeClosing, "the node is leaving: it takes nothing new")
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-var leaseRows = []row{
-	{name: "006_a_draining_instance_gets_nothing_new", test: func(t *testing.T, w *coordtest.World) {
+var exclusionCases = []testCase{
+	{name: "a_draining_instance_gets_nothing_new", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		if err := w.Drain(a.InstanceID()); err != nil {
 			t.Fatal(err)
@@ -24,7 +24,7 @@ var leaseRows = []row{
 		wantErr(t, err, fsm.ErrDraining)
 		equal(t, a.Calls("Acquire"), 0, "acquires sent")
 	}},
-	{name: "007_draining_is_seen_at_once_and_twice_is_once", test: func(t *testing.T, w *coordtest.World) {
+	{name: "drain_is_seen_immediately_and_is_idempotent", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		for range 2 {
 			if err := w.Drain(a.InstanceID()); err != nil {
@@ -33,7 +33,7 @@ var leaseRows = []row{
 			equal(t, a.Draining(), true, "draining")
 		}
 	}},
-	{name: "011_first_caller_gets_an_unowned_lease", test: func(t *testing.T, w *coordtest.World) {
+	{name: "first_caller_gets_an_unowned_lease", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		l, err := coord.Acquire(t.Context(), a, "k", coord.Try())
 		if err != nil {
@@ -42,7 +42,7 @@ var leaseRows = []row{
 		equal(t, holder(w, "k"), "a:1:coordtest", "holder")
 		equal(t, l.Release(t.Context()), nil, "release")
 	}},
-	{name: "012_others_are_refused_and_the_owner_stays", test: func(t *testing.T, w *coordtest.World) {
+	{name: "others_are_refused_and_the_owner_stays", test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		l, _ := coord.Acquire(t.Context(), a, "k", coord.Try())
 		for range 3 {
@@ -54,7 +54,7 @@ var leaseRows = []row{
 		equal(t, l.Valid(), true, "valid")
 		equal(t, l.Release(t.Context()), nil, "release")
 	}},
-	{name: "013_renewing_keeps_others_out", timing: coordtest.Timing{Renew: 5 * time.Second, TTL: 10 * time.Second}, test: func(t *testing.T, w *coordtest.World) {
+	{name: "renewing_keeps_others_out", timing: coordtest.Timing{Renew: 5 * time.Second, TTL: 10 * time.Second}, test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		l, _ := coord.Acquire(t.Context(), a, "k", coord.Try())
 		for range 50 { // 5 TTLs in steps of a tenth
@@ -65,7 +65,7 @@ var leaseRows = []row{
 		equal(t, l.Valid(), true, "valid")
 		equal(t, l.Release(t.Context()), nil, "release")
 	}},
-	{name: "014_a_silent_owner_is_followed_after_a_TTL", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_silent_owner_is_replaced_after_a_TTL", test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		start := time.Now()
 		dead, err := coord.Acquire(t.Context(), a, "k", coord.Try())
@@ -81,7 +81,7 @@ var leaseRows = []row{
 		at(t, start, 10*time.Second, "granted to b")
 		equal(t, l.Release(t.Context()), nil, "release")
 	}},
-	{name: "015_release_frees_at_once_and_only_by_its_owner", test: func(t *testing.T, w *coordtest.World) {
+	{name: "release_frees_at_once_and_only_by_its_owner", test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		l, _ := coord.Acquire(t.Context(), a, "k", coord.Try())
 		equal(t, l.Release(t.Context()), nil, "release")
@@ -95,7 +95,7 @@ var leaseRows = []row{
 		equal(t, holder(w, "k"), "b:1:coordtest", "holder")
 		equal(t, m.Release(t.Context()), nil, "release")
 	}},
-	{name: "016_a_thousand_acquirers_one_success", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_thousand_acquirers_one_success", test: func(t *testing.T, w *coordtest.World) {
 		nodes := []*coordtest.Instance{w.Join("a"), w.Join("b"), w.Join("c")}
 		var won, held atomic.Int64
 		var got atomic.Pointer[coord.Lease]
@@ -119,7 +119,7 @@ var leaseRows = []row{
 		equal(t, held.Load(), 999, "refusals")
 		equal(t, got.Load().Release(t.Context()), nil, "release")
 	}},
-	{name: "017_a_cancelled_acquire_leaves_nothing", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_cancelled_acquire_leaves_nothing", test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		l, _ := coord.Acquire(t.Context(), a, "k", coord.Try())
 		ctx, cancel := context.WithCancel(t.Context())
@@ -166,7 +166,7 @@ var leaseRows = []row{
 		time.Sleep(5 * time.Second)
 		equal(t, holder(w, "k"), "", "holder once nobody claimed it")
 	}},
-	{name: "018_every_grant_has_a_larger_token", test: func(t *testing.T, w *coordtest.World) {
+	{name: "every_grant_has_a_larger_token", test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		last := uint64(0)
 		for n := range 100 {
@@ -182,7 +182,7 @@ var leaseRows = []row{
 			equal(t, l.Release(t.Context()), nil, "release")
 		}
 	}},
-	{name: "019_a_holder_cut_off_stops_before_the_next_may_start", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_holder_cut_off_stops_before_the_next_may_start", test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		l, _ := coord.Acquire(t.Context(), a, "k", coord.Try())
 		time.Sleep(3 * time.Second) // last keep-alive a second ago
@@ -210,3 +210,5 @@ var leaseRows = []row{
 		equal(t, m.Release(t.Context()), nil, "release")
 	}},
 }
+
+func TestLease_Exclusion(t *testing.T) { runCases(t, exclusionCases) }

@@ -8,79 +8,79 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// lookout is what all leases and runners of one Cluster share, so that ten
+// sessionMonitor is what all leases and runners of one Cluster share, so that ten
 // thousand of them cost one goroutine here, and one for each session in use:
 // it sees the instance drain and the node close, and remembers the trust of
 // the sessions.
-type lookout struct {
+type sessionMonitor struct {
 	c    Cluster
 	refs int // guarded by lookouts.Mutex
 	quit chan struct{}
 	work sync.WaitGroup
 	kick chan struct{} // the set of sessions began or ceased to be empty
 
-	mu       sync.Mutex
-	halt     context.Context // ends, with the cause, when the instance drains or the node closes
-	end      context.CancelCauseFunc
-	sessions map[string]*session
-	groups   map[string]bool // whose Coordinators run
+	mu         sync.Mutex
+	halt       context.Context // ends, with the cause, when the instance drains or the node closes
+	cancelHalt context.CancelCauseFunc
+	sessions   map[string]*session
+	groups     map[string]bool // whose Coordinators run
 }
 
 // session is one that leases of this process hang on.
 type session struct {
-	lo     *lookout
-	id     string
-	ending context.Context // ends with ErrSessionLost when the work is told to stop
-	ended  <-chan struct{} // closed when the work is made to stop
-	quit   chan struct{}
+	monitor *sessionMonitor
+	id      string
+	ending  context.Context // ends with ErrSessionLost when the work is told to stop
+	ended   <-chan struct{} // closed when the work is made to stop
+	quit    chan struct{}
 
 	refs    int // guarded, like samples, by the lookout's mutex
-	samples []sample
+	samples []validitySample
 }
 
 // keptSamples times the renew interval is how far back readings of trust
 // reach: more than any TTL whose session survives.
 const keptSamples = 32
 
-// lookouts are those in use. It exists because a Lease and a Runner know only
+// monitors are those in use. It exists because a Lease and a Runner know only
 // the Cluster they were given.
-var lookouts = struct {
+var monitors = struct {
 	sync.Mutex
-	of map[Cluster]*lookout
-}{of: make(map[Cluster]*lookout)}
+	of map[Cluster]*sessionMonitor
+}{of: make(map[Cluster]*sessionMonitor)}
 
-// lookoutFor returns the lookout of c; leave must be called once.
-func lookoutFor(c Cluster) *lookout {
-	lookouts.Lock()
-	defer lookouts.Unlock()
-	lo := lookouts.of[c]
-	if lo == nil {
-		lo = &lookout{c: c, quit: make(chan struct{}), kick: make(chan struct{}, 1), sessions: make(map[string]*session), groups: make(map[string]bool)}
-		lo.halt, lo.end = context.WithCancelCause(context.Background())
+// monitorFor returns the lookout of c; leave must be called once.
+func monitorFor(c Cluster) *sessionMonitor {
+	monitors.Lock()
+	defer monitors.Unlock()
+	mon := monitors.of[c]
+	if mon == nil {
+		mon = &sessionMonitor{c: c, quit: make(chan struct{}), kick: make(chan struct{}, 1), sessions: make(map[string]*session), groups: make(map[string]bool)}
+		mon.halt, mon.cancelHalt = context.WithCancelCause(context.Background())
 		wake, unwatch := c.Watch(fsm.InstanceTopic(c.InstanceID()))
-		lo.work.Go(func() { lo.run(wake, unwatch) })
-		lookouts.of[c] = lo
+		mon.work.Go(func() { mon.run(wake, unwatch) })
+		monitors.of[c] = mon
 	}
-	lo.refs++
-	return lo
+	mon.refs++
+	return mon
 }
 
-// leave gives the lookout up; the last one ends it.
-func (lo *lookout) leave() {
-	lookouts.Lock()
-	defer lookouts.Unlock()
-	if lo.refs--; lo.refs > 0 {
+// unref gives the lookout up; the last one ends it.
+func (mon *sessionMonitor) unref() {
+	monitors.Lock()
+	defer monitors.Unlock()
+	if mon.refs--; mon.refs > 0 {
 		return
 	}
-	delete(lookouts.of, lo.c)
-	close(lo.quit)
-	lo.work.Wait()
-	lo.end(context.Canceled)
+	delete(monitors.of, mon.c)
+	close(mon.quit)
+	mon.work.Wait()
+	mon.cancelHalt(context.Canceled)
 }
 
-func (lo *lookout) run(wake <-chan struct{}, unwatch func()) {
+func (mon *sessionMonitor) run(wake <-chan struct{}, unwatch func()) {
 	defer unwatch()
-	closing := lo.c.Closing()
+	closing := mon.c.Closing()
 	var ticker *time.Ticker
 	var tick <-chan time.Time
 	defer func() {
@@ -89,19 +89,19 @@ func (lo *lookout) run(wake <-chan struct{}, unwatch func()) {
 		}
 	}()
 	for {
-		lo.refresh()
+		mon.refresh()
 		select {
-		case <-lo.quit:
+		case <-mon.quit:
 			return
 		case <-wake:
 		case <-closing:
 			closing = nil // once is enough
 		case <-tick:
-			lo.sample()
-		case <-lo.kick:
-			switch want := lo.inUse(); {
+			mon.sample()
+		case <-mon.kick:
+			switch want := mon.inUse(); {
 			case want && ticker == nil:
-				ticker = time.NewTicker(max(lo.c.RenewInterval(), 10*time.Millisecond))
+				ticker = time.NewTicker(max(mon.c.RenewInterval(), 10*time.Millisecond))
 				tick = ticker.C
 			case !want && ticker != nil:
 				ticker.Stop()
@@ -113,44 +113,44 @@ func (lo *lookout) run(wake <-chan struct{}, unwatch func()) {
 
 // refresh compares the halt with what the cluster says now, and returns why
 // work must not begin, nil if it may.
-func (lo *lookout) refresh() (cause error) {
+func (mon *sessionMonitor) refresh() (cause error) {
 	select {
-	case <-lo.c.Closing():
+	case <-mon.c.Closing():
 		cause = ErrShutDown
 	default:
-		if lo.c.Draining() {
+		if mon.c.Draining() {
 			cause = ErrDrained
 		}
 	}
-	lo.mu.Lock()
-	defer lo.mu.Unlock()
+	mon.mu.Lock()
+	defer mon.mu.Unlock()
 	switch {
 	case cause != nil:
-		lo.end(cause)
-	case lo.halt.Err() != nil: // undrained
-		lo.halt, lo.end = context.WithCancelCause(context.Background())
+		mon.cancelHalt(cause)
+	case mon.halt.Err() != nil: // undrained
+		mon.halt, mon.cancelHalt = context.WithCancelCause(context.Background())
 	}
 	return cause
 }
 
 // halted returns a context that ends, with ErrDrained or ErrShutDown, once the
 // instance drains or the node closes. An undrain shows in the next call only.
-func (lo *lookout) halted() context.Context {
-	lo.refresh()
-	lo.mu.Lock()
-	defer lo.mu.Unlock()
-	return lo.halt
+func (mon *sessionMonitor) halted() context.Context {
+	mon.refresh()
+	mon.mu.Lock()
+	defer mon.mu.Unlock()
+	return mon.halt
 }
 
 // session returns what is known of one that is to be used; leave must be called once.
-func (lo *lookout) session(id string) *session {
-	lo.mu.Lock()
-	s := lo.sessions[id]
+func (mon *sessionMonitor) session(id string) *session {
+	mon.mu.Lock()
+	s := mon.sessions[id]
 	if s == nil {
 		ending, tell := context.WithCancelCause(context.Background())
-		s = &session{lo: lo, id: id, ending: ending, ended: lo.c.SessionEnded(id), quit: make(chan struct{})}
-		told := lo.c.SessionEnding(id)
-		lo.work.Go(func() {
+		s = &session{monitor: mon, id: id, ending: ending, ended: mon.c.SessionEnded(id), quit: make(chan struct{})}
+		told := mon.c.SessionEnding(id)
+		mon.work.Go(func() {
 			select {
 			case <-told:
 				tell(ErrSessionLost)
@@ -158,52 +158,52 @@ func (lo *lookout) session(id string) *session {
 				tell(context.Canceled)
 			}
 		})
-		lo.sessions[id] = s
+		mon.sessions[id] = s
 	}
 	s.refs++
 	first := s.refs == 1
-	lo.mu.Unlock()
+	mon.mu.Unlock()
 	if first {
-		lo.sample()
-		lo.poke()
+		mon.sample()
+		mon.poke()
 	}
 	return s
 }
 
-func (s *session) leave() {
-	s.lo.mu.Lock()
+func (s *session) unref() {
+	s.monitor.mu.Lock()
 	s.refs--
 	last := s.refs == 0
 	if last {
-		delete(s.lo.sessions, s.id)
+		delete(s.monitor.sessions, s.id)
 		close(s.quit)
 	}
-	s.lo.mu.Unlock()
+	s.monitor.mu.Unlock()
 	if last {
-		s.lo.poke()
+		s.monitor.poke()
 	}
 }
 
-func (lo *lookout) poke() {
+func (mon *sessionMonitor) poke() {
 	select {
-	case lo.kick <- struct{}{}:
+	case mon.kick <- struct{}{}:
 	default:
 	}
 }
 
-func (lo *lookout) inUse() bool {
-	lo.mu.Lock()
-	defer lo.mu.Unlock()
-	return len(lo.sessions) > 0
+func (mon *sessionMonitor) inUse() bool {
+	mon.mu.Lock()
+	defer mon.mu.Unlock()
+	return len(mon.sessions) > 0
 }
 
 // sample reads the trust of every session in use, and the revision after it.
-func (lo *lookout) sample() {
-	lo.mu.Lock()
-	defer lo.mu.Unlock()
-	for id, s := range lo.sessions {
-		until := time.Now().Add(lo.c.Trusted(id))
-		s.samples = append(s.samples, sample{until: until, revision: lo.c.View().Revision()})
+func (mon *sessionMonitor) sample() {
+	mon.mu.Lock()
+	defer mon.mu.Unlock()
+	for id, s := range mon.sessions {
+		until := time.Now().Add(mon.c.Trusted(id))
+		s.samples = append(s.samples, validitySample{until: until, revision: mon.c.View().Revision()})
 		if n := len(s.samples) - keptSamples; n > 0 {
 			s.samples = append(s.samples[:0], s.samples[n:]...)
 		}
@@ -212,41 +212,43 @@ func (lo *lookout) sample() {
 
 // revokedUntil is revokedUntil of the readings of the session.
 func (s *session) revokedUntil(revision uint64) time.Time {
-	s.lo.mu.Lock()
-	defer s.lo.mu.Unlock()
+	s.monitor.mu.Lock()
+	defer s.monitor.mu.Unlock()
 	return revokedUntil(s.samples, revision)
 }
 
-// enlist tells whether no other Coordinator of the group runs, and that one does.
-func (lo *lookout) enlist(group string) bool {
-	lo.mu.Lock()
-	defer lo.mu.Unlock()
-	if lo.groups[group] {
+// registerGroup tells whether no other Coordinator of the group runs, and that one does.
+func (mon *sessionMonitor) registerGroup(group string) bool {
+	mon.mu.Lock()
+	defer mon.mu.Unlock()
+	if mon.groups[group] {
 		return false
 	}
-	lo.groups[group] = true
+	mon.groups[group] = true
 	return true
 }
 
-func (lo *lookout) discharge(group string) {
-	lo.mu.Lock()
-	defer lo.mu.Unlock()
-	delete(lo.groups, group)
+func (mon *sessionMonitor) unregisterGroup(group string) {
+	mon.mu.Lock()
+	defer mon.mu.Unlock()
+	delete(mon.groups, group)
 }
 
-// knowsGroups tells whether the cluster has been raised to the version that
+// supportsGroups tells whether the cluster has been raised to the version that
 // brought groups, and with them failures and stuck runs in the state.
-func (lo *lookout) knowsGroups() bool { return lo.c.View().Cluster().Version >= groupsVersion }
+func (mon *sessionMonitor) supportsGroups() bool {
+	return mon.c.View().Cluster().Version >= groupsVersion
+}
 
 const groupsVersion = 2
 
-// secure returns nil once the session has trust enough to begin work under it.
+// ensureValid returns nil once the session has trust enough to begin work under it.
 // Where little is left it proves more first; what hinders the proof is tried
 // again until ctx ends.
-func (s *session) secure(ctx context.Context) error {
-	c := s.lo.c
+func (s *session) ensureValid(ctx context.Context) error {
+	c := s.monitor.c
 	for {
-		if c.Trusted(s.id) >= enough(s.ttl()) {
+		if c.Trusted(s.id) >= minValidity(s.ttl()) {
 			return nil
 		}
 		err := c.Confirm(ctx, s.id)
@@ -268,19 +270,19 @@ func (s *session) secure(ctx context.Context) error {
 // ttl is the session's, by the copy. Where the copy does not have it, no trust
 // is enough.
 func (s *session) ttl() time.Duration {
-	if r, ok := s.lo.c.View().Session(s.id); ok && r.TTL > 0 {
+	if r, ok := s.monitor.c.View().Session(s.id); ok && r.TTL > 0 {
 		return r.TTL
 	}
 	return MaxSessionTTL
 }
 
-// keepFor runs f in the background and keeps the lookout until it is done.
-func (lo *lookout) keepFor(f func()) {
-	lookouts.Lock()
-	lo.refs++
-	lookouts.Unlock()
+// background runs f in the background and keeps the lookout until it is done.
+func (mon *sessionMonitor) background(f func()) {
+	monitors.Lock()
+	mon.refs++
+	monitors.Unlock()
 	go func() {
-		defer lo.leave()
+		defer mon.unref()
 		f()
 	}()
 }

@@ -169,7 +169,7 @@ func (c *counted) View() *fsm.View { c.views.Add(1); return c.Instance.View() }
 
 // Ensures that ten thousand leases in one process cost nothing while nothing
 // happens to them, whatever happens elsewhere.
-func TestLease_ManyAreQuiet(t *testing.T) {
+func TestLease_IdleLeasesCostNothing(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		c := &counted{Instance: w.Join("a")}
 		b := w.Join("b")
@@ -265,7 +265,7 @@ type simulated struct {
 func (s simulated) Exit(code int) { s.exits.Store(int64(code)) }
 
 // Ensures that a Cluster that stands for a process ends it itself.
-func TestRunner_ExitOfTheCluster(t *testing.T) {
+func TestRunner_UsesClusterExit(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var exits atomic.Int64

@@ -6,19 +6,19 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// standing is what the local copy says about a grant.
-type standing uint8
+// grantStatus is what the local copy says about a grant.
+type grantStatus uint8
 
 const (
-	held    standing = iota
-	moving           // held, and asked to pass to another instance
-	revoked          // taken away; freed T after the revoke was applied
-	gone             // no such grant: freed, or the key is granted anew
+	held    grantStatus = iota
+	moving              // held, and asked to pass to another instance
+	revoked             // taken away; freed T after the revoke was applied
+	gone                // no such grant: freed, or the key is granted anew
 )
 
-// look reads the standing of the grant from the copy. It is one lookup: a
+// lookupGrant reads the standing of the grant from the copy. It is one lookup: a
 // lease that is checked costs no allocation and well below a microsecond.
-func look(v *fsm.View, key, session string, token uint64) (standing, *fsm.Lease) {
+func lookupGrant(v *fsm.View, key, session string, token uint64) (grantStatus, *fsm.Lease) {
 	l, ok := v.Lease(key)
 	if !ok || l.Token != token || l.SessionID != session {
 		return gone, nil
@@ -34,19 +34,19 @@ func look(v *fsm.View, key, session string, token uint64) (standing, *fsm.Lease)
 	return gone, nil // barred: the token is that of a grant that ended
 }
 
-// enough is the trust that a run must find to begin without a further proof:
+// minValidity is the trust that a run must find to begin without a further proof:
 // half of what is left of the TTL when the margin, at least a tenth of it, is
 // taken off. A session that renews in time always has more.
-func enough(ttl time.Duration) time.Duration { return (ttl - ttl/10) / 2 }
+func minValidity(ttl time.Duration) time.Duration { return (ttl - ttl/10) / 2 }
 
-// grace is what a run that must end at once is given to return before it is
+// stopGrace is what a run that must end at once is given to return before it is
 // made to. The margin is at least a tenth of the TTL; half of it allows for
 // clocks that run at different rates, this is the other half.
-func grace(ttl time.Duration) time.Duration { return ttl / 20 }
+func stopGrace(ttl time.Duration) time.Duration { return ttl / 20 }
 
-// sample is one reading of a session's trust: read first, and the revision of
+// validitySample is one reading of a session's trust: read first, and the revision of
 // the copy after it.
-type sample struct {
+type validitySample struct {
 	until    time.Time // when the session is ending, by that reading
 	revision uint64
 }
@@ -57,7 +57,7 @@ type sample struct {
 // the copy had not yet applied the revoke comes from keep-alives that were
 // sent before it, and runs out before the leader frees the key, T after it.
 // Without such a reading there is no proof, and the answer is zero.
-func revokedUntil(samples []sample, revision uint64) time.Time {
+func revokedUntil(samples []validitySample, revision uint64) time.Time {
 	for i := len(samples) - 1; i >= 0; i-- {
 		if samples[i].revision < revision {
 			return samples[i].until

@@ -10,7 +10,7 @@ import (
 func TestRevokedUntil(t *testing.T) {
 	base := time.Now()
 	at := func(s int) time.Time { return base.Add(time.Duration(s) * time.Second) }
-	samples := []sample{{at(8), 10}, {at(10), 11}, {at(12), 11}, {at(20), 15}}
+	samples := []validitySample{{at(8), 10}, {at(10), 11}, {at(12), 11}, {at(20), 15}}
 	for _, c := range []struct {
 		revision uint64
 		want     time.Time
@@ -33,19 +33,19 @@ func TestRevokedUntil(t *testing.T) {
 
 // Ensures the shares of a TTL: a session that renews in time always has trust
 // enough, and what a run is given without a proof is half a margin.
-func TestShares(t *testing.T) {
+func TestMinValidityAndStopGrace(t *testing.T) {
 	for _, c := range []struct{ ttl, enough, grace time.Duration }{
 		{10 * time.Second, 4500 * time.Millisecond, 500 * time.Millisecond},
 		{2 * time.Second, 900 * time.Millisecond, 100 * time.Millisecond},
 		{60 * time.Second, 27 * time.Second, 3 * time.Second},
 	} {
-		if got := enough(c.ttl); got != c.enough {
+		if got := minValidity(c.ttl); got != c.enough {
 			t.Errorf("enough(%v) = %v, want %v", c.ttl, got, c.enough)
 		}
-		if got := grace(c.ttl); got != c.grace {
+		if got := stopGrace(c.ttl); got != c.grace {
 			t.Errorf("grace(%v) = %v, want %v", c.ttl, got, c.grace)
 		}
-		if d := DefaultTimings(); c.ttl == d.LeaseTTL && enough(c.ttl) > c.ttl-d.Margin-d.StopBudget-d.RenewInterval {
+		if d := DefaultTimings(); c.ttl == d.LeaseTTL && minValidity(c.ttl) > c.ttl-d.Margin-d.StopBudget-d.RenewInterval {
 			t.Error("a healthy session has too little")
 		}
 	}

@@ -56,7 +56,7 @@ func deployGaps(t *testing.T, replacements, surge int, ephemeral bool, finish ti
 			cfg.Join = append(cfg.Join, c.Host(i))
 		}
 	}})
-	f := &troop{t: t, c: c}
+	f := &nodeFleet{t: t, c: c}
 	var running sync.WaitGroup
 	start := func(added ...int) {
 		live = append(live, added...)

@@ -16,9 +16,9 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// troop is real nodes, each of which takes part in the same groups. It is used
+// nodeFleet is real nodes, each of which takes part in the same groups. It is used
 // in a bubble.
-type troop struct {
+type nodeFleet struct {
 	t      *testing.T
 	c      *nodetest.Cluster
 	groups []coord.Group
@@ -29,10 +29,10 @@ type troop struct {
 	parts   sync.WaitGroup // Coordinators that run
 }
 
-// newTroop starts five voters and learners beside them.
-func newTroop(t *testing.T, nodes int, groups ...coord.Group) *troop {
+// newNodeFleet starts five voters and learners beside them.
+func newNodeFleet(t *testing.T, nodes int, groups ...coord.Group) *nodeFleet {
 	t.Helper()
-	f := &troop{t: t, c: nodetest.New(t, nodetest.Config{Nodes: 5, Seed: 30}), groups: groups, boots: map[int]int{}}
+	f := &nodeFleet{t: t, c: nodetest.New(t, nodetest.Config{Nodes: 5, Seed: 30}), groups: groups, boots: map[int]int{}}
 	f.c.WaitReady()
 	for f.c.Len() < nodes {
 		f.c.Add()
@@ -42,7 +42,7 @@ func newTroop(t *testing.T, nodes int, groups ...coord.Group) *troop {
 }
 
 // start starts a node that was stopped.
-func (f *troop) start(i int) {
+func (f *nodeFleet) start(i int) {
 	f.t.Helper()
 	f.c.Start(i)
 	f.c.WaitReady(i)
@@ -50,7 +50,7 @@ func (f *troop) start(i int) {
 }
 
 // stop has a node leave as at a deploy, and waits until its Coordinators have.
-func (f *troop) stop(i int) {
+func (f *nodeFleet) stop(i int) {
 	f.t.Helper()
 	if err := f.c.Stop(i); err != nil {
 		f.t.Errorf("node %d: %v", i, err)
@@ -58,15 +58,15 @@ func (f *troop) stop(i int) {
 }
 
 // crash kills a node.
-func (f *troop) crash(i int) {
+func (f *nodeFleet) crash(i int) {
 	f.watch.kill(f.who(i))
 	f.c.Crash(i)
 }
 
-func (f *troop) who(i int) string { return fmt.Sprintf("%02d.%d", i, f.boots[i]) }
+func (f *nodeFleet) who(i int) string { return fmt.Sprintf("%02d.%d", i, f.boots[i]) }
 
 // join has a node take part in all groups until it closes or leave is called.
-func (f *troop) join(i int) (leave func()) {
+func (f *nodeFleet) join(i int) (leave func()) {
 	f.t.Helper()
 	f.boots[i]++
 	who, n := f.who(i), f.c.Node(i)
@@ -94,7 +94,7 @@ func (f *troop) join(i int) (leave func()) {
 }
 
 // mark drains, undrains, cordons or uncordons a node's instance.
-func (f *troop) mark(i int, m *fsm.MarkInstance) {
+func (f *nodeFleet) mark(i int, m *fsm.MarkInstance) {
 	f.t.Helper()
 	via := f.c.WaitLeader()
 	m.InstanceId, m.By = f.c.Node(i).InstanceID(), "test"
@@ -109,7 +109,7 @@ func (f *troop) mark(i int, m *fsm.MarkInstance) {
 
 // loads are the numbers of workloads of a group by who runs them: "3×4 6×2" is
 // three for each of four and six for each of two.
-func (f *troop) loads(group string) string {
+func (f *nodeFleet) loads(group string) string {
 	sizes := map[int]int{}
 	for _, keys := range f.watch.byOwner() {
 		n := 0
@@ -131,7 +131,7 @@ func (f *troop) loads(group string) string {
 
 // gaps are the times between a run's end and the next run's start of the same
 // workload, in order of length.
-func (f *troop) gaps() (all []time.Duration) {
+func (f *nodeFleet) gaps() (all []time.Duration) {
 	f.watch.mu.Lock()
 	defer f.watch.mu.Unlock()
 	for _, runs := range f.watch.runs {
@@ -161,7 +161,7 @@ func TestFleet_Churn(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		const nodes, workloads = 30, 90
-		f := newTroop(t, nodes,
+		f := newNodeFleet(t, nodes,
 			coord.Group{Name: "balanced", Workloads: prefixed("b", workloads), Assigner: coord.Balanced{}, Rebalance: coord.RebalanceGraceful, MaxMoves: workloads},
 			coord.Group{Name: "primary", Workloads: prefixed("p", 10), Assigner: coord.Primary{}, Rebalance: coord.RebalanceGraceful},
 			coord.Group{Name: "sticky", Workloads: prefixed("s", workloads), Rebalance: coord.RebalanceGraceful},
@@ -228,7 +228,7 @@ func TestFleet_Churn(t *testing.T) {
 func TestFleet_PreparedDeploy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nodes, workloads = 4, 40
-		f := newTroop(t, nodes, coord.Group{Name: "g", Workloads: many(workloads), Rebalance: coord.RebalanceGraceful, MaxMoves: workloads})
+		f := newNodeFleet(t, nodes, coord.Group{Name: "g", Workloads: many(workloads), Rebalance: coord.RebalanceGraceful, MaxMoves: workloads})
 		f.prepare = func(ctx context.Context, _ coord.Workload) error {
 			select {
 			case <-time.After(2 * time.Second):
@@ -276,7 +276,7 @@ func TestFleet_Idle(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		const nodes, sessions, workloads = 5, 195, 1000
-		f := newTroop(t, nodes, coord.Group{Name: "g", Workloads: many(workloads), MaxMoves: workloads})
+		f := newNodeFleet(t, nodes, coord.Group{Name: "g", Workloads: many(workloads), MaxMoves: workloads})
 		for i := range nodes {
 			f.join(i)
 		}
@@ -360,16 +360,16 @@ func TestFleet_CrashOfOneOfTen(t *testing.T) {
 	const nodes, workloads, ttl = 10, 100, 10 * time.Second
 	for _, tc := range []struct {
 		name   string
-		victim func(f *troop) int
+		victim func(f *nodeFleet) int
 		bound  time.Duration // DESIGN 3, with 100 ms for commits
 	}{
-		{"a_learner", func(*troop) int { return nodes - 1 }, ttl + 100*time.Millisecond},
-		{"who_plans", func(*troop) int { return 0 }, ttl + 100*time.Millisecond},
-		{"who_leads", func(f *troop) int { return f.c.WaitLeader() }, 2*time.Second + ttl + 100*time.Millisecond},
+		{"a_learner", func(*nodeFleet) int { return nodes - 1 }, ttl + 100*time.Millisecond},
+		{"who_plans", func(*nodeFleet) int { return 0 }, ttl + 100*time.Millisecond},
+		{"who_leads", func(f *nodeFleet) int { return f.c.WaitLeader() }, 2*time.Second + ttl + 100*time.Millisecond},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newTroop(t, nodes, coord.Group{Name: "g", Workloads: many(workloads), MaxMoves: workloads})
+				f := newNodeFleet(t, nodes, coord.Group{Name: "g", Workloads: many(workloads), MaxMoves: workloads})
 				for leader := f.c.WaitLeader(); leader == 0; leader = f.c.WaitLeader() {
 					if err := f.c.Node(0).StepDown(f.c.Context(5*time.Second), ""); err != nil {
 						t.Fatal(err)
@@ -420,7 +420,7 @@ func TestFleet_RollingRestart(t *testing.T) {
 		for _, mode := range []string{"in_place", "surge_0", "surge_1"} {
 			t.Run(fmt.Sprintf("%d_%s", nodes, mode), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					f := &troop{t: t, c: nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 31}), boots: map[int]int{}}
+					f := &nodeFleet{t: t, c: nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 31}), boots: map[int]int{}}
 					for _, n := range sizes {
 						f.groups = append(f.groups, coord.Group{Name: fmt.Sprint("g", n), Workloads: many(n), Rebalance: coord.RebalanceGraceful})
 					}

@@ -33,11 +33,11 @@ type Planner struct {
 	running atomic.Bool
 
 	mu     sync.Mutex
-	groups map[string]*hosted
+	groups map[string]*hostedGroup
 }
 
-// hosted is a group for which this node queues.
-type hosted struct {
+// hostedGroup is a group for which this node queues.
+type hostedGroup struct {
 	planner *planner
 	cancel  context.CancelFunc
 	done    chan struct{}
@@ -57,7 +57,7 @@ func NewPlanner(c Cluster, options ...func(*PlannerConfig)) (*Planner, error) {
 		return nil, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: fmt.Sprintf("planner: %v", err)}
 	}
 	cfg.Logger = asynclog.Wrap(cfg.Logger)
-	return &Planner{c: c, cfg: cfg, groups: make(map[string]*hosted)}, nil
+	return &Planner{c: c, cfg: cfg, groups: make(map[string]*hostedGroup)}, nil
 }
 
 // Run plans until ctx ends or the node closes. It costs nothing while no group
@@ -70,8 +70,8 @@ func (p *Planner) Run(ctx context.Context) error {
 	defer asynclog.Flush(p.cfg.Logger)
 	wake, unwatch := p.c.Watch(fsm.GroupsTopic)
 	defer unwatch()
-	defer p.end()
-	since := p.survey()
+	defer p.stopAll()
+	since := p.reconcileAll()
 	for {
 		select {
 		case <-ctx.Done():
@@ -83,32 +83,32 @@ func (p *Planner) Run(ctx context.Context) error {
 		v := p.c.View()
 		events, whole := v.Events(since)
 		if !whole {
-			since = p.survey()
+			since = p.reconcileAll()
 			continue
 		}
 		since = fsm.AfterRevision(v.Revision())
 		for e := range events {
 			if e.Type == fsm.EventGroupUpdated {
-				p.consider(v, e.Key)
+				p.reconcile(v, e.Key)
 			}
 		}
 	}
 }
 
-// survey looks at all groups, and returns up to where the events are dealt with.
-func (p *Planner) survey() fsm.EventID {
+// reconcileAll looks at all groups, and returns up to where the events are dealt with.
+func (p *Planner) reconcileAll() fsm.EventID {
 	v := p.c.View()
 	for _, name := range p.names() {
-		p.consider(v, name)
+		p.reconcile(v, name)
 	}
 	for g := range v.Groups() {
-		p.consider(v, g.Name)
+		p.reconcile(v, g.Name)
 	}
 	return fsm.AfterRevision(v.Revision())
 }
 
-// consider begins, or ceases, to queue for planning a group.
-func (p *Planner) consider(v *fsm.View, group string) {
+// reconcile begins, or ceases, to queue for planning a group.
+func (p *Planner) reconcile(v *fsm.View, group string) {
 	g, known := v.Group(group)
 	self, live := v.Instance(p.c.InstanceID())
 	mine := known && !g.Embedded() && g.MemberCount() > 0 && g.Settings.Assigner != fsm.AssignCustom
@@ -119,7 +119,7 @@ func (p *Planner) consider(v *fsm.View, group string) {
 	switch {
 	case mine && h == nil:
 		ctx, cancel := context.WithCancel(context.Background())
-		h = &hosted{planner: newPlanner(p.c, group, nil, p.cfg.Planning, p.cfg.Logger.With(slog.String("group", group))), cancel: cancel, done: make(chan struct{})}
+		h = &hostedGroup{planner: newPlanner(p.c, group, nil, p.cfg.Planning, p.cfg.Logger.With(slog.String("group", group))), cancel: cancel, done: make(chan struct{})}
 		p.mu.Lock()
 		p.groups[group] = h
 		p.mu.Unlock()
@@ -136,7 +136,7 @@ func (p *Planner) consider(v *fsm.View, group string) {
 	}
 }
 
-func (p *Planner) hosted(group string) *hosted {
+func (p *Planner) hosted(group string) *hostedGroup {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.groups[group]
@@ -153,11 +153,11 @@ func (p *Planner) names() []string {
 	return names
 }
 
-// end gives all groups up, at once.
-func (p *Planner) end() {
+// stopAll gives all groups up, at once.
+func (p *Planner) stopAll() {
 	p.mu.Lock()
 	all := p.groups
-	p.groups = make(map[string]*hosted)
+	p.groups = make(map[string]*hostedGroup)
 	p.mu.Unlock()
 	for _, h := range all {
 		h.cancel()

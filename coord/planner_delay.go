@@ -9,8 +9,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// joinings notices that instances join.
-type joinings struct {
+// joinDebouncer notices that instances join.
+type joinDebouncer struct {
 	known  bool
 	newest uint64 // revision of the newest joining
 	first  time.Time
@@ -18,7 +18,7 @@ type joinings struct {
 }
 
 // settled returns until when others may be about to join, too.
-func (j *joinings) settled(g *fsm.Group, settle time.Duration, now time.Time) time.Time {
+func (j *joinDebouncer) settled(g *fsm.Group, settle time.Duration, now time.Time) time.Time {
 	newest := uint64(0)
 	for m := range g.Members() {
 		newest = max(newest, m.JoinedRevision)
@@ -42,76 +42,78 @@ func (j *joinings) settled(g *fsm.Group, settle time.Duration, now time.Time) ti
 	return j.until
 }
 
-// patience says which free workloads are to wait, and for how long. What was
+// assignDelay says which free workloads are to wait, and for how long. What was
 // seen first by another planner is waited for afresh: no two clocks are compared.
-type patience struct {
+type assignDelay struct {
 	cfg     Planning
 	view    *fsm.View
 	now     time.Time
 	settled time.Time
 	next    time.Time
-	seen    map[uint64]sighting // by the revision of what is waited for
+	seen    map[uint64]firstSeen // by the revision of what is waited for
 	used    map[uint64]bool
 }
 
-type sighting struct {
+type firstSeen struct {
 	at     time.Time
-	chance float64
+	jitter float64
 }
 
-func newPatience(cfg Planning) patience { return patience{cfg: cfg, seen: make(map[uint64]sighting)} }
+func newAssignDelay(cfg Planning) assignDelay {
+	return assignDelay{cfg: cfg, seen: make(map[uint64]firstSeen)}
+}
 
-func (p *patience) begin(v *fsm.View, now, settled time.Time) {
-	p.view, p.now, p.settled, p.next = v, now, settled, time.Time{}
-	p.used = make(map[uint64]bool)
+func (ad *assignDelay) begin(v *fsm.View, now, settled time.Time) {
+	ad.view, ad.now, ad.settled, ad.next = v, now, settled, time.Time{}
+	ad.used = make(map[uint64]bool)
 }
 
 // end returns when the first that waits has waited enough, zero for none.
-func (p *patience) end() time.Time {
-	maps.DeleteFunc(p.seen, func(revision uint64, _ sighting) bool { return !p.used[revision] })
-	return p.next
+func (ad *assignDelay) end() time.Time {
+	maps.DeleteFunc(ad.seen, func(revision uint64, _ firstSeen) bool { return !ad.used[revision] })
+	return ad.next
 }
 
-func (p *patience) first(revision uint64) sighting {
-	p.used[revision] = true
-	s, known := p.seen[revision]
+func (ad *assignDelay) first(revision uint64) firstSeen {
+	ad.used[revision] = true
+	s, known := ad.seen[revision]
 	if !known {
-		s = sighting{p.now, rand.Float64()}
-		p.seen[revision] = s
+		s = firstSeen{ad.now, rand.Float64()}
+		ad.seen[revision] = s
 	}
 	return s
 }
 
 // until tells whether that is yet to come, and notes it.
-func (p *patience) until(at time.Time) bool {
-	if !p.now.Before(at) {
+func (ad *assignDelay) until(at time.Time) bool {
+	if !ad.now.Before(at) {
 		return false
 	}
-	p.next = earliest(p.next, at)
+	ad.next = earliest(ad.next, at)
 	return true
 }
 
-func (p *patience) hold(w *fsm.Workload, d *draft) string {
-	back := d.members.returned(w.Last) != None
-	if (w.Last == nil || orphaned(w.Last.Reason) && !back) && p.until(p.settled) {
+func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
+	back := pi.members.returned(w.Last) != None
+	if (w.Last == nil || orphaned(w.Last.Reason) && !back) && ad.until(ad.settled) {
 		return "instances are joining just now"
 	}
 	// What somebody has had since it failed has waited already.
 	if f := w.Failure; f != nil && (w.Last == nil || w.Last.Revision <= f.Revision) {
-		s, tries := p.first(f.Revision), f.Count
-		if d.other(f.InstanceID, w.Spec) {
+		s, tries := ad.first(f.Revision), f.Count
+		if pi.hasAlternative(f.InstanceID, w.Spec) {
 			tries--
 		}
-		if p.until(s.at.Add(p.cfg.Backoff.Delay(tries, s.chance))) {
+		if ad.until(s.at.Add(ad.cfg.Backoff.Delay(tries, s.jitter))) {
 			return fmt.Sprintf("it failed %s, and is tried again after a while", times(f.Count))
 		}
 	}
 	if l := w.Last; l != nil && !l.Client && orphaned(l.Reason) && !back {
-		grace := p.cfg.RestartGrace
-		if s, live := p.view.NodeSession(l.NodeID); live && s.InstanceID != l.InstanceID && !s.Draining() && !s.Cordoned() {
+		grace := ad.cfg.RestartGrace
+		if s, live := ad.view.NodeSession(l.NodeID); live && s.InstanceID != l.InstanceID && !s.Draining() && !s.Cordoned() {
 			grace = max(grace, returnGrace)
 		}
-		if grace > 0 && p.until(p.first(l.Revision).at.Add(grace)) {
+		if grace > 0 && ad.until(ad.first(l.Revision).at.Add(grace)) {
 			return "its instance may come back"
 		}
 	}

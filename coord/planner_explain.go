@@ -48,8 +48,8 @@ type PlannedMove struct {
 	Later    bool   // beyond what may move at a time
 }
 
-// mostAdded bounds Change.Add.
-const mostAdded = 1000
+// maxAdded bounds Change.Add.
+const maxAdded = 1000
 
 // WhatIf returns what the group's planner would do after a change, or without
 // one now. own is the program's Assigner, for groups that are placed by a
@@ -60,32 +60,32 @@ const mostAdded = 1000
 // that is no member), fsm.ErrWrongState (placed by a function that is not
 // here), *AssignError.
 func WhatIf(v *fsm.View, group string, change Change, own Assigner) ([]PlannedMove, error) {
-	d, err := draftOf(v, group)
+	pi, err := planInputOf(v, group)
 	if err != nil {
 		return nil, err
 	}
-	if change.Add < 0 || change.Add > mostAdded {
-		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "add is %d: it must lie between 0 and %d", change.Add, mostAdded)
+	if change.Add < 0 || change.Add > maxAdded {
+		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "add is %d: it must lie between 0 and %d", change.Add, maxAdded)
 	}
 	for _, id := range change.Without {
-		i := d.members.at(id)
+		i := pi.members.at(id)
 		if i == None {
 			return nil, fsm.Errorf(fsm.CodeInvalidArgument, "the instance %s is no member of the group %s", id, group)
 		}
-		d.thinkAway(i)
+		pi.simulateDrain(i)
 	}
-	d.thinkOf(change.Add)
-	a, err := assignerFor(d.group.Settings, own)
+	pi.simulateJoins(change.Add)
+	a, err := assignerFor(pi.group.Settings, own)
 	if err != nil {
 		return nil, err
 	}
-	now, later, err := d.moves(a, MoveLimits{Most: d.group.Settings.MaxMoves, UnderWay: d.underWay})
+	now, later, err := pi.moves(a, MoveLimits{Most: pi.group.Settings.MaxMoves, UnderWay: pi.underWay})
 	if err != nil {
 		return nil, err
 	}
 	moves := make([]PlannedMove, 0, len(now)+len(later))
 	for i, m := range slices.Concat(now, later) {
-		p := PlannedMove{Workload: d.problem.Workloads[m.Workload].Key, From: d.id(m.From), To: d.id(m.To), Because: m.Because, Later: i >= len(now)}
+		p := PlannedMove{Workload: pi.problem.Workloads[m.Workload].Key, From: pi.id(m.From), To: pi.id(m.To), Because: m.Because, Later: i >= len(now)}
 		if slices.Contains(change.Without, p.From) {
 			p.Because = strings.Replace(p.Because, p.From+" drains", p.From+" is gone", 1)
 		}
@@ -94,33 +94,33 @@ func WhatIf(v *fsm.View, group string, change Change, own Assigner) ([]PlannedMo
 	return moves, nil
 }
 
-func draftOf(v *fsm.View, group string) (*draft, error) {
+func planInputOf(v *fsm.View, group string) (*planInput, error) {
 	g, ok := v.Group(group)
 	if !ok {
 		return nil, fsm.Errorf(fsm.CodeNotFound, "no group %s", group)
 	}
-	return newDraft(v, g, nil), nil
+	return newPlanInput(v, g, nil), nil
 }
 
-func (d *draft) id(i int) string {
+func (pi *planInput) id(i int) string {
 	if i == None {
 		return ""
 	}
-	return d.problem.Instances[i].ID
+	return pi.problem.Instances[i].ID
 }
 
-// thinkAway makes an instance one that has to give everything away.
-func (d *draft) thinkAway(i int) {
-	in := &d.problem.Instances[i]
+// simulateDrain makes an instance one that has to give everything away.
+func (pi *planInput) simulateDrain(i int) {
+	in := &pi.problem.Instances[i]
 	in.Eligible, in.Draining = false, true
 }
 
-// thinkOf adds instances.
-func (d *draft) thinkOf(n int) {
+// simulateJoins adds instances.
+func (pi *planInput) simulateJoins(n int) {
 	if n == 0 {
 		return
 	}
-	p := &d.problem
+	p := &pi.problem
 	last, known := uint64(0), len(p.Instances)
 	for _, in := range p.Instances {
 		last = max(last, in.JoinedRevision)
@@ -139,11 +139,11 @@ func (d *draft) thinkOf(n int) {
 // Errors: fsm.ErrNotFound for a group that is not there, and for a workload
 // that it does not want.
 func Why(v *fsm.View, group, workload string, own Assigner) (*Explanation, error) {
-	d, err := draftOf(v, group)
+	pi, err := planInputOf(v, group)
 	if err != nil {
 		return nil, err
 	}
-	w, ok := d.group.Workload(workload)
+	w, ok := pi.group.Workload(workload)
 	if !ok {
 		return nil, fsm.Errorf(fsm.CodeNotFound, "the group %s does not want a workload %s", group, workload)
 	}
@@ -151,30 +151,30 @@ func Why(v *fsm.View, group, workload string, own Assigner) (*Explanation, error
 	if w.Lease != nil && w.Lease.State != fsm.Barred {
 		e.Owner = w.Lease.Who.InstanceID
 	}
-	e.Instances = d.judge(&w)
-	say := func(format string, args ...any) { e.Because = append(e.Because, fmt.Sprintf(format, args...)) }
+	e.Instances = pi.eligibility(&w)
+	add := func(format string, args ...any) { e.Because = append(e.Because, fmt.Sprintf(format, args...)) }
 
 	if w.Pause != nil {
-		say("it is paused%s", markedBy(w.Pause))
+		add("it is paused%s", markedBy(w.Pause))
 	}
 	if w.Lease != nil {
-		saySomebodyHasIt(&w, say)
+		explainLease(&w, add)
 	} else {
-		d.sayNobodyHasIt(v, &w, e.Instances, say)
+		pi.explainUnowned(v, &w, e.Instances, add)
 	}
 	if w.Pin != nil {
-		d.sayPin(&w, say)
+		pi.explainPin(&w, add)
 	}
 	if f := w.Failure; f != nil {
-		say("it failed %s, last on %s: %s", times(f.Count), f.InstanceID, f.Error)
+		add("it failed %s, last on %s: %s", times(f.Count), f.InstanceID, f.Error)
 	}
 	if l := w.Last; l != nil {
-		say("before, %s had it, until revision %d (%s)", l.InstanceID, l.Revision, endOf(v, &w))
+		add("before, %s had it, until revision %d (%s)", l.InstanceID, l.Revision, endOf(v, &w))
 	}
-	if why := faultOfPlanner(v, group); why != "" {
-		say("the planner gives no new plan, so the last good one stays: %s", why)
+	if why := plannerError(v, group); why != "" {
+		add("the planner gives no new plan, so the last good one stays: %s", why)
 	} else {
-		d.sayAssigner(&w, own, say)
+		pi.explainAssigner(&w, own, add)
 	}
 	return e, nil
 }
@@ -208,7 +208,7 @@ func markedBy(m *fsm.Mark) string {
 	return s
 }
 
-func saySomebodyHasIt(w *fsm.Workload, say func(string, ...any)) {
+func explainLease(w *fsm.Workload, add func(string, ...any)) {
 	l := w.Lease
 	who, to := l.Who.InstanceID, l.Note.To
 	why := ""
@@ -221,108 +221,108 @@ func saySomebodyHasIt(w *fsm.Workload, say func(string, ...any)) {
 	}
 	switch {
 	case l.State == fsm.Barred:
-		say("nobody has it: its key is barred for a while")
+		add("nobody has it: its key is barred for a while")
 	case l.Stuck != nil:
-		say("%s was asked to stop it at revision %d, and the run does not return; it is started nowhere else until it has", who, l.ChangedRevision)
+		add("%s was asked to stop it at revision %d, and the run does not return; it is started nowhere else until it has", who, l.ChangedRevision)
 	case l.State == fsm.Revoked:
-		say("its lease was taken from %s%s; it passes on when that has surely stopped", who, why)
+		add("its lease was taken from %s%s; it passes on when that has surely stopped", who, why)
 	case l.State == fsm.Held && to != "":
-		say("%s has it and goes on while %s prepares to take it over%s", who, to, why)
+		add("%s has it and goes on while %s prepares to take it over%s", who, to, why)
 	case l.State == fsm.Held:
-		say("%s has it since revision %d, with token %d", who, l.AcquiredRevision, l.Token)
+		add("%s has it since revision %d, with token %d", who, l.AcquiredRevision, l.Token)
 	case to == who:
-		say("%s was asked to stop it and is to begin it anew%s", who, why)
+		add("%s was asked to stop it and is to begin it anew%s", who, why)
 	case to != "":
-		say("it moves from %s to %s%s: %s was asked to stop at revision %d and has not given it up yet", who, to, why, who, l.ChangedRevision)
+		add("it moves from %s to %s%s: %s was asked to stop at revision %d and has not given it up yet", who, to, why, who, l.ChangedRevision)
 	default:
-		say("%s was asked to stop it%s", who, why)
+		add("%s was asked to stop it%s", who, why)
 	}
 }
 
-func (d *draft) sayNobodyHasIt(v *fsm.View, w *fsm.Workload, members []Eligibility, say func(string, ...any)) {
+func (pi *planInput) explainUnowned(v *fsm.View, w *fsm.Workload, members []Eligibility, add func(string, ...any)) {
 	if w.Pause != nil {
 		return
 	}
-	can := slices.ContainsFunc(members, func(j Eligibility) bool { return j.Can })
-	planner, planned := v.Lease(fsm.PlannerKey(d.group.Name))
+	can := slices.ContainsFunc(members, func(e Eligibility) bool { return e.Can })
+	planner, planned := v.Lease(fsm.PlannerKey(pi.group.Name))
 	switch {
 	case v.Cluster().GrantBar > 0:
-		say("nobody has it: the cluster was recovered and grants nothing until a leader has served for %v", v.Cluster().GrantBar)
+		add("nobody has it: the cluster was recovered and grants nothing until a leader has served for %v", v.Cluster().GrantBar)
 	case len(members) == 0:
-		say("nobody has it: the group has no members")
+		add("nobody has it: the group has no members")
 	case !can:
-		say("nobody has it: no member can be given it now")
-	case !planned && !someone(d.group):
-		say("nobody has it: no instance can plan for the group")
+		add("nobody has it: no member can be given it now")
+	case !planned && !hasCandidate(pi.group):
+		add("nobody has it: no instance can plan for the group")
 	case !planned:
-		say("nobody has it, and nobody plans for the group at this moment")
+		add("nobody has it, and nobody plans for the group at this moment")
 	default:
-		say("nobody has it: the planner, %s, has yet to give it to somebody", planner.Who.InstanceID)
+		add("nobody has it: the planner, %s, has yet to give it to somebody", planner.Who.InstanceID)
 	}
 }
 
-func someone(g *fsm.Group) bool {
+func hasCandidate(g *fsm.Group) bool {
 	for range g.Candidates() {
 		return true
 	}
 	return false
 }
 
-func (d *draft) sayPin(w *fsm.Workload, say func(string, ...any)) {
-	i, to := d.members.pinOf(w.Pin), w.Pin.InstanceID
-	say("it is pinned to %s%s", to, markedBy(&w.Pin.Mark))
+func (pi *planInput) explainPin(w *fsm.Workload, add func(string, ...any)) {
+	i, to := pi.members.pinOf(w.Pin), w.Pin.InstanceID
+	add("it is pinned to %s%s", to, markedBy(&w.Pin.Mark))
 	if i == None {
-		say("%s is not there: until it is, or another instance of its node, others may have it", to)
+		add("%s is not there: until it is, or another instance of its node, others may have it", to)
 		return
 	}
-	if d.id(i) != to {
-		say("%s is the present instance of that node", d.id(i))
+	if pi.id(i) != to {
+		add("%s is the present instance of that node", pi.id(i))
 	}
-	if !d.problem.Instances[i].Eligible && (w.Lease == nil || w.Lease.Who.InstanceID != d.id(i)) {
-		say("%s takes nothing now: until it does, others may have it", d.id(i))
+	if !pi.problem.Instances[i].Eligible && (w.Lease == nil || w.Lease.Who.InstanceID != pi.id(i)) {
+		add("%s takes nothing now: until it does, others may have it", pi.id(i))
 	}
 }
 
-// sayAssigner tells what the assigner makes of the workload now.
-func (d *draft) sayAssigner(w *fsm.Workload, own Assigner, say func(string, ...any)) {
-	at := slices.IndexFunc(d.problem.Workloads, func(info WorkloadInfo) bool { return info.Key == w.Key })
+// explainAssigner tells what the assigner makes of the workload now.
+func (pi *planInput) explainAssigner(w *fsm.Workload, own Assigner, add func(string, ...any)) {
+	at := slices.IndexFunc(pi.problem.Workloads, func(info WorkloadInfo) bool { return info.Key == w.Key })
 	if at < 0 {
 		return
 	}
-	name := d.group.Settings.Assigner
-	a, err := assignerFor(d.group.Settings, own)
+	name := pi.group.Settings.Assigner
+	a, err := assignerFor(pi.group.Settings, own)
 	if err != nil {
 		return
 	}
-	now, later, err := d.moves(a, MoveLimits{Most: -1})
+	now, later, err := pi.moves(a, MoveLimits{Most: -1})
 	if err != nil {
-		say("the assigner %s gives no answer, so the last plan stays: %v", name, err)
+		add("the assigner %s gives no answer, so the last plan stays: %v", name, err)
 		return
 	}
 	for _, m := range slices.Concat(now, later) {
 		switch {
 		case m.Workload != at:
 		case m.To == None:
-			say("the assigner %s has nobody to give it to", name)
+			add("the assigner %s has nobody to give it to", name)
 			return
 		default:
-			say("the assigner %s would give it to %s: %s", name, d.id(m.To), m.Because)
+			add("the assigner %s would give it to %s: %s", name, pi.id(m.To), m.Because)
 			return
 		}
 	}
-	if to := d.bound[at]; to != None {
-		say("the assigner %s leaves it with %s, which has %s", name, d.id(to), d.loads().Describe(to))
+	if to := pi.owners[at]; to != None {
+		add("the assigner %s leaves it with %s, which has %s", name, pi.id(to), pi.loads().Describe(to))
 	}
 }
 
-// judge says of each member whether it could have the workload.
-func (d *draft) judge(w *fsm.Workload) []Eligibility {
-	table := d.loads()
+// eligibility says of each member whether it could have the workload.
+func (pi *planInput) eligibility(w *fsm.Workload) []Eligibility {
+	table := pi.loads()
 	var all []Eligibility
 	i := -1
-	for m, s := range d.group.Members() {
+	for m, s := range pi.group.Members() {
 		i++
-		j := Eligibility{InstanceID: s.InstanceID}
+		e := Eligibility{InstanceID: s.InstanceID}
 		owns := w.Lease != nil && w.Lease.Who.InstanceID == s.InstanceID && w.Lease.State != fsm.Barred
 		load := "it has " + table.Describe(i)
 		if m.Capacity > 0 {
@@ -330,30 +330,30 @@ func (d *draft) judge(w *fsm.Workload) []Eligibility {
 		}
 		switch {
 		case !m.Declares(w.Spec):
-			j.Because = "it did not declare it"
+			e.Because = "it did not declare it"
 		case s.Draining():
-			j.Because = "it drains" + markedBy(s.Drain)
+			e.Because = "it drains" + markedBy(s.Drain)
 		case s.Cordoned() && !owns:
-			j.Because = "it is cordoned" + markedBy(s.Cordon)
+			e.Because = "it is cordoned" + markedBy(s.Cordon)
 		case w.Pause != nil:
-			j.Because = "the workload is paused"
+			e.Because = "the workload is paused"
 		case owns:
-			j.Can, j.Because = true, "it is the owner; "+load
+			e.Can, e.Because = true, "it is the owner; "+load
 		case w.Successor() == s.InstanceID:
-			j.Can, j.Because = true, "it is the named successor; "+load
+			e.Can, e.Because = true, "it is the named successor; "+load
 		case w.Failure != nil && w.Failure.InstanceID == s.InstanceID:
-			j.Can, j.Because = true, "the workload failed here last, so others come first; "+load
+			e.Can, e.Because = true, "the workload failed here last, so others come first; "+load
 		default:
-			j.Can, j.Because = true, load
+			e.Can, e.Because = true, load
 		}
-		all = append(all, j)
+		all = append(all, e)
 	}
 	return all
 }
 
 // loads returns the load of each member according to the replicated state.
-func (d *draft) loads() *loads.Table {
-	p := &d.problem
+func (pi *planInput) loads() *loads.Table {
+	p := &pi.problem
 	weights := make([]float64, len(p.Workloads))
 	for w := range p.Workloads {
 		weights[w] = p.Workloads[w].Weight
@@ -362,5 +362,5 @@ func (d *draft) loads() *loads.Table {
 	for i, in := range p.Instances {
 		instances[i] = loads.Instance{ID: in.ID, Capacity: in.Capacity}
 	}
-	return loads.New(weights, instances, p.JoinOrder(), d.bound)
+	return loads.New(weights, instances, p.JoinOrder(), pi.owners)
 }

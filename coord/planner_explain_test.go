@@ -36,7 +36,7 @@ func why(t *testing.T, w *coordtest.World, workload string) (lines []string) {
 // Ensures that a placement is explained in every state of its workload; in a bubble.
 func TestWhy(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4"), Rebalance: coord.RebalanceGraceful})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4"), Rebalance: coord.RebalanceGraceful})
 		m.work = finishing(20 * time.Second)
 		a, b := m.join("a"), m.join("b")
 		settle()
@@ -84,7 +84,7 @@ func TestWhy(t *testing.T) {
 // What somebody who moved a workload said of it is told when it has moved.
 func TestWhy_Moved(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2")})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2")})
 		_, b := m.join("a"), m.join("b")
 		settle()
 		do(t, w, &fsm.MoveWorkload{Group: "g", Workload: "w1", ToInstance: b.InstanceID(), By: "op", Reason: "slow disk"})
@@ -95,7 +95,7 @@ func TestWhy_Moved(t *testing.T) {
 	})
 }
 
-func TestWhy_NobodyHasIt(t *testing.T) {
+func TestWhy_Unowned(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		do(t, w, &fsm.PutGroup{Group: "g", Settings: &fsm.GroupSettings{}, CatalogHash: putCatalog(t, w, "w1", "w2"), By: "op"})
 		equalLines(t, why(t, w, "w1"), "inactive >", "nobody has it: the group has no members")
@@ -111,7 +111,7 @@ func TestWhy_NobodyHasIt(t *testing.T) {
 // Ensures that what would move is told, and nothing moves.
 func TestWhatIf(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4", "w5", "w6")})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4", "w5", "w6")})
 		a, b := m.join("a"), m.join("b")
 		settle()
 		entries := w.Entries()

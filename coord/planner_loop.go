@@ -113,15 +113,15 @@ func (p *planner) state() PlannerStatus {
 // joined can plan, be a node.
 var errNotCandidate = errors.New("this instance may not plan for the group: it is no member of it")
 
-// candidacy is how long a planner that is granted its lease may not be one yet:
+// candidateGrace is how long a planner that is granted its lease may not be one yet:
 // its joining is under way.
-const candidacy = 2 * time.Second
+const candidateGrace = 2 * time.Second
 
 // work plans until the lease ends or the instance drains.
 func (p *planner) work(ctx context.Context, l *Lease) error {
 	wake, unwatch := p.c.Watch(fsm.GroupTopic(p.group))
 	defer unwatch()
-	t := newReign(p, l)
+	pl := newPlannerLoop(p, l)
 	p.set(func(s *PlannerStatus) { s.Leading, s.Token, s.Error = true, l.Token(), "" })
 	defer p.set(func(s *PlannerStatus) { s.Leading, s.Token, s.Waiting, s.Later, s.Error = false, 0, 0, 0, "" })
 	timer := time.NewTimer(0)
@@ -135,7 +135,7 @@ func (p *planner) work(ctx context.Context, l *Lease) error {
 		case <-wake:
 		case <-timer.C:
 		}
-		next, err := t.step(ctx)
+		next, err := pl.step(ctx)
 		if err != nil {
 			return err
 		}
@@ -149,105 +149,105 @@ func (p *planner) work(ctx context.Context, l *Lease) error {
 // Least and most time between two looks at a group that changes all the time:
 // five times what a look takes, so that planning takes a sixth of a core at most.
 const (
-	leastPause = 20 * time.Millisecond
-	mostPause  = time.Second
+	minPlanInterval = 20 * time.Millisecond
+	maxPlanInterval = time.Second
 )
 
-// reign is the planning under one grant; one goroutine owns it.
-type reign struct {
+// plannerLoop is the planning under one grant; one goroutine owns it.
+type plannerLoop struct {
 	*planner
 	lease *Lease
 	began time.Time
 
-	lookAt    time.Time // before that it does not look again
-	balanceAt time.Time // before that it does not balance again
-	joined    joinings
-	patience  patience
-	shunned   shunned
-	unsettled bool // there is no balance yet, whatever the inputs say
-	fault     fault
+	planAt       time.Time // before that it does not look again
+	balanceAt    time.Time // before that it does not balance again
+	joined       joinDebouncer
+	delay        assignDelay
+	failures     failureTracker
+	needsBalance bool // there is no balance yet, whatever the inputs say
+	fault        planFault
 }
 
-func newReign(p *planner, l *Lease) *reign {
-	return &reign{planner: p, lease: l, began: time.Now(), patience: newPatience(p.cfg), shunned: make(shunned)}
+func newPlannerLoop(p *planner, l *Lease) *plannerLoop {
+	return &plannerLoop{planner: p, lease: l, began: time.Now(), delay: newAssignDelay(p.cfg), failures: make(failureTracker)}
 }
 
 // step looks at the group and plans if there is a reason. It returns when it
 // must look again though nothing has changed; zero: not at all.
-func (t *reign) step(ctx context.Context) (next time.Time, err error) {
+func (pl *plannerLoop) step(ctx context.Context) (next time.Time, err error) {
 	now := time.Now()
-	if now.Before(t.lookAt) {
-		return t.lookAt, nil
+	if now.Before(pl.planAt) {
+		return pl.planAt, nil
 	}
-	v := t.c.View()
-	g, known := v.Group(t.group)
-	self, live := v.Session(t.lease.seat.session.id)
+	v := pl.c.View()
+	g, known := v.Group(pl.group)
+	self, live := v.Session(pl.lease.grant.session.id)
 	if !known || !live || !g.MayPlan(self) {
-		if now.Sub(t.began) < candidacy {
-			return t.began.Add(candidacy), nil
+		if now.Sub(pl.began) < candidateGrace {
+			return pl.began.Add(candidateGrace), nil
 		}
 		return time.Time{}, errNotCandidate
 	}
-	t.began = now.Add(-candidacy) // it is one now; when it ceases to be, it goes
+	pl.began = now.Add(-candidateGrace) // it is one now; when it ceases to be, it goes
 
-	next = t.plan(ctx, v, g, now)
-	if !next.IsZero() && next.Before(t.lookAt) {
-		next = t.lookAt
+	next = pl.plan(ctx, v, g, now)
+	if !next.IsZero() && next.Before(pl.planAt) {
+		next = pl.planAt
 	}
 	return next, nil
 }
 
 // plan makes a plan of the group as v shows it, and proposes it.
-func (t *reign) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now time.Time) (next time.Time) {
-	if t.fault.rests(now, g.Inputs) {
-		return t.fault.until
+func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now time.Time) (next time.Time) {
+	if pl.fault.backingOff(now, g.Inputs) {
+		return pl.fault.until
 	}
-	settled := t.joined.settled(g, t.cfg.Settle, now)
-	t.patience.begin(v, now, settled)
-	d := newDraft(v, g, t.patience.hold)
-	next = t.patience.end()
-	t.shunned.apply(d)
+	settled := pl.joined.settled(g, pl.cfg.Settle, now)
+	pl.delay.begin(v, now, settled)
+	pi := newPlanInput(v, g, pl.delay.reason)
+	next = pl.delay.end()
+	pl.failures.apply(pi)
 
 	// What an operator moved stays until something changes that balance
 	// depends on. What a failure moved has left its instance with too little.
-	t.unsettled = t.unsettled || d.astray > 0
-	seeks := g.Inputs != g.PlannedInputs || t.unsettled
+	pl.needsBalance = pl.needsBalance || pi.displaced > 0
+	seeks := g.Inputs != g.PlannedInputs || pl.needsBalance
 	limits := noBalance
-	if seeks && !now.Before(settled) && !now.Before(t.balanceAt) {
-		limits = MoveLimits{Most: g.Settings.MaxMoves, UnderWay: d.underWay}
+	if seeks && !now.Before(settled) && !now.Before(pl.balanceAt) {
+		limits = MoveLimits{Most: g.Settings.MaxMoves, UnderWay: pi.underWay}
 	}
-	assigner, err := assignerFor(g.Settings, t.assigner)
+	assigner, err := assignerFor(g.Settings, pl.assigner)
 	var moves, later []Move
 	if err == nil {
-		moves, later, err = d.moves(assigner, limits)
+		moves, later, err = pi.moves(assigner, limits)
 	}
 	if err != nil {
-		t.lookAt = now.Add(leastPause)
-		t.faulty(ctx, err, now, g.Inputs)
-		return earliest(next, t.fault.until)
+		pl.planAt = now.Add(minPlanInterval)
+		pl.reportFault(ctx, err, now, g.Inputs)
+		return earliest(next, pl.fault.until)
 	}
-	t.lookAt = time.Now().Add(min(max(leastPause, 5*time.Since(now)), mostPause))
-	t.well(ctx)
-	t.set(func(s *PlannerStatus) { s.Waiting, s.Later = len(d.waiting), len(later) })
+	pl.planAt = time.Now().Add(min(max(minPlanInterval, 5*time.Since(now)), maxPlanInterval))
+	pl.clearFault(ctx)
+	pl.set(func(s *PlannerStatus) { s.Waiting, s.Later = len(pi.waiting), len(later) })
 
 	whole := len(later) == 0 && !now.Before(settled)
 	marks := whole && g.Inputs != g.PlannedInputs
-	parts := proposals(g, d, t.lease.Token(), moves, !whole)
-	if len(parts[0].Assignments) > 0 || marks && !now.Before(t.balanceAt) {
-		if !t.propose(ctx, parts, now, g.Inputs) {
-			return earliest(next, now.Add(t.c.RenewInterval()/2))
+	parts := proposals(g, pi, pl.lease.Token(), moves, !whole)
+	if len(parts[0].Assignments) > 0 || marks && !now.Before(pl.balanceAt) {
+		if !pl.propose(ctx, parts, now, g.Inputs) {
+			return earliest(next, now.Add(pl.c.RenewInterval()/2))
 		}
 		if whole || slices.ContainsFunc(moves, func(m Move) bool { return m.Cause == CauseRebalance }) {
-			t.balanceAt = now.Add(t.cfg.CoolDown)
+			pl.balanceAt = now.Add(pl.cfg.CoolDown)
 		}
 		marks = false
 	}
-	t.unsettled = d.astray > 0 || t.unsettled && len(later) > 0
+	pl.needsBalance = pi.displaced > 0 || pl.needsBalance && len(later) > 0
 	if now.Before(settled) {
 		next = earliest(next, settled)
 	}
-	if seeks && (marks || len(later) > 0) && now.Before(t.balanceAt) {
-		next = earliest(next, t.balanceAt)
+	if seeks && (marks || len(later) > 0) && now.Before(pl.balanceAt) {
+		next = earliest(next, pl.balanceAt)
 	}
 	return next
 }
@@ -261,12 +261,12 @@ func earliest(a, b time.Time) time.Time {
 
 // propose proposes the parts of a plan, in order. A refusal is no fault: the
 // group has moved on, and its change wakes the planner.
-func (t *reign) propose(ctx context.Context, parts []*fsm.PlanGroup, now time.Time, inputs uint64) bool {
+func (pl *plannerLoop) propose(ctx context.Context, parts []*fsm.PlanGroup, now time.Time, inputs uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
 	placed := 0
 	for _, part := range parts {
-		res, err := t.c.Submit(ctx, part)
+		res, err := pl.c.Submit(ctx, part)
 		if err == nil {
 			err = fsm.ResultErr(res)
 		}
@@ -275,15 +275,15 @@ func (t *reign) propose(ctx context.Context, parts []*fsm.PlanGroup, now time.Ti
 			placed += int(res.Total)
 			continue
 		case errors.Is(err, fsm.ErrInvalidArgument):
-			t.faulty(ctx, err, now, inputs)
+			pl.reportFault(ctx, err, now, inputs)
 		default:
-			t.log.Debug("plan not applied; planning anew", slog.Any("error", err))
+			pl.log.Debug("plan not applied; planning anew", slog.Any("error", err))
 		}
 		return false
 	}
-	t.set(func(s *PlannerStatus) { s.Plans, s.Placed, s.Last = s.Plans+1, s.Placed+placed, now })
+	pl.set(func(s *PlannerStatus) { s.Plans, s.Placed, s.Last = s.Plans+1, s.Placed+placed, now })
 	if placed > 0 {
-		t.log.Info("group planned", slog.Int("placed", placed), slog.Uint64("inputs", inputs))
+		pl.log.Info("group planned", slog.Int("placed", placed), slog.Uint64("inputs", inputs))
 	}
 	return true
 }
@@ -296,17 +296,17 @@ const (
 )
 
 // record tells the cluster. Nothing depends on that.
-func (t *reign) record(ctx context.Context, outcome, detail string) {
+func (pl *plannerLoop) record(ctx context.Context, outcome, detail string) {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
-	if _, err := Record(ctx, t.c, Execution{Lease: t.lease, Outcome: outcome, Detail: detail}); err != nil {
-		t.log.Debug("not recorded", slog.String("outcome", outcome), slog.Any("error", err))
+	if _, err := Record(ctx, pl.c, Execution{Lease: pl.lease, Outcome: outcome, Detail: detail}); err != nil {
+		pl.log.Debug("not recorded", slog.String("outcome", outcome), slog.Any("error", err))
 	}
 }
 
-// faultOfPlanner is why the present planner of a group gives no new plan, "" if
+// plannerError is why the present planner of a group gives no new plan, "" if
 // it does.
-func faultOfPlanner(v *fsm.View, group string) (why string) {
+func plannerError(v *fsm.View, group string) (why string) {
 	key := fsm.PlannerKey(group)
 	l, planned := v.Lease(key)
 	job, known := v.Job(key)
@@ -321,54 +321,54 @@ func faultOfPlanner(v *fsm.View, group string) (why string) {
 	return why
 }
 
-// faulty says why there is no plan; it is said once for as long as it stays.
-func (t *reign) faulty(ctx context.Context, err error, now time.Time, inputs uint64) {
-	said := t.fault.text == err.Error()
-	t.fault.failed(err, now, inputs)
-	t.set(func(s *PlannerStatus) { s.Error = err.Error() })
-	if said {
+// reportFault says why there is no plan; it is said once for as long as it stays.
+func (pl *plannerLoop) reportFault(ctx context.Context, err error, now time.Time, inputs uint64) {
+	reported := pl.fault.text == err.Error()
+	pl.fault.failed(err, now, inputs)
+	pl.set(func(s *PlannerStatus) { s.Error = err.Error() })
+	if reported {
 		return
 	}
 	attrs := []any{slog.Any("error", err)}
 	if p, ok := errors.AsType[*PanicError](err); ok {
 		attrs = append(attrs, slog.String("stack", string(p.Stack)))
 	}
-	t.log.Error("no new plan: the last good one stays", attrs...)
-	t.record(ctx, outcomeNoPlan, err.Error())
+	pl.log.Error("no new plan: the last good one stays", attrs...)
+	pl.record(ctx, outcomeNoPlan, err.Error())
 }
 
-// well takes that back.
-func (t *reign) well(ctx context.Context) {
-	if t.fault.text == "" {
+// clearFault takes that back.
+func (pl *plannerLoop) clearFault(ctx context.Context) {
+	if pl.fault.text == "" {
 		return
 	}
-	t.fault = fault{}
-	t.set(func(s *PlannerStatus) { s.Error = "" })
-	t.log.Info("plans again")
-	t.record(ctx, outcomePlans, "")
+	pl.fault = planFault{}
+	pl.set(func(s *PlannerStatus) { s.Error = "" })
+	pl.log.Info("plans again")
+	pl.record(ctx, outcomePlans, "")
 }
 
-// fault is what keeps a planner from planning.
-type fault struct {
+// planFault is what keeps a planner from planning.
+type planFault struct {
 	text   string
 	inputs uint64
 	times  int
 	until  time.Time
 }
 
-func (f *fault) failed(err error, now time.Time, inputs uint64) {
+func (f *planFault) failed(err error, now time.Time, inputs uint64) {
 	f.text, f.inputs = err.Error(), inputs
 	f.times++
 	f.until = now.Add(Backoff{}.Delay(f.times, rand.Float64()))
 }
 
-// rests tells whether trying again would only repeat it.
-func (f *fault) rests(now time.Time, inputs uint64) bool {
+// backingOff tells whether trying again would only repeat it.
+func (f *planFault) backingOff(now time.Time, inputs uint64) bool {
 	return f.text != "" && f.inputs == inputs && now.Before(f.until)
 }
 
 // proposals are the commands of a plan: one, unless it is too large for that.
-func proposals(g *fsm.Group, d *draft, token uint64, moves []Move, more bool) []*fsm.PlanGroup {
+func proposals(g *fsm.Group, pi *planInput, token uint64, moves []Move, more bool) []*fsm.PlanGroup {
 	var parts []*fsm.PlanGroup
 	var instances, reasons map[string]uint32
 	size := 0
@@ -381,11 +381,11 @@ func proposals(g *fsm.Group, d *draft, token uint64, moves []Move, more bool) []
 		if m.To == None {
 			continue // the state tells its owner; whoever comes next gets it
 		}
-		if size > fsm.MaxCommandBytes*3/4 || len(reasons) >= mostReasons {
+		if size > fsm.MaxCommandBytes*3/4 || len(reasons) >= maxReasons {
 			begin()
 		}
 		part := parts[len(parts)-1]
-		key, id := d.problem.Workloads[m.Workload].Key, d.problem.Instances[m.To].ID
+		key, id := pi.problem.Workloads[m.Workload].Key, pi.problem.Instances[m.To].ID
 		i, known := instances[id]
 		if !known {
 			i = uint32(len(part.Instances))
@@ -408,8 +408,8 @@ func proposals(g *fsm.Group, d *draft, token uint64, moves []Move, more bool) []
 	return parts
 }
 
-// mostReasons is how many different ones a plan may give.
-const mostReasons = 500
+// maxReasons is how many different ones a plan may give.
+const maxReasons = 500
 
 // reasonOf is what the state keeps of why a workload moves: what many share.
 func reasonOf(m Move) string {

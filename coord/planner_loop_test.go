@@ -41,8 +41,8 @@ func pinOf(workload, instance string) *fsm.SetPin {
 }
 
 // planningOf is who plans for the group, and its status there.
-func planningOf(mates ...*mate) (who string, s coord.PlannerStatus) {
-	for _, a := range mates {
+func planningOf(members ...*member) (who string, s coord.PlannerStatus) {
+	for _, a := range members {
 		if st := a.co.Status().Planner; st.Leading {
 			who, s = a.name, st
 		}
@@ -57,11 +57,11 @@ func TestPlanner_TenThousand(t *testing.T) {
 		t.Skip("ten thousand workloads under the race detector take long; make test runs it without")
 	}
 	bubble(t, coordtest.Timing{Latency: time.Millisecond}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(10_000)})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(10_000)})
 		start, entries := time.Now(), w.Entries()
-		var mates []*mate
+		var members []*member
 		for _, name := range []string{"a", "b", "c"} {
-			mates = append(mates, m.join(name))
+			members = append(members, m.join(name))
 		}
 		for m.watch.count() != "a 3334, b 3333, c 3333" {
 			time.Sleep(50 * time.Millisecond)
@@ -80,10 +80,10 @@ func TestPlanner_TenThousand(t *testing.T) {
 		entries = w.Entries()
 		time.Sleep(10 * time.Minute)
 		equal(t, w.Entries()-entries, 0, "entries while nothing changes")
-		for _, a := range mates {
+		for _, a := range members {
 			a.stop()
 		}
-		for _, a := range mates {
+		for _, a := range members {
 			<-a.done
 		}
 		equal(t, w.View().LeaseCount(), 0, "leases left")
@@ -94,7 +94,7 @@ func TestPlanner_TenThousand(t *testing.T) {
 // Ensures that a large fleet costs nothing while nothing changes.
 func TestPlanner_IdleFleet(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(1000), MaxMoves: 1000})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(1000), MaxMoves: 1000})
 		for _, name := range []string{"a", "b", "c", "d", "e"} {
 			m.join(name)
 		}
@@ -120,14 +120,14 @@ func TestPlanner_IdleFleet(t *testing.T) {
 // else's work.
 func TestPlanner_CrashOfOneOfTen(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(100)})
-		var mates []*mate
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(100)})
+		var members []*member
 		for i := range 10 {
-			mates = append(mates, m.join(fmt.Sprintf("i%d", i)))
+			members = append(members, m.join(fmt.Sprintf("i%d", i)))
 		}
 		time.Sleep(time.Minute)
 		start := time.Now()
-		m.crash(mates[0]) // the first: it plans, too
+		m.crash(members[0]) // the first: it plans, too
 		await(func() bool { return !strings.Contains(m.watch.count(), "i0") && total(&m.watch) == 100 })
 		if d := time.Since(start); d < 8*time.Second || d > 10*time.Second {
 			t.Errorf("all run after %v, want T and no more", d)
@@ -163,7 +163,7 @@ func begun(o *observer, since time.Time) (n int) {
 // that what must move does not wait for it.
 func TestPlanner_MovesAreBounded(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(40), Rebalance: coord.RebalanceGraceful})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(40), Rebalance: coord.RebalanceGraceful})
 		m.work = finishing(3 * time.Second)
 		a := m.join("a")
 		settle()
@@ -218,7 +218,7 @@ func TestPlanner_Prepare(t *testing.T) {
 	}
 	t.Run("well", func(t *testing.T) {
 		bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-			m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}, prepare(2*time.Second, nil))
+			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}, prepare(2*time.Second, nil))
 			a := m.join("a")
 			b := m.join("b")
 			settle()
@@ -239,7 +239,7 @@ func TestPlanner_Prepare(t *testing.T) {
 	t.Run("failing", func(t *testing.T) {
 		bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 			var fails atomic.Bool
-			m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(4), MaxMoves: 4}, prepare(0, &fails))
+			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(4), MaxMoves: 4}, prepare(0, &fails))
 			m.join("a")
 			settle()
 			fails.Store(true)
@@ -255,7 +255,7 @@ func TestPlanner_Prepare(t *testing.T) {
 	})
 	t.Run("taken back", func(t *testing.T) {
 		bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-			m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}, prepare(time.Minute, nil))
+			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}, prepare(time.Minute, nil))
 			a := m.join("a")
 			b := m.join("b")
 			time.Sleep(2 * time.Minute)
@@ -273,7 +273,7 @@ func TestPlanner_Prepare(t *testing.T) {
 	t.Run("forgotten", func(t *testing.T) {
 		bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 			var tr trace
-			m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}, prepare(0, nil))
+			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}, prepare(0, nil))
 			forget := func(name string) func(*coord.CoordinatorConfig) {
 				return func(c *coord.CoordinatorConfig) {
 					c.Forget = func(x coord.Workload) {
@@ -296,7 +296,7 @@ func TestPlanner_Prepare(t *testing.T) {
 	})
 	t.Run("too slow", func(t *testing.T) {
 		bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-			m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), MaxMoves: 2})
+			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), MaxMoves: 2})
 			m.joinWith("a", m.group)
 			settle()
 			m.joinWith("b", m.group, prepare(time.Hour, nil), func(c *coord.CoordinatorConfig) { c.PrepareTimeout = 10 * time.Second })
@@ -315,7 +315,7 @@ func TestPlanner_Prepare(t *testing.T) {
 // less often, and that nobody else notices.
 func TestPlanner_FailingWorkload(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(4)}, planning(coord.Planning{Backoff: coord.Backoff{Jitter: -1}}))
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(4)}, planning(coord.Planning{Backoff: coord.Backoff{Jitter: -1}}))
 		var broken atomic.Bool
 		broken.Store(true)
 		m.work = func(ctx context.Context, _ string, x coord.Workload, _ *coord.Lease) error {
@@ -355,7 +355,7 @@ func TestPlanner_FailingWorkload(t *testing.T) {
 // and that one that fails everywhere is tried everywhere again.
 func TestPlanner_FailingInstances(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4")}, planning(coord.Planning{Backoff: coord.Backoff{Jitter: -1}}))
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4")}, planning(coord.Planning{Backoff: coord.Backoff{Jitter: -1}}))
 		var all atomic.Bool
 		all.Store(true)
 		m.work = func(ctx context.Context, who string, x coord.Workload, _ *coord.Lease) error {
@@ -390,7 +390,7 @@ func TestPlanner_FailingInstances(t *testing.T) {
 // nothing else has changed.
 func TestPlanner_EvenAfterFailure(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4")}, planning(coord.Planning{Backoff: coord.Backoff{Jitter: -1}}))
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4")}, planning(coord.Planning{Backoff: coord.Backoff{Jitter: -1}}))
 		broken := make(chan struct{})
 		m.work = func(ctx context.Context, who string, x coord.Workload, _ *coord.Lease) error {
 			if x.Key == "w1" && who == "a" {
@@ -415,7 +415,7 @@ func TestPlanner_EvenAfterFailure(t *testing.T) {
 // when its owner dies.
 func TestPlanner_OldFailuresDelayNoTakeOver(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1")}, planning(coord.Planning{Backoff: coord.Backoff{Initial: 20 * time.Second, Jitter: -1}}))
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1")}, planning(coord.Planning{Backoff: coord.Backoff{Initial: 20 * time.Second, Jitter: -1}}))
 		var runs atomic.Int32
 		m.work = func(ctx context.Context, _ string, _ coord.Workload, _ *coord.Lease) error {
 			if runs.Add(1) <= 2 {
@@ -438,7 +438,7 @@ func TestPlanner_OldFailuresDelayNoTakeOver(t *testing.T) {
 // Ensures that pins and pauses do as they say, and end when they run out.
 func TestPlanner_PinsAndPauses(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4")})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4")})
 		a, b := m.join("a"), m.join("b")
 		settle()
 		equal(t, m.watch.running(), "a: w1 w3 | b: w2 w4", "runs")
@@ -474,7 +474,7 @@ func TestPlanner_RestartGrace(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-				m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(9)}, planning(coord.Planning{RestartGrace: c.grace}))
+				m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(9)}, planning(coord.Planning{RestartGrace: c.grace}))
 				m.join("a")
 				b := m.join("b")
 				m.join("c")
@@ -495,9 +495,9 @@ func TestPlanner_RestartGrace(t *testing.T) {
 }
 
 // Ensures that nothing waits for a former owner that has come back and takes nothing.
-func TestPlanner_CordonedComesBack(t *testing.T) {
+func TestPlanner_CordonedOwnerReturns(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(6)}, planning(coord.Planning{RestartGrace: time.Minute}))
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(6)}, planning(coord.Planning{RestartGrace: time.Minute}))
 		m.join("a")
 		b := m.join("b")
 		m.join("c")
@@ -529,7 +529,7 @@ func TestPlanner_FaultyAssigner(t *testing.T) {
 			}
 			return coord.Sticky{}.Assign(p)
 		})
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(4), Assigner: faulty, MaxMoves: 4})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(4), Assigner: faulty, MaxMoves: 4})
 		a := m.join("a")
 		settle()
 		mode.Store("panics")
@@ -559,9 +559,9 @@ func TestPlanner_FaultyAssigner(t *testing.T) {
 }
 
 // Ensures that what an operator moved stays, until something changes.
-func TestPlanner_LeavesAnOperatorsMoves(t *testing.T) {
+func TestPlanner_KeepsOperatorMoves(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4")})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4")})
 		m.join("a")
 		b := m.join("b")
 		settle()
@@ -574,7 +574,7 @@ func TestPlanner_LeavesAnOperatorsMoves(t *testing.T) {
 // Ensures that instances with different catalogs get what they declared.
 func TestPlanner_RollingDeploy(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("old", "w1", "w2")})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("old", "w1", "w2")})
 		next := settings(m.group, func(g *coord.Group) { g.Workloads = works("new", "w1", "w2") })
 		a := m.join("a")
 		settle()

@@ -13,7 +13,7 @@ import (
 
 // Ensures that groups whose members all came over the API are planned for by the
 // nodes, and left to the first Coordinator that joins.
-func TestPlanner_GroupsOfTheAPI(t *testing.T) {
+func TestPlanner_APIOnlyGroups(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		var all sync.WaitGroup
@@ -42,7 +42,7 @@ func TestPlanner_GroupsOfTheAPI(t *testing.T) {
 		}
 		equal(t, leading, 1, "who plan")
 
-		m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4", "w5", "w6")})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4", "w5", "w6")})
 		c := m.join("c")
 		settle()
 		for _, h := range hosts {

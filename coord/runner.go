@@ -137,20 +137,20 @@ func (c RunnerConfig) withDefaults(cl Cluster, key string) RunnerConfig {
 // Runner runs a function in exactly one of all processes that run a Runner of
 // the same key. It is safe for concurrent use.
 type Runner struct {
-	c       Cluster
-	key     string
-	work    Func
-	cfg     RunnerConfig
-	err     error // what is wrong with the configuration
-	events  relay
-	standby standby
-	aside   sync.WaitGroup // what is told to the cluster beside the run
-	planned bool           // a planner grants the key, nobody queues for it
+	c          Cluster
+	key        string
+	work       Func
+	cfg        RunnerConfig
+	err        error // what is wrong with the configuration
+	events     hookQueue
+	preparer   preparer
+	background sync.WaitGroup // what is told to the cluster beside the run
+	planned    bool           // a planner grants the key, nobody queues for it
 	// graceful tells whether a run whose lease moves may finish first.
 	graceful func() bool
-	// patient tells whether a run that is to be drained waits for who is next to
+	// waitsForHandover tells whether a run that is to be drained waits for who is next to
 	// get ready; nil: it doesn't.
-	patient func() bool
+	waitsForHandover func() bool
 
 	mu      sync.Mutex
 	running bool
@@ -193,7 +193,7 @@ func newRunner(c Cluster, key string, work Func, cfg RunnerConfig) *Runner {
 	r.graceful = func() bool { return r.cfg.Rebalance == RebalanceGraceful }
 	r.status.Name = r.cfg.Name
 	r.events.log = r.cfg.Logger.With(slog.String("runner", r.cfg.Name), slog.String("key", key))
-	r.standby = standby{prepare: r.cfg.Prepare, log: &r.events}
+	r.preparer = preparer{prepare: r.cfg.Prepare, log: &r.events}
 	return r
 }
 
@@ -227,22 +227,22 @@ func (r *Runner) Run(ctx context.Context) error {
 	r.running = true
 	r.mu.Unlock()
 
-	lo := lookoutFor(r.c)
-	defer lo.leave()
+	mon := monitorFor(r.c)
+	defer mon.unref()
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
-	r.standby.ctx = life
-	r.events.tell(slog.LevelInfo, "runner starts", nil, slog.String("instance", r.c.InstanceID()))
+	r.preparer.ctx = life
+	r.events.emit(slog.LevelInfo, "runner starts", nil, slog.String("instance", r.c.InstanceID()))
 
-	err := r.loop(ctx, lo)
+	err := r.loop(ctx, mon)
 
 	end()
-	r.standby.work.Wait()
-	r.aside.Wait()
-	r.standby.spent()
+	r.preparer.work.Wait()
+	r.background.Wait()
+	r.preparer.reset()
 	r.set(func(s *Status) { s.State, s.Token = StateStopped, 0 })
 	stopped := r.cfg.Hooks.Stopped
-	r.events.tell(slog.LevelInfo, "runner stopped", hook(stopped != nil, func() { stopped(err) }))
-	r.events.drained()
+	r.events.emit(slog.LevelInfo, "runner stopped", hook(stopped != nil, func() { stopped(err) }))
+	r.events.flush()
 	asynclog.Flush(r.events.log)
 	r.mu.Lock()
 	r.running = false
@@ -251,38 +251,38 @@ func (r *Runner) Run(ctx context.Context) error {
 }
 
 // loop is the life of the Runner: wait, hold, and what follows from it.
-func (r *Runner) loop(ctx context.Context, lo *lookout) error {
+func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
 	failures := 0
 	for {
 		if ctx.Err() != nil {
 			return nil
 		}
-		if cause := lo.refresh(); cause != nil {
+		if cause := mon.refresh(); cause != nil {
 			if !errors.Is(cause, ErrDrained) || !r.cfg.Drain.Resume {
 				return nil
 			}
 			r.set(func(s *Status) { s.State = StateSuspended })
-			if !r.undrained(ctx, lo) {
+			if !r.awaitUndrain(ctx, mon) {
 				return nil
 			}
 			continue
 		}
-		seat, err := r.seek(ctx, lo)
+		g, err := r.acquire(ctx, mon)
 		if err != nil {
-			if ctx.Err() == nil && lo.refresh() == nil {
-				r.events.tell(slog.LevelWarn, "can't queue for the lease; trying again", nil, slog.Any("error", err))
-				r.wait(ctx, lo, r.c.RenewInterval()/2)
+			if ctx.Err() == nil && mon.refresh() == nil {
+				r.events.emit(slog.LevelWarn, "can't queue for the lease; trying again", nil, slog.Any("error", err))
+				r.wait(ctx, mon, r.c.RenewInterval()/2)
 			}
 			continue
 		}
 
-		end := r.hold(ctx, lo, seat)
+		end := r.hold(ctx, mon, g)
 		switch {
 		case end.completed && r.cfg.Restart != RestartAlways:
 			return nil
-		case end.hindered != nil:
-			r.events.tell(slog.LevelWarn, "can't begin a run; queues again", nil, slog.Any("error", end.hindered))
-			r.wait(ctx, lo, r.c.RenewInterval()/2)
+		case end.beginErr != nil:
+			r.events.emit(slog.LevelWarn, "can't begin a run; queues again", nil, slog.Any("error", end.beginErr))
+			r.wait(ctx, mon, r.c.RenewInterval()/2)
 			continue
 		}
 		if end.ranWell {
@@ -298,38 +298,38 @@ func (r *Runner) loop(ctx context.Context, lo *lookout) error {
 		}
 		delay := r.cfg.Backoff.Delay(failures, rand.Float64())
 		r.failed(end.failure, failures, delay)
-		r.wait(ctx, lo, delay)
+		r.wait(ctx, mon, delay)
 	}
 }
 
-func (r *Runner) seek(ctx context.Context, lo *lookout) (*seat, error) {
+func (r *Runner) acquire(ctx context.Context, mon *sessionMonitor) (*grant, error) {
 	r.set(func(s *Status) { s.State, s.Token = StateWaiting, 0 })
-	s := &seeker{lo: lo, key: r.key, kind: "runner", wait: true, lockDelay: r.cfg.LockDelay}
-	s.cleaning = func(leave func()) { leave() }
+	a := &acquirer{monitor: mon, key: r.key, kind: "runner", wait: true, lockDelay: r.cfg.LockDelay}
+	a.runCleanup = func(leave func()) { leave() }
 	if r.cfg.Prepare != nil {
-		s.next = r.standby.begin
+		a.onFirstInLine = r.preparer.begin
 	}
-	seat, err := s.seek(ctx)
+	g, err := a.acquire(ctx)
 	if err == nil {
-		seat.asked.end()
+		g.acquireCtx.end()
 	}
-	return seat, err
+	return g, err
 }
 
 // wait waits for d, less when ctx ends or the instance halts.
-func (r *Runner) wait(ctx context.Context, lo *lookout, d time.Duration) {
-	until := within(ctx, lo.halted())
+func (r *Runner) wait(ctx context.Context, mon *sessionMonitor, d time.Duration) {
+	until := within(ctx, mon.halted())
 	defer until.end()
 	_ = pause(until, d)
 }
 
-// undrained waits until the instance may take work again; false when ctx ends
+// awaitUndrain waits until the instance may take work again; false when ctx ends
 // or the node closes first.
-func (r *Runner) undrained(ctx context.Context, lo *lookout) bool {
+func (r *Runner) awaitUndrain(ctx context.Context, mon *sessionMonitor) bool {
 	wake, unwatch := r.c.Watch(fsm.InstanceTopic(r.c.InstanceID()))
 	defer unwatch()
 	for {
-		switch cause := lo.refresh(); {
+		switch cause := mon.refresh(); {
 		case cause == nil:
 			return true
 		case errors.Is(cause, ErrShutDown):
@@ -345,8 +345,8 @@ func (r *Runner) undrained(ctx context.Context, lo *lookout) bool {
 }
 
 // hook returns f if there is a hook to be called, nil if not.
-func hook(there bool, f func()) func() {
-	if there {
+func hook(set bool, f func()) func() {
+	if set {
 		return f
 	}
 	return nil

@@ -49,14 +49,14 @@ func (d DrainConfig) Validate() error {
 
 // requestDrain asks d, if there is one, on a goroutine of its own: a
 // RequestDrain that hangs or panics changes nothing about the drain.
-func requestDrain(d Drainable, log *relay) {
+func requestDrain(d Drainable, log *hookQueue) {
 	if d == nil {
 		return
 	}
 	go func() {
 		defer func() {
 			if v := recover(); v != nil {
-				log.tell(slog.LevelError, "RequestDrain panicked", nil, slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
+				log.emit(slog.LevelError, "RequestDrain panicked", nil, slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
 			}
 		}()
 		d.RequestDrain()

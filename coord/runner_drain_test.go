@@ -58,8 +58,8 @@ func (j *job) run(ctx context.Context, _ *coord.Lease) error {
 	}
 }
 
-var drainRows = []row{
-	{name: "028_stop_lets_the_run_finish_and_renews_meanwhile", test: func(t *testing.T, w *coordtest.World) {
+var drainCases = []testCase{
+	{name: "stop_lets_the_run_finish_and_renews_meanwhile", test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		var tr, did trace // hooks run beside the work, in an order of their own
 		j := &job{tr: &did, takes: 25 * time.Second}
@@ -82,7 +82,7 @@ var drainRows = []row{
 		equalLines(t, did.all(), "RequestDrain", "finished")
 		equal(t, l.Release(t.Context()), nil, "release")
 	}},
-	{name: "029_a_run_that_ignores_the_drain_is_cancelled_at_the_timeout", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_run_that_ignores_the_drain_is_cancelled_at_the_timeout", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var tr trace
 		ra := run(t, coord.NewRunner(a, "k", untilDone, traced(&tr)))
@@ -93,7 +93,7 @@ var drainRows = []row{
 		equal(t, a.Calls("Release"), 1, "releases")
 		equalLines(t, tr.all(), "acquired", "started 1", "stopping: shut down", "returned: shut down", "released: <nil>", "stopped: <nil>")
 	}},
-	{name: "030_RequestDrain_once_before_any_cancel", test: func(t *testing.T, w *coordtest.World) {
+	{name: "RequestDrain_once_before_any_cancel", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var tr trace
 		j := &job{tr: &tr, takes: time.Hour}
@@ -107,7 +107,7 @@ var drainRows = []row{
 		equal(t, ra.stop(), nil, "Run")
 		equalLines(t, tr.all(), "RequestDrain", "cancelled: instance drained")
 	}},
-	{name: "031_on_a_draining_instance_nothing_is_acquired", test: func(t *testing.T, w *coordtest.World) {
+	{name: "on_a_draining_instance_nothing_is_acquired", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		if err := w.Drain(a.InstanceID()); err != nil {
 			t.Fatal(err)
@@ -118,7 +118,7 @@ var drainRows = []row{
 		equalLines(t, tr.all(), "stopped: <nil>")
 		equal(t, a.Calls("Acquire"), 0, "acquires sent")
 	}},
-	{name: "032_drain_while_waiting_ends_the_runner_without_a_run", test: func(t *testing.T, w *coordtest.World) {
+	{name: "drain_while_waiting_ends_the_runner_without_a_run", test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		l, _ := coord.Acquire(t.Context(), a, "k", coord.Try())
 		var tr trace
@@ -134,7 +134,7 @@ var drainRows = []row{
 		equal(t, l.Release(t.Context()), nil, "release")
 		equal(t, holder(w, "k"), "", "holder")
 	}},
-	{name: "033_an_outside_drain_is_noticed_at_once", test: func(t *testing.T, w *coordtest.World) {
+	{name: "an_outside_drain_is_noticed_at_once", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var tr, did trace
 		j := &job{tr: &did}
@@ -149,7 +149,7 @@ var drainRows = []row{
 		equalLines(t, tr.all(), "acquired", "started 1", "stopping: instance drained", "returned: <nil>", "released: <nil>", "stopped: <nil>")
 		equalLines(t, did.all(), "RequestDrain", "finished")
 	}},
-	{name: "034_loss_during_a_drain_cancels_and_ends_the_runner", test: func(t *testing.T, w *coordtest.World) {
+	{name: "loss_during_a_drain_cancels_and_ends_the_runner", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var tr, did trace
 		j := &job{tr: &did, takes: time.Hour}
@@ -165,7 +165,7 @@ var drainRows = []row{
 			"returned: lease lost", "released: no_quorum: no leader was reached in time", "stopped: <nil>")
 		equalLines(t, did.all(), "RequestDrain", "cancelled: lease lost")
 	}},
-	{name: "035_order_at_stop", test: func(t *testing.T, w *coordtest.World) {
+	{name: "order_at_stop", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var tr, did trace
 		a.Fault(func(op coordtest.Op) coordtest.Fault {
@@ -185,7 +185,7 @@ var drainRows = []row{
 		equalLines(t, did.all(), "work is over", "release sent, 1 run outstanding")
 		equal(t, len(a.Runs()), 0, "runs outstanding")
 	}},
-	{name: "036_the_release_is_not_cancelled_by_the_shutdown", test: func(t *testing.T, w *coordtest.World) {
+	{name: "the_release_is_not_cancelled_by_the_shutdown", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		ra := run(t, coord.NewRunner(a, "k", func(ctx context.Context, _ *coord.Lease) error { <-ctx.Done(); return nil },
 			func(c *coord.RunnerConfig) { c.Drain.Timeout = 100 * time.Millisecond }))
@@ -198,7 +198,7 @@ var drainRows = []row{
 		at(t, start, 3*time.Second, "Run returned")
 		equal(t, holder(w, "k"), "", "holder")
 	}},
-	{name: "045_a_panicking_RequestDrain_skips_nothing", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_panicking_RequestDrain_skips_nothing", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var tr, did trace
 		ra := run(t, coord.NewRunner(a, "k", untilDone, traced(&tr, func(c *coord.RunnerConfig) {
@@ -213,7 +213,7 @@ var drainRows = []row{
 		equalLines(t, tr.all()[2:], "stopping: shut down", "returned: shut down", "released: <nil>", "stopped: <nil>")
 		equalLines(t, did.all(), "RequestDrain")
 	}},
-	{name: "047_drain_time_is_monotonic", test: func(t *testing.T, _ *coordtest.World) {
+	{name: "drain_time_is_monotonic", test: func(t *testing.T, _ *coordtest.World) {
 		// Timers and differences of time.Now are monotonic; what could make them
 		// otherwise is stripping the reading or going through wall-clock numbers.
 		source := regexp.MustCompile(`^[a-z]+\.go$`)
@@ -235,3 +235,5 @@ var drainRows = []row{
 		}
 	}},
 }
+
+func TestRunner_Drain(t *testing.T) { runCases(t, drainCases) }

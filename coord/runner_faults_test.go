@@ -16,22 +16,22 @@ import (
 	"github.com/miwnode/miwnode/coord/coordtest"
 )
 
-var seeds = flag.Int("seeds", 60, "seeds of TestTorture")
+var seeds = flag.Int("seeds", 60, "seeds of TestRunner_RandomFaults")
 
 // Ensures that whatever goes wrong, in whatever order, no two runs of a key
 // overlap, tokens grow, and somebody runs when all is well again.
-func TestTorture(t *testing.T) {
+func TestRunner_RandomFaults(t *testing.T) {
 	for seed := range uint64(*seeds / scale) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			bubble(t, coordtest.Timing{Latency: time.Millisecond}, func(t *testing.T, w *coordtest.World) {
-				(&torment{t: t, w: w, rng: rand.New(rand.NewPCG(seed, 1))}).run()
+				(&faultRun{t: t, w: w, rng: rand.New(rand.NewPCG(seed, 1))}).run()
 			})
 		})
 	}
 }
 
-// torment is one seed. Its own goroutine uses rng; the work draws from luck.
-type torment struct {
+// faultRun is one seed. Its own goroutine uses rng; the work draws from workRand.
+type faultRun struct {
 	t   *testing.T
 	w   *coordtest.World
 	rng *rand.Rand
@@ -55,7 +55,7 @@ type life struct {
 }
 
 // kill ends the process, as kill -9 does.
-func (tm *torment) kill(l *life) {
+func (tm *faultRun) kill(l *life) {
 	l.once.Do(func() {
 		tm.o.kill(l.name)
 		close(l.dead)
@@ -64,7 +64,7 @@ func (tm *torment) kill(l *life) {
 	})
 }
 
-func (tm *torment) start(slot int) {
+func (tm *faultRun) start(slot int) {
 	tm.mu.Lock()
 	tm.lives++
 	l := &life{name: fmt.Sprint("i", tm.lives), dead: make(chan struct{})}
@@ -74,17 +74,17 @@ func (tm *torment) start(slot int) {
 	l.cancel = cancel
 	tm.slots[slot] = l
 	for _, key := range []string{"x", "y"} {
-		luck := rand.New(rand.NewPCG(tm.rng.Uint64(), 2))
-		r := coord.NewRunner(l.c, key, func(ctx context.Context, lease *coord.Lease) error { return tm.work(ctx, l, lease, luck) },
+		workRand := rand.New(rand.NewPCG(tm.rng.Uint64(), 2))
+		r := coord.NewRunner(l.c, key, func(ctx context.Context, lease *coord.Lease) error { return tm.work(ctx, l, lease, workRand) },
 			func(c *coord.RunnerConfig) {
 				c.Backoff = coord.Backoff{Initial: 200 * time.Millisecond, Max: 2 * time.Second}
 				c.Drain.Timeout, c.Drain.KillTimeout, c.Drain.Resume = 3*time.Second, 2*time.Second, true
-				c.LockDelay = time.Duration(luck.IntN(2)) * time.Second
-				c.Rebalance = coord.Rebalance(luck.IntN(2))
-				if luck.IntN(2) == 0 {
+				c.LockDelay = time.Duration(workRand.IntN(2)) * time.Second
+				c.Rebalance = coord.Rebalance(workRand.IntN(2))
+				if workRand.IntN(2) == 0 {
 					c.Prepare = func(ctx context.Context) error {
 						select {
-						case <-time.After(time.Duration(luck.IntN(3000)) * time.Millisecond):
+						case <-time.After(time.Duration(workRand.IntN(3000)) * time.Millisecond):
 							return nil
 						case <-ctx.Done():
 							return ctx.Err()
@@ -99,12 +99,12 @@ func (tm *torment) start(slot int) {
 }
 
 // work is one run: it ends by itself, fails, obeys, dawdles or hangs.
-func (tm *torment) work(ctx context.Context, l *life, lease *coord.Lease, luck *rand.Rand) error {
+func (tm *faultRun) work(ctx context.Context, l *life, lease *coord.Lease, workRand *rand.Rand) error {
 	defer tm.o.enter(l.name, lease)()
 	tm.mu.Lock()
 	calm := tm.calm
 	tm.mu.Unlock()
-	fate := luck.IntN(10)
+	fate := workRand.IntN(10)
 	if calm {
 		fate = 9
 	}
@@ -115,14 +115,14 @@ func (tm *torment) work(ctx context.Context, l *life, lease *coord.Lease, luck *
 		panic(errWork)
 	case 2, 3:
 		select {
-		case <-time.After(time.Duration(luck.IntN(5000)) * time.Millisecond):
+		case <-time.After(time.Duration(workRand.IntN(5000)) * time.Millisecond):
 		case <-ctx.Done():
 		case <-l.dead:
 		}
 		return nil
 	case 4: // hangs, for ever or a while
 		select {
-		case <-time.After(time.Duration(luck.IntN(60)) * time.Second):
+		case <-time.After(time.Duration(workRand.IntN(60)) * time.Second):
 		case <-l.dead:
 		}
 		return nil
@@ -133,7 +133,7 @@ func (tm *torment) work(ctx context.Context, l *life, lease *coord.Lease, luck *
 			return nil
 		}
 		select {
-		case <-time.After(time.Duration(luck.IntN(1500)) * time.Millisecond):
+		case <-time.After(time.Duration(workRand.IntN(1500)) * time.Millisecond):
 		case <-l.dead:
 		}
 		return errors.New("late")
@@ -146,7 +146,7 @@ func (tm *torment) work(ctx context.Context, l *life, lease *coord.Lease, luck *
 	return nil
 }
 
-func (tm *torment) run() {
+func (tm *faultRun) run() {
 	for slot := range tm.slots {
 		tm.start(slot)
 	}
@@ -241,7 +241,7 @@ func (tm *torment) run() {
 }
 
 // describe says who holds and who waits for the key, and what the Runners do.
-func (tm *torment) describe(key string) string {
+func (tm *faultRun) describe(key string) string {
 	var b strings.Builder
 	v := tm.w.View()
 	if l, ok := v.Lease(key); ok {
@@ -263,7 +263,7 @@ func (tm *torment) describe(key string) string {
 }
 
 // revive starts a new process for each that has ended.
-func (tm *torment) revive() {
+func (tm *faultRun) revive() {
 	for slot, l := range tm.slots {
 		select {
 		case <-l.dead:

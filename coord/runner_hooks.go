@@ -37,9 +37,9 @@ type Hooks struct {
 	Stopped func(err error)
 }
 
-// relay runs what it is given in order, one at a time, on a goroutine of its
+// hookQueue runs what it is given in order, one at a time, on a goroutine of its
 // own that lives while there is something to run. Giving never blocks.
-type relay struct {
+type hookQueue struct {
 	log *slog.Logger
 
 	mu      sync.Mutex
@@ -47,55 +47,55 @@ type relay struct {
 	running chan struct{} // closed when the goroutine ends, nil when there is none
 }
 
-func (r *relay) post(f func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.queue = append(r.queue, f)
-	if r.running == nil {
-		r.running = make(chan struct{})
-		go r.run(r.running)
+func (q *hookQueue) post(f func()) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.queue = append(q.queue, f)
+	if q.running == nil {
+		q.running = make(chan struct{})
+		go q.run(q.running)
 	}
 }
 
-func (r *relay) run(done chan<- struct{}) {
+func (q *hookQueue) run(done chan<- struct{}) {
 	defer close(done)
 	for {
-		r.mu.Lock()
-		if len(r.queue) == 0 {
-			r.queue, r.running = nil, nil
-			r.mu.Unlock()
+		q.mu.Lock()
+		if len(q.queue) == 0 {
+			q.queue, q.running = nil, nil
+			q.mu.Unlock()
 			return
 		}
-		f := r.queue[0]
-		r.queue = r.queue[1:]
-		r.mu.Unlock()
-		r.call(f)
+		f := q.queue[0]
+		q.queue = q.queue[1:]
+		q.mu.Unlock()
+		q.call(f)
 	}
 }
 
-func (r *relay) call(f func()) {
+func (q *hookQueue) call(f func()) {
 	defer func() {
 		if v := recover(); v != nil {
-			r.log.Error("a hook panicked", slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
+			q.log.Error("a hook panicked", slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
 		}
 	}()
 	f()
 }
 
-// drained waits until everything posted so far has run.
-func (r *relay) drained() {
-	r.mu.Lock()
-	running := r.running
-	r.mu.Unlock()
+// flush waits until everything posted so far has run.
+func (q *hookQueue) flush() {
+	q.mu.Lock()
+	running := q.running
+	q.mu.Unlock()
 	if running != nil {
 		<-running
 	}
 }
 
-// tell logs a line and posts its hook, if there is one.
-func (r *relay) tell(level slog.Level, msg string, hook func(), attrs ...slog.Attr) {
-	r.log.LogAttrs(context.Background(), level, msg, attrs...)
+// emit logs a line and posts its hook, if there is one.
+func (q *hookQueue) emit(level slog.Level, msg string, hook func(), attrs ...slog.Attr) {
+	q.log.LogAttrs(context.Background(), level, msg, attrs...)
 	if hook != nil {
-		r.post(hook)
+		q.post(hook)
 	}
 }

@@ -25,8 +25,8 @@ func traced(tr *trace, more ...func(*coord.RunnerConfig)) func(*coord.RunnerConf
 	}
 }
 
-var runnerRows = []row{
-	{name: "024_refused_the_lease_it_never_runs", test: func(t *testing.T, w *coordtest.World) {
+var lifecycleCases = []testCase{
+	{name: "never_runs_without_the_lease", test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		l, _ := coord.Acquire(t.Context(), a, "k", coord.Try())
 		var o observer
@@ -40,7 +40,7 @@ var runnerRows = []row{
 		synctest.Wait()
 		equal(t, holder(w, "k"), "", "holder")
 	}},
-	{name: "025_runs_only_after_a_grant", test: func(t *testing.T, w *coordtest.World) {
+	{name: "runs_only_after_a_grant", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		w.LoseQuorum()
 		var tr trace
@@ -52,7 +52,7 @@ var runnerRows = []row{
 		equalLines(t, tr.all(), "acquired", "started 1")
 		equal(t, ra.stop(), nil, "Run")
 	}},
-	{name: "026_the_lease_is_renewed_while_it_runs", test: func(t *testing.T, w *coordtest.World) {
+	{name: "the_lease_is_renewed_while_it_runs", test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		var o observer
 		ra := run(t, coord.NewRunner(a, "k", noted(&o, "a")))
@@ -63,7 +63,7 @@ var runnerRows = []row{
 		equal(t, rb.stop(), nil, "Run")
 		o.check(t)
 	}},
-	{name: "027_loss_cancels_the_run_and_the_runner_wins_again", test: func(t *testing.T, w *coordtest.World) {
+	{name: "loss_cancels_the_run_and_the_runner_wins_again", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var o observer
 		var tr trace
@@ -83,7 +83,7 @@ var runnerRows = []row{
 		equal(t, ra.stop(), nil, "Run")
 		o.check(t)
 	}},
-	{name: "037_a_nil_return_keeps_the_lease_and_runs_again", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_nil_return_keeps_the_lease_and_runs_again", test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		var starts []time.Time
 		var tokens []uint64
@@ -106,7 +106,7 @@ var runnerRows = []row{
 		equal(t, len(o.of("k")), 0, "runs elsewhere")
 		equal(t, a.Calls("Acquire"), 1, "acquires sent")
 	}},
-	{name: "038_restart_policies", test: func(t *testing.T, w *coordtest.World) {
+	{name: "restart_policies", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		steady := func(c *coord.RunnerConfig) {
 			c.Backoff = coord.Backoff{Initial: time.Second, Jitter: -1, Max: 4 * time.Second}
@@ -143,7 +143,7 @@ var runnerRows = []row{
 		at(t, start, 3*time.Second, "capped ended")
 		equal(t, w.View().LeaseCount(), 0, "leases left")
 	}},
-	{name: "039_an_error_hands_over_at_once_and_yields", test: func(t *testing.T, w *coordtest.World) {
+	{name: "an_error_hands_over_at_once_and_yields", test: func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		var o observer
 		broken := make(chan struct{})
@@ -168,7 +168,7 @@ var runnerRows = []row{
 		equal(t, ra.stop(), nil, "Run")
 		o.check(t)
 	}},
-	{name: "040_a_panic_is_an_error", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_panic_is_an_error", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		never := func(c *coord.RunnerConfig) { c.Restart = coord.RestartNever }
 		err := coord.NewRunner(a, "k", func(context.Context, *coord.Lease) error { panic("boom") }, never).Run(t.Context())
@@ -183,7 +183,7 @@ var runnerRows = []row{
 		equal(t, w.View().LeaseCount(), 0, "leases left")
 		equal(t, len(a.Runs())+a.Claims(), 0, "runs and claims left")
 	}},
-	{name: "041_a_failing_workload_touches_no_other", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_failing_workload_touches_no_other", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var o observer
 		good := run(t, coord.NewRunner(a, "good", noted(&o, "a")))
@@ -197,7 +197,7 @@ var runnerRows = []row{
 		equal(t, bad.stop(), nil, "Run")
 		equal(t, good.stop(), nil, "Run")
 	}},
-	{name: "042_a_store_error_never_stops_a_run_that_is_trusted", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_store_error_never_stops_a_run_that_is_trusted", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var o observer
 		ra := run(t, coord.NewRunner(a, "k", noted(&o, "a")))
@@ -224,7 +224,7 @@ var runnerRows = []row{
 		equal(t, ra.stop(), nil, "Run")
 		o.check(t)
 	}},
-	{name: "043_a_failing_hook_stops_nothing", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_failing_hook_stops_nothing", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var runs atomic.Int64
 		ra := run(t, coord.NewRunner(a, "k", func(ctx context.Context, _ *coord.Lease) error {
@@ -247,7 +247,7 @@ var runnerRows = []row{
 		equal(t, ra.stop(), nil, "Run")
 		equal(t, w.View().LeaseCount(), 0, "leases left")
 	}},
-	{name: "044_what_hinders_the_queueing_is_tried_again", test: func(t *testing.T, w *coordtest.World) {
+	{name: "queueing_errors_are_retried", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		tries := 0
 		a.Fault(func(coordtest.Op) coordtest.Fault {
@@ -266,7 +266,7 @@ var runnerRows = []row{
 		time.Sleep(2 * time.Second)
 		equal(t, w.View().LeaseCount(), 0, "leases left")
 	}},
-	{name: "046_failing_while_the_lease_is_lost_still_releases", test: func(t *testing.T, w *coordtest.World) {
+	{name: "failing_while_the_lease_is_lost_still_releases", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		ra := run(t, coord.NewRunner(a, "k", func(ctx context.Context, _ *coord.Lease) error {
 			<-ctx.Done()
@@ -281,3 +281,5 @@ var runnerRows = []row{
 		equal(t, ra.stop(), nil, "Run")
 	}},
 }
+
+func TestRunner_Lifecycle(t *testing.T) { runCases(t, lifecycleCases) }

@@ -7,11 +7,11 @@ import (
 	"sync"
 )
 
-// standby is the Prepare of a Runner: called when the Runner is next in line,
+// preparer is the Prepare of a Runner: called when the Runner is next in line,
 // or else under the new grant; once for each grant.
-type standby struct {
+type preparer struct {
 	prepare func(context.Context) error
-	log     *relay
+	log     *hookQueue
 
 	mu     sync.Mutex
 	ctx    context.Context // of the Runner's Run
@@ -23,7 +23,7 @@ type standby struct {
 
 // begin starts the call if none is under way or done. A call that failed is
 // not made again before the key is granted.
-func (s *standby) begin() {
+func (s *preparer) begin() {
 	if s.prepare == nil {
 		return
 	}
@@ -35,7 +35,7 @@ func (s *standby) begin() {
 	s.launch()
 }
 
-func (s *standby) launch() {
+func (s *preparer) launch() {
 	done := make(chan struct{})
 	s.done, s.err, s.failed = done, nil, false
 	ctx := s.ctx
@@ -50,7 +50,7 @@ func (s *standby) launch() {
 			defer s.mu.Unlock()
 			s.err, s.failed = err, err != nil
 			if err != nil && ctx.Err() == nil {
-				s.log.tell(slog.LevelWarn, "Prepare failed", nil, slog.Any("error", err))
+				s.log.emit(slog.LevelWarn, "Prepare failed", nil, slog.Any("error", err))
 			}
 		}()
 		err = s.prepare(ctx)
@@ -59,7 +59,7 @@ func (s *standby) launch() {
 
 // await returns once the Prepare for the present grant has been made; the next
 // await of the same grant finds it made.
-func (s *standby) await(ctx context.Context) error {
+func (s *preparer) await(ctx context.Context) error {
 	if s.prepare == nil {
 		return nil
 	}
@@ -67,7 +67,7 @@ func (s *standby) await(ctx context.Context) error {
 }
 
 // call starts the call unless one is under way or went well; done is closed at its end.
-func (s *standby) call() (done <-chan struct{}) {
+func (s *preparer) call() (done <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.done == nil || s.failed {
@@ -77,7 +77,7 @@ func (s *standby) call() (done <-chan struct{}) {
 }
 
 // outcome waits for the end of a call.
-func (s *standby) outcome(ctx context.Context, done <-chan struct{}) error {
+func (s *preparer) outcome(ctx context.Context, done <-chan struct{}) error {
 	select {
 	case <-done:
 	case <-ctx.Done():
@@ -88,8 +88,8 @@ func (s *standby) outcome(ctx context.Context, done <-chan struct{}) error {
 	return s.err
 }
 
-// spent forgets a Prepare that was made: the grant it was made for is over.
-func (s *standby) spent() {
+// reset forgets a Prepare that was made: the grant it was made for is over.
+func (s *preparer) reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.done == nil {

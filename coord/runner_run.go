@@ -69,22 +69,22 @@ func (e *run) do() {
 // prepare does everything that must be done before the function is called: it
 // returns with the slot of the key taken, and the lease trusted.
 func (e *run) prepare() error {
-	if err := e.r.standby.await(e.ctx); err != nil && e.ctx.Err() == nil {
+	if err := e.r.preparer.await(e.ctx); err != nil && e.ctx.Err() == nil {
 		return fmt.Errorf("prepare: %w", err)
 	}
-	c, p := e.lease.c, e.lease.seat
-	id, err := c.Begin(e.ctx, p.key, p.token)
+	c, g := e.lease.c, e.lease.grant
+	id, err := c.Begin(e.ctx, g.key, g.token)
 	if err == nil {
 		e.id.Store(id)
-		err = p.session.secure(e.ctx)
+		err = g.session.ensureValid(e.ctx)
 	}
 	if e.ctx.Err() != nil {
 		return errAborted
 	}
 	if err != nil {
-		return fmt.Errorf("%w: %w", errHindered, err)
+		return fmt.Errorf("%w: %w", errBeginFailed, err)
 	}
-	if st, _ := p.look(c.View()); st == revoked || st == gone {
+	if st, _ := g.status(c.View()); st == revoked || st == gone {
 		return errAborted // whoever watches over the lease sees it, too
 	}
 	return nil
@@ -119,8 +119,8 @@ func (e *run) abort() bool {
 
 func (e *run) wasEntered() bool { return e.phase.Load() == entered }
 
-// hangs tells whether the function was called and has not returned.
-func (e *run) hangs() bool {
+// inProgress tells whether the function was called and has not returned.
+func (e *run) inProgress() bool {
 	select {
 	case <-e.done:
 		return false

@@ -14,8 +14,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-var stopRows = []row{
-	{name: "059_shutdown_waits_for_all_at_once_and_is_bounded", test: func(t *testing.T, w *coordtest.World) {
+var shutdownCases = []testCase{
+	{name: "shutdown_waits_for_all_at_once_and_is_bounded", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		ctx, cancel := context.WithCancel(t.Context())
 		var all sync.WaitGroup
@@ -68,7 +68,7 @@ var stopRows = []row{
 		equal(t, ra.stop(), nil, "Run")
 		equal(t, w.View().LeaseCount(), 0, "leases left")
 	}},
-	{name: "060_a_run_is_outstanding_until_its_lease_is_released", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_run_is_outstanding_until_its_lease_is_released", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var did trace
 		a.Fault(func(op coordtest.Op) coordtest.Fault {
@@ -87,7 +87,7 @@ var stopRows = []row{
 		equal(t, did.count("0 outstanding"), 0, "releases after the node was told that all had returned")
 		equal(t, len(a.Runs())+a.Claims(), 0, "runs and claims left")
 	}},
-	{name: "061_the_session_is_renewed_while_runs_drain", test: func(t *testing.T, w *coordtest.World) {
+	{name: "the_session_is_renewed_while_runs_drain", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		release := make(chan struct{})
 		ra := run(t, coord.NewRunner(a, "k", func(context.Context, *coord.Lease) error { <-release; return nil }))
@@ -98,7 +98,7 @@ var stopRows = []row{
 		close(release)
 		equal(t, ra.stop(), nil, "Run")
 	}},
-	{name: "078_a_drainable_is_made_for_each_run", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_drainable_is_made_for_each_run", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var did trace
 		j := &job{tr: &did}
@@ -122,7 +122,7 @@ var stopRows = []row{
 		equal(t, ra.r.Status().Runs, 4, "runs")
 		equal(t, ra.stop(), nil, "Run")
 	}},
-	{name: "079_several_runners_coexist_and_missing_parts_fail_early", test: func(t *testing.T, w *coordtest.World) {
+	{name: "several_runners_coexist_and_missing_parts_fail_early", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var o observer
 		// Two of one key in one process exclude each other as strangers do.
@@ -157,7 +157,7 @@ var stopRows = []row{
 		wantErr(t, running.Run(t.Context()), coord.ErrRunning)
 		equal(t, rb.stop(), nil, "Run")
 	}},
-	{name: "080_a_runner_needs_nothing_beside_its_node", test: func(t *testing.T, w *coordtest.World) {
+	{name: "a_runner_needs_nothing_beside_its_node", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var o observer
 		ra := run(t, coord.NewRunner(a, "k", noted(&o, "a")))
@@ -165,7 +165,7 @@ var stopRows = []row{
 		equal(t, len(o.of("k")), 1, "runs in an hour: the node renews")
 		equal(t, ra.stop(), nil, "Run")
 	}},
-	{name: "082_any_cluster_will_do", test: func(t *testing.T, w *coordtest.World) {
+	{name: "works_with_any_Cluster_implementation", test: func(t *testing.T, w *coordtest.World) {
 		// The package is used here without a node; that it imports none is held
 		// by the test of the import directions.
 		var c coord.Cluster = struct{ *coordtest.Instance }{w.Join("a")}
@@ -176,3 +176,5 @@ var stopRows = []row{
 		equal(t, l.Release(t.Context()), nil, "release")
 	}},
 }
+
+func TestRunner_Shutdown(t *testing.T) { runCases(t, shutdownCases) }

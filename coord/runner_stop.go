@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// overseer takes a grant through the steps by which it ends:
+// stopController takes a grant through the steps by which it ends:
 //
 //	told   the work is asked to finish (Lease.Draining); the drain timeout runs
 //	cut    the context is cancelled; the kill timeout runs
@@ -19,17 +19,17 @@ import (
 //	forced the lease may pass on now: the process ends, or that is reported
 //
 // A loss skips the first step. One goroutine owns it and calls next.
-type overseer struct {
-	lo    *lookout
-	lease *Lease
-	stuck StuckConfig
-	log   *slog.Logger
+type stopController struct {
+	monitor *sessionMonitor
+	lease   *Lease
+	stuck   StuckConfig
+	log     *slog.Logger
 
 	drainTimeout, killTimeout time.Duration
 	graceful                  func() bool // a transfer tells first, instead of cutting
-	// patient tells whether a drain is to wait for the next owner to get ready;
+	// waitsForHandover tells whether a drain is to wait for the next owner to get ready;
 	// nil: none is.
-	patient func() bool
+	waitsForHandover func() bool
 
 	wake  <-chan struct{} // of the grant
 	halt  context.Context // of the instance
@@ -38,38 +38,38 @@ type overseer struct {
 	drain <-chan time.Time
 	kill  <-chan time.Time
 	force <-chan time.Time
-	handing
-	status overseen
-	on     overseerEvents
+	handoverWait
+	state stopState
+	on    stopCallbacks
 }
 
-// overseen is how far the grant has come.
-type overseen struct {
-	cause   error // why it ends, nil while it does not
-	told    time.Time
-	isCut   bool
-	isStuck bool
-	isLost  bool // somebody else may get the key without this process releasing it
-	forced  bool
+// stopState is how far the grant has come.
+type stopState struct {
+	cause       error // why it ends, nil while it does not
+	requestedAt time.Time
+	isCancelled bool
+	isStuck     bool
+	isLost      bool // somebody else may get the key without this process releasing it
+	forced      bool
 }
 
-// handing is a drain that waits for the next owner to get ready. The drain
+// handoverWait is a drain that waits for the next owner to get ready. The drain
 // timeout runs meanwhile.
-type handing struct {
-	because  error            // nil: none waits
-	nominate <-chan time.Time // until then nobody need be named
-	ask      <-chan time.Time // the work is told then, whoever is ready
+type handoverWait struct {
+	handoverCause     error            // nil: none waits
+	successorDeadline <-chan time.Time // until then nobody need be named
+	handoverDeadline  <-chan time.Time // the work is told then, whoever is ready
 }
 
-// nomination is how long a drain waits for the planner to name who is next.
-const nomination = time.Second
+// successorTimeout is how long a drain waits for the planner to name who is next.
+const successorTimeout = time.Second
 
-// overseerEvents are called by next; all must be set and none may block.
-type overseerEvents struct {
-	told  func(cause error) // once, when the work is first told, by whichever step
-	cut   func(cause error) // once, when the context ends
-	lost  func(cause error) // once, when the grant ends whatever this process does
-	stuck func(StuckRun)    // once a minute from the kill timeout on, and when forced
+// stopCallbacks are called by next; all must be set and none may block.
+type stopCallbacks struct {
+	stopping  func(cause error) // once, when the work is first told, by whichever step
+	cancelled func(cause error) // once, when the context ends
+	lost      func(cause error) // once, when the grant ends whatever this process does
+	stuck     func(StuckRun)    // once a minute from the kill timeout on, and when forced
 	// stack returns a func that says where the work of now hangs; it may be
 	// called by another goroutine.
 	stack func() func() string
@@ -77,86 +77,86 @@ type overseerEvents struct {
 	busy  func() bool   // work may be running
 }
 
-// stuckAgain is how often stuck work is reported.
-const stuckAgain = time.Minute
+// stuckReportInterval is how often stuck work is reported.
+const stuckReportInterval = time.Minute
 
 // begin prepares the overseer; unwatch must be called.
-func (o *overseer) begin() (unwatch func()) {
-	p := o.lease.seat
-	o.wake, unwatch = o.lo.c.Watch(fsm.GrantTopic(p.key, p.session.id, p.holder))
-	o.halt = o.lo.halted()
-	o.lost, o.ended = p.session.ending.Done(), p.session.ended
+func (sc *stopController) begin() (unwatch func()) {
+	g := sc.lease.grant
+	sc.wake, unwatch = sc.monitor.c.Watch(fsm.GrantTopic(g.key, g.session.id, g.holder))
+	sc.halt = sc.monitor.halted()
+	sc.lost, sc.ended = g.session.ending.Done(), g.session.ended
 	return unwatch
 }
 
-// happening is what next returned for.
-type happening uint8
+// stopEvent is what next returned for.
+type stopEvent uint8
 
 const (
-	nothing happening = iota // one of the overseer's own steps
+	handled stopEvent = iota // one of the overseer's own steps
 	workDone
-	stopAsked
-	restDone
+	stopRequested
+	restartDue
 )
 
 // next waits for one thing to happen and deals with what is its own.
-func (o *overseer) next(done, stop <-chan struct{}, rest <-chan time.Time) happening {
+func (sc *stopController) next(done, stop <-chan struct{}, restart <-chan time.Time) stopEvent {
 	// What ends the lease outranks whatever else is ready.
 	select {
-	case <-o.ended:
-		o.mustStop()
-		return nothing
-	case <-o.lost:
-		o.lose(ErrLost)
-		return nothing
+	case <-sc.ended:
+		sc.forceStop()
+		return handled
+	case <-sc.lost:
+		sc.lose(ErrLost)
+		return handled
 	default:
 	}
 	// A stop comes next: what the group makes of it is no news.
 	select {
 	case <-stop:
-		return stopAsked
+		return stopRequested
 	default:
 	}
 	select {
 	case <-done:
 		return workDone
 	case <-stop:
-		return stopAsked
-	case <-rest:
-		return restDone
-	case <-o.wake:
-		o.check()
-	case <-o.lost:
-		o.lose(ErrLost)
-	case <-o.ended:
-		o.mustStop()
-	case <-haltOf(o.halt):
-		o.drained(context.Cause(o.halt))
-	case <-o.nominate:
-		o.nominate = nil
-		o.check()
-	case <-o.ask:
-		if o.drains() {
-			o.tell(o.because)
+		return stopRequested
+	case <-restart:
+		return restartDue
+	case <-sc.wake:
+		sc.check()
+	case <-sc.lost:
+		sc.lose(ErrLost)
+	case <-sc.ended:
+		sc.forceStop()
+	case <-doneOrNil(sc.halt):
+		sc.beginDrain(context.Cause(sc.halt))
+	case <-sc.successorDeadline:
+		sc.successorDeadline = nil
+		sc.check()
+	case <-sc.handoverDeadline:
+		if sc.awaitingHandover() {
+			sc.requestStop(sc.handoverCause)
 		}
-	case <-o.drain:
-		o.drain = nil
+	case <-sc.drain:
+		sc.drain = nil
 		switch {
-		case o.status.cause != nil:
-			o.cut(o.status.cause)
-		case o.drains(): // it was to be told before, and this goroutine did not run
-			o.cut(o.because)
+		case sc.state.cause != nil:
+			sc.cancelRun(sc.state.cause)
+		case sc.awaitingHandover(): // it was to be told before, and this goroutine did not run
+			sc.cancelRun(sc.handoverCause)
 		}
-	case <-o.kill:
-		o.reportStuck()
-	case <-o.force:
-		o.force = nil
-		o.mustStop()
+	case <-sc.kill:
+		sc.reportStuck()
+	case <-sc.force:
+		sc.force = nil
+		sc.forceStop()
 	}
-	return nothing
+	return handled
 }
 
-func haltOf(ctx context.Context) <-chan struct{} {
+func doneOrNil(ctx context.Context) <-chan struct{} {
 	if ctx == nil {
 		return nil
 	}
@@ -164,44 +164,44 @@ func haltOf(ctx context.Context) <-chan struct{} {
 }
 
 // check compares the grant with the copy.
-func (o *overseer) check() {
-	p := o.lease.seat
-	st, record := p.look(o.lo.c.View())
+func (sc *stopController) check() {
+	g := sc.lease.grant
+	st, record := g.status(sc.monitor.c.View())
 	switch st {
 	case held:
-		if record.Note.To == "" && o.nominate == nil && o.drains() {
-			o.tell(o.because) // nobody gets ready
+		if record.Note.To == "" && sc.successorDeadline == nil && sc.awaitingHandover() {
+			sc.requestStop(sc.handoverCause) // nobody gets ready
 		}
 	case moving:
 		// What was told already has its time, and so has what leaves an
 		// instance that drains.
-		switch cause := movedBy(record); {
-		case o.status.cause != nil:
-		case o.drains():
-			o.tell(o.because)
-		case o.graceful != nil && o.graceful():
-			o.tell(cause)
+		switch cause := transferCause(record); {
+		case sc.state.cause != nil:
+		case sc.awaitingHandover():
+			sc.requestStop(sc.handoverCause)
+		case sc.graceful != nil && sc.graceful():
+			sc.requestStop(cause)
 		default:
-			if halt := o.lo.refresh(); halt != nil {
-				o.tell(halt)
+			if halt := sc.monitor.refresh(); halt != nil {
+				sc.requestStop(halt)
 			} else {
-				o.cut(cause)
+				sc.cancelRun(cause)
 			}
 		}
 	case revoked:
 		// The leader frees the key T after the revoke was applied there. The
 		// session lives on, so nothing but this timer ends the work.
-		by := p.session.revokedUntil(record.ChangedRevision)
-		o.forceAt(max(time.Until(by), grace(p.session.ttl())))
-		o.lose(ErrRevoked)
+		by := g.session.revokedUntil(record.ChangedRevision)
+		sc.forceAfter(max(time.Until(by), stopGrace(g.session.ttl())))
+		sc.lose(ErrRevoked)
 	case gone:
-		o.forceAt(grace(p.session.ttl()))
-		o.lose(ErrLost)
+		sc.forceAfter(stopGrace(g.session.ttl()))
+		sc.lose(ErrLost)
 	}
 }
 
-// movedBy is why a lease is to be given up that stays held until it is.
-func movedBy(l *fsm.Lease) error {
+// transferCause is why a lease is to be given up that stays held until it is.
+func transferCause(l *fsm.Lease) error {
 	switch {
 	case l.Group == "":
 	case l.Note.By == fsm.ByPause:
@@ -212,161 +212,161 @@ func movedBy(l *fsm.Lease) error {
 	return ErrMoved
 }
 
-func (o *overseer) forceAt(d time.Duration) {
-	if o.force == nil && !o.status.forced {
-		o.force = time.After(d)
+func (sc *stopController) forceAfter(d time.Duration) {
+	if sc.force == nil && !sc.state.forced {
+		sc.force = time.After(d)
 	}
 }
 
-// drained is the beginning of a drain: the work is told, unless somebody else is
+// beginDrain is the beginning of a drain: the work is told, unless somebody else is
 // to get ready first.
-func (o *overseer) drained(cause error) {
-	if o.drainTimeout <= 0 || o.patient == nil || !o.patient() {
-		o.tell(cause)
+func (sc *stopController) beginDrain(cause error) {
+	if sc.drainTimeout <= 0 || sc.waitsForHandover == nil || !sc.waitsForHandover() {
+		sc.requestStop(cause)
 		return
 	}
-	o.halt = nil
-	o.handing = handing{because: cause, nominate: time.After(nomination), ask: time.After(o.drainTimeout / 2)}
-	o.drain = time.After(o.drainTimeout)
-	o.check()
+	sc.halt = nil
+	sc.handoverWait = handoverWait{handoverCause: cause, successorDeadline: time.After(successorTimeout), handoverDeadline: time.After(sc.drainTimeout / 2)}
+	sc.drain = time.After(sc.drainTimeout)
+	sc.check()
 }
 
-// drains tells whether a drain waits, and forgets one that was taken back.
-func (o *overseer) drains() bool {
-	if o.because == nil {
+// awaitingHandover tells whether a drain waits, and forgets one that was taken back.
+func (sc *stopController) awaitingHandover() bool {
+	if sc.handoverCause == nil {
 		return false
 	}
-	if o.lo.refresh() != nil {
+	if sc.monitor.refresh() != nil {
 		return true
 	}
-	o.handing, o.drain = handing{}, nil
-	o.halt = o.lo.halted()
+	sc.handoverWait, sc.drain = handoverWait{}, nil
+	sc.halt = sc.monitor.halted()
 	return false
 }
 
-// tell asks the work to finish; the drain timeout is on the monotonic clock, as
+// requestStop asks the work to finish; the drain timeout is on the monotonic clock, as
 // every timer here.
-func (o *overseer) tell(cause error) {
-	o.halt, o.handing = nil, handing{}
-	if o.status.cause != nil {
+func (sc *stopController) requestStop(cause error) {
+	sc.halt, sc.handoverWait = nil, handoverWait{}
+	if sc.state.cause != nil {
 		return
 	}
-	o.first(cause)
-	if o.drainTimeout <= 0 {
-		o.cut(cause)
+	sc.markStopping(cause)
+	if sc.drainTimeout <= 0 {
+		sc.cancelRun(cause)
 		return
 	}
-	if o.drain == nil { // else it runs since the drain began
-		o.drain = time.After(o.drainTimeout)
+	if sc.drain == nil { // else it runs since the drain began
+		sc.drain = time.After(sc.drainTimeout)
 	}
 }
 
-func (o *overseer) first(cause error) {
-	o.status.cause, o.status.told = cause, time.Now()
-	close(o.lease.draining)
-	if run := o.on.runID(); run != 0 {
-		o.lo.c.Stopping(run)
+func (sc *stopController) markStopping(cause error) {
+	sc.state.cause, sc.state.requestedAt = cause, time.Now()
+	close(sc.lease.draining)
+	if run := sc.on.runID(); run != 0 {
+		sc.monitor.c.Stopping(run)
 	}
-	o.on.told(cause)
+	sc.on.stopping(cause)
 }
 
-// cut cancels the context.
-func (o *overseer) cut(cause error) {
-	if o.status.isCut {
+// cancelRun cancels the context.
+func (sc *stopController) cancelRun(cause error) {
+	if sc.state.isCancelled {
 		return
 	}
-	o.status.isCut = true
-	if o.status.cause == nil {
-		o.first(cause)
+	sc.state.isCancelled = true
+	if sc.state.cause == nil {
+		sc.markStopping(cause)
 	}
-	o.drain, o.halt, o.handing = nil, nil, handing{}
-	o.lease.cancel(cause)
-	o.kill = time.After(o.killTimeout)
-	o.on.cut(cause)
+	sc.drain, sc.halt, sc.handoverWait = nil, nil, handoverWait{}
+	sc.lease.cancel(cause)
+	sc.kill = time.After(sc.killTimeout)
+	sc.on.cancelled(cause)
 }
 
 // lose is cut for a grant that ends whatever this process does.
-func (o *overseer) lose(cause error) {
-	o.lost = nil
-	if !o.status.isLost {
-		o.status.isLost = true
-		o.cut(cause)
-		o.on.lost(cause)
+func (sc *stopController) lose(cause error) {
+	sc.lost = nil
+	if !sc.state.isLost {
+		sc.state.isLost = true
+		sc.cancelRun(cause)
+		sc.on.lost(cause)
 	}
 }
 
 // mustStop: the key may pass on from now on.
-func (o *overseer) mustStop() {
-	o.ended = nil
-	o.lose(ErrLost)
-	if o.status.forced || !o.on.busy() {
+func (sc *stopController) forceStop() {
+	sc.ended = nil
+	sc.lose(ErrLost)
+	if sc.state.forced || !sc.on.busy() {
 		return
 	}
-	o.status.forced, o.status.isStuck = true, true
-	o.enforce(o.stuck.WhenLost)
+	sc.state.forced, sc.state.isStuck = true, true
+	sc.enforce(sc.stuck.WhenLost)
 }
 
 // reportStuck: the work was told, has had its time, and has not returned.
-func (o *overseer) reportStuck() {
-	o.kill = time.After(stuckAgain)
-	if !o.on.busy() {
+func (sc *stopController) reportStuck() {
+	sc.kill = time.After(stuckReportInterval)
+	if !sc.on.busy() {
 		return
 	}
-	o.status.isStuck = true
-	if o.status.isLost {
-		o.enforce(PolicyReport) // the end of the session decides
+	sc.state.isStuck = true
+	if sc.state.isLost {
+		sc.enforce(PolicyReport) // the end of the session decides
 		return
 	}
-	o.enforce(o.stuck.WhileHeld)
+	sc.enforce(sc.stuck.WhileHeld)
 }
 
-// reportPatience is how long the end of the process waits for the report that
+// reportTimeout is how long the end of the process waits for the report that
 // says why: a log that blocks must not keep the process alive.
-const reportPatience = 50 * time.Millisecond
+const reportTimeout = 50 * time.Millisecond
 
-func (o *overseer) enforce(p Policy) {
+func (sc *stopController) enforce(p Policy) {
 	run := StuckRun{
-		Key: o.lease.Key(), Token: o.lease.Token(), Cause: o.status.cause,
-		Age: time.Since(o.status.told), Lost: o.status.isLost,
+		Key: sc.lease.Key(), Token: sc.lease.Token(), Cause: sc.state.cause,
+		Age: time.Since(sc.state.requestedAt), Lost: sc.state.isLost,
 	}
-	if c, ok := o.lo.c.(holdUps); ok {
+	if c, ok := sc.monitor.c.(stallReporter); ok {
 		run.HeldUp = c.HeldUp()
 	}
-	id, stack := o.on.runID(), o.on.stack()
+	id, stack := sc.on.runID(), sc.on.stack()
 	report := func() {
 		run.Stack = stack()
 		if id != 0 {
-			o.lo.c.Stuck(id, run.Stack)
+			sc.monitor.c.Stuck(id, run.Stack)
 		}
-		o.on.stuck(run)
+		sc.on.stuck(run)
 	}
 	if p != PolicyExit {
 		report()
 		return
 	}
-	line := run.farewell()
-	asynclog.Within(reportPatience, func() {
+	line := run.exitMessage()
+	asynclog.Within(reportTimeout, func() {
 		var stderr sync.WaitGroup
-		if o.stuck.farewell != nil { // not the log: whoever gave none would see the process vanish
-			stderr.Go(func() { fmt.Fprintln(o.stuck.farewell, line) })
+		if sc.stuck.stderr != nil { // not the log: whoever gave none would see the process vanish
+			stderr.Go(func() { fmt.Fprintln(sc.stuck.stderr, line) })
 		}
 		report()
-		asynclog.Wait(o.log, reportPatience)
+		asynclog.Wait(sc.log, reportTimeout)
 		stderr.Wait()
 	})
-	o.stuck.Exit(ExitCode)
+	sc.stuck.Exit(ExitCode)
 }
 
-// keep watches over a lease of Acquire until it is released.
-func (l *Lease) keep(o acquireOptions) {
+// watch watches over a lease of Acquire until it is released.
+func (l *Lease) watch(o acquireOptions) {
 	h := l.handle
 	key, token := slog.String("key", l.Key()), slog.Uint64("token", l.Token())
-	w := &overseer{
-		lo: h.lo, lease: l, log: o.log, stuck: o.stuck.withDefaults(l.c, PolicyReport),
+	sc := &stopController{
+		monitor: h.monitor, lease: l, log: o.log, stuck: o.stuck.withDefaults(l.c, PolicyReport),
 		drainTimeout: o.drainTimeout, killTimeout: l.c.KillTimeout(),
-		on: overseerEvents{
-			told: func(cause error) { o.log.Info("lease is to be released", key, token, slog.Any("cause", cause)) },
-			cut: func(cause error) {
+		on: stopCallbacks{
+			stopping: func(cause error) { o.log.Info("lease is to be released", key, token, slog.Any("cause", cause)) },
+			cancelled: func(cause error) {
 				o.log.Warn("lease is over: its context has ended", key, token, slog.Any("cause", cause))
 			},
 			lost: func(error) {},
@@ -378,8 +378,8 @@ func (l *Lease) keep(o acquireOptions) {
 			busy:  func() bool { return true },
 		},
 	}
-	defer w.begin()()
-	w.check()
-	for w.next(h.over, nil, nil) != workDone {
+	defer sc.begin()()
+	sc.check()
+	for sc.next(h.releasing, nil, nil) != workDone {
 	}
 }

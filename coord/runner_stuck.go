@@ -68,9 +68,9 @@ type StuckConfig struct {
 	// double whose process is simulated.
 	Exit func(code int)
 
-	// farewell takes the line that says why the process ends; nil with an Exit
+	// stderr takes the line that says why the process ends; nil with an Exit
 	// of somebody's own.
-	farewell io.Writer
+	stderr io.Writer
 }
 
 // Validate reports every fault of s at once.
@@ -100,9 +100,9 @@ func (s StuckConfig) withDefaults(c Cluster, whenLost Policy) StuckConfig {
 		s.WhenLost = whenLost
 	}
 	if s.Exit == nil {
-		s.Exit, s.farewell = os.Exit, os.Stderr
+		s.Exit, s.stderr = os.Exit, os.Stderr
 		if p, ok := c.(exiter); ok {
-			s.Exit, s.farewell = p.Exit, nil
+			s.Exit, s.stderr = p.Exit, nil
 		}
 	}
 	return s
@@ -122,11 +122,11 @@ type StuckRun struct {
 	HeldUp time.Duration
 }
 
-// holdUps is a Cluster that knows for how long its process did not run.
-type holdUps interface{ HeldUp() time.Duration }
+// stallReporter is a Cluster that knows for how long its process did not run.
+type stallReporter interface{ HeldUp() time.Duration }
 
-// farewell says why the process ends with the run in it.
-func (r StuckRun) farewell() string {
+// exitMessage says why the process ends with the run in it.
+func (r StuckRun) exitMessage() string {
 	before := ""
 	if r.HeldUp > 0 {
 		before = fmt.Sprintf("; the process had been stopped or starved for %v before", r.HeldUp)

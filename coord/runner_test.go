@@ -268,7 +268,7 @@ func TestRunner_PrepareFails(t *testing.T) {
 }
 
 // Ensures that work begins only on trust: where little is left, after a proof.
-func TestRunner_NoWorkWithoutTrust(t *testing.T) {
+func TestRunner_NoWorkWithoutValidSession(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
 		l, _ := coord.Acquire(t.Context(), b, "k", coord.Try())

@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-var groupScenarios = []row{
+var groupScenarios = []testCase{
 	{name: "B-15_a_new_owner_starts_after_the_old_one_has_stopped", timing: bench, test: scaleOut},
 	{name: "B-35_two_that_stop_together_don't_block_each_other", timing: bench, test: twoLeave},
 	{name: "B-43_the_planner_outlives_bursts_of_changes", timing: bench, test: burstsOfChanges},
@@ -23,7 +23,7 @@ var groupScenarios = []row{
 }
 
 func scaleOut(t *testing.T, w *coordtest.World) {
-	m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(20)})
+	m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(20)})
 	m.work = func(ctx context.Context, _ string, _ coord.Workload, l *coord.Lease) error {
 		<-ctx.Done()
 		time.Sleep(time.Duration(l.Token()*97%900) * time.Millisecond) // it takes its time to stop
@@ -47,7 +47,7 @@ func scaleOut(t *testing.T, w *coordtest.World) {
 }
 
 func twoLeave(t *testing.T, w *coordtest.World) {
-	m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(100), Rebalance: coord.RebalanceGraceful})
+	m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(100), Rebalance: coord.RebalanceGraceful})
 	m.work = finishing(2 * time.Second)
 	a, b := m.join("a"), m.join("b")
 	m.join("c")
@@ -90,7 +90,7 @@ func burstsOfChanges(t *testing.T, w *coordtest.World) {
 			}
 		}
 	}
-	m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(6)}, slow)
+	m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(6)}, slow)
 	m.work = func(ctx context.Context, _ string, _ coord.Workload, l *coord.Lease) error {
 		select {
 		case <-ctx.Done():
@@ -115,7 +115,7 @@ func burstsOfChanges(t *testing.T, w *coordtest.World) {
 		}
 	}()
 	leading := func() (n int) {
-		for _, x := range []*mate{a, b} {
+		for _, x := range []*member{a, b} {
 			if x.co.Status().Planner.Leading {
 				n++
 			}
@@ -161,31 +161,31 @@ func burstsOfChanges(t *testing.T, w *coordtest.World) {
 // noOrphans kills the planner at every moment of taking over from another that
 // died: whatever was planned or not, nothing stays without an owner.
 func noOrphans(t *testing.T, w *coordtest.World) {
-	m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(12)})
-	var mates []*mate
+	m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(12)})
+	var members []*member
 	for i := range 6 {
-		mates = append(mates, m.join(fmt.Sprintf("i%d", i)))
+		members = append(members, m.join(fmt.Sprintf("i%d", i)))
 	}
 	settle()
 	for n := range 4 {
-		m.crash(mates[n])
+		m.crash(members[n])
 		time.Sleep(5999*time.Millisecond + time.Duration(n)*time.Millisecond/2)
 	}
 	time.Sleep(7 * time.Second)
 	equal(t, m.watch.count(), "i4 6, i5 6", "runs")
 	// Nor does one that a partition, a late answer or a lost release left behind.
-	mates[4].Cut()
+	members[4].Cut()
 	time.Sleep(6 * time.Second)
 	synctest.Wait()
 	equal(t, m.watch.count(), "i5 12", "runs of the one that is left")
-	mates[4].Heal()
+	members[4].Heal()
 	time.Sleep(time.Minute)
 	equal(t, m.watch.count(), "i4 6, i5 6", "runs")
 	m.watch.check(t)
 }
 
 func lostRun(t *testing.T, w *coordtest.World) {
-	m := newTeam(t, w, coord.Group{Name: "g", Workloads: works("tick")})
+	m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("tick")})
 	var all []*coordtest.Instance
 	m.work = func(ctx context.Context, who string, _ coord.Workload, l *coord.Lease) error {
 		for _, i := range all {
@@ -223,16 +223,16 @@ func lostRun(t *testing.T, w *coordtest.World) {
 func oneWakes(t *testing.T, w *coordtest.World) {
 	a := w.Join("a")
 	group := coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}
-	m := newTeam(t, w, group)
+	m := newTestGroup(t, w, group)
 	m.coordinate(a, "a", group)
-	mates := make([]*mate, 50)
-	for i := range mates {
-		mates[i] = m.join(fmt.Sprintf("i%02d", i))
+	members := make([]*member, 50)
+	for i := range members {
+		members[i] = m.join(fmt.Sprintf("i%02d", i))
 	}
 	settle()
 	entries := w.Entries()
 	x, _ := w.View().Lease("g/w1")
-	do(t, w, &fsm.MoveWorkload{Group: "g", Workload: "w1", ToInstance: mates[7].InstanceID(), By: "op"})
+	do(t, w, &fsm.MoveWorkload{Group: "g", Workload: "w1", ToInstance: members[7].InstanceID(), By: "op"})
 	settle()
 	equal(t, m.watch.running(), "i07: w1", "who runs it")
 	equal(t, w.Entries()-entries, 2, "entries: the move, the release")
@@ -241,7 +241,7 @@ func oneWakes(t *testing.T, w *coordtest.World) {
 }
 
 func loadReports(t *testing.T, w *coordtest.World) {
-	m := newTeam(t, w, coord.Group{Name: "g", Workloads: many(40), Assigner: coord.Sticky{DeadBand: 0.2}})
+	m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(40), Assigner: coord.Sticky{DeadBand: 0.2}})
 	put := func(n int) {
 		var specs []fsm.Spec
 		for i, x := range many(40) {

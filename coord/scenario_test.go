@@ -29,7 +29,7 @@ var bench = coordtest.Timing{
 func lockDelay(c *coord.RunnerConfig) { c.LockDelay = time.Second }
 
 func TestScenario(t *testing.T) {
-	for _, r := range append([]row{
+	for _, r := range append([]testCase{
 		{name: "B-01_a_late_renewal_comes_too_late", timing: bench, test: lateRenewal},
 		{name: "B-03_a_run_that_ignores_its_context_ends_with_the_process", timing: bench, test: ignoredContext},
 		{name: "B-05_release_follows_the_return", timing: bench, test: releaseAfterReturn},

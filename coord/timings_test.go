@@ -29,7 +29,7 @@ func TestTimings_Valid(t *testing.T) {
 	}
 }
 
-func TestTimings_Faults(t *testing.T) {
+func TestTimings_Errors(t *testing.T) {
 	base := coord.DefaultTimings()
 	for _, c := range []struct {
 		name   string
@@ -82,7 +82,7 @@ func TestTimings_Mapping(t *testing.T) {
 
 // Ensures that doing what the faults say, over and over, ends in settings that
 // pass: no remedy is itself refused for good.
-func TestTimings_RemediesDo(t *testing.T) {
+func TestTimings_RemediesConverge(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	pick := func(most time.Duration) time.Duration {
 		return time.Duration(rng.Int64N(int64(most))) - most/20

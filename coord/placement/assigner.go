@@ -93,11 +93,11 @@ func (p *Problem) has(instance, workload int) bool {
 }
 
 // at reads one of Current, Pinned and Avoid. What makes no sense is None.
-func (p *Problem) at(wishes []int, workload int) int {
-	if workload >= len(wishes) || wishes[workload] < 0 || wishes[workload] >= len(p.Instances) {
+func (p *Problem) at(indexes []int, workload int) int {
+	if workload >= len(indexes) || indexes[workload] < 0 || indexes[workload] >= len(p.Instances) {
 		return None
 	}
-	return wishes[workload]
+	return indexes[workload]
 }
 
 // pin is the instance that the workload is pinned to, None where that one can't
@@ -172,16 +172,16 @@ func (p *Problem) Validate() error {
 			return bad("capacity of instance %q is %v: it must be more than zero (zero means no bound)", in.ID, in.Capacity)
 		}
 	}
-	for _, wishes := range []struct {
+	for _, indexes := range []struct {
 		name string
 		of   []int
 	}{{"Current", p.Current}, {"Pinned", p.Pinned}, {"Avoid", p.Avoid}} {
-		if wishes.of != nil && len(wishes.of) != len(p.Workloads) {
-			return bad("%s has %d entries for %d workloads", wishes.name, len(wishes.of), len(p.Workloads))
+		if indexes.of != nil && len(indexes.of) != len(p.Workloads) {
+			return bad("%s has %d entries for %d workloads", indexes.name, len(indexes.of), len(p.Workloads))
 		}
-		for w, i := range wishes.of {
+		for w, i := range indexes.of {
 			if i < None || i >= len(p.Instances) {
-				return bad("%s names instance %d of %d for workload %q", wishes.name, i, len(p.Instances), p.Workloads[w].Key)
+				return bad("%s names instance %d of %d for workload %q", indexes.name, i, len(p.Instances), p.Workloads[w].Key)
 			}
 		}
 	}
@@ -225,7 +225,7 @@ func Place(a Assigner, p Problem) (Assignment, error) {
 	given := p
 	given.Workloads, given.Instances = slices.Clone(p.Workloads), slices.Clone(p.Instances)
 	given.Current, given.Pinned, given.Avoid = slices.Clone(p.Current), slices.Clone(p.Pinned), slices.Clone(p.Avoid)
-	answer, err := ask(a, given)
+	result, err := callAssigner(a, given)
 	if err != nil {
 		return nil, err
 	}
@@ -234,17 +234,17 @@ func Place(a Assigner, p Problem) (Assignment, error) {
 	switch {
 	case !slices.EqualFunc(p.Workloads, given.Workloads, sameKey) || !slices.EqualFunc(p.Instances, given.Instances, sameID):
 		return nil, &AssignError{Assigner: AssignerName(a), Why: "changed the order of the problem, by which its answer is read: sort a copy"}
-	case len(answer) != len(p.Workloads):
-		return nil, &AssignError{Assigner: AssignerName(a), Why: fmt.Sprintf("answered for %d workloads of %d", len(answer), len(p.Workloads))}
+	case len(result) != len(p.Workloads):
+		return nil, &AssignError{Assigner: AssignerName(a), Why: fmt.Sprintf("answered for %d workloads of %d", len(result), len(p.Workloads))}
 	}
-	answer = slices.Clone(answer)
+	result = slices.Clone(result)
 	var first *AssignError
-	for w := range answer {
+	for w := range result {
 		if i := p.pin(w); i != None {
-			answer[w] = i
+			result[w] = i
 			continue
 		}
-		if instance, why := p.fault(w, answer[w]); why != "" {
+		if instance, why := p.checkOwner(w, result[w]); why != "" {
 			if first != nil {
 				first.More++
 				continue
@@ -255,13 +255,13 @@ func Place(a Assigner, p Problem) (Assignment, error) {
 	if first != nil {
 		return nil, first
 	}
-	return answer, nil
+	return result, nil
 }
 
-func ask(a Assigner, p Problem) (answer Assignment, err error) {
+func callAssigner(a Assigner, p Problem) (result Assignment, err error) {
 	defer func() {
 		if v := recover(); v != nil {
-			answer, err = nil, &AssignError{
+			result, err = nil, &AssignError{
 				Assigner: AssignerName(a), Why: fmt.Sprintf("panicked: %v", v),
 				Err: &PanicError{Value: v, Stack: debug.Stack()},
 			}
@@ -270,8 +270,8 @@ func ask(a Assigner, p Problem) (answer Assignment, err error) {
 	return a.Assign(p), nil
 }
 
-// fault says why the instance of that index can't be the owner, "" when it can.
-func (p *Problem) fault(workload, i int) (instance, why string) {
+// checkOwner says why the instance of that index can't be the owner, "" when it can.
+func (p *Problem) checkOwner(workload, i int) (instance, why string) {
 	key := p.Workloads[workload].Key
 	if i == None {
 		for j := range p.Instances {

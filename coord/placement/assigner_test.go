@@ -16,7 +16,7 @@ type named struct{ placement.AssignerFunc }
 func (named) String() string { return "mine" }
 
 // Ensures that no wrong answer passes, and that each is told for what it is.
-func TestPlace_Faults(t *testing.T) {
+func TestPlace_InvalidResults(t *testing.T) {
 	p := placement.Problem{
 		Workloads: workloads("a", "b", "c"),
 		Instances: []placement.InstanceInfo{
@@ -80,7 +80,7 @@ func TestPlace_Faults(t *testing.T) {
 	}), p)), "one: a c | cordoned: b | drains: | two:", "wishes that were overwritten")
 }
 
-func TestPlace_Problem(t *testing.T) {
+func TestPlace_InvalidProblem(t *testing.T) {
 	for _, c := range []struct {
 		want string
 		p    placement.Problem

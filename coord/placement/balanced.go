@@ -20,10 +20,10 @@ func (Balanced) String() string { return "balanced" }
 
 // Assign implements [Assigner].
 func (Balanced) Assign(p Problem) Assignment {
-	answer := make(Assignment, len(p.Workloads))
+	result := make(Assignment, len(p.Workloads))
 	instances := p.active()
 	if len(instances) == 0 {
-		return nobody(answer)
+		return fillNone(result)
 	}
 	keys := p.KeyOrder()
 	base, remainder := len(keys)/len(instances), len(keys)%len(instances)
@@ -38,10 +38,10 @@ func (Balanced) Assign(p Problem) Assignment {
 		for _, w := range keys[start : start+count] {
 			switch pin := p.pin(w); {
 			case pin != None:
-				answer[w] = pin
+				result[w] = pin
 				counts[pin]++
 			case p.Takes(i, w):
-				answer[w] = i
+				result[w] = i
 				counts[i]++
 			default:
 				left = append(left, w)
@@ -49,17 +49,17 @@ func (Balanced) Assign(p Problem) Assignment {
 		}
 	}
 	for _, w := range left {
-		answer[w] = None
+		result[w] = None
 		for _, i := range instances {
-			if (answer[w] == None || counts[i] < counts[answer[w]]) && p.Takes(i, w) {
-				answer[w] = i
+			if (result[w] == None || counts[i] < counts[result[w]]) && p.Takes(i, w) {
+				result[w] = i
 			}
 		}
-		if answer[w] != None {
-			counts[answer[w]]++
+		if result[w] != None {
+			counts[result[w]]++
 		}
 	}
-	return answer
+	return result
 }
 
 // active returns the instances that do not drain, in join order.
@@ -74,7 +74,7 @@ func (p *Problem) active() []int {
 	return active
 }
 
-func nobody(a Assignment) Assignment {
+func fillNone(a Assignment) Assignment {
 	for w := range a {
 		a[w] = None
 	}

@@ -10,17 +10,17 @@ import (
 )
 
 func TestAssigners(t *testing.T) {
-	t.Run("066_FourWorkloadsAndTwoInstancesCase_ShouldAssignEvenSliceOrderedByJoinTime", func(t *testing.T) {
+	t.Run("balanced_slices_evenly_in_join_order", func(t *testing.T) {
 		p := placement.Problem{Workloads: workloads("d", "b", "c", "a"), Instances: []placement.InstanceInfo{joined("second", 2), joined("first", 1)}}
 		equal(t, placed(p, must(t, placement.Balanced{}, p)), "first: a b | second: c d", "slices")
 	})
-	t.Run("066_RemainderCase_ShouldAssignExtraWorkloadToEarlierJoinedInstance", func(t *testing.T) {
+	t.Run("balanced_gives_the_remainder_to_earlier_instances", func(t *testing.T) {
 		p := placement.Problem{Workloads: workloads("a", "b", "c", "d", "e"), Instances: []placement.InstanceInfo{joined("first", 1), joined("second", 2)}}
 		equal(t, placed(p, must(t, placement.Balanced{}, p)), "first: a b c | second: d e", "slices")
 		p = placement.Problem{Workloads: workloads("a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"), Instances: fleet(4)}
 		equal(t, placed(p, must(t, placement.Balanced{}, p)), "i000: a b c | i001: d e f | i002: g h i | i003: j k", "slices of 11 over 4")
 	})
-	t.Run("066_MissingInstanceCase_ShouldAssignNoWorkloads", func(t *testing.T) {
+	t.Run("balanced_gives_nothing_to_a_missing_instance", func(t *testing.T) {
 		p := placement.Problem{Workloads: workloads("a", "b"), Instances: []placement.InstanceInfo{joined("first", 1)}}
 		a := must(t, placement.Balanced{}, p)
 		equal(t, keysOf(p, a, "first"), "a b", "of the one that is there")
@@ -28,24 +28,24 @@ func TestAssigners(t *testing.T) {
 		p.Instances = nil
 		equal(t, placed(p, must(t, placement.Balanced{}, p)), "nobody: a b", "without instances")
 	})
-	t.Run("066_balanced_fewer_workloads_than_instances_or_none", func(t *testing.T) {
+	t.Run("balanced_fewer_workloads_than_instances_or_none", func(t *testing.T) {
 		p := placement.Problem{Workloads: workloads("a", "b"), Instances: fleet(4)}
 		equal(t, placed(p, must(t, placement.Balanced{}, p)), "i000: a | i001: b | i002: | i003:", "two for four")
 		p.Workloads = nil
 		equal(t, placed(p, must(t, placement.Balanced{}, p)), "i000: | i001: | i002: | i003:", "none for four")
 	})
-	t.Run("067_InstancesOutOfIdOrder_ShouldBeSlicedByJoinTimeNotInstanceId", func(t *testing.T) {
+	t.Run("balanced_orders_by_join_time_not_ID", func(t *testing.T) {
 		p := placement.Problem{Workloads: workloads("a", "b", "c", "d"), Instances: []placement.InstanceInfo{joined("aaa", 20), joined("zzz", 10)}}
 		equal(t, placed(p, must(t, placement.Balanced{}, p)), "zzz: a b | aaa: c d", "slices")
 	})
-	t.Run("067_SameJoinTime_ShouldBreakTiesByInstanceId", func(t *testing.T) {
+	t.Run("balanced_breaks_ties_by_ID", func(t *testing.T) {
 		// By byte, so capitals come before all small letters in every language.
 		p := placement.Problem{Workloads: workloads("b", "B", "a", "A", "é", "z"), Instances: []placement.InstanceInfo{joined("b", 7), joined("a", 7), joined("B", 7)}}
 		equal(t, placed(p, must(t, placement.Balanced{}, p)), "B: A B | a: a b | b: z é", "slices")
 		p.Instances[0].Position, p.Instances[1].Position, p.Instances[2].Position = 1, 2, 3
 		equal(t, placed(p, must(t, placement.Balanced{}, p)), "b: A B | a: a b | B: z é", "by the position in the entry")
 	})
-	t.Run("067_balanced_duplicates_count_once_and_order_means_nothing", func(t *testing.T) {
+	t.Run("balanced_ignores_duplicates_and_input_order", func(t *testing.T) {
 		p := placement.Problem{Workloads: workloads("a", "b", "c", "d"), Instances: []placement.InstanceInfo{joined("x", 1), joined("y", 2), joined("x", 1), joined("x", 9)}}
 		equal(t, keysOf(p, must(t, placement.Balanced{}, p), "x"), "a b", "of x, who is there three times")
 		equal(t, keysOf(p, must(t, placement.Balanced{}, p), "y"), "c d", "of y")
@@ -59,7 +59,7 @@ func TestAssigners(t *testing.T) {
 			}
 		}
 	})
-	t.Run("068_balanced_covers_all_disjoint_and_even", func(t *testing.T) {
+	t.Run("balanced_covers_all_disjoint_and_even", func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(68, 1))
 		for range 3000 {
 			w, n := rng.IntN(300), 1+rng.IntN(30)
@@ -87,7 +87,7 @@ func TestAssigners(t *testing.T) {
 			}
 		}
 	})
-	t.Run("069_sticky_one_join_moves_at_most_its_share", func(t *testing.T) {
+	t.Run("sticky_one_join_moves_at_most_its_share", func(t *testing.T) {
 		for w := range 120 {
 			for n := 1; n <= 14; n++ {
 				p := placement.Problem{Workloads: numbered(w), Instances: fleet(n)}
@@ -105,36 +105,36 @@ func TestAssigners(t *testing.T) {
 			}
 		}
 	})
-	t.Run("070_CurrentInstanceJoinedEarliestCase_ShouldAssignEveryWorkload", func(t *testing.T) {
+	t.Run("primary_gives_everything_to_the_earliest_instance", func(t *testing.T) {
 		p := placement.Problem{Workloads: workloads("c", "a", "b"), Instances: []placement.InstanceInfo{joined("later", 2), joined("me", 1)}}
 		equal(t, keysOf(p, must(t, placement.Primary{}, p), "me"), "a b c", "of the earliest")
 	})
-	t.Run("070_CurrentInstanceDidNotJoinEarliestCase_ShouldAssignNoWorkloads", func(t *testing.T) {
+	t.Run("primary_gives_nothing_to_later_instances", func(t *testing.T) {
 		p := placement.Problem{Workloads: workloads("c", "a", "b"), Instances: []placement.InstanceInfo{joined("earliest", 1), joined("me", 2)}}
 		equal(t, keysOf(p, must(t, placement.Primary{}, p), "me"), "", "of the later one")
 	})
-	t.Run("070_NoActiveInstancesCase_ShouldAssignNoWorkloads", func(t *testing.T) {
+	t.Run("primary_assigns_nothing_without_instances", func(t *testing.T) {
 		p := placement.Problem{Workloads: workloads("a", "b")}
 		equal(t, placed(p, must(t, placement.Primary{}, p)), "nobody: a b", "without instances")
 		p.Instances = []placement.InstanceInfo{{ID: "drains", Draining: true}}
 		equal(t, placed(p, must(t, placement.Primary{}, p)), "drains: | nobody: a b", "with one that drains")
 	})
-	t.Run("070_PrimaryFailsOverCase_ShouldReassignEveryWorkloadToNextEarliestJoinedInstance", func(t *testing.T) {
+	t.Run("primary_fails_over_to_the_next_earliest", func(t *testing.T) {
 		p := placement.Problem{Workloads: workloads("a", "b"), Instances: []placement.InstanceInfo{joined("one", 1), joined("two", 2), joined("three", 3)}}
 		a := must(t, placement.Primary{}, p)
 		equal(t, placed(p, a), "one: a b | two: | three:", "at first")
 		p = without(p, a, 0)
 		equal(t, placed(p, must(t, placement.Primary{}, p)), "two: a b | three:", "after the first left")
 	})
-	t.Run("070_NewInstanceJoinsWithAnAlphabeticallyEarlierIdCase_ShouldNotStealPrimaryFromTheIncumbent", func(t *testing.T) {
+	t.Run("primary_ignores_a_newcomer_with_a_smaller_ID", func(t *testing.T) {
 		p := placement.Problem{Workloads: workloads("a"), Instances: []placement.InstanceInfo{joined("zebra", 1), joined("aardvark", 2)}}
 		equal(t, placed(p, must(t, placement.Primary{}, p)), "zebra: a | aardvark:", "primary")
 	})
-	t.Run("070_TiedJoinTimeCase_ShouldBreakTieByInstanceIdOrdinal", func(t *testing.T) {
+	t.Run("primary_breaks_ties_by_ID", func(t *testing.T) {
 		p := placement.Problem{Workloads: workloads("a"), Instances: []placement.InstanceInfo{joined("a", 1), joined("B", 1)}}
 		equal(t, placed(p, must(t, placement.Primary{}, p)), "B: a | a:", "primary")
 	})
-	t.Run("071_an_assigner_of_ones_own_is_asked_with_instances_and_join_times", func(t *testing.T) {
+	t.Run("custom_assigner_receives_instances_and_join_times", func(t *testing.T) {
 		p := placement.Problem{Workloads: workloads("a", "b"), Instances: []placement.InstanceInfo{joined("one", 1), joined("two", 2)}}
 		latest := placement.AssignerFunc(func(p placement.Problem) placement.Assignment {
 			order := p.JoinOrder()
@@ -146,7 +146,7 @@ func TestAssigners(t *testing.T) {
 		})
 		equal(t, placed(p, must(t, latest, p)), "one: | two: a b", "to the latest")
 	})
-	t.Run("071_assigners_are_pure", func(t *testing.T) {
+	t.Run("assigners_are_pure", func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(71, 1))
 		for range 300 {
 			p := randomProblem(rng)

@@ -11,7 +11,7 @@ import (
 
 // Ensures the figures of DESIGN.md: what the two assigners move when one
 // instance joins, or the oldest one leaves.
-func TestPlacement_Table(t *testing.T) {
+func TestMoveCounts(t *testing.T) {
 	var table strings.Builder
 	table.WriteString("| workloads | instances | `Balanced` moves | `Sticky` moves | the fewest possible |\n|---|---|---|---|---|\n")
 	for _, c := range []struct{ workloads, from, to, balanced, sticky, fewest int }{

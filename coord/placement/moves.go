@@ -80,7 +80,7 @@ func Moves(p Problem, to Assignment, limits MoveLimits) (now, later []Move) {
 		return cmp.Or(cmp.Compare(x.Cause.rank(), y.Cause.rank()), cmp.Compare(p.weight(y.Workload), p.weight(x.Workload)))
 	})
 	for i := range now {
-		d.make(&now[i])
+		d.apply(&now[i])
 	}
 	chosen, later := d.choose(later, limits.left(len(p.Workloads)))
 	return append(now, chosen...), later
@@ -118,8 +118,8 @@ func (d *diff) cause(m Move) Cause {
 	return CauseRebalance
 }
 
-// make counts a move as done, and says why it is.
-func (d *diff) make(m *Move) {
+// apply counts a move as done, and says why it is.
+func (d *diff) apply(m *Move) {
 	m.Because = d.because(m)
 	if m.From != None {
 		d.Load[m.From] -= d.Size(m.Workload)
@@ -134,7 +134,7 @@ func (d *diff) because(m *Move) string {
 		return "it is pinned to " + d.id(m.To)
 	}
 	if m.Cause == CauseRebalance {
-		return d.better(m)
+		return d.rebalanceReason(m)
 	}
 	why := ""
 	switch m.Cause {
@@ -157,8 +157,8 @@ func (d *diff) because(m *Move) string {
 	return why + ", and " + d.id(m.To) + " has " + d.Describe(m.To)
 }
 
-// better says why a move for the sake of balance is made.
-func (d *diff) better(m *Move) string {
+// rebalanceReason says why a move for the sake of balance is made.
+func (d *diff) rebalanceReason(m *Move) string {
 	switch {
 	case m.To == None:
 		return "the assigner gives it to nobody"
@@ -210,7 +210,7 @@ func (d *diff) choose(all []Move, most int) (chosen, others []Move) {
 			}
 		}
 		r := &routes[best]
-		d.make(&r.moves[0])
+		d.apply(&r.moves[0])
 		chosen = append(chosen, r.moves[0])
 		if r.moves = r.moves[1:]; len(r.moves) == 0 {
 			routes = slices.Delete(routes, best, best+1)
@@ -244,7 +244,7 @@ func (d *diff) prefer(x, y *route) bool {
 // explained says for each move, one after the other, why it would be made.
 func (d *diff) explained(moves []Move) []Move {
 	for i := range moves {
-		d.make(&moves[i])
+		d.apply(&moves[i])
 	}
 	return moves
 }

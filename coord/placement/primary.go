@@ -14,18 +14,18 @@ func (Primary) String() string { return "primary" }
 
 // Assign implements [Assigner].
 func (Primary) Assign(p Problem) Assignment {
-	answer := nobody(make(Assignment, len(p.Workloads)))
+	result := fillNone(make(Assignment, len(p.Workloads)))
 	instances := p.active()
-	for w := range answer {
-		if answer[w] = p.pin(w); answer[w] != None {
+	for w := range result {
+		if result[w] = p.pin(w); result[w] != None {
 			continue
 		}
 		for _, i := range instances {
 			if p.Takes(i, w) {
-				answer[w] = i
+				result[w] = i
 				break
 			}
 		}
 	}
-	return answer
+	return result
 }

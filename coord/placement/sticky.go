@@ -55,101 +55,101 @@ func (Sticky) String() string { return "sticky" }
 
 // Assign implements [Assigner].
 func (s Sticky) Assign(p Problem) Assignment {
-	b := newBoard(p)
-	loose := b.keep()
-	for _, k := range loose {
-		b.place(k)
+	st := newPlacementState(p)
+	unplaced := st.keep()
+	for _, k := range unplaced {
+		st.place(k)
 	}
-	if b.uniform {
-		b.unload()
-		b.level()
+	if st.uniform {
+		st.unload()
+		st.level()
 	} else {
-		b.settle(s.bound(b))
+		st.settle(s.bound(st))
 	}
-	return b.answer()
+	return st.assignment()
 }
 
 // bound is by how much loads may differ where weights do.
-func (s Sticky) bound(b *board) int64 {
-	if !(s.DeadBand > 0) || b.takers == 0 {
-		return b.largest
+func (s Sticky) bound(st *placementState) int64 {
+	if !(s.DeadBand > 0) || st.numEligible == 0 {
+		return st.largest
 	}
-	return max(b.largest, int64(min(s.DeadBand, 1)*float64(b.total/int64(b.takers))))
+	return max(st.largest, int64(min(s.DeadBand, 1)*float64(st.total/int64(st.numEligible))))
 }
 
 // keep leaves every workload where it may stay, and returns the others, the
 // heaviest first. Among equals, those that moved last come first: the first
 // picks are the emptiest and newest instances, where they are likely to stay.
-func (b *board) keep() (loose []int32) {
-	for k := range b.works {
-		w := b.works[k].index
-		if i := b.p.pin(w); i != None {
-			b.add(int32(k), b.deskOf[i])
+func (st *placementState) keep() (unplaced []int32) {
+	for k := range st.workloads {
+		w := st.workloads[k].index
+		if i := st.p.pin(w); i != None {
+			st.add(int32(k), st.instanceOf[i])
 			continue
 		}
-		b.works[k].class = b.classOf(w)
-		i := b.p.at(b.p.Current, w)
+		st.workloads[k].class = st.classOf(w)
+		i := st.p.at(st.p.Current, w)
 		switch {
-		case i == None || !b.p.Takes(i, w):
-			loose = append(loose, int32(k))
-		case b.desks[b.deskOf[i]].takes:
-			b.put(int32(k), b.deskOf[i])
+		case i == None || !st.p.Takes(i, w):
+			unplaced = append(unplaced, int32(k))
+		case st.instances[st.instanceOf[i]].eligible:
+			st.put(int32(k), st.instanceOf[i])
 		default: // cordoned: it stays, and nobody else gets the instance's share
-			b.add(int32(k), b.deskOf[i])
+			st.add(int32(k), st.instanceOf[i])
 		}
 	}
-	if !b.uniform || b.started {
-		slices.SortFunc(loose, func(x, y int32) int {
-			v, w := &b.works[x], &b.works[y]
+	if !st.uniform || st.started {
+		slices.SortFunc(unplaced, func(x, y int32) int {
+			v, w := &st.workloads[x], &st.workloads[y]
 			return cmp.Or(cmp.Compare(w.weight, v.weight), cmp.Compare(w.moved, v.moved), cmp.Compare(x, y))
 		})
 	}
-	return loose
+	return unplaced
 }
 
 // place finds an owner for a workload that has none.
-func (b *board) place(k int32) {
-	w := &b.works[k]
+func (st *placementState) place(k int32) {
+	w := &st.workloads[k]
 	w.moved = movedNow
-	row := b.row(w.class)
-	if to := b.lightest(row, w.weight); to >= 0 {
-		b.put(k, to)
+	row := st.row(w.class)
+	if to := st.lightest(row, w.weight); to >= 0 {
+		st.put(k, to)
 		return
 	}
-	if b.uniform {
-		if end := b.reach(row, math.MaxInt64); end >= 0 {
-			b.put(k, b.shift(end))
+	if st.uniform {
+		if end := st.findChain(row, math.MaxInt64); end >= 0 {
+			st.put(k, st.applyChain(end))
 			return
 		}
 	}
 	// There is room only where it failed last, or nowhere yet: others may have to go.
-	if i := b.p.at(b.p.Avoid, w.index); i != None && b.p.Takes(i, w.index) {
-		if to := b.deskOf[i]; b.desks[to].takes && b.desks[to].room() >= w.weight {
-			b.put(k, to)
+	if i := st.p.at(st.p.Avoid, w.index); i != None && st.p.Takes(i, w.index) {
+		if to := st.instanceOf[i]; st.instances[to].eligible && st.instances[to].room() >= w.weight {
+			st.put(k, to)
 			return
 		}
 	}
 	to := int32(-1)
-	for s := range b.in(row) {
-		if to < 0 || b.desks[s].room() > b.desks[to].room() {
+	for s := range st.in(row) {
+		if to < 0 || st.instances[s].room() > st.instances[to].room() {
 			to = s
 		}
 	}
 	if to >= 0 {
-		b.put(k, to)
+		st.put(k, to)
 	}
 }
 
 // unload makes instances that have more than their capacity give away what
 // others have room for. Weights are equal.
-func (b *board) unload() {
-	for s := range b.desks {
-		for b.desks[s].takes && b.desks[s].room() < 0 {
-			end := b.reach(b.only(int32(s)), math.MaxInt64)
+func (st *placementState) unload() {
+	for s := range st.instances {
+		for st.instances[s].eligible && st.instances[s].room() < 0 {
+			end := st.findChain(st.only(int32(s)), math.MaxInt64)
 			if end < 0 {
 				break
 			}
-			b.shift(end)
+			st.applyChain(end)
 		}
 	}
 }
@@ -157,35 +157,35 @@ func (b *board) unload() {
 // level makes loads differ by at most one where that can be done. Weights are
 // equal, so a chain of moves changes the load of its two ends only, and when no
 // chain helps, no other assignment is more even.
-func (b *board) level() {
-	stuck := make([]bool, len(b.desks))
+func (st *placementState) level() {
+	stuck := make([]bool, len(st.instances))
 	for moved := true; moved; {
 		moved = false
 		clear(stuck)
 		for {
-			from := b.heaviest(stuck)
+			from := st.heaviest(stuck)
 			if from < 0 {
 				break
 			}
-			if to := b.lightest(b.everyone, 1); to < 0 || b.desks[from].load-b.desks[to].load <= 1 {
+			if to := st.lightest(st.eligible, 1); to < 0 || st.instances[from].load-st.instances[to].load <= 1 {
 				break
 			}
-			end := b.reach(b.only(from), b.desks[from].load-2)
+			end := st.findChain(st.only(from), st.instances[from].load-2)
 			if end < 0 {
 				stuck[from] = true
 				continue
 			}
-			b.shift(end)
+			st.applyChain(end)
 			moved = true
 		}
 	}
 }
 
 // shed is unload for different weights. It returns how many it moved.
-func (b *board) shed() (moves int) {
-	for s := range b.desks {
-		for b.desks[s].takes && b.desks[s].room() < 0 && b.left > 0 && b.relieve(int32(s)) {
-			b.left--
+func (st *placementState) shed() (moves int) {
+	for s := range st.instances {
+		for st.instances[s].eligible && st.instances[s].room() < 0 && st.movesLeft > 0 && st.relieve(int32(s)) {
+			st.movesLeft--
 			moves++
 		}
 	}
@@ -194,17 +194,17 @@ func (b *board) shed() (moves int) {
 
 // relieve moves one workload off a desk that has too much: the lightest that is
 // enough, else the heaviest, of those that there is room for.
-func (b *board) relieve(desk int32) bool {
-	over := -b.desks[desk].room()
+func (st *placementState) relieve(instance int32) bool {
+	over := -st.instances[instance].room()
 	enough, less := int32(-1), int32(-1)
-	for n := range b.desks[desk].shelves {
-		sh := &b.desks[desk].shelves[n]
-		room := b.roomiest(b.row(sh.class), desk)
-		if at := b.from(sh, over); at < len(sh.works) && b.works[sh.works[at]].weight <= room && (enough < 0 || b.heavier(enough, sh.works[at])) {
-			enough = sh.works[at]
+	for n := range st.instances[instance].buckets {
+		bucket := &st.instances[instance].buckets[n]
+		room := st.maxRoom(st.row(bucket.class), instance)
+		if at := st.searchWeight(bucket, over); at < len(bucket.workloads) && st.workloads[bucket.workloads[at]].weight <= room && (enough < 0 || st.heavier(enough, bucket.workloads[at])) {
+			enough = bucket.workloads[at]
 		}
-		if at := b.from(sh, room+1); at > 0 && (less < 0 || b.heavier(sh.works[at-1], less)) {
-			less = sh.works[at-1]
+		if at := st.searchWeight(bucket, room+1); at > 0 && (less < 0 || st.heavier(bucket.workloads[at-1], less)) {
+			less = bucket.workloads[at-1]
 		}
 	}
 	k := enough
@@ -214,7 +214,7 @@ func (b *board) relieve(desk int32) bool {
 	if k < 0 {
 		return false
 	}
-	b.move(k, b.lightest(b.row(b.works[k].class), b.works[k].weight))
+	st.move(k, st.lightest(st.row(st.workloads[k].class), st.workloads[k].weight))
 	return true
 }
 
@@ -222,31 +222,31 @@ func (b *board) relieve(desk int32) bool {
 // bound, or somebody has nothing while another has two, it moves until they
 // differ by half of it, or by the bound where that takes more moves than an
 // instance has workloads on average.
-func (b *board) settle(bound int64) {
-	b.left = 10*len(b.works) + 1000 // no input, however odd, keeps it busy
+func (st *placementState) settle(bound int64) {
+	st.movesLeft = 10*len(st.workloads) + 1000 // no input, however odd, keeps it busy
 	moves := 0
 	for {
-		n := b.shed() + b.even(bound, math.MaxInt, b.urgent) + b.fill()
+		n := st.shed() + st.even(bound, math.MaxInt, st.nextCoarseMove) + st.fill()
 		if n == 0 {
 			return
 		}
 		moves += n
-		moves += b.even(bound/2, b.share()-moves, b.careful)
+		moves += st.even(bound/2, st.share()-moves, st.nextFineMove)
 	}
 }
 
 // even moves one workload after the other from the most to the least loaded
 // while they differ by more than limit, at most so many, and returns how many.
-func (b *board) even(limit int64, most int, next func(from int32, limit int64) (k, to int32)) (moves int) {
-	stuck := make([]bool, len(b.desks))
+func (st *placementState) even(limit int64, most int, next func(from int32, limit int64) (k, to int32)) (moves int) {
+	stuck := make([]bool, len(st.instances))
 	for moved := true; moved; {
 		moved = false
 		clear(stuck)
 		for {
-			if moves >= most || b.left <= 0 {
+			if moves >= most || st.movesLeft <= 0 {
 				return moves
 			}
-			from := b.heaviest(stuck)
+			from := st.heaviest(stuck)
 			if from < 0 {
 				break
 			}
@@ -255,8 +255,8 @@ func (b *board) even(limit int64, most int, next func(from int32, limit int64) (
 				stuck[from] = true
 				continue
 			}
-			b.move(b.substitute(k, to), to)
-			b.left--
+			st.move(st.substitute(k, to), to)
+			st.movesLeft--
 			moves++
 			moved = true
 		}
@@ -272,23 +272,23 @@ const maxSubstitutes = 64
 // that arrived last at k's desk, of those with a suitable weight. It must be
 // heavy enough for the receiver to get near the mean load with no more than its
 // share of the workloads, and light enough to leave both desks within the bound.
-func (b *board) substitute(k, to int32) int32 {
-	if !b.started {
+func (st *placementState) substitute(k, to int32) int32 {
+	if !st.started {
 		return k
 	}
-	f, t := &b.desks[b.works[k].desk], &b.desks[to]
-	mean, weight := b.total/int64(b.takers), b.works[k].weight
-	lack := max(mean-t.load, f.load-mean) - b.largest/4
-	least := min(weight, lack/int64(max(1, b.share()-t.count)))
-	most := max(weight, min(f.load-t.load-1, t.room(), b.side(f, t)+b.largest/2))
-	for i := range f.shelves {
-		sh := &f.shelves[i]
-		if !has(b.row(sh.class), to) {
+	f, t := &st.instances[st.workloads[k].owner], &st.instances[to]
+	mean, weight := st.total/int64(st.numEligible), st.workloads[k].weight
+	lack := max(mean-t.load, f.load-mean) - st.largest/4
+	least := min(weight, lack/int64(max(1, st.share()-t.count)))
+	most := max(weight, min(f.load-t.load-1, t.room(), st.withinMean(f, t)+st.largest/2))
+	for i := range f.buckets {
+		bucket := &f.buckets[i]
+		if !has(st.row(bucket.class), to) {
 			continue
 		}
-		suitable := sh.works[b.from(sh, least):b.from(sh, most+1)]
+		suitable := bucket.workloads[st.searchWeight(bucket, least):st.searchWeight(bucket, most+1)]
 		for n := 0; n < len(suitable); n += 1 + len(suitable)/maxSubstitutes {
-			if c := suitable[n]; b.works[c].moved > b.works[k].moved {
+			if c := suitable[n]; st.workloads[c].moved > st.workloads[k].moved {
 				k = c
 			}
 		}
@@ -297,25 +297,25 @@ func (b *board) substitute(k, to int32) int32 {
 }
 
 // share is how many workloads an instance has on average, rounded up.
-func (b *board) share() int {
-	if b.takers == 0 {
+func (st *placementState) share() int {
+	if st.numEligible == 0 {
 		return 0
 	}
-	return (len(b.works) + b.takers - 1) / b.takers
+	return (len(st.workloads) + st.numEligible - 1) / st.numEligible
 }
 
 // fill gives one workload to each instance that has none, where another has two.
-func (b *board) fill() (moves int) {
-	for s := range b.desks {
-		if !b.desks[s].takes || b.desks[s].count > 0 || b.left <= 0 {
+func (st *placementState) fill() (moves int) {
+	for s := range st.instances {
+		if !st.instances[s].eligible || st.instances[s].count > 0 || st.movesLeft <= 0 {
 			continue
 		}
-		stuck := make([]bool, len(b.desks))
-		for from := b.heaviest(stuck); from >= 0; from = b.heaviest(stuck) {
-			if b.desks[from].count > 1 {
-				if k := b.pick(from, int32(s), b.half); k >= 0 {
-					b.move(k, int32(s))
-					b.left--
+		stuck := make([]bool, len(st.instances))
+		for from := st.heaviest(stuck); from >= 0; from = st.heaviest(stuck) {
+			if st.instances[from].count > 1 {
+				if k := st.pick(from, int32(s), st.halfGap); k >= 0 {
+					st.move(k, int32(s))
+					st.movesLeft--
 					moves++
 					break
 				}
@@ -326,88 +326,90 @@ func (b *board) fill() (moves int) {
 	return moves
 }
 
-// careful is the next move beyond the bound: what moved has not to move back.
-func (b *board) careful(from int32, limit int64) (k, to int32) { return b.step(from, limit, b.side) }
+// nextFineMove is the next move beyond the bound: what moved has not to move back.
+func (st *placementState) nextFineMove(from int32, limit int64) (k, to int32) {
+	return st.step(from, limit, st.withinMean)
+}
 
-// urgent is the next move to get within the bound, which as few as possible
+// nextCoarseMove is the next move to get within the bound, which as few as possible
 // shall do. Where one has much too little, rather than one much too much,
 // the heaviest workload that anybody can spare makes the fewest.
-func (b *board) urgent(from int32, bound int64) (k, to int32) {
-	top, mean := b.desks[from].load, b.total/int64(b.takers)
-	to = b.lightest(b.everyone, 1)
-	if to < 0 || top-b.desks[to].load <= bound || mean-b.desks[to].load <= top-mean {
-		return b.step(from, bound, b.half)
+func (st *placementState) nextCoarseMove(from int32, bound int64) (k, to int32) {
+	top, mean := st.instances[from].load, st.total/int64(st.numEligible)
+	to = st.lightest(st.eligible, 1)
+	if to < 0 || top-st.instances[to].load <= bound || mean-st.instances[to].load <= top-mean {
+		return st.step(from, bound, st.halfGap)
 	}
 	k = -1
-	for s := range b.desks {
-		f, t := &b.desks[s], &b.desks[to]
+	for s := range st.instances {
+		f, t := &st.instances[s], &st.instances[to]
 		spare := max(bound-(top-f.load), f.load-mean+bound/2) // it won't have too little itself, now or in the end
-		fits := min(b.half(f, t), t.room(), spare)
-		for i := range f.shelves {
-			sh := &f.shelves[i]
-			n := b.from(sh, fits+1)
-			if n == 0 || !has(b.row(sh.class), to) {
+		fits := min(st.halfGap(f, t), t.room(), spare)
+		for i := range f.buckets {
+			bucket := &f.buckets[i]
+			n := st.searchWeight(bucket, fits+1)
+			if n == 0 || !has(st.row(bucket.class), to) {
 				continue
 			}
-			c := sh.works[n-1]
-			if k < 0 || b.works[c].weight > b.works[k].weight || b.works[c].weight == b.works[k].weight && b.less(b.works[k].desk, int32(s)) {
+			c := bucket.workloads[n-1]
+			if k < 0 || st.workloads[c].weight > st.workloads[k].weight || st.workloads[c].weight == st.workloads[k].weight && st.less(st.workloads[k].owner, int32(s)) {
 				k = c
 			}
 		}
 	}
 	if k < 0 {
-		return b.step(from, bound, b.half)
+		return st.step(from, bound, st.halfGap)
 	}
 	return k, to
 }
 
 // step finds the move from the desk that evens out most: to the lightest that
 // can have one of its workloads, and differs by more than limit.
-func (b *board) step(from int32, limit int64, size func(from, to *desk) int64) (k, to int32) {
-	if t := b.lightest(b.everyone, 0); t < 0 || b.desks[from].load-b.desks[t].load <= limit {
+func (st *placementState) step(from int32, limit int64, size func(from, to *instanceLoad) int64) (k, to int32) {
+	if t := st.lightest(st.eligible, 0); t < 0 || st.instances[from].load-st.instances[t].load <= limit {
 		return -1, -1
-	} else if k := b.pick(from, t, size); k >= 0 {
+	} else if k := st.pick(from, t, size); k >= 0 {
 		return k, t
 	}
-	for _, t := range b.byLoad() {
-		if b.desks[from].load-b.desks[t].load <= limit {
+	for _, t := range st.byLoad() {
+		if st.instances[from].load-st.instances[t].load <= limit {
 			break
 		}
-		if k := b.pick(from, t, size); k >= 0 {
+		if k := st.pick(from, t, size); k >= 0 {
 			return k, t
 		}
 	}
 	return -1, -1
 }
 
-// half is the most that can move without turning the difference round. As no
+// halfGap is the most that can move without turning the difference round. As no
 // workload is heavier than the bound, the most loaded can give it without
 // having too little then.
-func (b *board) half(from, to *desk) int64 { return (from.load - to.load) / 2 }
+func (st *placementState) halfGap(from, to *instanceLoad) int64 { return (from.load - to.load) / 2 }
 
-// side is the most that can move and leave both on their side of the mean.
-func (b *board) side(from, to *desk) int64 {
-	mean := b.total / int64(b.takers)
+// withinMean is the most that can move and leave both on their side of the mean.
+func (st *placementState) withinMean(from, to *instanceLoad) int64 {
+	mean := st.total / int64(st.numEligible)
 	return min(from.load-mean, mean-to.load)
 }
 
 // pick chooses which workload goes from one to the other, -1 when none can or
 // should: the heaviest of up to that size, else the lightest that leaves the two
 // more even than before.
-func (b *board) pick(from, to int32, size func(from, to *desk) int64) int32 {
-	f, t := &b.desks[from], &b.desks[to]
+func (st *placementState) pick(from, to int32, size func(from, to *instanceLoad) int64) int32 {
+	f, t := &st.instances[from], &st.instances[to]
 	fits := min(size(f, t), t.room())
 	most := min(f.load-t.load-1, t.room())
 	best, light := int32(-1), int32(-1)
-	for i := range f.shelves {
-		sh := &f.shelves[i]
-		if !has(b.row(sh.class), to) {
+	for i := range f.buckets {
+		bucket := &f.buckets[i]
+		if !has(st.row(bucket.class), to) {
 			continue
 		}
-		if n := b.from(sh, fits+1); n > 0 && (best < 0 || b.heavier(sh.works[n-1], best)) {
-			best = sh.works[n-1]
+		if n := st.searchWeight(bucket, fits+1); n > 0 && (best < 0 || st.heavier(bucket.workloads[n-1], best)) {
+			best = bucket.workloads[n-1]
 		}
-		if k := sh.works[0]; b.works[k].weight <= most && (light < 0 || b.heavier(light, k)) {
+		if k := bucket.workloads[0]; st.workloads[k].weight <= most && (light < 0 || st.heavier(light, k)) {
 			light = k
 		}
 	}

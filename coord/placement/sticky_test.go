@@ -78,8 +78,8 @@ func randomProblem(rng *rand.Rand) placement.Problem {
 	return p
 }
 
-// promises checks what Sticky says of every answer, and returns what is broken.
-func promises(p placement.Problem, a placement.Assignment) error {
+// checkGuarantees checks what Sticky says of every answer, and returns what is broken.
+func checkGuarantees(p placement.Problem, a placement.Assignment) error {
 	pinned := make([]bool, len(a))
 	room, free := make([]float64, len(p.Instances)), loads(p, a)
 	largest := 0.0
@@ -166,12 +166,12 @@ func promises(p placement.Problem, a placement.Assignment) error {
 
 // Ensures every promise on problems of all kinds, that the answer does not
 // depend on the order of the input, and that it is final.
-func TestSticky_Promises(t *testing.T) {
+func TestSticky_Guarantees(t *testing.T) {
 	for seed := range uint64(20_000 / scale) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		p := randomProblem(rng)
 		a := must(t, placement.Sticky{}, p)
-		if err := promises(p, a); err != nil {
+		if err := checkGuarantees(p, a); err != nil {
 			t.Fatalf("seed %d: %v\n%+v\n%v", seed, err, p, a)
 		}
 		q := shuffled(rng, p)
@@ -257,7 +257,7 @@ func TestSticky_Histories(t *testing.T) {
 				p.Instances = append(slices.Clone(p.Instances), placement.InstanceInfo{ID: fmt.Sprintf("n%d", step), JoinedRevision: uint64(100 + step), Zone: fmt.Sprint(rng.IntN(3)), Eligible: true})
 			}
 			a = must(t, placement.Sticky{}, p)
-			if err := promises(p, a); err != nil {
+			if err := checkGuarantees(p, a); err != nil {
 				t.Fatalf("seed %d step %d: %v", seed, step, err)
 			}
 			for w := range a {
@@ -568,7 +568,7 @@ func TestSticky_DeadBand(t *testing.T) {
 	equal(t, moved(p.Current, must(t, placement.Sticky{}, p)), 0, "moves after that")
 }
 
-// FuzzSticky: whatever it is given, it keeps its promises and does not panic.
+// FuzzSticky: whatever it is given, it keeps its checkGuarantees and does not panic.
 func FuzzSticky(f *testing.F) {
 	for seed := range uint64(20) {
 		f.Add(seed, seed*7, []byte{byte(seed), 3, 200, 0, 77})
@@ -580,7 +580,7 @@ func FuzzSticky(f *testing.F) {
 			p.Workloads[w].Weight = float64(weights[w]) * float64(kind%1000+1) / 8
 		}
 		a := must(t, placement.Sticky{}, p)
-		if err := promises(p, a); err != nil {
+		if err := checkGuarantees(p, a); err != nil {
 			t.Fatalf("%v\n%+v\n%v", err, p, a)
 		}
 		q := shuffled(rng, p)
