@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"os"
+	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -216,20 +218,22 @@ var drainCases = []testCase{
 	{name: "drain_time_is_monotonic", test: func(t *testing.T, _ *coordtest.World) {
 		// Timers and differences of time.Now are monotonic; what could make them
 		// otherwise is stripping the reading or going through wall-clock numbers.
-		source := regexp.MustCompile(`^[a-z]+\.go$`)
 		bad := regexp.MustCompile(`\.(Round|Truncate|UTC|Local|Unix\w*)\(|time\.(Unix|Date|Parse)`)
-		files, err := os.ReadDir(".")
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, f := range files {
-			if source.MatchString(f.Name()) {
-				src, err := os.ReadFile(f.Name())
+		for _, pattern := range []string{"*.go", "placement/*.go", "internal/*/*.go"} {
+			files, err := filepath.Glob(pattern)
+			if err != nil || len(files) == 0 {
+				t.Fatalf("no files match %s: %v", pattern, err)
+			}
+			for _, name := range files {
+				if strings.HasSuffix(name, "_test.go") {
+					continue
+				}
+				src, err := os.ReadFile(name)
 				if err != nil {
 					t.Fatal(err)
 				}
 				if m := bad.Find(bytes.ReplaceAll(src, []byte("math.Round"), nil)); m != nil {
-					t.Errorf("%s uses %s", f.Name(), m)
+					t.Errorf("%s uses %s", name, m)
 				}
 			}
 		}
