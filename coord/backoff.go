@@ -8,19 +8,19 @@ import (
 	"time"
 )
 
-// Backoff says how long to wait after the n-th failure in a row. It is pure:
-// the caller brings the chance. The zero value means the defaults.
+// Backoff computes the delay after consecutive failures. It is pure: the caller supplies the
+// randomness. Zero fields use their defaults.
 type Backoff struct {
 	// Initial is the delay after the first failure. Defaults to 1 s.
 	Initial time.Duration
 	// Max caps the delay. Defaults to 1 min.
 	Max time.Duration
-	// Factor is what each further failure multiplies the delay by. Defaults
-	// to 2; 1 keeps it constant.
+	// Factor multiplies the delay after each further failure. Defaults to 2; 1 keeps the delay
+	// constant.
 	Factor float64
-	// Jitter is the share of the delay that chance may take off, so that
-	// many that failed together don't come back together: 0.2 (the default)
-	// spreads over the last fifth. Negative means none.
+	// Jitter is the largest fraction by which the delay is randomly shortened, so that runs
+	// that failed together do not retry together. Defaults to 0.2; a negative value disables
+	// it.
 	Jitter float64
 }
 
@@ -40,27 +40,27 @@ func (b Backoff) withDefaults() Backoff {
 	return b
 }
 
-// Validate reports every fault of b at once.
+// Validate returns all errors in b, joined.
 func (b Backoff) Validate() error {
 	b = b.withDefaults()
 	var errs []error
 	if b.Initial < 0 {
-		errs = append(errs, fmt.Errorf("Backoff.Initial is %v: it must be positive; %v would do", b.Initial, DefaultBackoffInitial))
+		errs = append(errs, fmt.Errorf("Backoff.Initial is %v: it must be positive; try %v", b.Initial, DefaultBackoffInitial))
 	}
 	if b.Max < b.Initial {
-		errs = append(errs, fmt.Errorf("Backoff.Max is %v: it must not be less than Initial; %v would do", b.Max, b.Initial))
+		errs = append(errs, fmt.Errorf("Backoff.Max is %v: it must not be less than Initial; try %v", b.Max, b.Initial))
 	}
 	if !(b.Factor >= 1) || math.IsInf(b.Factor, 0) {
-		errs = append(errs, fmt.Errorf("Backoff.Factor is %v: it must be at least 1; %v would do", b.Factor, DefaultBackoffFactor))
+		errs = append(errs, fmt.Errorf("Backoff.Factor is %v: it must be at least 1; try %v", b.Factor, DefaultBackoffFactor))
 	}
 	if !(b.Jitter <= 1) {
-		errs = append(errs, fmt.Errorf("Backoff.Jitter is %v: it must be at most 1; %v would do", b.Jitter, DefaultBackoffJitter))
+		errs = append(errs, fmt.Errorf("Backoff.Jitter is %v: it must be at most 1; try %v", b.Jitter, DefaultBackoffJitter))
 	}
 	return errors.Join(errs...)
 }
 
-// Delay is the time to wait after the given number of failures in a row;
-// chance lies in [0, 1). No failure, no delay.
+// Delay returns the delay after the given number of consecutive failures, or 0 if there were
+// none. random must be in [0, 1).
 func (b Backoff) Delay(failures int, random float64) time.Duration {
 	if failures <= 0 {
 		return 0

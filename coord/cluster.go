@@ -7,72 +7,73 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Cluster is what this package needs of a node; *node.Node satisfies it
-// structurally. An application may put a double of its own in its place
-// (package coordtest has one that keeps a real replicated state in memory).
+// Cluster is the interface that this package needs from a node. *node.Node implements it.
+// Tests can substitute a fake, such as the one in package coordtest, which keeps a real
+// replicated state in memory.
 //
-// Every method is safe for concurrent use. The value must be comparable, as a
-// pointer is: what shares a Cluster shares its watches.
+// All methods must be safe for concurrent use. The value must be comparable, such as a
+// pointer, because users of the same Cluster share its watches. T, M and S are defined in the
+// package documentation.
 type Cluster interface {
-	// InstanceID names the instance that work is assigned to: host:pid:uuid.
+	// InstanceID identifies the instance that work is assigned to: host:pid:uuid.
 	InstanceID() string
 
-	// Submit proposes one command and returns its result once the local copy
-	// covers it. A refusal is a result with a code, not an error. It retries
-	// under one request ID until ctx ends: fsm.ErrNoQuorum means that the
-	// command was surely not applied, fsm.ErrUncertain that it may have been.
+	// Submit proposes a command and returns its result once the local replica has applied it.
+	// A rejected command yields a result with a code, not an error. Submit retries under one
+	// request ID until ctx is done. fsm.ErrNoQuorum means that the command was not applied;
+	// fsm.ErrUncertain means that it may have been.
 	Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error)
-	// View is the local copy of the replicated state.
+	// View returns the local replica of the replicated state.
 	View() *fsm.View
-	// Watch wakes (level, one slot) after changes of any of the topics.
+	// Watch signals on wake after any of the topics changes. Signals coalesce: the channel
+	// buffers one.
 	Watch(topics ...string) (wake <-chan struct{}, stop func())
-	// Barrier returns once the local copy covers everything that was
-	// acknowledged anywhere before the call.
+	// Barrier returns once the local replica includes every write acknowledged by any node
+	// before the call.
 	Barrier(ctx context.Context) error
 
-	// Session waits for an open session of this instance with trust left and
-	// returns its ID.
+	// Session waits until this instance has an open, valid session and returns its ID.
 	Session(ctx context.Context) (id string, err error)
-	// SessionEnding is closed when the work under the session is told to stop
-	// (sent + T - M - S of the last confirmed keep-alive). One way: a session
-	// that is ending is lost for good.
+	// SessionEnding returns a channel that is closed when work under the session must be
+	// cancelled: T - M - S after the last confirmed keep-alive was sent. A session that is
+	// ending never recovers.
 	SessionEnding(id string) <-chan struct{}
-	// SessionEnded is closed when the work is made to stop (sent + T - M).
+	// SessionEnded returns a channel that is closed when work under the session must be
+	// stopped by force: T - M after that keep-alive was sent.
 	SessionEnded(id string) <-chan struct{}
-	// Trusted is the time left until the session is ending; not positive when
-	// it is not trusted.
+	// Trusted returns the session's remaining validity, the time until it is ending. The
+	// result is zero or negative if the session is not valid.
 	Trusted(id string) time.Duration
-	// Confirm returns once a keep-alive that was sent after the call is
-	// confirmed and the local copy covers its answer.
+	// Confirm returns once a keep-alive sent after the call has been confirmed and the local
+	// replica has caught up with the response.
 	Confirm(ctx context.Context, id string) error
 
-	// Claim says that a local holder waits for or holds (key, holder); a grant
-	// that nobody claims is given back after a second. drop ends the claim.
+	// Claim registers a local holder that waits for or holds key. The node releases a grant
+	// that stays unclaimed for a second. drop removes the claim.
 	Claim(key, holder string) (drop func())
-	// Begin waits until the process's slot of the key is free, then takes it
-	// and marks a run as outstanding: the session is kept alive and the folder
-	// stays locked until Returned.
+	// Begin waits until no other run in this process uses key, then registers a run. Until
+	// Returned is called, the node keeps the session alive and the data directory locked.
 	Begin(ctx context.Context, key string, token uint64) (run uint64, err error)
-	// Started says that the work of the run begins, Finished that it is over:
-	// before its lease is released, so that no other run can have begun yet.
-	// Between the two the work may do something, and may not elsewhere.
+	// Started reports that the run's work is starting, and Finished that it has stopped.
+	// Finished is called before the lease is released, so no other run can have started yet.
+	// The work may act only between the two calls.
 	Started(run uint64)
 	Finished(run uint64)
-	// Stopping says that the run was told to stop.
+	// Stopping reports that the run was asked to stop.
 	Stopping(run uint64)
-	// Stuck says that the run did not return in time; stack is where it hangs.
+	// Stuck reports that the run did not return in time; stack shows where it is blocked.
 	Stuck(run uint64, stack string)
-	// Returned says that the run has returned; the slot of its key is free.
+	// Returned reports that the run has returned, which lets another local run use its key.
 	Returned(run uint64)
 
-	// Draining tells whether the instance is marked draining or the node is
-	// closing. Changes wake watchers of fsm.InstanceTopic(InstanceID()).
+	// Draining reports whether the instance is marked as draining or the node is closing.
+	// Changes wake watchers of fsm.InstanceTopic(InstanceID()).
 	Draining() bool
-	// Closing is closed when the node begins to leave.
+	// Closing returns a channel that is closed when the node starts to shut down.
 	Closing() <-chan struct{}
 
-	// DrainTimeout, KillTimeout and RenewInterval are the node's settings and
-	// the defaults of this package's.
+	// DrainTimeout, KillTimeout and RenewInterval return the node's settings, which this
+	// package uses as defaults.
 	DrainTimeout() time.Duration
 	KillTimeout() time.Duration
 	RenewInterval() time.Duration

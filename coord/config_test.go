@@ -36,7 +36,7 @@ var configCases = []testCase{
 				}[field] = bad
 				err := ts.Validate()
 				equalLines(t, faults(err), field)
-				if err == nil || !strings.HasPrefix(err.Error(), field+" is ") || !strings.HasSuffix(err.Error(), " would do") {
+				if err == nil || !strings.HasPrefix(err.Error(), field+" is ") || !strings.Contains(err.Error(), "; try ") {
 					t.Errorf("%s = %v: %v", field, bad, err)
 				}
 			}
@@ -58,7 +58,7 @@ var configCases = []testCase{
 		ts = coord.DefaultTimings()
 		ts.RenewInterval = ts.LeaseTTL - 1
 		equal(t, ts.Validate(), nil, "renew = TTL-1 beside a short heartbeat interval")
-		// Both are refused by the size rule, with a way out.
+		// Both violate the size rule, and the error suggests a fix.
 		ts.HeartbeatInterval = ts.HeartbeatTTL - 1
 		err := ts.Validate()
 		equalLines(t, faults(err), "RenewInterval")

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// scope is a context that ends, with their causes, when any of several does.
+// scope is a context that is cancelled, with the same cause, when any of several contexts is.
 type scope struct {
 	context.Context
 	cancel context.CancelCauseFunc
 	stops  []func() bool
 }
 
-// within returns a child of ctx that also ends when any of the others does; end
-// must be called.
+// within returns a child of ctx that is also cancelled when any of the others is. The caller
+// must call end.
 func within(ctx context.Context, others ...context.Context) *scope {
 	s := &scope{}
 	s.Context, s.cancel = context.WithCancelCause(ctx)
@@ -23,7 +23,7 @@ func within(ctx context.Context, others ...context.Context) *scope {
 	return s
 }
 
-// also makes the end of other one of s.
+// also cancels s when other is cancelled.
 func (s *scope) also(other context.Context) {
 	s.stops = append(s.stops, context.AfterFunc(other, func() { s.cancel(context.Cause(other)) }))
 }
@@ -35,7 +35,7 @@ func (s *scope) end() {
 	s.cancel(context.Canceled)
 }
 
-// pause waits for d; it returns the cause when ctx ends first.
+// pause waits for d. It returns the cause of ctx if ctx is done first.
 func pause(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -15,62 +15,62 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// WorkloadFunc is the work of a Coordinator: one call runs one workload. It runs
-// while the lease is held, must return soon after ctx ends, and may ask
-// context.Cause(ctx) why it ended.
+// WorkloadFunc is the work of a [Coordinator]; each call runs one workload. It runs while the
+// lease is held and must return soon after ctx is cancelled. context.Cause(ctx) gives the
+// reason.
 type WorkloadFunc func(ctx context.Context, w Workload, l *Lease) error
 
-// CoordinatorConfig sets a Coordinator up. Zero fields mean their defaults.
+// CoordinatorConfig configures a [Coordinator]. Zero fields use their defaults.
 type CoordinatorConfig struct {
 	// RestartDelay is the time between a run that returned nil and the next of
 	// the same workload. Defaults to the node's renew interval; negative means
 	// none.
 	RestartDelay time.Duration
-	// Prepare, if set, gets ready what a workload needs before this instance
-	// takes it over: when it is named the successor, while the old owner goes
-	// on, who is asked to stop only when Prepare has returned nil. One that
-	// fails, or takes longer than PrepareTimeout, leaves the old owner running.
-	// One that drains, or whose node closes, is asked to stop when half of its
-	// drain timeout is over, whoever is ready, and at once where nobody else can
-	// have the workload. What nobody runs is granted first and prepared under the
-	// new lease. The context ends, too, when the workload is not to come here
-	// after all.
+	// Prepare, if set, does a workload's setup before this instance takes it over. It is
+	// called when the instance is named as successor. The old owner keeps running and is asked
+	// to stop only after Prepare returns nil. If Prepare fails or exceeds PrepareTimeout, the
+	// old owner keeps the workload.
+	//
+	// An old owner that is draining, or whose node is closing, is asked to stop after half its
+	// drain timeout at the latest, and immediately if no other instance can take the workload.
+	// A workload without an owner is granted first and prepared under the new lease. The
+	// context is also cancelled if the move is abandoned.
 	Prepare func(ctx context.Context, w Workload) error
-	// PrepareTimeout bounds Prepare. Defaults to 5 min.
+	// PrepareTimeout limits each call of Prepare. Defaults to 5 min.
 	PrepareTimeout time.Duration
-	// Forget, if set, is called when a workload has gone from here, or is not to
-	// come here after all: what Prepare got ready is of no use any more. No run
-	// of it is under way then, but the workload may be coming here again.
+	// Forget, if set, is called when a workload has left this instance or its move here was
+	// abandoned, so that the resources from Prepare can be freed. No run of the workload is in
+	// progress then, but it may already be moving here again.
 	Forget func(w Workload)
 
-	// DrainTimeout is how long a run may go on once it was asked to finish.
-	// Defaults to the node's.
+	// DrainTimeout is how long a run may continue after it is asked to finish. Defaults to the
+	// node's drain timeout.
 	DrainTimeout time.Duration
-	// KillTimeout is how long a run may take to return once its context was
-	// cancelled, before it counts as stuck. Defaults to the node's.
+	// KillTimeout is how long a run may take to return after its context is cancelled, before
+	// it counts as stuck. Defaults to the node's kill timeout.
 	KillTimeout time.Duration
-	// Drainable is called before each run, on the run's goroutine, for what is
-	// to be asked to finish that run: nothing is carried over from one run to
-	// the next. It may return nil. Work may watch Lease.Draining instead.
+	// Drainable, if set, is called before each run, on the run's goroutine. Its result
+	// receives the drain request for that run only, and may be nil. The work can watch
+	// Lease.Draining instead.
 	Drainable func(w Workload) Drainable
-	// Stuck says what happens to a run that does not return when it must.
+	// Stuck configures what happens to a run that does not return in time.
 	Stuck StuckConfig
 
-	// Planning is how the group is planned while this instance does it.
+	// Planning applies while this instance is the group's planner.
 	Planning Planning
-	// Hooks is called once for each workload that comes here, for what is to be
-	// told of it. Of a run that failed, Hooks.Returned tells; Failed and Stopped
-	// are not called.
+	// Hooks, if set, is called each time a workload arrives on this instance and returns the
+	// hooks for it. A failed run is reported through Hooks.Returned; Failed and Stopped are
+	// not called.
 	Hooks func(w Workload) Hooks
-	// Logger takes the log; nil discards it. Its handler runs on a separate
-	// goroutine, and records are dropped if it blocks or fails.
+	// Logger receives the log; nil discards it. Its handler runs on a separate goroutine, and
+	// records are dropped if it blocks or fails.
 	Logger *slog.Logger
 }
 
-// DefaultPrepareTimeout bounds a Prepare.
+// DefaultPrepareTimeout is the default of CoordinatorConfig.PrepareTimeout.
 const DefaultPrepareTimeout = 5 * time.Minute
 
-// Validate reports every fault of c at once.
+// Validate returns all errors in c, joined.
 func (c CoordinatorConfig) Validate() error {
 	return errors.Join(notNegative("PrepareTimeout", c.PrepareTimeout),
 		DrainConfig{Timeout: c.DrainTimeout, KillTimeout: c.KillTimeout}.Validate(), c.Stuck.Validate(), c.Planning.Validate())
@@ -86,8 +86,8 @@ func (c CoordinatorConfig) withDefaults(cl Cluster) CoordinatorConfig {
 	return c
 }
 
-// Coordinator is one instance's part in a group: it declares what this instance
-// can run, runs what the group grants it, and takes its turn at planning. It is
+// Coordinator makes an instance a member of a group. It declares the workloads that the
+// instance can run, runs those granted to it, and competes to be the group's planner. It is
 // safe for concurrent use.
 type Coordinator struct {
 	c         Cluster
@@ -95,28 +95,28 @@ type Coordinator struct {
 	run       WorkloadFunc
 	cfg       CoordinatorConfig
 	log       *slog.Logger
-	workloads map[string]*Workload // nil where the state has them
-	catalog   string               // its hash
+	workloads map[string]*Workload // nil for the workers group, which is read from the replicated state
+	catalog   string               // hash of the declared workloads
 	parts     []*fsm.PutCatalog
 	planner   *planner
 	running   atomic.Bool
-	stopping  atomic.Bool // Run is to return: runs may finish
+	stopping  atomic.Bool // Run is stopping, so runs may finish gracefully
 
 	mu      sync.Mutex
-	local   map[string]*localWorkload // by workload
+	local   map[string]*localWorkload // by workload key
 	joined  bool
-	joinErr string // why it has not joined
+	joinErr string // why the instance has not joined
 }
 
-// NewCoordinator makes a Coordinator of g for this instance; each option may
-// change the configuration:
+// NewCoordinator returns a Coordinator of g for this instance. Options modify the
+// configuration:
 //
 //	coord.NewCoordinator(n, coord.Group{Name: "shards", Workloads: shards}, run, func(c *coord.CoordinatorConfig) {
 //		c.Prepare = warmUp
 //	})
 //
-// Everything is checked here, and all faults are reported at once, as
-// fsm.ErrInvalidArgument.
+// It validates the group and the configuration, and reports all problems in one error that
+// matches fsm.ErrInvalidArgument.
 func NewCoordinator(c Cluster, g Group, run WorkloadFunc, options ...func(*CoordinatorConfig)) (*Coordinator, error) {
 	var cfg CoordinatorConfig
 	for _, set := range options {
@@ -154,20 +154,20 @@ func NewCoordinator(c Cluster, g Group, run WorkloadFunc, options ...func(*Coord
 	return co, nil
 }
 
-// Run joins the group and runs what it grants this instance, until ctx ends or
-// the node closes. It joins again with each new session. An instance that
-// drains stays a member and gets nothing; undrained, it gets its share again.
+// Run joins the group and runs the workloads granted to this instance, until ctx is cancelled
+// or the node closes. It rejoins with each new session. A draining instance stays a member
+// without workloads and gets its share again after an undrain.
 //
-// The end of ctx is a drain of this Coordinator: all runs are asked to finish,
-// at once and for up to the drain timeout; the group learns that they are to
-// go elsewhere; each lease passes on as its run returns; then Run returns nil.
-// Under PolicyHold it waits for a stuck run for ever, and says so.
+// Cancelling ctx drains this Coordinator. All runs are asked to finish at the same time and
+// have up to the drain timeout to do so. The instance leaves the group, each lease passes on
+// as its run returns, and then Run returns nil. Under PolicyHold, Run reports a stuck run and
+// waits for it indefinitely.
 //
-// Nothing that a workload does ends Run: one that fails or panics is released,
-// with its error, and given to another instance.
+// A workload cannot make Run return. If it fails or panics, its lease is released with the
+// error and it is assigned to another instance.
 //
-// Run returns ErrRunning while it runs already, and fsm.ErrWrongState while
-// another Coordinator of the same group runs on the same node.
+// Run returns ErrRunning if another call is in progress, and fsm.ErrWrongState if another
+// Coordinator of the same group is running on the same node.
 func (c *Coordinator) Run(ctx context.Context) error {
 	if !c.running.CompareAndSwap(false, true) {
 		return ErrRunning
@@ -177,14 +177,14 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	mon := monitorFor(c.c)
 	defer mon.unref()
 	if !mon.registerGroup(c.group.Name) {
-		return fsm.Errorf(fsm.CodeWrongState, "a coordinator of the group %q runs on this node already", c.group.Name)
+		return fsm.Errorf(fsm.CodeWrongState, "a coordinator of group %q is already running on this node", c.group.Name)
 	}
 	defer mon.unregisterGroup(c.group.Name)
 	newCoordinatorLoop(c, mon).run(ctx)
 	return nil
 }
 
-// find returns a workload that this instance can run, nil if it is none.
+// find returns the workload with the given key, or nil if this instance does not know it.
 func (c *Coordinator) find(key string) *Workload {
 	if c.workloads != nil {
 		return c.workloads[key]
@@ -200,21 +200,21 @@ func (c *Coordinator) find(key string) *Workload {
 	return workloadFrom(spec)
 }
 
-// graceful tells whether what moves may finish first: the group's settings say
-// so, or this Coordinator is being stopped.
+// graceful reports whether a run may finish before its workload moves. That is the case if the
+// group's settings allow it or this Coordinator is stopping.
 func (c *Coordinator) graceful() bool {
 	if c.stopping.Load() {
 		return true
 	}
-	if c.workloads == nil { // nobody sets up a group of the state's own
+	if c.workloads == nil { // the workers group has no configurable settings
 		return c.group.Rebalance == RebalanceGraceful
 	}
 	g, ok := c.c.View().Group(c.group.Name)
 	return ok && g.Settings.Rebalance == fsm.RebalanceGraceful
 }
 
-// handsOver tells whether a workload of this instance is not to be drained before
-// somebody else is ready for it: somebody else can have it.
+// handsOver reports whether a drain of the workload should wait for a successor to prepare.
+// That requires a Prepare function and another instance that can run it.
 func (c *Coordinator) handsOver(workload string) bool {
 	if c.cfg.Prepare == nil {
 		return false
@@ -235,14 +235,14 @@ func (c *Coordinator) handsOver(workload string) bool {
 type CoordinatorStatus struct {
 	Group  string
 	Joined bool
-	// Error says why it has not joined; "" if nothing hinders it.
+	// Error is the reason why the instance has not joined, or "".
 	Error string
-	// Runs are the workloads that are here, or are prepared for, in key order.
+	// Runs holds the workloads that this instance is running or preparing, in key order.
 	Runs    []Status
 	Planner PlannerStatus
 }
 
-// Status tells what the Coordinator is doing.
+// Status returns a snapshot of the Coordinator.
 func (c *Coordinator) Status() CoordinatorStatus {
 	c.mu.Lock()
 	s := CoordinatorStatus{Group: c.group.Name, Joined: c.joined, Error: c.joinErr}
@@ -255,14 +255,12 @@ func (c *Coordinator) Status() CoordinatorStatus {
 	return s
 }
 
-// Why explains where a workload of the group is, and why. It is the package's
-// Why, with this Coordinator's Assigner.
+// Why calls the function [Why] with this Coordinator's group and Assigner.
 func (c *Coordinator) Why(workload string) (*Explanation, error) {
 	return Why(c.c.View(), c.group.Name, workload, c.group.Assigner)
 }
 
-// WhatIf returns what would move after a change. It is the package's WhatIf,
-// with this Coordinator's Assigner.
+// WhatIf calls the function [WhatIf] with this Coordinator's group and Assigner.
 func (c *Coordinator) WhatIf(change Change) ([]PlannedMove, error) {
 	return WhatIf(c.c.View(), c.group.Name, change, c.group.Assigner)
 }

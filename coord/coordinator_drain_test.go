@@ -12,8 +12,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Ensures that a drain, and a node that closes, keep work going until its next
-// owner is ready, within bounds, and stop it at once where there is none. All in a bubble.
+// Ensures that a drain or a closing node keeps work running, for a bounded time, until the
+// next owner is ready, and stops it immediately if there is no next owner. Runs in a bubble.
 func TestCoordinator_DrainWaitsForPrepare(t *testing.T) {
 	takes := func(d time.Duration) func(*coord.CoordinatorConfig) {
 		return func(c *coord.CoordinatorConfig) {
@@ -29,7 +29,7 @@ func TestCoordinator_DrainWaitsForPrepare(t *testing.T) {
 	}
 	drain := func(w *coordtest.World, a *member) { _ = w.Drain(a.InstanceID()) }
 	leave := func(_ *coordtest.World, a *member) { a.Leave() }
-	leaveWhole := func(_ *coordtest.World, a *member) { // the program's context is that of node and Coordinator
+	leaveWhole := func(_ *coordtest.World, a *member) { // one context stops both the node and the Coordinator
 		a.stop()
 		a.Leave()
 	}
@@ -37,7 +37,7 @@ func TestCoordinator_DrainWaitsForPrepare(t *testing.T) {
 		name  string
 		ends  func(w *coordtest.World, a *member)
 		takes time.Duration // Prepare does
-		alone bool          // there is nobody else
+		alone bool          // there is no other instance
 		asked time.Duration // after the beginning of the end, the run is
 		gap   time.Duration // until the next run begins
 	}{
@@ -93,7 +93,7 @@ func TestCoordinator_DrainWaitsForPrepare(t *testing.T) {
 			m.work = func(ctx context.Context, _ string, _ coord.Workload, l *coord.Lease) error {
 				<-l.Draining()
 				select {
-				case <-ctx.Done(): // what moves at once is told first, and cut at the same instant
+				case <-ctx.Done(): // an immediate move asks and cancels at the same instant
 					cause.Store(context.Cause(ctx))
 				case <-time.After(1):
 				}
@@ -103,7 +103,7 @@ func TestCoordinator_DrainWaitsForPrepare(t *testing.T) {
 			time.Sleep(time.Minute)
 			for range 2 {
 				drain(w, a)
-				time.Sleep(5 * time.Second) // b gets ready
+				time.Sleep(5 * time.Second) // b is preparing
 				if err := w.Undrain(a.InstanceID()); err != nil {
 					t.Fatal(err)
 				}

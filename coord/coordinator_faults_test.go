@@ -13,9 +13,9 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Ensures, for many histories of joins, leaves, drains, crashes, cuts, failures,
-// moves, pins and pauses, that no workload ever runs twice at once, and that once
-// things calm down each has one owner and the load is even; in a bubble.
+// Ensures, over many random histories of joins, leaves, drains, crashes, partitions, failures,
+// moves, pins and pauses, that no workload runs twice at once, and that afterwards each has
+// one owner and loads are even. Runs in a bubble.
 func TestCoordinator_RandomFaults(t *testing.T) {
 	for seed := range 60 / scale {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
@@ -76,7 +76,7 @@ func injectGroupFaults(t *testing.T, w *coordtest.World, rng *rand.Rand) {
 	}
 	one := func() *member { return live[rng.IntN(len(live))] }
 	workload := func() string { return fmt.Sprintf("w%05d", rng.IntN(workloads)) }
-	try := func(op fsm.Op) { _, _ = w.Propose(op) } // refusals are among the histories
+	try := func(op fsm.Op) { _, _ = w.Propose(op) } // rejected commands are part of the history
 	for range 3 {
 		join()
 	}

@@ -11,33 +11,33 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// coordinatorLoop is one Run of a Coordinator. The goroutine of Run owns it; the others
-// send it what happened, as a func.
+// coordinatorLoop is the event loop of one Coordinator.Run call. Only the goroutine of Run may
+// access it; other goroutines send it functions through post.
 type coordinatorLoop struct {
 	*Coordinator
 	monitor    *sessionMonitor
-	runs       context.Context // ends when the runs are to finish
-	finish     func()          // ends runs
-	leaveGroup func()          // ends the membership
+	runs       context.Context // cancelled when the runs should finish
+	finish     func()          // cancels runs
+	leaveGroup func()          // makes keepJoined leave the group
 	inbox      chan func()
-	done       chan struct{}  // closed when nobody listens to news any more
-	wg         sync.WaitGroup // goroutines that must end before Run returns
+	done       chan struct{}  // closed when inbox is no longer read
+	wg         sync.WaitGroup // goroutines that must exit before Run returns
 
-	session          *session // under which the instance is a member, nil before it is
+	session          *session // the session that joined the group; nil before the first join
 	wake             <-chan struct{}
 	unwatch          func()
-	since            fsm.EventID      // up to there the events are dealt with
-	plannerStarted   bool             // the planner was started
-	handoverDeadline <-chan time.Time // Run is to return, but until then the next owners may get ready
-	stopped          bool             // Run is to return
-	left             bool             // and the group was told
+	since            fsm.EventID // last processed event
+	plannerStarted   bool
+	handoverDeadline <-chan time.Time // set while a stop waits for successors to prepare
+	stopped          bool             // stop has been called
+	left             bool             // keepJoined has returned
 }
 
 func newCoordinatorLoop(c *Coordinator, mon *sessionMonitor) *coordinatorLoop {
 	return &coordinatorLoop{Coordinator: c, monitor: mon, inbox: make(chan func()), done: make(chan struct{}), unwatch: func() {}}
 }
 
-// post has f run by the owner.
+// post runs f on the loop's goroutine, unless the loop has exited.
 func (cl *coordinatorLoop) post(f func()) {
 	select {
 	case cl.inbox <- f:
@@ -53,7 +53,7 @@ func (cl *coordinatorLoop) run(ctx context.Context) {
 	defer finish()
 	cl.runs, cl.finish, cl.leaveGroup = runs, finish, leaveGroup
 	cl.stopping.Store(false)
-	cl.log.Info("coordinator starts", slog.String("instance", cl.c.InstanceID()), slog.Int("workloads", len(cl.workloads)), slog.Any("runtimes", cl.group.Runtimes))
+	cl.log.Info("coordinator started", slog.String("instance", cl.c.InstanceID()), slog.Int("workloads", len(cl.workloads)), slog.Any("runtimes", cl.group.Runtimes))
 	cl.wg.Go(func() {
 		cl.keepJoined(member)
 		cl.post(func() { cl.left = true })
@@ -88,8 +88,8 @@ func (cl *coordinatorLoop) run(ctx context.Context) {
 	cl.log.Info("coordinator stopped")
 }
 
-// halt is the beginning of the end. Where the node closes, its instance drains,
-// and what is here may first wait for its next owners to get ready.
+// halt starts the shutdown. If the node is closing, its instance is draining, so local
+// workloads may first wait for their successors to prepare.
 func (cl *coordinatorLoop) halt() {
 	if cl.stopped || cl.handoverDeadline != nil {
 		return
@@ -110,7 +110,8 @@ func (cl *coordinatorLoop) any(is func(*localWorkload) bool) bool {
 	return false
 }
 
-// nodeCloseWindow is how far apart a program may end its Coordinators and their node.
+// nodeCloseWindow is how long a stopping Coordinator waits to see whether its node is closing
+// too.
 const nodeCloseWindow = 100 * time.Millisecond
 
 func (cl *coordinatorLoop) nodeCloses() bool {
@@ -122,9 +123,9 @@ func (cl *coordinatorLoop) nodeCloses() bool {
 	}
 }
 
-// stop asks the runs to finish, and then leaves the group. Who leaves names no
-// successor, and what one has got ready meanwhile would be lost: where the node
-// closes, and so takes nothing new, the runs are released first.
+// stop asks the runs to finish and then leaves the group. Leaving discards named successors
+// and their preparation, so during a handover the loop leaves only after the runs are
+// released. That is safe because a closing node receives no new work.
 func (cl *coordinatorLoop) stop() {
 	handsOver := cl.handoverDeadline != nil
 	cl.handoverDeadline, cl.stopped = nil, true
@@ -140,8 +141,7 @@ func (cl *coordinatorLoop) stop() {
 	}
 }
 
-// keepJoined is a member of the group, with one session after the other, until
-// ctx ends; then it leaves.
+// keepJoined joins the group with each new session until ctx is cancelled, and then leaves it.
 func (cl *coordinatorLoop) keepJoined(ctx context.Context) {
 	failures := 0
 	for ctx.Err() == nil {
@@ -170,7 +170,7 @@ func (cl *coordinatorLoop) keepJoined(ctx context.Context) {
 		}
 		failures++
 		cl.setJoined(false, err.Error())
-		cl.log.Warn("can't join the group; trying again", slog.Any("error", err))
+		cl.log.Warn("cannot join the group; retrying", slog.Any("error", err))
 		_ = pause(ctx, Backoff{Initial: cl.c.RenewInterval() / 2, Max: 10 * time.Second}.Delay(failures, 0))
 	}
 }
@@ -181,7 +181,7 @@ func (cl *coordinatorLoop) setJoined(joined bool, fault string) {
 	cl.joined, cl.joinErr = joined, fault
 }
 
-// join declares what this instance can run.
+// join declares the workloads that this instance can run.
 func (cl *coordinatorLoop) join(ctx context.Context, session string) error {
 	submit := func(op fsm.Op) error {
 		res, err := cl.c.Submit(ctx, op)
@@ -202,18 +202,17 @@ func (cl *coordinatorLoop) join(ctx context.Context, session string) error {
 			Group: cl.group.Name, SessionId: session, CatalogHash: cl.catalog, Runtimes: cl.group.Runtimes, Capacity: cl.group.Capacity,
 			Embedded: true, Prepares: cl.cfg.Prepare != nil, Settings: cl.group.settings(),
 		})
-		// A catalog that nobody refers to is forgotten before long.
+		// fsm soon discards an unreferenced catalog, so it may have to be uploaded again.
 		if !errors.Is(err, fsm.ErrNotFound) || tries == 3 {
 			return err
 		}
 	}
 }
 
-// leave tells the group that this instance is no member any more, whatever the
-// copy says: an answer to the joining may have been lost. A member that runs
-// nothing would be granted its share again and again. So it goes on until that
-// gets through or the session is over; while the node closes, which ends the
-// session, not for long.
+// leave removes this instance from the group. It does so even if the replica shows no
+// membership, because the response to the join may have been lost. A member that runs nothing
+// would be granted its share repeatedly, so leave retries until it succeeds or the session
+// ends. It stops retrying if the node is closing, which ends the session anyway.
 func (cl *coordinatorLoop) leave(ctx context.Context, session string, ending context.Context) {
 	scoped := within(context.WithoutCancel(ctx), ending)
 	defer scoped.end()
@@ -228,7 +227,7 @@ func (cl *coordinatorLoop) leave(ctx context.Context, session string, ending con
 		case 0, fsm.CodeNotFound, fsm.CodeSessionExpired:
 			return
 		}
-		cl.log.Warn("the group does not know yet that this instance leaves", slog.Any("error", err))
+		cl.log.Warn("leaving the group is not confirmed yet", slog.Any("error", err))
 		select {
 		case <-cl.c.Closing():
 			return
@@ -238,17 +237,16 @@ func (cl *coordinatorLoop) leave(ctx context.Context, session string, ending con
 	}
 }
 
-// leaveLostSession tells the group that a session of this instance takes nothing more: it
-// is lost, but lives on while runs under it return, and what the group granted
-// it would be given up at once.
+// leaveLostSession removes a lost session from the group. Such a session stays open until its
+// runs return, and would immediately give up anything granted to it.
 func (cl *coordinatorLoop) leaveLostSession(ctx context.Context, session string) {
 	ctx, cancel := context.WithTimeout(ctx, MaxSessionTTL)
 	defer cancel()
-	cl.submitWithRetry(ctx, &fsm.LeaveGroup{Group: cl.group.Name, SessionId: session}) // else its end says so
+	cl.submitWithRetry(ctx, &fsm.LeaveGroup{Group: cl.group.Name, SessionId: session}) // on failure, the session's end removes the member
 }
 
-// submitWithRetry repeats op until it is done or refused, or ctx ends. A refusal means
-// that the copy is about to say something else.
+// submitWithRetry submits op until it is applied or rejected, or ctx is done. A rejection
+// means that the state has changed, which the replica will show shortly.
 func (cl *coordinatorLoop) submitWithRetry(ctx context.Context, op fsm.Op) {
 	for {
 		if _, err := cl.c.Submit(ctx, op); err == nil || pause(ctx, cl.c.RenewInterval()/4) != nil {
@@ -257,7 +255,7 @@ func (cl *coordinatorLoop) submitWithRetry(ctx context.Context, op fsm.Op) {
 	}
 }
 
-// setSession serves the grants of a session from now on, nil: of none.
+// setSession switches the loop to the grants of sess, which may be nil.
 func (cl *coordinatorLoop) setSession(sess *session) {
 	cl.unwatch()
 	if cl.session != nil {
@@ -277,20 +275,20 @@ func (cl *coordinatorLoop) setSession(sess *session) {
 	cl.reconcileAll()
 }
 
-// startPlanner queues for planning, until the Run ends.
+// startPlanner competes for the planner lease until the Coordinator stops.
 func (cl *coordinatorLoop) startPlanner() {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(cl.runs))
 	context.AfterFunc(cl.runs, cancel)
 	cl.wg.Go(func() {
 		defer cancel()
 		if err := cl.planner.runner().Run(ctx); err != nil {
-			cl.log.Error("planner ended", slog.Any("error", err))
+			cl.log.Error("planner stopped", slog.Any("error", err))
 		}
 	})
 }
 
-// reconcileAll looks at everything that the session has or is to get. It is for a
-// session that is new here, and for a copy that came as a whole.
+// reconcileAll reconciles every workload that the session owns or is the successor for. It is
+// used for a new session and when events were missed, as after a snapshot.
 func (cl *coordinatorLoop) reconcileAll() {
 	v := cl.c.View()
 	cl.since = fsm.AfterRevision(v.Revision())
@@ -311,7 +309,7 @@ func (cl *coordinatorLoop) reconcileAll() {
 
 func (cl *coordinatorLoop) workloadOf(key string) string { return key[len(cl.group.Name)+1:] }
 
-// processEvents looks at what the events since the last time concern.
+// processEvents reconciles the workloads named by new events.
 func (cl *coordinatorLoop) processEvents() {
 	v := cl.c.View()
 	events, whole := v.Events(cl.since)
@@ -334,7 +332,7 @@ func (cl *coordinatorLoop) processEvents() {
 			}
 		case fsm.EventWorkloadFailed:
 			if lw != nil && lw.token == e.Token {
-				cl.watchRecovery(lw) // its next owner could not prepare
+				cl.watchRecovery(lw) // its successor failed to prepare
 			}
 		}
 	}

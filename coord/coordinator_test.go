@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// works makes workloads of those keys.
+// works returns workloads with the given keys.
 func works(keys ...string) (all []coord.Workload) {
 	for _, k := range keys {
 		all = append(all, coord.Workload{Key: k})
@@ -32,13 +32,13 @@ func many(n int) (all []coord.Workload) {
 	return all
 }
 
-// testGroup runs Coordinators of one group, and sees their runs.
+// testGroup runs the Coordinators of one group and observes their runs.
 type testGroup struct {
 	t     *testing.T
 	w     *coordtest.World
 	group coord.Group
 	watch observer
-	// work is what a run does when it was noted; nil: it waits for its end.
+	// work is the body of each run; nil waits for cancellation.
 	work    func(ctx context.Context, who string, w coord.Workload, l *coord.Lease) error
 	options []func(*coord.CoordinatorConfig)
 }
@@ -47,7 +47,7 @@ func newTestGroup(t *testing.T, w *coordtest.World, g coord.Group, options ...fu
 	return &testGroup{t: t, w: w, group: g, options: options}
 }
 
-// member is one of them.
+// member is one instance of a testGroup.
 type member struct {
 	*coordtest.Instance
 	name string
@@ -58,7 +58,7 @@ type member struct {
 	dead atomic.Bool
 }
 
-// join adds an instance with a Coordinator of the testGroup's group.
+// join adds an instance with a Coordinator of the group.
 func (m *testGroup) join(name string) *member {
 	m.t.Helper()
 	return m.joinWith(name, m.group)
@@ -106,20 +106,20 @@ func (a *member) leave() error {
 	return a.err
 }
 
-// crash ends the process.
+// crash kills the process.
 func (m *testGroup) crash(a *member) {
 	a.dead.Store(true)
 	a.Crash()
 	m.watch.kill(a.name)
 }
 
-// settle gives the group a while.
+// settle waits for the group to converge.
 func settle() {
 	time.Sleep(5 * time.Second)
 	synctest.Wait()
 }
 
-// running says who runs what now: "a: w1 w2 | b: w3".
+// running formats the current runs by instance: "a: w1 w2 | b: w3".
 func (o *observer) running() string {
 	by := o.byOwner()
 	var out []string
@@ -129,7 +129,7 @@ func (o *observer) running() string {
 	return strings.Join(out, " | ")
 }
 
-// byOwner lists the workloads that run, by who runs them.
+// byOwner lists the running workloads by instance.
 func (o *observer) byOwner() map[string][]string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -148,7 +148,7 @@ func (o *observer) byOwner() map[string][]string {
 	return by
 }
 
-// count is how many runs each has now: "a 3, b 4".
+// count formats the number of current runs per instance: "a 3, b 4".
 func (o *observer) count() string {
 	by := o.byOwner()
 	var out []string
@@ -163,8 +163,8 @@ func (m *testGroup) starts(workload string) int {
 	return len(m.watch.of(fsm.WorkloadKey(m.group.Name, workload)))
 }
 
-// Ensures that instances that declare a group share its workloads, that one that
-// joins gets its part, and that one that leaves leaves nothing behind.
+// Ensures that a group's workloads are distributed over its instances, that a joining instance
+// gets its share, and that a leaving one hands everything over.
 func TestCoordinator_DistributesWorkloads(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(12)})

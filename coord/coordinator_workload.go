@@ -9,36 +9,37 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// localWorkload is a workload that is here, or for which this instance prepares. The
-// owner of the shift owns it.
+// localWorkload tracks a workload that this instance is running or preparing. Only the
+// coordinatorLoop goroutine may access it.
 type localWorkload struct {
 	workload *Workload
 	runner   *Runner
-	ctx      context.Context // of Prepare
+	ctx      context.Context // passed to Prepare
 	cancel   context.CancelFunc
 
-	token         uint64 // of the grant that is dealt with, 0 for none
-	lastToken     uint64 // of the one before
+	token         uint64 // token of the current grant, or 0
+	lastToken     uint64 // token of the previous grant
 	recoveryTimer *time.Timer
 
 	preparing    bool
-	ready        bool       // Prepare was called, and has returned
-	prepareErr   error      // what it returned
-	reported     nomination // that was told of it
-	cancelReport func()     // ends the repeats of that answer
+	ready        bool       // Prepare has returned
+	prepareErr   error      // the result of Prepare
+	reported     nomination // the nomination for which that result was reported
+	cancelReport func()     // stops the retries of that report
 }
 
-// nomination is one time that a session was named the successor. Under one token
-// there may be many, and a copy need not show what was between two.
+// nomination identifies one occasion on which a session was named successor. There can be
+// several under one token, and the replica may skip the states between them.
 type nomination struct {
 	session  string
 	revision uint64
 }
 
-// busy tells whether a grant is dealt with.
+// busy reports whether the workload is being handled under a grant.
 func (lw *localWorkload) busy() bool { return lw.token != 0 }
 
-// reconcile compares a workload with the copy, and does what follows.
+// reconcile compares the local state of a workload with the replica, and starts, prepares or
+// closes it accordingly.
 func (cl *coordinatorLoop) reconcile(v *fsm.View, workload string) {
 	if cl.session == nil {
 		return
@@ -51,18 +52,18 @@ func (cl *coordinatorLoop) reconcile(v *fsm.View, workload string) {
 	switch {
 	case l != nil && l.SessionID == cl.session.id:
 		switch {
-		case lw != nil && (lw.token != 0 || lw.lastToken == l.Token): // it is on the way in, or out
-		case cl.session.ending.Err() != nil: // lost: its end, or the node, gives it back
+		case lw != nil && (lw.token != 0 || lw.lastToken == l.Token): // already starting, running or being released
+		case cl.session.ending.Err() != nil: // session lost: its expiry, or the node, releases the grant
 		case cl.stopped:
 			cl.decline(l)
 		default:
 			if lw = cl.open(workload); lw != nil {
 				cl.begin(lw, l)
 			} else if cl.workloads == nil {
-				cl.decline(l) // it was wanted for a moment
+				cl.decline(l) // the worker was removed right after the grant
 			}
 		}
-	case lw != nil && lw.token != 0: // its lease is over; it will come back here
+	case lw != nil && lw.token != 0: // the lease has ended; ended reconciles again
 	case l != nil && l.Note.To == cl.c.InstanceID() && !cl.stopped && cl.cfg.Prepare != nil:
 		if lw = cl.open(workload); lw != nil {
 			cl.prepare(lw, l)
@@ -72,7 +73,8 @@ func (cl *coordinatorLoop) reconcile(v *fsm.View, workload string) {
 	}
 }
 
-// open returns the post of a workload, nil if it is none of this instance's.
+// open returns the localWorkload for a key, creating it if necessary. It returns nil if this
+// instance does not know the workload.
 func (cl *coordinatorLoop) open(workload string) *localWorkload {
 	if lw := cl.local[workload]; lw != nil {
 		return lw
@@ -80,7 +82,7 @@ func (cl *coordinatorLoop) open(workload string) *localWorkload {
 	w := cl.find(workload)
 	if w == nil {
 		if cl.workloads != nil {
-			cl.log.Warn("granted a workload that this instance did not declare; the node gives it back", slog.String("workload", workload))
+			cl.log.Warn("granted a workload that this instance did not declare; the node will release it", slog.String("workload", workload))
 		}
 		return nil
 	}
@@ -94,7 +96,7 @@ func (cl *coordinatorLoop) open(workload string) *localWorkload {
 	return lw
 }
 
-// newRunner makes the Runner of a workload, which does not queue for its key.
+// newRunner returns the Runner of a workload. It does not queue for its key.
 func (c *Coordinator) newRunner(w *Workload) *Runner {
 	cfg := RunnerConfig{
 		Name: w.name(), RestartDelay: c.cfg.RestartDelay, Stuck: c.cfg.Stuck, Logger: c.log,
@@ -119,7 +121,7 @@ func (c *Coordinator) newRunner(w *Workload) *Runner {
 	return r
 }
 
-// prepareWithTimeout is one Prepare, bounded.
+// prepareWithTimeout calls Prepare once. Its error is stored in the replicated state.
 func (c *Coordinator) prepareWithTimeout(ctx context.Context, w Workload) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.PrepareTimeout, fmt.Errorf("not ready within %v", c.cfg.PrepareTimeout))
 	defer cancel()
@@ -130,7 +132,7 @@ func (c *Coordinator) prepareWithTimeout(ctx context.Context, w Workload) error 
 	return err
 }
 
-// close gives the post up. What it started ends by itself, and before Run returns.
+// close forgets the workload. Its goroutines finish in the background, before Run returns.
 func (cl *coordinatorLoop) close(lw *localWorkload) {
 	cl.mu.Lock()
 	delete(cl.local, lw.workload.Key)
@@ -161,7 +163,7 @@ func (cl *coordinatorLoop) begin(lw *localWorkload, l *fsm.Lease) {
 	}
 }
 
-// ended is called when the lease was given up.
+// ended is called after the attempt to release the lease.
 func (cl *coordinatorLoop) ended(lw *localWorkload) {
 	lw.lastToken, lw.token = lw.token, 0
 	lw.ready, lw.reported = false, nomination{}
@@ -176,21 +178,22 @@ func (cl *coordinatorLoop) ended(lw *localWorkload) {
 	}
 	cl.reconcile(cl.c.View(), lw.workload.Key)
 	if cl.stopped && cl.local[lw.workload.Key] == lw && lw.token == 0 {
-		cl.close(lw) // what could not be released, the node gives back
+		cl.close(lw) // if the release failed, the node releases the grant
 	}
 }
 
-// decline gives back what was granted to an instance that leaves, or is not to
-// run any more.
+// decline releases a grant without running it, because the instance is leaving or the workload
+// was removed.
 func (cl *coordinatorLoop) decline(l *fsm.Lease) {
 	cl.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(cl.runs), releaseTimeout)
 		defer cancel()
-		_, _ = cl.c.Submit(ctx, &fsm.Release{Key: l.Key, Token: l.Token, SessionId: l.SessionID}) // else the node gives it back
+		_, _ = cl.c.Submit(ctx, &fsm.Release{Key: l.Key, Token: l.Token, SessionId: l.SessionID}) // on failure the node releases the unclaimed grant
 	})
 }
 
-// prepare gets ready for a workload that is to come here, and says so.
+// prepare calls Prepare for a workload that is moving here and reports the result to the
+// cluster.
 func (cl *coordinatorLoop) prepare(lw *localWorkload, l *fsm.Lease) {
 	named := nomination{cl.session.id, l.ChangedRevision}
 	if lw.reported != (nomination{}) && lw.reported != named {
@@ -202,7 +205,7 @@ func (cl *coordinatorLoop) prepare(lw *localWorkload, l *fsm.Lease) {
 	case !lw.ready:
 		lw.preparing = true
 		lw.runner.set(func(st *Status) { st.State = StatePreparing })
-		done := lw.runner.preparer.call() // here: a close that follows must find it, or Forget would come before Prepare
+		done := lw.runner.preparer.call() // start it here, so that a later close waits for it and Forget follows Prepare
 		cl.wg.Go(func() {
 			err := lw.runner.preparer.outcome(lw.ctx, done)
 			cl.post(func() { cl.prepared(lw, err) })
@@ -216,7 +219,7 @@ func (cl *coordinatorLoop) prepare(lw *localWorkload, l *fsm.Lease) {
 		}
 		cl.wg.Go(func() {
 			defer cancelReport()
-			cl.submitWithRetry(ctx, op) // nothing else ends the move
+			cl.submitWithRetry(ctx, op) // only this report completes the move
 		})
 	}
 }
@@ -229,8 +232,8 @@ func (cl *coordinatorLoop) prepared(lw *localWorkload, err error) {
 	cl.reconcile(cl.c.View(), lw.workload.Key)
 }
 
-// watchRecovery has the failure of a workload forgotten once it has run here
-// for as long as the longest wait for another try.
+// watchRecovery clears the workload's recorded failure once it has run here for the maximum
+// backoff.
 func (cl *coordinatorLoop) watchRecovery(lw *localWorkload) {
 	if lw.recoveryTimer != nil {
 		return

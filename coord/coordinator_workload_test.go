@@ -10,7 +10,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Ensures that no move waits for ever for a successor who believes to have answered.
+// Ensures that a move does not wait forever for a successor that has already reported an
+// earlier preparation.
 func TestCoordinator_SuccessorReportsAgain(t *testing.T) {
 	for name, tc := range map[string]struct {
 		fails    bool // the successor's first Prepare

@@ -1,22 +1,23 @@
-// Package coord is what applications use: leases on keys, work that runs in
-// exactly one of all processes, and groups of workloads that instances share out
-// among themselves.
+// Package coord provides leases, singleton work and groups of workloads for
+// applications that embed a node.
 //
 // # Overview
 //
 // [Acquire] returns a [Lease] on a key. A [Runner] keeps a function running in
-// one process of the cluster: it waits in the queue of the key, runs the
-// function while it holds the lease, and hands over when the instance drains.
-// A [Coordinator] declares a [Group] of workloads: each of them runs on one of
-// the instances that declared it. All sit on a [Cluster], which *node.Node is; the lease hangs on the one
-// session of that node, which the node renews.
+// one process of the cluster: it queues for the key, runs the function while it
+// holds the lease, and hands over when the instance drains. A [Coordinator]
+// declares a [Group] of workloads, each of which runs on one of the instances
+// that declared it.
 //
-// The life of a Runner:
+// All three use a [Cluster], which *node.Node implements. Every lease depends on
+// the node's single session, which the node renews.
 //
-//	            granted           trusted, slot free
+// The states of a Runner:
+//
+//	            granted          session valid
 //	waiting ─────────────► starting ─────────────► running ◄──────┐
 //	   ▲ ▲                    │                   │ │ │ │         │ restart delay
-//	   │ │ back-off           │ called off        │ │ │ └─ nil ─► resting
+//	   │ │ backoff            │ aborted           │ │ │ └─ nil ─► resting
 //	   │ └──── backing off ◄──┼───── failed ──────┘ │ │             │
 //	   │        (released)    │                     │ │ drain, stop │
 //	   │                      ▼          lost,      │ ▼             ▼
@@ -26,81 +27,90 @@
 //	                       ▼                            ▼
 //	                     stuck: hold (waits), exit (code 75), or report
 //
-// How long a lease may be trusted, T being the session's TTL, M the margin and
-// S the stop budget, counted from the *sending* of the last keep-alive that was
-// confirmed, on a clock that runs while the machine sleeps:
+// # Lease validity
 //
-//	told to stop   sent + T - M - S   the context ends with ErrLost
-//	made to stop   sent + T - M       a run that goes on ends with its process
-//	passes on      received + T       the leader may grant the key elsewhere
+// Let T be the session's TTL, M the margin and S the stop budget. The holder
+// counts from the time at which it sent the last confirmed keep-alive, on a clock
+// that keeps running while the machine is suspended. The leader counts from the
+// time at which it received that keep-alive.
 //
-// Since a keep-alive is received after it was sent, work ends at least M before
-// its lease can pass on; M allows for clocks that run at different rates. Faults
-// of the network or of the cluster end nothing before that time: only trust
-// that ran out does.
+//	sent + T - M - S   the context is cancelled with ErrLost
+//	sent + T - M       if the run has not returned, the process exits
+//	received + T       the leader may grant the key to another holder
 //
-// A group is planned by one of its instances, which holds a lease for that: it
-// asks the group's [Assigner] ([Sticky] by default) who shall run what, and
-// proposes what that changes. A workload that nobody has is granted, in the entry
-// of the plan, to its new owner; one that somebody has gets a named successor,
-// and is granted to that in the entry that releases it:
+// A keep-alive is received after it is sent, so work stops at least M before its
+// lease can pass on. M allows for clocks that run at different rates. A network
+// or cluster fault does not stop work before the first of these deadlines.
 //
-//	                                   ┌─ prepares ─┐ (the owner goes on)
+// # Groups
+//
+// One instance of a group holds the planner lease. It calls the group's
+// [Assigner] ([Sticky] by default; see package [placement]) and proposes the
+// resulting changes. A workload without an owner is granted in the log entry of
+// the plan. A workload with an owner gets a named successor, and is granted to
+// the successor in the entry that releases it:
+//
+//	                                   ┌─ prepares ─┐ (the owner keeps running)
 //	free ──plan──► active ──plan──► successor named ──► transferring ──release──► active
-//	 ▲                │                                  (told to stop)          (there)
+//	 ▲                │                                 (asked to stop)         (new owner)
 //	 └── failed, ─────┘
 //	     owner died
 //
-// [Why] explains where a workload is, [WhatIf] what would move. A [Planner] plans
-// for groups whose instances are no Go programs. [Record] counts executions.
+// [Why] explains where a workload is placed, and [WhatIf] shows what a change of
+// membership would move. A [Planner] plans groups whose members all joined
+// through the API. [Record] counts the executions of a job.
 //
 // # Guarantees
 //
-//   - No two runs of one key overlap, in one process or in many, unless
-//     [PolicyReport] was chosen for work that ignores its context.
-//   - The function is never called without trust: where less than half of the
-//     window is left, a proof is had first.
-//   - Each grant of a key has a larger [Lease.Token] than every one before it. A
-//     run that is run again under the same grant keeps the token.
-//   - A lease is released after its work has returned, never before, by token:
-//     a release that comes late frees no newer grant.
-//   - Waiting is first come, first served over the whole cluster. A release
-//     grants the key to the next in the same entry of the log.
-//   - A drain asks ([Lease.Draining], [Drainable]) and lets finish, for up to
-//     the drain timeout; then the context ends. Workloads whose next owner
-//     prepares go on until it is ready, or half of that time is over.
-//   - A panic, an ended goroutine, a failing hook or RequestDrain ends nothing
-//     but itself.
-//   - A lease that rests costs nothing: no timer, no wake-up, no message of its
-//     own. Nor does a group in which nothing changes.
-//   - A workload runs only where it was declared, never where an instance drains,
-//     and is begun nowhere before its last run has returned or its owner is surely
-//     stopped. Sent there and back again, it runs once more, with a new token.
-//   - What moves for the sake of balance is bounded in number and in time; what
-//     has nobody, or must leave, is not.
-//   - A workload that fails, an assigner that panics and a planner that dies
-//     concern nobody else: what runs goes on.
+//   - No two runs of one key overlap, within a process or across processes,
+//     unless [PolicyReport] is chosen and the work ignores its context.
+//   - The function is called only under a valid session. If less than half of
+//     the validity is left, a new keep-alive is confirmed first.
+//   - Each grant of a key has a larger [Lease.Token] than all earlier ones. A run
+//     that is restarted under the same grant keeps the token.
+//   - A lease is released only after its work has returned. The release names
+//     the token, so a late release cannot free a newer grant.
+//   - Waiters are served first come, first served across the cluster. A release
+//     grants the key to the next waiter in the same log entry.
+//   - A drain asks the work to finish ([Lease.Draining], [Drainable]) and cancels
+//     its context after the drain timeout. A workload whose successor is
+//     preparing keeps running until the successor is ready, for at most half of
+//     that timeout.
+//   - A panic or runtime.Goexit in a run, or a failing hook or RequestDrain,
+//     affects only that call.
+//   - An idle lease has no timer, wake-up or message of its own, and neither has
+//     a group in which nothing changes.
+//   - A workload runs only on an instance that declared it, and is never assigned
+//     to a draining instance. It does not start until its previous run has
+//     returned or the previous owner is certain to have stopped. If it is moved
+//     away and back, it runs once more, with a new token.
+//   - Rebalancing moves are limited in number and rate. Workloads that have no
+//     owner or must leave their instance are not limited.
+//   - A failing workload, a panicking assigner or a dead planner does not affect
+//     other running workloads.
 //
-// What is not guaranteed: that somebody runs at every moment. Exactly one at
-// most; nobody while a lost lease runs out.
+// There is no guarantee that the work is running at every moment. At most one
+// process runs it, and none does while a lost lease expires.
 //
 // # Concurrency
 //
-// Leases and Runners are safe for concurrent use. A Runner calls its function
-// on a goroutine of its own, one call at a time; [Hooks] are called one at a
-// time, in order, by another. Runner.Run, Coordinator.Run and Planner.Run block
-// and own what they start. Coordinators of several groups share a node.
+// Leases and Runners are safe for concurrent use. A Runner calls its function on
+// a separate goroutine, one call at a time. Another goroutine calls the [Hooks],
+// one at a time and in order. Runner.Run, Coordinator.Run and Planner.Run block
+// and own the goroutines that they start. Coordinators of different groups can
+// share a node.
 //
 // # Errors
 //
-// Refusals match the sentinels of package fsm with errors.Is: fsm.ErrLeaseHeld,
-// fsm.ErrWaitTimeout, fsm.ErrDraining, fsm.ErrStaleToken. fsm.ErrNoQuorum means
-// surely not done, fsm.ErrUncertain perhaps done. Why a context ended is
-// context.Cause: [ErrLost], [ErrRevoked], [ErrMoved], [ErrPaused],
-// [ErrUnassigned], [ErrDrained], [ErrShutDown], [ErrReleased].
+// Rejected requests match the sentinel errors of package fsm under errors.Is:
+// fsm.ErrLeaseHeld, fsm.ErrWaitTimeout, fsm.ErrDraining, fsm.ErrStaleToken.
+// fsm.ErrNoQuorum means that the command was not applied, and fsm.ErrUncertain
+// that it may have been. context.Cause returns the reason for a cancellation:
+// [ErrLost], [ErrRevoked], [ErrMoved], [ErrPaused], [ErrUnassigned],
+// [ErrDrained], [ErrShutDown] or [ErrReleased].
 //
 // # Testing
 //
-// Package coordtest is a Cluster in memory. In a testing/synctest bubble, hours
-// of leases, partitions and drains take milliseconds.
+// Package coordtest provides an in-memory Cluster. In a testing/synctest bubble,
+// hours of leases, partitions and drains take milliseconds.
 package coord

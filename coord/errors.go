@@ -8,48 +8,50 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Why the context of a lease ended: context.Cause of [Lease.Context], or of the
-// context a Runner hands to its function, is one of these.
+// Causes of cancellation. context.Cause returns one of these for [Lease.Context] and for the
+// context that a Runner passes to its function.
 var (
-	// ErrLost: the session could not be renewed in time, or the copy no longer
-	// shows the grant. Somebody else may hold the key from T - M - S on.
+	// ErrLost means that the session was not renewed in time, or that the local replica no
+	// longer shows the grant. Treat the key as held by another process from T - M - S on (see
+	// the package documentation).
 	ErrLost = errors.New("lease lost")
-	// ErrRevoked: an operator or a planner took the lease away.
+	// ErrRevoked means that an operator or a planner revoked the lease.
 	ErrRevoked = errors.New("lease revoked")
-	// ErrMoved: the lease is to pass to another instance; it stays held until
-	// it is released.
+	// ErrMoved means that the lease is being transferred to another instance. It stays held
+	// until it is released.
 	ErrMoved = errors.New("lease moves to another instance")
-	// ErrPaused: the workload is paused.
+	// ErrPaused means that the workload was paused.
 	ErrPaused = errors.New("workload paused")
-	// ErrUnassigned: the group no longer wants the workload, or this instance
+	// ErrUnassigned means that the workload was removed from the group, or that this instance
 	// no longer declares it.
 	ErrUnassigned = errors.New("workload no longer assigned here")
-	// ErrDrained: the instance drains, and the time to finish in has passed.
+	// ErrDrained means that the instance is draining and the drain timeout has expired.
 	ErrDrained = errors.New("instance drained")
-	// ErrShutDown: the node, or the Runner, is being stopped, and the time to
-	// finish in has passed.
+	// ErrShutDown means that the node or the Runner is stopping and the drain timeout has
+	// expired.
 	ErrShutDown = errors.New("shut down")
-	// ErrReleased: Release was called.
+	// ErrReleased means that Release was called.
 	ErrReleased = errors.New("lease released")
 )
 
 var (
-	// ErrSessionLost is returned by Acquire when the session that waited for
-	// the key ended; it matches fsm.ErrSessionExpired too. A new Acquire waits
-	// under a new session.
-	ErrSessionLost = fmt.Errorf("the session that waited is lost: %w", fsm.ErrSessionExpired)
+	// ErrSessionLost is returned by Acquire if the session is lost during the wait for the
+	// key. It also matches fsm.ErrSessionExpired. Another call to Acquire waits under a new
+	// session.
+	ErrSessionLost = fmt.Errorf("session lost while waiting: %w", fsm.ErrSessionExpired)
 
-	// ErrGoexit is the error of a run that ended its goroutine
-	// (runtime.Goexit) instead of returning.
+	// ErrGoexit is the error of a run that called runtime.Goexit instead of returning. Its
+	// text is stored in the replicated state as the failure.
 	ErrGoexit = errors.New("the run ended its goroutine instead of returning")
 
-	// ErrRunning is returned by Run when the Runner is running already.
-	ErrRunning = errors.New("runner runs already")
+	// ErrRunning is returned by Run if another call to Run is in progress.
+	ErrRunning = errors.New("runner is already running")
 
-	// errAborted is the outcome of a run that was called off before it began.
-	errAborted = errors.New("called off before it began")
+	// errAborted is the result of a run that was cancelled before its function was called.
+	errAborted = errors.New("run aborted before it started")
 
-	// errBeginFailed is the outcome of a run that the node could not begin.
+	// errBeginFailed is the result of a run that the node could not begin. Its text is stored
+	// in the replicated state as the run's failure.
 	errBeginFailed = errors.New("the node can't begin the run")
 )
 
@@ -57,10 +59,10 @@ var (
 // panicked. It holds the panic's Value and the Stack of the goroutine.
 type PanicError = placement.PanicError
 
-// FailedError is returned by Run when its restart policy allows no further try.
+// FailedError is returned by Run when the restart policy allows no further attempt.
 type FailedError struct {
 	Key      string
-	Failures int // in a row
+	Failures int // consecutive failures
 	Err      error
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// A group of workloads, of which each instance that declares them gets its
-// share. The Cluster is a node in production (node.New) and a double here.
+// Each instance that declares the group gets a share of its workloads. The Cluster is a node
+// in production (node.New) and a fake here.
 func ExampleNewCoordinator() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
@@ -24,9 +24,9 @@ func ExampleNewCoordinator() {
 	all.Add(len(shards))
 	c, err := coord.NewCoordinator(n, coord.Group{Name: "shards", Workloads: shards, Rebalance: coord.RebalanceGraceful},
 		func(ctx context.Context, w coord.Workload, l *coord.Lease) error {
-			all.Done() // serving w.Key, alone, with l.Token() for what it writes
+			all.Done() // serve w.Key exclusively; pass l.Token() with every write
 			<-l.Draining()
-			return nil // what was begun is finished
+			return nil // finish the work in progress
 		})
 	if err != nil {
 		fmt.Println(err)
@@ -45,8 +45,8 @@ func ExampleNewCoordinator() {
 	// leases left: 0
 }
 
-// An instance that takes its time to get ready does so while the old owner goes
-// on: the hand-over waits for nothing but the stop of the old run.
+// The next owner prepares while the old one keeps running, so the handover waits only for the
+// old run to stop.
 func ExampleNewCoordinator_prepare() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
@@ -109,7 +109,7 @@ func ExampleNewCoordinator_prepare() {
 	// b stops
 }
 
-// What would move if an instance went and another came: nothing is changed.
+// WhatIf shows what a change of membership would move, without changing anything.
 func ExampleWhatIf() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
@@ -145,8 +145,7 @@ func ExampleWhatIf() {
 	// w4 to new-1 (later: true): a:1:coordtest has 3 workloads, new-1 has 1 workload
 }
 
-// Executions of a job are counted under the lease they ran under: who was
-// overtaken is not.
+// An execution is recorded under its lease, so a stale holder is not counted.
 func ExampleRecord() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()

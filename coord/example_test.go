@@ -12,7 +12,7 @@ import (
 )
 
 // A singleton: the function runs in exactly one of all processes that run this.
-// The Cluster is a node in production (node.New) and a double here.
+// The Cluster is a node in production (node.New) and a fake here.
 func ExampleNewRunner() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
@@ -33,8 +33,8 @@ func ExampleNewRunner() {
 	// ended: <nil>
 }
 
-// A job that is done once it has succeeded, tried three times at most, whose
-// failures are seen.
+// A job that stops after its first success, is tried at most three times, and reports its
+// failures.
 func ExampleNewRunner_options() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
@@ -54,8 +54,8 @@ func ExampleNewRunner_options() {
 	// run of "migrate:42" failed 3 times in a row, the last time with: the database is busy
 }
 
-// A lease for as long as something takes. The token goes with every write, so
-// that what is written to can refuse a writer that was overtaken.
+// Hold a lease for the duration of a task. Pass the token with every write, so that the
+// receiving system can reject a stale writer.
 func ExampleAcquire() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
@@ -84,7 +84,7 @@ func ExampleAcquire() {
 	// the context ended: lease released
 }
 
-// A lease moves to an instance that waits for it, when its holder has stopped.
+// A lease passes to a waiting instance once its holder has stopped.
 func ExampleLease_Transfer() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
@@ -119,11 +119,11 @@ func ExampleLease_Transfer() {
 	// b has it, with a larger token: true
 }
 
-// Timings are checked as a whole, and a fault says what would do.
+// Timings are validated together, and each error suggests a valid value.
 func ExampleTimings_Validate() {
 	t := coord.DefaultTimings()
 	t.LeaseTTL = 5 * time.Second
 	fmt.Println(t.Validate())
 	// Output:
-	// LeaseTTL is 5s: the session's TTL (5s) must exceed the keep-alive interval (2s) + Margin (1s) + StopBudget (1s) + 2*Election (1s) = 5s; 5.1s would do, or RenewInterval below 2s
+	// LeaseTTL is 5s: the session's TTL (5s) must exceed the keep-alive interval (2s) + Margin (1s) + StopBudget (1s) + 2*Election (1s) = 5s; try 5.1s, or RenewInterval below 2s
 }

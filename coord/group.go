@@ -10,50 +10,50 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Workload is a named unit of work of a group, which one instance at a time runs.
+// Workload is a named unit of work in a group. One instance at a time runs it.
 type Workload struct {
-	// Key names it within its group. Its lease has the key <group>/<key>.
+	// Key identifies the workload within its group. Its lease key is <group>/<key>.
 	Key string
-	// DisplayName is what people are shown. Defaults to the key.
+	// DisplayName is the human-readable name. Defaults to the key.
 	DisplayName string
-	// Weight is how much work it is, compared to the others. Defaults to 1.
+	// Weight is the load relative to other workloads. Defaults to 1.
 	Weight float64
-	// Labels are for the assigner and for people.
+	// Labels are metadata for the assigner and for operators.
 	Labels map[string]string
 }
 
-// Group is a set of workloads that instances share out among themselves. Every
-// instance that may run them declares it with a Coordinator. Instances may
-// declare different workloads under one name, as in a rolling deploy: the group
-// wants them all, and gives each to an instance that declared it.
+// Group is a set of workloads distributed over instances. Each instance that may run them
+// declares the group with a [Coordinator]. Instances may declare different workloads under the
+// same name, as during a rolling deploy. The group then holds their union and assigns each
+// workload to an instance that declared it.
 type Group struct {
-	// Name names the group in the cluster: at most 128 bytes, no slash, not "miw".
+	// Name identifies the group in the cluster. It has at most 128 bytes and no slash, and
+	// must not be "miw".
 	Name string
 	// Workloads are those that this instance can run: at most 10,000, in any order.
 	Workloads []Workload
-	// Runtimes, in place of Workloads, are what this instance has for the group
-	// of workers ([fsm.WorkersGroup]): exec, wasm, func:<name>. The workloads of
-	// that group are the workers that are to run, which change at any time.
+	// Runtimes replaces Workloads for the workers group ([fsm.WorkersGroup]). It lists the
+	// runtimes that this instance supports: exec, wasm, func:<name>. The workloads of that
+	// group are the workers that should run, which can change at any time.
 	Runtimes []string
-	// Assigner decides who runs what. Defaults to Sticky. All instances should
-	// say the same: the one that plans uses its own, and does so only where it
-	// is of the kind that the group's settings name.
+	// Assigner decides which instance runs which workload. Defaults to Sticky. All instances
+	// should use the same one: the planner uses its own Assigner, provided that it is of the
+	// kind named in the group's settings.
 	Assigner Assigner
-	// Rebalance says how a run ends whose workload is to pass from a healthy
-	// instance to another. Defaults to RebalanceImmediate, which cancels it at
-	// once. RebalanceGraceful lets it finish what it has begun, for up to the
-	// drain timeout, and is what most work wants.
+	// Rebalance determines how a run is stopped when its workload moves away from a healthy
+	// instance. The default, RebalanceImmediate, cancels it immediately. RebalanceGraceful
+	// gives it up to the drain timeout to finish, which suits most work.
 	Rebalance Rebalance
-	// MaxMoves is how many workloads may be under way at a time for the sake of
-	// balance. Defaults to a tenth of the group, at least one. What has nobody,
-	// or must leave an instance that drains, is not counted.
+	// MaxMoves is the maximum number of rebalancing moves in flight. Defaults to a tenth of
+	// the group, but at least one. Workloads that have no owner or must leave a draining
+	// instance are not counted.
 	MaxMoves int
-	// Capacity is the sum of weights that this instance takes. Zero means no bound.
+	// Capacity is the maximum sum of weights on this instance. Zero means unlimited.
 	Capacity float64
 }
 
-// Validate reports every fault of g at once, naming the field or the workload
-// and what would do.
+// Validate returns all errors in g, joined. Each names the field or workload and its valid
+// values.
 func (g Group) Validate() error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -61,36 +61,36 @@ func (g Group) Validate() error {
 	case strings.TrimSpace(g.Name) == "":
 		bad("Name is blank: it names the group in the cluster")
 	case strings.Contains(g.Name, "/"):
-		bad("Name is %q: it must not contain a slash, which ends it in the keys of leases", g.Name)
+		bad("Name is %q: it must not contain a slash, which separates group and workload in lease keys", g.Name)
 	case (g.Name == fsm.WorkersGroup) != (len(g.Runtimes) > 0):
-		bad("Name is %q: that name is of the group of workers, which an instance joins with Runtimes, as no other", g.Name)
+		bad("Name is %q: Runtimes must be set for the workers group, and for no other group", g.Name)
 	case g.Name == "miw":
-		bad("Name is %q: keys below miw/ are the product's own", g.Name)
+		bad("Name is %q: the key prefix miw/ is reserved", g.Name)
 	case len(g.Name) > fsm.MaxGroupNameBytes:
 		bad("Name has %d bytes: at most %d", len(g.Name), fsm.MaxGroupNameBytes)
 	}
 	if g.Rebalance > RebalanceGraceful {
-		bad("Rebalance is %d: RebalanceImmediate or RebalanceGraceful would do", g.Rebalance)
+		bad("Rebalance is %d: it must be RebalanceImmediate or RebalanceGraceful", g.Rebalance)
 	}
 	if g.MaxMoves < 0 || g.MaxMoves > fsm.MaxWorkloads {
-		bad("MaxMoves is %d: it must lie between 1 and %d, or be 0 for a tenth of the group", g.MaxMoves, fsm.MaxWorkloads)
+		bad("MaxMoves is %d: it must be between 1 and %d, or 0 for a tenth of the group", g.MaxMoves, fsm.MaxWorkloads)
 	}
 	if !(g.Capacity >= 0) || math.IsInf(g.Capacity, 0) {
-		bad("Capacity is %v: it must be above 0 and finite, or 0 for no bound", g.Capacity)
+		bad("Capacity is %v: it must be above 0 and finite, or 0 for unlimited", g.Capacity)
 	}
 	switch n := len(g.Workloads); {
 	case n == 0 && len(g.Runtimes) == 0:
-		bad("Workloads is empty: an instance joins with what it can run")
+		bad("Workloads is empty: list the workloads that this instance can run")
 	case n > 0 && len(g.Runtimes) > 0:
-		bad("Workloads and Runtimes are both there: one of them")
+		bad("Workloads and Runtimes are both set: set only one")
 	case n > fsm.MaxWorkloads:
-		bad("Workloads are %d: a group has at most %d; split it in two", n, fsm.MaxWorkloads)
+		bad("Workloads has %d entries: a group has at most %d; split it in two", n, fsm.MaxWorkloads)
 	}
 	errs = append(errs, checkWorkloads(g.Workloads)...)
 	return errors.Join(errs...)
 }
 
-// maxWorkloadErrors bounds how many faults of workloads are told one by one.
+// maxWorkloadErrors limits how many workload errors are listed individually.
 const maxWorkloadErrors = 20
 
 func checkWorkloads(workloads []Workload) (errs []error) {
@@ -107,7 +107,7 @@ func checkWorkloads(workloads []Workload) (errs []error) {
 			continue
 		}
 		if first, twice := seen[w.Key]; twice {
-			bad("Workloads[%d] has the key %q of Workloads[%d]: each key once", i, w.Key, first)
+			bad("Workloads[%d] has the key %q of Workloads[%d]: keys must be unique", i, w.Key, first)
 			continue
 		}
 		seen[w.Key] = i
@@ -115,21 +115,21 @@ func checkWorkloads(workloads []Workload) (errs []error) {
 			w.Weight = 1
 		}
 		if !(w.Weight > 0) || math.IsInf(w.Weight, 0) {
-			bad("Weight of workload %q is %v: it must be above 0 and finite, or 0 for 1", w.Key, w.Weight)
+			bad("Weight of workload %q is %v: it must be above 0 and finite, or 0 for the default of 1", w.Key, w.Weight)
 			w.Weight = 1
 		}
-		// What else there is to say of one workload, the state says.
+		// fsm performs the remaining checks.
 		if _, _, err := fsm.NewCatalog([]fsm.Spec{w.spec()}); err != nil {
 			bad("workload %q: %s", w.Key, messageOf(err))
 		}
 	}
 	if faults > maxWorkloadErrors {
-		errs = append(errs, fmt.Errorf("and %d more workloads are wrong", faults-maxWorkloadErrors))
+		errs = append(errs, fmt.Errorf("and %d more workloads are invalid", faults-maxWorkloadErrors))
 	}
 	return errs
 }
 
-// messageOf is the message of a refusal without its code.
+// messageOf returns the message of err without its fsm error code.
 func messageOf(err error) string {
 	if e, ok := errors.AsType[*fsm.Error](err); ok {
 		return e.Message
@@ -137,7 +137,7 @@ func messageOf(err error) string {
 	return err.Error()
 }
 
-// workloadFrom is a workload as the state has it.
+// workloadFrom converts a workload from the replicated state.
 func workloadFrom(s *fsm.Spec) *Workload {
 	return &Workload{Key: s.Key, DisplayName: s.DisplayName, Weight: s.Weight, Labels: labelMap(s.Labels)}
 }
@@ -151,7 +151,7 @@ func (w Workload) spec() fsm.Spec {
 	return s
 }
 
-// name is what people are shown.
+// name returns the display name, or the key if there is none.
 func (w Workload) name() string {
 	if strings.TrimSpace(w.DisplayName) != "" {
 		return w.DisplayName
@@ -159,7 +159,7 @@ func (w Workload) name() string {
 	return w.Key
 }
 
-// specs are the workloads as the state takes them.
+// specs converts the workloads for the replicated state.
 func (g Group) specs() []fsm.Spec {
 	specs := make([]fsm.Spec, len(g.Workloads))
 	for i, w := range g.Workloads {
@@ -168,7 +168,8 @@ func (g Group) specs() []fsm.Spec {
 	return specs
 }
 
-// settings are what the group is made with, where it was not put.
+// settings returns the settings with which a join creates the group if it has not been
+// configured explicitly.
 func (g Group) settings() *fsm.GroupSettings {
 	s := &fsm.GroupSettings{Assigner: kindOf(g.Assigner), Rebalance: fsm.RebalanceImmediate, MaxMoves: uint32(g.MaxMoves)}
 	if g.Rebalance == RebalanceGraceful {
@@ -177,7 +178,7 @@ func (g Group) settings() *fsm.GroupSettings {
 	return s
 }
 
-// kindOf is the word of a group's settings for an Assigner.
+// kindOf returns the name that group settings use for a.
 func kindOf(a Assigner) string {
 	switch a.(type) {
 	case nil, Sticky, *Sticky:
@@ -190,8 +191,9 @@ func kindOf(a Assigner) string {
 	return fsm.AssignCustom
 }
 
-// assignerFor is the Assigner that settings ask for: the program's own where it
-// is of that kind, else the built-in one.
+// assignerFor returns the Assigner that the settings name: own if it is of that kind,
+// otherwise the built-in one. The planner stores the error text in the replicated state; keep
+// it.
 func assignerFor(s fsm.Settings, own Assigner) (Assigner, error) {
 	if own != nil && kindOf(own) == s.Assigner {
 		return own, nil

@@ -37,14 +37,14 @@ func statusOf(w *coordtest.World, group, workload string) string {
 	return x.Status.String()
 }
 
-// await waits, in a bubble, for what becomes true before long.
+// await waits, in a bubble, for a condition to become true.
 func await(is func() bool) {
 	for synctest.Wait(); !is(); synctest.Wait() {
 		time.Sleep(time.Millisecond)
 	}
 }
 
-// finishing is work that goes on after it was asked to finish, for as long.
+// finishing returns work that continues for d after it is asked to finish.
 func finishing(d time.Duration) func(context.Context, string, coord.Workload, *coord.Lease) error {
 	return func(ctx context.Context, _ string, _ coord.Workload, l *coord.Lease) error {
 		select {
@@ -75,7 +75,7 @@ func group(t *testing.T, w *coordtest.World, name string) *fsm.Group {
 	return g
 }
 
-// putCatalog brings a catalog into the state and returns its hash.
+// putCatalog stores a catalog in the replicated state and returns its hash.
 func putCatalog(t *testing.T, w *coordtest.World, keys ...string) string {
 	t.Helper()
 	var specs []fsm.Spec

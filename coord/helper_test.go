@@ -32,8 +32,8 @@ type interval struct {
 	start, end time.Time // end is zero while it runs
 }
 
-// observer sees every run of every instance, and holds that no two overlap and
-// that tokens grow.
+// observer records every run of every instance and checks that no two overlap and that tokens
+// increase.
 type observer struct {
 	mu   sync.Mutex
 	runs map[string][]interval
@@ -64,7 +64,7 @@ func (o *observer) enter(who string, l *coord.Lease) (leave func()) {
 	}
 }
 
-// kill ends every run of who, as the end of its process does.
+// kill ends every run of an instance, as the exit of its process does.
 func (o *observer) kill(who string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -119,7 +119,7 @@ func (tr *trace) count(line string) (n int) {
 	return n
 }
 
-// hooks writes what a Runner tells into the trace.
+// hooks returns Hooks that write a Runner's events to the trace.
 func (tr *trace) hooks() coord.Hooks {
 	return coord.Hooks{
 		Acquired: func(*coord.Lease) { tr.add("acquired") },
@@ -179,7 +179,7 @@ func untilDone(ctx context.Context, _ *coord.Lease) error {
 	return context.Cause(ctx)
 }
 
-// noted is untilDone that tells the observer and the trace.
+// noted is like untilDone, but records the run in the observer.
 func noted(o *observer, who string) coord.Func {
 	return func(ctx context.Context, l *coord.Lease) error {
 		defer o.enter(who, l)()

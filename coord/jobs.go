@@ -9,34 +9,34 @@ import (
 
 // Execution is one execution of a job.
 type Execution struct {
-	// Key names the job. Defaults to the key of Lease.
+	// Key identifies the job. Defaults to the key of Lease.
 	Key string
-	// Lease, if set, is what the execution ran under: it is recorded only while
-	// that grant lasts, so that nobody who was overtaken is counted.
+	// Lease, if set, is the lease under which the job ran. The execution is recorded only if
+	// that grant is still current, so a stale holder is not counted.
 	Lease *Lease
-	// Outcome is a word of the caller's, at most 64 bytes. Defaults to "done".
-	// OutcomeStarted, which needs a Lease, opens an execution that the next
-	// record under the same lease closes; when the lease ends first, the state
-	// closes it as lost.
+	// Outcome is a label of the caller's choice, at most 64 bytes. Defaults to "done".
+	// OutcomeStarted, which requires a Lease, opens an execution that the next record under
+	// the same lease closes. If the lease ends first, the execution is closed as lost.
 	Outcome string
-	// Detail is for people: at most 512 bytes, of several lines if need be.
+	// Detail is human-readable text of at most 512 bytes. It may have several lines.
 	Detail string
 }
 
-// Outcomes with a meaning of their own.
+// Outcomes with a special meaning.
 const (
 	OutcomeStarted = fsm.OutcomeStarted
 	OutcomeDone    = fsm.OutcomeDone
-	OutcomeLost    = fsm.OutcomeLost // only the state records it
+	OutcomeLost    = fsm.OutcomeLost // recorded only by the state machine
 )
 
-// Record records an execution of a job and returns how many there are now; one
-// that is opened counts at once, not again. Total, owner, times and the last 32
-// executions are readable on every node ([fsm.View.Job]).
+// Record records an execution of a job and returns the job's total number of executions. An
+// execution opened with OutcomeStarted is counted when it opens, not when it closes. Every
+// node can read the total, the owner, the times and the last 32 executions with
+// [fsm.View.Job].
 //
-// Refusals: fsm.ErrStaleToken when the lease is no longer this process's, which
-// changes nothing; fsm.ErrInvalidArgument. After fsm.ErrUncertain the execution
-// may be recorded, after fsm.ErrNoQuorum it is not.
+// Record returns fsm.ErrStaleToken, and changes nothing, if this process no longer holds the
+// lease. It returns fsm.ErrInvalidArgument for invalid input. After fsm.ErrUncertain the
+// execution may have been recorded; after fsm.ErrNoQuorum it was not.
 func Record(ctx context.Context, c Cluster, e Execution) (total uint64, err error) {
 	op := &fsm.RecordJob{Key: e.Key, Outcome: e.Outcome, Detail: fsm.ClipLines(e.Detail, fsm.MaxDetailBytes)}
 	if e.Lease != nil {

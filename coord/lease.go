@@ -13,8 +13,8 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// Bounds of a release: of a lease whose session has trust, and of one whose
-// session is lost, where releasing is a courtesy: the session's end frees it.
+// Timeouts of a release. The shorter one applies if the session is lost: the release is then
+// only an optimization, because session expiry frees the key.
 const (
 	releaseTimeout     = 5 * time.Second
 	lostReleaseTimeout = time.Second
@@ -22,15 +22,15 @@ const (
 
 // Lease is one grant of a key to this process. It is safe for concurrent use.
 //
-// A Lease comes from [Acquire], and then lasts until [Lease.Release]; or a
-// [Runner] hands it to its function, and then the Runner releases it.
+// A Lease returned by [Acquire] lasts until [Lease.Release]. A Lease that a [Runner] passes to
+// its function is released by the Runner.
 type Lease struct {
 	c        Cluster
 	grant    *grant
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
 	draining chan struct{} // closed when the work is asked to finish
-	handle   *handle       // nil: a Runner's
+	handle   *handle       // nil if a Runner manages the lease
 }
 
 func newLease(ctx context.Context, c Cluster, g *grant) *Lease {
@@ -39,29 +39,29 @@ func newLease(ctx context.Context, c Cluster, g *grant) *Lease {
 	return l
 }
 
-// Key is the key that the lease owns.
+// Key returns the leased key.
 func (l *Lease) Key() string { return l.grant.key }
 
-// Token is the fencing token of the grant. Tokens of a key grow from grant to
-// grant: hand it to whatever the work writes to, and have that refuse smaller
-// ones. A run that is run again under the same grant keeps the token.
+// Token returns the fencing token of the grant. Each grant of a key has a larger token than
+// the previous one. Pass the token with every write, and have the receiving system reject
+// smaller ones. A run that is restarted under the same grant keeps the token.
 func (l *Lease) Token() uint64 { return l.grant.token }
 
-// Context ends when the work under the lease must stop. context.Cause tells
-// why: ErrLost, ErrRevoked, ErrMoved, ErrDrained, ErrShutDown or ErrReleased.
-// It keeps the values, not the end, of the context that Acquire was given.
+// Context returns a context that is cancelled when the work under the lease must stop.
+// context.Cause returns the reason: ErrLost, ErrRevoked, ErrMoved, ErrDrained, ErrShutDown or
+// ErrReleased. The context inherits the values, but not the cancellation, of the context
+// passed to Acquire.
 func (l *Lease) Context() context.Context { return l.ctx }
 
-// Draining is closed when the work should finish what it has begun and take
-// nothing new: the instance drains, or the Runner is being stopped. The context
-// ends only when the drain timeout has passed.
+// Draining returns a channel that is closed when the work should finish its current tasks and
+// accept no new ones, because the instance is draining or the Runner is stopping. The context
+// is cancelled only after the drain timeout.
 func (l *Lease) Draining() <-chan struct{} { return l.draining }
 
-// Valid tells, without asking anybody, whether the lease is still this
-// process's to act under: its session is trusted and the local copy shows the
-// grant, not revoked. It costs no allocation and takes well below a
-// microsecond. It says nothing of the moment after it returned: writes that
-// must never be stale carry the [Lease.Token] besides.
+// Valid reports whether this process may still act under the lease: the session is valid, and
+// the local replica shows the grant as not revoked. It sends no message, does not allocate and
+// takes well under a microsecond. The result can be out of date as soon as Valid returns, so
+// writes that must never be stale should also carry the [Lease.Token].
 func (l *Lease) Valid() bool {
 	if l.handle != nil && l.handle.released() {
 		return false
@@ -73,11 +73,10 @@ func (l *Lease) Valid() bool {
 	return st == held || st == moving
 }
 
-// Confirm returns nil if the lease was this process's at some moment after the
-// call began, by a keep-alive that was sent after it and proved by a majority.
-// Otherwise it says why not: ErrLost or ErrRevoked for a lease that is gone,
-// ErrReleased after Release, else what hindered the proof (which says nothing
-// of the lease).
+// Confirm returns nil if this process held the lease at some point after the call began, as
+// shown by a new keep-alive that a quorum confirmed. It returns ErrLost or ErrRevoked if the
+// lease is gone, and ErrReleased after Release. Any other error means that the check failed
+// and the state of the lease is unknown.
 func (l *Lease) Confirm(ctx context.Context) error {
 	if l.handle != nil && l.handle.released() {
 		return ErrReleased
@@ -102,12 +101,13 @@ func (l *Lease) Confirm(ctx context.Context) error {
 	return nil
 }
 
-// Transfer asks that the lease pass to another instance, which must wait for
-// the key. The context then ends with ErrMoved, and the key passes on in the
-// entry that releases it: here with Release, under a Runner when the run has
-// returned. Refusals: fsm.ErrStaleToken (no longer this process's),
-// fsm.ErrWrongState (nobody of that instance waits, or another transfer or a
-// revoke is under way).
+// Transfer requests that the lease pass to another instance, which must be waiting for the
+// key. The lease's context is then cancelled with ErrMoved. The key passes on in the log entry
+// that releases it: on Release or, under a Runner, when the run has returned.
+//
+// Transfer returns fsm.ErrStaleToken if this process no longer holds the lease, and
+// fsm.ErrWrongState if that instance is not waiting or another transfer or a revocation is in
+// progress.
 func (l *Lease) Transfer(ctx context.Context, toInstance string) error {
 	res, err := l.c.Submit(ctx, &fsm.Transfer{Key: l.grant.key, Token: l.grant.token, ToInstance: toInstance, By: l.c.InstanceID()})
 	if err == nil {
@@ -119,22 +119,21 @@ func (l *Lease) Transfer(ctx context.Context, toInstance string) error {
 	return nil
 }
 
-// Release gives the lease back by its token; call it when the work under the
-// lease has stopped. It is bounded (five seconds, or ctx's deadline if that
-// comes first) and does its work although ctx may be cancelled already. It may
-// be called again, by anybody.
+// Release releases the lease by its token. Call it after the work under the lease has stopped.
+// It takes at most five seconds, or until ctx's deadline if that is earlier, and proceeds even
+// if ctx is already cancelled. It may be called again, from any goroutine.
 //
-//	nil                                done: the key is free of this grant
-//	fsm.ErrStaleToken                  refused: the grant had ended before, nothing was changed
-//	fsm.ErrUncertain, fsm.ErrNoQuorum  the key may still be held; the node goes
-//	                                   on trying to give it back, and calling
-//	                                   again tells how it went
+//	nil                                the grant is released
+//	fsm.ErrStaleToken                  the grant had already ended; nothing changed
+//	fsm.ErrUncertain, fsm.ErrNoQuorum  the key may still be held; the node keeps
+//	                                   trying to release it, and another call
+//	                                   reports the outcome
 //
-// After any of them this process is done with the lease. Inside a Runner's
-// function Release is refused (fsm.ErrWrongState): return instead.
+// In every case this process must no longer use the lease. Inside a Runner's function, Release
+// returns fsm.ErrWrongState; return from the function instead.
 func (l *Lease) Release(ctx context.Context) error {
 	if l.handle == nil {
-		return fsm.Errorf(fsm.CodeWrongState, "the runner releases lease %q when the run has returned: return from it", l.grant.key)
+		return fsm.Errorf(fsm.CodeWrongState, "lease %q is managed by a runner: return from the run to release it", l.grant.key)
 	}
 	if err := l.handle.release(ctx, l); err != nil {
 		return fmt.Errorf("release lease %q: %w", l.grant.key, err)
@@ -142,22 +141,23 @@ func (l *Lease) Release(ctx context.Context) error {
 	return nil
 }
 
-// handle is what a Lease of Acquire has beyond the grant.
+// handle holds the additional state of a Lease returned by Acquire.
 type handle struct {
 	log       *slog.Logger
 	monitor   *sessionMonitor
 	run       uint64
 	releasing chan struct{} // closed by the first Release
-	// acquiredAt is the stack of the Acquire, for a report that it is still held.
+	// acquiredAt is the stack of the Acquire call, reported if the lease is not released in
+	// time.
 	acquiredAt []uintptr
 
 	once    sync.Once
-	watcher sync.WaitGroup // the goroutine that watches over the lease
+	watcher sync.WaitGroup // the goroutine that runs Lease.watch
 
-	mu    sync.Mutex // held while a release is tried
-	tried bool       // a release was sent whose fate is not known
+	mu    sync.Mutex // held during a release attempt
+	tried bool       // a release was sent and its outcome is unknown
 	done  bool
-	err   error // how it ended, when done
+	err   error // the result, once done
 }
 
 func (h *handle) released() bool {
@@ -200,15 +200,15 @@ func (h *handle) release(ctx context.Context, l *Lease) error {
 		h.done = true
 	case errors.Is(err, fsm.ErrStaleToken), errors.Is(err, fsm.ErrSessionExpired):
 		h.done = true
-		if h.tried { // an earlier try, or the node after it, did it
+		if h.tried { // an earlier attempt, or the node's retry, released it
 			err = nil
 		} else {
-			err = fsm.Errorf(fsm.CodeStaleToken, "the grant with token %d had ended before", l.grant.token)
+			err = fsm.Errorf(fsm.CodeStaleToken, "the grant with token %d had already ended", l.grant.token)
 		}
 	}
 	h.tried, h.err = true, err
 	if first {
-		// The claim goes last: what this release could not free, the node does.
+		// Drop the claim last. The node then releases the grant if this attempt failed.
 		l.c.Returned(h.run)
 		l.grant.drop()
 		h.monitor.unref()
@@ -216,7 +216,7 @@ func (h *handle) release(ctx context.Context, l *Lease) error {
 	return err
 }
 
-// AcquireOption sets what [Acquire] does beyond its default.
+// AcquireOption configures [Acquire].
 type AcquireOption func(*acquireOptions)
 
 type acquireOptions struct {
@@ -228,53 +228,50 @@ type acquireOptions struct {
 	log          *slog.Logger
 }
 
-// Try makes Acquire answer at once: fsm.ErrLeaseHeld when the key is not free.
+// Try makes Acquire return fsm.ErrLeaseHeld instead of waiting if the key is not free.
 func Try() AcquireOption { return func(o *acquireOptions) { o.try = true } }
 
-// WaitAtMost bounds the wait: fsm.ErrWaitTimeout when the key was not granted
-// within d. Where the wait could not even begin, the error says that instead
-// (fsm.ErrNoQuorum).
+// WaitAtMost makes Acquire return fsm.ErrWaitTimeout if the key is not granted within d. If
+// Acquire could not even join the queue, it returns that error (fsm.ErrNoQuorum) instead.
 func WaitAtMost(d time.Duration) AcquireOption {
 	return func(o *acquireOptions) { o.waitAtMost = max(d, time.Nanosecond) }
 }
 
-// WithLockDelay keeps the key barred to everybody for d after the lease ended
-// otherwise than by a release.
+// WithLockDelay prevents any grant of the key for d after the lease ends other than by a
+// release.
 func WithLockDelay(d time.Duration) AcquireOption {
 	return func(o *acquireOptions) { o.lockDelay = d }
 }
 
-// WithDrainTimeout is how long the context of the lease goes on once the
-// instance drains. Defaults to the node's drain timeout.
+// WithDrainTimeout sets how long the lease's context stays active after the instance starts
+// draining. Defaults to the node's drain timeout.
 func WithDrainTimeout(d time.Duration) AcquireOption {
 	return func(o *acquireOptions) { o.drainTimeout = d }
 }
 
-// WithStuck says what happens when the lease is not released in time. For a
-// lease of Acquire the default is to report it: nobody but the caller knows
-// whether anything still runs under it.
+// WithStuck sets what happens if the lease is not released in time. By default Acquire only
+// reports this, because only the caller knows whether any work still runs under the lease.
 func WithStuck(s StuckConfig) AcquireOption { return func(o *acquireOptions) { o.stuck = s } }
 
-// WithLogger takes the log of the lease; none is written without it.
+// WithLogger sets the logger of the lease. By default nothing is logged.
 func WithLogger(log *slog.Logger) AcquireOption {
 	return func(o *acquireOptions) { o.log = asynclog.Wrap(log) }
 }
 
 var discard = slog.New(slog.DiscardHandler)
 
-// Acquire returns with a lease on key, under the session of c's instance. By
-// default it waits, first come first served over the whole cluster, until ctx
-// ends; [Try] and [WaitAtMost] wait less. Every Acquire is a holder of its own:
-// two of one process exclude each other.
+// Acquire obtains a lease on key under the session of c's instance. By default it waits in a
+// cluster-wide first-come, first-served queue until ctx is done; see [Try] and [WaitAtMost].
+// Each call is a separate holder, so two calls in one process exclude each other.
 //
-// It returns once the lease may be used: the session has trust enough, and
-// whatever this process ran under an earlier grant of the key has returned.
+// Acquire returns once the lease is usable: the session has enough validity left, and any work
+// that this process ran under an earlier grant of the key has returned.
 //
-// Errors: fsm.ErrLeaseHeld, fsm.ErrWaitTimeout, fsm.ErrDraining and
-// fsm.ErrClosing (this instance takes nothing new), ErrSessionLost (the session
-// ended while it waited), fsm.ErrNoQuorum and fsm.ErrUncertain (ctx ended
-// before the cluster had answered), the cause of ctx. After an error nothing is
-// held: what a lost answer may have granted is given back.
+// Errors: fsm.ErrLeaseHeld; fsm.ErrWaitTimeout; fsm.ErrDraining and fsm.ErrClosing (this
+// instance accepts no new leases); ErrSessionLost (the session was lost during the wait);
+// fsm.ErrNoQuorum and fsm.ErrUncertain (ctx was done before the cluster responded); the cause
+// of ctx. After an error the caller holds nothing: a grant whose response was lost is
+// released.
 func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOption) (*Lease, error) {
 	if err := checkKey(key); err != nil {
 		return nil, fmt.Errorf("acquire: %w", err)
@@ -319,24 +316,24 @@ func acquire(ctx context.Context, mon *sessionMonitor, key string, o acquireOpti
 	if err != nil {
 		l.cancel(ErrReleased)
 		mon.background(func() {
-			_ = g.release(ctx, leaveTimeout) // what it can't free, the node does
+			_ = g.release(ctx, leaveTimeout) // on failure the node releases the unclaimed grant
 			g.drop()
 		})
 		return nil, err
 	}
 	mon.c.Started(l.handle.run)
-	// What the caller does after the context has ended nobody knows.
+	// The caller must not act after the context is cancelled, so the run counts as finished.
 	context.AfterFunc(l.ctx, func() { mon.c.Finished(l.handle.run) })
 	l.handle.watcher.Go(func() { l.watch(o) })
 	return l, nil
 }
 
-// slotTimeout bounds how long an Acquire that does not wait waits for an
-// earlier run of this process under the same key.
+// slotTimeout limits how long Acquire with Try waits for an earlier local run under the same
+// key.
 const slotTimeout = time.Second
 
-// awaitUsable waits until the grant may be used: the slot of the key is free in this
-// process, and the session has trust enough.
+// awaitUsable waits until no other local run uses the key and the session has enough validity
+// left.
 func awaitUsable(mon *sessionMonitor, g *grant, try bool) (run uint64, err error) {
 	slot, ctx := context.Context(g.acquireCtx), context.Context(g.acquireCtx)
 	if try {

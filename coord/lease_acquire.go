@@ -15,63 +15,64 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// leaveTimeout bounds how long a seeker that gave up tries to leave the queue.
-// What it can't undo, the node does: a grant that nobody claims is given back.
+// leaveTimeout limits how long an abandoned acquire tries to leave the queue. If that fails,
+// the node releases any resulting grant because it is unclaimed.
 const leaveTimeout = 2 * time.Second
 
-// errPlaceLost: the copy shows neither the place in the queue nor the grant.
+// errPlaceLost means that the local replica shows neither the queue entry nor the grant.
 var errPlaceLost = errors.New("place in the queue lost")
 
-// holders numbers the holders of this process, so that no two share a name and
-// a late retry of one can't touch what another got.
+// holders numbers the holders of this process. Names are unique, so that a late retry by one
+// holder cannot affect the grant of another.
 var holders atomic.Uint64
 
 func newHolder(kind string) string { return kind + "-" + strconv.FormatUint(holders.Add(1), 10) }
 
-// acquirer asks for one key.
+// acquirer requests one key and waits for the grant.
 type acquirer struct {
 	monitor   *sessionMonitor
 	key       string
-	kind      string // first part of the holder's name
+	kind      string // prefix of the holder name
 	wait      bool
 	lockDelay time.Duration
-	// next, if set, is called whenever the copy shows the seeker first in line.
+	// onFirstInLine, if set, is called whenever the local replica shows the acquirer at the
+	// head of the queue.
 	onFirstInLine func()
-	// runCleanup runs the leaving of the queue; it may do so in the background.
+	// runCleanup calls leave, which leaves the queue. It may do so in the background.
 	runCleanup func(leave func())
 }
 
-// grant is a grant to a holder of this process.
+// grant is a lease granted to, or still requested by, a holder in this process.
 type grant struct {
 	key, holder string
 	session     *session
 	token       uint64
 	unclaim     func()
-	// acquireCtx ends when the asking must: with its ctx, a halt of the instance,
-	// the session. Who got the seat ends it.
+	// acquireCtx is cancelled when the acquire must stop: the caller's context is done, the
+	// instance halts or the session is ending. The receiver of the grant must call its end
+	// method.
 	acquireCtx *scope
 }
 
-// drop ends the claim and gives the session up. It must be called once.
+// drop removes the claim and the reference to the session. It must be called once.
 func (g *grant) drop() {
 	g.unclaim()
 	g.session.unref()
 }
 
-// status reads the standing of the grant from the copy.
+// status returns the status of the grant in v.
 func (g *grant) status(v *fsm.View) (grantStatus, *fsm.Lease) {
 	return lookupGrant(v, g.key, g.session.id, g.token)
 }
 
-// release releases the grant by its token, whatever becomes of ctx. nil means that
-// it was released by this call. A refusal (fsm.ErrStaleToken, of a dead session
-// fsm.ErrSessionExpired) means that it had ended before; everything else that
-// it may still be there.
+// release releases the grant by its token, even if ctx is cancelled. nil means that this call
+// released it. fsm.ErrStaleToken and fsm.ErrSessionExpired mean that it had already ended.
+// After any other error it may still be held.
 func (g *grant) release(ctx context.Context, timeout time.Duration) error {
 	return g.releaseWithFailure(ctx, timeout, nil)
 }
 
-// releaseWithFailure is free after a run that failed, which the release says.
+// releaseWithFailure is like release, but also records the failure of the run, if any.
 func (g *grant) releaseWithFailure(ctx context.Context, timeout time.Duration, failure error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
@@ -86,8 +87,8 @@ func (g *grant) releaseWithFailure(ctx context.Context, timeout time.Duration, f
 	return err
 }
 
-// acquire returns with the grant, or with the reason why there is none; then the
-// place in the queue has been, or is being, given up.
+// acquire returns the grant or an error. After an error, the queue entry has been removed or
+// is being removed.
 func (a *acquirer) acquire(ctx context.Context) (*grant, error) {
 	for {
 		g, err := a.try(ctx)
@@ -100,7 +101,7 @@ func (a *acquirer) acquire(ctx context.Context) (*grant, error) {
 	}
 }
 
-// try seeks under one session, as one holder.
+// try makes one attempt, under one session and one holder name.
 func (a *acquirer) try(ctx context.Context) (*grant, error) {
 	c := a.monitor.c
 	if ctx.Err() != nil {
@@ -113,7 +114,7 @@ func (a *acquirer) try(ctx context.Context) (*grant, error) {
 	id, err := c.Session(scoped)
 	if err = contextError(scoped, err); err != nil {
 		scoped.end()
-		return nil, fmt.Errorf("wait for a session with trust: %w", err)
+		return nil, fmt.Errorf("wait for a valid session: %w", err)
 	}
 	g := &grant{key: a.key, session: a.monitor.session(id), holder: newHolder(a.kind), acquireCtx: scoped}
 	scoped.also(g.session.ending)
@@ -122,7 +123,7 @@ func (a *acquirer) try(ctx context.Context) (*grant, error) {
 	res, err := c.Submit(scoped, &fsm.Acquire{
 		Key: a.key, SessionId: id, Holder: g.holder, Wait: a.wait, LockDelayMs: a.lockDelay.Milliseconds(),
 	})
-	applied := true // perhaps
+	applied := true // unless known otherwise
 	if err == nil {
 		err, applied = fsm.ResultErr(res), res.Code == 0
 	}
@@ -134,11 +135,11 @@ func (a *acquirer) try(ctx context.Context) (*grant, error) {
 		if err = a.waitInQueue(g); err == nil {
 			return g, nil
 		}
-		_, applied = c.View().Session(id) // else everything of it is gone
+		_, applied = c.View().Session(id) // an expired session leaves nothing to clean up
 		applied = applied && !errors.Is(err, errPlaceLost)
 	case errors.Is(err, fsm.ErrSessionExpired):
 		err, applied = ErrSessionLost, false
-	case errors.Is(err, fsm.ErrStaleToken): // granted under a former sending of this request, and gone again
+	case errors.Is(err, fsm.ErrStaleToken): // an earlier send of this request was granted, and that grant has ended
 		err, applied = errPlaceLost, false
 	default:
 		applied = applied && !errors.Is(err, fsm.ErrNoQuorum)
@@ -153,11 +154,11 @@ func (a *acquirer) try(ctx context.Context) (*grant, error) {
 	return nil, err
 }
 
-// waitInQueue waits in the queue until the key is granted.
+// waitInQueue waits until the key is granted.
 func (a *acquirer) waitInQueue(g *grant) error {
 	c := a.monitor.c
-	// A grant wakes only the one that got it; who wants to know its rank
-	// watches the queue as well.
+	// A grant wakes only its receiver, so an acquirer that needs its position also watches the
+	// queue.
 	topics := []string{fsm.GrantTopic(g.key, g.session.id, g.holder)}
 	if a.onFirstInLine != nil {
 		topics = append(topics, fsm.QueueTopic(g.key))
@@ -187,16 +188,16 @@ func (a *acquirer) waitInQueue(g *grant) error {
 	}
 }
 
-// cancelWait gives up the place in the queue, and the grant that may have come of it.
+// cancelWait removes the queue entry and releases any grant that resulted from it.
 func (g *grant) cancelWait(ctx context.Context, c Cluster) {
 	defer g.drop()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
-	// The node gives back what this could not: nobody claims it any more.
+	// If this fails, the node releases the grant once it is unclaimed.
 	_, _ = c.Submit(ctx, &fsm.CancelWait{Key: g.key, SessionId: g.session.id, Holder: g.holder})
 }
 
-// firstInLine tells whether the next grant of the key would go to p.
+// firstInLine reports whether the next grant of the key would go to g.
 func firstInLine(v *fsm.View, g *grant) bool {
 	for w := range v.Waiters(g.key) {
 		if w.SessionID == g.session.id {
@@ -209,8 +210,9 @@ func firstInLine(v *fsm.View, g *grant) bool {
 	return false
 }
 
-// contextError says why a call under ctx failed. The end of ctx outranks what the
-// call made of it, but keeps the word on whether the command was applied.
+// contextError returns the error to report for a call made under ctx. If ctx is done, its
+// cause takes priority. A timeout or cancellation also wraps err, which shows whether the
+// command was applied.
 func contextError(ctx context.Context, err error) error {
 	if ctx.Err() == nil {
 		return err
@@ -225,15 +227,15 @@ func contextError(ctx context.Context, err error) error {
 	return fmt.Errorf("%w (%w)", err, cause)
 }
 
-// haltError is what an acquire answers on an instance that takes nothing new.
+// haltError returns the error of an acquire on an instance that is draining or closing.
 func haltError(cause error) error {
 	if errors.Is(cause, ErrShutDown) {
-		return fsm.Errorf(fsm.CodeClosing, "the node is leaving: it takes nothing new")
+		return fsm.Errorf(fsm.CodeClosing, "the node is closing and accepts no new leases")
 	}
-	return fsm.Errorf(fsm.CodeDraining, "the instance drains: it takes nothing new")
+	return fsm.Errorf(fsm.CodeDraining, "the instance is draining and accepts no new leases")
 }
 
-// checkKey refuses what can't be a key, and the product's own names.
+// checkKey rejects invalid and reserved keys.
 func checkKey(key string) error {
 	switch {
 	case strings.TrimSpace(key) == "":
@@ -245,7 +247,7 @@ func checkKey(key string) error {
 	case strings.ContainsFunc(key, unicode.IsControl):
 		return fsm.Errorf(fsm.CodeInvalidArgument, "key %q has control characters", key)
 	case strings.HasPrefix(key, "miw/"):
-		return fsm.Errorf(fsm.CodeInvalidArgument, "key %q: names that begin with miw/ are the product's own", key)
+		return fsm.Errorf(fsm.CodeInvalidArgument, "key %q: the prefix miw/ is reserved", key)
 	}
 	return nil
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/miwnode/miwnode/coord/coordtest"
 )
 
-// What this package and the state in memory cost, without a commit.
+// Measures this package and the in-memory state, without a commit.
 func BenchmarkLease_AcquireRelease(b *testing.B) {
 	w := coordtest.New(coordtest.Timing{})
 	defer w.Close()

@@ -136,7 +136,7 @@ var exclusionCases = []testCase{
 		equal(t, w.View().WaiterCount("k"), 0, "waiters")
 		equal(t, l.Release(t.Context()), nil, "release")
 
-		// The answer to the acquire is lost: the grant is there, nobody knows.
+		// The response to the acquire is lost: the grant exists, but the caller does not know.
 		b.Fault(func(op fsm.Op) coordtest.Fault {
 			if _, ok := op.(*fsm.Acquire); ok {
 				return coordtest.LoseReply
@@ -151,7 +151,7 @@ var exclusionCases = []testCase{
 		synctest.Wait()
 		equal(t, holder(w, "k"), "", "holder once the acquire was taken back")
 
-		// Taking it back fails as well: the node gives it back.
+		// The cleanup fails too, so the node releases the grant.
 		b.Fault(func(op fsm.Op) coordtest.Fault {
 			switch op.(type) {
 			case *fsm.Acquire:

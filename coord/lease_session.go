@@ -8,48 +8,47 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// sessionMonitor is what all leases and runners of one Cluster share, so that ten
-// thousand of them cost one goroutine here, and one for each session in use:
-// it sees the instance drain and the node close, and remembers the trust of
-// the sessions.
+// sessionMonitor is shared by all leases and runners of one Cluster, so that any number of
+// them need only one goroutine here plus one per session in use. It detects that the instance
+// is draining or the node is closing, and samples the validity of each session.
 type sessionMonitor struct {
 	c    Cluster
-	refs int // guarded by lookouts.Mutex
+	refs int // guarded by monitors.Mutex
 	quit chan struct{}
 	work sync.WaitGroup
-	kick chan struct{} // the set of sessions began or ceased to be empty
+	kick chan struct{} // signals that sessions may have become empty or non-empty
 
 	mu         sync.Mutex
-	halt       context.Context // ends, with the cause, when the instance drains or the node closes
+	halt       context.Context // cancelled, with the cause, when the instance drains or the node closes
 	cancelHalt context.CancelCauseFunc
 	sessions   map[string]*session
-	groups     map[string]bool // whose Coordinators run
+	groups     map[string]bool // groups that have a running Coordinator
 }
 
-// session is one that leases of this process hang on.
+// session is a node session that local leases depend on.
 type session struct {
 	monitor *sessionMonitor
 	id      string
-	ending  context.Context // ends with ErrSessionLost when the work is told to stop
-	ended   <-chan struct{} // closed when the work is made to stop
+	ending  context.Context // cancelled with ErrSessionLost when work must be cancelled
+	ended   <-chan struct{} // closed when work must be stopped by force
 	quit    chan struct{}
 
-	refs    int // guarded, like samples, by the lookout's mutex
+	refs    int // refs and samples are guarded by monitor.mu
 	samples []validitySample
 }
 
-// keptSamples times the renew interval is how far back readings of trust
-// reach: more than any TTL whose session survives.
+// keptSamples is the number of validity samples kept, one per renew interval. They cover more
+// than the TTL of any session that stays alive.
 const keptSamples = 32
 
-// monitors are those in use. It exists because a Lease and a Runner know only
-// the Cluster they were given.
+// monitors holds the monitors in use. It is global because a Lease or Runner is given only a
+// Cluster.
 var monitors = struct {
 	sync.Mutex
 	of map[Cluster]*sessionMonitor
 }{of: make(map[Cluster]*sessionMonitor)}
 
-// monitorFor returns the lookout of c; leave must be called once.
+// monitorFor returns the monitor of c. The caller must call unref once.
 func monitorFor(c Cluster) *sessionMonitor {
 	monitors.Lock()
 	defer monitors.Unlock()
@@ -65,7 +64,7 @@ func monitorFor(c Cluster) *sessionMonitor {
 	return mon
 }
 
-// unref gives the lookout up; the last one ends it.
+// unref drops a reference. Dropping the last one stops the monitor.
 func (mon *sessionMonitor) unref() {
 	monitors.Lock()
 	defer monitors.Unlock()
@@ -111,8 +110,8 @@ func (mon *sessionMonitor) run(wake <-chan struct{}, unwatch func()) {
 	}
 }
 
-// refresh compares the halt with what the cluster says now, and returns why
-// work must not begin, nil if it may.
+// refresh updates halt from the node's current state. It returns the reason why no work may
+// start, or nil.
 func (mon *sessionMonitor) refresh() (cause error) {
 	select {
 	case <-mon.c.Closing():
@@ -133,8 +132,8 @@ func (mon *sessionMonitor) refresh() (cause error) {
 	return cause
 }
 
-// halted returns a context that ends, with ErrDrained or ErrShutDown, once the
-// instance drains or the node closes. An undrain shows in the next call only.
+// halted returns a context that is cancelled with ErrDrained or ErrShutDown once the instance
+// drains or the node closes. After an undrain, call halted again for a new context.
 func (mon *sessionMonitor) halted() context.Context {
 	mon.refresh()
 	mon.mu.Lock()
@@ -142,7 +141,7 @@ func (mon *sessionMonitor) halted() context.Context {
 	return mon.halt
 }
 
-// session returns what is known of one that is to be used; leave must be called once.
+// session returns the shared state of a session. The caller must call unref once.
 func (mon *sessionMonitor) session(id string) *session {
 	mon.mu.Lock()
 	s := mon.sessions[id]
@@ -197,7 +196,8 @@ func (mon *sessionMonitor) inUse() bool {
 	return len(mon.sessions) > 0
 }
 
-// sample reads the trust of every session in use, and the revision after it.
+// sample records the validity of each session in use. It must read the validity before the
+// revision; see revokedUntil.
 func (mon *sessionMonitor) sample() {
 	mon.mu.Lock()
 	defer mon.mu.Unlock()
@@ -210,14 +210,15 @@ func (mon *sessionMonitor) sample() {
 	}
 }
 
-// revokedUntil is revokedUntil of the readings of the session.
+// revokedUntil applies the function revokedUntil to the session's samples.
 func (s *session) revokedUntil(revision uint64) time.Time {
 	s.monitor.mu.Lock()
 	defer s.monitor.mu.Unlock()
 	return revokedUntil(s.samples, revision)
 }
 
-// registerGroup tells whether no other Coordinator of the group runs, and that one does.
+// registerGroup registers a Coordinator of the group. It returns false if one is already
+// running.
 func (mon *sessionMonitor) registerGroup(group string) bool {
 	mon.mu.Lock()
 	defer mon.mu.Unlock()
@@ -234,17 +235,16 @@ func (mon *sessionMonitor) unregisterGroup(group string) {
 	delete(mon.groups, group)
 }
 
-// supportsGroups tells whether the cluster has been raised to the version that
-// brought groups, and with them failures and stuck runs in the state.
+// supportsGroups reports whether the cluster's state version supports groups, and with them
+// records of failures and stuck runs.
 func (mon *sessionMonitor) supportsGroups() bool {
 	return mon.c.View().Cluster().Version >= groupsVersion
 }
 
 const groupsVersion = 2
 
-// ensureValid returns nil once the session has trust enough to begin work under it.
-// Where little is left it proves more first; what hinders the proof is tried
-// again until ctx ends.
+// ensureValid returns nil once the session has enough validity left to start work. If too
+// little is left, it confirms a new keep-alive first, retrying until ctx is done.
 func (s *session) ensureValid(ctx context.Context) error {
 	c := s.monitor.c
 	for {
@@ -267,8 +267,8 @@ func (s *session) ensureValid(ctx context.Context) error {
 	}
 }
 
-// ttl is the session's, by the copy. Where the copy does not have it, no trust
-// is enough.
+// ttl returns the session's TTL from the local replica. If the replica lacks the session, ttl
+// returns the maximum, so that no remaining validity is enough.
 func (s *session) ttl() time.Duration {
 	if r, ok := s.monitor.c.View().Session(s.id); ok && r.TTL > 0 {
 		return r.TTL
@@ -276,7 +276,7 @@ func (s *session) ttl() time.Duration {
 	return MaxSessionTTL
 }
 
-// background runs f in the background and keeps the lookout until it is done.
+// background runs f in a goroutine that holds a reference to the monitor.
 func (mon *sessionMonitor) background(f func()) {
 	monitors.Lock()
 	mon.refs++

@@ -50,7 +50,7 @@ func TestLease_AcquireRelease(t *testing.T) {
 	})
 }
 
-// Ensures that a bounded wait ends in time, leaves the queue and says so.
+// Ensures that a bounded wait times out on time and leaves the queue.
 func TestLease_WaitAtMost(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
@@ -68,8 +68,8 @@ func TestLease_WaitAtMost(t *testing.T) {
 	})
 }
 
-// Ensures that leases of Acquire end as runs do, and are reported when they are
-// not released.
+// Ensures that leases from Acquire are stopped like runs, and are reported if they are not
+// released.
 func TestLease_DrainAndStuck(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
@@ -79,7 +79,7 @@ func TestLease_DrainAndStuck(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		cancel() // of no meaning once it is acquired
+		cancel() // has no effect after Acquire returns
 		synctest.Wait()
 		equal(t, l.Context().Err(), nil, "context")
 		equal(t, l.Context().Value(ctxKey{}), any("v"), "value")
@@ -104,7 +104,7 @@ func TestLease_DrainAndStuck(t *testing.T) {
 	})
 }
 
-// Ensures the causes of a lease of Acquire, each with what Confirm says.
+// Ensures each cancellation cause of a lease from Acquire, and the matching result of Confirm.
 func TestLease_Causes(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -159,7 +159,7 @@ func TestLease_Causes(t *testing.T) {
 	}
 }
 
-// counted counts the looks at the copy.
+// counted counts the reads of the replica.
 type counted struct {
 	*coordtest.Instance
 	views atomic.Int64
@@ -202,7 +202,7 @@ func TestLease_IdleLeasesCostNothing(t *testing.T) {
 	})
 }
 
-// Ensures that Valid costs nothing worth counting.
+// Ensures that Valid does not allocate.
 func TestLease_ValidDoesNotAllocate(t *testing.T) {
 	w := coordtest.New(coordtest.Timing{})
 	defer w.Close()
@@ -264,7 +264,7 @@ type simulated struct {
 
 func (s simulated) Exit(code int) { s.exits.Store(int64(code)) }
 
-// Ensures that a Cluster that stands for a process ends it itself.
+// Ensures that a Cluster with an Exit method replaces os.Exit.
 func TestRunner_UsesClusterExit(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")

@@ -6,18 +6,18 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// grantStatus is what the local copy says about a grant.
+// grantStatus is the status of a grant in the local replica.
 type grantStatus uint8
 
 const (
 	held    grantStatus = iota
-	moving              // held, and asked to pass to another instance
-	revoked             // taken away; freed T after the revoke was applied
-	gone                // no such grant: freed, or the key is granted anew
+	moving              // held, with a transfer requested
+	revoked             // revoked; the key is freed T after the revocation was applied
+	gone                // no such grant: the key is free or was granted again
 )
 
-// lookupGrant reads the standing of the grant from the copy. It is one lookup: a
-// lease that is checked costs no allocation and well below a microsecond.
+// lookupGrant returns the status of a grant in v. It is a single lookup that does not
+// allocate, which keeps Lease.Valid cheap.
 func lookupGrant(v *fsm.View, key, session string, token uint64) (grantStatus, *fsm.Lease) {
 	l, ok := v.Lease(key)
 	if !ok || l.Token != token || l.SessionID != session {
@@ -31,32 +31,33 @@ func lookupGrant(v *fsm.View, key, session string, token uint64) (grantStatus, *
 	case fsm.Revoked:
 		return revoked, l
 	}
-	return gone, nil // barred: the token is that of a grant that ended
+	return gone, nil // barred: the token belongs to a grant that has ended
 }
 
-// minValidity is the trust that a run must find to begin without a further proof:
-// half of what is left of the TTL when the margin, at least a tenth of it, is
-// taken off. A session that renews in time always has more.
+// minValidity returns the validity that a session needs for a run to start without a new
+// keep-alive: half of the TTL less the minimum margin, a tenth of the TTL. A session that
+// renews on time always has more.
 func minValidity(ttl time.Duration) time.Duration { return (ttl - ttl/10) / 2 }
 
-// stopGrace is what a run that must end at once is given to return before it is
-// made to. The margin is at least a tenth of the TTL; half of it allows for
-// clocks that run at different rates, this is the other half.
+// stopGrace returns how long a run that must stop immediately has to return before it is
+// stopped by force. The margin is at least a tenth of the TTL. Half of it covers clock drift,
+// and this is the other half.
 func stopGrace(ttl time.Duration) time.Duration { return ttl / 20 }
 
-// validitySample is one reading of a session's trust: read first, and the revision of
-// the copy after it.
+// validitySample is one reading of a session's validity, and the revision of the local replica
+// read after it.
 type validitySample struct {
-	until    time.Time // when the session is ending, by that reading
+	until    time.Time // when the session is ending, according to this reading
 	revision uint64
 }
 
-// revokedUntil is the latest moment at which a run whose lease was revoked by
-// the entry of the given revision is surely alone. Answers to keep-alives
-// count only for a copy that has applied what they cover. So trust read while
-// the copy had not yet applied the revoke comes from keep-alives that were
-// sent before it, and runs out before the leader frees the key, T after it.
-// Without such a reading there is no proof, and the answer is zero.
+// revokedUntil returns the time until which a run is certain to be exclusive after its lease
+// was revoked at the given revision.
+//
+// A keep-alive response counts only once the replica has applied the revision that the
+// response covers. Validity sampled before the replica applied the revocation therefore comes
+// from keep-alives sent before it, and expires before the leader frees the key, T after the
+// revocation. Without such a sample there is no guarantee, and the result is zero.
 func revokedUntil(samples []validitySample, revision uint64) time.Time {
 	for i := len(samples) - 1; i >= 0; i-- {
 		if samples[i].revision < revision {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Ensures that only trust read before the copy had the revoke counts: what was
-// read after it may stem from an answer that overtook the entry.
+// Ensures that only validity sampled before the replica applied the revocation counts. A later
+// sample may come from a response that overtook the entry.
 func TestRevokedUntil(t *testing.T) {
 	base := time.Now()
 	at := func(s int) time.Time { return base.Add(time.Duration(s) * time.Second) }
@@ -16,10 +16,10 @@ func TestRevokedUntil(t *testing.T) {
 		want     time.Time
 	}{
 		{16, at(20)},
-		{15, at(12)},      // the copy had 15 when the last was read
+		{15, at(12)},      // the replica was at 15 for the last sample
 		{12, at(12)},      // 11 was before 12
 		{11, at(8)},       // neither reading at 11 was before 11
-		{10, time.Time{}}, // nothing was
+		{10, time.Time{}}, // no sample is early enough
 		{3, time.Time{}},
 	} {
 		if got := revokedUntil(samples, c.revision); !got.Equal(c.want) {
@@ -31,8 +31,8 @@ func TestRevokedUntil(t *testing.T) {
 	}
 }
 
-// Ensures the shares of a TTL: a session that renews in time always has trust
-// enough, and what a run is given without a proof is half a margin.
+// Ensures that a session that renews on time always has the minimum validity, and that the
+// stop grace is half a margin.
 func TestMinValidityAndStopGrace(t *testing.T) {
 	for _, c := range []struct{ ttl, enough, grace time.Duration }{
 		{10 * time.Second, 4500 * time.Millisecond, 500 * time.Millisecond},

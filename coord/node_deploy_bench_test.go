@@ -71,11 +71,11 @@ func BenchmarkDeployGap(b *testing.B) {
 	}
 }
 
-// deployment is the replicas of an application that runs one singleton.
+// deployment is the set of replicas of an application that runs one singleton.
 type deployment struct {
 	b       *testing.B
 	dir     string
-	config  node.Config // what all replicas share
+	config  node.Config // shared by all replicas
 	live    []*replica  // the oldest first
 	started int
 	running sync.WaitGroup

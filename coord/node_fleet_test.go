@@ -16,13 +16,12 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// nodeFleet is real nodes, each of which takes part in the same groups. It is used
-// in a bubble.
+// nodeFleet is a set of real nodes that all join the same groups. It is used in a bubble.
 type nodeFleet struct {
 	t      *testing.T
 	c      *nodetest.Cluster
 	groups []coord.Group
-	// prepare is that of all Coordinators; nil: none.
+	// prepare is the Prepare function of all Coordinators, or nil.
 	prepare func(context.Context, coord.Workload) error
 	watch   observer
 	boots   map[int]int
@@ -49,7 +48,7 @@ func (f *nodeFleet) start(i int) {
 	f.join(i)
 }
 
-// stop has a node leave as at a deploy, and waits until its Coordinators have.
+// stop shuts a node down as in a deploy and waits for its Coordinators.
 func (f *nodeFleet) stop(i int) {
 	f.t.Helper()
 	if err := f.c.Stop(i); err != nil {
@@ -107,8 +106,8 @@ func (f *nodeFleet) mark(i int, m *fsm.MarkInstance) {
 	}
 }
 
-// loads are the numbers of workloads of a group by who runs them: "3×4 6×2" is
-// three for each of four and six for each of two.
+// loads formats the distribution of a group's workloads: "3×4 6×2" means four instances with
+// three each and two with six each.
 func (f *nodeFleet) loads(group string) string {
 	sizes := map[int]int{}
 	for _, keys := range f.watch.byOwner() {
@@ -152,9 +151,8 @@ func prefixed(letter string, n int) []coord.Workload {
 	return all
 }
 
-// Ensures that a fleet of thirty, with deploys, joins, leaves and drains going
-// on, never runs anything twice, leaves gaps of milliseconds, and comes to rest
-// as each assigner has it.
+// Ensures that a fleet of thirty, under deploys, joins, leaves and drains, never runs a
+// workload twice, leaves gaps of milliseconds, and converges to each assigner's placement.
 func TestFleet_Churn(t *testing.T) {
 	if testing.Short() && scale > 1 {
 		t.Skip("thirty nodes under the race detector take minutes")
@@ -303,7 +301,7 @@ func TestFleet_Idle(t *testing.T) {
 					if err != nil && clients.Err() == nil {
 						t.Errorf("session %d: %v", i, err)
 					}
-					for _, l := range answer.Leases { // what is to go elsewhere, it lets go
+					for _, l := range answer.Leases { // release workloads that are moving away
 						if l.State == fsm.Transferring {
 							_, _ = n.Submit(clients, &fsm.Release{Key: l.Key, Token: l.Token, SessionId: id})
 						}
@@ -350,9 +348,8 @@ func TestFleet_Idle(t *testing.T) {
 	})
 }
 
-// Ensures that the death of one of ten nodes is over for each of its workloads
-// when its session has run out, after an election where it led, and touches
-// nobody else's.
+// Ensures that when one of ten nodes dies, its workloads are running again once its session
+// has expired (plus an election if it was the leader), and that no other workload is affected.
 func TestFleet_CrashOfOneOfTen(t *testing.T) {
 	if testing.Short() && scale > 1 {
 		t.Skip("ten nodes under the race detector take long; make test runs it without")
@@ -361,7 +358,7 @@ func TestFleet_CrashOfOneOfTen(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		victim func(f *nodeFleet) int
-		bound  time.Duration // DESIGN 3, with 100 ms for commits
+		bound  time.Duration // the failover bound, plus 100 ms for commits
 	}{
 		{"a_learner", func(*nodeFleet) int { return nodes - 1 }, ttl + 100*time.Millisecond},
 		{"who_plans", func(*nodeFleet) int { return 0 }, ttl + 100*time.Millisecond},
@@ -409,8 +406,8 @@ func TestFleet_CrashOfOneOfTen(t *testing.T) {
 	}
 }
 
-// Ensures the same on real nodes, where the planner moves too and sees releases
-// one by one.
+// Ensures that a rolling restart of real nodes moves no workload more than twice, although the
+// planner moves too and sees releases one by one.
 func TestFleet_RollingRestart(t *testing.T) {
 	if testing.Short() && scale > 1 {
 		t.Skip("this many nodes take long under the race detector; make test runs it without")

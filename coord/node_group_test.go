@@ -13,9 +13,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// Ensures that a group on real nodes is shared out in few entries, that a drain
-// leaves gaps of milliseconds, and that a node that is cut off is followed, with
-// no overlap.
+// Ensures that a group on real nodes is distributed in few log entries, that a drain leaves
+// gaps of milliseconds, and that a partitioned node is replaced without overlap.
 func TestNode_Group(t *testing.T) {
 	real(t, func(t *testing.T, c *nodetest.Cluster) {
 		const workloads = 300

@@ -25,8 +25,8 @@ func real(t *testing.T, f func(t *testing.T, c *nodetest.Cluster)) {
 	})
 }
 
-// Ensures that singletons on real nodes run once, leave with their node at
-// once, and are followed when their node is cut off, with no overlap.
+// Ensures that singletons on real nodes run once, hand over immediately when their node
+// leaves, and fail over without overlap when it is partitioned.
 func TestNode_Singletons(t *testing.T) {
 	real(t, func(t *testing.T, c *nodetest.Cluster) {
 		const singletons = 20

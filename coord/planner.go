@@ -14,19 +14,19 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// PlannerConfig sets a Planner up. Zero fields mean their defaults.
+// PlannerConfig configures a [Planner]. Zero fields use their defaults.
 type PlannerConfig struct {
-	// Planning is how groups are planned while this node does it.
+	// Planning applies to the groups that this node plans.
 	Planning Planning
-	// Logger takes the log; nil discards it. Its handler runs on a separate
-	// goroutine, and records are dropped if it blocks or fails.
+	// Logger receives the log; nil discards it. Its handler runs on a separate goroutine, and
+	// records are dropped if it blocks or fails.
 	Logger *slog.Logger
 }
 
-// Planner plans for the groups that no Coordinator has joined: all their members
-// came over the API. One node at a time plans for each of them, with the
-// built-in assigners; every node should run a Planner. Where a Coordinator joins,
-// the Planner leaves the group to it. It is safe for concurrent use.
+// Planner plans the groups that have no [Coordinator] because all their members joined through
+// the API. One node at a time plans each such group, using the built-in assigners, so every
+// node should run a Planner. When a Coordinator joins a group, it takes over the planning. A
+// Planner is safe for concurrent use.
 type Planner struct {
 	c       Cluster
 	cfg     PlannerConfig
@@ -36,14 +36,14 @@ type Planner struct {
 	groups map[string]*hostedGroup
 }
 
-// hostedGroup is a group for which this node queues.
+// hostedGroup is a group for whose planner lease this node competes.
 type hostedGroup struct {
 	planner *planner
 	cancel  context.CancelFunc
 	done    chan struct{}
 }
 
-// NewPlanner makes a Planner. Faults of the configuration are fsm.ErrInvalidArgument.
+// NewPlanner returns a Planner. Configuration errors match fsm.ErrInvalidArgument.
 func NewPlanner(c Cluster, options ...func(*PlannerConfig)) (*Planner, error) {
 	var cfg PlannerConfig
 	for _, set := range options {
@@ -60,8 +60,8 @@ func NewPlanner(c Cluster, options ...func(*PlannerConfig)) (*Planner, error) {
 	return &Planner{c: c, cfg: cfg, groups: make(map[string]*hostedGroup)}, nil
 }
 
-// Run plans until ctx ends or the node closes. It costs nothing while no group
-// changes. It returns ErrRunning while it runs already, else nil.
+// Run plans until ctx is cancelled or the node closes, and then returns nil. It is idle while
+// no group changes. It returns ErrRunning if another call is in progress.
 func (p *Planner) Run(ctx context.Context) error {
 	if !p.running.CompareAndSwap(false, true) {
 		return ErrRunning
@@ -95,7 +95,8 @@ func (p *Planner) Run(ctx context.Context) error {
 	}
 }
 
-// reconcileAll looks at all groups, and returns up to where the events are dealt with.
+// reconcileAll reconciles every group and returns the position from which to read further
+// events.
 func (p *Planner) reconcileAll() fsm.EventID {
 	v := p.c.View()
 	for _, name := range p.names() {
@@ -107,7 +108,7 @@ func (p *Planner) reconcileAll() fsm.EventID {
 	return fsm.AfterRevision(v.Revision())
 }
 
-// reconcile begins, or ceases, to queue for planning a group.
+// reconcile starts or stops competing for the planner lease of a group.
 func (p *Planner) reconcile(v *fsm.View, group string) {
 	g, known := v.Group(group)
 	self, live := v.Instance(p.c.InstanceID())
@@ -125,7 +126,7 @@ func (p *Planner) reconcile(v *fsm.View, group string) {
 		p.mu.Unlock()
 		go func() {
 			defer close(h.done)
-			_ = h.planner.runner().Run(ctx) // it ends with ctx only
+			_ = h.planner.runner().Run(ctx) // returns only when ctx is cancelled
 		}()
 	case !mine && h != nil:
 		p.mu.Lock()
@@ -153,7 +154,7 @@ func (p *Planner) names() []string {
 	return names
 }
 
-// stopAll gives all groups up, at once.
+// stopAll stops planning all groups, in parallel.
 func (p *Planner) stopAll() {
 	p.mu.Lock()
 	all := p.groups
@@ -167,7 +168,7 @@ func (p *Planner) stopAll() {
 	}
 }
 
-// Status tells, for each group that is this node's to plan for, how it does.
+// Status returns the status of each group that this node plans or is queued to plan.
 func (p *Planner) Status() []PlannerStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()

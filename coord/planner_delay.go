@@ -9,15 +9,15 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// joinDebouncer notices that instances join.
+// joinDebouncer delays planning while instances are joining.
 type joinDebouncer struct {
 	known  bool
-	newest uint64 // revision of the newest joining
+	newest uint64 // revision of the latest join
 	first  time.Time
 	until  time.Time
 }
 
-// settled returns until when others may be about to join, too.
+// settled returns the time until which the planner waits for further joins.
 func (j *joinDebouncer) settled(g *fsm.Group, settle time.Duration, now time.Time) time.Time {
 	newest := uint64(0)
 	for m := range g.Members() {
@@ -25,7 +25,7 @@ func (j *joinDebouncer) settled(g *fsm.Group, settle time.Duration, now time.Tim
 	}
 	if !j.known {
 		j.known = true
-		if g.PlannedInputs != 0 { // a former planner has seen them
+		if g.PlannedInputs != 0 { // a previous planner has seen these members
 			j.newest = newest
 		}
 	}
@@ -42,15 +42,15 @@ func (j *joinDebouncer) settled(g *fsm.Group, settle time.Duration, now time.Tim
 	return j.until
 }
 
-// assignDelay says which free workloads are to wait, and for how long. What was
-// seen first by another planner is waited for afresh: no two clocks are compared.
+// assignDelay decides which unowned workloads must wait, and for how long. A new planner
+// restarts every delay, so clocks of different nodes are never compared.
 type assignDelay struct {
 	cfg     Planning
 	view    *fsm.View
 	now     time.Time
 	settled time.Time
 	next    time.Time
-	seen    map[uint64]firstSeen // by the revision of what is waited for
+	seen    map[uint64]firstSeen // by revision of the failure or loss of owner
 	used    map[uint64]bool
 }
 
@@ -68,7 +68,8 @@ func (ad *assignDelay) begin(v *fsm.View, now, settled time.Time) {
 	ad.used = make(map[uint64]bool)
 }
 
-// end returns when the first that waits has waited enough, zero for none.
+// end finishes a pass. It returns the time at which the first delay expires, or zero if no
+// workload is waiting.
 func (ad *assignDelay) end() time.Time {
 	maps.DeleteFunc(ad.seen, func(revision uint64, _ firstSeen) bool { return !ad.used[revision] })
 	return ad.next
@@ -84,7 +85,7 @@ func (ad *assignDelay) first(revision uint64) firstSeen {
 	return s
 }
 
-// until tells whether that is yet to come, and notes it.
+// until reports whether at is in the future and, if so, schedules a pass for then.
 func (ad *assignDelay) until(at time.Time) bool {
 	if !ad.now.Before(at) {
 		return false
@@ -96,16 +97,16 @@ func (ad *assignDelay) until(at time.Time) bool {
 func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
 	back := pi.members.returned(w.Last) != None
 	if (w.Last == nil || orphaned(w.Last.Reason) && !back) && ad.until(ad.settled) {
-		return "instances are joining just now"
+		return "instances are still joining"
 	}
-	// What somebody has had since it failed has waited already.
+	// A workload that has had an owner since its failure has already waited.
 	if f := w.Failure; f != nil && (w.Last == nil || w.Last.Revision <= f.Revision) {
 		s, tries := ad.first(f.Revision), f.Count
 		if pi.hasAlternative(f.InstanceID, w.Spec) {
 			tries--
 		}
 		if ad.until(s.at.Add(ad.cfg.Backoff.Delay(tries, s.jitter))) {
-			return fmt.Sprintf("it failed %s, and is tried again after a while", times(f.Count))
+			return fmt.Sprintf("it failed %s, and will be retried after a backoff", times(f.Count))
 		}
 	}
 	if l := w.Last; l != nil && !l.Client && orphaned(l.Reason) && !back {

@@ -9,68 +9,65 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Explanation says where a workload is, and why.
+// Explanation describes where a workload is placed, and why.
 type Explanation struct {
 	Group     string
 	Workload  string
 	Status    fsm.WorkloadStatus
-	Owner     string // instance, "" for nobody
-	Successor string // instance that is to get it next, "" for none
-	// Because is sentences for people, without full stops, the one that decides
-	// first.
+	Owner     string // instance ID, or "" if there is none
+	Successor string // instance ID of the next owner, or ""
+	// Because holds human-readable sentences without full stops, the decisive one first.
 	Because []string
 	// Instances are the members of the group, in join order.
 	Instances []Eligibility
 }
 
-// Eligibility says whether an instance could be given a workload, and why.
+// Eligibility reports whether an instance could be given a workload, and why.
 type Eligibility struct {
 	InstanceID string
 	Can        bool
 	Because    string
 }
 
-// Change is what if: without some instances, with some more.
+// Change is a hypothetical change of membership for [WhatIf].
 type Change struct {
-	// Without are instances that are to be thought away, as if they drained.
+	// Without lists instances to treat as draining.
 	Without []string
-	// Add is how many instances are to be thought to join: new-1, new-2 and so
-	// on. They can run everything.
+	// Add is the number of instances to add, named new-1, new-2 and so on. They can run every
+	// workload.
 	Add int
 }
 
-// PlannedMove is a workload that a plan would give to somebody else.
+// PlannedMove is a change of owner that a plan would make.
 type PlannedMove struct {
 	Workload string
-	From     string // instance, "" for nobody
-	To       string // instance, "" for nobody: none can have it
-	Because  string // a sentence for people, without a full stop
-	Later    bool   // beyond what may move at a time
+	From     string // instance ID, or "" if there is no owner
+	To       string // instance ID, or "" if no instance can take the workload
+	Because  string // human-readable reason, without a full stop
+	Later    bool   // deferred by the limit on concurrent moves
 }
 
-// maxAdded bounds Change.Add.
+// maxAdded is the limit of Change.Add.
 const maxAdded = 1000
 
-// WhatIf returns what the group's planner would do after a change, or without
-// one now. own is the program's Assigner, for groups that are placed by a
-// function; nil will do for all others. It changes nothing and asks nobody:
-// what it costs is one plan.
+// WhatIf returns the moves that the group's planner would make after change, or now if change
+// is zero. own is the program's Assigner; it may be nil unless the group uses a custom one.
+// WhatIf only reads v and costs as much as computing one plan.
 //
-// Errors: fsm.ErrNotFound (no such group), fsm.ErrInvalidArgument (an instance
-// that is no member), fsm.ErrWrongState (placed by a function that is not
-// here), *AssignError.
+// Errors: fsm.ErrNotFound (no such group), fsm.ErrInvalidArgument (an instance is not a
+// member), fsm.ErrWrongState (own is not the group's custom assigner), *AssignError.
 func WhatIf(v *fsm.View, group string, change Change, own Assigner) ([]PlannedMove, error) {
 	pi, err := planInputOf(v, group)
 	if err != nil {
 		return nil, err
 	}
 	if change.Add < 0 || change.Add > maxAdded {
-		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "add is %d: it must lie between 0 and %d", change.Add, maxAdded)
+		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "add is %d: it must be between 0 and %d", change.Add, maxAdded)
 	}
 	for _, id := range change.Without {
 		i := pi.members.at(id)
 		if i == None {
-			return nil, fsm.Errorf(fsm.CodeInvalidArgument, "the instance %s is no member of the group %s", id, group)
+			return nil, fsm.Errorf(fsm.CodeInvalidArgument, "instance %s is not a member of group %s", id, group)
 		}
 		pi.simulateDrain(i)
 	}
@@ -109,13 +106,13 @@ func (pi *planInput) id(i int) string {
 	return pi.problem.Instances[i].ID
 }
 
-// simulateDrain makes an instance one that has to give everything away.
+// simulateDrain marks instance i as draining.
 func (pi *planInput) simulateDrain(i int) {
 	in := &pi.problem.Instances[i]
 	in.Eligible, in.Draining = false, true
 }
 
-// simulateJoins adds instances.
+// simulateJoins adds n instances that can run every workload.
 func (pi *planInput) simulateJoins(n int) {
 	if n == 0 {
 		return
@@ -133,11 +130,10 @@ func (pi *planInput) simulateJoins(n int) {
 	}
 }
 
-// Why explains a placement. own is as for WhatIf; where it lacks, Because does
-// not say what the assigner makes of it. It changes nothing and asks nobody.
+// Why explains the placement of a workload. It only reads v. own is as for [WhatIf]; if the
+// group's custom assigner is not given, Because omits the assigner's decision.
 //
-// Errors: fsm.ErrNotFound for a group that is not there, and for a workload
-// that it does not want.
+// Why returns fsm.ErrNotFound if the group does not exist or has no such workload.
 func Why(v *fsm.View, group, workload string, own Assigner) (*Explanation, error) {
 	pi, err := planInputOf(v, group)
 	if err != nil {
@@ -145,7 +141,7 @@ func Why(v *fsm.View, group, workload string, own Assigner) (*Explanation, error
 	}
 	w, ok := pi.group.Workload(workload)
 	if !ok {
-		return nil, fsm.Errorf(fsm.CodeNotFound, "the group %s does not want a workload %s", group, workload)
+		return nil, fsm.Errorf(fsm.CodeNotFound, "group %s has no workload %s", group, workload)
 	}
 	e := &Explanation{Group: group, Workload: workload, Status: w.Status, Successor: w.Successor()}
 	if w.Lease != nil && w.Lease.State != fsm.Barred {
@@ -169,17 +165,17 @@ func Why(v *fsm.View, group, workload string, own Assigner) (*Explanation, error
 		add("it failed %s, last on %s: %s", times(f.Count), f.InstanceID, f.Error)
 	}
 	if l := w.Last; l != nil {
-		add("before, %s had it, until revision %d (%s)", l.InstanceID, l.Revision, endOf(v, &w))
+		add("its previous owner was %s, until revision %d (%s)", l.InstanceID, l.Revision, endOf(v, &w))
 	}
 	if why := plannerError(v, group); why != "" {
-		add("the planner gives no new plan, so the last good one stays: %s", why)
+		add("planning is failing, so the last valid plan stays in effect: %s", why)
 	} else {
 		pi.explainAssigner(&w, own, add)
 	}
 	return e, nil
 }
 
-// endOf says why the former owner gave a workload up, and who said so.
+// endOf describes why the previous owner's lease ended, and who requested that.
 func endOf(v *fsm.View, w *fsm.Workload) string {
 	last := w.Last
 	if w.Pause != nil && last.Reason == fsm.EndMoved && last.Revision >= w.Pause.Revision {
@@ -221,19 +217,19 @@ func explainLease(w *fsm.Workload, add func(string, ...any)) {
 	}
 	switch {
 	case l.State == fsm.Barred:
-		add("nobody has it: its key is barred for a while")
+		add("it has no owner: its key is temporarily barred")
 	case l.Stuck != nil:
-		add("%s was asked to stop it at revision %d, and the run does not return; it is started nowhere else until it has", who, l.ChangedRevision)
+		add("%s was asked to stop it at revision %d, but the run has not returned; it will not start elsewhere until then", who, l.ChangedRevision)
 	case l.State == fsm.Revoked:
-		add("its lease was taken from %s%s; it passes on when that has surely stopped", who, why)
+		add("its lease was revoked from %s%s; it will be reassigned once that instance is certain to have stopped", who, why)
 	case l.State == fsm.Held && to != "":
-		add("%s has it and goes on while %s prepares to take it over%s", who, to, why)
+		add("%s keeps running it while %s prepares to take over%s", who, to, why)
 	case l.State == fsm.Held:
-		add("%s has it since revision %d, with token %d", who, l.AcquiredRevision, l.Token)
+		add("%s has owned it since revision %d, with token %d", who, l.AcquiredRevision, l.Token)
 	case to == who:
-		add("%s was asked to stop it and is to begin it anew%s", who, why)
+		add("%s was asked to restart it%s", who, why)
 	case to != "":
-		add("it moves from %s to %s%s: %s was asked to stop at revision %d and has not given it up yet", who, to, why, who, l.ChangedRevision)
+		add("it is moving from %s to %s%s: %s was asked to stop at revision %d and has not released it yet", who, to, why, who, l.ChangedRevision)
 	default:
 		add("%s was asked to stop it%s", who, why)
 	}
@@ -247,17 +243,17 @@ func (pi *planInput) explainUnowned(v *fsm.View, w *fsm.Workload, members []Elig
 	planner, planned := v.Lease(fsm.PlannerKey(pi.group.Name))
 	switch {
 	case v.Cluster().GrantBar > 0:
-		add("nobody has it: the cluster was recovered and grants nothing until a leader has served for %v", v.Cluster().GrantBar)
+		add("it has no owner: the cluster was recovered and grants nothing until a leader has served for %v", v.Cluster().GrantBar)
 	case len(members) == 0:
-		add("nobody has it: the group has no members")
+		add("it has no owner: the group has no members")
 	case !can:
-		add("nobody has it: no member can be given it now")
+		add("it has no owner: no member is eligible")
 	case !planned && !hasCandidate(pi.group):
-		add("nobody has it: no instance can plan for the group")
+		add("it has no owner: no instance can plan for the group")
 	case !planned:
-		add("nobody has it, and nobody plans for the group at this moment")
+		add("it has no owner, and the group currently has no planner")
 	default:
-		add("nobody has it: the planner, %s, has yet to give it to somebody", planner.Who.InstanceID)
+		add("it has no owner: the planner, %s, has not assigned it yet", planner.Who.InstanceID)
 	}
 }
 
@@ -272,18 +268,18 @@ func (pi *planInput) explainPin(w *fsm.Workload, add func(string, ...any)) {
 	i, to := pi.members.pinOf(w.Pin), w.Pin.InstanceID
 	add("it is pinned to %s%s", to, markedBy(&w.Pin.Mark))
 	if i == None {
-		add("%s is not there: until it is, or another instance of its node, others may have it", to)
+		add("%s is not a member: other instances may run it until that one, or another instance of its node, joins", to)
 		return
 	}
 	if pi.id(i) != to {
-		add("%s is the present instance of that node", pi.id(i))
+		add("%s is the current instance of that node", pi.id(i))
 	}
 	if !pi.problem.Instances[i].Eligible && (w.Lease == nil || w.Lease.Who.InstanceID != pi.id(i)) {
-		add("%s takes nothing now: until it does, others may have it", pi.id(i))
+		add("%s is cordoned or draining: other instances may run it meanwhile", pi.id(i))
 	}
 }
 
-// explainAssigner tells what the assigner makes of the workload now.
+// explainAssigner adds the assigner's current decision for the workload.
 func (pi *planInput) explainAssigner(w *fsm.Workload, own Assigner, add func(string, ...any)) {
 	at := slices.IndexFunc(pi.problem.Workloads, func(info WorkloadInfo) bool { return info.Key == w.Key })
 	if at < 0 {
@@ -296,14 +292,14 @@ func (pi *planInput) explainAssigner(w *fsm.Workload, own Assigner, add func(str
 	}
 	now, later, err := pi.moves(a, MoveLimits{Most: -1})
 	if err != nil {
-		add("the assigner %s gives no answer, so the last plan stays: %v", name, err)
+		add("the assigner %s failed, so the last plan stays in effect: %v", name, err)
 		return
 	}
 	for _, m := range slices.Concat(now, later) {
 		switch {
 		case m.Workload != at:
 		case m.To == None:
-			add("the assigner %s has nobody to give it to", name)
+			add("the assigner %s found no instance for it", name)
 			return
 		default:
 			add("the assigner %s would give it to %s: %s", name, pi.id(m.To), m.Because)
@@ -315,7 +311,7 @@ func (pi *planInput) explainAssigner(w *fsm.Workload, own Assigner, add func(str
 	}
 }
 
-// eligibility says of each member whether it could have the workload.
+// eligibility reports, for each member, whether it could be given the workload.
 func (pi *planInput) eligibility(w *fsm.Workload) []Eligibility {
 	table := pi.loads()
 	var all []Eligibility
@@ -332,7 +328,7 @@ func (pi *planInput) eligibility(w *fsm.Workload) []Eligibility {
 		case !m.Declares(w.Spec):
 			e.Because = "it did not declare it"
 		case s.Draining():
-			e.Because = "it drains" + markedBy(s.Drain)
+			e.Because = "it is draining" + markedBy(s.Drain)
 		case s.Cordoned() && !owns:
 			e.Because = "it is cordoned" + markedBy(s.Cordon)
 		case w.Pause != nil:
@@ -342,7 +338,7 @@ func (pi *planInput) eligibility(w *fsm.Workload) []Eligibility {
 		case w.Successor() == s.InstanceID:
 			e.Can, e.Because = true, "it is the named successor; "+load
 		case w.Failure != nil && w.Failure.InstanceID == s.InstanceID:
-			e.Can, e.Because = true, "the workload failed here last, so others come first; "+load
+			e.Can, e.Because = true, "the workload last failed here, so other instances are preferred; "+load
 		default:
 			e.Can, e.Because = true, load
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// why is an explanation, a line for each thing it says.
+// why returns the lines of an explanation.
 func why(t *testing.T, w *coordtest.World, workload string) (lines []string) {
 	t.Helper()
 	e, err := coord.Why(w.View(), "g", workload, nil)
@@ -42,7 +42,7 @@ func TestWhy(t *testing.T) {
 		settle()
 		equalLines(t, why(t, w, "w1"),
 			"active a>",
-			"a has it since revision N, with token N",
+			"a has owned it since revision N, with token N",
 			"the assigner sticky leaves it with a, which has 2 workloads",
 			"a true: it is the owner; it has 2 workloads",
 			"b true: it has 2 workloads")
@@ -51,7 +51,7 @@ func TestWhy(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		equalLines(t, why(t, w, "w1"),
 			"transferring a>b",
-			"it moves from a to b (by planner: it is pinned to b): a was asked to stop at revision N and has not given it up yet",
+			"it is moving from a to b (by planner: it is pinned to b): a was asked to stop at revision N and has not released it yet",
 			"it is pinned to b by op: big disk",
 			"the assigner sticky leaves it with b, which has 2 workloads",
 			"a true: it is the owner; it has 2 workloads",
@@ -67,7 +67,7 @@ func TestWhy(t *testing.T) {
 			"paused >",
 			"it is paused by op: migration",
 			"it is pinned to b by op: big disk",
-			"before, b had it, until revision N (paused)",
+			"its previous owner was b, until revision N (paused)",
 			"a false: it is cordoned by test",
 			"b false: the workload is paused")
 
@@ -81,7 +81,7 @@ func TestWhy(t *testing.T) {
 	})
 }
 
-// What somebody who moved a workload said of it is told when it has moved.
+// Ensures that the reason given for an operator's move is reported after the move.
 func TestWhy_Moved(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2")})
@@ -89,7 +89,7 @@ func TestWhy_Moved(t *testing.T) {
 		settle()
 		do(t, w, &fsm.MoveWorkload{Group: "g", Workload: "w1", ToInstance: b.InstanceID(), By: "op", Reason: "slow disk"})
 		time.Sleep(time.Second)
-		if lines := why(t, w, "w1"); !slices.Contains(lines, "before, a had it, until revision N (moved by op: slow disk)") {
+		if lines := why(t, w, "w1"); !slices.Contains(lines, "its previous owner was a, until revision N (moved by op: slow disk)") {
 			t.Errorf("got %q", lines)
 		}
 	})
@@ -98,17 +98,17 @@ func TestWhy_Moved(t *testing.T) {
 func TestWhy_Unowned(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		do(t, w, &fsm.PutGroup{Group: "g", Settings: &fsm.GroupSettings{}, CatalogHash: putCatalog(t, w, "w1", "w2"), By: "op"})
-		equalLines(t, why(t, w, "w1"), "inactive >", "nobody has it: the group has no members")
+		equalLines(t, why(t, w, "w1"), "inactive >", "it has no owner: the group has no members")
 		x := w.Client("x")
 		do(t, w, &fsm.JoinGroup{Group: "g", SessionId: x.SessionID(), Keys: []string{"w2"}})
-		equalLines(t, why(t, w, "w1"), "inactive >", "nobody has it: no member can be given it now",
+		equalLines(t, why(t, w, "w1"), "inactive >", "it has no owner: no member is eligible",
 			"x:client false: it did not declare it")
-		equalLines(t, why(t, w, "w2"), "inactive >", "nobody has it: no instance can plan for the group",
+		equalLines(t, why(t, w, "w2"), "inactive >", "it has no owner: no instance can plan for the group",
 			"the assigner sticky would give it to x:client: nobody has it, and x:client has none", "x:client true: it has none")
 	})
 }
 
-// Ensures that what would move is told, and nothing moves.
+// Ensures that WhatIf reports the moves and makes none.
 func TestWhatIf(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4", "w5", "w6")})
@@ -166,6 +166,6 @@ func TestWhy_Recovered(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		equal(t, e.Because[0], "nobody has it: the cluster was recovered and grants nothing until a leader has served for 1m0s", "first reason")
+		equal(t, e.Because[0], "it has no owner: the cluster was recovered and grants nothing until a leader has served for 1m0s", "first reason")
 	})
 }

@@ -7,19 +7,20 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// failureTracker remembers where the workloads that fail have failed since they last
-// did not: the state knows the last instance only, and between two that can't
-// run it a workload would never come to the third. A new planner begins anew.
+// failureTracker remembers the instances on which each workload has failed since it last ran
+// successfully. The replicated state holds only the last one, so a workload could otherwise
+// alternate between two bad instances and never reach a third. A new planner starts with an
+// empty tracker.
 type failureTracker map[string]*failureHistory
 
-// failureHistory is what is known of one of them.
+// failureHistory holds the consecutive failures of one workload.
 type failureHistory struct {
-	revision  uint64   // of the last failure that was noted
-	instances []string // where it has failed
+	revision  uint64   // revision of the last recorded failure
+	instances []string // instances on which it failed
 }
 
-// apply keeps failing workloads away from where they have failed, for as long
-// as there is an instance that has not been tried.
+// apply keeps failing workloads off the instances on which they have failed, as long as an
+// untried instance remains.
 func (t failureTracker) apply(pi *planInput) {
 	maps.DeleteFunc(t, func(key string, _ *failureHistory) bool { return pi.failures[key] == nil })
 	barred := make(map[int][]int) // instances, by workload
@@ -36,7 +37,7 @@ func (t failureTracker) apply(pi *planInput) {
 			}
 		}
 		switch {
-		case len(tried) < 2: // Avoid says as much
+		case len(tried) < 2: // Problem.Avoid covers this case
 		case pi.hasUntried(tried, w):
 			barred[w] = tried
 		default:
@@ -67,7 +68,7 @@ func (t failureTracker) note(workload string, f *fsm.Failure) *failureHistory {
 	return h
 }
 
-// hasUntried tells whether an instance can take the workload that is none of those.
+// hasUntried reports whether an instance outside those can take the workload.
 func (pi *planInput) hasUntried(those []int, workload int) bool {
 	for i, in := range pi.problem.Instances {
 		if in.Eligible && !slices.Contains(those, i) && pi.members.members[i].Declares(pi.specs[workload]) {

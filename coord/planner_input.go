@@ -8,35 +8,37 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// planInput is a group as whoever plans for it sees it, read from one View.
+// planInput is the planner's view of a group, read from one fsm.View.
 type planInput struct {
 	group   *fsm.Group
 	members *memberIndex
-	// problem is what the Assigner is asked. Its Current says whom a workload
-	// suits best: who has it or is to get it, or had it and has come back.
+	// problem is the input of the Assigner. Its Current holds each workload's preferred
+	// instance: the owner, the named successor, or a previous owner that has restarted.
 	problem Problem
-	// owners says who has each workload or is to get it, by the state alone.
+	// owners holds each workload's owner or named successor, strictly as recorded in the
+	// replicated state.
 	owners   []int
 	specs    []*fsm.Spec
-	leases   []*fsm.Lease // nil: nobody has it
-	underWay int          // moves for the sake of balance
-	// waiting are wanted workloads that are no part of the problem.
+	leases   []*fsm.Lease // nil for a workload without an owner
+	underWay int          // rebalancing moves in flight
+	// waiting holds the workloads that are left out of problem.
 	waiting  []waitingWorkload
 	failures map[string]*fsm.Failure // by workload
-	// displaced counts workloads that run elsewhere than where they failed last.
+	// displaced counts workloads that run on another instance than the one on which they last
+	// failed.
 	displaced int
 }
 
-// waitingWorkload is a workload that nobody is to be given now.
+// waitingWorkload is a workload that must not be assigned now.
 type waitingWorkload struct {
 	workload fsm.Workload
 	why      string
 }
 
-// delayFunc tells why a free workload is to wait, "" if it is not to.
+// delayFunc returns why an unowned workload must wait, or "" if it need not.
 type delayFunc func(w *fsm.Workload, pi *planInput) (why string)
 
-// newPlanInput reads the group. It costs what the group has workloads, and members.
+// newPlanInput reads the group. Its cost grows with the number of workloads and members.
 func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 	pi := &planInput{group: g, failures: make(map[string]*fsm.Failure)}
 	n := g.WantedCount()
@@ -60,11 +62,11 @@ func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 	return pi
 }
 
-// memberIndex finds the members of a group by their instance and by their node.
+// memberIndex looks up the members of a group by instance ID and by node ID.
 type memberIndex struct {
 	members    []*fsm.Member
 	byInstance map[string]int
-	byNode     map[string]int // those that are nodes themselves
+	byNode     map[string]int // excludes client sessions
 }
 
 func (idx *memberIndex) at(instanceID string) int {
@@ -103,7 +105,7 @@ func labelMap(labels []fsm.Label) map[string]string {
 	return m
 }
 
-// waitReason says why a workload is no part of the problem, "" if it is one.
+// waitReason returns why a workload is left out of the problem, or "" if it is included.
 func (pi *planInput) waitReason(w *fsm.Workload, wait delayFunc) string {
 	switch l := w.Lease; {
 	case w.Pause != nil:
@@ -113,16 +115,16 @@ func (pi *planInput) waitReason(w *fsm.Workload, wait delayFunc) string {
 			return wait(w, pi)
 		}
 	case l.Group != pi.group.Name:
-		return "its key is held by somebody outside the group"
+		return "its key is held outside the group"
 	case l.State == fsm.Revoked:
-		return "its lease was revoked, and its holder is being given the time to stop"
+		return "its lease was revoked, and its holder still has time to stop"
 	case l.State == fsm.Barred:
-		return "its key is barred for a while"
+		return "its key is temporarily barred"
 	}
 	return ""
 }
 
-// add makes the workload part of the problem.
+// add adds the workload to the problem.
 func (pi *planInput) add(w *fsm.Workload) {
 	members := pi.members
 	info := WorkloadInfo{Key: w.Key, Weight: w.Weight, Labels: labelMap(w.Labels)}
@@ -132,7 +134,7 @@ func (pi *planInput) add(w *fsm.Workload) {
 		if w.Last != nil {
 			info.MovedRevision = w.Last.Revision
 		}
-		// A cordoned instance keeps what it has, but the state grants it nothing.
+		// A cordoned instance keeps its workloads, but fsm grants it no new ones.
 		if back := members.returned(w.Last); back != None && pi.problem.Instances[back].Eligible {
 			preferred = back
 		}
@@ -147,7 +149,7 @@ func (pi *planInput) add(w *fsm.Workload) {
 			case pi.problem.Instances[owner].Draining:
 				owner = None
 			case l.Note.By != fsm.ByPlanner:
-				pin = owner // what an operator moves, goes there
+				pin = owner // an operator's move acts as a pin while it is in flight
 			case owner != preferred && owner != pin && pi.mayStay(preferred, w.Spec):
 				pi.underWay++
 			}
@@ -171,12 +173,13 @@ func (pi *planInput) add(w *fsm.Workload) {
 	p.Current, p.Pinned, p.Avoid = append(p.Current, preferred), append(p.Pinned, pin), append(p.Avoid, avoid)
 }
 
-// mayStay tells whether nothing but balance makes a workload leave its owner.
+// mayStay reports whether the workload could stay on its owner, so that moving it only serves
+// balance.
 func (pi *planInput) mayStay(owner int, workload *fsm.Spec) bool {
 	return owner != None && !pi.problem.Instances[owner].Draining && pi.members.members[owner].Declares(workload)
 }
 
-// hasAlternative tells whether an instance other than that one can take the workload.
+// hasAlternative reports whether an instance other than the given one can take the workload.
 func (pi *planInput) hasAlternative(instanceID string, workload *fsm.Spec) bool {
 	for i, m := range pi.members.members {
 		if in := &pi.problem.Instances[i]; in.Eligible && in.ID != instanceID && m.Declares(workload) {
@@ -186,8 +189,8 @@ func (pi *planInput) hasAlternative(instanceID string, workload *fsm.Spec) bool 
 	return false
 }
 
-// pinOf is the member that a pin means: its instance, or the next one of the
-// same node.
+// pinOf returns the member that a pin refers to: the pinned instance or, if that is gone, the
+// current instance of the same node.
 func (idx *memberIndex) pinOf(pin *fsm.Pin) int {
 	if pin == nil {
 		return None
@@ -201,8 +204,8 @@ func (idx *memberIndex) pinOf(pin *fsm.Pin) int {
 	return None
 }
 
-// returned is the member that is the former owner come back: of the same node,
-// after a death that left the workload without one.
+// returned returns the member that replaces a previous owner which died without releasing the
+// workload: the current instance of the same node.
 func (idx *memberIndex) returned(last *fsm.LastOwner) int {
 	if last == nil || last.Client || !orphaned(last.Reason) {
 		return None
@@ -213,7 +216,7 @@ func (idx *memberIndex) returned(last *fsm.LastOwner) int {
 	return None
 }
 
-// orphaned tells whether a grant that ended so was never given up.
+// orphaned reports whether a grant that ended for this reason was never released.
 func orphaned(reason fsm.EndReason) bool {
 	switch reason {
 	case fsm.EndExpired, fsm.EndClosed, fsm.EndCrashed, fsm.EndRestarted:
@@ -222,12 +225,12 @@ func orphaned(reason fsm.EndReason) bool {
 	return false
 }
 
-// readDeclarations sets problem.Can. Who declared the same, which is most, is
-// asked once.
+// readDeclarations sets problem.Can. Members with identical declarations, the usual case,
+// share one row.
 func (pi *planInput) readDeclarations() {
 	p := &pi.problem
 	byDeclaration := make(map[string][]bool)
-	declared := make([][]bool, len(pi.members.members)) // nil: everything
+	declared := make([][]bool, len(pi.members.members)) // a nil row means every workload
 	some := false
 	for i, m := range pi.members.members {
 		if m.All {
@@ -258,17 +261,18 @@ func (pi *planInput) readDeclarations() {
 	}
 }
 
-// withOwners is the problem with the state's word on who has what.
+// withOwners returns the problem with Current set to owners.
 func (pi *planInput) withOwners() Problem {
 	p := pi.problem
 	p.Current = pi.owners
 	return p
 }
 
-// noBalance are limits under which nothing moves for the sake of balance.
+// noBalance allows no rebalancing moves.
 var noBalance = MoveLimits{UnderWay: math.MaxInt}
 
-// moves asks the Assigner and compares its answer with what is.
+// moves calls the Assigner and returns the moves that its result requires. Their reasons are
+// stored in the replicated state; keep the wording.
 func (pi *planInput) moves(a Assigner, limits MoveLimits) (now, later []Move, err error) {
 	to, err := Place(a, pi.problem)
 	if err != nil {

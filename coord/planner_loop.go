@@ -14,24 +14,23 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Planning sets up how a group is planned by whichever of its instances does.
-// Zero fields mean their defaults.
+// Planning configures how an instance plans a group while it is the group's planner. Zero
+// fields use their defaults.
 type Planning struct {
-	// Settle is how long the planner waits after an instance has joined for
-	// others to join too, at most four times over, before it spreads out what
-	// nobody has had yet and balances. Defaults to 250 ms; negative means none.
+	// Settle is how long the planner waits for further instances after one has joined, before
+	// it assigns new workloads and rebalances. Further joins extend the wait to at most four
+	// times Settle. Defaults to 250 ms; a negative value disables the wait.
 	Settle time.Duration
-	// CoolDown is the least time between two plans for the sake of balance.
-	// What has nobody, or must move, does not wait for it. Defaults to 1 s;
-	// negative means none.
+	// CoolDown is the minimum interval between two rebalancing plans. It does not delay
+	// workloads that have no owner or must move. Defaults to 1 s; a negative value disables
+	// it.
 	CoolDown time.Duration
-	// RestartGrace is how long workloads whose instance died wait for its node
-	// to come back, instead of going to others at once. Defaults to none. A
-	// node that is back already, and has yet to join, is waited for in any case,
-	// up to 5 s.
+	// RestartGrace is how long the workloads of a dead instance wait for its node to restart
+	// before they are reassigned. Defaults to 0. Regardless of this setting, the planner waits
+	// up to 5 s for a node that has restarted but has not yet rejoined the group.
 	RestartGrace time.Duration
-	// Backoff is what a workload waits whose runs fail. The first failure does
-	// not wait where another instance can try.
+	// Backoff is the delay before a failed workload is assigned again. The first failure is
+	// retried immediately if another instance can take the workload.
 	Backoff Backoff
 }
 
@@ -41,10 +40,10 @@ const (
 	DefaultCoolDown = time.Second
 )
 
-// returnGrace is how long a node that is back is given to join.
+// returnGrace is how long a restarted node has to rejoin the group.
 const returnGrace = 5 * time.Second
 
-// Validate reports every fault of p at once.
+// Validate returns all errors in p, joined.
 func (p Planning) Validate() error {
 	return errors.Join(notNegative("RestartGrace", p.RestartGrace), p.Backoff.Validate())
 }
@@ -56,26 +55,26 @@ func (p Planning) withDefaults() Planning {
 	return p
 }
 
-// PlannerStatus is a snapshot of one instance's part in planning a group.
+// PlannerStatus is a snapshot of one instance's role in planning a group.
 type PlannerStatus struct {
 	Group   string
-	Leading bool      // this instance plans
-	Token   uint64    // of its lease, 0 while it does not plan
-	Plans   int       // that it made
-	Placed  int       // workloads that its plans gave to somebody
-	Last    time.Time // of its last plan
-	Waiting int       // wanted workloads that wait, at its last look
-	Later   int       // moves for the sake of balance that are put off
-	// Error says why there is no new plan: the last good one stays. "" while
-	// all is well.
+	Leading bool      // this instance is the group's planner
+	Token   uint64    // token of the planner lease; 0 unless Leading
+	Plans   int       // plans made by this instance
+	Placed  int       // workloads assigned by those plans
+	Last    time.Time // time of the last plan
+	Waiting int       // workloads that had to wait in the last pass
+	Later   int       // deferred rebalancing moves
+	// Error is the reason why planning is failing, or "". The last valid plan stays in effect
+	// meanwhile.
 	Error string
 }
 
-// planner plans for one group while it holds the group's lease for that.
+// planner plans one group while it holds the group's planner lease.
 type planner struct {
 	c        Cluster
 	group    string
-	assigner Assigner // of this program, nil: as the group's settings say
+	assigner Assigner // the program's Assigner; nil uses the group's settings
 	cfg      Planning
 	log      *slog.Logger
 
@@ -87,12 +86,13 @@ func newPlanner(c Cluster, group string, a Assigner, cfg Planning, log *slog.Log
 	return &planner{c: c, group: group, assigner: a, cfg: cfg.withDefaults(), log: log, status: PlannerStatus{Group: group}}
 }
 
-// runner is what queues for the lease: planning is singleton work like any other.
+// runner returns the Runner that competes for the planner lease. Planning is an ordinary
+// singleton.
 func (p *planner) runner() *Runner {
 	cfg := RunnerConfig{Name: "planner of " + p.group, Logger: p.log, RestartDelay: -1, Backoff: Backoff{Max: 5 * time.Second}}
 	cfg.Drain.Resume = true
-	// A plan under a lost lease is refused by its token: one that takes long is
-	// no reason to end the process.
+	// fsm rejects a plan with a stale token, so a slow plan under a lost lease is no reason to
+	// exit the process.
 	cfg.Stuck.WhenLost = PolicyReport
 	return newRunner(p.c, fsm.PlannerKey(p.group), p.work, cfg.withDefaults(p.c, fsm.PlannerKey(p.group)))
 }
@@ -109,15 +109,15 @@ func (p *planner) state() PlannerStatus {
 	return p.status
 }
 
-// notCandidate: who plans must have joined the group, or, where nobody who
-// joined can plan, be a node.
-var errNotCandidate = errors.New("this instance may not plan for the group: it is no member of it")
+// errNotCandidate means that this instance may not plan. A planner must be a member of the
+// group or, if no member can plan, a node.
+var errNotCandidate = errors.New("this instance may not plan for the group: it is not a member")
 
-// candidateGrace is how long a planner that is granted its lease may not be one yet:
-// its joining is under way.
+// candidateGrace is how long a new holder of the planner lease may wait for its join to take
+// effect.
 const candidateGrace = 2 * time.Second
 
-// work plans until the lease ends or the instance drains.
+// work plans until the lease ends or the instance starts draining.
 func (p *planner) work(ctx context.Context, l *Lease) error {
 	wake, unwatch := p.c.Watch(fsm.GroupTopic(p.group))
 	defer unwatch()
@@ -146,25 +146,26 @@ func (p *planner) work(ctx context.Context, l *Lease) error {
 	}
 }
 
-// Least and most time between two looks at a group that changes all the time:
-// five times what a look takes, so that planning takes a sixth of a core at most.
+// Limits of the pause between two planning passes. The pause is five times the duration of the
+// last pass, so that a constantly changing group uses at most a sixth of a core.
 const (
 	minPlanInterval = 20 * time.Millisecond
 	maxPlanInterval = time.Second
 )
 
-// plannerLoop is the planning under one grant; one goroutine owns it.
+// plannerLoop is the state of a planner under one grant. Only the goroutine that runs
+// planner.work may access it.
 type plannerLoop struct {
 	*planner
 	lease *Lease
 	began time.Time
 
-	planAt       time.Time // before that it does not look again
-	balanceAt    time.Time // before that it does not balance again
+	planAt       time.Time // earliest time of the next pass
+	balanceAt    time.Time // earliest time of the next rebalancing
 	joined       joinDebouncer
 	delay        assignDelay
 	failures     failureTracker
-	needsBalance bool // there is no balance yet, whatever the inputs say
+	needsBalance bool // rebalance even if the group's inputs have not changed
 	fault        planFault
 }
 
@@ -172,8 +173,8 @@ func newPlannerLoop(p *planner, l *Lease) *plannerLoop {
 	return &plannerLoop{planner: p, lease: l, began: time.Now(), delay: newAssignDelay(p.cfg), failures: make(failureTracker)}
 }
 
-// step looks at the group and plans if there is a reason. It returns when it
-// must look again though nothing has changed; zero: not at all.
+// step makes one planning pass if one is due. It returns the time at which it must be called
+// again even if nothing changes, or zero if there is none.
 func (pl *plannerLoop) step(ctx context.Context) (next time.Time, err error) {
 	now := time.Now()
 	if now.Before(pl.planAt) {
@@ -188,7 +189,7 @@ func (pl *plannerLoop) step(ctx context.Context) (next time.Time, err error) {
 		}
 		return time.Time{}, errNotCandidate
 	}
-	pl.began = now.Add(-candidateGrace) // it is one now; when it ceases to be, it goes
+	pl.began = now.Add(-candidateGrace) // the grace period ends once the instance is a candidate
 
 	next = pl.plan(ctx, v, g, now)
 	if !next.IsZero() && next.Before(pl.planAt) {
@@ -197,7 +198,7 @@ func (pl *plannerLoop) step(ctx context.Context) (next time.Time, err error) {
 	return next, nil
 }
 
-// plan makes a plan of the group as v shows it, and proposes it.
+// plan computes a plan for the group in v and proposes it.
 func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now time.Time) (next time.Time) {
 	if pl.fault.backingOff(now, g.Inputs) {
 		return pl.fault.until
@@ -208,8 +209,8 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	next = pl.delay.end()
 	pl.failures.apply(pi)
 
-	// What an operator moved stays until something changes that balance
-	// depends on. What a failure moved has left its instance with too little.
+	// An operator's move stays until an input of balancing changes. A move after a failure
+	// leaves its instance underloaded, so it triggers rebalancing.
 	pl.needsBalance = pl.needsBalance || pi.displaced > 0
 	seeks := g.Inputs != g.PlannedInputs || pl.needsBalance
 	limits := noBalance
@@ -259,8 +260,8 @@ func earliest(a, b time.Time) time.Time {
 	return a
 }
 
-// propose proposes the parts of a plan, in order. A refusal is no fault: the
-// group has moved on, and its change wakes the planner.
+// propose submits the parts of a plan in order and reports whether all were applied. A
+// rejection is normal: the group has changed, and that change wakes the planner.
 func (pl *plannerLoop) propose(ctx context.Context, parts []*fsm.PlanGroup, now time.Time, inputs uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
@@ -277,7 +278,7 @@ func (pl *plannerLoop) propose(ctx context.Context, parts []*fsm.PlanGroup, now 
 		case errors.Is(err, fsm.ErrInvalidArgument):
 			pl.reportFault(ctx, err, now, inputs)
 		default:
-			pl.log.Debug("plan not applied; planning anew", slog.Any("error", err))
+			pl.log.Debug("plan not applied; replanning", slog.Any("error", err))
 		}
 		return false
 	}
@@ -288,24 +289,24 @@ func (pl *plannerLoop) propose(ctx context.Context, parts []*fsm.PlanGroup, now 
 	return true
 }
 
-// Outcomes in the record of a group's planner, which every node can read: a job
-// by the name of its lease.
+// Outcomes that a planner records in the job named after its lease, where every node can read
+// them. They are stored in the replicated state.
 const (
 	outcomeNoPlan = "no_plan"
 	outcomePlans  = "plans_again"
 )
 
-// record tells the cluster. Nothing depends on that.
+// record records a planning outcome. It is informational, so errors are only logged.
 func (pl *plannerLoop) record(ctx context.Context, outcome, detail string) {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
 	if _, err := Record(ctx, pl.c, Execution{Lease: pl.lease, Outcome: outcome, Detail: detail}); err != nil {
-		pl.log.Debug("not recorded", slog.String("outcome", outcome), slog.Any("error", err))
+		pl.log.Debug("cannot record planner outcome", slog.String("outcome", outcome), slog.Any("error", err))
 	}
 }
 
-// plannerError is why the present planner of a group gives no new plan, "" if
-// it does.
+// plannerError returns the error last recorded by the group's current planner, or "" if
+// planning works.
 func plannerError(v *fsm.View, group string) (why string) {
 	key := fsm.PlannerKey(group)
 	l, planned := v.Lease(key)
@@ -321,7 +322,8 @@ func plannerError(v *fsm.View, group string) (why string) {
 	return why
 }
 
-// reportFault says why there is no plan; it is said once for as long as it stays.
+// reportFault notes a planning error and starts the backoff. It logs and records the error
+// only if it differs from the previous one.
 func (pl *plannerLoop) reportFault(ctx context.Context, err error, now time.Time, inputs uint64) {
 	reported := pl.fault.text == err.Error()
 	pl.fault.failed(err, now, inputs)
@@ -333,22 +335,22 @@ func (pl *plannerLoop) reportFault(ctx context.Context, err error, now time.Time
 	if p, ok := errors.AsType[*PanicError](err); ok {
 		attrs = append(attrs, slog.String("stack", string(p.Stack)))
 	}
-	pl.log.Error("no new plan: the last good one stays", attrs...)
+	pl.log.Error("planning failed; the last valid plan stays in effect", attrs...)
 	pl.record(ctx, outcomeNoPlan, err.Error())
 }
 
-// clearFault takes that back.
+// clearFault reports that planning works again after an error.
 func (pl *plannerLoop) clearFault(ctx context.Context) {
 	if pl.fault.text == "" {
 		return
 	}
 	pl.fault = planFault{}
 	pl.set(func(s *PlannerStatus) { s.Error = "" })
-	pl.log.Info("plans again")
+	pl.log.Info("planning recovered")
 	pl.record(ctx, outcomePlans, "")
 }
 
-// planFault is what keeps a planner from planning.
+// planFault is the current planning error and its backoff.
 type planFault struct {
 	text   string
 	inputs uint64
@@ -362,12 +364,12 @@ func (f *planFault) failed(err error, now time.Time, inputs uint64) {
 	f.until = now.Add(Backoff{}.Delay(f.times, rand.Float64()))
 }
 
-// backingOff tells whether trying again would only repeat it.
+// backingOff reports whether the inputs are unchanged and the backoff has not expired.
 func (f *planFault) backingOff(now time.Time, inputs uint64) bool {
 	return f.text != "" && f.inputs == inputs && now.Before(f.until)
 }
 
-// proposals are the commands of a plan: one, unless it is too large for that.
+// proposals encodes a plan as one command, or as several if it is too large for one.
 func proposals(g *fsm.Group, pi *planInput, token uint64, moves []Move, more bool) []*fsm.PlanGroup {
 	var parts []*fsm.PlanGroup
 	var instances, reasons map[string]uint32
@@ -379,7 +381,7 @@ func proposals(g *fsm.Group, pi *planInput, token uint64, moves []Move, more boo
 	begin()
 	for _, m := range moves {
 		if m.To == None {
-			continue // the state tells its owner; whoever comes next gets it
+			continue // fsm tells the owner to stop; a later plan assigns it
 		}
 		if size > fsm.MaxCommandBytes*3/4 || len(reasons) >= maxReasons {
 			begin()
@@ -408,10 +410,11 @@ func proposals(g *fsm.Group, pi *planInput, token uint64, moves []Move, more boo
 	return parts
 }
 
-// maxReasons is how many different ones a plan may give.
+// maxReasons is the maximum number of distinct reasons in one command.
 const maxReasons = 500
 
-// reasonOf is what the state keeps of why a workload moves: what many share.
+// reasonOf returns the reason to store in the replicated state. It drops the target-specific
+// part, so that many moves share one string.
 func reasonOf(m Move) string {
 	reason := m.Because
 	if m.Cause != CauseRebalance {

@@ -40,7 +40,7 @@ func pinOf(workload, instance string) *fsm.SetPin {
 	return &fsm.SetPin{Group: "g", Workload: workload, InstanceId: instance, By: "op", Reason: "big disk"}
 }
 
-// planningOf is who plans for the group, and its status there.
+// planningOf returns the group's current planner and its status.
 func planningOf(members ...*member) (who string, s coord.PlannerStatus) {
 	for _, a := range members {
 		if st := a.co.Status().Planner; st.Leading {
@@ -127,7 +127,7 @@ func TestPlanner_CrashOfOneOfTen(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		start := time.Now()
-		m.crash(members[0]) // the first: it plans, too
+		m.crash(members[0]) // the first member, which is also the planner
 		await(func() bool { return !strings.Contains(m.watch.count(), "i0") && total(&m.watch) == 100 })
 		if d := time.Since(start); d < 8*time.Second || d > 10*time.Second {
 			t.Errorf("all run after %v, want T and no more", d)
@@ -159,8 +159,8 @@ func begun(o *observer, since time.Time) (n int) {
 	return n
 }
 
-// Ensures that balance is restored a few at a time, with a pause between, and
-// that what must move does not wait for it.
+// Ensures that rebalancing happens in batches with a cool-down, and that required moves do not
+// wait for it.
 func TestPlanner_MovesAreBounded(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(40), Rebalance: coord.RebalanceGraceful})
@@ -195,8 +195,8 @@ func transferring(w *coordtest.World) (n int) {
 	return n
 }
 
-// Ensures that a successor gets ready while the owner goes on, and that the gap
-// is none of it.
+// Ensures that a successor prepares while the owner keeps running, so that preparation adds
+// nothing to the gap.
 func TestPlanner_Prepare(t *testing.T) {
 	var tr trace
 	prepare := func(takes time.Duration, fails *atomic.Bool) func(*coord.CoordinatorConfig) {
@@ -278,7 +278,7 @@ func TestPlanner_Prepare(t *testing.T) {
 				return func(c *coord.CoordinatorConfig) {
 					c.Forget = func(x coord.Workload) {
 						tr.add("%s forgets %s, which it runs: %t", name, x.Key, strings.Contains(m.watch.running(), name+":"))
-						panic("boom") // concerns nobody
+						panic("boom") // affects no other workload
 					}
 				}
 			}
@@ -311,8 +311,8 @@ func TestPlanner_Prepare(t *testing.T) {
 	})
 }
 
-// Ensures that a workload that fails is tried elsewhere at once, then less and
-// less often, and that nobody else notices.
+// Ensures that a failing workload is retried elsewhere immediately, then with backoff, and
+// that other workloads are unaffected.
 func TestPlanner_FailingWorkload(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(4)}, planning(coord.Planning{Backoff: coord.Backoff{Jitter: -1}}))
@@ -435,7 +435,7 @@ func TestPlanner_OldFailuresDelayNoTakeOver(t *testing.T) {
 	})
 }
 
-// Ensures that pins and pauses do as they say, and end when they run out.
+// Ensures that pins and pauses take effect and expire.
 func TestPlanner_PinsAndPauses(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2", "w3", "w4")})
@@ -460,8 +460,8 @@ func TestPlanner_PinsAndPauses(t *testing.T) {
 	})
 }
 
-// Ensures that an instance that comes back gets its own back, where there is a
-// grace for that, and that nothing else moves.
+// Ensures that an instance that restarts within RestartGrace gets its workloads back, and that
+// nothing else moves.
 func TestPlanner_RestartGrace(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -494,7 +494,7 @@ func TestPlanner_RestartGrace(t *testing.T) {
 	}
 }
 
-// Ensures that nothing waits for a former owner that has come back and takes nothing.
+// Ensures that no workload waits for a previous owner that has returned cordoned.
 func TestPlanner_CordonedOwnerReturns(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(6)}, planning(coord.Planning{RestartGrace: time.Minute}))
@@ -515,7 +515,8 @@ func TestPlanner_CordonedOwnerReturns(t *testing.T) {
 	})
 }
 
-// Ensures that an assigner that panics or lies moves nothing, and is told of.
+// Ensures that an assigner that panics or returns an invalid result moves nothing and is
+// reported.
 func TestPlanner_FaultyAssigner(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		var mode atomic.Value
@@ -542,7 +543,7 @@ func TestPlanner_FaultyAssigner(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		equal(t, e.Because[len(e.Because)-1], "the planner gives no new plan, so the last good one stays: assigner coord.AssignerFunc panicked: boom", "why")
+		equal(t, e.Because[len(e.Because)-1], "planning is failing, so the last valid plan stays in effect: assigner coord.AssignerFunc panicked: boom", "why")
 		job, _ := w.View().Job(fsm.PlannerKey("g"))
 		equal(t, job.Total, 1, "records of the fault, which are events, too")
 		mode.Store("lies")

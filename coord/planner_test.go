@@ -11,8 +11,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Ensures that groups whose members all came over the API are planned for by the
-// nodes, and left to the first Coordinator that joins.
+// Ensures that nodes plan groups whose members all joined through the API, until the first
+// Coordinator joins.
 func TestPlanner_APIOnlyGroups(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")

@@ -16,23 +16,23 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// Func is the work of a Runner. It runs while the lease is held, must return
-// soon after ctx ends, and may ask context.Cause(ctx) why it ended.
+// Func is the work of a [Runner]. It runs while the lease is held and must return soon after
+// ctx is cancelled. context.Cause(ctx) gives the reason.
 type Func func(ctx context.Context, l *Lease) error
 
-// RestartPolicy says what follows when a run has returned by itself.
+// RestartPolicy determines what a Runner does when a run returns on its own.
 type RestartPolicy uint8
 
-// Restart policies. A failure is an error, a panic, or a goroutine that ended;
-// it always releases the lease at once, so that another instance may try.
+// Restart policies. A run fails if it returns an error, panics or calls runtime.Goexit. A
+// failure always releases the lease immediately, so that another instance can try.
 const (
-	// RestartAlways: a run that returned nil keeps the lease and is run again
-	// after the restart delay; one that failed queues again after its back-off.
+	// RestartAlways keeps the lease after a run that returned nil and runs the function again
+	// after the restart delay. After a failure, the Runner backs off and queues again.
 	RestartAlways RestartPolicy = iota
-	// RestartOnFailure: a run that returned nil ends the Runner; one that
-	// failed queues again after its back-off.
+	// RestartOnFailure stops the Runner after a run that returned nil. After a failure, the
+	// Runner backs off and queues again.
 	RestartOnFailure
-	// RestartNever: the Runner ends with its first run.
+	// RestartNever stops the Runner after its first run.
 	RestartNever
 )
 
@@ -48,23 +48,23 @@ func (p RestartPolicy) String() string {
 	return fmt.Sprintf("restart_policy_%d", uint8(p))
 }
 
-// Rebalance says how a run ends whose lease is to pass to another instance.
+// Rebalance determines how a run is stopped when its lease is transferred to another instance.
 type Rebalance uint8
 
-// Ways of ending such a run.
+// Rebalance modes.
 const (
-	// RebalanceImmediate cancels its context at once.
+	// RebalanceImmediate cancels the run's context immediately.
 	RebalanceImmediate Rebalance = iota
-	// RebalanceGraceful lets it finish as in a drain.
+	// RebalanceGraceful lets the run finish, as in a drain.
 	RebalanceGraceful
 )
 
-// RunnerConfig sets a Runner up. Zero fields mean their defaults.
+// RunnerConfig configures a [Runner]. Zero fields use their defaults.
 type RunnerConfig struct {
-	// Name is what the log calls the work. Defaults to the key.
+	// Name identifies the work in the log. Defaults to the key.
 	Name string
-	// LockDelay keeps the key barred to everybody for so long after the lease
-	// ended otherwise than by a release. Defaults to none.
+	// LockDelay prevents any grant of the key for this long after the lease ends other than by
+	// a release. Defaults to 0.
 	LockDelay time.Duration
 
 	// Restart is the restart policy. Defaults to RestartAlways.
@@ -72,52 +72,50 @@ type RunnerConfig struct {
 	// RestartDelay is the time between a run that returned nil and the next.
 	// Defaults to the node's renew interval; negative means none.
 	RestartDelay time.Duration
-	// Backoff is what a failed run waits before it queues again.
+	// Backoff is the delay after a failed run before the Runner queues again.
 	Backoff Backoff
-	// MaxFailures ends the Runner with a *FailedError after so many failures
-	// in a row; a run that lasted longer than Backoff.Max begins a new row.
-	// Defaults to no limit.
+	// MaxFailures stops the Runner with a *FailedError after this many consecutive failures. A
+	// run that lasts longer than Backoff.Max resets the count. Defaults to no limit.
 	MaxFailures int
 
-	// Prepare, if set, is called before the first run of each grant: as soon as
-	// the Runner is next in line, without the lease, so that a hot standby
-	// loses no time when it is granted; else under the new lease. It gets ready
-	// what needs no exclusion. Its context ends when Run is to return.
+	// Prepare, if set, does setup that needs no mutual exclusion before the first run of each
+	// grant. It is called without the lease as soon as the Runner is at the head of the queue,
+	// so that a hot standby can start immediately. Otherwise it is called under the new lease.
+	// Its context is cancelled when Run is about to return.
 	Prepare func(ctx context.Context) error
-	// Drain says how a run ends whose lease is kept meanwhile.
+	// Drain configures how a run is stopped while its lease is still held.
 	Drain DrainConfig
-	// Stuck says what happens to a run that does not return when it must.
+	// Stuck configures what happens to a run that does not return in time.
 	Stuck StuckConfig
-	// Rebalance says how a run ends when the lease is to pass to another
-	// instance. Defaults to RebalanceImmediate.
+	// Rebalance determines how a run is stopped when its lease is transferred. Defaults to
+	// RebalanceImmediate.
 	Rebalance Rebalance
 
-	// Hooks are told what happens.
+	// Hooks are called for the Runner's events.
 	Hooks Hooks
-	// Logger takes the log; nil discards it. Its handler runs on a separate
-	// goroutine, and records are dropped if it blocks or fails.
+	// Logger receives the log; nil discards it. Its handler runs on a separate goroutine, and
+	// records are dropped if it blocks or fails.
 	Logger *slog.Logger
 }
 
-// Validate reports every fault of c at once, each naming its field and what
-// would do.
+// Validate returns all errors in c, joined. Each names the field and its valid values.
 func (c RunnerConfig) Validate() error {
 	errs := []error{c.Backoff.Validate(), c.Drain.Validate(), c.Stuck.Validate()}
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if c.Name != "" && (strings.TrimSpace(c.Name) == "" || strings.ContainsFunc(c.Name, unicode.IsControl)) {
-		bad("Name is %q: it must have something to read, and no control characters; an empty one stands for the key", c.Name)
+		bad("Name is %q: it must not be blank or contain control characters; leave it empty to use the key", c.Name)
 	}
 	if c.LockDelay < 0 {
 		bad("LockDelay is %v: it must not be negative; 0 means none", c.LockDelay)
 	}
 	if c.Restart > RestartNever {
-		bad("Restart is %v: RestartAlways, RestartOnFailure or RestartNever would do", c.Restart)
+		bad("Restart is %v: it must be RestartAlways, RestartOnFailure or RestartNever", c.Restart)
 	}
 	if c.MaxFailures < 0 {
 		bad("MaxFailures is %d: it must not be negative; 0 means no limit", c.MaxFailures)
 	}
 	if c.Rebalance > RebalanceGraceful {
-		bad("Rebalance is %d: RebalanceImmediate or RebalanceGraceful would do", c.Rebalance)
+		bad("Rebalance is %d: it must be RebalanceImmediate or RebalanceGraceful", c.Rebalance)
 	}
 	return errors.Join(errs...)
 }
@@ -134,22 +132,22 @@ func (c RunnerConfig) withDefaults(cl Cluster, key string) RunnerConfig {
 	return c
 }
 
-// Runner runs a function in exactly one of all processes that run a Runner of
-// the same key. It is safe for concurrent use.
+// Runner runs a function in at most one process at a time, among all processes that run a
+// Runner with the same key. It is safe for concurrent use.
 type Runner struct {
 	c          Cluster
 	key        string
 	work       Func
 	cfg        RunnerConfig
-	err        error // what is wrong with the configuration
+	err        error // configuration error
 	events     hookQueue
 	preparer   preparer
-	background sync.WaitGroup // what is told to the cluster beside the run
-	planned    bool           // a planner grants the key, nobody queues for it
-	// graceful tells whether a run whose lease moves may finish first.
+	background sync.WaitGroup // goroutines that report stuck runs to the cluster
+	planned    bool           // a planner grants the key; the Runner does not queue
+	// graceful reports whether a run may finish before its lease is transferred.
 	graceful func() bool
-	// waitsForHandover tells whether a run that is to be drained waits for who is next to
-	// get ready; nil: it doesn't.
+	// waitsForHandover reports whether a drain should wait for the next owner to prepare. nil
+	// means never.
 	waitsForHandover func() bool
 
 	mu      sync.Mutex
@@ -157,15 +155,15 @@ type Runner struct {
 	status  Status
 }
 
-// NewRunner makes a Runner of the work under key; each option may change the
+// NewRunner returns a Runner that runs work under a lease on key. Options modify the
 // configuration:
 //
 //	coord.NewRunner(n, "singleton:mailer", work, func(c *coord.RunnerConfig) {
 //		c.Restart = coord.RestartOnFailure
 //	})
 //
-// The configuration is checked here; [Runner.Err] tells what is wrong with it,
-// and Run returns that before it does anything.
+// NewRunner validates the configuration. [Runner.Err] returns any error, and Run returns the
+// same error immediately.
 func NewRunner(c Cluster, key string, work Func, options ...func(*RunnerConfig)) *Runner {
 	var cfg RunnerConfig
 	for _, set := range options {
@@ -187,7 +185,7 @@ func NewRunner(c Cluster, key string, work Func, options ...func(*RunnerConfig))
 	return newRunner(c, key, work, cfg.withDefaults(c, key))
 }
 
-// newRunner makes a Runner of a configuration that is checked and whole.
+// newRunner returns a Runner for a validated configuration with defaults applied.
 func newRunner(c Cluster, key string, work Func, cfg RunnerConfig) *Runner {
 	r := &Runner{c: c, key: key, work: work, cfg: cfg, status: Status{Key: key, State: StateIdle}}
 	r.graceful = func() bool { return r.cfg.Rebalance == RebalanceGraceful }
@@ -197,24 +195,23 @@ func newRunner(c Cluster, key string, work Func, cfg RunnerConfig) *Runner {
 	return r
 }
 
-// Key is the key of the Runner's lease.
+// Key returns the key of the Runner's lease.
 func (r *Runner) Key() string { return r.key }
 
-// Err is what is wrong with the configuration, nil if nothing is.
+// Err returns the configuration error, if any.
 func (r *Runner) Err() error { return r.err }
 
-// Run queues for the key, runs the function while it holds the lease, and goes
-// on so until ctx ends, the instance drains or the restart policy is done. The
-// end of ctx is a drain of this Runner: the run may finish, for up to the drain
-// timeout, before its context is cancelled; the lease is released when it has
-// returned; then Run returns. Under PolicyHold Run waits for a stuck run for
-// ever, and says so.
+// Run queues for the key and runs the function while it holds the lease. It repeats this until
+// ctx is cancelled, the instance drains or the restart policy stops it.
 //
-// Run returns nil after a stop, a drain, or a run that ended well and is not to
-// be run again; a *FailedError when the restart policy allows no further try;
-// ErrRunning while it runs already. No goroutine of it outlives it, except
-// those that the function started or that hang in a RequestDrain or in the
-// Logger's handler.
+// Cancelling ctx drains this Runner. The run has up to the drain timeout to finish before its
+// context is cancelled. Run releases the lease after the function has returned, and then
+// returns. Under PolicyHold, Run reports a stuck run and waits for it indefinitely.
+//
+// Run returns nil after a stop, a drain, or a successful run that is not restarted. It returns
+// a *FailedError if the restart policy allows no further attempt, and ErrRunning if another
+// call is in progress. No goroutine outlives Run, except those that the function started and
+// those blocked in RequestDrain or in the Logger's handler.
 func (r *Runner) Run(ctx context.Context) error {
 	if r.err != nil {
 		return r.err
@@ -231,7 +228,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	defer mon.unref()
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	r.preparer.ctx = life
-	r.events.emit(slog.LevelInfo, "runner starts", nil, slog.String("instance", r.c.InstanceID()))
+	r.events.emit(slog.LevelInfo, "runner started", nil, slog.String("instance", r.c.InstanceID()))
 
 	err := r.loop(ctx, mon)
 
@@ -250,7 +247,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	return err
 }
 
-// loop is the life of the Runner: wait, hold, and what follows from it.
+// loop acquires the key, holds it and applies the restart policy, until Run must return.
 func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
 	failures := 0
 	for {
@@ -270,7 +267,7 @@ func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
 		g, err := r.acquire(ctx, mon)
 		if err != nil {
 			if ctx.Err() == nil && mon.refresh() == nil {
-				r.events.emit(slog.LevelWarn, "can't queue for the lease; trying again", nil, slog.Any("error", err))
+				r.events.emit(slog.LevelWarn, "cannot queue for the lease; retrying", nil, slog.Any("error", err))
 				r.wait(ctx, mon, r.c.RenewInterval()/2)
 			}
 			continue
@@ -281,7 +278,7 @@ func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
 		case end.completed && r.cfg.Restart != RestartAlways:
 			return nil
 		case end.beginErr != nil:
-			r.events.emit(slog.LevelWarn, "can't begin a run; queues again", nil, slog.Any("error", end.beginErr))
+			r.events.emit(slog.LevelWarn, "cannot start a run; queueing again", nil, slog.Any("error", end.beginErr))
 			r.wait(ctx, mon, r.c.RenewInterval()/2)
 			continue
 		}
@@ -316,15 +313,15 @@ func (r *Runner) acquire(ctx context.Context, mon *sessionMonitor) (*grant, erro
 	return g, err
 }
 
-// wait waits for d, less when ctx ends or the instance halts.
+// wait waits for d, or until ctx is cancelled or the instance halts.
 func (r *Runner) wait(ctx context.Context, mon *sessionMonitor, d time.Duration) {
 	until := within(ctx, mon.halted())
 	defer until.end()
 	_ = pause(until, d)
 }
 
-// awaitUndrain waits until the instance may take work again; false when ctx ends
-// or the node closes first.
+// awaitUndrain waits until the instance accepts work again. It returns false if ctx is
+// cancelled or the node closes first.
 func (r *Runner) awaitUndrain(ctx context.Context, mon *sessionMonitor) bool {
 	wake, unwatch := r.c.Watch(fsm.InstanceTopic(r.c.InstanceID()))
 	defer unwatch()
@@ -344,7 +341,7 @@ func (r *Runner) awaitUndrain(ctx context.Context, mon *sessionMonitor) bool {
 	}
 }
 
-// hook returns f if there is a hook to be called, nil if not.
+// hook returns f if set is true, and nil otherwise.
 func hook(set bool, f func()) func() {
 	if set {
 		return f

@@ -8,47 +8,46 @@ import (
 	"time"
 )
 
-// Drainable is work that can be asked to finish what it has begun and take
-// nothing new.
+// Drainable is work that can be asked to finish its current tasks and accept no new ones.
 type Drainable interface {
-	// RequestDrain is called at most once for each run, when its drain begins
-	// and before its context is cancelled. It should return at once.
+	// RequestDrain is called at most once per run, when the drain starts and before the run's
+	// context is cancelled. It should return immediately.
 	RequestDrain()
 }
 
-// DrainConfig says how a run is ended whose lease is kept meanwhile: because
-// the instance drains, the node or the Runner is being stopped, or (with
-// RebalanceGraceful) the lease is to pass to another instance.
+// DrainConfig configures how a run is stopped while its lease is still held: when the instance
+// drains, when the node or the Runner stops, or, with RebalanceGraceful, when the lease is
+// transferred.
 type DrainConfig struct {
-	// Timeout is how long the run may go on once it was asked to finish.
-	// Defaults to the node's drain timeout.
+	// Timeout is how long the run may continue after it is asked to finish. Defaults to the
+	// node's drain timeout.
 	Timeout time.Duration
-	// KillTimeout is how long the run may take to return once its context was
-	// cancelled, before it counts as stuck. Defaults to the node's.
+	// KillTimeout is how long the run may take to return after its context is cancelled,
+	// before it counts as stuck. Defaults to the node's kill timeout.
 	KillTimeout time.Duration
-	// Drainable is called before each run, on the run's goroutine, for what is
-	// to be asked to finish that run: nothing is carried over from one run to
-	// the next. It may return nil. Work may watch Lease.Draining instead.
+	// Drainable, if set, is called before each run, on the run's goroutine. Its result
+	// receives the drain request for that run only, and may be nil. The work can watch
+	// Lease.Draining instead.
 	Drainable func() Drainable
-	// Resume makes Run wait for an undrain and queue again. By default Run
-	// returns when the instance drains.
+	// Resume makes Run wait for an undrain and then queue again. By default Run returns when
+	// the instance drains.
 	Resume bool
 }
 
-// Validate reports every fault of d at once.
+// Validate returns all errors in d, joined.
 func (d DrainConfig) Validate() error {
 	var errs []error
 	if d.Timeout < 0 {
-		errs = append(errs, fmt.Errorf("Drain.Timeout is %v: it must be positive; %v would do", d.Timeout, DefaultTimings().DrainTimeout))
+		errs = append(errs, fmt.Errorf("Drain.Timeout is %v: it must be positive; try %v", d.Timeout, DefaultTimings().DrainTimeout))
 	}
 	if d.KillTimeout < 0 {
-		errs = append(errs, fmt.Errorf("Drain.KillTimeout is %v: it must be positive; %v would do", d.KillTimeout, 5*time.Second))
+		errs = append(errs, fmt.Errorf("Drain.KillTimeout is %v: it must be positive; try %v", d.KillTimeout, 5*time.Second))
 	}
 	return errors.Join(errs...)
 }
 
-// requestDrain asks d, if there is one, on a goroutine of its own: a
-// RequestDrain that hangs or panics changes nothing about the drain.
+// requestDrain calls d.RequestDrain, unless d is nil. It uses a new goroutine, so that a call
+// that blocks or panics does not affect the drain.
 func requestDrain(d Drainable, log *hookQueue) {
 	if d == nil {
 		return

@@ -15,7 +15,7 @@ import (
 	"github.com/miwnode/miwnode/coord/coordtest"
 )
 
-// drainable tells of its drain.
+// drainable records its drain request.
 type drainable struct {
 	tr    *trace
 	panic bool
@@ -162,7 +162,7 @@ var drainCases = []testCase{
 		synctest.Wait()
 		a.Cut()
 		<-ra.done
-		at(t, start, 9*time.Second, "Run returned") // told at 8 s; a second for a release that can't be
+		at(t, start, 9*time.Second, "Run returned") // cancelled at 8 s, plus a second for the failing release
 		equalLines(t, tr.all(), "acquired", "started 1", "stopping: shut down", "lost: lease lost",
 			"returned: lease lost", "released: no_quorum: no leader was reached in time", "stopped: <nil>")
 		equalLines(t, did.all(), "RequestDrain", "cancelled: lease lost")

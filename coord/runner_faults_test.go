@@ -18,8 +18,8 @@ import (
 
 var seeds = flag.Int("seeds", 60, "seeds of TestRunner_RandomFaults")
 
-// Ensures that whatever goes wrong, in whatever order, no two runs of a key
-// overlap, tokens grow, and somebody runs when all is well again.
+// Ensures that under random faults no two runs of a key overlap, tokens increase, and the work
+// runs again once the faults stop.
 func TestRunner_RandomFaults(t *testing.T) {
 	for seed := range uint64(*seeds / scale) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -30,7 +30,7 @@ func TestRunner_RandomFaults(t *testing.T) {
 	}
 }
 
-// faultRun is one seed. Its own goroutine uses rng; the work draws from workRand.
+// faultRun is the test for one seed. Its own goroutine uses rng; the work uses workRand.
 type faultRun struct {
 	t   *testing.T
 	w   *coordtest.World
@@ -98,7 +98,7 @@ func (tm *faultRun) start(slot int) {
 	}
 }
 
-// work is one run: it ends by itself, fails, obeys, dawdles or hangs.
+// work is one run. It returns, fails, stops on request, stops late or hangs.
 func (tm *faultRun) work(ctx context.Context, l *life, lease *coord.Lease, workRand *rand.Rand) error {
 	defer tm.o.enter(l.name, lease)()
 	tm.mu.Lock()
@@ -126,7 +126,7 @@ func (tm *faultRun) work(ctx context.Context, l *life, lease *coord.Lease, workR
 		case <-l.dead:
 		}
 		return nil
-	case 5: // dawdles
+	case 5: // stops late
 		select {
 		case <-ctx.Done():
 		case <-l.dead:
@@ -240,7 +240,7 @@ func (tm *faultRun) run() {
 	}
 }
 
-// describe says who holds and who waits for the key, and what the Runners do.
+// describe formats the key's holder and waiters, and the state of each Runner.
 func (tm *faultRun) describe(key string) string {
 	var b strings.Builder
 	v := tm.w.View()

@@ -9,23 +9,23 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// leaseHold is the time from a grant to its release: the runs under one token.
-// The goroutine of Runner.Run owns it.
+// leaseHold manages the runs under one grant, from the grant to its release. Only the
+// goroutine that calls Runner.hold may access it.
 type leaseHold struct {
 	r       *Runner
 	lease   *Lease
 	stopper *stopController
-	run     *run             // under way, nil between two
-	restart <-chan time.Time // until the next run
-	id      uint64           // the node's number of the last run, until it was told that it returned
+	run     *run             // the current run; nil between runs
+	restart <-chan time.Time // fires when the next run is due
+	id      uint64           // the node's ID of the last run, until Cluster.Returned is called
 }
 
-// holdResult says how a tenure ended by itself; all fields are zero when
-// something else ended it.
+// holdResult describes why a leaseHold ended. completed, failure and beginErr are zero if it
+// was stopped from outside.
 type holdResult struct {
-	completed bool  // a run returned nil, and the policy keeps nothing
+	completed bool  // a run returned nil and the policy does not restart it
 	failure   error // a run failed
-	ranWell   bool  // a run returned nil, or lasted: a new row of failures begins
+	ranWell   bool  // a run returned nil or lasted long enough to reset the failure count
 	beginErr  error // the node could not begin a run
 }
 
@@ -52,14 +52,14 @@ func (r *Runner) hold(ctx context.Context, mon *sessionMonitor, g *grant) holdRe
 	unwatch := h.stopper.begin()
 	r.acquired(l)
 	h.start()
-	h.stopper.check() // what happened between the grant and the watch
+	h.stopper.check() // catch changes between the grant and the start of the watch
 	end := h.watch(ctx.Done())
 	unwatch()
 	h.release(ctx, end)
 	return end
 }
 
-// watch returns when nothing runs any more and nothing will.
+// watch returns once no run is in progress and no further run will start.
 func (h *leaseHold) watch(stop <-chan struct{}) (end holdResult) {
 	for {
 		if h.run == nil && h.stopper.state.cause != nil {
@@ -85,9 +85,9 @@ func (h *leaseHold) watch(stop <-chan struct{}) (end holdResult) {
 			}
 			end.ranWell = end.ranWell || e.wasEntered() && (e.err == nil || e.took >= h.r.cfg.Backoff.Max)
 			switch {
-			case h.stopper.state.cause != nil: // told to stop, and it has
+			case h.stopper.state.cause != nil: // it was asked to stop, and has
 				return end
-			case errors.Is(e.err, errAborted): // the lease is over, and the copy says so
+			case errors.Is(e.err, errAborted): // the local replica shows that the lease has ended
 				if h.stopper.check(); h.stopper.state.cause == nil {
 					h.stopper.lose(ErrLost)
 				}
@@ -114,8 +114,8 @@ func (h *leaseHold) start() {
 	h.run = h.r.start(h.lease)
 }
 
-// stopping is the beginning of the end: a run that has not begun is called off, one
-// that has is asked to finish.
+// stopping aborts a run whose function has not been called yet, or asks a running one to
+// drain.
 func (h *leaseHold) stopping(cause error) {
 	h.r.stopping(h.lease, cause)
 	switch {
@@ -140,7 +140,7 @@ func (h *leaseHold) stuck(s StuckRun) {
 		h.r.recordStuck(h.lease, s)
 	}
 	f := h.r.cfg.Hooks.Stuck
-	msg := "work is stuck; its lease is kept, so that it starts nowhere else, until it returns"
+	msg := "work is stuck; keeping its lease until it returns, so that it starts nowhere else"
 	if s.Lost {
 		msg = "work is stuck and its lease is lost"
 	}
@@ -148,8 +148,8 @@ func (h *leaseHold) stuck(s StuckRun) {
 		append(s.attrs(), slog.String("stack", s.Stack))...)
 }
 
-// recordStuck tells the whole cluster, which costs nothing that matters: it is
-// not awaited, and tried again when the run is reported again.
+// recordStuck records a stuck run in the replicated state, in the background. If that fails,
+// the next stuck report tries again.
 func (r *Runner) recordStuck(l *Lease, s StuckRun) {
 	if record, ok := r.c.View().Lease(l.Key()); !ok || record.Token != l.Token() || record.Stuck != nil || !l.grant.session.monitor.supportsGroups() {
 		return
@@ -161,7 +161,7 @@ func (r *Runner) recordStuck(l *Lease, s StuckRun) {
 	})
 }
 
-// returned tells the node that the last run has returned.
+// returned reports to the node that the last run has returned.
 func (h *leaseHold) returned() {
 	if h.id != 0 {
 		h.lease.c.Returned(h.id)
@@ -169,9 +169,9 @@ func (h *leaseHold) returned() {
 	}
 }
 
-// release frees the key when the work has returned: by token, bounded, with a
-// context that no shutdown cancels. The run counts as outstanding until then,
-// so that the node leaves after its last lease.
+// release releases the key by its token after the work has returned. It has a timeout but
+// ignores cancellation of ctx. The run stays registered with the node until then, so that the
+// node shuts down only after its last release.
 func (h *leaseHold) release(ctx context.Context, end holdResult) {
 	h.lease.cancel(ErrReleased)
 	limit := releaseTimeout
@@ -180,11 +180,11 @@ func (h *leaseHold) release(ctx context.Context, end holdResult) {
 	}
 	failure := end.failure
 	if failure == nil && h.r.planned {
-		failure = end.beginErr // else it would be granted again at once
+		failure = end.beginErr // otherwise the planner would grant it again immediately
 	}
 	err := h.lease.grant.releaseWithFailure(ctx, limit, failure)
 	if h.stopper.state.isLost && (errors.Is(err, fsm.ErrStaleToken) || errors.Is(err, fsm.ErrSessionExpired)) {
-		err = nil // lost, as was told
+		err = nil // the loss has already been reported
 	}
 	h.r.released(h.lease, err)
 	h.returned()
@@ -192,7 +192,7 @@ func (h *leaseHold) release(ctx context.Context, end holdResult) {
 	h.r.preparer.reset()
 }
 
-// What the Runner tells of a tenure.
+// The following methods update the status, log the event and post its hook.
 
 func (r *Runner) acquired(l *Lease) {
 	r.set(func(s *Status) { s.State, s.Token, s.Stuck = StateStarting, l.Token(), nil })
@@ -200,7 +200,7 @@ func (r *Runner) acquired(l *Lease) {
 	r.events.emit(slog.LevelInfo, "lease acquired", hook(f != nil, func() { f(l) }), slog.Uint64("token", l.Token()))
 }
 
-// started is called by the goroutine of the run.
+// started is called on the run's goroutine.
 func (r *Runner) started(l *Lease) {
 	n := 0
 	r.set(func(s *Status) {
@@ -209,13 +209,13 @@ func (r *Runner) started(l *Lease) {
 		n = s.Runs
 	})
 	f := r.cfg.Hooks.Started
-	r.events.emit(slog.LevelInfo, "run starts", hook(f != nil, func() { f(l, n) }), slog.Uint64("token", l.Token()), slog.Int("run", n))
+	r.events.emit(slog.LevelInfo, "run started", hook(f != nil, func() { f(l, n) }), slog.Uint64("token", l.Token()), slog.Int("run", n))
 }
 
 func (r *Runner) stopping(l *Lease, cause error) {
 	r.set(func(s *Status) { s.State = StateDraining })
 	f := r.cfg.Hooks.Stopping
-	r.events.emit(slog.LevelInfo, "work is told to stop", hook(f != nil, func() { f(l, cause) }),
+	r.events.emit(slog.LevelInfo, "work asked to stop", hook(f != nil, func() { f(l, cause) }),
 		slog.Uint64("token", l.Token()), slog.Any("cause", cause))
 }
 
@@ -242,7 +242,7 @@ func (r *Runner) released(l *Lease, err error) {
 	f := r.cfg.Hooks.Released
 	level, msg, attrs := slog.LevelInfo, "lease released", []slog.Attr{slog.Uint64("token", l.Token())}
 	if err != nil {
-		level, msg, attrs = slog.LevelWarn, "lease not surely released; the node gives it back", append(attrs, slog.Any("error", err))
+		level, msg, attrs = slog.LevelWarn, "lease release not confirmed; the node will retry", append(attrs, slog.Any("error", err))
 	}
 	r.events.emit(level, msg, hook(f != nil, func() { f(l, err) }), attrs...)
 }
@@ -250,6 +250,6 @@ func (r *Runner) released(l *Lease, err error) {
 func (r *Runner) failed(err error, failures int, delay time.Duration) {
 	r.set(func(s *Status) { s.State, s.Token, s.Failures, s.LastError = StateBackingOff, 0, failures, err.Error() })
 	f := r.cfg.Hooks.Failed
-	r.events.emit(slog.LevelWarn, "run failed; queues again after a while", hook(f != nil, func() { f(err, failures, delay) }),
+	r.events.emit(slog.LevelWarn, "run failed; queueing again after backoff", hook(f != nil, func() { f(err, failures, delay) }),
 		slog.Any("error", err), slog.Int("failures", failures), slog.Duration("delay", delay))
 }

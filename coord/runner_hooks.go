@@ -8,43 +8,43 @@ import (
 	"time"
 )
 
-// Hooks are told what a Runner does. All are optional. They are called one at a
-// time, in the order in which things happened, never by the goroutine that
-// watches over the lease: a slow hook delays the hooks after it and the return
-// of Run, and nothing else. A hook that panics is logged.
+// Hooks are optional callbacks for the events of a [Runner]. They are called one at a time, in
+// event order, and never by the goroutine that monitors the lease. A slow hook delays only
+// later hooks and the return of Run. A panic in a hook is logged.
 type Hooks struct {
-	// Acquired: the lease was granted.
+	// Acquired is called when the lease is granted.
 	Acquired func(*Lease)
-	// Started: the function is about to be called; run counts the calls of
-	// this Runner, from 1.
+	// Started is called when the function is about to be called. run counts this Runner's
+	// calls, starting at 1.
 	Started func(l *Lease, run int)
-	// Stopping: the work was told to stop; cause is one of this package's.
+	// Stopping is called when the work is asked to stop. cause is one of this package's
+	// cancellation causes.
 	Stopping func(l *Lease, cause error)
-	// Returned: the function has returned (or panicked: *PanicError), after
-	// the given time.
+	// Returned is called when the function has returned, with its duration. After a panic, err
+	// is a *PanicError.
 	Returned func(l *Lease, err error, took time.Duration)
-	// Released: the release was tried; err is nil when it is done.
+	// Released is called after the attempt to release the lease. err is nil if it succeeded.
 	Released func(l *Lease, err error)
-	// Lost: the lease ended before it was released (ErrLost, ErrRevoked); it
-	// is told once for each lease.
+	// Lost is called, at most once per lease, if the lease ends before it is released. cause
+	// is ErrLost or ErrRevoked.
 	Lost func(l *Lease, cause error)
-	// Stuck: work did not return in time; told once a minute while it hangs.
-	// Under PolicyExit the process may end before it is called.
+	// Stuck is called when the work has not returned in time, and once a minute after that.
+	// Under PolicyExit the process may exit before the call.
 	Stuck func(StuckRun)
-	// Failed: a run failed, and the Runner waits before it queues again.
+	// Failed is called after a failed run, before the Runner backs off and queues again.
 	Failed func(err error, failures int, delay time.Duration)
-	// Stopped: Run is about to return err.
+	// Stopped is called when Run is about to return err.
 	Stopped func(err error)
 }
 
-// hookQueue runs what it is given in order, one at a time, on a goroutine of its
-// own that lives while there is something to run. Giving never blocks.
+// hookQueue runs callbacks in order, one at a time, on a goroutine that exists only while the
+// queue is not empty. Posting never blocks.
 type hookQueue struct {
 	log *slog.Logger
 
 	mu      sync.Mutex
 	queue   []func()
-	running chan struct{} // closed when the goroutine ends, nil when there is none
+	running chan struct{} // closed when the goroutine exits; nil if there is none
 }
 
 func (q *hookQueue) post(f func()) {
@@ -82,7 +82,7 @@ func (q *hookQueue) call(f func()) {
 	f()
 }
 
-// flush waits until everything posted so far has run.
+// flush waits until every callback posted so far has run.
 func (q *hookQueue) flush() {
 	q.mu.Lock()
 	running := q.running
@@ -92,7 +92,7 @@ func (q *hookQueue) flush() {
 	}
 }
 
-// emit logs a line and posts its hook, if there is one.
+// emit logs an event and posts its hook, unless that is nil.
 func (q *hookQueue) emit(level slog.Level, msg string, hook func(), attrs ...slog.Attr) {
 	q.log.LogAttrs(context.Background(), level, msg, attrs...)
 	if hook != nil {

@@ -202,7 +202,7 @@ var lifecycleCases = []testCase{
 		var o observer
 		ra := run(t, coord.NewRunner(a, "k", noted(&o, "a")))
 		synctest.Wait()
-		for range 20 { // outages just short of the trust window, the keep-alive right after each
+		for range 20 { // outages just shorter than the validity, each followed by a keep-alive
 			w.LoseQuorum()
 			time.Sleep(5 * time.Second)
 			w.RestoreQuorum()

@@ -7,22 +7,22 @@ import (
 	"sync"
 )
 
-// preparer is the Prepare of a Runner: called when the Runner is next in line,
-// or else under the new grant; once for each grant.
+// preparer calls a Runner's Prepare function once per grant: when the Runner reaches the head
+// of the queue or, failing that, under the new grant.
 type preparer struct {
 	prepare func(context.Context) error
 	log     *hookQueue
 
 	mu     sync.Mutex
-	ctx    context.Context // of the Runner's Run
-	done   chan struct{}   // of the call under way or over, nil before
+	ctx    context.Context // lasts as long as Runner.Run
+	done   chan struct{}   // closed when the latest call returns; nil before the first
 	err    error
-	failed bool // over, with an error
+	failed bool // the latest call returned an error
 	work   sync.WaitGroup
 }
 
-// begin starts the call if none is under way or done. A call that failed is
-// not made again before the key is granted.
+// begin starts a call unless one has been started. A failed call is not repeated until the key
+// is granted.
 func (s *preparer) begin() {
 	if s.prepare == nil {
 		return
@@ -57,8 +57,8 @@ func (s *preparer) launch() {
 	})
 }
 
-// await returns once the Prepare for the present grant has been made; the next
-// await of the same grant finds it made.
+// await returns the result of Prepare for the current grant, calling it if necessary. After a
+// success, further calls under the same grant return immediately.
 func (s *preparer) await(ctx context.Context) error {
 	if s.prepare == nil {
 		return nil
@@ -66,7 +66,8 @@ func (s *preparer) await(ctx context.Context) error {
 	return s.outcome(ctx, s.call())
 }
 
-// call starts the call unless one is under way or went well; done is closed at its end.
+// call starts a call unless one is in progress or has succeeded. done is closed when the call
+// returns.
 func (s *preparer) call() (done <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,7 +77,7 @@ func (s *preparer) call() (done <-chan struct{}) {
 	return s.done
 }
 
-// outcome waits for the end of a call.
+// outcome waits for a call to return.
 func (s *preparer) outcome(ctx context.Context, done <-chan struct{}) error {
 	select {
 	case <-done:
@@ -88,7 +89,7 @@ func (s *preparer) outcome(ctx context.Context, done <-chan struct{}) error {
 	return s.err
 }
 
-// reset forgets a Prepare that was made: the grant it was made for is over.
+// reset forgets a completed call after its grant has ended.
 func (s *preparer) reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,6 +99,6 @@ func (s *preparer) reset() {
 	select {
 	case <-s.done:
 		s.done = nil
-	default: // still under way: it serves the next grant
+	default: // still in progress: it counts for the next grant
 	}
 }

@@ -10,24 +10,24 @@ import (
 
 // Phases of a run.
 const (
-	starting int32 = iota // it may still be called off
-	entered               // the function is being called
-	aborted               // it will not be called
+	starting int32 = iota // the run can still be aborted
+	entered               // the function has been called
+	aborted               // the function will not be called
 )
 
-// run is one call of the function of a Runner. Its goroutine owns the fields
-// below done until done is closed.
+// run is one call of a Runner's function. Its goroutine owns the fields below done until done
+// is closed.
 type run struct {
 	r      *Runner
 	lease  *Lease
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	phase  atomic.Int32
-	id     atomic.Uint64          // the node's number of the run, 0 before Begin
+	id     atomic.Uint64          // the node's ID of the run; 0 before Begin
 	gid    atomic.Pointer[string] // goroutine that calls the function
 	done   chan struct{}
 
-	drainable Drainable // set before the phase is entered
+	drainable Drainable // set before phase becomes entered
 	begun     time.Time
 	took      time.Duration
 	err       error
@@ -66,8 +66,8 @@ func (e *run) do() {
 	e.err = e.guarded(func() error { return e.r.work(e.ctx, e.lease) })
 }
 
-// prepare does everything that must be done before the function is called: it
-// returns with the slot of the key taken, and the lease trusted.
+// prepare performs the steps before the call. It waits for Prepare, for any other local run of
+// the key, and for enough session validity.
 func (e *run) prepare() error {
 	if err := e.r.preparer.await(e.ctx); err != nil && e.ctx.Err() == nil {
 		return fmt.Errorf("prepare: %w", err)
@@ -85,13 +85,13 @@ func (e *run) prepare() error {
 		return fmt.Errorf("%w: %w", errBeginFailed, err)
 	}
 	if st, _ := g.status(c.View()); st == revoked || st == gone {
-		return errAborted // whoever watches over the lease sees it, too
+		return errAborted // the stopController sees this too
 	}
 	return nil
 }
 
-// guarded calls f and makes an error of a panic and of an ended goroutine. In
-// the latter case it does not return; what it stores stays.
+// guarded calls f and converts a panic into an error. If f calls runtime.Goexit, guarded does
+// not return but stores ErrGoexit in e.err.
 func (e *run) guarded(f func() error) (err error) {
 	finished := false
 	defer func() {
@@ -112,14 +112,14 @@ func (e *run) guarded(f func() error) (err error) {
 	return err
 }
 
-// abort calls the run off; it fails when the function has been entered.
+// abort prevents the function from being called. It returns false if it is too late.
 func (e *run) abort() bool {
 	return e.phase.CompareAndSwap(starting, aborted) || e.phase.Load() == aborted
 }
 
 func (e *run) wasEntered() bool { return e.phase.Load() == entered }
 
-// inProgress tells whether the function was called and has not returned.
+// inProgress reports whether the function was called and has not returned.
 func (e *run) inProgress() bool {
 	select {
 	case <-e.done:

@@ -51,7 +51,7 @@ var shutdownCases = []testCase{
 		}
 		equal(t, w.View().LeaseCount(), 0, "leases left")
 
-		// Under hold a stuck run is waited for, and that is said.
+		// Under PolicyHold a stuck run is reported and waited for.
 		release := make(chan struct{})
 		var tr trace
 		ra := run(t, coord.NewRunner(a, "stuck", func(context.Context, *coord.Lease) error { <-release; return nil }, traced(&tr)))
@@ -125,7 +125,7 @@ var shutdownCases = []testCase{
 	{name: "several_runners_coexist_and_missing_parts_fail_early", test: func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
 		var o observer
-		// Two of one key in one process exclude each other as strangers do.
+		// Two Runners of one key in one process exclude each other too.
 		one := run(t, coord.NewRunner(a, "k", noted(&o, "one")))
 		two := run(t, coord.NewRunner(a, "k", noted(&o, "two")))
 		other := run(t, coord.NewRunner(a, "other", noted(&o, "a")))
@@ -166,8 +166,8 @@ var shutdownCases = []testCase{
 		equal(t, ra.stop(), nil, "Run")
 	}},
 	{name: "works_with_any_Cluster_implementation", test: func(t *testing.T, w *coordtest.World) {
-		// The package is used here without a node; that it imports none is held
-		// by the test of the import directions.
+		// The package is used here without a node. TestImportDirection checks that it does not
+		// import one.
 		var c coord.Cluster = struct{ *coordtest.Instance }{w.Join("a")}
 		l, err := coord.Acquire(t.Context(), c, "k")
 		if err != nil {

@@ -2,22 +2,22 @@ package coord
 
 import "time"
 
-// RunnerState is what a Runner is doing.
+// RunnerState is the state of a [Runner].
 type RunnerState string
 
 // States of a Runner.
 const (
-	StateIdle       RunnerState = "idle"        // Run was not called
-	StateWaiting    RunnerState = "waiting"     // in the queue of the key, or trying to get there
-	StatePreparing  RunnerState = "preparing"   // of a Coordinator: in Prepare, for a workload that is to come here
-	StateStarting   RunnerState = "starting"    // granted; Prepare, the slot or the proof of trust is awaited
+	StateIdle       RunnerState = "idle"        // Run has not been called
+	StateWaiting    RunnerState = "waiting"     // in the key's queue, or trying to join it
+	StatePreparing  RunnerState = "preparing"   // Coordinator only: in Prepare for a workload that is moving here
+	StateStarting   RunnerState = "starting"    // granted; waiting for Prepare, an earlier local run or a keep-alive
 	StateRunning    RunnerState = "running"     // in the function
 	StateResting    RunnerState = "resting"     // holds the lease between two runs
-	StateDraining   RunnerState = "draining"    // told to finish
-	StateStopping   RunnerState = "stopping"    // its context has ended; not yet returned, or not yet released
+	StateDraining   RunnerState = "draining"    // asked to finish
+	StateStopping   RunnerState = "stopping"    // context cancelled; not yet returned or not yet released
 	StateStuck      RunnerState = "stuck"       // has not returned in time
 	StateBackingOff RunnerState = "backing_off" // after a failed run
-	StateSuspended  RunnerState = "suspended"   // waits for an undrain (DrainConfig.Resume)
+	StateSuspended  RunnerState = "suspended"   // waiting for an undrain (DrainConfig.Resume)
 	StateStopped    RunnerState = "stopped"     // Run has returned
 )
 
@@ -26,15 +26,15 @@ type Status struct {
 	Key       string
 	Name      string
 	State     RunnerState
-	Since     time.Time // when State began
-	Token     uint64    // of the grant, 0 without one
+	Since     time.Time // when State was entered
+	Token     uint64    // token of the current grant, or 0
 	Runs      int       // calls of the function so far
-	Failures  int       // in a row, when the last run failed
-	LastError string    // of the last run that failed, "" if none has
-	Stuck     *StuckRun // nil unless a run hangs
+	Failures  int       // consecutive failed runs
+	LastError string    // error of the last failed run, or ""
+	Stuck     *StuckRun // nil unless a run is stuck
 }
 
-// Status tells what the Runner is doing.
+// Status returns a snapshot of the Runner.
 func (r *Runner) Status() Status {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -11,14 +11,16 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// stopController takes a grant through the steps by which it ends:
+// stopController stops the work under a grant, for a Runner or a lease returned by Acquire. It
+// escalates in four steps:
 //
-//	told   the work is asked to finish (Lease.Draining); the drain timeout runs
-//	cut    the context is cancelled; the kill timeout runs
-//	stuck  the work has not returned: reported, or the process ends
-//	forced the lease may pass on now: the process ends, or that is reported
+//	requestStop  close Lease.Draining and start the drain timeout
+//	cancelRun    cancel the context and start the kill timeout
+//	reportStuck  the work has not returned: report it, or exit the process
+//	forceStop    another process may get the lease: exit, or report it
 //
-// A loss skips the first step. One goroutine owns it and calls next.
+// A lost lease skips the first step. One goroutine owns the controller and drives it by
+// calling next.
 type stopController struct {
 	monitor *sessionMonitor
 	lease   *Lease
@@ -26,13 +28,13 @@ type stopController struct {
 	log     *slog.Logger
 
 	drainTimeout, killTimeout time.Duration
-	graceful                  func() bool // a transfer tells first, instead of cutting
-	// waitsForHandover tells whether a drain is to wait for the next owner to get ready;
-	// nil: none is.
+	graceful                  func() bool // reports whether a transfer drains before it cancels
+	// waitsForHandover reports whether a drain should wait for the next owner to prepare. nil
+	// means never.
 	waitsForHandover func() bool
 
-	wake  <-chan struct{} // of the grant
-	halt  context.Context // of the instance
+	wake  <-chan struct{} // the grant has changed
+	halt  context.Context // the instance is draining or the node is closing
 	lost  <-chan struct{} // the session is ending
 	ended <-chan struct{} // the session has ended
 	drain <-chan time.Time
@@ -43,44 +45,43 @@ type stopController struct {
 	on    stopCallbacks
 }
 
-// stopState is how far the grant has come.
+// stopState records how far the stop has progressed.
 type stopState struct {
-	cause       error // why it ends, nil while it does not
+	cause       error // why the work must stop; nil until then
 	requestedAt time.Time
 	isCancelled bool
 	isStuck     bool
-	isLost      bool // somebody else may get the key without this process releasing it
+	isLost      bool // another process may get the key without a release by this one
 	forced      bool
 }
 
-// handoverWait is a drain that waits for the next owner to get ready. The drain
-// timeout runs meanwhile.
+// handoverWait is the state of a drain that waits for the next owner to prepare. The drain
+// timeout runs during the wait.
 type handoverWait struct {
-	handoverCause     error            // nil: none waits
-	successorDeadline <-chan time.Time // until then nobody need be named
-	handoverDeadline  <-chan time.Time // the work is told then, whoever is ready
+	handoverCause     error            // cause of the drain; nil if no drain is waiting
+	successorDeadline <-chan time.Time // the wait ends if no successor is named by then
+	handoverDeadline  <-chan time.Time // the wait ends then, even if the successor is not ready
 }
 
-// successorTimeout is how long a drain waits for the planner to name who is next.
+// successorTimeout is how long a drain waits for the planner to name a successor.
 const successorTimeout = time.Second
 
-// stopCallbacks are called by next; all must be set and none may block.
+// stopCallbacks are called by next. All must be set, and none may block.
 type stopCallbacks struct {
-	stopping  func(cause error) // once, when the work is first told, by whichever step
-	cancelled func(cause error) // once, when the context ends
-	lost      func(cause error) // once, when the grant ends whatever this process does
-	stuck     func(StuckRun)    // once a minute from the kill timeout on, and when forced
-	// stack returns a func that says where the work of now hangs; it may be
-	// called by another goroutine.
+	stopping  func(cause error) // called once, at the first step taken
+	cancelled func(cause error) // called once, when the context is cancelled
+	lost      func(cause error) // called once, when the grant is lost or revoked
+	stuck     func(StuckRun)    // called at the kill timeout, then every minute, and on forceStop
+	// stack returns a function that captures the stack of the current work. Another goroutine
+	// may call that function.
 	stack func() func() string
-	runID func() uint64 // the node's number of the run, 0 for none
-	busy  func() bool   // work may be running
+	runID func() uint64 // the node's ID of the run, or 0
+	busy  func() bool   // reports whether work may be running
 }
 
-// stuckReportInterval is how often stuck work is reported.
 const stuckReportInterval = time.Minute
 
-// begin prepares the overseer; unwatch must be called.
+// begin starts watching the grant. The caller must call unwatch.
 func (sc *stopController) begin() (unwatch func()) {
 	g := sc.lease.grant
 	sc.wake, unwatch = sc.monitor.c.Watch(fsm.GrantTopic(g.key, g.session.id, g.holder))
@@ -89,19 +90,19 @@ func (sc *stopController) begin() (unwatch func()) {
 	return unwatch
 }
 
-// stopEvent is what next returned for.
+// stopEvent is the reason why next returned.
 type stopEvent uint8
 
 const (
-	handled stopEvent = iota // one of the overseer's own steps
+	handled stopEvent = iota // the controller handled the event itself
 	workDone
 	stopRequested
 	restartDue
 )
 
-// next waits for one thing to happen and deals with what is its own.
+// next waits for one event. It handles the controller's own events and returns the caller's.
 func (sc *stopController) next(done, stop <-chan struct{}, restart <-chan time.Time) stopEvent {
-	// What ends the lease outranks whatever else is ready.
+	// Loss of the lease takes priority over all other events.
 	select {
 	case <-sc.ended:
 		sc.forceStop()
@@ -111,7 +112,8 @@ func (sc *stopController) next(done, stop <-chan struct{}, restart <-chan time.T
 		return handled
 	default:
 	}
-	// A stop comes next: what the group makes of it is no news.
+	// A stop request comes next, so that the group's reaction to it is not taken for the
+	// cause.
 	select {
 	case <-stop:
 		return stopRequested
@@ -144,7 +146,7 @@ func (sc *stopController) next(done, stop <-chan struct{}, restart <-chan time.T
 		switch {
 		case sc.state.cause != nil:
 			sc.cancelRun(sc.state.cause)
-		case sc.awaitingHandover(): // it was to be told before, and this goroutine did not run
+		case sc.awaitingHandover(): // this goroutine was delayed past the handover deadline
 			sc.cancelRun(sc.handoverCause)
 		}
 	case <-sc.kill:
@@ -163,18 +165,18 @@ func doneOrNil(ctx context.Context) <-chan struct{} {
 	return ctx.Done()
 }
 
-// check compares the grant with the copy.
+// check reads the grant from the local replica and reacts to any change.
 func (sc *stopController) check() {
 	g := sc.lease.grant
 	st, record := g.status(sc.monitor.c.View())
 	switch st {
 	case held:
 		if record.Note.To == "" && sc.successorDeadline == nil && sc.awaitingHandover() {
-			sc.requestStop(sc.handoverCause) // nobody gets ready
+			sc.requestStop(sc.handoverCause) // no successor is preparing
 		}
 	case moving:
-		// What was told already has its time, and so has what leaves an
-		// instance that drains.
+		// Work that is already stopping keeps its drain timeout, and work that leaves a
+		// draining instance gets one.
 		switch cause := transferCause(record); {
 		case sc.state.cause != nil:
 		case sc.awaitingHandover():
@@ -189,8 +191,8 @@ func (sc *stopController) check() {
 			}
 		}
 	case revoked:
-		// The leader frees the key T after the revoke was applied there. The
-		// session lives on, so nothing but this timer ends the work.
+		// The leader frees the key T after it applied the revocation. The session stays alive,
+		// so only this timer forces the work to stop.
 		by := g.session.revokedUntil(record.ChangedRevision)
 		sc.forceAfter(max(time.Until(by), stopGrace(g.session.ttl())))
 		sc.lose(ErrRevoked)
@@ -200,7 +202,7 @@ func (sc *stopController) check() {
 	}
 }
 
-// transferCause is why a lease is to be given up that stays held until it is.
+// transferCause returns the cancellation cause for a lease that is being transferred.
 func transferCause(l *fsm.Lease) error {
 	switch {
 	case l.Group == "":
@@ -218,8 +220,8 @@ func (sc *stopController) forceAfter(d time.Duration) {
 	}
 }
 
-// beginDrain is the beginning of a drain: the work is told, unless somebody else is
-// to get ready first.
+// beginDrain starts a drain. It asks the work to finish, unless a successor should prepare
+// first.
 func (sc *stopController) beginDrain(cause error) {
 	if sc.drainTimeout <= 0 || sc.waitsForHandover == nil || !sc.waitsForHandover() {
 		sc.requestStop(cause)
@@ -231,7 +233,8 @@ func (sc *stopController) beginDrain(cause error) {
 	sc.check()
 }
 
-// awaitingHandover tells whether a drain waits, and forgets one that was taken back.
+// awaitingHandover reports whether a drain is waiting for a successor. If the instance was
+// undrained meanwhile, it abandons the drain.
 func (sc *stopController) awaitingHandover() bool {
 	if sc.handoverCause == nil {
 		return false
@@ -244,8 +247,8 @@ func (sc *stopController) awaitingHandover() bool {
 	return false
 }
 
-// requestStop asks the work to finish; the drain timeout is on the monotonic clock, as
-// every timer here.
+// requestStop asks the work to finish and starts the drain timeout. Like every timer here,
+// that uses the monotonic clock.
 func (sc *stopController) requestStop(cause error) {
 	sc.halt, sc.handoverWait = nil, handoverWait{}
 	if sc.state.cause != nil {
@@ -256,7 +259,7 @@ func (sc *stopController) requestStop(cause error) {
 		sc.cancelRun(cause)
 		return
 	}
-	if sc.drain == nil { // else it runs since the drain began
+	if sc.drain == nil { // otherwise beginDrain has started it
 		sc.drain = time.After(sc.drainTimeout)
 	}
 }
@@ -270,7 +273,7 @@ func (sc *stopController) markStopping(cause error) {
 	sc.on.stopping(cause)
 }
 
-// cancelRun cancels the context.
+// cancelRun cancels the lease's context and starts the kill timeout.
 func (sc *stopController) cancelRun(cause error) {
 	if sc.state.isCancelled {
 		return
@@ -285,7 +288,7 @@ func (sc *stopController) cancelRun(cause error) {
 	sc.on.cancelled(cause)
 }
 
-// lose is cut for a grant that ends whatever this process does.
+// lose marks the grant as lost and cancels the work.
 func (sc *stopController) lose(cause error) {
 	sc.lost = nil
 	if !sc.state.isLost {
@@ -295,7 +298,8 @@ func (sc *stopController) lose(cause error) {
 	}
 }
 
-// mustStop: the key may pass on from now on.
+// forceStop applies the WhenLost policy to work that is still running when another process may
+// get the key.
 func (sc *stopController) forceStop() {
 	sc.ended = nil
 	sc.lose(ErrLost)
@@ -306,7 +310,8 @@ func (sc *stopController) forceStop() {
 	sc.enforce(sc.stuck.WhenLost)
 }
 
-// reportStuck: the work was told, has had its time, and has not returned.
+// reportStuck applies the WhileHeld policy to work that has not returned within the kill
+// timeout.
 func (sc *stopController) reportStuck() {
 	sc.kill = time.After(stuckReportInterval)
 	if !sc.on.busy() {
@@ -314,14 +319,14 @@ func (sc *stopController) reportStuck() {
 	}
 	sc.state.isStuck = true
 	if sc.state.isLost {
-		sc.enforce(PolicyReport) // the end of the session decides
+		sc.enforce(PolicyReport) // forceStop applies the WhenLost policy later
 		return
 	}
 	sc.enforce(sc.stuck.WhileHeld)
 }
 
-// reportTimeout is how long the end of the process waits for the report that
-// says why: a log that blocks must not keep the process alive.
+// reportTimeout is how long an exit waits for its reason to be written. A blocked log must not
+// keep the process alive.
 const reportTimeout = 50 * time.Millisecond
 
 func (sc *stopController) enforce(p Policy) {
@@ -347,7 +352,7 @@ func (sc *stopController) enforce(p Policy) {
 	line := run.exitMessage()
 	asynclog.Within(reportTimeout, func() {
 		var stderr sync.WaitGroup
-		if sc.stuck.stderr != nil { // not the log: whoever gave none would see the process vanish
+		if sc.stuck.stderr != nil { // without a logger the process would otherwise exit silently
 			stderr.Go(func() { fmt.Fprintln(sc.stuck.stderr, line) })
 		}
 		report()
@@ -357,7 +362,7 @@ func (sc *stopController) enforce(p Policy) {
 	sc.stuck.Exit(ExitCode)
 }
 
-// watch watches over a lease of Acquire until it is released.
+// watch runs the stopController of a lease returned by Acquire until the lease is released.
 func (l *Lease) watch(o acquireOptions) {
 	h := l.handle
 	key, token := slog.String("key", l.Key()), slog.Uint64("token", l.Token())
@@ -365,9 +370,9 @@ func (l *Lease) watch(o acquireOptions) {
 		monitor: h.monitor, lease: l, log: o.log, stuck: o.stuck.withDefaults(l.c, PolicyReport),
 		drainTimeout: o.drainTimeout, killTimeout: l.c.KillTimeout(),
 		on: stopCallbacks{
-			stopping: func(cause error) { o.log.Info("lease is to be released", key, token, slog.Any("cause", cause)) },
+			stopping: func(cause error) { o.log.Info("lease holder asked to stop", key, token, slog.Any("cause", cause)) },
 			cancelled: func(cause error) {
-				o.log.Warn("lease is over: its context has ended", key, token, slog.Any("cause", cause))
+				o.log.Warn("lease context cancelled", key, token, slog.Any("cause", cause))
 			},
 			lost: func(error) {},
 			stuck: func(s StuckRun) {

@@ -12,28 +12,26 @@ import (
 	"time"
 )
 
-// ExitCode is what the process ends with under PolicyExit: the lease was lost
-// (EX_TEMPFAIL: a supervisor may start it again).
+// ExitCode is the process's exit code under PolicyExit. It is EX_TEMPFAIL: a supervisor may
+// restart the process.
 const ExitCode = 75
 
-// Policy says what happens to work that does not return when it must.
+// Policy determines what happens to work that does not return in time.
 type Policy uint8
 
 // Policies.
 const (
-	// PolicyDefault is PolicyHold for work whose lease is kept and PolicyExit
-	// for a run whose lease is lost.
+	// PolicyDefault means PolicyHold while the lease is held, and PolicyExit for a run whose
+	// lease is lost.
 	PolicyDefault Policy = iota
-	// PolicyHold keeps the session alive and waits for the work, for ever: it
-	// starts nowhere else meanwhile. Only for work whose lease is kept.
+	// PolicyHold keeps the session alive and waits indefinitely for the work, which starts
+	// nowhere else meanwhile. It applies only while the lease is held.
 	PolicyHold
-	// PolicyExit ends the process with ExitCode: nothing else can stop a
-	// goroutine.
+	// PolicyExit exits the process with ExitCode, the only way to stop a goroutine.
 	PolicyExit
-	// PolicyReport says that the work is stuck and leaves it running. Only for
-	// work whose lease is lost. It costs the exclusion: another instance gets
-	// the key while the stuck run goes on, and only fencing tokens protect
-	// what both write to.
+	// PolicyReport reports the stuck work and leaves it running. It applies only when the
+	// lease is lost. It gives up mutual exclusion: another instance gets the key while the
+	// stuck run continues, and only fencing tokens protect the data that both write.
 	PolicyReport
 )
 
@@ -51,45 +49,44 @@ func (p Policy) String() string {
 	return fmt.Sprintf("policy_%d", uint8(p))
 }
 
-// StuckConfig says what happens to work that does not return when it must.
-// Whatever it says, stuck work is reported: in the log, by Hooks.Stuck, and to
-// the node, with the stack and the age of the run.
+// StuckConfig configures what happens to work that does not return in time. Under every
+// policy, stuck work is reported with its stack and age to the log, to Hooks.Stuck and to the
+// node.
 type StuckConfig struct {
-	// WhileHeld is for work that was told to stop while its lease is kept (a
-	// drain, a shutdown, a transfer) and has not returned within the kill
-	// timeout: PolicyHold (the default) or PolicyExit.
+	// WhileHeld applies to work that was asked to stop while its lease is held (drain,
+	// shutdown or transfer) and has not returned within the kill timeout. It is PolicyHold
+	// (the default) or PolicyExit.
 	WhileHeld Policy
-	// WhenLost is for work that has not returned when its lease may pass on
-	// (T - M after the last confirmed keep-alive was sent): PolicyExit (the
+	// WhenLost applies to work that has not returned by the time another process may get its
+	// lease: T - M after the last confirmed keep-alive was sent. It is PolicyExit (the
 	// default) or PolicyReport.
 	WhenLost Policy
-	// Exit ends the process. Defaults to os.Exit after a line on standard error
-	// that says why, or to the method Exit(code int) of a Cluster that has one: a
-	// double whose process is simulated.
+	// Exit exits the process. The default prints the reason to standard error and calls
+	// os.Exit. If the Cluster has a method Exit(code int), as a fake with a simulated process
+	// does, the default is that method.
 	Exit func(code int)
 
-	// stderr takes the line that says why the process ends; nil with an Exit
-	// of somebody's own.
+	// stderr receives the reason for the exit. It is nil unless Exit is os.Exit.
 	stderr io.Writer
 }
 
-// Validate reports every fault of s at once.
+// Validate returns all errors in s, joined.
 func (s StuckConfig) Validate() error {
 	var errs []error
 	switch s.WhileHeld {
 	case PolicyDefault, PolicyHold, PolicyExit:
 	default:
-		errs = append(errs, fmt.Errorf("Stuck.WhileHeld is %v: %v or %v would do (held work is reported under both)", s.WhileHeld, PolicyHold, PolicyExit))
+		errs = append(errs, fmt.Errorf("Stuck.WhileHeld is %v: it must be %v or %v (both report stuck work)", s.WhileHeld, PolicyHold, PolicyExit))
 	}
 	switch s.WhenLost {
 	case PolicyDefault, PolicyExit, PolicyReport:
 	default:
-		errs = append(errs, fmt.Errorf("Stuck.WhenLost is %v: %v or %v would do (a lost session can't be held)", s.WhenLost, PolicyExit, PolicyReport))
+		errs = append(errs, fmt.Errorf("Stuck.WhenLost is %v: it must be %v or %v (a lost session cannot be held)", s.WhenLost, PolicyExit, PolicyReport))
 	}
 	return errors.Join(errs...)
 }
 
-// exiter is a Cluster that stands for a process of its own.
+// exiter is implemented by a Cluster that simulates its own process.
 type exiter interface{ Exit(code int) }
 
 func (s StuckConfig) withDefaults(c Cluster, whenLost Policy) StuckConfig {
@@ -113,29 +110,29 @@ type StuckRun struct {
 	Key   string
 	Token uint64
 	Cause error         // why it must stop
-	Age   time.Duration // since it was told to
-	Stack string        // where it hangs
-	Lost  bool          // the lease is lost: somebody else may hold it now
-	// HeldUp is for how long the whole process did not run just before (it was
-	// stopped, suspended or starved): the work had no time to return. 0: it ran,
-	// or nobody knows.
+	Age   time.Duration // time since it was asked to stop
+	Stack string        // where it is blocked
+	Lost  bool          // the lease is lost; another process may hold it
+	// HeldUp is how long the whole process was stalled just before (stopped, suspended or
+	// starved), during which the work could not return. It is 0 if there was no stall or that
+	// is unknown.
 	HeldUp time.Duration
 }
 
-// stallReporter is a Cluster that knows for how long its process did not run.
+// stallReporter is implemented by a Cluster that knows how long its process was stalled.
 type stallReporter interface{ HeldUp() time.Duration }
 
-// exitMessage says why the process ends with the run in it.
+// exitMessage returns the line printed before the process exits because of r.
 func (r StuckRun) exitMessage() string {
 	before := ""
 	if r.HeldUp > 0 {
 		before = fmt.Sprintf("; the process had been stopped or starved for %v before", r.HeldUp)
 	}
-	return fmt.Sprintf("ending the process with code %d: the work of %q (token %d) did not return within %v of being told to stop (%v), and nothing else can stop it%s",
+	return fmt.Sprintf("exiting with code %d: the work of %q (token %d) did not return within %v of being asked to stop (%v), and cannot be stopped any other way%s",
 		ExitCode, r.Key, r.Token, r.Age, r.Cause, before)
 }
 
-// attrs are what the log says of it.
+// attrs returns the log attributes of r.
 func (r StuckRun) attrs() []slog.Attr {
 	all := []slog.Attr{slog.Uint64("token", r.Token), slog.Any("cause", r.Cause), slog.Duration("age", r.Age)}
 	if r.HeldUp > 0 {
@@ -144,8 +141,8 @@ func (r StuckRun) attrs() []slog.Attr {
 	return all
 }
 
-// goid is the number of the calling goroutine, as stack dumps name it; "" when
-// the runtime no longer says it. It is used to find a stack, nothing else.
+// goid returns the ID of the calling goroutine as printed in stack dumps, or "" if the dump
+// format has changed. It is used only to find a stack.
 func goid() string {
 	var buf [64]byte
 	head := buf[:runtime.Stack(buf[:], false)]
@@ -157,11 +154,11 @@ func goid() string {
 	return string(id)
 }
 
-// maxDump bounds a dump of all stacks, during which nothing else runs: about a
-// thousand goroutines, in a few milliseconds.
+// maxDump limits a dump of all stacks, which stops the world. It holds about a thousand
+// goroutines and takes a few milliseconds.
 const maxDump = 1 << 20
 
-// stackOf finds the stack of a goroutine in a dump of all.
+// stackOf extracts the stack of one goroutine from a dump of all stacks.
 func stackOf(id string) string {
 	if id == "" {
 		return "(stack unknown)"
@@ -176,7 +173,7 @@ func stackOf(id string) string {
 	return "(stack of goroutine " + id + " is not within the first MiB of all stacks)"
 }
 
-// callers formats where a handle was acquired.
+// callers formats the stack of an Acquire call.
 func callers(pcs []uintptr) string {
 	var b strings.Builder
 	b.WriteString("held by a lease of coord.Acquire, acquired at\n")

@@ -12,11 +12,11 @@ type simulatedCluster struct{ Cluster }
 
 func (simulatedCluster) Exit(int) {}
 
-// TestStuck_ExitIsReportedOnStderr: whoever gave no logger would otherwise see
-// a process vanish with code 75 and not a word.
+// Ensures that the reason for an exit is printed. Without a logger, the process would
+// otherwise exit silently with code 75.
 func TestStuck_ExitIsReportedOnStderr(t *testing.T) {
 	run := StuckRun{Key: "singleton:mailer", Token: 1099511627776, Cause: errors.New("lease lost"), Age: 1500 * time.Millisecond}
-	const want = `ending the process with code 75: the work of "singleton:mailer" (token 1099511627776) did not return within 1.5s of being told to stop (lease lost), and nothing else can stop it`
+	const want = `exiting with code 75: the work of "singleton:mailer" (token 1099511627776) did not return within 1.5s of being asked to stop (lease lost), and cannot be stopped any other way`
 	if got := run.exitMessage(); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}

@@ -13,8 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// waits returns work that says it ran and then ignores its context until hang
-// is closed.
+// hanging returns work that records its run and then ignores its context until hang is closed.
 func hanging(o *observer, who string, hang <-chan struct{}) coord.Func {
 	return func(_ context.Context, l *coord.Lease) error {
 		defer o.enter(who, l)()
@@ -49,8 +48,8 @@ func TestRunner_Revoke(t *testing.T) {
 	})
 }
 
-// Ensures that a run that ignores a revoke is made to stop before the leader
-// frees the key, however late the copy hears of the revoke.
+// Ensures that a run that ignores a revocation is stopped by force before the leader frees the
+// key, however late the replica applies the revocation.
 func TestRunner_RevokeIgnored(t *testing.T) {
 	for _, lag := range []time.Duration{0, time.Second, 3 * time.Second, 6 * time.Second, 7900 * time.Millisecond} {
 		for _, phase := range []time.Duration{0, 500 * time.Millisecond, 1999 * time.Millisecond} {
@@ -100,8 +99,8 @@ func TestRunner_RevokeIgnored(t *testing.T) {
 	}
 }
 
-// Ensures that report keeps the process and says so, and that the slot of the
-// key stays busy in it until the stuck run has returned.
+// Ensures that PolicyReport reports the run without exiting, and that no other local run uses
+// the key until the stuck one has returned.
 func TestRunner_Report(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")
@@ -235,8 +234,8 @@ func TestRunner_Prepare(t *testing.T) {
 	})
 }
 
-// Ensures that a Prepare that fails while waiting is made again under the
-// grant, that failing there counts as a failed run, and that it is contained.
+// Ensures that a Prepare that fails while waiting is called again under the grant, that a
+// failure there counts as a failed run, and that it is contained.
 func TestRunner_PrepareFails(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
@@ -267,7 +266,8 @@ func TestRunner_PrepareFails(t *testing.T) {
 	})
 }
 
-// Ensures that work begins only on trust: where little is left, after a proof.
+// Ensures that work starts only under a valid session, after a new keep-alive if little
+// validity is left.
 func TestRunner_NoWorkWithoutValidSession(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a, b := w.Join("a"), w.Join("b")
@@ -277,7 +277,7 @@ func TestRunner_NoWorkWithoutValidSession(t *testing.T) {
 		synctest.Wait()
 		confirmed := time.Now()
 		a.FaultKeepAlives(func() coordtest.Fault { return coordtest.Refuse })
-		a.Fault(func(op coordtest.Op) coordtest.Fault { // opening a session is a proof, too
+		a.Fault(func(op coordtest.Op) coordtest.Fault { // opening a session counts as a keep-alive
 			if _, ok := op.(*fsm.OpenSession); ok {
 				return coordtest.Drop
 			}
@@ -289,7 +289,7 @@ func TestRunner_NoWorkWithoutValidSession(t *testing.T) {
 		equal(t, holder(w, "k"), "a:1:coordtest", "holder")
 		equal(t, len(o.of("k")), 0, "runs on old trust")
 		equal(t, ra.r.Status().State, coord.StateStarting, "state")
-		time.Sleep(20 * time.Second) // the session is lost before any proof
+		time.Sleep(20 * time.Second) // the session is lost before a keep-alive is confirmed
 		equal(t, len(o.of("k")), 0, "runs")
 		equal(t, holder(w, "k"), "", "holder")
 		a.FaultKeepAlives(nil)
@@ -303,7 +303,7 @@ func TestRunner_NoWorkWithoutValidSession(t *testing.T) {
 	})
 }
 
-// Ensures that ten failing instances and one that works end with the one.
+// Ensures that the lease ends up with the one working instance among ten failing ones.
 func TestRunner_FailuresYield(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		var all []*background
@@ -329,7 +329,7 @@ func TestRunner_FailuresYield(t *testing.T) {
 	})
 }
 
-// Ensures that a stop before the function was entered calls the run off.
+// Ensures that a stop before the function is called aborts the run.
 func TestRunner_StopWhileStarting(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")

@@ -78,8 +78,8 @@ func twoLeave(t *testing.T, w *coordtest.World) {
 	m.watch.check(t)
 }
 
-// burstsOfChanges has members come and go faster than those who are told of it
-// can take it in: the loop that plans goes on, and there is one of them.
+// burstsOfChanges has members join and leave faster than watchers can keep up. Exactly one
+// planner loop must keep running.
 func burstsOfChanges(t *testing.T, w *coordtest.World) {
 	slow := func(c *coord.CoordinatorConfig) {
 		c.Hooks = func(coord.Workload) coord.Hooks {
@@ -158,8 +158,8 @@ func burstsOfChanges(t *testing.T, w *coordtest.World) {
 	m.watch.check(t)
 }
 
-// noOrphans kills the planner at every moment of taking over from another that
-// died: whatever was planned or not, nothing stays without an owner.
+// noOrphans kills the planner at each moment of its takeover from a dead one. No workload may
+// stay without an owner.
 func noOrphans(t *testing.T, w *coordtest.World) {
 	m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(12)})
 	var members []*member
@@ -173,7 +173,7 @@ func noOrphans(t *testing.T, w *coordtest.World) {
 	}
 	time.Sleep(7 * time.Second)
 	equal(t, m.watch.count(), "i4 6, i5 6", "runs")
-	// Nor does one that a partition, a late answer or a lost release left behind.
+	// The same holds after a partition, a late response or a lost release.
 	members[4].Cut()
 	time.Sleep(6 * time.Second)
 	synctest.Wait()

@@ -18,9 +18,9 @@ import (
 	"github.com/miwnode/miwnode/internal/soak"
 )
 
-// bench is the timing of the scenarios: work is told to stop 4 s after the last
-// confirmed keep-alive was sent and made to at 5 s; the key passes on at 6 s,
-// or 7 s with a lock delay of one second.
+// bench is the timing of the scenarios. Work is cancelled 4 s after the last confirmed
+// keep-alive was sent and stopped by force at 5 s. The key passes on at 6 s, or at 7 s with a
+// lock delay of one second.
 var bench = coordtest.Timing{
 	TTL: 6 * time.Second, Renew: time.Second, Margin: time.Second, StopBudget: time.Second,
 	DrainTimeout: 10 * time.Second, KillTimeout: 5 * time.Second,
@@ -217,7 +217,7 @@ func failingRenewals(t *testing.T, w *coordtest.World) {
 			fates = []coordtest.Fault{coordtest.Refuse}
 		case 1: // after it
 			fates = []coordtest.Fault{coordtest.DoubtDone}
-		case 2: // no answer
+		case 2: // no response
 			fates = []coordtest.Fault{coordtest.Drop, coordtest.LoseReply}
 		case 3: // a malformed one, of whatever happened
 			fates = []coordtest.Fault{coordtest.Doubt, coordtest.DoubtDone}
@@ -422,7 +422,7 @@ func afterSleep(t *testing.T, w *coordtest.World) {
 	equal(t, l.Valid(), true, "valid once confirmed")
 	equal(t, l.Release(t.Context()), nil, "release")
 
-	// A run does not begin on trust from before the sleep.
+	// A run must not start on validity from before the suspend.
 	var began time.Time
 	a.Doubt()
 	a.FaultKeepAlives(func() coordtest.Fault { return coordtest.Refuse })

@@ -7,30 +7,30 @@ import (
 	"time"
 )
 
-// Timings are the five durations by which services of this kind have always
-// been set, and the three that the size rule needs beside them. They describe
-// one session: [Timings.SessionTTL], [Timings.KeepAliveInterval] and
-// [Timings.RestartDelay] say what a node is to be given.
+// Timings holds the five conventional lease and heartbeat durations, and three more that are
+// needed to validate them. Together they describe one session: [Timings.SessionTTL],
+// [Timings.KeepAliveInterval] and [Timings.RestartDelay] return the values to configure.
 //
-// The first five have no default and must be positive; the rest may be zero.
+// The first five fields have no default and must be positive. The others may be zero.
 type Timings struct {
-	// LeaseTTL is the longest a lease outlives the last sign of its holder.
+	// LeaseTTL is the maximum time that a lease lasts after its last renewal.
 	LeaseTTL time.Duration
-	// RenewInterval is the time between two renewals of a lease, and what a
-	// run that returned nil waits before it is run again.
+	// RenewInterval is the time between two renewals of a lease. It is also the delay before a
+	// run that returned nil is restarted.
 	RenewInterval time.Duration
-	// HeartbeatTTL is the longest an instance outlives its last sign.
+	// HeartbeatTTL is the maximum time that an instance counts as live after its last
+	// heartbeat.
 	HeartbeatTTL time.Duration
-	// HeartbeatInterval is the time between two signs of an instance.
+	// HeartbeatInterval is the time between two heartbeats of an instance.
 	HeartbeatInterval time.Duration
-	// DrainTimeout bounds how long a run may go on once its instance drains.
+	// DrainTimeout is how long a run may continue after its instance starts draining.
 	DrainTimeout time.Duration
 
 	// Margin allows for clocks that run at different rates. Defaults to 1 s
 	// or a tenth of the session's TTL, whichever is more.
 	Margin time.Duration
-	// StopBudget is the time between telling work to stop and making it.
-	// Defaults to 1 s.
+	// StopBudget is the time between cancelling work and stopping it by force. Defaults to 1
+	// s.
 	StopBudget time.Duration
 	// Election is raft's election timeout. Defaults to 500 ms.
 	Election time.Duration
@@ -46,7 +46,7 @@ const (
 	DefaultElection   = 500 * time.Millisecond
 )
 
-// DefaultTimings is what a node uses when it is told nothing.
+// DefaultTimings returns the timings that a node uses by default.
 func DefaultTimings() Timings {
 	return Timings{
 		LeaseTTL: 10 * time.Second, RenewInterval: 2 * time.Second,
@@ -56,16 +56,16 @@ func DefaultTimings() Timings {
 	}
 }
 
-// SessionTTL is the TTL of the one session that carries leases and instance.
+// SessionTTL returns the TTL of the single session that backs the instance and its leases.
 func (t Timings) SessionTTL() time.Duration { return min(t.LeaseTTL, t.HeartbeatTTL) }
 
-// KeepAliveInterval is the time between two keep-alives of that session.
+// KeepAliveInterval returns the time between two keep-alives of that session.
 func (t Timings) KeepAliveInterval() time.Duration { return min(t.RenewInterval, t.HeartbeatInterval) }
 
-// RestartDelay is what a run that returned nil waits before it runs again.
+// RestartDelay returns the delay before a run that returned nil is restarted.
 func (t Timings) RestartDelay() time.Duration { return t.RenewInterval }
 
-// WithDefaults sets those of the last three fields that are zero.
+// WithDefaults returns t with defaults for Margin, StopBudget and Election if they are zero.
 func (t Timings) WithDefaults() Timings {
 	t.Margin = cmp.Or(t.Margin, max(DefaultMargin, t.SessionTTL()/10))
 	t.StopBudget = cmp.Or(t.StopBudget, DefaultStopBudget)
@@ -73,26 +73,24 @@ func (t Timings) WithDefaults() Timings {
 	return t
 }
 
-// TimingError is one fault of Timings: which field, what it is, and a value of
-// that field that would do.
+// TimingError describes an invalid field of [Timings] and suggests a valid value.
 type TimingError struct {
 	Field  string
 	Value  time.Duration
 	Why    string
-	Remedy time.Duration // a value of Field that would do
-	Other  string        // another way out, "" when there is none
+	Remedy time.Duration // a suggested value for Field
+	Other  string        // an alternative fix, or ""
 }
 
 func (e *TimingError) Error() string {
-	s := fmt.Sprintf("%s is %v: %s; %v would do", e.Field, e.Value, e.Why, e.Remedy)
+	s := fmt.Sprintf("%s is %v: %s; try %v", e.Field, e.Value, e.Why, e.Remedy)
 	if e.Other != "" {
 		s += ", or " + e.Other
 	}
 	return s
 }
 
-// Validate reports every fault at once (errors.Join of *TimingError), each
-// with the field, its value and one that would do.
+// Validate returns all errors in t as an errors.Join of *TimingError.
 func (t Timings) Validate() error {
 	t = t.WithDefaults()
 	var errs []error
@@ -116,11 +114,11 @@ func (t Timings) Validate() error {
 		{"Election", t.Election, normal.Election, true},
 	} {
 		if f.value <= 0 {
-			bad(f.name, f.value, f.remedy, "", "it must be more than zero")
+			bad(f.name, f.value, f.remedy, "", "it must be positive")
 		}
 	}
 	if len(errs) > 0 {
-		return errors.Join(errs...) // the relations below mean nothing yet
+		return errors.Join(errs...) // the checks below assume positive values
 	}
 
 	if t.RenewInterval >= t.LeaseTTL {
@@ -141,9 +139,9 @@ func (t Timings) Validate() error {
 	}
 	switch {
 	case ttl < MinSessionTTL:
-		bad(ttlField, ttl, normal.LeaseTTL, "", "the session's TTL must lie between %v and %v", MinSessionTTL, MaxSessionTTL)
+		bad(ttlField, ttl, normal.LeaseTTL, "", "the session's TTL must be between %v and %v", MinSessionTTL, MaxSessionTTL)
 	case ttl > MaxSessionTTL:
-		bad(ttlField, ttl, MaxSessionTTL, "", "the session's TTL must lie between %v and %v", MinSessionTTL, MaxSessionTTL)
+		bad(ttlField, ttl, MaxSessionTTL, "", "the session's TTL must be between %v and %v", MinSessionTTL, MaxSessionTTL)
 	}
 	if least := (ttl + 9) / 10; t.Margin < least {
 		bad("Margin", t.Margin, least, "", "it must be at least a tenth of the session's TTL (%v)", ttl)
@@ -152,8 +150,8 @@ func (t Timings) Validate() error {
 	return errors.Join(errs...)
 }
 
-// checkSize holds the size rule TTL > renew + margin + stop budget + 2*election:
-// after one lost keep-alive and one election there must still be trust left.
+// checkSize enforces TTL > renew + margin + stop budget + 2*election, so that a session is
+// still valid after one lost keep-alive and one election.
 func (t Timings) checkSize(ttlField string, ttl time.Duration, renewField string, renew time.Duration) []error {
 	fixed := t.Margin + t.StopBudget + 2*t.Election
 	if ttl > renew+fixed {
@@ -162,9 +160,9 @@ func (t Timings) checkSize(ttlField string, ttl time.Duration, renewField string
 	fault := &TimingError{Why: fmt.Sprintf(
 		"the session's TTL (%v) must exceed the keep-alive interval (%v) + Margin (%v) + StopBudget (%v) + 2*Election (%v) = %v",
 		ttl, renew, t.Margin, t.StopBudget, 2*t.Election, renew+fixed)}
-	lower := ttl - fixed                                            // what the interval must stay below
-	longer := roundUp(renew + fixed)                                // a TTL that would do with this margin
-	both := roundUp((renew + t.StopBudget + 2*t.Election) / 9 * 10) // one that would do with a tenth as margin
+	lower := ttl - fixed                                            // upper limit of the interval
+	longer := roundUp(renew + fixed)                                // a valid TTL with this margin
+	both := roundUp((renew + t.StopBudget + 2*t.Election) / 9 * 10) // a valid TTL with a tenth of it as margin
 	withMargin := fmt.Sprintf("%s %v with Margin %v", ttlField, both, both/10)
 	switch {
 	case longer <= MaxSessionTTL && t.Margin >= longer/10:
@@ -180,7 +178,7 @@ func (t Timings) checkSize(ttlField string, ttl time.Duration, renewField string
 	case both <= MaxSessionTTL:
 		fault.Field, fault.Value, fault.Remedy = ttlField, ttl, both
 		fault.Why += fmt.Sprintf(" (and Margin must then be %v)", both/10)
-	default: // no TTL would do: the largest of what is kept back must shrink
+	default: // no TTL is large enough: the largest term must shrink
 		fault.Field, fault.Value, fault.Remedy = renewField, renew, DefaultTimings().RenewInterval
 		if most := max(renew, t.StopBudget, 2*t.Election); most == t.StopBudget {
 			fault.Field, fault.Value, fault.Remedy = "StopBudget", t.StopBudget, DefaultStopBudget
@@ -191,7 +189,7 @@ func (t Timings) checkSize(ttlField string, ttl time.Duration, renewField string
 	return []error{fault}
 }
 
-// roundUp returns the next tenth of a second that is strictly more than d.
+// roundUp returns the smallest multiple of 100 ms that is greater than d.
 func roundUp(d time.Duration) time.Duration {
 	const step = 100 * time.Millisecond
 	return d/step*step + step

@@ -11,7 +11,7 @@ import (
 
 const ms = time.Millisecond
 
-// Ensures that what the other system's users have set up keeps its meaning.
+// Ensures that common combinations of timings are valid.
 func TestTimings_Valid(t *testing.T) {
 	for _, ts := range []coord.Timings{
 		coord.DefaultTimings(),
@@ -38,27 +38,27 @@ func TestTimings_Errors(t *testing.T) {
 	}{
 		{
 			"TTL too short", func(ts *coord.Timings) { ts.LeaseTTL = 1900 * ms },
-			"RenewInterval is 2s: it must be less than LeaseTTL (1.9s); 380ms would do\n" +
-				"LeaseTTL is 1.9s: the session's TTL must lie between 2s and 1m0s; 10s would do\n" +
-				"LeaseTTL is 1.9s: the session's TTL (1.9s) must exceed the keep-alive interval (2s) + Margin (1s) + StopBudget (1s) + 2*Election (1s) = 5s; 5.1s would do",
+			"RenewInterval is 2s: it must be less than LeaseTTL (1.9s); try 380ms\n" +
+				"LeaseTTL is 1.9s: the session's TTL must be between 2s and 1m0s; try 10s\n" +
+				"LeaseTTL is 1.9s: the session's TTL (1.9s) must exceed the keep-alive interval (2s) + Margin (1s) + StopBudget (1s) + 2*Election (1s) = 5s; try 5.1s",
 		},
 		{
 			"TTL too long", func(ts *coord.Timings) {
 				ts.LeaseTTL, ts.HeartbeatTTL, ts.Margin = 70*time.Second, 61*time.Second, 7*time.Second
 			},
-			"HeartbeatTTL is 1m1s: the session's TTL must lie between 2s and 1m0s; 1m0s would do",
+			"HeartbeatTTL is 1m1s: the session's TTL must be between 2s and 1m0s; try 1m0s",
 		},
 		{
 			"margin", func(ts *coord.Timings) { ts.Margin = 999 * ms },
-			"Margin is 999ms: it must be at least a tenth of the session's TTL (10s); 1s would do",
+			"Margin is 999ms: it must be at least a tenth of the session's TTL (10s); try 1s",
 		},
 		{
 			"margin negative", func(ts *coord.Timings) { ts.Margin = -1 },
-			"Margin is -1ns: it must be more than zero; 1s would do",
+			"Margin is -1ns: it must be positive; try 1s",
 		},
 		{
 			"size", func(ts *coord.Timings) { ts.HeartbeatTTL = 5 * time.Second },
-			"HeartbeatTTL is 5s: the session's TTL (5s) must exceed the keep-alive interval (2s) + Margin (1s) + StopBudget (1s) + 2*Election (1s) = 5s; 5.1s would do, or RenewInterval below 2s",
+			"HeartbeatTTL is 5s: the session's TTL (5s) must exceed the keep-alive interval (2s) + Margin (1s) + StopBudget (1s) + 2*Election (1s) = 5s; try 5.1s, or RenewInterval below 2s",
 		},
 	} {
 		ts := base
@@ -80,8 +80,7 @@ func TestTimings_Mapping(t *testing.T) {
 	equal(t, ts.WithDefaults().Margin, 1500*ms, "margin")
 }
 
-// Ensures that doing what the faults say, over and over, ends in settings that
-// pass: no remedy is itself refused for good.
+// Ensures that applying the suggested values repeatedly leads to valid timings.
 func TestTimings_RemediesConverge(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	pick := func(most time.Duration) time.Duration {

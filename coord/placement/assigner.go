@@ -12,73 +12,71 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// None is the index of no instance: nobody has it, nothing is wished.
+// None is the instance index that means no instance.
 const None = -1
 
-// Assigner decides which instance runs which workload of a group. It must be a
-// pure function of the Problem: the planner may move to another node at any
-// time, and every plan is made from scratch. [Sticky], [Balanced] and [Primary]
-// are the built-in ones; [AssignerFunc] makes one of a function.
+// Assigner decides which instance runs which workload of a group. It must be a pure function
+// of the Problem, because the planner can move to another node at any time and every plan is
+// computed from scratch. [Sticky], [Balanced] and [Primary] are built in; [AssignerFunc]
+// adapts a function.
 type Assigner interface {
 	Assign(p Problem) Assignment
 }
 
-// AssignerFunc is a function as an Assigner.
+// AssignerFunc adapts a function to [Assigner].
 type AssignerFunc func(p Problem) Assignment
 
 // Assign calls f.
 func (f AssignerFunc) Assign(p Problem) Assignment { return f(p) }
 
-// Assignment names, for each of Problem.Workloads, the index of its owner in
-// Problem.Instances. None is right only where no instance can run it.
+// Assignment holds, for each of Problem.Workloads, the index of its owner in
+// Problem.Instances. None is valid only if no instance can run the workload.
 type Assignment []int
 
-// Problem is what an Assigner is asked. Workloads and instances come in no
-// particular order; [Problem.KeyOrder] and [Problem.JoinOrder] give one.
+// Problem is the input of an [Assigner]. Workloads and instances are unordered; use
+// [Problem.KeyOrder] and [Problem.JoinOrder] for a stable order.
 //
-// Paused workloads, and those that wait for the instance they are pinned to,
-// are no part of it.
+// It omits workloads that must not be assigned now, such as paused ones.
 type Problem struct {
 	Workloads []WorkloadInfo
 	Instances []InstanceInfo
 
-	// Can reports whether the instance declared the workload. nil: all can run
-	// all. It is called up to once for each pair, so it should be cheap.
+	// Can reports whether the instance declared the workload. If Can is nil, every instance
+	// can run every workload. It may be called for every pair, so it should be cheap.
 	Can func(instance, workload int) bool
 
-	// Current, Pinned and Avoid name an instance for each workload, or None.
-	// nil is None for all.
-	Current []int // who has it, or is to get it by an earlier plan
-	Pinned  []int // who shall have it
-	Avoid   []int // where it failed last
+	// Current, Pinned and Avoid hold an instance index, or None, for each workload. A nil
+	// slice means None for all.
+	Current []int // the owner, or the successor named by an earlier plan
+	Pinned  []int // the instance it is pinned to
+	Avoid   []int // the instance on which it last failed
 }
 
-// WorkloadInfo is a workload of a Problem.
+// WorkloadInfo describes a workload of a [Problem].
 type WorkloadInfo struct {
 	Key    string
-	Weight float64 // how much work it is, compared to others; 0 means 1
+	Weight float64 // load relative to other workloads; 0 means 1
 	Labels map[string]string
-	// MovedRevision is the revision at which it was granted to its owner or, if
-	// it has none, lost the last one. 0 means that it never had an owner.
+	// MovedRevision is the revision at which the workload was granted to its owner or, if it
+	// has none, lost the last one. 0 means that it never had an owner.
 	MovedRevision uint64
 }
 
-// InstanceInfo is an instance of a Problem. Those that are not live are no part
-// of it.
+// InstanceInfo describes an instance of a [Problem]. Only live instances are included.
 type InstanceInfo struct {
 	ID             string
-	JoinedRevision uint64 // of the entry of the log by which it joined
-	Position       uint32 // within that entry
+	JoinedRevision uint64 // revision of the log entry in which it joined
+	Position       uint32 // position within that entry
 	Zone           string
 	Labels         map[string]string
-	Capacity       float64 // the sum of weights that it takes; 0 means no bound
-	Eligible       bool    // takes what it does not have: neither cordoned nor draining
-	Draining       bool    // must give away what it has; never eligible
+	Capacity       float64 // maximum sum of weights; 0 means unlimited
+	Eligible       bool    // accepts new workloads: neither cordoned nor draining
+	Draining       bool    // must give up its workloads; never eligible
 }
 
-// Takes reports whether the workload may be given to the instance or left
-// there: the instance declared it, does not drain, and is not cordoned or has it
-// already.
+// Takes reports whether the workload may be assigned to the instance. The instance must have
+// declared it and must not be draining. A cordoned instance takes only the workloads it
+// already has.
 func (p *Problem) Takes(instance, workload int) bool {
 	in := &p.Instances[instance]
 	if in.Draining || !in.Eligible && !p.has(instance, workload) {
@@ -92,7 +90,7 @@ func (p *Problem) has(instance, workload int) bool {
 	return c != None && p.Instances[c].ID == p.Instances[instance].ID
 }
 
-// at reads one of Current, Pinned and Avoid. What makes no sense is None.
+// at returns an element of Current, Pinned or Avoid. A missing or out-of-range index is None.
 func (p *Problem) at(indexes []int, workload int) int {
 	if workload >= len(indexes) || indexes[workload] < 0 || indexes[workload] >= len(p.Instances) {
 		return None
@@ -100,8 +98,8 @@ func (p *Problem) at(indexes []int, workload int) int {
 	return indexes[workload]
 }
 
-// pin is the instance that the workload is pinned to, None where that one can't
-// have it: a pin is no way round a cordon or a drain.
+// pin returns the instance that the workload is pinned to, or None if that instance cannot
+// take it: a pin does not override a cordon or a drain.
 func (p *Problem) pin(workload int) int {
 	if i := p.at(p.Pinned, workload); i != None && p.Takes(i, workload) {
 		return i
@@ -113,9 +111,8 @@ func (p *Problem) weight(workload int) float64 {
 	return loads.Weight(p.Workloads[workload].Weight)
 }
 
-// JoinOrder returns the indexes of the instances, the one that joined first
-// first; ties are broken by ID, byte by byte. An ID that comes twice counts
-// once, as what joined first.
+// JoinOrder returns the indexes of the instances, earliest joiner first. Ties are broken by
+// comparing IDs bytewise. Of instances with the same ID, only the earliest is included.
 func (p *Problem) JoinOrder() []int {
 	order := make([]int, len(p.Instances))
 	for i := range order {
@@ -133,7 +130,7 @@ func (p *Problem) JoinOrder() []int {
 	})
 }
 
-// KeyOrder returns the indexes of the workloads by key, byte by byte.
+// KeyOrder returns the indexes of the workloads, sorted bytewise by key.
 func (p *Problem) KeyOrder() []int {
 	order := make([]int, len(p.Workloads))
 	for i := range order {
@@ -146,8 +143,7 @@ func (p *Problem) KeyOrder() []int {
 	return order
 }
 
-// Validate reports the first fault of the problem itself, as
-// fsm.ErrInvalidArgument.
+// Validate returns the first error in p. The error matches fsm.ErrInvalidArgument.
 func (p *Problem) Validate() error {
 	bad := func(format string, args ...any) error { return fsm.Errorf(fsm.CodeInvalidArgument, format, args...) }
 	keys := make(map[string]bool, len(p.Workloads))
@@ -157,9 +153,9 @@ func (p *Problem) Validate() error {
 		case strings.TrimSpace(in.Key) == "":
 			return bad("workload %d has a blank key", w)
 		case keys[in.Key]:
-			return bad("workload %q is there twice", in.Key)
+			return bad("workload %q is listed twice", in.Key)
 		case math.IsNaN(in.Weight) || math.IsInf(in.Weight, 0) || in.Weight < 0:
-			return bad("weight of workload %q is %v: it must be more than zero (zero means 1)", in.Key, in.Weight)
+			return bad("weight of workload %q is %v: it must be positive and finite, or 0 for the default of 1", in.Key, in.Weight)
 		}
 		keys[in.Key] = true
 	}
@@ -169,7 +165,7 @@ func (p *Problem) Validate() error {
 		case strings.TrimSpace(in.ID) == "":
 			return bad("instance %d has a blank ID", i)
 		case math.IsNaN(in.Capacity) || math.IsInf(in.Capacity, 0) || in.Capacity < 0:
-			return bad("capacity of instance %q is %v: it must be more than zero (zero means no bound)", in.ID, in.Capacity)
+			return bad("capacity of instance %q is %v: it must be positive and finite, or 0 for unlimited", in.ID, in.Capacity)
 		}
 	}
 	for _, indexes := range []struct {
@@ -188,14 +184,14 @@ func (p *Problem) Validate() error {
 	return nil
 }
 
-// AssignError is what [Place] found wrong with the answer of an Assigner.
+// AssignError is returned by [Place] when an Assigner panics or returns an invalid result.
 type AssignError struct {
-	Assigner string // its name, or its type
-	Workload string // the first that is concerned, "" when it is none
-	Instance string // likewise
+	Assigner string // the result of AssignerName
+	Workload string // the first affected workload, or ""
+	Instance string // the instance involved, or ""
 	Why      string
-	More     int   // how many further workloads are wrong
-	Err      error // the *PanicError, when it panicked
+	More     int   // number of further invalid assignments
+	Err      error // the *PanicError, if the Assigner panicked
 }
 
 func (e *AssignError) Error() string {
@@ -209,10 +205,9 @@ func (e *AssignError) Error() string {
 // Unwrap returns the *PanicError of an Assigner that panicked.
 func (e *AssignError) Unwrap() error { return e.Err }
 
-// Place asks the Assigner, nil being [Sticky], and believes nothing: it returns
-// an assignment that may be carried out, or an *AssignError that says why not.
-// A panic is such an error. Pins are put right without a word, so that an
-// Assigner need not know of them.
+// Place calls a, or [Sticky] if a is nil, and validates the result. It returns an assignment
+// that can be carried out, or an *AssignError if the result is invalid or a panics. Place
+// silently applies pins to the result, so an Assigner can ignore them.
 func Place(a Assigner, p Problem) (Assignment, error) {
 	if a == nil {
 		a = Sticky{}
@@ -220,8 +215,8 @@ func Place(a Assigner, p Problem) (Assignment, error) {
 	if err := p.Validate(); err != nil {
 		return nil, err
 	}
-	// The answer is read by index, so the Assigner gets slices of its own: one
-	// that sorts them must not shift everybody's work.
+	// The result is read by index, so the Assigner gets copies of the slices. Otherwise an
+	// Assigner that sorts them would reassign all the work.
 	given := p
 	given.Workloads, given.Instances = slices.Clone(p.Workloads), slices.Clone(p.Instances)
 	given.Current, given.Pinned, given.Avoid = slices.Clone(p.Current), slices.Clone(p.Pinned), slices.Clone(p.Avoid)
@@ -270,7 +265,8 @@ func callAssigner(a Assigner, p Problem) (result Assignment, err error) {
 	return a.Assign(p), nil
 }
 
-// checkOwner says why the instance of that index can't be the owner, "" when it can.
+// checkOwner returns why instance i cannot own the workload, or "" if it can. The planner
+// stores the text of an AssignError in the replicated state; keep it.
 func (p *Problem) checkOwner(workload, i int) (instance, why string) {
 	key := p.Workloads[workload].Key
 	if i == None {
@@ -296,11 +292,12 @@ func (p *Problem) checkOwner(workload, i int) (instance, why string) {
 	return "", ""
 }
 
-// AssignerName is the name by which settings of groups know the Assigner:
-// sticky, balanced or primary, and the type of any other.
+// AssignerName returns the name of a. For the built-in assigners this is the name used in
+// group settings: sticky, balanced or primary. For any other it is the result of its String
+// method or, if there is none, the name of its type.
 func AssignerName(a Assigner) string {
 	if s, ok := a.(fmt.Stringer); ok {
-		return fmt.Sprint(s) // contains a panic of String
+		return fmt.Sprint(s) // Sprint recovers from a panic in String
 	}
 	switch a.(type) {
 	case AssignerFunc, *AssignerFunc:
@@ -309,7 +306,7 @@ func AssignerName(a Assigner) string {
 	return strings.TrimPrefix(fmt.Sprintf("%T", a), "*")
 }
 
-// AssignerOf returns the built-in Assigner of that name; "" is [Sticky].
+// AssignerOf returns the built-in Assigner with the given name; "" means [Sticky].
 func AssignerOf(name string) (Assigner, error) {
 	switch name {
 	case "", "sticky":

@@ -15,7 +15,7 @@ type named struct{ placement.AssignerFunc }
 
 func (named) String() string { return "mine" }
 
-// Ensures that no wrong answer passes, and that each is told for what it is.
+// Ensures that every invalid result is rejected with the right reason.
 func TestPlace_InvalidResults(t *testing.T) {
 	p := placement.Problem{
 		Workloads: workloads("a", "b", "c"),
@@ -86,12 +86,12 @@ func TestPlace_InvalidProblem(t *testing.T) {
 		p    placement.Problem
 	}{
 		{"workload 1 has a blank key", placement.Problem{Workloads: workloads("a", " ")}},
-		{`workload "a" is there twice`, placement.Problem{Workloads: workloads("a", "b", "a")}},
-		{`weight of workload "a" is NaN: it must be more than zero (zero means 1)`, placement.Problem{Workloads: []placement.WorkloadInfo{{Key: "a", Weight: math.NaN()}}}},
-		{`weight of workload "a" is -1: it must be more than zero (zero means 1)`, placement.Problem{Workloads: []placement.WorkloadInfo{{Key: "a", Weight: -1}}}},
-		{`weight of workload "a" is +Inf: it must be more than zero (zero means 1)`, placement.Problem{Workloads: []placement.WorkloadInfo{{Key: "a", Weight: math.Inf(1)}}}},
+		{`workload "a" is listed twice`, placement.Problem{Workloads: workloads("a", "b", "a")}},
+		{`weight of workload "a" is NaN: it must be positive and finite, or 0 for the default of 1`, placement.Problem{Workloads: []placement.WorkloadInfo{{Key: "a", Weight: math.NaN()}}}},
+		{`weight of workload "a" is -1: it must be positive and finite, or 0 for the default of 1`, placement.Problem{Workloads: []placement.WorkloadInfo{{Key: "a", Weight: -1}}}},
+		{`weight of workload "a" is +Inf: it must be positive and finite, or 0 for the default of 1`, placement.Problem{Workloads: []placement.WorkloadInfo{{Key: "a", Weight: math.Inf(1)}}}},
 		{"instance 0 has a blank ID", placement.Problem{Instances: make([]placement.InstanceInfo, 1)}},
-		{`capacity of instance "i" is -2: it must be more than zero (zero means no bound)`, placement.Problem{Instances: []placement.InstanceInfo{{ID: "i", Capacity: -2}}}},
+		{`capacity of instance "i" is -2: it must be positive and finite, or 0 for unlimited`, placement.Problem{Instances: []placement.InstanceInfo{{ID: "i", Capacity: -2}}}},
 		{"Pinned has 1 entries for 2 workloads", placement.Problem{Workloads: workloads("a", "b"), Pinned: []int{-1}}},
 		{`Current names instance 1 of 1 for workload "b"`, placement.Problem{Workloads: workloads("a", "b"), Instances: fleet(1), Current: []int{0, 1}}},
 		{`Avoid names instance -2 of 1 for workload "a"`, placement.Problem{Workloads: workloads("a"), Instances: fleet(1), Avoid: []int{-2}}},
@@ -119,8 +119,7 @@ func TestAssignerOf(t *testing.T) {
 	equal(t, placement.AssignerName(placement.AssignerFunc(nil)), "coord.AssignerFunc", "name of a function")
 }
 
-// What the seed's formula does not say: instances that can't have what their
-// slice names.
+// Ensures that Balanced reassigns workloads that an instance cannot take from its slice.
 func TestBalanced_Subsets(t *testing.T) {
 	three := fleet(3)
 	p := placement.Problem{Workloads: workloads("a", "b", "c", "d", "e", "f"), Instances: three, Can: func(i, w int) bool { return i > 0 || w == 0 }}

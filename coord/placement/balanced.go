@@ -1,18 +1,15 @@
 package placement
 
-// Balanced cuts the workloads, ordered by key, into one contiguous slice for
-// each instance, ordered by when it joined. Slices differ by at most one; those
-// who joined first have the larger ones, and with fewer workloads than instances
-// those who joined last have none.
+// Balanced sorts the workloads by key and gives each instance, in join order, one contiguous
+// slice of them. Slice sizes differ by at most one, and earlier instances get the larger
+// slices. If there are fewer workloads than instances, the latest instances get none.
 //
-// It looks at nothing but order: not at who has what, nor at weights,
-// capacities, zones or failures. So any change of members shifts about half of
-// all workloads; [Sticky] moves the fewest.
+// Balanced ignores current owners, weights, capacities, zones and failures, so a membership
+// change moves about half of all workloads. [Sticky] moves the fewest.
 //
-// The formula holds to the letter where all instances declared all workloads.
-// Where an instance can't have a workload of its slice (it did not declare it,
-// or is cordoned and does not have it), the one with the fewest workloads that
-// can have it gets it. A draining instance has no slice. Pins win.
+// The slices are exact if every instance declared every workload. If an instance cannot take a
+// workload of its slice (see [Problem.Takes]), the workload goes to the instance with the
+// fewest workloads that can. A draining instance has no slice. Pins take precedence.
 type Balanced struct{}
 
 // String returns "balanced".
@@ -62,7 +59,7 @@ func (Balanced) Assign(p Problem) Assignment {
 	return result
 }
 
-// active returns the instances that do not drain, in join order.
+// active returns the instances that are not draining, in join order.
 func (p *Problem) active() []int {
 	order := p.JoinOrder()
 	active := order[:0]

@@ -9,9 +9,9 @@ import (
 	"github.com/miwnode/miwnode/internal/soak"
 )
 
-// large is 10,000 workloads on 200 instances that share them evenly, and one
-// more instance. Kinds: plain; catalogs, where who can run what is asked, and
-// half of the instances lack a tenth of the workloads; weights.
+// large returns 10,000 workloads spread evenly over 200 instances, plus one empty instance.
+// The kinds are plain, weights, and catalogs, in which half of the instances lack a tenth of
+// the workloads.
 func large(t testing.TB, kind string) placement.Problem {
 	p := placement.Problem{Workloads: numbered(10_000), Instances: fleet(200)}
 	for i := range p.Instances {

@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/coord/placement"
 )
 
-// workloads are those of the keys.
+// workloads returns workloads with the given keys.
 func workloads(keys ...string) (all []placement.WorkloadInfo) {
 	for _, k := range keys {
 		all = append(all, placement.WorkloadInfo{Key: k})
@@ -40,7 +40,7 @@ func fleet(n int) (all []placement.InstanceInfo) {
 	return all
 }
 
-// must asks an assigner by way of all checks.
+// must calls Place and fails the test on an error.
 func must(t testing.TB, a placement.Assigner, p placement.Problem) placement.Assignment {
 	t.Helper()
 	answer, err := placement.Place(a, p)
@@ -50,7 +50,7 @@ func must(t testing.TB, a placement.Assigner, p placement.Problem) placement.Ass
 	return answer
 }
 
-// keysOf is what the instance got, by key; "" when it is not there.
+// keysOf returns the sorted keys assigned to an instance, or "" if it is absent.
 func keysOf(p placement.Problem, a placement.Assignment, id string) string {
 	var keys []string
 	for w, i := range a {
@@ -62,8 +62,8 @@ func keysOf(p placement.Problem, a placement.Assignment, id string) string {
 	return strings.Join(keys, " ")
 }
 
-// placed reads an assignment as text: "a: w1 w2 | b: w3", with instances in join
-// order, and what nobody has at the end.
+// placed formats an assignment as "a: w1 w2 | b: w3", with instances in join order and unowned
+// workloads last.
 func placed(p placement.Problem, a placement.Assignment) string {
 	var parts []string
 	for _, i := range p.JoinOrder() {
@@ -82,7 +82,7 @@ func placed(p placement.Problem, a placement.Assignment) string {
 	return strings.Join(parts, " | ")
 }
 
-// byID reads an assignment so that the order of the input does not show.
+// byID returns an assignment in a form that is independent of the input order.
 func byID(p placement.Problem, a placement.Assignment) map[string]string {
 	m := make(map[string]string, len(a))
 	for w, i := range a {

@@ -9,8 +9,8 @@ import (
 	"github.com/miwnode/miwnode/coord/placement"
 )
 
-// Ensures the figures of DESIGN.md: what the two assigners move when one
-// instance joins, or the oldest one leaves.
+// Ensures the table in DESIGN.md: the moves of Balanced and Sticky when one instance joins or
+// the oldest leaves.
 func TestMoveCounts(t *testing.T) {
 	var table strings.Builder
 	table.WriteString("| workloads | instances | `Balanced` moves | `Sticky` moves | the fewest possible |\n|---|---|---|---|---|\n")
@@ -36,7 +36,7 @@ func TestMoveCounts(t *testing.T) {
 		}
 		equal(t, moves["balanced"], c.balanced, fmt.Sprintf("moves of Balanced, %d workloads over %d then %d", c.workloads, c.from, c.to))
 		equal(t, moves["sticky"], c.sticky, fmt.Sprintf("moves of Sticky, %d workloads over %d then %d", c.workloads, c.from, c.to))
-		fewest := c.workloads / max(c.from, c.to) // what a newcomer lacks, or who leaves had
+		fewest := c.workloads / max(c.from, c.to) // the share of the joining or leaving instance
 		equal(t, fewest, c.fewest, "fewest")
 		which := "one joins"
 		if c.to < c.from {

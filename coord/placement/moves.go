@@ -9,39 +9,37 @@ import (
 	"github.com/miwnode/miwnode/coord/internal/loads"
 )
 
-// Move is one workload that an assignment gives to somebody else than who has
-// it now. Workload, From and To are indexes in the Problem.
+// Move is a change of a workload's owner. Workload, From and To are indexes in the Problem.
 type Move struct {
 	Workload int
-	From     int // None: nobody has it
-	To       int // None: nobody can, and who has it must not keep it
+	From     int // None if the workload has no owner
+	To       int // None if the owner must give it up and no instance can take it
 	Cause    Cause
-	Because  string // a sentence for people, without a full stop
+	Because  string // human-readable reason, without a full stop
 }
 
-// Cause is why a workload moves.
+// Cause is the reason for a [Move].
 type Cause string
 
-// The causes of moves, the most urgent first. Only the last is limited.
+// Causes of moves, most urgent first. Only CauseRebalance is subject to [MoveLimits].
 const (
-	CauseOwnerless  Cause = "ownerless"  // nobody has it
-	CauseDraining   Cause = "draining"   // who has it drains
-	CauseUndeclared Cause = "undeclared" // who has it no longer declares it
+	CauseOwnerless  Cause = "ownerless"  // the workload has no owner
+	CauseDraining   Cause = "draining"   // its owner is draining
+	CauseUndeclared Cause = "undeclared" // its owner no longer declares it
 	CausePinned     Cause = "pinned"     // it is pinned to another instance
-	CauseRebalance  Cause = "rebalance"  // the Assigner finds it better so
+	CauseRebalance  Cause = "rebalance"  // the Assigner prefers another instance
 )
 
 func (c Cause) rank() int {
 	return slices.Index([]Cause{CauseOwnerless, CauseDraining, CauseUndeclared, CausePinned, CauseRebalance}, c)
 }
 
-// MoveLimits bounds how much moves at a time for the sake of balance.
+// MoveLimits limits the number of concurrent rebalancing moves.
 type MoveLimits struct {
-	// Most is how many such moves may be under way. 0 means a tenth of the
-	// group, at least one; negative means no limit.
+	// Most is the maximum number of rebalancing moves in flight. 0 means a tenth of the group,
+	// but at least one; a negative value means no limit.
 	Most int
-	// UnderWay is how many there are already. They count as done in
-	// Problem.Current.
+	// UnderWay is the number already in flight. Problem.Current shows them as complete.
 	UnderWay int
 }
 
@@ -55,12 +53,13 @@ func (l MoveLimits) left(workloads int) int {
 	return max(0, l.Most-l.UnderWay)
 }
 
-// Moves compares an assignment, as [Place] returns it, with who has what. What
-// has to move comes first and is never limited; then come the moves for the
-// sake of balance, as many as the limits leave: those first that even out the
-// most, and none to an instance before it has room, as long as another will do.
-// later are the moves beyond the limits, in key order. The same input in any
-// order makes the same moves.
+// Moves returns the moves that lead from the current owners to an assignment returned by
+// [Place].
+//
+// In now, required moves come first and are never limited. Rebalancing moves follow, as many
+// as limits allows: those whose target has room come first, and among them those that even out
+// loads the most. later holds the remaining rebalancing moves, in key order. The result does
+// not depend on the order of the input.
 func Moves(p Problem, to Assignment, limits MoveLimits) (now, later []Move) {
 	d := newDiff(p)
 	for _, w := range p.KeyOrder() {
@@ -118,7 +117,7 @@ func (d *diff) cause(m Move) Cause {
 	return CauseRebalance
 }
 
-// apply counts a move as done, and says why it is.
+// apply sets the reason of m and updates the loads as if m were complete.
 func (d *diff) apply(m *Move) {
 	m.Because = d.because(m)
 	if m.From != None {
@@ -129,6 +128,8 @@ func (d *diff) apply(m *Move) {
 	}
 }
 
+// because returns the reason for m. The planner stores reasons in the replicated state, cut at
+// ", and ", and coord.WhatIf matches " drains"; keep the wording.
 func (d *diff) because(m *Move) string {
 	if m.Cause == CausePinned {
 		return "it is pinned to " + d.id(m.To)
@@ -157,7 +158,7 @@ func (d *diff) because(m *Move) string {
 	return why + ", and " + d.id(m.To) + " has " + d.Describe(m.To)
 }
 
-// rebalanceReason says why a move for the sake of balance is made.
+// rebalanceReason returns the reason for a rebalancing move.
 func (d *diff) rebalanceReason(m *Move) string {
 	switch {
 	case m.To == None:
@@ -172,16 +173,15 @@ func (d *diff) rebalanceReason(m *Move) string {
 
 func (d *diff) id(i int) string { return d.p.Instances[i].ID }
 
-// route is all moves from one instance to another, those of the same size in
-// key order.
+// route holds the moves of one size from one instance to another, in key order.
 type route struct {
 	from, to int
 	size     float64
 	moves    []Move
 }
 
-// choose takes the best moves, up to most of them, and returns the others too.
-// Moves of one route and size are as good as each other, so it compares routes.
+// choose picks up to most of the best moves and also returns the rest. Moves on one route are
+// equivalent, so it compares routes.
 func (d *diff) choose(all []Move, most int) (chosen, others []Move) {
 	if len(all) == 0 || most == 0 {
 		return nil, d.explained(all)
@@ -225,8 +225,8 @@ func (d *diff) choose(all []Move, most int) (chosen, others []Move) {
 	return chosen, d.explained(others)
 }
 
-// prefer reports whether a move of x comes before one of y. Routes begin with
-// their first key, so where nothing else tells them apart the keys do.
+// prefer reports whether the next move of x comes before that of y. Ties are broken by
+// workload key.
 func (d *diff) prefer(x, y *route) bool {
 	xRoom, yRoom := d.Room(x.to) >= x.size-1e-9, d.Room(y.to) >= y.size-1e-9
 	if xRoom != yRoom {
@@ -241,7 +241,7 @@ func (d *diff) prefer(x, y *route) bool {
 	return d.p.Workloads[x.moves[0].Workload].Key < d.p.Workloads[y.moves[0].Workload].Key
 }
 
-// explained says for each move, one after the other, why it would be made.
+// explained applies the moves in order, which sets their reasons.
 func (d *diff) explained(moves []Move) []Move {
 	for i := range moves {
 		d.apply(&moves[i])

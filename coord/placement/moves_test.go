@@ -9,7 +9,7 @@ import (
 	"github.com/miwnode/miwnode/coord/placement"
 )
 
-// told reads moves as text.
+// told formats moves as text.
 func told(p placement.Problem, moves []placement.Move) (lines []string) {
 	id := func(i int) string {
 		if i == placement.None {
@@ -23,7 +23,7 @@ func told(p placement.Problem, moves []placement.Move) (lines []string) {
 	return lines
 }
 
-// Ensures that each cause has its sentence, and the urgent ones come first.
+// Ensures that each cause has its reason text, and that urgent moves come first.
 func TestMoves_Because(t *testing.T) {
 	none := placement.None
 	p := placement.Problem{
@@ -58,8 +58,8 @@ func TestMoves_Because(t *testing.T) {
 	equalLines(t, told(heavy, now), "2: a → b, rebalance: a has a load of 3.75 and room for 3, b has a load of 0.1")
 }
 
-// Ensures that only what moves for balance is limited, and that those moves go
-// first which even out most.
+// Ensures that only rebalancing moves are limited, and that those that even out loads the most
+// come first.
 func TestMoves_Limits(t *testing.T) {
 	p := placement.Problem{Workloads: numbered(30), Instances: fleet(4)}
 	for w := range p.Workloads {
@@ -109,9 +109,8 @@ func TestMoves_Limits(t *testing.T) {
 	equal(t, len(later), 2, "later, of one that had more than the mean")
 }
 
-// Ensures that moves, made a few at a time and planned anew each time, end in a
-// placement that needs no more, that no limit is passed, that the order of the
-// input does not show, and that all in all not more moves than at once.
+// Ensures that moves made in small batches, with replanning in between, converge, respect the
+// limit, ignore the input order, and total no more than a single batch would.
 func TestMoves_StepByStep(t *testing.T) {
 	for seed := range uint64(3000 / scale) {
 		rng := rand.New(rand.NewPCG(seed, 9))

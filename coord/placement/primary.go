@@ -1,12 +1,11 @@
 package placement
 
-// Primary gives all workloads to the instance that joined first; the others
-// stand by. When that one leaves or drains, the next earliest takes over; a
-// newcomer never does.
+// Primary gives all workloads to the instance that joined first; the others are standbys. When
+// that instance leaves or drains, the next earliest takes over. A newcomer never displaces it.
 //
-// A workload that it can't have (it did not declare it, or is cordoned and does
-// not have it) goes to the earliest that can. Pins win. Weights, capacities,
-// zones and failures do not count.
+// A workload that the first instance cannot take (see [Problem.Takes]) goes to the earliest
+// instance that can. Pins take precedence. Weights, capacities, zones and failures are
+// ignored.
 type Primary struct{}
 
 // String returns "primary".

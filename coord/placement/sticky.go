@@ -6,47 +6,44 @@ import (
 	"slices"
 )
 
-// Sticky moves as little as keeps the load even. It is the default.
+// Sticky keeps loads even with as few moves as possible. It is the default [Assigner].
 //
-// What an instance has, it keeps, unless it drains or no longer declares it.
-// What has no owner goes, the heaviest first, to the instance with the least
-// load. Only then, and only the surplus, moves from those with much to those
-// with little. So:
+// An instance keeps its workloads unless it is draining or no longer declares them. Unowned
+// workloads go, heaviest first, to the least loaded instance. Only then does any surplus move
+// from more loaded to less loaded instances. As a result:
 //
-//   - Loads differ by at most one workload; where weights differ, by at most the
-//     largest weight, or DeadBand. Where instances declared different
-//     workloads, no chain of moves would make loads of equal weights more even,
-//     and no single move those of different weights.
-//   - An instance that joins n others makes at most ⌈W/(n+1)⌉ of W workloads
-//     move, all of them to it. (Where weights differ very much, a few more may
-//     be needed to keep the bound.)
-//   - An instance that leaves or drains moves what it had and nothing else.
-//   - A cordoned instance gets nothing, and keeps what it has.
-//   - A pinned workload is where it is pinned to, whatever that does to the load.
-//   - A workload does not go to where it failed last (Avoid) if another instance
-//     has room for it at that moment. Where it runs now, it stays.
-//   - Capacities hold as long as there is room for all: always found where
-//     weights are equal, looked for where they are not (that is a packing
-//     problem). Beyond that, load is shared out over capacity, since work that
-//     runs slowly beats work that does not.
-//   - Among instances with the same load, one of the zone with the least comes
-//     first, then the newest: a rolling restart has replaced it already. While
-//     no workload has had an owner (see [WorkloadInfo]), it is the oldest.
-//   - An instance with a surplus gives up the workloads that it received last.
-//     A replacement thus takes over what was displaced, and the rest stays. With
-//     equal weights and interchangeable instances, a rolling restart that begins
-//     with the oldest and lets loads even out moves a workload twice at most.
-//     With different weights, balance and the bound on moves come first.
-//   - The answer, given again as Current, changes nothing more, and the order of
-//     the input means nothing.
+//   - Loads differ by at most one workload or, if weights differ, by at most the largest
+//     weight or DeadBand. If instances declared different workloads, no chain of moves (equal
+//     weights) or single move (different weights) would make loads more even.
+//   - When an instance joins n others, at most ⌈W/(n+1)⌉ of W workloads move, all to the new
+//     instance. If weights differ widely, a few more moves may be needed to keep loads within
+//     the bound.
+//   - When an instance leaves or drains, only its own workloads move.
+//   - A cordoned instance keeps its workloads and receives no new ones.
+//   - A pinned workload goes to its instance regardless of load.
+//   - A workload does not go to the instance on which it last failed (Avoid) if another has
+//     room at that moment. If it already runs there, it stays.
+//   - Capacities are respected as long as all workloads fit. With equal weights a fit is
+//     always found if one exists; with different weights this is a packing problem and the
+//     search is best effort. Otherwise instances are loaded beyond capacity, since slow work
+//     is better than none.
+//   - Among equally loaded instances, one in the least loaded zone is preferred, then the
+//     newest, which a rolling restart has already replaced. While no workload has had an owner
+//     (see [WorkloadInfo]), the oldest is preferred.
+//   - An instance with a surplus gives up the workloads that it received last, so a
+//     replacement takes over the displaced workloads and the rest stay. With equal weights and
+//     interchangeable instances, a rolling restart that starts with the oldest and lets loads
+//     even out moves each workload at most twice. With different weights, balance and the
+//     bound on moves come first.
+//   - Passing the result back as Current changes nothing, and the order of the input does not
+//     matter.
 //
-// While different weights change a little, nothing moves: loads may drift apart
-// by as much as the bound, and are brought to half of it once they exceed it.
+// Small changes to unequal weights cause no moves. Loads may drift apart up to the bound; once
+// they exceed it, the gap is reduced to half the bound.
 type Sticky struct {
-	// DeadBand widens the bound where weights differ: a part of the mean load
-	// of an instance, 0.1 being a tenth. It counts where it is more than the
-	// largest weight, as with many light workloads whose weights are measured.
-	// 0 means none.
+	// DeadBand widens the allowed load difference when weights differ. It is a fraction of the
+	// mean load per instance: 0.1 means a tenth. It applies only if it exceeds the largest
+	// weight, as with many light workloads whose weights are measured. 0 disables it.
 	DeadBand float64
 }
 
@@ -69,7 +66,7 @@ func (s Sticky) Assign(p Problem) Assignment {
 	return st.assignment()
 }
 
-// bound is by how much loads may differ where weights do.
+// bound returns the allowed load difference when weights differ.
 func (s Sticky) bound(st *placementState) int64 {
 	if !(s.DeadBand > 0) || st.numEligible == 0 {
 		return st.largest
@@ -77,9 +74,9 @@ func (s Sticky) bound(st *placementState) int64 {
 	return max(st.largest, int64(min(s.DeadBand, 1)*float64(st.total/int64(st.numEligible))))
 }
 
-// keep leaves every workload where it may stay, and returns the others, the
-// heaviest first. Among equals, those that moved last come first: the first
-// picks are the emptiest and newest instances, where they are likely to stay.
+// keep leaves every workload on its owner if it may stay there, and returns the others,
+// heaviest first. Among equal weights the most recently moved come first, so they reach the
+// emptiest and newest instances, where they are likely to stay.
 func (st *placementState) keep() (unplaced []int32) {
 	for k := range st.workloads {
 		w := st.workloads[k].index
@@ -94,7 +91,7 @@ func (st *placementState) keep() (unplaced []int32) {
 			unplaced = append(unplaced, int32(k))
 		case st.instances[st.instanceOf[i]].eligible:
 			st.put(int32(k), st.instanceOf[i])
-		default: // cordoned: it stays, and nobody else gets the instance's share
+		default: // cordoned: the workload stays and takes no part in balancing
 			st.add(int32(k), st.instanceOf[i])
 		}
 	}
@@ -122,7 +119,8 @@ func (st *placementState) place(k int32) {
 			return
 		}
 	}
-	// There is room only where it failed last, or nowhere yet: others may have to go.
+	// Only the instance on which it last failed has room, or none does. In the latter case
+	// other workloads may have to move later.
 	if i := st.p.at(st.p.Avoid, w.index); i != None && st.p.Takes(i, w.index) {
 		if to := st.instanceOf[i]; st.instances[to].eligible && st.instances[to].room() >= w.weight {
 			st.put(k, to)
@@ -140,8 +138,8 @@ func (st *placementState) place(k int32) {
 	}
 }
 
-// unload makes instances that have more than their capacity give away what
-// others have room for. Weights are equal.
+// unload moves workloads off instances that are over capacity, as far as others have room. It
+// requires equal weights.
 func (st *placementState) unload() {
 	for s := range st.instances {
 		for st.instances[s].eligible && st.instances[s].room() < 0 {
@@ -154,9 +152,9 @@ func (st *placementState) unload() {
 	}
 }
 
-// level makes loads differ by at most one where that can be done. Weights are
-// equal, so a chain of moves changes the load of its two ends only, and when no
-// chain helps, no other assignment is more even.
+// level makes loads differ by at most one where possible. It requires equal weights: a chain
+// of moves then changes the load only at its two ends, and if no chain helps, no assignment is
+// more even.
 func (st *placementState) level() {
 	stuck := make([]bool, len(st.instances))
 	for moved := true; moved; {
@@ -181,7 +179,7 @@ func (st *placementState) level() {
 	}
 }
 
-// shed is unload for different weights. It returns how many it moved.
+// shed is unload for different weights. It returns the number of moves.
 func (st *placementState) shed() (moves int) {
 	for s := range st.instances {
 		for st.instances[s].eligible && st.instances[s].room() < 0 && st.movesLeft > 0 && st.relieve(int32(s)) {
@@ -192,8 +190,8 @@ func (st *placementState) shed() (moves int) {
 	return moves
 }
 
-// relieve moves one workload off a desk that has too much: the lightest that is
-// enough, else the heaviest, of those that there is room for.
+// relieve moves one workload off an instance that is over capacity. Of the workloads that fit
+// elsewhere, it picks the lightest that removes the excess or, failing that, the heaviest.
 func (st *placementState) relieve(instance int32) bool {
 	over := -st.instances[instance].room()
 	enough, less := int32(-1), int32(-1)
@@ -218,12 +216,12 @@ func (st *placementState) relieve(instance int32) bool {
 	return true
 }
 
-// settle is level for different weights: when loads differ by more than the
-// bound, or somebody has nothing while another has two, it moves until they
-// differ by half of it, or by the bound where that takes more moves than an
-// instance has workloads on average.
+// settle is level for different weights. It acts when loads differ by more than bound, or one
+// instance is idle while another has two workloads. It reduces the difference to half the
+// bound, or only to the bound if half would take more moves than the mean number of workloads
+// per instance.
 func (st *placementState) settle(bound int64) {
-	st.movesLeft = 10*len(st.workloads) + 1000 // no input, however odd, keeps it busy
+	st.movesLeft = 10*len(st.workloads) + 1000 // guarantees termination for any input
 	moves := 0
 	for {
 		n := st.shed() + st.even(bound, math.MaxInt, st.nextCoarseMove) + st.fill()
@@ -235,8 +233,8 @@ func (st *placementState) settle(bound int64) {
 	}
 }
 
-// even moves one workload after the other from the most to the least loaded
-// while they differ by more than limit, at most so many, and returns how many.
+// even moves workloads from the most to the least loaded instance while their loads differ by
+// more than limit. It makes no more than most moves and returns their number.
 func (st *placementState) even(limit int64, most int, next func(from int32, limit int64) (k, to int32)) (moves int) {
 	stuck := make([]bool, len(st.instances))
 	for moved := true; moved; {
@@ -264,14 +262,14 @@ func (st *placementState) even(limit int64, most int, next func(from int32, limi
 	return moves
 }
 
-// maxSubstitutes is how many workloads of a shelf substitute compares. A longer
-// shelf is sampled evenly, so that a plan does not take quadratic time.
+// maxSubstitutes is the number of workloads per bucket that substitute compares. A larger
+// bucket is sampled evenly, so that a plan does not take quadratic time.
 const maxSubstitutes = 64
 
-// substitute returns the workload to move instead of k, which may be k: the one
-// that arrived last at k's desk, of those with a suitable weight. It must be
-// heavy enough for the receiver to get near the mean load with no more than its
-// share of the workloads, and light enough to leave both desks within the bound.
+// substitute returns the workload to move instead of k, which may be k itself: the latest
+// arrival on k's instance that has a suitable weight. The workload must be heavy enough for
+// the receiver to approach the mean load with no more than its share of the workloads, and
+// light enough to leave both instances within the bound.
 func (st *placementState) substitute(k, to int32) int32 {
 	if !st.started {
 		return k
@@ -296,7 +294,7 @@ func (st *placementState) substitute(k, to int32) int32 {
 	return k
 }
 
-// share is how many workloads an instance has on average, rounded up.
+// share returns the mean number of workloads per eligible instance, rounded up.
 func (st *placementState) share() int {
 	if st.numEligible == 0 {
 		return 0
@@ -304,7 +302,7 @@ func (st *placementState) share() int {
 	return (len(st.workloads) + st.numEligible - 1) / st.numEligible
 }
 
-// fill gives one workload to each instance that has none, where another has two.
+// fill gives one workload to each idle instance, taken from an instance that has at least two.
 func (st *placementState) fill() (moves int) {
 	for s := range st.instances {
 		if !st.instances[s].eligible || st.instances[s].count > 0 || st.movesLeft <= 0 {
@@ -326,14 +324,15 @@ func (st *placementState) fill() (moves int) {
 	return moves
 }
 
-// nextFineMove is the next move beyond the bound: what moved has not to move back.
+// nextFineMove returns the next move once loads are within the bound. It avoids overshooting
+// the mean, so that no workload has to move back.
 func (st *placementState) nextFineMove(from int32, limit int64) (k, to int32) {
 	return st.step(from, limit, st.withinMean)
 }
 
-// nextCoarseMove is the next move to get within the bound, which as few as possible
-// shall do. Where one has much too little, rather than one much too much,
-// the heaviest workload that anybody can spare makes the fewest.
+// nextCoarseMove returns the next move towards the bound, aiming for as few moves as possible.
+// If the main outlier is an underloaded instance rather than an overloaded one, it picks the
+// heaviest workload that any instance can spare.
 func (st *placementState) nextCoarseMove(from int32, bound int64) (k, to int32) {
 	top, mean := st.instances[from].load, st.total/int64(st.numEligible)
 	to = st.lightest(st.eligible, 1)
@@ -343,7 +342,7 @@ func (st *placementState) nextCoarseMove(from int32, bound int64) (k, to int32) 
 	k = -1
 	for s := range st.instances {
 		f, t := &st.instances[s], &st.instances[to]
-		spare := max(bound-(top-f.load), f.load-mean+bound/2) // it won't have too little itself, now or in the end
+		spare := max(bound-(top-f.load), f.load-mean+bound/2) // the giver must not end up underloaded, now or later
 		fits := min(st.halfGap(f, t), t.room(), spare)
 		for i := range f.buckets {
 			bucket := &f.buckets[i]
@@ -363,8 +362,9 @@ func (st *placementState) nextCoarseMove(from int32, bound int64) (k, to int32) 
 	return k, to
 }
 
-// step finds the move from the desk that evens out most: to the lightest that
-// can have one of its workloads, and differs by more than limit.
+// step returns the move off the given instance that evens loads the most. The target is the
+// lightest instance that can take one of its workloads and whose load is lower by more than
+// limit.
 func (st *placementState) step(from int32, limit int64, size func(from, to *instanceLoad) int64) (k, to int32) {
 	if t := st.lightest(st.eligible, 0); t < 0 || st.instances[from].load-st.instances[t].load <= limit {
 		return -1, -1
@@ -382,20 +382,21 @@ func (st *placementState) step(from int32, limit int64, size func(from, to *inst
 	return -1, -1
 }
 
-// halfGap is the most that can move without turning the difference round. As no
-// workload is heavier than the bound, the most loaded can give it without
-// having too little then.
+// halfGap returns the most weight that can move without reversing the difference. No workload
+// is heavier than the bound, so the most loaded instance can give that much without becoming
+// underloaded.
 func (st *placementState) halfGap(from, to *instanceLoad) int64 { return (from.load - to.load) / 2 }
 
-// withinMean is the most that can move and leave both on their side of the mean.
+// withinMean returns the most weight that can move without either instance crossing the mean
+// load.
 func (st *placementState) withinMean(from, to *instanceLoad) int64 {
 	mean := st.total / int64(st.numEligible)
 	return min(from.load-mean, mean-to.load)
 }
 
-// pick chooses which workload goes from one to the other, -1 when none can or
-// should: the heaviest of up to that size, else the lightest that leaves the two
-// more even than before.
+// pick chooses the workload to move between two instances: the heaviest up to the given size
+// or, failing that, the lightest that makes their loads more even. It returns -1 if there is
+// none.
 func (st *placementState) pick(from, to int32, size func(from, to *instanceLoad) int64) int32 {
 	f, t := &st.instances[from], &st.instances[to]
 	fits := min(size(f, t), t.room())

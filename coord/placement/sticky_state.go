@@ -8,61 +8,62 @@ import (
 	"slices"
 )
 
-// placementState is a Problem made ready for Sticky: instances in join order (desks),
-// workloads in key order, weights as integers, and workloads that may go to the
-// same instances put into one class, so that nothing is asked twice.
+// placementState is the working state of Sticky. It holds the instances in join order and the
+// workloads in key order, with integer weights. Workloads that may go to the same instances
+// form a class, and each class has a row: a bit set of those instances. Problem.Can is
+// therefore not called twice for a pair.
 type placementState struct {
 	p          Problem
 	instances  []instanceLoad
-	instanceOf []int32 // by index of the instance
+	instanceOf []int32 // index in instances, by index in the Problem
 	workloads  []workloadState
-	rows       []uint64 // class c may move to the desks of rows[c*words:]
+	rows       []uint64 // the row of class c starts at rows[c*words]
 	words      int
-	classes    map[string]int32 // by row
-	eligible   []uint64         // the row of all that take something
+	classes    map[string]int32 // class, by encoded row
+	eligible   []uint64         // the row of all eligible instances
 	scratch    []uint64
 	key        []byte
 	search     search
 
-	uniform     bool  // all weights are equal, and counted as 1
+	uniform     bool  // all weights are equal and count as 1
 	started     bool  // some workload has had an owner
-	largest     int64 // weight
-	total       int64 // load of those that take something
-	numEligible int   // how many those are
-	movesLeft   int   // moves until settle gives up
+	largest     int64 // largest weight
+	total       int64 // total load of the eligible instances
+	numEligible int
+	movesLeft   int // remaining moves before settle gives up
 	zones       []int64
 }
 
-// instanceLoad is an instance.
+// instanceLoad is an instance and the workloads assigned to it so far.
 type instanceLoad struct {
-	index    int // index in the problem
+	index    int // index in the Problem
 	zone     int
-	eligible bool // what it does not have
+	eligible bool // accepts new workloads
 	load     int64
 	capacity int64
-	count    int           // workloads
-	buckets  []classBucket // those that may move, by class
+	count    int           // number of workloads
+	buckets  []classBucket // the movable workloads, by class
 }
 
-// classBucket holds the workloads of a class that a desk has; where weights differ the
-// lightest come first.
+// classBucket holds an instance's workloads of one class. If weights differ, they are sorted
+// lightest first.
 type classBucket struct {
 	class     int32
-	sorted    bool // by work.moved; only where weights are equal
+	sorted    bool // sorted by workloadState.moved; only with equal weights
 	workloads []int32
 }
 
-// workloadState is a workload.
+// workloadState is a workload and its owner so far.
 type workloadState struct {
-	index  int    // in the problem
-	weight int64  // in units of the board
+	index  int    // index in the Problem
+	weight int64  // see unit
 	moved  uint64 // MovedRevision, or movedNow
 	class  int32
-	owner  int32 // -1: none
+	owner  int32 // index in placementState.instances, or -1
 }
 
-// movedNow is work.moved for a workload that this assignment already moves.
-// Sending it somewhere else instead costs no further move.
+// movedNow is the value of workloadState.moved for a workload that this assignment already
+// moves. Sending it somewhere else instead costs no further move.
 const movedNow = math.MaxUint64
 
 func (s *instanceLoad) room() int64 { return s.capacity - s.load }
@@ -99,11 +100,11 @@ func newPlacementState(p Problem) *placementState {
 	return st
 }
 
-// unit turns weights into integers: they add up alike in any order, and a
-// difference of zero is one. A weight of 40 binary digits or fewer stays exact.
+// unit converts weights to integers, so that sums do not depend on order and comparisons are
+// exact. A weight of up to 40 significant bits is not rounded.
 type unit struct {
-	shift  int     // weights are multiplied by 2^shift,
-	single float64 // or, when all are this, counted
+	shift  int     // weights are multiplied by 2^shift
+	single float64 // if positive, every workload has this weight and counts as 1
 }
 
 const unbounded = math.MaxInt64 / 4
@@ -115,8 +116,8 @@ func (u unit) of(weight float64) int64 {
 	return max(1, int64(math.RoundToEven(math.Ldexp(weight, u.shift))))
 }
 
-// floor is a capacity in units. Rounding must not keep out a workload that
-// fills it to the last bit.
+// floor converts a capacity to units. It allows for rounding, so that a workload that fits
+// exactly is not rejected.
 func (u unit) floor(capacity float64, workloads int) int64 {
 	if !(capacity > 0) {
 		return unbounded
@@ -127,7 +128,7 @@ func (u unit) floor(capacity float64, workloads int) int64 {
 	return int64(min(math.Ldexp(capacity, u.shift)+float64(workloads), unbounded))
 }
 
-// initWorkloads fills in the workloads.
+// initWorkloads fills in the workloads and returns the unit of their weights.
 func (st *placementState) initWorkloads() (u unit) {
 	st.workloads = make([]workloadState, len(st.p.Workloads))
 	least, most := math.Inf(1), 0.0
@@ -149,9 +150,8 @@ func (st *placementState) initWorkloads() (u unit) {
 	return u
 }
 
-// classOf finds the class of a workload by the instances it may be given to:
-// those that can run it, but for the one where it failed last, unless that is
-// the only one.
+// classOf returns the class of a workload. Its row holds the eligible instances that can run
+// the workload, except the one on which it last failed, unless that is the only one.
 func (st *placementState) classOf(workload int) int32 {
 	row := st.scratch
 	copy(row, st.eligible)
@@ -170,7 +170,7 @@ func (st *placementState) classOf(workload int) int32 {
 			}
 		}
 	}
-	if n := len(st.rows); n > 0 && slices.Equal(st.rows[n-st.words:], row) { // most are as the one before
+	if n := len(st.rows); n > 0 && slices.Equal(st.rows[n-st.words:], row) { // usually the same as the last class
 		return int32(n/st.words) - 1
 	}
 	st.key = st.key[:0]
@@ -192,14 +192,14 @@ func (st *placementState) row(class int32) []uint64 {
 
 func has(row []uint64, instance int32) bool { return row[instance/64]>>(instance%64)&1 != 0 }
 
-// only is the row of one desk, until it is called again.
+// only returns a row that holds just instance s. It is valid until the next call.
 func (st *placementState) only(s int32) []uint64 {
 	clear(st.scratch)
 	st.scratch[s/64] = 1 << (s % 64)
 	return st.scratch
 }
 
-// in yields the desks of the row, in join order.
+// in yields the instances of the row, in join order.
 func (st *placementState) in(row []uint64) iter.Seq[int32] {
 	return func(yield func(int32) bool) {
 		for n, x := range row {
@@ -212,7 +212,7 @@ func (st *placementState) in(row []uint64) iter.Seq[int32] {
 	}
 }
 
-// add counts a workload to a desk, which it does not leave again.
+// add assigns workload k to instance s without making it movable.
 func (st *placementState) add(k, s int32) {
 	w, to := &st.workloads[k], &st.instances[s]
 	w.owner = s
@@ -224,7 +224,7 @@ func (st *placementState) add(k, s int32) {
 	}
 }
 
-// put gives a workload to a desk, which it may leave again.
+// put assigns workload k to instance s and makes it movable.
 func (st *placementState) put(k, s int32) {
 	st.add(k, s)
 	to, class := &st.instances[s], st.workloads[k].class
@@ -242,7 +242,7 @@ func (st *placementState) put(k, s int32) {
 	bucket.workloads = slices.Insert(bucket.workloads, at, k)
 }
 
-// move takes a workload from the desk where it is to another.
+// move reassigns workload k to another instance.
 func (st *placementState) move(k, to int32) {
 	w := &st.workloads[k]
 	from := &st.instances[w.owner]
@@ -259,14 +259,14 @@ func (st *placementState) move(k, to int32) {
 	from.count--
 	from.load -= w.weight
 	st.zones[from.zone] -= w.weight
-	st.total -= w.weight // both take something
+	st.total -= w.weight // both instances are eligible; put adds it back
 	w.moved = movedNow
 	st.put(k, to)
 }
 
-// less orders desks to give to: the least load, then the zone with the least,
-// then the newest, which a rolling restart has already replaced. The first
-// placement of a group goes in join order.
+// less orders instances as receivers: lowest load first, then the least loaded zone, then the
+// newest, which a rolling restart has already replaced. The first placement of a group uses
+// join order instead.
 func (st *placementState) less(x, y int32) bool {
 	s, t := &st.instances[x], &st.instances[y]
 	switch {
@@ -285,7 +285,8 @@ func (st *placementState) heavier(x, y int32) bool {
 	return cmp.Or(cmp.Compare(st.workloads[x].weight, st.workloads[y].weight), cmp.Compare(x, y)) > 0
 }
 
-// lightest is the desk of the row to give to, of those that have the room. -1: none.
+// lightest returns the preferred receiver among the instances of the row that have the given
+// room, or -1.
 func (st *placementState) lightest(row []uint64, room int64) int32 {
 	best := int32(-1)
 	for n, x := range row {
@@ -299,7 +300,7 @@ func (st *placementState) lightest(row []uint64, room int64) int32 {
 	return best
 }
 
-// maxRoom is the most room of a desk of the row, but for one.
+// maxRoom returns the largest spare capacity in the row, ignoring one instance.
 func (st *placementState) maxRoom(row []uint64, except int32) int64 {
 	most := int64(math.MinInt64)
 	for s := range st.in(row) {
@@ -310,14 +311,15 @@ func (st *placementState) maxRoom(row []uint64, except int32) int64 {
 	return most
 }
 
-// searchWeight returns the position on the shelf of the first workload of that weight
-// or more. Weights differ.
+// searchWeight returns the position of the first workload in the bucket with at least the
+// given weight. It requires different weights.
 func (st *placementState) searchWeight(bucket *classBucket, weight int64) int {
 	n, _ := slices.BinarySearchFunc(bucket.workloads, weight, func(k int32, x int64) int { return cmp.Compare(st.workloads[k].weight, x) })
 	return n
 }
 
-// heaviest is the desk to take from first, of those that have what may move.
+// heaviest returns the preferred giver among the instances that have movable workloads and are
+// not marked in except, or -1.
 func (st *placementState) heaviest(except []bool) int32 {
 	best := int32(-1)
 	for s := range st.instances {
@@ -328,7 +330,7 @@ func (st *placementState) heaviest(except []bool) int32 {
 	return best
 }
 
-// byLoad returns the desks that take something, the lightest first.
+// byLoad returns the eligible instances, lightest first.
 func (st *placementState) byLoad() []int32 {
 	all := slices.Collect(st.in(st.eligible))
 	slices.SortFunc(all, func(x, y int32) int {
@@ -340,11 +342,11 @@ func (st *placementState) byLoad() []int32 {
 	return all
 }
 
-// search is the memory of reach.
+// search holds the buffers of findChain's breadth-first search.
 type search struct {
 	seen    []uint64
-	parent  []int32 // the desk before, -1: none
-	at, far []int32 // the desks of this distance, and of the next
+	parent  []int32 // the previous instance in the chain, or -1
+	at, far []int32 // the instances at the current and the next distance
 }
 
 func (s *search) init(instances, words int) {
@@ -353,9 +355,9 @@ func (s *search) init(instances, words int) {
 	s.at, s.far = make([]int32, 0, instances), make([]int32, 0, instances)
 }
 
-// findChain looks for the shortest chain of moves that begins at a desk of the row
-// and ends at another that has room and at most that load; of those that are
-// equally near it takes the lightest. It returns the end, or -1.
+// findChain searches for the shortest chain of moves from an instance of the row to another
+// instance that has room and at most the given load. Among chains of equal length it picks the
+// lightest end. It returns that end, or -1.
 func (st *placementState) findChain(row []uint64, load int64) int32 {
 	f := &st.search
 	copy(f.seen, row)
@@ -391,8 +393,8 @@ func (st *placementState) findChain(row []uint64, load int64) int32 {
 	return -1
 }
 
-// applyChain carries out the chain that reach found, its end first, and returns the
-// desk where it begins, which has one workload less.
+// applyChain applies the chain that findChain found, last move first. It returns the instance
+// at the start, which now has one workload fewer.
 func (st *placementState) applyChain(end int32) (start int32) {
 	for to := end; ; {
 		from := st.search.parent[to]
@@ -404,8 +406,8 @@ func (st *placementState) applyChain(end int32) (start int32) {
 	}
 }
 
-// latest returns the workload that arrived last at one desk, of those that may
-// go to the other. Weights are equal.
+// latest returns the workload that arrived last on from, among those that may move to to. It
+// requires equal weights.
 func (st *placementState) latest(from, to int32) int32 {
 	best := int32(-1)
 	for n := range st.instances[from].buckets {
@@ -413,7 +415,7 @@ func (st *placementState) latest(from, to int32) int32 {
 		if !has(st.row(bucket.class), to) {
 			continue
 		}
-		if !bucket.sorted { // once is enough: whatever is put there later has movedNow
+		if !bucket.sorted { // one sort is enough: later additions have movedNow
 			slices.SortStableFunc(bucket.workloads, func(x, y int32) int { return cmp.Compare(st.workloads[x].moved, st.workloads[y].moved) })
 			bucket.sorted = true
 		}
@@ -424,7 +426,7 @@ func (st *placementState) latest(from, to int32) int32 {
 	return best
 }
 
-// assignment is where all workloads ended up.
+// assignment returns the current owners, indexed as in the Problem.
 func (st *placementState) assignment() Assignment {
 	a := fillNone(make(Assignment, len(st.workloads)))
 	for _, w := range st.workloads {

@@ -78,7 +78,7 @@ func randomProblem(rng *rand.Rand) placement.Problem {
 	return p
 }
 
-// checkGuarantees checks what Sticky says of every answer, and returns what is broken.
+// checkGuarantees returns an error if the assignment violates a guarantee of Sticky.
 func checkGuarantees(p placement.Problem, a placement.Assignment) error {
 	pinned := make([]bool, len(a))
 	room, free := make([]float64, len(p.Instances)), loads(p, a)
@@ -144,7 +144,8 @@ func checkGuarantees(p placement.Problem, a placement.Assignment) error {
 		}
 	}
 	tiny := 1e-9 * largest // weights are counted in integers
-	// No single move makes loads more even by more than is promised, nor takes load off where there is too much.
+	// No single move evens loads beyond the bound or relieves an instance that is over
+	// capacity.
 	for w, i := range a {
 		if i == placement.None || pinned[w] || !p.Instances[i].Eligible {
 			continue
@@ -164,8 +165,8 @@ func checkGuarantees(p placement.Problem, a placement.Assignment) error {
 	return nil
 }
 
-// Ensures every promise on problems of all kinds, that the answer does not
-// depend on the order of the input, and that it is final.
+// Ensures every guarantee on random problems, and that the result is stable and independent of
+// the input order.
 func TestSticky_Guarantees(t *testing.T) {
 	for seed := range uint64(20_000 / scale) {
 		rng := rand.New(rand.NewPCG(seed, 3))
@@ -185,7 +186,7 @@ func TestSticky_Guarantees(t *testing.T) {
 	}
 }
 
-// Ensures that of all even answers it gives one with the fewest moves.
+// Ensures that Sticky picks an even assignment with the fewest moves.
 func TestSticky_MovesOnlyTheSurplus(t *testing.T) {
 	rng := rand.New(rand.NewPCG(4, 4))
 	for range 10_000 / scale {
@@ -294,9 +295,8 @@ func TestSticky_Histories(t *testing.T) {
 	}
 }
 
-// Ensures, with a search for every possible chain, that with equal weights
-// capacities hold whenever they can, and loads are as even as they can be,
-// whoever declared what.
+// Ensures, by an exhaustive search for chains, that with equal weights capacities hold
+// whenever they can and loads are as even as the declarations allow.
 func TestSticky_EqualWeightsAreExact(t *testing.T) {
 	full, tight := 0, 0
 	for seed := range uint64(4000 / scale) {
@@ -334,7 +334,7 @@ func TestSticky_EqualWeightsAreExact(t *testing.T) {
 			continue
 		}
 		tight++
-		// As even as can be: nobody could have less at the top.
+		// No assignment has a lower maximum load.
 		top := slices.Max(got)
 		if matching(p, func(i int) int { return min(top-1, int(p.Instances[i].Capacity)) }) == w {
 			t.Fatalf("seed %d: counts %v, and the most loaded could have less", seed, got)
@@ -345,7 +345,7 @@ func TestSticky_EqualWeightsAreExact(t *testing.T) {
 	}
 }
 
-// matching is the most workloads that find an owner when each instance takes so many.
+// matching returns the most workloads that can be assigned under the given capacities.
 func matching(p placement.Problem, capacity func(i int) int) (n int) {
 	has := make([][]int, len(p.Instances))
 	var try func(w int, seen []bool) bool
@@ -568,7 +568,7 @@ func TestSticky_DeadBand(t *testing.T) {
 	equal(t, moved(p.Current, must(t, placement.Sticky{}, p)), 0, "moves after that")
 }
 
-// FuzzSticky: whatever it is given, it keeps its checkGuarantees and does not panic.
+// FuzzSticky checks that Sticky keeps its guarantees and does not panic on any input.
 func FuzzSticky(f *testing.F) {
 	for seed := range uint64(20) {
 		f.Add(seed, seed*7, []byte{byte(seed), 3, 200, 0, 77})
@@ -597,7 +597,7 @@ func FuzzSticky(f *testing.F) {
 		if again := must(t, placement.Sticky{}, p); !slices.Equal(again, a) {
 			t.Fatalf("asked again, it moves %d\n%+v", moved(a, again), p)
 		}
-		// What Place would refuse must not break it either.
+		// Input that Place would reject must not cause a panic either.
 		p.Current, p.Pinned, p.Avoid = []int{99, -7}, []int{1 << 40}, nil
 		for w := range p.Workloads {
 			p.Workloads[w].Weight = -float64(w)
