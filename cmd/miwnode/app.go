@@ -60,7 +60,7 @@ also gives its command's own.`,
 		},
 	}
 	root.SuggestionsMinimumDistance = 2
-	root.SetFlagErrorFunc(flagFault)
+	root.SetFlagErrorFunc(flagError)
 	flags := root.PersistentFlags()
 	flags.StringVar(&a.addr, "addr", "", "the node to talk to: unix socket or http(s) URL (default: miw.sock in --data-dir) [$MIW_ADDR]")
 	flags.StringVar(&a.dataDir, "data-dir", cmdutil.DefaultDataDir, "data folder of the node [$MIW_DATA_DIR]")
@@ -92,20 +92,20 @@ also gives its command's own.`,
 	root.SetHelpCommandGroupID("prepare")
 	root.SetVersionTemplate("{{.Version}}\n")
 	for _, c := range root.Commands() {
-		if _, calls := callers[c.GroupID]; !calls && c.Name() != "exec" {
-			withoutShared(c)
+		if _, calls := clientGroups[c.GroupID]; !calls && c.Name() != "exec" {
+			hideClientFlags(c)
 		}
 	}
 	root.CompletionOptions.DisableDefaultCmd = true
 	return root
 }
 
-// callers are the groups of commands that call a node.
-var callers = map[string]struct{}{"read": {}, "operate": {}}
+// clientGroups are the groups of commands that call a node.
+var clientGroups = map[string]struct{}{"read": {}, "operate": {}}
 
-// withoutShared leaves the flags that name a node out of the help of a command
+// hideClientFlags leaves the flags that name a node out of the help of a command
 // that calls none.
-func withoutShared(cmd *cobra.Command) {
+func hideClientFlags(cmd *cobra.Command) {
 	cmd.SetHelpFunc(func(c *cobra.Command, args []string) {
 		inherited := c.InheritedFlags()
 		inherited.VisitAll(func(f *pflag.Flag) { f.Hidden = true })
@@ -140,8 +140,8 @@ func helpCommand() *cobra.Command {
 	}
 }
 
-// shared fills the shared flags that were not given from the environment.
-func (a *app) shared(cmd *cobra.Command) error {
+// applyEnv fills the shared flags that were not given from the environment.
+func (a *app) applyEnv(cmd *cobra.Command) error {
 	for name, env := range map[string]string{
 		"addr": "MIW_ADDR", "data-dir": "MIW_DATA_DIR", "timeout": "MIW_TIMEOUT",
 		"api-token-file": "MIW_API_TOKEN_FILE", "tls-ca": "MIW_TLS_CA",
@@ -161,7 +161,7 @@ func (a *app) shared(cmd *cobra.Command) error {
 
 // client is a client of the node that the flags name.
 func (a *app) client(cmd *cobra.Command) (*api.Client, error) {
-	if err := a.shared(cmd); err != nil {
+	if err := a.applyEnv(cmd); err != nil {
 		return nil, err
 	}
 	cfg := api.ClientConfig{Addr: a.addr, TLSCA: a.tlsCA}
@@ -204,8 +204,8 @@ func (a *app) call(ctx context.Context, c *api.Client, req api.Request, out any)
 	return c.Do(ctx, req, out)
 }
 
-// where is how the shared flags name the node, for a line that somebody may copy.
-func (a *app) where() string {
+// targetFlags is how the shared flags name the node, for a line that somebody may copy.
+func (a *app) targetFlags() string {
 	switch {
 	case a.addr != "":
 		return " --addr " + a.addr

@@ -44,7 +44,7 @@ are not overwritten.`,
 			if err := transport.NewCA(out); err != nil {
 				return err
 			}
-			return a.wrote(out, transport.CACertFile, transport.CAKeyFile)
+			return a.printWritten(out, transport.CACertFile, transport.CAKeyFile)
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "folder for the files")
@@ -92,7 +92,7 @@ PKCS #8, PKCS #1 or SEC 1 form. A cluster that uses --secret-file needs no certi
 			if err := transport.NewNodeCert(ca, id, append(hosts, uris...), out); err != nil {
 				return err
 			}
-			return a.wrote(out, transport.NodeCertFile, transport.NodeKeyFile, transport.CACertFile)
+			return a.printWritten(out, transport.NodeCertFile, transport.NodeKeyFile, transport.CACertFile)
 		},
 	}
 	cmd.Flags().StringVar(&ca, "ca", "", "folder with ca.crt and ca.key")
@@ -103,7 +103,7 @@ PKCS #8, PKCS #1 or SEC 1 form. A cluster that uses --secret-file needs no certi
 	return cmd
 }
 
-func (a *app) wrote(dir string, files ...string) error {
+func (a *app) printWritten(dir string, files ...string) error {
 	for _, f := range files {
 		if _, err := fmt.Fprintln(a.stdout, "wrote", filepath.Join(dir, f)); err != nil {
 			return err

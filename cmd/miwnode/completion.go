@@ -12,7 +12,7 @@ import (
 // completeKeys completes keys that are held.
 func (a *app) completeKeys(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 	var page api.Leases
-	if !a.completed(cmd, args, api.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"prefix": {word}}}, &page) {
+	if !a.completionCall(cmd, args, api.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"prefix": {word}}}, &page) {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	var keys []string
@@ -25,7 +25,7 @@ func (a *app) completeKeys(cmd *cobra.Command, args []string, word string) ([]st
 // completeNodes completes IDs of members.
 func (a *app) completeNodes(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	var page api.Members
-	if !a.completed(cmd, args, api.Request{Method: "GET", Path: "/v1/members"}, &page) {
+	if !a.completionCall(cmd, args, api.Request{Method: "GET", Path: "/v1/members"}, &page) {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	var nodes []string
@@ -35,8 +35,8 @@ func (a *app) completeNodes(cmd *cobra.Command, args []string, _ string) ([]stri
 	return nodes, cobra.ShellCompDirectiveNoFileComp
 }
 
-// completed makes a call for a completion, which has nowhere to complain.
-func (a *app) completed(cmd *cobra.Command, args []string, req api.Request, out any) bool {
+// completionCall makes a call for a completion, which has nowhere to complain.
+func (a *app) completionCall(cmd *cobra.Command, args []string, req api.Request, out any) bool {
 	c, err := a.client(cmd)
 	if err != nil || len(args) > 0 {
 		return false

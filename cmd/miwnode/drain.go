@@ -21,7 +21,7 @@ import (
 
 func (a *app) drainCommand() *cobra.Command {
 	var wait string
-	m := marking{
+	m := markCommand{
 		verb: "drain", short: "Have an instance finish what runs, take nothing new and hand everything over", expires: true,
 		long: `Have an instance finish what runs, take nothing new and hand everything over.
 What it holds by its own session is meant: runners, groups, singletons. Leases of
@@ -41,7 +41,7 @@ clients (exec, HTTP) that came in through its node are theirs and stay.`,
 			if err != nil {
 				return err
 			}
-			return a.empty("%s: drains, %s to hand over (miwnode instances shows how far it is)%s", shortID(i.InstanceID), cmdutil.Count(uint64(i.Leases), "lease"), h.strangersStay())
+			return a.printLine("%s: drains, %s to hand over (miwnode instances shows how far it is)%s", shortID(i.InstanceID), cmdutil.Count(uint64(i.Leases), "lease"), h.clientLeaseNote())
 		}
 		if wait != "forever" {
 			limit, err := time.ParseDuration(wait)
@@ -49,12 +49,12 @@ clients (exec, HTTP) that came in through its node are theirs and stay.`,
 				return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--wait is %q: it must be a duration such as 2m", wait))
 			}
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeoutCause(ctx, limit, errWaitedEnough)
+			ctx, cancel = context.WithTimeoutCause(ctx, limit, errWaitExpired)
 			defer cancel()
 		}
 		return a.watchDrain(ctx, c, i, before)
 	}
-	cmd := a.marking(m)
+	cmd := a.newMarkCommand(m)
 	one := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 2 && wait == "forever" {
@@ -76,25 +76,25 @@ clients (exec, HTTP) that came in through its node are theirs and stay.`,
 	return cmd
 }
 
-var errWaitedEnough = errors.New("the wait is over")
+var errWaitExpired = errors.New("the wait is over")
 
 // holdings is what an instance held at a revision.
 type holdings struct {
-	revision uint64
-	tokens   map[string]uint64 // by key
-	granted  map[string]bool   // keys that a group granted
-	strange  uint64            // leases of other sessions that came in through its node
+	revision     uint64
+	tokens       map[string]uint64 // by key
+	granted      map[string]bool   // keys that a group granted
+	clientLeases uint64            // leases of other sessions that came in through its node
 }
 
-// strangersStay says what a drain leaves alone.
-func (h *holdings) strangersStay() string {
-	switch h.strange {
+// clientLeaseNote says what a drain leaves alone.
+func (h *holdings) clientLeaseNote() string {
+	switch h.clientLeases {
 	case 0:
 		return ""
 	case 1:
 		return "; 1 lease of another session came in through this node and stays"
 	}
-	return fmt.Sprintf("; %d leases of other sessions came in through this node and stay", h.strange)
+	return fmt.Sprintf("; %d leases of other sessions came in through this node and stay", h.clientLeases)
 }
 
 func (a *app) holdings(ctx context.Context, c *api.Client, i api.Instance) (*holdings, error) {
@@ -118,7 +118,7 @@ func (a *app) holdings(ctx context.Context, c *api.Client, i api.Instance) (*hol
 				h.tokens[l.Key] = l.Token
 				h.granted[l.Key] = l.Group != ""
 			case l.Holder.NodeID == i.NodeID && !strings.HasPrefix(i.InstanceID, "http:"):
-				h.strange++
+				h.clientLeases++
 			}
 		}
 		if after = page.Next; after == "" {
@@ -133,41 +133,41 @@ const planGrace = 3 * time.Second
 
 var errPlanGrace = errors.New("nobody was given the rest")
 
-// departure is a drain as the events tell it.
-type departure struct {
-	instance string
-	left     map[string]uint64 // held still: tokens by key
-	ended    map[string]uint64 // revisions by key
-	orphans  map[string]bool   // ended, of a group, and given to nobody yet
-	granted  map[string]bool   // by a group, if it is known
-	gone     bool              // the instance has left
+// drainProgress is a drain as the events tell it.
+type drainProgress struct {
+	instance   string
+	held       map[string]uint64 // held still: tokens by key
+	ended      map[string]uint64 // revisions by key
+	unassigned map[string]bool   // ended, of a group, and given to nobody yet
+	granted    map[string]bool   // by a group, if it is known
+	gone       bool              // the instance has left
 }
 
-// see takes an event and tells whether there is more to wait for.
-func (d *departure) see(e api.Event) (more bool) {
+// apply takes an event and tells whether there is more to wait for.
+func (d *drainProgress) apply(e api.Event) (more bool) {
 	switch {
 	case e.Type == "lease.granted" && e.InstanceID == d.instance:
-		d.left[e.Key] = e.Token // between the look and the mark
+		d.held[e.Key] = e.Token // between the look and the mark
 	case e.Type == "lease.granted":
-		delete(d.orphans, e.Key)
-	case e.Type == "lease.ended" && d.left[e.Key] == e.Token:
-		delete(d.left, e.Key)
+		delete(d.unassigned, e.Key)
+	case e.Type == "lease.ended" && d.held[e.Key] == e.Token:
+		delete(d.held, e.Key)
 		d.ended[e.Key] = e.Revision
 		if d.granted[e.Key] {
-			d.orphans[e.Key] = true
+			d.unassigned[e.Key] = true
 		}
 	case e.Type == "instance.left" && e.InstanceID == d.instance:
 		d.gone = true
 	}
-	return len(d.left) > 0 || len(d.orphans) > 0
+	return len(d.held) > 0 || len(d.unassigned) > 0
 }
 
 // watchDrain follows the events until the instance holds nothing, and reports.
 func (a *app) watchDrain(ctx context.Context, c *api.Client, i api.Instance, h *holdings) error {
 	began := time.Now()
 	took := time.Duration(0)
-	d := &departure{instance: i.InstanceID, left: maps.Clone(h.tokens), ended: map[string]uint64{}, orphans: map[string]bool{}, granted: h.granted}
-	if len(d.left) > 0 {
+	d := &drainProgress{instance: i.InstanceID, held: maps.Clone(h.tokens), ended: map[string]uint64{}, unassigned: map[string]bool{}, granted: h.granted}
+	if len(d.held) > 0 {
 		follow, stop := context.WithCancelCause(ctx)
 		defer stop(nil)
 		var grace *time.Timer
@@ -177,8 +177,8 @@ func (a *app) watchDrain(ctx context.Context, c *api.Client, i api.Instance, h *
 			if json.Unmarshal(se.Data, &e) != nil {
 				return true
 			}
-			more := d.see(e)
-			if len(d.left) == 0 && took == 0 {
+			more := d.apply(e)
+			if len(d.held) == 0 && took == 0 {
 				took = time.Since(began)
 				grace = time.AfterFunc(planGrace, func() { stop(errPlanGrace) })
 			}
@@ -188,10 +188,10 @@ func (a *app) watchDrain(ctx context.Context, c *api.Client, i api.Instance, h *
 			grace.Stop()
 		}
 		if err != nil && !errors.Is(context.Cause(follow), errPlanGrace) {
-			return a.drainUnfinished(ctx, err, d.left)
+			return a.drainUnfinished(ctx, err, d.held)
 		}
 	}
-	return a.reportDrain(ctx, c, i, d, took, h.strangersStay())
+	return a.reportDrain(ctx, c, i, d, took, h.clientLeaseNote())
 }
 
 func (a *app) drainUnfinished(ctx context.Context, err error, left map[string]uint64) error {
@@ -199,7 +199,7 @@ func (a *app) drainUnfinished(ctx context.Context, err error, left map[string]ui
 	if len(keys) > 5 {
 		keys = append(keys[:5], "…")
 	}
-	if errors.Is(context.Cause(ctx), errWaitedEnough) {
+	if errors.Is(context.Cause(ctx), errWaitExpired) {
 		return fmt.Errorf("the instance still holds %d leases (%s): it goes on draining, look at its log for what does not stop", len(left), strings.Join(keys, ", "))
 	}
 	if errors.Is(context.Cause(ctx), cmdutil.ErrInterrupted) {
@@ -210,10 +210,10 @@ func (a *app) drainUnfinished(ctx context.Context, err error, left map[string]ui
 
 // reportDrain says where each key went, by the history: the gap is the time in
 // which nobody held the lease.
-func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d *departure, took time.Duration, stays string) error {
+func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d *drainProgress, took time.Duration, stays string) error {
 	ended := d.ended
 	if len(ended) == 0 {
-		return a.empty("%s: drained, it held nothing%s.", shortID(i.InstanceID), stays)
+		return a.printLine("%s: drained, it held nothing%s.", shortID(i.InstanceID), stays)
 	}
 	t := newTable(a.stdout, "KEY", "TO", "TOKEN", "LEASE GAP")
 	moved, longest := 0, time.Duration(0)
@@ -228,7 +228,7 @@ func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d 
 		}
 		moved++
 		longest = max(longest, time.Duration(next.Gap))
-		t.row(key, grantee(next), next.Token, time.Duration(next.Gap))
+		t.row(key, granteeName(next), next.Token, time.Duration(next.Gap))
 	}
 	if err := t.flush(); err != nil {
 		return err
@@ -244,11 +244,11 @@ func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d 
 	if moved > 0 {
 		stays = ", longest gap between leases " + cmdutil.ShortDuration(longest) + stays
 	}
-	return a.empty("%s: %s in %s; %d of %d leases moved%s.", shortID(i.InstanceID), end, cmdutil.ShortDuration(took), moved, len(ended), stays)
+	return a.printLine("%s: %s in %s; %d of %d leases moved%s.", shortID(i.InstanceID), end, cmdutil.ShortDuration(took), moved, len(ended), stays)
 }
 
-// grantee is what people call who got a grant: its name, or its node.
-func grantee(e *api.HistoryEntry) string {
+// granteeName is what people call who got a grant: its name, or its node.
+func granteeName(e *api.HistoryEntry) string {
 	if strings.HasPrefix(e.InstanceID, "http:") || e.InstanceID == "" {
 		return cmp.Or(e.Name, e.InstanceID)
 	}

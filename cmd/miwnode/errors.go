@@ -16,8 +16,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// codeOf is the exit code of an error.
-func codeOf(err error) int {
+// exitCodeOf is the exit code of an error.
+func exitCodeOf(err error) int {
 	if exit, ok := errors.AsType[*cmdutil.ExitError](err); ok {
 		return exit.Code
 	}
@@ -41,13 +41,13 @@ func codeOf(err error) int {
 // report writes an error as one line (one for each where several were joined):
 // what, why and what to do. It returns the exit code.
 func (a *app) report(cmd *cobra.Command, err error) int {
-	code := codeOf(err)
+	code := exitCodeOf(err)
 	if exit, ok := errors.AsType[*cmdutil.ExitError](err); ok && exit.Err == nil {
 		return code
 	}
 	for _, e := range cmdutil.Flatten(err) {
-		line := strings.Join(strings.Fields(words(e)), " ")
-		if hint := hintOf(e); hint != "" && !(cmd.Name() == "status" && fsm.CodeOf(e) == fsm.CodeNotReady) { // it would send to itself
+		line := strings.Join(strings.Fields(errorText(e)), " ")
+		if hint := hintFor(e); hint != "" && !(cmd.Name() == "status" && fsm.CodeOf(e) == fsm.CodeNotReady) { // it would send to itself
 			line += "; " + hint
 		}
 		fmt.Fprintf(a.stderr, "%s: %s\n", cmd.CommandPath(), line)
@@ -55,11 +55,11 @@ func (a *app) report(cmd *cobra.Command, err error) int {
 	return code
 }
 
-// words says a refusal's code as a person would: no quorum, not no_quorum.
-func words(err error) string {
+// errorText says a refusal's code as a person would: no quorum, not no_quorum.
+func errorText(err error) string {
 	text := err.Error()
-	if refusal, ok := errors.AsType[*fsm.Error](err); ok {
-		name := refusal.Code.String()
+	if apiErr, ok := errors.AsType[*fsm.Error](err); ok {
+		name := apiErr.Code.String()
 		text = strings.Replace(text, name, strings.ReplaceAll(name, "_", " "), 1)
 	}
 	if strings.Contains(text, "HTTP request to an HTTPS server") {
@@ -68,9 +68,9 @@ func words(err error) string {
 	return text
 }
 
-// flagFault says a flag that can't be read as a person would.
-func flagFault(cmd *cobra.Command, err error) error {
-	m := unreadable.FindStringSubmatch(err.Error())
+// flagError says a flag that can't be read as a person would.
+func flagError(cmd *cobra.Command, err error) error {
+	m := invalidFlagValue.FindStringSubmatch(err.Error())
 	if m == nil {
 		return cmdutil.UsageError(cmd, "%v", err)
 	}
@@ -90,11 +90,11 @@ func flagFault(cmd *cobra.Command, err error) error {
 	return cmdutil.UsageError(cmd, "--%s is %s: %s", m[2], m[1], must)
 }
 
-// unreadable is how cobra says that a flag's value is of the wrong kind.
-var unreadable = regexp.MustCompile(`^invalid argument (".*") for "(?:-., )?--([a-z-]+)" flag: `)
+// invalidFlagValue is how cobra says that a flag's value is of the wrong kind.
+var invalidFlagValue = regexp.MustCompile(`^invalid argument (".*") for "(?:-., )?--([a-z-]+)" flag: `)
 
-// hintOf is what to do about an error.
-func hintOf(err error) string {
+// hintFor is what to do about an error.
+func hintFor(err error) string {
 	if un, ok := errors.AsType[*api.UnreachableError](err); ok {
 		if errors.Is(err, context.DeadlineExceeded) {
 			return "the node is there but does not answer in time: raise --timeout or look at its log"

@@ -42,7 +42,7 @@ too far behind is told to resync. Ends on Ctrl-C, or after --count events.`,
 			defer c.Close()
 			ctx, stop := cmdutil.Interruptible(cmd.Context())
 			defer stop()
-			if err := knownType(kind); err != nil {
+			if err := checkEventType(kind); err != nil {
 				return cmdutil.UsageError(cmd, "--type is %q: %v", kind, err)
 			}
 			if count < 0 {
@@ -88,8 +88,8 @@ too far behind is told to resync. Ends on Ctrl-C, or after --count events.`,
 	return cmd
 }
 
-// knownType tells what is wrong with a type of events, or the prefix of one.
-func knownType(kind string) error {
+// checkEventType tells what is wrong with a type of events, or the prefix of one.
+func checkEventType(kind string) error {
 	if kind == "" {
 		return nil
 	}

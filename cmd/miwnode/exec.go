@@ -94,7 +94,7 @@ func (e *execution) run(ctx context.Context) error {
 		return err
 	}
 	if _, err := exec.LookPath(e.argv[0]); err != nil && !errors.Is(err, exec.ErrDot) {
-		return e.unrunnable(err)
+		return e.lookupError(err)
 	}
 	g, err := guard.Start(guard.Config{StopBudget: stopBudget(e.ttl)})
 	if err != nil {
@@ -104,8 +104,8 @@ func (e *execution) run(ctx context.Context) error {
 	signals := cmdutil.NotifyForwardable()
 	defer signals.Stop()
 
-	asking, cancel := signals.Interruptible(ctx)
-	s, token, err := e.acquire(asking)
+	acquireCtx, cancel := signals.Interruptible(ctx)
+	s, token, err := e.acquire(acquireCtx)
 	cancel()
 	if err != nil {
 		return err
@@ -115,7 +115,7 @@ func (e *execution) run(ctx context.Context) error {
 	return e.supervise(ctx, g, s, lease, signals)
 }
 
-func (e *execution) unrunnable(err error) error {
+func (e *execution) lookupError(err error) error {
 	code := cmdutil.ExitNotExecutable
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, os.ErrNotExist) {
 		code = cmdutil.ExitNotFound
@@ -140,8 +140,8 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSessio
 		return err
 	}
 	p, err := g.Spawn(ctx, guard.Spec{
-		Argv: e.argv, Env: append(os.Environ(), "MIW_KEY="+e.key, fmt.Sprintf("MIW_TOKEN=%d", lease.token), "MIW_ADDR="+absolute(e.client.Addr())),
-		Stdin: file(e.a.stdin), Stdout: file(e.a.stdout), Stderr: file(e.a.stderr),
+		Argv: e.argv, Env: append(os.Environ(), "MIW_KEY="+e.key, fmt.Sprintf("MIW_TOKEN=%d", lease.token), "MIW_ADDR="+absoluteAddr(e.client.Addr())),
+		Stdin: asFile(e.a.stdin), Stdout: asFile(e.a.stdout), Stderr: asFile(e.a.stderr),
 		Key: e.key, Token: lease.token,
 	})
 	if err != nil {
@@ -172,34 +172,34 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSessio
 
 // watch returns when the command has ended, and why its lease was lost, if it was.
 func (e *execution) watch(ctx context.Context, g *guard.Guard, p *guard.Process, s *execSession, lease heldLease, signals *cmdutil.SignalQueue) (lost error) {
-	beat := time.NewTicker(renewEvery(e.ttl))
-	defer beat.Stop()
-	answers := make(chan keptAlive, 1) // one is asked for at a time
-	asking := false
-	patience := time.NewTimer(0) // of a hand-over
-	<-patience.C
-	defer patience.Stop()
+	ticker := time.NewTicker(renewEvery(e.ttl))
+	defer ticker.Stop()
+	results := make(chan keepAliveResult, 1) // one is asked for at a time
+	inFlight := false
+	drainTimer := time.NewTimer(0) // of a hand-over
+	<-drainTimer.C
+	defer drainTimer.Stop()
 	for {
 		select {
 		case <-p.Done():
 			return lost
 		case sig := <-signals.C:
 			_ = p.Signal(sig.(syscall.Signal)) // a command that is gone needs none
-		case <-patience.C:
+		case <-drainTimer.C:
 			_ = p.Stop(stopBudget(e.ttl))
-		case <-beat.C:
-			if !asking && !over(lost) {
-				asking = true
-				go func() { answers <- s.keepAlive(ctx) }()
+		case <-ticker.C:
+			if !inFlight && !isFinalLoss(lost) {
+				inFlight = true
+				go func() { results <- s.keepAlive(ctx) }()
 			}
-		case ka := <-answers:
-			asking = false
+		case ka := <-results:
+			inFlight = false
 			before := lost
 			if lost = s.apply(ka, lease); lost == nil {
 				lost = before
 			}
 			switch {
-			case over(lost):
+			case isFinalLoss(lost):
 				_ = p.Stop(stopBudget(e.ttl))
 			case ka.err == nil:
 				_ = g.Feed(s.feed()) // a guard that is gone has killed the command
@@ -207,16 +207,16 @@ func (e *execution) watch(ctx context.Context, g *guard.Guard, p *guard.Process,
 			if errors.Is(lost, errHandOver) && !errors.Is(before, errHandOver) {
 				// The lease stays ours until the command has ended.
 				_ = p.Signal(syscall.SIGTERM)
-				patience.Reset(node.DefaultDrainTimeout)
+				drainTimer.Reset(node.DefaultDrainTimeout)
 			}
 		}
 	}
 }
 
-// over tells whether the lease is gone for good; one that is to be handed over is not yet.
-func over(lost error) bool { return lost != nil && !errors.Is(lost, errHandOver) }
+// isFinalLoss tells whether the lease is gone for good; one that is to be handed over is not yet.
+func isFinalLoss(lost error) bool { return lost != nil && !errors.Is(lost, errHandOver) }
 
-func absolute(addr string) string {
+func absoluteAddr(addr string) string {
 	if filepath.IsAbs(addr) || len(addr) == 0 || isURL(addr) {
 		return addr
 	}
@@ -227,8 +227,8 @@ func absolute(addr string) string {
 	return abs
 }
 
-// file is a stream as the file that a child can inherit; what is no file is /dev/null to it.
-func file(stream any) *os.File {
+// asFile is a stream as the file that a child can inherit; what is no file is /dev/null to it.
+func asFile(stream any) *os.File {
 	f, _ := stream.(*os.File)
 	return f
 }

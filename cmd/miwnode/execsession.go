@@ -29,11 +29,11 @@ var (
 // of the newest confirmed keep-alive, on a clock that runs while the machine
 // sleeps. It is used by one goroutine, but for keepAlive.
 type execSession struct {
-	a      *app
-	client *api.Client
-	id     string
-	ttl    time.Duration
-	until  time.Duration // instant of guard.BootTime at which trust ends
+	a          *app
+	client     *api.Client
+	id         string
+	ttl        time.Duration
+	validUntil time.Duration // instant of guard.BootTime at which trust ends
 }
 
 // heldLease is what an answer to a keep-alive must list.
@@ -68,12 +68,12 @@ func (e *execution) open(ctx context.Context) (*execSession, error) {
 	if _, err := e.a.call(ctx, e.client, req, &s); err != nil {
 		return nil, err
 	}
-	return &execSession{a: e.a, client: e.client, id: s.SessionID, ttl: time.Duration(s.TTL), until: sent + time.Duration(s.TrustedFor)}, nil
+	return &execSession{a: e.a, client: e.client, id: s.SessionID, ttl: time.Duration(s.TTL), validUntil: sent + time.Duration(s.TrustedFor)}, nil
 }
 
 // retry repeats try, with a pause, while it fails with what again says may
 // pass; it returns the last failure when ctx ends.
-func retry(ctx context.Context, again func(error) bool, try func() error) error {
+func retry(ctx context.Context, retryable func(error) bool, try func() error) error {
 	var failed error
 	for {
 		err := try()
@@ -84,7 +84,7 @@ func retry(ctx context.Context, again func(error) bool, try func() error) error 
 		if failed == nil || ctx.Err() == nil {
 			failed = err
 		}
-		if ctx.Err() != nil || !again(err) {
+		if ctx.Err() != nil || !retryable(err) {
 			return failed
 		}
 		pause := time.NewTimer(200 * time.Millisecond)
@@ -99,11 +99,11 @@ func retry(ctx context.Context, again func(error) bool, try func() error) error 
 
 // acquire waits for the lease while the session is kept alive, and returns
 // errSessionLost when it is not any more, errNotFree when the wait is over.
-func (s *execSession) acquire(ctx context.Context, w *waiting) (uint64, error) {
+func (s *execSession) acquire(ctx context.Context, w *leaseWaiter) (uint64, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var wg sync.WaitGroup
-	wg.Go(func() { s.keep(ctx, cancel) })
-	wg.Go(func() { w.tellHolder(ctx, w.e.sessionName()) })
+	wg.Go(func() { s.keepAliveLoop(ctx, cancel) })
+	wg.Go(func() { w.reportHolder(ctx, w.e.sessionName()) })
 	defer func() {
 		cancel(nil)
 		wg.Wait()
@@ -111,17 +111,17 @@ func (s *execSession) acquire(ctx context.Context, w *waiting) (uint64, error) {
 
 	req := api.AcquireRequest{Key: w.e.key, SessionID: s.id, Holder: newHolder()}
 	var got api.Acquired
-	again := func(err error) bool { return mends(err) && !w.over() }
-	err := retry(ctx, again, func() error {
+	retryable := func(err error) bool { return isTransient(err) && !w.expired() }
+	err := retry(ctx, retryable, func() error {
 		// Asking again keeps the place in the queue.
-		left := w.left()
+		left := w.remaining()
 		req.Wait = api.Duration(left)
 		query := url.Values{"timeout": {(left + min(s.a.timeout, waitGrace)).String()}}
 		ctx, cancel := context.WithTimeout(ctx, left+s.a.timeout+time.Second)
 		defer cancel()
 		_, err := s.client.Do(ctx, api.Request{Method: "POST", Path: "/v1/leases/acquire", Query: query, Body: req}, &got)
-		if err == nil || mends(err) && !errors.Is(ctx.Err(), context.Canceled) {
-			w.note(err)
+		if err == nil || isTransient(err) && !errors.Is(ctx.Err(), context.Canceled) {
+			w.recordResult(err)
 		}
 		return err
 	})
@@ -136,13 +136,13 @@ func (s *execSession) acquire(ctx context.Context, w *waiting) (uint64, error) {
 	return 0, err
 }
 
-// keep sends keep-alives until ctx ends; a session that is lost cancels it.
-func (s *execSession) keep(ctx context.Context, cancel context.CancelCauseFunc) {
-	beat := time.NewTicker(renewEvery(s.ttl))
-	defer beat.Stop()
+// keepAliveLoop sends keep-alives until ctx ends; a session that is lost cancels it.
+func (s *execSession) keepAliveLoop(ctx context.Context, cancel context.CancelCauseFunc) {
+	ticker := time.NewTicker(renewEvery(s.ttl))
+	defer ticker.Stop()
 	for {
 		select {
-		case <-beat.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return
 		}
@@ -153,33 +153,33 @@ func (s *execSession) keep(ctx context.Context, cancel context.CancelCauseFunc) 
 	}
 }
 
-// keptAlive is the outcome of one keep-alive.
-type keptAlive struct {
-	sent   time.Duration
-	answer api.KeptAlive
-	err    error
+// keepAliveResult is the outcome of one keep-alive.
+type keepAliveResult struct {
+	sent time.Duration
+	resp api.KeptAlive
+	err  error
 }
 
-func (s *execSession) keepAlive(ctx context.Context) keptAlive {
+func (s *execSession) keepAlive(ctx context.Context) keepAliveResult {
 	ctx, cancel := context.WithTimeout(ctx, s.ttl)
 	defer cancel()
-	ka := keptAlive{sent: guard.BootTime()}
+	ka := keepAliveResult{sent: guard.BootTime()}
 	path := "/v1/sessions/" + api.PathEscape(s.id) + "/keepalive"
-	_, ka.err = s.client.Do(ctx, api.Request{Method: "POST", Path: path, Query: url.Values{"timeout": {s.ttl.String()}}}, &ka.answer)
+	_, ka.err = s.client.Do(ctx, api.Request{Method: "POST", Path: path, Query: url.Values{"timeout": {s.ttl.String()}}}, &ka.resp)
 	return ka
 }
 
 // apply counts a keep-alive and tells what is lost by it: the session, or the
 // lease where one is given.
-func (s *execSession) apply(ka keptAlive, lease heldLease) error {
-	if errors.Is(ka.err, fsm.ErrSessionExpired) || guard.BootTime() >= s.until {
+func (s *execSession) apply(ka keepAliveResult, lease heldLease) error {
+	if errors.Is(ka.err, fsm.ErrSessionExpired) || guard.BootTime() >= s.validUntil {
 		return errSessionLost
 	}
 	if ka.err != nil {
 		return nil // the next one may do better, until trust ends
 	}
 	state := ""
-	for _, l := range ka.answer.Leases {
+	for _, l := range ka.resp.Leases {
 		if l.Key == lease.key && l.Token == lease.token {
 			state = l.State
 		}
@@ -187,21 +187,21 @@ func (s *execSession) apply(ka keptAlive, lease heldLease) error {
 	switch {
 	case lease.key == "", state == "held":
 	case state == "transferring":
-		s.until = max(s.until, ka.sent+time.Duration(ka.answer.TrustedFor))
+		s.validUntil = max(s.validUntil, ka.sent+time.Duration(ka.resp.TrustedFor))
 		return errHandOver
 	default:
 		return errRevoked
 	}
-	s.until = max(s.until, ka.sent+time.Duration(ka.answer.TrustedFor))
+	s.validUntil = max(s.validUntil, ka.sent+time.Duration(ka.resp.TrustedFor))
 	return nil
 }
 
 // confirm returns once a keep-alive that lists the lease has been answered.
 func (s *execSession) confirm(ctx context.Context, lease heldLease) error {
-	left := s.until - guard.BootTime()
+	left := s.validUntil - guard.BootTime()
 	ctx, cancel := context.WithTimeout(ctx, left)
 	defer cancel()
-	return retry(ctx, mends, func() error {
+	return retry(ctx, isTransient, func() error {
 		ka := s.keepAlive(ctx)
 		if err := s.apply(ka, lease); err != nil {
 			return err
@@ -213,8 +213,8 @@ func (s *execSession) confirm(ctx context.Context, lease heldLease) error {
 // feed is what the guard is told of the trust.
 func (s *execSession) feed() guard.Feed {
 	return guard.Feed{
-		StopAt: s.until - stopBudget(s.ttl), KillAt: s.until,
-		Session: &guard.Session{ID: s.id, TTL: s.ttl, HTTP: &guard.HTTP{Addr: absolute(s.client.Addr()), Token: s.client.Token(), CAFile: s.a.tlsCA}},
+		StopAt: s.validUntil - stopBudget(s.ttl), KillAt: s.validUntil,
+		Session: &guard.Session{ID: s.id, TTL: s.ttl, HTTP: &guard.HTTP{Addr: absoluteAddr(s.client.Addr()), Token: s.client.Token(), CAFile: s.a.tlsCA}},
 	}
 }
 
@@ -222,7 +222,7 @@ func (s *execSession) feed() guard.Feed {
 // runs under it, and ends the session, all within the limit. What it can't do
 // the TTL will; a session that is lost needs nothing.
 func (s *execSession) close(lease heldLease, limit time.Duration) {
-	if guard.BootTime() >= s.until {
+	if guard.BootTime() >= s.validUntil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)

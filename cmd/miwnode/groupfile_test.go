@@ -8,7 +8,7 @@ import (
 )
 
 // Every fault of a file is told at once, each with its line.
-func TestGroupFile_Faults(t *testing.T) {
+func TestGroupFile_ReportsAllErrors(t *testing.T) {
 	c := newCLI(t)
 	path := c.write("bad.yaml", `group: a/b
 assigner: best
@@ -78,7 +78,7 @@ workloads:
 	}
 }
 
-func TestGroupFile_Whole(t *testing.T) {
+func TestGroupFile_FileLevelErrors(t *testing.T) {
 	c := newCLI(t)
 	good := c.write("good.yaml", "group: g\nworkloads: [{key: a, run: x}]\n")
 	var many strings.Builder

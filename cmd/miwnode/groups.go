@@ -19,7 +19,7 @@ import (
 func (a *app) groupsCommand() *cobra.Command {
 	var page paging
 	one := false
-	cmd := a.reading(readCommand{
+	cmd := a.newReadCommand(readCommand{
 		use: "groups [GROUP]", short: "List the groups of workloads, or the workloads of one and who runs them",
 		example: `  miwnode groups
   miwnode groups shards
@@ -40,11 +40,11 @@ func (a *app) groupsCommand() *cobra.Command {
 				}
 				return a.showGroup(g, page)
 			}
-			var answer api.Groups
-			if err := json.Unmarshal(raw, &answer); err != nil {
+			var resp api.Groups
+			if err := json.Unmarshal(raw, &resp); err != nil {
 				return err
 			}
-			return a.showGroups(answer, page)
+			return a.showGroups(resp, page)
 		},
 	})
 	cmd.ValidArgsFunction = a.completeGroupNames
@@ -67,14 +67,14 @@ that joins later makes the group anew.`,
 				return err
 			}
 			defer c.Close()
-			if err := checkWords(cmd, req.By, ""); err != nil {
+			if err := checkByAndReason(cmd, req.By, ""); err != nil {
 				return err
 			}
 			req.By = cmp.Or(req.By, a.author())
 			if _, err := a.call(cmd.Context(), c, api.Request{Method: "DELETE", Path: "/v1/groups/" + api.PathEscape(args[0]), Body: req}, nil); err != nil {
 				return err
 			}
-			return a.empty("%s: deleted", args[0])
+			return a.printLine("%s: deleted", args[0])
 		},
 	}
 	cmd.Flags().StringVar(&req.By, "by", "", "who asks (default: user@host)")
@@ -91,30 +91,30 @@ func atMostOne(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-func (a *app) showGroups(answer api.Groups, page paging) error {
-	if len(answer.Groups) == 0 && page.after != "" {
-		return a.nothingAfter(page)
+func (a *app) showGroups(resp api.Groups, page paging) error {
+	if len(resp.Groups) == 0 && page.after != "" {
+		return a.printEndOfList(page)
 	}
-	if len(answer.Groups) == 0 {
-		return a.empty("No groups: no instance has declared workloads. A file of them does it: miwnode start --group shards.yaml")
+	if len(resp.Groups) == 0 {
+		return a.printLine("No groups: no instance has declared workloads. A file of them does it: miwnode start --group shards.yaml")
 	}
 	t := newTable(a.stdout, "GROUP", "ASSIGNER", "MEMBERS", "WORKLOADS", "ACTIVE", "OTHERS", "PLANNER")
-	for _, g := range answer.Groups {
+	for _, g := range resp.Groups {
 		total := 0
 		for _, n := range g.Counts {
 			total += n
 		}
-		t.row(g.Name, g.Assigner, len(g.Members), total, g.Counts["active"], others(g.Counts), plannerOf(g, namesOf(g)))
+		t.row(g.Name, g.Assigner, len(g.Members), total, g.Counts["active"], nonActiveSummary(g.Counts), plannerOf(g, namesOf(g)))
 	}
 	if err := t.flush(); err != nil {
 		return err
 	}
-	a.more(answer.Next)
+	a.printNextPage(resp.Next)
 	return nil
 }
 
-// others counts what is not active, the worst first.
-func others(counts map[string]int) string {
+// nonActiveSummary counts what is not active, the worst first.
+func nonActiveSummary(counts map[string]int) string {
 	var parts []string
 	for _, status := range []string{"stuck", "failed", "inactive", "transferring", "paused"} {
 		if n := counts[status]; n > 0 {
@@ -124,10 +124,10 @@ func others(counts map[string]int) string {
 	return strings.Join(parts, ", ")
 }
 
-func plannerOf(g api.Group, called names) string {
+func plannerOf(g api.Group, memberNames names) string {
 	switch {
 	case g.Planner != "":
-		return cmp.Or(called.of[g.Planner], shortID(g.Planner))
+		return cmp.Or(memberNames.of[g.Planner], shortID(g.Planner))
 	case len(g.Members) == 0:
 		return "nobody: no members"
 	}
@@ -135,11 +135,11 @@ func plannerOf(g api.Group, called names) string {
 }
 
 func (a *app) showGroup(g api.Group, page paging) error {
-	called := namesOf(g)
+	memberNames := namesOf(g)
 	head := newTable(a.stdout, "group", g.Name)
 	head.row("assigner", g.Assigner)
 	head.row("rebalance", g.Rebalance)
-	head.row("planner", plannerOf(g, called))
+	head.row("planner", plannerOf(g, memberNames))
 	planned := age(g.PlannedAt) + " ago"
 	switch {
 	case g.PlannedAt.IsZero():
@@ -152,16 +152,16 @@ func (a *app) showGroup(g api.Group, page paging) error {
 		return err
 	}
 	fmt.Fprintln(a.stdout)
-	if err := a.showMembers(g, called); err != nil {
+	if err := a.showMembers(g, memberNames); err != nil {
 		return err
 	}
 	fmt.Fprintln(a.stdout)
-	return a.showWorkloads(g, called, page)
+	return a.showWorkloads(g, memberNames, page)
 }
 
-func (a *app) showMembers(g api.Group, called names) error {
+func (a *app) showMembers(g api.Group, memberNames names) error {
 	if len(g.Members) == 0 {
-		return a.empty("No members: nothing runs until an instance joins (miwnode start --group FILE, a coordinator in Go, or POST /v1/groups/%s/join).", g.Name)
+		return a.printLine("No members: nothing runs until an instance joins (miwnode start --group FILE, a coordinator in Go, or POST /v1/groups/%s/join).", g.Name)
 	}
 	t := newTable(a.stdout, "MEMBER", "WORKLOADS", "DECLARES", "CAPACITY", "STATE", "ZONE", "JOINED", "INSTANCE")
 	for _, m := range g.Members {
@@ -170,17 +170,17 @@ func (a *app) showMembers(g api.Group, called names) error {
 			capacity = fmt.Sprint(m.Capacity)
 		}
 		state, _ := instanceState(api.Instance{Draining: m.Draining, Cordoned: m.Cordoned})
-		t.row(called.name(m.InstanceID), m.Workloads, m.Declares, capacity, state, m.Zone, m.JoinedAt, shortID(m.InstanceID))
+		t.row(memberNames.name(m.InstanceID), m.Workloads, m.Declares, capacity, state, m.Zone, m.JoinedAt, shortID(m.InstanceID))
 	}
 	return t.flush()
 }
 
-func (a *app) showWorkloads(g api.Group, called names, page paging) error {
+func (a *app) showWorkloads(g api.Group, memberNames names, page paging) error {
 	if len(g.Workloads) == 0 && page.after != "" {
-		return a.nothingAfter(page)
+		return a.printEndOfList(page)
 	}
 	if len(g.Workloads) == 0 {
-		return a.empty("No workloads: no member declares any, and none were put.")
+		return a.printLine("No workloads: no member declares any, and none were put.")
 	}
 	t := newTable(a.stdout, "WORKLOAD", "STATUS", "OWNER", "TOKEN", "SINCE", "TO", "BECAUSE")
 	for _, w := range g.Workloads {
@@ -188,24 +188,24 @@ func (a *app) showWorkloads(g api.Group, called names, page paging) error {
 		if w.Token != 0 {
 			token = fmt.Sprint(w.Token)
 		}
-		t.row(w.Key, w.Status, called.name(w.Owner), token, age(w.Since), called.name(w.Successor), remark(w, called))
+		t.row(w.Key, w.Status, memberNames.name(w.Owner), token, age(w.Since), memberNames.name(w.Successor), workloadRemark(w, memberNames))
 	}
 	if err := t.flush(); err != nil {
 		return err
 	}
-	a.more(g.Next)
+	a.printNextPage(g.Next)
 	return nil
 }
 
-// remark is what there is to say of a workload.
-func remark(w api.GroupWorkload, called names) string {
+// workloadRemark is what there is to say of a workload.
+func workloadRemark(w api.GroupWorkload, memberNames names) string {
 	var parts []string
 	add := func(format string, args ...any) { parts = append(parts, fmt.Sprintf(format, args...)) }
 	if w.Pause != nil {
-		add("paused%s%s", expiry(w.Pause.At, w.Pause.ExpiresIn), said(w.Pause.Reason, w.Pause.By))
+		add("paused%s%s", expiry(w.Pause.At, w.Pause.ExpiresIn), attribution(w.Pause.Reason, w.Pause.By))
 	}
 	if w.Pin != nil {
-		add("pinned to %s%s%s", called.name(w.Pin.InstanceID), expiry(w.Pin.At, w.Pin.ExpiresIn), said(w.Pin.Reason, w.Pin.By))
+		add("pinned to %s%s%s", memberNames.name(w.Pin.InstanceID), expiry(w.Pin.At, w.Pin.ExpiresIn), attribution(w.Pin.Reason, w.Pin.By))
 	}
 	switch {
 	case w.Stuck != nil:
@@ -213,20 +213,20 @@ func remark(w api.GroupWorkload, called names) string {
 	case w.Preparing:
 		add("the successor prepares")
 	case w.Status == "transferring" && w.Pause == nil:
-		add("told to stop%s", said(w.Reason, w.By))
+		add("told to stop%s", attribution(w.Reason, w.By))
 	}
 	if f := w.Failure; f != nil {
 		times := "once"
 		if f.Count > 1 {
 			times = fmt.Sprintf("%d times, last", f.Count)
 		}
-		add("failed %s on %s: %s", times, called.name(f.InstanceID), f.Error)
+		add("failed %s on %s: %s", times, memberNames.name(f.InstanceID), f.Error)
 	}
 	return strings.Join(parts, "; ")
 }
 
-// said is a reason and who gave it.
-func said(reason, by string) string {
+// attribution is a reason and who gave it.
+func attribution(reason, by string) string {
 	switch {
 	case reason != "" && by != "":
 		return fmt.Sprintf(": %s (%s)", reason, by)
@@ -243,11 +243,11 @@ func expiry(at time.Time, d api.Duration) string {
 	if d == 0 {
 		return ""
 	}
-	return " until " + hour(at.Add(time.Duration(d)), time.Now())
+	return " until " + formatClockTime(at.Add(time.Duration(d)), time.Now())
 }
 
-// hour is a time of today, or of another day with its date.
-func hour(t, now time.Time) string {
+// formatClockTime is a time of today, or of another day with its date.
+func formatClockTime(t, now time.Time) string {
 	t, now = t.UTC(), now.UTC()
 	if t.Format(time.DateOnly) == now.Format(time.DateOnly) {
 		return t.Format("15:04:05Z")

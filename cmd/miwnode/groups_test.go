@@ -88,12 +88,12 @@ func TestGroups(t *testing.T) {
 }
 
 // A time of another day has its date.
-func TestHour(t *testing.T) {
+func TestFormatClockTime(t *testing.T) {
 	now := time.Date(2026, 11, 30, 23, 30, 0, 0, time.FixedZone("", -3600)) // 00:30 of the next day
 	for in, want := range map[time.Duration]string{
 		time.Hour: "01:30:00Z", -time.Hour: "2026-11-30 23:30:00Z", 24 * time.Hour: "2026-12-02 00:30:00Z",
 	} {
-		if got := hour(now.Add(in), now); got != want {
+		if got := formatClockTime(now.Add(in), now); got != want {
 			t.Errorf("in %v: %q, want %q", in, got, want)
 		}
 	}
@@ -123,7 +123,7 @@ func TestGroups_UnknownWithoutQuorum(t *testing.T) {
 }
 
 // A node that has resigned knows no leader, although the others have one.
-func TestStatus_OwnDiskIsNoLostQuorum(t *testing.T) {
+func TestStatus_DiskErrorIsNotQuorumLoss(t *testing.T) {
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"revision":40,"node_id":"n1","cluster_id":"blue","ready_reason":"not_ready: disk is full","quorum":{"voters":3,"alive":3,"ok":false}}`)
 	}))

@@ -18,7 +18,7 @@ func (a *app) historyCommand() *cobra.Command {
 	var page paging
 	var key string
 	var since uint64
-	return a.reading(readCommand{
+	return a.newReadCommand(readCommand{
 		use: "history", short: "Show who held which key when, and the gaps between, the newest last",
 		long: `Show who held which key when, the newest last. LEASE GAP is for how long the key
 belonged to nobody before the grant, "-" where no grant before is known. It is about
@@ -48,21 +48,21 @@ passed on to who waited for it, and counts it in miw_handover_gap_seconds (/metr
 			return "/v1/history", q, nil
 		},
 		show: func(raw []byte) error {
-			var answer api.History
-			if err := json.Unmarshal(raw, &answer); err != nil {
+			var resp api.History
+			if err := json.Unmarshal(raw, &resp); err != nil {
 				return err
 			}
 			switch {
-			case len(answer.Entries) == 0 && key != "":
-				return a.empty("No history of %q: it was not granted%s.", key, map[bool]string{true: " after that revision"}[since != 0])
-			case len(answer.Entries) == 0 && since != 0:
-				return a.empty("No history after revision %d: nothing was granted or ended.", since)
-			case len(answer.Entries) == 0:
-				return a.empty("No history: nothing was granted yet.")
+			case len(resp.Entries) == 0 && key != "":
+				return a.printLine("No history of %q: it was not granted%s.", key, map[bool]string{true: " after that revision"}[since != 0])
+			case len(resp.Entries) == 0 && since != 0:
+				return a.printLine("No history after revision %d: nothing was granted or ended.", since)
+			case len(resp.Entries) == 0:
+				return a.printLine("No history: nothing was granted yet.")
 			}
 			t := newTable(a.stdout, "KEY", "TOKEN", "HOLDER", "NODE", "FROM", "UNTIL", "ENDED", "LEASE GAP", "BY", "REASON")
-			for _, e := range answer.Entries {
-				ended, by, reason := ending(e)
+			for _, e := range resp.Entries {
+				ended, by, reason := grantEnding(e)
 				name := e.Name
 				if name == "" {
 					name = shortID(e.InstanceID)
@@ -72,16 +72,16 @@ passed on to who waited for it, and counts it in miw_handover_gap_seconds (/metr
 			if err := t.flush(); err != nil {
 				return err
 			}
-			if answer.Next != "" {
-				_ = a.empty("older: --after %s", answer.Next)
+			if resp.Next != "" {
+				_ = a.printLine("older: --after %s", resp.Next)
 			}
 			return nil
 		},
 	})
 }
 
-// ending is what became of a grant, who wanted it so, and why.
-func ending(e api.HistoryEntry) (ended, by, reason string) {
+// grantEnding is what became of a grant, who wanted it so, and why.
+func grantEnding(e api.HistoryEntry) (ended, by, reason string) {
 	switch {
 	case e.EndedAt.IsZero():
 		return "holds it", e.By, e.Reason

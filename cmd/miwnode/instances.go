@@ -11,31 +11,31 @@ import (
 
 func (a *app) instancesCommand() *cobra.Command {
 	var page paging
-	return a.reading(readCommand{
+	return a.newReadCommand(readCommand{
 		use: "instances", short: "List the instances that work can be assigned to, the earliest first",
 		example: `  miwnode instances
   miwnode instances --consistency linearizable`,
 		path: "/v1/instances", flags: page.flags, query: func([]string) url.Values { return page.query() },
 		show: func(raw []byte) error {
-			var answer api.Instances
-			if err := json.Unmarshal(raw, &answer); err != nil {
+			var resp api.Instances
+			if err := json.Unmarshal(raw, &resp); err != nil {
 				return err
 			}
-			if len(answer.Instances) == 0 && page.after != "" {
-				return a.nothingAfter(page)
+			if len(resp.Instances) == 0 && page.after != "" {
+				return a.printEndOfList(page)
 			}
-			if len(answer.Instances) == 0 {
-				return a.empty("No instances: no node has an open session.")
+			if len(resp.Instances) == 0 {
+				return a.printLine("No instances: no node has an open session.")
 			}
 			t := newTable(a.stdout, "INSTANCE", "NODE", "JOINED", "LEASES", "STATE", "BECAUSE", "ZONE", "LABELS")
-			for _, i := range answer.Instances {
+			for _, i := range resp.Instances {
 				state, because := instanceState(i)
 				t.row(shortID(i.InstanceID), i.NodeID, i.JoinedAt, i.Leases, state, because, i.Zone, i.Labels)
 			}
 			if err := t.flush(); err != nil {
 				return err
 			}
-			a.more(answer.Next)
+			a.printNextPage(resp.Next)
 			return nil
 		},
 	})

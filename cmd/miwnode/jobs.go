@@ -15,7 +15,7 @@ func (a *app) jobsCommand() *cobra.Command {
 	var page paging
 	var prefix string
 	key := ""
-	return a.reading(readCommand{
+	return a.newReadCommand(readCommand{
 		use: "jobs [KEY]", short: "List how often which job was executed, or the last executions of one",
 		example: `  miwnode jobs
   miwnode jobs nightly
@@ -37,22 +37,22 @@ func (a *app) jobsCommand() *cobra.Command {
 			return "/v1/jobs", q, nil
 		},
 		show: func(raw []byte) error {
-			var answer api.Jobs
-			if err := json.Unmarshal(raw, &answer); err != nil {
+			var resp api.Jobs
+			if err := json.Unmarshal(raw, &resp); err != nil {
 				return err
 			}
 			switch {
-			case key != "" && len(answer.Jobs) == 1:
-				return a.showJob(answer.Jobs[0])
-			case len(answer.Jobs) == 0 && page.after != "":
-				return a.nothingAfter(page)
-			case len(answer.Jobs) == 0 && prefix != "":
-				return a.empty("No job that begins with %q was recorded.", prefix)
-			case len(answer.Jobs) == 0:
-				return a.empty("No jobs were recorded. Programs do it with coord.Record, or POST /v1/jobs/record.")
+			case key != "" && len(resp.Jobs) == 1:
+				return a.showJob(resp.Jobs[0])
+			case len(resp.Jobs) == 0 && page.after != "":
+				return a.printEndOfList(page)
+			case len(resp.Jobs) == 0 && prefix != "":
+				return a.printLine("No job that begins with %q was recorded.", prefix)
+			case len(resp.Jobs) == 0:
+				return a.printLine("No jobs were recorded. Programs do it with coord.Record, or POST /v1/jobs/record.")
 			}
 			t := newTable(a.stdout, "JOB", "TOTAL", "LAST", "OUTCOME", "BY", "NODE")
-			for _, j := range answer.Jobs {
+			for _, j := range resp.Jobs {
 				outcome := ""
 				if n := len(j.Recent); n > 0 {
 					outcome = j.Recent[n-1].Outcome
@@ -62,7 +62,7 @@ func (a *app) jobsCommand() *cobra.Command {
 			if err := t.flush(); err != nil {
 				return err
 			}
-			a.more(answer.Next)
+			a.printNextPage(resp.Next)
 			return nil
 		},
 	})
@@ -70,9 +70,9 @@ func (a *app) jobsCommand() *cobra.Command {
 
 func (a *app) showJob(j api.Job) error {
 	if j.Total == 0 {
-		return a.empty("%q was never recorded.", j.Key)
+		return a.printLine("%q was never recorded.", j.Key)
 	}
-	if err := a.empty("%s: %d executions, the last %d:", j.Key, j.Total, len(j.Recent)); err != nil {
+	if err := a.printLine("%s: %d executions, the last %d:", j.Key, j.Total, len(j.Recent)); err != nil {
 		return err
 	}
 	t := newTable(a.stdout, "FROM", "UNTIL", "OUTCOME", "BY", "NODE", "TOKEN", "DETAIL")

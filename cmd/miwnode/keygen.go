@@ -30,7 +30,7 @@ old one. Running nodes reload the file every second.`,
 				if err := transport.WriteGossipKey(out, key); err != nil {
 					return err
 				}
-				return a.empty("wrote %s", out)
+				return a.printLine("wrote %s", out)
 			}
 			_, err := fmt.Fprintln(a.stdout, transport.EncodeGossipKey(key))
 			return err

@@ -12,7 +12,7 @@ import (
 func (a *app) leasesCommand() *cobra.Command {
 	var page paging
 	var key, prefix string
-	return a.reading(readCommand{
+	return a.newReadCommand(readCommand{
 		use: "leases", short: "List who holds which key",
 		example: `  miwnode leases
   miwnode leases --prefix shards/
@@ -35,22 +35,22 @@ func (a *app) leasesCommand() *cobra.Command {
 			return q
 		},
 		show: func(raw []byte) error {
-			var answer api.Leases
-			if err := json.Unmarshal(raw, &answer); err != nil {
+			var resp api.Leases
+			if err := json.Unmarshal(raw, &resp); err != nil {
 				return err
 			}
 			switch {
-			case len(answer.Leases) == 0 && key != "":
-				return a.empty("%q is free.", key)
-			case len(answer.Leases) == 0 && page.after != "":
-				return a.nothingAfter(page)
-			case len(answer.Leases) == 0 && prefix != "":
-				return a.empty("No key that begins with %q is held.", prefix)
-			case len(answer.Leases) == 0:
-				return a.empty("No leases are held. Try: miwnode exec%s --key demo -- sleep 60", a.where())
+			case len(resp.Leases) == 0 && key != "":
+				return a.printLine("%q is free.", key)
+			case len(resp.Leases) == 0 && page.after != "":
+				return a.printEndOfList(page)
+			case len(resp.Leases) == 0 && prefix != "":
+				return a.printLine("No key that begins with %q is held.", prefix)
+			case len(resp.Leases) == 0:
+				return a.printLine("No leases are held. Try: miwnode exec%s --key demo -- sleep 60", a.targetFlags())
 			}
 			t := newTable(a.stdout, "KEY", "TOKEN", "STATE", "HOLDER", "WHO", "NODE", "SINCE", "TTL", "WAITERS", "TO")
-			for _, l := range answer.Leases {
+			for _, l := range resp.Leases {
 				name, who, node := "", "", ""
 				if l.Holder != nil {
 					name, who, node = holderName(l.Holder), whoOf(l), l.Holder.NodeID
@@ -60,7 +60,7 @@ func (a *app) leasesCommand() *cobra.Command {
 			if err := t.flush(); err != nil {
 				return err
 			}
-			a.more(answer.Next)
+			a.printNextPage(resp.Next)
 			return nil
 		},
 	})

@@ -38,7 +38,7 @@ func run(ctx context.Context, args []string, p process) int {
 	if cmd.Parent() == root && (cmd.Name() == "start" || cmd.Name() == "exec") {
 		// A supervisor waits for the exit code, even if nobody reads standard error.
 		asynclog.Within(asynclog.FlushTimeout, func() { a.report(cmd, err) })
-		return codeOf(err)
+		return exitCodeOf(err)
 	}
 	return a.report(cmd, err)
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// marking is one of undrain, cordon and uncordon, and what drain has in common with them.
-type marking struct {
+// markCommand is one of undrain, cordon and uncordon, and what drain has in common with them.
+type markCommand struct {
 	verb, short, long, example string
 	expires                    bool // can end by itself
 	// after runs once the mark is set; nil only says so.
@@ -30,7 +30,7 @@ type marking struct {
 }
 
 func (a *app) undrainCommand() *cobra.Command {
-	return a.marking(marking{
+	return a.newMarkCommand(markCommand{
 		verb: "undrain", short: "Let a drained instance take work again",
 		example: "  miwnode undrain node-1",
 		marked:  func(i api.Instance) bool { return i.Draining }, mark: "draining",
@@ -38,7 +38,7 @@ func (a *app) undrainCommand() *cobra.Command {
 }
 
 func (a *app) cordonCommand() *cobra.Command {
-	return a.marking(marking{
+	return a.newMarkCommand(markCommand{
 		verb: "cordon", short: "Let an instance take nothing new; it keeps what it has", expires: true,
 		long: `Let an instance take nothing new; it keeps what it has. Leases of clients (exec,
 HTTP) are not the instance's: whoever asks through its node still gets them.`,
@@ -48,14 +48,14 @@ HTTP) are not the instance's: whoever asks through its node still gets them.`,
 }
 
 func (a *app) uncordonCommand() *cobra.Command {
-	return a.marking(marking{
+	return a.newMarkCommand(markCommand{
 		verb: "uncordon", short: "Let a cordoned instance take new work again",
 		example: "  miwnode uncordon node-1",
 		marked:  func(i api.Instance) bool { return i.Cordoned }, mark: "cordoned",
 	})
 }
 
-func (a *app) marking(m marking) *cobra.Command {
+func (a *app) newMarkCommand(m markCommand) *cobra.Command {
 	var req api.MarkRequest
 	var expires time.Duration
 	cmd := &cobra.Command{
@@ -64,7 +64,7 @@ func (a *app) marking(m marking) *cobra.Command {
 			if err := checkExpiry(cmd, expires); err != nil {
 				return err
 			}
-			if err := checkWords(cmd, req.By, req.Reason); err != nil {
+			if err := checkByAndReason(cmd, req.By, req.Reason); err != nil {
 				return err
 			}
 			c, err := a.client(cmd)
@@ -96,9 +96,9 @@ func (a *app) marking(m marking) *cobra.Command {
 				return m.after(ctx, c, i, before)
 			}
 			if m.marked != nil && !m.marked(i) {
-				return a.empty("%s: was not %s; nothing to undo.", shortID(i.InstanceID), m.mark)
+				return a.printLine("%s: was not %s; nothing to undo.", shortID(i.InstanceID), m.mark)
 			}
-			return a.empty("%s: %s", shortID(i.InstanceID), past(m.verb))
+			return a.printLine("%s: %s", shortID(i.InstanceID), past(m.verb))
 		},
 		ValidArgsFunction: a.completeInstances,
 	}
@@ -123,8 +123,8 @@ func checkExpiry(cmd *cobra.Command, d time.Duration) error {
 	return nil
 }
 
-// checkWords refuses an author or a reason that no table could show.
-func checkWords(cmd *cobra.Command, by, reason string) error {
+// checkByAndReason refuses an author or a reason that no table could show.
+func checkByAndReason(cmd *cobra.Command, by, reason string) error {
 	for _, f := range []struct{ name, text string }{{"by", by}, {"reason", reason}} {
 		switch {
 		case !utf8.ValidString(f.text):
@@ -165,7 +165,7 @@ func (a *app) instance(ctx context.Context, c *api.Client, name string) (api.Ins
 	case 1:
 		return near[0], nil
 	case 0:
-		return api.Instance{}, a.unknown(ctx, c, fsm.Errorf(fsm.CodeNotFound, "there is no instance %q; miwnode instances lists them", name))
+		return api.Instance{}, a.qualifyNotFound(ctx, c, fsm.Errorf(fsm.CodeNotFound, "there is no instance %q; miwnode instances lists them", name))
 	}
 	return api.Instance{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q means any of %s; write more of it", name, strings.Join(sorted(ids), ", "))
 }

@@ -15,28 +15,28 @@ import (
 
 // paging is the flags of a list.
 type paging struct {
-	limit positive
+	limit positiveInt
 	after string
 }
 
-// positive is a flag's whole number from 1; 0 where it was not given.
-type positive int
+// positiveInt is a flag's whole number from 1; 0 where it was not given.
+type positiveInt int
 
-func (p *positive) Type() string { return "number" }
+func (p *positiveInt) Type() string { return "number" }
 
-func (p *positive) String() string {
+func (p *positiveInt) String() string {
 	if *p == 0 {
 		return ""
 	}
 	return strconv.Itoa(int(*p))
 }
 
-func (p *positive) Set(s string) error {
+func (p *positiveInt) Set(s string) error {
 	n, err := strconv.ParseInt(s, 10, 32)
 	if err != nil || n < 1 {
 		return errors.New("must be a whole number from 1")
 	}
-	*p = positive(n)
+	*p = positiveInt(n)
 	return nil
 }
 
@@ -56,32 +56,32 @@ func (p *paging) query() url.Values {
 	return q
 }
 
-// nothingAfter says that a list has nothing behind --after.
-func (a *app) nothingAfter(p paging) error {
-	return a.empty("There is nothing after %q.", p.after)
+// printEndOfList says that a list has nothing behind --after.
+func (a *app) printEndOfList(p paging) error {
+	return a.printLine("There is nothing after %q.", p.after)
 }
 
 func (a *app) membersCommand() *cobra.Command {
 	var page paging
-	cmd := a.reading(readCommand{
+	cmd := a.newReadCommand(readCommand{
 		use: "members", short: "List the nodes of the cluster, who votes and who leads",
 		example: `  miwnode members
   miwnode members -o json
   miwnode members remove node-3`,
 		path: "/v1/members", flags: page.flags, query: func([]string) url.Values { return page.query() },
 		show: func(raw []byte) error {
-			var answer api.Members
-			if err := json.Unmarshal(raw, &answer); err != nil {
+			var resp api.Members
+			if err := json.Unmarshal(raw, &resp); err != nil {
 				return err
 			}
-			if len(answer.Members) == 0 && page.after != "" {
-				return a.nothingAfter(page)
+			if len(resp.Members) == 0 && page.after != "" {
+				return a.printEndOfList(page)
 			}
-			if len(answer.Members) == 0 {
-				return a.empty("No members: this node has neither bootstrapped nor joined a cluster yet.")
+			if len(resp.Members) == 0 {
+				return a.printLine("No members: this node has neither bootstrapped nor joined a cluster yet.")
 			}
 			t := newTable(a.stdout, "NODE", "ADDRESS", "VOTES", "LEADS", "GOSSIP", "SEEN", "VERSION", "ZONE", "LABELS")
-			for _, m := range answer.Members {
+			for _, m := range resp.Members {
 				seen := ""
 				if m.LastContact != nil {
 					seen = cmdutil.ShortDuration(time.Duration(*m.LastContact)) + " ago"
@@ -91,7 +91,7 @@ func (a *app) membersCommand() *cobra.Command {
 			if err := t.flush(); err != nil {
 				return err
 			}
-			a.more(answer.Next)
+			a.printNextPage(resp.Next)
 			return nil
 		},
 	})

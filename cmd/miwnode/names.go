@@ -65,8 +65,8 @@ func nameOf(i api.Instance) string {
 // name is what the instance is called, its ID where it has no name here.
 func (n names) name(instance string) string { return cmp.Or(n.of[instance], instance) }
 
-// in puts names in place of IDs in a sentence.
-func (n names) in(sentence string) string { return n.text.Replace(sentence) }
+// replaceIn puts names in place of IDs in a sentence.
+func (n names) replaceIn(sentence string) string { return n.text.Replace(sentence) }
 
 // namesIn asks for the names of a group's members.
 func (a *app) namesIn(ctx context.Context, c *api.Client, group string) (names, error) {

@@ -45,7 +45,7 @@ made a few at a time: those marked "later" wait for the others.`,
 			path := "/v1/groups/" + api.PathEscape(args[0]) + "/plan"
 			raw, err := a.call(cmd.Context(), c, api.Request{Method: "POST", Path: path, Body: req}, nil)
 			if err != nil {
-				return a.unknown(cmd.Context(), c, err)
+				return a.qualifyNotFound(cmd.Context(), c, err)
 			}
 			if a.output == "json" {
 				_, err = a.stdout.Write(raw)
@@ -55,11 +55,11 @@ made a few at a time: those marked "later" wait for the others.`,
 			if err := json.Unmarshal(raw, &plan); err != nil {
 				return err
 			}
-			called, err := a.namesIn(cmd.Context(), c, args[0])
+			memberNames, err := a.namesIn(cmd.Context(), c, args[0])
 			if err != nil {
 				return err
 			}
-			return a.showPlan(args[0], plan, called)
+			return a.showPlan(args[0], plan, memberNames)
 		},
 		ValidArgsFunction: a.completeGroupNames,
 	}
@@ -69,9 +69,9 @@ made a few at a time: those marked "later" wait for the others.`,
 	return cmd
 }
 
-func (a *app) showPlan(group string, plan api.Plan, called names) error {
+func (a *app) showPlan(group string, plan api.Plan, memberNames names) error {
 	if len(plan.Moves) == 0 {
-		return a.empty("%s: nothing would move.", group)
+		return a.printLine("%s: nothing would move.", group)
 	}
 	t := newTable(a.stdout, "WORKLOAD", "FROM", "TO", "WHEN", "BECAUSE")
 	later := 0
@@ -81,7 +81,7 @@ func (a *app) showPlan(group string, plan api.Plan, called names) error {
 			when = "later"
 			later++
 		}
-		t.row(m.Workload, cmp.Or(called.name(m.From), "nobody"), cmp.Or(called.name(m.To), "nobody"), when, called.in(m.Because))
+		t.row(m.Workload, cmp.Or(memberNames.name(m.From), "nobody"), cmp.Or(memberNames.name(m.To), "nobody"), when, memberNames.replaceIn(m.Because))
 	}
 	if err := t.flush(); err != nil {
 		return err
@@ -90,5 +90,5 @@ func (a *app) showPlan(group string, plan api.Plan, called names) error {
 	if later > 0 {
 		after = fmt.Sprintf(", %d of them later", later)
 	}
-	return a.empty("%s: %d workloads would move%s. Nothing was changed.", group, len(plan.Moves), after)
+	return a.printLine("%s: %d workloads would move%s. Nothing was changed.", group, len(plan.Moves), after)
 }

@@ -30,9 +30,9 @@ type readCommand struct {
 	show func(raw []byte) error
 }
 
-// reading builds the command. A node without a quorum shows what it has, and
+// newReadCommand builds the command. A node without a quorum shows what it has, and
 // the command then says so and ends with the code for it.
-func (a *app) reading(r readCommand) *cobra.Command {
+func (a *app) newReadCommand(r readCommand) *cobra.Command {
 	var consistency string
 	cmd := &cobra.Command{
 		Use: r.use, Short: r.short, Long: r.long, Example: r.example, Args: r.args,
@@ -59,7 +59,7 @@ func (a *app) reading(r readCommand) *cobra.Command {
 			}
 			raw, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: path, Query: query}, nil)
 			if err != nil {
-				return a.unknown(cmd.Context(), c, err)
+				return a.qualifyNotFound(cmd.Context(), c, err)
 			}
 			if a.output == "json" {
 				_, err = a.stdout.Write(raw)
@@ -69,7 +69,7 @@ func (a *app) reading(r readCommand) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.quorum(cmd.Context(), c)
+			return a.checkQuorum(cmd.Context(), c)
 		},
 	}
 	if cmd.Args == nil {
@@ -85,8 +85,8 @@ func (a *app) reading(r readCommand) *cobra.Command {
 	return cmd
 }
 
-// quorum is an error when the node that was asked sees no quorum.
-func (a *app) quorum(ctx context.Context, c *api.Client) error {
+// checkQuorum is an error when the node that was asked sees no quorum.
+func (a *app) checkQuorum(ctx context.Context, c *api.Client) error {
 	_, err := a.revision(ctx, c)
 	return err
 }
@@ -109,28 +109,28 @@ func (a *app) revision(ctx context.Context, c *api.Client) (uint64, error) {
 	return s.Revision, fsm.Errorf(fsm.CodeNoQuorum, "%d of %d voters are alive, this is the copy of node %s at revision %d", s.Quorum.Alive, s.Quorum.Voters, s.NodeID, s.Revision)
 }
 
-// unknown is the error for what the asked node does not know of. Without a quorum
+// qualifyNotFound is the error for what the asked node does not know of. Without a quorum
 // that says little: its copy may be old.
-func (a *app) unknown(ctx context.Context, c *api.Client, err error) error {
-	refusal, is := errors.AsType[*fsm.Error](err)
-	if !is || refusal.Code != fsm.CodeNotFound {
+func (a *app) qualifyNotFound(ctx context.Context, c *api.Client, err error) error {
+	apiErr, is := errors.AsType[*fsm.Error](err)
+	if !is || apiErr.Code != fsm.CodeNotFound {
 		return err
 	}
-	without := a.quorum(ctx, c)
+	without := a.checkQuorum(ctx, c)
 	if code := fsm.CodeOf(without); code != fsm.CodeNoQuorum && code != fsm.CodeNotReady {
 		return err
 	}
-	return fmt.Errorf("%w, which may be old: %s", without, cmp.Or(refusal.Message, refusal.Error()))
+	return fmt.Errorf("%w, which may be old: %s", without, cmp.Or(apiErr.Message, apiErr.Error()))
 }
 
-// empty says in words that a list is empty.
-func (a *app) empty(format string, args ...any) error {
+// printLine says in words that a list is empty.
+func (a *app) printLine(format string, args ...any) error {
 	_, err := fmt.Fprintf(a.stdout, format+"\n", args...)
 	return err
 }
 
-// more says that a list goes on.
-func (a *app) more(next string) {
+// printNextPage says that a list goes on.
+func (a *app) printNextPage(next string) {
 	if next != "" {
 		fmt.Fprintf(a.stdout, "more: --after %s\n", next)
 	}

@@ -42,7 +42,7 @@ no time limit unless --timeout is given.`,
 			if err != nil {
 				return err
 			}
-			return a.empty("wrote %s: revision %d, %s", args[0], in.LastIndex, keptState(in.State))
+			return a.printLine("wrote %s: revision %d, %s", args[0], in.LastIndex, keptState(in.State))
 		},
 	}
 }
@@ -99,14 +99,14 @@ the backup's workers with higher tokens. To try a backup beside a running cluste
 start the node with a new secret, --workers=false, and no --join, --singleton or --group.`,
 		Example: `  miwnode restore miw.backup --data-dir n1`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := a.shared(cmd); err != nil {
+			if err := a.applyEnv(cmd); err != nil {
 				return err
 			}
 			in, err := node.Restore(args[0], a.dataDir, opts)
 			if err != nil {
 				return err
 			}
-			return a.empty("restored revision %d into %s: %s\n%s", in.LastIndex, a.dataDir, keptState(in.State), nextSteps(in.State, opts))
+			return a.printLine("restored revision %d into %s: %s\n%s", in.LastIndex, a.dataDir, keptState(in.State), nextSteps(in.State, opts))
 		},
 	}
 	return offline(withAssumeDead(cmd, &opts))
@@ -125,7 +125,7 @@ Without --yes it only prints what it would do.`,
 		Example: `  miwnode recover --data-dir n3          # what would happen
   miwnode recover --data-dir n3 --yes`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := a.shared(cmd); err != nil {
+			if err := a.applyEnv(cmd); err != nil {
 				return err
 			}
 			in, err := node.Inspect(a.dataDir)
@@ -141,13 +141,13 @@ Without --yes it only prints what it would do.`,
 			change := fmt.Sprintf("node %s the only voter of generation %d, with %s and without its %s and %s", in.NodeID, in.State.Cluster().Generation+1,
 				keptState(in.State), cmdutil.Count(uint64(in.State.SessionCount()), "session"), cmdutil.Count(uint64(in.State.LeaseCount()), "lease"))
 			if !yes {
-				return a.empty("\nThis would make %s.\n%s\nNothing was changed; add --yes to do it.", change, grantsResume(in.State, opts))
+				return a.printLine("\nThis would make %s.\n%s\nNothing was changed; add --yes to do it.", change, grantsResume(in.State, opts))
 			}
 			kept, err := node.Recover(a.dataDir, opts)
 			if err != nil {
 				return err
 			}
-			return a.empty("\nMade %s.\nThe old files are in %s.\n%s", change, kept, nextSteps(in.State, opts))
+			return a.printLine("\nMade %s.\nThe old files are in %s.\n%s", change, kept, nextSteps(in.State, opts))
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do it")

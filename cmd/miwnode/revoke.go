@@ -31,7 +31,7 @@ the same key is never hit.`,
 			defer c.Close()
 			ctx := cmd.Context()
 			req.Key = args[0]
-			if err := checkWords(cmd, req.By, req.Reason); err != nil {
+			if err := checkByAndReason(cmd, req.By, req.Reason); err != nil {
 				return err
 			}
 			if req.By == "" {

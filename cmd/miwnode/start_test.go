@@ -109,7 +109,7 @@ func TestStart_CheckConfig(t *testing.T) {
 }
 
 // A folder that can't be used is one clear error, and nothing in it changes.
-func TestStart_Folder(t *testing.T) {
+func TestStart_UnusableDataDir(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0")
 	c.run("start", "--data-dir", "a", "--api", "off", "--bind", "127.0.0.1:0").ends(1).complains("data folder a", "in use")
@@ -134,7 +134,7 @@ func TestStart_Folder(t *testing.T) {
 
 // A copy of a folder is refused until it is said that it was moved, by flag,
 // environment or file.
-func TestStart_MovedFolder(t *testing.T) {
+func TestStart_MovedDataDir(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0")
 	n.signal(syscall.SIGTERM)
@@ -202,10 +202,10 @@ func TestStart_SecondSignal(t *testing.T) {
 	n.ends(128 + int(syscall.SIGTERM))
 }
 
-// TestChecklist: registration of work on the command line.
-func TestChecklist(t *testing.T) {
+// TestStart_Singletons: registration of work on the command line.
+func TestStart_Singletons(t *testing.T) {
 	c := newCLI(t)
-	t.Run("079_several_singletons_coexist_and_faults_come_early", func(t *testing.T) {
+	t.Run("several_singletons_run_and_a_duplicate_key_is_rejected", func(t *testing.T) {
 		c := c.in(t)
 		c.run("start", "--singleton", "a=true", "--singleton", "a=false", "--check-config").ends(2).complains(`"a" twice`)
 		n := c.startNode("a", "--bind", "127.0.0.1:0", "--singleton", "one=sh -c 'echo one-began; exec sleep 100'", "--singleton", "two=sh -c 'echo two-began; exec sleep 100'")
@@ -217,7 +217,7 @@ func TestChecklist(t *testing.T) {
 			}
 		}
 	})
-	t.Run("080_a_worker_stands_alone", func(t *testing.T) {
+	t.Run("a_singleton_needs_only_the_node_session", func(t *testing.T) {
 		c := c.in(t)
 		// No group, no coordinator, no heartbeat of its own: the node's session carries it.
 		n := c.startNode("b", "--bind", "127.0.0.1:0", "--singleton", `alone=sh -c 'echo "token $MIW_TOKEN key $MIW_KEY at $MIW_ADDR"; exec sleep 100'`)
@@ -229,7 +229,7 @@ func TestChecklist(t *testing.T) {
 }
 
 // The session of the README: a fresh folder, no flags but the ports.
-func TestSession(t *testing.T) {
+func TestSingleNodeCommands(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("miw-data", "--bind", "127.0.0.1:0")
 	c = c.with() // commands find the socket in ./miw-data

@@ -10,7 +10,7 @@ import (
 )
 
 func (a *app) statusCommand() *cobra.Command {
-	return a.reading(readCommand{
+	return a.newReadCommand(readCommand{
 		use: "status", short: "Show what a node knows of itself and its cluster",
 		example: `  miwnode status
   miwnode status -o json

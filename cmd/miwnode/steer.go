@@ -12,8 +12,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// steering is one of the commands by which an operator decides about a workload.
-type steering struct {
+// steerCommand is one of the commands by which an operator decides about a workload.
+type steerCommand struct {
 	verb, short, long, example string
 	target                     bool // needs --to
 	expires                    bool // can end by itself
@@ -21,7 +21,7 @@ type steering struct {
 }
 
 func (a *app) moveCommand() *cobra.Command {
-	return a.steering(steering{
+	return a.newSteerCommand(steerCommand{
 		verb: "move", short: "Have an instance take a workload over", target: true,
 		long: `Have an instance take a workload over from whoever runs it. The old run is told
 to stop, and the new one begins when it has. Where it stays is the planner's
@@ -35,7 +35,7 @@ business again: pin it to keep it there.`,
 }
 
 func (a *app) pinCommand() *cobra.Command {
-	return a.steering(steering{
+	return a.newSteerCommand(steerCommand{
 		verb: "pin", short: "Tie a workload to an instance", target: true, expires: true,
 		long: `Tie a workload to an instance: it runs there whenever that one is there and takes
 work, and no balancing moves it. While the instance is gone, drains or is cordoned,
@@ -49,7 +49,7 @@ others have it; it comes back with the instance, or the next one of the same nod
 }
 
 func (a *app) unpinCommand() *cobra.Command {
-	return a.steering(steering{
+	return a.newSteerCommand(steerCommand{
 		verb: "unpin", short: "Untie a pinned workload",
 		example: "  miwnode unpin shards/a",
 		done:    func(r workloadRef, _ api.Instance) string { return r.String() + ": not pinned" },
@@ -57,7 +57,7 @@ func (a *app) unpinCommand() *cobra.Command {
 }
 
 func (a *app) pauseCommand() *cobra.Command {
-	return a.steering(steering{
+	return a.newSteerCommand(steerCommand{
 		verb: "pause", short: "Stop a workload and have nobody run it", expires: true,
 		long: `Stop a workload and have nobody of its group run it, until it is resumed. A pause
 binds the group, not the key: exec, or another client of the API, that asks for the
@@ -69,7 +69,7 @@ lease GROUP/WORKLOAD by name is given it.`,
 }
 
 func (a *app) resumeCommand() *cobra.Command {
-	return a.steering(steering{
+	return a.newSteerCommand(steerCommand{
 		verb: "resume", short: "Let a paused workload run again, and forget that it failed",
 		example: "  miwnode resume shards/a",
 		done: func(r workloadRef, _ api.Instance) string {
@@ -81,7 +81,7 @@ func (a *app) resumeCommand() *cobra.Command {
 	})
 }
 
-func (a *app) steering(s steering) *cobra.Command {
+func (a *app) newSteerCommand(s steerCommand) *cobra.Command {
 	var req api.SteerRequest
 	var to string
 	var expires time.Duration
@@ -94,7 +94,7 @@ func (a *app) steering(s steering) *cobra.Command {
 			if err := checkExpiry(cmd, expires); err != nil {
 				return err
 			}
-			if err := checkWords(cmd, req.By, req.Reason); err != nil {
+			if err := checkByAndReason(cmd, req.By, req.Reason); err != nil {
 				return err
 			}
 			c, err := a.client(cmd)

@@ -27,12 +27,12 @@ has nothing to do with who owns what.`,
 			}
 			defer c.Close()
 			if req.To != "" {
-				leads, err := a.leads(cmd.Context(), c, req.To)
+				leads, err := a.isLeader(cmd.Context(), c, req.To)
 				if err != nil {
 					return err
 				}
 				if leads {
-					return a.empty("%s leads already; nothing to do", req.To)
+					return a.printLine("%s leads already; nothing to do", req.To)
 				}
 			}
 			if _, err := a.call(cmd.Context(), c, api.Request{Method: "POST", Path: "/v1/raft/step-down", Body: req}, nil); err != nil {
@@ -47,8 +47,8 @@ has nothing to do with who owns what.`,
 	return cmd
 }
 
-// leads tells whether a member leads; one that is none is an error.
-func (a *app) leads(ctx context.Context, c *api.Client, node string) (bool, error) {
+// isLeader tells whether a member leads; one that is none is an error.
+func (a *app) isLeader(ctx context.Context, c *api.Client, node string) (bool, error) {
 	for after := ""; ; {
 		var page api.Members
 		q := url.Values{}

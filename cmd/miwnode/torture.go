@@ -37,7 +37,7 @@ without a hole, nothing left behind.
 
 Of --nemesis (default: all but replace and scale):
 
-` + plagueTable() + `
+` + faultTable() + `
 As root each node has a network namespace and a disk of its own. Without, all is on
 loopback through a proxy that cuts, delays and loses. What can't be done here is
 said. Nothing stays on the machine but the report: report.html to look at, and
@@ -87,7 +87,7 @@ and judges what there is; a second one ends at once.`,
 	return cmd
 }
 
-func plagueTable() string {
+func faultTable() string {
 	var b strings.Builder
 	for _, p := range jepsen.Plagues() {
 		fmt.Fprintf(&b, "  %-14s %s\n", p.Name, p.What)
@@ -154,32 +154,32 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 	defer q.Stop()
 	tctx, stop := q.Interruptible(ctx)
 	defer stop()
-	hurry, end := context.WithCancelCause(context.WithoutCancel(ctx))
-	defer end(nil)
+	abortCtx, abort := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer abort(nil)
 	show := newTortureStatus(a.stdout, t)
 	done := make(chan struct{})
 	go func() { // the second signal ends it at once
 		defer close(done)
 		select {
 		case <-tctx.Done():
-		case <-hurry.Done():
+		case <-abortCtx.Done():
 			return
 		}
-		if ctx.Err() != nil || hurry.Err() != nil {
+		if ctx.Err() != nil || abortCtx.Err() != nil {
 			return
 		}
 		show.line("Stopping early; what was seen is judged. Again Ctrl-C ends at once, without a report.")
 		select {
 		case s := <-q.C:
-			end(&cmdutil.SignalError{Signal: s.(syscall.Signal)})
-		case <-hurry.Done():
+			abort(&cmdutil.SignalError{Signal: s.(syscall.Signal)})
+		case <-abortCtx.Done():
 		}
 	}()
 	show.begin()
-	rep, err := t.Run(tctx, hurry)
+	rep, err := t.Run(tctx, abortCtx)
 	show.end()
 	interrupted := context.Cause(tctx)
-	end(nil)
+	abort(nil)
 	<-done
 	if err != nil {
 		if errors.Is(err, cmdutil.ErrInterrupted) {
@@ -187,7 +187,7 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 		}
 		return err
 	}
-	verdictErr := a.sentence(rep, t.Report)
+	verdictErr := a.printVerdicts(rep, t.Report)
 	if verdictErr == nil && errors.Is(interrupted, cmdutil.ErrInterrupted) {
 		return cmdutil.WithExitCode(cmdutil.ExitSignal+signalOf(interrupted), nil)
 	}
@@ -208,11 +208,11 @@ func (a *app) recheck(dir string) error {
 	if err != nil {
 		return err
 	}
-	return a.sentence(rep, dir)
+	return a.printVerdicts(rep, dir)
 }
 
-// sentence says what came of it; an error if a promise was broken.
-func (a *app) sentence(rep *jepsen.Report, dir string) error {
+// printVerdicts says what came of it; an error if a promise was broken.
+func (a *app) printVerdicts(rep *jepsen.Report, dir string) error {
 	writeVerdicts(a.stdout, rep)
 	fmt.Fprintf(a.stdout, "\nreport  %s\nagain   %s\n", filepath.Join(dir, "report.html"), rep.Replay)
 	if rep.OK() {

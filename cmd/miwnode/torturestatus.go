@@ -22,13 +22,13 @@ type tortureStatus struct {
 	quit chan struct{}
 	wg   sync.WaitGroup
 
-	mu    sync.Mutex
-	stage string
-	told  int             // faults whose beginning was told
-	open  map[int]bool    // of them, those whose end was not
-	cried map[string]bool // violations and notices that were told
-	plain time.Time       // of the last plain line of figures
-	drawn bool            // the line is on the terminal
+	mu             sync.Mutex
+	stage          string
+	faultsReported int             // faults whose beginning was told
+	open           map[int]bool    // of them, those whose end was not
+	printed        map[string]bool // violations and notices that were told
+	lastPlain      time.Time       // of the last plain line of figures
+	drawn          bool            // the line is on the terminal
 }
 
 const (
@@ -37,7 +37,7 @@ const (
 )
 
 func newTortureStatus(out io.Writer, t *jepsen.Torture) *tortureStatus {
-	s := &tortureStatus{out: out, t: t, quit: make(chan struct{}), open: map[int]bool{}, cried: map[string]bool{}}
+	s := &tortureStatus{out: out, t: t, quit: make(chan struct{}), open: map[int]bool{}, printed: map[string]bool{}}
 	if f, ok := out.(*os.File); ok {
 		if st, err := f.Stat(); err == nil {
 			s.live = st.Mode()&os.ModeCharDevice != 0
@@ -54,7 +54,7 @@ func (s *tortureStatus) begin() {
 		for {
 			select {
 			case <-tick.C:
-				s.tell()
+				s.update()
 			case <-s.quit:
 				return
 			}
@@ -65,10 +65,10 @@ func (s *tortureStatus) begin() {
 func (s *tortureStatus) end() {
 	close(s.quit)
 	s.wg.Wait()
-	s.tell()
+	s.update()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.wipe()
+	s.clearLine()
 }
 
 // line writes a line above the live one.
@@ -79,65 +79,65 @@ func (s *tortureStatus) line(format string, args ...any) {
 }
 
 func (s *tortureStatus) print(format string, args ...any) {
-	s.wipe()
+	s.clearLine()
 	fmt.Fprintf(s.out, format+"\n", args...)
 }
 
-func (s *tortureStatus) wipe() {
+func (s *tortureStatus) clearLine() {
 	if s.drawn {
 		fmt.Fprint(s.out, "\r\x1b[K")
 		s.drawn = false
 	}
 }
 
-// tell says what is new, and how things stand.
-func (s *tortureStatus) tell() {
+// update says what is new, and how things stand.
+func (s *tortureStatus) update() {
 	p := s.t.Progress()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p.Stage != s.stage {
 		s.stage = p.Stage
 		if s.stage != "" {
-			s.print("%s  %s", clock(p), s.stage)
+			s.print("%s  %s", elapsedClock(p), s.stage)
 		}
 	}
 	for _, n := range p.Notices {
-		if !s.cried[n] {
-			s.cried[n] = true
-			s.print("%s  note: %s", clock(p), n)
+		if !s.printed[n] {
+			s.printed[n] = true
+			s.print("%s  note: %s", elapsedClock(p), n)
 		}
 	}
 	for i, w := range p.Faults {
 		if w.Fault == jepsen.FaultStart || w.Fault == jepsen.FaultEnd {
 			continue
 		}
-		if i >= s.told {
+		if i >= s.faultsReported {
 			s.open[i] = true
-			s.print("%s  + %s", clock(p), faultText(w))
+			s.print("%s  + %s", elapsedClock(p), faultText(w))
 		}
 		if s.open[i] && w.To != jepsen.Never {
 			delete(s.open, i)
-			s.print("%s  - %s", clock(p), faultText(w))
+			s.print("%s  - %s", elapsedClock(p), faultText(w))
 		}
 	}
-	s.told = max(s.told, len(p.Faults))
+	s.faultsReported = max(s.faultsReported, len(p.Faults))
 	for _, v := range p.Violations {
-		if !s.cried[v] {
-			s.cried[v] = true
-			s.print("%s  VIOLATION %s", clock(p), v)
+		if !s.printed[v] {
+			s.printed[v] = true
+			s.print("%s  VIOLATION %s", elapsedClock(p), v)
 		}
 	}
 	switch {
 	case s.live:
-		line := figures(p, s.present(p))
+		line := progressLine(p, s.activeFaults(p))
 		if width := 118; len(line) > width {
 			line = line[:width] + "…"
 		}
 		fmt.Fprint(s.out, "\r"+line+"\x1b[K")
 		s.drawn = true
-	case time.Since(s.plain) > plainEvery && p.Elapsed > 0 && p.Elapsed < p.Length:
-		s.plain = time.Now()
-		s.print("%s", figures(p, s.present(p)))
+	case time.Since(s.lastPlain) > plainEvery && p.Elapsed > 0 && p.Elapsed < p.Length:
+		s.lastPlain = time.Now()
+		s.print("%s", progressLine(p, s.activeFaults(p)))
 	}
 }
 
@@ -149,8 +149,8 @@ func faultText(w jepsen.Window) string {
 	return text
 }
 
-// present names the faults that go on.
-func (s *tortureStatus) present(p jepsen.Progress) (names []string) {
+// activeFaults names the faults that go on.
+func (s *tortureStatus) activeFaults(p jepsen.Progress) (names []string) {
 	for i := range s.open {
 		if i < len(p.Faults) {
 			names = append(names, p.Faults[i].Fault+" "+strings.Join(p.Faults[i].Nodes, " "))
@@ -160,13 +160,13 @@ func (s *tortureStatus) present(p jepsen.Progress) (names []string) {
 	return names
 }
 
-func clock(p jepsen.Progress) string {
+func elapsedClock(p jepsen.Progress) string {
 	d := p.Elapsed.Round(time.Second)
 	return fmt.Sprintf("%02d:%02d", int(d.Minutes()), int(d.Seconds())%60)
 }
 
-func figures(p jepsen.Progress, faults []string) string {
+func progressLine(p jepsen.Progress, faults []string) string {
 	length := jepsen.Progress{Elapsed: p.Length}
 	return fmt.Sprintf("%s/%s  ops %d (%d uncertain)  grants %d  leader %s  faults: %s  violations %d",
-		clock(p), clock(length), p.Ops, p.Uncertain, p.Grants, cmp.Or(p.Leader, "none"), cmp.Or(strings.Join(faults, ", "), "none"), len(p.Violations))
+		elapsedClock(p), elapsedClock(length), p.Ops, p.Uncertain, p.Grants, cmp.Or(p.Leader, "none"), cmp.Or(strings.Join(faults, ", "), "none"), len(p.Violations))
 }

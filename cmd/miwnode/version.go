@@ -37,7 +37,7 @@ func (a *app) versionCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch a.output {
 			case "":
-				return a.empty("%s", versionLine())
+				return a.printLine("%s", versionLine())
 			case "json":
 				return json.NewEncoder(a.stdout).Encode(map[string]any{
 					"version": release(), "state_version": fsm.Version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,

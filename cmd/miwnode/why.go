@@ -13,8 +13,8 @@ import (
 )
 
 func (a *app) whyCommand() *cobra.Command {
-	var called names
-	cmd := a.reading(readCommand{
+	var memberNames names
+	cmd := a.newReadCommand(readCommand{
 		use: "why WORKLOAD", short: "Explain why a workload is where it is, or nowhere",
 		example: `  miwnode why shards/a
   miwnode why a -o json`,
@@ -24,7 +24,7 @@ func (a *app) whyCommand() *cobra.Command {
 			if err != nil {
 				return "", nil, err
 			}
-			called, err = a.namesIn(ctx, c, r.group)
+			memberNames, err = a.namesIn(ctx, c, r.group)
 			return r.path("why"), url.Values{"workload": {r.key}}, err
 		},
 		show: func(raw []byte) error {
@@ -32,35 +32,35 @@ func (a *app) whyCommand() *cobra.Command {
 			if err := json.Unmarshal(raw, &why); err != nil {
 				return err
 			}
-			return a.showWhy(why, called)
+			return a.showWhy(why, memberNames)
 		},
 	})
 	cmd.ValidArgsFunction = a.completeWorkloads
 	return cmd
 }
 
-func (a *app) showWhy(why api.Why, called names) error {
+func (a *app) showWhy(why api.Why, memberNames names) error {
 	where := "nobody has it"
 	switch {
 	case why.Owner != "" && why.Successor != "":
-		where = fmt.Sprintf("on %s, goes to %s", called.name(why.Owner), called.name(why.Successor))
+		where = fmt.Sprintf("on %s, goes to %s", memberNames.name(why.Owner), memberNames.name(why.Successor))
 	case why.Owner != "":
-		where = "on " + called.name(why.Owner)
+		where = "on " + memberNames.name(why.Owner)
 	}
 	fmt.Fprintf(a.stdout, "%s/%s is %s: %s.\n", why.Group, why.Workload, why.Status, where)
 	for _, because := range why.Because {
-		fmt.Fprintf(a.stdout, "  %s\n", called.in(because))
+		fmt.Fprintf(a.stdout, "  %s\n", memberNames.replaceIn(because))
 	}
-	if len(why.Instances) == 0 && len(called.of) > 0 {
+	if len(why.Instances) == 0 && len(memberNames.of) > 0 {
 		return nil // a worker that is not to run: no member is judged
 	}
 	fmt.Fprintln(a.stdout)
 	if len(why.Instances) == 0 {
-		return a.empty("The group has no members that could have it.")
+		return a.printLine("The group has no members that could have it.")
 	}
 	t := newTable(a.stdout, "MEMBER", "CAN", "BECAUSE", "INSTANCE")
 	for _, i := range why.Instances {
-		t.row(called.name(i.InstanceID), map[bool]string{true: "yes", false: "no"}[i.Can], called.in(i.Because), shortID(i.InstanceID))
+		t.row(memberNames.name(i.InstanceID), map[bool]string{true: "yes", false: "no"}[i.Can], memberNames.replaceIn(i.Because), shortID(i.InstanceID))
 	}
 	return t.flush()
 }

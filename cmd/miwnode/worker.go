@@ -54,7 +54,7 @@ func (a *app) workersCommand(use, command string) *cobra.Command {
 	var page paging
 	var state, runtime string
 	var tags []string
-	return a.reading(readCommand{
+	return a.newReadCommand(readCommand{
 		use: use, short: "List the workers, what they do and where",
 		example: command + "\n" + command + " --state load_failed\n" + command + " --tag team=mail --tag zone=1 -o json",
 		path:    "/v1/workers",
@@ -80,26 +80,26 @@ func (a *app) workersCommand(use, command string) *cobra.Command {
 			return q
 		},
 		show: func(raw []byte) error {
-			var answer api.Workers
-			if err := json.Unmarshal(raw, &answer); err != nil {
+			var resp api.Workers
+			if err := json.Unmarshal(raw, &resp); err != nil {
 				return err
 			}
 			switch {
-			case len(answer.Workers) == 0 && page.after != "":
-				return a.nothingAfter(page)
-			case len(answer.Workers) == 0 && (state != "" || runtime != "" || len(tags) > 0):
-				return a.empty("No worker is like that.")
-			case len(answer.Workers) == 0:
-				return a.empty("No workers. Try: miwnode worker create%s demo --source ./demo.sh --start", a.where())
+			case len(resp.Workers) == 0 && page.after != "":
+				return a.printEndOfList(page)
+			case len(resp.Workers) == 0 && (state != "" || runtime != "" || len(tags) > 0):
+				return a.printLine("No worker is like that.")
+			case len(resp.Workers) == 0:
+				return a.printLine("No workers. Try: miwnode worker create%s demo --source ./demo.sh --start", a.targetFlags())
 			}
 			t := newTable(a.stdout, "NAME", "STATE", "RUNTIME", "NODE", "CHANGED", "SOURCE", "TAGS", "BECAUSE", "ID")
-			for _, w := range answer.Workers {
+			for _, w := range resp.Workers {
 				t.row(w.Name, w.State, w.Runtime, w.NodeID, age(w.ChangedAt), w.Source, w.Tags, workerRemark(w), w.WorkerID)
 			}
 			if err := t.flush(); err != nil {
 				return err
 			}
-			a.more(answer.Next)
+			a.printNextPage(resp.Next)
 			return nil
 		},
 	})
@@ -150,7 +150,7 @@ func lacksRemark(state, lacks string) string {
 // pauseRemark says who paused a worker, and what ends that.
 func pauseRemark(w api.Worker) string {
 	p := w.Pause
-	return fmt.Sprintf("paused%s%s; miwnode resume %s lets it run", expiry(p.At, p.ExpiresIn), said(p.Reason, p.By), w.WorkerID)
+	return fmt.Sprintf("paused%s%s; miwnode resume %s lets it run", expiry(p.At, p.ExpiresIn), attribution(p.Reason, p.By), w.WorkerID)
 }
 
 // failingRemark says how the runs of a worker fail.
@@ -172,14 +172,14 @@ func failingRemark(f api.WorkerFailing, now time.Time) string {
 func (a *app) workerShowCommand() *cobra.Command {
 	var client *api.Client
 	var ctx context.Context
-	cmd := a.reading(readCommand{
+	cmd := a.newReadCommand(readCommand{
 		use: "show WORKER", short: "Show a worker, its sources, where it ran, and its last events",
 		example: `  miwnode worker show mailer
   miwnode worker show mailer -o json`,
 		args: cmdutil.ExactArgs(1, workerArg),
-		find: func(asking context.Context, c *api.Client, args []string) (string, url.Values, error) {
-			client, ctx = c, asking
-			w, err := a.worker(asking, c, args[0])
+		find: func(callCtx context.Context, c *api.Client, args []string) (string, url.Values, error) {
+			client, ctx = c, callCtx
+			w, err := a.worker(callCtx, c, args[0])
 			return workerPath(w.WorkerID), url.Values{}, err
 		},
 		show: func(raw []byte) error {
@@ -262,7 +262,7 @@ func (a *app) showWorkerRuns(ctx context.Context, c *api.Client, w api.Worker) e
 	fmt.Fprintln(a.stdout)
 	t := newTable(a.stdout, "RAN ON", "FROM", "UNTIL", "ENDED", "TOKEN")
 	for _, e := range slices.Backward(h.Entries) {
-		ended, _, _ := ending(e)
+		ended, _, _ := grantEnding(e)
 		t.row(e.NodeID, e.GrantedAt, e.EndedAt, ended, e.Token)
 	}
 	return t.flush()
@@ -304,7 +304,7 @@ const recentRevisions = 10_000
 // completeWorkers completes names.
 func (a *app) completeWorkers(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	var page api.Workers
-	if !a.completed(cmd, args, api.Request{Method: "GET", Path: "/v1/workers"}, &page) {
+	if !a.completionCall(cmd, args, api.Request{Method: "GET", Path: "/v1/workers"}, &page) {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	var names []string
@@ -335,7 +335,7 @@ func (w *waitFlag) check(cmd *cobra.Command) error {
 // limit bounds ctx by what --wait says.
 func (w *waitFlag) limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	if d, err := time.ParseDuration(w.text); err == nil {
-		return context.WithTimeoutCause(ctx, d, errWaitedEnough)
+		return context.WithTimeoutCause(ctx, d, errWaitExpired)
 	}
 	return context.WithCancel(ctx)
 }

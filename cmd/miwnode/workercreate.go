@@ -29,8 +29,8 @@ import (
 // uploadTimeout bounds the upload of a file, where --timeout is less.
 const uploadTimeout = 2 * time.Minute
 
-// creation is one worker create.
-type creation struct {
+// workerCreate is one worker create.
+type workerCreate struct {
 	a         *app
 	req       api.CreateWorkerRequest
 	env, tags []string
@@ -39,7 +39,7 @@ type creation struct {
 }
 
 func (a *app) workerCreateCommand() *cobra.Command {
-	k := &creation{a: a}
+	k := &workerCreate{a: a}
 	cmd := &cobra.Command{
 		Use: "create NAME --source SOURCE [flags]", Short: "Create a worker, which is then loaded",
 		Long: `Create a worker, which is then loaded, and with --start run. The source is a file
@@ -57,7 +57,7 @@ any other code is a failure, and it is run again with a growing pause, some ten 
 		Args: cmdutil.ExactArgs(1, "NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			k.req.Name = args[0]
-			if err := k.read(cmd); err != nil {
+			if err := k.buildRequest(cmd); err != nil {
 				return err
 			}
 			c, err := a.client(cmd)
@@ -91,15 +91,15 @@ func sourceFlags(cmd *cobra.Command, source, digest *string) {
 	cmd.Flags().StringVar(digest, "sha256", "", "the digest that the code must have, in hex")
 }
 
-// read makes the request of what the flags say.
-func (k *creation) read(cmd *cobra.Command) error {
+// buildRequest makes the request of what the flags say.
+func (k *workerCreate) buildRequest(cmd *cobra.Command) error {
 	if k.a.output != "" && k.a.output != "json" {
 		return cmdutil.UsageError(cmd, "-o is %q: it must be json", k.a.output)
 	}
 	if k.req.Source == "" {
 		return cmdutil.UsageError(cmd, "--source is missing")
 	}
-	if err := texts(cmd, slices.Concat([]string{k.req.Name, k.req.Source, k.req.By}, k.req.Args, k.env, k.tags)...); err != nil {
+	if err := checkUTF8(cmd, slices.Concat([]string{k.req.Name, k.req.Source, k.req.By}, k.req.Args, k.env, k.tags)...); err != nil {
 		return err
 	}
 	if k.req.Runtime == "" {
@@ -109,7 +109,7 @@ func (k *creation) read(cmd *cobra.Command) error {
 		}
 	}
 	var err error
-	if k.req.Env, err = pairs(cmd, "env", k.env); err != nil {
+	if k.req.Env, err = parsePairs(cmd, "env", k.env); err != nil {
 		return err
 	}
 	for _, key := range slices.Sorted(maps.Keys(k.req.Env)) {
@@ -117,7 +117,7 @@ func (k *creation) read(cmd *cobra.Command) error {
 			return cmdutil.UsageError(cmd, "--env %s is reserved: the node itself sets what begins with MIW_, as MIW_CONFIG from --config", key)
 		}
 	}
-	if k.req.Tags, err = pairs(cmd, "tag", k.tags); err != nil {
+	if k.req.Tags, err = parsePairs(cmd, "tag", k.tags); err != nil {
 		return err
 	}
 	text := []byte(k.config)
@@ -136,8 +136,8 @@ func (k *creation) read(cmd *cobra.Command) error {
 	return k.wait.check(cmd)
 }
 
-// texts refuses words that are not UTF-8: they would arrive as others.
-func texts(cmd *cobra.Command, words ...string) error {
+// checkUTF8 refuses words that are not UTF-8: they would arrive as others.
+func checkUTF8(cmd *cobra.Command, words ...string) error {
 	for _, word := range words {
 		if !utf8.ValidString(word) {
 			return cmdutil.UsageError(cmd, "%q is not valid UTF-8", word)
@@ -146,8 +146,8 @@ func texts(cmd *cobra.Command, words ...string) error {
 	return nil
 }
 
-// pairs reads the values of a repeatable flag k=v.
-func pairs(cmd *cobra.Command, flag string, values []string) (map[string]string, error) {
+// parsePairs reads the values of a repeatable flag k=v.
+func parsePairs(cmd *cobra.Command, flag string, values []string) (map[string]string, error) {
 	m := map[string]string{}
 	for _, value := range values {
 		k, v, ok := strings.Cut(value, "=")
@@ -162,30 +162,30 @@ func pairs(cmd *cobra.Command, flag string, values []string) (map[string]string,
 	return m, nil
 }
 
-func (k *creation) run(ctx context.Context, c *api.Client) error {
-	if err := k.knownRuntime(ctx, c); err != nil {
+func (k *workerCreate) run(ctx context.Context, c *api.Client) error {
+	if err := k.checkRuntime(ctx, c); err != nil {
 		return err
 	}
 	var err error
-	if k.req.Source, err = k.a.bring(ctx, c, k.req.Runtime, k.req.Source); err != nil {
+	if k.req.Source, err = k.a.resolveSource(ctx, c, k.req.Runtime, k.req.Source); err != nil {
 		return err
 	}
-	var made api.WorkerChanged
-	raw, err := k.a.call(ctx, c, api.Request{Method: "POST", Path: "/v1/workers", Body: k.req}, &made)
+	var created api.WorkerChanged
+	raw, err := k.a.call(ctx, c, api.Request{Method: "POST", Path: "/v1/workers", Body: k.req}, &created)
 	if err != nil {
 		return err
 	}
-	if made.Lacks != "" {
-		fmt.Fprintf(k.a.stderr, "miwnode: %s is recorded, but %s\n", k.req.Name, lacksRemark(made.State, made.Lacks))
+	if created.Lacks != "" {
+		fmt.Fprintf(k.a.stderr, "miwnode: %s is recorded, but %s\n", k.req.Name, lacksRemark(created.State, created.Lacks))
 	}
-	k.namesakes(ctx, c, made.WorkerID)
-	w := api.Worker{WorkerID: made.WorkerID, Name: k.req.Name, State: made.State, StartRequested: made.StartRequested}
+	k.warnDuplicateName(ctx, c, created.WorkerID)
+	w := api.Worker{WorkerID: created.WorkerID, Name: k.req.Name, State: created.State, StartRequested: created.StartRequested}
 	if k.wait.text != "" {
-		there := loaded
+		reached := workerLoaded
 		if k.req.Start {
-			there = runs
+			reached = workerRunning
 		}
-		if w, err = k.a.awaitWorker(ctx, c, w, k.wait, there); err != nil {
+		if w, err = k.a.awaitWorker(ctx, c, w, k.wait, reached); err != nil {
 			return err
 		}
 	}
@@ -193,12 +193,12 @@ func (k *creation) run(ctx context.Context, c *api.Client) error {
 		_, err = k.a.stdout.Write(raw)
 		return err
 	}
-	return k.a.empty("%s: %s (%s)", w.Name, standing(w), w.WorkerID)
+	return k.a.printLine("%s: %s (%s)", w.Name, workerSummary(w), w.WorkerID)
 }
 
-// knownRuntime refuses a runtime that this product does not have, unless a node
+// checkRuntime refuses a runtime that this product does not have, unless a node
 // says that it does: an embedding program may bring its own.
-func (k *creation) knownRuntime(ctx context.Context, c *api.Client) error {
+func (k *workerCreate) checkRuntime(ctx context.Context, c *api.Client) error {
 	ours := []string{worker.RuntimeExec, worker.RuntimeWasm, worker.RuntimeFunc}
 	if slices.Contains(ours, k.req.Runtime) {
 		return nil
@@ -216,8 +216,8 @@ func (k *creation) knownRuntime(ctx context.Context, c *api.Client) error {
 	return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--runtime is %q: it must be %s, and no node has one of its own that is called so", k.req.Runtime, strings.Join(ours, ", ")))
 }
 
-// namesakes tells of other workers of the same name, which may not be meant.
-func (k *creation) namesakes(ctx context.Context, c *api.Client, id string) {
+// warnDuplicateName tells of other workers of the same name, which may not be meant.
+func (k *workerCreate) warnDuplicateName(ctx context.Context, c *api.Client, id string) {
 	var page api.Workers
 	if _, err := k.a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/workers", Query: url.Values{"name": {k.req.Name}}}, &page); err != nil {
 		return // the worker is created all the same
@@ -234,9 +234,9 @@ func (k *creation) namesakes(ctx context.Context, c *api.Client, id string) {
 	}
 }
 
-// bring makes of a file here a source that the node can load: its path, where
+// resolveSource makes of a file here a source that the node can load: its path, where
 // the node is on this machine, else its digest, once it is uploaded.
-func (a *app) bring(ctx context.Context, c *api.Client, runtime, source string) (string, error) {
+func (a *app) resolveSource(ctx context.Context, c *api.Client, runtime, source string) (string, error) {
 	if runtime == worker.RuntimeFunc || strings.HasPrefix(source, artifact.Scheme) || artifact.IsURL(source) {
 		return source, nil
 	}

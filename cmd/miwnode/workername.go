@@ -11,20 +11,20 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// workerIDStart is an ID of a worker, or so much of one as no name is by chance:
+// workerIDPrefix is an ID of a worker, or so much of one as no name is by chance:
 // all IDs begin with w, and seven more characters are 35 random bits.
-var workerIDStart = regexp.MustCompile(`^w[a-z2-7]{7,26}$`)
+var workerIDPrefix = regexp.MustCompile(`^w[a-z2-7]{7,26}$`)
 
-// workersCalled are the workers that a word may mean: the one of that ID, else
+// matchWorkers are the workers that a word may mean: the one of that ID, else
 // those of that name, else those whose ID begins so.
-func (a *app) workersCalled(ctx context.Context, c *api.Client, word string) ([]api.Worker, error) {
+func (a *app) matchWorkers(ctx context.Context, c *api.Client, word string) ([]api.Worker, error) {
 	list := func(q url.Values) ([]api.Worker, error) {
 		var page api.Workers
 		_, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/workers", Query: q}, &page)
 		return page.Workers, err
 	}
 	var begun []api.Worker
-	if workerIDStart.MatchString(word) {
+	if workerIDPrefix.MatchString(word) {
 		// IDs that begin so come right behind what they begin with.
 		before := word[:len(word)-1] + string(word[len(word)-1]-1) + "\x7f"
 		next, err := list(url.Values{"after": {before}, "limit": {"2"}})
@@ -53,12 +53,12 @@ func (a *app) worker(ctx context.Context, c *api.Client, name string) (api.Worke
 
 // workerOr is worker with what to say if there is none.
 func (a *app) workerOr(ctx context.Context, c *api.Client, name string, none error) (api.Worker, error) {
-	found, err := a.workersCalled(ctx, c, name)
+	found, err := a.matchWorkers(ctx, c, name)
 	switch {
 	case err != nil:
 		return api.Worker{}, err
 	case len(found) == 0:
-		return api.Worker{}, a.unknown(ctx, c, none)
+		return api.Worker{}, a.qualifyNotFound(ctx, c, none)
 	case len(found) == 1:
 		return found[0], nil
 	}
@@ -79,7 +79,7 @@ func (a *app) leaseKey(ctx context.Context, c *api.Client, what, key string) (st
 	if workerID.MatchString(word) { // also of one that is deleted
 		return fsm.WorkerKey(word), nil
 	}
-	found, err := a.workersCalled(ctx, c, word)
+	found, err := a.matchWorkers(ctx, c, word)
 	if err != nil || len(found) == 0 {
 		return key, err
 	}

@@ -24,16 +24,16 @@ type workerOp struct {
 	flags                      func(cmd *cobra.Command)
 	// request makes the call; only method, path and body are its own.
 	request func(ctx context.Context, c *api.Client, w api.Worker, by string) (api.Request, error)
-	// waits says what --wait waits for; "" that there is no such flag.
-	waits string
-	// there tells whether it has come to that, or an error that it never will.
-	there func(w api.Worker) (bool, error)
-	done  func(w api.Worker) string
+	// waitUsage says what --wait waits for; "" that there is no such flag.
+	waitUsage string
+	// reached tells whether it has come to that, or an error that it never will.
+	reached func(w api.Worker) (bool, error)
+	done    func(w api.Worker) string
 }
 
-func (a *app) workerOp(o workerOp) *cobra.Command {
+func (a *app) newWorkerOpCommand(o workerOp) *cobra.Command {
 	var by string
-	var etag positive
+	var etag positiveInt
 	var wait waitFlag
 	cmd := &cobra.Command{
 		Use: cmp.Or(o.use, o.verb+" WORKER"), Short: o.short, Long: o.long, Example: o.example, Args: o.args, ValidArgsFunction: a.completeWorkers,
@@ -56,19 +56,19 @@ func (a *app) workerOp(o workerOp) *cobra.Command {
 				return err
 			}
 			req.IfMatch = uint64(etag)
-			var answer api.WorkerChanged
-			if _, err := a.call(ctx, c, req, &answer); err != nil {
+			var resp api.WorkerChanged
+			if _, err := a.call(ctx, c, req, &resp); err != nil {
 				return err
 			}
-			w.State, w.StartRequested = answer.State, answer.StartRequested
+			w.State, w.StartRequested = resp.State, resp.StartRequested
 			if wait.text != "" {
-				if w, err = a.awaitWorker(ctx, c, w, wait, o.there); err != nil {
+				if w, err = a.awaitWorker(ctx, c, w, wait, o.reached); err != nil {
 					return err
 				}
-			} else if o.waits != "" {
+			} else if o.waitUsage != "" {
 				w.Pause = a.pauseOf(ctx, c, w)
 			}
-			return a.empty("%s: %s", w.Name, o.done(w))
+			return a.printLine("%s: %s", w.Name, o.done(w))
 		},
 	}
 	if cmd.Args == nil {
@@ -76,8 +76,8 @@ func (a *app) workerOp(o workerOp) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&by, "by", "", "who asks (default: user@host)")
 	cmd.Flags().Var(&etag, "etag", "only if the worker's record is at this etag")
-	if o.waits != "" {
-		wait.declare(cmd, o.waits)
+	if o.waitUsage != "" {
+		wait.declare(cmd, o.waitUsage)
 	}
 	if o.flags != nil {
 		o.flags(cmd)
@@ -93,37 +93,37 @@ func (a *app) pauseOf(ctx context.Context, c *api.Client, w api.Worker) *api.Mar
 	return now.Pause
 }
 
-// byWord is the request of a call that needs no more than who asks.
-func byWord(method, call string) func(context.Context, *api.Client, api.Worker, string) (api.Request, error) {
+// simpleRequest is the request of a call that needs no more than who asks.
+func simpleRequest(method, call string) func(context.Context, *api.Client, api.Worker, string) (api.Request, error) {
 	return func(_ context.Context, _ *api.Client, w api.Worker, by string) (api.Request, error) {
 		return api.Request{Method: method, Path: workerPath(w.WorkerID) + call, Body: api.WorkerRequest{By: by}}, nil
 	}
 }
 
 func (a *app) workerStartCommand() *cobra.Command {
-	return a.workerOp(workerOp{
+	return a.newWorkerOpCommand(workerOp{
 		verb: "start", short: "Have a worker run, at once or as soon as it is loaded",
 		example: `  miwnode worker start mailer
   miwnode worker start mailer --wait=30s`,
-		request: byWord("POST", "/start"), waits: "wait until a node has it, at most so long", there: runs, done: standing,
+		request: simpleRequest("POST", "/start"), waitUsage: "wait until a node has it, at most so long", reached: workerRunning, done: workerSummary,
 	})
 }
 
 func (a *app) workerStopCommand() *cobra.Command {
-	return a.workerOp(workerOp{
+	return a.newWorkerOpCommand(workerOp{
 		verb: "stop", short: "Have a worker stop, and not start once it is loaded",
 		long: `Have a worker stop: its run is asked to finish, and made to when the drain timeout
 is over. One that is loading is not started afterwards.`,
 		example: `  miwnode worker stop mailer
   miwnode worker stop mailer --wait`,
-		request: byWord("POST", "/stop"), waits: "wait until nothing of it runs, at most so long",
-		there: func(w api.Worker) (bool, error) { return w.InstanceID == "" && !w.KeepsRunning, nil }, done: standing,
+		request: simpleRequest("POST", "/stop"), waitUsage: "wait until nothing of it runs, at most so long",
+		reached: func(w api.Worker) (bool, error) { return w.InstanceID == "" && !w.KeepsRunning, nil }, done: workerSummary,
 	})
 }
 
 func (a *app) workerReloadCommand() *cobra.Command {
 	var source, digest string
-	return a.workerOp(workerOp{
+	return a.newWorkerOpCommand(workerOp{
 		verb: "reload", short: "Load new code for a worker (--source), or the cluster's copy again",
 		long: `Load new code for a worker, which --source brings. Without --source the copy that the
 cluster took is loaded again: a file that was edited since is not read.
@@ -137,18 +137,18 @@ can't be loaded. One whose load had failed is started if that was asked for.`,
 			req := api.ReloadWorkerRequest{SHA256: digest, By: by}
 			var err error
 			if source != "" {
-				req.Source, err = a.bring(ctx, c, w.Runtime, source)
+				req.Source, err = a.resolveSource(ctx, c, w.Runtime, source)
 			} else if digest == "" {
-				a.sameCode(w)
+				a.noteSameCode(w)
 			}
 			return api.Request{Method: "POST", Path: workerPath(w.WorkerID) + "/reload", Body: req}, err
 		},
-		waits: "wait until it is loaded, at most so long", there: loaded, done: standing,
+		waitUsage: "wait until it is loaded, at most so long", reached: workerLoaded, done: workerSummary,
 	})
 }
 
-// sameCode says what a reload without a source loads.
-func (a *app) sameCode(w api.Worker) {
+// noteSameCode says what a reload without a source loads.
+func (a *app) noteSameCode(w api.Worker) {
 	source, digest := w.Source, w.SHA256
 	if w.Next != nil {
 		source, digest = w.Next.Source, w.Next.SHA256
@@ -159,10 +159,10 @@ func (a *app) sameCode(w api.Worker) {
 }
 
 func (a *app) workerDeleteCommand() *cobra.Command {
-	return a.workerOp(workerOp{
+	return a.newWorkerOpCommand(workerOp{
 		verb: "delete", short: "Remove a worker, whatever it does",
 		example: "  miwnode worker delete mailer",
-		request: byWord("DELETE", ""),
+		request: simpleRequest("DELETE", ""),
 		done: func(w api.Worker) string {
 			if w.InstanceID != "" {
 				return fmt.Sprintf("deleted; its run on node %s is told to stop", w.NodeID)
@@ -172,8 +172,8 @@ func (a *app) workerDeleteCommand() *cobra.Command {
 	})
 }
 
-// standing is how it stands with a worker.
-func standing(w api.Worker) string {
+// workerSummary is how it stands with a worker.
+func workerSummary(w api.Worker) string {
 	text := w.State
 	if w.State == "running" && w.NodeID != "" {
 		text = fmt.Sprintf("running on node %s, token %d", w.NodeID, w.Token)
@@ -184,8 +184,8 @@ func standing(w api.Worker) string {
 	return text
 }
 
-// loaded tells whether the load is over.
-func loaded(w api.Worker) (bool, error) {
+// workerLoaded tells whether the load is over.
+func workerLoaded(w api.Worker) (bool, error) {
 	switch {
 	case w.State == "loading":
 		return false, nil
@@ -195,13 +195,13 @@ func loaded(w api.Worker) (bool, error) {
 	return true, nil
 }
 
-// runs tells whether a node has the worker, or has had it and it is done.
-func runs(w api.Worker) (bool, error) {
+// workerRunning tells whether a node has the worker, or has had it and it is done.
+func workerRunning(w api.Worker) (bool, error) {
 	switch w.State {
 	case "loading":
 		return false, nil
 	case "load_failed":
-		return loaded(w)
+		return workerLoaded(w)
 	case "failed":
 		return false, fmt.Errorf("%s failed: %s: %s", w.Name, w.Error.Type, w.Error.Message)
 	case "running":
@@ -214,41 +214,41 @@ func runs(w api.Worker) (bool, error) {
 }
 
 // awaitWorker follows a worker until it has come to what is waited for.
-func (a *app) awaitWorker(ctx context.Context, c *api.Client, w api.Worker, wait waitFlag, there func(api.Worker) (bool, error)) (api.Worker, error) {
+func (a *app) awaitWorker(ctx context.Context, c *api.Client, w api.Worker, wait waitFlag, reached func(api.Worker) (bool, error)) (api.Worker, error) {
 	ctx, cancel := wait.limit(ctx)
 	defer cancel()
 	ctx, stop := cmdutil.Interruptible(ctx)
 	defer stop()
-	look := func() (bool, error) {
+	check := func() (bool, error) {
 		var now api.Worker
 		if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: workerPath(w.WorkerID)}, &now); err != nil {
 			return false, err
 		}
 		w = now
-		return there(w)
+		return reached(w)
 	}
 	for {
-		over, err := look()
-		if over || err != nil {
-			return w, a.waitedFor(ctx, w, err)
+		done, err := check()
+		if done || err != nil {
+			return w, a.workerWaitError(ctx, w, err)
 		}
 		q := url.Values{"key": {workerKey(w)}, "since": {fmt.Sprint(w.Revision)}}
 		if err := c.Events(ctx, q, a.timeout, func(api.StreamEvent) bool { return false }); err != nil {
-			return w, a.waitedFor(ctx, w, err)
+			return w, a.workerWaitError(ctx, w, err)
 		}
 	}
 }
 
-// waitedFor is the error of a wait: what ended it, and how it stands by then.
-func (a *app) waitedFor(ctx context.Context, w api.Worker, err error) error {
+// workerWaitError is the error of a wait: what ended it, and how it stands by then.
+func (a *app) workerWaitError(ctx context.Context, w api.Worker, err error) error {
 	if err == nil {
 		return nil
 	}
-	if errors.Is(context.Cause(ctx), errWaitedEnough) {
-		return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("the wait is over: %s is %s", w.Name, standing(w)))
+	if errors.Is(context.Cause(ctx), errWaitExpired) {
+		return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("the wait is over: %s is %s", w.Name, workerSummary(w)))
 	}
 	if sig, ok := errors.AsType[*cmdutil.SignalError](context.Cause(ctx)); ok {
-		return cmdutil.WithExitCode(cmdutil.ExitSignal+int(sig.Signal), fmt.Errorf("%v: %s is %s", sig, w.Name, standing(w)))
+		return cmdutil.WithExitCode(cmdutil.ExitSignal+int(sig.Signal), fmt.Errorf("%v: %s is %s", sig, w.Name, workerSummary(w)))
 	}
 	return err
 }
@@ -285,7 +285,7 @@ func (a *app) workerTagCommand() *cobra.Command {
 
 // tagChanges reads KEY=VALUE and KEY-.
 func tagChanges(cmd *cobra.Command, words []string) (func(tags map[string]string), error) {
-	if err := texts(cmd, words...); err != nil {
+	if err := checkUTF8(cmd, words...); err != nil {
 		return nil, err
 	}
 	set, drop := map[string]string{}, map[string]bool{}
@@ -332,6 +332,6 @@ func (a *app) tagWorker(ctx context.Context, c *api.Client, name string, change 
 		if err != nil {
 			return err
 		}
-		return a.empty("%s: %s", w.Name, cell(w.Tags))
+		return a.printLine("%s: %s", w.Name, cell(w.Tags))
 	}
 }

@@ -24,15 +24,15 @@ import (
 	"github.com/miwnode/miwnode/load"
 )
 
-// benchCell measures one thing once, in a cluster of its own.
-type benchCell struct {
+// cell measures one thing once, in a cluster of its own.
+type cell struct {
 	name, variant string
-	what          string
+	description   string
 	slow          bool // only on demand: minutes
 	run           func(ctx context.Context, b *bench) (load.Row, error)
 }
 
-var benchCells = []benchCell{
+var allCells = []cell{
 	{"start", "", "three fresh nodes until the first lease", false, benchStart},
 	{"pairs", "leader", "acquire and release, 1 caller on the leader's node", false, benchPairsLeader},
 	{"pairs", "follower", "the same on a follower's node", false, benchPairsFollower},
@@ -115,14 +115,14 @@ runs' 99th percentiles. Cells that take minutes (idle, hold) run only when named
 	return cmd
 }
 
-func chooseCells(names []string) ([]benchCell, error) {
+func chooseCells(names []string) ([]cell, error) {
 	if len(names) == 0 {
-		return slices.DeleteFunc(slices.Clone(benchCells), func(c benchCell) bool { return c.slow }), nil
+		return slices.DeleteFunc(slices.Clone(allCells), func(c cell) bool { return c.slow }), nil
 	}
-	var chosen []benchCell
+	var chosen []cell
 	for _, name := range names {
 		found := false
-		for _, c := range benchCells {
+		for _, c := range allCells {
 			if name == c.name || name == c.id() {
 				chosen, found = append(chosen, c), true
 			}
@@ -134,17 +134,17 @@ func chooseCells(names []string) ([]benchCell, error) {
 	return chosen, nil
 }
 
-func (c benchCell) id() string { return strings.TrimSuffix(c.name+"/"+c.variant, "/") }
+func (c cell) id() string { return strings.TrimSuffix(c.name+"/"+c.variant, "/") }
 
 func cellNames() string {
 	var names []string
-	for _, c := range benchCells {
+	for _, c := range allCells {
 		names = append(names, c.id())
 	}
 	return strings.Join(names, ", ")
 }
 
-func (b *bench) measure(ctx context.Context, cells []benchCell, runs int, output string, out io.Writer) error {
+func (b *bench) measure(ctx context.Context, cells []cell, runs int, output string, out io.Writer) error {
 	if b.dir == "" {
 		dir, err := os.MkdirTemp("", "miwnode-bench-")
 		if err != nil {
@@ -177,8 +177,8 @@ func (b *bench) measure(ctx context.Context, cells []benchCell, runs int, output
 			}
 			continue
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n", c.id(), figure(m.PerS, "%.0f"), figure(m.P50, "%.3f ms"), figure(m.P99, "%.3f ms"),
-			figure(m.CPU, "%.2f %%"), figure(m.RSS, "%.1f MB"), figure(m.Entries, "%.0f"), m.Runs, c.what)
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n", c.id(), formatFigure(m.PerS, "%.0f"), formatFigure(m.P50, "%.3f ms"), formatFigure(m.P99, "%.3f ms"),
+			formatFigure(m.CPU, "%.2f %%"), formatFigure(m.RSS, "%.1f MB"), formatFigure(m.Entries, "%.0f"), m.Runs, c.description)
 		if m.Overlap > 0 {
 			return errors.Join(table.Flush(), fmt.Errorf("bench %s: %d overlaps: two owners at once", c.id(), m.Overlap))
 		}
@@ -186,7 +186,7 @@ func (b *bench) measure(ctx context.Context, cells []benchCell, runs int, output
 	return table.Flush()
 }
 
-func figure(v float64, format string) string {
+func formatFigure(v float64, format string) string {
 	if v == 0 {
 		return "-"
 	}

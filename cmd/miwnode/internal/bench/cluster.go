@@ -18,8 +18,8 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// benchCluster is three nodes in this process, on loopback and on disk.
-type benchCluster struct {
+// cluster is three nodes in this process, on loopback and on disk.
+type cluster struct {
 	nodes  []*node.Node
 	stop   context.CancelFunc
 	ended  sync.WaitGroup
@@ -29,12 +29,12 @@ type benchCluster struct {
 }
 
 // startCluster returns three ready nodes that share one view of who leads.
-func (b *bench) startCluster(ctx context.Context) (*benchCluster, error) {
+func (b *bench) startCluster(ctx context.Context) (*cluster, error) {
 	dir, err := os.MkdirTemp(b.dir, "cluster-")
 	if err != nil {
 		return nil, err
 	}
-	c := &benchCluster{stop: func() {}, dir: dir}
+	c := &cluster{stop: func() {}, dir: dir}
 	if c.addrs, err = cmdutil.FreeAddrs(3); err == nil {
 		err = c.boot(ctx)
 	}
@@ -48,8 +48,8 @@ func (b *bench) startCluster(ctx context.Context) (*benchCluster, error) {
 }
 
 // boot starts the nodes, again if they have ended, and doesn't wait for them.
-func (c *benchCluster) boot(ctx context.Context) error {
-	life, stop := context.WithCancel(context.WithoutCancel(ctx))
+func (c *cluster) boot(ctx context.Context) error {
+	runCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	c.stop, c.nodes = stop, nil
 	for i, addr := range c.addrs {
 		n, err := node.New(node.Config{DataDir: filepath.Join(c.dir, strconv.Itoa(i)), Bind: addr, Join: c.addrs, BootstrapExpect: 3})
@@ -57,13 +57,13 @@ func (c *benchCluster) boot(ctx context.Context) error {
 			return err
 		}
 		c.nodes = append(c.nodes, n)
-		c.ended.Go(func() { _ = n.Run(life) })
+		c.ended.Go(func() { _ = n.Run(runCtx) })
 	}
 	return nil
 }
 
 // ready waits until all nodes are, with their sessions.
-func (c *benchCluster) ready(ctx context.Context) error {
+func (c *cluster) ready(ctx context.Context) error {
 	for _, n := range c.nodes {
 		select {
 		case <-n.Ready():
@@ -82,32 +82,32 @@ func (c *benchCluster) ready(ctx context.Context) error {
 	return nil
 }
 
-// end ends the nodes gracefully; their folders stay.
-func (c *benchCluster) end() {
+// shutdown ends the nodes gracefully; their folders stay.
+func (c *cluster) shutdown() {
 	c.stop()
 	c.ended.Wait()
 }
 
-func (c *benchCluster) close() error {
-	c.end()
+func (c *cluster) close() error {
+	c.shutdown()
 	return os.RemoveAll(c.dir)
 }
 
-func (c *benchCluster) follower(i int) *node.Node { return c.nodes[(c.leader+1+i)%3] }
+func (c *cluster) follower(i int) *node.Node { return c.nodes[(c.leader+1+i)%3] }
 
 // inCluster runs one cell in a cluster of its own.
-func (b *bench) inCluster(ctx context.Context, cell func(c *benchCluster) (load.Row, error)) (load.Row, error) {
+func (b *bench) inCluster(ctx context.Context, measure func(c *cluster) (load.Row, error)) (load.Row, error) {
 	c, err := b.startCluster(ctx)
 	if err != nil {
 		return load.Row{}, err
 	}
-	row, err := cell(c)
+	row, err := measure(c)
 	return row, errors.Join(err, c.close())
 }
 
 func benchStart(ctx context.Context, b *bench) (load.Row, error) {
 	begin := time.Now()
-	return b.inCluster(ctx, func(c *benchCluster) (load.Row, error) {
+	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		l, err := coord.Acquire(ctx, c.nodes[0], "bench/start")
 		if err != nil {
 			return load.Row{}, err
@@ -118,19 +118,19 @@ func benchStart(ctx context.Context, b *bench) (load.Row, error) {
 }
 
 func benchPairsLeader(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *benchCluster) (load.Row, error) {
+	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		return b.pairs(ctx, 1, func(int) *node.Node { return c.nodes[c.leader] })
 	})
 }
 
 func benchPairsFollower(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *benchCluster) (load.Row, error) {
+	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		return b.pairs(ctx, 1, func(int) *node.Node { return c.follower(0) })
 	})
 }
 
 func benchPairsSpread(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *benchCluster) (load.Row, error) {
+	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		return b.pairs(ctx, 128, func(caller int) *node.Node { return c.nodes[caller%3] })
 	})
 }
@@ -148,7 +148,7 @@ func (b *bench) pairs(ctx context.Context, callers int, at func(caller int) *nod
 // benchRenewals has 128 client sessions renewed through the two followers, so
 // that every keep-alive travels to the leader and is proved there.
 func benchRenewals(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *benchCluster) (load.Row, error) {
+	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		const callers = 128
 		ids := make([]string, callers)
 		for i := range ids {
@@ -170,7 +170,7 @@ func benchRenewals(ctx context.Context, b *bench) (load.Row, error) {
 
 // benchHandover: released on one follower until the other's copy shows its waiter granted.
 func benchHandover(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *benchCluster) (load.Row, error) {
+	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		var gaps []time.Duration
 		for i := range 300 {
 			from, to := c.follower(i%2), c.follower(1-i%2)
@@ -238,7 +238,7 @@ func waitFor(ctx context.Context, n *node.Node, topic string, until func(*fsm.Vi
 }
 
 func benchReadsLocal(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *benchCluster) (load.Row, error) {
+	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		n := c.follower(0)
 		l, err := coord.Acquire(ctx, n, "bench/reads")
 		if err != nil {
@@ -258,7 +258,7 @@ func benchReadsLocal(ctx context.Context, b *bench) (load.Row, error) {
 }
 
 func benchReadsLinearizable(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *benchCluster) (load.Row, error) {
+	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		n := c.follower(0)
 		return load.Repeat(ctx, b.duration, 1, func(ctx context.Context, _ int) error {
 			_, _, err := n.Read(ctx, node.Linearizable)
@@ -270,10 +270,10 @@ func benchReadsLinearizable(ctx context.Context, b *bench) (load.Row, error) {
 // benchDrain: 100 runners of one node stand by on the others; every run stamps
 // its start and end with one observer.
 func benchDrain(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *benchCluster) (load.Row, error) {
+	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		const singletons = 100
-		life, stop := context.WithCancel(ctx)
-		watch := newStamps()
+		runCtx, stop := context.WithCancel(ctx)
+		tracker := newRunTracker()
 		var runners sync.WaitGroup
 		defer runners.Wait()
 		defer stop()
@@ -282,17 +282,17 @@ func benchDrain(ctx context.Context, b *bench) (load.Row, error) {
 			for i := range singletons {
 				key := "bench/drain/" + strconv.Itoa(i)
 				r := coord.NewRunner(n, key, func(ctx context.Context, l *coord.Lease) error {
-					defer watch.begin(key, n.ID())()
+					defer tracker.begin(key, n.ID())()
 					select {
 					case <-l.Draining():
 					case <-ctx.Done():
 					}
 					return nil
 				})
-				runners.Go(func() { _ = r.Run(life) })
+				runners.Go(func() { _ = r.Run(runCtx) })
 			}
 			if n == victim {
-				if err := watch.wait(ctx, func(by map[string]int) bool { return by[victim.ID()] == singletons }); err != nil {
+				if err := tracker.wait(ctx, func(by map[string]int) bool { return by[victim.ID()] == singletons }); err != nil {
 					return load.Row{}, err
 				}
 			}
@@ -316,17 +316,17 @@ func benchDrain(ctx context.Context, b *bench) (load.Row, error) {
 		if err != nil {
 			return load.Row{}, err
 		}
-		err = watch.wait(ctx, func(by map[string]int) bool {
+		err = tracker.wait(ctx, func(by map[string]int) bool {
 			return by[victim.ID()] == 0 && by[c.follower(1).ID()]+by[c.nodes[c.leader].ID()] == singletons
 		})
-		row := load.Row{P50: load.MS(time.Since(begin)), Overlap: watch.overlaps}
+		row := load.Row{P50: load.MS(time.Since(begin)), Overlap: tracker.overlaps}
 		return row, err
 	})
 }
 
-// stamps is one observer of many runs: it knows who runs what, and whether two
+// runTracker is one observer of many runs: it knows who runs what, and whether two
 // ever ran one key at once.
-type stamps struct {
+type runTracker struct {
 	mu       sync.Mutex
 	owner    map[string]string    // by key
 	by       map[string]int       // runs by owner
@@ -336,12 +336,12 @@ type stamps struct {
 	changed  chan struct{}
 }
 
-func newStamps() *stamps {
-	return &stamps{owner: map[string]string{}, by: map[string]int{}, ended: map[string]time.Time{}, changed: make(chan struct{}, 1)}
+func newRunTracker() *runTracker {
+	return &runTracker{owner: map[string]string{}, by: map[string]int{}, ended: map[string]time.Time{}, changed: make(chan struct{}, 1)}
 }
 
 // begin notes a start; what it returns notes the end.
-func (s *stamps) begin(key, owner string) (end func()) {
+func (s *runTracker) begin(key, owner string) (end func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.owner[key] != "" {
@@ -352,7 +352,7 @@ func (s *stamps) begin(key, owner string) (end func()) {
 	}
 	s.owner[key] = owner
 	s.by[owner]++
-	s.poke()
+	s.notify()
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -361,17 +361,17 @@ func (s *stamps) begin(key, owner string) (end func()) {
 		}
 		s.ended[key] = time.Now()
 		s.by[owner]--
-		s.poke()
+		s.notify()
 	}
 }
 
-func (s *stamps) gapsSoFar() []time.Duration {
+func (s *runTracker) gapsSoFar() []time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.gaps)
 }
 
-func (s *stamps) poke() {
+func (s *runTracker) notify() {
 	select {
 	case s.changed <- struct{}{}:
 	default:
@@ -379,7 +379,7 @@ func (s *stamps) poke() {
 }
 
 // wait returns once until is true of the numbers of runs by owner.
-func (s *stamps) wait(ctx context.Context, until func(by map[string]int) bool) error {
+func (s *runTracker) wait(ctx context.Context, until func(by map[string]int) bool) error {
 	for {
 		s.mu.Lock()
 		done := until(s.by)

@@ -24,34 +24,34 @@ import (
 	"github.com/miwnode/miwnode/load"
 )
 
-// benchProcesses is three `miwnode start` on loopback.
-type benchProcesses struct {
+// processCluster is three `miwnode start` on loopback.
+type processCluster struct {
 	b     *bench
 	dir   string
 	addrs []string
 	args  []string
 	env   []string // beside our own
-	procs []*benchProcess
+	procs []*nodeProcess
 }
 
-type benchProcess struct {
+type nodeProcess struct {
 	dir    string
 	cmd    *exec.Cmd
 	client *api.Client
 	status api.Status // when it became ready
 }
 
-func (b *bench) startProcesses(ctx context.Context, args ...string) (*benchProcesses, error) {
+func (b *bench) startProcesses(ctx context.Context, args ...string) (*processCluster, error) {
 	return b.startProcessesWith(ctx, nil, args...)
 }
 
 // startProcessesWith adds to the environment of the nodes.
-func (b *bench) startProcessesWith(ctx context.Context, env []string, args ...string) (*benchProcesses, error) {
+func (b *bench) startProcessesWith(ctx context.Context, env []string, args ...string) (*processCluster, error) {
 	dir, err := os.MkdirTemp(b.dir, "p-")
 	if err != nil {
 		return nil, err
 	}
-	c := &benchProcesses{b: b, dir: dir, args: args, env: env}
+	c := &processCluster{b: b, dir: dir, args: args, env: env}
 	if c.addrs, err = cmdutil.FreeAddrs(3); err != nil {
 		return nil, err
 	}
@@ -71,8 +71,8 @@ func (b *bench) startProcessesWith(ctx context.Context, env []string, args ...st
 }
 
 // start starts (again) the i-th process on its own folder.
-func (c *benchProcesses) start(ctx context.Context, i int) (*benchProcess, error) {
-	p := &benchProcess{dir: filepath.Join(c.dir, strconv.Itoa(i))}
+func (c *processCluster) start(ctx context.Context, i int) (*nodeProcess, error) {
+	p := &nodeProcess{dir: filepath.Join(c.dir, strconv.Itoa(i))}
 	args := []string{
 		"start", "--data-dir", p.dir, "--bind", c.addrs[i], "--api", "off", "--bootstrap-expect", "3", "--log-level", "error",
 	}
@@ -91,7 +91,7 @@ func (c *benchProcesses) start(ctx context.Context, i int) (*benchProcess, error
 }
 
 // ready polls until the node says that it is ready; nothing else tells from outside.
-func (p *benchProcess) ready(ctx context.Context) error {
+func (p *nodeProcess) ready(ctx context.Context) error {
 	for {
 		if _, err := p.client.Do(ctx, api.Request{Method: "GET", Path: "/v1/status"}, &p.status); err == nil && p.status.Ready {
 			return nil
@@ -114,14 +114,14 @@ func pause(ctx context.Context, d time.Duration) error {
 }
 
 // kill ends the process as a crash would.
-func (p *benchProcess) kill() {
+func (p *nodeProcess) kill() {
 	_ = p.cmd.Process.Kill()
 	_ = p.cmd.Wait()
 }
 
 // guards are the process's children: its guard. Each thread has those that it
 // has started.
-func (p *benchProcess) guards() (pids []int) {
+func (p *nodeProcess) guards() (pids []int) {
 	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", p.cmd.Process.Pid))
 	for _, path := range threads {
 		b, err := os.ReadFile(path)
@@ -137,7 +137,7 @@ func (p *benchProcess) guards() (pids []int) {
 	return pids
 }
 
-func (c *benchProcesses) close() error {
+func (c *processCluster) close() error {
 	for _, p := range c.procs {
 		_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	}
@@ -156,7 +156,7 @@ func (c *benchProcesses) close() error {
 }
 
 // leader is the index of the process that leads raft.
-func (c *benchProcesses) leader(ctx context.Context) (int, error) {
+func (c *processCluster) leader(ctx context.Context) (int, error) {
 	for i, p := range c.procs {
 		var s api.Status
 		if _, err := p.client.Do(ctx, api.Request{Method: "GET", Path: "/v1/status"}, &s); err != nil {
@@ -169,8 +169,8 @@ func (c *benchProcesses) leader(ctx context.Context) (int, error) {
 	return 0, errors.New("nobody leads")
 }
 
-// lead has another process lead, and waits until it does.
-func (c *benchProcesses) lead(ctx context.Context, leader, to int) error {
+// transferLeadership has another process lead, and waits until it does.
+func (c *processCluster) transferLeadership(ctx context.Context, leader, to int) error {
 	step := api.Request{Method: "POST", Path: "/v1/raft/step-down", Body: api.StepDownRequest{To: c.procs[to].status.NodeID}}
 	if _, err := c.procs[leader].client.Do(ctx, step, nil); err != nil {
 		return err
@@ -246,20 +246,20 @@ func benchWorkerCommand() *cobra.Command {
 	}
 }
 
-// workers observes the runs of one singleton: a run begins with a connection
+// runListener observes the runs of one singleton: a run begins with a connection
 // and ends with it.
-type workers struct {
-	ln     net.Listener
-	seen   *stamps
-	begins chan time.Time
+type runListener struct {
+	ln      net.Listener
+	tracker *runTracker
+	begins  chan time.Time
 }
 
-func watchWorkers(path string) (*workers, error) {
+func listenForRuns(path string) (*runListener, error) {
 	ln, err := net.Listen("unix", path)
 	if err != nil {
 		return nil, err
 	}
-	w := &workers{ln: ln, seen: newStamps(), begins: make(chan time.Time, 16)}
+	w := &runListener{ln: ln, tracker: newRunTracker(), begins: make(chan time.Time, 16)}
 	go func() {
 		for {
 			conn, err := ln.Accept()
@@ -273,7 +273,7 @@ func watchWorkers(path string) (*workers, error) {
 				if err != nil {
 					return
 				}
-				defer w.seen.begin("bench", strings.TrimSpace(token))()
+				defer w.tracker.begin("bench", strings.TrimSpace(token))()
 				w.begins <- time.Now()
 				_, _ = r.ReadByte() // until the worker is gone
 			}()
@@ -304,7 +304,7 @@ func (b *bench) crash(ctx context.Context, pick func(leader int) int, restart bo
 	}
 	defer os.RemoveAll(dir)
 	socket := filepath.Join(dir, "observer.sock")
-	w, err := watchWorkers(socket)
+	w, err := listenForRuns(socket)
 	if err != nil {
 		return row, err
 	}
@@ -326,11 +326,11 @@ func (b *bench) crash(ctx context.Context, pick func(leader int) int, restart bo
 		return row, err
 	} else if pick(leader) != holder {
 		to := slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return pick(i) == holder })
-		if err := c.lead(ctx, leader, to); err != nil {
+		if err := c.transferLeadership(ctx, leader, to); err != nil {
 			return row, err
 		}
 	}
-	if err := c.waiting(ctx, 2); err != nil {
+	if err := c.waitForWaiters(ctx, 2); err != nil {
 		return row, err
 	}
 	guards := c.procs[holder].guards()
@@ -348,11 +348,11 @@ func (b *bench) crash(ctx context.Context, pick func(leader int) int, restart bo
 	if err := w.next(ctx); err != nil {
 		return row, err
 	}
-	return load.Row{P50: load.MS(time.Since(begin)), Overlap: w.seen.overlaps}, nil
+	return load.Row{P50: load.MS(time.Since(begin)), Overlap: w.tracker.overlaps}, nil
 }
 
 // next waits for the next begin of a run.
-func (w *workers) next(ctx context.Context) error {
+func (w *runListener) next(ctx context.Context) error {
 	select {
 	case <-w.begins:
 		return nil
@@ -361,7 +361,7 @@ func (w *workers) next(ctx context.Context) error {
 	}
 }
 
-func (c *benchProcesses) lease(ctx context.Context) (api.Lease, error) {
+func (c *processCluster) lease(ctx context.Context) (api.Lease, error) {
 	var leases api.Leases
 	get := api.Request{Method: "GET", Path: "/v1/leases", Query: map[string][]string{"key": {"bench"}}}
 	if _, err := c.procs[0].client.Do(ctx, get, &leases); err != nil {
@@ -375,18 +375,18 @@ func (c *benchProcesses) lease(ctx context.Context) (api.Lease, error) {
 
 // holder is the index of the process whose node holds the singleton's key; the
 // copy that is asked may show it a moment after the work has begun.
-func (c *benchProcesses) holder(ctx context.Context) (int, error) {
+func (c *processCluster) holder(ctx context.Context) (int, error) {
 	l, err := c.lease(ctx)
 	for ; err != nil; l, err = c.lease(ctx) {
 		if err := pause(ctx, 5*time.Millisecond); err != nil {
 			return 0, err
 		}
 	}
-	return slices.IndexFunc(c.procs, func(p *benchProcess) bool { return p.status.NodeID == l.Holder.NodeID }), nil
+	return slices.IndexFunc(c.procs, func(p *nodeProcess) bool { return p.status.NodeID == l.Holder.NodeID }), nil
 }
 
-// waiting returns once n others stand in the singleton's queue.
-func (c *benchProcesses) waiting(ctx context.Context, n int) error {
+// waitForWaiters returns once n others stand in the singleton's queue.
+func (c *processCluster) waitForWaiters(ctx context.Context, n int) error {
 	for {
 		if l, err := c.lease(ctx); err == nil && l.Waiters >= n {
 			return nil
@@ -465,9 +465,9 @@ func rssOf(pid int) (float64, error) {
 // benchHold compares windows of one cluster in this process: idle, then one
 // node holding 10,000 leases. CPU is what the second costs more.
 func benchHold(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *benchCluster) (load.Row, error) {
+	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		n := c.follower(0)
-		idle, _, err := b.reading(ctx, c)
+		idle, _, err := b.sampleCPU(ctx, c)
 		if err != nil {
 			return load.Row{}, err
 		}
@@ -479,7 +479,7 @@ func benchHold(ctx context.Context, b *bench) (load.Row, error) {
 			}
 			leases = append(leases, l)
 		}
-		held, entries, err := b.reading(ctx, c)
+		held, entries, err := b.sampleCPU(ctx, c)
 		if err != nil {
 			return load.Row{}, err
 		}
@@ -495,9 +495,9 @@ func benchHold(ctx context.Context, b *bench) (load.Row, error) {
 	})
 }
 
-// reading is this process's CPU in per cent of a core over the window, and the
+// sampleCPU is this process's CPU in per cent of a core over the window, and the
 // log entries written meanwhile, after a pause for what was before to settle.
-func (b *bench) reading(ctx context.Context, c *benchCluster) (cpu, entries float64, err error) {
+func (b *bench) sampleCPU(ctx context.Context, c *cluster) (cpu, entries float64, err error) {
 	if err := pause(ctx, 3*time.Second); err != nil {
 		return 0, 0, err
 	}

@@ -30,22 +30,22 @@ const benchWorkers = 1000
 // benchFunc is what the workers of a cluster in this process are made of.
 const benchFunc = "bench"
 
-// stalled is a runtime whose loads never end.
-type stalled struct{}
+// stalledRuntime is a runtime whose loads never end.
+type stalledRuntime struct{}
 
-func (stalled) Name() string { return worker.RuntimeFunc }
+func (stalledRuntime) Name() string { return worker.RuntimeFunc }
 
-func (stalled) Provides() []string { return []string{worker.RuntimeFunc + ":" + benchFunc} }
+func (stalledRuntime) Provides() []string { return []string{worker.RuntimeFunc + ":" + benchFunc} }
 
-func (stalled) Check(worker.Spec) error { return nil }
+func (stalledRuntime) Check(worker.Spec) error { return nil }
 
-func (stalled) Load(ctx context.Context, _ worker.Program) (worker.Unit, error) {
+func (stalledRuntime) Load(ctx context.Context, _ worker.Program) (worker.Unit, error) {
 	<-ctx.Done()
 	return nil, context.Cause(ctx)
 }
 
-// stamping is a runtime of workers that tell the observer of their runs on n.
-func (s *stamps) stamping(n *node.Node) worker.Runtime {
+// runtime is a runtime of workers that tell the observer of their runs on n.
+func (s *runTracker) runtime(n *node.Node) worker.Runtime {
 	return worker.Funcs(map[string]func(context.Context, worker.Run) error{benchFunc: func(ctx context.Context, run worker.Run) error {
 		defer s.begin(run.WorkerID, n.ID())()
 		select {
@@ -63,9 +63,9 @@ type benchCatalogs struct {
 	ended sync.WaitGroup
 }
 
-// workers has every node of c load and run workers by a runtime of its own.
-func (c *benchCluster) workers(ctx context.Context, runtime func(*node.Node) worker.Runtime) (*benchCatalogs, error) {
-	life, stop := context.WithCancel(context.WithoutCancel(ctx))
+// startCatalogs has every node of c load and run workers by a runtime of its own.
+func (c *cluster) startCatalogs(ctx context.Context, runtime func(*node.Node) worker.Runtime) (*benchCatalogs, error) {
+	runCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	w := &benchCatalogs{stop: stop}
 	for _, n := range c.nodes {
 		cat, err := worker.NewCatalog(n, func(c *worker.Config) { c.Runtimes = []worker.Runtime{runtime(n)} })
@@ -74,7 +74,7 @@ func (c *benchCluster) workers(ctx context.Context, runtime func(*node.Node) wor
 			return nil, err
 		}
 		w.all = append(w.all, cat)
-		w.ended.Go(func() { _ = cat.Run(life) })
+		w.ended.Go(func() { _ = cat.Run(runCtx) })
 	}
 	return w, nil
 }
@@ -104,8 +104,8 @@ func (w *benchCatalogs) create(ctx context.Context, idle int) error {
 // benchWorkerCreate: one call after the other, through a follower. What it makes
 // stays loading.
 func benchWorkerCreate(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *benchCluster) (load.Row, error) {
-		w, err := c.workers(ctx, func(*node.Node) worker.Runtime { return stalled{} })
+	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
+		w, err := c.startCatalogs(ctx, func(*node.Node) worker.Runtime { return stalledRuntime{} })
 		if err != nil {
 			return load.Row{}, err
 		}
@@ -127,9 +127,9 @@ func benchWorkerCreate(ctx context.Context, b *bench) (load.Row, error) {
 }
 
 func benchWorkerStart(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *benchCluster) (load.Row, error) {
-		watch := newStamps()
-		w, err := c.workers(ctx, watch.stamping)
+	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
+		tracker := newRunTracker()
+		w, err := c.startCatalogs(ctx, tracker.runtime)
 		if err != nil {
 			return load.Row{}, err
 		}
@@ -138,16 +138,16 @@ func benchWorkerStart(ctx context.Context, b *bench) (load.Row, error) {
 		if err := w.create(ctx, 0); err != nil {
 			return load.Row{}, err
 		}
-		if err := c.run(ctx, watch, benchWorkers); err != nil {
+		if err := c.waitForRuns(ctx, tracker, benchWorkers); err != nil {
 			return load.Row{}, err
 		}
-		return load.Row{Callers: 16, P50: load.MS(time.Since(begin)), Overlap: watch.overlaps}, nil
+		return load.Row{Callers: 16, P50: load.MS(time.Since(begin)), Overlap: tracker.overlaps}, nil
 	})
 }
 
-// run waits until the nodes run exactly so many workers.
-func (c *benchCluster) run(ctx context.Context, watch *stamps, want int) error {
-	return watch.wait(ctx, func(by map[string]int) bool {
+// waitForRuns waits until the nodes run exactly so many workers.
+func (c *cluster) waitForRuns(ctx context.Context, tracker *runTracker, want int) error {
+	return tracker.wait(ctx, func(by map[string]int) bool {
 		sum := 0
 		for _, n := range c.nodes {
 			sum += by[n.ID()]
@@ -159,10 +159,10 @@ func (c *benchCluster) run(ctx context.Context, watch *stamps, want int) error {
 // benchWorkerRestore ends all three nodes and starts them on their folders: until
 // what ran runs, and what was stopped is stopped.
 func benchWorkerRestore(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *benchCluster) (load.Row, error) {
+	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		const idle = benchWorkers / 5
-		watch := newStamps()
-		w, err := c.workers(ctx, watch.stamping)
+		tracker := newRunTracker()
+		w, err := c.startCatalogs(ctx, tracker.runtime)
 		if err != nil {
 			return load.Row{}, err
 		}
@@ -170,15 +170,15 @@ func benchWorkerRestore(ctx context.Context, b *bench) (load.Row, error) {
 		if err := w.create(ctx, idle); err != nil {
 			return load.Row{}, err
 		}
-		if err := c.saved(ctx, watch, benchWorkers-idle); err != nil {
+		if err := c.waitForWorkerStates(ctx, tracker, benchWorkers-idle); err != nil {
 			return load.Row{}, err
 		}
-		c.end()
+		c.shutdown()
 		w.close()
 		if err := c.boot(ctx); err != nil {
 			return load.Row{}, err
 		}
-		if w, err = c.workers(ctx, watch.stamping); err != nil {
+		if w, err = c.startCatalogs(ctx, tracker.runtime); err != nil {
 			return load.Row{}, err
 		}
 		for !slices.ContainsFunc(c.nodes, func(n *node.Node) bool { return n.Status().Role == node.RoleLeader }) {
@@ -187,17 +187,17 @@ func benchWorkerRestore(ctx context.Context, b *bench) (load.Row, error) {
 			}
 		}
 		begin := time.Now()
-		if err := c.saved(ctx, watch, benchWorkers-idle); err != nil {
+		if err := c.waitForWorkerStates(ctx, tracker, benchWorkers-idle); err != nil {
 			return load.Row{}, err
 		}
 		took := time.Since(begin)
-		return load.Row{P50: load.MS(took), Overlap: watch.overlaps}, c.ready(ctx)
+		return load.Row{P50: load.MS(took), Overlap: tracker.overlaps}, c.ready(ctx)
 	})
 }
 
-// saved waits until so many workers run, and all are in the state that belongs to that.
-func (c *benchCluster) saved(ctx context.Context, watch *stamps, running int) error {
-	if err := c.run(ctx, watch, running); err != nil {
+// waitForWorkerStates waits until so many workers run, and all are in the state that belongs to that.
+func (c *cluster) waitForWorkerStates(ctx context.Context, tracker *runTracker, running int) error {
+	if err := c.waitForRuns(ctx, tracker, running); err != nil {
 		return err
 	}
 	return waitFor(ctx, c.nodes[0], fsm.WorkersTopic, func(v *fsm.View) bool {
@@ -220,35 +220,35 @@ func benchWorkerLoadRestart(ctx context.Context, b *bench) (load.Row, error) {
 // workerLoad kills the process that loads a worker, which does not lead, and its
 // guard, while the code is on its way. It comes to whoever asks from then on.
 func (b *bench) workerLoad(ctx context.Context, restart bool) (row load.Row, err error) {
-	o, err := b.serveLate()
+	o, err := b.startGatedServer()
 	if err != nil {
 		return row, err
 	}
 	defer func() { err = errors.Join(err, o.close()) }()
-	c, err := b.startProcessesWith(ctx, []string{"SSL_CERT_FILE=" + o.authority()}, "--allow-private-sources")
+	c, err := b.startProcessesWith(ctx, []string{"SSL_CERT_FILE=" + o.caFile()}, "--allow-private-sources")
 	if err != nil {
 		return row, err
 	}
 	defer func() { err = errors.Join(err, c.close()) }()
-	var made api.WorkerChanged
+	var created api.WorkerChanged
 	create := api.Request{Method: "POST", Path: "/v1/workers", Body: api.CreateWorkerRequest{
-		Name: "bench", Runtime: worker.RuntimeExec, Source: o.url, SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(lateCode))),
+		Name: "bench", Runtime: worker.RuntimeExec, Source: o.url, SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(gatedCode))),
 	}}
-	if _, err := c.procs[0].client.Do(ctx, create, &made); err != nil {
+	if _, err := c.procs[0].client.Do(ctx, create, &created); err != nil {
 		return row, err
 	}
 	if err := o.next(ctx); err != nil {
 		return row, err
 	}
-	driver, err := c.driver(ctx, made.WorkerID)
+	loader, err := c.loadingNode(ctx, created.WorkerID)
 	if err != nil {
 		return row, err
 	}
-	survivor := c.procs[(driver+1)%3]
+	survivor := c.procs[(loader+1)%3]
 	if leader, err := c.leader(ctx); err != nil {
 		return row, err
-	} else if leader == driver {
-		if err := c.lead(ctx, leader, (driver+1)%3); err != nil {
+	} else if leader == loader {
+		if err := c.transferLeadership(ctx, leader, (loader+1)%3); err != nil {
 			return row, err
 		}
 	}
@@ -260,15 +260,15 @@ func (b *bench) workerLoad(ctx context.Context, restart bool) (row load.Row, err
 			return row, err
 		}
 	}
-	guards := c.procs[driver].guards()
+	guards := c.procs[loader].guards()
 	begin := time.Now()
-	c.procs[driver].kill()
+	c.procs[loader].kill()
 	for _, pid := range guards {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
 	close(o.gate)
 	if restart {
-		if c.procs[driver], err = c.start(ctx, driver); err != nil {
+		if c.procs[loader], err = c.start(ctx, loader); err != nil {
 			return row, err
 		}
 	}
@@ -276,7 +276,7 @@ func (b *bench) workerLoad(ctx context.Context, restart bool) (row load.Row, err
 		if err := pause(ctx, 5*time.Millisecond); err != nil {
 			return row, err
 		}
-		if _, err := survivor.client.Do(ctx, api.Request{Method: "GET", Path: "/v1/workers/" + made.WorkerID}, &w); err != nil {
+		if _, err := survivor.client.Do(ctx, api.Request{Method: "GET", Path: "/v1/workers/" + created.WorkerID}, &w); err != nil {
 			return row, err
 		}
 		if w.State == fsm.WorkerLoadFailed.String() {
@@ -286,8 +286,8 @@ func (b *bench) workerLoad(ctx context.Context, restart bool) (row load.Row, err
 	return load.Row{P50: load.MS(time.Since(begin))}, nil
 }
 
-// driver is the index of the process that loads a worker.
-func (c *benchProcesses) driver(ctx context.Context, id string) (int, error) {
+// loadingNode is the index of the process that loads a worker.
+func (c *processCluster) loadingNode(ctx context.Context, id string) (int, error) {
 	for {
 		var leases api.Leases
 		get := api.Request{Method: "GET", Path: "/v1/leases", Query: map[string][]string{"key": {fsm.LoadKey(id)}}}
@@ -307,27 +307,27 @@ func (c *benchProcesses) driver(ctx context.Context, id string) (int, error) {
 	}
 }
 
-// lateCode is a command.
-const lateCode = "#!/bin/sh\nexit 0\n"
+// gatedCode is a command.
+const gatedCode = "#!/bin/sh\nexit 0\n"
 
-// lateOrigin is an https server whose code comes once gate is closed.
-type lateOrigin struct {
-	url   string
-	dir   string
-	gate  chan struct{}
-	asked chan struct{}
-	srv   *http.Server
+// gatedServer is an https server whose code comes once gate is closed.
+type gatedServer struct {
+	url       string
+	dir       string
+	gate      chan struct{}
+	requested chan struct{}
+	srv       *http.Server
 }
 
-func (o *lateOrigin) authority() string { return filepath.Join(o.dir, transport.CACertFile) }
+func (o *gatedServer) caFile() string { return filepath.Join(o.dir, transport.CACertFile) }
 
-// serveLate starts one on loopback, with a certificate of its own authority.
-func (b *bench) serveLate() (*lateOrigin, error) {
+// startGatedServer starts one on loopback, with a certificate of its own authority.
+func (b *bench) startGatedServer() (*gatedServer, error) {
 	dir, err := os.MkdirTemp(b.dir, "s-")
 	if err != nil {
 		return nil, err
 	}
-	o := &lateOrigin{dir: dir, gate: make(chan struct{}), asked: make(chan struct{}, 16)}
+	o := &gatedServer{dir: dir, gate: make(chan struct{}), requested: make(chan struct{}, 16)}
 	own := filepath.Join(dir, "server")
 	if err := errors.Join(transport.NewCA(dir), transport.NewNodeCert(dir, "server", []string{"127.0.0.1"}, own)); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
@@ -350,25 +350,25 @@ func (b *bench) serveLate() (*lateOrigin, error) {
 }
 
 // ServeHTTP implements http.Handler.
-func (o *lateOrigin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	o.asked <- struct{}{}
+func (o *gatedServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	o.requested <- struct{}{}
 	select {
 	case <-o.gate:
-		_, _ = w.Write([]byte(lateCode))
+		_, _ = w.Write([]byte(gatedCode))
 	case <-r.Context().Done():
 	}
 }
 
 // next waits until somebody asks for the code.
-func (o *lateOrigin) next(ctx context.Context) error {
+func (o *gatedServer) next(ctx context.Context) error {
 	select {
-	case <-o.asked:
+	case <-o.requested:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (o *lateOrigin) close() error {
+func (o *gatedServer) close() error {
 	return errors.Join(o.srv.Close(), os.RemoveAll(o.dir))
 }

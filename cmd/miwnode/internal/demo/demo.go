@@ -25,9 +25,9 @@ import (
 
 // demoGroup is a group of sample workloads.
 type demoGroup struct {
-	name, about string
-	assigner    coord.Assigner
-	workloads   []string
+	name, description string
+	assigner          coord.Assigner
+	workloads         []string
 }
 
 // demoMail is the workload whose owner is killed and drained.
@@ -123,21 +123,21 @@ func readLines(ctx context.Context, in io.Reader) <-chan struct{} {
 
 // demo is three nodes, the groups that they share, and who watches them.
 type demo struct {
-	say      *narrator
-	seen     *observer
+	out      *timeline
+	observer *observer
 	nodes    []*demoNode
 	commands <-chan struct{}
 }
 
-func newDemo(out io.Writer) *demo {
-	say := &narrator{out: out, began: time.Now()}
+func newDemo(w io.Writer) *demo {
+	out := &timeline{out: w, began: time.Now()}
 	var workloads []string
 	for _, g := range demoGroups {
 		for _, w := range g.workloads {
 			workloads = append(workloads, g.name+"/"+w)
 		}
 	}
-	return &demo{say: say, seen: newObserver(say, workloads)}
+	return &demo{out: out, observer: newObserver(out, workloads)}
 }
 
 func (d *demo) run(ctx context.Context, s script) error {
@@ -146,7 +146,7 @@ func (d *demo) run(ctx context.Context, s script) error {
 		return fmt.Errorf("make a folder for the demo: %w", err)
 	}
 	defer os.RemoveAll(dir)
-	d.say.line("Three nodes start in this process, with their data in %s.", dir)
+	d.out.printf("Three nodes start in this process, with their data in %s.", dir)
 	for i := range 3 {
 		d.nodes = append(d.nodes, &demoNode{name: fmt.Sprintf("node-%d", i+1), dir: filepath.Join(dir, fmt.Sprintf("node-%d", i+1)), demo: d})
 	}
@@ -154,18 +154,18 @@ func (d *demo) run(ctx context.Context, s script) error {
 	if err := d.start(ctx); err != nil {
 		return err
 	}
-	d.say.line("They have found each other and agree. They take part in two groups:")
+	d.out.printf("They have found each other and agree. They take part in two groups:")
 	for _, g := range demoGroups {
-		d.say.line("  %-6s  %d workloads, %s", g.name, len(g.workloads), g.about)
+		d.out.printf("  %-6s  %d workloads, %s", g.name, len(g.workloads), g.description)
 	}
-	d.say.line("Look at them from another terminal: miwnode groups shards --data-dir %s", d.nodes[0].dir)
-	if err := d.act(ctx, s); err != nil {
+	d.out.printf("Look at them from another terminal: miwnode groups shards --data-dir %s", d.nodes[0].dir)
+	if err := d.play(ctx, s); err != nil {
 		return err
 	}
-	d.seen.close()
-	d.say.line("Ending: the nodes leave gracefully.")
+	d.observer.close()
+	d.out.printf("Ending: the nodes leave gracefully.")
 	d.stop()
-	return d.verdict()
+	return d.summarize()
 }
 
 // start starts the first node, whose port the others join, and waits for all.
@@ -176,7 +176,7 @@ func (d *demo) start(ctx context.Context) error {
 			return err
 		}
 		if i == 0 {
-			addr, err := n.bound(ctx)
+			addr, err := n.waitForAddr(ctx)
 			if err != nil {
 				return err
 			}
@@ -191,9 +191,9 @@ func (d *demo) start(ctx context.Context) error {
 	return nil
 }
 
-// act follows the script until its end. An Enter comes in place of the scripted
+// play follows the script until its end. An Enter comes in place of the scripted
 // kill, and one node at most is dead: two of three are needed to decide anything.
-func (d *demo) act(ctx context.Context, s script) error {
+func (d *demo) play(ctx context.Context, s script) error {
 	ctx, cancel := context.WithCancel(ctx)
 	end, kill := after(s.length), after(s.killAfter)
 	var restart, deploy, quiet <-chan time.Time
@@ -210,7 +210,7 @@ func (d *demo) act(ctx context.Context, s script) error {
 		}
 	}()
 	taken := false
-	strike := func() {
+	killOwner := func() {
 		kill = nil
 		if dead = d.kill(); dead != nil {
 			deploy, taken = nil, false
@@ -218,10 +218,10 @@ func (d *demo) act(ctx context.Context, s script) error {
 		}
 	}
 	if d.commands != nil {
-		d.say.line("Press Enter to kill the node that has the mailer, Ctrl-C to end.")
+		d.out.printf("Press Enter to kill the node that has the mailer, Ctrl-C to end.")
 	}
 	for {
-		changed, moved := d.seen.changed, d.seen.moved
+		changed, moved := d.observer.changed, d.observer.moved
 		if busy != nil {
 			changed, moved = nil, nil // what goes on watches for itself
 		}
@@ -234,27 +234,27 @@ func (d *demo) act(ctx context.Context, s script) error {
 			quiet = after(demoQuiet)
 		case <-quiet:
 			quiet = nil
-			d.show()
+			d.printOwners()
 		case n := <-moved:
 			if dead != nil && !taken && n != dead.name {
 				taken, restart = true, after(max(s.restartAfter, time.Millisecond))
 			}
 		case <-kill:
-			strike()
+			killOwner()
 		case <-d.commands:
 			switch {
 			case dead != nil && busy != nil:
-				d.say.line("%s is just coming back; press Enter again when it has caught up.", dead.name)
+				d.out.printf("%s is just coming back; press Enter again when it has caught up.", dead.name)
 			case dead != nil:
-				d.say.line("%s is down and comes back first: without two of three nodes there is no quorum, and nobody may work.", dead.name)
+				d.out.printf("%s is down and comes back first: without two of three nodes there is no quorum, and nobody may work.", dead.name)
 			case busy != nil:
-				d.say.line("The drain is not over yet; press Enter again when it is.")
+				d.out.printf("The drain is not over yet; press Enter again when it is.")
 			default:
-				strike()
+				killOwner()
 			}
 		case <-restart:
 			restart = nil
-			begin(func(ctx context.Context) error { return d.revive(ctx, dead) })
+			begin(func(ctx context.Context) error { return d.restart(ctx, dead) })
 		case <-deploy:
 			deploy = nil
 			begin(d.deploy)
@@ -271,10 +271,10 @@ func (d *demo) act(ctx context.Context, s script) error {
 	}
 }
 
-// show says who runs what.
-func (d *demo) show() {
-	for _, line := range d.seen.board() {
-		d.say.line("%s", line)
+// printOwners says who runs what.
+func (d *demo) printOwners() {
+	for _, line := range d.observer.summary() {
+		d.out.printf("%s", line)
 	}
 }
 
@@ -282,7 +282,7 @@ func (d *demo) show() {
 func (d *demo) settle(ctx context.Context) {
 	for limit := after(5 * time.Second); ; {
 		select {
-		case <-d.seen.changed:
+		case <-d.observer.changed:
 		case <-after(demoQuiet):
 			return
 		case <-limit:
@@ -294,21 +294,21 @@ func (d *demo) settle(ctx context.Context) {
 }
 
 func (d *demo) kill() *demoNode {
-	owner := d.seen.owner(demoMail)
+	owner := d.observer.owner(demoMail)
 	for _, n := range d.nodes {
 		if n.name == owner {
-			d.say.line("KILL %s, as if its machine lost power: no goodbye, nothing released.", owner)
-			d.say.line("Its session runs out after %v; until then nobody can be sure that it has stopped.", demoTiming.SessionTTL)
+			d.out.printf("KILL %s, as if its machine lost power: no goodbye, nothing released.", owner)
+			d.out.printf("Its session runs out after %v; until then nobody can be sure that it has stopped.", demoTiming.SessionTTL)
 			n.kill()
 			return n
 		}
 	}
-	d.say.line("Nobody has the mailer right now; nothing to kill.")
+	d.out.printf("Nobody has the mailer right now; nothing to kill.")
 	return nil
 }
 
-func (d *demo) revive(ctx context.Context, n *demoNode) error {
-	d.say.line("%s comes back with the same data folder.", n.name)
+func (d *demo) restart(ctx context.Context, n *demoNode) error {
+	d.out.printf("%s comes back with the same data folder.", n.name)
 	var join []string
 	for _, other := range d.nodes {
 		if other != n {
@@ -321,18 +321,18 @@ func (d *demo) revive(ctx context.Context, n *demoNode) error {
 	if err := n.ready(ctx); err != nil {
 		return err
 	}
-	d.say.line("%s has caught up and joins; it gets its share of the shards, and the mail stays where it is.", n.name)
+	d.out.printf("%s has caught up and joins; it gets its share of the shards, and the mail stays where it is.", n.name)
 	return nil
 }
 
 // deploy drains the owner, as before a deploy: the planned way costs no TTL.
 func (d *demo) deploy(ctx context.Context) error {
-	owner := d.seen.owner(demoMail)
+	owner := d.observer.owner(demoMail)
 	for _, n := range d.nodes {
 		if n.name != owner {
 			continue
 		}
-		d.say.line("DRAIN %s, as before a deploy: it finishes and hands over what it has.", n.name)
+		d.out.printf("DRAIN %s, as before a deploy: it finishes and hands over what it has.", n.name)
 		for _, mark := range []fsmpb.Mark{fsm.MarkDrain, fsm.MarkUndrain} {
 			limit, cancel := context.WithTimeout(ctx, 5*time.Second)
 			res, err := n.node.Submit(limit, &fsm.MarkInstance{InstanceId: n.node.InstanceID(), Mark: mark, Reason: "deploy", By: "demo"})
@@ -342,13 +342,13 @@ func (d *demo) deploy(ctx context.Context) error {
 			}
 			if mark == fsm.MarkDrain {
 				select {
-				case <-d.seen.moved:
+				case <-d.observer.moved:
 				case <-ctx.Done():
 				case <-after(5 * time.Second):
 				}
 				d.settle(ctx)
-				d.show()
-				d.say.line("UNDRAIN %s: it takes work again.", n.name)
+				d.printOwners()
+				d.out.printf("UNDRAIN %s: it takes work again.", n.name)
 			}
 		}
 	}
@@ -364,17 +364,17 @@ func (d *demo) stop() {
 	wg.Wait()
 }
 
-// verdict sums up; an overlap is a failure.
-func (d *demo) verdict() error {
-	runs, gaps, overlaps := d.seen.sums()
-	d.say.line("%s, %s.", cmdutil.Count(uint64(runs), "run"), gaps)
+// summarize sums up; an overlap is a failure.
+func (d *demo) summarize() error {
+	runs, gaps, overlaps := d.observer.totals()
+	d.out.printf("%s, %s.", cmdutil.Count(uint64(runs), "run"), gaps)
 	if overlaps > 0 {
 		return fmt.Errorf("a workload ran twice at once %d times: this must never happen, please report it", overlaps)
 	}
-	if idle := d.seen.idle(); len(idle) > 0 {
+	if idle := d.observer.neverRan(); len(idle) > 0 {
 		return fmt.Errorf("%s never ran: three nodes did not agree in time; is the machine busy?", strings.Join(idle, ", "))
 	}
-	d.say.line("At no moment did a workload run twice. That is the promise.")
+	d.out.printf("At no moment did a workload run twice. That is the promise.")
 	return nil
 }
 

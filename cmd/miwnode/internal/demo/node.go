@@ -77,7 +77,7 @@ func (n *demoNode) start(join []string, expect int) error {
 // observer, whose clock all nodes share.
 func (n *demoNode) work(group string) coord.WorkloadFunc {
 	return func(ctx context.Context, w coord.Workload, l *coord.Lease) error {
-		run := n.demo.seen.begin(group+"/"+w.Key, n.name, l.Token())
+		run := n.demo.observer.begin(group+"/"+w.Key, n.name, l.Token())
 		select {
 		case <-l.Draining():
 			run.end()
@@ -91,8 +91,8 @@ func (n *demoNode) work(group string) coord.WorkloadFunc {
 	}
 }
 
-// bound waits until the node listens.
-func (n *demoNode) bound(ctx context.Context) (string, error) {
+// waitForAddr waits until the node listens.
+func (n *demoNode) waitForAddr(ctx context.Context) (string, error) {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -114,7 +114,7 @@ func (n *demoNode) ready(ctx context.Context) error {
 	defer cancel()
 	select {
 	case <-n.node.Ready():
-		_, err := n.bound(ctx)
+		_, err := n.waitForAddr(ctx)
 		return err
 	case <-n.dead:
 		return fmt.Errorf("start %s: %w", n.name, n.failed)

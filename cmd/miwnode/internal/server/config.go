@@ -47,14 +47,14 @@ type singleton struct {
 // build turns settings into configurations and reports every fault at once,
 // each with the setting that it is about and where that came from.
 func (s settings) build(stderr io.Writer) (startConfig, error) {
-	b := &builder{settings: s, faulty: map[string]bool{}}
+	b := &builder{settings: s, invalid: map[string]bool{}}
 	var c startConfig
 	c.log = b.logger(stderr)
 	c.node = node.Config{
-		DataDir: b.text("data-dir"), Moved: b.truth("moved"), Bind: b.text("bind"), Advertise: b.text("advertise"),
+		DataDir: b.text("data-dir"), Moved: b.boolean("moved"), Bind: b.text("bind"), Advertise: b.text("advertise"),
 		Join: s["join"].values, BootstrapExpect: b.number("bootstrap-expect"), ID: b.text("id"), Voters: b.number("voters"),
-		MinVoters: b.number("min-voters"), Ephemeral: b.truth("ephemeral"),
-		Zone: b.text("zone"), Labels: b.labels(), Insecure: b.truth("insecure"),
+		MinVoters: b.number("min-voters"), Ephemeral: b.boolean("ephemeral"),
+		Zone: b.text("zone"), Labels: b.labels(), Insecure: b.boolean("insecure"),
 		Timing: node.Timing{
 			SessionTTL: b.duration("session-ttl"), RenewInterval: b.duration("renew-interval"), Margin: b.duration("margin"),
 			StopBudget: b.duration("stop-budget"), DrainTimeout: b.duration("drain-timeout"), KillTimeout: b.duration("kill-timeout"),
@@ -63,10 +63,10 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 		Logger: c.log,
 	}
 	if b.text("bootstrap-expect") == "0" {
-		b.fault("bootstrap-expect", "is 0: it must be 1 or more; leave it out where --join names a cluster that is there")
+		b.errorf("bootstrap-expect", "is 0: it must be 1 or more; leave it out where --join names a cluster that is there")
 	}
 	if b.text("min-voters") == "0" {
-		b.fault("min-voters", "is 0: it must be 1 or more")
+		b.errorf("min-voters", "is 0: it must be 1 or more")
 	}
 	if b.text("reap-after") != "" {
 		c.node.ReapAfter = b.duration("reap-after")
@@ -85,13 +85,13 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 	c.apiConns = b.number("api-max-connections")
 	c.singletons = b.singletons()
 	c.groups = b.groups()
-	c.workers = workerConfig{run: b.truth("workers"), private: b.truth("allow-private-sources")}
-	judged := c.node
-	judged.Insecure = judged.Insecure || !secretsRead // that they are missing has been said
-	b.add(judged.Validate())
-	b.add(c.server.Validate())
+	c.workers = workerConfig{run: b.boolean("workers"), allowPrivate: b.boolean("allow-private-sources")}
+	validated := c.node
+	validated.Insecure = validated.Insecure || !secretsRead // that they are missing has been said
+	b.addFieldErrors(validated.Validate())
+	b.addFieldErrors(c.server.Validate())
 	if port(c.server.Listen) != "" && port(c.server.Listen) == port(cmp.Or(c.node.Bind, node.DefaultBind)) {
-		b.fault("api", "is %s: that is the port of --bind (%s), give it another", c.server.Listen, c.node.Bind)
+		b.errorf("api", "is %s: that is the port of --bind (%s), give it another", c.server.Listen, c.node.Bind)
 	}
 	c.settings, c.valid = s, len(b.errs) == 0
 	return c, errors.Join(b.errs...)
@@ -106,8 +106,8 @@ func port(addr string) string {
 	return p
 }
 
-// remarks are what is no fault and yet may not be meant.
-func (c startConfig) remarks() (all []string) {
+// warnings are what is no fault and yet may not be meant.
+func (c startConfig) warnings() (all []string) {
 	if expect := c.node.BootstrapExpect; expect > 1 {
 		if len(c.node.Join) == 0 {
 			all = append(all, fmt.Sprintf("--bootstrap-expect is %d without --join: this node finds nobody by itself, the others must name it", expect))
@@ -124,11 +124,11 @@ func (c startConfig) remarks() (all []string) {
 	if c.node.Secret != nil && c.server.TLSCert != "" {
 		all = append(all, "with a secret, --tls-cert and --tls-key serve only the API")
 	}
-	told := map[string]bool{}
+	reported := map[string]bool{}
 	for _, g := range c.groups {
 		for _, w := range g.workloads {
-			if err := cmdutil.CheckCommand(w.argv); err != nil && !told[w.argv[0]] {
-				told[w.argv[0]] = true
+			if err := cmdutil.CheckCommand(w.argv); err != nil && !reported[w.argv[0]] {
+				reported[w.argv[0]] = true
 				all = append(all, fmt.Sprintf("%s: workload %s: %v", g.path, w.key, err))
 			}
 		}
@@ -136,9 +136,9 @@ func (c startConfig) remarks() (all []string) {
 	return all
 }
 
-// commandless reports what is wrong with the settings on this machine as it is
+// checkHost reports what is wrong with the settings on this machine as it is
 // now: commands that can't be run, and whatever start refuses only after build.
-func (c startConfig) commandless() error {
+func (c startConfig) checkHost() error {
 	var errs []error
 	if c.valid {
 		errs = c.preflight()
@@ -155,13 +155,13 @@ func (c startConfig) commandless() error {
 type builder struct {
 	settings settings
 	errs     []error
-	faulty   map[string]bool // settings of which a fault was found
+	invalid  map[string]bool // settings of which a fault was found
 }
 
 func (b *builder) text(name string) string { return b.settings[name].text() }
 
-func (b *builder) fault(name, format string, args ...any) {
-	b.faulty[name] = true
+func (b *builder) errorf(name, format string, args ...any) {
+	b.invalid[name] = true
 	b.errs = append(b.errs, fmt.Errorf("%s "+format, append([]any{b.settings[name].origin}, args...)...))
 }
 
@@ -176,29 +176,29 @@ var fieldNames = map[string]string{
 
 var fieldName = regexp.MustCompile(`\b[A-Z][A-Za-z]+\b`)
 
-// add takes faults that name fields and names the settings instead: the first,
+// addFieldErrors takes faults that name fields and names the settings instead: the first,
 // which it is about, by where its value came from. What was found faulty before
 // is not told twice.
-func (b *builder) add(err error) {
+func (b *builder) addFieldErrors(err error) {
 	if err == nil {
 		return
 	}
 	for _, e := range cmdutil.Flatten(err) {
-		about := ""
+		subject := ""
 		text := fieldName.ReplaceAllStringFunc(e.Error(), func(word string) string {
 			name, ok := fieldNames[word]
 			switch {
 			case !ok:
 				return word
-			case about == "":
-				about = name
+			case subject == "":
+				subject = name
 				if r := b.settings[name]; r.origin != "default" {
 					return r.origin
 				}
 			}
 			return "--" + name
 		})
-		if !b.faulty[about] {
+		if !b.invalid[subject] {
 			b.errs = append(b.errs, errors.New(text))
 		}
 	}
@@ -208,7 +208,7 @@ func (b *builder) duration(name string) time.Duration {
 	s := b.text(name)
 	d, err := time.ParseDuration(s)
 	if err != nil || d <= 0 {
-		b.fault(name, "is %q: it must be a positive duration such as 10s", s)
+		b.errorf(name, "is %q: it must be a positive duration such as 10s", s)
 		return 0
 	}
 	return d
@@ -221,16 +221,16 @@ func (b *builder) number(name string) int {
 	}
 	n, err := strconv.Atoi(s)
 	if err != nil || n < 0 {
-		b.fault(name, "is %q: it must be a whole number", s)
+		b.errorf(name, "is %q: it must be a whole number", s)
 		return 0
 	}
 	return n
 }
 
-func (b *builder) truth(name string) bool {
+func (b *builder) boolean(name string) bool {
 	v, err := strconv.ParseBool(b.text(name))
 	if err != nil {
-		b.fault(name, "is %q: it must be true or false", b.text(name))
+		b.errorf(name, "is %q: it must be true or false", b.text(name))
 	}
 	return v
 }
@@ -240,11 +240,11 @@ func (b *builder) labels() map[string]string {
 	for _, l := range b.settings["label"].values {
 		k, v, ok := strings.Cut(l, "=")
 		if !ok || k == "" {
-			b.fault("label", "is %q: it must be k=v", l)
+			b.errorf("label", "is %q: it must be k=v", l)
 			continue
 		}
 		if _, twice := labels[k]; twice {
-			b.fault("label", "gives %q twice", k)
+			b.errorf("label", "gives %q twice", k)
 		}
 		labels[k] = v
 	}
@@ -253,25 +253,25 @@ func (b *builder) labels() map[string]string {
 
 // secrets reads the files that hold them and tells whether it could.
 func (b *builder) secrets(c *node.Config) bool {
-	faults := len(b.errs)
+	errsBefore := len(b.errs)
 	if b.text("secret-file") != "" || b.text(cmdutil.SecretVariable) != "" {
 		c.Secret = b.clusterSecret()
-		return len(b.errs) == faults
+		return len(b.errs) == errsBefore
 	}
 	ca, cert, key, shared := b.text("tls-ca"), b.text("tls-cert"), b.text("tls-key"), b.text("tls-shared-name")
 	var err error
 	switch {
 	case ca == "" && cert == "" && key == "":
 		if shared != "" {
-			b.fault("tls-shared-name", "needs --tls-ca, --tls-cert and --tls-key")
+			b.errorf("tls-shared-name", "needs --tls-ca, --tls-cert and --tls-key")
 		}
 	case ca == "" || cert == "" || key == "":
 		b.errs = append(b.errs, errors.New("--tls-ca, --tls-cert and --tls-key go together: give all three or none (miwnode cert makes them), or use --secret-file"))
-		b.faulty["tls-cert"] = true
+		b.invalid["tls-cert"] = true
 	default:
 		if c.TLS, err = transport.LoadSharedTLS(ca, cert, key, shared); err != nil {
 			b.errs = append(b.errs, fmt.Errorf("--tls-ca, --tls-cert, --tls-key: %w", err))
-			b.faulty["tls-cert"] = true
+			b.invalid["tls-cert"] = true
 		}
 	}
 	if file := b.text("gossip-key-file"); file != "" {
@@ -279,7 +279,7 @@ func (b *builder) secrets(c *node.Config) bool {
 			b.errs = append(b.errs, fmt.Errorf("--gossip-key-file: %w", err))
 		}
 	}
-	return len(b.errs) == faults
+	return len(b.errs) == errsBefore
 }
 
 // clusterSecret reads --secret-file or MIW_SECRET. Its errors never quote the secret.
@@ -288,7 +288,7 @@ func (b *builder) clusterSecret() (secret *transport.Secret) {
 	origin, err := cmdutil.SecretVariable, error(nil)
 	switch {
 	case file != "" && value != "":
-		b.fault("secret-file", "and %s are both set: remove one of them", cmdutil.SecretVariable)
+		b.errorf("secret-file", "and %s are both set: remove one of them", cmdutil.SecretVariable)
 	case file != "":
 		origin = b.settings["secret-file"].origin
 		secret, err = transport.LoadSecret(file)
@@ -302,7 +302,7 @@ func (b *builder) clusterSecret() (secret *transport.Secret) {
 	}
 	for _, name := range []string{"tls-ca", "tls-shared-name", "gossip-key-file"} {
 		if b.text(name) != "" {
-			b.fault(name, "cannot be combined with a secret (%s), which replaces it: remove one of them", origin)
+			b.errorf(name, "cannot be combined with a secret (%s), which replaces it: remove one of them", origin)
 		}
 	}
 	return secret
@@ -319,21 +319,21 @@ func (b *builder) singletons() []singleton {
 	for _, s := range b.settings["singleton"].values {
 		key, line, ok := strings.Cut(s, "=")
 		if !ok {
-			b.fault("singleton", "is %q: it must be key=CMD", s)
+			b.errorf("singleton", "is %q: it must be key=CMD", s)
 			continue
 		}
 		if err := cmdutil.CheckKey(key); err != nil {
-			b.fault("singleton", "is %.60q: %w", s, err)
+			b.errorf("singleton", "is %.60q: %w", s, err)
 			continue
 		}
 		argv, err := cmdutil.SplitWords(line)
 		switch {
 		case err != nil:
-			b.fault("singleton", "%s: %w", key, err)
+			b.errorf("singleton", "%s: %w", key, err)
 		case len(argv) == 0:
-			b.fault("singleton", "%s names no command: write %s='CMD ARG…'", key, key)
+			b.errorf("singleton", "%s names no command: write %s='CMD ARG…'", key, key)
 		case seen[key]:
-			b.fault("singleton", "gives the key %q twice", key)
+			b.errorf("singleton", "gives the key %q twice", key)
 		}
 		seen[key] = true
 		all = append(all, singleton{key, argv})
@@ -344,7 +344,7 @@ func (b *builder) singletons() []singleton {
 func (b *builder) logger(stderr io.Writer) *slog.Logger {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(b.text("log-level"))); err != nil {
-		b.fault("log-level", "is %q: it must be debug, info, warn or error", b.text("log-level"))
+		b.errorf("log-level", "is %q: it must be debug, info, warn or error", b.text("log-level"))
 	}
 	opts := &slog.HandlerOptions{Level: level}
 	switch format := b.text("log-format"); format {
@@ -352,7 +352,7 @@ func (b *builder) logger(stderr io.Writer) *slog.Logger {
 		return asynclog.Wrap(slog.New(slog.NewJSONHandler(stderr, opts)))
 	case "text":
 	default:
-		b.fault("log-format", "is %q: it must be text or json", format)
+		b.errorf("log-format", "is %q: it must be text or json", format)
 	}
 	return asynclog.Wrap(slog.New(slog.NewTextHandler(stderr, opts)))
 }
@@ -365,13 +365,13 @@ func (b *builder) healthAddr() string {
 	}
 	host, healthPort, err := cmdutil.SplitHealthAddr(addr)
 	if err != nil {
-		b.fault("health-addr", "%v", err)
+		b.errorf("health-addr", "%v", err)
 		return ""
 	}
 	for _, other := range [][2]string{{"bind", cmp.Or(b.text("bind"), node.DefaultBind)}, {"api", b.text("api")}} {
 		otherHost, _, _ := net.SplitHostPort(other[1])
 		if port(other[1]) == healthPort && (host == otherHost || !isSpecificIP(host) || !isSpecificIP(otherHost)) {
-			b.fault("health-addr", "is %s: --%s (%s) uses that port, choose another", addr, other[0], other[1])
+			b.errorf("health-addr", "is %s: --%s (%s) uses that port, choose another", addr, other[0], other[1])
 		}
 	}
 	return addr

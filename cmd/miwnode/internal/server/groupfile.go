@@ -55,26 +55,26 @@ type groupReader struct {
 	errs []error
 }
 
-func (r *groupReader) fault(n *yaml.Node, format string, args ...any) {
+func (r *groupReader) errorf(n *yaml.Node, format string, args ...any) {
 	r.errs = append(r.errs, fmt.Errorf("%s line %d: %w", r.path, n.Line, fmt.Errorf(format, args...)))
 }
 
 // fields calls set for each key of a map, once each; others are faults.
 func (r *groupReader) fields(n *yaml.Node, what string, set map[string]func(*yaml.Node)) (given map[string]bool) {
 	given = map[string]bool{}
-	n = alias(n)
+	n = resolveAlias(n)
 	if n.Kind != yaml.MappingNode {
-		r.fault(n, "%s must be a map", what)
+		r.errorf(n, "%s must be a map", what)
 		return given
 	}
 	for i := 0; i+1 < len(n.Content); i += 2 {
-		key, value := n.Content[i], alias(n.Content[i+1])
+		key, value := n.Content[i], resolveAlias(n.Content[i+1])
 		f, known := set[key.Value]
 		switch {
 		case !known:
-			r.fault(key, "%s has an unknown key %q; known are %s", what, key.Value, strings.Join(sortedNames(set), ", "))
+			r.errorf(key, "%s has an unknown key %q; known are %s", what, key.Value, strings.Join(sortedNames(set), ", "))
 		case given[key.Value]:
-			r.fault(key, "%s gives %q twice", what, key.Value)
+			r.errorf(key, "%s gives %q twice", what, key.Value)
 		default:
 			given[key.Value] = true
 			f(value)
@@ -92,7 +92,7 @@ func sortedNames[V any](m map[string]V) []string {
 	return names
 }
 
-func alias(n *yaml.Node) *yaml.Node {
+func resolveAlias(n *yaml.Node) *yaml.Node {
 	if n.Kind == yaml.AliasNode {
 		return n.Alias
 	}
@@ -102,7 +102,7 @@ func alias(n *yaml.Node) *yaml.Node {
 func (r *groupReader) text(name string, into *string) func(*yaml.Node) {
 	return func(n *yaml.Node) {
 		if n.Kind != yaml.ScalarNode || n.Tag == "!!null" {
-			r.fault(n, "%s must be a text", name)
+			r.errorf(n, "%s must be a text", name)
 			return
 		}
 		*into = n.Value
@@ -113,7 +113,7 @@ func (r *groupReader) number(name string, into *float64) func(*yaml.Node) {
 	return func(n *yaml.Node) {
 		x, err := strconv.ParseFloat(n.Value, 64)
 		if n.Kind != yaml.ScalarNode || err != nil || !(x > 0) || math.IsInf(x, 0) {
-			r.fault(n, "%s is %q: it must be a number above 0", name, n.Value)
+			r.errorf(n, "%s is %q: it must be a number above 0", name, n.Value)
 			return
 		}
 		*into = x
@@ -123,7 +123,7 @@ func (r *groupReader) number(name string, into *float64) func(*yaml.Node) {
 func (r *groupReader) oneOf(name string, into *string, allowed ...string) func(*yaml.Node) {
 	return func(n *yaml.Node) {
 		if !slices.Contains(allowed, n.Value) {
-			r.fault(n, "%s is %q: it must be %s or %s", name, n.Value, strings.Join(allowed[:len(allowed)-1], ", "), allowed[len(allowed)-1])
+			r.errorf(n, "%s is %q: it must be %s or %s", name, n.Value, strings.Join(allowed[:len(allowed)-1], ", "), allowed[len(allowed)-1])
 			return
 		}
 		*into = n.Value
@@ -135,7 +135,7 @@ func (r *groupReader) read(n *yaml.Node, g *groupFile) {
 		"group": func(n *yaml.Node) {
 			r.text("group", &g.name)(n)
 			if err := fsm.Check(&fsm.PutGroup{Group: g.name}, fsm.Version); err != nil && n.Kind == yaml.ScalarNode {
-				r.fault(n, "%s", refusalText(err))
+				r.errorf(n, "%s", errorMessage(err))
 			}
 		},
 		"assigner":  r.oneOf("assigner", &g.assigner, "sticky", "balanced", "primary"),
@@ -143,7 +143,7 @@ func (r *groupReader) read(n *yaml.Node, g *groupFile) {
 		"max_moves": func(n *yaml.Node) {
 			moves, err := strconv.Atoi(n.Value)
 			if err != nil || moves < 1 || moves > fsm.MaxWorkloads {
-				r.fault(n, "max_moves is %q: it must be a whole number from 1 to %d", n.Value, fsm.MaxWorkloads)
+				r.errorf(n, "max_moves is %q: it must be a whole number from 1 to %d", n.Value, fsm.MaxWorkloads)
 			}
 			g.maxMoves = moves
 		},
@@ -152,26 +152,26 @@ func (r *groupReader) read(n *yaml.Node, g *groupFile) {
 	})
 	for _, name := range []string{"group", "workloads"} {
 		if !given[name] && n.Kind == yaml.MappingNode {
-			r.fault(n, "%s is missing", name)
+			r.errorf(n, "%s is missing", name)
 		}
 	}
 }
 
 func (r *groupReader) workloads(n *yaml.Node, g *groupFile) {
 	if n.Kind != yaml.SequenceNode || len(n.Content) == 0 {
-		r.fault(n, "workloads must be a list, of one at least")
+		r.errorf(n, "workloads must be a list, of one at least")
 		return
 	}
 	if len(n.Content) > fsm.MaxWorkloads {
-		r.fault(n, "workloads are %d, a group has at most %d", len(n.Content), fsm.MaxWorkloads)
+		r.errorf(n, "workloads are %d, a group has at most %d", len(n.Content), fsm.MaxWorkloads)
 		return
 	}
 	lines := map[string]int{}
 	for _, item := range n.Content {
-		item = alias(item)
+		item = resolveAlias(item)
 		w := r.workload(item)
 		if first, twice := lines[w.key]; twice && w.key != "" {
-			r.fault(item, "key %q is that of line %d, too", w.key, first)
+			r.errorf(item, "key %q is that of line %d, too", w.key, first)
 			continue
 		}
 		lines[w.key] = item.Line
@@ -181,7 +181,7 @@ func (r *groupReader) workloads(n *yaml.Node, g *groupFile) {
 
 func (r *groupReader) workload(n *yaml.Node) (w groupWorkload) {
 	w.weight = 1
-	faults := len(r.errs)
+	errsBefore := len(r.errs)
 	given := r.fields(n, "a workload", map[string]func(*yaml.Node){
 		"key":          r.text("key", &w.key),
 		"display_name": r.text("display_name", &w.displayName),
@@ -194,13 +194,13 @@ func (r *groupReader) workload(n *yaml.Node) (w groupWorkload) {
 	}
 	for _, name := range []string{"key", "run"} {
 		if !given[name] {
-			r.fault(n, "a workload has no %s", name)
+			r.errorf(n, "a workload has no %s", name)
 		}
 	}
-	if given["key"] && len(r.errs) == faults {
+	if given["key"] && len(r.errs) == errsBefore {
 		// What else there is to say of one workload, the state says.
 		if _, _, err := fsm.NewCatalog([]fsm.Spec{w.spec()}); err != nil {
-			r.fault(n, "%s", refusalText(err))
+			r.errorf(n, "%s", errorMessage(err))
 		}
 	}
 	return w
@@ -217,17 +217,17 @@ func (w groupWorkload) spec() fsm.Spec {
 func (r *groupReader) labels(n *yaml.Node) map[string]string {
 	labels := map[string]string{}
 	if n.Kind != yaml.MappingNode {
-		r.fault(n, "labels must be a map of texts")
+		r.errorf(n, "labels must be a map of texts")
 		return labels
 	}
 	if count := len(n.Content) / 2; count > fsm.MaxLabels {
-		r.fault(n, "labels are %d, at most %d are allowed", count, fsm.MaxLabels)
+		r.errorf(n, "labels are %d, at most %d are allowed", count, fsm.MaxLabels)
 		return labels
 	}
 	for i := 0; i+1 < len(n.Content); i += 2 {
-		key, value := n.Content[i], alias(n.Content[i+1])
+		key, value := n.Content[i], resolveAlias(n.Content[i+1])
 		if _, twice := labels[key.Value]; twice {
-			r.fault(key, "labels give %q twice", key.Value)
+			r.errorf(key, "labels give %q twice", key.Value)
 		}
 		var text string
 		r.text("label "+key.Value, &text)(value)
@@ -242,27 +242,27 @@ func (r *groupReader) command(n *yaml.Node) (argv []string) {
 	case yaml.ScalarNode:
 		var err error
 		if argv, err = cmdutil.SplitWords(n.Value); err != nil {
-			r.fault(n, "run: %w", err)
+			r.errorf(n, "run: %w", err)
 			return argv
 		}
 	case yaml.SequenceNode:
 		for _, word := range n.Content {
 			var text string
-			r.text("a word of run", &text)(alias(word))
+			r.text("a word of run", &text)(resolveAlias(word))
 			argv = append(argv, text)
 		}
 	default:
-		r.fault(n, "run must be a list of words, or one line")
+		r.errorf(n, "run must be a list of words, or one line")
 		return argv
 	}
 	if len(argv) == 0 || argv[0] == "" {
-		r.fault(n, "run names no command")
+		r.errorf(n, "run names no command")
 	}
 	return argv
 }
 
-// refusalText is a refusal without its code.
-func refusalText(err error) string {
+// errorMessage is a refusal without its code.
+func errorMessage(err error) string {
 	if e, ok := errors.AsType[*fsm.Error](err); ok {
 		return e.Message
 	}
@@ -277,11 +277,11 @@ func (b *builder) groups() []groupFile {
 		g, err := readGroupFile(path)
 		for _, e := range cmdutil.Flatten(err) {
 			if e != nil {
-				b.fault("group", "%w", e)
+				b.errorf("group", "%w", e)
 			}
 		}
 		if first, twice := paths[g.name]; twice && g.name != "" {
-			b.fault("group", "names the group %q in %s and in %s", g.name, first, path)
+			b.errorf("group", "names the group %q in %s and in %s", g.name, first, path)
 		}
 		paths[g.name] = path
 		all = append(all, g)

@@ -35,16 +35,16 @@ func newGroup(n *node.Node, f groupFile, cfg startConfig) (*coord.Coordinator, e
 	})
 }
 
-// sharing is a node's part in groups: those of its files, and planning for
+// groupService is a node's part in groups: those of its files, and planning for
 // those whose members all came over HTTP.
-type sharing struct {
+type groupService struct {
 	groups  []*coord.Coordinator
 	planner *coord.Planner
 	log     *slog.Logger
 }
 
-func newSharing(n *node.Node, cfg startConfig) (*sharing, error) {
-	s := &sharing{log: cfg.log.With("node", n.ID())}
+func newGroupService(n *node.Node, cfg startConfig) (*groupService, error) {
+	s := &groupService{log: cfg.log.With("node", n.ID())}
 	for _, f := range cfg.groups {
 		c, err := newGroup(n, f, cfg)
 		if err != nil {
@@ -58,7 +58,7 @@ func newSharing(n *node.Node, cfg startConfig) (*sharing, error) {
 }
 
 // run ends with ctx, when all commands have.
-func (s *sharing) run(ctx context.Context) {
+func (s *groupService) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, c := range s.groups {
 		wg.Go(func() {

@@ -17,33 +17,33 @@ import (
 // preflight reports what start would refuse on this machine although the settings
 // are valid. It writes nothing and works beside the running node.
 func (c startConfig) preflight() []error {
-	b := &builder{settings: c.settings, faulty: map[string]bool{}}
+	b := &builder{settings: c.settings, invalid: map[string]bool{}}
 	if err := c.node.Check(); err != nil && strings.HasPrefix(err.Error(), "data ") {
 		b.errs = append(b.errs, err) // about the data directory, whose path must not be taken for a field name
 	} else {
-		b.add(err)
+		b.addFieldErrors(err)
 	}
 	if err := guard.Available(); err != nil && len(c.singletons)+len(c.groups) > 0 {
 		b.errs = append(b.errs, fmt.Errorf("--singleton and --group: %w: %w", node.ErrNoGuard, err))
 	}
 	// start waits for a --bind address that is not there yet.
 	if err := tryListen(c.node.Bind); errors.Is(err, syscall.EACCES) {
-		b.fault("bind", "is %s: %w", c.node.Bind, err)
+		b.errorf("bind", "is %s: %w", c.node.Bind, err)
 	}
 	if c.healthAddr != "" {
 		if err := tryListen(c.healthAddr); err != nil {
-			b.fault("health-addr", "is %s: %w", c.healthAddr, err)
+			b.errorf("health-addr", "is %s: %w", c.healthAddr, err)
 		}
 	}
 	if cmp.Or(c.server.Listen, "off") == "off" {
 		return b.errs
 	}
 	if err := tryListen(c.server.Listen); err != nil {
-		b.fault("api", "is %s: %w", c.server.Listen, err)
+		b.errorf("api", "is %s: %w", c.server.Listen, err)
 	}
 	if c.server.TLSCert != "" {
 		if _, err := credential.LoadKeyPair(c.server.TLSCert, c.server.TLSKey); err != nil {
-			b.fault("tls-cert", "cannot serve the API: %w", err)
+			b.errorf("tls-cert", "cannot serve the API: %w", err)
 		}
 	}
 	return b.errs

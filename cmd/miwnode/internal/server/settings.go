@@ -22,10 +22,10 @@ import (
 type kind int
 
 const (
-	text  kind = iota + 1
-	list       // repeatable; in the environment separated by commas
-	lines      // repeatable; in the environment separated by newlines
-	truth
+	kindString kind = iota + 1
+	kindList        // repeatable; in the environment separated by commas
+	kindLines       // repeatable; in the environment separated by newlines
+	kindBool
 )
 
 type setting struct {
@@ -36,43 +36,43 @@ type setting struct {
 }
 
 var startSettings = []setting{
-	{"id", text, "", "node ID (default: made at the first start and kept in the data folder)"},
-	{"data-dir", text, cmdutil.DefaultDataDir, "data folder: identity, log, snapshots, miw.sock"},
-	{"moved", truth, "false", "the data folder was moved or restored and nothing else of it is left: for one start, to take it for the original"},
-	{"bind", text, "127.0.0.1:7400", "host:port to listen on, UDP and TCP"},
-	{"advertise", text, "", "host:port that peers are told (default: --bind's)"},
-	{"api", text, "127.0.0.1:7480", "host:port of the HTTP API; off leaves the unix socket only"},
-	{"api-max-connections", text, "4096", "connections to the HTTP API, over TCP and the unix socket each; at most an eighth of ulimit -n"},
-	{"health-addr", text, "", "host:port for plain HTTP without a token, serving only /healthz, /readyz and /metrics"},
-	{"join", list, "", "a member to join: host:port (7400 without a port) of an address or a DNS name, or srv:NAME (repeatable)"},
-	{"bootstrap-expect", text, "", "nodes that found a new cluster together (default: 1 without --join)"},
-	{"voters", text, "5", "voting members to aim at: 1, 3, 5 or 7"},
-	{"min-voters", text, "", "a voter that stops or fails loses its vote without a replacement only above this number (default: the larger of 3 and --bootstrap-expect, at most --voters)"},
-	{"ephemeral", truth, "false", "the data directory does not outlive the process: leave the cluster at exit, and bootstrap only if no --join address has a cluster"},
-	{"reap-after", text, "", "remove a non-voter that is unreachable for this long (default: 1h, or 1m with --ephemeral)"},
-	{"zone", text, "", "failure domain of this node"},
-	{"label", list, "", "k=v, shown to planners and operators (repeatable)"},
-	{"session-ttl", text, "10s", "life of the node's session without a confirmed keep-alive"},
-	{"renew-interval", text, "2s", "time between keep-alives"},
-	{"margin", text, "1s", "allowance for clocks that run at different rates"},
-	{"stop-budget", text, "1s", "time between telling and making work stop"},
-	{"drain-timeout", text, "30s", "how long a draining run may go on"},
-	{"kill-timeout", text, "5s", "how long a cancelled run may take to return"},
-	{"raft-timeout", text, "500ms", "raft's heartbeat and election timeout"},
-	{"secret-file", text, "", "file with the cluster secret (miwnode keygen), in place of --tls-ca and --gossip-key-file; or set MIW_SECRET to the secret itself"},
-	{"tls-ca", text, "", "PEM file of the cluster's authority"},
-	{"tls-cert", text, "", "PEM file of this node's certificate; it also serves --api, and with a secret only that"},
-	{"tls-key", text, "", "PEM file of its key"},
-	{"tls-shared-name", text, "", "accept any certificate valid for this DNS name instead of one per node ID, for a shared or wildcard certificate"},
-	{"gossip-key-file", text, "", "file with the gossip key (miwnode keygen), or several, one per line"},
-	{"api-token-file", text, "", "file with the token that callers of the API over TCP must send"},
-	{"insecure", truth, "false", "allow addresses beyond loopback without a secret, TLS or tokens"},
-	{"workers", truth, "true", "load and run workers of the catalog on this node"},
-	{"allow-private-sources", truth, "false", "let workers be fetched from URLs of private addresses, too"},
-	{"log-level", text, "info", "debug, info, warn or error"},
-	{"log-format", text, "text", "text or json"},
-	{"group", list, "", "YAML file of a group whose workloads are commands, shared out among the nodes that name it (repeatable)"},
-	{"singleton", lines, "", "key=CMD: run CMD on exactly one node (repeatable)"},
+	{"id", kindString, "", "node ID (default: made at the first start and kept in the data folder)"},
+	{"data-dir", kindString, cmdutil.DefaultDataDir, "data folder: identity, log, snapshots, miw.sock"},
+	{"moved", kindBool, "false", "the data folder was moved or restored and nothing else of it is left: for one start, to take it for the original"},
+	{"bind", kindString, "127.0.0.1:7400", "host:port to listen on, UDP and TCP"},
+	{"advertise", kindString, "", "host:port that peers are told (default: --bind's)"},
+	{"api", kindString, "127.0.0.1:7480", "host:port of the HTTP API; off leaves the unix socket only"},
+	{"api-max-connections", kindString, "4096", "connections to the HTTP API, over TCP and the unix socket each; at most an eighth of ulimit -n"},
+	{"health-addr", kindString, "", "host:port for plain HTTP without a token, serving only /healthz, /readyz and /metrics"},
+	{"join", kindList, "", "a member to join: host:port (7400 without a port) of an address or a DNS name, or srv:NAME (repeatable)"},
+	{"bootstrap-expect", kindString, "", "nodes that found a new cluster together (default: 1 without --join)"},
+	{"voters", kindString, "5", "voting members to aim at: 1, 3, 5 or 7"},
+	{"min-voters", kindString, "", "a voter that stops or fails loses its vote without a replacement only above this number (default: the larger of 3 and --bootstrap-expect, at most --voters)"},
+	{"ephemeral", kindBool, "false", "the data directory does not outlive the process: leave the cluster at exit, and bootstrap only if no --join address has a cluster"},
+	{"reap-after", kindString, "", "remove a non-voter that is unreachable for this long (default: 1h, or 1m with --ephemeral)"},
+	{"zone", kindString, "", "failure domain of this node"},
+	{"label", kindList, "", "k=v, shown to planners and operators (repeatable)"},
+	{"session-ttl", kindString, "10s", "life of the node's session without a confirmed keep-alive"},
+	{"renew-interval", kindString, "2s", "time between keep-alives"},
+	{"margin", kindString, "1s", "allowance for clocks that run at different rates"},
+	{"stop-budget", kindString, "1s", "time between telling and making work stop"},
+	{"drain-timeout", kindString, "30s", "how long a draining run may go on"},
+	{"kill-timeout", kindString, "5s", "how long a cancelled run may take to return"},
+	{"raft-timeout", kindString, "500ms", "raft's heartbeat and election timeout"},
+	{"secret-file", kindString, "", "file with the cluster secret (miwnode keygen), in place of --tls-ca and --gossip-key-file; or set MIW_SECRET to the secret itself"},
+	{"tls-ca", kindString, "", "PEM file of the cluster's authority"},
+	{"tls-cert", kindString, "", "PEM file of this node's certificate; it also serves --api, and with a secret only that"},
+	{"tls-key", kindString, "", "PEM file of its key"},
+	{"tls-shared-name", kindString, "", "accept any certificate valid for this DNS name instead of one per node ID, for a shared or wildcard certificate"},
+	{"gossip-key-file", kindString, "", "file with the gossip key (miwnode keygen), or several, one per line"},
+	{"api-token-file", kindString, "", "file with the token that callers of the API over TCP must send"},
+	{"insecure", kindBool, "false", "allow addresses beyond loopback without a secret, TLS or tokens"},
+	{"workers", kindBool, "true", "load and run workers of the catalog on this node"},
+	{"allow-private-sources", kindBool, "false", "let workers be fetched from URLs of private addresses, too"},
+	{"log-level", kindString, "info", "debug, info, warn or error"},
+	{"log-format", kindString, "text", "text or json"},
+	{"group", kindList, "", "YAML file of a group whose workloads are commands, shared out among the nodes that name it (repeatable)"},
+	{"singleton", kindLines, "", "key=CMD: run CMD on exactly one node (repeatable)"},
 }
 
 // credentialSettings turn authentication or encryption off when they are empty.
@@ -97,31 +97,31 @@ func (r resolved) text() string {
 
 type settings map[string]resolved
 
-// textFlag is a string flag that remembers the values that a repeat replaced.
-type textFlag struct {
+// stringFlag is a string flag that remembers the values that a repeat replaced.
+type stringFlag struct {
 	value string
 	given []string
 }
 
-func (f *textFlag) String() string { return f.value }
-func (f *textFlag) Type() string   { return "string" }
+func (f *stringFlag) String() string { return f.value }
+func (f *stringFlag) Type() string   { return "string" }
 
-func (f *textFlag) Set(value string) error {
+func (f *stringFlag) Set(value string) error {
 	f.value, f.given = value, append(f.given, value)
 	return nil
 }
 
-// settingFlags declares the flags of start.
-func settingFlags(cmd *cobra.Command) {
+// addSettingFlags declares the flags of start.
+func addSettingFlags(cmd *cobra.Command) {
 	for _, s := range startSettings {
 		use := fmt.Sprintf("%s [$%s]", s.usage, s.env())
 		switch s.kind {
-		case truth:
+		case kindBool:
 			cmd.Flags().Bool(s.name, s.value == "true", use)
-		case list, lines:
+		case kindList, kindLines:
 			cmd.Flags().StringArray(s.name, nil, use)
-		case text:
-			cmd.Flags().Var(&textFlag{value: s.value}, s.name, use)
+		case kindString:
+			cmd.Flags().Var(&stringFlag{value: s.value}, s.name, use)
 		}
 	}
 	for name, words := range map[string][]string{
@@ -183,11 +183,11 @@ func (s setting) flagLayers(cmd *cobra.Command) (layers []resolved) {
 	flag, origin := cmd.Flags().Lookup(s.name), "--"+s.name
 	switch {
 	case !flag.Changed:
-	case s.kind == text:
-		for _, value := range flag.Value.(*textFlag).given {
+	case s.kind == kindString:
+		for _, value := range flag.Value.(*stringFlag).given {
 			layers = append(layers, resolved{[]string{value}, origin})
 		}
-	case s.kind == truth:
+	case s.kind == kindBool:
 		layers = []resolved{{[]string{flag.Value.String()}, origin}}
 	default:
 		values, _ := cmd.Flags().GetStringArray(s.name)
@@ -231,11 +231,11 @@ func (s settings) checkNotDropped(replaced, used string) error {
 func splitEnv(k kind, value string) []string {
 	sep := ""
 	switch k {
-	case list:
+	case kindList:
 		sep = ","
-	case lines:
+	case kindLines:
 		sep = "\n"
-	case text, truth:
+	case kindString, kindBool:
 		return []string{value}
 	}
 	var values []string
@@ -266,7 +266,7 @@ func readConfigFile(path string) (map[string][]string, error) {
 		key, value := top.Content[i], top.Content[i+1]
 		at := slices.IndexFunc(startSettings, func(s setting) bool { return s.name == key.Value })
 		if at < 0 {
-			errs = append(errs, fmt.Errorf("--config: %s line %d: unknown setting %q%s", path, key.Line, key.Value, nearest(key.Value)))
+			errs = append(errs, fmt.Errorf("--config: %s line %d: unknown setting %q%s", path, key.Line, key.Value, suggestSetting(key.Value)))
 			continue
 		}
 		if _, twice := values[key.Value]; twice {
@@ -287,7 +287,7 @@ func yamlValues(k kind, n *yaml.Node) ([]string, error) {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
-	many := k == list || k == lines
+	many := k == kindList || k == kindLines
 	switch {
 	case n.Kind == yaml.ScalarNode && n.Tag == "!!null":
 		return nil, nil
@@ -317,8 +317,8 @@ func yamlValues(k kind, n *yaml.Node) ([]string, error) {
 	return nil, errors.New("must be one value")
 }
 
-// nearest suggests the setting that was meant.
-func nearest(name string) string {
+// suggestSetting suggests the setting that was meant.
+func suggestSetting(name string) string {
 	plain := strings.ToLower(strings.NewReplacer("_", "-", " ", "-").Replace(name))
 	if plain == "secret" {
 		return `, use "secret-file" or ` + cmdutil.SecretVariable
@@ -360,15 +360,15 @@ func yamlText(k kind, values []string) string {
 		return strings.TrimSpace(string(b))
 	}
 	switch k {
-	case list, lines:
+	case kindList, kindLines:
 		quoted := make([]string, len(values))
 		for i, v := range values {
 			quoted[i] = quote(v)
 		}
 		return "[" + strings.Join(quoted, ", ") + "]"
-	case truth:
+	case kindBool:
 		return resolved{values: values}.text()
-	case text:
+	case kindString:
 	}
 	if len(values) == 0 {
 		return ""

@@ -47,7 +47,7 @@ type command struct {
 // run runs the command until it ends or must. An end that was asked for, and
 // exit code 0, are no failure.
 func (c *command) run(ctx context.Context, l *coord.Lease) error {
-	logged, out, errOut, err := c.outputs()
+	logged, out, errOut, err := c.logPipes()
 	if err != nil {
 		return err
 	}
@@ -61,27 +61,27 @@ func (c *command) run(ctx context.Context, l *coord.Lease) error {
 		return fmt.Errorf("start %s: %w", strings.Join(c.argv, " "), err)
 	}
 	c.log.Info("command started", "pid", p.PID(), "token", l.Token(), "command", strings.Join(c.argv, " "))
-	asked := c.attend(ctx, l, p)
+	stopRequested := c.supervise(ctx, l, p)
 	status, err := p.Wait(context.WithoutCancel(ctx))
 	if err != nil {
 		return fmt.Errorf("wait for %s: %w", strings.Join(c.argv, " "), err)
 	}
 	c.log.Info("command ended", "pid", p.PID(), "how", status.String())
-	if asked || status.ExitCode() == 0 {
+	if stopRequested || status.ExitCode() == 0 {
 		return nil
 	}
 	return fmt.Errorf("%s ended: %s", strings.Join(c.argv, " "), status)
 }
 
-// attend returns when the command has ended; asked says that it was told to.
-func (c *command) attend(ctx context.Context, l *coord.Lease, p *guard.Process) (asked bool) {
+// supervise returns when the command has ended; asked says that it was told to.
+func (c *command) supervise(ctx context.Context, l *coord.Lease, p *guard.Process) (stopRequested bool) {
 	draining := l.Draining()
 	for {
 		select {
 		case <-p.Done():
-			return asked
+			return stopRequested
 		case <-draining:
-			draining, asked = nil, true
+			draining, stopRequested = nil, true
 			_ = p.Signal(syscall.SIGTERM) // it may finish; one that is gone needs no signal
 		case <-ctx.Done():
 			budget := c.timing.KillTimeout
@@ -95,8 +95,8 @@ func (c *command) attend(ctx context.Context, l *coord.Lease, p *guard.Process) 
 	}
 }
 
-// outputs are the write ends of pipes whose lines go to the log.
-func (c *command) outputs() (logged *sync.WaitGroup, stdout, stderr *os.File, err error) {
+// logPipes are the write ends of pipes whose lines go to the log.
+func (c *command) logPipes() (logged *sync.WaitGroup, stdout, stderr *os.File, err error) {
 	outR, outW, err := os.Pipe()
 	if err != nil {
 		return nil, nil, nil, err

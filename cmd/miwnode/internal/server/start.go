@@ -21,7 +21,7 @@ import (
 
 // Command returns the start command, which reads its environment with lookupEnv.
 func Command(lookupEnv func(string) (string, bool)) *cobra.Command {
-	var file textFlag
+	var file stringFlag
 	var printConfig, checkConfig bool
 	cmd := &cobra.Command{
 		Use: "start", Short: "Run a node until SIGINT or SIGTERM, then leave gracefully", Args: cmdutil.NoArgs,
@@ -86,14 +86,14 @@ set; elsewhere use --secret-file. miwnode status warns of what is left open.`,
 			}
 			cfg, err := s.build(cmd.ErrOrStderr())
 			if checkConfig {
-				err = errors.Join(err, cfg.commandless())
+				err = errors.Join(err, cfg.checkHost())
 			}
 			if err := errors.Join(fileErr, err); err != nil {
 				return cmdutil.WithExitCode(cmdutil.ExitUsage, err)
 			}
 			if checkConfig {
-				for _, remark := range cfg.remarks() {
-					if _, err := fmt.Fprintln(stdout, "note:", remark); err != nil {
+				for _, warning := range cfg.warnings() {
+					if _, err := fmt.Fprintln(stdout, "note:", warning); err != nil {
 						return err
 					}
 				}
@@ -103,7 +103,7 @@ set; elsewhere use --secret-file. miwnode status warns of what is left open.`,
 			return runNode(cmd.Context(), cfg)
 		},
 	}
-	settingFlags(cmd)
+	addSettingFlags(cmd)
 	cmd.Flags().Var(&file, "config", "YAML file with settings [$MIW_CONFIG]")
 	cmd.Flags().BoolVar(&printConfig, "print-config", false, "print the settings and where each comes from, and end")
 	cmd.Flags().BoolVar(&checkConfig, "check-config", false, "report every fault of the settings, and end")
@@ -125,22 +125,22 @@ func runNode(ctx context.Context, cfg startConfig) error {
 		return err
 	}
 	log := cfg.log.With("node", n.ID())
-	shares, err := newSharing(n, cfg)
+	groups, err := newGroupService(n, cfg)
 	if err != nil {
 		return err
 	}
-	crew, err := newWorkforce(n, cfg)
+	workers, err := newWorkerService(n, cfg)
 	if err != nil {
 		return err
 	}
-	defer crew.close()
-	server, err := api.NewServer(n, cfg.server, append(crew.options(), api.WithMaxConnections(cfg.apiConns))...)
+	defer workers.close()
+	server, err := api.NewServer(n, cfg.server, append(workers.apiOptions(), api.WithMaxConnections(cfg.apiConns))...)
 	if err != nil {
 		return err
 	}
 	servers := []*api.Server{server}
 	if cfg.healthAddr != "" {
-		health, err := api.NewHealthServer(n, cfg.healthAddr, append(crew.options(), api.WithLogger(cfg.log))...)
+		health, err := api.NewHealthServer(n, cfg.healthAddr, append(workers.apiOptions(), api.WithLogger(cfg.log))...)
 		if err != nil {
 			return errors.Join(fmt.Errorf("--health-addr: %w", err), server.Close())
 		}
@@ -171,8 +171,8 @@ func runNode(ctx context.Context, cfg startConfig) error {
 			}
 		})
 	}
-	wg.Go(func() { shares.run(ctx) })
-	wg.Go(func() { crew.run(ctx) })
+	wg.Go(func() { groups.run(ctx) })
+	wg.Go(func() { workers.run(ctx) })
 	err = n.Run(ctx)
 	cancel(err)
 	wg.Wait()

@@ -22,19 +22,19 @@ import (
 
 // workerConfig is what start is told of workers.
 type workerConfig struct {
-	run     bool // those of the catalog
-	private bool // URLs of private addresses are good sources
+	run          bool // those of the catalog
+	allowPrivate bool // URLs of private addresses are good sources
 }
 
 // Folders of workers in the data folder.
 const (
-	artifactFolder = "artifacts"
-	runFolder      = "run"
+	artifactDir = "artifacts"
+	runDir      = "run"
 )
 
-// workforce is a node's part in the workers of the cluster. One that runs none
+// workerService is a node's part in the workers of the cluster. One that runs none
 // keeps their code all the same.
-type workforce struct {
+type workerService struct {
 	node    *node.Node
 	store   *artifact.Store
 	catalog *worker.Catalog // nil: it runs none
@@ -43,10 +43,10 @@ type workforce struct {
 	log     *slog.Logger
 }
 
-func newWorkforce(n *node.Node, cfg startConfig) (*workforce, error) {
-	w := &workforce{node: n, metrics: newWorkerMetrics(), log: cfg.log.With("node", n.ID())}
+func newWorkerService(n *node.Node, cfg startConfig) (*workerService, error) {
+	w := &workerService{node: n, metrics: newWorkerMetrics(), log: cfg.log.With("node", n.ID())}
 	var err error
-	if w.store, err = artifact.Open(filepath.Join(cfg.node.DataDir, artifactFolder)); err != nil {
+	if w.store, err = artifact.Open(filepath.Join(cfg.node.DataDir, artifactDir)); err != nil {
 		return nil, err
 	}
 	n.ServeArtifacts(w.store)
@@ -56,21 +56,21 @@ func newWorkforce(n *node.Node, cfg startConfig) (*workforce, error) {
 	if w.wasm, err = wasmrt.New(wasmrt.Config{}); err != nil {
 		return nil, err
 	}
-	if err := w.open(cfg); err != nil {
+	if err := w.openCatalog(cfg); err != nil {
 		return nil, errors.Join(err, w.wasm.Close())
 	}
 	return w, nil
 }
 
-// open makes the catalog. Without a guard there are no commands.
-func (w *workforce) open(cfg startConfig) error {
+// openCatalog makes the catalog. Without a guard there are no commands.
+func (w *workerService) openCatalog(cfg startConfig) error {
 	runtimes := []worker.Runtime{w.wasm}
 	if err := guard.Available(); err != nil {
 		w.log.Warn("workers that are commands don't run on this node", "error", fmt.Errorf("%w: %w", node.ErrNoGuard, err))
 	} else {
 		timing := cfg.node.Timing.WithDefaults()
 		exec, err := execrt.New(execrt.Config{
-			Spawner: w.node, Dir: filepath.Join(cfg.node.DataDir, runFolder), Addr: cmdutil.SocketPath(cfg.node.DataDir), StopBudget: timing.StopBudget, KillTimeout: timing.KillTimeout,
+			Spawner: w.node, Dir: filepath.Join(cfg.node.DataDir, runDir), Addr: cmdutil.SocketPath(cfg.node.DataDir), StopBudget: timing.StopBudget, KillTimeout: timing.KillTimeout,
 		})
 		if err != nil {
 			return err
@@ -80,7 +80,7 @@ func (w *workforce) open(cfg startConfig) error {
 	var err error
 	w.catalog, err = worker.NewCatalog(w.node, func(c *worker.Config) {
 		c.Runtimes = runtimes
-		c.Artifacts = &worker.ArtifactFetcher{Store: w.store, Peers: w.node, Web: artifact.NewWeb(artifact.WebConfig{AllowPrivate: cfg.workers.private})}
+		c.Artifacts = &worker.ArtifactFetcher{Store: w.store, Peers: w.node, Web: artifact.NewWeb(artifact.WebConfig{AllowPrivate: cfg.workers.allowPrivate})}
 		c.Hooks = w.metrics.hooks()
 		c.Logger = cfg.log
 		// The guard kills a command by the instant at which this would have to end
@@ -90,8 +90,8 @@ func (w *workforce) open(cfg startConfig) error {
 	return err
 }
 
-// options give the API what it needs of the workforce.
-func (w *workforce) options() []api.Option {
+// apiOptions give the API what it needs of the workforce.
+func (w *workerService) apiOptions() []api.Option {
 	opts := []api.Option{api.WithArtifacts(w.store), api.WithMetrics(w.metrics.registry)}
 	if w.catalog != nil {
 		opts = append(opts, api.WithCatalog(w.catalog))
@@ -102,12 +102,12 @@ func (w *workforce) options() []api.Option {
 // run takes part in the group of the workers once there are any, and ends with
 // ctx, when all that run here have. Meanwhile the node gets the code of all workers,
 // and removes what none names any more.
-func (w *workforce) run(ctx context.Context) {
-	var keeping sync.WaitGroup
-	defer keeping.Wait()
-	keeping.Go(func() { (&worker.Sweeper{State: w.node, Store: w.store, Logger: w.log}).Run(ctx) })
-	keeping.Go(func() { (&worker.Mirror{State: w.node, Store: w.store, Peers: w.node, Logger: w.log}).Run(ctx) })
-	if w.catalog == nil || !w.wanted(ctx) {
+func (w *workerService) run(ctx context.Context) {
+	var background sync.WaitGroup
+	defer background.Wait()
+	background.Go(func() { (&worker.Sweeper{State: w.node, Store: w.store, Logger: w.log}).Run(ctx) })
+	background.Go(func() { (&worker.Mirror{State: w.node, Store: w.store, Peers: w.node, Logger: w.log}).Run(ctx) })
+	if w.catalog == nil || !w.waitForFirstWorker(ctx) {
 		return
 	}
 	if err := w.catalog.Run(ctx); err != nil {
@@ -115,9 +115,9 @@ func (w *workforce) run(ctx context.Context) {
 	}
 }
 
-// wanted waits until the catalog has a worker: until then there is no group to
+// waitForFirstWorker waits until the catalog has a worker: until then there is no group to
 // be in, and nobody has to plan for it.
-func (w *workforce) wanted(ctx context.Context) bool {
+func (w *workerService) waitForFirstWorker(ctx context.Context) bool {
 	wake, stop := w.node.Watch(fsm.WorkersTopic)
 	defer stop()
 	for w.node.View().WorkerCount() == 0 {
@@ -130,7 +130,7 @@ func (w *workforce) wanted(ctx context.Context) bool {
 	return true
 }
 
-func (w *workforce) close() {
+func (w *workerService) close() {
 	if w.wasm != nil {
 		_ = w.wasm.Close() // nothing runs any more
 	}

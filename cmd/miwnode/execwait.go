@@ -22,33 +22,33 @@ const (
 	waitGrace = 1500 * time.Millisecond
 	// openGrace is how much of that a cluster gets that has not even opened a session.
 	openGrace = 400 * time.Millisecond
-	// partingGrace is what giving a session back may take after a wait in vain.
-	partingGrace = 300 * time.Millisecond
+	// closeGrace is what giving a session back may take after a wait in vain.
+	closeGrace = 300 * time.Millisecond
 	// quietWait is how long an exec waits before it says what for.
 	quietWait = 500 * time.Millisecond
 )
 
-// waiting is the time of an exec until it has its lease. It goes through
+// leaseWaiter is the time of an exec until it has its lease. It goes through
 // outages: nobody answers, no quorum, a session that is lost. Each kind of
 // obstacle is told once, and again when another was between.
-type waiting struct {
+type leaseWaiter struct {
 	e     *execution
 	began time.Time
 
-	mu      sync.Mutex
-	told    string // the obstacle that was told last
-	reached bool   // a quorum has answered
-	blocked error  // why the last call failed, nil if it did not
-	holder  string // who holds the lease, as far as was seen
+	mu       sync.Mutex
+	reported string // the obstacle that was told last
+	reached  bool   // a quorum has answered
+	lastErr  error  // why the last call failed, nil if it did not
+	holder   string // who holds the lease, as far as was seen
 }
 
 // acquire opens a session and waits for the lease. A session that is lost while
 // it waits is replaced; the time to wait goes on.
 func (e *execution) acquire(ctx context.Context) (*execSession, uint64, error) {
-	w := &waiting{e: e, began: time.Now()}
+	w := &leaseWaiter{e: e, began: time.Now()}
 	if e.limited {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadlineCause(ctx, w.began.Add(e.wait+waitGrace), errWaitedEnough)
+		ctx, cancel = context.WithDeadlineCause(ctx, w.began.Add(e.wait+waitGrace), errWaitExpired)
 		defer cancel()
 	}
 	for {
@@ -58,10 +58,10 @@ func (e *execution) acquire(ctx context.Context) (*execSession, uint64, error) {
 			return s, token, nil
 		case errors.Is(context.Cause(ctx), cmdutil.ErrInterrupted):
 			return nil, 0, e.interrupted(ctx, err)
-		case !mends(err) && !errors.Is(err, errSessionLost) && !errors.Is(err, errNotFree):
+		case !isTransient(err) && !errors.Is(err, errSessionLost) && !errors.Is(err, errNotFree):
 			return nil, 0, err
-		case errors.Is(err, errNotFree), w.over(), ctx.Err() != nil:
-			return nil, 0, w.inVain(ctx)
+		case errors.Is(err, errNotFree), w.expired(), ctx.Err() != nil:
+			return nil, 0, w.timeoutError(ctx)
 		}
 		w.pause(ctx)
 	}
@@ -71,9 +71,9 @@ func (e *execution) acquire(ctx context.Context) (*execSession, uint64, error) {
 var errNotFree = errors.New("the lease was not free in time")
 
 // try goes through one session.
-func (w *waiting) try(ctx context.Context) (*execSession, uint64, error) {
+func (w *leaseWaiter) try(ctx context.Context) (*execSession, uint64, error) {
 	s, err := w.open(ctx)
-	w.note(err)
+	w.recordResult(err)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -86,16 +86,16 @@ func (w *waiting) try(ctx context.Context) (*execSession, uint64, error) {
 		}
 	}
 	if err != nil {
-		s.close(lease, w.parting())
+		s.close(lease, w.closeTimeout())
 		return nil, 0, err
 	}
 	return s, token, nil
 }
 
-func (w *waiting) open(ctx context.Context) (*execSession, error) {
+func (w *leaseWaiter) open(ctx context.Context) (*execSession, error) {
 	if w.e.limited {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadlineCause(ctx, w.began.Add(openWithin(w.e.wait)), errWaitedEnough)
+		ctx, cancel = context.WithDeadlineCause(ctx, w.began.Add(openWithin(w.e.wait)), errWaitExpired)
 		defer cancel()
 	}
 	return w.e.open(ctx)
@@ -105,26 +105,26 @@ func (w *waiting) open(ctx context.Context) (*execSession, error) {
 // cluster has waitGrace for that: --wait 0s must get a lease that is free.
 func openWithin(wait time.Duration) time.Duration { return max(wait+openGrace, waitGrace) }
 
-// left is how long the lease may still be waited for.
-func (w *waiting) left() time.Duration {
+// remaining is how long the lease may still be waited for.
+func (w *leaseWaiter) remaining() time.Duration {
 	if !w.e.limited {
 		return waitForever
 	}
 	return max(0, w.e.wait-time.Since(w.began))
 }
 
-func (w *waiting) over() bool { return w.left() == 0 }
+func (w *leaseWaiter) expired() bool { return w.remaining() == 0 }
 
-// parting is how long a session may take to be given back.
-func (w *waiting) parting() time.Duration {
+// closeTimeout is how long a session may take to be given back.
+func (w *leaseWaiter) closeTimeout() time.Duration {
 	if !w.e.limited {
 		return time.Second
 	}
-	return partingGrace + max(0, time.Until(w.began.Add(w.e.wait+waitGrace)))
+	return closeGrace + max(0, time.Until(w.began.Add(w.e.wait+waitGrace)))
 }
 
-func (w *waiting) pause(ctx context.Context) {
-	t := time.NewTimer(min(250*time.Millisecond, w.left()))
+func (w *leaseWaiter) pause(ctx context.Context) {
+	t := time.NewTimer(min(250*time.Millisecond, w.remaining()))
 	defer t.Stop()
 	select {
 	case <-t.C:
@@ -132,50 +132,50 @@ func (w *waiting) pause(ctx context.Context) {
 	}
 }
 
-// note takes the outcome of a call to the cluster.
-func (w *waiting) note(err error) {
+// recordResult takes the outcome of a call to the cluster.
+func (w *leaseWaiter) recordResult(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err == nil {
-		w.reached, w.blocked = true, nil
+		w.reached, w.lastErr = true, nil
 		return
 	}
-	if w.blocked != nil && errors.Is(err, context.DeadlineExceeded) {
+	if w.lastErr != nil && errors.Is(err, context.DeadlineExceeded) {
 		return // what a deadline cut short says less than the failure before
 	}
-	w.blocked = err
-	if mends(err) && !w.over() && w.told != "outage" {
-		w.told = "outage"
-		w.say("%v; waiting until that is over", words(err))
+	w.lastErr = err
+	if isTransient(err) && !w.expired() && w.reported != "outage" {
+		w.reported = "outage"
+		w.report("%v; waiting until that is over", errorText(err))
 	}
 }
 
-func (w *waiting) say(format string, args ...any) {
+func (w *leaseWaiter) report(format string, args ...any) {
 	why := fmt.Sprintf(format, args...)
 	asynclog.Within(cmdutil.StderrTimeout, func() { fmt.Fprintf(w.e.a.stderr, "miwnode exec: waiting for %q: %s\n", w.e.key, why) })
 }
 
-// tellHolder says who holds the lease when the wait is not over soon.
-func (w *waiting) tellHolder(ctx context.Context, own string) {
-	t := time.NewTimer(min(quietWait, w.left()))
+// reportHolder says who holds the lease when the wait is not over soon.
+func (w *leaseWaiter) reportHolder(ctx context.Context, own string) {
+	t := time.NewTimer(min(quietWait, w.remaining()))
 	defer t.Stop()
 	select {
 	case <-t.C:
 	case <-ctx.Done():
 		return
 	}
-	holder := w.look(ctx, own)
+	holder := w.describeHolder(ctx, own)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if holder == "" || w.over() || ctx.Err() != nil || w.told == holder {
+	if holder == "" || w.expired() || ctx.Err() != nil || w.reported == holder {
 		return
 	}
-	w.told = holder
-	w.say("%s", holder)
+	w.reported = holder
+	w.report("%s", holder)
 }
 
-// look tells who holds the lease or why nobody may, "" if that is not known.
-func (w *waiting) look(ctx context.Context, own string) string {
+// describeHolder tells who holds the lease or why nobody may, "" if that is not known.
+func (w *leaseWaiter) describeHolder(ctx context.Context, own string) string {
 	ctx, cancel := context.WithTimeout(ctx, min(w.e.a.timeout, time.Second))
 	defer cancel()
 	var page api.Leases
@@ -202,7 +202,7 @@ func (w *waiting) look(ctx context.Context, own string) string {
 }
 
 // recoveryWarning returns the node's warning that grants are barred after a recovery, if any.
-func (w *waiting) recoveryWarning(ctx context.Context) string {
+func (w *leaseWaiter) recoveryWarning(ctx context.Context) string {
 	var status struct{ Warnings []string }
 	if _, err := w.e.client.Do(ctx, api.Request{Method: "GET", Path: "/v1/status"}, &status); err != nil {
 		return ""
@@ -215,18 +215,18 @@ func (w *waiting) recoveryWarning(ctx context.Context) string {
 	return ""
 }
 
-// inVain is the error of a wait that is over.
-func (w *waiting) inVain(ctx context.Context) error {
+// timeoutError is the error of a wait that is over.
+func (w *leaseWaiter) timeoutError(ctx context.Context) error {
 	w.mu.Lock()
-	reached, blocked := w.reached, w.blocked
+	reached, blocked := w.reached, w.lastErr
 	w.mu.Unlock()
 	switch {
 	case !reached && blocked != nil:
 		return cmdutil.WithExitCode(cmdutil.ExitUnreachable, fmt.Errorf("waited %v for %q: %w", w.e.wait, w.e.key, blocked))
 	case blocked != nil:
-		return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("%q could not be had within %v: %s", w.e.key, w.e.wait, words(blocked)))
+		return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("%q could not be had within %v: %s", w.e.key, w.e.wait, errorText(blocked)))
 	}
-	holder := w.look(ctx, "")
+	holder := w.describeHolder(ctx, "")
 	if holder == "" {
 		w.mu.Lock()
 		holder = w.holder
@@ -238,11 +238,11 @@ func (w *waiting) inVain(ctx context.Context) error {
 	return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("%q was not free within %v: %s", w.e.key, w.e.wait, holder))
 }
 
-// mends tells whether a failure may pass without a hand: no node, no quorum, a
+// isTransient tells whether a failure may pass without a hand: no node, no quorum, a
 // node that has too much to do.
-func mends(err error) bool {
+func isTransient(err error) bool {
 	if _, is := errors.AsType[*tls.CertificateVerificationError](err); is || errors.Is(err, http.ErrSchemeMismatch) {
 		return false
 	}
-	return codeOf(err) == cmdutil.ExitUnreachable || fsm.CodeOf(err) == fsm.CodeOverloaded
+	return exitCodeOf(err) == cmdutil.ExitUnreachable || fsm.CodeOf(err) == fsm.CodeOverloaded
 }

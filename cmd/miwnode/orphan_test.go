@@ -13,7 +13,7 @@ import (
 
 // Ensure that what a wrapper has started is gone before another node's run starts,
 // when node and guard are killed together and nothing starts on that folder.
-func TestProcess_BothKilledWrapped(t *testing.T) {
+func TestProcess_OrphansStopWhenNodeAndGuardAreKilled(t *testing.T) {
 	if testing.Short() || runtime.GOOS != "linux" {
 		t.Skip("starts three processes, with guards; runs without -short on Linux")
 	}

@@ -203,7 +203,7 @@ func TestHint(t *testing.T) {
 		"no leader is known: a newer start of this node ID is at 10.0.0.4:7400, boot 3 > 2; if you":            "",
 		"no leader is known: another process with boot 2 of this node ID is at 10.0.0.4:7400: there is a copy": "",
 	} {
-		if got := hintOf(fsm.Errorf(fsm.CodeNoQuorum, "%s", text)); got != want {
+		if got := hintFor(fsm.Errorf(fsm.CodeNoQuorum, "%s", text)); got != want {
 			t.Errorf("%s: hint %q, want %q", text, got, want)
 		}
 	}

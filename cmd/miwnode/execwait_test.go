@@ -6,7 +6,7 @@ import (
 )
 
 // After a recovery nobody holds the key, and yet it cannot be had.
-func TestExec_SaysThatGrantsAreBarred(t *testing.T) {
+func TestExec_ReportsBarredGrants(t *testing.T) {
 	n := newCLI(t).startNode("a", "--bind", "127.0.0.1:0")
 	n.signal(syscall.SIGTERM)
 	n.ends(0)
