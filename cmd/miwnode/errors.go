@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/errdetail"
 )
 
 // exitCodeOf is the exit code of an error.
@@ -110,12 +112,13 @@ func hintFor(err error) string {
 		}
 		return "start a node here with miwnode start, or name one with --data-dir or --addr"
 	}
-	if strings.Contains(err.Error(), "this node ID") {
-		return "" // another process goes by the ID of the node, and what to do is said
+	reason := cmp.Or(errdetail.ReasonOf(err), legacyReason(err))
+	if reason == errdetail.IDConflict {
+		return "" // the message includes the remedy
 	}
 	switch fsm.CodeOf(err) {
 	case fsm.CodeNoQuorum:
-		if strings.Contains(err.Error(), "no cluster yet") { // no quorum was lost
+		if reason == errdetail.NoCluster { // there never was a quorum to lose
 			return ""
 		}
 		return "bring back a majority of the voters (miwnode members shows them), or see miwnode recover --help and docs/recovery.md if they are gone for good"
@@ -129,6 +132,18 @@ func hintFor(err error) string {
 		return "give the node's token with --api-token-file"
 	case fsm.CodeOverloaded:
 		return "try again later"
+	}
+	return ""
+}
+
+// legacyReason infers the reason of an error from its text. It exists only for nodes of
+// release b5662ae, which send no reason; do not add cases.
+func legacyReason(err error) errdetail.Reason {
+	switch text := err.Error(); {
+	case strings.Contains(text, "this node ID"):
+		return errdetail.IDConflict
+	case strings.Contains(text, "no cluster yet"):
+		return errdetail.NoCluster
 	}
 	return ""
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"strings"
 	"sync"
 	"time"
 
@@ -184,7 +183,7 @@ func (w *leaseWaiter) describeHolder(ctx context.Context, own string) string {
 		return ""
 	}
 	if len(page.Leases) == 0 {
-		return w.recoveryWarning(ctx)
+		return w.describeGrantBar(ctx)
 	}
 	text := ""
 	switch l := page.Leases[0]; {
@@ -201,18 +200,16 @@ func (w *leaseWaiter) describeHolder(ctx context.Context, own string) string {
 	return text
 }
 
-// recoveryWarning returns the node's warning that grants are barred after a recovery, if any.
-func (w *leaseWaiter) recoveryWarning(ctx context.Context) string {
-	var status struct{ Warnings []string }
-	if _, err := w.e.client.Do(ctx, api.Request{Method: "GET", Path: "/v1/status"}, &status); err != nil {
+// describeGrantBar explains that grants are barred after a recovery. It returns "" if
+// they are not.
+func (w *leaseWaiter) describeGrantBar(ctx context.Context) string {
+	var status struct {
+		GrantBar api.Duration `json:"grant_bar"`
+	}
+	if _, err := w.e.client.Do(ctx, api.Request{Method: "GET", Path: "/v1/status"}, &status); err != nil || status.GrantBar == 0 {
 		return ""
 	}
-	for _, warning := range status.Warnings {
-		if strings.Contains(warning, "was recovered") {
-			return warning
-		}
-	}
-	return ""
+	return fmt.Sprintf("the cluster was recovered and grants no lease until a leader has served for %v, because former holders may still be running", time.Duration(status.GrantBar))
 }
 
 // timeoutError is the error of a wait that is over.

@@ -1,8 +1,14 @@
 package main
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/miwnode/miwnode/api"
 )
 
 // After a recovery nobody holds the key, and yet it cannot be had.
@@ -14,4 +20,24 @@ func TestExec_ReportsBarredGrants(t *testing.T) {
 	n.again()
 	n.ready()
 	n.cli.run("exec", "--key", "k", "--wait", "0s", "--", "true").ends(124).complains("was recovered and grants no lease")
+}
+
+// The grant_bar field of the status decides, not the text of a warning.
+func TestExec_GrantBarField(t *testing.T) {
+	for status, want := range map[string]bool{
+		`{"grant_bar":"10s"}`:                        true,
+		`{"warnings":["the cluster was recovered"]}`: false,
+	} {
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, status) }))
+		defer node.Close()
+		c, err := api.NewClient(api.ClientConfig{Addr: node.URL})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		w := &leaseWaiter{e: &execution{client: c}}
+		if got := w.describeGrantBar(t.Context()); (got != "") != want || want && !strings.Contains(got, "10s") {
+			t.Errorf("status %s: got %q, want an explanation: %v", status, got, want)
+		}
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/errdetail"
 )
 
 // readCommand is a command that shows one answer as a table or as it came.
@@ -100,13 +101,21 @@ func (a *app) revision(ctx context.Context, c *api.Client) (uint64, error) {
 	if s.Quorum.OK {
 		return s.Revision, nil
 	}
+	why := strings.TrimPrefix(s.ReadyReason, "not_ready: ")
 	if s.ClusterID == "" {
-		return s.Revision, fsm.Errorf(fsm.CodeNotReady, "%s", strings.TrimPrefix(s.ReadyReason, "not_ready: "))
+		return s.Revision, a.notReadyError(ctx, c, why)
 	}
 	if s.Quorum.Alive > s.Quorum.Voters/2 && s.ReadyReason != "" { // the cause may be this node alone, such as its disk
-		return s.Revision, fsm.Errorf(fsm.CodeNotReady, "%s; this is the copy of node %s at revision %d", strings.TrimPrefix(s.ReadyReason, "not_ready: "), s.NodeID, s.Revision)
+		return s.Revision, a.notReadyError(ctx, c, fmt.Sprintf("%s; this is the copy of node %s at revision %d", why, s.NodeID, s.Revision))
 	}
 	return s.Revision, fsm.Errorf(fsm.CodeNoQuorum, "%d of %d voters are alive, this is the copy of node %s at revision %d", s.Quorum.Alive, s.Quorum.Voters, s.NodeID, s.Revision)
+}
+
+// notReadyError returns a not_ready error with the given message. The status response
+// explains readiness only as text, so the structured reason is taken from /readyz.
+func (a *app) notReadyError(ctx context.Context, c *api.Client, message string) error {
+	_, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/readyz"}, nil)
+	return errdetail.New(fsm.CodeNotReady, errdetail.ReasonOf(err), message)
 }
 
 // qualifyNotFound is the error for what the asked node does not know of. Without a quorum

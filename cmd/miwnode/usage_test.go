@@ -9,8 +9,6 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
-
-	"github.com/miwnode/miwnode/fsm"
 )
 
 func eachCommand(cmd *cobra.Command, visit func(*cobra.Command)) {
@@ -175,7 +173,7 @@ func TestCompletion(t *testing.T) {
 }
 
 func TestVersion(t *testing.T) {
-	newCLI(t).run("version").ends(0).shows("miwnode", "state version 5")
+	newCLI(t).run("version").ends(0).shows("miwnode", "state version 6")
 }
 
 func TestKeygen(t *testing.T) {
@@ -193,18 +191,4 @@ func TestKeygen(t *testing.T) {
 		t.Errorf("mode %v, want 0600", st.Mode().Perm())
 	}
 	c.run("keygen", "--out", "gossip.key").ends(1).complains("gossip.key")
-}
-
-// Hints are for what the error does not say itself.
-func TestHint(t *testing.T) {
-	for text, want := range map[string]string{
-		"no leader is known: 1 of 3 voters answer, it takes 2":                                                 "bring back a majority of the voters (miwnode members shows them), or see miwnode recover --help and docs/recovery.md if they are gone for good",
-		"the node belongs to no cluster yet: 2 of 3 founding nodes seen":                                       "",
-		"no leader is known: a newer start of this node ID is at 10.0.0.4:7400, boot 3 > 2; if you":            "",
-		"no leader is known: another process with boot 2 of this node ID is at 10.0.0.4:7400: there is a copy": "",
-	} {
-		if got := hintFor(fsm.Errorf(fsm.CodeNoQuorum, "%s", text)); got != want {
-			t.Errorf("%s: hint %q, want %q", text, got, want)
-		}
-	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/errdetail"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -184,6 +185,10 @@ func (b *builder) addFieldErrors(err error) {
 		return
 	}
 	for _, e := range cmdutil.Flatten(err) {
+		if errdetail.ReasonOf(e) == errdetail.DataDir {
+			b.errs = append(b.errs, e) // a word in its path must not be taken for a field name
+			continue
+		}
 		subject := ""
 		text := fieldName.ReplaceAllStringFunc(e.Error(), func(word string) string {
 			name, ok := fieldNames[word]

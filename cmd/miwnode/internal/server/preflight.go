@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"strconv"
-	"strings"
 	"syscall"
 
 	"github.com/miwnode/miwnode/guard"
@@ -18,11 +17,7 @@ import (
 // are valid. It writes nothing and works beside the running node.
 func (c startConfig) preflight() []error {
 	b := &builder{settings: c.settings, invalid: map[string]bool{}}
-	if err := c.node.Check(); err != nil && strings.HasPrefix(err.Error(), "data ") {
-		b.errs = append(b.errs, err) // about the data directory, whose path must not be taken for a field name
-	} else {
-		b.addFieldErrors(err)
-	}
+	b.addFieldErrors(c.node.Check())
 	if err := guard.Available(); err != nil && len(c.singletons)+len(c.groups) > 0 {
 		b.errs = append(b.errs, fmt.Errorf("--singleton and --group: %w: %w", node.ErrNoGuard, err))
 	}

@@ -1,0 +1,79 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"testing"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/errdetail"
+)
+
+// Nodes of release b5662ae send no reason, so the hint follows from their messages.
+func TestHint_ReleasedMessages(t *testing.T) {
+	for text, want := range map[string]string{
+		"no leader is known: 1 of 3 voters answer, it takes 2":                                                 "bring back a majority of the voters (miwnode members shows them), or see miwnode recover --help and docs/recovery.md if they are gone for good",
+		"the node belongs to no cluster yet: 2 of 3 founding nodes seen":                                       "",
+		"no leader is known: a newer start of this node ID is at 10.0.0.4:7400, boot 3 > 2; if you":            "",
+		"no leader is known: another process with boot 2 of this node ID is at 10.0.0.4:7400: there is a copy": "",
+	} {
+		if got := hintFor(fsm.Errorf(fsm.CodeNoQuorum, "%s", text)); got != want {
+			t.Errorf("%s: hint %q, want %q", text, got, want)
+		}
+	}
+}
+
+// The reason selects the hint even if the message has none of the released phrases.
+func TestHint_Reason(t *testing.T) {
+	for _, tt := range []struct {
+		code     fsm.Code
+		reason   errdetail.Reason
+		wantHint bool
+	}{
+		{fsm.CodeNoQuorum, "", true},
+		{fsm.CodeNoQuorum, errdetail.NoCluster, false},
+		{fsm.CodeNoQuorum, errdetail.IDConflict, false},
+		{fsm.CodeNotReady, errdetail.NoCluster, true},
+		{fsm.CodeNotReady, errdetail.IDConflict, false},
+	} {
+		if hint := hintFor(errdetail.New(tt.code, tt.reason, "reworded")); (hint != "") != tt.wantHint {
+			t.Errorf("code %v, reason %q: hint %q, want one: %v", tt.code, tt.reason, hint, tt.wantHint)
+		}
+	}
+}
+
+// A real node that has not bootstrapped sends the reason, which alone suppresses the advice
+// to recover the cluster.
+func TestHint_NodeWithoutCluster(t *testing.T) {
+	n := newCLI(t).launchNode("n1", "--bind", "127.0.0.1:0", "--bootstrap-expect", "3")
+	c := n.client()
+	var apiErr *fsm.Error
+	eventually(t, "the node reports no quorum", func() bool {
+		query := url.Values{"consistency": {"linearizable"}, "timeout": {"200ms"}}
+		_, err := c.Do(t.Context(), api.Request{Method: "GET", Path: "/v1/leases", Query: query}, nil)
+		return errors.As(err, &apiErr) && apiErr.Code == fsm.CodeNoQuorum
+	})
+	apiErr.Message = "reworded"
+	if hint := hintFor(apiErr); hint != "" {
+		t.Errorf("hint %q for detail %s, want none", hint, apiErr.Detail)
+	}
+}
+
+// A read command reports a node that is not ready from its status, which has no reason.
+func TestHint_ReasonFromReadyz(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if r.URL.Path == "/readyz" {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			fmt.Fprint(w, `{"error":{"code":"not_ready","message":"reworded","detail":{"reason":"id_conflict"}}}`)
+			return
+		}
+		fmt.Fprint(w, `{"ready_reason":"not_ready: reworded"}`)
+	}))
+	defer node.Close()
+	newCLI(t).run("leases", "--addr", node.URL).ends(69).complains("not ready: reworded\n")
+}

@@ -1,0 +1,23 @@
+package server
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/miwnode/miwnode/internal/errdetail"
+)
+
+type dataDirError string
+
+func (e dataDirError) Error() string          { return string(e) }
+func (dataDirError) Reason() errdetail.Reason { return errdetail.DataDir }
+
+// A data directory error is recognized by its reason, whatever its text, and keeps a path
+// that looks like a field name.
+func TestAddFieldErrors_KeepsDataDirPath(t *testing.T) {
+	b := &builder{settings: settings{"bind": {origin: "MIW_BIND"}}}
+	b.addFieldErrors(errors.Join(dataDirError("cannot open /srv/Zone"), errors.New("Bind is invalid")))
+	if got, want := errors.Join(b.errs...).Error(), "cannot open /srv/Zone\nMIW_BIND is invalid"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
