@@ -237,8 +237,8 @@ func (d *churn) footprint() (f footprint) {
 // don't reach: recent checksums, known peers, and rate limits of log lines.
 var cappedSites = []string{
 	"miwnode/miwnode/node.(*checksumRecorder).applied",
-	"miwnode/miwnode/transport.(*acquaintances).meet",
-	"miwnode/miwnode/transport.(*lineLimiter).allow",
+	"miwnode/miwnode/transport.(*peerIncarnations).observe",
+	"miwnode/miwnode/transport.(*logLimiter).allow",
 	"miwnode/miwnode/transport.(*Transport).logRefusal",
 }
 
