@@ -213,7 +213,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 			hooks.Step, hooks.LogStore = sn.boot.step, sn.boot.delay
 			testhook.Attach(hooks, sn.boot.hooks())
 			if sn.outdated.Load() {
-				hooks.Version = fsm.Version - 1
+				hooks.Version = outdatedVersion
 			}
 			if cfg.snapshots || cfg.seed%2 == 1 {
 				hooks.SnapshotEntries = 50

@@ -17,6 +17,10 @@ const (
 	memberRaced = 7
 )
 
+// outdatedVersion is the state version from which nodes are upgraded: that of the last
+// release, which predates the membership rules.
+const outdatedVersion = 4
+
 // TestSimMembers changes the membership under all other faults: data directories are lost,
 // nodes are replaced, a fourth joins, and all are upgraded one at a time.
 func TestSimMembers(t *testing.T) {
@@ -139,7 +143,7 @@ func (s *simCluster) unrecovered() []string {
 	faults, want := s.notReady(), fsm.Version
 	for _, sn := range s.nodes {
 		if sn.outdated.Load() {
-			want = fsm.Version - 1
+			want = outdatedVersion
 		}
 	}
 	if p := s.any(); p != nil && p.n.View().Cluster().Version != want {
