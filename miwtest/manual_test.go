@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// Ensures that the test in the README is one that is run.
-func TestREADME(t *testing.T) {
-	readme, err := os.ReadFile("../README.md")
+// TestManualExample checks that the test shown in docs/testing.md is copied from one that runs.
+func TestManualExample(t *testing.T) {
+	page, err := os.ReadFile("../docs/testing.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -16,10 +16,10 @@ func TestREADME(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(readme), "\n## Test your own workers\n")
+	_, section, _ := strings.Cut(string(page), "\n## Test your own code\n")
 	_, block, _ := strings.Cut(section, "\n```go\n")
 	block, _, ok := strings.Cut(block, "\n```\n")
 	if !ok || !strings.Contains(string(example), block) {
-		t.Errorf("the README says this and examples/cron/cron_test.go does not:\n%s", block)
+		t.Errorf("docs/testing.md has a block that is not in examples/cron/cron_test.go:\n%s", block)
 	}
 }

@@ -16,7 +16,7 @@ import (
 type runbook struct {
 	*cli
 	nodes    []*nodeProcess
-	sections map[string]string // those that have commands and have not been run
+	sections map[string]string // commands by heading, until they have been run
 }
 
 func readRunbook(t *testing.T) map[string]string {
@@ -84,7 +84,7 @@ func (r *runbook) waitVoters() {
 	})
 }
 
-// tokenAbove waits until key is held and wants a token above last.
+// tokenAbove waits until key is held and checks that its token is above last.
 func (r *runbook) tokenAbove(key string, last uint64) (token uint64) {
 	r.t.Helper()
 	eventually(r.t, key+" is held", func() bool { _, token = r.nodes[0].holder(key); return token != 0 })
