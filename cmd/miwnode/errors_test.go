@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
@@ -53,8 +52,8 @@ func TestHint_NodeWithoutCluster(t *testing.T) {
 	c := n.client()
 	var apiErr *fsm.Error
 	eventually(t, "the node reports no quorum", func() bool {
-		query := url.Values{"consistency": {"linearizable"}, "timeout": {"200ms"}}
-		_, err := c.Do(t.Context(), api.Request{Method: "GET", Path: "/v1/leases", Query: query}, nil)
+		// Most other calls fail with not_ready, whose hint does not depend on this reason.
+		_, err := c.Do(t.Context(), api.Request{Method: "POST", Path: "/v1/raft/step-down", Body: api.StepDownRequest{}}, nil)
 		return errors.As(err, &apiErr) && apiErr.Code == fsm.CodeNoQuorum
 	})
 	apiErr.Message = "reworded"
