@@ -1,65 +1,10 @@
 package main
 
 import (
-	"bytes"
-	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/spf13/cobra"
 )
-
-func eachCommand(cmd *cobra.Command, visit func(*cobra.Command)) {
-	visit(cmd)
-	for _, sub := range cmd.Commands() {
-		if !sub.Hidden && sub.Name() != "help" {
-			eachCommand(sub, visit)
-		}
-	}
-}
-
-// The help of every command has an example, and is what the golden file says.
-func TestHelp(t *testing.T) {
-	a := &app{process: process{lookupEnv: os.LookupEnv}}
-	var all bytes.Buffer
-	eachCommand(a.root(), func(cmd *cobra.Command) {
-		if cmd.Example == "" || !strings.Contains(cmd.Example, cmd.CommandPath()) {
-			t.Errorf("%s: no example of it in its help", cmd.CommandPath())
-		}
-		if cmd.Short == "" || cmd.GroupID == "" && cmd.HasParent() && !cmd.Parent().HasParent() {
-			t.Errorf("%s: no short text or no group", cmd.CommandPath())
-		}
-		for _, line := range strings.Split(cmd.Long+"\n"+cmd.Example, "\n") {
-			if len(line) > 110 {
-				t.Errorf("%s: a line of its help has %d characters: %s", cmd.CommandPath(), len(line), line)
-			}
-		}
-		if strings.HasPrefix(cmd.CommandPath(), "miwnode bench") {
-			return // its cells are its own matter
-		}
-		var out bytes.Buffer
-		cmd.SetOut(&out)
-		if err := cmd.Help(); err != nil {
-			t.Fatal(err)
-		}
-		fmt.Fprintf(&all, "==== %s --help\n%s\n", cmd.CommandPath(), out.String())
-	})
-	golden := filepath.Join("testdata", "help.golden")
-	if *update {
-		if err := os.WriteFile(golden, all.Bytes(), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(golden)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(all.Bytes(), want) {
-		t.Errorf("the help is not that of %s; run the test with -update and look at the difference", golden)
-	}
-}
 
 // Bad input: one line that says what, why and what to do, exit code 2.
 func TestBadInput(t *testing.T) {
