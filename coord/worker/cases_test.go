@@ -2,17 +2,14 @@ package worker_test
 
 import "testing"
 
-// row is one behaviour that this package owes.
-type row struct {
+// testCase is a subtest that runs against its own cluster.
+type testCase struct {
 	name string
 	test func(t *testing.T, w *world)
 }
 
-// TestChecklist holds every behaviour by its number.
-func TestChecklist(t *testing.T) {
-	for _, rows := range [][]row{loadRows, changeRows, runRows} {
-		for _, r := range rows {
-			t.Run(r.name, func(t *testing.T) { bubble(t, r.test) })
-		}
+func runSubtests(t *testing.T, cases []testCase) {
+	for _, c := range cases {
+		t.Run(c.name, func(t *testing.T) { bubble(t, c.test) })
 	}
 }

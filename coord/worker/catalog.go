@@ -22,19 +22,19 @@ import (
 // reads the catalog, too. It is safe for concurrent use.
 type Catalog struct {
 	*Client
-	c        coord.Cluster
-	cfg      Config
-	log      *slog.Logger
-	runtimes map[string]Runtime
-	provides map[string]bool
-	crew     *coord.Coordinator
-	slots    chan struct{} // of loads under way that count
-	suspects chan struct{} // one, of the load under way whose drivers died several times
-	loads    atomic.Int64  // under way
-	shelf    shelf
-	running  atomic.Bool
-	asked    chan string    // workers that this instance was asked to load
-	strays   sync.WaitGroup // loads that were given up and have yet to return
+	c            coord.Cluster
+	cfg          Config
+	log          *slog.Logger
+	runtimes     map[string]Runtime
+	provides     map[string]bool
+	coordinator  *coord.Coordinator
+	slots        chan struct{} // of loads under way that count
+	suspectSlot  chan struct{} // one, of the load under way whose drivers died several times
+	loads        atomic.Int64  // under way
+	cache        unitCache
+	running      atomic.Bool
+	loadRequests chan string    // workers that this instance was asked to load
+	loadCalls    sync.WaitGroup // loads that were given up and have yet to return
 }
 
 // NewCatalog makes a Catalog of this instance; each option may change the
@@ -61,7 +61,7 @@ func NewCatalog(c coord.Cluster, options ...func(*Config)) (*Catalog, error) {
 	cat := &Catalog{
 		Client: NewClient(c), c: c, cfg: cfg, log: cfg.Logger,
 		runtimes: make(map[string]Runtime), provides: make(map[string]bool),
-		slots: make(chan struct{}, cfg.MaxLoads), suspects: make(chan struct{}, 1), asked: make(chan string, 1024),
+		slots: make(chan struct{}, cfg.MaxLoads), suspectSlot: make(chan struct{}, 1), loadRequests: make(chan string, 1024),
 	}
 	group := coord.Group{Name: fsm.WorkersGroup, Rebalance: coord.RebalanceGraceful}
 	for _, r := range cfg.Runtimes {
@@ -71,8 +71,8 @@ func NewCatalog(c coord.Cluster, options ...func(*Config)) (*Catalog, error) {
 			group.Runtimes = append(group.Runtimes, p)
 		}
 	}
-	cat.shelf.unload = cat.unload
-	cat.crew, err = coord.NewCoordinator(c, group, cat.host, func(cc *coord.CoordinatorConfig) {
+	cat.cache.unload = cat.unload
+	cat.coordinator, err = coord.NewCoordinator(c, group, cat.supervise, func(cc *coord.CoordinatorConfig) {
 		cc.Prepare, cc.Forget = cat.prepare, cat.forget
 		cc.PrepareTimeout = cfg.LoadTimeout
 		cc.DrainTimeout, cc.KillTimeout, cc.Stuck = cfg.DrainTimeout, cfg.KillTimeout, cfg.Stuck
@@ -102,18 +102,18 @@ func (c *Catalog) Run(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		newForeman(c).run(loads)
+		newLoadScheduler(c).run(loads)
 	}()
-	err := c.crew.Run(ctx)
+	err := c.coordinator.Run(ctx)
 	end()
 	<-done
-	c.shelf.clear()
-	c.awaitStrays()
+	c.cache.clear()
+	c.awaitLoadCalls()
 	return err
 }
 
-// call calls a hook.
-func (c *Catalog) call(hook func()) {
+// callHook calls a hook.
+func (c *Catalog) callHook(hook func()) {
 	defer func() {
 		if v := recover(); v != nil {
 			c.log.Error("a hook panicked", slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
@@ -122,11 +122,11 @@ func (c *Catalog) call(hook func()) {
 	hook()
 }
 
-// awaitStrays waits for loads that were given up and ignore that, for a while.
-func (c *Catalog) awaitStrays() {
+// awaitLoadCalls waits for loads that were given up and ignore that, for a while.
+func (c *Catalog) awaitLoadCalls() {
 	done := make(chan struct{})
 	go func() {
-		c.strays.Wait()
+		c.loadCalls.Wait()
 		close(done)
 	}()
 	select {
@@ -150,7 +150,7 @@ func (c *Catalog) Create(ctx context.Context, s Spec, options ...Option) (Worker
 	}
 	w, err := c.Client.Create(ctx, s, options...)
 	if err == nil {
-		c.load(w.ID)
+		c.requestLoad(w.ID)
 	}
 	return w, err
 }
@@ -164,15 +164,15 @@ func (c *Catalog) Reload(ctx context.Context, id string, s Source, options ...Op
 	}
 	etag, err = c.Client.Reload(ctx, id, s, options...)
 	if err == nil {
-		c.load(id)
+		c.requestLoad(id)
 	}
 	return etag, err
 }
 
-// load has this instance load the worker, if its Catalog runs.
-func (c *Catalog) load(id string) {
+// requestLoad has this instance requestLoad the worker, if its Catalog runs.
+func (c *Catalog) requestLoad(id string) {
 	select {
-	case c.asked <- id:
+	case c.loadRequests <- id:
 	default: // it will hear of it from the state
 	}
 }
@@ -183,10 +183,10 @@ func (c *Catalog) Check(s Spec) error {
 	if err := c.Client.Check(s); err != nil {
 		return err
 	}
-	return invalid(fmt.Sprintf("create worker %q", s.Name), c.fits(s))
+	return invalid(fmt.Sprintf("create worker %q", s.Name), c.checkRuntime(s))
 }
 
-func (c *Catalog) fits(s Spec) error {
+func (c *Catalog) checkRuntime(s Spec) error {
 	r, known := c.runtimes[s.Runtime]
 	switch {
 	case known && c.provides[needs(s.Runtime, s.Source)]:
@@ -229,5 +229,5 @@ type Status struct {
 
 // Status tells what the Catalog is doing.
 func (c *Catalog) Status() Status {
-	return Status{CoordinatorStatus: c.crew.Status(), Loads: int(c.loads.Load())}
+	return Status{CoordinatorStatus: c.coordinator.Status(), Loads: int(c.loads.Load())}
 }

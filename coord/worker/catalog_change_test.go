@@ -58,8 +58,8 @@ func (w *world) stateful(name string) worker.Runtime {
 var allStates = []fsm.WorkerState{fsm.WorkerLoading, fsm.WorkerStopped, fsm.WorkerRunning, fsm.WorkerLoadFailed, fsm.WorkerFailed}
 
 // changeRows run in a bubble, as all rows do.
-var changeRows = []row{
-	{"088_start_of_what_is_loaded", func(t *testing.T, w *world) {
+var changeCases = []testCase{
+	{"start_loaded_worker", func(t *testing.T, w *world) {
 		a, b, _ := w.three(w.stateful)
 		for _, state := range []fsm.WorkerState{fsm.WorkerStopped, fsm.WorkerFailed} {
 			id := w.in(state, a)
@@ -70,7 +70,7 @@ var changeRows = []row{
 			w.until("it runs once more", func() bool { return len(w.seen.of(id)) == runs+1 })
 		}
 	}},
-	{"090_stale_etag", func(t *testing.T, w *world) {
+	{"stale_etag", func(t *testing.T, w *world) {
 		a, b, c := w.three(w.stateful)
 		id := w.in(fsm.WorkerStopped, a)
 		read, _ := b.Get(id)
@@ -91,7 +91,7 @@ var changeRows = []row{
 			t.Errorf("with the etag that was read again: %v", err)
 		}
 	}},
-	{"091_097_repeats_change_nothing", func(t *testing.T, w *world) {
+	{"repeated_requests_change_nothing", func(t *testing.T, w *world) {
 		a, b, _ := w.three(w.stateful)
 		for _, state := range allStates {
 			id := w.in(state, a)
@@ -112,7 +112,7 @@ var changeRows = []row{
 			repeat("tags", func() (uint64, error) { return b.SetTags(t.Context(), id, map[string]string{"a": "b"}) })
 		}
 	}},
-	{"091_an_outcome_told_twice", func(t *testing.T, w *world) {
+	{"duplicate_load_outcome", func(t *testing.T, w *world) {
 		a, _, _ := w.three(w.stateful)
 		id := a.create(worker.Spec{Source: "hangs"}).ID
 		w.untilDriven(id)
@@ -127,7 +127,7 @@ var changeRows = []row{
 		equal(t, w.worker(id).Etag, etag, "etag")
 		w.wantEvents(id, "created", "loaded")
 	}},
-	{"098_unknown_worker", func(t *testing.T, w *world) {
+	{"unknown_worker", func(t *testing.T, w *world) {
 		a := w.join("a", w.stateful("a"))
 		id := "w" + strings.Repeat("a", 26)
 		_, start := a.Start(t.Context(), id)
@@ -139,7 +139,7 @@ var changeRows = []row{
 			wantErr(t, err, fsm.ErrNotFound)
 		}
 	}},
-	{"099_delete_in_every_state", func(t *testing.T, w *world) {
+	{"delete_in_every_state", func(t *testing.T, w *world) {
 		a, b, _ := w.three(w.stateful)
 		for _, state := range allStates {
 			id := w.in(state, a)
@@ -158,7 +158,7 @@ var changeRows = []row{
 		}
 		equal(t, w.View().WorkerCount(), 0, "workers")
 	}},
-	{"100_104_stop_and_start_keep_everything", func(t *testing.T, w *world) {
+	{"stop_and_start_keep_everything", func(t *testing.T, w *world) {
 		var got []worker.Run
 		a, b, _ := w.three(w.script(func(s *scripted) {
 			s.run = func(ctx context.Context, _ worker.Program, r worker.Run) error {
@@ -189,7 +189,7 @@ var changeRows = []row{
 			equal(t, r.Lease.Token(), r.Token, "token")
 		}
 	}},
-	{"101_unknown_runtime", func(t *testing.T, w *world) {
+	{"unknown_runtime", func(t *testing.T, w *world) {
 		a := w.join("a", w.script(nil)("a"))
 		entries := w.Entries()
 		_, err := a.Create(t.Context(), worker.Spec{Name: "x", Runtime: "python", Source: "f"})
@@ -201,7 +201,7 @@ var changeRows = []row{
 		equal(t, w.Entries(), entries, "entries of the log")
 		equal(t, w.View().WorkerCount(), 0, "workers")
 	}},
-	{"102_reload_adds_to_the_history", func(t *testing.T, w *world) {
+	{"reload_adds_to_the_history", func(t *testing.T, w *world) {
 		a, b, _ := w.three(w.script(nil))
 		id := a.create(worker.Spec{Source: "f", Start: true}).ID
 		where := w.untilRuns(id)
@@ -217,7 +217,7 @@ var changeRows = []row{
 		equal(t, runs[1].instance, where, "instance")
 		equal(t, runs[1].token, runs[0].token, "token")
 	}},
-	{"102_reload_that_fails_leaves_it_running", func(t *testing.T, w *world) {
+	{"failed_reload_leaves_worker_running", func(t *testing.T, w *world) {
 		a, b, _ := w.three(w.stateful)
 		id := w.in(fsm.WorkerRunning, a)
 		if _, err := b.Reload(t.Context(), id, worker.Source{Text: "bad"}); err != nil {
@@ -230,7 +230,7 @@ var changeRows = []row{
 		equal(t, len(w.seen.of(id)), 1, "runs")
 		w.wantEvents(id, "created", "loaded", "started", "reloading", "load_failed")
 	}},
-	{"102_reload_of_the_same_source", func(t *testing.T, w *world) {
+	{"reload_of_the_same_source", func(t *testing.T, w *world) {
 		a, b, _ := w.three(w.script(nil))
 		id := a.create(worker.Spec{Source: "f", Start: true}).ID
 		w.untilRuns(id)
@@ -240,7 +240,7 @@ var changeRows = []row{
 		w.until("it runs anew", func() bool { return len(w.seen.of(id)) == 2 && w.seen.where(id) != "" })
 		equal(t, len(w.worker(id).History), 1, "history")
 	}},
-	{"103_tags", func(t *testing.T, w *world) {
+	{"tags", func(t *testing.T, w *world) {
 		a, b, _ := w.three(w.script(nil))
 		many := make(map[string]string)
 		for i := range 50 {
@@ -283,7 +283,7 @@ var changeRows = []row{
 			}
 		}
 	}},
-	{"105_an_event_for_each_transition", func(t *testing.T, w *world) {
+	{"an_event_for_each_transition", func(t *testing.T, w *world) {
 		a, b, _ := w.three(w.stateful)
 		id := w.in(fsm.WorkerFailed, a)
 		must := func(_ uint64, err error) {
@@ -312,7 +312,7 @@ var changeRows = []row{
 }
 
 // Each fault of a configuration is named.
-func TestNewCatalog_Faults(t *testing.T) {
+func TestNewCatalog_InvalidConfig(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, err := worker.NewCatalog(w.Join("a"), func(c *worker.Config) {
 			c.Runtimes = []worker.Runtime{w.script(nil)("a"), w.script(nil)("a"), nil, &other{}}
@@ -338,3 +338,5 @@ func (*other) Check(worker.Spec) error { return nil }
 func (*other) Load(context.Context, worker.Program) (worker.Unit, error) {
 	return nil, errors.New("not here")
 }
+
+func TestCatalog_Changes(t *testing.T) { runSubtests(t, changeCases) }

@@ -38,7 +38,7 @@ func createMany(ctx context.Context, n int, create func(caller int, s worker.Spe
 
 // A thousand workers that sixteen callers create all run, spread over the
 // instances, and cost few entries each, and none at rest. All in a bubble.
-func TestCatalog_Thousand(t *testing.T) {
+func TestCatalog_ThousandWorkers(t *testing.T) {
 	bubbleWith(t, coordtest.Timing{Latency: time.Millisecond}, func(t *testing.T, w *world) {
 		a, b, c := w.three(w.script(nil))
 		members := []*member{a, b, c}
@@ -85,7 +85,7 @@ type broken struct{ fault *worker.Error }
 func (b broken) Fetch(context.Context, string, string) (worker.Code, error) { return nil, b.fault }
 
 // That this node can't keep code is no fault of who creates a worker of it.
-func TestCatalog_CreateWithoutRoom(t *testing.T) {
+func TestCatalog_CreateWithStoreFailure(t *testing.T) {
 	for fault, want := range map[*worker.Error]error{
 		worker.Errorf(worker.TypeFetchFailed, "no space left on device"): fsm.ErrInternal,
 		worker.Errorf(worker.TypeTooLarge, "it has 1 GiB"):               fsm.ErrInvalidArgument,

@@ -45,8 +45,8 @@ func (w *world) untilDriven(id string) *member {
 	return w.member(w.driver(id))
 }
 
-var loadRows = []row{
-	{"083_create_does_not_wait_for_the_load", func(t *testing.T, w *world) {
+var loadCases = []testCase{
+	{"create_does_not_wait_for_the_load", func(t *testing.T, w *world) {
 		open := make(gate)
 		a, _, _ := w.three(w.script(func(s *scripted) { s.load = open.load }))
 		began := time.Now()
@@ -58,7 +58,7 @@ var loadRows = []row{
 		close(open)
 		w.untilState(x.ID, fsm.WorkerStopped)
 	}},
-	{"084_loaded_once_with_one_event", func(t *testing.T, w *world) {
+	{"loaded_once_with_one_event", func(t *testing.T, w *world) {
 		a, _, _ := w.three(w.script(nil))
 		x := a.create(worker.Spec{Name: "mail", Source: "f"})
 		time.Sleep(time.Minute)
@@ -73,7 +73,7 @@ var loadRows = []row{
 			}
 		}
 	}},
-	{"085_load_failed", func(t *testing.T, w *world) {
+	{"load_failed", func(t *testing.T, w *world) {
 		var broken sync.Map
 		broken.Store("f", true)
 		a, b, _ := w.three(w.script(func(s *scripted) {
@@ -106,7 +106,7 @@ var loadRows = []row{
 		w.untilRuns(x.ID)
 		w.wantEvents(x.ID, "created", "load_failed", "reloading", "loaded", "started")
 	}},
-	{"085_a_load_is_tried_again_where_that_is_of_use", func(t *testing.T, w *world) {
+	{"retryable_errors_are_retried", func(t *testing.T, w *world) {
 		tries := 0
 		a := w.join("a", w.script(func(s *scripted) {
 			s.load = func(context.Context, worker.Program) error {
@@ -123,7 +123,7 @@ var loadRows = []row{
 		equal(t, w.worker(x.ID).Tries, 3, "tries")
 		w.wantEvents(x.ID, "created", "loaded")
 	}},
-	{"085_tries_end", func(t *testing.T, w *world) {
+	{"retries_are_limited", func(t *testing.T, w *world) {
 		a := w.join("a", w.script(func(s *scripted) {
 			s.load = func(context.Context, worker.Program) error { return errors.New("never") }
 		})("a"))
@@ -132,7 +132,7 @@ var loadRows = []row{
 		equal(t, w.worker(x.ID).Tries, 3, "tries")
 		equal(t, *w.worker(x.ID).Error, fsm.WorkerError{Type: "load_failed", Message: "never"}, "error")
 	}},
-	{"085_a_load_that_panics_fails", func(t *testing.T, w *world) {
+	{"a_load_that_panics_fails", func(t *testing.T, w *world) {
 		a := w.join("a", w.script(func(s *scripted) {
 			s.load = func(_ context.Context, p worker.Program) error {
 				if p.Source == "f" {
@@ -146,7 +146,7 @@ var loadRows = []row{
 		equal(t, *w.worker(x.ID).Error, fsm.WorkerError{Type: "panicked", Message: "panic: boom"}, "error")
 		w.untilRuns(y.ID)
 	}},
-	{"085_a_load_that_hangs_fails_in_time", func(t *testing.T, w *world) {
+	{"a_hung_load_times_out", func(t *testing.T, w *world) {
 		open := make(gate)
 		defer close(open)
 		a := w.join("a", w.script(func(s *scripted) {
@@ -167,7 +167,7 @@ var loadRows = []row{
 		equal(t, *w.worker(hung[0]).Error, fsm.WorkerError{Type: "load_timeout", Message: "not loaded within 5m0s"}, "error")
 		w.untilRuns(a.create(worker.Spec{Source: "g", Start: true}).ID)
 	}},
-	{"086_start_while_loading", func(t *testing.T, w *world) {
+	{"start_while_loading", func(t *testing.T, w *world) {
 		open := make(gate)
 		a, b, _ := w.three(w.script(func(s *scripted) { s.load = open.load }))
 		x := a.create(worker.Spec{Source: "f"})
@@ -180,7 +180,7 @@ var loadRows = []row{
 		w.untilRuns(x.ID)
 		w.wantEvents(x.ID, "created", "start_requested", "loaded", "started")
 	}},
-	{"089_start_withdrawn_while_loading", func(t *testing.T, w *world) {
+	{"start_withdrawn_while_loading", func(t *testing.T, w *world) {
 		open := make(gate)
 		a, b, _ := w.three(w.script(func(s *scripted) { s.load = open.load }))
 		x := a.create(worker.Spec{Source: "f", Start: true})
@@ -194,7 +194,7 @@ var loadRows = []row{
 		equal(t, len(w.seen.of(x.ID)), 0, "runs")
 		w.wantEvents(x.ID, "created", "start_withdrawn", "loaded")
 	}},
-	{"092_driver_dies", func(t *testing.T, w *world) {
+	{"driver_dies", func(t *testing.T, w *world) {
 		open := make(gate)
 		a, b, _ := w.three(w.script(func(s *scripted) { s.load = open.load }))
 		x := a.create(worker.Spec{Source: "f"})
@@ -207,7 +207,7 @@ var loadRows = []row{
 		w.untilRuns(x.ID)
 		w.wantEvents(x.ID, "created", "start_requested", "loaded", "started")
 	}},
-	{"092_everybody_dies", func(t *testing.T, w *world) {
+	{"all_instances_die", func(t *testing.T, w *world) {
 		open := make(gate)
 		a, b, c := w.three(w.script(func(s *scripted) { s.load = open.load }))
 		x := a.create(worker.Spec{Source: "f", Start: true})
@@ -221,7 +221,7 @@ var loadRows = []row{
 		equal(t, w.View().WorkerCount(), 1, "workers")
 		again.stop()
 	}},
-	{"093_of_several_that_load_one_counts", func(t *testing.T, w *world) {
+	{"only_one_of_concurrent_loads_counts", func(t *testing.T, w *world) {
 		open := make(gate)
 		var later atomic.Bool
 		a, _, _ := w.three(w.script(func(s *scripted) {
@@ -243,7 +243,7 @@ var loadRows = []row{
 		equal(t, w.worker(x.ID).Etag, etag, "etag, once the first has finished, too")
 		w.wantEvents(x.ID, "created", "loaded", "started")
 	}},
-	{"094_driver_dies_another_takes_over_at_once", func(t *testing.T, w *world) {
+	{"driver_dies_another_takes_over_at_once", func(t *testing.T, w *world) {
 		loads := make(chan string, 10)
 		a, _, _ := w.three(w.script(func(s *scripted) {
 			s.load = func(ctx context.Context, _ worker.Program) error {
@@ -269,7 +269,7 @@ var loadRows = []row{
 		}
 		a.kill()
 	}},
-	{"095_failures_are_logged_and_recorded", func(t *testing.T, w *world) {
+	{"failures_are_logged_and_recorded", func(t *testing.T, w *world) {
 		var log bytes.Buffer
 		a := w.joinWith("a", func(c *worker.Config) {
 			c.Runtimes = []worker.Runtime{w.script(func(s *scripted) {
@@ -285,7 +285,7 @@ var loadRows = []row{
 			t.Errorf("log: %s", log.String())
 		}
 	}},
-	{"096_shutdown_gives_loads_up", func(t *testing.T, w *world) {
+	{"shutdown_abandons_loads", func(t *testing.T, w *world) {
 		open := make(gate)
 		var ended sync.Map
 		a, _, _ := w.three(w.script(func(s *scripted) {
@@ -313,7 +313,7 @@ var loadRows = []row{
 		close(open)
 		w.untilRuns(x.ID)
 	}},
-	{"111_one_bad_worker_hinders_nobody", func(t *testing.T, w *world) {
+	{"bad_worker_does_not_block_others", func(t *testing.T, w *world) {
 		a, b, c := w.three(w.script(func(s *scripted) {
 			s.load = func(ctx context.Context, p worker.Program) error {
 				if p.Source == "f" {
@@ -336,7 +336,7 @@ var loadRows = []row{
 		equal(t, a.Status().Loads+b.Status().Loads+c.Status().Loads, 0, "loads under way")
 		equal(t, w.View().WorkerCount(), 3, "workers")
 	}},
-	{"111_no_instance_has_the_runtime", func(t *testing.T, w *world) {
+	{"no_instance_has_the_runtime", func(t *testing.T, w *world) {
 		a, b, _ := w.three(w.script(nil))
 		began := time.Now()
 		x := a.create(worker.Spec{Runtime: worker.RuntimeWasm, Source: "sha256:" + strings.Repeat("ab", 32), Start: true})
@@ -353,7 +353,7 @@ var loadRows = []row{
 	}},
 	// Events are part of the transition, so none can fail to be published; and who
 	// reads them slowly, or never, holds up nobody.
-	{"106_readers_of_events_hold_up_nobody", func(t *testing.T, w *world) {
+	{"slow_event_readers_block_nothing", func(t *testing.T, w *world) {
 		a, b, _ := w.three(w.script(nil))
 		wake, stop := a.Watch(fsm.AllTopic) // never read
 		defer stop()
@@ -387,7 +387,7 @@ var loadRows = []row{
 		sleeper()
 		read.Wait()
 	}},
-	{"107_the_event_is_there_though_its_author_dies", func(t *testing.T, w *world) {
+	{"event_survives_death_of_driver", func(t *testing.T, w *world) {
 		a, _, _ := w.three(w.script(nil))
 		committed := make(chan struct{})
 		once := sync.OnceFunc(func() { close(committed) })
@@ -414,3 +414,5 @@ func holder(w *world, id string) string {
 	}
 	return l.Who.InstanceID
 }
+
+func TestCatalog_Loading(t *testing.T) { runSubtests(t, loadCases) }

@@ -16,8 +16,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-var runRows = []row{
-	{"108_changes_arrive_anywhere", func(t *testing.T, w *world) {
+var runCases = []testCase{
+	{"changes_through_any_instance", func(t *testing.T, w *world) {
 		a, b, c := w.three(w.script(nil))
 		id := a.create(worker.Spec{Source: "f", Start: true}).ID
 		where := w.untilRuns(id)
@@ -35,7 +35,7 @@ var runRows = []row{
 		}
 		w.until("it stops", func() bool { return w.seen.where(id) == "" && holder(w, id) == "" })
 	}},
-	{"109_owner_cannot_be_reached", func(t *testing.T, w *world) {
+	{"holder_unreachable", func(t *testing.T, w *world) {
 		a, b, c := w.three(w.script(nil))
 		id := a.create(worker.Spec{Source: "f", Start: true}).ID
 		owner := w.member(w.untilRuns(id))
@@ -55,7 +55,7 @@ var runRows = []row{
 		time.Sleep(time.Minute)
 		equal(t, len(w.seen.of(id)), 2, "runs, once it can be reached again")
 	}},
-	{"110_full_restart", func(t *testing.T, w *world) {
+	{"full_restart", func(t *testing.T, w *world) {
 		a, b, c := w.three(w.stateful)
 		states := make(map[string]fsm.WorkerState)
 		for i := range 100 {
@@ -90,7 +90,7 @@ var runRows = []row{
 	}},
 	// Recovery is what the group does anyway, so who recovers may die at any time,
 	// and nothing is run twice or forgotten.
-	{"112_who_recovers_may_die", func(t *testing.T, w *world) {
+	{"crash_during_recovery", func(t *testing.T, w *world) {
 		a, b, c := w.three(w.stateful)
 		states := make(map[string]fsm.WorkerState)
 		for i := range 40 {
@@ -126,7 +126,7 @@ var runRows = []row{
 			equal(t, w.seen.where(id) != "", state == fsm.WorkerRunning, fmt.Sprint("whether one runs that is ", state))
 		}
 	}},
-	{"113_failing_runs", func(t *testing.T, w *world) {
+	{"failing_runs", func(t *testing.T, w *world) {
 		var starts []time.Duration
 		var began time.Time
 		a := w.joinWith("a", func(c *worker.Config) {
@@ -154,7 +154,7 @@ var runRows = []row{
 		equal(t, w.seen.where(other), a.InstanceID(), "where the other worker runs")
 		equal(t, len(w.seen.of(other)), 1, "its runs")
 	}},
-	{"113_runs_that_end_well", func(t *testing.T, w *world) {
+	{"successful_runs", func(t *testing.T, w *world) {
 		a, _, _ := w.three(w.script(func(s *scripted) {
 			s.run = func(ctx context.Context, p worker.Program, r worker.Run) error {
 				if p.Source == "g" && r.Number == 3 {
@@ -176,7 +176,7 @@ var runRows = []row{
 		equal(t, w.worker(always).State, fsm.WorkerRunning, "state")
 		equal(t, len(w.seen.of(always)), 3, "runs")
 	}},
-	{"113_panics_and_ended_goroutines", func(t *testing.T, w *world) {
+	{"panic_and_goexit", func(t *testing.T, w *world) {
 		a := w.joinWith("a", func(c *worker.Config) {
 			c.Runtimes = []worker.Runtime{w.script(func(s *scripted) {
 				s.run = func(_ context.Context, p worker.Program, _ worker.Run) error {
@@ -196,7 +196,7 @@ var runRows = []row{
 		equal(t, w.worker(g).Error.Message, "the run ended its goroutine instead of returning", "error")
 		equal(t, len(w.seen.of(f)), 2, "runs")
 	}},
-	{"113_code_that_one_instance_cannot_load", func(t *testing.T, w *world) {
+	{"code_that_one_instance_cannot_load", func(t *testing.T, w *world) {
 		var broken sync.Map
 		a, b, c := w.three(w.script(func(s *scripted) {
 			s.load = func(context.Context, worker.Program) error {
@@ -216,7 +216,7 @@ var runRows = []row{
 		equal(t, w.untilRuns(id), c.InstanceID(), "where it runs")
 		w.wantEvents(id, "created", "loaded", "started")
 	}},
-	{"114_hooks", func(t *testing.T, w *world) {
+	{"hooks", func(t *testing.T, w *world) {
 		var mu sync.Mutex
 		count := make(map[string]int)
 		a := w.joinWith("a", func(c *worker.Config) {
@@ -247,3 +247,5 @@ var runRows = []row{
 		equal(t, fmt.Sprint(count), "map[func failed:1 func loaded false:1 func loaded true:4 func stopped:1]", "what hooks were told")
 	}},
 }
+
+func TestCatalog_Running(t *testing.T) { runSubtests(t, runCases) }

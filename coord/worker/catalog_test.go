@@ -8,7 +8,7 @@ import (
 )
 
 // A worker is loaded, started, stopped, reloaded and deleted.
-func TestCatalog_Life(t *testing.T) {
+func TestCatalog_Lifecycle(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		a, b, c := w.three(w.script(nil))
 		x := a.create(worker.Spec{Name: "mail", Source: "f"})

@@ -152,7 +152,7 @@ func (c *Client) Get(id string) (Worker, error) {
 	if !known {
 		return Worker{}, fsm.Errorf(fsm.CodeNotFound, "no worker %s", id)
 	}
-	return seen(v, w), nil
+	return workerFromView(v, w), nil
 }
 
 // Filter says which workers List yields: those that match all of it.
@@ -168,7 +168,7 @@ func (c *Client) List(f Filter) iter.Seq[Worker] {
 	return func(yield func(Worker) bool) {
 		v := c.state.View()
 		for w := range v.Workers(f.After) {
-			if f.matches(w) && !yield(seen(v, w)) {
+			if f.matches(w) && !yield(workerFromView(v, w)) {
 				return
 			}
 		}
@@ -188,12 +188,12 @@ func (f Filter) matches(w *fsm.Worker) bool {
 	return true
 }
 
-func seen(v *fsm.View, w *fsm.Worker) Worker {
+func workerFromView(v *fsm.View, w *fsm.Worker) Worker {
 	s := Worker{Worker: w}
 	if l, ok := v.Lease(fsm.WorkerKey(w.ID)); ok && l.Group == fsm.WorkersGroup {
 		s.InstanceID, s.Token = l.Who.InstanceID, l.Token
 	}
-	s.Failing, s.Lacks = failing(v, s), lacks(v, s)
+	s.Failing, s.Lacks = failureStatus(v, s), lacks(v, s)
 	return s
 }
 

@@ -65,8 +65,8 @@ var (
 	ErrInvalidModule  = &Error{Type: TypeInvalidModule}
 )
 
-// final are the types of what another try of the same load does not mend.
-var final = map[string]bool{
+// permanent are the types of what another try of the same load does not mend.
+var permanent = map[string]bool{
 	TypeDigestMismatch: true, TypeTooLarge: true, TypeForbidden: true, TypeNotExecutable: true, TypeInvalidModule: true,
 	TypeRuntimeMissing: true, TypeLoadTimeout: true, TypeMemoryLimit: true,
 }
@@ -82,8 +82,8 @@ func errorOf(err error, typ string) *Error {
 	return &Error{Type: typ, Message: err.Error(), Err: err}
 }
 
-// told is the error as the state takes it.
-func (e *Error) told() (typ, message string) {
+// forState is the error as the state takes it.
+func (e *Error) forState() (typ, message string) {
 	typ = cmp.Or(fsm.Clip(e.Type, fsm.MaxErrorTypeBytes), "unknown")
 	return typ, cmp.Or(fsm.ClipLines(e.Message, fsm.MaxWorkerErrorBytes), typ)
 }

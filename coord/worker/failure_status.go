@@ -32,20 +32,20 @@ const (
 	failedDetail = "%d in a row, the next run in %v: %s: %s"
 )
 
-// wellAfter is how many of the longest back-offs a run lasts that makes the
+// recoveryFactor is how many of the longest back-offs a run lasts that makes the
 // failures before it forgotten.
-const wellAfter = 10
+const recoveryFactor = 10
 
 // runsKey is the key of that job.
 func runsKey(id string) string { return "miw/worker/" + id + "/runs" }
 
-// failing reads how it stands with the runs of a worker.
-func failing(v *fsm.View, w Worker) *FailureStatus {
+// failureStatus reads how it stands with the runs of a worker.
+func failureStatus(v *fsm.View, w Worker) *FailureStatus {
 	if !w.Wanted() {
 		return nil
 	}
 	if w.Token != 0 {
-		return failingRuns(v, w)
+		return runFailureStatus(v, w)
 	}
 	g, known := v.Group(fsm.WorkersGroup)
 	if !known {
@@ -63,7 +63,7 @@ func failing(v *fsm.View, w Worker) *FailureStatus {
 	return &FailureStatus{Count: f.Count, Error: fsm.WorkerError{Type: TypeLoadFailed, Message: f.Error}, Instance: who, At: f.At}
 }
 
-func failingRuns(v *fsm.View, w Worker) *FailureStatus {
+func runFailureStatus(v *fsm.View, w Worker) *FailureStatus {
 	job, known := v.Job(runsKey(w.ID))
 	if !known {
 		return nil
@@ -90,92 +90,92 @@ func failingRuns(v *fsm.View, w Worker) *FailureStatus {
 	return f
 }
 
-// runRecord puts the failures of one tenant on record in the background: no run
+// failureRecorder puts the failures of one tenant on record in the background: no run
 // waits for that. What comes while another is on its way takes the place of what
 // came before it. The goroutine of the tenant owns it.
-type runRecord struct {
-	failures int       // in a row
-	news     chan note // nil until the first failure
-	end      context.CancelFunc
+type failureRecorder struct {
+	failures int            // in a row
+	pending  chan runReport // nil until the first failure
+	cancel   context.CancelFunc
 	work     sync.WaitGroup
 }
 
-// note is what there is to record; well is when, if nothing else comes, the
+// runReport is what there is to record; well is when, if nothing else comes, the
 // failures are over.
-type note struct {
+type runReport struct {
 	outcome, detail string
-	well            time.Duration // 0: never
+	recoverAfter    time.Duration // 0: never
 }
 
-// failed notes a failure after which the worker is run again in a while.
-func (t *tenant) failed(err error, took, after time.Duration) {
-	r, enough := &t.record, wellAfter*t.backoff.Max
+// recordFailure notes a failure after which the worker is run again in a while.
+func (s *supervisor) recordFailure(err error, took, after time.Duration) {
+	r, enough := &s.recorder, recoveryFactor*s.backoff.Max
 	if took >= enough {
 		r.failures = 0
 	}
 	r.failures++
-	typ, message := errorOf(err, TypeRunFailed).told()
-	t.note(note{runFailed, fmt.Sprintf(failedDetail, r.failures, after.Round(time.Millisecond), typ, message), after + enough})
+	typ, message := errorOf(err, TypeRunFailed).forState()
+	s.enqueueReport(runReport{runFailed, fmt.Sprintf(failedDetail, r.failures, after.Round(time.Millisecond), typ, message), after + enough})
 }
 
-// recovered notes that the failures so far say nothing of what is run next.
-func (t *tenant) recovered() {
-	if t.record.failures > 0 {
-		t.record.failures = 0
-		t.note(note{outcome: runRecovered})
+// recordRecovery notes that the failures so far say nothing of what is run next.
+func (s *supervisor) recordRecovery() {
+	if s.recorder.failures > 0 {
+		s.recorder.failures = 0
+		s.enqueueReport(runReport{outcome: runRecovered})
 	}
 }
 
-func (t *tenant) note(n note) {
-	r := &t.record
-	if r.news == nil {
-		ctx, cancel := context.WithCancel(t.ctx)
-		r.news, r.end = make(chan note, 1), cancel
-		r.work.Go(func() { t.keepRecord(ctx, r.news) })
+func (s *supervisor) enqueueReport(report runReport) {
+	r := &s.recorder
+	if r.pending == nil {
+		ctx, cancel := context.WithCancel(s.ctx)
+		r.pending, r.cancel = make(chan runReport, 1), cancel
+		r.work.Go(func() { s.recordLoop(ctx, r.pending) })
 	}
 	select {
-	case <-r.news:
+	case <-r.pending:
 	default:
 	}
-	r.news <- n
+	r.pending <- report
 }
 
-// closeRecord ends what goes on in the background.
-func (t *tenant) closeRecord() {
-	if t.record.news != nil {
-		t.record.end()
-		t.record.work.Wait()
+// stopRecorder ends what goes on in the background.
+func (s *supervisor) stopRecorder() {
+	if s.recorder.pending != nil {
+		s.recorder.cancel()
+		s.recorder.work.Wait()
 	}
 }
 
-// keepRecord records what comes until ctx ends. When nothing has come for long,
+// recordLoop records what comes until ctx ends. When nothing has come for long,
 // the worker is well.
-func (t *tenant) keepRecord(ctx context.Context, news <-chan note) {
-	var well <-chan time.Time
+func (s *supervisor) recordLoop(ctx context.Context, pending <-chan runReport) {
+	var recovery <-chan time.Time
 	for {
-		n := note{outcome: runRecovered}
+		report := runReport{outcome: runRecovered}
 		select {
-		case n = <-news:
-		case <-well:
+		case report = <-pending:
+		case <-recovery:
 		case <-ctx.Done():
 			return
 		}
-		well = nil
-		if n.well > 0 {
-			well = time.After(n.well)
+		recovery = nil
+		if report.recoverAfter > 0 {
+			recovery = time.After(report.recoverAfter)
 		}
-		t.putOnRecord(ctx, n, news)
+		s.submitReport(ctx, report, pending)
 	}
 }
 
-// putOnRecord records a note, unless another one comes before that is done.
-func (t *tenant) putOnRecord(ctx context.Context, n note, news <-chan note) {
-	e := coord.Execution{Key: runsKey(t.id), Lease: t.lease, Outcome: n.outcome, Detail: n.detail}
-	for tries := 1; len(news) == 0; tries++ {
+// submitReport records a note, unless another one comes before that is done.
+func (s *supervisor) submitReport(ctx context.Context, report runReport, pending <-chan runReport) {
+	e := coord.Execution{Key: runsKey(s.id), Lease: s.lease, Outcome: report.outcome, Detail: report.detail}
+	for tries := 1; len(pending) == 0; tries++ {
 		limit, cancel := context.WithTimeout(ctx, submitTimeout)
-		_, err := coord.Record(limit, t.c, e)
+		_, err := coord.Record(limit, s.c, e)
 		cancel()
-		if err == nil || errors.Is(err, fsm.ErrStaleToken) || pause(ctx, redriveAfter.Delay(tries, 0)) != nil {
+		if err == nil || errors.Is(err, fsm.ErrStaleToken) || pause(ctx, retryBackoff.Delay(tries, 0)) != nil {
 			return
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 // Every node sees that the runs of a worker fail, how often in a row, why, and when
 // the next one begins; and that it is over once one goes well.
-func TestFailing(t *testing.T) {
+func TestFailureStatus(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		until := time.Now().Add(21 * time.Second)
 		r := w.script(func(s *scripted) {
@@ -58,7 +58,7 @@ func TestFailing(t *testing.T) {
 
 // Failures are not those of the code that a reload brings, nor of a run that was
 // begun anew.
-func TestFailing_Over(t *testing.T) {
+func TestFailureStatus_Cleared(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		a := w.join("a", w.script(func(s *scripted) {
 			s.run = func(ctx context.Context, p worker.Program, r worker.Run) error {
@@ -92,7 +92,7 @@ func TestFailing_Over(t *testing.T) {
 }
 
 // One that no instance can load where it is to run says so, too.
-func TestFailing_Load(t *testing.T) {
+func TestFailureStatus_LoadFailure(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		loads := 0
 		a := w.join("a", w.script(func(s *scripted) {

@@ -32,11 +32,11 @@ var _ Artifacts = (*ArtifactFetcher)(nil)
 
 // Fetch implements Artifacts. Code from a URL is fetched only by its digest. A
 // path is one of this node: another node gets its content by the digest.
-func (d *ArtifactFetcher) Fetch(ctx context.Context, source, sha256 string) (Code, error) {
-	digest, err := d.fetch(ctx, source, sha256)
+func (a *ArtifactFetcher) Fetch(ctx context.Context, source, sha256 string) (Code, error) {
+	digest, err := a.fetch(ctx, source, sha256)
 	if err == nil {
 		var c Code
-		if c, err = d.verified(digest); err == nil {
+		if c, err = a.verified(digest); err == nil {
 			return c, nil
 		}
 	}
@@ -62,13 +62,13 @@ func typeOf(err error) string {
 }
 
 // fetch has the code of a source in the store when it returns nil.
-func (d *ArtifactFetcher) fetch(ctx context.Context, source, sha256 string) (digest artifact.Digest, err error) {
+func (a *ArtifactFetcher) fetch(ctx context.Context, source, sha256 string) (digest artifact.Digest, err error) {
 	text, named := strings.CutPrefix(source, artifact.Scheme)
 	switch {
 	case !named && sha256 == "" && artifact.IsURL(source):
 		return digest, fmt.Errorf("%w: a URL needs the digest of what is to be found there: set sha256", artifact.ErrRefused)
 	case !named && sha256 == "":
-		digest, _, err = d.Store.Import(source)
+		digest, _, err = a.Store.Import(source)
 		return digest, err
 	case !named:
 		text = sha256
@@ -79,33 +79,33 @@ func (d *ArtifactFetcher) fetch(ctx context.Context, source, sha256 string) (dig
 	if named && sha256 != "" && sha256 != digest.String() {
 		return digest, fmt.Errorf("%w: the source is %s, and sha256 is %s", artifact.ErrMismatch, source, sha256)
 	}
-	if _, err := d.verified(digest); !errors.Is(err, artifact.ErrNotFound) {
+	if _, err := a.verified(digest); !errors.Is(err, artifact.ErrNotFound) {
 		return digest, err
 	}
 	err = fmt.Errorf("%w: %s is not on this node", artifact.ErrNotFound, digest)
-	if d.Peers != nil {
-		err = d.Peers.FetchArtifact(ctx, digest, d.Store)
+	if a.Peers != nil {
+		err = a.Peers.FetchArtifact(ctx, digest, a.Store)
 	}
 	if err == nil || ctx.Err() != nil || named {
 		return digest, err
 	}
-	there := d.origin(ctx, source, digest)
-	if there != nil && !errors.Is(err, artifact.ErrNotFound) {
+	originErr := a.origin(ctx, source, digest)
+	if originErr != nil && !errors.Is(err, artifact.ErrNotFound) {
 		// Not final, whatever the source says: a node that could not be asked may have it.
-		there = fmt.Errorf("%w; and from its source: %v", err, there)
+		originErr = fmt.Errorf("%w; and from its source: %v", err, originErr)
 	}
-	return digest, there
+	return digest, originErr
 }
 
 // origin gets code from where its source says.
-func (d *ArtifactFetcher) origin(ctx context.Context, source string, digest artifact.Digest) error {
+func (a *ArtifactFetcher) origin(ctx context.Context, source string, digest artifact.Digest) error {
 	if artifact.IsURL(source) {
-		if d.Web == nil {
+		if a.Web == nil {
 			return fmt.Errorf("%w: this node fetches no URLs", artifact.ErrRefused)
 		}
-		return d.Web.Fetch(ctx, d.Store, source, digest, artifact.MaxSize)
+		return a.Web.Fetch(ctx, a.Store, source, digest, artifact.MaxSize)
 	}
-	got, _, err := d.Store.Import(source)
+	got, _, err := a.Store.Import(source)
 	if err == nil && got != digest {
 		return fmt.Errorf("%w: want %s, %s on this node has %s", artifact.ErrMismatch, digest, source, got)
 	}
@@ -113,8 +113,8 @@ func (d *ArtifactFetcher) origin(ctx context.Context, source string, digest arti
 }
 
 // verified is the code of a digest, compared with it.
-func (d *ArtifactFetcher) verified(digest artifact.Digest) (*stored, error) {
-	f, err := d.Store.Open(digest)
+func (a *ArtifactFetcher) verified(digest artifact.Digest) (*storedCode, error) {
+	f, err := a.Store.Open(digest)
 	if err != nil {
 		return nil, err
 	}
@@ -123,21 +123,21 @@ func (d *ArtifactFetcher) verified(digest artifact.Digest) (*stored, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &stored{d.Store, digest, st.Size()}, nil
+	return &storedCode{a.Store, digest, st.Size()}, nil
 }
 
-// stored is code in a store.
-type stored struct {
+// storedCode is code in a store.
+type storedCode struct {
 	store  *artifact.Store
 	digest artifact.Digest
 	size   int64
 }
 
-func (c *stored) SHA256() string { return c.digest.String() }
-func (c *stored) Size() int64    { return c.size }
-func (c *stored) Path() string   { return c.store.Path(c.digest) }
+func (c *storedCode) SHA256() string { return c.digest.String() }
+func (c *storedCode) Size() int64    { return c.size }
+func (c *storedCode) Path() string   { return c.store.Path(c.digest) }
 
-func (c *stored) Open() (io.ReadCloser, error) {
+func (c *storedCode) Open() (io.ReadCloser, error) {
 	f, err := c.store.Open(c.digest)
 	if err != nil {
 		return nil, err

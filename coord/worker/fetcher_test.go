@@ -30,8 +30,8 @@ func (p peers) FetchArtifact(_ context.Context, d artifact.Digest, into *artifac
 
 var errAway = errors.New("n2: not there")
 
-// TestDepot: code comes from where it is, and what is wrong has its type.
-func TestDepot(t *testing.T) {
+// TestArtifactFetcher: code comes from where it is, and what is wrong has its type.
+func TestArtifactFetcher(t *testing.T) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		switch q.URL.Path {
 		case "/script":
@@ -133,8 +133,8 @@ func typeOf(err error) string {
 	return ""
 }
 
-// TestDepot_Heals: code that was damaged on this node is got anew.
-func TestDepot_Heals(t *testing.T) {
+// TestArtifactFetcher_RefetchesCorruptCode: code that was damaged on this node is got anew.
+func TestArtifactFetcher_RefetchesCorruptCode(t *testing.T) {
 	store, err := artifact.Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -162,8 +162,8 @@ func TestDepot_Heals(t *testing.T) {
 	}
 }
 
-// TestDepot_Cancelled: the cause of the caller's end comes back as it is.
-func TestDepot_Cancelled(t *testing.T) {
+// TestArtifactFetcher_Cancelled: the cause of the caller's end comes back as it is.
+func TestArtifactFetcher_Cancelled(t *testing.T) {
 	store, err := artifact.Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -31,33 +31,33 @@ func lacks(v *fsm.View, w Worker) string {
 	if !known || g.MemberCount() == 0 {
 		return fmt.Sprintf("no node runs workers: it waits for one that does and provides %s", need)
 	}
-	var have, away []string
+	var have, unavailable []string
 	for m, s := range g.Members() {
-		who := s.NodeID
-		if who == "" {
-			who = s.InstanceID
+		name := s.NodeID
+		if name == "" {
+			name = s.InstanceID
 		}
 		switch {
 		case !m.Provides(need):
-			have = append(have, who+" has "+listed(m.Runtimes, shownRuntimes))
+			have = append(have, name+" has "+joinWords(m.Runtimes, shownRuntimes))
 		case s.Draining():
-			away = append(away, who+" drains")
+			unavailable = append(unavailable, name+" drains")
 		case s.Cordoned():
-			away = append(away, who+" is cordoned")
+			unavailable = append(unavailable, name+" is cordoned")
 		default:
 			return ""
 		}
 	}
-	if len(away) > 0 {
-		return fmt.Sprintf("every node that provides %s takes no work: %s", need, listed(away, shownMembers))
+	if len(unavailable) > 0 {
+		return fmt.Sprintf("every node that provides %s takes no work: %s", need, joinWords(unavailable, shownMembers))
 	}
-	return fmt.Sprintf("no node provides %s, it waits for one that does: %s", need, listed(have, shownMembers))
+	return fmt.Sprintf("no node provides %s, it waits for one that does: %s", need, joinWords(have, shownMembers))
 }
 
-// listed are words in a sentence, most of them at least.
-func listed(words []string, most int) string {
-	if more := len(words) - most; more > 0 {
-		words = append(slices.Clone(words[:most]), fmt.Sprintf("%d more", more))
+// joinWords are words in a sentence, most of them at least.
+func joinWords(words []string, limit int) string {
+	if more := len(words) - limit; more > 0 {
+		words = append(slices.Clone(words[:limit]), fmt.Sprintf("%d more", more))
 	}
 	if last := len(words) - 1; last > 0 {
 		return strings.Join(words[:last], ", ") + " and " + words[last]

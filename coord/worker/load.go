@@ -11,60 +11,60 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// loaded is what a Runtime made of a source.
-type loaded struct {
+// loadResult is what a Runtime made of a source.
+type loadResult struct {
 	unit Unit
 	code Code
 	err  error
 }
 
-// countedFor is how long a load counts as one of Config.MaxLoads: those that
+// slotTimeout is how long a load counts as one of Config.MaxLoads: those that
 // hang hold up others for that long at most.
-const countedFor = 10 * time.Second
+const slotTimeout = 10 * time.Second
 
-// slot waits until a load may begin, as one of those in slots; done must be called
+// acquireSlot waits until a load may begin, as one of those in slots; done must be called
 // when it is over.
-func (c *Catalog) slot(ctx context.Context, slots chan struct{}) (done func(), err error) {
+func (c *Catalog) acquireSlot(ctx context.Context, slots chan struct{}) (done func(), err error) {
 	select {
 	case slots <- struct{}{}:
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
 	free := sync.OnceFunc(func() { <-slots })
-	timer := time.AfterFunc(countedFor, free)
+	timer := time.AfterFunc(slotTimeout, free)
 	return func() {
 		timer.Stop()
 		free()
 	}, nil
 }
 
-// fit loads the current source of a worker that this instance is to run.
-func (c *Catalog) fit(ctx context.Context, w *fsm.Worker) (Unit, error) {
-	done, err := c.slot(ctx, c.slots)
+// loadCurrent loads the current source of a worker that this instance is to run.
+func (c *Catalog) loadCurrent(ctx context.Context, w *fsm.Worker) (Unit, error) {
+	done, err := c.acquireSlot(ctx, c.slots)
 	if err != nil {
 		return nil, err
 	}
 	defer done()
-	unit, _, _, fault := c.try(ctx, w, w.Current)
+	unit, _, _, fault := c.loadWithRetries(ctx, w, w.Current)
 	if fault != nil {
 		return nil, fault
 	}
 	return unit, nil
 }
 
-// try loads a source, several times if need be, within the time that a load may
+// loadWithRetries loads a source, several times if need be, within the time that a load may
 // take. Its caller has a slot.
-func (c *Catalog) try(ctx context.Context, w *fsm.Worker, src *fsm.Source) (Unit, Code, int, *Error) {
+func (c *Catalog) loadWithRetries(ctx context.Context, w *fsm.Worker, src *fsm.Source) (Unit, Code, int, *Error) {
 	c.loads.Add(1)
 	defer c.loads.Add(-1)
 	began := time.Now()
 	limit, cancel := context.WithTimeoutCause(ctx, c.cfg.LoadTimeout, Errorf(TypeLoadTimeout, "not loaded within %v", c.cfg.LoadTimeout))
 	defer cancel()
-	pauses := coord.Backoff{Initial: c.cfg.LoadBackoff, Max: c.cfg.LoadTimeout, Jitter: -1}
+	backoff := coord.Backoff{Initial: c.cfg.LoadBackoff, Max: c.cfg.LoadTimeout, Jitter: -1}
 	for n := 1; ; n++ {
-		l := c.once(limit, w, src)
+		l := c.loadOnce(limit, w, src)
 		fault := errorOf(l.err, TypeLoadFailed)
-		if again := fault != nil && n < c.cfg.LoadTries && !final[fault.Type]; again && pause(limit, pauses.Delay(n, 0)) == nil {
+		if again := fault != nil && n < c.cfg.LoadTries && !permanent[fault.Type]; again && pause(limit, backoff.Delay(n, 0)) == nil {
 			c.log.Warn("loading a worker failed; trying again", slog.String("worker_id", w.ID), slog.Any("error", fault), slog.Int("try", n))
 			continue
 		}
@@ -72,17 +72,17 @@ func (c *Catalog) try(ctx context.Context, w *fsm.Worker, src *fsm.Source) (Unit
 			fault = errorOf(context.Cause(limit), TypeLoadFailed)
 		}
 		if hook := c.cfg.Hooks.Loaded; hook != nil && ctx.Err() == nil {
-			c.call(func() { hook(w.ID, w.Runtime, fault, time.Since(began)) })
+			c.callHook(func() { hook(w.ID, w.Runtime, fault, time.Since(began)) })
 		}
 		return l.unit, l.code, n, fault
 	}
 }
 
-// once is one try. It returns when ctx ends, whatever the Runtime does.
-func (c *Catalog) once(ctx context.Context, w *fsm.Worker, src *fsm.Source) loaded {
-	done := make(chan loaded)
-	c.strays.Go(func() {
-		l := c.read(ctx, w, src)
+// loadOnce is one try. It returns when ctx ends, whatever the Runtime does.
+func (c *Catalog) loadOnce(ctx context.Context, w *fsm.Worker, src *fsm.Source) loadResult {
+	done := make(chan loadResult)
+	c.loadCalls.Go(func() {
+		l := c.fetchAndLoad(ctx, w, src)
 		select {
 		case done <- l:
 		case <-ctx.Done():
@@ -93,28 +93,28 @@ func (c *Catalog) once(ctx context.Context, w *fsm.Worker, src *fsm.Source) load
 	case l := <-done:
 		return l
 	case <-ctx.Done():
-		return loaded{err: context.Cause(ctx)}
+		return loadResult{err: context.Cause(ctx)}
 	}
 }
 
-// read fetches the code, if there is any to fetch, and has the Runtime load it.
-func (c *Catalog) read(ctx context.Context, w *fsm.Worker, src *fsm.Source) (l loaded) {
+// fetchAndLoad fetches the code, if there is any to fetch, and has the Runtime load it.
+func (c *Catalog) fetchAndLoad(ctx context.Context, w *fsm.Worker, src *fsm.Source) (l loadResult) {
 	defer func() {
 		if v := recover(); v != nil {
-			l = loaded{err: Errorf(TypePanicked, "panic: %v", v)}
+			l = loadResult{err: Errorf(TypePanicked, "panic: %v", v)}
 			c.log.Error("loading a worker panicked", slog.String("worker_id", w.ID), slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
 		}
 	}()
 	r := c.runtimes[w.Runtime]
 	if r == nil {
-		return loaded{err: Errorf(TypeRuntimeMissing, "this instance has no runtime %q", w.Runtime)}
+		return loadResult{err: Errorf(TypeRuntimeMissing, "this instance has no runtime %q", w.Runtime)}
 	}
 	if w.Runtime != RuntimeFunc {
 		if l.code, l.err = c.cfg.Artifacts.Fetch(ctx, src.Text, src.SHA256); l.err != nil {
 			return l
 		}
 		if src.SHA256 != "" && l.code.SHA256() != src.SHA256 {
-			return loaded{err: Errorf(TypeDigestMismatch, "the code has the digest %s, not %s", l.code.SHA256(), src.SHA256)}
+			return loadResult{err: Errorf(TypeDigestMismatch, "the code has the digest %s, not %s", l.code.SHA256(), src.SHA256)}
 		}
 	}
 	l.unit, l.err = r.Load(ctx, c.program(w, src, l.code))

@@ -85,7 +85,7 @@ func TestCatalog_DriverDies(t *testing.T) {
 }
 
 // The same faults without a death: answers that are lost or late change nothing.
-func TestCatalog_DriverDoubts(t *testing.T) {
+func TestCatalog_DriverLosesResponses(t *testing.T) {
 	for _, step := range []string{"acquire", "begin", "finish", "release"} {
 		for fault, what := range map[coordtest.Fault]string{coordtest.Refuse: "refused", coordtest.Doubt: "doubtful", coordtest.DoubtDone: "done_in_doubt"} {
 			t.Run(step+"_"+what, func(t *testing.T) {
@@ -165,7 +165,7 @@ func (w *world) untilLoads(id string, began <-chan string) *member {
 
 // What ends every process that loads it is given up after five of them. The others
 // that these were loading are loaded.
-func TestCatalog_Poison(t *testing.T) {
+func TestCatalog_LoadKillsDrivers(t *testing.T) {
 	for _, returns := range []bool{true, false} {
 		t.Run(map[bool]string{true: "restarts", false: "expires"}[returns], func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
@@ -214,7 +214,7 @@ func TestCatalog_Poison(t *testing.T) {
 }
 
 // A driver that closes, or is cut off for a while, has not died of what it loaded.
-func TestCatalog_NoPoison(t *testing.T) {
+func TestCatalog_SurvivingDriversNotCounted(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		began := make(chan string)
 		r := w.poison(began)
@@ -238,7 +238,7 @@ func TestCatalog_NoPoison(t *testing.T) {
 }
 
 // Who was loaded beside what ended a process is not held to have ended it.
-func TestCatalog_BesidePoison(t *testing.T) {
+func TestCatalog_ConcurrentLoadNotBlamed(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		began := make(chan string)
 		slow := w.script(func(s *scripted) {

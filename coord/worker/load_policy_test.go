@@ -10,7 +10,7 @@ import (
 func orderOf(id string, members []candidate) []string {
 	order := make([]string, len(members))
 	for _, m := range members {
-		if n := place(id, m.instance, members); n >= 0 {
+		if n := rank(id, m.instance, members); n >= 0 {
 			order[n] = m.instance
 		}
 	}
@@ -18,7 +18,7 @@ func orderOf(id string, members []candidate) []string {
 }
 
 func mate(instance string, takes, provides bool) candidate {
-	return candidate{instance: instance, takes: takes, provides: provides}
+	return candidate{instance: instance, available: takes, provides: provides}
 }
 
 func threeMembers() []candidate {
@@ -33,16 +33,16 @@ func TestDecide(t *testing.T) {
 	order := orderOf("w1", threeMembers())
 	for _, tt := range []struct {
 		name string
-		s    sighting
+		s    loadStatus
 		want [3]string
 	}{
-		{"driven", sighting{driven: true, free: ago(time.Hour)}, [3]string{"await", "await", "await"}},
-		{"driven, though asked", sighting{driven: true, ours: true, free: now}, [3]string{"await", "await", "await"}},
-		{"found", sighting{free: now}, [3]string{"drive", "await 500ms", "await 1s"}},
-		{"created elsewhere", sighting{fresh: true, free: now}, [3]string{"await 100ms", "await 600ms", "await 1.1s"}},
-		{"created elsewhere, where nobody took it", sighting{fresh: true, free: ago(100 * time.Millisecond)}, [3]string{"drive", "await 500ms", "await 1s"}},
-		{"asked", sighting{ours: true, fresh: true, free: now}, [3]string{"drive", "drive", "drive"}},
-		{"free for long", sighting{free: ago(time.Minute)}, [3]string{"drive", "drive", "drive"}},
+		{"driven", loadStatus{driven: true, undrivenSince: ago(time.Hour)}, [3]string{"await", "await", "await"}},
+		{"driven, though asked", loadStatus{driven: true, requestedHere: true, undrivenSince: now}, [3]string{"await", "await", "await"}},
+		{"found", loadStatus{undrivenSince: now}, [3]string{"drive", "await 500ms", "await 1s"}},
+		{"created elsewhere", loadStatus{justRequested: true, undrivenSince: now}, [3]string{"await 100ms", "await 600ms", "await 1.1s"}},
+		{"created elsewhere, where nobody took it", loadStatus{justRequested: true, undrivenSince: ago(100 * time.Millisecond)}, [3]string{"drive", "await 500ms", "await 1s"}},
+		{"asked", loadStatus{requestedHere: true, justRequested: true, undrivenSince: now}, [3]string{"drive", "drive", "drive"}},
+		{"free for long", loadStatus{undrivenSince: ago(time.Minute)}, [3]string{"drive", "drive", "drive"}},
 	} {
 		for i, self := range order {
 			if got := said(decide("w1", self, threeMembers(), tt.s, now))(now); got != tt.want[i] {
@@ -53,10 +53,10 @@ func TestDecide(t *testing.T) {
 }
 
 // said is a decision in words.
-func said(m move, at time.Time) func(now time.Time) string {
+func said(m loadAction, at time.Time) func(now time.Time) string {
 	return func(now time.Time) string {
 		words := [...]string{"await", "drive", "give up"}
-		if m == toWait && !at.IsZero() {
+		if m == actionWait && !at.IsZero() {
 			return fmt.Sprint("await ", at.Sub(now))
 		}
 		return words[m]
@@ -66,14 +66,14 @@ func said(m move, at time.Time) func(now time.Time) string {
 // Who drives, and who gives up, where not everybody can.
 func TestDecide_Members(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	waited := sighting{free: now.Add(-time.Minute), bare: now.Add(-29 * time.Second)}
-	enough := sighting{free: now.Add(-time.Minute), bare: now.Add(-30 * time.Second)}
-	free := sighting{free: now}
+	waited := loadStatus{undrivenSince: now.Add(-time.Minute), unprovidedSince: now.Add(-29 * time.Second)}
+	enough := loadStatus{undrivenSince: now.Add(-time.Minute), unprovidedSince: now.Add(-30 * time.Second)}
+	free := loadStatus{undrivenSince: now}
 	for _, tt := range []struct {
 		name    string
 		members []candidate
 		self    string
-		s       sighting
+		s       loadStatus
 		want    string
 	}{
 		{"one provides", []candidate{mate("a", true, false), mate("b", true, true)}, "b", free, "drive"},
@@ -93,7 +93,7 @@ func TestDecide_Members(t *testing.T) {
 }
 
 // Loads are spread over instances, and each has one order that all agree on.
-func TestPlace_Spread(t *testing.T) {
+func TestRank_SpreadsLoads(t *testing.T) {
 	firsts := make(map[string]int)
 	for i := range 3000 {
 		order := orderOf(fmt.Sprintf("w%024d", i), threeMembers())

@@ -16,71 +16,71 @@ import (
 // for the cluster to take what they propose; Config.MaxLoads bounds the rest.
 const maxDrives = 64
 
-// redriveAfter is how long an instance waits that could not drive a load.
-var redriveAfter = coord.Backoff{Initial: 250 * time.Millisecond, Max: 10 * time.Second}
+// retryBackoff is how long an instance waits that could not drive a load.
+var retryBackoff = coord.Backoff{Initial: 250 * time.Millisecond, Max: 10 * time.Second}
 
-// foreman looks after the workers that are loading, for one Run of a Catalog.
+// loadScheduler looks after the workers that are loading, for one Run of a Catalog.
 // The goroutine of run owns it; the others send it what happened, as a func.
-type foreman struct {
+type loadScheduler struct {
 	*Catalog
-	ctx  context.Context
-	told chan func()
-	done chan struct{}  // closed when nobody listens any more
-	work sync.WaitGroup // drives
+	ctx       context.Context
+	callbacks chan func()
+	done      chan struct{}  // closed when nobody listens any more
+	work      sync.WaitGroup // drives
 
-	since   fsm.EventID      // up to there the events are dealt with
-	inputs  uint64           // of the group, as of members
-	members []candidate      // in the order in which they joined
-	files   map[string]*file // of workers that are loading
-	waiting []string         // workers to drive, once there is room
+	since   fsm.EventID          // up to there the events are dealt with
+	inputs  uint64               // of the group, as of members
+	members []candidate          // in the order in which they joined
+	tasks   map[string]*loadTask // of workers that are loading
+	waiting []string             // workers to drive, once there is room
 	driving int
 }
 
-// file is what the foreman keeps of a worker that is loading.
-type file struct {
-	sighting
+// loadTask is what the foreman keeps of a worker that is loading.
+type loadTask struct {
+	loadStatus
 	worker   *fsm.Worker
-	end      context.CancelFunc // of the drive under way here, nil for none
+	cancel   context.CancelFunc // of the drive under way here, nil for none
 	queued   bool               // in waiting
 	failures int                // of drives, in a row
 	timer    *time.Timer
 }
 
-func newForeman(c *Catalog) *foreman {
-	return &foreman{Catalog: c, told: make(chan func()), done: make(chan struct{}), files: make(map[string]*file)}
+func newLoadScheduler(c *Catalog) *loadScheduler {
+	return &loadScheduler{Catalog: c, callbacks: make(chan func()), done: make(chan struct{}), tasks: make(map[string]*loadTask)}
 }
 
-// tell has f run by the owner.
-func (f *foreman) tell(what func()) {
+// post has f run by the owner.
+func (s *loadScheduler) post(callback func()) {
 	select {
-	case f.told <- what:
-	case <-f.done:
+	case s.callbacks <- callback:
+	case <-s.done:
 	}
 }
 
 // run drives loads until ctx ends or the node closes.
-func (f *foreman) run(ctx context.Context) {
+func (s *loadScheduler) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
-	defer f.work.Wait()
-	defer close(f.done)
+	defer s.work.Wait()
+	defer close(s.done)
 	defer cancel()
-	f.ctx = ctx
-	wake, unwatch := f.c.Watch(fsm.WorkersTopic, fsm.GroupTopic(fsm.WorkersGroup))
+	s.ctx = ctx
+	wake, unwatch := s.c.Watch(fsm.WorkersTopic, fsm.GroupTopic(fsm.WorkersGroup))
 	defer unwatch()
 	defer func() {
-		for id := range f.files {
-			f.drop(id)
+		for id := range s.tasks {
+			s.drop(id)
 		}
 	}()
 	var all <-chan struct{} // woken by leases, too, while anything is loading
 	stopAll := func() {}
 	defer func() { stopAll() }()
-	f.survey()
+	s.scanAll()
 	for {
-		switch busy := len(f.files) > 0; {
+		switch busy := len(s.tasks) > 0; {
 		case busy && all == nil:
-			all, stopAll = f.c.Watch(fsm.AllTopic)
-			f.follow() // what happened before that
+			all, stopAll = s.c.Watch(fsm.AllTopic)
+			s.handleEvents() // what happened before that
 		case !busy && all != nil:
 			stopAll()
 			all, stopAll = nil, func() {}
@@ -88,62 +88,62 @@ func (f *foreman) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-f.c.Closing():
+		case <-s.c.Closing():
 			return
 		case <-wake:
-			f.follow()
+			s.handleEvents()
 		case <-all:
-			f.follow()
-		case id := <-f.asked:
-			f.consider(f.c.View(), id, ofOurs)
-		case what := <-f.told:
-			what()
+			s.handleEvents()
+		case id := <-s.loadRequests:
+			s.update(s.c.View(), id, causeLocalRequest)
+		case callback := <-s.callbacks:
+			callback()
 		}
 	}
 }
 
-// survey looks at everything: at the beginning, and when the events are too far
+// scanAll looks at everything: at the beginning, and when the events are too far
 // behind, or the copy came as a whole.
-func (f *foreman) survey() {
-	v := f.c.View()
-	f.since = fsm.AfterRevision(v.Revision())
-	f.readMembers(v)
-	for id := range f.files {
-		f.consider(v, id, ofChange)
+func (s *loadScheduler) scanAll() {
+	v := s.c.View()
+	s.since = fsm.AfterRevision(v.Revision())
+	s.readMembers(v)
+	for id := range s.tasks {
+		s.update(v, id, causeChange)
 	}
 	for w := range v.LoadingWorkers() {
-		if f.files[w.ID] == nil {
-			f.consider(v, w.ID, ofChange)
+		if s.tasks[w.ID] == nil {
+			s.update(v, w.ID, causeChange)
 		}
 	}
 }
 
-// follow looks at what the events since the last time concern.
-func (f *foreman) follow() {
-	v := f.c.View()
-	events, whole := v.Events(f.since)
-	if !whole {
-		f.survey()
+// handleEvents looks at what the events since the last time concern.
+func (s *loadScheduler) handleEvents() {
+	v := s.c.View()
+	events, complete := v.Events(s.since)
+	if !complete {
+		s.scanAll()
 		return
 	}
-	f.since = fsm.AfterRevision(v.Revision())
+	s.since = fsm.AfterRevision(v.Revision())
 	for e := range events {
 		switch e.Type {
 		case fsm.EventWorkerCreated, fsm.EventWorkerReloading:
-			f.consider(v, idOf(e.Key), ofRequest)
+			s.update(v, idOf(e.Key), causeRequest)
 		case fsm.EventWorkerLoaded, fsm.EventWorkerLoadFailed, fsm.EventWorkerDeleted:
-			f.consider(v, idOf(e.Key), ofChange)
+			s.update(v, idOf(e.Key), causeChange)
 		case fsm.EventLeaseGranted, fsm.EventLeaseEnded:
 			id, ok := loadOf(e.Key)
-			if x := f.files[id]; ok && x != nil && x.end != nil && e.Type == fsm.EventLeaseEnded && e.Who.InstanceID == f.c.InstanceID() {
-				x.end() // it was taken away
+			if task := s.tasks[id]; ok && task != nil && task.cancel != nil && e.Type == fsm.EventLeaseEnded && e.Who.InstanceID == s.c.InstanceID() {
+				task.cancel() // it was taken away
 			}
 			if ok {
-				f.consider(v, id, ofChange)
+				s.update(v, id, causeChange)
 			}
 		}
 	}
-	f.readMembers(v)
+	s.readMembers(v)
 }
 
 func idOf(key string) string { return strings.TrimPrefix(key, fsm.WorkersGroup+"/") }
@@ -159,154 +159,154 @@ func loadOf(key string) (id string, ok bool) {
 
 // readMembers reads who is in the group, and looks again at what nobody drives
 // if that has changed.
-func (f *foreman) readMembers(v *fsm.View) {
+func (s *loadScheduler) readMembers(v *fsm.View) {
 	g, known := v.Group(fsm.WorkersGroup)
-	if !known || g.Inputs == f.inputs {
+	if !known || g.Inputs == s.inputs {
 		return
 	}
-	f.inputs = g.Inputs
+	s.inputs = g.Inputs
 	var members []candidate
-	for m, s := range g.Members() {
-		members = append(members, candidate{member: m, instance: s.InstanceID, takes: !s.Draining() && !s.Cordoned()})
+	for m, session := range g.Members() {
+		members = append(members, candidate{member: m, instance: session.InstanceID, available: !session.Draining() && !session.Cordoned()})
 	}
-	if slices.Equal(members, f.members) {
+	if slices.Equal(members, s.members) {
 		return
 	}
-	f.members = members
-	for id, x := range f.files {
-		if !x.driven && x.end == nil {
-			f.act(id, x)
+	s.members = members
+	for id, task := range s.tasks {
+		if !task.driven && task.cancel == nil {
+			s.schedule(id, task)
 		}
 	}
 }
 
-// news is why a worker that is loading is looked at.
-type news uint8
+// updateCause is why a worker that is loading is looked at.
+type updateCause uint8
 
 const (
-	ofChange  news = iota // something about it has changed
-	ofRequest             // somebody was asked to load it just now
-	ofOurs                // this instance was
+	causeChange       updateCause = iota // something about it has changed
+	causeRequest                         // somebody was asked to load it just now
+	causeLocalRequest                    // this instance was
 )
 
-// consider compares what is kept of a worker with the copy, and does what
+// update compares what is kept of a worker with the copy, and does what
 // follows.
-func (f *foreman) consider(v *fsm.View, id string, why news) {
+func (s *loadScheduler) update(v *fsm.View, id string, cause updateCause) {
 	w, known := v.Worker(id)
 	if !known || w.State != fsm.WorkerLoading {
-		f.drop(id)
+		s.drop(id)
 		return
 	}
-	x := f.files[id]
-	if x == nil {
-		x = &file{sighting: sighting{fresh: why != ofChange, free: time.Now()}}
-		f.files[id] = x
+	task := s.tasks[id]
+	if task == nil {
+		task = &loadTask{loadStatus: loadStatus{justRequested: cause != causeChange, undrivenSince: time.Now()}}
+		s.tasks[id] = task
 	}
-	x.ours = x.ours || why == ofOurs
-	was := x.driven
-	x.worker = w
-	_, x.driven = v.Lease(fsm.LoadKey(id))
-	if was && !x.driven {
-		x.free, x.fresh, x.ours = time.Now(), false, false
+	task.requestedHere = task.requestedHere || cause == causeLocalRequest
+	was := task.driven
+	task.worker = w
+	_, task.driven = v.Lease(fsm.LoadKey(id))
+	if was && !task.driven {
+		task.undrivenSince, task.justRequested, task.requestedHere = time.Now(), false, false
 	}
-	f.act(id, x)
+	s.schedule(id, task)
 }
 
-// act does what is to be done about a worker now, and comes back when there is
+// schedule does what is to be done about a worker now, and comes back when there is
 // something to be done later.
-func (f *foreman) act(id string, x *file) {
-	if x.end != nil || x.queued {
+func (s *loadScheduler) schedule(id string, task *loadTask) {
+	if task.cancel != nil || task.queued {
 		return
 	}
-	if x.timer != nil {
-		x.timer.Stop()
-		x.timer = nil
+	if task.timer != nil {
+		task.timer.Stop()
+		task.timer = nil
 	}
-	members, bare := able(f.members, x.worker.Needs(x.worker.Next))
+	members, unprovided := candidatesFor(s.members, task.worker.Needs(task.worker.Next))
 	switch {
-	case !bare:
-		x.bare = time.Time{}
-	case x.bare.IsZero():
-		x.bare = time.Now()
+	case !unprovided:
+		task.unprovidedSince = time.Time{}
+	case task.unprovidedSince.IsZero():
+		task.unprovidedSince = time.Now()
 	}
-	switch next, at := decide(id, f.c.InstanceID(), members, x.sighting, time.Now()); next {
-	case toDrive:
-		if f.driving == maxDrives {
-			x.queued = true
-			f.waiting = append(f.waiting, id)
+	switch next, at := decide(id, s.c.InstanceID(), members, task.loadStatus, time.Now()); next {
+	case actionDrive:
+		if s.driving == maxDrives {
+			task.queued = true
+			s.waiting = append(s.waiting, id)
 			return
 		}
-		f.begin(id, x, f.drive)
-	case toGiveUp:
-		f.begin(id, x, f.giveUp)
-	case toWait:
+		s.start(id, task, s.drive)
+	case actionGiveUp:
+		s.start(id, task, s.giveUp)
+	case actionWait:
 		if !at.IsZero() {
-			f.later(id, x, time.Until(at))
+			s.scheduleAfter(id, task, time.Until(at))
 		}
 	}
 }
 
-// later acts once more after a while.
-func (f *foreman) later(id string, x *file, after time.Duration) {
-	x.timer = time.AfterFunc(after, func() {
-		f.tell(func() {
-			if f.files[id] == x {
-				f.act(id, x)
+// scheduleAfter acts once more after a while.
+func (s *loadScheduler) scheduleAfter(id string, task *loadTask, after time.Duration) {
+	task.timer = time.AfterFunc(after, func() {
+		s.post(func() {
+			if s.tasks[id] == task {
+				s.schedule(id, task)
 			}
 		})
 	})
 }
 
-// begin has what is done about a worker done in the background.
-func (f *foreman) begin(id string, x *file, do func(context.Context, *fsm.Worker) error) {
-	ctx, cancel := context.WithCancel(f.ctx)
-	x.end = cancel
-	f.driving++
-	w := x.worker
-	f.work.Go(func() {
+// start has what is done about a worker done in the background.
+func (s *loadScheduler) start(id string, task *loadTask, do func(context.Context, *fsm.Worker) error) {
+	ctx, cancel := context.WithCancel(s.ctx)
+	task.cancel = cancel
+	s.driving++
+	w := task.worker
+	s.work.Go(func() {
 		defer cancel()
 		err := do(ctx, w)
-		f.tell(func() { f.ended(id, x, err) })
+		s.post(func() { s.finished(id, task, err) })
 	})
 }
 
-// ended is called when that is over: with an error, when it is to be tried again.
-func (f *foreman) ended(id string, x *file, err error) {
-	f.driving--
-	x.end, x.ours = nil, false
-	if f.files[id] == x {
-		v := f.c.View()
+// finished is called when that is over: with an error, when it is to be tried again.
+func (s *loadScheduler) finished(id string, task *loadTask, err error) {
+	s.driving--
+	task.cancel, task.requestedHere = nil, false
+	if s.tasks[id] == task {
+		v := s.c.View()
 		if err == nil {
-			x.failures = 0
-			f.consider(v, id, ofChange)
+			task.failures = 0
+			s.update(v, id, causeChange)
 		} else {
-			x.failures++
-			x.free = time.Now()
-			f.log.Warn("could not see to the load of a worker; trying again", slog.String("worker_id", id), slog.Any("error", err))
-			f.later(id, x, redriveAfter.Delay(x.failures, 0))
+			task.failures++
+			task.undrivenSince = time.Now()
+			s.log.Warn("could not see to the load of a worker; trying again", slog.String("worker_id", id), slog.Any("error", err))
+			s.scheduleAfter(id, task, retryBackoff.Delay(task.failures, 0))
 		}
 	}
-	for len(f.waiting) > 0 && f.driving < maxDrives {
-		next := f.waiting[0]
-		f.waiting = f.waiting[1:]
-		if x := f.files[next]; x != nil && x.queued {
-			x.queued = false
-			f.act(next, x)
+	for len(s.waiting) > 0 && s.driving < maxDrives {
+		next := s.waiting[0]
+		s.waiting = s.waiting[1:]
+		if task := s.tasks[next]; task != nil && task.queued {
+			task.queued = false
+			s.schedule(next, task)
 		}
 	}
 }
 
 // drop forgets a worker that is not loading any more.
-func (f *foreman) drop(id string) {
-	x := f.files[id]
-	if x == nil {
+func (s *loadScheduler) drop(id string) {
+	task := s.tasks[id]
+	if task == nil {
 		return
 	}
-	delete(f.files, id)
-	if x.timer != nil {
-		x.timer.Stop()
+	delete(s.tasks, id)
+	if task.timer != nil {
+		task.timer.Stop()
 	}
-	if x.end != nil {
-		x.end()
+	if task.cancel != nil {
+		task.cancel()
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// mirrorPause is the least time between two looks of a Mirror at all workers.
-const mirrorPause = time.Second
+// mirrorInterval is the least time between two looks of a Mirror at all workers.
+const mirrorInterval = time.Second
 
 // MirrorNode is what a Mirror needs of a node; *node.Node satisfies it.
 type MirrorNode interface {
@@ -52,7 +52,7 @@ func (m *Mirror) Run(ctx context.Context) {
 			again = time.After(coord.Backoff{}.Delay(failures, rand.Float64()))
 		}
 		select {
-		case <-time.After(mirrorPause):
+		case <-time.After(mirrorInterval):
 		case <-ctx.Done():
 			return
 		}

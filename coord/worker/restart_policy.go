@@ -6,35 +6,35 @@ import (
 	"github.com/miwnode/miwnode/coord"
 )
 
-// restarts decides, for one worker under one grant, what follows a run. It is
+// restartPolicy decides, for one worker under one grant, what follows a run. It is
 // pure but for its count.
-type restarts struct {
-	policy  string // RestartOnFailure, RestartAlways, RestartNever
-	backoff coord.Backoff
-	most    int // restarts in a row
-	row     int // failures in a row
+type restartPolicy struct {
+	policy      string // RestartOnFailure, RestartAlways, RestartNever
+	backoff     coord.Backoff
+	maxRestarts int // restarts in a row
+	failures    int // failures in a row
 }
 
-// verdict is what follows a run: another one after a while, or the end.
-type verdict struct {
+// restartDecision is what follows a run: another one after a while, or the end.
+type restartDecision struct {
 	again bool
 	after time.Duration
 }
 
-// returned is told how a run ended that nobody had asked to; chance lies in
+// afterRun is told how a run ended that nobody had asked to; chance lies in
 // [0, 1). One that lasted for as long as the longest back-off begins a new row
 // of failures.
-func (r *restarts) returned(err error, took time.Duration, chance float64) verdict {
+func (r *restartPolicy) afterRun(err error, took time.Duration, random float64) restartDecision {
 	if err == nil {
-		r.row = 0
-		return verdict{again: r.policy == RestartAlways, after: r.backoff.Delay(1, chance)}
+		r.failures = 0
+		return restartDecision{again: r.policy == RestartAlways, after: r.backoff.Delay(1, random)}
 	}
 	if took >= r.backoff.Max {
-		r.row = 0
+		r.failures = 0
 	}
-	r.row++
-	if r.policy == RestartNever || r.row > r.most {
-		return verdict{}
+	r.failures++
+	if r.policy == RestartNever || r.failures > r.maxRestarts {
+		return restartDecision{}
 	}
-	return verdict{again: true, after: r.backoff.Delay(r.row, chance)}
+	return restartDecision{again: true, after: r.backoff.Delay(r.failures, random)}
 }

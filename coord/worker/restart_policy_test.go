@@ -11,7 +11,7 @@ import (
 
 // What follows runs that end one after the other: s ended well, f failed, F
 // failed after it had lasted for as long as the longest back-off.
-func TestRestarts(t *testing.T) {
+func TestRestartPolicy(t *testing.T) {
 	backoff := coord.Backoff{Initial: 200 * time.Millisecond, Max: time.Second, Jitter: -1}
 	for _, tt := range []struct {
 		policy string
@@ -30,7 +30,7 @@ func TestRestarts(t *testing.T) {
 		{RestartNever, 3, "s", "end"},
 		{RestartNever, 3, "f", "end"},
 	} {
-		r := restarts{policy: tt.policy, backoff: backoff, most: tt.most}
+		r := restartPolicy{policy: tt.policy, backoff: backoff, maxRestarts: tt.most}
 		got := ""
 		for _, c := range tt.runs {
 			var err error
@@ -41,7 +41,7 @@ func TestRestarts(t *testing.T) {
 			case 'F':
 				err, took = errors.New("failed"), time.Second
 			}
-			v := r.returned(err, took, 0.5)
+			v := r.afterRun(err, took, 0.5)
 			if v.again {
 				got += fmt.Sprint(" ", v.after)
 			} else {

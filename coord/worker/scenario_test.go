@@ -13,8 +13,8 @@ import (
 
 // TestScenario holds faults of catalogs that users of such systems have reported.
 func TestScenario(t *testing.T) {
-	for _, r := range []row{
-		{"B-67_what_can't_be_decoded_hinders_nobody", undecodable},
+	for _, r := range []testCase{
+		{"B-67_undecodable_code_does_not_block_other_workers", undecodable},
 	} {
 		t.Run(r.name, func(t *testing.T) { bubble(t, r.test) })
 	}

@@ -72,7 +72,7 @@ func wantLines(t *testing.T, got []string, want ...string) {
 
 // A worker that moves is loaded where it goes while it runs where it is, and
 // finishes there what it has begun.
-func TestTenant_Moves(t *testing.T) {
+func TestSupervisor_LoadsBeforeMove(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		var tr trace
 		a := w.join("a", w.traced(&tr, 3*time.Second)("a"))
@@ -93,7 +93,7 @@ func TestTenant_Moves(t *testing.T) {
 }
 
 // A run that does not finish is cut when the drain timeout has passed.
-func TestTenant_StopIsBounded(t *testing.T) {
+func TestSupervisor_StopIsBounded(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		var tr trace
 		a := w.joinWith("a", func(c *worker.Config) {
@@ -115,7 +115,7 @@ func TestTenant_StopIsBounded(t *testing.T) {
 
 // New code is loaded before the run is asked to finish, and runs under the same
 // grant; a run that does not finish is cut.
-func TestTenant_Reload(t *testing.T) {
+func TestSupervisor_Reload(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		var tr trace
 		a := w.joinWith("a", func(c *worker.Config) {
@@ -149,7 +149,7 @@ func TestTenant_Reload(t *testing.T) {
 }
 
 // Where the owner can't load new code yet, the old goes on.
-func TestTenant_ReloadHindered(t *testing.T) {
+func TestSupervisor_KeepsOldCodeUntilLoaded(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		loads := 0
 		a := w.join("a", w.script(func(s *scripted) {
@@ -177,7 +177,7 @@ func TestTenant_ReloadHindered(t *testing.T) {
 }
 
 // A reload mends what fails, without waiting for its next try.
-func TestTenant_ReloadOfWhatFails(t *testing.T) {
+func TestSupervisor_ReloadSkipsBackoff(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		a := w.joinWith("a", func(c *worker.Config) {
 			c.Runtimes = []worker.Runtime{w.script(func(s *scripted) {
@@ -205,7 +205,7 @@ func TestTenant_ReloadOfWhatFails(t *testing.T) {
 
 // A run that fails in the instant at which a reload has brought other code ends
 // nothing: the worker goes on with that.
-func TestTenant_FailsAsItIsReloaded(t *testing.T) {
+func TestSupervisor_FailureDuringReload(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		a := w.joinWith("a", func(c *worker.Config) {
 			c.Runtimes = []worker.Runtime{w.script(func(s *scripted) {
@@ -243,7 +243,7 @@ func TestTenant_FailsAsItIsReloaded(t *testing.T) {
 }
 
 // A worker goes where the function is that it was reloaded with.
-func TestTenant_ReloadElsewhere(t *testing.T) {
+func TestSupervisor_ReloadMovesWorker(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		a := w.join("a", w.script(func(s *scripted) { s.names = []string{"f"} })("a"))
 		id := a.create(worker.Spec{Source: "f", Start: true}).ID
@@ -290,9 +290,9 @@ func TestCatalog_RunsOnce(t *testing.T) {
 }
 
 // shelves is a store of code in memory.
-type shelves map[string]worker.Code
+type memoryArtifacts map[string]worker.Code
 
-func (s shelves) Fetch(_ context.Context, source, sha256 string) (worker.Code, error) {
+func (s memoryArtifacts) Fetch(_ context.Context, source, sha256 string) (worker.Code, error) {
 	if source == "/opt/large" {
 		return nil, worker.Errorf(worker.TypeTooLarge, "%s is too large", source)
 	}
@@ -316,7 +316,7 @@ func TestCatalog_Code(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		var got []worker.Program
 		a := w.joinWith("a", func(c *worker.Config) {
-			c.Artifacts = shelves{"/opt/mail": text{}}
+			c.Artifacts = memoryArtifacts{"/opt/mail": text{}}
 			c.Runtimes = []worker.Runtime{coded{w.script(func(s *scripted) {
 				s.load = func(_ context.Context, p worker.Program) error {
 					got = append(got, p)

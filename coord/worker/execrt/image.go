@@ -17,28 +17,28 @@ type image struct {
 	path   string
 	users  int // guarded by Runtime.mu
 
-	turn chan struct{} // one slot, held by whoever makes it
+	lock chan struct{} // one slot, held by whoever makes it
 	made bool          // of whoever has the turn
 }
 
-// take has an executable copy of the code made, unless there is one.
-func (r *Runtime) take(ctx context.Context, code worker.Code) (*image, error) {
+// acquireImage has an executable copy of the code made, unless there is one.
+func (r *Runtime) acquireImage(ctx context.Context, code worker.Code) (*image, error) {
 	r.mu.Lock()
 	img := r.images[code.SHA256()]
 	if img == nil {
-		img = &image{digest: code.SHA256(), path: filepath.Join(r.cfg.Dir, code.SHA256()), turn: make(chan struct{}, 1)}
+		img = &image{digest: code.SHA256(), path: filepath.Join(r.cfg.Dir, code.SHA256()), lock: make(chan struct{}, 1)}
 		r.images[img.digest] = img
 	}
 	img.users++
 	r.mu.Unlock()
 	if err := img.make(ctx, code); err != nil {
-		return nil, errors.Join(err, r.drop(img))
+		return nil, errors.Join(err, r.releaseImage(img))
 	}
 	return img, nil
 }
 
-// drop is the end of one use of an image.
-func (r *Runtime) drop(img *image) error {
+// releaseImage is the end of one use of an image.
+func (r *Runtime) releaseImage(img *image) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if img.users--; img.users > 0 {
@@ -53,8 +53,8 @@ func (r *Runtime) drop(img *image) error {
 
 func (img *image) make(ctx context.Context, code worker.Code) error {
 	select {
-	case img.turn <- struct{}{}:
-		defer func() { <-img.turn }()
+	case img.lock <- struct{}{}:
+		defer func() { <-img.lock }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -71,10 +71,10 @@ func (img *image) make(ctx context.Context, code worker.Code) error {
 		return worker.Errorf(worker.TypeLoadFailed, "make an executable copy: %w", err)
 	}
 	defer to.Close()
-	if _, err := io.Copy(to, whileLive{ctx, f}); err != nil {
+	if _, err := io.Copy(to, contextReader{ctx, f}); err != nil {
 		return worker.Errorf(worker.TypeLoadFailed, "make an executable copy: %w", err)
 	}
-	if err := runnable(to); err != nil {
+	if err := checkExecutable(to); err != nil {
 		return err
 	}
 	// Nobody writes to it any more, the worker neither.
@@ -85,13 +85,13 @@ func (img *image) make(ctx context.Context, code worker.Code) error {
 	return nil
 }
 
-// whileLive reads until ctx ends.
-type whileLive struct {
+// contextReader reads until ctx ends.
+type contextReader struct {
 	ctx context.Context
 	r   io.Reader
 }
 
-func (r whileLive) Read(b []byte) (int, error) {
+func (r contextReader) Read(b []byte) (int, error) {
 	if r.ctx.Err() != nil {
 		return 0, context.Cause(r.ctx)
 	}

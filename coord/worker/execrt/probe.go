@@ -21,8 +21,8 @@ var machines = map[string][]elf.Machine{
 	"arm64": {elf.EM_AARCH64, elf.EM_ARM},
 }
 
-// runnable says why this machine can't run a file, as far as can be told without doing it.
-func runnable(f *os.File) error {
+// checkExecutable says why this machine can't run a file, as far as can be told without doing it.
+func checkExecutable(f *os.File) error {
 	head := make([]byte, maxFirstLine)
 	n, err := f.ReadAt(head, 0)
 	if err != nil && err != io.EOF {
@@ -33,17 +33,17 @@ func runnable(f *os.File) error {
 	case n == 0:
 		return worker.Errorf(worker.TypeNotExecutable, "the command is an empty file")
 	case bytes.HasPrefix(head, []byte("#!")):
-		return script(head[2:])
+		return checkScript(head[2:])
 	case bytes.HasPrefix(head, []byte(elf.ELFMAG)):
-		return program(f)
+		return checkELF(f)
 	case bytes.HasPrefix(head, []byte("\x00asm")):
 		return worker.Errorf(worker.TypeNotExecutable, "the command is a WebAssembly module; its runtime is wasm")
 	}
 	return worker.Errorf(worker.TypeNotExecutable, "the command is neither a program of this system (ELF) nor a script; a script begins with #! and the path of its interpreter")
 }
 
-// script looks for the interpreter; line is what follows the #!.
-func script(line []byte) error {
+// checkScript looks for the interpreter; line is what follows the #!.
+func checkScript(line []byte) error {
 	line, _, _ = bytes.Cut(line, []byte("\n"))
 	name, _, _ := strings.Cut(strings.TrimLeft(string(line), " \t"), " ")
 	name, _, _ = strings.Cut(name, "\t")
@@ -53,11 +53,11 @@ func script(line []byte) error {
 	case name == "":
 		return worker.Errorf(worker.TypeNotExecutable, "the script names no interpreter after #!")
 	}
-	return needs("interpreter", name)
+	return checkInterpreter("interpreter", name)
 }
 
-// program looks whether an ELF file is one for this machine.
-func program(f *os.File) error {
+// checkELF looks whether an ELF file is one for this machine.
+func checkELF(f *os.File) error {
 	e, err := elf.NewFile(f)
 	if err != nil {
 		return worker.Errorf(worker.TypeNotExecutable, "the program is damaged or cut short: %w", err)
@@ -76,13 +76,13 @@ func program(f *os.File) error {
 		if _, err := p.ReadAt(name, 0); err != nil {
 			return worker.Errorf(worker.TypeNotExecutable, "the program is damaged or cut short: %w", err)
 		}
-		return needs("loader", strings.TrimRight(string(name), "\x00"))
+		return checkInterpreter("loader", strings.TrimRight(string(name), "\x00"))
 	}
 	return nil
 }
 
-// needs looks for a file that the kernel will need.
-func needs(what, path string) error {
+// checkInterpreter looks for a file that the kernel will need.
+func checkInterpreter(what, path string) error {
 	st, err := os.Stat(path)
 	if err != nil {
 		return worker.Errorf(worker.TypeNotExecutable, "the command's %s %q is not on this node: %w", what, path, err)

@@ -109,13 +109,13 @@ func (r *Runtime) Check(worker.Spec) error { return nil }
 
 // Load implements worker.Runtime.
 func (r *Runtime) Load(ctx context.Context, p worker.Program) (worker.Unit, error) {
-	img, err := r.take(ctx, p.Code)
+	img, err := r.acquireImage(ctx, p.Code)
 	if err != nil {
 		return nil, err
 	}
 	dir, err := os.MkdirTemp(r.cfg.Dir, "work-*")
 	if err != nil {
-		return nil, errors.Join(worker.Errorf(worker.TypeLoadFailed, "make the worker's folder: %w", err), r.drop(img))
+		return nil, errors.Join(worker.Errorf(worker.TypeLoadFailed, "make the worker's folder: %w", err), r.releaseImage(img))
 	}
 	return &unit{runtime: r, image: img, dir: dir}, nil
 }

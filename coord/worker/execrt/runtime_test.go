@@ -107,7 +107,7 @@ func otherMachine(t *testing.T) worker.Program {
 }
 
 // bench runs one worker.
-type bench struct {
+type fixture struct {
 	t      *testing.T
 	log    *runtimetest.Log
 	unit   worker.Unit
@@ -117,9 +117,9 @@ type bench struct {
 	done   chan error
 }
 
-func start(t *testing.T, r *execrt.Runtime, does string) *bench {
+func start(t *testing.T, r *execrt.Runtime, does string) *fixture {
 	t.Helper()
-	b := &bench{t: t, log: runtimetest.NewLog(t), args: []string{does}, drain: make(chan struct{}), done: make(chan error, 1)}
+	b := &fixture{t: t, log: runtimetest.NewLog(t), args: []string{does}, drain: make(chan struct{}), done: make(chan error, 1)}
 	p := behave(t, does)
 	p.WorkerID, p.Name, p.Log = "w1", "it", b.log.Logger("it")
 	unit, err := r.Load(t.Context(), p)
@@ -136,7 +136,7 @@ func start(t *testing.T, r *execrt.Runtime, does string) *bench {
 	return b
 }
 
-func (b *bench) run() {
+func (b *fixture) run() {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	b.cancel = cancel
 	go func() {
@@ -146,7 +146,7 @@ func (b *bench) run() {
 	}()
 }
 
-func (b *bench) ended() error {
+func (b *fixture) ended() error {
 	b.t.Helper()
 	defer b.cancel(nil)
 	select {
@@ -170,8 +170,8 @@ func gone(t *testing.T, pid string) {
 	}
 }
 
-// TestRun_Family: when Run has returned all that a worker has started is gone, whether it was stopped or its lease lost.
-func TestRun_Family(t *testing.T) {
+// TestRun_KillsDescendants: when Run has returned all that a worker has started is gone, whether it was stopped or its lease lost.
+func TestRun_KillsDescendants(t *testing.T) {
 	for name, cause := range map[string]error{"stopped": coord.ErrDrained, "lost": coord.ErrLost} {
 		t.Run(name, func(t *testing.T) {
 			dir := ""
@@ -195,8 +195,8 @@ func TestRun_Family(t *testing.T) {
 	}
 }
 
-// TestRun_Orphan: a worker that is done takes along what it has left behind.
-func TestRun_Orphan(t *testing.T) {
+// TestRun_KillsOrphans: a worker that is done takes along what it has left behind.
+func TestRun_KillsOrphans(t *testing.T) {
 	b := start(t, newRuntime(t), "orphan")
 	if err := b.ended(); err != nil {
 		t.Error(err)
@@ -210,8 +210,8 @@ func TestRun_Orphan(t *testing.T) {
 	t.Errorf("it has written %q", b.log.Lines("it"))
 }
 
-// TestRun_Place: a worker has a folder of its own, which stays from run to run, and an environment without the node's secrets.
-func TestRun_Place(t *testing.T) {
+// TestRun_DirectoryAndEnvironment: a worker has a folder of its own, which stays from run to run, and an environment without the node's secrets.
+func TestRun_DirectoryAndEnvironment(t *testing.T) {
 	t.Setenv("MIW_TEST_SECRET", "hidden")
 	dir := ""
 	b := start(t, newRuntime(t, func(c *execrt.Config) { dir = c.Dir }), "here")
@@ -237,8 +237,8 @@ func TestRun_Signal(t *testing.T) {
 	}
 }
 
-// TestRun_Code: the exit code is in the error, and stderr has a stream of its own.
-func TestRun_Code(t *testing.T) {
+// TestRun_ExitCode: the exit code is in the error, and stderr has a stream of its own.
+func TestRun_ExitCode(t *testing.T) {
 	b := start(t, newRuntime(t), "fail")
 	if err := b.ended(); err == nil || err.Error() != "the command exited with code 3" {
 		t.Errorf("error %v", err)
@@ -248,8 +248,8 @@ func TestRun_Code(t *testing.T) {
 	}
 }
 
-// TestRun_NotFed: where no lease allows a command to run none does.
-func TestRun_NotFed(t *testing.T) {
+// TestRun_RefusedWithoutLease: where no lease allows a command to run none does.
+func TestRun_RefusedWithoutLease(t *testing.T) {
 	g, err := guard.Start(guard.Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -281,8 +281,8 @@ func TestRun_Deadline(t *testing.T) {
 	}
 }
 
-// TestRun_Vanished: a command that is not there any more, or whose interpreter went after it was loaded, fails the run with its type.
-func TestRun_Vanished(t *testing.T) {
+// TestRun_MissingExecutable: a command that is not there any more, or whose interpreter went after it was loaded, fails the run with its type.
+func TestRun_MissingExecutable(t *testing.T) {
 	interpreter := filepath.Join(t.TempDir(), "sh")
 	sh, err := os.ReadFile("/bin/sh")
 	if err != nil {
@@ -372,8 +372,8 @@ type nobody struct{}
 
 func (nobody) Spawn(context.Context, guard.Spec) (*guard.Process, error) { return nil, guard.ErrClosed }
 
-// TestRun_Busy: a program that seems to be written to is tried again.
-func TestRun_Busy(t *testing.T) {
+// TestRun_RetriesTextFileBusy: a program that seems to be written to is tried again.
+func TestRun_RetriesTextFileBusy(t *testing.T) {
 	g, err := shared()
 	if err != nil {
 		t.Fatal(err)

@@ -21,8 +21,8 @@ const (
 	busyTries = 10
 	busyPause = 20 * time.Millisecond
 
-	// lastWords is how long output is waited for that somebody holds who is not of the run, when all of the run is gone.
-	lastWords = time.Second
+	// outputGrace is how long output is waited for that somebody holds who is not of the run, when all of the run is gone.
+	outputGrace = time.Second
 )
 
 // unit is a worker loaded on this machine.
@@ -36,7 +36,7 @@ var _ worker.Unit = (*unit)(nil)
 
 // Unload implements worker.Unit.
 func (u *unit) Unload() error {
-	return errors.Join(os.RemoveAll(u.dir), u.runtime.drop(u.image))
+	return errors.Join(os.RemoveAll(u.dir), u.runtime.releaseImage(u.image))
 }
 
 // Run implements worker.Unit.
@@ -56,8 +56,8 @@ func (u *unit) Run(ctx context.Context, run worker.Run) error {
 		Argv: append([]string{u.image.path}, run.Args...), Env: u.runtime.env(run), Dir: u.dir,
 		Stdout: stdout.w, Stderr: stderr.w, Key: run.Key, Token: run.Token,
 	})
-	stdout.handedOver()
-	stderr.handedOver()
+	stdout.closeWriter()
+	stderr.closeWriter()
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return context.Cause(ctx)
@@ -67,7 +67,7 @@ func (u *unit) Run(ctx context.Context, run worker.Run) error {
 		return worker.Errorf(worker.TypeRunFailed, "start the command: %w", err)
 	}
 	run.Log.Info("command started", "pid", p.PID(), "token", run.Token)
-	u.runtime.attend(ctx, run, p)
+	u.runtime.forwardStop(ctx, run, p)
 	status, err := p.Wait(context.WithoutCancel(ctx))
 	if err != nil {
 		return worker.Errorf(worker.TypeRunFailed, "wait for the command: %w", err)
@@ -105,8 +105,8 @@ func (u *unit) spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) 
 	}
 }
 
-// attend hands on to the command what the run is told, and returns when it has ended.
-func (r *Runtime) attend(ctx context.Context, run worker.Run, p *guard.Process) {
+// forwardStop hands on to the command what the run is told, and returns when it has ended.
+func (r *Runtime) forwardStop(ctx context.Context, run worker.Run, p *guard.Process) {
 	draining := run.Draining()
 	for {
 		select {
@@ -146,13 +146,13 @@ func newPipe(to io.WriteCloser) (*pipe, error) {
 	return p, nil
 }
 
-// handedOver closes our copy of the end that the command has.
-func (p *pipe) handedOver() { _ = p.w.Close() }
+// closeWriter closes our copy of the end that the command has.
+func (p *pipe) closeWriter() { _ = p.w.Close() }
 
 // finish waits for the last of what was written.
 func (p *pipe) finish() {
-	p.handedOver()
-	_ = p.r.SetReadDeadline(time.Now().Add(lastWords))
+	p.closeWriter()
+	_ = p.r.SetReadDeadline(time.Now().Add(outputGrace))
 	p.read.Wait()
 	_ = p.r.Close()
 }

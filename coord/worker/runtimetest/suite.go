@@ -16,7 +16,7 @@ import (
 func Run(t *testing.T, k Kit) {
 	for _, c := range []struct {
 		name string
-		test func(*bench)
+		test func(*fixture)
 	}{
 		{"Names", names},
 		{"Output", output},
@@ -33,30 +33,30 @@ func Run(t *testing.T, k Kit) {
 		{"LoadAgain", loadAgain},
 		{"LoadCancelled", loadCancelled},
 	} {
-		t.Run(c.name, func(t *testing.T) { c.test(&bench{t, k, k.Runtime(t), NewLog(t)}) })
+		t.Run(c.name, func(t *testing.T) { c.test(&fixture{t, k, k.Runtime(t), NewLog(t)}) })
 	}
 	for name, refused := range k.Refused {
-		t.Run("Refused/"+name, func(t *testing.T) { refuse(&bench{t, k, k.Runtime(t), NewLog(t)}, refused) })
+		t.Run("Refused/"+name, func(t *testing.T) { refuse(&fixture{t, k, k.Runtime(t), NewLog(t)}, refused) })
 	}
 }
 
-// bench is one test.
-type bench struct {
+// fixture is one test.
+type fixture struct {
 	*testing.T
 	Kit
 	runtime worker.Runtime
 	log     *Log
 }
 
-// job is a worker that was loaded.
-type job struct {
-	b    *bench
+// loadedWorker is a worker that was loaded.
+type loadedWorker struct {
+	b    *fixture
 	name string
 	p    worker.Program
 	unit worker.Unit
 }
 
-func (b *bench) program(name string, does Behaviour) worker.Program {
+func (b *fixture) program(name string, does Behaviour) worker.Program {
 	b.Helper()
 	p := b.Program(b.T, does)
 	p.WorkerID, p.Name, p.Log = "w-"+name, name, b.log.Logger(name)
@@ -68,9 +68,9 @@ func (b *bench) program(name string, does Behaviour) worker.Program {
 	return p
 }
 
-func (b *bench) load(name string, does Behaviour) *job {
+func (b *fixture) load(name string, does Behaviour) *loadedWorker {
 	b.Helper()
-	j := &job{b: b, name: name, p: b.program(name, does)}
+	j := &loadedWorker{b: b, name: name, p: b.program(name, does)}
 	spec := worker.Spec{Name: j.name, Runtime: b.runtime.Name(), Source: j.p.Source, Args: j.p.Args, Env: j.p.Env, Config: j.p.Config}
 	if err := b.runtime.Check(spec); err != nil {
 		b.Fatalf("Check: %v", err)
@@ -85,7 +85,7 @@ func (b *bench) load(name string, does Behaviour) *job {
 }
 
 // unload frees the worker, once.
-func (j *job) unload() {
+func (j *loadedWorker) unload() {
 	if j.unit == nil {
 		return
 	}
@@ -95,24 +95,24 @@ func (j *job) unload() {
 	j.unit = nil
 }
 
-// running is a run under way.
-type running struct {
-	*job
+// activeRun is a run under way.
+type activeRun struct {
+	*loadedWorker
 	drain  chan struct{}
 	cancel context.CancelCauseFunc
 	done   chan error
 }
 
-var errEnough = errors.New("enough")
+var errStop = errors.New("enough")
 
 // start begins a run.
-func (j *job) start() *running {
-	r := &running{job: j, drain: make(chan struct{}), done: make(chan error, 1)}
+func (j *loadedWorker) start() *activeRun {
+	r := &activeRun{loadedWorker: j, drain: make(chan struct{}), done: make(chan error, 1)}
 	r.run(context.Background())
 	return r
 }
 
-func (r *running) run(ctx context.Context) {
+func (r *activeRun) run(ctx context.Context) {
 	ctx, r.cancel = context.WithCancelCause(ctx)
 	go func() {
 		r.done <- r.unit.Run(ctx, worker.Run{
@@ -122,8 +122,8 @@ func (r *running) run(ctx context.Context) {
 	}()
 }
 
-// ended waits for the end of a run.
-func (r *running) ended() error {
+// wait waits for the end of a run.
+func (r *activeRun) wait() error {
 	r.b.Helper()
 	defer r.cancel(nil)
 	select {
@@ -135,8 +135,8 @@ func (r *running) ended() error {
 	}
 }
 
-// goesOn fails the test if the run has ended.
-func (r *running) goesOn() {
+// requireRunning fails the test if the run has ended.
+func (r *activeRun) requireRunning() {
 	r.b.Helper()
 	select {
 	case err := <-r.done:
@@ -146,7 +146,7 @@ func (r *running) goesOn() {
 }
 
 // wrote fails the test unless the log has just these lines of the worker, in that order, beside what the runtime says.
-func (b *bench) wrote(name string, want ...string) {
+func (b *fixture) wrote(name string, want ...string) {
 	b.Helper()
 	got := b.log.Lines(name)
 	var found []string
@@ -160,7 +160,7 @@ func (b *bench) wrote(name string, want ...string) {
 	}
 }
 
-func names(b *bench) {
+func names(b *fixture) {
 	name := b.runtime.Name()
 	if name == "" {
 		b.Error("the runtime has no name")
@@ -180,82 +180,82 @@ func names(b *bench) {
 }
 
 // output: all that a worker writes is in the log when its run has returned.
-func output(b *bench) {
-	if err := b.load("talker", Print).start().ended(); err != nil {
+func output(b *fixture) {
+	if err := b.load("talker", Print).start().wait(); err != nil {
 		b.Error(err)
 	}
 	b.wrote("talker", "hello", "bye")
 }
 
 // given: a worker gets what its record has, and what its lease is.
-func given(b *bench) {
-	if err := b.load("teller", Tell).start().ended(); err != nil {
+func given(b *fixture) {
+	if err := b.load("teller", Tell).start().wait(); err != nil {
 		b.Error(err)
 	}
 	b.wrote("teller", "arg one", "arg two words", "arg ", "greeting good day = to you", `config {"a":[1,"two"]}`, "key workers/w-teller", "token 4711")
 }
 
 // failure: an error says what kind it is.
-func failure(b *bench) {
-	err := b.load("loser", Fail).start().ended()
+func failure(b *fixture) {
+	err := b.load("loser", Fail).start().wait()
 	if !errors.Is(err, &worker.Error{Type: b.FailType}) {
 		b.Errorf("error %v, want one of type %s", err, b.FailType)
 	}
 	b.wrote("loser", "failing")
 }
 
-func finish(b *bench) {
+func finish(b *fixture) {
 	r := b.load("finisher", Finish).start()
 	b.log.Await("finisher", "ready")
-	r.goesOn()
+	r.requireRunning()
 	close(r.drain)
-	if err := r.ended(); err != nil {
+	if err := r.wait(); err != nil {
 		b.Error(err)
 	}
 	b.wrote("finisher", "ready", "finishing")
 }
 
 // finishAtOnce: a run that begins when it is to finish already does no harm.
-func finishAtOnce(b *bench) {
+func finishAtOnce(b *fixture) {
 	j := b.load("finisher", Finish)
-	r := &running{job: j, drain: make(chan struct{}), done: make(chan error, 1)}
+	r := &activeRun{loadedWorker: j, drain: make(chan struct{}), done: make(chan error, 1)}
 	close(r.drain)
 	r.run(context.Background())
-	_ = r.ended() // it may not even have begun
+	_ = r.wait() // it may not even have begun
 }
 
 // cancel: the end of the context ends the run, whatever the worker does.
-func cancel(b *bench) {
+func cancel(b *fixture) {
 	r := b.load("stayer", Stay).start()
 	b.log.Await("stayer", "ready")
-	r.goesOn()
-	r.cancel(errEnough)
-	_ = r.ended()
+	r.requireRunning()
+	r.cancel(errStop)
+	_ = r.wait()
 }
 
-func cancelAfterDrain(b *bench) {
+func cancelAfterDrain(b *fixture) {
 	r := b.load("stayer", Stay).start()
 	b.log.Await("stayer", "ready")
 	close(r.drain)
-	r.goesOn()
-	r.cancel(errEnough)
-	_ = r.ended()
+	r.requireRunning()
+	r.cancel(errStop)
+	_ = r.wait()
 }
 
-func cancelBefore(b *bench) {
+func cancelBefore(b *fixture) {
 	j := b.load("stayer", Stay)
-	r := &running{job: j, drain: make(chan struct{}), done: make(chan error, 1)}
+	r := &activeRun{loadedWorker: j, drain: make(chan struct{}), done: make(chan error, 1)}
 	ctx, end := context.WithCancelCause(context.Background())
-	end(errEnough)
+	end(errStop)
 	r.run(ctx)
-	_ = r.ended()
+	_ = r.wait()
 }
 
 // again: one unit runs as often as it is asked to, each time from its beginning.
-func again(b *bench) {
+func again(b *fixture) {
 	j := b.load("talker", Print)
 	for range 3 {
-		if err := j.start().ended(); err != nil {
+		if err := j.start().wait(); err != nil {
 			b.Error(err)
 		}
 	}
@@ -263,10 +263,10 @@ func again(b *bench) {
 }
 
 // afterFailure: a run that failed, or was ended, does the next no harm.
-func afterFailure(b *bench) {
+func afterFailure(b *fixture) {
 	j := b.load("loser", Fail)
 	for range 2 {
-		if err := j.start().ended(); !errors.Is(err, &worker.Error{Type: b.FailType}) {
+		if err := j.start().wait(); !errors.Is(err, &worker.Error{Type: b.FailType}) {
 			b.Errorf("error %v, want one of type %s", err, b.FailType)
 		}
 	}
@@ -274,35 +274,35 @@ func afterFailure(b *bench) {
 	for range 2 {
 		r := stay.start()
 		b.log.Await("stayer", "ready")
-		r.cancel(errEnough)
-		_ = r.ended()
+		r.cancel(errStop)
+		_ = r.wait()
 	}
 }
 
 // sideBySide: workers of one code know nothing of each other.
-func sideBySide(b *bench) {
+func sideBySide(b *fixture) {
 	one, other := b.load("one", Finish), b.load("other", Finish)
 	r, s := one.start(), other.start()
 	b.log.Await("one", "ready")
 	b.log.Await("other", "ready")
-	r.cancel(errEnough)
-	_ = r.ended()
+	r.cancel(errStop)
+	_ = r.wait()
 	one.unload()
-	s.goesOn()
+	s.requireRunning()
 	close(s.drain)
-	if err := s.ended(); err != nil {
+	if err := s.wait(); err != nil {
 		b.Error(err)
 	}
 	b.wrote("other", "ready", "finishing")
 }
 
 // loadAgain: what was unloaded can be loaded anew, and while it is loaded once more.
-func loadAgain(b *bench) {
+func loadAgain(b *fixture) {
 	for range 2 {
 		first := b.load("talker", Print)
 		second := b.load("talker", Print)
 		first.unload()
-		if err := second.start().ended(); err != nil {
+		if err := second.start().wait(); err != nil {
 			b.Error(err)
 		}
 		second.unload()
@@ -311,9 +311,9 @@ func loadAgain(b *bench) {
 }
 
 // loadCancelled: a load whose time is over returns, with or without a unit.
-func loadCancelled(b *bench) {
+func loadCancelled(b *fixture) {
 	ctx, end := context.WithCancelCause(b.Context())
-	end(errEnough)
+	end(errStop)
 	done := make(chan error, 1)
 	go func() {
 		unit, err := b.runtime.Load(ctx, b.program("talker", Print))
@@ -331,7 +331,7 @@ func loadCancelled(b *bench) {
 	}
 }
 
-func refuse(b *bench, refused Refusal) {
+func refuse(b *fixture, refused Refusal) {
 	p := refused.Program(b.T)
 	p.WorkerID, p.Name, p.Log = "w-bad", "bad", b.log.Logger("bad")
 	for range 2 {
@@ -345,7 +345,7 @@ func refuse(b *bench, refused Refusal) {
 		}
 	}
 	// A fault of one is none of the others'.
-	if err := b.load("talker", Print).start().ended(); err != nil {
+	if err := b.load("talker", Print).start().wait(); err != nil {
 		b.Error(err)
 	}
 }

@@ -84,8 +84,8 @@ func (r randomSource) Read(b []byte) (int, error) {
 // runKey is the key of a run's stop in the context of its functions.
 type runKey struct{}
 
-// stop is how a run is told to end.
-type stop struct {
+// stopSignal is how a run is told to end.
+type stopSignal struct {
 	drain <-chan struct{}
 	ended <-chan struct{} // of the run's context
 }
@@ -95,8 +95,8 @@ func draining(ctx context.Context) uint32 { return wait(ctx, 0) }
 
 // wait is miwnode.wait.
 func wait(ctx context.Context, ms int32) uint32 {
-	s, _ := ctx.Value(runKey{}).(stop)
-	if s.told() {
+	s, _ := ctx.Value(runKey{}).(stopSignal)
+	if s.requested() {
 		return 1
 	}
 	if ms != 0 && s.await(time.Duration(ms)*time.Millisecond) {
@@ -105,8 +105,8 @@ func wait(ctx context.Context, ms int32) uint32 {
 	return 0
 }
 
-// told tells whether the run should finish.
-func (s stop) told() bool {
+// requested tells whether the run should finish.
+func (s stopSignal) requested() bool {
 	select {
 	case <-s.drain:
 		return true
@@ -118,7 +118,7 @@ func (s stop) told() bool {
 }
 
 // await waits until the run should finish, at most that long; a negative time is for ever. It tells whether the run should.
-func (s stop) await(d time.Duration) bool {
+func (s stopSignal) await(d time.Duration) bool {
 	var over <-chan time.Time
 	if d >= 0 {
 		timer := time.NewTimer(d)
@@ -136,10 +136,10 @@ func (s stop) await(d time.Duration) bool {
 }
 
 // sleep is what WASI's clocks wait with: only the end of the run cuts it short.
-func (s stop) sleep(ns int64) { (stop{ended: s.ended}).await(time.Duration(max(ns, 0))) }
+func (s stopSignal) sleep(ns int64) { (stopSignal{ended: s.ended}).await(time.Duration(max(ns, 0))) }
 
 // stdin is an input that ends when the run should finish, and has nothing in it until then.
-type stdin struct{ stop }
+type stdin struct{ stopSignal }
 
 var (
 	_ io.Reader    = stdin{}
@@ -157,5 +157,5 @@ func (s stdin) Poll(flag sys.Pflag, timeoutMillis int32) (bool, sys.Errno) {
 	if flag != sys.POLLIN {
 		return false, sys.ENOTSUP
 	}
-	return s.told() || timeoutMillis != 0 && s.await(time.Duration(timeoutMillis)*time.Millisecond), 0
+	return s.requested() || timeoutMillis != 0 && s.await(time.Duration(timeoutMillis)*time.Millisecond), 0
 }

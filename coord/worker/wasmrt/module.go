@@ -44,16 +44,16 @@ type module struct {
 	size   int64
 	users  int // guarded by Runtime.mu
 
-	turn     chan struct{}         // one slot, held by whoever compiles it
+	lock     chan struct{}         // one slot, held by whoever compiles it
 	compiled wazero.CompiledModule // of whoever has the turn; nil until it is compiled
 }
 
-// take has the code compiled, unless it is.
-func (r *Runtime) take(ctx context.Context, code worker.Code) (*module, error) {
+// acquireModule has the code compiled, unless it is.
+func (r *Runtime) acquireModule(ctx context.Context, code worker.Code) (*module, error) {
 	r.mu.Lock()
 	m := r.modules[code.SHA256()]
 	if m == nil {
-		m = &module{digest: code.SHA256(), size: code.Size(), turn: make(chan struct{}, 1)}
+		m = &module{digest: code.SHA256(), size: code.Size(), lock: make(chan struct{}, 1)}
 		r.modules[m.digest] = m
 	}
 	if m.users++; m.users == 1 {
@@ -61,13 +61,13 @@ func (r *Runtime) take(ctx context.Context, code worker.Code) (*module, error) {
 	}
 	r.mu.Unlock()
 	if err := r.compile(ctx, m, code); err != nil {
-		return nil, errors.Join(err, r.drop(m))
+		return nil, errors.Join(err, r.releaseModule(m))
 	}
 	return m, nil
 }
 
-// drop is the end of one use of a module.
-func (r *Runtime) drop(m *module) error {
+// releaseModule is the end of one use of a module.
+func (r *Runtime) releaseModule(m *module) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if m.users--; m.users > 0 {
@@ -97,10 +97,10 @@ func (r *Runtime) evict() (err error) {
 }
 
 func (r *Runtime) compile(ctx context.Context, m *module, code worker.Code) error {
-	for _, turn := range []chan struct{}{m.turn, r.turns} {
+	for _, sem := range []chan struct{}{m.lock, r.compileSlots} {
 		select {
-		case turn <- struct{}{}:
-			defer func() { <-turn }()
+		case sem <- struct{}{}:
+			defer func() { <-sem }()
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -119,18 +119,18 @@ func (r *Runtime) compile(ctx context.Context, m *module, code worker.Code) erro
 	if err = errors.Join(err, f.Close()); err != nil {
 		return worker.Errorf(worker.TypeLoadFailed, "read the module: %w", err)
 	}
-	if err := beginning(b); err != nil {
+	if err := checkHeader(b); err != nil {
 		return err
 	}
-	has, err := shapeOf(b)
-	most := uint64(r.cfg.MemoryLimit) / entrySize
+	info, err := shapeOf(b)
+	maxEntries := uint64(r.cfg.MemoryLimit) / entrySize
 	switch {
 	case err != nil:
 		return worker.Errorf(worker.TypeInvalidModule, "the module is faulty: %w", err)
-	case has.entries() > most:
-		return worker.Errorf(worker.TypeMemoryLimit, "the module begins with tables of %d KiB, at most %d are allowed", has.entries()*entrySize>>10, r.cfg.MemoryLimit>>10)
+	case info.entries() > maxEntries:
+		return worker.Errorf(worker.TypeMemoryLimit, "the module begins with tables of %d KiB, at most %d are allowed", info.entries()*entrySize>>10, r.cfg.MemoryLimit>>10)
 	}
-	if b, err = has.rewrite(b, r.cfg); err != nil {
+	if b, err = info.rewrite(b, r.cfg); err != nil {
 		return err
 	}
 	compiled, err := r.engine.CompileModule(experimental.WithCompilationWorkers(ctx, compilers), b)
@@ -143,15 +143,15 @@ func (r *Runtime) compile(ctx context.Context, m *module, code worker.Code) erro
 	case err != nil:
 		return worker.Errorf(worker.TypeInvalidModule, "the module is faulty: %s", firstLine(err))
 	}
-	if err := r.fits(compiled); err != nil {
+	if err := r.checkModule(compiled); err != nil {
 		return errors.Join(err, compiled.Close(ctx))
 	}
 	m.compiled = compiled
 	return nil
 }
 
-// beginning says what code is that is no module.
-func beginning(b []byte) error {
+// checkHeader says what code is that is no module.
+func checkHeader(b []byte) error {
 	switch head := string(b[:min(len(b), len(core))]); {
 	case head == core:
 		return nil
@@ -167,8 +167,8 @@ func beginning(b []byte) error {
 	return worker.Errorf(worker.TypeInvalidModule, "the code is no WebAssembly module")
 }
 
-// fits looks whether a module can be run here.
-func (r *Runtime) fits(m wazero.CompiledModule) error {
+// checkModule looks whether a module can be run here.
+func (r *Runtime) checkModule(m wazero.CompiledModule) error {
 	start := m.ExportedFunctions()[startName]
 	memory := m.ExportedMemories()[memoryName]
 	switch {
@@ -185,25 +185,25 @@ func (r *Runtime) fits(m wazero.CompiledModule) error {
 	}
 	for _, f := range m.ImportedFunctions() {
 		from, name, _ := f.Import()
-		if err := r.imported(from, name, f); err != nil {
+		if err := r.checkImport(from, name, f); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// imported looks whether what a module imports is there.
-func (r *Runtime) imported(from, name string, f api.FunctionDefinition) error {
-	var there api.FunctionDefinition
+// checkImport looks whether what a module imports is there.
+func (r *Runtime) checkImport(from, name string, f api.FunctionDefinition) error {
+	var provided api.FunctionDefinition
 	if host := r.engine.Module(from); host != nil {
-		there = host.ExportedFunctionDefinitions()[name]
+		provided = host.ExportedFunctionDefinitions()[name]
 	}
-	if there == nil {
+	if provided == nil {
 		return worker.Errorf(worker.TypeInvalidModule, "the module imports %s.%s, which there is not; it may import what WASI preview 1 has (%s), and %s.%s and %s.%s",
 			from, name, wasi_snapshot_preview1.ModuleName, hostName, drainingName, hostName, waitName)
 	}
-	if !slices.Equal(f.ParamTypes(), there.ParamTypes()) || !slices.Equal(f.ResultTypes(), there.ResultTypes()) {
-		return worker.Errorf(worker.TypeInvalidModule, "the module imports %s.%s as %s, and it is %s", from, name, signature(f), signature(there))
+	if !slices.Equal(f.ParamTypes(), provided.ParamTypes()) || !slices.Equal(f.ResultTypes(), provided.ResultTypes()) {
+		return worker.Errorf(worker.TypeInvalidModule, "the module imports %s.%s as %s, and it is %s", from, name, signature(f), signature(provided))
 	}
 	return nil
 }

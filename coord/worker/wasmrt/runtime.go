@@ -36,9 +36,9 @@ type Config struct {
 
 // Runtime is the runtime "wasm". Close frees it.
 type Runtime struct {
-	cfg    Config
-	engine wazero.Runtime
-	turns  chan struct{} // a slot per compilation
+	cfg          Config
+	engine       wazero.Runtime
+	compileSlots chan struct{} // a slot per compilation
 
 	mu      sync.Mutex
 	modules map[string]*module // guarded by mu: by digest
@@ -64,7 +64,7 @@ func New(cfg Config) (*Runtime, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("runtime wasm: %w", err), engine.Close(ctx))
 	}
-	return &Runtime{cfg: cfg, engine: engine, turns: make(chan struct{}, compilations), modules: map[string]*module{}}, nil
+	return &Runtime{cfg: cfg, engine: engine, compileSlots: make(chan struct{}, compilations), modules: map[string]*module{}}, nil
 }
 
 // Close frees the runtime. Nothing of it may run any more.
@@ -81,7 +81,7 @@ func (r *Runtime) Check(worker.Spec) error { return nil }
 
 // Load implements worker.Runtime.
 func (r *Runtime) Load(ctx context.Context, p worker.Program) (worker.Unit, error) {
-	m, err := r.take(ctx, p.Code)
+	m, err := r.acquireModule(ctx, p.Code)
 	if err != nil {
 		return nil, err
 	}

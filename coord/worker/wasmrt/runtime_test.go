@@ -113,7 +113,7 @@ func TestRuntime(t *testing.T) {
 }
 
 // bench runs one worker.
-type bench struct {
+type fixture struct {
 	t      *testing.T
 	log    *runtimetest.Log
 	drain  chan struct{}
@@ -121,9 +121,9 @@ type bench struct {
 	done   chan error
 }
 
-func start(t *testing.T, r *wasmrt.Runtime, p worker.Program) *bench {
+func start(t *testing.T, r *wasmrt.Runtime, p worker.Program) *fixture {
 	t.Helper()
-	b := &bench{t: t, log: runtimetest.NewLog(t), drain: make(chan struct{}), done: make(chan error, 1)}
+	b := &fixture{t: t, log: runtimetest.NewLog(t), drain: make(chan struct{}), done: make(chan error, 1)}
 	unit, err := r.Load(t.Context(), p)
 	if err != nil {
 		t.Fatal(err)
@@ -143,7 +143,7 @@ func start(t *testing.T, r *wasmrt.Runtime, p worker.Program) *bench {
 	return b
 }
 
-func (b *bench) ended() error {
+func (b *fixture) ended() error {
 	b.t.Helper()
 	defer b.cancel(nil)
 	select {
@@ -157,8 +157,8 @@ func (b *bench) ended() error {
 
 var errEnough = errors.New("enough")
 
-// TestRun_Ended: the context ends whatever a module does, and Run returns why.
-func TestRun_Ended(t *testing.T) {
+// TestRun_Cancelled: the context ends whatever a module does, and Run returns why.
+func TestRun_Cancelled(t *testing.T) {
 	r := newRuntime(t, wasmrt.Config{})
 	for _, does := range []string{"stay", "call", "sleep", "wait", "stdin", "finish"} {
 		t.Run(does, func(t *testing.T) {
@@ -172,8 +172,8 @@ func TestRun_Ended(t *testing.T) {
 	}
 }
 
-// TestRun_WorldStops: a module that never returns does not keep the collector, and with it the whole process, from going on.
-func TestRun_WorldStops(t *testing.T) {
+// TestRun_DoesNotBlockGC: a module that never returns does not keep the collector, and with it the whole process, from going on.
+func TestRun_DoesNotBlockGC(t *testing.T) {
 	r := newRuntime(t, wasmrt.Config{})
 	for _, p := range []worker.Program{behave(t, "stay"), hand(types, function, onePage, exports, loop)(t)} {
 		b := start(t, r, p)
@@ -199,8 +199,8 @@ func TestRun_WorldStops(t *testing.T) {
 	}
 }
 
-// TestRun_EndedInStart: a module can run before its _start does, which ends likewise.
-func TestRun_EndedInStart(t *testing.T) {
+// TestRun_CancelledInStartFunction: a module can run before its _start does, which ends likewise.
+func TestRun_CancelledInStartFunction(t *testing.T) {
 	p := hand(types, function, onePage, exports, "\x08\x01\x00", loop)(t)
 	b := start(t, newRuntime(t, wasmrt.Config{}), p)
 	b.cancel(errEnough)
@@ -209,8 +209,8 @@ func TestRun_EndedInStart(t *testing.T) {
 	}
 }
 
-// TestRun_Asked: each of the ways to learn that it should finish.
-func TestRun_Asked(t *testing.T) {
+// TestRun_Draining: each of the ways to learn that it should finish.
+func TestRun_Draining(t *testing.T) {
 	r := newRuntime(t, wasmrt.Config{})
 	for _, does := range []string{"finish", "wait", "stdin"} {
 		t.Run(does, func(t *testing.T) {
@@ -265,8 +265,8 @@ func TestRun_GlobalImported(t *testing.T) {
 	}
 }
 
-// TestRun_Alone: runs at once share nothing, and the trap of one is none of the others'.
-func TestRun_Alone(t *testing.T) {
+// TestRun_Isolated: runs at once share nothing, and the trap of one is none of the others'.
+func TestRun_Isolated(t *testing.T) {
 	r := newRuntime(t, wasmrt.Config{MemoryLimit: 4 << 20})
 	stays := start(t, r, behave(t, "finish"))
 	stays.log.Await("it", "ready")
@@ -347,8 +347,8 @@ func TestNew(t *testing.T) {
 	}
 }
 
-// TestBehave: the binary is what its source makes, where the compiler is the one it was made with.
-func TestBehave(t *testing.T) {
+// TestTestdataMatchesSource: the binary is what its source makes, where the compiler is the one it was made with.
+func TestTestdataMatchesSource(t *testing.T) {
 	rebuilt(t, "testdata/behave.c", "testdata/behave.wasm")
 }
 

@@ -16,10 +16,10 @@ const (
 	maxLocals = 50_000    // of a function
 	maxTypes  = 1_000     // that a function takes, or returns
 	maxBody   = 7_654_321 // bytes of a function
-	// maxThings is how many types, imports, functions, tables, globals, exports,
+	// maxItems is how many types, imports, functions, tables, globals, exports,
 	// segments, elements and names there may be, together. Browsers allow as many
 	// of most of these each.
-	maxThings = 1_000_000
+	maxItems = 1_000_000
 )
 
 // shape is what the limits and rewrite need to know of a module.
@@ -57,7 +57,7 @@ func (s shape) functionType(index uint64) arity {
 
 // shapeOf looks whether everything that a module counts is there.
 func shapeOf(module []byte) (shape, error) {
-	s := scan{rest: module[min(len(module), len(core)):], spare: maxThings, locals: max(maxLocals, uint64(len(module)))}
+	s := scan{rest: module[min(len(module), len(core)):], itemsLeft: maxItems, locals: max(maxLocals, uint64(len(module)))}
 	for len(s.rest) > 0 && s.err == nil {
 		id := s.byte()
 		section := s.part(s.u32())
@@ -69,14 +69,14 @@ func shapeOf(module []byte) (shape, error) {
 
 // scan reads a module, or a part of one. After an error it reads nothing more.
 type scan struct {
-	rest   []byte
-	err    error
-	spare  uint64 // how many things more there may be
-	locals uint64 // how many locals more there may be
-	shape  shape
+	rest      []byte
+	err       error
+	itemsLeft uint64 // how many things more there may be
+	locals    uint64 // how many locals more there may be
+	shape     shape
 }
 
-var errCutShort = errors.New("it is cut short")
+var errTruncated = errors.New("it is cut short")
 
 func (s *scan) fail(format string, args ...any) {
 	if s.err == nil {
@@ -87,7 +87,7 @@ func (s *scan) fail(format string, args ...any) {
 
 func (s *scan) bytes(n uint64) []byte {
 	if n > uint64(len(s.rest)) {
-		s.fail("%w", errCutShort)
+		s.fail("%w", errTruncated)
 		return nil
 	}
 	b := s.rest[:n]
@@ -104,8 +104,8 @@ func (s *scan) byte() byte {
 
 // number reads one in LEB128 of at most that many bytes. It returns the value of
 // one that has no sign.
-func (s *scan) number(most int) (v uint64) {
-	for i := range most {
+func (s *scan) number(maxBytes int) (v uint64) {
+	for i := range maxBytes {
 		b := s.byte()
 		v |= uint64(b&0x7f) << (7 * i)
 		if b < 0x80 {
@@ -137,7 +137,7 @@ func (s *scan) rejoin(p *scan) {
 	if len(p.rest) > 0 {
 		p.fail("it has %d bytes more than what they are for", len(p.rest))
 	}
-	s.spare, s.locals, s.shape = p.spare, p.locals, p.shape
+	s.itemsLeft, s.locals, s.shape = p.itemsLeft, p.locals, p.shape
 	if p.err != nil {
 		s.fail("%w", p.err)
 	}
@@ -150,11 +150,11 @@ func (s *scan) each(what string, read func()) {
 		s.fail("it is to have %d %s in %d bytes", n, what, len(s.rest))
 		return
 	}
-	if n > s.spare {
-		s.fail("it has more than %d types, functions, elements and the like", maxThings)
+	if n > s.itemsLeft {
+		s.fail("it has more than %d types, functions, elements and the like", maxItems)
 		return
 	}
-	s.spare -= n
+	s.itemsLeft -= n
 	for ; n > 0 && s.err == nil; n-- {
 		read()
 	}
@@ -262,20 +262,20 @@ func (s *scan) imported() {
 }
 
 // limits reads a least and perhaps a largest size.
-func (s *scan) limits() (flags byte, least, most uint64) {
+func (s *scan) limits() (flags byte, minimum, maximum uint64) {
 	if flags = s.byte(); flags > 3 {
 		s.fail("it has limits of kind %d, which is unknown", flags)
 	}
-	least, most = s.u32(), noMost
+	minimum, maximum = s.u32(), noMaximum
 	if flags&1 != 0 {
-		most = s.u32()
+		maximum = s.u32()
 	}
-	return flags, least, most
+	return flags, minimum, maximum
 }
 
 func (s *scan) table() (t table) {
 	t.kind = s.value()
-	t.flags, t.least, t.most = s.limits()
+	t.flags, t.minimum, t.maximum = s.limits()
 	return t
 }
 

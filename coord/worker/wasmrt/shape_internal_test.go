@@ -139,7 +139,7 @@ func FuzzShapeOf(f *testing.F) {
 	f.Add([]byte(everything))
 	f.Add([]byte(core + sec(10, "\x01\x08\x01\xff\xff\x02\x7f\x0b")))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if len(b) > 4<<10 || beginning(b) != nil {
+		if len(b) > 4<<10 || checkHeader(b) != nil {
 			return
 		}
 		has, err := shapeOf(b)

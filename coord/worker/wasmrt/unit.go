@@ -25,14 +25,14 @@ type unit struct {
 var _ worker.Unit = (*unit)(nil)
 
 // Unload implements worker.Unit.
-func (u *unit) Unload() error { return u.runtime.drop(u.module) }
+func (u *unit) Unload() error { return u.runtime.releaseModule(u.module) }
 
 // Run implements worker.Unit.
 func (u *unit) Run(ctx context.Context, run worker.Run) error {
 	stdout, stderr := worker.NewOutput(run.Log, "stdout"), worker.NewOutput(run.Log, "stderr")
 	defer stdout.Close()
 	defer stderr.Close()
-	s := stop{drain: run.Draining(), ended: ctx.Done()}
+	s := stopSignal{drain: run.Draining(), ended: ctx.Done()}
 	cfg := wazero.NewModuleConfig().WithName("").WithStartFunctions().
 		WithArgs(append([]string{run.Name}, run.Args...)...).
 		WithStdin(stdin{s}).WithStdout(cancelableWriter{ctx, stdout}).WithStderr(cancelableWriter{ctx, stderr}).
