@@ -17,9 +17,8 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// Catalog is one instance's part in the workers of the cluster: it loads them
-// and runs those that the group of workers grants it. As a Client it changes and
-// reads the catalog, too. It is safe for concurrent use.
+// Catalog loads workers on one instance and runs those that the workers group grants to it. It
+// embeds a Client, so it can also read and change the catalog. It is safe for concurrent use.
 type Catalog struct {
 	*Client
 	c            coord.Cluster
@@ -28,23 +27,22 @@ type Catalog struct {
 	runtimes     map[string]Runtime
 	provides     map[string]bool
 	coordinator  *coord.Coordinator
-	slots        chan struct{} // of loads under way that count
-	suspectSlot  chan struct{} // one, of the load under way whose drivers died several times
-	loads        atomic.Int64  // under way
+	slots        chan struct{} // semaphore for Config.MaxLoads
+	suspectSlot  chan struct{} // semaphore of one, for loads suspected of killing their drivers
+	loads        atomic.Int64  // loads in progress
 	cache        unitCache
 	running      atomic.Bool
-	loadRequests chan string    // workers that this instance was asked to load
-	loadCalls    sync.WaitGroup // loads that were given up and have yet to return
+	loadRequests chan string    // IDs of workers created or reloaded through this Catalog
+	loadCalls    sync.WaitGroup // calls of fetchAndLoad, including abandoned ones
 }
 
-// NewCatalog makes a Catalog of this instance; each option may change the
-// configuration:
+// NewCatalog returns a Catalog for the instance c. Each option may change the configuration:
 //
 //	worker.NewCatalog(n, func(c *worker.Config) {
 //		c.Runtimes = []worker.Runtime{worker.Funcs(map[string]func(context.Context, worker.Run) error{"mail": mail})}
 //	})
 //
-// All faults are reported at once, as fsm.ErrInvalidArgument.
+// All configuration errors are reported together, as fsm.ErrInvalidArgument.
 func NewCatalog(c coord.Cluster, options ...func(*Config)) (*Catalog, error) {
 	var cfg Config
 	for _, set := range options {
@@ -52,10 +50,10 @@ func NewCatalog(c coord.Cluster, options ...func(*Config)) (*Catalog, error) {
 	}
 	err := cfg.Validate()
 	if c == nil {
-		err = errors.Join(err, errors.New("the cluster is nil"))
+		err = errors.Join(err, errors.New("cluster is nil"))
 	}
 	if err != nil {
-		return nil, invalid("catalog of workers", err)
+		return nil, invalid("worker catalog", err)
 	}
 	cfg = cfg.withDefaults(c)
 	cat := &Catalog{
@@ -79,19 +77,19 @@ func NewCatalog(c coord.Cluster, options ...func(*Config)) (*Catalog, error) {
 		cc.Planning, cc.Logger = cfg.Planning, cfg.Logger
 	})
 	if err != nil {
-		return nil, fmt.Errorf("catalog of workers: %w", err)
+		return nil, fmt.Errorf("worker catalog: %w", err)
 	}
 	return cat, nil
 }
 
-// Run loads and runs workers until ctx ends or the node closes. Then loads are
-// given up, for others to take over, runs are asked to finish, for up to the
-// drain timeout, and their workers pass on; then Run returns nil.
+// Run loads and runs workers until ctx is done or the node closes. It then abandons its loads
+// for other instances to take over, gives runs up to the drain timeout to finish, releases
+// their workers and returns nil.
 //
-// Nothing that a worker does, or that is wrong with one, ends Run.
+// No action or failure of a worker makes Run return.
 //
-// Run returns coord.ErrRunning while it runs already, and fsm.ErrWrongState
-// while another Catalog runs on the same node.
+// Run returns coord.ErrRunning if it is already running, and fsm.ErrWrongState if another
+// Catalog is running on the same node.
 func (c *Catalog) Run(ctx context.Context) error {
 	if !c.running.CompareAndSwap(false, true) {
 		return coord.ErrRunning
@@ -112,17 +110,17 @@ func (c *Catalog) Run(ctx context.Context) error {
 	return err
 }
 
-// callHook calls a hook.
+// callHook calls a hook, and logs a panic instead of propagating it.
 func (c *Catalog) callHook(hook func()) {
 	defer func() {
 		if v := recover(); v != nil {
-			c.log.Error("a hook panicked", slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
+			c.log.Error("hook panicked", slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
 		}
 	}()
 	hook()
 }
 
-// awaitLoadCalls waits for loads that were given up and ignore that, for a while.
+// awaitLoadCalls waits up to KillTimeout for cancelled loads to return.
 func (c *Catalog) awaitLoadCalls() {
 	done := make(chan struct{})
 	go func() {
@@ -132,14 +130,14 @@ func (c *Catalog) awaitLoadCalls() {
 	select {
 	case <-done:
 	case <-time.After(c.cfg.KillTimeout):
-		c.log.Error("loads that were given up have not returned; leaving them behind", slog.Duration("after", c.cfg.KillTimeout))
+		c.log.Error("cancelled loads have not returned; abandoning them", slog.Duration("after", c.cfg.KillTimeout))
 	}
 }
 
-// Create records a worker as Client.Create does, and has this instance load it
-// first. Before that its runtime has checked the worker, if this instance has
-// it, and a Source that is a path was read: the record names its digest, so that
-// other instances know what they are to get.
+// Create records a worker like Client.Create, and makes this instance the first to try loading
+// it. If this instance has the worker's runtime, the runtime checks the Spec first. If Source
+// is a path, Create reads the file and records its digest, by which other instances fetch the
+// code.
 func (c *Catalog) Create(ctx context.Context, s Spec, options ...Option) (Worker, error) {
 	err := c.Check(s)
 	if err != nil {
@@ -155,7 +153,8 @@ func (c *Catalog) Create(ctx context.Context, s Spec, options ...Option) (Worker
 	return w, err
 }
 
-// Reload is to Client.Reload what Create is to Client.Create.
+// Reload is like Client.Reload. As with Create, a source that is a path is read first, and
+// this instance is the first to try loading it.
 func (c *Catalog) Reload(ctx context.Context, id string, s Source, options ...Option) (etag uint64, err error) {
 	if w, err := c.Get(id); err == nil {
 		if s.SHA256, err = c.digest(ctx, w.Runtime, s.Text, s.SHA256); err != nil {
@@ -169,16 +168,16 @@ func (c *Catalog) Reload(ctx context.Context, id string, s Source, options ...Op
 	return etag, err
 }
 
-// requestLoad has this instance requestLoad the worker, if its Catalog runs.
+// requestLoad asks the load scheduler, if it is running, to load the worker at once.
 func (c *Catalog) requestLoad(id string) {
 	select {
 	case c.loadRequests <- id:
-	default: // it will hear of it from the state
+	default: // the scheduler also finds the worker in the replicated state
 	}
 }
 
-// Check refuses what Client.Check does, and what no instance could run or this
-// one's runtime sees to be wrong.
+// Check validates s like Client.Check. It also rejects an unknown runtime, and a Spec that
+// this instance's runtime rejects.
 func (c *Catalog) Check(s Spec) error {
 	if err := c.Client.Check(s); err != nil {
 		return err
@@ -192,13 +191,13 @@ func (c *Catalog) checkRuntime(s Spec) error {
 	case known && c.provides[needs(s.Runtime, s.Source)]:
 		return r.Check(s)
 	case known, s.Runtime == RuntimeFunc, s.Runtime == RuntimeExec, s.Runtime == RuntimeWasm:
-		return nil // others may have it
+		return nil // another instance may provide it
 	}
-	return fmt.Errorf("no runtime %q: there are %s, %s and %s", s.Runtime, RuntimeFunc, RuntimeExec, RuntimeWasm)
+	return fmt.Errorf("unknown runtime %q: use %s, %s or %s", s.Runtime, RuntimeFunc, RuntimeExec, RuntimeWasm)
 }
 
-// digest is that of the code, which is read now if it is a file of this node.
-// Where there is none, loading will say so.
+// digest returns the digest to record for a source. If none is given and the source is a local
+// path, it reads the file now. A missing file is left for the load to report.
 func (c *Catalog) digest(ctx context.Context, runtime, source, sha256 string) (string, error) {
 	if sha256 != "" || source == "" || runtime == RuntimeFunc || c.cfg.Artifacts == nil || strings.HasPrefix(source, artifact.Scheme) || artifact.IsURL(source) {
 		return sha256, nil
@@ -207,15 +206,15 @@ func (c *Catalog) digest(ctx context.Context, runtime, source, sha256 string) (s
 	switch {
 	case errors.Is(err, ErrSourceNotFound):
 		return "", nil
-	case errors.Is(err, ErrFetchFailed): // it may be the disk of this node
-		return "", fsm.Errorf(fsm.CodeInternal, "read and keep %s on this node: %v", source, err)
+	case errors.Is(err, ErrFetchFailed): // possibly a disk error on this node, so not the caller's fault
+		return "", fsm.Errorf(fsm.CodeInternal, "read and store %s on this node: %v", source, err)
 	case err != nil:
 		return "", fmt.Errorf("read %s on this node: %w", source, err)
 	}
 	return code.SHA256(), nil
 }
 
-// needs is what an instance must provide to run a source of a runtime.
+// needs returns what an instance must provide to run source with runtime.
 func needs(runtime, source string) string {
 	return (&fsm.Worker{Runtime: runtime}).Needs(&fsm.Source{Text: source})
 }
@@ -223,11 +222,11 @@ func needs(runtime, source string) string {
 // Status is a snapshot of a Catalog.
 type Status struct {
 	coord.CoordinatorStatus
-	// Loads are how many loads are under way here.
+	// Loads is the number of loads in progress on this instance.
 	Loads int
 }
 
-// Status tells what the Catalog is doing.
+// Status returns a snapshot of the Catalog's activity.
 func (c *Catalog) Status() Status {
 	return Status{CoordinatorStatus: c.coordinator.Status(), Loads: int(c.loads.Load())}
 }

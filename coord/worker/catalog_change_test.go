@@ -13,7 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// worker in a state, as tests of changes want it.
+// in creates a worker through m and waits until it is in the given state.
 func (w *world) in(state fsm.WorkerState, m *member) string {
 	w.t.Helper()
 	id := m.create(worker.Spec{Source: sourceFor[state], Start: state == fsm.WorkerRunning || state == fsm.WorkerFailed, Restart: worker.RestartNever}).ID
@@ -27,12 +27,12 @@ func (w *world) in(state fsm.WorkerState, m *member) string {
 	return id
 }
 
-// sourceFor is what to load for a worker that is to come to a state.
+// sourceFor maps each state to a source of the stateful runtime that leads to it.
 var sourceFor = map[fsm.WorkerState]string{
 	fsm.WorkerLoading: "hangs", fsm.WorkerStopped: "f", fsm.WorkerRunning: "f", fsm.WorkerLoadFailed: "bad", fsm.WorkerFailed: "fails",
 }
 
-// stateful are runtimes whose workers come to every state.
+// stateful returns a runtime whose workers can reach every state.
 func (w *world) stateful(name string) worker.Runtime {
 	return w.script(func(s *scripted) {
 		s.names = []string{"f", "g", "hangs", "bad", "fails"}
@@ -57,7 +57,6 @@ func (w *world) stateful(name string) worker.Runtime {
 
 var allStates = []fsm.WorkerState{fsm.WorkerLoading, fsm.WorkerStopped, fsm.WorkerRunning, fsm.WorkerLoadFailed, fsm.WorkerFailed}
 
-// changeRows run in a bubble, as all rows do.
 var changeCases = []testCase{
 	{"start_loaded_worker", func(t *testing.T, w *world) {
 		a, b, _ := w.three(w.stateful)
@@ -99,7 +98,7 @@ var changeCases = []testCase{
 				t.Helper()
 				first, err := do()
 				if err != nil {
-					return // it has no meaning in this state
+					return // the request does not apply in this state
 				}
 				events := len(w.events(id))
 				second, err := do()
@@ -311,7 +310,7 @@ var changeCases = []testCase{
 	}},
 }
 
-// Each fault of a configuration is named.
+// NewCatalog reports every configuration error.
 func TestNewCatalog_InvalidConfig(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, err := worker.NewCatalog(w.Join("a"), func(c *worker.Config) {
@@ -319,7 +318,7 @@ func TestNewCatalog_InvalidConfig(t *testing.T) {
 			c.MaxLoads, c.LoadTries, c.LoadTimeout = -1, -2, -time.Second
 		})
 		wantErr(t, err, fsm.ErrInvalidArgument)
-		for _, part := range []string{`"func" once more`, "Runtimes[2] is nil", "Artifacts is nil", "MaxLoads is -1", "LoadTries is -2", "LoadTimeout is -1s"} {
+		for _, part := range []string{`duplicate of runtime "func"`, "Runtimes[2] is nil", "Artifacts is nil", "MaxLoads is -1", "LoadTries is -2", "LoadTimeout is -1s"} {
 			if err == nil || !strings.Contains(err.Error(), part) {
 				t.Errorf("error %v does not say %s", err, part)
 			}

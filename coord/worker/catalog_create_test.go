@@ -12,8 +12,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// createMany creates n workers that start, by 16 callers of the catalogs in
-// turn, and returns their IDs.
+// createMany creates n started workers from 16 concurrent callers, and returns their IDs.
 func createMany(ctx context.Context, n int, create func(caller int, s worker.Spec) (worker.Worker, error)) ([]string, error) {
 	const callers = 16
 	ids := make([]string, n)
@@ -36,8 +35,8 @@ func createMany(ctx context.Context, n int, create func(caller int, s worker.Spe
 	return ids, <-errs
 }
 
-// A thousand workers that sixteen callers create all run, spread over the
-// instances, and cost few entries each, and none at rest. All in a bubble.
+// A thousand workers created by sixteen callers all run, are spread over the instances, and
+// cost a few log entries each and none when idle.
 func TestCatalog_ThousandWorkers(t *testing.T) {
 	bubbleWith(t, coordtest.Timing{Latency: time.Millisecond}, func(t *testing.T, w *world) {
 		a, b, c := w.three(w.script(nil))
@@ -79,12 +78,12 @@ func TestCatalog_ThousandWorkers(t *testing.T) {
 	})
 }
 
-// broken are Artifacts that can get hold of nothing.
+// broken is an Artifacts whose fetches all fail.
 type broken struct{ fault *worker.Error }
 
 func (b broken) Fetch(context.Context, string, string) (worker.Code, error) { return nil, b.fault }
 
-// That this node can't keep code is no fault of who creates a worker of it.
+// A failure to store code on this node is not reported as the caller's error.
 func TestCatalog_CreateWithStoreFailure(t *testing.T) {
 	for fault, want := range map[*worker.Error]error{
 		worker.Errorf(worker.TypeFetchFailed, "no space left on device"): fsm.ErrInternal,

@@ -17,7 +17,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// gate holds loads up until it opens.
+// gate blocks loads until it is closed.
 type gate chan struct{}
 
 func (g gate) load(ctx context.Context, _ worker.Program) error {
@@ -29,7 +29,7 @@ func (g gate) load(ctx context.Context, _ worker.Program) error {
 	}
 }
 
-// driver is the instance that has the lease of a load, "" for none.
+// driver returns the instance that holds the load lease, or "".
 func (w *world) driver(id string) string {
 	l, ok := w.View().Lease(fsm.LoadKey(id))
 	if !ok {
@@ -38,7 +38,7 @@ func (w *world) driver(id string) string {
 	return l.Who.InstanceID
 }
 
-// untilDriven waits until an attempt to load has begun.
+// untilDriven waits until a load attempt has begun, and returns its driver.
 func (w *world) untilDriven(id string) *member {
 	w.t.Helper()
 	w.until("somebody drives the load", func() bool { return w.driver(id) != "" && w.worker(id).DriverToken != 0 })
@@ -152,7 +152,7 @@ var loadCases = []testCase{
 		a := w.join("a", w.script(func(s *scripted) {
 			s.load = func(_ context.Context, p worker.Program) error {
 				if p.Source == "f" {
-					<-open // whatever becomes of its context
+					<-open // ignores its context
 				}
 				return nil
 			}
@@ -227,14 +227,14 @@ var loadCases = []testCase{
 		a, _, _ := w.three(w.script(func(s *scripted) {
 			s.load = func(context.Context, worker.Program) error {
 				if !later.Swap(true) {
-					<-open // it does not hear that it is too late
+					<-open // ignores its context, so it finishes late
 				}
 				return nil
 			}
 		}))
 		x := a.create(worker.Spec{Source: "f", Start: true})
 		equal(t, w.untilDriven(x.ID), a, "driver")
-		// Its lease ends, and it goes on.
+		// The first driver loses its lease but keeps loading.
 		w.do(&fsm.Revoke{Key: fsm.LoadKey(x.ID), Token: w.worker(x.ID).DriverToken, By: "test"})
 		w.untilRuns(x.ID)
 		etag := w.worker(x.ID).Etag
@@ -256,7 +256,7 @@ var loadCases = []testCase{
 		}))
 		x := a.create(worker.Spec{Source: "f"})
 		equal(t, <-loads, a.InstanceID(), "first driver")
-		time.Sleep(100 * time.Millisecond) // a keep-alive is out
+		time.Sleep(100 * time.Millisecond) // a keep-alive has been sent
 		began := time.Now()
 		a.Crash()
 		second := <-loads
@@ -351,8 +351,8 @@ var loadCases = []testCase{
 		w.untilState(y.ID, fsm.WorkerRunning)
 		w.until("it is there", func() bool { return holder(w, y.ID) == "d:1:coordtest" })
 	}},
-	// Events are part of the transition, so none can fail to be published; and who
-	// reads them slowly, or never, holds up nobody.
+	// Events are part of the transition, so publishing cannot fail, and a slow or absent
+	// reader blocks nothing.
 	{"slow_event_readers_block_nothing", func(t *testing.T, w *world) {
 		a, b, _ := w.three(w.script(nil))
 		wake, stop := a.Watch(fsm.AllTopic) // never read
@@ -383,7 +383,7 @@ var loadCases = []testCase{
 			}
 			w.wantEvents(id, "created", "loaded", "started", "stopped")
 		}
-		<-wake // there was news all the time
+		<-wake // a wake-up was pending throughout
 		sleeper()
 		read.Wait()
 	}},
@@ -406,7 +406,7 @@ var loadCases = []testCase{
 	}},
 }
 
-// holder is the instance that has the worker, "" for none.
+// holder returns the instance that holds the worker's lease, or "".
 func holder(w *world, id string) string {
 	l, ok := w.View().Lease(fsm.WorkerKey(id))
 	if !ok {

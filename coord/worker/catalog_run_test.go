@@ -83,13 +83,13 @@ var runCases = []testCase{
 		for id, state := range states {
 			equal(t, w.worker(id).State, state, "state")
 			equal(t, w.seen.where(id) != "", state == fsm.WorkerRunning, fmt.Sprint("whether one runs that is ", state))
-			if state != fsm.WorkerRunning { // those may have moved, too
+			if state != fsm.WorkerRunning { // running workers may also have moved
 				equal(t, len(w.seen.of(id)), runs[id], fmt.Sprint("runs of one that is ", state))
 			}
 		}
 	}},
-	// Recovery is what the group does anyway, so who recovers may die at any time,
-	// and nothing is run twice or forgotten.
+	// Recovery is ordinary group planning, so the recovering instance may die at any time
+	// without a worker being run twice or forgotten.
 	{"crash_during_recovery", func(t *testing.T, w *world) {
 		a, b, c := w.three(w.stateful)
 		states := make(map[string]fsm.WorkerState)
@@ -193,7 +193,7 @@ var runCases = []testCase{
 		w.untilState(f, fsm.WorkerFailed)
 		w.untilState(g, fsm.WorkerFailed)
 		equal(t, *w.worker(f).Error, fsm.WorkerError{Type: "panicked", Message: "panic: boom"}, "error")
-		equal(t, w.worker(g).Error.Message, "the run ended its goroutine instead of returning", "error")
+		equal(t, w.worker(g).Error.Message, "run exited its goroutine instead of returning", "error")
 		equal(t, len(w.seen.of(f)), 2, "runs")
 	}},
 	{"code_that_one_instance_cannot_load", func(t *testing.T, w *world) {
@@ -231,7 +231,7 @@ var runCases = []testCase{
 				mu.Lock()
 				defer mu.Unlock()
 				count[runtime+" "+outcome]++
-				panic("boom") // concerns nobody
+				panic("boom") // must not affect anything else
 			}
 		})
 		w.in(fsm.WorkerLoadFailed, a)

@@ -13,49 +13,49 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// State is what a Client needs of a node; *node.Node and every coord.Cluster
-// satisfy it.
+// State is the part of a node that a Client uses. *node.Node and every coord.Cluster implement
+// it.
 type State interface {
-	// Submit proposes one command and returns its result once the local copy
-	// covers it. A refusal is a result with a code, not an error.
+	// Submit proposes a command and returns its result once the local replica has applied it.
+	// A refusal is a result with a code, not an error.
 	Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error)
-	// View is the local copy of the replicated state.
+	// View returns the local replica of the replicated state.
 	View() *fsm.View
 }
 
-// Worker is a worker as a copy of the state shows it. It must not be changed.
+// Worker is a worker as read from a replica. It must not be modified.
 type Worker struct {
 	*fsm.Worker
-	// InstanceID is the instance that has the worker, "" for none. The worker
-	// runs there, or is about to, or is being stopped.
+	// InstanceID is the instance that holds the worker's lease, or "" if none does. The worker
+	// is starting, running or stopping there.
 	InstanceID string
-	// Token is that of its lease, 0 while nobody has it.
+	// Token is the token of that lease, or 0 if it is not held.
 	Token uint64
-	// Failing says that its runs fail; nil: not that is known.
+	// Failing describes the worker's recent failures, or is nil if none are known.
 	Failing *FailureStatus
-	// Lacks says why no instance can load or run it though one should, as when
-	// nobody has its runtime: a sentence for people. "" if one can.
+	// Lacks explains, for people, why no instance can load or run a worker that is waiting for
+	// one, for example because none has its runtime. Otherwise it is empty.
 	Lacks string
 }
 
-// Option changes one request to the catalog.
+// Option modifies one request to the catalog.
 type Option func(*request)
 
 type request struct {
 	etag uint64
 	by   string
-	via  State // nil: the Client's own
+	via  State // nil means the Client's own
 }
 
-// IfEtag refuses the request with fsm.ErrETagMismatch unless the record is at
-// that etag. It has no meaning for Create.
+// IfEtag makes the request fail with fsm.ErrETagMismatch unless the record has that etag.
+// Create ignores it.
 func IfEtag(etag uint64) Option { return func(r *request) { r.etag = etag } }
 
-// By says who asks, for events and the history: at most 128 bytes.
+// By names the requester in events and in the history. The limit is 128 bytes.
 func By(who string) Option { return func(r *request) { r.by = who } }
 
-// Via proposes the request through s instead of the Client's node: so may an API
-// add what its caller asked for, as the key that makes a repeat safe.
+// Via proposes the request through s instead of the Client's node. An API can use it to attach
+// its caller's options, such as an idempotency key.
 func Via(s State) Option { return func(r *request) { r.via = s } }
 
 func requestOf(options []Option) (r request) {
@@ -65,37 +65,36 @@ func requestOf(options []Option) (r request) {
 	return r
 }
 
-// Client changes and reads the catalog through a node, whether or not that node
-// runs workers. Every request may be made anywhere: the state carries it out,
-// and whoever has the worker follows. It is safe for concurrent use.
+// Client reads and changes the catalog through a node, which need not run workers. Any node
+// accepts any request: the request changes the replicated state, and the instance that holds
+// the worker acts on the change. A Client is safe for concurrent use.
 //
-// Requests return when they are recorded and wait for nothing that follows:
-// loads, starts and stops. Repeating one changes nothing. Etags are those of the
-// record as the request left it. Errors: fsm.ErrNotFound, fsm.ErrETagMismatch,
-// fsm.ErrWrongState, fsm.ErrInvalidArgument, fsm.ErrNoQuorum (not done),
-// fsm.ErrUncertain (perhaps done: ask again).
+// A request returns once it is committed, without waiting for the load, start or stop that
+// follows. Repeating a request changes nothing. A returned etag is the record's etag after the
+// request. The errors are fsm.ErrNotFound, fsm.ErrETagMismatch, fsm.ErrWrongState,
+// fsm.ErrInvalidArgument, fsm.ErrNoQuorum (not applied) and fsm.ErrUncertain (possibly
+// applied; retry).
 type Client struct {
 	state State
 }
 
-// NewClient makes a Client of the node.
+// NewClient returns a Client that uses the node s.
 func NewClient(s State) *Client { return &Client{state: s} }
 
-// Check refuses, as fsm.ErrInvalidArgument, what can be seen to be wrong with a
-// worker before anything is done. Create does the same first.
+// Check validates s without changing anything, and reports problems as fsm.ErrInvalidArgument.
+// Create calls it first.
 func (c *Client) Check(s Spec) error {
 	what := fmt.Sprintf("create worker %q", s.Name)
 	for _, key := range slices.Sorted(maps.Keys(s.Env)) {
 		if strings.HasPrefix(key, reservedEnv) {
-			return invalid(what, fmt.Errorf("env %s is reserved: the node itself sets what begins with %s", key, reservedEnv))
+			return invalid(what, fmt.Errorf("env %s is reserved: variables that start with %s are set by the node", key, reservedEnv))
 		}
 	}
 	return invalid(what, fsm.Check(s.op(newID(), ""), fsm.Version))
 }
 
-// Create records a worker, which is then loaded by an instance that has its
-// runtime. The Worker it returns is the record as it was made, in
-// fsm.WorkerLoading.
+// Create records a worker, which an instance that has its runtime then loads. It returns the
+// record as created, in state fsm.WorkerLoading.
 func (c *Client) Create(ctx context.Context, s Spec, options ...Option) (Worker, error) {
 	if err := c.Check(s); err != nil {
 		return Worker{}, err
@@ -106,26 +105,26 @@ func (c *Client) Create(ctx context.Context, s Spec, options ...Option) (Worker,
 	if err != nil {
 		return Worker{}, err
 	}
-	op.WorkerId = res.WorkerId // of a repeat, the first one's
+	op.WorkerId = res.WorkerId // for a repeated request, the ID from the first one
 	return Worker{Worker: s.record(op, res)}, nil
 }
 
-// Start has the worker run: at once, or as soon as it is loaded. One whose load
-// failed is refused with fsm.ErrWrongState: reload it.
+// Start requests that the worker run, at once or as soon as it is loaded. If its load failed,
+// Start returns fsm.ErrWrongState; reload the worker instead.
 func (c *Client) Start(ctx context.Context, id string, options ...Option) (etag uint64, err error) {
 	r := requestOf(options)
 	return c.change(ctx, r, "start", id, &fsm.StartWorker{WorkerId: id, Etag: r.etag, By: r.by})
 }
 
-// Stop has the worker stop, and withdraws the request that it start.
+// Stop requests that the worker stop, and withdraws any pending start request.
 func (c *Client) Stop(ctx context.Context, id string, options ...Option) (etag uint64, err error) {
 	r := requestOf(options)
 	return c.change(ctx, r, "stop", id, &fsm.StopWorker{WorkerId: id, Etag: r.etag, By: r.by})
 }
 
-// Reload loads the worker's code anew. One that runs goes on with the old code
-// until the new is ready, and if that fails. One whose load failed keeps its
-// request to start. fsm.ErrWrongState while it is loading.
+// Reload loads the worker's code again. A running worker keeps its old code until the new code
+// is ready, and also if the load fails. A worker whose load had failed keeps its start
+// request. Reload returns fsm.ErrWrongState while the worker is loading.
 func (c *Client) Reload(ctx context.Context, id string, s Source, options ...Option) (etag uint64, err error) {
 	r := requestOf(options)
 	return c.change(ctx, r, "reload", id, &fsm.ReloadWorker{WorkerId: id, Source: s.Text, Sha256: strings.ToLower(s.SHA256), Etag: r.etag, By: r.by})
@@ -137,15 +136,15 @@ func (c *Client) SetTags(ctx context.Context, id string, tags map[string]string,
 	return c.change(ctx, r, "set the tags of", id, &fsm.SetWorkerTags{WorkerId: id, Tags: fsm.LabelsOf(tags), Etag: r.etag, By: r.by})
 }
 
-// Delete removes the worker, whatever it does just now. If it runs, it is asked
-// to stop. Its ID is never used again.
+// Delete removes the worker, whatever its state. A running worker is asked to stop. The ID is
+// never reused.
 func (c *Client) Delete(ctx context.Context, id string, options ...Option) error {
 	r := requestOf(options)
 	_, err := c.change(ctx, r, "delete", id, &fsm.DeleteWorker{WorkerId: id, Etag: r.etag, By: r.by})
 	return err
 }
 
-// Get reads a worker from the local copy.
+// Get reads a worker from the local replica.
 func (c *Client) Get(id string) (Worker, error) {
 	v := c.state.View()
 	w, known := v.Worker(id)
@@ -155,7 +154,7 @@ func (c *Client) Get(id string) (Worker, error) {
 	return workerFromView(v, w), nil
 }
 
-// Filter says which workers List yields: those that match all of it.
+// Filter selects the workers that List yields. A worker must match every field.
 type Filter struct {
 	Tags    map[string]string
 	State   fsm.WorkerState // 0 = any
@@ -163,7 +162,7 @@ type Filter struct {
 	After   string          // only those with a greater ID
 }
 
-// List yields workers of the local copy, in the order of their IDs.
+// List yields the matching workers in the local replica, ordered by ID.
 func (c *Client) List(f Filter) iter.Seq[Worker] {
 	return func(yield func(Worker) bool) {
 		v := c.state.View()
@@ -217,7 +216,7 @@ func (c *Client) submit(ctx context.Context, r request, what string, op fsm.Op) 
 	return res, nil
 }
 
-// submit makes an error of a refusal.
+// submit proposes op and converts a refusal to an error.
 func submit(ctx context.Context, s State, op fsm.Op) (*fsm.Result, error) {
 	res, err := s.Submit(ctx, op)
 	if err == nil {
@@ -228,14 +227,14 @@ func submit(ctx context.Context, s State, op fsm.Op) (*fsm.Result, error) {
 
 var idEncoding = base32.StdEncoding.WithPadding(base32.NoPadding)
 
-// newID is an ID that was never used and never will be.
+// newID returns a random, unique worker ID.
 func newID() string {
 	b := make([]byte, 16)
-	_, _ = rand.Read(b) // it does not fail
+	_, _ = rand.Read(b) // never fails
 	return "w" + strings.ToLower(idEncoding.EncodeToString(b))
 }
 
-// op is the command that creates the worker.
+// op returns the command that creates the worker.
 func (s Spec) op(id, by string) *fsm.CreateWorker {
 	return &fsm.CreateWorker{
 		WorkerId: id, Name: s.Name, Runtime: s.Runtime, Source: s.Source, Sha256: strings.ToLower(s.SHA256),
@@ -243,7 +242,7 @@ func (s Spec) op(id, by string) *fsm.CreateWorker {
 	}
 }
 
-// record is the worker as op made it.
+// record returns the worker as op created it.
 func (s Spec) record(op *fsm.CreateWorker, res *fsm.Result) *fsm.Worker {
 	w := &fsm.Worker{
 		ID: op.WorkerId, Name: op.Name, Runtime: op.Runtime, Next: &fsm.Source{Text: op.Source, SHA256: op.Sha256, By: op.By},

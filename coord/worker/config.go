@@ -12,67 +12,64 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// Config sets a Catalog up. Zero fields mean their defaults.
+// Config configures a Catalog. Zero fields take their defaults.
 type Config struct {
-	// Runtimes are what this instance can run, each name once.
+	// Runtimes are the runtimes of this instance. Their names must be distinct.
 	Runtimes []Runtime
-	// Artifacts gets hold of code. Needed where a runtime other than
-	// RuntimeFunc is.
+	// Artifacts fetches code. It is required by every runtime except RuntimeFunc.
 	Artifacts Artifacts
 
-	// MaxLoads is how many loads are under way at a time on this instance, not
-	// counting those that take longer than 10 s. Defaults to 8.
+	// MaxLoads limits concurrent loads on this instance. A load stops counting after 10 s.
+	// Defaults to 8.
 	MaxLoads int
-	// LoadTimeout bounds a load, all tries of it together. Defaults to 5 min.
+	// LoadTimeout limits a load, including its retries. Defaults to 5 min.
 	LoadTimeout time.Duration
-	// LoadTries is how often a load is tried whose error another try may mend.
+	// LoadTries is the maximum number of tries for a load that fails with a retryable error.
 	// Defaults to 3.
 	LoadTries int
-	// LoadBackoff is the time before the second try of a load; it doubles.
+	// LoadBackoff is the delay before the first retry of a load. It doubles with each retry.
 	// Defaults to 200 ms.
 	LoadBackoff time.Duration
 
-	// RunRestarts is how many failures in a row are answered by another run,
-	// on the instance that has the worker; the next one is the worker's. A run
-	// that lasted for as long as the longest RunBackoff begins a new row.
-	// Defaults to 10; negative means none.
+	// RunRestarts is the number of consecutive failed runs that are restarted on the same
+	// instance. One more failure marks the worker as failed. A run that lasts at least
+	// RunBackoff.Max resets the count. Defaults to 10; negative means no restarts.
 	RunRestarts int
-	// RunBackoff is the time between a run that failed and the next; its
-	// Initial also that after one of RestartAlways that ended well. Defaults to
-	// 200 ms, doubled up to 30 s.
+	// RunBackoff is the delay between a failed run and the next. Its Initial is also the delay
+	// after a successful run under RestartAlways. Defaults to 200 ms, doubling up to 30 s.
 	RunBackoff coord.Backoff
-	// DrainTimeout is how long a run may go on once it was asked to finish.
-	// Defaults to the node's.
+	// DrainTimeout is how long a run may continue after it is asked to finish. Defaults to the
+	// node's setting.
 	DrainTimeout time.Duration
-	// KillTimeout is how long a run may take to return once its context was
-	// cancelled, before it counts as stuck. Defaults to the node's.
+	// KillTimeout is how long a run may take to return after its context is cancelled, before
+	// it counts as stuck. Defaults to the node's setting.
 	KillTimeout time.Duration
-	// Stuck says what happens to a run that does not return when it must.
+	// Stuck configures the handling of a run that does not return in time.
 	Stuck coord.StuckConfig
 
-	// Planning is how workers are placed while this instance does it.
+	// Planning configures worker placement while this instance is the planner.
 	Planning coord.Planning
-	// Hooks is told what happens here.
+	// Hooks are called for loads and runs on this instance.
 	Hooks Hooks
-	// Logger takes the log, that of workers too; nil discards it.
+	// Logger receives the log of the Catalog and its workers. Nil discards it.
 	Logger *slog.Logger
 }
 
-// Hooks are told what a Catalog does. All are optional. They are called by
-// whoever does it and must not block; one that panics is logged.
+// Hooks are optional callbacks that observe a Catalog. They are called synchronously and must
+// not block. A panic in a hook is logged.
 type Hooks struct {
-	// Loaded: this instance has loaded the code of a worker, to find out
-	// whether it is good or to run it, or has failed to.
+	// Loaded is called when this instance has loaded a worker's code, to validate it or to run
+	// it, or has failed to load it.
 	Loaded func(workerID, runtime string, err *Error, took time.Duration)
-	// Returned: a run has ended. outcome is one of the Outcome words.
+	// Returned is called when a run has returned. outcome is one of the Outcome constants.
 	Returned func(workerID, runtime, outcome string, took time.Duration)
 }
 
 // Outcomes of a run.
 const (
-	OutcomeDone    = "done"    // it returned nil
-	OutcomeFailed  = "failed"  // it returned an error, or panicked
-	OutcomeStopped = "stopped" // it was asked to end before it did
+	OutcomeDone    = "done"    // the run returned nil
+	OutcomeFailed  = "failed"  // the run returned an error or panicked
+	OutcomeStopped = "stopped" // the run was asked to stop before it returned
 )
 
 // Defaults of Config.
@@ -84,10 +81,10 @@ const (
 	DefaultRunRestarts = 10
 )
 
-// defaultRunBackoff is between runs that fail.
+// defaultRunBackoff is the default of Config.RunBackoff.
 var defaultRunBackoff = coord.Backoff{Initial: 200 * time.Millisecond, Max: 30 * time.Second}
 
-// Validate reports every fault of c at once.
+// Validate reports all errors in c together.
 func (c Config) Validate() error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -98,9 +95,9 @@ func (c Config) Validate() error {
 			bad("Runtimes[%d] is nil", i)
 			continue
 		case seen[r.Name()]:
-			bad("Runtimes[%d] is %q once more: each runtime once", i, r.Name())
+			bad("Runtimes[%d] is a duplicate of runtime %q", i, r.Name())
 		case r.Name() != RuntimeFunc && c.Artifacts == nil:
-			bad("Artifacts is nil: the runtime %q needs code", r.Name())
+			bad("Artifacts is nil: runtime %q needs it to fetch code", r.Name())
 		}
 		seen[r.Name()] = true
 	}
@@ -138,7 +135,8 @@ func (c Config) withDefaults(cl coord.Cluster) Config {
 	return c
 }
 
-// invalid makes a refusal of faults, unless err has a code of its own.
+// invalid prefixes err with what and returns it as fsm.ErrInvalidArgument, unless err already
+// has a code.
 func invalid(what string, err error) error {
 	if err == nil {
 		return nil

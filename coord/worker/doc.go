@@ -1,77 +1,74 @@
-// Package worker keeps a catalog of workers: programs and functions that the
-// cluster stores, loads, runs somewhere, starts, stops and replaces while all
-// else goes on.
+// Package worker manages a catalog of workers: programs and functions that the
+// cluster stores, loads, places, starts, stops and replaces at run time.
 //
 // # Overview
 //
-// A worker is a record of the replicated state: what it is ([Spec]), where its
-// code comes from, and what it is to do. A [Client] changes and reads these
-// records through any node. A [Catalog] is an instance's part in carrying them
-// out: it loads code and runs workers, each of a kind that one of its runtimes
-// knows: [Funcs] for functions of the program, package execrt for commands,
-// package wasmrt for WASI modules, or a [Runtime] of one's own by one of these
-// names.
+// A worker is a record in the replicated state that holds its definition ([Spec]),
+// the source of its code and its desired state. A [Client] reads and changes these
+// records through any node. A [Catalog] acts on them for one instance: it loads code
+// and runs the workers for which it has a runtime. The runtimes are [Funcs] for
+// functions of the program, package execrt for commands and package wasmrt for WASI
+// modules. A program can also supply its own [Runtime].
 //
 //	                  ┌────────────── reload ──────────────┐
 //	                  ▼                                    │
 //	create ──► loading ──loaded──► stopped ◄──stop──── running ──► failed
 //	             │  │                 └─────start────────► ▲ ▲        │
-//	             │  └──loaded, and to be started───────────┘ └─start──┘
+//	             │  └──loaded, start requested─────────────┘ └─start──┘
 //	             └──failed──► load_failed ──reload──► loading
 //
-// Loading comes first and is nobody's to wait for: [Client.Create] returns when
-// the record is there. One instance drives the load, under a lease; when it
-// dies, another does. What it finds is one command, which names its attempt: a
-// late one is refused. A start that is asked for meanwhile is in the record, and
-// the outcome of the load reads it there, so neither can miss the other.
+// Loading is asynchronous: [Client.Create] returns as soon as the record is
+// committed. One instance, the driver, performs the load under a lease, and another
+// takes over if the driver dies. The driver reports the outcome in one command that
+// carries the attempt number, so a late report is refused. A start requested during
+// the load is stored in the record and takes effect with the outcome, so the two
+// cannot race.
 //
-// A worker that is to run is a workload of the group [fsm.WorkersGroup]: given to
-// one instance at a time, leased, drained and moved as those of a
-// coord.Coordinator are, with its code loaded where it goes before it leaves
-// where it is. A worker that runs goes on with its old code while a reload is
-// under way and when that fails; the new code begins under the same grant.
+// A started worker is a workload of the group [fsm.WorkersGroup]. Like the workloads
+// of a coord.Coordinator, it is leased to one instance at a time and can be drained
+// and moved. Before a move, the destination loads its code. A running worker keeps
+// its old code while a reload is in progress, and also if the reload fails. The new
+// code starts under the same grant.
 //
-// A run that fails is run again after a back-off, on the instance that has the
-// worker, up to a number of times; the next failure is the worker's. Until then
-// [Worker.Failing] says on every instance how it stands: each failure is put on
-// record as an execution of the job miw/worker/<ID>/runs. Code that an instance
-// can't load is that instance's failure: another one is tried. Where nobody has
-// what a worker needs, [Worker.Lacks] says so.
+// A failed run is restarted on the same instance after a backoff, up to a limit; one
+// more failure marks the worker as failed. Until then, [Worker.Failing] reports the
+// failures on every instance, because each one is recorded as an execution of the job
+// miw/worker/<ID>/runs. If an instance cannot load the code, the failure counts
+// against that instance and another one is tried. If no instance provides what a
+// worker needs, [Worker.Lacks] explains why.
 //
 // # Guarantees
 //
-//   - No two runs of a worker overlap, on one instance or on several, as coord
-//     guarantees for the workloads of any group.
-//   - A load has one outcome, told by one event, whoever drove it and however often.
-//   - Who was last to ask that a worker start or stop, by the order of the
-//     records, gets that, whatever was loading meanwhile.
-//   - A worker that was deleted does not come back, and its ID is not used again.
-//   - All instances started anew, each worker is in the state it was in: what
-//     was loading is loaded.
-//   - A worker that is hard to load, hangs, fails or panics concerns no other. One
-//     that hangs in its load may hold up others for ten seconds.
-//   - A catalog in which nothing changes costs no message, no timer, no entry.
+//   - Two runs of a worker never overlap, on one instance or across instances, as
+//     coord guarantees for the workloads of any group.
+//   - A load has one outcome and one event for it, however many drivers attempted it.
+//   - The last start or stop request in log order wins, whatever was loading meanwhile.
+//   - A deleted worker does not come back, and its ID is not reused.
+//   - After all instances restart, each worker is in its previous state, and
+//     interrupted loads are completed.
+//   - A worker that is slow to load, hangs, fails or panics does not affect other
+//     workers, except that a hung load can delay other loads by ten seconds.
+//   - An idle catalog uses no messages, timers or log entries.
 //
-// What is not guaranteed: that a run which ends well in the moment in which it is
-// asked to finish counts as done: it is run again where the worker goes. And
-// counts of failures in a row are those of one grant: an owner that dies takes
-// them along.
+// Two things are not guaranteed. A run that succeeds just as it is asked to stop may
+// not count as done, and then runs again on the next instance. Counts of consecutive
+// failures belong to one grant, and are lost if its holder dies.
 //
 // # Concurrency
 //
-// Clients and Catalogs are safe for concurrent use. [Catalog.Run] blocks and owns
-// what it starts; a node has one Catalog that runs. Runtimes are called by many
-// goroutines, a Unit's Run by one at a time.
+// Clients and Catalogs are safe for concurrent use. [Catalog.Run] blocks and owns the
+// goroutines it starts. Only one Catalog can run on a node at a time. A Runtime is
+// called from many goroutines; a Unit's Run is called from one at a time.
 //
 // # Errors
 //
-// Refusals match the sentinels of package fsm: fsm.ErrNotFound,
-// fsm.ErrETagMismatch, fsm.ErrWrongState, fsm.ErrInvalidArgument. What became of
-// loads and runs is no error of a call: it is in the record, as a type, one of
-// the Type words, and a message. A Runtime makes them with [Errorf].
+// A refused request matches a sentinel of package fsm: fsm.ErrNotFound,
+// fsm.ErrETagMismatch, fsm.ErrWrongState or fsm.ErrInvalidArgument. Failures of loads
+// and runs are not returned by any call. They are stored in the worker's record as a
+// type (one of the Type constants) and a message. A Runtime creates them with [Errorf].
 //
 // # Testing
 //
-// Package coord/coordtest is a cluster in memory, for bubbles of testing/synctest.
-// Package runtimetest holds a Runtime to what it owes.
+// Package coord/coordtest provides an in-memory cluster for use with testing/synctest.
+// Package runtimetest is a conformance suite for Runtime implementations.
 package worker

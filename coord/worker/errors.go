@@ -8,36 +8,35 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Types of errors: stable words, for programs to tell them apart. A Runtime may
-// add its own.
+// Error types. The values are stable, so programs can compare them. A Runtime may add its own.
 const (
-	TypeSourceNotFound = "source_not_found" // there is no such code
-	TypeFetchFailed    = "fetch_failed"     // the code could not be got hold of
-	TypeDigestMismatch = "digest_mismatch"  // the code is not what was asked for
+	TypeSourceNotFound = "source_not_found" // the code does not exist
+	TypeFetchFailed    = "fetch_failed"     // the code could not be fetched
+	TypeDigestMismatch = "digest_mismatch"  // the code does not match the requested digest
 	TypeTooLarge       = "too_large"
-	TypeForbidden      = "forbidden_source" // where code must not be fetched from
+	TypeForbidden      = "forbidden_source" // fetching from this source is not allowed
 	TypeNotExecutable  = "not_executable"
 	TypeInvalidModule  = "invalid_module"
 	TypeRuntimeMissing = "runtime_missing" // no instance has the runtime
 	TypeLoadTimeout    = "load_timeout"
-	TypeDriverDied     = "driver_died" // every instance that loaded it did, one after the other
-	TypeLoadFailed     = "load_failed" // a failure of loading with no type of its own
+	TypeDriverDied     = "driver_died" // several drivers in a row died during the load
+	TypeLoadFailed     = "load_failed" // any other load failure
 
-	TypeExited      = "exited" // with a code other than 0, or by a signal
+	TypeExited      = "exited" // non-zero exit code, or killed by a signal
 	TypeTrapped     = "trapped"
 	TypeMemoryLimit = "memory_limit"
 	TypePanicked    = "panicked"
-	TypeRunFailed   = "run_failed" // a failure of a run with no type of its own
+	TypeRunFailed   = "run_failed" // any other run failure
 )
 
-// Error is why a load or a run failed.
+// Error describes why a load or a run failed.
 type Error struct {
 	Type    string
 	Message string
-	Err     error // what is behind it, nil if nothing is
+	Err     error // underlying error, or nil
 }
 
-// Errorf makes an Error. What the format wraps with %w is what is behind it.
+// Errorf returns an Error of the given type. An error wrapped with %w becomes its Err.
 func Errorf(typ, format string, args ...any) *Error {
 	err := fmt.Errorf(format, args...)
 	return &Error{Type: typ, Message: err.Error(), Err: errors.Unwrap(err)}
@@ -45,10 +44,11 @@ func Errorf(typ, format string, args ...any) *Error {
 
 func (e *Error) Error() string { return e.Message }
 
-// Unwrap returns what is behind the error.
+// Unwrap returns the underlying error.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Is makes errors of the same type match, whatever their messages say.
+// Is reports whether target is an *Error with the same type and an empty message, such as the
+// sentinels of this package.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
 	return ok && t.Message == "" && t.Type == e.Type
@@ -65,13 +65,13 @@ var (
 	ErrInvalidModule  = &Error{Type: TypeInvalidModule}
 )
 
-// permanent are the types of what another try of the same load does not mend.
+// permanent holds the error types that retrying a load cannot fix.
 var permanent = map[string]bool{
 	TypeDigestMismatch: true, TypeTooLarge: true, TypeForbidden: true, TypeNotExecutable: true, TypeInvalidModule: true,
 	TypeRuntimeMissing: true, TypeLoadTimeout: true, TypeMemoryLimit: true,
 }
 
-// errorOf is err with a type: its own, or the one given.
+// errorOf converts err to an *Error. It uses typ unless err already has a type.
 func errorOf(err error, typ string) *Error {
 	if err == nil {
 		return nil
@@ -82,7 +82,8 @@ func errorOf(err error, typ string) *Error {
 	return &Error{Type: typ, Message: err.Error(), Err: err}
 }
 
-// forState is the error as the state takes it.
+// forState returns the type and message, clipped to the limits of the replicated state and
+// never empty.
 func (e *Error) forState() (typ, message string) {
 	typ = cmp.Or(fsm.Clip(e.Type, fsm.MaxErrorTypeBytes), "unknown")
 	return typ, cmp.Or(fsm.ClipLines(e.Message, fsm.MaxWorkerErrorBytes), typ)

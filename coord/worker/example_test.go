@@ -9,8 +9,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// A Catalog runs workers: here functions of the program, by their names. The
-// node is a real one in production (node.New), and a double here.
+// This Catalog runs named functions of the program as workers. In production the node comes
+// from node.New; here it is a fake.
 func ExampleNewCatalog() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
@@ -21,7 +21,7 @@ func ExampleNewCatalog() {
 		c.Runtimes = []worker.Runtime{worker.Funcs(map[string]func(context.Context, worker.Run) error{
 			"greet": func(ctx context.Context, run worker.Run) error {
 				sent <- fmt.Sprintf("%s greets with %s", run.Name, run.Config)
-				<-run.Draining() // asked to finish what it has begun
+				<-run.Draining() // asked to finish the current work
 				return nil
 			},
 		})}
@@ -50,8 +50,8 @@ func ExampleNewCatalog() {
 	// ended: <nil>
 }
 
-// A Client changes and reads the catalog through a node that runs no workers
-// itself. What was read is changed only if nobody else has changed it since.
+// A Client reads and changes the catalog through a node that runs no workers. IfEtag applies a
+// change only if the worker is unchanged since it was read.
 func ExampleNewClient() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
@@ -76,8 +76,8 @@ func ExampleNewClient() {
 	// mailer loading to start: true
 }
 
-// A reload brings new code. The worker goes on with the old one until the new
-// is loaded where it runs.
+// A reload replaces a worker's code. The old code keeps running until the new code is loaded
+// on the worker's instance.
 func ExampleClient_Reload() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()

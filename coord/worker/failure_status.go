@@ -12,34 +12,35 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// FailureStatus says that the runs of a worker that is to run fail, or that who was
-// granted it can't load it. It never changes.
+// FailureStatus reports that the runs of a started worker are failing, or that the instance it
+// was granted to could not load it. A FailureStatus is immutable.
 type FailureStatus struct {
-	Count    int             // of failures in a row
-	Error    fsm.WorkerError // of the last one
-	Instance fsm.Identity    // where that was
-	At       int64           // stamp, Unix nanoseconds
-	// Next is when it is tried again, as a stamp; in the past, it is under way.
-	// 0: when the planner of the group finds an instance for it.
+	Count    int             // number of consecutive failures
+	Error    fsm.WorkerError // the last failure
+	Instance fsm.Identity    // where the last failure occurred
+	At       int64           // its timestamp, in Unix nanoseconds
+	// Next is the timestamp of the next run. If it is in the past, that run is in progress. 0
+	// means as soon as the group's planner finds an instance for the worker.
 	Next int64
 }
 
-// Runs that fail are put on record as executions of a job, which every node has
-// and only the holder of the worker's lease can add to. The job's words:
+// Failed runs are recorded as executions of a job, which every node can read and only the
+// holder of the worker's lease can append to. These strings are stored in the replicated state
+// and read by older releases: do not change them.
 const (
 	runFailed    = "failed"
-	runRecovered = "recovered" // from the failures before
+	runRecovered = "recovered" // the earlier failures no longer apply
 	failedDetail = "%d in a row, the next run in %v: %s: %s"
 )
 
-// recoveryFactor is how many of the longest back-offs a run lasts that makes the
-// failures before it forgotten.
+// recoveryFactor times the maximum backoff is how long a run must last for the earlier
+// failures to be cleared.
 const recoveryFactor = 10
 
-// runsKey is the key of that job.
+// runsKey returns the key of the job that records a worker's failed runs.
 func runsKey(id string) string { return "miw/worker/" + id + "/runs" }
 
-// failureStatus reads how it stands with the runs of a worker.
+// failureStatus returns the FailureStatus of w, or nil if w is not known to be failing.
 func failureStatus(v *fsm.View, w Worker) *FailureStatus {
 	if !w.Wanted() {
 		return nil
@@ -90,24 +91,24 @@ func runFailureStatus(v *fsm.View, w Worker) *FailureStatus {
 	return f
 }
 
-// failureRecorder puts the failures of one tenant on record in the background: no run
-// waits for that. What comes while another is on its way takes the place of what
-// came before it. The goroutine of the tenant owns it.
+// failureRecorder is the state for recording a supervisor's failures in the background, so
+// that no run waits for a proposal. A new report replaces one that is still pending. Only the
+// supervisor's goroutine may access it.
 type failureRecorder struct {
-	failures int            // in a row
+	failures int            // consecutive failures
 	pending  chan runReport // nil until the first failure
 	cancel   context.CancelFunc
 	work     sync.WaitGroup
 }
 
-// runReport is what there is to record; well is when, if nothing else comes, the
-// failures are over.
+// runReport is a failure or a recovery to record.
 type runReport struct {
 	outcome, detail string
-	recoverAfter    time.Duration // 0: never
+	recoverAfter    time.Duration // when to record a recovery if no other report follows; 0 means never
 }
 
-// recordFailure notes a failure after which the worker is run again in a while.
+// recordFailure records a run that failed after took and will be restarted after the given
+// delay.
 func (s *supervisor) recordFailure(err error, took, after time.Duration) {
 	r, enough := &s.recorder, recoveryFactor*s.backoff.Max
 	if took >= enough {
@@ -118,7 +119,7 @@ func (s *supervisor) recordFailure(err error, took, after time.Duration) {
 	s.enqueueReport(runReport{runFailed, fmt.Sprintf(failedDetail, r.failures, after.Round(time.Millisecond), typ, message), after + enough})
 }
 
-// recordRecovery notes that the failures so far say nothing of what is run next.
+// recordRecovery records that the failures so far do not apply to the next run.
 func (s *supervisor) recordRecovery() {
 	if s.recorder.failures > 0 {
 		s.recorder.failures = 0
@@ -140,7 +141,7 @@ func (s *supervisor) enqueueReport(report runReport) {
 	r.pending <- report
 }
 
-// stopRecorder ends what goes on in the background.
+// stopRecorder stops the background goroutine and waits for it.
 func (s *supervisor) stopRecorder() {
 	if s.recorder.pending != nil {
 		s.recorder.cancel()
@@ -148,8 +149,8 @@ func (s *supervisor) stopRecorder() {
 	}
 }
 
-// recordLoop records what comes until ctx ends. When nothing has come for long,
-// the worker is well.
+// recordLoop submits reports until ctx is done. If no report follows a failure within its
+// recoverAfter, it submits a recovery.
 func (s *supervisor) recordLoop(ctx context.Context, pending <-chan runReport) {
 	var recovery <-chan time.Time
 	for {
@@ -168,7 +169,8 @@ func (s *supervisor) recordLoop(ctx context.Context, pending <-chan runReport) {
 	}
 }
 
-// submitReport records a note, unless another one comes before that is done.
+// submitReport proposes a report, retrying until it is recorded, the lease is lost or a newer
+// report is pending.
 func (s *supervisor) submitReport(ctx context.Context, report runReport, pending <-chan runReport) {
 	e := coord.Execution{Key: runsKey(s.id), Lease: s.lease, Outcome: report.outcome, Detail: report.detail}
 	for tries := 1; len(pending) == 0; tries++ {

@@ -11,8 +11,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Every node sees that the runs of a worker fail, how often in a row, why, and when
-// the next one begins; and that it is over once one goes well.
+// Every node reports that a worker's runs are failing, with the count, the error and the time
+// of the next run. The report clears once a run has lasted long enough.
 func TestFailureStatus(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		until := time.Now().Add(21 * time.Second)
@@ -56,8 +56,7 @@ func TestFailureStatus(t *testing.T) {
 	})
 }
 
-// Failures are not those of the code that a reload brings, nor of a run that was
-// begun anew.
+// A reload, or a stop and start, clears the failures.
 func TestFailureStatus_Cleared(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		a := w.join("a", w.script(func(s *scripted) {
@@ -91,14 +90,14 @@ func TestFailureStatus_Cleared(t *testing.T) {
 	})
 }
 
-// One that no instance can load where it is to run says so, too.
+// A failure to load the worker on the instance that should run it is reported too.
 func TestFailureStatus_LoadFailure(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		loads := 0
 		a := w.join("a", w.script(func(s *scripted) {
 			s.load = func(context.Context, worker.Program) error {
 				if loads++; loads == 1 {
-					return nil // it is good, but when it is to be run
+					return nil // the driver's load succeeds; the later ones fail
 				}
 				return worker.Errorf(worker.TypeInvalidModule, "no room")
 			}

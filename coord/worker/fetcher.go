@@ -10,28 +10,28 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 )
 
-// Peers are the other nodes of a cluster. *node.Node has them.
+// Peers fetches artifacts from the other nodes of a cluster. *node.Node implements it.
 type Peers interface {
-	// FetchArtifact gets an artifact from any of them into a store. Its error
-	// matches artifact.ErrNotFound if all answered that they have not got it.
+	// FetchArtifact copies an artifact from any peer into a store. The error matches
+	// artifact.ErrNotFound if every peer responded that it does not have the artifact.
 	FetchArtifact(ctx context.Context, d artifact.Digest, into *artifact.Store) error
 }
 
-// ArtifactFetcher is the Artifacts of a node: it gets code from its store, else from the
-// other nodes, else from where the source says, and keeps it in the store. Its
-// fields are set once, before it is used.
+// ArtifactFetcher implements Artifacts for a node. It looks for code in the local store, then
+// on the other nodes, then at the source's path or URL, and keeps the code in the store. Its
+// fields must not change after first use.
 type ArtifactFetcher struct {
 	Store *artifact.Store
-	Peers Peers         // nil: there are none
-	Web   *artifact.Web // nil: URLs are refused
+	Peers Peers         // nil means there are no peers
+	Web   *artifact.Web // nil means URLs are refused
 
 	_ struct{}
 }
 
 var _ Artifacts = (*ArtifactFetcher)(nil)
 
-// Fetch implements Artifacts. Code from a URL is fetched only by its digest. A
-// path is one of this node: another node gets its content by the digest.
+// Fetch implements Artifacts. A URL requires a digest. A path refers to a file on this node;
+// other nodes fetch its content by digest.
 func (a *ArtifactFetcher) Fetch(ctx context.Context, source, sha256 string) (Code, error) {
 	digest, err := a.fetch(ctx, source, sha256)
 	if err == nil {
@@ -46,7 +46,7 @@ func (a *ArtifactFetcher) Fetch(ctx context.Context, source, sha256 string) (Cod
 	return nil, errorOf(err, typeOf(err))
 }
 
-// typeOf is the type of an error of getting code.
+// typeOf returns the Type constant for a fetch error.
 func typeOf(err error) string {
 	switch {
 	case errors.Is(err, artifact.ErrNotFound):
@@ -61,12 +61,12 @@ func typeOf(err error) string {
 	return TypeFetchFailed
 }
 
-// fetch has the code of a source in the store when it returns nil.
+// fetch ensures that the code of a source is in the store, and returns its digest.
 func (a *ArtifactFetcher) fetch(ctx context.Context, source, sha256 string) (digest artifact.Digest, err error) {
 	text, named := strings.CutPrefix(source, artifact.Scheme)
 	switch {
 	case !named && sha256 == "" && artifact.IsURL(source):
-		return digest, fmt.Errorf("%w: a URL needs the digest of what is to be found there: set sha256", artifact.ErrRefused)
+		return digest, fmt.Errorf("%w: a URL needs the digest of its content: set sha256", artifact.ErrRefused)
 	case !named && sha256 == "":
 		digest, _, err = a.Store.Import(source)
 		return digest, err
@@ -77,7 +77,7 @@ func (a *ArtifactFetcher) fetch(ctx context.Context, source, sha256 string) (dig
 		return digest, fmt.Errorf("%w: %w", artifact.ErrRefused, err)
 	}
 	if named && sha256 != "" && sha256 != digest.String() {
-		return digest, fmt.Errorf("%w: the source is %s, and sha256 is %s", artifact.ErrMismatch, source, sha256)
+		return digest, fmt.Errorf("%w: source is %s but sha256 is %s", artifact.ErrMismatch, source, sha256)
 	}
 	if _, err := a.verified(digest); !errors.Is(err, artifact.ErrNotFound) {
 		return digest, err
@@ -91,17 +91,17 @@ func (a *ArtifactFetcher) fetch(ctx context.Context, source, sha256 string) (dig
 	}
 	originErr := a.origin(ctx, source, digest)
 	if originErr != nil && !errors.Is(err, artifact.ErrNotFound) {
-		// Not final, whatever the source says: a node that could not be asked may have it.
+		// Keep the error retryable: a peer that could not be reached may have the code.
 		originErr = fmt.Errorf("%w; and from its source: %v", err, originErr)
 	}
 	return digest, originErr
 }
 
-// origin gets code from where its source says.
+// origin fetches code from the source's URL or path.
 func (a *ArtifactFetcher) origin(ctx context.Context, source string, digest artifact.Digest) error {
 	if artifact.IsURL(source) {
 		if a.Web == nil {
-			return fmt.Errorf("%w: this node fetches no URLs", artifact.ErrRefused)
+			return fmt.Errorf("%w: this node does not fetch URLs", artifact.ErrRefused)
 		}
 		return a.Web.Fetch(ctx, a.Store, source, digest, artifact.MaxSize)
 	}
@@ -112,7 +112,7 @@ func (a *ArtifactFetcher) origin(ctx context.Context, source string, digest arti
 	return err
 }
 
-// verified is the code of a digest, compared with it.
+// verified returns the stored code for a digest, after verifying its content.
 func (a *ArtifactFetcher) verified(digest artifact.Digest) (*storedCode, error) {
 	f, err := a.Store.Open(digest)
 	if err != nil {
@@ -126,7 +126,7 @@ func (a *ArtifactFetcher) verified(digest artifact.Digest) (*storedCode, error) 
 	return &storedCode{a.Store, digest, st.Size()}, nil
 }
 
-// storedCode is code in a store.
+// storedCode implements Code for an artifact in a store.
 type storedCode struct {
 	store  *artifact.Store
 	digest artifact.Digest

@@ -21,7 +21,7 @@ const (
 	scriptDigest = "bfdeaeb08cffb6a36438bcd12dda25417e3cdd36f1e7e482a2849d539225288b"
 )
 
-// peers are nodes of which each answer is known.
+// peers implements Peers with a function.
 type peers func(d artifact.Digest, into *artifact.Store) error
 
 func (p peers) FetchArtifact(_ context.Context, d artifact.Digest, into *artifact.Store) error {
@@ -30,7 +30,7 @@ func (p peers) FetchArtifact(_ context.Context, d artifact.Digest, into *artifac
 
 var errAway = errors.New("n2: not there")
 
-// TestArtifactFetcher: code comes from where it is, and what is wrong has its type.
+// Fetch finds code in each place it can be, and returns typed errors.
 func TestArtifactFetcher(t *testing.T) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		switch q.URL.Path {
@@ -65,7 +65,7 @@ func TestArtifactFetcher(t *testing.T) {
 		name           string
 		peers          worker.Peers
 		source, sha256 string
-		want           string // type of the error, "" for none
+		want           string // error type, or "" for success
 	}{
 		{"path", nil, path, "", ""},
 		{"path and digest", nil, path, scriptDigest, ""},
@@ -133,7 +133,7 @@ func typeOf(err error) string {
 	return ""
 }
 
-// TestArtifactFetcher_RefetchesCorruptCode: code that was damaged on this node is got anew.
+// Code that is corrupt on this node is fetched again.
 func TestArtifactFetcher_RefetchesCorruptCode(t *testing.T) {
 	store, err := artifact.Open(t.TempDir())
 	if err != nil {
@@ -162,7 +162,7 @@ func TestArtifactFetcher_RefetchesCorruptCode(t *testing.T) {
 	}
 }
 
-// TestArtifactFetcher_Cancelled: the cause of the caller's end comes back as it is.
+// Fetch returns the cause of the cancellation unchanged.
 func TestArtifactFetcher_Cancelled(t *testing.T) {
 	store, err := artifact.Open(t.TempDir())
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Funcs is the runtime "func": workers are functions of the program, by their
-// names. Instances may have different ones.
+// Funcs returns the "func" runtime, whose workers are named functions of the program.
+// Different instances may provide different functions.
 func Funcs(funcs map[string]func(ctx context.Context, run Run) error) Runtime {
 	return funcRuntime(maps.Clone(funcs))
 }
@@ -30,7 +30,7 @@ func (r funcRuntime) Check(s Spec) error {
 	if _, known := r[s.Source]; known {
 		return nil
 	}
-	return Errorf(TypeSourceNotFound, "there is no function %q; there are: %s", s.Source, strings.Join(slices.Sorted(maps.Keys(r)), ", "))
+	return Errorf(TypeSourceNotFound, "unknown function %q; available: %s", s.Source, strings.Join(slices.Sorted(maps.Keys(r)), ", "))
 }
 
 func (r funcRuntime) Load(_ context.Context, p Program) (Unit, error) {

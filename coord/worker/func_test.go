@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker/runtimetest"
 )
 
-// TestFuncs_Runtime: functions do what every runtime must.
+// The func runtime passes the conformance suite.
 func TestFuncs_Runtime(t *testing.T) {
 	funcs := map[string]func(context.Context, worker.Run) error{
 		string(runtimetest.Print): func(_ context.Context, run worker.Run) error {
@@ -57,7 +57,7 @@ func TestFuncs_Runtime(t *testing.T) {
 		Refused: map[string]runtimetest.Refusal{
 			"Unknown": {
 				Program: func(*testing.T) worker.Program { return worker.Program{Source: "other"} },
-				Type:    worker.TypeSourceNotFound, Says: `no function "other"`,
+				Type:    worker.TypeSourceNotFound, Says: `unknown function "other"`,
 			},
 		},
 	})

@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// bubble runs f in a bubble with a cluster of its own.
+// bubble runs f in a synctest bubble with a new cluster.
 func bubble(t *testing.T, f func(t *testing.T, w *world)) { bubbleWith(t, coordtest.Timing{}, f) }
 
 func bubbleWith(t *testing.T, timing coordtest.Timing, f func(t *testing.T, w *world)) {
@@ -37,7 +37,7 @@ type world struct {
 	scripts []*scripted
 }
 
-// member is an instance with a Catalog that runs.
+// member is an instance with a running Catalog.
 type member struct {
 	*coordtest.Instance
 	*worker.Catalog
@@ -72,7 +72,7 @@ func (w *world) joinWith(name string, options ...func(*worker.Config)) *member {
 	return w.host(w.Join(name), options...)
 }
 
-// back has a killed member of three come back.
+// back restarts a killed member with the stateful runtime.
 func (w *world) back(m *member) *member {
 	w.t.Helper()
 	return w.host(w.Restart(m.Instance, true), func(c *worker.Config) { c.Runtimes = []worker.Runtime{w.stateful(m.InstanceID())} })
@@ -96,19 +96,19 @@ func (w *world) host(i *coordtest.Instance, options ...func(*worker.Config)) *me
 	return m
 }
 
-// three are instances a, b, c with the same runtime.
+// three adds the instances a, b and c, each with the runtime that r returns.
 func (w *world) three(r func(name string) worker.Runtime) (a, b, c *member) {
 	return w.join("a", r("a")), w.join("b", r("b")), w.join("c", r("c"))
 }
 
-// kill ends the process of m.
+// kill simulates a crash of m's process.
 func (m *member) kill() {
 	m.Crash()
 	m.w.seen.kill(m.InstanceID())
 	m.stop()
 }
 
-// stop ends the Catalog and waits for it.
+// stop stops the Catalog and waits for it.
 func (m *member) stop() {
 	m.cancel()
 	<-m.done
@@ -130,7 +130,7 @@ func (m *member) create(s worker.Spec) worker.Worker {
 	return got
 }
 
-// worker is the record at the leader, with its state "deleted" if there is none.
+// worker returns the leader's record, or one with only the ID if there is none.
 func (w *world) worker(id string) *fsm.Worker {
 	rec, ok := w.View().Worker(id)
 	if !ok {
@@ -139,13 +139,13 @@ func (w *world) worker(id string) *fsm.Worker {
 	return rec
 }
 
-// until waits for what becomes true before long.
+// until waits up to a minute for a condition.
 func (w *world) until(what string, is func() bool) {
 	w.t.Helper()
 	w.untilWithin(time.Minute, what, is)
 }
 
-// untilWithin waits, in a bubble, for what becomes true within that time.
+// untilWithin waits up to d, on the bubble's clock, for a condition.
 func (w *world) untilWithin(d time.Duration, what string, is func() bool) {
 	w.t.Helper()
 	for end := time.Now().Add(d); !is(); {
@@ -165,14 +165,14 @@ func (w *world) untilState(id string, want fsm.WorkerState) {
 	w.until(fmt.Sprintf("worker %v", want), func() bool { return w.worker(id).State == want })
 }
 
-// untilRuns waits until a run of the worker is under way, and says where.
+// untilRuns waits until the worker is running, and returns the instance.
 func (w *world) untilRuns(id string) (instance string) {
 	w.t.Helper()
 	w.until("the worker runs", func() bool { instance = w.seen.where(id); return instance != "" })
 	return instance
 }
 
-// member finds the one of that instance.
+// member returns the member with that instance ID.
 func (w *world) member(instanceID string) *member {
 	i := slices.IndexFunc(w.all, func(m *member) bool { return m.InstanceID() == instanceID })
 	if i < 0 {
@@ -181,7 +181,7 @@ func (w *world) member(instanceID string) *member {
 	return w.all[i]
 }
 
-// events are the types of the events of the worker, in order.
+// events returns the types of the worker's events, in order.
 func (w *world) events(id string) (types []string) {
 	events, whole := w.View().Events(fsm.EventID{})
 	if !whole {
@@ -202,7 +202,7 @@ func (w *world) wantEvents(id string, want ...string) {
 	}
 }
 
-// do commits a command as an operator's.
+// do commits a command directly, as an operator would.
 func (w *world) do(op fsm.Op) {
 	w.t.Helper()
 	res, err := w.Propose(op)
@@ -214,7 +214,7 @@ func (w *world) do(op fsm.Op) {
 	}
 }
 
-// run is one run of a worker, as an observer of all instances sees it.
+// run is one run of a worker, as recorded by the observer.
 type run struct {
 	instance string
 	token    uint64
@@ -222,7 +222,7 @@ type run struct {
 	over     bool
 }
 
-// observer sees every run and holds that no two of a worker overlap.
+// observer records every run and checks that no two runs of a worker overlap.
 type observer struct {
 	mu   sync.Mutex
 	runs map[string][]*run
@@ -252,7 +252,7 @@ func (o *observer) enter(instance, source string, r worker.Run) (leave func()) {
 	}
 }
 
-// kill ends every run of the instance, as the end of its process does.
+// kill marks every run of a crashed instance as over.
 func (o *observer) kill(instance string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -272,7 +272,7 @@ func (o *observer) of(id string) (all []run) {
 	return all
 }
 
-// where is the instance where the worker runs, "" for none.
+// where returns the instance that is running the worker, or "".
 func (o *observer) where(id string) string {
 	for _, x := range o.of(id) {
 		if !x.over {
@@ -290,14 +290,14 @@ func (o *observer) check(t *testing.T) {
 	}
 }
 
-// scripted is a runtime "func" whose loads and runs a test writes. It knows
-// every function that it names.
+// scripted is a "func" runtime whose loads and runs are supplied by the test. It provides the
+// functions in names.
 type scripted struct {
 	w        *world
 	instance string
 	names    []string
-	load     func(ctx context.Context, p worker.Program) error               // nil = well
-	run      func(ctx context.Context, p worker.Program, r worker.Run) error // nil = until asked
+	load     func(ctx context.Context, p worker.Program) error               // nil means succeed
+	run      func(ctx context.Context, p worker.Program, r worker.Run) error // nil means untilAsked
 
 	mu    sync.Mutex
 	loads int
@@ -361,7 +361,7 @@ func (u *scriptedUnit) Unload() error {
 	return nil
 }
 
-// untilAsked is work that goes on until it is asked to finish.
+// untilAsked runs until it is asked to finish.
 func untilAsked(ctx context.Context, r worker.Run) error {
 	select {
 	case <-r.Draining():
@@ -370,7 +370,7 @@ func untilAsked(ctx context.Context, r worker.Run) error {
 	return nil
 }
 
-// script makes runtimes that know the functions "f" and "g".
+// script returns a constructor of runtimes that provide "f", "g" and "refused".
 func (w *world) script(change func(*scripted)) func(name string) worker.Runtime {
 	return func(name string) worker.Runtime {
 		s := &scripted{w: w, instance: name + ":1:coordtest", names: []string{"f", "g", "refused"}}

@@ -14,7 +14,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// interleaved is, in a bubble, a worker whose load meets requests from all instances.
+// interleaved tracks a worker whose load races with requests from all instances.
 type interleaved struct {
 	id   string
 	what string
@@ -23,7 +23,7 @@ type interleaved struct {
 	last uint64 // revision of the last request that was not refused
 	want fsm.WorkerState
 	gone bool
-	etag uint64 // the last that it had, of one that is gone
+	etag uint64 // last etag of a deleted worker
 }
 
 func (x *interleaved) did(revision uint64, want fsm.WorkerState) {
@@ -34,10 +34,9 @@ func (x *interleaved) did(revision uint64, want fsm.WorkerState) {
 	}
 }
 
-// Ten thousand loads meet starts, stops and deletes from three instances at
-// every distance: the last request that was recorded counts, whichever of it
-// and the outcome of the load came first, what is deleted stays so, and every
-// transition has exactly one event.
+// Ten thousand loads race with starts, stops and deletes from three instances, at varying
+// offsets. The last recorded request wins, whether it or the load's outcome came first.
+// Deleted workers stay deleted, and every transition has exactly one event.
 func TestCatalog_Interleavings(t *testing.T) {
 	const waves, wave = 100, 100
 	bubbleWith(t, coordtest.Timing{Latency: time.Millisecond}, func(t *testing.T, w *world) {
@@ -145,7 +144,7 @@ func (x *interleaved) request(t *testing.T, m *member, what string) {
 	x.did(res.Revision, want)
 }
 
-// settled tells whether the worker is what the last request asked for.
+// settled reports whether the worker is in the state that the last request asked for.
 func (x *interleaved) settled(w *world) bool {
 	running := w.seen.where(x.id) != ""
 	if x.gone {
@@ -154,7 +153,7 @@ func (x *interleaved) settled(w *world) bool {
 	return w.worker(x.id).State == x.want && running == (x.want == fsm.WorkerRunning)
 }
 
-// eventsSince are the events since then, by key.
+// eventsSince returns the events after since, by key.
 func (w *world) eventsSince(since fsm.EventID) map[string][]*fsm.Event {
 	events, whole := w.View().Events(since)
 	if !whole {
@@ -167,8 +166,8 @@ func (w *world) eventsSince(since fsm.EventID) map[string][]*fsm.Event {
 	return all
 }
 
-// transitions are those of a worker that is loaded once, from a state to the next
-// by what the event of each is to be. A load that ends in a start is two.
+// transitions maps a state and an event to the next state, for a worker that is loaded once. A
+// load that ends in a start is two transitions.
 var transitions = map[[2]string]string{
 	{"", "worker.created"}:                 "loading",
 	{"loading", "worker.start_requested"}:  "to start",
@@ -184,9 +183,9 @@ var transitions = map[[2]string]string{
 	{"running", "worker.deleted"}:          "gone",
 }
 
-// wantOneEach holds the events of the worker against its record: they lead from
-// nothing to what it is, and are as many as its etag counts changes. Those that
-// have no event are the beginnings of attempts to load.
+// wantOneEach checks the worker's events against its record. They must lead to its current
+// state, and their number must match the changes that its etag counts. Only the start of a
+// load attempt has no event.
 func (x *interleaved) wantOneEach(t *testing.T, w *world, told map[string][]*fsm.Event) {
 	t.Helper()
 	state, changes := "", uint64(0)
@@ -194,7 +193,7 @@ func (x *interleaved) wantOneEach(t *testing.T, w *world, told map[string][]*fsm
 	for _, e := range told[fsm.WorkerKey(x.id)] {
 		name := e.Type.String()
 		if e.Worker == nil {
-			continue // of its lease
+			continue // a lease event
 		}
 		names = append(names, name)
 		next, legal := transitions[[2]string{state, name}]

@@ -8,13 +8,14 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// shownMembers and shownRuntimes are how much Worker.Lacks tells of.
+// Limits on the lists in Worker.Lacks.
 const (
 	shownMembers  = 8
 	shownRuntimes = 8
 )
 
-// lacks says why no instance can load or run a worker that is to be, "" if one can.
+// lacks returns the value of Worker.Lacks: why no instance can load or run a worker that is
+// waiting for one, or "".
 func lacks(v *fsm.View, w Worker) string {
 	src := w.Current
 	switch {
@@ -29,7 +30,7 @@ func lacks(v *fsm.View, w Worker) string {
 	need := w.Needs(src)
 	g, known := v.Group(fsm.WorkersGroup)
 	if !known || g.MemberCount() == 0 {
-		return fmt.Sprintf("no node runs workers: it waits for one that does and provides %s", need)
+		return fmt.Sprintf("no node runs workers; waiting for one that provides %s", need)
 	}
 	var have, unavailable []string
 	for m, s := range g.Members() {
@@ -41,7 +42,7 @@ func lacks(v *fsm.View, w Worker) string {
 		case !m.Provides(need):
 			have = append(have, name+" has "+joinWords(m.Runtimes, shownRuntimes))
 		case s.Draining():
-			unavailable = append(unavailable, name+" drains")
+			unavailable = append(unavailable, name+" is draining")
 		case s.Cordoned():
 			unavailable = append(unavailable, name+" is cordoned")
 		default:
@@ -49,12 +50,13 @@ func lacks(v *fsm.View, w Worker) string {
 		}
 	}
 	if len(unavailable) > 0 {
-		return fmt.Sprintf("every node that provides %s takes no work: %s", need, joinWords(unavailable, shownMembers))
+		return fmt.Sprintf("every node that provides %s is unavailable: %s", need, joinWords(unavailable, shownMembers))
 	}
-	return fmt.Sprintf("no node provides %s, it waits for one that does: %s", need, joinWords(have, shownMembers))
+	// The CLI matches the prefix "no node provides": do not change it.
+	return fmt.Sprintf("no node provides %s; waiting for one that does: %s", need, joinWords(have, shownMembers))
 }
 
-// joinWords are words in a sentence, most of them at least.
+// joinWords formats words as "a, b and c". Words beyond the limit are only counted.
 func joinWords(words []string, limit int) string {
 	if more := len(words) - limit; more > 0 {
 		words = append(slices.Clone(words[:limit]), fmt.Sprintf("%d more", more))

@@ -11,19 +11,19 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// loadResult is what a Runtime made of a source.
+// loadResult is the result of one try at loading a source.
 type loadResult struct {
 	unit Unit
 	code Code
 	err  error
 }
 
-// slotTimeout is how long a load counts as one of Config.MaxLoads: those that
-// hang hold up others for that long at most.
+// slotTimeout is how long a load counts towards Config.MaxLoads, and so the longest that a
+// hung load can delay others.
 const slotTimeout = 10 * time.Second
 
-// acquireSlot waits until a load may begin, as one of those in slots; done must be called
-// when it is over.
+// acquireSlot waits for a place in the semaphore slots. The caller must call done when its
+// load is over.
 func (c *Catalog) acquireSlot(ctx context.Context, slots chan struct{}) (done func(), err error) {
 	select {
 	case slots <- struct{}{}:
@@ -38,7 +38,7 @@ func (c *Catalog) acquireSlot(ctx context.Context, slots chan struct{}) (done fu
 	}, nil
 }
 
-// loadCurrent loads the current source of a worker that this instance is to run.
+// loadCurrent loads the current source of a worker that this instance will run.
 func (c *Catalog) loadCurrent(ctx context.Context, w *fsm.Worker) (Unit, error) {
 	done, err := c.acquireSlot(ctx, c.slots)
 	if err != nil {
@@ -52,8 +52,8 @@ func (c *Catalog) loadCurrent(ctx context.Context, w *fsm.Worker) (Unit, error) 
 	return unit, nil
 }
 
-// loadWithRetries loads a source, several times if need be, within the time that a load may
-// take. Its caller has a slot.
+// loadWithRetries loads a source within Config.LoadTimeout and Config.LoadTries, and also
+// returns the number of tries. The caller must hold a slot.
 func (c *Catalog) loadWithRetries(ctx context.Context, w *fsm.Worker, src *fsm.Source) (Unit, Code, int, *Error) {
 	c.loads.Add(1)
 	defer c.loads.Add(-1)
@@ -65,7 +65,7 @@ func (c *Catalog) loadWithRetries(ctx context.Context, w *fsm.Worker, src *fsm.S
 		l := c.loadOnce(limit, w, src)
 		fault := errorOf(l.err, TypeLoadFailed)
 		if again := fault != nil && n < c.cfg.LoadTries && !permanent[fault.Type]; again && pause(limit, backoff.Delay(n, 0)) == nil {
-			c.log.Warn("loading a worker failed; trying again", slog.String("worker_id", w.ID), slog.Any("error", fault), slog.Int("try", n))
+			c.log.Warn("worker load failed; retrying", slog.String("worker_id", w.ID), slog.Any("error", fault), slog.Int("try", n))
 			continue
 		}
 		if fault != nil && limit.Err() != nil {
@@ -78,7 +78,7 @@ func (c *Catalog) loadWithRetries(ctx context.Context, w *fsm.Worker, src *fsm.S
 	}
 }
 
-// loadOnce is one try. It returns when ctx ends, whatever the Runtime does.
+// loadOnce makes one try. It returns when ctx is done, even if the Runtime does not.
 func (c *Catalog) loadOnce(ctx context.Context, w *fsm.Worker, src *fsm.Source) loadResult {
 	done := make(chan loadResult)
 	c.loadCalls.Go(func() {
@@ -97,12 +97,12 @@ func (c *Catalog) loadOnce(ctx context.Context, w *fsm.Worker, src *fsm.Source) 
 	}
 }
 
-// fetchAndLoad fetches the code, if there is any to fetch, and has the Runtime load it.
+// fetchAndLoad fetches the code, if the runtime needs any, and passes it to the Runtime.
 func (c *Catalog) fetchAndLoad(ctx context.Context, w *fsm.Worker, src *fsm.Source) (l loadResult) {
 	defer func() {
 		if v := recover(); v != nil {
 			l = loadResult{err: Errorf(TypePanicked, "panic: %v", v)}
-			c.log.Error("loading a worker panicked", slog.String("worker_id", w.ID), slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
+			c.log.Error("worker load panicked", slog.String("worker_id", w.ID), slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
 		}
 	}()
 	r := c.runtimes[w.Runtime]
@@ -114,12 +114,12 @@ func (c *Catalog) fetchAndLoad(ctx context.Context, w *fsm.Worker, src *fsm.Sour
 			return l
 		}
 		if src.SHA256 != "" && l.code.SHA256() != src.SHA256 {
-			return loadResult{err: Errorf(TypeDigestMismatch, "the code has the digest %s, not %s", l.code.SHA256(), src.SHA256)}
+			return loadResult{err: Errorf(TypeDigestMismatch, "code has digest %s, want %s", l.code.SHA256(), src.SHA256)}
 		}
 	}
 	l.unit, l.err = r.Load(ctx, c.program(w, src, l.code))
 	if l.err == nil && l.unit == nil {
-		l.err = Errorf(TypeLoadFailed, "the runtime %q loaded nothing", w.Runtime)
+		l.err = Errorf(TypeLoadFailed, "runtime %q returned neither a unit nor an error", w.Runtime)
 	}
 	return l
 }
@@ -142,18 +142,18 @@ func labelMap(labels []fsm.Label) map[string]string {
 	return m
 }
 
-// unload frees what a Runtime has got ready; unit may be nil.
+// unload unloads a unit, which may be nil, and logs any failure.
 func (c *Catalog) unload(id string, unit Unit) {
 	if unit == nil {
 		return
 	}
 	defer func() {
 		if v := recover(); v != nil {
-			c.log.Error("unloading a worker panicked", slog.String("worker_id", id), slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
+			c.log.Error("worker unload panicked", slog.String("worker_id", id), slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
 		}
 	}()
 	if err := unit.Unload(); err != nil {
-		c.log.Warn("unloading a worker failed", slog.String("worker_id", id), slog.Any("error", err))
+		c.log.Warn("worker unload failed", slog.String("worker_id", id), slog.Any("error", err))
 	}
 }
 

@@ -12,21 +12,22 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// submitTimeout bounds what is proposed before it is tried anew.
+// submitTimeout limits one try at proposing a command.
 const submitTimeout = 5 * time.Second
 
-// holders numbers the drives of this process, so that no two are the same holder.
+// holders numbers the drives of this process, so that each is a distinct lease holder.
 var holders atomic.Uint64
 
-// drive loads a worker under the lease of its load and tells the outcome. An
-// error means that it should be tried again; that others do it is none.
+// drive acquires the load lease of a worker, loads the worker and reports the outcome. An
+// error means that the drive should be retried. Losing the lease to another instance is not an
+// error.
 func (s *loadScheduler) drive(ctx context.Context, w *fsm.Worker) error {
 	key, holder := fsm.LoadKey(w.ID), "load-"+strconv.FormatUint(holders.Add(1), 10)
 	slots := s.slots
 	if driverDeaths(s.c.View(), w, 0) >= suspectAfter {
-		slots = s.suspectSlot // who dies now dies of no other such
+		slots = s.suspectSlot // one at a time, so that another death identifies the cause
 	}
-	loaded, err := s.acquireSlot(ctx, slots) // first: others may drive it meanwhile
+	loaded, err := s.acquireSlot(ctx, slots) // before the lease, so others can drive while this waits
 	if err != nil {
 		return nil
 	}
@@ -55,7 +56,7 @@ func (s *loadScheduler) drive(ctx context.Context, w *fsm.Worker) error {
 	drop := s.c.Claim(key, holder)
 	res, err := s.submit(ctx, &fsm.Acquire{Key: key, SessionId: session, Holder: holder})
 	if err != nil {
-		drop() // what a lost answer granted, the node gives back
+		drop() // if the lease was granted but the response lost, the node releases it
 		return ignoreAcquireRefusal(ctx, err)
 	}
 	token := res.Token
@@ -68,7 +69,7 @@ func (s *loadScheduler) drive(ctx context.Context, w *fsm.Worker) error {
 	return s.attempt(ctx, w, token, loaded)
 }
 
-// ignoreCanceled forgets an error that comes of the end of ctx.
+// ignoreCanceled returns err, or nil if ctx is done.
 func ignoreCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
@@ -76,7 +77,8 @@ func ignoreCanceled(ctx context.Context, err error) error {
 	return err
 }
 
-// ignoreAcquireRefusal forgets a refusal that the copy shows, too, by now.
+// ignoreAcquireRefusal returns nil for a refusal whose cause the local replica shows by now,
+// because the scheduler reacts to the replica.
 func ignoreAcquireRefusal(ctx context.Context, err error) error {
 	switch fsm.CodeOf(err) {
 	case fsm.CodeLeaseHeld, fsm.CodeDraining, fsm.CodeSessionExpired:
@@ -85,8 +87,8 @@ func ignoreAcquireRefusal(ctx context.Context, err error) error {
 	return ignoreCanceled(ctx, err)
 }
 
-// attempt is the load under the token; loaded is called when it needs its slot
-// no more.
+// attempt performs one load attempt under the lease token. It calls loaded when it no longer
+// needs its slot.
 func (s *loadScheduler) attempt(ctx context.Context, w *fsm.Worker, token uint64, loaded func()) error {
 	res, err := s.submit(ctx, &fsm.BeginLoad{WorkerId: w.ID, Token: token})
 	if err != nil {
@@ -94,14 +96,14 @@ func (s *loadScheduler) attempt(ctx context.Context, w *fsm.Worker, token uint64
 	}
 	attempt := res.Token
 	v := s.c.View()
-	now, known := v.Worker(w.ID) // it may have been reloaded since
+	now, known := v.Worker(w.ID) // the worker may have been reloaded meanwhile
 	if !known || now.State != fsm.WorkerLoading || now.Attempt != attempt {
 		return nil
 	}
 	done := &fsm.FinishLoad{WorkerId: w.ID, Attempt: attempt}
 	var code Code
 	tries := driverDeaths(v, now, 1)
-	fault := Errorf(TypeDriverDied, "the nodes that loaded it died, %d in a row: it may be what ended them; reload it to try again", tries)
+	fault := Errorf(TypeDriverDied, "%d nodes in a row died while loading this worker, which may be the cause; reload it to try again", tries)
 	if tries < maxDriverDeaths {
 		var unit Unit
 		unit, code, tries, fault = s.loadWithRetries(ctx, now, now.Next)
@@ -109,12 +111,12 @@ func (s *loadScheduler) attempt(ctx context.Context, w *fsm.Worker, token uint64
 	}
 	loaded()
 	if ctx.Err() != nil {
-		return nil // it stays loading, for another
+		return nil // the worker stays loading, for another driver
 	}
 	done.Tries = uint32(tries)
 	if fault != nil {
 		done.ErrorType, done.Message = fault.forState()
-		s.log.Warn("the load of a worker failed", slog.String("worker_id", w.ID), slog.String("worker", w.Name),
+		s.log.Warn("worker load failed", slog.String("worker_id", w.ID), slog.String("worker", w.Name),
 			slog.String("type", fault.Type), slog.Any("error", fault), slog.Int("tries", tries))
 	} else {
 		done.Ok = true
@@ -126,8 +128,8 @@ func (s *loadScheduler) attempt(ctx context.Context, w *fsm.Worker, token uint64
 	return s.finish(ctx, done)
 }
 
-// ignoreSuperseded forgets a refusal that says that the worker, or who may load it,
-// has changed.
+// ignoreSuperseded returns nil for a refusal which means that the worker or the holder of its
+// load lease has changed.
 func ignoreSuperseded(ctx context.Context, err error) error {
 	switch fsm.CodeOf(err) {
 	case fsm.CodeNotFound, fsm.CodeWrongState, fsm.CodeStaleToken:
@@ -136,8 +138,8 @@ func ignoreSuperseded(ctx context.Context, err error) error {
 	return ignoreCanceled(ctx, err)
 }
 
-// finish tells the outcome until it is answered. Told twice, it is refused the
-// second time and changes nothing.
+// finish proposes the outcome of a load until it gets a definite response. A duplicate is
+// refused and changes nothing.
 func (s *loadScheduler) finish(ctx context.Context, op fsm.Op) error {
 	for tries := 1; ; tries++ {
 		_, err := s.submit(ctx, op)
@@ -150,11 +152,11 @@ func (s *loadScheduler) finish(ctx context.Context, op fsm.Op) error {
 	}
 }
 
-// giveUp says that no instance has the runtime of a worker.
+// giveUp fails the load of a worker whose runtime no instance provides.
 func (s *loadScheduler) giveUp(ctx context.Context, w *fsm.Worker) error {
 	return s.finish(ctx, &fsm.FinishLoad{
 		WorkerId: w.ID, Attempt: w.Attempt, ErrorType: TypeRuntimeMissing,
-		Message: fmt.Sprintf("no instance provides %s; one that does must join, then reload the worker", w.Needs(w.Next)),
+		Message: fmt.Sprintf("no instance provides %s; add one that does, then reload the worker", w.Needs(w.Next)),
 	})
 }
 
@@ -164,9 +166,9 @@ func (s *loadScheduler) submit(ctx context.Context, op fsm.Op) (*fsm.Result, err
 	return submit(ctx, s.c, op)
 }
 
-// release gives the lease back, so that others need not wait for the session to end.
+// release releases the load lease, so that others need not wait for the session to expire.
 func (s *loadScheduler) release(ctx context.Context, op *fsm.Release) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), submitTimeout)
 	defer cancel()
-	_, _ = submit(ctx, s.c, op) // what is not released now, the node gives back
+	_, _ = submit(ctx, s.c, op) // if this fails, the node releases the lease later
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// ofLoad tells which step of the drive of a load a command is, "" for none.
+// ofLoad returns the load step that a command belongs to, or "".
 func ofLoad(op fsm.Op) string {
 	switch op := op.(type) {
 	case *fsm.Acquire:
@@ -31,10 +31,8 @@ func ofLoad(op fsm.Op) string {
 	return ""
 }
 
-// All of these tests run in a bubble.
-
-// Whatever step the driver of a load dies at, before the cluster has taken what
-// it proposed or after, the worker is loaded once, and started.
+// The worker is loaded once and started, at whichever step its driver dies, before or after
+// that step's proposal commits.
 func TestCatalog_DriverDies(t *testing.T) {
 	for _, step := range []string{"acquire", "begin", "load", "finish", "release"} {
 		for fault, when := range map[coordtest.Fault]string{coordtest.Drop: "before", coordtest.LoseReply: "after"} {
@@ -84,7 +82,7 @@ func TestCatalog_DriverDies(t *testing.T) {
 	}
 }
 
-// The same faults without a death: answers that are lost or late change nothing.
+// Lost or late responses at each step change nothing.
 func TestCatalog_DriverLosesResponses(t *testing.T) {
 	for _, step := range []string{"acquire", "begin", "finish", "release"} {
 		for fault, what := range map[coordtest.Fault]string{coordtest.Refuse: "refused", coordtest.Doubt: "doubtful", coordtest.DoubtDone: "done_in_doubt"} {
@@ -112,7 +110,7 @@ func TestCatalog_DriverLosesResponses(t *testing.T) {
 	}
 }
 
-// A cluster without a quorum loads nothing, and goes on where it was.
+// A cluster without a quorum loads nothing, and resumes when the quorum returns.
 func TestCatalog_NoQuorum(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		open := make(gate)
@@ -129,7 +127,7 @@ func TestCatalog_NoQuorum(t *testing.T) {
 	})
 }
 
-// poison is a load that never returns, and tells where it began.
+// poison returns runtimes with a load that never returns and that reports where it began.
 func (w *world) poison(began chan<- string) func(name string) worker.Runtime {
 	return w.script(func(s *scripted) {
 		s.load = func(ctx context.Context, p worker.Program) error {
@@ -146,13 +144,13 @@ func (w *world) poison(began chan<- string) func(name string) worker.Runtime {
 	})
 }
 
-// restarted has a member that was killed come back; its runtimes are those of three.
+// restarted restarts a killed member with the runtime that r returns.
 func (w *world) restarted(m *member, r func(name string) worker.Runtime) {
 	w.t.Helper()
 	w.host(w.Restart(m.Instance, true), func(c *worker.Config) { c.Runtimes = []worker.Runtime{r("again")} })
 }
 
-// untilLoads waits until the poison is being loaded, and says by whom.
+// untilLoads waits until the poison is being loaded, and returns its driver.
 func (w *world) untilLoads(id string, began <-chan string) *member {
 	w.t.Helper()
 	select {
@@ -163,8 +161,8 @@ func (w *world) untilLoads(id string, began <-chan string) *member {
 	return w.member(w.driver(id))
 }
 
-// What ends every process that loads it is given up after five of them. The others
-// that these were loading are loaded.
+// A load that kills every driver fails after five deaths. The other loads of those drivers
+// succeed.
 func TestCatalog_LoadKillsDrivers(t *testing.T) {
 	for _, returns := range []bool{true, false} {
 		t.Run(map[bool]string{true: "restarts", false: "expires"}[returns], func(t *testing.T) {
@@ -177,7 +175,7 @@ func TestCatalog_LoadKillsDrivers(t *testing.T) {
 				}
 				bad := a.create(worker.Spec{Name: "bad", Source: "f", Start: true})
 				var good []string
-				lives := func() *member { // the last that does
+				lives := func() *member { // the last live member
 					return w.all[len(w.all)-1]
 				}
 				for range 5 {
@@ -192,7 +190,7 @@ func TestCatalog_LoadKillsDrivers(t *testing.T) {
 				w.untilState(bad.ID, fsm.WorkerLoadFailed)
 				rec := w.worker(bad.ID)
 				equal(t, *rec.Error, fsm.WorkerError{
-					Type: "driver_died", Message: "the nodes that loaded it died, 5 in a row: it may be what ended them; reload it to try again",
+					Type: "driver_died", Message: "5 nodes in a row died while loading this worker, which may be the cause; reload it to try again",
 				}, "error")
 				equal(t, rec.Tries, 5, "tries")
 				_, err := lives().Start(t.Context(), bad.ID)
@@ -202,7 +200,7 @@ func TestCatalog_LoadKillsDrivers(t *testing.T) {
 				}
 				w.wantEvents(bad.ID, "created", "load_failed")
 
-				// A reload tries again, from the beginning.
+				// A reload starts the count again.
 				if _, err := lives().Reload(t.Context(), bad.ID, worker.Source{}); err != nil {
 					t.Fatal(err)
 				}
@@ -213,7 +211,7 @@ func TestCatalog_LoadKillsDrivers(t *testing.T) {
 	}
 }
 
-// A driver that closes, or is cut off for a while, has not died of what it loaded.
+// A driver that closes or is briefly partitioned does not count as a death.
 func TestCatalog_SurvivingDriversNotCounted(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		began := make(chan string)
@@ -237,7 +235,7 @@ func TestCatalog_SurvivingDriversNotCounted(t *testing.T) {
 	})
 }
 
-// Who was loaded beside what ended a process is not held to have ended it.
+// A load that ran next to a fatal one is not blamed for the deaths.
 func TestCatalog_ConcurrentLoadNotBlamed(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		began := make(chan string)
@@ -263,7 +261,7 @@ func TestCatalog_ConcurrentLoadNotBlamed(t *testing.T) {
 		}
 		for range 5 {
 			w.untilLoads(bad, began)
-			for range 5 { // all that will begin has begun
+			for range 5 { // let every load that can start do so
 				time.Sleep(10 * time.Millisecond)
 			}
 			m.kill()

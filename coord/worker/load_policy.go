@@ -9,38 +9,39 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Who drives a load, and when, is decided by each instance for itself, from the
-// copy and from what it has seen: the lease of the load settles what they don't
-// agree on. Nothing here has a clock.
+// Each instance decides for itself whether and when to drive a load, from its replica and its
+// own observations. The load lease resolves any disagreement. Nothing in this file reads a
+// clock.
 
-// Times of the drive of a load.
+// Delays in choosing the driver of a load.
 const (
-	// requesterHeadStart is what others leave to the instance that was asked to create
-	// or reload a worker.
+	// requesterHeadStart is how long other instances wait for the one that received the create
+	// or reload request.
 	requesterHeadStart = 100 * time.Millisecond
-	// rankDelay is what each instance leaves to the one before it.
+	// rankDelay is how much longer each instance waits than the one ranked before it.
 	rankDelay = 500 * time.Millisecond
-	// missingRuntimeTimeout is how long no instance may have the runtime of a worker.
+	// missingRuntimeTimeout is how long a load waits for an instance that has its runtime.
 	missingRuntimeTimeout = 30 * time.Second
 )
 
-// Drivers of a load that die in a row, after which it fails, and after which it is
-// suspected. It is more than the tries of a load: power that fails kills, too.
+// A load fails after maxDriverDeaths consecutive driver deaths, and is suspected of causing
+// them after suspectAfter. The limit is higher than DefaultLoadTries because a power failure
+// also kills drivers.
 const (
 	maxDriverDeaths = 5
 	suspectAfter    = 3
 )
 
-// candidate is a member of the group as far as it matters for a load.
+// candidate is a group member that might drive a load.
 type candidate struct {
-	member    *fsm.Member // nil in what decide is told
+	member    *fsm.Member // nil in the candidates passed to decide
 	instance  string
-	available bool // it neither drains nor is cordoned
-	provides  bool // it has the runtime
+	available bool // neither draining nor cordoned
+	provides  bool // has the runtime
 }
 
-// candidatesFor are the members as they matter for a load that needs that; bare says
-// that none of them provides it.
+// candidatesFor returns the members with provides set for need, and reports whether none of
+// them provides it.
 func candidatesFor(members []candidate, need string) (all []candidate, unprovided bool) {
 	unprovided = true
 	all = make([]candidate, len(members))
@@ -51,27 +52,27 @@ func candidatesFor(members []candidate, need string) (all []candidate, unprovide
 	return all, unprovided
 }
 
-// loadStatus is what an instance knows of a worker that is loading.
+// loadStatus is what an instance has observed about a loading worker.
 type loadStatus struct {
-	driven          bool      // somebody holds the lease of the load
-	requestedHere   bool      // this instance was asked to create or reload it
-	justRequested   bool      // somebody was, just now
-	undrivenSince   time.Time // since when nobody drives it
-	unprovidedSince time.Time // since when nobody provides its runtime; zero: somebody does
+	driven          bool      // some instance holds the load lease
+	requestedHere   bool      // this instance received the create or reload request
+	justRequested   bool      // some instance has just received that request
+	undrivenSince   time.Time // since when the load has had no driver
+	unprovidedSince time.Time // since when no member provides the runtime; zero if one does
 }
 
-// loadAction is what an instance does about a worker that is loading.
+// loadAction is what an instance does about a loading worker.
 type loadAction uint8
 
 const (
-	actionWait   loadAction = iota // for a change of the state, or until a time
-	actionDrive                    // the load
-	actionGiveUp                   // it: no instance has the runtime
+	actionWait   loadAction = iota // wait for a state change or until a given time
+	actionDrive                    // drive the load
+	actionGiveUp                   // fail the load, because no instance has the runtime
 )
 
-// decide says what self does about the loading of a worker, now or at the time
-// that comes with toWait; a zero time means: at a change of the state. members
-// are in the order in which they joined.
+// decide returns the action that instance self takes for the loading worker id. With
+// actionWait it also returns when to decide again; a zero time means at the next state change.
+// members are in join order.
 func decide(id, self string, members []candidate, s loadStatus, now time.Time) (loadAction, time.Time) {
 	if s.driven {
 		return actionWait, time.Time{}
@@ -103,8 +104,8 @@ func due(m loadAction, at, now time.Time) (loadAction, time.Time) {
 	return m, now
 }
 
-// rank is where self stands among those who can drive the load, -1 if it
-// can't. Each worker has an order of its own, so that loads are spread.
+// rank returns the position of self among the members that can drive the load, or -1 if self
+// cannot. The order differs for each worker, which spreads the loads.
 func rank(id, self string, members []candidate) int {
 	n, mine, can := 0, score(id, self), false
 	for _, m := range members {
@@ -134,15 +135,15 @@ func score(id, instance string) uint64 {
 	return h.Sum64()
 }
 
-// driverDeaths counts the drivers of the load of a worker that have died, one after the
-// other and the last included: what they loaded may have killed them. Who gave the
-// lease back, or closed, lived; who lost it and is still here, too. own is how many
-// of the attempts are the asker's.
+// driverDeaths counts the most recent consecutive drivers of a worker's load that died,
+// possibly because of the code they loaded. A driver survived if it released the lease or
+// closed its session, or if its lease expired but the instance is still present. own is the
+// number of the worker's attempts that belong to the caller.
 func driverDeaths(v *fsm.View, w *fsm.Worker, own uint64) int {
 	if w.Attempt-own <= w.Loaded+1 {
-		return 0 // nobody has driven it before; to look further takes long
+		return 0 // no earlier attempt, so skip the slow history query
 	}
-	dead := make(map[string]bool) // by instance: each dies once
+	dead := make(map[string]bool) // by instance, so that each counts once
 	for _, g := range slices.Backward(v.History(fsm.HistoryQuery{Key: fsm.LoadKey(w.ID)})) {
 		switch g.EndReason {
 		case fsm.EndCrashed, fsm.EndRestarted:
@@ -158,8 +159,8 @@ func driverDeaths(v *fsm.View, w *fsm.Worker, own uint64) int {
 	return len(dead)
 }
 
-// giveUpInstance is who says that no instance has a runtime: the first member that
-// takes work, else the first.
+// giveUpInstance returns the instance that fails loads whose runtime no member provides: the
+// first available member, or else the first member.
 func giveUpInstance(members []candidate) string {
 	if i := slices.IndexFunc(members, func(m candidate) bool { return m.available }); i >= 0 {
 		return members[i].instance

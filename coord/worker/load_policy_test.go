@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// orderOf are the instances in the order in which they drive the load of a worker.
+// orderOf returns the instances in the order in which they would drive a worker's load.
 func orderOf(id string, members []candidate) []string {
 	order := make([]string, len(members))
 	for _, m := range members {
@@ -25,8 +25,7 @@ func threeMembers() []candidate {
 	return []candidate{mate("a", true, true), mate("b", true, true), mate("c", true, true)}
 }
 
-// What the first, the second and the third in line do about a load, by what
-// they have seen.
+// The first, second and third instance in rank each act on a load at the right time.
 func TestDecide(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
@@ -52,7 +51,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// said is a decision in words.
+// said formats a decision.
 func said(m loadAction, at time.Time) func(now time.Time) string {
 	return func(now time.Time) string {
 		words := [...]string{"await", "drive", "give up"}
@@ -63,7 +62,7 @@ func said(m loadAction, at time.Time) func(now time.Time) string {
 	}
 }
 
-// Who drives, and who gives up, where not everybody can.
+// Only suitable members drive a load or give it up.
 func TestDecide_Members(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	waited := loadStatus{undrivenSince: now.Add(-time.Minute), unprovidedSince: now.Add(-29 * time.Second)}
@@ -92,7 +91,7 @@ func TestDecide_Members(t *testing.T) {
 	}
 }
 
-// Loads are spread over instances, and each has one order that all agree on.
+// Loads are spread over the instances, which all agree on each load's order.
 func TestRank_SpreadsLoads(t *testing.T) {
 	firsts := make(map[string]int)
 	for i := range 3000 {

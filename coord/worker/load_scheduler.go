@@ -12,37 +12,38 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// maxDrives is how many loads an instance drives at a time, most of which wait
-// for the cluster to take what they propose; Config.MaxLoads bounds the rest.
+// maxDrives limits concurrent drives on an instance. Most drives are waiting for a proposal to
+// commit; Config.MaxLoads limits the loading itself.
 const maxDrives = 64
 
-// retryBackoff is how long an instance waits that could not drive a load.
+// retryBackoff is the delay before retrying a failed drive, proposal or local reload.
 var retryBackoff = coord.Backoff{Initial: 250 * time.Millisecond, Max: 10 * time.Second}
 
-// loadScheduler looks after the workers that are loading, for one Run of a Catalog.
-// The goroutine of run owns it; the others send it what happened, as a func.
+// loadScheduler tracks the loading workers of the cluster and starts drives on this instance,
+// for one Catalog.Run. Only the goroutine of run may access its mutable fields; other
+// goroutines use post.
 type loadScheduler struct {
 	*Catalog
 	ctx       context.Context
 	callbacks chan func()
-	done      chan struct{}  // closed when nobody listens any more
-	work      sync.WaitGroup // drives
+	done      chan struct{}  // closed when run stops receiving callbacks
+	work      sync.WaitGroup // drives in progress
 
-	since   fsm.EventID          // up to there the events are dealt with
-	inputs  uint64               // of the group, as of members
-	members []candidate          // in the order in which they joined
-	tasks   map[string]*loadTask // of workers that are loading
-	waiting []string             // workers to drive, once there is room
+	since   fsm.EventID          // events up to here have been handled
+	inputs  uint64               // the group's Inputs when members was read
+	members []candidate          // in join order
+	tasks   map[string]*loadTask // by ID of loading worker
+	waiting []string             // IDs of workers queued because of maxDrives
 	driving int
 }
 
-// loadTask is what the foreman keeps of a worker that is loading.
+// loadTask is the scheduler's state for one loading worker.
 type loadTask struct {
 	loadStatus
 	worker   *fsm.Worker
-	cancel   context.CancelFunc // of the drive under way here, nil for none
+	cancel   context.CancelFunc // cancels the local drive; nil if there is none
 	queued   bool               // in waiting
-	failures int                // of drives, in a row
+	failures int                // consecutive failed drives
 	timer    *time.Timer
 }
 
@@ -50,7 +51,7 @@ func newLoadScheduler(c *Catalog) *loadScheduler {
 	return &loadScheduler{Catalog: c, callbacks: make(chan func()), done: make(chan struct{}), tasks: make(map[string]*loadTask)}
 }
 
-// post has f run by the owner.
+// post runs a function on the scheduler's goroutine, unless the scheduler has stopped.
 func (s *loadScheduler) post(callback func()) {
 	select {
 	case s.callbacks <- callback:
@@ -58,7 +59,7 @@ func (s *loadScheduler) post(callback func()) {
 	}
 }
 
-// run drives loads until ctx ends or the node closes.
+// run schedules loads until ctx is done or the node closes.
 func (s *loadScheduler) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer s.work.Wait()
@@ -72,7 +73,7 @@ func (s *loadScheduler) run(ctx context.Context) {
 			s.drop(id)
 		}
 	}()
-	var all <-chan struct{} // woken by leases, too, while anything is loading
+	var all <-chan struct{} // includes lease changes; watched only while a worker is loading
 	stopAll := func() {}
 	defer func() { stopAll() }()
 	s.scanAll()
@@ -80,7 +81,7 @@ func (s *loadScheduler) run(ctx context.Context) {
 		switch busy := len(s.tasks) > 0; {
 		case busy && all == nil:
 			all, stopAll = s.c.Watch(fsm.AllTopic)
-			s.handleEvents() // what happened before that
+			s.handleEvents() // catch up on events from before the watch
 		case !busy && all != nil:
 			stopAll()
 			all, stopAll = nil, func() {}
@@ -102,8 +103,8 @@ func (s *loadScheduler) run(ctx context.Context) {
 	}
 }
 
-// scanAll looks at everything: at the beginning, and when the events are too far
-// behind, or the copy came as a whole.
+// scanAll updates every loading worker. It runs at startup and whenever events are missing,
+// because the scheduler fell behind or the replica was restored from a snapshot.
 func (s *loadScheduler) scanAll() {
 	v := s.c.View()
 	s.since = fsm.AfterRevision(v.Revision())
@@ -118,7 +119,7 @@ func (s *loadScheduler) scanAll() {
 	}
 }
 
-// handleEvents looks at what the events since the last time concern.
+// handleEvents updates the workers affected by events since the last call.
 func (s *loadScheduler) handleEvents() {
 	v := s.c.View()
 	events, complete := v.Events(s.since)
@@ -136,7 +137,7 @@ func (s *loadScheduler) handleEvents() {
 		case fsm.EventLeaseGranted, fsm.EventLeaseEnded:
 			id, ok := loadOf(e.Key)
 			if task := s.tasks[id]; ok && task != nil && task.cancel != nil && e.Type == fsm.EventLeaseEnded && e.Who.InstanceID == s.c.InstanceID() {
-				task.cancel() // it was taken away
+				task.cancel() // this instance lost the load lease
 			}
 			if ok {
 				s.update(v, id, causeChange)
@@ -148,7 +149,7 @@ func (s *loadScheduler) handleEvents() {
 
 func idOf(key string) string { return strings.TrimPrefix(key, fsm.WorkersGroup+"/") }
 
-// loadOf is the worker whose load the lease of key is for.
+// loadOf returns the worker ID in the key of a load lease.
 func loadOf(key string) (id string, ok bool) {
 	id, ok = strings.CutPrefix(key, "miw/worker/")
 	if !ok {
@@ -157,8 +158,8 @@ func loadOf(key string) (id string, ok bool) {
 	return strings.CutSuffix(id, "/load")
 }
 
-// readMembers reads who is in the group, and looks again at what nobody drives
-// if that has changed.
+// readMembers refreshes the group's members and, if they changed, reschedules the loads that
+// have no driver.
 func (s *loadScheduler) readMembers(v *fsm.View) {
 	g, known := v.Group(fsm.WorkersGroup)
 	if !known || g.Inputs == s.inputs {
@@ -180,17 +181,16 @@ func (s *loadScheduler) readMembers(v *fsm.View) {
 	}
 }
 
-// updateCause is why a worker that is loading is looked at.
+// updateCause is the reason for updating a loadTask.
 type updateCause uint8
 
 const (
-	causeChange       updateCause = iota // something about it has changed
-	causeRequest                         // somebody was asked to load it just now
-	causeLocalRequest                    // this instance was
+	causeChange       updateCause = iota // the worker or its load lease changed
+	causeRequest                         // some instance has just received a create or reload request
+	causeLocalRequest                    // this instance received the request
 )
 
-// update compares what is kept of a worker with the copy, and does what
-// follows.
+// update brings a worker's task in line with the replica and schedules it.
 func (s *loadScheduler) update(v *fsm.View, id string, cause updateCause) {
 	w, known := v.Worker(id)
 	if !known || w.State != fsm.WorkerLoading {
@@ -212,8 +212,7 @@ func (s *loadScheduler) update(v *fsm.View, id string, cause updateCause) {
 	s.schedule(id, task)
 }
 
-// schedule does what is to be done about a worker now, and comes back when there is
-// something to be done later.
+// schedule takes the action that is due for a worker, or sets a timer for it.
 func (s *loadScheduler) schedule(id string, task *loadTask) {
 	if task.cancel != nil || task.queued {
 		return
@@ -246,7 +245,7 @@ func (s *loadScheduler) schedule(id string, task *loadTask) {
 	}
 }
 
-// scheduleAfter acts once more after a while.
+// scheduleAfter calls schedule after a delay.
 func (s *loadScheduler) scheduleAfter(id string, task *loadTask, after time.Duration) {
 	task.timer = time.AfterFunc(after, func() {
 		s.post(func() {
@@ -257,7 +256,7 @@ func (s *loadScheduler) scheduleAfter(id string, task *loadTask, after time.Dura
 	})
 }
 
-// start has what is done about a worker done in the background.
+// start runs do, which is drive or giveUp, in the background.
 func (s *loadScheduler) start(id string, task *loadTask, do func(context.Context, *fsm.Worker) error) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	task.cancel = cancel
@@ -270,7 +269,7 @@ func (s *loadScheduler) start(id string, task *loadTask, do func(context.Context
 	})
 }
 
-// finished is called when that is over: with an error, when it is to be tried again.
+// finished handles the result of start. After an error, the task is retried.
 func (s *loadScheduler) finished(id string, task *loadTask, err error) {
 	s.driving--
 	task.cancel, task.requestedHere = nil, false
@@ -282,7 +281,7 @@ func (s *loadScheduler) finished(id string, task *loadTask, err error) {
 		} else {
 			task.failures++
 			task.undrivenSince = time.Now()
-			s.log.Warn("could not see to the load of a worker; trying again", slog.String("worker_id", id), slog.Any("error", err))
+			s.log.Warn("could not drive worker load; retrying", slog.String("worker_id", id), slog.Any("error", err))
 			s.scheduleAfter(id, task, retryBackoff.Delay(task.failures, 0))
 		}
 	}
@@ -296,7 +295,7 @@ func (s *loadScheduler) finished(id string, task *loadTask, err error) {
 	}
 }
 
-// drop forgets a worker that is not loading any more.
+// drop removes the task of a worker and cancels its drive.
 func (s *loadScheduler) drop(id string) {
 	task := s.tasks[id]
 	if task == nil {

@@ -12,20 +12,20 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// mirrorInterval is the least time between two looks of a Mirror at all workers.
+// mirrorInterval is the minimum time between two scans of all workers.
 const mirrorInterval = time.Second
 
-// MirrorNode is what a Mirror needs of a node; *node.Node satisfies it.
+// MirrorNode is the part of a node that a Mirror uses. *node.Node implements it.
 type MirrorNode interface {
-	// View is the local copy of the replicated state.
+	// View returns the local replica of the replicated state.
 	View() *fsm.View
-	// Watch wakes when the copy has changed in one of the topics, until stop.
+	// Watch signals wake when one of the topics changes in the replica, until stop is called.
 	Watch(topics ...string) (wake <-chan struct{}, stop func())
 }
 
-// Mirror fetches the code of every worker into the store of one node,
-// whether it runs there or not: so the code outlives the nodes that it came through,
-// also when all of them are replaced one after the other. Each node runs its own.
+// Mirror fetches the code of every worker into one node's store, whether or not the worker
+// runs there. The code then outlives the nodes that first received it, even if all nodes are
+// replaced one at a time. Each node runs its own Mirror.
 type Mirror struct {
 	State  MirrorNode
 	Store  *artifact.Store
@@ -35,7 +35,7 @@ type Mirror struct {
 	_ struct{}
 }
 
-// Run mirrors until ctx ends. What can't be had is asked for again, with a growing pause.
+// Run mirrors code until ctx is done. Failed fetches are retried with backoff.
 func (m *Mirror) Run(ctx context.Context) {
 	log := asynclog.Wrap(m.Logger)
 	defer asynclog.Flush(log)
@@ -47,7 +47,7 @@ func (m *Mirror) Run(ctx context.Context) {
 			failures = 0
 		} else {
 			if failures++; failures == 1 {
-				log.Warn("code of a worker could not be copied to this node; trying again", slog.Any("error", err))
+				log.Warn("could not copy worker code to this node; retrying", slog.Any("error", err))
 			}
 			again = time.After(coord.Backoff{}.Delay(failures, rand.Float64()))
 		}
@@ -65,13 +65,13 @@ func (m *Mirror) Run(ctx context.Context) {
 	}
 }
 
-// fetchMissing tries each once, and returns the last error.
+// fetchMissing tries once to fetch each missing artifact, and returns the last error.
 func (m *Mirror) fetchMissing(ctx context.Context) (last error) {
 	tried := make(map[artifact.Digest]bool)
 	for w := range m.State.View().Workers("") {
 		for _, src := range mirrored(w) {
 			d, err := artifact.ParseDigest(src.SHA256)
-			if err != nil || tried[d] { // a runtime of somebody's own may have no artifacts
+			if err != nil || tried[d] { // a custom runtime may have no artifacts
 				continue
 			}
 			tried[d] = true
@@ -86,8 +86,8 @@ func (m *Mirror) fetchMissing(ctx context.Context) (last error) {
 	return last
 }
 
-// mirrored are the sources of a worker that some node should have. A URL that is yet
-// to be loaded is none, nor is what failed to load: that might be asked for for ever.
+// mirrored returns the sources of w that some node should have. It omits a URL that is not
+// loaded yet and a source that failed to load, because requests for those might never succeed.
 func mirrored(w *fsm.Worker) (sources []*fsm.Source) {
 	if w.Runtime == RuntimeFunc {
 		return nil

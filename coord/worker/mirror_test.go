@@ -15,7 +15,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// latePeers have one artifact, from the third time on that they are asked.
+// latePeers serves one artifact, starting with the third request.
 type latePeers struct{ asked atomic.Int32 }
 
 func (p *latePeers) FetchArtifact(_ context.Context, _ artifact.Digest, into *artifact.Store) error {
@@ -26,9 +26,9 @@ func (p *latePeers) FetchArtifact(_ context.Context, _ artifact.Digest, into *ar
 	return err
 }
 
-// A node gets the code of a worker that it neither loaded nor runs, though nothing
-// changes after the first tries have failed; then it asks no more. It doesn't ask for
-// what no node need have. It runs in a bubble.
+// A node fetches the code of a worker that it neither loaded nor runs. It retries without any
+// further state change, stops once it has the code, and does not request code that no node is
+// expected to have.
 func TestMirror(t *testing.T) {
 	id, d := "w"+strings.Repeat("a", 26), artifact.Digest(sha256.Sum256([]byte("code")))
 	upload, url := artifact.Scheme+d.String(), "https://example.com/x"
@@ -57,7 +57,7 @@ func TestMirror(t *testing.T) {
 				defer running.Wait()
 				defer stop()
 
-				time.Sleep(time.Second / 2) // it has looked once, and sees what follows as one change
+				time.Sleep(time.Second / 2) // after the first scan, so what follows is seen as one change
 				w.do(&fsm.CreateWorker{WorkerId: id, Name: "x", Runtime: "exec", Source: tc.source, Sha256: tc.sha256})
 				if tc.outcome != nil {
 					w.do(tc.outcome)

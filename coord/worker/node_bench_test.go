@@ -13,8 +13,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// realNodes are three nodes of this process on the loopback, with their folders
-// on disk.
+// realNodes starts three nodes in this process, on loopback, with data directories on disk.
 func realNodes(b *testing.B) (nodes []*node.Node) {
 	b.Helper()
 	var addrs []string
@@ -53,8 +52,8 @@ func realNodes(b *testing.B) (nodes []*node.Node) {
 	return nodes
 }
 
-// How long it takes until a thousand workers run that sixteen callers create,
-// on three nodes of this process.
+// This measures the time until a thousand workers, created by sixteen callers, are running on
+// three nodes in this process.
 func BenchmarkCreate_Thousand(b *testing.B) {
 	const n = 1000
 	nodes := realNodes(b)

@@ -17,8 +17,8 @@ import (
 
 var _ worker.State = (*node.Node)(nil)
 
-// Workers on real nodes: created anywhere, followed when a node is cut off, and
-// there again, each in its state, when all nodes were started anew.
+// On real nodes, workers can be created through any node, move when their node is partitioned,
+// and keep their states across a restart of all nodes.
 func TestNode_Workers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 60

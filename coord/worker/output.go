@@ -9,21 +9,20 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// maxLine is where a line of output is cut in the log.
+// maxLine is the length at which a line of output is split in the log.
 const maxLine = 16 << 10
 
-// Output logs what is written to it line by line: each a record whose message
-// is the line, with the name of the stream. It is for runtimes whose workers
-// write to a stdout.
+// Output is an io.WriteCloser that logs each line as a record, with the line as the message
+// and the stream name as an attribute. Runtimes use it for the stdout and stderr of workers.
 type Output struct {
 	log *slog.Logger
 
 	mu   sync.Mutex
-	rest []byte // guarded by mu: of a line that has not ended
-	cut  bool   // guarded by mu: the beginning of that line is logged already
+	rest []byte // guarded by mu: the incomplete last line
+	cut  bool   // guarded by mu: the start of that line is already logged
 }
 
-// NewOutput returns an Output whose stream ("stdout") is in each record.
+// NewOutput returns an Output that adds stream, such as "stdout", to each record.
 func NewOutput(log *slog.Logger, stream string) *Output {
 	return &Output{log: log.With(slog.String("stream", stream))}
 }
@@ -47,7 +46,7 @@ func (o *Output) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-// Close logs the last line, if it has not ended. It never fails.
+// Close logs the last line if it is incomplete. It never fails.
 func (o *Output) Close() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()

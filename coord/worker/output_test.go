@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 )
 
-// TestOutput: each line is a record, however it was written.
+// Each line becomes one record, however the writes are split.
 func TestOutput(t *testing.T) {
 	long := strings.Repeat("x", 16<<10)
 	for _, c := range []struct {

@@ -2,5 +2,5 @@
 
 package worker_test
 
-// scale is how much less there is of what takes ten times as long here.
+// scale divides the size of tests, which run ten times slower under the race detector.
 const scale = 10

@@ -6,24 +6,24 @@ import (
 	"github.com/miwnode/miwnode/coord"
 )
 
-// restartPolicy decides, for one worker under one grant, what follows a run. It is
-// pure but for its count.
+// restartPolicy decides whether to restart a worker after a run, under one grant. Its only
+// state is the failure count.
 type restartPolicy struct {
 	policy      string // RestartOnFailure, RestartAlways, RestartNever
 	backoff     coord.Backoff
-	maxRestarts int // restarts in a row
-	failures    int // failures in a row
+	maxRestarts int // limit on consecutive restarts
+	failures    int // consecutive failures
 }
 
-// restartDecision is what follows a run: another one after a while, or the end.
+// restartDecision is whether to run the worker again, and after what delay.
 type restartDecision struct {
 	again bool
 	after time.Duration
 }
 
-// afterRun is told how a run ended that nobody had asked to; chance lies in
-// [0, 1). One that lasted for as long as the longest back-off begins a new row
-// of failures.
+// afterRun decides what follows a run that returned without being asked to stop. random, in
+// [0, 1), determines the jitter. A run that lasted at least the maximum backoff resets the
+// failure count.
 func (r *restartPolicy) afterRun(err error, took time.Duration, random float64) restartDecision {
 	if err == nil {
 		r.failures = 0

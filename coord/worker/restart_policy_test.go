@@ -9,8 +9,8 @@ import (
 	"github.com/miwnode/miwnode/coord"
 )
 
-// What follows runs that end one after the other: s ended well, f failed, F
-// failed after it had lasted for as long as the longest back-off.
+// Each case is a sequence of runs: s succeeded, f failed, and F failed after lasting for the
+// maximum backoff.
 func TestRestartPolicy(t *testing.T) {
 	backoff := coord.Backoff{Initial: 200 * time.Millisecond, Max: time.Second, Jitter: -1}
 	for _, tt := range []struct {

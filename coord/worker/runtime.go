@@ -9,89 +9,85 @@ import (
 	"github.com/miwnode/miwnode/coord"
 )
 
-// Runtime runs the workers of one kind. It must be safe for concurrent use, and
-// its faults must stay those of one worker.
+// Runtime loads and runs one kind of worker. It must be safe for concurrent use, and a failure
+// of one worker must not affect others.
 type Runtime interface {
-	// Name is the kind: the Runtime of a Spec. "func", "exec" and "wasm" are
-	// those of this project.
+	// Name returns the value of Spec.Runtime that selects this runtime. The built-in names are
+	// "func", "exec" and "wasm".
 	Name() string
-	// Provides is what an instance with this runtime can run, as it tells the
-	// cluster: the name alone, or name:source for each source of a kind whose
-	// code is part of the program. It must not change while a Catalog runs.
+	// Provides returns what the instance advertises to the cluster: either the name alone or,
+	// if the code is part of the program, name:source for each source. The result must not
+	// change while a Catalog runs.
 	Provides() []string
-	// Check refuses what can be seen to be wrong before anything is loaded. It
-	// asks nobody and returns at once.
+	// Check validates a Spec before anything is loaded. It must return at once, without
+	// contacting anything.
 	Check(Spec) error
-	// Load gets ready what the worker needs to run on this instance, and begins
-	// nothing. It is called to find out whether the code is good, and again on
-	// each instance that is to run it. It should return soon after ctx ends; an
-	// *Error in what it returns says what is wrong, and whether trying again is
-	// of use.
+	// Load prepares the worker to run on this instance, without starting it. It is called to
+	// validate the code, and again on each instance that will run the worker. It should return
+	// soon after ctx is done. If the error wraps an *Error, its type classifies the failure
+	// and determines whether the load is retried.
 	Load(ctx context.Context, p Program) (Unit, error)
 }
 
-// Program is what a Runtime loads: a worker with one of its sources.
+// Program is the input to Runtime.Load: a worker with one of its sources.
 type Program struct {
 	WorkerID string
-	Name     string // as people are shown it
+	Name     string // display name
 	Source   string // a path, an https URL, sha256:…, or the name of a function
-	Code     Code   // nil where the code is part of the program: runtime "func"
+	Code     Code   // nil for runtime "func", whose code is part of the program
 	Args     []string
 	Env      map[string]string
 	Config   json.RawMessage // nil for none
-	Log      *slog.Logger    // says of which worker it tells; never nil
+	Log      *slog.Logger    // has attributes that identify the worker; never nil
 }
 
-// Code is code that was fetched and verified. It stays as it is for as long as
-// anything may use it.
+// Code is fetched and verified code. It does not change while it may be in use.
 type Code interface {
 	SHA256() string // lower-case hex
 	Size() int64    // in bytes
-	// Path is a file of this machine with exactly these bytes. It must not be
-	// changed, and may be neither executable nor writable.
+	// Path returns a local file that holds exactly this code. The caller must not modify the
+	// file, which may be neither executable nor writable.
 	Path() string
 	Open() (io.ReadCloser, error)
 }
 
-// Artifacts gets hold of code. It must be safe for concurrent use.
+// Artifacts fetches code. It must be safe for concurrent use.
 type Artifacts interface {
-	// Fetch returns the code of a source, from this node or from wherever it
-	// is to be had. Where sha256 is not empty, the code has that digest:
-	// ErrDigestMismatch else. It should return soon after ctx ends.
+	// Fetch returns the code of a source, from this node or elsewhere. If sha256 is not empty
+	// and the code has a different digest, Fetch returns ErrDigestMismatch. It should return
+	// soon after ctx is done.
 	Fetch(ctx context.Context, source, sha256 string) (Code, error)
 }
 
 // Unit is a worker loaded on this instance.
 type Unit interface {
-	// Run runs the worker once. It is called for one run at a time. It must
-	// return soon after ctx ends, when nothing of the run goes on any more; nil
-	// says that the worker has done what it had to. What it returns once it was
-	// asked to finish or to stop counts for nothing.
+	// Run runs the worker once. Calls do not overlap. Run must return soon after ctx is done,
+	// and only when all of the run's activity has stopped. A nil result means that the worker
+	// completed its work. The result is ignored if the run was asked to finish or stop.
 	Run(ctx context.Context, run Run) error
-	// Unload frees what Load has got ready. It is called once, and not while a
-	// run is under way.
+	// Unload frees the resources acquired by Load. It is called once, and never during a run.
 	Unload() error
 }
 
-// Run is one run of a worker.
+// Run describes one run of a worker.
 type Run struct {
 	WorkerID string
 	Name     string
-	Key      string // of the lease that it runs under: workers/<worker ID>
-	Token    uint64 // of that grant, the same for all runs under it
-	Number   int    // of the run under that grant, from 1
+	Key      string // key of the worker's lease: workers/<worker ID>
+	Token    uint64 // token of the grant, the same for all runs under it
+	Number   int    // number of the run under that grant, starting at 1
 	Args     []string
 	Env      map[string]string
 	Config   json.RawMessage
-	Log      *slog.Logger // says of which worker it tells; never nil
-	// Lease is the grant, for Valid, Confirm and coord.Record. It is nil where
-	// a test has none.
+	Log      *slog.Logger // has attributes that identify the worker; never nil
+	// Lease is the grant, for use with Valid, Confirm and coord.Record. It may be nil in
+	// tests.
 	Lease *coord.Lease
-	// Drain is what Draining returns.
+	// Drain is the channel that Draining returns.
 	Drain <-chan struct{}
 }
 
-// Draining is closed when the run should finish what it has begun: the worker
-// is stopped, reloaded or moved. The context ends only when the drain timeout
-// has passed.
+// Draining returns a channel that is closed when the run should finish its current work,
+// because the worker is being stopped, reloaded or moved. The run's context is cancelled only
+// after the drain timeout.
 func (r Run) Draining() <-chan struct{} { return r.Drain }

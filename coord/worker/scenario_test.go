@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// TestScenario holds faults of catalogs that users of such systems have reported.
+// TestScenario covers catalog failures that users of similar systems have reported.
 func TestScenario(t *testing.T) {
 	for _, r := range []testCase{
 		{"B-67_undecodable_code_does_not_block_other_workers", undecodable},
@@ -20,9 +20,9 @@ func TestScenario(t *testing.T) {
 	}
 }
 
-// undecodable has workers among others whose code is damaged, of a newer format,
-// or for a runtime that no instance has: they fail, and say why; all others run; and
-// nobody is gone, whatever starts anew.
+// undecodable mixes healthy workers with ones whose code is corrupt, in a newer format, or for
+// a runtime that no instance has. Those fail with a reason, the others run, and no worker is
+// lost across restarts.
 func undecodable(t *testing.T, w *world) {
 	runtime := w.script(func(s *scripted) {
 		s.names = []string{"f", "damaged", "newer"}
@@ -87,7 +87,7 @@ func undecodable(t *testing.T, w *world) {
 		again = w.host(w.Restart(m.Instance, true), func(cfg *worker.Config) { cfg.Runtimes = []worker.Runtime{runtime(m.InstanceID())} })
 	}
 	check("after a restart of all")
-	// Nothing is lost that a good source would not bring back.
+	// A reload with a good source recovers the worker.
 	for id, fault := range want {
 		if fault != worker.TypeInvalidModule {
 			continue

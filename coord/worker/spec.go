@@ -6,55 +6,53 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Names of the runtimes of this project.
+// Names of the built-in runtimes.
 const (
-	RuntimeFunc = fsm.RuntimeFunc // a function of the program, by its name
-	RuntimeExec = "exec"          // a command, as a process of its own
+	RuntimeFunc = fsm.RuntimeFunc // a named function of the program
+	RuntimeExec = "exec"          // a command, run as a separate process
 	RuntimeWasm = "wasm"          // a WASI module
 )
 
-// When a worker whose run has ended is run again.
+// Restart policies, which decide whether a worker runs again after a run returns.
 const (
-	RestartOnFailure = fsm.RestartOnFailure // the default: when it failed
+	RestartOnFailure = fsm.RestartOnFailure // the default
 	RestartAlways    = fsm.RestartAlways
 	RestartNever     = fsm.RestartNever
 )
 
-// reservedEnv begins the names of variables that only the node sets.
+// reservedEnv is the prefix of environment variables that only the node sets.
 const reservedEnv = "MIW_"
 
-// Spec says what a worker is. Only its name, its runtime and its source are
-// needed. None of it is changed later but the source, by a reload, and the tags.
+// Spec defines a worker. Name, Runtime and Source are required. After creation, only the
+// source (by a reload) and the tags can change.
 type Spec struct {
-	// Name is what people are shown: 1 to 256 bytes. Several workers may have
-	// the same.
+	// Name is a display name of 1 to 256 bytes. It need not be unique.
 	Name string
-	// Runtime is the kind of the worker: RuntimeFunc, RuntimeExec, RuntimeWasm.
+	// Runtime is RuntimeFunc, RuntimeExec or RuntimeWasm.
 	Runtime string
-	// Source is the code: a path, an https URL, sha256:… of an artifact, or,
-	// for RuntimeFunc, the name of a function.
+	// Source locates the code: a path, an https URL, sha256:… for an artifact or, for
+	// RuntimeFunc, the name of a function.
 	Source string
-	// SHA256 is the digest of the code in hex. Empty: any code will do.
+	// SHA256 is the expected digest of the code, in hex. If empty, any code is accepted.
 	SHA256 string
-	// Args and Env are handed to each run. Names that begin with MIW_ are
-	// reserved.
+	// Args and Env are passed to each run. Variable names that start with MIW_ are reserved.
 	Args []string
 	Env  map[string]string
-	// Config is any JSON of up to 64 KiB, handed to each run.
+	// Config is any JSON value of up to 64 KiB, passed to each run.
 	Config json.RawMessage
-	// Tags are for people and for List: at most 50, with keys of up to 128 and
-	// values of up to 1024 bytes. The worker does not see them.
+	// Tags label the worker for people and for List; the worker does not see them. The limits
+	// are 50 tags, 128 bytes per key and 1024 bytes per value.
 	Tags map[string]string
-	// Restart says when it is run again. Defaults to RestartOnFailure.
+	// Restart is the restart policy. Defaults to RestartOnFailure.
 	Restart string
-	// Start asks that it runs as soon as it is loaded.
+	// Start requests that the worker run as soon as it is loaded.
 	Start bool
 }
 
 // Source is new code for a worker.
 type Source struct {
-	// Text is as Spec.Source. Empty: the same as before, loaded anew.
+	// Text is like Spec.Source. If empty, the previous source is loaded again.
 	Text string
-	// SHA256 is as Spec.SHA256.
+	// SHA256 is like Spec.SHA256.
 	SHA256 string
 }

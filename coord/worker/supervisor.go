@@ -12,11 +12,11 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// prepare loads a worker on this instance before it comes here.
+// prepare loads a worker before it moves to this instance.
 func (c *Catalog) prepare(ctx context.Context, w coord.Workload) error {
 	rec, known := c.c.View().Worker(w.Key)
 	if !known || rec.Current == nil {
-		return fsm.Errorf(fsm.CodeNotFound, "no worker %s is loaded", w.Key)
+		return fsm.Errorf(fsm.CodeNotFound, "worker %s is not loaded", w.Key)
 	}
 	if c.cache.has(w.Key, rec.Current) {
 		return nil
@@ -29,14 +29,14 @@ func (c *Catalog) prepare(ctx context.Context, w coord.Workload) error {
 	return nil
 }
 
-// forget frees what was loaded of a worker that is here no more.
+// forget unloads a worker that is no longer on this instance.
 func (c *Catalog) forget(w coord.Workload) { c.cache.drop(w.Key) }
 
 // supervise runs a worker under its lease until the lease ends or the worker is done.
 func (c *Catalog) supervise(ctx context.Context, w coord.Workload, l *coord.Lease) error {
 	rec, known := c.c.View().Worker(w.Key)
 	if !known || rec.Current == nil {
-		return nil // it was deleted meanwhile; the lease is about to end
+		return nil // deleted meanwhile; the lease is about to end
 	}
 	s := &supervisor{
 		Catalog: c, ctx: ctx, lease: l, id: w.Key, log: c.logOf(rec),
@@ -45,11 +45,11 @@ func (c *Catalog) supervise(ctx context.Context, w coord.Workload, l *coord.Leas
 	return s.loop(rec)
 }
 
-// supervisor is a worker that this instance has, from the first run under a grant to
-// the last. The goroutine of stay owns it.
+// supervisor runs, restarts and reloads one worker under one grant. Only the goroutine of loop
+// may modify it.
 type supervisor struct {
 	*Catalog
-	ctx   context.Context // of the lease's work
+	ctx   context.Context // context of the work under the lease
 	lease *coord.Lease
 	id    string
 	log   *slog.Logger
@@ -58,12 +58,12 @@ type supervisor struct {
 	runs     int
 
 	unit   Unit
-	src    *fsm.Source // of unit
-	loaded uint64      // the attempt that found the source good
+	src    *fsm.Source // the source of unit
+	loaded uint64      // the load attempt that validated src
 }
 
-// loop runs the worker again and again. It returns an error only where this
-// instance could not load it: then another may.
+// loop runs the worker repeatedly. It returns an error only if this instance could not load
+// the worker, so that another instance can try.
 func (s *supervisor) loop(rec *fsm.Worker) error {
 	s.src, s.loaded = rec.Current, rec.Loaded
 	unit, ready := s.cache.take(s.id, s.src)
@@ -77,7 +77,7 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 		}
 	}
 	s.unit = unit
-	defer func() { s.cache.put(s.id, s.src, s.unit) }() // for the next run here, if there is one
+	defer func() { s.cache.put(s.id, s.src, s.unit) }() // for the next grant here, if any
 	defer s.stopRecorder()
 	for {
 		next, took, err := s.run(rec)
@@ -88,7 +88,7 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 			return nil
 		}
 		if next != nil {
-			s.log.Info("worker goes on with new code", slog.String("source", s.src.Text))
+			s.log.Info("worker continues with new code", slog.String("source", s.src.Text))
 			continue
 		}
 		v := s.afterRun(err, took, rand.Float64())
@@ -104,7 +104,7 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 			}
 			continue
 		case err != nil:
-			s.log.Warn("run failed; running it again", slog.Any("error", err), slog.Int("failures", s.failures), slog.Duration("delay", v.after))
+			s.log.Warn("run failed; restarting", slog.Any("error", err), slog.Int("failures", s.failures), slog.Duration("delay", v.after))
 			s.recordFailure(err, took, v.after)
 		default:
 			s.recordRecovery()
@@ -118,7 +118,7 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 	}
 }
 
-// stopping tells whether the worker is to stop here.
+// stopping reports whether the worker must stop on this instance.
 func (s *supervisor) stopping() bool {
 	select {
 	case <-s.lease.Draining():
@@ -130,7 +130,7 @@ func (s *supervisor) stopping() bool {
 	}
 }
 
-// swapUnit takes what a reload has brought in place of what ran.
+// swapUnit replaces the current unit with reloaded code and clears the failures.
 func (s *supervisor) swapUnit(next *loadedUnit) {
 	s.unload(s.id, s.unit)
 	s.unit, s.src, s.loaded = next.unit, &next.src, next.loaded
@@ -138,7 +138,7 @@ func (s *supervisor) swapUnit(next *loadedUnit) {
 	s.recordRecovery()
 }
 
-// run is one run. next is what to go on with, if the run was ended for that.
+// run runs the worker once. If the run was stopped for a reload, next is the new code.
 func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration, err error) {
 	s.runs++
 	ctx, cancel := context.WithCancel(s.ctx)
@@ -153,12 +153,12 @@ func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration,
 	began := time.Now()
 	finished := false
 	defer func() {
-		if !finished { // the run has ended its goroutine, and this function with it
+		if !finished { // the run called runtime.Goexit
 			close(over)
 			if next := <-reloaded; next != nil {
 				s.unload(s.id, next.unit)
 			}
-			_ = s.finish(Errorf(TypePanicked, "the run ended its goroutine instead of returning"))
+			_ = s.finish(Errorf(TypePanicked, "run exited its goroutine instead of returning"))
 		}
 	}()
 	err = s.recoverPanic(func() error {
@@ -175,7 +175,7 @@ func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration,
 	return next, took, err
 }
 
-// reportRunEnd tells how a run reportRunEnd.
+// reportRunEnd passes the outcome of a run to the Returned hook.
 func (s *supervisor) reportRunEnd(rec *fsm.Worker, err error, took time.Duration, stopped bool) {
 	outcome := OutcomeDone
 	switch {
@@ -185,14 +185,14 @@ func (s *supervisor) reportRunEnd(rec *fsm.Worker, err error, took time.Duration
 		outcome = OutcomeFailed
 	}
 	if stopped && err != nil {
-		s.log.Info("run was asked to end and returned an error, which counts for nothing", slog.Any("error", err))
+		s.log.Info("ignoring error from a run that was asked to stop", slog.Any("error", err))
 	}
 	if hook := s.cfg.Hooks.Returned; hook != nil {
 		s.callHook(func() { hook(s.id, rec.Runtime, outcome, took) })
 	}
 }
 
-// recoverPanic makes an error of a panic.
+// recoverPanic calls f and converts a panic to an error.
 func (s *supervisor) recoverPanic(f func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -203,9 +203,9 @@ func (s *supervisor) recoverPanic(f func() error) (err error) {
 	return f()
 }
 
-// signalRun asks the run to finish when its lease does, and when a reload has
-// brought new code, which is loaded here first. over is closed when the run has
-// returned.
+// signalRun asks the run to finish when the lease starts draining, or when reloaded code has
+// been loaded on this instance. After a reload it also cancels a run that exceeds the drain
+// timeout. over is closed when the run has returned.
 func (s *supervisor) signalRun(over <-chan struct{}, drain chan<- struct{}, cancel context.CancelFunc, reloaded chan<- *loadedUnit) {
 	next := s.awaitReload(over)
 	if next == nil {
@@ -230,12 +230,12 @@ func (s *supervisor) signalRun(over <-chan struct{}, drain chan<- struct{}, canc
 	select {
 	case <-over:
 	case <-timer.C:
-		s.log.Error("the run ignores the end of its context; its worker's new code waits until it returns")
+		s.log.Error("run has not returned after cancellation; new code cannot start until it does")
 	}
 }
 
-// waitBetweenRuns waits between two runs: for a time, or until the worker is to stop, or
-// until a reload has brought new code.
+// waitBetweenRuns waits until d has passed, the worker must stop or reloaded code is ready. It
+// returns the reloaded code, if any.
 func (s *supervisor) waitBetweenRuns(d time.Duration) *loadedUnit {
 	over := make(chan struct{})
 	timer := time.AfterFunc(d, func() { close(over) })
@@ -243,8 +243,8 @@ func (s *supervisor) waitBetweenRuns(d time.Duration) *loadedUnit {
 	return s.awaitReload(over)
 }
 
-// awaitReload returns new code that a reload has brought, loaded on this instance;
-// nil when that is over, or the worker is to stop.
+// awaitReload waits for a reload and returns the new code, loaded on this instance. It returns
+// nil if over is closed or the worker must stop.
 func (s *supervisor) awaitReload(over <-chan struct{}) *loadedUnit {
 	wake, unwatch := s.c.Watch(fsm.WorkerTopic(s.id))
 	defer unwatch()
@@ -255,7 +255,7 @@ func (s *supervisor) awaitReload(over <-chan struct{}) *loadedUnit {
 				return next
 			}
 			failures++
-			s.log.Warn("new code could not be loaded here; going on with the old", slog.Any("error", err))
+			s.log.Warn("could not load new code on this instance; keeping the old code", slog.Any("error", err))
 			continue
 		}
 		failures = 0
@@ -271,8 +271,8 @@ func (s *supervisor) awaitReload(over <-chan struct{}) *loadedUnit {
 	}
 }
 
-// loadNewCode loads the worker's new code after a while; nil when that is of no use
-// any more.
+// loadNewCode loads the worker's current source after a delay. It returns nil, nil if over is
+// closed or the worker must stop first.
 func (s *supervisor) loadNewCode(over <-chan struct{}, rec *fsm.Worker, after time.Duration) (*loadedUnit, error) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
@@ -297,14 +297,14 @@ func (s *supervisor) loadNewCode(over <-chan struct{}, rec *fsm.Worker, after ti
 	return nil, err
 }
 
-// outdated tells whether the worker has newer code than this instance runs. A
-// reload of the same source counts; one that failed does not.
+// outdated reports whether the worker has newer code than this instance is running. A reload
+// of the same source counts; a failed reload does not.
 func (s *supervisor) outdated(rec *fsm.Worker) bool {
 	return rec.State == fsm.WorkerRunning && rec.Loaded != s.loaded
 }
 
-// finish tells that the worker has ended by itself. It is false if that is not so: a
-// reload has brought other code than what ended.
+// finish records that the worker has completed or failed for good. It returns false if a
+// reload has replaced the code that ran, in which case the worker continues.
 func (s *supervisor) finish(err error) bool {
 	op := &fsm.FinishRun{WorkerId: s.id, Token: s.lease.Token(), Attempt: s.loaded, Ok: err == nil}
 	if fault := errorOf(err, TypeRunFailed); fault != nil {
@@ -322,9 +322,9 @@ func (s *supervisor) finish(err error) bool {
 			return true
 		case !errors.Is(err, fsm.ErrNoQuorum) && !errors.Is(err, fsm.ErrUncertain) && !errors.Is(err, fsm.ErrOverloaded):
 			rec, known := s.c.View().Worker(s.id)
-			return !known || !s.outdated(rec) // else it is not to run any more, or not here
+			return !known || !s.outdated(rec) // otherwise the worker was stopped or moved
 		}
-		s.log.Warn("the end of a worker is not recorded yet", slog.Any("error", err))
+		s.log.Warn("could not record worker result; retrying", slog.Any("error", err))
 		_ = pause(s.ctx, retryBackoff.Delay(tries, 0))
 	}
 }

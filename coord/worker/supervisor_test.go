@@ -35,8 +35,8 @@ func (tr *trace) take() (lines []string) {
 	return lines
 }
 
-// traced are runtimes, in a bubble, that tell what they do. A run takes as long
-// to finish as lasts says, once it was asked to.
+// traced returns runtimes that log their calls to tr. A run takes lasts to return after it is
+// asked to finish.
 func (w *world) traced(tr *trace, lasts time.Duration) func(name string) worker.Runtime {
 	return w.script(func(s *scripted) {
 		s.load = func(_ context.Context, p worker.Program) error {
@@ -70,8 +70,8 @@ func wantLines(t *testing.T, got []string, want ...string) {
 	}
 }
 
-// A worker that moves is loaded where it goes while it runs where it is, and
-// finishes there what it has begun.
+// A moving worker is loaded on the destination while it still runs on the source, where it
+// finishes its current work.
 func TestSupervisor_LoadsBeforeMove(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		var tr trace
@@ -86,13 +86,13 @@ func TestSupervisor_LoadsBeforeMove(t *testing.T) {
 		}
 		w.until("it moves", func() bool { return w.seen.where(id) == "b:1:coordtest" })
 		got := tr.take()
-		slices.Sort(got[:2]) // they happen at the same time
+		slices.Sort(got[:2]) // these two are concurrent
 		wantLines(t, got, "a is asked to finish", "b loads f", "a finishes", "b runs f")
 		w.wantEvents(id, "created", "loaded", "started")
 	})
 }
 
-// A run that does not finish is cut when the drain timeout has passed.
+// A run that does not finish is cancelled after the drain timeout.
 func TestSupervisor_StopIsBounded(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		var tr trace
@@ -113,8 +113,8 @@ func TestSupervisor_StopIsBounded(t *testing.T) {
 	})
 }
 
-// New code is loaded before the run is asked to finish, and runs under the same
-// grant; a run that does not finish is cut.
+// New code is loaded before the run is asked to finish, and runs under the same grant. A run
+// that does not finish is cancelled.
 func TestSupervisor_Reload(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		var tr trace
@@ -131,11 +131,11 @@ func TestSupervisor_Reload(t *testing.T) {
 		}
 		w.until("the new code runs", func() bool { return len(w.seen.of(id)) == 2 })
 		equal(t, time.Since(began).Round(time.Second), 20*time.Second, "time to exchange")
-		// Once to see whether it is good, once to run it.
+		// The code is loaded once to validate it and once to run it.
 		wantLines(t, tr.take(), "a loads g", "a loads g", "a is asked to finish", "a is cut", "a runs g")
 		equal(t, w.seen.of(id)[1].token, w.seen.of(id)[0].token, "token")
 
-		// A stop while new code waits for the old run ends both.
+		// A stop while the new code waits for the old run stops both.
 		if _, err := a.Reload(t.Context(), id, worker.Source{Text: "f"}); err != nil {
 			t.Fatal(err)
 		}
@@ -148,7 +148,7 @@ func TestSupervisor_Reload(t *testing.T) {
 	})
 }
 
-// Where the owner can't load new code yet, the old goes on.
+// The old code keeps running while the holder cannot load the new code.
 func TestSupervisor_KeepsOldCodeUntilLoaded(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		loads := 0
@@ -157,7 +157,7 @@ func TestSupervisor_KeepsOldCodeUntilLoaded(t *testing.T) {
 				if p.Source != "g" {
 					return nil
 				}
-				if loads++; loads > 1 && loads < 4 { // the first one is the drive
+				if loads++; loads > 1 && loads < 4 { // the first load is the driver's
 					return worker.Errorf(worker.TypeNotExecutable, "text file busy")
 				}
 				return nil
@@ -176,7 +176,7 @@ func TestSupervisor_KeepsOldCodeUntilLoaded(t *testing.T) {
 	})
 }
 
-// A reload mends what fails, without waiting for its next try.
+// A reload fixes a failing worker without waiting for the backoff.
 func TestSupervisor_ReloadSkipsBackoff(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		a := w.joinWith("a", func(c *worker.Config) {
@@ -203,8 +203,8 @@ func TestSupervisor_ReloadSkipsBackoff(t *testing.T) {
 	})
 }
 
-// A run that fails in the instant at which a reload has brought other code ends
-// nothing: the worker goes on with that.
+// A run that fails just as a reload completes does not fail the worker, which continues with
+// the new code.
 func TestSupervisor_FailureDuringReload(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		a := w.joinWith("a", func(c *worker.Config) {
@@ -242,7 +242,7 @@ func TestSupervisor_FailureDuringReload(t *testing.T) {
 	})
 }
 
-// A worker goes where the function is that it was reloaded with.
+// A worker reloaded with another function moves to an instance that has it.
 func TestSupervisor_ReloadMovesWorker(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		a := w.join("a", w.script(func(s *scripted) { s.names = []string{"f"} })("a"))
@@ -257,7 +257,7 @@ func TestSupervisor_ReloadMovesWorker(t *testing.T) {
 	})
 }
 
-// What hangs holds up others for ten seconds, no more.
+// Hung loads delay others by at most ten seconds.
 func TestCatalog_HungLoads(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		a := w.join("a", w.stateful("a"))
@@ -271,7 +271,7 @@ func TestCatalog_HungLoads(t *testing.T) {
 	})
 }
 
-// A Catalog runs once at a time, and there is one on a node.
+// Run refuses a second call, and a second Catalog on the same node.
 func TestCatalog_RunsOnce(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		a := w.join("a", w.script(nil)("a"))
@@ -289,7 +289,7 @@ func TestCatalog_RunsOnce(t *testing.T) {
 	})
 }
 
-// shelves is a store of code in memory.
+// memoryArtifacts is an in-memory Artifacts.
 type memoryArtifacts map[string]worker.Code
 
 func (s memoryArtifacts) Fetch(_ context.Context, source, sha256 string) (worker.Code, error) {
@@ -311,7 +311,7 @@ type text struct{ worker.Code }
 func (text) SHA256() string { return fmt.Sprintf("%064x", 7) }
 func (text) Size() int64    { return 42 }
 
-// Code is fetched, and what was fetched is in the record.
+// Code is fetched, and the record describes the fetched code.
 func TestCatalog_Code(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		var got []worker.Program

@@ -11,39 +11,38 @@ import (
 	"github.com/miwnode/miwnode/internal/workercode"
 )
 
-// Times of a Sweeper.
+// Sweeper timing.
 const (
-	// ArtifactGrace is how long an artifact that no worker names is kept from
-	// when it was stored: the time between an upload and the worker that is
-	// created from it.
+	// ArtifactGrace is how long an unreferenced artifact is kept after it was stored. It
+	// covers the time between an upload and the creation of its worker.
 	ArtifactGrace = time.Hour
-	// sweepEvery is how often a node looks for artifacts to remove.
+	// sweepEvery is the interval between sweeps.
 	sweepEvery = 10 * time.Minute
 )
 
-// SweeperNode is what a Sweeper needs of a node; *node.Node satisfies it.
+// SweeperNode is the part of a node that a Sweeper uses. *node.Node implements it.
 type SweeperNode interface {
-	// View is the local copy of the replicated state.
+	// View returns the local replica of the replicated state.
 	View() *fsm.View
-	// Barrier waits until the copy covers whatever was answered before.
+	// Barrier waits until the replica includes every write acknowledged before the call.
 	Barrier(ctx context.Context) error
 }
 
-// Sweeper removes artifacts that no worker names any more from the store of one
-// node: neither as what it runs or loads nor in its history, which it may be
-// reloaded from. Each node sweeps its own store.
+// Sweeper removes unreferenced artifacts from one node's store. An artifact is referenced if a
+// worker is running or loading it, or has it in its history, from which it can be reloaded.
+// Each node sweeps its own store.
 type Sweeper struct {
 	State SweeperNode
 	Store *artifact.Store
-	// Grace is how long an artifact is kept that no worker names, from when it
-	// was stored by the wall clock. Defaults to ArtifactGrace.
+	// Grace is how long an unreferenced artifact is kept after it was stored, by the wall
+	// clock. Defaults to ArtifactGrace.
 	Grace  time.Duration
 	Logger *slog.Logger // nil discards
 
 	_ struct{}
 }
 
-// Run sweeps every ten minutes until ctx ends.
+// Run sweeps every ten minutes until ctx is done.
 func (s *Sweeper) Run(ctx context.Context) {
 	log := asynclog.Wrap(s.Logger)
 	defer asynclog.Flush(log)
@@ -59,22 +58,22 @@ func (s *Sweeper) Run(ctx context.Context) {
 	}
 }
 
-// sweep removes nothing unless the copy is known to be of now: that of a node
-// that has just started names no workers yet.
+// sweep removes nothing unless the replica is known to be current. The replica of a node that
+// has just started has no workers yet.
 func (s *Sweeper) sweep(ctx context.Context, log *slog.Logger) {
 	limit, cancel := context.WithTimeout(ctx, submitTimeout)
 	defer cancel()
 	before := time.Now().Add(-s.grace())
 	if s.State.Barrier(limit) != nil {
-		return // without a quorum nobody knows what is named
+		return // without a quorum, the references are unknown
 	}
 	names := workercode.Referenced(s.State.View())
 	removed, err := s.Store.Sweep(before, func(d artifact.Digest) bool { return names[d.String()] })
 	switch {
 	case err != nil:
-		log.Warn("artifacts that no worker names could not be removed", slog.Any("error", err))
+		log.Warn("could not remove unreferenced artifacts", slog.Any("error", err))
 	case removed > 0:
-		log.Info("artifacts that no worker names were removed", slog.Int("artifacts", removed))
+		log.Info("removed unreferenced artifacts", slog.Int("artifacts", removed))
 	}
 }
 

@@ -12,9 +12,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Artifacts that no worker names go an hour after they were stored, on each node
-// by itself; what a worker names stays, its former code too, and without a quorum
-// everything does. It runs in a bubble.
+// Each node removes unreferenced artifacts an hour after they were stored. It keeps a worker's
+// current and former code, and removes nothing without a quorum.
 func TestSweeper(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		a := w.join("a", w.script(nil)("a"))
@@ -26,7 +25,7 @@ func TestSweeper(t *testing.T) {
 			t.Helper()
 			d, _, err := store.Put(strings.NewReader(content), artifact.MaxUpload)
 			if err == nil {
-				err = os.Chtimes(store.Path(d), time.Now(), time.Now()) // those of the bubble
+				err = os.Chtimes(store.Path(d), time.Now(), time.Now()) // use the bubble's clock
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -74,7 +73,7 @@ func TestSweeper(t *testing.T) {
 		time.Sleep(11 * time.Minute)
 		has("+++-", waits, former, present, none)
 		if _, err := os.Stat(half); err == nil {
-			t.Error("half an artifact that nobody goes on with is left")
+			t.Error("an abandoned partial artifact was not removed")
 		}
 		again := put("named by none")
 		w.do(&fsm.DeleteWorker{WorkerId: id})

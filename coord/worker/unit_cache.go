@@ -6,23 +6,24 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// unitCache holds what is loaded on this instance and does not run: what was
-// prepared for a worker that is coming here, and what its last run has left.
+// unitCache holds units that are loaded on this instance but idle: those prepared for an
+// incoming worker, and those left by a worker's last run.
 type unitCache struct {
 	unload func(id string, u Unit)
 
 	mu    sync.Mutex
-	units map[string]loadedUnit // by worker
+	units map[string]loadedUnit // by worker ID
 }
 
-// loadedUnit is a unit, and what it was loaded from.
+// loadedUnit is a unit and the source it was loaded from.
 type loadedUnit struct {
 	unit   Unit
 	src    fsm.Source
-	loaded uint64 // the attempt that found the source good; of no interest on the shelf
+	loaded uint64 // the load attempt that validated the source; unused in the cache
 }
 
-// take returns the unit of the worker if it was loaded from that source.
+// take removes the worker's unit and returns it if it was loaded from src. A unit from another
+// source is unloaded.
 func (c *unitCache) take(id string, src *fsm.Source) (Unit, bool) {
 	c.mu.Lock()
 	entry, ok := c.units[id]
@@ -35,7 +36,7 @@ func (c *unitCache) take(id string, src *fsm.Source) (Unit, bool) {
 	return entry.unit, ok
 }
 
-// put keeps a unit until somebody takes it, or drops it.
+// put stores a unit until take or drop, and unloads any unit that it replaces.
 func (c *unitCache) put(id string, src *fsm.Source, u Unit) {
 	c.mu.Lock()
 	former, ok := c.units[id]
@@ -49,7 +50,7 @@ func (c *unitCache) put(id string, src *fsm.Source, u Unit) {
 	}
 }
 
-// has tells whether there is a unit of that source.
+// has reports whether the worker has a unit loaded from src.
 func (c *unitCache) has(id string, src *fsm.Source) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,5 +1,5 @@
-// A worker for the runtime wasm: it says each second that it is there, until it should finish.
-// ticker.wasm is made of it by any compiler for WASI, for example clang 14.0.6 with wasi-libc:
+// A worker for the wasm runtime. It prints a line every second until it is asked to finish.
+// Any WASI compiler can build ticker.wasm from this file, for example clang 14.0.6 with wasi-libc:
 //
 //	clang --target=wasm32-wasi -Os -s -o ticker.wasm ticker.c
 #include <stdio.h>

@@ -1,5 +1,5 @@
 #!/bin/sh
-# A worker for the runtime exec: it says each second that it is there, until it should finish.
+# A worker for the exec runtime. It prints a line every second until it is asked to finish.
 trap 'echo "finishing"; exit 0' TERM
 
 echo "began under token $MIW_TOKEN"

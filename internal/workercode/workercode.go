@@ -1,5 +1,5 @@
-// Package workercode holds the rules about the code of workers that the catalog, the HTTP API
-// and the command share.
+// Package workercode holds the rules about worker code that the catalog, the HTTP API and the
+// CLI share.
 package workercode
 
 import (
@@ -12,7 +12,7 @@ import (
 // second. A 50 Mbit/s link carries eleven such copies at once.
 const minCopyRate = 512 << 10
 
-// CopyTime is what a default timeout is extended by to copy size bytes to the voters.
+// CopyTime returns the time to add to a default timeout for copying size bytes to the voters.
 func CopyTime(size int64) time.Duration { return time.Duration(size/minCopyRate) * time.Second }
 
 // Referenced returns the digests, in hex, that workers run, load or have in their history.

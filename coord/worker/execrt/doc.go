@@ -1,42 +1,50 @@
-// Package execrt runs workers that are commands: the runtime "exec" of a worker.Catalog.
+// Package execrt runs workers as operating system commands. It is the "exec" runtime
+// of a worker.Catalog.
 //
 // # Overview
 //
-// The code of such a worker is a program of this machine, or a script that begins with #! and its interpreter:
+// The code of an exec worker is an executable for this machine, or a script that
+// starts with #! and its interpreter:
 //
 //	r, err := execrt.New(execrt.Config{Spawner: n, Dir: "data/run", Addr: socket})
 //	catalog, err := worker.NewCatalog(n, func(c *worker.Config) { c.Runtimes = []worker.Runtime{r}; … })
 //
-// Loading looks whether this machine can run the code, and makes an executable copy of it. A run is a process with the worker's
-// arguments, in an empty folder of the worker's own, which goes when it is unloaded. Its environment has some variables of this
-// process (Config.Env), the worker's own, and
+// Loading checks that this machine can run the code and makes an executable copy of
+// it. A run is a process with the worker's arguments. Its working directory is private
+// to the worker, starts empty and is removed when the worker is unloaded. Its
+// environment consists of Config.Env, the worker's own variables, and:
 //
 //	MIW_WORKER_ID   the worker's ID
-//	MIW_KEY         the key of the lease that it runs under
-//	MIW_TOKEN       the token of that grant, for whoever refuses writes of former holders
-//	MIW_CONFIG      the worker's configuration, if it has any
-//	MIW_ADDR        where this node's API answers
+//	MIW_KEY         the key of the worker's lease
+//	MIW_TOKEN       the token of the grant, for fencing writes by former holders
+//	MIW_CONFIG      the worker's configuration, if any
+//	MIW_ADDR        the address of this node's API
 //
-// What it writes to stdout and stderr goes to the log line by line. Exit code 0 says that the worker has done what it had to, anything
-// else is a failure.
+// Stdout and stderr are logged line by line. Exit code 0 means that the worker
+// completed its work; anything else is a failure.
 //
 // # Guarantees
 //
-//   - A run is a process group of its own under the guard of the node: it and everything it started is gone before its lease can pass on,
-//     and when this process dies. See package guard.
-//   - When the worker is to stop it gets TERM, and may finish. When its time is over all of it is told to end, and killed if it does
-//     not. Run returns when nothing of it is left.
-//   - What runs is what was verified: the copy is made of bytes that are compared with their digest while they are read.
+//   - A run is a separate process group under the node's guard. The command and all its
+//     descendants are gone before the lease can pass to another instance, and are
+//     killed if this process dies. See package guard.
+//   - When the worker must stop, the command receives SIGTERM and may finish its work.
+//     After the drain timeout, all its processes are told to terminate, and are killed
+//     if they do not. Run returns when none is left.
+//   - Only verified code runs: the executable copy is made from bytes that are checked
+//     against their digest as they are read.
 //
 // # Concurrency
 //
-// A Runtime may be used from any goroutine. Workers of the same code share one executable copy.
+// A Runtime is safe for concurrent use. Workers with the same code share one
+// executable copy.
 //
 // # Errors
 //
-// Load says worker.TypeNotExecutable for what this machine can't run; another may. Run says worker.TypeExited with the exit code or the signal.
+// Load returns worker.TypeNotExecutable for code that this machine cannot run, though
+// another machine might. Run returns worker.TypeExited with the exit code or signal.
 //
 // # Testing
 //
-// The tests run real processes under a guard of the test binary.
+// The tests run real processes, with the test binary as their guard.
 package execrt

@@ -11,17 +11,17 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 )
 
-// image is an executable copy of some code, for all workers that have it.
+// image is an executable copy of some code, shared by all workers with that digest.
 type image struct {
 	digest string
 	path   string
 	users  int // guarded by Runtime.mu
 
-	lock chan struct{} // one slot, held by whoever makes it
-	made bool          // of whoever has the turn
+	lock chan struct{} // semaphore of one, held while the copy is made
+	made bool          // guarded by lock
 }
 
-// acquireImage has an executable copy of the code made, unless there is one.
+// acquireImage returns the image for code, and creates it if necessary.
 func (r *Runtime) acquireImage(ctx context.Context, code worker.Code) (*image, error) {
 	r.mu.Lock()
 	img := r.images[code.SHA256()]
@@ -37,7 +37,7 @@ func (r *Runtime) acquireImage(ctx context.Context, code worker.Code) (*image, e
 	return img, nil
 }
 
-// releaseImage is the end of one use of an image.
+// releaseImage releases one use of an image, and removes the file after the last.
 func (r *Runtime) releaseImage(img *image) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -77,7 +77,7 @@ func (img *image) make(ctx context.Context, code worker.Code) error {
 	if err := checkExecutable(to); err != nil {
 		return err
 	}
-	// Nobody writes to it any more, the worker neither.
+	// Make the file read-only, for the worker too.
 	if err := errors.Join(to.Chmod(0o500), to.Close()); err != nil {
 		return worker.Errorf(worker.TypeLoadFailed, "make an executable copy: %w", err)
 	}
@@ -85,7 +85,7 @@ func (img *image) make(ctx context.Context, code worker.Code) error {
 	return nil
 }
 
-// contextReader reads until ctx ends.
+// contextReader reads from r until ctx is done.
 type contextReader struct {
 	ctx context.Context
 	r   io.Reader

@@ -19,7 +19,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(guarded{m})
 }
 
-// guarded ends the guard that tests share when they are over.
+// guarded closes the shared guard after the tests.
 type guarded struct{ *testing.M }
 
 func (m guarded) Run() int {

@@ -15,40 +15,42 @@ import (
 	"github.com/miwnode/miwnode/guard"
 )
 
-// Spawner runs commands under a guard. *node.Node does, with the guard of the node.
+// Spawner starts commands under a guard. *node.Node implements it with the node's guard.
 type Spawner interface {
 	Spawn(context.Context, guard.Spec) (*guard.Process, error)
 }
 
-// Config says how commands are run.
+// Config configures a Runtime.
 type Config struct {
-	// Spawner runs them.
+	// Spawner starts the commands. It is required.
 	Spawner Spawner
-	// Dir is a folder of the Runtime's own, made (0700) if missing. What is in it is removed. It must be on a file system that
-	// allows programs to be run.
+	// Dir is a directory for the Runtime's exclusive use. New creates it with mode 0700 if
+	// necessary, and removes its contents. Its file system must allow execution.
 	Dir string
-	// Addr is what commands find in MIW_ADDR. Empty: they find none.
+	// Addr is the value of MIW_ADDR. If empty, the variable is not set.
 	Addr string
-	// Env is the environment that all commands have beside their own, as KEY=VALUE. Nil takes BaseEnv. The rest of this process's
-	// environment is not handed on: there may be secrets in it.
+	// Env is the environment common to all commands, as KEY=VALUE. Nil means BaseEnv. The rest
+	// of this process's environment is not passed on, because it may hold secrets.
 	Env []string
-	// StopBudget is the time between TERM and KILL where the lease is lost. Zero is the guard's.
+	// StopBudget is the time between SIGTERM and SIGKILL when the lease is lost. Zero means
+	// the guard's setting.
 	StopBudget time.Duration
-	// KillTimeout is that time where the lease is still held. Zero is the guard's.
+	// KillTimeout is the time between SIGTERM and SIGKILL while the lease is still held. Zero
+	// means the guard's setting.
 	KillTimeout time.Duration
 
 	_ struct{}
 }
 
-// baseEnv are the variables that BaseEnv hands on.
+// baseEnv lists the variables that BaseEnv passes on.
 var baseEnv = []string{
 	"PATH", "HOME", "USER", "LOGNAME", "SHELL", "LANG", "LC_ALL", "LC_CTYPE", "TZ", "TMPDIR", "SSL_CERT_FILE", "SSL_CERT_DIR",
 }
 
-// BaseEnv is what this process's environment has of what most commands need: where programs, home and temporary files are, who it runs as,
-// language, time zone, certificates.
+// BaseEnv returns the variables of this process that most commands need: the search path, home
+// and temporary directories, user, shell, locale, time zone and CA certificates.
 func BaseEnv() []string {
-	env := []string{} // not nil, which would be everything
+	env := []string{} // not nil, which would mean the whole environment
 	for _, key := range baseEnv {
 		if v, set := os.LookupEnv(key); set {
 			env = append(env, key+"="+v)
@@ -57,7 +59,7 @@ func BaseEnv() []string {
 	return env
 }
 
-// Runtime is the runtime "exec".
+// Runtime is the "exec" runtime.
 type Runtime struct {
 	cfg Config
 
@@ -67,13 +69,13 @@ type Runtime struct {
 
 var _ worker.Runtime = (*Runtime)(nil)
 
-// New returns the runtime, with its folder empty.
+// New returns a Runtime, after emptying cfg.Dir.
 func New(cfg Config) (*Runtime, error) {
 	if cfg.Spawner == nil {
-		return nil, errors.New("runtime exec: Spawner is nil: it takes a node")
+		return nil, errors.New("runtime exec: Spawner is nil: set it to a node")
 	}
 	if cfg.Dir == "" {
-		return nil, errors.New("runtime exec: Dir is empty: name a folder for programs")
+		return nil, errors.New("runtime exec: Dir is empty: set a directory for executables")
 	}
 	dir, err := filepath.Abs(cfg.Dir)
 	if err != nil {
@@ -104,7 +106,8 @@ func (r *Runtime) Name() string { return worker.RuntimeExec }
 // Provides implements worker.Runtime.
 func (r *Runtime) Provides() []string { return []string{worker.RuntimeExec} }
 
-// Check implements worker.Runtime. Whatever the state takes as arguments and variables a process can have.
+// Check implements worker.Runtime. It accepts every Spec, because any arguments and variables
+// that the replicated state accepts are valid for a process.
 func (r *Runtime) Check(worker.Spec) error { return nil }
 
 // Load implements worker.Runtime.
@@ -115,12 +118,12 @@ func (r *Runtime) Load(ctx context.Context, p worker.Program) (worker.Unit, erro
 	}
 	dir, err := os.MkdirTemp(r.cfg.Dir, "work-*")
 	if err != nil {
-		return nil, errors.Join(worker.Errorf(worker.TypeLoadFailed, "make the worker's folder: %w", err), r.releaseImage(img))
+		return nil, errors.Join(worker.Errorf(worker.TypeLoadFailed, "create worker directory: %w", err), r.releaseImage(img))
 	}
 	return &unit{runtime: r, image: img, dir: dir}, nil
 }
 
-// env is the environment of a run.
+// env returns the environment of a run.
 func (r *Runtime) env(run worker.Run) []string {
 	vars := make(map[string]string)
 	for _, v := range r.cfg.Env {

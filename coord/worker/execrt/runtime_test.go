@@ -45,7 +45,7 @@ func newRuntime(t *testing.T, edit ...func(*execrt.Config)) *execrt.Runtime {
 	return r
 }
 
-// empty fails the test if something is left in the runtime's folder.
+// empty fails the test if anything is left in the runtime's directory.
 func empty(t *testing.T, dir string) {
 	t.Helper()
 	left, err := os.ReadDir(dir)
@@ -59,7 +59,7 @@ func behave(t *testing.T, does string) worker.Program {
 	return worker.Program{Source: "behave.sh", Code: runtimetest.CodeFile(t, "testdata/behave.sh"), Args: []string{does}}
 }
 
-// TestRuntime: what every runtime must do.
+// The runtime passes the conformance suite.
 func TestRuntime(t *testing.T) {
 	text := func(content string) func(*testing.T) worker.Program {
 		return func(t *testing.T) worker.Program {
@@ -72,15 +72,15 @@ func TestRuntime(t *testing.T) {
 		FailType: worker.TypeExited,
 		Refused: map[string]runtimetest.Refusal{
 			"Empty":         {Program: text(""), Type: worker.TypeNotExecutable, Says: "empty file"},
-			"Text":          {Program: text("echo hello\n"), Type: worker.TypeNotExecutable, Says: "a script begins with #!"},
+			"Text":          {Program: text("echo hello\n"), Type: worker.TypeNotExecutable, Says: "a script starts with #!"},
 			"NoInterpreter": {Program: text("#!\necho hello\n"), Type: worker.TypeNotExecutable, Says: "names no interpreter"},
 			"NotThere":      {Program: text("#!/no/such/shell -e\n"), Type: worker.TypeNotExecutable, Says: `interpreter "/no/such/shell" is not on this node`},
-			"Folder":        {Program: text("#! /tmp\n"), Type: worker.TypeNotExecutable, Says: `interpreter "/tmp" is no program`},
-			"NotExecutable": {Program: text("#!/etc/passwd\n"), Type: worker.TypeNotExecutable, Says: "is no program"},
+			"Directory":     {Program: text("#! /tmp\n"), Type: worker.TypeNotExecutable, Says: `interpreter "/tmp" is not executable`},
+			"NotExecutable": {Program: text("#!/etc/passwd\n"), Type: worker.TypeNotExecutable, Says: "is not executable"},
 			"DOS":           {Program: text("#!/bin/sh\r\necho hello\r\n"), Type: worker.TypeNotExecutable, Says: "ends with CR LF"},
-			"Wasm":          {Program: text("\x00asm\x01\x00\x00\x00"), Type: worker.TypeNotExecutable, Says: "its runtime is wasm"},
-			"CutShort":      {Program: text("\x7fELF\x02\x01\x01"), Type: worker.TypeNotExecutable, Says: "damaged or cut short"},
-			"OtherMachine":  {Program: otherMachine, Type: worker.TypeNotExecutable, Says: "another kind of machine"},
+			"Wasm":          {Program: text("\x00asm\x01\x00\x00\x00"), Type: worker.TypeNotExecutable, Says: "use runtime wasm"},
+			"CutShort":      {Program: text("\x7fELF\x02\x01\x01"), Type: worker.TypeNotExecutable, Says: "corrupt or truncated"},
+			"OtherMachine":  {Program: otherMachine, Type: worker.TypeNotExecutable, Says: "another architecture"},
 			"Gone": {
 				Program: func(t *testing.T) worker.Program {
 					return worker.Program{Source: "x", Code: broken{runtimetest.Code(t, []byte("x"))}}
@@ -91,7 +91,7 @@ func TestRuntime(t *testing.T) {
 	})
 }
 
-// otherMachine is a program of this machine that says it is for a SPARC.
+// otherMachine returns a native executable whose header claims SPARC.
 func otherMachine(t *testing.T) worker.Program {
 	path, err := exec.LookPath("true")
 	if err != nil {
@@ -153,7 +153,7 @@ func (b *fixture) ended() error {
 	case err := <-b.done:
 		return err
 	case <-time.After(runtimetest.Patience):
-		b.t.Fatalf("the run does not return; it has written %q", b.log.Lines("it"))
+		b.t.Fatalf("run did not return; it wrote %q", b.log.Lines("it"))
 		return nil
 	}
 }
@@ -170,7 +170,8 @@ func gone(t *testing.T, pid string) {
 	}
 }
 
-// TestRun_KillsDescendants: when Run has returned all that a worker has started is gone, whether it was stopped or its lease lost.
+// When Run returns, all descendants of the command are gone, whether it was stopped or lost
+// its lease.
 func TestRun_KillsDescendants(t *testing.T) {
 	for name, cause := range map[string]error{"stopped": coord.ErrDrained, "lost": coord.ErrLost} {
 		t.Run(name, func(t *testing.T) {
@@ -195,7 +196,7 @@ func TestRun_KillsDescendants(t *testing.T) {
 	}
 }
 
-// TestRun_KillsOrphans: a worker that is done takes along what it has left behind.
+// Processes that a finished command left behind are killed.
 func TestRun_KillsOrphans(t *testing.T) {
 	b := start(t, newRuntime(t), "orphan")
 	if err := b.ended(); err != nil {
@@ -207,10 +208,11 @@ func TestRun_KillsOrphans(t *testing.T) {
 			return
 		}
 	}
-	t.Errorf("it has written %q", b.log.Lines("it"))
+	t.Errorf("unexpected output %q", b.log.Lines("it"))
 }
 
-// TestRun_DirectoryAndEnvironment: a worker has a folder of its own, which stays from run to run, and an environment without the node's secrets.
+// A worker has a private directory that persists between runs, and an environment without the
+// node's secrets.
 func TestRun_DirectoryAndEnvironment(t *testing.T) {
 	t.Setenv("MIW_TEST_SECRET", "hidden")
 	dir := ""
@@ -225,22 +227,22 @@ func TestRun_DirectoryAndEnvironment(t *testing.T) {
 	got := b.log.Stream("it", "stdout")
 	const about = "id w1 addr /tmp/miw.sock secret none"
 	if len(got) != 5 || !strings.HasPrefix(got[0], "in "+dir+"/work-") || got[2] != got[0] || got[1] != about || got[3] != about || got[4] != "has mine" {
-		t.Errorf("it has written %q", got)
+		t.Errorf("unexpected output %q", got)
 	}
 }
 
-// TestRun_Signal: a worker that is killed says by what.
+// The error of a killed command names the signal.
 func TestRun_Signal(t *testing.T) {
 	err := start(t, newRuntime(t), "signal").ended()
-	if !errors.Is(err, &worker.Error{Type: worker.TypeExited}) || !strings.Contains(err.Error(), "ended by signal 9 (killed)") {
+	if !errors.Is(err, &worker.Error{Type: worker.TypeExited}) || !strings.Contains(err.Error(), "terminated by signal 9 (killed)") {
 		t.Errorf("error %v", err)
 	}
 }
 
-// TestRun_ExitCode: the exit code is in the error, and stderr has a stream of its own.
+// The error contains the exit code, and stderr is logged as a separate stream.
 func TestRun_ExitCode(t *testing.T) {
 	b := start(t, newRuntime(t), "fail")
-	if err := b.ended(); err == nil || err.Error() != "the command exited with code 3" {
+	if err := b.ended(); err == nil || err.Error() != "command exited with code 3" {
 		t.Errorf("error %v", err)
 	}
 	if got := b.log.Stream("it", "stderr"); !slices.Equal(got, []string{"failing"}) {
@@ -248,7 +250,7 @@ func TestRun_ExitCode(t *testing.T) {
 	}
 }
 
-// TestRun_RefusedWithoutLease: where no lease allows a command to run none does.
+// No command starts unless the guard has a valid lease deadline.
 func TestRun_RefusedWithoutLease(t *testing.T) {
 	g, err := guard.Start(guard.Config{})
 	if err != nil {
@@ -261,7 +263,7 @@ func TestRun_RefusedWithoutLease(t *testing.T) {
 	}
 }
 
-// TestRun_Deadline: when nobody confirms the lease any more the guard ends the worker, and Run returns.
+// When the lease is no longer confirmed, the guard stops the command and Run returns.
 func TestRun_Deadline(t *testing.T) {
 	g, err := guard.Start(guard.Config{})
 	if err != nil {
@@ -281,7 +283,7 @@ func TestRun_Deadline(t *testing.T) {
 	}
 }
 
-// TestRun_MissingExecutable: a command that is not there any more, or whose interpreter went after it was loaded, fails the run with its type.
+// A command or interpreter that disappears after loading fails the run with a typed error.
 func TestRun_MissingExecutable(t *testing.T) {
 	interpreter := filepath.Join(t.TempDir(), "sh")
 	sh, err := os.ReadFile("/bin/sh")
@@ -307,7 +309,7 @@ func TestRun_MissingExecutable(t *testing.T) {
 	}
 }
 
-// TestLoad_Shared: workers of one code share one copy, which nobody can change, and which goes with the last of them.
+// Workers with the same code share one read-only copy, which is removed with the last of them.
 func TestLoad_Shared(t *testing.T) {
 	dir := ""
 	r := newRuntime(t, func(c *execrt.Config) { dir = c.Dir })
@@ -348,7 +350,7 @@ func (broken) Open() (io.ReadCloser, error) {
 	return nil, worker.Errorf(worker.TypeSourceNotFound, "it was damaged on disk")
 }
 
-// TestNew: what an earlier start has left goes, and faults of the configuration are told.
+// New removes files left by an earlier process, and reports configuration errors.
 func TestNew(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run")
 	if err := os.MkdirAll(filepath.Join(dir, "work-1"), 0o700); err != nil {
@@ -372,7 +374,7 @@ type nobody struct{}
 
 func (nobody) Spawn(context.Context, guard.Spec) (*guard.Process, error) { return nil, guard.ErrClosed }
 
-// TestRun_RetriesTextFileBusy: a program that seems to be written to is tried again.
+// A start that fails with ETXTBSY is retried.
 func TestRun_RetriesTextFileBusy(t *testing.T) {
 	g, err := shared()
 	if err != nil {
@@ -390,7 +392,7 @@ func TestRun_RetriesTextFileBusy(t *testing.T) {
 	}
 }
 
-// busy refuses some times as the kernel does with a program that is being written.
+// busy is a Spawner whose first calls fail with ETXTBSY.
 type busy struct {
 	*guard.Guard
 	times int
@@ -404,7 +406,7 @@ func (b *busy) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) 
 	return b.Guard.Spawn(ctx, s)
 }
 
-// TestExample: the shell worker of the examples finishes when it is asked to.
+// The example shell worker finishes when it is asked to.
 func TestExample(t *testing.T) {
 	r := newRuntime(t)
 	log := runtimetest.NewLog(t)
@@ -424,6 +426,6 @@ func TestExample(t *testing.T) {
 	}
 	got := log.Stream("it", "stdout")
 	if len(got) < 3 || got[0] != "began under token 7" || got[len(got)-1] != "finishing" {
-		t.Errorf("it has written %q", got)
+		t.Errorf("unexpected output %q", got)
 	}
 }

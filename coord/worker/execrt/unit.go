@@ -16,12 +16,13 @@ import (
 )
 
 const (
-	// busyTries and busyPause are for a program that the kernel takes for one that is being written: another thread may have
-	// forked while it was, and the child has not let go of its copy of the file yet.
+	// busyTries and busyPause control retries after ETXTBSY. If another thread forked while
+	// the image was being written, the child keeps the file open until it execs.
 	busyTries = 10
 	busyPause = 20 * time.Millisecond
 
-	// outputGrace is how long output is waited for that somebody holds who is not of the run, when all of the run is gone.
+	// outputGrace is how long to wait for output after all processes of a run have exited, in
+	// case a process outside the run holds the pipe open.
 	outputGrace = time.Second
 )
 
@@ -29,7 +30,7 @@ const (
 type unit struct {
 	runtime *Runtime
 	image   *image
-	dir     string // of the worker's own
+	dir     string // the worker's private working directory
 }
 
 var _ worker.Unit = (*unit)(nil)
@@ -62,29 +63,29 @@ func (u *unit) Run(ctx context.Context, run worker.Run) error {
 	case err != nil && ctx.Err() != nil:
 		return context.Cause(ctx)
 	case errors.Is(err, guard.ErrNotFound), errors.Is(err, guard.ErrNotExecutable):
-		return worker.Errorf(worker.TypeNotExecutable, "the command can't be run: %w", err)
+		return worker.Errorf(worker.TypeNotExecutable, "cannot run command: %w", err)
 	case err != nil:
-		return worker.Errorf(worker.TypeRunFailed, "start the command: %w", err)
+		return worker.Errorf(worker.TypeRunFailed, "start command: %w", err)
 	}
 	run.Log.Info("command started", "pid", p.PID(), "token", run.Token)
 	u.runtime.forwardStop(ctx, run, p)
 	status, err := p.Wait(context.WithoutCancel(ctx))
 	if err != nil {
-		return worker.Errorf(worker.TypeRunFailed, "wait for the command: %w", err)
+		return worker.Errorf(worker.TypeRunFailed, "wait for command: %w", err)
 	}
 	run.Log.Info("command ended", "pid", p.PID(), "how", status.String())
 	return outcome(status)
 }
 
-// outcome is what a run returns whose command ended so.
+// outcome converts the exit status of a command to the result of the run.
 func outcome(s guard.Status) error {
 	switch {
 	case s.Reason == guard.ReasonGuardDied:
-		return worker.Errorf(worker.TypeRunFailed, "the command was killed, since its guard process had died")
+		return worker.Errorf(worker.TypeRunFailed, "command was killed because its guard process died")
 	case s.Signal != 0:
-		return worker.Errorf(worker.TypeExited, "the command was ended by signal %d (%v)", int(s.Signal), s.Signal)
+		return worker.Errorf(worker.TypeExited, "command was terminated by signal %d (%v)", int(s.Signal), s.Signal)
 	case s.Code != 0:
-		return worker.Errorf(worker.TypeExited, "the command exited with code %d", s.Code)
+		return worker.Errorf(worker.TypeExited, "command exited with code %d", s.Code)
 	}
 	return nil
 }
@@ -105,7 +106,7 @@ func (u *unit) spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) 
 	}
 }
 
-// forwardStop hands on to the command what the run is told, and returns when it has ended.
+// forwardStop passes drain and cancellation on to the process, and returns when it has exited.
 func (r *Runtime) forwardStop(ctx context.Context, run worker.Run, p *guard.Process) {
 	draining := run.Draining()
 	for {
@@ -114,7 +115,7 @@ func (r *Runtime) forwardStop(ctx context.Context, run worker.Run, p *guard.Proc
 			return
 		case <-draining:
 			draining = nil
-			_ = p.Signal(syscall.SIGTERM) // one that is gone needs none
+			_ = p.Signal(syscall.SIGTERM) // fails only if the process is gone
 		case <-ctx.Done():
 			budget := r.cfg.KillTimeout
 			if errors.Is(context.Cause(ctx), coord.ErrLost) {
@@ -127,7 +128,7 @@ func (r *Runtime) forwardStop(ctx context.Context, run worker.Run, p *guard.Proc
 	}
 }
 
-// pipe is where a command writes to.
+// pipe carries one output stream of a command.
 type pipe struct {
 	r, w *os.File
 	read sync.WaitGroup
@@ -146,10 +147,10 @@ func newPipe(to io.WriteCloser) (*pipe, error) {
 	return p, nil
 }
 
-// closeWriter closes our copy of the end that the command has.
+// closeWriter closes this process's copy of the write end.
 func (p *pipe) closeWriter() { _ = p.w.Close() }
 
-// finish waits for the last of what was written.
+// finish waits for the remaining output and closes the pipe.
 func (p *pipe) finish() {
 	p.closeWriter()
 	_ = p.r.SetReadDeadline(time.Now().Add(outputGrace))

@@ -24,7 +24,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// The nodes of the test run their commands under guards, which are this binary.
+// The test binary also serves as the guard of each node.
 func TestMain(m *testing.M) {
 	guard.Main()
 	leakcheck.Main(m)
@@ -37,7 +37,7 @@ type member struct {
 	store *artifact.Store
 }
 
-// cluster starts three nodes on the loopback, with everything that runs workers.
+// cluster starts three nodes on loopback that can run workers.
 func cluster(t *testing.T, log *slog.Logger) (members []*member) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -94,7 +94,7 @@ func cluster(t *testing.T, log *slog.Logger) (members []*member) {
 	return members
 }
 
-// owner is the member that has the worker now.
+// owner returns the member that currently holds the worker.
 func owner(t *testing.T, members []*member, id string) *member {
 	t.Helper()
 	if err := members[0].Barrier(t.Context()); err != nil {
@@ -111,11 +111,12 @@ func owner(t *testing.T, members []*member, id string) *member {
 	return members[i]
 }
 
-// TestCluster: a command and a module that one node was given run on another after the drain of the first, which had to fetch their code, and never on two at once.
+// After a drain, a command and a module given to one node run on another, which must fetch
+// their code. Neither ever runs on two nodes at once.
 func TestCluster(t *testing.T) {
 	log := runtimetest.NewLog(t)
 	members := cluster(t, asynclog.Wrap(slog.New(slog.NewJSONHandler(log, nil)))) // one queue keeps the order across nodes
-	// One after the other: a drain moves all that is there.
+	// One worker at a time, because a drain moves everything on the node.
 	for name, source := range map[string]string{"shell": "ticker.sh", "module": "ticker.wasm"} {
 		runtime := worker.RuntimeExec
 		if filepath.Ext(source) == ".wasm" {

@@ -1,8 +1,9 @@
-// Package runtimetest holds what every worker.Runtime must do, as a suite of tests.
+// Package runtimetest is a conformance suite for implementations of worker.Runtime.
 //
 // # Overview
 //
-// A runtime says in a [Kit] how a worker of its kind is made that behaves in one of a few ways, and what it can't load:
+// A [Kit] describes the runtime under test: how to make a worker with each
+// [Behaviour], and which programs the runtime must refuse to load.
 //
 //	func TestRuntime(t *testing.T) {
 //		runtimetest.Run(t, runtimetest.Kit{Runtime: …, Program: …})
@@ -10,18 +11,19 @@
 //
 // # Guarantees
 //
-// A runtime that passes loads and unloads, runs a worker as often as it is asked to, tells it when to finish, ends it when its context ends, has what
-// it writes in the log under the worker's name before Run returns, and gives its errors types.
+// A runtime that passes loads and unloads workers, runs a unit repeatedly, forwards
+// the request to finish, stops a run when its context is done, logs all output under
+// the worker's name before Run returns, and returns typed errors.
 //
 // # Concurrency
 //
-// The tests run one after the other. Some have several workers at once.
+// The subtests run sequentially. Some run several workers at once.
 //
 // # Errors
 //
-// What a runtime does wrong fails the test. One that never returns fails it after [Patience].
+// Any violation fails the test. A call that does not return fails it after [Patience].
 //
 // # Testing
 //
-// The runtimes of this project pass it.
+// The func, exec and wasm runtimes all run this suite.
 package runtimetest

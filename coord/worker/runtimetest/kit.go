@@ -12,44 +12,46 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 )
 
-// Behaviour is what a worker does.
+// Behaviour is what a test worker does.
 type Behaviour string
 
 // The behaviours.
 const (
-	// Print: it writes "hello" and "bye", a line each, the last one without a line feed where that can be, and is done.
+	// Print writes the lines "hello" and "bye", the last without a newline if the runtime
+	// allows that, and succeeds.
 	Print Behaviour = "print"
-	// Tell: it writes what it was given and is done: "arg ARG" for each argument behind the first, "greeting $GREETING",
-	// "config CONFIG", "key KEY", "token TOKEN".
+	// Tell writes its inputs and succeeds: "arg ARG" for each argument after the first, then
+	// "greeting $GREETING", "config CONFIG", "key KEY" and "token TOKEN".
 	Tell Behaviour = "tell"
-	// Fail: it writes "failing" and fails.
+	// Fail writes "failing" and fails.
 	Fail Behaviour = "fail"
-	// Finish: it writes "ready"; once it is asked to finish it writes "finishing" and is done.
+	// Finish writes "ready". When asked to finish, it writes "finishing" and succeeds.
 	Finish Behaviour = "finish"
-	// Stay: it writes "ready" and goes on, whatever it is asked, until it is ended.
+	// Stay writes "ready" and ignores requests to finish. It runs until it is cancelled.
 	Stay Behaviour = "stay"
 )
 
-// Kit is what the suite must know of a runtime.
+// Kit describes a runtime to the suite.
 type Kit struct {
-	// Runtime makes one, and frees it when the test ends.
+	// Runtime creates the runtime, and frees it when the test ends.
 	Runtime func(t *testing.T) worker.Runtime
-	// Program is a worker that behaves so: its source, its code, and an argument, which may say how. The suite sets the rest.
+	// Program returns a worker with behaviour b. It sets the source, the code and one
+	// argument, which may select the behaviour. The suite sets the other fields.
 	Program func(t *testing.T, b Behaviour) worker.Program
-	// FailType is the type of the error of a worker that fails.
+	// FailType is the error type of a run with behaviour Fail.
 	FailType string
-	// Refused are programs that Load must refuse, by name.
+	// Refused holds programs that Load must refuse, by subtest name.
 	Refused map[string]Refusal
 }
 
-// Refusal is a program that can't be loaded.
+// Refusal is a program that Load must refuse, with the expected error.
 type Refusal struct {
 	Program func(t *testing.T) worker.Program
-	Type    string // of the error
-	Says    string // what its message has in it
+	Type    string // error type
+	Says    string // substring of the error message
 }
 
-// Code is code with these bytes, in a file that nobody can run.
+// Code returns a worker.Code with the given content, in a file that is not executable.
 func Code(t *testing.T, content []byte) worker.Code {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "code")
@@ -60,7 +62,7 @@ func Code(t *testing.T, content []byte) worker.Code {
 	return &code{hex.EncodeToString(sum[:]), path, content}
 }
 
-// CodeFile is code with the bytes of a file.
+// CodeFile returns a worker.Code with the content of a file.
 func CodeFile(t *testing.T, path string) worker.Code {
 	t.Helper()
 	b, err := os.ReadFile(path)

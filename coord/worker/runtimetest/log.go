@@ -8,10 +8,11 @@ import (
 	"time"
 )
 
-// Patience is how long a test waits for what must happen. It is long, since machines under test are busy.
+// Patience is the timeout for events that a test expects. It is long because test machines are
+// busy.
 const Patience = 60 * time.Second
 
-// Log is a log that a test reads.
+// Log collects log records for a test to inspect.
 type Log struct {
 	t *testing.T
 
@@ -26,15 +27,15 @@ type record struct {
 	Stream string `json:"stream"`
 }
 
-// NewLog returns an empty one.
+// NewLog returns an empty Log.
 func NewLog(t *testing.T) *Log { return &Log{t: t, changed: make(chan struct{})} }
 
-// Logger returns the logger of a worker of that name.
+// Logger returns a logger for the named worker.
 func (l *Log) Logger(name string) *slog.Logger {
 	return slog.New(slog.NewJSONHandler(l, nil)).With(slog.String("worker", name))
 }
 
-// Write implements io.Writer: it takes one record of a JSON handler.
+// Write implements io.Writer. Each call must pass one record of a JSON handler.
 func (l *Log) Write(b []byte) (int, error) {
 	var r record
 	if err := json.Unmarshal(b, &r); err != nil {
@@ -48,7 +49,8 @@ func (l *Log) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Lines are the messages so far that a worker of that name has written, or that say what it did.
+// Lines returns the messages logged so far for the named worker, both its output and the
+// runtime's messages about it.
 func (l *Log) Lines(name string) (lines []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -60,7 +62,7 @@ func (l *Log) Lines(name string) (lines []string) {
 	return lines
 }
 
-// Stream are the lines so far that a worker of that name has written to a stream.
+// Stream returns the lines that the named worker has written to a stream so far.
 func (l *Log) Stream(name, stream string) (lines []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,13 +74,13 @@ func (l *Log) Stream(name, stream string) (lines []string) {
 	return lines
 }
 
-// Await waits until a worker of that name has written a line.
+// Await waits until the named worker has written line.
 func (l *Log) Await(name, line string) {
 	l.t.Helper()
 	l.AwaitCount(name, line, 1)
 }
 
-// AwaitCount waits until a worker of that name has written a line n times.
+// AwaitCount waits until the named worker has written line n times.
 func (l *Log) AwaitCount(name, line string, n int) {
 	l.t.Helper()
 	limit := time.After(Patience)

@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 )
 
-// Run runs the suite.
+// Run runs the conformance suite against the runtime that k describes.
 func Run(t *testing.T, k Kit) {
 	for _, c := range []struct {
 		name string
@@ -40,7 +40,7 @@ func Run(t *testing.T, k Kit) {
 	}
 }
 
-// fixture is one test.
+// fixture is the state of one subtest.
 type fixture struct {
 	*testing.T
 	Kit
@@ -48,7 +48,7 @@ type fixture struct {
 	log     *Log
 }
 
-// loadedWorker is a worker that was loaded.
+// loadedWorker is a worker with its loaded unit.
 type loadedWorker struct {
 	b    *fixture
 	name string
@@ -84,7 +84,7 @@ func (b *fixture) load(name string, does Behaviour) *loadedWorker {
 	return j
 }
 
-// unload frees the worker, once.
+// unload unloads the worker. Further calls do nothing.
 func (j *loadedWorker) unload() {
 	if j.unit == nil {
 		return
@@ -95,7 +95,7 @@ func (j *loadedWorker) unload() {
 	j.unit = nil
 }
 
-// activeRun is a run under way.
+// activeRun is a run in progress.
 type activeRun struct {
 	*loadedWorker
 	drain  chan struct{}
@@ -122,7 +122,7 @@ func (r *activeRun) run(ctx context.Context) {
 	}()
 }
 
-// wait waits for the end of a run.
+// wait waits for the run to return.
 func (r *activeRun) wait() error {
 	r.b.Helper()
 	defer r.cancel(nil)
@@ -130,22 +130,23 @@ func (r *activeRun) wait() error {
 	case err := <-r.done:
 		return err
 	case <-time.After(Patience):
-		r.b.Fatalf("the run of %s does not return; it has written %q", r.name, r.b.log.Lines(r.name))
+		r.b.Fatalf("run of %s did not return; it wrote %q", r.name, r.b.log.Lines(r.name))
 		return nil
 	}
 }
 
-// requireRunning fails the test if the run has ended.
+// requireRunning fails the test if the run has returned.
 func (r *activeRun) requireRunning() {
 	r.b.Helper()
 	select {
 	case err := <-r.done:
-		r.b.Fatalf("the run of %s has ended: %v", r.name, err)
+		r.b.Fatalf("run of %s returned early: %v", r.name, err)
 	default:
 	}
 }
 
-// wrote fails the test unless the log has just these lines of the worker, in that order, beside what the runtime says.
+// wrote fails the test unless the worker's log has exactly these lines in this order. Lines
+// with other text, such as the runtime's own, are ignored.
 func (b *fixture) wrote(name string, want ...string) {
 	b.Helper()
 	got := b.log.Lines(name)
@@ -175,11 +176,11 @@ func names(b *fixture) {
 		}
 	}
 	if !slices.Equal(provides, b.runtime.Provides()) {
-		b.Error("what the runtime provides changes")
+		b.Error("Provides returned different results")
 	}
 }
 
-// output: all that a worker writes is in the log when its run has returned.
+// output checks that all output is in the log when Run returns.
 func output(b *fixture) {
 	if err := b.load("talker", Print).start().wait(); err != nil {
 		b.Error(err)
@@ -187,7 +188,7 @@ func output(b *fixture) {
 	b.wrote("talker", "hello", "bye")
 }
 
-// given: a worker gets what its record has, and what its lease is.
+// given checks that a worker receives its arguments, environment, configuration and lease.
 func given(b *fixture) {
 	if err := b.load("teller", Tell).start().wait(); err != nil {
 		b.Error(err)
@@ -195,7 +196,7 @@ func given(b *fixture) {
 	b.wrote("teller", "arg one", "arg two words", "arg ", "greeting good day = to you", `config {"a":[1,"two"]}`, "key workers/w-teller", "token 4711")
 }
 
-// failure: an error says what kind it is.
+// failure checks that a failed run returns a typed error.
 func failure(b *fixture) {
 	err := b.load("loser", Fail).start().wait()
 	if !errors.Is(err, &worker.Error{Type: b.FailType}) {
@@ -215,16 +216,16 @@ func finish(b *fixture) {
 	b.wrote("finisher", "ready", "finishing")
 }
 
-// finishAtOnce: a run that begins when it is to finish already does no harm.
+// finishAtOnce checks that a run returns if it is already draining when it starts.
 func finishAtOnce(b *fixture) {
 	j := b.load("finisher", Finish)
 	r := &activeRun{loadedWorker: j, drain: make(chan struct{}), done: make(chan error, 1)}
 	close(r.drain)
 	r.run(context.Background())
-	_ = r.wait() // it may not even have begun
+	_ = r.wait() // the worker may not have started
 }
 
-// cancel: the end of the context ends the run, whatever the worker does.
+// cancel checks that cancelling the context stops a worker that ignores draining.
 func cancel(b *fixture) {
 	r := b.load("stayer", Stay).start()
 	b.log.Await("stayer", "ready")
@@ -251,7 +252,7 @@ func cancelBefore(b *fixture) {
 	_ = r.wait()
 }
 
-// again: one unit runs as often as it is asked to, each time from its beginning.
+// again checks that a unit can run repeatedly, each time from the beginning.
 func again(b *fixture) {
 	j := b.load("talker", Print)
 	for range 3 {
@@ -262,7 +263,7 @@ func again(b *fixture) {
 	b.wrote("talker", "hello", "bye", "hello", "bye", "hello", "bye")
 }
 
-// afterFailure: a run that failed, or was ended, does the next no harm.
+// afterFailure checks that a failed or cancelled run does not affect the next.
 func afterFailure(b *fixture) {
 	j := b.load("loser", Fail)
 	for range 2 {
@@ -279,7 +280,7 @@ func afterFailure(b *fixture) {
 	}
 }
 
-// sideBySide: workers of one code know nothing of each other.
+// sideBySide checks that workers with the same code are independent.
 func sideBySide(b *fixture) {
 	one, other := b.load("one", Finish), b.load("other", Finish)
 	r, s := one.start(), other.start()
@@ -296,7 +297,7 @@ func sideBySide(b *fixture) {
 	b.wrote("other", "ready", "finishing")
 }
 
-// loadAgain: what was unloaded can be loaded anew, and while it is loaded once more.
+// loadAgain checks that code can be loaded twice at once, and again after it was unloaded.
 func loadAgain(b *fixture) {
 	for range 2 {
 		first := b.load("talker", Print)
@@ -310,7 +311,7 @@ func loadAgain(b *fixture) {
 	b.wrote("talker", "hello", "bye", "hello", "bye")
 }
 
-// loadCancelled: a load whose time is over returns, with or without a unit.
+// loadCancelled checks that Load returns, with or without a unit, if its context is done.
 func loadCancelled(b *fixture) {
 	ctx, end := context.WithCancelCause(b.Context())
 	end(errStop)
@@ -320,14 +321,14 @@ func loadCancelled(b *fixture) {
 		if err == nil {
 			err = unit.Unload()
 		} else if unit != nil {
-			b.Error("a unit and an error")
+			b.Error("Load returned both a unit and an error")
 		}
 		done <- err
 	}()
 	select {
 	case <-done:
 	case <-time.After(Patience):
-		b.Fatal("Load does not return")
+		b.Fatal("Load did not return")
 	}
 }
 
@@ -338,13 +339,13 @@ func refuse(b *fixture, refused Refusal) {
 		unit, err := b.runtime.Load(b.Context(), p)
 		if err == nil {
 			b.Cleanup(func() { _ = unit.Unload() })
-			b.Fatal("it was loaded")
+			b.Fatal("Load succeeded, want an error")
 		}
 		if !errors.Is(err, &worker.Error{Type: refused.Type}) || !strings.Contains(err.Error(), refused.Says) {
-			b.Errorf("error %v, want one of type %s that says %q", err, refused.Type, refused.Says)
+			b.Errorf("error %v, want one of type %s that contains %q", err, refused.Type, refused.Says)
 		}
 	}
-	// A fault of one is none of the others'.
+	// The refusal must not affect other workers.
 	if err := b.load("talker", Print).start().wait(); err != nil {
 		b.Error(err)
 	}

@@ -14,14 +14,14 @@ import (
 	"github.com/tetratelabs/wazero/experimental/sys"
 )
 
-// What modules may import beside WASI.
+// Names of the host module and functions that modules may import in addition to WASI.
 const (
 	hostName     = "miwnode"
 	drainingName = "draining"
 	waitName     = "wait"
 )
 
-// instantiateHost gives modules the functions of this project.
+// instantiateHost makes the miwnode host functions available to modules.
 func instantiateHost(ctx context.Context, engine wazero.Runtime) error {
 	_, err := engine.NewHostModuleBuilder(hostName).
 		NewFunctionBuilder().WithFunc(draining).Export(drainingName).
@@ -81,19 +81,19 @@ func (r randomSource) Read(b []byte) (int, error) {
 	return rand.Read(b[:min(len(b), ioChunk)])
 }
 
-// runKey is the key of a run's stop in the context of its functions.
+// runKey is the context key of a run's stopSignal, which host functions read.
 type runKey struct{}
 
-// stopSignal is how a run is told to end.
+// stopSignal holds the channels that ask a run to finish.
 type stopSignal struct {
 	drain <-chan struct{}
-	ended <-chan struct{} // of the run's context
+	ended <-chan struct{} // Done channel of the run's context
 }
 
-// draining is miwnode.draining.
+// draining implements the import miwnode.draining.
 func draining(ctx context.Context) uint32 { return wait(ctx, 0) }
 
-// wait is miwnode.wait.
+// wait implements the import miwnode.wait.
 func wait(ctx context.Context, ms int32) uint32 {
 	s, _ := ctx.Value(runKey{}).(stopSignal)
 	if s.requested() {
@@ -105,7 +105,7 @@ func wait(ctx context.Context, ms int32) uint32 {
 	return 0
 }
 
-// requested tells whether the run should finish.
+// requested reports whether the run should finish.
 func (s stopSignal) requested() bool {
 	select {
 	case <-s.drain:
@@ -117,7 +117,8 @@ func (s stopSignal) requested() bool {
 	}
 }
 
-// await waits until the run should finish, at most that long; a negative time is for ever. It tells whether the run should.
+// await waits up to d for a request to finish, and reports whether there was one. A negative d
+// means no timeout.
 func (s stopSignal) await(d time.Duration) bool {
 	var over <-chan time.Time
 	if d >= 0 {
@@ -135,10 +136,10 @@ func (s stopSignal) await(d time.Duration) bool {
 	}
 }
 
-// sleep is what WASI's clocks wait with: only the end of the run cuts it short.
+// sleep implements WASI's sleep. Cancellation interrupts it; draining does not.
 func (s stopSignal) sleep(ns int64) { (stopSignal{ended: s.ended}).await(time.Duration(max(ns, 0))) }
 
-// stdin is an input that ends when the run should finish, and has nothing in it until then.
+// stdin is an empty input that blocks until the run should finish, and then reports EOF.
 type stdin struct{ stopSignal }
 
 var (

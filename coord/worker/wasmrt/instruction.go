@@ -74,10 +74,10 @@ type instruction struct {
 	accessesMemory bool     // it is a load or a store
 }
 
-// within tells whether the opcode is in a range, inclusive.
+// within reports whether the opcode is in a range, inclusive.
 func (in instruction) within(first, last uint64) bool { return first <= in.op && in.op <= last }
 
-// canTrap tells whether the instruction is compiled with a check of its operands.
+// canTrap reports whether the instruction is compiled with a check of its operands.
 func (in instruction) canTrap() bool {
 	return in.accessesMemory || in.within(opTableGet, opTableSet) || in.within(opMemoryInit, opTableFill) ||
 		in.within(0x6d, 0x70) || in.within(0x7f, 0x82) || in.within(0xa8, 0xb1) // division, truncation

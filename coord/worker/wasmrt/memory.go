@@ -2,11 +2,11 @@ package wasmrt
 
 import "github.com/tetratelabs/wazero/experimental"
 
-// memory is the memory of one run.
+// memory is the linear memory of one run.
 type memory struct {
 	limit   uint64
 	bytes   []byte
-	refused bool // it was asked for more than the limit
+	refused bool // the module tried to grow beyond limit
 }
 
 var (

@@ -22,33 +22,35 @@ const (
 	memoryName = "memory"
 	pageSize   = 64 << 10
 
-	// compilers is how many goroutines compile one module. With more than one the compiler looks at its context.
+	// compilers is the number of goroutines that compile one module. The compiler checks its
+	// context only if there is more than one.
 	compilers = 2
-	// compilations is how many modules are compiled at once: each may take twenty times its size of memory.
+	// compilations limits concurrent compilations. Each can use twenty times the module's size
+	// in memory.
 	compilations = 2
-	// maxIdle is how much code is kept compiled that no worker has at present, in bytes of modules: what one node found good is
-	// often run there next.
+	// maxIdle limits the total size in bytes of unused modules that stay compiled. The node
+	// that validated a module often runs it next.
 	maxIdle = 16 << 20
 )
 
-// How code begins: of a module, of a component, of a command.
+// Headers of a core module and of a component.
 const (
 	magic     = "\x00asm"
 	core      = magic + "\x01\x00\x00\x00"
 	component = magic + "\x0d\x00\x01\x00"
 )
 
-// module is some code that was compiled, for all workers that have it.
+// module is compiled code, shared by all workers with that digest.
 type module struct {
 	digest string
 	size   int64
 	users  int // guarded by Runtime.mu
 
-	lock     chan struct{}         // one slot, held by whoever compiles it
-	compiled wazero.CompiledModule // of whoever has the turn; nil until it is compiled
+	lock     chan struct{}         // semaphore of one, held during compilation
+	compiled wazero.CompiledModule // guarded by lock; nil until compiled
 }
 
-// acquireModule has the code compiled, unless it is.
+// acquireModule returns the module for code, and compiles it if necessary.
 func (r *Runtime) acquireModule(ctx context.Context, code worker.Code) (*module, error) {
 	r.mu.Lock()
 	m := r.modules[code.SHA256()]
@@ -66,7 +68,8 @@ func (r *Runtime) acquireModule(ctx context.Context, code worker.Code) (*module,
 	return m, nil
 }
 
-// releaseModule is the end of one use of a module.
+// releaseModule releases one use of a module. After the last use, a compiled module becomes
+// idle.
 func (r *Runtime) releaseModule(m *module) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -81,7 +84,8 @@ func (r *Runtime) releaseModule(m *module) error {
 	return r.evict()
 }
 
-// evict frees modules that nobody uses, the longest unused first, until the rest is small enough. r.mu is held.
+// evict frees idle modules, least recently used first, until they fit in maxIdle. The caller
+// holds r.mu.
 func (r *Runtime) evict() (err error) {
 	kept := int64(0)
 	for _, m := range r.idle {
@@ -109,7 +113,7 @@ func (r *Runtime) compile(ctx context.Context, m *module, code worker.Code) erro
 		}
 	}
 	if code.Size() > r.cfg.MaxModule {
-		return worker.Errorf(worker.TypeTooLarge, "the module has %d bytes, at most %d are allowed", code.Size(), r.cfg.MaxModule)
+		return worker.Errorf(worker.TypeTooLarge, "module has %d bytes, at most %d are allowed", code.Size(), r.cfg.MaxModule)
 	}
 	f, err := code.Open()
 	if err != nil {
@@ -117,7 +121,7 @@ func (r *Runtime) compile(ctx context.Context, m *module, code worker.Code) erro
 	}
 	b, err := io.ReadAll(f)
 	if err = errors.Join(err, f.Close()); err != nil {
-		return worker.Errorf(worker.TypeLoadFailed, "read the module: %w", err)
+		return worker.Errorf(worker.TypeLoadFailed, "read module: %w", err)
 	}
 	if err := checkHeader(b); err != nil {
 		return err
@@ -126,9 +130,9 @@ func (r *Runtime) compile(ctx context.Context, m *module, code worker.Code) erro
 	maxEntries := uint64(r.cfg.MemoryLimit) / entrySize
 	switch {
 	case err != nil:
-		return worker.Errorf(worker.TypeInvalidModule, "the module is faulty: %w", err)
+		return worker.Errorf(worker.TypeInvalidModule, "invalid module: %w", err)
 	case info.entries() > maxEntries:
-		return worker.Errorf(worker.TypeMemoryLimit, "the module begins with tables of %d KiB, at most %d are allowed", info.entries()*entrySize>>10, r.cfg.MemoryLimit>>10)
+		return worker.Errorf(worker.TypeMemoryLimit, "module starts with tables of %d KiB, at most %d are allowed", info.entries()*entrySize>>10, r.cfg.MemoryLimit>>10)
 	}
 	if b, err = info.rewrite(b, r.cfg); err != nil {
 		return err
@@ -141,7 +145,7 @@ func (r *Runtime) compile(ctx context.Context, m *module, code worker.Code) erro
 		}
 		return context.Cause(ctx)
 	case err != nil:
-		return worker.Errorf(worker.TypeInvalidModule, "the module is faulty: %s", firstLine(err))
+		return worker.Errorf(worker.TypeInvalidModule, "invalid module: %s", firstLine(err))
 	}
 	if err := r.checkModule(compiled); err != nil {
 		return errors.Join(err, compiled.Close(ctx))
@@ -150,38 +154,39 @@ func (r *Runtime) compile(ctx context.Context, m *module, code worker.Code) erro
 	return nil
 }
 
-// checkHeader says what code is that is no module.
+// checkHeader checks that b starts like a core module. If not, the error describes what b
+// appears to be.
 func checkHeader(b []byte) error {
 	switch head := string(b[:min(len(b), len(core))]); {
 	case head == core:
 		return nil
 	case head == component:
-		return worker.Errorf(worker.TypeInvalidModule, "the code is a WebAssembly component, and a core module is wanted: build it for wasm32-wasip1")
+		return worker.Errorf(worker.TypeInvalidModule, "code is a WebAssembly component, not a core module: build it for wasm32-wasip1")
 	case strings.HasPrefix(head, magic):
-		return worker.Errorf(worker.TypeInvalidModule, "the module has an unknown version (%x), or is cut short", strings.TrimPrefix(head, magic))
+		return worker.Errorf(worker.TypeInvalidModule, "module has an unknown version (%x) or is truncated", strings.TrimPrefix(head, magic))
 	case strings.HasPrefix(head, "#!"), strings.HasPrefix(head, "\x7fELF"):
-		return worker.Errorf(worker.TypeInvalidModule, "the code is no WebAssembly module but a command: its runtime is exec")
+		return worker.Errorf(worker.TypeInvalidModule, "code is a command, not a WebAssembly module: use runtime exec")
 	case bytes.HasPrefix(bytes.TrimSpace(b), []byte("(module")):
-		return worker.Errorf(worker.TypeInvalidModule, "the code is a module as text: convert it first (wat2wasm)")
+		return worker.Errorf(worker.TypeInvalidModule, "code is in the WebAssembly text format: convert it first (wat2wasm)")
 	}
-	return worker.Errorf(worker.TypeInvalidModule, "the code is no WebAssembly module")
+	return worker.Errorf(worker.TypeInvalidModule, "code is not a WebAssembly module")
 }
 
-// checkModule looks whether a module can be run here.
+// checkModule checks the exports, memory and imports of a compiled module.
 func (r *Runtime) checkModule(m wazero.CompiledModule) error {
 	start := m.ExportedFunctions()[startName]
 	memory := m.ExportedMemories()[memoryName]
 	switch {
 	case start == nil:
-		return worker.Errorf(worker.TypeInvalidModule, "the module exports no %s: build it as a command, not as a library", startName)
+		return worker.Errorf(worker.TypeInvalidModule, "module does not export %s: build it as a command, not as a library", startName)
 	case len(start.ParamTypes())+len(start.ResultTypes()) > 0:
-		return worker.Errorf(worker.TypeInvalidModule, "the module's %s takes or returns something", startName)
+		return worker.Errorf(worker.TypeInvalidModule, "module's %s must have no parameters or results", startName)
 	case memory == nil:
-		return worker.Errorf(worker.TypeInvalidModule, "the module exports no %s", memoryName)
+		return worker.Errorf(worker.TypeInvalidModule, "module does not export %s", memoryName)
 	case len(m.ImportedMemories()) > 0:
-		return worker.Errorf(worker.TypeInvalidModule, "the module imports its memory instead of having one")
+		return worker.Errorf(worker.TypeInvalidModule, "module imports its memory instead of defining it")
 	case int64(memory.Min())*pageSize > r.cfg.MemoryLimit:
-		return worker.Errorf(worker.TypeMemoryLimit, "the module begins with %d KiB of memory, at most %d are allowed", int64(memory.Min())*pageSize>>10, r.cfg.MemoryLimit>>10)
+		return worker.Errorf(worker.TypeMemoryLimit, "module starts with %d KiB of memory, at most %d are allowed", int64(memory.Min())*pageSize>>10, r.cfg.MemoryLimit>>10)
 	}
 	for _, f := range m.ImportedFunctions() {
 		from, name, _ := f.Import()
@@ -192,18 +197,18 @@ func (r *Runtime) checkModule(m wazero.CompiledModule) error {
 	return nil
 }
 
-// checkImport looks whether what a module imports is there.
+// checkImport checks that an imported function exists and has the right signature.
 func (r *Runtime) checkImport(from, name string, f api.FunctionDefinition) error {
 	var provided api.FunctionDefinition
 	if host := r.engine.Module(from); host != nil {
 		provided = host.ExportedFunctionDefinitions()[name]
 	}
 	if provided == nil {
-		return worker.Errorf(worker.TypeInvalidModule, "the module imports %s.%s, which there is not; it may import what WASI preview 1 has (%s), and %s.%s and %s.%s",
+		return worker.Errorf(worker.TypeInvalidModule, "module imports %s.%s, which does not exist; available imports are WASI preview 1 (%s), %s.%s and %s.%s",
 			from, name, wasi_snapshot_preview1.ModuleName, hostName, drainingName, hostName, waitName)
 	}
 	if !slices.Equal(f.ParamTypes(), provided.ParamTypes()) || !slices.Equal(f.ResultTypes(), provided.ResultTypes()) {
-		return worker.Errorf(worker.TypeInvalidModule, "the module imports %s.%s as %s, and it is %s", from, name, signature(f), signature(provided))
+		return worker.Errorf(worker.TypeInvalidModule, "module imports %s.%s as %s, but its type is %s", from, name, signature(f), signature(provided))
 	}
 	return nil
 }

@@ -6,8 +6,9 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 )
 
-// rewrite returns the module of that shape as the engine gets it: with bounded tables and
-// with checkpoints. It refuses a module that would cost too much to compile.
+// rewrite returns the module that the engine compiles, with bounded tables and with
+// checkpoints. s must be the shape of module. It refuses a module that would cost too much to
+// compile.
 func (s shape) rewrite(module []byte, cfg Config) ([]byte, error) {
 	p := newInstrumenter(s.globals)
 	code, err := s.codeSection(p, uint64(cfg.MaxModule))
@@ -23,7 +24,7 @@ func (s shape) rewrite(module []byte, cfg Config) ([]byte, error) {
 	for rest := (scan{rest: module[len(core):]}); len(rest.rest) > 0; {
 		id, content := rest.byte(), rest.text()
 		if id != secCustom && written[id] {
-			return nil, worker.Errorf(worker.TypeInvalidModule, "the module is faulty: section %d is repeated or out of order", id)
+			return nil, worker.Errorf(worker.TypeInvalidModule, "invalid module: section %d is repeated or out of order", id)
 		}
 		if id > secGlobal && !written[secGlobal] {
 			write(secGlobal, p.globalSection([]byte{0}))
@@ -51,7 +52,7 @@ func (s shape) codeSection(p *instrumenter, maxModule uint64) ([]byte, error) {
 		index := s.importedFunctions + uint64(i)
 		code, err := p.instrument(body.code)
 		if err != nil {
-			return nil, worker.Errorf(worker.TypeInvalidModule, "the module is faulty: function %d: %w", index, err)
+			return nil, worker.Errorf(worker.TypeInvalidModule, "invalid module: function %d: %w", index, err)
 		}
 		cost := s.compileCost(index, code)
 		if limit := scale * compileMemoryFactor; cost.memory > limit {
@@ -59,7 +60,7 @@ func (s shape) codeSection(p *instrumenter, maxModule uint64) ([]byte, error) {
 				index, cost.memory>>20, limit>>20)
 		}
 		if values += cost.values; values > scale {
-			return nil, worker.Errorf(worker.TypeTooLarge, "the module has more than %d instructions and arguments to compile: build it with optimization, or split it", scale)
+			return nil, worker.Errorf(worker.TypeTooLarge, "module has more than %d instructions and arguments to compile: build it with optimization, or split it", scale)
 		}
 		section = binary.AppendUvarint(section, uint64(len(body.locals)+len(code)))
 		section = append(append(section, body.locals...), code...)

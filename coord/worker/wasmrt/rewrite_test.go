@@ -81,7 +81,7 @@ func TestRewrite_Refused(t *testing.T) {
 		"AtomicWait":       {"\xfe\x01\x02\x00", "instruction 0xfe"},
 		"TypedReference":   {"\x02\x63\x00\x00\x0b", "type 0x63"},
 		"LongBlockType":    {"\x02\xe3\x7f\x00\x00\x0b", "type 0xe3"},
-		"MissingLabels":    {"\x0e" + most, "cut short"},
+		"MissingLabels":    {"\x0e" + most, "unexpected end"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			requireRefused(t, testModule{funcs: []testFunc{{code: c.code}}}, worker.TypeInvalidModule, c.says)

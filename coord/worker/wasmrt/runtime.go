@@ -19,42 +19,42 @@ const (
 	DefaultMaxModule   = 32 << 20
 )
 
-// maxMemory is all that a module can address.
+// maxMemory is the size of a module's address space.
 const maxMemory = 1 << 32
 
-// Config says what modules may use. Zero fields mean their defaults.
+// Config sets the resource limits of modules. Zero fields take their defaults.
 type Config struct {
-	// MemoryLimit bounds the memory of each run, in bytes, and as much again for
-	// the tables of its module. Defaults to 64 MiB.
+	// MemoryLimit limits the memory of each run, in bytes. The run's tables have a separate
+	// limit of the same size. Defaults to 64 MiB.
 	MemoryLimit int64
-	// MaxModule bounds the code of a worker, in bytes. Defaults to 32 MiB. A larger
-	// value raises the limits on the cost of compilation in proportion.
+	// MaxModule limits the size of a module, in bytes. Defaults to 32 MiB. A larger value
+	// raises the limits on the cost of compilation in proportion.
 	MaxModule int64
 
 	_ struct{}
 }
 
-// Runtime is the runtime "wasm". Close frees it.
+// Runtime is the "wasm" runtime. Call Close to free it.
 type Runtime struct {
 	cfg          Config
 	engine       wazero.Runtime
-	compileSlots chan struct{} // a slot per compilation
+	compileSlots chan struct{} // semaphore for concurrent compilations
 
 	mu      sync.Mutex
 	modules map[string]*module // guarded by mu: by digest
-	idle    []*module          // guarded by mu: those that nobody uses, the longest unused first
+	idle    []*module          // guarded by mu: unused modules, least recently used first
 }
 
 var _ worker.Runtime = (*Runtime)(nil)
 
-// New returns the runtime.
+// New returns a Runtime.
 func New(cfg Config) (*Runtime, error) {
 	if cfg.MemoryLimit < 0 || cfg.MemoryLimit > maxMemory || cfg.MaxModule < 0 {
 		return nil, fmt.Errorf("runtime wasm: MemoryLimit is %d and MaxModule %d: they must be positive, the former at most %d", cfg.MemoryLimit, cfg.MaxModule, int64(maxMemory))
 	}
 	cfg.MemoryLimit, cfg.MaxModule = cmp.Or(cfg.MemoryLimit, DefaultMemoryLimit), cmp.Or(cfg.MaxModule, DefaultMaxModule)
 	ctx := withHostCallCheck(context.Background())
-	// The memory's limit is kept by memory, which sees what was refused. DWARF line
+	// The memory type enforces MemoryLimit, so that it can record a refusal. DWARF line
 	// numbers would be wrong, because checkpoints move the code.
 	engine := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfig().WithCloseOnContextDone(true).WithDebugInfoEnabled(false))
 	_, err := wasi_snapshot_preview1.Instantiate(ctx, engine)
@@ -67,7 +67,7 @@ func New(cfg Config) (*Runtime, error) {
 	return &Runtime{cfg: cfg, engine: engine, compileSlots: make(chan struct{}, compilations), modules: map[string]*module{}}, nil
 }
 
-// Close frees the runtime. Nothing of it may run any more.
+// Close frees the Runtime. No run may be in progress or start afterwards.
 func (r *Runtime) Close() error { return r.engine.Close(context.Background()) }
 
 // Name implements worker.Runtime.
@@ -76,7 +76,7 @@ func (r *Runtime) Name() string { return worker.RuntimeWasm }
 // Provides implements worker.Runtime.
 func (r *Runtime) Provides() []string { return []string{worker.RuntimeWasm} }
 
-// Check implements worker.Runtime. Only the code can be wrong.
+// Check implements worker.Runtime. It accepts every Spec; Load validates the code.
 func (r *Runtime) Check(worker.Spec) error { return nil }
 
 // Load implements worker.Runtime.

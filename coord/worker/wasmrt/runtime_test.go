@@ -39,7 +39,7 @@ func behave(t *testing.T, does string) worker.Program {
 	return worker.Program{Source: "behave.wasm", Code: runtimetest.CodeFile(t, "testdata/behave.wasm"), Args: []string{does}}
 }
 
-// Parts of modules that the tests make by hand.
+// Sections for the modules that the tests assemble.
 const (
 	header = "\x00asm\x01\x00\x00\x00"
 	// type 0: () → (), type 1: (i64) → ()
@@ -52,7 +52,7 @@ const (
 	loop      = "\x0a\x09\x01\x07\x00\x03\x40\x0c\x00\x0b\x0b" // one, which never ends
 )
 
-// hand is a program of a module made by hand.
+// hand returns a program whose module consists of the given sections.
 func hand(sections ...string) func(*testing.T) worker.Program {
 	return text(header + strings.Join(sections, ""))
 }
@@ -63,7 +63,7 @@ func text(content string) func(*testing.T) worker.Program {
 	}
 }
 
-// TestRuntime: what every runtime must do.
+// The runtime passes the conformance suite.
 func TestRuntime(t *testing.T) {
 	whole, err := os.ReadFile("testdata/behave.wasm")
 	if err != nil {
@@ -79,34 +79,34 @@ func TestRuntime(t *testing.T) {
 		Program:  func(t *testing.T, b runtimetest.Behaviour) worker.Program { return behave(t, string(b)) },
 		FailType: worker.TypeExited,
 		Refused: map[string]runtimetest.Refusal{
-			"Empty":        refused(text(""), "no WebAssembly module"),
-			"Text":         refused(text("hello, world"), "no WebAssembly module"),
+			"Empty":        refused(text(""), "not a WebAssembly module"),
+			"Text":         refused(text("hello, world"), "not a WebAssembly module"),
 			"AsText":       refused(text("\n(module (memory 1))"), "wat2wasm"),
-			"Script":       refused(text("#!/bin/sh\n"), "its runtime is exec"),
-			"Program":      refused(text("\x7fELF\x02\x01\x01"), "its runtime is exec"),
-			"Component":    refused(text("\x00asm\x0d\x00\x01\x00"), "core module is wanted"),
+			"Script":       refused(text("#!/bin/sh\n"), "use runtime exec"),
+			"Program":      refused(text("\x7fELF\x02\x01\x01"), "use runtime exec"),
+			"Component":    refused(text("\x00asm\x0d\x00\x01\x00"), "not a core module"),
 			"Version":      refused(text("\x00asm\x02\x00\x00\x00"), "unknown version (02000000)"),
-			"CutShort":     refused(text(string(whole[:len(whole)/2])), "faulty"),
-			"Rubbish":      refused(text(header+"rubbish"), "faulty"),
-			"Nothing":      refused(hand(), "exports no _start"),
-			"NoStart":      refused(hand(types, function, onePage, "\x07\x0a\x01\x06memory\x02\x00", body), "exports no _start"),
-			"NoMemory":     refused(hand(types, function, "\x07\x0a\x01\x06_start\x00\x00", body), "exports no memory"),
-			"StartTakes":   refused(hand(types, functionL, onePage, exports, body), "takes or returns something"),
+			"CutShort":     refused(text(string(whole[:len(whole)/2])), "invalid module"),
+			"Rubbish":      refused(text(header+"rubbish"), "invalid module"),
+			"Nothing":      refused(hand(), "does not export _start"),
+			"NoStart":      refused(hand(types, function, onePage, "\x07\x0a\x01\x06memory\x02\x00", body), "does not export _start"),
+			"NoMemory":     refused(hand(types, function, "\x07\x0a\x01\x06_start\x00\x00", body), "does not export memory"),
+			"StartTakes":   refused(hand(types, functionL, onePage, exports, body), "must have no parameters or results"),
 			"Import":       refused(hand(types, "\x02\x0b\x01\x03env\x03foo\x00\x00", onePage, exports), "imports env.foo"),
 			"ImportWASI":   refused(hand(types, "\x02\x1e\x01\x16wasi_snapshot_preview1\x03foo\x00\x00", onePage, exports), "imports wasi_snapshot_preview1.foo"),
-			"ImportAs":     refused(hand(types, "\x02\x10\x01\x07miwnode\x04wait\x00\x01", function, onePage, strings.Replace(exports, "_start\x00\x00", "_start\x00\x01", 1), body), "imports miwnode.wait as (i64) → (), and it is (i32) → (i32)"),
+			"ImportAs":     refused(hand(types, "\x02\x10\x01\x07miwnode\x04wait\x00\x01", function, onePage, strings.Replace(exports, "_start\x00\x00", "_start\x00\x01", 1), body), "imports miwnode.wait as (i64) → (), but its type is (i32) → (i32)"),
 			"ImportMemory": refused(hand(types, "\x02\x0f\x01\x03env\x06memory\x02\x00\x01", function, exports, body), "imports its memory"),
-			// The engine alone would make room for all of them, and end the process.
-			"Locals":  refused(hand(types, function, onePage, exports, "\x0a\x0a\x01\x08\x01\xff\xff\xff\xff\x0f\x7f\x0b"), "function of 4294967295 locals"),
+			// Unchecked, the engine would allocate for these counts and kill the process.
+			"Locals":  refused(hand(types, function, onePage, exports, "\x0a\x0a\x01\x08\x01\xff\xff\xff\xff\x0f\x7f\x0b"), "function has 4294967295 locals"),
 			"Imports": refused(hand("\x02\x05\xff\xff\xff\xff\x0f"), "4294967295 imports in 0 bytes"),
 			"TablesAtOnce": {
-				Program: hand(types, function, "\x04\x0b\x02\x70\x00\xc0\x84\x3d\x70\x00\xd8\xb8\x44", onePage, exports, body), Type: worker.TypeMemoryLimit, Says: "begins with tables of 16573 KiB, at most 16384",
+				Program: hand(types, function, "\x04\x0b\x02\x70\x00\xc0\x84\x3d\x70\x00\xd8\xb8\x44", onePage, exports, body), Type: worker.TypeMemoryLimit, Says: "starts with tables of 16573 KiB, at most 16384",
 			},
 			"TooLarge": {
 				Program: text(header + strings.Repeat("\x00", 1<<20)), Type: worker.TypeTooLarge, Says: "at most 1048576",
 			},
 			"MemoryAtOnce": {
-				Program: hand(types, function, "\x05\x04\x01\x00\x81\x02", exports, body), Type: worker.TypeMemoryLimit, Says: "begins with 16448 KiB of memory, at most 16384",
+				Program: hand(types, function, "\x05\x04\x01\x00\x81\x02", exports, body), Type: worker.TypeMemoryLimit, Says: "starts with 16448 KiB of memory, at most 16384",
 			},
 		},
 	})
@@ -150,14 +150,14 @@ func (b *fixture) ended() error {
 	case err := <-b.done:
 		return err
 	case <-time.After(runtimetest.Patience):
-		b.t.Fatalf("the run does not return; it has written %q", b.log.Lines("it"))
+		b.t.Fatalf("run did not return; it wrote %q", b.log.Lines("it"))
 		return nil
 	}
 }
 
 var errEnough = errors.New("enough")
 
-// TestRun_Cancelled: the context ends whatever a module does, and Run returns why.
+// Cancellation stops a module whatever it is doing, and Run returns the cause.
 func TestRun_Cancelled(t *testing.T) {
 	r := newRuntime(t, wasmrt.Config{})
 	for _, does := range []string{"stay", "call", "sleep", "wait", "stdin", "finish"} {
@@ -172,7 +172,7 @@ func TestRun_Cancelled(t *testing.T) {
 	}
 }
 
-// TestRun_DoesNotBlockGC: a module that never returns does not keep the collector, and with it the whole process, from going on.
+// A module that never returns does not block the garbage collector, and with it the process.
 func TestRun_DoesNotBlockGC(t *testing.T) {
 	r := newRuntime(t, wasmrt.Config{})
 	for _, p := range []worker.Program{behave(t, "stay"), hand(types, function, onePage, exports, loop)(t)} {
@@ -199,7 +199,7 @@ func TestRun_DoesNotBlockGC(t *testing.T) {
 	}
 }
 
-// TestRun_CancelledInStartFunction: a module can run before its _start does, which ends likewise.
+// Cancellation also stops a start function, which runs before _start.
 func TestRun_CancelledInStartFunction(t *testing.T) {
 	p := hand(types, function, onePage, exports, "\x08\x01\x00", loop)(t)
 	b := start(t, newRuntime(t, wasmrt.Config{}), p)
@@ -209,7 +209,7 @@ func TestRun_CancelledInStartFunction(t *testing.T) {
 	}
 }
 
-// TestRun_Draining: each of the ways to learn that it should finish.
+// A module can detect the request to finish in each of the documented ways.
 func TestRun_Draining(t *testing.T) {
 	r := newRuntime(t, wasmrt.Config{})
 	for _, does := range []string{"finish", "wait", "stdin"} {
@@ -221,25 +221,25 @@ func TestRun_Draining(t *testing.T) {
 				t.Error(err)
 			}
 			if got := b.log.Stream("it", "stdout"); !slices.Equal(got, []string{"ready", "finishing"}) {
-				t.Errorf("it has written %q", got)
+				t.Errorf("unexpected output %q", got)
 			}
 		})
 	}
 }
 
-// TestRun_Outcome: how a module ends is told from its error.
+// The error describes how the module failed.
 func TestRun_Outcome(t *testing.T) {
 	r := newRuntime(t, wasmrt.Config{MemoryLimit: 16 << 20})
 	for _, c := range []struct{ does, want, says string }{
 		{"zero", "", ""},
 		{"nap", "", ""},
 		{"careful", "", ""},
-		{"fail", worker.TypeExited, "the module exited with code 3"},
-		{"minus", worker.TypeExited, "the module exited with code -1"},
-		{"trap", worker.TypeTrapped, "the module trapped: wasm error: unreachable"},
-		{"deep", worker.TypeTrapped, "the module trapped: stack overflow"},
-		{"grow", worker.TypeMemoryLimit, "wanted more than the 16384 KiB of memory that it may have; then: the module trapped"},
-		{"full", worker.TypeMemoryLimit, "wanted more than the 16384 KiB of memory that it may have; then: the module exited with code 8"},
+		{"fail", worker.TypeExited, "module exited with code 3"},
+		{"minus", worker.TypeExited, "module exited with code -1"},
+		{"trap", worker.TypeTrapped, "module trapped: wasm error: unreachable"},
+		{"deep", worker.TypeTrapped, "module trapped: stack overflow"},
+		{"grow", worker.TypeMemoryLimit, "exceeded its memory limit of 16384 KiB; then: module trapped"},
+		{"full", worker.TypeMemoryLimit, "exceeded its memory limit of 16384 KiB; then: module exited with code 8"},
 	} {
 		t.Run(c.does, func(t *testing.T) {
 			err := start(t, r, behave(t, c.does)).ended()
@@ -256,7 +256,7 @@ func TestRun_Outcome(t *testing.T) {
 	}
 }
 
-// TestRun_GlobalImported: what Load can't see fails the run, not the process.
+// An import that Load cannot check fails the run, not the process.
 func TestRun_GlobalImported(t *testing.T) {
 	p := hand(types, "\x02\x0a\x01\x03env\x01g\x03\x7f\x00", function, onePage, exports, body)(t)
 	err := start(t, newRuntime(t, wasmrt.Config{}), p).ended()
@@ -265,7 +265,7 @@ func TestRun_GlobalImported(t *testing.T) {
 	}
 }
 
-// TestRun_Isolated: runs at once share nothing, and the trap of one is none of the others'.
+// Concurrent runs share nothing, and a trap in one does not affect the others.
 func TestRun_Isolated(t *testing.T) {
 	r := newRuntime(t, wasmrt.Config{MemoryLimit: 4 << 20})
 	stays := start(t, r, behave(t, "finish"))
@@ -300,11 +300,11 @@ func (c counted) Open() (io.ReadCloser, error) {
 	return c.Code.Open()
 }
 
-// TestLoad_Idle: what nobody uses any more stays compiled for a while, as far as there is room.
+// Unused modules stay compiled, up to the size limit.
 func TestLoad_Idle(t *testing.T) {
 	r := newRuntime(t, wasmrt.Config{})
 	padded := func(with byte) (p worker.Program, reads *int) {
-		// A section of its own kind: 9 MiB and a name of one byte.
+		// A custom section of 9 MiB, with a one-byte name.
 		const size = "\x82\x80\xc0\x04"
 		p = hand(types, function, onePage, exports, body, "\x00"+size+"\x01x", strings.Repeat(string(with), 9<<20))(t)
 		reads = new(int)
@@ -338,7 +338,7 @@ func TestLoad_Idle(t *testing.T) {
 	}
 }
 
-// TestNew: faults of the configuration are told.
+// New reports configuration errors.
 func TestNew(t *testing.T) {
 	for _, cfg := range []wasmrt.Config{{MemoryLimit: -1}, {MemoryLimit: 1<<32 + 1}, {MaxModule: -1}} {
 		if _, err := wasmrt.New(cfg); err == nil {
@@ -347,12 +347,12 @@ func TestNew(t *testing.T) {
 	}
 }
 
-// TestTestdataMatchesSource: the binary is what its source makes, where the compiler is the one it was made with.
+// The checked-in module matches its source, if the same compiler version is installed.
 func TestTestdataMatchesSource(t *testing.T) {
 	rebuilt(t, "testdata/behave.c", "testdata/behave.wasm")
 }
 
-// TestExample does the same for the example.
+// The example module matches its source too, and runs.
 func TestExample(t *testing.T) {
 	const dir = "../../../examples/worker"
 	rebuilt(t, filepath.Join(dir, "ticker.c"), filepath.Join(dir, "ticker.wasm"))
@@ -368,7 +368,7 @@ func TestExample(t *testing.T) {
 	}
 	got := b.log.Stream("it", "stdout")
 	if len(got) < 3 || got[0] != "it began under token 7" || got[len(got)-1] != "it is done" {
-		t.Errorf("it has written %q", got)
+		t.Errorf("unexpected output %q", got)
 	}
 }
 

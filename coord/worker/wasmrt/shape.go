@@ -5,26 +5,26 @@ import (
 	"fmt"
 )
 
-// The engine makes room for as many things as a module says that it has before it
-// reads the first of them, and the process ends where there is no such room. So the
-// shape of a module is looked at before the engine sees it: each thing that it counts
-// must be there. Code is read later, by rewrite.
+// The engine allocates for every count that a module declares before it reads the items, and a
+// failed allocation kills the process. This file therefore scans a module before the engine
+// sees it, and checks that every declared item is present. Function code is read later, by
+// rewrite.
 
-// Limits of modules. All but maxAllLocals and maxThings are those that browsers have
-// agreed on (https://webassembly.github.io/spec/js-api/#limits).
+// Limits on modules. All but maxItems are the limits that browsers have agreed on
+// (https://webassembly.github.io/spec/js-api/#limits).
 const (
-	maxLocals = 50_000    // of a function
-	maxTypes  = 1_000     // that a function takes, or returns
-	maxBody   = 7_654_321 // bytes of a function
-	// maxItems is how many types, imports, functions, tables, globals, exports,
-	// segments, elements and names there may be, together. Browsers allow as many
-	// of most of these each.
+	maxLocals = 50_000    // per function
+	maxTypes  = 1_000     // parameters, or results, per function
+	maxBody   = 7_654_321 // bytes per function
+	// maxItems limits the total number of types, imports, functions, tables, globals, exports,
+	// segments, elements and names. Browsers allow this many of most of these kinds
+	// separately.
 	maxItems = 1_000_000
 )
 
-// shape is what the limits and rewrite need to know of a module.
+// shape is the information about a module that the limits and rewrite need.
 type shape struct {
-	tables            []table // its own, in their order
+	tables            []table // tables that the module defines, in order
 	types             []arity
 	functions         []uint64 // the type of each, imported ones first
 	importedFunctions uint64
@@ -55,7 +55,7 @@ func (s shape) functionType(index uint64) arity {
 	return s.typeAt(s.functions[index])
 }
 
-// shapeOf looks whether everything that a module counts is there.
+// shapeOf scans a module and checks that every item it declares is present.
 func shapeOf(module []byte) (shape, error) {
 	s := scan{rest: module[min(len(module), len(core)):], itemsLeft: maxItems, locals: max(maxLocals, uint64(len(module)))}
 	for len(s.rest) > 0 && s.err == nil {
@@ -67,16 +67,16 @@ func shapeOf(module []byte) (shape, error) {
 	return s.shape, s.err
 }
 
-// scan reads a module, or a part of one. After an error it reads nothing more.
+// scan reads a module or a part of one. It stops reading after an error.
 type scan struct {
 	rest      []byte
 	err       error
-	itemsLeft uint64 // how many things more there may be
-	locals    uint64 // how many locals more there may be
+	itemsLeft uint64 // remaining allowance of items
+	locals    uint64 // remaining allowance of locals
 	shape     shape
 }
 
-var errTruncated = errors.New("it is cut short")
+var errTruncated = errors.New("unexpected end of data")
 
 func (s *scan) fail(format string, args ...any) {
 	if s.err == nil {
@@ -102,8 +102,8 @@ func (s *scan) byte() byte {
 	return 0
 }
 
-// number reads one in LEB128 of at most that many bytes. It returns the value of
-// one that has no sign.
+// number reads a LEB128 number of limited length in bytes. The result is meaningful only if
+// the number is unsigned.
 func (s *scan) number(maxBytes int) (v uint64) {
 	for i := range maxBytes {
 		b := s.byte()
@@ -112,20 +112,20 @@ func (s *scan) number(maxBytes int) (v uint64) {
 			return v
 		}
 	}
-	s.fail("it has a number that has no end")
+	s.fail("unterminated number")
 	return 0
 }
 
 func (s *scan) u32() uint64 {
 	v := s.number(5)
 	if v > 1<<32-1 {
-		s.fail("it has a number that is too large")
+		s.fail("number is too large")
 		return 0
 	}
 	return v
 }
 
-// part divides off the next bytes; rejoin takes their scan's findings back.
+// part returns a scan of the next n bytes. Pass it to rejoin to merge its results.
 func (s *scan) part(n uint64) *scan {
 	p := *s
 	p.rest = s.bytes(n)
@@ -135,7 +135,7 @@ func (s *scan) part(n uint64) *scan {
 
 func (s *scan) rejoin(p *scan) {
 	if len(p.rest) > 0 {
-		p.fail("it has %d bytes more than what they are for", len(p.rest))
+		p.fail("%d unexpected trailing bytes", len(p.rest))
 	}
 	s.itemsLeft, s.locals, s.shape = p.itemsLeft, p.locals, p.shape
 	if p.err != nil {
@@ -143,15 +143,15 @@ func (s *scan) rejoin(p *scan) {
 	}
 }
 
-// each reads a list: how many there are, then each.
+// each reads a vector: a count, then that many items.
 func (s *scan) each(what string, read func()) {
 	n := s.u32()
 	if n > uint64(len(s.rest)) {
-		s.fail("it is to have %d %s in %d bytes", n, what, len(s.rest))
+		s.fail("cannot fit %d %s in %d bytes", n, what, len(s.rest))
 		return
 	}
 	if n > s.itemsLeft {
-		s.fail("it has more than %d types, functions, elements and the like", maxItems)
+		s.fail("more than %d types, functions, elements and other items", maxItems)
 		return
 	}
 	s.itemsLeft -= n
@@ -160,7 +160,7 @@ func (s *scan) each(what string, read func()) {
 	}
 }
 
-// Numbers of sections.
+// Section IDs.
 const (
 	secCustom    = 0
 	secType      = 1
@@ -201,40 +201,40 @@ func (s *scan) section(id byte) {
 	case secStart, secDataCount:
 		s.u32()
 	case secElement:
-		s.each("segments of elements", s.elements)
+		s.each("element segments", s.elements)
 	case secCode:
 		s.each("bodies", s.body)
 	case secData:
-		s.each("segments of data", s.data)
+		s.each("data segments", s.data)
 	default:
-		s.fail("it has a section of kind %d, which is unknown", id)
+		s.fail("unknown section kind %d", id)
 	}
 }
 
-// text reads a name, or other bytes after how many there are.
+// text reads a name or another length-prefixed byte string.
 func (s *scan) text() []byte { return s.bytes(s.u32()) }
 
-// value reads the type of a value.
+// value reads a value type.
 func (s *scan) value() (t byte) {
 	switch t = s.byte(); t {
 	case 0x7f, 0x7e, 0x7d, 0x7c, 0x7b, 0x70, 0x6f: // i32, i64, f32, f64, v128, funcref, externref
 	default:
-		s.fail("it has values of type %#x, which is unknown", t)
+		s.fail("unknown value type %#x", t)
 	}
 	return t
 }
 
-// function reads the type of a function.
+// function reads a function type.
 func (s *scan) function() {
 	if form := s.byte(); form != 0x60 {
-		s.fail("it has a type of form %#x, which is unknown", form)
+		s.fail("unknown type form %#x", form)
 	}
 	var counts [2]int64
 	for i := range counts {
 		n := s.u32()
 		counts[i] = int64(n)
 		if n > maxTypes {
-			s.fail("it has a function that takes or returns %d values, at most %d are allowed", n, maxTypes)
+			s.fail("function takes or returns %d values, at most %d are allowed", n, maxTypes)
 		}
 		for ; n > 0 && s.err == nil; n-- {
 			s.value()
@@ -257,14 +257,14 @@ func (s *scan) imported() {
 	case 3:
 		s.global()
 	default:
-		s.fail("it imports something of kind %d, which is unknown", kind)
+		s.fail("unknown import kind %d", kind)
 	}
 }
 
-// limits reads a least and perhaps a largest size.
+// limits reads a minimum size and an optional maximum.
 func (s *scan) limits() (flags byte, minimum, maximum uint64) {
 	if flags = s.byte(); flags > 3 {
-		s.fail("it has limits of kind %d, which is unknown", flags)
+		s.fail("unknown limits kind %d", flags)
 	}
 	minimum, maximum = s.u32(), noMaximum
 	if flags&1 != 0 {
@@ -287,7 +287,7 @@ func (s *scan) global() {
 	}
 }
 
-// expression reads what computes a value before the module runs.
+// expression reads a constant expression.
 func (s *scan) expression() {
 	for s.err == nil {
 		switch op := s.byte(); op {
@@ -305,21 +305,21 @@ func (s *scan) expression() {
 			s.value()
 		case 0xfd: // v128.const
 			if s.byte() != 0x0c {
-				s.fail("it computes what is no constant")
+				s.fail("expression is not constant")
 			}
 			s.bytes(16)
 		default:
-			s.fail("it computes a constant by instruction %#x, which is unknown", op)
+			s.fail("unknown instruction %#x in constant expression", op)
 		}
 	}
 }
 
-// elements reads a segment of elements, of which there are eight kinds.
+// elements reads an element segment, which has one of eight kinds.
 func (s *scan) elements() {
 	const passive, indexed, expressions = 1, 2, 4
 	kind := s.u32()
 	if kind > 7 {
-		s.fail("it has elements of kind %d, which is unknown", kind)
+		s.fail("unknown element segment kind %d", kind)
 	}
 	if kind&passive == 0 {
 		if kind&indexed != 0 {
@@ -341,11 +341,11 @@ func (s *scan) elements() {
 	}
 }
 
-// body reads what a function has before its code.
+// body reads the local declarations of a function, and saves its code unread.
 func (s *scan) body() {
 	size := s.u32()
 	if size > maxBody {
-		s.fail("it has a function of %d bytes, at most %d are allowed", size, maxBody)
+		s.fail("function has %d bytes, at most %d are allowed", size, maxBody)
 	}
 	f := s.part(size)
 	whole, own := f.rest, uint64(0)
@@ -353,7 +353,7 @@ func (s *scan) body() {
 		own += f.u32()
 		f.value()
 		if own > maxLocals || own > f.locals {
-			f.fail("it has a function of %d locals and more, at most %d are allowed, and as many as the module has bytes in all", own, maxLocals)
+			f.fail("function has %d locals or more; at most %d are allowed per function, and the total is limited by the module's size", own, maxLocals)
 		}
 	}
 	f.locals -= min(own, f.locals)
@@ -371,22 +371,22 @@ func (s *scan) data() {
 		s.u32()
 		s.expression()
 	default:
-		s.fail("it has data of kind %d, which is unknown", kind)
+		s.fail("unknown data segment kind %d", kind)
 	}
 	s.text()
 }
 
-// names reads what things are called.
+// names reads the name section.
 func (s *scan) names() {
 	for len(s.rest) > 0 && s.err == nil {
 		kind := s.byte()
 		p := s.part(s.u32())
 		switch kind {
-		case 0: // of the module
+		case 0: // module name
 			p.text()
-		case 1: // of functions
+		case 1: // function names
 			p.named()
-		case 2: // of locals, by function
+		case 2: // local names, by function
 			p.each("functions", func() { p.u32(); p.named() })
 		default:
 			p.rest = nil

@@ -39,7 +39,7 @@ func whole(t *testing.T) map[string][]byte {
 	return all
 }
 
-// everything has one of each thing that a module may have.
+// everything is a module with one item of each kind.
 var everything = core + ofTypes + sec(2, "\x02\x01a\x01f\x00\x00\x01a\x01g\x03\x7f\x00") + ofFuncs + sec(4, "\x01\x70\x01\x02\x04") + ofMemory +
 	sec(6, "\x06\x7f\x00\x41\x7f\x0b\x7e\x00\x42\x80\x80\x80\x80\x80\x80\x80\x80\x80\x7f\x0b\x7d\x00\x43\x00\x00\x00\x00\x0b\x7c\x00\x44\x00\x00\x00\x00\x00\x00\x00\x00\x0b"+
 		"\x70\x00\xd0\x70\x0b\x7b\x00\xfd\x0c0123456789abcdef\x0b") +
@@ -48,7 +48,7 @@ var everything = core + ofTypes + sec(2, "\x02\x01a\x01f\x00\x00\x01a\x01g\x03\x
 	sec(12, "\x02") + sec(10, "\x01\x06\x02\x02\x7f\x01\x7e\x0b") + sec(11, "\x02\x00\x41\x00\x0b\x02hi\x01\x02yo") +
 	sec(0, "\x04name\x00\x02\x01m\x01\x04\x01\x00\x01f\x02\x07\x01\x01\x01\x00\x02xy\x09\x01?") + sec(0, "\x05other????")
 
-// TestShapeOf: modules that are whole.
+// Well-formed modules are accepted.
 func TestShapeOf(t *testing.T) {
 	all := whole(t)
 	all["everything"] = []byte(everything)
@@ -74,8 +74,8 @@ func engine(t testing.TB) wazero.Runtime {
 	return r
 }
 
-// TestShapeOf_Refused: the engine would make room for what isn't there, or for much
-// more than a module of that size has any use for.
+// A module is refused if the engine would allocate for missing items, or far more than a
+// module of that size needs.
 func TestShapeOf_Refused(t *testing.T) {
 	locals, err := hex.DecodeString("0061736d0100000001040160000003020100070a01065f737461727400000a0a010801ffffffff0f7f0b")
 	if err != nil {
@@ -87,9 +87,9 @@ func TestShapeOf_Refused(t *testing.T) {
 		return string([]byte{id, byte(size) | 0x80, byte(size>>7) | 0x80, byte(size>>14) | 0x80, byte(size>>21) & 0x7f}) + content
 	}
 	for name, c := range map[string]struct{ module, says string }{
-		"Locals":        {string(locals), "function of 4294967295 locals"},
-		"LocalsOfAll":   {core + many(10, "\xe8\x07", "\x06\x01\xd0\x86\x03\x7f\x0b", 1000), "as many as the module has bytes in all"},
-		"LocalsOfParts": {core + sec(10, "\x01\x0a\x02\xff\xff\x02\x7f\xff\xff\x02\x7e\x0b"), "function of 98302 locals"},
+		"Locals":        {string(locals), "function has 4294967295 locals"},
+		"LocalsOfAll":   {core + many(10, "\xe8\x07", "\x06\x01\xd0\x86\x03\x7f\x0b", 1000), "total is limited by the module's size"},
+		"LocalsOfParts": {core + sec(10, "\x01\x0a\x02\xff\xff\x02\x7f\xff\xff\x02\x7e\x0b"), "function has 98302 locals"},
 		"Types":         {core + sec(1, most), "4294967295 types in 0 bytes"},
 		"Params":        {core + sec(1, "\x01\x60"+most), "takes or returns 4294967295 values"},
 		"Results":       {core + sec(1, "\x01\x60\x00"+most), "takes or returns 4294967295 values"},
@@ -98,25 +98,25 @@ func TestShapeOf_Refused(t *testing.T) {
 		"Tables":        {core + sec(4, most), "4294967295 tables"},
 		"Globals":       {core + sec(6, most), "4294967295 globals"},
 		"Exports":       {core + sec(7, most), "4294967295 exports"},
-		"Segments":      {core + sec(9, most), "4294967295 segments of elements"},
+		"Segments":      {core + sec(9, most), "4294967295 element segments"},
 		"Elements":      {core + sec(9, "\x01\x00\x41\x00\x0b"+most), "4294967295 elements"},
 		"Expressions":   {core + sec(9, "\x01\x05\x70"+most), "4294967295 elements"},
 		"Bodies":        {core + sec(10, most), "4294967295 bodies"},
-		"Body":          {core + sec(10, "\x01"+most), "function of 4294967295 bytes"},
-		"Data":          {core + sec(11, most), "4294967295 segments of data"},
-		"DataBytes":     {core + sec(11, "\x01\x01"+most), "cut short"},
-		"Section":       {core + "\x01" + most, "cut short"},
-		"Name":          {core + sec(2, "\x01"+most), "cut short"},
-		"NameOfSection": {core + sec(0, most), "cut short"},
+		"Body":          {core + sec(10, "\x01"+most), "function has 4294967295 bytes"},
+		"Data":          {core + sec(11, most), "4294967295 data segments"},
+		"DataBytes":     {core + sec(11, "\x01\x01"+most), "unexpected end"},
+		"Section":       {core + "\x01" + most, "unexpected end"},
+		"Name":          {core + sec(2, "\x01"+most), "unexpected end"},
+		"NameOfSection": {core + sec(0, most), "unexpected end"},
 		"NamesOf":       {core + sec(0, "\x04name\x01\x05"+most), "4294967295 names"},
 		"NamesOfLocals": {core + sec(0, "\x04name\x02\x05"+most), "4294967295 functions"},
 		"LocalNames":    {core + sec(0, "\x04name\x02\x07\x01\x00"+most), "4294967295 names"},
-		// Where a part of the names is longer or shorter than it says, the engine reads on behind it.
-		"NamesLonger":  {core + sec(0, "\x04name\x01\x03\x01\x00\x01f"), "cut short"},
-		"NamesShorter": {core + sec(0, "\x04name\x01\x08\x01\x00\x01f\x01\x02\x03\x04"), "4 bytes more"},
+		// If a name subsection's length is wrong, the engine reads past its end.
+		"NamesLonger":  {core + sec(0, "\x04name\x01\x03\x01\x00\x01f"), "unexpected end"},
+		"NamesShorter": {core + sec(0, "\x04name\x01\x08\x01\x00\x01f\x01\x02\x03\x04"), "4 unexpected trailing bytes"},
 		"Many":         {core + many(3, "\xc1\x84\x3d", "\x00", 1_000_001), "more than 1000000"},
-		"Left":         {core + sec(3, "\x01\x00\x00"), "1 bytes more"},
-		"NoEnd":        {core + "\x01\x80\x80\x80\x80\x80\x00", "no end"},
+		"Left":         {core + sec(3, "\x01\x00\x00"), "1 unexpected trailing bytes"},
+		"NoEnd":        {core + "\x01\x80\x80\x80\x80\x80\x00", "unterminated number"},
 		"TooLarge":     {core + "\x01\xff\xff\xff\xff\x1f", "too large"},
 		"Kind":         {core + sec(13, "\x00"), "kind 13"},
 		"Expression":   {core + sec(6, "\x01\x7f\x00\x10\x00\x0b"), "instruction 0x10"},
@@ -125,15 +125,14 @@ func TestShapeOf_Refused(t *testing.T) {
 			t.Errorf("%s: error %v, want one that says %q", name, err, c.says)
 		}
 	}
-	for n := range everything { // at the end of a section it is whole
-		if _, err := shapeOf([]byte(everything[:n])); err != nil && !strings.Contains(err.Error(), "cut short") && !strings.Contains(err.Error(), " bytes") {
+	for n := range everything { // a cut at a section boundary is still well formed
+		if _, err := shapeOf([]byte(everything[:n])); err != nil && !strings.Contains(err.Error(), "unexpected end") && !strings.Contains(err.Error(), " bytes") {
 			t.Errorf("cut short after %d bytes: %v", n, err)
 		}
 	}
 }
 
-// FuzzShapeOf: what is let through, the engine reads, and takes no more memory for than
-// is in proportion.
+// The engine's memory use for any accepted module is proportional to the module's size.
 func FuzzShapeOf(f *testing.F) {
 	f.Add([]byte(core + ofTypes + ofFuncs + ofMemory + ofExport + ofBody))
 	f.Add([]byte(everything))
@@ -159,7 +158,7 @@ func FuzzShapeOf(f *testing.F) {
 		if err == nil {
 			defer compiled.Close(t.Context())
 		}
-		// With sizes for its tables and checkpoints it is as good as without.
+		// Rewriting does not change whether the module is valid.
 		bounded, fault := r.CompileModule(t.Context(), rewritten)
 		if fault == nil {
 			defer bounded.Close(t.Context())

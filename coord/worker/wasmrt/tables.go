@@ -2,24 +2,24 @@ package wasmrt
 
 import "encoding/binary"
 
-// The engine lets a table grow as far as its module says, and to 2³² entries where it
-// says nothing. So each gets a largest size before the engine sees the module: growing
-// one beyond that fails as growing it beyond its own would.
+// The engine lets a table grow to its declared maximum, or to 2³² entries if it has none.
+// Every table is therefore given a maximum before the engine sees the module. Growing beyond
+// it fails just as it would beyond a declared maximum.
 
-// entrySize is what the engine takes for an entry of a table.
+// entrySize is the engine's memory use per table entry, in bytes.
 const entrySize = 8
 
-// noMaximum is the largest size of a table that has none of its own.
+// noMaximum is the maximum of a table that declares none.
 const noMaximum = 1<<32 - 1
 
-// table is one that a module has.
+// table is a table that a module defines.
 type table struct {
-	kind             byte // of its entries
-	flags            byte // of its limits
+	kind             byte // element type
+	flags            byte // flags of its limits
 	minimum, maximum uint64
 }
 
-// entries is how many its tables begin with.
+// entries returns the total initial size of the module's tables.
 func (s shape) entries() (n uint64) {
 	for _, t := range s.tables {
 		n += t.minimum
@@ -27,11 +27,11 @@ func (s shape) entries() (n uint64) {
 	return n
 }
 
-// tableSection returns the content of the table section with such sizes that the tables
-// never have more than most entries together. They begin with no more.
+// tableSection returns the content of the table section, with maximums that keep the total
+// number of entries within limit. The initial sizes must already be within it.
 func (s shape) tableSection(limit uint64) []byte {
 	const hasMaximum = 1
-	growth := (limit - s.entries()) / uint64(max(1, len(s.tables))) // that one may get when it grows
+	growth := (limit - s.entries()) / uint64(max(1, len(s.tables))) // growth allowed per table
 	b := binary.AppendUvarint(nil, uint64(len(s.tables)))
 	for _, t := range s.tables {
 		b = append(b, t.kind, t.flags|hasMaximum)

@@ -7,10 +7,10 @@ import (
 	"github.com/miwnode/miwnode/coord/worker/wasmrt"
 )
 
-// A table grows within the bound of memory and not beyond, whatever the module says
-// of its size: the engine would take 34 GB for one.
+// A table grows only within the memory limit, whatever maximum the module declares. Unbounded,
+// the engine would allocate 34 GB for one table.
 func TestRun_Tables(t *testing.T) {
-	// grow has a body trap unless a table grows by so many entries, or unless it doesn't.
+	// grow returns code that grows a table and traps unless the outcome is the expected one.
 	grow := func(table byte, by string, grows bool) string {
 		wrong := "\x46" // i32.eq: it did not
 		if !grows {

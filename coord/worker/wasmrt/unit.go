@@ -50,7 +50,7 @@ func (u *unit) Run(ctx context.Context, run worker.Run) error {
 	return u.outcome(run.Log, err, mem)
 }
 
-// environment is what a module finds in its environment.
+// environment returns the environment variables of a run.
 func environment(run worker.Run) map[string]string {
 	env := maps.Clone(run.Env)
 	if env == nil {
@@ -63,7 +63,7 @@ func environment(run worker.Run) map[string]string {
 	return env
 }
 
-// execute makes an instance of the module and runs it to its end.
+// execute instantiates the module and runs it to completion.
 func (u *unit) execute(ctx context.Context, cfg wazero.ModuleConfig) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -77,23 +77,23 @@ func (u *unit) execute(ctx context.Context, cfg wazero.ModuleConfig) error {
 	return err
 }
 
-// outcome is what a run returns that ended by itself, so.
+// outcome converts the engine's error to the result of a run that was not cancelled.
 func (u *unit) outcome(log *slog.Logger, err error, mem *memory) error {
 	if err == nil {
 		return nil
 	}
-	fault := worker.Errorf(worker.TypeTrapped, "the module trapped: %s", firstLine(err))
+	fault := worker.Errorf(worker.TypeTrapped, "module trapped: %s", firstLine(err))
 	exit, exited := errors.AsType[*sys.ExitError](err)
 	switch {
 	case exited && exit.ExitCode() == 0:
 		return nil
 	case exited:
-		fault = worker.Errorf(worker.TypeExited, "the module exited with code %d", int32(exit.ExitCode()))
+		fault = worker.Errorf(worker.TypeExited, "module exited with code %d", int32(exit.ExitCode()))
 	default:
 		log.Warn("module trapped", slog.String("trace", err.Error()))
 	}
 	if mem.refused {
-		return worker.Errorf(worker.TypeMemoryLimit, "the module wanted more than the %d KiB of memory that it may have; then: %w", u.runtime.cfg.MemoryLimit>>10, fault)
+		return worker.Errorf(worker.TypeMemoryLimit, "module exceeded its memory limit of %d KiB; then: %w", u.runtime.cfg.MemoryLimit>>10, fault)
 	}
 	return fault
 }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# A worker that does what its first argument says.
+# A test worker whose first argument selects its behaviour.
 does=$1
 shift
 case $does in

@@ -1,4 +1,4 @@
-// A worker that does what its first argument says. behave.wasm is made of it with clang 14.0.6 and wasi-libc:
+// A test worker whose first argument selects its behaviour. behave.wasm is built with clang 14.0.6 and wasi-libc:
 //
 //	clang --target=wasm32-wasi -Os -s -o behave.wasm behave.c
 #include <stdlib.h>
@@ -19,7 +19,7 @@ static void say(const char *what, const char *s) {
 
 static int does(const char *arg, const char *name) { return strcmp(arg, name) == 0; }
 
-// Takes a mebibyte, which the compiler must not take for useless.
+// Allocates one MiB in a way that the compiler cannot optimize away.
 static char *volatile taken;
 
 static char *take(void) { return taken = malloc(1 << 20); }
@@ -73,11 +73,11 @@ int main(int argc, char **argv) {
 		put(1, "finishing\n");
 		return 0;
 	}
-	if (does(arg, "stay")) { // for ever, in a loop without any call
+	if (does(arg, "stay")) { // forever, in a loop without any call
 		put(1, "ready\n");
 		for (volatile int i = 0;; i++) {}
 	}
-	if (does(arg, "call")) { // for ever, in calls
+	if (does(arg, "call")) { // forever, in calls
 		put(1, "ready\n");
 		for (;;) miw_draining();
 	}
@@ -91,11 +91,11 @@ int main(int argc, char **argv) {
 		nanosleep(&t, 0);
 		return time(0) > 1000000000 ? 0 : 6;
 	}
-	if (does(arg, "grow")) { // as a program does that counts on its memory
+	if (does(arg, "grow")) { // assumes that allocation succeeds
 		for (;;)
 			if (!take()) abort();
 	}
-	if (does(arg, "careful")) { // as one does that does not
+	if (does(arg, "careful")) { // handles allocation failure
 		int n = 0;
 		while (take()) n++;
 		put(1, "full\n");
