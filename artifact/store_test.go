@@ -49,7 +49,7 @@ func put(t *testing.T, s *artifact.Store, content string) artifact.Digest {
 	return d
 }
 
-// names lists what is in the folder.
+// names lists the files in the directory.
 func names(t *testing.T, dir string) string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
@@ -90,7 +90,7 @@ func TestParseDigest(t *testing.T) {
 	}
 }
 
-// TestStore_Put: content is found under its digest, once, and nobody else can read it.
+// Content is stored once, under its digest, and other users cannot read it.
 func TestStore_Put(t *testing.T) {
 	s, dir := open(t)
 	for range 2 {
@@ -103,7 +103,7 @@ func TestStore_Put(t *testing.T) {
 		t.Errorf("Has %v, content %q", s.Has(d), read(t, s, d))
 	}
 	if got := names(t, dir); got != helloDigest {
-		t.Errorf("folder has %q, want %q", got, helloDigest)
+		t.Errorf("directory has %q, want %q", got, helloDigest)
 	}
 	for path, want := range map[string]fs.FileMode{dir: 0o700 | fs.ModeDir, s.Path(d): 0o600} {
 		if st, err := os.Stat(path); err != nil || st.Mode() != want {
@@ -115,7 +115,7 @@ func TestStore_Put(t *testing.T) {
 	}
 }
 
-// TestStore_PutLimit: the limit itself fits, one byte more leaves nothing behind.
+// Content of exactly the limit fits. One byte more fails and leaves no file.
 func TestStore_PutLimit(t *testing.T) {
 	s, dir := open(t)
 	if _, size, err := s.Put(strings.NewReader("12345678"), 8); err != nil || size != 8 {
@@ -143,12 +143,12 @@ func (zeros) Read(b []byte) (int, error) {
 
 var errBroken = errors.New("broken")
 
-// TestStore_PutBroken: a reader's error comes back, nothing stays.
+// A reader's error is returned and leaves no file.
 func TestStore_PutBroken(t *testing.T) {
 	s, dir := open(t)
 	_, _, err := s.Put(io.MultiReader(strings.NewReader("half"), failing{}), 100)
 	if !errors.Is(err, errBroken) || names(t, dir) != "" {
-		t.Errorf("error %v, folder %q", err, names(t, dir))
+		t.Errorf("error %v, directory %q", err, names(t, dir))
 	}
 }
 
@@ -189,7 +189,7 @@ func TestStore_Import(t *testing.T) {
 	}
 }
 
-// TestStore_OpenDamaged: content that changed on disk is never handed out, and can be stored anew.
+// Content that changed on disk is never returned, and can be stored again.
 func TestStore_OpenDamaged(t *testing.T) {
 	s, dir := open(t)
 	d := put(t, s, hello)
@@ -230,7 +230,7 @@ func TestStore_ReadAt(t *testing.T) {
 	}
 }
 
-// TestStore_FillResumes: what was received stays for the next Fill, across a restart too.
+// The next Fill resumes a part, also after a restart.
 func TestStore_FillResumes(t *testing.T) {
 	s, dir := open(t)
 	d := digest(t, helloDigest)
@@ -241,7 +241,7 @@ func TestStore_FillResumes(t *testing.T) {
 		return errBroken
 	})
 	if !errors.Is(err, errBroken) || s.Has(d) || names(t, dir) != helloDigest+".part" {
-		t.Fatalf("error %v, has %v, folder %q", err, s.Has(d), names(t, dir))
+		t.Fatalf("error %v, has %v, directory %q", err, s.Has(d), names(t, dir))
 	}
 	if err := os.WriteFile(filepath.Join(dir, "put-1.tmp"), []byte("half a put"), 0o600); err != nil {
 		t.Fatal(err)
@@ -250,7 +250,7 @@ func TestStore_FillResumes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := names(t, dir); got != helloDigest+".part" {
-		t.Errorf("after a restart the folder has %q", got)
+		t.Errorf("after a restart the directory has %q", got)
 	}
 	err = s.Fill(t.Context(), d, 100, func(p *artifact.Part) error {
 		if p.Offset() != 5 {
@@ -260,14 +260,14 @@ func TestStore_FillResumes(t *testing.T) {
 		return err
 	})
 	if err != nil || read(t, s, d) != hello || names(t, dir) != helloDigest {
-		t.Errorf("error %v, folder %q", err, names(t, dir))
+		t.Errorf("error %v, directory %q", err, names(t, dir))
 	}
 	if err := s.Fill(t.Context(), d, 100, func(*artifact.Part) error { return errBroken }); err != nil {
 		t.Errorf("what is there was asked for: %v", err)
 	}
 }
 
-// TestStore_FillWrong: wrong or too large content leaves nothing, not even a part.
+// Wrong or oversized content leaves no file, not even a part.
 func TestStore_FillWrong(t *testing.T) {
 	s, dir := open(t)
 	d := digest(t, helloDigest)
@@ -278,17 +278,17 @@ func TestStore_FillWrong(t *testing.T) {
 		})
 	}
 	if err := write("hello, earth\n"); !errors.Is(err, artifact.ErrMismatch) || names(t, dir) != "" {
-		t.Errorf("error %v, want ErrMismatch; folder %q", err, names(t, dir))
+		t.Errorf("error %v, want ErrMismatch; directory %q", err, names(t, dir))
 	}
 	if err := write("hello, world\n\n"); !errors.Is(err, artifact.ErrTooLarge) || names(t, dir) != "" {
-		t.Errorf("error %v, want ErrTooLarge; folder %q", err, names(t, dir))
+		t.Errorf("error %v, want ErrTooLarge; directory %q", err, names(t, dir))
 	}
 	if err := write(hello); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestStore_FillReset: a part that is no good can be begun anew.
+// Reset restarts a bad part.
 func TestStore_FillReset(t *testing.T) {
 	s, _ := open(t)
 	d := digest(t, helloDigest)
@@ -307,17 +307,17 @@ func TestStore_FillReset(t *testing.T) {
 	}
 }
 
-// TestStore_FillShared: of many who want one artifact one gets it.
+// Concurrent Fills of one artifact share the transfer.
 func TestStore_FillShared(t *testing.T) {
 	s, _ := open(t)
 	d := digest(t, helloDigest)
 	entered, goOn := make(chan struct{}), make(chan struct{})
-	calls := 0 // of one Fill at a time
+	calls := 0 // only one Fill runs at a time
 	fill := func(p *artifact.Part) error {
 		if calls++; calls == 1 {
 			close(entered)
 			<-goOn
-			return errBroken // the next goes on
+			return errBroken // the next Fill resumes
 		}
 		_, err := p.Write([]byte(hello))
 		return err

@@ -12,8 +12,8 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 )
 
-// A sweep removes what is old and not wanted, parts too, and nothing that is not
-// an artifact's or is being received.
+// Sweep removes old, unwanted artifacts and parts. It keeps unrelated files and parts that are
+// being received.
 func TestStore_Sweep(t *testing.T) {
 	s, dir := open(t)
 	now := time.Now()

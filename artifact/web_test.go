@@ -44,7 +44,7 @@ func port(t *testing.T, server *httptest.Server) string {
 func serveHello(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, hello) }
 
 func TestWeb_Fetch(t *testing.T) {
-	// A proxy of the environment is never asked.
+	// A proxy from the environment is never used.
 	t.Setenv("HTTPS_PROXY", "http://127.0.0.1:1")
 	t.Setenv("ALL_PROXY", "http://127.0.0.1:1")
 	var calls atomic.Int32
@@ -70,7 +70,7 @@ func TestWeb_Fetch(t *testing.T) {
 	}
 }
 
-// TestWeb_Refused: what may not be fetched is refused with its reason, and nothing stays.
+// A failed fetch reports its reason and leaves no file.
 func TestWeb_Refused(t *testing.T) {
 	var target string
 	server, roots := origin(t, func(w http.ResponseWriter, q *http.Request) {
@@ -110,7 +110,7 @@ func TestWeb_Refused(t *testing.T) {
 	d := digest(t, helloDigest)
 	web := artifact.NewWeb(artifact.WebConfig{AllowPrivate: true, RootCAs: roots})
 	strict := artifact.NewWeb(artifact.WebConfig{RootCAs: roots})
-	// Stands for a cluster in a network where 127.0.0.1 is the public internet and 127.0.0.2 is not.
+	// Treat 127.0.0.1 as a public address and 127.0.0.2 as a private one.
 	half := artifact.NewWeb(artifact.WebConfig{RootCAs: roots})
 	half.SetRefuse(func(a netip.Addr) error {
 		if a != netip.MustParseAddr("127.0.0.1") {
@@ -123,7 +123,7 @@ func TestWeb_Refused(t *testing.T) {
 		web    *artifact.Web
 		url    string
 		target string // of the redirect
-		want   error  // nil: an error that is none of the final ones
+		want   error  // nil: none of the permanent errors
 		says   string
 	}{
 		{"plain", web, "http://" + strings.TrimPrefix(server.URL, "https://"), "", artifact.ErrRefused, "not an https URL"},
@@ -171,7 +171,7 @@ func TestWeb_Refused(t *testing.T) {
 	}
 }
 
-// TestWeb_QueryStaysSecret: what a URL has in its query is in no error.
+// Errors never contain the query of a URL.
 func TestWeb_QueryStaysSecret(t *testing.T) {
 	server, roots := origin(t, func(w http.ResponseWriter, q *http.Request) {
 		if q.URL.Path == "/sign" {
@@ -188,7 +188,7 @@ func TestWeb_QueryStaysSecret(t *testing.T) {
 	}
 }
 
-// TestWeb_Stall: a server that stops sending ends the transfer, whatever the caller's patience.
+// A stalled server aborts the transfer, whatever the caller's deadline.
 func TestWeb_Stall(t *testing.T) {
 	served := make(chan struct{})
 	server, roots := origin(t, func(w http.ResponseWriter, q *http.Request) {
@@ -206,7 +206,7 @@ func TestWeb_Stall(t *testing.T) {
 	<-served
 }
 
-// TestWeb_Cancelled: the caller's end is the transfer's, and its cause comes back.
+// Canceling the context aborts the transfer and returns its cause.
 func TestWeb_Cancelled(t *testing.T) {
 	begun := make(chan struct{})
 	server, roots := origin(t, func(w http.ResponseWriter, q *http.Request) {

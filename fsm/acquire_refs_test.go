@@ -7,9 +7,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// A call that is taken back leaves the queue, or gives back the grant that it
-// alone would have been answered with; never what another call of the same
-// holder waits for or was answered with.
+// Canceling a call gives up its queue position or grant only if no other call of the same
+// holder refers to it.
 func TestCancelWait_ByAsk(t *testing.T) {
 	const key, a, b = "k", "aaaa", "bbbb"
 	setup := func(t *testing.T) *testLog {

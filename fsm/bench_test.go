@@ -63,9 +63,8 @@ func encode(b testing.TB, p *fsm.Proposal) []byte {
 	return fsm.AppendStamp(data, 1_700_000_000*second)
 }
 
-// BenchmarkApply measures one command of the hot path, its decoding and the View
-// after its entry included: an acquire, and the release that follows it, in
-// entries of one command and of 32.
+// BenchmarkApply measures one hot-path command, including decoding and publishing the View. It
+// alternates acquires and releases, in entries of 1 and of 32 commands.
 func BenchmarkApply(b *testing.B) {
 	for _, size := range benchSizes {
 		for _, perEntry := range []int{1, 32} {
@@ -183,15 +182,14 @@ func BenchmarkExpire(b *testing.B) {
 	b.ReportMetric(10_000, "leases/op")
 }
 
-// BenchmarkApply_DuringSnapshot reports the longest that Machine.Snapshot, the
-// part of a snapshot that raft's apply goroutine waits for, has taken, and the
-// longest apply beside a snapshot that is being written and, for comparison, in the
-// same time beside a goroutine that only computes: a garbage collection and
-// a core that is taken away make an apply long, too.
+// BenchmarkApply_DuringSnapshot reports the longest Machine.Snapshot call, which blocks raft's
+// apply goroutine, and the longest apply while a snapshot is being written. As a baseline it
+// reports the longest apply next to a CPU-bound goroutine, because garbage collection and
+// preemption also delay an apply.
 func BenchmarkApply_DuringSnapshot(b *testing.B) {
 	m, index := filledMachine(b, 100_000)
 	counter := uint64(100_000)
-	// longest applies until the work beside it is done.
+	// longest applies entries until the concurrent work is done.
 	longest := func(work func() error) (longest time.Duration) {
 		done := make(chan error, 1)
 		go func() { done <- work() }()

@@ -73,7 +73,7 @@ func wireOps() map[string]fsm.Op {
 	}
 }
 
-// laterFields are commands of before with what was appended to them since.
+// laterFields returns commands with fields that later state versions added.
 func laterFields() map[string]fsm.Op {
 	return map[string]fsm.Op{
 		"init_cluster_floor":  &fsm.InitCluster{ClusterId: "c1", Version: 5, TokenFloor: clockFloor},
@@ -89,7 +89,7 @@ func wireBatch(op fsm.Op) *fsm.Batch {
 	return &fsm.Batch{Proposals: []*fsm.Proposal{{NodeId: "n1", Boot: 3, LowWater: 10, Commands: []*fsm.Command{c}}}, Stamp: 1_700_000_000 * second}
 }
 
-// Every command that was ever shipped is read as it was written, and written as it was.
+// Every released command keeps its encoding.
 func TestWire(t *testing.T) {
 	ops, covered := wireOps(), map[protoreflect.FullName]bool{}
 	all := laterFields()
@@ -125,7 +125,7 @@ func TestWire(t *testing.T) {
 			}
 		}
 	})
-	// Files of former forms stay here under another name.
+	// Older encodings stay in testdata under their own names.
 	t.Run("every file is read", func(t *testing.T) {
 		for file, data := range dumps(t, "testdata/wire/*.golden") {
 			if b, err := fsm.DecodeBatch(data); err != nil || len(b.Proposals) != 1 {
@@ -192,7 +192,7 @@ func marshal(t *testing.T, m proto.Message) []byte {
 	return data
 }
 
-// What this binary doesn't know is refused at any depth, with the version that knows it.
+// Unknown data is refused at any depth, and the error names the required version.
 func TestDecodeBatch_Strict(t *testing.T) {
 	op := func(n protowire.Number, content []byte) []byte { return field(1, field(4, field(n, content))) }
 	acquire := marshal(t, &fsm.Acquire{Key: "k"})
@@ -264,7 +264,7 @@ func TestEncodeBatch_TooLarge(t *testing.T) {
 	for i := range fsm.MaxLabels {
 		labels[fmt.Sprintf("%0*d", fsm.MaxLabelKeyBytes, i)] = strings.Repeat("v", fsm.MaxLabelValueBytes)
 	}
-	// The largest command there is stays far below the limit of one.
+	// The largest possible command is far below MaxCommandBytes.
 	c := fsm.NewCommand(&fsm.OpenSession{SessionId: "s", TtlMs: 10_000, Labels: fsm.LabelsOf(labels)})
 	if err := fsm.CheckCommand(c, fsm.Version); err != nil {
 		t.Fatal(err)
@@ -280,8 +280,8 @@ func TestEncodeBatch_TooLarge(t *testing.T) {
 	}
 }
 
-// FuzzDecodeBatch holds the reader by hand to proto.Unmarshal: what it accepts is
-// the same, has no unknown field, and comes back from its encoding.
+// FuzzDecodeBatch compares the hand-written decoder with proto.Unmarshal. An accepted batch
+// must be equal, have no unknown fields and survive a round trip.
 func FuzzDecodeBatch(f *testing.F) {
 	for _, ops := range []map[string]fsm.Op{wireOps(), laterFields()} {
 		for _, op := range ops {
@@ -320,7 +320,7 @@ func FuzzDecodeBatch(f *testing.F) {
 	})
 }
 
-// strictOnly tells the refusals that protobuf doesn't know.
+// strictOnly reports whether err is for input that proto.Unmarshal accepts.
 func strictOnly(err error) bool {
 	if _, ok := errors.AsType[*fsm.VersionError](err); ok {
 		return true
@@ -348,8 +348,7 @@ func hasUnknown(m protoreflect.Message) bool {
 	return found
 }
 
-// The field numbers of the log and the snapshot only grow: a number once used
-// keeps its name and type.
+// Field numbers are append-only: a number keeps its name and type.
 func TestFieldNumbers(t *testing.T) {
 	var out strings.Builder
 	messages := fsmpb.File_fsm_fsmpb_fsm_proto.Messages()

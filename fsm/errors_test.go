@@ -8,7 +8,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Each code has its name, its error, and comes back from a Result.
+// Each code has a name and a sentinel, and survives a round trip through a Result.
 func TestCodes(t *testing.T) {
 	cases := []struct {
 		number uint32
@@ -64,7 +64,7 @@ func TestCodes(t *testing.T) {
 	}
 }
 
-// A refused acquire says who holds the key, but never by which session.
+// A refused acquire names the holder but not its session ID.
 func TestResult_HeldBy(t *testing.T) {
 	l := newTestLog(t)
 	l.open("a")

@@ -60,7 +60,7 @@ func (g *benchGroup) apply(op fsm.Op) *fsm.Result {
 	return r
 }
 
-// plan deals all workloads to the three nodes, shifted.
+// plan distributes all workloads over the three nodes, with an offset.
 func (g *benchGroup) plan(shift int) *fsm.PlanGroup {
 	head, _ := g.m.View().Group("g")
 	op := &fsm.PlanGroup{Group: "g", Inputs: head.Inputs, PlannerToken: g.planner}
@@ -73,8 +73,8 @@ func (g *benchGroup) plan(shift int) *fsm.PlanGroup {
 	return op
 }
 
-// BenchmarkPlan measures a plan of 10,000 workloads in one entry, its decoding
-// and its View included: to grant them, to name them successors, to change nothing.
+// BenchmarkPlan measures a plan of 10,000 workloads in one entry, including decoding and the
+// View: granting them, naming successors, and changing nothing.
 func BenchmarkPlan(b *testing.B) {
 	const n = 10_000
 	run := func(name string, shift int, prepare func(*benchGroup), want uint64) {
@@ -98,8 +98,8 @@ func BenchmarkPlan(b *testing.B) {
 	run("nothing", 0, func(g *benchGroup) { g.apply(g.plan(0)) }, 0)
 }
 
-// BenchmarkGroup_Change measures what a change of one workload, or a member's
-// mark, costs beside the size of its group.
+// BenchmarkGroup_Change measures how the cost of changing one workload or marking one member
+// depends on the size of the group.
 func BenchmarkGroup_Change(b *testing.B) {
 	for _, n := range []int{100, 10_000} {
 		b.Run(fmt.Sprintf("workloads=%d/pause", n), func(b *testing.B) {

@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// The hash is of the content: no order, and the weight that is not given is 1.
+// The hash does not depend on order, and the default weight is 1.
 func TestCatalogHash(t *testing.T) {
 	a := []fsm.Spec{
 		{Key: "b", Weight: 2, DisplayName: "B", Labels: []fsm.Label{{Key: "y", Value: "2"}, {Key: "x", Value: "1"}}},
@@ -28,7 +28,7 @@ func TestCatalogHash(t *testing.T) {
 	if a[0].Key != "b" || a[0].Labels[0].Key != "y" {
 		t.Error("NewCatalog changed what it was given")
 	}
-	// Fixed for ever: catalogs are found by it.
+	// The hash must never change, because it identifies stored catalogs.
 	golden(t, "catalog_hash.golden", []byte(fsm.CatalogHash(a)+"\n"+fsm.CatalogHash(nil)+"\n"))
 	for name, other := range map[string][]fsm.Spec{
 		"weight":  {{Key: "a", Weight: 3}, b[1]},
@@ -147,7 +147,7 @@ func (l *testLog) unchanged(op fsm.Op) {
 	}
 }
 
-// A part that doesn't belong is found when all are there, and may be put anew.
+// A wrong part is detected when the last part arrives, and can be replaced.
 func TestPutCatalog_WrongParts(t *testing.T) {
 	l := newGroupLog(t)
 	spec := func(key string) []*fsm.WorkloadSpec { return []*fsm.WorkloadSpec{{Key: key, Weight: 1}} }
@@ -161,19 +161,19 @@ func TestPutCatalog_WrongParts(t *testing.T) {
 	l.refused(&fsm.PutGroup{Group: "g", CatalogHash: hash}, fsm.ErrNotFound)
 	l.open("s")
 	l.refused(&fsm.JoinGroup{Group: "g", SessionId: "s", CatalogHash: hash, Settings: &fsm.GroupSettings{}}, fsm.ErrNotFound)
-	l.done(part(1, 3, "b")) // cut otherwise: from the beginning
+	l.done(part(1, 3, "b")) // a different number of parts starts over
 	l.done(part(0, 3, "a"))
 	l.done(part(1, 2, "b"))
 	l.done(part(0, 2, "a"))
 	if _, ok := l.state.View().Catalog(hash); !ok {
 		t.Error("not whole")
 	}
-	// An empty catalog is one, too.
+	// An empty catalog is valid.
 	l.refused(&fsm.PutCatalog{Hash: hash[:63] + "x", Parts: 1}, fsm.ErrInvalidArgument)
 	l.done(&fsm.PutCatalog{Hash: fsm.CatalogHash(nil), Parts: 1})
 }
 
-// Of the catalogs that nobody refers to, 16 are kept: the last ones.
+// The last 16 unreferenced catalogs are kept.
 func TestPutCatalog_Idle(t *testing.T) {
 	l := newGroupLog(t)
 	hash := func(i int) string { return fsm.CatalogHash(specsOf(fmt.Sprint("w", i))) }
@@ -195,10 +195,10 @@ func TestPutCatalog_Idle(t *testing.T) {
 			t.Errorf("catalog %d is gone", i)
 		}
 	}
-	put(18) // 2 goes
+	put(18) // evicts 2
 	l.state = reload(t, l.state)
-	l.done(&fsm.CloseSession{SessionId: "a", Reason: fsm.CloseClosed}) // 1 is idle now: 3 goes
-	l.done(&fsm.PutGroup{Group: "g"})                                  // 0, too: 4 goes
+	l.done(&fsm.CloseSession{SessionId: "a", Reason: fsm.CloseClosed}) // 1 is now idle; evicts 3
+	l.done(&fsm.PutGroup{Group: "g"})                                  // 0 is now idle; evicts 4
 	var gone []int
 	for i := range 19 {
 		if !known(i) {
@@ -233,7 +233,7 @@ func TestGroup_CombinedWorkloadLimit(t *testing.T) {
 	if err := fsm.ResultErr(l.do(&fsm.JoinGroup{Group: "g", SessionId: "b", CatalogHash: one})); !strings.Contains(err.Error(), "are 10001, a group has at most 10000") {
 		t.Errorf("got %v", err)
 	}
-	// What takes the place of a catalog is counted in its stead.
+	// A replaced catalog no longer counts.
 	l.done(&fsm.JoinGroup{Group: "g", SessionId: "a", CatalogHash: one})
 	if n := l.group().WantedCount(); n != 6001 {
 		t.Errorf("wants %d", n)
@@ -244,7 +244,7 @@ func TestGroup_CombinedWorkloadLimit(t *testing.T) {
 	}
 }
 
-// The group's own word counts, then that of the newest catalog.
+// The group's own catalog wins, then the newest.
 func TestGroup_ConflictingSpecs(t *testing.T) {
 	l := newGroupLog(t)
 	join := func(id string, weight float64) {

@@ -13,8 +13,8 @@ func newDeleteLog(t *testing.T) *testLog {
 	return l
 }
 
-// A group goes with its catalog and marks once nobody is in it or has a workload
-// of it; one of the same name begins anew.
+// A group without members or held workloads is deleted with its catalog and marks. A new group
+// of the same name starts empty.
 func TestGroup_Delete(t *testing.T) {
 	l := newDeleteLog(t)
 	l.put("w", "x")
@@ -38,18 +38,18 @@ func TestGroup_Delete(t *testing.T) {
 	l.refused(l.planAfter(planner), fsm.ErrNotFound)
 	reload(t, l.state)
 
-	l.done(&fsm.PutGroup{Group: "g", CatalogHash: hash}) // nobody refers to it, but it is kept for a while
+	l.done(&fsm.PutGroup{Group: "g", CatalogHash: hash}) // unreferenced, but still cached
 	if w, ok := l.group().Workload("x"); !ok || w.Pause != nil || l.group().Inputs != 1 {
 		t.Errorf("x is %+v, inputs %d: want no pause and 1", w, l.group().Inputs)
 	}
 }
 
-// planAfter is what a planner proposes that has not heard of the end of its group.
+// planAfter returns the plan of a planner that has not seen its group's deletion.
 func (l *testLog) planAfter(token uint64) *fsm.PlanGroup {
 	return &fsm.PlanGroup{Group: "g", Inputs: 3, PlannerToken: token}
 }
 
-// The group of the workers stays, and clusters of before don't know the command.
+// The workers group cannot be deleted, and older clusters refuse the command.
 func TestGroup_DeleteRefused(t *testing.T) {
 	l := newGroupLog(t)
 	l.put("w")

@@ -9,7 +9,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// newGroupLog returns a log of a cluster that knows groups; entry 2 says so.
+// newGroupLog returns a log whose entry 2 raises the cluster to state version 2.
 func newGroupLog(t testing.TB) *testLog {
 	l := newTestLog(t)
 	l.done(&fsm.SetVersion{Version: 2})
@@ -44,7 +44,7 @@ func (l *testLog) put(keys ...string) {
 	l.done(&fsm.PutGroup{Group: "g", CatalogHash: l.catalog(keys...)})
 }
 
-// member opens the session of a node and has it join the group g for all it wants.
+// member opens a node's session and joins it to group g, declaring all workloads.
 func (l *testLog) member(ids ...string) {
 	l.t.Helper()
 	for _, id := range ids {
@@ -69,7 +69,7 @@ func (l *testLog) planner(id string) uint64 {
 	return l.done(&fsm.Acquire{Key: fsm.PlannerKey("g"), SessionId: id}).Token
 }
 
-// plan makes a plan for the present inputs: "workload=instance" each.
+// plan applies a plan for the current inputs. Each argument is "workload=instance".
 func (l *testLog) planOp(token uint64, assignments ...string) *fsm.PlanGroup {
 	l.t.Helper()
 	op := &fsm.PlanGroup{Group: "g", Inputs: l.group().Inputs, PlannerToken: token}
@@ -174,8 +174,8 @@ func commas(s string) []string {
 	return strings.Split(s, ",")
 }
 
-// parseGroupOp reads the verbs of groups; keys are lists with commas, and a
-// catalog is named by its keys.
+// parseGroupOp parses the group commands of a transcript. Keys are comma-separated, and a
+// catalog is identified by its keys.
 func parseGroupOp(w words, verb string) fsm.Op {
 	p := w.pairs
 	group := p["g"]
@@ -251,7 +251,7 @@ func parseGroupOp(w words, verb string) fsm.Op {
 	return parseWorkerOp(w, verb)
 }
 
-// checkGroups fails if what a view says of groups contradicts itself.
+// checkGroups fails if the groups in a view are inconsistent.
 func checkGroups(t testing.TB, v *fsm.View) {
 	t.Helper()
 	for g := range v.Groups() {
@@ -315,8 +315,7 @@ func checkGroups(t testing.TB, v *fsm.View) {
 	}
 }
 
-// richGroupLog has a record of every kind of groups and jobs with, together,
-// every field of each set.
+// richGroupLog sets every field of every group and job record at least once.
 func richGroupLog(t testing.TB) *testLog {
 	l := newGroupLog(t)
 	l.term = 3
@@ -339,7 +338,7 @@ func richGroupLog(t testing.TB) *testLog {
 	l.done(&fsm.PutCatalog{Hash: hash, Part: 0, Parts: 2, Workloads: whole[:1]})
 	l.done(&fsm.PutGroup{Group: "g", CatalogHash: hash, Settings: &fsm.GroupSettings{Assigner: "balanced", Rebalance: "graceful", MaxMoves: 3}, By: "ann"})
 	l.catalog("idle")
-	l.done(&fsm.PutCatalog{Hash: strings.Repeat("0a", 32), Part: 1, Parts: 2, Workloads: whole[1:]}) // not whole
+	l.done(&fsm.PutCatalog{Hash: strings.Repeat("0a", 32), Part: 1, Parts: 2, Workloads: whole[1:]}) // incomplete
 	l.stamp += second
 	l.done(&fsm.JoinGroup{Group: "g", SessionId: "a", CatalogHash: l.catalog("w1", "w4"), Embedded: true, Capacity: 1.5})
 	l.done(&fsm.JoinGroup{Group: "g", SessionId: "b", All: true, Prepares: true})

@@ -9,7 +9,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Each limit of groups and jobs from both sides, before proposing and in apply.
+// Each limit of groups and jobs is tested from both sides, in Check and in Apply.
 func TestGroupLimits(t *testing.T) {
 	long := func(n int) string { return strings.Repeat("k", n) }
 	keys := func(n int) (out []string) {
@@ -155,7 +155,7 @@ func TestGroupLimits(t *testing.T) {
 	}
 }
 
-// Before every member knows groups, nothing of them gets into the log.
+// Group commands are refused until every member supports them.
 func TestGroupLimits_Version(t *testing.T) {
 	l := newTestLog(t)
 	for name, op := range wireOps() {
@@ -171,7 +171,7 @@ func TestGroupLimits_Version(t *testing.T) {
 	l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
 	l.refused(&fsm.Release{Key: "k", SessionId: "a", Token: token(1), Failure: "no"}, fsm.ErrWrongState)
 	l.done(&fsm.Release{Key: "k", SessionId: "a", Token: token(1)})
-	// A snapshot says the version of the cluster: older members read it, too.
+	// A snapshot carries the cluster's version, so older members can read it.
 	if data := snapshotBytes(t, l.state.View()); data[11] != 1 {
 		t.Errorf("the snapshot is of version %d", data[11])
 	}
@@ -198,7 +198,7 @@ func TestClip(t *testing.T) {
 	}
 }
 
-// A full table is refused; groups without use make room.
+// A full table refuses new groups unless it can evict an unused one.
 func TestGroupLimits_Groups(t *testing.T) {
 	l := newGroupLog(t)
 	l.open("a")
@@ -209,7 +209,8 @@ func TestGroupLimits_Groups(t *testing.T) {
 	}
 	l.refused(&fsm.PutGroup{Group: "more", CatalogHash: hash}, fsm.ErrOverloaded)
 	l.refused(&fsm.JoinGroup{Group: "more", SessionId: "a", All: true, Settings: &fsm.GroupSettings{}}, fsm.ErrOverloaded)
-	// Three are put empty: one has a member, one a paused workload; the last one goes.
+	// Three groups are empty: one has a member, one a paused workload, and the third is
+	// evicted.
 	l.done(&fsm.JoinGroup{Group: name(1), SessionId: "a", All: true})
 	l.done(&fsm.SetPause{Group: name(2), Workload: "w", Paused: true})
 	for i := 1; i <= 3; i++ {
@@ -228,8 +229,8 @@ func TestGroupLimits_Groups(t *testing.T) {
 	checkGroups(t, v)
 }
 
-// Jobs: 32 runs are kept, 32 may be open under a grant, and of 20,000 jobs the
-// one that rested for the longest time makes room.
+// A job keeps 32 runs and a grant may have 32 open. At 20,000 jobs, the least recently
+// recorded one is evicted.
 func TestGroupLimits_Jobs(t *testing.T) {
 	t.Run("runs of a job", func(t *testing.T) {
 		l := newGroupLog(t)
@@ -247,7 +248,7 @@ func TestGroupLimits_Jobs(t *testing.T) {
 		if job.Total != 41 || len(details) != 32 || details[0] != "8" || details[31] != "39" {
 			t.Errorf("total %d, kept %v", job.Total, details)
 		}
-		// The open run has left the record: it is closed by nobody.
+		// The open run was evicted, so nothing closes it.
 		l.done(&fsm.Release{Key: "k", SessionId: "a", Token: token(1)})
 		equalLines(t, "events", l.events(), []string{"lease.ended k token=1 instance=i-a node=n-a released"})
 	})
@@ -262,7 +263,7 @@ func TestGroupLimits_Jobs(t *testing.T) {
 			l.done(start(i))
 		}
 		l.refused(start(99), fsm.ErrOverloaded)
-		l.done(start(5)) // in its own stead
+		l.done(start(5)) // replaces its own open run
 		l.done(&fsm.RecordJob{Key: "j7", LeaseKey: "k", Token: token(1)})
 		l.done(start(99))
 		l.done(&fsm.CloseSession{SessionId: "a", Reason: fsm.CloseCrashed})

@@ -21,7 +21,7 @@ func TestGroupSnapshot_Golden(t *testing.T) {
 	equalLines(t, "groups", strings.Split(after.String(), "\n"), strings.Split(before.String(), "\n"))
 }
 
-// A snapshot that contradicts itself in its groups is an error.
+// A snapshot with inconsistent groups is an error.
 func TestGroupSnapshot_Broken(t *testing.T) {
 	// The kinds of records in the order of the snapshot, with the numbers of
 	// their fields in it.

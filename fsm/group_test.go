@@ -18,8 +18,8 @@ func candidates(g *fsm.Group) (out []string) {
 	return out
 }
 
-// Who may plan: the embedded members; where all came over HTTP, any node; and
-// nobody with an assigner that only a member could have.
+// Embedded members may plan. If all members joined over HTTP, any node may, unless the group
+// has a custom assigner.
 func TestGroup_Candidates(t *testing.T) {
 	l := newGroupLog(t)
 	l.put("x")
@@ -47,12 +47,12 @@ func TestGroup_Candidates(t *testing.T) {
 	l.done(&fsm.Release{Key: fsm.PlannerKey("g"), SessionId: "b", Token: plan})
 	plan = l.planner("a")
 	l.plan(plan, "x=i-a")
-	// A planner that was revoked is none.
+	// A revoked planner may not plan.
 	l.done(&fsm.Revoke{Key: fsm.PlannerKey("g"), Token: plan})
 	l.refused(l.planOp(plan, "x=i-a"), fsm.ErrStaleToken)
 }
 
-// What raises the inputs of a plan, and what doesn't.
+// Only changes that a plan depends on raise the inputs.
 func TestGroup_Inputs(t *testing.T) {
 	join := func(change func(*fsm.JoinGroup)) fsm.Op {
 		op := &fsm.JoinGroup{Group: "g", SessionId: "a", All: true, Embedded: true, Settings: &fsm.GroupSettings{}}
@@ -110,8 +110,8 @@ func TestGroup_Inputs(t *testing.T) {
 	}
 }
 
-// A mark set anew changes its author and expiry, and no inputs; the outcome and
-// the view tell the leader what runs out.
+// Setting a mark again changes its author and expiry but not the inputs. The Outcome and the
+// View list the marks that expire.
 func TestGroup_ExpiringMarks(t *testing.T) {
 	l := newGroupLog(t)
 	l.put("x", "y")
@@ -155,7 +155,7 @@ func TestGroup_ExpiringMarks(t *testing.T) {
 	if l.group().Inputs != inputs+1 {
 		t.Error("a pin elsewhere didn't raise the inputs")
 	}
-	// A pin outlives its instance, and says which node that was of.
+	// A pin outlives its instance and records the instance's node.
 	l.done(&fsm.ExpireSession{SessionId: "b", Term: 1})
 	if w, _ := l.group().Workload("x"); w.Pin == nil || w.Pin.InstanceID != "i-b" || w.Pin.NodeID != "n-b" {
 		t.Errorf("got %+v", w.Pin)
@@ -164,7 +164,7 @@ func TestGroup_ExpiringMarks(t *testing.T) {
 	l.done(&fsm.MoveWorkload{Group: "g", Workload: "x", ToInstance: "i-a"})
 }
 
-// A large plan comes in parts; only the last one says that the group is planned.
+// A large plan comes in parts, and only the last marks the group as planned.
 func TestPlanGroup_Parts(t *testing.T) {
 	l := newGroupLog(t)
 	l.put("x", "y")
@@ -183,8 +183,8 @@ func TestPlanGroup_Parts(t *testing.T) {
 	}
 }
 
-// Who waits for a group's key like a stranger gets it only where the group has
-// nobody for it.
+// A session that queues directly for a workload's key gets it only if the group has no
+// successor for it.
 func TestGroup_DirectWaitersOnWorkloadKey(t *testing.T) {
 	l := newGroupLog(t)
 	l.put("x")
@@ -205,7 +205,7 @@ func TestGroup_DirectWaitersOnWorkloadKey(t *testing.T) {
 	l.refused(&fsm.Prepared{Group: "g", Workload: "x", Token: token(4), SessionId: "b", Ok: true}, fsm.ErrWrongState)
 }
 
-// A revoked lease of a group is nobody's to move; freed, it goes to the successor.
+// A revoked group lease cannot be moved. Once freed, it goes to the successor.
 func TestGroup_Revoke(t *testing.T) {
 	l := newGroupLog(t)
 	l.put("x", "y")
@@ -223,8 +223,7 @@ func TestGroup_Revoke(t *testing.T) {
 	equalLines(t, "rows", l.rows(), []string{"x active i-b token=4 last=i-a,revoked", "y inactive last=i-a,revoked"})
 }
 
-// The successor of a revoked lease ends: nothing happens to the lease but that
-// it has none.
+// When the successor of a revoked lease ends, the lease only loses its successor.
 func TestGroup_RevokedSuccessorEnds(t *testing.T) {
 	l := newGroupLog(t)
 	l.put("x")
@@ -246,7 +245,7 @@ func TestGroup_RevokedSuccessorEnds(t *testing.T) {
 	}
 }
 
-// What groups wake, and whom.
+// Group changes wake the expected topics.
 func TestMachine_WatchGroups(t *testing.T) {
 	m := fsm.NewMachine(fsm.MachineOptions{})
 	index := uint64(0)
@@ -341,7 +340,7 @@ func TestGroup_RestoredAnywhere(t *testing.T) {
 	}
 }
 
-// A history tells of an overlap beside the grants, which keep their gaps.
+// The history lists an overlap next to the grants without changing their gaps.
 func TestHistory_Overlap(t *testing.T) {
 	l := newGroupLog(t)
 	l.open("a")

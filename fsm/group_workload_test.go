@@ -15,7 +15,6 @@ func (l *testLog) rows() (out []string) {
 	return out
 }
 
-// The behaviours of workloads, their statuses and jobs.
 func TestGroup_WorkloadsAndJobs(t *testing.T) {
 	t.Run("a_plan_leaves_what_runs_untouched", func(t *testing.T) {
 		l := newGroupLog(t)
@@ -66,7 +65,7 @@ func TestGroup_WorkloadsAndJobs(t *testing.T) {
 				t.Errorf("got %q", row)
 			}
 		}
-		// It knows what is to come.
+		// The successor can see the pending move.
 		var coming []string
 		for lease := range l.state.View().Successions("b") {
 			coming = append(coming, lease.Key)
@@ -88,7 +87,7 @@ func TestGroup_WorkloadsAndJobs(t *testing.T) {
 		equalLines(t, "rows", l.rows(), []string{"x active i-b token=3 last=i-a,crashed"})
 	})
 	t.Run("leaving_one_group_keeps_the_other_membership", func(t *testing.T) {
-		// Two coordinators of one process: its instance stays, and the other group.
+		// One process has two coordinators. Its instance and the other group are unaffected.
 		l := newGroupLog(t)
 		l.open("a")
 		for _, g := range []string{"g", "h"} {
@@ -212,7 +211,7 @@ func TestGroup_WorkloadsAndJobs(t *testing.T) {
 	})
 }
 
-// unchangedButPlan applies a plan that changes nothing but that it was made.
+// unchangedButPlan applies a plan that must change nothing except the group's plan record.
 func (l *testLog) unchangedButPlan(op *fsm.PlanGroup) {
 	l.t.Helper()
 	before := l.rows()

@@ -35,7 +35,7 @@ func newTestLog(t testing.TB, opts ...fsm.Option) *testLog {
 	return l
 }
 
-// batch applies one entry, through the bytes of the log.
+// batch encodes, decodes and applies one entry.
 func (l *testLog) batch(proposals ...*fsm.Proposal) *fsm.Outcome {
 	l.t.Helper()
 	data, err := fsm.EncodeBatch(&fsm.Batch{Proposals: proposals, Stamp: l.stamp})
@@ -67,7 +67,7 @@ func (l *testLog) done(op fsm.Op) *fsm.Result {
 	return r
 }
 
-// refused applies a command that must be refused so, and change nothing.
+// refused applies a command that must fail with want and change nothing.
 func (l *testLog) refused(op fsm.Op, want error) {
 	l.t.Helper()
 	before := l.content()
@@ -162,7 +162,7 @@ func snapshotBytes(t testing.TB, v *fsm.View) []byte {
 	return b.Bytes()
 }
 
-// reload returns the state as it comes back from its snapshot.
+// reload returns the state after a round trip through a snapshot.
 func reload(t testing.TB, s *fsm.State, opts ...fsm.Option) *fsm.State {
 	t.Helper()
 	v := s.View()
@@ -204,7 +204,7 @@ func show(b []byte) string {
 	return string(b)
 }
 
-// checkInvariants fails if a view contradicts itself.
+// checkInvariants fails if a view is inconsistent.
 func checkInvariants(t testing.TB, v *fsm.View) {
 	t.Helper()
 	tokens := map[uint64]string{}
@@ -260,7 +260,7 @@ func checkInvariants(t testing.TB, v *fsm.View) {
 	checkWorkers(t, v)
 }
 
-// checkQueues fails if a free key has a waiter that may run, or a waiter no session.
+// checkQueues fails if a free key has an eligible waiter, or a waiter has no session.
 func checkQueues(t testing.TB, v *fsm.View, keys []string) {
 	t.Helper()
 	for _, key := range keys {

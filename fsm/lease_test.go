@@ -30,7 +30,6 @@ func mustInstance(t *testing.T, v *fsm.View, id string) *fsm.Session {
 	return s
 }
 
-// The behaviours that the state owes to those who come from systems with a store.
 func TestSessionsAndLeases(t *testing.T) {
 	t.Run("an_opened_session_is_in_the_list", func(t *testing.T) {
 		l := newTestLog(t)
@@ -260,7 +259,7 @@ func TestSessionsAndLeases(t *testing.T) {
 	})
 }
 
-// Faults that users of such systems reported, as far as the state decides them.
+// Regression scenarios for failures known from other lease systems.
 func TestScenario(t *testing.T) {
 	groupScenarios(t)
 	t.Run("B-17_a_retried_release_spares_the_newer_grant", func(t *testing.T) {
@@ -318,7 +317,7 @@ func TestScenario(t *testing.T) {
 				t.Fatal("the copy changed")
 			}
 		}
-		l.apply(&fsm.Acquire{Key: "k", SessionId: "a"}) // and it goes on
+		l.apply(&fsm.Acquire{Key: "k", SessionId: "a"}) // the machine still applies entries
 	})
 	t.Run("B-65_a_retry_after_an_unclear_commit_is_applied_once", func(t *testing.T) {
 		l := newTestLog(t)
@@ -327,7 +326,7 @@ func TestScenario(t *testing.T) {
 		acquire.Seq = 1
 		p := &fsm.Proposal{NodeId: "n-a", Boot: 1, LowWater: 1, Commands: []*fsm.Command{acquire}}
 		first := l.batch(p).Proposals[0].Results[0]
-		// The leader died before it answered; the next one gets the same request.
+		// The leader died before it responded, and the next one gets the same request.
 		l.term++
 		for range 3 {
 			l.state = reload(t, l.state)
@@ -393,7 +392,7 @@ func TestExpire_Many(t *testing.T) {
 	}
 }
 
-// The read of one lease costs no memory.
+// Reading a lease does not allocate.
 func TestView_LeaseAllocatesNothing(t *testing.T) {
 	m, _ := filledMachine(t, 1000)
 	key := benchKey(500)
@@ -406,7 +405,7 @@ func TestView_LeaseAllocatesNothing(t *testing.T) {
 	}
 }
 
-// A counter of tokens that is used up carries into the generation.
+// An exhausted token counter carries into the generation.
 func TestToken_Carry(t *testing.T) {
 	l := newTestLog(t)
 	l.open("a")

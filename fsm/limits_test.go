@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// Each limit from both sides, before proposing and in apply.
+// Each limit is tested from both sides, in Check and in Apply.
 func TestLimits(t *testing.T) {
 	long := func(n int) string { return strings.Repeat("k", n) }
 	labels := func(n, key, value int) []*fsmpb.Label {
@@ -159,7 +159,7 @@ func TestLimits(t *testing.T) {
 	})
 }
 
-// A full table is refused, and the next one that leaves makes room.
+// A full table refuses new entries until one is removed.
 func TestLimits_Tables(t *testing.T) {
 	many := func(l *testLog, n int, op func(i int) fsm.Op) {
 		t.Helper()
@@ -249,7 +249,7 @@ func TestLimits_Tables(t *testing.T) {
 		l := newTestLog(t)
 		l.open("a")
 		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
-		// Each holder in a session of its own, or every acquire would look for its former place.
+		// Each holder has its own session; otherwise every acquire would scan the queue.
 		many(l, fsm.MaxWaitersPerKey, func(i int) fsm.Op { return openClient(fmt.Sprint("s", i)) })
 		many(l, fsm.MaxWaitersPerKey, func(i int) fsm.Op { return &fsm.Acquire{Key: "k", SessionId: fmt.Sprint("s", i), Wait: true} })
 		more := &fsm.Acquire{Key: "k", SessionId: "a", Holder: "h", Wait: true}
@@ -281,7 +281,7 @@ func TestLimits_Tables(t *testing.T) {
 	})
 }
 
-// Nothing but the founding is done before a cluster has its ID.
+// Only bootstrap commands are accepted before the cluster has an ID.
 func TestBeforeInit(t *testing.T) {
 	l := &testLog{t: t, state: fsm.NewState(), term: 1, stamp: second}
 	for name, op := range wireOps() {
@@ -310,7 +310,7 @@ func TestBeforeInit(t *testing.T) {
 	}
 }
 
-// A session opens with a drain and a cordon of its own instance, and with nothing else.
+// OpenSession accepts only a drain and a cordon of its own instance.
 func TestLimits_OpenSessionMarks(t *testing.T) {
 	drain := &fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkDrain}
 	for _, c := range []struct {

@@ -56,8 +56,8 @@ func woken(ch <-chan struct{}) bool {
 	}
 }
 
-// A Machine that meets what it can't apply halts: the copy is frozen, nothing
-// later is applied, and it says which version is needed.
+// A Machine halts on an entry that it cannot apply. It keeps its state, applies nothing later
+// and reports the required version.
 func TestMachine_Halt(t *testing.T) {
 	unknown := field(1, join(field(4, field(99, nil)), varint(5, 7)))
 	cases := []struct {
@@ -135,7 +135,7 @@ func TestMachine_OnApplied(t *testing.T) {
 	}})
 	l.m = m
 	l.apply(&fsm.InitCluster{ClusterId: "c1", Version: 1})
-	l.index = 9 // raft's own entries lie between
+	l.index = 9 // raft's own entries leave gaps
 	l.apply(openNode("a"))
 	if fmt.Sprint(revisions) != "[1 10]" {
 		t.Errorf("got %v", revisions)
@@ -197,7 +197,7 @@ func TestMachine_Watch(t *testing.T) {
 	l.apply(&fsm.RecordLeader{NodeId: "n1", Term: 1})
 	expect("leader", "all")
 
-	// A wake-up that is not taken stands for all that follow.
+	// A pending notification absorbs later ones.
 	l.apply(&fsm.Acquire{Key: "j", SessionId: "a"})
 	l.apply(openNode("c"))
 	l.apply(&fsm.Acquire{Key: "j", SessionId: "c"})
@@ -271,7 +271,7 @@ func TestMachine_Wait(t *testing.T) {
 	})
 }
 
-// Many wait, watch and read while entries are applied and snapshots written.
+// Goroutines wait, watch and read while entries are applied and snapshots written.
 func TestMachine_Concurrent(t *testing.T) {
 	l := newMachineLog(t, fsm.MachineOptions{})
 	const entries = 400
@@ -319,7 +319,7 @@ func TestMachine_Concurrent(t *testing.T) {
 	wg.Wait()
 }
 
-// A snapshot goes through raft's hands; one that can't be written is cancelled.
+// A snapshot survives raft's interfaces, and a failed write cancels the sink.
 func TestMachine_SnapshotRestore(t *testing.T) {
 	l := newMachineLog(t, fsm.MachineOptions{})
 	l.apply(&fsm.Acquire{Key: "k", SessionId: "a"})
@@ -373,7 +373,7 @@ func (s *memorySink) ID() string    { return "memory" }
 func (s *memorySink) Close() error  { s.closed = true; return nil }
 func (s *memorySink) Cancel() error { s.cancelled = true; return nil }
 
-// The planted bugs of the torture suite do what their names say.
+// Each defect causes the bug that it names.
 func TestDefects(t *testing.T) {
 	t.Run("ReleaseByKey", func(t *testing.T) {
 		l := newTestLog(t, fsm.WithDefects(fsm.Defects{ReleaseByKey: true}))

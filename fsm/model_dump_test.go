@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// dump and dumpView describe the same state in the same words.
+// dump and dumpView describe the model and a View in the same format.
 func (t *model) dump() (out []string) {
 	for _, id := range slices.Sorted(maps.Keys(t.sessions)) {
 		s := t.sessions[id]

@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// The rules of groups and jobs again, for the model.
+// This file is the reference model of groups and jobs.
 
 type modelGroups struct {
 	catalogs map[string][]string // by hash
@@ -145,7 +145,7 @@ func (t *model) declares(m *fsm.JoinGroup, workload string) bool {
 	return m.All || slices.Contains(m.Keys, workload) || slices.Contains(t.catalogs[m.CatalogHash], workload)
 }
 
-// changed runs change and asks the owners of what is not wanted any more to stop.
+// changed runs change and asks the owners of workloads that became unwanted to stop.
 func (t *model) changed(g *modelGroup, change func()) {
 	before := t.wanted(g)
 	change()
@@ -280,7 +280,7 @@ func (t *model) takeOut(g *modelGroup, s *modelSession) {
 	t.changed(g, func() { delete(g.members, s.open.SessionId) })
 }
 
-// leaveAll is for a session that is not in the table any more.
+// leaveAll removes an ended session from its groups.
 func (t *model) leaveAll(s *modelSession) {
 	for _, name := range slices.Sorted(maps.Keys(t.groups)) {
 		if t.groups[name].members[s.open.SessionId] != nil {
@@ -328,7 +328,7 @@ func (t *model) grantable(g *modelGroup, workload string, s *modelSession) fsm.C
 	return fsm.CodeDone
 }
 
-// place gives a workload to an instance as far as that may be.
+// place assigns a workload to an instance if that is allowed.
 func (t *model) place(g *modelGroup, workload string, s *modelSession, by string) (changed bool, code fsm.Code) {
 	if c := t.grantable(g, workload, s); c != fsm.CodeDone {
 		return false, c
@@ -464,7 +464,7 @@ func (t *model) failed(g *modelGroup, workload, instance string) {
 	n.failures++
 }
 
-// passOn grants a group's key that nobody holds any more to its successor.
+// passOn grants the key of an ended group lease to its successor.
 func (t *model) passOn(l *modelLease, reason string) bool {
 	if l.group == "" {
 		return false

@@ -9,7 +9,7 @@ import (
 
 var modelCatalogs = [][]string{{"w1", "w2", "w3"}, {"w2", "w3", "w4"}, {"w1"}, {"w3", "w4"}}
 
-// memberOf returns a session, for the most part a member of the group.
+// memberOf returns a session that is usually a member of the group.
 func (g *generator) memberOf(name string) string {
 	tg := g.model.groups[name]
 	if tg == nil || len(tg.members) == 0 || g.r.IntN(8) == 0 {
@@ -18,7 +18,7 @@ func (g *generator) memberOf(name string) string {
 	return pick(g, slices.Sorted(maps.Keys(tg.members)))
 }
 
-// plannerOp sees to it now and then that one who may plan has the planner's lease.
+// plannerOp occasionally moves the planner lease to a session that may plan.
 func (g *generator) plannerOp(name string) fsm.Op {
 	tg, key := g.model.groups[name], fsm.PlannerKey(name)
 	if tg == nil || len(tg.members) == 0 || g.r.IntN(3) != 0 {
@@ -34,7 +34,7 @@ func (g *generator) plannerOp(name string) fsm.Op {
 	return nil
 }
 
-// groupOp makes a command of groups or jobs in the same small world.
+// groupOp generates a group or job command.
 func (g *generator) groupOp() fsm.Op {
 	t := g.model
 	workloads := []string{"w1", "w2", "w3", "w4"}

@@ -13,18 +13,16 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// generator makes random entries in a small world, so that commands meet.
+// generator produces random entries over few keys and sessions, so that commands conflict.
 type generator struct {
 	r     *rand.Rand
 	model *model // to name tokens and revisions that exist
 	boots map[string]uint64
 	seq   map[string]uint64
 	sent  []*fsm.Proposal // to repeat
-	// groups: half of the commands are of groups and jobs, and strangers want
-	// the keys of workloads.
+	// groups adds group and job commands, and direct acquires of workload keys.
 	groups bool
-	// workers: of the others half are of workers, and on the way the cluster is
-	// raised to the version that knows them.
+	// workers adds worker commands and raises the cluster to state version 3 along the way.
 	workers bool
 }
 
@@ -48,7 +46,7 @@ func newGenerator(seed uint64) *generator {
 	return g
 }
 
-// keys are all that anybody may wait for.
+// keys returns every key that a session may wait for.
 func (g *generator) keys() []string {
 	switch {
 	case g.workers:
@@ -113,7 +111,7 @@ func (g *generator) op() fsm.Op {
 		}
 		return &fsm.ExpireSession{SessionId: s, Term: g.termOf()}
 	case 5, 6, 7, 8, 9, 10, 11, 12:
-		if g.groups { // few strangers, so that groups get their keys
+		if g.groups { // few direct acquires, so that groups get their keys
 			key = pick(g, []string{"k1", "k1", "k1", "g/w1"})
 			if g.workers && g.r.IntN(2) == 0 {
 				key = fsm.LoadKey(pick(g, modelWorkerIDs))
@@ -193,9 +191,8 @@ func (g *generator) proposal() *fsm.Proposal {
 
 var histories = flag.Int("histories", 60, "how many random histories TestModel compares")
 
-// State and model agree on every answer, event and record of random histories;
-// going on from a snapshot at any point changes nothing; and a View that was
-// taken on the way is the same at the end.
+// State and the reference model agree on every result, event and record of random histories.
+// Restoring a snapshot at any point changes nothing, and an earlier View never changes.
 func TestModel(t *testing.T) {
 	n := *histories
 	if testing.Short() {
@@ -326,7 +323,7 @@ func modelEventLine(e *fsm.Event) string {
 	return strings.Join(words, " ")
 }
 
-// The world of the generator is busy enough: every event happens in it.
+// The generator reaches the expected events and result codes.
 func TestModel_Coverage(t *testing.T) {
 	seen := map[string]bool{}
 	codes := map[fsm.Code]bool{}

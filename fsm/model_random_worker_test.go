@@ -17,7 +17,7 @@ var (
 	modelRuntimes = [][]string{{"exec"}, {"exec", "func:one"}, {"exec", "func:one", "func:two"}, {"func:two"}}
 )
 
-// workerOp makes a command of workers in the same small world.
+// workerOp generates a worker command.
 func (g *generator) workerOp() fsm.Op {
 	t := g.model
 	if t.version < 3 && g.r.IntN(15) == 0 {
@@ -84,7 +84,7 @@ func (g *generator) workerOp() fsm.Op {
 	}
 	if s := t.sessions[g.memberOf(fsm.WorkersGroup)]; s != nil && s.open.InstanceId != "" && t.version >= 3 {
 		switch g.r.IntN(4) {
-		case 0: // more than plans do, for which many things have to come together
+		case 0: // random plans rarely succeed, so also assign workers directly
 			return &fsm.JoinGroup{Group: fsm.WorkersGroup, SessionId: g.session(), Runtimes: pick(g, modelRuntimes), Prepares: g.r.IntN(2) == 0}
 		case 1, 2:
 			return &fsm.MoveWorkload{Group: fsm.WorkersGroup, Workload: id, ToInstance: s.open.InstanceId}

@@ -8,7 +8,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// The model's rules of sessions and instances.
+// This file is the reference model of sessions and instances.
 
 func (t *model) instance(id string) string {
 	for _, s := range t.sessions {

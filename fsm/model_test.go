@@ -10,8 +10,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// model is the rules again, in plain maps and slices, with no thought of speed.
-// It is compared with State over random histories.
+// model is the reference model: a second implementation of the rules in plain maps and slices.
+// TestModel compares it with State on random histories.
 type model struct {
 	index, term     uint64
 	stamp, lastSeen int64
@@ -159,7 +159,7 @@ func (t *model) command(cmd *fsm.Command) *modelResult {
 	return a
 }
 
-// present is a former answer checked against the present.
+// present checks a cached result against the current state.
 func (t *model) present(a *modelResult) *modelResult {
 	if a.session != "" && t.sessions[a.session] == nil {
 		return refusal(fsm.CodeSessionExpired)
@@ -319,7 +319,7 @@ func modelRefs(ask uint64) []uint64 {
 	return []uint64{ask}
 }
 
-// asks finds the askings of a place in the queue, else of a grant.
+// asks returns the ask numbers of a queue position or, if there is none, of a grant.
 func (t *model) asks(key, session, holder string) *[]uint64 {
 	if w := t.waits(key, session, holder); w != nil {
 		return &w.asks

@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// The rules of workers again, for the model.
+// This file is the reference model of workers.
 
 type modelWorker struct {
 	op               *fsm.CreateWorker
@@ -52,7 +52,7 @@ func modelTags(tags []*fsmpb.Label) string {
 	return strings.Join(out, ",")
 }
 
-// gate refuses what the cluster doesn't know yet, and the name of the workers' group.
+// gate refuses commands that need a newer state version or misuse the workers group.
 func (t *model) gate(op fsm.Op) *modelResult {
 	newer, reserved := false, false
 	switch op := op.(type) {
@@ -148,7 +148,7 @@ func (t *model) createWorker(op *fsm.CreateWorker) *modelResult {
 	return t.putWorker(nil, w)
 }
 
-// putWorker replaces a record, and has the group follow.
+// putWorker replaces a record and updates the workers group.
 func (t *model) putWorker(former, next *modelWorker) *modelResult {
 	next.etag++
 	next.revision, next.changed = t.index, t.stamp
@@ -327,7 +327,7 @@ func (t *model) forgetRun(id string) {
 	n.failed, n.failures = "", 0
 }
 
-// keeps tells whether notes of a workload are kept.
+// keeps reports whether the failure and last owner of a workload are stored.
 func (t *model) keeps(g *modelGroup, workload string) bool {
 	return g.name != "workers" || t.version < 3 || t.workers[workload] != nil
 }

@@ -6,9 +6,8 @@ import (
 	"testing"
 )
 
-// The count of all waiters, by which one more is refused, is right after every
-// way out of a queue and after a restore: a copy that counted otherwise would
-// refuse what others take.
+// The total waiter count is correct after every way of leaving a queue and after a restore. A
+// replica with a different count would refuse commands that others accept.
 func TestQueue_Count(t *testing.T) {
 	s := NewState()
 	index := uint64(0)

@@ -100,8 +100,8 @@ func TestRecover_AssumeDead(t *testing.T) {
 	}
 }
 
-// No lease passes to a waiter or successor while the sessions end, and what does
-// not depend on a session stays.
+// No lease passes to a waiter or successor while the sessions end. State that does not depend
+// on a session is kept.
 func TestRecover_KeepsGroupsAndWorkers(t *testing.T) {
 	for name, l := range map[string]*testLog{"groups": richGroupLog(t), "workers": richWorkerLog(t)} {
 		before := l.state.View()

@@ -2,7 +2,7 @@ package fsm
 
 import "testing"
 
-// A copy of the ring stays as it was while the original goes on.
+// A copy of the ring does not change when the original does.
 func TestRing_CopyIsSnapshot(t *testing.T) {
 	r := newRing[int](600)
 	var copies []ring[int]

@@ -7,8 +7,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// A history tells of a sleep beside the grants, held or ended, which keep their
-// gaps; the state after a snapshot tells the same.
+// The history lists a host suspend next to open or ended grants without changing their gaps,
+// also after a snapshot.
 func TestHistory_Slept(t *testing.T) {
 	l := newWorkerLog(t)
 	l.open("a")
@@ -26,7 +26,7 @@ func TestHistory_Slept(t *testing.T) {
 	equalLines(t, "history", got, []string{
 		`1 i-a/n-a slept "slept 1.5 s" gap=0s`,
 		`1 i-a/n-a released "" gap=0s`,
-		`1 i-a/ slept "slept 30 s" gap=0s`, // the grant and who had it are gone from the state
+		`1 i-a/ slept "slept 30 s" gap=0s`, // the grant and its holder no longer exist
 		`2 i-a/n-a  "" gap=2s`,
 	})
 	events, _ := l.state.View().Events(fsm.EventID{})

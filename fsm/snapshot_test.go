@@ -22,7 +22,7 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// richLog has a record of every kind with, together, every field of each set.
+// richLog sets every field of every session and lease record at least once.
 func richLog(t testing.TB) *testLog {
 	l := newTestLog(t)
 	l.term = 3
@@ -79,7 +79,7 @@ func TestSnapshot_Golden(t *testing.T) {
 	if got, want := back.Revision(), l.index; got != want {
 		t.Errorf("revision %d, want %d", got, want)
 	}
-	// Every version that was ever shipped is read, or refused by a VersionError.
+	// Every released snapshot version is readable.
 	for file, data := range dumps(t, "testdata/snapshot/*.golden") {
 		s, err := fsm.ReadSnapshot(bytes.NewReader(data))
 		if err != nil {
@@ -94,7 +94,7 @@ func TestSnapshot_Golden(t *testing.T) {
 	}
 }
 
-// Each field of each record survives the snapshot, and the rich state has them all.
+// Every field of every record is set in some test state and survives a snapshot.
 func TestSnapshot_EveryField(t *testing.T) {
 	l := richLog(t)
 	// An event must have left the ring for the cluster record to be complete.
@@ -111,12 +111,12 @@ func TestSnapshot_EveryField(t *testing.T) {
 		}
 	}
 	declaredFields((&fsmpb.Record{}).ProtoReflect().Descriptor(), all, map[protoreflect.FullName]bool{})
-	// The openings on record are those of sessions, which have no restart proof.
+	// Stored sessions do not keep the restart proof.
 	delete(all, "miwnode.fsm.v1.OpenSession.restart_proved")
-	maps.DeleteFunc(all, func(name protoreflect.FullName, _ bool) bool { // their marks are kept beside them
+	maps.DeleteFunc(all, func(name protoreflect.FullName, _ bool) bool { // marks are stored in SessionRecord
 		return name == "miwnode.fsm.v1.OpenSession.marks" || name.Parent() == "miwnode.fsm.v1.MarkInstance"
 	})
-	// The joinings on record are below their group.
+	// Member records follow their group's record and omit its fields.
 	delete(all, "miwnode.fsm.v1.JoinGroup.group")
 	delete(all, "miwnode.fsm.v1.JoinGroup.settings")
 	for name := range all {
@@ -176,8 +176,8 @@ func splitSnapshot(t testing.TB, data []byte) (records []*fsmpb.Record) {
 	return records
 }
 
-// joinSnapshot is a snapshot of these records with a right checksum. Each is a
-// *fsmpb.Record or the bytes of one.
+// joinSnapshot builds a snapshot with a valid checksum. Each record is a *fsmpb.Record or its
+// encoding.
 func joinSnapshot(t testing.TB, records ...any) []byte {
 	t.Helper()
 	data := binary.BigEndian.AppendUint32([]byte("MIWSNAP\x01"), fsm.Version)
@@ -334,7 +334,7 @@ func (w *failingWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// The rings leave their oldest, and a reader that is too far behind is told.
+// The rings evict their oldest entries, and a reader that is too far behind can detect it.
 func TestEvents_Ring(t *testing.T) {
 	l := newTestLog(t)
 	l.open("a")
@@ -408,7 +408,7 @@ func TestHistory(t *testing.T) {
 	equalLines(t, "since", lines(fsm.HistoryQuery{Since: 7}), []string{"x 3 7-8 gap=14s", "x 4 9-0 gap=7s"})
 	equalLines(t, "limit", lines(fsm.HistoryQuery{Key: "x", Limit: 2}), []string{"x 3 7-8 gap=14s", "x 4 9-0 gap=7s"})
 	equalLines(t, "none", lines(fsm.HistoryQuery{Since: 9}), nil)
-	// A clock that ran back makes no negative gap.
+	// A clock that went backwards does not produce a negative gap.
 	l.stamp -= 100 * second
 	l.done(&fsm.Release{Key: "x", SessionId: "a", Token: token(4)})
 	l.stamp -= 100 * second
@@ -431,7 +431,7 @@ func FuzzReadSnapshot(f *testing.F) {
 		f.Add(bad, true)
 	}
 	f.Fuzz(func(t *testing.T, data []byte, wrap bool) {
-		if wrap { // only the records: with a right head and checksum
+		if wrap { // treat data as the records, and add a valid header and checksum
 			data = append(binary.BigEndian.AppendUint32([]byte("MIWSNAP\x01"), fsm.Version), data...)
 			sum := sha256.Sum256(data)
 			data = append(data, sum[:]...)

@@ -17,14 +17,14 @@ import (
 
 func isErr(err, target error) bool { return errors.Is(err, target) }
 
-// Transcripts: a line is a command, applied as one entry; the indented lines
-// below it are what came of it. "+" at the start of a line puts it into the
-// entry of the line before. After each file the state goes through a snapshot.
+// In a transcript, each line is a command that is applied as one entry, and the indented lines
+// below it are its expected output. A leading "+" adds the command to the previous line's
+// entry. After each file the state goes through a snapshot.
 //
 //	term N, at +D      set the term and move the stamp for what follows
 //	state, history K   show; restore: go on from a snapshot
 //
-// Only commit a change of these files if you know what caused it and want it.
+// A change in the expected output is a change of replicated behaviour.
 func TestTranscript(t *testing.T) {
 	files, err := filepath.Glob("testdata/scenario/*.txt")
 	if err != nil || len(files) == 0 {
@@ -57,7 +57,7 @@ func transcribe(t *testing.T, text string) string {
 	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
 	for i, line := range lines {
 		if strings.HasPrefix(line, "    ") {
-			continue // what came of it last time
+			continue // expected output
 		}
 		out.WriteString(line + "\n")
 		if i := strings.Index(line, "key="); i >= 0 {
@@ -142,7 +142,7 @@ func resultLine(r *fsm.Result) string {
 	return s
 }
 
-// words of a line: the verb, key=value pairs and flags.
+// words is a parsed line: the verb, key=value pairs and flags.
 type words struct {
 	l     *testLog
 	pairs map[string]string

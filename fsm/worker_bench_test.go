@@ -34,8 +34,8 @@ func newBenchWorkers(b testing.TB, n int) *benchWorkers {
 	return w
 }
 
-// BenchmarkWorker measures what one step of one worker costs beside how many
-// there are, the others running, from the bytes of its entry to the View.
+// BenchmarkWorker measures one transition of one worker, from decoding to the View, for
+// different numbers of running workers.
 func BenchmarkWorker(b *testing.B) {
 	for _, n := range []int{100, 10_000} {
 		steps := map[string]func(w *benchWorkers) []fsm.Op{

@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// A worker runs only where its runtime is; of functions, where that function is.
+// A worker runs only on members that provide its runtime or function.
 func TestWorkerGroup_Runtimes(t *testing.T) {
 	l := newWorkerLog(t)
 	l.runner("a", "exec", "func:mail")
@@ -20,7 +20,7 @@ func TestWorkerGroup_Runtimes(t *testing.T) {
 		"m": {Runtime: "func", Source: "mail"}, "r": {Runtime: "func", Source: "report"}, "n": {Runtime: "func", Source: "nowhere"},
 	} {
 		op.WorkerId, op.Name, op.Start = workerID(name), name, true
-		l.done(op) // also where nobody has its runtime: somebody may come
+		l.done(op) // wanted even if no member provides its runtime yet
 		l.finish(name, true)
 	}
 	g, _ := l.state.View().Group(fsm.WorkersGroup)
@@ -42,7 +42,7 @@ func TestWorkerGroup_Runtimes(t *testing.T) {
 	if m, _ := g.Member("i-b"); !m.Provides("wasm") || m.Provides("exec") {
 		t.Errorf("b provides %v", m.Runtimes)
 	}
-	// Who declares less is asked to stop what it has no runtime for any more.
+	// A member that drops a runtime is asked to stop the workers that need it.
 	l.done(&fsm.JoinGroup{Group: g.Name, SessionId: "a", Runtimes: []string{"func:mail"}, Embedded: true})
 	equalLines(t, "events", l.events(), []string{
 		`group.updated workers instance=i-a node=n-a reason="declared"`,
@@ -50,8 +50,8 @@ func TestWorkerGroup_Runtimes(t *testing.T) {
 	})
 }
 
-// A reload to another function may leave the owner without it: it is asked to
-// stop, and those who have it come into question.
+// After a reload to a function that the owner lacks, the owner is asked to stop and members
+// that provide it become eligible.
 func TestWorkerGroup_ReloadToAnotherFunction(t *testing.T) {
 	l := newWorkerLog(t)
 	l.runner("a", "func:one", "func:two")
@@ -81,7 +81,7 @@ func TestWorkerGroup_ReloadToAnotherFunction(t *testing.T) {
 	}
 }
 
-// The inputs of a plan move with what it rests on, and with nothing else.
+// Only changes that a plan depends on raise the inputs.
 func TestWorkerGroup_Inputs(t *testing.T) {
 	l := newWorkerLog(t)
 	id := workerID("x")
@@ -112,7 +112,7 @@ func TestWorkerGroup_Inputs(t *testing.T) {
 	step("delete", 0, &fsm.DeleteWorker{WorkerId: id})
 }
 
-// A run that failed somewhere is forgotten when the worker is started anew.
+// Starting a worker again clears its recorded failure.
 func TestWorkerGroup_FailureNotes(t *testing.T) {
 	l := newWorkerLog(t)
 	l.runner("a", "exec")
@@ -144,8 +144,8 @@ func TestWorkerGroup_FailureNotes(t *testing.T) {
 	}
 }
 
-// A successor that prepares doesn't get a worker that was stopped meanwhile, and
-// a paused one is granted to nobody.
+// A preparing successor is not granted a worker that was stopped meanwhile, and a paused
+// worker is not granted at all.
 func TestWorkerGroup_StopWhileItMoves(t *testing.T) {
 	l := newWorkerLog(t)
 	l.runner("a", "exec")
@@ -169,7 +169,7 @@ func TestWorkerGroup_StopWhileItMoves(t *testing.T) {
 	l.done(move)
 }
 
-// The name is the workers' own: nobody else puts the group, joins it or deletes it.
+// The workers group cannot be put, deleted or joined like an ordinary group.
 func TestWorkerGroup_Reserved(t *testing.T) {
 	l := newWorkerLog(t)
 	l.open("a")
@@ -182,7 +182,7 @@ func TestWorkerGroup_Reserved(t *testing.T) {
 	} {
 		l.refused(op, fsm.ErrInvalidArgument)
 	}
-	// With runtimes it needs nothing to be put first, and may bring settings.
+	// Joining with runtimes needs no PutGroup and may supply settings.
 	l.done(&fsm.JoinGroup{Group: fsm.WorkersGroup, SessionId: "a", Runtimes: []string{"exec"}})
 	g, _ := l.state.View().Group(fsm.WorkersGroup)
 	if g.Settings.Assigner != "sticky" || g.MemberCount() != 1 {
@@ -196,7 +196,7 @@ func TestWorkerGroup_Reserved(t *testing.T) {
 	l.same(&fsm.JoinGroup{Group: fsm.WorkersGroup, SessionId: "a", Runtimes: []string{"exec"}})
 }
 
-// A group that had the name before it was reserved becomes the workers'.
+// A group that had the name before it was reserved is taken over.
 func TestWorkerGroup_TakenOver(t *testing.T) {
 	l := newGroupLog(t)
 	for _, id := range []string{"a", "b"} {
@@ -235,7 +235,7 @@ func TestWorkerGroup_TakenOver(t *testing.T) {
 	for m := range l.state.View().PendingMarks() {
 		t.Errorf("mark of %s", m.Workload)
 	}
-	// What is still being stopped is given back without a trace, and workers come.
+	// Releasing an old workload leaves no state behind, and workers can be added.
 	for _, lease := range []struct {
 		key, session string
 		token        uint64
@@ -250,8 +250,8 @@ func TestWorkerGroup_TakenOver(t *testing.T) {
 	l.state = reload(t, l.state)
 }
 
-// Where the table of groups is full, the workers' makes room for none while
-// there are workers, and takes the place of an unused one.
+// In a full table, the workers group evicts an unused group, and is not itself evicted while
+// workers exist.
 func TestWorkerGroup_FullTable(t *testing.T) {
 	l := newWorkerLog(t)
 	hash := l.catalog("w")
@@ -271,7 +271,7 @@ func TestWorkerGroup_FullTable(t *testing.T) {
 	}
 }
 
-// A View keeps its workers and what its group wants while the state goes on.
+// A View's workers and wanted workloads do not change with the state.
 func TestWorkerGroup_View(t *testing.T) {
 	l := newWorkerLog(t)
 	for i := range 50 {
@@ -307,7 +307,7 @@ func TestWorkerGroup_View(t *testing.T) {
 			t.Errorf("revision %d: got %s, want %s", c.v.Revision(), got, c.want)
 		}
 	}
-	// Pages: after one ID, and after one that is gone.
+	// Paging works after an existing ID and after a deleted one.
 	var after []string
 	for w := range mid.Workers(workerID("xb")) {
 		after = append(after, w.Name)
@@ -321,8 +321,7 @@ func TestWorkerGroup_View(t *testing.T) {
 	equalLines(t, "after xc", after, []string{"ya", "yb"})
 }
 
-// Who watches a worker, or all, is woken by changes of the record, and the
-// planner by changes of what is wanted.
+// Record changes wake the worker topics, and changes of the wanted workloads wake the planner.
 func TestWorkerGroup_Topics(t *testing.T) {
 	l := &machineLog{t: t, m: fsm.NewMachine(fsm.MachineOptions{})}
 	l.apply(&fsm.InitCluster{ClusterId: "c1", Version: 3})

@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// newWorkerLog returns a log of a cluster that knows workers; entry 2 says so.
+// newWorkerLog returns a log whose entry 2 raises the cluster to state version 3.
 func newWorkerLog(t testing.TB) *testLog {
 	l := newTestLog(t)
 	l.done(&fsm.SetVersion{Version: 3})
@@ -38,7 +38,7 @@ func (l *testLog) worker(name string) *fsm.Worker {
 	return w
 }
 
-// finish tells that the present attempt went well, or failed.
+// finish reports the outcome of the current load attempt.
 func (l *testLog) finish(name string, ok bool) {
 	l.t.Helper()
 	op := &fsm.FinishLoad{WorkerId: workerID(name), Attempt: l.worker(name).Attempt, Ok: ok, Tries: 1}
@@ -79,7 +79,7 @@ func workerLine(w *fsm.Worker) string {
 	return s
 }
 
-// is fails if the worker is not as the line says.
+// is fails unless the worker matches the line.
 func (l *testLog) is(name, want string) {
 	l.t.Helper()
 	if got := workerLine(l.worker(name)); got != want {
@@ -87,7 +87,7 @@ func (l *testLog) is(name, want string) {
 	}
 }
 
-// wanted returns the workloads of the group of the workers, by their names.
+// wanted returns the short names of the workers group's workloads.
 func (l *testLog) wanted() (names []string) {
 	l.t.Helper()
 	g, ok := l.state.View().Group(fsm.WorkersGroup)
@@ -103,7 +103,7 @@ func (l *testLog) wanted() (names []string) {
 	return names
 }
 
-// token returns that of the present grant of key, of none another.
+// token returns the token of key's current grant, or an invalid one if there is none.
 func (l *testLog) token(key string) uint64 {
 	if lease, ok := l.state.View().Lease(key); ok {
 		return lease.Token
@@ -111,14 +111,14 @@ func (l *testLog) token(key string) uint64 {
 	return token(999)
 }
 
-// drives has a session take the lease under which a worker is loaded.
+// drives makes a session acquire a worker's load lease.
 func (l *testLog) drives(name, session string) uint64 {
 	l.t.Helper()
 	return l.done(&fsm.Acquire{Key: fsm.LoadKey(workerID(name)), SessionId: session}).Token
 }
 
-// runs has the instance of a session granted a worker, by a plan of its own, and
-// returns the token.
+// runs grants a worker to a session's instance, by that session's own plan, and returns the
+// token.
 func (l *testLog) runs(name, session string) uint64 {
 	l.t.Helper()
 	plan := l.done(&fsm.Acquire{Key: fsm.PlannerKey(fsm.WorkersGroup), SessionId: session}).Token
@@ -134,7 +134,7 @@ func (l *testLog) runs(name, session string) uint64 {
 	return lease.Token
 }
 
-// parseWorkerOp reads the verbs of workers, which are named by their short names.
+// parseWorkerOp parses the worker commands of a transcript, which use short names.
 func parseWorkerOp(w words, verb string) fsm.Op {
 	p := w.pairs
 	id, etag := workerID(p["w"]), w.number("etag", 0)
@@ -166,8 +166,8 @@ func showWorkers(v *fsm.View, out *strings.Builder) {
 	}
 }
 
-// checkWorkers fails if what a view says of workers contradicts itself, or the
-// group of the workers.
+// checkWorkers fails if the workers in a view are inconsistent with each other or with the
+// workers group.
 func checkWorkers(t testing.TB, v *fsm.View) {
 	t.Helper()
 	g, grouped := v.Group(fsm.WorkersGroup)

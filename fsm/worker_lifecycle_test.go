@@ -8,7 +8,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// verbs are the transitions of one worker that the ring of events has, oldest first.
+// verbs returns one worker's transitions from the event ring, oldest first.
 func (l *testLog) verbs(name string) (out []string) {
 	events, _ := l.state.View().Events(fsm.EventID{})
 	for e := range events {
@@ -19,7 +19,7 @@ func (l *testLog) verbs(name string) (out []string) {
 	return out
 }
 
-// same applies a command that must be done and change nothing.
+// same applies a command that must succeed and change nothing.
 func (l *testLog) same(op fsm.Op) {
 	l.t.Helper()
 	before := l.content()
@@ -29,7 +29,6 @@ func (l *testLog) same(op fsm.Op) {
 	}
 }
 
-// The behaviours of workers, as far as the state decides them.
 func TestWorker_Transitions(t *testing.T) {
 	id := workerID("x")
 	start, stop := &fsm.StartWorker{WorkerId: id}, &fsm.StopWorker{WorkerId: id}
@@ -157,7 +156,7 @@ func TestWorker_Transitions(t *testing.T) {
 		l.done(&fsm.Acquire{Key: fsm.LoadKey(id), SessionId: "b", Wait: true})
 		l.done(&fsm.CloseSession{SessionId: "a", Reason: fsm.CloseCrashed})
 		l.state = reload(t, l.state)
-		// b has the lease in the entry of the crash, and begins anew.
+		// b gets the lease in the entry of the crash and starts a new attempt.
 		second := l.done(&fsm.BeginLoad{WorkerId: id, Token: l.token(fsm.LoadKey(id))})
 		if first.Token != 2 || second.Token != 3 {
 			t.Errorf("attempts %d and %d", first.Token, second.Token)
@@ -211,7 +210,7 @@ func TestWorker_Transitions(t *testing.T) {
 		if n := len(slices.Collect(l.state.View().LoadingWorkers())); n != 0 {
 			t.Errorf("%d are loading", n)
 		}
-		// One that runs is told to stop by the entry that deletes it.
+		// The entry that deletes a running worker asks its owner to stop.
 		l.create("y", true)
 		l.finish("y", true)
 		l.runs("y", "a")
@@ -253,7 +252,7 @@ func TestWorker_Transitions(t *testing.T) {
 		l.done(&fsm.ReloadWorker{WorkerId: id, Source: "./z"})
 		l.finish("x", true)
 		l.is("x", "running etag=6 attempt=3 current=./z")
-		// It has been the same grant all the time, and every source is on record.
+		// The grant never changed, and the history has every source.
 		if got := l.token(key); got != token {
 			t.Errorf("token %d, want %d", got, token)
 		}
@@ -307,7 +306,7 @@ func TestWorker_Transitions(t *testing.T) {
 		l.done(start)
 		l.done(stop)
 		l.done(&fsm.DeleteWorker{WorkerId: id})
-		// Row 107: they are part of the transition, and outlive whoever made it.
+		// Events are part of the transition and outlive the session that caused it.
 		l.state = reload(t, l.state)
 		equalLines(t, "verbs", l.verbs("x"), []string{
 			"created", "start_withdrawn", "start_requested", "load_failed", "reloading", "loaded", "started", "failed", "started", "stopped", "deleted",
@@ -321,7 +320,7 @@ func TestWorker_Transitions(t *testing.T) {
 		old := l.runs("x", "a")
 		l.done(stop)
 		l.done(start)
-		// The former run fails while it stops, and says so too late.
+		// The previous run fails while stopping, and reports it too late.
 		l.refused(&fsm.FinishRun{WorkerId: id, Token: old, Attempt: l.loaded("x"), ErrorType: "exited"}, fsm.ErrStaleToken)
 		l.done(&fsm.Release{Key: key, SessionId: "a", Token: old})
 		l.is("x", "running etag=4 attempt=1 current=./x")
@@ -336,11 +335,11 @@ func TestWorker_Transitions(t *testing.T) {
 		token, old := l.runs("x", "a"), l.loaded("x")
 		l.done(&fsm.ReloadWorker{WorkerId: id, Source: "./fixed"})
 		l.finish("x", true)
-		// The old code fails at the instant at which the new is ready, under the same grant.
+		// The old code fails just as the new code is ready, under the same grant.
 		l.refused(&fsm.FinishRun{WorkerId: id, Token: token, Attempt: old, ErrorType: "exited"}, fsm.ErrWrongState)
 		l.refused(&fsm.FinishRun{WorkerId: id, Token: token, Attempt: old, Ok: true}, fsm.ErrWrongState)
 		l.is("x", "running etag=4 attempt=2 current=./fixed")
-		// While the new is loaded, the end of the old is that of the worker.
+		// While the new code is loading, an exit of the old code stops the worker.
 		l.done(&fsm.ReloadWorker{WorkerId: id, Source: "./next"})
 		l.done(&fsm.FinishRun{WorkerId: id, Token: token, Attempt: l.loaded("x"), ErrorType: "exited"})
 		l.is("x", "loading etag=6 attempt=3 current=./fixed next=./next error=exited()")
@@ -394,7 +393,7 @@ func TestWorker_Transitions(t *testing.T) {
 		l.done(&fsm.SetPause{Group: fsm.WorkersGroup, Workload: id, Paused: true})
 		l.done(&fsm.DeleteWorker{WorkerId: id})
 		l.done(&fsm.Release{Key: key, SessionId: "a", Token: old, Failure: "killed"})
-		// No caller does so: IDs are random. If one did, it would be another worker.
+		// IDs are random, so no caller reuses one. A reused ID would be a new worker.
 		l.create("x", false)
 		l.is("x", "loading etag=1 attempt=1 next=./x")
 		l.finish("x", true)

@@ -13,7 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// Each limit of workers from both sides, before proposing and in apply.
+// Each limit of workers is tested from both sides, in Check and in Apply.
 func TestWorkerLimits(t *testing.T) {
 	long := func(n int) string { return strings.Repeat("k", n) }
 	digest := strings.Repeat("0b", 32)
@@ -155,8 +155,8 @@ func functions(n int) (out []string) {
 	return out
 }
 
-// Before every member knows workers, nothing of them gets into the log, and the
-// name of their group is anybody's.
+// Until every member supports workers, their commands are refused and the name of their group
+// is not reserved.
 func TestWorkerLimits_Version(t *testing.T) {
 	l := newGroupLog(t)
 	l.open("a")
@@ -188,7 +188,7 @@ func TestWorkerLimits_Digest(t *testing.T) {
 	l.done(&fsm.FinishLoad{WorkerId: workerID("x"), Attempt: 1, Ok: true, Sha256: digest})
 }
 
-// The tables are bounded: 10,000 workers, 32 sources of each, 64 MiB of all.
+// The limits are 10,000 workers, 32 sources each and 64 MiB in total.
 func TestWorkerLimits_Tables(t *testing.T) {
 	name := func(i int) string {
 		return string([]byte{'a' + byte(i/676%26), 'a' + byte(i/26%26), 'a' + byte(i%26)})
@@ -206,7 +206,7 @@ func TestWorkerLimits_Tables(t *testing.T) {
 			t.Fatalf("%d workers", n)
 		}
 		l.refused(&fsm.CreateWorker{WorkerId: workerID("one2more"), Name: "w", Runtime: "exec", Source: "./w"}, fsm.ErrOverloaded)
-		// All of them may run: a group wants as many.
+		// A group can want all of them at once.
 		for from := 0; from < fsm.MaxWorkers; from += 500 {
 			p := &fsm.Proposal{}
 			for i := from; i < from+500; i++ {
@@ -229,7 +229,7 @@ func TestWorkerLimits_Tables(t *testing.T) {
 			l.done(&fsm.ReloadWorker{WorkerId: workerID("x"), Source: fmt.Sprint("./", i)})
 			l.finish("x", i%3 != 0)
 		}
-		l.done(&fsm.ReloadWorker{WorkerId: workerID("x")}) // the same again is no source more
+		l.done(&fsm.ReloadWorker{WorkerId: workerID("x")}) // reloading the same source adds no history
 		h := l.worker("x").History
 		if len(h) != 32 || h[0].Text != "./8" || h[31].Text != "./39" || l.worker("x").Next.Text != "./39" {
 			t.Errorf("%d sources, from %s to %s", len(h), h[0].Text, h[len(h)-1].Text)

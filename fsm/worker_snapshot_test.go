@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// richWorkerLog has workers in every state with, together, every field.
+// richWorkerLog has workers in every state and sets every field at least once.
 func richWorkerLog(t testing.TB) *testLog {
 	l := newWorkerLog(t)
 	l.term = 3
@@ -67,7 +67,7 @@ func TestWorkerSnapshot_Golden(t *testing.T) {
 	if loading := slices.Collect(back.LoadingWorkers()); len(loading) != 2 || loading[1].DriverToken != token(1) {
 		t.Errorf("%d are loading", len(loading))
 	}
-	// A keyed repeat finds the first one's ID.
+	// A repeated idempotency key returns the original worker's ID.
 	cmd := fsm.NewCommand(&fsm.CreateWorker{WorkerId: workerID("again"), Name: "reports", Runtime: "exec", Source: "./r"})
 	cmd.IdempotencyKey, cmd.IdempotencyHash = "idem-1", bytes.Repeat([]byte{7}, 32)
 	l.state = reload(t, l.state)
@@ -76,7 +76,7 @@ func TestWorkerSnapshot_Golden(t *testing.T) {
 	}
 }
 
-// A snapshot that contradicts itself in its workers is an error.
+// A snapshot with inconsistent workers is an error.
 func TestWorkerSnapshot_Broken(t *testing.T) {
 	worker := func(records []*fsmpb.Record, name string) *fsmpb.WorkerRecord {
 		for _, r := range records {

@@ -8,8 +8,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// A worker is created loading, loaded, run, stopped and deleted; each step makes
-// its event, and the group of the workers wants it while it is to run.
+// A worker is created, loaded, run, stopped and deleted. Each step emits its event, and the
+// workers group wants the worker while it should run.
 func TestWorker_Lifecycle(t *testing.T) {
 	l := newWorkerLog(t)
 	l.runner("a", "exec")
@@ -48,7 +48,7 @@ func TestWorker_Lifecycle(t *testing.T) {
 	}
 }
 
-// The record has all that was asked for, before and after a restart.
+// The record keeps every requested field, also across a restart.
 func TestWorker_Record(t *testing.T) {
 	l := newWorkerLog(t)
 	l.stamp += second
@@ -71,7 +71,7 @@ func TestWorker_Record(t *testing.T) {
 	if len(w.History) != 1 || w.History[0] != next {
 		t.Errorf("history %v", w.History)
 	}
-	// What is loaded tells its digest and size, in the history too.
+	// A load records the digest and size, also in the history.
 	l.done(&fsm.FinishLoad{WorkerId: w.ID, Attempt: 1, Ok: true, Sha256: next.SHA256, Size: 77, Tries: 3})
 	next.Size = 77
 	w = l.worker("x")
@@ -87,8 +87,7 @@ func TestWorker_Record(t *testing.T) {
 	}
 }
 
-// Each command in each state: what it answers, what it makes of the state, and
-// its events. Literal lines in a file, to be read in the diff.
+// The golden file lists the result, new state and events of each command in each state.
 func TestWorker_EveryTransition(t *testing.T) {
 	id := workerID("x")
 	start, stop := &fsm.StartWorker{WorkerId: id}, &fsm.StopWorker{WorkerId: id}
