@@ -58,7 +58,7 @@ func (s *Store) runTransfer(ctx context.Context, key transferKey, receive func(c
 	return nil
 }
 
-// endTransfers cancels the transfers of an artifact that has been stored, and removes its
+// cancelTransfers cancels the transfers of an artifact that has been stored, and removes its
 // part file unless a Fill has it open.
 func (s *Store) cancelTransfers(d Digest) {
 	s.mu.Lock()
