@@ -2,6 +2,7 @@ package coordtest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -48,6 +49,7 @@ type Instance struct {
 	life    context.Context // ends with Crash or World.Close
 	end     context.CancelFunc
 	closing chan struct{}
+	drained chan struct{} // closed after Leave, once no run is outstanding
 	work    sync.WaitGroup
 
 	mu      sync.Mutex
@@ -67,7 +69,7 @@ type Op = fsm.Op
 var _ coord.Cluster = (*Instance)(nil)
 
 func newInstance(w *World, name string, boot uint64, proved bool) *Instance {
-	i := &Instance{w: w, name: name, boot: boot, proved: proved, closing: make(chan struct{}), linked: make(chan struct{}), changed: make(chan struct{}), calls: make(map[string]int)}
+	i := &Instance{w: w, name: name, boot: boot, proved: proved, closing: make(chan struct{}), drained: make(chan struct{}), linked: make(chan struct{}), changed: make(chan struct{}), calls: make(map[string]int)}
 	i.machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: i.onApplied})
 	i.life, i.end = context.WithCancel(context.Background())
 	close(i.linked)
@@ -131,10 +133,22 @@ func (i *Instance) Leave() {
 	if first {
 		close(i.closing)
 	}
+	linked := isClosed(i.linked)
 	i.mu.Unlock()
-	if first {
-		_ = i.w.Drain(i.InstanceID())
+	if !first {
+		return
 	}
+	if !linked || errors.Is(i.w.Drain(i.InstanceID()), fsm.ErrNoQuorum) {
+		i.work.Go(func() {
+			if i.reach(i.life) == nil {
+				_ = i.w.Drain(i.InstanceID())
+			}
+		})
+	}
+	i.work.Go(func() {
+		i.slots.whenIdle(i.life)
+		close(i.drained)
+	})
 }
 
 // Calls counts the commands of a kind that were submitted: "Acquire", "Release".
@@ -163,12 +177,18 @@ func (i *Instance) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 	i.mu.Lock()
 	i.calls[Kind(op)]++
 	i.mu.Unlock()
+	if err := fsm.Check(op, fsm.Version); err != nil {
+		return nil, err
+	}
+	if ctx.Err() != nil {
+		return nil, timedOut(ctx, fsm.CodeNoQuorum, "the command was not sent")
+	}
 	fate, changed := i.fateOf(op)
 	for fate == Drop {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, fsm.Errorf(fsm.CodeNoQuorum, "no answer in time")
+			return nil, timedOut(ctx, fsm.CodeNoQuorum, "no answer in time")
 		}
 		fate, changed = i.fateOf(op)
 	}
@@ -188,17 +208,17 @@ func (i *Instance) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 		select {
 		case <-changed: // the retry is answered with what was remembered
 		case <-ctx.Done():
-			return nil, fsm.Errorf(fsm.CodeUncertain, "no answer in time")
+			return nil, timedOut(ctx, fsm.CodeUncertain, "no answer in time")
 		}
 	}
 	if fate == DoubtDone {
 		return nil, fsm.Errorf(fsm.CodeUncertain, "applied, by the test")
 	}
 	if err := i.travel(ctx); err != nil {
-		return nil, fsm.Errorf(fsm.CodeUncertain, "no answer in time")
+		return nil, timedOut(ctx, fsm.CodeUncertain, "no answer in time")
 	}
 	if err := i.machine.Wait(ctx, res.Revision); err != nil {
-		return nil, fsm.Errorf(fsm.CodeUncertain, "the copy is late")
+		return nil, timedOut(ctx, fsm.CodeUncertain, "the copy is late")
 	}
 	return res, nil
 }
@@ -235,7 +255,7 @@ func (i *Instance) silence(ctx context.Context, code fsm.Code) error {
 	case <-ctx.Done():
 	case <-i.life.Done():
 	}
-	return fsm.Errorf(code, "no answer in time")
+	return timedOut(ctx, code, "no answer in time")
 }
 
 // reach waits until the leader can be reached and has a quorum.
@@ -249,7 +269,7 @@ func (i *Instance) reach(ctx context.Context) error {
 		i.w.mu.Unlock()
 		if isClosed(linked) && isClosed(quorum) {
 			if i.travel(ctx) != nil {
-				return fsm.Errorf(fsm.CodeNoQuorum, "not sent in time")
+				return timedOut(ctx, fsm.CodeNoQuorum, "not sent in time")
 			}
 			i.mu.Lock()
 			still := isClosed(i.linked)
@@ -263,7 +283,7 @@ func (i *Instance) reach(ctx context.Context) error {
 			select {
 			case <-c:
 			case <-ctx.Done():
-				return fsm.Errorf(fsm.CodeNoQuorum, "no leader was reached in time")
+				return timedOut(ctx, fsm.CodeNoQuorum, "no leader was reached in time")
 			case <-i.life.Done():
 				return fsm.Errorf(fsm.CodeNoQuorum, "the process is dead")
 			}
@@ -284,7 +304,10 @@ func (i *Instance) Barrier(ctx context.Context) error {
 	if err := i.reach(ctx); err != nil {
 		return err
 	}
-	return i.machine.Wait(ctx, i.w.View().Revision())
+	if i.machine.Wait(ctx, i.w.View().Revision()) != nil {
+		return timedOut(ctx, fsm.CodeNoQuorum, "the copy is late")
+	}
+	return nil
 }
 
 // Draining tells whether the instance is marked draining or the node is closing.
@@ -334,6 +357,16 @@ func (i *Instance) catchUp(n int) {
 		i.applied++
 		apply(i.machine, i.w.log, i.applied)
 	}
+}
+
+// timedOut returns an error with the given code. Like a node's, it also matches the cause of
+// ctx if ctx is done.
+func timedOut(ctx context.Context, code fsm.Code, message string) error {
+	err := fsm.Errorf(code, "%s", message)
+	if ctx.Err() == nil {
+		return err
+	}
+	return fmt.Errorf("%w: %w", err, context.Cause(ctx))
 }
 
 func isClosed(c <-chan struct{}) bool {

@@ -19,12 +19,14 @@ type slots struct {
 	claims  map[claimKey]int
 	runs    map[uint64]*Run
 	busy    map[string]uint64 // run that has the slot of the key
+	session map[uint64]string // of each run's grant; "" if the replica does not have the grant
 	last    uint64
 	changed chan struct{} // closed and replaced at each change
 }
 
 func (s *slots) init() {
 	s.claims, s.runs, s.busy = make(map[claimKey]int), make(map[uint64]*Run), make(map[string]uint64)
+	s.session = make(map[uint64]string)
 	s.changed = make(chan struct{})
 }
 
@@ -50,8 +52,9 @@ func (i *Instance) Claim(key, holder string) (drop func()) {
 	})
 }
 
-// onApplied looks for grants that nobody claims. World.mu is held.
+// onApplied follows the session in the replica and looks for unclaimed grants. World.mu is held.
 func (i *Instance) onApplied(out *fsm.Outcome) {
+	i.keeper.observe(i.View(), i.InstanceID())
 	for _, e := range out.Events {
 		if e.Type == fsm.EventLeaseGranted && e.Who.InstanceID == i.InstanceID() {
 			if l, ok := i.machine.View().Lease(e.Key); ok {
@@ -71,7 +74,7 @@ func (i *Instance) giveBack(k claimKey) {
 // for a second. World.mu is held.
 func (i *Instance) giveBackLocked(k claimKey) {
 	granted, there := i.machine.View().Lease(k.key)
-	if !there || granted.Holder != k.holder || granted.Who.InstanceID != i.InstanceID() || i.slots.claimed(k) || i.w.closed || i.life.Err() != nil {
+	if !there || granted.Holder != k.holder || granted.Who.InstanceID != i.InstanceID() || i.slots.claimed(k, granted.Token) || i.w.closed || i.life.Err() != nil {
 		return
 	}
 	var t *time.Timer
@@ -80,7 +83,7 @@ func (i *Instance) giveBackLocked(k claimKey) {
 		delete(i.w.timers, t)
 		i.w.mu.Unlock()
 		l, there := i.View().Lease(k.key)
-		if i.slots.claimed(k) || !there || l.Token != granted.Token || l.State == fsm.Barred {
+		if i.slots.claimed(k, granted.Token) || !there || l.Token != granted.Token || l.State == fsm.Barred {
 			return
 		}
 		ctx, cancel := context.WithTimeout(i.life, i.w.timing.Renew)
@@ -92,10 +95,12 @@ func (i *Instance) giveBackLocked(k claimKey) {
 	i.w.timers[t] = struct{}{}
 }
 
-func (s *slots) claimed(k claimKey) bool {
+// claimed reports whether a grant has a claim or an outstanding run.
+func (s *slots) claimed(k claimKey, token uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.claims[k] > 0
+	r := s.runs[s.busy[k.key]]
+	return s.claims[k] > 0 || r != nil && r.Token == token
 }
 
 // Begin waits for the slot of the key and marks a run outstanding.
@@ -109,6 +114,9 @@ func (i *Instance) Begin(ctx context.Context, key string, token uint64) (uint64,
 			s.busy[key] = s.last
 			s.runs[s.last] = &Run{ID: s.last, Key: key, Token: token}
 			run := s.last
+			if l, ok := i.View().Lease(key); ok && l.Token == token {
+				s.session[run] = l.SessionID
+			}
 			s.mu.Unlock()
 			return run, nil
 		}
@@ -147,14 +155,19 @@ func (s *slots) note(run uint64, change func(*Run)) {
 func (i *Instance) Returned(run uint64) {
 	s := &i.slots
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	r := s.runs[run]
 	if r == nil {
+		s.mu.Unlock()
 		return
 	}
 	delete(s.runs, run)
+	delete(s.session, run)
 	delete(s.busy, r.Key)
 	s.change()
+	s.mu.Unlock()
+	if l, ok := i.View().Lease(r.Key); ok && l.Token == r.Token {
+		i.giveBack(claimKey{l.Key, l.Holder})
+	}
 }
 
 // Runs lists the outstanding runs.
@@ -179,10 +192,17 @@ func (i *Instance) Claims() int {
 	return len(s.claims)
 }
 
-func (s *slots) idle() bool {
+// inUse reports whether a run is outstanding under the session, or under an unknown one.
+// changed is closed when that may have changed.
+func (s *slots) inUse(session string) (used bool, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.runs) == 0
+	for run := range s.runs {
+		if id := s.session[run]; id == session || id == "" {
+			return true, s.changed
+		}
+	}
+	return false, s.changed
 }
 
 func (s *slots) whenIdle(ctx context.Context) {

@@ -51,6 +51,7 @@ type World struct {
 	clients   []*Client
 	deadlines map[string]*time.Timer // of sessions, by ID
 	timers    map[*time.Timer]struct{}
+	duties    map[*time.Timer]time.Duration // pending leader timers and their full durations
 	sessions  int
 }
 
@@ -59,6 +60,7 @@ func New(t Timing) *World {
 	w := &World{
 		timing: t.withDefaults(), machine: fsm.NewMachine(fsm.MachineOptions{}), term: 1, quorum: make(chan struct{}),
 		deadlines: make(map[string]*time.Timer), timers: make(map[*time.Timer]struct{}),
+		duties: make(map[*time.Timer]time.Duration),
 	}
 	close(w.quorum)
 	w.mu.Lock()
@@ -72,6 +74,9 @@ func (w *World) Close() {
 	w.mu.Lock()
 	w.closed = true
 	for t := range w.timers {
+		t.Stop()
+	}
+	for t := range w.duties {
 		t.Stop()
 	}
 	for _, t := range w.deadlines {
@@ -112,6 +117,9 @@ func (w *World) RestoreQuorum() {
 	w.term++
 	for id := range w.deadlines {
 		w.setDeadline(id)
+	}
+	for t, d := range w.duties {
+		t.Reset(d)
 	}
 }
 
@@ -190,6 +198,12 @@ func (w *World) deadlinesAfter(out *fsm.Outcome) {
 			w.duty(l.LockDelay, func(term uint64) fsm.Op { return &fsm.LiftBar{Key: l.Key, Token: l.Token, Term: term} })
 		}
 	}
+	for _, id := range out.Marked {
+		if s, ok := view.Instance(id); ok {
+			w.expireMark(id, s.Drain, fsm.MarkUndrain, out.Revision)
+			w.expireMark(id, s.Cordon, fsm.MarkUncordon, out.Revision)
+		}
+	}
 	for _, m := range out.MarkedWorkloads {
 		w.marked(m)
 	}
@@ -204,6 +218,17 @@ func (w *World) deadlinesAfter(out *fsm.Outcome) {
 			delete(w.deadlines, id)
 		}
 	}
+}
+
+// expireMark starts the timer of a drain or cordon that was set at revision and has an
+// expiry. w.mu is held.
+func (w *World) expireMark(instanceID string, m *fsm.Mark, undo fsmMark, revision uint64) {
+	if m == nil || m.ExpiresIn <= 0 || m.Revision != revision {
+		return
+	}
+	w.duty(m.ExpiresIn, func(term uint64) fsm.Op {
+		return &fsm.MarkInstance{InstanceId: instanceID, Mark: undo, MarkedRevision: revision, Term: term, Reason: "expired"}
+	})
 }
 
 // setDeadline gives the session a full TTL from now. w.mu is held.
@@ -231,16 +256,12 @@ func (w *World) duty(d time.Duration, op func(term uint64) fsm.Op) {
 	t = time.AfterFunc(d, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		delete(w.timers, t)
-		switch {
-		case w.closed:
-		case !w.hasQuorum():
-			w.duty(w.timing.Renew, op)
-		default:
+		if !w.closed && w.hasQuorum() { // otherwise the next leader restarts the timer
+			delete(w.duties, t)
 			w.commit(op(w.term))
 		}
 	})
-	w.timers[t] = struct{}{}
+	w.duties[t] = d
 }
 
 // renew is the leader's side of a keep-alive; ok is false when the session is
