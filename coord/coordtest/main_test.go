@@ -1,0 +1,9 @@
+package coordtest_test
+
+import (
+	"testing"
+
+	"github.com/miwnode/miwnode/internal/leakcheck"
+)
+
+func TestMain(m *testing.M) { leakcheck.Main(m) }
