@@ -119,3 +119,21 @@ func guardEnv(env []string) []string {
 	return append(stripEnv(env, roleVariable, "GOGC", "GOMEMLIMIT", "GOMAXPROCS", "GODEBUG"),
 		roleVariable+"="+roleGuard, "GOGC=50", "GOMEMLIMIT=24MiB", "GOMAXPROCS="+strconv.Itoa(min(2, runtime.NumCPU())))
 }
+
+// closeInherited closes what was inherited by mistake. Everything that Go has opened since the start is close-on-exec;
+// what came through an exec is not.
+func closeInherited(from int) {
+	dir, err := os.ReadDir("/proc/self/fd")
+	if err != nil {
+		return
+	}
+	for _, e := range dir {
+		var fd int
+		if _, err := fmt.Sscanf(e.Name(), "%d", &fd); err != nil || fd < from {
+			continue
+		}
+		if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); err == nil && flags&unix.FD_CLOEXEC == 0 {
+			unix.Close(fd)
+		}
+	}
+}

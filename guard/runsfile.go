@@ -11,8 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 const runsVersion = 1
@@ -148,22 +146,4 @@ func replaceRuns(dir string, content []byte) (*os.File, error) {
 		return nil, fmt.Errorf("write runs file: %w", err)
 	}
 	return f, nil
-}
-
-// closeInherited closes what was inherited by mistake. Everything that Go has opened since the start is close-on-exec;
-// what came through an exec is not.
-func closeInherited(from int) {
-	dir, err := os.ReadDir("/proc/self/fd")
-	if err != nil {
-		return
-	}
-	for _, e := range dir {
-		var fd int
-		if _, err := fmt.Sscanf(e.Name(), "%d", &fd); err != nil || fd < from {
-			continue
-		}
-		if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); err == nil && flags&unix.FD_CLOEXEC == 0 {
-			unix.Close(fd)
-		}
-	}
 }
