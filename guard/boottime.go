@@ -21,23 +21,23 @@ func BootTime() time.Duration {
 }
 
 // alarm is a timer on CLOCK_BOOTTIME: it fires at once after a suspend that went past its instant.
-type alarm struct{ fd int }
+type bootTimer struct{ fd int }
 
-func newAlarm() (alarm, error) {
+func newBootTimer() (bootTimer, error) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
 	if err != nil {
-		return alarm{}, fmt.Errorf("make timer: %w", err)
+		return bootTimer{}, fmt.Errorf("make timer: %w", err)
 	}
-	return alarm{fd}, nil
+	return bootTimer{fd}, nil
 }
 
 // set makes the alarm's fd readable at the instant; 0 is never.
-func (a alarm) set(at time.Duration) error {
+func (t bootTimer) set(at time.Duration) error {
 	var spec unix.ItimerSpec
 	if at > 0 {
 		spec.Value = unix.NsecToTimespec(int64(at))
 	}
-	return unix.TimerfdSettime(a.fd, unix.TFD_TIMER_ABSTIME, &spec, nil)
+	return unix.TimerfdSettime(t.fd, unix.TFD_TIMER_ABSTIME, &spec, nil)
 }
 
 // kernelBoot returns the identity of this run of the kernel.

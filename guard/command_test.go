@@ -55,7 +55,7 @@ func spawn(t *testing.T, g *guard.Guard, s guard.Spec) *guard.Process {
 
 func wait(t *testing.T, p *guard.Process) guard.Status {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	s, err := p.Wait(ctx)
 	if err != nil {
@@ -244,7 +244,7 @@ func TestProcess_OneTerm_Wrapped(t *testing.T) {
 }
 
 // Ensure a stopped command can still end the gentle way.
-func TestProcess_StopOfAStopped(t *testing.T) {
+func TestProcess_StopWhileSuspended(t *testing.T) {
 	g := start(t, guard.Config{})
 	out := newOutput(t)
 	p := spawn(t, g, guard.Spec{Argv: childArgv("term=5", "+", "name=a", "setsid", "orphan"), Stdout: out.w})
@@ -259,7 +259,7 @@ func TestProcess_StopOfAStopped(t *testing.T) {
 }
 
 // Ensure a command that ends by itself takes with it what it left behind, and no other command.
-func TestProcess_LeavesOthersBehind(t *testing.T) {
+func TestProcess_ExitStopsDescendants(t *testing.T) {
 	g := start(t, guard.Config{StopBudget: 100 * time.Millisecond})
 	bystander, out := newOutput(t), newOutput(t)
 	other := spawn(t, g, guard.Spec{Argv: childArgv("+", "name=kin", "setsid", "orphan"), Stdout: bystander.w})
@@ -323,7 +323,7 @@ func TestProcess_Feed(t *testing.T) {
 }
 
 // Ensure Spawn's caller may give up, and gets no command then.
-func TestProcess_SpawnGivenUp(t *testing.T) {
+func TestProcess_SpawnCanceled(t *testing.T) {
 	g := start(t, guard.Config{})
 	out := newOutput(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -335,7 +335,7 @@ func TestProcess_SpawnGivenUp(t *testing.T) {
 }
 
 // Ensure fifty commands at once start, keep apart and end.
-func TestProcess_Fifty(t *testing.T) {
+func TestProcess_FiftyConcurrentCommands(t *testing.T) {
 	for _, dir := range []string{"", t.TempDir()} {
 		g := start(t, guard.Config{Dir: dir})
 		out := newOutput(t)
@@ -391,7 +391,7 @@ func TestProcess_Close(t *testing.T) {
 }
 
 // Ensure Close with an impatient context kills, and leaves no process either.
-func TestProcess_CloseImpatient(t *testing.T) {
+func TestProcess_CloseCanceled(t *testing.T) {
 	g := start(t, guard.Config{StopBudget: time.Hour})
 	out := newOutput(t)
 	spawn(t, g, guard.Spec{Argv: childArgv("ignore-term", "+", "name=a", "ignore-term", "setsid"), Stdout: out.w})

@@ -87,7 +87,7 @@ func checkReaping() error {
 	if err != nil {
 		return err
 	}
-	for end := guard.BootTime() + patience/2; ; unix.Poll(nil, 20) {
+	for end := guard.BootTime() + waitTimeout/2; ; unix.Poll(nil, 20) {
 		if _, err := os.Stat("/proc/" + string(out)); errors.Is(err, os.ErrNotExist) {
 			break
 		}
@@ -147,7 +147,7 @@ func TestProcess_InitReapsOnlyOrphans(t *testing.T) {
 func TestProcess_ContainerRestart(t *testing.T) {
 	wantLeft := func(t *testing.T, dir string, want int) {
 		t.Helper()
-		left, err := guard.Leftovers(dir, patience)
+		left, err := guard.Leftovers(dir, waitTimeout)
 		if err != nil || len(left) != want || want > 0 && left[0].Key != "k" {
 			t.Fatalf("Leftovers: %v, %v; want %d", left, err, want)
 		}

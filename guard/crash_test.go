@@ -194,7 +194,7 @@ func TestProcess_GuardKilled(t *testing.T) {
 // nextChild spawns as soon as the guard is replaced.
 func nextChild(t *testing.T, n *node) process {
 	t.Helper()
-	for end := time.Now().Add(patience); ; {
+	for end := time.Now().Add(waitTimeout); ; {
 		e := n.ask(t, order{Spawn: childArgv()})
 		if e.Err == "" {
 			return n.out.up(t)

@@ -36,14 +36,14 @@ type holder struct {
 }
 
 // folder is an open guard.lock. Whoever has locked it may write it and the runs file.
-type folder struct {
+type dataDir struct {
 	dir  string
 	f    *os.File
 	mark string // names the runs of this very folder: a copy of it has another
 }
 
 // openFolder opens guard.lock. Without create, a missing file gives an error that matches os.ErrNotExist.
-func openFolder(dir string, create bool) (*folder, error) {
+func openDataDir(dir string, create bool) (*dataDir, error) {
 	flags := os.O_RDWR
 	if create {
 		flags |= os.O_CREATE
@@ -52,13 +52,13 @@ func openFolder(dir string, create bool) (*folder, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open guard lock: %w", err)
 	}
-	return &folder{dir: dir, f: f}, nil
+	return &dataDir{dir: dir, f: f}, nil
 }
 
-func (d *folder) close() { d.f.Close() }
+func (d *dataDir) close() { d.f.Close() }
 
 // tryLock locks without waiting and then knows the mark. It returns ErrFolderInUse where another has the lock.
-func (d *folder) tryLock() error {
+func (d *dataDir) tryLock() error {
 	for {
 		err := unix.Flock(int(d.f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		switch err {
@@ -75,7 +75,7 @@ func (d *folder) tryLock() error {
 
 // identify reads the folder's ID, or gives it one, and derives the mark. The mark takes in device and inode, so that a
 // folder and its copy never claim each other's commands.
-func (d *folder) identify() error {
+func (d *dataDir) identify() error {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(d.f.Fd()), &st); err != nil {
 		return fmt.Errorf("stat guard lock: %w", err)
@@ -105,7 +105,7 @@ func (d *folder) identify() error {
 }
 
 // hold writes who has the lock now.
-func (d *folder) hold(h holder) error {
+func (d *dataDir) hold(h holder) error {
 	b, err := json.Marshal(h)
 	if err != nil {
 		return err
@@ -122,7 +122,7 @@ func (d *folder) hold(h holder) error {
 
 // holder reads who has, or last had, the lock. It may be read by anybody at any time, so it may be half written: then it
 // is zero.
-func (d *folder) holder() (h holder) {
+func (d *dataDir) holder() (h holder) {
 	b, err := os.ReadFile(d.f.Name())
 	if err != nil {
 		return h

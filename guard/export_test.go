@@ -27,8 +27,8 @@ func CloseOnce(ctx context.Context, s Session) error {
 	return c(ctx, s)
 }
 
-// NoteLogger is how a guard writes when nobody takes what it has to say from it, if its owner has that logger.
-func NoteLogger(l *slog.Logger, w io.Writer) *slog.Logger { return styleOf(l).logger(w) }
+// StderrLogger is how a guard writes when nobody takes what it has to say from it, if its owner has that logger.
+func StderrLogger(l *slog.Logger, s io.Writer) *slog.Logger { return styleOf(l).logger(s) }
 
 // Stat is what ParseStat finds.
 type Stat struct {
@@ -62,31 +62,31 @@ func CutFrame(b []byte) (int, error) {
 func WithRun(env []string, mark string, run uint64) []string { return withRun(env, mark, run) }
 
 // Carries tells whether a value of MIW_RUN names a run.
-func Carries(value, mark string, run uint64) bool { return carries([]byte(value), mark, run) }
+func Carries(value, mark string, run uint64) bool { return hasRun([]byte(value), mark, run) }
 
 // OverdueThenFed lets a guard find, in one step, a StopAt that has passed and a feed that moves it. It returns whether the command
 // was told to stop.
-func OverdueThenFed(pid int) (told bool, err error) {
+func OverdueThenFed(pid int) (stopping bool, err error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return false, err
 	}
 	defer unix.Close(pair[1])
-	w := &warden{control: endpoint{fd: pair[0]}, node: -1, runs: map[uint64]*run{}, watch: watch{fd: -1, retryAt: BootTime() + time.Hour}}
-	defer w.control.close()
-	if w.alarm, err = newAlarm(); err != nil {
+	s := &supervisor{control: endpoint{fd: pair[0]}, node: -1, runs: map[uint64]*run{}, watchdog: watchdogHandle{fd: -1, retryAt: BootTime() + time.Hour}}
+	defer s.control.close()
+	if s.timer, err = newBootTimer(); err != nil {
 		return false, err
 	}
-	defer unix.Close(w.alarm.fd)
-	if w.wake, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
+	defer unix.Close(s.timer.fd)
+	if s.wake, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
 		return false, err
 	}
-	defer unix.Close(w.wake)
+	defer unix.Close(s.wake)
 	now := BootTime()
-	w.feed = &feedMessage{StopAt: now - 1, KillAt: now + time.Minute}
-	r := &run{id: 1, pid: pid, line: shimLine{fd: -1}, began: true, strays: map[int]uint64{}}
-	w.runs[1] = r
-	if err := w.alarm.set(w.nextDeadline()); err != nil {
+	s.feed = &feedMessage{StopAt: now - 1, KillAt: now + time.Minute}
+	r := &run{id: 1, pid: pid, shim: shimConn{fd: -1}, began: true, descendants: map[int]uint64{}}
+	s.runs[1] = r
+	if err := s.timer.set(s.nextDeadline()); err != nil {
 		return false, err
 	}
 	b, err := appendFrame(nil, message{Feed: &feedMessage{Seq: 1, StopAt: now + time.Minute, KillAt: now + time.Minute}})
@@ -96,22 +96,22 @@ func OverdueThenFed(pid int) (told bool, err error) {
 	if _, err := unix.Write(pair[1], b); err != nil {
 		return false, err
 	}
-	w.step(w.poll())
-	if r.told {
+	s.step(s.poll())
+	if r.stopping {
 		return true, nil
 	}
 	// Without it, the same step tells the command to stop.
-	w.feed.StopAt = now - 1
-	w.feed.KillAt = now + time.Minute
-	w.step(w.poll0())
-	if !r.told {
+	s.feed.StopAt = now - 1
+	s.feed.KillAt = now + time.Minute
+	s.step(s.poll0())
+	if !r.stopping {
 		return false, unix.EINVAL
 	}
 	return false, nil
 }
 
-// GreetSilent greets a guard process that says nothing.
-func GreetSilent(within time.Duration) error {
+// HandshakeWithSilentGuard greets a guard process that says nothing.
+func HandshakeWithSilentGuard(within time.Duration) error {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -124,8 +124,8 @@ func GreetSilent(within time.Duration) error {
 		return err
 	}
 	defer conn.Close()
-	_, err = (&link{conn: conn.(*net.UnixConn)}).greet(&initMessage{}, within)
+	_, err = (&link{conn: conn.(*net.UnixConn)}).handshake(&initMessage{}, within)
 	return err
 }
 
-func (w *warden) poll0() map[int]bool { return map[int]bool{} }
+func (s *supervisor) poll0() map[int]bool { return map[int]bool{} }

@@ -19,7 +19,7 @@ import (
 )
 
 // Ensure a guard that was stopped acts on the newest feed, not on a deadline that was moved meanwhile.
-func TestWarden_ReadsBeforeItActs(t *testing.T) {
+func TestSupervisor_ReadsFeedsBeforeDeadlines(t *testing.T) {
 	cmd := exec.Command("/proc/self/exe", "stand-in", "child")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
@@ -35,9 +35,9 @@ func TestWarden_ReadsBeforeItActs(t *testing.T) {
 }
 
 // Ensure the error of a guard that does not answer says what that means and what to do.
-func TestGreet_Silent(t *testing.T) {
+func TestHandshake_TimeoutError(t *testing.T) {
 	const want = "it did not answer within 1ms, so nothing was run: this machine has too much to do or no memory left; relieve it and try again"
-	if err := guard.GreetSilent(time.Millisecond); err == nil || err.Error() != want {
+	if err := guard.HandshakeWithSilentGuard(time.Millisecond); err == nil || err.Error() != want {
 		t.Errorf("got %v, want %q", err, want)
 	}
 }
@@ -139,7 +139,7 @@ func FuzzParseStat(f *testing.F) {
 }
 
 // Ensure that a guard whose owner is gone writes what the owner's logger would let through, as that would.
-func TestNoteStyle(t *testing.T) {
+func TestStderrLogger_MatchesOwner(t *testing.T) {
 	level := func(l slog.Level) *slog.HandlerOptions { return &slog.HandlerOptions{Level: l} }
 	for _, test := range []struct {
 		name   string
@@ -158,7 +158,7 @@ func TestNoteStyle(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			var info, warn bytes.Buffer
 			for level, out := range map[slog.Level]io.Writer{slog.LevelInfo: &info, slog.LevelWarn: &warn} {
-				l := guard.NoteLogger(test.logger, out)
+				l := guard.StderrLogger(test.logger, out)
 				l.Log(t.Context(), level, "x")
 				asynclog.Wait(l, time.Minute)
 			}

@@ -17,7 +17,7 @@ func TestProcess_Frozen(t *testing.T) {
 			n := startNode(t, t.TempDir())
 			n.tell(t, srv.feed(10*time.Second))
 			child := n.child(t, "say-term")
-			all := map[string]process{"command": child, "node": n.process, "guard": n.guard, "watcher": n.watcher(t)}
+			all := map[string]process{"command": child, "node": n.process, "guard": n.guard, "watcher": n.watchdog(t)}
 			fed := n.lastFeed(t, srv, time.Second, 1200*time.Millisecond)
 			for _, name := range []string{"node", "guard", "watcher", "command"} {
 				all[name].kill(t, syscall.SIGSTOP)
@@ -32,7 +32,7 @@ func TestProcess_Frozen(t *testing.T) {
 			}
 			child.awaitGone(t, "command")
 			n.tell(t, order{Close: true})
-			n.endsUntold(t)
+			n.endsWithoutTerm(t)
 			srv.none(t)
 		})
 	}
@@ -40,13 +40,13 @@ func TestProcess_Frozen(t *testing.T) {
 
 // Ensure a guard that goes on after KillAt kills before it does anything that waited for it: a Stop that leaves time, a signal, and a
 // feed that was made too late for what ran.
-func TestProcess_GuardStopped_MuchWaits(t *testing.T) {
+func TestProcess_GuardStopped_KillsBeforeQueuedMessages(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, t.TempDir())
 	n.tell(t, srv.feed(10*time.Second))
 	child := n.child(t, "say-term")
 	fed := n.lastFeed(t, srv, time.Second, time.Second)
-	n.watcher(t).kill(t, syscall.SIGSTOP) // or it would have killed by then
+	n.watchdog(t).kill(t, syscall.SIGSTOP) // or it would have killed by then
 	n.guard.kill(t, syscall.SIGSTOP)
 	awaitBoot(t, fed+1100*time.Millisecond)
 	n.tell(t, order{Signal: &signalOrder{PID: child.pid, Signal: int(syscall.SIGTERM)}})
@@ -55,7 +55,7 @@ func TestProcess_GuardStopped_MuchWaits(t *testing.T) {
 	n.guard.kill(t, syscall.SIGCONT)
 	child.awaitGone(t, "command")
 	n.tell(t, order{Close: true})
-	n.endsUntold(t)
+	n.endsWithoutTerm(t)
 }
 
 // Ensure a feed that was made in time prolongs what runs, although a stopped guard reads it late.
@@ -65,8 +65,8 @@ func TestProcess_GuardStopped_FedInTime(t *testing.T) {
 	n.tell(t, srv.feed(10*time.Second))
 	child := n.child(t, "say-term")
 	fed := n.lastFeed(t, srv, 3*time.Second, 3*time.Second)
-	watcher := n.watcher(t)
-	watcher.kill(t, syscall.SIGSTOP)
+	watchdog := n.watchdog(t)
+	watchdog.kill(t, syscall.SIGSTOP)
 	n.guard.kill(t, syscall.SIGSTOP)
 	n.tell(t, srv.feed(10*time.Second))
 	awaitBoot(t, fed+2*time.Second) // the node writes it on a goroutine of its own
@@ -75,7 +75,7 @@ func TestProcess_GuardStopped_FedInTime(t *testing.T) {
 	n.guard.kill(t, syscall.SIGCONT)
 	n.kill(t, syscall.SIGCONT)
 	n.child(t) // the guard answers in order, and has told its watcher
-	watcher.kill(t, syscall.SIGCONT)
+	watchdog.kill(t, syscall.SIGCONT)
 	n.child(t)
 	if child.gone(0) {
 		t.Error("the command is gone")

@@ -29,14 +29,14 @@ const (
 
 // Guard is the owner's handle of its guard process. Start makes one; Close ends it.
 type Guard struct {
-	cfg  Config
-	say  noteStyle
-	mark string // of a guard without a folder; a folder has its own
-	runs atomic.Uint64
-	seqs atomic.Uint64
-	gone chan struct{} // closed when the guard has ended and nothing is left
-	stir chan struct{} // of size 1: the deadlines have changed
-	quit chan struct{} // closed by Close
+	cfg              Config
+	style            logStyle
+	mark             string // of a guard without a folder; a folder has its own
+	runs             atomic.Uint64
+	seqs             atomic.Uint64
+	gone             chan struct{} // closed when the guard has ended and nothing is left
+	deadlinesChanged chan struct{} // of size 1: the deadlines have changed
+	quit             chan struct{} // closed by Close
 
 	mu      sync.Mutex
 	link    *link               // guarded by mu; nil while a guard that died is being replaced
@@ -47,11 +47,11 @@ type Guard struct {
 
 // feeds is what the guard was fed and what it has answered.
 type feeds struct {
-	last    *feedMessage
-	acked   *feedMessage   // the newest that this guard process has answered
-	owed    []*feedMessage // sent since then
-	owedAt  time.Duration  // when the guard last had a chance to answer; 0 if it owes none
-	doubted bool           // it was late with an answer once before
+	last         *feedMessage
+	acked        *feedMessage   // the newest that this guard process has answered
+	unacked      []*feedMessage // sent since then
+	unackedSince time.Duration  // when the guard last had a chance to answer; 0 if it owes none
+	lateOnce     bool           // it was late with an answer once before
 }
 
 // Start makes the guard process of this process. It first ends what an earlier guard of the folder left behind, as Leftovers does,
@@ -65,11 +65,11 @@ func Start(cfg Config) (*Guard, error) {
 	if err := Available(); err != nil {
 		return nil, err
 	}
-	say := styleOf(cfg.Logger)
+	style := styleOf(cfg.Logger)
 	cfg = cfg.withDefaults()
 	g := &Guard{
-		cfg: cfg, say: say, mark: newMark(), procs: map[uint64]*Process{},
-		gone: make(chan struct{}), stir: make(chan struct{}, 1), quit: make(chan struct{}),
+		cfg: cfg, style: style, mark: newMark(), procs: map[uint64]*Process{},
+		gone: make(chan struct{}), deadlinesChanged: make(chan struct{}, 1), quit: make(chan struct{}),
 	}
 	if cfg.Dir != "" {
 		g.cfg.Dir = realPath(cfg.Dir)
@@ -80,9 +80,9 @@ func Start(cfg Config) (*Guard, error) {
 		for _, l := range left {
 			cfg.Logger.Warn("left by an earlier start and not to be ended", "what", l.String())
 		}
-		own.Lock()
-		own.left[g.cfg.Dir] = left
-		own.Unlock()
+		orphansAtStart.Lock()
+		orphansAtStart.left[g.cfg.Dir] = left
+		orphansAtStart.Unlock()
 		if os.Getpid() == 1 {
 			if err := holdInitLockAcrossExec(g.cfg.Dir); err != nil {
 				return nil, err
@@ -95,7 +95,7 @@ func Start(cfg Config) (*Guard, error) {
 		return nil, err
 	}
 	g.link = l
-	go g.supervise(l)
+	go g.monitor(l)
 	return g, nil
 }
 
@@ -136,13 +136,13 @@ func (g *Guard) sendFeed() {
 	if g.link == nil || g.feeds.last == nil {
 		return
 	}
-	if g.feeds.owedAt == 0 {
-		g.feeds.owedAt = BootTime()
+	if g.feeds.unackedSince == 0 {
+		g.feeds.unackedSince = BootTime()
 	}
-	g.feeds.owed = append(g.feeds.owed, g.feeds.last)
+	g.feeds.unacked = append(g.feeds.unacked, g.feeds.last)
 	g.link.put(message{Feed: g.feeds.last}, nil)
 	select {
-	case g.stir <- struct{}{}:
+	case g.deadlinesChanged <- struct{}{}:
 	default:
 	}
 }
@@ -234,18 +234,18 @@ func (g *Guard) Close(ctx context.Context) error {
 }
 
 // supervise replaces guards that die until Close.
-func (g *Guard) supervise(l *link) {
+func (g *Guard) monitor(l *link) {
 	defer close(g.gone)
 	for {
-		g.watch(l)
+		g.awaitExit(l)
 		mark := l.mark
 		g.mu.Lock()
 		g.link = nil
 		g.feeds = feeds{last: g.feeds.last}
-		leaving, owed := g.leaving, len(g.procs)
+		leaving, running := g.leaving, len(g.procs)
 		g.mu.Unlock()
-		if !leaving || owed > 0 || l.killed.Load() {
-			g.cfg.Logger.Error("guard process died: its commands are stopped", "guard_pid", l.pid, "commands", owed, "error", l.err)
+		if !leaving || running > 0 || l.killed.Load() {
+			g.cfg.Logger.Error("guard process died: its commands are stopped", "guard_pid", l.pid, "commands", running, "error", l.err)
 			g.hardStop(mark)
 		}
 		if l = g.relaunch(); l == nil {
@@ -285,9 +285,9 @@ func (g *Guard) relaunch() *link {
 
 // watch waits for the end of a guard process. It kills one that is hung: one that does not answer although commands should be
 // stopping by what it last heard.
-func (g *Guard) watch(l *link) {
+func (g *Guard) awaitExit(l *link) {
 	for {
-		at := g.suspectAt()
+		at := g.hangCheckAt()
 		var timer *time.Timer
 		var due <-chan time.Time
 		if at > 0 {
@@ -300,9 +300,9 @@ func (g *Guard) watch(l *link) {
 				timer.Stop()
 			}
 			return
-		case <-g.stir:
+		case <-g.deadlinesChanged:
 		case <-due:
-			g.suspect(l)
+			g.checkHung(l)
 		}
 		if timer != nil {
 			timer.Stop()
@@ -311,16 +311,16 @@ func (g *Guard) watch(l *link) {
 }
 
 // suspectAt is when to look whether the guard is hung; 0 is never.
-func (g *Guard) suspectAt() time.Duration {
+func (g *Guard) hangCheckAt() time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
 	case g.link == nil || g.feeds.last == nil:
 		return 0
-	case g.feeds.owedAt > 0 && g.feeds.acked != nil:
-		return max(g.feeds.acked.StopAt, g.feeds.owedAt+hungGrace)
-	case g.feeds.owedAt > 0:
-		return g.feeds.owedAt + readyTimeout
+	case g.feeds.unackedSince > 0 && g.feeds.acked != nil:
+		return max(g.feeds.acked.StopAt, g.feeds.unackedSince+hungGrace)
+	case g.feeds.unackedSince > 0:
+		return g.feeds.unackedSince + readyTimeout
 	case len(g.procs) > 0 && g.feeds.acked != nil:
 		if at := g.feeds.acked.StopAt; at > BootTime() {
 			return at
@@ -331,18 +331,18 @@ func (g *Guard) suspectAt() time.Duration {
 }
 
 // suspect kills a guard that owes an answer, or asks for one.
-func (g *Guard) suspect(l *link) {
+func (g *Guard) checkHung(l *link) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.feeds.owedAt > 0 && !g.feeds.doubted {
+	if g.feeds.unackedSince > 0 && !g.feeds.lateOnce {
 		// This process may have been stopped itself, and the answer lie in the socket.
-		g.feeds.doubted, g.feeds.owedAt = true, BootTime()
+		g.feeds.lateOnce, g.feeds.unackedSince = true, BootTime()
 		return
 	}
-	if g.feeds.owedAt > 0 {
+	if g.feeds.unackedSince > 0 {
 		g.cfg.Logger.Error("guard process does not answer: it is killed", "guard_pid", l.pid)
 		l.kill()
-		g.feeds.owedAt = 0
+		g.feeds.unackedSince = 0
 		return
 	}
 	if g.feeds.acked != nil && BootTime() >= g.feeds.acked.StopAt && len(g.procs) > 0 {
@@ -374,13 +374,13 @@ func (g *Guard) hardStop(mark string) {
 		}
 	}
 	for {
-		left, err := endRuns(trail{records: records, mark: mark}, BootTime()+hardStopRound)
+		left, err := endRuns(processMatcher{records: records, mark: mark}, BootTime()+hardStopRound)
 		if err == nil && len(left) == 0 {
 			break
 		}
 		g.cfg.Logger.Error("commands of a dead guard do not end", "left", fmt.Sprint(left), "error", err)
 		if err != nil {
-			pause(relaunchFirst)
+			sleep(relaunchFirst)
 		}
 	}
 	g.mu.Lock()
@@ -393,7 +393,7 @@ func (g *Guard) hardStop(mark string) {
 }
 
 // hear takes one message of the guard. It is called from the link's reader.
-func (g *Guard) hear(l *link, m message) {
+func (g *Guard) handleMessage(l *link, m message) {
 	switch {
 	case m.Started != nil:
 		g.mu.Lock()
@@ -412,25 +412,25 @@ func (g *Guard) hear(l *link, m message) {
 		}
 	case m.Fed != nil:
 		g.mu.Lock()
-		for len(g.feeds.owed) > 0 && g.feeds.owed[0].Seq <= m.Fed.Seq {
-			g.feeds.acked, g.feeds.owed = g.feeds.owed[0], g.feeds.owed[1:]
-			g.feeds.owedAt, g.feeds.doubted = BootTime(), false
+		for len(g.feeds.unacked) > 0 && g.feeds.unacked[0].Seq <= m.Fed.Seq {
+			g.feeds.acked, g.feeds.unacked = g.feeds.unacked[0], g.feeds.unacked[1:]
+			g.feeds.unackedSince, g.feeds.lateOnce = BootTime(), false
 		}
-		if len(g.feeds.owed) == 0 {
-			g.feeds.owedAt = 0
+		if len(g.feeds.unacked) == 0 {
+			g.feeds.unackedSince = 0
 		}
 		g.mu.Unlock()
 		select {
-		case g.stir <- struct{}{}:
+		case g.deadlinesChanged <- struct{}{}:
 		default:
 		}
 	case m.Note != nil:
-		g.tell(m.Note, l.pid)
+		g.logFromGuard(m.Note, l.pid)
 	}
 }
 
 // tell logs what the guard said, as of when it said so: a node that was stopped reads it later.
-func (g *Guard) tell(m *noteMessage, pid int) {
+func (g *Guard) logFromGuard(m *logMessage, pid int) {
 	h := g.cfg.Logger.Handler()
 	if !h.Enabled(context.Background(), m.Level) {
 		return

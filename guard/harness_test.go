@@ -24,7 +24,7 @@ import (
 )
 
 // patience is how long a test waits for what must happen. It is long, since machines under test are busy.
-const patience = 20 * time.Second
+const waitTimeout = 20 * time.Second
 
 // process is one that the test knows, by a pidfd: never another that got its number. It is killed when the test ends.
 type process struct {
@@ -57,7 +57,7 @@ func (p process) gone(d time.Duration) bool {
 
 func (p process) awaitGone(t *testing.T, what string) {
 	t.Helper()
-	if !p.gone(patience) {
+	if !p.gone(waitTimeout) {
 		t.Fatalf("%s (process %d) lives on", what, p.pid)
 	}
 }
@@ -102,7 +102,7 @@ func (o *output) line(t *testing.T) string {
 			t.Fatal("output ended")
 		}
 		return l
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("no line of output")
 	}
 	return ""
@@ -137,7 +137,7 @@ func (o *output) ups(t *testing.T, count int) map[string]process {
 func (o *output) rest(t *testing.T) (lines []string) {
 	t.Helper()
 	o.w.Close()
-	for end := time.After(patience); ; {
+	for end := time.After(waitTimeout); ; {
 		select {
 		case l, ok := <-o.lines:
 			if !ok {
@@ -171,7 +171,7 @@ type node struct {
 func (n *node) closeStdin() { n.stdin.Close() }
 
 // endsUntold ends the node, none of whose commands may have had the TERM that nothing gets after KillAt.
-func (n *node) endsUntold(t *testing.T) {
+func (n *node) endsWithoutTerm(t *testing.T) {
 	t.Helper()
 	n.closeStdin()
 	if lines := n.out.rest(t); slices.Contains(lines, "told") {
@@ -254,7 +254,7 @@ func (n *node) event(t *testing.T) event {
 			t.Fatal("node stand-in ended")
 		}
 		return e
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("node stand-in does not answer")
 	}
 	return event{}
@@ -324,7 +324,7 @@ func (s *closerServer) call(t *testing.T) closing {
 	select {
 	case c := <-s.calls:
 		return c
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("the closer was not called")
 	}
 	return closing{}

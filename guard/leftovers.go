@@ -20,7 +20,7 @@ import (
 const exitGrace = 500 * time.Millisecond
 
 // own remembers what Start found in a folder whose guard is now this process's own: by the folder's real path.
-var own = struct {
+var orphansAtStart = struct {
 	sync.Mutex
 	left map[string][]Orphan
 }{left: map[string][]Orphan{}}
@@ -35,7 +35,7 @@ var own = struct {
 // The caller must hold the data folder's own lock.
 func Leftovers(dir string, timeout time.Duration) ([]Orphan, error) {
 	end := BootTime() + timeout
-	d, err := openFolder(dir, false)
+	d, err := openDataDir(dir, false)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil // no guard ever stood here
 	}
@@ -70,7 +70,7 @@ func Leftovers(dir string, timeout time.Duration) ([]Orphan, error) {
 	for _, r := range foreign {
 		left = append(left, Orphan{PGID: r.PGID, Key: r.Key, Token: r.Token, Reason: "ran in another pid namespace, out of sight"})
 	}
-	ended, err := endRuns(trail{records: keep, mark: d.mark}, end)
+	ended, err := endRuns(processMatcher{records: keep, mark: d.mark}, end)
 	if err != nil {
 		return nil, err
 	}
@@ -88,9 +88,9 @@ func Leftovers(dir string, timeout time.Duration) ([]Orphan, error) {
 }
 
 // awaitLock locks the folder, for which it waits out, or ends, a guard whose owner is dead.
-func awaitLock(d *folder, ns uint64, end time.Duration) ([]Orphan, error) {
+func awaitLock(d *dataDir, ns uint64, end time.Duration) ([]Orphan, error) {
 	began := BootTime()
-	patience := began + (end-began)/2
+	waitUntil := began + (end-began)/2
 	for killed := false; ; {
 		err := d.tryLock()
 		if !errors.Is(err, ErrFolderInUse) {
@@ -100,9 +100,9 @@ func awaitLock(d *folder, ns uint64, end time.Duration) ([]Orphan, error) {
 		switch now := BootTime(); {
 		case h.PID == 0: // between locking and writing its name
 		case h.Namespace == ns && h.Owner == os.Getpid() && alive(h.Owner, h.OwnerStart):
-			own.Lock()
-			left := slices.Clone(own.left[realPath(d.dir)])
-			own.Unlock()
+			orphansAtStart.Lock()
+			left := slices.Clone(orphansAtStart.left[realPath(d.dir)])
+			orphansAtStart.Unlock()
 			if left == nil {
 				left = []Orphan{}
 			}
@@ -113,19 +113,19 @@ func awaitLock(d *folder, ns uint64, end time.Duration) ([]Orphan, error) {
 				break
 			}
 			return nil, fmt.Errorf("%w: process %d of node process %d", ErrFolderInUse, h.PID, h.Owner)
-		case h.Namespace == ns && !killed && now >= patience:
+		case h.Namespace == ns && !killed && now >= waitUntil:
 			killed = proc{pid: h.PID, start: h.Start}.signal(syscall.SIGKILL) == nil
 		case now >= end && h.Namespace != ns:
 			return []Orphan{{Reason: "a guard of another pid namespace has not finished"}}, nil
 		case now >= end:
 			return []Orphan{{PID: h.PID, Reason: "an earlier guard has not finished"}}, nil
 		}
-		pause(min(5*time.Millisecond, max(0, end-BootTime())))
+		sleep(min(5*time.Millisecond, max(0, end-BootTime())))
 	}
 }
 
 // pause waits for a moment where the kernel offers nothing to wait on.
-func pause(d time.Duration) {
+func sleep(d time.Duration) {
 	t := time.NewTimer(d)
 	<-t.C
 }
@@ -158,38 +158,38 @@ func stillLeft(records []record, left []Orphan) (kept []record) {
 }
 
 // trail is by what the processes of runs are found.
-type trail struct {
+type processMatcher struct {
 	records []record
 	mark    string
 	runs    []uint64      // those of the mark that are meant; nil is all
-	known   map[int]found // by PID: processes that were seen to be meant; may be nil
+	known   map[int]match // by PID: processes that were seen to be meant; may be nil
 }
 
 // marks tells whether a value of MIW_RUN names a run that is meant.
-func (l trail) marks(value []byte) bool {
-	if l.runs == nil {
-		return carries(value, l.mark, 0)
+func (m processMatcher) matches(value []byte) bool {
+	if m.runs == nil {
+		return hasRun(value, m.mark, 0)
 	}
-	return slices.ContainsFunc(l.runs, func(run uint64) bool { return carries(value, l.mark, run) })
+	return slices.ContainsFunc(m.runs, func(run uint64) bool { return hasRun(value, m.mark, run) })
 }
 
 // dyingPatience is for how long the end of processes is waited for that may be meant. A killed process needs milliseconds; one
 // of somebody else's that can't end, as on a disk that hangs, must not be waited for long.
-const dyingPatience = time.Second
+const dyingTimeout = time.Second
 
 // endRuns kills the recorded groups and whatever carries the mark, again and again until nothing of them is left or the
 // time is over. It returns what is left then.
-func endRuns(l trail, end time.Duration) ([]Orphan, error) {
-	known := map[int]found{}
-	maps.Copy(known, l.known)
+func endRuns(m processMatcher, end time.Duration) ([]Orphan, error) {
+	known := map[int]match{}
+	maps.Copy(known, m.known)
 	var dying map[int]proc // by PID: whose they are can't be told any more; nil before the first look
-	patience := BootTime() + dyingPatience
+	waitUntil := BootTime() + dyingTimeout
 	for wait := time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
-		t, err := readTable()
+		t, err := readProcTable()
 		if err != nil {
 			return nil, err
 		}
-		for _, f := range t.findRuns(l) {
+		for _, f := range t.findRuns(m) {
 			if k, ok := known[f.proc.pid]; !ok || k.proc.start != f.proc.start {
 				known[f.proc.pid] = f
 			}
@@ -199,7 +199,7 @@ func endRuns(l trail, end time.Duration) ([]Orphan, error) {
 		// for is dying in a picture that is taken after that.
 		last := t
 		if dying == nil || len(known) > 0 {
-			if last, err = readTable(); err != nil {
+			if last, err = readProcTable(); err != nil {
 				return nil, err
 			}
 			if dying == nil {
@@ -223,8 +223,8 @@ func endRuns(l trail, end time.Duration) ([]Orphan, error) {
 			}
 		}
 		if len(known) == 0 {
-			if now := BootTime(); len(dying) > 0 && now < min(patience, end) {
-				awaitAny(slices.Collect(maps.Values(dying)), min(wait, patience-now))
+			if now := BootTime(); len(dying) > 0 && now < min(waitUntil, end) {
+				awaitAny(slices.Collect(maps.Values(dying)), min(wait, waitUntil-now))
 				continue
 			}
 			return nil, nil
@@ -260,13 +260,13 @@ func endRuns(l trail, end time.Duration) ([]Orphan, error) {
 }
 
 // found is a process of an earlier run, with the record that led to it, if one did.
-type found struct {
+type match struct {
 	proc   proc
 	record record
 }
 
 // findRuns returns the processes that live and belong to a recorded group or carry the mark, and their descendants.
-func (t *table) findRuns(l trail) (all []found) {
+func (t *procTable) findRuns(m processMatcher) (all []match) {
 	self := os.Getpid()
 	seen := map[int]bool{}
 	var add func(p proc, r record)
@@ -276,7 +276,7 @@ func (t *table) findRuns(l trail) (all []found) {
 		}
 		seen[p.pid] = true
 		if !p.ended() {
-			all = append(all, found{p, r})
+			all = append(all, match{p, r})
 		}
 		if p.pid == self {
 			return
@@ -287,7 +287,7 @@ func (t *table) findRuns(l trail) (all []found) {
 			}
 		}
 	}
-	for _, r := range l.records {
+	for _, r := range m.records {
 		if leader, ok := t.procs[r.PGID]; ok && leader.start != r.Start {
 			continue // the number is another process's now, so nobody of the group is left to hold it
 		}
@@ -298,7 +298,7 @@ func (t *table) findRuns(l trail) (all []found) {
 		}
 	}
 	for _, p := range t.procs {
-		if p.pid != self && !seen[p.pid] && l.marks(runsOf(p.pid)) {
+		if p.pid != self && !seen[p.pid] && m.matches(runsOf(p.pid)) {
 			add(p, record{})
 		}
 	}

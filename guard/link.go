@@ -84,11 +84,11 @@ func (g *Guard) launch() (*link, error) {
 	}
 	theirs.Close()
 	l := &link{pid: cmd.Process.Pid, conn: conn, cmd: cmd, ended: make(chan struct{}), work: make(chan struct{}, 1)}
-	init := &initMessage{Version: protocolVersion, Dir: g.cfg.Dir, Owner: os.Getpid(), OwnerStart: stat.start, StopBudget: g.cfg.StopBudget, Notes: g.say}
+	init := &initMessage{Version: protocolVersion, Dir: g.cfg.Dir, Owner: os.Getpid(), OwnerStart: stat.start, StopBudget: g.cfg.StopBudget, Notes: g.style}
 	if g.cfg.Dir == "" {
 		init.Mark = g.mark
 	}
-	in, err := l.greet(init, readyTimeout)
+	in, err := l.handshake(init, readyTimeout)
 	if err != nil {
 		cmd.Process.Kill()
 		cmd.Wait()
@@ -101,7 +101,7 @@ func (g *Guard) launch() (*link, error) {
 }
 
 // greet says what to guard and waits for the guard's word.
-func (l *link) greet(init *initMessage, within time.Duration) (in *bufio.Reader, err error) {
+func (l *link) handshake(init *initMessage, within time.Duration) (in *bufio.Reader, err error) {
 	defer func() {
 		if errors.Is(err, os.ErrDeadlineExceeded) { // which names a socket, and nothing to do about it
 			err = fmt.Errorf("it did not answer within %v, so nothing was run: this machine has too much to do or no memory left; relieve it and try again", within)
@@ -159,7 +159,7 @@ func (l *link) follow(g *Guard, in *bufio.Reader) {
 		if m, err = readMessage(in); err != nil {
 			break
 		}
-		g.hear(l, m)
+		g.handleMessage(l, m)
 	}
 	if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) {
 		l.kill() // it talks nonsense

@@ -19,9 +19,9 @@ import (
 const roleVariable = "MIW_GUARD_ROLE"
 
 const (
-	roleGuard   = "guard"
-	roleShim    = "shim"
-	roleWatcher = "watcher"
+	roleGuard    = "guard"
+	roleShim     = "shim"
+	roleWatchdog = "watcher"
 )
 
 // Descriptors that a guard, a shim and a watcher start with.
@@ -34,10 +34,10 @@ const (
 	shimCommandFD = 4 // memory with the command
 	shimFDs       = 5
 
-	watcherLineFD  = 3 // socket to the guard
-	watcherGuardFD = 4 // pidfd of the guard
-	watcherLockFD  = 5 // init.lock if the owner is PID 1, else /dev/null
-	watcherFDs     = 6
+	watchdogSocketFD = 3 // socket to the guard
+	watchdogGuardFD  = 4 // pidfd of the guard
+	watchdogLockFD   = 5 // init.lock if the owner is PID 1, else /dev/null
+	watchdogFDs      = 6
 )
 
 // mainCalled tells Start that this binary knows how to be a guard.
@@ -82,8 +82,8 @@ func Main() {
 		os.Exit(guardMain())
 	case role == roleShim && isSocket(shimControlFD):
 		os.Exit(shimMain())
-	case role == roleWatcher && isSocket(watcherLineFD):
-		os.Exit(watcherMain())
+	case role == roleWatchdog && isSocket(watchdogSocketFD):
+		os.Exit(watchdogMain())
 	}
 }
 
@@ -102,15 +102,15 @@ func guardMain() int {
 		unix.CloseOnExec(fd)
 	}
 	closeInherited(guardFDs)
-	w, err := newWarden()
+	s, err := newSupervisor()
 	if err != nil {
-		refuse(err)
+		reportFailure(err)
 		return 1
 	}
 	debug.FreeOSMemory()
-	leaveImage()
-	w.serve()
-	asynclog.Flush(w.say)
+	releaseImage()
+	s.serve()
+	asynclog.Flush(s.stderrLog)
 	return 0
 }
 

@@ -14,7 +14,7 @@ import (
 // leaveImage lets go of the pages of the program's image that only the start has needed: most of the program is not the guard's.
 // What is needed again comes back from the page cache, where the owner's process keeps it. Only pages that were never written are
 // touched: the system says which mappings have no page of their own.
-func leaveImage() {
+func releaseImage() {
 	f, err := os.Open("/proc/self/smaps")
 	if err != nil {
 		return

@@ -85,12 +85,12 @@ func parseStat(b []byte) (proc, error) {
 }
 
 // table is a picture of all processes. It is not atomic: who acts on one takes another until nothing is left to do.
-type table struct {
+type procTable struct {
 	procs    map[int]proc
 	children map[int][]int
 }
 
-func readTable() (*table, error) {
+func readProcTable() (*procTable, error) {
 	dir, err := os.Open("/proc")
 	if err != nil {
 		return nil, fmt.Errorf("list processes: %w", err)
@@ -100,7 +100,7 @@ func readTable() (*table, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list processes: %w", err)
 	}
-	t := &table{procs: make(map[int]proc, len(names)), children: make(map[int][]int)}
+	t := &procTable{procs: make(map[int]proc, len(names)), children: make(map[int][]int)}
 	var buf [1024]byte
 	for _, name := range names {
 		if name[0] < '0' || name[0] > '9' {
@@ -121,7 +121,7 @@ func readTable() (*table, error) {
 }
 
 // descend adds pid's descendants, not itself, to the set.
-func (t *table) descend(pid int, set map[int]proc) {
+func (t *procTable) descend(pid int, set map[int]proc) {
 	for _, c := range t.children[pid] {
 		if _, seen := set[c]; !seen {
 			set[c] = t.procs[c]
@@ -195,7 +195,7 @@ func runsOf(pid int) []byte {
 }
 
 // carries tells whether a value of MIW_RUN names a run of the mark: this one, or any if run is 0.
-func carries(value []byte, mark string, run uint64) bool {
+func hasRun(value []byte, mark string, run uint64) bool {
 	for v := range bytes.SplitSeq(value, []byte{','}) {
 		rest, ok := bytes.CutPrefix(v, []byte(mark+"."))
 		if ok && (run == 0 || string(rest) == strconv.FormatUint(run, 10)) {

@@ -40,7 +40,7 @@ type message struct {
 	Refused *refusedMessage `json:"refused,omitempty"`
 	Ended   *endedMessage   `json:"ended,omitempty"`
 	Fed     *fedMessage     `json:"fed,omitempty"`
-	Note    *noteMessage    `json:"note,omitempty"`
+	Note    *logMessage     `json:"note,omitempty"`
 }
 
 type initMessage struct {
@@ -50,7 +50,7 @@ type initMessage struct {
 	Owner      int           `json:"owner"`
 	OwnerStart uint64        `json:"owner_start"`
 	StopBudget time.Duration `json:"stop_budget"`
-	Notes      noteStyle     `json:"notes"`
+	Notes      logStyle      `json:"notes"`
 }
 
 // spawnMessage comes with the descriptors of those of stdin, stdout and stderr that are set, in this order.
@@ -135,7 +135,7 @@ type fedMessage struct {
 	Seq uint64 `json:"seq"`
 }
 
-type noteMessage struct {
+type logMessage struct {
 	At    time.Time  `json:"at"` // by the guard's own clock: the node may read it much later
 	Level slog.Level `json:"level"`
 	Text  string     `json:"text"`
@@ -143,7 +143,7 @@ type noteMessage struct {
 }
 
 // noteStyle is how a guard writes what it says when nobody is left to hand it to.
-type noteStyle struct {
+type logStyle struct {
 	Level slog.Level `json:"level"` // the least that is written
 	JSON  bool       `json:"json,omitempty"`
 }
@@ -155,12 +155,12 @@ const noLevel slog.Level = 1 << 10
 const styleTimeout = 500 * time.Millisecond
 
 // styleOf finds out what a logger lets through, and how it writes.
-func styleOf(l *slog.Logger) noteStyle {
+func styleOf(l *slog.Logger) logStyle {
 	if l == nil {
-		return noteStyle{Level: slog.LevelWarn}
+		return logStyle{Level: slog.LevelWarn}
 	}
 	h, least := asynclog.Unwrap(l), noLevel
-	s := noteStyle{Level: slog.LevelWarn}
+	s := logStyle{Level: slog.LevelWarn}
 	_, s.JSON = h.(*slog.JSONHandler)
 	answered := asynclog.Within(styleTimeout, func() {
 		for _, level := range []slog.Level{slog.LevelError, slog.LevelWarn, slog.LevelInfo, slog.LevelDebug} {
@@ -176,7 +176,7 @@ func styleOf(l *slog.Logger) noteStyle {
 }
 
 // logger returns a logger of that style.
-func (s noteStyle) logger(w io.Writer) *slog.Logger {
+func (s logStyle) logger(w io.Writer) *slog.Logger {
 	opts := &slog.HandlerOptions{Level: s.Level}
 	if s.JSON {
 		return asynclog.Wrap(slog.New(slog.NewJSONHandler(w, opts)))

@@ -30,7 +30,7 @@ var startReaper = sync.OnceFunc(func() {
 			if zombies = reapOrphans(zombies); len(zombies) == 0 {
 				<-exited
 			}
-			pause(reapInterval)
+			sleep(reapInterval)
 		}
 	}()
 })
@@ -48,7 +48,7 @@ func execUsesPidfd() bool {
 // reapOrphans collects the children that were zombies in the previous scan and for which this process holds no pidfd. It returns
 // the zombies that remain. Waiting for any child instead would take exit statuses away from os/exec.
 func reapOrphans(previous map[int]proc) map[int]proc {
-	t, err := readTable()
+	t, err := readProcTable()
 	if err != nil {
 		return previous
 	}

@@ -41,16 +41,16 @@ func TestProcess_BothKilled(t *testing.T) {
 	n.tell(t, order{Spawn: []string{"sh", "-c", "trap '' TERM; exec 2>/dev/null; echo up shell $$; while :; do read x </dev/zero; done"}})
 	all["shell"] = n.out.up(t)
 	// The watcher too, before the guard can have another.
-	watcher := n.watcher(t)
+	watchdog := n.watchdog(t)
 	n.guard.kill(t, syscall.SIGSTOP)
-	watcher.kill(t, syscall.SIGKILL)
-	watcher.awaitGone(t, "watcher")
+	watchdog.kill(t, syscall.SIGKILL)
+	watchdog.awaitGone(t, "watcher")
 	killBoth(t, n)
 	if all["session"].gone(0) || all["group"].gone(0) {
 		t.Fatal("grandchildren are gone already: the test shows nothing")
 	}
 	began := guard.BootTime()
-	left, err := guard.Leftovers(dir, patience)
+	left, err := guard.Leftovers(dir, waitTimeout)
 	if err != nil || len(left) > 0 {
 		t.Errorf("Leftovers: %v, %v; want nothing left", left, err)
 	}
@@ -87,7 +87,7 @@ func TestProcess_Restart_OldGuard(t *testing.T) {
 		child := n.child(t)
 		n.kill(t, syscall.SIGKILL)
 		n.awaitGone(t, "node")
-		left, err := guard.Leftovers(dir, patience)
+		left, err := guard.Leftovers(dir, waitTimeout)
 		if err != nil || len(left) > 0 || !child.gone(0) {
 			t.Errorf("Leftovers: %v, %v; command gone: %v", left, err, child.gone(0))
 		}
@@ -119,7 +119,7 @@ func TestProcess_Restart_OldGuard(t *testing.T) {
 }
 
 // Ensure nobody takes a folder, or kills the commands, of a guard whose node lives.
-func TestProcess_FolderInUse(t *testing.T) {
+func TestProcess_DataDirInUse(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	n.tell(t, order{Feed: &feedOrder{Stop: time.Minute, Kill: time.Minute}})
@@ -136,7 +136,7 @@ func TestProcess_FolderInUse(t *testing.T) {
 }
 
 // Ensure a copied folder claims nothing of the original's.
-func TestProcess_CopiedFolder(t *testing.T) {
+func TestProcess_CopiedDataDir(t *testing.T) {
 	dir, twin := t.TempDir(), t.TempDir()
 	n := startNode(t, dir)
 	n.tell(t, order{Feed: &feedOrder{Stop: time.Minute, Kill: time.Minute}})
@@ -213,7 +213,7 @@ func TestLeftovers_NoProof(t *testing.T) {
 }
 
 // Ensure a number that has become another process's is left alone.
-func TestLeftovers_ReusedNumber(t *testing.T) {
+func TestLeftovers_ReusedPID(t *testing.T) {
 	dir := t.TempDir()
 	g := start(t, guard.Config{Dir: dir})
 	g.Close(context.Background())

@@ -35,7 +35,7 @@ func TestScenario(t *testing.T) {
 		n.tell(t, order{Spawn: []string{"sh", "-c", "sleep 1000 & setsid sleep 1000 & echo up sh $$; wait"}})
 		n.out.up(t)
 		n.kill(t, syscall.SIGKILL)
-		left, err := guard.Leftovers(dir, patience)
+		left, err := guard.Leftovers(dir, waitTimeout)
 		if err != nil || len(left) > 0 {
 			t.Errorf("Leftovers: %v, %v; want the proof that nothing is left", left, err)
 		}

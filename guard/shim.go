@@ -33,8 +33,8 @@ const goByte = 'g'
 
 // startShim forks the process that becomes the command once it is told so. It is the leader of a group of its own and is
 // killed by the kernel if this thread, that is the guard, dies. The socket returned is the way to tell it.
-func startShim(m *spawnMessage, files []int, mark, own string) (pid int, line shimLine, err error) {
-	line.fd = -1
+func startShim(m *spawnMessage, files []int, mark, guardMark string) (pid int, shim shimConn, err error) {
+	shim.fd = -1
 	var open []int
 	defer func() {
 		for _, fd := range open {
@@ -43,13 +43,13 @@ func startShim(m *spawnMessage, files []int, mark, own string) (pid int, line sh
 	}()
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return 0, line, fmt.Errorf("make socket: %w", err)
+		return 0, shim, fmt.Errorf("make socket: %w", err)
 	}
 	open = append(open, pair[1])
-	mem, err := commandFile(command{Argv: m.Argv, Env: withRun(withRun(m.Env, mark, m.Run), own, m.Run), Dir: m.Dir})
+	mem, err := commandFile(command{Argv: m.Argv, Env: withRun(withRun(m.Env, mark, m.Run), guardMark, m.Run), Dir: m.Dir})
 	if err != nil {
 		unix.Close(pair[0])
-		return 0, line, err
+		return 0, shim, err
 	}
 	open = append(open, mem)
 	stdio := [3]uintptr{}
@@ -62,7 +62,7 @@ func startShim(m *spawnMessage, files []int, mark, own string) (pid int, line sh
 		null, err := unix.Open("/dev/null", unix.O_RDWR|unix.O_CLOEXEC, 0)
 		if err != nil {
 			unix.Close(pair[0])
-			return 0, line, fmt.Errorf("open /dev/null: %w", err)
+			return 0, shim, fmt.Errorf("open /dev/null: %w", err)
 		}
 		open = append(open, null)
 		stdio[i] = uintptr(null)
@@ -74,11 +74,11 @@ func startShim(m *spawnMessage, files []int, mark, own string) (pid int, line sh
 	})
 	if err != nil {
 		unix.Close(pair[0])
-		return 0, line, fmt.Errorf("fork: %w", err)
+		return 0, shim, fmt.Errorf("fork: %w", err)
 	}
 	unix.SetNonblock(pair[0], true)
-	line.fd = pair[0]
-	return pid, line, nil
+	shim.fd = pair[0]
+	return pid, shim, nil
 }
 
 // commandFile puts the command into memory that the shim inherits. Its environment is not the shim's own, since a variable in
@@ -196,19 +196,19 @@ func exists(path string) bool {
 }
 
 // shimLine is the guard's end of the socket to a shim.
-type shimLine struct {
-	fd   int // -1 once the shim is one no more
-	said []byte
+type shimConn struct {
+	fd       int // -1 once the shim is one no more
+	received []byte
 }
 
 // let tells the shim to go on.
-func (l *shimLine) let() error {
+func (l *shimConn) release() error {
 	_, err := unix.Write(l.fd, []byte{goByte})
 	return err
 }
 
 // hear reads what the shim has said. done is false while it is still a shim.
-func (l *shimLine) hear() (failure *shimFailure, done bool) {
+func (l *shimConn) readResult() (failure *shimFailure, done bool) {
 	var buf [4096]byte
 	for {
 		n, err := unix.Read(l.fd, buf[:])
@@ -218,22 +218,22 @@ func (l *shimLine) hear() (failure *shimFailure, done bool) {
 		case err == unix.EAGAIN:
 			return nil, false
 		case err == nil && n > 0:
-			l.said = append(l.said, buf[:n]...)
+			l.received = append(l.received, buf[:n]...)
 			continue
 		}
 		l.close()
-		if len(l.said) == 0 {
+		if len(l.received) == 0 {
 			return nil, true
 		}
 		failure = new(shimFailure)
-		if err := json.Unmarshal(l.said, failure); err != nil {
-			*failure = shimFailure{Code: CodeNotExecutable, Reason: string(l.said)}
+		if err := json.Unmarshal(l.received, failure); err != nil {
+			*failure = shimFailure{Code: CodeNotExecutable, Reason: string(l.received)}
 		}
 		return failure, true
 	}
 }
 
-func (l *shimLine) close() {
+func (l *shimConn) close() {
 	if l.fd >= 0 {
 		unix.Close(l.fd)
 		l.fd = -1

@@ -31,47 +31,47 @@ const (
 )
 
 const (
-	lockPatience = time.Second            // for a guard that is just going
-	hurry        = 2 * time.Second        // what is left after TERM, once the node is dead
-	retryFirst   = 5 * time.Millisecond   // between two looks at what does not die
-	retryLast    = 200 * time.Millisecond // the longest
+	lockTimeout = time.Second            // for a guard that is just going
+	termGrace   = 2 * time.Second        // what is left after TERM, once the node is dead
+	retryFirst  = 5 * time.Millisecond   // between two looks at what does not die
+	retryLast   = 200 * time.Millisecond // the longest
 )
 
 // warden is the guard process: one loop on one thread that owns all of this.
-type warden struct {
+type supervisor struct {
 	control endpoint
 	node    int // pidfd; -1 once it has said that the node's process exited
-	alarm   alarm
+	timer   bootTimer
 	wake    int // eventfd: signals, the journal, the closing
-	signals inbox
+	signals loopFlags
 
-	stage   stage
-	runs    map[uint64]*run
-	feed    *feedMessage
-	breaks  int    // how often a feed came too late for what ran
-	mark    string // of the folder, or the owner
-	own     string // of this guard alone: by it, its watcher tells its runs from those of the next guard
-	watch   watch
-	notes   noteStyle
-	say     *slog.Logger // once nobody else takes what there is to say
-	folder  *folder      // nil without one, or when it has been left to others
-	journal *journal
+	stage     stage
+	runs      map[uint64]*run
+	feed      *feedMessage
+	lapses    int    // how often a feed came too late for what ran
+	mark      string // of the folder, or the owner
+	guardMark string // of this guard alone: by it, its watcher tells its runs from those of the next guard
+	watchdog  watchdogHandle
+	style     logStyle
+	stderrLog *slog.Logger // once nobody else takes what there is to say
+	dataDir   *dataDir     // nil without one, or when it has been left to others
+	journal   *journal
 
 	initLock int // descriptor of init.lock; 0 unless the owner is PID 1
 
 	retryAt   time.Duration // 0 is not now
 	retryWait time.Duration
-	farewell  farewell
+	ownerExit ownerExit
 }
 
 // inbox is what other goroutines of the guard leave for the loop before they wake it.
-type inbox struct {
+type loopFlags struct {
 	terminate atomic.Bool  // TERM or INT came
 	closed    atomic.Int32 // 1: the session is closed; 2: given up
 }
 
 // farewell is what the guard knows of the node's end.
-type farewell struct {
+type ownerExit struct {
 	pipeEnded  bool
 	exited     bool          // the pidfd says so
 	at         time.Duration // when both were known
@@ -82,36 +82,36 @@ type farewell struct {
 }
 
 // newWarden makes a guard of this process: it reads what to guard, locks the folder and says so.
-func newWarden() (*warden, error) {
-	w := &warden{control: endpoint{fd: guardControlFD}, node: guardNodeFD, runs: map[uint64]*run{}, own: newMark(), watch: watch{fd: -1}}
-	init, err := w.awaitInit()
+func newSupervisor() (*supervisor, error) {
+	s := &supervisor{control: endpoint{fd: guardControlFD}, node: guardNodeFD, runs: map[uint64]*run{}, guardMark: newMark(), watchdog: watchdogHandle{fd: -1}}
+	init, err := s.awaitInit()
 	if err != nil {
 		return nil, err
 	}
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return nil, fmt.Errorf("become subreaper: %w", err)
 	}
-	if w.alarm, err = newAlarm(); err != nil {
+	if s.timer, err = newBootTimer(); err != nil {
 		return nil, err
 	}
-	if w.wake, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
+	if s.wake, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
 		return nil, fmt.Errorf("make eventfd: %w", err)
 	}
-	w.mark, w.notes, w.say = init.Mark, init.Notes, init.Notes.logger(os.Stderr)
+	s.mark, s.style, s.stderrLog = init.Mark, init.Notes, init.Notes.logger(os.Stderr)
 	if init.Dir != "" {
-		if err := w.takeFolder(init); err != nil {
+		if err := s.lockDataDir(init); err != nil {
 			return nil, err
 		}
 	}
-	w.listen()
-	w.control.send(message{Ready: &readyMessage{Mark: w.mark}})
-	return w, nil
+	s.listen()
+	s.control.send(message{Ready: &readyMessage{Mark: s.mark}})
+	return s, nil
 }
 
 // awaitInit reads the first message.
-func (w *warden) awaitInit() (*initMessage, error) {
+func (s *supervisor) awaitInit() (*initMessage, error) {
 	for {
-		m, _, ok, err := w.control.next()
+		m, _, ok, err := s.control.next()
 		if err != nil {
 			return nil, err
 		}
@@ -121,25 +121,25 @@ func (w *warden) awaitInit() (*initMessage, error) {
 			}
 			return m.Init, nil
 		}
-		fds := []unix.PollFd{{Fd: int32(w.control.fd), Events: unix.POLLIN}}
+		fds := []unix.PollFd{{Fd: int32(s.control.fd), Events: unix.POLLIN}}
 		if _, err := unix.Poll(fds, -1); err != nil && err != unix.EINTR {
 			return nil, fmt.Errorf("wait for the node: %w", err)
 		}
-		if err := w.control.receive(); err != nil && !errors.Is(err, io.EOF) {
+		if err := s.control.receive(); err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
-		} else if err != nil && len(w.control.in) == 0 {
+		} else if err != nil && len(s.control.in) == 0 {
 			return nil, err
 		}
 	}
 }
 
 // takeFolder locks the folder and starts a runs file in it.
-func (w *warden) takeFolder(init *initMessage) error {
-	d, err := openFolder(init.Dir, true)
+func (s *supervisor) lockDataDir(init *initMessage) error {
+	d, err := openDataDir(init.Dir, true)
 	if err != nil {
 		return err
 	}
-	for end := BootTime() + lockPatience; ; {
+	for end := BootTime() + lockTimeout; ; {
 		err := d.tryLock()
 		if err == nil {
 			break
@@ -147,7 +147,7 @@ func (w *warden) takeFolder(init *initMessage) error {
 		if !errors.Is(err, ErrFolderInUse) || BootTime() > end {
 			return err
 		}
-		pause(retryFirst)
+		sleep(retryFirst)
 	}
 	ns, err := pidNamespace()
 	if err != nil {
@@ -161,7 +161,7 @@ func (w *warden) takeFolder(init *initMessage) error {
 		return err
 	}
 	if init.Owner == 1 {
-		if w.initLock, err = holdInitLock(init.Dir); err != nil {
+		if s.initLock, err = holdInitLock(init.Dir); err != nil {
 			return err
 		}
 	}
@@ -174,74 +174,74 @@ func (w *warden) takeFolder(init *initMessage) error {
 	if err != nil && !errors.Is(err, errRunsDamaged) {
 		return err
 	}
-	w.journal, err = openJournal(init.Dir, runsHeader{runsVersion, d.mark, boot}, kept, w.rouse)
+	s.journal, err = openJournal(init.Dir, runsHeader{runsVersion, d.mark, boot}, kept, s.wakeLoop)
 	if err != nil {
 		return err
 	}
-	w.folder, w.mark = d, d.mark
+	s.dataDir, s.mark = d, d.mark
 	return nil
 }
 
 // refuse tells the node why there is no guard.
-func refuse(err error) {
+func reportFailure(err error) {
 	e := endpoint{fd: guardControlFD}
 	e.send(message{Failed: &failedMessage{Reason: err.Error(), InUse: errors.Is(err, ErrFolderInUse)}})
 	e.flush()
 }
 
 // rouse wakes the loop. It may be called from any goroutine.
-func (w *warden) rouse() {
-	unix.Write(w.wake, []byte{1, 0, 0, 0, 0, 0, 0, 0})
+func (s *supervisor) wakeLoop() {
+	unix.Write(s.wake, []byte{1, 0, 0, 0, 0, 0, 0, 0})
 }
 
 // listen takes the signals. They are caught, not ignored, since commands would inherit the latter. None ends the guard: it is there
 // as long as the node is, and a little longer.
-func (w *warden) listen() {
+func (s *supervisor) listen() {
 	c := make(chan os.Signal, 16)
 	signal.Notify(c, syscall.SIGCHLD, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM)
 	go func() {
-		for s := range c {
-			if s == syscall.SIGTERM || s == syscall.SIGINT {
-				w.signals.terminate.Store(true)
+		for sig := range c {
+			if sig == syscall.SIGTERM || sig == syscall.SIGINT {
+				s.signals.terminate.Store(true)
 			}
-			w.rouse()
+			s.wakeLoop()
 		}
 	}()
 }
 
 // serve is the loop.
-func (w *warden) serve() {
-	for w.stage != stageDone {
-		w.control.flush()
-		w.alarm.set(w.nextDeadline())
-		w.step(w.poll())
+func (s *supervisor) serve() {
+	for s.stage != stageDone {
+		s.control.flush()
+		s.timer.set(s.nextDeadline())
+		s.step(s.poll())
 	}
-	w.control.flush()
+	s.control.flush()
 }
 
 // step does what there is to do. What the node fed is read before any deadline is looked at: a guard that was stopped itself
 // must not act on a deadline that has been moved meanwhile. Whose KillAt has passed is killed before anything else the node said
 // is done: a Stop or a Signal that waited in the socket must not have a command run its handler beside its successor.
-func (w *warden) step(ready map[int]bool) {
-	w.drainWake()
-	said := w.readControl()
-	w.killOverdue(BootTime())
-	for _, h := range said {
-		w.take(h)
+func (s *supervisor) step(ready map[int]bool) {
+	s.drainWake()
+	pending := s.readControl()
+	s.killOverdue(BootTime())
+	for _, p := range pending {
+		s.handleMessage(p)
 	}
-	if ready[w.node] {
-		unix.Close(w.node)
-		w.node, w.farewell.exited = -1, true
+	if ready[s.node] {
+		unix.Close(s.node)
+		s.node, s.ownerExit.exited = -1, true
 	}
-	w.tendWatcher(BootTime())
-	w.hearShims()
-	w.takeRecords()
-	w.reap()
-	w.advance()
+	s.maintainWatchdog(BootTime())
+	s.pollShims()
+	s.takeRecords()
+	s.reap()
+	s.advance()
 }
 
 // poll waits until there is something to do. It tells which descriptors are ready.
-func (w *warden) poll() map[int]bool {
+func (s *supervisor) poll() map[int]bool {
 	var fds []unix.PollFd
 	add := func(fd int, events int16) {
 		if fd >= 0 {
@@ -249,16 +249,16 @@ func (w *warden) poll() map[int]bool {
 		}
 	}
 	events := int16(unix.POLLIN)
-	if len(w.control.out) > 0 {
+	if len(s.control.out) > 0 {
 		events |= unix.POLLOUT
 	}
-	add(w.control.fd, events)
-	add(w.node, unix.POLLIN)
-	add(w.alarm.fd, unix.POLLIN)
-	add(w.wake, unix.POLLIN)
-	add(w.watch.fd, unix.POLLIN)
-	for _, r := range w.runs {
-		add(r.line.fd, unix.POLLIN)
+	add(s.control.fd, events)
+	add(s.node, unix.POLLIN)
+	add(s.timer.fd, unix.POLLIN)
+	add(s.wake, unix.POLLIN)
+	add(s.watchdog.fd, unix.POLLIN)
+	for _, r := range s.runs {
+		add(r.shim.fd, unix.POLLIN)
 	}
 	ready := map[int]bool{-1: false}
 	if _, err := unix.Poll(fds, -1); err != nil {
@@ -272,27 +272,27 @@ func (w *warden) poll() map[int]bool {
 	return ready
 }
 
-func (w *warden) drainWake() {
+func (s *supervisor) drainWake() {
 	var b [8]byte
-	unix.Read(w.wake, b[:])
-	unix.Read(w.alarm.fd, b[:])
+	unix.Read(s.wake, b[:])
+	unix.Read(s.timer.fd, b[:])
 }
 
 // heard is a message that waits to be taken.
-type heard struct {
+type pendingMessage struct {
 	message
 	files  []int
-	breaks int // of feeds, when it was said
+	lapses int // of feeds, when it was said
 }
 
 // readControl reads all that the node has said and takes what it fed. The rest is returned, in order.
-func (w *warden) readControl() (rest []heard) {
-	if w.control.fd < 0 {
+func (s *supervisor) readControl() (rest []pendingMessage) {
+	if s.control.fd < 0 {
 		return nil
 	}
-	end := w.control.receive()
+	end := s.control.receive()
 	for {
-		m, files, ok, err := w.control.next()
+		m, files, ok, err := s.control.next()
 		if err != nil {
 			end = err
 			break
@@ -301,93 +301,93 @@ func (w *warden) readControl() (rest []heard) {
 			break
 		}
 		if m.Feed != nil {
-			w.takeFeed(m.Feed)
+			s.takeFeed(m.Feed)
 			continue
 		}
-		rest = append(rest, heard{m, files, w.breaks})
+		rest = append(rest, pendingMessage{m, files, s.lapses})
 	}
 	if end != nil {
 		if !errors.Is(end, io.EOF) {
-			w.note(slog.LevelError, "control socket failed", "error", end.Error())
+			s.log(slog.LevelError, "control socket failed", "error", end.Error())
 		}
-		w.control.close()
-		w.farewell.pipeEnded = true
+		s.control.close()
+		s.ownerExit.pipeEnded = true
 	}
 	return rest
 }
 
 // takeFeed moves the deadlines, as of when the node said so, whenever it is read: a feed that was made in time prolongs what runs. One
 // that was made after the StopAt before it speaks of new work only, and what ran then has until the KillAt of the old.
-func (w *warden) takeFeed(m *feedMessage) {
-	if w.feed != nil && m.At >= w.feed.StopAt {
-		w.breaks++
-		for _, r := range w.runs {
-			w.stop(r, ReasonDeadline, w.feed.KillAt)
+func (s *supervisor) takeFeed(m *feedMessage) {
+	if s.feed != nil && m.At >= s.feed.StopAt {
+		s.lapses++
+		for _, r := range s.runs {
+			s.stop(r, ReasonDeadline, s.feed.KillAt)
 		}
 	}
-	w.feed = m
-	if len(w.runs) > 0 {
-		w.tellWatcher(word{kind: wordFeed, killAt: m.KillAt})
+	s.feed = m
+	if len(s.runs) > 0 {
+		s.sendToWatchdog(watchdogPacket{kind: packetFeed, killAt: m.KillAt})
 	}
-	w.control.send(message{Fed: &fedMessage{Seq: m.Seq}})
+	s.control.send(message{Fed: &fedMessage{Seq: m.Seq}})
 }
 
 // take does what one message asks for.
-func (w *warden) take(h heard) {
-	switch m := h.message; {
-	case m.Spawn != nil && h.breaks != w.breaks:
-		w.control.send(message{Refused: &refusedMessage{Run: m.Spawn.Run, Why: refusedNotFed, Reason: ErrNotFed.Error()}})
+func (s *supervisor) handleMessage(p pendingMessage) {
+	switch m := p.message; {
+	case m.Spawn != nil && p.lapses != s.lapses:
+		s.control.send(message{Refused: &refusedMessage{Run: m.Spawn.Run, Why: refusedNotFed, Reason: ErrNotFed.Error()}})
 	case m.Spawn != nil:
-		w.spawn(m.Spawn, h.files)
+		s.spawn(m.Spawn, p.files)
 	case m.Signal != nil:
-		if r := w.runs[m.Signal.Run]; r != nil && !r.killed {
+		if r := s.runs[m.Signal.Run]; r != nil && !r.killed {
 			r.signal(unix.Signal(m.Signal.Signal))
 		}
 	case m.Stop != nil:
-		if r := w.runs[m.Stop.Run]; r != nil {
-			w.stop(r, ReasonStopped, BootTime()+m.Stop.Budget)
+		if r := s.runs[m.Stop.Run]; r != nil {
+			s.stop(r, ReasonStopped, BootTime()+m.Stop.Budget)
 		}
 	case m.Leave != nil:
-		w.stage = stageLeaving
-		for _, r := range w.runs {
-			w.stop(r, ReasonStopped, BootTime()+r.budget)
+		s.stage = stageLeaving
+		for _, r := range s.runs {
+			s.stop(r, ReasonStopped, BootTime()+r.budget)
 		}
 	}
-	closeFiles(h.files)
+	closeFiles(p.files)
 }
 
 // note tells the node, or whoever reads stderr when the node is no more.
-func (w *warden) note(level slog.Level, text string, attrs ...string) {
-	if !w.farewell.pipeEnded {
-		w.control.send(message{Note: &noteMessage{At: time.Now(), Level: level, Text: text, Attrs: attrs}})
+func (s *supervisor) log(level slog.Level, text string, attrs ...string) {
+	if !s.ownerExit.pipeEnded {
+		s.control.send(message{Note: &logMessage{At: time.Now(), Level: level, Text: text, Attrs: attrs}})
 		return
 	}
 	args := make([]any, 0, len(attrs)+2)
 	for _, a := range attrs {
 		args = append(args, a)
 	}
-	w.say.Log(context.Background(), level, "guard: "+text, append(args, "guard_pid", os.Getpid())...)
+	s.stderrLog.Log(context.Background(), level, "guard: "+text, append(args, "guard_pid", os.Getpid())...)
 }
 
 // nextDeadline is the earliest instant at which the loop has something to do by itself; 0 is none. It is never in the past:
 // what could not be done in time is tried again after a moment.
-func (w *warden) nextDeadline() time.Duration {
+func (s *supervisor) nextDeadline() time.Duration {
 	var all []time.Duration
-	for _, r := range w.runs {
-		if !r.told {
-			all = append(all, w.feed.StopAt)
+	for _, r := range s.runs {
+		if !r.stopping {
+			all = append(all, s.feed.StopAt)
 		}
 		if !r.killed {
-			all = append(all, w.killAt(r))
+			all = append(all, s.killAt(r))
 		}
 	}
-	for _, at := range []time.Duration{w.retryAt, w.farewell.deadline} {
+	for _, at := range []time.Duration{s.retryAt, s.ownerExit.deadline} {
 		if at > 0 {
 			all = append(all, at)
 		}
 	}
-	if w.watch.fd < 0 && w.watches() {
-		all = append(all, w.watch.retryAt)
+	if s.watchdog.fd < 0 && s.needsWatchdog() {
+		all = append(all, s.watchdog.retryAt)
 	}
 	if len(all) == 0 {
 		return 0
@@ -396,124 +396,124 @@ func (w *warden) nextDeadline() time.Duration {
 }
 
 // advance moves the guard along: deadlines first, then the stages.
-func (w *warden) advance() {
+func (s *supervisor) advance() {
 	now := BootTime()
-	if w.signals.terminate.Load() && w.farewell.terminated == 0 {
-		w.farewell.terminated = now
-		w.note(slog.LevelInfo, "told to end: stays until the node has ended")
+	if s.signals.terminate.Load() && s.ownerExit.terminated == 0 {
+		s.ownerExit.terminated = now
+		s.log(slog.LevelInfo, "told to end: stays until the node has ended")
 	}
-	if f := &w.farewell; f.pipeEnded && w.stage == stageServing {
-		w.stage = stageOrphaned
-		f.deadline = w.sessionOver(now)
+	if exit := &s.ownerExit; exit.pipeEnded && s.stage == stageServing {
+		s.stage = stageOrphaned
+		exit.deadline = s.sessionOver(now)
 	}
-	if w.farewell.exited && (w.stage == stageServing || w.stage == stageOrphaned) {
-		w.bury(now)
+	if s.ownerExit.exited && (s.stage == stageServing || s.stage == stageOrphaned) {
+		s.killAll(now)
 	}
-	switch w.stage {
+	switch s.stage {
 	case stageServing, stageOrphaned, stageLeaving:
-		w.enforce(now)
-		w.sweep(now)
-		if len(w.runs) == 0 && w.leaves(now) && w.nobodyLeft(now) {
-			w.stage = stageDone
+		s.enforce(now)
+		s.sweep(now)
+		if len(s.runs) == 0 && s.canExit(now) && s.noChildrenLeft(now) {
+			s.stage = stageDone
 		}
 	case stageKilling:
-		w.hurryUp(now)
-		if w.nobodyLeft(now) && w.farewell.pipeEnded {
-			w.closeSession()
-		} else if f := w.farewell; f.deadline > 0 && now >= f.deadline {
-			w.note(slog.LevelError, "gave up: commands do not die, or the pipe does not end; the session must run out")
-			w.stage = stageDone
+		s.applyTermDeadline(now)
+		if s.noChildrenLeft(now) && s.ownerExit.pipeEnded {
+			s.closeSession()
+		} else if exit := s.ownerExit; exit.deadline > 0 && now >= exit.deadline {
+			s.log(slog.LevelError, "gave up: commands do not die, or the pipe does not end; the session must run out")
+			s.stage = stageDone
 		}
 	case stageClosing:
-		w.hurryUp(now)
-		if w.signals.closed.Load() != 0 {
-			w.stage = stageDone
+		s.applyTermDeadline(now)
+		if s.signals.closed.Load() != 0 {
+			s.stage = stageDone
 		}
 	}
 }
 
 // leaves tells whether a guard without commands has nothing more to wait for: the node said farewell, or it closed the pipe
 // without dying until its session must be over.
-func (w *warden) leaves(now time.Duration) bool {
-	switch w.stage {
+func (s *supervisor) canExit(now time.Duration) bool {
+	switch s.stage {
 	case stageLeaving:
 		return true
 	case stageOrphaned:
-		return w.feed == nil || w.feed.Session == nil || now >= w.farewell.deadline
+		return s.feed == nil || s.feed.Session == nil || now >= s.ownerExit.deadline
 	}
 	return false
 }
 
 // sessionOver is when the node's session has certainly run out, if nobody keeps it alive from now on.
-func (w *warden) sessionOver(now time.Duration) time.Duration {
-	if w.feed == nil || w.feed.Session == nil {
+func (s *supervisor) sessionOver(now time.Duration) time.Duration {
+	if s.feed == nil || s.feed.Session == nil {
 		return now
 	}
-	return max(now, w.feed.KillAt) + w.feed.Session.TTL
+	return max(now, s.feed.KillAt) + s.feed.Session.TTL
 }
 
 // bury begins with what a dead node leaves: everything is killed at once.
-func (w *warden) bury(now time.Duration) {
-	w.stage = stageKilling
-	w.farewell.at, w.farewell.deadline = now, 0
-	w.farewell.killed = len(w.runs)
-	for id, r := range w.runs {
+func (s *supervisor) killAll(now time.Duration) {
+	s.stage = stageKilling
+	s.ownerExit.at, s.ownerExit.deadline = now, 0
+	s.ownerExit.killed = len(s.runs)
+	for id, r := range s.runs {
 		unix.Kill(-r.pid, unix.SIGKILL)
-		r.line.close()
-		delete(w.runs, id) // nobody is left to be told of single ones
+		r.shim.close()
+		delete(s.runs, id) // nobody is left to be told of single ones
 	}
-	w.retryWait, w.retryAt = retryFirst, now+retryFirst
+	s.retryWait, s.retryAt = retryFirst, now+retryFirst
 }
 
 // hurryUp bounds what is left once TERM has come.
-func (w *warden) hurryUp(now time.Duration) {
-	f := &w.farewell
-	if f.terminated == 0 {
+func (s *supervisor) applyTermDeadline(now time.Duration) {
+	exit := &s.ownerExit
+	if exit.terminated == 0 {
 		return
 	}
-	f.deadline = max(f.terminated, f.at) + hurry
-	if now >= f.deadline && f.cancel != nil {
-		f.cancel()
+	exit.deadline = max(exit.terminated, exit.at) + termGrace
+	if now >= exit.deadline && exit.cancel != nil {
+		exit.cancel()
 	}
 }
 
 // closeSession is reached when the node is dead and nothing of its commands is left: the one place where that is known.
-func (w *warden) closeSession() {
-	w.retryAt = 0
-	w.leaveFolder()
-	took := (BootTime() - w.farewell.at).Round(time.Microsecond)
-	if w.feed == nil || w.feed.Session == nil {
-		if w.farewell.killed > 0 {
-			w.note(slog.LevelWarn, "owner died: its commands are gone", "commands", fmt.Sprint(w.farewell.killed), "took", took.String())
+func (s *supervisor) closeSession() {
+	s.retryAt = 0
+	s.unlockDataDir()
+	took := (BootTime() - s.ownerExit.at).Round(time.Microsecond)
+	if s.feed == nil || s.feed.Session == nil {
+		if s.ownerExit.killed > 0 {
+			s.log(slog.LevelWarn, "owner died: its commands are gone", "commands", fmt.Sprint(s.ownerExit.killed), "took", took.String())
 		}
-		w.stage = stageDone
+		s.stage = stageDone
 		return
 	}
-	w.note(slog.LevelWarn, "owner died: its commands are gone, closing its session", "commands", fmt.Sprint(w.farewell.killed), "took", took.String())
-	w.stage = stageClosing
-	s := *w.feed.Session
-	ctx, cancel := context.WithTimeout(context.Background(), max(0, w.farewell.at+s.TTL-BootTime()))
-	w.farewell.cancel = cancel
-	died := w.farewell.at
+	s.log(slog.LevelWarn, "owner died: its commands are gone, closing its session", "commands", fmt.Sprint(s.ownerExit.killed), "took", took.String())
+	s.stage = stageClosing
+	session := *s.feed.Session
+	ctx, cancel := context.WithTimeout(context.Background(), max(0, s.ownerExit.at+session.TTL-BootTime()))
+	s.ownerExit.cancel = cancel
+	died := s.ownerExit.at
 	go func() {
 		defer cancel()
-		tries, err := closeUntil(ctx, s)
+		tries, err := closeUntil(ctx, session)
 		if err != nil {
-			w.note(slog.LevelError, "gave up closing the dead owner's session: it must run out", "tries", fmt.Sprint(tries), "error", err.Error())
-			w.signals.closed.Store(2)
+			s.log(slog.LevelError, "gave up closing the dead owner's session: it must run out", "tries", fmt.Sprint(tries), "error", err.Error())
+			s.signals.closed.Store(2)
 		} else {
-			w.note(slog.LevelInfo, "closed the dead owner's session", "tries", fmt.Sprint(tries), "after", (BootTime() - died).Round(time.Microsecond).String())
-			w.signals.closed.Store(1)
+			s.log(slog.LevelInfo, "closed the dead owner's session", "tries", fmt.Sprint(tries), "after", (BootTime() - died).Round(time.Microsecond).String())
+			s.signals.closed.Store(1)
 		}
-		w.rouse()
+		s.wakeLoop()
 	}()
 }
 
 // leaveFolder lets a new start of the node have the folder: no run is left.
-func (w *warden) leaveFolder() {
-	if w.folder == nil || !w.journal.close() {
+func (s *supervisor) unlockDataDir() {
+	if s.dataDir == nil || !s.journal.close() {
 		return // a disk that hangs: the lock goes with this process
 	}
-	w.folder.close()
-	w.folder = nil
+	s.dataDir.close()
+	s.dataDir = nil
 }

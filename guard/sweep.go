@@ -17,68 +17,68 @@ import (
 
 // sweep looks after the runs that are ending: what the command left behind is told to go, then made to; a run of which
 // nothing is left is reported. It also reaps orphans.
-func (w *warden) sweep(now time.Duration) {
-	w.reapOrphans()
+func (s *supervisor) sweep(now time.Duration) {
+	s.reapOrphans()
 	ending := false
-	for _, r := range w.runs {
+	for _, r := range s.runs {
 		ending = ending || r.exited || r.killed
 	}
 	if !ending {
-		w.retryAt = 0
+		s.retryAt = 0
 		return
 	}
-	t, err := readTable()
+	t, err := readProcTable()
 	if err != nil {
-		w.note(slog.LevelError, "can't see the commands' processes", "error", err.Error())
-		w.again(now)
+		s.log(slog.LevelError, "can't see the commands' processes", "error", err.Error())
+		s.scheduleRetry(now)
 		return
 	}
-	w.attribute(t)
+	s.attribute(t)
 	waiting := false
-	for _, r := range w.runs {
+	for _, r := range s.runs {
 		if !r.exited && !r.killed {
 			continue
 		}
 		members := t.members(r)
 		if r.exited && len(members) == 0 {
-			w.finish(r)
+			s.finish(r)
 			continue
 		}
-		if !r.told {
+		if !r.stopping {
 			// The command ended by itself and left others.
-			w.stop(r, r.reason, now+r.budget)
+			s.stop(r, r.reason, now+r.budget)
 			waiting = waiting || r.killed
 			continue
 		}
 		if r.killed {
 			unix.Kill(-r.pid, unix.SIGKILL)
-			r.tell(members, syscall.SIGKILL)
+			r.signalOutsideGroup(members, syscall.SIGKILL)
 			waiting = true
 		}
 	}
 	if waiting {
-		w.again(now)
+		s.scheduleRetry(now)
 	} else {
-		w.retryAt = 0
+		s.retryAt = 0
 	}
 }
 
 // again asks for another look soon, later each time.
-func (w *warden) again(now time.Duration) {
-	w.retryWait = min(max(w.retryWait*2, retryFirst), retryLast)
-	w.retryAt = now + w.retryWait
+func (s *supervisor) scheduleRetry(now time.Duration) {
+	s.retryWait = min(max(s.retryWait*2, retryFirst), retryLast)
+	s.retryAt = now + s.retryWait
 }
 
 // attribute finds out to which runs the orphans belong, which the kernel has handed to the guard. Their parent is gone, so
 // what remains is their group, the run in their first environment, and that they were seen among a run's descendants before.
 // What tells nothing is taken for everybody's that it could be of.
-func (w *warden) attribute(t *table) {
+func (s *supervisor) attribute(t *procTable) {
 	leaders := map[int]bool{}
-	for _, r := range w.runs {
+	for _, r := range s.runs {
 		leaders[r.pid] = true
-		for pid, start := range r.strays {
+		for pid, start := range r.descendants {
 			if t.procs[pid].start != start {
-				delete(r.strays, pid)
+				delete(r.descendants, pid)
 			}
 		}
 		set := map[int]proc{}
@@ -94,28 +94,28 @@ func (w *warden) attribute(t *table) {
 		r.remember(set)
 	}
 	for _, pid := range t.children[os.Getpid()] {
-		if leaders[pid] || pid == w.watch.pid || w.known(pid) {
+		if leaders[pid] || pid == s.watchdog.pid || s.known(pid) {
 			continue
 		}
 		p, value, owned := t.procs[pid], runsOf(pid), false
-		for _, r := range w.runs {
-			if carries(value, w.mark, r.id) {
+		for _, r := range s.runs {
+			if hasRun(value, s.mark, r.id) {
 				owned = true
-				r.strays[pid] = p.start
+				r.descendants[pid] = p.start
 			}
 		}
 		if owned {
 			continue
 		}
-		for _, r := range w.runs {
-			if p.start >= r.start && (r.exited || r.told) {
-				r.strays[pid] = p.start
+		for _, r := range s.runs {
+			if p.start >= r.start && (r.exited || r.stopping) {
+				r.descendants[pid] = p.start
 			}
 		}
 	}
-	for _, r := range w.runs {
+	for _, r := range s.runs {
 		set := map[int]proc{}
-		for pid := range r.strays {
+		for pid := range r.descendants {
 			t.descend(pid, set)
 		}
 		r.remember(set)
@@ -126,15 +126,15 @@ func (w *warden) attribute(t *table) {
 func (r *run) remember(set map[int]proc) {
 	for pid, p := range set {
 		if pid != r.pid {
-			r.strays[pid] = p.start
+			r.descendants[pid] = p.start
 		}
 	}
 }
 
 // known tells whether a process was seen to be some run's.
-func (w *warden) known(pid int) bool {
-	for _, r := range w.runs {
-		if _, ok := r.strays[pid]; ok {
+func (s *supervisor) known(pid int) bool {
+	for _, r := range s.runs {
+		if _, ok := r.descendants[pid]; ok {
 			return true
 		}
 	}
@@ -142,8 +142,8 @@ func (w *warden) known(pid int) bool {
 }
 
 // members returns what of the run lives, but for the command itself.
-func (t *table) members(r *run) (all []proc) {
-	for pid, start := range r.strays {
+func (t *procTable) members(r *run) (all []proc) {
+	for pid, start := range r.descendants {
 		if p, ok := t.procs[pid]; ok && p.start == start && !p.ended() {
 			all = append(all, p)
 		}
@@ -152,7 +152,7 @@ func (t *table) members(r *run) (all []proc) {
 }
 
 // tell sends a signal to the members that are outside the group; the group has been sent it as a whole.
-func (r *run) tell(members []proc, sig syscall.Signal) {
+func (r *run) signalOutsideGroup(members []proc, sig syscall.Signal) {
 	for _, p := range members {
 		if p.pgid != r.pid {
 			p.signal(sig)
@@ -163,43 +163,43 @@ func (r *run) tell(members []proc, sig syscall.Signal) {
 // signal sends a signal to the group. One that is being stopped has had its TERM.
 func (r *run) signal(sig syscall.Signal) {
 	if sig == unix.SIGTERM {
-		if r.told {
+		if r.stopping {
 			return
 		}
-		r.termed = BootTime()
+		r.termSentAt = BootTime()
 	}
 	unix.Kill(-r.pid, sig)
 }
 
 // terminate asks all of a run to end. What is stopped is continued, or it could not.
-func (w *warden) terminate(r *run) {
-	if r.termed == 0 { // many programs take a second TERM for an order to quit at once
+func (s *supervisor) terminate(r *run) {
+	if r.termSentAt == 0 { // many programs take a second TERM for an order to quit at once
 		unix.Kill(-r.pid, unix.SIGTERM)
 	}
 	unix.Kill(-r.pid, unix.SIGCONT)
-	t, err := readTable()
+	t, err := readProcTable()
 	if err != nil {
 		return // the group has got it; KILL will look again
 	}
-	w.attribute(t)
+	s.attribute(t)
 	members := t.members(r)
-	r.tell(members, syscall.SIGTERM)
-	r.tell(members, syscall.SIGCONT)
+	r.signalOutsideGroup(members, syscall.SIGTERM)
+	r.signalOutsideGroup(members, syscall.SIGCONT)
 	for _, p := range members { // left behind in the group, and too young to have had its TERM
-		if r.termed != 0 && r.exited && p.pgid == r.pid && p.start >= uint64(r.termed/clockTick) {
+		if r.termSentAt != 0 && r.exited && p.pgid == r.pid && p.start >= uint64(r.termSentAt/clockTick) {
 			p.signal(syscall.SIGTERM)
 		}
 	}
 }
 
 // reapOrphans clears zombies that the kernel has handed to the guard, other than the commands themselves, and watchers of before.
-func (w *warden) reapOrphans() {
+func (s *supervisor) reapOrphans() {
 	leaders := map[int]bool{}
-	for _, r := range w.runs {
+	for _, r := range s.runs {
 		leaders[r.pid] = true
 	}
 	for _, pid := range ownChildren() {
-		if !leaders[pid] && pid != w.watch.pid {
+		if !leaders[pid] && pid != s.watchdog.pid {
 			unix.Wait4(pid, nil, unix.WNOHANG, nil)
 		}
 	}
@@ -215,7 +215,7 @@ func ownChildren() (pids []int) {
 		b, err := os.ReadFile("/proc/self/task/" + task.Name() + "/children")
 		if errors.Is(err, os.ErrNotExist) {
 			// A kernel without these files, or a thread that ended.
-			if t, err := readTable(); err == nil {
+			if t, err := readProcTable(); err == nil {
 				return t.children[os.Getpid()]
 			}
 			return nil
@@ -232,7 +232,7 @@ func ownChildren() (pids []int) {
 // nobodyLeft kills whatever is still below the guard, and tells whether there was nothing: the kernel knows no child of it, so
 // no descendant lives either, since orphans become its children. The watcher is the last to go: it is killed when no other child is
 // seen, which may err, and what counts is still that the kernel then knows none.
-func (w *warden) nobodyLeft(now time.Duration) bool {
+func (s *supervisor) noChildrenLeft(now time.Duration) bool {
 	for {
 		pid, err := unix.Wait4(-1, nil, unix.WNOHANG, nil)
 		if err == unix.EINTR {
@@ -244,29 +244,29 @@ func (w *warden) nobodyLeft(now time.Duration) bool {
 		if pid <= 0 {
 			break
 		}
-		if pid == w.watch.pid {
-			w.watch.pid = 0
+		if pid == s.watchdog.pid {
+			s.watchdog.pid = 0
 		}
 	}
-	if w.watch.pid > 0 && !slices.ContainsFunc(ownChildren(), func(pid int) bool { return pid != w.watch.pid }) {
-		unix.Kill(w.watch.pid, unix.SIGKILL)
-		w.again(now)
+	if s.watchdog.pid > 0 && !slices.ContainsFunc(ownChildren(), func(pid int) bool { return pid != s.watchdog.pid }) {
+		unix.Kill(s.watchdog.pid, unix.SIGKILL)
+		s.scheduleRetry(now)
 		return false
 	}
-	t, err := readTable()
+	t, err := readProcTable()
 	if err != nil {
-		w.note(slog.LevelError, "can't see the commands' processes", "error", err.Error())
-		w.again(now)
+		s.log(slog.LevelError, "can't see the commands' processes", "error", err.Error())
+		s.scheduleRetry(now)
 		return false
 	}
 	all := map[int]proc{}
 	t.descend(os.Getpid(), all)
-	delete(all, w.watch.pid)
+	delete(all, s.watchdog.pid)
 	for _, p := range all {
 		if !p.ended() {
 			p.signal(syscall.SIGKILL)
 		}
 	}
-	w.again(now)
+	s.scheduleRetry(now)
 	return false
 }

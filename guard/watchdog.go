@@ -23,105 +23,105 @@ import (
 )
 
 // watcherName is the title of a watcher. It does not hold the program's name, so that what kills everything of that name misses it.
-const watcherName = "miw-watch"
+const watchdogName = "miw-watch"
 
 const (
-	watcherGrace = 50 * time.Millisecond // behind KillAt, within the margin to the lease's end
-	watcherLimit = time.Minute           // of trying to end what a dead guard has left
-	watcherLast  = time.Minute           // the longest between two tries to have a watcher
+	watchdogGrace    = 50 * time.Millisecond // behind KillAt, within the margin to the lease's end
+	watchdogLimit    = time.Minute           // of trying to end what a dead guard has left
+	watchdogRetryMax = time.Minute           // the longest between two tries to have a watcher
 )
 
 // wordKind is what a word between a guard and its watcher is about.
-type wordKind uint64
+type packetKind uint64
 
 const (
-	wordFeed   wordKind = iota + 1 // to the watcher: the newest KillAt
-	wordRun                        // to the watcher: a run that is about to begin, and the newest KillAt
-	wordEnd                        // to the watcher: all of a run is gone
-	wordKilled                     // to the guard: the runs up to this one are being killed
+	packetFeed   packetKind = iota + 1 // to the watcher: the newest KillAt
+	packetRun                          // to the watcher: a run that is about to begin, and the newest KillAt
+	packetEnd                          // to the watcher: all of a run is gone
+	packetKilled                       // to the guard: the runs up to this one are being killed
 )
 
 // word is one packet. It is of a fixed size, so that a watcher that is fed for years makes no garbage.
-type word struct {
-	kind   wordKind
+type watchdogPacket struct {
+	kind   packetKind
 	run    uint64
 	pgid   int
 	start  uint64
 	killAt time.Duration
 }
 
-const wordSize = 5 * 8
+const packetSize = 5 * 8
 
-func (v word) encode() (b [wordSize]byte) {
-	for i, f := range []uint64{uint64(v.kind), v.run, uint64(v.pgid), v.start, uint64(v.killAt)} {
+func (p watchdogPacket) encode() (b [packetSize]byte) {
+	for i, f := range []uint64{uint64(p.kind), p.run, uint64(p.pgid), p.start, uint64(p.killAt)} {
 		binary.LittleEndian.PutUint64(b[8*i:], f)
 	}
 	return b
 }
 
-func decodeWord(b []byte) word {
+func decodePacket(b []byte) watchdogPacket {
 	f := func(i int) uint64 { return binary.LittleEndian.Uint64(b[8*i:]) }
-	return word{wordKind(f(0)), f(1), int(f(2)), f(3), time.Duration(f(4))}
+	return watchdogPacket{packetKind(f(0)), f(1), int(f(2)), f(3), time.Duration(f(4))}
 }
 
 // hearWord reads a word if there is one. It returns an error that is not EAGAIN when there will be none any more.
-func hearWord(fd int) (word, error) {
-	var b [wordSize]byte
+func readPacket(fd int) (watchdogPacket, error) {
+	var b [packetSize]byte
 	for {
 		n, _, err := unix.Recvfrom(fd, b[:], unix.MSG_DONTWAIT)
 		switch {
 		case err == unix.EINTR:
 		case err != nil:
-			return word{}, err
-		case n != wordSize:
-			return word{}, errFrame // its end, above all
+			return watchdogPacket{}, err
+		case n != packetSize:
+			return watchdogPacket{}, errFrame // its end, above all
 		default:
-			return decodeWord(b[:]), nil
+			return decodePacket(b[:]), nil
 		}
 	}
 }
 
 // watcherInit is the first packet.
-type watcherInit struct {
-	Mark  string    `json:"mark"`
-	Guard int       `json:"guard"`
-	Notes noteStyle `json:"notes"`
+type watchdogInit struct {
+	Mark  string   `json:"mark"`
+	Guard int      `json:"guard"`
+	Notes logStyle `json:"notes"`
 }
 
 // watch is the guard's end of the line to its watcher: the process that ends the guard's runs if the guard is killed, or is not there
 // at their KillAt. It is a child of the guard: the only one that may be left when no run is.
-type watch struct {
-	pid       int // 0 without one; not reaped before it is 0
-	fd        int // -1 without one
-	began     time.Duration
-	retryAt   time.Duration // not to be started before
-	retryWait time.Duration
-	mute      bool // that it can't be started has been said
+type watchdogHandle struct {
+	pid           int // 0 without one; not reaped before it is 0
+	fd            int // -1 without one
+	began         time.Duration
+	retryAt       time.Duration // not to be started before
+	retryWait     time.Duration
+	failureLogged bool // that it can't be started has been said
 }
 
 // startWatcher forks a watcher and tells it of all runs.
-func (w *warden) startWatcher(now time.Duration) {
-	pid, fd, err := forkWatcher(watcherInit{Mark: w.own, Guard: os.Getpid(), Notes: w.notes}, w.initLock)
+func (s *supervisor) startWatchdog(now time.Duration) {
+	pid, fd, err := forkWatchdog(watchdogInit{Mark: s.guardMark, Guard: os.Getpid(), Notes: s.style}, s.initLock)
 	if err != nil {
-		w.watch.postpone(now)
-		if !w.watch.mute {
-			w.watch.mute = true
-			w.note(slog.LevelError, "no watcher: if node and guard are killed or stopped together, what commands have started may outlive their lease", "error", err.Error())
+		s.watchdog.postpone(now)
+		if !s.watchdog.failureLogged {
+			s.watchdog.failureLogged = true
+			s.log(slog.LevelError, "no watcher: if node and guard are killed or stopped together, what commands have started may outlive their lease", "error", err.Error())
 		}
 		return
 	}
-	w.watch.pid, w.watch.fd, w.watch.began, w.watch.mute = pid, fd, now, false
-	for _, r := range w.runs {
-		w.tellWatcher(w.wordOf(r))
+	s.watchdog.pid, s.watchdog.fd, s.watchdog.began, s.watchdog.failureLogged = pid, fd, now, false
+	for _, r := range s.runs {
+		s.sendToWatchdog(s.runPacket(r))
 	}
 }
 
-func (v *watch) postpone(now time.Duration) {
-	v.retryWait = min(max(2*v.retryWait, relaunchFirst), watcherLast)
-	v.retryAt = now + v.retryWait
+func (h *watchdogHandle) postpone(now time.Duration) {
+	h.retryWait = min(max(2*h.retryWait, relaunchFirst), watchdogRetryMax)
+	h.retryAt = now + h.retryWait
 }
 
-func forkWatcher(init watcherInit, initLock int) (pid, fd int, err error) {
+func forkWatchdog(init watchdogInit, initLock int) (pid, fd int, err error) {
 	first, err := json.Marshal(init)
 	if err != nil {
 		return 0, -1, err
@@ -149,16 +149,16 @@ func forkWatcher(init watcherInit, initLock int) (pid, fd int, err error) {
 	if _, err := unix.Write(pair[0], first); err != nil {
 		return 0, -1, fmt.Errorf("talk to the new process: %w", err)
 	}
-	env := []string{roleVariable + "=" + roleWatcher, "GOGC=off", "GOMAXPROCS=1"}
+	env := []string{roleVariable + "=" + roleWatchdog, "GOGC=off", "GOMAXPROCS=1"}
 	if outer := os.Getenv(runVariable); outer != "" {
 		env = append(env, runVariable+"="+outer) // of a guard whose command this one's owner is
 	}
-	pid, err = syscall.ForkExec("/proc/self/exe", []string{watcherName}, &syscall.ProcAttr{
+	pid, err = syscall.ForkExec("/proc/self/exe", []string{watchdogName}, &syscall.ProcAttr{
 		Dir: "/",
 		Env: env,
 		Files: []uintptr{
 			uintptr(null), uintptr(null), 2,
-			watcherLineFD: uintptr(pair[1]), watcherGuardFD: uintptr(self), watcherLockFD: uintptr(cmp.Or(initLock, null)),
+			watchdogSocketFD: uintptr(pair[1]), watchdogGuardFD: uintptr(self), watchdogLockFD: uintptr(cmp.Or(initLock, null)),
 		},
 		Sys: &syscall.SysProcAttr{Setsid: true},
 	})
@@ -169,216 +169,216 @@ func forkWatcher(init watcherInit, initLock int) (pid, fd int, err error) {
 }
 
 // wordOf tells the watcher of a run.
-func (w *warden) wordOf(r *run) word {
-	return word{kind: wordRun, run: r.id, pgid: r.pid, start: r.start, killAt: w.feed.KillAt}
+func (s *supervisor) runPacket(r *run) watchdogPacket {
+	return watchdogPacket{kind: packetRun, run: r.id, pgid: r.pid, start: r.start, killAt: s.feed.KillAt}
 }
 
 // tellWatcher never waits: a watcher whose socket is full is as good as none.
-func (w *warden) tellWatcher(v word) {
-	if w.watch.fd < 0 {
+func (s *supervisor) sendToWatchdog(p watchdogPacket) {
+	if s.watchdog.fd < 0 {
 		return
 	}
-	b := v.encode()
+	b := p.encode()
 	for {
-		err := unix.Send(w.watch.fd, b[:], unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
+		err := unix.Send(s.watchdog.fd, b[:], unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
 		if err == unix.EINTR {
 			continue
 		}
 		if err != nil {
-			w.loseWatcher(BootTime())
+			s.dropWatchdog(BootTime())
 		}
 		return
 	}
 }
 
 // loseWatcher lets go of a watcher that has ended or does not listen. Its process is reaped with the orphans.
-func (w *warden) loseWatcher(now time.Duration) {
-	unix.Close(w.watch.fd)
-	if w.watch.pid > 0 {
-		unix.Kill(w.watch.pid, unix.SIGKILL)
+func (s *supervisor) dropWatchdog(now time.Duration) {
+	unix.Close(s.watchdog.fd)
+	if s.watchdog.pid > 0 {
+		unix.Kill(s.watchdog.pid, unix.SIGKILL)
 	}
-	w.watch.pid, w.watch.fd = 0, -1
-	if now-w.watch.began > watcherLast {
-		w.watch.retryWait = 0
+	s.watchdog.pid, s.watchdog.fd = 0, -1
+	if now-s.watchdog.began > watchdogRetryMax {
+		s.watchdog.retryWait = 0
 	}
-	w.watch.postpone(now)
-	if w.watches() {
-		w.note(slog.LevelWarn, "the watcher has ended: another is started")
+	s.watchdog.postpone(now)
+	if s.needsWatchdog() {
+		s.log(slog.LevelWarn, "the watcher has ended: another is started")
 	}
 }
 
 // watches tells whether there is anything for a watcher to watch.
-func (w *warden) watches() bool {
-	return len(w.runs) > 0 && w.stage != stageKilling && w.stage != stageClosing
+func (s *supervisor) needsWatchdog() bool {
+	return len(s.runs) > 0 && s.stage != stageKilling && s.stage != stageClosing
 }
 
 // tendWatcher hears what the watcher has done, and replaces one that has ended.
-func (w *warden) tendWatcher(now time.Duration) {
-	for w.watch.fd >= 0 {
-		v, err := hearWord(w.watch.fd)
+func (s *supervisor) maintainWatchdog(now time.Duration) {
+	for s.watchdog.fd >= 0 {
+		p, err := readPacket(s.watchdog.fd)
 		if err == unix.EAGAIN {
 			break
 		}
 		if err != nil {
-			w.loseWatcher(now)
+			s.dropWatchdog(now)
 			break
 		}
-		for _, r := range w.runs {
-			if v.kind != wordKilled || r.id > v.run || r.killed {
+		for _, r := range s.runs {
+			if p.kind != packetKilled || r.id > p.run || r.killed {
 				continue
 			}
-			w.note(slog.LevelWarn, "the guard was not there at KillAt: command killed by its watcher", "key", r.key, "pid", fmt.Sprint(r.pid))
+			s.log(slog.LevelWarn, "the guard was not there at KillAt: command killed by its watcher", "key", r.key, "pid", fmt.Sprint(r.pid))
 			if r.reason == "" {
 				r.reason = ReasonDeadline
 			}
-			w.kill(r)
+			s.kill(r)
 		}
 	}
-	if w.watch.fd < 0 && w.watches() && now >= w.watch.retryAt {
-		w.startWatcher(now)
+	if s.watchdog.fd < 0 && s.needsWatchdog() && now >= s.watchdog.retryAt {
+		s.startWatchdog(now)
 	}
 }
 
 // watcher is the process: it blocks until the guard is dead, or has let a KillAt pass.
-type watcher struct {
-	init     watcherInit
-	line     int // -1 once the guard has let go of it
-	guard    int // pidfd
-	alarm    alarm
-	say      *slog.Logger
-	runs     map[uint64]record
-	killAt   time.Duration
-	enforced time.Duration // the KillAt that has been seen to
+type watchdog struct {
+	init      watchdogInit
+	socket    int // -1 once the guard has let go of it
+	guard     int // pidfd
+	timer     bootTimer
+	stderrLog *slog.Logger
+	runs      map[uint64]record
+	killAt    time.Duration
+	enforced  time.Duration // the KillAt that has been seen to
 }
 
 // watcherMain is the life of a watcher.
-func watcherMain() int {
+func watchdogMain() int {
 	// As the guard: what a service manager sends to all of them does not end it before its time.
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM)
-	closeInherited(watcherFDs)
-	v := &watcher{line: watcherLineFD, guard: watcherGuardFD, runs: map[uint64]record{}}
+	closeInherited(watchdogFDs)
+	w := &watchdog{socket: watchdogSocketFD, guard: watchdogGuardFD, runs: map[uint64]record{}}
 	var first [4096]byte
-	n, err := unix.Read(v.line, first[:])
+	n, err := unix.Read(w.socket, first[:])
 	if err == nil {
-		err = json.Unmarshal(first[:n], &v.init)
+		err = json.Unmarshal(first[:n], &w.init)
 	}
 	if err == nil {
-		v.alarm, err = newAlarm()
+		w.timer, err = newBootTimer()
 	}
 	if err != nil {
 		return 1 // the guard sees it end
 	}
-	v.say = v.init.Notes.logger(os.Stderr)
-	leaveImage()
+	w.stderrLog = w.init.Notes.logger(os.Stderr)
+	releaseImage()
 	debug.FreeOSMemory()
 	debug.SetMemoryLimit(16 << 20) // what it collects at, if ever
-	for !v.step() {
+	for !w.step() {
 	}
-	asynclog.Flush(v.say)
+	asynclog.Flush(w.stderrLog)
 	return 0
 }
 
 // step waits for something to do and does it. It returns whether there is nothing more.
-func (v *watcher) step() (done bool) {
-	v.alarm.set(v.due())
-	fds := []unix.PollFd{{Fd: int32(v.guard), Events: unix.POLLIN}, {Fd: int32(v.alarm.fd), Events: unix.POLLIN}, {Fd: int32(v.line), Events: unix.POLLIN}}
+func (w *watchdog) step() (done bool) {
+	w.timer.set(w.due())
+	fds := []unix.PollFd{{Fd: int32(w.guard), Events: unix.POLLIN}, {Fd: int32(w.timer.fd), Events: unix.POLLIN}, {Fd: int32(w.socket), Events: unix.POLLIN}}
 	if _, err := unix.Poll(fds, -1); err != nil {
 		return false // EINTR
 	}
 	var b [8]byte
-	unix.Read(v.alarm.fd, b[:])
-	v.hear() // before a deadline is looked at, which may have moved
+	unix.Read(w.timer.fd, b[:])
+	w.readPackets() // before a deadline is looked at, which may have moved
 	if fds[0].Revents != 0 {
-		v.endAll()
+		w.endAll()
 		return true
 	}
-	if due := v.due(); due > 0 && BootTime() >= due {
-		v.endOverdue()
+	if due := w.due(); due > 0 && BootTime() >= due {
+		w.endOverdue()
 	}
 	return false
 }
 
 // due is when to end what the guard should have ended; 0 is never.
-func (v *watcher) due() time.Duration {
-	if v.line < 0 || len(v.runs) == 0 || v.killAt == v.enforced {
+func (w *watchdog) due() time.Duration {
+	if w.socket < 0 || len(w.runs) == 0 || w.killAt == w.enforced {
 		return 0
 	}
-	return v.killAt + watcherGrace
+	return w.killAt + watchdogGrace
 }
 
-func (v *watcher) hear() {
-	for v.line >= 0 {
-		m, err := hearWord(v.line)
+func (w *watchdog) readPackets() {
+	for w.socket >= 0 {
+		m, err := readPacket(w.socket)
 		if err == unix.EAGAIN {
 			return
 		}
 		if err != nil {
-			unix.Close(v.line)
-			v.line = -1
+			unix.Close(w.socket)
+			w.socket = -1
 			return
 		}
 		switch m.kind {
-		case wordRun:
-			v.runs[m.run] = record{Run: m.run, PGID: m.pgid, Start: m.start, SID: v.init.Guard}
-			v.killAt = m.killAt
-		case wordFeed:
-			v.killAt = m.killAt
-		case wordEnd:
-			delete(v.runs, m.run)
+		case packetRun:
+			w.runs[m.run] = record{Run: m.run, PGID: m.pgid, Start: m.start, SID: w.init.Guard}
+			w.killAt = m.killAt
+		case packetFeed:
+			w.killAt = m.killAt
+		case packetEnd:
+			delete(w.runs, m.run)
 		}
 	}
 }
 
 // endAll ends what a dead guard has left.
-func (v *watcher) endAll() {
+func (w *watchdog) endAll() {
 	began := BootTime()
-	all := trail{records: slices.Collect(maps.Values(v.runs)), mark: v.init.Mark}
+	all := processMatcher{records: slices.Collect(maps.Values(w.runs)), mark: w.init.Mark}
 	for {
 		left, err := endRuns(all, BootTime()+hardStopRound)
 		if err == nil && len(left) == 0 {
 			break
 		}
-		v.say.Error("watcher: commands of a dead guard do not end", "guard_pid", v.init.Guard, "left", fmt.Sprint(left), "error", err)
-		if BootTime() > began+watcherLimit {
+		w.stderrLog.Error("watcher: commands of a dead guard do not end", "guard_pid", w.init.Guard, "left", fmt.Sprint(left), "error", err)
+		if BootTime() > began+watchdogLimit {
 			return
 		}
 		if err != nil {
-			pause(relaunchFirst)
+			sleep(relaunchFirst)
 		}
 	}
-	if len(v.runs) > 0 {
-		v.say.Warn("watcher: the guard died: its commands are gone", "guard_pid", v.init.Guard, "commands", len(v.runs), "took", (BootTime() - began).Round(time.Microsecond))
+	if len(w.runs) > 0 {
+		w.stderrLog.Warn("watcher: the guard died: its commands are gone", "guard_pid", w.init.Guard, "commands", len(w.runs), "took", (BootTime() - began).Round(time.Microsecond))
 	}
 }
 
 // endOverdue ends the runs whose KillAt a guard that is stopped, or hung, has let pass. What it starts should it go on is spared.
-func (v *watcher) endOverdue() {
-	overdue := trail{records: slices.Collect(maps.Values(v.runs)), mark: v.init.Mark, runs: slices.Sorted(maps.Keys(v.runs))}
-	b := word{kind: wordKilled, run: slices.Max(overdue.runs)}.encode()
-	unix.Send(v.line, b[:], unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
-	t, err := readTable()
+func (w *watchdog) endOverdue() {
+	overdue := processMatcher{records: slices.Collect(maps.Values(w.runs)), mark: w.init.Mark, runs: slices.Sorted(maps.Keys(w.runs))}
+	b := watchdogPacket{kind: packetKilled, run: slices.Max(overdue.runs)}.encode()
+	unix.Send(w.socket, b[:], unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
+	t, err := readProcTable()
 	if err == nil {
-		overdue.known = t.below(v.init.Guard)
+		overdue.known = t.below(w.init.Guard)
 		var left []Orphan
 		if left, err = endRuns(overdue, BootTime()+hardStopRound); err == nil && len(left) == 0 {
-			v.enforced = v.killAt
+			w.enforced = w.killAt
 			return
 		}
 		err = errors.Join(err, fmt.Errorf("left: %v", left))
 	}
-	v.say.Error("watcher: commands past their KillAt do not end", "guard_pid", v.init.Guard, "error", err)
-	pause(relaunchFirst)
+	w.stderrLog.Error("watcher: commands past their KillAt do not end", "guard_pid", w.init.Guard, "error", err)
+	sleep(relaunchFirst)
 }
 
 // below returns the processes below a guard, but for this one.
-func (t *table) below(guard int) map[int]found {
+func (t *procTable) below(guard int) map[int]match {
 	set := map[int]proc{}
 	t.descend(guard, set)
 	delete(set, os.Getpid())
-	all := map[int]found{}
+	all := map[int]match{}
 	for pid, p := range set {
 		if !p.ended() {
-			all[pid] = found{proc: p}
+			all[pid] = match{proc: p}
 		}
 	}
 	return all

@@ -15,7 +15,7 @@ import (
 )
 
 // watcher finds the watcher of the node's guard.
-func (n *node) watcher(t *testing.T) process {
+func (n *node) watchdog(t *testing.T) process {
 	t.Helper()
 	pids := childrenOf(n.guard.pid, "miw-watch")
 	if len(pids) != 1 {
@@ -57,7 +57,7 @@ func ignores(pid int, sig syscall.Signal) bool {
 
 // Ensure that what commands have started is gone when node and guard are killed together, without a start on the folder, and whichever
 // dies first.
-func TestProcess_BothKilled_Watched(t *testing.T) {
+func TestProcess_BothKilled_WatchdogKillsDescendants(t *testing.T) {
 	for _, dir := range []string{"", t.TempDir()} {
 		for _, first := range []string{"node", "guard", "stopped node"} {
 			name := first + " first"
@@ -76,7 +76,7 @@ func TestProcess_BothKilled_Watched(t *testing.T) {
 				n.tell(t, order{Spawn: []string{"sh", "-c", `"$0" stand-in child name=wrapped ignore-term; echo over`, binary}})
 				n.tell(t, order{Spawn: childArgv("ignore-term", "+", "name=group", "ignore-term", "+", "name=session", "setsid", "ignore-term", "+", "name=orphan", "orphan", "setsid")})
 				all := n.out.ups(t, 5)
-				watcher := n.watcher(t)
+				watchdog := n.watchdog(t)
 				killed := guard.BootTime()
 				switch first {
 				case "node":
@@ -91,7 +91,7 @@ func TestProcess_BothKilled_Watched(t *testing.T) {
 				for name, p := range all {
 					p.awaitGone(t, name)
 				}
-				watcher.awaitGone(t, "watcher")
+				watchdog.awaitGone(t, "watcher")
 				n.out.ended(t)
 				t.Logf("all gone %v after the kill", guard.BootTime()-killed)
 			})
@@ -130,22 +130,22 @@ func TestProcess_BothStopped(t *testing.T) {
 		srv.none(t)
 		n.tell(t, order{Close: true})
 		next.awaitGone(t, "command")
-		n.endsUntold(t)
+		n.endsWithoutTerm(t)
 	}
 }
 
 // Ensure a watcher that is killed is replaced, and that the next one knows what runs.
-func TestProcess_WatcherKilled(t *testing.T) {
+func TestProcess_WatchdogKilled(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, t.TempDir())
 	n.tell(t, srv.feed(time.Minute))
 	n.tell(t, order{Spawn: childArgv("+", "name=wiped", "wipe")}) // which is found by its group alone
 	all := n.out.ups(t, 2)
-	first := n.watcher(t)
+	first := n.watchdog(t)
 	first.kill(t, syscall.SIGKILL)
 	first.awaitGone(t, "watcher")
 	var pids []int
-	for end := time.Now().Add(patience); len(pids) == 0 || pids[0] == first.pid; pids = childrenOf(n.guard.pid, "miw-watch") {
+	for end := time.Now().Add(waitTimeout); len(pids) == 0 || pids[0] == first.pid; pids = childrenOf(n.guard.pid, "miw-watch") {
 		if time.Now().After(end) {
 			t.Fatal("no other watcher")
 		}
@@ -161,13 +161,13 @@ func TestProcess_WatcherKilled(t *testing.T) {
 }
 
 // Ensure the watcher of a guard that was killed spares what the next guard of the folder runs, and is no child of it.
-func TestProcess_WatcherOfTheGuardBefore(t *testing.T) {
+func TestProcess_OldWatchdogSparesNewCommands(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	n.tell(t, srv.feed(time.Minute))
 	n.child(t)
-	old := n.watcher(t)
+	old := n.watchdog(t)
 	old.kill(t, syscall.SIGSTOP) // it comes late
 	n.guard.kill(t, syscall.SIGKILL)
 	next := nextChild(t, n)
@@ -183,13 +183,13 @@ func TestProcess_WatcherOfTheGuardBefore(t *testing.T) {
 }
 
 // Ensure a guard that ends in order takes its watcher with it, and that TERM to all of them does not end the watcher.
-func TestProcess_WatcherEnds(t *testing.T) {
+func TestProcess_WatchdogExitsWithGuard(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, t.TempDir())
 	n.tell(t, srv.feed(time.Minute))
 	child := n.child(t)
-	w := n.watcher(t)
-	for end := time.Now().Add(patience); !ignores(w.pid, syscall.SIGTERM); {
+	w := n.watchdog(t)
+	for end := time.Now().Add(waitTimeout); !ignores(w.pid, syscall.SIGTERM); {
 		if time.Now().After(end) {
 			t.Fatal("the watcher does not stand")
 		}
