@@ -89,12 +89,12 @@ func run(ctx context.Context) error {
 		var ours, theirs []load.Row
 		for round := range *rounds {
 			fmt.Fprintf(os.Stderr, "\r%s %s: round %d of %d   ", c.name, c.variant, round+1, *rounds)
-			r, err := output1(ctx, self, "-etcd", c.name+"/"+c.variant, "-duration", duration.String())
+			r, err := runForRow(ctx, self, "-etcd", c.name+"/"+c.variant, "-duration", duration.String())
 			if err != nil {
 				return fmt.Errorf("etcd %s/%s: %w", c.name, c.variant, err)
 			}
 			theirs = append(theirs, r)
-			r, err = output1(ctx, miwnode, "bench", "--cells", strings.TrimSuffix(c.name+"/"+c.variant, "/"), "--runs", "1", "--duration", duration.String(), "-o", "json")
+			r, err = runForRow(ctx, miwnode, "bench", "--cells", strings.TrimSuffix(c.name+"/"+c.variant, "/"), "--runs", "1", "--duration", duration.String(), "-o", "json")
 			if err != nil {
 				return fmt.Errorf("miwnode %s/%s: %w", c.name, c.variant, err)
 			}
@@ -126,7 +126,7 @@ func run(ctx context.Context) error {
 }
 
 // output1 runs a command that prints one row as a JSON line.
-func output1(ctx context.Context, name string, args ...string) (load.Row, error) {
+func runForRow(ctx context.Context, name string, args ...string) (load.Row, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()

@@ -35,18 +35,18 @@ func (c *Cluster) Chaos(d time.Duration, faults ...Fault) {
 	rng := rand.New(rand.NewPCG(c.seed, uint64(c.Elapsed())))
 	for end := time.Now().Add(d); time.Now().Before(end); {
 		time.Sleep(between(rng, 0, 5*time.Second))
-		c.strike(faults[rng.IntN(len(faults))], rng)
+		c.inject(faults[rng.IntN(len(faults))], rng)
 	}
 	c.Calm()
 }
 
 // strike does one fault and takes it back.
-func (c *Cluster) strike(f Fault, rng *rand.Rand) {
+func (c *Cluster) inject(f Fault, rng *rand.Rand) {
 	c.t.Helper()
 	i := rng.IntN(c.Len())
 	j := (i + 1 + rng.IntN(c.Len()-1)) % c.Len()
 	lasts := between(rng, 100*time.Millisecond, 15*time.Second)
-	if !c.awake(i) { // it ended itself, and is about to be started
+	if !c.active(i) { // it ended itself, and is about to be started
 		return
 	}
 	switch f {

@@ -19,12 +19,12 @@ import (
 
 const (
 	// supervision is how long a node that ended itself stays down.
-	supervision = time.Second
+	restartDelay = time.Second
 	// patience is how long work may take to end with the test.
-	patience = time.Minute
+	leakTimeout = time.Minute
 	// resting is how long the cluster may take to come to rest before its
 	// copies are compared.
-	resting = 15 * time.Second
+	convergeTimeout = 15 * time.Second
 )
 
 // Config describes a cluster. Zero fields mean their defaults.
@@ -61,25 +61,25 @@ func Run(t *testing.T, f func(t *testing.T, c *Cluster), options ...func(*Config
 // Cluster is a set of nodes, by their numbers from 0, and what their processes
 // do.
 type Cluster struct {
-	t      testing.TB
-	inner  *nodetest.Cluster
-	timing node.Timing
-	seed   uint64
-	made   time.Time
-	runs   *book
-	works  *book
-	record journal
+	t       testing.TB
+	inner   *nodetest.Cluster
+	timing  node.Timing
+	seed    uint64
+	created time.Time
+	runs    *spanChecker
+	works   *spanChecker
+	journal journal
 
 	mu       sync.Mutex
 	nodes    []*Node // newest starts
 	programs []func(context.Context, *Node) error
-	holders  map[uint64]holding // by token
+	holders  map[uint64]tokenHolder // by token
 	drained  map[int]bool
 	over     bool
 }
 
 // holding is whose a token is.
-type holding struct {
+type tokenHolder struct {
 	n       *Node
 	session string
 }
@@ -87,10 +87,10 @@ type holding struct {
 func newCluster(t *testing.T, cfg Config) *Cluster {
 	t.Helper()
 	c := &Cluster{
-		t: t, timing: cfg.Timing.WithDefaults(), seed: cfg.Seed, made: time.Now(), runs: newBook("run", false), works: newBook("work", true),
-		nodes: make([]*Node, cfg.Nodes), holders: map[uint64]holding{}, drained: map[int]bool{},
+		t: t, timing: cfg.Timing.WithDefaults(), seed: cfg.Seed, created: time.Now(), runs: newSpanChecker("run", false), works: newSpanChecker("work", true),
+		nodes: make([]*Node, cfg.Nodes), holders: map[uint64]tokenHolder{}, drained: map[int]bool{},
 	}
-	t.Cleanup(c.left) // the last of all
+	t.Cleanup(c.reportLeaks) // the last of all
 	c.inner = nodetest.New(t, nodetest.Config{
 		Nodes: cfg.Nodes, Seed: cfg.Seed, Timing: cfg.Timing, Edit: cfg.Edit, Log: cfg.Log, Idle: true, Unchecked: true,
 	})
@@ -123,7 +123,7 @@ func (c *Cluster) Running(i int) bool {
 }
 
 // Elapsed is the time since the cluster was made.
-func (c *Cluster) Elapsed() time.Duration { return time.Since(c.made) }
+func (c *Cluster) Elapsed() time.Duration { return time.Since(c.created) }
 
 // Net is the network under the nodes, for delays and losses; node i lives on
 // Host(i).
@@ -177,7 +177,7 @@ func (c *Cluster) boot(i int) error {
 
 // kill ends a start of a node as kill -9 does.
 func (c *Cluster) kill(n *Node, cause error) {
-	c.bury(n, cause)
+	c.markDead(n, cause)
 	if c.Node(n.index) == n {
 		c.inner.Resume(n.index) // the clock of the host outlives the process
 		c.inner.Crash(n.index)
@@ -185,7 +185,7 @@ func (c *Cluster) kill(n *Node, cause error) {
 }
 
 // bury ends all that anybody can see of a process.
-func (c *Cluster) bury(n *Node, cause error) {
+func (c *Cluster) markDead(n *Node, cause error) {
 	n.die()
 	c.runs.kill(n, c.Elapsed())
 	c.works.kill(n, c.Elapsed())
@@ -195,10 +195,10 @@ func (c *Cluster) bury(n *Node, cause error) {
 // exited is the end of a process by itself; it may be called by a goroutine
 // of the node. A supervisor starts it again.
 func (c *Cluster) exited(n *Node) {
-	c.bury(n, errCrashed)
+	c.markDead(n, errCrashed)
 	go func() {
 		c.kill(n, errCrashed)
-		time.Sleep(supervision)
+		time.Sleep(restartDelay)
 		c.mu.Lock()
 		again := !c.over && c.nodes[n.index] == n
 		c.mu.Unlock()
@@ -210,10 +210,10 @@ func (c *Cluster) exited(n *Node) {
 	}()
 }
 
-func (c *Cluster) held(token uint64, n *Node, session string) {
+func (c *Cluster) setHolder(token uint64, n *Node, session string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.holders[token] = holding{n, session}
+	c.holders[token] = tokenHolder{n, session}
 }
 
 // holder is the process that was granted the token, nil for none of the cluster.
@@ -229,9 +229,9 @@ func (c *Cluster) end() {
 	c.mu.Lock()
 	c.over = true
 	c.mu.Unlock()
-	c.mend()
-	if !c.t.Failed() && !c.record.expects(Overlap) {
-		c.rest()
+	c.undoFaults()
+	if !c.t.Failed() && !c.journal.expects(Overlap) {
+		c.converge()
 		c.inner.Check()
 	}
 	for i := range c.Len() {
@@ -239,18 +239,18 @@ func (c *Cluster) end() {
 			c.kill(n, errStopped)
 		}
 	}
-	for _, k := range c.record.unseen() {
+	for _, k := range c.journal.missing() {
 		c.t.Errorf("expected a violation of kind %q, none was seen", k)
 	}
 	if c.t.Failed() {
-		c.t.Logf("seed %d; what happened, by the time since the cluster was made:\n%s", c.seed, c.record.text())
+		c.t.Logf("seed %d; what happened, by the time since the cluster was made:\n%s", c.seed, c.journal.text())
 	}
 }
 
 // rest waits until the copies can be compared. That they can't is no fault of
 // the work under test.
-func (c *Cluster) rest() {
-	for end := time.Now().Add(resting); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+func (c *Cluster) converge() {
+	for end := time.Now().Add(convergeTimeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		revisions := map[uint64]bool{}
 		for i := range c.Len() {
 			if c.Running(i) {
@@ -265,10 +265,10 @@ func (c *Cluster) rest() {
 
 // left reports the goroutines that outlive the test, before the bubble ends
 // the test binary because of them.
-func (c *Cluster) left() {
+func (c *Cluster) reportLeaks() {
 	var all []string
-	for end := time.Now().Add(patience); ; time.Sleep(time.Second) {
-		if all = bubble(); len(all) == 0 {
+	for end := time.Now().Add(leakTimeout); ; time.Sleep(time.Second) {
+		if all = bubbleStacks(); len(all) == 0 {
 			return
 		}
 		if time.Now().After(end) {
@@ -277,12 +277,12 @@ func (c *Cluster) left() {
 	}
 	const most = 5
 	c.t.Errorf("%d goroutines are left %v after all nodes have ended: what a program starts must end with its context. They hang here:\n%s",
-		len(all), patience, indent(strings.Join(all[:min(most, len(all))], "\n\n")))
+		len(all), leakTimeout, indent(strings.Join(all[:min(most, len(all))], "\n\n")))
 }
 
 // bubble returns the stacks of the goroutines of this bubble, but for the
 // caller's and those of package testing.
-func bubble() []string {
+func bubbleStacks() []string {
 	buf := make([]byte, 1<<22)
 	all := strings.Split(string(buf[:runtime.Stack(buf, true)]), "\n\n")
 	mark := bubbleOf(all[0])
@@ -307,15 +307,15 @@ func indent(text string) string {
 }
 
 func (c *Cluster) notef(format string, args ...any) {
-	c.record.note(c.Elapsed(), fmt.Sprintf(format, args...))
+	c.journal.note(c.Elapsed(), fmt.Sprintf(format, args...))
 }
 
 // report fails the test for each violation that it does not expect.
 func (c *Cluster) report(found ...Violation) {
 	for _, v := range found {
 		first, _, _ := strings.Cut(v.Text, "\n")
-		c.record.note(v.At, "VIOLATION "+first)
-		if !c.record.add(v) {
+		c.journal.note(v.At, "VIOLATION "+first)
+		if !c.journal.add(v) {
 			c.t.Error(v.String())
 		}
 	}
@@ -323,7 +323,7 @@ func (c *Cluster) report(found ...Violation) {
 
 // Expect makes violations of these kinds the purpose of the test: they do not
 // fail it, but it fails if one of the kinds is not seen.
-func (c *Cluster) Expect(kinds ...Kind) { c.record.expect(kinds) }
+func (c *Cluster) Expect(kinds ...Kind) { c.journal.expect(kinds) }
 
 // Violations returns all that were seen so far, in order.
-func (c *Cluster) Violations() []Violation { return c.record.violations() }
+func (c *Cluster) Violations() []Violation { return c.journal.violations() }

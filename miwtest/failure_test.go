@@ -43,12 +43,12 @@ var failures = []struct {
 	},
 	{
 		"what nobody expects, with what led to it", func(_ *testing.T, c *miwtest.Cluster) {
-			c.Deploy(runner("k", deafWork))
+			c.Deploy(runner("k", ignoresContext))
 			owner := c.WaitOwner("k")
 			c.Drain(owner)
 			c.WaitIdle(owner)
 		},
-		[]string{`stuck run at 35.`, "miwtest_test.deafWork(", "seed 1; what happened", "node 2 starts, boot 1", `runs "k" with token`, " drains", `VIOLATION the run of "k"`},
+		[]string{`stuck run at 35.`, "miwtest_test.ignoresContext(", "seed 1; what happened", "node 2 starts, boot 1", `runs "k" with token`, " drains", `VIOLATION the run of "k"`},
 	},
 	{
 		"a wait that is in vain", func(_ *testing.T, c *miwtest.Cluster) { c.WaitOwner("nobody's", 1) },

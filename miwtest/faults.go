@@ -53,7 +53,7 @@ func (c *Cluster) Stop(i int) {
 	select {
 	case <-left:
 		c.notef("node %d has left", i)
-		c.bury(n, errStopped)
+		c.markDead(n, errStopped)
 	case <-limit.C:
 		c.notef("node %d has not left in time and is ended", i)
 		c.kill(n, errStopped)
@@ -73,7 +73,7 @@ func (c *Cluster) Restart(i int) {
 // counted: not the runs, nor what an Observer is told.
 func (c *Cluster) Pause(i int) {
 	n := c.Node(i)
-	if !c.awake(i) {
+	if !c.active(i) {
 		return
 	}
 	c.notef("node %d stands still", i)
@@ -90,7 +90,7 @@ func (c *Cluster) Pause(i int) {
 // ends itself, and is started again.
 func (c *Cluster) Resume(i int) {
 	n := c.Node(i)
-	if n == nil || c.awake(i) || n.isDead() {
+	if n == nil || c.active(i) || n.isDead() {
 		return
 	}
 	c.notef("node %d goes on", i)
@@ -98,7 +98,7 @@ func (c *Cluster) Resume(i int) {
 	n.paused, n.woke = false, time.Now()
 	n.mu.Unlock()
 	c.inner.Resume(i)
-	valid := func(e *entry) bool {
+	valid := func(e *trackedSpan) bool {
 		l, ok := n.View().Lease(e.lease)
 		return n.Trusted(e.session) > 0 && ok && l.Token == e.Token && l.State != fsm.Revoked
 	}
@@ -107,8 +107,8 @@ func (c *Cluster) Resume(i int) {
 	c.report(c.works.resume(n, now, valid)...)
 	go func() {
 		time.Sleep(c.timing.StopBudget)
-		if paused, _ := n.standsStill(); !paused {
-			c.report(c.works.overdue(c.Elapsed(), func(e *entry) bool { return e.proc == n && e.unheard })...)
+		if paused, _ := n.pauseState(); !paused {
+			c.report(c.works.overdue(c.Elapsed(), func(e *trackedSpan) bool { return e.proc == n && e.ignored })...)
 		}
 	}()
 }
@@ -161,7 +161,7 @@ func (c *Cluster) Expire(i int) {
 	defer c.Rejoin(i)
 	c.Until(2*DefaultWait, "the end of the session", func() bool {
 		for j := range c.Len() {
-			if j == i || !c.awake(j) {
+			if j == i || !c.active(j) {
 				continue
 			}
 			if _, ok := c.Node(j).View().Session(session); !ok {
@@ -176,7 +176,7 @@ func (c *Cluster) Expire(i int) {
 // session returns node i, which must run, and its open session.
 func (c *Cluster) session(i int) (*Node, string) {
 	c.t.Helper()
-	if c.Len() < 3 || !c.awake(i) {
+	if c.Len() < 3 || !c.active(i) {
 		c.t.Fatalf("a session of node %d can't be lost: it needs a running node and a majority of others", i)
 	}
 	n, session := c.Node(i), ""
@@ -289,7 +289,7 @@ func (c *Cluster) submit(op fsm.Op, again ...error) {
 	var last error
 	for end := time.Now().Add(DefaultWait); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		for i := range c.Len() {
-			if !c.awake(i) || c.Node(i).ReadyErr() != nil {
+			if !c.active(i) || c.Node(i).ReadyErr() != nil {
 				continue
 			}
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -311,7 +311,7 @@ func (c *Cluster) submit(op fsm.Op, again ...error) {
 }
 
 // mend takes the faults of network and processes back.
-func (c *Cluster) mend() {
+func (c *Cluster) undoFaults() {
 	c.inner.Net.HealAll()
 	for i := range c.Len() {
 		c.inner.Rejoin(i)
@@ -324,7 +324,7 @@ func (c *Cluster) mend() {
 // ready.
 func (c *Cluster) Calm() {
 	c.t.Helper()
-	c.mend()
+	c.undoFaults()
 	for i := range c.Len() {
 		c.Start(i)
 	}

@@ -49,7 +49,7 @@ func (j *journal) expects(k Kind) bool {
 }
 
 // unseen returns the kinds that were expected and not found.
-func (j *journal) unseen() (kinds []Kind) {
+func (j *journal) missing() (kinds []Kind) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, k := range j.expected {

@@ -36,9 +36,9 @@ type run struct {
 	key     string
 	token   uint64
 	session string
-	entry   *entry    // nil: not started
-	told    time.Time // when it was told to stop, zero for not
-	stuck   bool      // reported
+	span    *trackedSpan // nil: not started
+	stopAt  time.Time    // when it was told to stop, zero for not
+	stuck   bool         // reported
 }
 
 var _ coord.Cluster = (*Node)(nil)
@@ -70,7 +70,7 @@ func (n *Node) isDead() bool {
 
 // standsStill tells whether the process is paused, else how long ago it woke; 0
 // for never.
-func (n *Node) standsStill() (paused bool, woke time.Duration) {
+func (n *Node) pauseState() (paused bool, woke time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.paused || n.woke.IsZero() {
@@ -80,8 +80,8 @@ func (n *Node) standsStill() (paused bool, woke time.Duration) {
 }
 
 // excused: a process that stood still can't have ended its work in time.
-func (n *Node) excused() bool {
-	paused, woke := n.standsStill()
+func (n *Node) recentlyPaused() bool {
+	paused, woke := n.pauseState()
 	return paused || woke > 0 && woke <= n.c.timing.StopBudget
 }
 
@@ -117,8 +117,8 @@ func (n *Node) SessionEnded(id string) <-chan struct{} {
 		if n.isDead() {
 			return
 		}
-		if !n.excused() {
-			n.c.report(n.c.works.overdue(n.c.Elapsed(), func(e *entry) bool { return e.proc == n && e.session == id })...)
+		if !n.recentlyPaused() {
+			n.c.report(n.c.works.overdue(n.c.Elapsed(), func(e *trackedSpan) bool { return e.proc == n && e.session == id })...)
 		}
 		close(c)
 	}()
@@ -138,7 +138,7 @@ func (n *Node) Begin(ctx context.Context, key string, token uint64) (uint64, err
 	n.mu.Lock()
 	n.runs[id] = r
 	n.mu.Unlock()
-	n.c.held(token, n, r.session)
+	n.c.setHolder(token, n, r.session)
 	return id, nil
 }
 
@@ -156,17 +156,17 @@ func (n *Node) Started(id uint64) {
 		return
 	}
 	now := n.c.Elapsed()
-	r.entry = &entry{Span: Span{Key: r.key, Node: n.index, Token: r.token, Start: now}, proc: n, lease: r.key, session: r.session}
+	r.span = &trackedSpan{Span: Span{Key: r.key, Node: n.index, Token: r.token, Start: now}, proc: n, lease: r.key, session: r.session}
 	n.c.notef("node %d runs %q with token %d", n.index, r.key, r.token)
-	paused, _ := n.standsStill()
-	n.c.report(n.c.runs.begin(r.entry, paused)...)
+	paused, _ := n.pauseState()
+	n.c.report(n.c.runs.begin(r.span, paused)...)
 }
 
 // Finished implements coord.Cluster.
 func (n *Node) Finished(id uint64) {
 	n.Node.Finished(id)
-	if r := n.run(id); r != nil && r.entry != nil && !n.isDead() {
-		n.c.runs.end(r.entry, n.c.Elapsed())
+	if r := n.run(id); r != nil && r.span != nil && !n.isDead() {
+		n.c.runs.end(r.span, n.c.Elapsed())
 		n.c.notef("node %d has ended %q (token %d)", n.index, r.key, r.token)
 	}
 }
@@ -177,14 +177,14 @@ func (n *Node) Stopping(id uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if r := n.runs[id]; r != nil {
-		r.told = time.Now()
+		r.stopAt = time.Now()
 	}
 }
 
 // Stuck implements coord.Cluster.
 func (n *Node) Stuck(id uint64, stack string) {
 	n.Node.Stuck(id, stack)
-	if n.isDead() || n.excused() {
+	if n.isDead() || n.recentlyPaused() {
 		return
 	}
 	n.mu.Lock()
@@ -194,9 +194,9 @@ func (n *Node) Stuck(id uint64, stack string) {
 		return
 	}
 	r.stuck = true
-	since := time.Since(r.told)
+	since := time.Since(r.stopAt)
 	n.mu.Unlock()
-	e := entry{Span: Span{Key: r.key, Node: n.index, Token: r.token}}
+	e := trackedSpan{Span: Span{Key: r.key, Node: n.index, Token: r.token}}
 	n.c.report(e.violates(Stuck, n.c.Elapsed(), "the run of %q on node %d (token %d) has not returned %v after it was told to stop: it must return soon after its context ends. It hangs here:\n%s",
 		r.key, n.index, r.token, round(since), indent(stack))...)
 }

@@ -34,8 +34,8 @@ func (o *Observer) Begin(l *coord.Lease) (done func()) {
 	if n.isDead() {
 		return func() {} // nobody can see what the work of a dead process does
 	}
-	paused, woke := n.standsStill()
-	e := &entry{Span: Span{Key: o.name, Node: n.index, Token: l.Token(), Start: o.c.Elapsed()}, proc: n, lease: l.Key(), session: session}
+	paused, woke := n.pauseState()
+	e := &trackedSpan{Span: Span{Key: o.name, Node: n.index, Token: l.Token(), Start: o.c.Elapsed()}, proc: n, lease: l.Key(), session: session}
 	if !paused && !l.Valid() {
 		why := "its lease is lost"
 		if woke > 0 {
@@ -53,7 +53,7 @@ func (o *Observer) Begin(l *coord.Lease) (done func()) {
 func (o *Observer) Spans() []Span { return o.c.works.list(o.name) }
 
 // Count is how many works have begun. It is what a test mostly wants to grow.
-func (o *Observer) Count() int { return o.c.works.number(o.name) }
+func (o *Observer) Count() int { return o.c.works.spanCount(o.name) }
 
 // WaitCount waits, for five minutes at most, until n works have begun.
 func (o *Observer) WaitCount(n int) {

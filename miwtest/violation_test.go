@@ -13,15 +13,15 @@ import (
 
 // Work that breaks one rule each, and what a user is told.
 
-// deafWork does not look at its context for seventy seconds.
-func deafWork(context.Context, *coord.Lease) error {
+// ignoresContext does not look at its context for seventy seconds.
+func ignoresContext(context.Context, *coord.Lease) error {
 	time.Sleep(70 * time.Second)
 	return nil
 }
 
 // told fails unless exactly one violation of the kind was seen, with all the
 // words in its text.
-func told(t *testing.T, c *miwtest.Cluster, kind miwtest.Kind, words ...string) {
+func wantViolation(t *testing.T, c *miwtest.Cluster, kind miwtest.Kind, words ...string) {
 	t.Helper()
 	var texts []string
 	for _, v := range c.Violations() {
@@ -41,23 +41,23 @@ func told(t *testing.T, c *miwtest.Cluster, kind miwtest.Kind, words ...string) 
 }
 
 // Ensures that a run that does not end with its drain is shown with its stack.
-func TestMisbehaviour_IgnoresDrain(t *testing.T) {
+func TestViolation_RunIgnoresDrain(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Expect(miwtest.Stuck)
-		c.Deploy(runner("k", deafWork))
+		c.Deploy(runner("k", ignoresContext))
 		owner := c.WaitOwner("k")
 		c.Drain(owner)
 		c.WaitIdle(owner)
-		told(t, c, miwtest.Stuck, `the run of "k" on node`, "has not returned 35s after it was told to stop", "miwtest_test.deafWork")
+		wantViolation(t, c, miwtest.Stuck, `the run of "k" on node`, "has not returned 35s after it was told to stop", "miwtest_test.ignoresContext")
 	})
 }
 
 // Ensures that a run that ignores the loss of its lease ends its process, which
 // is started again, and that nothing overlaps.
-func TestMisbehaviour_IgnoresLoss(t *testing.T) {
+func TestViolation_RunIgnoresLeaseLoss(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Expect(miwtest.Stuck)
-		c.Deploy(runner("k", deafWork))
+		c.Deploy(runner("k", ignoresContext))
 		owner := c.WaitOwner("k")
 		n := c.Node(owner)
 		c.Expire(owner)
@@ -66,25 +66,25 @@ func TestMisbehaviour_IgnoresLoss(t *testing.T) {
 		if c.Node(owner) == n {
 			t.Error("the process goes on")
 		}
-		told(t, c, miwtest.Stuck, "has not returned 1s after it was told to stop", "miwtest_test.deafWork")
+		wantViolation(t, c, miwtest.Stuck, "has not returned 1s after it was told to stop", "miwtest_test.ignoresContext")
 	})
 }
 
 // Ensures that work which asks for coord.PolicyReport is shown what that costs.
-func TestMisbehaviour_Report(t *testing.T) {
+func TestViolation_OverlapUnderPolicyReport(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Expect(miwtest.Stuck, miwtest.Overlap)
-		c.Deploy(runner("k", deafWork, func(cfg *coord.RunnerConfig) { cfg.Stuck.WhenLost = coord.PolicyReport }))
+		c.Deploy(runner("k", ignoresContext, func(cfg *coord.RunnerConfig) { cfg.Stuck.WhenLost = coord.PolicyReport }))
 		owner := c.WaitOwner("k")
 		c.Expire(owner)
 		c.Until(time.Minute, "a second run", func() bool { return len(c.Runs("k")) == 2 })
-		told(t, c, miwtest.Overlap, `a run of "k" is on node`, "while that on node")
+		wantViolation(t, c, miwtest.Overlap, `a run of "k" is on node`, "while that on node")
 	})
 }
 
 // Ensures that work which is left behind by a run that has returned is seen to
 // go on, and to be there when the next begins.
-func TestMisbehaviour_GoesOn(t *testing.T) {
+func TestViolation_WorkOutlivesRun(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Expect(miwtest.Overdue, miwtest.Overlap)
 		obs := c.Observe("ledger")
@@ -101,13 +101,13 @@ func TestMisbehaviour_GoesOn(t *testing.T) {
 		owner := c.WaitOwner("k")
 		c.Expire(owner)
 		obs.WaitCount(2)
-		told(t, c, miwtest.Overdue, `a work of "ledger" is on node`, "must end when Lease.Context does")
-		told(t, c, miwtest.Overlap, `a work of "ledger" is on node`)
+		wantViolation(t, c, miwtest.Overdue, `a work of "ledger" is on node`, "must end when Lease.Context does")
+		wantViolation(t, c, miwtest.Overlap, `a work of "ledger" is on node`)
 	})
 }
 
 // Ensures that work under a lease that is lost is told what to ask first.
-func TestMisbehaviour_NeedsValid(t *testing.T) {
+func TestViolation_WorkUnderLostLease(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Expect(miwtest.Stale)
 		obs := c.Observe("k")
@@ -119,7 +119,7 @@ func TestMisbehaviour_NeedsValid(t *testing.T) {
 		obs.Begin(l)()
 		c.Expire(0)
 		obs.Begin(l)()
-		told(t, c, miwtest.Stale, `a work on "k" of node 0`, "its lease is lost", "ask Lease.Valid before each, Lease.Confirm where it must be sure, and hand Lease.Token to what is written to")
+		wantViolation(t, c, miwtest.Stale, `a work on "k" of node 0`, "its lease is lost", "ask Lease.Valid before each, Lease.Confirm where it must be sure, and hand Lease.Token to what is written to")
 		if obs.Count() != 1 {
 			t.Errorf("%d works, want 1", obs.Count())
 		}
@@ -128,7 +128,7 @@ func TestMisbehaviour_NeedsValid(t *testing.T) {
 
 // Ensures that work which goes on as if its process had not stood still is told
 // so, and that what it begins in the pause is not counted.
-func TestMisbehaviour_NeedsValidAfterPause(t *testing.T) {
+func TestViolation_WorkAfterPause(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Expect(miwtest.Stale, miwtest.Overdue)
 		obs := c.Observe("k")
@@ -141,10 +141,10 @@ func TestMisbehaviour_NeedsValidAfterPause(t *testing.T) {
 		done := obs.Begin(l)
 		c.Resume(0)
 		obs.Begin(l)()
-		told(t, c, miwtest.Stale, "its lease was lost while the process stood still")
+		wantViolation(t, c, miwtest.Stale, "its lease was lost while the process stood still")
 		time.Sleep(5 * time.Second)
 		done()
-		told(t, c, miwtest.Overdue, `a work of "k" is on node 0`)
+		wantViolation(t, c, miwtest.Overdue, `a work of "k" is on node 0`)
 		_ = l.Release(t.Context())
 	})
 }

@@ -68,7 +68,7 @@ func (c *Cluster) WaitReady(nodes ...int) {
 	c.t.Helper()
 	if len(nodes) == 0 {
 		for i := range c.Len() {
-			if c.awake(i) {
+			if c.active(i) {
 				nodes = append(nodes, i)
 			}
 		}
@@ -77,10 +77,10 @@ func (c *Cluster) WaitReady(nodes ...int) {
 }
 
 // awake tells whether node i runs and is not paused.
-func (c *Cluster) awake(i int) bool {
+func (c *Cluster) active(i int) bool {
 	if !c.Running(i) {
 		return false
 	}
-	paused, _ := c.Node(i).standsStill()
+	paused, _ := c.Node(i).pauseState()
 	return !paused
 }

@@ -81,11 +81,11 @@ func (w *World) Cordon(instanceID string) error   { return w.mark(instanceID, fs
 func (w *World) Uncordon(instanceID string) error { return w.mark(instanceID, fsm.MarkUncordon) }
 
 // marked does the leader's duty for pins and pauses that run out. w.mu is held.
-func (w *World) marked(m fsm.WorkloadMark) {
+func (w *World) expireWorkloadMark(m fsm.WorkloadMark) {
 	if m.Mark == nil || m.ExpiresIn <= 0 {
 		return
 	}
-	w.duty(m.ExpiresIn, func(term uint64) fsm.Op {
+	w.startLeaderTimer(m.ExpiresIn, func(term uint64) fsm.Op {
 		if m.Kind == fsm.PinMark {
 			return &fsm.SetPin{Group: m.Group, Workload: m.Workload, MarkedRevision: m.Revision, Term: term}
 		}

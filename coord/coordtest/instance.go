@@ -52,15 +52,15 @@ type Instance struct {
 	drained chan struct{} // closed after Leave, once no run is outstanding
 	work    sync.WaitGroup
 
-	mu      sync.Mutex
-	applied int // entries of the log
-	lag     time.Duration
-	linked  chan struct{} // closed while the link is up
-	fault   func(Op) Fault
-	changed chan struct{} // closed and replaced when the faults change
-	calls   map[string]int
-	keeper  keeper
-	slots   slots
+	mu       sync.Mutex
+	applied  int // entries of the log
+	lag      time.Duration
+	linked   chan struct{} // closed while the link is up
+	fault    func(Op) Fault
+	changed  chan struct{} // closed and replaced when the faults change
+	calls    map[string]int
+	sessions sessionManager
+	runs     runRegistry
 }
 
 // Op is one command.
@@ -73,8 +73,8 @@ func newInstance(w *World, name string, boot uint64, proved bool) *Instance {
 	i.machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: i.onApplied})
 	i.life, i.end = context.WithCancel(context.Background())
 	close(i.linked)
-	i.keeper.init()
-	i.slots.init()
+	i.sessions.init()
+	i.runs.init()
 	return i
 }
 
@@ -140,13 +140,13 @@ func (i *Instance) Leave() {
 	}
 	if !linked || errors.Is(i.w.Drain(i.InstanceID()), fsm.ErrNoQuorum) {
 		i.work.Go(func() {
-			if i.reach(i.life) == nil {
+			if i.reachLeader(i.life) == nil {
 				_ = i.w.Drain(i.InstanceID())
 			}
 		})
 	}
 	i.work.Go(func() {
-		i.slots.whenIdle(i.life)
+		i.runs.whenIdle(i.life)
 		close(i.drained)
 	})
 }
@@ -183,38 +183,38 @@ func (i *Instance) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 	if ctx.Err() != nil {
 		return nil, timedOut(ctx, fsm.CodeNoQuorum, "the command was not sent")
 	}
-	fate, changed := i.fateOf(op)
-	for fate == Drop {
+	outcome, changed := i.faultFor(op)
+	for outcome == Drop {
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			return nil, timedOut(ctx, fsm.CodeNoQuorum, "no answer in time")
 		}
-		fate, changed = i.fateOf(op)
+		outcome, changed = i.faultFor(op)
 	}
-	switch fate {
+	switch outcome {
 	case Refuse:
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "refused by the test")
 	case Doubt:
 		return nil, fsm.Errorf(fsm.CodeUncertain, "not applied, by the test")
 	}
-	if err := i.reach(ctx); err != nil {
+	if err := i.reachLeader(ctx); err != nil {
 		return nil, err
 	}
 	i.w.mu.Lock()
 	res := i.w.commit(op)
 	i.w.mu.Unlock()
-	if fate == LoseReply {
+	if outcome == LoseReply {
 		select {
 		case <-changed: // the retry is answered with what was remembered
 		case <-ctx.Done():
 			return nil, timedOut(ctx, fsm.CodeUncertain, "no answer in time")
 		}
 	}
-	if fate == DoubtDone {
+	if outcome == DoubtDone {
 		return nil, fsm.Errorf(fsm.CodeUncertain, "applied, by the test")
 	}
-	if err := i.travel(ctx); err != nil {
+	if err := i.delay(ctx); err != nil {
 		return nil, timedOut(ctx, fsm.CodeUncertain, "no answer in time")
 	}
 	if err := i.machine.Wait(ctx, res.Revision); err != nil {
@@ -236,17 +236,17 @@ func Kind(op fsm.Op) string {
 	return strings.TrimPrefix(fmt.Sprintf("%T", op), "*fsmpb.")
 }
 
-func (i *Instance) fateOf(op Op) (fate Fault, changed <-chan struct{}) {
+func (i *Instance) faultFor(op Op) (outcome Fault, changed <-chan struct{}) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.fault != nil {
-		fate = i.fault(op)
+		outcome = i.fault(op)
 	}
-	return fate, i.changed
+	return outcome, i.changed
 }
 
 // silence waits until the faults change, or ctx ends, or the process.
-func (i *Instance) silence(ctx context.Context, code fsm.Code) error {
+func (i *Instance) awaitFaultChange(ctx context.Context, code fsm.Code) error {
 	i.mu.Lock()
 	changed := i.changed
 	i.mu.Unlock()
@@ -259,7 +259,7 @@ func (i *Instance) silence(ctx context.Context, code fsm.Code) error {
 }
 
 // reach waits until the leader can be reached and has a quorum.
-func (i *Instance) reach(ctx context.Context) error {
+func (i *Instance) reachLeader(ctx context.Context) error {
 	for {
 		i.mu.Lock()
 		linked := i.linked
@@ -268,7 +268,7 @@ func (i *Instance) reach(ctx context.Context) error {
 		quorum := i.w.quorum
 		i.w.mu.Unlock()
 		if isClosed(linked) && isClosed(quorum) {
-			if i.travel(ctx) != nil {
+			if i.delay(ctx) != nil {
 				return timedOut(ctx, fsm.CodeNoQuorum, "not sent in time")
 			}
 			i.mu.Lock()
@@ -292,7 +292,7 @@ func (i *Instance) reach(ctx context.Context) error {
 }
 
 // travel takes the latency of one way.
-func (i *Instance) travel(ctx context.Context) error {
+func (i *Instance) delay(ctx context.Context) error {
 	if i.w.timing.Latency <= 0 {
 		return nil
 	}
@@ -301,7 +301,7 @@ func (i *Instance) travel(ctx context.Context) error {
 
 // Barrier waits until the copy has all that the leader has now.
 func (i *Instance) Barrier(ctx context.Context) error {
-	if err := i.reach(ctx); err != nil {
+	if err := i.reachLeader(ctx); err != nil {
 		return err
 	}
 	if i.machine.Wait(ctx, i.w.View().Revision()) != nil {

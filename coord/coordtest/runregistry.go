@@ -14,7 +14,7 @@ const unclaimedFor = time.Second
 type claimKey struct{ key, holder string }
 
 // slots are the claims and runs of one process.
-type slots struct {
+type runRegistry struct {
 	mu      sync.Mutex
 	claims  map[claimKey]int
 	runs    map[uint64]*Run
@@ -24,13 +24,13 @@ type slots struct {
 	changed chan struct{} // closed and replaced at each change
 }
 
-func (s *slots) init() {
+func (s *runRegistry) init() {
 	s.claims, s.runs, s.busy = make(map[claimKey]int), make(map[uint64]*Run), make(map[string]uint64)
 	s.session = make(map[uint64]string)
 	s.changed = make(chan struct{})
 }
 
-func (s *slots) change() {
+func (s *runRegistry) notify() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
@@ -38,7 +38,7 @@ func (s *slots) change() {
 // Claim says that a local holder waits for or holds (key, holder).
 func (i *Instance) Claim(key, holder string) (drop func()) {
 	k := claimKey{key, holder}
-	s := &i.slots
+	s := &i.runs
 	s.mu.Lock()
 	s.claims[k]++
 	s.mu.Unlock()
@@ -48,33 +48,33 @@ func (i *Instance) Claim(key, holder string) (drop func()) {
 			delete(s.claims, k)
 		}
 		s.mu.Unlock()
-		i.giveBack(k)
+		i.releaseUnclaimed(k)
 	})
 }
 
 // onApplied follows the session in the replica and looks for unclaimed grants. World.mu is held.
 func (i *Instance) onApplied(out *fsm.Outcome) {
-	i.keeper.observe(i.View(), i.InstanceID())
+	i.sessions.observe(i.View(), i.InstanceID())
 	for _, e := range out.Events {
 		if e.Type == fsm.EventLeaseGranted && e.Who.InstanceID == i.InstanceID() {
 			if l, ok := i.machine.View().Lease(e.Key); ok {
-				i.giveBackLocked(claimKey{l.Key, l.Holder})
+				i.releaseUnclaimedLocked(claimKey{l.Key, l.Holder})
 			}
 		}
 	}
 }
 
-func (i *Instance) giveBack(k claimKey) {
+func (i *Instance) releaseUnclaimed(k claimKey) {
 	i.w.mu.Lock()
 	defer i.w.mu.Unlock()
-	i.giveBackLocked(k)
+	i.releaseUnclaimedLocked(k)
 }
 
 // giveBackLocked releases the grant to k, if there is one that nobody claims
 // for a second. World.mu is held.
-func (i *Instance) giveBackLocked(k claimKey) {
+func (i *Instance) releaseUnclaimedLocked(k claimKey) {
 	granted, there := i.machine.View().Lease(k.key)
-	if !there || granted.Holder != k.holder || granted.Who.InstanceID != i.InstanceID() || i.slots.claimed(k, granted.Token) || i.w.closed || i.life.Err() != nil {
+	if !there || granted.Holder != k.holder || granted.Who.InstanceID != i.InstanceID() || i.runs.claimed(k, granted.Token) || i.w.closed || i.life.Err() != nil {
 		return
 	}
 	var t *time.Timer
@@ -83,20 +83,20 @@ func (i *Instance) giveBackLocked(k claimKey) {
 		delete(i.w.timers, t)
 		i.w.mu.Unlock()
 		l, there := i.View().Lease(k.key)
-		if i.slots.claimed(k, granted.Token) || !there || l.Token != granted.Token || l.State == fsm.Barred {
+		if i.runs.claimed(k, granted.Token) || !there || l.Token != granted.Token || l.State == fsm.Barred {
 			return
 		}
 		ctx, cancel := context.WithTimeout(i.life, i.w.timing.Renew)
 		defer cancel()
 		if _, err := i.Submit(ctx, &fsm.Release{Key: l.Key, Token: l.Token, SessionId: l.SessionID}); err != nil {
-			i.giveBack(k)
+			i.releaseUnclaimed(k)
 		}
 	})
 	i.w.timers[t] = struct{}{}
 }
 
 // claimed reports whether a grant has a claim or an outstanding run.
-func (s *slots) claimed(k claimKey, token uint64) bool {
+func (s *runRegistry) claimed(k claimKey, token uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.runs[s.busy[k.key]]
@@ -105,7 +105,7 @@ func (s *slots) claimed(k claimKey, token uint64) bool {
 
 // Begin waits for the slot of the key and marks a run outstanding.
 func (i *Instance) Begin(ctx context.Context, key string, token uint64) (uint64, error) {
-	s := &i.slots
+	s := &i.runs
 	for {
 		s.mu.Lock()
 		changed := s.changed
@@ -130,20 +130,20 @@ func (i *Instance) Begin(ctx context.Context, key string, token uint64) (uint64,
 }
 
 // Started says that the work of the run begins, Finished that it is over.
-func (i *Instance) Started(run uint64) { i.slots.note(run, func(r *Run) { r.Working = true }) }
+func (i *Instance) Started(run uint64) { i.runs.update(run, func(r *Run) { r.Working = true }) }
 
 // Finished says that the work of the run is over.
-func (i *Instance) Finished(run uint64) { i.slots.note(run, func(r *Run) { r.Working = false }) }
+func (i *Instance) Finished(run uint64) { i.runs.update(run, func(r *Run) { r.Working = false }) }
 
 // Stopping says that the run was told to stop.
-func (i *Instance) Stopping(run uint64) { i.slots.note(run, func(r *Run) { r.Stopping = true }) }
+func (i *Instance) Stopping(run uint64) { i.runs.update(run, func(r *Run) { r.Stopping = true }) }
 
 // Stuck says that the run did not return in time.
 func (i *Instance) Stuck(run uint64, stack string) {
-	i.slots.note(run, func(r *Run) { r.Stuck, r.Stack = true, stack })
+	i.runs.update(run, func(r *Run) { r.Stuck, r.Stack = true, stack })
 }
 
-func (s *slots) note(run uint64, change func(*Run)) {
+func (s *runRegistry) update(run uint64, change func(*Run)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r := s.runs[run]; r != nil {
@@ -153,7 +153,7 @@ func (s *slots) note(run uint64, change func(*Run)) {
 
 // Returned says that the run has returned.
 func (i *Instance) Returned(run uint64) {
-	s := &i.slots
+	s := &i.runs
 	s.mu.Lock()
 	r := s.runs[run]
 	if r == nil {
@@ -163,16 +163,16 @@ func (i *Instance) Returned(run uint64) {
 	delete(s.runs, run)
 	delete(s.session, run)
 	delete(s.busy, r.Key)
-	s.change()
+	s.notify()
 	s.mu.Unlock()
 	if l, ok := i.View().Lease(r.Key); ok && l.Token == r.Token {
-		i.giveBack(claimKey{l.Key, l.Holder})
+		i.releaseUnclaimed(claimKey{l.Key, l.Holder})
 	}
 }
 
 // Runs lists the outstanding runs.
 func (i *Instance) Runs() []Run {
-	s := &i.slots
+	s := &i.runs
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var all []Run
@@ -186,7 +186,7 @@ func (i *Instance) Runs() []Run {
 
 // Claims counts the claims.
 func (i *Instance) Claims() int {
-	s := &i.slots
+	s := &i.runs
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.claims)
@@ -194,7 +194,7 @@ func (i *Instance) Claims() int {
 
 // inUse reports whether a run is outstanding under the session, or under an unknown one.
 // changed is closed when that may have changed.
-func (s *slots) inUse(session string) (used bool, changed <-chan struct{}) {
+func (s *runRegistry) inUse(session string) (used bool, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for run := range s.runs {
@@ -205,7 +205,7 @@ func (s *slots) inUse(session string) (used bool, changed <-chan struct{}) {
 	return false, s.changed
 }
 
-func (s *slots) whenIdle(ctx context.Context) {
+func (s *runRegistry) whenIdle(ctx context.Context) {
 	for {
 		s.mu.Lock()
 		changed, idle := s.changed, len(s.runs) == 0

@@ -10,19 +10,19 @@ import (
 )
 
 // trusted is one session of an instance. Guarded by keeper.mu.
-type trusted struct {
-	until  time.Time // when it is ending
-	ending chan struct{}
-	ended  chan struct{}
-	timer  *time.Timer   // closes ending, then ended
-	gone   chan struct{} // closed when the replica no longer has the session
-	doubt  bool          // not trusted until the next confirmation
+type localSession struct {
+	until       time.Time // when it is ending
+	ending      chan struct{}
+	ended       chan struct{}
+	timer       *time.Timer   // closes ending, then ended
+	gone        chan struct{} // closed when the replica no longer has the session
+	unconfirmed bool          // not trusted until the next confirmation
 }
 
 // keeper is the holder's side of the sessions of an instance.
-type keeper struct {
+type sessionManager struct {
 	mu      sync.Mutex
-	byID    map[string]*trusted
+	byID    map[string]*localSession
 	current string        // the newest session
 	changed chan struct{} // closed and replaced at each change
 	fault   func() Fault  // decides the fate of each keep-alive
@@ -31,41 +31,41 @@ type keeper struct {
 	drain, cordon *fsm.Mark
 }
 
-func (k *keeper) init() {
-	k.byID = make(map[string]*trusted)
-	k.changed = make(chan struct{})
+func (m *sessionManager) init() {
+	m.byID = make(map[string]*localSession)
+	m.changed = make(chan struct{})
 }
 
 // change notes a change. k.mu is held.
-func (k *keeper) change() {
-	close(k.changed)
-	k.changed = make(chan struct{})
+func (m *sessionManager) notify() {
+	close(m.changed)
+	m.changed = make(chan struct{})
 }
 
 // observe records the marks of the instance, and ends the current session if the replica
 // no longer has it.
-func (k *keeper) observe(v *fsm.View, instanceID string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (m *sessionManager) observe(v *fsm.View, instanceID string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if s, ok := v.Instance(instanceID); ok {
-		k.drain, k.cordon = s.Drain, s.Cordon
+		m.drain, m.cordon = s.Drain, s.Cordon
 	}
-	if _, live := v.Session(k.current); !live && k.current != "" {
-		t := k.byID[k.current]
-		k.current = ""
-		k.finish(t)
+	if _, live := v.Session(m.current); !live && m.current != "" {
+		t := m.byID[m.current]
+		m.current = ""
+		m.finish(t)
 		close(t.gone)
 	}
 }
 
 // finish ends a session at once, without a stop budget. k.mu is held.
-func (k *keeper) finish(t *trusted) {
+func (m *sessionManager) finish(t *localSession) {
 	if t.timer != nil {
 		t.timer.Stop()
 	}
 	closeOnce(t.ending)
 	closeOnce(t.ended)
-	k.change()
+	m.notify()
 }
 
 // closeOnce closes c unless it is closed. The caller holds the lock that guards c.
@@ -76,24 +76,24 @@ func closeOnce(c chan struct{}) {
 }
 
 // marks returns the commands that restore the marks of the instance.
-func (k *keeper) marks(instanceID string) (ops []*fsm.MarkInstance) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	add := func(kind fsmMark, m *fsm.Mark) {
-		if m != nil {
-			ops = append(ops, &fsm.MarkInstance{InstanceId: instanceID, Mark: kind, By: m.By, Reason: m.Reason, ExpiresInMs: m.ExpiresIn.Milliseconds()})
+func (m *sessionManager) marks(instanceID string) (ops []*fsm.MarkInstance) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	add := func(kind fsmMark, mark *fsm.Mark) {
+		if mark != nil {
+			ops = append(ops, &fsm.MarkInstance{InstanceId: instanceID, Mark: kind, By: mark.By, Reason: mark.Reason, ExpiresInMs: mark.ExpiresIn.Milliseconds()})
 		}
 	}
-	add(fsm.MarkDrain, k.drain)
-	add(fsm.MarkCordon, k.cordon)
+	add(fsm.MarkDrain, m.drain)
+	add(fsm.MarkCordon, m.cordon)
 	return ops
 }
 
 // FaultKeepAlives decides the fate of each keep-alive; nil means none.
 func (i *Instance) FaultKeepAlives(f func() Fault) {
-	i.keeper.mu.Lock()
-	i.keeper.fault = f
-	i.keeper.mu.Unlock()
+	i.sessions.mu.Lock()
+	i.sessions.fault = f
+	i.sessions.mu.Unlock()
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.retry()
@@ -102,21 +102,21 @@ func (i *Instance) FaultKeepAlives(f func() Fault) {
 // Doubt makes the session untrusted until the next confirmed keep-alive, as the
 // end of a sleep does.
 func (i *Instance) Doubt() {
-	k := &i.keeper
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if t := k.byID[k.current]; t != nil {
-		t.doubt = true
+	m := &i.sessions
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if t := m.byID[m.current]; t != nil {
+		t.unconfirmed = true
 	}
 }
 
 // Session waits for an open session with trust.
 func (i *Instance) Session(ctx context.Context) (string, error) {
-	k := &i.keeper
+	m := &i.sessions
 	for {
-		k.mu.Lock()
-		id, changed := k.current, k.changed
-		k.mu.Unlock()
+		m.mu.Lock()
+		id, changed := m.current, m.changed
+		m.mu.Unlock()
 		if id != "" && i.Trusted(id) > 0 {
 			return id, nil
 		}
@@ -134,36 +134,36 @@ func (i *Instance) Session(ctx context.Context) (string, error) {
 
 // SessionEnding is closed at sent+T-M-S of the last confirmed keep-alive.
 func (i *Instance) SessionEnding(id string) <-chan struct{} {
-	i.keeper.mu.Lock()
-	defer i.keeper.mu.Unlock()
-	return i.keeper.of(id).ending
+	i.sessions.mu.Lock()
+	defer i.sessions.mu.Unlock()
+	return i.sessions.of(id).ending
 }
 
 // SessionEnded is closed at sent+T-M of the last confirmed keep-alive.
 func (i *Instance) SessionEnded(id string) <-chan struct{} {
-	i.keeper.mu.Lock()
-	defer i.keeper.mu.Unlock()
-	return i.keeper.of(id).ended
+	i.sessions.mu.Lock()
+	defer i.sessions.mu.Unlock()
+	return i.sessions.of(id).ended
 }
 
 // of returns the session, an ended one if it is not known. k.mu is held.
-func (k *keeper) of(id string) *trusted {
-	if t := k.byID[id]; t != nil {
+func (m *sessionManager) of(id string) *localSession {
+	if t := m.byID[id]; t != nil {
 		return t
 	}
-	t := &trusted{ending: make(chan struct{}), ended: make(chan struct{})}
+	t := &localSession{ending: make(chan struct{}), ended: make(chan struct{})}
 	close(t.ending)
 	close(t.ended)
-	k.byID[id] = t
+	m.byID[id] = t
 	return t
 }
 
 // Trusted is the time left until the session is ending.
 func (i *Instance) Trusted(id string) time.Duration {
-	i.keeper.mu.Lock()
-	defer i.keeper.mu.Unlock()
-	t := i.keeper.of(id)
-	if t.doubt || isClosed(t.ending) {
+	i.sessions.mu.Lock()
+	defer i.sessions.mu.Unlock()
+	t := i.sessions.of(id)
+	if t.unconfirmed || isClosed(t.ending) {
 		return 0
 	}
 	return time.Until(t.until)
@@ -194,44 +194,44 @@ func (i *Instance) Confirm(ctx context.Context, id string) error {
 // keepAlive sends one and counts its answer.
 func (i *Instance) keepAlive(ctx context.Context, id string) error {
 	sent := time.Now()
-	i.keeper.mu.Lock()
-	fault := i.keeper.fault
-	i.keeper.mu.Unlock()
-	fate := None
+	i.sessions.mu.Lock()
+	fault := i.sessions.fault
+	i.sessions.mu.Unlock()
+	outcome := None
 	if fault != nil {
-		fate = fault()
+		outcome = fault()
 	}
-	switch fate {
+	switch outcome {
 	case Drop:
-		return i.silence(ctx, fsm.CodeNoQuorum)
+		return i.awaitFaultChange(ctx, fsm.CodeNoQuorum)
 	case Refuse, Doubt:
 		return fsm.Errorf(fsm.CodeNoQuorum, "refused by the test")
 	}
-	if err := i.reach(ctx); err != nil {
+	if err := i.reachLeader(ctx); err != nil {
 		return err
 	}
 	changed, ok := i.w.renew(id)
-	switch fate {
+	switch outcome {
 	case LoseReply:
-		return i.silence(ctx, fsm.CodeUncertain)
+		return i.awaitFaultChange(ctx, fsm.CodeUncertain)
 	case DoubtDone:
 		return fsm.Errorf(fsm.CodeUncertain, "answered with rubbish, by the test")
 	}
-	if i.travel(ctx) != nil {
+	if i.delay(ctx) != nil {
 		return timedOut(ctx, fsm.CodeNoQuorum, "no answer in time")
 	}
 	if !ok {
-		i.keeper.mu.Lock()
-		defer i.keeper.mu.Unlock()
-		i.keeper.finish(i.keeper.of(id))
+		i.sessions.mu.Lock()
+		defer i.sessions.mu.Unlock()
+		i.sessions.finish(i.sessions.of(id))
 		return fsm.Errorf(fsm.CodeSessionExpired, "the session is not live")
 	}
 	if err := i.machine.Wait(ctx, changed); err != nil {
 		return timedOut(ctx, fsm.CodeNoQuorum, "the copy is late")
 	}
-	i.keeper.mu.Lock()
-	defer i.keeper.mu.Unlock()
-	i.extend(i.keeper.of(id), sent)
+	i.sessions.mu.Lock()
+	defer i.sessions.mu.Unlock()
+	i.extend(i.sessions.of(id), sent)
 	return nil
 }
 
@@ -239,11 +239,11 @@ func (i *Instance) keepAlive(ctx context.Context, id string) error {
 func (t Timing) validFor() time.Duration { return t.TTL - t.Margin - t.StopBudget }
 
 // extend counts a confirmed keep-alive that was sent at the given time. keeper.mu is held.
-func (i *Instance) extend(t *trusted, sent time.Time) {
+func (i *Instance) extend(t *localSession, sent time.Time) {
 	if isClosed(t.ending) {
 		return
 	}
-	t.doubt = false
+	t.unconfirmed = false
 	if until := sent.Add(i.w.timing.validFor()); until.After(t.until) {
 		t.until = until
 		if t.timer != nil {
@@ -251,21 +251,21 @@ func (i *Instance) extend(t *trusted, sent time.Time) {
 		}
 		t.timer = time.AfterFunc(time.Until(until), func() { i.ending(t) })
 	}
-	i.keeper.change()
+	i.sessions.notify()
 }
 
-func (i *Instance) ending(t *trusted) {
-	k := &i.keeper
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (i *Instance) ending(t *localSession) {
+	m := &i.sessions
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if time.Now().Before(t.until) || isClosed(t.ending) {
 		return // renewed at the last moment
 	}
 	close(t.ending)
-	k.change()
+	m.notify()
 	t.timer = time.AfterFunc(i.w.timing.StopBudget, func() {
-		k.mu.Lock()
-		defer k.mu.Unlock()
+		m.mu.Lock()
+		defer m.mu.Unlock()
 		closeOnce(t.ended)
 	})
 }
@@ -282,7 +282,7 @@ func (i *Instance) renewals() {
 
 // hold renews a session until the replica no longer has it. Once the session is ending or
 // the instance is leaving, hold closes it, but not while a run under it is outstanding.
-func (i *Instance) hold(id string, t *trusted) {
+func (i *Instance) hold(id string, t *localSession) {
 	var renewing sync.WaitGroup
 	defer renewing.Wait()
 	ctx, cancel := context.WithCancel(i.life)
@@ -302,7 +302,7 @@ func (i *Instance) hold(id string, t *trusted) {
 	}
 	for !isClosed(t.gone) && ctx.Err() == nil {
 		var retry <-chan time.Time
-		used, changed := i.slots.inUse(id)
+		used, changed := i.runs.inUse(id)
 		if !used {
 			try, cancel := context.WithTimeout(ctx, i.w.timing.Renew)
 			_, _ = i.Submit(try, &fsm.CloseSession{SessionId: id, Reason: fsm.CloseClosed})
@@ -323,7 +323,7 @@ const sessionRetry = 200 * time.Millisecond
 
 // open opens a session. t is nil if the instance crashed or left first, or if the session
 // has already ended again.
-func (i *Instance) open() (id string, t *trusted) {
+func (i *Instance) open() (id string, t *localSession) {
 	i.w.mu.Lock()
 	i.w.sessions++
 	id = fmt.Sprintf("%032x", i.w.sessions)
@@ -334,7 +334,7 @@ func (i *Instance) open() (id string, t *trusted) {
 		res, err := i.Submit(ctx, &fsm.OpenSession{
 			SessionId: id, TtlMs: i.w.timing.TTL.Milliseconds(), Name: i.name,
 			NodeId: i.name, Boot: i.boot, Nonce: i.name, InstanceId: i.InstanceID(), RestartProved: i.proved,
-			Marks: i.keeper.marks(i.InstanceID()),
+			Marks: i.sessions.marks(i.InstanceID()),
 		})
 		cancel()
 		if err == nil && fsm.ResultErr(res) == nil {
@@ -350,19 +350,19 @@ func (i *Instance) open() (id string, t *trusted) {
 
 // opened makes a session the current one, unless the replica no longer has it. sent is the
 // time of the first attempt to open it.
-func (i *Instance) opened(id string, sent time.Time) *trusted {
-	k := &i.keeper
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (i *Instance) opened(id string, sent time.Time) *localSession {
+	m := &i.sessions
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if _, live := i.View().Session(id); !live {
 		return nil
 	}
-	t := &trusted{ending: make(chan struct{}), ended: make(chan struct{}), gone: make(chan struct{})}
-	k.byID[id], k.current = t, id
+	t := &localSession{ending: make(chan struct{}), ended: make(chan struct{}), gone: make(chan struct{})}
+	m.byID[id], m.current = t, id
 	if took := time.Since(sent); took > i.w.timing.Renew && took > i.w.timing.validFor()-i.w.timing.Renew {
 		// Too little validity is left, so the session waits for its first keep-alive.
 		i.extend(t, time.Now())
-		t.doubt = true
+		t.unconfirmed = true
 	} else {
 		i.extend(t, sent)
 	}
@@ -370,9 +370,9 @@ func (i *Instance) opened(id string, sent time.Time) *trusted {
 }
 
 func (i *Instance) stopTimers() {
-	i.keeper.mu.Lock()
-	defer i.keeper.mu.Unlock()
-	for _, t := range i.keeper.byID {
+	i.sessions.mu.Lock()
+	defer i.sessions.mu.Unlock()
+	for _, t := range i.sessions.byID {
 		if t.timer != nil {
 			t.timer.Stop()
 		}

@@ -41,18 +41,18 @@ type entry struct {
 type World struct {
 	timing Timing
 
-	mu        sync.Mutex // guards everything below; held while an entry is applied
-	machine   *fsm.Machine
-	log       []entry
-	term      uint64
-	quorum    chan struct{} // closed while there is one
-	closed    bool
-	instances []*Instance
-	clients   []*Client
-	deadlines map[string]*time.Timer // of sessions, by ID
-	timers    map[*time.Timer]struct{}
-	duties    map[*time.Timer]time.Duration // pending leader timers and their full durations
-	sessions  int
+	mu           sync.Mutex // guards everything below; held while an entry is applied
+	machine      *fsm.Machine
+	log          []entry
+	term         uint64
+	quorum       chan struct{} // closed while there is one
+	closed       bool
+	instances    []*Instance
+	clients      []*Client
+	deadlines    map[string]*time.Timer // of sessions, by ID
+	timers       map[*time.Timer]struct{}
+	leaderTimers map[*time.Timer]time.Duration // pending leader timers and their full durations
+	sessions     int
 }
 
 // New makes a cluster with a quorum and nobody in it. Close it.
@@ -60,7 +60,7 @@ func New(t Timing) *World {
 	w := &World{
 		timing: t.withDefaults(), machine: fsm.NewMachine(fsm.MachineOptions{}), term: 1, quorum: make(chan struct{}),
 		deadlines: make(map[string]*time.Timer), timers: make(map[*time.Timer]struct{}),
-		duties: make(map[*time.Timer]time.Duration),
+		leaderTimers: make(map[*time.Timer]time.Duration),
 	}
 	close(w.quorum)
 	w.mu.Lock()
@@ -76,7 +76,7 @@ func (w *World) Close() {
 	for t := range w.timers {
 		t.Stop()
 	}
-	for t := range w.duties {
+	for t := range w.leaderTimers {
 		t.Stop()
 	}
 	for _, t := range w.deadlines {
@@ -118,7 +118,7 @@ func (w *World) RestoreQuorum() {
 	for id := range w.deadlines {
 		w.setDeadline(id)
 	}
-	for t, d := range w.duties {
+	for t, d := range w.leaderTimers {
 		t.Reset(d)
 	}
 }
@@ -170,7 +170,7 @@ func (w *World) commit(ops ...fsm.Op) *fsm.Result {
 	if out.Err != nil {
 		panic(fmt.Sprintf("coordtest: the state halted: %v", out.Err))
 	}
-	w.deadlinesAfter(out)
+	w.updateTimers(out)
 	for _, i := range w.instances {
 		i.follow(len(w.log))
 	}
@@ -183,7 +183,7 @@ func apply(m *fsm.Machine, log []entry, n int) *fsm.Outcome {
 }
 
 // deadlinesAfter does the leader's duties that an entry brings. w.mu is held.
-func (w *World) deadlinesAfter(out *fsm.Outcome) {
+func (w *World) updateTimers(out *fsm.Outcome) {
 	view := w.machine.View()
 	for _, e := range out.Events {
 		l, there := view.Lease(e.Key)
@@ -193,9 +193,9 @@ func (w *World) deadlinesAfter(out *fsm.Outcome) {
 			if s, ok := view.Session(l.SessionID); ok {
 				ttl = s.TTL
 			}
-			w.duty(ttl, func(term uint64) fsm.Op { return &fsm.FreeRevoked{Key: l.Key, Token: l.Token, Term: term} })
+			w.startLeaderTimer(ttl, func(term uint64) fsm.Op { return &fsm.FreeRevoked{Key: l.Key, Token: l.Token, Term: term} })
 		case e.Type == fsm.EventLeaseEnded && there && l.State == fsm.Barred:
-			w.duty(l.LockDelay, func(term uint64) fsm.Op { return &fsm.LiftBar{Key: l.Key, Token: l.Token, Term: term} })
+			w.startLeaderTimer(l.LockDelay, func(term uint64) fsm.Op { return &fsm.LiftBar{Key: l.Key, Token: l.Token, Term: term} })
 		}
 	}
 	for _, id := range out.Marked {
@@ -205,7 +205,7 @@ func (w *World) deadlinesAfter(out *fsm.Outcome) {
 		}
 	}
 	for _, m := range out.MarkedWorkloads {
-		w.marked(m)
+		w.expireWorkloadMark(m)
 	}
 	for s := range view.Sessions() {
 		if w.deadlines[s.ID] == nil {
@@ -226,7 +226,7 @@ func (w *World) expireMark(instanceID string, m *fsm.Mark, undo fsmMark, revisio
 	if m == nil || m.ExpiresIn <= 0 || m.Revision != revision {
 		return
 	}
-	w.duty(m.ExpiresIn, func(term uint64) fsm.Op {
+	w.startLeaderTimer(m.ExpiresIn, func(term uint64) fsm.Op {
 		return &fsm.MarkInstance{InstanceId: instanceID, Mark: undo, MarkedRevision: revision, Term: term, Reason: "expired"}
 	})
 }
@@ -251,17 +251,17 @@ func (w *World) setDeadline(id string) {
 }
 
 // duty commits what op returns, once d has passed with a quorum. w.mu is held.
-func (w *World) duty(d time.Duration, op func(term uint64) fsm.Op) {
+func (w *World) startLeaderTimer(d time.Duration, op func(term uint64) fsm.Op) {
 	var t *time.Timer
 	t = time.AfterFunc(d, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if !w.closed && w.hasQuorum() { // otherwise the next leader restarts the timer
-			delete(w.duties, t)
+			delete(w.leaderTimers, t)
 			w.commit(op(w.term))
 		}
 	})
-	w.duties[t] = d
+	w.leaderTimers[t] = d
 }
 
 // renew is the leader's side of a keep-alive; ok is false when the session is
