@@ -200,7 +200,7 @@ func TestConformanceSubmit(t *testing.T) {
 	})
 	conform(t, "a canceled context sends nothing", func(e *env) {
 		_, err := e.a.Submit(e.canceled(), e.record())
-		e.fails("Submit", err, fsm.ErrNoQuorum, context.Canceled)
+		e.fails("Submit", err, fsm.ErrNoQuorum)
 		time.Sleep(time.Second)
 		equal(e, "executions", executions(e.leaderView()), 0)
 	})
@@ -208,7 +208,7 @@ func TestConformanceSubmit(t *testing.T) {
 		e.loseQuorum()
 		time.Sleep(3 * time.Second) // until a node has noticed that it has no leader
 		_, err := e.a.Submit(e.timeout(time.Second), e.record())
-		e.fails("Submit", err, fsm.ErrNoQuorum, context.DeadlineExceeded)
+		e.fails("Submit", err, fsm.ErrNoQuorum)
 		e.restoreQuorum()
 		time.Sleep(3 * time.Second)
 		equal(e, "executions", executions(e.leaderView()), 0)
@@ -216,7 +216,7 @@ func TestConformanceSubmit(t *testing.T) {
 	conform(t, "a lost response is ErrUncertain", func(e *env) {
 		e.dropResponses()
 		_, err := e.a.Submit(e.timeout(time.Second), e.record())
-		e.fails("Submit", err, fsm.ErrUncertain, context.DeadlineExceeded)
+		e.fails("Submit", err, fsm.ErrUncertain)
 		equal(e, "matches ErrNoQuorum", errors.Is(err, fsm.ErrNoQuorum), false)
 		equal(e, "executions", executions(e.leaderView()), 1)
 	})

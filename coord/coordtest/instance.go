@@ -181,14 +181,14 @@ func (i *Instance) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 		return nil, err
 	}
 	if ctx.Err() != nil {
-		return nil, timedOut(ctx, fsm.CodeNoQuorum, "the command was not sent")
+		return nil, fsm.Errorf(fsm.CodeNoQuorum, "the command was not sent")
 	}
 	outcome, changed := i.faultFor(op)
 	for outcome == Drop {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, timedOut(ctx, fsm.CodeNoQuorum, "no answer in time")
+			return nil, fsm.Errorf(fsm.CodeNoQuorum, "no answer in time")
 		}
 		outcome, changed = i.faultFor(op)
 	}
@@ -208,17 +208,17 @@ func (i *Instance) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 		select {
 		case <-changed: // the retry is answered with what was remembered
 		case <-ctx.Done():
-			return nil, timedOut(ctx, fsm.CodeUncertain, "no answer in time")
+			return nil, fsm.Errorf(fsm.CodeUncertain, "no answer in time")
 		}
 	}
 	if outcome == DoubtDone {
 		return nil, fsm.Errorf(fsm.CodeUncertain, "applied, by the test")
 	}
 	if err := i.delay(ctx); err != nil {
-		return nil, timedOut(ctx, fsm.CodeUncertain, "no answer in time")
+		return nil, fsm.Errorf(fsm.CodeUncertain, "no answer in time")
 	}
 	if err := i.machine.Wait(ctx, res.Revision); err != nil {
-		return nil, timedOut(ctx, fsm.CodeUncertain, "the copy is late")
+		return nil, fsm.Errorf(fsm.CodeUncertain, "the copy is late")
 	}
 	return res, nil
 }
@@ -246,10 +246,7 @@ func (i *Instance) faultFor(op Op) (outcome Fault, changed <-chan struct{}) {
 }
 
 // silence waits until the faults change, or ctx ends, or the process.
-func (i *Instance) awaitFaultChange(ctx context.Context, code fsm.Code) error {
-	i.mu.Lock()
-	changed := i.changed
-	i.mu.Unlock()
+func (i *Instance) awaitFaultChange(ctx context.Context, changed <-chan struct{}, code fsm.Code) error {
 	select {
 	case <-changed:
 	case <-ctx.Done():
@@ -269,7 +266,7 @@ func (i *Instance) reachLeader(ctx context.Context) error {
 		i.w.mu.Unlock()
 		if isClosed(linked) && isClosed(quorum) {
 			if i.delay(ctx) != nil {
-				return timedOut(ctx, fsm.CodeNoQuorum, "not sent in time")
+				return fsm.Errorf(fsm.CodeNoQuorum, "not sent in time")
 			}
 			i.mu.Lock()
 			still := isClosed(i.linked)
@@ -283,7 +280,7 @@ func (i *Instance) reachLeader(ctx context.Context) error {
 			select {
 			case <-c:
 			case <-ctx.Done():
-				return timedOut(ctx, fsm.CodeNoQuorum, "no leader was reached in time")
+				return fsm.Errorf(fsm.CodeNoQuorum, "no leader was reached in time")
 			case <-i.life.Done():
 				return fsm.Errorf(fsm.CodeNoQuorum, "the process is dead")
 			}
@@ -301,8 +298,8 @@ func (i *Instance) delay(ctx context.Context) error {
 
 // Barrier waits until the copy has all that the leader has now.
 func (i *Instance) Barrier(ctx context.Context) error {
-	if err := i.reachLeader(ctx); err != nil {
-		return err
+	if i.reachLeader(ctx) != nil {
+		return timedOut(ctx, fsm.CodeNoQuorum, "no leader was reached in time")
 	}
 	if i.machine.Wait(ctx, i.w.View().Revision()) != nil {
 		return timedOut(ctx, fsm.CodeNoQuorum, "the copy is late")

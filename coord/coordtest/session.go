@@ -194,6 +194,9 @@ func (i *Instance) Confirm(ctx context.Context, id string) error {
 // keepAlive sends one and counts its answer.
 func (i *Instance) keepAlive(ctx context.Context, id string) error {
 	sent := time.Now()
+	i.mu.Lock()
+	faultsChanged := i.changed // read before the fault, so that no change is missed
+	i.mu.Unlock()
 	i.sessions.mu.Lock()
 	fault := i.sessions.fault
 	i.sessions.mu.Unlock()
@@ -203,17 +206,17 @@ func (i *Instance) keepAlive(ctx context.Context, id string) error {
 	}
 	switch outcome {
 	case Drop:
-		return i.awaitFaultChange(ctx, fsm.CodeNoQuorum)
+		return i.awaitFaultChange(ctx, faultsChanged, fsm.CodeNoQuorum)
 	case Refuse, Doubt:
 		return fsm.Errorf(fsm.CodeNoQuorum, "refused by the test")
 	}
-	if err := i.reachLeader(ctx); err != nil {
-		return err
+	if i.reachLeader(ctx) != nil {
+		return timedOut(ctx, fsm.CodeNoQuorum, "no leader was reached in time")
 	}
 	changed, ok := i.w.renew(id)
 	switch outcome {
 	case LoseReply:
-		return i.awaitFaultChange(ctx, fsm.CodeUncertain)
+		return i.awaitFaultChange(ctx, faultsChanged, fsm.CodeUncertain)
 	case DoubtDone:
 		return fsm.Errorf(fsm.CodeUncertain, "answered with rubbish, by the test")
 	}
