@@ -11,16 +11,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BootTime returns the time on CLOCK_BOOTTIME: since the start of the machine, suspends included. Feed's instants are on it.
+// BootTime returns the time on CLOCK_BOOTTIME: the time since the machine booted, including
+// suspends. The deadlines of a Feed use this clock.
 func BootTime() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		panic("guard: CLOCK_BOOTTIME: " + err.Error()) // in the kernel since 2.6.39; nothing here holds without it
+		panic("guard: CLOCK_BOOTTIME: " + err.Error()) // available since Linux 2.6.39; no guarantee holds without it
 	}
 	return time.Duration(ts.Nano())
 }
 
-// alarm is a timer on CLOCK_BOOTTIME: it fires at once after a suspend that went past its instant.
+// bootTimer is a timer on CLOCK_BOOTTIME. It fires immediately after a suspend that lasted
+// past its deadline.
 type bootTimer struct{ fd int }
 
 func newBootTimer() (bootTimer, error) {
@@ -31,7 +33,7 @@ func newBootTimer() (bootTimer, error) {
 	return bootTimer{fd}, nil
 }
 
-// set makes the alarm's fd readable at the instant; 0 is never.
+// set makes the descriptor readable at the given time; 0 means never.
 func (t bootTimer) set(at time.Duration) error {
 	var spec unix.ItimerSpec
 	if at > 0 {
@@ -40,7 +42,7 @@ func (t bootTimer) set(at time.Duration) error {
 	return unix.TimerfdSettime(t.fd, unix.TFD_TIMER_ABSTIME, &spec, nil)
 }
 
-// kernelBoot returns the identity of this run of the kernel.
+// kernelBoot returns the kernel's boot ID.
 func kernelBoot() (string, error) {
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {

@@ -10,22 +10,22 @@ import (
 	"time"
 )
 
-// Session is the node's session and the way to close it.
+// Session identifies the node's session and how to close it.
 type Session struct {
 	ID string `json:"id"`
-	// TTL bounds how long the guard tries: after that the session has run out by itself.
+	// TTL bounds how long the guard retries; after that the session has expired anyway.
 	TTL time.Duration `json:"ttl"`
-	// RPC closes through peers of a node.
+	// RPC closes the session through the node's peers.
 	RPC *RPC `json:"rpc,omitempty"`
-	// HTTP closes through a node's HTTP API.
+	// HTTP closes the session through a node's HTTP API.
 	HTTP *HTTP `json:"http,omitempty"`
-	// Closer names one that RegisterCloser knows, instead of RPC and HTTP.
+	// Closer is a name passed to RegisterCloser. It is an alternative to RPC and HTTP.
 	Closer string `json:"closer,omitempty"`
-	// Param is for that closer.
+	// Param is passed to that closer.
 	Param string `json:"param,omitempty"`
 }
 
-// RPC is the identity of the node that died, as it greeted its peers, and where they are.
+// RPC holds the identity that the node used in its handshakes, and the addresses of its peers.
 type RPC struct {
 	ClusterID string `json:"cluster_id"`
 	NodeID    string `json:"node_id"`
@@ -33,7 +33,8 @@ type RPC struct {
 	Nonce     string `json:"nonce"`
 	Addr      string `json:"addr"`
 	Peers     []Peer `json:"peers"`
-	// CAFile, CertFile and KeyFile are the node's TLS material, read when they are needed. All "" is plain.
+	// CAFile, CertFile and KeyFile are the node's TLS files, read when needed. If all are
+	// empty, TLS is not used.
 	CAFile   string `json:"ca_file,omitempty"`
 	CertFile string `json:"cert_file,omitempty"`
 	KeyFile  string `json:"key_file,omitempty"`
@@ -43,7 +44,8 @@ type RPC struct {
 	SharedName string `json:"shared_name,omitempty"`
 	// Secret is the text of the node's transport.Secret. It excludes the TLS material and GossipKey.
 	Secret string `json:"secret,omitempty"`
-	// GossipKey is the node's: peers with another one, or with one where this has none, turn the greeting away.
+	// GossipKey is the node's gossip key. A peer rejects the handshake if its own key differs
+	// or this one is missing.
 	GossipKey []byte `json:"gossip_key,omitempty"`
 	// SameUser restricts calls without TLS to peers of the guard's own user.
 	SameUser bool `json:"same_user,omitempty"`
@@ -61,7 +63,7 @@ type HTTP struct {
 	Addr string `json:"addr"`
 	// Token is sent as a bearer token; "" sends none.
 	Token string `json:"token,omitempty"`
-	// CAFile holds the authorities to trust for https; "" trusts the system's.
+	// CAFile holds the CAs to trust for https. Empty means the system's CAs.
 	CAFile string `json:"ca_file,omitempty"`
 }
 
@@ -73,13 +75,14 @@ func (s *Session) validate() error {
 		}
 	}
 	if s.ID == "" || s.TTL <= 0 || n != 1 {
-		return errors.New("guard: Session: wants an ID, a TTL and exactly one of RPC, HTTP and Closer")
+		return errors.New("guard: Session: needs an ID, a TTL and exactly one of RPC, HTTP and Closer")
 	}
 	return nil
 }
 
-// Closer tries once to close a session whose owner is dead. It returns nil when the session is closed or was gone already.
-// It may use all the time that ctx has, and must return soon after ctx ends.
+// Closer makes one attempt to close a session whose owner is dead. It returns nil if the
+// session is closed or had already ended. It may run until ctx is done, and must return soon
+// after.
 type Closer func(ctx context.Context, s Session) error
 
 var closers = struct {
@@ -87,14 +90,15 @@ var closers = struct {
 	byName map[string]Closer
 }{byName: map[string]Closer{"rpc": closeRPC, "http": closeHTTP}}
 
-// RegisterCloser makes a closer known by a name. It must be called before Main, since the guard process uses it.
+// RegisterCloser registers a closer under a name. It must be called before Main, because the
+// closer runs in the guard process.
 func RegisterCloser(name string, c Closer) {
 	closers.Lock()
 	defer closers.Unlock()
 	closers.byName[name] = c
 }
 
-// closerOf finds the closer that a session asks for.
+// closerOf returns the closer that a session selects.
 func closerOf(s Session) (Closer, error) {
 	name := s.Closer
 	switch {
@@ -112,12 +116,13 @@ func closerOf(s Session) (Closer, error) {
 }
 
 const (
-	attemptTimeout = 3 * time.Second // of one call of a Closer; an election fits into it
+	attemptTimeout = 3 * time.Second // for one call of a Closer; long enough for an election
 	closeRetry     = 20 * time.Millisecond
 	closeRetryMax  = 500 * time.Millisecond
 )
 
-// closeUntil tries to close the session until it succeeds or ctx ends. It returns how often it tried, and the last error.
+// closeUntil retries closing the session until it succeeds or ctx is done. It returns the
+// number of attempts and the last error.
 func closeUntil(ctx context.Context, s Session) (tries int, err error) {
 	closer, err := closerOf(s)
 	if err != nil {

@@ -15,7 +15,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// closeHTTP deletes the session through a node's API. A session that is unknown or has run out is closed.
+// closeHTTP deletes the session through a node's API. An unknown or expired session counts as
+// closed.
 func closeHTTP(ctx context.Context, s Session) error {
 	h := s.HTTP
 	rt := &http.Transport{DisableKeepAlives: true}
@@ -29,11 +30,11 @@ func closeHTTP(ctx context.Context, s Session) error {
 	if h.CAFile != "" {
 		pem, err := os.ReadFile(h.CAFile)
 		if err != nil {
-			return fmt.Errorf("read authorities: %w", err)
+			return fmt.Errorf("read CA file: %w", err)
 		}
 		pool := x509.NewCertPool()
 		if !pool.AppendCertsFromPEM(pem) {
-			return fmt.Errorf("read authorities: %s holds no certificate", h.CAFile)
+			return fmt.Errorf("read CA file: %s contains no certificate", h.CAFile)
 		}
 		rt.TLSClientConfig = &tls.Config{RootCAs: pool}
 	}

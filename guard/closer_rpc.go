@@ -14,14 +14,16 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// methodCloseCrashed is the number of the call in the node's table of methods. It is wire: it never changes.
+// methodCloseCrashed is the number of the RPC in the node's method table. It is part of the
+// wire protocol and never changes.
 const methodCloseCrashed transport.Method = 9
 
-// hedgeDelay is how long a peer may be silent before the next one is asked too.
+// hedgeDelay is how long closeRPC waits for a peer before it also calls the next one.
 const hedgeDelay = 150 * time.Millisecond
 
-// closeRPC asks the peers, in random order, to close the session of the dead node, in the name of that node. The next one is
-// asked as soon as one refuses or is silent for hedgeDelay; the first that has closed it ends the round.
+// closeRPC calls the peers in random order, under the dead node's identity, to close its
+// session. It calls the next peer as soon as one fails or does not respond within hedgeDelay,
+// and returns at the first success.
 func closeRPC(ctx context.Context, s Session) error {
 	r := s.RPC
 	if len(r.Peers) == 0 {
@@ -47,7 +49,7 @@ func closeRPC(ctx context.Context, s Session) error {
 		if err != nil {
 			return fmt.Errorf("peer %s at %s: %w", p.NodeID, p.Addr, err)
 		}
-		// Closed is false where the session was gone already; both are what is wanted.
+		// Closed is false if the session had already ended, which is a success too.
 		return proto.Unmarshal(answer, new(nodepb.CloseCrashedReply))
 	})
 }
@@ -71,8 +73,8 @@ func (r *RPC) authenticate(cfg *transport.Config) (err error) {
 	return nil
 }
 
-// hedge calls ask for one peer after the other, without waiting longer than delay for the ones before, until one returns nil. It
-// returns when that is so, or when all have failed, and leaves no call running.
+// hedge calls ask for one peer after another, waiting at most delay between calls, until one
+// call succeeds or all have failed. No call is in flight when it returns.
 func hedge(ctx context.Context, peers []Peer, delay time.Duration, ask func(context.Context, Peer) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	answers := make(chan error, len(peers))

@@ -28,7 +28,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Ensure peers are asked one after the other, without waiting long for a silent one, and that nothing runs on after the answer.
+// Peers are called in turn, an unresponsive one causes only a short delay, and no call
+// outlives the result.
 func TestHedge(t *testing.T) {
 	peers := []guard.Peer{{NodeID: "a"}, {NodeID: "b"}, {NodeID: "c"}}
 	refused := errors.New("refused")
@@ -103,7 +104,7 @@ func TestCloser_HTTP(t *testing.T) {
 	defer secure.Close()
 	dir := t.TempDir()
 	socket, ca := filepath.Join(dir, "miw.sock"), filepath.Join(dir, "ca.crt")
-	long := filepath.Join(dir, strings.Repeat("a/", 60), "miw.sock") // no address of a socket takes that
+	long := filepath.Join(dir, strings.Repeat("a/", 60), "miw.sock") // too long for a socket address
 	if err := os.MkdirAll(filepath.Dir(long), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +155,7 @@ func TestCloser_HTTP(t *testing.T) {
 	}
 }
 
-// peerNode is a member as far as the guard can tell: it greets and answers.
+// peerNode is a fake member that completes the handshake and responds to calls.
 func peerNode(t *testing.T, id string, tls *transport.TLS, key []byte, h transport.Handler) guard.Peer {
 	t.Helper()
 	tr, err := transport.Listen(transport.Config{
@@ -169,7 +170,8 @@ func peerNode(t *testing.T, id string, tls *transport.TLS, key []byte, h transpo
 	return guard.Peer{NodeID: id, Addr: tr.Addr()}
 }
 
-// Ensure the session is closed through whichever peer answers, in the name of the node that died, with its keys.
+// The session is closed through any peer that responds, with the dead node's identity and
+// keys.
 func TestCloser_RPC(t *testing.T) {
 	dir := t.TempDir()
 	if err := transport.NewCA(filepath.Join(dir, "ca")); err != nil {
@@ -211,7 +213,7 @@ func TestCloser_RPC(t *testing.T) {
 				}
 				return proto.Marshal(&nodepb.CloseCrashedReply{Closed: true})
 			})
-			// A port where nobody listens, and one whose owner never says a word.
+			// One closed port, and one whose listener never responds.
 			closed, silent := listen(t), listen(t)
 			closed.Close()
 			rpc := &guard.RPC{ClusterID: "c", NodeID: "n1", Boot: 3, Nonce: "x", Addr: "127.0.0.1:7400", GossipKey: test.key, Peers: []guard.Peer{

@@ -64,7 +64,7 @@ func wait(t *testing.T, p *guard.Process) guard.Status {
 	return s
 }
 
-// Ensure the caller learns how the command ended, as a shell would say it.
+// The caller gets the command's exit code as a shell would report it.
 func TestProcess_ExitCode(t *testing.T) {
 	g := start(t, guard.Config{})
 	plain := filepath.Join(t.TempDir(), "plain")
@@ -102,7 +102,7 @@ func TestProcess_ExitCode(t *testing.T) {
 	}
 }
 
-// Ensure a command gets what its Spec says, and nothing else.
+// A command gets exactly what its Spec describes.
 func TestProcess_Spec(t *testing.T) {
 	g := start(t, guard.Config{})
 	dir, err := filepath.EvalSymlinks(t.TempDir())
@@ -163,7 +163,7 @@ func TestProcess_BigEnvironment(t *testing.T) {
 	wait(t, p)
 }
 
-// Ensure Stop ends a command and all it started, with TERM first, and KILL for what does not mind.
+// Stop ends a command and its descendants with SIGTERM, then SIGKILL for those that ignore it.
 func TestProcess_Stop(t *testing.T) {
 	g := start(t, guard.Config{})
 	for _, test := range []struct {
@@ -199,8 +199,8 @@ func TestProcess_Stop(t *testing.T) {
 	}
 }
 
-// Ensure a command that was asked to finish gets no second TERM when it is stopped, nor the other way round:
-// many programs take that for an order to quit at once.
+// A command gets one SIGTERM, whichever of Signal and Stop comes first. Many programs treat a
+// second one as a request to quit at once.
 func TestProcess_OneTerm(t *testing.T) {
 	g := start(t, guard.Config{})
 	ask := func(p *guard.Process) error { return p.Signal(syscall.SIGTERM) }
@@ -208,7 +208,7 @@ func TestProcess_OneTerm(t *testing.T) {
 	for name, tell := range map[string][2]func(*guard.Process) error{"asked first": {ask, stop}, "stopped first": {stop, ask}} {
 		t.Run(name, func(t *testing.T) {
 			out := newOutput(t)
-			// Of signals that are pending a shell takes the one with the lower number first.
+			// A shell handles the pending signal with the lower number first.
 			script := "trap 'echo term' TERM; trap 'echo last; exit' WINCH; echo up; while :; do sleep 0.02; done"
 			p := spawn(t, g, guard.Spec{Argv: []string{"sh", "-c", script}, Stdout: out.w})
 			said := out.line(t)
@@ -223,7 +223,8 @@ func TestProcess_OneTerm(t *testing.T) {
 	}
 }
 
-// Ensure that when a wrapper ends of TERM, what it wraps gets no second one, and what it has started since gets its first.
+// When a wrapper exits on SIGTERM, its child gets no second SIGTERM, and a process started
+// since then gets its first.
 func TestProcess_OneTerm_Wrapped(t *testing.T) {
 	g := start(t, guard.Config{})
 	out := newOutput(t)
@@ -243,7 +244,7 @@ func TestProcess_OneTerm_Wrapped(t *testing.T) {
 	wait(t, p)
 }
 
-// Ensure a stopped command can still end the gentle way.
+// A command that was stopped by a signal can still exit gracefully.
 func TestProcess_StopWhileSuspended(t *testing.T) {
 	g := start(t, guard.Config{})
 	out := newOutput(t)
@@ -258,7 +259,7 @@ func TestProcess_StopWhileSuspended(t *testing.T) {
 	out.ended(t)
 }
 
-// Ensure a command that ends by itself takes with it what it left behind, and no other command.
+// When a command exits, its descendants are stopped and other commands are not.
 func TestProcess_ExitStopsDescendants(t *testing.T) {
 	g := start(t, guard.Config{StopBudget: 100 * time.Millisecond})
 	bystander, out := newOutput(t), newOutput(t)
@@ -306,7 +307,7 @@ func TestProcess_Feed(t *testing.T) {
 	if s, want := wait(t, minds), (guard.Status{Code: 5, Reason: guard.ReasonDeadline}); s != want {
 		t.Errorf("status %+v, want %+v", s, want)
 	}
-	// A renewal that comes too late spares nobody who was told to stop.
+	// A late renewal does not save a command that is already stopping.
 	feed(t, g, time.Minute, time.Minute)
 	if s, want := wait(t, stubborn), (guard.Status{Code: -1, Signal: syscall.SIGKILL, Reason: guard.ReasonDeadline, Killed: true}); s != want {
 		t.Errorf("status %+v, want %+v", s, want)
@@ -322,7 +323,7 @@ func TestProcess_Feed(t *testing.T) {
 	}
 }
 
-// Ensure Spawn's caller may give up, and gets no command then.
+// A canceled Spawn leaves no command.
 func TestProcess_SpawnCanceled(t *testing.T) {
 	g := start(t, guard.Config{})
 	out := newOutput(t)
@@ -334,7 +335,7 @@ func TestProcess_SpawnCanceled(t *testing.T) {
 	out.ended(t)
 }
 
-// Ensure fifty commands at once start, keep apart and end.
+// Fifty concurrent commands start and exit independently.
 func TestProcess_FiftyConcurrentCommands(t *testing.T) {
 	for _, dir := range []string{"", t.TempDir()} {
 		g := start(t, guard.Config{Dir: dir})
@@ -390,7 +391,7 @@ func TestProcess_Close(t *testing.T) {
 	}
 }
 
-// Ensure Close with an impatient context kills, and leaves no process either.
+// Close with a short deadline kills the commands and leaves no process.
 func TestProcess_CloseCanceled(t *testing.T) {
 	g := start(t, guard.Config{StopBudget: time.Hour})
 	out := newOutput(t)
@@ -404,7 +405,7 @@ func TestProcess_CloseCanceled(t *testing.T) {
 	out.ended(t)
 }
 
-// Ensure neither the node nor its guard collects descriptors, whatever becomes of the commands.
+// Neither the node nor its guard leaks descriptors, however the commands end.
 func TestProcess_Descriptors(t *testing.T) {
 	if raceEnabled {
 		t.Skip("counts no races, and takes long with the race detector")
@@ -422,7 +423,8 @@ func TestProcess_Descriptors(t *testing.T) {
 	for range 6 {
 		round()
 	}
-	// Six rounds of three commands: a leak is at least six. A look at /proc may be under way.
+	// Six rounds of three commands leak at least six descriptors. A scan of /proc may be in
+	// progress.
 	if now := fds(t, os.Getpid()); len(now) > len(ours)+5 {
 		t.Errorf("the node has\n%s\nand had\n%s", strings.Join(now, "\n"), strings.Join(ours, "\n"))
 	}
@@ -470,7 +472,7 @@ func TestProcess_Memory(t *testing.T) {
 	}
 }
 
-// Ensure what Start can't do is said.
+// Start reports why it fails.
 func TestStart_Refused(t *testing.T) {
 	if _, err := guard.Start(guard.Config{StopBudget: -1, LeftoverTimeout: -1}); err == nil || !strings.Contains(err.Error(), "StopBudget") || !strings.Contains(err.Error(), "LeftoverTimeout") {
 		t.Errorf("got %v, want both fields named", err)

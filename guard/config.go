@@ -19,27 +19,30 @@ const (
 	DefaultLeftoverTimeout = 5 * time.Second
 )
 
-// Exit codes, as shells give them.
+// Shell exit codes.
 const (
 	CodeNotExecutable = 126
 	CodeNotFound      = 127
 	codeSignal        = 128
 )
 
-// Config says what a guard needs to know at its start. The zero value does for a guard without a folder.
+// Config configures a guard. The zero value describes a guard without a data directory.
 type Config struct {
-	// Dir is the node's data folder, which takes the files guard.lock and runs. "" keeps none: then nothing is left for a
-	// later start to find, as suits a process that has no later start.
+	// Dir is the node's data directory, where the guard keeps the files guard.lock and runs.
+	// If it is empty, nothing is recorded and a later start cannot find leftover commands;
+	// this suits a process that never restarts.
 	Dir string
-	// StopBudget is the time that what a command leaves behind has between TERM and KILL, where its Spec says nothing else.
-	// Defaults to one second.
+	// StopBudget is the default for Spec.StopBudget. Defaults to one second.
 	StopBudget time.Duration
-	// LeftoverTimeout bounds how long Start waits for what an earlier guard of Dir left. Defaults to five seconds.
+	// LeftoverTimeout bounds how long Start waits for processes left by an earlier guard of
+	// Dir. Defaults to five seconds.
 	LeftoverTimeout time.Duration
-	// Logger gets what the guard says while its owner lives. Nil discards. Records are dropped if its handler blocks or fails.
+	// Logger receives the guard's log while its owner is alive. Nil discards it. Records are
+	// dropped if the handler blocks or fails.
 	Logger *slog.Logger
-	// Stderr is where the guard says what it did after its owner died, from the level up that Logger lets through, as JSON where
-	// that has a *slog.JSONHandler, else as text. Without a Logger that is warnings and errors. Nil is os.Stderr.
+	// Stderr receives the guard's log after its owner has died. The guard uses Logger's level,
+	// and writes JSON if Logger has a *slog.JSONHandler and text otherwise. Without a Logger
+	// it writes warnings and errors. Nil means os.Stderr.
 	Stderr *os.File
 
 	_ struct{}
@@ -53,7 +56,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate reports all faults at once, each naming the field and what would do.
+// Validate reports every invalid field.
 func (c Config) Validate() error {
 	var errs []error
 	if c.StopBudget < 0 {
@@ -69,19 +72,22 @@ func (c Config) Validate() error {
 type Spec struct {
 	// Argv is the command and its arguments. A name without a slash is looked up in the PATH of Env.
 	Argv []string
-	// Env is the whole environment, as KEY=VALUE. Nil is this process's. MIW_RUN is added to it: by it the command and what it
-	// starts are found again.
+	// Env is the complete environment, as KEY=VALUE. Nil means this process's environment. The
+	// guard adds MIW_RUN, which identifies the command and its descendants.
 	Env []string
-	// Dir is the working directory. "" is this process's.
+	// Dir is the working directory. Empty means that of this process.
 	Dir string
-	// Stdin, Stdout and Stderr become the command's. Nil is /dev/null. The caller keeps its ends and may close them once Spawn
-	// has returned. As with os/exec, a pipe from os.Pipe is put into blocking mode.
+	// Stdin, Stdout and Stderr are the command's standard streams. Nil means /dev/null. The
+	// caller keeps its files and may close them once Spawn has returned. As with os/exec, a
+	// pipe from os.Pipe is put into blocking mode.
 	Stdin, Stdout, Stderr *os.File
-	// Key and Token name the lease that the command runs under. They stand in the record and in logs.
+	// Key and Token identify the lease that the command runs under. They appear in the record
+	// and in logs.
 	Key   string
 	Token uint64
-	// StopBudget is the time between TERM and KILL for what the command leaves behind when it ends by itself, and of Stop
-	// without one of its own. 0 takes Config's.
+	// StopBudget is the time between SIGTERM and SIGKILL for processes that remain when the
+	// command exits by itself. It is also the default budget of Process.Stop. Zero means
+	// Config.StopBudget.
 	StopBudget time.Duration
 
 	_ struct{}
@@ -89,12 +95,12 @@ type Spec struct {
 
 func (s Spec) validate() error {
 	if len(s.Argv) == 0 || s.Argv[0] == "" {
-		return errors.New("guard: Argv: names no command")
+		return errors.New("guard: Argv: no command given")
 	}
 	for _, list := range [][]string{s.Argv, s.Env, {s.Dir}} {
 		for _, v := range list {
 			if strings.IndexByte(v, 0) >= 0 {
-				return fmt.Errorf("guard: %q contains a zero byte", v)
+				return fmt.Errorf("guard: %q contains a NUL byte", v)
 			}
 		}
 	}
@@ -104,13 +110,15 @@ func (s Spec) validate() error {
 	return nil
 }
 
-// Feed says until when commands may run, and what to close if the node dies. Each Feed replaces the one before.
+// Feed sets the deadlines of the commands and the session to close if the node dies. Each Feed
+// replaces the previous one.
 type Feed struct {
-	// StopAt and KillAt are instants of CLOCK_BOOTTIME (see BootTime). At StopAt all commands get TERM and no more are
-	// started; at KillAt they get KILL. A command that was told to stop is not spared by a later Feed, nor is one that
-	// should have been: a Feed that is made after the StopAt of the one before is for new commands only.
+	// StopAt and KillAt are times on CLOCK_BOOTTIME (see BootTime). At StopAt all commands get
+	// SIGTERM and no new ones start; at KillAt they get SIGKILL. A later Feed does not save a
+	// command that is already stopping. A Feed made after the previous StopAt applies to new
+	// commands only.
 	StopAt, KillAt time.Duration
-	// Session is what to close when the node is dead. Nil closes nothing.
+	// Session is closed when the node dies. It may be nil.
 	Session *Session
 
 	_ struct{}
@@ -126,26 +134,26 @@ func (f Feed) validate() error {
 	return nil
 }
 
-// Reason says why a command ended.
+// Reason is the reason why a command exited.
 type Reason string
 
-// The reasons.
+// Values of Reason.
 const (
-	ReasonExited    Reason = "exited"     // by itself
-	ReasonStopped   Reason = "stopped"    // Stop, or Close
-	ReasonDeadline  Reason = "deadline"   // nobody fed the guard until StopAt
-	ReasonGuardDied Reason = "guard_died" // the guard process ended; the node killed the command
+	ReasonExited    Reason = "exited"     // the command exited by itself
+	ReasonStopped   Reason = "stopped"    // Stop or Close was called
+	ReasonDeadline  Reason = "deadline"   // StopAt passed without a new Feed
+	ReasonGuardDied Reason = "guard_died" // the guard process exited, and the node killed the command
 )
 
-// Status is how a command ended: all of it is gone.
+// Status describes how a command exited, after all its processes are gone.
 type Status struct {
-	Code   int            `json:"code"`             // its exit code; -1 if a signal ended it
-	Signal syscall.Signal `json:"signal,omitempty"` // the signal that ended it; 0 if none did
+	Code   int            `json:"code"`             // exit code; -1 if a signal terminated the command
+	Signal syscall.Signal `json:"signal,omitempty"` // terminating signal; 0 if none
 	Reason Reason         `json:"reason"`
-	Killed bool           `json:"killed,omitempty"` // KILL was needed for some of it
+	Killed bool           `json:"killed,omitempty"` // at least one process needed SIGKILL
 }
 
-// ExitCode returns the code that a shell would give: the command's own, or 128+n if signal n ended it.
+// ExitCode returns the shell exit code: the command's own, or 128+n if signal n terminated it.
 func (s Status) ExitCode() int {
 	if s.Signal != 0 {
 		return codeSignal + int(s.Signal)
@@ -153,7 +161,7 @@ func (s Status) ExitCode() int {
 	return s.Code
 }
 
-// String says it in words.
+// String returns the reason and the exit code or signal.
 func (s Status) String() string {
 	if s.Signal != 0 {
 		return fmt.Sprintf("%s, by signal %d (%s)", s.Reason, int(s.Signal), s.Signal)
@@ -161,8 +169,8 @@ func (s Status) String() string {
 	return fmt.Sprintf("%s, code %d", s.Reason, s.Code)
 }
 
-// ExitCode returns what a shell would give for an error of Spawn: 126 or 127 where the command is to blame, 1 for every
-// other error, 0 for nil.
+// ExitCode returns the shell exit code for an error of Spawn: 126 or 127 if the command cannot
+// be run, 1 for any other error, and 0 for nil.
 func ExitCode(err error) int {
 	if err == nil {
 		return 0
@@ -173,16 +181,17 @@ func ExitCode(err error) int {
 	return 1
 }
 
-// Orphan is something of an earlier start that Leftovers could not end, or can't prove to be gone.
+// Orphan is a process from an earlier start that Leftovers could not kill or cannot prove
+// dead.
 type Orphan struct {
-	PID    int    // a process; 0 if it is a group or a guard of another pid namespace
-	PGID   int    // its group, as recorded
-	Key    string // of the lease it ran under, if it was recorded
+	PID    int    // 0 for a process group, or for a guard in another pid namespace
+	PGID   int    // process group, as recorded
+	Key    string // key of its lease, if recorded
 	Token  uint64
-	Reason string // a sentence
+	Reason string // human-readable
 }
 
-// String names the process and the reason.
+// String returns the process and the reason.
 func (l Orphan) String() string {
 	switch {
 	case l.Key != "":

@@ -56,7 +56,7 @@ func containerMain(mode string, args []string) {
 			become("kill-guard", strconv.Itoa(g.PID()))
 		}
 		io.Copy(io.Discard, os.Stdin)
-	case "kill-guard": // the watcher first, so that the daemon survives
+	case "kill-guard": // the watchdog first, so that the daemon survives
 		titles, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 		for _, path := range titles {
 			var pid int

@@ -49,7 +49,8 @@ func TestProcess_NodeKilled(t *testing.T) {
 	}
 }
 
-// Ensure everything a command started goes with the node: in the group, out of it, orphaned, without its environment.
+// All descendants die with the node: in or outside the group, orphaned, or with a cleared
+// environment.
 func TestProcess_NodeKilled_Descendants(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, t.TempDir())
@@ -71,7 +72,8 @@ func TestProcess_NodeKilled_Descendants(t *testing.T) {
 	n.guard.awaitGone(t, "guard")
 }
 
-// Ensure a guard that can't reach anybody gives up when the session has run out by itself; the command is gone anyway.
+// A guard that reaches no peer still kills the command, and gives up once the session has
+// expired.
 func TestProcess_NodeKilled_NoNetwork(t *testing.T) {
 	srv := newCloserServer(t, "no quorum")
 	n := startNode(t, "")
@@ -92,9 +94,10 @@ func TestProcess_NodeKilled_NoNetwork(t *testing.T) {
 	t.Logf("gave up after %v and %d tries", took, tries)
 }
 
-// Ensure TERM does not end a guard whose node lives, and that it then has two seconds for what is left.
+// SIGTERM does not stop a guard whose node is alive. Once the node dies, the guard has two
+// seconds to finish.
 func TestProcess_GuardTerminated(t *testing.T) {
-	srv := newCloserServer(t, "") // never answers
+	srv := newCloserServer(t, "") // never responds
 	n := startNode(t, "")
 	n.tell(t, srv.feed(time.Minute))
 	child := n.child(t)
@@ -147,7 +150,7 @@ func TestProcess_NodeStopped(t *testing.T) {
 	}
 }
 
-// Ensure a node that is killed while stopped is buried like any other.
+// A node that is killed while stopped is handled like any other dead node.
 func TestProcess_NodeStoppedThenKilled(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, "")
@@ -182,7 +185,7 @@ func TestProcess_GuardKilled(t *testing.T) {
 			}
 		}
 		srv.none(t)
-		// The next guard knows the lease, and buries.
+		// The new guard has the feed and handles the node's death.
 		next := nextChild(t, n)
 		n.kill(t, syscall.SIGKILL)
 		c := srv.call(t)
@@ -212,7 +215,7 @@ func watchIfAlive(t *testing.T, pid int) {
 	}
 }
 
-// Ensure a stopped guard does not leave commands running when the node is cut off: the node sees that it does not answer.
+// The node detects that a stopped guard does not respond, and kills the commands itself.
 func TestProcess_GuardStopped(t *testing.T) {
 	n := startNode(t, "")
 	srv := newCloserServer(t, "closed")
@@ -231,7 +234,8 @@ func TestProcess_GuardStopped(t *testing.T) {
 	n.guard.awaitGone(t, "guard")
 }
 
-// Ensure a pipe that ends without a death proves nothing: the commands have until their deadlines, and the session stays.
+// A closed control socket does not prove that the node died: commands run until their
+// deadlines, and the session stays open.
 func TestProcess_PipeEndsNodeLives(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, t.TempDir())
@@ -247,13 +251,13 @@ func TestProcess_PipeEndsNodeLives(t *testing.T) {
 	if n.gone(0) || n.guard.gone(0) {
 		t.Fatal("the node or its guard is gone")
 	}
-	// It is the same process still, so its end is proof.
+	// It is still the same process, so its exit proves its death.
 	n.kill(t, syscall.SIGKILL)
 	srv.call(t)
 	n.guard.awaitGone(t, "guard")
 }
 
-// Ensure a node that ends without a farewell is a dead one.
+// A node that exits without Close counts as dead.
 func TestProcess_NodeEndsWithoutClose(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, "")
@@ -265,7 +269,7 @@ func TestProcess_NodeEndsWithoutClose(t *testing.T) {
 	n.guard.awaitGone(t, "guard")
 }
 
-// Ensure a node that said farewell is none: its guard ends quietly.
+// After Close, the guard exits without closing the session.
 func TestProcess_NodeCloses(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, t.TempDir())

@@ -22,27 +22,28 @@ const (
 	lockName = "guard.lock"
 	runsName = "runs"
 
-	lockHeader = "miwnode guard " // then the folder's own ID and a newline; never rewritten
+	lockHeader = "miwnode guard " // followed by the directory's ID and a newline; never rewritten
 	lockIDLen  = 32
 )
 
-// holder is who holds the lock: written behind the header by each guard in turn.
+// holder identifies the guard that holds the lock. Each guard writes it after the header.
 type holder struct {
 	PID        int    `json:"pid"`
 	Start      uint64 `json:"start"`
-	Namespace  uint64 `json:"namespace"` // of pids
+	Namespace  uint64 `json:"namespace"` // pid namespace
 	Owner      int    `json:"owner"`     // the node's process
 	OwnerStart uint64 `json:"owner_start"`
 }
 
-// folder is an open guard.lock. Whoever has locked it may write it and the runs file.
+// dataDir is an open guard.lock. The lock holder may write this file and the runs file.
 type dataDir struct {
 	dir  string
 	f    *os.File
-	mark string // names the runs of this very folder: a copy of it has another
+	mark string // identifies the runs of this directory; a copy of the directory has another mark
 }
 
-// openFolder opens guard.lock. Without create, a missing file gives an error that matches os.ErrNotExist.
+// openDataDir opens guard.lock. If the file is missing and create is false, the error matches
+// os.ErrNotExist.
 func openDataDir(dir string, create bool) (*dataDir, error) {
 	flags := os.O_RDWR
 	if create {
@@ -57,7 +58,8 @@ func openDataDir(dir string, create bool) (*dataDir, error) {
 
 func (d *dataDir) close() { d.f.Close() }
 
-// tryLock locks without waiting and then knows the mark. It returns ErrFolderInUse where another has the lock.
+// tryLock takes the lock without blocking and sets the mark. It returns ErrFolderInUse if the
+// lock is held.
 func (d *dataDir) tryLock() error {
 	for {
 		err := unix.Flock(int(d.f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
@@ -73,8 +75,8 @@ func (d *dataDir) tryLock() error {
 	}
 }
 
-// identify reads the folder's ID, or gives it one, and derives the mark. The mark takes in device and inode, so that a
-// folder and its copy never claim each other's commands.
+// identify reads or creates the directory's ID and derives the mark. The mark includes device
+// and inode, so that a directory and its copy never claim each other's commands.
 func (d *dataDir) identify() error {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(d.f.Fd()), &st); err != nil {
@@ -104,7 +106,7 @@ func (d *dataDir) identify() error {
 	return nil
 }
 
-// hold writes who has the lock now.
+// hold records the current lock holder.
 func (d *dataDir) hold(h holder) error {
 	b, err := json.Marshal(h)
 	if err != nil {
@@ -120,8 +122,8 @@ func (d *dataDir) hold(h holder) error {
 	return nil
 }
 
-// holder reads who has, or last had, the lock. It may be read by anybody at any time, so it may be half written: then it
-// is zero.
+// holder returns the current or last lock holder. It reads without the lock, and returns the
+// zero value if the record is partly written.
 func (d *dataDir) holder() (h holder) {
 	b, err := os.ReadFile(d.f.Name())
 	if err != nil {
@@ -133,7 +135,7 @@ func (d *dataDir) holder() (h holder) {
 	return h
 }
 
-// alive tells whether the holder, or its owner, is a running process that this one can see.
+// alive reports whether the process is running and visible to this one.
 func alive(pid int, start uint64) bool {
 	if pid == 0 {
 		return false

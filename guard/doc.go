@@ -1,27 +1,30 @@
-// Package guard runs commands under a small process that stands beside the one that owns them, and proves the owner's death
-// the moment it happens.
+// Package guard runs commands under a separate process that stops them when their lease or
+// their owner ends, and that closes a dead owner's session at once.
 //
 // # Overview
 //
-// A program that holds leases may start commands that must not outlive them. If the program is killed nobody is left to
-// stop its commands, and nobody may take its leases before their TTL is over. The guard is a second process of the same
-// binary, in a session of its own, that spawns the commands as their parent and subreaper. It holds a pipe to its owner (the
-// node) and a pidfd of it. It stops the commands when they no longer may run, and when the node is dead and every command with all
-// its descendants is gone, it closes the node's session through any peer that answers, so that a successor starts within
-// milliseconds instead of a TTL.
+// A program that holds leases may start commands that must not outlive them. If the program is
+// killed, it cannot stop its commands, and no other node may take its leases until their TTL
+// expires. The guard is a second process of the same binary, in its own Unix session, that
+// spawns the commands as their parent and subreaper. It holds a control socket to its owner
+// (the node) and a pidfd of it. It stops the commands at their deadline. Once the node is dead
+// and all commands and their descendants have exited, it closes the node's session through any
+// reachable peer, so that a successor starts within milliseconds instead of after a TTL.
 //
-// A third process, the watcher, stands by from the first command on. It blocks until the guard is dead, or has let a KillAt pass, and
-// then kills what the guard should have killed. It can only end work sooner: it closes no session and frees no lease.
+// A third process, the watchdog, starts with the first command. It blocks until the guard dies
+// or misses a KillAt, and then kills the commands itself. It can only stop work earlier: it
+// never closes a session or frees a lease.
 //
-// An embedding program calls [Main] first thing in main:
+// An embedding program calls [Main] at the start of main:
 //
 //	func main() {
 //		guard.Main() // returns at once, except in the guard's own processes
 //		…
 //	}
 //
-// Each node.Node that it then runs has a guard of its own, which the node tells all it must know; the program only spawns
-// (node.Node.Spawn), if that. Who has no node starts a guard, tells it until when the commands may run, and spawns:
+// Each node.Node of the program then has its own guard and keeps it up to date; the program
+// only calls node.Node.Spawn, if it runs commands at all. A program without a node starts a
+// guard, sets the deadlines and spawns commands itself:
 //
 //	g, err := guard.Start(guard.Config{Dir: "data"})
 //	g.Feed(guard.Feed{StopAt: …, KillAt: …, Session: …}) // at every confirmed keep-alive
@@ -29,52 +32,72 @@
 //	status, err := p.Wait(ctx)
 //	g.Close(ctx)
 //
-// Without that call in main, Start fails ([Available] tells beforehand): a binary that does not answer as a guard can't be one. The program then has no
-// commands, and its crash is known only by the restart of its process or the end of the TTL.
+// Without the call to Main, the binary cannot act as a guard and Start fails; [Available]
+// reports this in advance. The program then cannot run commands, and the cluster detects its
+// crash only when it restarts or its TTL expires.
 //
 // # Guarantees
 //
-//   - A command runs at most until the KillAt last fed: it gets TERM at StopAt and KILL at KillAt, whether the node is cut off, stopped
-//     (SIGSTOP), hung or gone, and so is the guard (then its watcher kills, 50 ms after KillAt). Once KillAt has passed there is
-//     no TERM any more, nor anything else that the node said meanwhile. Both are instants of CLOCK_BOOTTIME: on a machine that was
-//     suspended, or a guard and a watcher that both were stopped, a command goes on until one of the two gets to run again.
-//   - Everything a command started goes with it: its process group, descendants that left the group or the session, and orphans,
-//     which the kernel hands to the guard. An orphan that can be told to belong to none of several running commands (it left the
-//     session and emptied its environment) goes with the first of them that ends: too early rather than too late.
-//   - A session is closed only if three things hold: the pipe to the node has ended, a pidfd says that the node's process has exited,
-//     and the guard has no child left, its watcher included. No time and no suspicion is part of it. A node that is stopped is not dead.
-//   - A command runs only after the record that names it (process group, start time, pid namespace) is on disk, so [Leftovers] of a
-//     later start finds it even if the node, the guard and the watcher were killed together.
-//   - If the node and the guard are killed together, as by a kill of everything of one name, the kernel kills each command, and the watcher
-//     all that carries the mark (MIW_RUN) of the guard's runs or is in their process groups, at once, without a new start.
-//   - The end of a command is reported once, when all of it is gone. If the guard itself is killed, the node stops all of its
-//     commands hard, reports them as killed, and starts the guard again.
+//   - A command runs at most until the most recent KillAt. It gets SIGTERM at StopAt and
+//     SIGKILL at KillAt, even if the node is partitioned, stopped (SIGSTOP), hung or dead. If
+//     the guard is stopped, hung or dead too, the watchdog kills the command at most 50 ms
+//     after KillAt. After KillAt the command gets neither SIGTERM nor any signal that the node
+//     requested in the meantime. Both times are on CLOCK_BOOTTIME. After a host suspend, or if
+//     guard and watchdog were both stopped, a command runs until one of the two is scheduled
+//     again.
+//   - Everything that a command started is stopped with it: its process group, descendants
+//     that left the group or the Unix session, and orphans, which the kernel reparents to the
+//     guard. If an orphan cannot be attributed to one of several running commands (it left the
+//     Unix session and cleared its environment), it is stopped with the first of them that
+//     exits: too early rather than too late.
+//   - The guard closes a session only if the control socket is closed, a pidfd reports that
+//     the node's process has exited, and the guard has no children left, including its
+//     watchdog. No timeout is involved, so a stopped node is never taken for dead.
+//   - A command runs only after its record (process group, start time, pid namespace) is on
+//     disk, so a later call of [Leftovers] finds it even if node, guard and watchdog were
+//     killed together.
+//   - If node and guard are killed together, for example by name, the kernel kills each
+//     command. The watchdog immediately kills every process that is in a command's process
+//     group or has the guard's mark in MIW_RUN. No restart is needed.
+//   - A command's exit is reported once, after all its processes are gone. If the guard is
+//     killed, the node kills its commands, reports them as killed and starts a new guard.
 //
-// What does not hold: if the node, the guard and the watcher are all killed together, the kernel ends each command, but not what a
-// command has started: a program that a shell waits for, a job in the background, a daemon. That goes on, beyond the lease, until the
-// node starts again on its folder and ends it ([Leftovers]). If the node and the guard are killed together, the same goes for a process
-// that has left the command's group, has emptied its environment and has lost its parent: nothing tells whose it is. Where that
-// matters, run the service in a container or a unit of systemd, whose end takes everything with it. If the machine, the container
-// or its pid namespace ends, the guard ends with it, and the TTL or the restart decides. A command that changes its user can't be killed by a guard without the rights to do so; it is reported as
-// left over. Only Linux (5.3 or newer, with /proc) has guards; elsewhere Start says so and Main does nothing.
+// # Limits
+//
+// If node, guard and watchdog are all killed together, the kernel kills each command but not
+// its descendants, such as a program that a shell waits for, a background job or a daemon.
+// These outlive the lease until the node restarts on the same data directory and kills them
+// ([Leftovers]). If only node and guard are killed, the same applies to a process that has
+// left the command's group, cleared its environment and lost its parent, because nothing
+// identifies it. Where this matters, run the service in a container or a systemd unit, which
+// kills all its processes when it stops.
+//
+// The guard does not survive its machine, container or pid namespace; the session then ends by
+// TTL or at the restart. A guard without the necessary privileges cannot kill a command that
+// changed its user, and reports it as left over. Guards need Linux 5.3 or newer, with /proc.
+// On other systems Start returns [ErrUnsupported] and Main does nothing.
 //
 // # Containers
 //
-// A program that calls [Main] needs no init process: as PID 1 it reaps orphans. It is also better off without one. The kernel kills
-// every process of a container when PID 1 exits, so [Leftovers] in the restarted container proves the commands of such an owner dead.
-// For an owner with another PID it cannot.
+// A program that calls [Main] needs no init process, because it reaps orphans when it is PID
+// 1. Running as PID 1 is also preferable: the kernel kills every process of a container when
+// PID 1 exits, so [Leftovers] in the restarted container can prove that the commands are dead.
+// It cannot do so for an owner with another PID.
 //
 // # Concurrency
 //
-// All methods of [Guard] and [Process] may be called from any goroutine. Feed, Signal and Stop never block. The guard process
-// is one loop on one thread, and so is the watcher.
+// All methods of [Guard] and [Process] are safe for concurrent use. Feed, Signal and Stop
+// never block. The guard and the watchdog each run one loop on one thread.
 //
 // # Errors
 //
-// Spawn's errors match [ErrNotFound] and [ErrNotExecutable] where the command is to blame, [ErrNotFed] where no lease allows a run,
-// [ErrGuardDied] while the guard is being replaced. [ExitCode] turns a Spawn error or a [Status] into the code of a shell.
+// Spawn returns errors that match [ErrNotFound] or [ErrNotExecutable] if the command cannot be
+// run, [ErrNotFed] if no lease allows it to run, and [ErrGuardDied] while the guard is being
+// replaced. [ExitCode] and [Status.ExitCode] convert a Spawn error and a [Status] to a shell
+// exit code.
 //
 // # Testing
 //
-// [RegisterCloser] puts another way of closing sessions under a name that a [Session] can choose.
+// [RegisterCloser] registers a custom way to close sessions, which a [Session] selects by
+// name.
 package guard

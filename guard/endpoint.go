@@ -9,15 +9,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// endpoint is the guard's end of the control socket. It never blocks: what the node does not read stays queued.
+// endpoint is the guard's end of the control socket. It never blocks; output stays queued
+// until the node reads it.
 type endpoint struct {
-	fd    int // -1 once it has ended
+	fd    int // -1 once closed
 	in    []byte
 	files []int // received, in the order of the messages they belong to
 	out   []byte
 }
 
-// receive reads what is there. It returns io.EOF when the node's end is closed; what came before has been read by then.
+// receive reads the available data. It returns io.EOF when the node has closed its end, after
+// all earlier data was read.
 func (e *endpoint) receive() error {
 	var buf [32 << 10]byte
 	oob := make([]byte, unix.CmsgSpace(8*4))
@@ -30,7 +32,7 @@ func (e *endpoint) receive() error {
 		case unix.EAGAIN:
 			return nil
 		default:
-			return io.EOF // ECONNRESET: the node died with unread answers
+			return io.EOF // ECONNRESET: the node died with unread responses
 		}
 		if err := e.takeFiles(oob[:oobn], flags); err != nil {
 			return err
@@ -57,12 +59,12 @@ func (e *endpoint) takeFiles(oob []byte, flags int) error {
 		}
 	}
 	if flags&unix.MSG_CTRUNC != 0 {
-		return fmt.Errorf("receive descriptors: none left: %w", unix.EMFILE)
+		return fmt.Errorf("receive descriptors: limit reached: %w", unix.EMFILE)
 	}
 	return nil
 }
 
-// next returns the next whole message and its descriptors, which are the caller's then.
+// next returns the next complete message and its descriptors, which the caller then owns.
 func (e *endpoint) next() (m message, files []int, ok bool, err error) {
 	m, rest, ok, err := cutFrame(e.in)
 	if !ok || err != nil {
@@ -90,7 +92,8 @@ func (e *endpoint) send(m message) {
 	}
 }
 
-// flush writes what the socket takes. Errors are left to receive: they mean that the node's end is closed.
+// flush writes as much as the socket accepts. An error means that the node has closed its end,
+// which receive reports.
 func (e *endpoint) flush() {
 	for e.fd >= 0 && len(e.out) > 0 {
 		n, err := unix.SendmsgN(e.fd, e.out, nil, nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)

@@ -5,41 +5,43 @@ import (
 	"fmt"
 )
 
-// ErrUnsupported is returned by Start and Leftovers on systems without guards: everything but Linux.
+// ErrUnsupported is returned by Start and Leftovers on systems other than Linux.
 var ErrUnsupported = errors.New("guard processes need Linux 5.3 or newer, with /proc")
 
-// ErrNoMain is matched by the error of Start when the binary does not answer as a guard: its main does not call Main first.
-var ErrNoMain = errors.New("the program does not call guard.Main first thing in main")
+// ErrNoMain is returned by Start if the program did not call Main.
+var ErrNoMain = errors.New("the program does not call guard.Main at the start of main")
 
-// ErrFolderInUse is matched by the error of Start when a guard of another process holds the folder.
-var ErrFolderInUse = errors.New("folder is held by another guard")
+// ErrFolderInUse is returned by Start if another process's guard has locked the data
+// directory.
+var ErrFolderInUse = errors.New("data directory is locked by another guard")
 
-// ErrClosed is returned by every call on a Guard whose Close has begun.
+// ErrClosed is returned by calls on a Guard after Close has been called.
 var ErrClosed = errors.New("guard is closed")
 
-// ErrNotFed is returned by Spawn when no Feed allows a command to run now: none was given, or its StopAt has passed.
+// ErrNotFed is returned by Spawn if Feed was never called or the last StopAt has passed.
 var ErrNotFed = errors.New("no lease allows a command to run now")
 
-// ErrGuardDied is returned by Spawn when the guard process ended before the command was started; another is on its way.
+// ErrGuardDied is returned by Spawn if the guard process exited before the command started.
+// The guard is restarted automatically.
 var ErrGuardDied = errors.New("guard process died")
 
-// ErrNotFound is matched by the error of Spawn when there is no such command.
+// ErrNotFound matches the error of Spawn if the command does not exist.
 var ErrNotFound = errors.New("command not found")
 
-// ErrNotExecutable is matched by the error of Spawn when the command exists but can't be run.
+// ErrNotExecutable matches the error of Spawn if the command exists but cannot be run.
 var ErrNotExecutable = errors.New("command not executable")
 
-// ErrRecord is matched by the error of Spawn when the command's record could not be brought to disk.
+// ErrRecord matches the error of Spawn if the command's record could not be written to disk.
 var ErrRecord = errors.New("run could not be recorded")
 
-// StartError is returned by Spawn when the system refused to run the command.
+// StartError is returned by Spawn if the operating system could not run the command.
 type StartError struct {
 	Command string
-	Code    int // 126 or 127, as a shell says it
+	Code    int // 126 or 127, as in a shell
 	Reason  string
 }
 
-// Error names the command and the reason.
+// Error returns the command and the reason.
 func (e *StartError) Error() string { return fmt.Sprintf("run %q: %s", e.Command, e.Reason) }
 
 // Is matches ErrNotFound or ErrNotExecutable.

@@ -11,7 +11,8 @@ import (
 	"github.com/miwnode/miwnode/guard"
 )
 
-// A program whose main calls guard.Main first can run commands that do not outlive their lease, nor the program.
+// A program that calls guard.Main at the start of main can run commands that outlive neither
+// their lease nor the program.
 func Example() {
 	g, err := guard.Start(guard.Config{})
 	if err != nil {
@@ -20,7 +21,7 @@ func Example() {
 	}
 	defer g.Close(context.Background())
 
-	// At each confirmed keep-alive: until when the lease is good.
+	// After each confirmed keep-alive, pass the lease's deadlines to the guard.
 	now := guard.BootTime()
 	if err := g.Feed(guard.Feed{StopAt: now + 8*time.Second, KillAt: now + 9*time.Second}); err != nil {
 		fmt.Println(err)

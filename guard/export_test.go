@@ -13,12 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Hedge is the order of calls of the rpc closer.
+// Hedge exposes the call scheduling of the RPC closer.
 func Hedge(ctx context.Context, peers []Peer, delay time.Duration, ask func(context.Context, Peer) error) error {
 	return hedge(ctx, peers, delay, ask)
 }
 
-// CloseOnce calls the closer that a session asks for once.
+// CloseOnce calls the session's closer once.
 func CloseOnce(ctx context.Context, s Session) error {
 	c, err := closerOf(s)
 	if err != nil {
@@ -27,7 +27,8 @@ func CloseOnce(ctx context.Context, s Session) error {
 	return c(ctx, s)
 }
 
-// StderrLogger is how a guard writes when nobody takes what it has to say from it, if its owner has that logger.
+// StderrLogger returns the logger that a guard uses after the death of an owner with the given
+// logger.
 func StderrLogger(l *slog.Logger, s io.Writer) *slog.Logger { return styleOf(l).logger(s) }
 
 // Stat is what ParseStat finds.
@@ -43,13 +44,14 @@ func ParseStat(b []byte) (Stat, error) {
 	return Stat{p.pid, p.ppid, p.pgid, p.sid, p.start, p.state}, err
 }
 
-// ParseRuns parses a runs file and returns how many runs it says to live.
+// ParseRuns parses a runs file and returns the number of live runs.
 func ParseRuns(b []byte, mark, boot string) (int, error) {
 	r, err := parseRuns(b, mark, boot)
 	return len(r), err
 }
 
-// CutFrame tells how many bytes are left behind the first frame; -1 if there is none yet.
+// CutFrame returns the number of bytes after the first frame, or -1 if the frame is
+// incomplete.
 func CutFrame(b []byte) (int, error) {
 	_, rest, ok, err := cutFrame(b)
 	if !ok {
@@ -58,14 +60,14 @@ func CutFrame(b []byte) (int, error) {
 	return len(rest), err
 }
 
-// WithRun is how a command's environment is made.
+// WithRun builds a command's environment.
 func WithRun(env []string, mark string, run uint64) []string { return withRun(env, mark, run) }
 
-// Carries tells whether a value of MIW_RUN names a run.
+// Carries reports whether a value of MIW_RUN names a run.
 func Carries(value, mark string, run uint64) bool { return hasRun([]byte(value), mark, run) }
 
-// OverdueThenFed lets a guard find, in one step, a StopAt that has passed and a feed that moves it. It returns whether the command
-// was told to stop.
+// OverdueThenFed makes a guard see, in one step, a StopAt that has passed and a feed that
+// extends it. It reports whether the command was stopped.
 func OverdueThenFed(pid int) (stopping bool, err error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -100,7 +102,7 @@ func OverdueThenFed(pid int) (stopping bool, err error) {
 	if r.stopping {
 		return true, nil
 	}
-	// Without it, the same step tells the command to stop.
+	// Without the feed, the same step stops the command.
 	s.feed.StopAt = now - 1
 	s.feed.KillAt = now + time.Minute
 	s.step(s.poll0())
@@ -110,7 +112,7 @@ func OverdueThenFed(pid int) (stopping bool, err error) {
 	return false, nil
 }
 
-// HandshakeWithSilentGuard greets a guard process that says nothing.
+// HandshakeWithSilentGuard performs the handshake with a guard that never responds.
 func HandshakeWithSilentGuard(within time.Duration) error {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

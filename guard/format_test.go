@@ -34,9 +34,9 @@ func TestSupervisor_ReadsFeedsBeforeDeadlines(t *testing.T) {
 	}
 }
 
-// Ensure the error of a guard that does not answer says what that means and what to do.
+// The error for an unresponsive guard states the cause and a remedy.
 func TestHandshake_TimeoutError(t *testing.T) {
-	const want = "it did not answer within 1ms, so nothing was run: this machine has too much to do or no memory left; relieve it and try again"
+	const want = "no response within 1ms, so nothing was run: this machine is overloaded or out of memory; reduce the load and retry"
 	if err := guard.HandshakeWithSilentGuard(time.Millisecond); err == nil || err.Error() != want {
 		t.Errorf("got %v, want %q", err, want)
 	}
@@ -138,7 +138,7 @@ func FuzzParseStat(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) { guard.ParseStat(b) })
 }
 
-// Ensure that a guard whose owner is gone writes what the owner's logger would let through, as that would.
+// After its owner's death, a guard logs with the level and format of the owner's logger.
 func TestStderrLogger_MatchesOwner(t *testing.T) {
 	level := func(l slog.Level) *slog.HandlerOptions { return &slog.HandlerOptions{Level: l} }
 	for _, test := range []struct {

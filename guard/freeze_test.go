@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Ensure a machine that was frozen past KillAt kills the command at once, whoever of all of them goes on first: its handler of TERM
-// never runs beside a successor.
+// After a freeze past KillAt, the command is killed at once, whichever process resumes first.
+// Its SIGTERM handler never runs beside a successor.
 func TestProcess_Frozen(t *testing.T) {
 	for _, first := range []string{"command", "node", "guard", "watcher"} {
 		t.Run(first+" goes on first", func(t *testing.T) {
@@ -25,7 +25,7 @@ func TestProcess_Frozen(t *testing.T) {
 			awaitBoot(t, fed+1500*time.Millisecond)
 			all[first].kill(t, syscall.SIGCONT)
 			for name, p := range all {
-				// Who went on first may have ended the command by now.
+				// The process that resumed first may have killed the command by now.
 				if err := syscall.Kill(p.pid, syscall.SIGCONT); err != nil && (name != "command" || err != syscall.ESRCH) {
 					t.Fatalf("signal continued to the %s: %v", name, err)
 				}
@@ -38,15 +38,15 @@ func TestProcess_Frozen(t *testing.T) {
 	}
 }
 
-// Ensure a guard that goes on after KillAt kills before it does anything that waited for it: a Stop that leaves time, a signal, and a
-// feed that was made too late for what ran.
+// A guard that resumes after KillAt kills the command before it handles queued messages: a
+// Stop with a budget, a signal and a late feed.
 func TestProcess_GuardStopped_KillsBeforeQueuedMessages(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, t.TempDir())
 	n.tell(t, srv.feed(10*time.Second))
 	child := n.child(t, "say-term")
 	fed := n.lastFeed(t, srv, time.Second, time.Second)
-	n.watchdog(t).kill(t, syscall.SIGSTOP) // or it would have killed by then
+	n.watchdog(t).kill(t, syscall.SIGSTOP) // otherwise the watchdog kills the command first
 	n.guard.kill(t, syscall.SIGSTOP)
 	awaitBoot(t, fed+1100*time.Millisecond)
 	n.tell(t, order{Signal: &signalOrder{PID: child.pid, Signal: int(syscall.SIGTERM)}})
@@ -58,7 +58,7 @@ func TestProcess_GuardStopped_KillsBeforeQueuedMessages(t *testing.T) {
 	n.endsWithoutTerm(t)
 }
 
-// Ensure a feed that was made in time prolongs what runs, although a stopped guard reads it late.
+// A feed made in time extends the running commands, even if a stopped guard reads it late.
 func TestProcess_GuardStopped_FedInTime(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, t.TempDir())
@@ -70,11 +70,11 @@ func TestProcess_GuardStopped_FedInTime(t *testing.T) {
 	n.guard.kill(t, syscall.SIGSTOP)
 	n.tell(t, srv.feed(10*time.Second))
 	awaitBoot(t, fed+2*time.Second) // the node writes it on a goroutine of its own
-	n.kill(t, syscall.SIGSTOP)      // or it would take the guard for hung
+	n.kill(t, syscall.SIGSTOP)      // otherwise the node treats the guard as hung
 	awaitBoot(t, fed+3100*time.Millisecond)
 	n.guard.kill(t, syscall.SIGCONT)
 	n.kill(t, syscall.SIGCONT)
-	n.child(t) // the guard answers in order, and has told its watcher
+	n.child(t) // the guard responds in order, so it has updated its watchdog
 	watchdog.kill(t, syscall.SIGCONT)
 	n.child(t)
 	if child.gone(0) {

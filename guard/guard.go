@@ -19,45 +19,48 @@ import (
 )
 
 const (
-	readyTimeout  = 10 * time.Second       // for a new guard process to say that it stands
-	relaunchFirst = 50 * time.Millisecond  // between tries to replace a guard that died
-	relaunchLast  = 5 * time.Second        // the longest
-	hungGrace     = 300 * time.Millisecond // for a guard to answer, once commands should be stopping
-	pingInterval  = time.Second            // of asking a guard that owes the end of commands
-	hardStopRound = 5 * time.Second        // between two complaints about commands that do not die
+	readyTimeout  = 10 * time.Second       // for a new guard process to report that it is ready
+	relaunchFirst = 50 * time.Millisecond  // first interval between attempts to replace a dead guard
+	relaunchLast  = 5 * time.Second        // longest such interval
+	hungGrace     = 300 * time.Millisecond // for a guard to respond once commands should be stopping
+	pingInterval  = time.Second            // between pings of a guard whose commands are past StopAt
+	hardStopRound = 5 * time.Second        // between error logs about commands that have not exited
 )
 
-// Guard is the owner's handle of its guard process. Start makes one; Close ends it.
+// Guard is the owner's handle on its guard process. Create one with Start and stop it with
+// Close.
 type Guard struct {
 	cfg              Config
 	style            logStyle
-	mark             string // of a guard without a folder; a folder has its own
+	mark             string // used if there is no data directory, which has its own mark
 	runs             atomic.Uint64
 	seqs             atomic.Uint64
-	gone             chan struct{} // closed when the guard has ended and nothing is left
-	deadlinesChanged chan struct{} // of size 1: the deadlines have changed
+	gone             chan struct{} // closed when the guard and all its commands have exited
+	deadlinesChanged chan struct{} // capacity 1
 	quit             chan struct{} // closed by Close
 
 	mu      sync.Mutex
 	link    *link               // guarded by mu; nil while a guard that died is being replaced
-	procs   map[uint64]*Process // guarded by mu: spawned and not reported
+	procs   map[uint64]*Process // guarded by mu; commands whose exit has not been reported
 	feeds   feeds               // guarded by mu
 	leaving bool                // guarded by mu
 }
 
-// feeds is what the guard was fed and what it has answered.
+// feeds tracks the feeds sent to the guard and its acknowledgements.
 type feeds struct {
 	last         *feedMessage
-	acked        *feedMessage   // the newest that this guard process has answered
-	unacked      []*feedMessage // sent since then
-	unackedSince time.Duration  // when the guard last had a chance to answer; 0 if it owes none
-	lateOnce     bool           // it was late with an answer once before
+	acked        *feedMessage   // the newest feed that this guard process acknowledged
+	unacked      []*feedMessage // feeds sent since then
+	unackedSince time.Duration  // start of the wait for an acknowledgement; 0 if none is due
+	lateOnce     bool           // the guard has already missed one deadline for it
 }
 
-// Start makes the guard process of this process. It first ends what an earlier guard of the folder left behind, as Leftovers does,
-// and takes up to LeftoverTimeout for it. What it can't end is logged, and Leftovers returns it.
+// Start starts a guard process for this process. It first kills the processes left by an
+// earlier guard of the data directory, as Leftovers does, which takes up to LeftoverTimeout.
+// Processes that it cannot kill are logged, and Leftovers returns them.
 //
-// Main must have been called first thing in main; otherwise the error matches ErrNoMain. Available tells beforehand.
+// Main must have been called at the start of main; otherwise the error matches ErrNoMain.
+// Available reports this in advance.
 func Start(cfg Config) (*Guard, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("guard: %w", err)
@@ -75,10 +78,10 @@ func Start(cfg Config) (*Guard, error) {
 		g.cfg.Dir = realPath(cfg.Dir)
 		left, err := Leftovers(g.cfg.Dir, cfg.LeftoverTimeout)
 		if err != nil {
-			return nil, fmt.Errorf("end what an earlier guard left: %w", err)
+			return nil, fmt.Errorf("kill processes left by an earlier guard: %w", err)
 		}
 		for _, l := range left {
-			cfg.Logger.Warn("left by an earlier start and not to be ended", "what", l.String())
+			cfg.Logger.Warn("a process from an earlier start may still be running", "what", l.String())
 		}
 		orphansAtStart.Lock()
 		orphansAtStart.left[g.cfg.Dir] = left
@@ -105,7 +108,7 @@ func newMark() string {
 	return hex.EncodeToString(b[:])
 }
 
-// PID returns the guard process's ID; 0 while one that died is being replaced.
+// PID returns the process ID of the guard, or 0 while a dead guard is being replaced.
 func (g *Guard) PID() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -115,7 +118,8 @@ func (g *Guard) PID() int {
 	return g.link.pid
 }
 
-// Feed says until when commands may run and what to close if this process dies. It replaces the feed before and never blocks.
+// Feed sets the deadlines of the commands and the session to close if this process dies. It
+// replaces the previous feed and never blocks.
 func (g *Guard) Feed(f Feed) error {
 	if err := f.validate(); err != nil {
 		return err
@@ -131,7 +135,7 @@ func (g *Guard) Feed(f Feed) error {
 	return nil
 }
 
-// sendFeed hands the newest feed to the guard. g.mu is held.
+// sendFeed sends the newest feed to the guard. g.mu is held.
 func (g *Guard) sendFeed() {
 	if g.link == nil || g.feeds.last == nil {
 		return
@@ -147,8 +151,9 @@ func (g *Guard) sendFeed() {
 	}
 }
 
-// Spawn runs a command. It returns once the command runs, that is when its record is on disk and the system has accepted it, or
-// with the reason why it does not. If ctx ends before, the command is killed should it come to run.
+// Spawn starts a command. It returns once the command's record is on disk and the command is
+// running, or with the reason why it is not. If ctx is done first, the command is killed in
+// case it starts.
 func (g *Guard) Spawn(ctx context.Context, s Spec) (*Process, error) {
 	if err := s.validate(); err != nil {
 		return nil, err
@@ -202,9 +207,10 @@ func (g *Guard) Spawn(ctx context.Context, s Spec) (*Process, error) {
 	}
 }
 
-// Close ends the guard and what still runs under it: TERM, and KILL when each command's stop budget is over. It returns when the
-// guard process is gone. If ctx ends first it kills everything, and then returns ctx's error. The session is not touched: who
-// closes a guard has seen to its session before.
+// Close stops the guard and its commands, which get SIGTERM and then SIGKILL when their stop
+// budget is over. It returns when the guard process has exited. If ctx is done first, Close
+// kills everything and returns the cause of ctx. It does not close the session; the caller
+// does that beforehand.
 func (g *Guard) Close(ctx context.Context) error {
 	defer asynclog.Flush(g.cfg.Logger)
 	g.mu.Lock()
@@ -228,12 +234,12 @@ func (g *Guard) Close(ctx context.Context) error {
 	g.mu.Unlock()
 	select {
 	case <-g.gone:
-	case <-time.After(hardStopRound): // they do not die; supervise goes on trying
+	case <-time.After(hardStopRound): // some commands have not exited; monitor keeps trying
 	}
 	return context.Cause(ctx)
 }
 
-// supervise replaces guards that die until Close.
+// monitor replaces dead guards until Close is called.
 func (g *Guard) monitor(l *link) {
 	defer close(g.gone)
 	for {
@@ -245,7 +251,7 @@ func (g *Guard) monitor(l *link) {
 		leaving, running := g.leaving, len(g.procs)
 		g.mu.Unlock()
 		if !leaving || running > 0 || l.killed.Load() {
-			g.cfg.Logger.Error("guard process died: its commands are stopped", "guard_pid", l.pid, "commands", running, "error", l.err)
+			g.cfg.Logger.Error("guard process died; killing its commands", "guard_pid", l.pid, "commands", running, "error", l.err)
 			g.hardStop(mark)
 		}
 		if l = g.relaunch(); l == nil {
@@ -254,7 +260,8 @@ func (g *Guard) monitor(l *link) {
 	}
 }
 
-// relaunch tries to start another guard until it succeeds; nil if Close was called meanwhile.
+// relaunch retries starting a guard until it succeeds. It returns nil if Close is called
+// first.
 func (g *Guard) relaunch() *link {
 	for wait := relaunchFirst; ; wait = min(2*wait, relaunchLast) {
 		g.mu.Lock()
@@ -275,7 +282,7 @@ func (g *Guard) relaunch() *link {
 			g.cfg.Logger.Info("guard process replaced", "guard_pid", l.pid)
 			return l
 		}
-		g.cfg.Logger.Error("guard process can't be replaced: no command can be started", "error", err)
+		g.cfg.Logger.Error("cannot replace the guard process; no commands can be started", "error", err)
 		select {
 		case <-g.quit:
 		case <-time.After(wait):
@@ -283,8 +290,8 @@ func (g *Guard) relaunch() *link {
 	}
 }
 
-// watch waits for the end of a guard process. It kills one that is hung: one that does not answer although commands should be
-// stopping by what it last heard.
+// awaitExit waits for a guard process to exit. It kills a hung guard, that is, one that does
+// not respond although the last StopAt it acknowledged has passed.
 func (g *Guard) awaitExit(l *link) {
 	for {
 		at := g.hangCheckAt()
@@ -310,7 +317,7 @@ func (g *Guard) awaitExit(l *link) {
 	}
 }
 
-// suspectAt is when to look whether the guard is hung; 0 is never.
+// hangCheckAt returns the time of the next check for a hung guard, or 0 for never.
 func (g *Guard) hangCheckAt() time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -330,17 +337,18 @@ func (g *Guard) hangCheckAt() time.Duration {
 	return 0
 }
 
-// suspect kills a guard that owes an answer, or asks for one.
+// checkHung kills a guard whose acknowledgement is overdue, or pings one that has none
+// pending.
 func (g *Guard) checkHung(l *link) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.feeds.unackedSince > 0 && !g.feeds.lateOnce {
-		// This process may have been stopped itself, and the answer lie in the socket.
+		// This process may have been stopped itself, with the response waiting in the socket.
 		g.feeds.lateOnce, g.feeds.unackedSince = true, BootTime()
 		return
 	}
 	if g.feeds.unackedSince > 0 {
-		g.cfg.Logger.Error("guard process does not answer: it is killed", "guard_pid", l.pid)
+		g.cfg.Logger.Error("guard process is not responding; killing it", "guard_pid", l.pid)
 		l.kill()
 		g.feeds.unackedSince = 0
 		return
@@ -353,7 +361,8 @@ func (g *Guard) checkHung(l *link) {
 	}
 }
 
-// hardStop ends the commands of a guard that died, from here, and reports them. It does not return before they are gone.
+// hardStop kills the commands of a dead guard from this process and reports their exits. It
+// returns only when they are gone.
 func (g *Guard) hardStop(mark string) {
 	var records []record
 	g.mu.Lock()
@@ -364,7 +373,7 @@ func (g *Guard) hardStop(mark string) {
 	}
 	g.mu.Unlock()
 	if g.cfg.Dir != "" {
-		// A command may have come to run without our having heard of it.
+		// A command may have started without the guard having reported it.
 		if boot, err := kernelBoot(); err == nil {
 			if more, err := readRuns(g.cfg.Dir, mark, boot); err == nil {
 				ns, _ := pidNamespace()
@@ -378,7 +387,7 @@ func (g *Guard) hardStop(mark string) {
 		if err == nil && len(left) == 0 {
 			break
 		}
-		g.cfg.Logger.Error("commands of a dead guard do not end", "left", fmt.Sprint(left), "error", err)
+		g.cfg.Logger.Error("commands of a dead guard have not exited", "left", fmt.Sprint(left), "error", err)
 		if err != nil {
 			sleep(relaunchFirst)
 		}
@@ -392,7 +401,7 @@ func (g *Guard) hardStop(mark string) {
 	}
 }
 
-// hear takes one message of the guard. It is called from the link's reader.
+// handleMessage handles one message from the guard. The link's reader calls it.
 func (g *Guard) handleMessage(l *link, m message) {
 	switch {
 	case m.Started != nil:
@@ -429,7 +438,8 @@ func (g *Guard) handleMessage(l *link, m message) {
 	}
 }
 
-// tell logs what the guard said, as of when it said so: a node that was stopped reads it later.
+// logFromGuard logs a record from the guard with its original timestamp, because a stopped
+// node reads it late.
 func (g *Guard) logFromGuard(m *logMessage, pid int) {
 	h := g.cfg.Logger.Handler()
 	if !h.Enabled(context.Background(), m.Level) {
@@ -441,7 +451,7 @@ func (g *Guard) logFromGuard(m *logMessage, pid int) {
 		args = append(args, a)
 	}
 	r.Add(args...)
-	_ = h.Handle(context.Background(), r) // as a Logger does
+	_ = h.Handle(context.Background(), r) // slog.Logger ignores this error too
 }
 
 func (g *Guard) forget(run uint64) *Process {
@@ -452,7 +462,7 @@ func (g *Guard) forget(run uint64) *Process {
 	return p
 }
 
-// failure turns a guard's refusal to stand into an error.
+// failure converts a guard's startup failure to an error.
 func failure(m *failedMessage) error {
 	if m.InUse {
 		return fmt.Errorf("%w: %s", ErrFolderInUse, strings.TrimPrefix(m.Reason, ErrFolderInUse.Error()+": "))

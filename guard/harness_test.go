@@ -23,10 +23,11 @@ import (
 	"github.com/miwnode/miwnode/guard"
 )
 
-// patience is how long a test waits for what must happen. It is long, since machines under test are busy.
+// waitTimeout bounds each wait. It is long because test machines are busy.
 const waitTimeout = 20 * time.Second
 
-// process is one that the test knows, by a pidfd: never another that got its number. It is killed when the test ends.
+// process refers to a process by pidfd, so PID reuse is harmless. It is killed when the test
+// ends.
 type process struct {
 	pid int
 	fd  int
@@ -69,7 +70,7 @@ func (p process) kill(t *testing.T, sig syscall.Signal) {
 	}
 }
 
-// output is what commands write, line by line. Its end is the end of all who could write.
+// output collects the lines that commands write. EOF means that all writers have exited.
 type output struct {
 	lines chan string
 	w     *os.File
@@ -108,7 +109,7 @@ func (o *output) line(t *testing.T) string {
 	return ""
 }
 
-// up waits until a command stands, and returns it.
+// up waits until a command is ready, and returns it.
 func (o *output) up(t *testing.T) process {
 	t.Helper()
 	for _, p := range o.ups(t, 1) {
@@ -117,7 +118,7 @@ func (o *output) up(t *testing.T) process {
 	return process{}
 }
 
-// ups waits until so many commands stand, and returns them by their names.
+// ups waits until the given number of commands are ready, and returns them by name.
 func (o *output) ups(t *testing.T, count int) map[string]process {
 	t.Helper()
 	all := map[string]process{}
@@ -133,7 +134,7 @@ func (o *output) ups(t *testing.T, count int) map[string]process {
 	return all
 }
 
-// rest waits until nobody has the output open any more, and returns what was written until then.
+// rest waits until all writers have closed the output, and returns the remaining lines.
 func (o *output) rest(t *testing.T) (lines []string) {
 	t.Helper()
 	o.w.Close()
@@ -150,7 +151,8 @@ func (o *output) rest(t *testing.T) (lines []string) {
 	}
 }
 
-// ended waits until nobody has the output open any more, but for the test itself, which closes it.
+// ended closes the test's end of the output and waits until all other writers have closed
+// theirs.
 func (o *output) ended(t *testing.T) {
 	t.Helper()
 	o.rest(t)
@@ -170,7 +172,8 @@ type node struct {
 // closeStdin lets the stand-in's main return.
 func (n *node) closeStdin() { n.stdin.Close() }
 
-// endsUntold ends the node, none of whose commands may have had the TERM that nothing gets after KillAt.
+// endsWithoutTerm stops the node and checks that no command got SIGTERM, which must not be
+// sent after KillAt.
 func (n *node) endsWithoutTerm(t *testing.T) {
 	t.Helper()
 	n.closeStdin()
@@ -260,7 +263,7 @@ func (n *node) event(t *testing.T) event {
 	return event{}
 }
 
-// child runs a command under the node's guard and waits until it stands.
+// child runs a command under the node's guard and waits until it is ready.
 func (n *node) child(t *testing.T, modes ...string) process {
 	t.Helper()
 	n.tell(t, order{Spawn: childArgv(modes...)})
@@ -276,7 +279,7 @@ type closerServer struct {
 	path   string
 	calls  chan closing
 	mu     sync.Mutex
-	answer string // "" does not answer
+	answer string // empty for no response
 }
 
 func newCloserServer(t *testing.T, answer string) *closerServer {
@@ -344,16 +347,17 @@ func (s *closerServer) feed(ttl time.Duration) order {
 	return order{Feed: &feedOrder{Stop: time.Minute, Kill: time.Minute, TTL: ttl, Session: "s1", Socket: s.path}}
 }
 
-// lastFeed feeds the node's guard and returns when the guard has it: what the node could still do is done. It says when it was.
+// lastFeed feeds the node's guard, waits until the guard has the feed, and returns the time of
+// the feed.
 func (n *node) lastFeed(t *testing.T, s *closerServer, stop, kill time.Duration) time.Duration {
 	t.Helper()
 	at := guard.BootTime()
 	n.tell(t, order{Feed: &feedOrder{Stop: stop, Kill: kill, TTL: time.Minute, Session: "s1", Socket: s.path}})
-	n.ask(t, order{Spawn: []string{"true"}}) // it answers in order
+	n.ask(t, order{Spawn: []string{"true"}}) // the guard responds in order
 	return at
 }
 
-// awaitBoot waits for an instant of the guard's clock.
+// awaitBoot waits until the given boot time.
 func awaitBoot(t *testing.T, at time.Duration) {
 	t.Helper()
 	fd, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_CLOEXEC)
@@ -371,7 +375,8 @@ func awaitBoot(t *testing.T, at time.Duration) {
 	}
 }
 
-// pick is few rounds where time is short, or processes are slow: each start of one costs the race detector a fifth of a second.
+// pick returns fewer rounds in short mode and under the race detector, where each process
+// start takes 0.2 s.
 func pick(few, many int) int {
 	if testing.Short() || raceEnabled {
 		return few

@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// initLockName is the file that an owner with PID 1, its guard and its watcher keep locked until they exit. When PID 1 exits,
-// the kernel kills its whole pid namespace, so a free lock shows another container that the commands of this one are dead.
+// initLockName is the file that an owner with PID 1, its guard and its watchdog keep locked
+// until they exit. When PID 1 exits, the kernel kills its whole pid namespace, so a free lock
+// shows another container that the commands of this one are dead.
 const initLockName = "init.lock"
 
 // initLocks holds this process's descriptor for each lock file. They are never closed.

@@ -8,22 +8,22 @@ import (
 	"sync"
 )
 
-// compactAt is the size of the runs file above which it is written anew.
+// compactAt is the size above which the runs file is rewritten.
 const compactAt = 256 << 10
 
-// journal writes the runs file on a goroutine of its own, so that a disk that hangs holds up new commands but never the
-// stopping of old ones. All records that wait share one sync.
+// journal writes the runs file on its own goroutine, so that a hung disk delays new commands
+// but never the stopping of running ones. All pending records share one sync.
 type journal struct {
 	dir  string
 	head runsHeader
-	wake func() // tells the loop that results wait
+	wake func() // notifies the loop of new results
 
 	mu      sync.Mutex
 	waiting []record      // guarded by mu
 	results []recorded    // guarded by mu
-	busy    bool          // guarded by mu: a write is under way
+	busy    bool          // guarded by mu; a write is in progress
 	closed  bool          // guarded by mu
-	work    chan struct{} // of size 1
+	work    chan struct{} // capacity 1
 
 	// Owned by the goroutine.
 	f    *os.File
@@ -31,7 +31,7 @@ type journal struct {
 	live []record
 }
 
-// recorded is the outcome of bringing a run's record to disk.
+// recorded is the outcome of writing a run's record.
 type recorded struct {
 	run uint64
 	err error
@@ -49,10 +49,11 @@ func openJournal(dir string, head runsHeader, kept []record, wake func()) (*jour
 	return j, nil
 }
 
-// add asks for a record to be brought to disk. The outcome is among the results later.
+// add queues a record. take later returns the outcome.
 func (j *journal) add(r record) { j.put(r) }
 
-// end says that a run is over. It is not synced: a record that lives on too long names a process that is gone.
+// end queues the end of a run. It is not synced, because a stale record only names a process
+// that is gone.
 func (j *journal) end(run uint64) { j.put(record{End: run}) }
 
 func (j *journal) put(r record) {
@@ -74,7 +75,8 @@ func (j *journal) take() []recorded {
 	return r
 }
 
-// close stops the writing. It reports whether no write is under way, so that the folder may be left to another guard.
+// close stops the journal. It reports whether no write is in progress, in which case the data
+// directory may be unlocked.
 func (j *journal) close() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -82,7 +84,7 @@ func (j *journal) close() bool {
 	return !j.busy
 }
 
-// serve runs until the process ends.
+// serve runs until the process exits.
 func (j *journal) serve() {
 	for range j.work {
 		j.mu.Lock()
@@ -107,8 +109,8 @@ func (j *journal) serve() {
 	}
 }
 
-// write appends the batch, syncs it if it holds new records, and keeps the file small. If it fails, the new records of the
-// batch do not count.
+// write appends the batch, syncs it if it has new records, and compacts the file when needed.
+// On failure the batch's new records are discarded.
 func (j *journal) write(batch []record) error {
 	var added []record
 	for _, r := range batch {
@@ -146,7 +148,8 @@ func (j *journal) store(batch, live []record, sync bool) error {
 	return nil
 }
 
-// rewrite leaves only the records that count. With none it cuts the file, which needs no sync.
+// rewrite replaces the file with the live records. If there are none, it truncates the file,
+// which needs no sync.
 func (j *journal) rewrite(live []record) error {
 	content := encodeRuns(j.head, live)
 	if len(live) == 0 {

@@ -16,28 +16,33 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// exitGrace is how long the owner of a guard may still be seen although its folder could be locked.
+// exitGrace is how long a guard's owner may still appear alive after it has released the data
+// directory.
 const exitGrace = 500 * time.Millisecond
 
-// own remembers what Start found in a folder whose guard is now this process's own: by the folder's real path.
+// orphansAtStart remembers what Start found in each data directory that this process now
+// guards, by real path.
 var orphansAtStart = struct {
 	sync.Mutex
 	left map[string][]Orphan
 }{left: map[string][]Orphan{}}
 
-// Leftovers ends what an earlier start left behind in the folder: it waits for an orphaned guard to finish (and kills one that does
-// not), kills the recorded process groups and every process that carries the folder's mark, and waits until they are gone, all within
-// the timeout. It returns what it could not end or can't prove to be gone: an empty list is proof that no run of the folder is left.
-// Runs in another pid namespace count as gone only if their owner was its PID 1 and has exited.
-// ErrFolderInUse says that the guard belongs to a process that lives. Where this process has a guard for the folder itself, it
-// returns what Start found before that.
+// Leftovers kills the processes that an earlier start on the data directory left behind.
+// Within the timeout, it waits for an orphaned guard to finish (and kills one that does not),
+// kills the recorded process groups and every process with the directory's mark, and waits
+// until they are gone. It returns the processes that it could not kill or cannot prove dead,
+// so an empty list proves that none is left. Commands in another pid namespace count as dead
+// only if their owner was its PID 1 and has exited.
 //
-// The caller must hold the data folder's own lock.
+// The error matches ErrFolderInUse if the directory's guard belongs to another live process.
+// If this process guards the directory itself, Leftovers returns what Start found.
+//
+// The caller must hold the node's lock on the data directory.
 func Leftovers(dir string, timeout time.Duration) ([]Orphan, error) {
 	end := BootTime() + timeout
 	d, err := openDataDir(dir, false)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, nil // no guard ever stood here
+		return nil, nil // the directory never had a guard
 	}
 	if err != nil {
 		return nil, err
@@ -57,18 +62,20 @@ func Leftovers(dir string, timeout time.Duration) ([]Orphan, error) {
 	var left []Orphan
 	records, err := readRuns(dir, d.mark, boot)
 	if errors.Is(err, errRunsDamaged) {
-		// What it named can't be known. The mark still finds what kept its environment, but that is no proof.
+		// The records are lost. The mark still finds processes that kept their environment,
+		// but that is no proof.
 		left = append(left, Orphan{Reason: err.Error()})
 	} else if err != nil {
 		return nil, err
 	}
 	if initExited(dir) {
-		// The kernel has killed those, and their namespace's number may be this one's by now.
+		// The kernel has killed those commands, and this process's namespace may have reused
+		// their namespace's number.
 		records = slices.DeleteFunc(records, func(r record) bool { return r.Init })
 	}
 	keep, foreign := sortRecords(records, ns, BootTime())
 	for _, r := range foreign {
-		left = append(left, Orphan{PGID: r.PGID, Key: r.Key, Token: r.Token, Reason: "ran in another pid namespace, out of sight"})
+		left = append(left, Orphan{PGID: r.PGID, Key: r.Key, Token: r.Token, Reason: "ran in another pid namespace and cannot be inspected"})
 	}
 	ended, err := endRuns(processMatcher{records: keep, mark: d.mark}, end)
 	if err != nil {
@@ -77,7 +84,7 @@ func Leftovers(dir string, timeout time.Duration) ([]Orphan, error) {
 	left = append(left, ended...)
 	kept := append(foreign, stillLeft(keep, ended)...)
 	for i := range kept {
-		kept[i].Run = 0 // numbers of runs are those of one guard
+		kept[i].Run = 0 // run numbers are only meaningful within one guard
 	}
 	f, err := replaceRuns(dir, encodeRuns(runsHeader{runsVersion, d.mark, boot}, kept))
 	if err != nil {
@@ -87,7 +94,8 @@ func Leftovers(dir string, timeout time.Duration) ([]Orphan, error) {
 	return left, nil
 }
 
-// awaitLock locks the folder, for which it waits out, or ends, a guard whose owner is dead.
+// awaitLock locks the data directory. If a guard with a dead owner holds the lock, it waits
+// for that guard and eventually kills it.
 func awaitLock(d *dataDir, ns uint64, end time.Duration) ([]Orphan, error) {
 	began := BootTime()
 	waitUntil := began + (end-began)/2
@@ -98,7 +106,7 @@ func awaitLock(d *dataDir, ns uint64, end time.Duration) ([]Orphan, error) {
 		}
 		h := d.holder()
 		switch now := BootTime(); {
-		case h.PID == 0: // between locking and writing its name
+		case h.PID == 0: // the holder has not written its identity yet
 		case h.Namespace == ns && h.Owner == os.Getpid() && alive(h.Owner, h.OwnerStart):
 			orphansAtStart.Lock()
 			left := slices.Clone(orphansAtStart.left[realPath(d.dir)])
@@ -108,7 +116,7 @@ func awaitLock(d *dataDir, ns uint64, end time.Duration) ([]Orphan, error) {
 			}
 			return left, nil
 		case h.Namespace == ns && alive(h.Owner, h.OwnerStart):
-			// A process that exits gives up its locks a moment before it counts as gone.
+			// An exiting process releases its locks shortly before it appears dead.
 			if now < began+exitGrace {
 				break
 			}
@@ -124,14 +132,15 @@ func awaitLock(d *dataDir, ns uint64, end time.Duration) ([]Orphan, error) {
 	}
 }
 
-// pause waits for a moment where the kernel offers nothing to wait on.
+// sleep waits for d. It is used where the kernel offers no event to wait for.
 func sleep(d time.Duration) {
 	t := time.NewTimer(d)
 	<-t.C
 }
 
-// sortRecords parts the records into those of this pid namespace and those of others. The latter get the time when they were
-// first seen to be out of sight, and are dropped when no session of their time can be left.
+// sortRecords splits the records into those of this pid namespace and those of others. A
+// foreign record gets a timestamp when it is first seen, and is dropped once every session of
+// that time must have expired.
 func sortRecords(records []record, ns uint64, now time.Duration) (mine, foreign []record) {
 	for _, r := range records {
 		switch {
@@ -147,7 +156,7 @@ func sortRecords(records []record, ns uint64, now time.Duration) (mine, foreign 
 	return mine, foreign
 }
 
-// stillLeft returns the records that a leftover speaks of.
+// stillLeft returns the records that an orphan refers to.
 func stillLeft(records []record, left []Orphan) (kept []record) {
 	for _, r := range records {
 		if slices.ContainsFunc(left, func(l Orphan) bool { return l.PGID == r.PGID }) {
@@ -157,15 +166,15 @@ func stillLeft(records []record, left []Orphan) (kept []record) {
 	return kept
 }
 
-// trail is by what the processes of runs are found.
+// processMatcher describes how to find the processes of a set of runs.
 type processMatcher struct {
 	records []record
 	mark    string
-	runs    []uint64      // those of the mark that are meant; nil is all
-	known   map[int]match // by PID: processes that were seen to be meant; may be nil
+	runs    []uint64      // runs of the mark to match; nil matches all
+	known   map[int]match // processes already known to match, by PID; may be nil
 }
 
-// marks tells whether a value of MIW_RUN names a run that is meant.
+// matches reports whether a value of MIW_RUN names one of the runs.
 func (m processMatcher) matches(value []byte) bool {
 	if m.runs == nil {
 		return hasRun(value, m.mark, 0)
@@ -173,16 +182,17 @@ func (m processMatcher) matches(value []byte) bool {
 	return slices.ContainsFunc(m.runs, func(run uint64) bool { return hasRun(value, m.mark, run) })
 }
 
-// dyingPatience is for how long the end of processes is waited for that may be meant. A killed process needs milliseconds; one
-// of somebody else's that can't end, as on a disk that hangs, must not be waited for long.
+// dyingTimeout bounds the wait for exiting processes that may belong to the runs. A killed
+// process exits within milliseconds; an unrelated one that cannot exit, for example on a hung
+// disk, must not cause a long wait.
 const dyingTimeout = time.Second
 
-// endRuns kills the recorded groups and whatever carries the mark, again and again until nothing of them is left or the
-// time is over. It returns what is left then.
+// endRuns repeatedly kills the matching processes until none is left or the deadline passes,
+// and returns those that remain.
 func endRuns(m processMatcher, end time.Duration) ([]Orphan, error) {
 	known := map[int]match{}
 	maps.Copy(known, m.known)
-	var dying map[int]proc // by PID: whose they are can't be told any more; nil before the first look
+	var dying map[int]proc // exiting processes that can no longer be attributed, by PID; nil before the first scan
 	waitUntil := BootTime() + dyingTimeout
 	for wait := time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
 		t, err := readProcTable()
@@ -194,9 +204,10 @@ func endRuns(m processMatcher, end time.Duration) ([]Orphan, error) {
 				known[f.proc.pid] = f
 			}
 		}
-		// A process that is dying loses its environment before it is gone, so who was found once is watched to the end, and
-		// so is, for a while, who somebody else has killed before it could be found. Whoever had lost it when it was looked
-		// for is dying in a picture that is taken after that.
+		// An exiting process loses its environment before it is gone. So a process that
+		// matched once is tracked until it is gone, and so, for a while, is any process that
+		// was already exiting and could not be matched. A process that had lost its
+		// environment during the scan above shows as exiting in a later scan.
 		last := t
 		if dying == nil || len(known) > 0 {
 			if last, err = readProcTable(); err != nil {
@@ -213,7 +224,7 @@ func endRuns(m processMatcher, end time.Duration) ([]Orphan, error) {
 		}
 		for pid, f := range known {
 			if now, ok := t.procs[pid]; !ok || now.start != f.proc.start || now.ended() {
-				unix.Wait4(pid, nil, unix.WNOHANG, nil) // the first process of a container inherits it
+				unix.Wait4(pid, nil, unix.WNOHANG, nil) // PID 1 of a container inherits the process
 				delete(known, pid)
 			}
 		}
@@ -232,7 +243,7 @@ func endRuns(m processMatcher, end time.Duration) ([]Orphan, error) {
 		var left []Orphan
 		var procs []proc
 		for _, f := range known {
-			one := Orphan{PID: f.proc.pid, PGID: f.proc.pgid, Key: f.record.Key, Token: f.record.Token, Reason: "does not end"}
+			one := Orphan{PID: f.proc.pid, PGID: f.proc.pgid, Key: f.record.Key, Token: f.record.Token, Reason: "has not exited"}
 			if f.proc.pid == os.Getpid() {
 				one.Reason = "is this process itself, started by a command of an earlier guard"
 				left = append(left, one)
@@ -244,12 +255,12 @@ func endRuns(m processMatcher, end time.Duration) ([]Orphan, error) {
 			case gone(err):
 				continue
 			default:
-				one.Reason = fmt.Sprintf("can't be killed: %v", err)
+				one.Reason = fmt.Sprintf("cannot be killed: %v", err)
 			}
 			left = append(left, one)
 		}
 		if len(left) == 0 {
-			continue // all went between the picture and the signal: take another picture
+			continue // all exited between the scan and the signal; scan again
 		}
 		now := BootTime()
 		if now >= end {
@@ -259,13 +270,14 @@ func endRuns(m processMatcher, end time.Duration) ([]Orphan, error) {
 	}
 }
 
-// found is a process of an earlier run, with the record that led to it, if one did.
+// match is a process of an earlier run, with the record that identified it, if any.
 type match struct {
 	proc   proc
 	record record
 }
 
-// findRuns returns the processes that live and belong to a recorded group or carry the mark, and their descendants.
+// findRuns returns the live processes that are in a recorded group or have the mark, and their
+// descendants.
 func (t *procTable) findRuns(m processMatcher) (all []match) {
 	self := os.Getpid()
 	seen := map[int]bool{}
@@ -289,7 +301,7 @@ func (t *procTable) findRuns(m processMatcher) (all []match) {
 	}
 	for _, r := range m.records {
 		if leader, ok := t.procs[r.PGID]; ok && leader.start != r.Start {
-			continue // the number is another process's now, so nobody of the group is left to hold it
+			continue // the PID was reused, so the group has no members left
 		}
 		for _, p := range t.procs {
 			if p.pgid == r.PGID && p.sid == r.SID {
@@ -305,7 +317,7 @@ func (t *procTable) findRuns(m processMatcher) (all []match) {
 	return all
 }
 
-// realPath is the folder's one name.
+// realPath returns the canonical path of a directory.
 func realPath(dir string) string {
 	abs, err := filepath.Abs(dir)
 	if err != nil {

@@ -22,30 +22,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// link is one guard process, as its owner sees it.
+// link is the owner's connection to one guard process.
 type link struct {
 	pid    int
 	mark   string
 	conn   *net.UnixConn
 	cmd    *exec.Cmd
-	ended  chan struct{} // closed when the process is gone and all it said was heard
-	err    error         // how it ended; set before ended is closed
-	killed atomic.Bool   // by us
+	ended  chan struct{} // closed when the process has exited and all its messages were handled
+	err    error         // result of Wait; set before ended is closed
+	killed atomic.Bool   // killed by the owner
 
 	mu     sync.Mutex
 	queue  []outgoing    // guarded by mu
 	closed bool          // guarded by mu
-	work   chan struct{} // of size 1
+	work   chan struct{} // capacity 1
 }
 
-// outgoing is a message on its way, with descriptors that are closed once it is sent.
+// outgoing is a queued message. Its descriptors are closed once it is sent.
 type outgoing struct {
 	frame []byte
 	files []int
 	feed  bool
 }
 
-// launch starts a guard process and waits until it stands.
+// launch starts a guard process and waits until it is ready.
 func (g *Guard) launch() (*link, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -100,11 +100,11 @@ func (g *Guard) launch() (*link, error) {
 	return l, nil
 }
 
-// greet says what to guard and waits for the guard's word.
+// handshake sends the init message and waits for the guard's response.
 func (l *link) handshake(init *initMessage, within time.Duration) (in *bufio.Reader, err error) {
 	defer func() {
-		if errors.Is(err, os.ErrDeadlineExceeded) { // which names a socket, and nothing to do about it
-			err = fmt.Errorf("it did not answer within %v, so nothing was run: this machine has too much to do or no memory left; relieve it and try again", within)
+		if errors.Is(err, os.ErrDeadlineExceeded) { // the original error only names a socket and suggests no remedy
+			err = fmt.Errorf("no response within %v, so nothing was run: this machine is overloaded or out of memory; reduce the load and retry", within)
 		}
 	}()
 	if err := l.conn.SetDeadline(time.Now().Add(within)); err != nil {
@@ -121,7 +121,7 @@ func (l *link) handshake(init *initMessage, within time.Duration) (in *bufio.Rea
 	m, err := readMessage(in)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("no answer: %w", err)
+		return nil, fmt.Errorf("no response: %w", err)
 	case m.Failed != nil:
 		return nil, failure(m.Failed)
 	case m.Ready == nil:
@@ -139,7 +139,7 @@ func readMessage(in *bufio.Reader) (m message, err error) {
 	}
 	n := binary.BigEndian.Uint32(head[:])
 	if n > maxFrame {
-		return m, fmt.Errorf("%w: of %d bytes", errFrame, n)
+		return m, fmt.Errorf("%w: length %d", errFrame, n)
 	}
 	body := make([]byte, n)
 	if _, err := io.ReadFull(in, body); err != nil {
@@ -151,7 +151,7 @@ func readMessage(in *bufio.Reader) (m message, err error) {
 	return m, nil
 }
 
-// follow reads until the guard's end is closed, then waits for its process.
+// follow reads messages until the guard closes the socket, then waits for its process.
 func (l *link) follow(g *Guard, in *bufio.Reader) {
 	var err error
 	for {
@@ -162,7 +162,7 @@ func (l *link) follow(g *Guard, in *bufio.Reader) {
 		g.handleMessage(l, m)
 	}
 	if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) {
-		l.kill() // it talks nonsense
+		l.kill() // protocol error
 	}
 	l.err = l.cmd.Wait()
 	l.mu.Lock()
@@ -177,7 +177,8 @@ func (l *link) follow(g *Guard, in *bufio.Reader) {
 	close(l.ended)
 }
 
-// put queues a message; it takes the descriptors over, unless it returns an error. A feed takes the place of one that waits.
+// put queues a message and, unless it returns an error, takes ownership of the descriptors. A
+// feed replaces a feed at the end of the queue.
 func (l *link) put(m message, files []int) error {
 	frame, err := appendFrame(nil, m)
 	if err != nil {
@@ -201,7 +202,8 @@ func (l *link) put(m message, files []int) error {
 	return nil
 }
 
-// write sends what is queued, on a goroutine of its own: a guard that does not read holds up nobody else.
+// write sends the queued messages. It has its own goroutine, so that a guard that does not
+// read blocks no caller.
 func (l *link) write() {
 	for range l.work {
 		for {
@@ -216,7 +218,7 @@ func (l *link) write() {
 			err := l.transmit(o)
 			closeFiles(o.files)
 			if err != nil {
-				break // the reader sees the same
+				break // the reader gets the same error
 			}
 		}
 	}
@@ -236,13 +238,14 @@ func (l *link) transmit(o outgoing) error {
 	return err
 }
 
-// kill ends the guard process the hard way.
+// kill sends SIGKILL to the guard process.
 func (l *link) kill() {
 	l.killed.Store(true)
 	l.cmd.Process.Kill()
 }
 
-// dupFiles copies the descriptors, so that the caller may close its own at any time, and notes which are set.
+// dupFiles duplicates the descriptors, so that the caller may close its files at any time, and
+// records in m which are set.
 func dupFiles(m *spawnMessage, stdio ...*os.File) (files []int, err error) {
 	for i, f := range stdio {
 		if f == nil {

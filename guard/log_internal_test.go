@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// What the guard says is logged as of when it said so: a node that was stopped
-// reads it when it goes on, and the line would tell of two owners.
+// A guard's log record keeps its original timestamp. A stopped node reads it only when it
+// resumes, and the later time would suggest that two owners overlapped.
 func TestGuard_LogRecordsKeepTheirTime(t *testing.T) {
 	var out strings.Builder
 	g := &Guard{cfg: Config{Logger: slog.New(slog.NewTextHandler(&out, nil)).With("node", "n1")}}

@@ -15,23 +15,23 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// roleVariable makes a process of this binary a guard, the watcher of one, or the shim of a command, at its call of Main.
+// roleVariable makes Main run this process as a guard, a watchdog or a shim.
 const roleVariable = "MIW_GUARD_ROLE"
 
 const (
 	roleGuard    = "guard"
 	roleShim     = "shim"
-	roleWatchdog = "watcher"
+	roleWatchdog = "watcher" // read by the child process; the value stays
 )
 
-// Descriptors that a guard, a shim and a watcher start with.
+// Descriptors that a guard, a shim and a watchdog inherit.
 const (
 	guardControlFD = 3 // socket to the node
 	guardNodeFD    = 4 // pidfd of the node
 	guardFDs       = 5
 
 	shimControlFD = 3 // socket to the guard
-	shimCommandFD = 4 // memory with the command
+	shimCommandFD = 4 // memory file that holds the command
 	shimFDs       = 5
 
 	watchdogSocketFD = 3 // socket to the guard
@@ -40,11 +40,11 @@ const (
 	watchdogFDs      = 6
 )
 
-// mainCalled tells Start that this binary knows how to be a guard.
+// mainCalled records that this binary can act as a guard.
 var mainCalled atomic.Bool
 
-// Available tells whether this process can have a guard: nil, or why not, as an error that matches ErrNoMain (Main was not called
-// in this process) or ErrUnsupported (the system has no guards).
+// Available returns nil if this process can start a guard. Otherwise the error matches
+// ErrNoMain (Main was not called) or ErrUnsupported (the system does not support guards).
 func Available() error {
 	if !mainCalled.Load() {
 		return ErrNoMain
@@ -53,7 +53,7 @@ func Available() error {
 	switch err {
 	case nil:
 		unix.Close(fd)
-	case unix.ENOSYS, unix.EPERM: // an old kernel; a filter of system calls
+	case unix.ENOSYS, unix.EPERM: // an old kernel, or a system call filter
 		return fmt.Errorf("%w: pidfd_open: %w", ErrUnsupported, err)
 	}
 	if _, err := readProc(os.Getpid()); err != nil {
@@ -62,12 +62,13 @@ func Available() error {
 	return nil
 }
 
-// Main must be called first thing in main. In an ordinary process it returns at once. In a process that Start or a guard has
-// started it does that process's work and never returns.
+// Main must be called at the start of main. In an ordinary process it returns at once. In a
+// process started by Start or by a guard, it runs that process's role and never returns.
 //
-// In a process with PID 1, Main also starts a goroutine that reaps orphans. It leaves the children of os/exec and
-// os.StartProcess alone. A child that was started in another way (syscall.ForkExec, C code) must be waited for within a second of its
-// exit. Signals other than SIGCHLD stay with the program.
+// In a process with PID 1, Main also starts a goroutine that reaps orphans. It does not reap
+// children of os/exec or os.StartProcess. A child started in another way (syscall.ForkExec, C
+// code) must be waited for within a second of its exit. Main handles no signal other than
+// SIGCHLD.
 func Main() {
 	mainCalled.Store(true)
 	role := os.Getenv(roleVariable)
@@ -76,7 +77,7 @@ func Main() {
 		return
 	}
 	os.Unsetenv(roleVariable)
-	// A variable that leaked into an ordinary process makes no guard of it.
+	// The socket check keeps a leaked variable from turning an ordinary process into a guard.
 	switch {
 	case role == roleGuard && isSocket(guardControlFD):
 		os.Exit(guardMain())
@@ -92,9 +93,10 @@ func isSocket(fd int) bool {
 	return err == nil && family == unix.AF_UNIX
 }
 
-// guardMain is the life of a guard process.
+// guardMain is the main function of a guard process.
 func guardMain() int {
-	// Commands are tied to the thread that forks them (they die with it), so all forking is done from one that never ends.
+	// The kernel kills a command when the thread that forked it exits, so all forks happen on
+	// this thread, which lives as long as the guard.
 	runtime.LockOSThread()
 	debug.SetGCPercent(50)
 	debug.SetMemoryLimit(24 << 20)
@@ -114,14 +116,14 @@ func guardMain() int {
 	return 0
 }
 
-// guardEnv is the environment of a guard: the node's, with a runtime that stays small.
+// guardEnv returns the node's environment with runtime settings that keep the guard small.
 func guardEnv(env []string) []string {
 	return append(stripEnv(env, roleVariable, "GOGC", "GOMEMLIMIT", "GOMAXPROCS", "GODEBUG"),
 		roleVariable+"="+roleGuard, "GOGC=50", "GOMEMLIMIT=24MiB", "GOMAXPROCS="+strconv.Itoa(min(2, runtime.NumCPU())))
 }
 
-// closeInherited closes what was inherited by mistake. Everything that Go has opened since the start is close-on-exec;
-// what came through an exec is not.
+// closeInherited closes descriptors that were inherited by mistake. It recognizes them by the
+// missing close-on-exec flag, which Go sets on everything it opens.
 func closeInherited(from int) {
 	dir, err := os.ReadDir("/proc/self/fd")
 	if err != nil {

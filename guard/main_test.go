@@ -26,7 +26,7 @@ import (
 	"github.com/miwnode/miwnode/guard"
 )
 
-// The test binary is everything: the test, its guards and their shims, the nodes that are killed, and the commands.
+// The test binary plays every role: test, guard, shim, node and command.
 func TestMain(m *testing.M) {
 	guard.RegisterCloser("report", reportCloser)
 	guard.Main()
@@ -50,7 +50,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// reportCloser tells the test (at the unix socket in Param) that it was called, and does what the test answers.
+// reportCloser reports its call to the test, at the unix socket in Param, and acts on the
+// test's response.
 func reportCloser(ctx context.Context, s guard.Session) error {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "unix", s.Param)
@@ -79,13 +80,13 @@ type closing struct {
 	PID int
 }
 
-// order is what the test tells a node stand-in; event is what that answers.
+// order is a request from the test to a node stand-in; event is the response.
 type order struct {
-	Start  string // folder; "-" is none
+	Start  string // data directory; "-" for none
 	Spawn  []string
 	Feed   *feedOrder
 	Close  bool
-	Wait   int // a run's PID: say when it has ended
+	Wait   int // PID of a command whose exit to report
 	Signal *signalOrder
 	Become []string // another program in the same process
 }
@@ -188,19 +189,22 @@ func nestedMain() {
 	}
 }
 
-// childMain is a command. Its arguments are modes; "+" begins a child of its own with the modes that follow. It says that it
-// stands, and as who, on stdout, which it keeps open: the end of that pipe is the end of all of them.
+// childMain is a command. Its arguments are modes; "+" starts a child with the modes that
+// follow. Once it and its children are ready, it reports its identity on stdout. It keeps
+// stdout open, so EOF on that pipe means that all of them have exited.
 //
-//	exit=N       end with this code        die=N        end by this signal
-//	ignore-term  do not mind TERM          term=N       end with this code on TERM
-//	say-term     say so when TERM comes
-//	orphan       (of a child) started by a process that ends at once
-//	setsid       (of a child) in a session of its own
-//	wipe         (of a child) with an empty environment
-//	env=NAME     say this variable's value echo         copy stdin to stdout
-//	dir          say the working directory fds          say which descriptors are open
-//
-// It stands only when its children do.
+//	exit=N       exit with this code
+//	die=N        terminate by this signal
+//	ignore-term  ignore SIGTERM
+//	term=N       exit with this code on SIGTERM
+//	say-term     report SIGTERM
+//	orphan       (child) start through a process that exits at once
+//	setsid       (child) start in a new Unix session
+//	wipe         (child) start with an empty environment
+//	env=NAME     print this variable
+//	echo         copy stdin to stdout
+//	dir          print the working directory
+//	fds          print the open descriptors
 func childMain(args []string) {
 	if slices.Contains(args, "ready") {
 		unix.CloseOnExec(3)
@@ -249,7 +253,7 @@ func childMain(args []string) {
 		list, _ := os.ReadDir("/proc/self/fd")
 		for _, e := range list {
 			if target, err := os.Readlink("/proc/self/fd/" + e.Name()); err == nil && !strings.HasPrefix(target, "anon_inode:") && !strings.HasPrefix(target, "/proc/") && !strings.HasPrefix(target, "/sys/fs/cgroup/") {
-				// The others are this process's own runtime's.
+				// The others belong to this process's runtime.
 				fmt.Printf("fd %s %s\n", e.Name(), target)
 			}
 		}
@@ -321,6 +325,6 @@ func startChild(modes []string) {
 		fmt.Fprintln(os.Stderr, "start child:", err)
 	}
 	w.Close()
-	r.Read(make([]byte, 1)) // its end says that the child stands
+	r.Read(make([]byte, 1)) // EOF means that the child is ready
 	r.Close()
 }

@@ -11,9 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// leaveImage lets go of the pages of the program's image that only the start has needed: most of the program is not the guard's.
-// What is needed again comes back from the page cache, where the owner's process keeps it. Only pages that were never written are
-// touched: the system says which mappings have no page of their own.
+// releaseImage drops the pages of the executable that were only needed at startup; the guard
+// uses little of the program. Pages that are needed again come back from the page cache, where
+// the owner keeps them. It only drops read-only mappings for which the kernel reports no
+// anonymous pages.
 func releaseImage() {
 	f, err := os.Open("/proc/self/smaps")
 	if err != nil {

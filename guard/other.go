@@ -14,7 +14,7 @@ func Main() {}
 // Available returns ErrUnsupported on this system.
 func Available() error { return ErrUnsupported }
 
-// Guard is the owner's handle of its guard process.
+// Guard is the owner's handle on its guard process.
 type Guard struct{}
 
 // Process is one command.

@@ -14,27 +14,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// runVariable is the environment variable by which a command and its descendants are found: a list, separated by commas, of
-// mark.run, outermost first, so that a guard inside a guard's command does not hide what it starts from the outer one.
+// runVariable is the environment variable that identifies a command and its descendants. It is
+// a comma-separated list of mark.run, outermost guard first, so that a nested guard does not
+// hide its commands from the outer one.
 const runVariable = "MIW_RUN"
 
-// proc is what /proc says of a process. PID and start together never name two processes of one pid namespace.
+// proc holds the fields of /proc/PID/stat. PID and start time together identify a process
+// within a pid namespace.
 type proc struct {
 	pid, ppid, pgid, sid int
 	start                uint64 // ticks since boot
 	state                byte
-	dying                bool // it runs no code any more, and may have lost its environment
+	dying                bool // the process is exiting and may have lost its environment
 }
 
-// clockTick is the unit of a start: USER_HZ is 100 wherever Go runs on Linux.
+// clockTick is the unit of proc.start. USER_HZ is 100 on every Linux platform that Go
+// supports.
 const clockTick = 10 * time.Millisecond
 
-// exitingFlag is PF_EXITING of the kernel, among the flags of a process.
+// exitingFlag is the kernel's process flag PF_EXITING.
 const exitingFlag = 0x4
 
 var errBadStat = errors.New("unreadable /proc/PID/stat")
 
-// readProc reads one process. A process that is gone gives an error that matches os.ErrNotExist or ESRCH.
+// readProc reads one process. If the process is gone, the error matches os.ErrNotExist or
+// ESRCH.
 func readProc(pid int) (proc, error) {
 	var buf [1024]byte
 	return readStat(pid, buf[:])
@@ -53,7 +57,8 @@ func readStat(pid int, buf []byte) (proc, error) {
 	return parseStat(buf[:n])
 }
 
-// parseStat reads the fields of interest. The command's name may hold anything, so it counts from the last parenthesis.
+// parseStat parses /proc/PID/stat. The command name may contain any character, so fields are
+// counted from the last parenthesis.
 func parseStat(b []byte) (proc, error) {
 	open, end := bytes.IndexByte(b, '('), bytes.LastIndexByte(b, ')')
 	if open < 0 || end < open {
@@ -84,7 +89,8 @@ func parseStat(b []byte) (proc, error) {
 	return p, nil
 }
 
-// table is a picture of all processes. It is not atomic: who acts on one takes another until nothing is left to do.
+// procTable is a snapshot of all processes. It is not atomic, so callers scan again until
+// nothing is left to do.
 type procTable struct {
 	procs    map[int]proc
 	children map[int][]int
@@ -112,7 +118,7 @@ func readProcTable() (*procTable, error) {
 		}
 		p, err := readStat(pid, buf[:])
 		if err != nil {
-			continue // gone meanwhile
+			continue // exited in the meantime
 		}
 		t.procs[pid] = p
 		t.children[p.ppid] = append(t.children[p.ppid], pid)
@@ -130,7 +136,8 @@ func (t *procTable) descend(pid int, set map[int]proc) {
 	}
 }
 
-// ended tells whether nothing of the process runs any more. A zombie has ended, unless only its first thread has.
+// ended reports whether all threads of the process have exited. A process also shows as a
+// zombie when only its first thread has.
 func (p proc) ended() bool {
 	if p.state != 'Z' && p.state != 'X' {
 		return false
@@ -145,7 +152,7 @@ func (p proc) ended() bool {
 	return err == nil && n == 1
 }
 
-// signal sends to exactly this process: never to another that got its number.
+// signal sends a signal to this process, and never to another one that reused its PID.
 func (p proc) signal(sig syscall.Signal) error {
 	fd, err := unix.PidfdOpen(p.pid, 0)
 	if err != nil {
@@ -162,12 +169,13 @@ func (p proc) signal(sig syscall.Signal) error {
 	return unix.PidfdSendSignal(fd, sig, nil, 0)
 }
 
-// gone tells whether an error of signal or readProc means that the process is no more.
+// gone reports whether an error of signal or readProc means that the process no longer exists.
 func gone(err error) bool {
 	return errors.Is(err, unix.ESRCH) || errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.EINVAL)
 }
 
-// runsOf returns the value of MIW_RUN that the process started with; "" if it has none or can't be read.
+// runsOf returns the value of MIW_RUN that the process started with, or nil if it has none or
+// cannot be read.
 func runsOf(pid int) []byte {
 	dir := "/proc/" + strconv.Itoa(pid)
 	env, err := os.ReadFile(dir + "/environ")
@@ -175,7 +183,8 @@ func runsOf(pid int) []byte {
 		return nil
 	}
 	if len(env) == 0 {
-		// Its first thread may have ended before the others, or it has none (or is the kernel's).
+		// Either the first thread exited before the others, the environment is empty, or this
+		// is a kernel thread.
 		threads, err := os.ReadDir(dir + "/task")
 		if err != nil || len(threads) < 2 {
 			return nil
@@ -194,7 +203,8 @@ func runsOf(pid int) []byte {
 	return nil
 }
 
-// carries tells whether a value of MIW_RUN names a run of the mark: this one, or any if run is 0.
+// hasRun reports whether a value of MIW_RUN names the given run of the mark, or any run of it
+// if run is 0.
 func hasRun(value []byte, mark string, run uint64) bool {
 	for v := range bytes.SplitSeq(value, []byte{','}) {
 		rest, ok := bytes.CutPrefix(v, []byte(mark+"."))
@@ -205,7 +215,7 @@ func hasRun(value []byte, mark string, run uint64) bool {
 	return false
 }
 
-// withRun returns env with the run added to its MIW_RUN, and without what only processes of the guard itself may have.
+// withRun returns env with the run appended to MIW_RUN and with the role variable removed.
 func withRun(env []string, mark string, run uint64) []string {
 	value := mark + "." + strconv.FormatUint(run, 10)
 	out := make([]string, 0, len(env)+1)
@@ -232,7 +242,7 @@ func pidNamespace() (uint64, error) {
 	return st.Ino, nil
 }
 
-// awaitAny waits until one of the processes has ended, or for at most d.
+// awaitAny waits until one of the processes has exited, for at most d.
 func awaitAny(procs []proc, d time.Duration) {
 	const limit = 64
 	var fds []unix.PollFd

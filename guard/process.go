@@ -13,7 +13,7 @@ import (
 
 const sigKill = syscall.SIGKILL
 
-// Process is one command that Spawn has started. Nobody needs to wait for it.
+// Process is a command started by Spawn. Calling Wait is optional.
 type Process struct {
 	guard   *Guard
 	run     uint64
@@ -22,25 +22,25 @@ type Process struct {
 	token   uint64
 	budget  time.Duration
 
-	started chan error    // of size 1: the outcome of the start
-	done    chan struct{} // closed when all of it is gone
+	started chan error    // capacity 1; the outcome of the start
+	done    chan struct{} // closed when all its processes are gone
 	status  Status        // set before done is closed
 
 	pid, sid int    // guarded by guard.mu until started; then constant
 	start    uint64 // likewise
 }
 
-// PID returns the process ID of the command, which is its process group's too.
+// PID returns the process ID of the command, which is also its process group ID.
 func (p *Process) PID() int {
 	p.guard.mu.Lock()
 	defer p.guard.mu.Unlock()
 	return p.pid
 }
 
-// Done returns a channel that is closed when the command and everything it started is gone.
+// Done returns a channel that is closed when the command and all its descendants have exited.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
-// Wait waits for Done and says how the command ended. The only error is that of ctx.
+// Wait waits for Done and returns the command's status. It fails only if ctx is done first.
 func (p *Process) Wait(ctx context.Context) (Status, error) {
 	select {
 	case <-p.done:
@@ -55,15 +55,17 @@ func (p *Process) Wait(ctx context.Context) (Status, error) {
 	}
 }
 
-// Signal sends a signal to the command's process group. It returns os.ErrProcessDone where all is gone. It does not wait
-// for the signal to arrive. A command that is being stopped gets no further TERM.
+// Signal sends a signal to the command's process group without waiting for delivery. It
+// returns os.ErrProcessDone if all processes have exited. A command that is already stopping
+// gets no further SIGTERM.
 func (p *Process) Signal(sig syscall.Signal) error {
 	return p.send(message{Signal: &signalMessage{Run: p.run, Signal: int(sig)}})
 }
 
-// Stop tells the command and everything it started to end: TERM now, KILL when the budget is over. 0 takes the budget of its Spec; a
-// negative one kills at once. It does not wait for the end; Wait does. A second Stop can only shorten the time.
-// A process group that has had TERM by Signal gets no second one.
+// Stop stops the command and its descendants: it sends SIGTERM now and SIGKILL when the budget
+// is over. A budget of 0 means Spec.StopBudget, and a negative one kills at once. Stop does
+// not wait; use Wait. A second Stop can only shorten the budget. A process group that already
+// got SIGTERM through Signal gets no second one.
 func (p *Process) Stop(budget time.Duration) error {
 	if budget == 0 {
 		budget = p.budget
@@ -79,7 +81,7 @@ func (p *Process) send(m message) error {
 		return os.ErrProcessDone
 	}
 	if g.link == nil {
-		return nil // its guard died: it is being killed
+		return nil // the guard died, so the command is being killed
 	}
 	if err := g.link.put(m, nil); err != nil && !errors.Is(err, ErrGuardDied) {
 		return err
@@ -87,7 +89,7 @@ func (p *Process) send(m message) error {
 	return nil
 }
 
-// end reports the command's end. It is called once.
+// end reports the command's exit. It is called once.
 func (p *Process) end(s Status) {
 	p.status = s
 	close(p.done)
@@ -96,7 +98,7 @@ func (p *Process) end(s Status) {
 	}
 }
 
-// refuse ends a Spawn that waits.
+// refuse fails a pending Spawn.
 func (p *Process) refuse(err error) {
 	select {
 	case p.started <- err:
@@ -104,7 +106,7 @@ func (p *Process) refuse(err error) {
 	}
 }
 
-// refusal turns the guard's answer into an error.
+// refusal converts the guard's refusal to an error.
 func (p *Process) refusal(m *refusedMessage) error {
 	switch m.Why {
 	case refusedCommand:

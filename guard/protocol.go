@@ -15,7 +15,7 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// protocolVersion is checked at the start, although both ends are always the same binary.
+// protocolVersion is checked in the handshake, although both ends are always the same binary.
 const protocolVersion = 1
 
 const (
@@ -46,14 +46,15 @@ type message struct {
 type initMessage struct {
 	Version    int           `json:"version"`
 	Dir        string        `json:"dir,omitempty"`
-	Mark       string        `json:"mark,omitempty"` // where there is no folder that has one
+	Mark       string        `json:"mark,omitempty"` // used if there is no data directory
 	Owner      int           `json:"owner"`
 	OwnerStart uint64        `json:"owner_start"`
 	StopBudget time.Duration `json:"stop_budget"`
 	Notes      logStyle      `json:"notes"`
 }
 
-// spawnMessage comes with the descriptors of those of stdin, stdout and stderr that are set, in this order.
+// spawnMessage is sent with the descriptors of stdin, stdout and stderr, in this order,
+// omitting those that are not set.
 type spawnMessage struct {
 	Run    uint64        `json:"run"`
 	Argv   []string      `json:"argv"`
@@ -65,7 +66,7 @@ type spawnMessage struct {
 	Budget time.Duration `json:"budget"`
 }
 
-// files is the number of descriptors that travel with the message.
+// files returns the number of descriptors sent with the message.
 func (m message) files() (n int) {
 	if m.Spawn != nil {
 		for _, set := range m.Spawn.Stdio {
@@ -111,9 +112,9 @@ type startedMessage struct {
 	SID   int    `json:"sid"`
 }
 
-// Why a spawn was refused.
+// Values of refusedMessage.Why.
 const (
-	refusedCommand = "command" // with a shell's code
+	refusedCommand = "command" // Code holds a shell exit code
 	refusedNotFed  = "not_fed"
 	refusedRecord  = "record"
 	refusedSystem  = "system"
@@ -136,15 +137,15 @@ type fedMessage struct {
 }
 
 type logMessage struct {
-	At    time.Time  `json:"at"` // by the guard's own clock: the node may read it much later
+	At    time.Time  `json:"at"` // set by the guard, because the node may read the message much later
 	Level slog.Level `json:"level"`
 	Text  string     `json:"text"`
 	Attrs []string   `json:"attrs,omitempty"` // key, value, key, value
 }
 
-// noteStyle is how a guard writes what it says when nobody is left to hand it to.
+// logStyle describes how the guard logs to stderr after the node is gone.
 type logStyle struct {
-	Level slog.Level `json:"level"` // the least that is written
+	Level slog.Level `json:"level"` // minimum level
 	JSON  bool       `json:"json,omitempty"`
 }
 
@@ -154,7 +155,7 @@ const noLevel slog.Level = 1 << 10
 // styleTimeout is how long Start waits for the Enabled method of a user's handler.
 const styleTimeout = 500 * time.Millisecond
 
-// styleOf finds out what a logger lets through, and how it writes.
+// styleOf determines the level and format of a logger.
 func styleOf(l *slog.Logger) logStyle {
 	if l == nil {
 		return logStyle{Level: slog.LevelWarn}
@@ -193,20 +194,20 @@ func appendFrame(b []byte, m message) ([]byte, error) {
 		return b, err
 	}
 	if len(body) > maxFrame {
-		return b, fmt.Errorf("message of %d bytes: at most %d", len(body), maxFrame)
+		return b, fmt.Errorf("message of %d bytes exceeds the limit of %d", len(body), maxFrame)
 	}
 	b = binary.BigEndian.AppendUint32(b, uint32(len(body)))
 	return append(b, body...), nil
 }
 
-// cutFrame takes the first whole message off b. ok is false while more bytes are needed.
+// cutFrame removes the first complete message from b. ok is false if more bytes are needed.
 func cutFrame(b []byte) (m message, rest []byte, ok bool, err error) {
 	if len(b) < frameHeader {
 		return m, b, false, nil
 	}
 	n := int(binary.BigEndian.Uint32(b))
 	if n > maxFrame {
-		return m, b, false, fmt.Errorf("%w: of %d bytes", errFrame, n)
+		return m, b, false, fmt.Errorf("%w: length %d", errFrame, n)
 	}
 	if len(b) < frameHeader+n {
 		return m, b, false, nil

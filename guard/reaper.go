@@ -13,10 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reapInterval is the time between two scans for zombies, and so the least time that one is left to whoever started it.
+// reapInterval is the time between scans for zombies, and thus the minimum time that the
+// program has to wait for a child itself.
 const reapInterval = time.Second
 
-// startReaper makes PID 1 collect the orphans that the kernel hands to it. In any other process it does nothing.
+// startReaper makes PID 1 reap the orphans that the kernel reparents to it. In any other
+// process it does nothing.
 var startReaper = sync.OnceFunc(func() {
 	// The link also shows whether /proc belongs to this pid namespace.
 	if self, _ := os.Readlink("/proc/self"); os.Getpid() != 1 || self != "1" || !execUsesPidfd() {

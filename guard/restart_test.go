@@ -20,7 +20,7 @@ import (
 	"github.com/miwnode/miwnode/guard"
 )
 
-// killBoth kills a node and its guard so that neither can do anything about the other.
+// killBoth kills a node and its guard so that neither can react to the other's death.
 func killBoth(t *testing.T, n *node) {
 	t.Helper()
 	n.kill(t, syscall.SIGSTOP)
@@ -30,7 +30,8 @@ func killBoth(t *testing.T, n *node) {
 	n.awaitGone(t, "node")
 }
 
-// Ensure a restart after the loss of node and guard ends what they left, in the group and out of it, and proves it.
+// After node and guard are killed, a restart kills their processes, in or outside the group,
+// and proves it.
 func TestProcess_BothKilled(t *testing.T) {
 	dir := t.TempDir()
 	srv := newCloserServer(t, "closed")
@@ -40,7 +41,7 @@ func TestProcess_BothKilled(t *testing.T) {
 	all := n.out.ups(t, 4)
 	n.tell(t, order{Spawn: []string{"sh", "-c", "trap '' TERM; exec 2>/dev/null; echo up shell $$; while :; do read x </dev/zero; done"}})
 	all["shell"] = n.out.up(t)
-	// The watcher too, before the guard can have another.
+	// Kill the watchdog too, before the guard can replace it.
 	watchdog := n.watchdog(t)
 	n.guard.kill(t, syscall.SIGSTOP)
 	watchdog.kill(t, syscall.SIGKILL)
@@ -62,7 +63,7 @@ func TestProcess_BothKilled(t *testing.T) {
 	}
 	srv.none(t)
 	n.out.ended(t)
-	// A second look finds nothing, and quickly; so does a start.
+	// A second check finds nothing and is fast; so is a start.
 	if left, err := guard.Leftovers(dir, 0); err != nil || len(left) > 0 {
 		t.Errorf("second Leftovers: %v, %v", left, err)
 	}
@@ -79,7 +80,8 @@ func TestProcess_BothKilled(t *testing.T) {
 // Ensure a restart waits for a guard that is still at work, and ends one that is stuck.
 func TestProcess_Restart_OldGuard(t *testing.T) {
 	t.Run("closing", func(t *testing.T) {
-		// The old guard reaches nobody and goes on trying. It holds the folder no more, since no run is left.
+		// The old guard reaches no peer and keeps retrying. It has unlocked the directory,
+		// because no run is left.
 		dir := t.TempDir()
 		srv := newCloserServer(t, "no quorum")
 		n := startNode(t, dir)
@@ -118,7 +120,7 @@ func TestProcess_Restart_OldGuard(t *testing.T) {
 	})
 }
 
-// Ensure nobody takes a folder, or kills the commands, of a guard whose node lives.
+// While a node is alive, no other process takes its data directory or kills its commands.
 func TestProcess_DataDirInUse(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -135,7 +137,7 @@ func TestProcess_DataDirInUse(t *testing.T) {
 	}
 }
 
-// Ensure a copied folder claims nothing of the original's.
+// A copy of a data directory does not claim the original's commands.
 func TestProcess_CopiedDataDir(t *testing.T) {
 	dir, twin := t.TempDir(), t.TempDir()
 	n := startNode(t, dir)
@@ -158,7 +160,8 @@ func TestProcess_CopiedDataDir(t *testing.T) {
 	}
 }
 
-// Ensure that what can't be proved to be gone is said to be left: records of another pid namespace, and a damaged file.
+// Records from another pid namespace and a damaged file are reported, because they cannot be
+// proved dead.
 func TestLeftovers_NoProof(t *testing.T) {
 	dir := t.TempDir()
 	if left, err := guard.Leftovers(dir, 0); err != nil || len(left) > 0 {
@@ -187,13 +190,13 @@ func TestLeftovers_NoProof(t *testing.T) {
 	}
 	foreign := `{"run":1,"namespace":1,"pgid":77,"start":5,"sid":70,"key":"k","token":9}` + "\n"
 	write(foreign)
-	for range 2 { // it stays so
+	for range 2 { // the result is stable
 		left := look()
 		if len(left) != 1 || left[0].Key != "k" || left[0].Token != 9 || left[0].PGID != 77 {
 			t.Errorf("foreign record: %v", left)
 		}
 	}
-	// Not for ever: no session of its time can be left.
+	// The record expires once no session of its time can be left.
 	write(fmt.Sprintf(`{"run":1,"namespace":1,"pgid":77,"start":5,"unseen":%d}`+"\n", max(1, guard.BootTime()-11*time.Minute)))
 	if left := look(); guard.BootTime() > 12*time.Minute && len(left) != 0 {
 		t.Errorf("old foreign record: %v", left)
@@ -212,7 +215,7 @@ func TestLeftovers_NoProof(t *testing.T) {
 	}
 }
 
-// Ensure a number that has become another process's is left alone.
+// A process that reused a recorded PID is not killed.
 func TestLeftovers_ReusedPID(t *testing.T) {
 	dir := t.TempDir()
 	g := start(t, guard.Config{Dir: dir})
@@ -246,7 +249,7 @@ func TestLeftovers_ReusedPID(t *testing.T) {
 	}
 }
 
-// Ensure a command runs only with its record on disk, and that the record goes with it.
+// A command runs only with its record on disk, and the record is removed when it exits.
 func TestProcess_RunsFile(t *testing.T) {
 	dir := t.TempDir()
 	g := start(t, guard.Config{Dir: dir})
@@ -271,7 +274,7 @@ func TestProcess_RunsFile(t *testing.T) {
 	}
 }
 
-// Ensure a disk that takes no record starts no command.
+// No command starts if its record cannot be written.
 func TestProcess_FullDisk(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("mounting a small file system needs root")

@@ -12,29 +12,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// run is one command and everything it has started.
+// run is one command and its descendants.
 type run struct {
 	id     uint64
 	key    string
 	token  uint64
 	budget time.Duration
 
-	pid   int // of the command, which leads the group of the same number. It is reaped last, so the number stays its own
+	pid   int // also the process group ID; the command is reaped last, so the ID is not reused
 	start uint64
 	shim  shimConn
 
-	began       bool           // it is no shim any more, and the node knows
-	failed      bool           // the node knows that it did not start
-	exited      bool           // the command itself has; it may have left others
-	termSentAt  time.Duration  // when its group had a TERM that the node sent; 0: never
-	stopping    bool           // TERM was sent to all of it, and it is to end
-	killAt      time.Duration  // 0 while nobody told it to stop
-	killed      bool           // KILL is being sent
-	reason      Reason         // why it was told
-	descendants map[int]uint64 // members outside the group, as far as they were seen: start by PID
+	began       bool           // the shim has executed the command, and the node was notified
+	failed      bool           // the node was notified that the start failed
+	exited      bool           // the command has exited; descendants may remain
+	termSentAt  time.Duration  // when the node sent SIGTERM to the group; 0 if never
+	stopping    bool           // all its processes were signalled to stop
+	killAt      time.Duration  // 0 until the run is stopping
+	killed      bool           // SIGKILL is being sent
+	reason      Reason         // why the run is stopping
+	descendants map[int]uint64 // start times of the known descendants, by PID
 }
 
-// spawn forks the shim of a command and asks for its record.
+// spawn forks the shim of a command and queues its record.
 func (s *supervisor) spawn(m *spawnMessage, files []int) {
 	if s.stage != stageServing || s.feed == nil || BootTime() >= s.feed.StopAt {
 		s.control.send(message{Refused: &refusedMessage{Run: m.Run, Why: refusedNotFed, Reason: ErrNotFed.Error()}})
@@ -49,7 +49,7 @@ func (s *supervisor) spawn(m *spawnMessage, files []int) {
 	s.runs[r.id] = r
 	p, err := readProc(pid)
 	if err != nil {
-		s.fail(r, refusedSystem, 0, fmt.Errorf("look at the new process: %w", err))
+		s.fail(r, refusedSystem, 0, fmt.Errorf("inspect the new process: %w", err))
 		return
 	}
 	r.start = p.start
@@ -70,7 +70,7 @@ func (s *supervisor) spawn(m *spawnMessage, files []int) {
 	s.journal.add(record{Run: r.id, Namespace: ns, Init: s.initLock > 0, PGID: pid, Start: r.start, SID: p.sid, Key: r.key, Token: r.token})
 }
 
-// takeRecords lets those run whose record is on disk.
+// takeRecords releases the shims whose records are on disk.
 func (s *supervisor) takeRecords() {
 	if s.journal == nil {
 		return
@@ -79,7 +79,7 @@ func (s *supervisor) takeRecords() {
 		r := s.runs[done.run]
 		switch {
 		case r == nil:
-			s.journal.end(done.run) // it ended before it was recorded
+			s.journal.end(done.run) // the run ended before it was recorded
 		case done.err != nil:
 			s.fail(r, refusedRecord, 0, done.err)
 		case !r.stopping:
@@ -88,14 +88,14 @@ func (s *supervisor) takeRecords() {
 	}
 }
 
-// let tells a shim to become its command.
+// release lets a shim execute its command.
 func (s *supervisor) release(r *run) {
 	if err := r.shim.release(); err != nil {
-		s.fail(r, refusedSystem, 0, fmt.Errorf("talk to the new process: %w", err))
+		s.fail(r, refusedSystem, 0, fmt.Errorf("write to the new process: %w", err))
 	}
 }
 
-// hearShims finds out which shims have become their commands and which could not.
+// pollShims checks which shims have executed their commands and which have failed.
 func (s *supervisor) pollShims() {
 	for _, r := range s.runs {
 		if r.shim.fd < 0 {
@@ -115,7 +115,7 @@ func (s *supervisor) pollShims() {
 	}
 }
 
-// fail tells the node that a command was not started, and ends what there is of it.
+// fail notifies the node that a command did not start, and kills its processes.
 func (s *supervisor) fail(r *run, why string, code int, err error) {
 	if !r.began && !r.failed {
 		s.control.send(message{Refused: &refusedMessage{Run: r.id, Why: why, Code: code, Reason: err.Error()}})
@@ -125,8 +125,9 @@ func (s *supervisor) fail(r *run, why string, code int, err error) {
 	s.kill(r)
 }
 
-// stop tells a run to end: TERM now, KILL at the instant, and no later than the feed allows. Where that has passed, KILL is all there
-// is. A run that was told before is only hurried.
+// stop sends SIGTERM now and schedules SIGKILL for killAt, or for the feed's KillAt if that is
+// earlier. If that time has passed, it sends only SIGKILL. For a run that is already stopping,
+// it can only bring the SIGKILL forward.
 func (s *supervisor) stop(r *run, why Reason, killAt time.Duration) {
 	killAt = min(killAt, s.feed.KillAt)
 	if r.killAt == 0 || killAt < r.killAt {
@@ -147,14 +148,14 @@ func (s *supervisor) stop(r *run, why Reason, killAt time.Duration) {
 	}
 }
 
-// kill sends KILL from now on until all of the run is gone.
+// kill sends SIGKILL, which sweep repeats until all processes of the run are gone.
 func (s *supervisor) kill(r *run) {
 	r.stopping, r.killed = true, true
 	unix.Kill(-r.pid, unix.SIGKILL)
 	s.retryWait, s.retryAt = retryFirst, BootTime()+retryFirst
 }
 
-// killAt is when a run gets KILL, as things stand.
+// killAt returns the time at which a run is currently due to get SIGKILL.
 func (s *supervisor) killAt(r *run) time.Duration {
 	if r.killAt == 0 || s.feed.KillAt < r.killAt {
 		return s.feed.KillAt
@@ -162,25 +163,25 @@ func (s *supervisor) killAt(r *run) time.Duration {
 	return r.killAt
 }
 
-// enforce holds the runs to their deadlines.
+// enforce applies the deadlines to all runs.
 func (s *supervisor) enforce(now time.Duration) {
 	s.killOverdue(now)
 	for _, r := range s.runs {
 		if !r.stopping && now >= s.feed.StopAt {
-			s.log(slog.LevelWarn, "lease not renewed in time: command told to stop", "key", r.key, "pid", fmt.Sprint(r.pid))
+			s.log(slog.LevelWarn, "lease not renewed in time; stopping the command", "key", r.key, "pid", fmt.Sprint(r.pid))
 			s.stop(r, ReasonDeadline, s.feed.KillAt)
 		}
 	}
 }
 
-// killOverdue begins to kill those runs whose KillAt has passed.
+// killOverdue starts killing the runs whose KillAt has passed.
 func (s *supervisor) killOverdue(now time.Duration) {
 	for _, r := range s.runs {
 		if r.killed || now < s.killAt(r) {
 			continue
 		}
 		if !r.stopping {
-			s.log(slog.LevelWarn, "lease not renewed in time: command killed", "key", r.key, "pid", fmt.Sprint(r.pid))
+			s.log(slog.LevelWarn, "lease not renewed in time; killing the command", "key", r.key, "pid", fmt.Sprint(r.pid))
 		}
 		if r.reason == "" {
 			r.reason = ReasonDeadline
@@ -189,8 +190,8 @@ func (s *supervisor) killOverdue(now time.Duration) {
 	}
 }
 
-// reap finds out which commands have exited. It leaves them as zombies: their number, and their group's, stays theirs until
-// the last of the run is gone.
+// reap checks which commands have exited. It leaves them as zombies, so that their process and
+// group IDs are not reused until the whole run is gone.
 func (s *supervisor) reap() {
 	if s.stage == stageKilling || s.stage == stageClosing {
 		return
@@ -205,9 +206,9 @@ func (s *supervisor) reap() {
 			continue
 		}
 		r.exited = true
-		s.pollShims() // it may have failed with a last word
+		s.pollShims() // the shim may have reported a failure
 		if r.shim.fd >= 0 {
-			s.fail(r, refusedSystem, 0, errors.New("the new process ended before it became the command"))
+			s.fail(r, refusedSystem, 0, errors.New("the new process exited before it executed the command"))
 		}
 		if r.reason == "" {
 			r.reason = ReasonExited
@@ -215,9 +216,9 @@ func (s *supervisor) reap() {
 	}
 }
 
-// finish reports a run of which nothing is left but the zombie of its command.
+// finish reports the exit of a run of which only the command's zombie is left.
 func (s *supervisor) finish(r *run) {
-	s.reapOrphans() // who is told that nothing is left finds no zombie of it either
+	s.reapOrphans() // so that the run has no zombies when its exit is reported
 	var ws unix.WaitStatus
 	if _, err := unix.Wait4(r.pid, &ws, unix.WNOHANG, nil); err != nil && err != unix.ECHILD {
 		return

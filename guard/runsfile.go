@@ -15,36 +15,38 @@ import (
 
 const runsVersion = 1
 
-// foreignLife is how long a record of another pid namespace, whose processes can't be seen, is kept: until every session
-// of its time has run out. No TTL is longer than a minute.
+// foreignLife is how long a record from another pid namespace, whose processes are not
+// visible, is kept. It outlasts every session of that time, since no TTL exceeds a minute.
 const foreignLife = 10 * time.Minute
 
 // runsHeader is the first line of the runs file.
 type runsHeader struct {
 	Version int    `json:"version"`
 	Mark    string `json:"mark"`
-	Boot    string `json:"kernel_boot"` // records of another run of the kernel are void
+	Boot    string `json:"kernel_boot"` // records from another kernel boot are ignored
 }
 
-// record is a line of the runs file: a command, written before it may run, or the end of one.
+// record is a line of the runs file. It describes either a command, and is then written before
+// the command may run, or the end of a run.
 type record struct {
 	Run       uint64        `json:"run,omitempty"`
 	Namespace uint64        `json:"namespace,omitempty"`
 	Init      bool          `json:"init,omitempty"` // the owner is PID 1 of Namespace and holds init.lock
 	PGID      int           `json:"pgid,omitempty"` // also the PID of the command
 	Start     uint64        `json:"start,omitempty"`
-	SID       int           `json:"sid,omitempty"` // the guard's: a group that got the same number lies in another session
+	SID       int           `json:"sid,omitempty"` // the guard's Unix session; a group that reused the ID is in another one
 	Key       string        `json:"key,omitempty"`
 	Token     uint64        `json:"token,omitempty"`
-	Unseen    time.Duration `json:"unseen,omitempty"` // boot time when it was first found to be out of sight
-	End       uint64        `json:"end,omitempty"`    // this run is over, all of it
+	Unseen    time.Duration `json:"unseen,omitempty"` // boot time at which the record was first seen from another pid namespace
+	End       uint64        `json:"end,omitempty"`    // all processes of this run are gone
 }
 
-// errRunsDamaged is returned for a runs file whose lines, other than an unfinished last one, can't be read.
+// errRunsDamaged is returned if a line of the runs file, other than an incomplete last one,
+// cannot be parsed.
 var errRunsDamaged = errors.New("runs file is damaged")
 
-// readRuns returns the runs that the file lists and does not say to have ended. A missing or empty file lists none, and so
-// does one of another folder or another run of the kernel.
+// readRuns returns the recorded runs that have not ended. It returns none if the file is
+// missing or empty, or belongs to another data directory or kernel boot.
 func readRuns(dir, mark, boot string) ([]record, error) {
 	b, err := os.ReadFile(filepath.Join(dir, runsName))
 	if errors.Is(err, os.ErrNotExist) {
@@ -57,7 +59,8 @@ func readRuns(dir, mark, boot string) ([]record, error) {
 }
 
 func parseRuns(b []byte, mark, boot string) ([]record, error) {
-	// The last line may be torn by a crash. Its command never ran, since it waited for the line to be on disk.
+	// A crash may leave an incomplete last line. Its command never ran, because it waited for
+	// the line to reach the disk.
 	b = b[:bytes.LastIndexByte(b, '\n')+1]
 	lines := bufio.NewScanner(bytes.NewReader(b))
 	lines.Buffer(nil, 1<<20)
@@ -69,7 +72,7 @@ func parseRuns(b []byte, mark, boot string) ([]record, error) {
 		return nil, fmt.Errorf("%w: first line: %w", errRunsDamaged, err)
 	}
 	if head.Version != runsVersion {
-		return nil, fmt.Errorf("%w: version %d is not known", errRunsDamaged, head.Version)
+		return nil, fmt.Errorf("%w: unknown version %d", errRunsDamaged, head.Version)
 	}
 	if head.Mark != mark || head.Boot != boot {
 		return nil, nil
@@ -100,7 +103,7 @@ func parseRuns(b []byte, mark, boot string) ([]record, error) {
 func encodeRuns(head runsHeader, records []record) []byte {
 	b, err := json.Marshal(head)
 	if err != nil {
-		panic("guard: " + err.Error()) // plain values
+		panic("guard: " + err.Error()) // plain values always encode
 	}
 	return appendRecords(append(b, '\n'), records)
 }
@@ -116,8 +119,8 @@ func appendRecords(b []byte, records []record) []byte {
 	return b
 }
 
-// replaceRuns puts a new runs file in the place of the old one and returns it open for writing at the end. A guard of
-// earlier days that still has the old one open can't harm the new one.
+// replaceRuns atomically replaces the runs file and returns the new one, open for writing at
+// its end. An earlier guard that still has the old file open cannot affect the new one.
 func replaceRuns(dir string, content []byte) (*os.File, error) {
 	tmp := filepath.Join(dir, runsName+".new")
 	f, err := os.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)

@@ -11,7 +11,7 @@ import (
 )
 
 func TestScenario(t *testing.T) {
-	// Losing must be enforced, not only signalled: work that ignores its end is ended.
+	// A lost lease is enforced: work that ignores SIGTERM is killed.
 	t.Run("B-03_a_command_that_ignores_its_end_is_gone_before_the_deadline", func(t *testing.T) {
 		g := start(t, guard.Config{})
 		out := newOutput(t)
@@ -77,7 +77,7 @@ func TestScenario(t *testing.T) {
 	})
 }
 
-// Ensure a guard inside a command of another guard hides nothing from it.
+// A nested guard does not hide its commands from the outer guard.
 func TestProcess_Nested(t *testing.T) {
 	g := start(t, guard.Config{Dir: t.TempDir()})
 	out := newOutput(t)

@@ -15,24 +15,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// command is what a shim becomes.
+// command is the program that a shim executes.
 type command struct {
 	Argv []string `json:"argv"`
 	Env  []string `json:"env"`
 	Dir  string   `json:"dir"`
 }
 
-// shimFailure is what a shim says when it could not become the command. If it could, its socket closes without a word.
+// shimFailure is sent by a shim that could not execute its command. On success the socket
+// closes without data.
 type shimFailure struct {
 	Code   int    `json:"code"`
 	Reason string `json:"reason"`
 }
 
-// goByte lets a shim go on: its record is on disk.
+// goByte releases a shim once its record is on disk.
 const goByte = 'g'
 
-// startShim forks the process that becomes the command once it is told so. It is the leader of a group of its own and is
-// killed by the kernel if this thread, that is the guard, dies. The socket returned is the way to tell it.
+// startShim forks the process that will execute the command once it is released through the
+// returned connection. The shim leads its own process group, and the kernel kills it if the
+// calling thread, and thus the guard, dies.
 func startShim(m *spawnMessage, files []int, mark, guardMark string) (pid int, shim shimConn, err error) {
 	shim.fd = -1
 	var open []int
@@ -81,8 +83,8 @@ func startShim(m *spawnMessage, files []int, mark, guardMark string) (pid int, s
 	return pid, shim, nil
 }
 
-// commandFile puts the command into memory that the shim inherits. Its environment is not the shim's own, since a variable in
-// it could upset the runtime.
+// commandFile writes the command to a memory file that the shim inherits. The shim does not
+// run with the command's environment, because a variable in it could break the Go runtime.
 func commandFile(c command) (int, error) {
 	fd, err := unix.MemfdCreate("miw-command", unix.MFD_CLOEXEC)
 	if err != nil {
@@ -116,7 +118,7 @@ func writeAll(fd int, b []byte) error {
 	return nil
 }
 
-// shimMain is the life of a shim: wait for the word, then become the command.
+// shimMain is the main function of a shim: it waits to be released, then executes the command.
 func shimMain() int {
 	for _, fd := range []int{shimControlFD, shimCommandFD} {
 		unix.CloseOnExec(fd)
@@ -127,7 +129,7 @@ func shimMain() int {
 		return shimFailed(CodeNotExecutable, err)
 	}
 	if !awaitGo() {
-		return CodeNotExecutable // the guard is gone, or has thought better of it
+		return CodeNotExecutable // the guard has exited or canceled the start
 	}
 	if err := os.Chdir(c.Dir); err != nil {
 		return shimFailed(CodeNotExecutable, err)
@@ -197,17 +199,17 @@ func exists(path string) bool {
 
 // shimLine is the guard's end of the socket to a shim.
 type shimConn struct {
-	fd       int // -1 once the shim is one no more
+	fd       int // -1 once the shim has executed the command or failed
 	received []byte
 }
 
-// let tells the shim to go on.
+// release lets the shim execute its command.
 func (l *shimConn) release() error {
 	_, err := unix.Write(l.fd, []byte{goByte})
 	return err
 }
 
-// hear reads what the shim has said. done is false while it is still a shim.
+// readResult reads the shim's result without blocking. done is false if there is none yet.
 func (l *shimConn) readResult() (failure *shimFailure, done bool) {
 	var buf [4096]byte
 	for {

@@ -18,70 +18,71 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stage is where a guard is in its life.
+// stage is the lifecycle stage of a guard.
 type stage int
 
 const (
-	stageServing  stage = iota // the node's pipe is open
-	stageOrphaned              // it has ended, and the node's process has not, or not yet
-	stageKilling               // the node's process has exited: everything is being killed
-	stageClosing               // everything is gone, the pipe too: the session is being closed
-	stageLeaving               // the node says farewell
+	stageServing  stage = iota // the control socket is open
+	stageOrphaned              // the control socket is closed, but the node's process has not exited
+	stageKilling               // the node's process has exited; all commands are being killed
+	stageClosing               // all commands are gone and the socket is closed; the session is being closed
+	stageLeaving               // the node called Close
 	stageDone
 )
 
 const (
-	lockTimeout = time.Second            // for a guard that is just going
-	termGrace   = 2 * time.Second        // what is left after TERM, once the node is dead
-	retryFirst  = 5 * time.Millisecond   // between two looks at what does not die
-	retryLast   = 200 * time.Millisecond // the longest
+	lockTimeout = time.Second            // wait for the lock of a guard that is exiting
+	termGrace   = 2 * time.Second        // time left after SIGTERM, once the node is dead
+	retryFirst  = 5 * time.Millisecond   // first interval between checks for processes that have not exited
+	retryLast   = 200 * time.Millisecond // longest such interval
 )
 
-// warden is the guard process: one loop on one thread that owns all of this.
+// supervisor is the state of the guard process. One loop on one thread owns it.
 type supervisor struct {
 	control endpoint
-	node    int // pidfd; -1 once it has said that the node's process exited
+	node    int // pidfd; -1 once it has reported that the node exited
 	timer   bootTimer
-	wake    int // eventfd: signals, the journal, the closing
+	wake    int // eventfd, written on signals, journal results and the end of closeSession
 	signals loopFlags
 
 	stage     stage
 	runs      map[uint64]*run
 	feed      *feedMessage
-	lapses    int    // how often a feed came too late for what ran
-	mark      string // of the folder, or the owner
-	guardMark string // of this guard alone: by it, its watcher tells its runs from those of the next guard
+	lapses    int    // number of feeds that came too late for the running commands
+	mark      string // mark of the data directory, or of the owner if there is none
+	guardMark string // mark of this guard process; keeps its watchdog off the next guard's commands
 	watchdog  watchdogHandle
 	style     logStyle
-	stderrLog *slog.Logger // once nobody else takes what there is to say
-	dataDir   *dataDir     // nil without one, or when it has been left to others
+	stderrLog *slog.Logger // used once the control socket is closed
+	dataDir   *dataDir     // nil without a data directory, or after it was unlocked
 	journal   *journal
 
 	initLock int // descriptor of init.lock; 0 unless the owner is PID 1
 
-	retryAt   time.Duration // 0 is not now
+	retryAt   time.Duration // time of the next check; 0 for none
 	retryWait time.Duration
 	ownerExit ownerExit
 }
 
-// inbox is what other goroutines of the guard leave for the loop before they wake it.
+// loopFlags are set by other goroutines of the guard before they wake the loop.
 type loopFlags struct {
-	terminate atomic.Bool  // TERM or INT came
-	closed    atomic.Int32 // 1: the session is closed; 2: given up
+	terminate atomic.Bool  // SIGTERM or SIGINT was received
+	closed    atomic.Int32 // 1: the session is closed; 2: the guard gave up
 }
 
-// farewell is what the guard knows of the node's end.
+// ownerExit records how the node exited.
 type ownerExit struct {
 	pipeEnded  bool
-	exited     bool          // the pidfd says so
-	at         time.Duration // when both were known
-	deadline   time.Duration // for what then remains; 0 is none
-	terminated time.Duration // when TERM came; 0 if none did
+	exited     bool          // reported by the pidfd
+	at         time.Duration // when the guard saw the exit
+	deadline   time.Duration // deadline for the remaining work; 0 for none
+	terminated time.Duration // when SIGTERM was received; 0 if never
 	killed     int           // commands that the node left running
 	cancel     context.CancelFunc
 }
 
-// newWarden makes a guard of this process: it reads what to guard, locks the folder and says so.
+// newSupervisor turns this process into a guard: it reads the init message, locks the data
+// directory and reports that it is ready.
 func newSupervisor() (*supervisor, error) {
 	s := &supervisor{control: endpoint{fd: guardControlFD}, node: guardNodeFD, runs: map[uint64]*run{}, guardMark: newMark(), watchdog: watchdogHandle{fd: -1}}
 	init, err := s.awaitInit()
@@ -117,7 +118,7 @@ func (s *supervisor) awaitInit() (*initMessage, error) {
 		}
 		if ok {
 			if m.Init == nil || m.Init.Version != protocolVersion {
-				return nil, fmt.Errorf("%w: not the start of version %d", errFrame, protocolVersion)
+				return nil, fmt.Errorf("%w: expected an init message of version %d", errFrame, protocolVersion)
 			}
 			return m.Init, nil
 		}
@@ -133,7 +134,7 @@ func (s *supervisor) awaitInit() (*initMessage, error) {
 	}
 }
 
-// takeFolder locks the folder and starts a runs file in it.
+// lockDataDir locks the data directory and starts a new runs file in it.
 func (s *supervisor) lockDataDir(init *initMessage) error {
 	d, err := openDataDir(init.Dir, true)
 	if err != nil {
@@ -169,7 +170,7 @@ func (s *supervisor) lockDataDir(init *initMessage) error {
 	if err != nil {
 		return err
 	}
-	// What Leftovers could not end stays on record.
+	// Keep the records of commands that Leftovers could not kill.
 	kept, err := readRuns(init.Dir, d.mark, boot)
 	if err != nil && !errors.Is(err, errRunsDamaged) {
 		return err
@@ -182,20 +183,21 @@ func (s *supervisor) lockDataDir(init *initMessage) error {
 	return nil
 }
 
-// refuse tells the node why there is no guard.
+// reportFailure sends the node the reason why the guard could not start.
 func reportFailure(err error) {
 	e := endpoint{fd: guardControlFD}
 	e.send(message{Failed: &failedMessage{Reason: err.Error(), InUse: errors.Is(err, ErrFolderInUse)}})
 	e.flush()
 }
 
-// rouse wakes the loop. It may be called from any goroutine.
+// wakeLoop wakes the loop. It may be called from any goroutine.
 func (s *supervisor) wakeLoop() {
 	unix.Write(s.wake, []byte{1, 0, 0, 0, 0, 0, 0, 0})
 }
 
-// listen takes the signals. They are caught, not ignored, since commands would inherit the latter. None ends the guard: it is there
-// as long as the node is, and a little longer.
+// listen installs the signal handlers. Signals are caught rather than ignored, because
+// commands would inherit an ignored signal. None of them stops the guard, which must outlive
+// the node.
 func (s *supervisor) listen() {
 	c := make(chan os.Signal, 16)
 	signal.Notify(c, syscall.SIGCHLD, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM)
@@ -209,7 +211,7 @@ func (s *supervisor) listen() {
 	}()
 }
 
-// serve is the loop.
+// serve runs the main loop.
 func (s *supervisor) serve() {
 	for s.stage != stageDone {
 		s.control.flush()
@@ -219,9 +221,10 @@ func (s *supervisor) serve() {
 	s.control.flush()
 }
 
-// step does what there is to do. What the node fed is read before any deadline is looked at: a guard that was stopped itself
-// must not act on a deadline that has been moved meanwhile. Whose KillAt has passed is killed before anything else the node said
-// is done: a Stop or a Signal that waited in the socket must not have a command run its handler beside its successor.
+// step runs one iteration of the loop. It reads feeds before it checks deadlines, because a
+// guard that was stopped must not act on a deadline that has since been extended. It kills
+// overdue commands before it handles other messages, because a queued Stop or Signal must not
+// run a command's handler while its successor is already running.
 func (s *supervisor) step(ready map[int]bool) {
 	s.drainWake()
 	pending := s.readControl()
@@ -240,7 +243,7 @@ func (s *supervisor) step(ready map[int]bool) {
 	s.advance()
 }
 
-// poll waits until there is something to do. It tells which descriptors are ready.
+// poll waits for an event and returns the descriptors that are ready.
 func (s *supervisor) poll() map[int]bool {
 	var fds []unix.PollFd
 	add := func(fd int, events int16) {
@@ -262,7 +265,7 @@ func (s *supervisor) poll() map[int]bool {
 	}
 	ready := map[int]bool{-1: false}
 	if _, err := unix.Poll(fds, -1); err != nil {
-		return ready // EINTR: a signal, which rouses too
+		return ready // EINTR: the signal also wakes the loop
 	}
 	for _, f := range fds {
 		if f.Revents != 0 {
@@ -278,14 +281,15 @@ func (s *supervisor) drainWake() {
 	unix.Read(s.timer.fd, b[:])
 }
 
-// heard is a message that waits to be taken.
+// pendingMessage is a message that was read but not yet handled.
 type pendingMessage struct {
 	message
 	files  []int
-	lapses int // of feeds, when it was said
+	lapses int // supervisor.lapses when the message was read
 }
 
-// readControl reads all that the node has said and takes what it fed. The rest is returned, in order.
+// readControl reads all available messages, applies the feeds and returns the other messages
+// in order.
 func (s *supervisor) readControl() (rest []pendingMessage) {
 	if s.control.fd < 0 {
 		return nil
@@ -316,8 +320,9 @@ func (s *supervisor) readControl() (rest []pendingMessage) {
 	return rest
 }
 
-// takeFeed moves the deadlines, as of when the node said so, whenever it is read: a feed that was made in time prolongs what runs. One
-// that was made after the StopAt before it speaks of new work only, and what ran then has until the KillAt of the old.
+// takeFeed moves the deadlines as of the time the feed was made, however late it is read. A
+// feed made in time extends the running commands. A feed made after the previous StopAt
+// applies to new commands only; the running ones keep the previous KillAt.
 func (s *supervisor) takeFeed(m *feedMessage) {
 	if s.feed != nil && m.At >= s.feed.StopAt {
 		s.lapses++
@@ -332,7 +337,7 @@ func (s *supervisor) takeFeed(m *feedMessage) {
 	s.control.send(message{Fed: &fedMessage{Seq: m.Seq}})
 }
 
-// take does what one message asks for.
+// handleMessage handles a message other than a feed.
 func (s *supervisor) handleMessage(p pendingMessage) {
 	switch m := p.message; {
 	case m.Spawn != nil && p.lapses != s.lapses:
@@ -356,7 +361,8 @@ func (s *supervisor) handleMessage(p pendingMessage) {
 	closeFiles(p.files)
 }
 
-// note tells the node, or whoever reads stderr when the node is no more.
+// log sends a log record to the node, or writes it to stderr once the control socket is
+// closed.
 func (s *supervisor) log(level slog.Level, text string, attrs ...string) {
 	if !s.ownerExit.pipeEnded {
 		s.control.send(message{Note: &logMessage{At: time.Now(), Level: level, Text: text, Attrs: attrs}})
@@ -369,8 +375,8 @@ func (s *supervisor) log(level slog.Level, text string, attrs ...string) {
 	s.stderrLog.Log(context.Background(), level, "guard: "+text, append(args, "guard_pid", os.Getpid())...)
 }
 
-// nextDeadline is the earliest instant at which the loop has something to do by itself; 0 is none. It is never in the past:
-// what could not be done in time is tried again after a moment.
+// nextDeadline returns the earliest time at which the loop must wake up, or 0 for none. The
+// result is always in the future, so overdue work is retried after a short delay.
 func (s *supervisor) nextDeadline() time.Duration {
 	var all []time.Duration
 	for _, r := range s.runs {
@@ -395,12 +401,12 @@ func (s *supervisor) nextDeadline() time.Duration {
 	return max(slices.Min(all), BootTime()+time.Millisecond)
 }
 
-// advance moves the guard along: deadlines first, then the stages.
+// advance enforces the deadlines and moves to the next stage if possible.
 func (s *supervisor) advance() {
 	now := BootTime()
 	if s.signals.terminate.Load() && s.ownerExit.terminated == 0 {
 		s.ownerExit.terminated = now
-		s.log(slog.LevelInfo, "told to end: stays until the node has ended")
+		s.log(slog.LevelInfo, "received a termination signal; staying until the node exits")
 	}
 	if exit := &s.ownerExit; exit.pipeEnded && s.stage == stageServing {
 		s.stage = stageOrphaned
@@ -421,7 +427,7 @@ func (s *supervisor) advance() {
 		if s.noChildrenLeft(now) && s.ownerExit.pipeEnded {
 			s.closeSession()
 		} else if exit := s.ownerExit; exit.deadline > 0 && now >= exit.deadline {
-			s.log(slog.LevelError, "gave up: commands do not die, or the pipe does not end; the session must run out")
+			s.log(slog.LevelError, "giving up: commands have not exited or the control socket is still open; the session will expire by TTL")
 			s.stage = stageDone
 		}
 	case stageClosing:
@@ -432,8 +438,8 @@ func (s *supervisor) advance() {
 	}
 }
 
-// leaves tells whether a guard without commands has nothing more to wait for: the node said farewell, or it closed the pipe
-// without dying until its session must be over.
+// canExit reports whether a guard without commands may exit: the node called Close, or it
+// closed the socket without dying and its session has expired by now.
 func (s *supervisor) canExit(now time.Duration) bool {
 	switch s.stage {
 	case stageLeaving:
@@ -444,7 +450,7 @@ func (s *supervisor) canExit(now time.Duration) bool {
 	return false
 }
 
-// sessionOver is when the node's session has certainly run out, if nobody keeps it alive from now on.
+// sessionOver returns the time by which the node's session has expired unless it is renewed.
 func (s *supervisor) sessionOver(now time.Duration) time.Duration {
 	if s.feed == nil || s.feed.Session == nil {
 		return now
@@ -452,7 +458,7 @@ func (s *supervisor) sessionOver(now time.Duration) time.Duration {
 	return max(now, s.feed.KillAt) + s.feed.Session.TTL
 }
 
-// bury begins with what a dead node leaves: everything is killed at once.
+// killAll starts killing all commands after the node has died.
 func (s *supervisor) killAll(now time.Duration) {
 	s.stage = stageKilling
 	s.ownerExit.at, s.ownerExit.deadline = now, 0
@@ -460,12 +466,12 @@ func (s *supervisor) killAll(now time.Duration) {
 	for id, r := range s.runs {
 		unix.Kill(-r.pid, unix.SIGKILL)
 		r.shim.close()
-		delete(s.runs, id) // nobody is left to be told of single ones
+		delete(s.runs, id) // there is no node to report their exits to
 	}
 	s.retryWait, s.retryAt = retryFirst, now+retryFirst
 }
 
-// hurryUp bounds what is left once TERM has come.
+// applyTermDeadline bounds the remaining work once SIGTERM has been received.
 func (s *supervisor) applyTermDeadline(now time.Duration) {
 	exit := &s.ownerExit
 	if exit.terminated == 0 {
@@ -477,7 +483,8 @@ func (s *supervisor) applyTermDeadline(now time.Duration) {
 	}
 }
 
-// closeSession is reached when the node is dead and nothing of its commands is left: the one place where that is known.
+// closeSession closes the node's session. It may only be called once the node is dead and all
+// its commands are gone.
 func (s *supervisor) closeSession() {
 	s.retryAt = 0
 	s.unlockDataDir()
@@ -499,7 +506,7 @@ func (s *supervisor) closeSession() {
 		defer cancel()
 		tries, err := closeUntil(ctx, session)
 		if err != nil {
-			s.log(slog.LevelError, "gave up closing the dead owner's session: it must run out", "tries", fmt.Sprint(tries), "error", err.Error())
+			s.log(slog.LevelError, "gave up closing the dead owner's session; it will expire by TTL", "tries", fmt.Sprint(tries), "error", err.Error())
 			s.signals.closed.Store(2)
 		} else {
 			s.log(slog.LevelInfo, "closed the dead owner's session", "tries", fmt.Sprint(tries), "after", (BootTime() - died).Round(time.Microsecond).String())
@@ -509,10 +516,11 @@ func (s *supervisor) closeSession() {
 	}()
 }
 
-// leaveFolder lets a new start of the node have the folder: no run is left.
+// unlockDataDir releases the data directory for the node's next start, once no command is
+// left.
 func (s *supervisor) unlockDataDir() {
 	if s.dataDir == nil || !s.journal.close() {
-		return // a disk that hangs: the lock goes with this process
+		return // a write is blocked; the lock is released when this process exits
 	}
 	s.dataDir.close()
 	s.dataDir = nil

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sweep looks after the runs that are ending: what the command left behind is told to go, then made to; a run of which
-// nothing is left is reported. It also reaps orphans.
+// sweep advances the runs that are ending: it stops and later kills their remaining processes,
+// and reports runs that have none left. It also reaps orphans.
 func (s *supervisor) sweep(now time.Duration) {
 	s.reapOrphans()
 	ending := false
@@ -29,7 +29,7 @@ func (s *supervisor) sweep(now time.Duration) {
 	}
 	t, err := readProcTable()
 	if err != nil {
-		s.log(slog.LevelError, "can't see the commands' processes", "error", err.Error())
+		s.log(slog.LevelError, "cannot list the commands' processes", "error", err.Error())
 		s.scheduleRetry(now)
 		return
 	}
@@ -45,7 +45,7 @@ func (s *supervisor) sweep(now time.Duration) {
 			continue
 		}
 		if !r.stopping {
-			// The command ended by itself and left others.
+			// The command exited by itself and left descendants.
 			s.stop(r, r.reason, now+r.budget)
 			waiting = waiting || r.killed
 			continue
@@ -63,15 +63,16 @@ func (s *supervisor) sweep(now time.Duration) {
 	}
 }
 
-// again asks for another look soon, later each time.
+// scheduleRetry schedules another check, with exponential backoff.
 func (s *supervisor) scheduleRetry(now time.Duration) {
 	s.retryWait = min(max(s.retryWait*2, retryFirst), retryLast)
 	s.retryAt = now + s.retryWait
 }
 
-// attribute finds out to which runs the orphans belong, which the kernel has handed to the guard. Their parent is gone, so
-// what remains is their group, the run in their first environment, and that they were seen among a run's descendants before.
-// What tells nothing is taken for everybody's that it could be of.
+// attribute assigns to runs the orphans that the kernel has reparented to the guard. With the
+// parent gone, the evidence is the orphan's process group, MIW_RUN in its initial environment,
+// and whether it was seen as a run's descendant before. An orphan without evidence is assigned
+// to every ending run that could have started it.
 func (s *supervisor) attribute(t *procTable) {
 	leaders := map[int]bool{}
 	for _, r := range s.runs {
@@ -122,7 +123,7 @@ func (s *supervisor) attribute(t *procTable) {
 	}
 }
 
-// remember keeps which processes were seen to be the run's.
+// remember records processes as descendants of the run.
 func (r *run) remember(set map[int]proc) {
 	for pid, p := range set {
 		if pid != r.pid {
@@ -131,7 +132,7 @@ func (r *run) remember(set map[int]proc) {
 	}
 }
 
-// known tells whether a process was seen to be some run's.
+// known reports whether a process is a known descendant of any run.
 func (s *supervisor) known(pid int) bool {
 	for _, r := range s.runs {
 		if _, ok := r.descendants[pid]; ok {
@@ -141,7 +142,7 @@ func (s *supervisor) known(pid int) bool {
 	return false
 }
 
-// members returns what of the run lives, but for the command itself.
+// members returns the live descendants of a run.
 func (t *procTable) members(r *run) (all []proc) {
 	for pid, start := range r.descendants {
 		if p, ok := t.procs[pid]; ok && p.start == start && !p.ended() {
@@ -151,7 +152,8 @@ func (t *procTable) members(r *run) (all []proc) {
 	return all
 }
 
-// tell sends a signal to the members that are outside the group; the group has been sent it as a whole.
+// signalOutsideGroup signals the members that are outside the run's process group. The caller
+// signals the group.
 func (r *run) signalOutsideGroup(members []proc, sig syscall.Signal) {
 	for _, p := range members {
 		if p.pgid != r.pid {
@@ -160,7 +162,7 @@ func (r *run) signalOutsideGroup(members []proc, sig syscall.Signal) {
 	}
 }
 
-// signal sends a signal to the group. One that is being stopped has had its TERM.
+// signal sends a signal to the process group. It skips SIGTERM if the run is already stopping.
 func (r *run) signal(sig syscall.Signal) {
 	if sig == unix.SIGTERM {
 		if r.stopping {
@@ -171,28 +173,30 @@ func (r *run) signal(sig syscall.Signal) {
 	unix.Kill(-r.pid, sig)
 }
 
-// terminate asks all of a run to end. What is stopped is continued, or it could not.
+// terminate sends SIGTERM to all processes of a run, and SIGCONT so that stopped ones can
+// handle it.
 func (s *supervisor) terminate(r *run) {
-	if r.termSentAt == 0 { // many programs take a second TERM for an order to quit at once
+	if r.termSentAt == 0 { // many programs treat a second SIGTERM as a request to quit at once
 		unix.Kill(-r.pid, unix.SIGTERM)
 	}
 	unix.Kill(-r.pid, unix.SIGCONT)
 	t, err := readProcTable()
 	if err != nil {
-		return // the group has got it; KILL will look again
+		return // the group was signalled; the SIGKILL pass scans again
 	}
 	s.attribute(t)
 	members := t.members(r)
 	r.signalOutsideGroup(members, syscall.SIGTERM)
 	r.signalOutsideGroup(members, syscall.SIGCONT)
-	for _, p := range members { // left behind in the group, and too young to have had its TERM
+	for _, p := range members { // group members that started after the earlier SIGTERM
 		if r.termSentAt != 0 && r.exited && p.pgid == r.pid && p.start >= uint64(r.termSentAt/clockTick) {
 			p.signal(syscall.SIGTERM)
 		}
 	}
 }
 
-// reapOrphans clears zombies that the kernel has handed to the guard, other than the commands themselves, and watchers of before.
+// reapOrphans reaps the guard's zombie children, including former watchdogs, except the
+// commands and the current watchdog.
 func (s *supervisor) reapOrphans() {
 	leaders := map[int]bool{}
 	for _, r := range s.runs {
@@ -205,7 +209,7 @@ func (s *supervisor) reapOrphans() {
 	}
 }
 
-// ownChildren lists the direct children of this process, zombies too.
+// ownChildren lists the direct children of this process, including zombies.
 func ownChildren() (pids []int) {
 	tasks, err := os.ReadDir("/proc/self/task")
 	if err != nil {
@@ -214,7 +218,7 @@ func ownChildren() (pids []int) {
 	for _, task := range tasks {
 		b, err := os.ReadFile("/proc/self/task/" + task.Name() + "/children")
 		if errors.Is(err, os.ErrNotExist) {
-			// A kernel without these files, or a thread that ended.
+			// The kernel does not provide these files, or the thread has exited.
 			if t, err := readProcTable(); err == nil {
 				return t.children[os.Getpid()]
 			}
@@ -229,9 +233,10 @@ func ownChildren() (pids []int) {
 	return pids
 }
 
-// nobodyLeft kills whatever is still below the guard, and tells whether there was nothing: the kernel knows no child of it, so
-// no descendant lives either, since orphans become its children. The watcher is the last to go: it is killed when no other child is
-// seen, which may err, and what counts is still that the kernel then knows none.
+// noChildrenLeft kills all remaining descendants of the guard and reports whether there were
+// none. Only ECHILD from the kernel counts: orphans become the guard's children, so no child
+// means no descendant. The watchdog is killed last, when a scan finds no other child. That
+// scan may be wrong, but the result does not depend on it.
 func (s *supervisor) noChildrenLeft(now time.Duration) bool {
 	for {
 		pid, err := unix.Wait4(-1, nil, unix.WNOHANG, nil)
@@ -255,7 +260,7 @@ func (s *supervisor) noChildrenLeft(now time.Duration) bool {
 	}
 	t, err := readProcTable()
 	if err != nil {
-		s.log(slog.LevelError, "can't see the commands' processes", "error", err.Error())
+		s.log(slog.LevelError, "cannot list the commands' processes", "error", err.Error())
 		s.scheduleRetry(now)
 		return false
 	}

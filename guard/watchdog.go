@@ -22,26 +22,28 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// watcherName is the title of a watcher. It does not hold the program's name, so that what kills everything of that name misses it.
+// watchdogName is the process title of a watchdog. It omits the program's name, so that
+// killing by that name misses the watchdog.
 const watchdogName = "miw-watch"
 
 const (
-	watchdogGrace    = 50 * time.Millisecond // behind KillAt, within the margin to the lease's end
-	watchdogLimit    = time.Minute           // of trying to end what a dead guard has left
-	watchdogRetryMax = time.Minute           // the longest between two tries to have a watcher
+	watchdogGrace    = 50 * time.Millisecond // delay after KillAt; fits within the lease's margin
+	watchdogLimit    = time.Minute           // how long the watchdog tries to kill a dead guard's commands
+	watchdogRetryMax = time.Minute           // longest interval between attempts to start a watchdog
 )
 
-// wordKind is what a word between a guard and its watcher is about.
+// packetKind is the type of a watchdogPacket.
 type packetKind uint64
 
 const (
-	packetFeed   packetKind = iota + 1 // to the watcher: the newest KillAt
-	packetRun                          // to the watcher: a run that is about to begin, and the newest KillAt
-	packetEnd                          // to the watcher: all of a run is gone
-	packetKilled                       // to the guard: the runs up to this one are being killed
+	packetFeed   packetKind = iota + 1 // to the watchdog: the newest KillAt
+	packetRun                          // to the watchdog: a run is about to start; also carries the newest KillAt
+	packetEnd                          // to the watchdog: all processes of a run are gone
+	packetKilled                       // to the guard: all runs up to this one are being killed
 )
 
-// word is one packet. It is of a fixed size, so that a watcher that is fed for years makes no garbage.
+// watchdogPacket is a message between a guard and its watchdog. It has a fixed size, so that a
+// long-running watchdog allocates nothing.
 type watchdogPacket struct {
 	kind   packetKind
 	run    uint64
@@ -64,7 +66,8 @@ func decodePacket(b []byte) watchdogPacket {
 	return watchdogPacket{packetKind(f(0)), f(1), int(f(2)), f(3), time.Duration(f(4))}
 }
 
-// hearWord reads a word if there is one. It returns an error that is not EAGAIN when there will be none any more.
+// readPacket reads a packet without blocking. Any error other than EAGAIN means that no more
+// packets will arrive.
 func readPacket(fd int) (watchdogPacket, error) {
 	var b [packetSize]byte
 	for {
@@ -74,7 +77,7 @@ func readPacket(fd int) (watchdogPacket, error) {
 		case err != nil:
 			return watchdogPacket{}, err
 		case n != packetSize:
-			return watchdogPacket{}, errFrame // its end, above all
+			return watchdogPacket{}, errFrame // usually EOF
 		default:
 			return decodePacket(b[:]), nil
 		}
@@ -88,25 +91,25 @@ type watchdogInit struct {
 	Notes logStyle `json:"notes"`
 }
 
-// watch is the guard's end of the line to its watcher: the process that ends the guard's runs if the guard is killed, or is not there
-// at their KillAt. It is a child of the guard: the only one that may be left when no run is.
+// watchdogHandle is the guard's handle on its watchdog. The watchdog is a child of the guard,
+// and the only one that may remain when no run does.
 type watchdogHandle struct {
-	pid           int // 0 without one; not reaped before it is 0
-	fd            int // -1 without one
+	pid           int // 0 without a watchdog; the process is not reaped while this is set
+	fd            int // -1 without a watchdog
 	began         time.Duration
-	retryAt       time.Duration // not to be started before
+	retryAt       time.Duration // earliest time of the next start
 	retryWait     time.Duration
-	failureLogged bool // that it can't be started has been said
+	failureLogged bool // the failure to start one has been logged
 }
 
-// startWatcher forks a watcher and tells it of all runs.
+// startWatchdog forks a watchdog and sends it all runs.
 func (s *supervisor) startWatchdog(now time.Duration) {
 	pid, fd, err := forkWatchdog(watchdogInit{Mark: s.guardMark, Guard: os.Getpid(), Notes: s.style}, s.initLock)
 	if err != nil {
 		s.watchdog.postpone(now)
 		if !s.watchdog.failureLogged {
 			s.watchdog.failureLogged = true
-			s.log(slog.LevelError, "no watcher: if node and guard are killed or stopped together, what commands have started may outlive their lease", "error", err.Error())
+			s.log(slog.LevelError, "cannot start the watchdog; if node and guard are killed or stopped together, descendants of commands may outlive their lease", "error", err.Error())
 		}
 		return
 	}
@@ -147,11 +150,11 @@ func forkWatchdog(init watchdogInit, initLock int) (pid, fd int, err error) {
 	}
 	defer unix.Close(null)
 	if _, err := unix.Write(pair[0], first); err != nil {
-		return 0, -1, fmt.Errorf("talk to the new process: %w", err)
+		return 0, -1, fmt.Errorf("write to the new process: %w", err)
 	}
 	env := []string{roleVariable + "=" + roleWatchdog, "GOGC=off", "GOMAXPROCS=1"}
 	if outer := os.Getenv(runVariable); outer != "" {
-		env = append(env, runVariable+"="+outer) // of a guard whose command this one's owner is
+		env = append(env, runVariable+"="+outer) // the owner is itself a command of an outer guard
 	}
 	pid, err = syscall.ForkExec("/proc/self/exe", []string{watchdogName}, &syscall.ProcAttr{
 		Dir: "/",
@@ -168,12 +171,12 @@ func forkWatchdog(init watchdogInit, initLock int) (pid, fd int, err error) {
 	return pid, pair[0], nil
 }
 
-// wordOf tells the watcher of a run.
+// runPacket returns the packet that announces a run to the watchdog.
 func (s *supervisor) runPacket(r *run) watchdogPacket {
 	return watchdogPacket{kind: packetRun, run: r.id, pgid: r.pid, start: r.start, killAt: s.feed.KillAt}
 }
 
-// tellWatcher never waits: a watcher whose socket is full is as good as none.
+// sendToWatchdog never blocks. It drops a watchdog whose socket is full.
 func (s *supervisor) sendToWatchdog(p watchdogPacket) {
 	if s.watchdog.fd < 0 {
 		return
@@ -191,7 +194,8 @@ func (s *supervisor) sendToWatchdog(p watchdogPacket) {
 	}
 }
 
-// loseWatcher lets go of a watcher that has ended or does not listen. Its process is reaped with the orphans.
+// dropWatchdog kills and forgets a watchdog that has exited or stopped reading. Its process is
+// reaped with the orphans.
 func (s *supervisor) dropWatchdog(now time.Duration) {
 	unix.Close(s.watchdog.fd)
 	if s.watchdog.pid > 0 {
@@ -203,16 +207,16 @@ func (s *supervisor) dropWatchdog(now time.Duration) {
 	}
 	s.watchdog.postpone(now)
 	if s.needsWatchdog() {
-		s.log(slog.LevelWarn, "the watcher has ended: another is started")
+		s.log(slog.LevelWarn, "watchdog exited; starting a new one")
 	}
 }
 
-// watches tells whether there is anything for a watcher to watch.
+// needsWatchdog reports whether there are runs for a watchdog to watch.
 func (s *supervisor) needsWatchdog() bool {
 	return len(s.runs) > 0 && s.stage != stageKilling && s.stage != stageClosing
 }
 
-// tendWatcher hears what the watcher has done, and replaces one that has ended.
+// maintainWatchdog handles packets from the watchdog and replaces one that has exited.
 func (s *supervisor) maintainWatchdog(now time.Duration) {
 	for s.watchdog.fd >= 0 {
 		p, err := readPacket(s.watchdog.fd)
@@ -227,7 +231,7 @@ func (s *supervisor) maintainWatchdog(now time.Duration) {
 			if p.kind != packetKilled || r.id > p.run || r.killed {
 				continue
 			}
-			s.log(slog.LevelWarn, "the guard was not there at KillAt: command killed by its watcher", "key", r.key, "pid", fmt.Sprint(r.pid))
+			s.log(slog.LevelWarn, "the guard missed KillAt; the watchdog killed the command", "key", r.key, "pid", fmt.Sprint(r.pid))
 			if r.reason == "" {
 				r.reason = ReasonDeadline
 			}
@@ -239,21 +243,23 @@ func (s *supervisor) maintainWatchdog(now time.Duration) {
 	}
 }
 
-// watcher is the process: it blocks until the guard is dead, or has let a KillAt pass.
+// watchdog is the state of the watchdog process, which kills the guard's runs if the guard
+// dies or misses a KillAt.
 type watchdog struct {
 	init      watchdogInit
-	socket    int // -1 once the guard has let go of it
+	socket    int // -1 once the guard has closed it
 	guard     int // pidfd
 	timer     bootTimer
 	stderrLog *slog.Logger
 	runs      map[uint64]record
 	killAt    time.Duration
-	enforced  time.Duration // the KillAt that has been seen to
+	enforced  time.Duration // the last KillAt that was enforced
 }
 
-// watcherMain is the life of a watcher.
+// watchdogMain is the main function of a watchdog process.
 func watchdogMain() int {
-	// As the guard: what a service manager sends to all of them does not end it before its time.
+	// Like the guard, the watchdog must survive signals that a service manager sends to the
+	// whole service.
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM)
 	closeInherited(watchdogFDs)
 	w := &watchdog{socket: watchdogSocketFD, guard: watchdogGuardFD, runs: map[uint64]record{}}
@@ -266,19 +272,19 @@ func watchdogMain() int {
 		w.timer, err = newBootTimer()
 	}
 	if err != nil {
-		return 1 // the guard sees it end
+		return 1 // the guard notices the exit
 	}
 	w.stderrLog = w.init.Notes.logger(os.Stderr)
 	releaseImage()
 	debug.FreeOSMemory()
-	debug.SetMemoryLimit(16 << 20) // what it collects at, if ever
+	debug.SetMemoryLimit(16 << 20) // the only trigger of garbage collection
 	for !w.step() {
 	}
 	asynclog.Flush(w.stderrLog)
 	return 0
 }
 
-// step waits for something to do and does it. It returns whether there is nothing more.
+// step waits for one event and handles it. It reports whether the watchdog should exit.
 func (w *watchdog) step() (done bool) {
 	w.timer.set(w.due())
 	fds := []unix.PollFd{{Fd: int32(w.guard), Events: unix.POLLIN}, {Fd: int32(w.timer.fd), Events: unix.POLLIN}, {Fd: int32(w.socket), Events: unix.POLLIN}}
@@ -287,7 +293,7 @@ func (w *watchdog) step() (done bool) {
 	}
 	var b [8]byte
 	unix.Read(w.timer.fd, b[:])
-	w.readPackets() // before a deadline is looked at, which may have moved
+	w.readPackets() // first, because a packet may extend the deadline
 	if fds[0].Revents != 0 {
 		w.endAll()
 		return true
@@ -298,7 +304,7 @@ func (w *watchdog) step() (done bool) {
 	return false
 }
 
-// due is when to end what the guard should have ended; 0 is never.
+// due returns the time at which the watchdog kills the runs, or 0 for never.
 func (w *watchdog) due() time.Duration {
 	if w.socket < 0 || len(w.runs) == 0 || w.killAt == w.enforced {
 		return 0
@@ -329,7 +335,7 @@ func (w *watchdog) readPackets() {
 	}
 }
 
-// endAll ends what a dead guard has left.
+// endAll kills the runs of a dead guard.
 func (w *watchdog) endAll() {
 	began := BootTime()
 	all := processMatcher{records: slices.Collect(maps.Values(w.runs)), mark: w.init.Mark}
@@ -338,7 +344,7 @@ func (w *watchdog) endAll() {
 		if err == nil && len(left) == 0 {
 			break
 		}
-		w.stderrLog.Error("watcher: commands of a dead guard do not end", "guard_pid", w.init.Guard, "left", fmt.Sprint(left), "error", err)
+		w.stderrLog.Error("watchdog: commands of a dead guard have not exited", "guard_pid", w.init.Guard, "left", fmt.Sprint(left), "error", err)
 		if BootTime() > began+watchdogLimit {
 			return
 		}
@@ -347,11 +353,12 @@ func (w *watchdog) endAll() {
 		}
 	}
 	if len(w.runs) > 0 {
-		w.stderrLog.Warn("watcher: the guard died: its commands are gone", "guard_pid", w.init.Guard, "commands", len(w.runs), "took", (BootTime() - began).Round(time.Microsecond))
+		w.stderrLog.Warn("watchdog: the guard died; its commands are gone", "guard_pid", w.init.Guard, "commands", len(w.runs), "took", (BootTime() - began).Round(time.Microsecond))
 	}
 }
 
-// endOverdue ends the runs whose KillAt a guard that is stopped, or hung, has let pass. What it starts should it go on is spared.
+// endOverdue kills the runs whose KillAt a stopped or hung guard has missed. It spares runs
+// that the guard starts if it resumes.
 func (w *watchdog) endOverdue() {
 	overdue := processMatcher{records: slices.Collect(maps.Values(w.runs)), mark: w.init.Mark, runs: slices.Sorted(maps.Keys(w.runs))}
 	b := watchdogPacket{kind: packetKilled, run: slices.Max(overdue.runs)}.encode()
@@ -366,11 +373,11 @@ func (w *watchdog) endOverdue() {
 		}
 		err = errors.Join(err, fmt.Errorf("left: %v", left))
 	}
-	w.stderrLog.Error("watcher: commands past their KillAt do not end", "guard_pid", w.init.Guard, "error", err)
+	w.stderrLog.Error("watchdog: commands past their KillAt have not exited", "guard_pid", w.init.Guard, "error", err)
 	sleep(relaunchFirst)
 }
 
-// below returns the processes below a guard, but for this one.
+// below returns the live descendants of a guard, except this process.
 func (t *procTable) below(guard int) map[int]match {
 	set := map[int]proc{}
 	t.descend(guard, set)

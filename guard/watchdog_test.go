@@ -14,7 +14,7 @@ import (
 	"github.com/miwnode/miwnode/guard"
 )
 
-// watcher finds the watcher of the node's guard.
+// watchdog finds the watchdog of the node's guard.
 func (n *node) watchdog(t *testing.T) process {
 	t.Helper()
 	pids := childrenOf(n.guard.pid, "miw-watch")
@@ -44,7 +44,7 @@ func childrenOf(parent int, title string) (pids []int) {
 	return pids
 }
 
-// ignores tells whether a process ignores a signal.
+// ignores reports whether a process ignores a signal.
 func ignores(pid int, sig syscall.Signal) bool {
 	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/status")
 	if err != nil {
@@ -55,8 +55,8 @@ func ignores(pid int, sig syscall.Signal) bool {
 	return err == nil && mask&(1<<(sig-1)) != 0
 }
 
-// Ensure that what commands have started is gone when node and guard are killed together, without a start on the folder, and whichever
-// dies first.
+// When node and guard are killed together, in either order, the descendants of commands are
+// killed without a restart.
 func TestProcess_BothKilled_WatchdogKillsDescendants(t *testing.T) {
 	for _, dir := range []string{"", t.TempDir()} {
 		for _, first := range []string{"node", "guard", "stopped node"} {
@@ -99,7 +99,8 @@ func TestProcess_BothKilled_WatchdogKillsDescendants(t *testing.T) {
 	}
 }
 
-// Ensure that commands are killed at KillAt, with all they have started, although node and guard are stopped; and that both go on.
+// Commands and their descendants are killed at KillAt while node and guard are stopped, and
+// both work again afterwards.
 func TestProcess_BothStopped(t *testing.T) {
 	for _, dir := range []string{"", t.TempDir()} {
 		srv := newCloserServer(t, "closed")
@@ -124,7 +125,7 @@ func TestProcess_BothStopped(t *testing.T) {
 		if want := (guard.Status{Code: -1, Signal: syscall.SIGKILL, Reason: guard.ReasonDeadline, Killed: true}); e.Status != want && e.Status.Reason != guard.ReasonGuardDied {
 			t.Errorf("status %+v, want %+v", e.Status, want)
 		}
-		// A new lease, a new command, under the same watcher.
+		// A new lease and a new command, under the same watchdog.
 		n.tell(t, srv.feed(10*time.Second))
 		next := nextChild(t, n)
 		srv.none(t)
@@ -134,7 +135,7 @@ func TestProcess_BothStopped(t *testing.T) {
 	}
 }
 
-// Ensure a watcher that is killed is replaced, and that the next one knows what runs.
+// A killed watchdog is replaced, and the new one knows the running commands.
 func TestProcess_WatchdogKilled(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, t.TempDir())
@@ -160,7 +161,8 @@ func TestProcess_WatchdogKilled(t *testing.T) {
 	n.out.ended(t)
 }
 
-// Ensure the watcher of a guard that was killed spares what the next guard of the folder runs, and is no child of it.
+// The watchdog of a killed guard spares the commands of the next guard, and is not that
+// guard's child.
 func TestProcess_OldWatchdogSparesNewCommands(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	dir := t.TempDir()
@@ -168,7 +170,7 @@ func TestProcess_OldWatchdogSparesNewCommands(t *testing.T) {
 	n.tell(t, srv.feed(time.Minute))
 	n.child(t)
 	old := n.watchdog(t)
-	old.kill(t, syscall.SIGSTOP) // it comes late
+	old.kill(t, syscall.SIGSTOP) // delay the old watchdog
 	n.guard.kill(t, syscall.SIGKILL)
 	next := nextChild(t, n)
 	old.kill(t, syscall.SIGCONT)
@@ -182,7 +184,7 @@ func TestProcess_OldWatchdogSparesNewCommands(t *testing.T) {
 	n.out.ended(t)
 }
 
-// Ensure a guard that ends in order takes its watcher with it, and that TERM to all of them does not end the watcher.
+// The watchdog exits with a guard that is closed, but not on a SIGTERM sent to all processes.
 func TestProcess_WatchdogExitsWithGuard(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, t.TempDir())
