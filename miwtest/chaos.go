@@ -6,27 +6,27 @@ import (
 	"time"
 )
 
-// Fault is one sort of thing that Chaos does.
+// Fault is a kind of fault that Chaos injects.
 type Fault string
 
-// Faults of Chaos. Each lasts up to fifteen seconds and is then taken back.
+// Faults of Chaos. Each lasts up to fifteen seconds and is then undone.
 const (
-	FaultCrash    Fault = "crash"     // kill -9; started again
-	FaultRestart  Fault = "restart"   // a deploy of one node
-	FaultPause    Fault = "pause"     // SIGSTOP; SIGCONT
+	FaultCrash    Fault = "crash"     // kill -9, then a start
+	FaultRestart  Fault = "restart"   // a graceful restart, as in a deploy
+	FaultPause    Fault = "pause"     // SIGSTOP, then SIGCONT
 	FaultIsolate  Fault = "isolate"   // a node is cut off from all others
 	FaultCut      Fault = "cut"       // a link is cut
-	FaultDelay    Fault = "delay"     // a node's packets are slow and get lost
+	FaultDelay    Fault = "delay"     // a node's packets are delayed and dropped
 	FaultDrain    Fault = "drain"     // an operator drains a node, and undrains it
-	FaultStepDown Fault = "step down" // raft's leader hands over
+	FaultStepDown Fault = "step down" // the raft leader transfers leadership
 )
 
 // AllFaults are the faults of Chaos, in no particular order.
 var AllFaults = []Fault{FaultCrash, FaultRestart, FaultPause, FaultIsolate, FaultCut, FaultDelay, FaultDrain, FaultStepDown}
 
-// Chaos does the faults, all if none is named, one after the other by chance
-// for at least d of the bubble's time, then has Calm. What chance does follows
-// from Config.Seed.
+// Chaos injects the given faults, or all faults if none is given, one at a time in random
+// order for at least d of simulated time, and then calls Calm. Config.Seed determines the
+// random choices.
 func (c *Cluster) Chaos(d time.Duration, faults ...Fault) {
 	c.t.Helper()
 	if len(faults) == 0 {
@@ -40,13 +40,13 @@ func (c *Cluster) Chaos(d time.Duration, faults ...Fault) {
 	c.Calm()
 }
 
-// strike does one fault and takes it back.
+// inject injects one fault and undoes it.
 func (c *Cluster) inject(f Fault, rng *rand.Rand) {
 	c.t.Helper()
 	i := rng.IntN(c.Len())
 	j := (i + 1 + rng.IntN(c.Len()-1)) % c.Len()
 	lasts := between(rng, 100*time.Millisecond, 15*time.Second)
-	if !c.active(i) { // it ended itself, and is about to be started
+	if !c.active(i) { // the process exited by itself and is about to restart
 		return
 	}
 	switch f {
@@ -69,7 +69,7 @@ func (c *Cluster) inject(f Fault, rng *rand.Rand) {
 		time.Sleep(lasts)
 		c.Heal(i, j)
 	case FaultDelay:
-		c.notef("packets of node %d are slow and get lost", i)
+		c.notef("packets of node %d are delayed and dropped", i)
 		for to := range c.Len() {
 			c.inner.Net.SetDelay(c.Host(i), c.Host(to), 50*time.Millisecond, 100*time.Millisecond)
 			c.inner.Net.SetLoss(c.Host(i), c.Host(to), 0.1)

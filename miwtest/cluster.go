@@ -18,35 +18,33 @@ import (
 )
 
 const (
-	// supervision is how long a node that ended itself stays down.
+	// restartDelay is how long a process that exited by itself stays down.
 	restartDelay = time.Second
-	// patience is how long work may take to end with the test.
+	// leakTimeout is how long goroutines may take to return after the test.
 	leakTimeout = time.Minute
-	// resting is how long the cluster may take to come to rest before its
-	// copies are compared.
+	// convergeTimeout bounds the wait for equal revisions before the replicas are compared.
 	convergeTimeout = 15 * time.Second
 )
 
 // Config describes a cluster. Zero fields mean their defaults.
 type Config struct {
-	// Nodes is the number of nodes; default 3. One has nobody to hand over to.
+	// Nodes is the number of nodes; default 3. A single node cannot hand work over.
 	Nodes int
-	// Seed makes the delays of the network and the faults of Chaos; default 1.
+	// Seed determines the network delays and the faults of Chaos; default 1.
 	Seed uint64
-	// Timing is that of the nodes; the zero value is what production has. There
-	// is no need for short times: the bubble's time costs little.
+	// Timing is the nodes' timing. The zero value gives the production defaults. Simulated
+	// time is cheap, so there is no need to shorten them.
 	Timing node.Timing
 	// Edit changes the configuration of node i before each start.
 	Edit func(i int, cfg *node.Config)
-	// Log takes the nodes' logs; nil discards them, unless the environment has
-	// MIW_TEST_LOG=debug, info or warn.
+	// Log receives the nodes' logs. Nil discards them, unless MIW_TEST_LOG is set to debug,
+	// info or warn.
 	Log *slog.Logger
 }
 
-// Run calls f with a cluster whose nodes are ready, in a bubble (package
-// testing/synctest: t.Run, t.Parallel and t.Deadline do not work in one). When f
-// has returned, the cluster is checked and ended. Each option may change the
-// configuration:
+// Run calls f with a cluster whose nodes are ready, inside a testing/synctest bubble, where
+// t.Run, t.Parallel and t.Deadline do not work. When f returns, Run checks the cluster and
+// stops it. Options change the configuration:
 //
 //	miwtest.Run(t, test, func(c *miwtest.Config) { c.Nodes = 5 })
 func Run(t *testing.T, f func(t *testing.T, c *Cluster), options ...func(*Config)) {
@@ -58,8 +56,7 @@ func Run(t *testing.T, f func(t *testing.T, c *Cluster), options ...func(*Config
 	synctest.Test(t, func(t *testing.T) { f(t, newCluster(t, cfg)) })
 }
 
-// Cluster is a set of nodes, by their numbers from 0, and what their processes
-// do.
+// Cluster is a set of nodes, indexed from 0, and the programs that run on them.
 type Cluster struct {
 	t       testing.TB
 	inner   *nodetest.Cluster
@@ -71,14 +68,14 @@ type Cluster struct {
 	journal journal
 
 	mu       sync.Mutex
-	nodes    []*Node // newest starts
+	nodes    []*Node // the latest start of each node
 	programs []func(context.Context, *Node) error
 	holders  map[uint64]tokenHolder // by token
 	drained  map[int]bool
 	over     bool
 }
 
-// holding is whose a token is.
+// tokenHolder is the process and session that were granted a token.
 type tokenHolder struct {
 	n       *Node
 	session string
@@ -87,10 +84,10 @@ type tokenHolder struct {
 func newCluster(t *testing.T, cfg Config) *Cluster {
 	t.Helper()
 	c := &Cluster{
-		t: t, timing: cfg.Timing.WithDefaults(), seed: cfg.Seed, created: time.Now(), runs: newSpanChecker("run", false), works: newSpanChecker("work", true),
+		t: t, timing: cfg.Timing.WithDefaults(), seed: cfg.Seed, created: time.Now(), runs: newSpanChecker("run", false), works: newSpanChecker("operation", true),
 		nodes: make([]*Node, cfg.Nodes), holders: map[uint64]tokenHolder{}, drained: map[int]bool{},
 	}
-	t.Cleanup(c.reportLeaks) // the last of all
+	t.Cleanup(c.reportLeaks) // runs last
 	c.inner = nodetest.New(t, nodetest.Config{
 		Nodes: cfg.Nodes, Seed: cfg.Seed, Timing: cfg.Timing, Edit: cfg.Edit, Log: cfg.Log, Idle: true, Unchecked: true,
 	})
@@ -102,40 +99,39 @@ func newCluster(t *testing.T, cfg Config) *Cluster {
 	return c
 }
 
-// Node is the newest start of node i.
+// Node returns the latest start of node i.
 func (c *Cluster) Node(i int) *Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.nodes[i]
 }
 
-// Len is the number of nodes, running or not.
+// Len returns the number of nodes, running or not.
 func (c *Cluster) Len() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.nodes)
 }
 
-// Running tells whether the process of node i lives; one that is paused does.
+// Running reports whether the process of node i is alive. A paused process is alive.
 func (c *Cluster) Running(i int) bool {
 	n := c.Node(i)
 	return n != nil && !n.isDead() && c.inner.Running(i)
 }
 
-// Elapsed is the time since the cluster was made.
+// Elapsed returns the time since the cluster was created.
 func (c *Cluster) Elapsed() time.Duration { return time.Since(c.created) }
 
-// Net is the network under the nodes, for delays and losses; node i lives on
-// Host(i).
+// Net returns the simulated network, for setting delays and losses. Node i is on Host(i).
 func (c *Cluster) Net() *memnet.Net { return c.inner.Net }
 
-// Host is the network name of node i.
+// Host returns the network name of node i.
 func (c *Cluster) Host(i int) string { return c.inner.Host(i) }
 
-// Deploy runs the program on every node: now where one runs, and at each start
-// after that. It is what the main of the program does once it has a node: it
-// blocks until ctx ends, which it does when the node is stopped or crashes. A
-// program that returns an error before that fails the test.
+// Deploy runs the program on every running node, and again whenever a node starts. The program
+// stands for what main does once it has a node: it blocks until ctx is done, which happens
+// when the node is stopped or crashes. A program that returns an error before that fails the
+// test.
 func (c *Cluster) Deploy(program func(ctx context.Context, n *Node) error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -168,23 +164,23 @@ func (c *Cluster) boot(i int) error {
 	go func() {
 		<-done
 		if !n.isDead() && n.ctx.Err() == nil {
-			c.t.Errorf("node %d ended by itself: %v", i, c.inner.Err(i))
+			c.t.Errorf("node %d stopped unexpectedly: %v", i, c.inner.Err(i))
 		}
 	}()
 	c.notef("node %d starts, boot %d", i, boot)
 	return nil
 }
 
-// kill ends a start of a node as kill -9 does.
+// kill stops a node as kill -9 does.
 func (c *Cluster) kill(n *Node, cause error) {
 	c.markDead(n, cause)
 	if c.Node(n.index) == n {
-		c.inner.Resume(n.index) // the clock of the host outlives the process
+		c.inner.Resume(n.index) // the host's clock outlives the process
 		c.inner.Crash(n.index)
 	}
 }
 
-// bury ends all that anybody can see of a process.
+// markDead closes the spans of a process and cancels its programs.
 func (c *Cluster) markDead(n *Node, cause error) {
 	n.die()
 	c.runs.kill(n, c.Elapsed())
@@ -192,8 +188,8 @@ func (c *Cluster) markDead(n *Node, cause error) {
 	n.cancel(cause)
 }
 
-// exited is the end of a process by itself; it may be called by a goroutine
-// of the node. A supervisor starts it again.
+// exited handles a process that exits by itself, and restarts it as a supervisor would. It may
+// be called from a goroutine of the node.
 func (c *Cluster) exited(n *Node) {
 	c.markDead(n, errCrashed)
 	go func() {
@@ -204,7 +200,7 @@ func (c *Cluster) exited(n *Node) {
 		c.mu.Unlock()
 		if again {
 			if err := c.boot(n.index); err != nil {
-				c.t.Errorf("start node %d again: %v", n.index, err)
+				c.t.Errorf("restart node %d: %v", n.index, err)
 			}
 		}
 	}()
@@ -216,7 +212,7 @@ func (c *Cluster) setHolder(token uint64, n *Node, session string) {
 	c.holders[token] = tokenHolder{n, session}
 }
 
-// holder is the process that was granted the token, nil for none of the cluster.
+// holder returns the process that was granted the token, or nil if it is not in this cluster.
 func (c *Cluster) holder(token uint64) (n *Node, session string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -224,7 +220,7 @@ func (c *Cluster) holder(token uint64) (n *Node, session string) {
 	return h.n, h.session
 }
 
-// end takes the faults back, checks what must hold and ends all processes.
+// end undoes the faults, checks the invariants and stops all processes.
 func (c *Cluster) end() {
 	c.mu.Lock()
 	c.over = true
@@ -243,12 +239,12 @@ func (c *Cluster) end() {
 		c.t.Errorf("expected a violation of kind %q, none was seen", k)
 	}
 	if c.t.Failed() {
-		c.t.Logf("seed %d; what happened, by the time since the cluster was made:\n%s", c.seed, c.journal.text())
+		c.t.Logf("seed %d; timeline since the cluster was created:\n%s", c.seed, c.journal.text())
 	}
 }
 
-// rest waits until the copies can be compared. That they can't is no fault of
-// the work under test.
+// converge waits until the replicas have the same revision. A timeout is not the fault of the
+// code under test, so it is not an error.
 func (c *Cluster) converge() {
 	for end := time.Now().Add(convergeTimeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		revisions := map[uint64]bool{}
@@ -263,8 +259,8 @@ func (c *Cluster) converge() {
 	}
 }
 
-// left reports the goroutines that outlive the test, before the bubble ends
-// the test binary because of them.
+// reportLeaks reports goroutines that outlive the test, before synctest panics because of
+// them.
 func (c *Cluster) reportLeaks() {
 	var all []string
 	for end := time.Now().Add(leakTimeout); ; time.Sleep(time.Second) {
@@ -276,12 +272,12 @@ func (c *Cluster) reportLeaks() {
 		}
 	}
 	const most = 5
-	c.t.Errorf("%d goroutines are left %v after all nodes have ended: what a program starts must end with its context. They hang here:\n%s",
+	c.t.Errorf("%d goroutines are still running %v after all nodes stopped: goroutines that a program starts must return when its context is done. Stacks:\n%s",
 		len(all), leakTimeout, indent(strings.Join(all[:min(most, len(all))], "\n\n")))
 }
 
-// bubble returns the stacks of the goroutines of this bubble, but for the
-// caller's and those of package testing.
+// bubbleStacks returns the stacks of the goroutines in this bubble, except those of the caller
+// and of package testing.
 func bubbleStacks() []string {
 	buf := make([]byte, 1<<22)
 	all := strings.Split(string(buf[:runtime.Stack(buf, true)]), "\n\n")
@@ -291,7 +287,7 @@ func bubbleStacks() []string {
 	})
 }
 
-// bubbleOf is the bubble of a goroutine in a dump, "" for none.
+// bubbleOf returns the bubble ID in a goroutine's stack dump, or "".
 func bubbleOf(stack string) string {
 	head, _, _ := strings.Cut(stack, "\n")
 	_, rest, ok := strings.Cut(head, "synctest bubble ")
@@ -310,7 +306,7 @@ func (c *Cluster) notef(format string, args ...any) {
 	c.journal.note(c.Elapsed(), fmt.Sprintf(format, args...))
 }
 
-// report fails the test for each violation that it does not expect.
+// report records violations and fails the test for each unexpected one.
 func (c *Cluster) report(found ...Violation) {
 	for _, v := range found {
 		first, _, _ := strings.Cut(v.Text, "\n")
@@ -321,9 +317,9 @@ func (c *Cluster) report(found ...Violation) {
 	}
 }
 
-// Expect makes violations of these kinds the purpose of the test: they do not
-// fail it, but it fails if one of the kinds is not seen.
+// Expect declares that the test provokes violations of these kinds. They no longer fail the
+// test, but the test fails if one of the kinds does not occur.
 func (c *Cluster) Expect(kinds ...Kind) { c.journal.expect(kinds) }
 
-// Violations returns all that were seen so far, in order.
+// Violations returns the violations so far, in order.
 func (c *Cluster) Violations() []Violation { return c.journal.violations() }

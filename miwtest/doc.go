@@ -1,73 +1,69 @@
-// Package miwtest tests work that runs under leases: a cluster of real nodes in
-// one process, in a bubble of its own time, with faults on demand.
+// Package miwtest tests code that runs under leases, against a cluster of real nodes in one
+// process, with simulated time and fault injection.
 //
 // # Overview
 //
-// [Run] starts three nodes in a testing/synctest bubble and calls a function
-// with the [Cluster]. A [Node] of it is a coord.Cluster, so it takes the place
-// of a *node.Node in whatever uses package coord. [Cluster.Deploy] runs a
-// program on every node, as its main would, again after each restart; [Node.Go]
-// runs one on one start of one node.
+// [Run] starts three nodes in a testing/synctest bubble and calls a function with the
+// [Cluster]. Each [Node] implements coord.Cluster, so it can replace a *node.Node in any code
+// that uses package coord. [Cluster.Deploy] runs a program on every node, and again after each
+// restart. [Node.Go] runs a program on one node until that node stops.
 //
 //	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 //		c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
 //			return coord.NewRunner(n, "mailer", sendMails).Run(ctx)
 //		})
 //		c.Crash(c.WaitOwner("mailer"))
-//		c.WaitOwner("mailer") // somebody else has it
+//		c.WaitOwner("mailer") // another node takes over
 //	})
 //
 // Faults: [Cluster.Crash], [Cluster.Pause], [Cluster.Isolate], [Cluster.Cut],
-// [Cluster.LoseSession], [Cluster.Expire]. What operators do: [Cluster.Stop],
-// [Cluster.Start], [Cluster.Restart], [Cluster.Drain], [Cluster.Undrain],
-// [Cluster.StepDown], [Cluster.Revoke], [Cluster.Move]. [Cluster.Chaos] does
-// all of it by chance, [Cluster.Calm] takes it back.
+// [Cluster.LoseSession], [Cluster.Expire]. Operator actions: [Cluster.Stop], [Cluster.Start],
+// [Cluster.Restart], [Cluster.Drain], [Cluster.Undrain], [Cluster.StepDown], [Cluster.Revoke],
+// [Cluster.Move]. [Cluster.Chaos] injects faults at random, and [Cluster.Calm] undoes them.
 //
-// An [Observer] sees what the work does under its leases. The work tells it
-// where it acts on something that nobody else may act on at that time:
+// An [Observer] checks the operations that the code performs under its leases. Mark each
+// operation that needs exclusive access:
 //
 //	defer obs.Begin(lease)()
 //
-// Time is the bubble's: a minute of it costs about 0.2 s of one core, and it
-// passes only when every goroutine of the bubble waits. So what the work waits
-// for must be in the bubble, too: channels, timers, contexts, a fake of its
-// database. A real connection to elsewhere holds the time still.
+// Time is simulated: a minute costs about 0.2 s of one core, and the clock advances only while
+// every goroutine in the bubble is blocked. So everything that the code waits for must be in
+// the bubble too: channels, timers, contexts, a fake of its database. Waiting on a real
+// connection stops the clock.
 //
 // # Guarantees
 //
-// When the function has returned, the faults are taken back and these hold, or
-// the test fails:
+// When the function returns, all faults are undone. The test fails unless all of these hold:
 //
-//   - no two runs of one key, and no two works on one observed thing, overlapped;
-//   - no work began under a lease that was lost, or went on when it could pass on;
-//   - tokens of a key grew from grant to grant;
-//   - every run returned when it was told to;
-//   - nodes at one revision have equal states, and every key one holder;
-//   - no goroutine is left.
+//   - no two runs of one key overlapped, and no two operations of one Observer under different
+//     leases;
+//   - no operation began under a lost lease, or continued once the lease could be granted
+//     elsewhere;
+//   - the tokens of a key increased from grant to grant;
+//   - every run returned when it was asked to stop;
+//   - nodes at the same revision have equal states, and every key has one holder;
+//   - no goroutine leaked.
 //
-// A test that fails shows what happened in the cluster, in order. What breaks a
-// rule is a [Violation]; [Cluster.Expect] makes one the purpose of a test.
+// A failed test prints the cluster's timeline. A broken rule is a [Violation]; use
+// [Cluster.Expect] if a test provokes one on purpose.
 //
-// A crash ends what the node's process does as far as anybody can see: its runs
-// are over in that instant, and so are the contexts of their goroutines, which
-// go on in the bubble, unheard, and must return. A pause is the same with a way
-// back: what a paused process does is not counted, and neither time-outs nor
-// timers of its node pass. A process that ends itself because work ignores its
-// context (code 75) does so here, too, and is started again a second later, as a
-// supervisor would.
+// A crash ends a node's runs at once and cancels the contexts of its programs. Their
+// goroutines keep running in the bubble and must return, but what they do is ignored. A pause
+// is similar but reversible: what a paused process does is ignored, and its node's timeouts
+// and timers do not fire. A process that would exit with code 75, because a run ignores its
+// context, crashes instead and is restarted a second later, as a supervisor would do.
 //
 // # Concurrency
 //
-// What may fail the test at once (waits, and faults that wait) is for the
-// goroutine of the test; an Observer and a Node may be used by any goroutine of
-// the bubble.
+// Methods that can fail the test immediately (waits, and faults that wait) must be called from
+// the test's goroutine. An Observer and a Node may be used by any goroutine in the bubble.
 //
 // # Errors
 //
-// What can't be done, or does not come about in time, fails the test.
+// An action that fails, or a wait that times out, fails the test.
 //
 // # Testing
 //
-// The package is tested by work that breaks each of the rules on purpose.
-// examples/cron and examples/consumer are programs with tests to copy.
+// The package's own tests break each rule on purpose. examples/cron and examples/consumer are
+// programs with tests to copy.
 package miwtest

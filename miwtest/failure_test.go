@@ -13,45 +13,44 @@ import (
 	"github.com/miwnode/miwnode/miwtest"
 )
 
-// failures are tests that fail, run in a process of their own, and what they
-// print.
+// failures are failing tests, each run in a separate process, and their expected output.
 var failures = []struct {
 	name string
 	test func(t *testing.T, c *miwtest.Cluster)
 	want []string
 }{
 	{
-		"a goroutine that is left", func(t *testing.T, c *miwtest.Cluster) {
+		"a leaked goroutine", func(t *testing.T, c *miwtest.Cluster) {
 			c.Deploy(runner("k", func(ctx context.Context, l *coord.Lease) error {
 				go forgotten()
 				return good(ctx, l)
 			}))
 			c.WaitOwner("k")
 		},
-		[]string{"1 goroutines are left 1m0s after all nodes have ended: what a program starts must end with its context", "miwtest_test.forgotten("},
+		[]string{"1 goroutines are still running 1m0s after all nodes stopped: goroutines that a program starts must return when its context is done", "miwtest_test.forgotten("},
 	},
 	{
-		"a program that ends", func(t *testing.T, c *miwtest.Cluster) {
+		"a program that fails", func(t *testing.T, c *miwtest.Cluster) {
 			c.Deploy(func(context.Context, *miwtest.Node) error { return errors.New("no database") })
 			time.Sleep(time.Second)
 		},
-		[]string{"the program on node 0 ended: no database", "the program on node 2 ended"},
+		[]string{"the program on node 0 failed: no database", "the program on node 2 failed"},
 	},
 	{
-		"what was expected and does not come", func(_ *testing.T, c *miwtest.Cluster) { c.Expect(miwtest.Stale) },
+		"a missing expected violation", func(_ *testing.T, c *miwtest.Cluster) { c.Expect(miwtest.Stale) },
 		[]string{`expected a violation of kind "stale work", none was seen`},
 	},
 	{
-		"what nobody expects, with what led to it", func(_ *testing.T, c *miwtest.Cluster) {
+		"an unexpected violation prints the timeline", func(_ *testing.T, c *miwtest.Cluster) {
 			c.Deploy(runner("k", ignoresContext))
 			owner := c.WaitOwner("k")
 			c.Drain(owner)
 			c.WaitIdle(owner)
 		},
-		[]string{`stuck run at 35.`, "miwtest_test.ignoresContext(", "seed 1; what happened", "node 2 starts, boot 1", `runs "k" with token`, " drains", `VIOLATION the run of "k"`},
+		[]string{`stuck run at 35.`, "miwtest_test.ignoresContext(", "seed 1; timeline", "node 2 starts, boot 1", `runs "k" with token`, " is draining", `VIOLATION the run of "k"`},
 	},
 	{
-		"a wait that is in vain", func(_ *testing.T, c *miwtest.Cluster) { c.WaitOwner("nobody's", 1) },
+		"a wait that times out", func(_ *testing.T, c *miwtest.Cluster) { c.WaitOwner("nobody's", 1) },
 		[]string{`not within 1m0s: a run of "nobody's" on node 1`, "voters 3 alive 3"},
 	},
 	{
@@ -63,13 +62,13 @@ var failures = []struct {
 			c.Observe("k").Begin(l)()
 			_ = l.Release(t.Context())
 		},
-		[]string{`observer of "k": the lease of "k" with token `, `is of none of the nodes of this cluster`},
+		[]string{`observer of "k": the lease of "k" with token `, `was not acquired through a miwtest.Node of this cluster`},
 	},
 }
 
 func forgotten() { select {} }
 
-// Ensures what a user reads when a test fails.
+// TestFailures checks the messages that a user sees when a test fails.
 func TestFailures(t *testing.T) {
 	for _, f := range failures {
 		t.Run(f.name, func(t *testing.T) {
@@ -91,7 +90,7 @@ func TestFailures(t *testing.T) {
 	}
 }
 
-// TestFailing is the failing test of the other process.
+// TestFailing runs one of the failures in the child process.
 func TestFailing(t *testing.T) {
 	for _, f := range failures {
 		if f.name == os.Getenv("MIWTEST_FAILING") {

@@ -10,8 +10,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Crash ends the process of node i as kill -9 does; nothing if it does not run.
-// Its folder stays.
+// Crash stops the process of node i as kill -9 does, and keeps its data directory. It does
+// nothing if the node is not running.
 func (c *Cluster) Crash(i int) {
 	if n := c.Node(i); n != nil && !n.isDead() {
 		c.notef("node %d crashes", i)
@@ -19,7 +19,8 @@ func (c *Cluster) Crash(i int) {
 	}
 }
 
-// Start starts node i on its folder, with its programs; nothing if it runs.
+// Start starts node i on its data directory, with its programs. It does nothing if the node is
+// running.
 func (c *Cluster) Start(i int) {
 	c.t.Helper()
 	if c.Running(i) {
@@ -30,53 +31,52 @@ func (c *Cluster) Start(i int) {
 	}
 }
 
-// Stop has node i leave as a deploy does: the contexts of its programs end, it
-// hands everything over and is gone when Stop returns. A node that does not
-// leave in its time (drain and kill time-out, a TTL, ten seconds) is ended by
-// force, as by a second signal.
+// Stop shuts node i down gracefully, as in a deploy: it cancels the contexts of the node's
+// programs and returns once the node has handed over its work and exited. A node that takes
+// longer than the drain timeout, the kill timeout, a TTL and ten seconds together is killed,
+// as by a second signal.
 func (c *Cluster) Stop(i int) {
 	n := c.Node(i)
 	if n == nil || n.isDead() {
 		return
 	}
-	c.notef("node %d is told to leave", i)
+	c.notef("node %d is stopping", i)
 	n.cancel(errStopped)
 	left := make(chan struct{})
 	go func() {
 		defer close(left)
 		if err := c.inner.Stop(i); err != nil && !n.isDead() {
-			c.t.Errorf("node %d left with an error: %v", i, err)
+			c.t.Errorf("node %d stopped with an error: %v", i, err)
 		}
 	}()
 	limit := time.NewTimer(c.timing.DrainTimeout + c.timing.KillTimeout + c.timing.SessionTTL + 10*time.Second)
 	defer limit.Stop()
 	select {
 	case <-left:
-		c.notef("node %d has left", i)
+		c.notef("node %d has stopped", i)
 		c.markDead(n, errStopped)
 	case <-limit.C:
-		c.notef("node %d has not left in time and is ended", i)
+		c.notef("node %d did not stop in time and is killed", i)
 		c.kill(n, errStopped)
 		<-left
 	}
 }
 
-// Restart is Stop and Start: a deploy of node i. After a Crash, use Start.
+// Restart calls Stop and Start, as in a deploy of node i. After a Crash, use Start.
 func (c *Cluster) Restart(i int) {
 	c.t.Helper()
 	c.Stop(i)
 	c.Start(i)
 }
 
-// Pause stops the process of node i as SIGSTOP does, or a VM that is migrated,
-// until Resume. Its goroutines go on in the bubble, but what they do is not
-// counted: not the runs, nor what an Observer is told.
+// Pause freezes the process of node i until Resume, as SIGSTOP or a VM migration does. Its
+// goroutines keep running in the bubble, but their runs and Observer calls are ignored.
 func (c *Cluster) Pause(i int) {
 	n := c.Node(i)
 	if !c.active(i) {
 		return
 	}
-	c.notef("node %d stands still", i)
+	c.notef("node %d is paused", i)
 	n.mu.Lock()
 	n.paused = true
 	n.mu.Unlock()
@@ -85,15 +85,15 @@ func (c *Cluster) Pause(i int) {
 	c.inner.Pause(i)
 }
 
-// Resume ends Pause. Work whose lease was lost meanwhile has the stop budget
-// (Config.Timing) to end in; a process whose run should have ended before that
-// ends itself, and is started again.
+// Resume ends Pause. Work whose lease was lost in the meantime must stop within the stop
+// budget (Config.Timing). A process whose run should have ended before that exits and is
+// restarted.
 func (c *Cluster) Resume(i int) {
 	n := c.Node(i)
 	if n == nil || c.active(i) || n.isDead() {
 		return
 	}
-	c.notef("node %d goes on", i)
+	c.notef("node %d resumes", i)
 	n.mu.Lock()
 	n.paused, n.woke = false, time.Now()
 	n.mu.Unlock()
@@ -137,9 +137,9 @@ func (c *Cluster) Heal(i, j int) {
 	c.inner.Heal(i, j)
 }
 
-// LoseSession cuts node i off until its session is over by its own clock, and
-// its work must have ended: T - M after its last confirmed keep-alive. Then it
-// is there again, before the cluster has missed it.
+// LoseSession isolates node i until its session has ended by its own clock and its work must
+// have stopped: TTL minus margin after its last confirmed keep-alive. The node then rejoins,
+// before the cluster expires the session.
 func (c *Cluster) LoseSession(i int) {
 	c.t.Helper()
 	n, session := c.session(i)
@@ -148,12 +148,12 @@ func (c *Cluster) LoseSession(i int) {
 	select {
 	case <-n.Node.SessionEnded(session):
 		c.notef("node %d has lost its session", i)
-	case <-n.dead: // its work would not end
+	case <-n.dead: // the process exited because its work did not stop
 	}
 }
 
-// Expire cuts node i off until the cluster has expired its session and
-// granted what it held to others.
+// Expire isolates node i until the cluster has expired its session and granted its keys to
+// other nodes.
 func (c *Cluster) Expire(i int) {
 	c.t.Helper()
 	_, session := c.session(i)
@@ -173,11 +173,11 @@ func (c *Cluster) Expire(i int) {
 	c.notef("the session of node %d has expired", i)
 }
 
-// session returns node i, which must run, and its open session.
+// session returns node i, which must be running, and its open session.
 func (c *Cluster) session(i int) (*Node, string) {
 	c.t.Helper()
 	if c.Len() < 3 || !c.active(i) {
-		c.t.Fatalf("a session of node %d can't be lost: it needs a running node and a majority of others", i)
+		c.t.Fatalf("cannot make node %d lose its session: the node must be running, and the other nodes must form a majority", i)
 	}
 	n, session := c.Node(i), ""
 	c.Until(DefaultWait, "an open session", func() bool {
@@ -190,23 +190,23 @@ func (c *Cluster) session(i int) (*Node, string) {
 	return n, session
 }
 
-// Drain marks node i as draining, as an operator does: it takes nothing new, and
-// what it runs is asked to finish. It returns at once; see WaitIdle.
+// Drain drains node i, as an operator does: the node accepts no new work, and its runs are
+// asked to finish. Drain does not wait for them; see WaitIdle.
 func (c *Cluster) Drain(i int) {
 	c.t.Helper()
 	c.mark(i, &fsm.MarkInstance{Mark: fsm.MarkDrain})
-	c.notef("node %d drains", i)
+	c.notef("node %d is draining", i)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.drained[i] = true
 }
 
-// Undrain takes Drain back. A Runner goes on only if its DrainConfig.Resume
-// says so, a Coordinator always does.
+// Undrain reverses Drain. A Coordinator always resumes; a Runner resumes only if
+// DrainConfig.Resume is set.
 func (c *Cluster) Undrain(i int) {
 	c.t.Helper()
 	c.mark(i, &fsm.MarkInstance{Mark: fsm.MarkUndrain})
-	c.notef("node %d drains no more", i)
+	c.notef("node %d is undrained", i)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.drained, i)
@@ -215,14 +215,14 @@ func (c *Cluster) Undrain(i int) {
 func (c *Cluster) mark(i int, op *fsm.MarkInstance) {
 	c.t.Helper()
 	if !c.Running(i) {
-		c.t.Fatalf("node %d can't be drained or undrained: it does not run", i)
+		c.t.Fatalf("cannot drain or undrain node %d: it is not running", i)
 	}
 	op.InstanceId, op.By = c.Node(i).InstanceID(), "miwtest"
 	c.submit(op, fsm.ErrNotFound) // between two sessions there is no instance to mark
 }
 
-// StepDown has raft's leader hand over to another node, and returns that. No
-// lease moves because of it.
+// StepDown makes the raft leader transfer leadership, and returns the new leader. No lease
+// moves as a result.
 func (c *Cluster) StepDown() (leader int) {
 	c.t.Helper()
 	old := c.inner.WaitLeader()
@@ -233,13 +233,12 @@ func (c *Cluster) StepDown() (leader int) {
 		_ = c.Node(old).StepDown(c.t.Context(), "")
 		return false
 	})
-	c.notef("node %d leads instead of node %d", leader, old)
+	c.notef("node %d took over leadership from node %d", leader, old)
 	return leader
 }
 
-// Revoke takes the lease of a key away from who holds it, as an operator does:
-// its context ends with coord.ErrRevoked, and the key passes on when it was
-// released, or a TTL later.
+// Revoke revokes the lease on a key, as an operator does. The lease's context is canceled with
+// coord.ErrRevoked, and the key is granted again once it is released, or after a TTL.
 func (c *Cluster) Revoke(key string) {
 	c.t.Helper()
 	l := c.lease(key)
@@ -247,8 +246,9 @@ func (c *Cluster) Revoke(key string) {
 	c.notef("%q is revoked (token %d)", key, l.Token)
 }
 
-// Move asks that a key pass to node i, which must wait for it, or have declared
-// the workload. It returns at once; see WaitOwner. Nothing if the node has it.
+// Move requests that a key move to node i, which must be waiting for it or have declared the
+// workload. It does not wait for the move; see WaitOwner. It does nothing if the node already
+// has the key.
 func (c *Cluster) Move(key string, i int) {
 	c.t.Helper()
 	l, to := c.lease(key), c.Node(i).InstanceID()
@@ -258,14 +258,14 @@ func (c *Cluster) Move(key string, i int) {
 	if l.Group != "" {
 		c.submit(&fsm.MoveWorkload{Group: l.Group, Workload: strings.TrimPrefix(key, l.Group+"/"), ToInstance: to, By: "miwtest"})
 	} else {
-		c.Until(DefaultWait, "its place in the queue", func() bool {
+		c.Until(DefaultWait, "the target node in the key's queue", func() bool {
 			v := c.Node(i).View()
 			s, ok := v.Instance(to)
 			return ok && slices.ContainsFunc(slices.Collect(v.Waiters(key)), func(w *fsm.Waiter) bool { return w.SessionID == s.ID })
 		})
 		c.submit(&fsm.Transfer{Key: key, Token: l.Token, ToInstance: to, By: "miwtest"})
 	}
-	c.notef("%q is to pass to node %d", key, i)
+	c.notef("%q is moving to node %d", key, i)
 }
 
 func (c *Cluster) lease(key string) (l *fsm.Lease) {
@@ -281,8 +281,8 @@ func (c *Cluster) lease(key string) (l *fsm.Lease) {
 	return l
 }
 
-// submit proposes a command through whichever node can, again after errors that
-// say nothing of it and those given.
+// submit proposes a command through any node that is ready. It retries after transient errors
+// and after those given.
 func (c *Cluster) submit(op fsm.Op, again ...error) {
 	c.t.Helper()
 	again = append(again, fsm.ErrNoQuorum, fsm.ErrUncertain, fsm.ErrNotReady, fsm.ErrClosing)
@@ -307,10 +307,10 @@ func (c *Cluster) submit(op fsm.Op, again ...error) {
 			}
 		}
 	}
-	c.t.Fatalf("%s: no node could do it within %v: %v", op, DefaultWait, last)
+	c.t.Fatalf("%s: no node committed the command within %v: %v", op, DefaultWait, last)
 }
 
-// mend takes the faults of network and processes back.
+// undoFaults heals the network and resumes paused processes.
 func (c *Cluster) undoFaults() {
 	c.inner.Net.HealAll()
 	for i := range c.Len() {
@@ -319,9 +319,8 @@ func (c *Cluster) undoFaults() {
 	}
 }
 
-// Calm takes every fault back: what is cut is healed, what is paused goes on,
-// what is down is started, what is drained is not. It returns when all nodes are
-// ready.
+// Calm undoes every fault: it heals the network, resumes paused nodes, starts stopped nodes
+// and undrains drained ones. It returns when all nodes are ready.
 func (c *Cluster) Calm() {
 	c.t.Helper()
 	c.undoFaults()
@@ -337,5 +336,5 @@ func (c *Cluster) Calm() {
 			c.Undrain(i)
 		}
 	}
-	c.notef("all is calm")
+	c.notef("all faults are undone")
 }

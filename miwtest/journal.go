@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// journal is what a failed test shows: what happened, and what was wrong.
+// journal holds the timeline and the violations that a failed test prints.
 type journal struct {
 	mu       sync.Mutex
 	lines    []string
@@ -16,7 +16,7 @@ type journal struct {
 	expected []Kind
 }
 
-// maxLines bounds the lines that are kept: the newest are.
+// maxLines is the number of most recent lines that are printed.
 const maxLines = 2000
 
 func (j *journal) note(at time.Duration, text string) {
@@ -28,7 +28,7 @@ func (j *journal) note(at time.Duration, text string) {
 	j.lines = append(j.lines, fmt.Sprintf("%11.3fs  %s", at.Seconds(), text))
 }
 
-// add keeps v and tells whether it was expected.
+// add records v and reports whether it was expected.
 func (j *journal) add(v Violation) (expected bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -48,7 +48,7 @@ func (j *journal) expects(k Kind) bool {
 	return slices.Contains(j.expected, k)
 }
 
-// unseen returns the kinds that were expected and not found.
+// missing returns the kinds that were expected but not found.
 func (j *journal) missing() (kinds []Kind) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -37,8 +37,8 @@ func within(t *testing.T, d, least, most time.Duration, what string) {
 	}
 }
 
-// Ensures that a crash passes the work on after the TTL, and that the program
-// runs again where its node is started again.
+// After a crash the work moves when the TTL expires, and the program runs again when its node
+// restarts.
 func TestCluster_Crash(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Deploy(runner("k", good))
@@ -74,8 +74,7 @@ func TestNode_Go(t *testing.T) {
 	})
 }
 
-// Ensures that what operators do passes work on at once, and drains are taken
-// back.
+// Operator actions move work at once, and drains can be undone.
 func TestCluster_Operators(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Deploy(runner("k", good, func(cfg *coord.RunnerConfig) { cfg.Drain.Resume = true }))
@@ -129,8 +128,8 @@ func TestCluster_Sessions(t *testing.T) {
 			runs := len(c.Runs("k"))
 			lose(owner)
 			c.Until(time.Minute, "another run", func() bool { return len(c.Runs("k")) > runs })
-			// Told at T - M - S after the last keep-alive, which is up to 2 s
-			// old.
+			// The run is stopped TTL - margin - stop budget after the last keep-alive, which
+			// is up to 2 s old.
 			within(t, c.Runs("k")[runs-1].End-at, 6*time.Second, 8*time.Second, "ended")
 			within(t, c.Runs("k")[runs].Start-at, 8*time.Second, 15*time.Second, "taken over")
 		}
@@ -140,8 +139,8 @@ func TestCluster_Sessions(t *testing.T) {
 	})
 }
 
-// Ensures that what a paused process does is not counted, and that it is counted
-// again where its lease has outlived the pause.
+// The spans of a paused process are ignored, and counted again if the lease outlives the
+// pause.
 func TestCluster_Pause(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		obs := c.Observe("k")
@@ -169,7 +168,7 @@ func TestCluster_Pause(t *testing.T) {
 			t.Errorf("node %d runs it after a long pause, want %d", got, other)
 		}
 		if !c.Running(owner) {
-			t.Error("the node that stood still is down")
+			t.Error("the node that was paused is down")
 		}
 		if spans := obs.Spans(); len(spans) != 2 || spans[0].Node != owner || spans[1].Node != other {
 			t.Errorf("works: %+v", spans)
@@ -218,8 +217,7 @@ func TestCluster_Acquire(t *testing.T) {
 	})
 }
 
-// Ensures that minutes of faults by chance leave the work of a group where
-// it should be.
+// After minutes of random faults, a group's workloads run where they should.
 func TestCluster_Chaos(t *testing.T) {
 	for seed := range uint64(2) {
 		t.Run("", func(t *testing.T) {

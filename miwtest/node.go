@@ -10,23 +10,23 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// Node is one start of a node, as the work in its process sees it: a
-// coord.Cluster. What it embeds works too, but what goes through the embedded
-// *node.Node alone is not observed and outlives a crash.
+// Node is one start of a node, as the code in its process sees it. It implements
+// coord.Cluster. The embedded *node.Node can be used too, but calls made directly on it are
+// not observed, and their effects outlive a crash.
 type Node struct {
 	*node.Node
 	c     *Cluster
 	index int
-	boot  int // numbers the starts
+	boot  int // counts the starts
 
-	ctx    context.Context // of the programs
+	ctx    context.Context // passed to the programs
 	cancel context.CancelCauseFunc
-	dead   chan struct{} // closed when nobody can see any more what it does
+	dead   chan struct{} // closed when the process counts as dead
 	die    func()        // closes dead, once
 
 	mu     sync.Mutex
 	paused bool
-	woke   time.Time // end of the last pause, zero for none
+	woke   time.Time // end of the last pause; zero if none
 	ended  map[string]<-chan struct{}
 	runs   map[uint64]*run
 }
@@ -36,17 +36,17 @@ type run struct {
 	key     string
 	token   uint64
 	session string
-	span    *trackedSpan // nil: not started
-	stopAt  time.Time    // when it was told to stop, zero for not
+	span    *trackedSpan // nil until Started
+	stopAt  time.Time    // when the run was asked to stop; zero if it was not
 	stuck   bool         // reported
 }
 
 var _ coord.Cluster = (*Node)(nil)
 
-// Causes of the end of a program's context.
+// Causes of the cancellation of a program's context.
 var (
 	errCrashed = errors.New("the node has crashed")
-	errStopped = errors.New("the node is told to leave")
+	errStopped = errors.New("the node is stopping")
 )
 
 func newNode(c *Cluster, i, boot int, inner *node.Node) *Node {
@@ -56,7 +56,7 @@ func newNode(c *Cluster, i, boot int, inner *node.Node) *Node {
 	return n
 }
 
-// Index is the node's number in the cluster.
+// Index returns the node's index in the cluster.
 func (n *Node) Index() int { return n.index }
 
 func (n *Node) isDead() bool {
@@ -68,8 +68,8 @@ func (n *Node) isDead() bool {
 	}
 }
 
-// standsStill tells whether the process is paused, else how long ago it woke; 0
-// for never.
+// pauseState reports whether the process is paused and, if not, how long ago it resumed (0 if
+// it was never paused).
 func (n *Node) pauseState() (paused bool, woke time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -79,27 +79,27 @@ func (n *Node) pauseState() (paused bool, woke time.Duration) {
 	return false, max(time.Since(n.woke), 1)
 }
 
-// excused: a process that stood still can't have ended its work in time.
+// recentlyPaused reports whether the process is paused or resumed within the stop budget, and
+// so could not have stopped its work in time.
 func (n *Node) recentlyPaused() bool {
 	paused, woke := n.pauseState()
 	return paused || woke > 0 && woke <= n.c.timing.StopBudget
 }
 
-// Go runs a program in the process of this start of the node. Its context ends
-// when the node is stopped or crashes; a program that returns an error before
-// that fails the test.
+// Go runs a program in this node's process. The program's context is canceled when the node is
+// stopped or crashes. A program that returns an error before that fails the test.
 //
 //	n.Go(coord.NewRunner(n, "mailer", sendMails).Run)
 func (n *Node) Go(program func(ctx context.Context) error) {
 	go func() {
 		if err := program(n.ctx); err != nil && n.ctx.Err() == nil {
-			n.c.t.Errorf("the program on node %d ended: %v", n.index, err)
+			n.c.t.Errorf("the program on node %d failed: %v", n.index, err)
 		}
 	}()
 }
 
-// SessionEnded implements coord.Cluster. Nothing ends the work of a dead
-// process but its death.
+// SessionEnded implements coord.Cluster. The channel stays open if the process dies, so that
+// coord does not try to stop the work of a dead process.
 func (n *Node) SessionEnded(id string) <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -167,7 +167,7 @@ func (n *Node) Finished(id uint64) {
 	n.Node.Finished(id)
 	if r := n.run(id); r != nil && r.span != nil && !n.isDead() {
 		n.c.runs.end(r.span, n.c.Elapsed())
-		n.c.notef("node %d has ended %q (token %d)", n.index, r.key, r.token)
+		n.c.notef("node %d finished %q (token %d)", n.index, r.key, r.token)
 	}
 }
 
@@ -197,7 +197,7 @@ func (n *Node) Stuck(id uint64, stack string) {
 	since := time.Since(r.stopAt)
 	n.mu.Unlock()
 	e := trackedSpan{Span: Span{Key: r.key, Node: n.index, Token: r.token}}
-	n.c.report(e.violates(Stuck, n.c.Elapsed(), "the run of %q on node %d (token %d) has not returned %v after it was told to stop: it must return soon after its context ends. It hangs here:\n%s",
+	n.c.report(e.violates(Stuck, n.c.Elapsed(), "the run of %q on node %d (token %d) has not returned %v after it was asked to stop: it must return soon after its context is done. Stack:\n%s",
 		r.key, n.index, r.token, round(since), indent(stack))...)
 }
 
@@ -209,13 +209,12 @@ func (n *Node) Returned(id uint64) {
 	delete(n.runs, id)
 }
 
-// Exit is what package coord calls where it would end a process: under
-// coord.PolicyExit, because work would not stop. It ends the node's as a crash
-// does; a supervisor starts it again.
+// Exit is called by package coord instead of os.Exit when a run does not stop under
+// coord.PolicyExit. It crashes the node, which is restarted a second later.
 func (n *Node) Exit(code int) {
 	if n.isDead() {
 		return
 	}
-	n.c.notef("the process of node %d ends itself with code %d", n.index, code)
+	n.c.notef("the process of node %d exits with code %d", n.index, code)
 	n.c.exited(n)
 }

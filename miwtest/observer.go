@@ -7,41 +7,41 @@ import (
 	"github.com/miwnode/miwnode/coord"
 )
 
-// Observer sees the works on one thing that must not be worked on twice at a
-// time: what a lease protects. It may be used by any goroutine of the bubble.
+// Observer checks the operations on one resource that a lease protects. It may be used by any
+// goroutine in the bubble.
 type Observer struct {
 	c    *Cluster
 	name string
 }
 
-// Observe returns the Observer of that name; work under leases of several keys
-// may share one. The key of the lease is mostly the right name.
+// Observe returns the Observer with the given name, which is usually the key of the lease.
+// Operations under leases of several keys may share one Observer.
 func (c *Cluster) Observe(name string) *Observer { return &Observer{c, name} }
 
-// Begin tells that work under the lease begins, and done that it has ended: a
-// write, a batch, a whole run. It is a [Violation] if the lease is no longer
-// valid by then, if another instance is at work, or if the work goes on when the
-// lease can pass on. Works under one lease may overlap.
+// Begin marks the start of an operation under the lease, such as a write, a batch or a whole
+// run; done marks its end. It is a [Violation] if the lease is no longer valid at the start,
+// if another instance has an operation in progress, or if the operation continues once the
+// lease can be granted elsewhere. Operations under the same lease may overlap.
 //
 //	defer obs.Begin(lease)()
 func (o *Observer) Begin(l *coord.Lease) (done func()) {
 	o.c.t.Helper()
 	n, session := o.c.holder(l.Token())
 	if n == nil {
-		o.c.t.Errorf("observer of %q: the lease of %q with token %d is of none of the nodes of this cluster", o.name, l.Key(), l.Token())
+		o.c.t.Errorf("observer of %q: the lease of %q with token %d was not acquired through a miwtest.Node of this cluster", o.name, l.Key(), l.Token())
 		return func() {}
 	}
 	if n.isDead() {
-		return func() {} // nobody can see what the work of a dead process does
+		return func() {} // a dead process has no visible effects
 	}
 	paused, woke := n.pauseState()
 	e := &trackedSpan{Span: Span{Key: o.name, Node: n.index, Token: l.Token(), Start: o.c.Elapsed()}, proc: n, lease: l.Key(), session: session}
 	if !paused && !l.Valid() {
 		why := "its lease is lost"
 		if woke > 0 {
-			why = fmt.Sprintf("its lease was lost while the process stood still (until %v ago)", round(woke))
+			why = fmt.Sprintf("its lease was lost while the process was paused (until %v ago)", round(woke))
 		}
-		o.c.report(e.violates(Stale, e.Start, "a work on %q of node %d (token %d) begins although %s: ask Lease.Valid before each, Lease.Confirm where it must be sure, and hand Lease.Token to what is written to",
+		o.c.report(e.violates(Stale, e.Start, "operation of %q on node %d (token %d) began although %s: check Lease.Valid before each operation, call Lease.Confirm where you need certainty, and pass Lease.Token with every write",
 			o.name, n.index, l.Token(), why)...)
 		return func() {}
 	}
@@ -49,14 +49,14 @@ func (o *Observer) Begin(l *coord.Lease) (done func()) {
 	return func() { o.c.works.end(e, o.c.Elapsed()) }
 }
 
-// Spans returns the works that were seen, in the order of their starts.
+// Spans returns the observed operations, in start order.
 func (o *Observer) Spans() []Span { return o.c.works.list(o.name) }
 
-// Count is how many works have begun. It is what a test mostly wants to grow.
+// Count returns the number of operations that have begun.
 func (o *Observer) Count() int { return o.c.works.spanCount(o.name) }
 
-// WaitCount waits, for five minutes at most, until n works have begun.
+// WaitCount waits at most five minutes until n operations have begun.
 func (o *Observer) WaitCount(n int) {
 	o.c.t.Helper()
-	o.c.Until(5*time.Minute, fmt.Sprintf("%d works on %q", n, o.name), func() bool { return o.Count() >= n })
+	o.c.Until(5*time.Minute, fmt.Sprintf("%d operations of %q", n, o.name), func() bool { return o.Count() >= n })
 }

@@ -8,52 +8,53 @@ import (
 	"time"
 )
 
-// Span is one run of a key, or one work that an [Observer] saw. Times are
-// since the cluster was made.
+// Span is one run of a key, or one operation seen by an [Observer]. Times are relative to the
+// creation of the cluster.
 type Span struct {
 	Key   string
 	Node  int
 	Token uint64
 	Start time.Duration
-	End   time.Duration // 0 for one that goes on
+	End   time.Duration // 0 while the span is open
 }
 
-// book keeps the spans of one sort and finds what must not be. It reads no clock.
+// spanChecker records spans of one kind, runs or operations, and checks the lease invariants
+// on them. It reads no clock.
 type spanChecker struct {
-	noun string // what a span is
-	// shared: spans of one process under one token may overlap.
+	noun string // what messages call a span
+	// shared allows spans of one process under one token to overlap.
 	shared bool
 
 	mu        sync.Mutex
 	histories map[string]*keyHistory
-	open      []*trackedSpan // in the order of their starts
+	open      []*trackedSpan // in start order
 	dead      map[*Node]bool
 }
 
-// page is what happened under one key.
+// keyHistory holds the spans of one key.
 type keyHistory struct {
-	spans   []*trackedSpan // those that counted, in the order of their starts
-	highest *trackedSpan   // the one with the largest token
+	spans   []*trackedSpan // counted spans, in start order
+	highest *trackedSpan   // the span with the highest token
 }
 
-// entry is a Span and what it hangs on.
+// trackedSpan is a Span with its process and lease.
 type trackedSpan struct {
 	Span
 	proc    *Node
-	lease   string // its key
+	lease   string // key of the lease
 	session string
-	counted bool // it is on its page
-	// unheard: its process stands still, or did when its lease was lost.
+	counted bool // the span is in its keyHistory
+	// ignored is set while the process is paused, and stays set if the lease was lost during
+	// the pause.
 	ignored  bool
-	reported bool // a violation of it was reported
+	reported bool // a violation was reported for this span
 }
 
 func newSpanChecker(noun string, shared bool) *spanChecker {
 	return &spanChecker{noun: noun, shared: shared, histories: map[string]*keyHistory{}, dead: map[*Node]bool{}}
 }
 
-// begin opens a span. What a process does that stands still, or is dead, does
-// not count.
+// begin opens a span. Spans of a paused or dead process are not counted.
 func (c *spanChecker) begin(e *trackedSpan, paused bool) []Violation {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,7 +68,7 @@ func (c *spanChecker) begin(e *trackedSpan, paused bool) []Violation {
 	return c.count(e, e.Start)
 }
 
-// count holds e, which begins or goes on at now, against all others of its key.
+// count checks e, which begins or resumes at now, against the other spans of its key.
 func (c *spanChecker) count(e *trackedSpan, now time.Duration) (found []Violation) {
 	h := c.histories[e.Key]
 	if h == nil {
@@ -78,12 +79,12 @@ func (c *spanChecker) count(e *trackedSpan, now time.Duration) (found []Violatio
 		if o == e || o.Key != e.Key || o.ignored || c.shared && o.proc == e.proc && o.Token == e.Token {
 			continue
 		}
-		found = e.violates(Overlap, now, "a %s of %q %s while that on node %d (token %d), begun at %v, goes on",
+		found = e.violates(Overlap, now, "%s of %q %s overlaps the one on node %d (token %d), which began at %v",
 			c.noun, e.Key, e.where(), o.Node, o.Token, round(o.Start))
 		break
 	}
 	if o := h.highest; found == nil && (o.Token > e.Token || o.Token == e.Token && o.proc != e.proc) {
-		found = e.violates(TokenOrder, now, "a %s of %q %s after one on node %d with token %d: hand Lease.Token to what is written to, and have that refuse smaller ones",
+		found = e.violates(TokenOrder, now, "%s of %q %s follows one on node %d with token %d: pass Lease.Token with every write, and reject lower tokens at the receiver",
 			c.noun, e.Key, e.where(), o.Node, o.Token)
 	}
 	if e.Token > h.highest.Token {
@@ -96,14 +97,14 @@ func (c *spanChecker) count(e *trackedSpan, now time.Duration) (found []Violatio
 	return found
 }
 
-func (e *trackedSpan) where() string { return fmt.Sprintf("is on node %d (token %d)", e.Node, e.Token) }
+func (e *trackedSpan) where() string { return fmt.Sprintf("on node %d (token %d)", e.Node, e.Token) }
 
 func (e *trackedSpan) violates(k Kind, at time.Duration, format string, args ...any) []Violation {
 	e.reported = true
 	return []Violation{{Kind: k, Key: e.Key, Node: e.Node, At: at, Text: fmt.Sprintf(format, args...)}}
 }
 
-// end closes a span; closing it again changes nothing.
+// end closes a span. Closing it again has no effect.
 func (c *spanChecker) end(e *trackedSpan, now time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -113,7 +114,7 @@ func (c *spanChecker) end(e *trackedSpan, now time.Duration) {
 	}
 }
 
-// kill ends all that a process does, for good.
+// kill closes all spans of a process and ignores its future ones.
 func (c *spanChecker) kill(proc *Node, now time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -127,7 +128,7 @@ func (c *spanChecker) kill(proc *Node, now time.Duration) {
 	})
 }
 
-// pause has nothing of a process counted until it goes on.
+// pause ignores the spans of a process until it resumes.
 func (c *spanChecker) pause(proc *Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -136,8 +137,8 @@ func (c *spanChecker) pause(proc *Node) {
 	}
 }
 
-// resume has those spans of a process counted again whose lease is valid. The
-// others stay unheard: they should end in a moment.
+// resume counts the spans of a process again if their lease is valid. The others stay ignored,
+// because they are expected to end shortly.
 func (c *spanChecker) resume(proc *Node, now time.Duration, valid func(*trackedSpan) bool) (found []Violation) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -154,8 +155,8 @@ func (c *spanChecker) resume(proc *Node, now time.Duration, valid func(*trackedS
 	return found
 }
 
-// overdue reports what goes on although its lease may pass on: all that which
-// picks and that was not reported before.
+// overdue reports the open spans that which selects, unless they were reported before. The
+// caller selects spans whose lease may be granted elsewhere.
 func (c *spanChecker) overdue(now time.Duration, which func(*trackedSpan) bool) (found []Violation) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -163,13 +164,13 @@ func (c *spanChecker) overdue(now time.Duration, which func(*trackedSpan) bool) 
 		if e.reported || !which(e) {
 			continue
 		}
-		found = append(found, e.violates(Overdue, now, "a %s of %q %s, begun at %v, goes on although its lease is lost and may be granted elsewhere: it must end when Lease.Context does, within the stop budget",
+		found = append(found, e.violates(Overdue, now, "%s of %q %s, which began at %v, is still in progress although its lease is lost and may be granted elsewhere: it must stop within the stop budget once Lease.Context is done",
 			c.noun, e.Key, e.where(), round(e.Start))...)
 	}
 	return found
 }
 
-// running returns the node with an open span of the key, -1 for none.
+// running returns the node with an open span of the key, or -1.
 func (c *spanChecker) running(key string) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -181,8 +182,7 @@ func (c *spanChecker) running(key string) int {
 	return -1
 }
 
-// keys returns the keys with an open span on the node, sorted; those of the
-// nodes themselves are nobody's business.
+// keys returns the sorted keys with an open span on the node, without miwnode's internal keys.
 func (c *spanChecker) keys(node int) (keys []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -195,7 +195,7 @@ func (c *spanChecker) keys(node int) (keys []string) {
 	return keys
 }
 
-// number is how many spans of a key counted.
+// spanCount returns the number of counted spans of a key.
 func (c *spanChecker) spanCount(key string) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -205,7 +205,7 @@ func (c *spanChecker) spanCount(key string) int {
 	return 0
 }
 
-// list returns the spans of a key that counted, in the order of their starts.
+// list returns the counted spans of a key, in start order.
 func (c *spanChecker) list(key string) (all []Span) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

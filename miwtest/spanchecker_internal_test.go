@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Ensures what is found wrong with spans of one key, and what is not.
+// Which sequences of spans of one key are violations, and which are not.
 func TestSpanChecker_Violations(t *testing.T) {
 	a, b := &Node{index: 0}, &Node{index: 1}
 	at := func(n *Node, token uint64, s int) *trackedSpan {
@@ -17,7 +17,7 @@ func TestSpanChecker_Violations(t *testing.T) {
 		name   string
 		shared bool
 		play   func(checker *spanChecker) []Violation
-		want   string // begins the text of the only violation; "" for none
+		want   string // prefix of the only violation; empty for none
 	}{
 		{"one after the other", false, func(checker *spanChecker) []Violation {
 			x := at(a, 1, 1)
@@ -28,19 +28,19 @@ func TestSpanChecker_Violations(t *testing.T) {
 		{"two at a time", false, func(checker *spanChecker) []Violation {
 			checker.begin(at(a, 1, 1), false)
 			return checker.begin(at(b, 2, 2), false)
-		}, `overlap at 2s: a run of "k" is on node 1 (token 2) while that on node 0 (token 1), begun at 1s, goes on`},
+		}, `overlap at 2s: run of "k" on node 1 (token 2) overlaps the one on node 0 (token 1), which began at 1s`},
 		{"two runs under one lease", false, func(checker *spanChecker) []Violation {
 			checker.begin(at(a, 1, 1), false)
 			return checker.begin(at(a, 1, 2), false)
-		}, `overlap at 2s: a run of "k" is on node 0 (token 1) while that on node 0`},
-		{"two works under one lease", true, func(checker *spanChecker) []Violation {
+		}, `overlap at 2s: run of "k" on node 0 (token 1) overlaps the one on node 0`},
+		{"two operations under one lease", true, func(checker *spanChecker) []Violation {
 			checker.begin(at(a, 1, 1), false)
 			return checker.begin(at(a, 1, 2), false)
 		}, ""},
-		{"two works of one process under two leases", true, func(checker *spanChecker) []Violation {
+		{"two operations of one process under two leases", true, func(checker *spanChecker) []Violation {
 			checker.begin(at(a, 1, 1), false)
 			return checker.begin(at(a, 2, 2), false)
-		}, `overlap at 2s: a run of "k" is on node 0 (token 2) while that on node 0 (token 1)`},
+		}, `overlap at 2s: run of "k" on node 0 (token 2) overlaps the one on node 0 (token 1)`},
 		{"again under the same grant", false, func(checker *spanChecker) []Violation {
 			x := at(a, 1, 1)
 			checker.begin(x, false)
@@ -52,7 +52,7 @@ func TestSpanChecker_Violations(t *testing.T) {
 			checker.begin(x, false)
 			checker.end(x, sec(2))
 			return checker.begin(at(b, 1, 3), false)
-		}, `token order at 3s: a run of "k" is on node 1 (token 1) after one on node 0 with token 2`},
+		}, `token order at 3s: run of "k" on node 1 (token 1) follows one on node 0 with token 2`},
 		{"one token on two nodes", false, func(checker *spanChecker) []Violation {
 			x := at(a, 1, 1)
 			checker.begin(x, false)
@@ -64,28 +64,28 @@ func TestSpanChecker_Violations(t *testing.T) {
 			checker.kill(a, sec(2))
 			return append(checker.begin(at(b, 2, 2), false), checker.begin(at(a, 1, 3), false)...)
 		}, ""},
-		{"beside one that stands still", false, func(checker *spanChecker) []Violation {
+		{"beside a paused one", false, func(checker *spanChecker) []Violation {
 			checker.begin(at(a, 1, 1), false)
 			checker.pause(a)
 			return append(checker.begin(at(b, 2, 2), false), checker.begin(at(a, 1, 3), true)...)
 		}, ""},
-		{"beside one that goes on with a valid lease", false, func(checker *spanChecker) []Violation {
+		{"beside one that resumes with a valid lease", false, func(checker *spanChecker) []Violation {
 			checker.begin(at(a, 1, 1), false)
 			checker.pause(a)
 			checker.begin(at(b, 2, 2), false)
 			return checker.resume(a, sec(3), func(*trackedSpan) bool { return true })
-		}, `overlap at 3s: a run of "k" is on node 0 (token 1) while that on node 1`},
-		{"beside one that goes on with a lost lease", false, func(checker *spanChecker) []Violation {
+		}, `overlap at 3s: run of "k" on node 0 (token 1) overlaps the one on node 1`},
+		{"beside one that resumes with a lost lease", false, func(checker *spanChecker) []Violation {
 			checker.begin(at(a, 1, 1), false)
 			checker.pause(a)
 			checker.begin(at(b, 2, 2), false)
 			return checker.resume(a, sec(3), func(*trackedSpan) bool { return false })
 		}, ""},
-		{"overdue, told once", false, func(checker *spanChecker) []Violation {
+		{"overdue is reported once", false, func(checker *spanChecker) []Violation {
 			checker.begin(at(a, 1, 1), false)
 			of := func(e *trackedSpan) bool { return e.session == "s" }
 			return append(checker.overdue(sec(9), of), checker.overdue(sec(10), of)...)
-		}, `overdue work at 9s: a run of "k" is on node 0 (token 1), begun at 1s, goes on although its lease is lost`},
+		}, `overdue work at 9s: run of "k" on node 0 (token 1), which began at 1s, is still in progress although its lease is lost`},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -100,8 +100,7 @@ func TestSpanChecker_Violations(t *testing.T) {
 	}
 }
 
-// Ensures that what the book says of the present and the past leaves out what
-// does not count.
+// Queries leave out spans that are not counted.
 func TestSpanChecker_Queries(t *testing.T) {
 	checker, a, b := newSpanChecker("run", false), &Node{index: 0}, &Node{index: 1}
 	begin := func(n *Node, key string, paused bool) *trackedSpan {

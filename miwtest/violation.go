@@ -5,37 +5,37 @@ import (
 	"time"
 )
 
-// Kind is the rule that was broken.
+// Kind identifies the rule that was broken.
 type Kind string
 
 // Kinds of violations.
 const (
-	// Overlap: two runs of one key, or two works on one observed thing, at one
-	// time.
+	// Overlap means that two runs of one key, or two operations of one Observer, were in
+	// progress at the same time.
 	Overlap Kind = "overlap"
-	// TokenOrder: a run or a work under a smaller token than one before it.
+	// TokenOrder means that a run or operation had a lower token than an earlier one.
 	TokenOrder Kind = "token order"
-	// Stale: work began under a lease that was lost. It should have asked
+	// Stale means that an operation began under a lost lease. The code should have checked
 	// Lease.Valid or Lease.Confirm.
 	Stale Kind = "stale work"
-	// Overdue: work went on when its lease could pass on. It should have watched
-	// its context.
+	// Overdue means that an operation continued once its lease could be granted elsewhere. The
+	// code should have watched its context.
 	Overdue Kind = "overdue work"
-	// Stuck: a run did not return when it was told to, or a lease was not
-	// released: whatever it does ignores its context.
+	// Stuck means that a run did not return when asked to stop, or that a lease was not
+	// released. The code ignores its context.
 	Stuck Kind = "stuck run"
 )
 
-// Violation is one breach of a rule by the work under test.
+// Violation is one breach of a rule by the code under test.
 type Violation struct {
 	Kind Kind
-	Key  string        // of the lease, or the name of the Observer
-	Node int           // that did it
-	At   time.Duration // since the cluster was made
-	Text string        // what happened and what to do
+	Key  string        // key of the lease, or name of the Observer
+	Node int           // the node that broke the rule
+	At   time.Duration // time since the cluster was created
+	Text string        // what happened and how to fix it
 }
 
-// String is the text with its kind and time.
+// String returns the kind, time and text.
 func (v Violation) String() string {
 	return fmt.Sprintf("%s at %v: %s", v.Kind, round(v.At), v.Text)
 }

@@ -11,16 +11,16 @@ import (
 	"github.com/miwnode/miwnode/miwtest"
 )
 
-// Work that breaks one rule each, and what a user is told.
+// Each test in this file breaks one rule and checks the message.
 
-// ignoresContext does not look at its context for seventy seconds.
+// ignoresContext ignores its context for seventy seconds.
 func ignoresContext(context.Context, *coord.Lease) error {
 	time.Sleep(70 * time.Second)
 	return nil
 }
 
-// told fails unless exactly one violation of the kind was seen, with all the
-// words in its text.
+// wantViolation checks that exactly one violation of the kind occurred, and that its text
+// contains all the words.
 func wantViolation(t *testing.T, c *miwtest.Cluster, kind miwtest.Kind, words ...string) {
 	t.Helper()
 	var texts []string
@@ -40,7 +40,7 @@ func wantViolation(t *testing.T, c *miwtest.Cluster, kind miwtest.Kind, words ..
 	}
 }
 
-// Ensures that a run that does not end with its drain is shown with its stack.
+// A run that does not return after a drain is reported with its stack.
 func TestViolation_RunIgnoresDrain(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Expect(miwtest.Stuck)
@@ -48,12 +48,12 @@ func TestViolation_RunIgnoresDrain(t *testing.T) {
 		owner := c.WaitOwner("k")
 		c.Drain(owner)
 		c.WaitIdle(owner)
-		wantViolation(t, c, miwtest.Stuck, `the run of "k" on node`, "has not returned 35s after it was told to stop", "miwtest_test.ignoresContext")
+		wantViolation(t, c, miwtest.Stuck, `the run of "k" on node`, "has not returned 35s after it was asked to stop", "miwtest_test.ignoresContext")
 	})
 }
 
-// Ensures that a run that ignores the loss of its lease ends its process, which
-// is started again, and that nothing overlaps.
+// A run that ignores the loss of its lease makes its process exit and restart, and nothing
+// overlaps.
 func TestViolation_RunIgnoresLeaseLoss(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Expect(miwtest.Stuck)
@@ -66,11 +66,11 @@ func TestViolation_RunIgnoresLeaseLoss(t *testing.T) {
 		if c.Node(owner) == n {
 			t.Error("the process goes on")
 		}
-		wantViolation(t, c, miwtest.Stuck, "has not returned 1s after it was told to stop", "miwtest_test.ignoresContext")
+		wantViolation(t, c, miwtest.Stuck, "has not returned 1s after it was asked to stop", "miwtest_test.ignoresContext")
 	})
 }
 
-// Ensures that work which asks for coord.PolicyReport is shown what that costs.
+// Under coord.PolicyReport, a stuck run overlaps its successor.
 func TestViolation_OverlapUnderPolicyReport(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Expect(miwtest.Stuck, miwtest.Overlap)
@@ -78,12 +78,11 @@ func TestViolation_OverlapUnderPolicyReport(t *testing.T) {
 		owner := c.WaitOwner("k")
 		c.Expire(owner)
 		c.Until(time.Minute, "a second run", func() bool { return len(c.Runs("k")) == 2 })
-		wantViolation(t, c, miwtest.Overlap, `a run of "k" is on node`, "while that on node")
+		wantViolation(t, c, miwtest.Overlap, `run of "k" on node`, "overlaps the one on node")
 	})
 }
 
-// Ensures that work which is left behind by a run that has returned is seen to
-// go on, and to be there when the next begins.
+// An operation that outlives its run is overdue and overlaps the next one.
 func TestViolation_WorkOutlivesRun(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Expect(miwtest.Overdue, miwtest.Overlap)
@@ -101,12 +100,12 @@ func TestViolation_WorkOutlivesRun(t *testing.T) {
 		owner := c.WaitOwner("k")
 		c.Expire(owner)
 		obs.WaitCount(2)
-		wantViolation(t, c, miwtest.Overdue, `a work of "ledger" is on node`, "must end when Lease.Context does")
-		wantViolation(t, c, miwtest.Overlap, `a work of "ledger" is on node`)
+		wantViolation(t, c, miwtest.Overdue, `operation of "ledger" on node`, "must stop within the stop budget once Lease.Context is done")
+		wantViolation(t, c, miwtest.Overlap, `operation of "ledger" on node`)
 	})
 }
 
-// Ensures that work under a lease that is lost is told what to ask first.
+// The message for an operation under a lost lease names the checks to make.
 func TestViolation_WorkUnderLostLease(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Expect(miwtest.Stale)
@@ -119,15 +118,15 @@ func TestViolation_WorkUnderLostLease(t *testing.T) {
 		obs.Begin(l)()
 		c.Expire(0)
 		obs.Begin(l)()
-		wantViolation(t, c, miwtest.Stale, `a work on "k" of node 0`, "its lease is lost", "ask Lease.Valid before each, Lease.Confirm where it must be sure, and hand Lease.Token to what is written to")
+		wantViolation(t, c, miwtest.Stale, `operation of "k" on node 0`, "its lease is lost", "check Lease.Valid before each operation, call Lease.Confirm where you need certainty, and pass Lease.Token with every write")
 		if obs.Count() != 1 {
 			t.Errorf("%d works, want 1", obs.Count())
 		}
 	})
 }
 
-// Ensures that work which goes on as if its process had not stood still is told
-// so, and that what it begins in the pause is not counted.
+// An operation that ignores a pause is reported after the pause. One that begins during the
+// pause is not counted.
 func TestViolation_WorkAfterPause(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Expect(miwtest.Stale, miwtest.Overdue)
@@ -141,15 +140,15 @@ func TestViolation_WorkAfterPause(t *testing.T) {
 		done := obs.Begin(l)
 		c.Resume(0)
 		obs.Begin(l)()
-		wantViolation(t, c, miwtest.Stale, "its lease was lost while the process stood still")
+		wantViolation(t, c, miwtest.Stale, "its lease was lost while the process was paused")
 		time.Sleep(5 * time.Second)
 		done()
-		wantViolation(t, c, miwtest.Overdue, `a work of "k" is on node 0`)
+		wantViolation(t, c, miwtest.Overdue, `operation of "k" on node 0`)
 		_ = l.Release(t.Context())
 	})
 }
 
-// Ensures that many works under one lease at a time are no overlap.
+// Concurrent operations under one lease are not an overlap.
 func TestObserver_Parallel(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		obs := c.Observe("k")

@@ -9,24 +9,22 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// DefaultWait is how long, in the bubble's time, a wait may take before it
-// fails the test. It is more than the longest take-over: an election, a TTL and
-// a commit.
+// DefaultWait is how long, in simulated time, a wait may take before it fails the test. It
+// exceeds the longest takeover: an election, a TTL and a commit.
 const DefaultWait = nodetest.DefaultWait
 
-// Until waits until ok, and fails the test if that takes longer than limit.
+// Until waits until ok returns true, and fails the test if that takes longer than limit.
 func (c *Cluster) Until(limit time.Duration, what string, ok func() bool) {
 	c.t.Helper()
 	c.inner.Until(limit, what, ok)
 }
 
-// Owner is the node that runs the work of a key just now, -1 for none. Of a
-// lease of coord.Acquire it is the node that has it. The key of a workload is
-// GROUP/WORKLOAD.
+// Owner returns the node that currently runs the work of a key, or -1. For a lease from
+// coord.Acquire it is the node that holds the lease. The key of a workload is GROUP/WORKLOAD.
 func (c *Cluster) Owner(key string) int { return c.runs.running(key) }
 
-// WaitOwner waits until one of the nodes, or any if none is named, runs the
-// work of the key, and returns which.
+// WaitOwner waits until one of the given nodes, or any node if none is given, runs the work of
+// the key, and returns that node.
 func (c *Cluster) WaitOwner(key string, nodes ...int) int {
 	c.t.Helper()
 	what, owner := fmt.Sprintf("a run of %q", key), -1
@@ -48,7 +46,7 @@ func (c *Cluster) WaitOwned(keys ...string) {
 	}
 }
 
-// Keys returns the keys whose work node i runs just now, sorted.
+// Keys returns the sorted keys whose work node i currently runs.
 func (c *Cluster) Keys(i int) []string { return c.runs.keys(i) }
 
 // WaitIdle waits until node i runs nothing.
@@ -57,13 +55,14 @@ func (c *Cluster) WaitIdle(i int) {
 	c.Until(2*DefaultWait, fmt.Sprintf("no run on node %d", i), func() bool { return len(c.Keys(i)) == 0 })
 }
 
-// Runs returns the runs of a key so far, in the order of their starts.
+// Runs returns the runs of a key so far, in start order.
 func (c *Cluster) Runs(key string) []Span { return c.runs.list(key) }
 
-// Leader is the number of raft's leader, -1 for none.
+// Leader returns the index of the raft leader, or -1.
 func (c *Cluster) Leader() int { return c.inner.Leader() }
 
-// WaitReady waits until the nodes, or all that run and are not paused, are ready.
+// WaitReady waits until the given nodes are ready. Without arguments it waits for all nodes
+// that are running and not paused.
 func (c *Cluster) WaitReady(nodes ...int) {
 	c.t.Helper()
 	if len(nodes) == 0 {
@@ -76,7 +75,7 @@ func (c *Cluster) WaitReady(nodes ...int) {
 	c.inner.WaitReady(nodes...)
 }
 
-// awake tells whether node i runs and is not paused.
+// active reports whether node i is running and not paused.
 func (c *Cluster) active(i int) bool {
 	if !c.Running(i) {
 		return false
