@@ -7,8 +7,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Client is an instance that came over the API: a session that its own process
-// renews, and nothing else. What it is granted, it learns from a View.
+// Client stands for an instance that uses the HTTP API. It only has a session, which it renews
+// itself, and reads its grants from a View.
 type Client struct {
 	w       *World
 	session string
@@ -17,8 +17,8 @@ type Client struct {
 	done    chan struct{}
 }
 
-// Client opens a session with an instance of that name. Without a quorum, or
-// where the name is taken, it returns nil.
+// Client opens a session for an instance with the given name. It returns nil if there is no
+// quorum or the name is taken.
 func (w *World) Client(name string) *Client {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -50,17 +50,17 @@ func (c *Client) renewals(ctx context.Context) {
 	}
 }
 
-// SessionID and InstanceID name its session and its instance.
+// SessionID and InstanceID return the IDs of the client's session and instance.
 func (c *Client) SessionID() string  { return c.session }
 func (c *Client) InstanceID() string { return c.id }
 
-// Stop ends the renewals, as the end of the process does.
+// Stop stops the renewals, as if the client's process had exited.
 func (c *Client) Stop() {
 	c.end()
 	<-c.done
 }
 
-// Leases are the grants of its session.
+// Leases returns the leases of the client's session.
 func (c *Client) Leases() (all []*fsm.Lease) {
 	for l := range c.w.View().SessionLeases(c.session) {
 		all = append(all, l)
@@ -68,19 +68,18 @@ func (c *Client) Leases() (all []*fsm.Lease) {
 	return all
 }
 
-// Entries is the length of the log.
+// Entries returns the length of the log.
 func (w *World) Entries() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.log)
 }
 
-// Cordon marks the instance cordoned, as an operator would, Uncordon takes the
-// mark away.
+// Cordon cordons an instance, as an operator would. Uncordon reverses it.
 func (w *World) Cordon(instanceID string) error   { return w.mark(instanceID, fsm.MarkCordon) }
 func (w *World) Uncordon(instanceID string) error { return w.mark(instanceID, fsm.MarkUncordon) }
 
-// marked does the leader's duty for pins and pauses that run out. w.mu is held.
+// expireWorkloadMark starts the timer of a pin or pause that has an expiry. w.mu is held.
 func (w *World) expireWorkloadMark(m fsm.WorkloadMark) {
 	if m.Mark == nil || m.ExpiresIn <= 0 {
 		return
@@ -93,9 +92,9 @@ func (w *World) expireWorkloadMark(m fsm.WorkloadMark) {
 	})
 }
 
-// Restart is a new start of the process of a, which is dead, on the same node.
-// proved says that the start proves that death: the former session ends in the
-// entry that opens the new one.
+// Restart crashes a and starts a new instance on the same node. If proved is true, the restart
+// proves that the former process is dead, so the entry that opens the new session ends the
+// former one.
 func (w *World) Restart(a *Instance, proved bool) *Instance {
 	a.Crash()
 	return w.start(newInstance(w, a.name, a.boot+1, proved))

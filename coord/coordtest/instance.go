@@ -15,17 +15,17 @@ import (
 
 type fsmMark = fsmpb.Mark
 
-// Fault is what happens to one command on its way.
+// Fault is a fault injected into one command or keep-alive.
 type Fault uint8
 
-// Faults.
+// Values of Fault.
 const (
 	None      Fault = iota
-	Drop            // it does not reach the leader; sent again when the faults change, until ctx ends: fsm.ErrNoQuorum
-	LoseReply       // it is applied, and answered when the faults change, or not before ctx ends: fsm.ErrUncertain
-	Refuse          // it is not applied; its caller hears fsm.ErrNoQuorum at once
-	Doubt           // it is not applied; its caller hears fsm.ErrUncertain at once
-	DoubtDone       // it is applied; its caller hears fsm.ErrUncertain at once
+	Drop            // lost; sent again when the faults change, or fsm.ErrNoQuorum when ctx is done
+	LoseReply       // applied; the response arrives when the faults change, or fsm.ErrUncertain when ctx is done
+	Refuse          // not applied; fsm.ErrNoQuorum at once
+	Doubt           // not applied; fsm.ErrUncertain at once
+	DoubtDone       // applied; fsm.ErrUncertain at once
 )
 
 // Run is an outstanding run.
@@ -39,21 +39,21 @@ type Run struct {
 	Stack    string
 }
 
-// Instance is the node of one process; it is a coord.Cluster.
+// Instance is the fake node of one process. It implements coord.Cluster.
 type Instance struct {
 	w       *World
 	name    string
 	boot    uint64
-	proved  bool // its start proves the end of the one before
+	proved  bool // this start proves that the previous one is dead
 	machine *fsm.Machine
-	life    context.Context // ends with Crash or World.Close
+	life    context.Context // canceled by Crash or World.Close
 	end     context.CancelFunc
 	closing chan struct{}
 	drained chan struct{} // closed after Leave, once no run is outstanding
 	work    sync.WaitGroup
 
 	mu       sync.Mutex
-	applied  int // entries of the log
+	applied  int // number of applied log entries
 	lag      time.Duration
 	linked   chan struct{} // closed while the link is up
 	fault    func(Op) Fault
@@ -78,7 +78,7 @@ func newInstance(w *World, name string, boot uint64, proved bool) *Instance {
 	return i
 }
 
-// Cut severs the instance from the leader, both ways; Heal mends that.
+// Cut partitions the instance from the leader in both directions, until Heal.
 func (i *Instance) Cut() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -87,7 +87,7 @@ func (i *Instance) Cut() {
 	}
 }
 
-// Heal mends the link and lets the copy catch up.
+// Heal restores the link and lets the replica catch up.
 func (i *Instance) Heal() {
 	i.mu.Lock()
 	if !isClosed(i.linked) {
@@ -99,14 +99,14 @@ func (i *Instance) Heal() {
 	i.follow(len(i.w.log))
 }
 
-// Lag makes the copy of the instance apply entries d after the leader.
+// Lag makes the instance's replica apply entries d after the leader.
 func (i *Instance) Lag(d time.Duration) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.lag = d
 }
 
-// Fault decides the fate of each command; nil means none.
+// Fault sets the function that chooses a fault for each command. Nil means no faults.
 func (i *Instance) Fault(f func(op Op) Fault) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -114,19 +114,21 @@ func (i *Instance) Fault(f func(op Op) Fault) {
 	i.retry()
 }
 
-// retry has sent again what was lost. i.mu is held.
+// retry wakes the calls that wait for the faults to change. i.mu is held.
 func (i *Instance) retry() {
 	close(i.changed)
 	i.changed = make(chan struct{})
 }
 
-// Crash ends the instance as kill -9 would: it renews and answers nothing more.
+// Crash stops the instance as kill -9 would: it no longer renews its session or reaches the
+// leader.
 func (i *Instance) Crash() {
 	i.Cut()
 	i.end()
 }
 
-// Leave begins to close the node: Closing is closed and the instance marked.
+// Leave starts a graceful shutdown. It closes the Closing channel and marks the instance as
+// draining. Once no run is outstanding, the instance closes its session and opens no other.
 func (i *Instance) Leave() {
 	i.mu.Lock()
 	first := !isClosed(i.closing)
@@ -151,25 +153,25 @@ func (i *Instance) Leave() {
 	})
 }
 
-// Calls counts the commands of a kind that were submitted: "Acquire", "Release".
+// Calls returns how many commands of a kind were submitted, such as "Acquire" or "Release".
 func (i *Instance) Calls(kind string) int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.calls[kind]
 }
 
-// InstanceID names the instance.
+// InstanceID implements coord.Cluster.
 func (i *Instance) InstanceID() string { return fmt.Sprintf("%s:%d:coordtest", i.name, i.boot) }
 
-// View is the copy of the instance.
+// View returns the instance's replica.
 func (i *Instance) View() *fsm.View { return i.machine.View() }
 
-// Watch wakes after changes of any of the topics.
+// Watch implements coord.Cluster.
 func (i *Instance) Watch(topics ...string) (wake <-chan struct{}, stop func()) {
 	return i.machine.Watch(topics...)
 }
 
-// Submit proposes one command.
+// Submit implements coord.Cluster.
 func (i *Instance) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -188,15 +190,15 @@ func (i *Instance) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, fsm.Errorf(fsm.CodeNoQuorum, "no answer in time")
+			return nil, fsm.Errorf(fsm.CodeNoQuorum, "no response in time")
 		}
 		outcome, changed = i.faultFor(op)
 	}
 	switch outcome {
 	case Refuse:
-		return nil, fsm.Errorf(fsm.CodeNoQuorum, "refused by the test")
+		return nil, fsm.Errorf(fsm.CodeNoQuorum, "injected fault: refused")
 	case Doubt:
-		return nil, fsm.Errorf(fsm.CodeUncertain, "not applied, by the test")
+		return nil, fsm.Errorf(fsm.CodeUncertain, "injected fault: not applied")
 	}
 	if err := i.reachLeader(ctx); err != nil {
 		return nil, err
@@ -206,24 +208,24 @@ func (i *Instance) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 	i.w.mu.Unlock()
 	if outcome == LoseReply {
 		select {
-		case <-changed: // the retry is answered with what was remembered
+		case <-changed: // the retry gets the cached result
 		case <-ctx.Done():
-			return nil, fsm.Errorf(fsm.CodeUncertain, "no answer in time")
+			return nil, fsm.Errorf(fsm.CodeUncertain, "no response in time")
 		}
 	}
 	if outcome == DoubtDone {
-		return nil, fsm.Errorf(fsm.CodeUncertain, "applied, by the test")
+		return nil, fsm.Errorf(fsm.CodeUncertain, "injected fault: applied")
 	}
 	if err := i.delay(ctx); err != nil {
-		return nil, fsm.Errorf(fsm.CodeUncertain, "no answer in time")
+		return nil, fsm.Errorf(fsm.CodeUncertain, "no response in time")
 	}
 	if err := i.machine.Wait(ctx, res.Revision); err != nil {
-		return nil, fsm.Errorf(fsm.CodeUncertain, "the copy is late")
+		return nil, fsm.Errorf(fsm.CodeUncertain, "the replica is behind")
 	}
 	return res, nil
 }
 
-// Kind names the command as its type does.
+// Kind returns the name of the command's type.
 func Kind(op fsm.Op) string {
 	switch op.(type) {
 	case *fsm.Acquire:
@@ -245,17 +247,18 @@ func (i *Instance) faultFor(op Op) (outcome Fault, changed <-chan struct{}) {
 	return outcome, i.changed
 }
 
-// silence waits until the faults change, or ctx ends, or the process.
+// awaitFaultChange waits until the faults change, ctx is done or the instance crashes. It
+// always returns an error.
 func (i *Instance) awaitFaultChange(ctx context.Context, changed <-chan struct{}, code fsm.Code) error {
 	select {
 	case <-changed:
 	case <-ctx.Done():
 	case <-i.life.Done():
 	}
-	return timedOut(ctx, code, "no answer in time")
+	return timedOut(ctx, code, "no response in time")
 }
 
-// reach waits until the leader can be reached and has a quorum.
+// reachLeader waits until the leader is reachable and has a quorum.
 func (i *Instance) reachLeader(ctx context.Context) error {
 	for {
 		i.mu.Lock()
@@ -288,7 +291,7 @@ func (i *Instance) reachLeader(ctx context.Context) error {
 	}
 }
 
-// travel takes the latency of one way.
+// delay waits for the one-way latency.
 func (i *Instance) delay(ctx context.Context) error {
 	if i.w.timing.Latency <= 0 {
 		return nil
@@ -296,18 +299,18 @@ func (i *Instance) delay(ctx context.Context) error {
 	return sleep(ctx, i.w.timing.Latency)
 }
 
-// Barrier waits until the copy has all that the leader has now.
+// Barrier waits until the replica has everything that the leader has now.
 func (i *Instance) Barrier(ctx context.Context) error {
 	if i.reachLeader(ctx) != nil {
 		return timedOut(ctx, fsm.CodeNoQuorum, "no leader was reached in time")
 	}
 	if i.machine.Wait(ctx, i.w.View().Revision()) != nil {
-		return timedOut(ctx, fsm.CodeNoQuorum, "the copy is late")
+		return timedOut(ctx, fsm.CodeNoQuorum, "the replica is behind")
 	}
 	return nil
 }
 
-// Draining tells whether the instance is marked draining or the node is closing.
+// Draining reports whether the instance is marked draining or is leaving.
 func (i *Instance) Draining() bool {
 	if isClosed(i.closing) {
 		return true
@@ -316,16 +319,16 @@ func (i *Instance) Draining() bool {
 	return ok && s.Draining()
 }
 
-// Closing is closed when the node begins to leave.
+// Closing returns a channel that Leave closes.
 func (i *Instance) Closing() <-chan struct{} { return i.closing }
 
-// DrainTimeout, KillTimeout and RenewInterval are those of the World.
+// DrainTimeout, KillTimeout and RenewInterval return the World's timings.
 func (i *Instance) DrainTimeout() time.Duration  { return i.w.timing.DrainTimeout }
 func (i *Instance) KillTimeout() time.Duration   { return i.w.timing.KillTimeout }
 func (i *Instance) RenewInterval() time.Duration { return i.w.timing.Renew }
 
-// follow lets the copy apply the log up to entry n, now or after its lag; not
-// while the link is down. World.mu is held.
+// follow lets the replica apply the log up to entry n, now or after its lag, unless the link
+// is down. World.mu is held.
 func (i *Instance) follow(n int) {
 	i.mu.Lock()
 	lag, linked := i.lag, isClosed(i.linked)

@@ -8,17 +8,17 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// unclaimedFor is how long a grant may go unclaimed before it is given back.
+// unclaimedFor is how long a grant may stay unclaimed before it is released.
 const unclaimedFor = time.Second
 
 type claimKey struct{ key, holder string }
 
-// slots are the claims and runs of one process.
+// runRegistry holds the claims and runs of one process.
 type runRegistry struct {
 	mu      sync.Mutex
 	claims  map[claimKey]int
 	runs    map[uint64]*Run
-	busy    map[string]uint64 // run that has the slot of the key
+	busy    map[string]uint64 // the outstanding run of each key
 	session map[uint64]string // of each run's grant; "" if the replica does not have the grant
 	last    uint64
 	changed chan struct{} // closed and replaced at each change
@@ -35,7 +35,7 @@ func (s *runRegistry) notify() {
 	s.changed = make(chan struct{})
 }
 
-// Claim says that a local holder waits for or holds (key, holder).
+// Claim registers a local holder that waits for or holds the key.
 func (i *Instance) Claim(key, holder string) (drop func()) {
 	k := claimKey{key, holder}
 	s := &i.runs
@@ -70,8 +70,8 @@ func (i *Instance) releaseUnclaimed(k claimKey) {
 	i.releaseUnclaimedLocked(k)
 }
 
-// giveBackLocked releases the grant to k, if there is one that nobody claims
-// for a second. World.mu is held.
+// releaseUnclaimedLocked releases the grant to k, if there is one and it is still unclaimed
+// after a second. World.mu is held.
 func (i *Instance) releaseUnclaimedLocked(k claimKey) {
 	granted, there := i.machine.View().Lease(k.key)
 	if !there || granted.Holder != k.holder || granted.Who.InstanceID != i.InstanceID() || i.runs.claimed(k, granted.Token) || i.w.closed || i.life.Err() != nil {
@@ -103,7 +103,7 @@ func (s *runRegistry) claimed(k claimKey, token uint64) bool {
 	return s.claims[k] > 0 || r != nil && r.Token == token
 }
 
-// Begin waits for the slot of the key and marks a run outstanding.
+// Begin waits until the key has no outstanding run in this process, then registers one.
 func (i *Instance) Begin(ctx context.Context, key string, token uint64) (uint64, error) {
 	s := &i.runs
 	for {
@@ -129,16 +129,16 @@ func (i *Instance) Begin(ctx context.Context, key string, token uint64) (uint64,
 	}
 }
 
-// Started says that the work of the run begins, Finished that it is over.
+// Started records that the run's work has begun.
 func (i *Instance) Started(run uint64) { i.runs.update(run, func(r *Run) { r.Working = true }) }
 
-// Finished says that the work of the run is over.
+// Finished records that the run's work is over.
 func (i *Instance) Finished(run uint64) { i.runs.update(run, func(r *Run) { r.Working = false }) }
 
-// Stopping says that the run was told to stop.
+// Stopping records that the run was asked to stop.
 func (i *Instance) Stopping(run uint64) { i.runs.update(run, func(r *Run) { r.Stopping = true }) }
 
-// Stuck says that the run did not return in time.
+// Stuck records that the run did not return in time.
 func (i *Instance) Stuck(run uint64, stack string) {
 	i.runs.update(run, func(r *Run) { r.Stuck, r.Stack = true, stack })
 }
@@ -151,7 +151,7 @@ func (s *runRegistry) update(run uint64, change func(*Run)) {
 	}
 }
 
-// Returned says that the run has returned.
+// Returned records that the run has returned, which frees its key in this process.
 func (i *Instance) Returned(run uint64) {
 	s := &i.runs
 	s.mu.Lock()
@@ -184,7 +184,7 @@ func (i *Instance) Runs() []Run {
 	return all
 }
 
-// Claims counts the claims.
+// Claims returns the number of claimed (key, holder) pairs.
 func (i *Instance) Claims() int {
 	s := &i.runs
 	s.mu.Lock()

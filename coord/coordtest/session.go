@@ -9,9 +9,9 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// trusted is one session of an instance. Guarded by keeper.mu.
+// localSession is an instance's view of one of its sessions. Guarded by sessionManager.mu.
 type localSession struct {
-	until       time.Time // when it is ending
+	until       time.Time // when the session starts ending
 	ending      chan struct{}
 	ended       chan struct{}
 	timer       *time.Timer   // closes ending, then ended
@@ -19,13 +19,13 @@ type localSession struct {
 	unconfirmed bool          // not trusted until the next confirmation
 }
 
-// keeper is the holder's side of the sessions of an instance.
+// sessionManager holds the sessions of an instance.
 type sessionManager struct {
 	mu      sync.Mutex
 	byID    map[string]*localSession
-	current string        // the newest session
+	current string        // the newest session, while the replica has it
 	changed chan struct{} // closed and replaced at each change
-	fault   func() Fault  // decides the fate of each keep-alive
+	fault   func() Fault  // chooses a fault for each keep-alive
 
 	// The marks of the instance end with its session, so the next session sets them again.
 	drain, cordon *fsm.Mark
@@ -36,7 +36,7 @@ func (m *sessionManager) init() {
 	m.changed = make(chan struct{})
 }
 
-// change notes a change. k.mu is held.
+// notify wakes the callers of Session. m.mu is held.
 func (m *sessionManager) notify() {
 	close(m.changed)
 	m.changed = make(chan struct{})
@@ -58,7 +58,7 @@ func (m *sessionManager) observe(v *fsm.View, instanceID string) {
 	}
 }
 
-// finish ends a session at once, without a stop budget. k.mu is held.
+// finish ends a session at once, without a stop budget. m.mu is held.
 func (m *sessionManager) finish(t *localSession) {
 	if t.timer != nil {
 		t.timer.Stop()
@@ -89,7 +89,8 @@ func (m *sessionManager) marks(instanceID string) (ops []*fsm.MarkInstance) {
 	return ops
 }
 
-// FaultKeepAlives decides the fate of each keep-alive; nil means none.
+// FaultKeepAlives sets the function that chooses a fault for each keep-alive. Nil means no
+// faults.
 func (i *Instance) FaultKeepAlives(f func() Fault) {
 	i.sessions.mu.Lock()
 	i.sessions.fault = f
@@ -99,8 +100,8 @@ func (i *Instance) FaultKeepAlives(f func() Fault) {
 	i.retry()
 }
 
-// Doubt makes the session untrusted until the next confirmed keep-alive, as the
-// end of a sleep does.
+// Doubt makes the session untrusted until the next confirmed keep-alive, as a host suspend
+// does.
 func (i *Instance) Doubt() {
 	m := &i.sessions
 	m.mu.Lock()
@@ -110,7 +111,7 @@ func (i *Instance) Doubt() {
 	}
 }
 
-// Session waits for an open session with trust.
+// Session waits for an open, valid session and returns its ID.
 func (i *Instance) Session(ctx context.Context) (string, error) {
 	m := &i.sessions
 	for {
@@ -132,21 +133,23 @@ func (i *Instance) Session(ctx context.Context) (string, error) {
 	}
 }
 
-// SessionEnding is closed at sent+T-M-S of the last confirmed keep-alive.
+// SessionEnding returns a channel that is closed TTL - Margin - StopBudget after the last
+// confirmed keep-alive was sent, or when the cluster ends the session.
 func (i *Instance) SessionEnding(id string) <-chan struct{} {
 	i.sessions.mu.Lock()
 	defer i.sessions.mu.Unlock()
 	return i.sessions.of(id).ending
 }
 
-// SessionEnded is closed at sent+T-M of the last confirmed keep-alive.
+// SessionEnded returns a channel that is closed TTL - Margin after the last confirmed
+// keep-alive was sent, or when the cluster ends the session.
 func (i *Instance) SessionEnded(id string) <-chan struct{} {
 	i.sessions.mu.Lock()
 	defer i.sessions.mu.Unlock()
 	return i.sessions.of(id).ended
 }
 
-// of returns the session, an ended one if it is not known. k.mu is held.
+// of returns a session. An unknown session counts as ended. m.mu is held.
 func (m *sessionManager) of(id string) *localSession {
 	if t := m.byID[id]; t != nil {
 		return t
@@ -158,7 +161,7 @@ func (m *sessionManager) of(id string) *localSession {
 	return t
 }
 
-// Trusted is the time left until the session is ending.
+// Trusted returns the time left until the session is ending.
 func (i *Instance) Trusted(id string) time.Duration {
 	i.sessions.mu.Lock()
 	defer i.sessions.mu.Unlock()
@@ -169,7 +172,7 @@ func (i *Instance) Trusted(id string) time.Duration {
 	return time.Until(t.until)
 }
 
-// Confirm returns after a keep-alive sent after the call was confirmed.
+// Confirm sends a keep-alive and returns once it is confirmed.
 func (i *Instance) Confirm(ctx context.Context, id string) error {
 	ending := i.SessionEnding(id)
 	var err error
@@ -191,7 +194,7 @@ func (i *Instance) Confirm(ctx context.Context, id string) error {
 	return err
 }
 
-// keepAlive sends one and counts its answer.
+// keepAlive sends one keep-alive and applies the response.
 func (i *Instance) keepAlive(ctx context.Context, id string) error {
 	sent := time.Now()
 	i.mu.Lock()
@@ -208,7 +211,7 @@ func (i *Instance) keepAlive(ctx context.Context, id string) error {
 	case Drop:
 		return i.awaitFaultChange(ctx, faultsChanged, fsm.CodeNoQuorum)
 	case Refuse, Doubt:
-		return fsm.Errorf(fsm.CodeNoQuorum, "refused by the test")
+		return fsm.Errorf(fsm.CodeNoQuorum, "injected fault: refused")
 	}
 	if i.reachLeader(ctx) != nil {
 		return timedOut(ctx, fsm.CodeNoQuorum, "no leader was reached in time")
@@ -218,10 +221,10 @@ func (i *Instance) keepAlive(ctx context.Context, id string) error {
 	case LoseReply:
 		return i.awaitFaultChange(ctx, faultsChanged, fsm.CodeUncertain)
 	case DoubtDone:
-		return fsm.Errorf(fsm.CodeUncertain, "answered with rubbish, by the test")
+		return fsm.Errorf(fsm.CodeUncertain, "injected fault: invalid response")
 	}
 	if i.delay(ctx) != nil {
-		return timedOut(ctx, fsm.CodeNoQuorum, "no answer in time")
+		return timedOut(ctx, fsm.CodeNoQuorum, "no response in time")
 	}
 	if !ok {
 		i.sessions.mu.Lock()
@@ -230,7 +233,7 @@ func (i *Instance) keepAlive(ctx context.Context, id string) error {
 		return fsm.Errorf(fsm.CodeSessionExpired, "the session is not live")
 	}
 	if err := i.machine.Wait(ctx, changed); err != nil {
-		return timedOut(ctx, fsm.CodeNoQuorum, "the copy is late")
+		return timedOut(ctx, fsm.CodeNoQuorum, "the replica is behind")
 	}
 	i.sessions.mu.Lock()
 	defer i.sessions.mu.Unlock()
@@ -241,7 +244,7 @@ func (i *Instance) keepAlive(ctx context.Context, id string) error {
 // validFor is the time from sending a keep-alive until the session is ending.
 func (t Timing) validFor() time.Duration { return t.TTL - t.Margin - t.StopBudget }
 
-// extend counts a confirmed keep-alive that was sent at the given time. keeper.mu is held.
+// extend counts a confirmed keep-alive that was sent at the given time. i.sessions.mu is held.
 func (i *Instance) extend(t *localSession, sent time.Time) {
 	if isClosed(t.ending) {
 		return

@@ -13,13 +13,13 @@ import (
 
 // Timing holds the durations of a World. Zero means the default in brackets.
 type Timing struct {
-	TTL          time.Duration // of sessions [10s]
+	TTL          time.Duration // session TTL [10s]
 	Renew        time.Duration // between keep-alives [2s]
 	Margin       time.Duration // [1s]
 	StopBudget   time.Duration // [1s]
 	DrainTimeout time.Duration // [30s]
 	KillTimeout  time.Duration // [5s]
-	Latency      time.Duration // of every message, one way [none]
+	Latency      time.Duration // one-way delay of every message [none]
 }
 
 func (t Timing) withDefaults() Timing {
@@ -31,13 +31,13 @@ func (t Timing) withDefaults() Timing {
 	}
 }
 
-// entry is one of the log.
+// entry is a log entry.
 type entry struct {
 	term uint64
 	data []byte
 }
 
-// World is the cluster: its log, its leader, its instances.
+// World is a fake cluster: a log, a leader and its instances.
 type World struct {
 	timing Timing
 
@@ -45,17 +45,17 @@ type World struct {
 	machine      *fsm.Machine
 	log          []entry
 	term         uint64
-	quorum       chan struct{} // closed while there is one
+	quorum       chan struct{} // closed while there is a quorum
 	closed       bool
 	instances    []*Instance
 	clients      []*Client
-	deadlines    map[string]*time.Timer // of sessions, by ID
+	deadlines    map[string]*time.Timer // session expiry timers, by session ID
 	timers       map[*time.Timer]struct{}
 	leaderTimers map[*time.Timer]time.Duration // pending leader timers and their full durations
 	sessions     int
 }
 
-// New makes a cluster with a quorum and nobody in it. Close it.
+// New returns a cluster with a quorum and no instances. The caller must Close it.
 func New(t Timing) *World {
 	w := &World{
 		timing: t.withDefaults(), machine: fsm.NewMachine(fsm.MachineOptions{}), term: 1, quorum: make(chan struct{}),
@@ -69,7 +69,7 @@ func New(t Timing) *World {
 	return w
 }
 
-// Close ends every instance and every timer.
+// Close stops all instances and timers.
 func (w *World) Close() {
 	w.mu.Lock()
 	w.closed = true
@@ -93,10 +93,10 @@ func (w *World) Close() {
 	}
 }
 
-// View is the leader's copy of the state.
+// View returns the leader's replica.
 func (w *World) View() *fsm.View { return w.machine.View() }
 
-// LoseQuorum stops all commits, proofs and expiries.
+// LoseQuorum suspends all commits, keep-alives and expiries.
 func (w *World) LoseQuorum() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -105,8 +105,8 @@ func (w *World) LoseQuorum() {
 	}
 }
 
-// RestoreQuorum makes a new leader in a new term, which gives every session a
-// full TTL.
+// RestoreQuorum starts a new term. As a new leader does, it gives every session a full TTL and
+// restarts its other timers.
 func (w *World) RestoreQuorum() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -132,7 +132,7 @@ func (w *World) hasQuorum() bool {
 	}
 }
 
-// Propose commits one command at the leader, as an operator's would be.
+// Propose commits one command at the leader, as for an operator.
 func (w *World) Propose(op fsm.Op) (*fsm.Result, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -142,14 +142,15 @@ func (w *World) Propose(op fsm.Op) (*fsm.Result, error) {
 	return w.commit(op), nil
 }
 
-// Batch commits commands in one entry: no copy shows what is between them.
+// Batch commits commands in one entry, so that no replica shows an intermediate state.
 func (w *World) Batch(ops ...fsm.Op) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.commit(ops...)
 }
 
-// commit applies one entry everywhere it reaches, and returns its first result. w.mu is held.
+// commit applies one entry to the leader and all reachable replicas, and returns its first
+// result. w.mu is held.
 func (w *World) commit(ops ...fsm.Op) *fsm.Result {
 	var commands []*fsm.Command
 	for _, op := range ops {
@@ -162,7 +163,7 @@ func (w *World) commit(ops ...fsm.Op) *fsm.Result {
 		Proposals: []*fsm.Proposal{{NodeId: "coordtest", Boot: 1, Commands: commands}},
 	})
 	if err != nil {
-		panic(fmt.Sprintf("coordtest: a checked command can't be encoded: %v", err))
+		panic(fmt.Sprintf("coordtest: a checked command cannot be encoded: %v", err))
 	}
 	data = fsm.AppendStamp(data, time.Now().UnixNano())
 	w.log = append(w.log, entry{term: w.term, data: data})
@@ -177,12 +178,12 @@ func (w *World) commit(ops ...fsm.Op) *fsm.Result {
 	return out.Proposals[0].Results[0]
 }
 
-// apply gives entry number n of the log, counted from 1, to m.
+// apply applies log entry n, counted from 1, to m.
 func apply(m *fsm.Machine, log []entry, n int) *fsm.Outcome {
 	return m.Apply(&raft.Log{Index: uint64(n), Term: log[n-1].term, Type: raft.LogCommand, Data: log[n-1].data}).(*fsm.Outcome)
 }
 
-// deadlinesAfter does the leader's duties that an entry brings. w.mu is held.
+// updateTimers starts and stops the leader's timers after an entry. w.mu is held.
 func (w *World) updateTimers(out *fsm.Outcome) {
 	view := w.machine.View()
 	for _, e := range out.Events {
@@ -244,13 +245,13 @@ func (w *World) setDeadline(id string) {
 	w.deadlines[id] = time.AfterFunc(ttl, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if !w.closed && w.hasQuorum() { // else the next leader sets a new deadline
+		if !w.closed && w.hasQuorum() { // otherwise the next leader sets a new deadline
 			w.commit(&fsm.ExpireSession{SessionId: id, Term: w.term})
 		}
 	})
 }
 
-// duty commits what op returns, once d has passed with a quorum. w.mu is held.
+// startLeaderTimer commits the result of op once d has passed within one term. w.mu is held.
 func (w *World) startLeaderTimer(d time.Duration, op func(term uint64) fsm.Op) {
 	var t *time.Timer
 	t = time.AfterFunc(d, func() {
@@ -264,8 +265,8 @@ func (w *World) startLeaderTimer(d time.Duration, op func(term uint64) fsm.Op) {
 	w.leaderTimers[t] = d
 }
 
-// renew is the leader's side of a keep-alive; ok is false when the session is
-// not live. The answer covers changed.
+// renew is the leader's side of a keep-alive. ok is false if the session is not live. The
+// response counts once the replica has revision changed.
 func (w *World) renew(id string) (changed uint64, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -292,8 +293,7 @@ func (w *World) start(i *Instance) *Instance {
 	return i
 }
 
-// Drain marks the instance draining, as an operator would, Undrain takes the
-// mark away.
+// Drain drains an instance, as an operator would. Undrain reverses it.
 func (w *World) Drain(instanceID string) error   { return w.mark(instanceID, fsm.MarkDrain) }
 func (w *World) Undrain(instanceID string) error { return w.mark(instanceID, fsm.MarkUndrain) }
 
@@ -305,7 +305,7 @@ func (w *World) mark(instanceID string, m fsmMark) error {
 	return err
 }
 
-// Revoke takes the key from whoever holds it.
+// Revoke revokes the current lease on key.
 func (w *World) Revoke(key string) error {
 	l, ok := w.View().Lease(key)
 	if !ok {
