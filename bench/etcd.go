@@ -19,8 +19,8 @@ import (
 	"github.com/miwnode/miwnode/load"
 )
 
-// etcdCluster is three etcd servers of one process on loopback, fsync on, each
-// with a client and a session of its own that talk to that server only.
+// etcdCluster is three etcd servers in one process, on loopback and with fsync enabled. Each
+// has its own gRPC client and session, which use only that server.
 type etcdCluster struct {
 	dir      string
 	servers  []*embed.Etcd
@@ -139,7 +139,8 @@ func etcdCell(ctx context.Context, cell, variant string, d time.Duration) (load.
 	return load.Row{}, fmt.Errorf("unknown cell %s/%s", cell, variant)
 }
 
-// pairs: each caller locks and unlocks a key of its own through the node given to it.
+// pairs measures lock and unlock pairs. Each caller uses its own key, through the server that
+// at selects.
 func (c *etcdCluster) pairs(ctx context.Context, d time.Duration, callers int, at func(int) int) (load.Row, error) {
 	return load.Repeat(ctx, d, callers, func(ctx context.Context, caller int) error {
 		m := concurrency.NewMutex(c.sessions[at(caller)], "/pairs/"+strconv.Itoa(caller))
@@ -150,7 +151,8 @@ func (c *etcdCluster) pairs(ctx context.Context, d time.Duration, callers int, a
 	})
 }
 
-// renewals: each caller keeps a lease of its own alive at the leader, one request at a time.
+// renewals measures keep-alives. Each caller renews its own lease at the leader, one request
+// at a time.
 func (c *etcdCluster) renewals(ctx context.Context, d time.Duration, callers int) (load.Row, error) {
 	cl := c.clients[c.leader]
 	ids := make([]clientv3.LeaseID, callers)
@@ -175,7 +177,8 @@ func keepAliveStream(ctx context.Context, cl *clientv3.Client, id clientv3.Lease
 	}
 }
 
-// handover: unlock at one follower until the waiter at the other holds the lock.
+// handover measures the time from an unlock at one follower until a waiter at the other holds
+// the lock.
 func (c *etcdCluster) handover(ctx context.Context, rounds int) (load.Row, error) {
 	var gaps []time.Duration
 	a, b := (c.leader+1)%3, (c.leader+2)%3
@@ -211,7 +214,8 @@ func (c *etcdCluster) handover(ctx context.Context, rounds int) (load.Row, error
 	return load.Row{P50: load.MS(load.Quantile(gaps, 0.5)), P99: load.MS(load.Quantile(gaps, 0.99))}, nil
 }
 
-// waiting returns once both mutexes stand in the queue of the key and the second one has had time to watch.
+// waiting returns once both mutexes are queued for the key and the second has had time to set
+// up its watch.
 func (c *etcdCluster) waiting(ctx context.Context, key string) error {
 	for {
 		r, err := c.clients[c.leader].Get(ctx, key+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())

@@ -1,8 +1,8 @@
-// Command bench measures miwnode beside etcd on this machine, in turns within
-// one run, and prints medians and their ratios. It is a module of its own so
-// that the product does not depend on etcd.
+// Command bench compares miwnode with etcd on this machine. It alternates between them within
+// one run and prints medians and their ratios. miwnode is called in-process and etcd through
+// its gRPC client. The command is a separate module, so that miwnode does not depend on etcd.
 //
-//	cd bench && go run .                  # every cell that both have, five rounds
+//	cd bench && go run .                  # all cells, five rounds
 //	cd bench && go run . -cells pairs -rounds 7 -o json
 package main
 
@@ -26,7 +26,7 @@ import (
 
 type cell struct {
 	name, variant string
-	bar           float64 // miwnode ÷ etcd for rates, etcd ÷ miwnode for times; 0 = shown only
+	bar           float64 // target ratio: miwnode/etcd for rates, etcd/miwnode for times; 0 for none
 	rate          bool
 }
 
@@ -53,7 +53,7 @@ func run(ctx context.Context) error {
 	rounds := flag.Int("rounds", 5, "rounds of each cell and product")
 	duration := flag.Duration("duration", 3*time.Second, "measured time of one round")
 	output := flag.String("o", "table", "table or json")
-	child := flag.String("etcd", "", "measure one etcd cell CELL/VARIANT and print its row (used by itself)")
+	child := flag.String("etcd", "", "measure one etcd cell CELL/VARIANT and print its row (internal)")
 	flag.Parse()
 	if *child != "" {
 		name, variant, _ := strings.Cut(*child, "/")
@@ -125,7 +125,7 @@ func run(ctx context.Context) error {
 	return table.Flush()
 }
 
-// output1 runs a command that prints one row as a JSON line.
+// runForRow runs a command that prints one row as a JSON line.
 func runForRow(ctx context.Context, name string, args ...string) (load.Row, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Stderr = os.Stderr

@@ -1,5 +1,5 @@
 # Twelve workloads to try groups with: miwnode start --group examples/shards.yaml
-# Each runs on one of the nodes that name this file, and says so in that node's log.
+# Each runs on one of the nodes started with this file, and prints a line to that node's log.
 group: shards
 assigner: sticky          # or balanced, primary
 rebalance: graceful       # or immediate

@@ -1,6 +1,6 @@
-// Package load measures: it has callers repeat an operation and tells rates,
-// medians and tails. `miwnode bench` and the comparison with etcd in bench/
-// share it, so that both sides are measured by the same code.
+// Package load runs an operation from concurrent callers and reports rates and latency
+// quantiles. `miwnode bench` and the etcd comparison in bench/ share it, so that the same code
+// measures both products.
 package load
 
 import (
@@ -19,15 +19,15 @@ type Row struct {
 	PerS    float64 `json:"per_s,omitempty"`
 	P50     float64 `json:"p50_ms,omitempty"`
 	P99     float64 `json:"p99_ms,omitempty"`
-	CPU     float64 `json:"cpu_pct,omitempty"` // of one core
+	CPU     float64 `json:"cpu_pct,omitempty"` // percent of one core
 	RSS     float64 `json:"rss_mb,omitempty"`
 	Overlap int     `json:"overlaps,omitempty"`
 	Entries float64 `json:"log_entries,omitempty"`
 	Runs    int     `json:"runs"`
 }
 
-// Repeat has callers repeat op for d, after a warm-up of a fifth of it, and
-// returns the rate over d and the quantiles of all calls.
+// Repeat calls op in a loop from the given number of callers. After a warm-up of d/5 it
+// measures for d, and returns the rate and the latency quantiles.
 func Repeat(ctx context.Context, d time.Duration, callers int, op func(ctx context.Context, caller int) error) (Row, error) {
 	warm := time.Now().Add(d / 5)
 	end := warm.Add(d)
@@ -65,7 +65,7 @@ func Repeat(ctx context.Context, d time.Duration, callers int, op func(ctx conte
 	return Row{Callers: callers, PerS: float64(len(all)) / d.Seconds(), P50: MS(Quantile(all, 0.5)), P99: MS(Quantile(all, 0.99))}, nil
 }
 
-// Quantile is the q-quantile of ds, 0 for none.
+// Quantile returns the q-quantile of ds, or 0 if ds is empty.
 func Quantile(ds []time.Duration, q float64) time.Duration {
 	if len(ds) == 0 {
 		return 0
@@ -74,11 +74,11 @@ func Quantile(ds []time.Duration, q float64) time.Duration {
 	return ds[min(len(ds)-1, int(q*float64(len(ds))))]
 }
 
-// MS is d in milliseconds with microseconds behind the point.
+// MS returns d in milliseconds, with microsecond precision.
 func MS(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-// Median sums up several runs of one cell: the median of every figure, the
-// largest number of overlaps.
+// Median combines several runs of one benchmark cell. It returns the median of every figure
+// and the maximum number of overlaps.
 func Median(rows []Row) Row {
 	if len(rows) == 0 {
 		return Row{}

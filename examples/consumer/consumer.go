@@ -1,5 +1,5 @@
-// Package consumer is an example to copy: the partitions of a queue, shared
-// out over the instances of a service; each partition is read by one at a time.
+// Package consumer is an example that distributes the partitions of a queue over the instances
+// of a service. Each partition is read by one instance at a time.
 //
 // consumer_test.go tests it against crashes and deploys with package miwtest.
 package consumer
@@ -10,23 +10,23 @@ import (
 	"github.com/miwnode/miwnode/coord"
 )
 
-// Queue is where messages come from.
+// Queue is the source of messages.
 type Queue interface {
 	// Next waits for the message at the offset of the partition.
 	Next(ctx context.Context, partition string, offset int) (string, error)
-	// Offset is where reading the partition goes on.
+	// Offset returns the offset at which reading the partition resumes.
 	Offset(ctx context.Context, partition string) (int, error)
-	// Commit moves the offset. It refuses a token that is smaller than one that
-	// it has seen: its sender was overtaken.
+	// Commit stores the offset. It rejects a token lower than one it has seen, because that
+	// sender has lost its lease.
 	Commit(ctx context.Context, partition string, offset int, token uint64) error
 }
 
-// Handler does what a message asks for. A message comes again when its
-// instance dies before the offset is committed.
+// Handler processes a message. A message is delivered again if its instance dies before the
+// offset is committed.
 type Handler func(ctx context.Context, l *coord.Lease, partition, message string) error
 
-// Run reads the partitions that are this instance's share. It blocks until ctx
-// ends or the node leaves.
+// Run reads the partitions assigned to this instance. It blocks until ctx is done or the node
+// leaves.
 func Run(ctx context.Context, c coord.Cluster, partitions []string, q Queue, handle Handler) error {
 	g := coord.Group{Name: "queue", Rebalance: coord.RebalanceGraceful}
 	for _, p := range partitions {
@@ -41,11 +41,11 @@ func Run(ctx context.Context, c coord.Cluster, partitions []string, q Queue, han
 	return share.Run(ctx)
 }
 
-// read handles the messages of one partition until the lease is to be given up.
+// read handles the messages of one partition until the lease is drained or lost.
 func read(ctx context.Context, partition string, l *coord.Lease, q Queue, handle Handler) error {
 	waiting, stop := context.WithCancel(ctx)
 	defer stop()
-	go func() { // a drain ends the wait for a message, not the handling of one
+	go func() { // a drain cancels the wait for a message, but not its handling
 		select {
 		case <-l.Draining():
 			stop()

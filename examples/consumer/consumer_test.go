@@ -91,8 +91,8 @@ func (q *queue) note(message string) error {
 	return nil
 }
 
-// check holds that every message below the offsets was handled, and that at
-// least so many were in each partition.
+// check verifies that every committed message was handled, and that each partition reached the
+// offset least.
 func (q *queue) check(t *testing.T, least int) {
 	t.Helper()
 	q.mu.Lock()

@@ -1,7 +1,7 @@
-// Package cron is an example to copy: a job that is done at fixed times, by one
-// instance of the service at a time, through crashes and deploys.
+// Package cron is an example that runs a job at fixed times on one instance of a service,
+// across crashes and deploys.
 //
-// cron_test.go tests it against both with package miwtest.
+// cron_test.go tests both with package miwtest.
 package cron
 
 import (
@@ -11,13 +11,13 @@ import (
 	"github.com/miwnode/miwnode/coord"
 )
 
-// Job is what is done at each due time. It must return soon after ctx ends, and
-// hand the token of the lease to whatever it writes to.
+// Job runs at each due time. It must return soon after ctx is done, and pass the lease's token
+// with every write.
 type Job func(ctx context.Context, l *coord.Lease, due time.Time) error
 
-// Run does the job at every multiple of the interval, on one of the instances
-// that call Run. It blocks until ctx ends or the node leaves. A due time at which
-// nobody holds the lease is left out; none is done twice, unless its job fails.
+// Run runs the job at every multiple of the interval, on one of the instances that call Run.
+// It blocks until ctx is done or the node leaves. A due time at which no instance holds the
+// lease is skipped. None is run twice, unless its job fails.
 func Run(ctx context.Context, c coord.Cluster, name string, every time.Duration, job Job) error {
 	return coord.NewRunner(c, "cron:"+name, func(ctx context.Context, l *coord.Lease) error {
 		for {
@@ -25,18 +25,18 @@ func Run(ctx context.Context, c coord.Cluster, name string, every time.Duration,
 			t := time.NewTimer(time.Until(due))
 			select {
 			case <-t.C:
-			case <-l.Draining(): // a deploy: the next instance does the next one
+			case <-l.Draining(): // a deploy: another instance runs the next job
 				t.Stop()
 				return nil
 			case <-ctx.Done(): // the lease is lost
 				t.Stop()
 				return context.Cause(ctx)
 			}
-			if err := l.Confirm(ctx); err != nil { // a round trip; Valid asks nobody
+			if err := l.Confirm(ctx); err != nil { // a round trip to the leader, unlike Valid
 				return err
 			}
 			if err := job(ctx, l, due); err != nil {
-				return err // somebody else may try, after a while
+				return err // after a backoff, any instance may take over
 			}
 			if _, err := coord.Record(ctx, c, coord.Execution{Key: name, Lease: l}); err != nil {
 				return err

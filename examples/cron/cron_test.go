@@ -29,7 +29,7 @@ func TestReport(t *testing.T) {
 	})
 }
 
-// outbox is where reports go.
+// outbox records the reports that were sent.
 type outbox struct {
 	mu   sync.Mutex
 	sent []time.Time
@@ -42,8 +42,8 @@ func (o *outbox) send(_ context.Context, _ *coord.Lease, due time.Time) error {
 	return nil
 }
 
-// Through five minutes of faults every report is sent at its time or
-// left out, and none is sent twice.
+// During five minutes of faults, every report is sent on time or skipped, and none is sent
+// twice.
 func TestReport_Chaos(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		var o outbox
