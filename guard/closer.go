@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // Session identifies the node's session and how to close it.
@@ -139,11 +141,6 @@ func closeUntil(ctx context.Context, s Session) (tries int, err error) {
 		if err == nil {
 			return tries, nil
 		}
-		timer := time.NewTimer(wait/2 + rand.N(wait))
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-		case <-timer.C:
-		}
+		_ = syncutil.Sleep(ctx, wait/2+rand.N(wait)) // the next iteration checks ctx
 	}
 }

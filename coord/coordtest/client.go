@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // Client stands for an instance that uses the HTTP API. It only has a session, which it renews
@@ -40,7 +41,7 @@ func (w *World) Client(name string) *Client {
 
 func (c *Client) renewals(ctx context.Context) {
 	defer close(c.done)
-	for sleep(ctx, c.w.timing.Renew) == nil {
+	for syncutil.Sleep(ctx, c.w.timing.Renew) == nil {
 		c.w.mu.Lock()
 		quorum := c.w.hasQuorum()
 		c.w.mu.Unlock()

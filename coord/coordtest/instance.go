@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 type fsmMark = fsmpb.Mark
@@ -82,7 +83,7 @@ func newInstance(w *World, name string, boot uint64, proved bool) *Instance {
 func (i *Instance) Cut() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if isClosed(i.linked) {
+	if syncutil.IsClosed(i.linked) {
 		i.linked = make(chan struct{})
 	}
 }
@@ -90,7 +91,7 @@ func (i *Instance) Cut() {
 // Heal restores the link and lets the replica catch up.
 func (i *Instance) Heal() {
 	i.mu.Lock()
-	if !isClosed(i.linked) {
+	if !syncutil.IsClosed(i.linked) {
 		close(i.linked)
 	}
 	i.mu.Unlock()
@@ -131,11 +132,11 @@ func (i *Instance) Crash() {
 // draining. Once no run is outstanding, the instance closes its session and opens no other.
 func (i *Instance) Leave() {
 	i.mu.Lock()
-	first := !isClosed(i.closing)
+	first := !syncutil.IsClosed(i.closing)
 	if first {
 		close(i.closing)
 	}
-	linked := isClosed(i.linked)
+	linked := syncutil.IsClosed(i.linked)
 	i.mu.Unlock()
 	if !first {
 		return
@@ -267,12 +268,12 @@ func (i *Instance) reachLeader(ctx context.Context) error {
 		i.w.mu.Lock()
 		quorum := i.w.quorum
 		i.w.mu.Unlock()
-		if isClosed(linked) && isClosed(quorum) {
+		if syncutil.IsClosed(linked) && syncutil.IsClosed(quorum) {
 			if i.delay(ctx) != nil {
 				return fsm.Errorf(fsm.CodeNoQuorum, "not sent in time")
 			}
 			i.mu.Lock()
-			still := isClosed(i.linked)
+			still := syncutil.IsClosed(i.linked)
 			i.mu.Unlock()
 			if still {
 				return nil
@@ -296,7 +297,7 @@ func (i *Instance) delay(ctx context.Context) error {
 	if i.w.timing.Latency <= 0 {
 		return nil
 	}
-	return sleep(ctx, i.w.timing.Latency)
+	return syncutil.Sleep(ctx, i.w.timing.Latency)
 }
 
 // Barrier waits until the replica has everything that the leader has now.
@@ -312,7 +313,7 @@ func (i *Instance) Barrier(ctx context.Context) error {
 
 // Draining reports whether the instance is marked draining or is leaving.
 func (i *Instance) Draining() bool {
-	if isClosed(i.closing) {
+	if syncutil.IsClosed(i.closing) {
 		return true
 	}
 	s, ok := i.View().Instance(i.InstanceID())
@@ -331,7 +332,7 @@ func (i *Instance) RenewInterval() time.Duration { return i.w.timing.Renew }
 // is down. World.mu is held.
 func (i *Instance) follow(n int) {
 	i.mu.Lock()
-	lag, linked := i.lag, isClosed(i.linked)
+	lag, linked := i.lag, syncutil.IsClosed(i.linked)
 	i.mu.Unlock()
 	switch {
 	case !linked || i.life.Err() != nil:
@@ -367,24 +368,4 @@ func timedOut(ctx context.Context, code fsm.Code, message string) error {
 		return err
 	}
 	return fmt.Errorf("%w: %w", err, context.Cause(ctx))
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

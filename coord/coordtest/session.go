@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // localSession is an instance's view of one of its sessions. Guarded by sessionManager.mu.
@@ -70,7 +71,7 @@ func (m *sessionManager) finish(t *localSession) {
 
 // closeOnce closes c unless it is closed. The caller holds the lock that guards c.
 func closeOnce(c chan struct{}) {
-	if !isClosed(c) {
+	if !syncutil.IsClosed(c) {
 		close(c)
 	}
 }
@@ -166,7 +167,7 @@ func (i *Instance) Trusted(id string) time.Duration {
 	i.sessions.mu.Lock()
 	defer i.sessions.mu.Unlock()
 	t := i.sessions.of(id)
-	if t.unconfirmed || isClosed(t.ending) {
+	if t.unconfirmed || syncutil.IsClosed(t.ending) {
 		return 0
 	}
 	return time.Until(t.until)
@@ -176,7 +177,7 @@ func (i *Instance) Trusted(id string) time.Duration {
 func (i *Instance) Confirm(ctx context.Context, id string) error {
 	ending := i.SessionEnding(id)
 	var err error
-	if !isClosed(ending) {
+	if !syncutil.IsClosed(ending) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		go func() {
@@ -188,7 +189,7 @@ func (i *Instance) Confirm(ctx context.Context, id string) error {
 		}()
 		err = i.keepAlive(ctx, id)
 	}
-	if isClosed(ending) {
+	if syncutil.IsClosed(ending) {
 		return fsm.Errorf(fsm.CodeSessionExpired, "the session has ended")
 	}
 	return err
@@ -246,7 +247,7 @@ func (t Timing) validFor() time.Duration { return t.TTL - t.Margin - t.StopBudge
 
 // extend counts a confirmed keep-alive that was sent at the given time. i.sessions.mu is held.
 func (i *Instance) extend(t *localSession, sent time.Time) {
-	if isClosed(t.ending) {
+	if syncutil.IsClosed(t.ending) {
 		return
 	}
 	t.unconfirmed = false
@@ -264,7 +265,7 @@ func (i *Instance) ending(t *localSession) {
 	m := &i.sessions
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if time.Now().Before(t.until) || isClosed(t.ending) {
+	if time.Now().Before(t.until) || syncutil.IsClosed(t.ending) {
 		return // renewed at the last moment
 	}
 	close(t.ending)
@@ -279,7 +280,7 @@ func (i *Instance) ending(t *localSession) {
 // renewals opens one session after another, until the instance crashes or has left.
 func (i *Instance) renewals() {
 	defer i.stopTimers()
-	for i.life.Err() == nil && !isClosed(i.drained) {
+	for i.life.Err() == nil && !syncutil.IsClosed(i.drained) {
 		if id, t := i.open(); t != nil {
 			i.hold(id, t)
 		}
@@ -294,7 +295,7 @@ func (i *Instance) hold(id string, t *localSession) {
 	ctx, cancel := context.WithCancel(i.life)
 	defer cancel()
 	renewing.Go(func() {
-		for sleep(ctx, i.w.timing.Renew) == nil {
+		for syncutil.Sleep(ctx, i.w.timing.Renew) == nil {
 			ctx, cancel := context.WithTimeout(ctx, i.w.timing.Renew)
 			_ = i.keepAlive(ctx, id)
 			cancel()
@@ -306,7 +307,7 @@ func (i *Instance) hold(id string, t *localSession) {
 	case <-i.drained:
 	case <-ctx.Done():
 	}
-	for !isClosed(t.gone) && ctx.Err() == nil {
+	for !syncutil.IsClosed(t.gone) && ctx.Err() == nil {
 		var retry <-chan time.Time
 		used, changed := i.runs.inUse(id)
 		if !used {
@@ -335,7 +336,7 @@ func (i *Instance) open() (id string, t *localSession) {
 	id = fmt.Sprintf("%032x", i.w.sessions)
 	i.w.mu.Unlock()
 	sent := time.Now()
-	for i.life.Err() == nil && !isClosed(i.drained) {
+	for i.life.Err() == nil && !syncutil.IsClosed(i.drained) {
 		ctx, cancel := context.WithTimeout(i.life, i.w.timing.TTL)
 		res, err := i.Submit(ctx, &fsm.OpenSession{
 			SessionId: id, TtlMs: i.w.timing.TTL.Milliseconds(), Name: i.name,
@@ -346,7 +347,7 @@ func (i *Instance) open() (id string, t *localSession) {
 		if err == nil && fsm.ResultErr(res) == nil {
 			return id, i.opened(id, sent)
 		}
-		_ = sleep(i.life, sessionRetry)
+		_ = syncutil.Sleep(i.life, sessionRetry)
 		if err == nil {
 			sent = time.Now() // refused, so the leader has set no deadline
 		}
