@@ -40,7 +40,7 @@
 //
 //   - A command runs at most until the most recent KillAt. It gets SIGTERM at StopAt and
 //     SIGKILL at KillAt, even if the node is partitioned, stopped (SIGSTOP), hung or dead. If
-//     the guard is stopped, hung or dead too, the watchdog kills the command at most 50 ms
+//     the guard is stopped or hung too, the watchdog kills the command 50 ms
 //     after KillAt. After KillAt the command gets neither SIGTERM nor any signal that the node
 //     requested in the meantime. Both times are on CLOCK_BOOTTIME. After a host suspend, or if
 //     guard and watchdog were both stopped, a command runs until one of the two is scheduled

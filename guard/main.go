@@ -21,7 +21,7 @@ const roleVariable = "MIW_GUARD_ROLE"
 const (
 	roleGuard    = "guard"
 	roleShim     = "shim"
-	roleWatchdog = "watcher" // read by the child process; the value stays
+	roleWatchdog = "watcher" // part of the protocol between processes
 )
 
 // Descriptors that a guard, a shim and a watchdog inherit.

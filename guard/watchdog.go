@@ -84,7 +84,7 @@ func readPacket(fd int) (watchdogPacket, error) {
 	}
 }
 
-// watcherInit is the first packet.
+// watchdogInit is the first packet.
 type watchdogInit struct {
 	Mark  string   `json:"mark"`
 	Guard int      `json:"guard"`
