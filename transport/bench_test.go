@@ -10,7 +10,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// BenchmarkCall measures calls with bodies of 30 bytes over one connection on loopback: bare, and as many at once as the name says.
+// BenchmarkCall measures calls with 30-byte bodies over one loopback connection, at the
+// concurrency in the name.
 func BenchmarkCall(b *testing.B) {
 	ca := b.TempDir()
 	if err := transport.NewCA(ca); err != nil {

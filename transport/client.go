@@ -10,18 +10,19 @@ import (
 	"time"
 )
 
-// clientIdle is when a connection without calls is closed.
+// clientIdle is how long a connection without calls stays open.
 const clientIdle = time.Minute
 
-// slotBits of a call's number say which slot it has; the rest counts.
+// The low slotBits bits of a call number are its slot index. The rest is a counter.
 const slotBits = 10
 
 var _ = [1]struct{}{}[maxCalls-1<<slotBits]
 
-// slot is the place of one outgoing call. Its channel is made once: calls cost no allocation.
+// slot holds the state of one outgoing call. Its channel is reused, so that calls do not
+// allocate.
 type slot struct {
 	call    uint64 // 0 = free
-	batch   uint64 // of the outbox that its request went into
+	batch   uint64 // the outbox batch that holds the request
 	at      int    // offset of the request in that batch
 	done    chan struct{}
 	kind    frameType
@@ -29,16 +30,17 @@ type slot struct {
 	failure *RPCError
 }
 
-// slotTable is the slots of one connection.
+// slotTable holds the slots of one connection.
 type slotTable struct {
 	all    []*slot
 	free   []uint16
-	freed  chan struct{} // closed when a slot gets free; nil = nobody waits for one
+	freed  chan struct{} // closed when a slot is freed; nil if no call is waiting
 	active int
-	count  uint64 // of calls ever
+	count  uint64 // total calls so far
 }
 
-// take finds a free slot and numbers a new call, or returns a channel that is closed when one gets free.
+// take reserves a slot and assigns it a new call number. If all slots are in use, it returns a
+// channel that is closed when one is freed.
 func (t *slotTable) take() (int, <-chan struct{}) {
 	i := len(t.all)
 	switch n := len(t.free); {
@@ -68,7 +70,7 @@ func (t *slotTable) put(i int) {
 	t.wake()
 }
 
-// wake lets those who wait for a slot look again.
+// wake wakes the calls that are waiting for a slot.
 func (t *slotTable) wake() {
 	if t.freed != nil {
 		close(t.freed)
@@ -81,13 +83,13 @@ type clientConn struct {
 	t        *Transport
 	s        *stream
 	out      *outbox
-	onClose  func()      // called when the connection has ended; may be called again
+	onClose  func()      // called when the connection closes, possibly more than once
 	unusable atomic.Bool // failed or retired
 
 	// Guarded by out.mu.
 	slots    slotTable
 	liveness liveness
-	retired  bool // takes no new calls and ends with its last
+	retired  bool // accepts no new calls and closes after the last one
 }
 
 func newClientConn(t *Transport, s *stream, onClose func()) *clientConn {
@@ -100,17 +102,18 @@ func newClientConn(t *Transport, s *stream, onClose func()) *clientConn {
 	return c
 }
 
-// settled tells whether both ends knew their cluster at the greeting. Another greeting may tell more.
+// clustersKnown reports whether both ends had a cluster ID during the handshake. If not, a
+// later handshake may reveal more.
 func (c *clientConn) clustersKnown() bool {
 	return c.s.self.ClusterID != "" && c.s.peer.ClusterID != ""
 }
 
-// usable tells whether new calls may go this way.
+// usable reports whether new calls may use the connection.
 func (c *clientConn) usable(self Identity) bool {
 	return !c.unusable.Load() && c.s.self.ClusterID == self.ClusterID
 }
 
-// end fails the connection and all its calls.
+// close closes the connection and fails all its calls.
 func (c *clientConn) close(err error) {
 	c.unusable.Store(true)
 	c.out.fail(err)
@@ -118,11 +121,11 @@ func (c *clientConn) close(err error) {
 	c.liveness.timer.Stop()
 	c.slots.wake()
 	c.out.mu.Unlock()
-	// The calls hear of it by out.dead.
+	// Calls in flight are woken by out.dead.
 	c.onClose()
 }
 
-// retire lets the connection end with its last call.
+// retire closes the connection once its last call has finished.
 func (c *clientConn) retire() {
 	c.unusable.Store(true)
 	c.out.mu.Lock()
@@ -158,14 +161,14 @@ func (c *clientConn) read() error {
 				s := c.slots.all[i]
 				s.call = 0
 				s.kind, s.body, s.failure = f.kind, f.body, failure
-				s.done <- struct{}{} // size 1, and empty: a slot is freed with its channel drained
+				s.done <- struct{}{} // never blocks: a slot's channel is drained before the slot is freed
 			}
 		}
 		c.out.mu.Unlock()
 	}
 }
 
-// take finds a free slot and returns with out.mu held, or with an error and not.
+// take reserves a slot. It returns with out.mu held unless it returns an error.
 func (c *clientConn) take(ctx context.Context) (int, error) {
 	for {
 		if err := c.out.lock(ctx); err != nil {
@@ -196,7 +199,8 @@ func (c *clientConn) put(i int) {
 	}
 }
 
-// call sends one request and waits for its answer. An error that matches errStale means that the connection was gone before anything was sent.
+// call sends one request and waits for the response. A *staleError means that the connection
+// closed before anything was sent.
 func (c *clientConn) call(ctx context.Context, m Method, body []byte) ([]byte, error) {
 	i, err := c.take(ctx)
 	if err != nil {
@@ -231,7 +235,8 @@ func (c *clientConn) call(ctx context.Context, m Method, body []byte) ([]byte, e
 	}
 }
 
-// answer takes the answer out of a slot whose channel has been drained.
+// takeResponse returns the response in a slot whose channel has been drained, and frees the
+// slot.
 func (c *clientConn) takeResponse(i int) ([]byte, error) {
 	c.out.mu.Lock()
 	s := c.slots.all[i]
@@ -248,11 +253,11 @@ func (c *clientConn) takeResponse(i int) ([]byte, error) {
 	return body, nil
 }
 
-// giveUp takes a call back if it has not left yet, else tells the peer.
+// cancelCall withdraws a request that has not been written yet, or else sends a cancel frame.
 func (c *clientConn) cancelCall(ctx context.Context, i int) ([]byte, error) {
 	c.out.mu.Lock()
 	s := c.slots.all[i]
-	if s.call == 0 { // the answer came meanwhile
+	if s.call == 0 { // the response has arrived in the meantime
 		c.out.mu.Unlock()
 		<-s.done
 		return c.takeResponse(i)
@@ -263,7 +268,7 @@ func (c *clientConn) cancelCall(ctx context.Context, i int) ([]byte, error) {
 		if s.batch == c.out.batch {
 			err = notSent(err)
 		}
-	case s.batch == c.out.batch: // still ours
+	case s.batch == c.out.batch: // not written yet
 		c.out.buf[s.at+lengthSize+headSize-1] = byte(frameVoid)
 		err = notSent(err)
 	default:
@@ -279,11 +284,11 @@ func (c *clientConn) cancelCall(ctx context.Context, i int) ([]byte, error) {
 	return nil, err
 }
 
-// lost ends a call with its connection.
+// failCall fails a call whose connection has closed.
 func (c *clientConn) failCall(i int) ([]byte, error) {
 	c.out.mu.Lock()
 	s := c.slots.all[i]
-	if s.call == 0 { // the answer came first
+	if s.call == 0 { // the response arrived first
 		c.out.mu.Unlock()
 		<-s.done
 		return c.takeResponse(i)
@@ -304,7 +309,7 @@ func (c *clientConn) failCall(i int) ([]byte, error) {
 	return nil, fmt.Errorf("%w: %w", ErrConnLost, err)
 }
 
-// contextError returns why ctx ended, matching both its Err and its cause.
+// contextError returns an error that matches both ctx.Err() and the cause of ctx.
 func contextError(ctx context.Context) error {
 	err, cause := ctx.Err(), context.Cause(ctx)
 	if errors.Is(cause, err) {
@@ -313,7 +318,8 @@ func contextError(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-// staleError means that a connection ended before a request was handed to it: another one may be tried.
+// staleError means that a connection closed before the request was written, so the call can be
+// retried on another one.
 type staleError struct{ err error }
 
 func (e *staleError) Error() string        { return e.err.Error() }

@@ -12,17 +12,17 @@ import (
 	"time"
 )
 
-// Kind is what a stream carries.
+// Kind identifies the protocol that a stream carries.
 type Kind byte
 
-// The kinds; the byte travels in the greeting. ONLY APPEND.
+// Stream kinds. The values are sent in the handshake and must never change.
 const (
 	KindGossip Kind = 'G'
 	KindRaft   Kind = 'R'
 	KindRPC    Kind = 'C'
 )
 
-// String returns the kind in a word.
+// String returns the name of the kind.
 func (k Kind) String() string {
 	switch k {
 	case KindGossip:
@@ -35,58 +35,68 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind %q", byte(k))
 }
 
-// Identity is who a node says it is when it greets.
+// Identity is how a node identifies itself in the handshake.
 type Identity struct {
-	ClusterID string // "" while it belongs to none
+	ClusterID string // "" until the node belongs to a cluster
 	NodeID    string
-	Boot      uint64 // grows with each start of the node
-	Nonce     string // of this process
+	Boot      uint64 // increases with each start of the node
+	Nonce     string // unique to this process
 	Addr      string // advertised host:port; "" lets the Transport fill in its own
 }
 
-// DefaultBind is where a node listens unless told otherwise: reachable from its own machine only.
+// DefaultBind is the default listen address, which only the local machine can reach.
 const DefaultBind = "127.0.0.1:" + DefaultPort
 
-// DefaultPeerTimeout is how long a peer may be silent while it owes an answer.
+// DefaultPeerTimeout is the default of Config.PeerTimeout.
 const DefaultPeerTimeout = 3 * time.Second
 
-// Config says how a Transport listens, who it is and whom it lets in.
+// Config configures a Transport's addresses, identity and authentication.
 type Config struct {
-	// Network carries everything. Defaults to OS().
+	// Network provides sockets and name resolution. Defaults to OS().
 	Network Network
-	// Bind is the host:port to listen on, TCP and UDP on one number. Defaults to DefaultBind. Port 0 takes a free one.
+	// Bind is the host:port to listen on for both TCP and UDP. Defaults to DefaultBind. Port 0
+	// selects a free port.
 	Bind string
-	// Advertise is the host:port, or host alone, under which others reach this node. Defaults to the bound address, or to an address
-	// of this machine if that is unspecified (0.0.0.0).
+	// Advertise is the host or host:port at which other nodes reach this node. Defaults to the
+	// bound address, or to an address of this machine if the bound address is unspecified
+	// (0.0.0.0).
 	Advertise string
-	// Secret stands for both TLS and GossipKey, and excludes them. Streams whose peer used a secret that has been removed since are closed.
+	// Secret replaces both TLS and GossipKey and cannot be combined with them. Removing a
+	// secret closes the streams that were authenticated with it.
 	Secret *Secret
-	// TLS is the material for mutual TLS on all streams. Nil is plain.
+	// TLS holds the certificates for mutual TLS on all streams. Nil means plaintext.
 	TLS *TLS
-	// GossipKey (16, 24 or 32 bytes) encrypts gossip. The Transport does not use it but to tell at the greeting that two nodes have
-	// different ones, and to refuse an open bind without it. Nil is plain.
+	// GossipKey (16, 24 or 32 bytes) is the key with which memberlist encrypts gossip. The
+	// Transport uses it only to detect mismatched keys in the handshake and to validate a
+	// non-loopback bind. Nil means plaintext.
 	GossipKey []byte
-	// GossipKeys is GossipKey for keys that change. It excludes GossipKey.
+	// GossipKeys is a reloadable alternative to GossipKey. Set at most one of them.
 	GossipKeys *GossipKeys
 	// Insecure allows a non-loopback bind without a secret, or TLS and gossip key.
 	Insecure bool
 	// SameUser restricts streams without TLS and packets without GossipKey, in both directions, to sockets of this process's user. It needs Linux
 	// and loopback addresses.
 	SameUser bool
-	// Identity returns who this node is at the moment. It is called for every greeting and every call: it must be cheap and must not
-	// block. Node ID and nonce never change; the cluster ID changes once, from "" to its value, and the boot is final by then. Required by Listen and NewClient.
+	// Identity returns the node's current identity. It is called for every handshake and every
+	// call, so it must be cheap and must not block. The node ID and nonce never change. The
+	// cluster ID changes once, from "" to its value, and the boot is final by then. Required
+	// by Listen and NewClient.
 	Identity func() Identity
-	// Admit decides about a peer that passed all other checks, at both ends of a new stream. The handshake waits for it. Its error is sent to the
-	// peer as the reason. Nil: raft and gossip need one cluster ID known at both ends, RPC does not.
+	// Admit accepts or rejects a peer that has passed all other checks. Both ends of a new
+	// stream call it, and the handshake waits for it. Its error is sent to the peer as the
+	// reason. If it is nil, raft and gossip streams require both ends to belong to the same
+	// cluster, and RPC streams do not.
 	Admit func(k Kind, peer Identity) error
-	// Refused is told of every refusal of a greeting, by either end. It must not block.
+	// Refused is called for every handshake that either end refuses. It must not block.
 	Refused func(*RefusedError)
-	// Answered is told of each call that was answered here, without an error or with one, once the answer is on its way. Nil: nobody asks.
+	// Answered, if set, is called for each call that this node serves, after the response or
+	// error has been queued.
 	Answered func(Method)
-	// PeerTimeout ends an RPC connection whose peer owes an answer and is silent for so long; it is asked with pings meanwhile. Defaults to
+	// PeerTimeout is how long a peer may stay silent while a response is outstanding before
+	// the RPC connection is closed. The peer is pinged in the meantime. Defaults to
 	// DefaultPeerTimeout.
 	PeerTimeout time.Duration
-	// Logger gets refusals (rate limited) and faults. Nil discards.
+	// Logger receives refusals (rate limited) and errors. Nil discards them.
 	Logger *slog.Logger
 
 	_ struct{}
@@ -103,7 +113,7 @@ func (c Config) withDefaults() Config {
 		identity := c.Identity
 		c.Admit = func(k Kind, peer Identity) error {
 			if k != KindRPC && (peer.ClusterID == "" || identity().ClusterID == "") {
-				return errors.New("one of the two does not belong to a cluster yet")
+				return errors.New("one of the two nodes does not belong to a cluster yet")
 			}
 			return nil
 		}
@@ -111,7 +121,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate reports all faults at once, each beginning with the name of the field and saying what would do.
+// Validate reports all configuration errors at once. Each begins with the name of the field
+// and suggests a fix.
 func (c Config) Validate() error {
 	return errors.Join(c.validateBind(), c.validateAdvertise(), c.validateGossipKey(), c.validateKeySources(), c.validatePeerTimeout())
 }
@@ -120,7 +131,7 @@ func (c Config) validateBind() error {
 	bind := cmp.Or(c.Bind, DefaultBind)
 	host, port, err := net.SplitHostPort(bind)
 	if err != nil {
-		return fieldError("Bind", "%q is not host:port: write it like %s", bind, DefaultBind)
+		return fieldError("Bind", "%q is not host:port: use a value such as %s", bind, DefaultBind)
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return fieldError("Bind", "port %q of %q is not a number up to 65535", port, bind)
@@ -138,8 +149,8 @@ func (c Config) validateBind() error {
 	if missing == nil {
 		return nil
 	}
-	return fieldError("Bind", "%s is reachable from other machines, but %s is not set: set Secret, or make the material with `miwnode cert ca`, `miwnode cert node` and "+
-		"`miwnode keygen`, or bind a loopback address like %s, or set Insecure if the network keeps everybody else out",
+	return fieldError("Bind", "%s is reachable from other machines, but %s is not set: set Secret, or create credentials with `miwnode cert ca`, `miwnode cert node` and "+
+		"`miwnode keygen`, or bind a loopback address like %s, or set Insecure if the network is trusted",
 		bind, strings.Join(missing, " and "), DefaultBind)
 }
 
@@ -149,14 +160,14 @@ func (c Config) validateAdvertise() error {
 	}
 	host, _, err := splitHostPort(c.Advertise, "0")
 	if err != nil {
-		return fieldError("Advertise", "%w: write the host, or host:port, under which other nodes reach this one", err)
+		return fieldError("Advertise", "%w: use the host or host:port at which other nodes reach this node", err)
 	}
 	if isUnspecified(host) {
-		return fieldError("Advertise", "nobody reaches %s: write the host, or host:port, under which other nodes reach this one", c.Advertise)
+		return fieldError("Advertise", "%s is not a reachable address: use the host or host:port at which other nodes reach this node", c.Advertise)
 	}
-	// An unparsable Bind is a fault of its own.
+	// validateBind reports a Bind that cannot be parsed.
 	if bound, _, err := net.SplitHostPort(cmp.Or(c.Bind, DefaultBind)); err == nil && isLoopback(host) && !isLoopback(bound) {
-		return fieldError("Advertise", "%s is reachable from this machine only, but Bind %s is open to others, who would be told to reach it there: "+
+		return fieldError("Advertise", "%s is reachable from this machine only, but Bind %s accepts other machines, which would be given that address: "+
 			"advertise an address of this machine, or bind a loopback address", c.Advertise, c.Bind)
 	}
 	return nil
@@ -164,7 +175,7 @@ func (c Config) validateAdvertise() error {
 
 func (c Config) validateGossipKey() error {
 	if n := len(c.GossipKey); n != 0 && !slices.Contains([]int{16, 24, 32}, n) {
-		return fieldError("GossipKey", "has %d bytes, must have 16, 24 or 32: make one with `miwnode keygen`", n)
+		return fieldError("GossipKey", "has %d bytes, must have 16, 24 or 32: create one with `miwnode keygen`", n)
 	}
 	return nil
 }
@@ -196,12 +207,12 @@ func (c Config) gossipKeys() [][]byte {
 
 func (c Config) validatePeerTimeout() error {
 	if c.PeerTimeout != 0 && c.PeerTimeout < 100*time.Millisecond {
-		return fieldError("PeerTimeout", "%v is too short to tell a dead peer from a busy one: at least 100ms", c.PeerTimeout)
+		return fieldError("PeerTimeout", "%v is too short to distinguish a dead peer from a busy one: use at least 100ms", c.PeerTimeout)
 	}
 	return nil
 }
 
-// validateIdentity checks what only a running Transport needs.
+// validateIdentity checks the fields that only a running Transport needs.
 func (c Config) validateIdentity() error {
 	if c.Identity == nil {
 		return fieldError("Identity", "is required")
@@ -212,7 +223,7 @@ func (c Config) validateIdentity() error {
 	return nil
 }
 
-// fault is an error that begins with the name of the field it is about.
+// fieldError returns an error that begins with the name of a Config field.
 func fieldError(field, format string, args ...any) error {
 	return fmt.Errorf("%s: %w", field, fmt.Errorf(format, args...))
 }

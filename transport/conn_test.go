@@ -15,7 +15,7 @@ import (
 	"github.com/miwnode/miwnode/transport/memnet"
 )
 
-// A peer that restarts, here or at another address, is reached by the next call.
+// The next call reaches a peer that has restarted at the same or another address.
 func TestCall_PeerRestarts(t *testing.T) {
 	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *testServer) {
 		for boot := uint64(2); boot < 5; boot++ {
@@ -32,7 +32,7 @@ func TestCall_PeerRestarts(t *testing.T) {
 		}
 		n.Crash("b")
 		same := listen(t, n, "b", option{id: transport.Identity{Boot: 9}})
-		synctest.Wait() // the old connection's reset has not come yet: the call must cope
+		synctest.Wait() // the old connection's reset has not arrived yet
 		if err := callEcho(a, same.Addr(), "b"); err != nil && !errors.Is(err, transport.ErrConnLost) {
 			t.Fatal(err)
 		}
@@ -42,7 +42,7 @@ func TestCall_PeerRestarts(t *testing.T) {
 	})
 }
 
-// A slow handler holds up nobody, and a dead peer costs its own calls only.
+// A slow handler delays no other call, and a dead peer affects only the calls to it.
 func TestCall_NoHeadOfLine(t *testing.T) {
 	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, s *testServer) {
 		c := listen(t, n, "c")
@@ -79,7 +79,8 @@ func TestCall_NoHeadOfLine(t *testing.T) {
 	})
 }
 
-// A peer that falls silent is given up after PeerTimeout, with all calls to it, whatever their deadlines; a slow handler is not silence.
+// All calls to a silent peer fail after PeerTimeout, regardless of their deadlines. A slow
+// handler does not count as silence.
 func TestCall_SilentPeer(t *testing.T) {
 	tests := []struct {
 		name  string
@@ -88,7 +89,7 @@ func TestCall_SilentPeer(t *testing.T) {
 	}{
 		{"cut off", func(n *memnet.Net) { n.Isolate("b") }, func(n *memnet.Net) { n.Rejoin("b") }},
 		{"stopped", func(n *memnet.Net) { n.Pause("b") }, func(n *memnet.Net) { n.Resume("b") }},
-		{"answers lost", func(n *memnet.Net) { n.CutOneWay("b", "a") }, func(n *memnet.Net) { n.Heal("a", "b") }},
+		{"responses lost", func(n *memnet.Net) { n.CutOneWay("b", "a") }, func(n *memnet.Net) { n.Heal("a", "b") }},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -127,7 +128,7 @@ func TestCall_SilentPeer(t *testing.T) {
 	}
 }
 
-// Calls above the limit of one connection wait for a place; a peer that does not wait is told that it was not started.
+// Calls above the limit of one connection wait for a slot.
 func TestCall_Limits(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *memnet.Net, a, b *member, s *testServer) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -149,7 +150,8 @@ func TestCall_Limits(t *testing.T) {
 	})
 }
 
-// Requests that were taken back before they left never reach a handler: the writer is held up by a large one, so they are still ours.
+// A request cancelled before it is written never reaches a handler. A large request blocks the
+// writer, so the others stay queued.
 func TestCall_CancelledBeforeSend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1, memnet.Options{Window: 64 << 10})
@@ -189,7 +191,8 @@ func TestCall_CancelledBeforeSend(t *testing.T) {
 	})
 }
 
-// Close ends the contexts of handlers and waits for them; it says so if one does not heed its context.
+// Close cancels the contexts of handlers and waits for them. It reports a handler that ignores
+// its context.
 func TestClose_WithCallsInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
@@ -237,7 +240,7 @@ func TestClose_WithCallsInFlight(t *testing.T) {
 	})
 }
 
-// A client transport calls and listens to nobody.
+// A client transport can make calls without listening.
 func TestNewClient(t *testing.T) {
 	bubble(t, func(t *testing.T, n *memnet.Net, _, b *member, _ *testServer) {
 		guard, err := transport.NewClient(transport.Config{Network: n.Host("guard"), Identity: func() transport.Identity {
@@ -259,7 +262,7 @@ func TestNewClient(t *testing.T) {
 	})
 }
 
-// A connection without calls is closed after a minute and made anew when it is needed.
+// A connection without calls is closed after a minute and reopened on demand.
 func TestIdleConnections(t *testing.T) {
 	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *testServer) {
 		for range 3 {
@@ -283,7 +286,7 @@ func TestIdleConnections(t *testing.T) {
 	})
 }
 
-// Calls from both sides, much at once, with payloads of all sizes: what comes back is what was sent.
+// Many concurrent calls in both directions, with payloads of all sizes, are echoed intact.
 func TestCall_ConcurrentPayloads(t *testing.T) {
 	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *testServer) {
 		n.SetDefault(100*time.Microsecond, 300*time.Microsecond, 0.01)

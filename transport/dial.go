@@ -12,8 +12,8 @@ import (
 	"github.com/miwnode/miwnode/transport/transportpb"
 )
 
-// dial opens a stream and does the dialling half of the greeting, in greetTimeout at most. want "" takes any node. The layer, if
-// any, owns the stream.
+// dial opens a stream and performs the dialer's side of the handshake within handshakeTimeout.
+// An empty want accepts any node. If owner is not nil, it owns the stream.
 func (t *Transport) dial(ctx context.Context, kind Kind, addr, want string, owner *layer) (*stream, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -21,7 +21,7 @@ func (t *Transport) dial(ctx context.Context, kind Kind, addr, want string, owne
 	if err != nil {
 		return nil, err
 	}
-	// Whatever the greeting waits for, it ends with ctx.
+	// Interrupt the handshake's I/O when ctx is done.
 	stop := context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Unix(1, 0)) })
 	s, refused, err := t.dialHandshake(ctx, raw, kind, want, owner)
 	if !stop() && s != nil {
@@ -42,7 +42,7 @@ func (t *Transport) dial(ctx context.Context, kind Kind, addr, want string, owne
 		if cause := context.Cause(ctx); cause != nil && isTimeout(err) {
 			err = fmt.Errorf("%w: %w", cause, err)
 		}
-		return nil, fmt.Errorf("greet %s: %w", addr, err)
+		return nil, fmt.Errorf("handshake with %s: %w", addr, err)
 	}
 	return s, nil
 }
@@ -76,12 +76,12 @@ func (t *Transport) sendHello(ctx context.Context, raw net.Conn, kind Kind, self
 	var head [prefaceSize]byte
 	if _, err := io.ReadFull(conn, head[:]); err != nil {
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			err = errors.New("the other end closed the connection without an answer: it is no miwnode, or it is closing")
+			err = errors.New("the peer closed the connection without responding: it is not a miwnode, or it is shutting down")
 		}
 		return nil, t.tlsRefusal(err, false), err
 	}
 	if string(head[:3]) != magic || head[4] != kindWelcome {
-		return nil, &RefusedError{Refusal: RefusedBadHandshake, Reason: fmt.Sprintf("the answer begins with %q: what listens there is no miwnode", head[:])}, nil
+		return nil, &RefusedError{Refusal: RefusedBadHandshake, Reason: fmt.Sprintf("the response begins with %q: the listener is not a miwnode", head[:])}, nil
 	}
 	var welcome transportpb.Welcome
 	if err := readMessage(conn, &welcome); err != nil {
@@ -90,6 +90,7 @@ func (t *Transport) sendHello(ctx context.Context, raw net.Conn, kind Kind, self
 	return &helloResponse{conn, cert, &welcome}, nil, nil
 }
 
+// dialHandshake sends the Hello, checks the Welcome and sends the Verdict.
 func (t *Transport) dialHandshake(ctx context.Context, raw net.Conn, kind Kind, want string, owner *layer) (*stream, *RefusedError, error) {
 	self := t.self()
 	r, refused, err := t.sendHello(ctx, raw, kind, self)
@@ -103,7 +104,7 @@ func (t *Transport) dialHandshake(ctx context.Context, raw net.Conn, kind Kind, 
 	}
 	refused = t.checkPeer(kind, self, peer, cert)
 	if refused == nil && want != "" && peer.id.NodeID != want {
-		refused = &RefusedError{Refusal: RefusedWrongNode, Peer: peer.id, Reason: fmt.Sprintf("node %s looked for node %s at %s and met node %s",
+		refused = &RefusedError{Refusal: RefusedWrongNode, Peer: peer.id, Reason: fmt.Sprintf("node %s expected node %s at %s but reached node %s",
 			self.id.NodeID, want, raw.RemoteAddr(), peer.id.NodeID)}
 	}
 	var b []byte

@@ -1,43 +1,69 @@
-// Package transport moves bytes between the nodes of a cluster: gossip packets, gossip and raft streams, and calls, all over one port number.
+// Package transport carries all traffic between the nodes of a cluster over one port: gossip
+// packets, gossip streams, raft streams and RPCs.
 //
 // # Overview
 //
-// [Listen] binds TCP and UDP on one number. Every TCP stream, inside mutual TLS if there is a [Secret] or a certificate ([LoadTLS]), begins with a greeting in which
-// both ends say who they are ([Identity]) and what the stream is for ([Kind]). Then it belongs to its kind:
+// [Listen] binds TCP and UDP on the same port. Every TCP stream begins with a handshake in
+// which both ends send their [Identity] and the dialer names the stream's [Kind]. The stream
+// runs inside mutual TLS if a [Secret] or a certificate ([LoadTLS]) is configured. After the
+// handshake, the stream is passed to the component for its kind:
 //
-//   - [Transport.Raft] is the stream layer of raft.NetworkTransport. Its addresses are node IDs.
-//   - [Transport.Gossip] is the transport of memberlist, packets included.
-//   - [Transport.Call] and [Transport.Serve] are remote procedure calls: many at once over one connection per peer, made when it is needed.
+//   - [Transport.Raft] is the stream layer of raft.NetworkTransport. Its addresses are node
+//     IDs.
+//   - [Transport.Gossip] is the memberlist transport, for both packets and streams.
+//   - [Transport.Call] and [Transport.Serve] provide RPCs, multiplexed over one connection per
+//     peer that is opened on demand.
 //
-// The package knows addresses and frames, never what a lease is. One [Secret] secures a cluster; [NewCA], [NewNodeCert] and [NewGossipKey] are the alternative.
+// The package handles addresses and frames and knows nothing about leases. One [Secret] is
+// enough to secure a cluster; [NewCA], [NewNodeCert] and [NewGossipKey] are the alternative.
 //
 // # Guarantees
 //
-// Nobody gets a stream who does not pass the greeting: nodes of different clusters, an older boot of a node, a second process with the same node ID and
-// boot (a copied data folder), another node than the one that was looked for, another secret or gossip key, a certificate of another authority or for another node
-// or host, and whomever Config.Admit turns away. Each refusal is a typed error at the dialling end and one log line at either end, with the reason and
-// both addresses, at most once a minute for one peer.
+// Only a peer that passes the handshake gets a stream. The handshake refuses:
 //
-// A bind that other machines can reach is refused without a secret, or TLS and gossip key, unless Config.Insecure is said.
+//   - a node of another cluster;
+//   - an older boot of a known node;
+//   - a second process with the same node ID and boot (a copied data directory);
+//   - a node other than the one that the dialer wanted;
+//   - a peer with a different secret or gossip key;
+//   - a certificate from another CA, or for another node or host;
+//   - any peer that Config.Admit rejects.
 //
-// A greeting ends within five seconds. 256 silent strangers delay a node by a second at most. A slow handler holds up no other call; a dead
-// peer costs the calls to it and nothing else, and those end within Config.PeerTimeout whatever their deadlines. Frames, calls at once and bytes at once are
-// bounded on every connection. A handler's panic is an error answer and a log line.
+// The dialer gets a typed error. Both ends log the refusal with its reason and both addresses,
+// at most once a minute per peer.
 //
-// Without TLS the greeting is a safeguard against mistakes, not against an attacker: everything it says can be made up.
+// Binding an address that other machines can reach requires a secret, or TLS and a gossip key,
+// unless Config.Insecure is set.
+//
+// A handshake takes at most five seconds. 256 clients that connect and send nothing delay a
+// peer by at most one second. A slow handler does not delay other calls. A dead peer affects
+// only the calls to it, which fail within Config.PeerTimeout regardless of their deadlines.
+// Every connection limits frame size, concurrent calls and bytes in flight. A panic in a
+// handler is logged and returned to the caller as an error.
+//
+// Without TLS, the handshake protects against mistakes but not against attackers, because
+// every field in it can be forged.
 //
 // # Concurrency
 //
-// All methods may be called from any goroutine. Handlers run on goroutines of their own. Config.Identity and Config.Admit are called from many goroutines and must
-// not block. Close waits for all goroutines of the Transport; it must not be called from a handler.
+// All methods are safe for concurrent use. Each handler runs on its own goroutine.
+// Config.Identity and Config.Admit are called concurrently and must not block. Close waits for
+// all goroutines of the Transport and must not be called from a handler.
 //
 // # Errors
 //
-// An error of Call is one of three: the handler's answer (*[RPCError]); certainly not sent ([ErrNotSent], which [RefusedError] matches too); or unknown, when the
-// handler may have run ([ErrConnLost], the end of the context). A deadline travels with the request and is counted from its arrival, so clocks may differ.
+// An error from Call means one of three things:
+//
+//   - The handler returned an error (*[RPCError]).
+//   - The request was not sent ([ErrNotSent], which [RefusedError] also matches).
+//   - The outcome is unknown and the handler may have run ([ErrConnLost] or a context error).
+//
+// A request carries its remaining time, which the receiver counts from arrival, so clocks need
+// not agree.
 //
 // # Testing
 //
-// Package memnet is a network in memory for testing/synctest bubbles. Everything here waits on channels and timers only, so that real raft, real memberlist and real
-// TLS run over it in no time.
+// Package memnet is an in-memory network for testing/synctest bubbles. This package blocks
+// only on channels and timers, so real raft, memberlist and TLS run over memnet in simulated
+// time.
 package transport

@@ -6,41 +6,46 @@ import (
 	"strings"
 )
 
-// ErrClosed is returned by every call on a Transport whose Close has begun.
+// ErrClosed is returned by calls on a Transport after Close has been called.
 var ErrClosed = errors.New("transport is closed")
 
-// ErrNotSent is matched (errors.Is) by an error of Call when the request certainly never reached a handler: dialling or
-// the greeting failed, the caller's context ended while the request still lay in our own queue, or the peer answered
-// that it did not start to handle it. An error of Call that matches neither ErrNotSent nor *RPCError leaves the outcome
-// unknown: the handler may have run.
+// ErrNotSent matches (with errors.Is) an error from Call if the request definitely did not
+// reach a handler: the dial or the handshake failed, the context was done while the request
+// was still queued locally, or the peer responded that it did not start the handler. If an
+// error from Call matches neither ErrNotSent nor *RPCError, the outcome is unknown and the
+// handler may have run.
 var ErrNotSent = errors.New("request not sent")
 
-// ErrTooLarge is matched by the error of a Call whose body does not fit into a frame. It matches ErrNotSent too.
+// ErrTooLarge matches the error from a Call whose body does not fit into a frame. That error
+// also matches ErrNotSent.
 var ErrTooLarge = errors.New("message too large")
 
-// ErrPeerSilent is the cause of a lost connection whose peer answered neither calls nor pings.
-var ErrPeerSilent = errors.New("peer does not answer")
+// ErrPeerSilent is the cause of a connection loss when the peer responded to neither calls nor
+// pings.
+var ErrPeerSilent = errors.New("peer is not responding")
 
-// ErrConnLost is matched by the error of a Call whose connection ended after the request was handed to it.
+// ErrConnLost matches the error from a Call whose connection closed after the request was
+// written.
 var ErrConnLost = errors.New("connection lost")
 
-// Refusal says why one end of a new stream sent the other away. The numbers travel: ONLY APPEND.
+// Refusal is the reason why one end refused a new stream. The values are sent in the handshake
+// and must never change.
 type Refusal uint32
 
-// The refusals.
+// Refusal reasons.
 const (
 	RefusedOtherCluster   Refusal = 1  // the two nodes belong to different clusters
-	RefusedOlderBoot      Refusal = 2  // a newer start of the same node has been seen
-	RefusedSameBoot       Refusal = 3  // another process greets with the same node ID and boot: a copied data folder
-	RefusedWrongNode      Refusal = 4  // the dialled address belongs to another node than the caller wants
-	RefusedVersion        Refusal = 5  // the greeting speaks a version that this end does not know
-	RefusedWrongName      Refusal = 6  // the certificate does not name the node ID, or not the advertised host
-	RefusedNotAdmitted    Refusal = 7  // Config.Admit said no
-	RefusedNotServing     Refusal = 8  // this kind of stream is not served at the moment: starting or stopping
-	RefusedBadHandshake   Refusal = 9  // what arrived is no greeting
-	RefusedNeedsTLS       Refusal = 10 // a plain stranger at a port that speaks TLS
-	RefusedPlain          Refusal = 11 // a TLS stranger at a port that speaks plain
-	RefusedBadCertificate Refusal = 12 // no certificate, one of another authority, or one that has run out
+	RefusedOlderBoot      Refusal = 2  // a newer boot of the same node has been seen
+	RefusedSameBoot       Refusal = 3  // another process has the same node ID and boot: a copied data directory
+	RefusedWrongNode      Refusal = 4  // the dialed address belongs to a different node than the dialer expected
+	RefusedVersion        Refusal = 5  // the handshake version or stream kind is unknown
+	RefusedWrongName      Refusal = 6  // the certificate does not name the node ID or the advertised host
+	RefusedNotAdmitted    Refusal = 7  // Config.Admit returned an error
+	RefusedNotServing     Refusal = 8  // the node is starting or stopping and does not serve this kind of stream
+	RefusedBadHandshake   Refusal = 9  // the data received is not a valid handshake
+	RefusedNeedsTLS       Refusal = 10 // a plaintext client connected to a TLS listener
+	RefusedPlain          Refusal = 11 // a TLS client connected to a plaintext listener
+	RefusedBadCertificate Refusal = 12 // the certificate is missing, expired or from another CA
 	RefusedGossipKey      Refusal = 13 // the two ends have different gossip keys
 	RefusedDuplicateID    Refusal = 14 // Config.Admit found another running process with the same node ID
 	RefusedSecret         Refusal = 15 // one end does not accept the secret that the other uses
@@ -55,7 +60,7 @@ var refusalNames = map[Refusal]string{
 	RefusedWrongName:      "wrong name in certificate",
 	RefusedNotAdmitted:    "not admitted",
 	RefusedNotServing:     "not serving",
-	RefusedBadHandshake:   "no greeting",
+	RefusedBadHandshake:   "bad handshake",
 	RefusedNeedsTLS:       "needs TLS",
 	RefusedPlain:          "does not speak TLS",
 	RefusedBadCertificate: "bad certificate",
@@ -64,7 +69,7 @@ var refusalNames = map[Refusal]string{
 	RefusedSecret:         "wrong secret",
 }
 
-// String returns the refusal in words.
+// String returns a short description of the refusal.
 func (r Refusal) String() string {
 	if s, ok := refusalNames[r]; ok {
 		return s
@@ -72,19 +77,20 @@ func (r Refusal) String() string {
 	return fmt.Sprintf("refusal %d", uint32(r))
 }
 
-// RefusedError is returned by Call and by the dialling half of raft and gossip when the greeting ended in a refusal, by
-// whichever end. A call that meets it was not sent.
+// RefusedError is returned by Call, and by raft and gossip dials, when either end refuses the
+// handshake. The request was not sent.
 type RefusedError struct {
 	Refusal  Refusal
-	Reason   string   // a sentence; names what differs
-	Peer     Identity // as far as it is known
+	Reason   string   // details for humans
+	Peer     Identity // may be incomplete
 	PeerAddr string   // the address of the other end
-	ByPeer   bool     // the other end refused us; else we refused it
-	// Known is, for RefusedOlderBoot, RefusedTwin and RefusedDuplicateID, the other life of the node that was refused, as far as it is known.
+	ByPeer   bool     // true if the peer refused this node, false if this node refused the peer
+	// Known is the conflicting incarnation of the refused node, as far as it is known. It is
+	// set for RefusedOlderBoot, RefusedSameBoot and RefusedDuplicateID.
 	Known Identity
 }
 
-// Error says who refused whom and why.
+// Error describes which end refused and why.
 func (e *RefusedError) Error() string {
 	var b strings.Builder
 	if e.ByPeer {
@@ -107,20 +113,21 @@ func (e *RefusedError) Error() string {
 	return b.String()
 }
 
-// Is lets errors.Is(err, ErrNotSent) hold for every refusal.
+// Is makes every refusal match ErrNotSent.
 func (e *RefusedError) Is(target error) bool { return target == ErrNotSent }
 
-// Codes of RPCError that the transport itself gives; all others belong to the handlers. ONLY APPEND.
+// RPCError codes that the transport itself returns. All other values belong to handlers. The
+// values are sent to peers and must never change.
 const (
 	CodeUnknown    uint32 = 0xffff0001 // the handler returned an error without a code
 	CodePanic      uint32 = 0xffff0002 // the handler panicked
-	CodeBusy       uint32 = 0xffff0003 // too many calls at once on this connection: not started
-	CodeNotServing uint32 = 0xffff0004 // no handler yet, or no more: not started
-	CodeTooLarge   uint32 = 0xffff0005 // the handler's answer does not fit into a frame
+	CodeBusy       uint32 = 0xffff0003 // too many concurrent calls on this connection; the handler did not run
+	CodeNotServing uint32 = 0xffff0004 // no handler is set, or the transport is closing; the handler did not run
+	CodeTooLarge   uint32 = 0xffff0005 // the handler's response does not fit into a frame
 )
 
-// RPCError is the error answer of a remote handler. It is a definite answer: the handler ran and said no, except for
-// the codes CodeBusy and CodeNotServing, which match ErrNotSent.
+// RPCError is an error response from a peer. The outcome is definite: the handler ran and
+// returned an error, except for CodeBusy and CodeNotServing, which match ErrNotSent.
 type RPCError struct {
 	Code    uint32
 	Message string
@@ -135,18 +142,19 @@ func (e *RPCError) Error() string {
 	return e.Message
 }
 
-// Is lets errors.Is(err, ErrNotSent) hold where the handler was never started.
+// Is makes the error match ErrNotSent if the handler did not run.
 func (e *RPCError) Is(target error) bool {
 	return target == ErrNotSent && (e.Code == CodeBusy || e.Code == CodeNotServing)
 }
 
-// RPCCoder is implemented by errors of handlers that travel with a code of their own. RPCDetail is optional: see RPCDetailer.
+// RPCCoder is implemented by handler errors that have their own code. They may also implement
+// RPCDetailer.
 type RPCCoder interface{ RPCCode() uint32 }
 
-// RPCDetailer is implemented by errors of handlers that carry more than a code and a message.
+// RPCDetailer is implemented by handler errors that carry data beyond a code and a message.
 type RPCDetailer interface{ RPCDetail() []byte }
 
-// notSentError marks an error as ErrNotSent and keeps what it wraps.
+// notSentError wraps an error so that it also matches ErrNotSent.
 type notSentError struct{ err error }
 
 func (e *notSentError) Error() string        { return e.err.Error() }

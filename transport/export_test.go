@@ -9,7 +9,8 @@ import (
 	"github.com/miwnode/miwnode/transport/transportpb"
 )
 
-// Greet does the dialling half of a plain greeting by hand, for tests that then speak nonsense.
+// Handshake performs the dialer's side of a plaintext handshake, for tests that then send raw
+// bytes.
 func Handshake(c net.Conn, kind Kind, id Identity) error {
 	b, err := appendMessage(appendPreface(nil, byte(kind)), handshakeInfo{id: id}.hello())
 	if err != nil {
@@ -30,7 +31,7 @@ func Handshake(c net.Conn, kind Kind, id Identity) error {
 	return err
 }
 
-// Frame is a frame with its parts visible.
+// Frame is a frame with exported fields.
 type Frame struct {
 	Call   uint64
 	Kind   uint8
@@ -53,7 +54,7 @@ func AppendFrame(b []byte, f Frame) []byte {
 	return append(appendHead(b, len(f.Body), f.Call, frameType(f.Kind)), f.Body...)
 }
 
-// DecodeFailure and AppendFailure are the two directions of a failure frame's body.
+// DecodeFailure and AppendFailure decode and encode a failure frame.
 func DecodeFailure(b []byte) (*RPCError, error)  { return decodeFailure(b) }
 func AppendFailure(b []byte, e *RPCError) []byte { return appendFailure(b, 1, e) }
 func ReadHello(r io.Reader) (Identity, error) {

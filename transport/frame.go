@@ -12,32 +12,32 @@ import (
 
 // A frame of an RPC stream:
 //
-//	u32 length of what follows | u64 call | u8 type | …
-//	request: … u8 method | u64 microseconds the caller will wait (0 = no limit) | body
-//	answer:  … body
-//	failure: … u32 code | u16 length of message | message | detail
-//	cancel, ping, pong, void: nothing more
+//	u32 length of the rest | u64 call | u8 type | …
+//	request:  … u8 method | u64 timeout in microseconds (0 = none) | body
+//	response: … body
+//	failure:  … u32 code | u16 message length | message | detail
+//	cancel, ping, pong, void: no payload
 //
-// All numbers are big endian. A call's number means something to the end that made it only.
+// All numbers are big endian. A call number is meaningful only to the end that made the call.
 const (
-	// MaxBody bounds the body of a request or an answer.
+	// MaxBody is the maximum size of a request or response body.
 	MaxBody = 8 << 20
 
 	lengthSize    = 4
 	headSize      = 9 // call, type
-	requestSize   = 9 // method, time
-	failureSize   = 6 // code, length of message
+	requestSize   = 9 // method, timeout
+	failureSize   = 6 // code, message length
 	maxFrame      = headSize + requestSize + MaxBody
-	maxMessage    = 8 << 10 // of a failure
+	maxMessage    = 8 << 10 // longest failure message
 	readAhead     = 32 << 10
-	preallocLimit = 64 << 10 // a longer frame is not allocated before its bytes come
+	preallocLimit = 64 << 10 // a larger body is allocated gradually, as its bytes arrive
 )
 
-// frameType says what a frame is. ONLY APPEND.
+// frameType is the type of a frame. The values are sent to peers and must never change.
 type frameType uint8
 
 const (
-	frameVoid     frameType = 0 // a request that was taken back before it left
+	frameVoid     frameType = 0 // a request that was cancelled before it was written
 	frameRequest  frameType = 1
 	frameResponse frameType = 2
 	frameFailure  frameType = 3
@@ -46,15 +46,15 @@ const (
 	framePong     frameType = 6
 )
 
-var errFrame = errors.New("broken frame")
+var errFrame = errors.New("malformed frame")
 
-// frame is a decoded frame. Its body is its own memory.
+// frame is a decoded frame. Its body does not alias the read buffer.
 type frame struct {
 	call   uint64
 	kind   frameType
 	method Method
-	limit  time.Duration // of a request; 0 = none
-	body   []byte        // of a request or answer; of a failure all of it
+	limit  time.Duration // timeout of a request; 0 = none
+	body   []byte        // for a failure, the whole payload
 }
 
 func appendHead(b []byte, n int, call uint64, kind frameType) []byte {
@@ -93,7 +93,7 @@ func appendFailure(b []byte, call uint64, e *RPCError) []byte {
 
 func appendSignal(b []byte, call uint64, kind frameType) []byte { return appendHead(b, 0, call, kind) }
 
-// decodeFailure reads the rest of a failure frame.
+// decodeFailure decodes the payload of a failure frame.
 func decodeFailure(b []byte) (*RPCError, error) {
 	if len(b) < failureSize {
 		return nil, fmt.Errorf("%w: a failure of %d bytes", errFrame, len(b))
@@ -157,7 +157,7 @@ func unexpected(err error) error {
 	return err
 }
 
-// readBody reads n bytes, allocating no more than has come for a length that may be a lie.
+// readBody reads n bytes. The peer controls n, so the buffer grows only as data arrives.
 func readBody(r *bufio.Reader, n int) ([]byte, error) {
 	if n <= preallocLimit {
 		b := make([]byte, n)

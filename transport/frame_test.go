@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// The bytes on the wire stay what they are.
+// The wire format of frames must not change.
 func TestFrame_Golden(t *testing.T) {
 	for name, tt := range map[string]struct {
 		frame transport.Frame
@@ -57,7 +57,7 @@ func TestFrame_Golden(t *testing.T) {
 	}
 }
 
-// The bytes of a greeting stay what they are.
+// The wire format of the handshake must not change.
 func TestHello_Golden(t *testing.T) {
 	id := transport.Identity{ClusterID: "c", NodeID: "n1", Boot: 7, Nonce: "x", Addr: "a:1"}
 	const wire = "\x00\x11\x0a\x01c\x12\x02n1\x18\x07\x22\x01x\x2a\x03a:1"

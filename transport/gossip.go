@@ -13,10 +13,11 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// packetQueue holds packets that memberlist has not taken yet.
+// packetQueue is the number of packets that may wait for memberlist.
 const packetQueue = 256
 
-// gossipLayer is a memberlist transport: packets over the packet socket, streams through the greeting.
+// gossipLayer is a memberlist transport. Packets use the UDP socket, and streams go through
+// the handshake.
 type gossipLayer struct {
 	layer   *layer
 	packets chan *memberlist.Packet
@@ -24,15 +25,15 @@ type gossipLayer struct {
 
 var _ memberlist.NodeAwareTransport = (*gossipLayer)(nil)
 
-// Gossip returns the transport for memberlist. It may be shut down and another made; a new one closes its predecessor. Packets that come while
-// there is none are dropped.
+// Gossip returns a transport for memberlist. It can be shut down and created again; each call
+// closes the previous one. Packets that arrive while there is none are dropped.
 func (t *Transport) Gossip() memberlist.NodeAwareTransport {
 	g := &gossipLayer{layer: t.newLayer(KindGossip), packets: make(chan *memberlist.Packet, packetQueue)}
 	t.gossip.Store(g)
 	return g
 }
 
-// readPackets hands packets to the latest gossip layer until Close.
+// readPackets passes packets to the current gossip layer until Close.
 func (t *Transport) readPackets() {
 	buf := make([]byte, 64<<10)
 	var delay time.Duration
@@ -64,8 +65,9 @@ func (t *Transport) readPackets() {
 	}
 }
 
-// FinalAdvertiseAddr implements memberlist.Transport. An address that memberlist was configured with goes first; a port alone (its default is one) does not
-// count. A name that does not resolve is retried until the Transport closes.
+// FinalAdvertiseAddr implements memberlist.Transport. An address configured in memberlist
+// takes precedence. A port without an address is ignored, because memberlist has a default
+// port. A name that does not resolve is retried until the Transport closes.
 func (g *gossipLayer) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
 	t := g.layer.t
 	host, p, err := net.SplitHostPort(t.advertise)
@@ -94,7 +96,7 @@ func (g *gossipLayer) FinalAdvertiseAddr(ip string, port int) (net.IP, int, erro
 	}
 }
 
-// resolve finds the ip:port of an address that is mostly one already.
+// resolve returns the ip:port of addr, which rarely needs a lookup.
 func (g *gossipLayer) resolve(addr string) (netip.AddrPort, error) {
 	if at, err := netip.ParseAddrPort(addr); err == nil {
 		return netip.AddrPortFrom(at.Addr().Unmap(), at.Port()), nil
@@ -145,7 +147,8 @@ func (g *gossipLayer) DialTimeout(addr string, timeout time.Duration) (net.Conn,
 	return g.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
 }
 
-// DialAddressTimeout implements memberlist.NodeAwareTransport. A named address must be answered by the node of that name.
+// DialAddressTimeout implements memberlist.NodeAwareTransport. If addr has a name, the peer
+// must have that node ID.
 func (g *gossipLayer) DialAddressTimeout(addr memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	if g.layer.isShut() {
 		return nil, ErrClosed

@@ -15,24 +15,25 @@ import (
 	"github.com/miwnode/miwnode/transport/transportpb"
 )
 
-// The greeting, after TLS if there is any:
+// The handshake, inside TLS if that is configured:
 //
-//	dialler  → "MIW1" kind  | u16 length | Hello
+//	dialer   → "MIW1" kind  | u16 length | Hello
 //	listener → "MIW1" 'W'   | u16 length | Welcome
-//	dialler  →                u16 length | Verdict (length 0: all is well)
+//	dialer   →                u16 length | Verdict (length 0: accepted)
 //
-// then the stream belongs to its kind. The five bytes and the length never change, so that any two versions can tell each other why they
-// part. TLS records begin with 0x16: one look at the first byte tells a stranger of the other sort.
+// After that, the stream carries the protocol of its kind. The five-byte preface and the
+// length field are the same in all versions, so that any two versions can exchange a refusal.
+// A TLS record begins with 0x16, so the first byte shows whether the peer uses TLS.
 const (
 	magic       = "MIW"
 	version     = '1'
 	kindWelcome = 'W'
 	prefaceSize = 5
 	maxHello    = 4 << 10
-	tlsRecord   = 0x16 // a handshake record
+	tlsRecord   = 0x16 // first byte of a TLS handshake record
 )
 
-// checkNodeID refuses what can't be a node ID.
+// checkNodeID returns an error if id is not a valid node ID.
 func checkNodeID(id string) error {
 	switch {
 	case id == "":
@@ -55,25 +56,25 @@ func appendPreface(b []byte, kind byte) []byte {
 	return append(b, version, kind)
 }
 
-// appendMessage appends a length and a message; nil is the empty one.
+// appendMessage appends m with a length prefix. A nil m is the empty message.
 func appendMessage(b []byte, m proto.Message) ([]byte, error) {
 	at := len(b)
 	b = append(b, 0, 0)
 	if m != nil {
 		var err error
 		if b, err = (proto.MarshalOptions{}).MarshalAppend(b, m); err != nil {
-			return nil, fmt.Errorf("encode greeting: %w", err)
+			return nil, fmt.Errorf("encode handshake: %w", err)
 		}
 	}
 	n := len(b) - at - 2
 	if n > maxHello {
-		return nil, fmt.Errorf("encode greeting: %d bytes, at most %d are allowed", n, maxHello)
+		return nil, fmt.Errorf("encode handshake: %d bytes, at most %d are allowed", n, maxHello)
 	}
 	binary.BigEndian.PutUint16(b[at:], uint16(n))
 	return b, nil
 }
 
-// readMessage reads exactly one message and nothing beyond.
+// readMessage reads one length-prefixed message and no further bytes.
 func readMessage(r io.Reader, m proto.Message) error {
 	var head [2]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -81,7 +82,7 @@ func readMessage(r io.Reader, m proto.Message) error {
 	}
 	n := int(binary.BigEndian.Uint16(head[:]))
 	if n > maxHello {
-		return fmt.Errorf("greeting of %d bytes, at most %d are allowed", n, maxHello)
+		return fmt.Errorf("handshake of %d bytes, at most %d are allowed", n, maxHello)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -91,12 +92,13 @@ func readMessage(r io.Reader, m proto.Message) error {
 		return err
 	}
 	if err := proto.Unmarshal(b, m); err != nil {
-		return fmt.Errorf("decode greeting: %w", err)
+		return fmt.Errorf("decode handshake: %w", err)
 	}
 	return nil
 }
 
-// greeter is what one end says of itself in a greeting.
+// handshakeInfo is the content of a Hello: a node's identity and the check values of its
+// gossip keys.
 type handshakeInfo struct {
 	id     Identity
 	checks [][]byte
@@ -120,7 +122,7 @@ func identityOf(h *transportpb.Hello) Identity {
 	return Identity{ClusterID: h.GetClusterId(), NodeID: h.GetNodeId(), Boot: h.GetBoot(), Nonce: h.GetNonce(), Addr: h.GetAddr()}
 }
 
-// known is the other life that a refusal tells of, nil for none.
+// knownIncarnation returns the conflicting incarnation to send with a refusal, or nil.
 func knownIncarnation(refused *RefusedError) *transportpb.Hello {
 	if refused.Known.NodeID == "" {
 		return nil
@@ -128,7 +130,7 @@ func knownIncarnation(refused *RefusedError) *transportpb.Hello {
 	return helloOf(refused.Known)
 }
 
-// gossipCheck is a value that tells two gossip keys apart and nothing of the key itself.
+// gossipCheck returns a value that distinguishes gossip keys without revealing them.
 func gossipCheck(key []byte) []byte {
 	if len(key) == 0 {
 		return nil
@@ -138,7 +140,7 @@ func gossipCheck(key []byte) []byte {
 	return h.Sum(nil)[:8]
 }
 
-// sameGossip tells whether two ends have a gossip key in common, or none both.
+// sameGossip reports whether two ends have a gossip key in common, or both have none.
 func sameGossip(a, b [][]byte) bool {
 	if len(a) == 0 || len(b) == 0 {
 		return len(a) == len(b)
@@ -153,7 +155,7 @@ func sameGossip(a, b [][]byte) bool {
 	return false
 }
 
-// compare decides what one end can tell of the other from the two greetings alone.
+// compareHandshakes performs the checks that need only the two Hellos.
 func compareHandshakes(self, peer handshakeInfo) *RefusedError {
 	refusal := func(r Refusal, format string, args ...any) *RefusedError {
 		return &RefusedError{Refusal: r, Reason: fmt.Sprintf(format, args...), Peer: peer.id}
@@ -171,9 +173,9 @@ func compareHandshakes(self, peer handshakeInfo) *RefusedError {
 		return refusal(RefusedGossipKey, "%s and %s have different gossip keys", self.id.NodeID, peer.id.NodeID)
 	}
 	if peer.id.NodeID == self.id.NodeID && peer.id.Nonce != self.id.Nonce {
-		why := "one of the data folders is a copy"
+		why := "one of the data directories is a copy"
 		if self.id.ClusterID != peer.id.ClusterID {
-			why = "the one that belongs to no cluster yet needs another node ID"
+			why = "the process that has no cluster yet needs another node ID"
 		}
 		duplicate := refusal(RefusedSameBoot, "node ID %s is used by two processes: boot %d at %s and boot %d at %s: %s",
 			self.id.NodeID, self.id.Boot, self.id.Addr, peer.id.Boot, peer.id.Addr, why)

@@ -17,7 +17,8 @@ import (
 	"github.com/miwnode/miwnode/transport/memnet"
 )
 
-// Every stranger gets a typed error, both ends write one line with both addresses, however often it tries, and the others go on.
+// A refused peer gets a typed error. Both ends log one line with both addresses, however often
+// it retries, and other peers are unaffected.
 func TestRefusals(t *testing.T) {
 	key1, key2 := transport.NewGossipKey(), transport.NewGossipKey()
 	gossipKey := func(k []byte) option { return option{config: func(c *transport.Config) { c.GossipKey = k }} }
@@ -31,8 +32,8 @@ func TestRefusals(t *testing.T) {
 		key      []byte
 		stranger func(t *testing.T, s setting) *member
 		want     transport.Refusal
-		dialID   string // whom the stranger looks for; default good-1
-		byGood   string // words in the line of the good node
+		dialID   string // the node that the stranger expects; default good-1
+		byGood   string // expected in the log of the good node
 		byX      string
 	}{
 		{
@@ -54,11 +55,11 @@ func TestRefusals(t *testing.T) {
 				return listen(t, s.net, "x", option{host: "old-x", id: transport.Identity{Boot: 6}})
 			},
 			want:   transport.RefusedOlderBoot,
-			byGood: "node x greets with boot 6 from 10.0.0.4:7400, but boot 7 has been seen at 10.0.0.3:7400",
-			byX:    "node x greets with boot 6 from 10.0.0.4:7400, but boot 7 has been seen at 10.0.0.3:7400",
+			byGood: "node x connects with boot 6 from 10.0.0.4:7400, but boot 7 has been seen at 10.0.0.3:7400",
+			byX:    "node x connects with boot 6 from 10.0.0.4:7400, but boot 7 has been seen at 10.0.0.3:7400",
 		},
 		{
-			name: "twin process",
+			name: "second process with the same boot",
 			stranger: func(t *testing.T, s setting) *member {
 				if err := callEcho(listen(t, s.net, "x"), "10.0.0.1:7400", "good-1"); err != nil {
 					t.Error(err)
@@ -67,10 +68,10 @@ func TestRefusals(t *testing.T) {
 			},
 			want:   transport.RefusedSameBoot,
 			byGood: "node ID x with boot 1 is used by two processes, at 10.0.0.3:7400 and at 10.0.0.4:7400",
-			byX:    "one of the data folders is a copy",
+			byX:    "one of the data directories is a copy",
 		},
 		{
-			name: "twin of the node that is asked",
+			name: "same ID as the listener",
 			stranger: func(t *testing.T, s setting) *member {
 				return listen(t, s.net, "good-1", option{host: "copy-of-good-1", id: transport.Identity{Boot: 2}})
 			},
@@ -83,8 +84,8 @@ func TestRefusals(t *testing.T) {
 			stranger: func(t *testing.T, s setting) *member { return listen(t, s.net, "x") },
 			dialID:   "good-9",
 			want:     transport.RefusedWrongNode,
-			byGood:   "node x looked for node good-9 at 10.0.0.1:7400 and met node good-1 by=peer",
-			byX:      "node x looked for node good-9 at 10.0.0.1:7400 and met node good-1 by=us",
+			byGood:   "node x expected node good-9 at 10.0.0.1:7400 but reached node good-1 by=peer",
+			byX:      "node x expected node good-9 at 10.0.0.1:7400 but reached node good-1 by=us",
 		},
 		{
 			name: "not admitted, with the reason",
@@ -118,8 +119,8 @@ func TestRefusals(t *testing.T) {
 			tls:      true,
 			stranger: func(t *testing.T, s setting) *member { return listen(t, s.net, "x") },
 			want:     transport.RefusedNeedsTLS,
-			byGood:   "the caller speaks plain, this node needs TLS",
-			byX:      "the caller speaks plain, this node needs TLS",
+			byGood:   "the caller uses plaintext, but this node requires TLS",
+			byX:      "the caller uses plaintext, but this node requires TLS",
 		},
 		{
 			name: "TLS stranger at a plain port",
@@ -127,24 +128,24 @@ func TestRefusals(t *testing.T) {
 				return listen(t, s.net, "x", withTLS(certificate(t, s.ca, "x")))
 			},
 			want:   transport.RefusedPlain,
-			byGood: "the caller speaks TLS, this node has none",
-			byX:    "this node speaks TLS, the other has none",
+			byGood: "the caller uses TLS, but this node does not",
+			byX:    "this node uses TLS, but the peer does not",
 		},
 		{
-			name: "certificate of another authority",
+			name: "certificate of another CA",
 			tls:  true,
 			stranger: func(t *testing.T, s setting) *member {
 				return listen(t, s.net, "x", withTLS(certificate(t, s.otherCA, "x")))
 			},
 			want:   transport.RefusedBadCertificate,
-			byGood: "the other end did not take the certificate of this one",
-			byX:    "the certificate of the other end is signed by another authority",
+			byGood: "the peer rejected this node's certificate",
+			byX:    "the peer's certificate is signed by another CA",
 		},
 		{
 			name: "certificate of another node",
 			tls:  true,
 			stranger: func(t *testing.T, s setting) *member {
-				// The name is checked at the start already, so this one greets with a name that it changes afterwards.
+				// Listen already checks the name, so this node changes its ID afterwards.
 				m := listen(t, s.net, "y", option{host: "x"}, withTLS(certificate(t, s.ca, "y")))
 				m.mu.Lock()
 				m.who.NodeID = "x"
@@ -207,7 +208,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// What is no miwnode at all costs one line at most, and keeps nobody out.
+// A client that is not a miwnode causes at most one log line and does not block peers.
 func TestHandshake_ForeignProtocols(t *testing.T) {
 	write := func(s string) func(t *testing.T, c net.Conn) {
 		return func(_ *testing.T, c net.Conn) { _, _ = io.WriteString(c, s) }
@@ -220,20 +221,20 @@ func TestHandshake_ForeignProtocols(t *testing.T) {
 	}{
 		{"port probe", false, func(*testing.T, net.Conn) {}, ""},
 		{"port probe at a TLS port", true, func(*testing.T, net.Conn) {}, ""},
-		{"HTTP", false, write("GET / HTTP/1.1\r\n\r\n"), `what arrived begins with "G"`},
-		{"HTTP at a TLS port", true, write("GET / HTTP/1.1\r\n\r\n"), `what arrived begins with "G"`},
-		{"almost right", false, write("MIX1C...."), `what arrived begins with "MIX1C"`},
-		{"greeting of tomorrow", false, write("MIW2C"), `the caller greets in version '2', this node knows version '1'`},
-		{"kind of tomorrow", false, write("MIW1Z"), `a stream of kind 'Z'`},
-		{"endless greeting", false, write("MIW1C\xff\xff"), "greeting of 65535 bytes, at most 4096 are allowed"},
-		{"garbage for a greeting", false, write("MIW1C\x00\x03abc"), "decode greeting"},
+		{"HTTP", false, write("GET / HTTP/1.1\r\n\r\n"), `received data begins with "G"`},
+		{"HTTP at a TLS port", true, write("GET / HTTP/1.1\r\n\r\n"), `received data begins with "G"`},
+		{"almost right", false, write("MIX1C...."), `received data begins with "MIX1C"`},
+		{"future version", false, write("MIW2C"), `the caller uses handshake version '2', but this node supports version '1'`},
+		{"future kind", false, write("MIW1Z"), `a stream of kind 'Z'`},
+		{"oversized hello", false, write("MIW1C\xff\xff"), "handshake of 65535 bytes, at most 4096 are allowed"},
+		{"malformed hello", false, write("MIW1C\x00\x03abc"), "decode handshake"},
 		{"no name", false, write("MIW1C\x00\x00"), "node ID is empty"},
-		{"half a greeting", false, write("MIW1C\x00\x05a"), ""},
+		{"truncated hello", false, write("MIW1C\x00\x05a"), ""},
 		{"TLS without a certificate", true, func(_ *testing.T, c net.Conn) {
 			tc := tls.Client(c, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"miwnode/1"}})
 			_ = tc.Handshake()
 			_, _ = tc.Read(make([]byte, 1))
-		}, "the peer shows no certificate"},
+		}, "the peer presented no certificate"},
 		{"another protocol over TLS", true, func(t *testing.T, c net.Conn) {
 			tc := tls.Client(c, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
 			if err := tc.Handshake(); err == nil {
@@ -278,14 +279,14 @@ func TestHandshake_ForeignProtocols(t *testing.T) {
 	}
 }
 
-// Silent strangers fill every place, and a node still gets in.
+// A node can connect while silent clients occupy every handshake slot.
 func TestSlowLoris(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
 		defer n.Close()
 		n1, n2 := listen(t, n, "n1"), listen(t, n, "n2")
 		var held []net.Conn
-		for range 300 { // more than 256 places
+		for range 300 { // more than the 256 slots
 			c, err := n.Host("loris").DialContext(t.Context(), n1.Addr())
 			if err != nil {
 				t.Fatal(err)
@@ -302,18 +303,18 @@ func TestSlowLoris(t *testing.T) {
 		if waited := time.Since(begin); waited > 1500*time.Millisecond {
 			t.Errorf("a node had to wait %v among silent strangers", waited)
 		}
-		time.Sleep(6 * time.Second) // all places are given back after the limit of 5 s
+		time.Sleep(6 * time.Second) // all slots are freed after the 5 s timeout
 		for i, c := range held {
 			_ = c.SetReadDeadline(time.Now().Add(time.Second))
 			if _, err := c.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Fatalf("silent connection %d is still open", i)
 			}
 		}
-		wantLine(t, "n1", n1.log, "greeting not finished in time", "local=10.0.0.1:7400", "remote=10.0.0.3:")
+		wantLine(t, "n1", n1.log, "handshake timed out", "local=10.0.0.1:7400", "remote=10.0.0.3:")
 	})
 }
 
-// A node that answers nothing costs a dialler five seconds at most, less if its context says so.
+// A dial to a silent listener fails after five seconds, or earlier if its context is done.
 func TestSilentListener(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
@@ -339,7 +340,7 @@ func TestSilentListener(t *testing.T) {
 	})
 }
 
-// Raft and gossip need a common cluster; calls do not, or nobody could join.
+// Raft and gossip need a common cluster. RPCs do not, because nodes use them to join.
 func TestWithoutCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
@@ -357,7 +358,7 @@ func TestWithoutCluster(t *testing.T) {
 		_, err = fresh.Gossip().DialTimeout(old.Addr(), time.Second)
 		wantRefusal(t, err, transport.RefusedNotAdmitted)
 
-		// Once it belongs to the cluster, new calls greet anew.
+		// After the node has joined, new calls use a new handshake.
 		fresh.join("blue")
 		var seen transport.Identity
 		old.Serve(func(_ context.Context, peer transport.Identity, _ transport.Method, body []byte) ([]byte, error) {
@@ -377,7 +378,7 @@ func TestWithoutCluster(t *testing.T) {
 	})
 }
 
-// A newer life of a node ends what its former life had open.
+// A newer boot of a node closes the streams of its previous boot.
 func TestNewerBootEndsOlderStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)

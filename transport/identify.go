@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// probeCluster is the cluster ID that Identify sends. Every release refuses a
-// peer of another cluster, names itself in the refusal and keeps no record of it.
+// probeCluster is the cluster ID that Identify sends. Every release refuses a peer of another
+// cluster, identifies itself in the refusal and keeps no record of the peer.
 const probeCluster = "identity-probe"
 
 // Identify returns the identity of the node that listens at addr. It opens no

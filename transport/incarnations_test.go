@@ -9,8 +9,8 @@ import (
 	"github.com/miwnode/miwnode/transport/memnet"
 )
 
-// Who is refused for another life of its node is told of that life, whichever end
-// refuses, and both ends are told of the refusal.
+// A node refused because of another incarnation learns that incarnation's identity, whichever
+// end refuses. Both ends report the refusal.
 func TestRefusals_NameKnownIncarnation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
@@ -47,7 +47,7 @@ func TestRefusals_NameKnownIncarnation(t *testing.T) {
 		check("the old life is called: the caller", <-told["good"], false)
 		check("the old life is called: the called", <-told["old"], true)
 
-		// Two that call each other by one ID know it at once.
+		// Two processes with the same ID detect the conflict at their first call.
 		refused, ok = errors.AsType[*transport.RefusedError](callEcho(old, newer.Addr(), "x"))
 		if !ok || refused.Refusal != transport.RefusedSameBoot || refused.Known != want {
 			t.Errorf("a twin is told %+v", refused)

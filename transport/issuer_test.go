@@ -71,7 +71,7 @@ func TestTLS_ExtraNames(t *testing.T) {
 	}
 }
 
-// With a shared name, any node ID will do, but not any certificate of the authority.
+// With a shared name, any node ID is accepted, but not every certificate of the CA.
 func TestTLS_Shared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
@@ -90,7 +90,7 @@ func TestTLS_Shared(t *testing.T) {
 	})
 }
 
-// A renewal from the right authority for another node does not replace the certificate.
+// A renewal from the right CA for another node does not replace the certificate.
 func TestTLS_RenewalForAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)

@@ -33,19 +33,20 @@ const (
 const (
 	caLifetime       = 10 * 365 * 24 * time.Hour
 	nodeCertLifetime = 5 * 365 * 24 * time.Hour
-	clockSlack       = time.Hour // for clocks that are behind
+	clockSlack       = time.Hour // allows for clocks that run behind
 	gossipKeyLen     = 32
 )
 
-// NewCA makes a certificate authority and writes ca.crt and ca.key, mode 0600, into dir, which is made if need be. It overwrites nothing.
+// NewCA creates a certificate authority and writes ca.crt and ca.key to dir with mode 0600. It
+// creates dir if necessary and never overwrites a file.
 func NewCA(dir string) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return fmt.Errorf("make authority: %w", err)
+		return fmt.Errorf("create CA: %w", err)
 	}
 	cert, err := template("miwnode authority", caLifetime)
 	if err != nil {
-		return fmt.Errorf("make authority: %w", err)
+		return fmt.Errorf("create CA: %w", err)
 	}
 	cert.IsCA = true
 	cert.BasicConstraintsValid = true
@@ -53,21 +54,25 @@ func NewCA(dir string) error {
 	cert.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 	der, err := x509.CreateCertificate(rand.Reader, cert, cert, &key.PublicKey, key)
 	if err != nil {
-		return fmt.Errorf("make authority: %w", err)
+		return fmt.Errorf("create CA: %w", err)
 	}
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return fmt.Errorf("make authority: %w", err)
+		return fmt.Errorf("create CA: %w", err)
 	}
 	return writeNew(dir, file{CACertFile, encodePEM("CERTIFICATE", der)}, file{CAKeyFile, encodePEM("PRIVATE KEY", keyDER)})
 }
 
-// NewNodeCert makes the certificate of node id, signed by the authority in caDir, and writes node.crt, node.key and a copy of ca.crt, mode 0600, into outDir,
-// which is made if need be. It overwrites nothing; the same ca.crt may be there. Where hosts (names or IP addresses) are given, the certificate is good
-// for a node that advertises one of them, or a loopback address, only. An entry of the form scheme://... becomes a URI name, which nodes ignore.
+// NewNodeCert creates a certificate for node id, signed by the CA in caDir, and writes
+// node.crt, node.key and a copy of ca.crt to outDir with mode 0600. It creates outDir if
+// necessary and never overwrites a file, but accepts an identical ca.crt.
+//
+// If hosts (names or IP addresses) are given, the certificate is valid only for a node that
+// advertises one of them or a loopback address. An entry of the form scheme://... becomes a
+// URI name, which nodes ignore.
 func NewNodeCert(caDir, id string, hosts []string, outDir string) error {
 	if err := checkNodeID(id); err != nil {
-		return fmt.Errorf("make certificate: %w", err)
+		return fmt.Errorf("create certificate: %w", err)
 	}
 	ca, caKey, caPEM, err := readCA(caDir)
 	if err != nil {
@@ -75,7 +80,7 @@ func NewNodeCert(caDir, id string, hosts []string, outDir string) error {
 	}
 	cert, err := template(id, nodeCertLifetime)
 	if err != nil {
-		return fmt.Errorf("make certificate: %w", err)
+		return fmt.Errorf("create certificate: %w", err)
 	}
 	if cert.NotAfter.After(ca.NotAfter) {
 		cert.NotAfter = ca.NotAfter
@@ -90,26 +95,26 @@ func NewNodeCert(caDir, id string, hosts []string, outDir string) error {
 		case strings.Contains(h, "://"):
 			uri, err := url.Parse(h)
 			if err != nil {
-				return fmt.Errorf("make certificate: %w", err)
+				return fmt.Errorf("create certificate: %w", err)
 			}
 			cert.URIs = append(cert.URIs, uri)
 		case h == "" || strings.ContainsAny(h, ":/ \t\n"):
-			return fmt.Errorf("make certificate: host %q is neither a name nor an IP address (leave out the port)", h)
+			return fmt.Errorf("create certificate: host %q is neither a name nor an IP address (leave out the port)", h)
 		default:
 			cert.DNSNames = append(cert.DNSNames, h)
 		}
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return fmt.Errorf("make certificate: %w", err)
+		return fmt.Errorf("create certificate: %w", err)
 	}
 	der, err := x509.CreateCertificate(rand.Reader, cert, ca, &key.PublicKey, caKey)
 	if err != nil {
-		return fmt.Errorf("make certificate: %w", err)
+		return fmt.Errorf("create certificate: %w", err)
 	}
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return fmt.Errorf("make certificate: %w", err)
+		return fmt.Errorf("create certificate: %w", err)
 	}
 	files := []file{{NodeCertFile, encodePEM("CERTIFICATE", der)}, {NodeKeyFile, encodePEM("PRIVATE KEY", keyDER)}}
 	if existing, err := os.ReadFile(filepath.Join(outDir, CACertFile)); err != nil || !bytes.Equal(existing, caPEM) {
@@ -132,13 +137,13 @@ func template(name string, lifetime time.Duration) (*x509.Certificate, error) {
 	}, nil
 }
 
-// readCA reads an authority made by NewCA or by another tool.
+// readCA reads a CA created by NewCA or by another tool.
 func readCA(dir string) (cert *x509.Certificate, key any, certPEM []byte, err error) {
 	fail := func(err error) (*x509.Certificate, any, []byte, error) {
 		if errors.Is(err, fs.ErrNotExist) {
-			err = fmt.Errorf("%w: make the authority with `miwnode cert ca` first", err)
+			err = fmt.Errorf("%w: create the CA with `miwnode cert ca` first", err)
 		}
-		return nil, nil, nil, fmt.Errorf("read authority: %w", err)
+		return nil, nil, nil, fmt.Errorf("read CA: %w", err)
 	}
 	if certPEM, err = os.ReadFile(filepath.Join(dir, CACertFile)); err != nil {
 		return fail(err)
@@ -167,27 +172,27 @@ func NewGossipKey() []byte {
 	return key
 }
 
-// EncodeGossipKey returns the key as base64, as ParseGossipKey reads it.
+// EncodeGossipKey returns the key in base64, the format that ParseGossipKey reads.
 func EncodeGossipKey(key []byte) string { return base64.StdEncoding.EncodeToString(key) }
 
 // ParseGossipKey reads a key in base64; white space around it is ignored.
 func ParseGossipKey(text string) ([]byte, error) {
 	key, err := base64.StdEncoding.DecodeString(strings.TrimSpace(text))
 	if err != nil {
-		return nil, fmt.Errorf("gossip key: not base64 (%w): make one with `miwnode keygen`", err)
+		return nil, fmt.Errorf("gossip key: not base64 (%w): create one with `miwnode keygen`", err)
 	}
 	if err := (Config{GossipKey: key}).validateGossipKey(); err != nil || len(key) == 0 {
-		return nil, fmt.Errorf("gossip key: has %d bytes, must have 16, 24 or 32: make one with `miwnode keygen`", len(key))
+		return nil, fmt.Errorf("gossip key: has %d bytes, must have 16, 24 or 32: create one with `miwnode keygen`", len(key))
 	}
 	return key, nil
 }
 
-// WriteGossipKey writes a key to a new file of mode 0600. It overwrites nothing.
+// WriteGossipKey writes a key to a new file with mode 0600. It never overwrites a file.
 func WriteGossipKey(path string, key []byte) error {
 	return writeNew(filepath.Dir(path), file{filepath.Base(path), []byte(EncodeGossipKey(key) + "\n")})
 }
 
-// ReadGossipKey reads the file that WriteGossipKey, or `miwnode keygen`, wrote.
+// ReadGossipKey reads a file written by WriteGossipKey or `miwnode keygen`.
 func ReadGossipKey(path string) ([]byte, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -205,7 +210,7 @@ type file struct {
 	data []byte
 }
 
-// writeNew writes all files or none, each new, for the owner's eyes only.
+// writeNew creates all of the files or none, readable only by their owner.
 func writeNew(dir string, files ...file) (err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("write %s: %w", files[0].name, err)
@@ -214,7 +219,7 @@ func writeNew(dir string, files ...file) (err error) {
 	defer func() {
 		if err != nil {
 			for _, p := range written {
-				_ = os.Remove(p) // made by us a moment ago
+				_ = os.Remove(p) // created by this call
 			}
 		}
 	}()
@@ -222,7 +227,7 @@ func writeNew(dir string, files ...file) (err error) {
 		path := filepath.Join(dir, f.name)
 		h, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if errors.Is(err, fs.ErrExist) {
-			return fmt.Errorf("write %s: it exists and is not overwritten: move it away or choose another folder: %w", path, fs.ErrExist)
+			return fmt.Errorf("write %s: refusing to overwrite it: move it away or choose another directory: %w", path, fs.ErrExist)
 		}
 		if err != nil {
 			return fmt.Errorf("write %s: %w", path, err)

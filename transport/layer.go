@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// layer hands the streams of one kind to raft or memberlist. There may be one after another, so that either can be restarted.
+// layer passes the streams of one kind to raft or memberlist. A new layer replaces the
+// previous one, so that either can be restarted.
 type layer struct {
 	t        *Transport
 	kind     Kind
@@ -16,7 +17,7 @@ type layer struct {
 	once     sync.Once
 }
 
-// newLayer makes the layer that takes all new streams of its kind from now on.
+// newLayer creates the layer that receives all new streams of its kind.
 func (t *Transport) newLayer(kind Kind) *layer {
 	l := &layer{t: t, kind: kind, accepted: make(chan net.Conn), done: make(chan struct{})}
 	t.streams.mu.Lock()
@@ -35,7 +36,7 @@ func (t *Transport) newLayer(kind Kind) *layer {
 	return l
 }
 
-// layerOf returns who takes new streams of the kind; nil = nobody.
+// layerOf returns the current layer for kind, or nil.
 func (t *Transport) layerOf(kind Kind) *layer {
 	t.streams.mu.Lock()
 	defer t.streams.mu.Unlock()
@@ -53,7 +54,8 @@ func (l *layer) isShut() bool {
 
 func (l *layer) shut() { l.once.Do(func() { close(l.done) }) }
 
-// close ends the layer and every stream that went through it, accepted or dialled. The Transport goes on.
+// close closes the layer and every stream that it accepted or dialed. The Transport stays
+// open.
 func (l *layer) close() {
 	l.shut()
 	l.t.streams.mu.Lock()
@@ -64,7 +66,7 @@ func (l *layer) close() {
 	l.t.closeStreams(func(s *stream) bool { return s.layer == l })
 }
 
-// offer hands an accepted stream over, or closes it if it is not taken in time.
+// offer passes on an accepted stream, or closes it if it is not received within limit.
 func (l *layer) offer(s *stream, limit time.Duration) {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()

@@ -17,20 +17,21 @@ import (
 )
 
 const (
-	handshakeTimeout = 5 * time.Second // for a whole greeting, TLS included
-	handshakeGrace   = time.Second     // after which a greeting yields its place to a newer one
-	lingerTimeout    = time.Second     // for a refused peer to read why
+	handshakeTimeout = 5 * time.Second // for the whole handshake, including TLS
+	handshakeGrace   = time.Second     // age at which a handshake may be evicted for a newer one
+	lingerTimeout    = time.Second     // time for a refused peer to read the reason
 	lingerBytes      = 64 << 10
 
-	// stalledGrace, times the number of slots, replaces greetGrace while stalled handshakes crowd the slots. The listen backlog then drains at
-	// 10,000 connections a second.
+	// stalledGrace, times the number of slots, replaces handshakeGrace while stalled
+	// handshakes crowd the slots. The listen backlog then drains at 10,000 connections a
+	// second.
 	stalledGrace = 100 * time.Microsecond
 )
 
-// greetings are the accepted connections that have not said yet who they are.
+// pendingHandshakes holds the accepted connections that have not finished the handshake.
 type pendingHandshakes struct {
 	mu     sync.Mutex
-	oldest list.List // of *greeting
+	oldest list.List // of *pendingHandshake
 }
 
 type pendingHandshake struct {
@@ -38,7 +39,7 @@ type pendingHandshake struct {
 	began   time.Time
 	host    string
 	started atomic.Bool   // a whole Hello or the start of a TLS record has arrived
-	elem    *list.Element // nil: gave up its place
+	elem    *list.Element // nil once removed from the list
 }
 
 func (g *pendingHandshakes) begin(c net.Conn) *pendingHandshake {
@@ -81,7 +82,8 @@ func (g *pendingHandshakes) nextToEvict() (*pendingHandshake, time.Duration) {
 	return oldest, handshakeGrace
 }
 
-// evict closes a handshake if one has had its grace; else it tells how long that takes.
+// evict closes one handshake if its grace period is over. Otherwise it returns how long to
+// wait.
 func (g *pendingHandshakes) evict(slots int) (wait time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -106,8 +108,8 @@ func (g *pendingHandshakes) closeAll() {
 	}
 }
 
-// accept takes connections until Close. Each is greeted on a goroutine of its own; when all slots are taken, a new one waits until one ends or
-// is evicted.
+// accept accepts connections until Close and runs each handshake on its own goroutine. When
+// all slots are taken, a new connection waits until a handshake finishes or is evicted.
 func (t *Transport) accept() {
 	slots := make(chan struct{}, t.limits.handshakes)
 	var delay time.Duration
@@ -117,7 +119,7 @@ func (t *Transport) accept() {
 			if t.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 				return
 			}
-			// Out of file handles, most likely: they come back when others close theirs.
+			// Most likely out of file descriptors, which is temporary.
 			delay = min(max(2*delay, 5*time.Millisecond), time.Second)
 			if suppressed, ok := t.logLimit.allow("accept"); ok {
 				t.log.Error("cannot accept connections", "error", err, "retry_in", delay, "suppressed", suppressed)
@@ -143,13 +145,13 @@ func (t *Transport) accept() {
 				t.dispatch(s)
 			}
 		})
-		if t.ctx.Err() != nil { // Close may have looked before this one was there
+		if t.ctx.Err() != nil { // Close may have run before this connection was registered
 			_ = c.Close()
 		}
 	}
 }
 
-// takeSlot waits for a free place, making one where it may.
+// takeSlot tries to get a handshake slot, evicting a handshake if it can.
 func (t *Transport) takeSlot(slots chan struct{}) bool {
 	select {
 	case slots <- struct{}{}:
@@ -167,7 +169,7 @@ func (t *Transport) takeSlot(slots chan struct{}) bool {
 	return false
 }
 
-// sleep waits and tells whether the Transport is still open.
+// sleep waits for d and reports whether the Transport is still open.
 func (t *Transport) sleep(d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -179,7 +181,7 @@ func (t *Transport) sleep(d time.Duration) bool {
 	}
 }
 
-// hand gives a greeted stream to whom it is for.
+// dispatch passes an established stream to the RPC server or to its layer.
 func (t *Transport) dispatch(s *stream) {
 	if s.kind == KindRPC {
 		t.serveConn(s)
@@ -188,7 +190,8 @@ func (t *Transport) dispatch(s *stream) {
 	s.layer.offer(s, handshakeTimeout)
 }
 
-// greet does the listening half of a greeting. It returns nil if nothing came of it; then the connection is closed and a line logged.
+// acceptHandshake performs the listener's side of the handshake. On failure it logs the cause,
+// closes the connection and returns nil.
 func (t *Transport) acceptHandshake(g *pendingHandshake) *stream {
 	raw := g.conn
 	s, refused, err := t.readHello(g)
@@ -219,6 +222,8 @@ func (c *sniffed) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
+// readHello performs the TLS handshake, if any, reads the preface and the Hello, and continues
+// with respondToHello.
 func (t *Transport) readHello(g *pendingHandshake) (*stream, *RefusedError, error) {
 	raw := g.conn
 	if err := raw.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
@@ -226,15 +231,15 @@ func (t *Transport) readHello(g *pendingHandshake) (*stream, *RefusedError, erro
 	}
 	var head [prefaceSize]byte
 	if _, err := io.ReadFull(raw, head[:1]); err != nil {
-		return nil, nil, fmt.Errorf("wait for a greeting: %w", err)
+		return nil, nil, fmt.Errorf("wait for the handshake: %w", err)
 	}
 	isTLS := head[0] == tlsRecord
 	switch {
 	case isTLS && t.auth == nil:
-		refusal := &RefusedError{Refusal: RefusedPlain, Reason: "the caller speaks TLS, this node has none: " + sameSecurity}
+		refusal := &RefusedError{Refusal: RefusedPlain, Reason: "the caller uses TLS, but this node does not: " + sameSecurity}
 		return nil, t.sendRefusal(raw, refusal), nil
 	case !isTLS && t.auth != nil && head[0] == magic[0]:
-		refusal := &RefusedError{Refusal: RefusedNeedsTLS, Reason: "the caller speaks plain, this node needs TLS: " + sameSecurity}
+		refusal := &RefusedError{Refusal: RefusedNeedsTLS, Reason: "the caller uses plaintext, but this node requires TLS: " + sameSecurity}
 		return nil, t.sendRefusal(raw, refusal), nil
 	case !isTLS && head[0] != magic[0]:
 		return nil, t.refuseUnknownProtocol(raw, head[:1]), nil
@@ -250,28 +255,28 @@ func (t *Transport) readHello(g *pendingHandshake) (*stream, *RefusedError, erro
 		state := tc.ConnectionState()
 		conn, cert = tc, &state
 		if _, err := io.ReadFull(conn, head[:1]); err != nil {
-			return nil, nil, fmt.Errorf("wait for a greeting after the TLS handshake: %w", err)
+			return nil, nil, fmt.Errorf("wait for the hello after the TLS handshake: %w", err)
 		}
 	}
 	if _, err := io.ReadFull(conn, head[1:]); err != nil {
-		return nil, nil, fmt.Errorf("read greeting: %w", err)
+		return nil, nil, fmt.Errorf("read handshake: %w", err)
 	}
 	kind := Kind(head[4])
 	switch {
 	case string(head[:3]) != magic:
 		return nil, t.refuseUnknownProtocol(conn, head[:]), nil
 	case head[3] != version:
-		refusal := &RefusedError{Refusal: RefusedVersion, Reason: fmt.Sprintf("the caller greets in version %q, this node knows version %q: run releases that know a common one",
+		refusal := &RefusedError{Refusal: RefusedVersion, Reason: fmt.Sprintf("the caller uses handshake version %q, but this node supports version %q: run releases that have a version in common",
 			head[3], byte(version))}
 		return nil, t.sendRefusal(conn, refusal), nil
 	case kind != KindGossip && kind != KindRaft && kind != KindRPC:
-		refusal := &RefusedError{Refusal: RefusedVersion, Reason: fmt.Sprintf("the caller wants a stream of %s, which this node does not know", kind)}
+		refusal := &RefusedError{Refusal: RefusedVersion, Reason: fmt.Sprintf("the caller wants a stream of %s, which this node does not support", kind)}
 		return nil, t.sendRefusal(conn, refusal), nil
 	}
 	var hello transportpb.Hello
 	if err := readMessage(conn, &hello); err != nil {
 		if isTimeout(err) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil, nil, fmt.Errorf("read greeting: %w", err)
+			return nil, nil, fmt.Errorf("read handshake: %w", err)
 		}
 		return nil, t.sendRefusal(conn, &RefusedError{Refusal: RefusedBadHandshake, Reason: err.Error()}), nil
 	}
@@ -279,7 +284,7 @@ func (t *Transport) readHello(g *pendingHandshake) (*stream, *RefusedError, erro
 	return t.respondToHello(raw, conn, kind, handshakeInfoOf(&hello), cert)
 }
 
-// answer checks a Hello, sends the Welcome and waits for the Verdict.
+// respondToHello checks a Hello, sends the Welcome and waits for the Verdict.
 func (t *Transport) respondToHello(raw, conn net.Conn, kind Kind, peer handshakeInfo, cert *tls.ConnectionState) (*stream, *RefusedError, error) {
 	if peer.id.ClusterID == probeCluster {
 		t.sendRefusal(conn, &RefusedError{Refusal: RefusedOtherCluster})
@@ -315,7 +320,7 @@ func (t *Transport) respondToHello(raw, conn net.Conn, kind Kind, peer handshake
 	return s, nil, nil
 }
 
-// judge makes all checks of a peer, at either end of a stream.
+// checkPeer performs all checks of a peer. Both ends of a stream call it.
 func (t *Transport) checkPeer(kind Kind, self, peer handshakeInfo, cert *tls.ConnectionState) *RefusedError {
 	if refused := compareHandshakes(self, peer); refused != nil {
 		return refused
@@ -337,23 +342,23 @@ func (t *Transport) checkPeer(kind Kind, self, peer handshakeInfo, cert *tls.Con
 	if refused != nil {
 		return refused
 	}
-	if outdated { // what the former life had open is dead, whatever its host says
+	if outdated { // streams of the previous incarnation are dead, even if they still look open
 		t.closeStreams(func(s *stream) bool { return s.peer.NodeID == peer.id.NodeID && s.peer.Boot < peer.id.Boot })
 	}
 	return nil
 }
 
-// garbage refuses what is no greeting at all.
+// refuseUnknownProtocol returns the refusal for a client that uses another protocol.
 func (t *Transport) refuseUnknownProtocol(conn net.Conn, head []byte) *RefusedError {
-	// Closing without an answer is all a stranger's protocol understands.
-	return &RefusedError{Refusal: RefusedBadHandshake, Reason: fmt.Sprintf("what arrived begins with %q and is no greeting of a miwnode", head)}
+	// No response is sent, because the client would not understand it.
+	return &RefusedError{Refusal: RefusedBadHandshake, Reason: fmt.Sprintf("received data begins with %q and is not a miwnode handshake", head)}
 }
 
-// sendRefusal tells the peer why and gives it time to read that.
+// sendRefusal sends the refusal and gives the peer time to read it.
 func (t *Transport) sendRefusal(conn net.Conn, refused *RefusedError) *RefusedError {
 	w := &transportpb.Welcome{Refused: uint32(refused.Refusal), Reason: refused.Reason}
 	switch refused.Refusal {
-	case RefusedNeedsTLS, RefusedPlain, RefusedVersion, RefusedBadHandshake: // a stranger learns no names
+	case RefusedNeedsTLS, RefusedPlain, RefusedVersion, RefusedBadHandshake: // do not reveal identities to an unidentified client
 	default:
 		w.Self, w.Known = t.self().hello(), knownIncarnation(refused)
 	}
@@ -361,9 +366,9 @@ func (t *Transport) sendRefusal(conn net.Conn, refused *RefusedError) *RefusedEr
 		return refused
 	}
 	if half, ok := conn.(interface{ CloseWrite() error }); ok {
-		_ = half.CloseWrite() // the lingering below copes with all that can go wrong here
+		_ = half.CloseWrite() // the read below handles any failure
 	}
-	// A close with unread bytes would be a reset, and could overtake the reason.
+	// Closing with unread data sends a reset, which could overtake the refusal.
 	if conn.SetReadDeadline(time.Now().Add(lingerTimeout)) == nil {
 		_, _ = io.CopyN(io.Discard, conn, lingerBytes)
 	}
@@ -384,7 +389,7 @@ func isTimeout(err error) bool {
 	return errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded) || (errors.As(err, &t) && t.Timeout())
 }
 
-// tellRefusal makes a refusal known, at whichever end this is.
+// reportRefusal calls Config.Refused and logs the refusal.
 func (t *Transport) reportRefusal(refused *RefusedError, conn net.Conn, dialled bool) {
 	if t.cfg.Refused != nil {
 		t.cfg.Refused(refused)
@@ -392,7 +397,7 @@ func (t *Transport) reportRefusal(refused *RefusedError, conn net.Conn, dialled 
 	t.logRefusal(refused, conn, dialled)
 }
 
-// logRefusal writes the one line about a refusal, at whichever end this is.
+// logRefusal logs a refusal, with rate limiting.
 func (t *Transport) logRefusal(refused *RefusedError, conn net.Conn, dialled bool) {
 	remote := conn.RemoteAddr().String()
 	host, _, err := net.SplitHostPort(remote)
@@ -421,18 +426,19 @@ func (t *Transport) logRefusal(refused *RefusedError, conn net.Conn, dialled boo
 	if suppressed > 0 {
 		args = append(args, "suppressed", suppressed)
 	}
-	if refused.Refusal == RefusedNotServing { // a node that starts or stops: no fault of anybody
+	if refused.Refusal == RefusedNotServing { // expected while a node starts or stops
 		t.log.Debug("stream refused", args...)
 		return
 	}
 	t.log.Warn("stream refused", args...)
 }
 
-// logBroken writes a line about a greeting that ended before its end. A probe that connects and leaves is not worth one.
+// logIncompleteHandshake logs a handshake that did not finish. Only timeouts are warnings,
+// because port probes connect and disconnect routinely.
 func (t *Transport) logIncompleteHandshake(err error, conn net.Conn) {
 	remote := conn.RemoteAddr().String()
 	if !isTimeout(err) {
-		t.log.Debug("greeting ended early", "error", err, "local", conn.LocalAddr().String(), "remote", remote)
+		t.log.Debug("handshake aborted", "error", err, "local", conn.LocalAddr().String(), "remote", remote)
 		return
 	}
 	host, _, serr := net.SplitHostPort(remote)
@@ -440,6 +446,6 @@ func (t *Transport) logIncompleteHandshake(err error, conn net.Conn) {
 		host = remote
 	}
 	if suppressed, ok := t.logLimit.allow("slow " + host); ok {
-		t.log.Warn("greeting not finished in time", "limit", handshakeTimeout, "error", err, "local", conn.LocalAddr().String(), "remote", remote, "suppressed", suppressed)
+		t.log.Warn("handshake timed out", "limit", handshakeTimeout, "error", err, "local", conn.LocalAddr().String(), "remote", remote, "suppressed", suppressed)
 	}
 }

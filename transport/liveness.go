@@ -5,23 +5,24 @@ import (
 	"time"
 )
 
-// silentLooks is how often in a row a peer that owes an answer may be found silent; after the first it is asked with a ping.
+// maxSilentChecks is the number of consecutive checks without data after which a peer with an
+// outstanding response is considered dead. Each earlier check sends a ping.
 const maxSilentChecks = 3
 
-// watch is what a calling end knows of the life of its peer. It runs a short timer while calls are under way and a long one otherwise. Guarded by the
-// connection's lock.
+// liveness tracks whether the peer of a client connection is responding. Its timer is short
+// while calls are in flight and long otherwise. Guarded by the connection's lock.
 type liveness struct {
 	tick     time.Duration
 	timer    *time.Timer
-	ticking  bool // the short timer runs
-	sent     bool // something was sent since something was read
-	read     bool // something was read since the last look
-	used     bool // a call began since the last look
-	silent   int  // looks in a row
+	ticking  bool // the short timer is running
+	sent     bool // a frame was sent since the last one was read
+	read     bool // a frame was read since the last check
+	used     bool // a call began since the last check
+	silent   int  // consecutive checks without a frame
 	idleFrom time.Time
 }
 
-// called notes that a request goes out.
+// requestSent records an outgoing request.
 func (w *liveness) requestSent() {
 	w.sent, w.used = true, true
 	if !w.ticking {
@@ -31,10 +32,11 @@ func (w *liveness) requestSent() {
 	}
 }
 
-// heard notes that the peer said something.
+// frameReceived records an incoming frame.
 func (w *liveness) frameReceived() { w.sent, w.read = false, true }
 
-// look is the timer: it asks a silent peer for life, gives it up, and closes an idle connection.
+// checkLiveness runs on the timer. It pings a silent peer, and closes the connection if the
+// peer stays silent or the connection is idle.
 func (c *clientConn) checkLiveness() {
 	c.out.mu.Lock()
 	if c.out.err != nil {
@@ -46,7 +48,7 @@ func (c *clientConn) checkLiveness() {
 	switch active := c.slots.active > 0; {
 	case (active || w.sent) && !w.read:
 		if w.silent++; w.silent >= maxSilentChecks {
-			cause = fmt.Errorf("%w: nothing came for %v", ErrPeerSilent, c.t.cfg.PeerTimeout)
+			cause = fmt.Errorf("%w: nothing received for %v", ErrPeerSilent, c.t.cfg.PeerTimeout)
 			break
 		}
 		c.out.buf = appendSignal(c.out.buf, 0, framePing)

@@ -6,11 +6,11 @@ import (
 )
 
 const (
-	lineInterval = time.Minute // between two log lines about the same thing
+	lineInterval = time.Minute // minimum time between two log lines with the same key
 	maxLines     = 1024
 )
 
-// lineLimiter keeps a stranger from filling the log.
+// logLimiter rate-limits log lines by key, so that a client cannot flood the log.
 type logLimiter struct {
 	mu    sync.Mutex
 	lines map[string]*limitedLine
@@ -21,7 +21,8 @@ type limitedLine struct {
 	suppressed int
 }
 
-// allow tells whether a line about key may be written now, and how many were left out since the last.
+// allow reports whether a line with this key may be logged now, and how many were suppressed
+// since the last one.
 func (l *logLimiter) allow(key string) (suppressed int, ok bool) {
 	now := time.Now()
 	l.mu.Lock()

@@ -18,7 +18,7 @@ import (
 
 func TestMain(m *testing.M) { leakcheck.Main(m) }
 
-// logbook is a slog.Handler that keeps lines of Info and above.
+// logRecorder is a slog.Handler that records lines of Info and above.
 type logRecorder struct {
 	mu    sync.Mutex
 	lines []string
@@ -69,7 +69,7 @@ func (m *member) join(cluster string) {
 	m.who.ClusterID = cluster
 }
 
-// change is what a test wants different from the usual node: cluster "blue", boot 1, nonce of its own, plain, no gossip key.
+// option changes the default node: cluster "blue", boot 1, a unique nonce, no TLS and no gossip key.
 type option struct {
 	host    string // defaults to the ID
 	id      transport.Identity
@@ -146,7 +146,7 @@ func echo(_ context.Context, _ transport.Identity, _ transport.Method, body []by
 	return body, nil
 }
 
-// ask makes one call with a second's patience.
+// callEcho makes one call with a timeout of one second.
 func callEcho(from *member, addr, want string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -157,7 +157,7 @@ func callEcho(from *member, addr, want string) error {
 	return err
 }
 
-// authority is a folder with a CA.
+// newCA returns a directory with a new CA.
 func newCA(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -167,7 +167,7 @@ func newCA(t *testing.T) string {
 	return dir
 }
 
-// certificate makes TLS material for a node.
+// certificate creates TLS files for a node.
 func certificate(t *testing.T, ca, id string, hosts ...string) *transport.TLS {
 	t.Helper()
 	dir := t.TempDir()
@@ -198,7 +198,7 @@ func wantRefusal(t *testing.T, err error, want transport.Refusal) {
 	}
 }
 
-// wantLine expects one line in the log and that it holds all the words.
+// wantLine expects exactly one log line, which contains all the words.
 func wantLine(t *testing.T, who string, l *logRecorder, words ...string) {
 	t.Helper()
 	lines := l.all()

@@ -13,21 +13,24 @@ import (
 	"time"
 )
 
-// DefaultPort is the port of a name that gives none.
+// DefaultPort is the port used for an address that has none.
 const DefaultPort = "7400"
 
-// Network is what a Transport needs of the world: a stream listener and a packet socket on one port number, dialling, and names.
-// OS is the real one; package memnet has one in memory.
+// Network provides a Transport with sockets and name resolution. OS returns the real network,
+// and package memnet implements one in memory.
 type Network interface {
-	// Listen binds a stream listener and a packet socket on one port number. Port 0 chooses one that is free for both.
+	// Listen binds a stream listener and a packet socket on the same port. Port 0 selects a
+	// port that is free for both.
 	Listen(addr string) (net.Listener, net.PacketConn, error)
 	// DialContext opens a stream to host:port.
 	DialContext(ctx context.Context, addr string) (net.Conn, error)
-	// Lookup turns a host:port, a name (its port is then DefaultPort) or "srv:NAME" into addresses of the form ip:port.
+	// Lookup resolves a host:port, a host (with DefaultPort) or "srv:NAME" to addresses of the
+	// form ip:port.
 	Lookup(ctx context.Context, name string) ([]string, error)
 }
 
-// localAddresser is implemented by networks that know the addresses an unspecified bind stands for.
+// localAddresser is implemented by networks that can list the local addresses behind an
+// unspecified bind address.
 type localAddresser interface {
 	LocalAddrs() ([]netip.Addr, error)
 }
@@ -38,15 +41,16 @@ func OS() Network { return osNetwork{} }
 type osNetwork struct{}
 
 const (
-	// portTries bounds the search for a number that is free for both TCP and UDP.
+	// portTries bounds the search for a port that is free for both TCP and UDP.
 	portTries = 16
-	// packetBuffer takes the bursts of gossip that come while the process does not run.
+	// packetBuffer absorbs the gossip that arrives while the process is not scheduled.
 	packetBuffer = 2 << 20
-	// userTimeout ends a connection whose data is not acknowledged; the kernel's own limit is a quarter of an hour.
+	// userTimeout closes a connection whose data is not acknowledged. The kernel's default is
+	// about 15 minutes.
 	userTimeout = 10 * time.Second
 )
 
-// keepAlive finds the death of a host behind an idle connection in 25 s.
+// keepAlive detects a dead host behind an idle connection within 25 s.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3}
 
 func (osNetwork) Listen(addr string) (net.Listener, net.PacketConn, error) {
@@ -54,19 +58,19 @@ func (osNetwork) Listen(addr string) (net.Listener, net.PacketConn, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("bind %q: %w", addr, err)
 	}
-	ctx := context.Background() // binding a number does not block; a host name is resolved in the system's own time limit
+	ctx := context.Background() // binding does not block, and the resolver has its own timeout
 	lc := net.ListenConfig{KeepAliveConfig: keepAlive, Control: control}
-	lc.SetMultipathTCP(false) // raft and gossip want plain TCP with the limits set above
+	lc.SetMultipathTCP(false) // MPTCP changes the meaning of the timeouts above
 	for try := 1; ; try++ {
 		l, err := lc.Listen(ctx, "tcp", addr)
 		if err != nil {
 			return nil, nil, bindError(addr, "tcp", err)
 		}
-		bound := l.Addr().(*net.TCPAddr) // a "tcp" listener has no other
+		bound := l.Addr().(*net.TCPAddr) // always, for a "tcp" listener
 		udp := net.JoinHostPort(host, strconv.Itoa(bound.Port))
 		p, err := lc.ListenPacket(ctx, "udp", udp)
 		if err == nil {
-			// A smaller buffer than wanted is no fault: gossip lives with loss.
+			// A smaller buffer is acceptable, because gossip tolerates loss.
 			_ = p.(*net.UDPConn).SetReadBuffer(packetBuffer)
 			return l, p, nil
 		}
@@ -77,14 +81,14 @@ func (osNetwork) Listen(addr string) (net.Listener, net.PacketConn, error) {
 	}
 }
 
-// bindError says what to do about a failed bind.
+// bindError adds advice to the error of a failed bind.
 func bindError(addr, proto string, err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return fmt.Errorf("bind %s (%s): the port is in use by another process, perhaps another miwnode: stop it or choose another bind address: %w",
 			addr, proto, syscall.EADDRINUSE)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("bind %s (%s): no interface of this machine has this address: bind one of its own, or 0.0.0.0 and advertise the outer one: %w",
+		return fmt.Errorf("bind %s (%s): no interface of this machine has this address: bind a local address, or bind 0.0.0.0 and advertise the external address: %w",
 			addr, proto, syscall.EADDRNOTAVAIL)
 	case errors.Is(err, syscall.EACCES):
 		return fmt.Errorf("bind %s (%s): not allowed: choose a port from 1024 up: %w", addr, proto, syscall.EACCES)
@@ -160,7 +164,7 @@ func (osNetwork) LocalAddrs() ([]netip.Addr, error) {
 	return out, nil
 }
 
-// addrRank orders addresses by how likely they are the one others reach.
+// addrRank orders addresses by how likely other nodes are to reach them.
 func addrRank(a netip.Addr) int {
 	rank := 0
 	if !a.IsPrivate() {
@@ -172,7 +176,7 @@ func addrRank(a netip.Addr) int {
 	return rank
 }
 
-// splitHostPort splits host:port, or takes a host alone with the given port.
+// splitHostPort splits host:port. If s has no port, it returns the given one.
 func splitHostPort(s, port string) (string, string, error) {
 	if s == "" {
 		return "", "", errors.New("empty address")
@@ -196,7 +200,7 @@ func splitHostPort(s, port string) (string, string, error) {
 	return host, p, nil
 }
 
-// isLoopback tells whether only this machine reaches host.
+// isLoopback reports whether host is a loopback address or localhost.
 func isLoopback(host string) bool {
 	if host == "localhost" {
 		return true
@@ -205,7 +209,7 @@ func isLoopback(host string) bool {
 	return err == nil && ip.Unmap().IsLoopback()
 }
 
-// isUnspecified tells whether host stands for all addresses of the machine.
+// isUnspecified reports whether host means all addresses of the machine.
 func isUnspecified(host string) bool {
 	if host == "" {
 		return true

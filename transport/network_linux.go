@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// control limits how long a TCP connection waits for acknowledgements. Where the kernel refuses, its own limit stays.
+// control sets TCP_USER_TIMEOUT. If the kernel rejects the option, its default applies.
 func control(network, _ string, c syscall.RawConn) error {
 	switch network {
 	case "tcp", "tcp4", "tcp6":

@@ -4,5 +4,5 @@ package transport
 
 import "syscall"
 
-// control leaves the limits of the system as they are.
+// control keeps the system's default timeouts.
 func control(string, string, syscall.RawConn) error { return nil }

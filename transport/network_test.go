@@ -35,7 +35,7 @@ func onLoopback(tb testing.TB, id string, config func(*transport.Config)) *trans
 	return tr
 }
 
-// One number serves TCP and UDP; port 0 finds one that is free for both.
+// TCP and UDP use the same port. Port 0 finds one that is free for both.
 func TestOS_OnePort(t *testing.T) {
 	for range 20 {
 		l, p, err := transport.OS().Listen("127.0.0.1:0")
@@ -49,7 +49,8 @@ func TestOS_OnePort(t *testing.T) {
 	}
 }
 
-// A bind that fails says why and what to do, whichever half is taken, and leaves nothing behind.
+// A failed bind explains the cause and the fix, whether TCP or UDP is in use, and leaks no
+// socket.
 func TestOS_PortInUse(t *testing.T) {
 	tcp, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -72,7 +73,7 @@ func TestOS_PortInUse(t *testing.T) {
 			t.Errorf("%s: got %v, want %s", tt.name, err, want)
 		}
 	}
-	// The TCP half of the second try was given back.
+	// The TCP listener of the second attempt was closed.
 	l, err := net.Listen("tcp", udp.LocalAddr().String())
 	if err != nil {
 		t.Errorf("the TCP port is still taken: %v", err)
@@ -107,7 +108,7 @@ func TestOS_Lookup(t *testing.T) {
 	}
 }
 
-// Packets and streams of gossip, and calls, over real sockets.
+// Gossip packets, gossip streams and RPCs work over real sockets.
 func TestOS_AllKinds(t *testing.T) {
 	a, b := onLoopback(t, "a", nil), onLoopback(t, "b", nil)
 	ga, gb := a.Gossip(), b.Gossip()
@@ -158,25 +159,25 @@ func TestConfig_Validate(t *testing.T) {
 		cfg  transport.Config
 		want string // "" = fine
 	}{
-		{"nothing said: loopback", transport.Config{}, ""},
+		{"default is loopback", transport.Config{}, ""},
 		{"loopback by name", transport.Config{Bind: "localhost:0"}, ""},
 		{"loopback of IPv6", transport.Config{Bind: "[::1]:7400"}, ""},
-		{"all interfaces, said to be insecure", transport.Config{Bind: "0.0.0.0:7400", Insecure: true}, ""},
+		{"all interfaces with Insecure", transport.Config{Bind: "0.0.0.0:7400", Insecure: true}, ""},
 		{"all interfaces with everything", transport.Config{Bind: ":7400", TLS: &transport.TLS{}, GossipKey: key}, ""},
 		{"all interfaces, plain", transport.Config{Bind: "0.0.0.0:7400"}, "Bind: 0.0.0.0:7400 is reachable from other machines, but TLS and GossipKey is not set: " +
-			"set Secret, or make the material with `miwnode cert ca`, `miwnode cert node` and `miwnode keygen`, or bind a loopback address like 127.0.0.1:7400, " +
-			"or set Insecure if the network keeps everybody else out"},
+			"set Secret, or create credentials with `miwnode cert ca`, `miwnode cert node` and `miwnode keygen`, or bind a loopback address like 127.0.0.1:7400, " +
+			"or set Insecure if the network is trusted"},
 		{"no host", transport.Config{Bind: ":7400", TLS: &transport.TLS{}}, "Bind: :7400 is reachable from other machines, but GossipKey is not set"},
 		{"an address", transport.Config{Bind: "10.1.2.3:7400", GossipKey: key}, "Bind: 10.1.2.3:7400 is reachable from other machines, but TLS is not set"},
-		{"no port", transport.Config{Bind: "10.1.2.3"}, `Bind: "10.1.2.3" is not host:port: write it like 127.0.0.1:7400`},
+		{"no port", transport.Config{Bind: "10.1.2.3"}, `Bind: "10.1.2.3" is not host:port: use a value such as 127.0.0.1:7400`},
 		{"bad port", transport.Config{Bind: "127.0.0.1:99999"}, `Bind: port "99999" of "127.0.0.1:99999" is not a number up to 65535`},
 		{"advertise", transport.Config{Advertise: "n1.example"}, ""},
-		{"advertise nothing", transport.Config{Advertise: "0.0.0.0:1"}, "Advertise: nobody reaches 0.0.0.0:1: write the host"},
+		{"advertise nothing", transport.Config{Advertise: "0.0.0.0:1"}, "Advertise: 0.0.0.0:1 is not a reachable address: use the host"},
 		{"advertise a wrong port", transport.Config{Advertise: "n1:x"}, `Advertise: port "x" is not a number up to 65535`},
-		{"short key", transport.Config{GossipKey: key[:7]}, "GossipKey: has 7 bytes, must have 16, 24 or 32: make one with `miwnode keygen`"},
-		{"hasty", transport.Config{PeerTimeout: time.Millisecond}, "PeerTimeout: 1ms is too short to tell a dead peer from a busy one: at least 100ms"},
-		{"all at once", transport.Config{Bind: "x", Advertise: "::", GossipKey: key[:1]}, "Bind: \"x\" is not host:port: write it like 127.0.0.1:7400\n" +
-			"Advertise: nobody reaches ::: write the host, or host:port, under which other nodes reach this one\n" +
+		{"short key", transport.Config{GossipKey: key[:7]}, "GossipKey: has 7 bytes, must have 16, 24 or 32: create one with `miwnode keygen`"},
+		{"short peer timeout", transport.Config{PeerTimeout: time.Millisecond}, "PeerTimeout: 1ms is too short to distinguish a dead peer from a busy one: use at least 100ms"},
+		{"all at once", transport.Config{Bind: "x", Advertise: "::", GossipKey: key[:1]}, "Bind: \"x\" is not host:port: use a value such as 127.0.0.1:7400\n" +
+			"Advertise: :: is not a reachable address: use the host or host:port at which other nodes reach this node\n" +
 			"GossipKey: has 1 bytes"},
 	} {
 		err := tt.cfg.Validate()

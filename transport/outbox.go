@@ -10,25 +10,27 @@ import (
 )
 
 const (
-	// outboxLimit is how much may wait to be written before senders wait.
+	// outboxLimit is the number of buffered bytes at which senders block.
 	outboxLimit = 1 << 20
 	// keepBuffer is the largest buffer an idle connection keeps.
 	keepBuffer = 64 << 10
-	// writeTimeout ends a connection that takes none of writePiece bytes for so long.
+	// writeTimeout closes a connection on which a write of up to writeChunk bytes blocks for
+	// this long.
 	writeTimeout = 10 * time.Second
 	writeChunk   = 256 << 10
 )
 
-// outbox collects frames for one connection; its one writer goroutine sends all that waits with one write.
+// outbox buffers the outgoing frames of one connection. A single goroutine writes them in
+// batches.
 type outbox struct {
 	conn   net.Conn
-	dead   chan struct{} // closed with err set
-	others atomic.Int32  // calls under way beside the one that wakes the writer
+	dead   chan struct{} // closed when err is set
+	others atomic.Int32  // calls in flight besides the one that wakes the writer
 
 	mu    sync.Mutex
-	buf   []byte        // waiting; guarded by mu, like all below
-	batch uint64        // number of the batch that buf will be
-	room  chan struct{} // closed when buf is taken; nil = nobody waits for room
+	buf   []byte        // not written yet; guarded by mu, like the fields below
+	batch uint64        // number of the batch that buf will become
+	room  chan struct{} // closed when the writer takes buf; nil if no sender is blocked
 	wake  chan struct{} // size 1
 	err   error
 }
@@ -37,7 +39,7 @@ func newOutbox(c net.Conn) *outbox {
 	return &outbox{conn: c, dead: make(chan struct{}), batch: 1, wake: make(chan struct{}, 1)}
 }
 
-// wakeWriter makes the writer look. Called after something was appended.
+// wakeWriter wakes the writer after frames have been appended.
 func (o *outbox) wakeWriter() {
 	select {
 	case o.wake <- struct{}{}:
@@ -45,7 +47,8 @@ func (o *outbox) wakeWriter() {
 	}
 }
 
-// lock waits until there is room for a frame, and returns with o.mu held; or with an error and not. done may be nil.
+// lock waits until there is room for a frame. It returns with o.mu held unless it returns an
+// error.
 func (o *outbox) lock(ctx context.Context) error {
 	o.mu.Lock()
 	for o.err == nil && len(o.buf) >= outboxLimit {
@@ -69,7 +72,7 @@ func (o *outbox) lock(ctx context.Context) error {
 	return nil
 }
 
-// fail ends the connection. It returns true for the first caller.
+// fail closes the connection with err. It reports whether this was the first failure.
 func (o *outbox) fail(err error) bool {
 	o.mu.Lock()
 	first := o.err == nil
@@ -80,7 +83,7 @@ func (o *outbox) fail(err error) bool {
 	}
 	o.mu.Unlock()
 	if first {
-		_ = o.conn.Close() // its error can't be worse than err
+		_ = o.conn.Close() // err is the error that matters
 	}
 	return first
 }
@@ -96,7 +99,8 @@ func (o *outbox) run() {
 			return
 		}
 		if o.others.Load() > 0 {
-			// A busy connection: whoever is about to append may do so first, for fewer and larger writes. A lone call is not kept waiting.
+			// On a busy connection, let other callers append first, for fewer and larger
+			// writes. A single call is not delayed.
 			runtime.Gosched()
 		}
 		o.mu.Lock()
@@ -114,7 +118,8 @@ func (o *outbox) run() {
 		o.mu.Unlock()
 
 		for p := out; len(p) > 0; {
-			// Moving the deadline at each write would cost as much as the write of a small batch.
+			// Updating the deadline for every write would cost as much as writing a small
+			// batch.
 			if now := time.Now(); deadline.Sub(now) < writeTimeout/2 {
 				deadline = now.Add(writeTimeout)
 				if err := o.conn.SetWriteDeadline(deadline); err != nil {

@@ -17,15 +17,18 @@ type raftLayer struct {
 	resolve Resolver
 }
 
-// Resolver tells where a node is; moved is closed once it is elsewhere, nil says
-// that nobody would tell.
+// Resolver returns the address of a node. moved is closed when the address changes, and is nil
+// if changes are not reported.
 type Resolver func(nodeID string) (addr string, moved <-chan struct{}, err error)
 
 var _ raft.StreamLayer = (*raftLayer)(nil)
 
-// Raft returns the stream layer for raft.NetworkTransport. Server addresses are node IDs: Dial resolves one to an address and takes no other node
-// than that for an answer, and Addr is this node's own ID. A node that moves while it is dialled is dialled where it is. Closing a layer closes the streams it accepted or dialled, not the Transport; another
-// may be made afterwards (a restart of raft in the process), and a new one closes its predecessor.
+// Raft returns a stream layer for raft.NetworkTransport. Server addresses are node IDs: Dial
+// resolves the ID and accepts only that node, and Addr returns this node's ID. If a node moves
+// during a dial, Dial retries at the new address.
+//
+// Closing the layer closes the streams that it accepted or dialed, but not the Transport. Raft
+// can be called again to restart raft within the process; each call closes the previous layer.
 func (t *Transport) Raft(resolve Resolver) raft.StreamLayer {
 	return &raftLayer{layer: t.newLayer(KindRaft), resolve: resolve}
 }
@@ -46,7 +49,7 @@ func (r *raftLayer) Close() error {
 	return nil
 }
 
-// Addr implements net.Listener: the node ID.
+// Addr implements net.Listener. It returns the node ID.
 func (r *raftLayer) Addr() net.Addr { return nodeAddr(r.layer.t.cfg.Identity().NodeID) }
 
 // Dial implements raft.StreamLayer.
@@ -69,8 +72,8 @@ func (r *raftLayer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn
 	}
 }
 
-// dialUnless dials and gives up when the node has moved: where it was nobody may
-// be who would refuse.
+// dialUnless dials addr and gives up when moved is closed. The old address may drop packets
+// instead of refusing the connection.
 func (r *raftLayer) dialUnless(ctx context.Context, moved <-chan struct{}, addr, id string) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var watch sync.WaitGroup

@@ -35,7 +35,7 @@ func (c *counter) Apply(*raft.Log) any {
 func (c *counter) Snapshot() (raft.FSMSnapshot, error) { return nil, fmt.Errorf("no snapshots here") }
 func (c *counter) Restore(io.ReadCloser) error         { return nil }
 
-// replica is a raft on a member.
+// replica is a raft instance on a member.
 type replica struct {
 	*raft.Raft
 	m   *member
@@ -43,7 +43,7 @@ type replica struct {
 	fsm *counter
 }
 
-// book finds nodes as an address book would.
+// addressBook resolves node IDs.
 type addressBook struct {
 	mu    sync.Mutex
 	addrs map[string]string
@@ -91,7 +91,7 @@ func startRaft(t *testing.T, m *member, b *addressBook, s stores) *replica {
 	return r
 }
 
-// stop ends a raft as an application must: transport first, or Shutdown may hang.
+// stop closes the transport first, because Shutdown may hang otherwise.
 func (r *replica) stop() {
 	f := r.Shutdown()
 	_ = r.net.Close()
@@ -122,7 +122,8 @@ func others(rs []*replica, not *replica) (out []*replica) {
 	return out
 }
 
-// Three real rafts over real streams elect, survive the loss of their leader, take it back, and follow a node to a new address.
+// Three raft instances elect a leader, survive its loss, readmit it, and follow a node to a
+// new address.
 func TestRaft(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprintf("tls=%t", secure), func(t *testing.T) {
@@ -186,7 +187,8 @@ func TestRaft(t *testing.T) {
 					t.Errorf("the former leader has applied %d, the leader %d", got, second.AppliedIndex())
 				}
 
-				// A node that dies and comes back elsewhere, as a new boot with its old disk, is found by its ID.
+				// A node that restarts at another address with its old disk is found by its
+				// ID.
 				for i, r := range rs {
 					if r != second {
 						continue
@@ -215,7 +217,8 @@ func TestRaft(t *testing.T) {
 	}
 }
 
-// Raft can be stopped and started anew on the same transport: calls go on, and no stream of the former one is left.
+// Raft can restart on the same transport. RPCs keep working, and the previous instance leaves
+// no stream open.
 func TestRaft_RestartInProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
@@ -267,7 +270,7 @@ func startGossip(t *testing.T, m *member, key []byte, logs io.Writer) *gossiper 
 	c.Name = m.id
 	c.Transport = m.Gossip()
 	c.ProbeInterval, c.ProbeTimeout, c.GossipInterval = 500*time.Millisecond, 200*time.Millisecond, 100*time.Millisecond
-	c.PushPullInterval = 10 * time.Second // gossip alone may miss a member, by chance
+	c.PushPullInterval = 10 * time.Second // gossip alone may randomly miss a member
 	c.SecretKey = key
 	c.Label = "blue"
 	c.Logger = log.New(logs, "", 0)
@@ -275,12 +278,13 @@ func startGossip(t *testing.T, m *member, key []byte, logs io.Writer) *gossiper 
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A probe that is under way outlives Shutdown, until its own time-out; the bubble must not end before.
+	// A probe in flight outlives Shutdown until its timeout. The bubble must not end before
+	// that.
 	t.Cleanup(func() { time.Sleep(2 * time.Second) })
 	return &gossiper{l, m}
 }
 
-// Five members find each other; one that dies is declared dead by all, and comes back.
+// Five members find each other. All of them declare a crashed member dead and see it return.
 func TestGossip(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprintf("secure=%t", secure), func(t *testing.T) {
@@ -346,7 +350,7 @@ func TestGossip(t *testing.T) {
 	}
 }
 
-// Gossip can be shut down and begun anew on the same transport.
+// Gossip can restart on the same transport.
 func TestGossip_Restart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
@@ -374,7 +378,7 @@ func TestGossip_Restart(t *testing.T) {
 	})
 }
 
-// What gossip says of itself: the advertised address, or what memberlist was told.
+// Gossip advertises the transport's address, unless memberlist is configured with one.
 func TestGossip_FinalAdvertiseAddr(t *testing.T) {
 	n := memnet.New(1)
 	defer n.Close()
@@ -455,7 +459,7 @@ func TestSoak(t *testing.T) {
 			time.Sleep(2 * time.Second)
 		}
 		time.Sleep(10 * time.Second)
-		for _, g := range gs { // memberlist itself does not look for members it has given up
+		for _, g := range gs { // memberlist does not retry members that it has declared dead
 			if _, err := g.Join([]string{gs[0].m.Addr(), gs[1].m.Addr()}); err != nil {
 				t.Error(err)
 			}

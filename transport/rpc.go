@@ -10,17 +10,18 @@ import (
 	"sync/atomic"
 )
 
-// Method numbers a remote procedure. The numbers belong to the user of the Transport.
+// Method identifies a remote procedure. The user of the Transport assigns the numbers.
 type Method uint8
 
-// Handler serves calls, each on a goroutine of its own. ctx ends when the caller's deadline passes or the caller gives up, when the connection is lost
-// and when the Transport closes. The handler may keep body. A panic is logged and answered as an error.
+// Handler serves a call. Each call runs on its own goroutine. ctx is done when the caller's
+// deadline passes, the caller cancels, the connection is lost or the Transport closes. The
+// handler may retain body. A panic is logged and returned to the caller as an error.
 type Handler func(ctx context.Context, peer Identity, m Method, body []byte) ([]byte, error)
 
-// Serve sets the handler of calls. Calls that arrive before it are refused with CodeNotServing.
+// Serve sets the RPC handler. Calls that arrive earlier are refused with CodeNotServing.
 func (t *Transport) Serve(h Handler) { t.rpc.handler.Store(&h) }
 
-// rpc is the part of a Transport that calls and serves calls.
+// rpc holds the RPC handler and the pool of client connections.
 type rpc struct {
 	handler  atomic.Pointer[Handler]
 	handlers sync.WaitGroup // running
@@ -31,11 +32,11 @@ type rpc struct {
 
 type peerKey struct{ addr, want string }
 
-// poolPeer is one peer: its connection, or the attempt to make one.
+// poolPeer holds the connection to one peer, or the dial in progress.
 type poolPeer struct {
 	conn    atomic.Pointer[clientConn]
 	mu      sync.Mutex
-	attempt *attempt // guarded by mu; nil = nobody dials
+	attempt *attempt // guarded by mu; nil if no dial is in progress
 }
 
 // attempt is a dial that all calls to a peer share.
@@ -45,14 +46,16 @@ type attempt struct {
 	err  error
 }
 
-// staleTries bounds how often a call looks for a living connection.
+// staleTries is how many connections a call tries when they turn out to be closed.
 const staleTries = 3
 
-// Call sends one request to the node at addr (host:port) and waits for its answer. If wantNodeID is not "", no other node is taken for an answer. It also
-// returns who answered. Connections are shared, made when needed, and given up after a minute without calls.
+// Call sends a request to the node at addr (host:port) and returns the response and the peer's
+// identity. If wantNodeID is not empty, the peer must have that ID. Connections are shared,
+// opened on demand, and closed after a minute without calls.
 //
-// Errors: *RPCError is the answer of the handler; an error that matches ErrNotSent certainly did not reach one (*RefusedError is such); after any other
-// error (ErrConnLost, the end of ctx) the handler may have run.
+// An *RPCError is the peer's error response. An error that matches ErrNotSent, such as a
+// *RefusedError, means that the request did not reach a handler. After any other error
+// (ErrConnLost or a context error), the handler may have run.
 func (t *Transport) Call(ctx context.Context, addr, wantNodeID string, m Method, body []byte) ([]byte, Identity, error) {
 	if len(body) > MaxBody {
 		return nil, Identity{}, notSent(fmt.Errorf("call %s: %w: the body has %d bytes, at most %d fit", addr, ErrTooLarge, len(body), MaxBody))
@@ -63,7 +66,7 @@ func (t *Transport) Call(ctx context.Context, addr, wantNodeID string, m Method,
 			return nil, Identity{}, notSent(fmt.Errorf("call %s: %w", addr, err))
 		}
 		response, err := c.call(ctx, m, body)
-		if !c.clustersKnown() { // the next greeting may tell which cluster the other end belongs to
+		if !c.clustersKnown() { // the next handshake may reveal the peer's cluster
 			c.retire()
 		}
 		if err == nil {
@@ -79,7 +82,7 @@ func (t *Transport) Call(ctx context.Context, addr, wantNodeID string, m Method,
 	}
 }
 
-// connTo returns a living connection, dialling if need be.
+// connTo returns an open connection, dialing if necessary.
 func (t *Transport) connTo(ctx context.Context, k peerKey) (*clientConn, error) {
 	if t.ctx.Err() != nil {
 		return nil, ErrClosed
@@ -112,7 +115,7 @@ func (t *Transport) connTo(ctx context.Context, k peerKey) (*clientConn, error) 
 	}
 	p.mu.Unlock()
 	if stale != nil {
-		stale.retire() // not under the lock: its end takes that too
+		stale.retire() // outside the lock, which closing the connection also takes
 	}
 	select {
 	case <-a.done:
@@ -138,7 +141,8 @@ func (t *Transport) poolPeer(k peerKey) *poolPeer {
 	return p
 }
 
-// try makes one connection for all who wait for it. It is not bound to any caller's context.
+// dialPeer opens one connection for all waiting calls. It does not depend on any caller's
+// context.
 func (t *Transport) dialPeer(k peerKey, p *poolPeer, a *attempt) {
 	s, err := t.dial(t.ctx, KindRPC, k.addr, k.want, nil)
 	p.mu.Lock()
@@ -167,7 +171,7 @@ func (t *Transport) retireClients() {
 	}
 }
 
-// forget drops a peer without a living connection, so that addresses of old are not kept.
+// forget removes a peer without an open connection, so that old addresses do not accumulate.
 func (t *Transport) forget(k peerKey, p *poolPeer) {
 	t.rpc.mu.Lock()
 	defer t.rpc.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/transport/memnet"
 )
 
-// coded is an error of a handler with a code of its own, as package fsm has them.
+// coded is a handler error with its own code, like those of package fsm.
 type coded struct{}
 
 func (coded) Error() string     { return "the lease is held" }
@@ -30,10 +30,10 @@ const (
 	panicMethod
 	waitMethod // until its context ends
 	hugeMethod
-	sleepMethod // ten seconds, whatever its context says
+	sleepMethod // ten seconds, ignoring its context
 )
 
-// servant serves the methods above and tells how its waiting handlers ended.
+// testServer serves the methods above and reports how its waiting handlers ended.
 type testServer struct {
 	started chan struct{}
 	ended   chan error
@@ -108,7 +108,7 @@ func TestCall_Responses(t *testing.T) {
 			{"an error with a code", codedMethod, 42, "acquire: the lease is held", "by n7"},
 			{"an error without", plainMethod, transport.CodeUnknown, "something broke", ""},
 			{"a panic", panicMethod, transport.CodePanic, "handler of method 4 panicked: handler bug", ""},
-			{"too large an answer", hugeMethod, transport.CodeTooLarge, "the answer has 8388609 bytes, at most 8388608 fit", ""},
+			{"response too large", hugeMethod, transport.CodeTooLarge, "the response has 8388609 bytes, at most 8388608 fit", ""},
 		} {
 			_, err := call(tt.method, "")
 			failure, ok := errors.AsType[*transport.RPCError](err)
@@ -130,22 +130,22 @@ func TestCall_Responses(t *testing.T) {
 	})
 }
 
-// An error says for sure that the request was not sent, or leaves it open; never the wrong of the two.
+// An error matches ErrNotSent only if the request was definitely not sent.
 func TestCall_NotSentOrUnknown(t *testing.T) {
 	const limit = 2 * time.Second
 	tests := []struct {
 		name    string
 		addr    string // default b's
-		want    string // node looked for
+		want    string // expected node
 		method  transport.Method
 		body    int
 		fault   func(n *memnet.Net, a, b *member)
 		notSent bool
-		is      error // what else it matches
+		is      error // another error that it matches
 		after   time.Duration
-		runs    int64 // of handlers
+		runs    int64 // handler runs
 	}{
-		{name: "nobody listens", addr: "10.0.0.2:1", method: echoMethod, notSent: true, after: -1},
+		{name: "no process is listening", addr: "10.0.0.2:1", method: echoMethod, notSent: true, after: -1},
 		{name: "unknown name", addr: "nowhere:7400", method: echoMethod, notSent: true},
 		{name: "another node answers", want: "c", method: echoMethod, notSent: true, after: -1},
 		{name: "body too large", method: echoMethod, body: transport.MaxBody + 1, notSent: true, is: transport.ErrTooLarge},
@@ -200,7 +200,7 @@ func TestCall_NotSentOrUnknown(t *testing.T) {
 	}
 }
 
-// A caller that gives up ends the context of its handler, at once.
+// Cancelling a call immediately cancels the handler's context.
 func TestCall_CancelPropagates(t *testing.T) {
 	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, s *testServer) {
 		n.SetDefault(10*time.Millisecond, 0, 0)
@@ -226,7 +226,7 @@ func TestCall_CancelPropagates(t *testing.T) {
 	})
 }
 
-// The deadline of the caller is the deadline of the handler, also if the caller's word can't reach it.
+// The handler has the caller's deadline, even if the cancel frame cannot reach it.
 func TestCall_DeadlinePropagates(t *testing.T) {
 	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, s *testServer) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -244,7 +244,7 @@ func TestCall_DeadlinePropagates(t *testing.T) {
 	})
 }
 
-// The context of a handler is a full one: contexts derived from it end with it.
+// Contexts derived from the handler's context are cancelled with it.
 func TestCall_DerivedContexts(t *testing.T) {
 	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *testServer) {
 		type key struct{}
@@ -260,7 +260,7 @@ func TestCall_DerivedContexts(t *testing.T) {
 			if d, ok := ctx.Deadline(); !ok || time.Until(d) > time.Second || ctx.Err() != nil {
 				t.Errorf("deadline: got %v %v, err %v", d, ok, ctx.Err())
 			}
-			n.Cut("a", "b") // or the caller's own word would come first
+			n.Cut("a", "b") // otherwise the caller's cancel frame would arrive first
 			<-child.Done()
 			result <- child.Err()
 			result <- ctx.Err()
@@ -280,14 +280,14 @@ func TestCall_DerivedContexts(t *testing.T) {
 	})
 }
 
-// A peer that breaks the protocol loses its connection; one line says so.
+// A protocol violation closes the connection and logs one line.
 func TestServe_BrokenFrames(t *testing.T) {
 	frames := map[string]string{
-		"oversize":        "\x00\xff\xff\xff\x00\x00\x00\x00\x00\x00\x00\x01\x01",
-		"too short":       "\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x01\x01",
-		"short request":   "\x00\x00\x00\x0a\x00\x00\x00\x00\x00\x00\x00\x01\x01\x01",
-		"an answer":       "\x00\x00\x00\x09\x00\x00\x00\x00\x00\x00\x00\x01\x02",
-		"type of nowhere": "\x00\x00\x00\x09\x00\x00\x00\x00\x00\x00\x00\x01\x77",
+		"oversize":      "\x00\xff\xff\xff\x00\x00\x00\x00\x00\x00\x00\x01\x01",
+		"too short":     "\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x01\x01",
+		"short request": "\x00\x00\x00\x0a\x00\x00\x00\x00\x00\x00\x00\x01\x01\x01",
+		"a response":    "\x00\x00\x00\x09\x00\x00\x00\x00\x00\x00\x00\x01\x02",
+		"unknown type":  "\x00\x00\x00\x09\x00\x00\x00\x00\x00\x00\x00\x01\x77",
 	}
 	for name, f := range frames {
 		t.Run(name, func(t *testing.T) {
@@ -299,7 +299,7 @@ func TestServe_BrokenFrames(t *testing.T) {
 				}
 				_ = c.Close()
 				synctest.Wait()
-				wantLine(t, "b", b.log, "the peer broke the protocol", "peer=stranger", "remote=10.0.0.3:")
+				wantLine(t, "b", b.log, "protocol violation by the peer", "peer=stranger", "remote=10.0.0.3:")
 				if err := callEcho(a, b.Addr(), "b"); err != nil {
 					t.Error(err)
 				}
@@ -308,7 +308,7 @@ func TestServe_BrokenFrames(t *testing.T) {
 	}
 }
 
-// greeted opens an RPC stream to b whose other end is the test itself.
+// dialHandshaken opens an RPC stream to b on which the test can send raw frames.
 func dialHandshaken(t *testing.T, n *memnet.Net, b *member) io.ReadWriteCloser {
 	t.Helper()
 	c, err := n.Host("stranger").DialContext(t.Context(), b.Addr())
@@ -322,7 +322,7 @@ func dialHandshaken(t *testing.T, n *memnet.Net, b *member) io.ReadWriteCloser {
 	return c
 }
 
-// A peer that starts more calls than a connection may have is told which were not started.
+// A peer that exceeds the limit on concurrent calls learns which calls were not started.
 func TestServe_TooManyCalls(t *testing.T) {
 	bubble(t, func(t *testing.T, n *memnet.Net, _, b *member, s *testServer) {
 		c := dialHandshaken(t, n, b)

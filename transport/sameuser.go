@@ -13,8 +13,8 @@ import (
 	"github.com/miwnode/miwnode/transport/transportpb"
 )
 
-// sameUserNetwork is a loopback network on which every peer's socket must belong
-// to one user. The kernel says who that is, so peers need not take part.
+// sameUserNetwork is a loopback network on which every peer's socket must belong to one user.
+// The kernel reports the owner, so peers need not cooperate.
 type sameUserNetwork struct {
 	Network
 	uid              uint32

@@ -91,7 +91,7 @@ func TestSameUser_RefusesOtherUsers(t *testing.T) {
 	})
 }
 
-// lateNetwork connects, and returns only when the time for that is over.
+// lateNetwork connects, but returns only after the connect timeout.
 type lateNetwork struct {
 	Network
 	then func()

@@ -19,7 +19,7 @@ import (
 )
 
 func TestScenario(t *testing.T) {
-	// A member that shuts down while it joins, and while the network fails, does so in time, every time.
+	// A member always shuts down in time, even during a join and network faults.
 	t.Run("B-89_shutdown_during_joins_and_errors", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := memnet.New(1)
@@ -51,7 +51,7 @@ func TestScenario(t *testing.T) {
 				time.Sleep(time.Duration(random.Int64N(int64(50 * time.Millisecond))))
 				begin := time.Now()
 				if i%2 == 0 {
-					_ = g.Leave(time.Second) // may fail: nobody may be there to tell
+					_ = g.Leave(time.Second) // may fail if no peer is reachable
 				}
 				if err := g.Shutdown(); err != nil {
 					t.Errorf("round %d: shutdown: %v", i, err)
@@ -66,11 +66,11 @@ func TestScenario(t *testing.T) {
 		})
 	})
 
-	// A node that tells others to reach it on their own loopback address does not start.
+	// A node that binds all interfaces and advertises a loopback address does not start.
 	t.Run("B-91_advertised_loopback_address", func(t *testing.T) {
 		for _, advertise := range []string{"127.0.0.1", "localhost:7400", "[::1]:7400"} {
 			err := transport.Config{Bind: "0.0.0.0:7400", Advertise: advertise, Insecure: true}.Validate()
-			want := "Advertise: " + advertise + " is reachable from this machine only, but Bind 0.0.0.0:7400 is open to others"
+			want := "Advertise: " + advertise + " is reachable from this machine only, but Bind 0.0.0.0:7400 accepts other machines"
 			if err == nil || !strings.HasPrefix(err.Error(), want) {
 				t.Errorf("got %v, want %s", err, want)
 			}
@@ -81,7 +81,8 @@ func TestScenario(t *testing.T) {
 	})
 }
 
-// A node whose data folder was wiped, and which keeps its ID, may ask its way, but is no member with its old boots.
+// A node that keeps its ID after its data directory was wiped may make RPCs, but cannot rejoin
+// with an old boot number.
 func TestWipedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
@@ -110,7 +111,7 @@ func TestWipedNode(t *testing.T) {
 	})
 }
 
-// starved is a network whose listener has no file handles left for a while.
+// fdExhaustedNetwork is a network whose listener is temporarily out of file descriptors.
 type fdExhaustedNetwork struct {
 	transport.Network
 	failures int
@@ -136,7 +137,7 @@ func (l *fdExhaustedListener) Accept() (net.Conn, error) {
 	return c, err
 }
 
-// Running out of file handles is survived, with one line.
+// The listener survives running out of file descriptors and logs one line.
 func TestListener_OutOfFileDescriptors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
@@ -163,7 +164,7 @@ func TestListener_OutOfFileDescriptors(t *testing.T) {
 	})
 }
 
-// A transport can be closed twice, and with everything half open.
+// A transport can be closed twice, and with connections in every state.
 func TestClose_HalfOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
@@ -173,7 +174,7 @@ func TestClose_HalfOpen(t *testing.T) {
 			t.Fatal(err)
 		}
 		var open []net.Conn
-		for i := range 300 { // some greeting, some greeted, some waiting for a place
+		for i := range 300 { // in the handshake, established, or waiting for a slot
 			c, err := n.Host("x").DialContext(t.Context(), m.Addr())
 			if err != nil {
 				t.Fatal(err)
@@ -216,8 +217,7 @@ func TestClose_HalfOpen(t *testing.T) {
 	})
 }
 
-// A dial of a node that has moved to another address is not waited for where
-// nobody is who would refuse it.
+// A dial to an unresponsive address is abandoned when the node moves.
 func TestRaftLayer_DialOfAMovedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
@@ -225,7 +225,7 @@ func TestRaftLayer_DialOfAMovedNode(t *testing.T) {
 		n1, n2 := listen(t, n, "n1"), listen(t, n, "n2")
 		n2.Raft(nil)
 		listen(t, n, "gone")
-		n.Isolate("gone") // whoever dials it hears nothing
+		n.Isolate("gone") // dials to it get no response
 		type place struct {
 			addr  string
 			moved chan struct{}
@@ -241,10 +241,10 @@ func TestRaftLayer_DialOfAMovedNode(t *testing.T) {
 		}
 		conn.Close()
 		if took := time.Since(began); took < 300*time.Millisecond || took > 400*time.Millisecond {
-			t.Errorf("it took %v, want 300 ms and a greeting", took)
+			t.Errorf("it took %v, want 300 ms and a handshake", took)
 		}
 
-		// And one that stays where it is takes as long as it may.
+		// A dial to a node that does not move runs until its timeout.
 		at.Store(&place{"gone:7400", nil})
 		began = time.Now()
 		if _, err := layer.Dial("n2", 2*time.Second); err == nil || time.Since(began) != 2*time.Second {

@@ -10,10 +10,12 @@ import (
 	"github.com/miwnode/miwnode/internal/credential"
 )
 
-// Secret is the one value that all nodes of a cluster share, in place of an authority, certificates and a gossip key. Whoever holds it can act as any node.
+// Secret is a value that all nodes of a cluster share instead of a CA, certificates and a
+// gossip key. Anyone who has it can act as any node.
 //
-// Its text has one secret per line, each of at least 32 printable ASCII characters; `miwnode keygen` makes one. The first is used and all are accepted.
-// Blank lines and lines that begin with # are ignored. One Secret may serve several nodes.
+// Its text has one secret per line, each of at least 32 printable ASCII characters; `miwnode
+// keygen` creates one. The first is used and all are accepted. Blank lines and lines that
+// begin with # are ignored. Several nodes may use the same Secret value.
 type Secret credential.Reloader[credential.Keys]
 
 // LoadSecret reads a secret file. A running node reloads it every second and keeps the previous secrets while the file is missing or invalid.
@@ -88,17 +90,18 @@ func (a *secretAuth) checkName(leaf *x509.Certificate, nodeID, _ string) error {
 	return checkNames(leaf, nodeID, "")
 }
 
-// withdrawalGrace is how long calls in flight may take to finish after the secret of their connection is removed. It exceeds greetTimeout, so that
-// a handshake that began before the removal is covered too.
+// withdrawalGrace is how long calls in flight may take to finish after the secret of their
+// connection is removed. It exceeds handshakeTimeout, so that it also covers a handshake that
+// began before the removal.
 const withdrawalGrace = handshakeTimeout + time.Second
 
-// followSecret ends the streams of peers whose secret has been removed, until Close.
+// followSecret closes the streams of peers whose secret has been removed, until Close.
 func (t *Transport) followSecret(secret *keyReloader, keys *credential.Keys) {
 	var sweeps []time.Time
 	for t.sleep(credential.ReloadInterval) {
 		if next := secret.Current(); next != keys {
 			keys, sweeps = next, append(sweeps, time.Now().Add(withdrawalGrace))
-			t.retireClients() // so that calls move to the new secret before the old one goes
+			t.retireClients() // move calls to the new secret before the old one is removed
 		}
 		if len(sweeps) == 0 || time.Now().Before(sweeps[0]) {
 			continue

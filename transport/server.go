@@ -13,13 +13,15 @@ import (
 )
 
 const (
-	// maxCalls bounds the calls at once that one end makes on one connection.
+	// maxCalls is the most concurrent calls that a client makes on one connection.
 	maxCalls = 1024
-	// maxServed bounds the handlers at once of one connection. Some may serve calls that were given up and not have noticed yet.
+	// maxServed is the most concurrent handlers per connection. It exceeds maxCalls because
+	// handlers of cancelled calls may still be running.
 	maxServed = 2 * maxCalls
-	// maxCallBytes bounds the bodies of the requests being served on one connection.
+	// maxCallBytes bounds the total size of the requests being served on one connection.
 	maxCallBytes = 8 * MaxBody
-	// serverIdle is when a connection without calls is taken for forgotten; callers close theirs much earlier.
+	// serverIdle is how long the server keeps a connection without calls. Clients normally
+	// close theirs much earlier.
 	serverIdle = 5 * clientIdle
 )
 
@@ -30,13 +32,13 @@ type serverConn struct {
 	out  *outbox
 
 	mu      sync.Mutex
-	running map[uint64]*serverCall // guarded by mu, like all below
+	running map[uint64]*serverCall // guarded by mu, like the fields below
 	bytes   int
-	used    bool // since the idle timer looked last
+	used    bool // since the last idle check
 	idle    *time.Timer
 }
 
-// serveConn serves one connection until it ends.
+// serveConn serves a connection until it closes.
 func (t *Transport) serveConn(s *stream) {
 	c := &serverConn{t: t, peer: s.peer, out: newOutbox(s), running: map[uint64]*serverCall{}, used: true}
 	c.mu.Lock()
@@ -54,7 +56,7 @@ func (t *Transport) serveConn(s *stream) {
 		in.cancel(context.Canceled, true)
 	}
 	if errors.Is(err, errFrame) {
-		t.log.Warn("rpc connection closed: the peer broke the protocol", "error", err, "peer", s.peer.NodeID, "remote", s.RemoteAddr().String())
+		t.log.Warn("rpc connection closed: protocol violation by the peer", "error", err, "peer", s.peer.NodeID, "remote", s.RemoteAddr().String())
 	}
 }
 
@@ -97,7 +99,8 @@ func (c *serverConn) read(conn net.Conn) error {
 	}
 }
 
-// signal sends a bodiless frame, or nothing if too much waits already: then there is life enough to see.
+// signal sends a frame without a body. It sends nothing if the outbox is full, because the
+// queued frames already show that this node is alive.
 func (c *serverConn) signal(call uint64, kind frameType) {
 	c.out.mu.Lock()
 	if c.out.err == nil && len(c.out.buf) < outboxLimit {
@@ -107,7 +110,7 @@ func (c *serverConn) signal(call uint64, kind frameType) {
 	c.out.wakeWriter()
 }
 
-// start runs the handler of a request on a goroutine of its own.
+// start runs the handler for a request on its own goroutine.
 func (c *serverConn) start(f frame) {
 	in := &serverCall{conn: c, call: f.call, method: f.method, body: f.body}
 	if f.limit > 0 {
@@ -131,20 +134,20 @@ func (c *serverConn) start(f frame) {
 	go in.run(*h)
 }
 
-// refuse tells why a call can't be started. Called with c.mu held.
+// admissionError returns why a call cannot be started, or nil. Called with c.mu held.
 func (c *serverConn) admissionError(f frame, h *Handler) *RPCError {
 	switch {
 	case h == nil || c.t.ctx.Err() != nil:
 		return &RPCError{Code: CodeNotServing, Message: fmt.Sprintf("node %s is not serving calls", c.t.cfg.Identity().NodeID)}
 	case c.running[f.call] != nil:
-		return &RPCError{Code: CodeBusy, Message: fmt.Sprintf("call %d is being served already", f.call)}
+		return &RPCError{Code: CodeBusy, Message: fmt.Sprintf("call %d is already being served", f.call)}
 	case len(c.running) >= maxServed, c.bytes+len(f.body) > maxCallBytes && len(c.running) > 0:
-		return &RPCError{Code: CodeBusy, Message: fmt.Sprintf("%d calls with %d bytes are being served on this connection: no more at once", len(c.running), c.bytes)}
+		return &RPCError{Code: CodeBusy, Message: fmt.Sprintf("too many concurrent calls: this connection is serving %d calls with %d bytes", len(c.running), c.bytes)}
 	}
 	return nil
 }
 
-// refusal answers a call that was not started, without waiting.
+// reject sends the error for a call that was not started. It never blocks.
 func (c *serverConn) reject(call uint64, e *RPCError) {
 	c.out.mu.Lock()
 	full := len(c.out.buf) >= 2*outboxLimit
@@ -152,14 +155,14 @@ func (c *serverConn) reject(call uint64, e *RPCError) {
 		c.out.buf = appendFailure(c.out.buf, call, e)
 	}
 	c.out.mu.Unlock()
-	if full { // it sends and does not read
-		c.out.fail(fmt.Errorf("%w: more calls than answers are taken", errFrame))
+	if full { // the peer keeps sending but does not read
+		c.out.fail(fmt.Errorf("%w: the peer sends calls but does not read the responses", errFrame))
 		return
 	}
 	c.out.wakeWriter()
 }
 
-// run calls the handler and sends its answer.
+// run calls the handler and sends its response.
 func (c *serverCall) run(h Handler) {
 	conn := c.conn
 	defer conn.t.rpc.handlers.Done()
@@ -176,13 +179,13 @@ func (c *serverCall) run(h Handler) {
 		return
 	}
 	if failure == nil && len(response) > MaxBody {
-		failure = &RPCError{Code: CodeTooLarge, Message: fmt.Sprintf("the answer has %d bytes, at most %d fit", len(response), MaxBody)}
+		failure = &RPCError{Code: CodeTooLarge, Message: fmt.Sprintf("the response has %d bytes, at most %d fit", len(response), MaxBody)}
 	}
 	if failure != nil && len(failure.Detail) > MaxBody-maxMessage {
 		failure = &RPCError{Code: failure.Code, Message: failure.Message}
 	}
 	out := conn.out
-	if out.lock(context.Background()) != nil { // ends with the connection
+	if out.lock(context.Background()) != nil { // returns when the connection closes
 		return
 	}
 	if failure != nil {
@@ -197,7 +200,7 @@ func (c *serverCall) run(h Handler) {
 	}
 }
 
-// invoke calls the handler; a panic becomes an error and a line with its stack.
+// invoke calls the handler. It logs a panic with its stack and converts it to an error.
 func (c *serverCall) invoke(h Handler) (response []byte, failure *RPCError) {
 	t := c.conn.t
 	defer func() {
@@ -213,7 +216,7 @@ func (c *serverCall) invoke(h Handler) (response []byte, failure *RPCError) {
 	return response, nil
 }
 
-// errIdle is the cause of a connection that was closed because nobody used it.
+// errIdle is the cause of closing an unused connection.
 var errIdle = errors.New("connection was idle")
 
 var _ io.Closer = (*Transport)(nil)

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// incoming is one call that is being served, and the context of its handler. As a context it costs nothing until somebody waits on it.
+// serverCall is a call that is being served. It is also the handler's context, and allocates a
+// channel or timer only when the handler waits on it.
 type serverCall struct {
 	conn     *serverConn
 	call     uint64
@@ -16,11 +17,11 @@ type serverCall struct {
 	deadline time.Time // zero = none
 
 	mu        sync.Mutex
-	err       error         // guarded by mu, like all below
-	done      chan struct{} // nil until asked for
+	err       error         // guarded by mu, like the fields below
+	done      chan struct{} // created on demand
 	timer     *time.Timer
 	after     map[*func()]struct{}
-	abandoned bool // the caller does not want the answer any more
+	abandoned bool // the caller no longer wants the response
 }
 
 var _ context.Context = (*serverCall)(nil)
@@ -78,14 +79,14 @@ func (c *serverCall) AfterFunc(f func()) func() bool {
 	}
 }
 
-// watch starts the timer of the deadline. Called with c.mu held.
+// startTimer starts the deadline timer. Called with c.mu held.
 func (c *serverCall) startTimer() {
 	if c.err == nil && c.timer == nil && !c.deadline.IsZero() {
 		c.timer = time.AfterFunc(time.Until(c.deadline), func() { c.cancel(context.DeadlineExceeded, false) })
 	}
 }
 
-// end ends the context. Called with c.mu held.
+// end cancels the context. Called with c.mu held.
 func (c *serverCall) end(err error) {
 	if c.err != nil {
 		return
@@ -103,15 +104,16 @@ func (c *serverCall) end(err error) {
 	c.after = nil
 }
 
-// cancel ends the context from outside; silent: nobody waits for the answer.
-func (c *serverCall) cancel(err error, silent bool) {
+// cancel cancels the context. If abandoned is set, no response will be sent.
+func (c *serverCall) cancel(err error, abandoned bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.end(err)
-	c.abandoned = c.abandoned || silent
+	c.abandoned = c.abandoned || abandoned
 }
 
-// finish ends the context after the handler returned and tells whether the answer is wanted.
+// finish cancels the context after the handler has returned, and reports whether the caller
+// still wants the response.
 func (c *serverCall) finish() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -119,7 +121,7 @@ func (c *serverCall) finish() bool {
 	return !c.abandoned
 }
 
-// failureOf turns the error of a handler into what travels.
+// failureOf converts a handler's error to its wire form.
 func failureOf(err error) *RPCError {
 	if e, ok := errors.AsType[*RPCError](err); ok {
 		return e

@@ -18,7 +18,8 @@ func load(dir string) (*transport.TLS, error) {
 	return transport.LoadTLS(filepath.Join(dir, "ca.crt"), filepath.Join(dir, "node.crt"), filepath.Join(dir, "node.key"))
 }
 
-// A node certificate is good for its ID, and where it names hosts, for these (and loopback) only.
+// A node certificate is valid for its ID. If it names hosts, it is valid only for those and
+// loopback.
 func TestTLS_CheckName(t *testing.T) {
 	ca := newCA(t)
 	for _, tt := range []struct {
@@ -30,7 +31,7 @@ func TestTLS_CheckName(t *testing.T) {
 	}{
 		{"n1", nil, "n1", "10.0.0.5:7400", ""},
 		{"n1", nil, "n1", "", ""},
-		{"n1", nil, "n2", "10.0.0.5:7400", "the certificate of \"n1\" names n1, not node n2: make one with `miwnode cert node --id n2`"},
+		{"n1", nil, "n2", "10.0.0.5:7400", "the certificate of \"n1\" names n1, not node n2: create one with `miwnode cert node --id n2`"},
 		{"n1", []string{"n2"}, "n2", "", "the certificate of \"n1\" names n1, not node n2"},
 		{"weird/ü:id", nil, "weird/ü:id", "", ""},
 		{"n1", []string{"10.0.0.5", "n1.example"}, "n1", "10.0.0.5:7400", ""},
@@ -39,7 +40,7 @@ func TestTLS_CheckName(t *testing.T) {
 		{"n1", []string{"::1", "fd00::5"}, "n1", "[fd00::5]:7400", ""},
 		{"n1", []string{"10.0.0.5"}, "n1", "127.0.0.1:7400", ""},
 		{"n1", []string{"10.0.0.5"}, "n1", "10.0.0.6:7400", "the certificate of node n1 is for 10.0.0.5, not for 10.0.0.6, which it advertises: " +
-			"make one with `miwnode cert node --id n1 --host 10.0.0.6`"},
+			"create one with `miwnode cert node --id n1 --host 10.0.0.6`"},
 		{"n1", []string{"n1.example"}, "n1", "n2.example", "the certificate of node n1 is for n1.example, not for n2.example"},
 	} {
 		m := certificate(t, ca, tt.id, tt.hosts...)
@@ -50,13 +51,13 @@ func TestTLS_CheckName(t *testing.T) {
 	}
 }
 
-// A node whose own certificate can't work does not start.
+// A node does not start with a certificate that does not match it.
 func TestTLS_OwnNameChecked(t *testing.T) {
 	ca := newCA(t)
 	n := memnet.New(1)
 	defer n.Close()
 	_, err := tryListen(n, "n1", withTLS(certificate(t, ca, "n2")))
-	if err == nil || !strings.HasPrefix(err.Error(), "TLS: the certificate of this node does not fit: the certificate of \"n2\" names n2, not node n1") {
+	if err == nil || !strings.HasPrefix(err.Error(), "TLS: the certificate does not match this node: the certificate of \"n2\" names n2, not node n1") {
 		t.Errorf("got %v", err)
 	}
 	if m, err := tryListen(n, "n1", withTLS(certificate(t, ca, "n1"))); err != nil {
@@ -82,11 +83,11 @@ func TestLoadTLS_Errors(t *testing.T) {
 	}
 	in := func(dir, name string) string { return filepath.Join(dir, name) }
 	for _, tt := range []struct{ name, ca, cert, key, want string }{
-		{"missing file", in(good, "nothing"), in(good, "node.crt"), in(good, "node.key"), "TLS material: stat " + in(good, "nothing") + ": no such file"},
-		{"no PEM for the authority", text, in(good, "node.crt"), in(good, "node.key"), text + " holds no certificate in PEM form"},
+		{"missing file", in(good, "nothing"), in(good, "node.crt"), in(good, "node.key"), "load TLS files: stat " + in(good, "nothing") + ": no such file"},
+		{"no PEM for the CA", text, in(good, "node.crt"), in(good, "node.key"), text + " holds no certificate in PEM form"},
 		{"no PEM for the certificate", in(good, "ca.crt"), text, in(good, "node.key"), "failed to find any PEM data"},
 		{"key of another", in(good, "ca.crt"), in(good, "node.crt"), in(second, "node.key"), "private key does not match public key"},
-		{"another authority", in(second, "ca.crt"), in(good, "node.crt"), in(good, "node.key"), in(good, "node.crt") + " is not good under " + in(second, "ca.crt")},
+		{"another CA", in(second, "ca.crt"), in(good, "node.crt"), in(good, "node.key"), in(good, "node.crt") + " cannot be verified with " + in(second, "ca.crt")},
 	} {
 		if _, err := transport.LoadTLS(tt.ca, tt.cert, tt.key); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: got %v, want %s", tt.name, err, tt.want)
@@ -94,7 +95,7 @@ func TestLoadTLS_Errors(t *testing.T) {
 	}
 }
 
-// A certificate that has run out is refused at load and at the greeting.
+// An expired certificate is refused both at load and in the handshake.
 func TestTLS_Expiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
@@ -116,14 +117,14 @@ func TestTLS_Expiry(t *testing.T) {
 		fresh := listen(t, n, "fresh", withTLS(certificate(t, ca, "fresh")))
 		wantRefusal(t, callEcho(old, fresh.Addr(), "fresh"), transport.RefusedBadCertificate)
 		wantLine(t, "fresh", fresh.log, "refusal=bad certificate", "certificate has expired")
-		wantLine(t, "old", old.log, "refusal=bad certificate", "did not take the certificate of this one")
+		wantLine(t, "old", old.log, "refusal=bad certificate", "rejected this node's certificate")
 		if _, err := load(oldDir); err == nil || !strings.Contains(err.Error(), "expired") {
 			t.Errorf("load: got %v", err)
 		}
 	})
 }
 
-// New files count from the next handshake; broken ones leave what was.
+// New files apply from the next handshake. Invalid ones leave the previous certificate in use.
 func TestTLS_Reload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
@@ -145,14 +146,16 @@ func TestTLS_Reload(t *testing.T) {
 		}
 		wantRefusal(t, callEcho(fromNew, n1.Addr(), "n1"), transport.RefusedBadCertificate)
 
-		// Half-written: the old material stays in use, and that is told.
+		// While the files are half written, the old certificate stays in use and the error is
+		// reported.
 		write := func(name string, data []byte) {
 			t.Helper()
 			path := filepath.Join(dir, name)
 			if err := os.WriteFile(path, data, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			// The fake clock of the bubble does not stamp files; the stamp must differ.
+			// The bubble's fake clock does not apply to files, and the modification time must
+			// differ.
 			stamp := time.Now().Add(time.Duration(len(data)) * time.Second)
 			if err := os.Chtimes(path, stamp, stamp); err != nil {
 				t.Fatal(err)
@@ -192,14 +195,14 @@ func TestTLS_Reload(t *testing.T) {
 		}
 		third := listen(t, n, "third", withTLS(certificate(t, oldCA, "third")))
 		wantRefusal(t, callEcho(third, n1.Addr(), "n1"), transport.RefusedBadCertificate)
-		// What is open goes on.
+		// Open connections keep working.
 		if err := callEcho(fromOld, n1.Addr(), "n1"); err != nil {
 			t.Errorf("open connection: %v", err)
 		}
 	})
 }
 
-// Material is written once, for its owner only, and never over something.
+// Key files are readable only by their owner and never overwrite a file.
 func TestKeygen(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new", "folder")
 	if err := transport.NewCA(dir); err != nil {
@@ -235,7 +238,7 @@ func TestKeygen(t *testing.T) {
 		"certificate": transport.NewNodeCert(dir, "n2", nil, out),
 		"gossip key":  transport.WriteGossipKey(keyFile, key),
 	} {
-		if !errors.Is(err, fs.ErrExist) || !strings.Contains(err.Error(), "it exists and is not overwritten: move it away or choose another folder") {
+		if !errors.Is(err, fs.ErrExist) || !strings.Contains(err.Error(), "refusing to overwrite it: move it away or choose another directory") {
 			t.Errorf("a second %s: got %v", name, err)
 		}
 	}
@@ -246,7 +249,7 @@ func TestKeygen(t *testing.T) {
 	if got, err := transport.ReadGossipKey(keyFile); err != nil || string(got) != string(key) {
 		t.Errorf("gossip key: got %x, %v, want %x", got, err, key)
 	}
-	// The folder of the authority itself will do for one node.
+	// A node's files may be written to the CA's own directory.
 	if err := transport.NewNodeCert(dir, "n3", nil, dir); err != nil {
 		t.Errorf("into the authority's folder: %v", err)
 	}
@@ -259,9 +262,9 @@ func TestKeygen_Errors(t *testing.T) {
 		err  error
 		want string
 	}{
-		{"no authority", transport.NewNodeCert(empty, "n1", nil, empty), "make the authority with `miwnode cert ca` first"},
-		{"no ID", transport.NewNodeCert(ca, "", nil, empty), "make certificate: node ID is empty"},
-		{"host with a port", transport.NewNodeCert(ca, "n1", []string{"a:1"}, empty), `make certificate: host "a:1" is neither a name nor an IP address (leave out the port)`},
+		{"no CA", transport.NewNodeCert(empty, "n1", nil, empty), "create the CA with `miwnode cert ca` first"},
+		{"no ID", transport.NewNodeCert(ca, "", nil, empty), "create certificate: node ID is empty"},
+		{"host with a port", transport.NewNodeCert(ca, "n1", []string{"a:1"}, empty), `create certificate: host "a:1" is neither a name nor an IP address (leave out the port)`},
 	} {
 		if tt.err == nil || !strings.Contains(tt.err.Error(), tt.want) {
 			t.Errorf("%s: got %v, want %s", tt.name, tt.err, tt.want)

@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/internal/openfiles"
 )
 
-// Transport is one node's end of all streams and packets.
+// Transport is a node's endpoint for all streams and packets between nodes.
 type Transport struct {
 	cfg       Config
 	log       *slog.Logger
@@ -25,30 +25,30 @@ type Transport struct {
 	listener  net.Listener
 	packets   net.PacketConn
 
-	ctx    context.Context // ends with Close
+	ctx    context.Context // cancelled by Close
 	cancel context.CancelCauseFunc
-	tasks  sync.WaitGroup // every goroutine of ours but the handlers
+	tasks  sync.WaitGroup // all goroutines except RPC handlers
 
 	limits     limits
 	handshakes pendingHandshakes
 	peers      peerIncarnations
 	logLimit   logLimiter
 	streams    streamTable
-	gossip     atomic.Pointer[gossipLayer] // the latest
+	gossip     atomic.Pointer[gossipLayer] // the current layer
 	rpc        rpc
 }
 
-// streamTable holds every open stream and who takes the new ones.
+// streamTable holds the open streams and the layers that receive new ones.
 type streamTable struct {
 	accepted atomic.Uint64 // inbound streams so far; a logical clock
 
 	mu     sync.Mutex
 	closed bool
 	open   map[*stream]struct{}
-	layers map[Kind]*layer // the latest raft and gossip layers
+	layers map[Kind]*layer // the current raft and gossip layers
 }
 
-// Listen binds cfg.Bind and starts to greet.
+// Listen binds cfg.Bind and starts accepting connections.
 func Listen(cfg Config) (*Transport, error) {
 	t, err := newTransport(cfg)
 	if err != nil {
@@ -70,7 +70,8 @@ func Listen(cfg Config) (*Transport, error) {
 	return t, nil
 }
 
-// NewClient returns a Transport that binds nothing and can only Call: for a process that speaks for a node, like its guard.
+// NewClient returns a Transport that binds nothing and supports only Call. It is for a process
+// that acts for a node, such as its guard.
 func NewClient(cfg Config) (*Transport, error) {
 	t, err := newTransport(cfg)
 	if err != nil {
@@ -100,7 +101,8 @@ func newTransport(cfg Config) (*Transport, error) {
 	return t, nil
 }
 
-// settleAddress works out the advertised address and checks it against the certificate.
+// resolveAdvertiseAddr determines the advertised address and checks it against the
+// certificate.
 func (t *Transport) resolveAdvertiseAddr() error {
 	_, port, err := net.SplitHostPort(t.listener.Addr().String())
 	if err != nil {
@@ -130,14 +132,14 @@ func (t *Transport) resolveAdvertiseAddr() error {
 	if t.cfg.TLS != nil {
 		files, id, addr := t.cfg.TLS, t.cfg.Identity().NodeID, t.advertise
 		if err := files.CheckName(id, addr); err != nil {
-			return fieldError("TLS", "the certificate of this node does not fit: %w", err)
+			return fieldError("TLS", "the certificate does not match this node: %w", err)
 		}
 		files.reloader().Require(func(c *credential.Certificate) error { return files.checkName(c.Pair.Leaf, id, addr) })
 	}
 	return nil
 }
 
-// ownHost finds what an unspecified bind address stands for.
+// ownHost returns the address to advertise when the bind address is unspecified.
 func (t *Transport) ownHost() (string, error) {
 	if n, ok := t.cfg.Network.(localAddresser); ok {
 		addrs, err := n.LocalAddrs()
@@ -145,10 +147,10 @@ func (t *Transport) ownHost() (string, error) {
 			return addrs[0].String(), nil
 		}
 	}
-	return "", fieldError("Advertise", "this machine has no address that stands for %s: set the one under which other nodes reach this one", t.cfg.Bind)
+	return "", fieldError("Advertise", "no address of this machine was found for %s: set the address at which other nodes reach this node", t.cfg.Bind)
 }
 
-// Addr returns the bound host:port; "" for a client.
+// Addr returns the bound host:port, or "" for a client.
 func (t *Transport) Addr() string {
 	if t.listener == nil {
 		return ""
@@ -156,10 +158,10 @@ func (t *Transport) Addr() string {
 	return t.listener.Addr().String()
 }
 
-// AdvertiseAddr returns the host:port under which others reach this node.
+// AdvertiseAddr returns the host:port at which other nodes reach this node.
 func (t *Transport) AdvertiseAddr() string { return t.advertise }
 
-// self is what we say of ourselves at the moment.
+// self returns this node's current handshake information.
 func (t *Transport) self() handshakeInfo {
 	id := t.cfg.Identity()
 	if id.Addr == "" {
@@ -172,11 +174,12 @@ func (t *Transport) self() handshakeInfo {
 	return g
 }
 
-// handlerGrace is how long Close waits for handlers that don't heed their context.
+// handlerGrace is how long Close waits for handlers that ignore their context.
 const handlerGrace = 5 * time.Second
 
-// Close stops listening, closes every stream, dialled or accepted, ends the contexts of handlers and waits for all goroutines. It must not be
-// called from a handler. An error says that a handler did not return.
+// Close stops listening, closes all streams, cancels the contexts of handlers and waits for
+// all goroutines. It returns an error if a handler does not return in time. It must not be
+// called from a handler.
 func (t *Transport) Close() error {
 	t.cancel(ErrClosed)
 	if t.listener != nil {
@@ -226,7 +229,7 @@ func (t *Transport) spawn(f func()) bool {
 	return true
 }
 
-// stream is a connection that has been greeted. Closing the Transport closes it.
+// stream is a connection that has completed the handshake. Closing the Transport closes it.
 type stream struct {
 	net.Conn
 	t        *Transport
@@ -234,7 +237,7 @@ type stream struct {
 	dialled  bool
 	peer     Identity
 	peerCert *x509.Certificate // nil without TLS
-	self     Identity          // as we greeted
+	self     Identity          // as sent in the handshake
 	layer    *layer            // owner, for raft and gossip
 
 	// Values of streamTable.accepted.
@@ -249,7 +252,8 @@ func leafOf(state *tls.ConnectionState) *x509.Certificate {
 	return state.PeerCertificates[0]
 }
 
-// track takes a stream into the table, unless the Transport is closed.
+// track adds a stream to the table. It returns false if the Transport or the stream's layer is
+// closed.
 func (t *Transport) track(s *stream) bool {
 	t.streams.mu.Lock()
 	defer t.streams.mu.Unlock()

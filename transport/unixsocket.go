@@ -9,10 +9,10 @@ import (
 	"strconv"
 )
 
-// maxSocketPath is what surely fits into the kernel's address of a unix socket.
+// maxSocketPath is a path length that fits into a unix socket address on every system.
 const maxSocketPath = 100
 
-// DialUnix connects to the unix socket at path, however long that is.
+// DialUnix connects to the unix socket at path, which may exceed the kernel's length limit.
 func DialUnix(ctx context.Context, path string) (conn net.Conn, err error) {
 	err = shortPath(path, func(short string) (err error) {
 		conn, err = new(net.Dialer).DialContext(ctx, "unix", short)
@@ -21,7 +21,8 @@ func DialUnix(ctx context.Context, path string) (conn net.Conn, err error) {
 	return conn, err
 }
 
-// ListenUnix makes a unix socket at path, however long that is. Closing the listener may leave the socket behind.
+// ListenUnix creates a unix socket at path, which may exceed the kernel's length limit.
+// Closing the listener may leave the socket file behind.
 func ListenUnix(path string) (l *net.UnixListener, err error) {
 	err = shortPath(path, func(short string) (err error) {
 		l, err = net.ListenUnix("unix", &net.UnixAddr{Name: short, Net: "unix"})
@@ -30,8 +31,8 @@ func ListenUnix(path string) (l *net.UnixListener, err error) {
 	return l, err
 }
 
-// shortPath calls use with a path to the socket that is short enough for the kernel: a long one is reached through the
-// folder's descriptor.
+// shortPath calls use with a path to the socket that is short enough for the kernel. It
+// reaches a long path through a file descriptor of its directory.
 func shortPath(path string, use func(short string) error) error {
 	if len(path) <= maxSocketPath {
 		return use(path)
@@ -43,7 +44,7 @@ func shortPath(path string, use func(short string) error) error {
 	defer dir.Close()
 	short := filepath.Join("/proc/self/fd", strconv.Itoa(int(dir.Fd())))
 	if _, err := os.Stat(short); err != nil {
-		return fmt.Errorf("the path has %d bytes, more than a unix socket's may (%d): use a shorter data folder", len(path), maxSocketPath)
+		return fmt.Errorf("the path has %d bytes, but a unix socket allows at most %d: use a shorter data directory path", len(path), maxSocketPath)
 	}
 	return use(filepath.Join(short, filepath.Base(path)))
 }

@@ -16,7 +16,7 @@ const (
 	ExpiryHelp   = "When a certificate in use expires: the node's, the first of its issuers, or one that serves only the API."
 )
 
-// Certificate is a node's certificate and key with the authorities it trusts. It is immutable.
+// Certificate is a node's certificate and key with the CAs it trusts. It is immutable.
 type Certificate struct {
 	Pair tls.Certificate
 	// PEM holds the contents of the CA, certificate and key files.
@@ -42,7 +42,7 @@ func ParseCertificate(pem [][]byte, names [3]string, sharedName string) (*Certif
 	}
 	chains, err := c.Verify(c.Pair.Certificate)
 	if err != nil {
-		return nil, fmt.Errorf("%s is not good under %s: %w", names[1], names[0], err)
+		return nil, fmt.Errorf("%s cannot be verified with %s: %w", names[1], names[0], err)
 	}
 	for _, chain := range chains {
 		issuers := chain[min(1, len(chain)-1):]
@@ -59,7 +59,7 @@ func ParseCertificate(pem [][]byte, names [3]string, sharedName string) (*Certif
 	return c, nil
 }
 
-// Verify checks a chain against the authorities, for any key usage and any name.
+// Verify checks a chain against the CAs, for any key usage and any name.
 func (c *Certificate) Verify(chain [][]byte) ([][]*x509.Certificate, error) {
 	leaf, err := x509.ParseCertificate(chain[0])
 	if err != nil {

@@ -1,2 +1,3 @@
-// Package openfiles reports the limit on open files, which the listeners divide.
+// Package openfiles reports the process's limit on open files, from which the listeners derive
+// their connection limits.
 package openfiles

@@ -15,15 +15,15 @@ type socket struct {
 	uid, inode uint32
 }
 
-// owner asks sock_diag, which is a hash lookup, and falls back on scanning /proc:
-// sandboxes forbid netlink, and a kernel without the module answers "not found".
+// owner queries sock_diag, which is a hash lookup, and falls back to scanning /proc: sandboxes
+// forbid netlink, and a kernel without the module reports "not found".
 func owner(q query) (uint32, error) {
 	s, err := lookupDiag(q)
 	if err != nil && !(errors.Is(err, ErrNotFound) && diagWorks[q.network].Load()) {
 		s, err = lookupProc(q)
 	}
-	// Sockets that no process holds are reported as root's, and a connection that
-	// is gone as the listener on its port. Neither says who the peer is.
+	// A socket that no process holds is reported as root's, and a closed connection as the
+	// listener on its port. Neither identifies the peer.
 	switch {
 	case err != nil:
 		return 0, err

@@ -9,17 +9,17 @@ import (
 	"time"
 )
 
-// end is one side of a connection. Guarded by Net.mu.
+// endpoint is one side of a connection. Guarded by Net.mu.
 type endpoint struct {
 	n             *Net
 	host          *Host
 	peer          *endpoint
 	local, remote *net.TCPAddr
-	in            flow // towards this end
-	closed        bool // by Close, or by the death of its host
-	writeClosed   bool // own half closed: CloseWrite
+	in            flow // toward this endpoint
+	closed        bool // by Close or by a crash of its host
+	writeClosed   bool // by CloseWrite
 	err           error
-	readDeadline  instant // deadlines
+	readDeadline  instant
 	writeDeadline instant
 	reader        waiter
 	writer        waiter
@@ -27,7 +27,7 @@ type endpoint struct {
 
 var _ net.Conn = (*endpoint)(nil)
 
-// connect makes the two ends of a connection. Called with n.mu held.
+// connect creates the two endpoints of a connection. Called with n.mu held.
 func (n *Net) connect(from, to *Host, local, remote *net.TCPAddr) (dialled, accepted *endpoint) {
 	fwd, rev := n.link(from.machine, to.machine), n.link(to.machine, from.machine)
 	a := &endpoint{n: n, host: from, local: local, remote: remote, readDeadline: never, writeDeadline: never}
@@ -41,7 +41,7 @@ func (n *Net) connect(from, to *Host, local, remote *net.TCPAddr) (dialled, acce
 	return a, b
 }
 
-// diesAt returns when the connection ends for want of progress, as seen from this end.
+// timeoutAt returns when this endpoint times out for lack of progress.
 func (e *endpoint) timeoutAt() instant {
 	at := never
 	out := &e.peer.in
@@ -56,7 +56,7 @@ func (e *endpoint) timeoutAt() instant {
 	return at
 }
 
-// settle lets the end die if its time has come.
+// checkTimeout fails the endpoint if it has timed out.
 func (e *endpoint) checkTimeout(now instant) {
 	if e.err != nil || e.closed {
 		return
@@ -115,7 +115,7 @@ func (e *endpoint) Read(p []byte) (int, error) {
 	}
 }
 
-// closeError tells a use after Close from one after the death of the host.
+// closeError distinguishes use after Close from use after a crash.
 func (e *endpoint) closeError() error {
 	if e.host.down {
 		return errDown
@@ -149,7 +149,7 @@ func (e *endpoint) Write(p []byte) (int, error) {
 			return written, nil
 		}
 		out := &e.peer.in
-		if e.peer.closed { // nobody will read it: the answer is a reset, a round trip later
+		if e.peer.closed { // the peer responds with a reset, one round trip later
 			if e.in.resetDue == never {
 				e.in.push(now+n.latency(out.fwd), segReset, nil)
 			}
@@ -165,7 +165,7 @@ func (e *endpoint) Write(p []byte) (int, error) {
 	}
 }
 
-// CloseWrite ends the stream to the peer; reading goes on.
+// CloseWrite closes the sending direction. Reads continue to work.
 func (e *endpoint) CloseWrite() error {
 	e.n.mu.Lock()
 	defer e.n.mu.Unlock()
@@ -176,7 +176,7 @@ func (e *endpoint) CloseWrite() error {
 	return nil
 }
 
-// finish sends the end of the stream. Called with Net.mu held.
+// finish sends a FIN. Called with Net.mu held.
 func (e *endpoint) finish(now instant) {
 	if e.writeClosed {
 		return
@@ -188,7 +188,8 @@ func (e *endpoint) finish(now instant) {
 	e.writer.notify()
 }
 
-// Close implements net.Conn. What was written is still delivered; what the peer sent and was not read makes a reset.
+// Close implements net.Conn. Data already written is still delivered. Unread data from the
+// peer causes a reset.
 func (e *endpoint) Close() error {
 	e.n.mu.Lock()
 	defer e.n.mu.Unlock()
@@ -206,7 +207,7 @@ func (e *endpoint) Close() error {
 	return nil
 }
 
-// shut marks the end closed and wakes all that wait on it. Called with Net.mu held.
+// shut marks the endpoint closed and wakes its waiters. Called with Net.mu held.
 func (e *endpoint) shut() {
 	e.closed = true
 	delete(e.host.endpoints, e)
@@ -218,7 +219,7 @@ func (e *endpoint) shut() {
 	}
 }
 
-// crash ends the connection with its host. Called with Net.mu held.
+// crash resets the connection because its host crashed. Called with Net.mu held.
 func (e *endpoint) crash(now instant) {
 	if e.closed {
 		return
@@ -263,5 +264,5 @@ func (e *endpoint) setDeadlines(t time.Time, read, write bool) error {
 	return nil
 }
 
-// errDown is the error of everything on a host after its crash.
+// errDown is returned by operations on a crashed host.
 var errDown = errors.New("host is down")

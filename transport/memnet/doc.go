@@ -1,36 +1,53 @@
-// Package memnet is a network in memory for tests, made for testing/synctest bubbles: hosts with addresses, streams that behave as TCP does, packets, and faults.
+// Package memnet is an in-memory network for tests, with TCP-like streams, packets and fault
+// injection. It is designed for testing/synctest bubbles.
 //
 // # Overview
 //
-// [New] makes a network; [Net.Host] gives each node a host of its own, which implements transport.Network. Faults are set on the network, by the names of hosts:
-// [Net.Cut], [Net.CutOneWay], [Net.Isolate], [Net.SetDelay], [Net.SetLoss], [Net.Pause], [Net.Crash] and what ends them.
+// [New] creates a network. [Net.Host] returns a host, which implements transport.Network for
+// one node. Faults are injected by host name with [Net.Cut], [Net.CutOneWay], [Net.Isolate],
+// [Net.SetDelay], [Net.SetLoss], [Net.Pause] and [Net.Crash], and removed with their
+// counterparts.
 //
 // # Guarantees
 //
-// Bytes of a stream arrive in order, each segment after the delay of its link; loss makes it later by retransmission times, never lost. What is under way over a cut
-// waits for the heal and then for the next retransmission; a connection whose data is not acknowledged for Options.UserTimeout dies of it, an idle one after
-// Options.KeepAlive of cut. In a one-way cut the open direction carries data until the sender's first retransmission time-out: no acknowledgement, no more data. An end that
-// timed out resets the other one as soon as the path is open. Buffers are bounded: writers wait. Deadlines, half-close and close behave as those of package net, with its errors.
+// Stream bytes arrive in order, each segment after the delay of its link. Loss delays a
+// segment by retransmission timeouts but never drops it. Data in flight on a cut link arrives
+// at the first retransmission after the link heals. A connection times out when its data is
+// unacknowledged for Options.UserTimeout or, if it is idle, when its link has been cut for
+// Options.KeepAlive. During a one-way cut, the open direction carries data until the sender's
+// first retransmission timeout and then stalls for lack of acknowledgements. An end that has
+// timed out resets its peer as soon as the path is open. Buffers are bounded, so writers
+// block. Deadlines, half-close and close behave as in package net and return the same errors.
 //
-// Packets are delayed and thereby reordered, lost by SetLoss, by cuts at their sending, by full queues and where nobody listens.
+// Packets are delayed and may therefore be reordered. A packet is dropped by SetLoss, if its
+// link is cut when it is sent, if the queue is full, or if no socket is bound to its
+// destination.
 //
-// A paused host sends, receives and accepts nothing, and loses nothing but packets beyond its queues. A crashed host resets its connections, and its handles fail; a new life
-// may listen on the same address or, after SetAddr, another one.
+// A paused host does not send, receive or accept, and loses only the packets that overflow its
+// queues. A crashed host resets its connections, and its listeners and sockets fail. Its next
+// incarnation may listen on the same address or, after SetAddr, on another.
 //
-// Jitter and loss are drawn per link from the seed. The order of goroutines is the runtime's, so two runs with one seed are alike, not equal.
+// Jitter and loss are drawn per link from the seed passed to New. The runtime schedules
+// goroutines, so two runs with the same seed are similar but not identical.
 //
 // # Concurrency
 //
-// All methods may be called from any goroutine. Nothing runs in the background: readers look at the clock, and a timer exists only while an operation waits for a
-// moment that is known. An idle connection costs neither timer nor goroutine. A network made inside a bubble belongs to it.
+// All methods are safe for concurrent use. Nothing runs in the background: readers check the
+// clock, and a timer exists only while an operation waits for a known time. An idle connection
+// needs neither a timer nor a goroutine. A network created in a bubble must be used only in
+// that bubble.
 //
-// A bubble ends when its test does, and time with it. What waits for time then (memberlist's last probe after Shutdown, for one) is reported as a deadlock: sleep a little first.
+// Time stops in a bubble when its test returns. A goroutine that is still waiting for a timer,
+// such as memberlist's last probe after Shutdown, is then reported as a deadlock. Sleep
+// briefly before returning.
 //
 // # Errors
 //
-// Those of package net: *net.OpError around net.ErrClosed, os.ErrDeadlineExceeded, io.EOF, or a system call's number (ECONNRESET, ECONNREFUSED, ETIMEDOUT, …).
+// Errors are those of package net: io.EOF, or a *net.OpError that wraps net.ErrClosed,
+// os.ErrDeadlineExceeded or an errno such as ECONNRESET, ECONNREFUSED or ETIMEDOUT.
 //
 // # Testing
 //
-// memnet_test.go is the table of what streams, dials and packets do under each fault, to the millisecond. package transport runs real raft and memberlist over it.
+// The package's tests specify the behavior of streams, dials and packets under each fault, to
+// the millisecond. The tests of package transport run real raft and memberlist over it.
 package memnet

@@ -8,7 +8,7 @@ import (
 
 type linkKey struct{ from, to *machine }
 
-// quality is what a direction does to what passes.
+// linkQuality is the delay and loss of a link.
 type linkQuality struct {
 	delay, jitter time.Duration
 	loss          float64
@@ -18,13 +18,13 @@ type linkQuality struct {
 type link struct {
 	from, to *machine
 	cut      bool         // by Cut or CutOneWay
-	cutSince instant      // 0 = open; counts isolation too
+	cutSince instant      // 0 if open; includes isolation
 	override *linkQuality // nil: the network's default
 	rng      *rand.Rand
 	stats    Stats
 }
 
-// link finds or makes the direction from → to. Called with n.mu held.
+// link returns the link from → to, creating it if necessary. Called with n.mu held.
 func (n *Net) link(from, to *machine) *link {
 	k := linkKey{from, to}
 	if l := n.links[k]; l != nil {
@@ -41,7 +41,7 @@ func (n *Net) link(from, to *machine) *link {
 	return l
 }
 
-// refresh brings cutSince in line with the faults. Called with n.mu held.
+// refresh updates cutSince from the current faults. Called with n.mu held.
 func (l *link) refresh(now instant) {
 	switch closed := l.from != l.to && (l.cut || l.from.isolated || l.to.isolated); {
 	case !closed:
@@ -60,7 +60,7 @@ func (n *Net) quality(l *link) linkQuality {
 	return n.def
 }
 
-// travel draws the time that something takes over the link. Called with n.mu held.
+// latency draws a one-way delay for the link. Called with n.mu held.
 func (n *Net) latency(l *link) instant {
 	q := n.quality(l)
 	d := q.delay
@@ -78,7 +78,7 @@ func (n *Net) lost(l *link) bool {
 
 const maxBackoff = instant(time.Second)
 
-// retransmission draws how much later than a first try a segment gets through. Called with n.mu held.
+// retransmission draws the delay that retransmissions add to a segment. Called with n.mu held.
 func (n *Net) retransmission(l *link) instant {
 	var late instant
 	for rto := instant(n.opts.Retransmit); late < 30*maxBackoff && n.lost(l); rto = min(2*rto, maxBackoff) {
@@ -88,7 +88,8 @@ func (n *Net) retransmission(l *link) instant {
 	return late
 }
 
-// nextTry returns when the retransmission timer of data that got stuck at since goes off next.
+// nextTry returns the next retransmission time for data that has been stuck since the given
+// time.
 func (n *Net) nextTry(since, now instant) instant {
 	t := since
 	for rto := instant(n.opts.Retransmit); t < now; rto = min(2*rto, maxBackoff) {
@@ -101,12 +102,12 @@ func (n *Net) nextTry(since, now instant) instant {
 	return t
 }
 
-// change applies f to the network and then brings everything under way in line with it.
+// applyFault calls f, which changes the faults, and then updates all data in flight.
 func (n *Net) applyFault(f func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	now := n.now()
-	// Connections that had to die before this change die of it no more.
+	// Apply the timeouts that were due before this change.
 	n.eachEndpoint(func(e *endpoint) { e.checkTimeout(now) })
 	f()
 	for _, l := range n.links {
@@ -133,7 +134,7 @@ func (n *Net) eachEndpoint(f func(*endpoint)) {
 	}
 }
 
-// Cut stops everything between a and b, both ways.
+// Cut blocks all traffic between a and b in both directions.
 func (n *Net) Cut(a, b string) {
 	n.applyFault(func() {
 		n.link(n.machine(a), n.machine(b)).cut = true
@@ -141,19 +142,22 @@ func (n *Net) Cut(a, b string) {
 	})
 }
 
-// CutOneWay stops everything from one host to the other. Packets the other way pass. So does what a connection sends the other way
-// at first; without acknowledgements it stalls after the first retransmission time-out.
+// CutOneWay blocks all traffic from one host to the other. Packets still pass in the opposite
+// direction. Stream data does too at first, but stalls after the first retransmission timeout
+// because it is not acknowledged.
 func (n *Net) CutOneWay(from, to string) {
 	n.applyFault(func() { n.link(n.machine(from), n.machine(to)).cut = true })
 }
 
-// Isolate cuts host off from all others, also from those that come later, until Rejoin or HealAll.
+// Isolate cuts host off from all others, including hosts created later, until Rejoin or
+// HealAll.
 func (n *Net) Isolate(host string) { n.applyFault(func() { n.machine(host).isolated = true }) }
 
-// Rejoin ends Isolate.
+// Rejoin undoes Isolate.
 func (n *Net) Rejoin(host string) { n.applyFault(func() { n.machine(host).isolated = false }) }
 
-// Heal ends the cuts between a and b, both ways. Delay, loss and isolation stay.
+// Heal removes the cuts between a and b in both directions. It does not affect delay, loss or
+// isolation.
 func (n *Net) Heal(a, b string) {
 	n.applyFault(func() {
 		n.link(n.machine(a), n.machine(b)).cut = false
@@ -161,7 +165,8 @@ func (n *Net) Heal(a, b string) {
 	})
 }
 
-// HealAll ends all cuts and isolations, and all delays and losses set on single links. Paused hosts stay paused.
+// HealAll removes all cuts and isolations and resets every link to the default delay and loss.
+// Paused hosts stay paused.
 func (n *Net) HealAll() {
 	n.applyFault(func() {
 		for _, p := range n.hosts {
@@ -176,13 +181,14 @@ func (n *Net) HealAll() {
 	})
 }
 
-// SetDelay sets the delay of one direction: d plus up to jitter. Unequal delays reorder packets, never streams.
+// SetDelay sets the delay of one direction to d plus up to jitter. Varying delays reorder
+// packets but never stream data.
 func (n *Net) SetDelay(from, to string, d, jitter time.Duration) {
 	n.set(from, to, func(q *linkQuality) { q.delay, q.jitter = max(d, 0), max(jitter, 0) })
 }
 
-// SetLoss sets the part (0 … 1) of packets that is lost in one direction. Segments of streams are delayed by their
-// retransmission instead.
+// SetLoss sets the fraction (0 to 1) of packets that are lost in one direction. Stream
+// segments are delayed by retransmission instead.
 func (n *Net) SetLoss(from, to string, p float64) {
 	n.set(from, to, func(q *linkQuality) { q.loss = p })
 }
@@ -196,18 +202,20 @@ func (n *Net) set(from, to string, f func(*linkQuality)) {
 	l.override = &q
 }
 
-// SetDefault sets delay, jitter and loss of all links that were not set by themselves.
+// SetDefault sets the delay, jitter and loss of all links that have no settings of their own.
 func (n *Net) SetDefault(d, jitter time.Duration, loss float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.def = linkQuality{delay: max(d, 0), jitter: max(jitter, 0), loss: loss}
 }
 
-// Pause holds everything into and out of host until Resume, as if its process were stopped: what is sent to it waits in its
-// buffers (packets beyond Options.PacketQueue are dropped), what it sends does not leave, it accepts nothing. No connection dies of it.
+// Pause holds all traffic to and from host until Resume, as if its process were stopped.
+// Incoming data waits in its buffers (packets beyond Options.PacketQueue are dropped),
+// outgoing data is not sent, and no connections are accepted. A pause does not time out
+// connections.
 func (n *Net) Pause(host string) { n.applyFault(func() { n.machine(host).paused = true }) }
 
-// Resume ends Pause.
+// Resume undoes Pause.
 func (n *Net) Resume(host string) {
 	n.applyFault(func() {
 		p := n.machine(host)
@@ -218,7 +226,7 @@ func (n *Net) Resume(host string) {
 	})
 }
 
-// HealOneWay ends what CutOneWay began, or one direction of Cut.
+// HealOneWay undoes CutOneWay, or one direction of Cut.
 func (n *Net) HealOneWay(from, to string) {
 	n.applyFault(func() { n.link(n.machine(from), n.machine(to)).cut = false })
 }

@@ -1,6 +1,6 @@
 package memnet
 
-// segKind is what a segment does to its reader.
+// segKind is the type of a segment.
 type segKind uint8
 
 const (
@@ -11,22 +11,23 @@ const (
 
 type segment struct {
 	kind segKind
-	size int     // bytes of data left in it
-	due  instant // when it arrives; never = waits for the link or the sender
+	size int     // unread bytes
+	due  instant // arrival time; never while the link is cut or the sender is paused
 }
 
-// flow is one direction of a connection: bytes that were written and not yet read, in order, in segments that arrive at their
-// time. Nothing moves them: a reader looks at the clock. Guarded by Net.mu.
+// flow is one direction of a connection. It holds the unread bytes in order, as segments with
+// arrival times. No goroutine delivers them: the reader compares those times with the clock.
+// Guarded by Net.mu.
 type flow struct {
 	n        *Net
 	to       *endpoint // the reader
 	fwd, rev *link
-	buf      []byte // bytes unread, from off
+	buf      []byte // unread bytes start at off
 	off      int
-	segs     []segment // from first
+	segs     []segment // unread segments start at first
 	first    int
 	lastDue  instant
-	// stuckSince is when data began to wait that can't be acknowledged for a cut; 0 = none.
+	// stuckSince is when a cut first kept data from being acknowledged; 0 if it has not.
 	stuckSince instant
 	resetDue   instant // arrival of the first segReset; never = none
 }
@@ -85,14 +86,14 @@ func (f *flow) push(now instant, kind segKind, p []byte) {
 	}
 }
 
-// passes tells whether what is sent now gets under way.
+// passes reports whether a segment sent now can leave the sender.
 func (f *flow) passes(now instant, kind segKind) bool {
 	switch {
 	case f.fwd.from.paused || !f.fwd.open():
 		return false
 	case f.rev.open() || kind == segReset: // a reset is not acknowledged
 		return true
-	default: // no acknowledgements: the sender stalls at its first time-out
+	default: // without acknowledgements, the sender stalls at its first timeout
 		return now-f.stuckSince < instant(f.n.opts.Retransmit)
 	}
 }
@@ -102,15 +103,15 @@ func (f *flow) schedule(s *segment, now instant) {
 	f.lastDue = s.due
 }
 
-// update brings what is under way in line with the faults of now.
+// update reschedules the segments in flight after the faults have changed.
 func (f *flow) update(now instant) {
 	if f.empty() {
-		if !f.cut() { // else what was read may still wait for its acknowledgement
+		if !f.cut() { // during a cut, data that was read may still be unacknowledged
 			f.stuckSince = 0
 		}
 		return
 	}
-	if !f.fwd.open() { // what was on the wire is lost and waits for its retransmission
+	if !f.fwd.open() { // segments on the wire are lost and wait for retransmission
 		for i := f.first; i < len(f.segs); i++ {
 			if f.segs[i].due > now {
 				f.segs[i].due = never
@@ -147,7 +148,7 @@ func (f *flow) update(now instant) {
 	}
 }
 
-// take copies what has arrived into p.
+// take copies the bytes that have arrived into p.
 func (f *flow) take(now instant, p []byte) int {
 	got := 0
 	for got < len(p) && !f.empty() {
@@ -173,13 +174,13 @@ func (f *flow) take(now instant, p []byte) int {
 	return got
 }
 
-// drop forgets all data, keeping nothing to be read.
+// drop discards all data.
 func (f *flow) drop() {
 	f.buf, f.off, f.segs, f.first = nil, 0, nil, 0
 	f.stuckSince, f.resetDue = 0, never
 }
 
-// dropUnsent forgets what has not got under way.
+// dropUnsent discards the segments that have not left the sender.
 func (f *flow) dropUnsent() {
 	for len(f.segs) > f.first && f.segs[len(f.segs)-1].due == never {
 		last := len(f.segs) - 1

@@ -15,7 +15,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Host is one life of a host: what a process sees of the network. It implements transport.Network.
+// Host is one incarnation of a host: the network as one process sees it. It implements
+// transport.Network.
 type Host struct {
 	n       *Net
 	machine *machine
@@ -26,7 +27,7 @@ type Host struct {
 	endpoints map[*endpoint]struct{} // open
 	listeners map[netip.AddrPort]*listener
 	sockets   map[netip.AddrPort]*socket
-	held      []heldPacket // what a paused host wants to send
+	held      []heldPacket // packets sent while paused
 }
 
 var _ transport.Network = (*Host)(nil)
@@ -45,21 +46,21 @@ func newHost(n *Net, p *machine) *Host {
 // Name returns the host's name.
 func (h *Host) Name() string { return h.machine.name }
 
-// IP returns the host's address at the moment.
+// IP returns the host's current address.
 func (h *Host) IP() string {
 	h.n.mu.Lock()
 	defer h.n.mu.Unlock()
 	return h.machine.ip.String()
 }
 
-// LocalAddrs returns the host's addresses: what an unspecified bind address stands for.
+// LocalAddrs returns the addresses that an unspecified bind address stands for.
 func (h *Host) LocalAddrs() ([]netip.Addr, error) {
 	h.n.mu.Lock()
 	defer h.n.mu.Unlock()
 	return []netip.Addr{h.machine.ip}, nil
 }
 
-// crash ends this life. Called with n.mu held.
+// crash stops this incarnation. Called with n.mu held.
 func (h *Host) crash() {
 	if h.down {
 		return
@@ -79,7 +80,7 @@ func (h *Host) crash() {
 	h.held = nil
 }
 
-// resume sends what was held back. Called with n.mu held.
+// resume sends the packets held during a pause. Called with n.mu held.
 func (h *Host) resume() {
 	now := h.n.now()
 	held := h.held
@@ -107,8 +108,8 @@ func (h *Host) nextPort(used func(uint16) bool) uint16 {
 	}
 }
 
-// Listen implements transport.Network. The host part is the host's own address, an unspecified one, or a loopback address, which
-// only the host itself reaches.
+// Listen implements transport.Network. The host part of addr must be the host's own address,
+// an unspecified address, or a loopback address, which only the host itself can reach.
 func (h *Host) Listen(addr string) (net.Listener, net.PacketConn, error) {
 	fail := func(err error) (net.Listener, net.PacketConn, error) {
 		return nil, nil, &net.OpError{Op: "listen", Net: "tcp", Addr: textAddr(addr), Err: err}
@@ -157,7 +158,7 @@ func (h *Host) Listen(addr string) (net.Listener, net.PacketConn, error) {
 	return l, s, nil
 }
 
-// Lookup implements transport.Network with the names of SetName and of the hosts.
+// Lookup implements transport.Network. It resolves host names and the names set with SetName.
 func (h *Host) Lookup(_ context.Context, name string) ([]string, error) {
 	h.n.mu.Lock()
 	defer h.n.mu.Unlock()
@@ -217,7 +218,7 @@ func (n *Net) resolve(host string) []string {
 }
 
 const (
-	synInterval   = time.Second // between tries to connect over a cut
+	synInterval   = time.Second // between connection attempts on a cut link
 	noHostTimeout = 3 * time.Second
 	dialTimeout   = 2 * time.Minute
 )
@@ -261,7 +262,7 @@ func (h *Host) DialContext(ctx context.Context, addr string) (net.Conn, error) {
 		if now-begin >= instant(dialTimeout) {
 			return fail(os.NewSyscallError("connect", syscall.ETIMEDOUT))
 		}
-		if again == 0 { // the next try of the retransmission timer
+		if again == 0 { // wait for the next SYN retransmission
 			again = instant(synInterval) - (now-begin)%instant(synInterval)
 		}
 		if err := h.sleep(ctx, again); err != nil {
@@ -270,7 +271,8 @@ func (h *Host) DialContext(ctx context.Context, addr string) (net.Conn, error) {
 	}
 }
 
-// try sends one connection request. It returns no end and no error if the request or its answer gets lost.
+// tryConnect makes one connection attempt. It returns a nil endpoint and a nil error if the
+// request or the response is lost.
 func (h *Host) tryConnect(ctx context.Context, to netip.AddrPort) (e *endpoint, again instant, err error) {
 	n := h.n
 	n.mu.Lock()
@@ -334,14 +336,14 @@ func (h *Host) tryConnect(ctx context.Context, to netip.AddrPort) (e *endpoint, 
 	n.mu.Unlock()
 	if serr := h.sleep(ctx, back); serr != nil {
 		if e != nil {
-			_ = e.Close() // given up while it was being made
+			_ = e.Close() // the dial was cancelled
 		}
 		return nil, 0, serr
 	}
 	return e, 0, err
 }
 
-// sleep waits for d, the end of ctx or the end of the host.
+// sleep waits for d. It fails if ctx is done or the host crashes first.
 func (h *Host) sleep(ctx context.Context, d instant) error {
 	if d <= 0 {
 		return nil

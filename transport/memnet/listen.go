@@ -11,11 +11,11 @@ import (
 
 const backlogSize = 128
 
-// listener accepts connections of one address. Guarded by Net.mu.
+// listener accepts connections on one address. Guarded by Net.mu.
 type listener struct {
 	host    *Host
 	at      netip.AddrPort
-	backlog []pendingConn // by time
+	backlog []pendingConn // ordered by arrival time
 	closed  bool
 	waiter  waiter
 }
@@ -61,7 +61,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// shut closes the listener and resets what was not accepted. Called with Net.mu held.
+// shut closes the listener and resets the connections in its backlog. Called with Net.mu held.
 func (l *listener) shut(now instant) {
 	if l.closed {
 		return
@@ -89,7 +89,7 @@ func (l *listener) Close() error {
 // Addr implements net.Listener.
 func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.at) }
 
-// packet is one datagram under way.
+// packet is a datagram in flight.
 type packet struct {
 	data []byte
 	from netip.AddrPort
@@ -105,7 +105,7 @@ type heldPacket struct {
 type socket struct {
 	host         *Host
 	at           netip.AddrPort
-	queue        []packet // by time of arrival
+	queue        []packet // ordered by arrival time
 	closed       bool
 	readDeadline instant
 	waiter       waiter
@@ -151,7 +151,7 @@ func (s *socket) WriteTo(b []byte, addr net.Addr) (int, error) {
 	return len(b), nil
 }
 
-// deliver sends a packet on its way, or drops it. Called with n.mu held.
+// deliver queues a packet at its destination, or drops it. Called with n.mu held.
 func (n *Net) deliver(now instant, from *machine, at netip.AddrPort, p packet) {
 	to := n.byIP[at.Addr()]
 	if at.Addr().IsLoopback() {

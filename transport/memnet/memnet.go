@@ -8,21 +8,25 @@ import (
 	"time"
 )
 
-// Options are the properties of a network that do not change. The zero value of a field means its default.
+// Options holds the fixed properties of a network. A zero field selects its default.
 type Options struct {
-	// Delay and Jitter of every link not set otherwise: Delay plus up to Jitter. Default 200 µs and 200 µs; Delay below 0 is
-	// none at all.
+	// Delay and Jitter set the default latency of a link to Delay plus up to Jitter. Both
+	// default to 200 µs. A negative Delay means no delay.
 	Delay, Jitter time.Duration
-	// UserTimeout ends a connection that has had unacknowledged data for so long, as TCP_USER_TIMEOUT does. Default 10 s.
+	// UserTimeout is how long data may stay unacknowledged before the connection times out,
+	// like TCP_USER_TIMEOUT. Default 10 s.
 	UserTimeout time.Duration
-	// KeepAlive ends an idle connection whose link has been cut for so long, as keep-alive probes do. Default 30 s.
+	// KeepAlive is how long the link of an idle connection may stay cut before the connection
+	// times out, as with keep-alive probes. Default 30 s.
 	KeepAlive time.Duration
-	// Retransmit is the first retransmission time-out; it doubles with each try, up to one second. Default 200 ms.
+	// Retransmit is the first retransmission timeout. It doubles with each attempt, up to one
+	// second. Default 200 ms.
 	Retransmit time.Duration
-	// Window bounds the bytes that one direction of a connection holds unread; writers wait. Default 256 KiB.
+	// Window is the number of unread bytes per direction at which writers block. Default 256
+	// KiB.
 	Window int
-	// PacketQueue bounds the packets that wait to be read on a socket, or to be sent by a paused host; what comes on top is
-	// dropped. Default 256.
+	// PacketQueue is the number of packets that may wait on a socket or on a paused sender.
+	// Further packets are dropped. Default 256.
 	PacketQueue int
 
 	_ struct{}
@@ -51,18 +55,18 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// instant is a time on the network's clock. It is never 0, so that 0 can mean "not".
+// instant is a time on the network's clock. It is never 0, so that 0 can mean unset.
 type instant time.Duration
 
 const never instant = math.MaxInt64
 
-// Net is a network of hosts with faults. All its methods may be called from any goroutine.
+// Net is an in-memory network of hosts. It is safe for concurrent use.
 type Net struct {
 	seed  uint64
 	opts  Options
 	start time.Time
 
-	mu     sync.Mutex // guards everything below and all of hosts, links, ends; never held while waiting
+	mu     sync.Mutex // guards the fields below and all hosts, links and endpoints; never held while waiting
 	hosts  map[string]*machine
 	byIP   map[netip.Addr]*machine
 	links  map[linkKey]*link
@@ -73,7 +77,8 @@ type Net struct {
 	closed bool
 }
 
-// place is a machine's lasting part: its name, address and faults. What runs on it is a Host, one life after another.
+// machine is the part of a host that survives a crash: its name, address and faults. Each
+// incarnation on it is a Host.
 type machine struct {
 	name     string
 	ip       netip.Addr
@@ -83,7 +88,8 @@ type machine struct {
 	lastPort uint16
 }
 
-// New returns an empty network whose jitters and losses follow from seed. At most one Options is taken.
+// New returns an empty network whose jitter and loss are derived from seed. Only the first
+// Options is used.
 func New(seed uint64, opts ...Options) *Net {
 	var o Options
 	if len(opts) > 0 {
@@ -111,8 +117,9 @@ func (n *Net) instantOf(t time.Time) instant {
 	return instant(t.Sub(n.start)) + 1
 }
 
-// Host returns the current life of the host of that name, making it on first use. A name that is an IP address becomes the
-// host's address; other hosts get 10.0.0.1, 10.0.0.2, … in the order of their first use. After Crash, Host returns a fresh life.
+// Host returns the current incarnation of the named host, creating it on first use. A name
+// that is an IP address becomes the host's address; other hosts get 10.0.0.1, 10.0.0.2, … in
+// order of first use. After Crash, Host returns a new incarnation.
 func (n *Net) Host(name string) *Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -127,7 +134,7 @@ func (n *Net) Host(name string) *Host {
 	return p.current
 }
 
-// place finds a host by name or address, or makes it. Called with n.mu held.
+// machine finds a machine by name or address, or creates it. Called with n.mu held.
 func (n *Net) machine(name string) *machine {
 	if name == "" {
 		panic("memnet: host without a name")
@@ -155,7 +162,8 @@ func (n *Net) machine(name string) *machine {
 	return p
 }
 
-// SetAddr gives host another IP address for all that it binds and dials from now on. Open connections go on.
+// SetAddr changes the IP address that host binds and dials from. Open connections are not
+// affected.
 func (n *Net) SetAddr(host, ip string) {
 	a, err := netip.ParseAddr(ip)
 	if err != nil {
@@ -172,8 +180,8 @@ func (n *Net) SetAddr(host, ip string) {
 	n.byIP[a] = p
 }
 
-// SetName makes Lookup of a DNS name, or of "srv:NAME", answer addrs: addresses for a name, host:port for srv. No addrs: the
-// name is gone.
+// SetName makes Lookup resolve name to addrs: IP addresses for a DNS name, or host:port pairs
+// for "srv:NAME". Without addrs, it removes the name.
 func (n *Net) SetName(name string, addrs ...string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -184,9 +192,12 @@ func (n *Net) SetName(name string, addrs ...string) {
 	n.names[name] = append([]string(nil), addrs...)
 }
 
-// Crash ends the present life of host at once: its connections are reset at their peers, its listeners are gone, packets to it
-// are dropped, and every call through its handles fails. A pause ends too. Host returns the next life. This is the death of a
-// process: its machine still answers a dial, with a refusal. For a machine that falls silent, Isolate it first.
+// Crash stops the current incarnation of host immediately. Its connections are reset, its
+// listeners close, packets to it are dropped, and every call on it fails. Crash also ends a
+// pause. Host then returns the next incarnation.
+//
+// Crash models the death of a process: the machine still refuses connections. To model a
+// machine that stops responding, call Isolate first.
 func (n *Net) Crash(host string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -198,7 +209,7 @@ func (n *Net) Crash(host string) {
 	}
 }
 
-// Close ends every life of every host; nothing waits on the network afterwards.
+// Close crashes all hosts, so that no operation stays blocked on the network.
 func (n *Net) Close() {
 	n.mu.Lock()
 	defer n.mu.Unlock()

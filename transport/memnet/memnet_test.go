@@ -295,7 +295,7 @@ func TestStream(t *testing.T) {
 			if _, err := p.a.Read(make([]byte, 1)); !errors.As(err, &timeout) || !timeout.Timeout() {
 				t.Fatalf("read: got %v, want a net.Error that says Timeout", err)
 			}
-			// A deadline that is moved while a read waits counts at once.
+			// A deadline that changes during a read applies immediately.
 			_ = p.a.SetReadDeadline(time.Time{})
 			time.AfterFunc(time.Second, func() { _ = p.a.SetReadDeadline(time.Now()) })
 			fails(t, p.a, os.ErrDeadlineExceeded, time.Second)
@@ -332,7 +332,7 @@ func TestDial(t *testing.T) {
 		{"refused", func(*memnet.Net) {}, "b:7401", outcome{syscall.ECONNREFUSED, 2 * ms}},
 		{"crashed host refuses", func(n *memnet.Net) { n.Crash("b") }, "b:7400", outcome{syscall.ECONNREFUSED, 2 * ms}},
 		{"cut: until the caller gives up", func(n *memnet.Net) { n.Cut("a", "b") }, "b:7400", outcome{context.DeadlineExceeded, 5 * time.Second}},
-		{"cut answers", func(n *memnet.Net) { n.CutOneWay("b", "a") }, "b:7400", outcome{context.DeadlineExceeded, 5 * time.Second}},
+		{"return path cut", func(n *memnet.Net) { n.CutOneWay("b", "a") }, "b:7400", outcome{context.DeadlineExceeded, 5 * time.Second}},
 		{"healed in time: at the next try", func(n *memnet.Net) {
 			n.Isolate("b")
 			time.AfterFunc(1500*ms, func() { n.Rejoin("b") })
@@ -383,7 +383,7 @@ func TestListen(t *testing.T) {
 	if err != nil || zero.Addr().String() == "10.0.0.1:0" {
 		t.Errorf("port 0: got %v, %v", zero.Addr(), err)
 	}
-	// The next life may listen on the same address, the former one may not do anything.
+	// The next incarnation may listen on the same address. The previous one can do nothing.
 	n.Crash("a")
 	if _, _, err := n.Host("a").Listen(":7400"); err != nil {
 		t.Errorf("listen after a crash: %v", err)

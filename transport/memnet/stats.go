@@ -1,13 +1,13 @@
 package memnet
 
-// Stats counts what a network, or one direction of it, carried.
+// Stats counts the traffic of a network or of one link.
 type Stats struct {
 	Packets        uint64 // sent
 	PacketBytes    uint64 // sent
-	PacketsDropped uint64 // by loss, cut, full buffers, or because nobody listened
-	Segments       uint64 // of streams, sent
+	PacketsDropped uint64 // by loss, a cut, a full queue or a missing socket
+	Segments       uint64 // stream segments sent
 	StreamBytes    uint64 // sent
-	Retransmits    uint64 // of segments, by loss
+	Retransmits    uint64 // segments resent because of loss
 	Dials          uint64
 	Conns          uint64 // established
 }
@@ -29,14 +29,14 @@ func (n *Net) count(l *link, s Stats) {
 	n.stats.add(s)
 }
 
-// Stats returns what the whole network carried.
+// Stats returns the traffic of the whole network.
 func (n *Net) Stats() Stats {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.stats
 }
 
-// LinkStats returns what went from one host to the other.
+// LinkStats returns the traffic from one host to the other.
 func (n *Net) LinkStats(from, to string) Stats {
 	n.mu.Lock()
 	defer n.mu.Unlock()

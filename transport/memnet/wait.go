@@ -2,15 +2,17 @@ package memnet
 
 import "time"
 
-// waiter lets operations wait, without a goroutine of its own and with a timer only while something is due. Guarded by Net.mu.
+// waiter blocks operations until they are notified or a time is reached. It has no goroutine,
+// and its timer runs only while something is due. Guarded by Net.mu.
 type waiter struct {
 	waiting int
 	wake    chan struct{} // size 1
 	timer   *time.Timer
-	at      instant // when the timer goes off; never = not running
+	at      instant // when the timer fires; never if it is stopped
 }
 
-// wait blocks until it is poked or the time has come; the caller looks at the state again. n.mu is released meanwhile.
+// wait releases n.mu and blocks until notify is called or the time until is reached. The
+// caller must then recheck its condition.
 func (w *waiter) wait(n *Net, now, until instant) {
 	if w.wake == nil {
 		w.wake = make(chan struct{}, 1)
@@ -19,7 +21,7 @@ func (w *waiter) wait(n *Net, now, until instant) {
 		w.at = never
 	}
 	if w.waiting == 0 {
-		select { // a poke for one that waits no more
+		select { // discard a stale notification
 		case <-w.wake:
 		default:
 		}
@@ -41,7 +43,7 @@ func (w *waiter) wait(n *Net, now, until instant) {
 	}
 }
 
-// poke makes a waiting operation look again.
+// notify wakes a waiting operation.
 func (w *waiter) notify() {
 	if w.waiting == 0 {
 		return
@@ -52,7 +54,7 @@ func (w *waiter) notify() {
 	}
 }
 
-// arm makes a waiting operation look again at the given time, if it would not do so earlier.
+// arm wakes a waiting operation at the given time, unless it would wake earlier.
 func (w *waiter) arm(n *Net, now, at instant) {
 	if w.waiting == 0 || at >= w.at {
 		return
