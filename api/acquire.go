@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// acquire gets a lease, at once or after a wait in the key's queue.
+// acquire acquires a lease, immediately or after waiting in the key's queue.
 func (c *call) acquire() (any, int, error) {
 	var req AcquireRequest
 	if err := decodeJSON(c.body, &req); err != nil {
@@ -21,10 +21,10 @@ func (c *call) acquire() (any, int, error) {
 		return nil, 0, invalid("key must not be blank")
 	}
 	if strings.HasPrefix(req.Key, "miw/") {
-		return nil, 0, invalid("key %q: names that begin with miw/ are the product's own", req.Key)
+		return nil, 0, invalid("key %q: the prefix miw/ is reserved", req.Key)
 	}
 	if req.Wait < 0 || time.Duration(req.Wait) > maxTimeout {
-		return nil, 0, invalid("wait is %v: it must lie between 0s and %v", req.Wait, maxTimeout)
+		return nil, 0, invalid("wait is %v: it must be between 0s and %v", req.Wait, maxTimeout)
 	}
 	delay, err := millis("lock_delay", req.LockDelay, maxTimeout)
 	if err != nil {
@@ -44,7 +44,7 @@ func (c *call) acquire() (any, int, error) {
 	defer cancel()
 	c.ctx = ctx
 
-	// Watch before asking: a grant in between must not be missed.
+	// Watch before proposing, so that a grant in between is not missed.
 	wake, stop := c.node.Watch(fsm.GrantTopic(req.Key, req.SessionID, req.Holder), fsm.SessionTopic(req.SessionID))
 	defer stop()
 	w := pendingAcquire{c: c, req: req, ref: rand.Uint64() | 1, hangUp: hangUp}
@@ -65,16 +65,16 @@ func (c *call) acquire() (any, int, error) {
 	return w.deliver(token)
 }
 
-// waiting is an acquire that has been asked for and not yet answered.
+// pendingAcquire is an acquire that has been proposed and has no response yet.
 type pendingAcquire struct {
 	c   *call
 	req AcquireRequest
-	ref uint64 // the number by which it can be taken back
-	// hangUp ends the context of the caller.
+	ref uint64 // identifies this request in CancelWait
+	// hangUp cancels the request's context.
 	hangUp context.CancelFunc
 }
 
-// wait returns the token once the local copy shows the grant.
+// wait returns the token once the local replica shows the grant.
 func (w *pendingAcquire) wait(wake <-chan struct{}, left time.Duration) (uint64, error) {
 	timer := time.NewTimer(left)
 	defer timer.Stop()
@@ -88,13 +88,13 @@ func (w *pendingAcquire) wait(wake <-chan struct{}, left time.Duration) (uint64,
 		case <-wake:
 		case <-hangUpCheck.C:
 			if hungUp(w.c.r.Context()) {
-				w.c.w.Header().Set("Connection", "close") // what it sent behind this is not wanted either
+				w.c.w.Header().Set("Connection", "close") // drop any pipelined request too
 				w.hangUp()
 			}
 		case <-timer.C:
 			return 0, w.leaveQueue(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within %v", w.req.Key, w.req.Wait))
 		case <-w.c.node.Closing():
-			return 0, w.leaveQueue(fsm.Errorf(fsm.CodeClosing, "this node is leaving; ask another one"))
+			return 0, w.leaveQueue(fsm.Errorf(fsm.CodeClosing, "this node is shutting down; use another node"))
 		case <-w.c.ctx.Done():
 			if w.c.r.Context().Err() != nil {
 				w.withdraw()
@@ -105,7 +105,7 @@ func (w *pendingAcquire) wait(wake <-chan struct{}, left time.Duration) (uint64,
 	}
 }
 
-// look tells what the local copy says of the wait.
+// check reports the state of the wait in the local replica.
 func (w *pendingAcquire) check() (token uint64, over bool, err error) {
 	view := w.c.node.View()
 	l, held := view.Lease(w.req.Key)
@@ -118,26 +118,26 @@ func (w *pendingAcquire) check() (token uint64, over bool, err error) {
 	if _, live := view.Session(w.req.SessionID); !live {
 		return 0, true, fsm.Errorf(fsm.CodeSessionExpired, "the session ended while it waited for %q", w.req.Key)
 	}
-	return 0, true, fsm.Errorf(fsm.CodeStaleToken, "the wait for %q is over: its grant came and went, or another call of the same holder left the queue", w.req.Key)
+	return 0, true, fsm.Errorf(fsm.CodeStaleToken, "the wait for %q is over: the lease was granted and has already ended, or another call of the same holder left the queue", w.req.Key)
 }
 
-// deliver answers with the token; a caller that is gone by then can't have seen it.
+// deliver responds with the token, or withdraws the acquire if the client has disconnected.
 func (w *pendingAcquire) deliver(token uint64) (any, int, error) {
 	if w.c.r.Context().Err() != nil {
 		w.withdraw()
 		return nil, 0, w.c.r.Context().Err()
 	}
 	w.c.h.writeJSON(w.c.w, http.StatusOK, Acquired{Revision: w.c.node.View().Revision(), Key: w.req.Key, Token: token})
-	// The caller may hang up as soon as it has read the answer, so from here on
-	// only a failed write says that it has not.
+	// The client may disconnect as soon as it has read the response, so from here on only a
+	// failed write proves that it has not seen the token.
 	if err := http.NewResponseController(w.c.w).Flush(); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		w.withdraw()
 	}
 	return nil, 0, nil
 }
 
-// leave ends the wait before answering why. If the queue can't be left for
-// certain, that is the answer: the place, or a grant, may be there still.
+// leaveQueue withdraws the acquire and returns why. If the withdrawal cannot be confirmed, it
+// returns uncertain instead, because the queue entry or a grant may still exist.
 func (w *pendingAcquire) leaveQueue(why error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.c.ctx), w.timeLeft())
 	defer cancel()
@@ -149,33 +149,33 @@ func (w *pendingAcquire) leaveQueue(why error) error {
 	return why
 }
 
-// forget goes on giving back, behind an answer of uncertain, what the call may
-// have got: its caller will ask anew. One that named an Idempotency-Key asks
-// for the same again, and finds it.
+// withdrawIfUncertain withdraws the acquire in the background after an uncertain outcome,
+// because the client will make a new request. A connected client that sent an Idempotency-Key
+// will repeat this request instead, so its result is kept.
 func (w *pendingAcquire) withdrawIfUncertain(err error) {
 	if fsm.CodeOf(err) == fsm.CodeUncertain && (w.c.r.Header.Get("Idempotency-Key") == "" || w.c.r.Context().Err() != nil) {
 		go w.withdraw()
 	}
 }
 
-// left is what remains of the call's time, and a second where nothing does.
+// timeLeft returns the time until the request's deadline, but at least a second.
 func (w *pendingAcquire) timeLeft() time.Duration {
 	deadline, _ := w.c.ctx.Deadline()
 	return max(time.Until(deadline), time.Second)
 }
 
-// giveBack leaves the queue and returns a grant that nobody has seen, in the
-// background of a caller that is gone.
+// withdraw leaves the queue, or releases a grant that the client has not seen. It does not
+// depend on the request's context.
 func (w *pendingAcquire) withdraw() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.c.ctx), withdrawTimeout)
 	defer cancel()
 	if err := w.cancel(ctx); err != nil {
-		w.c.h.log.Warn("place in a queue not given back; the session's end will", "key", w.req.Key, "error", err)
+		w.c.h.log.Warn("cannot withdraw an abandoned acquire; it remains until its session ends", "key", w.req.Key, "error", err)
 	}
 }
 
-// cancel takes back the call's own asking: neither a grant from before it nor
-// one that another call of the holder waits for or was answered with.
+// cancel withdraws only this request's claim. It does not release an earlier grant, or one
+// that another request of the same holder is waiting for or has received.
 func (w *pendingAcquire) cancel(ctx context.Context) error {
 	_, err := w.c.h.propose(ctx, &fsm.CancelWait{
 		Key: w.req.Key, SessionId: w.req.SessionID, Holder: w.req.Holder, Ask: w.ref,

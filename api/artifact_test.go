@@ -31,7 +31,7 @@ func TestArtifacts(t *testing.T) {
 		t.Errorf("got %s", got.raw)
 	}
 
-	// One whose size is not known beforehand is bounded as well.
+	// The limit also applies to an upload of unknown size.
 	req, err := http.NewRequestWithContext(t.Context(), "PUT", f.url+"/v1/artifacts", struct{ *strings.Reader }{strings.NewReader(strings.Repeat("y", artifact.MaxUpload+1))})
 	if err != nil {
 		t.Fatal(err)
@@ -49,8 +49,7 @@ func TestArtifacts(t *testing.T) {
 	}
 }
 
-// Four uploads at a time are taken; those that are broken off make room and leave
-// nothing behind.
+// Four uploads run at a time. An aborted upload frees its slot and leaves no file behind.
 func TestArtifacts_Bounded(t *testing.T) {
 	f := newWorkerFixture(t)
 	var stalled []net.Conn
@@ -78,16 +77,16 @@ func TestArtifacts_Bounded(t *testing.T) {
 	})
 }
 
-// That a node can't keep code is no fault of who sends it.
+// A failure of the store is an internal error, not the client's.
 func TestArtifacts_NotStored(t *testing.T) {
 	f := newWorkerFixture(t)
 	path := f.file("good")
 	if err := os.RemoveAll(f.dir); err != nil {
 		t.Fatal(err)
 	}
-	f.call("PUT", "/v1/artifacts", "code").refused(500, "internal", "can't keep the code")
+	f.call("PUT", "/v1/artifacts", "code").refused(500, "internal", "cannot store the code")
 	body := `{"name": "x", "runtime": "exec", "source": "` + path + `"}`
-	f.call("POST", "/v1/workers", body).refused(500, "internal", "can't keep the code")
+	f.call("POST", "/v1/workers", body).refused(500, "internal", "cannot store the code")
 	f.call("POST", "/v1/workers", strings.ReplaceAll(body, path, t.TempDir())).refused(400, "invalid_argument", "no regular file")
 	if n := f.node.View().WorkerCount(); n != 0 {
 		t.Errorf("there are %d workers", n)

@@ -20,27 +20,27 @@ import (
 )
 
 const (
-	// maxUploads is how many artifacts are uploaded at a time.
+	// maxUploads is the limit on concurrent uploads.
 	maxUploads = 4
-	// uploadTimeout bounds an upload that names no timeout of its own.
+	// uploadTimeout is the default timeout of an upload.
 	uploadTimeout = 5 * time.Minute
 )
 
-// WithArtifacts has the code of workers that is uploaded, or lies on this node,
-// kept in a store, from which the node must serve it to others (ServeArtifacts). Without it
+// WithArtifacts sets the store for worker code that is uploaded or read from a path on this
+// node. The node must serve the same store to its peers (ServeArtifacts). Without this option,
 // uploads are refused.
 func WithArtifacts(s *artifact.Store) Option {
 	return func(h *handler) { h.artifacts = s }
 }
 
-// putArtifact stores the body, which is read as it comes, on a majority of the voters.
+// putArtifact streams the body into the store and replicates it to a majority of the voters.
 func (c *call) putArtifact() (any, int, error) {
 	store := c.h.artifacts
 	if store == nil {
-		return nil, 0, fsm.Errorf(fsm.CodeWrongState, "this node runs no workers and keeps no artifacts; ask one that does")
+		return nil, 0, fsm.Errorf(fsm.CodeWrongState, "this node runs no workers and stores no artifacts; use a node that does")
 	}
 	if c.r.ContentLength > artifact.MaxUpload {
-		return nil, 0, invalid("the body has %d bytes, more than the %d that are taken", c.r.ContentLength, artifact.MaxUpload)
+		return nil, 0, invalid("the body has %d bytes, more than the limit of %d", c.r.ContentLength, artifact.MaxUpload)
 	}
 	select {
 	case c.h.uploads <- struct{}{}:
@@ -59,14 +59,14 @@ func (c *call) putArtifact() (any, int, error) {
 	}
 	switch _, tooLarge := errors.AsType[*http.MaxBytesError](err); {
 	case tooLarge:
-		return nil, 0, invalid("the body has more than the %d bytes that are taken", artifact.MaxUpload)
+		return nil, 0, invalid("the body exceeds the limit of %d bytes", artifact.MaxUpload)
 	case errors.Is(err, errBody):
 		return nil, 0, invalid("%v", err)
 	case err != nil:
 		return nil, 0, storeError(err)
 	}
 	c.w.Header().Del("Connection")
-	// The time of the call may have gone into the upload.
+	// The upload may have used up the request's timeout.
 	ctx, cancel := context.WithTimeout(c.r.Context(), c.timeoutOr(c.replicationTimeout(size)))
 	defer cancel()
 	if err := c.node.SpreadArtifact(ctx, digest); err != nil {
@@ -75,8 +75,8 @@ func (c *call) putArtifact() (any, int, error) {
 	return Artifact{Revision: c.node.View().Revision(), SHA256: digest.String(), Size: size}, http.StatusOK, nil
 }
 
-// spreadTimeout is the default timeout of a call that copies size bytes to the voters. A node
-// that is not ready does not make its caller wait longer for the error.
+// replicationTimeout is the default timeout of a request that copies size bytes to the voters.
+// It is not extended on a node that is not ready, which would only delay the error.
 func (c *call) replicationTimeout(size int64) time.Duration {
 	if c.node.ReadyErr() != nil {
 		return defaultTimeout
@@ -84,10 +84,10 @@ func (c *call) replicationTimeout(size int64) time.Duration {
 	return defaultTimeout + workercode.CopyTime(size)
 }
 
-// errBody is matched where the sender of a body is to blame.
+// errBody marks read errors that the client caused.
 var errBody = errors.New("the body could not be read")
 
-// paced is the body of the call, from a sender that must go on sending.
+// paced returns the request body with a read deadline, so that a stalled client times out.
 func (c *call) paced() io.Reader {
 	return &pacedBody{body: c.r.Body, rc: http.NewResponseController(c.w), until: time.Now().Add(c.timeoutOr(uploadTimeout))}
 }
@@ -103,7 +103,7 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 	if deadline.After(b.until) {
 		deadline = b.until
 	}
-	_ = b.rc.SetReadDeadline(deadline) // not every server has one
+	_ = b.rc.SetReadDeadline(deadline) // not every ResponseWriter supports deadlines
 	n, err := b.body.Read(p)
 	if errors.Is(err, io.EOF) {
 		_ = b.rc.SetReadDeadline(time.Time{})
@@ -115,10 +115,10 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// takeIn makes of a path on this node what other nodes can load, too: its
-// content goes into the stores of a majority, and its digest beside it. Whether it is what
-// sha256 says, and what it is good for, loading will tell. So it will where there
-// is no such file, and missing says so.
+// importSource makes a source that is a path on this node available to other nodes: it imports
+// the file, replicates it to a majority and fills in a missing digest. A wrong digest or
+// unusable code is reported later, by the load. So is a file that does not exist, in which
+// case missing is true.
 func (c *call) importSource(runtime string, s worker.Source) (taken worker.Source, missing bool, err error) {
 	switch {
 	case c.h.artifacts == nil, runtime == worker.RuntimeFunc, s.Text == "", strings.HasPrefix(s.Text, artifact.Scheme):
@@ -128,7 +128,7 @@ func (c *call) importSource(runtime string, s worker.Source) (taken worker.Sourc
 			return s, false, invalid("source: %v", err)
 		}
 		if s.SHA256 == "" {
-			return s, false, invalid("sha256 is missing: code from a URL is taken by its digest only")
+			return s, false, invalid("sha256 is missing: it is required for code from a URL")
 		}
 		return s, false, nil
 	}
@@ -138,7 +138,7 @@ func (c *call) importSource(runtime string, s worker.Source) (taken worker.Sourc
 	digest, size, err := c.h.artifacts.Import(s.Text)
 	switch {
 	case errors.Is(err, artifact.ErrNotFound):
-		// Of another runtime only the catalog knows whether there is one.
+		// For other runtimes, only the catalog knows whether the source must be a file.
 		return s, runtime == worker.RuntimeExec || runtime == worker.RuntimeWasm, nil
 	case errors.Is(err, artifact.ErrRefused), errors.Is(err, artifact.ErrTooLarge), unreadable(s.Text, err):
 		return s, false, invalid("source: %v", err)
@@ -156,17 +156,17 @@ func (c *call) importSource(runtime string, s worker.Source) (taken worker.Sourc
 	return s, false, c.node.SpreadArtifact(c.ctx, digest)
 }
 
-// unreadable tells whether an error is one of the file at path itself.
+// unreadable reports whether err concerns the file at path rather than the store.
 func unreadable(path string, err error) bool {
 	of, ok := errors.AsType[*fs.PathError](err)
 	return ok && of.Path == path
 }
 
-// notStored is the error of a store that could not take what it was given, for
-// which the caller is not to blame.
+// storeError converts a failure of the store to an internal error, because the client is not
+// at fault.
 func storeError(err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		return fsm.Errorf(fsm.CodeInternal, "the disk of this node is full, so it can't keep the code: %v; make room in its data folder, or ask another node", err)
+		return fsm.Errorf(fsm.CodeInternal, "the disk of this node is full, so it cannot store the code: %v; free space in its data directory, or use another node", err)
 	}
-	return fsm.Errorf(fsm.CodeInternal, "this node can't keep the code: %v; look at its data folder, or ask another node", err)
+	return fsm.Errorf(fsm.CodeInternal, "this node cannot store the code: %v; check its data directory, or use another node", err)
 }

@@ -27,7 +27,7 @@ type backupSource interface {
 
 var _ backupSource = (*node.Node)(nil)
 
-// backup streams a backup. It has no deadline unless the request names one.
+// backup streams a backup. It has no deadline unless the request sets one.
 func (c *call) backup() (any, int, error) {
 	n, ok := c.node.(backupSource)
 	if !ok {
@@ -89,7 +89,7 @@ func (w *backupWriter) Write(p []byte) (written int, err error) {
 			w.c.h.setHeaders(w.c.w)
 			w.c.w.Header().Set("Content-Type", backupType)
 		}
-		_ = w.rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every server has one
+		_ = w.rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every ResponseWriter supports deadlines
 		n, err := w.c.w.Write(chunk)
 		if written += n; err != nil {
 			return written, err

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// maxBody bounds a request's body, where its route allows no more.
+	// maxBody is the default limit on a request body.
 	maxBody = 1 << 20
 	// maxGroupBody bounds the body of a group with all its workloads.
 	maxGroupBody = 8 << 20
@@ -26,7 +26,8 @@ const (
 	minReservation = bodyBudget / 16
 )
 
-// bodyTimeout bounds the reading of a request's body: a sender that dribbles costs no goroutine for longer.
+// bodyTimeout bounds the reading of a request body, so that a slow client cannot hold a
+// goroutine.
 const bodyTimeout = 10 * time.Second
 
 // readBody reads the whole body into c.body, bounded in size and time. The caller
@@ -37,12 +38,12 @@ func (c *call) readBody(limit int64) error {
 	}
 	size := c.r.ContentLength
 	if size > limit {
-		return invalid("the body has %d bytes, more than the %d that are taken", size, limit)
+		return invalid("the body has %d bytes, more than the limit of %d", size, limit)
 	}
 	rc := http.NewResponseController(c.w)
 	defer func() { _ = rc.SetReadDeadline(time.Time{}) }()
 	read := func(into io.Writer, from io.Reader) error {
-		_ = rc.SetReadDeadline(time.Now().Add(bodyTimeout)) // not every server has one
+		_ = rc.SetReadDeadline(time.Now().Add(bodyTimeout)) // not every ResponseWriter supports deadlines
 		_, err := io.Copy(into, from)
 		return err
 	}
@@ -61,7 +62,7 @@ func (c *call) readBody(limit int64) error {
 		err = read(&buf, body)
 	}
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
-		return invalid("the body has more than the %d bytes that are taken", limit)
+		return invalid("the body exceeds the limit of %d bytes", limit)
 	}
 	if err != nil {
 		return invalid("the body could not be read: %v", err)

@@ -20,7 +20,7 @@ func (s *Server) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return s.cert.Current(), nil
 }
 
-// watchCertificate logs renewals of TLSCert and TLSKey, good and bad, until ctx ends.
+// watchCertificate logs successful and failed reloads of TLSCert and TLSKey until ctx is done.
 func (s *Server) watchCertificate(ctx context.Context) {
 	poll := s.cert.Poller(s.log, "API certificate", func(c *tls.Certificate) []any { return []any{"expires", c.Leaf.NotAfter} })
 	for tick := time.Tick(credential.ReloadInterval); ; poll() {

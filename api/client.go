@@ -22,14 +22,14 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// ClientConfig says how to reach a node.
+// ClientConfig configures a Client.
 type ClientConfig struct {
 	// Addr is the path of a unix socket, or an http:// or https:// URL.
 	Addr string
-	// Token is sent with every call over TCP; empty sends none.
+	// Token, if set, is sent as a bearer token with every request.
 	Token string
-	// TLSCA is a PEM file of the authority that signed an https node's
-	// certificate; empty trusts the system's.
+	// TLSCA is a PEM file with the CA that signed an https node's certificate. If it is empty,
+	// the system's roots are used.
 	TLSCA string
 }
 
@@ -41,7 +41,7 @@ type Client struct {
 	http  *http.Client
 }
 
-// NewClient makes a client; nothing is dialled yet.
+// NewClient returns a client. It does not connect until the first request.
 func NewClient(cfg ClientConfig) (*Client, error) {
 	transport := &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute, Proxy: nil}
 	c := &Client{addr: cfg.Addr, token: cfg.Token, http: &http.Client{Transport: transport}}
@@ -59,50 +59,49 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 	}
 	u, err := url.Parse(cfg.Addr)
 	if err != nil || u.Host == "" || u.RawQuery != "" || u.User != nil {
-		return nil, fmt.Errorf("address %q: an URL needs a host, and has no query and no user", cfg.Addr)
+		return nil, fmt.Errorf("address %q: a URL must have a host, and no query or user", cfg.Addr)
 	}
 	c.base = strings.TrimRight(cfg.Addr, "/")
 	if cfg.TLSCA != "" {
 		pem, err := os.ReadFile(cfg.TLSCA)
 		if err != nil {
-			return nil, fmt.Errorf("TLS authority: %w", err)
+			return nil, fmt.Errorf("TLS CA: %w", err)
 		}
 		pool := x509.NewCertPool()
 		if !pool.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("TLS authority: %s holds no PEM certificate", cfg.TLSCA)
+			return nil, fmt.Errorf("TLS CA: %s holds no PEM certificate", cfg.TLSCA)
 		}
 		transport.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
 	}
 	return c, nil
 }
 
-// Addr is where the client calls.
+// Addr returns the address of the node.
 func (c *Client) Addr() string { return c.addr }
 
-// Token is what the client sends with its calls.
+// Token returns the client's bearer token.
 func (c *Client) Token() string { return c.token }
 
-// Close drops idle connections.
+// Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Request is one call.
+// Request is an API request.
 type Request struct {
 	Method, Path string
 	Query        url.Values
-	// Body is encoded as JSON, save for an io.Reader, whose bytes are sent; nil
-	// sends none.
+	// Body is encoded as JSON, except that an io.Reader is sent as is. Nil sends no body.
 	Body any
-	// IfMatch is the etag that a record must have; 0 sends none.
+	// IfMatch, if not 0, is the etag that the record must have.
 	IfMatch uint64
-	// IdempotencyKey makes a repeat of a write safe; empty sends none.
+	// IdempotencyKey, if set, makes a write safe to retry.
 	IdempotencyKey string
 
 	lastEventID string
 }
 
-// Do makes one call, decodes its answer into out (nil: drops it) and returns the
-// answer's bytes. A refusal is an *fsm.Error whose Detail is the raw JSON of the
-// answer's, a node that can't be reached an *UnreachableError. Nothing is retried.
+// Do sends a request, decodes the response into out unless out is nil, and returns the raw
+// response body. An error response is returned as an *fsm.Error whose Detail is raw JSON. If
+// the node cannot be reached, the error is an *UnreachableError. Do never retries.
 func (c *Client) Do(ctx context.Context, req Request, out any) ([]byte, error) {
 	resp, err := c.send(ctx, req)
 	if err != nil {
@@ -118,7 +117,7 @@ func (c *Client) Do(ctx context.Context, req Request, out any) ([]byte, error) {
 	}
 	if out != nil && len(raw) > 0 {
 		if err := json.Unmarshal(raw, out); err != nil {
-			return raw, fmt.Errorf("%s %s: what answers at %s is no miwnode: %w", req.Method, req.Path, c.addr, err)
+			return raw, fmt.Errorf("%s %s: the server at %s is not a miwnode: %w", req.Method, req.Path, c.addr, err)
 		}
 	}
 	return raw, nil
@@ -164,7 +163,7 @@ func (c *Client) send(ctx context.Context, req Request) (*http.Response, error) 
 	resp, err := c.http.Do(r)
 	if err != nil {
 		if inner := (*url.Error)(nil); errors.As(err, &inner) {
-			err = inner.Err // the address is named once, by us
+			err = inner.Err // UnreachableError already names the address
 		}
 		return nil, &UnreachableError{Addr: c.addr, Sent: sent.Load(), Err: err}
 	}
@@ -190,8 +189,8 @@ func errorFromResponse(resp *http.Response, raw []byte) error {
 			}
 		}
 	}
-	return fmt.Errorf("answer %s with no code known here: %.200s", resp.Status, strings.TrimSpace(string(raw)))
+	return fmt.Errorf("response %s has no known error code: %.200s", resp.Status, strings.TrimSpace(string(raw)))
 }
 
-// PathEscape makes an ID fit into a path.
+// PathEscape escapes an ID for use as a path segment.
 func PathEscape(id string) string { return url.PathEscape(id) }

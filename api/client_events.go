@@ -22,17 +22,17 @@ type StreamEvent struct {
 	Data []byte // JSON: an Event, or a Resync for the type resync
 }
 
-// silence is how long a stream may say nothing, its heartbeats included,
-// before its node is held to be gone.
+// streamIdleTimeout is how long a stream may carry no data, not even a heartbeat, before it is
+// considered broken.
 const streamIdleTimeout = 3 * heartbeat
 
-// maxEvent bounds a line of a stream.
+// maxEvent is the longest line of a stream.
 const maxEvent = 1 << 20
 
-// Events follows GET /v1/events with the query's since, type and key and hands
-// each event to each until it returns false or ctx ends. A broken stream is
-// taken up after the last event; when no node answers for the patience, Events
-// returns the *UnreachableError.
+// Events follows GET /v1/events, with the parameters since, type and key from query, and calls
+// each for every event until it returns false or ctx is done. It resumes a broken stream after
+// the last event. If the node does not respond for retryFor, Events returns the
+// *UnreachableError.
 func (c *Client) Events(ctx context.Context, query url.Values, retryFor time.Duration, each func(StreamEvent) bool) error {
 	s := &subscription{c: c, query: query, each: each}
 	broken := time.Time{}
@@ -61,12 +61,12 @@ func (c *Client) Events(ctx context.Context, query url.Values, retryFor time.Dur
 	}
 }
 
-// PastEvents returns the events that the node has for the query's since, type
-// and key; without since there are none.
+// PastEvents returns the events that the node still has for the parameters since, type and key
+// in query. Without since, there are none.
 func (c *Client) PastEvents(ctx context.Context, query url.Values) ([]StreamEvent, error) {
 	var all []StreamEvent
 	past := maps.Clone(query)
-	past.Set("timeout", time.Millisecond.String()) // the stream ends once all that there is has been sent
+	past.Set("timeout", time.Millisecond.String()) // the stream ends once the past events have been sent
 	s := &subscription{c: c, query: past, each: func(e StreamEvent) bool {
 		all = append(all, e)
 		return true
@@ -77,7 +77,7 @@ func (c *Client) PastEvents(ctx context.Context, query url.Values) ([]StreamEven
 	return all, nil
 }
 
-// errStreamEnded is the error of a stream that its node has ended.
+// errStreamEnded means that the node closed the stream cleanly.
 var errStreamEnded = errors.New("the stream of events has ended")
 
 type subscription struct {
@@ -85,10 +85,10 @@ type subscription struct {
 	query    url.Values
 	each     func(StreamEvent) bool
 	last     string // ID of the last event
-	received int    // lines of all streams so far
+	received int    // lines received over all streams
 }
 
-// read reads one stream to its end; done says that the caller wants no more.
+// read reads one stream to its end. done reports that the callback returned false.
 func (s *subscription) read(ctx context.Context) (done bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

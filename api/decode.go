@@ -25,13 +25,13 @@ var maxElements = map[string]int{
 	"tags":      fsm.MaxWorkerTags,
 }
 
-// Duration travels as a Go string such as "1m30s".
+// Duration is a time.Duration that is encoded in JSON as a string such as "1m30s".
 type Duration time.Duration
 
 // MarshalJSON writes the duration as a Go string.
 func (d Duration) MarshalJSON() ([]byte, error) { return json.Marshal(time.Duration(d).String()) }
 
-// UnmarshalJSON reads a Go duration string and nothing else.
+// UnmarshalJSON accepts only a Go duration string.
 func (d *Duration) UnmarshalJSON(b []byte) error {
 	var s string
 	if err := json.Unmarshal(b, &s); err != nil {
@@ -47,10 +47,10 @@ func (d *Duration) UnmarshalJSON(b []byte) error {
 
 func (d Duration) String() string { return time.Duration(d).String() }
 
-// Names is a list of names, for which one name may stand.
+// Names is a list of names. In JSON, a single string means a list of one.
 type Names []string
 
-// UnmarshalJSON reads a text or a list of texts.
+// UnmarshalJSON accepts a string or a list of strings.
 func (n *Names) UnmarshalJSON(b []byte) error {
 	var one string
 	if json.Unmarshal(b, &one) == nil {
@@ -65,10 +65,10 @@ func (n *Names) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// decodeJSON fills the struct that into points to from body. Names are matched
-// exactly; an unknown or repeated name, a wrong type, trailing data and text
-// that is not UTF-8 are refused with the name of what is wrong. An empty body
-// is an empty object. Lists and maps are counted before they are allocated.
+// decodeJSON strictly decodes body into the struct that into points to. Names must match
+// exactly. An unknown or repeated name, a wrong type, trailing data or invalid UTF-8 gives an
+// error that names the problem. An empty body is an empty object. Lists and maps are counted
+// before they are allocated.
 func decodeJSON(body []byte, into any) error {
 	if len(bytes.TrimSpace(body)) == 0 {
 		return nil
@@ -102,7 +102,7 @@ func decodeStruct(raw json.RawMessage, v reflect.Value, path string) error {
 		}
 		i, known := fields[name]
 		if !known {
-			return invalid("unknown field %.100q; known here: %s", full, strings.Join(sortedKeys(fields), ", "))
+			return invalid("unknown field %.100q; valid fields: %s", full, strings.Join(sortedKeys(fields), ", "))
 		}
 		if seen[name] {
 			return invalid("field %q is given twice", full)
@@ -110,7 +110,7 @@ func decodeStruct(raw json.RawMessage, v reflect.Value, path string) error {
 		seen[name] = true
 		if isCollection(v.Field(i).Type()) {
 			if n := countElements(value); n > maxElements[name] {
-				return validationError([]string{fmt.Sprintf("%s are %d, at most %d are allowed", full, n, maxElements[name])})
+				return validationError([]string{fmt.Sprintf("%s has %d entries, at most %d are allowed", full, n, maxElements[name])})
 			}
 		}
 		if err := decodeValue(value, v.Field(i), full); err != nil {
@@ -144,12 +144,12 @@ func decodeValue(raw json.RawMessage, v reflect.Value, path string) error {
 		return invalid("%s %v", path, err)
 	}
 	if hasLoneSurrogate(raw) {
-		return invalid("%s has half of a surrogate pair, which is no text", path)
+		return invalid("%s has half of a surrogate pair, which is not valid Unicode", path)
 	}
 	return nil
 }
 
-// decodeList fills a slice of structs, each as strictly as the body itself.
+// decodeList decodes a slice of structs with the same rules as decodeJSON.
 func decodeList(raw json.RawMessage, v reflect.Value, path string) error {
 	if raw[0] != '[' {
 		return invalid("%s must be a list", path)

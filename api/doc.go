@@ -1,60 +1,61 @@
-// Package api serves a node over HTTP: JSON answers, server-sent events,
-// metrics, health; and holds the client that the command line uses.
+// Package api serves a node's HTTP API (JSON, server-sent events, metrics and health probes)
+// and provides the client that the command line uses.
 //
 // # Overview
 //
-// [Handler] is an http.Handler of one node, to be mounted in any mux:
+// [Handler] returns an http.Handler for one node, which can be mounted in any mux:
 //
 //	mux.Handle("/miw/", http.StripPrefix("/miw", api.Handler(n, api.WithToken(token))))
 //
-// The server that it is mounted in should have [ConnContext].
+// The http.Server that serves it should set [ConnContext].
 //
-// [Server] puts it on a unix socket in the node's data folder and on a TCP
-// address. [Client] speaks to either. [WithCatalog] and [WithArtifacts] give it
-// the workers of the node; without them it changes workers that others run. openapi.yaml describes every call and
-// field; [OpenAPI] returns it, and a test holds it and the code together.
+// [Server] serves the handler on a unix socket in the node's data directory and on a TCP
+// address. [Client] connects to either. [WithCatalog] and [WithArtifacts] connect the handler
+// to the node's own workers; without them it can still manage workers that run on other nodes.
+// openapi.yaml describes every route and field. [OpenAPI] returns it, and tests check it
+// against the code.
 //
 // # Guarantees
 //
-// Every call ends by its deadline (?timeout=, 5 s unless said, a waiting
-// acquire its wait and 5 s, a leave 2 minutes) in one of three ways: done,
-// refused, or uncertain. Event streams and backups have no default deadline.
-// A body with an unknown field, a field given twice, trailing data, a wrong
-// type or more than 1 MiB (8 MiB for a group, 16 MiB for an artifact) changes nothing and is answered invalid_argument
-// with the name of what is wrong; so is an unknown query parameter. Every
-// answer carries the revision of the state it was made from.
+// Every request finishes by its deadline with one of three outcomes: done, refused or
+// uncertain. The parameter ?timeout= sets the deadline. The default is 5 s, plus the wait for
+// an acquire, and 2 minutes for a leave. Event streams and backups have no default deadline.
 //
-// Reads and event streams answer not_ready until the replica has caught up with
-// a leader once since the node started, and after the node has failed. Status,
-// members, health and metrics always answer.
+// A request is refused with invalid_argument, and changes nothing, if it has an unknown query
+// parameter or if its body has an unknown or repeated field, a wrong type, trailing data, or
+// more than 1 MiB (8 MiB for a group, 16 MiB for an artifact). The error names the problem.
+// Every response carries the revision of the state it was built from.
 //
-// A caller that hangs up while it waits for a lease leaves the queue at once,
-// one that has begun to send a further request within two seconds,
-// and a grant that it can't have seen is given back, but never one that an
-// earlier or a later call of the same holder was answered with.
+// Reads and event streams return not_ready until the replica has caught up with a leader once
+// since the node started, and after the node has failed. Status, members, health and metrics
+// always respond.
 //
-// An event stream has no hole: its reader gets every event after the place it
-// named, or one resync event that says where to read the state anew. A slow
-// reader costs its own connection and nobody else.
+// A client that disconnects while waiting for a lease leaves the queue immediately, or within
+// two seconds if it had begun to send another request. A grant that the client cannot have
+// seen is released, unless an earlier or later request of the same holder received it.
 //
-// Connections, event streams and waiting acquires are limited, see
-// [WithMaxConnections]. Bodies over 8 KiB share a budget of 8 MiB per handler.
+// An event stream has no gaps. The reader gets every event after its starting position, or a
+// resync event with the revision from which to reread the state. A slow reader affects only
+// its own connection.
+//
+// Connections, event streams and waiting acquires are limited; see [WithMaxConnections].
+// Bodies over 8 KiB share a budget of 8 MiB per handler.
 //
 // # Concurrency
 //
-// A Handler is safe for concurrent use and holds no lock over a call. It reads
-// the node's local copy, so reads neither wait for nor hold up writes.
+// A Handler is safe for concurrent use and holds no lock for the duration of a request. It
+// reads the node's local replica, so reads and writes do not block each other.
 //
 // # Errors
 //
-// A refusal travels as {"error": {"code", "message", "detail"}}; the codes are
-// those of package fsm, and [Client] gives them back as *fsm.Error, so that
-// errors.Is(err, fsm.ErrLeaseHeld) holds on the far side too. A node that
-// can't be reached is an *[UnreachableError].
+// An error response has the form {"error": {"code", "message", "detail"}}, with the codes of
+// package fsm. Some no_quorum and not_ready errors have the detail {"reason": "no_cluster"} or
+// {"reason": "id_conflict"}. [Client] returns an error response as an *fsm.Error, so
+// errors.Is(err, fsm.ErrLeaseHeld) also works in the client. If the node cannot be reached,
+// the error is an *[UnreachableError].
 //
 // # Testing
 //
-// A Handler needs of a node what [Node] names. The package's own tests use a
-// replicated state in memory for the tables of refusals, and real nodes on
-// loopback for the rest.
+// A Handler needs only the [Node] interface. The package's tests use stubs and an in-memory
+// state for error cases, and real nodes on loopback otherwise.
 package api

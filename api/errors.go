@@ -9,7 +9,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// statuses is the HTTP status of each code; a code without one is a fault of this table.
+// statuses maps each error code to its HTTP status. Every code must have an entry.
 var statuses = map[string]int{
 	"invalid_argument":  http.StatusBadRequest,
 	"unauthenticated":   http.StatusUnauthorized,
@@ -31,26 +31,26 @@ var statuses = map[string]int{
 	"internal":          http.StatusInternalServerError,
 }
 
-// errorAnswer is the body of every refusal.
+// errorResponse is the body of every error response.
 type errorResponse struct {
 	Error    ErrorBody `json:"error"`
 	Revision uint64    `json:"revision"`
 }
 
-// ErrorBody is a refusal as it travels.
+// ErrorBody is the JSON form of an error.
 type ErrorBody struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
 	Detail  any    `json:"detail,omitempty"`
 }
 
-// invalid is a refusal that names what is wrong with the request.
+// invalid returns an invalid_argument error.
 func invalid(format string, args ...any) error {
 	return fsm.Errorf(fsm.CodeInvalidArgument, format, args...)
 }
 
-// bodyOf turns an error into what travels and its status. write says whether the
-// call may have changed something: an end without a verdict is then uncertain.
+// bodyOf converts an error to its JSON form and HTTP status. write reports whether the request
+// may have changed the state; if so, an error without a code becomes uncertain.
 func bodyOf(err error, write bool) (ErrorBody, int) {
 	var e *fsm.Error
 	if errors.As(err, &e) {
@@ -73,11 +73,11 @@ func bodyOf(err error, write bool) (ErrorBody, int) {
 	return ErrorBody{Code: code, Message: err.Error()}, statuses[code]
 }
 
-// UnreachableError is returned by a Client when nobody answers at its address.
-// errors.Is and errors.As see the cause.
+// UnreachableError is returned by a Client when it gets no response from its address. It wraps
+// the cause.
 type UnreachableError struct {
 	Addr string
-	// Sent says that the request may have reached the node.
+	// Sent reports that the request may have reached the node.
 	Sent bool
 	Err  error
 }

@@ -12,24 +12,25 @@ import (
 )
 
 const (
-	// heartbeat keeps proxies from closing a quiet stream, moves the reader's
-	// Last-Event-ID past events that its filter hid, and finds readers that are gone.
+	// heartbeat is the interval of keep-alive messages. They stop proxies from closing a quiet
+	// stream, advance the reader's Last-Event-ID past filtered events, and detect dead
+	// readers.
 	heartbeat = 15 * time.Second
-	// writeTimeout is how long a reader may take none of what is sent to it.
+	// writeTimeout is how long a write to a client may block.
 	writeTimeout = 30 * time.Second
-	// eventBatch bounds what is put together before it is written.
+	// eventBatch is the most events per write.
 	eventBatch = 512
 )
 
-// Resync is the data of a resync event: events up to the revision are gone from
-// the memory of the cluster; read the state, which is at least as new, and go on.
+// Resync is the data of a resync event. The cluster no longer has all events up to Revision.
+// The reader should reread the state, which is at least that new, and continue with the
+// stream.
 type Resync struct {
 	Revision uint64 `json:"revision"`
 }
 
-// events streams what happens as server-sent events. Every reader goes at its
-// own pace through the replicated ring of events; one that falls out of it is
-// told to resync.
+// events streams server-sent events. Each reader moves through the replicated ring of events
+// at its own pace, and gets a resync event if it falls behind the ring.
 func (c *call) events() (any, int, error) {
 	matches, err := eventFilter(c.query["type"], c.query["key"])
 	if err != nil {
@@ -71,21 +72,21 @@ func (c *call) events() (any, int, error) {
 		select {
 		case <-wake:
 		case <-closing:
-			closing = nil // advance ends the stream if the node failed; one that leaves still has events
+			closing = nil // advance ends the stream if the node failed; a node that is shutting down still has events
 		case <-beat.C:
-			// An ID without data moves the reader's place and shows it nothing.
+			// An ID without data advances the reader's position and dispatches no event.
 			if !s.write(fmt.Appendf(nil, ": still here\nid: %s\n\n", formatPosition(s.at.Revision, s.at.Position))) {
 				return nil, 0, nil
 			}
 		case <-c.ctx.Done():
-			// Hung up, or the timeout that the reader named: a clean end of the stream.
+			// The client disconnected or its timeout passed. End the stream cleanly.
 			return nil, 0, nil
 		}
 	}
 }
 
-// eventsFrom is the place after which the reader wants events: the last one it
-// saw, a revision, or now.
+// eventsFrom returns the position after which the stream starts: the reader's last event, the
+// revision in ?since=, or the current revision.
 func (c *call) eventsFrom() (fsm.EventID, error) {
 	if last := c.r.Header.Get("Last-Event-ID"); last != "" {
 		revision, position, ok := parsePosition(last)
@@ -104,16 +105,16 @@ func (c *call) eventsFrom() (fsm.EventID, error) {
 	return fsm.AfterRevision(revision), err
 }
 
-// stream is one reader.
+// stream is the state of one event stream.
 type stream struct {
 	c       *call
 	rc      *http.ResponseController
-	at      fsm.EventID // the last event that was sent or passed over
+	at      fsm.EventID // the last event that was sent or filtered out
 	matches func(eventType, key string) bool
 }
 
-// advance sends one batch of what came since. more says that there is more at
-// once, ok that the reader is still there and the replica still serves.
+// advance sends one batch of new events. more reports that further events are ready, and ok
+// that the reader is still connected and the replica still serves reads.
 func (s *stream) advance() (more, ok bool) {
 	if _, _, err := s.c.read(); err != nil {
 		return false, false
@@ -142,7 +143,7 @@ func (s *stream) advance() (more, ok bool) {
 }
 
 func (s *stream) write(b []byte) bool {
-	_ = s.rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every server has one; then TCP decides
+	_ = s.rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every ResponseWriter supports deadlines; TCP timeouts apply then
 	if _, err := s.c.w.Write(b); err != nil {
 		return false
 	}
@@ -183,8 +184,8 @@ func eventOf(e *fsm.Event) Event {
 	return event
 }
 
-// eventFilter understands ?type=, a type or a prefix with a star (several with
-// commas), and ?key=.
+// eventFilter returns the filter for ?type= and ?key=. types is a comma-separated list of
+// event types and prefixes that end in a star.
 func eventFilter(types, key string) (func(eventType, key string) bool, error) {
 	var patterns []string
 	if types != "" {

@@ -112,7 +112,7 @@ func TestEvents(t *testing.T) {
 	if v := dataOf(t, only()); v.Key != "k2" || v.Token != token2 {
 		t.Errorf("a reader of k2 got %+v", v)
 	}
-	// Taken up after an event, the stream goes on with the next one: no hole, no repeat.
+	// A resumed stream continues with the next event, without gaps or repeats.
 	again := s.stream(ctx, "/v1/events?type=lease.*", "Last-Event-ID", granted.ID)
 	if e := again(); e.ID != ended.ID {
 		t.Errorf("after %s came %s, want %s", granted.ID, e.ID, ended.ID)
@@ -136,7 +136,7 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// A reader that names a place that is forgotten gets one resync, then what follows.
+// A reader whose position has left the ring gets one resync event, and then later events.
 func TestEvents_Resync(t *testing.T) {
 	n := startReady(t)
 	state := fsm.NewState()
@@ -176,7 +176,7 @@ func TestEvents_Resync(t *testing.T) {
 	}
 }
 
-// viewNode serves another state than its node's.
+// viewNode serves a different state than its node's.
 type viewNode struct {
 	api.Node
 	view func() *fsm.View
@@ -186,7 +186,7 @@ type viewNode struct {
 func (v viewNode) View() *fsm.View                           { return v.view() }
 func (v viewNode) Watch(...string) (<-chan struct{}, func()) { return v.wake, func() {} }
 
-// A reader that takes nothing costs its own connection and nobody else.
+// A reader that never reads affects only its own connection.
 func TestEvents_SlowReader(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
@@ -211,7 +211,7 @@ func TestEvents_SlowReader(t *testing.T) {
 	}
 }
 
-// The client follows a stream over breaks, without a hole.
+// The client resumes a broken stream without gaps.
 func TestClient_Events(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
@@ -251,7 +251,8 @@ func TestClient_Events(t *testing.T) {
 	}
 }
 
-// What there is of the past comes at once, and is told from a stream that breaks.
+// PastEvents returns immediately, and distinguishes the end of the events from a broken
+// stream.
 func TestClient_PastEvents(t *testing.T) {
 	s := serve(t, startReady(t))
 	c, err := api.NewClient(api.ClientConfig{Addr: s.url})
@@ -305,7 +306,7 @@ func TestClient_Unreachable(t *testing.T) {
 	}
 }
 
-// A stream that names its timeout ends with it, as a stream ends and not as one breaks.
+// A stream ends cleanly at its timeout.
 func TestEvents_EndWithTheirTimeout(t *testing.T) {
 	s := serve(t, startReady(t))
 	start := time.Now()

@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// A service that embeds a node serves the API beside its own calls.
+// A service that embeds a node can serve the API next to its own routes.
 func ExampleHandler() {
 	dir, err := os.MkdirTemp("", "miw")
 	if err != nil {

@@ -10,11 +10,11 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// why explains where a workload is.
+// why explains the placement of a workload.
 func (c *call) why() (any, int, error) {
 	name, workload := c.r.PathValue("name"), c.query["workload"]
 	if workload == "" {
-		return nil, 0, invalid("workload is missing: name one of the group's")
+		return nil, 0, invalid("workload is missing: name a workload of the group")
 	}
 	view, age, err := c.read()
 	if err != nil {
@@ -39,23 +39,23 @@ func (c *call) why() (any, int, error) {
 	return resp, http.StatusOK, nil
 }
 
-// whyIdle explains a worker that is not to run, of which its group knows nothing.
+// whyIdle explains a worker that should not run and is therefore not in the workers group.
 func whyIdle(view *fsm.View, w *fsm.Worker) Why {
 	resp := Why{
 		Revision: view.Revision(), Group: fsm.WorkersGroup, Workload: w.ID, Status: fsm.StatusInactive.String(), Instances: []Judgement{},
-		Because: []string{fmt.Sprintf("the worker %s is %s: only one that is loaded and started is given to a node", w.Name, w.State)},
+		Because: []string{fmt.Sprintf("the worker %s is %s: only a worker that is loaded and started is assigned to a node", w.Name, w.State)},
 	}
 	if e := w.Error; e != nil {
 		resp.Because = append(resp.Because, fmt.Sprintf("its last error is %s: %s", e.Type, e.Message))
 	}
 	if l, ok := view.Lease(fsm.WorkerKey(w.ID)); ok && l.Group == fsm.WorkersGroup && l.State != fsm.Barred {
 		resp.Status, resp.Owner = fsm.StatusTransferring.String(), l.Who.InstanceID
-		resp.Because = append(resp.Because, "its run is told to stop")
+		resp.Because = append(resp.Because, "its run has been asked to stop")
 	}
 	return resp
 }
 
-// plan tells what would move; it changes nothing.
+// plan returns the moves that a change of members would cause. It changes nothing.
 func (c *call) plan() (any, int, error) {
 	var req PlanRequest
 	if err := decodeJSON(c.body, &req); err != nil {
@@ -84,10 +84,10 @@ func (c *call) plan() (any, int, error) {
 	return resp, http.StatusOK, nil
 }
 
-// refusalOfAssigner tells the caller what a program's own function did wrong.
+// assignerError converts the failure of a custom assigner to a wrong_state error.
 func assignerError(err error) error {
 	if e := (*coord.AssignError)(nil); errors.As(err, &e) {
-		return fsm.Errorf(fsm.CodeWrongState, "the group can't be planned: %v", err)
+		return fsm.Errorf(fsm.CodeWrongState, "the group cannot be planned: %v", err)
 	}
 	return err
 }

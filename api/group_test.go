@@ -17,7 +17,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// sharded is a node with a group and an HTTP member that takes all of it.
+// groupFixture is a node with a group and an HTTP member that accepts all its workloads.
 type groupFixture struct {
 	*testAPI
 	node     *node.Node
@@ -45,7 +45,7 @@ func (g *groupFixture) member(name string) (session, instance string) {
 	return a.text("session_id"), a.text("instance_id")
 }
 
-// plan makes the node the planner and has it give workloads to an instance.
+// plan makes the node the planner and assigns workloads to an instance.
 func (g *groupFixture) plan(instance string, workloads ...string) {
 	g.t.Helper()
 	ctx, cancel := context.WithTimeout(g.t.Context(), 20*time.Second)
@@ -108,7 +108,7 @@ func TestGroup(t *testing.T) {
 	g.call("GET", "/v1/groups/none", "").refused(404, "not_found", `"none"`)
 }
 
-// A program outside Go is granted work by its keep-alives, and gives it back.
+// An HTTP member learns of its grants from keep-alives and releases them.
 func TestGroup_HTTPMember(t *testing.T) {
 	g := newGroupFixture(t, threeShards)
 	since := g.node.View().Revision()
@@ -144,7 +144,7 @@ func TestGroup_HTTPMember(t *testing.T) {
 	}
 }
 
-// A group goes when nobody is in it or has a workload of it, and not before.
+// A group can be deleted only when it has no members and none of its workloads is held.
 func TestGroup_Delete(t *testing.T) {
 	g := newGroupFixture(t, threeShards)
 	g.plan(g.instance, "a")
@@ -166,7 +166,7 @@ func TestGroup_Delete(t *testing.T) {
 	}
 }
 
-// event is the first of its type since a revision.
+// event returns the first event of a type after a revision.
 func (g *groupFixture) event(since uint64, kind string) (e api.Event) {
 	g.t.Helper()
 	ctx, cancel := context.WithTimeout(g.t.Context(), 20*time.Second)
@@ -248,7 +248,7 @@ func TestGroup_Steer(t *testing.T) {
 	g.call("POST", "/v1/groups/none/pause", `{"workload": "a"}`).refused(404, "not_found", "none")
 }
 
-// Every fault of a group is named at once, and nothing changes.
+// All problems of a group are reported in one error, and nothing changes.
 func TestGroup_Validation(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
@@ -256,7 +256,7 @@ func TestGroup_Validation(t *testing.T) {
 	a := s.call("PUT", "/v1/groups/shards", `{"assigner": "best", "rebalance": "soon", "max_moves": 10001, "workloads": [
 		{"key": ""}, {"key": "a", "weight": 0}, {"key": "a"}, {"key": "  "}, {"key": "b", "weight": -1}, {"key": "c", "labels": {"": "x"}}, {"key": "d\u0007"}]}`)
 	a.refused(400, "invalid_argument", "assigner", "rebalance", "max_moves", "workloads[0]", "workloads[1]: workload a: weight is 0",
-		`workloads[2]: key "a" is that of workloads[1], too`, "workloads[3]", "workloads[4]: workload b: weight", "workloads[5]: workload c: label", "workloads[6]")
+		`workloads[2]: key "a" duplicates workloads[1]`, "workloads[3]", "workloads[4]: workload b: weight", "workloads[5]: workload c: label", "workloads[6]")
 	if got := a.count("error.detail.faults"); got != 10 {
 		t.Errorf("%d faults in the detail, want 10: %s", got, a.raw)
 	}
@@ -320,7 +320,7 @@ func TestGroup_JoinValidation(t *testing.T) {
 	}
 }
 
-// The largest group goes through in one call, and comes back in pages.
+// The largest group is written in one request and read in pages.
 func TestGroup_Large(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
@@ -355,7 +355,7 @@ func TestGroup_Large(t *testing.T) {
 		t.Errorf("a page of 2 has %d workloads, next %v", page.count("workloads"), page.at("next"))
 	}
 
-	// Two groups of that size do not fit a page, and one workload is easily found.
+	// Two groups of that size do not fit in one page, and ?workload= finds a single workload.
 	s.call("PUT", "/v1/groups/larger?timeout=30s", strings.Replace(body, `"w00000"`, `"v"`, 1)).ok(200)
 	s.call("PUT", "/v1/groups/small", `{"workloads": [{"key": "v"}]}`).ok(200)
 	list := s.call("GET", "/v1/groups", "").ok(200)
@@ -370,7 +370,7 @@ func TestGroup_Large(t *testing.T) {
 	}
 }
 
-// A repeat under the same Idempotency-Key is answered as the first time.
+// A retry with the same Idempotency-Key gets the first response.
 func TestGroup_Idempotency(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
@@ -449,8 +449,7 @@ func TestGroup_Plan(t *testing.T) {
 	}
 }
 
-// A group that is placed by a function of a Go program is explained by that
-// program's own API, and planned by no other.
+// Only a handler that has a group's custom assigner can plan the group and fully explain it.
 func TestGroup_CustomAssigner(t *testing.T) {
 	g := newGroupFixture(t, threeShards)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

@@ -7,8 +7,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// joinGroup makes the instance of a session a member: it is granted workloads,
-// which its keep-alives list.
+// joinGroup makes a session's instance a member of a group. The session's keep-alive responses
+// list the workloads that it is granted.
 func (c *call) joinGroup() (any, int, error) {
 	var req JoinRequest
 	if err := decodeJSON(c.body, &req); err != nil {
@@ -17,7 +17,7 @@ func (c *call) joinGroup() (any, int, error) {
 	op := &fsm.JoinGroup{Group: c.r.PathValue("name"), SessionId: req.SessionID, Capacity: req.Capacity, All: req.Workloads == nil}
 	if req.Workloads != nil {
 		if len(req.Workloads) == 0 {
-			return nil, 0, invalid("workloads is an empty list: name what the session can run, or leave it out for all")
+			return nil, 0, invalid("workloads is an empty list: list the workloads that the session can run, or omit the field for all")
 		}
 		op.Keys = slices.Sorted(slices.Values(req.Workloads))
 		for i := 1; i < len(op.Keys); i++ {
@@ -37,7 +37,8 @@ func (c *call) joinGroup() (any, int, error) {
 	return resp, http.StatusOK, nil
 }
 
-// leaveGroup takes the instance out; what it has of the group it must stop and release.
+// leaveGroup removes an instance from a group. The instance must stop and release its
+// workloads.
 func (c *call) leaveGroup() (any, int, error) {
 	var req LeaveRequest
 	if err := decodeJSON(c.body, &req); err != nil {
@@ -46,7 +47,7 @@ func (c *call) leaveGroup() (any, int, error) {
 	return c.proposeAndAccept(http.StatusOK, &fsm.LeaveGroup{Group: c.r.PathValue("name"), SessionId: req.SessionID})
 }
 
-// deleteGroup forgets a group that has no members.
+// deleteGroup deletes a group that has no members.
 func (c *call) deleteGroup() (any, int, error) {
 	var req DeleteGroupRequest
 	if err := decodeJSON(c.body, &req); err != nil {
@@ -55,7 +56,7 @@ func (c *call) deleteGroup() (any, int, error) {
 	return c.proposeAndAccept(http.StatusOK, &fsm.DeleteGroup{Group: c.r.PathValue("name"), By: req.By})
 }
 
-// steer is one of the calls by which an operator decides about a workload.
+// steer returns the handler for move, pin, unpin, pause or resume.
 func steer(makeOp func(group string, req SteerRequest, expires int64) (fsm.Op, error)) func(*call) (any, int, error) {
 	return func(c *call) (any, int, error) {
 		var req SteerRequest
@@ -76,7 +77,7 @@ func steer(makeOp func(group string, req SteerRequest, expires int64) (fsm.Op, e
 
 func moveOp(group string, req SteerRequest, _ int64) (fsm.Op, error) {
 	if req.ExpiresIn != 0 {
-		return nil, invalid("expires_in: a move is made once, pin it to keep it there")
+		return nil, invalid("expires_in: a move does not expire; use pin to keep a workload on an instance")
 	}
 	if req.To == "" {
 		return nil, errNoTarget
@@ -114,5 +115,5 @@ func resumeOp(group string, req SteerRequest, expires int64) (fsm.Op, error) {
 
 var (
 	errNoTarget = invalid("to is missing: name an instance")
-	errTarget   = invalid("to is for move and pin")
+	errTarget   = invalid("to is only valid for move and pin")
 )

@@ -6,12 +6,12 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// pageWorkloads is how many workloads a page of groups has, save for those of
-// its last group.
+// pageWorkloads is the most workloads in a page of groups, not counting those of its last
+// group.
 const pageWorkloads = 10000
 
-// groups lists groups, each whole, or those that want a workload, with nothing
-// but that one.
+// groups lists groups with all their workloads. With ?workload=, it lists only the groups that
+// want that workload and omits their other workloads.
 func (c *call) groups() (any, int, error) {
 	limit, err := c.limit()
 	if err != nil {
@@ -48,7 +48,7 @@ func (c *call) groups() (any, int, error) {
 	return resp, http.StatusOK, nil
 }
 
-// group shows one group, its workloads in pages.
+// group returns one group with a page of its workloads.
 func (c *call) group() (any, int, error) {
 	limit, err := c.limit()
 	if err != nil {
@@ -74,14 +74,14 @@ func findGroup(view *fsm.View, name string) (*fsm.Group, error) {
 	return nil, fsm.Errorf(fsm.CodeNotFound, "there is no group %q", name)
 }
 
-// workloadPage says which workloads of a group to show.
+// workloadPage selects the workloads of a group to return.
 type workloadPage struct {
 	after string
 	only  string // "" = all
 	limit int
 }
 
-// groupOf looks at all workloads of a group, to count them, and shows a page.
+// groupOf converts a group. The counts cover all workloads, and the list only those in page.
 func groupOf(view *fsm.View, g *fsm.Group, page workloadPage) Group {
 	group := Group{
 		Name: g.Name, Assigner: g.Settings.Assigner, Rebalance: g.Settings.Rebalance, MaxMoves: g.Settings.MaxMoves,
@@ -114,7 +114,7 @@ func groupOf(view *fsm.View, g *fsm.Group, page workloadPage) Group {
 	return group
 }
 
-// owned tells whether somebody has the workload; a barred one nobody has.
+// owned reports whether the workload has an owner. A barred lease has none.
 func owned(w *fsm.Workload) bool { return w.Lease != nil && w.Lease.State != fsm.Barred }
 
 func workloadOf(w *fsm.Workload) GroupWorkload {

@@ -24,7 +24,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// Node is what a Handler needs of a node; *node.Node satisfies it.
+// Node is the part of a node that a Handler uses. *node.Node implements it.
 type Node interface {
 	ID() string
 	Status() node.Status
@@ -46,28 +46,28 @@ type Node interface {
 
 var _ Node = (*node.Node)(nil)
 
-// defaultTimeout is the deadline of a call that names none.
+// defaultTimeout applies to a request without ?timeout=.
 const defaultTimeout = 5 * time.Second
 
 // maxTimeout bounds ?timeout= and the wait of an acquire.
 const maxTimeout = 366 * 24 * time.Hour
 
-// Option adjusts a Handler.
+// Option configures a Handler.
 type Option func(*handler)
 
-// WithToken makes every call but /healthz and /readyz need Authorization:
-// Bearer token. An empty token asks for none.
+// WithToken requires the header "Authorization: Bearer <token>" on every route except /healthz
+// and /readyz. An empty token disables authentication.
 func WithToken(token string) Option {
 	return func(h *handler) { h.token = token }
 }
 
-// WithLogger gives the handler a log for what its callers can't be told.
+// WithLogger sets the logger for errors that cannot be reported to clients.
 func WithLogger(log *slog.Logger) Option {
 	return func(h *handler) { h.log = asynclog.Wrap(log) }
 }
 
-// WithAssigner says how a group is placed by this program, for the questions
-// why and plan. The groups of the built-in assigners need none.
+// WithAssigner registers a group's custom assigner, which the why and plan routes need. Groups
+// with a built-in assigner need no registration.
 func WithAssigner(group string, a coord.Assigner) Option {
 	return func(h *handler) { h.assigners[group] = a }
 }
@@ -77,9 +77,8 @@ func WithMetrics(g prometheus.Gatherer) Option {
 	return func(h *handler) { h.gatherers = append(h.gatherers, g) }
 }
 
-// withHosts makes calls name one of these hosts (or none, as over a unix
-// socket): what a browser can be tricked into calling by a name that an
-// attacker points here.
+// withHosts refuses requests whose Host header is not allowed. This prevents DNS rebinding, in
+// which an attacker points a name at this address to reach it through a browser.
 func withHosts(allowed func(host string) bool) Option {
 	return func(h *handler) { h.allowedHost = allowed }
 }
@@ -89,14 +88,14 @@ type handler struct {
 	node        Node
 	log         *slog.Logger
 	token       string
-	warnings    []string // for the status, beside the node's
+	warnings    []string // added to the node's warnings in the status
 	allowedHost func(host string) bool
 	assigners   map[string]coord.Assigner // by group
-	catalog     Catalog                   // nil: workers are changed by what a node can do
+	catalog     Catalog                   // nil: worker changes are only recorded
 	artifacts   *artifact.Store           // nil: none
 	uploads     chan struct{}             // a slot per upload
 	backups     chan struct{}             // a slot per backup
-	gatherers   prometheus.Gatherers      // beside the node's own
+	gatherers   prometheus.Gatherers      // in addition to the node's
 	origin      *http.CrossOriginProtection
 	mux         *http.ServeMux
 	metrics     http.Handler
@@ -107,13 +106,13 @@ type handler struct {
 	bodies           *semaphore.Weighted // bytes of bodyBudget
 }
 
-// Handler serves n over HTTP. What a caller that hung up, or was told that the
-// outcome is uncertain, can't use any more is given back behind it, within ten
-// seconds; else nothing outlives the calls.
+// Handler returns the HTTP API of n. If a client disconnects or gets an uncertain outcome, its
+// acquire is withdrawn in the background within ten seconds. No other work outlives its
+// request.
 //
-// Whoever can call the handler can run workers on the cluster's nodes. Without
-// [WithToken] it warns of that in GET /v1/status, and once in its log, or in
-// [slog.Default] if it has none.
+// Anyone who can call the handler can run workers on the cluster's nodes. Without [WithToken],
+// the handler warns of this in GET /v1/status, and once in its log or, if it has none, in
+// [slog.Default].
 func Handler(n Node, opts ...Option) http.Handler {
 	h := newHandler(n, opts)
 	if h.token == "" {
@@ -125,7 +124,7 @@ func Handler(n Node, opts ...Option) http.Handler {
 // noLogger is the log of a handler without WithLogger.
 var noLogger = slog.New(slog.DiscardHandler)
 
-// warnOpen reports that the handler is served without a token.
+// warnNoToken reports that the handler is served without a token.
 func (h *handler) warnNoToken(what, fix string) {
 	warning := what + " has no token: anyone who can reach it, other local users included, can run workers as the node's user; " + fix
 	h.warnings = append(h.warnings, warning)
@@ -157,7 +156,7 @@ func newHandler(n Node, opts []Option) *handler {
 	for path, methods := range paths {
 		h.mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Allow", strings.Join(methods, ", "))
-			body, _ := bodyOf(fsm.Errorf(fsm.CodeNotFound, "%s %s does not exist; %s does", r.Method, r.URL.Path, strings.Join(methods, ", ")), false)
+			body, _ := bodyOf(fsm.Errorf(fsm.CodeNotFound, "%s %s does not exist; allowed methods: %s", r.Method, r.URL.Path, strings.Join(methods, ", ")), false)
 			h.writeJSON(w, http.StatusMethodNotAllowed, errorResponse{Error: body, Revision: h.node.View().Revision()})
 		})
 	}
@@ -167,20 +166,20 @@ func newHandler(n Node, opts []Option) *handler {
 	return h
 }
 
-// route is one call of the API.
+// route is one method and path of the API.
 type route struct {
 	method, path string
-	// query names the parameters beside timeout, comma-separated; those with ...
-	// may be repeated.
+	// query lists the parameters other than timeout, separated by commas. A name that ends in
+	// ... may be repeated.
 	query string
-	// open calls need no token.
+	// public routes need no token.
 	public bool
-	// write calls may change something: an end without a verdict is uncertain.
+	// write routes may change the state, so an error without a code becomes uncertain.
 	write bool
-	// stream calls answer by themselves and have no deadline unless they name one.
+	// stream routes write their own response and have no default deadline.
 	stream bool
-	// body is the most bytes that it takes; 0 means maxBody, less that it reads
-	// the body itself.
+	// body is the size limit of the request body. 0 means maxBody, and a negative value means
+	// that handle reads the body itself.
 	body   int64
 	handle func(*call) (resp any, status int, err error)
 }
@@ -246,26 +245,26 @@ var routes = []route{
 
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Body != nil && r.Body != http.NoBody {
-		// A refusal goes out before the body has been read, and the connection with
-		// it: net/http would first wait for the rest, from somebody who may send
-		// nothing more and has shown no token. readBody takes this back.
+		// If the request is refused before its body is read, close the connection. Otherwise
+		// net/http would wait for the rest of the body from a client that may be
+		// unauthenticated and never send it. readBody removes the header again.
 		w.Header().Set("Connection", "close")
 		defer func() {
-			if w.Header().Get("Connection") != "" { // nor does net/http wait for it after the answer
+			if w.Header().Get("Connection") != "" { // do not wait for the body after the response either
 				_ = http.NewResponseController(w).SetReadDeadline(time.Now())
 			}
 		}()
 	}
 	if h.allowedHost != nil && !h.allowedHost(r.Host) {
-		h.writeError(w, fsm.Errorf(fsm.CodePermissionDenied, "this address is not called %q; without a token it answers to loopback names only", r.Host), false)
+		h.writeError(w, fsm.Errorf(fsm.CodePermissionDenied, "host %q is not allowed: without a token, only loopback names are accepted", r.Host), false)
 		return
 	}
 	if err := h.checkOrigin(r); err != nil {
 		h.writeError(w, err, false)
 		return
 	}
-	if strings.Contains(r.URL.EscapedPath(), "//") { // the mux would send the caller to another path
-		h.writeError(w, invalid("the path %s has an empty name in it", r.URL.EscapedPath()), false)
+	if strings.Contains(r.URL.EscapedPath(), "//") { // the mux would redirect to another path
+		h.writeError(w, invalid("the path %s has an empty segment", r.URL.EscapedPath()), false)
 		return
 	}
 	h.mux.ServeHTTP(w, r)
@@ -274,7 +273,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // checkOrigin refuses a write from a web page of another origin.
 func (h *handler) checkOrigin(r *http.Request) error {
 	if err := h.origin.Check(r); err != nil {
-		return fsm.Errorf(fsm.CodePermissionDenied, "a web page of another origin may not call this: %v", err)
+		return fsm.Errorf(fsm.CodePermissionDenied, "requests from another origin are not allowed: %v", err)
 	}
 	return nil
 }
@@ -286,15 +285,16 @@ type call struct {
 	w     http.ResponseWriter
 	r     *http.Request
 	query map[string]string
-	// repeated has the parameters that may be given more than once.
+	// repeated holds the parameters that may be given more than once.
 	repeated map[string][]string
 	body     []byte
 	reserved int64         // bytes of the handler's body budget
 	queued   time.Duration // spent waiting for them; counts against the timeout
-	// ctx ends at the call's deadline or when the caller hangs up.
+	// ctx is done at the request's deadline or when the client disconnects.
 	ctx     context.Context
 	timeout time.Duration // 0: not given
-	// changed is the revision of its change of a worker; of a repeat, the first one's.
+	// changeRevision is the revision of the request's worker change. For an idempotent retry,
+	// it is that of the first request.
 	changeRevision uint64
 }
 
@@ -312,7 +312,7 @@ func (h *handler) serve(rt route, w http.ResponseWriter, r *http.Request) {
 	switch {
 	case err != nil:
 		h.writeError(w, err, rt.write)
-	case status != 0: // else the call has answered by itself
+	case status != 0: // 0: the route has written its own response
 		h.writeJSON(w, status, resp)
 	}
 }
@@ -326,7 +326,7 @@ func (c *call) run(rt route) (any, int, error) {
 		return nil, 0, err
 	}
 	if c.timeout < 0 || c.timeout > maxTimeout || c.timeout == 0 && c.query["timeout"] != "" {
-		return nil, 0, invalid("timeout is %s: it must lie between 1ns and %v", c.query["timeout"], maxTimeout)
+		return nil, 0, invalid("timeout is %s: it must be between 1ns and %v", c.query["timeout"], maxTimeout)
 	}
 	if rt.body >= 0 {
 		defer c.releaseBody()
@@ -346,7 +346,7 @@ func (c *call) run(rt route) (any, int, error) {
 	return rt.handle(c)
 }
 
-// within is the call's timeout, or d where it named none.
+// timeoutOr returns the request's timeout, or d if it has none.
 func (c *call) timeoutOr(d time.Duration) time.Duration {
 	if c.timeout > 0 {
 		return c.timeout
@@ -363,8 +363,8 @@ func (h *handler) authorized(r *http.Request) bool {
 	return strings.EqualFold(scheme, "Bearer") && subtle.ConstantTimeCompare(got[:], want[:]) == 1
 }
 
-// queryOf returns the query's parameters, each known, and given once save for
-// those that may be repeated.
+// queryOf parses the query. It refuses unknown parameters, and repeated ones unless the route
+// allows that.
 func queryOf(r *http.Request, rt route) (query map[string]string, repeated map[string][]string, err error) {
 	known := rt.parameters()
 	values, err := parseQuery(r.URL.RawQuery)
@@ -375,7 +375,7 @@ func queryOf(r *http.Request, rt route) (query map[string]string, repeated map[s
 	for _, name := range sortedKeys(values) {
 		switch many, is := known[name]; {
 		case !is:
-			return nil, nil, invalid("unknown parameter %q; known here: %s", name, strings.Join(sortedKeys(known), ", "))
+			return nil, nil, invalid("unknown parameter %q; valid parameters: %s", name, strings.Join(sortedKeys(known), ", "))
 		case many:
 			repeated[name] = values[name]
 		case len(values[name]) != 1:
@@ -387,7 +387,7 @@ func queryOf(r *http.Request, rt route) (query map[string]string, repeated map[s
 	return query, repeated, nil
 }
 
-// parameters are the names that a query may have, and whether more than once.
+// parameters maps each query parameter of the route to whether it may be repeated.
 func (rt route) parameters() map[string]bool {
 	known := map[string]bool{"timeout": false}
 	for _, name := range strings.FieldsFunc(rt.query, func(r rune) bool { return r == ',' }) {
@@ -405,7 +405,7 @@ func (h *handler) setHeaders(w http.ResponseWriter) {
 	header.Set("X-Content-Type-Options", "nosniff")
 }
 
-// answer writes a JSON body.
+// writeJSON writes a response with a JSON body.
 func (h *handler) writeJSON(w http.ResponseWriter, status int, body any) {
 	h.setHeaders(w)
 	if status == http.StatusNoContent {
@@ -414,21 +414,21 @@ func (h *handler) writeJSON(w http.ResponseWriter, status int, body any) {
 	}
 	b, err := json.Marshal(body)
 	if err != nil {
-		h.log.Error("answer not encoded", "error", err)
-		http.Error(w, `{"error":{"code":"not_ready","message":"the answer could not be encoded"}}`, http.StatusServiceUnavailable)
+		h.log.Error("cannot encode response", "error", err)
+		http.Error(w, `{"error":{"code":"not_ready","message":"the response could not be encoded"}}`, http.StatusServiceUnavailable)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout)) // not every server has one
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout)) // not every ResponseWriter supports deadlines
 	w.WriteHeader(status)
-	_, _ = w.Write(append(b, '\n')) // a caller that is gone needs no answer
+	_, _ = w.Write(append(b, '\n')) // fails only if the client is gone
 }
 
-// refuse writes an error body.
+// writeError writes an error response.
 func (h *handler) writeError(w http.ResponseWriter, err error, write bool) {
 	body, status := bodyOf(err, write)
 	if e := (*fsm.Error)(nil); !errors.As(err, &e) && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
-		h.log.Warn("call ended without a verdict", "error", err)
+		h.log.Warn("request failed with an unclassified error", "error", err)
 	}
 	h.writeJSON(w, status, errorResponse{Error: body, Revision: h.node.View().Revision()})
 }

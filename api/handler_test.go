@@ -17,7 +17,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// Bad input is refused with the name of what is wrong, and changes nothing.
+// Bad input changes nothing, and the error names the problem.
 func TestBadInput(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
@@ -37,13 +37,13 @@ func TestBadInput(t *testing.T) {
 		{"text for bool", "POST", "/v1/sessions", `{"ttl": "10s", "instance": "yes"}`, "instance must be true or false"},
 		{"wrong labels", "POST", "/v1/sessions", `{"ttl": "10s", "labels": {"a": 1}}`, "labels must be"},
 		{"no TTL", "POST", "/v1/sessions", ``, "from 2s to 1m0s"},
-		{"TTL too short", "POST", "/v1/sessions", `{"ttl": "1s"}`, "ttl is 1s: it must lie between 2s and 1m0s"},
-		{"TTL too long", "POST", "/v1/sessions", `{"ttl": "61s"}`, "ttl is 1m1s: it must lie between 2s and 1m0s"},
+		{"TTL too short", "POST", "/v1/sessions", `{"ttl": "1s"}`, "ttl is 1s: it must be between 2s and 1m0s"},
+		{"TTL too long", "POST", "/v1/sessions", `{"ttl": "61s"}`, "ttl is 1m1s: it must be between 2s and 1m0s"},
 		{"not UTF-8", "POST", "/v1/leases/acquire", "{\"key\": \"\xff\", \"session_id\": \"" + id + "\"}", "UTF-8"},
 		{"half a surrogate", "POST", "/v1/leases/acquire", `{"key": "\ud800", "session_id": "` + id + `"}`, "surrogate"},
 		{"empty key", "POST", "/v1/leases/acquire", acquireBody("", id), "key"},
 		{"blank key", "POST", "/v1/leases/acquire", acquireBody(" ", id), "key must not be blank"},
-		{"no instance", "POST", "/v1/instances//drain", ``, "/v1/instances//drain has an empty name"},
+		{"no instance", "POST", "/v1/instances//drain", ``, "/v1/instances//drain has an empty segment"},
 		{"without an empty name", "POST", "/v1/groups/g/plan", `{"without": [""]}`, "without has an empty name"},
 		{"long key", "POST", "/v1/leases/acquire", acquireBody(long, id), "key"},
 		{"control character", "POST", "/v1/leases/acquire", acquireBody("a\nb", id), "key"},
@@ -89,7 +89,7 @@ func TestBadInput(t *testing.T) {
 	}
 }
 
-// stubNode is a real node with some of it replaced.
+// stubNode is a real node with some methods replaced.
 type stubNode struct {
 	api.Node
 	propose   func(ctx context.Context, op fsm.Op) (*fsm.Result, error)
@@ -142,7 +142,7 @@ func (s stubNode) Closing() <-chan struct{} {
 	return s.closing
 }
 
-// Every code reaches the caller with its status, whatever it came from.
+// Every code reaches the client with its HTTP status, from any source.
 func TestCodes(t *testing.T) {
 	n := startReady(t)
 	for code := fsm.CodeInvalidArgument; code <= fsm.CodeInternal; code++ {
@@ -173,7 +173,7 @@ func TestCodes(t *testing.T) {
 	}
 }
 
-// The detail of an uncertain outcome has the names of everything that travels.
+// The detail of an uncertain outcome uses the API's JSON field names.
 func TestCodes_UncertainDetail(t *testing.T) {
 	refusal := &fsm.Error{Code: fsm.CodeUncertain, Message: "because", Detail: node.RequestID{Boot: 3, Seq: 7}}
 	s := serve(t, stubNode{Node: startReady(t), propose: func(context.Context, fsm.Op) (*fsm.Result, error) { return nil, refusal }})
@@ -184,7 +184,7 @@ func TestCodes_UncertainDetail(t *testing.T) {
 	}
 }
 
-// An end without a verdict is uncertain where something may have been changed.
+// An error without a code becomes uncertain if the request may have changed the state.
 func TestCodes_UnclassifiedError(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, stubNode{
@@ -202,7 +202,7 @@ func TestCodes_UnclassifiedError(t *testing.T) {
 	}
 }
 
-// A node that begins to leave sends those who wait away, out of the queue.
+// A node that shuts down fails its waiting acquires and removes them from the queue.
 func TestAcquire_Closing(t *testing.T) {
 	n := startReady(t)
 	closing := make(chan struct{})
@@ -222,7 +222,7 @@ func TestAcquire_Closing(t *testing.T) {
 	}
 }
 
-// A caller that is gone when its grant comes gives it back.
+// A grant is released if its client has disconnected.
 func TestAcquire_GrantLost(t *testing.T) {
 	n := startReady(t)
 	gone, applied := make(chan struct{}), make(chan struct{})
@@ -341,11 +341,11 @@ func TestLists(t *testing.T) {
 	}
 }
 
-// TestHandler_ClusterViews: the rows that this package answers for.
+// Status, instances, groups and jobs are reported correctly, and the same by every node.
 func TestHandler_ClusterViews(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
-	t.Run("081_health_diagnostics_instances_drain", func(t *testing.T) {
+	t.Run("health, status, cordon and drain", func(t *testing.T) {
 		s := *s
 		s.t = t
 		s.call("GET", "/healthz", "").ok(200)
@@ -383,7 +383,7 @@ func TestHandler_ClusterViews(t *testing.T) {
 		s.call("POST", "/v1/instances/unknown/drain", "").refused(404, "not_found")
 	})
 
-	// A second node, to ask the same of.
+	// A second node, to compare responses.
 	second := startNode(t, func(c *node.Config) { c.ID, c.Join = "n2", []string{n.Addr()} })
 	select {
 	case <-second.Ready():
@@ -391,7 +391,7 @@ func TestHandler_ClusterViews(t *testing.T) {
 		t.Fatalf("the second node is not ready: %v", second.ReadyErr())
 	}
 	both := []*testAPI{s, serve(t, second)}
-	t.Run("075_all_workloads_are_listed_the_same_from_any_instance", func(t *testing.T) {
+	t.Run("every node lists the same workloads", func(t *testing.T) {
 		for _, g := range []string{"one", "two"} {
 			s.call("PUT", "/v1/groups/"+g, `{"workloads": [{"key": "a"}, {"key": "b"}]}`).ok(200)
 		}
@@ -414,7 +414,7 @@ func TestHandler_ClusterViews(t *testing.T) {
 			t.Errorf("one node lists %s, the other %s", lists[0], lists[1])
 		}
 	})
-	t.Run("077_job_records_are_seen_from_every_instance", func(t *testing.T) {
+	t.Run("every node sees all job records", func(t *testing.T) {
 		for i, s := range both {
 			if got := s.call("POST", "/v1/jobs/record", `{"key": "tick"}`).ok(200).number("total"); got != uint64(i+1) {
 				t.Errorf("total is %d, want %d", got, i+1)
@@ -452,7 +452,7 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// Mounted under a prefix, as an embedding service does.
+// The handler works under a path prefix, as in an embedding service.
 func TestHandler_Mounted(t *testing.T) {
 	n := startReady(t)
 	mux := http.NewServeMux()

@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// hangUpLook is how often a call that waits looks whether its caller is there.
+// hangUpCheckInterval is how often a waiting request checks that its client is still
+// connected.
 const hangUpCheckInterval = time.Second
 
 type connKey struct{}
 
-// ConnContext is to be the ConnContext of a server that [Handler] is mounted in.
-// It lets a waiting acquire see that its caller has hung up after sending the
-// beginning of a further request, where net/http itself looks no more. [Server]
-// has it; it needs Linux.
+// ConnContext should be set as the ConnContext of an http.Server that serves [Handler]. It
+// lets a waiting acquire detect a client that disconnects after it has begun to send another
+// request, which net/http does not notice. [Server] sets it. It has an effect only on Linux.
 func ConnContext(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, conn)
 }
 
-// hungUp tells whether the connection of a call was closed by its caller.
+// hungUp reports whether the client has closed the request's connection.
 func hungUp(ctx context.Context) (gone bool) {
 	conn, _ := ctx.Value(connKey{}).(net.Conn)
 	if secured, ok := conn.(interface{ NetConn() net.Conn }); ok {

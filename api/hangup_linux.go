@@ -2,8 +2,7 @@ package api
 
 import "golang.org/x/sys/unix"
 
-// peerClosed tells whether nothing more will come on a socket but what has
-// arrived and was not read.
+// peerClosed reports whether the peer has closed the socket, even if unread data remains.
 func peerClosed(fd uintptr) bool {
 	p := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
 	n, err := unix.Poll(p, 0)

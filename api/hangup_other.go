@@ -2,5 +2,6 @@
 
 package api
 
-// peerClosed knows nothing here: net/http sees those who send one request at a time.
+// peerClosed is not implemented here. net/http still detects the disconnect of a client that
+// does not pipeline.
 func peerClosed(uintptr) bool { return false }

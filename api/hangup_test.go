@@ -10,8 +10,8 @@ import (
 	"github.com/miwnode/miwnode/api"
 )
 
-// Ensures that a caller who sends the beginning of a further request behind its
-// acquire, and then hangs up, leaves the queue; nothing of the further one is done.
+// A client that pipelines the start of another request behind its acquire and then disconnects
+// leaves the queue. The second request is not served.
 func TestAcquire_PipelinedHangUp(t *testing.T) {
 	n := startReady(t)
 	socket := filepath.Join(t.TempDir(), api.SocketName)

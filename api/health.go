@@ -13,7 +13,7 @@ import (
 	"github.com/miwnode/miwnode/internal/errdetail"
 )
 
-// healthz is 200 while the process serves.
+// healthz returns 200 while the process is serving.
 func (c *call) healthz() (any, int, error) {
 	if err := c.node.Healthy(); err != nil {
 		return nil, 0, c.notReady(err)
@@ -21,7 +21,7 @@ func (c *call) healthz() (any, int, error) {
 	return Health{Revision: c.node.View().Revision(), OK: true}, http.StatusOK, nil
 }
 
-// readyz is 200 when the node knows a leader and its copy is caught up.
+// readyz returns 200 when the node knows a leader and its replica is caught up.
 func (c *call) readyz() (any, int, error) {
 	if err := c.node.ReadyErr(); err != nil {
 		return nil, 0, c.notReady(err)
@@ -31,8 +31,8 @@ func (c *call) readyz() (any, int, error) {
 
 var uuidPattern = regexp.MustCompile(`([0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
 
-// notReady is a failed probe. Callers without the token see IDs abbreviated: gossip
-// without a key relies on outsiders not knowing the cluster ID.
+// notReady returns the error of a failed probe. It abbreviates IDs for clients without the
+// token, because gossip without a key relies on outsiders not knowing the cluster ID.
 func (c *call) notReady(cause error) error {
 	message := cause.Error()
 	if !c.h.authorized(c.r) {

@@ -25,7 +25,7 @@ func NewHealthServer(n Node, addr string, opts ...Option) (*Server, error) {
 		return nil, errors.New("the health address is empty: it must be host:port")
 	}
 	h := newHandler(n, append([]Option{WithMaxConnections(maxHealthConnections)}, opts...))
-	h.token = rand.Text() // nobody has it, so every caller is treated as an outsider
+	h.token = rand.Text() // never revealed, so every client is treated as unauthenticated
 	h.mux = http.NewServeMux()
 	for _, rt := range routes {
 		if slices.Contains(healthPaths, rt.path) {

@@ -59,7 +59,7 @@ func startReady(t *testing.T) *node.Node {
 	return n
 }
 
-// site is a node's API over HTTP.
+// testAPI serves a node's API over HTTP.
 type testAPI struct {
 	t    *testing.T
 	node api.Node
@@ -89,7 +89,7 @@ func (s *testAPI) breakStreams() { s.srv.CloseClientConnections() }
 
 func asError[T error](err error, into *T) bool { return errors.As(err, into) }
 
-// answer is what came back.
+// response is an HTTP response with its decoded body.
 type response struct {
 	t      *testing.T
 	call   string
@@ -99,7 +99,7 @@ type response struct {
 	body   map[string]any
 }
 
-// call makes one call; body is JSON text, "" sends none.
+// call sends one request. body is JSON, or "" for none.
 func (s *testAPI) call(method, path, body string, header ...string) *response {
 	s.t.Helper()
 	a, err := s.try(s.t.Context(), method, path, body, header...)
@@ -130,13 +130,13 @@ func (s *testAPI) try(ctx context.Context, method, path, body string, header ...
 		dec := json.NewDecoder(bytes.NewReader(a.raw))
 		dec.UseNumber()
 		if err := dec.Decode(&a.body); err != nil {
-			return nil, errors.New("answer is no JSON: " + string(a.raw))
+			return nil, errors.New("response is not JSON: " + string(a.raw))
 		}
 	}
 	return a, nil
 }
 
-// ok wants a status and a revision, in the body or (without one) in the header.
+// ok expects a status, and a revision in the header and in the body, if there is one.
 func (a *response) ok(status int) *response {
 	a.t.Helper()
 	if a.status != status {
@@ -151,7 +151,7 @@ func (a *response) ok(status int) *response {
 	return a
 }
 
-// refused wants a code with its status, and the words in its message.
+// refused expects an error code with its status, and the words in its message.
 func (a *response) refused(status int, code string, words ...string) *response {
 	a.t.Helper()
 	e, _ := a.body["error"].(map[string]any)
@@ -169,7 +169,7 @@ func (a *response) refused(status int, code string, words ...string) *response {
 	return a
 }
 
-// at is a field by its path: leases.0.key.
+// at returns a field by its path, such as leases.0.key.
 func (a *response) at(path string) any {
 	var v any = a.body
 	for _, step := range strings.Split(path, ".") {
@@ -216,7 +216,7 @@ func (a *response) count(path string) int {
 	return len(l)
 }
 
-// session opens one and returns its ID.
+// session opens a session and returns its ID.
 func (s *testAPI) session(body string) string {
 	s.t.Helper()
 	return s.call("POST", "/v1/sessions", body).ok(201).text("session_id")
@@ -240,13 +240,13 @@ func tokenBody(key string, token uint64, more ...string) string {
 	return string(b)
 }
 
-// until waits for a condition of the local copy.
+// waitUntil waits for a condition on the local replica.
 func waitUntil(t *testing.T, n api.Node, what string, ok func() bool) {
 	t.Helper()
 	wake, stop := n.Watch("*")
 	defer stop()
 	limit := time.After(20 * time.Second)
-	tick := time.NewTicker(5 * time.Millisecond) // not all that changes wakes
+	tick := time.NewTicker(5 * time.Millisecond) // not every change wakes the watch
 	defer tick.Stop()
 	for !ok() {
 		select {

@@ -10,8 +10,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// history lists grants, the newest last. Pages go back in time: after is the
-// token that the next page must stay below.
+// history lists grants, oldest first within a page. Pages go back in time: a page has only
+// tokens below ?after=.
 func (c *call) history() (any, int, error) {
 	limit, err := c.limit()
 	if err != nil {

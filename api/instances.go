@@ -18,7 +18,7 @@ func (c *call) instances() (any, int, error) {
 	if s, given := c.query["after"]; given {
 		var ok bool
 		if after.Revision, after.Position, ok = parsePosition(s); !ok {
-			return nil, 0, invalid("after is %q: it must be the next of an earlier answer", s)
+			return nil, 0, invalid("after is %q: it must be the next field of an earlier response", s)
 		}
 	}
 	view, age, err := c.read()
@@ -58,7 +58,7 @@ func markOf(m *fsm.Mark) *Mark {
 	return &Mark{Reason: m.Reason, By: m.By, At: timestamp(m.At), ExpiresIn: Duration(m.ExpiresIn)}
 }
 
-// mark is drain, undrain, cordon or uncordon.
+// mark returns the handler for drain, undrain, cordon or uncordon.
 func mark(kind fsmpb.Mark) func(*call) (any, int, error) {
 	return func(c *call) (any, int, error) {
 		var req MarkRequest
@@ -79,15 +79,15 @@ func mark(kind fsmpb.Mark) func(*call) (any, int, error) {
 	}
 }
 
-// millis turns a duration of a body into the state's milliseconds, rounded up.
+// millis checks a duration from a request and converts it to milliseconds, rounding up.
 func millis(name string, d Duration, limit time.Duration) (int64, error) {
 	if d < 0 || time.Duration(d) > limit {
-		return 0, invalid("%s is %v: it must lie between 0s and %v", name, d, limit)
+		return 0, invalid("%s is %v: it must be between 0s and %v", name, d, limit)
 	}
 	return int64(math.Ceil(float64(d) / float64(time.Millisecond))), nil
 }
 
-// labelsOf turns the state's sorted labels into an object.
+// labelsOf converts the state's sorted labels to a map.
 func labelsOf(labels []fsm.Label) map[string]string {
 	m := make(map[string]string, len(labels))
 	for _, l := range labels {

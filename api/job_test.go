@@ -39,7 +39,7 @@ func TestJobs(t *testing.T) {
 		t.Errorf("owner is not who recorded last: %s", got.raw)
 	}
 
-	// A run that its lease's end leaves open is lost.
+	// A run that is still open when its lease ends is recorded as lost.
 	record(fmt.Sprintf(`{"key": "long", "lease_key": "lock", "token": %d, "outcome": "started"}`, token)).ok(200)
 	if open := s.call("GET", "/v1/jobs?key=long", "").ok(200); open.at("jobs.0.recent.0.ended_at") != nil || open.text("jobs.0.recent.0.outcome") != "started" {
 		t.Errorf("an open run: %s", open.raw)

@@ -7,8 +7,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// recordJob notes one execution. A record with a token counts only while the
-// lease is held under it; one without is taken down for the node that was asked.
+// recordJob records one execution. A record with a token is accepted only while the lease is
+// held under that token. A record without one is attributed to this node's instance.
 func (c *call) recordJob() (any, int, error) {
 	var req RecordJobRequest
 	if err := decodeJSON(c.body, &req); err != nil {
@@ -25,7 +25,8 @@ func (c *call) recordJob() (any, int, error) {
 	return JobRecorded{Revision: res.GetRevision(), Total: res.GetTotal()}, http.StatusOK, nil
 }
 
-// jobs lists records; one that is asked for by its key is always there.
+// jobs lists job records. With ?key=, it always returns a record, even for a job that never
+// ran.
 func (c *call) jobs() (any, int, error) {
 	limit, err := c.limit()
 	if err != nil {
@@ -37,7 +38,7 @@ func (c *call) jobs() (any, int, error) {
 	case one && many:
 		return nil, 0, invalid("give key or prefix, not both")
 	case one && key == "":
-		return nil, 0, invalid("key is empty: name a job, or leave it out for all")
+		return nil, 0, invalid("key is empty: name a job, or omit the parameter for all")
 	}
 	view, age, err := c.read()
 	if err != nil {

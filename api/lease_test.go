@@ -86,7 +86,7 @@ func TestLeases(t *testing.T) {
 	s.call("POST", "/v1/leases/release", tokenBody("k", token, "session_id", a)).ok(200)
 	s.call("POST", "/v1/leases/release", tokenBody("k", token, "session_id", a)).refused(409, "stale_token")
 
-	// A revoked lease stays the holder's until it releases; then it passes on.
+	// A revoked lease passes on only after its holder releases it.
 	token = s.call("POST", "/v1/leases/acquire", acquireBody("k", a)).ok(200).number("token")
 	s.call("POST", "/v1/leases/revoke", tokenBody("k", token, "reason", "hangs", "by", "op")).ok(202)
 	list := s.call("GET", "/v1/leases?key=k", "").ok(200)
@@ -139,7 +139,7 @@ func TestAcquire_Wait(t *testing.T) {
 	waits := func() bool { return n.View().WaiterCount("k") == 1 }
 	alone := func() bool { return n.View().WaiterCount("k") == 0 }
 
-	t.Run("runs out", func(t *testing.T) {
+	t.Run("wait times out", func(t *testing.T) {
 		s := *s
 		s.t = t
 		began := time.Now()
@@ -151,7 +151,7 @@ func TestAcquire_Wait(t *testing.T) {
 			t.Error("the place in the queue is still there")
 		}
 	})
-	t.Run("is cut by timeout", func(t *testing.T) {
+	t.Run("request times out", func(t *testing.T) {
 		s := *s
 		s.t = t
 		a := s.call("POST", "/v1/leases/acquire?timeout=200ms", acquireBody("k", b, "wait", "1h"))
@@ -178,7 +178,7 @@ func TestAcquire_Wait(t *testing.T) {
 			t.Errorf("left the queue after %v", took)
 		}
 	})
-	t.Run("another call of the holder keeps the place", func(t *testing.T) {
+	t.Run("another call of the holder keeps the queue entry", func(t *testing.T) {
 		first, hangUp := context.WithCancel(t.Context())
 		firstEnded := make(chan struct{})
 		go func() {
@@ -227,7 +227,7 @@ func TestScenario(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
 
-	t.Run("B-19_a_waiter_whose_session_ended_is_told", func(t *testing.T) {
+	t.Run("B-19_waiter_fails_when_its_session_expires", func(t *testing.T) {
 		s := *s
 		s.t = t
 		a, c := s.session(`{"ttl": "30s"}`), s.session(`{"ttl": "2s"}`)
@@ -238,7 +238,7 @@ func TestScenario(t *testing.T) {
 			ended <- a
 		}()
 		waitUntil(t, n, "c waits", func() bool { return n.View().WaiterCount("w") == 1 })
-		// Nobody keeps it alive: it expires by itself.
+		// Without keep-alives, the session expires.
 		select {
 		case a := <-ended:
 			a.refused(410, "session_expired")
@@ -313,7 +313,7 @@ func TestScenario(t *testing.T) {
 	})
 }
 
-// settled is the number of goroutines once it does not fall any more.
+// settled returns the number of goroutines once it stops falling.
 func settled() int {
 	least := runtime.NumGoroutine()
 	for range 20 {

@@ -55,7 +55,7 @@ func leaseOf(view *fsm.View, l *fsm.Lease) Lease {
 	return lease
 }
 
-// release gives a lease back by its token.
+// release releases a lease by its token.
 func (c *call) release() (any, int, error) {
 	var req ReleaseRequest
 	if err := decodeJSON(c.body, &req); err != nil {
@@ -73,7 +73,7 @@ func (c *call) transfer() (any, int, error) {
 	return c.proposeAndAccept(http.StatusAccepted, &fsm.Transfer{Key: req.Key, Token: req.Token, ToInstance: req.To, By: req.By, Reason: req.Reason})
 }
 
-// revoke takes a lease from whoever holds it: the holder stops by then.
+// revoke takes a lease from its holder, which must stop before its TTL runs out.
 func (c *call) revoke() (any, int, error) {
 	var req RevokeRequest
 	if err := decodeJSON(c.body, &req); err != nil {
@@ -90,7 +90,7 @@ func (c *call) proposeAndAccept(status int, op fsm.Op) (any, int, error) {
 	return Accepted{Revision: res.GetRevision()}, status, nil
 }
 
-// heldBy puts the present holder, as lists show it, into a refusal.
+// withHolder converts the detail of a lease_held error to a Lease.
 func withHolder(view *fsm.View, err error) error {
 	var e *fsm.Error
 	if !errors.As(err, &e) || e.Code != fsm.CodeLeaseHeld {

@@ -38,8 +38,8 @@ func TestLimits_OversizedCollections(t *testing.T) {
 	const worker = `{"name":"w","runtime":"func","source":"f",`
 	long := strings.Repeat("<", 1_000_000)
 	for _, c := range []struct{ method, path, body, want string }{
-		{"PUT", "/v1/groups/g", `{"workloads":` + jsonList(1_500_000, "{}") + `}`, "workloads are 1500000, at most 10000"},
-		{"PUT", "/v1/groups/g", `{"workloads":[{"key":"a","labels":` + jsonMap(500_000) + `}]}`, "workloads[0].labels are 500000, at most 64"},
+		{"PUT", "/v1/groups/g", `{"workloads":` + jsonList(1_500_000, "{}") + `}`, "workloads has 1500000 entries, at most 10000"},
+		{"PUT", "/v1/groups/g", `{"workloads":[{"key":"a","labels":` + jsonMap(500_000) + `}]}`, "workloads[0].labels has 500000 entries, at most 64"},
 		{"PUT", "/v1/groups/g", `{"workloads":[{"weight":0,"key":"` + long + `"}]}`, "1000000 bytes"},
 		{"POST", "/v1/groups/g/join", `{"workloads":` + jsonList(300_000, `""`) + `}`, "at most 10000"},
 		{"POST", "/v1/groups/g/plan", `{"without":` + jsonList(300_000, `""`) + `}`, "at most 10000"},

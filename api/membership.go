@@ -10,8 +10,8 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// leaveTimeout bounds a leave that names no timeout. It covers the default drain
-// and kill timeouts several times over.
+// leaveTimeout is the default timeout of a leave. It covers the default drain and kill
+// timeouts several times over.
 const leaveTimeout = 2 * time.Minute
 
 // leaver and memberRemover are optional parts of Node.

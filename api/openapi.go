@@ -1,10 +1,9 @@
 package api
 
-import _ "embed" // of the description below
+import _ "embed" // for go:embed
 
 //go:embed openapi.yaml
 var openAPI []byte
 
-// OpenAPI is the description of the API (OpenAPI 3.1, YAML): every call,
-// parameter and field that exists.
+// OpenAPI returns the OpenAPI 3.1 description, in YAML, of every route, parameter and field.
 func OpenAPI() []byte { return openAPI }

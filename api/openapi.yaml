@@ -4,18 +4,22 @@ info:
   version: "1"
   summary: Exactly one owner per key.
   description: |
-    Leases by a consensus that lives in the process. Durations are Go strings
-    ("10s"), times RFC 3339 in UTC, tokens, revisions and terms whole numbers
-    below 2^53. Bodies over 1 MiB (a group's over 8, an artifact's over 16), unknown or repeated fields, unknown query
-    parameters and trailing data are refused with invalid_argument. Every answer
-    carries the revision of the state it was made from.
+    Leases backed by consensus that is embedded in the process.
 
-    Reads and event streams answer not_ready until the replica has caught up with
-    a leader once since the node started, and after the node has failed. Status,
-    members, health and metrics always answer.
+    Durations are Go duration strings ("10s"). Times are RFC 3339 in UTC. Tokens,
+    revisions and terms are integers below 2^53. Every response carries the revision of
+    the state it was built from.
+
+    A request is refused with invalid_argument if it has an unknown query parameter, or
+    if its body has an unknown or repeated field, trailing data, or more than 1 MiB (8
+    MiB for a group, 16 MiB for an artifact).
+
+    Reads and event streams return not_ready until the replica has caught up with a
+    leader once since the node started, and after the node has failed. Status, members,
+    health and metrics always respond.
 
     Event streams, waiting acquires and large bodies beyond the node's limits are
-    refused with overloaded; see docs/limits.md.
+    refused with overloaded; see docs/reference.md#limits.
   license: {name: Apache-2.0, identifier: Apache-2.0}
 servers:
   - url: http://127.0.0.1:7480
@@ -25,7 +29,9 @@ security:
 paths:
   /healthz:
     get:
-      summary: 200 while the process serves.
+      summary: Liveness probe.
+      description: |
+        Returns 200 while the process is serving.
       operationId: healthz
       security: [{}]
       parameters: [{$ref: '#/components/parameters/timeout'}]
@@ -34,7 +40,11 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /readyz:
     get:
-      summary: 200 when the node knows a leader, its replica is caught up and, after joining, it has any vote it is needed for; never depends on who leads or owns.
+      summary: Readiness probe.
+      description: |
+        Returns 200 when the node knows a leader and its replica is caught up. A node
+        that has just joined must also have become a voter, if it is needed as one.
+        Readiness never depends on leadership or lease ownership.
       operationId: readyz
       security: [{}]
       parameters: [{$ref: '#/components/parameters/timeout'}]
@@ -43,17 +53,17 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /metrics:
     get:
-      summary: Prometheus metrics, all beginning with miw_.
+      summary: Get Prometheus metrics, all prefixed with miw_.
       operationId: metrics
       parameters: [{$ref: '#/components/parameters/timeout'}]
       responses:
         '200':
-          description: The metrics as text.
+          description: The metrics in text format.
           content: {text/plain: {schema: {type: string}}}
         default: {$ref: '#/components/responses/Error'}
   /v1/status:
     get:
-      summary: What the node knows of itself and its cluster.
+      summary: Get the status of the node and its cluster.
       operationId: status
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}]
       responses:
@@ -63,7 +73,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/members:
     get:
-      summary: The nodes of the cluster, by node ID.
+      summary: List the nodes of the cluster, ordered by node ID.
       operationId: members
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}, {$ref: '#/components/parameters/limit'}, {$ref: '#/components/parameters/after'}]
       responses:
@@ -90,9 +100,9 @@ paths:
       description: |
         Takes as long as the drain. Fails with wrong_state, changing nothing, if the
         node is the only member, if its removal would cost the quorum, or if a member
-        runs a release without member removal. After uncertain, or if the caller hangs
-        up, the node goes on leaving. Do not send this through a load balancer: a retry
-        would remove another node.
+        runs a release without member removal. The node continues to leave after an
+        uncertain error or a client disconnect. Do not send this request through a load
+        balancer: a retry would remove another node.
       operationId: leave
       parameters: [{$ref: '#/components/parameters/timeout'}]
       responses:
@@ -100,7 +110,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/backup:
     get:
-      summary: A consistent backup of the replicated state and the workers' code, for miwnode restore.
+      summary: Download a consistent backup of the replicated state and worker code, for miwnode restore.
       description: |
         Needs a quorum. The backup holds session secrets, so it is authorized like a
         write. If it fails after the status was sent, the connection is aborted
@@ -115,7 +125,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/raft/step-down:
     post:
-      summary: Hand raft's leadership to another voter.
+      summary: Transfer raft leadership to another voter.
       operationId: stepDown
       parameters: [{$ref: '#/components/parameters/timeout'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/StepDownRequest'}}}}
@@ -124,7 +134,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/instances:
     get:
-      summary: What work can be assigned to, in the order of joining.
+      summary: List the instances to which work can be assigned, in join order.
       operationId: instances
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}, {$ref: '#/components/parameters/limit'}, {$ref: '#/components/parameters/after'}]
       responses:
@@ -135,7 +145,10 @@ paths:
   /v1/instances/{id}/drain:
     parameters: [{$ref: '#/components/parameters/instance'}]
     post:
-      summary: Finish what runs, take nothing new, hand everything over.
+      summary: Drain an instance.
+      description: |
+        The instance finishes its running work, accepts no new work and hands over all
+        its leases.
       operationId: drain
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MarkRequest'}}}}
@@ -145,7 +158,7 @@ paths:
   /v1/instances/{id}/undrain:
     parameters: [{$ref: '#/components/parameters/instance'}]
     post:
-      summary: Take work again.
+      summary: Stop draining an instance, so that it accepts work again.
       operationId: undrain
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MarkRequest'}}}}
@@ -155,7 +168,7 @@ paths:
   /v1/instances/{id}/cordon:
     parameters: [{$ref: '#/components/parameters/instance'}]
     post:
-      summary: Take nothing new.
+      summary: Cordon an instance, so that it accepts no new work.
       operationId: cordon
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MarkRequest'}}}}
@@ -165,7 +178,7 @@ paths:
   /v1/instances/{id}/uncordon:
     parameters: [{$ref: '#/components/parameters/instance'}]
     post:
-      summary: Take new work again.
+      summary: Uncordon an instance, so that it accepts new work again.
       operationId: uncordon
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MarkRequest'}}}}
@@ -174,38 +187,45 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/sessions:
     post:
-      summary: Open a session; it belongs to its client and outlives the node it came through.
+      summary: Open a session.
+      description: |
+        The session belongs to the client and survives the node through which it was
+        opened.
       operationId: openSession
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/OpenSessionRequest'}}}}
       responses:
         '201':
-          description: The session; its ID is a secret.
+          description: The session. Its ID is a secret.
           content: {application/json: {schema: {$ref: '#/components/schemas/Session'}}}
         default: {$ref: '#/components/responses/Error'}
   /v1/sessions/{id}/keepalive:
     parameters: [{$ref: '#/components/parameters/session'}]
     post:
-      summary: Renew a session. A lease is confirmed only if it is listed here as held.
+      summary: Renew a session.
+      description: |
+        A lease is confirmed only if the response lists it as held.
       operationId: keepAlive
       parameters: [{$ref: '#/components/parameters/timeout'}]
       responses:
         '200':
-          description: What is left and what is held.
+          description: The session's validity and its leases.
           content: {application/json: {schema: {$ref: '#/components/schemas/KeptAlive'}}}
         default: {$ref: '#/components/responses/Error'}
   /v1/sessions/{id}:
     parameters: [{$ref: '#/components/parameters/session'}]
     delete:
-      summary: Close a session and free its leases.
+      summary: Close a session and release its leases.
       operationId: closeSession
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       responses:
-        '204': {description: Closed; the header Miw-Revision has the revision.}
+        '204': {description: The session is closed. The Miw-Revision header has the revision.}
         default: {$ref: '#/components/responses/Error'}
   /v1/leases:
     get:
-      summary: The keys that are held or barred, in order. A free key is absent.
+      summary: List the keys that are held or barred, ordered by key.
+      description: |
+        Free keys are not listed.
       operationId: leases
       parameters:
         - {$ref: '#/components/parameters/timeout'}
@@ -213,7 +233,7 @@ paths:
         - {$ref: '#/components/parameters/limit'}
         - {$ref: '#/components/parameters/after'}
         - {name: key, in: query, schema: {type: string}, description: Only this key.}
-        - {name: prefix, in: query, schema: {type: string}, description: Only keys that begin so.}
+        - {name: prefix, in: query, schema: {type: string}, description: Only keys with this prefix.}
       responses:
         '200':
           description: The leases.
@@ -221,10 +241,11 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/leases/acquire:
     post:
-      summary: Get a lease, at once or after a wait in the key's queue.
+      summary: Acquire a lease, immediately or after waiting in the key's queue.
       description: |
-        The same holder of a session gets the same token again. A caller that
-        hangs up leaves the queue; a grant that only it asked for is given back.
+        A holder that already has the lease gets the same token again. If the client
+        disconnects, it leaves the queue, and a grant that only this request was waiting
+        for is released.
       operationId: acquire
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/AcquireRequest'}}}}
@@ -235,12 +256,12 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/leases/release:
     post:
-      summary: Give a lease back by its token; a stale token changes nothing.
+      summary: Release a lease by its token. A stale token changes nothing.
       description: |
-        A release that was answered with uncertain may be applied later still.
-        Until then the same holder, asking for the key, is given the same grant
-        again, and would lose it to that release. So repeat it until it is
-        answered with 200 or stale_token, or ask under another holder.
+        A release that returned uncertain may still be applied later. Until then, the
+        same holder would get the same grant from an acquire and then lose it to the
+        delayed release. Retry the release until it returns 200 or stale_token, or
+        acquire under another holder name.
       operationId: release
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseRequest'}}}}
@@ -258,7 +279,9 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/leases/revoke:
     post:
-      summary: Take a lease from its holder, which stops at the latest when its TTL is over.
+      summary: Revoke a lease.
+      description: |
+        The holder stops at the latest when its TTL runs out.
       operationId: revoke
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/RevokeRequest'}}}}
@@ -267,14 +290,16 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/groups:
     get:
-      summary: Groups by name, each whole; a page ends with the group that brings it above 10000 workloads.
+      summary: List groups with all their workloads, ordered by name.
+      description: |
+        A page ends with the group that takes it above 10000 workloads.
       operationId: groups
       parameters:
         - {$ref: '#/components/parameters/timeout'}
         - {$ref: '#/components/parameters/consistency'}
         - {$ref: '#/components/parameters/limit'}
         - {$ref: '#/components/parameters/after'}
-        - {name: workload, in: query, schema: {type: string}, description: 'Only groups that want this workload, and of theirs only that one.'}
+        - {name: workload, in: query, schema: {type: string}, description: Only groups that have this workload. Their other workloads are omitted.}
       responses:
         '200':
           description: The groups.
@@ -282,7 +307,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/groups/{name}:
     get:
-      summary: A group, its settings, its members, and its workloads in pages by key.
+      summary: Get a group with its settings, its members and a page of its workloads, ordered by key.
       operationId: group
       parameters:
         - {$ref: '#/components/parameters/group'}
@@ -296,7 +321,9 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/Group'}}}
         default: {$ref: '#/components/responses/Error'}
     put:
-      summary: Set what a group wants and how it is shared out; the body has up to 8 MiB, and a refusal names every fault.
+      summary: Set a group's workloads and placement settings.
+      description: |
+        The body may have up to 8 MiB. A validation error lists up to 20 problems.
       operationId: putGroup
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/PutGroupRequest'}}}}
@@ -306,7 +333,10 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/GroupPut'}}}
         default: {$ref: '#/components/responses/Error'}
     delete:
-      summary: Forget a group, its pins and its pauses; refused with wrong_state while it has members, or a workload of it is still held.
+      summary: Delete a group with its pins and pauses.
+      description: |
+        Fails with wrong_state while the group has members or one of its workloads is
+        still held.
       operationId: deleteGroup
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/DeleteGroupRequest'}}}}
@@ -315,18 +345,22 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/groups/{name}/join:
     post:
-      summary: Have the instance of a session take workloads; its grants come with its keep-alives and events.
+      summary: Add a session's instance to a group.
+      description: |
+        The instance learns of its grants from keep-alive responses and events.
       operationId: joinGroup
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/JoinRequest'}}}}
       responses:
         '200':
-          description: It is a member.
+          description: The instance is a member.
           content: {application/json: {schema: {$ref: '#/components/schemas/Joined'}}}
         default: {$ref: '#/components/responses/Error'}
   /v1/groups/{name}/leave:
     post:
-      summary: Take no more workloads; what the instance has it is told to stop.
+      summary: Remove a session's instance from a group.
+      description: |
+        The instance gets no more workloads and is asked to stop those it has.
       operationId: leaveGroup
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/LeaveRequest'}}}}
@@ -335,7 +369,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/groups/{name}/move:
     post:
-      summary: Have an instance take a workload from whoever has it.
+      summary: Move a workload to an instance.
       operationId: moveWorkload
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
@@ -344,7 +378,10 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/groups/{name}/pin:
     post:
-      summary: Tie a workload to an instance; others have it only while that one is gone or takes nothing.
+      summary: Pin a workload to an instance.
+      description: |
+        Other instances get the workload only while that instance is gone or accepts no
+        work.
       operationId: pinWorkload
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
@@ -353,7 +390,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/groups/{name}/unpin:
     post:
-      summary: Untie a workload.
+      summary: Unpin a workload.
       operationId: unpinWorkload
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
@@ -362,7 +399,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/groups/{name}/pause:
     post:
-      summary: Stop a workload and have nobody run it.
+      summary: Stop a workload and keep it from running.
       operationId: pauseWorkload
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
@@ -371,7 +408,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/groups/{name}/resume:
     post:
-      summary: Let a paused workload run again, and forget that it failed.
+      summary: Resume a paused workload and clear its failures.
       operationId: resumeWorkload
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
@@ -380,13 +417,13 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/groups/{name}/why:
     get:
-      summary: Why a workload is where it is, or nowhere.
+      summary: Explain why a workload has its current owner, or none.
       operationId: why
       parameters:
         - {$ref: '#/components/parameters/group'}
         - {$ref: '#/components/parameters/timeout'}
         - {$ref: '#/components/parameters/consistency'}
-        - {name: workload, in: query, required: true, schema: {type: string}, description: Its key.}
+        - {name: workload, in: query, required: true, schema: {type: string}, description: The workload's key.}
       responses:
         '200':
           description: The explanation.
@@ -394,54 +431,61 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/groups/{name}/plan:
     post:
-      summary: What would move if instances were gone or joined; nothing is changed.
+      summary: Preview the moves if instances left or joined. Changes nothing.
       operationId: plan
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/PlanRequest'}}}}
       responses:
         '200':
-          description: The moves, in their order.
+          description: The moves, in order.
           content: {application/json: {schema: {$ref: '#/components/schemas/Plan'}}}
         default: {$ref: '#/components/responses/Error'}
   /v1/workers:
     get:
-      summary: Workers by ID; a page ends early with the worker that brings it above 4 MiB.
+      summary: List workers, ordered by ID.
+      description: |
+        A page ends early with the worker that takes it above 4 MiB.
       operationId: workers
       parameters:
         - {$ref: '#/components/parameters/timeout'}
         - {$ref: '#/components/parameters/consistency'}
         - {$ref: '#/components/parameters/limit'}
         - {$ref: '#/components/parameters/after'}
-        - {name: state, in: query, schema: {type: string, enum: [loading, stopped, running, load_failed, failed]}, description: Only those in this state.}
-        - {name: runtime, in: query, schema: {type: string}, description: Only those of this runtime.}
-        - {name: name, in: query, schema: {type: string}, description: Only those of this name.}
-        - {name: tag, in: query, schema: {type: array, items: {type: string}}, explode: true, description: 'Only those with this tag, as key=value; with all of them where it is repeated.'}
+        - {name: state, in: query, schema: {type: string, enum: [loading, stopped, running, load_failed, failed]}, description: Only workers in this state.}
+        - {name: runtime, in: query, schema: {type: string}, description: Only workers with this runtime.}
+        - {name: name, in: query, schema: {type: string}, description: Only workers with this name.}
+        - {name: tag, in: query, schema: {type: array, items: {type: string}}, explode: true, description: 'Only workers with this tag, given as key=value. If repeated, all must match.'}
       responses:
         '200':
           description: The workers.
           content: {application/json: {schema: {$ref: '#/components/schemas/Workers'}}}
         default: {$ref: '#/components/responses/Error'}
     post:
-      summary: Record a worker, which is then loaded, and answer at once.
+      summary: Create a worker. The response does not wait for it to load.
       description: |
-        A source that is a path is copied into the store of the node that is
-        asked and to a majority of the voters that keep code (else no_quorum)
-        before the answer; the other nodes fetch it afterwards. A URL is fetched
-        by the node that loads it, and copied only then. What can be seen at once is
-        refused, a file that can't be read or is too large too; what loading
-        finds becomes load_failed, also that there is no such file.
+        If the source is a path, the file is copied to the store of the node that
+        receives the request, and to a majority of the voters that store code, before
+        the response is sent (otherwise the request fails with no_quorum). Other nodes
+        fetch it later. A URL is fetched by the node that loads the worker, and is
+        replicated only then.
+
+        Problems that can be detected immediately, including a file that is unreadable
+        or too large, fail the request. Problems found during the load, including a
+        missing file, put the worker in the state load_failed.
       operationId: createWorker
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/CreateWorkerRequest'}}}}
       responses:
         '201':
-          description: Recorded.
+          description: The worker is recorded.
           content: {application/json: {schema: {$ref: '#/components/schemas/WorkerChanged'}}}
         default: {$ref: '#/components/responses/Error'}
   /v1/workers/{id}:
     parameters: [{$ref: '#/components/parameters/worker'}]
     get:
-      summary: A worker with its sources; the header ETag has its etag.
+      summary: Get a worker with its source history.
+      description: |
+        The ETag header has the worker's etag.
       operationId: worker
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}]
       responses:
@@ -450,7 +494,9 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/Worker'}}}
         default: {$ref: '#/components/responses/Error'}
     delete:
-      summary: Remove a worker, whatever it does; one that runs is told to stop. Its ID is never used again.
+      summary: Delete a worker in any state.
+      description: |
+        A running worker is asked to stop. The ID is never reused.
       operationId: deleteWorker
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/WorkerRequest'}}}}
@@ -460,46 +506,51 @@ paths:
   /v1/workers/{id}/start:
     parameters: [{$ref: '#/components/parameters/worker'}]
     post:
-      summary: Have a worker run, at once or as soon as it is loaded; one whose load failed is refused with wrong_state.
+      summary: Start a worker, immediately or as soon as it is loaded.
+      description: |
+        Fails with wrong_state if the worker's load has failed.
       operationId: startWorker
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/WorkerRequest'}}}}
       responses:
         '200':
-          description: It is in the state that the answer says.
+          description: The change is applied. The response has the worker's state.
           content: {application/json: {schema: {$ref: '#/components/schemas/WorkerChanged'}}}
         '202':
-          description: It is loading, and then does what was asked.
+          description: The worker is loading. The change takes effect afterwards.
           content: {application/json: {schema: {$ref: '#/components/schemas/WorkerChanged'}}}
         default: {$ref: '#/components/responses/Error'}
   /v1/workers/{id}/stop:
     parameters: [{$ref: '#/components/parameters/worker'}]
     post:
-      summary: Have a worker stop, and take back that it is to start.
+      summary: Stop a worker, or cancel a pending start.
       operationId: stopWorker
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/WorkerRequest'}}}}
       responses:
         '200':
-          description: It is in the state that the answer says.
+          description: The change is applied. The response has the worker's state.
           content: {application/json: {schema: {$ref: '#/components/schemas/WorkerChanged'}}}
         '202':
-          description: It is loading, and then does what was asked.
+          description: The worker is loading. The change takes effect afterwards.
           content: {application/json: {schema: {$ref: '#/components/schemas/WorkerChanged'}}}
         default: {$ref: '#/components/responses/Error'}
   /v1/workers/{id}/reload:
     parameters: [{$ref: '#/components/parameters/worker'}]
     post:
-      summary: Load the code of a worker anew. One that runs goes on with the old code until the new is ready, and if that fails.
+      summary: Reload a worker's code.
+      description: |
+        A running worker keeps running the old code until the new code is ready, and
+        also if the load fails.
       operationId: reloadWorker
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/ReloadWorkerRequest'}}}}
       responses:
         '202':
-          description: It is loading, and then does what was asked.
+          description: The worker is loading. The change takes effect afterwards.
           content: {application/json: {schema: {$ref: '#/components/schemas/WorkerChanged'}}}
         '200':
-          description: It is in the state that the answer says.
+          description: The change is applied. The response has the worker's state.
           content: {application/json: {schema: {$ref: '#/components/schemas/WorkerChanged'}}}
         default: {$ref: '#/components/responses/Error'}
   /v1/workers/{id}/tags:
@@ -511,16 +562,23 @@ paths:
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/WorkerTagsRequest'}}}}
       responses:
         '200':
-          description: It is in the state that the answer says.
+          description: The change is applied. The response has the worker's state.
           content: {application/json: {schema: {$ref: '#/components/schemas/WorkerChanged'}}}
         '202':
-          description: It is loading, and then does what was asked.
+          description: The worker is loading. The change takes effect afterwards.
           content: {application/json: {schema: {$ref: '#/components/schemas/WorkerChanged'}}}
         default: {$ref: '#/components/responses/Error'}
   /v1/artifacts:
     put:
-      summary: Store code of up to 16 MiB on the node that is asked and a majority of the voters; a worker's source is then sha256 and the digest. It is kept while a worker names it, and for an hour at least.
-      description: A node stores at most 4096 uploads or 1 GiB that no worker refers to, and refuses a new one beyond that with 429 overloaded. The default timeout for the copy to the voters is 5 s plus 2 s per MiB.
+      summary: Upload worker code of up to 16 MiB.
+      description: |
+        Stores the code on the node that receives the request and on a majority of the
+        voters. A worker can then use sha256:DIGEST as its source. The code is kept
+        while a worker refers to it, and for at least an hour.
+
+        A node stores at most 4096 uploads or 1 GiB that no worker refers to, and
+        refuses further uploads with 429 overloaded. The default timeout for the copy
+        to the voters is 5 s plus 2 s per MiB.
       operationId: putArtifact
       parameters: [{$ref: '#/components/parameters/timeout'}]
       requestBody: {required: true, content: {application/octet-stream: {schema: {type: string, format: binary}}}}
@@ -531,7 +589,9 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/jobs/record:
     post:
-      summary: Record one execution. With a token it counts only while the lease is held under it.
+      summary: Record one execution of a job.
+      description: |
+        A record with a token is accepted only while the lease is held under that token.
       operationId: recordJob
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/RecordJobRequest'}}}}
@@ -542,7 +602,10 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/jobs:
     get:
-      summary: Executions by key; one asked for by its key is always there, with a total of 0 if it never ran.
+      summary: List job records, ordered by key.
+      description: |
+        With the key parameter, the response always has a record. Its total is 0 if the
+        job never ran.
       operationId: jobs
       parameters:
         - {$ref: '#/components/parameters/timeout'}
@@ -550,7 +613,7 @@ paths:
         - {$ref: '#/components/parameters/limit'}
         - {$ref: '#/components/parameters/after'}
         - {name: key, in: query, schema: {type: string}, description: Only this key.}
-        - {name: prefix, in: query, schema: {type: string}, description: Only keys that begin so.}
+        - {name: prefix, in: query, schema: {type: string}, description: Only keys with this prefix.}
       responses:
         '200':
           description: The records.
@@ -558,7 +621,10 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/history:
     get:
-      summary: Who held what when; the newest entries, oldest of them first. Pages go back in time.
+      summary: List past and current grants.
+      description: |
+        The first page has the newest grants, and later pages go back in time. Within a
+        page, the oldest grant comes first.
       operationId: history
       parameters:
         - {$ref: '#/components/parameters/timeout'}
@@ -566,7 +632,7 @@ paths:
         - {$ref: '#/components/parameters/limit'}
         - {$ref: '#/components/parameters/after'}
         - {name: key, in: query, schema: {type: string}, description: Only this key.}
-        - {name: since, in: query, schema: {type: integer}, description: Only what began or ended after this revision.}
+        - {name: since, in: query, schema: {type: integer}, description: Only grants that began or ended after this revision.}
       responses:
         '200':
           description: The grants.
@@ -574,18 +640,18 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/events:
     get:
-      summary: What happens, as server-sent events without a hole.
+      summary: Stream server-sent events, without gaps.
       description: |
-        Each event has `id: REVISION.POSITION`, `event: TYPE` and as data an Event.
-        A reader that is too far behind gets one event of the type resync, whose
-        data is a Resync, and then what follows.
+        Each event has `id: REVISION.POSITION`, `event: TYPE` and an Event as its data.
+        A reader that is too far behind gets one event of type resync, whose data is a
+        Resync, and then the events that follow.
       operationId: events
       parameters:
         - {$ref: '#/components/parameters/timeout'}
-        - {name: since, in: query, schema: {type: integer}, description: 'Events after this revision; default: from now on.'}
-        - {name: type, in: query, schema: {type: string}, description: 'A type, or a prefix as in lease.*; several with commas.'}
-        - {name: key, in: query, schema: {type: string}, description: Only events of this key.}
-        - {name: Last-Event-ID, in: header, schema: {type: string}, description: 'REVISION.POSITION of the last event that was seen.'}
+        - {name: since, in: query, schema: {type: integer}, description: Start after this revision. The default is the current revision.}
+        - {name: type, in: query, schema: {type: string}, description: 'Comma-separated event types, or prefixes such as lease.*.'}
+        - {name: key, in: query, schema: {type: string}, description: Only events for this key.}
+        - {name: Last-Event-ID, in: header, schema: {type: string}, description: REVISION.POSITION of the last event received.}
       responses:
         '200':
           description: The stream.
@@ -593,32 +659,32 @@ paths:
         default: {$ref: '#/components/responses/Error'}
 components:
   securitySchemes:
-    token: {type: http, scheme: bearer, description: Over TCP where the node has a token file; the unix socket needs none.}
+    token: {type: http, scheme: bearer, description: Required over TCP if the node has a token file. The unix socket needs no token.}
   parameters:
-    timeout: {name: timeout, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: 'Deadline of the call; default 5s, for a waiting acquire its wait and 5s, for leave 2m; a stream of events or a backup has none unless it is given, and ends with it.'}
+    timeout: {name: timeout, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: 'Deadline of the request. The default is 5s, plus the wait for an acquire, and 2m for leave. Event streams and backups have no default and end at the deadline if one is given.'}
     consistency: {name: consistency, in: query, schema: {type: string, default: local}, description: 'local, bounded:200ms (or another duration) or linearizable.'}
-    limit: {name: limit, in: query, schema: {type: integer, minimum: 1, default: 1000}, description: At most so many entries; more than 10000 is cut to that.}
-    after: {name: after, in: query, schema: {type: string}, description: The next of the answer before.}
-    group: {name: name, in: path, required: true, schema: {type: string, maxLength: 128}, description: The group.}
+    limit: {name: limit, in: query, schema: {type: integer, minimum: 1, default: 1000}, description: Maximum number of entries. Values above 10000 are reduced to 10000.}
+    after: {name: after, in: query, schema: {type: string}, description: The next field of the previous page.}
+    group: {name: name, in: path, required: true, schema: {type: string, maxLength: 128}, description: Group name.}
     instance: {name: id, in: path, required: true, schema: {type: string}, description: Instance ID.}
     worker: {name: id, in: path, required: true, schema: {type: string}, description: Worker ID.}
-    ifMatch: {name: If-Match, in: header, schema: {type: string}, description: 'The etag that the record must have, a whole number, in quotes or without; else etag_mismatch.'}
+    ifMatch: {name: If-Match, in: header, schema: {type: string}, description: 'The etag that the record must have, an integer with or without quotes. A mismatch fails with etag_mismatch.'}
     session: {name: id, in: path, required: true, schema: {type: string}, description: Session ID.}
-    idempotencyKey: {name: Idempotency-Key, in: header, schema: {type: string, maxLength: 256}, description: Request ID of the command; for 10 minutes a repeat gets the first answer.}
+    idempotencyKey: {name: Idempotency-Key, in: header, schema: {type: string, maxLength: 256}, description: 'Request ID of the command. For 10 minutes, a retry with the same key gets the result of the first request.'}
   responses:
     Health:
-      description: It is so.
+      description: The check passed.
       content: {application/json: {schema: {$ref: '#/components/schemas/Health'}}}
     Accepted:
-      description: Committed; what follows from it is under way.
+      description: The change is committed. Its effects may still be in progress.
       content: {application/json: {schema: {$ref: '#/components/schemas/Accepted'}}}
     Error:
-      description: A refusal; nothing was changed, save for uncertain, where it may have been.
+      description: An error. Nothing was changed, unless the code is uncertain, in which case the outcome is unknown.
       content: {application/json: {schema: {$ref: '#/components/schemas/Error'}}}
   schemas:
     Duration: {type: string, description: A Go duration such as 1m30s.}
     Time: {type: string, format: date-time}
-    Token: {type: integer, format: int64, description: Strictly grows over all grants.}
+    Token: {type: integer, format: int64, description: Fencing token. It strictly increases across all grants.}
     Revision: {type: integer, format: int64}
     Tags: {type: object, additionalProperties: {type: string, maxLength: 1024}, maxProperties: 50, description: Keys have up to 128 bytes.}
     Labels: {type: object, additionalProperties: {type: string}}
@@ -663,7 +729,7 @@ components:
         ready_reason: {type: string}
         draining: {type: boolean}
         quorum: {$ref: '#/components/schemas/Quorum'}
-        warnings: {type: array, items: {type: string}, description: 'What needs attention although the node works, such as an open port or a slow disk. For people: the text may change.'}
+        warnings: {type: array, items: {type: string}, description: 'Conditions that need attention although the node works, such as an open port or a slow disk. The text is for humans and may change.'}
         grant_bar: {$ref: '#/components/schemas/Duration', description: 'Present while the cluster grants no lease after a recovery. It is the total time that a leader must serve before grants resume, not the time remaining.'}
     Quorum:
       type: object
@@ -689,7 +755,7 @@ components:
         labels: {$ref: '#/components/schemas/Labels'}
         voter: {type: boolean}
         leader: {type: boolean}
-        gossip: {type: string, enum: [alive, suspect, dead, left, unknown], description: 'unknown: the asked node has had no gossip about the member since it started.'}
+        gossip: {type: string, enum: [alive, suspect, dead, left, unknown], description: unknown means that the responding node has had no gossip about the member since it started.}
         version: {type: integer}
         last_contact: {$ref: '#/components/schemas/Duration'}
     Instances:
@@ -781,7 +847,7 @@ components:
         acquired_at: {$ref: '#/components/schemas/Time'}
         acquired_revision: {$ref: '#/components/schemas/Revision'}
         state: {type: string, enum: [held, transferring, revoked, barred]}
-        group: {type: string, description: That granted it.}
+        group: {type: string, description: The group that granted the lease.}
         stuck: {$ref: '#/components/schemas/Stuck'}
         successor: {type: string}
         by: {type: string}
@@ -801,7 +867,7 @@ components:
       properties:
         key: {type: string, minLength: 1, maxLength: 512}
         session_id: {type: string}
-        holder: {type: string, description: 'Who in the session asks; default: the session itself.'}
+        holder: {type: string, description: Name of the holder within the session. The default is the session itself.}
         wait: {$ref: '#/components/schemas/Duration'}
         lock_delay: {$ref: '#/components/schemas/Duration'}
     Acquired:
@@ -818,7 +884,7 @@ components:
         key: {type: string}
         token: {$ref: '#/components/schemas/Token'}
         session_id: {type: string}
-        failure: {type: string, description: 'The run failed, and why.'}
+        failure: {type: string, description: 'Reports that the run failed, and why.'}
     TransferRequest:
       type: object
       additionalProperties: false
@@ -858,7 +924,7 @@ components:
         name: {type: string}
         assigner: {type: string, enum: [sticky, balanced, primary, custom]}
         rebalance: {type: string, enum: [immediate, graceful]}
-        max_moves: {type: integer, description: 0 is a tenth of the group.}
+        max_moves: {type: integer, description: Limit on concurrent moves. 0 means a tenth of the group.}
         by: {type: string}
         updated_at: {$ref: '#/components/schemas/Time'}
         inputs: {type: integer}
@@ -944,7 +1010,7 @@ components:
       properties:
         assigner: {type: string, enum: [sticky, balanced, primary, custom], default: sticky}
         rebalance: {type: string, enum: [immediate, graceful], default: immediate}
-        max_moves: {type: integer, minimum: 0, maximum: 10000, description: At a time; 0 is a tenth of the group.}
+        max_moves: {type: integer, minimum: 0, maximum: 10000, description: Limit on concurrent moves. 0 means a tenth of the group.}
         workloads: {type: array, items: {$ref: '#/components/schemas/WorkloadRequest'}, maxItems: 10000}
         by: {type: string}
     WorkloadRequest:
@@ -973,8 +1039,8 @@ components:
       required: [session_id]
       properties:
         session_id: {type: string}
-        workloads: {type: array, items: {type: string}, description: Absent means all.}
-        capacity: {type: number, minimum: 0, description: Sum of weights; 0 is no bound.}
+        workloads: {type: array, items: {type: string}, description: The workloads that the member can run. The default is all.}
+        capacity: {type: number, minimum: 0, description: The most total weight that the member accepts. 0 means no limit.}
     Joined:
       type: object
       properties:
@@ -992,7 +1058,7 @@ components:
       required: [workload]
       properties:
         workload: {type: string}
-        to: {type: string, description: 'Instance ID; for move and pin.'}
+        to: {type: string, description: Instance ID. Only for move and pin.}
         reason: {type: string}
         by: {type: string}
         expires_in: {$ref: '#/components/schemas/Duration'}
@@ -1043,7 +1109,7 @@ components:
         key: {type: string}
         lease_key: {type: string}
         token: {$ref: '#/components/schemas/Token'}
-        outcome: {type: string, default: done, description: 'started opens a run, which another outcome or the end of the lease (lost) closes.'}
+        outcome: {type: string, default: done, description: 'The outcome started opens a run. Any other outcome closes it, as does the end of the lease (outcome lost).'}
         detail: {type: string}
     JobRecorded:
       type: object
@@ -1083,22 +1149,22 @@ components:
       additionalProperties: false
       required: [name, runtime, source]
       properties:
-        name: {type: string, minLength: 1, maxLength: 256, description: Shown; several may have the same.}
-        runtime: {type: string, description: 'exec, wasm or func; programs may bring others.'}
-        source: {type: string, maxLength: 2048, description: 'A path on the node that is asked, an https URL, sha256:… of an artifact, or for func the name of a function.'}
-        sha256: {type: string, description: 'The digest that the code must have, in hex; a URL needs it.'}
+        name: {type: string, minLength: 1, maxLength: 256, description: Display name. It need not be unique.}
+        runtime: {type: string, description: 'exec, wasm or func. Programs that embed a node may add others.'}
+        source: {type: string, maxLength: 2048, description: 'A path on the node that receives the request, an https URL, sha256:DIGEST of an artifact or, for the func runtime, the name of a function.'}
+        sha256: {type: string, description: 'Expected digest of the code, in hex. Required for a URL.'}
         args: {type: array, items: {type: string}, maxItems: 256}
         env: {type: object, additionalProperties: {type: string}, maxProperties: 256}
-        config: {description: 'Any JSON of up to 64 KiB, given to each run; never changed.'}
+        config: {description: Any JSON value of up to 64 KiB. It is passed to each run and cannot be changed.}
         tags: {$ref: '#/components/schemas/Tags'}
         restart: {type: string, enum: [on_failure, always, never], default: on_failure}
-        start: {type: boolean, description: Start it once it is loaded.}
+        start: {type: boolean, description: Start the worker once it is loaded.}
         by: {type: string}
     ReloadWorkerRequest:
       type: object
       additionalProperties: false
       properties:
-        source: {type: string, maxLength: 2048, description: 'Absent: the same again.'}
+        source: {type: string, maxLength: 2048, description: The default is the current source.}
         sha256: {type: string}
         by: {type: string}
     WorkerRequest:
@@ -1118,10 +1184,10 @@ components:
       properties:
         revision: {$ref: '#/components/schemas/Revision'}
         worker_id: {type: string}
-        state: {type: string, enum: [loading, stopped, running, load_failed, failed, deleted], description: 'deleted: by another call, meanwhile.'}
+        state: {type: string, enum: [loading, stopped, running, load_failed, failed, deleted], description: deleted means that another request has deleted the worker in the meantime.}
         start_requested: {type: boolean}
-        etag: {type: integer, description: Of the record as the change left it.}
-        lacks: {type: string, description: 'Of a worker that was created: why no node can load it, for people.'}
+        etag: {type: integer, description: The etag of the record right after the change.}
+        lacks: {type: string, description: 'Why no node can load the worker, for humans. Set only on creation.'}
     Workers:
       type: object
       properties:
@@ -1137,18 +1203,18 @@ components:
         worker_id: {type: string}
         name: {type: string}
         runtime: {type: string}
-        source: {type: string, description: 'What is loaded, or is to be if nothing was yet.'}
+        source: {type: string, description: 'The loaded source, or the pending one if none has been loaded yet.'}
         sha256: {type: string}
         size: {type: integer}
         next: {$ref: '#/components/schemas/WorkerSource'}
-        state: {type: string, enum: [loading, stopped, running, load_failed, failed], description: 'running: it is to run; instance_id says where it does.'}
-        start_requested: {type: boolean, description: It starts once it is loaded.}
-        keeps_running: {type: boolean, description: It goes on with its source while next is loaded.}
+        state: {type: string, enum: [loading, stopped, running, load_failed, failed], description: running means that the worker should run. instance_id shows where it does.}
+        start_requested: {type: boolean, description: The worker starts once it is loaded.}
+        keeps_running: {type: boolean, description: The worker keeps running source while next is loaded.}
         error: {$ref: '#/components/schemas/WorkerError'}
         failing: {$ref: '#/components/schemas/WorkerFailing'}
-        pause: {$ref: '#/components/schemas/Mark', description: It is started and kept from running until it is resumed in the group workers.}
-        lacks: {type: string, description: 'Why no node can load or run it though one should, as when nobody has its runtime; for people.'}
-        attempts: {type: integer, description: Tries of the last load.}
+        pause: {$ref: '#/components/schemas/Mark', description: The worker is started but does not run until it is resumed in the group workers.}
+        lacks: {type: string, description: 'Why no node can load or run the worker, for example because none has its runtime. For humans.'}
+        attempts: {type: integer, description: Attempts of the last load.}
         instance_id: {type: string}
         node_id: {type: string}
         token: {$ref: '#/components/schemas/Token'}
@@ -1159,8 +1225,8 @@ components:
         tags: {$ref: '#/components/schemas/Tags'}
         created_at: {$ref: '#/components/schemas/Time'}
         changed_at: {$ref: '#/components/schemas/Time'}
-        etag: {type: integer, description: Counts the changes of the record.}
-        history: {type: array, items: {$ref: '#/components/schemas/WorkerSource'}, description: 'Its sources, the oldest first; the last 32.'}
+        etag: {type: integer, description: Increases with each change of the record.}
+        history: {type: array, items: {$ref: '#/components/schemas/WorkerSource'}, description: 'The last 32 sources, oldest first.'}
     WorkerSource:
       type: object
       properties:
@@ -1172,17 +1238,17 @@ components:
     WorkerError:
       type: object
       properties:
-        type: {type: string, description: 'A stable word, such as source_not_found, digest_mismatch or exited.'}
+        type: {type: string, description: 'A stable identifier, such as source_not_found, digest_mismatch or exited.'}
         message: {type: string}
     WorkerFailing:
       type: object
-      description: Runs of a worker that is to run fail, one after the other, or who was to run it could not load it.
+      description: Consecutive runs of a started worker have failed, or the instance assigned to run it could not load it.
       properties:
-        count: {type: integer, description: In a row.}
+        count: {type: integer, description: Consecutive failures.}
         error: {$ref: '#/components/schemas/WorkerError'}
         node_id: {type: string}
         at: {$ref: '#/components/schemas/Time'}
-        next_try: {$ref: '#/components/schemas/Time', description: 'When it is run again; absent: when an instance is found for it.'}
+        next_try: {$ref: '#/components/schemas/Time', description: 'Time of the next run. If absent, the worker runs as soon as an instance is available.'}
     Artifact:
       type: object
       properties:
@@ -1209,10 +1275,10 @@ components:
         ended_at: {$ref: '#/components/schemas/Time'}
         ended_revision: {$ref: '#/components/schemas/Revision'}
         end_reason: {type: string, enum: [released, expired, revoked, moved, closed, restarted, crashed, overlap, slept]}
-        by: {type: string, description: "Who wanted it moved or revoked; of moved, pause means that the workload was paused, and moved nowhere."}
+        by: {type: string, description: 'Who requested the move or revocation. With end_reason moved, the value pause means that the workload was paused and has no new owner.'}
         reason: {type: string}
         gap: {$ref: '#/components/schemas/Duration'}
-        former_token: {type: integer, description: "The key's grant before; absent where none is known. The gap is the time between the two leases: work may have stopped before the first ended."}
+        former_token: {type: integer, description: 'Token of the key''s previous grant, if known. gap is the time between the two leases; the work may have stopped before the first one ended.'}
     Event:
       type: object
       properties:

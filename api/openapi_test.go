@@ -43,7 +43,7 @@ func readOpenAPI(t *testing.T) openAPIDoc {
 	return doc
 }
 
-// What is served is described, with its parameters, and nothing else is.
+// The description has exactly the routes and parameters that are served.
 func TestOpenAPI_Routes(t *testing.T) {
 	doc := readOpenAPI(t)
 	described := map[string][]string{}
@@ -92,7 +92,7 @@ func TestOpenAPI_Routes(t *testing.T) {
 	}
 }
 
-// Every field that travels is described, and every field described travels.
+// The schemas have exactly the fields of the wire types.
 func TestOpenAPI_Fields(t *testing.T) {
 	doc := readOpenAPI(t)
 	types := map[string]reflect.Type{}
@@ -213,7 +213,7 @@ func TestOpenAPI_Codes(t *testing.T) {
 	}
 }
 
-// The table of codes and statuses of the outside contract, literally.
+// The mapping of codes to HTTP statuses is a public contract.
 func TestStatuses(t *testing.T) {
 	want := map[string]int{
 		"invalid_argument": 400, "unauthenticated": 401, "permission_denied": 403, "not_found": 404, "wait_timeout": 408,

@@ -14,9 +14,9 @@ import (
 // maxIdempotencyKey bounds the Idempotency-Key header.
 const maxIdempotencyKey = 256
 
-// propose commits op for the call and returns its result, or its refusal as an
-// error. A caller that hangs up does not end it: whoever began a write must
-// learn what came of it, to give back what nobody waits for any more.
+// propose commits op and returns its result, or its refusal as an error. It continues if the
+// client disconnects, because the handler must learn the outcome to undo what the client can
+// no longer use.
 func (c *call) propose(op fsm.Op) (*fsm.Result, error) {
 	opts, err := c.idempotency()
 	if err != nil {
@@ -27,7 +27,8 @@ func (c *call) propose(op fsm.Op) (*fsm.Result, error) {
 	return c.h.propose(ctx, op, opts...)
 }
 
-// outliving has the call's deadline and does not end when its caller hangs up.
+// detachedContext returns a context that has the request's deadline but is not cancelled when
+// the client disconnects.
 func (c *call) detachedContext() (context.Context, context.CancelFunc) {
 	ctx := context.WithoutCancel(c.ctx)
 	if deadline, ok := c.ctx.Deadline(); ok {
@@ -47,8 +48,8 @@ func (h *handler) propose(ctx context.Context, op fsm.Op, opts ...node.ProposeOp
 	return res, nil
 }
 
-// idempotency turns the Idempotency-Key header into the command's request ID.
-// What was asked is the method, the path, If-Match and the body, byte for byte.
+// idempotency converts the Idempotency-Key header to the command's request ID. The fingerprint
+// of the request covers its method, path, body and If-Match header, byte for byte.
 func (c *call) idempotency() ([]node.ProposeOption, error) {
 	values := c.r.Header.Values("Idempotency-Key")
 	if len(values) == 0 {
@@ -63,9 +64,9 @@ func (c *call) idempotency() ([]node.ProposeOption, error) {
 		fingerprint.Write(part)
 		fingerprint.Write([]byte{0})
 	}
-	fingerprint.Write([]byte(strings.Join(c.r.Header.Values("If-Match"), ","))) // nothing, for what has none
+	fingerprint.Write([]byte(strings.Join(c.r.Header.Values("If-Match"), ","))) // adds nothing if the header is absent
 	return []node.ProposeOption{node.WithIdempotency(key, fingerprint.Sum(nil))}, nil
 }
 
-// giveBackTimeout bounds the giving back of what a caller did not wait for.
+// withdrawTimeout bounds the withdrawal of an abandoned acquire.
 const withdrawTimeout = 10 * time.Second

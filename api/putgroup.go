@@ -14,16 +14,16 @@ import (
 )
 
 const (
-	// maxFaults is how many faults of a body are named.
+	// maxProblems is the most validation problems that one error lists.
 	maxProblems = 20
-	// putTries is how often a catalog is put anew that was dropped, because
-	// others came, before the group referred to it.
+	// putTries is how often a catalog is written if newer catalogs evict it before the group
+	// refers to it.
 	putTries = 3
 )
 
-// putGroup sets what a group wants and how it is shared out. The workloads go
-// into the state first, as a catalog in parts, and the group then names it: one
-// command decides.
+// putGroup sets a group's workloads and settings. It first writes the workloads as a catalog
+// in several parts. One final command then points the group at the catalog, which makes the
+// change atomic.
 func (c *call) putGroup() (any, int, error) {
 	var req PutGroupRequest
 	if err := decodeJSON(c.body, &req); err != nil {
@@ -50,8 +50,7 @@ func (c *call) putGroup() (any, int, error) {
 	return GroupPut{Revision: res.GetRevision(), Workloads: len(specs), CatalogHash: op.CatalogHash}, http.StatusOK, nil
 }
 
-// putCatalogAnd puts the catalog, save where the group has it already, and then
-// the group.
+// putCatalogAndGroup writes the catalog, unless the group already has it, and then the group.
 func (c *call) putCatalogAndGroup(op *fsm.PutGroup, puts []*fsm.PutCatalog) (*fsm.Result, error) {
 	opts, err := c.idempotency()
 	if err != nil {
@@ -73,10 +72,10 @@ func (c *call) putCatalogAndGroup(op *fsm.PutGroup, puts []*fsm.PutCatalog) (*fs
 			return res, err
 		}
 		if len(opts) > 0 {
-			break // the answer to its key stays what it is
+			break // a retry with the same Idempotency-Key would return the same result
 		}
 	}
-	return nil, fsm.Errorf(fsm.CodeOverloaded, "so many groups are put at once that the workloads of this one were dropped; try again, with another Idempotency-Key")
+	return nil, fsm.Errorf(fsm.CodeOverloaded, "too many groups are being updated at once, and the workloads of this one were dropped; retry with another Idempotency-Key")
 }
 
 func (c *call) putCatalog(ctx context.Context, puts []*fsm.PutCatalog) error {
@@ -88,7 +87,7 @@ func (c *call) putCatalog(ctx context.Context, puts []*fsm.PutCatalog) error {
 	return nil
 }
 
-// checkGroup names every fault of a group at once.
+// checkGroup validates a group and reports all problems in one error.
 func (c *call) checkGroup(op *fsm.PutGroup, workloads []WorkloadRequest) ([]fsm.Spec, error) {
 	problems := settingProblems(op)
 	if op.Settings.Assigner == fsm.AssignCustom {
@@ -97,25 +96,25 @@ func (c *call) checkGroup(op *fsm.PutGroup, workloads []WorkloadRequest) ([]fsm.
 			return nil, err
 		}
 		if g, known := view.Group(op.Group); !known || g.Settings.Assigner != fsm.AssignCustom {
-			problems = append(problems, "assigner is custom: that is a function of a Go program, which brings it by itself")
+			problems = append(problems, "assigner is custom: only the Go program that implements a custom assigner can set it")
 		}
 	}
 	if workloads == nil {
-		problems = append(problems, "workloads is missing: an empty list would do for a group whose members bring them")
+		problems = append(problems, "workloads is missing: use an empty list if the members declare the workloads")
 	}
 	specs := make([]fsm.Spec, len(workloads))
 	first := make(map[string]int, len(workloads))
 	for i, w := range workloads {
 		name := fmt.Sprintf("workloads[%d]: ", i)
 		specs[i] = specOf(w)
-		if w.Weight != nil && *w.Weight == 0 { // absent is 1, but a zero that was written is a fault
+		if w.Weight != nil && *w.Weight == 0 { // an absent weight means 1, but an explicit 0 is an error
 			problems = append(problems, fmt.Sprintf("%sworkload %.512s: weight is 0, must be above 0 and finite", name, w.Key))
 		}
 		if _, _, err := fsm.NewCatalog(specs[i : i+1]); err != nil {
 			problems = append(problems, name+messageOf(err))
 		}
 		if before, twice := first[w.Key]; twice {
-			problems = append(problems, fmt.Sprintf("%skey %.512q is that of workloads[%d], too", name, w.Key, before))
+			problems = append(problems, fmt.Sprintf("%skey %.512q duplicates workloads[%d]", name, w.Key, before))
 		} else {
 			first[w.Key] = i
 		}
@@ -134,7 +133,8 @@ func specOf(w WorkloadRequest) fsm.Spec {
 	return spec
 }
 
-// settingFaults asks for each part of op alone, so that none hides another.
+// settingProblems checks each field of op separately, so that one problem does not hide
+// another.
 func settingProblems(op *fsm.PutGroup) (problems []string) {
 	s := op.Settings
 	for _, part := range []*fsm.PutGroup{
@@ -152,8 +152,8 @@ func settingProblems(op *fsm.PutGroup) (problems []string) {
 	return problems
 }
 
-// faultsError is one refusal for all faults, nil without any. The first of them
-// are named in the message, all that are named in the detail.
+// validationError combines problems into one error, or returns nil if there are none. The
+// message and the detail list the first maxProblems of them.
 func validationError(problems []string) error {
 	if len(problems) == 0 {
 		return nil

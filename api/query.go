@@ -14,13 +14,13 @@ import (
 
 const (
 	defaultLimit = 1000
-	maxLimit     = 10000 // more is cut to this; next says where to go on
+	maxLimit     = 10000 // a larger limit is reduced to this
 )
 
 func parseQuery(raw string) (url.Values, error) {
 	values, err := url.ParseQuery(raw)
 	if err != nil {
-		return nil, invalid("the query can't be read: %v", err)
+		return nil, invalid("the query cannot be parsed: %v", err)
 	}
 	for name, vs := range values {
 		for _, v := range vs {
@@ -56,7 +56,7 @@ func (c *call) uint(name string) (uint64, error) {
 	return n, nil
 }
 
-// limit is how many entries a list may have.
+// limit returns the page size of a list.
 func (c *call) limit() (int, error) {
 	if c.query["limit"] == "" {
 		if _, given := c.query["limit"]; !given {
@@ -70,8 +70,7 @@ func (c *call) limit() (int, error) {
 	return int(min(n, maxLimit)), nil
 }
 
-// read is the copy of the state that ?consistency= asks for, and its age if
-// that is known.
+// read returns the state at the level that ?consistency= selects, and its age if known.
 func (c *call) read() (*fsm.View, *Duration, error) {
 	level, err := parseConsistency(c.query["consistency"])
 	if err != nil {
@@ -127,7 +126,7 @@ func parseConsistency(s string) (node.Consistency, error) {
 	return node.Local, invalid("consistency is %q: it must be local, bounded:200ms (or another duration) or linearizable", s)
 }
 
-// position is a place in the order of the log, as it travels: REVISION.POSITION.
+// parsePosition parses a log position of the form REVISION.POSITION, or a revision alone.
 func parsePosition(s string) (revision uint64, position uint32, ok bool) {
 	rev, pos, dotted := strings.Cut(s, ".")
 	revision, err := strconv.ParseUint(rev, 10, 64)

@@ -22,32 +22,32 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// SocketName is the unix socket's name in a data folder.
+// SocketName is the name of the unix socket in a data directory.
 const SocketName = "miw.sock"
 
-// ServerConfig says where a node's API is served. The zero value serves nowhere.
+// ServerConfig configures the listeners of a Server. The zero value has none.
 type ServerConfig struct {
-	// Socket is the path of a unix socket; it is made for its owner alone
-	// (0600), and a stale one is replaced. Empty: none.
+	// Socket, if set, is the path of a unix socket. The socket has mode 0600 and replaces a
+	// stale one.
 	Socket string
-	// Listen is a TCP host:port; empty or "off": none.
+	// Listen is a TCP host:port. Empty or "off" disables TCP.
 	Listen string
-	// TokenFile holds the token that callers over TCP must send. Empty: none
-	// is asked for, and web browsers are kept out by the names they call.
+	// TokenFile holds the token that TCP clients must send. If it is empty, no token is
+	// required, and a loopback listener checks the Host header to keep out web browsers.
 	TokenFile string
-	// TLSCert and TLSKey are PEM files; both or none. A renewal needs no restart;
-	// one that is unreadable, expired or does not match its key is logged and ignored.
+	// TLSCert and TLSKey are PEM files; set both or neither. A renewal needs no restart. One
+	// that is unreadable, expired or does not match its key is logged and ignored.
 	TLSCert, TLSKey string
 	// TLS serves the node's own certificate in place of TLSCert and TLSKey, so that
 	// the API ignores every renewal that the node rejects.
 	TLS *transport.TLS
-	// Insecure allows an address beyond loopback without token and TLS.
+	// Insecure allows a non-loopback address without a token and TLS.
 	Insecure bool
-	// Logger takes what callers can't be told; nil discards it.
+	// Logger receives errors that cannot be reported to clients. Nil discards them.
 	Logger *slog.Logger
 }
 
-// Validate reports every fault of c at once, each naming its field and what would do.
+// Validate reports all configuration errors at once. Each names its field and suggests a fix.
 func (c ServerConfig) Validate() error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -80,7 +80,7 @@ func (c ServerConfig) tcp() bool { return c.Listen != "" && c.Listen != "off" }
 type Server struct {
 	cfg            ServerConfig
 	log            *slog.Logger
-	base           context.Context // of every call
+	base           context.Context // parent of every request's context
 	cancelRequests context.CancelFunc
 	cert           *credential.Reloader[tls.Certificate] // nil unless TLSCert is served
 
@@ -88,16 +88,16 @@ type Server struct {
 	addr      atomic.Pointer[string]
 }
 
-// endpoint is one listener and what is served on it.
+// endpoint is a listener and its HTTP server.
 type endpoint struct {
 	server   *http.Server
 	listener net.Listener // nil: not bound yet
 }
 
-// NewServer checks cfg and binds what it names; Run serves it. A TCP port that
-// is taken is no error: Run tries it again. The node's data folder must be
-// locked by then: that is what makes a socket in it stale. The options are for
-// the handlers of both; the token is that of the configuration.
+// NewServer validates cfg and binds its listeners; Run serves them. A TCP port that is in use
+// is not an error, because Run retries it. The node's data directory must already be locked,
+// since any socket in it is assumed to be stale. opts apply to the handlers of both listeners.
+// The token comes from cfg.
 func NewServer(n Node, cfg ServerConfig, opts ...Option) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -152,7 +152,7 @@ func (s *Server) server(h *handler) *http.Server {
 	}
 }
 
-// Addr is the bound TCP host:port, "" while there is none.
+// Addr returns the bound TCP host:port, or "" if none is bound.
 func (s *Server) Addr() string {
 	if addr := s.addr.Load(); addr != nil {
 		return *addr
@@ -160,7 +160,7 @@ func (s *Server) Addr() string {
 	return ""
 }
 
-// Close gives back what NewServer bound, for a server that is not run.
+// Close releases the listeners of a server on which Run is not called.
 func (s *Server) Close() error {
 	s.cancelRequests()
 	for _, e := range []*endpoint{s.unix, s.tcp} {
@@ -174,8 +174,8 @@ func (s *Server) Close() error {
 	return nil
 }
 
-// Run serves until ctx ends, lets calls that are under way finish for at most
-// two seconds, and returns. Waiting acquires and event streams are cut off.
+// Run serves until ctx is done, and then gives requests in flight up to two seconds to finish.
+// Waiting acquires and event streams are cancelled.
 func (s *Server) Run(ctx context.Context) error {
 	defer asynclog.Flush(s.log)
 	failed := make(chan error, 2)
@@ -213,7 +213,7 @@ func (s *Server) Run(ctx context.Context) error {
 	closing.Wait()
 	serving.Wait()
 	if s.unix != nil {
-		_ = os.Remove(s.cfg.Socket) // a socket that is left is stale and will be replaced
+		_ = os.Remove(s.cfg.Socket) // a leftover socket is replaced at the next start
 	}
 	return err
 }
@@ -226,7 +226,7 @@ func (e *endpoint) serve() error {
 	return nil
 }
 
-// serveTCP waits until the port is free, if it is not, and serves.
+// serveTCP serves TCP, after waiting for the port if it is in use.
 func (s *Server) serveTCP(ctx context.Context) error {
 	for logged := false; s.tcp.listener == nil; {
 		err := s.listenTCP()
@@ -268,7 +268,8 @@ func (s *Server) listenTCP() error {
 	return nil
 }
 
-// tcpHandler is what is served over TCP: with a token, or for loopback names only.
+// tcpHandler returns the handler for TCP. It requires the token or, on loopback without a
+// token, a loopback Host header.
 func (s *Server) tcpHandler(n Node, opts []Option) (*handler, error) {
 	if s.cfg.TokenFile != "" {
 		token, err := ReadToken(s.cfg.TokenFile)
@@ -290,7 +291,7 @@ func ReadToken(path string) (string, error) {
 	}
 	token := strings.TrimSpace(string(b))
 	if len(token) < 16 {
-		return "", fmt.Errorf("token file %s holds %d characters: a token needs at least 16 (miwnode keygen makes one)", path, len(token))
+		return "", fmt.Errorf("token file %s holds %d characters: a token needs at least 16 (miwnode keygen creates one)", path, len(token))
 	}
 	for _, r := range token {
 		if r <= ' ' || r > '~' {
@@ -308,8 +309,7 @@ func isLoopback(host string) bool {
 	return err == nil && ip.IsLoopback()
 }
 
-// loopbackName tells whether a Host header names this machine by a name that no
-// DNS server can point elsewhere and back.
+// loopbackName reports whether a Host header is a loopback name, which DNS cannot rebind.
 func loopbackName(hostport string) bool {
 	host, _, err := net.SplitHostPort(hostport)
 	if err != nil {

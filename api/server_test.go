@@ -52,8 +52,8 @@ func statusOf(t *testing.T, cfg api.ClientConfig) error {
 	return err
 }
 
-// The socket is its owner's alone, takes the place of a stale one, and needs no
-// token; a long path is no hindrance.
+// The socket is private to its owner, replaces a stale one, needs no token and may have a long
+// path.
 func TestServer_Socket(t *testing.T) {
 	n := startReady(t)
 	dir := filepath.Join(t.TempDir(), strings.Repeat("long", 40))
@@ -71,7 +71,7 @@ func TestServer_Socket(t *testing.T) {
 	}
 	stale.SetUnlinkOnClose(false)
 	stale.Close()
-	if err := statusOf(t, api.ClientConfig{Addr: path}); err == nil || !strings.Contains(err.Error(), "nobody listens") {
+	if err := statusOf(t, api.ClientConfig{Addr: path}); err == nil || !strings.Contains(err.Error(), "no process is listening") {
 		t.Errorf("a stale socket gives %v", err)
 	}
 	runServer(t, n, api.ServerConfig{Socket: path, TokenFile: token})
@@ -108,7 +108,7 @@ func TestServer_SocketPathOccupied(t *testing.T) {
 	if err := os.WriteFile(path, []byte("mine"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := api.NewServer(n, api.ServerConfig{Socket: path}); err == nil || !strings.Contains(err.Error(), "no socket") {
+	if _, err := api.NewServer(n, api.ServerConfig{Socket: path}); err == nil || !strings.Contains(err.Error(), "not a socket") {
 		t.Errorf("got %v", err)
 	}
 	if b, _ := os.ReadFile(path); string(b) != "mine" {
@@ -142,7 +142,7 @@ func TestServer_Token(t *testing.T) {
 	}
 }
 
-// Without a token, a browser on this machine must not be a way in.
+// Without a token, a browser on this machine must not get access.
 func TestServer_Browsers(t *testing.T) {
 	n := startReady(t)
 	srv := runServer(t, n, api.ServerConfig{Listen: "127.0.0.1:0"})
@@ -156,7 +156,7 @@ func TestServer_Browsers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		req.Host = host // as a name would that an attacker points here
+		req.Host = host // as in a DNS rebinding attack
 		resp, err := s.http.Do(req)
 		if err != nil {
 			t.Fatal(err)
@@ -217,7 +217,7 @@ func TestServerConfig_Validate(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		cfg   api.ServerConfig
-		words []string // none: good
+		words []string // empty if valid
 	}{
 		{"nothing", api.ServerConfig{}, nil},
 		{"off", api.ServerConfig{Listen: "off"}, nil},
@@ -247,7 +247,7 @@ func TestServerConfig_Validate(t *testing.T) {
 	}
 }
 
-// A port that is taken is tried again; the socket serves meanwhile.
+// A port that is in use is retried, and the socket serves in the meantime.
 func TestServer_PortTaken(t *testing.T) {
 	n := startReady(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -272,7 +272,7 @@ func TestServer_PortTaken(t *testing.T) {
 	}
 }
 
-// The end of the server ends streams and waits, and takes its socket away.
+// Stopping the server ends streams and waits, and removes the socket.
 func TestServer_Shutdown(t *testing.T) {
 	n := startReady(t)
 	path := filepath.Join(t.TempDir(), api.SocketName)

@@ -15,8 +15,8 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
-// openSession opens a session for a client. Its ID is a secret of 128 random
-// bits: whoever knows it acts for the session.
+// openSession opens a session for a client. The ID is a secret of 128 random bits, and anyone
+// who knows it can act for the session.
 func (c *call) openSession() (any, int, error) {
 	var req OpenSessionRequest
 	if err := decodeJSON(c.body, &req); err != nil {
@@ -27,7 +27,7 @@ func (c *call) openSession() (any, int, error) {
 		return nil, 0, invalid(`ttl is missing: give a duration such as "10s", from %v to %v`, fsm.MinSessionTTL, limit)
 	}
 	if d := time.Duration(req.TTL); d < fsm.MinSessionTTL || d > limit {
-		return nil, 0, invalid("ttl is %v: it must lie between %v and %v", d, fsm.MinSessionTTL, limit)
+		return nil, 0, invalid("ttl is %v: it must be between %v and %v", d, fsm.MinSessionTTL, limit)
 	}
 	ttl, err := millis("ttl", req.TTL, limit)
 	if err != nil {
@@ -47,7 +47,7 @@ func (c *call) openSession() (any, int, error) {
 	resp := Session{
 		Revision: res.GetRevision(), SessionID: op.SessionId, InstanceID: op.InstanceId, TTL: Duration(ttl) * Duration(time.Millisecond),
 	}
-	// A repeat under the same Idempotency-Key is answered with the first one's session.
+	// A retry with the same Idempotency-Key returns the session of the first request.
 	if first := res.GetSessionId(); first != "" && first != op.SessionId {
 		s, live := c.node.View().Session(first)
 		if !live {
@@ -61,11 +61,11 @@ func (c *call) openSession() (any, int, error) {
 
 func newSessionID() string {
 	var b [16]byte
-	_, _ = rand.Read(b[:]) // never fails: it ends the process instead
+	_, _ = rand.Read(b[:]) // never returns an error
 	return hex.EncodeToString(b[:])
 }
 
-// keepAlive renews a session; the answer lists what it holds.
+// keepAlive renews a session and lists its leases.
 func (c *call) keepAlive() (any, int, error) {
 	if err := decodeJSON(c.body, &struct{}{}); err != nil {
 		return nil, 0, err
@@ -85,7 +85,7 @@ func (c *call) keepAlive() (any, int, error) {
 	return resp, http.StatusOK, nil
 }
 
-// closeSession ends a session and frees its leases.
+// closeSession closes a session and releases its leases.
 func (c *call) closeSession() (any, int, error) {
 	if err := decodeJSON(c.body, &struct{}{}); err != nil {
 		return nil, 0, err

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Ensures that a refusal does not wait for the rest of a body that may never
-// come: it is answered, and the connection is given up.
+// An error response does not wait for the rest of the body. It is sent, and the connection is
+// closed.
 func TestHandler_StalledBody(t *testing.T) {
 	s := serve(t, startReady(t))
 	for request, status := range map[string]int{
@@ -29,7 +29,7 @@ func TestHandler_StalledBody(t *testing.T) {
 		if _, err := io.WriteString(conn, request); err != nil {
 			t.Fatal(err)
 		}
-		_ = conn.SetReadDeadline(time.Now().Add(20 * time.Second)) // against a hang of the test
+		_ = conn.SetReadDeadline(time.Now().Add(20 * time.Second)) // keeps the test from hanging
 		r := bufio.NewReader(conn)
 		resp, err := http.ReadResponse(r, nil)
 		if err != nil {
@@ -46,7 +46,7 @@ func TestHandler_StalledBody(t *testing.T) {
 	}
 }
 
-// Ensures that the product's own keys can't be taken through the API.
+// Reserved keys cannot be acquired through the API.
 func TestAcquire_ReservedKeys(t *testing.T) {
 	s := serve(t, startReady(t))
 	s.call("POST", "/v1/leases/acquire", acquireBody("miw/group/g/planner", s.session(`{"ttl": "10s"}`))).

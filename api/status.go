@@ -89,7 +89,7 @@ func (c *call) members() (any, int, error) {
 	return resp, http.StatusOK, nil
 }
 
-// stepDown hands raft's leadership over, to the node named or to whoever is furthest.
+// stepDown transfers raft leadership to the given node, or to the most up-to-date voter.
 func (c *call) stepDown() (any, int, error) {
 	var req StepDownRequest
 	if err := decodeJSON(c.body, &req); err != nil {
@@ -101,7 +101,7 @@ func (c *call) stepDown() (any, int, error) {
 	return Accepted{Revision: c.node.View().Revision()}, http.StatusAccepted, nil
 }
 
-// stamp is a time of the state, zero where there is none.
+// timestamp converts Unix nanoseconds from the state to a time. 0 gives the zero time.
 func timestamp(ns int64) time.Time {
 	if ns == 0 {
 		return time.Time{}

@@ -11,15 +11,15 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// listenUnix binds a socket for the owner alone. It is made beside its place
-// and moved there once its mode is set, so that it is never open to others, and
-// it takes the place of one that a dead process left.
+// listenUnix binds a socket that only its owner can use. It creates the socket under a
+// temporary name and renames it once its mode is set. The socket is therefore never open to
+// other users, and it atomically replaces one left by a dead process.
 func listenUnix(path string) (net.Listener, error) {
 	fail := func(err error) (net.Listener, error) {
 		return nil, fmt.Errorf("serve the API on %s: %w", path, err)
 	}
 	if st, err := os.Lstat(path); err == nil && st.Mode()&os.ModeSocket == 0 {
-		return fail(errors.New("something that is no socket is in its place: move it away"))
+		return fail(errors.New("the path exists and is not a socket: move it away"))
 	}
 	fresh := path + ".new"
 	if err := os.Remove(fresh); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -45,7 +45,7 @@ func dialUnix(ctx context.Context, path string) (conn net.Conn, err error) {
 	case errors.Is(err, syscall.ENOENT):
 		err = fmt.Errorf("there is no socket: %w", err)
 	case errors.Is(err, syscall.ECONNREFUSED):
-		err = fmt.Errorf("nobody listens: %w", err)
+		err = fmt.Errorf("no process is listening: %w", err)
 	}
 	return conn, err
 }

@@ -2,12 +2,11 @@ package api
 
 import "time"
 
-// The bodies of requests and answers, as they travel. Names are fixed; fields
-// may be added. Times are UTC; a zero time is left out. Age says how long ago
-// what was acknowledged is surely in the copy that was read; it is absent where
-// that is not known.
+// Request and response bodies. Field names never change, but fields may be added. Times are
+// UTC, and a zero time is omitted. Age bounds the staleness of a read: the response includes
+// every write acknowledged more than Age ago. It is absent if unknown.
 
-// Status answers GET /v1/status.
+// Status is the response to GET /v1/status.
 type Status struct {
 	Revision     uint64    `json:"revision"`
 	Age          *Duration `json:"age,omitempty"`
@@ -28,14 +27,14 @@ type Status struct {
 	Quorum       Quorum    `json:"quorum"`
 }
 
-// Quorum is how the node sees the voters.
+// Quorum is the node's view of the voters.
 type Quorum struct {
 	Voters int  `json:"voters"`
 	Alive  int  `json:"alive"`
 	OK     bool `json:"ok"`
 }
 
-// Members answers GET /v1/members, in the order of node IDs.
+// Members is the response to GET /v1/members, ordered by node ID.
 type Members struct {
 	Revision uint64    `json:"revision"`
 	Age      *Duration `json:"age,omitempty"`
@@ -43,7 +42,7 @@ type Members struct {
 	Next     string    `json:"next,omitempty"`
 }
 
-// Member is one node of the cluster as the asked node knows it.
+// Member is a node of the cluster, as seen by the responding node.
 type Member struct {
 	NodeID  string            `json:"node_id"`
 	Addr    string            `json:"addr"`
@@ -54,11 +53,12 @@ type Member struct {
 	Leader  bool              `json:"leader"`
 	Gossip  string            `json:"gossip"` // alive, suspect, dead, left or unknown
 	Version uint32            `json:"version"`
-	// LastContact is the time since the asked node heard of it; absent: never.
+	// LastContact is the time since the responding node heard from the member, or nil if it
+	// never has.
 	LastContact *Duration `json:"last_contact,omitempty"`
 }
 
-// Instances answers GET /v1/instances, in the order of joining.
+// Instances is the response to GET /v1/instances, in join order.
 type Instances struct {
 	Revision  uint64     `json:"revision"`
 	Age       *Duration  `json:"age,omitempty"`
@@ -66,7 +66,7 @@ type Instances struct {
 	Next      string     `json:"next,omitempty"`
 }
 
-// Instance is what work may be assigned to.
+// Instance is a process or client session to which work can be assigned.
 type Instance struct {
 	InstanceID     string            `json:"instance_id"`
 	NodeID         string            `json:"node_id"`
@@ -82,22 +82,22 @@ type Instance struct {
 	Leases         int               `json:"leases"`
 }
 
-// Mark says who drained or cordoned an instance, why and for how long.
+// Mark records who set a drain, cordon or pause, why, and for how long.
 type Mark struct {
 	Reason    string    `json:"reason,omitempty"`
 	By        string    `json:"by,omitempty"`
 	At        time.Time `json:"at"`
-	ExpiresIn Duration  `json:"expires_in,omitempty"` // from At, at the earliest
+	ExpiresIn Duration  `json:"expires_in,omitempty"` // expires no earlier than this long after At
 }
 
-// MarkRequest is the body of drain, undrain, cordon and uncordon; all of it is optional.
+// MarkRequest is the body of drain, undrain, cordon and uncordon. All fields are optional.
 type MarkRequest struct {
 	Reason    string   `json:"reason,omitempty"`
 	By        string   `json:"by,omitempty"`
 	ExpiresIn Duration `json:"expires_in,omitempty"`
 }
 
-// Accepted answers what is under way.
+// Accepted is the response to a committed change whose effects may still be in progress.
 type Accepted struct {
 	Revision uint64 `json:"revision"`
 }
@@ -110,7 +110,7 @@ type OpenSessionRequest struct {
 	Instance bool              `json:"instance,omitempty"`
 }
 
-// Session answers POST /v1/sessions. The ID is a secret.
+// Session is the response to POST /v1/sessions. The session ID is a secret.
 type Session struct {
 	Revision  uint64   `json:"revision"`
 	SessionID string   `json:"session_id"`
@@ -120,7 +120,7 @@ type Session struct {
 	InstanceID string   `json:"instance_id,omitempty"`
 }
 
-// KeptAlive answers a keep-alive.
+// KeptAlive is the response to a keep-alive.
 type KeptAlive struct {
 	Revision   uint64      `json:"revision"`
 	TTL        Duration    `json:"ttl"`
@@ -128,17 +128,17 @@ type KeptAlive struct {
 	Leases     []KeptLease `json:"leases"`
 }
 
-// KeptLease is a lease of the session; it is confirmed only as "held".
+// KeptLease is a lease of the session. It is confirmed only if State is "held".
 type KeptLease struct {
 	Key   string `json:"key"`
 	Token uint64 `json:"token"`
 	State string `json:"state"`
-	// Group and Workload say what a group granted.
+	// Group and Workload are set if a group granted the lease.
 	Group    string `json:"group,omitempty"`
 	Workload string `json:"workload,omitempty"`
 }
 
-// Leases answers GET /v1/leases, in the order of keys.
+// Leases is the response to GET /v1/leases, ordered by key.
 type Leases struct {
 	Revision uint64    `json:"revision"`
 	Age      *Duration `json:"age,omitempty"`
@@ -150,12 +150,12 @@ type Leases struct {
 type Lease struct {
 	Key              string    `json:"key"`
 	Token            uint64    `json:"token"`
-	Holder           *Holder   `json:"holder,omitempty"` // absent: barred
+	Holder           *Holder   `json:"holder,omitempty"` // nil if the key is barred
 	TTL              Duration  `json:"ttl,omitempty"`
 	AcquiredAt       time.Time `json:"acquired_at,omitzero"`
 	AcquiredRevision uint64    `json:"acquired_revision"`
 	State            string    `json:"state"`
-	Group            string    `json:"group,omitempty"` // that granted it
+	Group            string    `json:"group,omitempty"` // the group that granted it
 	Stuck            *Stuck    `json:"stuck,omitempty"`
 	Successor        string    `json:"successor,omitempty"`
 	By               string    `json:"by,omitempty"`
@@ -163,12 +163,13 @@ type Lease struct {
 	Waiters          int       `json:"waiters"`
 }
 
-// Holder is who has a lease: a session by its name and instance, never its ID.
+// Holder identifies the session that holds a lease by name and instance. It never includes the
+// session ID.
 type Holder struct {
 	Name       string `json:"name"`
 	InstanceID string `json:"instance_id,omitempty"`
 	NodeID     string `json:"node_id"`
-	// Who in the session asked, where it said so.
+	// Who is the holder name within the session, if the acquire gave one.
 	Who string `json:"who,omitempty"`
 }
 
@@ -181,22 +182,22 @@ type AcquireRequest struct {
 	LockDelay Duration `json:"lock_delay,omitempty"`
 }
 
-// Acquired answers an acquire.
+// Acquired is the response to an acquire.
 type Acquired struct {
 	Revision uint64 `json:"revision"`
 	Key      string `json:"key"`
 	Token    uint64 `json:"token"`
 }
 
-// ReleaseRequest is the body of POST /v1/leases/release. One that was answered
-// with uncertain may be applied later still: repeat it until it is answered with
-// 200 or stale_token, or ask for the key under another holder. The same holder
-// would be given the same grant again, and lose it to that release.
+// ReleaseRequest is the body of POST /v1/leases/release. A release that returned uncertain may
+// still be applied later. Retry it until it returns 200 or stale_token, or acquire the key
+// under another holder name. The same holder would get the same grant again and then lose it
+// to the delayed release.
 type ReleaseRequest struct {
 	Key       string `json:"key"`
 	Token     uint64 `json:"token"`
 	SessionID string `json:"session_id"`
-	// Failure says that the run failed, and why.
+	// Failure, if set, reports that the run failed, and why.
 	Failure string `json:"failure,omitempty"`
 }
 
@@ -222,7 +223,7 @@ type StepDownRequest struct {
 	To string `json:"to,omitempty"`
 }
 
-// History answers GET /v1/history, oldest first.
+// History is the response to GET /v1/history, oldest entry first.
 type History struct {
 	Revision uint64         `json:"revision"`
 	Age      *Duration      `json:"age,omitempty"`
@@ -230,7 +231,7 @@ type History struct {
 	Next     string         `json:"next,omitempty"`
 }
 
-// HistoryEntry is one grant; without ended_at it is the present one.
+// HistoryEntry is one grant. The current grant has no EndedAt.
 type HistoryEntry struct {
 	Key             string    `json:"key"`
 	Token           uint64    `json:"token"`
@@ -244,11 +245,11 @@ type HistoryEntry struct {
 	EndReason       string    `json:"end_reason,omitempty"`
 	By              string    `json:"by,omitempty"`
 	Reason          string    `json:"reason,omitempty"`
-	// Gap is the time the key had no owner before this grant, by the leader's
-	// clock; 0s when it passed on in one entry of the log or no owner is known.
-	// It is about the lease alone: work under it may have stopped before its end.
+	// Gap is how long the key had no owner before this grant, by the leader's clock. It is 0s
+	// if the lease changed hands within one log entry or no previous owner is known. It covers
+	// only the lease: the work may have stopped before the lease ended.
 	Gap Duration `json:"gap"`
-	// FormerToken is of the key's grant before; absent: none, or not known any more.
+	// FormerToken is the token of the key's previous grant, or 0 if none is known.
 	FormerToken uint64 `json:"former_token,omitempty"`
 }
 
@@ -269,21 +270,22 @@ type Event struct {
 	Detail     string    `json:"detail,omitempty"`
 	Term       uint64    `json:"term,omitempty"`
 	Version    uint64    `json:"version,omitempty"`
-	// Total is that of a job.recorded, and how many assignments of a
-	// group.planned changed something.
+	// Total is the job's total for job.recorded, and the number of effective assignments for
+	// group.planned.
 	Total uint64 `json:"total,omitempty"`
-	// Worker is what the event tells of its worker, whose ID is in the key, too.
+	// WorkerID and the fields up to Error describe the worker of a worker event. Key also
+	// contains the ID.
 	WorkerID string `json:"worker_id,omitempty"`
 	Runtime  string `json:"runtime,omitempty"`
 	State    string `json:"state,omitempty"`
-	// StartRequested says that it starts once it is loaded.
+	// StartRequested reports that the worker starts once it is loaded.
 	StartRequested bool         `json:"start_requested,omitempty"`
 	Error          *WorkerError `json:"error,omitempty"`
-	// Certain is how long the runs of a lease.overlap surely overlapped.
+	// Certain is how long the runs of a lease.overlap event definitely overlapped.
 	Certain Duration `json:"certain,omitempty"`
 }
 
-// Health answers GET /healthz and GET /readyz.
+// Health is the response to GET /healthz and GET /readyz.
 type Health struct {
 	Revision uint64 `json:"revision"`
 	OK       bool   `json:"ok"`

@@ -2,8 +2,8 @@ package api
 
 import "time"
 
-// Groups answers GET /v1/groups, in the order of names. Each group is whole; a
-// page ends with the group that makes its workloads more than 10000.
+// Groups is the response to GET /v1/groups, ordered by name. Each group is complete. A page
+// ends with the group that takes it above 10000 workloads.
 type Groups struct {
 	Revision uint64    `json:"revision"`
 	Age      *Duration `json:"age,omitempty"`
@@ -11,8 +11,8 @@ type Groups struct {
 	Next     string    `json:"next,omitempty"`
 }
 
-// Group answers GET /v1/groups/{name}, where it has a revision, and its
-// workloads go on after Next. Owners, members and the planner are instances.
+// Group is the response to GET /v1/groups/{name} and an element of Groups. Only the former has
+// Revision, and Next if more workloads follow. Owners, members and the planner are instances.
 type Group struct {
 	Revision      uint64          `json:"revision,omitempty"`
 	Age           *Duration       `json:"age,omitempty"`
@@ -25,46 +25,45 @@ type Group struct {
 	Inputs        uint64          `json:"inputs"`
 	PlannedInputs uint64          `json:"planned_inputs"` // less than inputs: a plan is due
 	PlannedAt     time.Time       `json:"planned_at,omitzero"`
-	Planner       string          `json:"planner,omitempty"` // absent: nobody plans
-	Counts        map[string]int  `json:"counts"`            // of all its workloads, by status
+	Planner       string          `json:"planner,omitempty"` // empty if there is no planner
+	Counts        map[string]int  `json:"counts"`            // all workloads, by status
 	Members       []GroupMember   `json:"members"`
 	Workloads     []GroupWorkload `json:"workloads"`
 	Pins          []Pin           `json:"pins"`
 	Next          string          `json:"next,omitempty"`
 }
 
-// GroupMember is an instance that takes workloads of a group.
+// GroupMember is an instance that accepts workloads of a group.
 type GroupMember struct {
 	InstanceID string    `json:"instance_id"`
 	NodeID     string    `json:"node_id"`
 	Name       string    `json:"name,omitempty"`
 	Zone       string    `json:"zone"`
-	Declares   string    `json:"declares"` // all, catalog, keys, or of the workers runtimes
+	Declares   string    `json:"declares"` // all, catalog, keys or, in the workers group, runtimes
 	Runtimes   []string  `json:"runtimes,omitempty"`
 	Capacity   float64   `json:"capacity,omitempty"`
-	Embedded   bool      `json:"embedded"` // it can plan
+	Embedded   bool      `json:"embedded"` // the member can be the planner
 	Draining   bool      `json:"draining"`
 	Cordoned   bool      `json:"cordoned"`
 	JoinedAt   time.Time `json:"joined_at"`
-	Workloads  int       `json:"workloads"` // that it has
+	Workloads  int       `json:"workloads"` // how many it owns
 }
 
-// GroupWorkload is a workload that a group wants. Its lease has the key
-// GROUP/KEY.
+// GroupWorkload is a workload of a group. Its lease has the key GROUP/KEY.
 type GroupWorkload struct {
 	Key         string            `json:"key"`
 	DisplayName string            `json:"display_name,omitempty"`
 	Weight      float64           `json:"weight"`
 	Labels      map[string]string `json:"labels,omitempty"`
 	Status      string            `json:"status"`
-	Owner       string            `json:"owner,omitempty"` // absent: nobody has it
+	Owner       string            `json:"owner,omitempty"` // empty if there is no owner
 	NodeID      string            `json:"node_id,omitempty"`
 	Name        string            `json:"name,omitempty"`
 	Token       uint64            `json:"token,omitempty"`
 	Since       time.Time         `json:"since,omitzero"`
 	Successor   string            `json:"successor,omitempty"`
-	Preparing   bool              `json:"preparing,omitempty"` // the successor, while the owner goes on
-	By          string            `json:"by,omitempty"`        // who makes the owner stop
+	Preparing   bool              `json:"preparing,omitempty"` // the successor is preparing while the owner keeps running
+	By          string            `json:"by,omitempty"`        // who requested that the owner stop
 	Reason      string            `json:"reason,omitempty"`
 	Pin         *Pin              `json:"pin,omitempty"`
 	Pause       *Mark             `json:"pause,omitempty"`
@@ -81,11 +80,10 @@ type Pin struct {
 	Reason     string    `json:"reason,omitempty"`
 	By         string    `json:"by,omitempty"`
 	At         time.Time `json:"at"`
-	ExpiresIn  Duration  `json:"expires_in,omitempty"` // from At, at the earliest
+	ExpiresIn  Duration  `json:"expires_in,omitempty"` // expires no earlier than this long after At
 }
 
-// Failure is the last of the failed runs of a workload, and how many there were
-// in a row.
+// Failure describes the last failed run of a workload and counts consecutive failures.
 type Failure struct {
 	InstanceID string    `json:"instance_id"`
 	Count      int       `json:"count"`
@@ -93,14 +91,14 @@ type Failure struct {
 	At         time.Time `json:"at"`
 }
 
-// Stuck says since when a run that was told to stop does not return, and where
-// it hangs.
+// Stuck describes a run that was asked to stop and has not returned: since when, and where it
+// is blocked.
 type Stuck struct {
 	At     time.Time `json:"at"`
 	Detail string    `json:"detail,omitempty"`
 }
 
-// LastOwner is who had a workload before.
+// LastOwner is the previous owner of a workload.
 type LastOwner struct {
 	InstanceID string    `json:"instance_id"`
 	NodeID     string    `json:"node_id"`
@@ -118,22 +116,22 @@ type PutGroupRequest struct {
 	By        string            `json:"by,omitempty"`
 }
 
-// WorkloadRequest is a workload to be declared.
+// WorkloadRequest declares a workload.
 type WorkloadRequest struct {
 	Key         string            `json:"key"`
 	DisplayName string            `json:"display_name,omitempty"`
-	Weight      *float64          `json:"weight,omitempty"` // absent: 1
+	Weight      *float64          `json:"weight,omitempty"` // default 1
 	Labels      map[string]string `json:"labels,omitempty"`
 }
 
-// GroupPut answers PUT /v1/groups/{name}.
+// GroupPut is the response to PUT /v1/groups/{name}.
 type GroupPut struct {
 	Revision    uint64 `json:"revision"`
 	Workloads   int    `json:"workloads"`
 	CatalogHash string `json:"catalog_hash,omitempty"`
 }
 
-// DeleteGroupRequest is the body of DELETE /v1/groups/{name}; it may be missing.
+// DeleteGroupRequest is the optional body of DELETE /v1/groups/{name}.
 type DeleteGroupRequest struct {
 	By string `json:"by,omitempty"`
 }
@@ -141,13 +139,14 @@ type DeleteGroupRequest struct {
 // JoinRequest is the body of POST /v1/groups/{name}/join.
 type JoinRequest struct {
 	SessionID string `json:"session_id"`
-	// Workloads are the keys that it can run; absent: all that the group wants.
+	// Workloads are the keys that the member can run. The default is all workloads of the
+	// group.
 	Workloads []string `json:"workloads,omitempty"`
-	// Capacity is the sum of weights that it takes; 0 means no bound.
+	// Capacity is the most total weight that the member accepts. 0 means no limit.
 	Capacity float64 `json:"capacity,omitempty"`
 }
 
-// Joined answers a join. Grants come with the session's keep-alives.
+// Joined is the response to a join. Grants arrive in the session's keep-alive responses.
 type Joined struct {
 	Revision   uint64 `json:"revision"`
 	InstanceID string `json:"instance_id"`
@@ -158,8 +157,8 @@ type LeaveRequest struct {
 	SessionID string `json:"session_id"`
 }
 
-// SteerRequest is the body of move, pin, unpin, pause and resume. To belongs to
-// the first two, expires_in to pin and pause.
+// SteerRequest is the body of move, pin, unpin, pause and resume. To applies to move and pin,
+// and ExpiresIn to pin and pause.
 type SteerRequest struct {
 	Workload  string   `json:"workload"`
 	To        string   `json:"to,omitempty"`
@@ -171,22 +170,22 @@ type SteerRequest struct {
 // RecordJobRequest is the body of POST /v1/jobs/record.
 type RecordJobRequest struct {
 	Key string `json:"key"`
-	// LeaseKey is the lease that the token is of; absent: that of the same key.
+	// LeaseKey is the lease to which Token belongs. The default is Key.
 	LeaseKey string `json:"lease_key,omitempty"`
-	// Token fences the record; 0 records without a lease.
+	// Token fences the record. 0 records without a lease.
 	Token uint64 `json:"token,omitempty"`
-	// Outcome is done unless said; started opens a run.
+	// Outcome defaults to "done". "started" opens a run.
 	Outcome string `json:"outcome,omitempty"`
 	Detail  string `json:"detail,omitempty"`
 }
 
-// JobRecorded answers a record.
+// JobRecorded is the response to POST /v1/jobs/record.
 type JobRecorded struct {
 	Revision uint64 `json:"revision"`
 	Total    uint64 `json:"total"`
 }
 
-// Jobs answers GET /v1/jobs, in the order of keys.
+// Jobs is the response to GET /v1/jobs, ordered by key.
 type Jobs struct {
 	Revision uint64    `json:"revision"`
 	Age      *Duration `json:"age,omitempty"`
@@ -204,7 +203,7 @@ type Job struct {
 	Recent []JobRun  `json:"recent"` // oldest first
 }
 
-// JobRun is one execution; without ended_at it goes on.
+// JobRun is one execution. It is still running if EndedAt is zero.
 type JobRun struct {
 	At         time.Time `json:"at"`
 	EndedAt    time.Time `json:"ended_at,omitzero"`
@@ -217,7 +216,7 @@ type JobRun struct {
 	Detail     string    `json:"detail,omitempty"`
 }
 
-// Why answers GET /v1/groups/{name}/why.
+// Why is the response to GET /v1/groups/{name}/why.
 type Why struct {
 	Revision  uint64    `json:"revision"`
 	Age       *Duration `json:"age,omitempty"`
@@ -226,41 +225,41 @@ type Why struct {
 	Status    string    `json:"status"`
 	Owner     string    `json:"owner,omitempty"`
 	Successor string    `json:"successor,omitempty"`
-	// Because is sentences, the one that decides first.
+	// Because lists the reasons, the decisive one first.
 	Because []string `json:"because"`
 	// Instances are the members, in join order.
 	Instances []Judgement `json:"instances"`
 }
 
-// Judgement says whether an instance could have a workload, and why.
+// Judgement reports whether an instance is eligible for a workload, and why.
 type Judgement struct {
 	InstanceID string `json:"instance_id"`
 	Can        bool   `json:"can"`
 	Because    string `json:"because"`
 }
 
-// PlanRequest is the body of POST /v1/groups/{name}/plan: what if these
-// instances were gone, and so many joined?
+// PlanRequest is the body of POST /v1/groups/{name}/plan. It describes a hypothetical change:
+// the instances in Without leave, and Add new ones join.
 type PlanRequest struct {
 	Without Names `json:"without,omitempty"`
 	Add     int   `json:"add,omitempty"`
 }
 
-// Plan answers POST /v1/groups/{name}/plan.
+// Plan is the response to POST /v1/groups/{name}/plan.
 type Plan struct {
 	Revision uint64    `json:"revision"`
 	Age      *Duration `json:"age,omitempty"`
-	// Inputs is the state of the group that it was made from.
+	// Inputs is the value of Group.Inputs on which the plan is based.
 	Inputs uint64        `json:"inputs"`
 	Moves  []PlannedMove `json:"moves"`
 }
 
-// PlannedMove is what would move. From and to are instances, empty for nobody;
-// those that would join are new-1, new-2 and so on.
+// PlannedMove is one move of a Plan. From and To are instance IDs, or empty for none.
+// Hypothetical instances are named new-1, new-2 and so on.
 type PlannedMove struct {
 	Workload string `json:"workload"`
 	From     string `json:"from"`
 	To       string `json:"to"`
 	Because  string `json:"because"`
-	Later    bool   `json:"later,omitempty"` // beyond what may move at a time
+	Later    bool   `json:"later,omitempty"` // deferred by the limit on concurrent moves
 }

@@ -9,54 +9,53 @@ import (
 type CreateWorkerRequest struct {
 	Name    string `json:"name"`
 	Runtime string `json:"runtime"`
-	// Source is a path on the node that is asked, an https URL, sha256:… of an
-	// artifact, or, for func, the name of a function.
+	// Source is a path on the node that receives the request, an https URL, "sha256:" and the
+	// digest of an artifact or, for the func runtime, the name of a function.
 	Source string `json:"source"`
-	// SHA256 is the digest that the code must have, in hex. A URL needs it.
+	// SHA256 is the expected digest of the code, in hex. It is required for a URL.
 	SHA256 string            `json:"sha256,omitempty"`
 	Args   []string          `json:"args,omitempty"`
 	Env    map[string]string `json:"env,omitempty"`
 	Config json.RawMessage   `json:"config,omitempty"` // any JSON
 	Tags   map[string]string `json:"tags,omitempty"`
-	// Restart is on_failure unless said, always, or never.
+	// Restart is on_failure (the default), always or never.
 	Restart string `json:"restart,omitempty"`
 	Start   bool   `json:"start,omitempty"`
 	By      string `json:"by,omitempty"`
 }
 
-// ReloadWorkerRequest is the body of POST /v1/workers/{id}/reload. Without a
-// source it loads the same again.
+// ReloadWorkerRequest is the body of POST /v1/workers/{id}/reload. Without a source, the
+// current source is reloaded.
 type ReloadWorkerRequest struct {
 	Source string `json:"source,omitempty"`
 	SHA256 string `json:"sha256,omitempty"`
 	By     string `json:"by,omitempty"`
 }
 
-// WorkerRequest is the body of start, stop and DELETE; it may be missing.
+// WorkerRequest is the optional body of start, stop and DELETE.
 type WorkerRequest struct {
 	By string `json:"by,omitempty"`
 }
 
-// WorkerTagsRequest is the body of PUT /v1/workers/{id}/tags: all tags, in place
-// of those that there are.
+// WorkerTagsRequest is the body of PUT /v1/workers/{id}/tags. It replaces all tags.
 type WorkerTagsRequest struct {
 	Tags map[string]string `json:"tags"`
 	By   string            `json:"by,omitempty"`
 }
 
-// WorkerChanged answers a change of a worker: its state, and the etag of the
-// record as the change left it.
+// WorkerChanged is the response to a change of a worker. Etag is that of the record right
+// after the change.
 type WorkerChanged struct {
 	Revision       uint64 `json:"revision"`
 	WorkerID       string `json:"worker_id"`
 	State          string `json:"state"`
 	StartRequested bool   `json:"start_requested"`
 	Etag           uint64 `json:"etag"`
-	// Lacks, of a worker that was created, is as in Worker.
+	// Lacks is set only on creation. See Worker.Lacks.
 	Lacks string `json:"lacks,omitempty"`
 }
 
-// Workers answers GET /v1/workers, in the order of IDs.
+// Workers is the response to GET /v1/workers, ordered by ID.
 type Workers struct {
 	Revision uint64    `json:"revision"`
 	Age      *Duration `json:"age,omitempty"`
@@ -64,35 +63,36 @@ type Workers struct {
 	Next     string    `json:"next,omitempty"`
 }
 
-// Worker answers GET /v1/workers/{id}, where it has a revision.
+// Worker is the response to GET /v1/workers/{id} and an element of Workers. Only the former
+// has Revision.
 type Worker struct {
 	Revision uint64    `json:"revision,omitempty"`
 	Age      *Duration `json:"age,omitempty"`
 	WorkerID string    `json:"worker_id"`
 	Name     string    `json:"name"`
 	Runtime  string    `json:"runtime"`
-	// Source is what is loaded, or is to be if nothing was yet.
+	// Source is the loaded source, or the pending one if none has been loaded yet.
 	Source string `json:"source"`
 	SHA256 string `json:"sha256,omitempty"`
 	Size   int64  `json:"size,omitempty"` // in bytes
-	// Next is what a reload brings, or what could not be loaded.
+	// Next is the source of a reload that is in progress or has failed.
 	Next  *WorkerSource `json:"next,omitempty"`
 	State string        `json:"state"`
-	// StartRequested says that it starts once it is loaded.
+	// StartRequested reports that the worker starts once it is loaded.
 	StartRequested bool `json:"start_requested"`
-	// KeepsRunning says that it goes on with its source while next is loaded.
+	// KeepsRunning reports that the worker keeps running Source while Next is loaded.
 	KeepsRunning bool         `json:"keeps_running,omitempty"`
 	Error        *WorkerError `json:"error,omitempty"`
-	// Failing says that its runs fail while it is to run.
+	// Failing is set while the worker should run but its runs fail.
 	Failing *WorkerFailing `json:"failing,omitempty"`
-	// Pause keeps it from running though it is started. It outlives a stop, but is
-	// not shown meanwhile.
+	// Pause keeps a started worker from running. It survives a stop, but is not shown while
+	// the worker is stopped.
 	Pause *Mark `json:"pause,omitempty"`
-	// Lacks says why no node can load or run it though one should: nobody has
-	// its runtime, or who has it takes no work.
+	// Lacks explains why no node can load or run the worker: no node has its runtime, or those
+	// that do accept no work.
 	Lacks    string `json:"lacks,omitempty"`
-	Attempts int    `json:"attempts"` // tries of the last load
-	// InstanceID, NodeID and Token are of the lease under which it runs.
+	Attempts int    `json:"attempts"` // attempts of the last load
+	// InstanceID, NodeID and Token describe the lease under which the worker runs.
 	InstanceID string            `json:"instance_id,omitempty"`
 	NodeID     string            `json:"node_id,omitempty"`
 	Token      uint64            `json:"token,omitempty"`
@@ -104,10 +104,10 @@ type Worker struct {
 	CreatedAt  time.Time         `json:"created_at"`
 	ChangedAt  time.Time         `json:"changed_at"`
 	Etag       uint64            `json:"etag"`
-	History    []WorkerSource    `json:"history"` // all its sources, the oldest first
+	History    []WorkerSource    `json:"history"` // its sources, oldest first
 }
 
-// WorkerSource is where code of a worker comes from, and who asked for it.
+// WorkerSource is the origin of a worker's code and who requested it.
 type WorkerSource struct {
 	Source string    `json:"source"`
 	SHA256 string    `json:"sha256,omitempty"`
@@ -116,25 +116,27 @@ type WorkerSource struct {
 	At     time.Time `json:"at"`
 }
 
-// WorkerError says why the last load or run of a worker failed. Types are stable
-// words, such as source_not_found or exited.
+// WorkerError describes why the last load or run of a worker failed. Type is a stable
+// identifier, such as source_not_found or exited.
 type WorkerError struct {
 	Type    string `json:"type"`
 	Message string `json:"message"`
 }
 
-// WorkerFailing says that runs of a worker have failed, one after the other, or
-// that who was to run it could not load it.
+// WorkerFailing reports that consecutive runs of a worker have failed, or that the instance
+// assigned to run it could not load it.
 type WorkerFailing struct {
-	Count  int         `json:"count"` // in a row
-	Error  WorkerError `json:"error"` // of the last one
+	Count  int         `json:"count"` // consecutive failures
+	Error  WorkerError `json:"error"` // of the last failure
 	NodeID string      `json:"node_id,omitempty"`
 	At     time.Time   `json:"at"`
-	// NextTry is when it is run again; nil: when an instance is found for it.
+	// NextTry is the time of the next run. If it is nil, the worker runs as soon as an
+	// instance is available.
 	NextTry *time.Time `json:"next_try,omitempty"`
 }
 
-// Artifact answers PUT /v1/artifacts. Its source is sha256: and the digest.
+// Artifact is the response to PUT /v1/artifacts. To use it as a source, write "sha256:" and
+// the digest.
 type Artifact struct {
 	Revision uint64 `json:"revision"`
 	SHA256   string `json:"sha256"`

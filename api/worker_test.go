@@ -18,17 +18,17 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// factory is a node that runs workers, with its API.
+// workerFixture is a node that runs workers, with its API.
 type workerFixture struct {
 	*testAPI
 	node *node.Node
-	dir  string // of its artifacts
-	// slow holds up the load of the code "slow" until something comes or it is closed.
+	dir  string // artifact directory
+	// slow blocks the load of the code "slow" until it receives a value or is closed.
 	slow chan struct{}
 }
 
-// loader is a runtime of kind exec that reads the code, runs nothing and is held
-// up by a source whose code is slow.
+// loader is an exec runtime that reads the code but does not run it. It blocks on the code
+// "slow".
 type loader struct{ f *workerFixture }
 
 func (l loader) Name() string            { return worker.RuntimeExec }
@@ -53,7 +53,7 @@ func (l loader) Load(ctx context.Context, p worker.Program) (worker.Unit, error)
 	return idle{}, nil
 }
 
-// idle runs until it is told to stop.
+// idle runs until it is asked to stop.
 type idle struct{}
 
 func (idle) Run(ctx context.Context, r worker.Run) error {
@@ -99,7 +99,7 @@ func newWorkerFixture(t *testing.T) *workerFixture {
 	return f
 }
 
-// file makes a file with this code and returns its path.
+// file creates a file with this code and returns its path.
 func (f *workerFixture) file(code string) string {
 	f.t.Helper()
 	path := filepath.Join(f.t.TempDir(), "code")
@@ -114,7 +114,7 @@ func digestOf(code string) string {
 	return hex.EncodeToString(d[:])
 }
 
-// create makes a worker and returns its ID.
+// create creates a worker and returns its ID.
 func (f *workerFixture) create(body string) string {
 	f.t.Helper()
 	return f.call("POST", "/v1/workers", body).ok(201).text("worker_id")
@@ -130,7 +130,7 @@ func (f *workerFixture) is(id, state string) *response {
 	return f.call("GET", "/v1/workers/"+id, "").ok(200)
 }
 
-// events are the types of the events of a worker, in order.
+// events returns the types of a worker's events, in order.
 func (f *workerFixture) events(id string) (types []string) {
 	events, _ := f.node.View().Events(fsm.EventID{})
 	for e := range events {
@@ -141,7 +141,7 @@ func (f *workerFixture) events(id string) (types []string) {
 	return types
 }
 
-// The whole life of a worker over HTTP.
+// The whole lifecycle of a worker over HTTP.
 func TestWorkers(t *testing.T) {
 	f := newWorkerFixture(t)
 	made := f.call("POST", "/v1/workers", `{"name": "mailer", "runtime": "func", "source": "idle", "by": "ann", "tags": {"team": "a", "env": "x"},
@@ -170,7 +170,7 @@ func TestWorkers(t *testing.T) {
 	if started.text("state") != "running" {
 		t.Errorf("got %s", started.raw)
 	}
-	f.call("POST", "/v1/workers/"+id+"/start", "").ok(200) // again changes nothing
+	f.call("POST", "/v1/workers/"+id+"/start", "").ok(200) // repeating it changes nothing
 	waitUntil(t, f.node, "it has an instance", func() bool { l, ok := f.node.View().Lease("workers/" + id); return ok && l.Token != 0 })
 	running := f.call("GET", "/v1/workers/"+id, "").ok(200)
 	if running.text("instance_id") != f.node.InstanceID() || running.text("node_id") != "n1" || running.number("token") == 0 || running.number("etag") != started.number("etag") {
@@ -199,7 +199,7 @@ func TestWorkers(t *testing.T) {
 	}
 }
 
-// What the code is, loading finds out, and says so in the record and the event.
+// Unusable code is detected by the load and reported in the record and the event.
 func TestWorkers_LoadFails(t *testing.T) {
 	f := newWorkerFixture(t)
 	since := f.node.View().Revision()
@@ -232,7 +232,7 @@ func TestWorkers_LoadFails(t *testing.T) {
 	}
 }
 
-// A worker that fails for good says why.
+// A worker that fails permanently reports why.
 func TestWorkers_RunFails(t *testing.T) {
 	f := newWorkerFixture(t)
 	id := f.create(`{"name": "x", "runtime": "func", "source": "fail", "start": true}`)
@@ -242,8 +242,7 @@ func TestWorkers_RunFails(t *testing.T) {
 	f.call("POST", "/v1/workers/"+id+"/start", "").ok(200)
 }
 
-// A create answers before anything is loaded; what is asked of a worker that is
-// loading waits for the load.
+// A create responds before the load. Changes to a loading worker take effect after the load.
 func TestWorkers_WhileLoading(t *testing.T) {
 	f := newWorkerFixture(t)
 	id := f.create(fmt.Sprintf(`{"name": "slow", "runtime": "exec", "source": %q}`, f.file("slow")))
@@ -260,7 +259,7 @@ func TestWorkers_WhileLoading(t *testing.T) {
 	close(f.slow)
 	f.is(id, "running")
 
-	// A reload of one that runs goes on with the old code.
+	// A running worker keeps its old code during a reload.
 	f.slow = make(chan struct{})
 	f.call("POST", "/v1/workers/"+id+"/reload", fmt.Sprintf(`{"source": %q}`, f.file("slow"))).ok(202)
 	got := f.call("GET", "/v1/workers/"+id, "").ok(200)
@@ -273,7 +272,7 @@ func TestWorkers_WhileLoading(t *testing.T) {
 	}
 }
 
-// What can be seen at once is refused with the name of what is wrong, and leaves no record.
+// Input that is visibly invalid leaves no record, and the error names the problem.
 func TestWorkers_BadInput(t *testing.T) {
 	f := newWorkerFixture(t)
 	tags := func(n int) string {
@@ -302,7 +301,7 @@ func TestWorkers_BadInput(t *testing.T) {
 		{"no source", `{"name": "x", "runtime": "func"}`, "source"},
 		{"malformed digest", body(`"sha256": "abc"`), "sha256"},
 		{"malformed source", `{"name": "x", "runtime": "exec", "source": "sha256:abc"}`, "sha256"},
-		{"51 tags", body(`"tags": ` + tags(51)), "tags are 51, at most 50"},
+		{"51 tags", body(`"tags": ` + tags(51)), "tags has 51 entries, at most 50"},
 		{"long key of a tag", body(`"tags": {"` + strings.Repeat("k", 129) + `": ""}`), "tag key has 129 bytes"},
 		{"long value of a tag", body(`"tags": {"k": "` + strings.Repeat("v", 1025) + `"}`), "1025 bytes"},
 		{"large config", body(`"config": "` + strings.Repeat("c", 64<<10) + `"`), "config has"},
@@ -393,7 +392,7 @@ func TestWorkers_List(t *testing.T) {
 	}
 }
 
-// A repeat under the same key is the first one's, and of the same etag.
+// A retry with the same Idempotency-Key returns the first result, with the same etag.
 func TestWorkers_Idempotency(t *testing.T) {
 	f := newWorkerFixture(t)
 	path := f.file("code")
@@ -429,7 +428,7 @@ func TestWorkers_Idempotency(t *testing.T) {
 	}
 }
 
-// A node that runs no workers changes them all the same, and keeps no code.
+// A node that runs no workers can still change them, but stores no code.
 func TestWorkers_WithoutCatalog(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
@@ -441,7 +440,7 @@ func TestWorkers_WithoutCatalog(t *testing.T) {
 	s.call("PUT", "/v1/groups/workers", `{"workloads": []}`).refused(400, "invalid_argument", "workers")
 }
 
-// Create answers at once that nobody has the runtime, if so.
+// The response to a create reports that no node has the runtime.
 func TestWorkers_RuntimeUnavailable(t *testing.T) {
 	f := newWorkerFixture(t)
 	path := f.file("good")
@@ -459,7 +458,7 @@ func TestWorkers_RuntimeUnavailable(t *testing.T) {
 	}
 }
 
-// What is seen to be wrong is told before a file is taken into the store.
+// A request is validated before its file is imported.
 func TestWorkers_ValidatedBeforeImport(t *testing.T) {
 	f := newWorkerFixture(t)
 	path := f.file("good")

@@ -9,7 +9,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Catalog is what changes workers; *worker.Catalog and *worker.Client do.
+// Catalog creates and changes workers. *worker.Catalog and *worker.Client implement it.
 type Catalog interface {
 	Check(s worker.Spec) error
 	Create(ctx context.Context, s worker.Spec, options ...worker.Option) (worker.Worker, error)
@@ -25,15 +25,15 @@ var (
 	_ Catalog = (*worker.Client)(nil)
 )
 
-// WithCatalog has workers created and changed through this catalog: that of the
-// node, if it runs workers, so that it loads first what it was asked for.
-// Without it, others load them.
+// WithCatalog sets the catalog through which workers are created and changed. Pass the node's
+// own catalog if it runs workers, so that the node that receives a request is the first to
+// load the worker. Without this option, other nodes load it.
 func WithCatalog(cat Catalog) Option {
 	return func(h *handler) { h.catalog = cat }
 }
 
-// proposing is the node as a call may use it: what is proposed outlives its
-// caller, under the call's Idempotency-Key.
+// callSubmitter proposes worker commands with the request's Idempotency-Key and records their
+// revision.
 type callSubmitter struct{ c *call }
 
 func (p callSubmitter) View() *fsm.View { return p.c.node.View() }
@@ -48,7 +48,7 @@ func (p callSubmitter) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, erro
 	return res, err
 }
 
-// catalog is what a call changes workers through.
+// catalog returns the Catalog for the request's worker changes.
 func (c *call) catalog() Catalog {
 	if c.h.catalog != nil {
 		return c.h.catalog
@@ -56,12 +56,12 @@ func (c *call) catalog() Catalog {
 	return c.recordOnlyCatalog()
 }
 
-// recorder only records what is asked for, and has nothing loaded here first.
+// recordOnlyCatalog returns a Catalog that records changes without loading workers on this
+// node.
 func (c *call) recordOnlyCatalog() Catalog { return worker.NewClient(callSubmitter{c}) }
 
-// createWorker records a worker. What its source is, loading finds out; but a
-// file of this node is taken into the store at once, so that other nodes can
-// have it, and as it is now.
+// createWorker records a worker. The source is checked when it is loaded. A file on this node
+// is imported first, so that other nodes can fetch it with its current contents.
 func (c *call) createWorker() (any, int, error) {
 	var req CreateWorkerRequest
 	if err := decodeJSON(c.body, &req); err != nil {
@@ -98,11 +98,11 @@ func (c *call) createWorker() (any, int, error) {
 	}, http.StatusCreated, nil
 }
 
-// joinTime is what the nodes of a cluster without workers have to join once the
-// first is created, before it is said that nobody can load it.
+// workerJoinGrace is how long nodes have to join the workers group after the first worker is
+// created, before the response reports that no node can load it.
 const workerJoinGrace = 500 * time.Millisecond
 
-// lacks tells whether no node can load a worker that was created just now.
+// unloadableReason returns why no node can load a newly created worker, or "".
 func (c *call) unloadableReason(ctx context.Context, id string) string {
 	ctx, cancel := context.WithTimeout(ctx, workerJoinGrace)
 	defer cancel()
@@ -121,8 +121,8 @@ func (c *call) unloadableReason(ctx context.Context, id string) string {
 	}
 }
 
-// knownRuntime refuses what no program of this product runs. One that brings a
-// runtime of its own has a Catalog, which knows it.
+// knownRuntime refuses a runtime that is not built in, unless the handler has a Catalog. A
+// program with its own runtimes has one, and the Catalog checks the name.
 func (c *call) knownRuntime(name string) error {
 	switch name {
 	case worker.RuntimeFunc, worker.RuntimeExec, worker.RuntimeWasm:
@@ -136,7 +136,7 @@ func (c *call) knownRuntime(name string) error {
 	return invalid("runtime is %q: it must be %s, %s or %s", name, worker.RuntimeExec, worker.RuntimeWasm, worker.RuntimeFunc)
 }
 
-// changing is one of the calls that change a worker by a word alone.
+// workerAction returns the handler for a change without parameters: start or stop.
 func workerAction(change func(cat Catalog, ctx context.Context, id string, options ...worker.Option) (uint64, error)) func(*call) (any, int, error) {
 	return func(c *call) (any, int, error) {
 		var req WorkerRequest
@@ -149,8 +149,8 @@ func workerAction(change func(cat Catalog, ctx context.Context, id string, optio
 	}
 }
 
-// changeWorker makes a change under the etag and the key of the call. Its status
-// says whether the worker is where the caller wanted it.
+// changeWorker makes a change with the request's If-Match and Idempotency-Key. The status is
+// 202 while the worker is loading and 200 otherwise.
 func (c *call) changeWorker(by string, change func(ctx context.Context, cat Catalog, id string, options []worker.Option) (uint64, error)) (any, int, error) {
 	etag, err := c.ifMatch()
 	if err != nil {
@@ -163,7 +163,7 @@ func (c *call) changeWorker(by string, change func(ctx context.Context, cat Cata
 		return nil, 0, err
 	}
 	view := c.node.View()
-	resp := WorkerChanged{Revision: c.changeRevision, WorkerID: id, Etag: etag, State: "deleted"} // by another call, meanwhile
+	resp := WorkerChanged{Revision: c.changeRevision, WorkerID: id, Etag: etag, State: "deleted"} // unless the worker still exists
 	if w, exists := view.Worker(id); exists {
 		resp.State, resp.StartRequested = w.State.String(), w.StartRequested
 	}
@@ -180,7 +180,7 @@ func (c *call) reloadWorker() (any, int, error) {
 		return nil, 0, err
 	}
 	if req.Source == "" && req.SHA256 != "" {
-		return nil, 0, invalid("sha256 is for a source: give both, or none to load the same again")
+		return nil, 0, invalid("sha256 needs a source: give both, or neither to reload the current source")
 	}
 	source, missing := worker.Source{Text: req.Source, SHA256: req.SHA256}, false
 	view, err := c.readForWrite()
@@ -206,14 +206,14 @@ func (c *call) tagWorker() (any, int, error) {
 		return nil, 0, err
 	}
 	if req.Tags == nil {
-		return nil, 0, invalid("tags is missing: it takes the place of all tags, {} of none")
+		return nil, 0, invalid("tags is missing: it replaces all tags; use {} to remove them")
 	}
 	return c.changeWorker(req.By, func(ctx context.Context, cat Catalog, id string, options []worker.Option) (uint64, error) {
 		return cat.SetTags(ctx, id, req.Tags, options...)
 	})
 }
 
-// deleteWorker removes a worker from any state. One that runs is told to stop.
+// deleteWorker deletes a worker in any state. A running worker is stopped.
 func (c *call) deleteWorker() (any, int, error) {
 	var req WorkerRequest
 	if err := decodeJSON(c.body, &req); err != nil {

@@ -10,8 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// pageWorkerBytes is how much the records of a page of workers have together,
-// save for the last of them.
+// pageWorkerBytes is the size limit of a page of workers, not counting its last record.
 const pageWorkerBytes = 4 << 20
 
 // workers lists the workers that match all filters.
@@ -63,7 +62,7 @@ func (c *call) workerFilter() (worker.Filter, error) {
 			return f, invalid("tag is %q: it must be key=value", tag)
 		}
 		if other, twice := f.Tags[k]; twice && other != v {
-			return f, invalid("tag %q is to be %q and %q: no worker has both", k, other, v)
+			return f, invalid("tag %q is given as %q and %q: no worker has both", k, other, v)
 		}
 		if f.Tags == nil {
 			f.Tags = map[string]string{}
@@ -73,7 +72,7 @@ func (c *call) workerFilter() (worker.Filter, error) {
 	return f, nil
 }
 
-// sizeOf is about how much there is to show of a worker.
+// sizeOf estimates the size of a worker in a response.
 func sizeOf(w *fsm.Worker) int {
 	n := len(w.Name) + len(w.Config)
 	for _, s := range w.History {
@@ -157,21 +156,21 @@ func sourceOf(s *fsm.Source) WorkerSource {
 	return WorkerSource{Source: s.Text, SHA256: s.SHA256, Size: s.Size, By: s.By, At: timestamp(s.At)}
 }
 
-// frozen is one view of the state, to be read as a catalog.
+// readOnlyView lets a worker.Client read from one view of the state.
 type readOnlyView struct{ view *fsm.View }
 
 func (f readOnlyView) View() *fsm.View { return f.view }
 
 func (f readOnlyView) Submit(context.Context, fsm.Op) (*fsm.Result, error) {
-	return nil, fsm.Errorf(fsm.CodeInternal, "a view can't be changed")
+	return nil, fsm.Errorf(fsm.CodeInternal, "a view is read-only")
 }
 
 func (c *call) setEtag(etag uint64) {
 	c.w.Header().Set("ETag", `"`+strconv.FormatUint(etag, 10)+`"`)
 }
 
-// ifMatch is the etag that the caller wants the record to have, 0 for any. It is
-// a number, in quotes or without.
+// ifMatch returns the etag in the If-Match header, a number with or without quotes. It returns
+// 0 if any etag matches.
 func (c *call) ifMatch() (uint64, error) {
 	values := c.r.Header.Values("If-Match")
 	if len(values) == 0 || len(values) == 1 && values[0] == "*" {
@@ -183,7 +182,7 @@ func (c *call) ifMatch() (uint64, error) {
 	}
 	etag, err := strconv.ParseUint(text, 10, 64)
 	if len(values) > 1 || err != nil || etag == 0 {
-		return 0, invalid("If-Match is %q: it must be one etag as answers have it, a whole number above 0", strings.Join(values, ", "))
+		return 0, invalid("If-Match is %q: it must be a single etag, a whole number above 0", strings.Join(values, ", "))
 	}
 	return etag, nil
 }
