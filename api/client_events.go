@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // StreamEvent is one server-sent event.
@@ -51,12 +52,8 @@ func (c *Client) Events(ctx context.Context, query url.Values, retryFor time.Dur
 		if time.Since(broken) > retryFor {
 			return err
 		}
-		pause := time.NewTimer(50*time.Millisecond + rand.N(100*time.Millisecond))
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			pause.Stop()
-			return context.Cause(ctx)
+		if err := syncutil.Sleep(ctx, 50*time.Millisecond+rand.N(100*time.Millisecond)); err != nil {
+			return err
 		}
 	}
 }

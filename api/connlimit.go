@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 const (
@@ -75,9 +77,7 @@ func (l *connLimiter) admit(ctx context.Context, conn net.Conn) {
 		if ok {
 			return
 		}
-		select {
-		case <-time.After(admitRetry):
-		case <-ctx.Done():
+		if syncutil.Sleep(ctx, admitRetry) != nil {
 			closeSocket(conn)
 			return
 		}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -87,7 +88,7 @@ func decodeJSON(body []byte, into any) error {
 
 func decodeStruct(raw json.RawMessage, v reflect.Value, path string) error {
 	if raw[0] != '{' {
-		return invalid("%s must be a JSON object", cmpOr(path, "the body"))
+		return invalid("%s must be a JSON object", cmp.Or(path, "the body"))
 	}
 	fields := jsonFields(v.Type())
 	seen := map[string]bool{}
@@ -201,11 +202,4 @@ func sortedKeys[V any](m map[string]V) []string {
 	}
 	slices.Sort(keys)
 	return keys
-}
-
-func cmpOr(s, or string) string {
-	if s == "" {
-		return or
-	}
-	return s
 }

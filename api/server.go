@@ -19,6 +19,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -239,11 +240,7 @@ func (s *Server) serveTCP(ctx context.Context) error {
 			s.log.Warn("the API's port is taken; it is tried again each second", "addr", s.cfg.Listen, "error", err)
 			logged = true
 		}
-		pause := time.NewTimer(time.Second)
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			pause.Stop()
+		if syncutil.Sleep(ctx, time.Second) != nil {
 			return nil
 		}
 	}

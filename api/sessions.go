@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"maps"
@@ -38,7 +39,7 @@ func (c *call) openSession() (any, int, error) {
 		op.Labels = append(op.Labels, &fsmpb.Label{Key: k, Value: req.Labels[k]})
 	}
 	if req.Instance {
-		op.InstanceId = "http:" + cmpOr(req.Name, "session") + ":" + uuid.NewString()
+		op.InstanceId = "http:" + cmp.Or(req.Name, "session") + ":" + uuid.NewString()
 	}
 	res, err := c.propose(op)
 	if err != nil {

@@ -5,6 +5,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // layer passes the streams of one kind to raft or memberlist. A new layer replaces the
@@ -43,14 +45,7 @@ func (t *Transport) layerOf(kind Kind) *layer {
 	return t.streams.layers[kind]
 }
 
-func (l *layer) isShut() bool {
-	select {
-	case <-l.done:
-		return true
-	default:
-		return false
-	}
-}
+func (l *layer) isShut() bool { return syncutil.IsClosed(l.done) }
 
 func (l *layer) shut() { l.once.Do(func() { close(l.done) }) }
 

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/transport/transportpb"
 )
 
@@ -170,16 +171,7 @@ func (t *Transport) takeSlot(slots chan struct{}) bool {
 }
 
 // sleep waits for d and reports whether the Transport is still open.
-func (t *Transport) sleep(d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-t.ctx.Done():
-		return false
-	}
-}
+func (t *Transport) sleep(d time.Duration) bool { return syncutil.Sleep(t.ctx, d) == nil }
 
 // dispatch passes an established stream to the RPC server or to its layer.
 func (t *Transport) dispatch(s *stream) {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // raftLayer is a raft.StreamLayer whose addresses are node IDs.
@@ -65,7 +67,7 @@ func (r *raftLayer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn
 			return nil, fmt.Errorf("find node %s: %w", id, err)
 		}
 		conn, err := r.dialUnless(ctx, moved, addr, string(id))
-		if err != nil && isClosed(moved) && ctx.Err() == nil {
+		if err != nil && syncutil.IsClosed(moved) && ctx.Err() == nil {
 			continue
 		}
 		return conn, err
@@ -87,15 +89,6 @@ func (r *raftLayer) dialUnless(ctx context.Context, moved <-chan struct{}, addr,
 	defer watch.Wait()
 	defer cancel()
 	return r.layer.dial(ctx, addr, id)
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // nodeAddr is a node ID as a net.Addr.
