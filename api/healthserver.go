@@ -36,7 +36,7 @@ func NewHealthServer(n Node, addr string, opts ...Option) (*Server, error) {
 	h.mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		h.writeError(w, fsm.Errorf(fsm.CodeNotFound, "this address serves only GET /healthz, /readyz and /metrics"), false)
 	})
-	s := &Server{cfg: ServerConfig{Listen: addr}, log: h.log.With("listener", "health")}
+	s := &Server{cfg: ServerConfig{Listen: addr}, name: "health endpoint", log: h.log.With("listener", "health")}
 	s.base, s.cancelRequests = context.WithCancel(context.Background())
 	s.tcp = &endpoint{server: s.server(h)}
 	if err := s.listenTCP(); err != nil && !errors.Is(err, syscall.EADDRINUSE) {

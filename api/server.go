@@ -80,6 +80,7 @@ func (c ServerConfig) tcp() bool { return c.Listen != "" && c.Listen != "off" }
 // Server serves one node's API on a unix socket and a TCP address.
 type Server struct {
 	cfg            ServerConfig
+	name           string // what it serves, for logs and errors
 	log            *slog.Logger
 	base           context.Context // parent of every request's context
 	cancelRequests context.CancelFunc
@@ -103,7 +104,7 @@ func NewServer(n Node, cfg ServerConfig, opts ...Option) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	s := &Server{cfg: cfg, log: asynclog.Wrap(cfg.Logger)}
+	s := &Server{cfg: cfg, name: "API", log: asynclog.Wrap(cfg.Logger)}
 	s.base, s.cancelRequests = context.WithCancel(context.Background())
 	if err := s.bind(n, append([]Option{WithLogger(s.log)}, opts...)); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -184,7 +185,7 @@ func (s *Server) Run(ctx context.Context) error {
 	defer cancel()
 	var serving, closing sync.WaitGroup
 	if s.unix != nil {
-		serving.Go(func() { failed <- s.unix.serve() })
+		serving.Go(func() { failed <- s.serve(s.unix) })
 	}
 	if s.tcp != nil {
 		serving.Go(func() { failed <- s.serveTCP(stop) })
@@ -220,9 +221,9 @@ func (s *Server) Run(ctx context.Context) error {
 }
 
 // serve returns nil after Shutdown.
-func (e *endpoint) serve() error {
+func (s *Server) serve(e *endpoint) error {
 	if err := e.server.Serve(e.listener); !errors.Is(err, http.ErrServerClosed) {
-		return fmt.Errorf("serve the API on %s: %w", e.listener.Addr(), err)
+		return fmt.Errorf("serve the %s on %s: %w", s.name, e.listener.Addr(), err)
 	}
 	return nil
 }
@@ -237,21 +238,21 @@ func (s *Server) serveTCP(ctx context.Context) error {
 		case !errors.Is(err, syscall.EADDRINUSE):
 			return err
 		case !logged:
-			s.log.Warn("the API's port is taken; it is tried again each second", "addr", s.cfg.Listen, "error", err)
+			s.log.Warn(s.name+" port is in use; retrying every second", "addr", s.cfg.Listen, "error", err)
 			logged = true
 		}
 		if syncutil.Sleep(ctx, time.Second) != nil {
 			return nil
 		}
 	}
-	s.log.Info("API served", "addr", s.Addr())
-	return s.tcp.serve()
+	s.log.Info(s.name+" listening", "addr", s.Addr())
+	return s.serve(s.tcp)
 }
 
 func (s *Server) listenTCP() error {
 	l, err := net.Listen("tcp", s.cfg.Listen)
 	if err != nil {
-		return fmt.Errorf("serve the API on %s: %w", s.cfg.Listen, err)
+		return fmt.Errorf("serve the %s on %s: %w", s.name, s.cfg.Listen, err)
 	}
 	addr := l.Addr().String()
 	s.addr.Store(&addr)
