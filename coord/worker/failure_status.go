@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -76,19 +75,35 @@ func runFailureStatus(v *fsm.View, w Worker) *FailureStatus {
 	if last == nil || last.Token != w.Token || last.Outcome != runFailed {
 		return nil
 	}
-	f := &FailureStatus{Instance: *last.Who, At: last.EndedAt}
-	var after string
-	if _, err := fmt.Sscanf(last.Detail, "%d in a row, the next run in %s", &f.Count, &after); err != nil {
+	f := last.Failure
+	if f == nil {
+		f = parseFailedDetail(last.Detail)
+	}
+	if f == nil {
 		return nil
 	}
-	d, err := time.ParseDuration(strings.TrimSuffix(after, ":"))
+	return &FailureStatus{
+		Count: int(f.Count), Error: fsm.WorkerError{Type: f.ErrorType, Message: f.Message}, Instance: *last.Who,
+		At: last.EndedAt, Next: last.EndedAt + f.RetryDelayMs*int64(time.Millisecond),
+	}
+}
+
+// parseFailedDetail reads a failure that was recorded only as a failedDetail sentence, as
+// before state version 6. It returns nil for any other text. The format is frozen.
+func parseFailedDetail(detail string) *fsm.JobFailure {
+	var f fsm.JobFailure
+	var after string
+	if _, err := fmt.Sscanf(detail, "%d in a row, the next run in %s", &f.Count, &after); err != nil {
+		return nil
+	}
+	delay, err := time.ParseDuration(strings.TrimSuffix(after, ":"))
 	if err != nil {
 		return nil
 	}
-	f.Next = f.At + d.Nanoseconds()
-	_, why, _ := strings.Cut(last.Detail, ": ")
-	f.Error.Type, f.Error.Message, _ = strings.Cut(why, ": ")
-	return f
+	f.RetryDelayMs = delay.Milliseconds()
+	_, cause, _ := strings.Cut(detail, ": ")
+	f.ErrorType, f.Message, _ = strings.Cut(cause, ": ")
+	return &f
 }
 
 // failureRecorder is the state for recording a supervisor's failures in the background, so
@@ -104,7 +119,8 @@ type failureRecorder struct {
 // runReport is a failure or a recovery to record.
 type runReport struct {
 	outcome, detail string
-	recoverAfter    time.Duration // when to record a recovery if no other report follows; 0 means never
+	failure         *fsm.JobFailure // the content of detail as fields; nil for a recovery
+	recoverAfter    time.Duration   // when to record a recovery if no other report follows; 0 means never
 }
 
 // recordFailure records a run that failed after took and will be restarted after the given
@@ -116,7 +132,17 @@ func (s *supervisor) recordFailure(err error, took, after time.Duration) {
 	}
 	r.failures++
 	typ, message := errorOf(err, TypeRunFailed).forState()
-	s.enqueueReport(runReport{runFailed, fmt.Sprintf(failedDetail, r.failures, after.Round(time.Millisecond), typ, message), after + enough})
+	delay := after.Round(time.Millisecond)
+	s.enqueueReport(runReport{
+		outcome: runFailed,
+		// Older nodes parse the sentence during a rolling upgrade, and job listings show it.
+		detail: fsm.ClipLines(fmt.Sprintf(failedDetail, r.failures, delay, typ, message), fsm.MaxDetailBytes),
+		failure: &fsm.JobFailure{
+			Count: uint32(r.failures), RetryDelayMs: delay.Milliseconds(),
+			ErrorType: typ, Message: fsm.ClipLines(message, fsm.MaxDetailBytes),
+		},
+		recoverAfter: after + enough,
+	})
 }
 
 // recordRecovery records that the failures so far do not apply to the next run.
@@ -172,13 +198,26 @@ func (s *supervisor) recordLoop(ctx context.Context, pending <-chan runReport) {
 // submitReport proposes a report, retrying until it is recorded, the lease is lost or a newer
 // report is pending.
 func (s *supervisor) submitReport(ctx context.Context, report runReport, pending <-chan runReport) {
-	e := coord.Execution{Key: runsKey(s.id), Lease: s.lease, Outcome: report.outcome, Detail: report.detail}
 	for tries := 1; len(pending) == 0; tries++ {
 		limit, cancel := context.WithTimeout(ctx, submitTimeout)
-		_, err := coord.Record(limit, s.c, e)
+		_, err := submit(limit, s.c, s.recordCommand(report))
 		cancel()
 		if err == nil || errors.Is(err, fsm.ErrStaleToken) || pause(ctx, retryBackoff.Delay(tries, 0)) != nil {
 			return
 		}
 	}
+}
+
+// recordCommand returns the command that records a report. It omits the structured failure if
+// the cluster would refuse it, because the state version is too old or the delay exceeds the
+// field's limit. Readers then parse the detail.
+func (s *supervisor) recordCommand(report runReport) *fsm.RecordJob {
+	op := &fsm.RecordJob{
+		Key: runsKey(s.id), LeaseKey: s.lease.Key(), Token: s.lease.Token(),
+		Outcome: report.outcome, Detail: report.detail, Failure: report.failure,
+	}
+	if fsm.Check(op, s.c.View().Cluster().Version) != nil {
+		op.Failure = nil
+	}
+	return op
 }
