@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // FailureStatus reports that the runs of a started worker are failing, or that the instance it
@@ -202,7 +203,7 @@ func (s *supervisor) submitReport(ctx context.Context, report runReport, pending
 		limit, cancel := context.WithTimeout(ctx, submitTimeout)
 		_, err := submit(limit, s.c, s.recordCommand(report))
 		cancel()
-		if err == nil || errors.Is(err, fsm.ErrStaleToken) || pause(ctx, retryBackoff.Delay(tries, 0)) != nil {
+		if err == nil || errors.Is(err, fsm.ErrStaleToken) || syncutil.Sleep(ctx, retryBackoff.Delay(tries, 0)) != nil {
 			return
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // loadResult is the result of one try at loading a source.
@@ -64,7 +65,7 @@ func (c *Catalog) loadWithRetries(ctx context.Context, w *fsm.Worker, src *fsm.S
 	for n := 1; ; n++ {
 		l := c.loadOnce(limit, w, src)
 		fault := errorOf(l.err, TypeLoadFailed)
-		if again := fault != nil && n < c.cfg.LoadTries && !permanent[fault.Type]; again && pause(limit, backoff.Delay(n, 0)) == nil {
+		if again := fault != nil && n < c.cfg.LoadTries && !permanent[fault.Type]; again && syncutil.Sleep(limit, backoff.Delay(n, 0)) == nil {
 			c.log.Warn("worker load failed; retrying", slog.String("worker_id", w.ID), slog.Any("error", fault), slog.Int("try", n))
 			continue
 		}
@@ -154,20 +155,5 @@ func (c *Catalog) unload(id string, unit Unit) {
 	}()
 	if err := unit.Unload(); err != nil {
 		c.log.Warn("worker unload failed", slog.String("worker_id", id), slog.Any("error", err))
-	}
-}
-
-// pause waits for d, or returns why ctx ended.
-func pause(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return ctx.Err()
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
 }

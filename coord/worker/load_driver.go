@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // submitTimeout limits one try at proposing a command.
@@ -144,7 +145,7 @@ func (s *loadScheduler) finish(ctx context.Context, op fsm.Op) error {
 	for tries := 1; ; tries++ {
 		_, err := s.submit(ctx, op)
 		if errors.Is(err, fsm.ErrNoQuorum) || errors.Is(err, fsm.ErrUncertain) || errors.Is(err, fsm.ErrOverloaded) {
-			if pause(ctx, retryBackoff.Delay(tries, 0)) == nil {
+			if syncutil.Sleep(ctx, retryBackoff.Delay(tries, 0)) == nil {
 				continue
 			}
 		}

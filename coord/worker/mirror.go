@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // mirrorInterval is the minimum time between two scans of all workers.
@@ -51,9 +52,7 @@ func (m *Mirror) Run(ctx context.Context) {
 			}
 			again = time.After(coord.Backoff{}.Delay(failures, rand.Float64()))
 		}
-		select {
-		case <-time.After(mirrorInterval):
-		case <-ctx.Done():
+		if syncutil.Sleep(ctx, mirrorInterval) != nil {
 			return
 		}
 		select {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // prepare loads a worker before it moves to this instance.
@@ -284,7 +285,7 @@ func (s *supervisor) loadNewCode(over <-chan struct{}, rec *fsm.Worker, after ti
 		case <-ctx.Done():
 		}
 	}()
-	if pause(ctx, after) != nil {
+	if syncutil.Sleep(ctx, after) != nil || ctx.Err() != nil { // after may be zero
 		return nil, nil
 	}
 	unit, err := s.loadCurrent(ctx, rec)
@@ -325,6 +326,6 @@ func (s *supervisor) finish(err error) bool {
 			return !known || !s.outdated(rec) // otherwise the worker was stopped or moved
 		}
 		s.log.Warn("could not record worker result; retrying", slog.Any("error", err))
-		_ = pause(s.ctx, retryBackoff.Delay(tries, 0))
+		_ = syncutil.Sleep(s.ctx, retryBackoff.Delay(tries, 0))
 	}
 }

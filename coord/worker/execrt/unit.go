@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 const (
@@ -95,12 +96,11 @@ func (u *unit) spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) 
 	for try := 1; ; try++ {
 		p, err := u.runtime.cfg.Spawner.Spawn(ctx, s)
 		refused, ok := errors.AsType[*guard.StartError](err)
+		// The guard reports the errno only as text. It is this same binary, so the text matches.
 		if !ok || try == busyTries || !strings.Contains(refused.Reason, syscall.ETXTBSY.Error()) {
 			return p, err
 		}
-		select {
-		case <-time.After(busyPause):
-		case <-ctx.Done():
+		if syncutil.Sleep(ctx, busyPause) != nil {
 			return nil, err
 		}
 	}
