@@ -236,7 +236,7 @@ var changeCases = []testCase{
 		if _, err := b.Reload(t.Context(), id, worker.Source{}); err != nil {
 			t.Fatal(err)
 		}
-		w.until("it runs anew", func() bool { return len(w.seen.of(id)) == 2 && w.seen.where(id) != "" })
+		w.until("the worker runs again", func() bool { return len(w.seen.of(id)) == 2 && w.seen.where(id) != "" })
 		equal(t, len(w.worker(id).History), 1, "history")
 	}},
 	{"tags", func(t *testing.T, w *world) {

@@ -41,7 +41,7 @@ func (w *world) driver(id string) string {
 // untilDriven waits until a load attempt has begun, and returns its driver.
 func (w *world) untilDriven(id string) *member {
 	w.t.Helper()
-	w.until("somebody drives the load", func() bool { return w.driver(id) != "" && w.worker(id).DriverToken != 0 })
+	w.until("the load has a driver", func() bool { return w.driver(id) != "" && w.worker(id).DriverToken != 0 })
 	return w.member(w.driver(id))
 }
 

@@ -156,7 +156,7 @@ func (w *world) untilLoads(id string, began <-chan string) *member {
 	select {
 	case <-began:
 	case <-time.After(time.Minute):
-		w.t.Fatalf("nobody loads it: %v, driven by %q, error %v", w.worker(id).State, w.driver(id), w.worker(id).Error)
+		w.t.Fatalf("no instance is loading the worker: %v, driven by %q, error %v", w.worker(id).State, w.driver(id), w.worker(id).Error)
 	}
 	return w.member(w.driver(id))
 }

@@ -39,7 +39,7 @@ func TestDecide(t *testing.T) {
 		{"driven, though asked", loadStatus{driven: true, requestedHere: true, undrivenSince: now}, [3]string{"await", "await", "await"}},
 		{"found", loadStatus{undrivenSince: now}, [3]string{"drive", "await 500ms", "await 1s"}},
 		{"created elsewhere", loadStatus{justRequested: true, undrivenSince: now}, [3]string{"await 100ms", "await 600ms", "await 1.1s"}},
-		{"created elsewhere, where nobody took it", loadStatus{justRequested: true, undrivenSince: ago(100 * time.Millisecond)}, [3]string{"drive", "await 500ms", "await 1s"}},
+		{"created elsewhere, not yet driven", loadStatus{justRequested: true, undrivenSince: ago(100 * time.Millisecond)}, [3]string{"drive", "await 500ms", "await 1s"}},
 		{"asked", loadStatus{requestedHere: true, justRequested: true, undrivenSince: now}, [3]string{"drive", "drive", "drive"}},
 		{"free for long", loadStatus{undrivenSince: ago(time.Minute)}, [3]string{"drive", "drive", "drive"}},
 	} {
@@ -79,11 +79,11 @@ func TestDecide_Members(t *testing.T) {
 		{"the other does not", []candidate{mate("a", true, false), mate("b", true, true)}, "a", free, "await"},
 		{"the one that provides drains", []candidate{mate("a", true, false), mate("b", false, true)}, "b", free, "await"},
 		{"no member", []candidate{mate("a", true, true)}, "x", free, "await"},
-		{"nobody provides: not yet", []candidate{mate("a", true, false), mate("b", true, false)}, "a", waited, "await 1s"},
-		{"nobody provides: the first says so", []candidate{mate("a", true, false), mate("b", true, false)}, "a", enough, "give up"},
-		{"nobody provides: not the second", []candidate{mate("a", true, false), mate("b", true, false)}, "b", enough, "await"},
-		{"nobody provides: the first drains", []candidate{mate("a", false, false), mate("b", true, false)}, "b", enough, "give up"},
-		{"nobody provides: all drain", []candidate{mate("a", false, false), mate("b", false, false)}, "a", enough, "give up"},
+		{"no provider: not yet", []candidate{mate("a", true, false), mate("b", true, false)}, "a", waited, "await 1s"},
+		{"no provider: the first gives up", []candidate{mate("a", true, false), mate("b", true, false)}, "a", enough, "give up"},
+		{"no provider: not the second", []candidate{mate("a", true, false), mate("b", true, false)}, "b", enough, "await"},
+		{"no provider: the first drains", []candidate{mate("a", false, false), mate("b", true, false)}, "b", enough, "give up"},
+		{"no provider: all drain", []candidate{mate("a", false, false), mate("b", false, false)}, "a", enough, "give up"},
 	} {
 		if got := said(decide("w1", tt.self, tt.members, tt.s, now))(now); got != tt.want {
 			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)

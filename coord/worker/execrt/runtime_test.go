@@ -50,7 +50,7 @@ func empty(t *testing.T, dir string) {
 	t.Helper()
 	left, err := os.ReadDir(dir)
 	if err != nil || len(left) != 0 {
-		t.Errorf("left in the folder: %v, error %v", left, err)
+		t.Errorf("left in the directory: %v, error %v", left, err)
 	}
 }
 
@@ -359,20 +359,22 @@ func TestNew(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "work-1", "file"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := execrt.New(execrt.Config{Spawner: nobody{}, Dir: dir}); err != nil {
+	if _, err := execrt.New(execrt.Config{Spawner: closedSpawner{}, Dir: dir}); err != nil {
 		t.Fatal(err)
 	}
 	empty(t, dir)
-	for _, cfg := range []execrt.Config{{Dir: dir}, {Spawner: nobody{}}, {Spawner: nobody{}, Dir: "/proc/none"}} {
+	for _, cfg := range []execrt.Config{{Dir: dir}, {Spawner: closedSpawner{}}, {Spawner: closedSpawner{}, Dir: "/proc/none"}} {
 		if _, err := execrt.New(cfg); err == nil {
 			t.Errorf("%+v: no error", cfg)
 		}
 	}
 }
 
-type nobody struct{}
+type closedSpawner struct{}
 
-func (nobody) Spawn(context.Context, guard.Spec) (*guard.Process, error) { return nil, guard.ErrClosed }
+func (closedSpawner) Spawn(context.Context, guard.Spec) (*guard.Process, error) {
+	return nil, guard.ErrClosed
+}
 
 // A start that fails with ETXTBSY is retried.
 func TestRun_RetriesTextFileBusy(t *testing.T) {

@@ -106,7 +106,7 @@ func owner(t *testing.T, members []*member, id string) *member {
 	}
 	i := slices.IndexFunc(members, func(m *member) bool { return m.InstanceID() == w.InstanceID })
 	if i < 0 {
-		t.Fatalf("nobody has worker %s", id)
+		t.Fatalf("no member holds worker %s", id)
 	}
 	return members[i]
 }
