@@ -115,7 +115,7 @@ func checkConfig(t *testing.T, env, args []string) {
 			t.Errorf("miwnode start has no variable %s", name)
 		}
 	}
-	if out := run(t, env, args...); out != "the configuration is good" {
+	if out := run(t, env, args...); out != "the configuration is valid" {
 		t.Errorf("--check-config: %s", out)
 	}
 }

@@ -40,17 +40,25 @@ const defaultTimeout = 5 * time.Second
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "miwnode",
-		Short: "Exactly one owner per key: leases by a consensus that lives in your process",
-		Long: `miwnode gives every key exactly one owner, through crashes, partitions, pauses
-and deploys. Nodes find each other, agree through a raft log, and hand leases
-over; no database or other service is needed.
+		Short: "Distributed leases with one owner per key",
+		Long: `miwnode grants leases with at most one owner per key, across crashes, partitions,
+pauses and deploys. Nodes discover each other and replicate their state with Raft,
+so no database or other service is needed.
 
-Exit codes: 0 done, 1 failed, 2 a fault of the command line, 69 no node or no quorum,
-75 the lease was lost, 124 a wait was over, 130 and 143 ended by INT or TERM; exec
-also gives its command's own.`,
+Exit codes:
+
+  0         success
+  1         failure
+  2         invalid usage
+  69        node unreachable, or no quorum
+  75        lease lost
+  124       wait timed out
+  130, 143  stopped by SIGINT or SIGTERM
+
+miwnode exec also returns the exit code of its command.`,
 		Version: versionLine(),
-		Example: `  miwnode demo                                 # three nodes in one process, nothing to set up
-  miwnode start                                # a node of your own
+		Example: `  miwnode demo                                 # watch three nodes fail over, with no setup
+  miwnode start                                # run a node
   miwnode exec --key nightly -- ./report.sh    # run a command while holding a lease`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
@@ -62,18 +70,18 @@ also gives its command's own.`,
 	root.SuggestionsMinimumDistance = 2
 	root.SetFlagErrorFunc(flagError)
 	flags := root.PersistentFlags()
-	flags.StringVar(&a.addr, "addr", "", "the node to talk to: unix socket or http(s) URL (default: miw.sock in --data-dir) [$MIW_ADDR]")
-	flags.StringVar(&a.dataDir, "data-dir", cmdutil.DefaultDataDir, "data folder of the node [$MIW_DATA_DIR]")
-	flags.DurationVar(&a.timeout, "timeout", defaultTimeout, "deadline of each call [$MIW_TIMEOUT]")
-	flags.StringVar(&a.tokenFile, "api-token-file", "", "file with the token of a node that is called over TCP [$MIW_API_TOKEN_FILE]")
-	flags.StringVar(&a.tlsCA, "tls-ca", "", "PEM file of the authority of an https node [$MIW_TLS_CA]")
+	flags.StringVar(&a.addr, "addr", "", "address of the node: a Unix socket path or an http(s) URL (default: miw.sock in --data-dir) [$MIW_ADDR]")
+	flags.StringVar(&a.dataDir, "data-dir", cmdutil.DefaultDataDir, "data directory of the node [$MIW_DATA_DIR]")
+	flags.DurationVar(&a.timeout, "timeout", defaultTimeout, "timeout for each request [$MIW_TIMEOUT]")
+	flags.StringVar(&a.tokenFile, "api-token-file", "", "file with the API token, for requests over TCP [$MIW_API_TOKEN_FILE]")
+	flags.StringVar(&a.tlsCA, "tls-ca", "", "PEM file with the CA certificate that verifies an https node [$MIW_TLS_CA]")
 
 	root.AddGroup(
-		&cobra.Group{ID: "run", Title: "Run:"},
-		&cobra.Group{ID: "read", Title: "Look:"},
-		&cobra.Group{ID: "operate", Title: "Operate:"},
-		&cobra.Group{ID: "prove", Title: "Prove:"},
-		&cobra.Group{ID: "prepare", Title: "Prepare:"},
+		&cobra.Group{ID: "run", Title: "Run commands:"},
+		&cobra.Group{ID: "read", Title: "Query commands:"},
+		&cobra.Group{ID: "operate", Title: "Management commands:"},
+		&cobra.Group{ID: "prove", Title: "Test commands:"},
+		&cobra.Group{ID: "prepare", Title: "Setup commands:"},
 	)
 	group := func(id string, cmds ...*cobra.Command) {
 		for _, c := range cmds {
@@ -117,7 +125,7 @@ func hideClientFlags(cmd *cobra.Command) {
 // helpCommand is help COMMAND, which refuses what is no command.
 func helpCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "help [COMMAND]", Short: "Show the help of a command", Example: "  miwnode help exec",
+		Use: "help [COMMAND]", Short: "Show help for a command", Example: "  miwnode help exec",
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 			if at, _, err := cmd.Root().Find(args); err == nil {
 				for _, sub := range at.Commands() {

@@ -14,7 +14,7 @@ import (
 
 func (a *app) certCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "cert", Short: "Make TLS material: an authority, and a certificate for each node",
+		Use: "cert", Short: "Create a CA and node certificates for TLS",
 		Example: `  miwnode cert ca --out pki
   miwnode cert node --ca pki --id node-1 --host 10.0.0.5 --out pki/node-1`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -32,9 +32,9 @@ func (a *app) certCommand() *cobra.Command {
 func (a *app) certCACommand() *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
-		Use: "ca", Short: "Make a certificate authority: ca.crt and ca.key", Args: cmdutil.NoArgs,
-		Long: `Make a certificate authority: ca.crt, which every node needs, and ca.key, which
-signs certificates and belongs on no node. It is good for 10 years. Files that exist
+		Use: "ca", Short: "Create a certificate authority (CA)", Args: cmdutil.NoArgs,
+		Long: `Create a certificate authority (CA) that is valid for 10 years. Every node needs
+ca.crt. ca.key signs node certificates; do not copy it to the nodes. Existing files
 are not overwritten.`,
 		Example: "  miwnode cert ca --out pki",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -47,7 +47,7 @@ are not overwritten.`,
 			return a.printWritten(out, transport.CACertFile, transport.CAKeyFile)
 		},
 	}
-	cmd.Flags().StringVar(&out, "out", "", "folder for the files")
+	cmd.Flags().StringVar(&out, "out", "", "output directory")
 	return cmd
 }
 
@@ -55,15 +55,16 @@ func (a *app) certNodeCommand() *cobra.Command {
 	var ca, id, out string
 	var hosts, uris []string
 	cmd := &cobra.Command{
-		Use: "node", Short: "Make a node's certificate: node.crt, node.key and a copy of ca.crt", Args: cmdutil.NoArgs,
-		Long: `Make a node's certificate: node.crt, node.key and a copy of ca.crt. It is good for
-5 years and for the node that start --id names so, no other. To renew it, make a new
-one into another folder and put its files in place of the old: a node that runs takes
-them up by itself.
+		Use: "node", Short: "Create a node certificate", Args: cmdutil.NoArgs,
+		Long: `Create node.crt, node.key and a copy of ca.crt. The certificate is valid for 5
+years, and only for the node that is started with the same --id. To renew it, create
+a new one in another directory and replace the old files. A running node reloads
+them automatically.
 
-With start --tls-shared-name NAME, one certificate made with --host NAME serves all
-nodes, whatever its --id. The CA may come from another tool: its key is read in
-PKCS #8, PKCS #1 or SEC 1 form. A cluster that uses --secret-file needs no certificates.`,
+If the nodes are started with --tls-shared-name NAME, one certificate created with
+--host NAME serves all of them, regardless of its --id. The CA may come from another
+tool; its key can be in PKCS #8, PKCS #1 or SEC 1 format. A cluster that uses
+--secret-file needs no certificates.`,
 		Example: `  miwnode cert node --ca pki --id node-1 --host 10.0.0.5 --host node-1.example.org --out pki/node-1
   miwnode start --id node-1 --bind 10.0.0.5:7400 --gossip-key-file gossip.key \
     --tls-ca pki/node-1/ca.crt --tls-cert pki/node-1/node.crt --tls-key pki/node-1/node.key`,
@@ -74,10 +75,10 @@ PKCS #8, PKCS #1 or SEC 1 form. A cluster that uses --secret-file needs no certi
 				}
 			}
 			if strings.ContainsFunc(id, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) {
-				return cmdutil.UsageError(cmd, "--id is %q: it has white space or control characters", id)
+				return cmdutil.UsageError(cmd, "--id is %q: it must not contain white space or control characters", id)
 			}
 			if len(hosts) == 0 {
-				return cmdutil.UsageError(cmd, "--host is missing: name every host name and address that the node is reached by")
+				return cmdutil.UsageError(cmd, "--host is missing: list every host name and address at which the node is reached")
 			}
 			for _, uri := range uris {
 				if !strings.Contains(uri, "://") {
@@ -95,11 +96,11 @@ PKCS #8, PKCS #1 or SEC 1 form. A cluster that uses --secret-file needs no certi
 			return a.printWritten(out, transport.NodeCertFile, transport.NodeKeyFile, transport.CACertFile)
 		},
 	}
-	cmd.Flags().StringVar(&ca, "ca", "", "folder with ca.crt and ca.key")
-	cmd.Flags().StringVar(&id, "id", "", "the node's ID (start --id)")
-	cmd.Flags().StringArrayVar(&hosts, "host", nil, "DNS name, wildcard or IP address that the node is reached by (repeatable)")
+	cmd.Flags().StringVar(&ca, "ca", "", "directory with ca.crt and ca.key")
+	cmd.Flags().StringVar(&id, "id", "", "node ID, as given to start --id")
+	cmd.Flags().StringArrayVar(&hosts, "host", nil, "DNS name, wildcard or IP address of the node (repeatable)")
 	cmd.Flags().StringArrayVar(&uris, "uri", nil, "additional URI name, such as a SPIFFE ID (repeatable)")
-	cmd.Flags().StringVar(&out, "out", "", "folder for the files")
+	cmd.Flags().StringVar(&out, "out", "", "output directory")
 	return cmd
 }
 

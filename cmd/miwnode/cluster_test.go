@@ -131,7 +131,7 @@ func TestProcess_Cluster(t *testing.T) {
 				t.Errorf("%s does not say why: %s", r.line, r.errOut)
 			}
 		}
-		n.says("command ended") // T - M after the last proof
+		n.says("command exited") // T - M after the last proof
 		for _, o := range nodes {
 			if o != n {
 				o.again()
@@ -210,7 +210,7 @@ func TestProcess_Demo(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := c.with("TMPDIR="+tmp).run("demo", "--for", "14s", "--kill-after", "2s", "--restart-after", "1s").ends(0)
-	r.shows("shards", "balanced", "mail", "primary", "mailer sweeper", "KILL", "comes back", "has caught up", "DRAIN", "taken over", "At no moment did a workload run twice")
+	r.shows("shards", "balanced", "mail", "primary", "mailer sweeper", "KILL", "restarts with", "has caught up", "DRAIN", "taken over", "No workload ever ran on two nodes at once")
 	if left, _ := filepath.Glob(tmp + "/*"); len(left) != 0 {
 		t.Errorf("the demo left %v behind", left)
 	}

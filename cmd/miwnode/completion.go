@@ -55,7 +55,7 @@ func (a *app) completeFlag(cmd *cobra.Command, flag string, by func(*cobra.Comma
 
 func (a *app) completionCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "completion bash|zsh|fish|powershell", Short: "Print a script that completes commands, flags, keys and instances in your shell",
+		Use: "completion bash|zsh|fish|powershell", Short: "Generate a shell completion script",
 		Example: `  source <(miwnode completion bash)
   miwnode completion fish > ~/.config/fish/completions/miwnode.fish`,
 		Args:      cmdutil.ExactArgs(1, "the shell (bash, zsh, fish or powershell)"),

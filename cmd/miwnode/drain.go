@@ -22,16 +22,19 @@ import (
 func (a *app) drainCommand() *cobra.Command {
 	var wait string
 	m := markCommand{
-		verb: "drain", short: "Have an instance finish what runs, take nothing new and hand everything over", expires: true,
-		long: `Have an instance finish what runs, take nothing new and hand everything over.
-What it holds by its own session is meant: runners, groups, singletons. Leases of
-clients (exec, HTTP) that came in through its node are theirs and stay.`,
+		verb: "drain", short: "Hand over all work of an instance", expires: true,
+		long: `Drain an instance: it finishes its current runs, accepts no new work and hands over
+its leases.
+
+A drain covers the leases of the instance's own session: runners, groups and
+singletons. It does not affect leases that clients (exec, HTTP) acquired through the
+same node.`,
 		example: `  miwnode drain node-1 --reason deploy
-  miwnode drain node-1 --wait        # until all has moved; says where to, and how long nobody held it
+  miwnode drain node-1 --wait        # wait, then report the new owners and the gaps
   miwnode drain node-1 --wait=2m`,
 		watch: func() bool { return wait != "" },
 		flags: func(cmd *cobra.Command) {
-			cmd.Flags().StringVar(&wait, "wait", "", "wait until it holds nothing more, at most so long, and report what moved")
+			cmd.Flags().StringVar(&wait, "wait", "", "wait until the instance holds no leases and report where they moved; --wait=2m sets a timeout")
 			cmd.Flags().Lookup("wait").NoOptDefVal = "forever"
 		},
 	}
@@ -41,7 +44,7 @@ clients (exec, HTTP) that came in through its node are theirs and stay.`,
 			if err != nil {
 				return err
 			}
-			return a.printLine("%s: drains, %s to hand over (miwnode instances shows how far it is)%s", shortID(i.InstanceID), cmdutil.Count(uint64(i.Leases), "lease"), h.clientLeaseNote())
+			return a.printLine("%s: draining, %s to hand over (see miwnode instances for progress)%s", shortID(i.InstanceID), cmdutil.Count(uint64(i.Leases), "lease"), h.clientLeaseNote())
 		}
 		if wait != "forever" {
 			limit, err := time.ParseDuration(wait)
@@ -59,7 +62,7 @@ clients (exec, HTTP) that came in through its node are theirs and stay.`,
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 2 && wait == "forever" {
 			if _, err := time.ParseDuration(args[1]); err == nil {
-				return cmdutil.UsageError(cmd, "unexpected argument %q: write --wait=%s", args[1], args[1])
+				return cmdutil.UsageError(cmd, "unexpected argument %q: use --wait=%s", args[1], args[1])
 			}
 		}
 		return one(cmd, args)
@@ -76,7 +79,7 @@ clients (exec, HTTP) that came in through its node are theirs and stay.`,
 	return cmd
 }
 
-var errWaitExpired = errors.New("the wait is over")
+var errWaitExpired = errors.New("wait timed out")
 
 // holdings is what an instance held at a revision.
 type holdings struct {
@@ -92,9 +95,9 @@ func (h *holdings) clientLeaseNote() string {
 	case 0:
 		return ""
 	case 1:
-		return "; 1 lease of another session came in through this node and stays"
+		return "; 1 lease that a client acquired through this node is not affected"
 	}
-	return fmt.Sprintf("; %d leases of other sessions came in through this node and stay", h.clientLeases)
+	return fmt.Sprintf("; %d leases that clients acquired through this node are not affected", h.clientLeases)
 }
 
 func (a *app) holdings(ctx context.Context, c *api.Client, i api.Instance) (*holdings, error) {
@@ -131,7 +134,7 @@ func (a *app) holdings(ctx context.Context, c *api.Client, i api.Instance) (*hol
 // what was freed to others, once the instance holds nothing.
 const planGrace = 3 * time.Second
 
-var errPlanGrace = errors.New("nobody was given the rest")
+var errPlanGrace = errors.New("remaining workloads were not reassigned")
 
 // drainProgress is a drain as the events tell it.
 type drainProgress struct {
@@ -200,10 +203,10 @@ func (a *app) drainUnfinished(ctx context.Context, err error, left map[string]ui
 		keys = append(keys[:5], "…")
 	}
 	if errors.Is(context.Cause(ctx), errWaitExpired) {
-		return fmt.Errorf("the instance still holds %d leases (%s): it goes on draining, look at its log for what does not stop", len(left), strings.Join(keys, ", "))
+		return fmt.Errorf("the instance still holds %d leases (%s) and continues to drain; check its log for runs that do not stop", len(left), strings.Join(keys, ", "))
 	}
 	if errors.Is(context.Cause(ctx), cmdutil.ErrInterrupted) {
-		return cmdutil.WithExitCode(cmdutil.ExitSignal+2, fmt.Errorf("interrupted; the instance goes on draining and still holds %d leases", len(left)))
+		return cmdutil.WithExitCode(cmdutil.ExitSignal+2, fmt.Errorf("interrupted; the instance continues to drain and still holds %d leases", len(left)))
 	}
 	return err
 }
@@ -213,7 +216,7 @@ func (a *app) drainUnfinished(ctx context.Context, err error, left map[string]ui
 func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d *drainProgress, took time.Duration, stays string) error {
 	ended := d.ended
 	if len(ended) == 0 {
-		return a.printLine("%s: drained, it held nothing%s.", shortID(i.InstanceID), stays)
+		return a.printLine("%s: drained, it held no leases%s.", shortID(i.InstanceID), stays)
 	}
 	t := newTable(a.stdout, "KEY", "TO", "TOKEN", "LEASE GAP")
 	moved, longest := 0, time.Duration(0)
@@ -223,7 +226,7 @@ func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d 
 			return err
 		}
 		if next == nil {
-			t.row(key, "nobody waits for it", "", "")
+			t.row(key, "no waiter", "", "")
 			continue
 		}
 		moved++
@@ -235,11 +238,11 @@ func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d 
 	}
 	end := "drained"
 	if d.gone {
-		end = "drained and gone"
+		end = "drained and left"
 	}
 	if lost := uint64(len(ended) - moved); lost > 0 {
 		verb := map[bool]string{true: "has", false: "have"}[lost == 1]
-		stays = fmt.Sprintf("; WARNING: %s %s no owner now, what it covers runs nowhere (undrain it, or start another node that takes it)%s", cmdutil.Count(lost, "lease"), verb, stays)
+		stays = fmt.Sprintf("; WARNING: %s %s no owner now, so that work is not running (undrain the instance, or start another node to take it over)%s", cmdutil.Count(lost, "lease"), verb, stays)
 	}
 	if moved > 0 {
 		stays = ", longest gap between leases " + cmdutil.ShortDuration(longest) + stays

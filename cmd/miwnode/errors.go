@@ -65,7 +65,7 @@ func errorText(err error) string {
 		text = strings.Replace(text, name, strings.ReplaceAll(name, "_", " "), 1)
 	}
 	if strings.Contains(text, "HTTP request to an HTTPS server") {
-		return "the node speaks TLS: use https:// in --addr, and --tls-ca for its authority"
+		return "the node uses TLS: use https:// in --addr, and pass its CA with --tls-ca"
 	}
 	return text
 }
@@ -76,15 +76,15 @@ func flagError(cmd *cobra.Command, err error) error {
 	if m == nil {
 		return cmdutil.UsageError(cmd, "%v", err)
 	}
-	must := "it can't be read"
+	must := "it cannot be parsed"
 	if f := cmd.Flag(m[2]); f != nil {
 		switch f.Value.Type() {
 		case "duration":
 			must = "it must be a duration such as 10s"
 		case "int", "int64", "uint64", "uint":
-			must = "it must be a whole number"
+			must = "it must be an integer"
 		case "number":
-			must = "it must be a whole number from 1"
+			must = "it must be a positive integer"
 		case "bool":
 			must = "it must be true or false"
 		}
@@ -99,18 +99,18 @@ var invalidFlagValue = regexp.MustCompile(`^invalid argument (".*") for "(?:-., 
 func hintFor(err error) string {
 	if un, ok := errors.AsType[*api.UnreachableError](err); ok {
 		if errors.Is(err, context.DeadlineExceeded) {
-			return "the node is there but does not answer in time: raise --timeout or look at its log"
+			return "the node did not respond in time: increase --timeout or check its log"
 		}
 		if _, is := errors.AsType[*tls.CertificateVerificationError](err); is {
-			return "name the authority that signed its certificate with --tls-ca, and the host by a name in the certificate"
+			return "pass the CA that signed its certificate with --tls-ca, and use a host name that the certificate lists"
 		}
 		if errors.Is(err, http.ErrSchemeMismatch) {
-			return "the node speaks no TLS: use http://"
+			return "the node does not use TLS: use http://"
 		}
 		if strings.Contains(un.Addr, "://") {
-			return "check --addr and that the node runs"
+			return "check --addr and that the node is running"
 		}
-		return "start a node here with miwnode start, or name one with --data-dir or --addr"
+		return "start a node here with miwnode start, or select one with --data-dir or --addr"
 	}
 	reason := cmp.Or(errdetail.ReasonOf(err), legacyReason(err))
 	if reason == errdetail.IDConflict {
@@ -121,15 +121,15 @@ func hintFor(err error) string {
 		if reason == errdetail.NoCluster { // there never was a quorum to lose
 			return ""
 		}
-		return "bring back a majority of the voters (miwnode members shows them), or see miwnode recover --help and docs/recovery.md if they are gone for good"
+		return "restart a majority of the voters (see miwnode members); if they are permanently lost, see miwnode recover --help and docs/recovery.md"
 	case fsm.CodeNotReady:
-		return "wait until miwnode status says ready, or ask another node with --addr"
+		return "wait until miwnode status reports ready, or try another node with --addr"
 	case fsm.CodeClosing:
-		return "ask another node with --addr"
+		return "try another node with --addr"
 	case fsm.CodeUncertain:
-		return "look whether it happened before you repeat it"
+		return "check whether the request took effect before you retry"
 	case fsm.CodeUnauthenticated:
-		return "give the node's token with --api-token-file"
+		return "pass the node's token with --api-token-file"
 	case fsm.CodeOverloaded:
 		return "try again later"
 	}

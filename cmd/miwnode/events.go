@@ -22,13 +22,15 @@ func (a *app) eventsCommand() *cobra.Command {
 	var kind, key string
 	var count int
 	cmd := &cobra.Command{
-		Use: "events", Short: "Follow what happens in the cluster", Args: cmdutil.NoArgs,
-		Long: `Follow what happens in the cluster, without a hole: when the connection breaks,
-the stream goes on after the last event shown, if the node is back within --timeout.
-If not, it ends with code 69: raise --timeout to sit out a restart. A reader that fell
-too far behind is told to resync. Ends on Ctrl-C, or after --count events.`,
+		Use: "events", Short: "Stream cluster events", Args: cmdutil.NoArgs,
+		Long: `Stream cluster events until Ctrl-C, or until --count events have been printed.
+
+If the connection breaks and the node returns within --timeout, the stream resumes
+after the last printed event, so none is missed. Otherwise the command exits with
+code 69; increase --timeout to wait through a restart. A reader that falls too far
+behind receives a resync event.`,
 		Example: `  miwnode events
-  miwnode events --timeout 10m    # goes on after an outage of up to ten minutes
+  miwnode events --timeout 10m    # resume after an outage of up to ten minutes
   miwnode events --type 'lease.*' --key mailer
   miwnode events --since 0 --count 20 -o json`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -61,7 +63,7 @@ too far behind is told to resync. Ends on Ctrl-C, or after --count events.`,
 				now = page.Revision
 			}
 			if since > 0 && uint64(since) > now {
-				return cmdutil.UsageError(cmd, "--since is %d, and the revision is %d now: what is to come is shown without --since", since, now)
+				return cmdutil.UsageError(cmd, "--since is %d, but the current revision is %d: omit --since to stream new events", since, now)
 			}
 			// Now is a revision, for a stream that breaks before its first event.
 			query := url.Values{"since": {strconv.FormatUint(now, 10)}}
@@ -80,11 +82,11 @@ too far behind is told to resync. Ends on Ctrl-C, or after --count events.`,
 			return a.follow(ctx, c, query, count)
 		},
 	}
-	cmd.Flags().StringVarP(&a.output, "output", "o", "", "json prints the data of each event, one a line")
-	cmd.Flags().Int64Var(&since, "since", 0, "begin after this revision (default: now)")
-	cmd.Flags().StringVar(&kind, "type", "", "only this type, or a prefix as in lease.*")
-	cmd.Flags().StringVar(&key, "key", "", "only events of this key, or of the worker of this name or ID")
-	cmd.Flags().IntVar(&count, "count", 0, "end after so many events (default: never)")
+	cmd.Flags().StringVarP(&a.output, "output", "o", "", "output format: json prints one event per line")
+	cmd.Flags().Int64Var(&since, "since", 0, "start after this revision (default: the current revision)")
+	cmd.Flags().StringVar(&kind, "type", "", "show only this event type, or a prefix such as lease.*")
+	cmd.Flags().StringVar(&key, "key", "", "show only events of this key, or of the worker with this name or ID")
+	cmd.Flags().IntVar(&count, "count", 0, "exit after this many events (default: no limit)")
 	return cmd
 }
 
@@ -105,7 +107,7 @@ func checkEventType(kind string) error {
 			families = append(families, family)
 		}
 	}
-	return fmt.Errorf("no event is called so; there are %s", strings.Join(families, ", "))
+	return fmt.Errorf("unknown event type; valid prefixes are %s", strings.Join(families, ", "))
 }
 
 func (a *app) follow(ctx context.Context, c *api.Client, query url.Values, count int) error {
@@ -123,7 +125,7 @@ func (a *app) follow(ctx context.Context, c *api.Client, query url.Values, count
 		return nil
 	}
 	if _, gone := errors.AsType[*api.UnreachableError](err); gone {
-		return fmt.Errorf("the node was not back within --timeout (%v): %w", a.timeout, err)
+		return fmt.Errorf("the node did not return within --timeout (%v): %w", a.timeout, err)
 	}
 	return err
 }
@@ -131,7 +133,7 @@ func (a *app) follow(ctx context.Context, c *api.Client, query url.Values, count
 // eventLine is an event for a person.
 func eventLine(e api.StreamEvent) string {
 	if e.Type == "resync" {
-		return fmt.Sprintf("%-24s some events are lost to this reader: read the state anew, then go on", e.Type)
+		return fmt.Sprintf("%-24s this stream missed some events: read the current state again before you continue", e.Type)
 	}
 	var v api.Event
 	if err := json.Unmarshal(e.Data, &v); err != nil {

@@ -17,5 +17,5 @@ func TestEvents_Outage(t *testing.T) {
 		}
 	}))
 	defer srv.Close()
-	here(t, "events", "--addr", srv.URL, "--timeout", "300ms").ends(69).complains("not back within --timeout (300ms)")
+	here(t, "events", "--addr", srv.URL, "--timeout", "300ms").ends(69).complains("did not return within --timeout (300ms)")
 }

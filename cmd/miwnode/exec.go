@@ -24,28 +24,35 @@ func (a *app) execCommand() *cobra.Command {
 	e := &execution{a: a}
 	cmd := &cobra.Command{
 		Use: "exec --key KEY [flags] -- CMD [ARG...]", Short: "Run a command while holding a lease",
-		Long: `Run a command while holding a lease. It starts when the key is granted, with
-MIW_KEY, MIW_TOKEN and MIW_ADDR in its environment, and never outlives the lease:
-when the lease can't be renewed the command and everything it started gets TERM,
-and KILL before anybody else can be granted the key. Give MIW_TOKEN to whatever
-you write to, and have it refuse smaller ones. (MIW_RUN marks what a guard started;
-leave it alone.) A revoke reaches the command within a keep-alive, a fifth of the
-TTL and at most 2 s.
+		Long: `Acquire the lease on a key and run a command while holding it. The command gets
+MIW_KEY, MIW_TOKEN and MIW_ADDR in its environment. Pass MIW_TOKEN, the fencing
+token, to every system that the command writes to, and have that system reject lower
+tokens. Do not change MIW_RUN, by which the guard identifies its processes.
 
-It waits until the key is free, through outages too, unless --wait limits that,
-and says once what it waits for. INT, TERM, HUP, QUIT, USR1 and USR2 are handed on to
-the command, which decides: one that ignores TERM runs on.
+The command never outlives the lease. If the lease cannot be renewed, the command
+and all its descendants get SIGTERM, and then SIGKILL before the key can be granted
+again. A revocation reaches the command with the next keep-alive: within a fifth of
+the TTL, and at most 2s.
 
-The exit code is the command's own; 75 when the lease was lost, 124 when --wait was
-over, 126 and 127 when the command can't be run or found, 128+n when signal n ended
-it or the wait, 69 when no node or no quorum was there for all of --wait.`,
+Unless --wait sets a limit, exec waits until the key is free, even through outages,
+and reports once what it is waiting for. SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1
+and SIGUSR2 are forwarded to the command; a command that ignores them keeps running.
+
+The exit code is that of the command, or one of these:
+
+  69     no node or no quorum was available during all of --wait
+  75     the lease was lost
+  124    --wait timed out
+  126    the command cannot be run
+  127    the command was not found
+  128+n  signal n ended the command or the wait`,
 		Example: `  miwnode exec --key nightly -- ./report.sh
-  miwnode exec --key nightly --wait 10s -- ./report.sh    # give up after 10 s (code 124)
-  miwnode exec --key nightly --wait 0s -- ./report.sh     # only if it is free now
+  miwnode exec --key nightly --wait 10s -- ./report.sh    # give up after 10s (exit code 124)
+  miwnode exec --key nightly --wait 0s -- ./report.sh     # run only if the key is free now
   miwnode exec --key migrate --ttl 30s -- sh -c 'echo "token $MIW_TOKEN"; ./migrate'`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return cmdutil.UsageError(cmd, "the command is missing: write it after --")
+				return cmdutil.UsageError(cmd, "the command is missing: put it after --")
 			}
 			return nil
 		},
@@ -54,7 +61,7 @@ it or the wait, 69 when no node or no quorum was there for all of --wait.`,
 				return cmdutil.UsageError(cmd, "--key: %v", err)
 			}
 			if e.ttl < node.MinSessionTTL || e.ttl > node.MaxSessionTTL {
-				return cmdutil.UsageError(cmd, "--ttl is %v: it must lie between %v and %v", e.ttl, node.MinSessionTTL, node.MaxSessionTTL)
+				return cmdutil.UsageError(cmd, "--ttl is %v: it must be between %v and %v", e.ttl, node.MinSessionTTL, node.MaxSessionTTL)
 			}
 			e.limited = cmd.Flags().Changed("wait")
 			if e.wait < 0 {
@@ -70,9 +77,9 @@ it or the wait, 69 when no node or no quorum was there for all of --wait.`,
 		},
 	}
 	cmd.Flags().SetInterspersed(false)
-	cmd.Flags().StringVar(&e.key, "key", "", "the lease's key")
-	cmd.Flags().DurationVar(&e.wait, "wait", 0, "wait at most so long for the lease, outages and all; 0s: only if it is free now (default: without limit)")
-	cmd.Flags().DurationVar(&e.ttl, "ttl", node.DefaultSessionTTL, "TTL of the session that holds the lease: 2s to 60s")
+	cmd.Flags().StringVar(&e.key, "key", "", "key of the lease")
+	cmd.Flags().DurationVar(&e.wait, "wait", 0, "maximum time to wait for the lease, including outages; 0s does not wait (default: no limit)")
+	cmd.Flags().DurationVar(&e.ttl, "ttl", node.DefaultSessionTTL, "TTL of the session that holds the lease, from 2s to 60s")
 	return cmd
 }
 
@@ -98,7 +105,7 @@ func (e *execution) run(ctx context.Context) error {
 	}
 	g, err := guard.Start(guard.Config{StopBudget: stopBudget(e.ttl)})
 	if err != nil {
-		return fmt.Errorf("the guard of the command does not start: %w", err)
+		return fmt.Errorf("cannot start the guard process: %w", err)
 	}
 	defer g.Close(context.WithoutCancel(ctx))
 	signals := cmdutil.NotifyForwardable()
@@ -123,7 +130,7 @@ func (e *execution) lookupError(err error) error {
 	if inner := (*exec.Error)(nil); errors.As(err, &inner) {
 		err = inner.Err
 	}
-	return cmdutil.WithExitCode(code, fmt.Errorf("%s can't be run: %w", e.argv[0], err))
+	return cmdutil.WithExitCode(code, fmt.Errorf("%s cannot be run: %w", e.argv[0], err))
 }
 
 func (e *execution) interrupted(ctx context.Context, err error) error {
@@ -159,10 +166,10 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSessio
 	case lost == nil && (status.Reason == guard.ReasonDeadline):
 		lost = errors.New("it could not be renewed in time")
 	case lost == nil && status.Reason == guard.ReasonGuardDied:
-		lost = errors.New("its guard died")
+		lost = errors.New("the guard process died")
 	}
 	if lost != nil {
-		return cmdutil.WithExitCode(cmdutil.ExitLeaseLost, fmt.Errorf("the lease of %q is gone: %w; the command was stopped", e.key, lost))
+		return cmdutil.WithExitCode(cmdutil.ExitLeaseLost, fmt.Errorf("lost the lease on %q: %w; the command was stopped", e.key, lost))
 	}
 	if code := status.ExitCode(); code != 0 {
 		return cmdutil.WithExitCode(code, nil)

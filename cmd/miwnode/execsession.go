@@ -20,9 +20,9 @@ import (
 const waitForever = 365 * 24 * time.Hour
 
 var (
-	errSessionLost = errors.New("the session is lost")
+	errSessionLost = errors.New("the session was lost")
 	errRevoked     = errors.New("it was revoked")
-	errHandOver    = errors.New("it was asked for by another instance")
+	errHandOver    = errors.New("another instance requested it")
 )
 
 // execSession is the session of one exec. Trust in it counts from the sending

@@ -81,7 +81,7 @@ func (w *leaseWaiter) try(ctx context.Context) (*execSession, uint64, error) {
 	if err == nil {
 		err = s.confirm(ctx, lease)
 		if errors.Is(err, errRevoked) {
-			err = cmdutil.WithExitCode(cmdutil.ExitLeaseLost, fmt.Errorf("the lease of %q was lost before the command began: %w", w.e.key, err))
+			err = cmdutil.WithExitCode(cmdutil.ExitLeaseLost, fmt.Errorf("lost the lease on %q before the command started: %w", w.e.key, err))
 		}
 	}
 	if err != nil {
@@ -145,7 +145,7 @@ func (w *leaseWaiter) recordResult(err error) {
 	w.lastErr = err
 	if isTransient(err) && !w.expired() && w.reported != "outage" {
 		w.reported = "outage"
-		w.report("%v; waiting until that is over", errorText(err))
+		w.report("%v; retrying", errorText(err))
 	}
 }
 
@@ -188,11 +188,11 @@ func (w *leaseWaiter) describeHolder(ctx context.Context, own string) string {
 	text := ""
 	switch l := page.Leases[0]; {
 	case l.Holder == nil:
-		text = fmt.Sprintf("it is barred (token %d): whoever held it may not have stopped yet", l.Token)
+		text = fmt.Sprintf("it is barred (token %d): the previous holder may still be running", l.Token)
 	case l.Holder.Name == own:
 		return ""
 	default:
-		text = fmt.Sprintf("%s holds it (token %d, %s ago by node %s)", holderName(l.Holder), l.Token, age(l.AcquiredAt), l.Holder.NodeID)
+		text = fmt.Sprintf("%s holds it (token %d, acquired %s ago through node %s)", holderName(l.Holder), l.Token, age(l.AcquiredAt), l.Holder.NodeID)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -221,7 +221,7 @@ func (w *leaseWaiter) timeoutError(ctx context.Context) error {
 	case !reached && blocked != nil:
 		return cmdutil.WithExitCode(cmdutil.ExitUnreachable, fmt.Errorf("waited %v for %q: %w", w.e.wait, w.e.key, blocked))
 	case blocked != nil:
-		return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("%q could not be had within %v: %s", w.e.key, w.e.wait, errorText(blocked)))
+		return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("could not acquire %q within %v: %s", w.e.key, w.e.wait, errorText(blocked)))
 	}
 	holder := w.describeHolder(ctx, "")
 	if holder == "" {
@@ -230,7 +230,7 @@ func (w *leaseWaiter) timeoutError(ctx context.Context) error {
 		w.mu.Unlock()
 	}
 	if holder == "" {
-		holder = "miwnode leases --key shows who holds it"
+		holder = "miwnode leases --key shows the holder"
 	}
 	return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("%q was not free within %v: %s", w.e.key, w.e.wait, holder))
 }

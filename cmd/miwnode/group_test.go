@@ -68,7 +68,7 @@ workloads:
 	c.run("pause", "polite", "--reason", "noisy").ends(0)
 	n.says(`msg="polite ends"`)
 	eventually(t, "it is paused", func() bool {
-		return strings.Contains(c.run("why", "polite").ends(0).out, "g/polite is paused: nobody has it.")
+		return strings.Contains(c.run("why", "polite").ends(0).out, "g/polite is paused: no owner.")
 	})
 	if out := c.run("history", "--key", "g/polite").ends(0).out; !strings.HasSuffix(strings.Join(strings.Fields(out), " "), "paused - - noisy") {
 		t.Errorf("the history of what was paused:\n%s", out)
@@ -138,7 +138,7 @@ func TestProcess_Group(t *testing.T) {
 		c.run("unpin", key).ends(0)
 
 		key = keyOf(n1.owners("shards"), "n3")
-		c.run("move", "shards/"+key, "--to", "n1", "--reason", "slow").ends(0).shows("goes to")
+		c.run("move", "shards/"+key, "--to", "n1", "--reason", "slow").ends(0).shows("moving to")
 		eventually(t, "it has moved", func() bool {
 			var g api.Group
 			n1.get("/v1/groups/shards", &g)
@@ -148,7 +148,7 @@ func TestProcess_Group(t *testing.T) {
 		})
 		c.run("pause", key, "--reason", "noisy").ends(0)
 		eventually(t, "it is paused", func() bool {
-			return strings.Contains(c.run("why", key).ends(0).out, "is paused: nobody has it")
+			return strings.Contains(c.run("why", key).ends(0).out, "is paused: no owner")
 		})
 		c.run("resume", key).ends(0)
 		eventually(t, "it runs again", func() bool { return n1.owners("shards")[key] != "" })

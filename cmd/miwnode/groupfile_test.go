@@ -58,16 +58,16 @@ workloads:
 		`line 11: weight is "0"`,
 		"line 13: a workload has no run",
 		"line 14: a workload has no key",
-		"line 16: run names no command",
+		"line 16: run has no command",
 		"line 18: run:",
 		"line 20: run:",
-		"line 22: run must be a list of words, or one line",
+		"line 22: run must be a list of arguments or a command line",
 		`line 24: weight is ".nan"`,
 		`line 25: a workload has an unknown key "cmd"`,
-		`line 27: key "a" is that of line 10, too`,
+		`line 27: key "a" is already used on line 10`,
 		"line 29: a workload must be a map",
 		"line 30: workload h: label key",
-		`line 34: a workload gives "key" twice`,
+		`line 34: a workload sets "key" twice`,
 	} {
 		if !strings.Contains(r.errOut, "--group "+path+" "+want) {
 			t.Errorf("no %q in\n%s", want, r.errOut)
@@ -93,14 +93,14 @@ func TestGroupFile_FileLevelErrors(t *testing.T) {
 		{"no file", []string{c.path("none.yaml")}, []string{"none.yaml", "no such file"}},
 		{"empty", []string{c.write("empty.yaml", "")}, []string{"empty.yaml", "is empty"}},
 		{"a list", []string{c.write("list.yaml", "- a")}, []string{"line 1", "the file must be a map"}},
-		{"no YAML", []string{c.write("tabs.yaml", "a:\n\t- b")}, []string{"tabs.yaml", "no YAML"}},
+		{"not valid YAML", []string{c.write("tabs.yaml", "a:\n\t- b")}, []string{"tabs.yaml", "not valid YAML"}},
 		{"no group", []string{c.write("nogroup.yaml", "workloads: [{key: a, run: x}]")}, []string{"group is missing"}},
 		{"no workloads", []string{c.write("noworkloads.yaml", "group: g")}, []string{"workloads is missing"}},
-		{"none in the list", []string{c.write("none.list.yaml", "group: g\nworkloads: []")}, []string{"line 2", "of one at least"}},
+		{"none in the list", []string{c.write("none.list.yaml", "group: g\nworkloads: []")}, []string{"line 2", "non-empty list"}},
 		{"the product's own", []string{c.write("miw.yaml", "group: miw\nworkloads: [{key: a, run: x}]")}, []string{"line 1", "miw"}},
 		{"the workers'", []string{c.write("workers.yaml", "group: workers\nworkloads: [{key: a, run: x}]")}, []string{"line 1", "must not be workers"}},
 		{"10001", []string{c.write("many.yaml", "group: g\nworkloads:\n"+many.String())}, []string{"10001", "at most 10000"}},
-		{"twice", []string{good, good}, []string{`names the group "g" in`, "good.yaml"}},
+		{"twice", []string{good, good}, []string{`defines the group "g" in both`, "good.yaml"}},
 	} {
 		t.Run(b.name, func(t *testing.T) {
 			args := []string{"start", "--check-config"}

@@ -20,7 +20,7 @@ func (a *app) groupsCommand() *cobra.Command {
 	var page paging
 	one := false
 	cmd := a.newReadCommand(readCommand{
-		use: "groups [GROUP]", short: "List the groups of workloads, or the workloads of one and who runs them",
+		use: "groups [GROUP]", short: "List groups, or show the members and workloads of one",
 		example: `  miwnode groups
   miwnode groups shards
   miwnode groups shards -o json`,
@@ -55,10 +55,10 @@ func (a *app) groupsCommand() *cobra.Command {
 func (a *app) deleteGroupCommand() *cobra.Command {
 	var req api.DeleteGroupRequest
 	cmd := &cobra.Command{
-		Use: "delete GROUP", Short: "Forget a group that has no members",
-		Long: `Forget a group, its pins and its pauses. It is refused while the group has members,
-or a workload of it is still running: end the programs that are in it first. One
-that joins later makes the group anew.`,
+		Use: "delete GROUP", Short: "Delete a group that has no members",
+		Long: `Delete a group, including its pins and pauses. The request fails while the group has
+members or running workloads, so stop the programs that belong to it first. An
+instance that joins later creates the group again.`,
 		Example: "  miwnode groups delete shards",
 		Args:    cmdutil.ExactArgs(1, "GROUP"), ValidArgsFunction: a.completeGroupNames,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -77,7 +77,7 @@ that joins later makes the group anew.`,
 			return a.printLine("%s: deleted", args[0])
 		},
 	}
-	cmd.Flags().StringVar(&req.By, "by", "", "who asks (default: user@host)")
+	cmd.Flags().StringVar(&req.By, "by", "", "author to record with the change (default: user@host)")
 	return cmd
 }
 
@@ -96,7 +96,7 @@ func (a *app) showGroups(resp api.Groups, page paging) error {
 		return a.printEndOfList(page)
 	}
 	if len(resp.Groups) == 0 {
-		return a.printLine("No groups: no instance has declared workloads. A file of them does it: miwnode start --group shards.yaml")
+		return a.printLine("No groups: no instance has declared workloads. To declare some, run: miwnode start --group shards.yaml")
 	}
 	t := newTable(a.stdout, "GROUP", "ASSIGNER", "MEMBERS", "WORKLOADS", "ACTIVE", "OTHERS", "PLANNER")
 	for _, g := range resp.Groups {
@@ -129,9 +129,9 @@ func plannerOf(g api.Group, memberNames names) string {
 	case g.Planner != "":
 		return cmp.Or(memberNames.of[g.Planner], shortID(g.Planner))
 	case len(g.Members) == 0:
-		return "nobody: no members"
+		return "none (no members)"
 	}
-	return "nobody yet"
+	return "none yet"
 }
 
 func (a *app) showGroup(g api.Group, page paging) error {
@@ -180,7 +180,7 @@ func (a *app) showWorkloads(g api.Group, memberNames names, page paging) error {
 		return a.printEndOfList(page)
 	}
 	if len(g.Workloads) == 0 {
-		return a.printLine("No workloads: no member declares any, and none were put.")
+		return a.printLine("No workloads: none were declared by a member or set through the API.")
 	}
 	t := newTable(a.stdout, "WORKLOAD", "STATUS", "OWNER", "TOKEN", "SINCE", "TO", "BECAUSE")
 	for _, w := range g.Workloads {
@@ -209,11 +209,11 @@ func workloadRemark(w api.GroupWorkload, memberNames names) string {
 	}
 	switch {
 	case w.Stuck != nil:
-		add("does not stop since %s", age(w.Stuck.At))
+		add("stuck stopping for %s", age(w.Stuck.At))
 	case w.Preparing:
-		add("the successor prepares")
+		add("the successor is preparing")
 	case w.Status == "transferring" && w.Pause == nil:
-		add("told to stop%s", attribution(w.Reason, w.By))
+		add("stopping%s", attribution(w.Reason, w.By))
 	}
 	if f := w.Failure; f != nil {
 		times := "once"

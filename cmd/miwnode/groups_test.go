@@ -39,13 +39,13 @@ func TestGroups(t *testing.T) {
 	c.run("groups").ends(0).shows("No groups", "miwnode start --group")
 	c.run("groups", "shards").ends(1).complains("not found", `"shards"`)
 	c.run("jobs").ends(0).shows("No jobs were recorded", "coord.Record")
-	c.run("jobs", "--prefix", "x").ends(0).shows(`No job that begins with "x"`)
+	c.run("jobs", "--prefix", "x").ends(0).shows(`No job with the prefix "x"`)
 	c.run("jobs", "nightly").ends(0).shows(`"nightly" was never recorded.`)
-	c.run("pause", "a").ends(1).complains("no group has a workload", `"a"`, "miwnode groups")
+	c.run("pause", "a").ends(1).complains("no workload or worker is named", `"a"`, "miwnode groups")
 
 	n.putGroup("shards", "balanced", "a", "b", "x/y")
 	n.putGroup("others", "primary", "b")
-	c.run("groups").ends(0).shows("GROUP", "shards", "balanced", "others", "primary", "3 inactive", "nobody: no members")
+	c.run("groups").ends(0).shows("GROUP", "shards", "balanced", "others", "primary", "3 inactive", "none (no members)")
 	c.run("groups", "shards").ends(0).shows("assigner", "balanced", "planned", "never", "No members: nothing runs", "WORKLOAD", "x/y", "inactive")
 	raw := c.run("groups", "shards", "-o", "json").ends(0)
 	if !strings.HasPrefix(raw.out, `{"revision":`) || strings.Count(raw.out, "\n") != 1 {
@@ -53,19 +53,19 @@ func TestGroups(t *testing.T) {
 	}
 	c.run("groups", "shards", "--limit", "2").ends(0).shows("more: --after b")
 	c.run("groups", "shards", "--after", "b").ends(0).shows("x/y")
-	c.run("groups", "shards", "--after", "y").ends(0).shows(`There is nothing after "y".`)
-	c.run("groups", "--after", "t").ends(0).shows(`There is nothing after "t".`)
+	c.run("groups", "shards", "--after", "y").ends(0).shows(`No entries after "y".`)
+	c.run("groups", "--after", "t").ends(0).shows(`No entries after "t".`)
 
 	// A workload by its full name, or by its key where one group only has it.
 	c.run("pause", "a", "--reason", "noisy", "--by", "op", "--expires-in", "1h").ends(0).shows("shards/a: paused")
 	c.run("groups", "shards").ends(0).shows("paused until", ": noisy (op)")
-	c.run("leases", "--after", "zz").ends(0).shows(`There is nothing after "zz".`)
+	c.run("leases", "--after", "zz").ends(0).shows(`No entries after "zz".`)
 	c.run("resume", "shards/a").ends(0).shows("shards/a: resumed")
 	c.run("pause", "b").ends(2).complains(`"b" is in 2 groups`, "others/b", "shards/b")
 	c.run("pause", "others/b").ends(0).shows("others/b: paused")
 	c.run("pause", "x/y").ends(0).shows("shards/x/y: paused")
 	c.run("resume", "shards/x/y").ends(0).shows("shards/x/y: resumed")
-	c.run("pause", "others/a").ends(1).complains("no group has a workload", "others/a")
+	c.run("pause", "others/a").ends(1).complains("no workload or worker is named", "others/a")
 	c.run("unpin", "a").ends(0).shows("shards/a: not pinned")
 	inst := firstCell(c.run("instances").ends(0).out)
 	c.run("move", "a", "--to", "nobody").ends(1).complains("no instance", "nobody")
@@ -117,7 +117,7 @@ func TestGroups_UnknownWithoutQuorum(t *testing.T) {
 	for _, args := range [][]string{{"why", "s01"}, {"pause", "s01"}, {"drain", "n2"}, {"groups", "g"}, {"worker", "stop", "mailer"}} {
 		t.Run(args[0], func(t *testing.T) {
 			c.in(t).run(append(args, "--addr", node.URL)...).ends(69).
-				complains("no quorum", "1 of 3 voters are alive", "the copy of node n1 at revision 40", "may be old", args[len(args)-1], "bring back a majority")
+				complains("no quorum", "1 of 3 voters are alive", "the replica of node n1 at revision 40", "may be stale", args[len(args)-1], "restart a majority")
 		})
 	}
 }
@@ -128,7 +128,7 @@ func TestStatus_DiskErrorIsNotQuorumLoss(t *testing.T) {
 		_, _ = io.WriteString(w, `{"revision":40,"node_id":"n1","cluster_id":"blue","ready_reason":"not_ready: disk is full","quorum":{"voters":3,"alive":3,"ok":false}}`)
 	}))
 	defer node.Close()
-	newCLI(t).run("status", "--addr", node.URL).ends(69).complains("not ready: disk is full; this is the copy of node n1 at revision 40")
+	newCLI(t).run("status", "--addr", node.URL).ends(69).complains("not ready: disk is full; this is the replica of node n1 at revision 40")
 }
 
 func TestGroups_BadInput(t *testing.T) {

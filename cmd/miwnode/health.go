@@ -15,9 +15,9 @@ func (a *app) healthCommand() *cobra.Command {
 	var ready bool
 	var healthAddr string
 	cmd := &cobra.Command{
-		Use: "health", Short: "Probe a node: exit 0 if it is healthy, or ready, and 1 if not", Args: cmdutil.NoArgs,
-		Long: `Probe a node, for images without curl. The exit code is 0 if /healthz (with
---ready: /readyz) succeeds, and 1 if it fails or the node does not respond.
+		Use: "health", Short: "Check whether a node is healthy or ready", Args: cmdutil.NoArgs,
+		Long: `Probe a node, for example in an image without curl. The exit code is 0 if /healthz
+(with --ready, /readyz) succeeds, and 1 if it fails or the node does not respond.
 
 The probe goes to --health-addr if that is set, and otherwise to the API like any
 other command. Flags take precedence over environment variables.`,

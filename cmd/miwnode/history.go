@@ -19,19 +19,21 @@ func (a *app) historyCommand() *cobra.Command {
 	var key string
 	var since uint64
 	return a.newReadCommand(readCommand{
-		use: "history", short: "Show who held which key when, and the gaps between, the newest last",
-		long: `Show who held which key when, the newest last. LEASE GAP is for how long the key
-belonged to nobody before the grant, "-" where no grant before is known. It is about
-leases: of a holder that expired, the work had stopped before its lease ended. For
-how long nobody ran is not kept with each grant: the leader measures it where a key
-passed on to who waited for it, and counts it in miw_handover_gap_seconds (/metrics).`,
+		use: "history", short: "Show past lease holders and the gaps between them",
+		long: `Show the grants of each key, oldest first.
+
+LEASE GAP is the time for which the key had no holder before the grant, or "-" if no
+earlier grant is known. It measures leases, not work: a holder whose session expired
+had stopped working before its lease ended. The time in which no work ran is not
+stored per grant. The leader measures it when a key passes to a waiter, and exports
+it as miw_handover_gap_seconds at /metrics.`,
 		example: `  miwnode history
   miwnode history --key mailer --limit 5`,
 		flags: func(cmd *cobra.Command) {
 			page.flags(cmd)
-			cmd.Flags().StringVar(&key, "key", "", "only this key, or the worker of this name or ID")
+			cmd.Flags().StringVar(&key, "key", "", "show only this key, or the worker with this name or ID")
 			a.completeFlag(cmd, "key", a.completeKeys)
-			cmd.Flags().Uint64Var(&since, "since", 0, "only what began or ended after this revision")
+			cmd.Flags().Uint64Var(&since, "since", 0, "show only grants that began or ended after this revision")
 		},
 		find: func(ctx context.Context, c *api.Client, _ []string) (string, url.Values, error) {
 			q := page.query()
@@ -56,9 +58,9 @@ passed on to who waited for it, and counts it in miw_handover_gap_seconds (/metr
 			case len(resp.Entries) == 0 && key != "":
 				return a.printLine("No history of %q: it was not granted%s.", key, map[bool]string{true: " after that revision"}[since != 0])
 			case len(resp.Entries) == 0 && since != 0:
-				return a.printLine("No history after revision %d: nothing was granted or ended.", since)
+				return a.printLine("No history after revision %d: no grant began or ended.", since)
 			case len(resp.Entries) == 0:
-				return a.printLine("No history: nothing was granted yet.")
+				return a.printLine("No history: no lease has been granted yet.")
 			}
 			t := newTable(a.stdout, "KEY", "TOKEN", "HOLDER", "NODE", "FROM", "UNTIL", "ENDED", "LEASE GAP", "BY", "REASON")
 			for _, e := range resp.Entries {
@@ -84,7 +86,7 @@ passed on to who waited for it, and counts it in miw_handover_gap_seconds (/metr
 func grantEnding(e api.HistoryEntry) (ended, by, reason string) {
 	switch {
 	case e.EndedAt.IsZero():
-		return "holds it", e.By, e.Reason
+		return "still held", e.By, e.Reason
 	case e.EndReason == "slept": // a note beside the grant: for how long the holder's machine did
 		return e.Reason, e.By, ""
 	case e.EndReason == "moved" && e.By == fsm.ByPause: // it moved nowhere

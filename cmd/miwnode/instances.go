@@ -12,7 +12,7 @@ import (
 func (a *app) instancesCommand() *cobra.Command {
 	var page paging
 	return a.newReadCommand(readCommand{
-		use: "instances", short: "List the instances that work can be assigned to, the earliest first",
+		use: "instances", short: "List the instances that can be assigned work, oldest first",
 		example: `  miwnode instances
   miwnode instances --consistency linearizable`,
 		path: "/v1/instances", flags: page.flags, query: func([]string) url.Values { return page.query() },

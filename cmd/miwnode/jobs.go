@@ -16,14 +16,14 @@ func (a *app) jobsCommand() *cobra.Command {
 	var prefix string
 	key := ""
 	return a.newReadCommand(readCommand{
-		use: "jobs [KEY]", short: "List how often which job was executed, or the last executions of one",
+		use: "jobs [KEY]", short: "List recorded jobs, or show the recent executions of one",
 		example: `  miwnode jobs
   miwnode jobs nightly
   miwnode jobs --prefix reports/ -o json`,
 		args: atMostOne,
 		flags: func(cmd *cobra.Command) {
 			page.flags(cmd)
-			cmd.Flags().StringVar(&prefix, "prefix", "", "only keys that begin so")
+			cmd.Flags().StringVar(&prefix, "prefix", "", "show only keys with this prefix")
 		},
 		find: func(_ context.Context, _ *api.Client, args []string) (string, url.Values, error) {
 			q := page.query()
@@ -47,9 +47,9 @@ func (a *app) jobsCommand() *cobra.Command {
 			case len(resp.Jobs) == 0 && page.after != "":
 				return a.printEndOfList(page)
 			case len(resp.Jobs) == 0 && prefix != "":
-				return a.printLine("No job that begins with %q was recorded.", prefix)
+				return a.printLine("No job with the prefix %q was recorded.", prefix)
 			case len(resp.Jobs) == 0:
-				return a.printLine("No jobs were recorded. Programs do it with coord.Record, or POST /v1/jobs/record.")
+				return a.printLine("No jobs were recorded. Programs record them with coord.Record or POST /v1/jobs/record.")
 			}
 			t := newTable(a.stdout, "JOB", "TOTAL", "LAST", "OUTCOME", "BY", "NODE")
 			for _, j := range resp.Jobs {
@@ -72,7 +72,7 @@ func (a *app) showJob(j api.Job) error {
 	if j.Total == 0 {
 		return a.printLine("%q was never recorded.", j.Key)
 	}
-	if err := a.printLine("%s: %d executions, the last %d:", j.Key, j.Total, len(j.Recent)); err != nil {
+	if err := a.printLine("%s: %d executions, showing the last %d:", j.Key, j.Total, len(j.Recent)); err != nil {
 		return err
 	}
 	t := newTable(a.stdout, "FROM", "UNTIL", "OUTCOME", "BY", "NODE", "TOKEN", "DETAIL")

@@ -13,15 +13,15 @@ func (a *app) leasesCommand() *cobra.Command {
 	var page paging
 	var key, prefix string
 	return a.newReadCommand(readCommand{
-		use: "leases", short: "List who holds which key",
+		use: "leases", short: "List leases and their holders",
 		example: `  miwnode leases
   miwnode leases --prefix shards/
   miwnode leases --key mailer -o json`,
 		path: "/v1/leases",
 		flags: func(cmd *cobra.Command) {
 			page.flags(cmd)
-			cmd.Flags().StringVar(&key, "key", "", "only this key")
-			cmd.Flags().StringVar(&prefix, "prefix", "", "only keys that begin so")
+			cmd.Flags().StringVar(&key, "key", "", "show only this key")
+			cmd.Flags().StringVar(&prefix, "prefix", "", "show only keys with this prefix")
 			a.completeFlag(cmd, "key", a.completeKeys)
 		},
 		query: func([]string) url.Values {
@@ -45,7 +45,7 @@ func (a *app) leasesCommand() *cobra.Command {
 			case len(resp.Leases) == 0 && page.after != "":
 				return a.printEndOfList(page)
 			case len(resp.Leases) == 0 && prefix != "":
-				return a.printLine("No key that begins with %q is held.", prefix)
+				return a.printLine("No key with the prefix %q is held.", prefix)
 			case len(resp.Leases) == 0:
 				return a.printLine("No leases are held. Try: miwnode exec%s --key demo -- sleep 60", a.targetFlags())
 			}

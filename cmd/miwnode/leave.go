@@ -19,20 +19,21 @@ func (a *app) leaveCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "leave", Short: "Drain a node, remove it from the cluster and stop it",
 		Long: `Drain the addressed node, remove it from the cluster and stop it, even if that takes
-the cluster below --min-voters. Use it to retire a node for good; a restart or a
-deploy needs only SIGTERM. For a node that is gone, use miwnode members remove.
+the cluster below --min-voters. Use this command to retire a node permanently; a
+restart or a deploy needs only SIGTERM. For a node that is already gone, use miwnode
+members remove.
 
-Nothing changes if the node is the only member, if its removal would cost the quorum,
-or during an upgrade from a release without this command.
+Nothing changes if the node is the only member, if its removal would break the
+quorum, or during an upgrade from a release without this command.
 
 The command returns when the removal has committed. It waits for 2m unless --timeout
-is given; after that the node goes on leaving. A supervisor that restarts the node
-makes it join again.`,
+is set; after a timeout the node continues to leave. If a supervisor restarts the
+node, the node joins again.`,
 		Example: `  miwnode leave --data-dir n3
   miwnode leave --addr http://127.0.0.1:7480 --timeout 10m`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return cmdutil.UsageError(cmd, "unexpected argument %q: name the node with --addr or --data-dir, or use miwnode members remove if it is gone", args[0])
+				return cmdutil.UsageError(cmd, "unexpected argument %q: select the node with --addr or --data-dir, or use miwnode members remove if it is gone", args[0])
 			}
 			return nil
 		},
@@ -65,12 +66,12 @@ makes it join again.`,
 func (a *app) removeMemberCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "remove NODE", Short: "Remove a member that is gone", Args: cmdutil.ExactArgs(1, "NODE"),
-		Long: `Remove a member that is gone for good, even if that takes the cluster below
---min-voters. Any other member takes the request. The node's leases end when its
+		Long: `Remove a member that is permanently gone, even if that takes the cluster below
+--min-voters. Any other member accepts the request. The node's leases end when its
 session expires, as they would without the removal.
 
 Nothing changes if the node still responds (run miwnode leave on it), if its removal
-would cost the quorum, or if the leader runs a release without this command.
+would break the quorum, or if the leader runs a release without this command.
 Removal needs a quorum: if a majority of the voters is gone, see miwnode recover.`,
 		Example:           `  miwnode members remove node-3`,
 		ValidArgsFunction: a.completeNodes,

@@ -31,7 +31,7 @@ type markCommand struct {
 
 func (a *app) undrainCommand() *cobra.Command {
 	return a.newMarkCommand(markCommand{
-		verb: "undrain", short: "Let a drained instance take work again",
+		verb: "undrain", short: "Allow a drained instance to accept work again",
 		example: "  miwnode undrain node-1",
 		marked:  func(i api.Instance) bool { return i.Draining }, mark: "draining",
 	})
@@ -39,9 +39,9 @@ func (a *app) undrainCommand() *cobra.Command {
 
 func (a *app) cordonCommand() *cobra.Command {
 	return a.newMarkCommand(markCommand{
-		verb: "cordon", short: "Let an instance take nothing new; it keeps what it has", expires: true,
-		long: `Let an instance take nothing new; it keeps what it has. Leases of clients (exec,
-HTTP) are not the instance's: whoever asks through its node still gets them.`,
+		verb: "cordon", short: "Stop assigning new work to an instance", expires: true,
+		long: `Cordon an instance: it keeps its current work but accepts no new work. Clients
+(exec, HTTP) can still acquire leases through its node.`,
 		example: `  miwnode cordon node-1 --reason "disk is slow"
   miwnode cordon node-1 --expires-in 1h`,
 	})
@@ -49,7 +49,7 @@ HTTP) are not the instance's: whoever asks through its node still gets them.`,
 
 func (a *app) uncordonCommand() *cobra.Command {
 	return a.newMarkCommand(markCommand{
-		verb: "uncordon", short: "Let a cordoned instance take new work again",
+		verb: "uncordon", short: "Allow a cordoned instance to accept new work again",
 		example: "  miwnode uncordon node-1",
 		marked:  func(i api.Instance) bool { return i.Cordoned }, mark: "cordoned",
 	})
@@ -59,7 +59,7 @@ func (a *app) newMarkCommand(m markCommand) *cobra.Command {
 	var req api.MarkRequest
 	var expires time.Duration
 	cmd := &cobra.Command{
-		Use: m.verb + " INSTANCE", Short: m.short, Long: m.long, Example: m.example, Args: cmdutil.ExactArgs(1, "INSTANCE (an instance's ID, the beginning of one, or a node's ID)"),
+		Use: m.verb + " INSTANCE", Short: m.short, Long: m.long, Example: m.example, Args: cmdutil.ExactArgs(1, "INSTANCE (an instance ID, a prefix of one, or a node ID)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkExpiry(cmd, expires); err != nil {
 				return err
@@ -102,10 +102,10 @@ func (a *app) newMarkCommand(m markCommand) *cobra.Command {
 		},
 		ValidArgsFunction: a.completeInstances,
 	}
-	cmd.Flags().StringVar(&req.Reason, "reason", "", "shown beside the mark")
-	cmd.Flags().StringVar(&req.By, "by", "", "who asks (default: user@host)")
+	cmd.Flags().StringVar(&req.Reason, "reason", "", "reason to record with the change")
+	cmd.Flags().StringVar(&req.By, "by", "", "author to record with the change (default: user@host)")
 	if m.expires {
-		cmd.Flags().DurationVar(&expires, "expires-in", 0, "ends by itself after so long (default: never)")
+		cmd.Flags().DurationVar(&expires, "expires-in", 0, "undo the change automatically after this duration (default: never)")
 	}
 	if m.flags != nil {
 		m.flags(cmd)
@@ -130,7 +130,7 @@ func checkByAndReason(cmd *cobra.Command, by, reason string) error {
 		case !utf8.ValidString(f.text):
 			return cmdutil.UsageError(cmd, "--%s is %q: it is not valid UTF-8", f.name, f.text)
 		case strings.ContainsFunc(f.text, unicode.IsControl):
-			return cmdutil.UsageError(cmd, "--%s is %q: it has a control character", f.name, f.text)
+			return cmdutil.UsageError(cmd, "--%s is %q: it contains a control character", f.name, f.text)
 		}
 	}
 	return nil
@@ -144,7 +144,7 @@ func past(verb string) string {
 // node, or the beginning of either where only one begins so.
 func (a *app) instance(ctx context.Context, c *api.Client, name string) (api.Instance, error) {
 	if strings.TrimSpace(name) == "" { // every ID begins with nothing
-		return api.Instance{}, fsm.Errorf(fsm.CodeInvalidArgument, "an instance's name is empty; miwnode instances lists them")
+		return api.Instance{}, fsm.Errorf(fsm.CodeInvalidArgument, "the instance name is empty; see miwnode instances")
 	}
 	all, err := a.allInstances(ctx, c)
 	if err != nil {
@@ -165,9 +165,9 @@ func (a *app) instance(ctx context.Context, c *api.Client, name string) (api.Ins
 	case 1:
 		return near[0], nil
 	case 0:
-		return api.Instance{}, a.qualifyNotFound(ctx, c, fsm.Errorf(fsm.CodeNotFound, "there is no instance %q; miwnode instances lists them", name))
+		return api.Instance{}, a.qualifyNotFound(ctx, c, fsm.Errorf(fsm.CodeNotFound, "no instance %q; see miwnode instances", name))
 	}
-	return api.Instance{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q means any of %s; write more of it", name, strings.Join(sorted(ids), ", "))
+	return api.Instance{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is ambiguous: it matches %s; use a longer prefix", name, strings.Join(sorted(ids), ", "))
 }
 
 func (a *app) allInstances(ctx context.Context, c *api.Client) ([]api.Instance, error) {

@@ -34,15 +34,15 @@ func (p *positiveInt) String() string {
 func (p *positiveInt) Set(s string) error {
 	n, err := strconv.ParseInt(s, 10, 32)
 	if err != nil || n < 1 {
-		return errors.New("must be a whole number from 1")
+		return errors.New("must be a positive integer")
 	}
 	*p = positiveInt(n)
 	return nil
 }
 
 func (p *paging) flags(cmd *cobra.Command) {
-	cmd.Flags().Var(&p.limit, "limit", "at most so many entries (default 1000)")
-	cmd.Flags().StringVar(&p.after, "after", "", "go on after this entry of an earlier answer")
+	cmd.Flags().Var(&p.limit, "limit", "maximum number of entries (default: 1000)")
+	cmd.Flags().StringVar(&p.after, "after", "", "continue a previous listing after this entry")
 }
 
 func (p *paging) query() url.Values {
@@ -58,13 +58,13 @@ func (p *paging) query() url.Values {
 
 // printEndOfList says that a list has nothing behind --after.
 func (a *app) printEndOfList(p paging) error {
-	return a.printLine("There is nothing after %q.", p.after)
+	return a.printLine("No entries after %q.", p.after)
 }
 
 func (a *app) membersCommand() *cobra.Command {
 	var page paging
 	cmd := a.newReadCommand(readCommand{
-		use: "members", short: "List the nodes of the cluster, who votes and who leads",
+		use: "members", short: "List the nodes of the cluster and their roles",
 		example: `  miwnode members
   miwnode members -o json
   miwnode members remove node-3`,

@@ -15,13 +15,15 @@ func (a *app) planCommand() *cobra.Command {
 	var without []string
 	var add int
 	cmd := &cobra.Command{
-		Use: "plan GROUP", Short: "Show what would move, changing nothing", Args: cmdutil.ExactArgs(1, "GROUP"),
-		Long: `Show what the next plans of a group would move, and why; what if instances were
-gone, or so many more joined. Nothing is changed. Moves that even out the load are
-made a few at a time: those marked "later" wait for the others.`,
+		Use: "plan GROUP", Short: "Preview which workloads of a group would move", Args: cmdutil.ExactArgs(1, "GROUP"),
+		Long: `Show which workloads the next plans of a group would move, and why. Use --without
+and --add to simulate instances that leave or join. Nothing is changed.
+
+Rebalancing moves a few workloads at a time: moves marked "later" wait for the
+others.`,
 		Example: `  miwnode plan shards
-  miwnode plan shards --without node-1    # before it is taken away
-  miwnode plan shards --add 2             # before two more join`,
+  miwnode plan shards --without node-1    # before removing node-1
+  miwnode plan shards --add 2             # before adding two instances`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if a.output != "" && a.output != "json" {
 				return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
@@ -63,9 +65,9 @@ made a few at a time: those marked "later" wait for the others.`,
 		},
 		ValidArgsFunction: a.completeGroupNames,
 	}
-	cmd.Flags().StringVarP(&a.output, "output", "o", "", "json prints the answer exactly as it came")
-	cmd.Flags().StringArrayVar(&without, "without", nil, "as if this instance were gone: its ID, the beginning of one, or a node's ID (repeatable)")
-	cmd.Flags().IntVar(&add, "add", 0, "as if so many more instances had joined")
+	cmd.Flags().StringVarP(&a.output, "output", "o", "", "output format: json prints the API response unchanged")
+	cmd.Flags().StringArrayVar(&without, "without", nil, "plan without this instance: an instance ID, a prefix of one, or a node ID (repeatable)")
+	cmd.Flags().IntVar(&add, "add", 0, "plan with this many additional instances")
 	return cmd
 }
 
@@ -81,7 +83,7 @@ func (a *app) showPlan(group string, plan api.Plan, memberNames names) error {
 			when = "later"
 			later++
 		}
-		t.row(m.Workload, cmp.Or(memberNames.name(m.From), "nobody"), cmp.Or(memberNames.name(m.To), "nobody"), when, memberNames.replaceIn(m.Because))
+		t.row(m.Workload, cmp.Or(memberNames.name(m.From), "none"), cmp.Or(memberNames.name(m.To), "none"), when, memberNames.replaceIn(m.Because))
 	}
 	if err := t.flush(); err != nil {
 		return err

@@ -76,8 +76,8 @@ func (a *app) newReadCommand(r readCommand) *cobra.Command {
 	if cmd.Args == nil {
 		cmd.Args = cmdutil.NoArgs
 	}
-	cmd.Flags().StringVarP(&a.output, "output", "o", "", "json prints the answer exactly as it came")
-	cmd.Flags().StringVar(&consistency, "consistency", "", "local (default), bounded:200ms or linearizable")
+	cmd.Flags().StringVarP(&a.output, "output", "o", "", "output format: json prints the API response unchanged")
+	cmd.Flags().StringVar(&consistency, "consistency", "", "read consistency: local, bounded:DURATION (such as bounded:200ms) or linearizable (default: local)")
 	cmdutil.CompleteWords(cmd, "consistency", "local", "bounded:200ms", "linearizable")
 	cmdutil.CompleteWords(cmd, "output", "json")
 	if r.flags != nil {
@@ -106,9 +106,9 @@ func (a *app) revision(ctx context.Context, c *api.Client) (uint64, error) {
 		return s.Revision, a.notReadyError(ctx, c, why)
 	}
 	if s.Quorum.Alive > s.Quorum.Voters/2 && s.ReadyReason != "" { // the cause may be this node alone, such as its disk
-		return s.Revision, a.notReadyError(ctx, c, fmt.Sprintf("%s; this is the copy of node %s at revision %d", why, s.NodeID, s.Revision))
+		return s.Revision, a.notReadyError(ctx, c, fmt.Sprintf("%s; this is the replica of node %s at revision %d", why, s.NodeID, s.Revision))
 	}
-	return s.Revision, fsm.Errorf(fsm.CodeNoQuorum, "%d of %d voters are alive, this is the copy of node %s at revision %d", s.Quorum.Alive, s.Quorum.Voters, s.NodeID, s.Revision)
+	return s.Revision, fsm.Errorf(fsm.CodeNoQuorum, "%d of %d voters are alive; this is the replica of node %s at revision %d", s.Quorum.Alive, s.Quorum.Voters, s.NodeID, s.Revision)
 }
 
 // notReadyError returns a not_ready error with the given message. The status response
@@ -129,7 +129,7 @@ func (a *app) qualifyNotFound(ctx context.Context, c *api.Client, err error) err
 	if code := fsm.CodeOf(without); code != fsm.CodeNoQuorum && code != fsm.CodeNotReady {
 		return err
 	}
-	return fmt.Errorf("%w, which may be old: %s", without, cmp.Or(apiErr.Message, apiErr.Error()))
+	return fmt.Errorf("%w, which may be stale: %s", without, cmp.Or(apiErr.Message, apiErr.Error()))
 }
 
 // printLine says in words that a list is empty.

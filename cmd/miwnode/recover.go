@@ -19,11 +19,13 @@ import (
 
 func (a *app) backupCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "backup FILE", Short: "Save the cluster's state and the workers' code to a file", Args: cmdutil.ExactArgs(1, "FILE"),
-		Long: `Save the cluster's state and the workers' code to a file, while the cluster runs.
-It needs a quorum. An earlier backup in FILE is replaced only after the download has
-been verified. It has mode 0600 because it holds the workers' environment. There is
-no time limit unless --timeout is given.`,
+		Use: "backup FILE", Short: "Save the cluster state and worker code to a file", Args: cmdutil.ExactArgs(1, "FILE"),
+		Long: `Save the state of a running cluster and the code of its workers to a file. The
+cluster must have a quorum.
+
+An earlier backup in FILE is replaced only after the download has been verified. The
+file has mode 0600 because it contains the environment variables of workers. There
+is no timeout unless --timeout is set.`,
 		Example: `  miwnode backup miw.backup`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.client(cmd)
@@ -50,14 +52,14 @@ no time limit unless --timeout is given.`,
 // downloadBackup replaces path with a verified backup, or leaves it as it was.
 func downloadBackup(ctx context.Context, c *api.Client, path string) (*node.Inspection, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s is not a regular file: name a file to write", path)
+		return nil, fmt.Errorf("%s is not a regular file: specify a file to write", path)
 	} else if err == nil && info.Size() > 0 {
 		if _, err := node.Inspect(path); err != nil {
-			return nil, fmt.Errorf("%s exists and is not a valid backup: remove it or name another file", path)
+			return nil, fmt.Errorf("%s exists and is not a valid backup: remove it or specify another file", path)
 		}
 	}
 	if path == "-" {
-		return nil, errors.New("a backup is verified before it is stored, so it cannot go to standard output: name a file, or use GET /v1/backup")
+		return nil, errors.New("a backup is verified before it is stored, so it cannot go to standard output: specify a file, or use GET /v1/backup")
 	}
 	tmp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*") // mode 0600
 	if err != nil {
@@ -89,14 +91,15 @@ func downloadBackup(ctx context.Context, c *api.Client, path string) (*node.Insp
 func (a *app) restoreCommand() *cobra.Command {
 	var opts node.RecoverOptions
 	cmd := &cobra.Command{
-		Use: "restore FILE", Short: "Make a new cluster from a backup, in an empty data directory", Args: cmdutil.ExactArgs(1, "FILE"),
-		Long: `Unpack a backup into an empty --data-dir, offline. The node started on it is the
-only voter of a new generation; the others join it with empty data directories.
+		Use: "restore FILE", Short: "Create a new cluster from a backup", Args: cmdutil.ExactArgs(1, "FILE"),
+		Long: `Unpack a backup into an empty --data-dir, offline. The node that starts on it is the
+only voter of a new generation; the other nodes join it with empty data directories.
 Sessions and leases are dropped.
 
-Nodes of the old generation stop when they meet the new one, and the new one runs
-the backup's workers with higher tokens. To try a backup beside a running cluster,
-start the node with a new secret, --workers=false, and no --join, --singleton or --group.`,
+Nodes of the old generation stop when they contact the new one, and the new one runs
+the backup's workers with higher tokens. To test a backup next to a running cluster,
+start the node with a new secret and --workers=false, and without --join,
+--singleton or --group.`,
 		Example: `  miwnode restore miw.backup --data-dir n1`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := a.applyEnv(cmd); err != nil {
@@ -116,13 +119,15 @@ func (a *app) recoverCommand() *cobra.Command {
 	var opts node.RecoverOptions
 	var yes bool
 	cmd := &cobra.Command{
-		Use: "recover", Short: "Make a stopped survivor a one-voter cluster after the majority is lost", Args: cmdutil.NoArgs,
+		Use: "recover", Short: "Rebuild a cluster from one surviving node after quorum is lost", Args: cmdutil.NoArgs,
 		Long: `Make the stopped node in --data-dir the only voter of a new generation, after a
-majority of the voters has been lost for good. Run it on one survivor only; miwnode
-inspect shows which is best. Sessions and leases are dropped, and writes that the
-survivor had not received are lost. The old files are kept in a subdirectory.
-Without --yes it only prints what it would do.`,
-		Example: `  miwnode recover --data-dir n3          # what would happen
+majority of the voters has been lost permanently. Run this command on one survivor
+only; use miwnode inspect to choose the best one.
+
+Sessions and leases are dropped, and writes that the survivor had not received are
+lost. The old files are kept in a subdirectory. Without --yes, the command only
+prints what it would do.`,
+		Example: `  miwnode recover --data-dir n3          # dry run
   miwnode recover --data-dir n3 --yes`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := a.applyEnv(cmd); err != nil {
@@ -150,12 +155,12 @@ Without --yes it only prints what it would do.`,
 			return a.printLine("\nMade %s.\nThe old files are in %s.\n%s", change, kept, nextSteps(in.State, opts))
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "do it")
+	cmd.Flags().BoolVar(&yes, "yes", false, "perform the recovery instead of a dry run")
 	return offline(withAssumeDead(cmd, &opts))
 }
 
 func withAssumeDead(cmd *cobra.Command, opts *node.RecoverOptions) *cobra.Command {
-	cmd.Flags().BoolVar(&opts.AssumeDead, "assume-dead", false, "grant leases at once: every former holder is known to have stopped")
+	cmd.Flags().BoolVar(&opts.AssumeDead, "assume-dead", false, "grant leases immediately; use only if every former holder is known to have stopped")
 	return cmd
 }
 
@@ -178,7 +183,7 @@ func keptState(v *fsm.View) string {
 
 func grantsResume(v *fsm.View, opts node.RecoverOptions) string {
 	if opts.AssumeDead {
-		return "Leases are granted at once (--assume-dead)."
+		return "Leases are granted immediately (--assume-dead)."
 	}
 	return fmt.Sprintf("No lease is granted for %v after the start, because former holders may still be running.", v.Cluster().MaxSessionTTL)
 }
@@ -190,10 +195,12 @@ func nextSteps(v *fsm.View, opts node.RecoverOptions) string {
 
 func (a *app) inspectCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "inspect DIR", Short: "Show what a stopped node's data directory or a backup file holds", Args: cmdutil.ExactArgs(1, "DIR"),
-		Long: `Show what a stopped node's data directory holds, or verify a backup file. Nothing
-is changed. The best survivor has the highest last term and, among those, the
-highest last index.`,
+		Use: "inspect DIR", Short: "Inspect a stopped node's data directory or a backup file", Args: cmdutil.ExactArgs(1, "DIR"),
+		Long: `Show the contents of a stopped node's data directory, or verify a backup file.
+Nothing is changed.
+
+The best survivor for miwnode recover has the highest last term and, among those,
+the highest last index.`,
 		Example: `  miwnode inspect n3
   miwnode inspect miw.backup -o json`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -210,7 +217,7 @@ highest last index.`,
 			return a.showInspection(in)
 		},
 	}
-	cmd.Flags().StringVarP(&a.output, "output", "o", "", "json prints one JSON object")
+	cmd.Flags().StringVarP(&a.output, "output", "o", "", "output format: json prints one JSON object")
 	cmdutil.CompleteWords(cmd, "output", "json")
 	return offline(cmd, "data-dir")
 }

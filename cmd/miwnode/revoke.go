@@ -15,12 +15,13 @@ import (
 func (a *app) revokeCommand() *cobra.Command {
 	var req api.RevokeRequest
 	cmd := &cobra.Command{
-		Use: "revoke KEY", Short: "Take a lease from whoever holds it",
-		Long: `Take a lease from whoever holds it. The holder is told to stop; one that does not
-answer has stopped by the end of its session's TTL, and only then does the key
-pass on. The lease that is revoked is the one that is held now: a later one of
-the same key is never hit.`,
-		Example: `  miwnode revoke mailer --reason "hangs since noon"
+		Use: "revoke KEY", Short: "Revoke a lease from its holder",
+		Long: `Revoke a lease. The holder is notified and must stop. If it does not respond, the
+key is granted again only after the holder's session TTL has passed, by which time
+the holder has stopped.
+
+Only the current grant is revoked. A later grant of the same key is never affected.`,
+		Example: `  miwnode revoke mailer --reason "stuck since noon"
   miwnode revoke mailer --token 1099511627790`,
 		Args: cmdutil.ExactArgs(1, "KEY"), ValidArgsFunction: a.completeKeys,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -44,22 +45,22 @@ the same key is never hit.`,
 					return err
 				}
 				if len(page.Leases) == 0 {
-					return fsm.Errorf(fsm.CodeNotFound, "nobody holds %q; miwnode leases lists what is held", req.Key)
+					return fsm.Errorf(fsm.CodeNotFound, "%q is not held; see miwnode leases", req.Key)
 				}
 				req.Token = page.Leases[0].Token
 			}
 			if _, err := a.call(ctx, c, api.Request{Method: "POST", Path: "/v1/leases/revoke", Body: req}, nil); err != nil {
 				if errors.Is(err, fsm.ErrStaleToken) {
-					return fmt.Errorf("%w; miwnode leases --key %s shows the present token", err, req.Key)
+					return fmt.Errorf("%w; miwnode leases --key %s shows the current token", err, req.Key)
 				}
 				return err
 			}
-			_, err = fmt.Fprintf(a.stdout, "%s: token %d is revoked; its holder stops, at the latest when its session's TTL is over\n", req.Key, req.Token)
+			_, err = fmt.Fprintf(a.stdout, "%s: token %d is revoked; its holder stops within its session TTL\n", req.Key, req.Token)
 			return err
 		},
 	}
-	cmd.Flags().Uint64Var(&req.Token, "token", 0, "revoke this grant only (default: the present one)")
-	cmd.Flags().StringVar(&req.Reason, "reason", "", "shown in the history")
-	cmd.Flags().StringVar(&req.By, "by", "", "who asks (default: user@host)")
+	cmd.Flags().Uint64Var(&req.Token, "token", 0, "revoke only the grant with this token (default: the current grant)")
+	cmd.Flags().StringVar(&req.Reason, "reason", "", "reason to record in the history")
+	cmd.Flags().StringVar(&req.By, "by", "", "author to record with the change (default: user@host)")
 	return cmd
 }

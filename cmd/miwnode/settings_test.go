@@ -43,7 +43,7 @@ func TestSettings_YAMLDocuments(t *testing.T) {
 			check := func(text string) result { return c.run("start", "--check-config", flag, c.write("f.yaml", text)) }
 			check(doc+"---\napi-token-file: token\n").ends(2).complains("line 4", "second YAML document")
 			check(doc + "---\n---\n" + doc).ends(2).complains("second YAML document")
-			check(doc + "...\napi-token-file: token\n").ends(2).complains("no YAML")
+			check(doc + "...\napi-token-file: token\n").ends(2).complains("not valid YAML")
 			check("a:\n\tb: c\n").ends(2).complains("line 2 is indented with a tab")
 			check("a:\u00a0b\n" + doc).ends(2).complains("line 1 has a no-break space")
 			check("```yaml\n" + doc).ends(2).complains("line 1 is a Markdown fence")
@@ -56,5 +56,5 @@ func TestSettings_YAMLDocuments(t *testing.T) {
 func TestSettings_OversizedGroupFile(t *testing.T) {
 	c := newCLI(t)
 	c.write("g.yaml", "group: g\nworkloads: ["+strings.Repeat("{},", 10_001)+"]\n")
-	c.run("start", "--check-config", "--group=g.yaml").ends(2).complains("workloads are 10001")
+	c.run("start", "--check-config", "--group=g.yaml").ends(2).complains("workloads has 10001 entries")
 }

@@ -69,12 +69,12 @@ func valueOf(printed, name string) string {
 // --check-config reports all faults, each with where it comes from.
 func TestStart_CheckConfig(t *testing.T) {
 	c := newCLI(t)
-	c.run("start", "--check-config").ends(0).shows("good")
+	c.run("start", "--check-config").ends(0).shows("valid")
 	file := c.write("miw.yaml", "sesion-ttl: 10s\nbind: [a, b]\nvoters: 4\nmargin: x\n")
 	r := c.with("MIW_LOG_FORMAT=xml").run("start", "--config", file, "--check-config", "--kill-timeout", "0s", "--join", "a:b:c", "--api", "0.0.0.0:1").ends(2)
 	for _, words := range [][]string{
 		{"line 1", `unknown setting "sesion-ttl"`},
-		{"line 2", "bind", "one value"},
+		{"line 2", "bind", "a single value"},
 		{"miw.yaml: voters", "4", "1, 3, 5 or 7"},
 		{"miw.yaml: margin", `"x"`},
 		{"MIW_LOG_FORMAT", "xml"},
@@ -98,8 +98,8 @@ func TestStart_CheckConfig(t *testing.T) {
 	c.run("start", "--check-config", "--bootstrap-expect", "-1").ends(2).complains("--bootstrap-expect")
 	c.run("start", "--check-config", "--api", "127.0.0.1:7400").ends(2).complains("--api", "--bind")
 	c.run("start", "--check-config", "--singleton", "a=/nonexistent/cmd").ends(2).complains("--singleton a", "/nonexistent/cmd", "no such file")
-	c.run("start", "--check-config", "--bootstrap-expect", "3").ends(0).shows("note: --bootstrap-expect", "without --join", "good")
-	c.run("start", "--config", c.write("tabs.yaml", "a:\n\t- b"), "--check-config").ends(2).complains("--config", "no YAML")
+	c.run("start", "--check-config", "--bootstrap-expect", "3").ends(0).shows("note: --bootstrap-expect", "without --join", "valid")
+	c.run("start", "--config", c.write("tabs.yaml", "a:\n\t- b"), "--check-config").ends(2).complains("--config", "not valid YAML")
 	c.run("start", "--config", c.write("list.yaml", "- a"), "--check-config").ends(2).complains("a map of settings")
 	c.run("start", "--config", c.write("twice.yaml", "zone: a\nzone: b"), "--check-config").ends(2).complains("zone")
 	c.run("start", "--config", c.dir, "--check-config").ends(2).complains("--config")
@@ -183,7 +183,7 @@ func TestStart_SecondSignal(t *testing.T) {
 	n := c.startNode("a", "--bind", "127.0.0.1:0", "--singleton", `stubborn=sh -c 'trap "" TERM; echo be"gan"; while :; do sleep 1; done'`)
 	n.says("began")
 	n.signal(syscall.SIGTERM)
-	n.says("a second signal ends the process")
+	n.says("a second signal exits immediately")
 	n.signal(syscall.SIGTERM) // as timeout(1) does: the same once more
 	select {
 	case <-n.done:
@@ -238,7 +238,7 @@ func TestSingleNodeCommands(t *testing.T) {
 	c.run("leases").ends(0).shows("No leases are held")
 	c.run("history").ends(0).shows("No history")
 	c.run("leases", "--key", "k").ends(0).shows(`"k" is free.`)
-	c.run("leases", "--prefix", "k").ends(0).shows(`No key that begins with "k"`)
+	c.run("leases", "--prefix", "k").ends(0).shows(`No key with the prefix "k"`)
 	e := c.start("exec", "--key", "k", "--", "sh", "-c", `echo "has $MIW_KEY $MIW_TOKEN"; exec sleep 100`)
 	e.says("has k ")
 	_, token := n.holder("k")
@@ -267,9 +267,9 @@ func TestSingleNodeCommands(t *testing.T) {
 	c.run("cordon", inst, "--reason", "disk", "--expires-in", "1h").ends(0).shows("cordoned")
 	c.run("instances").ends(0).shows("cordoned", "disk")
 	c.run("uncordon", inst[:len(inst)-3]).ends(0).shows("uncordoned")
-	c.run("drain", inst).ends(0).shows("drains")
+	c.run("drain", inst).ends(0).shows("draining")
 	c.run("undrain", inst).ends(0).shows("undrained")
-	c.run("drain", inst, "--wait").ends(0).shows("held nothing")
+	c.run("drain", inst, "--wait").ends(0).shows("held no leases")
 	c.run("undrain", inst).ends(0)
 	c.run("undrain", inst).ends(0).shows("was not draining")
 	c.run("uncordon", inst).ends(0).shows("was not cordoned")
@@ -280,7 +280,7 @@ func TestSingleNodeCommands(t *testing.T) {
 	c.run("step-down", "--to", "nope").ends(1).complains("no node", "miwnode members")
 	stays := c.start("exec", "--key", "mine", "--", "sh", "-c", "echo has it; exec sleep 100")
 	stays.says("has it")
-	c.run("drain", inst, "--wait").ends(0).shows("held nothing", "1 lease of another session came in through this node and stays")
+	c.run("drain", inst, "--wait").ends(0).shows("held no leases", "1 lease that a client acquired through this node is not affected")
 	c.run("undrain", inst).ends(0).shows("undrained")
 	stays.signal(syscall.SIGTERM)
 	stays.ends(143)

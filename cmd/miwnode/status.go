@@ -11,7 +11,7 @@ import (
 
 func (a *app) statusCommand() *cobra.Command {
 	return a.newReadCommand(readCommand{
-		use: "status", short: "Show what a node knows of itself and its cluster",
+		use: "status", short: "Show the status of a node and its cluster",
 		example: `  miwnode status
   miwnode status -o json
   miwnode status --addr http://127.0.0.1:7480`,

@@ -22,25 +22,27 @@ type steerCommand struct {
 
 func (a *app) moveCommand() *cobra.Command {
 	return a.newSteerCommand(steerCommand{
-		verb: "move", short: "Have an instance take a workload over", target: true,
-		long: `Have an instance take a workload over from whoever runs it. The old run is told
-to stop, and the new one begins when it has. Where it stays is the planner's
-business again: pin it to keep it there.`,
+		verb: "move", short: "Move a workload to another instance", target: true,
+		long: `Move a workload to another instance. The current run is asked to stop, and the new
+run starts when it has stopped. The planner may move the workload again later; use
+miwnode pin to keep it in place.`,
 		example: `  miwnode move shards/a --to node-2
-  miwnode move a --to node-2 --reason "disk is slow"    # where one group only has an a`,
+  miwnode move a --to node-2 --reason "disk is slow"    # if only one group has a workload a`,
 		done: func(r workloadRef, to api.Instance) string {
-			return fmt.Sprintf("%s: goes to %s (miwnode why %s tells how far it is)", r, nameOf(to), r)
+			return fmt.Sprintf("%s: moving to %s (see miwnode why %s for progress)", r, nameOf(to), r)
 		},
 	})
 }
 
 func (a *app) pinCommand() *cobra.Command {
 	return a.newSteerCommand(steerCommand{
-		verb: "pin", short: "Tie a workload to an instance", target: true, expires: true,
-		long: `Tie a workload to an instance: it runs there whenever that one is there and takes
-work, and no balancing moves it. While the instance is gone, drains or is cordoned,
-others have it; it comes back with the instance, or the next one of the same node.`,
-		example: `  miwnode pin shards/a --to node-2 --reason "its cache is there"
+		verb: "pin", short: "Pin a workload to an instance", target: true, expires: true,
+		long: `Pin a workload to an instance. The workload runs there whenever the instance is
+present and accepts work, and rebalancing does not move it.
+
+While the instance is absent, draining or cordoned, the workload runs elsewhere. It
+returns with the instance, or with the next instance of the same node.`,
+		example: `  miwnode pin shards/a --to node-2 --reason "warm cache"
   miwnode pin shards/a --to node-2 --expires-in 2h`,
 		done: func(r workloadRef, to api.Instance) string {
 			return fmt.Sprintf("%s: pinned to %s", r, nameOf(to))
@@ -50,7 +52,7 @@ others have it; it comes back with the instance, or the next one of the same nod
 
 func (a *app) unpinCommand() *cobra.Command {
 	return a.newSteerCommand(steerCommand{
-		verb: "unpin", short: "Untie a pinned workload",
+		verb: "unpin", short: "Remove the pin from a workload",
 		example: "  miwnode unpin shards/a",
 		done:    func(r workloadRef, _ api.Instance) string { return r.String() + ": not pinned" },
 	})
@@ -58,19 +60,23 @@ func (a *app) unpinCommand() *cobra.Command {
 
 func (a *app) pauseCommand() *cobra.Command {
 	return a.newSteerCommand(steerCommand{
-		verb: "pause", short: "Stop a workload and have nobody run it", expires: true,
-		long: `Stop a workload and have nobody of its group run it, until it is resumed. A pause
-binds the group, not the key: exec, or another client of the API, that asks for the
-lease GROUP/WORKLOAD by name is given it.`,
-		example: `  miwnode pause shards/a --reason "the database is being moved"
+		verb: "pause", short: "Stop a workload until it is resumed", expires: true,
+		long: `Stop a workload, and do not assign it to any member of its group until it is
+resumed.
+
+A pause applies to the group, not to the key: exec and other API clients can still
+acquire the lease GROUP/WORKLOAD directly.`,
+		example: `  miwnode pause shards/a --reason "database migration"
   miwnode pause shards/a --expires-in 30m`,
-		done: func(r workloadRef, _ api.Instance) string { return r.String() + ": paused; its run is told to stop" },
+		done: func(r workloadRef, _ api.Instance) string {
+			return r.String() + ": paused; any current run is stopping"
+		},
 	})
 }
 
 func (a *app) resumeCommand() *cobra.Command {
 	return a.newSteerCommand(steerCommand{
-		verb: "resume", short: "Let a paused workload run again, and forget that it failed",
+		verb: "resume", short: "Resume a paused workload and clear its failures",
 		example: "  miwnode resume shards/a",
 		done: func(r workloadRef, _ api.Instance) string {
 			if r.idle != "" {
@@ -89,7 +95,7 @@ func (a *app) newSteerCommand(s steerCommand) *cobra.Command {
 		Use: s.verb + " WORKLOAD", Short: s.short, Long: s.long, Example: s.example, Args: cmdutil.ExactArgs(1, workloadArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if s.target && to == "" {
-				return cmdutil.UsageError(cmd, "--to is missing: name the instance, or its node")
+				return cmdutil.UsageError(cmd, "--to is missing: specify an instance or its node")
 			}
 			if err := checkExpiry(cmd, expires); err != nil {
 				return err
@@ -112,16 +118,16 @@ func (a *app) newSteerCommand(s steerCommand) *cobra.Command {
 		},
 		ValidArgsFunction: a.completeWorkloads,
 	}
-	cmd.Flags().StringVar(&req.Reason, "reason", "", "shown beside it")
-	cmd.Flags().StringVar(&req.By, "by", "", "who asks (default: user@host)")
+	cmd.Flags().StringVar(&req.Reason, "reason", "", "reason to record with the change")
+	cmd.Flags().StringVar(&req.By, "by", "", "author to record with the change (default: user@host)")
 	if s.target {
-		cmd.Flags().StringVar(&to, "to", "", "the instance: its ID, the beginning of one, or a node's ID")
+		cmd.Flags().StringVar(&to, "to", "", "target instance: an instance ID, a prefix of one, or a node ID")
 		_ = cmd.RegisterFlagCompletionFunc("to", func(cmd *cobra.Command, _ []string, word string) ([]string, cobra.ShellCompDirective) {
 			return a.completeInstances(cmd, nil, word)
 		})
 	}
 	if s.expires {
-		cmd.Flags().DurationVar(&expires, "expires-in", 0, "ends by itself after so long (default: never)")
+		cmd.Flags().DurationVar(&expires, "expires-in", 0, "undo the change automatically after this duration (default: never)")
 	}
 	return cmd
 }
@@ -132,7 +138,7 @@ func (a *app) steer(ctx context.Context, c *api.Client, verb, name, to string, r
 		return r, target, err
 	}
 	if r.idle != "" && verb != "resume" && verb != "unpin" { // marks outlive a stop
-		return r, target, fsm.Errorf(fsm.CodeWrongState, "the worker %s is %s, so there is nothing to %s; miwnode worker start has it run", name, r.idle, verb)
+		return r, target, fsm.Errorf(fsm.CodeWrongState, "worker %s is %s, so there is nothing to %s; run it with miwnode worker start", name, r.idle, verb)
 	}
 	if to != "" {
 		if target, err = a.instance(ctx, c, to); err != nil {

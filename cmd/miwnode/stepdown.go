@@ -15,9 +15,9 @@ import (
 func (a *app) stepDownCommand() *cobra.Command {
 	var req api.StepDownRequest
 	cmd := &cobra.Command{
-		Use: "step-down", Short: "Hand raft's leadership to another voter", Args: cmdutil.NoArgs,
-		Long: `Hand raft's leadership to another voter. Leases stay where they are: leadership
-has nothing to do with who owns what.`,
+		Use: "step-down", Short: "Transfer Raft leadership to another voter", Args: cmdutil.NoArgs,
+		Long: `Transfer Raft leadership to another voter. Leases are not affected, because they do
+not depend on which node is the leader.`,
 		Example: `  miwnode step-down
   miwnode step-down --to node-2`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -32,17 +32,17 @@ has nothing to do with who owns what.`,
 					return err
 				}
 				if leads {
-					return a.printLine("%s leads already; nothing to do", req.To)
+					return a.printLine("%s is already the leader; nothing to do", req.To)
 				}
 			}
 			if _, err := a.call(cmd.Context(), c, api.Request{Method: "POST", Path: "/v1/raft/step-down", Body: req}, nil); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintln(a.stdout, "the leader steps down; miwnode status shows who leads")
+			_, err = fmt.Fprintln(a.stdout, "the leader is stepping down; miwnode status shows the new leader")
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&req.To, "to", "", "the node that shall lead (default: whoever is furthest)")
+	cmd.Flags().StringVar(&req.To, "to", "", "node to transfer leadership to (default: the most up-to-date voter)")
 	a.completeFlag(cmd, "to", a.completeNodes)
 	return cmd
 }
@@ -64,7 +64,7 @@ func (a *app) isLeader(ctx context.Context, c *api.Client, node string) (bool, e
 			}
 		}
 		if after = page.Next; after == "" {
-			return false, fsm.Errorf(fsm.CodeNotFound, "there is no node %q; miwnode members lists them", node)
+			return false, fsm.Errorf(fsm.CodeNotFound, "no node %q; see miwnode members", node)
 		}
 	}
 }

@@ -28,23 +28,24 @@ func (a *app) tortureCommand() *cobra.Command {
 	var check string
 	var nemesis []string
 	cmd := &cobra.Command{
-		Use: "torture", Short: "Torment a cluster on this machine, and say which promises held", Args: cmdutil.NoArgs,
-		Long: `Start nodes on this machine as processes of their own, set clients, singletons, a
-group and workers to work, torment them as the seed says, and judge from outside
-whether every promise held: one owner at any instant, growing tokens, nothing lost
-that was acknowledged, take-overs within their bounds, equal copies, streams
-without a hole, nothing left behind.
+		Use: "torture", Short: "Run fault-injection tests on a local cluster and report violations", Args: cmdutil.NoArgs,
+		Long: `Start a cluster of local processes, run clients, singletons, a group and workers on
+it, and inject faults on a schedule derived from --seed. An external checker then
+verifies the guarantees: at most one owner at any time, increasing tokens, no loss
+of acknowledged writes, takeovers within their bounds, identical replicas, event
+streams without gaps, and nothing left behind.
 
-Of --nemesis (default: all but replace and scale):
+--nemesis selects from these faults (default: all except replace and scale):
 
 ` + faultTable() + `
-As root each node has a network namespace and a disk of its own. Without, all is on
-loopback through a proxy that cuts, delays and loses. What can't be done here is
-said. Nothing stays on the machine but the report: report.html to look at, and
-history.jsonl, all that was observed, which --check judges again.
+When run as root, each node gets its own network namespace and disk. Otherwise the
+nodes communicate over loopback through a proxy that cuts, delays and drops traffic.
+Faults that cannot be injected on this machine are reported. Only the report remains
+afterwards: report.html, and the recorded observations in history.jsonl, which
+--check verifies again.
 
-The exit code is 0 only if all promises held, else 1. Ctrl-C ends the torment early
-and judges what there is; a second one ends at once.`,
+The exit code is 0 if all guarantees held, and 1 otherwise. Ctrl-C stops the run early
+and checks what was recorded; a second Ctrl-C exits immediately.`,
 		Example: `  miwnode torture
   miwnode torture --nodes 5 --for 2m --nemesis partition,kill,pause
   miwnode torture --nemesis replace,scale,partition,pause,kill --ephemeral
@@ -54,7 +55,7 @@ and judges what there is; a second one ends at once.`,
 			if check != "" {
 				for _, name := range []string{"nodes", "for", "nemesis", "seed", "report", "binary", "network", "ttl", "ephemeral"} {
 					if cmd.Flags().Changed(name) {
-						return cmdutil.UsageError(cmd, "--check judges what was recorded: it goes with no --%s", name)
+						return cmdutil.UsageError(cmd, "--check cannot be combined with --%s: it checks an existing recording", name)
 					}
 				}
 				return a.recheck(check)
@@ -70,16 +71,16 @@ and judges what there is; a second one ends at once.`,
 		},
 	}
 	f := cmd.Flags()
-	f.IntVar(&t.Nodes, "nodes", 3, "how many nodes")
-	f.DurationVar(&t.Length, "for", 2*time.Minute, "how long they are tormented; starting, healing and judging come on top")
-	f.StringSliceVar(&nemesis, "nemesis", nil, "what they suffer, separated by commas (default: all but replace and scale)")
+	f.IntVar(&t.Nodes, "nodes", 3, "number of nodes")
+	f.DurationVar(&t.Length, "for", 2*time.Minute, "duration of fault injection, not counting startup, healing and checking")
+	f.StringSliceVar(&nemesis, "nemesis", nil, "comma-separated faults to inject (default: all except replace and scale)")
 	f.BoolVar(&t.Ephemeral, "ephemeral", false, "start the nodes with --ephemeral")
-	f.Int64Var(&t.Seed, "seed", 0, "repeat the schedule and the clients of a run (default: drawn)")
-	f.StringVar(&t.Report, "report", "", "folder of the report (default: miw-report-<time>)")
-	f.StringVar(&t.Binary, "binary", "", "another build of miwnode to torment (default: this one)")
-	f.StringVar(&t.Network, "network", "", "namespaces or loopback (default: what does more here)")
-	f.DurationVar(&t.TTL, "ttl", 4*time.Second, "TTL of the nodes' sessions; their other timings follow from it")
-	f.StringVar(&check, "check", "", "judge the recording in a report's folder again, and rewrite the report")
+	f.Int64Var(&t.Seed, "seed", 0, "seed for the fault schedule and the clients, to repeat a run (default: random)")
+	f.StringVar(&t.Report, "report", "", "directory for the report (default: miw-report-<time>)")
+	f.StringVar(&t.Binary, "binary", "", "miwnode binary to test (default: this binary)")
+	f.StringVar(&t.Network, "network", "", "network mode: namespaces or loopback (default: namespaces if they work here for the selected faults, otherwise loopback)")
+	f.DurationVar(&t.TTL, "ttl", 4*time.Second, "session TTL of the nodes; their other timings are derived from it")
+	f.StringVar(&check, "check", "", "check the recording in this report directory again, and rewrite the report")
 	_ = cmd.RegisterFlagCompletionFunc("nemesis", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		return jepsen.PlagueNames(jepsen.Plagues()), cobra.ShellCompDirectiveNoFileComp
 	})
@@ -99,7 +100,7 @@ func faultTable() string {
 func checkTorture(cmd *cobra.Command, t *jepsen.Torture) error {
 	switch {
 	case runtime.GOOS != "linux":
-		return cmdutil.UsageError(cmd, "torture needs Linux: work is stopped by guards, and watched by the clock that all processes share")
+		return cmdutil.UsageError(cmd, "torture needs Linux: it relies on guards and on a clock that all processes share")
 	case t.Nodes < 2 || t.Nodes > maxTortureNodes:
 		return cmdutil.UsageError(cmd, "--nodes is %d: it must be from 2 to %d", t.Nodes, maxTortureNodes)
 	case t.Length < 5*time.Second || t.Length > 24*time.Hour:
@@ -145,7 +146,7 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 		t.Report = "miw-report-" + time.Now().Format("20060102-150405")
 	}
 	if entries, err := os.ReadDir(t.Report); err == nil && len(entries) > 0 {
-		return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--report: %s is not empty; give another folder", t.Report))
+		return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--report: %s is not empty; choose another directory", t.Report))
 	}
 	t.Worker = []string{self, "torture", "worker"}
 	t.Setup = jepsen.Setup{Command: os.Args, Version: versionLine(), Binary: t.Binary, Tested: strings.TrimSpace(string(tested))}
@@ -168,7 +169,7 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 		if ctx.Err() != nil || abortCtx.Err() != nil {
 			return
 		}
-		show.line("Stopping early; what was seen is judged. Again Ctrl-C ends at once, without a report.")
+		show.line("Stopping early and checking what was recorded. Press Ctrl-C again to exit without a report.")
 		select {
 		case s := <-q.C:
 			abort(&cmdutil.SignalError{Signal: s.(syscall.Signal)})
@@ -183,7 +184,7 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 	<-done
 	if err != nil {
 		if errors.Is(err, cmdutil.ErrInterrupted) {
-			return cmdutil.WithExitCode(cmdutil.ExitSignal+signalOf(err), errors.New("ended at once; there is no report"))
+			return cmdutil.WithExitCode(cmdutil.ExitSignal+signalOf(err), errors.New("aborted; no report was written"))
 		}
 		return err
 	}
@@ -214,7 +215,7 @@ func (a *app) recheck(dir string) error {
 // printVerdicts says what came of it; an error if a promise was broken.
 func (a *app) printVerdicts(rep *jepsen.Report, dir string) error {
 	writeVerdicts(a.stdout, rep)
-	fmt.Fprintf(a.stdout, "\nreport  %s\nagain   %s\n", filepath.Join(dir, "report.html"), rep.Replay)
+	fmt.Fprintf(a.stdout, "\nreport  %s\nreplay  %s\n", filepath.Join(dir, "report.html"), rep.Replay)
 	if rep.OK() {
 		return nil
 	}
@@ -222,7 +223,7 @@ func (a *app) printVerdicts(rep *jepsen.Report, dir string) error {
 	for _, check := range jepsen.FailedChecks(rep.Verdicts) {
 		broken = append(broken, fmt.Sprintf("%s (%s)", jepsen.PromiseOf(check).Name, check))
 	}
-	return cmdutil.WithExitCode(cmdutil.ExitFailed, fmt.Errorf("not held: %s; look at %s", strings.Join(broken, ", "), filepath.Join(dir, "report.html")))
+	return cmdutil.WithExitCode(cmdutil.ExitFailed, fmt.Errorf("guarantees violated: %s; see %s", strings.Join(broken, ", "), filepath.Join(dir, "report.html")))
 }
 
 func writeVerdicts(w io.Writer, rep *jepsen.Report) {
@@ -232,7 +233,7 @@ func writeVerdicts(w io.Writer, rep *jepsen.Report) {
 		if !v.OK {
 			state = "BROKEN"
 		}
-		fmt.Fprintf(w, "  %-7s %-26s %s\n", state, jepsen.PromiseOf(v.Check).Name, cmdutil.Count(uint64(v.Checked), "thing")+" looked at")
+		fmt.Fprintf(w, "  %-7s %-26s %d checked\n", state, jepsen.PromiseOf(v.Check).Name, v.Checked)
 		for _, f := range v.Faults {
 			fmt.Fprintf(w, "            %s\n", f)
 		}
@@ -243,7 +244,7 @@ func writeVerdicts(w io.Writer, rep *jepsen.Report) {
 func tortureWorkerCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "worker SOCKET NODE STOP", Hidden: true, Args: cobra.ExactArgs(3),
-		Short:   "Tell an observer that this runs, until TERM (used by torture itself)",
+		Short:   "Report a run to an observer until SIGTERM (used internally by torture)",
 		Example: "  miwnode torture worker /tmp/observer.sock n1 100ms",
 		RunE: func(_ *cobra.Command, args []string) error {
 			if code := jepsen.Worker(args); code != 0 {

@@ -31,7 +31,7 @@ func versionLine() string {
 
 func (a *app) versionCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "version", Short: "Show the version of this binary and of the state it can apply", Args: cmdutil.NoArgs,
+		Use: "version", Short: "Show the binary version and the state version it supports", Args: cmdutil.NoArgs,
 		Example: `  miwnode version
   miwnode version -o json`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -46,7 +46,7 @@ func (a *app) versionCommand() *cobra.Command {
 			return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
 		},
 	}
-	cmd.Flags().StringVarP(&a.output, "output", "o", "", "json prints it as JSON")
+	cmd.Flags().StringVarP(&a.output, "output", "o", "", "output format: json prints one JSON object")
 	cmdutil.CompleteWords(cmd, "output", "json")
 	return cmd
 }

@@ -15,7 +15,7 @@ import (
 func (a *app) whyCommand() *cobra.Command {
 	var memberNames names
 	cmd := a.newReadCommand(readCommand{
-		use: "why WORKLOAD", short: "Explain why a workload is where it is, or nowhere",
+		use: "why WORKLOAD", short: "Explain the placement of a workload",
 		example: `  miwnode why shards/a
   miwnode why a -o json`,
 		args: cmdutil.ExactArgs(1, workloadArg),
@@ -40,10 +40,10 @@ func (a *app) whyCommand() *cobra.Command {
 }
 
 func (a *app) showWhy(why api.Why, memberNames names) error {
-	where := "nobody has it"
+	where := "no owner"
 	switch {
 	case why.Owner != "" && why.Successor != "":
-		where = fmt.Sprintf("on %s, goes to %s", memberNames.name(why.Owner), memberNames.name(why.Successor))
+		where = fmt.Sprintf("on %s, moving to %s", memberNames.name(why.Owner), memberNames.name(why.Successor))
 	case why.Owner != "":
 		where = "on " + memberNames.name(why.Owner)
 	}
@@ -56,7 +56,7 @@ func (a *app) showWhy(why api.Why, memberNames names) error {
 	}
 	fmt.Fprintln(a.stdout)
 	if len(why.Instances) == 0 {
-		return a.printLine("The group has no members that could have it.")
+		return a.printLine("The group has no members that could run it.")
 	}
 	t := newTable(a.stdout, "MEMBER", "CAN", "BECAUSE", "INSTANCE")
 	for _, i := range why.Instances {

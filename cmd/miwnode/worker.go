@@ -16,19 +16,21 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-const workerArg = "WORKER (its name, its ID, or the first 8 or more characters of that)"
+const workerArg = "WORKER (a name, an ID, or an ID prefix of at least 8 characters)"
 
 func (a *app) workerCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "worker", Short: "Create, start, stop, reload and delete workers: code that the cluster loads and runs",
-		Long: `Workers are code that the cluster keeps, loads and runs, each on one node at a time:
-commands (runtime exec) and WASI modules (runtime wasm). A worker is loaded first,
-which finds out whether its code is good, and runs once it is started: on whichever
-node the cluster chooses, and on another one when that is gone. Nodes fetch the code
-from each other.
+		Use: "worker", Short: "Manage workers, which are programs that the cluster stores and runs",
+		Long: `A worker is a program that the cluster stores, loads and runs on one node at a time:
+a command (runtime exec) or a WASI module (runtime wasm).
 
-why, move, pin, unpin, pause and resume take a worker by its name or ID, as workers/NAME
-where a workload is called the same. A pin or pause outlives a stop.`,
+A worker is loaded first, which validates its code. Once started, it runs on a node
+that the cluster chooses, and moves to another if that node goes away. Nodes fetch
+the code from each other.
+
+The commands why, move, pin, unpin, pause and resume accept the name or ID of a
+worker. Use workers/NAME if a workload has the same name. A pin or a pause remains
+in effect after the worker is stopped.`,
 		Example: `  miwnode worker create mailer --source ./mailer.sh --start --wait
   miwnode worker show mailer
   miwnode worker reload mailer --source ./mailer2.sh
@@ -55,14 +57,14 @@ func (a *app) workersCommand(use, command string) *cobra.Command {
 	var state, runtime string
 	var tags []string
 	return a.newReadCommand(readCommand{
-		use: use, short: "List the workers, what they do and where",
+		use: use, short: "List workers with their state and node",
 		example: command + "\n" + command + " --state load_failed\n" + command + " --tag team=mail --tag zone=1 -o json",
 		path:    "/v1/workers",
 		flags: func(cmd *cobra.Command) {
 			page.flags(cmd)
-			cmd.Flags().StringVar(&state, "state", "", "only those in this state")
-			cmd.Flags().StringVar(&runtime, "runtime", "", "only those of this runtime")
-			cmd.Flags().StringArrayVar(&tags, "tag", nil, "only those with this tag, as k=v (repeatable: with all of them)")
+			cmd.Flags().StringVar(&state, "state", "", "show only workers in this state")
+			cmd.Flags().StringVar(&runtime, "runtime", "", "show only workers with this runtime")
+			cmd.Flags().StringArrayVar(&tags, "tag", nil, "show only workers with this tag, as KEY=VALUE (repeatable; all must match)")
 			cmdutil.CompleteWords(cmd, "state", "loading", "stopped", "running", "load_failed", "failed")
 			cmdutil.CompleteWords(cmd, "runtime", "exec", "wasm", "func")
 		},
@@ -88,7 +90,7 @@ func (a *app) workersCommand(use, command string) *cobra.Command {
 			case len(resp.Workers) == 0 && page.after != "":
 				return a.printEndOfList(page)
 			case len(resp.Workers) == 0 && (state != "" || runtime != "" || len(tags) > 0):
-				return a.printLine("No worker is like that.")
+				return a.printLine("No worker matches the filter.")
 			case len(resp.Workers) == 0:
 				return a.printLine("No workers. Try: miwnode worker create%s demo --source ./demo.sh --start", a.targetFlags())
 			}
@@ -112,15 +114,15 @@ func workerRemark(w api.Worker) string {
 	case w.Pause != nil:
 		parts = append(parts, "but "+pauseRemark(w))
 	case w.State == "loading" && w.KeepsRunning:
-		parts = append(parts, "goes on with the old code meanwhile")
+		parts = append(parts, "the old code keeps running meanwhile")
 	case w.State == "loading" && w.StartRequested:
 		parts = append(parts, "starts once it is loaded")
 	case w.State == "load_failed" && w.StartRequested:
 		parts = append(parts, "starts once a reload succeeds")
 	case w.State == "running" && w.InstanceID == "" && w.Lacks == "":
-		parts = append(parts, "no node has it yet")
+		parts = append(parts, "not assigned to a node yet")
 	case w.State == "stopped" && w.InstanceID != "":
-		parts = append(parts, "is being stopped")
+		parts = append(parts, "still stopping")
 	}
 	if w.Lacks != "" {
 		parts = append(parts, lacksRemark(w.State, w.Lacks))
@@ -142,7 +144,7 @@ func workerRemark(w api.Worker) string {
 // nodes has which run workers. The other waits have no limit.
 func lacksRemark(state, lacks string) string {
 	if state == "loading" && strings.HasPrefix(lacks, "no node provides") {
-		return lacks + "; after 30 s without one the load fails, and worker reload tries again"
+		return lacks + "; the load fails if none appears within 30s, and worker reload retries it"
 	}
 	return lacks
 }
@@ -150,7 +152,7 @@ func lacksRemark(state, lacks string) string {
 // pauseRemark says who paused a worker, and what ends that.
 func pauseRemark(w api.Worker) string {
 	p := w.Pause
-	return fmt.Sprintf("paused%s%s; miwnode resume %s lets it run", expiry(p.At, p.ExpiresIn), attribution(p.Reason, p.By), w.WorkerID)
+	return fmt.Sprintf("paused%s%s; run miwnode resume %s to continue", expiry(p.At, p.ExpiresIn), attribution(p.Reason, p.By), w.WorkerID)
 }
 
 // failingRemark says how the runs of a worker fail.
@@ -162,18 +164,18 @@ func failingRemark(f api.WorkerFailing, now time.Time) string {
 	why := f.Error.Type + ": " + f.Error.Message
 	switch {
 	case f.NextTry == nil:
-		return fmt.Sprintf("could not be loaded where it was to run, on node %s, %s, last %s ago: %s", f.NodeID, times, age(f.At), why)
+		return fmt.Sprintf("failed to load on its assigned node %s, %s, last %s ago: %s", f.NodeID, times, age(f.At), why)
 	case now.Before(*f.NextTry):
-		return fmt.Sprintf("is failing: its run failed %s, the next is in %s: %s", times, cmdutil.ShortDuration(f.NextTry.Sub(now).Round(100*time.Millisecond)), why)
+		return fmt.Sprintf("failing: the run failed %s, next attempt in %s: %s", times, cmdutil.ShortDuration(f.NextTry.Sub(now).Round(100*time.Millisecond)), why)
 	}
-	return fmt.Sprintf("is failing: its run failed %s, last %s ago, and was begun again: %s", times, age(f.At), why)
+	return fmt.Sprintf("failing: the run failed %s, last %s ago, and was restarted: %s", times, age(f.At), why)
 }
 
 func (a *app) workerShowCommand() *cobra.Command {
 	var client *api.Client
 	var ctx context.Context
 	cmd := a.newReadCommand(readCommand{
-		use: "show WORKER", short: "Show a worker, its sources, where it ran, and its last events",
+		use: "show WORKER", short: "Show a worker with its sources, recent runs and events",
 		example: `  miwnode worker show mailer
   miwnode worker show mailer -o json`,
 		args: cmdutil.ExactArgs(1, workerArg),

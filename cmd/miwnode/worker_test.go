@@ -56,7 +56,7 @@ func TestWorker(t *testing.T) {
 	n.says(` {\"n\":1} main -v`) // as the log quotes it
 	c.run("workers").ends(0).shows("NAME", "mailer", "running", "exec", source, "team=mail,zone=1", id)
 	c.run("worker", "list", "--tag", "team=mail", "--state", "running").ends(0).shows("mailer")
-	c.run("workers", "--tag", "team=other").ends(0).shows("No worker is like that.")
+	c.run("workers", "--tag", "team=other").ends(0).shows("No worker matches the filter.")
 	show := c.run("worker", "show", "mailer").ends(0).shows("worker", "mailer", "etag", "SOURCE", source, "ann", "RAN ON", "EVENT", "worker.created", "worker.loaded", "worker.started")
 	if c.run("worker", "show", id).ends(0); !strings.Contains(show.out, id) {
 		t.Errorf("no ID in %q", show.out)
@@ -90,7 +90,7 @@ func TestWorker(t *testing.T) {
 		t.Errorf("it was run %d times, want 2", len(pids))
 	}
 	c.run("worker", "start", "mailer", "--wait").ends(0).shows("mailer: running on node")
-	c.run("worker", "delete", "mailer").ends(0).shows("mailer: deleted", "told to stop")
+	c.run("worker", "delete", "mailer").ends(0).shows("mailer: deleted", "is stopping")
 	c.run("workers").ends(0).shows("No workers.")
 	eventually(t, "nothing of it runs", func() bool { node, _ := n.holder("workers/" + id); return node == "" })
 	c.run("events", "--since", "0", "--type", "worker.*", "--count", "2").ends(0).shows("worker.created", "worker.loaded", id)
@@ -102,9 +102,9 @@ func TestWorker(t *testing.T) {
 		first := n.workerNamed("text").WorkerID
 		c.run("workers", "--state", "load_failed").ends(0).shows("not_executable")
 		c.run("worker", "create", "text", "--source", "mailer.sh", "--wait").ends(0).shows("text: stopped").
-			complains("another worker is called text: "+first+" (load_failed); this one is w", "worker delete", "worker reload")
-		c.run("worker", "stop", "text").ends(2).complains(`"text" means any of`, "write the ID")
-		c.run("events", "--key", "text").ends(2).complains("2 workers are called text", "workers/"+first)
+			complains("another worker is named text: "+first+" (load_failed); the new one is w", "worker delete", "worker reload")
+		c.run("worker", "stop", "text").ends(2).complains(`"text" is ambiguous`, "use the full ID")
+		c.run("events", "--key", "text").ends(2).complains("2 workers are named text", "workers/"+first)
 		c.run("exec", "--key", "text", "--", "true").ends(0)
 		c.run("events", "--since", "0", "--count", "1", "--key", "text").ends(0).shows("lease.granted").complains("the events of the lease text", "workers/"+first)
 	})
@@ -121,8 +121,8 @@ func TestWorker(t *testing.T) {
 		c := c.in(t)
 		c.run("worker", "create", "crashes", "--source", "fail.sh", "--start").ends(0)
 		eventually(t, "it has failed twice", func() bool { f := n.workerNamed("crashes").Failing; return f != nil && f.Count > 1 })
-		c.run("workers").ends(0).shows("running", "is failing: its run failed", "times in a row", "exited: ")
-		c.run("worker", "show", "crashes").ends(0).shows("is failing: its run failed", "exited: ")
+		c.run("workers").ends(0).shows("running", "failing: the run failed", "times in a row", "exited: ")
+		c.run("worker", "show", "crashes").ends(0).shows("failing: the run failed", "exited: ")
 		c.run("worker", "show", "crashes", "-o", "json").ends(0).shows(`"failing":{"count":`, `"type":"exited"`, `"node_id":"`, `"next_try":"`)
 		c.run("worker", "stop", "crashes", "--wait").ends(0).shows("crashes: stopped")
 		if f := n.workerNamed("crashes").Failing; f != nil {
@@ -159,13 +159,13 @@ func TestWorker_Upload(t *testing.T) {
 	}
 	n := c.startNode("a", "--bind", "127.0.0.1:0", "--api", addrs[0], "--workers=false")
 	c.write("x.sh", "#!/bin/sh\n")
-	c.run("worker", "create", "x", "--source", "x.sh", "--addr", "http://"+addrs[0]).ends(0).shows("x: loading").complains("x is recorded, but no node runs workers: it waits for one that does and provides exec")
+	c.run("worker", "create", "x", "--source", "x.sh", "--addr", "http://"+addrs[0]).ends(0).shows("x: loading").complains("x was created, but no node runs workers: it waits for one that does and provides exec")
 	c.run("workers", "--addr", "http://"+addrs[0]).ends(0).shows("no node runs workers")
 	w := n.workerNamed("x")
 	if w.Source != "sha256:a8076d3d28d21e02012b20eaf7dbf75409a6277134439025f282e368e3305abf" || w.State != "loading" {
 		t.Errorf("got %+v", w)
 	}
-	c.run("worker", "start", "x", "--wait=100ms", "--addr", "http://"+addrs[0]).ends(124).complains("the wait is over", "loading, starts once it is loaded")
+	c.run("worker", "start", "x", "--wait=100ms", "--addr", "http://"+addrs[0]).ends(124).complains("wait timed out", "loading, starts once it is loaded")
 }
 
 // Faults of the command line are told before anything is asked.
@@ -184,7 +184,7 @@ func TestWorker_BadInput(t *testing.T) {
 		{[]string{"worker", "create"}, 2, []string{"NAME is missing"}},
 		{[]string{"worker", "create", "x"}, 2, []string{"--source is missing"}},
 		{[]string{"worker", "create", "x", "--source", "none.sh"}, 1, []string{"none.sh", "no such file"}},
-		{[]string{"worker", "create", "x", "--source", "fifo"}, 2, []string{"fifo is no regular file"}},
+		{[]string{"worker", "create", "x", "--source", "fifo"}, 2, []string{"fifo is not a regular file"}},
 		{[]string{"worker", "create", "x", "--source", "x.sh", "--env", "A"}, 2, []string{"--env", "k=v"}},
 		{[]string{"worker", "create", "x", "--source", "x.sh", "--tag", "a=1", "--tag", "a=2"}, 2, []string{"--tag", "twice"}},
 		{[]string{"worker", "create", "x", "--source", "x.sh", "--config", "{"}, 2, []string{"--config", "JSON"}},
@@ -196,12 +196,12 @@ func TestWorker_BadInput(t *testing.T) {
 		{[]string{"worker", "create", "x", "--source", "x.sh"}, 69, []string{"no node answers"}},
 		{[]string{"worker", "start"}, 2, []string{"WORKER", "missing"}},
 		{[]string{"worker", "tag", "x"}, 2, []string{"KEY=VALUE is missing"}},
-		{[]string{"worker", "tag", "x", "word"}, 2, []string{`"word" is no tag`}},
+		{[]string{"worker", "tag", "x", "word"}, 2, []string{`invalid tag "word"`}},
 		{[]string{"worker", "tag", "x", "a=1", "a-"}, 2, []string{`"a"`, "set and removed"}},
 		{[]string{"worker", "tag", "x", "a-", "a="}, 2, []string{`"a"`, "set and removed"}},
-		{[]string{"worker", "tag", "x", "a=1", "b=2", "a=2"}, 2, []string{`"a" is to be "1" and "2"`}},
+		{[]string{"worker", "tag", "x", "a=1", "b=2", "a=2"}, 2, []string{`"a" cannot be both "1" and "2"`}},
 		{[]string{"worker", "tag", "x", "a=\xff"}, 2, []string{"UTF-8"}},
-		{[]string{"worker", "tag", "x", "-"}, 2, []string{`"-" is no tag`}},
+		{[]string{"worker", "tag", "x", "-"}, 2, []string{`invalid tag "-"`}},
 		{[]string{"workers", "extra"}, 2, []string{`unexpected argument "extra"`}},
 		{[]string{"start", "--workers", "--allow-private-sources=perhaps"}, 2, []string{"allow-private-sources", "true or false"}},
 	} {

@@ -41,16 +41,19 @@ type workerCreate struct {
 func (a *app) workerCreateCommand() *cobra.Command {
 	k := &workerCreate{a: a}
 	cmd := &cobra.Command{
-		Use: "create NAME --source SOURCE [flags]", Short: "Create a worker, which is then loaded",
-		Long: `Create a worker, which is then loaded, and with --start run. The source is a file
-here, which the cluster takes a copy of; an https URL, with --sha256; or sha256:… of
-code that the cluster has.
+		Use: "create NAME --source SOURCE [flags]", Short: "Create a worker and load its code",
+		Long: `Create a worker and load its code. With --start, the worker also runs. The source is
+a local file, which is copied into the cluster; an https URL, together with
+--sha256; or sha256:DIGEST for code that the cluster already has.
 
-A command (exec) has MIW_WORKER_ID, MIW_KEY, MIW_TOKEN, MIW_ADDR and MIW_CONFIG in
-its environment. It is asked to finish by TERM, and killed, with all that it has
-started, before another node can have the worker. One that ends with code 0 is done;
-any other code is a failure, and it is run again with a growing pause, some ten times
-(--restart says otherwise). Its output is in the log of its node.`,
+A command (runtime exec) gets MIW_WORKER_ID, MIW_KEY, MIW_TOKEN, MIW_ADDR and
+MIW_CONFIG in its environment, and its output goes to the log of its node. To stop
+the command, the node sends SIGTERM. It kills the command and all its descendants
+before another node can run the worker.
+
+Exit code 0 means that the worker is done. Any other code is a failure, and the
+worker is retried about ten times with increasing backoff. --restart changes this
+policy.`,
 		Example: `  miwnode worker create mailer --source ./mailer.sh --start
   miwnode worker create mailer --source ./mailer.sh --arg=-v --env QUEUE=main --config @mailer.json
   miwnode worker create sums --source ./sums.wasm --restart always --start --wait=1m`,
@@ -70,16 +73,16 @@ any other code is a failure, and it is run again with a growing pause, some ten 
 	}
 	f := cmd.Flags()
 	sourceFlags(cmd, &k.req.Source, &k.req.SHA256)
-	f.StringVar(&k.req.Runtime, "runtime", "", "exec, wasm, or func of a program that embeds a node (default: wasm for a source that ends so, else exec)")
-	f.StringArrayVar(&k.req.Args, "arg", nil, "an argument of its runs (repeatable)")
-	f.StringArrayVar(&k.env, "env", nil, "a variable of its environment, as KEY=VALUE (repeatable)")
-	f.StringVar(&k.config, "config", "", "its configuration: JSON, or @FILE with some")
-	f.StringArrayVar(&k.tags, "tag", nil, "a tag, as k=v, for people and lists (repeatable)")
-	f.StringVar(&k.req.Restart, "restart", "", "when to run it again: on_failure (default), always or never")
-	f.BoolVar(&k.req.Start, "start", false, "start it once it is loaded")
-	f.StringVar(&k.req.By, "by", "", "who asks (default: user@host)")
-	f.StringVarP(&a.output, "output", "o", "", "json prints the answer exactly as it came")
-	k.wait.declare(cmd, "wait until it is loaded, with --start until a node has it, at most so long")
+	f.StringVar(&k.req.Runtime, "runtime", "", "runtime: exec, wasm, or func for a function of a program that embeds a node (default: wasm if the source ends in .wasm, otherwise exec)")
+	f.StringArrayVar(&k.req.Args, "arg", nil, "argument to pass to the worker (repeatable)")
+	f.StringArrayVar(&k.env, "env", nil, "environment variable, as KEY=VALUE (repeatable)")
+	f.StringVar(&k.config, "config", "", "worker configuration as JSON, or @FILE to read it from a file")
+	f.StringArrayVar(&k.tags, "tag", nil, "tag for display and filtering, as KEY=VALUE (repeatable)")
+	f.StringVar(&k.req.Restart, "restart", "", "restart policy: on_failure, always or never (default: on_failure)")
+	f.BoolVar(&k.req.Start, "start", false, "start the worker once it is loaded")
+	f.StringVar(&k.req.By, "by", "", "author to record with the change (default: user@host)")
+	f.StringVarP(&a.output, "output", "o", "", "output format: json prints the API response unchanged")
+	k.wait.declare(cmd, "wait until the worker is loaded or, with --start, assigned to a node; --wait=1m sets a timeout")
 	cmdutil.CompleteWords(cmd, "runtime", "exec", "wasm", "func")
 	cmdutil.CompleteWords(cmd, "restart", "on_failure", "always", "never")
 	cmdutil.CompleteWords(cmd, "output", "json")
@@ -87,8 +90,8 @@ any other code is a failure, and it is run again with a growing pause, some ten 
 }
 
 func sourceFlags(cmd *cobra.Command, source, digest *string) {
-	cmd.Flags().StringVar(source, "source", "", "the code: a file, an https URL, sha256:…, or the name of a function")
-	cmd.Flags().StringVar(digest, "sha256", "", "the digest that the code must have, in hex")
+	cmd.Flags().StringVar(source, "source", "", "source of the code: a file, an https URL, sha256:DIGEST, or a function name")
+	cmd.Flags().StringVar(digest, "sha256", "", "expected SHA-256 digest of the code, in hex")
 }
 
 // buildRequest makes the request of what the flags say.
@@ -114,7 +117,7 @@ func (k *workerCreate) buildRequest(cmd *cobra.Command) error {
 	}
 	for _, key := range slices.Sorted(maps.Keys(k.req.Env)) {
 		if strings.HasPrefix(key, "MIW_") {
-			return cmdutil.UsageError(cmd, "--env %s is reserved: the node itself sets what begins with MIW_, as MIW_CONFIG from --config", key)
+			return cmdutil.UsageError(cmd, "--env %s is reserved: the node sets all MIW_ variables, such as MIW_CONFIG from --config", key)
 		}
 	}
 	if k.req.Tags, err = parsePairs(cmd, "tag", k.tags); err != nil {
@@ -128,7 +131,7 @@ func (k *workerCreate) buildRequest(cmd *cobra.Command) error {
 	}
 	if len(text) > 0 {
 		if !json.Valid(text) {
-			return cmdutil.UsageError(cmd, "--config is no JSON: %.60s", text)
+			return cmdutil.UsageError(cmd, "--config is not valid JSON: %.60s", text)
 		}
 		k.req.Config = text
 	}
@@ -155,7 +158,7 @@ func parsePairs(cmd *cobra.Command, flag string, values []string) (map[string]st
 			return nil, cmdutil.UsageError(cmd, "--%s is %q: it must be k=v", flag, value)
 		}
 		if _, twice := m[k]; twice {
-			return nil, cmdutil.UsageError(cmd, "--%s gives %q twice", flag, k)
+			return nil, cmdutil.UsageError(cmd, "--%s sets %q twice", flag, k)
 		}
 		m[k] = v
 	}
@@ -176,7 +179,7 @@ func (k *workerCreate) run(ctx context.Context, c *api.Client) error {
 		return err
 	}
 	if created.Lacks != "" {
-		fmt.Fprintf(k.a.stderr, "miwnode: %s is recorded, but %s\n", k.req.Name, lacksRemark(created.State, created.Lacks))
+		fmt.Fprintf(k.a.stderr, "miwnode: %s was created, but %s\n", k.req.Name, lacksRemark(created.State, created.Lacks))
 	}
 	k.warnDuplicateName(ctx, c, created.WorkerID)
 	w := api.Worker{WorkerID: created.WorkerID, Name: k.req.Name, State: created.State, StartRequested: created.StartRequested}
@@ -213,7 +216,7 @@ func (k *workerCreate) checkRuntime(ctx context.Context, c *api.Client) error {
 			return nil
 		}
 	}
-	return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--runtime is %q: it must be %s, and no node has one of its own that is called so", k.req.Runtime, strings.Join(ours, ", ")))
+	return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--runtime is %q: it must be one of %s, or a custom runtime that a node provides", k.req.Runtime, strings.Join(ours, ", ")))
 }
 
 // warnDuplicateName tells of other workers of the same name, which may not be meant.
@@ -229,7 +232,7 @@ func (k *workerCreate) warnDuplicateName(ctx context.Context, c *api.Client, id 
 		}
 	}
 	if len(others) > 0 {
-		fmt.Fprintf(k.a.stderr, "miwnode: another worker is called %s: %s; this one is %s. miwnode worker delete takes one back, by its ID; worker reload changes the code of one\n",
+		fmt.Fprintf(k.a.stderr, "miwnode: another worker is named %s: %s; the new one is %s. Use worker delete with an ID to remove one, or worker reload to change its code\n",
 			k.req.Name, strings.Join(others, ", "), id)
 	}
 }
@@ -250,7 +253,7 @@ func (a *app) resolveSource(ctx context.Context, c *api.Client, runtime, source 
 	case err != nil:
 		return "", fmt.Errorf("--source: %w", err)
 	case !st.Mode().IsRegular():
-		return "", cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--source: %s is no regular file", source))
+		return "", cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--source: %s is not a regular file", source))
 	}
 	if !isURL(c.Addr()) {
 		path, err := filepath.Abs(source)
@@ -263,7 +266,7 @@ func (a *app) resolveSource(ctx context.Context, c *api.Client, runtime, source 
 		return path, nil
 	}
 	if st.Size() > artifact.MaxUpload {
-		return "", cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--source: %s has %d bytes, at most %d can be uploaded; ask a node on its own machine by its socket, or name an https URL", source, st.Size(), artifact.MaxUpload))
+		return "", cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--source: %s has %d bytes, but uploads are limited to %d; run this command on a node's host through its socket, or use an https URL", source, st.Size(), artifact.MaxUpload))
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(a.timeout, uploadTimeout))
 	defer cancel()

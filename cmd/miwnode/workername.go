@@ -48,7 +48,7 @@ func (a *app) matchWorkers(ctx context.Context, c *api.Client, word string) ([]a
 
 // worker finds the one worker that a person means.
 func (a *app) worker(ctx context.Context, c *api.Client, name string) (api.Worker, error) {
-	return a.workerOr(ctx, c, name, fsm.Errorf(fsm.CodeNotFound, "there is no worker %q; miwnode workers lists them", name))
+	return a.workerOr(ctx, c, name, fsm.Errorf(fsm.CodeNotFound, "no worker %q; see miwnode workers", name))
 }
 
 // workerOr is worker with what to say if there is none.
@@ -66,7 +66,7 @@ func (a *app) workerOr(ctx context.Context, c *api.Client, name string, none err
 	for _, w := range found {
 		ids = append(ids, w.WorkerID)
 	}
-	return api.Worker{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q means any of %s; write the ID", name, strings.Join(ids, ", "))
+	return api.Worker{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is ambiguous: it matches %s; use the full ID", name, strings.Join(ids, ", "))
 }
 
 // workerID is what an ID of a worker is like.
@@ -100,11 +100,11 @@ func (a *app) leaseKey(ctx context.Context, c *api.Client, what, key string) (st
 	}
 	switch {
 	case len(held.Leases)+len(was.Entries) > 0:
-		note("the %s of the lease %s; those of the worker that is called so have the key %s", what, key, strings.Join(keys, ", "))
+		note("showing the %s of the lease %s; the worker with the same name has the key %s", what, key, strings.Join(keys, ", "))
 	case len(keys) > 1:
-		return key, fsm.Errorf(fsm.CodeInvalidArgument, "%d workers are called %s; give the key of one: %s", len(keys), key, strings.Join(keys, ", "))
+		return key, fsm.Errorf(fsm.CodeInvalidArgument, "%d workers are named %s; specify one by its key: %s", len(keys), key, strings.Join(keys, ", "))
 	default:
-		note("the %s of the worker %s, which have the key %s", what, word, keys[0])
+		note("showing the %s of the worker %s, which has the key %s", what, word, keys[0])
 		return keys[0], nil
 	}
 	return key, nil

@@ -25,8 +25,8 @@ func TestWorker_ByName(t *testing.T) {
 	id := n.workerNamed("ed").WorkerID
 
 	// A short word is no beginning of an ID, and a name comes before a long one.
-	miw("worker", "delete", id[:2]).ends(1).complains("there is no worker")
-	miw("worker", "delete", id[:7]).ends(1).complains("there is no worker")
+	miw("worker", "delete", id[:2]).ends(1).complains("no worker")
+	miw("worker", "delete", id[:7]).ends(1).complains("no worker")
 	miw("worker", "create", id[:8], "--source", source).ends(0)
 	miw("worker", "delete", id[:8]).ends(0).shows(id[:8] + ": deleted")
 
@@ -46,7 +46,7 @@ func TestWorker_ByName(t *testing.T) {
 	miw("worker", "stop", "ed", "--wait").ends(0)
 
 	// Marks outlive a stop, and can be taken off meanwhile.
-	miw("why", id).ends(0).shows("is inactive", "the worker ed is stopped")
+	miw("why", id).ends(0).shows("is inactive", "worker ed is stopped")
 	miw("move", "ed", "--to", "a").ends(1).complains("ed is stopped", "worker start")
 	miw("unpin", "ed").ends(0)
 	miw("resume", id).ends(0).shows("not paused; the worker is stopped")
@@ -67,5 +67,5 @@ func TestWorker_ByName(t *testing.T) {
 	c.script("broken.sh", "pids")
 	miw("worker", "reload", "ed", "--wait").ends(1).says("the same code", broken, "--source", "not_executable")
 
-	miw("worker", "create", "f", "--runtime", "func", "--source", "x").ends(0).complains("no node provides func:x", "after 30 s")
+	miw("worker", "create", "f", "--runtime", "func", "--source", "x").ends(0).complains("no node provides func:x", "within 30s")
 }

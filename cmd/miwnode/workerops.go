@@ -74,8 +74,8 @@ func (a *app) newWorkerOpCommand(o workerOp) *cobra.Command {
 	if cmd.Args == nil {
 		cmd.Args = cmdutil.ExactArgs(1, workerArg)
 	}
-	cmd.Flags().StringVar(&by, "by", "", "who asks (default: user@host)")
-	cmd.Flags().Var(&etag, "etag", "only if the worker's record is at this etag")
+	cmd.Flags().StringVar(&by, "by", "", "author to record with the change (default: user@host)")
+	cmd.Flags().Var(&etag, "etag", "apply the change only if the worker has this etag")
 	if o.waitUsage != "" {
 		wait.declare(cmd, o.waitUsage)
 	}
@@ -102,21 +102,21 @@ func simpleRequest(method, call string) func(context.Context, *api.Client, api.W
 
 func (a *app) workerStartCommand() *cobra.Command {
 	return a.newWorkerOpCommand(workerOp{
-		verb: "start", short: "Have a worker run, at once or as soon as it is loaded",
+		verb: "start", short: "Start a worker, now or as soon as it is loaded",
 		example: `  miwnode worker start mailer
   miwnode worker start mailer --wait=30s`,
-		request: simpleRequest("POST", "/start"), waitUsage: "wait until a node has it, at most so long", reached: workerRunning, done: workerSummary,
+		request: simpleRequest("POST", "/start"), waitUsage: "wait until the worker is assigned to a node; --wait=1m sets a timeout", reached: workerRunning, done: workerSummary,
 	})
 }
 
 func (a *app) workerStopCommand() *cobra.Command {
 	return a.newWorkerOpCommand(workerOp{
-		verb: "stop", short: "Have a worker stop, and not start once it is loaded",
-		long: `Have a worker stop: its run is asked to finish, and made to when the drain timeout
-is over. One that is loading is not started afterwards.`,
+		verb: "stop", short: "Stop a worker",
+		long: `Stop a worker. Its run is asked to finish, and is forced to stop after the drain
+timeout. A worker that is still loading does not start afterwards.`,
 		example: `  miwnode worker stop mailer
   miwnode worker stop mailer --wait`,
-		request: simpleRequest("POST", "/stop"), waitUsage: "wait until nothing of it runs, at most so long",
+		request: simpleRequest("POST", "/stop"), waitUsage: "wait until the worker has stopped; --wait=1m sets a timeout",
 		reached: func(w api.Worker) (bool, error) { return w.InstanceID == "" && !w.KeepsRunning, nil }, done: workerSummary,
 	})
 }
@@ -124,14 +124,15 @@ is over. One that is loading is not started afterwards.`,
 func (a *app) workerReloadCommand() *cobra.Command {
 	var source, digest string
 	return a.newWorkerOpCommand(workerOp{
-		verb: "reload", short: "Load new code for a worker (--source), or the cluster's copy again",
-		long: `Load new code for a worker, which --source brings. Without --source the copy that the
-cluster took is loaded again: a file that was edited since is not read.
+		verb: "reload", short: "Reload a worker, optionally with new code",
+		long: `Load new code for a worker from --source. Without --source, the cluster's stored
+copy is loaded again; later edits to the original file are not read.
 
-A worker that runs goes on with what it has until the new code is ready, and if that
-can't be loaded. One whose load had failed is started if that was asked for.`,
-		example: `  miwnode worker reload mailer --source ./mailer.sh --wait    # the file as it is now
-  miwnode worker reload mailer                                # the same code again`,
+A running worker keeps its old code until the new code is ready, and also if the new
+code fails to load. A worker whose earlier load failed starts if a start was
+requested.`,
+		example: `  miwnode worker reload mailer --source ./mailer.sh --wait    # load the file's current contents
+  miwnode worker reload mailer                                # load the stored code again`,
 		flags: func(cmd *cobra.Command) { sourceFlags(cmd, &source, &digest) },
 		request: func(ctx context.Context, c *api.Client, w api.Worker, by string) (api.Request, error) {
 			req := api.ReloadWorkerRequest{SHA256: digest, By: by}
@@ -143,7 +144,7 @@ can't be loaded. One whose load had failed is started if that was asked for.`,
 			}
 			return api.Request{Method: "POST", Path: workerPath(w.WorkerID) + "/reload", Body: req}, err
 		},
-		waitUsage: "wait until it is loaded, at most so long", reached: workerLoaded, done: workerSummary,
+		waitUsage: "wait until the worker is loaded; --wait=1m sets a timeout", reached: workerLoaded, done: workerSummary,
 	})
 }
 
@@ -154,18 +155,18 @@ func (a *app) noteSameCode(w api.Worker) {
 		source, digest = w.Next.Source, w.Next.SHA256
 	}
 	if digest != "" { // else there is no copy, as of a function
-		fmt.Fprintf(a.stderr, "miwnode: reloading the same code, the cluster's copy of %s (sha256 %.12s); --source FILE brings new or edited code\n", source, digest)
+		fmt.Fprintf(a.stderr, "miwnode: reloading the same code, the cluster's copy of %s (sha256 %.12s); use --source FILE to load new or edited code\n", source, digest)
 	}
 }
 
 func (a *app) workerDeleteCommand() *cobra.Command {
 	return a.newWorkerOpCommand(workerOp{
-		verb: "delete", short: "Remove a worker, whatever it does",
+		verb: "delete", short: "Delete a worker in any state",
 		example: "  miwnode worker delete mailer",
 		request: simpleRequest("DELETE", ""),
 		done: func(w api.Worker) string {
 			if w.InstanceID != "" {
-				return fmt.Sprintf("deleted; its run on node %s is told to stop", w.NodeID)
+				return fmt.Sprintf("deleted; its run on node %s is stopping", w.NodeID)
 			}
 			return "deleted"
 		},
@@ -245,7 +246,7 @@ func (a *app) workerWaitError(ctx context.Context, w api.Worker, err error) erro
 		return nil
 	}
 	if errors.Is(context.Cause(ctx), errWaitExpired) {
-		return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("the wait is over: %s is %s", w.Name, workerSummary(w)))
+		return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("wait timed out: %s is %s", w.Name, workerSummary(w)))
 	}
 	if sig, ok := errors.AsType[*cmdutil.SignalError](context.Cause(ctx)); ok {
 		return cmdutil.WithExitCode(cmdutil.ExitSignal+int(sig.Signal), fmt.Errorf("%v: %s is %s", sig, w.Name, workerSummary(w)))
@@ -256,7 +257,7 @@ func (a *app) workerWaitError(ctx context.Context, w api.Worker, err error) erro
 func (a *app) workerTagCommand() *cobra.Command {
 	var by string
 	cmd := &cobra.Command{
-		Use: "tag WORKER KEY=VALUE... KEY-...", Short: "Set tags of a worker, and remove those with a minus behind them",
+		Use: "tag WORKER KEY=VALUE... KEY-...", Short: "Set (KEY=VALUE) or remove (KEY-) worker tags",
 		Example: `  miwnode worker tag mailer team=mail zone=1
   miwnode worker tag mailer zone-`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -279,7 +280,7 @@ func (a *app) workerTagCommand() *cobra.Command {
 			return a.tagWorker(cmd.Context(), c, args[0], change, cmp.Or(by, a.author()))
 		},
 	}
-	cmd.Flags().StringVar(&by, "by", "", "who asks (default: user@host)")
+	cmd.Flags().StringVar(&by, "by", "", "author to record with the change (default: user@host)")
 	return cmd
 }
 
@@ -296,11 +297,11 @@ func tagChanges(cmd *cobra.Command, words []string) (func(tags map[string]string
 		}
 		switch before, twice := set[k]; {
 		case k == "" || !ok && k == word:
-			return nil, cmdutil.UsageError(cmd, "%q is no tag: it must be KEY=VALUE, or KEY- to remove one", word)
+			return nil, cmdutil.UsageError(cmd, "invalid tag %q: it must be KEY=VALUE, or KEY- to remove a tag", word)
 		case twice && !ok, ok && drop[k]:
-			return nil, cmdutil.UsageError(cmd, "tag %q is to be set and removed: one of them", k)
+			return nil, cmdutil.UsageError(cmd, "tag %q cannot be both set and removed", k)
 		case twice && before != v:
-			return nil, cmdutil.UsageError(cmd, "tag %q is to be %q and %q: one of them", k, before, v)
+			return nil, cmdutil.UsageError(cmd, "tag %q cannot be both %q and %q", k, before, v)
 		case ok:
 			set[k] = v
 		default:

@@ -26,7 +26,7 @@ func (r workloadRef) path(call string) string {
 	return "/v1/groups/" + api.PathEscape(r.group) + "/" + call
 }
 
-const workloadArg = "WORKLOAD (GROUP/WORKLOAD, the workload alone where one group only has it, or a worker)"
+const workloadArg = "WORKLOAD (GROUP/WORKLOAD, a workload key that only one group has, or a worker)"
 
 // workload finds what a person means by GROUP/WORKLOAD, or by the key alone
 // where one group only has it. The full name comes first: it can't mean two.
@@ -57,11 +57,11 @@ func (a *app) workload(ctx context.Context, c *api.Client, name string) (workloa
 	for _, r := range found {
 		names = append(names, r.String())
 	}
-	return workloadRef{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is in %d groups; write one of %s", name, len(names), strings.Join(names, ", "))
+	return workloadRef{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is in %d groups; use one of %s", name, len(names), strings.Join(names, ", "))
 }
 
 func (a *app) workerAsWorkload(ctx context.Context, c *api.Client, name string) (workloadRef, error) {
-	none := fsm.Errorf(fsm.CodeNotFound, "no group has a workload %q, and no worker is called so; miwnode groups GROUP and miwnode workers list them", name)
+	none := fsm.Errorf(fsm.CodeNotFound, "no workload or worker is named %q; see miwnode groups GROUP and miwnode workers", name)
 	w, err := a.workerOr(ctx, c, strings.TrimPrefix(name, fsm.WorkersGroup+"/"), none)
 	if err != nil {
 		return workloadRef{}, err

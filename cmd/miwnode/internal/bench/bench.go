@@ -33,30 +33,30 @@ type cell struct {
 }
 
 var allCells = []cell{
-	{"start", "", "three fresh nodes until the first lease", false, benchStart},
-	{"pairs", "leader", "acquire and release, 1 caller on the leader's node", false, benchPairsLeader},
-	{"pairs", "follower", "the same on a follower's node", false, benchPairsFollower},
-	{"pairs", "spread", "the same, 128 callers over three nodes", false, benchPairsSpread},
-	{"renewals", "", "keep-alives proved by the leader, 128 sessions in flight", false, benchRenewals},
-	{"handover", "", "release on one node until the waiter's node sees its grant", false, benchHandover},
-	{"reads", "local", "owner of a key, read in the process", false, benchReadsLocal},
-	{"reads", "linearizable", "the same, proved fresh, on a follower", false, benchReadsLinearizable},
-	{"drain", "", "a node with 100 singletons is drained until all run elsewhere", false, benchDrain},
-	{"group-drain", "", "gap of a workload when one of three nodes that share 300 is drained", false, benchGroupDrain},
-	{"group-prepare", "", "the same gap where the next owner takes 2 s to get ready", false, benchGroupPrepare},
-	{"group-start", "", "three fresh nodes until 10,000 workloads run", false, benchGroupStart},
-	{"worker-create", "", "create a worker, on an idle cluster whose loads never end", false, benchWorkerCreate},
-	{"worker-start", "", "1,000 workers created by 16 callers until all run", false, benchWorkerStart},
-	{"worker-restore", "", "restart of all three nodes: from a quorum until 1,000 workers are as they were", false, benchWorkerRestore},
-	{"worker-load", "killed", "kill -9 of process and guard that load a worker until another has", false, benchWorkerLoadKilled},
-	{"worker-load", "restart", "the same, and the killed process is started again at once", false, benchWorkerLoadRestart},
-	{"failover", "default", "kill -9 of the raft leader until an acquire succeeds", false, benchFailoverDefault},
-	{"failover", "200ms", "the same with --raft-timeout 200ms", false, benchFailoverFast},
-	{"crash", "guard", "kill -9 of a holder's process until the waiter on another node runs", false, benchCrashGuard},
-	{"crash", "leader", "the same when the killed process leads raft", false, benchCrashLeader},
-	{"crash", "restart", "kill -9 of process and guard, restart: until somebody runs", false, benchCrashRestart},
-	{"idle", "", "CPU of three idle nodes over --window; memory of one", true, benchIdle},
-	{"hold", "", "extra CPU of the cluster for holding 10,000 leases, over --window", true, benchHold},
+	{"start", "", "time from starting three new nodes to the first lease", false, benchStart},
+	{"pairs", "leader", "acquire and release, 1 caller on the leader", false, benchPairsLeader},
+	{"pairs", "follower", "acquire and release, 1 caller on a follower", false, benchPairsFollower},
+	{"pairs", "spread", "acquire and release, 128 callers across three nodes", false, benchPairsSpread},
+	{"renewals", "", "keep-alives confirmed by the leader, 128 sessions in flight", false, benchRenewals},
+	{"handover", "", "time from a release on one node until the waiter's node sees its grant", false, benchHandover},
+	{"reads", "local", "in-process read of a key's owner", false, benchReadsLocal},
+	{"reads", "linearizable", "linearizable read on a follower", false, benchReadsLinearizable},
+	{"drain", "", "time to drain a node with 100 singletons until all run elsewhere", false, benchDrain},
+	{"group-drain", "", "gap per workload when one of three nodes that share 300 is drained", false, benchGroupDrain},
+	{"group-prepare", "", "like group-drain, but the next owner takes 2s to prepare", false, benchGroupPrepare},
+	{"group-start", "", "time from starting three new nodes until 10,000 workloads run", false, benchGroupStart},
+	{"worker-create", "", "latency of creating a worker on an idle cluster whose loads never finish", false, benchWorkerCreate},
+	{"worker-start", "", "time for 16 callers to create 1,000 workers until all run", false, benchWorkerStart},
+	{"worker-restore", "", "time from quorum until 1,000 workers are restored, after a full restart", false, benchWorkerRestore},
+	{"worker-load", "killed", "time from kill -9 of a loading node and its guard until the worker is loaded", false, benchWorkerLoadKilled},
+	{"worker-load", "restart", "like worker-load/killed, but the node restarts immediately", false, benchWorkerLoadRestart},
+	{"failover", "default", "time from kill -9 of the Raft leader until an acquire succeeds", false, benchFailoverDefault},
+	{"failover", "200ms", "like failover/default, with --raft-timeout 200ms", false, benchFailoverFast},
+	{"crash", "guard", "time from kill -9 of a holder until the waiter on another node runs", false, benchCrashGuard},
+	{"crash", "leader", "like crash/guard, but the killed node is the Raft leader", false, benchCrashLeader},
+	{"crash", "restart", "time from restart until the work runs, after kill -9 of node and guard", false, benchCrashRestart},
+	{"idle", "", "CPU of three idle nodes over --window, and memory of one", true, benchIdle},
+	{"hold", "", "additional CPU for holding 10,000 leases, over --window", true, benchHold},
 }
 
 // bench is what the cells share.
@@ -78,10 +78,15 @@ func Command() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "bench",
-		Short: "Measure this build on this machine",
-		Long: `Measure this build on this machine: three nodes on loopback, fsync on, a fresh
-cluster for every run. Figures are medians of the runs; p99 is the median of the
-runs' 99th percentiles. Cells that take minutes (idle, hold) run only when named.`,
+		Short: "Benchmark this build on this machine",
+		Long: `Benchmark this build on three nodes on loopback, with fsync enabled and a new
+cluster for every run. Each figure is the median of the runs; p99 is the median of
+their 99th percentiles.
+
+A cell is one measurement. The cells idle and hold take minutes, and run only if
+--cells selects them.
+
+` + cellTable(),
 		Example: `  miwnode bench
   miwnode bench --cells pairs/spread,handover --runs 5
   miwnode bench --cells idle,hold --window 60s -o json`,
@@ -91,7 +96,7 @@ runs' 99th percentiles. Cells that take minutes (idle, hold) run only when named
 				return cmdutil.UsageError(cmd, "--runs, --duration and --window must be positive")
 			}
 			if output != "" && output != "json" {
-				return cmdutil.UsageError(cmd, "-o is %q: it must be json, or left out for a table", output)
+				return cmdutil.UsageError(cmd, "-o is %q: it must be json, or omitted for a table", output)
 			}
 			chosen, err := chooseCells(cells)
 			if err != nil {
@@ -105,12 +110,12 @@ runs' 99th percentiles. Cells that take minutes (idle, hold) run only when named
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&cells, "cells", nil, "cells to measure, NAME or NAME/VARIANT (default all quick ones)")
-	f.IntVar(&runs, "runs", 5, "runs of each cell")
-	f.DurationVar(&b.duration, "duration", 3*time.Second, "measured time of a run, where a cell counts calls")
-	f.DurationVar(&b.window, "window", 60*time.Second, "length of a CPU reading")
-	f.StringVar(&b.dir, "dir", "", "folder for the clusters' data (default a temporary one)")
-	f.StringVarP(&output, "output", "o", "", "json prints a line for each cell")
+	f.StringSliceVar(&cells, "cells", nil, "cells to measure, as NAME or NAME/VARIANT (default: all except idle and hold)")
+	f.IntVar(&runs, "runs", 5, "number of runs per cell")
+	f.DurationVar(&b.duration, "duration", 3*time.Second, "duration of a run, for cells that count calls")
+	f.DurationVar(&b.window, "window", 60*time.Second, "duration of a CPU measurement")
+	f.StringVar(&b.dir, "dir", "", "directory for cluster data (default: a temporary directory)")
+	f.StringVarP(&output, "output", "o", "", "output format: json prints one line per cell")
 	cmd.AddCommand(benchWorkerCommand())
 	return cmd
 }
@@ -128,13 +133,22 @@ func chooseCells(names []string) ([]cell, error) {
 			}
 		}
 		if !found {
-			return nil, fmt.Errorf("--cells %q: there is no such cell; there are %s", name, cellNames())
+			return nil, fmt.Errorf("--cells %q: no such cell; valid cells are %s", name, cellNames())
 		}
 	}
 	return chosen, nil
 }
 
 func (c cell) id() string { return strings.TrimSuffix(c.name+"/"+c.variant, "/") }
+
+// cellTable lists the cells for the help text.
+func cellTable() string {
+	var rows []string
+	for _, c := range allCells {
+		rows = append(rows, fmt.Sprintf("  %-20s %s", c.id(), c.description))
+	}
+	return strings.Join(rows, "\n")
+}
 
 func cellNames() string {
 	var names []string
@@ -155,7 +169,7 @@ func (b *bench) measure(ctx context.Context, cells []cell, runs int, output stri
 	}
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	if output == "" {
-		fmt.Fprintln(table, "CELL\tPER S\tP50\tP99\tCPU\tRSS\tENTRIES\tRUNS\tWHAT")
+		fmt.Fprintln(table, "CELL\tPER S\tP50\tP99\tCPU\tRSS\tENTRIES\tRUNS\tDESCRIPTION")
 	}
 	for _, c := range cells {
 		var rows []load.Row
@@ -180,7 +194,7 @@ func (b *bench) measure(ctx context.Context, cells []cell, runs int, output stri
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n", c.id(), formatFigure(m.PerS, "%.0f"), formatFigure(m.P50, "%.3f ms"), formatFigure(m.P99, "%.3f ms"),
 			formatFigure(m.CPU, "%.2f %%"), formatFigure(m.RSS, "%.1f MB"), formatFigure(m.Entries, "%.0f"), m.Runs, c.description)
 		if m.Overlap > 0 {
-			return errors.Join(table.Flush(), fmt.Errorf("bench %s: %d overlaps: two owners at once", c.id(), m.Overlap))
+			return errors.Join(table.Flush(), fmt.Errorf("bench %s: %d overlaps: a key had two owners at once", c.id(), m.Overlap))
 		}
 	}
 	return table.Flush()

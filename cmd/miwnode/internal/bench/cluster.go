@@ -249,7 +249,7 @@ func benchReadsLocal(ctx context.Context, b *bench) (load.Row, error) {
 		begin := time.Now()
 		for range reads {
 			if _, ok := n.View().Lease("bench/reads"); !ok {
-				return load.Row{}, errors.New("the copy lost a lease that is held")
+				return load.Row{}, errors.New("a held lease is missing from the replica")
 			}
 		}
 		took := time.Since(begin)

@@ -166,7 +166,7 @@ func (c *processCluster) leader(ctx context.Context) (int, error) {
 			return i, nil
 		}
 	}
-	return 0, errors.New("nobody leads")
+	return 0, errors.New("no node is the leader")
 }
 
 // transferLeadership has another process lead, and waits until it does.
@@ -227,7 +227,7 @@ func (b *bench) failover(ctx context.Context, args ...string) (row load.Row, err
 func benchWorkerCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "worker SOCKET", Hidden: true, Args: cmdutil.ExactArgs(1, "the observer's socket"),
-		Short:   "Tell an observer that this runs, until TERM (used by bench itself)",
+		Short:   "Report a run to an observer until SIGTERM (used internally by bench)",
 		Example: "  miwnode bench worker /tmp/observer.sock",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGTERM)

@@ -53,13 +53,13 @@ func CheckKey(key string) error {
 	case strings.TrimSpace(key) == "":
 		return errors.New("the key is blank")
 	case len(key) > 512:
-		return fmt.Errorf("the key has %d bytes, at most 512 are taken", len(key))
+		return fmt.Errorf("the key has %d bytes, the limit is 512", len(key))
 	case !utf8.ValidString(key):
 		return errors.New("the key is not valid UTF-8")
 	case strings.ContainsFunc(key, unicode.IsControl):
-		return errors.New("the key has a control character")
+		return errors.New("the key contains a control character")
 	case strings.HasPrefix(key, "miw/"):
-		return errors.New("keys under miw/ are the product's own")
+		return errors.New("keys under miw/ are reserved")
 	}
 	return nil
 }
@@ -85,5 +85,5 @@ func CheckCommand(argv []string) error {
 	if inner := (*exec.Error)(nil); errors.As(err, &inner) {
 		err = inner.Err
 	}
-	return fmt.Errorf("%s can't be run: %w", argv[0], err)
+	return fmt.Errorf("%s cannot be run: %w", argv[0], err)
 }

@@ -15,7 +15,7 @@ var ErrInterrupted = errors.New("interrupted")
 type SignalError struct{ Signal syscall.Signal }
 
 func (e *SignalError) Error() string {
-	return fmt.Sprintf("ended by signal %d (%v)", int(e.Signal), e.Signal)
+	return fmt.Sprintf("stopped by signal %d (%v)", int(e.Signal), e.Signal)
 }
 func (e *SignalError) Is(target error) bool { return target == ErrInterrupted }
 

@@ -27,7 +27,7 @@ func SplitWords(line string) ([]string, error) {
 			end()
 			continue
 		case '|', '&', ';', '<', '>', '(', ')', '`':
-			return nil, fmt.Errorf("%q has %q outside quotes: no shell reads it; quote it, or write sh -c '…'", line, string(c))
+			return nil, fmt.Errorf("%q has %q outside quotes, but no shell is used: quote it, or use sh -c '…'", line, string(c))
 		}
 		begun = true
 		switch c {
@@ -41,14 +41,14 @@ func SplitWords(line string) ([]string, error) {
 		case '\'':
 			n := strings.IndexByte(line[i+1:], '\'')
 			if n < 0 {
-				return nil, fmt.Errorf("%q has a ' that does not close", line)
+				return nil, fmt.Errorf("%q has an unterminated ' quote", line)
 			}
 			word.WriteString(line[i+1 : i+1+n])
 			i += n + 1
 		case '"':
 			n, text := doubleQuoted(line[i+1:])
 			if n < 0 {
-				return nil, fmt.Errorf("%q has a \" that does not close", line)
+				return nil, fmt.Errorf("%q has an unterminated \" quote", line)
 			}
 			word.WriteString(text)
 			i += n + 1

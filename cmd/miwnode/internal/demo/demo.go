@@ -34,8 +34,8 @@ type demoGroup struct {
 const demoMail = "mail/mailer"
 
 var demoGroups = []demoGroup{
-	{"shards", "shared out evenly (balanced)", coord.Balanced{}, []string{"a", "b", "c", "d", "e", "f"}},
-	{"mail", "all on one node, the others stand by (primary)", coord.Primary{}, []string{"mailer", "sweeper"}},
+	{"shards", "spread evenly (balanced)", coord.Balanced{}, []string{"a", "b", "c", "d", "e", "f"}},
+	{"mail", "all on one node, with the others on standby (primary)", coord.Primary{}, []string{"mailer", "sweeper"}},
 }
 
 func (g demoGroup) group() coord.Group {
@@ -60,18 +60,20 @@ var demoTiming = node.Timing{
 func Command() *cobra.Command {
 	var length, killAfter, restartAfter time.Duration
 	cmd := &cobra.Command{
-		Use: "demo", Short: "Watch three nodes in one process share work out and take it over from each other", Args: cmdutil.NoArgs,
-		Long: `Run three nodes in one process, in a temporary folder, over loopback. They share
-out six workloads evenly, and two more run on one of them while the others stand
-by. A node is killed as if its machine had lost power; the others take over; it
-comes back; another is drained, as before a deploy. The demo tells who runs what,
-measures the gaps in which nobody ran a workload, and counts the moments in which
-two did: there must be none, else the exit code is 1.
+		Use: "demo", Short: "Demonstrate failover with three nodes in one process", Args: cmdutil.NoArgs,
+		Long: `Run three nodes in one process, over loopback and in a temporary directory. Six
+workloads are spread evenly across them, and two more run on one node with the
+others on standby.
 
-Without --for it goes on until Ctrl-C, and Enter kills the node that has the mailer,
-first in place of the scripted kill.`,
+The demo kills a node as if its machine had lost power, lets the others take over,
+and restarts it. It then drains a node, as before a deploy. It prints which node
+runs each workload and measures the gaps in which a workload did not run. If a
+workload ever runs on two nodes at once, the exit code is 1.
+
+Without --for, the demo runs until Ctrl-C. Press Enter to kill the node that runs
+the mailer; this replaces the scripted kill if that has not happened yet.`,
 		Example: `  miwnode demo
-  miwnode demo --for 20s --kill-after 5s    # a script: ends by itself, code 0 if nothing overlapped`,
+  miwnode demo --for 20s --kill-after 5s    # exits by itself, with code 0 if no runs overlapped`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			for name, d := range map[string]time.Duration{"--for": length, "--kill-after": killAfter, "--restart-after": restartAfter} {
 				if d < 0 {
@@ -90,9 +92,9 @@ first in place of the scripted kill.`,
 			return d.run(ctx, script{length, killAfter, restartAfter})
 		},
 	}
-	cmd.Flags().DurationVar(&length, "for", 0, "end after so long (default: on Ctrl-C)")
-	cmd.Flags().DurationVar(&killAfter, "kill-after", 5*time.Second, "kill the node that has the mailer after so long; 0 never does")
-	cmd.Flags().DurationVar(&restartAfter, "restart-after", 3*time.Second, "start the killed node again so long after the take-over")
+	cmd.Flags().DurationVar(&length, "for", 0, "exit after this duration (default: run until Ctrl-C)")
+	cmd.Flags().DurationVar(&killAfter, "kill-after", 5*time.Second, "kill the node that runs the mailer after this duration; 0 disables the kill")
+	cmd.Flags().DurationVar(&restartAfter, "restart-after", 3*time.Second, "restart the killed node this long after the takeover")
 	return cmd
 }
 
@@ -143,10 +145,10 @@ func newDemo(w io.Writer) *demo {
 func (d *demo) run(ctx context.Context, s script) error {
 	dir, err := os.MkdirTemp("", "miwnode-demo-")
 	if err != nil {
-		return fmt.Errorf("make a folder for the demo: %w", err)
+		return fmt.Errorf("create a directory for the demo: %w", err)
 	}
 	defer os.RemoveAll(dir)
-	d.out.printf("Three nodes start in this process, with their data in %s.", dir)
+	d.out.printf("Starting three nodes in this process, with their data in %s.", dir)
 	for i := range 3 {
 		d.nodes = append(d.nodes, &demoNode{name: fmt.Sprintf("node-%d", i+1), dir: filepath.Join(dir, fmt.Sprintf("node-%d", i+1)), demo: d})
 	}
@@ -154,16 +156,16 @@ func (d *demo) run(ctx context.Context, s script) error {
 	if err := d.start(ctx); err != nil {
 		return err
 	}
-	d.out.printf("They have found each other and agree. They take part in two groups:")
+	d.out.printf("The nodes have formed a cluster. They run two groups:")
 	for _, g := range demoGroups {
 		d.out.printf("  %-6s  %d workloads, %s", g.name, len(g.workloads), g.description)
 	}
-	d.out.printf("Look at them from another terminal: miwnode groups shards --data-dir %s", d.nodes[0].dir)
+	d.out.printf("Inspect them from another terminal: miwnode groups shards --data-dir %s", d.nodes[0].dir)
 	if err := d.play(ctx, s); err != nil {
 		return err
 	}
 	d.observer.close()
-	d.out.printf("Ending: the nodes leave gracefully.")
+	d.out.printf("Shutting down the nodes gracefully.")
 	d.stop()
 	return d.summarize()
 }
@@ -218,7 +220,7 @@ func (d *demo) play(ctx context.Context, s script) error {
 		}
 	}
 	if d.commands != nil {
-		d.out.printf("Press Enter to kill the node that has the mailer, Ctrl-C to end.")
+		d.out.printf("Press Enter to kill the node that runs the mailer, or Ctrl-C to exit.")
 	}
 	for {
 		changed, moved := d.observer.changed, d.observer.moved
@@ -244,11 +246,11 @@ func (d *demo) play(ctx context.Context, s script) error {
 		case <-d.commands:
 			switch {
 			case dead != nil && busy != nil:
-				d.out.printf("%s is just coming back; press Enter again when it has caught up.", dead.name)
+				d.out.printf("%s is restarting; press Enter again when it has caught up.", dead.name)
 			case dead != nil:
-				d.out.printf("%s is down and comes back first: without two of three nodes there is no quorum, and nobody may work.", dead.name)
+				d.out.printf("%s is down and must restart first: with two of three nodes down there is no quorum, and no work can run.", dead.name)
 			case busy != nil:
-				d.out.printf("The drain is not over yet; press Enter again when it is.")
+				d.out.printf("The drain is still in progress; press Enter again when it is done.")
 			default:
 				killOwner()
 			}
@@ -297,18 +299,18 @@ func (d *demo) kill() *demoNode {
 	owner := d.observer.owner(demoMail)
 	for _, n := range d.nodes {
 		if n.name == owner {
-			d.out.printf("KILL %s, as if its machine lost power: no goodbye, nothing released.", owner)
-			d.out.printf("Its session runs out after %v; until then nobody can be sure that it has stopped.", demoTiming.SessionTTL)
+			d.out.printf("KILL %s, as if its machine lost power: it releases nothing.", owner)
+			d.out.printf("Its session expires after %v; until then the others cannot be sure that it has stopped.", demoTiming.SessionTTL)
 			n.kill()
 			return n
 		}
 	}
-	d.out.printf("Nobody has the mailer right now; nothing to kill.")
+	d.out.printf("No node runs the mailer right now; nothing to kill.")
 	return nil
 }
 
 func (d *demo) restart(ctx context.Context, n *demoNode) error {
-	d.out.printf("%s comes back with the same data folder.", n.name)
+	d.out.printf("%s restarts with the same data directory.", n.name)
 	var join []string
 	for _, other := range d.nodes {
 		if other != n {
@@ -321,7 +323,7 @@ func (d *demo) restart(ctx context.Context, n *demoNode) error {
 	if err := n.ready(ctx); err != nil {
 		return err
 	}
-	d.out.printf("%s has caught up and joins; it gets its share of the shards, and the mail stays where it is.", n.name)
+	d.out.printf("%s has caught up; it gets its share of the shards, and the mail stays where it is.", n.name)
 	return nil
 }
 
@@ -332,7 +334,7 @@ func (d *demo) deploy(ctx context.Context) error {
 		if n.name != owner {
 			continue
 		}
-		d.out.printf("DRAIN %s, as before a deploy: it finishes and hands over what it has.", n.name)
+		d.out.printf("DRAIN %s, as before a deploy: it finishes its runs and hands them over.", n.name)
 		for _, mark := range []fsmpb.Mark{fsm.MarkDrain, fsm.MarkUndrain} {
 			limit, cancel := context.WithTimeout(ctx, 5*time.Second)
 			res, err := n.node.Submit(limit, &fsm.MarkInstance{InstanceId: n.node.InstanceID(), Mark: mark, Reason: "deploy", By: "demo"})
@@ -348,7 +350,7 @@ func (d *demo) deploy(ctx context.Context) error {
 				}
 				d.settle(ctx)
 				d.printOwners()
-				d.out.printf("UNDRAIN %s: it takes work again.", n.name)
+				d.out.printf("UNDRAIN %s: it accepts work again.", n.name)
 			}
 		}
 	}
@@ -369,12 +371,12 @@ func (d *demo) summarize() error {
 	runs, gaps, overlaps := d.observer.totals()
 	d.out.printf("%s, %s.", cmdutil.Count(uint64(runs), "run"), gaps)
 	if overlaps > 0 {
-		return fmt.Errorf("a workload ran twice at once %d times: this must never happen, please report it", overlaps)
+		return fmt.Errorf("runs of a workload overlapped %d times: this is a bug, please report it", overlaps)
 	}
 	if idle := d.observer.neverRan(); len(idle) > 0 {
-		return fmt.Errorf("%s never ran: three nodes did not agree in time; is the machine busy?", strings.Join(idle, ", "))
+		return fmt.Errorf("%s never ran: the cluster was not ready in time; is the machine overloaded?", strings.Join(idle, ", "))
 	}
-	d.out.printf("At no moment did a workload run twice. That is the promise.")
+	d.out.printf("No workload ever ran on two nodes at once.")
 	return nil
 }
 

@@ -39,7 +39,7 @@ func (n *demoNode) start(join []string, expect int) error {
 	node.SetTestHooks(&cfg, node.TestHooks{Kill: n.die}) // a demonstration of a death needs one
 	var err error
 	if n.node, err = node.New(cfg); err != nil {
-		return fmt.Errorf("make %s: %w", n.name, err)
+		return fmt.Errorf("create %s: %w", n.name, err)
 	}
 	server, err := api.NewServer(n.node, api.ServerConfig{Socket: cmdutil.SocketPath(n.dir)})
 	if err != nil {

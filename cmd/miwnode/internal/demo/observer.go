@@ -80,7 +80,7 @@ func (o *observer) begin(workload, node string, token uint64) *observedRun {
 	switch {
 	case len(t.running) > 0:
 		o.overlaps++
-		o.out.printf("OVERLAP: %s runs %s while %s does", node, workload, t.running[0].node)
+		o.out.printf("OVERLAP: %s started %s while %s still runs it", node, workload, t.running[0].node)
 	case t.last != nil:
 		gap := began.Sub(t.last.ended)
 		o.recent = append(o.recent, takeover{workload, gap})
@@ -88,7 +88,7 @@ func (o *observer) begin(workload, node string, token uint64) *observedRun {
 	}
 	if t.last != nil && token <= t.last.token && node != t.last.node {
 		o.overlaps++
-		o.out.printf("TOKEN WENT BACK: %s has %d after %d", workload, token, t.last.token)
+		o.out.printf("TOKEN DID NOT INCREASE: %s has %d after %d", workload, token, t.last.token)
 	}
 	t.running = append(t.running, r)
 	if workload == demoMail {
@@ -137,7 +137,7 @@ func (o *observer) summary() (lines []string) {
 	for _, g := range demoGroups {
 		has := map[string][]string{}
 		for _, w := range g.workloads {
-			node := "nobody"
+			node := "none"
 			if t := o.histories[g.name+"/"+w]; len(t.running) > 0 {
 				node = t.running[0].node
 			}
@@ -154,7 +154,7 @@ func (o *observer) summary() (lines []string) {
 		for _, t := range o.recent {
 			longest = max(longest, t.gap)
 		}
-		lines = append(lines, fmt.Sprintf("  %d taken over; the longest that nobody ran one of them: %s", len(o.recent), cmdutil.ShortDuration(longest)))
+		lines = append(lines, fmt.Sprintf("  %d taken over; longest gap: %s", len(o.recent), cmdutil.ShortDuration(longest)))
 		o.recent = nil
 	}
 	return lines
@@ -165,7 +165,7 @@ func (o *observer) totals() (runs int, gaps string, overlaps int) {
 	defer o.mu.Unlock()
 	gaps = "no gap to measure"
 	if o.longest > 0 {
-		gaps = fmt.Sprintf("%d of them take-overs, the longest gap %s", o.gaps, cmdutil.ShortDuration(o.longest))
+		gaps = fmt.Sprintf("%d of them takeovers, longest gap %s", o.gaps, cmdutil.ShortDuration(o.longest))
 	}
 	return o.runs, gaps, o.overlaps
 }
@@ -181,7 +181,7 @@ func (o *observer) close() {
 		}
 		gap := time.Since(t.last.ended)
 		o.longest = max(o.longest, gap)
-		o.out.printf("Nobody has run %s for %s.", w, cmdutil.ShortDuration(gap))
+		o.out.printf("No node has run %s for %s.", w, cmdutil.ShortDuration(gap))
 	}
 }
 

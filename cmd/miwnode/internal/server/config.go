@@ -64,10 +64,10 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 		Logger: c.log,
 	}
 	if b.text("bootstrap-expect") == "0" {
-		b.errorf("bootstrap-expect", "is 0: it must be 1 or more; leave it out where --join names a cluster that is there")
+		b.errorf("bootstrap-expect", "is 0: it must be at least 1; omit it if --join points to an existing cluster")
 	}
 	if b.text("min-voters") == "0" {
-		b.errorf("min-voters", "is 0: it must be 1 or more")
+		b.errorf("min-voters", "is 0: it must be at least 1")
 	}
 	if b.text("reap-after") != "" {
 		c.node.ReapAfter = b.duration("reap-after")
@@ -92,7 +92,7 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 	b.addFieldErrors(validated.Validate())
 	b.addFieldErrors(c.server.Validate())
 	if port(c.server.Listen) != "" && port(c.server.Listen) == port(cmp.Or(c.node.Bind, node.DefaultBind)) {
-		b.errorf("api", "is %s: that is the port of --bind (%s), give it another", c.server.Listen, c.node.Bind)
+		b.errorf("api", "is %s: --bind (%s) uses that port, choose another", c.server.Listen, c.node.Bind)
 	}
 	c.settings, c.valid = s, len(b.errs) == 0
 	return c, errors.Join(b.errs...)
@@ -111,15 +111,15 @@ func port(addr string) string {
 func (c startConfig) warnings() (all []string) {
 	if expect := c.node.BootstrapExpect; expect > 1 {
 		if len(c.node.Join) == 0 {
-			all = append(all, fmt.Sprintf("--bootstrap-expect is %d without --join: this node finds nobody by itself, the others must name it", expect))
+			all = append(all, fmt.Sprintf("--bootstrap-expect is %d without --join: this node cannot discover the others, so they must list it in their --join", expect))
 		}
 		if expect%2 == 0 {
-			all = append(all, fmt.Sprintf("--bootstrap-expect is %d: an even number survives no more failures than %d", expect, expect-1))
+			all = append(all, fmt.Sprintf("--bootstrap-expect is %d: an even number tolerates no more failures than %d", expect, expect-1))
 		}
 	}
 	for _, s := range c.singletons {
 		if strings.ContainsFunc(s.key, unicode.IsSpace) {
-			all = append(all, fmt.Sprintf("the key %q has a blank in it", s.key))
+			all = append(all, fmt.Sprintf("the key %q contains white space", s.key))
 		}
 	}
 	if c.node.Secret != nil && c.server.TLSCert != "" {
@@ -226,7 +226,7 @@ func (b *builder) number(name string) int {
 	}
 	n, err := strconv.Atoi(s)
 	if err != nil || n < 0 {
-		b.errorf(name, "is %q: it must be a whole number", s)
+		b.errorf(name, "is %q: it must be a non-negative integer", s)
 		return 0
 	}
 	return n
@@ -249,7 +249,7 @@ func (b *builder) labels() map[string]string {
 			continue
 		}
 		if _, twice := labels[k]; twice {
-			b.errorf("label", "gives %q twice", k)
+			b.errorf("label", "sets %q twice", k)
 		}
 		labels[k] = v
 	}
@@ -271,7 +271,7 @@ func (b *builder) secrets(c *node.Config) bool {
 			b.errorf("tls-shared-name", "needs --tls-ca, --tls-cert and --tls-key")
 		}
 	case ca == "" || cert == "" || key == "":
-		b.errs = append(b.errs, errors.New("--tls-ca, --tls-cert and --tls-key go together: give all three or none (miwnode cert makes them), or use --secret-file"))
+		b.errs = append(b.errs, errors.New("--tls-ca, --tls-cert and --tls-key must be set together (miwnode cert creates the files); alternatively, use --secret-file"))
 		b.invalid["tls-cert"] = true
 	default:
 		if c.TLS, err = transport.LoadSharedTLS(ca, cert, key, shared); err != nil {
@@ -298,7 +298,7 @@ func (b *builder) clusterSecret() (secret *transport.Secret) {
 		origin = b.settings["secret-file"].origin
 		secret, err = transport.LoadSecret(file)
 	case fileExists(value): // a path would make a secret that anybody can guess
-		err = errors.New("it names a file, but must hold the secret itself: use MIW_SECRET_FILE")
+		err = errors.New("the value is a file name, but must be the secret itself: use MIW_SECRET_FILE")
 	default:
 		secret, err = transport.ParseSecret(value)
 	}
@@ -336,9 +336,9 @@ func (b *builder) singletons() []singleton {
 		case err != nil:
 			b.errorf("singleton", "%s: %w", key, err)
 		case len(argv) == 0:
-			b.errorf("singleton", "%s names no command: write %s='CMD ARG…'", key, key)
+			b.errorf("singleton", "%s has no command: use %s='CMD ARG…'", key, key)
 		case seen[key]:
-			b.errorf("singleton", "gives the key %q twice", key)
+			b.errorf("singleton", "sets the key %q twice", key)
 		}
 		seen[key] = true
 		all = append(all, singleton{key, argv})

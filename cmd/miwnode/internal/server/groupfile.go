@@ -43,7 +43,7 @@ func readGroupFile(path string) (groupFile, error) {
 	}
 	r := &groupReader{path: path}
 	if root == nil {
-		return g, fmt.Errorf("%s is empty: it must name a group and its workloads", path)
+		return g, fmt.Errorf("%s is empty: it must define a group and its workloads", path)
 	}
 	r.read(root, &g)
 	return g, errors.Join(r.errs...)
@@ -72,9 +72,9 @@ func (r *groupReader) fields(n *yaml.Node, what string, set map[string]func(*yam
 		f, known := set[key.Value]
 		switch {
 		case !known:
-			r.errorf(key, "%s has an unknown key %q; known are %s", what, key.Value, strings.Join(sortedNames(set), ", "))
+			r.errorf(key, "%s has an unknown key %q; valid keys are %s", what, key.Value, strings.Join(sortedNames(set), ", "))
 		case given[key.Value]:
-			r.errorf(key, "%s gives %q twice", what, key.Value)
+			r.errorf(key, "%s sets %q twice", what, key.Value)
 		default:
 			given[key.Value] = true
 			f(value)
@@ -102,7 +102,7 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 func (r *groupReader) text(name string, into *string) func(*yaml.Node) {
 	return func(n *yaml.Node) {
 		if n.Kind != yaml.ScalarNode || n.Tag == "!!null" {
-			r.errorf(n, "%s must be a text", name)
+			r.errorf(n, "%s must be a string", name)
 			return
 		}
 		*into = n.Value
@@ -113,7 +113,7 @@ func (r *groupReader) number(name string, into *float64) func(*yaml.Node) {
 	return func(n *yaml.Node) {
 		x, err := strconv.ParseFloat(n.Value, 64)
 		if n.Kind != yaml.ScalarNode || err != nil || !(x > 0) || math.IsInf(x, 0) {
-			r.errorf(n, "%s is %q: it must be a number above 0", name, n.Value)
+			r.errorf(n, "%s is %q: it must be a positive number", name, n.Value)
 			return
 		}
 		*into = x
@@ -143,7 +143,7 @@ func (r *groupReader) read(n *yaml.Node, g *groupFile) {
 		"max_moves": func(n *yaml.Node) {
 			moves, err := strconv.Atoi(n.Value)
 			if err != nil || moves < 1 || moves > fsm.MaxWorkloads {
-				r.errorf(n, "max_moves is %q: it must be a whole number from 1 to %d", n.Value, fsm.MaxWorkloads)
+				r.errorf(n, "max_moves is %q: it must be an integer from 1 to %d", n.Value, fsm.MaxWorkloads)
 			}
 			g.maxMoves = moves
 		},
@@ -159,11 +159,11 @@ func (r *groupReader) read(n *yaml.Node, g *groupFile) {
 
 func (r *groupReader) workloads(n *yaml.Node, g *groupFile) {
 	if n.Kind != yaml.SequenceNode || len(n.Content) == 0 {
-		r.errorf(n, "workloads must be a list, of one at least")
+		r.errorf(n, "workloads must be a non-empty list")
 		return
 	}
 	if len(n.Content) > fsm.MaxWorkloads {
-		r.errorf(n, "workloads are %d, a group has at most %d", len(n.Content), fsm.MaxWorkloads)
+		r.errorf(n, "workloads has %d entries, but a group can have at most %d", len(n.Content), fsm.MaxWorkloads)
 		return
 	}
 	lines := map[string]int{}
@@ -171,7 +171,7 @@ func (r *groupReader) workloads(n *yaml.Node, g *groupFile) {
 		item = resolveAlias(item)
 		w := r.workload(item)
 		if first, twice := lines[w.key]; twice && w.key != "" {
-			r.errorf(item, "key %q is that of line %d, too", w.key, first)
+			r.errorf(item, "key %q is already used on line %d", w.key, first)
 			continue
 		}
 		lines[w.key] = item.Line
@@ -217,17 +217,17 @@ func (w groupWorkload) spec() fsm.Spec {
 func (r *groupReader) labels(n *yaml.Node) map[string]string {
 	labels := map[string]string{}
 	if n.Kind != yaml.MappingNode {
-		r.errorf(n, "labels must be a map of texts")
+		r.errorf(n, "labels must be a map of strings")
 		return labels
 	}
 	if count := len(n.Content) / 2; count > fsm.MaxLabels {
-		r.errorf(n, "labels are %d, at most %d are allowed", count, fsm.MaxLabels)
+		r.errorf(n, "labels has %d entries, but at most %d are allowed", count, fsm.MaxLabels)
 		return labels
 	}
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		key, value := n.Content[i], resolveAlias(n.Content[i+1])
 		if _, twice := labels[key.Value]; twice {
-			r.errorf(key, "labels give %q twice", key.Value)
+			r.errorf(key, "labels sets %q twice", key.Value)
 		}
 		var text string
 		r.text("label "+key.Value, &text)(value)
@@ -248,15 +248,15 @@ func (r *groupReader) command(n *yaml.Node) (argv []string) {
 	case yaml.SequenceNode:
 		for _, word := range n.Content {
 			var text string
-			r.text("a word of run", &text)(resolveAlias(word))
+			r.text("each element of run", &text)(resolveAlias(word))
 			argv = append(argv, text)
 		}
 	default:
-		r.errorf(n, "run must be a list of words, or one line")
+		r.errorf(n, "run must be a list of arguments or a command line")
 		return argv
 	}
 	if len(argv) == 0 || argv[0] == "" {
-		r.errorf(n, "run names no command")
+		r.errorf(n, "run has no command")
 	}
 	return argv
 }
@@ -281,7 +281,7 @@ func (b *builder) groups() []groupFile {
 			}
 		}
 		if first, twice := paths[g.name]; twice && g.name != "" {
-			b.errorf("group", "names the group %q in %s and in %s", g.name, first, path)
+			b.errorf("group", "defines the group %q in both %s and %s", g.name, first, path)
 		}
 		paths[g.name] = path
 		all = append(all, g)

@@ -47,7 +47,7 @@ workloads:
 	cmd := Command(func(string) (string, bool) { return "", false })
 	cmd.SetArgs([]string{"--group", path, "--check-config", "--data-dir", filepath.Join(t.TempDir(), "data")})
 	cmd.SetOut(&out)
-	if err := cmd.Execute(); err != nil || !strings.Contains(out.String(), "good") {
+	if err := cmd.Execute(); err != nil || !strings.Contains(out.String(), "valid") {
 		t.Errorf("--check-config: error %v, output %q", err, out.String())
 	}
 }

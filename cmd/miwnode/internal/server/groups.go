@@ -63,13 +63,13 @@ func (s *groupService) run(ctx context.Context) {
 	for _, c := range s.groups {
 		wg.Go(func() {
 			if err := c.Run(ctx); err != nil {
-				s.log.Error("group ended", "group", c.Status().Group, "error", err)
+				s.log.Error("group stopped", "group", c.Status().Group, "error", err)
 			}
 		})
 	}
 	wg.Go(func() {
 		if err := s.planner.Run(ctx); err != nil {
-			s.log.Error("planning for members over HTTP ended", "error", err)
+			s.log.Error("planner for HTTP members stopped", "error", err)
 		}
 	})
 	wg.Wait()

@@ -36,43 +36,43 @@ type setting struct {
 }
 
 var startSettings = []setting{
-	{"id", kindString, "", "node ID (default: made at the first start and kept in the data folder)"},
-	{"data-dir", kindString, cmdutil.DefaultDataDir, "data folder: identity, log, snapshots, miw.sock"},
-	{"moved", kindBool, "false", "the data folder was moved or restored and nothing else of it is left: for one start, to take it for the original"},
-	{"bind", kindString, "127.0.0.1:7400", "host:port to listen on, UDP and TCP"},
-	{"advertise", kindString, "", "host:port that peers are told (default: --bind's)"},
-	{"api", kindString, "127.0.0.1:7480", "host:port of the HTTP API; off leaves the unix socket only"},
-	{"api-max-connections", kindString, "4096", "connections to the HTTP API, over TCP and the unix socket each; at most an eighth of ulimit -n"},
+	{"id", kindString, "", "node ID (default: generated at the first start and stored in the data directory)"},
+	{"data-dir", kindString, cmdutil.DefaultDataDir, "data directory for the node's identity, Raft log, snapshots and miw.sock"},
+	{"moved", kindBool, "false", "accept a data directory that was moved or restored; set it for one start only, and only if no other copy remains"},
+	{"bind", kindString, "127.0.0.1:7400", "host:port for cluster traffic, UDP and TCP"},
+	{"advertise", kindString, "", "host:port at which peers reach this node (default: derived from --bind)"},
+	{"api", kindString, "127.0.0.1:7480", "host:port of the HTTP API, or off to serve only the Unix socket"},
+	{"api-max-connections", kindString, "4096", "maximum number of API connections, for TCP and the Unix socket each; capped at an eighth of ulimit -n"},
 	{"health-addr", kindString, "", "host:port for plain HTTP without a token, serving only /healthz, /readyz and /metrics"},
-	{"join", kindList, "", "a member to join: host:port (7400 without a port) of an address or a DNS name, or srv:NAME (repeatable)"},
-	{"bootstrap-expect", kindString, "", "nodes that found a new cluster together (default: 1 without --join)"},
-	{"voters", kindString, "5", "voting members to aim at: 1, 3, 5 or 7"},
-	{"min-voters", kindString, "", "a voter that stops or fails loses its vote without a replacement only above this number (default: the larger of 3 and --bootstrap-expect, at most --voters)"},
+	{"join", kindList, "", "address of a member to join: host:port, a host (port 7400), or srv:NAME for DNS SRV records (repeatable)"},
+	{"bootstrap-expect", kindString, "", "number of nodes that bootstrap a new cluster together (default: 1 without --join)"},
+	{"voters", kindString, "5", "target number of voters: 1, 3, 5 or 7"},
+	{"min-voters", kindString, "", "a voter that stops or fails is demoted without a replacement only while there are more voters than this (default: the larger of 3 and --bootstrap-expect, at most --voters)"},
 	{"ephemeral", kindBool, "false", "the data directory does not outlive the process: leave the cluster at exit, and bootstrap only if no --join address has a cluster"},
 	{"reap-after", kindString, "", "remove a non-voter that is unreachable for this long (default: 1h, or 1m with --ephemeral)"},
 	{"zone", kindString, "", "failure domain of this node"},
-	{"label", kindList, "", "k=v, shown to planners and operators (repeatable)"},
-	{"session-ttl", kindString, "10s", "life of the node's session without a confirmed keep-alive"},
-	{"renew-interval", kindString, "2s", "time between keep-alives"},
-	{"margin", kindString, "1s", "allowance for clocks that run at different rates"},
-	{"stop-budget", kindString, "1s", "time between telling and making work stop"},
-	{"drain-timeout", kindString, "30s", "how long a draining run may go on"},
-	{"kill-timeout", kindString, "5s", "how long a cancelled run may take to return"},
-	{"raft-timeout", kindString, "500ms", "raft's heartbeat and election timeout"},
-	{"secret-file", kindString, "", "file with the cluster secret (miwnode keygen), in place of --tls-ca and --gossip-key-file; or set MIW_SECRET to the secret itself"},
-	{"tls-ca", kindString, "", "PEM file of the cluster's authority"},
-	{"tls-cert", kindString, "", "PEM file of this node's certificate; it also serves --api, and with a secret only that"},
-	{"tls-key", kindString, "", "PEM file of its key"},
+	{"label", kindList, "", "label for planners and operators, as KEY=VALUE (repeatable)"},
+	{"session-ttl", kindString, "10s", "time for which the node's session survives without a confirmed keep-alive"},
+	{"renew-interval", kindString, "2s", "interval between keep-alives"},
+	{"margin", kindString, "1s", "safety margin for clocks that run at different rates"},
+	{"stop-budget", kindString, "1s", "time between asking work to stop and forcing it, when its lease is lost"},
+	{"drain-timeout", kindString, "30s", "maximum time that a run may continue during a drain"},
+	{"kill-timeout", kindString, "5s", "maximum time that a canceled run may take to exit"},
+	{"raft-timeout", kindString, "500ms", "Raft heartbeat and election timeout"},
+	{"secret-file", kindString, "", "file with the cluster secret (see miwnode keygen), which replaces --tls-ca and --gossip-key-file; alternatively, set MIW_SECRET to the secret itself"},
+	{"tls-ca", kindString, "", "PEM file with the cluster's CA certificate"},
+	{"tls-cert", kindString, "", "PEM file with this node's certificate, for cluster traffic and --api; with a secret, for --api only"},
+	{"tls-key", kindString, "", "PEM file with the private key of --tls-cert"},
 	{"tls-shared-name", kindString, "", "accept any certificate valid for this DNS name instead of one per node ID, for a shared or wildcard certificate"},
-	{"gossip-key-file", kindString, "", "file with the gossip key (miwnode keygen), or several, one per line"},
-	{"api-token-file", kindString, "", "file with the token that callers of the API over TCP must send"},
-	{"insecure", kindBool, "false", "allow addresses beyond loopback without a secret, TLS or tokens"},
-	{"workers", kindBool, "true", "load and run workers of the catalog on this node"},
-	{"allow-private-sources", kindBool, "false", "let workers be fetched from URLs of private addresses, too"},
-	{"log-level", kindString, "info", "debug, info, warn or error"},
-	{"log-format", kindString, "text", "text or json"},
-	{"group", kindList, "", "YAML file of a group whose workloads are commands, shared out among the nodes that name it (repeatable)"},
-	{"singleton", kindLines, "", "key=CMD: run CMD on exactly one node (repeatable)"},
+	{"gossip-key-file", kindString, "", "file with one or more gossip keys, one per line (see miwnode keygen)"},
+	{"api-token-file", kindString, "", "file with the token that API clients must send over TCP"},
+	{"insecure", kindBool, "false", "allow non-loopback addresses without a secret, TLS or tokens"},
+	{"workers", kindBool, "true", "load and run workers on this node"},
+	{"allow-private-sources", kindBool, "false", "allow worker code to be fetched from URLs with private addresses"},
+	{"log-level", kindString, "info", "log level: debug, info, warn or error"},
+	{"log-format", kindString, "text", "log format: text or json"},
+	{"group", kindList, "", "YAML file that defines a group of commands, which are distributed across the nodes in that group (repeatable)"},
+	{"singleton", kindLines, "", "run a command on exactly one node, as KEY=CMD (repeatable)"},
 }
 
 // credentialSettings turn authentication or encryption off when they are empty.
@@ -222,7 +222,7 @@ func (s settings) checkNotDropped(replaced, used string) error {
 	restricts["secret-file"] = restricts["secret-file"] && s[cmdutil.SecretVariable].text() == ""
 	for _, name := range sortedNames(restricts) {
 		if restricts[name] && (s[name].origin == "default" || s[name].text() == "") {
-			return fmt.Errorf("--config: %s replaces %s, whose %s would be lost: files are not merged, so name one or repeat the setting", used, replaced, name)
+			return fmt.Errorf("--config: %s replaces %s, whose %s would be lost: files are not merged, so use one file or repeat the setting", used, replaced, name)
 		}
 	}
 	return nil
@@ -270,7 +270,7 @@ func readConfigFile(path string) (map[string][]string, error) {
 			continue
 		}
 		if _, twice := values[key.Value]; twice {
-			errs = append(errs, fmt.Errorf("--config: %s line %d: %q is given twice", path, key.Line, key.Value))
+			errs = append(errs, fmt.Errorf("--config: %s line %d: %q is set twice", path, key.Line, key.Value))
 			continue
 		}
 		vs, err := yamlValues(startSettings[at].kind, value)
@@ -297,7 +297,7 @@ func yamlValues(k kind, n *yaml.Node) ([]string, error) {
 		var values []string
 		for _, c := range n.Content {
 			if c.Kind != yaml.ScalarNode {
-				return nil, errors.New("must be a list of texts")
+				return nil, errors.New("must be a list of strings")
 			}
 			values = append(values, c.Value)
 		}
@@ -306,7 +306,7 @@ func yamlValues(k kind, n *yaml.Node) ([]string, error) {
 		var values []string
 		for i := 0; i+1 < len(n.Content); i += 2 {
 			if n.Content[i+1].Kind != yaml.ScalarNode {
-				return nil, errors.New("must be a map of texts")
+				return nil, errors.New("must be a map of strings")
 			}
 			values = append(values, n.Content[i].Value+"="+n.Content[i+1].Value)
 		}
@@ -314,7 +314,7 @@ func yamlValues(k kind, n *yaml.Node) ([]string, error) {
 	case many:
 		return nil, errors.New("must be a list")
 	}
-	return nil, errors.New("must be one value")
+	return nil, errors.New("must be a single value")
 }
 
 // suggestSetting suggests the setting that was meant.

@@ -66,11 +66,11 @@ func (c *command) run(ctx context.Context, l *coord.Lease) error {
 	if err != nil {
 		return fmt.Errorf("wait for %s: %w", strings.Join(c.argv, " "), err)
 	}
-	c.log.Info("command ended", "pid", p.PID(), "how", status.String())
+	c.log.Info("command exited", "pid", p.PID(), "how", status.String())
 	if stopRequested || status.ExitCode() == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s ended: %s", strings.Join(c.argv, " "), status)
+	return fmt.Errorf("%s exited: %s", strings.Join(c.argv, " "), status)
 }
 
 // supervise returns when the command has ended; asked says that it was told to.

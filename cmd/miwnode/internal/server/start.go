@@ -24,28 +24,31 @@ func Command(lookupEnv func(string) (string, bool)) *cobra.Command {
 	var file stringFlag
 	var printConfig, checkConfig bool
 	cmd := &cobra.Command{
-		Use: "start", Short: "Run a node until SIGINT or SIGTERM, then leave gracefully", Args: cmdutil.NoArgs,
-		Long: `Run a node until SIGINT or SIGTERM, then leave gracefully: drain, release, hand
-leadership over. A second signal, half a second later or more, ends the process at
-once.
+		Use: "start", Short: "Run a node", Args: cmdutil.NoArgs,
+		Long: `Run a node until SIGINT or SIGTERM. The node then shuts down gracefully: it drains
+its work, releases its leases and transfers leadership. A second signal, at least
+one second after the first, makes it exit immediately.
 
-Every flag is also an environment variable (in brackets) and a key of the YAML
-file that --config names; flag beats environment beats file. Repeatable flags are
-lists in the file, and separated by commas in the environment (--singleton by
-newlines). An empty value over a secret, token, key or TLS file is an error.
+Every setting can also be given as an environment variable, or as a key in the YAML
+file of --config. Flags override the environment, which overrides the file.
+Repeatable flags are lists in the file and comma-separated in the environment
+(--singleton is separated by newlines). It is an error to override a secret, token,
+key or TLS file with an empty value.
 
-Beyond loopback, give every node the same --secret-file (miwnode keygen makes one),
-or the secret itself in MIW_SECRET. Whoever has it can act as any node.
+To listen beyond loopback, give every node the same --secret-file (see miwnode
+keygen), or set MIW_SECRET to the secret itself. Anyone who has the secret can act
+as any node.
 
---singleton runs a command on exactly one node of all that name the same key. It
-is run without a shell, with MIW_KEY, MIW_TOKEN and MIW_ADDR in its environment;
-words are split as a POSIX shell would. It gets TERM when it must stop and KILL
-before the lease can pass on, with everything it started. A command that ends with
-code 0 is run again after about 2 s under the same lease; one that fails gives the
-lease up, and is tried again with a growing pause.
+--singleton runs a command on exactly one of the nodes that declare the same key.
+The command line is split into words as in a POSIX shell, but no shell is run. The
+command gets MIW_KEY, MIW_TOKEN and MIW_ADDR in its environment. It receives SIGTERM
+when it must stop, and it is killed with all its descendants before the lease can
+pass to another node. A command that exits with code 0 runs again after about 2s
+under the same lease. A command that fails releases the lease and is retried with
+increasing backoff.
 
---group names a YAML file of workloads that are such commands. All nodes that name
-the group share them out, each workload to one node:
+--group reads a YAML file of workloads, each of which is such a command. The nodes
+in the group distribute the workloads, so that each runs on one node:
 
     group: shards
     assigner: sticky       # or balanced, primary
@@ -55,16 +58,18 @@ the group share them out, each workload to one node:
         weight: 2          # optional
         run: ["sh", "-c", "exec ./shard a"]
 
-sticky evens the weights out and moves as little as it can; balanced counts only the
-workloads and moves about half at each change of members; primary gives everything
-to the member that joined first. graceful lets a run that is to move finish what it
-has begun, up to --drain-timeout; immediate tells it to stop at once.
+The sticky assigner balances the weights and moves as few workloads as possible. The
+balanced assigner only counts workloads, and moves about half of them at each
+membership change. The primary assigner gives all workloads to the member that
+joined first. With graceful rebalancing, a run that has to move may finish its
+current work, up to --drain-timeout; with immediate, it is asked to stop at once.
 
-Workers (miwnode worker) run on every node, save with --workers=false. By them
-whoever can call the API runs commands as the user of the node: on a machine with
-other users give an --api-token-file, or --api off, to every node. On Linux either one
-also closes a loopback cluster port without TLS to other users, unless --insecure is
-set; elsewhere use --secret-file. miwnode status warns of what is left open.`,
+Every node runs workers (see miwnode worker) unless --workers=false is set. Anyone
+who can call the API can therefore run commands as the node's user. On a machine
+with other users, set --api-token-file or --api off on every node. On Linux, either
+setting also closes a loopback cluster port without TLS to other users, unless
+--insecure is set; on other systems, use --secret-file. miwnode status warns about
+access that is left open.`,
 		Example: `  miwnode start
   miwnode start --singleton mailer='./mailer --queue main'
   miwnode start --group shards.yaml
@@ -97,7 +102,7 @@ set; elsewhere use --secret-file. miwnode status warns of what is left open.`,
 						return err
 					}
 				}
-				_, err := fmt.Fprintln(stdout, "the configuration is good")
+				_, err := fmt.Fprintln(stdout, "the configuration is valid")
 				return err
 			}
 			return runNode(cmd.Context(), cfg)
@@ -105,8 +110,8 @@ set; elsewhere use --secret-file. miwnode status warns of what is left open.`,
 	}
 	addSettingFlags(cmd)
 	cmd.Flags().Var(&file, "config", "YAML file with settings [$MIW_CONFIG]")
-	cmd.Flags().BoolVar(&printConfig, "print-config", false, "print the settings and where each comes from, and end")
-	cmd.Flags().BoolVar(&checkConfig, "check-config", false, "report every fault of the settings, and end")
+	cmd.Flags().BoolVar(&printConfig, "print-config", false, "print the effective settings with their origins, and exit")
+	cmd.Flags().BoolVar(&checkConfig, "check-config", false, "validate the settings, report all errors, and exit")
 	return cmd
 }
 
@@ -158,7 +163,7 @@ func runNode(ctx context.Context, cfg startConfig) error {
 	for _, s := range servers {
 		served.Go(func() {
 			if err := s.Run(apiCtx); err != nil {
-				log.Error("API ended", "error", err)
+				log.Error("API server stopped", "error", err)
 				cancel(err)
 			}
 		})
@@ -167,7 +172,7 @@ func runNode(ctx context.Context, cfg startConfig) error {
 		r := newSingleton(n, s, cfg)
 		wg.Go(func() {
 			if err := r.Run(ctx); err != nil {
-				log.Error("singleton ended", "key", s.key, "error", err)
+				log.Error("singleton stopped", "key", s.key, "error", err)
 			}
 		})
 	}
@@ -195,7 +200,7 @@ func awaitSignals(ctx context.Context, q *cmdutil.SignalQueue, cancel context.Ca
 	select {
 	case s := <-q.C:
 		first = time.Now()
-		log.Info("leaving: work is drained and handed over; a second signal ends the process at once", "signal", s.String())
+		log.Info("shutting down: draining and handing over work; a second signal exits immediately", "signal", s.String())
 		cancel(&cmdutil.SignalError{Signal: s.(syscall.Signal)})
 	case <-left:
 		return
@@ -207,7 +212,7 @@ func awaitSignals(ctx context.Context, q *cmdutil.SignalQueue, cancel context.Ca
 			if time.Since(first) < RepeatSignalWindow {
 				continue
 			}
-			log.Warn("ended by a second signal")
+			log.Warn("exiting on a second signal")
 			asynclog.Wait(log, cmdutil.StderrTimeout)
 			os.Exit(cmdutil.ExitSignal + int(s.(syscall.Signal)))
 		case <-left:

@@ -20,10 +20,10 @@ func newWorkerMetrics() *workerMetrics {
 	m := &workerMetrics{
 		registry: prometheus.NewRegistry(),
 		loads: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "miw_worker_load_seconds", Help: "Loads of workers on this node, all tries of each, failed ones too.", Buckets: prometheus.ExponentialBuckets(0.001, 4, 10),
+			Name: "miw_worker_load_seconds", Help: "Duration of worker loads on this node, including retries and failed loads.", Buckets: prometheus.ExponentialBuckets(0.001, 4, 10),
 		}),
 		runs: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "miw_worker_runs_total", Help: "Runs of workers that have ended on this node, by outcome.",
+			Name: "miw_worker_runs_total", Help: "Worker runs that have finished on this node, by outcome.",
 		}, []string{"outcome"}),
 	}
 	for _, outcome := range []string{worker.OutcomeDone, worker.OutcomeFailed, worker.OutcomeStopped} {

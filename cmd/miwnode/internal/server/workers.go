@@ -66,7 +66,7 @@ func newWorkerService(n *node.Node, cfg startConfig) (*workerService, error) {
 func (w *workerService) openCatalog(cfg startConfig) error {
 	runtimes := []worker.Runtime{w.wasm}
 	if err := guard.Available(); err != nil {
-		w.log.Warn("workers that are commands don't run on this node", "error", fmt.Errorf("%w: %w", node.ErrNoGuard, err))
+		w.log.Warn("this node cannot run exec workers", "error", fmt.Errorf("%w: %w", node.ErrNoGuard, err))
 	} else {
 		timing := cfg.node.Timing.WithDefaults()
 		exec, err := execrt.New(execrt.Config{
@@ -111,7 +111,7 @@ func (w *workerService) run(ctx context.Context) {
 		return
 	}
 	if err := w.catalog.Run(ctx); err != nil {
-		w.log.Error("running workers ended", "error", err)
+		w.log.Error("worker catalog stopped", "error", err)
 	}
 }
 

@@ -25,12 +25,12 @@ func readYAML(path string) (*yaml.Node, error) {
 		case errors.Is(err, io.EOF):
 			return root, nil
 		case err != nil:
-			return nil, fmt.Errorf("%s is no YAML: %s%s", path, strings.TrimPrefix(err.Error(), "yaml: "), syntaxHint(string(b)))
+			return nil, fmt.Errorf("%s is not valid YAML: %s%s", path, strings.TrimPrefix(err.Error(), "yaml: "), syntaxHint(string(b)))
 		}
 		switch n := doc.Content[0]; {
 		case n.Kind == yaml.ScalarNode && n.Value == "":
 		case root != nil:
-			return nil, fmt.Errorf("%s line %d: a second YAML document is not allowed: remove the --- above it, or move it to a file of its own", path, n.Line)
+			return nil, fmt.Errorf("%s line %d: a second YAML document is not allowed: remove the --- above it, or move it to a separate file", path, n.Line)
 		default:
 			root = n
 		}
