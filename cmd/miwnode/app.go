@@ -21,7 +21,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/server"
 )
 
-// app is the command line: the process and the flags that all commands share.
+// app holds the process environment and the global flags of one invocation.
 type app struct {
 	process
 
@@ -35,8 +35,7 @@ type app struct {
 
 const defaultTimeout = 5 * time.Second
 
-// root is the command tree. What is not here does not exist: each command has a
-// file of its own.
+// root builds the command tree. Every top-level command is registered here.
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "miwnode",
@@ -108,11 +107,10 @@ miwnode exec also returns the exit code of its command.`,
 	return root
 }
 
-// clientGroups are the groups of commands that call a node.
+// clientGroups are the IDs of the help groups whose commands call a node.
 var clientGroups = map[string]struct{}{"read": {}, "operate": {}}
 
-// hideClientFlags leaves the flags that name a node out of the help of a command
-// that calls none.
+// hideClientFlags hides the global flags from the help of a command that calls no node.
 func hideClientFlags(cmd *cobra.Command) {
 	cmd.SetHelpFunc(func(c *cobra.Command, args []string) {
 		inherited := c.InheritedFlags()
@@ -122,7 +120,8 @@ func hideClientFlags(cmd *cobra.Command) {
 	})
 }
 
-// helpCommand is help COMMAND, which refuses what is no command.
+// helpCommand returns "help COMMAND". Unlike cobra's default, it fails for an unknown
+// command.
 func helpCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "help [COMMAND]", Short: "Show help for a command", Example: "  miwnode help exec",
@@ -148,7 +147,7 @@ func helpCommand() *cobra.Command {
 	}
 }
 
-// applyEnv fills the shared flags that were not given from the environment.
+// applyEnv sets each global flag that was not given from its environment variable.
 func (a *app) applyEnv(cmd *cobra.Command) error {
 	for name, env := range map[string]string{
 		"addr": "MIW_ADDR", "data-dir": "MIW_DATA_DIR", "timeout": "MIW_TIMEOUT",
@@ -167,7 +166,7 @@ func (a *app) applyEnv(cmd *cobra.Command) error {
 	return nil
 }
 
-// client is a client of the node that the flags name.
+// client returns an API client for the node that the global flags select.
 func (a *app) client(cmd *cobra.Command) (*api.Client, error) {
 	if err := a.applyEnv(cmd); err != nil {
 		return nil, err
@@ -195,12 +194,12 @@ func (a *app) client(cmd *cobra.Command) (*api.Client, error) {
 	return c, nil
 }
 
-// call makes one call within --timeout; the node is told the deadline, and has
-// a second more to answer that it could not keep it.
+// call sends one request, limited by --timeout. The timeout is passed to the node, which
+// gets one more second to respond with an error.
 func (a *app) call(ctx context.Context, c *api.Client, req api.Request, out any) ([]byte, error) {
 	timeout := a.timeout
 	if end, ok := ctx.Deadline(); ok {
-		// The node may say what is wrong before ctx cuts the call short.
+		// Leave the node time to report the cause before ctx expires.
 		timeout = max(100*time.Millisecond, min(timeout, time.Until(end)-300*time.Millisecond))
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout+time.Second)
@@ -212,7 +211,8 @@ func (a *app) call(ctx context.Context, c *api.Client, req api.Request, out any)
 	return c.Do(ctx, req, out)
 }
 
-// targetFlags is how the shared flags name the node, for a line that somebody may copy.
+// targetFlags returns the flags that select the current node, for use in a suggested
+// command line.
 func (a *app) targetFlags() string {
 	switch {
 	case a.addr != "":
@@ -223,7 +223,7 @@ func (a *app) targetFlags() string {
 	return ""
 }
 
-// author is who operates: shown beside drains, cordons and revokes.
+// author returns user@host, which is recorded with operations such as drain and revoke.
 func (a *app) author() string {
 	name, ok := a.lookupEnv("USER")
 	if !ok || name == "" {

@@ -9,7 +9,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
-// completeKeys completes keys that are held.
+// completeKeys completes the keys of held leases.
 func (a *app) completeKeys(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 	var page api.Leases
 	if !a.completionCall(cmd, args, api.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"prefix": {word}}}, &page) {
@@ -22,7 +22,7 @@ func (a *app) completeKeys(cmd *cobra.Command, args []string, word string) ([]st
 	return keys, cobra.ShellCompDirectiveNoFileComp
 }
 
-// completeNodes completes IDs of members.
+// completeNodes completes the IDs of cluster members.
 func (a *app) completeNodes(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	var page api.Members
 	if !a.completionCall(cmd, args, api.Request{Method: "GET", Path: "/v1/members"}, &page) {
@@ -35,7 +35,8 @@ func (a *app) completeNodes(cmd *cobra.Command, args []string, _ string) ([]stri
 	return nodes, cobra.ShellCompDirectiveNoFileComp
 }
 
-// completionCall makes a call for a completion, which has nowhere to complain.
+// completionCall sends a request for shell completion and reports whether it succeeded. A
+// completion has no way to show an error.
 func (a *app) completionCall(cmd *cobra.Command, args []string, req api.Request, out any) bool {
 	c, err := a.client(cmd)
 	if err != nil || len(args) > 0 {
@@ -46,7 +47,7 @@ func (a *app) completionCall(cmd *cobra.Command, args []string, req api.Request,
 	return err == nil
 }
 
-// completeFlag completes a flag; arguments don't matter to it.
+// completeFlag registers by as the completion of a flag, ignoring positional arguments.
 func (a *app) completeFlag(cmd *cobra.Command, flag string, by func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective)) {
 	_ = cmd.RegisterFlagCompletionFunc(flag, func(cmd *cobra.Command, _ []string, word string) ([]string, cobra.ShellCompDirective) {
 		return by(cmd, nil, word)

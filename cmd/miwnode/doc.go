@@ -1,35 +1,35 @@
-// Command miwnode runs a node beside programs in any language, runs commands
-// while holding a lease, and operates a cluster from the command line.
+// Command miwnode runs a node next to programs written in any language, runs commands
+// under a lease, and operates a cluster. docs/cli.md describes every command.
 //
-// # Overview
+// # Layout
 //
-// Each sub-command has a file of its own; app.go holds the tree of them and the
-// flags they share. start (settings.go, startconfig.go, start.go) is a node, its
-// API, its singletons (singleton.go) and its groups of commands (groupfile.go,
-// group.go), whose commands the node's guard runs; exec (exec.go,
-// execsession.go) is a client of the API with a guard of its own; demo is three
-// nodes in this process. All others are calls of the API: they find the node by
-// the unix socket in its data folder, or by --addr.
+// app.go builds the command tree and defines the global flags, and most commands have a
+// file of their own. They are API clients that reach a node through the Unix socket in its
+// data directory, or through --addr. exec (exec.go, execwait.go, execsession.go) is an API
+// client with its own guard process. The commands that run nodes are separate packages:
+//
+//   - internal/server: start
+//   - internal/demo: demo
+//   - internal/bench: bench
+//
+// internal/cmdutil holds what they share with this package.
 //
 // # Guarantees
 //
-// What a command of exec, --singleton or --group started never outlives its lease: the
-// guard process stops it by instants that were counted from the sending of the
-// last confirmed keep-alive. Every call ends by --timeout, and says so within
-// two seconds of it when there is no quorum. A fault of the user is one line on
-// standard error: what, why and what to do.
+// A process started by exec, --singleton or --group never outlives its lease. The guard
+// stops it at deadlines that are counted from when the last confirmed keep-alive was sent.
+// Every request is limited by --timeout, and a missing quorum is reported within two
+// seconds of that timeout. A user error is one line on standard error that states the
+// problem, its cause and the remedy.
 //
-// # Concurrency
+// # Exit codes
 //
-// One command line, one process: run returns its exit code.
-//
-// # Errors
-//
-// Exit codes: 0 done, 1 failed, 2 usage, 69 no node or no quorum, 75 the lease
-// was lost; exec gives back its command's, 124 when its wait is over, 126 and 127
-// when the command can't be run or found, 128+n when signal n ended it.
+// The exit code is 0 for success, 1 for failure, 2 for invalid usage, 69 if the node is
+// unreachable or has no quorum, and 75 if the lease was lost. exec returns the code of its
+// command, 124 if its wait timed out, 126 or 127 if the command cannot be run or found,
+// and 128+n if signal n ended it.
 //
 // # Testing
 //
-// The test binary runs itself as miwnode: what is tested is what users run.
+// The test binary runs itself as miwnode, so the tests exercise the same code as users.
 package main

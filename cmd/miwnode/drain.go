@@ -81,15 +81,15 @@ same node.`,
 
 var errWaitExpired = errors.New("wait timed out")
 
-// holdings is what an instance held at a revision.
+// holdings is the set of leases that an instance held at a revision.
 type holdings struct {
 	revision     uint64
 	tokens       map[string]uint64 // by key
 	granted      map[string]bool   // keys that a group granted
-	clientLeases uint64            // leases of other sessions that came in through its node
+	clientLeases uint64            // number of leases that clients acquired through the instance's node
 }
 
-// clientLeaseNote says what a drain leaves alone.
+// clientLeaseNote describes the leases that the drain does not affect.
 func (h *holdings) clientLeaseNote() string {
 	switch h.clientLeases {
 	case 0:
@@ -130,27 +130,27 @@ func (a *app) holdings(ctx context.Context, c *api.Client, i api.Instance) (*hol
 	}
 }
 
-// planGrace is how long the report waits for the planners of groups, who give
-// what was freed to others, once the instance holds nothing.
+// planGrace is how long the report waits, once the instance holds nothing, for group
+// planners to reassign the released workloads.
 const planGrace = 3 * time.Second
 
 var errPlanGrace = errors.New("remaining workloads were not reassigned")
 
-// drainProgress is a drain as the events tell it.
+// drainProgress tracks a drain from the event stream.
 type drainProgress struct {
 	instance   string
-	held       map[string]uint64 // held still: tokens by key
-	ended      map[string]uint64 // revisions by key
-	unassigned map[string]bool   // ended, of a group, and given to nobody yet
-	granted    map[string]bool   // by a group, if it is known
+	held       map[string]uint64 // tokens of the leases still held, by key
+	ended      map[string]uint64 // revisions at which leases ended, by key
+	unassigned map[string]bool   // group workloads that were released and have no new owner yet
+	granted    map[string]bool   // keys known to have been granted by a group
 	gone       bool              // the instance has left
 }
 
-// apply takes an event and tells whether there is more to wait for.
+// apply updates the progress with e and reports whether there is more to wait for.
 func (d *drainProgress) apply(e api.Event) (more bool) {
 	switch {
 	case e.Type == "lease.granted" && e.InstanceID == d.instance:
-		d.held[e.Key] = e.Token // between the look and the mark
+		d.held[e.Key] = e.Token // granted after the leases were listed, before the drain began
 	case e.Type == "lease.granted":
 		delete(d.unassigned, e.Key)
 	case e.Type == "lease.ended" && d.held[e.Key] == e.Token:
@@ -165,7 +165,7 @@ func (d *drainProgress) apply(e api.Event) (more bool) {
 	return len(d.held) > 0 || len(d.unassigned) > 0
 }
 
-// watchDrain follows the events until the instance holds nothing, and reports.
+// watchDrain follows events until the instance holds no leases, then prints the report.
 func (a *app) watchDrain(ctx context.Context, c *api.Client, i api.Instance, h *holdings) error {
 	began := time.Now()
 	took := time.Duration(0)
@@ -211,8 +211,8 @@ func (a *app) drainUnfinished(ctx context.Context, err error, left map[string]ui
 	return err
 }
 
-// reportDrain says where each key went, by the history: the gap is the time in
-// which nobody held the lease.
+// reportDrain prints the new owner of each key, taken from the history. The gap is the
+// time for which the key had no holder.
 func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d *drainProgress, took time.Duration, stays string) error {
 	ended := d.ended
 	if len(ended) == 0 {
@@ -250,7 +250,8 @@ func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d 
 	return a.printLine("%s: %s in %s; %d of %d leases moved%s.", shortID(i.InstanceID), end, cmdutil.ShortDuration(took), moved, len(ended), stays)
 }
 
-// granteeName is what people call who got a grant: its name, or its node.
+// granteeName returns the display name of a grant's holder: the name of an HTTP session,
+// or else the node ID.
 func granteeName(e *api.HistoryEntry) string {
 	if strings.HasPrefix(e.InstanceID, "http:") || e.InstanceID == "" {
 		return cmp.Or(e.Name, e.InstanceID)
@@ -258,8 +259,7 @@ func granteeName(e *api.HistoryEntry) string {
 	return e.NodeID
 }
 
-// grantAfter is the grant of the key that followed the end at the revision, in
-// the same entry of the log or later; nil if there is none.
+// grantAfter returns the first grant of key at or after revision, or nil if there is none.
 func (a *app) grantAfter(ctx context.Context, c *api.Client, key string, revision uint64) (*api.HistoryEntry, error) {
 	var history api.History
 	q := url.Values{"key": {key}, "since": {strconv.FormatUint(revision-1, 10)}}

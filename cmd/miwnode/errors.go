@@ -18,7 +18,7 @@ import (
 	"github.com/miwnode/miwnode/internal/errdetail"
 )
 
-// exitCodeOf is the exit code of an error.
+// exitCodeOf returns the exit code for err.
 func exitCodeOf(err error) int {
 	if exit, ok := errors.AsType[*cmdutil.ExitError](err); ok {
 		return exit.Code
@@ -40,8 +40,8 @@ func exitCodeOf(err error) int {
 	return cmdutil.ExitFailed
 }
 
-// report writes an error as one line (one for each where several were joined):
-// what, why and what to do. It returns the exit code.
+// report prints err and a hint on one line, or one line each for joined errors. It returns
+// the exit code.
 func (a *app) report(cmd *cobra.Command, err error) int {
 	code := exitCodeOf(err)
 	if exit, ok := errors.AsType[*cmdutil.ExitError](err); ok && exit.Err == nil {
@@ -49,7 +49,7 @@ func (a *app) report(cmd *cobra.Command, err error) int {
 	}
 	for _, e := range cmdutil.Flatten(err) {
 		line := strings.Join(strings.Fields(errorText(e)), " ")
-		if hint := hintFor(e); hint != "" && !(cmd.Name() == "status" && fsm.CodeOf(e) == fsm.CodeNotReady) { // it would send to itself
+		if hint := hintFor(e); hint != "" && !(cmd.Name() == "status" && fsm.CodeOf(e) == fsm.CodeNotReady) { // that hint suggests running status
 			line += "; " + hint
 		}
 		fmt.Fprintf(a.stderr, "%s: %s\n", cmd.CommandPath(), line)
@@ -57,7 +57,8 @@ func (a *app) report(cmd *cobra.Command, err error) int {
 	return code
 }
 
-// errorText says a refusal's code as a person would: no quorum, not no_quorum.
+// errorText returns the message of err with the error code spelled as words: "no quorum"
+// instead of "no_quorum".
 func errorText(err error) string {
 	text := err.Error()
 	if apiErr, ok := errors.AsType[*fsm.Error](err); ok {
@@ -70,7 +71,8 @@ func errorText(err error) string {
 	return text
 }
 
-// flagError says a flag that can't be read as a person would.
+// flagError converts a flag parsing error to a usage error that states the expected
+// format.
 func flagError(cmd *cobra.Command, err error) error {
 	m := invalidFlagValue.FindStringSubmatch(err.Error())
 	if m == nil {
@@ -92,10 +94,10 @@ func flagError(cmd *cobra.Command, err error) error {
 	return cmdutil.UsageError(cmd, "--%s is %s: %s", m[2], m[1], must)
 }
 
-// invalidFlagValue is how cobra says that a flag's value is of the wrong kind.
+// invalidFlagValue matches pflag's error for a value of the wrong type.
 var invalidFlagValue = regexp.MustCompile(`^invalid argument (".*") for "(?:-., )?--([a-z-]+)" flag: `)
 
-// hintFor is what to do about an error.
+// hintFor returns advice on how to resolve err, or "" if there is none.
 func hintFor(err error) string {
 	if un, ok := errors.AsType[*api.UnreachableError](err); ok {
 		if errors.Is(err, context.DeadlineExceeded) {

@@ -54,7 +54,7 @@ behind receives a resync event.`,
 			if err != nil {
 				return err
 			}
-			if since > 0 && uint64(since) > now { // this copy may be behind
+			if since > 0 && uint64(since) > now { // the node's replica may be behind
 				var page api.Instances
 				q := url.Values{"limit": {"1"}, "consistency": {"linearizable"}}
 				if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/instances", Query: q}, &page); err != nil {
@@ -65,7 +65,8 @@ behind receives a resync event.`,
 			if since > 0 && uint64(since) > now {
 				return cmdutil.UsageError(cmd, "--since is %d, but the current revision is %d: omit --since to stream new events", since, now)
 			}
-			// Now is a revision, for a stream that breaks before its first event.
+			// Start from an explicit revision, so that the stream can resume even if it
+			// breaks before the first event.
 			query := url.Values{"since": {strconv.FormatUint(now, 10)}}
 			if cmd.Flags().Changed("since") {
 				query.Set("since", strconv.FormatInt(since, 10))
@@ -90,7 +91,8 @@ behind receives a resync event.`,
 	return cmd
 }
 
-// checkEventType tells what is wrong with a type of events, or the prefix of one.
+// checkEventType returns an error unless kind is empty, an event type, or a prefix of one
+// followed by *.
 func checkEventType(kind string) error {
 	if kind == "" {
 		return nil
@@ -130,7 +132,7 @@ func (a *app) follow(ctx context.Context, c *api.Client, query url.Values, count
 	return err
 }
 
-// eventLine is an event for a person.
+// eventLine formats an event for display.
 func eventLine(e api.StreamEvent) string {
 	if e.Type == "resync" {
 		return fmt.Sprintf("%-24s this stream missed some events: read the current state again before you continue", e.Type)
@@ -164,7 +166,7 @@ func eventLine(e api.StreamEvent) string {
 	return strings.Join(words, " ")
 }
 
-// quoted puts into quotes what would not be one word.
+// quoted quotes s if it would not read as a single word.
 func quoted(s string) string {
 	if strings.ContainsAny(s, " \t\n\"=") {
 		return strconv.Quote(s)

@@ -83,7 +83,7 @@ The exit code is that of the command, or one of these:
 	return cmd
 }
 
-// execution is one exec.
+// execution is one invocation of the exec command.
 type execution struct {
 	a       *app
 	client  *api.Client
@@ -94,10 +94,10 @@ type execution struct {
 	argv    []string
 }
 
-// run holds the lease and runs the command under it.
+// run acquires the lease and runs the command under it.
 func (e *execution) run(ctx context.Context) error {
 	asynclog.CatchSIGPIPE()
-	if err := os.Unsetenv(cmdutil.SecretVariable); err != nil { // a node's container has it in every process
+	if err := os.Unsetenv(cmdutil.SecretVariable); err != nil { // in a node's container, every process inherits it
 		return err
 	}
 	if _, err := exec.LookPath(e.argv[0]); err != nil && !errors.Is(err, exec.ErrDot) {
@@ -140,8 +140,8 @@ func (e *execution) interrupted(ctx context.Context, err error) error {
 	return err
 }
 
-// supervise runs the command under the lease. The guard kills it when it is not
-// fed; this loop feeds it with every confirmed keep-alive that lists the lease.
+// supervise runs the command under the lease. The guard kills the command at a deadline,
+// which watch extends after each confirmed keep-alive that lists the lease.
 func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSession, lease heldLease, signals *cmdutil.SignalQueue) error {
 	if err := g.Feed(s.feed()); err != nil {
 		return err
@@ -177,13 +177,14 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSessio
 	return nil
 }
 
-// watch returns when the command has ended, and why its lease was lost, if it was.
+// watch renews the session and forwards signals until the command exits. If the lease was
+// lost, it returns the reason.
 func (e *execution) watch(ctx context.Context, g *guard.Guard, p *guard.Process, s *execSession, lease heldLease, signals *cmdutil.SignalQueue) (lost error) {
 	ticker := time.NewTicker(renewEvery(e.ttl))
 	defer ticker.Stop()
-	results := make(chan keepAliveResult, 1) // one is asked for at a time
+	results := make(chan keepAliveResult, 1) // at most one keep-alive is in flight
 	inFlight := false
-	drainTimer := time.NewTimer(0) // of a hand-over
+	drainTimer := time.NewTimer(0) // limits a handover
 	<-drainTimer.C
 	defer drainTimer.Stop()
 	for {
@@ -191,7 +192,7 @@ func (e *execution) watch(ctx context.Context, g *guard.Guard, p *guard.Process,
 		case <-p.Done():
 			return lost
 		case sig := <-signals.C:
-			_ = p.Signal(sig.(syscall.Signal)) // a command that is gone needs none
+			_ = p.Signal(sig.(syscall.Signal)) // fails only if the command has exited
 		case <-drainTimer.C:
 			_ = p.Stop(stopBudget(e.ttl))
 		case <-ticker.C:
@@ -209,10 +210,10 @@ func (e *execution) watch(ctx context.Context, g *guard.Guard, p *guard.Process,
 			case isFinalLoss(lost):
 				_ = p.Stop(stopBudget(e.ttl))
 			case ka.err == nil:
-				_ = g.Feed(s.feed()) // a guard that is gone has killed the command
+				_ = g.Feed(s.feed()) // if the guard is gone, so is the command
 			}
 			if errors.Is(lost, errHandOver) && !errors.Is(before, errHandOver) {
-				// The lease stays ours until the command has ended.
+				// The lease stays held until the command has exited.
 				_ = p.Signal(syscall.SIGTERM)
 				drainTimer.Reset(node.DefaultDrainTimeout)
 			}
@@ -220,7 +221,7 @@ func (e *execution) watch(ctx context.Context, g *guard.Guard, p *guard.Process,
 	}
 }
 
-// isFinalLoss tells whether the lease is gone for good; one that is to be handed over is not yet.
+// isFinalLoss reports whether the lease is already gone, as opposed to being handed over.
 func isFinalLoss(lost error) bool { return lost != nil && !errors.Is(lost, errHandOver) }
 
 func absoluteAddr(addr string) string {
@@ -234,7 +235,8 @@ func absoluteAddr(addr string) string {
 	return abs
 }
 
-// asFile is a stream as the file that a child can inherit; what is no file is /dev/null to it.
+// asFile returns stream as a file that a child can inherit. It returns nil, which the
+// child sees as /dev/null, if stream is not a file.
 func asFile(stream any) *os.File {
 	f, _ := stream.(*os.File)
 	return f

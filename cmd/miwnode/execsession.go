@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/guard"
 )
 
-// waitForever is the wait of an acquire without a limit.
+// waitForever is the wait of an acquire that has no limit.
 const waitForever = 365 * 24 * time.Hour
 
 var (
@@ -25,30 +25,31 @@ var (
 	errHandOver    = errors.New("another instance requested it")
 )
 
-// execSession is the session of one exec. Trust in it counts from the sending
-// of the newest confirmed keep-alive, on a clock that runs while the machine
-// sleeps. It is used by one goroutine, but for keepAlive.
+// execSession is the session of one exec. Its validity is counted from the time at which
+// the last confirmed keep-alive was sent, on a clock that keeps running while the host is
+// suspended. Only keepAlive may be called concurrently.
 type execSession struct {
 	a          *app
 	client     *api.Client
 	id         string
 	ttl        time.Duration
-	validUntil time.Duration // instant of guard.BootTime at which trust ends
+	validUntil time.Duration // the guard.BootTime at which the session stops being valid
 }
 
-// heldLease is what an answer to a keep-alive must list.
+// heldLease identifies the lease that keep-alive responses must list.
 type heldLease struct {
 	key   string
 	token uint64
 }
 
-// renewEvery is the time between keep-alives.
+// renewEvery returns the interval between keep-alives.
 func renewEvery(ttl time.Duration) time.Duration { return min(2*time.Second, ttl/5) }
 
-// stopBudget is the time between TERM and KILL when the trust runs out.
+// stopBudget returns the time between SIGTERM and SIGKILL when the session is about to
+// expire.
 func stopBudget(ttl time.Duration) time.Duration { return min(time.Second, ttl/8) }
 
-// sessionName is what lists call the session of this exec.
+// sessionName returns the name under which listings show this session.
 func (e *execution) sessionName() string {
 	host, err := os.Hostname()
 	if err != nil {
@@ -57,7 +58,8 @@ func (e *execution) sessionName() string {
 	return fmt.Sprintf("exec:%s:%s:%d", strings.ToValidUTF8(filepath.Base(e.argv[0]), "?"), host, os.Getpid())
 }
 
-// open opens a session within --timeout. Its trust counts from the sending.
+// open opens a session within --timeout. Its validity is counted from when the request was
+// sent.
 func (e *execution) open(ctx context.Context) (*execSession, error) {
 	req := api.Request{
 		Method: "POST", Path: "/v1/sessions",
@@ -71,8 +73,8 @@ func (e *execution) open(ctx context.Context) (*execSession, error) {
 	return &execSession{a: e.a, client: e.client, id: s.SessionID, ttl: time.Duration(s.TTL), validUntil: sent + time.Duration(s.TrustedFor)}, nil
 }
 
-// retry repeats try, with a pause, while it fails with what again says may
-// pass; it returns the last failure when ctx ends.
+// retry calls try until it succeeds, fails with an error that is not retryable, or ctx is
+// done. It returns the last error.
 func retry(ctx context.Context, retryable func(error) bool, try func() error) error {
 	var failed error
 	for {
@@ -80,7 +82,7 @@ func retry(ctx context.Context, retryable func(error) bool, try func() error) er
 		if err == nil {
 			return nil
 		}
-		// What ctx itself cut short says less than the failure before.
+		// An error caused by ctx is less informative than the previous one.
 		if failed == nil || ctx.Err() == nil {
 			failed = err
 		}
@@ -97,8 +99,8 @@ func retry(ctx context.Context, retryable func(error) bool, try func() error) er
 	}
 }
 
-// acquire waits for the lease while the session is kept alive, and returns
-// errSessionLost when it is not any more, errNotFree when the wait is over.
+// acquire waits for the lease while keeping the session alive. It returns errSessionLost
+// if the session expires, and errNotFree if the wait times out.
 func (s *execSession) acquire(ctx context.Context, w *leaseWaiter) (uint64, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var wg sync.WaitGroup
@@ -113,7 +115,7 @@ func (s *execSession) acquire(ctx context.Context, w *leaseWaiter) (uint64, erro
 	var got api.Acquired
 	retryable := func(err error) bool { return isTransient(err) && !w.expired() }
 	err := retry(ctx, retryable, func() error {
-		// Asking again keeps the place in the queue.
+		// A retry with the same holder keeps its place in the queue.
 		left := w.remaining()
 		req.Wait = api.Duration(left)
 		query := url.Values{"timeout": {(left + min(s.a.timeout, waitGrace)).String()}}
@@ -136,7 +138,8 @@ func (s *execSession) acquire(ctx context.Context, w *leaseWaiter) (uint64, erro
 	return 0, err
 }
 
-// keepAliveLoop sends keep-alives until ctx ends; a session that is lost cancels it.
+// keepAliveLoop sends keep-alives until ctx is done. It calls cancel if the session is
+// lost.
 func (s *execSession) keepAliveLoop(ctx context.Context, cancel context.CancelCauseFunc) {
 	ticker := time.NewTicker(renewEvery(s.ttl))
 	defer ticker.Stop()
@@ -169,14 +172,15 @@ func (s *execSession) keepAlive(ctx context.Context) keepAliveResult {
 	return ka
 }
 
-// apply counts a keep-alive and tells what is lost by it: the session, or the
-// lease where one is given.
+// apply extends the session's validity with the result of a keep-alive. It returns an
+// error if the session is lost, or if lease is set and was revoked or is being handed
+// over.
 func (s *execSession) apply(ka keepAliveResult, lease heldLease) error {
 	if errors.Is(ka.err, fsm.ErrSessionExpired) || guard.BootTime() >= s.validUntil {
 		return errSessionLost
 	}
 	if ka.err != nil {
-		return nil // the next one may do better, until trust ends
+		return nil // a later keep-alive may succeed in time
 	}
 	state := ""
 	for _, l := range ka.resp.Leases {
@@ -196,7 +200,7 @@ func (s *execSession) apply(ka keepAliveResult, lease heldLease) error {
 	return nil
 }
 
-// confirm returns once a keep-alive that lists the lease has been answered.
+// confirm waits for a keep-alive response that lists the lease.
 func (s *execSession) confirm(ctx context.Context, lease heldLease) error {
 	left := s.validUntil - guard.BootTime()
 	ctx, cancel := context.WithTimeout(ctx, left)
@@ -210,7 +214,7 @@ func (s *execSession) confirm(ctx context.Context, lease heldLease) error {
 	})
 }
 
-// feed is what the guard is told of the trust.
+// feed returns the deadlines and the session to pass to the guard.
 func (s *execSession) feed() guard.Feed {
 	return guard.Feed{
 		StopAt: s.validUntil - stopBudget(s.ttl), KillAt: s.validUntil,
@@ -218,9 +222,9 @@ func (s *execSession) feed() guard.Feed {
 	}
 }
 
-// close gives the lease back by its token (none if that is 0), once nothing
-// runs under it, and ends the session, all within the limit. What it can't do
-// the TTL will; a session that is lost needs nothing.
+// close releases the lease, unless its token is 0, and closes the session, both within
+// limit. Nothing may still run under the lease. If a request fails, the session expires
+// after its TTL. A lost session needs no cleanup.
 func (s *execSession) close(lease heldLease, limit time.Duration) {
 	if guard.BootTime() >= s.validUntil {
 		return
@@ -229,7 +233,7 @@ func (s *execSession) close(lease heldLease, limit time.Duration) {
 	defer cancel()
 	if lease.token != 0 {
 		req := api.ReleaseRequest{Key: lease.key, Token: lease.token, SessionID: s.id}
-		_, _ = s.a.call(ctx, s.client, api.Request{Method: "POST", Path: "/v1/leases/release", Body: req}, nil) // the session's end does it, too
+		_, _ = s.a.call(ctx, s.client, api.Request{Method: "POST", Path: "/v1/leases/release", Body: req}, nil) // closing the session releases it too
 	}
 	_, _ = s.a.call(ctx, s.client, api.Request{Method: "DELETE", Path: "/v1/sessions/" + api.PathEscape(s.id)}, nil)
 }

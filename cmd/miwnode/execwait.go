@@ -17,32 +17,32 @@ import (
 )
 
 const (
-	// waitGrace is what the calls of an exec may take beyond --wait.
+	// waitGrace is how far the requests of an exec may run past --wait.
 	waitGrace = 1500 * time.Millisecond
-	// openGrace is how much of that a cluster gets that has not even opened a session.
+	// openGrace is the part of waitGrace that is allowed for opening a session.
 	openGrace = 400 * time.Millisecond
-	// closeGrace is what giving a session back may take after a wait in vain.
+	// closeGrace is the extra time for closing the session after a failed wait.
 	closeGrace = 300 * time.Millisecond
-	// quietWait is how long an exec waits before it says what for.
+	// quietWait is how long exec waits before it reports what it is waiting for.
 	quietWait = 500 * time.Millisecond
 )
 
-// leaseWaiter is the time of an exec until it has its lease. It goes through
-// outages: nobody answers, no quorum, a session that is lost. Each kind of
-// obstacle is told once, and again when another was between.
+// leaseWaiter is the state of an exec until it holds its lease. The wait continues through
+// an unreachable node, a lost quorum and a lost session. An obstacle is reported only if
+// it differs from the previous one.
 type leaseWaiter struct {
 	e     *execution
 	began time.Time
 
 	mu       sync.Mutex
-	reported string // the obstacle that was told last
-	reached  bool   // a quorum has answered
-	lastErr  error  // why the last call failed, nil if it did not
-	holder   string // who holds the lease, as far as was seen
+	reported string // the obstacle that was reported last
+	reached  bool   // a quorum has responded at least once
+	lastErr  error  // error of the last request, or nil
+	holder   string // description of the last known holder
 }
 
-// acquire opens a session and waits for the lease. A session that is lost while
-// it waits is replaced; the time to wait goes on.
+// acquire opens a session and waits for the lease. If the session is lost, acquire opens
+// another without restarting the timeout.
 func (e *execution) acquire(ctx context.Context) (*execSession, uint64, error) {
 	w := &leaseWaiter{e: e, began: time.Now()}
 	if e.limited {
@@ -66,10 +66,10 @@ func (e *execution) acquire(ctx context.Context) (*execSession, uint64, error) {
 	}
 }
 
-// errNotFree says that the lease was held by another for as long as it was waited for.
+// errNotFree means that another holder kept the lease for the whole wait.
 var errNotFree = errors.New("the lease was not free in time")
 
-// try goes through one session.
+// try opens one session and waits for the lease in it.
 func (w *leaseWaiter) try(ctx context.Context) (*execSession, uint64, error) {
 	s, err := w.open(ctx)
 	w.recordResult(err)
@@ -100,11 +100,11 @@ func (w *leaseWaiter) open(ctx context.Context) (*execSession, error) {
 	return w.e.open(ctx)
 }
 
-// openWithin is by when a wait must have a session. However short it is, a slow
-// cluster has waitGrace for that: --wait 0s must get a lease that is free.
+// openWithin returns the time allowed for opening a session. It is at least waitGrace, so
+// that --wait 0s acquires a free lease even on a slow cluster.
 func openWithin(wait time.Duration) time.Duration { return max(wait+openGrace, waitGrace) }
 
-// remaining is how long the lease may still be waited for.
+// remaining returns the time left to wait for the lease.
 func (w *leaseWaiter) remaining() time.Duration {
 	if !w.e.limited {
 		return waitForever
@@ -114,7 +114,7 @@ func (w *leaseWaiter) remaining() time.Duration {
 
 func (w *leaseWaiter) expired() bool { return w.remaining() == 0 }
 
-// closeTimeout is how long a session may take to be given back.
+// closeTimeout returns the time allowed for closing a session.
 func (w *leaseWaiter) closeTimeout() time.Duration {
 	if !w.e.limited {
 		return time.Second
@@ -131,7 +131,7 @@ func (w *leaseWaiter) pause(ctx context.Context) {
 	}
 }
 
-// recordResult takes the outcome of a call to the cluster.
+// recordResult records the result of a request, and reports the start of an outage.
 func (w *leaseWaiter) recordResult(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -140,7 +140,7 @@ func (w *leaseWaiter) recordResult(err error) {
 		return
 	}
 	if w.lastErr != nil && errors.Is(err, context.DeadlineExceeded) {
-		return // what a deadline cut short says less than the failure before
+		return // a timeout is less informative than the previous error
 	}
 	w.lastErr = err
 	if isTransient(err) && !w.expired() && w.reported != "outage" {
@@ -154,7 +154,7 @@ func (w *leaseWaiter) report(format string, args ...any) {
 	asynclog.Within(cmdutil.StderrTimeout, func() { fmt.Fprintf(w.e.a.stderr, "miwnode exec: waiting for %q: %s\n", w.e.key, why) })
 }
 
-// reportHolder says who holds the lease when the wait is not over soon.
+// reportHolder prints the holder of the lease if the wait lasts longer than quietWait.
 func (w *leaseWaiter) reportHolder(ctx context.Context, own string) {
 	t := time.NewTimer(min(quietWait, w.remaining()))
 	defer t.Stop()
@@ -173,7 +173,8 @@ func (w *leaseWaiter) reportHolder(ctx context.Context, own string) {
 	w.report("%s", holder)
 }
 
-// describeHolder tells who holds the lease or why nobody may, "" if that is not known.
+// describeHolder describes the holder of the lease, or why it cannot be granted. It
+// returns "" if that is unknown.
 func (w *leaseWaiter) describeHolder(ctx context.Context, own string) string {
 	ctx, cancel := context.WithTimeout(ctx, min(w.e.a.timeout, time.Second))
 	defer cancel()
@@ -212,7 +213,7 @@ func (w *leaseWaiter) describeGrantBar(ctx context.Context) string {
 	return fmt.Sprintf("the cluster was recovered and grants no lease until a leader has served for %v, because former holders may still be running", time.Duration(status.GrantBar))
 }
 
-// timeoutError is the error of a wait that is over.
+// timeoutError returns the error for a wait that has timed out.
 func (w *leaseWaiter) timeoutError(ctx context.Context) error {
 	w.mu.Lock()
 	reached, blocked := w.reached, w.lastErr
@@ -235,8 +236,8 @@ func (w *leaseWaiter) timeoutError(ctx context.Context) error {
 	return cmdutil.WithExitCode(cmdutil.ExitWaitTimeout, fmt.Errorf("%q was not free within %v: %s", w.e.key, w.e.wait, holder))
 }
 
-// isTransient tells whether a failure may pass without a hand: no node, no quorum, a
-// node that has too much to do.
+// isTransient reports whether err may clear without intervention: an unreachable node, a
+// lost quorum or an overloaded node.
 func isTransient(err error) bool {
 	if _, is := errors.AsType[*tls.CertificateVerificationError](err); is || errors.Is(err, http.ErrSchemeMismatch) {
 		return false

@@ -113,7 +113,7 @@ func (a *app) showGroups(resp api.Groups, page paging) error {
 	return nil
 }
 
-// nonActiveSummary counts what is not active, the worst first.
+// nonActiveSummary lists the counts of workloads that are not active, most severe first.
 func nonActiveSummary(counts map[string]int) string {
 	var parts []string
 	for _, status := range []string{"stuck", "failed", "inactive", "transferring", "paused"} {
@@ -197,7 +197,7 @@ func (a *app) showWorkloads(g api.Group, memberNames names, page paging) error {
 	return nil
 }
 
-// workloadRemark is what there is to say of a workload.
+// workloadRemark describes the pause, pin, transfer and failure of a workload.
 func workloadRemark(w api.GroupWorkload, memberNames names) string {
 	var parts []string
 	add := func(format string, args ...any) { parts = append(parts, fmt.Sprintf(format, args...)) }
@@ -225,7 +225,7 @@ func workloadRemark(w api.GroupWorkload, memberNames names) string {
 	return strings.Join(parts, "; ")
 }
 
-// attribution is a reason and who gave it.
+// attribution formats a reason and its author.
 func attribution(reason, by string) string {
 	switch {
 	case reason != "" && by != "":
@@ -238,7 +238,7 @@ func attribution(reason, by string) string {
 	return ""
 }
 
-// expiry is when a mark ends by itself, "" if it does not.
+// expiry formats the time at which a mark expires, or returns "" if it does not.
 func expiry(at time.Time, d api.Duration) string {
 	if d == 0 {
 		return ""
@@ -246,7 +246,7 @@ func expiry(at time.Time, d api.Duration) string {
 	return " until " + formatClockTime(at.Add(time.Duration(d)), time.Now())
 }
 
-// formatClockTime is a time of today, or of another day with its date.
+// formatClockTime formats t in UTC, with its date unless that is the date of now.
 func formatClockTime(t, now time.Time) string {
 	t, now = t.UTC(), now.UTC()
 	if t.Format(time.DateOnly) == now.Format(time.DateOnly) {

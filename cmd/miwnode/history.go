@@ -82,23 +82,23 @@ it as miw_handover_gap_seconds at /metrics.`,
 	})
 }
 
-// grantEnding is what became of a grant, who wanted it so, and why.
+// grantEnding returns how a grant ended, who requested that, and why.
 func grantEnding(e api.HistoryEntry) (ended, by, reason string) {
 	switch {
 	case e.EndedAt.IsZero():
 		return "still held", e.By, e.Reason
-	case e.EndReason == "slept": // a note beside the grant: for how long the holder's machine did
+	case e.EndReason == "slept": // not an end, but a note of how long the holder's host was suspended
 		return e.Reason, e.By, ""
-	case e.EndReason == "moved" && e.By == fsm.ByPause: // it moved nowhere
+	case e.EndReason == "moved" && e.By == fsm.ByPause: // paused, not moved
 		return "paused", "", e.Reason
-	case e.EndReason == "moved" && e.By == fsm.ByGroup && e.Reason == "unwanted": // nor did this
+	case e.EndReason == "moved" && e.By == fsm.ByGroup && e.Reason == "unwanted": // no longer wanted, not moved
 		return "unwanted", "", ""
 	}
 	return e.EndReason, e.By, e.Reason
 }
 
-// leaseGap is how long the key had belonged to nobody, "" where no grant before
-// is known.
+// leaseGap returns the time for which the key had no holder before the grant, or "" if no
+// earlier grant is known.
 func leaseGap(e api.HistoryEntry) string {
 	if e.FormerToken == 0 {
 		return ""

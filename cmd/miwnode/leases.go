@@ -66,8 +66,8 @@ func (a *app) leasesCommand() *cobra.Command {
 	})
 }
 
-// whoOf is who in the holder's session has the lease: one of its runners or
-// handles, whoever else asked, or the group that granted it.
+// whoOf returns the owner of the lease within the holder's session: a runner, a handle or
+// another requester, or the group that granted it.
 func whoOf(l api.Lease) string {
 	if l.Group != "" {
 		return "group " + l.Group
@@ -75,7 +75,7 @@ func whoOf(l api.Lease) string {
 	return l.Holder.Who
 }
 
-// holderName is what a person calls a holder: its name, else its instance.
+// holderName returns the name of a holder, or its short instance ID if it has none.
 func holderName(h *api.Holder) string {
 	if h.Name != "" {
 		return h.Name

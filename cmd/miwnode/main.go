@@ -16,7 +16,7 @@ func main() {
 	}))
 }
 
-// process is what a command has of the process around it.
+// process is the standard streams and the environment of a command.
 type process struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer

@@ -15,17 +15,18 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// markCommand is one of undrain, cordon and uncordon, and what drain has in common with them.
+// markCommand describes one of drain, undrain, cordon and uncordon.
 type markCommand struct {
 	verb, short, long, example string
-	expires                    bool // can end by itself
-	// after runs once the mark is set; nil only says so.
+	expires                    bool // accepts --expires-in
+	// after runs once the mark is set. If it is nil, a confirmation is printed.
 	after func(ctx context.Context, c *api.Client, i api.Instance, before *holdings) error
 	flags func(cmd *cobra.Command)
-	// marked tells whether the mark that is taken away is there; nil sets one.
+	// marked reports whether the mark to be removed is set. It is nil for commands that
+	// set a mark.
 	marked func(i api.Instance) bool
 	mark   string
-	// watch says that after needs to know what was held before.
+	// watch reports whether after needs the leases that were held before the mark was set.
 	watch func() bool
 }
 
@@ -113,7 +114,7 @@ func (a *app) newMarkCommand(m markCommand) *cobra.Command {
 	return cmd
 }
 
-// maxExpiry is the longest life of a mark.
+// maxExpiry is the largest value of --expires-in.
 const maxExpiry = 366 * 24 * time.Hour
 
 func checkExpiry(cmd *cobra.Command, d time.Duration) error {
@@ -123,7 +124,7 @@ func checkExpiry(cmd *cobra.Command, d time.Duration) error {
 	return nil
 }
 
-// checkByAndReason refuses an author or a reason that no table could show.
+// checkByAndReason rejects an author or a reason that cannot be shown in a table.
 func checkByAndReason(cmd *cobra.Command, by, reason string) error {
 	for _, f := range []struct{ name, text string }{{"by", by}, {"reason", reason}} {
 		switch {
@@ -140,10 +141,10 @@ func past(verb string) string {
 	return verb + "ed"
 }
 
-// instance finds the instance that a person means: by its ID, the ID of its
-// node, or the beginning of either where only one begins so.
+// instance resolves name, which is an instance ID, a node ID or a unique prefix of an
+// instance ID.
 func (a *app) instance(ctx context.Context, c *api.Client, name string) (api.Instance, error) {
-	if strings.TrimSpace(name) == "" { // every ID begins with nothing
+	if strings.TrimSpace(name) == "" { // an empty prefix would match every ID
 		return api.Instance{}, fsm.Errorf(fsm.CodeInvalidArgument, "the instance name is empty; see miwnode instances")
 	}
 	all, err := a.allInstances(ctx, c)

@@ -13,13 +13,14 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
-// paging is the flags of a list.
+// paging holds the pagination flags of a list command.
 type paging struct {
 	limit positiveInt
 	after string
 }
 
-// positiveInt is a flag's whole number from 1; 0 where it was not given.
+// positiveInt is a flag value that accepts integers from 1. It is 0 if the flag is not
+// set.
 type positiveInt int
 
 func (p *positiveInt) Type() string { return "number" }
@@ -56,7 +57,7 @@ func (p *paging) query() url.Values {
 	return q
 }
 
-// printEndOfList says that a list has nothing behind --after.
+// printEndOfList reports that no entries follow --after.
 func (a *app) printEndOfList(p paging) error {
 	return a.printLine("No entries after %q.", p.after)
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/miwnode/miwnode/api"
 )
 
-// names is what people call instances: by the name that an HTTP session gave
-// itself, or the node's ID, where one member of the group only is called so. What
-// is no member any more is called by its node, and told apart by its ID.
+// names maps the instance IDs of a group to display names. A member is shown by its HTTP
+// session name or its node ID, if that is unique in the group. A former member is shown by
+// its node ID and its short instance ID.
 type names struct {
 	of   map[string]string
 	text *strings.Replacer
@@ -54,7 +54,7 @@ func namesOf(g api.Group) names {
 	return n
 }
 
-// nameOf is what people call an instance that is there.
+// nameOf returns the display name of a live instance.
 func nameOf(i api.Instance) string {
 	if strings.HasPrefix(i.InstanceID, "http:") {
 		return cmp.Or(i.Name, i.InstanceID)
@@ -62,13 +62,13 @@ func nameOf(i api.Instance) string {
 	return i.NodeID
 }
 
-// name is what the instance is called, its ID where it has no name here.
+// name returns the display name of an instance, or its ID if it has none.
 func (n names) name(instance string) string { return cmp.Or(n.of[instance], instance) }
 
-// replaceIn puts names in place of IDs in a sentence.
+// replaceIn replaces the instance IDs in sentence with display names.
 func (n names) replaceIn(sentence string) string { return n.text.Replace(sentence) }
 
-// namesIn asks for the names of a group's members.
+// namesIn fetches a group and returns the display names of its members.
 func (a *app) namesIn(ctx context.Context, c *api.Client, group string) (names, error) {
 	var g api.Group
 	_, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/groups/" + api.PathEscape(group)}, &g)

@@ -17,22 +17,22 @@ import (
 	"github.com/miwnode/miwnode/internal/errdetail"
 )
 
-// readCommand is a command that shows one answer as a table or as it came.
+// readCommand describes a command that prints one API response, as a table or as JSON.
 type readCommand struct {
 	use, short, long, example string
 	args                      cobra.PositionalArgs
 	flags                     func(cmd *cobra.Command)
 	path                      string
-	// find, if set, tells path and parameters by the arguments.
+	// find, if set, derives the path and the query from the arguments.
 	find func(ctx context.Context, c *api.Client, args []string) (path string, query url.Values, err error)
-	// query fills the parameters; nil asks for none.
+	// query, if set, returns the query for path.
 	query func(args []string) url.Values
-	// show writes the answer for a person.
+	// show prints the response for display.
 	show func(raw []byte) error
 }
 
-// newReadCommand builds the command. A node without a quorum shows what it has, and
-// the command then says so and ends with the code for it.
+// newReadCommand builds the command that r describes. If the node has no quorum, the
+// command prints what the local replica has and then fails with ExitUnreachable.
 func (a *app) newReadCommand(r readCommand) *cobra.Command {
 	var consistency string
 	cmd := &cobra.Command{
@@ -86,13 +86,13 @@ func (a *app) newReadCommand(r readCommand) *cobra.Command {
 	return cmd
 }
 
-// checkQuorum is an error when the node that was asked sees no quorum.
+// checkQuorum returns an error if the node has no quorum.
 func (a *app) checkQuorum(ctx context.Context, c *api.Client) error {
 	_, err := a.revision(ctx, c)
 	return err
 }
 
-// revision is the revision of the node that is asked; an error when it sees no quorum.
+// revision returns the node's revision, and an error if the node has no quorum.
 func (a *app) revision(ctx context.Context, c *api.Client) (uint64, error) {
 	var s api.Status
 	if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/status"}, &s); err != nil {
@@ -105,7 +105,7 @@ func (a *app) revision(ctx context.Context, c *api.Client) (uint64, error) {
 	if s.ClusterID == "" {
 		return s.Revision, a.notReadyError(ctx, c, why)
 	}
-	if s.Quorum.Alive > s.Quorum.Voters/2 && s.ReadyReason != "" { // the cause may be this node alone, such as its disk
+	if s.Quorum.Alive > s.Quorum.Voters/2 && s.ReadyReason != "" { // the cause may be local, such as a full disk
 		return s.Revision, a.notReadyError(ctx, c, fmt.Sprintf("%s; this is the replica of node %s at revision %d", why, s.NodeID, s.Revision))
 	}
 	return s.Revision, fsm.Errorf(fsm.CodeNoQuorum, "%d of %d voters are alive; this is the replica of node %s at revision %d", s.Quorum.Alive, s.Quorum.Voters, s.NodeID, s.Revision)
@@ -118,8 +118,8 @@ func (a *app) notReadyError(ctx context.Context, c *api.Client, message string) 
 	return errdetail.New(fsm.CodeNotReady, errdetail.ReasonOf(err), message)
 }
 
-// qualifyNotFound is the error for what the asked node does not know of. Without a quorum
-// that says little: its copy may be old.
+// qualifyNotFound adds to a not_found error that the replica may be stale, if the node has
+// no quorum. It returns other errors unchanged.
 func (a *app) qualifyNotFound(ctx context.Context, c *api.Client, err error) error {
 	apiErr, is := errors.AsType[*fsm.Error](err)
 	if !is || apiErr.Code != fsm.CodeNotFound {
@@ -132,13 +132,13 @@ func (a *app) qualifyNotFound(ctx context.Context, c *api.Client, err error) err
 	return fmt.Errorf("%w, which may be stale: %s", without, cmp.Or(apiErr.Message, apiErr.Error()))
 }
 
-// printLine says in words that a list is empty.
+// printLine prints a line on standard output.
 func (a *app) printLine(format string, args ...any) error {
 	_, err := fmt.Fprintf(a.stdout, format+"\n", args...)
 	return err
 }
 
-// printNextPage says that a list goes on.
+// printNextPage prints the flag that fetches the next page, if there is one.
 func (a *app) printNextPage(next string) {
 	if next != "" {
 		fmt.Fprintf(a.stdout, "more: --after %s\n", next)

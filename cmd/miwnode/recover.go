@@ -164,7 +164,7 @@ func withAssumeDead(cmd *cobra.Command, opts *node.RecoverOptions) *cobra.Comman
 	return cmd
 }
 
-// offline hides the flags for calling a node from the help of cmd, and the named ones.
+// offline hides the flags for calling a node, and those in hidden, from the help of cmd.
 func offline(cmd *cobra.Command, hidden ...string) *cobra.Command {
 	cmd.SetHelpFunc(func(c *cobra.Command, args []string) {
 		for _, name := range append(hidden, "addr", "timeout", "api-token-file", "tls-ca") {

@@ -56,7 +56,7 @@ func (a *app) statusCommand() *cobra.Command {
 	})
 }
 
-// toleranceText says how many more voters can fail.
+// toleranceText describes how many more voters can fail.
 func toleranceText(q api.Quorum) string {
 	switch n := q.FailureTolerance(); {
 	case !q.OK:

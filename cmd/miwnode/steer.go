@@ -12,11 +12,11 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// steerCommand is one of the commands by which an operator decides about a workload.
+// steerCommand describes one of move, pin, unpin, pause and resume.
 type steerCommand struct {
 	verb, short, long, example string
 	target                     bool // needs --to
-	expires                    bool // can end by itself
+	expires                    bool // accepts --expires-in
 	done                       func(r workloadRef, to api.Instance) string
 }
 
@@ -132,12 +132,12 @@ func (a *app) newSteerCommand(s steerCommand) *cobra.Command {
 	return cmd
 }
 
-// steer finds what the arguments mean and makes the call.
+// steer resolves the workload and the target instance, and sends the request.
 func (a *app) steer(ctx context.Context, c *api.Client, verb, name, to string, req api.SteerRequest) (r workloadRef, target api.Instance, err error) {
 	if r, err = a.workload(ctx, c, name); err != nil {
 		return r, target, err
 	}
-	if r.idle != "" && verb != "resume" && verb != "unpin" { // marks outlive a stop
+	if r.idle != "" && verb != "resume" && verb != "unpin" { // a stopped worker keeps its pin and pause
 		return r, target, fsm.Errorf(fsm.CodeWrongState, "worker %s is %s, so there is nothing to %s; run it with miwnode worker start", name, r.idle, verb)
 	}
 	if to != "" {

@@ -47,7 +47,8 @@ not depend on which node is the leader.`,
 	return cmd
 }
 
-// isLeader tells whether a member leads; one that is none is an error.
+// isLeader reports whether node is the leader. It returns an error if node is not a
+// member.
 func (a *app) isLeader(ctx context.Context, c *api.Client, node string) (bool, error) {
 	for after := ""; ; {
 		var page api.Members

@@ -35,7 +35,8 @@ func (t *table) row(cells ...any) {
 
 func (t *table) flush() error { return t.w.Flush() }
 
-// cell shows a value; what is empty is a dash, so that columns can be counted.
+// cell formats a value for a table. An empty value becomes a dash, so that scripts can
+// split rows on white space.
 func cell(v any) string {
 	switch v := v.(type) {
 	case string:
@@ -66,9 +67,10 @@ func cell(v any) string {
 	return fmt.Sprint(v)
 }
 
-// uuidTail is the random end of an instance's ID after its first eight digits.
+// uuidTail matches the UUID at the end of an instance ID and captures its first eight
+// digits.
 var uuidTail = regexp.MustCompile(`([0-9a-f]{8})-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$`)
 
-// shortID is the beginning of an instance's ID: enough for a person, and for the
-// commands that take one. JSON has it all.
+// shortID abbreviates an instance ID for display. Commands accept the result as a prefix,
+// and JSON output has the full ID.
 func shortID(id string) string { return uuidTail.ReplaceAllString(id, "$1") }

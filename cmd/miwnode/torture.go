@@ -20,7 +20,7 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// maxTortureNodes is what one machine bears and a page shows.
+// maxTortureNodes is the most nodes that fit on one machine and in the report.
 const maxTortureNodes = 15
 
 func (a *app) tortureCommand() *cobra.Command {
@@ -96,7 +96,7 @@ func faultTable() string {
 	return b.String()
 }
 
-// checkTorture refuses what can't be run, before anything is started.
+// checkTorture validates the flags before anything is started.
 func checkTorture(cmd *cobra.Command, t *jepsen.Torture) error {
 	switch {
 	case runtime.GOOS != "linux":
@@ -120,7 +120,7 @@ func checkTorture(cmd *cobra.Command, t *jepsen.Torture) error {
 	return nil
 }
 
-// torture runs one, with a report of how it goes.
+// torture runs t and prints its progress and verdicts.
 func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -159,7 +159,7 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 	defer abort(nil)
 	show := newTortureStatus(a.stdout, t)
 	done := make(chan struct{})
-	go func() { // the second signal ends it at once
+	go func() { // a second signal aborts the run
 		defer close(done)
 		select {
 		case <-tctx.Done():
@@ -195,7 +195,7 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 	return verdictErr
 }
 
-// signalOf is the number of the signal that ended a context.
+// signalOf returns the number of the signal that caused err, or that of SIGINT.
 func signalOf(err error) int {
 	if s, ok := errors.AsType[*cmdutil.SignalError](err); ok {
 		return int(s.Signal)
@@ -203,7 +203,7 @@ func signalOf(err error) int {
 	return int(syscall.SIGINT)
 }
 
-// recheck judges the recording of a report again.
+// recheck checks the recording in a report directory again.
 func (a *app) recheck(dir string) error {
 	rep, err := jepsen.Recheck(dir)
 	if err != nil {
@@ -212,7 +212,7 @@ func (a *app) recheck(dir string) error {
 	return a.printVerdicts(rep, dir)
 }
 
-// printVerdicts says what came of it; an error if a promise was broken.
+// printVerdicts prints the results. It returns an error if a guarantee was violated.
 func (a *app) printVerdicts(rep *jepsen.Report, dir string) error {
 	writeVerdicts(a.stdout, rep)
 	fmt.Fprintf(a.stdout, "\nreport  %s\nreplay  %s\n", filepath.Join(dir, "report.html"), rep.Replay)
@@ -240,7 +240,8 @@ func writeVerdicts(w io.Writer, rep *jepsen.Report) {
 	}
 }
 
-// tortureWorkerCommand is the work: it stamps its start, that it is alive, and its stop.
+// tortureWorkerCommand returns the hidden command that torture runs under leases. It
+// reports its start, its liveness and its exit to the observer.
 func tortureWorkerCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "worker SOCKET NODE STOP", Hidden: true, Args: cobra.ExactArgs(3),

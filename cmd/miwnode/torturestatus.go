@@ -13,8 +13,8 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// tortureStatus tells how a torture goes: on a terminal in one line that is
-// rewritten, and lines for what happens above it; elsewhere in lines alone.
+// tortureStatus prints the progress of a torture run. On a terminal it redraws one status
+// line and prints events above it; otherwise it prints plain lines.
 type tortureStatus struct {
 	out  io.Writer
 	t    *jepsen.Torture
@@ -24,11 +24,11 @@ type tortureStatus struct {
 
 	mu             sync.Mutex
 	stage          string
-	faultsReported int             // faults whose beginning was told
-	open           map[int]bool    // of them, those whose end was not
-	printed        map[string]bool // violations and notices that were told
-	lastPlain      time.Time       // of the last plain line of figures
-	drawn          bool            // the line is on the terminal
+	faultsReported int             // number of faults whose start was printed
+	open           map[int]bool    // indexes of those whose end was not printed yet
+	printed        map[string]bool // violations and notices that were printed
+	lastPlain      time.Time       // when the last plain progress line was printed
+	drawn          bool            // the status line is on the terminal
 }
 
 const (
@@ -71,7 +71,7 @@ func (s *tortureStatus) end() {
 	s.clearLine()
 }
 
-// line writes a line above the live one.
+// line prints a line above the status line.
 func (s *tortureStatus) line(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,7 +90,7 @@ func (s *tortureStatus) clearLine() {
 	}
 }
 
-// update says what is new, and how things stand.
+// update prints new events and the current progress.
 func (s *tortureStatus) update() {
 	p := s.t.Progress()
 	s.mu.Lock()
@@ -149,7 +149,7 @@ func faultText(w jepsen.Window) string {
 	return text
 }
 
-// activeFaults names the faults that go on.
+// activeFaults returns the names of the faults in progress.
 func (s *tortureStatus) activeFaults(p jepsen.Progress) (names []string) {
 	for i := range s.open {
 		if i < len(p.Faults) {

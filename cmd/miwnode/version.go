@@ -13,10 +13,11 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// version is set by the build of a release (-ldflags -X); else the module's own is shown.
+// version is set by release builds with -ldflags -X. If it is empty, the module version is
+// used.
 var version string
 
-// release is the version of this binary.
+// release returns the version of this binary.
 func release() string {
 	v := version
 	if info, ok := debug.ReadBuildInfo(); ok && v == "" {

@@ -52,7 +52,7 @@ func (a *app) showWhy(why api.Why, memberNames names) error {
 		fmt.Fprintf(a.stdout, "  %s\n", memberNames.replaceIn(because))
 	}
 	if len(why.Instances) == 0 && len(memberNames.of) > 0 {
-		return nil // a worker that is not to run: no member is judged
+		return nil // a stopped worker has no candidates
 	}
 	fmt.Fprintln(a.stdout)
 	if len(why.Instances) == 0 {

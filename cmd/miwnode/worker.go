@@ -51,7 +51,8 @@ in effect after the worker is stopped.`,
 	return cmd
 }
 
-// workersCommand is the list of workers, which has two names.
+// workersCommand returns the command that lists workers, which is both "workers" and
+// "worker list".
 func (a *app) workersCommand(use, command string) *cobra.Command {
 	var page paging
 	var state, runtime string
@@ -107,7 +108,8 @@ func (a *app) workersCommand(use, command string) *cobra.Command {
 	})
 }
 
-// workerRemark is what there is to say of a worker.
+// workerRemark describes what the state of a worker does not show, such as a pause or an
+// error.
 func workerRemark(w api.Worker) string {
 	var parts []string
 	switch {
@@ -140,8 +142,8 @@ func workerRemark(w api.Worker) string {
 	return strings.Join(parts, "; ")
 }
 
-// lacksRemark adds that a load waits only so long for a runtime that none of the
-// nodes has which run workers. The other waits have no limit.
+// lacksRemark adds to lacks that a load times out if nodes run workers but none provides
+// the runtime. The other waits have no timeout.
 func lacksRemark(state, lacks string) string {
 	if state == "loading" && strings.HasPrefix(lacks, "no node provides") {
 		return lacks + "; the load fails if none appears within 30s, and worker reload retries it"
@@ -149,13 +151,13 @@ func lacksRemark(state, lacks string) string {
 	return lacks
 }
 
-// pauseRemark says who paused a worker, and what ends that.
+// pauseRemark describes the pause of a worker and how to end it.
 func pauseRemark(w api.Worker) string {
 	p := w.Pause
 	return fmt.Sprintf("paused%s%s; run miwnode resume %s to continue", expiry(p.At, p.ExpiresIn), attribution(p.Reason, p.By), w.WorkerID)
 }
 
-// failingRemark says how the runs of a worker fail.
+// failingRemark describes the recent failures of a worker.
 func failingRemark(f api.WorkerFailing, now time.Time) string {
 	times := "once"
 	if f.Count > 1 {
@@ -245,13 +247,13 @@ func (a *app) showWorker(ctx context.Context, c *api.Client, w api.Worker) error
 
 func workerKey(w api.Worker) string { return fsm.WorkerKey(w.WorkerID) }
 
-// shownRuns and shownEvents are how many of them worker show has.
+// The numbers of runs and events that "worker show" prints.
 const (
 	shownRuns   = 5
 	shownEvents = 15
 )
 
-// showWorkerRuns tells where the worker was, the last first.
+// showWorkerRuns prints the recent runs of a worker, newest first.
 func (a *app) showWorkerRuns(ctx context.Context, c *api.Client, w api.Worker) error {
 	var h api.History
 	q := url.Values{"key": {workerKey(w)}, "limit": {fmt.Sprint(shownRuns)}}
@@ -270,14 +272,14 @@ func (a *app) showWorkerRuns(ctx context.Context, c *api.Client, w api.Worker) e
 	return t.flush()
 }
 
-// showWorkerEvents tells what became of it, as far as that is remembered.
+// showWorkerEvents prints the recent events of a worker that the cluster still retains.
 func (a *app) showWorkerEvents(ctx context.Context, c *api.Client, w api.Worker) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	q := url.Values{"key": {workerKey(w)}, "type": {"worker.*"}, "since": {"0"}}
 	events, err := c.PastEvents(ctx, q)
 	if err == nil && len(events) > 0 && events[0].Type == "resync" {
-		// What is older than the memory of the cluster is gone: the latest, then.
+		// The oldest events have been discarded, so request only recent ones.
 		q.Set("since", fmt.Sprint(max(0, int64(w.Revision)-recentRevisions)))
 		events, err = c.PastEvents(ctx, q)
 	}
@@ -300,10 +302,10 @@ func (a *app) showWorkerEvents(ctx context.Context, c *api.Client, w api.Worker)
 	return t.flush()
 }
 
-// recentRevisions are as many as the memory of events surely covers.
+// recentRevisions is a number of revisions that the retained events always cover.
 const recentRevisions = 10_000
 
-// completeWorkers completes names.
+// completeWorkers completes worker names.
 func (a *app) completeWorkers(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	var page api.Workers
 	if !a.completionCall(cmd, args, api.Request{Method: "GET", Path: "/v1/workers"}, &page) {
@@ -316,7 +318,8 @@ func (a *app) completeWorkers(cmd *cobra.Command, args []string, _ string) ([]st
 	return names, cobra.ShellCompDirectiveNoFileComp
 }
 
-// waitFlag is --wait[=D] of a command that asks for something that takes a while.
+// waitFlag is the flag --wait[=DURATION] of a command that starts an asynchronous
+// operation.
 type waitFlag struct{ text string }
 
 func (w *waitFlag) declare(cmd *cobra.Command, usage string) {
@@ -334,7 +337,7 @@ func (w *waitFlag) check(cmd *cobra.Command) error {
 	return nil
 }
 
-// limit bounds ctx by what --wait says.
+// limit applies the duration of --wait, if any, to ctx.
 func (w *waitFlag) limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	if d, err := time.ParseDuration(w.text); err == nil {
 		return context.WithTimeoutCause(ctx, d, errWaitExpired)

@@ -26,10 +26,10 @@ import (
 	"github.com/miwnode/miwnode/internal/workercode"
 )
 
-// uploadTimeout bounds the upload of a file, where --timeout is less.
+// uploadTimeout is the minimum timeout for uploading a file.
 const uploadTimeout = 2 * time.Minute
 
-// workerCreate is one worker create.
+// workerCreate is one invocation of "worker create".
 type workerCreate struct {
 	a         *app
 	req       api.CreateWorkerRequest
@@ -94,7 +94,7 @@ func sourceFlags(cmd *cobra.Command, source, digest *string) {
 	cmd.Flags().StringVar(digest, "sha256", "", "expected SHA-256 digest of the code, in hex")
 }
 
-// buildRequest makes the request of what the flags say.
+// buildRequest validates the flags and fills in the request.
 func (k *workerCreate) buildRequest(cmd *cobra.Command) error {
 	if k.a.output != "" && k.a.output != "json" {
 		return cmdutil.UsageError(cmd, "-o is %q: it must be json", k.a.output)
@@ -139,7 +139,8 @@ func (k *workerCreate) buildRequest(cmd *cobra.Command) error {
 	return k.wait.check(cmd)
 }
 
-// checkUTF8 refuses words that are not UTF-8: they would arrive as others.
+// checkUTF8 rejects arguments that are not valid UTF-8, because JSON encoding would change
+// them.
 func checkUTF8(cmd *cobra.Command, words ...string) error {
 	for _, word := range words {
 		if !utf8.ValidString(word) {
@@ -149,7 +150,7 @@ func checkUTF8(cmd *cobra.Command, words ...string) error {
 	return nil
 }
 
-// parsePairs reads the values of a repeatable flag k=v.
+// parsePairs parses the values of a repeatable KEY=VALUE flag.
 func parsePairs(cmd *cobra.Command, flag string, values []string) (map[string]string, error) {
 	m := map[string]string{}
 	for _, value := range values {
@@ -199,8 +200,8 @@ func (k *workerCreate) run(ctx context.Context, c *api.Client) error {
 	return k.a.printLine("%s: %s (%s)", w.Name, workerSummary(w), w.WorkerID)
 }
 
-// checkRuntime refuses a runtime that this product does not have, unless a node
-// says that it does: an embedding program may bring its own.
+// checkRuntime rejects a runtime that is neither built in nor provided by a node. A
+// program that embeds a node may add its own runtimes.
 func (k *workerCreate) checkRuntime(ctx context.Context, c *api.Client) error {
 	ours := []string{worker.RuntimeExec, worker.RuntimeWasm, worker.RuntimeFunc}
 	if slices.Contains(ours, k.req.Runtime) {
@@ -219,11 +220,11 @@ func (k *workerCreate) checkRuntime(ctx context.Context, c *api.Client) error {
 	return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--runtime is %q: it must be one of %s, or a custom runtime that a node provides", k.req.Runtime, strings.Join(ours, ", ")))
 }
 
-// warnDuplicateName tells of other workers of the same name, which may not be meant.
+// warnDuplicateName warns if other workers have the same name, which may be a mistake.
 func (k *workerCreate) warnDuplicateName(ctx context.Context, c *api.Client, id string) {
 	var page api.Workers
 	if _, err := k.a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/workers", Query: url.Values{"name": {k.req.Name}}}, &page); err != nil {
-		return // the worker is created all the same
+		return // the worker has been created regardless
 	}
 	var others []string
 	for _, w := range page.Workers {
@@ -237,8 +238,9 @@ func (k *workerCreate) warnDuplicateName(ctx context.Context, c *api.Client, id 
 	}
 }
 
-// resolveSource makes of a file here a source that the node can load: its path, where
-// the node is on this machine, else its digest, once it is uploaded.
+// resolveSource converts a local file to a source that the node can load: its absolute
+// path if the node is reached through its socket, or else its digest after an upload. It
+// returns other sources unchanged.
 func (a *app) resolveSource(ctx context.Context, c *api.Client, runtime, source string) (string, error) {
 	if runtime == worker.RuntimeFunc || strings.HasPrefix(source, artifact.Scheme) || artifact.IsURL(source) {
 		return source, nil

@@ -11,12 +11,12 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// workerIDPrefix is an ID of a worker, or so much of one as no name is by chance:
-// all IDs begin with w, and seven more characters are 35 random bits.
+// workerIDPrefix matches a worker ID, or a prefix too long to equal a name by accident:
+// every ID starts with w, and seven more characters are 35 random bits.
 var workerIDPrefix = regexp.MustCompile(`^w[a-z2-7]{7,26}$`)
 
-// matchWorkers are the workers that a word may mean: the one of that ID, else
-// those of that name, else those whose ID begins so.
+// matchWorkers returns the worker whose ID is word, or else the workers with that name, or
+// else those whose ID has that prefix.
 func (a *app) matchWorkers(ctx context.Context, c *api.Client, word string) ([]api.Worker, error) {
 	list := func(q url.Values) ([]api.Worker, error) {
 		var page api.Workers
@@ -25,7 +25,7 @@ func (a *app) matchWorkers(ctx context.Context, c *api.Client, word string) ([]a
 	}
 	var begun []api.Worker
 	if workerIDPrefix.MatchString(word) {
-		// IDs that begin so come right behind what they begin with.
+		// List from just before the prefix, so that matching IDs come first.
 		before := word[:len(word)-1] + string(word[len(word)-1]-1) + "\x7f"
 		next, err := list(url.Values{"after": {before}, "limit": {"2"}})
 		if err != nil {
@@ -46,12 +46,12 @@ func (a *app) matchWorkers(ctx context.Context, c *api.Client, word string) ([]a
 	return begun, nil
 }
 
-// worker finds the one worker that a person means.
+// worker resolves name to exactly one worker.
 func (a *app) worker(ctx context.Context, c *api.Client, name string) (api.Worker, error) {
 	return a.workerOr(ctx, c, name, fsm.Errorf(fsm.CodeNotFound, "no worker %q; see miwnode workers", name))
 }
 
-// workerOr is worker with what to say if there is none.
+// workerOr is like worker, but returns none if no worker matches.
 func (a *app) workerOr(ctx context.Context, c *api.Client, name string, none error) (api.Worker, error) {
 	found, err := a.matchWorkers(ctx, c, name)
 	switch {
@@ -69,14 +69,15 @@ func (a *app) workerOr(ctx context.Context, c *api.Client, name string, none err
 	return api.Worker{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is ambiguous: it matches %s; use the full ID", name, strings.Join(ids, ", "))
 }
 
-// workerID is what an ID of a worker is like.
+// workerID matches a complete worker ID.
 var workerID = regexp.MustCompile(`^w[a-z2-7]{26}$`)
 
-// leaseKey is the key whose events or grants (what) a person means: that of a
-// worker, where a worker is called so and no lease is or was.
+// leaseKey resolves the --key of events and history. It returns the key of a worker if key
+// names one and no lease has or had that key. what is "events" or "grants", for the notice
+// that it prints.
 func (a *app) leaseKey(ctx context.Context, c *api.Client, what, key string) (string, error) {
 	word := strings.TrimPrefix(key, fsm.WorkersGroup+"/")
-	if workerID.MatchString(word) { // also of one that is deleted
+	if workerID.MatchString(word) { // the worker may have been deleted
 		return fsm.WorkerKey(word), nil
 	}
 	found, err := a.matchWorkers(ctx, c, word)

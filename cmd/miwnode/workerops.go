@@ -16,17 +16,18 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// workerOp is one of the commands that change a worker.
+// workerOp describes a command that changes a worker.
 type workerOp struct {
 	verb, short, long, example string
 	args                       cobra.PositionalArgs
 	use                        string
 	flags                      func(cmd *cobra.Command)
-	// request makes the call; only method, path and body are its own.
+	// request builds the method, path and body of the request.
 	request func(ctx context.Context, c *api.Client, w api.Worker, by string) (api.Request, error)
-	// waitUsage says what --wait waits for; "" that there is no such flag.
+	// waitUsage is the usage of --wait, or "" if the command has no such flag.
 	waitUsage string
-	// reached tells whether it has come to that, or an error that it never will.
+	// reached reports whether the wait is complete. It returns an error if it never will
+	// be.
 	reached func(w api.Worker) (bool, error)
 	done    func(w api.Worker) string
 }
@@ -85,15 +86,16 @@ func (a *app) newWorkerOpCommand(o workerOp) *cobra.Command {
 	return cmd
 }
 
-// pauseOf is the pause of a worker after a change: a start brings one to light
-// that has outlived a stop.
+// pauseOf fetches the pause of a worker after a change. A pause that outlasted a stop
+// becomes visible again with a start.
 func (a *app) pauseOf(ctx context.Context, c *api.Client, w api.Worker) *api.Mark {
 	var now api.Worker
-	_, _ = a.call(ctx, c, api.Request{Method: "GET", Path: workerPath(w.WorkerID)}, &now) // the change is made all the same
+	_, _ = a.call(ctx, c, api.Request{Method: "GET", Path: workerPath(w.WorkerID)}, &now) // the change has been made regardless
 	return now.Pause
 }
 
-// simpleRequest is the request of a call that needs no more than who asks.
+// simpleRequest returns a request builder for an operation whose only parameter is the
+// author.
 func simpleRequest(method, call string) func(context.Context, *api.Client, api.Worker, string) (api.Request, error) {
 	return func(_ context.Context, _ *api.Client, w api.Worker, by string) (api.Request, error) {
 		return api.Request{Method: method, Path: workerPath(w.WorkerID) + call, Body: api.WorkerRequest{By: by}}, nil
@@ -148,13 +150,13 @@ requested.`,
 	})
 }
 
-// noteSameCode says what a reload without a source loads.
+// noteSameCode prints which code a reload without --source loads.
 func (a *app) noteSameCode(w api.Worker) {
 	source, digest := w.Source, w.SHA256
 	if w.Next != nil {
 		source, digest = w.Next.Source, w.Next.SHA256
 	}
-	if digest != "" { // else there is no copy, as of a function
+	if digest != "" { // a function worker has no stored code
 		fmt.Fprintf(a.stderr, "miwnode: reloading the same code, the cluster's copy of %s (sha256 %.12s); use --source FILE to load new or edited code\n", source, digest)
 	}
 }
@@ -173,7 +175,7 @@ func (a *app) workerDeleteCommand() *cobra.Command {
 	})
 }
 
-// workerSummary is how it stands with a worker.
+// workerSummary describes the state of a worker in one line.
 func workerSummary(w api.Worker) string {
 	text := w.State
 	if w.State == "running" && w.NodeID != "" {
@@ -185,7 +187,8 @@ func workerSummary(w api.Worker) string {
 	return text
 }
 
-// workerLoaded tells whether the load is over.
+// workerLoaded reports whether the load has finished. It returns an error if the load
+// failed.
 func workerLoaded(w api.Worker) (bool, error) {
 	switch {
 	case w.State == "loading":
@@ -196,7 +199,7 @@ func workerLoaded(w api.Worker) (bool, error) {
 	return true, nil
 }
 
-// workerRunning tells whether a node has the worker, or has had it and it is done.
+// workerRunning reports whether the worker is assigned to a node or has already finished.
 func workerRunning(w api.Worker) (bool, error) {
 	switch w.State {
 	case "loading":
@@ -214,7 +217,8 @@ func workerRunning(w api.Worker) (bool, error) {
 	return true, nil
 }
 
-// awaitWorker follows a worker until it has come to what is waited for.
+// awaitWorker checks the worker after each of its events, until reached returns true or an
+// error.
 func (a *app) awaitWorker(ctx context.Context, c *api.Client, w api.Worker, wait waitFlag, reached func(api.Worker) (bool, error)) (api.Worker, error) {
 	ctx, cancel := wait.limit(ctx)
 	defer cancel()
@@ -240,7 +244,8 @@ func (a *app) awaitWorker(ctx context.Context, c *api.Client, w api.Worker, wait
 	}
 }
 
-// workerWaitError is the error of a wait: what ended it, and how it stands by then.
+// workerWaitError adds the state of the worker to the error of a wait that timed out or
+// was interrupted.
 func (a *app) workerWaitError(ctx context.Context, w api.Worker, err error) error {
 	if err == nil {
 		return nil
@@ -284,7 +289,7 @@ func (a *app) workerTagCommand() *cobra.Command {
 	return cmd
 }
 
-// tagChanges reads KEY=VALUE and KEY-.
+// tagChanges parses KEY=VALUE and KEY- arguments into a function that applies them.
 func tagChanges(cmd *cobra.Command, words []string) (func(tags map[string]string), error) {
 	if err := checkUTF8(cmd, words...); err != nil {
 		return nil, err
@@ -316,7 +321,8 @@ func tagChanges(cmd *cobra.Command, words []string) (func(tags map[string]string
 	}, nil
 }
 
-// tagWorker puts all tags of a worker anew; where somebody else came first, again.
+// tagWorker replaces the tags of a worker with the result of change. It retries if the
+// worker was modified concurrently.
 func (a *app) tagWorker(ctx context.Context, c *api.Client, name string, change func(map[string]string), by string) error {
 	for {
 		w, err := a.worker(ctx, c, name)

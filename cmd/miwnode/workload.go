@@ -11,26 +11,27 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// workloadRef is a workload that an argument means.
+// workloadRef identifies the workload that an argument resolves to.
 type workloadRef struct {
 	group string
 	key   string
-	// idle is the state of a worker that is not to run, which its group does not list.
+	// idle is the state of a worker that is not started, and so not listed by its group.
+	// It is "" otherwise.
 	idle string
 }
 
 func (r workloadRef) String() string { return r.group + "/" + r.key }
 
-// path is where the group's calls are.
+// path returns the API path of an operation on the workload's group.
 func (r workloadRef) path(call string) string {
 	return "/v1/groups/" + api.PathEscape(r.group) + "/" + call
 }
 
 const workloadArg = "WORKLOAD (GROUP/WORKLOAD, a workload key that only one group has, or a worker)"
 
-// workload finds what a person means by GROUP/WORKLOAD, or by the key alone
-// where one group only has it. The full name comes first: it can't mean two.
-// Workers come last, by NAME or workers/NAME, whether or not they are to run.
+// workload resolves name. It tries GROUP/WORKLOAD first, because that is never ambiguous,
+// then a key that only one group has, and last a worker in any state, as NAME or
+// workers/NAME.
 func (a *app) workload(ctx context.Context, c *api.Client, name string) (workloadRef, error) {
 	if group, key, full := strings.Cut(name, "/"); full {
 		found, err := a.workloadsOf(ctx, c, key)
@@ -73,7 +74,7 @@ func (a *app) workerAsWorkload(ctx context.Context, c *api.Client, name string) 
 	return r, nil
 }
 
-// workloadsOf is the workload of that key in each group that has it.
+// workloadsOf returns the workloads with the given key in all groups.
 func (a *app) workloadsOf(ctx context.Context, c *api.Client, key string) ([]workloadRef, error) {
 	if key == "" {
 		return nil, nil
@@ -106,7 +107,7 @@ func (a *app) allGroups(ctx context.Context, c *api.Client, query url.Values) ([
 	}
 }
 
-// completeWorkloads completes full names.
+// completeWorkloads completes GROUP/WORKLOAD names.
 func (a *app) completeWorkloads(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	return a.completeGroups(cmd, args, func(g api.Group) (names []string) {
 		for _, w := range g.Workloads {

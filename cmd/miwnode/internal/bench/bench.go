@@ -1,9 +1,8 @@
 // Package bench implements "miwnode bench", which measures latency, throughput and
 // failover times on local three-node clusters.
 //
-// Each measurement, called a cell, starts a cluster of its own: in this process
-// (cluster.go), or as child processes if the cell kills a node or reads its resource
-// usage (processes.go).
+// Each measurement, called a cell, starts its own cluster: in this process (cluster.go),
+// or as child processes if the cell kills a node or measures idle nodes (processes.go).
 package bench
 
 import (
@@ -24,11 +23,11 @@ import (
 	"github.com/miwnode/miwnode/load"
 )
 
-// cell measures one thing once, in a cluster of its own.
+// cell is one measurement. Each run of it starts a new cluster.
 type cell struct {
 	name, variant string
 	description   string
-	slow          bool // only on demand: minutes
+	slow          bool // takes minutes, so it runs only if selected
 	run           func(ctx context.Context, b *bench) (load.Row, error)
 }
 
@@ -59,12 +58,12 @@ var allCells = []cell{
 	{"hold", "", "additional CPU for holding 10,000 leases, over --window", true, benchHold},
 }
 
-// bench is what the cells share.
+// bench holds the settings that all cells use.
 type bench struct {
 	duration time.Duration // of one measured run
-	window   time.Duration // of a CPU reading
-	dir      string        // where clusters keep their data
-	self     string        // our own binary
+	window   time.Duration // of a CPU measurement
+	dir      string        // parent of the data directories
+	self     string        // path of this binary
 	progress io.Writer
 }
 

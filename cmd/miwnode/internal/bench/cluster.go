@@ -18,7 +18,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// cluster is three nodes in this process, on loopback and on disk.
+// cluster is three nodes in this process, with loopback sockets and real disks.
 type cluster struct {
 	nodes  []*node.Node
 	stop   context.CancelFunc
@@ -28,7 +28,7 @@ type cluster struct {
 	addrs  []string
 }
 
-// startCluster returns three ready nodes that share one view of who leads.
+// startCluster starts a new cluster and waits until it is ready.
 func (b *bench) startCluster(ctx context.Context) (*cluster, error) {
 	dir, err := os.MkdirTemp(b.dir, "cluster-")
 	if err != nil {
@@ -47,7 +47,7 @@ func (b *bench) startCluster(ctx context.Context) (*cluster, error) {
 	return c, nil
 }
 
-// boot starts the nodes, again if they have ended, and doesn't wait for them.
+// boot starts or restarts the nodes without waiting for them.
 func (c *cluster) boot(ctx context.Context) error {
 	runCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	c.stop, c.nodes = stop, nil
@@ -62,7 +62,7 @@ func (c *cluster) boot(ctx context.Context) error {
 	return nil
 }
 
-// ready waits until all nodes are, with their sessions.
+// ready waits until every node is ready and has a session, and records the leader.
 func (c *cluster) ready(ctx context.Context) error {
 	for _, n := range c.nodes {
 		select {
@@ -82,7 +82,7 @@ func (c *cluster) ready(ctx context.Context) error {
 	return nil
 }
 
-// shutdown ends the nodes gracefully; their folders stay.
+// shutdown stops the nodes gracefully and keeps their data directories.
 func (c *cluster) shutdown() {
 	c.stop()
 	c.ended.Wait()
@@ -95,7 +95,7 @@ func (c *cluster) close() error {
 
 func (c *cluster) follower(i int) *node.Node { return c.nodes[(c.leader+1+i)%3] }
 
-// inCluster runs one cell in a cluster of its own.
+// inCluster calls measure with a new cluster, and removes the cluster afterwards.
 func (b *bench) inCluster(ctx context.Context, measure func(c *cluster) (load.Row, error)) (load.Row, error) {
 	c, err := b.startCluster(ctx)
 	if err != nil {
@@ -145,8 +145,8 @@ func (b *bench) pairs(ctx context.Context, callers int, at func(caller int) *nod
 	})
 }
 
-// benchRenewals has 128 client sessions renewed through the two followers, so
-// that every keep-alive travels to the leader and is proved there.
+// benchRenewals renews 128 client sessions through the two followers, so that every
+// keep-alive is forwarded to the leader and confirmed there.
 func benchRenewals(ctx context.Context, b *bench) (load.Row, error) {
 	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		const callers = 128
@@ -168,7 +168,8 @@ func benchRenewals(ctx context.Context, b *bench) (load.Row, error) {
 	})
 }
 
-// benchHandover: released on one follower until the other's copy shows its waiter granted.
+// benchHandover measures the time from a release on one follower until the replica of the
+// other follower shows the grant to its waiter.
 func benchHandover(ctx context.Context, b *bench) (load.Row, error) {
 	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		var gaps []time.Duration
@@ -207,7 +208,7 @@ func benchHandover(ctx context.Context, b *bench) (load.Row, error) {
 	})
 }
 
-// grantSeen tells when n's copy shows the key held by n's own instance.
+// grantSeen sends the time at which n's replica shows key as held by n's own instance.
 func grantSeen(ctx context.Context, n *node.Node, key string) (at <-chan time.Time, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	seen := make(chan time.Time, 1)
@@ -223,7 +224,7 @@ func grantSeen(ctx context.Context, n *node.Node, key string) (at <-chan time.Ti
 	return seen, cancel
 }
 
-// waitFor returns once n's copy satisfies until.
+// waitFor waits until n's replica satisfies until.
 func waitFor(ctx context.Context, n *node.Node, topic string, until func(*fsm.View) bool) error {
 	wake, stop := n.Watch(topic)
 	defer stop()
@@ -267,8 +268,8 @@ func benchReadsLinearizable(ctx context.Context, b *bench) (load.Row, error) {
 	})
 }
 
-// benchDrain: 100 runners of one node stand by on the others; every run stamps
-// its start and end with one observer.
+// benchDrain measures the time to drain a node with 100 runners whose standbys wait on the
+// other two nodes.
 func benchDrain(ctx context.Context, b *bench) (load.Row, error) {
 	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		const singletons = 100
@@ -324,14 +325,14 @@ func benchDrain(ctx context.Context, b *bench) (load.Row, error) {
 	})
 }
 
-// runTracker is one observer of many runs: it knows who runs what, and whether two
-// ever ran one key at once.
+// runTracker records the start and end of runs, to measure the gaps between the runs of a
+// key and to detect overlaps.
 type runTracker struct {
 	mu       sync.Mutex
 	owner    map[string]string    // by key
-	by       map[string]int       // runs by owner
-	ended    map[string]time.Time // the last run, by key
-	gaps     []time.Duration      // from the end of a run to the start of the next of its key
+	by       map[string]int       // number of current runs, by owner
+	ended    map[string]time.Time // when the last run ended, by key
+	gaps     []time.Duration      // from the end of a run to the next start of the same key
 	overlaps int
 	changed  chan struct{}
 }
@@ -340,7 +341,7 @@ func newRunTracker() *runTracker {
 	return &runTracker{owner: map[string]string{}, by: map[string]int{}, ended: map[string]time.Time{}, changed: make(chan struct{}, 1)}
 }
 
-// begin notes a start; what it returns notes the end.
+// begin records the start of a run and returns a function that records its end.
 func (s *runTracker) begin(key, owner string) (end func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -378,7 +379,7 @@ func (s *runTracker) notify() {
 	}
 }
 
-// wait returns once until is true of the numbers of runs by owner.
+// wait blocks until the numbers of runs by owner satisfy until.
 func (s *runTracker) wait(ctx context.Context, until func(by map[string]int) bool) error {
 	for {
 		s.mu.Lock()

@@ -13,15 +13,15 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// benchGroup is a group that the three nodes of a cluster share out; every run
-// stamps its start and end with one observer.
+// benchGroup is a group that runs on all three nodes of a cluster and reports its runs to
+// a tracker.
 type benchGroup struct {
 	tracker *runTracker
 	stop    context.CancelFunc
 	ended   sync.WaitGroup
 }
 
-// startGroup has the nodes of c take part in a group of so many workloads.
+// startGroup joins every node of c to a group with the given number of workloads.
 func (c *cluster) startGroup(ctx context.Context, workloads int, prepare func(context.Context, coord.Workload) error) (*benchGroup, error) {
 	all := make([]coord.Workload, workloads)
 	for i := range all {
@@ -54,7 +54,7 @@ func (g *benchGroup) close() error {
 	return nil
 }
 
-// waitForRuns waits until the nodes, in their order, run so many workloads each.
+// waitForRuns waits until each nodes[i] runs counts[i] workloads.
 func (g *benchGroup) waitForRuns(ctx context.Context, nodes []*node.Node, counts ...int) error {
 	return g.tracker.wait(ctx, func(by map[string]int) bool {
 		for i, n := range nodes {
@@ -70,14 +70,14 @@ func benchGroupDrain(ctx context.Context, b *bench) (load.Row, error) {
 	return b.groupDrain(ctx, nil)
 }
 
-// benchGroupPrepare: what takes two seconds to get ready is ready before its old
-// owner is asked to stop.
+// benchGroupPrepare measures the gap when the successor needs two seconds to prepare,
+// which it does before the old owner is asked to stop.
 func benchGroupPrepare(ctx context.Context, b *bench) (load.Row, error) {
 	return b.groupDrain(ctx, func(ctx context.Context, _ coord.Workload) error { return pause(ctx, 2*time.Second) })
 }
 
-// groupDrain drains one of three nodes that share 300 workloads out. A gap is
-// the time from the end of a workload's run to the start of its next.
+// groupDrain drains one of three nodes that share 300 workloads. It measures the gap from
+// the end of each moved run to the start of the next.
 func (b *bench) groupDrain(ctx context.Context, prepare func(context.Context, coord.Workload) error) (load.Row, error) {
 	return b.inCluster(ctx, func(c *cluster) (row load.Row, err error) {
 		const workloads = 300
@@ -109,9 +109,8 @@ func (b *bench) groupDrain(ctx context.Context, prepare func(context.Context, co
 	})
 }
 
-// benchGroupStart starts three nodes on empty folders and has them share out as
-// many workloads as a group may have: until all run, and what the whole log has
-// by then.
+// benchGroupStart measures the time from starting three new nodes until a group of the
+// maximum size runs, and the number of log entries written by then.
 func benchGroupStart(ctx context.Context, b *bench) (load.Row, error) {
 	begin := time.Now()
 	return b.inCluster(ctx, func(c *cluster) (row load.Row, err error) {

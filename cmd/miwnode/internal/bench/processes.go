@@ -24,13 +24,13 @@ import (
 	"github.com/miwnode/miwnode/load"
 )
 
-// processCluster is three `miwnode start` on loopback.
+// processCluster is three "miwnode start" processes on loopback.
 type processCluster struct {
 	b     *bench
 	dir   string
 	addrs []string
 	args  []string
-	env   []string // beside our own
+	env   []string // added to the environment of this process
 	procs []*nodeProcess
 }
 
@@ -45,7 +45,7 @@ func (b *bench) startProcesses(ctx context.Context, args ...string) (*processClu
 	return b.startProcessesWith(ctx, nil, args...)
 }
 
-// startProcessesWith adds to the environment of the nodes.
+// startProcessesWith is like startProcesses, but adds env to the environment of the nodes.
 func (b *bench) startProcessesWith(ctx context.Context, env []string, args ...string) (*processCluster, error) {
 	dir, err := os.MkdirTemp(b.dir, "p-")
 	if err != nil {
@@ -70,7 +70,7 @@ func (b *bench) startProcessesWith(ctx context.Context, env []string, args ...st
 	return c, nil
 }
 
-// start starts (again) the i-th process on its own folder.
+// start starts or restarts process i on its data directory.
 func (c *processCluster) start(ctx context.Context, i int) (*nodeProcess, error) {
 	p := &nodeProcess{dir: filepath.Join(c.dir, strconv.Itoa(i))}
 	args := []string{
@@ -90,7 +90,7 @@ func (c *processCluster) start(ctx context.Context, i int) (*nodeProcess, error)
 	return p, p.cmd.Start()
 }
 
-// ready polls until the node says that it is ready; nothing else tells from outside.
+// ready polls the node's status until it reports ready.
 func (p *nodeProcess) ready(ctx context.Context) error {
 	for {
 		if _, err := p.client.Do(ctx, api.Request{Method: "GET", Path: "/v1/status"}, &p.status); err == nil && p.status.Ready {
@@ -113,20 +113,20 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// kill ends the process as a crash would.
+// kill kills the process to simulate a crash.
 func (p *nodeProcess) kill() {
 	_ = p.cmd.Process.Kill()
 	_ = p.cmd.Wait()
 }
 
-// guards are the process's children: its guard. Each thread has those that it
-// has started.
+// guards returns the PIDs of the node's child processes, which is normally just its guard.
+// The kernel lists children per thread.
 func (p *nodeProcess) guards() (pids []int) {
 	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", p.cmd.Process.Pid))
 	for _, path := range threads {
 		b, err := os.ReadFile(path)
 		if err != nil {
-			continue // the thread has ended
+			continue // the thread has exited
 		}
 		for f := range strings.FieldsSeq(string(b)) {
 			if pid, err := strconv.Atoi(f); err == nil {
@@ -155,7 +155,7 @@ func (c *processCluster) close() error {
 	return os.RemoveAll(c.dir)
 }
 
-// leader is the index of the process that leads raft.
+// leader returns the index of the Raft leader.
 func (c *processCluster) leader(ctx context.Context) (int, error) {
 	for i, p := range c.procs {
 		var s api.Status
@@ -169,7 +169,7 @@ func (c *processCluster) leader(ctx context.Context) (int, error) {
 	return 0, errors.New("no node is the leader")
 }
 
-// transferLeadership has another process lead, and waits until it does.
+// transferLeadership makes process to the leader and waits for the change.
 func (c *processCluster) transferLeadership(ctx context.Context, leader, to int) error {
 	step := api.Request{Method: "POST", Path: "/v1/raft/step-down", Body: api.StepDownRequest{To: c.procs[to].status.NodeID}}
 	if _, err := c.procs[leader].client.Do(ctx, step, nil); err != nil {
@@ -192,7 +192,8 @@ func benchFailoverFast(ctx context.Context, b *bench) (load.Row, error) {
 	return b.failover(ctx, "--raft-timeout", "200ms")
 }
 
-// failover: one acquire through a survivor, sent when the leader is killed.
+// failover kills the leader and measures the time until an acquire through a survivor
+// succeeds.
 func (b *bench) failover(ctx context.Context, args ...string) (row load.Row, err error) {
 	c, err := b.startProcesses(ctx, args...)
 	if err != nil {
@@ -222,8 +223,8 @@ func (b *bench) failover(ctx context.Context, args ...string) (row load.Row, err
 	return row, nil
 }
 
-// benchWorkerCommand is the work of the crash cells: it tells an observer that
-// it runs, over a connection that ends with it.
+// benchWorkerCommand returns the hidden command that the crash cells run as a singleton.
+// It holds a connection to a runListener for as long as it runs.
 func benchWorkerCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "worker SOCKET", Hidden: true, Args: cmdutil.ExactArgs(1, "the observer's socket"),
@@ -246,8 +247,7 @@ func benchWorkerCommand() *cobra.Command {
 	}
 }
 
-// runListener observes the runs of one singleton: a run begins with a connection
-// and ends with it.
+// runListener observes the runs of one singleton. Each connection is one run.
 type runListener struct {
 	ln      net.Listener
 	tracker *runTracker
@@ -275,7 +275,7 @@ func listenForRuns(path string) (*runListener, error) {
 				}
 				defer w.tracker.begin("bench", strings.TrimSpace(token))()
 				w.begins <- time.Now()
-				_, _ = r.ReadByte() // until the worker is gone
+				_, _ = r.ReadByte() // blocks until the worker exits
 			}()
 		}
 	}()
@@ -294,9 +294,9 @@ func benchCrashRestart(ctx context.Context, b *bench) (load.Row, error) {
 	return b.crash(ctx, func(leader int) int { return (leader + 1) % 3 }, true)
 }
 
-// crash kills the process of the singleton's holder, which is the one that pick
-// chooses, and measures until the work runs again. With restart the guard is
-// killed too, the process is started again, and that start is where time begins.
+// crash kills the node that holds the singleton and measures the time until the work runs
+// again. pick maps the index of the leader to the index that the killed node must have.
+// With restart, the guard is killed too, and the time is measured from the node's restart.
 func (b *bench) crash(ctx context.Context, pick func(leader int) int, restart bool) (row load.Row, err error) {
 	dir, err := os.MkdirTemp(b.dir, "o-")
 	if err != nil {
@@ -321,7 +321,7 @@ func (b *bench) crash(ctx context.Context, pick func(leader int) int, restart bo
 	if err != nil {
 		return row, err
 	}
-	// Leadership goes where the cell wants it; the work stays where it is.
+	// Move the leadership as pick requires; the singleton stays where it is.
 	if leader, err := c.leader(ctx); err != nil {
 		return row, err
 	} else if pick(leader) != holder {
@@ -351,7 +351,7 @@ func (b *bench) crash(ctx context.Context, pick func(leader int) int, restart bo
 	return load.Row{P50: load.MS(time.Since(begin)), Overlap: w.tracker.overlaps}, nil
 }
 
-// next waits for the next begin of a run.
+// next waits for the next run to start.
 func (w *runListener) next(ctx context.Context) error {
 	select {
 	case <-w.begins:
@@ -373,8 +373,8 @@ func (c *processCluster) lease(ctx context.Context) (api.Lease, error) {
 	return leases.Leases[0], nil
 }
 
-// holder is the index of the process whose node holds the singleton's key; the
-// copy that is asked may show it a moment after the work has begun.
+// holder returns the index of the node that holds the singleton's key. It polls, because
+// the replica may show the grant shortly after the work has started.
 func (c *processCluster) holder(ctx context.Context) (int, error) {
 	l, err := c.lease(ctx)
 	for ; err != nil; l, err = c.lease(ctx) {
@@ -385,7 +385,7 @@ func (c *processCluster) holder(ctx context.Context) (int, error) {
 	return slices.IndexFunc(c.procs, func(p *nodeProcess) bool { return p.status.NodeID == l.Holder.NodeID }), nil
 }
 
-// waitForWaiters returns once n others stand in the singleton's queue.
+// waitForWaiters waits until the singleton's key has n waiters.
 func (c *processCluster) waitForWaiters(ctx context.Context, n int) error {
 	for {
 		if l, err := c.lease(ctx); err == nil && l.Waiters >= n {
@@ -397,7 +397,8 @@ func (c *processCluster) waitForWaiters(ctx context.Context, n int) error {
 	}
 }
 
-// benchIdle reads the CPU of three nodes and their guards, and one node's memory.
+// benchIdle measures the CPU usage of three idle nodes and their guards, and the memory of
+// one node.
 func benchIdle(ctx context.Context, b *bench) (row load.Row, err error) {
 	c, err := b.startProcesses(ctx)
 	if err != nil {
@@ -427,7 +428,8 @@ func benchIdle(ctx context.Context, b *bench) (row load.Row, err error) {
 	return row, err
 }
 
-// cpuOf is the user and system time of processes so far, to a hundredth of a second each.
+// cpuOf returns the total user and system time of the processes, at a resolution of 10ms
+// each.
 func cpuOf(pids []int) (sum time.Duration, err error) {
 	for _, pid := range pids {
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
@@ -447,7 +449,7 @@ func cpuOf(pids []int) (sum time.Duration, err error) {
 	return sum, nil
 }
 
-// rssOf is a process's resident memory in MB.
+// rssOf returns the resident memory of a process in MB.
 func rssOf(pid int) (float64, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -462,8 +464,8 @@ func rssOf(pid int) (float64, error) {
 	return kb / 1024, err
 }
 
-// benchHold compares windows of one cluster in this process: idle, then one
-// node holding 10,000 leases. CPU is what the second costs more.
+// benchHold measures how much more CPU an in-process cluster uses while one node holds
+// 10,000 leases than while it is idle.
 func benchHold(ctx context.Context, b *bench) (load.Row, error) {
 	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		n := c.follower(0)
@@ -495,8 +497,8 @@ func benchHold(ctx context.Context, b *bench) (load.Row, error) {
 	})
 }
 
-// sampleCPU is this process's CPU in per cent of a core over the window, and the
-// log entries written meanwhile, after a pause for what was before to settle.
+// sampleCPU waits for earlier activity to settle. It then returns the CPU usage of this
+// process over the window, in percent of one core, and the number of log entries written.
 func (b *bench) sampleCPU(ctx context.Context, c *cluster) (cpu, entries float64, err error) {
 	if err := pause(ctx, 3*time.Second); err != nil {
 		return 0, 0, err

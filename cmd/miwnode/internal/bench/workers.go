@@ -24,13 +24,13 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// benchWorkers are how many the cells of many have.
+// benchWorkers is the number of workers in the worker-start and worker-restore cells.
 const benchWorkers = 1000
 
-// benchFunc is what the workers of a cluster in this process are made of.
+// benchFunc names the function that the workers of an in-process cluster run.
 const benchFunc = "bench"
 
-// stalledRuntime is a runtime whose loads never end.
+// stalledRuntime is a runtime whose loads never finish.
 type stalledRuntime struct{}
 
 func (stalledRuntime) Name() string { return worker.RuntimeFunc }
@@ -44,7 +44,7 @@ func (stalledRuntime) Load(ctx context.Context, _ worker.Program) (worker.Unit, 
 	return nil, context.Cause(ctx)
 }
 
-// runtime is a runtime of workers that tell the observer of their runs on n.
+// runtime returns a worker runtime for n that reports its runs to s.
 func (s *runTracker) runtime(n *node.Node) worker.Runtime {
 	return worker.Funcs(map[string]func(context.Context, worker.Run) error{benchFunc: func(ctx context.Context, run worker.Run) error {
 		defer s.begin(run.WorkerID, n.ID())()
@@ -56,14 +56,14 @@ func (s *runTracker) runtime(n *node.Node) worker.Runtime {
 	}})
 }
 
-// benchCatalogs are the Catalogs of a cluster's nodes.
+// benchCatalogs holds the worker catalog of each node in a cluster.
 type benchCatalogs struct {
 	all   []*worker.Catalog
 	stop  context.CancelFunc
 	ended sync.WaitGroup
 }
 
-// startCatalogs has every node of c load and run workers by a runtime of its own.
+// startCatalogs runs a catalog on every node of c, each with its own runtime.
 func (c *cluster) startCatalogs(ctx context.Context, runtime func(*node.Node) worker.Runtime) (*benchCatalogs, error) {
 	runCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	w := &benchCatalogs{stop: stop}
@@ -84,8 +84,8 @@ func (w *benchCatalogs) close() {
 	w.ended.Wait()
 }
 
-// create has 16 callers on three nodes create the workers, those before the
-// first of idle to be started.
+// create creates benchWorkers workers from 16 callers across the three nodes. All but the
+// last idle workers are started.
 func (w *benchCatalogs) create(ctx context.Context, idle int) error {
 	const callers = 16
 	var wg sync.WaitGroup
@@ -101,8 +101,8 @@ func (w *benchCatalogs) create(ctx context.Context, idle int) error {
 	return errors.Join(errs...)
 }
 
-// benchWorkerCreate: one call after the other, through a follower. What it makes
-// stays loading.
+// benchWorkerCreate measures sequential creates through a follower. The workers stay in
+// the loading state.
 func benchWorkerCreate(ctx context.Context, b *bench) (load.Row, error) {
 	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		w, err := c.startCatalogs(ctx, func(*node.Node) worker.Runtime { return stalledRuntime{} })
@@ -118,7 +118,7 @@ func benchWorkerCreate(ctx context.Context, b *bench) (load.Row, error) {
 				return load.Row{}, err
 			}
 			calls = append(calls, time.Since(begin))
-			if err := pause(ctx, 20*time.Millisecond); err != nil { // idle but for that
+			if err := pause(ctx, 20*time.Millisecond); err != nil { // let the cluster go idle
 				return load.Row{}, err
 			}
 		}
@@ -145,7 +145,7 @@ func benchWorkerStart(ctx context.Context, b *bench) (load.Row, error) {
 	})
 }
 
-// waitForRuns waits until the nodes run exactly so many workers.
+// waitForRuns waits until the nodes run exactly want workers.
 func (c *cluster) waitForRuns(ctx context.Context, tracker *runTracker, want int) error {
 	return tracker.wait(ctx, func(by map[string]int) bool {
 		sum := 0
@@ -156,8 +156,8 @@ func (c *cluster) waitForRuns(ctx context.Context, tracker *runTracker, want int
 	})
 }
 
-// benchWorkerRestore ends all three nodes and starts them on their folders: until
-// what ran runs, and what was stopped is stopped.
+// benchWorkerRestore restarts all three nodes. It measures the time from the election of a
+// leader until every worker is back in its earlier state.
 func benchWorkerRestore(ctx context.Context, b *bench) (load.Row, error) {
 	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
 		const idle = benchWorkers / 5
@@ -195,7 +195,8 @@ func benchWorkerRestore(ctx context.Context, b *bench) (load.Row, error) {
 	})
 }
 
-// waitForWorkerStates waits until so many workers run, and all are in the state that belongs to that.
+// waitForWorkerStates waits until the given number of workers run and all others are
+// stopped.
 func (c *cluster) waitForWorkerStates(ctx context.Context, tracker *runTracker, running int) error {
 	if err := c.waitForRuns(ctx, tracker, running); err != nil {
 		return err
@@ -217,8 +218,9 @@ func benchWorkerLoadRestart(ctx context.Context, b *bench) (load.Row, error) {
 	return b.workerLoad(ctx, true)
 }
 
-// workerLoad kills the process that loads a worker, which does not lead, and its
-// guard, while the code is on its way. It comes to whoever asks from then on.
+// workerLoad kills a follower and its guard while the follower downloads the code of a
+// worker, and measures the time until the worker is loaded. Downloads succeed from then
+// on.
 func (b *bench) workerLoad(ctx context.Context, restart bool) (row load.Row, err error) {
 	o, err := b.startGatedServer()
 	if err != nil {
@@ -286,7 +288,7 @@ func (b *bench) workerLoad(ctx context.Context, restart bool) (row load.Row, err
 	return load.Row{P50: load.MS(time.Since(begin))}, nil
 }
 
-// loadingNode is the index of the process that loads a worker.
+// loadingNode returns the index of the node that is loading a worker.
 func (c *processCluster) loadingNode(ctx context.Context, id string) (int, error) {
 	for {
 		var leases api.Leases
@@ -307,10 +309,10 @@ func (c *processCluster) loadingNode(ctx context.Context, id string) (int, error
 	}
 }
 
-// gatedCode is a command.
+// gatedCode is the code that a gatedServer serves.
 const gatedCode = "#!/bin/sh\nexit 0\n"
 
-// gatedServer is an https server whose code comes once gate is closed.
+// gatedServer is an https server that delays its responses until gate is closed.
 type gatedServer struct {
 	url       string
 	dir       string
@@ -321,7 +323,7 @@ type gatedServer struct {
 
 func (o *gatedServer) caFile() string { return filepath.Join(o.dir, transport.CACertFile) }
 
-// startGatedServer starts one on loopback, with a certificate of its own authority.
+// startGatedServer starts a gatedServer on loopback, with a certificate from a new CA.
 func (b *bench) startGatedServer() (*gatedServer, error) {
 	dir, err := os.MkdirTemp(b.dir, "s-")
 	if err != nil {
@@ -359,7 +361,7 @@ func (o *gatedServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// next waits until somebody asks for the code.
+// next waits for a request.
 func (o *gatedServer) next(ctx context.Context) error {
 	select {
 	case <-o.requested:

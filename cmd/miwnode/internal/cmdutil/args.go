@@ -14,9 +14,10 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// NoArgs and ExactArgs refuse arguments in the words of a usage error.
+// NoArgs rejects any positional argument with a usage error.
 func NoArgs(cmd *cobra.Command, args []string) error { return ExactArgs(0, "")(cmd, args) }
 
+// ExactArgs requires n non-empty positional arguments, which the errors call what.
 func ExactArgs(n int, what string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch {
@@ -33,6 +34,7 @@ func ExactArgs(n int, what string) cobra.PositionalArgs {
 	}
 }
 
+// UnknownCommand returns the usage error for an unknown subcommand, with suggestions.
 func UnknownCommand(cmd *cobra.Command, name string) error {
 	if near := cmd.SuggestionsFor(name); len(near) > 0 {
 		return UsageError(cmd, "unknown command %q, did you mean %s?", name, strings.Join(near, " or "))
@@ -40,12 +42,12 @@ func UnknownCommand(cmd *cobra.Command, name string) error {
 	return UsageError(cmd, "unknown command %q", name)
 }
 
-// CompleteWords completes a flag that takes one of a few words.
+// CompleteWords registers a fixed list of completions for a flag.
 func CompleteWords(cmd *cobra.Command, flag string, words ...string) {
 	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
 }
 
-// CheckKey tells what is wrong with a lease key that a user gave.
+// CheckKey validates a lease key given by the user.
 func CheckKey(key string) error {
 	switch {
 	case key == "":
@@ -64,6 +66,8 @@ func CheckKey(key string) error {
 	return nil
 }
 
+// SplitHealthAddr parses a --health-addr. The error text continues a sentence that
+// starts with the name of the setting.
 func SplitHealthAddr(addr string) (host, port string, err error) {
 	host, port, err = net.SplitHostPort(addr)
 	number, portErr := strconv.ParseUint(port, 10, 16)
@@ -73,10 +77,10 @@ func SplitHealthAddr(addr string) (host, port string, err error) {
 	return host, strconv.FormatUint(number, 10), nil
 }
 
-// CheckCommand tells why a command can't be run here.
+// CheckCommand returns an error if argv[0] cannot be run on this host.
 func CheckCommand(argv []string) error {
 	if len(argv) == 0 {
-		return nil // that is told elsewhere
+		return nil // the caller reports a missing command
 	}
 	_, err := exec.LookPath(argv[0])
 	if err == nil || errors.Is(err, exec.ErrDot) {

@@ -13,11 +13,11 @@ import (
 // DefaultDataDir is the default of --data-dir.
 const DefaultDataDir = "miw-data"
 
-// StderrTimeout is how long urgent work waits for a line on standard error.
+// StderrTimeout is how long time-critical code waits for a write to standard error.
 const StderrTimeout = 200 * time.Millisecond
 
-// SecretVariable holds the cluster secret itself. It is deliberately neither a flag
-// nor a key of the config file.
+// SecretVariable is the environment variable that holds the cluster secret itself. It
+// deliberately has no flag and no key in the config file.
 const SecretVariable = "MIW_SECRET"
 
 // SocketPath returns the path of the API socket in dataDir. The path is absolute unless
@@ -30,7 +30,7 @@ func SocketPath(dataDir string) string {
 	return path
 }
 
-// FreeAddrs are loopback addresses that nobody listens on now.
+// FreeAddrs returns n loopback addresses whose ports are currently unused.
 func FreeAddrs(n int) ([]string, error) {
 	var addrs []string
 	for range n {

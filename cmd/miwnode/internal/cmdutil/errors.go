@@ -10,7 +10,7 @@ import (
 const (
 	ExitFailed        = 1
 	ExitUsage         = 2
-	ExitUnreachable   = 69 // no quorum, or no node
+	ExitUnreachable   = 69 // node unreachable, or no quorum
 	ExitLeaseLost     = 75
 	ExitWaitTimeout   = 124
 	ExitNotExecutable = 126
@@ -18,7 +18,7 @@ const (
 	ExitSignal        = 128
 )
 
-// ExitError carries an exit code. Without an err it says nothing.
+// ExitError is an error with an exit code. If Err is nil, nothing is printed.
 type ExitError struct {
 	Code int
 	Err  error
@@ -37,12 +37,12 @@ func (e *ExitError) Unwrap() error { return e.Err }
 // nothing is printed.
 func WithExitCode(code int, err error) error { return &ExitError{Code: code, Err: err} }
 
-// UsageError is a fault of the command line.
+// UsageError returns an error with the code ExitUsage that refers to the help of cmd.
 func UsageError(cmd *cobra.Command, format string, args ...any) error {
 	return &ExitError{ExitUsage, fmt.Errorf(format+"; see %s --help", append(args, cmd.CommandPath())...)}
 }
 
-// Flatten returns the errors that errors.Join put together, or err itself.
+// Flatten returns the errors that were combined with errors.Join, or else err itself.
 func Flatten(err error) []error {
 	if exit, ok := err.(*ExitError); ok && exit.Err != nil { //nolint:errorlint // the wrapper itself is looked through
 		return Flatten(exit.Err)

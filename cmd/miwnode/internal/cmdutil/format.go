@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// ShortDuration rounds a duration to what a person wants to know.
+// ShortDuration formats d, rounded to a precision that suits its size.
 func ShortDuration(d time.Duration) string {
 	switch {
 	case d >= time.Minute || d <= -time.Minute:
@@ -17,7 +17,7 @@ func ShortDuration(d time.Duration) string {
 	}
 }
 
-// Count is a number and what it counts: 1 lease, 2 leases.
+// Count formats a number with its noun: "1 lease", "2 leases".
 func Count(n uint64, what string) string {
 	if n != 1 {
 		what += "s"

@@ -9,9 +9,10 @@ import (
 	"syscall"
 )
 
+// ErrInterrupted matches every *SignalError.
 var ErrInterrupted = errors.New("interrupted")
 
-// SignalError is the cause of a context that a signal ended.
+// SignalError is the cause of a context that was canceled by a signal.
 type SignalError struct{ Signal syscall.Signal }
 
 func (e *SignalError) Error() string {
@@ -19,7 +20,8 @@ func (e *SignalError) Error() string {
 }
 func (e *SignalError) Is(target error) bool { return target == ErrInterrupted }
 
-// Interruptible is a context that SIGINT and SIGTERM end, with a *SignalError.
+// Interruptible returns a context that SIGINT or SIGTERM cancels with a *SignalError, and
+// a function that releases it.
 func Interruptible(ctx context.Context) (context.Context, func()) {
 	q := NotifySignals(os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := q.Interruptible(ctx)
@@ -29,23 +31,26 @@ func Interruptible(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// SignalQueue takes signals in place of their default action.
+// SignalQueue receives signals on C, which disables their default action.
 type SignalQueue struct{ C chan os.Signal }
 
+// NotifySignals returns a queue that receives the given signals.
 func NotifySignals(which ...os.Signal) *SignalQueue {
 	q := &SignalQueue{C: make(chan os.Signal, 8)}
 	signal.Notify(q.C, which...)
 	return q
 }
 
-// NotifyForwardable takes the signals that a command is to get in our place.
+// NotifyForwardable returns a queue of the signals that exec forwards to its command.
 func NotifyForwardable() *SignalQueue {
 	return NotifySignals(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
 }
 
+// Stop restores the default action of the signals.
 func (q *SignalQueue) Stop() { signal.Stop(q.C) }
 
-// Interruptible is a context that the next signal ends.
+// Interruptible returns a context that the next signal cancels with a *SignalError, and a
+// function that releases it.
 func (q *SignalQueue) Interruptible(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	done := make(chan struct{})

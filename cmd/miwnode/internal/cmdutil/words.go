@@ -5,10 +5,9 @@ import (
 	"strings"
 )
 
-// SplitWords splits a command line as a POSIX shell would: blanks separate,
-// quotes and backslashes keep together. Nothing is expanded or redirected: an
-// operator of the shell outside quotes is refused, since whoever writes one
-// means a shell.
+// SplitWords splits a command line into words as a POSIX shell does, honoring quotes and
+// backslashes. Nothing is expanded or redirected. An unquoted shell operator is an error,
+// because its author evidently expects a shell.
 func SplitWords(line string) ([]string, error) {
 	var words []string
 	var word strings.Builder
@@ -60,8 +59,8 @@ func SplitWords(line string) ([]string, error) {
 	return words, nil
 }
 
-// doubleQuoted reads up to the closing quote and returns where that is, -1 if
-// there is none. A backslash quotes only what is special within double quotes.
+// doubleQuoted returns the index of the closing quote in s, or -1, and the unescaped text
+// before it. A backslash escapes only characters that are special within double quotes.
 func doubleQuoted(s string) (n int, text string) {
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {

@@ -46,11 +46,11 @@ func (g demoGroup) group() coord.Group {
 	return group
 }
 
-// demoQuiet is how long nothing must happen before the demo says who runs what.
+// demoQuiet is how long ownership must be stable before the demo prints it.
 const demoQuiet = 300 * time.Millisecond
 
-// demoTiming makes a take-over visible in seconds: nobody can see a whole
-// machine die, so a successor waits until the session has run out.
+// demoTiming shortens the timings so that a takeover happens within seconds. The loss of a
+// whole machine cannot be confirmed, so a successor waits for the session to expire.
 var demoTiming = node.Timing{
 	SessionTTL: 3 * time.Second, RenewInterval: 500 * time.Millisecond, Margin: 500 * time.Millisecond,
 	StopBudget: 300 * time.Millisecond, DrainTimeout: 2 * time.Second, KillTimeout: time.Second, RaftTimeout: 300 * time.Millisecond,
@@ -98,10 +98,11 @@ the mailer; this replaces the scripted kill if that has not happened yet.`,
 	return cmd
 }
 
-// script says when what happens.
+// script holds the times of the scripted events.
 type script struct{ length, killAfter, restartAfter time.Duration }
 
-// readLines hands on each line of in; nil where nobody types.
+// readLines returns a channel that receives a value for each line of in, or nil if in is
+// not a terminal.
 func readLines(ctx context.Context, in io.Reader) <-chan struct{} {
 	f, ok := in.(*os.File)
 	if !ok {
@@ -123,7 +124,7 @@ func readLines(ctx context.Context, in io.Reader) <-chan struct{} {
 	return lines
 }
 
-// demo is three nodes, the groups that they share, and who watches them.
+// demo is three nodes and the observer of their workloads.
 type demo struct {
 	out      *timeline
 	observer *observer
@@ -170,7 +171,7 @@ func (d *demo) run(ctx context.Context, s script) error {
 	return d.summarize()
 }
 
-// start starts the first node, whose port the others join, and waits for all.
+// start starts the first node, joins the others to it, and waits until all are ready.
 func (d *demo) start(ctx context.Context) error {
 	var join []string
 	for i, n := range d.nodes {
@@ -193,14 +194,14 @@ func (d *demo) start(ctx context.Context) error {
 	return nil
 }
 
-// play follows the script until its end. An Enter comes in place of the scripted
-// kill, and one node at most is dead: two of three are needed to decide anything.
+// play runs the script to its end. Enter replaces the scripted kill. At most one node is
+// down at a time, because the quorum needs two.
 func (d *demo) play(ctx context.Context, s script) error {
 	ctx, cancel := context.WithCancel(ctx)
 	end, kill := after(s.length), after(s.killAfter)
 	var restart, deploy, quiet <-chan time.Time
 	var dead *demoNode
-	var busy chan error // a revival or a deploy goes on
+	var busy chan error // non-nil while a restart or a drain is in progress
 	begin := func(job func(context.Context) error) {
 		busy = make(chan error, 1)
 		go func() { busy <- job(ctx) }()
@@ -216,7 +217,7 @@ func (d *demo) play(ctx context.Context, s script) error {
 		kill = nil
 		if dead = d.kill(); dead != nil {
 			deploy, taken = nil, false
-			restart = after(4 * demoTiming.SessionTTL) // at the latest
+			restart = after(4 * demoTiming.SessionTTL) // even if no takeover is seen
 		}
 	}
 	if d.commands != nil {
@@ -225,7 +226,7 @@ func (d *demo) play(ctx context.Context, s script) error {
 	for {
 		changed, moved := d.observer.changed, d.observer.moved
 		if busy != nil {
-			changed, moved = nil, nil // what goes on watches for itself
+			changed, moved = nil, nil // the running job reads these channels itself
 		}
 		select {
 		case <-ctx.Done():
@@ -273,14 +274,14 @@ func (d *demo) play(ctx context.Context, s script) error {
 	}
 }
 
-// printOwners says who runs what.
+// printOwners prints which node runs each workload.
 func (d *demo) printOwners() {
 	for _, line := range d.observer.summary() {
 		d.out.printf("%s", line)
 	}
 }
 
-// settle waits until nothing has happened for a while.
+// settle waits until ownership has been stable for demoQuiet, or for at most 5s.
 func (d *demo) settle(ctx context.Context) {
 	for limit := after(5 * time.Second); ; {
 		select {
@@ -327,7 +328,8 @@ func (d *demo) restart(ctx context.Context, n *demoNode) error {
 	return nil
 }
 
-// deploy drains the owner, as before a deploy: the planned way costs no TTL.
+// deploy drains and undrains the owner of demoMail, to show that a planned handover does
+// not wait for the TTL.
 func (d *demo) deploy(ctx context.Context) error {
 	owner := d.observer.owner(demoMail)
 	for _, n := range d.nodes {
@@ -357,7 +359,7 @@ func (d *demo) deploy(ctx context.Context) error {
 	return nil
 }
 
-// stop ends all nodes gracefully, at once.
+// stop shuts down all nodes gracefully and concurrently.
 func (d *demo) stop() {
 	var wg sync.WaitGroup
 	for _, n := range d.nodes {
@@ -366,7 +368,8 @@ func (d *demo) stop() {
 	wg.Wait()
 }
 
-// summarize sums up; an overlap is a failure.
+// summarize prints the totals. It returns an error if runs overlapped or a workload never
+// ran.
 func (d *demo) summarize() error {
 	runs, gaps, overlaps := d.observer.totals()
 	d.out.printf("%s, %s.", cmdutil.Count(uint64(runs), "run"), gaps)

@@ -13,22 +13,22 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// demoNode is one node of the demo, through its lives.
+// demoNode is one node of the demo. It can be killed and restarted.
 type demoNode struct {
 	name string
 	dir  string
 	demo *demo
-	addr string // bound; kept over restarts
+	addr string // listen address, kept across restarts
 
 	node   *node.Node
 	cancel context.CancelFunc
 	die    chan struct{}
-	dead   chan struct{} // closed when the killed node has ended
+	dead   chan struct{} // closed when the node has stopped
 	wg     sync.WaitGroup
 	failed error
 }
 
-// start makes and runs the node, its API on a unix socket, and the work.
+// start creates and runs the node, its API on a Unix socket, and its workloads.
 func (n *demoNode) start(join []string, expect int) error {
 	n.die, n.dead = make(chan struct{}), make(chan struct{})
 	bind := "127.0.0.1:0"
@@ -36,7 +36,7 @@ func (n *demoNode) start(join []string, expect int) error {
 		bind = n.addr
 	}
 	cfg := node.Config{DataDir: n.dir, Bind: bind, Join: join, BootstrapExpect: expect, ID: n.name, Timing: demoTiming}
-	node.SetTestHooks(&cfg, node.TestHooks{Kill: n.die}) // a demonstration of a death needs one
+	node.SetTestHooks(&cfg, node.TestHooks{Kill: n.die}) // lets kill simulate a power loss
 	var err error
 	if n.node, err = node.New(cfg); err != nil {
 		return fmt.Errorf("create %s: %w", n.name, err)
@@ -48,8 +48,8 @@ func (n *demoNode) start(join []string, expect int) error {
 	var coordinators []*coord.Coordinator
 	for _, g := range demoGroups {
 		c, err := coord.NewCoordinator(n.node, g.group(), n.work(g.name), func(c *coord.CoordinatorConfig) {
-			// A killed node's work ends with it, by what work does below; the process
-			// is the demo's and stays.
+			// Do not exit the process, which all nodes share. The workloads of a killed
+			// node stop by themselves; see work.
 			c.Stuck.WhenLost = coord.PolicyReport
 		})
 		if err != nil {
@@ -73,8 +73,7 @@ func (n *demoNode) start(join []string, expect int) error {
 	return nil
 }
 
-// work is the sample: it does nothing but stamp its start and its end with one
-// observer, whose clock all nodes share.
+// work returns the sample workload, which only reports its start and end to the observer.
 func (n *demoNode) work(group string) coord.WorkloadFunc {
 	return func(ctx context.Context, w coord.Workload, l *coord.Lease) error {
 		run := n.demo.observer.begin(group+"/"+w.Key, n.name, l.Token())
@@ -84,14 +83,14 @@ func (n *demoNode) work(group string) coord.WorkloadFunc {
 		case <-ctx.Done():
 			run.end()
 		case <-n.die:
-			run.end() // the process is gone: what it did has ended, and nobody is told
+			run.end() // the work dies with the node, which must not release the lease
 			<-n.dead
 		}
 		return nil
 	}
 }
 
-// waitForAddr waits until the node listens.
+// waitForAddr waits until the node listens, and returns its address.
 func (n *demoNode) waitForAddr(ctx context.Context) (string, error) {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
@@ -123,7 +122,7 @@ func (n *demoNode) ready(ctx context.Context) error {
 	}
 }
 
-// kill ends the node as a power cut would, and returns when it is gone.
+// kill stops the node as a power loss would, and waits until it has stopped.
 func (n *demoNode) kill() {
 	close(n.die)
 	<-n.dead

@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
-// timeline writes the commentary, each line with the time since the beginning.
+// timeline prints the demo's messages, each with the time since the start.
 type timeline struct {
 	out   io.Writer
 	began time.Time
@@ -26,29 +26,28 @@ func (n *timeline) printf(format string, args ...any) {
 	fmt.Fprintf(n.out, "%7.3fs  %s\n", time.Since(n.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// observer sees every start and end of the work on one clock: two runs of one
-// workload at once can't escape it.
+// observer records every start and end of a run on one clock, so it detects any overlap.
 type observer struct {
 	out     *timeline
-	changed chan struct{} // one slot: somebody began or ended
-	moved   chan string   // names of nodes that began the work of demoMail
+	changed chan struct{} // signals that a run started or ended
+	moved   chan string   // names of the nodes that start demoMail
 
 	mu        sync.Mutex
 	histories map[string]*workloadHistory // by group/workload
 	runs      int
 	overlaps  int
-	recent    []takeover // since the last board
+	recent    []takeover // since the last summary
 	longest   time.Duration
 	gaps      int
 }
 
-// workloadHistory is what was seen of one workload.
+// workloadHistory holds the observed runs of one workload.
 type workloadHistory struct {
-	running []*observedRun // now
-	last    *observedRun   // that ended last
+	running []*observedRun // current runs
+	last    *observedRun   // the run that ended last
 }
 
-// takeover is a run that began where another had ended.
+// takeover is a run that started after another run of the workload had ended.
 type takeover struct {
 	workload string
 	gap      time.Duration
@@ -70,7 +69,7 @@ func newObserver(out *timeline, workloads []string) *observer {
 	return o
 }
 
-// begin notes a start.
+// begin records the start of a run.
 func (o *observer) begin(workload, node string, token uint64) *observedRun {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -94,14 +93,14 @@ func (o *observer) begin(workload, node string, token uint64) *observedRun {
 	if workload == demoMail {
 		select {
 		case o.moved <- node:
-		default: // nobody counts them any more
+		default: // the channel is no longer being read
 		}
 	}
 	o.wake()
 	return r
 }
 
-// end notes an end.
+// end records the end of a run.
 func (r *observedRun) end() {
 	o := r.o
 	o.mu.Lock()
@@ -116,11 +115,11 @@ func (r *observedRun) end() {
 func (o *observer) wake() {
 	select {
 	case o.changed <- struct{}{}:
-	default: // it has yet to look
+	default: // a signal is already pending
 	}
 }
 
-// owner is the node that runs the workload now, "" if none does.
+// owner returns the node that runs the workload, or "" if none does.
 func (o *observer) owner(workload string) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -130,7 +129,7 @@ func (o *observer) owner(workload string) string {
 	return ""
 }
 
-// summary says who runs what, and what was taken over since it last did.
+// summary describes the current owners and the takeovers since the last call.
 func (o *observer) summary() (lines []string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -170,7 +169,7 @@ func (o *observer) totals() (runs int, gaps string, overlaps int) {
 	return o.runs, gaps, o.overlaps
 }
 
-// close counts what nobody runs at the end: a gap that is not over is one, too.
+// close counts the gaps that are still open at the end of the demo.
 func (o *observer) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -185,7 +184,7 @@ func (o *observer) close() {
 	}
 }
 
-// neverRan names the workloads that never ran.
+// neverRan returns the workloads that never ran.
 func (o *observer) neverRan() (names []string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

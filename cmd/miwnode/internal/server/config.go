@@ -24,7 +24,7 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// startConfig is what the settings of start come to.
+// startConfig is the parsed form of the settings.
 type startConfig struct {
 	node       node.Config
 	server     api.ServerConfig
@@ -36,7 +36,7 @@ type startConfig struct {
 	log        *slog.Logger
 
 	settings settings
-	valid    bool // build found no fault
+	valid    bool // build found no error
 }
 
 // singleton is a command that runs on exactly one node.
@@ -45,8 +45,8 @@ type singleton struct {
 	argv []string
 }
 
-// build turns settings into configurations and reports every fault at once,
-// each with the setting that it is about and where that came from.
+// build converts the settings to a startConfig. It reports all errors at once, each with
+// the setting and its origin.
 func (s settings) build(stderr io.Writer) (startConfig, error) {
 	b := &builder{settings: s, invalid: map[string]bool{}}
 	var c startConfig
@@ -81,14 +81,14 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 	if c.node.TLS != nil {
 		c.server.TLS, c.server.TLSCert, c.server.TLSKey = c.node.TLS, "", ""
 	}
-	// A closed API keeps nobody out while the cluster port is open.
+	// Restricting the API is useless while the cluster port is open to other users.
 	c.node.SameUser = c.server.TokenFile != "" || cmp.Or(c.server.Listen, "off") == "off"
 	c.apiConns = b.number("api-max-connections")
 	c.singletons = b.singletons()
 	c.groups = b.groups()
 	c.workers = workerConfig{run: b.boolean("workers"), allowPrivate: b.boolean("allow-private-sources")}
 	validated := c.node
-	validated.Insecure = validated.Insecure || !secretsRead // that they are missing has been said
+	validated.Insecure = validated.Insecure || !secretsRead // unreadable credentials were reported above
 	b.addFieldErrors(validated.Validate())
 	b.addFieldErrors(c.server.Validate())
 	if port(c.server.Listen) != "" && port(c.server.Listen) == port(cmp.Or(c.node.Bind, node.DefaultBind)) {
@@ -98,7 +98,7 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 	return c, errors.Join(b.errs...)
 }
 
-// port is the port of an address, "" if it has none or any will do.
+// port returns the port of addr, or "" if the port is missing or 0.
 func port(addr string) string {
 	_, p, err := net.SplitHostPort(addr)
 	if err != nil || p == "0" {
@@ -107,7 +107,7 @@ func port(addr string) string {
 	return p
 }
 
-// warnings are what is no fault and yet may not be meant.
+// warnings describes settings that are valid but probably unintended.
 func (c startConfig) warnings() (all []string) {
 	if expect := c.node.BootstrapExpect; expect > 1 {
 		if len(c.node.Join) == 0 {
@@ -137,8 +137,8 @@ func (c startConfig) warnings() (all []string) {
 	return all
 }
 
-// checkHost reports what is wrong with the settings on this machine as it is
-// now: commands that can't be run, and whatever start refuses only after build.
+// checkHost reports problems that depend on this host: commands that cannot be run, and
+// anything that start would reject only after build.
 func (c startConfig) checkHost() error {
 	var errs []error
 	if c.valid {
@@ -152,11 +152,11 @@ func (c startConfig) checkHost() error {
 	return errors.Join(errs...)
 }
 
-// builder collects faults.
+// builder parses settings and collects their errors.
 type builder struct {
 	settings settings
 	errs     []error
-	invalid  map[string]bool // settings of which a fault was found
+	invalid  map[string]bool // settings that already have an error
 }
 
 func (b *builder) text(name string) string { return b.settings[name].text() }
@@ -166,7 +166,7 @@ func (b *builder) errorf(name, format string, args ...any) {
 	b.errs = append(b.errs, fmt.Errorf("%s "+format, append([]any{b.settings[name].origin}, args...)...))
 }
 
-// fieldNames are the fields of the configurations and the settings they come from.
+// fieldNames maps the fields of the node and API configurations to their settings.
 var fieldNames = map[string]string{
 	"DataDir": "data-dir", "BootstrapExpect": "bootstrap-expect", "Voters": "voters", "MinVoters": "min-voters", "Join": "join", "Zone": "zone", "Labels": "label",
 	"Bind": "bind", "Advertise": "advertise", "ID": "id", "Secret": "secret-file", "GossipKey": "gossip-key-file", "Insecure": "insecure",
@@ -177,9 +177,9 @@ var fieldNames = map[string]string{
 
 var fieldName = regexp.MustCompile(`\b[A-Z][A-Za-z]+\b`)
 
-// addFieldErrors takes faults that name fields and names the settings instead: the first,
-// which it is about, by where its value came from. What was found faulty before
-// is not told twice.
+// addFieldErrors records the errors in err, with field names replaced by setting names.
+// The first field is the subject of an error and is named by the origin of its value. An
+// error is dropped if its subject already has one.
 func (b *builder) addFieldErrors(err error) {
 	if err == nil {
 		return
@@ -256,7 +256,7 @@ func (b *builder) labels() map[string]string {
 	return labels
 }
 
-// secrets reads the files that hold them and tells whether it could.
+// secrets loads the credentials into c and reports whether it succeeded.
 func (b *builder) secrets(c *node.Config) bool {
 	errsBefore := len(b.errs)
 	if b.text("secret-file") != "" || b.text(cmdutil.SecretVariable) != "" {
@@ -297,7 +297,7 @@ func (b *builder) clusterSecret() (secret *transport.Secret) {
 	case file != "":
 		origin = b.settings["secret-file"].origin
 		secret, err = transport.LoadSecret(file)
-	case fileExists(value): // a path would make a secret that anybody can guess
+	case fileExists(value): // a path would be an easily guessed secret
 		err = errors.New("the value is a file name, but must be the secret itself: use MIW_SECRET_FILE")
 	default:
 		secret, err = transport.ParseSecret(value)
@@ -362,7 +362,7 @@ func (b *builder) logger(stderr io.Writer) *slog.Logger {
 	return asynclog.Wrap(slog.New(slog.NewTextHandler(stderr, opts)))
 }
 
-// healthAddr returns the setting --health-addr.
+// healthAddr validates and returns --health-addr, or "" if it is off.
 func (b *builder) healthAddr() string {
 	addr := b.text("health-addr")
 	if addr == "" || addr == "off" {

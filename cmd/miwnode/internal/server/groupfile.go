@@ -14,7 +14,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// groupFile is a group whose workloads are commands, as a file of --group says it.
+// groupFile is a parsed --group file: a group whose workloads are commands.
 type groupFile struct {
 	path      string
 	name      string
@@ -25,7 +25,7 @@ type groupFile struct {
 	workloads []groupWorkload
 }
 
-// groupWorkload is a command that runs on one of the nodes that name it.
+// groupWorkload is a command that runs on one of the nodes that declare it.
 type groupWorkload struct {
 	key         string
 	displayName string
@@ -34,7 +34,7 @@ type groupWorkload struct {
 	argv        []string
 }
 
-// readGroupFile reads a file strictly; every fault is told at once, with its line.
+// readGroupFile parses a file strictly. It reports all errors at once, with line numbers.
 func readGroupFile(path string) (groupFile, error) {
 	g := groupFile{path: path}
 	root, err := readYAML(path)
@@ -49,7 +49,7 @@ func readGroupFile(path string) (groupFile, error) {
 	return g, errors.Join(r.errs...)
 }
 
-// groupReader collects faults.
+// groupReader parses a group file and collects its errors.
 type groupReader struct {
 	path string
 	errs []error
@@ -59,7 +59,8 @@ func (r *groupReader) errorf(n *yaml.Node, format string, args ...any) {
 	r.errs = append(r.errs, fmt.Errorf("%s line %d: %w", r.path, n.Line, fmt.Errorf(format, args...)))
 }
 
-// fields calls set for each key of a map, once each; others are faults.
+// fields calls the function in set for each key of the map n. Unknown and duplicate keys
+// are errors.
 func (r *groupReader) fields(n *yaml.Node, what string, set map[string]func(*yaml.Node)) (given map[string]bool) {
 	given = map[string]bool{}
 	n = resolveAlias(n)
@@ -198,7 +199,7 @@ func (r *groupReader) workload(n *yaml.Node) (w groupWorkload) {
 		}
 	}
 	if given["key"] && len(r.errs) == errsBefore {
-		// What else there is to say of one workload, the state says.
+		// Leave the remaining validation to fsm.
 		if _, _, err := fsm.NewCatalog([]fsm.Spec{w.spec()}); err != nil {
 			r.errorf(n, "%s", errorMessage(err))
 		}
@@ -236,7 +237,7 @@ func (r *groupReader) labels(n *yaml.Node) map[string]string {
 	return labels
 }
 
-// command is a list of words, or one line that is split as a POSIX shell would.
+// command parses a list of arguments, or a line that is split as in a POSIX shell.
 func (r *groupReader) command(n *yaml.Node) (argv []string) {
 	switch n.Kind {
 	case yaml.ScalarNode:
@@ -261,7 +262,7 @@ func (r *groupReader) command(n *yaml.Node) (argv []string) {
 	return argv
 }
 
-// errorMessage is a refusal without its code.
+// errorMessage returns the message of err without its error code.
 func errorMessage(err error) string {
 	if e, ok := errors.AsType[*fsm.Error](err); ok {
 		return e.Message

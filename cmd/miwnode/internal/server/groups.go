@@ -10,8 +10,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// newGroup takes this node's part in a group whose workloads are processes of
-// the node's guard.
+// newGroup returns this node's coordinator for a group whose workloads the guard runs.
 func newGroup(n *node.Node, f groupFile, cfg startConfig) (*coord.Coordinator, error) {
 	assigner, err := coord.AssignerOf(f.assigner)
 	if err != nil {
@@ -29,14 +28,14 @@ func newGroup(n *node.Node, f groupFile, cfg startConfig) (*coord.Coordinator, e
 	run := func(ctx context.Context, w coord.Workload, l *coord.Lease) error { return commands[w.Key].run(ctx, l) }
 	return coord.NewCoordinator(n, group, run, func(c *coord.CoordinatorConfig) {
 		c.Logger = cfg.log
-		// The guard kills the command by the instant at which this would have to
-		// end the process.
+		// The node need not exit over a stuck run: the guard kills the command by the same
+		// deadline.
 		c.Stuck.WhenLost = coord.PolicyReport
 	})
 }
 
-// groupService is a node's part in groups: those of its files, and planning for
-// those whose members all came over HTTP.
+// groupService runs the coordinators of the --group files, and the planner for groups
+// whose members all joined over HTTP.
 type groupService struct {
 	groups  []*coord.Coordinator
 	planner *coord.Planner
@@ -57,7 +56,7 @@ func newGroupService(n *node.Node, cfg startConfig) (*groupService, error) {
 	return s, err
 }
 
-// run ends with ctx, when all commands have.
+// run returns when ctx is done and all commands have exited.
 func (s *groupService) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, c := range s.groups {

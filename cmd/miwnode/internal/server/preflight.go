@@ -13,15 +13,15 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// preflight reports what start would refuse on this machine although the settings
-// are valid. It writes nothing and works beside the running node.
+// preflight reports what start would reject on this host although the settings are valid.
+// It writes nothing, and works while the node is running.
 func (c startConfig) preflight() []error {
 	b := &builder{settings: c.settings, invalid: map[string]bool{}}
 	b.addFieldErrors(c.node.Check())
 	if err := guard.Available(); err != nil && len(c.singletons)+len(c.groups) > 0 {
 		b.errs = append(b.errs, fmt.Errorf("--singleton and --group: %w: %w", node.ErrNoGuard, err))
 	}
-	// start waits for a --bind address that is not there yet.
+	// A --bind address that does not exist yet is no error, because start waits for it.
 	if err := tryListen(c.node.Bind); errors.Is(err, syscall.EACCES) {
 		b.errorf("bind", "is %s: %w", c.node.Bind, err)
 	}
@@ -48,7 +48,7 @@ func (c startConfig) preflight() []error {
 func tryListen(addr string) error {
 	host, port, _ := net.SplitHostPort(addr)
 	if n, _ := strconv.Atoi(port); n >= 1024 {
-		port = "0" // needs no privilege, so leave it to a node that may be starting
+		port = "0" // needs no privilege; leave the port free for a node that may be starting
 	}
 	l, err := net.Listen("tcp", net.JoinHostPort(host, port))
 	if errors.Is(err, syscall.EADDRINUSE) {

@@ -15,23 +15,22 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
-// A setting of start is a flag, an environment variable MIW_<FLAG> and a key of
-// the --config file, all with one name and one meaning; flag beats environment
-// beats file.
+// Each setting of start is a flag, an environment variable MIW_<FLAG> and a key of the
+// --config file. The flag overrides the variable, which overrides the file.
 
 type kind int
 
 const (
 	kindString kind = iota + 1
-	kindList        // repeatable; in the environment separated by commas
-	kindLines       // repeatable; in the environment separated by newlines
+	kindList        // repeatable; comma-separated in the environment
+	kindLines       // repeatable; newline-separated in the environment
 	kindBool
 )
 
 type setting struct {
 	name  string
 	kind  kind
-	value string // default, as shown; "" = none
+	value string // default, or "" for none
 	usage string
 }
 
@@ -82,10 +81,10 @@ func (s setting) env() string {
 	return "MIW_" + strings.ToUpper(strings.ReplaceAll(s.name, "-", "_"))
 }
 
-// resolved is a setting's value and where it came from.
+// resolved is the value of a setting and its origin.
 type resolved struct {
 	values []string
-	origin string // as in a message: --bind, MIW_BIND, miw.yaml: bind, default
+	origin string // as shown in messages: "--bind", "MIW_BIND", "miw.yaml: bind" or "default"
 }
 
 func (r resolved) text() string {
@@ -97,7 +96,7 @@ func (r resolved) text() string {
 
 type settings map[string]resolved
 
-// stringFlag is a string flag that remembers the values that a repeat replaced.
+// stringFlag is a string flag that records every value if it is repeated.
 type stringFlag struct {
 	value string
 	given []string
@@ -131,8 +130,8 @@ func addSettingFlags(cmd *cobra.Command) {
 	}
 }
 
-// resolve lays flags over environment over file over defaults. Faults of the
-// file are all reported.
+// resolve merges the defaults, the config file, the environment and the flags, in
+// increasing priority. It reports all errors in the file.
 func resolve(cmd *cobra.Command, configFlags []string, lookupEnv func(string) (string, bool)) (settings, error) {
 	var errs []error
 	fromFile := map[string][]string{}
@@ -178,7 +177,7 @@ func resolve(cmd *cobra.Command, configFlags []string, lookupEnv func(string) (s
 	return all, errors.Join(errs...)
 }
 
-// flagLayers returns what the command line sets s to; the last one wins.
+// flagLayers returns the values that the command line gives s. The last one wins.
 func (s setting) flagLayers(cmd *cobra.Command) (layers []resolved) {
 	flag, origin := cmd.Flags().Lookup(s.name), "--"+s.name
 	switch {
@@ -196,7 +195,7 @@ func (s setting) flagLayers(cmd *cobra.Command) (layers []resolved) {
 	return layers
 }
 
-// checkNotCleared refuses an empty value that overrides a credential. It usually
+// checkNotCleared rejects an empty value that overrides a credential. Such a value usually
 // comes from an unset shell or template variable.
 func checkNotCleared(layers []resolved) error {
 	top := layers[len(layers)-1]
@@ -208,8 +207,8 @@ func checkNotCleared(layers []resolved) error {
 	return nil
 }
 
-// checkNotDropped refuses to lose an access setting of a config file that another
-// one has replaced.
+// checkNotDropped returns an error if replacing one config file with another would drop a
+// setting that restricts access.
 func (s settings) checkNotDropped(replaced, used string) error {
 	values, _ := readConfigFile(replaced) // a file that is not used need not exist or be valid
 	restricts := map[string]bool{"api": slices.Contains(values["api"], "off")}
@@ -247,8 +246,8 @@ func splitEnv(k kind, value string) []string {
 	return values
 }
 
-// readConfigFile reads a YAML file whose keys are names of flags. Lists may be
-// lists or, for label and singleton, maps.
+// readConfigFile reads a YAML file whose keys are flag names. A repeatable setting is a
+// list or, for label and singleton, a map.
 func readConfigFile(path string) (map[string][]string, error) {
 	top, err := readYAML(path)
 	if err != nil {
@@ -317,7 +316,7 @@ func yamlValues(k kind, n *yaml.Node) ([]string, error) {
 	return nil, errors.New("must be a single value")
 }
 
-// suggestSetting suggests the setting that was meant.
+// suggestSetting returns a suggestion to append to the error for an unknown setting.
 func suggestSetting(name string) string {
 	plain := strings.ToLower(strings.NewReplacer("_", "-", " ", "-").Replace(name))
 	if plain == "secret" {
@@ -331,7 +330,7 @@ func suggestSetting(name string) string {
 	return ""
 }
 
-// print writes the settings as a file that --config takes, with their origins.
+// print writes the settings in the format of --config, with their origins as comments.
 func (s settings) print(out io.Writer) error {
 	width := 0
 	texts := make([]string, len(startSettings))

@@ -19,14 +19,13 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// newSingleton runs a command on exactly one node: a runner whose work is a
-// process of the node's guard.
+// newSingleton returns a runner whose work is a command that the guard runs.
 func newSingleton(n *node.Node, s singleton, cfg startConfig) *coord.Runner {
 	return coord.NewRunner(n, s.key, newCommand(n, s, cfg).run, func(r *coord.RunnerConfig) {
 		r.Logger = cfg.log
 		r.Drain.Resume = true
-		// The guard kills the command by the instant at which this would have to
-		// end the process.
+		// The node need not exit over a stuck run: the guard kills the command by the same
+		// deadline.
 		r.Stuck.WhenLost = coord.PolicyReport
 	})
 }
@@ -35,7 +34,7 @@ func newCommand(n *node.Node, s singleton, cfg startConfig) *command {
 	return &command{singleton: s, node: n, addr: cmdutil.SocketPath(cfg.node.DataDir), timing: cfg.node.Timing.WithDefaults(), log: cfg.log.With("node", n.ID(), "key", s.key)}
 }
 
-// command is the work of a singleton, or of a workload of a group.
+// command is the work of a singleton or of a group workload.
 type command struct {
 	singleton
 	node   *node.Node
@@ -44,8 +43,8 @@ type command struct {
 	log    *slog.Logger
 }
 
-// run runs the command until it ends or must. An end that was asked for, and
-// exit code 0, are no failure.
+// run runs the command until it exits or has to stop. It returns nil if the command was
+// asked to stop or exited with code 0.
 func (c *command) run(ctx context.Context, l *coord.Lease) error {
 	logged, out, errOut, err := c.logPipes()
 	if err != nil {
@@ -55,7 +54,7 @@ func (c *command) run(ctx context.Context, l *coord.Lease) error {
 		Argv: c.argv, Env: append(os.Environ(), "MIW_KEY="+c.key, fmt.Sprintf("MIW_TOKEN=%d", l.Token()), "MIW_ADDR="+c.addr),
 		Stdout: out, Stderr: errOut, Key: c.key, Token: l.Token(),
 	})
-	_, _ = out.Close(), errOut.Close() // the command has its own
+	_, _ = out.Close(), errOut.Close() // the command has its own copies
 	defer logged.Wait()
 	if err != nil {
 		return fmt.Errorf("start %s: %w", strings.Join(c.argv, " "), err)
@@ -73,7 +72,8 @@ func (c *command) run(ctx context.Context, l *coord.Lease) error {
 	return fmt.Errorf("%s exited: %s", strings.Join(c.argv, " "), status)
 }
 
-// supervise returns when the command has ended; asked says that it was told to.
+// supervise waits for the command to exit, and stops it on a drain or when ctx is done. It
+// reports whether a stop was requested.
 func (c *command) supervise(ctx context.Context, l *coord.Lease, p *guard.Process) (stopRequested bool) {
 	draining := l.Draining()
 	for {
@@ -82,7 +82,7 @@ func (c *command) supervise(ctx context.Context, l *coord.Lease, p *guard.Proces
 			return stopRequested
 		case <-draining:
 			draining, stopRequested = nil, true
-			_ = p.Signal(syscall.SIGTERM) // it may finish; one that is gone needs no signal
+			_ = p.Signal(syscall.SIGTERM) // fails only if the command has exited
 		case <-ctx.Done():
 			budget := c.timing.KillTimeout
 			if errors.Is(context.Cause(ctx), coord.ErrLost) {
@@ -95,7 +95,7 @@ func (c *command) supervise(ctx context.Context, l *coord.Lease, p *guard.Proces
 	}
 }
 
-// logPipes are the write ends of pipes whose lines go to the log.
+// logPipes returns the write ends of two pipes whose lines are logged.
 func (c *command) logPipes() (logged *sync.WaitGroup, stdout, stderr *os.File, err error) {
 	outR, outW, err := os.Pipe()
 	if err != nil {
@@ -112,7 +112,7 @@ func (c *command) logPipes() (logged *sync.WaitGroup, stdout, stderr *os.File, e
 	return logged, outW, errW, nil
 }
 
-// maxLine is where a line of output is cut in the log.
+// maxLine is the length at which a line of output is split in the log.
 const maxLine = 16 << 10
 
 func (c *command) logLines(r io.ReadCloser, stream string) {

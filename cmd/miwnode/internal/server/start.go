@@ -115,10 +115,10 @@ access that is left open.`,
 	return cmd
 }
 
-// runNode runs a node, its API, singletons, groups and workers until a signal ends
-// it or the node can't go on. It returns at the end of the process.
+// runNode runs a node with its API, singletons, groups and workers until a signal arrives
+// or the node fails. The process is expected to exit when it returns.
 func runNode(ctx context.Context, cfg startConfig) error {
-	q := cmdutil.NotifySignals(os.Interrupt, syscall.SIGTERM) // from here on no signal ends the process by default
+	q := cmdutil.NotifySignals(os.Interrupt, syscall.SIGTERM) // from here on, these signals do not kill the process
 	defer q.Stop()
 	asynclog.CatchSIGPIPE()
 	defer asynclog.Flush(cfg.log)
@@ -193,8 +193,8 @@ func runNode(ctx context.Context, cfg startConfig) error {
 	return err
 }
 
-// awaitSignals begins the graceful leave with the first signal and ends the
-// process with the second: the guard then stops its commands.
+// awaitSignals starts a graceful shutdown at the first signal and exits at the second, in
+// which case the guard stops the commands.
 func awaitSignals(ctx context.Context, q *cmdutil.SignalQueue, cancel context.CancelCauseFunc, log *slog.Logger, left <-chan struct{}) {
 	var first time.Time
 	select {
@@ -221,6 +221,6 @@ func awaitSignals(ctx context.Context, q *cmdutil.SignalQueue, cancel context.Ca
 	}
 }
 
-// RepeatSignalWindow is how soon a repeat of a signal is the same one: timeout(1) and
-// others signal a process and then its group.
+// RepeatSignalWindow is the time within which a repeated signal counts as the first one.
+// timeout(1) and similar tools signal a process and then its process group.
 const RepeatSignalWindow = time.Second

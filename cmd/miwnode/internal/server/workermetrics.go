@@ -8,8 +8,8 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 )
 
-// workerMetrics are of the loads and runs of this node. How many workers are in
-// which state, the node tells.
+// workerMetrics counts the worker loads and runs of this node. The node itself exports the
+// number of workers in each state.
 type workerMetrics struct {
 	registry *prometheus.Registry
 	loads    prometheus.Histogram
@@ -27,7 +27,7 @@ func newWorkerMetrics() *workerMetrics {
 		}, []string{"outcome"}),
 	}
 	for _, outcome := range []string{worker.OutcomeDone, worker.OutcomeFailed, worker.OutcomeStopped} {
-		m.runs.WithLabelValues(outcome) // there from the start
+		m.runs.WithLabelValues(outcome) // export the series from the start
 	}
 	m.registry.MustRegister(m.loads, m.runs)
 	return m

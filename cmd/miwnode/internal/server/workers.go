@@ -20,25 +20,24 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// workerConfig is what start is told of workers.
+// workerConfig holds the worker settings.
 type workerConfig struct {
-	run          bool // those of the catalog
-	allowPrivate bool // URLs of private addresses are good sources
+	run          bool // load and run workers
+	allowPrivate bool // allow source URLs with private addresses
 }
 
-// Folders of workers in the data folder.
+// Subdirectories of the data directory.
 const (
 	artifactDir = "artifacts"
 	runDir      = "run"
 )
 
-// workerService is a node's part in the workers of the cluster. One that runs none
-// keeps their code all the same.
+// workerService stores worker code on this node and, if enabled, runs workers.
 type workerService struct {
 	node    *node.Node
 	store   *artifact.Store
-	catalog *worker.Catalog // nil: it runs none
-	wasm    *wasmrt.Runtime // of the catalog
+	catalog *worker.Catalog // nil if the node runs no workers
+	wasm    *wasmrt.Runtime // used by the catalog
 	metrics *workerMetrics
 	log     *slog.Logger
 }
@@ -62,7 +61,7 @@ func newWorkerService(n *node.Node, cfg startConfig) (*workerService, error) {
 	return w, nil
 }
 
-// openCatalog makes the catalog. Without a guard there are no commands.
+// openCatalog creates the catalog. The exec runtime is available only with a guard.
 func (w *workerService) openCatalog(cfg startConfig) error {
 	runtimes := []worker.Runtime{w.wasm}
 	if err := guard.Available(); err != nil {
@@ -83,14 +82,14 @@ func (w *workerService) openCatalog(cfg startConfig) error {
 		c.Artifacts = &worker.ArtifactFetcher{Store: w.store, Peers: w.node, Web: artifact.NewWeb(artifact.WebConfig{AllowPrivate: cfg.workers.allowPrivate})}
 		c.Hooks = w.metrics.hooks()
 		c.Logger = cfg.log
-		// The guard kills a command by the instant at which this would have to end
-		// the process, and a module ends with its context.
+		// The node need not exit over a stuck run: the guard kills a command by the same
+		// deadline, and a module stops when its context is canceled.
 		c.Stuck.WhenLost = coord.PolicyReport
 	})
 	return err
 }
 
-// apiOptions give the API what it needs of the workforce.
+// apiOptions returns the API options that expose the workers.
 func (w *workerService) apiOptions() []api.Option {
 	opts := []api.Option{api.WithArtifacts(w.store), api.WithMetrics(w.metrics.registry)}
 	if w.catalog != nil {
@@ -99,9 +98,8 @@ func (w *workerService) apiOptions() []api.Option {
 	return opts
 }
 
-// run takes part in the group of the workers once there are any, and ends with
-// ctx, when all that run here have. Meanwhile the node gets the code of all workers,
-// and removes what none names any more.
+// run mirrors the code of all workers, removes unreferenced code, and joins the workers
+// group once a worker exists. It returns when ctx is done and all runs have stopped.
 func (w *workerService) run(ctx context.Context) {
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -115,8 +113,8 @@ func (w *workerService) run(ctx context.Context) {
 	}
 }
 
-// waitForFirstWorker waits until the catalog has a worker: until then there is no group to
-// be in, and nobody has to plan for it.
+// waitForFirstWorker waits until the catalog has a worker, so that a cluster without
+// workers needs no group and no planner. It returns false if ctx is done first.
 func (w *workerService) waitForFirstWorker(ctx context.Context) bool {
 	wake, stop := w.node.Watch(fsm.WorkersTopic)
 	defer stop()
@@ -132,6 +130,6 @@ func (w *workerService) waitForFirstWorker(ctx context.Context) bool {
 
 func (w *workerService) close() {
 	if w.wasm != nil {
-		_ = w.wasm.Close() // nothing runs any more
+		_ = w.wasm.Close() // all runs have stopped
 	}
 }
