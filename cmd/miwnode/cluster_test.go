@@ -15,8 +15,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Three nodes as an operator sees them: work moves by a drain and by a crash,
-// stops without a quorum, and resumes.
+// In a three-node cluster, work moves after a drain and after a crash, stops without a
+// quorum, and resumes.
 func TestProcess_Cluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts three processes; runs without -short")
@@ -131,7 +131,7 @@ func TestProcess_Cluster(t *testing.T) {
 				t.Errorf("%s does not say why: %s", r.line, r.errOut)
 			}
 		}
-		n.says("command exited") // T - M after the last proof
+		n.says("command exited") // the TTL minus the margin after the last confirmed keep-alive
 		for _, o := range nodes {
 			if o != n {
 				o.again()
@@ -147,7 +147,8 @@ func TestProcess_Cluster(t *testing.T) {
 	})
 }
 
-// A cluster on the material that keygen and cert make; its API over TLS with a token.
+// A cluster runs on the credentials from keygen and cert, and serves its API over TLS with
+// a token.
 func TestProcess_Secured(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts three processes; runs without -short")

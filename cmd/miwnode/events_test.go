@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A stream that breaks is asked for from where it began, until --timeout is over.
+// A broken stream resumes from its starting revision until --timeout expires.
 func TestEvents_Outage(t *testing.T) {
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/status" {

@@ -13,7 +13,7 @@ import (
 	"github.com/miwnode/miwnode/internal/soak"
 )
 
-// pidIn reads a process number that a command has written to a file.
+// pidIn reads the PID that a command wrote to a file.
 func (c *cli) pidIn(name string) int {
 	c.t.Helper()
 	pid := 0
@@ -30,7 +30,8 @@ func (c *cli) pidIn(name string) int {
 
 func gone(pid int) bool { return syscall.Kill(pid, 0) == syscall.ESRCH }
 
-// tokenBetween reports whether token is of a cluster that was bootstrapped in that period.
+// tokenBetween reports whether token belongs to a cluster that was bootstrapped in that
+// period.
 func tokenBetween(token string, from, to time.Time) bool {
 	micros, err := strconv.ParseInt(token, 10, 64)
 	return err == nil && from.UnixMicro() < micros && micros < to.UnixMicro()
@@ -86,7 +87,7 @@ func TestExec(t *testing.T) {
 		}
 		c.run("exec", "--key", "k", "--wait", "0s", "--", "true").ends(124).complains(`"k"`)
 
-		// A signal ends the wait and the place in the queue.
+		// A signal cancels the wait and removes the waiter from the queue.
 		w := c.start("exec", "--key", "k", "--", "true")
 		waiting := func(count int) func() bool {
 			return func() bool {
@@ -100,7 +101,7 @@ func TestExec(t *testing.T) {
 		w.ends(130)
 		eventually(t, "it has left the queue", waiting(0))
 
-		// A signal is the command's: it decides.
+		// Signals are forwarded, and the command decides how to react.
 		e.signal(syscall.SIGTERM)
 		e.ends(143)
 	})
@@ -114,7 +115,7 @@ func TestExec(t *testing.T) {
 	})
 }
 
-// An exec waits out what is missing, and --wait bounds it all.
+// exec waits through an outage, and --wait limits the total time.
 func TestExec_Outage(t *testing.T) {
 	c := newCLI(t)
 	e := c.start("exec", "--key", "k", "--", "sh", "-c", "echo first; exec sleep 100")
@@ -137,11 +138,11 @@ func TestExec_Outage(t *testing.T) {
 		t.Errorf("it says %d times what it waits for:\n%s", n, w.text())
 	}
 
-	// A node that is there and says nothing.
+	// A node that accepts connections but never responds.
 	n.ready()
 	n.signal(syscall.SIGSTOP)
-	// The promise is two seconds over the wait. 0s needs most of them, so it has two
-	// more for a busy machine; TestExec_OpenWithin has its number.
+	// The guarantee is two seconds past the wait. 0s uses most of that, so it gets two
+	// more for a busy machine; TestExec_OpenWithin checks its exact limit.
 	for wait, most := range map[string]time.Duration{"0s": 4 * time.Second, "1100ms": 3100 * time.Millisecond} {
 		r := c.run("exec", "--key", "k", "--wait", wait, "--", "true").ends(69).says("no node answers")
 		if soak.Enabled() && r.took > most {
@@ -151,7 +152,8 @@ func TestExec_Outage(t *testing.T) {
 	n.signal(syscall.SIGCONT)
 }
 
-// A silent node is given up soon after the wait, but never before a slow one could answer.
+// exec gives up on a silent node soon after the wait, but not before a slow node could
+// respond.
 func TestExec_OpenWithin(t *testing.T) {
 	for wait, want := range map[time.Duration]time.Duration{0: 1500 * time.Millisecond, 10 * time.Second: 10400 * time.Millisecond} {
 		if got := openWithin(wait); got != want {
@@ -160,8 +162,8 @@ func TestExec_OpenWithin(t *testing.T) {
 	}
 }
 
-// A lease that is lost ends the command, with all it started, before the key
-// can pass on.
+// When the lease is lost, the command and its descendants stop before the key is granted
+// again.
 func TestProcess_ExecLost(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for TTLs; runs without -short")
@@ -192,7 +194,7 @@ func TestProcess_ExecLost(t *testing.T) {
 		e := c.start("exec", "--key", "k", "--ttl", "2s", "--", "sh", "-c", stubborn)
 		child, grandchild := c.pidIn("child"), c.pidIn("grandchild")
 		began := time.Now()
-		n.signal(syscall.SIGSTOP) // the node is there and says nothing
+		n.signal(syscall.SIGSTOP) // the node exists but does not respond
 		e.ends(75)
 		if took := time.Since(began); took > 2*time.Second {
 			t.Errorf("the command ended %v after the cut, with a TTL of 2s", took)
@@ -211,7 +213,8 @@ func TestProcess_ExecLost(t *testing.T) {
 		child, grandchild := c.pidIn("child"), c.pidIn("grandchild")
 		e.signal(syscall.SIGKILL)
 		e.ends(-1)
-		// The guard kills what is left, then closes the session: no TTL to wait for.
+		// The guard kills the remaining processes and closes the session, so there is no
+		// wait for the TTL.
 		next := c.run("exec", "--key", "k", "--", "true").ends(0)
 		if next.took > 10*time.Second {
 			t.Errorf("the next one waited %v", next.took)
@@ -229,7 +232,7 @@ func TestProcess_ExecLost(t *testing.T) {
 		<-n.done
 		n.again()
 		n.ready()
-		// Its keep-alives are tried until its own deadline, so it loses nothing.
+		// exec retries keep-alives until its own deadline, so it keeps the lease.
 		c.write("done", "")
 		e.ends(3)
 		var h api.History

@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 )
 
-// After a recovery nobody holds the key, and yet it cannot be had.
+// After a recovery the key is free but cannot be granted yet.
 func TestExec_ReportsBarredGrants(t *testing.T) {
 	n := newCLI(t).startNode("a", "--bind", "127.0.0.1:0")
 	n.signal(syscall.SIGTERM)

@@ -18,8 +18,8 @@ import (
 	"github.com/miwnode/miwnode/api"
 )
 
-// owners are the nodes (or names) that have the workloads of a group, "" where
-// nobody does or who has one is to give it away.
+// owners returns the node or name that owns each workload of a group, or "" if the
+// workload has no owner or is being transferred.
 func (n *nodeProcess) owners(group string) map[string]string {
 	n.t.Helper()
 	var g api.Group
@@ -42,7 +42,7 @@ func spread(owners map[string]string) map[string]int {
 	return counts
 }
 
-// One node, commands shared out to it alone: their environment, their end.
+// A single node runs all commands of a group with the right environment, and stops them.
 func TestStart_Group(t *testing.T) {
 	c := newCLI(t)
 	file := c.write("g.yaml", `
@@ -82,8 +82,7 @@ workloads:
 	}
 }
 
-// The session of the README: twelve workloads over three nodes, as an operator
-// sees and steers them.
+// An operator inspects and steers twelve workloads on three nodes.
 func TestProcess_Group(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts three processes; runs without -short")
@@ -105,7 +104,7 @@ func TestProcess_Group(t *testing.T) {
 		})
 		return owners
 	}
-	n1.says("runs shards/s") // so there is a group to ask for
+	n1.says("runs shards/s") // so the group exists
 	before := even(map[string]int{"n1": 4, "n2": 4, "n3": 4}, "each has four")
 	for _, n := range nodes {
 		n.says("runs shards/s")
@@ -166,7 +165,7 @@ func TestProcess_Group(t *testing.T) {
 	n3.ends(0)
 }
 
-// keyOf is a workload that the owner has.
+// keyOf returns a workload of the owner.
 func keyOf(owners map[string]string, owner string) string {
 	for _, key := range slices.Sorted(maps.Keys(owners)) {
 		if owners[key] == owner {
@@ -176,7 +175,7 @@ func keyOf(owners map[string]string, owner string) string {
 	return ""
 }
 
-// member runs the example in Python.
+// member runs the Python example.
 func (c *cli) member(python string, n *nodeProcess, out *os.File) *exec.Cmd {
 	c.t.Helper()
 	script, err := filepath.Abs("../../examples/python/member.py")
@@ -190,14 +189,14 @@ func (c *cli) member(python string, n *nodeProcess, out *os.File) *exec.Cmd {
 		c.t.Fatal(err)
 	}
 	c.t.Cleanup(func() {
-		_ = cmd.Process.Kill() // one that has ended needs none
+		_ = cmd.Process.Kill() // it may have exited already
 		_ = cmd.Wait()
 	})
 	return cmd
 }
 
-// The example in Python: members over HTTP share a group, none outlives its
-// trust, and nothing runs twice.
+// With the Python example, HTTP members share a group, none works past the validity of its
+// session, and no workload runs twice.
 func TestExample_Python(t *testing.T) {
 	python, err := exec.LookPath("python3")
 	if err != nil {
@@ -230,7 +229,7 @@ func TestExample_Python(t *testing.T) {
 	owners(map[string]int{name(first): 2, name(second): 2}, "two share")
 	n.cli.run("groups", "py").ends(0).shows(name(first), name(second), "all", "active")
 
-	// One that is stopped, and goes on long after, has stopped working in time.
+	// A member that is suspended and resumed much later has stopped working in time.
 	if err := first.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
@@ -240,7 +239,7 @@ func TestExample_Python(t *testing.T) {
 	}
 	_ = first.Wait()
 
-	// One that is asked to end leaves at once.
+	// A member that is asked to stop leaves immediately.
 	if err := second.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
@@ -251,7 +250,7 @@ func TestExample_Python(t *testing.T) {
 	checkSteps(t, files)
 }
 
-// It stays short enough to be read before it is run.
+// The example stays short enough to read before running it.
 func TestExample_PythonIsShort(t *testing.T) {
 	b, err := os.ReadFile("../../examples/python/member.py")
 	if err != nil {
@@ -262,8 +261,7 @@ func TestExample_PythonIsShort(t *testing.T) {
 	}
 }
 
-// checkSteps wants that no step under a token comes after one under a larger
-// token, on the clock that all share.
+// checkSteps checks, on the shared clock, that no step follows a step with a larger token.
 func checkSteps(t *testing.T, files []*os.File) {
 	t.Helper()
 	type step struct {

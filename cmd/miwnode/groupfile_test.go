@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Every fault of a file is told at once, each with its line.
+// All errors in a file are reported at once, with line numbers.
 func TestGroupFile_ReportsAllErrors(t *testing.T) {
 	c := newCLI(t)
 	path := c.write("bad.yaml", `group: a/b
@@ -110,7 +110,7 @@ func TestGroupFile_FileLevelErrors(t *testing.T) {
 			c.in(t).run(args...).ends(2).complains(append(b.words, "--group")...)
 		})
 	}
-	// The same setting in the environment and in a file of settings.
+	// The setting also works in the environment and in a config file.
 	c.with("MIW_GROUP="+good).run("start", "--check-config").ends(0)
 	config := c.write("miw.conf", "group: ["+filepath.Base(good)+"]")
 	c.run("start", "--config", config, "--check-config").ends(0)

@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 )
 
-// do makes a call of the node's API that must succeed.
+// do sends an API request that must succeed.
 func (n *nodeProcess) do(method, path string, body, out any) {
 	n.t.Helper()
 	ctx, cancel := context.WithTimeout(n.t.Context(), 10*time.Second)
@@ -31,7 +31,7 @@ func (n *nodeProcess) putGroup(name, assigner string, keys ...string) {
 	n.do("PUT", "/v1/groups/"+name, req, nil)
 }
 
-// What an operator reads and says of groups, without anybody who takes part.
+// The group commands work on groups without members.
 func TestGroups(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0")
@@ -56,7 +56,7 @@ func TestGroups(t *testing.T) {
 	c.run("groups", "shards", "--after", "y").ends(0).shows(`No entries after "y".`)
 	c.run("groups", "--after", "t").ends(0).shows(`No entries after "t".`)
 
-	// A workload by its full name, or by its key where one group only has it.
+	// A workload is named by GROUP/WORKLOAD, or by its key if only one group has it.
 	c.run("pause", "a", "--reason", "noisy", "--by", "op", "--expires-in", "1h").ends(0).shows("shards/a: paused")
 	c.run("groups", "shards").ends(0).shows("paused until", ": noisy (op)")
 	c.run("leases", "--after", "zz").ends(0).shows(`No entries after "zz".`)
@@ -87,7 +87,7 @@ func TestGroups(t *testing.T) {
 	c.run("jobs", "nightly", "-o", "json").ends(0).shows(`"total":1`)
 }
 
-// A time of another day has its date.
+// A time on another day includes the date.
 func TestFormatClockTime(t *testing.T) {
 	now := time.Date(2026, 11, 30, 23, 30, 0, 0, time.FixedZone("", -3600)) // 00:30 of the next day
 	for in, want := range map[time.Duration]string{
@@ -99,7 +99,7 @@ func TestFormatClockTime(t *testing.T) {
 	}
 }
 
-// What a copy without a quorum does not know may be there.
+// Without a quorum, not_found is reported as possibly stale.
 func TestGroups_UnknownWithoutQuorum(t *testing.T) {
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -122,7 +122,7 @@ func TestGroups_UnknownWithoutQuorum(t *testing.T) {
 	}
 }
 
-// A node that has resigned knows no leader, although the others have one.
+// A node that stepped aside knows no leader, although the others have one.
 func TestStatus_DiskErrorIsNotQuorumLoss(t *testing.T) {
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"revision":40,"node_id":"n1","cluster_id":"blue","ready_reason":"not_ready: disk is full","quorum":{"voters":3,"alive":3,"ok":false}}`)

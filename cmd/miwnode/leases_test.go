@@ -8,8 +8,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 )
 
-// The table of leases says who in a session has each: two runners of one node
-// have the same instance.
+// The WHO column tells apart two runners of one node, which share an instance.
 func TestLeases_Who(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0", "--singleton", "one=sleep 100", "--singleton", "two=sleep 100")

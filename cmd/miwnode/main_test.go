@@ -25,20 +25,20 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// TestMain makes the test binary a miwnode, too: tests run it as its users do.
+// TestMain lets the test binary act as miwnode, so that tests run it as users do.
 func TestMain(m *testing.M) {
 	guard.Main()
 	if os.Getenv("MIW_TEST_MAIN") != "" {
-		os.Unsetenv("MIW_TEST_MAIN") // what it starts is not a miwnode
+		os.Unsetenv("MIW_TEST_MAIN") // child processes must not inherit it
 		main()
 	}
 	leakcheck.Main(m)
 }
 
-// limit bounds what a test waits for; a machine that is busy needs more of it.
+// limit is the timeout of every wait in a test. It is generous for busy machines.
 const limit = 60 * time.Second
 
-// cli runs miwnode in a folder of its own.
+// cli runs miwnode in its own directory.
 type cli struct {
 	t   *testing.T
 	dir string
@@ -50,12 +50,12 @@ type cli struct {
 
 func newCLI(t *testing.T) *cli { return &cli{t: t, dir: t.TempDir()} }
 
-// with is the same with more environment.
+// with returns a copy of c with additional environment variables.
 func (c *cli) with(env ...string) *cli {
 	return &cli{t: c.t, dir: c.dir, binary: c.binary, attr: c.attr, env: append(append([]string{}, c.env...), env...)}
 }
 
-// in is the same in another test.
+// in returns a copy of c for another test.
 func (c *cli) in(t *testing.T) *cli {
 	return &cli{t: t, dir: c.dir, binary: c.binary, attr: c.attr, env: c.env}
 }
@@ -82,12 +82,12 @@ func (c *cli) command(ctx context.Context, args ...string) *exec.Cmd {
 			cmd.Env = append(cmd.Env, v)
 		}
 	}
-	// A race detector waits for a second at the end of each process unless told not to.
+	// By default, the race detector sleeps for a second when a process exits.
 	cmd.Env = append(append(cmd.Env, "MIW_TEST_MAIN=1", "GORACE=atexit_sleep_ms=0"), c.env...)
 	return cmd
 }
 
-// result is how a command ended.
+// result is the outcome of a command.
 type result struct {
 	t           *testing.T
 	line        string
@@ -96,7 +96,7 @@ type result struct {
 	took        time.Duration
 }
 
-// run runs a command to its end.
+// run runs a command and waits for it to exit.
 func (c *cli) run(args ...string) result {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), limit)
@@ -116,7 +116,7 @@ func (c *cli) run(args ...string) result {
 	return r
 }
 
-// ends wants an exit code.
+// ends checks the exit code.
 func (r result) ends(code int) result {
 	r.t.Helper()
 	if r.code != code {
@@ -125,7 +125,7 @@ func (r result) ends(code int) result {
 	return r
 }
 
-// shows wants texts on standard output.
+// shows checks that standard output contains the texts.
 func (r result) shows(texts ...string) result {
 	r.t.Helper()
 	for _, text := range texts {
@@ -136,7 +136,7 @@ func (r result) shows(texts ...string) result {
 	return r
 }
 
-// complains wants one line on standard error with the texts in it.
+// complains checks that standard error is one line that contains the texts.
 func (r result) complains(texts ...string) result {
 	r.t.Helper()
 	if strings.Count(r.errOut, "\n") != 1 || !strings.HasPrefix(r.errOut, "miwnode") {
@@ -145,7 +145,7 @@ func (r result) complains(texts ...string) result {
 	return r.says(texts...)
 }
 
-// says wants texts on standard error.
+// says checks that standard error contains the texts.
 func (r result) says(texts ...string) result {
 	r.t.Helper()
 	for _, text := range texts {
@@ -156,13 +156,13 @@ func (r result) says(texts ...string) result {
 	return r
 }
 
-// running is a command that goes on.
+// running is a command in the background.
 type running struct {
 	t    *testing.T
 	line string
 	cmd  *exec.Cmd
 	done chan struct{}
-	read chan struct{} // closed when all output has come
+	read chan struct{} // closed when all output has been read
 
 	mu   sync.Mutex
 	out  bytes.Buffer
@@ -208,7 +208,7 @@ func (c *cli) start(args ...string) *running {
 	return p
 }
 
-// Write takes the output.
+// Write collects the output.
 func (p *running) Write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -223,7 +223,7 @@ func (p *running) text() string {
 	return p.out.String()
 }
 
-// says waits for a text in the output.
+// says waits until the output contains text.
 func (p *running) says(text string) {
 	p.t.Helper()
 	until := time.After(limit)
@@ -239,7 +239,7 @@ func (p *running) says(text string) {
 		case <-p.done:
 			select {
 			case <-p.read:
-			case <-until: // what it left behind may hold the pipe
+			case <-until: // an orphaned child may hold the pipe open
 			}
 			p.mu.Lock()
 			has := strings.Contains(p.out.String(), text)
@@ -260,7 +260,8 @@ func (p *running) signal(s syscall.Signal) {
 	}
 }
 
-// ends waits for the end and wants a code (-1: ended by a signal).
+// ends waits for the command to exit and checks its code, which is -1 after a fatal
+// signal.
 func (p *running) ends(code int) {
 	p.t.Helper()
 	select {
@@ -273,7 +274,7 @@ func (p *running) ends(code int) {
 	}
 }
 
-// eventually waits for something that nothing signals.
+// eventually polls until ok returns true.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
@@ -287,10 +288,10 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// nodeProcess is a node as a process.
+// nodeProcess is a running "miwnode start".
 type nodeProcess struct {
 	*running
-	cli  *cli // whose default node it is
+	cli  *cli // addresses this node by default
 	dir  string
 	args []string
 }
@@ -309,7 +310,7 @@ func (c *cli) launchNode(dir string, args ...string) *nodeProcess {
 	return &nodeProcess{running: c.start(args...), cli: c.with("MIW_DATA_DIR=" + c.path(dir)), dir: c.path(dir), args: args}
 }
 
-// again starts a node that has ended with the same folder.
+// again restarts a stopped node on the same data directory.
 func (n *nodeProcess) again() {
 	n.t.Helper()
 	n.running = n.cli.start(n.args...)
@@ -357,7 +358,7 @@ func (n *nodeProcess) get(path string, out any) {
 	}
 }
 
-// holder is the node that holds key, and the token; "" if it is free.
+// holder returns the node that holds key and its token, or "" if the key is free.
 func (n *nodeProcess) holder(key string) (node string, token uint64) {
 	n.t.Helper()
 	var l api.Leases
@@ -407,7 +408,7 @@ func (c *cli) startCluster(n int, args ...string) []*nodeProcess {
 	return nodes
 }
 
-// leader is the node that leads, as the first one that answers says.
+// leader waits until one of the nodes is the leader, and returns it.
 func leader(t *testing.T, nodes []*nodeProcess) *nodeProcess {
 	t.Helper()
 	var found *nodeProcess

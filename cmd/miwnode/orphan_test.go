@@ -11,15 +11,15 @@ import (
 	"testing"
 )
 
-// Ensure that what a wrapper has started is gone before another node's run starts,
-// when node and guard are killed together and nothing starts on that folder.
+// If a node and its guard are killed together and not restarted, the children of a wrapper
+// script are gone before another node's run starts.
 func TestProcess_OrphansStopWhenNodeAndGuardAreKilled(t *testing.T) {
 	if testing.Short() || runtime.GOOS != "linux" {
 		t.Skip("starts three processes, with guards; runs without -short on Linux")
 	}
 	c := newCLI(t)
-	// A shell that does not exec what it wraps, which stays when the shell is told
-	// to end. Each run looks for the one before.
+	// The shell does not exec its child, so the child survives the shell's termination.
+	// Each run checks whether the previous one is still alive.
 	script := c.write("run.sh", `
 if test -e child && kill -0 "$(cat child)" 2>/dev/null; then echo "overlaps"; fi
 sh -c 'trap "" TERM; echo $$ > child.new; mv child.new child; while :; do sleep 0.05; done' &
@@ -43,7 +43,7 @@ wait
 	if len(guards) != 1 {
 		t.Fatalf("the node has the guards %v, want one", guards)
 	}
-	// Neither finds out about the other's death.
+	// Neither process may notice the death of the other.
 	for _, sig := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGKILL} {
 		victim.signal(sig)
 		if err := syscall.Kill(guards[0], sig); err != nil {
@@ -61,7 +61,7 @@ wait
 	})
 	if !gone(child) {
 		t.Errorf("process %d of the run under %d lives", child, token)
-		_ = syscall.Kill(child, syscall.SIGKILL) // it may have ended since
+		_ = syscall.Kill(child, syscall.SIGKILL) // it may have exited since
 	}
 	for _, n := range nodes {
 		if strings.Contains(n.text(), "overlaps") {
@@ -70,11 +70,11 @@ wait
 	}
 }
 
-// guardsOf are the guards among a node's children.
+// guardsOf returns the guard processes among a node's children.
 func guardsOf(node int) (pids []int) {
 	children, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", node))
 	for _, file := range children {
-		b, _ := os.ReadFile(file) // a thread that has ended has none
+		b, _ := os.ReadFile(file) // the thread may have exited
 		for f := range bytes.FieldsSeq(b) {
 			var pid int
 			_, _ = fmt.Sscan(string(f), &pid)

@@ -13,7 +13,8 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/server"
 )
 
-// Flag beats environment beats file beats default, and --print-config says which.
+// A flag overrides the environment, then the file, then the default. --print-config shows
+// the origin.
 func TestStart_PrintConfig(t *testing.T) {
 	c := newCLI(t)
 	file := c.write("miw.yaml", `
@@ -45,7 +46,7 @@ singleton:
 			t.Errorf("no line %s in\n%s", line, r.out)
 		}
 	}
-	// What is printed is a file that gives the same.
+	// The output is a config file that yields the same settings.
 	printed := c.write("printed.yaml", r.out)
 	again := newCLI(t).run("start", "--config", printed, "--print-config").ends(0)
 	for _, name := range []string{"bind", "session-ttl", "zone", "join", "label", "singleton", "renew-interval"} {
@@ -66,7 +67,7 @@ func valueOf(printed, name string) string {
 	return ""
 }
 
-// --check-config reports all faults, each with where it comes from.
+// --check-config reports all errors, each with its origin.
 func TestStart_CheckConfig(t *testing.T) {
 	c := newCLI(t)
 	c.run("start", "--check-config").ends(0).shows("valid")
@@ -104,16 +105,16 @@ func TestStart_CheckConfig(t *testing.T) {
 	c.run("start", "--config", c.write("twice.yaml", "zone: a\nzone: b"), "--check-config").ends(2).complains("zone")
 	c.run("start", "--config", c.dir, "--check-config").ends(2).complains("--config")
 	c.run("start", "--config", c.write("case.yaml", "session_ttl: 10s"), "--check-config").ends(2).complains(`did you mean "session-ttl"`)
-	// The size rule names the values that would do.
+	// The error for inconsistent timings names all the flags involved.
 	c.run("start", "--session-ttl", "4s", "--check-config").ends(2).complains("--session-ttl", "--renew-interval", "--margin", "--stop-budget", "--raft-timeout")
 }
 
-// A folder that can't be used is one clear error, and nothing in it changes.
+// An unusable data directory causes one clear error and is left unchanged.
 func TestStart_UnusableDataDir(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0")
 	c.run("start", "--data-dir", "a", "--api", "off", "--bind", "127.0.0.1:0").ends(1).complains("data folder a", "in use")
-	n.cli.run("status").ends(0) // the socket is still the first one's
+	n.cli.run("status").ends(0) // the socket still belongs to the first node
 	n.signal(syscall.SIGTERM)
 	n.ends(0)
 	if _, err := os.Lstat(n.dir + "/" + api.SocketName); !os.IsNotExist(err) {
@@ -132,8 +133,7 @@ func TestStart_UnusableDataDir(t *testing.T) {
 	c.run("start", "--data-dir", "file", "--api", "off", "--bind", "127.0.0.1:0").ends(1).complains("file")
 }
 
-// A copy of a folder is refused until it is said that it was moved, by flag,
-// environment or file.
+// A copy of a data directory is rejected unless moved is set by flag, environment or file.
 func TestStart_MovedDataDir(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0")
@@ -155,7 +155,7 @@ func TestStart_MovedDataDir(t *testing.T) {
 	}
 }
 
-// Garbage in the log is an error that says what to do, not a stack.
+// A corrupt log causes an error with a remedy, not a stack trace.
 func TestStart_DamagedLog(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0")
@@ -177,14 +177,14 @@ func TestStart_DamagedLog(t *testing.T) {
 	}
 }
 
-// The second signal ends the process at once, whatever still runs.
+// A second signal makes the process exit immediately, even if work is still running.
 func TestStart_SecondSignal(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0", "--singleton", `stubborn=sh -c 'trap "" TERM; echo be"gan"; while :; do sleep 1; done'`)
 	n.says("began")
 	n.signal(syscall.SIGTERM)
 	n.says("a second signal exits immediately")
-	n.signal(syscall.SIGTERM) // as timeout(1) does: the same once more
+	n.signal(syscall.SIGTERM) // an immediate repeat, as timeout(1) sends
 	select {
 	case <-n.done:
 		t.Error("a signal that came twice at once was taken for two")
@@ -202,7 +202,6 @@ func TestStart_SecondSignal(t *testing.T) {
 	n.ends(128 + int(syscall.SIGTERM))
 }
 
-// TestStart_Singletons: registration of work on the command line.
 func TestStart_Singletons(t *testing.T) {
 	c := newCLI(t)
 	t.Run("several_singletons_run_and_a_duplicate_key_is_rejected", func(t *testing.T) {
@@ -219,7 +218,7 @@ func TestStart_Singletons(t *testing.T) {
 	})
 	t.Run("a_singleton_needs_only_the_node_session", func(t *testing.T) {
 		c := c.in(t)
-		// No group, no coordinator, no heartbeat of its own: the node's session carries it.
+		// A singleton needs no group or coordinator, only the node's session.
 		n := c.startNode("b", "--bind", "127.0.0.1:0", "--singleton", `alone=sh -c 'echo "token $MIW_TOKEN key $MIW_KEY at $MIW_ADDR"; exec sleep 100'`)
 		var token uint64
 		eventually(t, "it is held", func() bool { _, token = n.holder("alone"); return token != 0 })
@@ -228,7 +227,7 @@ func TestStart_Singletons(t *testing.T) {
 	})
 }
 
-// The session of the README: a fresh folder, no flags but the ports.
+// The client commands work against a single new node with default settings.
 func TestSingleNodeCommands(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("miw-data", "--bind", "127.0.0.1:0")
@@ -293,7 +292,7 @@ func TestSingleNodeCommands(t *testing.T) {
 	c.run("status").ends(69).complains("no node answers")
 }
 
-// firstCell is the first cell of the first row under the heading.
+// firstCell returns the first cell of the first row after the heading.
 func firstCell(table string) string {
 	lines := strings.Split(table, "\n")
 	return strings.Fields(lines[1])[0]

@@ -8,7 +8,7 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// TestTorture_BadInput ensures that what can't be run is refused before anything starts.
+// Invalid flags are rejected before anything starts.
 func TestTorture_BadInput(t *testing.T) {
 	c := newCLI(t)
 	c.write("full", "")
@@ -36,7 +36,7 @@ func TestTorture_BadInput(t *testing.T) {
 	}
 }
 
-// TestTorture_ProgressLine ensures that the live line says how things stand.
+// The progress line shows the current state.
 func TestTorture_ProgressLine(t *testing.T) {
 	p := jepsen.Progress{Elapsed: 83 * time.Second, Length: 2 * time.Minute, Ops: 1204, Uncertain: 12, Grants: 345, Leader: "n2", Violations: []string{"x"}}
 	if got, want := progressLine(p, []string{"cut n1", "pause n3"}), "01:23/02:00  ops 1204 (12 uncertain)  grants 345  leader n2  faults: cut n1, pause n3  violations 1"; got != want {

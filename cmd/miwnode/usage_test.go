@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Bad input: one line that says what, why and what to do, exit code 2.
+// Bad input causes exit code 2 and one line with the problem, its cause and the remedy.
 func TestBadInput(t *testing.T) {
 	c := newCLI(t)
 	for _, b := range []struct {

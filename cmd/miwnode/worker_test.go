@@ -12,21 +12,21 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
-// script is a worker that says that it began, appends its process number to a
-// file, and goes on until TERM.
+// script writes a worker that announces its start, appends its PID to a file, and runs
+// until SIGTERM.
 func (c *cli) script(name, pids string) string {
 	c.t.Helper()
 	return c.write(name, "#!/bin/sh\ntrap 'echo finished; exit 0' TERM\necho \"began as "+name+" $MIW_WORKER_ID $MIW_KEY $MIW_TOKEN $MIW_CONFIG $QUEUE $1\"\n"+
 		"echo $$ >> "+c.path(pids)+"\nwhile :; do sleep 0.05; done\n")
 }
 
-// pids are the process numbers in a file, the last one last.
+// pids returns the PIDs in a file, in order.
 func (c *cli) pids(name string) []string {
 	b, _ := os.ReadFile(c.path(name))
 	return strings.Fields(string(b))
 }
 
-// workerNamed is the worker of that name, as the node shows it.
+// workerNamed fetches the worker with that name.
 func (n *nodeProcess) workerNamed(name string) (w api.Worker) {
 	n.t.Helper()
 	var page api.Workers
@@ -37,7 +37,7 @@ func (n *nodeProcess) workerNamed(name string) (w api.Worker) {
 	return w
 }
 
-// The whole life of a worker by commands, and what they refuse.
+// The worker commands cover the whole life cycle and reject invalid transitions.
 func TestWorker(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0")
@@ -72,7 +72,7 @@ func TestWorker(t *testing.T) {
 	c.run("worker", "create", "x", "--source", "mailer.sh", "--runtime", "nonsense").ends(2).complains(`--runtime is "nonsense"`, "exec, wasm, func")
 	c.run("worker", "stop", "mailer", "--etag", "1").ends(1).complains("etag")
 
-	// A reload exchanges the code under the same lease.
+	// A reload replaces the code under the same lease.
 	c.script("second.sh", "pids")
 	token := n.workerNamed("mailer").Token
 	c.run("worker", "reload", "mailer", "--source", "second.sh", "--wait=30s").ends(0).shows("mailer: running")
@@ -140,7 +140,7 @@ func TestWorker(t *testing.T) {
 	})
 }
 
-// metrics are those of the node, as text.
+// metrics returns the node's metrics as text.
 func (n *nodeProcess) metrics() string {
 	n.t.Helper()
 	raw, err := n.client().Do(n.t.Context(), api.Request{Method: "GET", Path: "/metrics"}, nil)
@@ -150,7 +150,7 @@ func (n *nodeProcess) metrics() string {
 	return string(raw)
 }
 
-// Over TCP a file is uploaded; a node that runs no workers keeps it all the same.
+// A file is uploaded over TCP, and stored even by a node that runs no workers.
 func TestWorker_Upload(t *testing.T) {
 	c := newCLI(t)
 	addrs, err := cmdutil.FreeAddrs(1)
@@ -168,7 +168,7 @@ func TestWorker_Upload(t *testing.T) {
 	c.run("worker", "start", "x", "--wait=100ms", "--addr", "http://"+addrs[0]).ends(124).complains("wait timed out", "loading, starts once it is loaded")
 }
 
-// Faults of the command line are told before anything is asked.
+// Usage errors are reported before any request is sent.
 func TestWorker_BadInput(t *testing.T) {
 	c := newCLI(t)
 	c.write("x.sh", "#!/bin/sh\n")
@@ -211,9 +211,8 @@ func TestWorker_BadInput(t *testing.T) {
 	}
 }
 
-// Three processes: a worker is created on one node and started from another,
-// runs on one of them, and goes elsewhere with a drain, a crash and a leave; each
-// of its processes is gone before the next one begins.
+// A worker is created on one of three nodes and started from another. It moves after a
+// drain, a crash and a shutdown, and each of its processes is gone before the next starts.
 func TestProcess_Worker(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts three processes; runs without -short")
@@ -237,8 +236,8 @@ while :; do sleep 0.02; done
 	}
 	nodes[1].cli.run("worker", "start", "solo", "--wait").ends(0).shows("solo: running on node")
 
-	// begun waits until the worker was begun for the nth time and returns its
-	// process, its node and another one.
+	// begun waits for the nth start of the worker, and returns its process, its node and
+	// another node.
 	begun := func(nth int, nodes ...*nodeProcess) (pid int, owner, other *nodeProcess) {
 		t.Helper()
 		eventually(t, fmt.Sprintf("it is begun %d times", nth), func() bool { return len(c.pids("pids")) >= nth })

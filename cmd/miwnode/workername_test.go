@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// here runs a command that needs no process of its own in this one.
+// here runs a command in the test's own process.
 func here(t *testing.T, args ...string) result {
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
@@ -15,7 +15,7 @@ func here(t *testing.T, args ...string) result {
 	return result{t: t, line: "miwnode " + strings.Join(args, " "), code: code, out: out.String(), errOut: errOut.String()}
 }
 
-// Commands know a worker by its name, and say how it stands with it.
+// Commands resolve a worker by name and report its state.
 func TestWorker_ByName(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0", "--id", "a")
@@ -24,13 +24,13 @@ func TestWorker_ByName(t *testing.T) {
 	miw("worker", "create", "ed", "--source", source, "--start", "--wait").ends(0)
 	id := n.workerNamed("ed").WorkerID
 
-	// A short word is no beginning of an ID, and a name comes before a long one.
+	// A short word is not an ID prefix, and a name takes precedence over a long one.
 	miw("worker", "delete", id[:2]).ends(1).complains("no worker")
 	miw("worker", "delete", id[:7]).ends(1).complains("no worker")
 	miw("worker", "create", id[:8], "--source", source).ends(0)
 	miw("worker", "delete", id[:8]).ends(0).shows(id[:8] + ": deleted")
 
-	// It is a workload and a key by each of its names.
+	// Each of its names works as a workload and as a key.
 	for _, word := range []string{"ed", "workers/ed", id} {
 		miw("why", word).ends(0).shows("workers/" + id + " is active")
 		miw("history", "--key", word).ends(0).shows("workers/"+id, "holds it")
@@ -45,7 +45,7 @@ func TestWorker_ByName(t *testing.T) {
 	miw("worker", "start", "ed", "--wait").ends(1).complains(paused)
 	miw("worker", "stop", "ed", "--wait").ends(0)
 
-	// Marks outlive a stop, and can be taken off meanwhile.
+	// Pins and pauses outlast a stop, and can be removed while the worker is stopped.
 	miw("why", id).ends(0).shows("is inactive", "worker ed is stopped")
 	miw("move", "ed", "--to", "a").ends(1).complains("ed is stopped", "worker start")
 	miw("unpin", "ed").ends(0)
@@ -60,7 +60,8 @@ func TestWorker_ByName(t *testing.T) {
 		}
 	}
 
-	// A bare reload says which copy it loads: after a load that failed, that one.
+	// A reload without --source reports which code it loads: after a failed load, the code
+	// that failed.
 	miw("worker", "reload", "ed", "--wait").ends(0).complains("the same code", source, "--source")
 	broken := c.write("broken.sh", "no program")
 	miw("worker", "reload", "ed", "--source", broken, "--wait").ends(1).complains("not_executable")
