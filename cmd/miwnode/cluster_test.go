@@ -44,7 +44,7 @@ func TestProcess_Cluster(t *testing.T) {
 		return byID[name], token
 	}
 
-	t.Run("drain says what moved", func(t *testing.T) {
+	t.Run("drain reports what moved", func(t *testing.T) {
 		n, token := owner()
 		other := nodes[0]
 		if other == n {
@@ -58,7 +58,7 @@ func TestProcess_Cluster(t *testing.T) {
 		other.cli.in(t).run("instances").ends(0).shows("draining", "deploy")
 		other.cli.in(t).run("undrain", id(n)).ends(0)
 	})
-	t.Run("a crash hands over by proof", func(t *testing.T) {
+	t.Run("a crash confirmed by the guard hands over", func(t *testing.T) {
 		n, token := owner()
 		n.signal(syscall.SIGKILL)
 		<-n.done

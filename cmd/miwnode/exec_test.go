@@ -42,7 +42,7 @@ func TestExec(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("miw-data", "--bind", "127.0.0.1:0")
 
-	t.Run("gives the command its lease", func(t *testing.T) {
+	t.Run("passes the lease in the environment", func(t *testing.T) {
 		r := c.in(t).run("exec", "--key", "k", "--", "sh", "-c", `echo "$MIW_KEY $MIW_TOKEN $MIW_ADDR"`).ends(0)
 		if got := strings.Fields(r.out); len(got) != 3 || got[0] != "k" || !tokenBetween(got[1], began, time.Now()) || got[2] != n.dir+"/"+api.SocketName {
 			t.Errorf("got %q", r.out)
@@ -56,7 +56,7 @@ func TestExec(t *testing.T) {
 			t.Errorf("history %+v, want one grant that was released", h.Entries)
 		}
 	})
-	t.Run("gives back the command's code", func(t *testing.T) {
+	t.Run("returns the exit code of the command", func(t *testing.T) {
 		for script, code := range map[string]int{"exit 0": 0, "exit 7": 7, "kill -9 $$": 137, "kill -15 $$": 143} {
 			r := c.in(t).run("exec", "--key", "k", "--", "sh", "-c", script).ends(code)
 			if r.errOut != "" {
@@ -64,7 +64,7 @@ func TestExec(t *testing.T) {
 			}
 		}
 	})
-	t.Run("hands its input through", func(t *testing.T) {
+	t.Run("forwards standard input", func(t *testing.T) {
 		c := c.in(t)
 		cmd := c.command(t.Context(), "exec", "--key", "k", "--", "cat")
 		in, err := os.Open(c.write("input", "text\n"))
@@ -77,7 +77,7 @@ func TestExec(t *testing.T) {
 			t.Errorf("got %q, %v", out, err)
 		}
 	})
-	t.Run("waits no longer than told", func(t *testing.T) {
+	t.Run("wait is limited", func(t *testing.T) {
 		c := c.in(t)
 		e := c.start("exec", "--key", "k", "--", "sh", "-c", "echo began; exec sleep 100")
 		e.says("began")
@@ -105,7 +105,7 @@ func TestExec(t *testing.T) {
 		e.signal(syscall.SIGTERM)
 		e.ends(143)
 	})
-	t.Run("passes on in order", func(t *testing.T) {
+	t.Run("grants waiters in order", func(t *testing.T) {
 		c := c.in(t)
 		first := c.start("exec", "--key", "k", "--", "sh", "-c", "echo first $MIW_TOKEN; read x", "<")
 		first.says("first")

@@ -212,7 +212,7 @@ func TestStart_Singletons(t *testing.T) {
 		n.says("msg=two-began")
 		for _, key := range []string{"one", "two"} {
 			if node, token := n.holder(key); node == "" || token == 0 {
-				t.Errorf("nobody holds %s", key)
+				t.Errorf("%s is not held", key)
 			}
 		}
 	})

@@ -95,7 +95,7 @@ func TestWorker(t *testing.T) {
 	eventually(t, "nothing of it runs", func() bool { node, _ := n.holder("workers/" + id); return node == "" })
 	c.run("events", "--since", "0", "--type", "worker.*", "--count", "2").ends(0).shows("worker.created", "worker.loaded", id)
 
-	t.Run("what can't be loaded", func(t *testing.T) {
+	t.Run("load failure", func(t *testing.T) {
 		c := c.in(t)
 		c.run("worker", "create", "text", "--source", "text", "--wait").ends(1).complains("text could not be loaded", "not_executable")
 		c.run("worker", "start", "text").ends(1).complains("wrong state", "reload")
@@ -108,7 +108,7 @@ func TestWorker(t *testing.T) {
 		c.run("exec", "--key", "text", "--", "true").ends(0)
 		c.run("events", "--since", "0", "--count", "1", "--key", "text").ends(0).shows("lease.granted").complains("the events of the lease text", "workers/"+first)
 	})
-	t.Run("what fails", func(t *testing.T) {
+	t.Run("run failure", func(t *testing.T) {
 		c := c.in(t)
 		c.write("fail.sh", "#!/bin/sh\necho sorry >&2\nexit 3\n")
 		c.run("worker", "create", "fail", "--source", "fail.sh", "--restart", "never", "--start").ends(0)
@@ -117,7 +117,7 @@ func TestWorker(t *testing.T) {
 		n.says("sorry")
 		c.run("worker", "delete", "fail").ends(0).shows("fail: deleted")
 	})
-	t.Run("what fails again and again", func(t *testing.T) {
+	t.Run("repeated run failures", func(t *testing.T) {
 		c := c.in(t)
 		c.run("worker", "create", "crashes", "--source", "fail.sh", "--start").ends(0)
 		eventually(t, "it has failed twice", func() bool { f := n.workerNamed("crashes").Failing; return f != nil && f.Count > 1 })
@@ -130,7 +130,7 @@ func TestWorker(t *testing.T) {
 		}
 		c.run("worker", "delete", "crashes").ends(0)
 	})
-	t.Run("what it counts", func(t *testing.T) {
+	t.Run("metrics", func(t *testing.T) {
 		text := n.metrics()
 		for _, want := range []string{`miw_workers{state="stopped"} 1`, `miw_workers{state="load_failed"} 1`, `miw_workers{state="running"} 0`, `miw_worker_runs_total{outcome="failed"} `, "miw_worker_load_seconds_count"} {
 			if !strings.Contains(text, want) {
@@ -159,7 +159,7 @@ func TestWorker_Upload(t *testing.T) {
 	}
 	n := c.startNode("a", "--bind", "127.0.0.1:0", "--api", addrs[0], "--workers=false")
 	c.write("x.sh", "#!/bin/sh\n")
-	c.run("worker", "create", "x", "--source", "x.sh", "--addr", "http://"+addrs[0]).ends(0).shows("x: loading").complains("x was created, but no node runs workers: it waits for one that does and provides exec")
+	c.run("worker", "create", "x", "--source", "x.sh", "--addr", "http://"+addrs[0]).ends(0).shows("x: loading").complains("x was created, but no node runs workers; waiting for one that provides exec")
 	c.run("workers", "--addr", "http://"+addrs[0]).ends(0).shows("no node runs workers")
 	w := n.workerNamed("x")
 	if w.Source != "sha256:a8076d3d28d21e02012b20eaf7dbf75409a6277134439025f282e368e3305abf" || w.State != "loading" {
