@@ -62,7 +62,7 @@ workloads:
 	n.says("quick g/quick ")
 	n.says(" " + n.dir + "/" + api.SocketName)
 	eventually(t, "a failure is shown", func() bool {
-		return strings.Contains(c.run("groups", "g").ends(0).out, "sh -c echo broken ran; exit 3 ended: exited, code 3")
+		return strings.Contains(c.run("groups", "g").ends(0).out, "sh -c echo broken ran; exit 3: exited, code 3")
 	})
 	c.run("why", "broken").ends(0).shows("it failed", "exit 3")
 	c.run("pause", "polite", "--reason", "noisy").ends(0)

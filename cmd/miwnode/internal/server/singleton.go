@@ -69,7 +69,7 @@ func (c *command) run(ctx context.Context, l *coord.Lease) error {
 	if stopRequested || status.ExitCode() == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s exited: %s", strings.Join(c.argv, " "), status)
+	return fmt.Errorf("%s: %s", strings.Join(c.argv, " "), status)
 }
 
 // supervise waits for the command to exit, and stops it on a drain or when ctx is done. It
