@@ -13,6 +13,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
+// The tests in this file run in a bubble, so time.Sleep advances a fake clock.
+
 // in creates a worker through m and waits until it is in the given state.
 func (w *world) in(state fsm.WorkerState, m *member) string {
 	w.t.Helper()

@@ -12,6 +12,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
+// The tests in this file run in a bubble, so time.Sleep advances a fake clock.
+
 // createMany creates n started workers from 16 concurrent callers, and returns their IDs.
 func createMany(ctx context.Context, n int, create func(caller int, s worker.Spec) (worker.Worker, error)) ([]string, error) {
 	const callers = 16

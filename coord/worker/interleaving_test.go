@@ -14,6 +14,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
+// The tests in this file run in a bubble, so time.Sleep advances a fake clock.
+
 // interleaved tracks a worker whose load races with requests from all instances.
 type interleaved struct {
 	id   string

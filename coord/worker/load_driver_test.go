@@ -12,6 +12,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
+// The tests in this file run in a bubble, so time.Sleep advances a fake clock.
+
 // ofLoad returns the load step that a command belongs to, or "".
 func ofLoad(op fsm.Op) string {
 	switch op := op.(type) {

@@ -15,6 +15,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
+// The tests in this file run in a bubble, so time.Sleep advances a fake clock.
+
 // latePeers serves one artifact, starting with the third request.
 type latePeers struct{ asked atomic.Int32 }
 

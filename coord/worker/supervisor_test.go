@@ -16,6 +16,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
+// The tests in this file run in a bubble, so time.Sleep advances a fake clock.
+
 // trace collects what happened, in order.
 type trace struct {
 	mu    sync.Mutex

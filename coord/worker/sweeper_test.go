@@ -12,6 +12,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
+// The tests in this file run in a bubble, so time.Sleep advances a fake clock.
+
 // Each node removes unreferenced artifacts an hour after they were stored. It keeps a worker's
 // current and former code, and removes nothing without a quorum.
 func TestSweeper(t *testing.T) {
