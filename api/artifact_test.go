@@ -65,7 +65,7 @@ func TestArtifacts_Bounded(t *testing.T) {
 		stalled = append(stalled, conn)
 	}
 	upload := func() *response { return f.call("PUT", "/v1/artifacts?timeout=20ms", "more") }
-	waitUntil(t, f.node, "all four are under way", func() bool { return upload().status == 429 })
+	waitUntil(t, f.node, "all four are in flight", func() bool { return upload().status == 429 })
 	upload().refused(429, "overloaded", "4 artifacts")
 	for _, conn := range stalled {
 		conn.Close()
@@ -87,7 +87,7 @@ func TestArtifacts_NotStored(t *testing.T) {
 	f.call("PUT", "/v1/artifacts", "code").refused(500, "internal", "cannot store the code")
 	body := `{"name": "x", "runtime": "exec", "source": "` + path + `"}`
 	f.call("POST", "/v1/workers", body).refused(500, "internal", "cannot store the code")
-	f.call("POST", "/v1/workers", strings.ReplaceAll(body, path, t.TempDir())).refused(400, "invalid_argument", "no regular file")
+	f.call("POST", "/v1/workers", strings.ReplaceAll(body, path, t.TempDir())).refused(400, "invalid_argument", "not a regular file")
 	if n := f.node.View().WorkerCount(); n != 0 {
 		t.Errorf("there are %d workers", n)
 	}

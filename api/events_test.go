@@ -284,7 +284,7 @@ func TestClient_PastEvents(t *testing.T) {
 	}
 	s.srv.Close()
 	if _, err := c.PastEvents(t.Context(), url.Values{"since": {"0"}}); err == nil {
-		t.Error("nobody answers, and there is no error")
+		t.Error("no error from an unreachable node")
 	}
 }
 

@@ -378,7 +378,7 @@ func TestGroup_Idempotency(t *testing.T) {
 	s.call("PUT", "/v1/groups/g", `{"workloads": [{"key": "b"}]}`).ok(200)
 	again := s.call("PUT", "/v1/groups/g", `{"workloads": [{"key": "a"}]}`, "Idempotency-Key", "k").ok(200)
 	if first.number("revision") != again.number("revision") {
-		t.Errorf("answered with %s, the first time with %s", again.raw, first.raw)
+		t.Errorf("the retry got %s, the first request %s", again.raw, first.raw)
 	}
 	if got := s.call("GET", "/v1/groups/g", "").ok(200); got.text("workloads.0.key") != "b" {
 		t.Errorf("the repeat was applied: %s", got.raw)
@@ -406,7 +406,7 @@ func TestGroup_Why(t *testing.T) {
 			t.Errorf("%s is %v, want %v", path, a.at(path), want)
 		}
 	}
-	if !strings.HasPrefix(a.text("because.0"), g.instance+" has it since revision") {
+	if !strings.HasPrefix(a.text("because.0"), g.instance+" has owned it since revision") {
 		t.Errorf("because %v", a.at("because"))
 	}
 	if b := why("b"); !strings.Contains(string(b.raw), "pinned to "+second) || !strings.Contains(string(b.raw), "cache") {

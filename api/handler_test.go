@@ -247,7 +247,7 @@ func TestAcquire_GrantLost(t *testing.T) {
 	}
 	cancel()
 	if err := <-ended; err == nil {
-		t.Fatal("answered")
+		t.Fatal("the request got a response")
 	}
 	// The server notices a closed connection by itself; wait for that signal.
 	srvSaw := time.AfterFunc(200*time.Millisecond, func() { close(gone) })

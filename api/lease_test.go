@@ -202,7 +202,7 @@ func TestAcquire_Wait(t *testing.T) {
 		s.call("POST", "/v1/leases/release", tokenBody("k", token, "session_id", a)).ok(200)
 		token = (<-second).ok(200).number("token")
 		if l, ok := n.View().Lease("k"); !ok || l.Token != token {
-			t.Fatal("the call that was answered has lost its grant to the one that hung up")
+			t.Fatal("the request that succeeded has lost its grant to the one that hung up")
 		}
 		a, b = b, a
 	})

@@ -189,10 +189,10 @@ func TestServer_TLS(t *testing.T) {
 		t.Error(err)
 	}
 	if err := statusOf(t, api.ClientConfig{Addr: "https://" + srv.Addr()}); err == nil {
-		t.Error("a client trusts an authority that it does not know")
+		t.Error("a client trusts an unknown CA")
 	}
 	if err := statusOf(t, api.ClientConfig{Addr: "http://" + srv.Addr()}); err == nil {
-		t.Error("plain HTTP is answered on a TLS port")
+		t.Error("plain HTTP is served on a TLS port")
 	}
 	pem, err := os.ReadFile(caFile)
 	if err != nil {

@@ -33,7 +33,7 @@ func TestHandler_StalledBody(t *testing.T) {
 		r := bufio.NewReader(conn)
 		resp, err := http.ReadResponse(r, nil)
 		if err != nil {
-			t.Errorf("%.40q: no answer: %v", request, err)
+			t.Errorf("%.40q: no response: %v", request, err)
 			continue
 		}
 		_, _ = io.Copy(io.Discard, resp.Body)

@@ -311,8 +311,8 @@ func TestWorkers_BadInput(t *testing.T) {
 		{"text for args", body(`"args": "a b"`), "args must be a list of strings"},
 		{"http", `{"name": "x", "runtime": "exec", "source": "http://example.org/x"}`, "https"},
 		{"URL without a digest", `{"name": "x", "runtime": "exec", "source": "https://example.org/x"}`, "sha256 is missing"},
-		{"a folder", fmt.Sprintf(`{"name": "x", "runtime": "exec", "source": %q}`, t.TempDir()), "no regular file"},
-		{"a device", `{"name": "x", "runtime": "exec", "source": "/dev/zero"}`, "no regular file"},
+		{"a directory", fmt.Sprintf(`{"name": "x", "runtime": "exec", "source": %q}`, t.TempDir()), "not a regular file"},
+		{"a device", `{"name": "x", "runtime": "exec", "source": "/dev/zero"}`, "not a regular file"},
 		{"a large file", fmt.Sprintf(`{"name": "x", "runtime": "exec", "source": %q}`, big), "268435456"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -449,7 +449,7 @@ func TestWorkers_RuntimeUnavailable(t *testing.T) {
 		t.Errorf("got %s", got.raw)
 	}
 	got = f.call("POST", "/v1/workers", `{"name": "y", "runtime": "wasm", "source": "`+path+`"}`).ok(201)
-	const want = "no node provides wasm, it waits for one that does: n1 has exec, func:fail and func:idle"
+	const want = "no node provides wasm; waiting for one that does: n1 has exec, func:fail and func:idle"
 	if got.text("lacks") != want {
 		t.Errorf("got %s", got.raw)
 	}
@@ -463,7 +463,7 @@ func TestWorkers_ValidatedBeforeImport(t *testing.T) {
 	f := newWorkerFixture(t)
 	path := f.file("good")
 	for body, words := range map[string]string{
-		`"name": "x", "runtime": "nonsense"`:                               `no runtime "nonsense"`,
+		`"name": "x", "runtime": "nonsense"`:                               `unknown runtime "nonsense"`,
 		`"name": "x", "runtime": "exec", "env": {"A": "", "MIW_ADDR": ""}`: "MIW_ADDR is reserved",
 		`"name": " ", "runtime": "exec"`:                                   "name must not be blank",
 		`"name": "x", "runtime": "exec", "restart": "sometimes"`:           "restart is unknown",

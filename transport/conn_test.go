@@ -55,12 +55,12 @@ func TestCall_NoHeadOfLine(t *testing.T) {
 			calls.Go(func() { _, _, _ = a.Call(t.Context(), b.Addr(), "b", sleepMethod, nil) })
 			calls.Go(func() {
 				if err := callEcho(a, c.Addr(), "c"); err == nil {
-					t.Error("a call to a host that is cut off was answered")
+					t.Error("a call to a host that is cut off succeeded")
 				}
 			})
 			calls.Go(func() {
 				if err := callEcho(a, "10.0.0.77:7400", "d"); err == nil {
-					t.Error("a call to an address without a host was answered")
+					t.Error("a call to an address without a host succeeded")
 				}
 			})
 		}
@@ -249,9 +249,9 @@ func TestNewClient(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		answer, _, err := guard.Call(t.Context(), b.Addr(), "b", echoMethod, []byte("x"))
-		if string(answer) != "g:x" || err != nil {
-			t.Errorf("got %q, %v", answer, err)
+		response, _, err := guard.Call(t.Context(), b.Addr(), "b", echoMethod, []byte("x"))
+		if string(response) != "g:x" || err != nil {
+			t.Errorf("got %q, %v", response, err)
 		}
 		if guard.Addr() != "" {
 			t.Errorf("a client listens on %s", guard.Addr())
@@ -301,9 +301,9 @@ func TestCall_ConcurrentPayloads(t *testing.T) {
 			calls.Go(func() {
 				for k := range 20 {
 					body := bytes.Repeat([]byte{byte(i), byte(k)}, (i*k*37)%5000)
-					answer, _, err := from.Call(t.Context(), to.Addr(), to.id, echoMethod, body)
-					if err != nil || !bytes.Equal(answer, body) {
-						t.Errorf("call %d of %d: got %d bytes, %v, want %d", k, i, len(answer), err, len(body))
+					response, _, err := from.Call(t.Context(), to.Addr(), to.id, echoMethod, body)
+					if err != nil || !bytes.Equal(response, body) {
+						t.Errorf("call %d of %d: got %d bytes, %v, want %d", k, i, len(response), err, len(body))
 						return
 					}
 				}

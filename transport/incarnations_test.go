@@ -41,7 +41,7 @@ func TestRefusals_NameKnownIncarnation(t *testing.T) {
 		check("the old life calls: the called", <-told["good"], false)
 		refused, ok = errors.AsType[*transport.RefusedError](callEcho(good, old.Addr(), "x"))
 		if !ok {
-			t.Fatal("the old life answers")
+			t.Fatal("the old incarnation responds")
 		}
 		check("the old life is called: the error", refused, false)
 		check("the old life is called: the caller", <-told["good"], false)

@@ -150,9 +150,9 @@ func echo(_ context.Context, _ transport.Identity, _ transport.Method, body []by
 func callEcho(from *member, addr, want string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	answer, _, err := from.Call(ctx, addr, want, 1, []byte("ping"))
-	if err == nil && !strings.HasSuffix(string(answer), "ping") {
-		err = fmt.Errorf("answer %q", answer)
+	response, _, err := from.Call(ctx, addr, want, 1, []byte("ping"))
+	if err == nil && !strings.HasSuffix(string(response), "ping") {
+		err = fmt.Errorf("response %q", response)
 	}
 	return err
 }

@@ -85,11 +85,11 @@ func bubble(t *testing.T, run func(t *testing.T, n *memnet.Net, a, b *member, s 
 func TestCall_Responses(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *memnet.Net, a, b *member, _ *testServer) {
 		call := func(m transport.Method, body string) ([]byte, error) {
-			answer, peer, err := a.Call(t.Context(), b.Addr(), "b", m, []byte(body))
+			response, peer, err := a.Call(t.Context(), b.Addr(), "b", m, []byte(body))
 			if peer.NodeID != "b" || peer.ClusterID != "blue" || peer.Addr != "10.0.0.2:7400" {
-				t.Errorf("who answered: got %+v", peer)
+				t.Errorf("peer: got %+v", peer)
 			}
-			return answer, err
+			return response, err
 		}
 		if got, err := call(echoMethod, "hello"); string(got) != "a:hello" || err != nil {
 			t.Errorf("echo: got %q, %v", got, err)
@@ -147,7 +147,7 @@ func TestCall_NotSentOrUnknown(t *testing.T) {
 	}{
 		{name: "no process is listening", addr: "10.0.0.2:1", method: echoMethod, notSent: true, after: -1},
 		{name: "unknown name", addr: "nowhere:7400", method: echoMethod, notSent: true},
-		{name: "another node answers", want: "c", method: echoMethod, notSent: true, after: -1},
+		{name: "another node responds", want: "c", method: echoMethod, notSent: true, after: -1},
 		{name: "body too large", method: echoMethod, body: transport.MaxBody + 1, notSent: true, is: transport.ErrTooLarge},
 		{
 			name: "cut before the first call", method: echoMethod, notSent: true, is: context.DeadlineExceeded, after: limit,

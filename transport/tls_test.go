@@ -204,7 +204,7 @@ func TestTLS_Reload(t *testing.T) {
 
 // Key files are readable only by their owner and never overwrite a file.
 func TestKeygen(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "new", "folder")
+	dir := filepath.Join(t.TempDir(), "new", "dir")
 	if err := transport.NewCA(dir); err != nil {
 		t.Fatal(err)
 	}
@@ -234,7 +234,7 @@ func TestKeygen(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, err := range map[string]error{
-		"authority":   transport.NewCA(dir),
+		"CA":          transport.NewCA(dir),
 		"certificate": transport.NewNodeCert(dir, "n2", nil, out),
 		"gossip key":  transport.WriteGossipKey(keyFile, key),
 	} {
@@ -244,14 +244,14 @@ func TestKeygen(t *testing.T) {
 	}
 	after, err := os.ReadFile(filepath.Join(dir, "ca.key"))
 	if err != nil || string(before) != string(after) {
-		t.Errorf("the key of the authority was touched: %v", err)
+		t.Errorf("the CA key was touched: %v", err)
 	}
 	if got, err := transport.ReadGossipKey(keyFile); err != nil || string(got) != string(key) {
 		t.Errorf("gossip key: got %x, %v, want %x", got, err, key)
 	}
 	// A node's files may be written to the CA's own directory.
 	if err := transport.NewNodeCert(dir, "n3", nil, dir); err != nil {
-		t.Errorf("into the authority's folder: %v", err)
+		t.Errorf("into the CA directory: %v", err)
 	}
 }
 

@@ -122,7 +122,7 @@ func TestStream(t *testing.T) {
 				t.Fatalf("got through after %v, want at least 200ms", got)
 			}
 		}},
-		{"cut: what is under way waits for the heal", exact(), func(t *testing.T, p *pair) {
+		{"cut: data in flight waits for the heal", exact(), func(t *testing.T, p *pair) {
 			write(t, p.a, "x")
 			p.net.Cut("a", "b")
 			time.AfterFunc(time.Second, func() { p.net.Heal("a", "b") })
