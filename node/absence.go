@@ -1,16 +1,10 @@
 package node
 
 import (
-	"context"
 	"maps"
 	"sync"
 	"time"
-
-	"github.com/miwnode/miwnode/internal/syncutil"
 )
-
-// tidyInterval is how often a node notes absent members and forgets removed ones.
-const tidyInterval = 5 * time.Second
 
 // absences records since when members have been absent. Every node keeps them and
 // passes them to those that start, so that ReapAfter outlasts leaders and deploys.
@@ -66,32 +60,4 @@ func (a *absences) merge(millis map[string]int64, now time.Time) {
 		}
 	}
 	a.since = since
-}
-
-// tidy keeps the absences, and drops what the node remembers of former members.
-func (m *membership) tidy(ctx context.Context, g *gossip) {
-	select {
-	case <-m.n.Ready(): // until then the configuration may be an old one
-	case <-ctx.Done():
-	}
-	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, tidyInterval) {
-		run, servers := m.n.raft.run.Load(), m.n.raft.present()
-		if run == nil || len(servers) == 0 {
-			continue
-		}
-		gossiped, members := g.members(), make(map[string]bool, len(servers))
-		var absent []string
-		for _, s := range servers {
-			id := string(s.ID)
-			members[id] = true
-			if gossiped[id].state != "alive" && !m.n.answers(id) {
-				absent = append(absent, id)
-			}
-		}
-		m.absences.set(absent, time.Now())
-		for _, id := range g.forget(members) {
-			m.n.book.forget(id)
-		}
-		run.peers.forget(members)
-	}
 }

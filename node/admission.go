@@ -4,13 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
-
-	"github.com/hashicorp/raft"
 )
 
 const admissionFile = "joined.json"
-
-var errBeforeAdmission = errors.New("this node joined the cluster later")
 
 // admissionRecord is the point at which a node without a log joined its cluster.
 //
@@ -59,34 +55,4 @@ func (a *admission) set(rec admissionRecord) error {
 	return nil
 }
 
-// requestTerm returns the term of a peer's raft request.
-func requestTerm(request any) (uint64, bool) {
-	switch q := request.(type) {
-	case *raft.AppendEntriesRequest:
-		return q.Term, true
-	case *raft.InstallSnapshotRequest:
-		return q.Term, true
-	case *raft.RequestVoteRequest:
-		return q.Term, true
-	case *raft.RequestPreVoteRequest:
-		return q.Term, true
-	}
-	return 0, false
-}
-
-// voteGate is a stable store that refuses a vote while the log ends before the
-// admission. Raft gives no vote that it could not store.
-type voteGate struct {
-	raft.StableStore
-	host *raftHost
-}
-
-// SetUint64 implements raft.StableStore.
-func (g voteGate) SetUint64(key []byte, val uint64) error {
-	if need := g.host.admission.get().Index; string(key) == voteTermKey && need > 0 {
-		if r := g.host.store.raft.Load(); r == nil || r.LastIndex() < need {
-			return errBeforeAdmission
-		}
-	}
-	return g.StableStore.SetUint64(key, val)
-}
+var errBeforeAdmission = errors.New("this node joined the cluster later")

@@ -1,32 +1,19 @@
 package node
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/workercode"
-)
-
-// A backup file consists of, with big-endian integers:
-//
-//	magic | format u8
-//	size u64 | snapshot of the state
-//	digest [32] | size u64 | content    for each artifact
-//	SHA-256 of all of the above
-const (
-	backupMagic  = "MIWBACKUP"
-	backupFormat = 1
+	"github.com/miwnode/miwnode/transport"
 )
 
 // Backup writes the replicated state and the workers' artifacts to w, for
@@ -91,54 +78,116 @@ func (n *Node) collectArtifacts(ctx context.Context, view *fsm.View, store *arti
 	return digests, nil
 }
 
-// currentCode maps the digest of each worker's loaded code to a worker that uses it.
-func currentCode(view *fsm.View) map[string]*fsm.Worker {
-	code := make(map[string]*fsm.Worker)
-	for w := range view.Workers("") {
-		if w.Current != nil && w.Current.SHA256 != "" {
-			code[w.Current.SHA256] = w
-		}
+// metGeneration handles a peer of another cluster. A node of an old generation stops
+// for good: with others of its kind it could grant the same leases as the new one.
+func (n *Node) metGeneration(peer transport.Identity) {
+	switch mine := n.ident.clusterID(); {
+	case supersedes(peer.ClusterID, mine):
+		n.rival.superseded.Do(func() {
+			record := supersededRecord{Format: folderFormat, ClusterID: peer.ClusterID, NodeID: peer.NodeID, Addr: peer.Addr}
+			if err := n.folder.write(supersededFile, record); err != nil {
+				n.log.Error("cannot mark the data directory as superseded", "err", err)
+			}
+			n.fail(record.err(n.folder.dir))
+		})
+	case supersedes(mine, peer.ClusterID) && n.members.rare.ok("generation/"+peer.NodeID):
+		// It may be the guard of a node that has died, which gives up by itself.
+		n.log.Warn("refused a connection from an old generation; if that node still runs, stop it, move its data directory aside and start it with an empty one", "peer", peer.NodeID, "addr", peer.Addr)
 	}
-	return code
 }
 
-func writeBackup(ctx context.Context, w io.Writer, view *fsm.View, store *artifact.Store, digests []artifact.Digest) error {
-	var state bytes.Buffer
-	if err := view.Snapshot(&state); err != nil {
-		return err
+// recoveryWarnings explains why nothing is granted after a recovery.
+func (n *Node) recoveryWarnings() []string {
+	bar := n.View().Cluster().GrantBar
+	if bar == 0 {
+		return nil
 	}
-	sum := sha256.New()
-	out := bufio.NewWriterSize(io.MultiWriter(w, sum), 64<<10) // keeps its first error until Flush
-	_, _ = out.Write(binary.BigEndian.AppendUint64(append([]byte(backupMagic), backupFormat), uint64(state.Len())))
-	_, _ = state.WriteTo(out)
-	for _, d := range digests {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		if err := writeArtifact(out, store, d); err != nil {
-			return err
-		}
-	}
-	if err := out.Flush(); err != nil {
-		return err
-	}
-	_, err := w.Write(sum.Sum(nil))
-	return err
+	return []string{fmt.Sprintf("the cluster was recovered and grants no lease until a leader has served for %v, because former holders may still be running", bar)}
 }
 
-func writeArtifact(w io.Writer, store *artifact.Store, d artifact.Digest) error {
-	f, err := store.Open(d)
+// finishRecovery runs in New, after the identity is opened. It completes a Restore
+// or an interrupted Recover, and refuses a directory of an old generation.
+func (n *Node) finishRecovery() error {
+	plan, pending, err := readRecovery(n.folder)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return err
+	if !pending {
+		return checkNotSuperseded(n.folder)
 	}
-	if _, err := w.Write(binary.BigEndian.AppendUint64(d[:], uint64(info.Size()))); err != nil {
-		return err
+	now := clockOf(n.cfg.seams.Clock).wall()
+	if n.ident.record.ClusterID, err = startGeneration(n.folder, plan, now, options2{}); err != nil {
+		return fmt.Errorf("start a new generation in %s: %w", n.folder.dir, err)
 	}
-	_, err = io.CopyN(w, f, info.Size())
-	return err
+	return nil
+}
+
+// Inspection describes a data directory or a backup.
+type Inspection struct {
+	NodeID  string   // empty for a backup
+	Members []Member // only NodeID, Addr and Voter are set; none for a backup
+	// LastTerm and LastIndex name the last log entry. The best survivor of a
+	// cluster has the highest LastTerm and, among those, the highest LastIndex.
+	LastTerm, LastIndex uint64
+	// LastEvent is the time of the newest event, by the wall clock of its leader.
+	LastEvent time.Time
+	// State is the result of the whole log, including entries that were never committed.
+	State    *fsm.View
+	Warnings []string
+}
+
+// Inspect reads a data directory that is not in use, or verifies a backup file.
+// It changes nothing. For a directory its errors match those of New.
+func Inspect(path string) (*Inspection, error) {
+	r, err := inspect2(path)
+	return inspectionOf(r), err
+}
+
+func inspectionOf(r *report2) *Inspection {
+	if r == nil {
+		return nil
+	}
+	in := &Inspection{NodeID: r.NodeID, LastTerm: r.LastTerm, LastIndex: r.LastIndex, LastEvent: r.LastEvent, State: r.State, Warnings: r.Warnings}
+	for _, m := range r.Members {
+		in.Members = append(in.Members, Member{NodeID: m.NodeID, Addr: m.Addr, Voter: m.Voter})
+	}
+	return in
+}
+
+// RecoverOptions are the options of Recover and Restore.
+type RecoverOptions struct {
+	// AssumeDead lets the new generation grant leases at once. Set it only if
+	// every holder of a lease has stopped. Otherwise nothing is granted until a
+	// leader has served for the maximum session TTL.
+	AssumeDead bool
+
+	beforeStep func() error // tests interrupt here
+}
+
+func (o RecoverOptions) internal() options2 {
+	return options2{AssumeDead: o.AssumeDead, beforeStep: o.beforeStep}
+}
+
+// Recover makes the stopped node in dir the only voter of a new generation of its
+// cluster, after the majority has been lost for good. The node keeps its ID and all
+// of its log; sessions and leases end, and tokens continue above the wall clock in
+// microseconds. Other nodes join with empty data directories. A node of the old
+// generation that meets the new one stops with ErrOtherCluster.
+//
+// Recover returns the subdirectory to which it has moved the former files. It can
+// be interrupted and run again. Its errors match those of New.
+func Recover(dir string, opts RecoverOptions) (kept string, err error) {
+	return recover2(dir, opts.internal())
+}
+
+// Restore verifies a backup file and unpacks it into dir, which must be empty or
+// missing, and returns a description of the backup. Artifacts go to dir/artifacts.
+// A node started on dir, with any ID, is the only voter of a new generation as
+// after Recover.
+//
+// A damaged backup or an unsuitable directory changes nothing. A Restore that was
+// interrupted can be run again; no node starts on dir until then.
+func Restore(file, dir string, opts RecoverOptions) (*Inspection, error) {
+	r, err := restore2(file, dir, opts.internal())
+	return inspectionOf(r), err
 }

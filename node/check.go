@@ -4,11 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/netip"
-	"os"
-	"path/filepath"
 
 	"github.com/miwnode/miwnode/transport"
 )
@@ -46,40 +43,7 @@ func (c Config) checkDataDir() (id string, err error) {
 	if err != nil {
 		return "", err
 	}
-	var rec identityRecord
-	if found, err := f.read(identityFile, &rec); !found {
-		if _, noLog := os.Stat(f.path(raftFile)); err == nil && noLog == nil {
-			err = &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: identityFile + " is missing but " + raftFile + " is there"}
-		}
-		return c.ID, err
-	}
-	if c.ID != "" && c.ID != rec.NodeID {
-		return "", &folderError{dir: f.dir, kind: ErrOtherID, text: fmt.Sprintf("belongs to node %s, not to %s; drop the ID or use another directory", rec.NodeID, c.ID)}
-	}
-	now := rec
-	if lock, err := os.Open(f.path(lockFile)); err == nil {
-		defer lock.Close()
-		now.lockMark, _ = markOf(lock) // the zero value skips the comparison
-	}
-	now.KernelBoot = readKernelBoot()
-	return rec.NodeID, (&identity{folder: f, id: rec.NodeID, previous: rec, record: now}).checkLocation(c.Moved)
-}
-
-// checkWritableDir checks dir or, if it does not exist yet, its nearest ancestor.
-func checkWritableDir(dir string) error {
-	info, err := os.Stat(dir)
-	switch parent := filepath.Dir(dir); {
-	case errors.Is(err, fs.ErrNotExist) && parent != dir:
-		return checkWritableDir(parent)
-	case err != nil:
-		return err
-	case !info.IsDir():
-		return fmt.Errorf("%s is not a directory", dir)
-	}
-	if err := writable(dir); err != nil {
-		return fmt.Errorf("%s is not writable: %w", dir, err)
-	}
-	return nil
+	return checkIdentity(f, c.ID, c.Moved)
 }
 
 func (c Config) checkCertificate(id string) error {

@@ -1,13 +1,9 @@
 package node
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"time"
-
-	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // lockMark tells one lock file from another: a copied folder has another file,
@@ -74,35 +70,6 @@ func (id *identity) checkLocation(moved bool) error {
 	}
 	id.record.Reattached = true
 	return nil
-}
-
-// confirmLocation clears the Reattached flag once this start has a session and
-// no earlier one has. Until then the volume may be a clone whose original still
-// holds leases, and a restart on it must not end that session.
-func (n *Node) confirmLocation(ctx context.Context) error {
-	for n.ident.reattached() && syncutil.Sleep(ctx, time.Second) == nil {
-		if onlyBoot(n.View(), n.ident.id, n.ident.boot()) {
-			if err := n.ident.clearReattached(); err != nil {
-				n.log.Warn("cannot record the data directory's new device: the next restart waits for the session TTL", "err", err)
-			}
-			break
-		}
-	}
-	<-ctx.Done()
-	return nil
-}
-
-// onlyBoot reports whether boot has a session and no other boot of the node has.
-func onlyBoot(v *fsm.View, nodeID string, boot uint64) (found bool) {
-	for s := range v.Sessions() {
-		if s.NodeID == nodeID && !s.Client {
-			if s.Boot != boot {
-				return false
-			}
-			found = true
-		}
-	}
-	return found
 }
 
 // copied is the refusal to start on a folder that is elsewhere.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -78,10 +77,11 @@ type diskMonitor struct {
 	free, total uint64
 }
 
-func newDiskMonitor(cfg Config) *diskMonitor {
-	m := &diskMonitor{slowAfter: max(cfg.Timing.RaftTimeout, DefaultRaftTimeout), space: cfg.seams.hooks.DiskSpace}
+// newDiskMonitor returns a monitor for dir. A write that takes slowAfter counts as slow.
+func newDiskMonitor(dir string, slowAfter time.Duration, seams *TestHooks) *diskMonitor {
+	m := &diskMonitor{slowAfter: slowAfter, space: internalHooks(seams).DiskSpace}
 	if m.space == nil {
-		m.space = func() (free, total uint64) { return diskSpace(cfg.DataDir) }
+		m.space = func() (free, total uint64) { return diskSpace(dir) }
 	}
 	return m
 }
@@ -150,45 +150,6 @@ func (m *diskMonitor) run(ctx context.Context) error {
 	for {
 		m.awaitSpace()
 		if syncutil.Sleep(ctx, folderLook) != nil {
-			return nil
-		}
-	}
-}
-
-// watchDisk logs disk problems, and resigns leadership while the node cannot
-// write. It does no I/O, which could block as the write does.
-func (n *Node) watchDisk(ctx context.Context) error {
-	limiter, failing := newRarely(slowWriteMemory), false
-	for {
-		overdue := n.disk.overdue.Wait()
-		s := n.disk.state()
-		err := s.writeErr()
-		switch {
-		case err != nil && !failing:
-			n.log.Error("node is not ready", "err", err)
-		case err == nil && failing:
-			n.log.Info("disk accepts writes again")
-		case err == nil:
-			for _, w := range s.warnings() {
-				if kind, _, _ := strings.Cut(w, ":"); limiter.ok(kind) {
-					n.log.Warn(w)
-				}
-			}
-		}
-		failing = err != nil
-		// A full disk blocks a write too. By then the followers have said whether
-		// theirs take the same entry.
-		if s.blocked() {
-			n.raft.resign(err)
-		}
-		next := folderLook
-		if failing || s.pending > 0 {
-			next = diskPollInterval
-		}
-		select {
-		case <-overdue:
-		case <-time.After(next):
-		case <-ctx.Done():
 			return nil
 		}
 	}

@@ -17,61 +17,7 @@ import (
 const (
 	// compareInterval is how often a replica that has changed is compared.
 	compareInterval = time.Second
-	// divergedFile marks a data directory whose replica differs from the majority.
-	divergedFile = "diverged.json"
-	// rebuildAdvice tells how to replace a replica.
-	rebuildAdvice = "move its data directory aside and start it with an empty one; it then copies the state from the cluster"
 )
-
-// divergedRecord is the content of divergedFile.
-type divergedRecord struct {
-	Format int    `json:"format"`
-	Reason string `json:"reason"`
-}
-
-func (r divergedRecord) err(dir string) error {
-	return &folderError{dir: dir, kind: ErrDataDirDamaged, text: r.Reason + "; to rebuild this node, " + rebuildAdvice}
-}
-
-// checkNotDiverged refuses a data directory that has the mark.
-func checkNotDiverged(f *folder) error {
-	var r divergedRecord
-	if found, err := f.read(divergedFile, &r); !found {
-		return err
-	}
-	return r.err(f.dir)
-}
-
-// mismatches remembers which peers' replicas differ from this node's. The entry
-// that differs leaves the history in time, so a mismatch stands until one of the
-// two replicas is loaded again.
-type mismatches struct {
-	mu    sync.Mutex
-	peers map[string][2]string // by node ID: the load IDs of both replicas
-}
-
-// update records a peer's response and reports whether its replica differs.
-func (m *mismatches) update(id string, own checksumHistory, peer *nodepb.ChecksumReply) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	loads := [2]string{own.loadID, peer.LoadId}
-	if m.peers[id] != loads && !own.contradicts(peer) {
-		delete(m.peers, id)
-		return false
-	}
-	if m.peers == nil {
-		m.peers = make(map[string][2]string)
-	}
-	m.peers[id] = loads
-	return true
-}
-
-func (m *mismatches) has(id string) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	_, ok := m.peers[id]
-	return ok
-}
 
 // leaderMismatch returns an error if this replica differs from the leader's.
 // Whichever of them is wrong, the leader's confirmations do not apply here.
@@ -145,7 +91,7 @@ func (n *Node) fetchChecksums(ctx context.Context, own checksumHistory, voters [
 func (n *Node) reportMismatch(peer string, revision uint64) {
 	n.log.Error("replicas differ", "peer", peer, "revision", revision)
 	n.metrics.mismatches.Inc()
-	if hook := n.cfg.seams.hooks.Diverged; hook != nil {
+	if hook := internalHooks(n.cfg.seams).Diverged; hook != nil {
 		hook(fmt.Errorf("replicas of %s and %s differ at revision %d", n.ident.id, peer, revision))
 	}
 }

@@ -1,34 +1,6 @@
 package node
 
-import (
-	"errors"
-	"fmt"
-
-	"github.com/miwnode/miwnode/internal/errdetail"
-)
-
-// Faults of a data folder, returned by New.
-var (
-	// ErrDataDirInUse: another process (or another Node of this one) holds the folder.
-	ErrDataDirInUse = errors.New("data folder in use")
-	// ErrDataDirDamaged: a file of the folder can't be read or is cut short.
-	ErrDataDirDamaged = errors.New("data folder damaged")
-	// ErrDataDirNewer: a newer version wrote the folder.
-	ErrDataDirNewer = errors.New("data folder is of a newer version")
-	// ErrOtherCluster: the folder belongs to another cluster than its peers or its state,
-	// or to an old generation of a cluster that was recovered or restored.
-	ErrOtherCluster = errors.New("data folder belongs to another cluster")
-	// ErrDataDirCopied: it is not the folder on which its node was last started.
-	// See Config.Moved.
-	ErrDataDirCopied = errors.New("data folder is a copy, or was moved")
-	// ErrOtherID: the folder has a node ID and it is not the one asked for.
-	ErrOtherID = errors.New("data folder has another node ID")
-)
-
-// ErrStorage is in the error of Run when the log, the term or the vote could
-// not be written, or the data folder is gone or takes no file any more: the node
-// stopped serving before it could break a promise.
-var ErrStorage = errors.New("storage failed")
+import "errors"
 
 // ErrDuplicateID is in the error of Run when a running member of the cluster has
 // the same node ID. That member is not affected.
@@ -39,16 +11,3 @@ var ErrAlreadyRun = errors.New("node: Run may be called once")
 
 // errLeadershipLost is the cause that ends a term's context.
 var errLeadershipLost = errors.New("leadership lost")
-
-// folderError names the folder beside the fault.
-type folderError struct {
-	dir  string
-	kind error
-	text string
-}
-
-func (e *folderError) Error() string { return fmt.Sprintf("data folder %s: %s", e.dir, e.text) }
-func (e *folderError) Unwrap() error { return e.kind }
-
-// Reason lets [errdetail.ReasonOf] recognize the error.
-func (e *folderError) Reason() errdetail.Reason { return errdetail.DataDir }

@@ -51,3 +51,9 @@ func (n *Node) GossipChanged() { n.members.changes.Send() }
 func (n *Node) Demote(ctx context.Context, id string) error {
 	return n.raft.change(ctx, memberChange{id: id, change: fsm.MemberDemoted})
 }
+
+// InterruptedBy returns options under which a step is not taken if stop returns an error.
+func (o RecoverOptions) InterruptedBy(stop func() error) RecoverOptions {
+	o.beforeStep = stop
+	return o
+}

@@ -231,7 +231,7 @@ func (f *folder) write(name string, v any) error {
 		f.monitor.awaitSpace()
 	}
 	of := stepsOfFile[name]
-	err = f.seams.around(of.write, of.renamed, func() error {
+	err = around(f.seams, of.write, of.renamed, func() error {
 		tmp := f.path(name + ".tmp")
 		if err := writeSynced(tmp, append(b, '\n')); err != nil {
 			return err
@@ -242,7 +242,7 @@ func (f *folder) write(name string, v any) error {
 		err = syncDir(f.dir)
 	}
 	if err == nil {
-		err = f.seams.step(of.written)
+		err = hit(f.seams, of.written)
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
@@ -268,4 +268,13 @@ func syncDir(dir string) error {
 		return err
 	}
 	return errors.Join(d.Sync(), d.Close())
+}
+
+// fileSteps are those around the writing of a file of the folder.
+type fileSteps struct{ write, renamed, written Failpoint }
+
+var stepsOfFile = map[string]fileSteps{
+	identityFile: {StepIdentityWrite, StepIdentityRenamed, StepIdentityWritten},
+	promiseFile:  {StepPromiseWrite, StepPromiseRenamed, StepPromiseWritten},
+	peersFile:    {StepAddressesWrite, StepAddressesRenamed, StepAddressesWritten},
 }

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/miwnode/miwnode/node/nodepb"
-	"github.com/miwnode/miwnode/transport"
 )
 
 // supersededFile marks the data directory of a node that has met a later generation.
@@ -78,29 +78,7 @@ func checkNotSuperseded(f *folder) error {
 	return later.err(f.dir)
 }
 
-// metGeneration handles a peer of another cluster. A node of an old generation stops
-// for good: with others of its kind it could grant the same leases as the new one.
-func (n *Node) metGeneration(peer transport.Identity) {
-	switch mine := n.ident.clusterID(); {
-	case supersedes(peer.ClusterID, mine):
-		n.rival.superseded.Do(func() {
-			record := supersededRecord{Format: folderFormat, ClusterID: peer.ClusterID, NodeID: peer.NodeID, Addr: peer.Addr}
-			if err := n.folder.write(supersededFile, record); err != nil {
-				n.log.Error("cannot mark the data directory as superseded", "err", err)
-			}
-			n.fail(record.err(n.folder.dir))
-		})
-	case supersedes(mine, peer.ClusterID) && n.members.rare.ok("generation/"+peer.NodeID):
-		// It may be the guard of a node that has died, which gives up by itself.
-		n.log.Warn("refused a connection from an old generation; if that node still runs, stop it, move its data directory aside and start it with an empty one", "peer", peer.NodeID, "addr", peer.Addr)
-	}
-}
-
-// recoveryWarnings explains why nothing is granted after a recovery.
-func (n *Node) recoveryWarnings() []string {
-	bar := n.View().Cluster().GrantBar
-	if bar == 0 {
-		return nil
-	}
-	return []string{fmt.Sprintf("the cluster was recovered and grants no lease until a leader has served for %v, because former holders may still be running", bar)}
-}
+// tokenFloor is where the tokens of a new cluster or generation start: the wall
+// clock in microseconds, which no earlier cluster has counted up to. The limit is
+// the year 2112 and leaves room below 2^53.
+func tokenFloor(now time.Time) uint64 { return uint64(min(max(now.UnixMicro(), 0), 1<<52)) }

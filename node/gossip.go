@@ -36,9 +36,9 @@ const (
 // gossip spreads who is where and notices who went silent. It is a hint: no
 // lease moves and no vote is given or taken because of it.
 type gossip struct {
-	list *memberlist.Memberlist
-	self gossipMeta
-	book *addressBook
+	list  *memberlist.Memberlist
+	self  gossipMeta
+	learn func(id, addr string, boot uint64)
 
 	mu      sync.Mutex
 	seen    map[string]gossipSeen
@@ -68,9 +68,10 @@ var (
 	_ memberlist.EventDelegate = (*gossip)(nil)
 )
 
-// startGossip begins to gossip within the cluster; label keeps others out.
-func startGossip(t *transport.Transport, id, label string, secure func(*memberlist.Config), meta gossipMeta, book *addressBook, l *slog.Logger) (*gossip, error) {
-	g := &gossip{self: meta, book: book, seen: make(map[string]gossipSeen)}
+// startGossip begins to gossip within the cluster; label keeps others out. learn
+// is told the address of each live node.
+func startGossip(t *transport.Transport, id, label string, secure func(*memberlist.Config), meta gossipMeta, learn func(id, addr string, boot uint64), l *slog.Logger) (*gossip, error) {
+	g := &gossip{self: meta, learn: learn, seen: make(map[string]gossipSeen)}
 	if n := len(g.NodeMeta(memberlist.MetaMaxSize)); n == 0 {
 		return nil, fmt.Errorf("zone and addresses take more than the %d bytes that gossip carries", memberlist.MetaMaxSize)
 	}
@@ -139,7 +140,7 @@ func (g *gossip) note(n *memberlist.Node, state string) {
 	g.seen[n.Name] = gossipSeen{meta: meta, state: state, at: at}
 	g.mu.Unlock()
 	if state == "alive" {
-		g.book.learn(n.Name, meta.Addr, meta.Boot)
+		g.learn(n.Name, meta.Addr, meta.Boot)
 	}
 	g.changes.Send()
 }

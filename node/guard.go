@@ -92,9 +92,9 @@ func (w *warding) run(ctx context.Context) error {
 	var last ward
 	for {
 		joined, reloaded := w.n.members.changed(), w.n.creds.changes.Wait()
-		next, moved := w.n.lease.keeper.ward()
-		if next.session != "" {
-			if next.rpc = w.rpc(); !next.same(last) {
+		id, stopAt, moved := w.n.lease.keeper.deadline()
+		if id != "" {
+			if next := (ward{id, stopAt, w.rpc()}); !next.same(last) {
 				w.feed(next)
 				last = next
 			}
@@ -118,18 +118,6 @@ type ward struct {
 
 func (a ward) same(b ward) bool {
 	return a.session == b.session && a.stopAt == b.stopAt && reflect.DeepEqual(a.rpc, b.rpc)
-}
-
-// ward is the session that new work runs under and when that is told to stop,
-// as things stand; no session where none is trusted. changed is closed when it
-// may be different.
-func (k *sessionKeeper) ward() (w ward, changed <-chan struct{}) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if s := k.current; s != nil && s.trust.left(k.clock.boot()) > 0 {
-		w = ward{session: s.id, stopAt: k.rule.warn(s.trust.sent)}
-	}
-	return w, k.moved
 }
 
 // feed hands a ward to the guard, whose instants are those of the kernel's clock.

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -16,29 +15,12 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
 
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Inspection describes a data directory or a backup.
-type Inspection struct {
-	NodeID  string   // empty for a backup
-	Members []Member // only NodeID, Addr and Voter are set; none for a backup
-	// LastTerm and LastIndex name the last log entry. The best survivor of a
-	// cluster has the highest LastTerm and, among those, the highest LastIndex.
-	LastTerm, LastIndex uint64
-	// LastEvent is the time of the newest event, by the wall clock of its leader.
-	LastEvent time.Time
-	// State is the result of the whole log, including entries that were never committed.
-	State    *fsm.View
-	Warnings []string
-}
-
-// Inspect reads a data directory that is not in use, or verifies a backup file.
-// It changes nothing. For a directory its errors match those of New.
-func Inspect(path string) (*Inspection, error) {
+// inspect2 implements node.Inspect.
+func inspect2(path string) (*report2, error) {
 	if info, err := os.Stat(path); err != nil {
 		return nil, err
 	} else if !info.IsDir() {
@@ -95,11 +77,12 @@ func readReplica(f *folder) (*replica, error) {
 	if ident.ClusterID == "" {
 		return nil, &folderError{dir: f.dir, kind: fs.ErrNotExist, text: "node " + ident.NodeID + " never joined a cluster and has no data"}
 	}
-	log, err := openOfflineLog(f, r)
+	log, err := openOfflineLog(f)
 	if err != nil {
-		return nil, err
+		return nil, damagedFolder(f, "%v", err)
 	}
-	defer log.bolt.Close()
+	defer log.close()
+	r.warnings = append(r.warnings, log.warnings...)
 	newest, err := r.loadSnapshot(f)
 	if err == nil {
 		err = r.replay(log)
@@ -196,80 +179,15 @@ func (r *replica) replay(log *offlineLog) (err error) {
 	return nil
 }
 
-// offlineLog is raft.db and the journal, opened read-only.
-type offlineLog struct {
-	bolt    *raftboltdb.BoltStore
-	journal map[uint64]*raft.Log // may be missing from bolt
-	last    uint64
-}
-
-func openOfflineLog(f *folder, r *replica) (*offlineLog, error) {
-	if err := checkBolt(f.path(raftFile)); err != nil {
-		return nil, damagedFolder(f, "%s: %v", raftFile, err)
-	}
-	bolt, err := raftboltdb.New(raftboltdb.Options{Path: f.path(raftFile), BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: time.Second}})
-	if err != nil {
-		return nil, damagedFolder(f, "%s: %v", raftFile, err)
-	}
-	log := &offlineLog{bolt: bolt, journal: make(map[uint64]*raft.Log)}
-	if log.last, err = bolt.LastIndex(); err == nil {
-		err = log.readJournal(f, r)
-	}
-	if err != nil {
-		_ = bolt.Close() // read-only
-		return nil, damagedFolder(f, "%s: %v", journalName, err)
-	}
-	return log, nil
-}
-
-func (l *offlineLog) readJournal(f *folder, r *replica) error {
-	id, err := l.bolt.Get([]byte(journalKey))
-	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
-		return nil // created at the first start
-	}
-	if err != nil {
-		return err
-	}
-	file, err := os.Open(f.path(journalName))
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	size, err := file.Seek(0, io.SeekEnd)
-	if err != nil {
-		return err
-	}
-	if size < journalSize {
-		r.warnings = append(r.warnings, fmt.Sprintf("%s has %d of %d bytes: the newest entries may be missing", journalName, size, journalSize))
-	}
-	_, entries, err := openJournal(dataFile{file}, journalID(id), min(max(size, frameStart), journalSize)) // checkBolt has checked the length of id
-	for _, e := range entries {
-		l.journal[e.Index], l.last = e, max(l.last, e.Index)
-	}
-	return err
-}
-
-func (l *offlineLog) get(index uint64) (*raft.Log, error) {
-	if entry := l.journal[index]; entry != nil {
-		return entry, nil
-	}
-	entry := new(raft.Log)
-	err := l.bolt.GetLog(index, entry)
-	if err == nil && entry.Index != index {
-		err = fmt.Errorf("entry %d is in its place", entry.Index)
-	}
-	return entry, err
-}
-
-func (r *replica) inspection(f *folder) *Inspection {
+func (r *replica) inspection(f *folder) *report2 {
 	view := r.state.View()
-	in := &Inspection{NodeID: r.nodeID, LastTerm: r.term, LastIndex: r.index, LastEvent: lastEvent(view), State: view, Warnings: r.warnings}
+	in := &report2{NodeID: r.nodeID, LastTerm: r.term, LastIndex: r.index, LastEvent: lastEvent(view), State: view, Warnings: r.warnings}
 	var book bookRecord
 	_, _ = f.read(peersFile, &book) // addresses are optional
 	for _, s := range r.servers {
-		in.Members = append(in.Members, Member{NodeID: string(s.ID), Addr: book.Peers[string(s.ID)].Addr, Voter: s.Suffrage == raft.Voter})
+		in.Members = append(in.Members, member2{NodeID: string(s.ID), Addr: book.Peers[string(s.ID)].Addr, Voter: s.Suffrage == raft.Voter})
 	}
-	slices.SortFunc(in.Members, func(a, b Member) int { return cmp.Compare(a.NodeID, b.NodeID) })
+	slices.SortFunc(in.Members, func(a, b member2) int { return cmp.Compare(a.NodeID, b.NodeID) })
 	var diverged divergedRecord
 	if found, _ := f.read(divergedFile, &diverged); found {
 		in.Warnings = append(in.Warnings, diverged.Reason+"; prefer another survivor")
@@ -296,4 +214,20 @@ func lastEvent(view *fsm.View) (at time.Time) {
 		}
 	}
 	return at
+}
+
+// report describes a data directory or a backup. See node.Inspection for its fields.
+type report2 struct {
+	NodeID              string
+	Members             []member2
+	LastTerm, LastIndex uint64
+	LastEvent           time.Time
+	State               *fsm.View
+	Warnings            []string
+}
+
+// member2 is a server of the raft configuration.
+type member2 struct {
+	NodeID, Addr string
+	Voter        bool
 }

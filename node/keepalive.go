@@ -195,8 +195,6 @@ func (r *renewals) fly() {
 	}
 }
 
-var errSlowLeader = errors.New("the leader did not answer in time")
-
 func (r *renewals) deliver(ctx context.Context, q *nodepb.KeepAliveRequest) (*nodepb.KeepAliveReply, error) {
 	switch leader := r.lead.leader(); leader {
 	case "":

@@ -150,11 +150,6 @@ func (n *Node) inaugural(ctx context.Context, term uint64) ([]fsm.Op, error) {
 	return append(ops, &fsm.RecordLeader{NodeId: n.ident.id, Term: term}), nil
 }
 
-// tokenFloor is where the tokens of a new cluster or generation start: the wall
-// clock in microseconds, which no earlier cluster has counted up to. The limit is
-// the year 2112 and leaves room below 2^53.
-func tokenFloor(now time.Time) uint64 { return uint64(min(max(now.UnixMicro(), 0), 1<<52)) }
-
 // foundingVersion is the state version of a cluster that begins.
 func (n *Node) foundingVersion() uint32 {
 	if p := n.members.promises.get(); p.ClusterID == n.ident.clusterID() {

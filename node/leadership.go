@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -56,3 +57,9 @@ const (
 	methodLeave        transport.Method = 15
 	methodRemoveMember transport.Method = 16
 )
+
+// dutyFunc commits commands of a leader's term in one entry.
+type dutyFunc func(ctx context.Context, term uint64, ops ...fsm.Op) ([]*fsm.Result, error)
+
+// dutyRetry is the delay before a leader retries commands of its own.
+const dutyRetry = 50 * time.Millisecond

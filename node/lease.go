@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"log/slog"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -11,79 +10,6 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
-
-// sender is who has sent a message, by its greeting.
-type sender struct {
-	nodeID string
-	boot   uint64
-}
-
-func senderOf(peer transport.Identity) sender { return sender{peer.NodeID, peer.Boot} }
-
-// holder is who opens this node's session.
-type holder struct {
-	nodeID     string
-	boot       uint64
-	nonce      string
-	instanceID string
-	zone       string
-	labels     map[string]string
-}
-
-func (h holder) sender() sender { return sender{h.nodeID, h.boot} }
-
-// leaseConfig is what the lease side is made of.
-type leaseConfig struct {
-	self    holder
-	timing  Timing
-	clock   clock
-	log     *slog.Logger
-	machine *fsm.Machine
-	lead    leadership
-	call    caller
-	// restartProved tells whether every process of the node's earlier boots is
-	// gone; asked before each try to open a session. nil means no.
-	restartProved func(ctx context.Context) bool
-	// replicaErr says why keep-alives must not be confirmed. nil means never.
-	replicaErr func() error
-	// verify is raft.VerifyLeader, for Defects.VerifyLeaderProof only.
-	verify  func() error
-	defects Defects
-	seams   *TestHooks // nil: none
-	observe observer
-}
-
-// observer is told what is worth measuring. Its fields may be nil and must not block.
-type observer struct {
-	renewed    func(took time.Duration) // a keep-alive, from its sending to its confirmation
-	stopped    func(took time.Duration) // a run, from being told to stop to its return
-	overlapped func()                   // two runs of one key, by the leader
-	gap        func(took time.Duration) // between two runs of one key, by the leader
-}
-
-func (o observer) sawRenewed(took time.Duration) {
-	if o.renewed != nil {
-		o.renewed(took)
-	}
-}
-
-func (o observer) sawStopped(took time.Duration) {
-	if o.stopped != nil {
-		o.stopped(took)
-	}
-}
-
-func (o observer) sawGap(took time.Duration) {
-	if o.gap != nil {
-		o.gap(took)
-	}
-}
-
-func (o observer) sawOverlap() {
-	if o.overlapped != nil {
-		o.overlapped()
-	}
-}
 
 // leaseSide is the part of a node that proposes, proves, renews and reads.
 type leaseSide struct {
@@ -171,9 +97,4 @@ func (l leaseSide) handleTerm(ctx context.Context, q *nodepb.TermRequest) (*node
 
 func (l leaseSide) handleReadIndex(ctx context.Context, q *nodepb.ReadIndexRequest) (*nodepb.ReadIndexReply, error) {
 	return l.reader.handle(ctx, q)
-}
-
-// errNotLeader is the refusal of a node that does not lead, or not yet.
-func errNotLeader() error {
-	return fsm.Errorf(fsm.CodeNotReady, "this node does not lead, or has not applied its barrier yet")
 }

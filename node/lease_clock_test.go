@@ -32,7 +32,7 @@ func TestClock_Machine(t *testing.T) {
 // A clock with a rate: its alarms ring by it, not by the bubble's.
 func TestClock_Rate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := NewTestClock(1.25, time.Hour)
+		c := newFakeClock(1.25, time.Hour)
 		if got := c.boot(); got != time.Hour {
 			t.Errorf("starts at %v, want 1h", got)
 		}
@@ -56,7 +56,7 @@ func TestClock_Rate(t *testing.T) {
 // step of the wall clock moves nothing else.
 func TestClock_Jumps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := NewTestClock(1, 0)
+		c := newFakeClock(1, 0)
 		boot, mono, wall := c.boot(), c.mono(), c.wall()
 		a := c.alarm()
 		a.setAt(boot + 20*time.Second)
@@ -84,7 +84,7 @@ func TestClock_Jumps(t *testing.T) {
 // Frozen alarms wait for the thaw, as those of a stopped process do.
 func TestClock_Freeze(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := NewTestClock(1, 0)
+		c := newFakeClock(1, 0)
 		a := c.alarm()
 		a.setAt(time.Second)
 		c.Freeze()
@@ -103,7 +103,7 @@ func TestClock_Freeze(t *testing.T) {
 // The detector tells a sleep from a set wall clock, each once.
 func TestSleepDetector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := NewTestClock(1, 0)
+		c := newFakeClock(1, 0)
 		d := newSleepDetector(c)
 		look := func(wantSlept, wantStepped time.Duration) {
 			t.Helper()

@@ -40,7 +40,7 @@ type fakeNode struct {
 	c       *fakeCluster
 	id      string
 	boot    uint64
-	clock   *TestClock
+	clock   *fakeClock
 	machine *fsm.Machine
 	lease   leaseSide
 	now     uint64 // raft's term
@@ -57,10 +57,10 @@ type fakeNode struct {
 }
 
 // testTiming is the bench of the scenarios: T 6 s, renewal 1 s, margin 1 s.
-var testTiming = Timing{
+var testTiming = leaseTiming{
 	SessionTTL: 6 * time.Second, RenewInterval: time.Second, Margin: time.Second, StopBudget: time.Second,
 	RaftTimeout: 300 * time.Millisecond,
-}.WithDefaults()
+}
 
 type fakeOption func(i int, cfg *leaseConfig)
 
@@ -85,7 +85,7 @@ func newFakeCluster(t testing.TB, n int, opts ...fakeOption) *fakeCluster {
 }
 
 func (c *fakeCluster) addNode(i int, boot uint64, opts ...fakeOption) *fakeNode {
-	n := &fakeNode{c: c, id: fmt.Sprintf("n%d", i), boot: boot, clock: NewTestClock(1, time.Duration(i+1)*time.Hour), change: make(chan struct{})}
+	n := &fakeNode{c: c, id: fmt.Sprintf("n%d", i), boot: boot, clock: newFakeClock(1, time.Duration(i+1)*time.Hour), change: make(chan struct{})}
 	n.machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: func(o *fsm.Outcome) { n.lease.applied(o) }})
 	cfg := leaseConfig{
 		self:   holder{nodeID: n.id, boot: boot, nonce: fmt.Sprintf("nonce%d", boot), instanceID: fmt.Sprintf("host:%d:i%d", boot, i)},
@@ -94,7 +94,7 @@ func (c *fakeCluster) addNode(i int, boot uint64, opts ...fakeOption) *fakeNode 
 	for _, o := range opts {
 		o(i, &cfg)
 	}
-	if tc, ok := cfg.clock.(*TestClock); ok {
+	if tc, ok := cfg.clock.(*fakeClock); ok {
 		n.clock = tc
 	}
 	n.lease = newLeaseSide(cfg)
@@ -451,3 +451,30 @@ func (n *fakeNode) openSession() string {
 }
 
 var discardLog = slog.New(slog.DiscardHandler)
+
+func timeoutIn(t testing.TB, d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func mustLease(t *testing.T, n *fakeNode, key string) *fsm.Lease {
+	t.Helper()
+	l, ok := n.machine.View().Lease(key)
+	if !ok {
+		t.Fatalf("%s: no lease %s", n.id, key)
+	}
+	return l
+}
+
+// holds waits until ok or the limit and tells how long that took.
+func holds(limit time.Duration, ok func() bool) (time.Duration, bool) {
+	began := time.Now()
+	for !ok() {
+		if time.Since(began) > limit {
+			return time.Since(began), false
+		}
+		time.Sleep(time.Millisecond)
+	}
+	return time.Since(began), true
+}

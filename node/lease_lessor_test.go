@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -17,7 +18,7 @@ import (
 type lessorBench struct {
 	t        *testing.T
 	l        *lessor
-	clock    *TestClock
+	clock    *fakeClock
 	machine  *fsm.Machine
 	mu       sync.Mutex
 	index    uint64
@@ -30,9 +31,9 @@ type lessorBench struct {
 }
 
 func newLessorBench(t *testing.T) *lessorBench {
-	b := &lessorBench{t: t, clock: NewTestClock(1, 0), term: 1}
+	b := &lessorBench{t: t, clock: newFakeClock(1, 0), term: 1}
 	b.machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: func(o *fsm.Outcome) { b.l.applied(o) }})
-	b.l = newLessor(leaseConfig{clock: b.clock, machine: b.machine, log: discardLog}, b.duty)
+	b.l = newLessor(leaseConfig{clock: b.clock, machine: b.machine, log: slog.New(slog.DiscardHandler)}, b.duty)
 	b.apply(&fsm.InitCluster{ClusterId: "test", Version: fsm.Version})
 	t.Cleanup(b.depose)
 	return b
@@ -249,9 +250,9 @@ func TestLessor_DecisionOfAnEarlierTerm(t *testing.T) {
 // A leader that was stopped gives everybody that time back before it expires
 // anybody; stopped by a pause (nothing rings) or a suspend (the clock jumps).
 func TestLessor_PauseGivesTimeBack(t *testing.T) {
-	for name, stop := range map[string]func(c *TestClock){
-		"pause":   func(c *TestClock) { c.Freeze(); time.Sleep(10 * time.Second); c.Thaw() },
-		"suspend": func(c *TestClock) { c.Suspend(10 * time.Second) },
+	for name, stop := range map[string]func(c *fakeClock){
+		"pause":   func(c *fakeClock) { c.Freeze(); time.Sleep(10 * time.Second); c.Thaw() },
+		"suspend": func(c *fakeClock) { c.Suspend(10 * time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

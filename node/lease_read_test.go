@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -184,7 +185,7 @@ func TestKeepAlive_OneRequest(t *testing.T) {
 		n.openSession()
 		var ids []string
 		for i := range 100 {
-			ids = append(ids, newSessionID())
+			ids = append(ids, fmt.Sprintf("%032x", i))
 			n.must(&fsm.OpenSession{SessionId: ids[i], TtlMs: 3000})
 		}
 		var requests atomic.Int32

@@ -78,18 +78,6 @@ func TestSession_CutOff(t *testing.T) {
 	})
 }
 
-// holds waits until ok or the limit and tells how long that took.
-func holds(limit time.Duration, ok func() bool) (time.Duration, bool) {
-	began := time.Now()
-	for !ok() {
-		if time.Since(began) > limit {
-			return time.Since(began), false
-		}
-		time.Sleep(time.Millisecond)
-	}
-	return time.Since(began), true
-}
-
 // An election costs no lease: keep-alives find the next leader at once.
 func TestSession_ElectionCostsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -212,7 +200,7 @@ func TestSession_ClockRates(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newFakeCluster(t, 3, func(i int, cfg *leaseConfig) {
-					cfg.clock = NewTestClock(rates[i], time.Duration(i)*time.Hour)
+					cfg.clock = newFakeClock(rates[i], time.Duration(i)*time.Hour)
 				})
 				a, b := c.nodes[1], c.nodes[2]
 				sa, sb := a.openSession(), b.openSession()

@@ -165,8 +165,8 @@ func TestSlots_NothingLeft(t *testing.T) {
 			drop()
 		}
 		synctest.Wait()
-		if len(s.claims) != 0 || len(s.taken) != 0 || len(s.runsOf) != 0 || len(s.strays) != 0 {
-			t.Errorf("left: %d claims, %d slots, %d runs, %d strays", len(s.claims), len(s.taken), len(s.runsOf), len(s.strays))
+		if claims, taken, runs, strays := s.sizes(); claims+taken+runs+strays != 0 {
+			t.Errorf("left: %d claims, %d slots, %d runs, %d strays", claims, taken, runs, strays)
 		}
 	})
 }

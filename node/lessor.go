@@ -18,11 +18,7 @@ const (
 	lessorSlack = 100 * time.Millisecond
 	// dutyBatch bounds what the lessor proposes at once.
 	dutyBatch = 1024
-	dutyRetry = 50 * time.Millisecond
 )
-
-// dutyFunc commits commands of a leader's term in one entry.
-type dutyFunc func(ctx context.Context, term uint64, ops ...fsm.Op) ([]*fsm.Result, error)
 
 // lessor is the leader's memory of when sessions, revokes, lock delays and
 // marks run out. Nothing of it is in the log and nothing of it outlives the

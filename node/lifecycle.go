@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 var (
@@ -96,7 +97,7 @@ func (n *Node) live(ctx context.Context) (killed bool, err error) {
 	if !stay() {
 		<-left
 	}
-	if killed = n.cfg.seams.killed(); !killed {
+	if killed = syncutil.IsClosed(n.cfg.seams.Kill); !killed {
 		n.log.Error("node can't go on", "err", err)
 		n.quit()
 	}
@@ -185,7 +186,7 @@ func (n *Node) restartProved(context.Context) bool {
 	}
 	if !l.asked {
 		l.asked = true
-		left, err := n.cfg.seams.leftovers(n.cfg.DataDir, leftoverLimit)
+		left, err := killOrphans(n.cfg.DataDir, leftoverLimit)
 		l.none = err == nil && len(left) == 0
 		if !l.none {
 			n.log.Warn("commands of an earlier start may still run: its session runs out by itself", "left", len(left), "err", err)
@@ -194,8 +195,8 @@ func (n *Node) restartProved(context.Context) bool {
 	return l.none
 }
 
-// leftovers kills and awaits what earlier starts have left.
-func (s *TestHooks) leftovers(dir string, limit time.Duration) ([]guard.Orphan, error) {
+// killOrphans kills and awaits what earlier starts have left.
+func killOrphans(dir string, limit time.Duration) ([]guard.Orphan, error) {
 	left, err := guard.Leftovers(dir, limit)
 	if errors.Is(err, guard.ErrUnsupported) {
 		return nil, nil // no guard, so nothing was spawned through one

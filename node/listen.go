@@ -26,7 +26,7 @@ func (n *Node) bind(ctx context.Context) error {
 	}
 	cfg := n.clientConfig()
 	cfg.Bind, cfg.Advertise, cfg.Insecure = n.cfg.Bind, n.cfg.Advertise, n.cfg.Insecure
-	cfg.Admit, cfg.Answered, cfg.Logger = n.admitUnique, n.cfg.seams.answered(), n.log
+	cfg.Admit, cfg.Answered, cfg.Logger = n.admitUnique, afterResponse(n.cfg.seams), n.log
 	cfg.Refused = func(e *transport.RefusedError) {
 		n.noteWrongSecret(e)
 		n.refused(e)

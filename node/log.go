@@ -9,28 +9,11 @@ import (
 	"log/slog"
 	"net"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/miwnode/miwnode/internal/asynclog"
-	"github.com/miwnode/miwnode/transport"
 )
-
-var droppedLogRecords = prometheus.NewCounterFunc(prometheus.CounterOpts{
-	Name: "miw_log_dropped_total", Help: "Log records that this process dropped because the log output was blocked, too slow or failing.",
-}, func() float64 { return float64(asynclog.Dropped()) })
-
-// catchSIGPIPE keeps a closed log pipe from killing the process. A node on a
-// simulated network may be in a synctest bubble, where signals cannot be used.
-func (n *Node) catchSIGPIPE() {
-	if n.cfg.Network == transport.OS() && n.log.Handler() != slog.DiscardHandler {
-		asynclog.CatchSIGPIPE()
-	}
-}
 
 // raftLogger turns hclog into slog. Raft speaks of its ordinary life at info
 // and warn; only its errors are worth a line of ours at more than debug.
@@ -150,49 +133,6 @@ func (l *raftLogger) StandardWriter(*hclog.StandardLoggerOptions) io.Writer {
 	return &lineWriter{emit: func(line string) { l.Log(hclog.Debug, line) }}
 }
 
-// gossipSayInterval is how often memberlist's complaint of one kind is written:
-// anybody who reaches the port can make it complain of each packet.
-const gossipSayInterval = time.Minute
-
-// newGossipLogger turns memberlist's *log.Logger into slog: its own levels stand
-// in brackets; what it calls an error is a hint here, since gossip decides nothing.
-func newGossipLogger(l *slog.Logger) *log.Logger {
-	l = l.With("part", "gossip")
-	rare := newRarely(gossipSayInterval)
-	return log.New(&lineWriter{emit: func(line string) {
-		complaint := strings.HasPrefix(line, "[ERR]")
-		if i := strings.Index(line, "memberlist: "); i >= 0 {
-			line = line[i+len("memberlist: "):]
-		}
-		if !complaint {
-			l.Debug(line)
-			return
-		}
-		ok, skipped := rare.count(complaintKind(line))
-		switch {
-		case !ok:
-		case skipped > 0:
-			l.Info(line, "repeated", skipped)
-		default:
-			l.Info(line)
-		}
-	}}, "", 0)
-}
-
-// complaintKind is what the complaint has in common with others of its kind. One
-// about what came from outside says where from and quotes it, and a stranger
-// can make up both.
-func complaintKind(line string) string {
-	kind, _, outside := strings.Cut(line, " from=")
-	if !outside {
-		return line
-	}
-	if i := strings.IndexAny(kind, `"0123456789`); i >= 0 {
-		kind = kind[:i]
-	}
-	return kind
-}
-
 type lineWriter struct{ emit func(string) }
 
 func (w *lineWriter) Write(b []byte) (int, error) {
@@ -200,43 +140,4 @@ func (w *lineWriter) Write(b []byte) (int, error) {
 		w.emit(strings.TrimRight(string(line), "\n"))
 	}
 	return len(b), nil
-}
-
-// rarely lets one line per key through in a while: for faults that repeat
-// themselves at every retry.
-type rarely struct {
-	every time.Duration
-
-	mu      sync.Mutex
-	last    map[string]time.Time
-	skipped map[string]int
-}
-
-func newRarely(every time.Duration) *rarely {
-	return &rarely{every: every, last: make(map[string]time.Time), skipped: make(map[string]int)}
-}
-
-// ok tells whether key may be said now.
-func (r *rarely) ok(key string) bool {
-	ok, _ := r.count(key)
-	return ok
-}
-
-// count is ok that also tells how often it has said no since it last said yes.
-func (r *rarely) count(key string) (ok bool, skipped int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	now := time.Now()
-	if at, said := r.last[key]; said && now.Sub(at) < r.every {
-		r.skipped[key]++
-		return false, 0
-	}
-	if len(r.last) > 1000 {
-		clear(r.last)
-		clear(r.skipped)
-	}
-	skipped = r.skipped[key]
-	delete(r.skipped, key)
-	r.last[key] = now
-	return true, skipped
 }

@@ -59,7 +59,7 @@ func (m *membership) run(ctx context.Context) error {
 	n := m.n
 	g, err := startGossip(n.trans.Load(), n.ident.id, n.ident.clusterID(), n.secureGossip, gossipMeta{
 		Boot: n.ident.boot(), Version: n.version(), Addr: n.advertised(), Zone: n.cfg.Zone, API: n.cfg.APIAddr, SameUser: n.cfg.sameUserOnly(),
-	}, n.book, n.log)
+	}, n.book.learn, n.log)
 	if err != nil {
 		return err
 	}
@@ -167,4 +167,35 @@ func (m *membership) gossiped() map[string]gossipSeen {
 		return nil
 	}
 	return g.members()
+}
+
+// tidyInterval is how often a node notes absent members and forgets removed ones.
+const tidyInterval = 5 * time.Second
+
+// tidy keeps the absences, and drops what the node remembers of former members.
+func (m *membership) tidy(ctx context.Context, g *gossip) {
+	select {
+	case <-m.n.Ready(): // until then the configuration may be an old one
+	case <-ctx.Done():
+	}
+	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, tidyInterval) {
+		run, servers := m.n.raft.run.Load(), m.n.raft.present()
+		if run == nil || len(servers) == 0 {
+			continue
+		}
+		gossiped, members := g.members(), make(map[string]bool, len(servers))
+		var absent []string
+		for _, s := range servers {
+			id := string(s.ID)
+			members[id] = true
+			if gossiped[id].state != "alive" && !m.n.answers(id) {
+				absent = append(absent, id)
+			}
+		}
+		m.absences.set(absent, time.Now())
+		for _, id := range g.forget(members) {
+			m.n.book.forget(id)
+		}
+		run.peers.forget(members)
+	}
 }

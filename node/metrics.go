@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
 // metrics are the node's own, in a registry of their own: a process may run
@@ -197,3 +198,7 @@ func truth(b bool) float64 {
 func observed(h prometheus.Histogram) func(time.Duration) {
 	return func(d time.Duration) { h.Observe(d.Seconds()) }
 }
+
+var droppedLogRecords = prometheus.NewCounterFunc(prometheus.CounterOpts{
+	Name: "miw_log_dropped_total", Help: "Log records that this process dropped because the log output was blocked, too slow or failing.",
+}, func() float64 { return float64(asynclog.Dropped()) })

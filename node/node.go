@@ -102,7 +102,7 @@ func (n *Node) assemble() (err error) {
 	if err := checkNotDiverged(n.folder); err != nil {
 		return err
 	}
-	n.disk = newDiskMonitor(cfg)
+	n.disk = newDiskMonitor(cfg.DataDir, max(cfg.Timing.RaftTimeout, DefaultRaftTimeout), cfg.seams)
 	n.folder.monitor = n.disk
 	if n.ident, err = openIdentity(n.folder, cfg.ID, cfg.seams.KernelBoot, cfg.Moved); err != nil {
 		return err
@@ -123,10 +123,7 @@ func (n *Node) assemble() (err error) {
 	if err != nil {
 		return err
 	}
-	n.clock = newMachineClock()
-	if cfg.seams.Clock != nil {
-		n.clock = cfg.seams.Clock
-	}
+	n.clock = clockOf(cfg.seams.Clock)
 	n.machine = fsm.NewMachine(fsm.MachineOptions{
 		OnHalt:    func(err error) { n.fail(fmt.Errorf("replicated state: %w", err)) },
 		OnApplied: n.applied,
@@ -135,8 +132,8 @@ func (n *Node) assemble() (err error) {
 	})
 	n.raft = &raftHost{
 		id: n.ident.id, log: n.log, timeout: cfg.Timing.RaftTimeout, machine: n.machine, disk: n.disk, wedged: make(chan string, 1),
-		admission: admission,
-		layer:     func() raft.StreamLayer { return n.trans.Load().Raft(n.book.locate) },
+		admission: admission, seams: cfg.seams,
+		layer: func() raft.StreamLayer { return n.trans.Load().Raft(n.book.locate) },
 	}
 	n.raft.checksums.loaded(n.View())
 	n.metrics = newMetrics(n)
@@ -147,7 +144,11 @@ func (n *Node) assemble() (err error) {
 			nodeID: n.ident.id, boot: n.ident.boot(), nonce: n.ident.nonce, instanceID: n.ident.instanceID,
 			zone: cfg.Zone, labels: cfg.Labels,
 		},
-		timing: cfg.Timing, clock: n.clock, log: n.log, machine: n.machine, lead: n.raft, call: caller(n),
+		timing: leaseTiming{
+			SessionTTL: cfg.Timing.SessionTTL, RenewInterval: cfg.Timing.RenewInterval, Margin: cfg.Timing.Margin,
+			StopBudget: cfg.Timing.StopBudget, RaftTimeout: cfg.Timing.RaftTimeout,
+		},
+		clock: n.clock, log: n.log, machine: n.machine, lead: n.raft, call: peerCaller{n},
 		restartProved: n.restartProved, replicaErr: n.leaderMismatch, verify: n.raft.verify, defects: cfg.seams.Defects, seams: cfg.seams,
 		observe: observer{renewed: observed(n.metrics.renew), stopped: observed(n.metrics.stop), overlapped: n.metrics.overlaps.Inc, gap: observed(n.metrics.gap)},
 	})
@@ -262,7 +263,7 @@ func (n *Node) sayListening() {
 // freeFolder unlocks the folder once nothing uses it: a node made anew on it
 // must not overtake work of this one that is stuck, nor a write.
 func (n *Node) freeFolder(killed bool) {
-	if s := n.raft.store; s != nil && !s.closed.Load() {
+	if s := n.raft.store; s != nil && !s.isClosed() {
 		n.log.Error("a write to the log does not end: the data folder stays locked until this process ends")
 		return
 	}
@@ -376,3 +377,11 @@ func (n *Node) ClusterID() string { return n.ident.clusterID() }
 
 // DataDir is the data folder.
 func (n *Node) DataDir() string { return n.cfg.DataDir }
+
+// catchSIGPIPE keeps a closed log pipe from killing the process. A node on a
+// simulated network may be in a synctest bubble, where signals cannot be used.
+func (n *Node) catchSIGPIPE() {
+	if n.cfg.Network == transport.OS() && n.log.Handler() != slog.DiscardHandler {
+		asynclog.CatchSIGPIPE()
+	}
+}

@@ -40,7 +40,7 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 			Marks:         marks,
 		}
 		if op.RestartProved {
-			if err := k.seams.step(StepRestartProof); err != nil {
+			if err := hit(k.seams, StepRestartProof); err != nil {
 				return nil, err
 			}
 		}
@@ -50,7 +50,7 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 		err := k.try(ctx, op) // bounded: the proof of a restart may come in later
 		if err == nil {
 			if _, ok := k.machine.View().Session(id); ok && k.remark(ctx, after) {
-				if err := k.seams.step(StepSessionOpened); err != nil {
+				if err := hit(k.seams, StepSessionOpened); err != nil {
 					return nil, err
 				}
 				return k.opened(id, firstSent), nil

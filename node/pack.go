@@ -352,11 +352,11 @@ func (p *proposer) commit(ctx context.Context, e *entry) {
 
 // apply proposes an entry and waits for its outcome.
 func (p *proposer) apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
-	if err := p.seams.step(StepCommandsPropose); err != nil {
+	if err := hit(p.seams, StepCommandsPropose); err != nil {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "not proposed: %v", err)
 	}
 	out, err := p.lead.apply(ctx, data)
-	if err == nil && p.seams.step(StepCommandsCommitted) != nil {
+	if err == nil && hit(p.seams, StepCommandsCommitted) != nil {
 		return nil, fsm.Errorf(fsm.CodeUncertain, "committed, and not answered")
 	}
 	return out, err

@@ -30,6 +30,7 @@ type peers struct {
 	former bool
 	// fastPath is testhook.Hooks.HeartbeatFastPath.
 	fastPath bool
+	inbox    *raftInbox
 	calls    <-chan raft.RPC // to this node
 	// space is the least time between an answer of a peer and the next heartbeat to it.
 	space time.Duration
@@ -55,6 +56,12 @@ type contact struct {
 	slow     bool          // its last heartbeat response said that its disk is slow
 	back     chan struct{} // closed at the next answer; nil if nobody waits for it
 }
+
+// raftMaxPool is the number of idle connections that raft keeps to each peer.
+const raftMaxPool = 3
+
+// commitPoll is how often an append to a learner checks whether it may be sent.
+const commitPoll = 5 * time.Millisecond
 
 // reignLook is how often an append that waits for a lost peer looks whether it
 // is still to be made.

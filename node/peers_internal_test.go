@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -132,4 +133,24 @@ func TestPeers_Pace(t *testing.T) {
 			t.Errorf("a heartbeat was held for %v though raft is to stop", d)
 		}
 	})
+}
+
+// hashicorp/raft#612.
+func TestRaft_NoPipeline(t *testing.T) {
+	if _, err := newPeers("a", nil, nil).AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestAppendPart(t *testing.T) {
+	q := &raft.AppendEntriesRequest{PrevLogEntry: 10, PrevLogTerm: 1, LeaderCommitIndex: 13}
+	for i, size := range []int{500 << 10, 500 << 10, 3 << 20, 1} {
+		q.Entries = append(q.Entries, &raft.Log{Index: 11 + uint64(i), Term: 2, Data: make([]byte, size)})
+	}
+	for offset, want := range map[int][4]uint64{0: {10, 1, 2, 12}, 2: {12, 2, 1, 13}, 3: {13, 2, 1, 13}} {
+		p := appendPart(q, offset)
+		if got := [4]uint64{p.PrevLogEntry, p.PrevLogTerm, uint64(len(p.Entries)), p.LeaderCommitIndex}; got != want {
+			t.Errorf("offset %d: previous entry, its term, entries, commit index = %v, want %v", offset, got, want)
+		}
+	}
 }

@@ -193,7 +193,7 @@ func (p *proposer) propose(ctx context.Context, op fsm.Op, opts ...ProposeOption
 		if p.granted != nil {
 			p.granted(op, sent, r.result)
 		}
-		if step, ok := stepOf(op); ok && p.seams.step(step) != nil {
+		if step, ok := stepOf(op); ok && hit(p.seams, step) != nil {
 			return nil, p.uncertain(c.seq, "the answer was not given")
 		}
 		return r.result, r.err
@@ -466,3 +466,14 @@ func (w *window) finish(seq uint64) {
 }
 
 func (w *window) span() uint64 { return w.next - w.low }
+
+// stepOf is the step before the answer to a command of this node's own.
+func stepOf(op fsm.Op) (Failpoint, bool) {
+	switch op.(type) {
+	case *fsm.Acquire:
+		return StepGrantAnswer, true
+	case *fsm.Release:
+		return StepReleaseAnswer, true
+	}
+	return "", false
+}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"reflect"
 	"sync"
 	"sync/atomic"
@@ -24,10 +23,7 @@ const (
 	raftSnapshotThreshold = 8192
 	raftSnapshotInterval  = 10 * time.Second // a start replays what has come since the last one
 	raftTrailingLogs      = 10240
-	raftSnapshotsKept     = 2
 	raftLogCache          = 512
-	raftMaxPool           = 3
-	raftIOTimeout         = 2 * time.Second
 	// raftStopLimit bounds how long raft may take to stop once its streams are closed.
 	raftStopLimit = 3 * time.Second
 	// raftRestartLimit takes its place in a restart, where giving up stops the node and
@@ -37,10 +33,8 @@ const (
 	raftRefusalLimit = 2 * time.Second
 )
 
-// heartbeatSpace is the least time from one heartbeat to the next, and
-// heartbeatLease how long a leader goes on without answers: as long beyond it as
-// with the heartbeats that raft itself would send, and less than a follower waits.
-func heartbeatSpace(timeout time.Duration) time.Duration { return timeout * 2 / 5 }
+// heartbeatLease is how long a leader goes on without responses. It is longer than
+// the transport's spacing of heartbeats, and shorter than a follower waits.
 func heartbeatLease(timeout time.Duration) time.Duration { return timeout * 3 / 4 }
 
 // raftHost is raft as the rest of the node sees it. Raft can be stopped and
@@ -54,6 +48,7 @@ type raftHost struct {
 	store   *store
 	snaps   *snapshotStore
 	disk    *diskMonitor
+	seams   *TestHooks
 	layer   func() raft.StreamLayer
 	wedged  chan string // asks for a restart, and why; one slot
 
@@ -102,7 +97,7 @@ func (h *raftHost) startLocked() error {
 	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = h.timeout, h.timeout, heartbeatLease(h.timeout)
 	cfg.CommitTimeout = raftCommitTimeout
 	cfg.SnapshotThreshold, cfg.SnapshotInterval, cfg.TrailingLogs = raftSnapshotThreshold, raftSnapshotInterval, raftTrailingLogs
-	if n := h.store.seams.SnapshotEntries; n > 0 {
+	if n := h.seams.SnapshotEntries; n > 0 {
 		cfg.SnapshotThreshold, cfg.SnapshotInterval, cfg.TrailingLogs = n, time.Second, n
 	}
 	cfg.NoLegacyTelemetry = true
@@ -115,24 +110,11 @@ func (h *raftHost) startLocked() error {
 		return err
 	}
 	run := &raftRun{stopped: make(chan struct{}), watch: make(chan raft.Observation, 16)}
-	durable := h.store.writer.durable
-	if h.store.seams.Defects.AckBeforeDisk {
-		durable = func(uint64, <-chan struct{}) error { return nil }
-	}
-	run.peers = newPeers(h.id, raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: scaledTimeouts{h.layer()}, MaxPool: raftMaxPool, Timeout: raftIOTimeout, MaxRPCsInFlight: 1, Logger: logger,
-	}), durable)
-	run.peers.TimeoutScale = math.MaxInt          // scaledTimeouts covers snapshots too
-	if !h.store.seams.Defects.VerifyLeaderProof { // which takes raft's own heartbeats for a proof
-		run.peers.space = heartbeatSpace(h.timeout)
-	}
-	inbox := &raftInbox{admission: h.admission, logs: cache, disk: h.disk, out: make(chan raft.RPC), closing: run.peers.closing, maxWait: h.timeout / 20}
-	run.peers.calls = inbox.out
-	if h.store.seams.Step != nil {
-		run.peers.calls = watchedCalls(run.peers.calls, run.peers.closing, h.store.seams.Step)
-	}
-	run.peers.former = h.store.seams.Defects.FormerNudge
-	run.peers.fastPath = h.store.seams.hooks.HeartbeatFastPath
+	run.peers = openTransport(transportConfig{
+		id: h.id, stream: h.layer(), timeout: h.timeout, logger: logger, seams: h.seams,
+		logs: cache, durable: h.store.waitDurable, admission: h.admission, disk: h.disk,
+	})
+
 	// In a goroutine of its own: a store that fails here ends it.
 	done := make(chan struct{})
 	var failure error
@@ -145,11 +127,11 @@ func (h *raftHost) startLocked() error {
 		}()
 		failure = ErrStorage
 		// A crash may have come between installing a snapshot and cutting the log.
-		newest := h.snaps.newest.Load()
+		newest := h.snaps.newestMeta()
 		if newest != nil && dropSuperseded(cache, newest.Index, newest.Term) != nil {
 			return
 		}
-		run.raft, failure = h.store.seams.hooks.NewRaft(cfg, forward{h.machine, h.store.seams, h.sawApply, &h.checksums}, heldLog{cache, run.peers}, voteGate{h.store, h}, h.snaps, run.peers)
+		run.raft, failure = internalHooks(h.seams).NewRaft(cfg, forward{h.machine, h.seams, h.sawApply, &h.checksums}, run.peers.holdLog(cache), h.store.gateVotes(h.admission), h.snaps, run.peers)
 		// Raft falls back to the older snapshot even if the log does not make up for it.
 		if failure == nil && newest != nil && run.raft.LastIndex() < newest.Index {
 			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", ErrDataDirDamaged, newest.ID, rebuildAdvice)
@@ -167,12 +149,8 @@ func (h *raftHost) startLocked() error {
 		return fmt.Errorf("start raft: %w", failure)
 	}
 	run.peers.bind(run.raft)
-	h.store.raft.Store(run.raft)
-	inbox.raft = run.raft
-	if !run.peers.fastPath {
-		run.peers.NetworkTransport.SetHeartbeatHandler(inbox.deliver)
-	}
-	run.inbox.Go(func() { inbox.run(run.peers.NetworkTransport.Consumer()) })
+	h.store.setRaft(run.raft)
+	run.peers.receive(run.raft, &run.inbox)
 	run.raft.RegisterObserver(raft.NewObserver(run.watch, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.LeaderObservation, raft.RaftState:
@@ -210,7 +188,7 @@ func (h *raftHost) stopLocked(within time.Duration) error {
 		return nil
 	}
 	h.changes.Send()
-	h.store.raft.Store(nil)
+	h.store.setRaft(nil)
 	stopping := run.raft.Shutdown()
 	run.peers.CloseStreams()
 	_ = run.peers.Close()
@@ -311,7 +289,7 @@ func (h *raftHost) committed() (uint64, error) {
 	// Only commands advance the revision. What a leader has committed is on its disk.
 	for index := run.raft.CommitIndex(); index > h.machine.View().Revision(); index-- {
 		var entry raft.Log
-		err := h.store.disk.get(index, &entry)
+		err := h.store.readDurable(index, &entry)
 		if errors.Is(err, raft.ErrLogNotFound) {
 			break // compacted, so applied
 		}
@@ -464,4 +442,20 @@ func (h *raftHost) verify() error {
 		return raft.ErrNotLeader
 	}
 	return run.wait(context.Background(), run.raft.VerifyLeader())
+}
+
+// snapshot takes a snapshot now.
+func (h *raftHost) snapshot(ctx context.Context) error {
+	run := h.run.Load()
+	if run == nil {
+		return raft.ErrRaftShutdown
+	}
+	done := make(chan error, 1)
+	go func() { done <- run.wait(ctx, run.raft.Snapshot()) }() // Snapshot blocks while another is written
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }

@@ -20,12 +20,10 @@ func (h *raftHost) hasState() bool {
 // Nobody ever leads in it.
 const foundingTerm = 1
 
-var termKey = []byte("CurrentTerm")
-
 // halfFounded tells whether a founding was cut off between the two: the log is as
 // empty as before, but raft would take no configuration any more.
 func (h *raftHost) halfFounded() (bool, error) {
-	term, err := h.store.GetUint64(termKey)
+	term, err := h.store.GetUint64([]byte(termKey))
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return false, nil
 	}
@@ -46,7 +44,7 @@ func (h *raftHost) unfound() error {
 	if err != nil || !half {
 		return err
 	}
-	return h.store.save(termKey, func() error { return h.store.bolt.SetUint64(termKey, 0) })
+	return h.store.resetTerm()
 }
 
 // campaign starts an election now rather than after a heartbeat timeout: for a

@@ -62,6 +62,8 @@ type scriptedRaft struct {
 	remote *raft.NetworkTransport
 }
 
+const raftTimeout = 500 * time.Millisecond
+
 var scriptedVoters = raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}, {ID: "b", Address: "b"}, {ID: "f", Address: "f"}}}
 
 func check(t *testing.T, err error) {
@@ -84,9 +86,9 @@ func runScripted(t *testing.T, test func(t *testing.T, s *scriptedRaft)) {
 func (s *scriptedRaft) open(seams *TestHooks) (err error) {
 	f, log, layer := &folder{dir: s.dir}, slog.New(slog.DiscardHandler), newPipeLayer(nil)
 	s.raftHost = &raftHost{
-		admission: &admission{},
-		id:        "f", log: log, timeout: DefaultRaftTimeout, machine: fsm.NewMachine(fsm.MachineOptions{}), wedged: make(chan string, 1),
-		disk: newDiskMonitor(Config{seams: seams}), layer: func() raft.StreamLayer { return layer }, sawApply: func(time.Duration) {},
+		admission: &admission{}, seams: seams,
+		id: "f", log: log, timeout: raftTimeout, machine: fsm.NewMachine(fsm.MachineOptions{}), wedged: make(chan string, 1),
+		disk: newDiskMonitor("", raftTimeout, seams), layer: func() raft.StreamLayer { return layer }, sawApply: func(time.Duration) {},
 	}
 	s.checksums.loaded(s.machine.View())
 	s.store, err = openStore(f, false, seams, func(error) {})
@@ -162,11 +164,11 @@ func failAt(steps ...Failpoint) *TestHooks {
 // hashicorp/raft#695.
 func TestRaft_TermChangesOnlyOnMainGoroutine(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
-		s.reopen(&TestHooks{hooks: testhook.Hooks{Call: func(_ testhook.Component, name string) {
+		s.reopen(onCall(func(_ testhook.Component, name string) {
 			if name == "entering follower state" {
 				time.Sleep(time.Second)
 			}
-		}}})
+		}))
 		go s.append(7, 0, 0, 0, 0)
 		time.Sleep(900 * time.Millisecond)
 		if got := s.term(); got != 1 {
@@ -227,11 +229,11 @@ func TestRaft_LateSnapshotChangesNothing(t *testing.T) {
 // hashicorp/raft#248.
 func TestRaft_SlowLocalSnapshotDoesNotHideNewer(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
-		s.reopen(&TestHooks{hooks: testhook.Hooks{Call: func(_ testhook.Component, name string) {
+		s.reopen(onCall(func(_ testhook.Component, name string) {
 			if name == "starting snapshot up to" {
 				time.Sleep(time.Second)
 			}
-		}}})
+		}))
 		s.append(2, 1, 1, 4, 5)
 		local := s.run.Load().raft.Snapshot()
 		synctest.Wait()
@@ -248,7 +250,7 @@ func TestRaft_NoFallbackToSnapshotBehindTheLog(t *testing.T) {
 		s.install(10, 2)
 		s.install(20, 2)
 		s.close()
-		check(t, os.Truncate(filepath.Join(s.snaps.dir, s.snaps.newest.Load().ID, "state.bin"), 5))
+		check(t, os.Truncate(filepath.Join(s.snaps.dir, s.snaps.newestMeta().ID, "state.bin"), 5))
 		if err := s.open(&TestHooks{}); !errors.Is(err, ErrDataDirDamaged) {
 			t.Errorf("start returned %v, want ErrFolderDamaged", err)
 		}
@@ -323,7 +325,7 @@ func TestRaft_SlowPeerWithNewerTermGetsAppends(t *testing.T) {
 		if err := p.AppendEntries("f", "f", heartbeat, &raft.AppendEntriesResponse{}); !errors.Is(err, errReignOver) {
 			t.Errorf("heartbeat returned %v", err)
 		}
-		if p.contact["f"].slow {
+		if !p.available("f", time.Hour) {
 			t.Error("appends are still held")
 		}
 	})
@@ -338,11 +340,11 @@ func TestRaft_RefusalsAskForRestart(t *testing.T) {
 		runScripted(t, func(t *testing.T, s *scriptedRaft) {
 			stuck := make(chan struct{})
 			defer close(stuck)
-			s.reopen(&TestHooks{hooks: testhook.Hooks{Call: func(_ testhook.Component, name string) {
+			s.reopen(onCall(func(_ testhook.Component, name string) {
 				if name == "entering follower state" {
 					<-stuck
 				}
-			}}})
+			}))
 			for range 6 {
 				submit(s.raftHost)
 			}
@@ -369,22 +371,8 @@ func TestRaft_FuturesEndAtShutdown(t *testing.T) {
 	})
 }
 
-// hashicorp/raft#612.
-func TestRaft_NoPipeline(t *testing.T) {
-	if _, err := newPeers("a", nil, nil).AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
-		t.Errorf("got %v", err)
-	}
-}
-
-func TestAppendPart(t *testing.T) {
-	q := &raft.AppendEntriesRequest{PrevLogEntry: 10, PrevLogTerm: 1, LeaderCommitIndex: 13}
-	for i, size := range []int{500 << 10, 500 << 10, 3 << 20, 1} {
-		q.Entries = append(q.Entries, &raft.Log{Index: 11 + uint64(i), Term: 2, Data: make([]byte, size)})
-	}
-	for offset, want := range map[int][4]uint64{0: {10, 1, 2, 12}, 2: {12, 2, 1, 13}, 3: {13, 2, 1, 13}} {
-		p := appendPart(q, offset)
-		if got := [4]uint64{p.PrevLogEntry, p.PrevLogTerm, uint64(len(p.Entries)), p.LeaderCommitIndex}; got != want {
-			t.Errorf("offset %d: previous entry, its term, entries, commit index = %v, want %v", offset, got, want)
-		}
-	}
+func onCall(call func(testhook.Component, string)) *TestHooks {
+	h := &TestHooks{}
+	testhook.Attach(h, testhook.Hooks{Call: call})
+	return h
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -11,13 +10,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-func isMember(servers []raft.Server, id string) bool {
-	return slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == id })
-}
-
-func isVoter(servers []raft.Server, id string) bool {
-	return slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == id && s.Suffrage == raft.Voter })
-}
+// changeTimeout bounds the wait for a configuration change to commit.
+const changeTimeout = 5 * time.Second
 
 // change adds, promotes, demotes or removes a member.
 func (h *raftHost) change(ctx context.Context, c memberChange) error {
@@ -91,7 +85,7 @@ func (h *raftHost) replace(ctx context.Context, old, by string, record func(memb
 
 // configured waits for a change of the configuration, or a barrier, to commit.
 func (h *raftHost) configured(ctx context.Context, run *raftRun, f raft.Future) error {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	h.changing.Store(true)
 	err := run.wait(ctx, f)

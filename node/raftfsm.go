@@ -37,7 +37,7 @@ func (f forward) Apply(l *raft.Log) any {
 
 // Restore implements raft.FSM.
 func (f forward) Restore(r io.ReadCloser) error {
-	if err := f.seams.step(StepSnapshotRestore); err != nil {
+	if err := hit(f.seams, StepSnapshotRestore); err != nil {
 		return err
 	}
 	before := f.View()
@@ -47,7 +47,7 @@ func (f forward) Restore(r io.ReadCloser) error {
 	if after := f.View(); after != before {
 		f.checksums.loaded(after)
 	}
-	return f.seams.step(StepSnapshotRestored)
+	return hit(f.seams, StepSnapshotRestored)
 }
 
 func (f forward) restore(r io.ReadCloser) error {

@@ -192,3 +192,18 @@ func (r idleTimeoutReader) Read(b []byte) (int, error) {
 	}
 	return n, err
 }
+
+// requestTerm returns the term of a peer's raft request.
+func requestTerm(request any) (uint64, bool) {
+	switch q := request.(type) {
+	case *raft.AppendEntriesRequest:
+		return q.Term, true
+	case *raft.InstallSnapshotRequest:
+		return q.Term, true
+	case *raft.RequestVoteRequest:
+		return q.Term, true
+	case *raft.RequestPreVoteRequest:
+		return q.Term, true
+	}
+	return 0, false
+}

@@ -4,14 +4,10 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
-
-	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -25,18 +21,14 @@ const (
 	artifactsDir      = "artifacts"
 )
 
-// RecoverOptions are the options of Recover and Restore.
-type RecoverOptions struct {
-	// AssumeDead lets the new generation grant leases at once. Set it only if
-	// every holder of a lease has stopped. Otherwise nothing is granted until a
-	// leader has served for the maximum session TTL.
-	AssumeDead bool
-
+// options2 are the options of Recover and Restore.
+type options2 struct {
+	AssumeDead bool         // see node.RecoverOptions
 	beforeStep func() error // tests interrupt here
 }
 
 // run takes the steps in order, up to the first error.
-func (o RecoverOptions) run(steps ...func() error) error {
+func (o options2) run(steps ...func() error) error {
 	for _, step := range steps {
 		if o.beforeStep != nil {
 			if err := o.beforeStep(); err != nil {
@@ -67,15 +59,8 @@ func readRecovery(f *folder) (plan recoveryPlan, pending bool, err error) {
 	return plan, pending, err
 }
 
-// Recover makes the stopped node in dir the only voter of a new generation of its
-// cluster, after the majority has been lost for good. The node keeps its ID and all
-// of its log; sessions and leases end, and tokens continue above the wall clock in
-// microseconds. Other nodes join with empty data directories. A node of the old
-// generation that meets the new one stops with ErrOtherCluster.
-//
-// Recover returns the subdirectory to which it has moved the former files. It can
-// be interrupted and run again. Its errors match those of New.
-func Recover(dir string, opts RecoverOptions) (kept string, err error) {
+// recover2 implements node.Recover.
+func recover2(dir string, opts options2) (kept string, err error) {
 	f, err := lockFolder(dir)
 	if err != nil {
 		return "", err
@@ -128,30 +113,10 @@ func writeState(f *folder, view *fsm.View) error {
 	return syncDir(f.dir)
 }
 
-// finishRecovery runs in New, after the identity is opened. It completes a Restore
-// or an interrupted Recover, and refuses a directory of an old generation.
-func (n *Node) finishRecovery() error {
-	plan, pending, err := readRecovery(n.folder)
-	if err != nil {
-		return err
-	}
-	if !pending {
-		return checkNotSuperseded(n.folder)
-	}
-	now := time.Now()
-	if clock := n.cfg.seams.Clock; clock != nil {
-		now = clock.wall()
-	}
-	if n.ident.record.ClusterID, err = startGeneration(n.folder, plan, now, RecoverOptions{}); err != nil {
-		return fmt.Errorf("start a new generation in %s: %w", n.folder.dir, err)
-	}
-	return nil
-}
-
 // startGeneration carries out a plan and returns the new cluster ID. Every step can
 // be repeated. The cluster ID in the identity says whether the raft files in the
 // directory are the former ones, to be kept, or those of an earlier attempt.
-func startGeneration(f *folder, plan recoveryPlan, now time.Time, opts RecoverOptions) (string, error) {
+func startGeneration(f *folder, plan recoveryPlan, now time.Time, opts options2) (string, error) {
 	state, err := readState(f.path(recoveryStateFile))
 	if err != nil {
 		return "", err
@@ -229,36 +194,4 @@ func removeAll(f *folder, names ...string) error {
 		}
 	}
 	return syncDir(f.dir)
-}
-
-// idTransport gives raft's snapshot store the one method of a transport that it calls.
-type idTransport struct{ raft.Transport }
-
-func (idTransport) EncodePeer(id raft.ServerID, _ raft.ServerAddress) []byte { return []byte(id) }
-
-func writeFirstSnapshot(f *folder, nodeID string, term, index uint64, view *fsm.View) error {
-	store, err := raft.NewFileSnapshotStore(f.dir, raftSnapshotsKept, io.Discard)
-	if err != nil {
-		return err
-	}
-	alone := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(nodeID), Address: raft.ServerAddress(nodeID)}}}
-	_ = makePrivate(f.path(snapshotsDir)) // the node warns at its start if the file system has no modes
-	sink, err := store.Create(raft.SnapshotVersionMax, index, term, alone, index, idTransport{})
-	if err != nil {
-		return err
-	}
-	if err := view.Snapshot(sink); err != nil {
-		return errors.Join(err, sink.Cancel())
-	}
-	return sink.Close()
-}
-
-// writeEmptyLog creates raft.db with a term and no entries. The journal is created
-// at the first start.
-func writeEmptyLog(f *folder, term uint64) error {
-	bolt, err := raftboltdb.New(raftboltdb.Options{Path: f.path(raftFile)})
-	if err != nil {
-		return err
-	}
-	return errors.Join(bolt.SetUint64([]byte("CurrentTerm"), term), bolt.Close(), syncDir(f.dir))
 }

@@ -94,7 +94,7 @@ func (p *peers) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesReques
 			return errReignOver
 		}
 		select {
-		case <-time.After(settlePoll):
+		case <-time.After(commitPoll):
 		case <-p.closing:
 			return raft.ErrTransportShutdown
 		}

@@ -16,14 +16,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Restore verifies a backup file and unpacks it into dir, which must be empty or
-// missing, and returns a description of the backup. Artifacts go to dir/artifacts.
-// A node started on dir, with any ID, is the only voter of a new generation as
-// after Recover.
-//
-// A damaged backup or an unsuitable directory changes nothing. A Restore that was
-// interrupted can be run again; no node starts on dir until then.
-func Restore(file, dir string, opts RecoverOptions) (*Inspection, error) {
+// restore2 implements node.Restore.
+func restore2(file, dir string, opts options2) (*report2, error) {
 	b, err := openBackup(file)
 	if err != nil {
 		return nil, err
@@ -191,8 +185,8 @@ func nextSection(body *io.SectionReader) (*io.SectionReader, error) {
 	return io.NewSectionReader(body, at, int64(size)), err
 }
 
-func (b *backupFile) inspection() *Inspection {
-	return &Inspection{LastTerm: b.state.Cluster().LeaderTerm, LastIndex: b.state.Revision(), LastEvent: lastEvent(b.state), State: b.state}
+func (b *backupFile) inspection() *report2 {
+	return &report2{LastTerm: b.state.Cluster().LeaderTerm, LastIndex: b.state.Revision(), LastEvent: lastEvent(b.state), State: b.state}
 }
 
 func (b *backupFile) unpackArtifacts(dir string) error {

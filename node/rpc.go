@@ -69,7 +69,7 @@ func (n *Node) dispatch(ctx context.Context, peer transport.Identity, m transpor
 	}
 	reply, err := h(ctx, peer, body)
 	if err == nil {
-		err = n.cfg.seams.answer(m)
+		err = beforeResponse(n.cfg.seams, m)
 	}
 	if err != nil {
 		return nil, wireError(err)
@@ -95,7 +95,14 @@ func fromWire(err error) error {
 	return &fsm.Error{Code: fsm.Code(e.Code), Message: e.Message}
 }
 
-// call implements caller.
+// peerCaller lets the lease protocol call peers without an exported method on Node.
+type peerCaller struct{ n *Node }
+
+func (c peerCaller) call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error {
+	return c.n.call(ctx, nodeID, m, req, resp)
+}
+
+// call calls a method of a member, which may be this node.
 func (n *Node) call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error {
 	addr := ""
 	if nodeID != n.ident.id {
@@ -128,12 +135,6 @@ func (n *Node) callAddr(ctx context.Context, addr, nodeID string, m transport.Me
 	}
 	return proto.Unmarshal(out, resp)
 }
-
-// notSent marks an error of our own as transport.ErrNotSent.
-type notSent struct{ error }
-
-func (e notSent) Unwrap() error        { return e.error }
-func (e notSent) Is(target error) bool { return target == transport.ErrNotSent }
 
 // identity is how this node greets.
 func (n *Node) identity() transport.Identity {
@@ -200,4 +201,39 @@ func (n *Node) CloseCrashed(ctx context.Context, sessionID, nodeID string, boot 
 		return err
 	}
 	return nil
+}
+
+// answerSteps are those around the answer to a call.
+type answerSteps struct{ answer, answered Failpoint }
+
+var stepsOfMethod = map[transport.Method]answerSteps{
+	methodPropose:   {StepCommandsAnswer, StepCommandsAnswered},
+	methodKeepAlive: {StepKeepAliveAnswer, StepKeepAliveAnswered},
+	methodTerm:      {StepTermAnswer, StepTermAnswered},
+	methodReadIndex: {StepReadAnswer, StepReadAnswered},
+	methodPromise:   {StepPromiseAnswer, StepPromiseAnswered},
+}
+
+// beforeResponse tells of the step before an answer to a call is given.
+func beforeResponse(s *TestHooks, m transport.Method) error {
+	if s.Step == nil {
+		return nil
+	}
+	if of, ok := stepsOfMethod[m]; ok {
+		return s.Step(of.answer)
+	}
+	return nil
+}
+
+// afterResponse is told by the transport of an answer that was given; nil if nobody
+// wants to know.
+func afterResponse(s *TestHooks) func(transport.Method) {
+	if s.Step == nil {
+		return nil
+	}
+	return func(m transport.Method) {
+		if of, ok := stepsOfMethod[m]; ok {
+			_ = s.Step(of.answered) // it is given
+		}
+	}
 }

@@ -77,8 +77,5 @@ type Defects struct {
 	FSM fsm.Defects
 }
 
-// noSeams are those of a node that nobody reaches into.
-var noSeams TestHooks
-
-// SetTestHooks sets the seams of a configuration.
-func SetTestHooks(c *Config, s TestHooks) { c.seams = &s }
+// internalHooks returns the hooks that package testhook has attached to s.
+func internalHooks(s *TestHooks) testhook.Hooks { return s.hooks }

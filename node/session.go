@@ -20,7 +20,7 @@ const (
 // the replicated state.
 type sessionKeeper struct {
 	self     holder
-	timing   Timing
+	timing   leaseTiming
 	lead     leadership
 	machine  *fsm.Machine
 	clock    clock
@@ -317,7 +317,7 @@ func (k *sessionKeeper) hold(ctx context.Context, s *heldSession) {
 
 	woken, unwatch := k.machine.Watch(fsm.InstanceTopic(k.self.instanceID))
 	defer unwatch()
-	ticks, stopTicks := k.clock.ticks(sleepTickFor(k.timing))
+	ticks, stopTicks := k.clock.ticks(sleepTickFor(k.timing.Margin))
 	defer stopTicks()
 	a := k.clock.alarm()
 	defer a.stop()
@@ -514,4 +514,16 @@ func (k *sessionKeeper) close(ctx context.Context) error {
 		}
 		return gaveUp(ctx, what)
 	}
+}
+
+// deadline is the session that new work runs under and when that is told to stop,
+// as things stand; no session where none is trusted. changed is closed when it
+// may be different.
+func (k *sessionKeeper) deadline() (id string, stopAt time.Duration, changed <-chan struct{}) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if s := k.current; s != nil && s.trust.left(k.clock.boot()) > 0 {
+		id, stopAt = s.id, k.rule.warn(s.trust.sent)
+	}
+	return id, stopAt, k.moved
 }

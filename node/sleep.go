@@ -18,7 +18,9 @@ const (
 // sleepTickFor is the tick under a margin. Ticks are much of what wakes an idle
 // node. While anything runs or is held, runLog compares the clocks each quarter of a margin
 // besides, and has the alarms ring that a sleep has put off.
-func sleepTickFor(t Timing) time.Duration { return min(max(sleepTick, t.Margin/2), time.Second) }
+func sleepTickFor(margin time.Duration) time.Duration {
+	return min(max(sleepTick, margin/2), time.Second)
+}
 
 // sleepDetector compares the three clocks. Boot time ahead of monotonic time
 // means that the machine slept; the wall clock alone means that somebody set it.

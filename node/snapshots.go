@@ -19,6 +19,9 @@ const (
 	partialSnapshot = ".tmp"
 )
 
+// raftSnapshotsKept is the number of snapshots that stay on disk.
+const raftSnapshotsKept = 2
+
 var errStaleSnapshot = errors.New("a newer snapshot was installed meanwhile")
 
 // snapshotStore is raft's file store with private files and failure reporting.
@@ -56,6 +59,9 @@ func (s *snapshotStore) open(l *slog.Logger) (err error) {
 	}
 	return err
 }
+
+// newestMeta returns the newest snapshot, or nil if there is none.
+func (s *snapshotStore) newestMeta() *raft.SnapshotMeta { return s.newest.Load() }
 
 // makeDir creates the directory if it has been removed, but not the data
 // directory around it.
@@ -121,7 +127,7 @@ func removePartial(dir string) error {
 // Create implements raft.SnapshotStore.
 func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	sink := &snapshotSink{store: s, index: index, term: term}
-	err := s.seams.around(StepSnapshotCreate, StepSnapshotCreated, func() (err error) {
+	err := around(s.seams, StepSnapshotCreate, StepSnapshotCreated, func() (err error) {
 		if err = s.makeDir(); err == nil {
 			sink.SnapshotSink, err = s.SnapshotStore.Create(version, index, term, c, at, t)
 		}
@@ -148,7 +154,7 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 	if err != nil {
 		return n, s.store.health.record(err)
 	}
-	return n, s.store.seams.step(StepSnapshotWrote)
+	return n, hit(s.store.seams, StepSnapshotWrote)
 }
 
 // Cancel implements raft.SnapshotSink. On a full disk raft leaves the files behind.
@@ -159,7 +165,7 @@ func (s *snapshotSink) Cancel() error {
 // Close implements io.Closer. It fails if a newer snapshot exists, because raft
 // takes the one that was closed last for the newest (hashicorp/raft#248).
 func (s *snapshotSink) Close() error {
-	if err := s.store.health.record(s.store.seams.around(StepSnapshotClose, StepSnapshotClosed, s.SnapshotSink.Close)); err != nil {
+	if err := s.store.health.record(around(s.store.seams, StepSnapshotClose, StepSnapshotClosed, s.SnapshotSink.Close)); err != nil {
 		return err
 	}
 	for {

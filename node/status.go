@@ -79,7 +79,7 @@ func (n *Node) Status() Status {
 	cluster := view.Cluster()
 	s := Status{
 		NodeID: n.ident.id, InstanceID: n.ident.instanceID, Boot: n.ident.boot(), ClusterID: n.ident.clusterID(),
-		Generation: cluster.Generation, Version: cluster.Version, Role: n.raft.role(), LeaderID: n.raft.leader(),
+		Generation: cluster.Generation, Version: cluster.Version, Role: n.role(), LeaderID: n.raft.leader(),
 		Revision: view.Revision(), Draining: n.Draining(), Quorum: n.quorum(),
 	}
 	if run := n.raft.run.Load(); run != nil {
@@ -100,7 +100,8 @@ func (n *Node) Warnings() []string {
 }
 
 // role is the node's part in raft now.
-func (h *raftHost) role() Role {
+func (n *Node) role() Role {
+	h := n.raft
 	run := h.run.Load()
 	if run == nil {
 		return RoleNone

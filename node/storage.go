@@ -46,8 +46,9 @@ const (
 	storeCloseLimit = 3 * time.Second
 )
 
-// The keys under which raft saves its vote.
+// The keys under which raft saves its term and vote.
 const (
+	termKey          = "CurrentTerm"
 	voteTermKey      = "LastVoteTerm"
 	voteCandidateKey = "LastVoteCand"
 )
@@ -183,6 +184,25 @@ func (s *store) close() error {
 	}
 }
 
+// isClosed reports whether close has finished, so that no write is in progress.
+func (s *store) isClosed() bool { return s.closed.Load() }
+
+// setRaft tells the store which raft uses it, or nil while none runs.
+func (s *store) setRaft(r *raft.Raft) { s.raft.Store(r) }
+
+// waitDurable returns once the entry at index is on disk, or stopped is closed.
+func (s *store) waitDurable(index uint64, stopped <-chan struct{}) error {
+	return s.writer.durable(index, stopped)
+}
+
+// readDurable reads an entry that is on disk. Unlike GetLog it returns read errors.
+func (s *store) readDurable(index uint64, log *raft.Log) error { return s.disk.get(index, log) }
+
+// resetTerm sets the stored term to zero.
+func (s *store) resetTerm() error {
+	return s.save([]byte(termKey), func() error { return s.bolt.SetUint64([]byte(termKey), 0) })
+}
+
 // failed reports the first fault, nil for none.
 func (s *store) failed() error {
 	s.mu.Lock()
@@ -294,7 +314,7 @@ func (s *store) DeleteRange(from, to uint64) error {
 		return err
 	}
 	return s.write("cut the log", nil, func() error {
-		return s.seams.around(StepLogCut, StepLogWasCut, func() error { return s.disk.deleteRange(from, to) })
+		return around(s.seams, StepLogCut, StepLogWasCut, func() error { return s.disk.deleteRange(from, to) })
 	})
 }
 
@@ -339,6 +359,6 @@ func (s *store) GetUint64(key []byte) (uint64, error) { return s.bolt.GetUint64(
 func (s *store) save(key []byte, write func() error) error {
 	return s.write("save "+string(key), nil, func() error {
 		before, after := stableSteps(key)
-		return s.seams.around(before, after, write)
+		return around(s.seams, before, after, write)
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/transport"
 )
 
 // gaveUp is the error of a call that changed nothing and whose ctx ended.
@@ -94,3 +95,17 @@ func (r *tenure) watch(ctx context.Context) {
 		}
 	}
 }
+
+// errNotLeader is the refusal of a node that does not lead, or not yet.
+func errNotLeader() error {
+	return fsm.Errorf(fsm.CodeNotReady, "this node does not lead, or has not applied its barrier yet")
+}
+
+var errSlowLeader = errors.New("the leader did not answer in time")
+
+// notSent marks an error of our own as transport.ErrNotSent.
+type notSent struct{ error }
+
+func (e notSent) Unwrap() error { return e.error }
+
+func (e notSent) Is(target error) bool { return target == transport.ErrNotSent }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -23,7 +22,7 @@ type seenBy struct {
 // option gives the nodes clocks of different rates and offsets, and counts.
 func (s *seenBy) option(defects func(i int) Defects) fakeOption {
 	return func(i int, cfg *leaseConfig) {
-		cfg.clock = NewTestClock([]float64{1, 0.975, 1.025}[i%3], time.Duration(i*i)*17*time.Hour)
+		cfg.clock = newFakeClock([]float64{1, 0.975, 1.025}[i%3], time.Duration(i*i)*17*time.Hour)
 		cfg.observe = observer{
 			overlapped: func() { s.overlaps.Add(1) },
 			gap: func(d time.Duration) {
@@ -40,7 +39,7 @@ func (s *seenBy) option(defects func(i int) Defects) fakeOption {
 
 // take queues for the key and waits for it; work begins, and ends with stop,
 // which releases the key a moment later.
-func (n *fakeNode) take(key string) (stop func(rest time.Duration), token uint64) {
+func take(n *fakeNode, key string) (stop func(rest time.Duration), token uint64) {
 	n.c.t.Helper()
 	id := n.openSession()
 	holder := fmt.Sprintf("%s of %s", key, n.id)
@@ -54,7 +53,7 @@ func (n *fakeNode) take(key string) (stop func(rest time.Duration), token uint64
 		}
 		time.Sleep(time.Millisecond)
 	}
-	run := n.work(key, token)
+	run := work(n, key, token)
 	return func(rest time.Duration) {
 		n.lease.slots.finished(run)
 		time.Sleep(rest)
@@ -64,7 +63,7 @@ func (n *fakeNode) take(key string) (stop func(rest time.Duration), token uint64
 	}, token
 }
 
-func (n *fakeNode) work(key string, token uint64) (run uint64) {
+func work(n *fakeNode, key string, token uint64) (run uint64) {
 	n.c.t.Helper()
 	run, err := n.lease.slots.begin(n.c.t.Context(), key, token)
 	if err != nil {
@@ -102,7 +101,7 @@ func TestWitness_HandOvers(t *testing.T) {
 			for k := range keys {
 				all.Go(func() {
 					for range rounds {
-						stop, _ := n.take(fmt.Sprint("k", k))
+						stop, _ := take(n, fmt.Sprint("k", k))
 						time.Sleep(300 * time.Millisecond)
 						stop(rest)
 					}
@@ -132,7 +131,7 @@ func TestWitness_HandOvers(t *testing.T) {
 		}
 		// Nothing runs any more: nothing is reported, and nothing is kept.
 		time.Sleep(2 * time.Minute)
-		stop, _ := c.nodes[1].take("last")
+		stop, _ := take(c.nodes[1], "last")
 		time.Sleep(time.Minute)
 		stop(0)
 		w.mu.Lock()
@@ -149,7 +148,7 @@ func TestWitness_NobodyWaited(t *testing.T) {
 		var seen seenBy
 		c := newFakeCluster(t, 3, seen.option(nil))
 		for _, n := range c.nodes {
-			stop, _ := n.take("k")
+			stop, _ := take(n, "k")
 			time.Sleep(time.Second)
 			stop(0)
 			time.Sleep(5 * time.Second)
@@ -167,7 +166,7 @@ func TestWitness_DoubleRun(t *testing.T) {
 		var seen seenBy
 		c := newFakeCluster(t, 3, seen.option(func(i int) Defects { return Defects{DoubleRun: i == 2} }))
 		c.nodes[1].openSession()
-		stop, token := c.nodes[1].take("k")
+		stop, token := take(c.nodes[1], "k")
 		if took, ok := holds(10*time.Second, func() bool { return seen.overlaps.Load() > 0 }); !ok || took > 3*testTiming.RenewInterval {
 			t.Errorf("found after %v (%t), want within %v", took, ok, 3*testTiming.RenewInterval)
 		}
@@ -203,12 +202,12 @@ func TestWitness_WorkOutlivesItsLease(t *testing.T) {
 		var seen seenBy
 		c := newFakeCluster(t, 3, seen.option(nil))
 		a, b := c.nodes[1], c.nodes[2]
-		_, token := a.take("k")
+		_, token := take(a, "k")
 		time.Sleep(3 * time.Second)
 		c.isolate(a)
 		begun := make(chan struct{})
 		go func() {
-			_, next := b.take("k")
+			_, next := take(b, "k")
 			if next <= token {
 				t.Errorf("token %d after %d", next, token)
 			}
@@ -238,11 +237,11 @@ func TestWitness_LeaderSlept(t *testing.T) {
 		c := newFakeCluster(t, 3, seen.option(nil))
 		a, b := c.nodes[1], c.nodes[2]
 		c.isolate(a)
-		first := a.work("k", 1)
+		first := work(a, "k", 1)
 		time.Sleep(3 * time.Second)
 		a.lease.slots.finished(first)
 		time.Sleep(time.Second)
-		b.work("k", 2)
+		work(b, "k", 2)
 		time.Sleep(10 * time.Second)
 		c.nodes[0].clock.Suspend(5 * time.Second)
 		c.isolate(b) // its next round trip would give the jump away
@@ -259,11 +258,11 @@ func TestWitness_ToldAgainAfterSleep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var seen seenBy
 		c := newFakeCluster(t, 3, seen.option(nil))
-		c.nodes[1].work("k", 1)
+		work(c.nodes[1], "k", 1)
 		time.Sleep(10 * time.Second)
 		c.nodes[0].clock.Suspend(2 * time.Second)
 		time.Sleep(10 * time.Second)
-		c.nodes[2].work("k", 2)
+		work(c.nodes[2], "k", 2)
 		time.Sleep(20 * time.Second)
 		if n := seen.overlaps.Load(); n != 1 {
 			t.Errorf("%d overlaps, want 1", n)
@@ -294,10 +293,10 @@ func TestWitness_HeldUp(t *testing.T) {
 				var seen seenBy
 				c := newFakeCluster(t, 3, seen.option(nil))
 				a, b := c.nodes[1], c.nodes[2]
-				_, token := a.take("k")
+				_, token := take(a, "k")
 				run := a.lease.slots.runs()[0].ID
 				time.Sleep(3 * time.Second)
-				go b.take("k")
+				go take(b, "k")
 				harm(c, a)
 				time.Sleep(10 * time.Millisecond)
 				// It knows to a second for how long, by its own clock, and speaks of it for a while.
@@ -321,14 +320,10 @@ func TestWitness_HeldUp(t *testing.T) {
 					t.Errorf("%d overlaps", n)
 				}
 				// It is observed again with what begins now.
-				stop, _ := a.take("other")
+				stop, _ := take(a, "other")
 				time.Sleep(10 * time.Second)
 				stop(0)
-				w := c.nodes[0].lease.witness
-				w.mu.Lock()
-				k := w.keys["other"]
-				w.mu.Unlock()
-				if k == nil || len(k.runs) != 1 {
+				if c.nodes[0].lease.witness.runsOfKey("other") != 1 {
 					t.Error("a run after the hold-up is not observed")
 				}
 			})
@@ -343,10 +338,10 @@ func TestWitness_ReturnedWithoutFinished(t *testing.T) {
 		c := newFakeCluster(t, 3, seen.option(nil))
 		a, b := c.nodes[1], c.nodes[2]
 		id := a.openSession()
-		_, token := a.take("k")
+		_, token := take(a, "k")
 		run := a.lease.slots.runs()[0].ID
 		got := make(chan func(time.Duration))
-		go func() { stop, _ := b.take("k"); got <- stop }()
+		go func() { stop, _ := take(b, "k"); got <- stop }()
 		time.Sleep(3 * time.Second)
 		a.must(&fsm.Release{Key: "k", Token: token, SessionId: id})
 		stop := <-got
@@ -378,7 +373,7 @@ func TestWitness_CostsNothingWhenIdle(t *testing.T) {
 		}
 		c.mu.Unlock()
 		n := c.nodes[1]
-		stop, _ := n.take("k")
+		stop, _ := take(n, "k")
 		time.Sleep(10 * time.Second)
 		if got := alone.Load(); got > 2 {
 			t.Errorf("%d reports by themselves for the start of one run", got)
@@ -391,13 +386,11 @@ func TestWitness_CostsNothingWhenIdle(t *testing.T) {
 		stop(0)
 		time.Sleep(time.Minute)
 		seq := func() uint64 {
-			l := n.lease.runs
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			if l.watching {
+			seq, watching := n.lease.runs.state()
+			if watching {
 				t.Error("the clock is watched while nothing runs")
 			}
-			return l.seq
+			return seq
 		}
 		before := seq()
 		time.Sleep(10 * time.Minute)
@@ -405,74 +398,4 @@ func TestWitness_CostsNothingWhenIdle(t *testing.T) {
 			t.Errorf("still reporting: %d to %d", before, after)
 		}
 	})
-}
-
-// Reports that come late, twice or under another name change nothing; what is
-// kept is bounded.
-func TestWitness_ReportsAreChecked(t *testing.T) {
-	clock := NewTestClock(1, 0)
-	var overlaps int
-	w := newWitness(leaseConfig{clock: clock, log: discardLog, observe: observer{overlapped: func() { overlaps++ }}}, nil)
-	w.term, w.nodes, w.keys = 7, map[string]*seenNode{}, map[string]*seenKey{}
-	w.passed.reset(true)
-	report := func(seq uint64, runs ...*nodepb.RunInterval) *nodepb.RunReport {
-		return &nodepb.RunReport{Term: 7, Seq: seq, Sent: int64(clock.boot()), Runs: runs, InstanceId: "i"}
-	}
-	a := sender{"a", 2}
-	running := &nodepb.RunInterval{Run: 1, Key: "k", Token: 1}
-	if r := w.take(a, 7, report(5, running), clock.boot()); r == nil || r.Term != 7 {
-		t.Fatalf("not taken: %v", r)
-	}
-	for name, r := range map[string]*nodepb.RunReply{
-		"the same again":    w.take(a, 7, report(5), clock.boot()),
-		"an older one":      w.take(a, 7, report(4), clock.boot()),
-		"an earlier boot":   w.take(sender{"a", 1}, 7, report(9), clock.boot()),
-		"of another term":   w.take(a, 6, report(9), clock.boot()),
-		"nothing to report": w.take(a, 7, nil, clock.boot()),
-	} {
-		if r != nil {
-			t.Errorf("%s was taken", name)
-		}
-	}
-	// An echo of what was never sent is no round trip.
-	q := report(6)
-	q.EchoSeq, q.EchoReceived = 99, int64(clock.boot())
-	w.take(a, 7, q, clock.boot())
-	if len(w.nodes["a"].clock.trips) != 0 {
-		t.Error("a trip of an unknown report counts")
-	}
-	// More runs of one key than fit, and more keys.
-	seq := uint64(10)
-	for i := range uint64(20) {
-		w.take(sender{fmt.Sprint("n", i), 1}, 7, report(1, &nodepb.RunInterval{Run: i + 2, Key: "k", Token: i + 2}), clock.boot())
-	}
-	if n := len(w.keys["k"].runs); n != maxSeenPerKey {
-		t.Errorf("%d runs of one key, want %d", n, maxSeenPerKey)
-	}
-	for i := 0; i < maxSeen+5000; i += maxReported {
-		var runs []*nodepb.RunInterval
-		for j := range maxReported {
-			runs = append(runs, &nodepb.RunInterval{Run: uint64(100 + i + j), Key: fmt.Sprint("key", i+j), Token: uint64(100 + i + j)})
-		}
-		seq++
-		w.take(a, 7, report(seq, runs...), clock.boot())
-	}
-	if w.total != maxSeen {
-		t.Errorf("%d runs in memory, want %d", w.total, maxSeen)
-	}
-	for i := range uint64(2 * maxPassed) {
-		w.passed.add(i+1, i+2)
-	}
-	if len(w.passed.by) != maxPassed || w.passed.from(2*maxPassed+1) != 2*maxPassed || w.passed.from(2) != 0 {
-		t.Errorf("%d grants remembered, want the newest %d", len(w.passed.by), maxPassed)
-	}
-	// Nothing is mapped, so nothing is certain.
-	if overlaps != 0 {
-		t.Errorf("%d overlaps of runs of which nothing is known", overlaps)
-	}
-	// Who is silent is forgotten, and its runs with it.
-	w.sweep(clock.boot() + 10*silentAfter)
-	if w.total != 0 || len(w.nodes) != 0 || len(w.keys) != 0 {
-		t.Errorf("left of the silent: %d runs, %d nodes, %d keys", w.total, len(w.nodes), len(w.keys))
-	}
 }

@@ -1,0 +1,76 @@
+package node
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"io"
+
+	"github.com/miwnode/miwnode/artifact"
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// A backup file consists of, with big-endian integers:
+//
+//	magic | format u8
+//	size u64 | snapshot of the state
+//	digest [32] | size u64 | content    for each artifact
+//	SHA-256 of all of the above
+const (
+	backupMagic  = "MIWBACKUP"
+	backupFormat = 1
+)
+
+// currentCode maps the digest of each worker's loaded code to a worker that uses it.
+func currentCode(view *fsm.View) map[string]*fsm.Worker {
+	code := make(map[string]*fsm.Worker)
+	for w := range view.Workers("") {
+		if w.Current != nil && w.Current.SHA256 != "" {
+			code[w.Current.SHA256] = w
+		}
+	}
+	return code
+}
+
+func writeBackup(ctx context.Context, w io.Writer, view *fsm.View, store *artifact.Store, digests []artifact.Digest) error {
+	var state bytes.Buffer
+	if err := view.Snapshot(&state); err != nil {
+		return err
+	}
+	sum := sha256.New()
+	out := bufio.NewWriterSize(io.MultiWriter(w, sum), 64<<10) // keeps its first error until Flush
+	_, _ = out.Write(binary.BigEndian.AppendUint64(append([]byte(backupMagic), backupFormat), uint64(state.Len())))
+	_, _ = state.WriteTo(out)
+	for _, d := range digests {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err := writeArtifact(out, store, d); err != nil {
+			return err
+		}
+	}
+	if err := out.Flush(); err != nil {
+		return err
+	}
+	_, err := w.Write(sum.Sum(nil))
+	return err
+}
+
+func writeArtifact(w io.Writer, store *artifact.Store, d artifact.Digest) error {
+	f, err := store.Open(d)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	if _, err := w.Write(binary.BigEndian.AppendUint64(d[:], uint64(info.Size()))); err != nil {
+		return err
+	}
+	_, err = io.CopyN(w, f, info.Size())
+	return err
+}

@@ -1,0 +1,128 @@
+package node
+
+import (
+	"math"
+	"sync"
+	"time"
+)
+
+// fakeClock is a clock with a rate and an offset of its own, for tests whose
+// nodes must disagree about time. It runs on Go's timers, so in a synctest
+// bubble it runs on the bubble's time. A product never uses one.
+type fakeClock struct {
+	*alarms
+	base time.Time
+
+	mu     sync.Mutex
+	rate   float64
+	offset time.Duration // of the boot clock at base
+	since  time.Time     // when rate was last set
+	ran    time.Duration // by the boot clock until since, without sleeps
+	slept  time.Duration
+	step   time.Duration // of the wall clock
+}
+
+// newFakeClock returns a clock that starts at offset and runs at rate: 1.02
+// gains two percent.
+func newFakeClock(rate float64, offset time.Duration) *fakeClock {
+	now := time.Now()
+	c := &fakeClock{base: now, rate: rate, offset: offset, since: now}
+	c.alarms = newAlarms(c.boot, func(d time.Duration) time.Duration {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return time.Duration(math.Ceil(float64(d) / c.rate))
+	})
+	return c
+}
+
+// elapsed is the time run by the clock's own measure; c.mu is held.
+func (c *fakeClock) elapsed() time.Duration {
+	return c.ran + time.Duration(float64(time.Since(c.since))*c.rate)
+}
+
+func (c *fakeClock) boot() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.offset + c.elapsed() + c.slept
+}
+
+func (c *fakeClock) mono() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.offset + c.elapsed()
+}
+
+func (c *fakeClock) wall() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.base.Add(c.offset + c.elapsed() + c.slept + c.step)
+}
+
+func (c *fakeClock) ticks(d time.Duration) (<-chan struct{}, func()) {
+	all, stopAll := goTicks(d)
+	ticks, done := make(chan struct{}, 1), make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for {
+			select {
+			case <-all:
+				if c.stopped() {
+					continue // a stopped process hears no tick
+				}
+				select {
+				case ticks <- struct{}{}:
+				default:
+				}
+			case <-done:
+				return
+			}
+		}
+	})
+	return ticks, sync.OnceFunc(func() { stopAll(); close(done); wg.Wait() })
+}
+
+// SetRate changes the rate from now on.
+func (c *fakeClock) SetRate(rate float64) {
+	c.mu.Lock()
+	c.ran, c.since, c.rate = c.elapsed(), time.Now(), rate
+	c.mu.Unlock()
+	c.jumped()
+}
+
+// Suspend lets the machine sleep for d in no time: boot and wall time jump, the
+// monotonic clock doesn't.
+func (c *fakeClock) Suspend(d time.Duration) {
+	c.mu.Lock()
+	c.slept += d
+	c.mu.Unlock()
+	c.jumped()
+}
+
+// StepWall moves the wall clock alone.
+func (c *fakeClock) StepWall(d time.Duration) {
+	c.mu.Lock()
+	c.step += d
+	c.mu.Unlock()
+}
+
+// Freeze holds back every alarm and tick, as a stopped process would; Thaw lets
+// those alarms ring that are due.
+func (c *fakeClock) Freeze() { c.setFrozen(true) }
+
+func (c *fakeClock) stopped() bool {
+	c.alarms.mu.Lock()
+	defer c.alarms.mu.Unlock()
+	return c.frozen
+}
+
+// Thaw ends Freeze.
+func (c *fakeClock) Thaw() { c.setFrozen(false) }
+
+func (c *fakeClock) setFrozen(frozen bool) {
+	c.alarms.mu.Lock()
+	c.alarms.frozen = frozen
+	c.alarms.mu.Unlock()
+	if !frozen {
+		c.jumped()
+	}
+}

@@ -1,0 +1,99 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
+)
+
+// confirmLocation clears the Reattached flag once this start has a session and
+// no earlier one has. Until then the volume may be a clone whose original still
+// holds leases, and a restart on it must not end that session.
+func (n *Node) confirmLocation(ctx context.Context) error {
+	for n.ident.reattached() && syncutil.Sleep(ctx, time.Second) == nil {
+		if onlyBoot(n.View(), n.ident.id, n.ident.boot()) {
+			if err := n.ident.clearReattached(); err != nil {
+				n.log.Warn("cannot record the data directory's new device: the next restart waits for the session TTL", "err", err)
+			}
+			break
+		}
+	}
+	<-ctx.Done()
+	return nil
+}
+
+// onlyBoot reports whether boot has a session and no other boot of the node has.
+func onlyBoot(v *fsm.View, nodeID string, boot uint64) (found bool) {
+	for s := range v.Sessions() {
+		if s.NodeID == nodeID && !s.Client {
+			if s.Boot != boot {
+				return false
+			}
+			found = true
+		}
+	}
+	return found
+}
+
+// watchDisk logs disk problems, and resigns leadership while the node cannot
+// write. It does no I/O, which could block as the write does.
+func (n *Node) watchDisk(ctx context.Context) error {
+	limiter, failing := newRarely(slowWriteMemory), false
+	for {
+		overdue := n.disk.overdue.Wait()
+		s := n.disk.state()
+		err := s.writeErr()
+		switch {
+		case err != nil && !failing:
+			n.log.Error("node is not ready", "err", err)
+		case err == nil && failing:
+			n.log.Info("disk accepts writes again")
+		case err == nil:
+			for _, w := range s.warnings() {
+				if kind, _, _ := strings.Cut(w, ":"); limiter.ok(kind) {
+					n.log.Warn(w)
+				}
+			}
+		}
+		failing = err != nil
+		// A full disk blocks a write too. By then the followers have said whether
+		// theirs take the same entry.
+		if s.blocked() {
+			n.raft.resign(err)
+		}
+		next := folderLook
+		if failing || s.pending > 0 {
+			next = diskPollInterval
+		}
+		select {
+		case <-overdue:
+		case <-time.After(next):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// watchSnapshots replaces a snapshot that has been removed. Without it the node
+// could neither restart nor bring a follower up to date.
+func (n *Node) watchSnapshots(ctx context.Context) error {
+	for syncutil.Sleep(ctx, folderLook) == nil {
+		err := n.raft.snaps.check()
+		if err != nil {
+			n.log.Warn("snapshot is missing; taking a new one", "err", n.snapshots.record(err))
+			err = n.raft.snapshot(ctx)
+		}
+		if err != nil {
+			err = fmt.Errorf("snapshot is missing and cannot be replaced: %w; make %s a writable directory", err, n.raft.snaps.dir)
+		}
+		n.snapshots.setLost(err)
+		if _, leads := n.raft.leading(); leads && err != nil && ctx.Err() == nil {
+			_ = n.raft.transfer(ctx, "") // tried again after the next check
+		}
+	}
+	return nil
+}

@@ -1,0 +1,115 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"go.etcd.io/bbolt"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// offlineLog is raft.db and the journal, opened read-only.
+type offlineLog struct {
+	bolt     *raftboltdb.BoltStore
+	journal  map[uint64]*raft.Log // may be missing from bolt
+	last     uint64
+	warnings []string
+}
+
+func openOfflineLog(f *folder) (*offlineLog, error) {
+	if err := checkBolt(f.path(raftFile)); err != nil {
+		return nil, fmt.Errorf("%s: %w", raftFile, err)
+	}
+	bolt, err := raftboltdb.New(raftboltdb.Options{Path: f.path(raftFile), BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: time.Second}})
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", raftFile, err)
+	}
+	log := &offlineLog{bolt: bolt, journal: make(map[uint64]*raft.Log)}
+	if log.last, err = bolt.LastIndex(); err == nil {
+		err = log.readJournal(f)
+	}
+	if err != nil {
+		_ = bolt.Close() // read-only
+		return nil, fmt.Errorf("%s: %w", journalName, err)
+	}
+	return log, nil
+}
+
+func (l *offlineLog) readJournal(f *folder) error {
+	id, err := l.bolt.Get([]byte(journalKey))
+	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
+		return nil // created at the first start
+	}
+	if err != nil {
+		return err
+	}
+	file, err := os.Open(f.path(journalName))
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	size, err := file.Seek(0, io.SeekEnd)
+	if err != nil {
+		return err
+	}
+	if size < journalSize {
+		l.warnings = append(l.warnings, fmt.Sprintf("%s has %d of %d bytes: the newest entries may be missing", journalName, size, journalSize))
+	}
+	_, entries, err := openJournal(dataFile{file}, journalID(id), min(max(size, frameStart), journalSize)) // checkBolt has checked the length of id
+	for _, e := range entries {
+		l.journal[e.Index], l.last = e, max(l.last, e.Index)
+	}
+	return err
+}
+
+func (l *offlineLog) get(index uint64) (*raft.Log, error) {
+	if entry := l.journal[index]; entry != nil {
+		return entry, nil
+	}
+	entry := new(raft.Log)
+	err := l.bolt.GetLog(index, entry)
+	if err == nil && entry.Index != index {
+		err = fmt.Errorf("entry %d is in its place", entry.Index)
+	}
+	return entry, err
+}
+
+// idTransport gives raft's snapshot store the one method of a transport that it calls.
+type idTransport struct{ raft.Transport }
+
+func (idTransport) EncodePeer(id raft.ServerID, _ raft.ServerAddress) []byte { return []byte(id) }
+
+func writeFirstSnapshot(f *folder, nodeID string, term, index uint64, view *fsm.View) error {
+	store, err := raft.NewFileSnapshotStore(f.dir, raftSnapshotsKept, io.Discard)
+	if err != nil {
+		return err
+	}
+	alone := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(nodeID), Address: raft.ServerAddress(nodeID)}}}
+	_ = makePrivate(f.path(snapshotsDir)) // the node warns at its start if the file system has no modes
+	sink, err := store.Create(raft.SnapshotVersionMax, index, term, alone, index, idTransport{})
+	if err != nil {
+		return err
+	}
+	if err := view.Snapshot(sink); err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	return sink.Close()
+}
+
+// writeEmptyLog creates raft.db with a term and no entries. The journal is created
+// at the first start.
+func writeEmptyLog(f *folder, term uint64) error {
+	bolt, err := raftboltdb.New(raftboltdb.Options{Path: f.path(raftFile)})
+	if err != nil {
+		return err
+	}
+	return errors.Join(bolt.SetUint64([]byte(termKey), term), bolt.Close(), syncDir(f.dir))
+}
+
+func (l *offlineLog) close() error { return l.bolt.Close() }

@@ -1,0 +1,56 @@
+package node
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+// A log that is cut short, empty or garbage is refused before bolt maps it: a
+// page that is not there would end the process with SIGBUS.
+func TestStore_Truncated(t *testing.T) {
+	f := &folder{dir: t.TempDir()}
+	path := f.path(raftFile)
+	s, err := openStore(f, false, &TestHooks{}, func(error) {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := uint64(1); i < 200; i++ {
+		if err := s.StoreLog(&raft.Log{Index: i, Term: 1, Data: make([]byte, 4096)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := s.close(); err != nil {
+		t.Fatal(err)
+	}
+	whole, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := checkBolt(path); err != nil {
+		t.Fatalf("a sound file: %v", err)
+	}
+	for _, size := range []int{0, 100, 4096, 8192, 16384, 100_000, 400_000} {
+		if err := os.WriteFile(path, whole[:size], 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := openStore(f, true, &TestHooks{}, func(error) {}); !errors.Is(err, ErrDataDirDamaged) {
+			t.Errorf("cut to %d bytes: %v", size, err)
+		}
+	}
+	if err := os.WriteFile(path, []byte(strings.Repeat("garbage ", 10000)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := openStore(f, true, &TestHooks{}, func(error) {}); !errors.Is(err, ErrDataDirDamaged) {
+		t.Errorf("garbage: %v", err)
+	}
+	if err := os.Remove(path); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := openStore(f, true, &TestHooks{}, func(error) {}); !errors.Is(err, ErrDataDirDamaged) {
+		t.Errorf("missing though the node has state: %v", err)
+	}
+}
