@@ -36,8 +36,8 @@ func TestAdmission_StalePeersGetNothing(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
 		s.admission.record.Store(&admissionRecord{Index: 6, Term: 5})
 		var r raft.AppendEntriesResponse
-		if err := s.remote.AppendEntries("f", "f", &raft.AppendEntriesRequest{RPCHeader: headerOf("b"), Term: 4}, &r); err == nil || s.term() == 4 {
-			t.Errorf("a leader of term 4 was followed: error %v, term %d", err, s.term())
+		if err := s.remote.AppendEntries("f", "f", &raft.AppendEntriesRequest{RPCHeader: headerOf("b"), Term: 4}, &r); err == nil || s.Term() == 4 {
+			t.Errorf("a leader of term 4 was followed: error %v, term %d", err, s.Term())
 		}
 		s.append(5, 1, 1, 4, 1)
 		if s.vote("b", 6, 5, 5) {

@@ -115,7 +115,7 @@ func (n *Node) finishRecovery() error {
 	if !pending {
 		return checkNotSuperseded(n.folder)
 	}
-	now := clockOf(n.cfg.seams.Clock).wall()
+	now := clockOf(n.cfg.seams.Clock).Wall()
 	if n.ident.record.ClusterID, err = startGeneration(n.folder, plan, now, options2{}); err != nil {
 		return fmt.Errorf("start a new generation in %s: %w", n.folder.dir, err)
 	}

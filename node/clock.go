@@ -11,18 +11,18 @@ import (
 // also runs while the machine sleeps: Go's monotonic clock stands still then
 // (golang/go#24595), so a lease measured on it would outlive its TTL.
 type clock interface {
-	// boot is the present instant.
-	boot() time.Duration
-	// mono runs with boot but for the time the machine sleeps.
-	mono() time.Duration
-	// wall is only shown, stamped or compared with itself.
-	wall() time.Time
-	// alarm returns an alarm that is not set.
-	alarm() *alarm
-	// ticks sends about every d and at once after a sleep; stop ends it.
-	ticks(d time.Duration) (c <-chan struct{}, stop func())
-	// jumped has all alarms look at the clock again.
-	jumped()
+	// Boot is the present instant.
+	Boot() time.Duration
+	// Mono runs with boot but for the time the machine sleeps.
+	Mono() time.Duration
+	// Wall is only shown, stamped or compared with itself.
+	Wall() time.Time
+	// NewTimer returns an NewTimer that is not set.
+	NewTimer() *alarm
+	// Ticks sends about every d and at once after a sleep; stop ends it.
+	Ticks(d time.Duration) (c <-chan struct{}, stop func())
+	// Jumped has all alarms look at the clock again.
+	Jumped()
 }
 
 // alarms keeps the alarms of one clock, so that they can be set anew when the
@@ -51,10 +51,10 @@ func newAlarms(boot func() time.Duration, toGo func(time.Duration) time.Duration
 	return &alarms{boot: boot, toGo: toGo, set: map[*alarm]struct{}{}}
 }
 
-func (s *alarms) alarm() *alarm { return &alarm{of: s, c: make(chan struct{}, 1)} }
+func (s *alarms) NewTimer() *alarm { return &alarm{of: s, c: make(chan struct{}, 1)} }
 
-// jumped sets every alarm anew by what the clock says now.
-func (s *alarms) jumped() {
+// Jumped sets every alarm anew by what the clock says now.
+func (s *alarms) Jumped() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for a := range s.set {
@@ -127,9 +127,9 @@ func (a *alarm) fire() {
 
 // sleepOn waits for d on the clock, or for ctx.
 func sleepOn(ctx context.Context, c clock, d time.Duration) error {
-	a := c.alarm()
+	a := c.NewTimer()
 	defer a.stop()
-	a.setAt(c.boot() + d)
+	a.setAt(c.Boot() + d)
 	select {
 	case <-a.ring():
 		return nil
@@ -151,11 +151,11 @@ func newMachineClock() *machineClock {
 	}
 }
 
-func (c *machineClock) boot() time.Duration { return bootNow() }
-func (c *machineClock) mono() time.Duration { return time.Since(c.base) }
-func (c *machineClock) wall() time.Time     { return time.Now() }
+func (c *machineClock) Boot() time.Duration { return bootNow() }
+func (c *machineClock) Mono() time.Duration { return time.Since(c.base) }
+func (c *machineClock) Wall() time.Time     { return time.Now() }
 
-func (c *machineClock) ticks(d time.Duration) (<-chan struct{}, func()) { return bootTicks(d) }
+func (c *machineClock) Ticks(d time.Duration) (<-chan struct{}, func()) { return bootTicks(d) }
 
 // goTicks is ticks on Go's own timers: after a sleep the next one comes up to
 // d late.

@@ -27,7 +27,7 @@ type fakeClock struct {
 func newFakeClock(rate float64, offset time.Duration) *fakeClock {
 	now := time.Now()
 	c := &fakeClock{base: now, rate: rate, offset: offset, since: now}
-	c.alarms = newAlarms(c.boot, func(d time.Duration) time.Duration {
+	c.alarms = newAlarms(c.Boot, func(d time.Duration) time.Duration {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return time.Duration(math.Ceil(float64(d) / c.rate))
@@ -40,25 +40,25 @@ func (c *fakeClock) elapsed() time.Duration {
 	return c.ran + time.Duration(float64(time.Since(c.since))*c.rate)
 }
 
-func (c *fakeClock) boot() time.Duration {
+func (c *fakeClock) Boot() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.offset + c.elapsed() + c.slept
 }
 
-func (c *fakeClock) mono() time.Duration {
+func (c *fakeClock) Mono() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.offset + c.elapsed()
 }
 
-func (c *fakeClock) wall() time.Time {
+func (c *fakeClock) Wall() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.base.Add(c.offset + c.elapsed() + c.slept + c.step)
 }
 
-func (c *fakeClock) ticks(d time.Duration) (<-chan struct{}, func()) {
+func (c *fakeClock) Ticks(d time.Duration) (<-chan struct{}, func()) {
 	all, stopAll := goTicks(d)
 	ticks, done := make(chan struct{}, 1), make(chan struct{})
 	var wg sync.WaitGroup
@@ -86,7 +86,7 @@ func (c *fakeClock) SetRate(rate float64) {
 	c.mu.Lock()
 	c.ran, c.since, c.rate = c.elapsed(), time.Now(), rate
 	c.mu.Unlock()
-	c.jumped()
+	c.Jumped()
 }
 
 // Suspend lets the machine sleep for d in no time: boot and wall time jump, the
@@ -95,7 +95,7 @@ func (c *fakeClock) Suspend(d time.Duration) {
 	c.mu.Lock()
 	c.slept += d
 	c.mu.Unlock()
-	c.jumped()
+	c.Jumped()
 }
 
 // StepWall moves the wall clock alone.
@@ -123,6 +123,6 @@ func (c *fakeClock) setFrozen(frozen bool) {
 	c.alarms.frozen = frozen
 	c.alarms.mu.Unlock()
 	if !frozen {
-		c.jumped()
+		c.Jumped()
 	}
 }

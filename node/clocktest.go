@@ -20,7 +20,7 @@ func clockOf(c *TestClock) clock {
 }
 
 // Now returns the current instant.
-func (c *TestClock) Now() time.Duration { return c.fake.boot() }
+func (c *TestClock) Now() time.Duration { return c.fake.Boot() }
 
 // SetRate changes the rate from now on.
 func (c *TestClock) SetRate(rate float64) { c.fake.SetRate(rate) }

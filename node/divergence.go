@@ -22,7 +22,7 @@ const (
 // leaderMismatch returns an error if this replica differs from the leader's.
 // Whichever of them is wrong, the leader's confirmations do not apply here.
 func (n *Node) leaderMismatch() error {
-	leader := n.raft.leader()
+	leader := n.raft.Leader()
 	if !n.mismatches.has(leader) {
 		return nil
 	}
@@ -38,7 +38,7 @@ func (n *Node) handleChecksum(_ context.Context, q *nodepb.ChecksumRequest) (*no
 func (n *Node) compareReplicas(ctx context.Context) error {
 	var verified checksum // the last one that a majority shared
 	for syncutil.Sleep(ctx, compareInterval) == nil {
-		own, voters := n.raft.checksums.history(), n.raft.voters()
+		own, voters := n.raft.checksums.history(), n.raft.Voters()
 		if own.last() == verified && n.leaderMismatch() == nil {
 			continue
 		}

@@ -12,7 +12,7 @@ import (
 
 // ApplyRaw puts bytes into the log as the leader, as a node of another version might.
 func (n *Node) ApplyRaw(ctx context.Context, data []byte) error {
-	_, err := n.raft.apply(ctx, data)
+	_, err := n.raft.Apply(ctx, data)
 	return err
 }
 

@@ -126,7 +126,7 @@ func (w *warding) feed(next ward) {
 	// The guard's clock is read first: a pause between the two makes the instant
 	// too early, never too late.
 	now := guard.BootTime()
-	left := next.stopAt - w.n.clock.boot()
+	left := next.stopAt - w.n.clock.Boot()
 	if left <= 0 {
 		return
 	}

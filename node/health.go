@@ -91,7 +91,7 @@ func (n *Node) watchSnapshots(ctx context.Context) error {
 			err = fmt.Errorf("snapshot is missing and cannot be replaced: %w; make %s a writable directory", err, n.raft.snaps.dir)
 		}
 		n.snapshots.setLost(err)
-		if _, leads := n.raft.leading(); leads && err != nil && ctx.Err() == nil {
+		if _, leads := n.raft.Leading(); leads && err != nil && ctx.Err() == nil {
 			_ = n.raft.transfer(ctx, "") // tried again after the next check
 		}
 	}

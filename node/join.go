@@ -67,7 +67,7 @@ func (m *membership) resume(context.Context) error {
 			return err
 		}
 	}
-	if m.n.ident.clusterID() != "" && slices.Equal(m.n.raft.voters(), []string{m.n.ident.id}) {
+	if m.n.ident.clusterID() != "" && slices.Equal(m.n.raft.Voters(), []string{m.n.ident.id}) {
 		m.n.raft.campaign() // nobody else to wait for
 	}
 	return nil
@@ -394,8 +394,8 @@ func (m *membership) stay(ctx context.Context) error {
 	m.discover(ctx) // tells everybody where this start is
 	wait := joinWaitMin
 	for {
-		changed := m.n.raft.changed()
-		if m.n.raft.leader() != "" {
+		changed := m.n.raft.Changed()
+		if m.n.raft.Leader() != "" {
 			wait = joinWaitMin
 			select {
 			case <-changed:
@@ -409,7 +409,7 @@ func (m *membership) stay(ctx context.Context) error {
 			return nil
 		}
 		wait = min(2*wait, joinWaitMax)
-		if m.n.raft.leader() == "" {
+		if m.n.raft.Leader() == "" {
 			m.discover(ctx)
 			m.rejoin(ctx)
 		}
@@ -420,7 +420,7 @@ func (m *membership) stay(ctx context.Context) error {
 func (m *membership) rejoin(ctx context.Context) {
 	var last error
 	for _, p := range m.recent() {
-		if p.ClusterId != m.n.ident.clusterID() || m.n.raft.leader() != "" || syncutil.IsClosed(m.n.Closing()) {
+		if p.ClusterId != m.n.ident.clusterID() || m.n.raft.Leader() != "" || syncutil.IsClosed(m.n.Closing()) {
 			continue
 		}
 		if last = m.join(ctx, p); last == nil {
@@ -430,7 +430,7 @@ func (m *membership) rejoin(ctx context.Context) {
 	m.mu.Lock()
 	last = errors.Join(last, m.lastErr)
 	m.mu.Unlock()
-	m.say("alone", "no leader", "voters", m.n.raft.voters(), "reached", len(m.recent()), "last_error", errText(last))
+	m.say("alone", "no leader", "voters", m.n.raft.Voters(), "reached", len(m.recent()), "last_error", errText(last))
 }
 
 // handleDiscover answers anybody, of a cluster or not.
@@ -467,10 +467,10 @@ func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q 
 		}
 		return nil, err
 	}
-	if _, ok := m.n.raft.serving(); ok {
+	if _, ok := m.n.raft.Serving(); ok {
 		return m.admit(ctx, q)
 	}
-	leader := m.n.raft.leader()
+	leader := m.n.raft.Leader()
 	if leader == "" || leader == m.n.ident.id || q.Forwarded {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "no leader is known")
 	}
@@ -487,7 +487,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	if host, _, err := net.SplitHostPort(q.Addr); err != nil || isLoopback(host) && !isLoopback(hostOf(m.n.advertised())) {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s advertises %q, which other machines can't reach: set its advertised address", q.NodeId, q.Addr)
 	}
-	if q.Fresh && slices.Contains(m.n.raft.voters(), q.NodeId) {
+	if q.Fresh && slices.Contains(m.n.raft.Voters(), q.NodeId) {
 		if err := m.stillOutside(ctx, q); err != nil {
 			return nil, err
 		}
@@ -496,7 +496,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 		return nil, fsm.Errorf(fsm.CodeNotReady, "another change of members is under way: %v", err)
 	}
 	defer m.door.Release(1)
-	term, leads := m.n.raft.serving()
+	term, leads := m.n.raft.Serving()
 	if r := m.reconciler.Load(); !leads || r != nil && r.record(m.n.ident.id).exited {
 		// A leader that is about to exit admits nobody: if it is the last voter, the
 		// joiner would belong to a cluster that can never elect another.

@@ -175,7 +175,7 @@ func (r *renewals) fly() {
 		if report != nil {
 			q.Report = report.msg
 		}
-		b.sent = r.clock.boot()
+		b.sent = r.clock.Boot()
 		b.reply, b.err = r.deliver(ctx, q)
 		if report != nil {
 			r.runs.answered(report, b.reply.GetReport())
@@ -196,14 +196,14 @@ func (r *renewals) fly() {
 }
 
 func (r *renewals) deliver(ctx context.Context, q *nodepb.KeepAliveRequest) (*nodepb.KeepAliveReply, error) {
-	switch leader := r.lead.leader(); leader {
+	switch leader := r.lead.Leader(); leader {
 	case "":
 		return nil, fsm.Errorf(fsm.CodeNotReady, "no leader is known")
 	case r.self.nodeID:
 		return r.handle(ctx, r.self.sender(), q)
 	default:
 		reply := new(nodepb.KeepAliveReply)
-		if err := r.call.call(ctx, leader, methodKeepAlive, q, reply); err != nil {
+		if err := r.call.Call(ctx, leader, methodKeepAlive, q, reply); err != nil {
 			return nil, err
 		}
 		return reply, nil
@@ -218,8 +218,8 @@ func (r *renewals) handle(ctx context.Context, from sender, q *nodepb.KeepAliveR
 	if len(q.SessionIds) == 0 || len(q.SessionIds) > maxRenewals {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "%d sessions in a keep-alive: 1 to %d are allowed", len(q.SessionIds), maxRenewals)
 	}
-	arrived := r.clock.boot()
-	term, ok := r.lead.serving()
+	arrived := r.clock.Boot()
+	term, ok := r.lead.Serving()
 	if !ok {
 		return nil, errNotLeader()
 	}

@@ -50,12 +50,12 @@ func (n *Node) lead(ctx context.Context) error {
 		}
 	}()
 	for {
-		changed := n.raft.changed()
+		changed := n.raft.Changed()
 		var leaderCh <-chan bool
 		if run := n.raft.run.Load(); run != nil {
 			leaderCh = run.raft.LeaderCh()
 		}
-		term, leading := n.raft.leading()
+		term, leading := n.raft.Leading()
 		if now != nil && (!leading || now.term != term) {
 			n.log.Info("no longer leading", "term", now.term)
 			now.end()
@@ -137,7 +137,7 @@ func (n *Node) inaugural(ctx context.Context, term uint64) ([]fsm.Op, error) {
 	if n.View().Cluster().ID == "" {
 		first := &fsm.InitCluster{
 			ClusterId: n.ident.clusterID(), Version: n.foundingVersion(), MaxSessionTtlMs: MaxSessionTTL.Milliseconds(),
-			TokenFloor: tokenFloor(n.clock.wall()),
+			TokenFloor: tokenFloor(n.clock.Wall()),
 		}
 		if fsm.Needs(first) > first.Version {
 			first.TokenFloor = 0 // an older member could not apply it
@@ -164,11 +164,11 @@ func (n *Node) record(ctx context.Context, ops ...fsm.Op) error {
 	for _, op := range ops {
 		p.Commands = append(p.Commands, fsm.NewCommand(op))
 	}
-	data, err := fsm.EncodeBatch(&fsm.Batch{Proposals: []*fsm.Proposal{p}, Stamp: n.clock.wall().UnixNano()})
+	data, err := fsm.EncodeBatch(&fsm.Batch{Proposals: []*fsm.Proposal{p}, Stamp: n.clock.Wall().UnixNano()})
 	if err != nil {
 		return err
 	}
-	_, err = n.raft.apply(ctx, data)
+	_, err = n.raft.Apply(ctx, data)
 	return err
 }
 

@@ -12,30 +12,30 @@ import (
 
 // leadership is what the lease side needs of raft.
 type leadership interface {
-	// term is raft's current term; it is raised before a vote is given.
-	term() uint64
-	// leading tells whether this node leads, and in which term.
-	leading() (term uint64, ok bool)
-	// serving is leading once the term's barrier has been applied.
-	serving() (term uint64, ok bool)
-	// committed is the revision that the replica will have once it has applied every
-	// entry that is committed now.
-	committed() (revision uint64, err error)
-	// leader is the node ID of the known leader, "" for none.
-	leader() (nodeID string)
-	// voters are the node IDs of the voters of the newest configuration.
-	voters() []string
-	// apply commits one entry and returns its outcome. fsm.ErrNoQuorum: surely
+	// Term is raft's current Term; it is raised before a vote is given.
+	Term() uint64
+	// Leading tells whether this node leads, and in which term.
+	Leading() (term uint64, ok bool)
+	// Serving is leading once the term's barrier has been applied.
+	Serving() (term uint64, ok bool)
+	// Committed is the revision that the replica will have once it has applied every
+	// entry that is Committed now.
+	Committed() (revision uint64, err error)
+	// Leader is the node ID of the known Leader, "" for none.
+	Leader() (nodeID string)
+	// Voters are the node IDs of the Voters of the newest configuration.
+	Voters() []string
+	// Apply commits one entry and returns its outcome. fsm.ErrNoQuorum: surely
 	// not applied; fsm.ErrUncertain: it may be applied, now or later.
-	apply(ctx context.Context, data []byte) (*fsm.Outcome, error)
-	// changed is closed at the next change of leader, leading or serving.
-	changed() <-chan struct{}
+	Apply(ctx context.Context, data []byte) (*fsm.Outcome, error)
+	// Changed is closed at the next change of leader, leading or serving.
+	Changed() <-chan struct{}
 }
 
 // caller calls a method of another node. Refusals come back as *fsm.Error with
 // the code they left with; transport.ErrNotSent marks what surely was not handled.
 type caller interface {
-	call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error
+	Call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error
 }
 
 // Methods of the node's RPC. Only append.

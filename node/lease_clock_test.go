@@ -11,18 +11,18 @@ import (
 // The machine's clock runs, and its alarms and ticks are heard.
 func TestClock_Machine(t *testing.T) {
 	c := newMachineClock()
-	before := c.boot()
-	a := c.alarm()
+	before := c.Boot()
+	a := c.NewTimer()
 	a.setAt(before + 2*time.Millisecond)
 	<-a.ring()
-	if got := c.boot() - before; got < 2*time.Millisecond {
+	if got := c.Boot() - before; got < 2*time.Millisecond {
 		t.Errorf("rang after %v, want 2ms or later", got)
 	}
-	ticks, stop := c.ticks(time.Millisecond)
+	ticks, stop := c.Ticks(time.Millisecond)
 	<-ticks
 	<-ticks
 	stop()
-	a.setAt(c.boot() + time.Hour)
+	a.setAt(c.Boot() + time.Hour)
 	a.stop()
 	if n := len(c.alarms.set); n != 0 {
 		t.Errorf("%d alarms are set after stop", n)
@@ -33,18 +33,18 @@ func TestClock_Machine(t *testing.T) {
 func TestClock_Rate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeClock(1.25, time.Hour)
-		if got := c.boot(); got != time.Hour {
+		if got := c.Boot(); got != time.Hour {
 			t.Errorf("starts at %v, want 1h", got)
 		}
 		began := time.Now()
-		a := c.alarm()
+		a := c.NewTimer()
 		a.setAt(time.Hour + 10*time.Second)
 		<-a.ring()
 		if got := time.Since(began); got != 8*time.Second {
 			t.Errorf("10s of a clock that gains a quarter took %v, want 8s", got)
 		}
 		c.SetRate(0.5)
-		a.setAt(c.boot() + time.Second)
+		a.setAt(c.Boot() + time.Second)
 		<-a.ring()
 		if got := time.Since(began); got != 10*time.Second {
 			t.Errorf("at half rate 1s took %v, want 2s", got-8*time.Second)
@@ -57,25 +57,25 @@ func TestClock_Rate(t *testing.T) {
 func TestClock_Jumps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeClock(1, 0)
-		boot, mono, wall := c.boot(), c.mono(), c.wall()
-		a := c.alarm()
+		boot, mono, wall := c.Boot(), c.Mono(), c.Wall()
+		a := c.NewTimer()
 		a.setAt(boot + 20*time.Second)
 		c.Suspend(30 * time.Second)
 		<-a.ring()
-		if got := c.boot() - boot; got != 30*time.Second {
+		if got := c.Boot() - boot; got != 30*time.Second {
 			t.Errorf("boot moved by %v, want 30s", got)
 		}
-		if got := c.mono() - mono; got != 0 {
+		if got := c.Mono() - mono; got != 0 {
 			t.Errorf("mono moved by %v, want 0", got)
 		}
-		if got := c.wall().Sub(wall); got != 30*time.Second {
+		if got := c.Wall().Sub(wall); got != 30*time.Second {
 			t.Errorf("wall moved by %v, want 30s", got)
 		}
 		c.StepWall(-time.Hour)
-		if got := c.wall().Sub(wall); got != 30*time.Second-time.Hour {
+		if got := c.Wall().Sub(wall); got != 30*time.Second-time.Hour {
 			t.Errorf("wall moved by %v after a step of -1h", got)
 		}
-		if got := c.boot() - boot; got != 30*time.Second {
+		if got := c.Boot() - boot; got != 30*time.Second {
 			t.Errorf("boot moved with the wall clock, by %v", got)
 		}
 	})
@@ -85,7 +85,7 @@ func TestClock_Jumps(t *testing.T) {
 func TestClock_Freeze(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeClock(1, 0)
-		a := c.alarm()
+		a := c.NewTimer()
 		a.setAt(time.Second)
 		c.Freeze()
 		time.Sleep(5 * time.Second)
@@ -94,7 +94,7 @@ func TestClock_Freeze(t *testing.T) {
 		}
 		c.Thaw()
 		<-a.ring()
-		if got := c.boot(); got != 5*time.Second {
+		if got := c.Boot(); got != 5*time.Second {
 			t.Errorf("rang at %v, want 5s", got)
 		}
 	})

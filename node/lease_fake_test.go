@@ -280,23 +280,23 @@ func (n *fakeNode) setLag(lags bool) {
 
 // leadership
 
-func (n *fakeNode) term() uint64 { n.c.mu.Lock(); defer n.c.mu.Unlock(); return n.now }
+func (n *fakeNode) Term() uint64 { n.c.mu.Lock(); defer n.c.mu.Unlock(); return n.now }
 
-func (n *fakeNode) committed() (uint64, error) { return n.machine.View().Revision(), nil }
+func (n *fakeNode) Committed() (uint64, error) { return n.machine.View().Revision(), nil }
 
-func (n *fakeNode) leading() (uint64, bool) {
+func (n *fakeNode) Leading() (uint64, bool) {
 	n.c.mu.Lock()
 	defer n.c.mu.Unlock()
 	return n.leads, n.leads != 0
 }
 
-func (n *fakeNode) serving() (uint64, bool) {
+func (n *fakeNode) Serving() (uint64, bool) {
 	n.c.mu.Lock()
 	defer n.c.mu.Unlock()
 	return n.leads, n.serves
 }
-func (n *fakeNode) leader() string { n.c.mu.Lock(); defer n.c.mu.Unlock(); return n.knows }
-func (n *fakeNode) voters() (ids []string) {
+func (n *fakeNode) Leader() string { n.c.mu.Lock(); defer n.c.mu.Unlock(); return n.knows }
+func (n *fakeNode) Voters() (ids []string) {
 	n.c.mu.Lock()
 	defer n.c.mu.Unlock()
 	for _, o := range n.c.nodes {
@@ -305,11 +305,11 @@ func (n *fakeNode) voters() (ids []string) {
 	return ids
 }
 
-func (n *fakeNode) changed() <-chan struct{} { n.c.mu.Lock(); defer n.c.mu.Unlock(); return n.change }
+func (n *fakeNode) Changed() <-chan struct{} { n.c.mu.Lock(); defer n.c.mu.Unlock(); return n.change }
 
-// apply commits where a majority can be reached at this node's term, else waits
+// Apply commits where a majority can be reached at this node's term, else waits
 // for the end of the reign, as raft does.
-func (n *fakeNode) apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
+func (n *fakeNode) Apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
 	for {
 		n.c.mu.Lock()
 		term, change := n.leads, n.change
@@ -340,7 +340,7 @@ func (n *fakeNode) apply(ctx context.Context, data []byte) (*fsm.Outcome, error)
 		}
 		select {
 		case <-change:
-			if now, ok := n.leading(); !ok || now != term {
+			if now, ok := n.Leading(); !ok || now != term {
 				return nil, fsm.Errorf(fsm.CodeUncertain, "leadership lost")
 			}
 		case <-ctx.Done():
@@ -351,7 +351,7 @@ func (n *fakeNode) apply(ctx context.Context, data []byte) (*fsm.Outcome, error)
 
 // caller
 
-func (n *fakeNode) call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error {
+func (n *fakeNode) Call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error {
 	var to *fakeNode
 	n.c.mu.Lock()
 	for _, o := range n.c.nodes {

@@ -118,7 +118,7 @@ func (b *lessorBench) ok(op fsm.Op) *fsm.Result {
 
 func (b *lessorBench) renew(term uint64, id string) renewal {
 	b.t.Helper()
-	out, ok := b.l.renew(term, []string{id}, b.clock.boot(), nil)
+	out, ok := b.l.renew(term, []string{id}, b.clock.Boot(), nil)
 	if !ok {
 		b.t.Fatalf("the lessor does not serve term %d", term)
 	}
@@ -167,7 +167,7 @@ func TestLessor_RenewalNeverMovesBack(t *testing.T) {
 		b.open("s", 6*time.Second)
 		time.Sleep(2 * time.Second)
 		b.renew(1, "s")
-		if _, ok := b.l.renew(1, []string{"s"}, b.clock.boot()-2*time.Second, nil); !ok {
+		if _, ok := b.l.renew(1, []string{"s"}, b.clock.Boot()-2*time.Second, nil); !ok {
 			t.Fatal("not served")
 		}
 		if got := b.lives("s", time.Minute); !near(got, 6*time.Second) {
@@ -185,7 +185,7 @@ func TestLessor_NewTermGivesFreshTTL(t *testing.T) {
 		b.open("s", 6*time.Second)
 		time.Sleep(5 * time.Second)
 		b.elect(2)
-		if _, ok := b.l.renew(1, []string{"s"}, b.clock.boot(), nil); ok {
+		if _, ok := b.l.renew(1, []string{"s"}, b.clock.Boot(), nil); ok {
 			t.Error("a keep-alive of the former term was taken")
 		}
 		if got := b.lives("s", time.Minute); !near(got, 6*time.Second) {
@@ -379,7 +379,7 @@ func TestLessor_ManySessions(t *testing.T) {
 		for range 20 {
 			time.Sleep(time.Second)
 			for i := 0; i < len(ids); i += 1000 {
-				if _, ok := b.l.renew(1, ids[i:i+1000], b.clock.boot(), nil); !ok {
+				if _, ok := b.l.renew(1, ids[i:i+1000], b.clock.Boot(), nil); !ok {
 					t.Fatal("not served")
 				}
 			}

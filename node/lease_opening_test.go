@@ -34,7 +34,7 @@ func TestSession_OpenCountsFromFirstSending(t *testing.T) {
 						n.halt()
 					}
 				})
-				began := n.clock.boot()
+				began := n.clock.Boot()
 				var keepAlives atomic.Int32
 				c.before = func(_ *fakeNode, m transport.Method) error {
 					if m == methodKeepAlive {
@@ -50,7 +50,7 @@ func TestSession_OpenCountsFromFirstSending(t *testing.T) {
 				c.elect(0)
 				id := n.openSession()
 				left := n.lease.keeper.trusted(id)
-				until := n.clock.boot() + left - began
+				until := n.clock.Boot() + left - began
 				switch {
 				case name == "soon" && until != 4*time.Second:
 					t.Errorf("trusted until %v after the first sending, want T-M-S = 4s", until)

@@ -54,7 +54,7 @@ func TestRead_DeposedLeader(t *testing.T) {
 		old.openSession()
 		c.isolate(old)
 		c.elect(1)
-		if _, ok := old.serving(); !ok {
+		if _, ok := old.Serving(); !ok {
 			t.Fatal("the old leader knows: the test shows nothing")
 		}
 		began := time.Now()

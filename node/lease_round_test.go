@@ -23,7 +23,7 @@ type fakeVoters struct {
 	ask   func(ctx context.Context, voter string, nth int) (term uint64, err error)
 }
 
-func (f *fakeVoters) call(ctx context.Context, voter string, m transport.Method, _, resp proto.Message) error {
+func (f *fakeVoters) Call(ctx context.Context, voter string, m transport.Method, _, resp proto.Message) error {
 	f.mu.Lock()
 	f.asked[voter]++
 	nth := f.asked[voter]

@@ -115,7 +115,7 @@ func TestScenario_LeaseRules(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			c.elect(1)
 			time.Sleep(8 * time.Second)
-			if _, ok := old.serving(); !ok {
+			if _, ok := old.Serving(); !ok {
 				t.Fatal("the old leader knows: the test shows nothing")
 			}
 			index := len(c.log)

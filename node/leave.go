@@ -78,7 +78,7 @@ func (n *Node) askLeader(ctx context.Context, m transport.Method, q, reply proto
 
 // callLeader calls the leader once, and gives up when another one is known.
 func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply proto.Message) error {
-	changed, leader := n.raft.changed(), n.raft.leader()
+	changed, leader := n.raft.Changed(), n.raft.Leader()
 	if leader == "" {
 		return fsm.Errorf(fsm.CodeNoQuorum, "no leader is known")
 	}
@@ -86,7 +86,7 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 	defer cancel()
 	if leader != n.ident.id {
 		go func() {
-			for ; n.raft.leader() == leader; changed = n.raft.changed() {
+			for ; n.raft.Leader() == leader; changed = n.raft.Changed() {
 				select {
 				case <-changed:
 				case <-ctx.Done():
@@ -202,7 +202,7 @@ func (n *Node) voteCanMove() bool {
 	successor := slices.ContainsFunc(servers, func(s raft.Server) bool {
 		return s.Suffrage != raft.Voter && (gossiped[string(s.ID)].state == "alive" || n.answers(string(s.ID)))
 	})
-	return isVoter(servers, n.ident.id) && (successor || len(n.raft.voters()) > n.cfg.MinVoters)
+	return isVoter(servers, n.ident.id) && (successor || len(n.raft.Voters()) > n.cfg.MinVoters)
 }
 
 // handleLeave is the leader's half of handOver.

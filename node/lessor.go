@@ -192,7 +192,7 @@ func (l *lessor) serve(ctx context.Context, term uint64) error {
 	l.begin(term)
 	defer l.end()
 
-	a := l.clock.alarm()
+	a := l.clock.NewTimer()
 	defer a.stop()
 	var (
 		under []*deadline // what is being proposed
@@ -202,7 +202,7 @@ func (l *lessor) serve(ctx context.Context, term uint64) error {
 	)
 	defer wg.Wait()
 	for {
-		now := l.clock.boot()
+		now := l.clock.Boot()
 		l.look(now)
 		if under == nil && now >= again {
 			var ops []fsm.Op
@@ -223,7 +223,7 @@ func (l *lessor) serve(ctx context.Context, term uint64) error {
 		case <-l.wake:
 		case got := <-done:
 			if !l.settle(under, got) {
-				again = l.clock.boot() + dutyRetry
+				again = l.clock.Boot() + dutyRetry
 			}
 			under = nil
 		case <-ctx.Done():
@@ -244,11 +244,11 @@ func (l *lessor) begin(term uint64) {
 	l.mu.Lock()
 	l.term, l.given = term, 0
 	l.sessions, l.timers, l.queue = map[string]*deadline{}, map[timerName]*deadline{}, nil
-	l.lastLook = l.clock.boot()
+	l.lastLook = l.clock.Boot()
 	l.mu.Unlock()
 	// From here on applied reports what is new; what follows finds the rest.
 	view := l.machine.View()
-	now := l.clock.boot()
+	now := l.clock.Boot()
 	if bar := view.Cluster().GrantBar; bar > 0 {
 		l.mu.Lock()
 		l.addTimer(timerName{kind: grantBarTimer}, now, bar)
@@ -323,7 +323,7 @@ func (l *lessor) applied(o *fsm.Outcome) {
 			continue // no lock delay
 		}
 		if view == nil {
-			view, now = l.machine.View(), l.clock.boot()
+			view, now = l.machine.View(), l.clock.Boot()
 		}
 		switch e.Type {
 		case fsm.EventSessionOpened:
@@ -336,14 +336,14 @@ func (l *lessor) applied(o *fsm.Outcome) {
 	}
 	for _, id := range o.Marked {
 		if view == nil {
-			view, now = l.machine.View(), l.clock.boot()
+			view, now = l.machine.View(), l.clock.Boot()
 		}
 		if s, ok := view.Instance(id); ok {
 			l.addMarks(s, now)
 		}
 	}
 	for _, m := range o.MarkedWorkloads {
-		l.addWorkloadMark(m, l.clock.boot())
+		l.addWorkloadMark(m, l.clock.Boot())
 	}
 	if !opened {
 		return

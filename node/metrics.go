@@ -133,7 +133,7 @@ func (p *present) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	_, leads := n.raft.leading()
+	_, leads := n.raft.Leading()
 	gauge(descLeader, truth(leads))
 	quorum := n.quorum()
 	gauge(descQuorum, truth(quorum.OK))

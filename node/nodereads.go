@@ -38,7 +38,7 @@ func (n *Node) awaitLoaded(ctx context.Context) error {
 	if r.age(n.View()) >= 0 {
 		return nil
 	}
-	leader := n.raft.leader()
+	leader := n.raft.Leader()
 	if leader == "" {
 		return n.noLeaderError(fsm.CodeNotReady, "the replica is not loaded yet: ")
 	}

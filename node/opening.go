@@ -45,7 +45,7 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 			}
 		}
 		if firstSent == 0 {
-			firstSent = k.clock.boot()
+			firstSent = k.clock.Boot()
 		}
 		err := k.try(ctx, op) // bounded: the proof of a restart may come in later
 		if err == nil {
@@ -116,7 +116,7 @@ func newSessionID() string {
 // little trust is left, nobody gets it before a keep-alive is confirmed.
 func (k *sessionKeeper) opened(id string, firstSent time.Duration) *heldSession {
 	s := &heldSession{id: id, trust: newTrust(k.rule, firstSent), ending: make(chan struct{}), over: make(chan struct{})}
-	now := k.clock.boot()
+	now := k.clock.Boot()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.rule.warn(firstSent)-now < k.timing.RenewInterval {

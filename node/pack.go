@@ -216,7 +216,7 @@ func (p *proposer) handle(ctx context.Context, from sender, q *nodepb.ProposeReq
 	if err != nil {
 		return nil, err
 	}
-	if _, ok := p.lead.leading(); !ok {
+	if _, ok := p.lead.Leading(); !ok {
 		return nil, errNotLeader()
 	}
 	r, err := p.submit(ctx, &chunk{batch: q.Batch, n: int(q.Commands), needs: needs, reply: make(chan chunkReply, 1)})
@@ -268,7 +268,7 @@ func (p *proposer) pack(term uint64) *entry {
 	version := p.version()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.notUntil > p.clock.boot() {
+	if p.notUntil > p.clock.Boot() {
 		return nil
 	}
 	e := &entry{}
@@ -310,7 +310,7 @@ func (p *proposer) pack(term uint64) *entry {
 	if len(e.own) > 0 {
 		e.data = p.appendProposal(e.data, e.own)
 	}
-	e.data = fsm.AppendStamp(e.data, p.clock.wall().UnixNano())
+	e.data = fsm.AppendStamp(e.data, p.clock.Wall().UnixNano())
 	return e
 }
 
@@ -355,7 +355,7 @@ func (p *proposer) apply(ctx context.Context, data []byte) (*fsm.Outcome, error)
 	if err := hit(p.seams, StepCommandsPropose); err != nil {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "not proposed: %v", err)
 	}
-	out, err := p.lead.apply(ctx, data)
+	out, err := p.lead.Apply(ctx, data)
 	if err == nil && hit(p.seams, StepCommandsCommitted) != nil {
 		return nil, fsm.Errorf(fsm.CodeUncertain, "committed, and not answered")
 	}
@@ -371,13 +371,13 @@ func (p *proposer) deliver(commands []*command, results []*fsm.Result) {
 
 // forward sends what is queued to the leader, if one is known.
 func (p *proposer) forward(ctx context.Context) {
-	leader := p.lead.leader()
+	leader := p.lead.Leader()
 	if leader == "" || leader == p.self.nodeID {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.notUntil > p.clock.boot() {
+	if p.notUntil > p.clock.Boot() {
 		return
 	}
 	for p.forwards < maxForwards {
@@ -395,7 +395,7 @@ func (p *proposer) forward(ctx context.Context) {
 func (p *proposer) send(ctx context.Context, leader string, q *nodepb.ProposeRequest, commands []*command) {
 	cctx, cancel := context.WithTimeoutCause(p.tenure.context(), p.timeout, errSlowLeader)
 	var reply nodepb.ProposeReply
-	err := p.call.call(cctx, leader, methodPropose, q, &reply)
+	err := p.call.Call(cctx, leader, methodPropose, q, &reply)
 	// When this end gave up, its reason (that the node stops, say) may look like
 	// a refusal of the leader's; it says nothing about what became of the request.
 	ours := cctx.Err() != nil && !errors.Is(err, transport.ErrNotSent)

@@ -180,7 +180,7 @@ func (p *proposer) propose(ctx context.Context, op fsm.Op, opts ...ProposeOption
 	c := &command{body: body, needs: needs, reply: make(chan commandReply, 1)}
 	var sent time.Duration
 	if p.granted != nil {
-		sent = p.clock.boot()
+		sent = p.clock.Boot()
 	}
 	if err := p.enqueue(c, o.request, givesBack(op)); err != nil {
 		return nil, err
@@ -281,12 +281,12 @@ func (p *proposer) abandon(ctx context.Context, c *command) (*fsm.Result, error)
 	if unsent {
 		p.window.finish(c.seq)
 		why := "no leader took the command"
-		if p.lead.leader() == "" {
+		if p.lead.Leader() == "" {
 			why = "no leader is known; the command was not sent"
 		}
 		return nil, gaveUp(ctx, why)
 	}
-	p.held = append(p.held, heldSeq{c.seq, p.clock.boot() + heldFor})
+	p.held = append(p.held, heldSeq{c.seq, p.clock.Boot() + heldFor})
 	return nil, &endedError{p.uncertain(c.seq, "no answer; the command may have been applied"), context.Cause(ctx)}
 }
 
@@ -304,7 +304,7 @@ func (p *proposer) answer(c *command, r commandReply) {
 	}
 	p.close(c, answered)
 	if errors.Is(r.err, fsm.ErrUncertain) {
-		p.held = append(p.held, heldSeq{c.seq, p.clock.boot() + heldFor})
+		p.held = append(p.held, heldSeq{c.seq, p.clock.Boot() + heldFor})
 	} else {
 		p.window.finish(c.seq)
 	}
@@ -314,7 +314,7 @@ func (p *proposer) answer(c *command, r commandReply) {
 // lowWater lets go of request IDs that were held long enough and returns the
 // mark: every command below it has been answered; p.mu is held.
 func (p *proposer) lowWater() uint64 {
-	now := p.clock.boot()
+	now := p.clock.Boot()
 	for len(p.held) > 0 && (p.held[0].until <= now || p.window.span() > maxSpan) {
 		p.window.finish(p.held[0].seq)
 		p.held = p.held[1:]
@@ -363,7 +363,7 @@ func (p *proposer) putBack(commands []*command, sent bool) {
 
 // delay keeps from hammering a leader that is not there; p.mu is held.
 func (p *proposer) delay() {
-	p.notUntil = p.clock.boot() + backOff(p.failures)
+	p.notUntil = p.clock.Boot() + backOff(p.failures)
 	p.failures++
 }
 
@@ -371,23 +371,23 @@ func (p *proposer) delay() {
 func (p *proposer) run(ctx context.Context) error {
 	p.wg.Go(func() { p.tenure.watch(ctx) })
 	defer p.stop()
-	a := p.clock.alarm()
+	a := p.clock.NewTimer()
 	defer a.stop()
 	for ctx.Err() == nil {
-		changed := p.lead.changed()
-		if term, ok := p.lead.serving(); ok {
+		changed := p.lead.Changed()
+		if term, ok := p.lead.Serving(); ok {
 			if e := p.pack(term); e != nil {
 				p.commit(ctx, e)
 				continue
 			}
 		} else {
-			if _, leads := p.lead.leading(); !leads {
+			if _, leads := p.lead.Leading(); !leads {
 				p.refusePeers()
 			}
 			p.forward(ctx)
 		}
 		p.mu.Lock()
-		if p.notUntil > p.clock.boot() {
+		if p.notUntil > p.clock.Boot() {
 			a.setAt(p.notUntil)
 		} else {
 			a.stop()

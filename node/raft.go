@@ -259,14 +259,14 @@ func bound(f raft.Future, stopped chan struct{}) {
 	}
 }
 
-func (h *raftHost) term() uint64 {
+func (h *raftHost) Term() uint64 {
 	if run := h.run.Load(); run != nil {
 		return run.raft.CurrentTerm()
 	}
 	return 0
 }
 
-func (h *raftHost) leading() (uint64, bool) {
+func (h *raftHost) Leading() (uint64, bool) {
 	run := h.run.Load()
 	if run == nil {
 		return 0, false
@@ -276,12 +276,12 @@ func (h *raftHost) leading() (uint64, bool) {
 	return term, run.raft.State() == raft.Leader && run.raft.CurrentTerm() == term && run.peers.resigned.Load() != term
 }
 
-func (h *raftHost) serving() (uint64, bool) {
-	term, ok := h.leading()
+func (h *raftHost) Serving() (uint64, bool) {
+	term, ok := h.Leading()
 	return term, ok && h.served.Load() == term
 }
 
-func (h *raftHost) committed() (uint64, error) {
+func (h *raftHost) Committed() (uint64, error) {
 	run := h.run.Load()
 	if run == nil {
 		return 0, errNotLeader()
@@ -303,7 +303,7 @@ func (h *raftHost) committed() (uint64, error) {
 	return h.machine.View().Revision(), nil
 }
 
-func (h *raftHost) leader() string {
+func (h *raftHost) Leader() string {
 	if run := h.run.Load(); run != nil {
 		_, id := run.raft.LeaderWithID()
 		if string(id) == h.id && run.peers.resigned.Load() == run.raft.CurrentTerm() {
@@ -341,13 +341,13 @@ func (h *raftHost) servers() []raft.Server {
 // present is servers as a leader has them: nobody while none is known, since the
 // configuration may be an old one then.
 func (h *raftHost) present() []raft.Server {
-	if h.leader() == "" {
+	if h.Leader() == "" {
 		return nil
 	}
 	return h.servers()
 }
 
-func (h *raftHost) voters() []string {
+func (h *raftHost) Voters() []string {
 	var ids []string
 	for _, s := range h.servers() {
 		if s.Suffrage == raft.Voter {
@@ -357,9 +357,9 @@ func (h *raftHost) voters() []string {
 	return ids
 }
 
-func (h *raftHost) changed() <-chan struct{} { return h.changes.Wait() }
+func (h *raftHost) Changed() <-chan struct{} { return h.changes.Wait() }
 
-func (h *raftHost) apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
+func (h *raftHost) Apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
 	run := h.run.Load()
 	if run == nil {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")

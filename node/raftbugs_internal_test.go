@@ -171,11 +171,11 @@ func TestRaft_TermChangesOnlyOnMainGoroutine(t *testing.T) {
 		}))
 		go s.append(7, 0, 0, 0, 0)
 		time.Sleep(900 * time.Millisecond)
-		if got := s.term(); got != 1 {
+		if got := s.Term(); got != 1 {
 			t.Errorf("term %d while the main goroutine is delayed, want 1", got)
 		}
 		time.Sleep(200 * time.Millisecond)
-		if got := s.term(); got != 7 {
+		if got := s.Term(); got != 7 {
 			t.Errorf("term %d afterwards, want 7", got)
 		}
 	})
@@ -334,7 +334,7 @@ func TestRaft_SlowPeerWithNewerTermGetsAppends(t *testing.T) {
 // hashicorp/raft#696.
 func TestRaft_RefusalsAskForRestart(t *testing.T) {
 	for name, submit := range map[string]func(*raftHost){
-		"command": func(h *raftHost) { _, _ = h.apply(context.Background(), nil) },
+		"command": func(h *raftHost) { _, _ = h.Apply(context.Background(), nil) },
 		"barrier": func(h *raftHost) { _ = h.barrier(context.Background()) },
 	} {
 		runScripted(t, func(t *testing.T, s *scriptedRaft) {

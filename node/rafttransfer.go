@@ -27,7 +27,7 @@ func (h *raftHost) transfer(ctx context.Context, to string) error {
 	defer cancel()
 	defer run.peers.hurry(raft.ServerID(to))()
 	err = run.wait(limit, run.raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to)))
-	_, leads := h.leading()
+	_, leads := h.Leading()
 	switch {
 	case err == nil, !leads:
 		h.log.Info("leadership handed over", "to", to)
@@ -80,11 +80,11 @@ func (h *raftHost) successor(run *raftRun, to string) (string, error) {
 // still renews leases.
 func (h *raftHost) resign(cause error) {
 	run := h.run.Load()
-	term, leads := h.leading()
+	term, leads := h.Leading()
 	if run == nil || !leads {
 		return
 	}
-	voters, available := h.voters(), 0
+	voters, available := h.Voters(), 0
 	for _, id := range voters {
 		if id != h.id && run.peers.available(id, h.timeout) {
 			available++

@@ -110,7 +110,7 @@ func (r *reader) read(ctx context.Context, c Consistency) (*fsm.View, Freshness,
 		}
 	}
 	for try := 0; ; try++ {
-		began := r.clock.boot()
+		began := r.clock.Boot()
 		revision, err := r.index.do(ctx)
 		switch {
 		case err == nil:
@@ -123,7 +123,7 @@ func (r *reader) read(ctx context.Context, c Consistency) (*fsm.View, Freshness,
 			}
 			r.covers(began, revision)
 			v := r.machine.View()
-			return v, Freshness{Revision: v.Revision(), Age: max(0, r.clock.boot()-began)}, nil
+			return v, Freshness{Revision: v.Revision(), Age: max(0, r.clock.Boot()-began)}, nil
 		case errors.Is(err, fsm.ErrClosing):
 			return nil, Freshness{}, err
 		case ctx.Err() != nil:
@@ -139,14 +139,14 @@ func (r *reader) read(ctx context.Context, c Consistency) (*fsm.View, Freshness,
 func (r *reader) ask() (uint64, error) {
 	ctx, cancel := context.WithTimeoutCause(r.tenure.context(), r.timeout, errSlowLeader)
 	defer cancel()
-	switch leader := r.lead.leader(); leader {
+	switch leader := r.lead.Leader(); leader {
 	case "":
 		return 0, fsm.Errorf(fsm.CodeNotReady, "no leader is known")
 	case r.self:
 		return r.proved(ctx)
 	default:
 		var reply nodepb.ReadIndexReply
-		if err := r.call.call(ctx, leader, methodReadIndex, &nodepb.ReadIndexRequest{}, &reply); err != nil {
+		if err := r.call.Call(ctx, leader, methodReadIndex, &nodepb.ReadIndexRequest{}, &reply); err != nil {
 			return 0, err
 		}
 		return reply.Revision, nil
@@ -169,11 +169,11 @@ func (r *reader) proved(ctx context.Context) (uint64, error) {
 	if err := r.machine.Halted(); err != nil {
 		return 0, errNotServing(err)
 	}
-	term, ok := r.lead.serving()
+	term, ok := r.lead.Serving()
 	if !ok {
 		return 0, errNotLeader()
 	}
-	revision, err := r.lead.committed()
+	revision, err := r.lead.Committed()
 	if err != nil {
 		return 0, err
 	}
@@ -205,7 +205,7 @@ func (r *reader) freshen(at time.Duration) {
 
 // age tells how old v may be, negative when nothing is known.
 func (r *reader) age(v *fsm.View) time.Duration {
-	now := r.clock.boot()
+	now := r.clock.Boot()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for len(r.pending) > 0 && r.pending[0].revision <= v.Revision() {

@@ -21,7 +21,7 @@ func TestRead_HaltedMachine(t *testing.T) {
 		defer n.folder.release()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		n.lease.reader.covers(n.clock.boot(), 0)
+		n.lease.reader.covers(n.clock.Boot(), 0)
 		if _, _, err := n.Read(ctx, Local); err != nil {
 			t.Fatal(err)
 		}

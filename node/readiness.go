@@ -58,8 +58,8 @@ func (n *Node) setReady(err error) (first bool) {
 func (n *Node) watchReady(ctx context.Context) error {
 	following := "" // the leader with which the copy has caught up
 	for {
-		changed := n.raft.changed()
-		leader := n.raft.leader()
+		changed := n.raft.Changed()
+		leader := n.raft.Leader()
 		switch {
 		case n.ident.clusterID() == "":
 			n.setReady(errNoLeader)

@@ -154,7 +154,7 @@ func (r *reconciler) observe(ctx context.Context) (clusterState, error) {
 		}
 	}
 	run, servers := n.raft.run.Load(), n.raft.servers()
-	if term, ok := n.raft.serving(); !ok || term != r.term || run == nil {
+	if term, ok := n.raft.Serving(); !ok || term != r.term || run == nil {
 		return clusterState{}, errNotLeader()
 	}
 	s := clusterState{

@@ -39,7 +39,7 @@ func (n *Node) refused(e *transport.RefusedError) {
 		n.fail(duplicateError(duplicateMessage(self, other)))
 		return
 	}
-	if e.Peer.NodeID == self.NodeID && n.raft.leader() != "" {
+	if e.Peer.NodeID == self.NodeID && n.raft.Leader() != "" {
 		return // the cluster accepts this process and refuses the other
 	}
 	if self.ClusterID != "" && (other.ClusterID != self.ClusterID || other.Boot < self.Boot) {

@@ -89,7 +89,7 @@ func (r *rounds) run(ctx context.Context) error {
 
 // handle tells a leader the term of this node.
 func (r *rounds) handle(context.Context, *nodepb.TermRequest) (*nodepb.TermReply, error) {
-	term := r.lead.term()
+	term := r.lead.Term()
 	if term == 0 {
 		return nil, fsm.Errorf(fsm.CodeNotReady, "raft has not started")
 	}
@@ -113,7 +113,7 @@ func (r *rounds) prove(ctx context.Context, term uint64) error {
 
 // fly is one round.
 func (r *rounds) fly() (uint64, error) {
-	term, ok := r.lead.serving()
+	term, ok := r.lead.Serving()
 	if !ok {
 		return 0, errNotLeader()
 	}
@@ -123,8 +123,8 @@ func (r *rounds) fly() (uint64, error) {
 		}
 		return term, nil
 	}
-	changed := r.lead.changed()
-	voters := r.lead.voters()
+	changed := r.lead.Changed()
+	voters := r.lead.Voters()
 	need, agree := len(voters)/2+1, 0
 	if slices.Contains(voters, r.self) {
 		agree++
@@ -135,7 +135,7 @@ func (r *rounds) fly() (uint64, error) {
 		}
 	}
 	// The answers are worth nothing if this node has moved on meanwhile.
-	if now, ok := r.lead.serving(); !ok || now != term || r.lead.term() != term {
+	if now, ok := r.lead.Serving(); !ok || now != term || r.lead.Term() != term {
 		return 0, errNotLeader()
 	}
 	return term, nil
@@ -155,9 +155,9 @@ func (r *rounds) ask(term uint64, voters []string, need int, changed <-chan stru
 	}
 	r.mu.Unlock()
 
-	late := r.clock.alarm()
+	late := r.clock.NewTimer()
 	defer late.stop()
-	late.setAt(r.clock.boot() + r.timeout)
+	late.setAt(r.clock.Boot() + r.timeout)
 	for {
 		select {
 		case v := <-q.answers:
@@ -176,8 +176,8 @@ func (r *rounds) ask(term uint64, voters []string, need int, changed <-chan stru
 				return fsm.Errorf(fsm.CodeNoQuorum, "no majority of the voters answered")
 			}
 		case <-changed:
-			changed = r.lead.changed()
-			if now, ok := r.lead.serving(); !ok || now != term {
+			changed = r.lead.Changed()
+			if now, ok := r.lead.Serving(); !ok || now != term {
 				return errNotLeader()
 			}
 		case <-late.ring():
@@ -218,7 +218,7 @@ func (r *rounds) askOne(ctx context.Context, voter string, a *asker) {
 		r.mu.Unlock()
 		var reply nodepb.TermReply
 		cctx, cancel := context.WithTimeoutCause(ctx, r.timeout, errSlowVoter)
-		err := r.call.call(cctx, voter, methodTerm, &nodepb.TermRequest{}, &reply)
+		err := r.call.Call(cctx, voter, methodTerm, &nodepb.TermRequest{}, &reply)
 		cancel()
 		q.answers <- verdict{voter: voter, term: reply.GetTerm(), err: err}
 	}

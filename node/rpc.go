@@ -98,7 +98,7 @@ func fromWire(err error) error {
 // peerCaller lets the lease protocol call peers without an exported method on Node.
 type peerCaller struct{ n *Node }
 
-func (c peerCaller) call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error {
+func (c peerCaller) Call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error {
 	return c.n.call(ctx, nodeID, m, req, resp)
 }
 

@@ -137,7 +137,7 @@ func (l *runLog) heldUp(now time.Duration) bool {
 func (l *runLog) heldUpFor() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now := l.clock.boot()
+	now := l.clock.Boot()
 	switch {
 	case l.watching && l.heldUp(now): // nobody has looked since
 		return now - l.looked
@@ -160,7 +160,7 @@ func (l *runLog) forget() {
 func (l *runLog) started(id uint64, key string, token uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now := l.clock.boot()
+	now := l.clock.Boot()
 	if !l.watching {
 		l.watching, l.void, l.looked = true, false, now
 		_, _, _ = l.sleep.look()
@@ -187,7 +187,7 @@ func (l *runLog) close(id uint64, unknown bool) {
 	if r == nil {
 		return
 	}
-	now := l.clock.boot()
+	now := l.clock.Boot()
 	if l.last = now; l.heldUp(now) {
 		return
 	}
@@ -221,7 +221,7 @@ func (l *runLog) report() *report {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	// The instant is read under the lock: what changes after it is later.
-	now := l.clock.boot()
+	now := l.clock.Boot()
 	if l.flying || !l.watching || l.heldUp(now) {
 		return nil
 	}
@@ -253,7 +253,7 @@ func (l *runLog) report() *report {
 func (l *runLog) answered(p *report, reply *nodepb.RunReply) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now := l.clock.boot()
+	now := l.clock.Boot()
 	l.flying = false
 	if reply == nil {
 		l.echo = echo{} // the leader knows of no answer
@@ -298,7 +298,7 @@ func (l *runLog) answered(p *report, reply *nodepb.RunReply) {
 func (l *runLog) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	a := l.clock.alarm()
+	a := l.clock.NewTimer()
 	defer a.stop()
 	for {
 		next, send := l.next()
@@ -339,7 +339,7 @@ func (l *runLog) next() (at time.Duration, send bool) {
 	if len(l.news) > 0 {
 		due = l.sendAt
 	}
-	return min(at, due), l.clock.boot() >= due
+	return min(at, due), l.clock.Boot() >= due
 }
 
 // look is called when an alarm rings, and then only: a process that is stopped
@@ -347,7 +347,7 @@ func (l *runLog) next() (at time.Duration, send bool) {
 func (l *runLog) look() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now := l.clock.boot()
+	now := l.clock.Boot()
 	if l.heldUp(now) {
 		l.held, l.resumed = now-l.looked, now
 		l.log.Info("this process was held up: its runs so far are not observed any more", "for", l.held)
@@ -372,13 +372,13 @@ func (l *runLog) send(ctx context.Context, p *report) {
 }
 
 func (l *runLog) deliver(ctx context.Context, msg *nodepb.RunReport) (*nodepb.RunReply, error) {
-	switch leader := l.lead.leader(); leader {
+	switch leader := l.lead.Leader(); leader {
 	case "":
 		return nil, fsm.Errorf(fsm.CodeNotReady, "no leader is known")
 	case l.self.nodeID:
 		return l.witness.handle(l.self.sender(), msg)
 	default:
 		reply := new(nodepb.RunReply)
-		return reply, l.call.call(ctx, leader, methodReportRuns, msg, reply)
+		return reply, l.call.Call(ctx, leader, methodReportRuns, msg, reply)
 	}
 }

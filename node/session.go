@@ -263,7 +263,7 @@ func (k *sessionKeeper) finish(s *heldSession) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	s.trust.end()
-	k.advance(s, k.clock.boot())
+	k.advance(s, k.clock.Boot())
 	delete(k.sessions, s.id)
 	k.announce()
 }
@@ -317,15 +317,15 @@ func (k *sessionKeeper) hold(ctx context.Context, s *heldSession) {
 
 	woken, unwatch := k.machine.Watch(fsm.InstanceTopic(k.self.instanceID))
 	defer unwatch()
-	ticks, stopTicks := k.clock.ticks(sleepTickFor(k.timing.Margin))
+	ticks, stopTicks := k.clock.Ticks(sleepTickFor(k.timing.Margin))
 	defer stopTicks()
-	a := k.clock.alarm()
+	a := k.clock.NewTimer()
 	defer a.stop()
 
 	var (
 		sent     = make(chan sending, 1)
 		closing  = make(chan error, 1)
-		leading  = k.lead.changed()
+		leading  = k.lead.Changed()
 		covering = make(chan struct{}, 1)
 		busy     sendState
 	)
@@ -386,7 +386,7 @@ func (k *sessionKeeper) hold(ctx context.Context, s *heldSession) {
 		case <-woken:
 		case <-k.poked:
 		case <-leading:
-			leading = k.lead.changed()
+			leading = k.lead.Changed()
 			busy.retry = 0
 			if busy.tries > 0 {
 				busy.next = 0
@@ -397,7 +397,7 @@ func (k *sessionKeeper) hold(ctx context.Context, s *heldSession) {
 			busy.covering = false
 		case <-closing:
 			busy.closing = false
-			busy.closeAfter = k.clock.boot() + openRetry
+			busy.closeAfter = k.clock.Boot() + openRetry
 		case <-ctx.Done():
 			return
 		}
@@ -442,7 +442,7 @@ type sendState struct {
 // received takes the outcome of a keep-alive.
 func (k *sessionKeeper) received(s *heldSession, got sending, b *sendState) {
 	b.sending = false
-	now := k.clock.boot()
+	now := k.clock.Boot()
 	if got.err != nil {
 		b.tries++
 		b.next = now + backOff(b.tries)
@@ -488,7 +488,7 @@ func (k *sessionKeeper) renewAge() (time.Duration, bool) {
 	if k.current == nil {
 		return 0, false
 	}
-	return k.clock.boot() - k.current.trust.sent, true
+	return k.clock.Boot() - k.current.trust.sent, true
 }
 
 // closeOne ends the session by a log entry.
@@ -522,7 +522,7 @@ func (k *sessionKeeper) close(ctx context.Context) error {
 func (k *sessionKeeper) deadline() (id string, stopAt time.Duration, changed <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if s := k.current; s != nil && s.trust.left(k.clock.boot()) > 0 {
+	if s := k.current; s != nil && s.trust.left(k.clock.Boot()) > 0 {
 		id, stopAt = s.id, k.rule.warn(s.trust.sent)
 	}
 	return id, stopAt, k.moved

@@ -38,10 +38,10 @@ type sleepDetector struct {
 
 func newSleepDetector(c clock) *sleepDetector {
 	d := &sleepDetector{clock: c}
-	before := c.mono()
-	boot := c.boot()
+	before := c.Mono()
+	boot := c.Boot()
 	d.ahead = boot - before
-	d.wall = time.Duration(c.wall().UnixNano()) - boot
+	d.wall = time.Duration(c.Wall().UnixNano()) - boot
 	return d
 }
 
@@ -50,13 +50,13 @@ func newSleepDetector(c clock) *sleepDetector {
 func (d *sleepDetector) look() (now, slept, stepped time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	before := d.clock.mono()
-	now = d.clock.boot()
-	after := d.clock.mono()
+	before := d.clock.Mono()
+	now = d.clock.Boot()
+	after := d.clock.Mono()
 	if least := now - after; least-d.ahead >= shortestSleep {
 		slept = least - d.ahead
 		d.ahead = now - before
-		d.clock.jumped()
+		d.clock.Jumped()
 	} else {
 		d.ahead = min(d.ahead, now-before)
 	}
@@ -64,7 +64,7 @@ func (d *sleepDetector) look() (now, slept, stepped time.Duration) {
 		return now, slept, 0 // it is asked by every piece of work that wants to go on
 	}
 	d.wallAt = now
-	wall := time.Duration(d.clock.wall().UnixNano()) - now
+	wall := time.Duration(d.clock.Wall().UnixNano()) - now
 	if step := wall - d.wall; step >= wallStep || step <= -wallStep {
 		stepped = step
 		d.wall = wall

@@ -135,7 +135,7 @@ func (s *slots) check(lease *fsm.Lease) {
 	if old, ok := s.strays[lease.Key]; ok && old.token == lease.Token {
 		return
 	}
-	s.strays[lease.Key] = stray{token: lease.Token, due: s.clock.boot() + unclaimedAfter}
+	s.strays[lease.Key] = stray{token: lease.Token, due: s.clock.Boot() + unclaimedAfter}
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -185,11 +185,11 @@ func (s *slots) runToo(e *fsm.Event) {
 
 // run gives strays back until ctx ends.
 func (s *slots) run(ctx context.Context) error {
-	a := s.clock.alarm()
+	a := s.clock.NewTimer()
 	defer a.stop()
-	sweep := s.clock.boot() + sweepEvery
+	sweep := s.clock.Boot() + sweepEvery
 	for {
-		now := s.clock.boot()
+		now := s.clock.Boot()
 		if now >= sweep {
 			sweep = now + sweepEvery
 			s.sweep()
@@ -283,7 +283,7 @@ func (s *slots) begin(ctx context.Context, key string, token uint64) (run uint64
 		return 0, context.Cause(ctx)
 	}
 	s.last++
-	x := &slot{run: s.last, key: key, token: token, began: s.clock.boot(), free: make(chan struct{})}
+	x := &slot{run: s.last, key: key, token: token, began: s.clock.Boot(), free: make(chan struct{})}
 	if lease, ok := s.machine.View().Lease(key); ok && lease.Token == token {
 		x.session = lease.SessionID
 	}
@@ -312,7 +312,7 @@ func (s *slots) stopping(run uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if x := s.runsOf[run]; x != nil && x.stopping == 0 {
-		x.stopping = s.clock.boot()
+		x.stopping = s.clock.Boot()
 	}
 }
 
@@ -320,7 +320,7 @@ func (s *slots) stuck(run uint64, stack string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if x := s.runsOf[run]; x != nil {
-		x.stuck, x.stack = cmp.Or(x.stuck, s.clock.boot()), stack
+		x.stuck, x.stack = cmp.Or(x.stuck, s.clock.Boot()), stack
 		s.log.Error("a run does not return; its key stays with this process", "key", x.key, "token", x.token)
 	}
 }
@@ -340,7 +340,7 @@ func (s *slots) returned(run uint64) {
 		}
 		s.runLog.dropped(run)
 		if x.stopping != 0 {
-			s.observe.sawStopped(s.clock.boot() - x.stopping)
+			s.observe.sawStopped(s.clock.Boot() - x.stopping)
 		}
 	}
 	s.mu.Unlock()
@@ -370,7 +370,7 @@ func (s *slots) outstanding(session string) (n int) {
 
 // runs lists the outstanding runs, oldest first.
 func (s *slots) runs() []Run {
-	now := s.clock.boot()
+	now := s.clock.Boot()
 	since := func(at time.Duration) time.Duration {
 		if at == 0 {
 			return 0

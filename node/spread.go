@@ -40,7 +40,7 @@ func (n *Node) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	voters := n.raft.voters()
+	voters := n.raft.Voters()
 	answers := make(chan error, len(voters))
 	for _, id := range voters {
 		asking.Go(func() { answers <- n.artifacts.entrust(ctx, d, id) })

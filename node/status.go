@@ -79,7 +79,7 @@ func (n *Node) Status() Status {
 	cluster := view.Cluster()
 	s := Status{
 		NodeID: n.ident.id, InstanceID: n.ident.instanceID, Boot: n.ident.boot(), ClusterID: n.ident.clusterID(),
-		Generation: cluster.Generation, Version: cluster.Version, Role: n.role(), LeaderID: n.raft.leader(),
+		Generation: cluster.Generation, Version: cluster.Version, Role: n.role(), LeaderID: n.raft.Leader(),
 		Revision: view.Revision(), Draining: n.Draining(), Quorum: n.quorum(),
 	}
 	if run := n.raft.run.Load(); run != nil {
@@ -108,7 +108,7 @@ func (n *Node) role() Role {
 	}
 	switch run.raft.State() {
 	case raft.Leader:
-		if _, leads := h.leading(); !leads {
+		if _, leads := h.Leading(); !leads {
 			return RoleFollower // it has resigned
 		}
 		return RoleLeader
@@ -133,11 +133,11 @@ func (n *Node) role() Role {
 // says. Without a leader gossip counts only where raft's calls don't say
 // otherwise: gossip takes seconds to notice a death.
 func (n *Node) quorum() Quorum {
-	voters := n.raft.voters()
+	voters := n.raft.Voters()
 	q := Quorum{Voters: len(voters)}
 	gossiped := n.members.gossiped()
-	leader := n.raft.leader()
-	_, leads := n.raft.leading()
+	leader := n.raft.Leader()
+	_, leads := n.raft.Leading()
 	for _, id := range voters {
 		switch {
 		case id == n.ident.id:
@@ -221,7 +221,7 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 // reason why there is none. Before there is a cluster it matches
 // fsm.ErrNotReady too: no quorum was lost.
 func (n *Node) unled(err error) error {
-	if err == nil || fsm.CodeOf(err) != fsm.CodeNoQuorum || n.raft.leader() != "" {
+	if err == nil || fsm.CodeOf(err) != fsm.CodeNoQuorum || n.raft.Leader() != "" {
 		return err
 	}
 	code := fsm.CodeNoQuorum
@@ -235,7 +235,7 @@ func (n *Node) unled(err error) error {
 // raft's configuration and, while no leader is known, whoever else gossips.
 func (n *Node) Members() []Member {
 	gossiped := n.members.gossiped()
-	leader := n.raft.leader()
+	leader := n.raft.Leader()
 	all := make(map[string]*Member)
 	get := func(id string) *Member {
 		if all[id] == nil {
@@ -255,7 +255,7 @@ func (n *Node) Members() []Member {
 		m.Addr, m.APIAddr, m.Zone, m.Version, m.Gossip = g.meta.Addr, g.meta.API, g.meta.Zone, g.meta.Version, g.state
 	}
 	view, run := n.View(), n.raft.run.Load()
-	_, leads := n.raft.leading()
+	_, leads := n.raft.Leading()
 	for id, m := range all {
 		m.Leader = id == leader
 		if addr, err := n.book.resolve(id); err == nil {

@@ -19,10 +19,10 @@ const stepDownLimit = 2 * time.Second
 func (n *Node) StepDown(ctx context.Context, to string) error {
 	ctx, cancel := context.WithTimeout(ctx, stepDownLimit)
 	defer cancel()
-	if _, ok := n.raft.leading(); ok {
+	if _, ok := n.raft.Leading(); ok {
 		return n.raft.transfer(ctx, to)
 	}
-	leader := n.raft.leader()
+	leader := n.raft.Leader()
 	if leader == "" || leader == n.ident.id {
 		return n.noLeaderError(fsm.CodeNoQuorum, "")
 	}
@@ -34,7 +34,7 @@ func (n *Node) StepDown(ctx context.Context, to string) error {
 }
 
 func (n *Node) handleStepDown(ctx context.Context, q *nodepb.StepDownRequest) (*nodepb.StepDownReply, error) {
-	if _, ok := n.raft.leading(); !ok {
+	if _, ok := n.raft.Leading(); !ok {
 		return nil, errNotLeader() // never forwarded twice
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepDownLimit)

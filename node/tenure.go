@@ -29,13 +29,13 @@ func (e *endedError) Error() string   { return e.error.Error() + ": " + e.cause.
 // retryPause waits before another try: until the leader changes, at the latest for a
 // short while with jitter that grows with the tries.
 func retryPause(ctx context.Context, c clock, lead leadership, try int) error {
-	a := c.alarm()
+	a := c.NewTimer()
 	defer a.stop()
-	a.setAt(c.boot() + backOff(try))
+	a.setAt(c.Boot() + backOff(try))
 	select {
 	case <-a.ring():
 		return nil
-	case <-lead.changed():
+	case <-lead.Changed():
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -74,8 +74,8 @@ func (r *tenure) context() context.Context {
 
 // watch follows the leader until ctx ends, which ends the last tenure.
 func (r *tenure) watch(ctx context.Context) {
-	changed := r.lead.changed()
-	leader := r.lead.leader()
+	changed := r.lead.Changed()
+	leader := r.lead.Leader()
 	for {
 		select {
 		case <-changed:
@@ -85,8 +85,8 @@ func (r *tenure) watch(ctx context.Context) {
 			r.mu.Unlock()
 			return
 		}
-		changed = r.lead.changed()
-		if now := r.lead.leader(); now != leader {
+		changed = r.lead.Changed()
+		if now := r.lead.Leader(); now != leader {
 			leader = now
 			r.mu.Lock()
 			r.cancel(errNewLeader)

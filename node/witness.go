@@ -135,8 +135,8 @@ func (w *witness) applied(o *fsm.Outcome) {
 
 // handle takes a report that came by itself.
 func (w *witness) handle(from sender, q *nodepb.RunReport) (*nodepb.RunReply, error) {
-	arrived := w.clock.boot()
-	term, ok := w.lead.serving()
+	arrived := w.clock.Boot()
+	term, ok := w.lead.Serving()
 	if !ok {
 		return nil, errNotLeader()
 	}
@@ -195,7 +195,7 @@ func (w *witness) take(from sender, term uint64, q *nodepb.RunReport, arrived ti
 	}
 	w.examineAll(n)
 	w.sweep(arrived)
-	n.last = seenReport{seq: q.Seq, sent: time.Duration(q.Sent), arrived: arrived, whole: !q.Partial, answered: w.clock.boot()}
+	n.last = seenReport{seq: q.Seq, sent: time.Duration(q.Sent), arrived: arrived, whole: !q.Partial, answered: w.clock.Boot()}
 	return &nodepb.RunReply{Term: term, Again: n.unknown}
 }
 

@@ -17,19 +17,19 @@ func TestWitness_ReportsAreChecked(t *testing.T) {
 	w.term, w.nodes, w.keys = 7, map[string]*seenNode{}, map[string]*seenKey{}
 	w.passed.reset(true)
 	report := func(seq uint64, runs ...*nodepb.RunInterval) *nodepb.RunReport {
-		return &nodepb.RunReport{Term: 7, Seq: seq, Sent: int64(clk.boot()), Runs: runs, InstanceId: "i"}
+		return &nodepb.RunReport{Term: 7, Seq: seq, Sent: int64(clk.Boot()), Runs: runs, InstanceId: "i"}
 	}
 	a := sender{"a", 2}
 	running := &nodepb.RunInterval{Run: 1, Key: "k", Token: 1}
-	if r := w.take(a, 7, report(5, running), clk.boot()); r == nil || r.Term != 7 {
+	if r := w.take(a, 7, report(5, running), clk.Boot()); r == nil || r.Term != 7 {
 		t.Fatalf("not taken: %v", r)
 	}
 	for name, r := range map[string]*nodepb.RunReply{
-		"the same again":    w.take(a, 7, report(5), clk.boot()),
-		"an older one":      w.take(a, 7, report(4), clk.boot()),
-		"an earlier boot":   w.take(sender{"a", 1}, 7, report(9), clk.boot()),
-		"of another term":   w.take(a, 6, report(9), clk.boot()),
-		"nothing to report": w.take(a, 7, nil, clk.boot()),
+		"the same again":    w.take(a, 7, report(5), clk.Boot()),
+		"an older one":      w.take(a, 7, report(4), clk.Boot()),
+		"an earlier boot":   w.take(sender{"a", 1}, 7, report(9), clk.Boot()),
+		"of another term":   w.take(a, 6, report(9), clk.Boot()),
+		"nothing to report": w.take(a, 7, nil, clk.Boot()),
 	} {
 		if r != nil {
 			t.Errorf("%s was taken", name)
@@ -37,15 +37,15 @@ func TestWitness_ReportsAreChecked(t *testing.T) {
 	}
 	// An echo of what was never sent is no round trip.
 	q := report(6)
-	q.EchoSeq, q.EchoReceived = 99, int64(clk.boot())
-	w.take(a, 7, q, clk.boot())
+	q.EchoSeq, q.EchoReceived = 99, int64(clk.Boot())
+	w.take(a, 7, q, clk.Boot())
 	if len(w.nodes["a"].clock.trips) != 0 {
 		t.Error("a trip of an unknown report counts")
 	}
 	// More runs of one key than fit, and more keys.
 	seq := uint64(10)
 	for i := range uint64(20) {
-		w.take(sender{fmt.Sprint("n", i), 1}, 7, report(1, &nodepb.RunInterval{Run: i + 2, Key: "k", Token: i + 2}), clk.boot())
+		w.take(sender{fmt.Sprint("n", i), 1}, 7, report(1, &nodepb.RunInterval{Run: i + 2, Key: "k", Token: i + 2}), clk.Boot())
 	}
 	if n := len(w.keys["k"].runs); n != maxSeenPerKey {
 		t.Errorf("%d runs of one key, want %d", n, maxSeenPerKey)
@@ -56,7 +56,7 @@ func TestWitness_ReportsAreChecked(t *testing.T) {
 			runs = append(runs, &nodepb.RunInterval{Run: uint64(100 + i + j), Key: fmt.Sprint("key", i+j), Token: uint64(100 + i + j)})
 		}
 		seq++
-		w.take(a, 7, report(seq, runs...), clk.boot())
+		w.take(a, 7, report(seq, runs...), clk.Boot())
 	}
 	if w.total != maxSeen {
 		t.Errorf("%d runs in memory, want %d", w.total, maxSeen)
@@ -72,7 +72,7 @@ func TestWitness_ReportsAreChecked(t *testing.T) {
 		t.Errorf("%d overlaps of runs of which nothing is known", overlaps)
 	}
 	// Who is silent is forgotten, and its runs with it.
-	w.sweep(clk.boot() + 10*silentAfter)
+	w.sweep(clk.Boot() + 10*silentAfter)
 	if w.total != 0 || len(w.nodes) != 0 || len(w.keys) != 0 {
 		t.Errorf("left of the silent: %d runs, %d nodes, %d keys", w.total, len(w.nodes), len(w.keys))
 	}
