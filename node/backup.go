@@ -90,7 +90,7 @@ func (n *Node) metGeneration(peer transport.Identity) {
 			}
 			n.fail(record.err(n.folder.dir))
 		})
-	case supersedes(mine, peer.ClusterID) && n.members.rare.ok("generation/"+peer.NodeID):
+	case supersedes(mine, peer.ClusterID) && n.members.rare.Allow("generation/"+peer.NodeID):
 		// It may be the guard of a node that has died, which gives up by itself.
 		n.log.Warn("refused a connection from an old generation; if that node still runs, stop it, move its data directory aside and start it with an empty one", "peer", peer.NodeID, "addr", peer.Addr)
 	}

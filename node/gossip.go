@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/logging"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -88,7 +89,7 @@ func startGossip(t *transport.Transport, id, label string, secure func(*memberli
 	cfg.DeadNodeReclaimTime = gossipReclaim
 	cfg.TCPTimeout = 2 * time.Second
 	cfg.Delegate, cfg.Events = g, g
-	cfg.Logger = newGossipLogger(l)
+	cfg.Logger = logging.NewGossipLogger(l)
 	cfg.LogOutput = nil
 	list, err := memberlist.Create(cfg)
 	if err != nil {

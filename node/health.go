@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/logging"
 )
 
 // confirmLocation clears the Reattached flag once this start has a session and
@@ -42,7 +43,7 @@ func onlyBoot(v *fsm.View, nodeID string, boot uint64) (found bool) {
 // watchDisk logs disk problems, and resigns leadership while the node cannot
 // write. It does no I/O, which could block as the write does.
 func (n *Node) watchDisk(ctx context.Context) error {
-	limiter, failing := newRarely(slowWriteMemory), false
+	limiter, failing := logging.NewLimiter(slowWriteMemory), false
 	for {
 		overdue := n.disk.overdue.Wait()
 		s := n.disk.state()
@@ -54,7 +55,7 @@ func (n *Node) watchDisk(ctx context.Context) error {
 			n.log.Info("disk accepts writes again")
 		case err == nil:
 			for _, w := range s.warnings() {
-				if kind, _, _ := strings.Cut(w, ":"); limiter.ok(kind) {
+				if kind, _, _ := strings.Cut(w, ":"); limiter.Allow(kind) {
 					n.log.Warn(w)
 				}
 			}

@@ -166,7 +166,7 @@ func errText(err error) string {
 
 // say logs a line, the same one not more often than every ten seconds.
 func (m *membership) say(key, msg string, args ...any) {
-	if m.rare.ok(key) {
+	if m.rare.Allow(key) {
 		m.n.log.Log(context.Background(), slog.LevelInfo, msg, args...)
 	}
 }
@@ -460,7 +460,7 @@ func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q 
 	// A follower checks too: the leader may be an older release, or unable to reach the original.
 	if err := m.n.checkPeerID(ctx, transport.Identity{ClusterID: mine, NodeID: q.NodeId, Boot: q.Boot, Addr: q.Addr}); err != nil {
 		if e, ok := errors.AsType[*transport.RefusedError](err); ok && e.Refusal == transport.RefusedDuplicateID {
-			if m.rare.ok("duplicate/" + q.NodeId) {
+			if m.rare.Allow("duplicate/" + q.NodeId) {
 				m.n.log.Warn("join refused: duplicate node ID", "member", q.NodeId, "member_addr", e.Known.Addr, "refused_addr", q.Addr)
 			}
 			err = fsm.Errorf(fsm.CodeAlreadyExists, "%s", e.Reason)

@@ -42,7 +42,7 @@ func (n *Node) bind(ctx context.Context) error {
 			return err
 		}
 		n.setReady(fsm.Errorf(fsm.CodeNotReady, "can't listen on %s yet: %v", n.cfg.Bind, err))
-		if n.members.rare.ok("bind") {
+		if n.members.rare.Allow("bind") {
 			n.log.Warn("can't listen, trying again until it works: stop what uses the address or set another bind address", "addr", n.cfg.Bind, "err", err)
 			if err := n.checkOwnID(ctx, n.cfg.Bind); err != nil {
 				return err
@@ -70,7 +70,7 @@ func (n *Node) awaitAdvertise(ctx context.Context) error {
 			return ctx.Err()
 		}
 		n.setReady(fsm.Errorf(fsm.CodeNotReady, "the advertised name does not resolve yet: %v", err))
-		if n.members.rare.ok("advertise") {
+		if n.members.rare.Allow("advertise") {
 			n.log.Warn("the advertised name does not resolve yet, retrying: check --advertise if this persists", "advertise", n.cfg.Advertise, "err", err)
 		}
 		if err := syncutil.Sleep(ctx, wait); err != nil {

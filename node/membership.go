@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/logging"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -17,7 +18,7 @@ import (
 type membership struct {
 	n        *Node
 	promises *promises
-	rare     *rarely
+	rare     *logging.Limiter
 	// door is held by a leader while it changes the members or raises the state version:
 	// each rests on what the other changes.
 	door       *semaphore.Weighted
@@ -44,7 +45,7 @@ type seenPeer struct {
 }
 
 func newMembership(n *Node, p *promises) *membership {
-	return &membership{n: n, promises: p, rare: newRarely(sayInterval), door: semaphore.NewWeighted(1), seen: make(map[string]*seenPeer), wake: make(chan struct{}, 1)}
+	return &membership{n: n, promises: p, rare: logging.NewLimiter(sayInterval), door: semaphore.NewWeighted(1), seen: make(map[string]*seenPeer), wake: make(chan struct{}, 1)}
 }
 
 // run gets the node into a cluster, starts gossip there and keeps in touch.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/logging"
 )
 
 // Settings of raft that are no user's business. The commit timeout is long
@@ -90,8 +91,8 @@ func (h *raftHost) start() error {
 }
 
 func (h *raftHost) startLocked() error {
-	logger := newRaftLogger(h.log)
-	logger.nonVoter = func(id string) bool { return !isVoter(h.servers(), id) }
+	logger := logging.NewRaftLogger(h.log)
+	logger.NonVoter = func(id string) bool { return !isVoter(h.servers(), id) }
 	cfg := raft.DefaultConfig()
 	cfg.LocalID = raft.ServerID(h.id)
 	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = h.timeout, h.timeout, heartbeatLease(h.timeout)

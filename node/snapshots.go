@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/node/internal/logging"
 )
 
 // Where raft's snapshots are, and how those end that are not whole.
@@ -47,7 +49,7 @@ func (s *snapshotStore) open(l *slog.Logger) (err error) {
 	if err := removePartial(s.dir); err != nil {
 		return err
 	}
-	if s.SnapshotStore, err = raft.NewFileSnapshotStoreWithLogger(filepath.Dir(s.dir), raftSnapshotsKept, newRaftLogger(l)); err != nil {
+	if s.SnapshotStore, err = raft.NewFileSnapshotStoreWithLogger(filepath.Dir(s.dir), raftSnapshotsKept, logging.NewRaftLogger(l)); err != nil {
 		return err
 	}
 	if err := makePrivate(s.dir); err != nil {

@@ -1,8 +1,6 @@
 package node
 
-import (
-	"github.com/hashicorp/raft"
-)
+import "github.com/hashicorp/raft"
 
 // voteGate is a stable store that refuses a vote while the log ends before the
 // admission. Raft gives no vote that it could not store.

@@ -1,13 +1,13 @@
-package node
+package logging
 
 import (
 	"sync"
 	"time"
 )
 
-// rarely lets one line per key through in a while: for faults that repeat
+// Limiter lets one line per key through in a while: for faults that repeat
 // themselves at every retry.
-type rarely struct {
+type Limiter struct {
 	every time.Duration
 
 	mu      sync.Mutex
@@ -15,18 +15,18 @@ type rarely struct {
 	skipped map[string]int
 }
 
-func newRarely(every time.Duration) *rarely {
-	return &rarely{every: every, last: make(map[string]time.Time), skipped: make(map[string]int)}
+func NewLimiter(every time.Duration) *Limiter {
+	return &Limiter{every: every, last: make(map[string]time.Time), skipped: make(map[string]int)}
 }
 
-// ok tells whether key may be said now.
-func (r *rarely) ok(key string) bool {
+// Allow tells whether key may be said now.
+func (r *Limiter) Allow(key string) bool {
 	ok, _ := r.count(key)
 	return ok
 }
 
 // count is ok that also tells how often it has said no since it last said yes.
-func (r *rarely) count(key string) (ok bool, skipped int) {
+func (r *Limiter) count(key string) (ok bool, skipped int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()

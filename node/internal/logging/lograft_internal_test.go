@@ -1,4 +1,4 @@
-package node
+package logging
 
 import (
 	"errors"
@@ -11,7 +11,7 @@ import (
 // A connection that this node closed is no fault of a peer; one that breaks is.
 func TestRaftLogger_ClosedConnections(t *testing.T) {
 	var out strings.Builder
-	l := newRaftLogger(slog.New(slog.NewTextHandler(&out, nil)))
+	l := NewRaftLogger(slog.New(slog.NewTextHandler(&out, nil)))
 	l.Error("failed to decode incoming command", "error", &net.OpError{Op: "read", Net: "tcp", Err: net.ErrClosed})
 	if out.Len() > 0 {
 		t.Errorf("got %q", out.String())

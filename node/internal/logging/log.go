@@ -1,4 +1,4 @@
-package node
+package logging
 
 import (
 	"bytes"
@@ -19,18 +19,18 @@ import (
 // and warn; only its errors are worth a line of ours at more than debug.
 type raftLogger struct {
 	log  *slog.Logger
-	rare *rarely // keeps what raft repeats at every try to one line in a while
+	rare *Limiter // keeps what raft repeats at every try to one line in a while
 	name string
 	args []any
-	// nonVoter reports a peer whose failure needs no warning, such as a replica that
+	// NonVoter reports a peer whose failure needs no warning, such as a replica that
 	// a deploy has replaced. It may be nil.
-	nonVoter func(id string) bool
+	NonVoter func(id string) bool
 }
 
 var _ hclog.Logger = (*raftLogger)(nil)
 
-func newRaftLogger(l *slog.Logger) *raftLogger {
-	return &raftLogger{log: l.With("part", "raft"), rare: newRarely(raftSayInterval)}
+func NewRaftLogger(l *slog.Logger) *raftLogger {
+	return &raftLogger{log: l.With("part", "raft"), rare: NewLimiter(raftSayInterval)}
 }
 
 // raftSayInterval is how often raft's complaint about one peer is written.
@@ -52,7 +52,7 @@ func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	if msg == "failed to decode incoming command" && strings.Contains(fmt.Sprint(args...), net.ErrClosed.Error()) {
 		to = slog.LevelDebug // so are its connections
 	}
-	if id := peerID(args); id != "" && l.nonVoter != nil && l.nonVoter(id) {
+	if id := peerID(args); id != "" && l.NonVoter != nil && l.NonVoter(id) {
 		to = slog.LevelDebug
 	}
 	if !l.log.Enabled(context.Background(), to) {

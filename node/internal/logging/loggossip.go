@@ -1,4 +1,4 @@
-package node
+package logging
 
 import (
 	"log"
@@ -11,11 +11,11 @@ import (
 // anybody who reaches the port can make it complain of each packet.
 const gossipSayInterval = time.Minute
 
-// newGossipLogger turns memberlist's *log.Logger into slog: its own levels stand
+// NewGossipLogger turns memberlist's *log.Logger into slog: its own levels stand
 // in brackets; what it calls an error is a hint here, since gossip decides nothing.
-func newGossipLogger(l *slog.Logger) *log.Logger {
+func NewGossipLogger(l *slog.Logger) *log.Logger {
 	l = l.With("part", "gossip")
-	rare := newRarely(gossipSayInterval)
+	rare := NewLimiter(gossipSayInterval)
 	return log.New(&lineWriter{emit: func(line string) {
 		complaint := strings.HasPrefix(line, "[ERR]")
 		if i := strings.Index(line, "memberlist: "); i >= 0 {
