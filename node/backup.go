@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/workercode"
+	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -115,7 +116,7 @@ func (n *Node) finishRecovery() error {
 	if !pending {
 		return checkNotSuperseded(n.folder)
 	}
-	now := clockOf(n.cfg.seams.Clock).Wall()
+	now := clock.Of(n.cfg.seams.Clock).Wall()
 	if n.ident.record.ClusterID, err = startGeneration(n.folder, plan, now, options2{}); err != nil {
 		return fmt.Errorf("start a new generation in %s: %w", n.folder.dir, err)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -37,7 +38,7 @@ type renewals struct {
 	self    holder
 	lead    leadership
 	call    caller
-	clock   clock
+	clock   clock.Clock
 	machine *fsm.Machine
 	rounds  *rounds
 	lessor  *lessor

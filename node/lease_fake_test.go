@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -40,7 +41,7 @@ type fakeNode struct {
 	c       *fakeCluster
 	id      string
 	boot    uint64
-	clock   *fakeClock
+	clock   *clock.Fake
 	machine *fsm.Machine
 	lease   leaseSide
 	now     uint64 // raft's term
@@ -85,7 +86,7 @@ func newFakeCluster(t testing.TB, n int, opts ...fakeOption) *fakeCluster {
 }
 
 func (c *fakeCluster) addNode(i int, boot uint64, opts ...fakeOption) *fakeNode {
-	n := &fakeNode{c: c, id: fmt.Sprintf("n%d", i), boot: boot, clock: newFakeClock(1, time.Duration(i+1)*time.Hour), change: make(chan struct{})}
+	n := &fakeNode{c: c, id: fmt.Sprintf("n%d", i), boot: boot, clock: clock.NewFake(1, time.Duration(i+1)*time.Hour), change: make(chan struct{})}
 	n.machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: func(o *fsm.Outcome) { n.lease.applied(o) }})
 	cfg := leaseConfig{
 		self:   holder{nodeID: n.id, boot: boot, nonce: fmt.Sprintf("nonce%d", boot), instanceID: fmt.Sprintf("host:%d:i%d", boot, i)},
@@ -94,7 +95,7 @@ func (c *fakeCluster) addNode(i int, boot uint64, opts ...fakeOption) *fakeNode 
 	for _, o := range opts {
 		o(i, &cfg)
 	}
-	if tc, ok := cfg.clock.(*fakeClock); ok {
+	if tc, ok := cfg.clock.(*clock.Fake); ok {
 		n.clock = tc
 	}
 	n.lease = newLeaseSide(cfg)

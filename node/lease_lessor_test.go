@@ -12,13 +12,14 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 )
 
 // lessorBench is a lessor over a real state, whose proposals the test may fail.
 type lessorBench struct {
 	t        *testing.T
 	l        *lessor
-	clock    *fakeClock
+	clock    *clock.Fake
 	machine  *fsm.Machine
 	mu       sync.Mutex
 	index    uint64
@@ -31,7 +32,7 @@ type lessorBench struct {
 }
 
 func newLessorBench(t *testing.T) *lessorBench {
-	b := &lessorBench{t: t, clock: newFakeClock(1, 0), term: 1}
+	b := &lessorBench{t: t, clock: clock.NewFake(1, 0), term: 1}
 	b.machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: func(o *fsm.Outcome) { b.l.applied(o) }})
 	b.l = newLessor(leaseConfig{clock: b.clock, machine: b.machine, log: slog.New(slog.DiscardHandler)}, b.duty)
 	b.apply(&fsm.InitCluster{ClusterId: "test", Version: fsm.Version})
@@ -250,9 +251,9 @@ func TestLessor_DecisionOfAnEarlierTerm(t *testing.T) {
 // A leader that was stopped gives everybody that time back before it expires
 // anybody; stopped by a pause (nothing rings) or a suspend (the clock jumps).
 func TestLessor_PauseGivesTimeBack(t *testing.T) {
-	for name, stop := range map[string]func(c *fakeClock){
-		"pause":   func(c *fakeClock) { c.Freeze(); time.Sleep(10 * time.Second); c.Thaw() },
-		"suspend": func(c *fakeClock) { c.Suspend(10 * time.Second) },
+	for name, stop := range map[string]func(c *clock.Fake){
+		"pause":   func(c *clock.Fake) { c.Freeze(); time.Sleep(10 * time.Second); c.Thaw() },
+		"suspend": func(c *clock.Fake) { c.Suspend(10 * time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

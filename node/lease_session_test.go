@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -200,7 +201,7 @@ func TestSession_ClockRates(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newFakeCluster(t, 3, func(i int, cfg *leaseConfig) {
-					cfg.clock = newFakeClock(rates[i], time.Duration(i)*time.Hour)
+					cfg.clock = clock.NewFake(rates[i], time.Duration(i)*time.Hour)
 				})
 				a, b := c.nodes[1], c.nodes[2]
 				sa, sb := a.openSession(), b.openSession()
@@ -286,7 +287,7 @@ func TestSession_WallJump(t *testing.T) {
 		if left := n.lease.keeper.trusted(id); left != before {
 			t.Errorf("trusted for %v, %v before the step", left, before)
 		}
-		time.Sleep(sleepTick)
+		time.Sleep(clock.SuspendTick)
 		if left := n.lease.keeper.trusted(id); left < before {
 			t.Errorf("trusted for %v after the step, %v before it: want a keep-alive at once", left, before)
 		}

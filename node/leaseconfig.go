@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -33,7 +34,7 @@ func (h holder) sender() sender { return sender{h.nodeID, h.boot} }
 type leaseConfig struct {
 	self    holder
 	timing  leaseTiming
-	clock   clock
+	clock   clock.Clock
 	log     *slog.Logger
 	machine *fsm.Machine
 	lead    leadership

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 )
 
 const (
@@ -30,7 +31,7 @@ type lessor struct {
 	lead    leadership
 	machine *fsm.Machine
 	duty    dutyFunc
-	clock   clock
+	clock   clock.Clock
 	log     *slog.Logger
 	wake    chan struct{} // one slot: the queue has something earlier
 
@@ -193,7 +194,7 @@ func (l *lessor) serve(ctx context.Context, term uint64) error {
 	defer l.end()
 
 	a := l.clock.NewTimer()
-	defer a.stop()
+	defer a.Stop()
 	var (
 		under []*deadline // what is being proposed
 		done  = make(chan dutyAnswer, 1)
@@ -217,9 +218,9 @@ func (l *lessor) serve(ctx context.Context, term uint64) error {
 		if next < again {
 			next = min(again, now+lessorLook)
 		}
-		a.setAt(next)
+		a.SetAt(next)
 		select {
-		case <-a.ring():
+		case <-a.C():
 		case <-l.wake:
 		case got := <-done:
 			if !l.settle(under, got) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/node/internal/clock"
 )
 
 // addMarks has the marks of an instance run out that are to; l.mu is held.
@@ -123,7 +124,7 @@ func (k *sessionKeeper) reviewMarks(ctx context.Context) {
 			k.marks.look(view, k.self.instanceID)
 			return
 		}
-		if sleepOn(ctx, k.clock, openRetry) != nil {
+		if clock.Sleep(ctx, k.clock, openRetry) != nil {
 			return
 		}
 	}
@@ -137,7 +138,7 @@ func (k *sessionKeeper) remark(ctx context.Context, marks []*fsm.MarkInstance) b
 			if fsm.CodeOf(err) == fsm.CodeNotFound {
 				return false
 			}
-			if sleepOn(ctx, k.clock, openRetry) != nil {
+			if clock.Sleep(ctx, k.clock, openRetry) != nil {
 				return true // whoever holds the session sees that the node leaves, and closes it
 			}
 		}

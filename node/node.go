@@ -12,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -20,7 +21,7 @@ import (
 type Node struct {
 	cfg     Config // with defaults
 	log     *slog.Logger
-	clock   clock
+	clock   clock.Clock
 	folder  *folder
 	ident   *identity
 	book    *addressBook
@@ -123,7 +124,7 @@ func (n *Node) assemble() (err error) {
 	if err != nil {
 		return err
 	}
-	n.clock = clockOf(cfg.seams.Clock)
+	n.clock = clock.Of(cfg.seams.Clock)
 	n.machine = fsm.NewMachine(fsm.MachineOptions{
 		OnHalt:    func(err error) { n.fail(fmt.Errorf("replicated state: %w", err)) },
 		OnApplied: n.applied,

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 )
 
 const (
@@ -74,7 +75,7 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 			wait = refusedRetry
 			k.log.Warn("the session was refused, trying again", "try", try, "error", err)
 		}
-		if err := sleepOn(ctx, k.clock, wait); err != nil {
+		if err := clock.Sleep(ctx, k.clock, wait); err != nil {
 			return nil, err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 )
 
 const (
@@ -72,7 +73,7 @@ type proposer struct {
 	lead    leadership
 	call    caller
 	machine *fsm.Machine
-	clock   clock
+	clock   clock.Clock
 	log     *slog.Logger
 	timeout time.Duration // of a request to the leader
 	tenure  *tenure
@@ -372,7 +373,7 @@ func (p *proposer) run(ctx context.Context) error {
 	p.wg.Go(func() { p.tenure.watch(ctx) })
 	defer p.stop()
 	a := p.clock.NewTimer()
-	defer a.stop()
+	defer a.Stop()
 	for ctx.Err() == nil {
 		changed := p.lead.Changed()
 		if term, ok := p.lead.Serving(); ok {
@@ -388,14 +389,14 @@ func (p *proposer) run(ctx context.Context) error {
 		}
 		p.mu.Lock()
 		if p.notUntil > p.clock.Boot() {
-			a.setAt(p.notUntil)
+			a.SetAt(p.notUntil)
 		} else {
-			a.stop()
+			a.Stop()
 		}
 		p.mu.Unlock()
 		select {
 		case <-p.wake:
-		case <-a.ring():
+		case <-a.C():
 		case <-changed:
 			p.mu.Lock()
 			p.notUntil, p.failures = 0, 0

@@ -8,11 +8,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 )
 
 // What a peer sends goes into the log as it is, so its frame must be right.
 func TestPropose_MalformedProposal(t *testing.T) {
-	p := &proposer{self: holder{nodeID: "n1", boot: 3}, clock: newFakeClock(1, 0), window: window{low: 1, next: 5}}
+	p := &proposer{self: holder{nodeID: "n1", boot: 3}, clock: clock.NewFake(1, 0), window: window{low: 1, next: 5}}
 	good := p.appendProposal(nil, []*command{{seq: 2, body: []byte{1, 2}}, {seq: 300, body: nil}})
 	me := sender{"n1", 3}
 	if _, err := checkProposal(good, 2, me); err != nil {
@@ -60,7 +61,7 @@ func mustMarshal(t *testing.T, m proto.Message) []byte {
 // Proposals that are written by hand and put end to end are the batch that the
 // state decodes.
 func TestPropose_Encoding(t *testing.T) {
-	p := &proposer{self: holder{nodeID: "n1", boot: 3}, clock: newFakeClock(1, 0), window: window{low: 7, next: 9}}
+	p := &proposer{self: holder{nodeID: "n1", boot: 3}, clock: clock.NewFake(1, 0), window: window{low: 7, next: 9}}
 	body := []byte{0x52, 0} // an InitCluster without content
 	data := p.appendProposal(nil, []*command{{seq: 7, body: body}, {seq: 1 << 40, body: body}})
 	p.self.nodeID = "another"

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -53,7 +54,7 @@ type reader struct {
 	self    string
 	lead    leadership
 	call    caller
-	clock   clock
+	clock   clock.Clock
 	machine *fsm.Machine
 	rounds  *rounds
 	timeout time.Duration

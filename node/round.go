@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -28,7 +29,7 @@ type rounds struct {
 	self    string
 	lead    leadership
 	call    caller
-	clock   clock
+	clock   clock.Clock
 	timeout time.Duration
 	verify  func() error // instead of the round: a planted defect
 
@@ -156,8 +157,8 @@ func (r *rounds) ask(term uint64, voters []string, need int, changed <-chan stru
 	r.mu.Unlock()
 
 	late := r.clock.NewTimer()
-	defer late.stop()
-	late.setAt(r.clock.Boot() + r.timeout)
+	defer late.Stop()
+	late.SetAt(r.clock.Boot() + r.timeout)
 	for {
 		select {
 		case v := <-q.answers:
@@ -180,7 +181,7 @@ func (r *rounds) ask(term uint64, voters []string, need int, changed <-chan stru
 			if now, ok := r.lead.Serving(); !ok || now != term {
 				return errNotLeader()
 			}
-		case <-late.ring():
+		case <-late.C():
 			return fsm.Errorf(fsm.CodeNoQuorum, "no majority of the voters answered within %v", r.timeout)
 		case <-ctx.Done():
 			return fsm.Errorf(fsm.CodeClosing, "the node has stopped")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -36,8 +37,8 @@ type runLog struct {
 	lead    leadership
 	call    caller
 	witness *witness
-	clock   clock
-	sleep   *sleepDetector
+	clock   clock.Clock
+	sleep   *clock.SuspendDetector
 	log     *slog.Logger
 	timeout time.Duration
 	alone   time.Duration // a report goes by itself if none has gone for so long
@@ -99,7 +100,7 @@ func newRunLog(cfg leaseConfig, w *witness) *runLog {
 		call:    cfg.call,
 		witness: w,
 		clock:   cfg.clock,
-		sleep:   newSleepDetector(cfg.clock),
+		sleep:   clock.NewSuspendDetector(cfg.clock),
 		log:     cfg.log,
 		timeout: 2 * cfg.timing.RaftTimeout,
 		alone:   2 * cfg.timing.RenewInterval,
@@ -124,7 +125,7 @@ func (l *runLog) heldUp(now time.Duration) bool {
 	if !l.watching || l.void {
 		return l.void
 	}
-	_, slept, _ := l.sleep.look()
+	_, slept, _ := l.sleep.Check()
 	if slept == 0 && now-l.looked <= l.limit {
 		return false
 	}
@@ -163,7 +164,7 @@ func (l *runLog) started(id uint64, key string, token uint64) {
 	now := l.clock.Boot()
 	if !l.watching {
 		l.watching, l.void, l.looked = true, false, now
-		_, _, _ = l.sleep.look()
+		_, _, _ = l.sleep.Check()
 		l.poke()
 	}
 	if l.last = now; l.heldUp(now) {
@@ -299,7 +300,7 @@ func (l *runLog) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	a := l.clock.NewTimer()
-	defer a.stop()
+	defer a.Stop()
 	for {
 		next, send := l.next()
 		if send {
@@ -308,12 +309,12 @@ func (l *runLog) run(ctx context.Context) error {
 			}
 		}
 		if next == far {
-			a.stop()
+			a.Stop()
 		} else {
-			a.setAt(next)
+			a.SetAt(next)
 		}
 		select {
-		case <-a.ring():
+		case <-a.C():
 			l.look()
 		case <-l.wake:
 		case <-ctx.Done():

@@ -3,6 +3,7 @@ package node
 import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testhook"
+	"github.com/miwnode/miwnode/node/internal/clock"
 )
 
 // TestHooks are the places where tests of whole clusters (package nodetest, the
@@ -11,7 +12,7 @@ import (
 // seams has not.
 type TestHooks struct {
 	// Clock gives the node a clock of its own rate and offset; nil is the machine's.
-	Clock *TestClock
+	Clock *clock.TestClock
 	// Kill ends Run as kill -9 would end the process: nothing is left,
 	// released or told to anybody.
 	Kill <-chan struct{}

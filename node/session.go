@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 )
 
 const (
@@ -23,7 +24,7 @@ type sessionKeeper struct {
 	timing   leaseTiming
 	lead     leadership
 	machine  *fsm.Machine
-	clock    clock
+	clock    clock.Clock
 	log      *slog.Logger
 	propose  proposeFunc
 	renewals *renewals
@@ -32,7 +33,7 @@ type sessionKeeper struct {
 	rule     trustRule
 	defects  Defects
 	seams    *TestHooks
-	sleep    *sleepDetector
+	sleep    *clock.SuspendDetector
 	sleeps   *sleepLog
 	observe  observer
 	poked    chan struct{} // one slot: look again
@@ -75,7 +76,7 @@ func newSessionKeeper(cfg leaseConfig, propose proposeFunc, renewals *renewals, 
 		rule:     newTrustRule(cfg.timing.SessionTTL, cfg.timing.Margin, cfg.timing.StopBudget),
 		defects:  cfg.defects,
 		seams:    cfg.seams,
-		sleep:    newSleepDetector(cfg.clock),
+		sleep:    clock.NewSuspendDetector(cfg.clock),
 		sleeps:   newSleepLog(cfg.self.instanceID, propose, cfg.log),
 		observe:  cfg.observe,
 		poked:    make(chan struct{}, 1),
@@ -199,7 +200,7 @@ func (k *sessionKeeper) confirm(ctx context.Context, id string) error {
 // confirmed anew; a wall clock that was set costs one keep-alive and nothing
 // else.
 func (k *sessionKeeper) look() (now time.Duration) {
-	now, slept, stepped := k.sleep.look()
+	now, slept, stepped := k.sleep.Check()
 	if slept == 0 && stepped == 0 {
 		return now
 	}
@@ -317,10 +318,10 @@ func (k *sessionKeeper) hold(ctx context.Context, s *heldSession) {
 
 	woken, unwatch := k.machine.Watch(fsm.InstanceTopic(k.self.instanceID))
 	defer unwatch()
-	ticks, stopTicks := k.clock.Ticks(sleepTickFor(k.timing.Margin))
+	ticks, stopTicks := k.clock.Ticks(clock.SuspendTickFor(k.timing.Margin))
 	defer stopTicks()
 	a := k.clock.NewTimer()
-	defer a.stop()
+	defer a.Stop()
 
 	var (
 		sent     = make(chan sending, 1)
@@ -378,10 +379,10 @@ func (k *sessionKeeper) hold(ctx context.Context, s *heldSession) {
 			}
 			alarmAt = min(alarmAt, at)
 		}
-		a.setAt(alarmAt)
+		a.SetAt(alarmAt)
 
 		select {
-		case <-a.ring():
+		case <-a.C():
 		case <-ticks:
 		case <-woken:
 		case <-k.poked:

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 )
 
 const (
@@ -41,7 +42,7 @@ type slots struct {
 	self    holder
 	propose proposeFunc
 	machine *fsm.Machine
-	clock   clock
+	clock   clock.Clock
 	log     *slog.Logger
 	wake    chan struct{}
 	observe observer
@@ -186,7 +187,7 @@ func (s *slots) runToo(e *fsm.Event) {
 // run gives strays back until ctx ends.
 func (s *slots) run(ctx context.Context) error {
 	a := s.clock.NewTimer()
-	defer a.stop()
+	defer a.Stop()
 	sweep := s.clock.Boot() + sweepEvery
 	for {
 		now := s.clock.Boot()
@@ -201,9 +202,9 @@ func (s *slots) run(ctx context.Context) error {
 		if len(due) > 0 {
 			continue
 		}
-		a.setAt(min(next, sweep))
+		a.SetAt(min(next, sweep))
 		select {
-		case <-a.ring():
+		case <-a.C():
 		case <-s.wake:
 		case <-ctx.Done():
 			return nil

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -28,12 +29,12 @@ func (e *endedError) Error() string   { return e.error.Error() + ": " + e.cause.
 
 // retryPause waits before another try: until the leader changes, at the latest for a
 // short while with jitter that grows with the tries.
-func retryPause(ctx context.Context, c clock, lead leadership, try int) error {
+func retryPause(ctx context.Context, c clock.Clock, lead leadership, try int) error {
 	a := c.NewTimer()
-	defer a.stop()
-	a.setAt(c.Boot() + backOff(try))
+	defer a.Stop()
+	a.SetAt(c.Boot() + backOff(try))
 	select {
-	case <-a.ring():
+	case <-a.C():
 		return nil
 	case <-lead.Changed():
 		return nil

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -33,8 +34,8 @@ type witness struct {
 	machine *fsm.Machine
 	duty    dutyFunc
 	lead    leadership
-	clock   clock
-	sleep   *sleepDetector
+	clock   clock.Clock
+	sleep   *clock.SuspendDetector
 	log     *slog.Logger
 	observe observer
 	wake    chan struct{} // one slot: an overlap waits to be recorded
@@ -53,7 +54,7 @@ type witness struct {
 func newWitness(cfg leaseConfig, duty dutyFunc) *witness {
 	return &witness{
 		machine: cfg.machine, duty: duty, lead: cfg.lead, clock: cfg.clock, log: cfg.log, observe: cfg.observe,
-		sleep: newSleepDetector(cfg.clock), wake: make(chan struct{}, 1),
+		sleep: clock.NewSuspendDetector(cfg.clock), wake: make(chan struct{}, 1),
 	}
 }
 
@@ -62,7 +63,7 @@ func (w *witness) serve(ctx context.Context, term uint64) error {
 	w.mu.Lock()
 	w.term = term
 	w.forget()
-	_, _, _ = w.sleep.look()
+	_, _, _ = w.sleep.Check()
 	w.found = nil
 	w.mu.Unlock()
 	w.passed.reset(true)
@@ -90,7 +91,7 @@ func (w *witness) serve(ctx context.Context, term uint64) error {
 			}
 			if err := w.record(ctx, term, ops); err != nil {
 				w.log.Debug("overlap not recorded, trying again", "error", err)
-				_ = sleepOn(ctx, w.clock, dutyRetry)
+				_ = clock.Sleep(ctx, w.clock, dutyRetry)
 				continue
 			}
 			w.mu.Lock()
@@ -157,7 +158,7 @@ func (w *witness) take(from sender, term uint64, q *nodepb.RunReport, arrived ti
 	if w.term != term || term == 0 {
 		return nil
 	}
-	if _, slept, _ := w.sleep.look(); slept > 0 {
+	if _, slept, _ := w.sleep.Check(); slept > 0 {
 		// Instants that were mapped to this clock before it jumped don't compare with later ones.
 		w.forget()
 		return nil

@@ -5,13 +5,14 @@ import (
 	"log/slog"
 	"testing"
 
+	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // Reports that come late, twice or under another name change nothing; what is
 // kept is bounded.
 func TestWitness_ReportsAreChecked(t *testing.T) {
-	clk := newFakeClock(1, 0)
+	clk := clock.NewFake(1, 0)
 	var overlaps int
 	w := newWitness(leaseConfig{clock: clk, log: slog.New(slog.DiscardHandler), observe: observer{overlapped: func() { overlaps++ }}}, nil)
 	w.term, w.nodes, w.keys = 7, map[string]*seenNode{}, map[string]*seenKey{}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -22,7 +23,7 @@ type seenBy struct {
 // option gives the nodes clocks of different rates and offsets, and counts.
 func (s *seenBy) option(defects func(i int) Defects) fakeOption {
 	return func(i int, cfg *leaseConfig) {
-		cfg.clock = newFakeClock([]float64{1, 0.975, 1.025}[i%3], time.Duration(i*i)*17*time.Hour)
+		cfg.clock = clock.NewFake([]float64{1, 0.975, 1.025}[i%3], time.Duration(i*i)*17*time.Hour)
 		cfg.observe = observer{
 			overlapped: func() { s.overlaps.Add(1) },
 			gap: func(d time.Duration) {

@@ -1,4 +1,4 @@
-package node
+package clock
 
 import (
 	"math"
@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// fakeClock is a clock with a rate and an offset of its own, for tests whose
+// Fake is a clock with a rate and an offset of its own, for tests whose
 // nodes must disagree about time. It runs on Go's timers, so in a synctest
 // bubble it runs on the bubble's time. A product never uses one.
-type fakeClock struct {
+type Fake struct {
 	*alarms
 	base time.Time
 
@@ -22,11 +22,11 @@ type fakeClock struct {
 	step   time.Duration // of the wall clock
 }
 
-// newFakeClock returns a clock that starts at offset and runs at rate: 1.02
+// NewFake returns a clock that starts at offset and runs at rate: 1.02
 // gains two percent.
-func newFakeClock(rate float64, offset time.Duration) *fakeClock {
+func NewFake(rate float64, offset time.Duration) *Fake {
 	now := time.Now()
-	c := &fakeClock{base: now, rate: rate, offset: offset, since: now}
+	c := &Fake{base: now, rate: rate, offset: offset, since: now}
 	c.alarms = newAlarms(c.Boot, func(d time.Duration) time.Duration {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -36,29 +36,29 @@ func newFakeClock(rate float64, offset time.Duration) *fakeClock {
 }
 
 // elapsed is the time run by the clock's own measure; c.mu is held.
-func (c *fakeClock) elapsed() time.Duration {
+func (c *Fake) elapsed() time.Duration {
 	return c.ran + time.Duration(float64(time.Since(c.since))*c.rate)
 }
 
-func (c *fakeClock) Boot() time.Duration {
+func (c *Fake) Boot() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.offset + c.elapsed() + c.slept
 }
 
-func (c *fakeClock) Mono() time.Duration {
+func (c *Fake) Mono() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.offset + c.elapsed()
 }
 
-func (c *fakeClock) Wall() time.Time {
+func (c *Fake) Wall() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.base.Add(c.offset + c.elapsed() + c.slept + c.step)
 }
 
-func (c *fakeClock) Ticks(d time.Duration) (<-chan struct{}, func()) {
+func (c *Fake) Ticks(d time.Duration) (<-chan struct{}, func()) {
 	all, stopAll := goTicks(d)
 	ticks, done := make(chan struct{}, 1), make(chan struct{})
 	var wg sync.WaitGroup
@@ -82,7 +82,7 @@ func (c *fakeClock) Ticks(d time.Duration) (<-chan struct{}, func()) {
 }
 
 // SetRate changes the rate from now on.
-func (c *fakeClock) SetRate(rate float64) {
+func (c *Fake) SetRate(rate float64) {
 	c.mu.Lock()
 	c.ran, c.since, c.rate = c.elapsed(), time.Now(), rate
 	c.mu.Unlock()
@@ -91,7 +91,7 @@ func (c *fakeClock) SetRate(rate float64) {
 
 // Suspend lets the machine sleep for d in no time: boot and wall time jump, the
 // monotonic clock doesn't.
-func (c *fakeClock) Suspend(d time.Duration) {
+func (c *Fake) Suspend(d time.Duration) {
 	c.mu.Lock()
 	c.slept += d
 	c.mu.Unlock()
@@ -99,7 +99,7 @@ func (c *fakeClock) Suspend(d time.Duration) {
 }
 
 // StepWall moves the wall clock alone.
-func (c *fakeClock) StepWall(d time.Duration) {
+func (c *Fake) StepWall(d time.Duration) {
 	c.mu.Lock()
 	c.step += d
 	c.mu.Unlock()
@@ -107,18 +107,18 @@ func (c *fakeClock) StepWall(d time.Duration) {
 
 // Freeze holds back every alarm and tick, as a stopped process would; Thaw lets
 // those alarms ring that are due.
-func (c *fakeClock) Freeze() { c.setFrozen(true) }
+func (c *Fake) Freeze() { c.setFrozen(true) }
 
-func (c *fakeClock) stopped() bool {
+func (c *Fake) stopped() bool {
 	c.alarms.mu.Lock()
 	defer c.alarms.mu.Unlock()
 	return c.frozen
 }
 
 // Thaw ends Freeze.
-func (c *fakeClock) Thaw() { c.setFrozen(false) }
+func (c *Fake) Thaw() { c.setFrozen(false) }
 
-func (c *fakeClock) setFrozen(frozen bool) {
+func (c *Fake) setFrozen(frozen bool) {
 	c.alarms.mu.Lock()
 	c.alarms.frozen = frozen
 	c.alarms.mu.Unlock()

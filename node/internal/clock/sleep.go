@@ -1,4 +1,4 @@
-package node
+package clock
 
 import (
 	"sync"
@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// sleepTick is how often the clocks are compared without being asked, at most.
-	sleepTick = 250 * time.Millisecond
+	// SuspendTick is how often the clocks are compared without being asked, at most.
+	SuspendTick = 250 * time.Millisecond
 	// shortestSleep is what the comparison takes for a sleep; shorter ones are
 	// in the boot clock's reading anyway.
 	shortestSleep = 20 * time.Millisecond
@@ -15,17 +15,17 @@ const (
 	wallStep = time.Second
 )
 
-// sleepTickFor is the tick under a margin. Ticks are much of what wakes an idle
+// SuspendTickFor is the tick under a margin. Ticks are much of what wakes an idle
 // node. While anything runs or is held, runLog compares the clocks each quarter of a margin
 // besides, and has the alarms ring that a sleep has put off.
-func sleepTickFor(margin time.Duration) time.Duration {
-	return min(max(sleepTick, margin/2), time.Second)
+func SuspendTickFor(margin time.Duration) time.Duration {
+	return min(max(SuspendTick, margin/2), time.Second)
 }
 
-// sleepDetector compares the three clocks. Boot time ahead of monotonic time
+// SuspendDetector compares the three clocks. Boot time ahead of monotonic time
 // means that the machine slept; the wall clock alone means that somebody set it.
-type sleepDetector struct {
-	clock clock
+type SuspendDetector struct {
+	clock Clock
 
 	mu sync.Mutex
 	// ahead is the least that boot time was seen ahead of monotonic time. The
@@ -36,8 +36,8 @@ type sleepDetector struct {
 	wallAt time.Duration // when that was last looked at
 }
 
-func newSleepDetector(c clock) *sleepDetector {
-	d := &sleepDetector{clock: c}
+func NewSuspendDetector(c Clock) *SuspendDetector {
+	d := &SuspendDetector{clock: c}
 	before := c.Mono()
 	boot := c.Boot()
 	d.ahead = boot - before
@@ -45,9 +45,9 @@ func newSleepDetector(c clock) *sleepDetector {
 	return d
 }
 
-// look tells how long the machine slept since the last look and by how much the
+// Check tells how long the machine slept since the last look and by how much the
 // wall clock was set, and when it is now.
-func (d *sleepDetector) look() (now, slept, stepped time.Duration) {
+func (d *SuspendDetector) Check() (now, slept, stepped time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	before := d.clock.Mono()
@@ -60,7 +60,7 @@ func (d *sleepDetector) look() (now, slept, stepped time.Duration) {
 	} else {
 		d.ahead = min(d.ahead, now-before)
 	}
-	if now-d.wallAt < sleepTick/2 {
+	if now-d.wallAt < SuspendTick/2 {
 		return now, slept, 0 // it is asked by every piece of work that wants to go on
 	}
 	d.wallAt = now

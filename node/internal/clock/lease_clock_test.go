@@ -1,4 +1,4 @@
-package node
+package clock
 
 import (
 	"testing"
@@ -13,8 +13,8 @@ func TestClock_Machine(t *testing.T) {
 	c := newMachineClock()
 	before := c.Boot()
 	a := c.NewTimer()
-	a.setAt(before + 2*time.Millisecond)
-	<-a.ring()
+	a.SetAt(before + 2*time.Millisecond)
+	<-a.C()
 	if got := c.Boot() - before; got < 2*time.Millisecond {
 		t.Errorf("rang after %v, want 2ms or later", got)
 	}
@@ -22,8 +22,8 @@ func TestClock_Machine(t *testing.T) {
 	<-ticks
 	<-ticks
 	stop()
-	a.setAt(c.Boot() + time.Hour)
-	a.stop()
+	a.SetAt(c.Boot() + time.Hour)
+	a.Stop()
 	if n := len(c.alarms.set); n != 0 {
 		t.Errorf("%d alarms are set after stop", n)
 	}
@@ -32,20 +32,20 @@ func TestClock_Machine(t *testing.T) {
 // A clock with a rate: its alarms ring by it, not by the bubble's.
 func TestClock_Rate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newFakeClock(1.25, time.Hour)
+		c := NewFake(1.25, time.Hour)
 		if got := c.Boot(); got != time.Hour {
 			t.Errorf("starts at %v, want 1h", got)
 		}
 		began := time.Now()
 		a := c.NewTimer()
-		a.setAt(time.Hour + 10*time.Second)
-		<-a.ring()
+		a.SetAt(time.Hour + 10*time.Second)
+		<-a.C()
 		if got := time.Since(began); got != 8*time.Second {
 			t.Errorf("10s of a clock that gains a quarter took %v, want 8s", got)
 		}
 		c.SetRate(0.5)
-		a.setAt(c.Boot() + time.Second)
-		<-a.ring()
+		a.SetAt(c.Boot() + time.Second)
+		<-a.C()
 		if got := time.Since(began); got != 10*time.Second {
 			t.Errorf("at half rate 1s took %v, want 2s", got-8*time.Second)
 		}
@@ -56,12 +56,12 @@ func TestClock_Rate(t *testing.T) {
 // step of the wall clock moves nothing else.
 func TestClock_Jumps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newFakeClock(1, 0)
+		c := NewFake(1, 0)
 		boot, mono, wall := c.Boot(), c.Mono(), c.Wall()
 		a := c.NewTimer()
-		a.setAt(boot + 20*time.Second)
+		a.SetAt(boot + 20*time.Second)
 		c.Suspend(30 * time.Second)
-		<-a.ring()
+		<-a.C()
 		if got := c.Boot() - boot; got != 30*time.Second {
 			t.Errorf("boot moved by %v, want 30s", got)
 		}
@@ -84,16 +84,16 @@ func TestClock_Jumps(t *testing.T) {
 // Frozen alarms wait for the thaw, as those of a stopped process do.
 func TestClock_Freeze(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newFakeClock(1, 0)
+		c := NewFake(1, 0)
 		a := c.NewTimer()
-		a.setAt(time.Second)
+		a.SetAt(time.Second)
 		c.Freeze()
 		time.Sleep(5 * time.Second)
-		if syncutil.IsClosed(a.ring()) {
+		if syncutil.IsClosed(a.C()) {
 			t.Fatal("rang while frozen")
 		}
 		c.Thaw()
-		<-a.ring()
+		<-a.C()
 		if got := c.Boot(); got != 5*time.Second {
 			t.Errorf("rang at %v, want 5s", got)
 		}
@@ -103,12 +103,12 @@ func TestClock_Freeze(t *testing.T) {
 // The detector tells a sleep from a set wall clock, each once.
 func TestSleepDetector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newFakeClock(1, 0)
-		d := newSleepDetector(c)
+		c := NewFake(1, 0)
+		d := NewSuspendDetector(c)
 		look := func(wantSlept, wantStepped time.Duration) {
 			t.Helper()
-			time.Sleep(sleepTick)
-			if _, slept, stepped := d.look(); slept != wantSlept || stepped != wantStepped {
+			time.Sleep(SuspendTick)
+			if _, slept, stepped := d.Check(); slept != wantSlept || stepped != wantStepped {
 				t.Errorf("slept %v, stepped %v; want %v and %v", slept, stepped, wantSlept, wantStepped)
 			}
 		}

@@ -1,4 +1,4 @@
-package node
+package clock
 
 import (
 	"context"
@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// clock is the one source of time of a node; nothing that a lease rests on
+// Clock is the one source of time of a node; nothing that a lease rests on
 // reads another. Instants are durations since a fixed moment on a clock that
 // also runs while the machine sleeps: Go's monotonic clock stands still then
 // (golang/go#24595), so a lease measured on it would outlive its TTL.
-type clock interface {
+type Clock interface {
 	// Boot is the present instant.
 	Boot() time.Duration
 	// Mono runs with boot but for the time the machine sleeps.
@@ -18,7 +18,7 @@ type clock interface {
 	// Wall is only shown, stamped or compared with itself.
 	Wall() time.Time
 	// NewTimer returns an NewTimer that is not set.
-	NewTimer() *alarm
+	NewTimer() *Timer
 	// Ticks sends about every d and at once after a sleep; stop ends it.
 	Ticks(d time.Duration) (c <-chan struct{}, stop func())
 	// Jumped has all alarms look at the clock again.
@@ -33,13 +33,13 @@ type alarms struct {
 	toGo func(time.Duration) time.Duration
 
 	mu     sync.Mutex
-	set    map[*alarm]struct{} // those that are to ring
+	set    map[*Timer]struct{} // those that are to ring
 	frozen bool
 }
 
-// alarm rings once, at an instant of its clock or soon after. It may be set
+// Timer rings once, at an instant of its clock or soon after. It may be set
 // again at any time; setting or stopping takes back a ring not yet received.
-type alarm struct {
+type Timer struct {
 	of    *alarms
 	c     chan struct{}
 	timer *time.Timer
@@ -48,10 +48,10 @@ type alarm struct {
 }
 
 func newAlarms(boot func() time.Duration, toGo func(time.Duration) time.Duration) *alarms {
-	return &alarms{boot: boot, toGo: toGo, set: map[*alarm]struct{}{}}
+	return &alarms{boot: boot, toGo: toGo, set: map[*Timer]struct{}{}}
 }
 
-func (s *alarms) NewTimer() *alarm { return &alarm{of: s, c: make(chan struct{}, 1)} }
+func (s *alarms) NewTimer() *Timer { return &Timer{of: s, c: make(chan struct{}, 1)} }
 
 // Jumped sets every alarm anew by what the clock says now.
 func (s *alarms) Jumped() {
@@ -62,11 +62,11 @@ func (s *alarms) Jumped() {
 	}
 }
 
-// ring is where the alarm is heard.
-func (a *alarm) ring() <-chan struct{} { return a.c }
+// C is where the alarm is heard.
+func (a *Timer) C() <-chan struct{} { return a.c }
 
-// setAt has the alarm ring at the instant, now if it has passed.
-func (a *alarm) setAt(at time.Duration) {
+// SetAt has the alarm ring at the instant, now if it has passed.
+func (a *Timer) SetAt(at time.Duration) {
 	a.of.mu.Lock()
 	defer a.of.mu.Unlock()
 	a.drain()
@@ -75,7 +75,7 @@ func (a *alarm) setAt(at time.Duration) {
 	a.arm()
 }
 
-func (a *alarm) stop() {
+func (a *Timer) Stop() {
 	a.of.mu.Lock()
 	defer a.of.mu.Unlock()
 	a.drain()
@@ -86,7 +86,7 @@ func (a *alarm) stop() {
 	}
 }
 
-func (a *alarm) drain() {
+func (a *Timer) drain() {
 	select {
 	case <-a.c:
 	default:
@@ -94,7 +94,7 @@ func (a *alarm) drain() {
 }
 
 // arm is called with of.mu held.
-func (a *alarm) arm() {
+func (a *Timer) arm() {
 	if a.of.frozen {
 		return
 	}
@@ -108,7 +108,7 @@ func (a *alarm) arm() {
 
 // fire trusts only the clock: a timer of an earlier setting, or one that the
 // rounding let go early, finds the instant not reached and waits on.
-func (a *alarm) fire() {
+func (a *Timer) fire() {
 	a.of.mu.Lock()
 	defer a.of.mu.Unlock()
 	switch {
@@ -125,13 +125,13 @@ func (a *alarm) fire() {
 	}
 }
 
-// sleepOn waits for d on the clock, or for ctx.
-func sleepOn(ctx context.Context, c clock, d time.Duration) error {
+// Sleep waits for d on the clock, or for ctx.
+func Sleep(ctx context.Context, c Clock, d time.Duration) error {
 	a := c.NewTimer()
-	defer a.stop()
-	a.setAt(c.Boot() + d)
+	defer a.Stop()
+	a.SetAt(c.Boot() + d)
 	select {
-	case <-a.ring():
+	case <-a.C():
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)

@@ -1,18 +1,18 @@
-package node
+package clock
 
 import "time"
 
 // TestClock is the public form of a Fake: it has the controls, and hides the
 // methods that the node reads time with.
-type TestClock struct{ fake *fakeClock }
+type TestClock struct{ fake *Fake }
 
 // NewTestClock returns a clock that starts at offset and runs at rate.
 func NewTestClock(rate float64, offset time.Duration) *TestClock {
-	return &TestClock{newFakeClock(rate, offset)}
+	return &TestClock{NewFake(rate, offset)}
 }
 
-// clockOf returns the clock behind c, or the system clock if c is nil.
-func clockOf(c *TestClock) clock {
+// Of returns the clock behind c, or the system clock if c is nil.
+func Of(c *TestClock) Clock {
 	if c == nil {
 		return newMachineClock()
 	}
