@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
 // Every test that sleeps here runs in a bubble.
@@ -69,7 +71,7 @@ func TestAdmission_NoElectionFromReplayedConfiguration(t *testing.T) {
 }
 
 func TestAdmission_IsStoredForOneCluster(t *testing.T) {
-	f := &folder{dir: t.TempDir(), seams: &TestHooks{}}
+	f := &folder{dir: t.TempDir(), seams: &failpoint.Hooks{}}
 	a, err := openAdmission(f, "")
 	check(t, err)
 	check(t, a.set(admissionRecord{ClusterID: "one", Index: 7, Term: 2}))

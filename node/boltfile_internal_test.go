@@ -18,6 +18,8 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
+
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
 var damages = flag.Int("damages", 400, "how many damaged stores TestBoltFile_Damaged opens")
@@ -135,7 +137,7 @@ func soundStores(t testing.TB) map[string]*folder {
 			t.Fatal(err)
 		}
 		f := &folder{dir: dir}
-		s, err := openStore(f, false, &TestHooks{}, func(error) {})
+		s, err := openStore(f, false, &failpoint.Hooks{}, func(error) {})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -234,7 +236,7 @@ func use(f *folder) (err error) {
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
-	s, err := openStore(f, true, &TestHooks{}, func(error) {})
+	s, err := openStore(f, true, &failpoint.Hooks{}, func(error) {})
 	if err != nil {
 		return err
 	}
@@ -284,14 +286,14 @@ func TestStore_WrongEntry(t *testing.T) {
 	} {
 		f := &folder{dir: memoryDir(t)}
 		var fault error
-		s, err := openStore(f, false, &TestHooks{}, func(err error) { fault = err })
+		s, err := openStore(f, false, &failpoint.Hooks{}, func(err error) { fault = err })
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := errors.Join(s.StoreLogs(entries(rand.New(rand.NewPCG(1, 1)), 1, 10, func() int { return 50 })), s.close()); err != nil {
 			t.Fatal(err)
 		}
-		if s, err = openStore(f, true, &TestHooks{}, func(err error) { fault = err }); err != nil { // what is in the journal goes to bolt
+		if s, err = openStore(f, true, &failpoint.Hooks{}, func(err error) { fault = err }); err != nil { // what is in the journal goes to bolt
 			t.Fatal(err)
 		}
 		if err := s.close(); err != nil {
@@ -308,7 +310,7 @@ func TestStore_WrongEntry(t *testing.T) {
 		}), db.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if s, err = openStore(f, true, &TestHooks{}, func(err error) { fault = err }); err != nil {
+		if s, err = openStore(f, true, &failpoint.Hooks{}, func(err error) { fault = err }); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		answered, done := false, make(chan struct{})

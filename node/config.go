@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -90,7 +91,7 @@ type Config struct {
 	// node has no guard process.
 	Network transport.Network
 
-	seams *TestHooks
+	seams *failpoint.Hooks
 }
 
 // Timing holds the durations of a node. Zero means the default in brackets.

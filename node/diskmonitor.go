@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
 const (
@@ -78,8 +79,8 @@ type diskMonitor struct {
 }
 
 // newDiskMonitor returns a monitor for dir. A write that takes slowAfter counts as slow.
-func newDiskMonitor(dir string, slowAfter time.Duration, seams *TestHooks) *diskMonitor {
-	m := &diskMonitor{slowAfter: slowAfter, space: internalHooks(seams).DiskSpace}
+func newDiskMonitor(dir string, slowAfter time.Duration, seams *failpoint.Hooks) *diskMonitor {
+	m := &diskMonitor{slowAfter: slowAfter, space: failpoint.Internal(seams).DiskSpace}
 	if m.space == nil {
 		m.space = func() (free, total uint64) { return diskSpace(dir) }
 	}

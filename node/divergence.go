@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -91,7 +92,7 @@ func (n *Node) fetchChecksums(ctx context.Context, own checksumHistory, voters [
 func (n *Node) reportMismatch(peer string, revision uint64) {
 	n.log.Error("replicas differ", "peer", peer, "revision", revision)
 	n.metrics.mismatches.Inc()
-	if hook := internalHooks(n.cfg.seams).Diverged; hook != nil {
+	if hook := failpoint.Internal(n.cfg.seams).Diverged; hook != nil {
 		hook(fmt.Errorf("replicas of %s and %s differ at revision %d", n.ident.id, peer, revision))
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
 // Names in the data folder.
@@ -33,8 +34,8 @@ var errLocked = errors.New("locked")
 // folder is a locked data folder.
 type folder struct {
 	dir     string
-	seams   *TestHooks   // nil: none
-	monitor *diskMonitor // nil: none
+	seams   *failpoint.Hooks // nil: none
+	monitor *diskMonitor     // nil: none
 
 	mu   sync.Mutex
 	lock *os.File // nil once released
@@ -231,7 +232,7 @@ func (f *folder) write(name string, v any) error {
 		f.monitor.awaitSpace()
 	}
 	of := stepsOfFile[name]
-	err = around(f.seams, of.write, of.renamed, func() error {
+	err = failpoint.Around(f.seams, of.write, of.renamed, func() error {
 		tmp := f.path(name + ".tmp")
 		if err := writeSynced(tmp, append(b, '\n')); err != nil {
 			return err
@@ -242,7 +243,7 @@ func (f *folder) write(name string, v any) error {
 		err = syncDir(f.dir)
 	}
 	if err == nil {
-		err = hit(f.seams, of.written)
+		err = failpoint.Hit(f.seams, of.written)
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
@@ -271,10 +272,10 @@ func syncDir(dir string) error {
 }
 
 // fileSteps are those around the writing of a file of the folder.
-type fileSteps struct{ write, renamed, written Failpoint }
+type fileSteps struct{ write, renamed, written failpoint.Name }
 
 var stepsOfFile = map[string]fileSteps{
-	identityFile: {StepIdentityWrite, StepIdentityRenamed, StepIdentityWritten},
-	promiseFile:  {StepPromiseWrite, StepPromiseRenamed, StepPromiseWritten},
-	peersFile:    {StepAddressesWrite, StepAddressesRenamed, StepAddressesWritten},
+	identityFile: {failpoint.IdentityWrite, failpoint.IdentityRenamed, failpoint.IdentityWritten},
+	promiseFile:  {failpoint.PromiseWrite, failpoint.PromiseRenamed, failpoint.PromiseWritten},
+	peersFile:    {failpoint.AddressesWrite, failpoint.AddressesRenamed, failpoint.AddressesWritten},
 }

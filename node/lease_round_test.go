@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -253,7 +254,7 @@ func TestRound_VerifyLeaderDefect(t *testing.T) {
 		c.nodes[0].leads, c.nodes[0].serves, c.nodes[0].now = 1, true, 1
 		r := newRounds(leaseConfig{
 			self: holder{nodeID: "n0"}, timing: testTiming, clock: c.nodes[0].clock, lead: c.nodes[0], call: c.nodes[0],
-			verify: func() error { return nil }, defects: Defects{VerifyLeaderProof: true},
+			verify: func() error { return nil }, defects: failpoint.Defects{VerifyLeaderProof: true},
 		})
 		c.isolate(c.nodes[0])
 		if err := r.prove(t.Context(), 1); err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -46,8 +47,8 @@ type leaseConfig struct {
 	replicaErr func() error
 	// verify is raft.VerifyLeader, for Defects.VerifyLeaderProof only.
 	verify  func() error
-	defects Defects
-	seams   *TestHooks // nil: none
+	defects failpoint.Defects
+	seams   *failpoint.Hooks // nil: none
 	observe observer
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
 const (
@@ -41,7 +42,7 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 			Marks:         marks,
 		}
 		if op.RestartProved {
-			if err := hit(k.seams, StepRestartProof); err != nil {
+			if err := failpoint.Hit(k.seams, failpoint.RestartProof); err != nil {
 				return nil, err
 			}
 		}
@@ -51,7 +52,7 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 		err := k.try(ctx, op) // bounded: the proof of a restart may come in later
 		if err == nil {
 			if _, ok := k.machine.View().Session(id); ok && k.remark(ctx, after) {
-				if err := hit(k.seams, StepSessionOpened); err != nil {
+				if err := failpoint.Hit(k.seams, failpoint.SessionOpened); err != nil {
 					return nil, err
 				}
 				return k.opened(id, firstSent), nil

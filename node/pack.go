@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -352,11 +353,11 @@ func (p *proposer) commit(ctx context.Context, e *entry) {
 
 // apply proposes an entry and waits for its outcome.
 func (p *proposer) apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
-	if err := hit(p.seams, StepCommandsPropose); err != nil {
+	if err := failpoint.Hit(p.seams, failpoint.CommandsPropose); err != nil {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "not proposed: %v", err)
 	}
 	out, err := p.lead.Apply(ctx, data)
-	if err == nil && hit(p.seams, StepCommandsCommitted) != nil {
+	if err == nil && failpoint.Hit(p.seams, failpoint.CommandsCommitted) != nil {
 		return nil, fsm.Errorf(fsm.CodeUncertain, "committed, and not answered")
 	}
 	return out, err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
 const (
@@ -79,7 +80,7 @@ type proposer struct {
 	tenure  *tenure
 	limit   int  // maxQueued, less in tests
 	early   bool // answer before commit: a planted defect
-	seams   *TestHooks
+	seams   *failpoint.Hooks
 	// granted is told of each answer, for Defects.AcquireTrusts only.
 	granted func(op fsm.Op, sent time.Duration, r *fsm.Result)
 	wake    chan struct{} // one slot: there is something to do
@@ -194,7 +195,7 @@ func (p *proposer) propose(ctx context.Context, op fsm.Op, opts ...ProposeOption
 		if p.granted != nil {
 			p.granted(op, sent, r.result)
 		}
-		if step, ok := stepOf(op); ok && hit(p.seams, step) != nil {
+		if step, ok := stepOf(op); ok && failpoint.Hit(p.seams, step) != nil {
 			return nil, p.uncertain(c.seq, "the answer was not given")
 		}
 		return r.result, r.err
@@ -469,12 +470,12 @@ func (w *window) finish(seq uint64) {
 func (w *window) span() uint64 { return w.next - w.low }
 
 // stepOf is the step before the answer to a command of this node's own.
-func stepOf(op fsm.Op) (Failpoint, bool) {
+func stepOf(op fsm.Op) (failpoint.Name, bool) {
 	switch op.(type) {
 	case *fsm.Acquire:
-		return StepGrantAnswer, true
+		return failpoint.GrantAnswer, true
 	case *fsm.Release:
-		return StepReleaseAnswer, true
+		return failpoint.ReleaseAnswer, true
 	}
 	return "", false
 }

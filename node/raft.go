@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/logging"
 )
 
@@ -49,7 +50,7 @@ type raftHost struct {
 	store   *store
 	snaps   *snapshotStore
 	disk    *diskMonitor
-	seams   *TestHooks
+	seams   *failpoint.Hooks
 	layer   func() raft.StreamLayer
 	wedged  chan string // asks for a restart, and why; one slot
 
@@ -132,7 +133,7 @@ func (h *raftHost) startLocked() error {
 		if newest != nil && dropSuperseded(cache, newest.Index, newest.Term) != nil {
 			return
 		}
-		run.raft, failure = internalHooks(h.seams).NewRaft(cfg, forward{h.machine, h.seams, h.sawApply, &h.checksums}, run.peers.holdLog(cache), h.store.gateVotes(h.admission), h.snaps, run.peers)
+		run.raft, failure = failpoint.Internal(h.seams).NewRaft(cfg, forward{h.machine, h.seams, h.sawApply, &h.checksums}, run.peers.holdLog(cache), h.store.gateVotes(h.admission), h.snaps, run.peers)
 		// Raft falls back to the older snapshot even if the log does not make up for it.
 		if failure == nil && newest != nil && run.raft.LastIndex() < newest.Index {
 			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", ErrDataDirDamaged, newest.ID, rebuildAdvice)

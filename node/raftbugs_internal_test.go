@@ -18,6 +18,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testhook"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
 // pipeLayer is a stream layer that can dial one other.
@@ -76,14 +77,14 @@ func check(t *testing.T, err error) {
 func runScripted(t *testing.T, test func(t *testing.T, s *scriptedRaft)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedRaft{t: t, dir: t.TempDir()}
-		check(t, s.open(&TestHooks{}))
+		check(t, s.open(&failpoint.Hooks{}))
 		defer func() { s.close() }()
 		check(t, s.run.Load().raft.BootstrapCluster(scriptedVoters).Error())
 		test(t, s)
 	})
 }
 
-func (s *scriptedRaft) open(seams *TestHooks) (err error) {
+func (s *scriptedRaft) open(seams *failpoint.Hooks) (err error) {
 	f, log, layer := &folder{dir: s.dir}, slog.New(slog.DiscardHandler), newPipeLayer(nil)
 	s.raftHost = &raftHost{
 		admission: &admission{}, seams: seams,
@@ -104,7 +105,7 @@ func (s *scriptedRaft) close() {
 	time.Sleep(time.Second)
 }
 
-func (s *scriptedRaft) reopen(seams *TestHooks) {
+func (s *scriptedRaft) reopen(seams *failpoint.Hooks) {
 	s.close()
 	check(s.t, s.open(seams))
 }
@@ -150,8 +151,8 @@ func (s *scriptedRaft) vote(candidate string, term, last, lastTerm uint64) bool 
 	return s.remote.RequestVote("f", "f", q, &r) == nil && r.Granted
 }
 
-func failAt(steps ...Failpoint) *TestHooks {
-	return &TestHooks{Step: func(step Failpoint) error {
+func failAt(steps ...failpoint.Name) *failpoint.Hooks {
+	return &failpoint.Hooks{Step: func(step failpoint.Name) error {
 		for _, s := range steps {
 			if s == step {
 				return errors.New("power failure")
@@ -188,13 +189,13 @@ func TestRaft_SnapshotReplacesStaleLog(t *testing.T) {
 			runScripted(t, func(t *testing.T, s *scriptedRaft) {
 				s.append(2, 1, 1, stale, 1)
 				if crash {
-					s.reopen(failAt(StepSnapshotRestore))
+					s.reopen(failAt(failpoint.SnapshotRestore))
 				}
 				if s.install(10, 3) == crash {
 					t.Fatalf("crash %v: unexpected result of the snapshot", crash)
 				}
 				if crash {
-					s.reopen(&TestHooks{})
+					s.reopen(&failpoint.Hooks{})
 				}
 				// The second time, the leader has missed the response.
 				for _, commit := range []uint64{10, 12} {
@@ -251,7 +252,7 @@ func TestRaft_NoFallbackToSnapshotBehindTheLog(t *testing.T) {
 		s.install(20, 2)
 		s.close()
 		check(t, os.Truncate(filepath.Join(s.snaps.dir, s.snaps.newestMeta().ID, "state.bin"), 5))
-		if err := s.open(&TestHooks{}); !errors.Is(err, ErrDataDirDamaged) {
+		if err := s.open(&failpoint.Hooks{}); !errors.Is(err, ErrDataDirDamaged) {
 			t.Errorf("start returned %v, want ErrFolderDamaged", err)
 		}
 	})
@@ -278,16 +279,16 @@ func TestRaft_TornVoteElectsNoStaleCandidate(t *testing.T) {
 		if !s.vote("b", 2, 1, 1) || !s.append(3, 1, 1, 5, 6) {
 			t.Fatal("vote or append rejected")
 		}
-		s.reopen(failAt(StepVoteSaved, StepVoteTermSaved))
+		s.reopen(failAt(failpoint.VoteSaved, failpoint.VoteTermSaved))
 		s.vote("a", 4, 6, 3)
-		s.reopen(&TestHooks{})
+		s.reopen(&failpoint.Hooks{})
 		if s.vote("b", 4, 1, 1) {
 			t.Error("voted for a candidate that lacks committed entries")
 		}
 		if !s.vote("a", 4, 6, 3) {
 			t.Error("no vote for an up-to-date candidate")
 		}
-		s.reopen(&TestHooks{})
+		s.reopen(&failpoint.Hooks{})
 		if s.vote("b", 4, 6, 3) {
 			t.Error("voted twice in one term")
 		}
@@ -371,8 +372,8 @@ func TestRaft_FuturesEndAtShutdown(t *testing.T) {
 	})
 }
 
-func onCall(call func(testhook.Component, string)) *TestHooks {
-	h := &TestHooks{}
+func onCall(call func(testhook.Component, string)) *failpoint.Hooks {
+	h := &failpoint.Hooks{}
 	testhook.Attach(h, testhook.Hooks{Call: call})
 	return h
 }

@@ -8,13 +8,14 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
 // forward keeps the state from going back when raft is started again under
 // it: raft then replays what the machine has applied already.
 type forward struct {
 	*fsm.Machine
-	seams     *TestHooks
+	seams     *failpoint.Hooks
 	saw       func(time.Duration)
 	checksums *checksumRecorder
 }
@@ -37,7 +38,7 @@ func (f forward) Apply(l *raft.Log) any {
 
 // Restore implements raft.FSM.
 func (f forward) Restore(r io.ReadCloser) error {
-	if err := hit(f.seams, StepSnapshotRestore); err != nil {
+	if err := failpoint.Hit(f.seams, failpoint.SnapshotRestore); err != nil {
 		return err
 	}
 	before := f.View()
@@ -47,7 +48,7 @@ func (f forward) Restore(r io.ReadCloser) error {
 	if after := f.View(); after != before {
 		f.checksums.loaded(after)
 	}
-	return hit(f.seams, StepSnapshotRestored)
+	return failpoint.Hit(f.seams, failpoint.SnapshotRestored)
 }
 
 func (f forward) restore(r io.ReadCloser) error {

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -204,18 +205,18 @@ func (n *Node) CloseCrashed(ctx context.Context, sessionID, nodeID string, boot 
 }
 
 // answerSteps are those around the answer to a call.
-type answerSteps struct{ answer, answered Failpoint }
+type answerSteps struct{ answer, answered failpoint.Name }
 
 var stepsOfMethod = map[transport.Method]answerSteps{
-	methodPropose:   {StepCommandsAnswer, StepCommandsAnswered},
-	methodKeepAlive: {StepKeepAliveAnswer, StepKeepAliveAnswered},
-	methodTerm:      {StepTermAnswer, StepTermAnswered},
-	methodReadIndex: {StepReadAnswer, StepReadAnswered},
-	methodPromise:   {StepPromiseAnswer, StepPromiseAnswered},
+	methodPropose:   {failpoint.CommandsAnswer, failpoint.CommandsAnswered},
+	methodKeepAlive: {failpoint.KeepAliveAnswer, failpoint.KeepAliveAnswered},
+	methodTerm:      {failpoint.TermAnswer, failpoint.TermAnswered},
+	methodReadIndex: {failpoint.ReadAnswer, failpoint.ReadAnswered},
+	methodPromise:   {failpoint.PromiseAnswer, failpoint.PromiseAnswered},
 }
 
 // beforeResponse tells of the step before an answer to a call is given.
-func beforeResponse(s *TestHooks, m transport.Method) error {
+func beforeResponse(s *failpoint.Hooks, m transport.Method) error {
 	if s.Step == nil {
 		return nil
 	}
@@ -227,7 +228,7 @@ func beforeResponse(s *TestHooks, m transport.Method) error {
 
 // afterResponse is told by the transport of an answer that was given; nil if nobody
 // wants to know.
-func afterResponse(s *TestHooks) func(transport.Method) {
+func afterResponse(s *failpoint.Hooks) func(transport.Method) {
 	if s.Step == nil {
 		return nil
 	}

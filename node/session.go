@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
 const (
@@ -31,8 +32,8 @@ type sessionKeeper struct {
 	slots    *slots
 	proved   func(ctx context.Context) bool // of a restart
 	rule     trustRule
-	defects  Defects
-	seams    *TestHooks
+	defects  failpoint.Defects
+	seams    *failpoint.Hooks
 	sleep    *clock.SuspendDetector
 	sleeps   *sleepLog
 	observe  observer

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/logging"
 )
 
@@ -30,14 +31,14 @@ var errStaleSnapshot = errors.New("a newer snapshot was installed meanwhile")
 type snapshotStore struct {
 	raft.SnapshotStore
 	dir    string
-	seams  *TestHooks
+	seams  *failpoint.Hooks
 	health *snapshotHealth
 	newest atomic.Pointer[raft.SnapshotMeta] // nil if there is none
 }
 
 // openSnapshots opens or makes the store of snapshots, and removes what a start
 // before this one left half-written: raft passes it over, and keeps it for ever.
-func openSnapshots(f *folder, seams *TestHooks, l *slog.Logger, health *snapshotHealth) (*snapshotStore, error) {
+func openSnapshots(f *folder, seams *failpoint.Hooks, l *slog.Logger, health *snapshotHealth) (*snapshotStore, error) {
 	s := &snapshotStore{dir: f.path(snapshotsDir), seams: seams, health: health}
 	if err := s.open(l); err != nil {
 		return nil, &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: err.Error()}
@@ -129,7 +130,7 @@ func removePartial(dir string) error {
 // Create implements raft.SnapshotStore.
 func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	sink := &snapshotSink{store: s, index: index, term: term}
-	err := around(s.seams, StepSnapshotCreate, StepSnapshotCreated, func() (err error) {
+	err := failpoint.Around(s.seams, failpoint.SnapshotCreate, failpoint.SnapshotCreated, func() (err error) {
 		if err = s.makeDir(); err == nil {
 			sink.SnapshotSink, err = s.SnapshotStore.Create(version, index, term, c, at, t)
 		}
@@ -156,7 +157,7 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 	if err != nil {
 		return n, s.store.health.record(err)
 	}
-	return n, hit(s.store.seams, StepSnapshotWrote)
+	return n, failpoint.Hit(s.store.seams, failpoint.SnapshotWrote)
 }
 
 // Cancel implements raft.SnapshotSink. On a full disk raft leaves the files behind.
@@ -167,7 +168,7 @@ func (s *snapshotSink) Cancel() error {
 // Close implements io.Closer. It fails if a newer snapshot exists, because raft
 // takes the one that was closed last for the newest (hashicorp/raft#248).
 func (s *snapshotSink) Close() error {
-	if err := s.store.health.record(around(s.store.seams, StepSnapshotClose, StepSnapshotClosed, s.SnapshotSink.Close)); err != nil {
+	if err := s.store.health.record(failpoint.Around(s.store.seams, failpoint.SnapshotClose, failpoint.SnapshotClosed, s.SnapshotSink.Close)); err != nil {
 		return err
 	}
 	for {

@@ -16,6 +16,8 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
+
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
 // store is raft's log and stable store, on a bolt file and the journal before it. Raft panics, and so
@@ -26,7 +28,7 @@ type store struct {
 	bolt    *raftboltdb.BoltStore
 	disk    *logDisk
 	monitor *diskMonitor
-	seams   *TestHooks
+	seams   *failpoint.Hooks
 	fatal   func(error) // must not block
 
 	writer logWriter
@@ -60,7 +62,7 @@ var (
 
 // openStore opens or makes the file. mustExist says that the node has state, so
 // that an empty file is a loss and not a beginning.
-func openStore(f *folder, mustExist bool, seams *TestHooks, fatal func(error)) (s *store, err error) {
+func openStore(f *folder, mustExist bool, seams *failpoint.Hooks, fatal func(error)) (s *store, err error) {
 	damaged := func(format string, args ...any) error {
 		return &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: fmt.Sprintf(format, args...)}
 	}
@@ -119,7 +121,7 @@ func diskRefused(err error) bool {
 
 // openJournalOf opens the journal that belongs to bolt. A bolt file that has none
 // gets one: only then does it name it.
-func openJournalOf(f *folder, bolt *raftboltdb.BoltStore, seams *TestHooks) (*journal, []*raft.Log, error) {
+func openJournalOf(f *folder, bolt *raftboltdb.BoltStore, seams *failpoint.Hooks) (*journal, []*raft.Log, error) {
 	var id journalID
 	path := f.path(journalName)
 	key := []byte(journalKey)
@@ -314,7 +316,7 @@ func (s *store) DeleteRange(from, to uint64) error {
 		return err
 	}
 	return s.write("cut the log", nil, func() error {
-		return around(s.seams, StepLogCut, StepLogWasCut, func() error { return s.disk.deleteRange(from, to) })
+		return failpoint.Around(s.seams, failpoint.LogCut, failpoint.LogWasCut, func() error { return s.disk.deleteRange(from, to) })
 	})
 }
 
@@ -359,6 +361,6 @@ func (s *store) GetUint64(key []byte) (uint64, error) { return s.bolt.GetUint64(
 func (s *store) save(key []byte, write func() error) error {
 	return s.write("save "+string(key), nil, func() error {
 		before, after := stableSteps(key)
-		return around(s.seams, before, after, write)
+		return failpoint.Around(s.seams, before, after, write)
 	})
 }

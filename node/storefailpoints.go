@@ -4,12 +4,14 @@ import (
 	"errors"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
 // watchedJournal tells of what is written to the journal. Its writer is one at a time.
 type watchedJournal struct {
 	journalFile
-	seams *TestHooks
+	seams *failpoint.Hooks
 
 	at    int64 // of the last write
 	bytes int
@@ -17,11 +19,11 @@ type watchedJournal struct {
 
 // WriteAt implements io.WriterAt.
 func (w *watchedJournal) WriteAt(b []byte, at int64) (int, error) {
-	before := StepLogWrite
+	before := failpoint.LogWrite
 	if at < frameStart {
-		before = StepLogBegin
+		before = failpoint.LogBegin
 	}
-	if err := hit(w.seams, before); err != nil {
+	if err := failpoint.Hit(w.seams, before); err != nil {
 		return 0, err
 	}
 	w.at, w.bytes = at, len(b)
@@ -30,11 +32,11 @@ func (w *watchedJournal) WriteAt(b []byte, at int64) (int, error) {
 
 // Sync implements journalFile.
 func (w *watchedJournal) Sync() error {
-	after := StepLogSynced
+	after := failpoint.LogSynced
 	if w.at < frameStart {
-		after = StepLogBegun
-	} else if err := hit(w.seams, StepLogSync); err != nil {
-		if errors.Is(err, ErrTorn) {
+		after = failpoint.LogBegun
+	} else if err := failpoint.Hit(w.seams, failpoint.LogSync); err != nil {
+		if errors.Is(err, failpoint.ErrTorn) {
 			half := w.bytes / 2
 			_, _ = w.journalFile.WriteAt(make([]byte, w.bytes-half), w.at+int64(half)) // it fails anyway
 		}
@@ -43,27 +45,27 @@ func (w *watchedJournal) Sync() error {
 	if err := w.journalFile.Sync(); err != nil {
 		return err
 	}
-	return hit(w.seams, after)
+	return failpoint.Hit(w.seams, after)
 }
 
 // watchedBolt tells of the entries that are moved to bolt.
 type watchedBolt struct {
 	boltLog
-	seams *TestHooks
+	seams *failpoint.Hooks
 }
 
 // StoreLogs implements boltLog.
 func (w watchedBolt) StoreLogs(logs []*raft.Log) error {
-	return around(w.seams, StepLogMove, StepLogMoved, func() error { return w.boltLog.StoreLogs(logs) })
+	return failpoint.Around(w.seams, failpoint.LogMove, failpoint.LogMoved, func() error { return w.boltLog.StoreLogs(logs) })
 }
 
 // stableSteps are those around the saving of a key beside the log.
-func stableSteps(key []byte) (before, after Failpoint) {
+func stableSteps(key []byte) (before, after failpoint.Name) {
 	switch string(key) {
 	case voteTermKey:
-		return StepVoteTermSave, StepVoteTermSaved
+		return failpoint.VoteTermSave, failpoint.VoteTermSaved
 	case voteCandidateKey:
-		return StepVoteSave, StepVoteSaved
+		return failpoint.VoteSave, failpoint.VoteSaved
 	}
-	return StepTermSave, StepTermSaved
+	return failpoint.TermSave, failpoint.TermSaved
 }

@@ -1,10 +1,14 @@
 package node
 
-import "github.com/hashicorp/raft"
+import (
+	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/node/internal/failpoint"
+)
 
 // watchedCalls passes the calls of raft's peers on to raft, one after the other
 // as raft takes them, and tells of its answers; it ends when closing is closed.
-func watchedCalls(calls <-chan raft.RPC, closing <-chan struct{}, step func(Failpoint) error) <-chan raft.RPC {
+func watchedCalls(calls <-chan raft.RPC, closing <-chan struct{}, step func(failpoint.Name) error) <-chan raft.RPC {
 	passed := make(chan raft.RPC)
 	go func() {
 		for {
@@ -27,12 +31,12 @@ func watchedCalls(calls <-chan raft.RPC, closing <-chan struct{}, step func(Fail
 			case <-closing:
 				return
 			}
-			var answering, answered Failpoint
+			var answering, answered failpoint.Name
 			switch call.Command.(type) {
 			case *raft.RequestVoteRequest:
-				answering, answered = StepVoteAnswer, StepVoteAnswered
+				answering, answered = failpoint.VoteAnswer, failpoint.VoteAnswered
 			case *raft.AppendEntriesRequest, *raft.InstallSnapshotRequest:
-				answering, answered = StepAppendAnswer, StepAppendAnswered
+				answering, answered = failpoint.AppendAnswer, failpoint.AppendAnswered
 			default:
 				to <- r
 				continue

@@ -7,6 +7,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
 // raftIOTimeout bounds a raft request of ordinary size; see scaledTimeouts.
@@ -21,7 +23,7 @@ type transportConfig struct {
 	stream  raft.StreamLayer
 	timeout time.Duration // raft's heartbeat and election timeout
 	logger  hclog.Logger
-	seams   *TestHooks
+	seams   *failpoint.Hooks
 
 	logs      raft.LogStore
 	durable   func(index uint64, stopped <-chan struct{}) error // waits until an entry is on disk
@@ -48,7 +50,7 @@ func openTransport(c transportConfig) *peers {
 		p.calls = watchedCalls(p.calls, p.closing, c.seams.Step)
 	}
 	p.former = c.seams.Defects.FormerNudge
-	p.fastPath = internalHooks(c.seams).HeartbeatFastPath
+	p.fastPath = failpoint.Internal(c.seams).HeartbeatFastPath
 	return p
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -21,7 +22,7 @@ type seenBy struct {
 }
 
 // option gives the nodes clocks of different rates and offsets, and counts.
-func (s *seenBy) option(defects func(i int) Defects) fakeOption {
+func (s *seenBy) option(defects func(i int) failpoint.Defects) fakeOption {
 	return func(i int, cfg *leaseConfig) {
 		cfg.clock = clock.NewFake([]float64{1, 0.975, 1.025}[i%3], time.Duration(i*i)*17*time.Hour)
 		cfg.observe = observer{
@@ -165,7 +166,7 @@ func TestWitness_NobodyWaited(t *testing.T) {
 func TestWitness_DoubleRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var seen seenBy
-		c := newFakeCluster(t, 3, seen.option(func(i int) Defects { return Defects{DoubleRun: i == 2} }))
+		c := newFakeCluster(t, 3, seen.option(func(i int) failpoint.Defects { return failpoint.Defects{DoubleRun: i == 2} }))
 		c.nodes[1].openSession()
 		stop, token := take(c.nodes[1], "k")
 		if took, ok := holds(10*time.Second, func() bool { return seen.overlaps.Load() > 0 }); !ok || took > 3*testTiming.RenewInterval {

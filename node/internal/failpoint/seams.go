@@ -1,4 +1,4 @@
-package node
+package failpoint
 
 import (
 	"github.com/miwnode/miwnode/fsm"
@@ -6,11 +6,11 @@ import (
 	"github.com/miwnode/miwnode/node/internal/clock"
 )
 
-// TestHooks are the places where tests of whole clusters (package nodetest, the
+// Hooks are the places where tests of whole clusters (package nodetest, the
 // suites of package jepsen) reach into a node. A product never sets them: the
 // zero value is the real thing, but for the guard process, which a node with
 // seams has not.
-type TestHooks struct {
+type Hooks struct {
 	// Clock gives the node a clock of its own rate and offset; nil is the machine's.
 	Clock *clock.TestClock
 	// Kill ends Run as kill -9 would end the process: nothing is left,
@@ -34,7 +34,7 @@ type TestHooks struct {
 	// Step is told of each step by which something becomes durable or is answered,
 	// on the goroutine that takes it, which goes on when it returns. With an error
 	// the step is not taken: before a write to the disk it is the disk's.
-	Step func(Failpoint) error
+	Step func(Name) error
 	// KernelBoot stands in for the kernel's boot ID; empty reads it.
 	KernelBoot string
 	// Defects are planted bugs that a suite must catch.
@@ -44,7 +44,7 @@ type TestHooks struct {
 }
 
 func init() {
-	testhook.Attach = func(seams any, h testhook.Hooks) { seams.(*TestHooks).hooks = h }
+	testhook.Attach = func(seams any, h testhook.Hooks) { seams.(*Hooks).hooks = h }
 }
 
 // Defects are planted bugs, each named after what it breaks.
@@ -78,5 +78,5 @@ type Defects struct {
 	FSM fsm.Defects
 }
 
-// internalHooks returns the hooks that package testhook has attached to s.
-func internalHooks(s *TestHooks) testhook.Hooks { return s.hooks }
+// Internal returns the hooks that package testhook has attached to s.
+func Internal(s *Hooks) testhook.Hooks { return s.hooks }
