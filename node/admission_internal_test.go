@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
@@ -36,7 +37,7 @@ func TestRaft_VotesForCandidateItDoesNotKnow(t *testing.T) {
 // at index 6. "b" has been cut off since before.
 func TestAdmission_StalePeersGetNothing(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
-		s.admission.record.Store(&admissionRecord{Index: 6, Term: 5})
+		s.admission.Record.Store(&datadir.AdmissionRecord{Index: 6, Term: 5})
 		var r raft.AppendEntriesResponse
 		if err := s.remote.AppendEntries("f", "f", &raft.AppendEntriesRequest{RPCHeader: headerOf("b"), Term: 4}, &r); err == nil || s.Term() == 4 {
 			t.Errorf("a leader of term 4 was followed: error %v, term %d", err, s.Term())
@@ -56,7 +57,7 @@ func TestAdmission_StalePeersGetNothing(t *testing.T) {
 func TestAdmission_NoElectionFromReplayedConfiguration(t *testing.T) {
 	for index, want := range map[uint64]raft.RaftState{0: raft.Leader, 9: raft.Candidate} {
 		runScripted(t, func(t *testing.T, s *scriptedRaft) {
-			s.admission.record.Store(&admissionRecord{Index: index, Term: 2})
+			s.admission.Record.Store(&datadir.AdmissionRecord{Index: index, Term: 2})
 			alone := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "f", Address: "f"}}})
 			check(t, s.remote.AppendEntries("f", "f", &raft.AppendEntriesRequest{
 				RPCHeader: headerOf("a"), Term: 2, PrevLogEntry: 1, PrevLogTerm: 1,
@@ -71,14 +72,14 @@ func TestAdmission_NoElectionFromReplayedConfiguration(t *testing.T) {
 }
 
 func TestAdmission_IsStoredForOneCluster(t *testing.T) {
-	f := &folder{dir: t.TempDir(), seams: &failpoint.Hooks{}}
-	a, err := openAdmission(f, "")
+	f := &datadir.Dir{Root: t.TempDir(), Hooks: &failpoint.Hooks{}}
+	a, err := datadir.OpenAdmission(f, "")
 	check(t, err)
-	check(t, a.set(admissionRecord{ClusterID: "one", Index: 7, Term: 2}))
+	check(t, a.Set(datadir.AdmissionRecord{ClusterID: "one", Index: 7, Term: 2}))
 	for cluster, want := range map[string]uint64{"one": 7, "two": 0} {
-		a, err := openAdmission(f, cluster)
-		if check(t, err); a.get().Index != want {
-			t.Errorf("cluster %s: index %d, want %d", cluster, a.get().Index, want)
+		a, err := datadir.OpenAdmission(f, cluster)
+		if check(t, err); a.Get().Index != want {
+			t.Errorf("cluster %s: index %d, want %d", cluster, a.Get().Index, want)
 		}
 	}
 }

@@ -67,13 +67,13 @@ func (a *artifacts) handleRead(ctx context.Context, peer transport.Identity, q *
 	}
 	s := a.store.Load()
 	if s == nil {
-		return nil, fsm.Errorf(fsm.CodeNotFound, "node %s has no artifacts for others", a.n.ident.id)
+		return nil, fsm.Errorf(fsm.CodeNotFound, "node %s has no artifacts for others", a.n.ident.ID)
 	}
 	select {
 	case a.reads <- struct{}{}:
 		defer func() { <-a.reads }()
 	case <-ctx.Done():
-		return nil, fsm.Errorf(fsm.CodeOverloaded, "node %s is busy with other transfers", a.n.ident.id)
+		return nil, fsm.Errorf(fsm.CodeOverloaded, "node %s is busy with other transfers", a.n.ident.ID)
 	}
 	b := make([]byte, artifactChunk)
 	n, size, err := s.ReadAt(d, b, q.Offset)
@@ -135,7 +135,7 @@ func (a *artifacts) sources() (peers, away []string) {
 	slices.SortStableFunc(members, func(x, y Member) int { return rank(x) - rank(y) })
 	for _, m := range members {
 		switch {
-		case m.NodeID == a.n.ident.id:
+		case m.NodeID == a.n.ident.ID:
 		case rank(m) >= 0:
 			peers = append(peers, m.NodeID)
 		case a.member(m.NodeID):

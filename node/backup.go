@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/workercode"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -82,14 +83,14 @@ func (n *Node) collectArtifacts(ctx context.Context, view *fsm.View, store *arti
 // metGeneration handles a peer of another cluster. A node of an old generation stops
 // for good: with others of its kind it could grant the same leases as the new one.
 func (n *Node) metGeneration(peer transport.Identity) {
-	switch mine := n.ident.clusterID(); {
+	switch mine := n.ident.ClusterID(); {
 	case supersedes(peer.ClusterID, mine):
 		n.rival.superseded.Do(func() {
-			record := supersededRecord{Format: folderFormat, ClusterID: peer.ClusterID, NodeID: peer.NodeID, Addr: peer.Addr}
-			if err := n.folder.write(supersededFile, record); err != nil {
+			record := supersededRecord{Format: datadir.Format, ClusterID: peer.ClusterID, NodeID: peer.NodeID, Addr: peer.Addr}
+			if err := n.folder.Write(supersededFile, record); err != nil {
 				n.log.Error("cannot mark the data directory as superseded", "err", err)
 			}
-			n.fail(record.err(n.folder.dir))
+			n.fail(record.err(n.folder.Root))
 		})
 	case supersedes(mine, peer.ClusterID) && n.members.rare.Allow("generation/"+peer.NodeID):
 		// It may be the guard of a node that has died, which gives up by itself.
@@ -117,8 +118,8 @@ func (n *Node) finishRecovery() error {
 		return checkNotSuperseded(n.folder)
 	}
 	now := clock.Of(n.cfg.seams.Clock).Wall()
-	if n.ident.record.ClusterID, err = startGeneration(n.folder, plan, now, options2{}); err != nil {
-		return fmt.Errorf("start a new generation in %s: %w", n.folder.dir, err)
+	if n.ident.Record.ClusterID, err = startGeneration(n.folder, plan, now, options2{}); err != nil {
+		return fmt.Errorf("start a new generation in %s: %w", n.folder.Root, err)
 	}
 	return nil
 }

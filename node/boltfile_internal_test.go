@@ -19,6 +19,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
@@ -66,7 +67,7 @@ func TestBoltFile_Sound(t *testing.T) {
 	}
 	for seed := range uint64(rounds) {
 		rng := rand.New(rand.NewPCG(seed, 2))
-		path := filepath.Join(memoryDir(t), raftFile)
+		path := filepath.Join(memoryDir(t), datadir.RaftFile)
 		bolt := openBolt(t, path)
 		first, next := uint64(1), uint64(1)
 		sizes := []func() int{
@@ -112,11 +113,11 @@ func TestBoltFile_Sound(t *testing.T) {
 }
 
 // soundStores are raft's stores of several shapes, by name.
-func soundStores(t testing.TB) map[string]*folder {
+func soundStores(t testing.TB) map[string]*datadir.Dir {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(7, 7))
 	base := memoryDir(t)
-	stores := map[string]*folder{}
+	stores := map[string]*datadir.Dir{}
 	for name, fill := range map[string]func(s *store) error{
 		"empty": func(*store) error { return nil },
 		"small": func(s *store) error { return s.StoreLogs(entries(rng, 1, 20, func() int { return 30 })) },
@@ -136,7 +137,7 @@ func soundStores(t testing.TB) map[string]*folder {
 		if err := os.Mkdir(dir, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		f := &folder{dir: dir}
+		f := &datadir.Dir{Root: dir}
 		s, err := openStore(f, false, &failpoint.Hooks{}, func(error) {})
 		if err != nil {
 			t.Fatal(err)
@@ -147,7 +148,7 @@ func soundStores(t testing.TB) map[string]*folder {
 		if err := s.close(); err != nil {
 			t.Fatal(err)
 		}
-		cutFree(t, f.path(raftFile))
+		cutFree(t, f.Path(datadir.RaftFile))
 		stores[name] = f
 	}
 	return stores
@@ -197,29 +198,29 @@ func TestBoltFile_Damaged(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		name := names[seed%uint64(len(names))]
 		// The folder stays if the process ends; it is named after what did it.
-		f := &folder{dir: filepath.Join(base, fmt.Sprintf("seed-%d", seed))}
-		if err := os.CopyFS(f.dir, os.DirFS(stores[name].dir)); err != nil {
+		f := &datadir.Dir{Root: filepath.Join(base, fmt.Sprintf("seed-%d", seed))}
+		if err := os.CopyFS(f.Root, os.DirFS(stores[name].Root)); err != nil {
 			t.Fatal(err)
 		}
 		pages := []int{0, 1}
-		for id, met := range walkBolt(t, f.path(raftFile)).met {
+		for id, met := range walkBolt(t, f.Path(datadir.RaftFile)).met {
 			if met {
 				pages = append(pages, id)
 			}
 		}
-		what := damage(t, rng, f.path(raftFile), pages)
+		what := damage(t, rng, f.Path(datadir.RaftFile), pages)
 		if rng.IntN(8) == 0 {
-			what += "; journal: " + damage(t, rng, f.path(journalName), []int{0, 1, 2, 3})
+			what += "; journal: " + damage(t, rng, f.Path(journalName), []int{0, 1, 2, 3})
 		}
 		err := use(f)
-		if errors.Is(err, ErrDataDirDamaged) {
+		if errors.Is(err, datadir.ErrDamaged) {
 			refused++
 			err = nil
 		}
 		if err != nil {
 			t.Errorf("seed %d, store %s, %s: %v", seed, name, what, err)
 		}
-		if err := os.RemoveAll(f.dir); err != nil {
+		if err := os.RemoveAll(f.Root); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -230,7 +231,7 @@ func TestBoltFile_Damaged(t *testing.T) {
 }
 
 // use opens a store, reads and writes it, and has bolt check what came of it.
-func use(f *folder) (err error) {
+func use(f *datadir.Dir) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v", p)
@@ -258,7 +259,7 @@ func use(f *folder) (err error) {
 	if err := s.close(); err != nil {
 		return err
 	}
-	return checked(f.path(raftFile))
+	return checked(f.Path(datadir.RaftFile))
 }
 
 // checked is bolt's own opinion.
@@ -284,7 +285,7 @@ func TestStore_WrongEntry(t *testing.T) {
 		"cut short": func(logs *bbolt.Bucket, key []byte) []byte { v := logs.Get(key); return v[:len(v)/2] },
 		"garbage":   func(logs *bbolt.Bucket, key []byte) []byte { return []byte(strings.Repeat("\xdd", len(logs.Get(key)))) },
 	} {
-		f := &folder{dir: memoryDir(t)}
+		f := &datadir.Dir{Root: memoryDir(t)}
 		var fault error
 		s, err := openStore(f, false, &failpoint.Hooks{}, func(err error) { fault = err })
 		if err != nil {
@@ -299,7 +300,7 @@ func TestStore_WrongEntry(t *testing.T) {
 		if err := s.close(); err != nil {
 			t.Fatal(err)
 		}
-		db, err := bbolt.Open(f.path(raftFile), 0o600, &bbolt.Options{NoFreelistSync: true})
+		db, err := bbolt.Open(f.Path(datadir.RaftFile), 0o600, &bbolt.Options{NoFreelistSync: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -320,7 +321,7 @@ func TestStore_WrongEntry(t *testing.T) {
 			answered = true
 		}()
 		<-done
-		if answered || !errors.Is(fault, ErrStorage) || !strings.Contains(fault.Error(), "read log entry 5") {
+		if answered || !errors.Is(fault, datadir.ErrStorage) || !strings.Contains(fault.Error(), "read log entry 5") {
 			t.Errorf("%s: answered %t, fault %v", name, answered, fault)
 		}
 		if err := s.close(); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -36,22 +37,22 @@ type promise struct {
 // promises is the promise in the data folder. The identity says that there is
 // one, so that a folder that has lost it is not taken for free.
 type promises struct {
-	folder *folder
-	ident  *identity
+	folder *datadir.Dir
+	ident  *datadir.Identity
 
 	mu  sync.Mutex
 	now promise
 }
 
-func openPromises(f *folder, ident *identity) (*promises, error) {
+func openPromises(f *datadir.Dir, ident *datadir.Identity) (*promises, error) {
 	p := &promises{folder: f, ident: ident}
-	found, err := f.read(promiseFile, &p.now)
+	found, err := f.Read(datadir.PromiseFile, &p.now)
 	switch {
 	case err != nil:
 	case found: // the note may be what a crash left out
-		err = ident.notePromise()
-	case ident.promised():
-		err = &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: promiseFile + " is missing, and this node has promised itself to a founding set: " +
+		err = ident.SetPromised()
+	case ident.Promised():
+		err = &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: datadir.PromiseFile + " is missing, and this node has promised itself to a founding set: " +
 			"with a second promise two clusters could be founded; restore the file, or, if no cluster was founded, remove the folder and start an empty one"}
 	}
 	return p, err
@@ -100,11 +101,11 @@ func (p *promises) release(asker string, abandoned []string) error {
 }
 
 func (p *promises) set(now promise) error {
-	now.Format = folderFormat
-	if err := p.folder.write(promiseFile, now); err != nil {
+	now.Format = datadir.Format
+	if err := p.folder.Write(datadir.PromiseFile, now); err != nil {
 		return err
 	}
-	if err := p.ident.notePromise(); err != nil {
+	if err := p.ident.SetPromised(); err != nil {
 		return err
 	}
 	p.now = now
@@ -214,7 +215,7 @@ func (m *membership) checkNoCluster(ctx context.Context) error {
 // found asks the set for its promises and founds the cluster. It returns false
 // if it must be tried again, or another cluster joined.
 func (m *membership) found(ctx context.Context, set []*nodepb.Peer) (bool, error) {
-	want := promise{Asker: m.n.ident.id}
+	want := promise{Asker: m.n.ident.ID}
 	for _, p := range set {
 		want.Members = append(want.Members, p.NodeId)
 	}
@@ -260,7 +261,7 @@ func (m *membership) collect(ctx context.Context, want promise, set []*nodepb.Pe
 	answers := make(chan answer, len(set))
 	asked := 0
 	for _, p := range set {
-		if p.NodeId == m.n.ident.id {
+		if p.NodeId == m.n.ident.ID {
 			continue
 		}
 		asked++
@@ -320,7 +321,7 @@ func (m *membership) handlePromise(_ context.Context, peer transport.Identity, q
 	no := func(format string, args ...any) (*nodepb.PromiseReply, error) {
 		return &nodepb.PromiseReply{Reason: fmt.Sprintf(format, args...)}, nil
 	}
-	if mine := m.n.ident.clusterID(); mine != "" {
+	if mine := m.n.ident.ClusterID(); mine != "" {
 		if mine == q.ClusterId {
 			return &nodepb.PromiseReply{Given: true}, nil
 		}
@@ -333,7 +334,7 @@ func (m *membership) handlePromise(_ context.Context, peer transport.Identity, q
 	inSet := false
 	for _, p := range q.Members {
 		want.Members = append(want.Members, p.NodeId)
-		inSet = inSet || p.NodeId == m.n.ident.id
+		inSet = inSet || p.NodeId == m.n.ident.ID
 	}
 	switch expect := m.n.cfg.BootstrapExpect; {
 	case q.ClusterId == "" || !inSet || want.Members[0] != peer.NodeID || !slices.IsSorted(want.Members):

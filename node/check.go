@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -29,11 +30,11 @@ func (c Config) Check() error {
 
 // checkDataDir returns the ID that the node would have, or "" if it would get a random one.
 func (c Config) checkDataDir() (id string, err error) {
-	f := &folder{dir: c.DataDir}
-	if err := checkWritableDir(c.DataDir); err != nil {
-		return "", &folderError{dir: f.dir, kind: err, text: "can't be used: " + err.Error()}
+	f := &datadir.Dir{Root: c.DataDir}
+	if err := datadir.CheckWritableDir(c.DataDir); err != nil {
+		return "", &datadir.Error{Dir: f.Root, Kind: err, Text: "can't be used: " + err.Error()}
 	}
-	if err := checkNotDiverged(f); err != nil {
+	if err := datadir.CheckNotDiverged(f); err != nil {
 		return "", err
 	}
 	_, pending, err := readRecovery(f)
@@ -43,7 +44,7 @@ func (c Config) checkDataDir() (id string, err error) {
 	if err != nil {
 		return "", err
 	}
-	return checkIdentity(f, c.ID, c.Moved)
+	return datadir.CheckIdentity(f, c.ID, c.Moved)
 }
 
 func (c Config) checkCertificate(id string) error {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -27,7 +28,7 @@ func (n *Node) leaderMismatch() error {
 	if !n.mismatches.has(leader) {
 		return nil
 	}
-	return fsm.Errorf(fsm.CodeNotReady, "replica differs from that of leader %s: start the missing voters so that a majority decides, or stop this node, %s", leader, rebuildAdvice)
+	return fsm.Errorf(fsm.CodeNotReady, "replica differs from that of leader %s: start the missing voters so that a majority decides, or stop this node, %s", leader, datadir.RebuildAdvice)
 }
 
 func (n *Node) handleChecksum(_ context.Context, q *nodepb.ChecksumRequest) (*nodepb.ChecksumReply, error) {
@@ -93,19 +94,19 @@ func (n *Node) reportMismatch(peer string, revision uint64) {
 	n.log.Error("replicas differ", "peer", peer, "revision", revision)
 	n.metrics.mismatches.Inc()
 	if hook := failpoint.Internal(n.cfg.seams).Diverged; hook != nil {
-		hook(fmt.Errorf("replicas of %s and %s differ at revision %d", n.ident.id, peer, revision))
+		hook(fmt.Errorf("replicas of %s and %s differ at revision %d", n.ident.ID, peer, revision))
 	}
 }
 
 // stopDiverged ends the node's work at once, since another node may hold the same
 // leases, and keeps the node from starting on this data directory again.
 func (n *Node) stopDiverged(reason string) error {
-	record := divergedRecord{Format: folderFormat, Reason: reason}
-	err := record.err(n.folder.dir)
+	record := datadir.DivergedRecord{Format: datadir.Format, Reason: reason}
+	err := record.Err(n.folder.Root)
 	n.fail(err)
 	n.lease.keeper.leave(fsm.Errorf(fsm.CodeClosing, "%s", reason))
 	n.lease.keeper.finishAll()
-	if err := n.folder.write(divergedFile, record); err != nil {
+	if err := n.folder.Write(datadir.DivergedFile, record); err != nil {
 		n.log.Error("cannot mark the data directory as diverged", "err", err)
 	}
 	return err

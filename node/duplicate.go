@@ -50,7 +50,7 @@ func duplicateError(message string) error { return fmt.Errorf("%w: %s", ErrDupli
 // known address. It must run before the peer's boot number is recorded, because a
 // higher boot number locks the other process out.
 func (n *Node) checkPeerID(ctx context.Context, peer transport.Identity) error {
-	known, ok := n.book.lookup(peer.NodeID)
+	known, ok := n.book.Lookup(peer.NodeID)
 	if !ok || peer.Addr == known.Addr && peer.Boot <= known.Boot {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (n *Node) checkPeerID(ctx context.Context, peer transport.Identity) error {
 		return nil
 	}
 	// A node that accepts no new connections may still answer raft on an old one.
-	if now, _ := n.book.lookup(peer.NodeID); now == known && n.answeredSince(peer.NodeID, began) {
+	if now, _ := n.book.Lookup(peer.NodeID); now == known && n.answeredSince(peer.NodeID, began) {
 		return fsm.Errorf(fsm.CodeNotReady, "node %s at %s still answers the leader", peer.NodeID, known.Addr)
 	}
 	return ctx.Err()
@@ -87,13 +87,13 @@ func (n *Node) answeredSince(id string, since time.Time) bool {
 // admitUnique is admit with a check for duplicate IDs. If this node is in a cluster
 // and the peer is not, handleJoin makes the check instead.
 func (n *Node) admitUnique(k transport.Kind, peer transport.Identity) error {
-	if peer.ClusterID == n.ident.clusterID() {
+	if peer.ClusterID == n.ident.ClusterID() {
 		if err := n.checkPeerID(context.Background(), peer); err != nil {
 			return err
 		}
-		if known, _ := n.book.lookup(peer.NodeID); peer.ClusterID == "" && peer.Boot < known.Boot {
+		if known, _ := n.book.Lookup(peer.NodeID); peer.ClusterID == "" && peer.Boot < known.Boot {
 			// The higher boot number came from a duplicate that no longer responds.
-			n.book.forgetBoots(n.ident.id)
+			n.book.ForgetBoots(n.ident.ID)
 		}
 	}
 	return n.admit(k, peer)
@@ -102,8 +102,8 @@ func (n *Node) admitUnique(k transport.Kind, peer transport.Identity) error {
 // checkOriginal keeps a possible copy of a data directory from starting while
 // the original runs. This also protects clusters whose members make no check.
 func (n *Node) checkOriginal(ctx context.Context) error {
-	former, ok := n.book.lookup(n.ident.id)
-	if same, _ := n.ident.sameHost(); same || !ok {
+	former, ok := n.book.Lookup(n.ident.ID)
+	if same, _ := n.ident.SameHost(); same || !ok {
 		return nil
 	}
 	return n.checkOwnID(ctx, former.Addr)
@@ -140,10 +140,10 @@ func (n *Node) mustYield(e *transport.RefusedError, self, other transport.Identi
 		// Before bootstrap, peers may disagree about which process came first. Only
 		// the one with the newer data directory exits, so that one of them survives.
 		return cmp.Or(cmp.Compare(self.Boot, other.Boot), cmp.Compare(self.Nonce, other.Nonce)) > 0
-	case n.ident.previous.ClusterID == "" && self.ClusterID != "" && self.Boot > other.Boot:
+	case n.ident.Previous.ClusterID == "" && self.ClusterID != "" && self.Boot > other.Boot:
 		return false // the leader has just admitted it in place of the other
 	case e.Peer.NodeID == self.NodeID:
-		return self.ClusterID == "" || n.ident.moved != ""
+		return self.ClusterID == "" || n.ident.Moved != ""
 	}
 	return e.Refusal == transport.RefusedDuplicateID
 }
@@ -151,10 +151,10 @@ func (n *Node) mustYield(e *transport.RefusedError, self, other transport.Identi
 // undoMove makes a refused copy need Config.Moved again. Otherwise its next start
 // would count as a restart, which proves that the original has stopped.
 func (n *Node) undoMove(cause error) {
-	if !errors.Is(cause, ErrDuplicateID) || n.ident.fresh {
+	if !errors.Is(cause, ErrDuplicateID) || n.ident.Fresh {
 		return
 	}
-	if err := n.ident.restoreLocation(); err != nil {
+	if err := n.ident.RestoreLocation(); err != nil {
 		n.log.Error("cannot mark the data directory as a copy: remove it", "err", err)
 	}
 }

@@ -1,6 +1,33 @@
 package node
 
-import "errors"
+import (
+	"errors"
+
+	"github.com/miwnode/miwnode/node/internal/datadir"
+)
+
+// Errors of a data directory, returned by New.
+var (
+	// ErrDataDirInUse means that another process, or another Node, has locked the directory.
+	ErrDataDirInUse = datadir.ErrInUse
+	// ErrDataDirDamaged means that a file in the directory is unreadable or truncated.
+	ErrDataDirDamaged = datadir.ErrDamaged
+	// ErrDataDirNewer means that a newer version wrote the directory.
+	ErrDataDirNewer = datadir.ErrNewer
+	// ErrDataDirCopied means that the directory is not the one on which its node last
+	// started. See Config.Moved.
+	ErrDataDirCopied = datadir.ErrCopied
+	// ErrOtherCluster means that the directory belongs to a different cluster than its
+	// peers or its state, or to an old generation of a recovered or restored cluster.
+	ErrOtherCluster = datadir.ErrOtherCluster
+	// ErrOtherID means that the directory has a node ID other than Config.ID.
+	ErrOtherID = datadir.ErrOtherID
+)
+
+// ErrStorage is wrapped by the error of Run when the log, the term or the vote could
+// not be written, or the data directory is gone or read-only. The node stops before
+// it can violate a guarantee.
+var ErrStorage = datadir.ErrStorage
 
 // ErrDuplicateID is in the error of Run when a running member of the cluster has
 // the same node ID. That member is not affected.

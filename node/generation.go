@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -62,7 +63,7 @@ type supersededRecord struct {
 }
 
 func (r supersededRecord) err(dir string) error {
-	return &folderError{dir: dir, kind: ErrOtherCluster, text: fmt.Sprintf(
+	return &datadir.Error{Dir: dir, Kind: datadir.ErrOtherCluster, Text: fmt.Sprintf(
 		"belongs to an old generation: the cluster was recovered or restored, and node %s at %s runs the result; "+
 			"move this directory aside and start with an empty one, which joins the new generation "+
 			"(if the recovery was a mistake, stop the new generation and delete %s)",
@@ -70,12 +71,12 @@ func (r supersededRecord) err(dir string) error {
 }
 
 // checkNotSuperseded refuses the data directory of an old generation.
-func checkNotSuperseded(f *folder) error {
+func checkNotSuperseded(f *datadir.Dir) error {
 	var later supersededRecord
-	if found, err := f.read(supersededFile, &later); !found {
+	if found, err := f.Read(supersededFile, &later); !found {
 		return err
 	}
-	return later.err(f.dir)
+	return later.err(f.Root)
 }
 
 // tokenFloor is where the tokens of a new cluster or generation start: the wall

@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/logging"
 )
 
@@ -15,9 +16,9 @@ import (
 // no earlier one has. Until then the volume may be a clone whose original still
 // holds leases, and a restart on it must not end that session.
 func (n *Node) confirmLocation(ctx context.Context) error {
-	for n.ident.reattached() && syncutil.Sleep(ctx, time.Second) == nil {
-		if onlyBoot(n.View(), n.ident.id, n.ident.boot()) {
-			if err := n.ident.clearReattached(); err != nil {
+	for n.ident.Reattached() && syncutil.Sleep(ctx, time.Second) == nil {
+		if onlyBoot(n.View(), n.ident.ID, n.ident.Boot()) {
+			if err := n.ident.ClearReattached(); err != nil {
 				n.log.Warn("cannot record the data directory's new device: the next restart waits for the session TTL", "err", err)
 			}
 			break
@@ -43,18 +44,18 @@ func onlyBoot(v *fsm.View, nodeID string, boot uint64) (found bool) {
 // watchDisk logs disk problems, and resigns leadership while the node cannot
 // write. It does no I/O, which could block as the write does.
 func (n *Node) watchDisk(ctx context.Context) error {
-	limiter, failing := logging.NewLimiter(slowWriteMemory), false
+	limiter, failing := logging.NewLimiter(datadir.SlowWriteMemory), false
 	for {
-		overdue := n.disk.overdue.Wait()
-		s := n.disk.state()
-		err := s.writeErr()
+		overdue := n.disk.Overdue.Wait()
+		s := n.disk.State()
+		err := s.WriteErr()
 		switch {
 		case err != nil && !failing:
 			n.log.Error("node is not ready", "err", err)
 		case err == nil && failing:
 			n.log.Info("disk accepts writes again")
 		case err == nil:
-			for _, w := range s.warnings() {
+			for _, w := range s.Warnings() {
 				if kind, _, _ := strings.Cut(w, ":"); limiter.Allow(kind) {
 					n.log.Warn(w)
 				}
@@ -63,12 +64,12 @@ func (n *Node) watchDisk(ctx context.Context) error {
 		failing = err != nil
 		// A full disk blocks a write too. By then the followers have said whether
 		// theirs take the same entry.
-		if s.blocked() {
+		if s.Blocked() {
 			n.raft.resign(err)
 		}
-		next := folderLook
-		if failing || s.pending > 0 {
-			next = diskPollInterval
+		next := datadir.CheckInterval
+		if failing || s.Pending > 0 {
+			next = datadir.DiskPollInterval
 		}
 		select {
 		case <-overdue:
@@ -82,7 +83,7 @@ func (n *Node) watchDisk(ctx context.Context) error {
 // watchSnapshots replaces a snapshot that has been removed. Without it the node
 // could neither restart nor bring a follower up to date.
 func (n *Node) watchSnapshots(ctx context.Context) error {
-	for syncutil.Sleep(ctx, folderLook) == nil {
+	for syncutil.Sleep(ctx, datadir.CheckInterval) == nil {
 		err := n.raft.snaps.check()
 		if err != nil {
 			n.log.Warn("snapshot is missing; taking a new one", "err", n.snapshots.record(err))

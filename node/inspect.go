@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
 // inspect2 implements node.Inspect.
@@ -30,11 +31,11 @@ func inspect2(path string) (*report2, error) {
 		}
 		return b.inspection(), b.file.Close()
 	}
-	f, err := lockFolder(path)
+	f, err := datadir.Lock(path)
 	if err != nil {
 		return nil, err
 	}
-	defer f.release()
+	defer f.Release()
 	r, err := readReplica(f)
 	if err != nil {
 		return nil, err
@@ -51,14 +52,14 @@ type replica struct {
 	warnings    []string
 }
 
-func damagedFolder(f *folder, format string, args ...any) error {
-	return &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: fmt.Sprintf(format, args...) + "; use another survivor or a backup"}
+func damagedFolder(f *datadir.Dir, format string, args ...any) error {
+	return &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: fmt.Sprintf(format, args...) + "; use another survivor or a backup"}
 }
 
 // readReplica loads the newest snapshot and applies the log after it, without writing.
-func readReplica(f *folder) (*replica, error) {
-	var ident identityRecord
-	found, err := f.read(identityFile, &ident)
+func readReplica(f *datadir.Dir) (*replica, error) {
+	var ident datadir.IdentityRecord
+	found, err := f.Read(datadir.IdentityFile, &ident)
 	if err != nil {
 		return nil, err
 	}
@@ -68,14 +69,14 @@ func readReplica(f *folder) (*replica, error) {
 	} else if pending {
 		r.term, r.index = plan.Term, plan.Index
 		r.warnings = append(r.warnings, "this is the state from which the next start begins a new generation")
-		r.state, err = readState(f.path(recoveryStateFile))
+		r.state, err = readState(f.Path(recoveryStateFile))
 		return r, err
 	}
 	if !found {
-		return nil, &folderError{dir: f.dir, kind: fs.ErrNotExist, text: "has no " + identityFile + ": give the --data-dir of a node"}
+		return nil, &datadir.Error{Dir: f.Root, Kind: fs.ErrNotExist, Text: "has no " + datadir.IdentityFile + ": give the --data-dir of a node"}
 	}
 	if ident.ClusterID == "" {
-		return nil, &folderError{dir: f.dir, kind: fs.ErrNotExist, text: "node " + ident.NodeID + " never joined a cluster and has no data"}
+		return nil, &datadir.Error{Dir: f.Root, Kind: fs.ErrNotExist, Text: "node " + ident.NodeID + " never joined a cluster and has no data"}
 	}
 	log, err := openOfflineLog(f)
 	if err != nil {
@@ -88,7 +89,7 @@ func readReplica(f *folder) (*replica, error) {
 		err = r.replay(log)
 	}
 	if _, newer := errors.AsType[*fsm.VersionError](err); newer {
-		return nil, &folderError{dir: f.dir, kind: ErrDataDirNewer, text: err.Error()}
+		return nil, &datadir.Error{Dir: f.Root, Kind: datadir.ErrNewer, Text: err.Error()}
 	}
 	switch {
 	case err != nil:
@@ -112,8 +113,8 @@ func readState(path string) (*fsm.State, error) {
 
 // loadSnapshot loads the newest snapshot that is intact and returns the index of
 // the newest of all. Raft's own store writes to the directory when it is opened.
-func (r *replica) loadSnapshot(f *folder) (newest uint64, err error) {
-	entries, err := os.ReadDir(f.path(snapshotsDir))
+func (r *replica) loadSnapshot(f *datadir.Dir) (newest uint64, err error) {
+	entries, err := os.ReadDir(f.Path(snapshotsDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return 0, err
 	}
@@ -123,7 +124,7 @@ func (r *replica) loadSnapshot(f *folder) (newest uint64, err error) {
 			continue
 		}
 		var meta raft.SnapshotMeta
-		b, err := os.ReadFile(filepath.Join(f.path(snapshotsDir), e.Name(), "meta.json"))
+		b, err := os.ReadFile(filepath.Join(f.Path(snapshotsDir), e.Name(), "meta.json"))
 		if err == nil {
 			err = json.Unmarshal(b, &meta)
 		}
@@ -136,7 +137,7 @@ func (r *replica) loadSnapshot(f *folder) (newest uint64, err error) {
 	}
 	slices.SortFunc(metas, func(a, b raft.SnapshotMeta) int { return cmp.Compare(b.Index, a.Index) })
 	for _, meta := range metas {
-		state, err := readState(filepath.Join(f.path(snapshotsDir), meta.ID, "state.bin"))
+		state, err := readState(filepath.Join(f.Path(snapshotsDir), meta.ID, "state.bin"))
 		if _, newer := errors.AsType[*fsm.VersionError](err); newer {
 			return 0, err
 		}
@@ -179,26 +180,26 @@ func (r *replica) replay(log *offlineLog) (err error) {
 	return nil
 }
 
-func (r *replica) inspection(f *folder) *report2 {
+func (r *replica) inspection(f *datadir.Dir) *report2 {
 	view := r.state.View()
 	in := &report2{NodeID: r.nodeID, LastTerm: r.term, LastIndex: r.index, LastEvent: lastEvent(view), State: view, Warnings: r.warnings}
-	var book bookRecord
-	_, _ = f.read(peersFile, &book) // addresses are optional
+	var book datadir.PeersRecord
+	_, _ = f.Read(datadir.PeersFile, &book) // addresses are optional
 	for _, s := range r.servers {
 		in.Members = append(in.Members, member2{NodeID: string(s.ID), Addr: book.Peers[string(s.ID)].Addr, Voter: s.Suffrage == raft.Voter})
 	}
 	slices.SortFunc(in.Members, func(a, b member2) int { return cmp.Compare(a.NodeID, b.NodeID) })
-	var diverged divergedRecord
-	if found, _ := f.read(divergedFile, &diverged); found {
+	var diverged datadir.DivergedRecord
+	if found, _ := f.Read(datadir.DivergedFile, &diverged); found {
 		in.Warnings = append(in.Warnings, diverged.Reason+"; prefer another survivor")
 	}
 	var later supersededRecord
-	if found, _ := f.read(supersededFile, &later); found {
+	if found, _ := f.Read(supersededFile, &later); found {
 		in.Warnings = append(in.Warnings, fmt.Sprintf("the cluster was already recovered: node %s at %s ran a later generation", later.NodeID, later.Addr))
 	}
 	code := currentCode(view)
 	for _, digest := range slices.Sorted(maps.Keys(code)) {
-		if _, err := os.Stat(filepath.Join(f.path(artifactsDir), digest)); err != nil {
+		if _, err := os.Stat(filepath.Join(f.Path(artifactsDir), digest)); err != nil {
 			in.Warnings = append(in.Warnings, fmt.Sprintf("the code of worker %s is missing: copy %s/%s from another node, or reload the worker", code[digest].Name, artifactsDir, digest))
 		}
 	}

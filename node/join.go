@@ -17,6 +17,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -35,15 +36,15 @@ func newClusterID() string { return uuid.NewString() }
 
 // belong returns once the node belongs to a cluster. It tries for ever.
 func (m *membership) belong(ctx context.Context) error {
-	if err := m.resume(ctx); err != nil || m.n.ident.clusterID() != "" {
+	if err := m.resume(ctx); err != nil || m.n.ident.ClusterID() != "" {
 		return err
 	}
 	wait := joinWaitMin
-	for m.n.ident.clusterID() == "" {
+	for m.n.ident.ClusterID() == "" {
 		if err := m.attempt(ctx); err != nil {
 			return err
 		}
-		if m.n.ident.clusterID() != "" {
+		if m.n.ident.ClusterID() != "" {
 			break
 		}
 		select {
@@ -62,12 +63,12 @@ func (m *membership) belong(ctx context.Context) error {
 // configuration but not its own cluster ID founds on.
 func (m *membership) resume(context.Context) error {
 	had := m.promises.get()
-	if m.n.ident.clusterID() == "" && had.Asker == m.n.ident.id && had.ClusterID != "" && m.n.raft.hasState() {
+	if m.n.ident.ClusterID() == "" && had.Asker == m.n.ident.ID && had.ClusterID != "" && m.n.raft.hasState() {
 		if err := m.adopt(had.ClusterID); err != nil {
 			return err
 		}
 	}
-	if m.n.ident.clusterID() != "" && slices.Equal(m.n.raft.Voters(), []string{m.n.ident.id}) {
+	if m.n.ident.ClusterID() != "" && slices.Equal(m.n.raft.Voters(), []string{m.n.ident.ID}) {
 		m.n.raft.campaign() // nobody else to wait for
 	}
 	return nil
@@ -76,7 +77,7 @@ func (m *membership) resume(context.Context) error {
 // attempt is one round: look around, then found or join.
 func (m *membership) attempt(ctx context.Context) error {
 	m.discover(ctx)
-	if m.n.ident.clusterID() != "" || m.n.Healthy() != nil { // it may have met a member with its ID
+	if m.n.ident.ClusterID() != "" || m.n.Healthy() != nil { // it may have met a member with its ID
 		return nil
 	}
 	peers := withoutSuperseded(m.recent())
@@ -84,7 +85,7 @@ func (m *membership) attempt(ctx context.Context) error {
 		if p.ClusterId == "" {
 			continue
 		}
-		if had := m.promises.get(); had.ClusterID != "" && had.Asker == m.n.ident.id {
+		if had := m.promises.get(); had.ClusterID != "" && had.Asker == m.n.ident.ID {
 			// There is a cluster already: this one must not come to life.
 			if err := m.promises.abandon(had.ClusterID); err != nil {
 				return err
@@ -149,7 +150,7 @@ func (m *membership) whyNoCluster() string {
 		return fmt.Sprintf("the node belongs to no cluster yet: %v", blocked)
 	case expect > 0 && free >= expect:
 		return fmt.Sprintf("the node belongs to no cluster yet: all %d founding nodes are seen; the one with the lowest ID bootstraps the cluster, or its status says why not; last error: %s", expect, errText(last))
-	case expect > 0 && had.ClusterID != "" && had.Asker != m.n.ident.id:
+	case expect > 0 && had.ClusterID != "" && had.Asker != m.n.ident.ID:
 		return fmt.Sprintf("the node belongs to no cluster yet: it waits for node %s, which began to found one; start that again", had.Asker)
 	case expect > 0:
 		return fmt.Sprintf("the node belongs to no cluster yet: %d of %d founding nodes seen; start the others and check the join addresses; last error: %s", free, expect, errText(last))
@@ -204,12 +205,12 @@ func (m *membership) recent() []*nodepb.Peer {
 
 // hear takes in what a peer says of itself.
 func (m *membership) hear(p *nodepb.Peer, boot uint64) {
-	if p == nil || p.NodeId == "" || p.NodeId == m.n.ident.id {
+	if p == nil || p.NodeId == "" || p.NodeId == m.n.ident.ID {
 		return
 	}
 	// A stranger's word about an address counts only once it has joined.
-	if mine := m.n.ident.clusterID(); mine == "" || p.ClusterId == mine {
-		m.n.book.learn(p.NodeId, p.Addr, boot)
+	if mine := m.n.ident.ClusterID(); mine == "" || p.ClusterId == mine {
+		m.n.book.Learn(p.NodeId, p.Addr, boot)
 	}
 	if p.ClusterId != "" {
 		m.sawCluster.Store(true)
@@ -244,7 +245,7 @@ func (m *membership) met(peer transport.Identity) {
 // member of it speaks.
 func (m *membership) follow(_, clusterID string) {
 	had := m.promises.get()
-	if clusterID == "" || m.n.ident.clusterID() != "" || had.ClusterID != clusterID {
+	if clusterID == "" || m.n.ident.ClusterID() != "" || had.ClusterID != clusterID {
 		return
 	}
 	if err := m.adopt(clusterID); err != nil {
@@ -254,12 +255,12 @@ func (m *membership) follow(_, clusterID string) {
 
 // adopt makes the node one of the cluster, for ever.
 func (m *membership) adopt(clusterID string) error {
-	if m.n.ident.clusterID() == "" {
+	if m.n.ident.ClusterID() == "" {
 		// The node may have met duplicates that the cluster has not accepted.
-		defer m.n.book.forgetBoots(m.n.ident.id)
+		defer m.n.book.ForgetBoots(m.n.ident.ID)
 	}
-	if err := m.n.ident.adopt(clusterID); err != nil {
-		if errors.Is(err, ErrStorage) {
+	if err := m.n.ident.Adopt(clusterID); err != nil {
+		if errors.Is(err, datadir.ErrStorage) {
 			m.n.fail(err)
 		}
 		return err
@@ -314,7 +315,7 @@ func (m *membership) greet(ctx context.Context, addr string) error {
 		m.absences.merge(reply.AbsentMs, time.Now())
 	}
 	for _, p := range reply.Known {
-		m.n.book.learn(p.NodeId, p.Addr, 0)
+		m.n.book.Learn(p.NodeId, p.Addr, 0)
 	}
 	return nil
 }
@@ -325,7 +326,7 @@ func (m *membership) candidates(ctx context.Context) []string {
 	if m.noteErr(err); err != nil {
 		m.say("lookup", "join name does not resolve", "err", err)
 	}
-	return m.withoutSelf(append(addrs, m.n.book.addrs(m.n.ident.id)...))
+	return m.withoutSelf(append(addrs, m.n.book.Addrs(m.n.ident.ID)...))
 }
 
 // resolveJoin resolves the join names anew. It returns what it found even with an
@@ -353,7 +354,7 @@ func (m *membership) withoutSelf(addrs []string) []string {
 func (m *membership) announce(ctx context.Context, set []*nodepb.Peer) {
 	var wg sync.WaitGroup
 	for _, p := range set {
-		if p.NodeId != m.n.ident.id {
+		if p.NodeId != m.n.ident.ID {
 			wg.Go(func() { _ = m.greet(ctx, p.Addr) })
 		}
 	}
@@ -372,8 +373,8 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 		return err
 	}
 	m.joined.Store(true)
-	if m.n.ident.clusterID() == "" {
-		if err := m.n.raft.admission.set(admissionRecord{ClusterID: reply.ClusterId, Index: reply.Index, Term: reply.Term}); err != nil {
+	if m.n.ident.ClusterID() == "" {
+		if err := m.n.raft.admission.Set(datadir.AdmissionRecord{ClusterID: reply.ClusterId, Index: reply.Index, Term: reply.Term}); err != nil {
 			m.n.fail(err)
 			return err
 		}
@@ -384,7 +385,7 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 
 func (m *membership) joinRequest() *nodepb.JoinRequest {
 	return &nodepb.JoinRequest{
-		NodeId: m.n.ident.id, Addr: m.n.advertised(), MaxVersion: m.n.version(), Zone: m.n.cfg.Zone, Fresh: !m.n.raft.hasState(),
+		NodeId: m.n.ident.ID, Addr: m.n.advertised(), MaxVersion: m.n.version(), Zone: m.n.cfg.Zone, Fresh: !m.n.raft.hasState(),
 	}
 }
 
@@ -420,7 +421,7 @@ func (m *membership) stay(ctx context.Context) error {
 func (m *membership) rejoin(ctx context.Context) {
 	var last error
 	for _, p := range m.recent() {
-		if p.ClusterId != m.n.ident.clusterID() || m.n.raft.Leader() != "" || syncutil.IsClosed(m.n.Closing()) {
+		if p.ClusterId != m.n.ident.ClusterID() || m.n.raft.Leader() != "" || syncutil.IsClosed(m.n.Closing()) {
 			continue
 		}
 		if last = m.join(ctx, p); last == nil {
@@ -440,14 +441,14 @@ func (m *membership) handleDiscover(_ context.Context, peer transport.Identity, 
 	}
 	m.hear(q.Self, peer.Boot)
 	for _, p := range q.Known {
-		m.n.book.learn(p.NodeId, p.Addr, 0)
+		m.n.book.Learn(p.NodeId, p.Addr, 0)
 	}
 	return &nodepb.DiscoverReply{Self: m.self(), Known: m.recent(), AbsentMs: m.absences.report(time.Now())}, nil
 }
 
 // handleJoin takes a node in as a learner, or passes the request to the leader.
 func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
-	mine := m.n.ident.clusterID()
+	mine := m.n.ident.ClusterID()
 	switch {
 	case mine == "":
 		return nil, fsm.Errorf(fsm.CodeNotReady, "this node belongs to no cluster itself")
@@ -471,7 +472,7 @@ func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q 
 		return m.admit(ctx, q)
 	}
 	leader := m.n.raft.Leader()
-	if leader == "" || leader == m.n.ident.id || q.Forwarded {
+	if leader == "" || leader == m.n.ident.ID || q.Forwarded {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "no leader is known")
 	}
 	q.Forwarded = true
@@ -497,19 +498,19 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	}
 	defer m.door.Release(1)
 	term, leads := m.n.raft.Serving()
-	if r := m.reconciler.Load(); !leads || r != nil && r.record(m.n.ident.id).exited {
+	if r := m.reconciler.Load(); !leads || r != nil && r.record(m.n.ident.ID).exited {
 		// A leader that is about to exit admits nobody: if it is the last voter, the
 		// joiner would belong to a cluster that can never elect another.
-		return nil, fsm.Errorf(fsm.CodeNoQuorum, "node %s no longer leads", m.n.ident.id)
+		return nil, fsm.Errorf(fsm.CodeNoQuorum, "node %s no longer leads", m.n.ident.ID)
 	}
 	if need := m.n.View().Cluster().Version; q.MaxVersion < need {
 		return nil, fsm.Errorf(fsm.CodeWrongState, "the cluster is at state version %d, node %s knows up to %d: run a newer version", need, q.NodeId, q.MaxVersion)
 	}
 	var replaced []string
 	if q.Fresh {
-		replaced = m.n.book.othersAt(q.Addr, q.NodeId)
+		replaced = m.n.book.OthersAt(q.Addr, q.NodeId)
 	}
-	m.n.book.learn(q.NodeId, q.Addr, q.Boot)
+	m.n.book.Learn(q.NodeId, q.Addr, q.Boot)
 	record := func(c memberChange) error { return m.n.recordChange(ctx, c) }
 	for _, id := range replaced {
 		if err := m.n.raft.replace(ctx, id, q.NodeId, record); err != nil {
@@ -520,7 +521,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 		return nil, err
 	}
 	m.changes.Send()
-	return &nodepb.JoinReply{ClusterId: m.n.ident.clusterID(), LeaderId: m.n.ident.id, Index: m.n.raft.confirmed.Load(), Term: term}, nil
+	return &nodepb.JoinReply{ClusterId: m.n.ident.ClusterID(), LeaderId: m.n.ident.ID, Index: m.n.raft.confirmed.Load(), Term: term}, nil
 }
 
 // stillOutside asks a voter that is about to lose its vote whether it still belongs to

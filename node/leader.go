@@ -136,7 +136,7 @@ func (n *Node) inaugural(ctx context.Context, term uint64) ([]fsm.Op, error) {
 	}
 	if n.View().Cluster().ID == "" {
 		first := &fsm.InitCluster{
-			ClusterId: n.ident.clusterID(), Version: n.foundingVersion(), MaxSessionTtlMs: MaxSessionTTL.Milliseconds(),
+			ClusterId: n.ident.ClusterID(), Version: n.foundingVersion(), MaxSessionTtlMs: MaxSessionTTL.Milliseconds(),
 			TokenFloor: tokenFloor(n.clock.Wall()),
 		}
 		if fsm.Needs(first) > first.Version {
@@ -147,12 +147,12 @@ func (n *Node) inaugural(ctx context.Context, term uint64) ([]fsm.Op, error) {
 			ops = append(ops, &fsm.RecordMember{NodeId: string(s.ID), Change: fsm.MemberAdded, Reason: "founded the cluster"})
 		}
 	}
-	return append(ops, &fsm.RecordLeader{NodeId: n.ident.id, Term: term}), nil
+	return append(ops, &fsm.RecordLeader{NodeId: n.ident.ID, Term: term}), nil
 }
 
 // foundingVersion is the state version of a cluster that begins.
 func (n *Node) foundingVersion() uint32 {
-	if p := n.members.promises.get(); p.ClusterID == n.ident.clusterID() {
+	if p := n.members.promises.get(); p.ClusterID == n.ident.ClusterID() {
 		return min(n.version(), max(1, p.Version))
 	}
 	return 1 // raised once all have said what they know
@@ -160,7 +160,7 @@ func (n *Node) foundingVersion() uint32 {
 
 // record commits commands of this leader's own in one entry; refusals don't matter.
 func (n *Node) record(ctx context.Context, ops ...fsm.Op) error {
-	p := &fsm.Proposal{NodeId: n.ident.id, Boot: n.ident.boot()}
+	p := &fsm.Proposal{NodeId: n.ident.ID, Boot: n.ident.Boot()}
 	for _, op := range ops {
 		p.Commands = append(p.Commands, fsm.NewCommand(op))
 	}
@@ -227,7 +227,7 @@ func (n *Node) tryRaise(ctx context.Context) error {
 func (n *Node) commonVersion() uint32 {
 	can := n.version()
 	for _, s := range n.raft.servers() {
-		if id := string(s.ID); id != n.ident.id {
+		if id := string(s.ID); id != n.ident.ID {
 			can = min(can, n.members.version(id))
 		}
 	}

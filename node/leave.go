@@ -40,9 +40,9 @@ func (n *Node) Leave(ctx context.Context) error {
 		if n.life.removed.Load() {
 			return nil
 		}
-		return fsm.Errorf(fsm.CodeUncertain, "node %s stops but may still be a member: if miwnode members lists it, remove it", n.ident.id)
+		return fsm.Errorf(fsm.CodeUncertain, "node %s stops but may still be a member: if miwnode members lists it, remove it", n.ident.ID)
 	case <-ctx.Done():
-		return fsm.Errorf(fsm.CodeUncertain, "node %s is still leaving: %v", n.ident.id, context.Cause(ctx))
+		return fsm.Errorf(fsm.CodeUncertain, "node %s is still leaving: %v", n.ident.ID, context.Cause(ctx))
 	}
 }
 
@@ -84,7 +84,7 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if leader != n.ident.id {
+	if leader != n.ident.ID {
 		go func() {
 			for ; n.raft.Leader() == leader; changed = n.raft.Changed() {
 				select {
@@ -103,7 +103,7 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
 	n.closeNow()
-	if n.ident.clusterID() == "" {
+	if n.ident.ClusterID() == "" {
 		return
 	}
 	// The vote is handed over after a short drain, so as not to delay the successors,
@@ -202,7 +202,7 @@ func (n *Node) voteCanMove() bool {
 	successor := slices.ContainsFunc(servers, func(s raft.Server) bool {
 		return s.Suffrage != raft.Voter && (gossiped[string(s.ID)].state == "alive" || n.answers(string(s.ID)))
 	})
-	return isVoter(servers, n.ident.id) && (successor || len(n.raft.Voters()) > n.cfg.MinVoters)
+	return isVoter(servers, n.ident.ID) && (successor || len(n.raft.Voters()) > n.cfg.MinVoters)
 }
 
 // handleLeave is the leader's half of handOver.

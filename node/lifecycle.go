@@ -109,13 +109,13 @@ func (n *Node) live(ctx context.Context) (killed bool, err error) {
 // closes done then.
 func (n *Node) markDraining(ctx context.Context) (done <-chan struct{}) {
 	ended := make(chan struct{})
-	if _, ok := n.View().Instance(n.ident.instanceID); !ok {
+	if _, ok := n.View().Instance(n.ident.InstanceID); !ok {
 		close(ended)
 		return ended
 	}
 	go func() {
 		defer close(ended)
-		_, err := n.Submit(ctx, &fsm.MarkInstance{InstanceId: n.ident.instanceID, Mark: fsm.MarkDrain, Reason: "node is leaving", By: n.ident.id})
+		_, err := n.Submit(ctx, &fsm.MarkInstance{InstanceId: n.ident.InstanceID, Mark: fsm.MarkDrain, Reason: "node is leaving", By: n.ident.ID})
 		if err != nil {
 			n.log.Info("not marked as draining", "err", err)
 		}
@@ -172,13 +172,13 @@ type leftovers struct {
 // restartProved tells whether every process of the node's earlier starts is
 // gone: the same kernel, the same folder, and nothing left of what they spawned.
 func (n *Node) restartProved(context.Context) bool {
-	ok, why := n.ident.sameHost()
+	ok, why := n.ident.SameHost()
 	ok = ok || n.cfg.seams.Defects.CopyProof
 	l := &n.life.leftover
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !ok {
-		if s, live := n.View().NodeSession(n.ident.id); live && s.Boot < n.ident.boot() && !l.asked {
+		if s, live := n.View().NodeSession(n.ident.ID); live && s.Boot < n.ident.Boot() && !l.asked {
 			l.asked = true
 			n.log.Info("this start does not prove that the former one is over: its session runs out by itself", "why", why)
 		}

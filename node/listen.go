@@ -35,7 +35,7 @@ func (n *Node) bind(ctx context.Context) error {
 		t, err := transport.Listen(cfg)
 		if err == nil {
 			n.trans.Store(t)
-			n.book.learn(n.ident.id, t.AdvertiseAddr(), n.ident.boot())
+			n.book.Learn(n.ident.ID, t.AdvertiseAddr(), n.ident.Boot())
 			return nil
 		}
 		if _, unresolved := errors.AsType[*net.DNSError](err); !unresolved && !retryBind(err) {

@@ -58,9 +58,9 @@ func (m *membership) run(ctx context.Context) error {
 		return err
 	}
 	n := m.n
-	g, err := startGossip(n.trans.Load(), n.ident.id, n.ident.clusterID(), n.secureGossip, gossipMeta{
-		Boot: n.ident.boot(), Version: n.version(), Addr: n.advertised(), Zone: n.cfg.Zone, API: n.cfg.APIAddr, SameUser: n.cfg.sameUserOnly(),
-	}, n.book.learn, n.log)
+	g, err := startGossip(n.trans.Load(), n.ident.ID, n.ident.ClusterID(), n.secureGossip, gossipMeta{
+		Boot: n.ident.Boot(), Version: n.version(), Addr: n.advertised(), Zone: n.cfg.Zone, API: n.cfg.APIAddr, SameUser: n.cfg.sameUserOnly(),
+	}, n.book.Learn, n.log)
 	if err != nil {
 		return err
 	}
@@ -97,11 +97,11 @@ func (m *membership) missing(ctx context.Context) []string {
 	alone := true
 	for _, s := range m.n.raft.servers() {
 		id := string(s.ID)
-		if id == m.n.ident.id || gossiped[id].state == "alive" {
-			alone = alone && id == m.n.ident.id
+		if id == m.n.ident.ID || gossiped[id].state == "alive" {
+			alone = alone && id == m.n.ident.ID
 			continue
 		}
-		if addr, err := m.n.book.resolve(id); err == nil {
+		if addr, err := m.n.book.Resolve(id); err == nil {
 			names = append(names, addr)
 		}
 	}
@@ -195,7 +195,7 @@ func (m *membership) tidy(ctx context.Context, g *gossip) {
 		}
 		m.absences.set(absent, time.Now())
 		for _, id := range g.forget(members) {
-			m.n.book.forget(id)
+			m.n.book.Forget(id)
 		}
 		run.peers.forget(members)
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -47,8 +48,8 @@ func TestFoundingSet(t *testing.T) {
 func TestPromises(t *testing.T) {
 	dir := t.TempDir()
 	open := func() *promises {
-		f := &folder{dir: dir}
-		ident, err := openIdentity(f, "c", "k", false)
+		f := &datadir.Dir{Root: dir}
+		ident, err := datadir.OpenIdentity(f, "c", "k", false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -96,10 +97,10 @@ func TestPromises(t *testing.T) {
 // A promise that is lost is not a node that is free, but one that belongs to a
 // cluster needs none any more.
 func TestPromises_Lost(t *testing.T) {
-	f := &folder{dir: t.TempDir()}
-	open := func() (*identity, *promises, error) {
+	f := &datadir.Dir{Root: t.TempDir()}
+	open := func() (*datadir.Identity, *promises, error) {
 		t.Helper()
-		ident, err := openIdentity(f, "", "k", false)
+		ident, err := datadir.OpenIdentity(f, "", "k", false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -108,7 +109,7 @@ func TestPromises_Lost(t *testing.T) {
 	}
 	lose := func() {
 		t.Helper()
-		if err := os.Remove(f.path(promiseFile)); err != nil {
+		if err := os.Remove(f.Path(datadir.PromiseFile)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -121,10 +122,10 @@ func TestPromises_Lost(t *testing.T) {
 		t.Fatal(err)
 	}
 	lose()
-	if _, _, err = open(); !errors.Is(err, ErrDataDirDamaged) || !strings.Contains(err.Error(), "promise.json is missing, and this node has promised itself to a founding set") {
+	if _, _, err = open(); !errors.Is(err, datadir.ErrDamaged) || !strings.Contains(err.Error(), "promise.json is missing, and this node has promised itself to a founding set") {
 		t.Fatalf("without the promise that was given: %v", err)
 	}
-	if err := f.write(promiseFile, promise{Format: folderFormat, ClusterID: "X", Asker: "a"}); err != nil {
+	if err := f.Write(datadir.PromiseFile, promise{Format: datadir.Format, ClusterID: "X", Asker: "a"}); err != nil {
 		t.Fatal(err)
 	}
 	ident, p, err := open()
@@ -134,7 +135,7 @@ func TestPromises_Lost(t *testing.T) {
 	if p.get().ClusterID != "X" {
 		t.Errorf("restored as %+v", p.get())
 	}
-	if err := ident.adopt("X"); err != nil {
+	if err := ident.Adopt("X"); err != nil {
 		t.Fatal(err)
 	}
 	lose()
@@ -145,8 +146,8 @@ func TestPromises_Lost(t *testing.T) {
 
 // Where the note can't be written no promise is given.
 func TestPromises_NotNoted(t *testing.T) {
-	f := &folder{dir: t.TempDir()}
-	ident, err := openIdentity(f, "", "k", false)
+	f := &datadir.Dir{Root: t.TempDir()}
+	ident, err := datadir.OpenIdentity(f, "", "k", false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +155,7 @@ func TestPromises_NotNoted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Mkdir(f.path(identityFile+".tmp"), 0o700); err != nil { // in the way of the new file
+	if err := os.Mkdir(f.Path(datadir.IdentityFile+".tmp"), 0o700); err != nil { // in the way of the new file
 		t.Fatal(err)
 	}
 	for range 2 {

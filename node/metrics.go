@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
 // metrics are the node's own, in a registry of their own: a process may run
@@ -74,10 +75,10 @@ func newMetrics(n *Node) *metrics {
 		}, func() float64 { return float64(n.snapshots.failures.Load()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "miw_disk_write_pending_seconds", Help: "Age of the oldest unfinished write of the raft log, term or vote.",
-		}, func() float64 { return n.disk.state().pending.Seconds() }),
+		}, func() float64 { return n.disk.State().Pending.Seconds() }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "miw_disk_free_bytes", Help: "Free space on the data directory's file system.",
-		}, func() float64 { return float64(n.disk.state().free) }),
+		}, func() float64 { return float64(n.disk.State().Free) }),
 	)
 	m.reg.MustRegister(m.grants, m.ended, m.gap, m.apply, m.commit, m.renew, m.stop, m.overlaps, m.duties, &present{n: n})
 	m.reg.MustRegister(droppedLogRecords, credentialMetrics{&n.cfg})
@@ -142,7 +143,7 @@ func (p *present) Collect(ch chan<- prometheus.Metric) {
 	gauge(descRoutines, float64(runtime.NumGoroutine()))
 	view := n.View()
 	gauge(descRevision, float64(view.Revision()))
-	if st, err := os.Stat(n.folder.path(raftFile)); err == nil {
+	if st, err := os.Stat(n.folder.Path(datadir.RaftFile)); err == nil {
 		gauge(descLog, float64(st.Size()))
 	}
 	states := map[string]int{"alive": 0, "suspect": 0, "dead": 0, "left": 0}
@@ -156,7 +157,7 @@ func (p *present) Collect(ch chan<- prometheus.Metric) {
 		gauge(descWorkers, float64(count), state)
 	}
 	held := 0
-	if s, ok := view.Instance(n.ident.instanceID); ok {
+	if s, ok := view.Instance(n.ident.InstanceID); ok {
 		held = s.LeaseCount()
 	}
 	gauge(descHeld, float64(held))

@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -22,9 +23,9 @@ type Node struct {
 	cfg     Config // with defaults
 	log     *slog.Logger
 	clock   clock.Clock
-	folder  *folder
-	ident   *identity
-	book    *addressBook
+	folder  *datadir.Dir
+	ident   *datadir.Identity
+	book    *datadir.AddressBook
 	machine *fsm.Machine
 	lease   leaseSide
 	members *membership
@@ -35,7 +36,7 @@ type Node struct {
 
 	creds      credentials
 	artifacts  *artifacts
-	disk       *diskMonitor
+	disk       *datadir.DiskMonitor
 	mismatches mismatches
 	snapshots  snapshotHealth
 
@@ -79,18 +80,18 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	folder, err := openFolder(cfg.DataDir)
+	folder, err := datadir.Open(cfg.DataDir)
 	if err != nil {
 		return nil, err
 	}
-	folder.seams = cfg.seams
+	folder.Hooks = cfg.seams
 	n := &Node{cfg: cfg, folder: folder, life: lifecycle{
 		ready: make(chan struct{}), closing: make(chan struct{}), failed: make(chan error, 1),
 		left: make(chan struct{}), unready: errNotStarted,
 	}}
 	n.life.stopping, n.life.stop = context.WithCancel(context.Background())
 	if err := n.assemble(); err != nil {
-		folder.release()
+		folder.Release()
 		asynclog.Flush(cfg.Logger)
 		return nil, err
 	}
@@ -100,27 +101,27 @@ func New(cfg Config) (*Node, error) {
 // assemble makes the parts, in the order in which they know of each other.
 func (n *Node) assemble() (err error) {
 	cfg := n.cfg
-	if err := checkNotDiverged(n.folder); err != nil {
+	if err := datadir.CheckNotDiverged(n.folder); err != nil {
 		return err
 	}
-	n.disk = newDiskMonitor(cfg.DataDir, max(cfg.Timing.RaftTimeout, DefaultRaftTimeout), cfg.seams)
-	n.folder.monitor = n.disk
-	if n.ident, err = openIdentity(n.folder, cfg.ID, cfg.seams.KernelBoot, cfg.Moved); err != nil {
+	n.disk = datadir.NewDiskMonitor(cfg.DataDir, max(cfg.Timing.RaftTimeout, DefaultRaftTimeout), cfg.seams)
+	n.folder.Monitor = n.disk
+	if n.ident, err = datadir.OpenIdentity(n.folder, cfg.ID, cfg.seams.KernelBoot, cfg.Moved); err != nil {
 		return err
 	}
 	if err := n.finishRecovery(); err != nil {
 		return err
 	}
-	n.log = cfg.Logger.With("node", n.ident.id)
-	n.ident.sayMoved(n.log, cfg.Moved)
-	if n.book, err = openBook(n.folder); err != nil {
+	n.log = cfg.Logger.With("node", n.ident.ID)
+	n.ident.LogMoved(n.log, cfg.Moved)
+	if n.book, err = datadir.OpenAddressBook(n.folder); err != nil {
 		return err
 	}
 	promises, err := openPromises(n.folder, n.ident)
 	if err != nil {
 		return err
 	}
-	admission, err := openAdmission(n.folder, n.ident.clusterID())
+	admission, err := datadir.OpenAdmission(n.folder, n.ident.ClusterID())
 	if err != nil {
 		return err
 	}
@@ -132,9 +133,9 @@ func (n *Node) assemble() (err error) {
 		Defects:   cfg.seams.Defects.FSM,
 	})
 	n.raft = &raftHost{
-		id: n.ident.id, log: n.log, timeout: cfg.Timing.RaftTimeout, machine: n.machine, disk: n.disk, wedged: make(chan string, 1),
+		id: n.ident.ID, log: n.log, timeout: cfg.Timing.RaftTimeout, machine: n.machine, disk: n.disk, wedged: make(chan string, 1),
 		admission: admission, seams: cfg.seams,
-		layer: func() raft.StreamLayer { return n.trans.Load().Raft(n.book.locate) },
+		layer: func() raft.StreamLayer { return n.trans.Load().Raft(n.book.Locate) },
 	}
 	n.raft.checksums.loaded(n.View())
 	n.metrics = newMetrics(n)
@@ -142,7 +143,7 @@ func (n *Node) assemble() (err error) {
 	n.members = newMembership(n, promises)
 	n.lease = newLeaseSide(leaseConfig{
 		self: holder{
-			nodeID: n.ident.id, boot: n.ident.boot(), nonce: n.ident.nonce, instanceID: n.ident.instanceID,
+			nodeID: n.ident.ID, boot: n.ident.Boot(), nonce: n.ident.Nonce, instanceID: n.ident.InstanceID,
 			zone: cfg.Zone, labels: cfg.Labels,
 		},
 		timing: leaseTiming{
@@ -179,14 +180,14 @@ func (n *Node) steps(bg *background) []step {
 		{"gossip", func(context.Context) error { return nil }, n.members.stopGossip}, // started by membership
 		{"background", func(context.Context) error {
 			n.sayListening()
-			bg.run("data folder", n.folder.watch)
+			bg.run("data folder", n.folder.Watch)
 			bg.run("data location", n.confirmLocation)
 			bg.run("credentials", n.watchCredentials)
-			bg.run("disk space", n.disk.run)
+			bg.run("disk space", n.disk.Run)
 			bg.run("disk", n.watchDisk)
 			bg.run("snapshots", n.watchSnapshots)
 			bg.run("replica comparison", n.compareReplicas)
-			bg.run("address book", func(ctx context.Context) error { return n.book.keep(ctx, n.raft.present) })
+			bg.run("address book", func(ctx context.Context) error { return n.book.Run(ctx, n.raft.present) })
 			bg.run("lease side", n.lease.run)
 			bg.run("leadership", n.lead)
 			bg.run("membership", n.members.run)
@@ -253,11 +254,11 @@ func (n *Node) Run(ctx context.Context) error {
 // sayListening is the first line of a node that runs. It is a member, and of use,
 // later: that is told when it is so.
 func (n *Node) sayListening() {
-	msg, cluster := "node listens and looks for the others of its cluster", n.ident.clusterID()
+	msg, cluster := "node listens and looks for the others of its cluster", n.ident.ClusterID()
 	if cluster == "" {
 		msg, cluster = "node listens and looks for a cluster to found or to join", "none yet"
 	}
-	n.log.Info(msg, "addr", n.Addr(), "cluster", cluster, "instance", n.ident.instanceID, "boot", n.ident.boot(), "dir", n.cfg.DataDir)
+	n.log.Info(msg, "addr", n.Addr(), "cluster", cluster, "instance", n.ident.InstanceID, "boot", n.ident.Boot(), "dir", n.cfg.DataDir)
 	n.logAccessWarnings()
 }
 
@@ -276,17 +277,17 @@ func (n *Node) freeFolder(killed bool) {
 			n.log.Warn("runs are outstanding: the data folder stays locked until they return", "runs", len(n.Runs()))
 			go func() {
 				<-idle
-				n.folder.release()
+				n.folder.Release()
 			}()
 			return
 		}
 	}
-	n.folder.release()
+	n.folder.Release()
 }
 
 // openStorage opens the log and the snapshots.
 func (n *Node) openStorage(context.Context) (err error) {
-	if n.raft.store, err = openStore(n.folder, n.ident.clusterID() != "", n.cfg.seams, n.fail); err != nil {
+	if n.raft.store, err = openStore(n.folder, n.ident.ClusterID() != "", n.cfg.seams, n.fail); err != nil {
 		return err
 	}
 	if n.raft.snaps, err = openSnapshots(n.folder, n.cfg.seams, n.log, &n.snapshots); err != nil {
@@ -310,7 +311,7 @@ func (n *Node) applied(o *fsm.Outcome) {
 // sayMarks logs what others do to this instance.
 func (n *Node) sayMarks(o *fsm.Outcome) {
 	for _, e := range o.Events {
-		if e.Who.InstanceID != n.ident.instanceID || e.Note.By == n.ident.id {
+		if e.Who.InstanceID != n.ident.InstanceID || e.Note.By == n.ident.ID {
 			continue
 		}
 		switch e.Type {
@@ -362,19 +363,19 @@ func (n *Node) advertised() string {
 }
 
 // ID is the node ID.
-func (n *Node) ID() string { return n.ident.id }
+func (n *Node) ID() string { return n.ident.ID }
 
 // InstanceID names the instance that this start of the node is: host:pid:uuid.
-func (n *Node) InstanceID() string { return n.ident.instanceID }
+func (n *Node) InstanceID() string { return n.ident.InstanceID }
 
 // Boot numbers the starts of the node: it grows with each.
-func (n *Node) Boot() uint64 { return n.ident.boot() }
+func (n *Node) Boot() uint64 { return n.ident.Boot() }
 
 // Nonce is random and of this start; the node greets its peers with it.
-func (n *Node) Nonce() string { return n.ident.nonce }
+func (n *Node) Nonce() string { return n.ident.Nonce }
 
 // ClusterID is empty until the node belongs to a cluster.
-func (n *Node) ClusterID() string { return n.ident.clusterID() }
+func (n *Node) ClusterID() string { return n.ident.ClusterID() }
 
 // DataDir is the data folder.
 func (n *Node) DataDir() string { return n.cfg.DataDir }

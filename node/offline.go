@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
 // offlineLog is raft.db and the journal, opened read-only.
@@ -22,13 +23,13 @@ type offlineLog struct {
 	warnings []string
 }
 
-func openOfflineLog(f *folder) (*offlineLog, error) {
-	if err := checkBolt(f.path(raftFile)); err != nil {
-		return nil, fmt.Errorf("%s: %w", raftFile, err)
+func openOfflineLog(f *datadir.Dir) (*offlineLog, error) {
+	if err := checkBolt(f.Path(datadir.RaftFile)); err != nil {
+		return nil, fmt.Errorf("%s: %w", datadir.RaftFile, err)
 	}
-	bolt, err := raftboltdb.New(raftboltdb.Options{Path: f.path(raftFile), BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: time.Second}})
+	bolt, err := raftboltdb.New(raftboltdb.Options{Path: f.Path(datadir.RaftFile), BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: time.Second}})
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", raftFile, err)
+		return nil, fmt.Errorf("%s: %w", datadir.RaftFile, err)
 	}
 	log := &offlineLog{bolt: bolt, journal: make(map[uint64]*raft.Log)}
 	if log.last, err = bolt.LastIndex(); err == nil {
@@ -41,7 +42,7 @@ func openOfflineLog(f *folder) (*offlineLog, error) {
 	return log, nil
 }
 
-func (l *offlineLog) readJournal(f *folder) error {
+func (l *offlineLog) readJournal(f *datadir.Dir) error {
 	id, err := l.bolt.Get([]byte(journalKey))
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return nil // created at the first start
@@ -49,7 +50,7 @@ func (l *offlineLog) readJournal(f *folder) error {
 	if err != nil {
 		return err
 	}
-	file, err := os.Open(f.path(journalName))
+	file, err := os.Open(f.Path(journalName))
 	if err != nil {
 		return err
 	}
@@ -85,13 +86,13 @@ type idTransport struct{ raft.Transport }
 
 func (idTransport) EncodePeer(id raft.ServerID, _ raft.ServerAddress) []byte { return []byte(id) }
 
-func writeFirstSnapshot(f *folder, nodeID string, term, index uint64, view *fsm.View) error {
-	store, err := raft.NewFileSnapshotStore(f.dir, raftSnapshotsKept, io.Discard)
+func writeFirstSnapshot(f *datadir.Dir, nodeID string, term, index uint64, view *fsm.View) error {
+	store, err := raft.NewFileSnapshotStore(f.Root, raftSnapshotsKept, io.Discard)
 	if err != nil {
 		return err
 	}
 	alone := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(nodeID), Address: raft.ServerAddress(nodeID)}}}
-	_ = makePrivate(f.path(snapshotsDir)) // the node warns at its start if the file system has no modes
+	_ = makePrivate(f.Path(snapshotsDir)) // the node warns at its start if the file system has no modes
 	sink, err := store.Create(raft.SnapshotVersionMax, index, term, alone, index, idTransport{})
 	if err != nil {
 		return err
@@ -104,12 +105,12 @@ func writeFirstSnapshot(f *folder, nodeID string, term, index uint64, view *fsm.
 
 // writeEmptyLog creates raft.db with a term and no entries. The journal is created
 // at the first start.
-func writeEmptyLog(f *folder, term uint64) error {
-	bolt, err := raftboltdb.New(raftboltdb.Options{Path: f.path(raftFile)})
+func writeEmptyLog(f *datadir.Dir, term uint64) error {
+	bolt, err := raftboltdb.New(raftboltdb.Options{Path: f.Path(datadir.RaftFile)})
 	if err != nil {
 		return err
 	}
-	return errors.Join(bolt.SetUint64([]byte(termKey), term), bolt.Close(), syncDir(f.dir))
+	return errors.Join(bolt.SetUint64([]byte(termKey), term), bolt.Close(), datadir.SyncDir(f.Root))
 }
 
 func (l *offlineLog) close() error { return l.bolt.Close() }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/logging"
 )
@@ -49,7 +50,7 @@ type raftHost struct {
 	machine *fsm.Machine
 	store   *store
 	snaps   *snapshotStore
-	disk    *diskMonitor
+	disk    *datadir.DiskMonitor
 	seams   *failpoint.Hooks
 	layer   func() raft.StreamLayer
 	wedged  chan string // asks for a restart, and why; one slot
@@ -61,7 +62,7 @@ type raftHost struct {
 	refused  refusals
 	changes  syncutil.Broadcast
 
-	admission *admission
+	admission *datadir.Admission
 	ledAt     atomic.Pointer[time.Time] // a recent moment of its last leadership
 	confirmed atomic.Uint64             // index of the last configuration or barrier that this node committed as leader
 	changing  atomic.Bool               // the latest configuration may be uncommitted
@@ -124,10 +125,10 @@ func (h *raftHost) startLocked() error {
 		defer close(done)
 		defer func() {
 			if p := recover(); p != nil {
-				failure = fmt.Errorf("%w: the log or a snapshot is incomplete (%v); to rebuild this node, %s", ErrDataDirDamaged, p, rebuildAdvice)
+				failure = fmt.Errorf("%w: the log or a snapshot is incomplete (%v); to rebuild this node, %s", datadir.ErrDamaged, p, datadir.RebuildAdvice)
 			}
 		}()
-		failure = ErrStorage
+		failure = datadir.ErrStorage
 		// A crash may have come between installing a snapshot and cutting the log.
 		newest := h.snaps.newestMeta()
 		if newest != nil && dropSuperseded(cache, newest.Index, newest.Term) != nil {
@@ -136,7 +137,7 @@ func (h *raftHost) startLocked() error {
 		run.raft, failure = failpoint.Internal(h.seams).NewRaft(cfg, forward{h.machine, h.seams, h.sawApply, &h.checksums}, run.peers.holdLog(cache), h.store.gateVotes(h.admission), h.snaps, run.peers)
 		// Raft falls back to the older snapshot even if the log does not make up for it.
 		if failure == nil && newest != nil && run.raft.LastIndex() < newest.Index {
-			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", ErrDataDirDamaged, newest.ID, rebuildAdvice)
+			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", datadir.ErrDamaged, newest.ID, datadir.RebuildAdvice)
 		}
 	}()
 	<-done
@@ -221,7 +222,7 @@ func (h *raftHost) restart(why string) error {
 	if h.run.Load() == nil {
 		return nil // being stopped
 	}
-	if h.disk.state().slow() {
+	if h.disk.State().Slow() {
 		// Raft is waiting for the disk, and could not stop either.
 		h.refused.reset()
 		return nil

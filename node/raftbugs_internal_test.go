@@ -18,6 +18,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testhook"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
@@ -85,11 +86,11 @@ func runScripted(t *testing.T, test func(t *testing.T, s *scriptedRaft)) {
 }
 
 func (s *scriptedRaft) open(seams *failpoint.Hooks) (err error) {
-	f, log, layer := &folder{dir: s.dir}, slog.New(slog.DiscardHandler), newPipeLayer(nil)
+	f, log, layer := &datadir.Dir{Root: s.dir}, slog.New(slog.DiscardHandler), newPipeLayer(nil)
 	s.raftHost = &raftHost{
-		admission: &admission{}, seams: seams,
+		admission: &datadir.Admission{}, seams: seams,
 		id: "f", log: log, timeout: raftTimeout, machine: fsm.NewMachine(fsm.MachineOptions{}), wedged: make(chan string, 1),
-		disk: newDiskMonitor("", raftTimeout, seams), layer: func() raft.StreamLayer { return layer }, sawApply: func(time.Duration) {},
+		disk: datadir.NewDiskMonitor("", raftTimeout, seams), layer: func() raft.StreamLayer { return layer }, sawApply: func(time.Duration) {},
 	}
 	s.checksums.loaded(s.machine.View())
 	s.store, err = openStore(f, false, seams, func(error) {})
@@ -252,7 +253,7 @@ func TestRaft_NoFallbackToSnapshotBehindTheLog(t *testing.T) {
 		s.install(20, 2)
 		s.close()
 		check(t, os.Truncate(filepath.Join(s.snaps.dir, s.snaps.newestMeta().ID, "state.bin"), 5))
-		if err := s.open(&failpoint.Hooks{}); !errors.Is(err, ErrDataDirDamaged) {
+		if err := s.open(&failpoint.Hooks{}); !errors.Is(err, datadir.ErrDamaged) {
 			t.Errorf("start returned %v, want ErrFolderDamaged", err)
 		}
 	})

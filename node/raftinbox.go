@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
 // snapshotIdleTimeout is how long a snapshot transfer may deliver no data.
@@ -16,9 +18,9 @@ const snapshotIdleTimeout = 3 * time.Second
 // those that raft would mishandle. docs/raft.md lists the cases.
 type raftInbox struct {
 	raft      *raft.Raft
-	admission *admission
+	admission *datadir.Admission
 	logs      raft.LogStore
-	disk      *diskMonitor
+	disk      *datadir.DiskMonitor
 	out       chan raft.RPC // to raft
 	closing   <-chan struct{}
 	// maxWait is how long a heartbeat waits for raft before the inbox responds.
@@ -77,8 +79,8 @@ func skipApplied(q *raft.AppendEntriesRequest, applied uint64) {
 // does not cost the leader its quorum, and with an error while the disk is
 // unusable, so that requests and their connections do not pile up.
 func (in *raftInbox) deliver(rpc raft.RPC) {
-	if term, ok := requestTerm(rpc.Command); ok && term < in.admission.get().Term {
-		rpc.Respond(nil, errBeforeAdmission)
+	if term, ok := requestTerm(rpc.Command); ok && term < in.admission.Get().Term {
+		rpc.Respond(nil, datadir.ErrBeforeAdmission)
 		return
 	}
 	select {
@@ -96,14 +98,14 @@ func (in *raftInbox) deliver(rpc raft.RPC) {
 			return
 		case <-tick.C:
 		}
-		disk := in.disk.state()
+		disk := in.disk.State()
 		if q, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && isHeartbeat(q) && q.Term == in.raft.CurrentTerm() && in.raft.State() == raft.Follower {
 			// Raft counts any response as contact. Success tells peers.heartbeat
 			// whether this node can take entries.
-			rpc.Respond(&raft.AppendEntriesResponse{Term: q.Term, LastLog: in.raft.LastIndex(), Success: !disk.slow()}, nil)
+			rpc.Respond(&raft.AppendEntriesResponse{Term: q.Term, LastLog: in.raft.LastIndex(), Success: !disk.Slow()}, nil)
 			return
 		}
-		if err := disk.writeErr(); err != nil {
+		if err := disk.WriteErr(); err != nil {
 			rpc.Respond(nil, err)
 			return
 		}

@@ -18,7 +18,7 @@ func TestRead_HaltedMachine(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer n.folder.release()
+		defer n.folder.Release()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		n.lease.reader.covers(n.clock.Boot(), 0)

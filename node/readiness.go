@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -28,7 +29,7 @@ func (n *Node) ReadyErr() error {
 	err := n.life.unready
 	n.life.mu.Unlock()
 	if n.Healthy() == nil {
-		if cause := cmp.Or(n.disk.state().writeErr(), n.snapshots.lostErr()); cause != nil {
+		if cause := cmp.Or(n.disk.State().WriteErr(), n.snapshots.lostErr()); cause != nil {
 			return fsm.Errorf(fsm.CodeNotReady, "%v", cause)
 		}
 		err = cmp.Or(n.leaderMismatch(), err)
@@ -61,7 +62,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 		changed := n.raft.Changed()
 		leader := n.raft.Leader()
 		switch {
-		case n.ident.clusterID() == "":
+		case n.ident.ClusterID() == "":
 			n.setReady(errNoLeader)
 		case leader == "":
 			following = ""
@@ -78,10 +79,10 @@ func (n *Node) watchReady(ctx context.Context) error {
 				}
 				continue
 			}
-			if got, want := n.View().Cluster().ID, n.ident.clusterID(); got != want {
-				return &folderError{dir: n.cfg.DataDir, kind: ErrOtherCluster, text: "is of cluster " + want + " but its log of cluster " + got}
+			if got, want := n.View().Cluster().ID, n.ident.ClusterID(); got != want {
+				return &datadir.Error{Dir: n.cfg.DataDir, Kind: datadir.ErrOtherCluster, Text: "is of cluster " + want + " but its log of cluster " + got}
 			}
-			joining := !syncutil.IsClosed(n.Ready()) && (n.members.joined.Load() || !isVoter(n.raft.servers(), n.ident.id))
+			joining := !syncutil.IsClosed(n.Ready()) && (n.members.joined.Load() || !isVoter(n.raft.servers(), n.ident.ID))
 			if joining && !n.settle(ctx) {
 				if syncutil.Sleep(ctx, settlePoll) != nil {
 					return nil
@@ -90,7 +91,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 			}
 			following = leader
 			if n.setReady(nil) {
-				n.log.Info("node is ready", "cluster", n.ident.clusterID(), "leader", leader)
+				n.log.Info("node is ready", "cluster", n.ident.ClusterID(), "leader", leader)
 			}
 		}
 		select {

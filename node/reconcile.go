@@ -136,7 +136,7 @@ func (r *reconciler) confirmCandidate(ctx context.Context, id string) error {
 
 // record returns the record of the member's latest start.
 func (r *reconciler) record(id string) *memberRecord {
-	entry, _ := r.n.book.lookup(id)
+	entry, _ := r.n.book.Lookup(id)
 	rec := r.records[id]
 	if rec == nil || rec.boot < entry.Boot {
 		rec = &memberRecord{boot: entry.Boot}
@@ -158,7 +158,7 @@ func (r *reconciler) observe(ctx context.Context) (clusterState, error) {
 		return clusterState{}, errNotLeader()
 	}
 	s := clusterState{
-		leader: n.ident.id, target: n.cfg.Voters, floor: n.cfg.MinVoters, shrink: n.View().Cluster().Version >= shrinkVersion,
+		leader: n.ident.ID, target: n.cfg.Voters, floor: n.cfg.MinVoters, shrink: n.View().Cluster().Version >= shrinkVersion,
 		failAfter: failTimeouts * timeout, failTogetherAfter: failTogetherTimeouts * timeout, reapAfter: n.cfg.ReapAfter,
 	}
 	now, gossiped := time.Now(), n.members.gossiped()
@@ -170,7 +170,7 @@ func (r *reconciler) observe(ctx context.Context) (clusterState, error) {
 		rec := r.record(id)
 		records[id] = rec
 		m := memberState{id: id, zone: n.cfg.Zone, voter: server.Suffrage == raft.Voter, reachable: true, caughtUp: true, departure: rec.departure}
-		if id != n.ident.id {
+		if id != n.ident.ID {
 			index, acked := run.peers.acked(id)
 			m.zone, m.absentFor = gossiped[id].meta.Zone, n.members.absences.of(id, now)
 			m.reachable = run.peers.available(id, timeout) && !run.peers.failing(id) && !rec.exited && !now.Before(rec.skipUntil)

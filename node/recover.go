@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
 // Recover and Restore write the state to start from to recoveryStateFile, then a
@@ -52,20 +53,20 @@ type recoveryPlan struct {
 	Incomplete bool   `json:"incomplete,omitempty"` // Restore is still unpacking
 }
 
-func readRecovery(f *folder) (plan recoveryPlan, pending bool, err error) {
-	if pending, err = f.read(recoveryFile, &plan); pending && plan.Incomplete {
-		err = &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: "a restore into it was interrupted; run the restore again"}
+func readRecovery(f *datadir.Dir) (plan recoveryPlan, pending bool, err error) {
+	if pending, err = f.Read(recoveryFile, &plan); pending && plan.Incomplete {
+		err = &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: "a restore into it was interrupted; run the restore again"}
 	}
 	return plan, pending, err
 }
 
 // recover2 implements node.Recover.
 func recover2(dir string, opts options2) (kept string, err error) {
-	f, err := lockFolder(dir)
+	f, err := datadir.Lock(dir)
 	if err != nil {
 		return "", err
 	}
-	defer f.release()
+	defer f.Release()
 	r, err := readReplica(f)
 	if err != nil {
 		return "", err
@@ -75,54 +76,54 @@ func recover2(dir string, opts options2) (kept string, err error) {
 		return "", err
 	}
 	if pending && plan.Keep == "" {
-		return "", &folderError{dir: dir, kind: fs.ErrExist, text: "holds a restored backup and needs no recovery; start a node on it"}
+		return "", &datadir.Error{Dir: dir, Kind: fs.ErrExist, Text: "holds a restored backup and needs no recovery; start a node on it"}
 	}
 	var steps []func() error
 	if !pending {
 		view := r.state.View()
-		plan = recoveryPlan{Format: folderFormat, Term: r.term, Index: r.index, Keep: unusedName(f, fmt.Sprintf("generation-%d", view.Cluster().Generation))}
+		plan = recoveryPlan{Format: datadir.Format, Term: r.term, Index: r.index, Keep: unusedName(f, fmt.Sprintf("generation-%d", view.Cluster().Generation))}
 		steps = append(steps, func() error { return writeState(f, view) })
 	}
 	plan.AssumeDead = opts.AssumeDead
-	err = opts.run(append(steps, func() error { return f.write(recoveryFile, plan) })...)
+	err = opts.run(append(steps, func() error { return f.Write(recoveryFile, plan) })...)
 	if err == nil {
 		_, err = startGeneration(f, plan, time.Now(), opts)
 	}
 	if err != nil {
 		return "", fmt.Errorf("recover %s: %w; fix the cause and run it again", dir, err)
 	}
-	return f.path(plan.Keep), nil
+	return f.Path(plan.Keep), nil
 }
 
-func unusedName(f *folder, base string) string {
+func unusedName(f *datadir.Dir, base string) string {
 	for name, i := base, 2; ; name, i = fmt.Sprintf("%s.%d", base, i), i+1 {
-		if _, err := os.Lstat(f.path(name)); err != nil {
+		if _, err := os.Lstat(f.Path(name)); err != nil {
 			return name
 		}
 	}
 }
 
-func writeState(f *folder, view *fsm.View) error {
+func writeState(f *datadir.Dir, view *fsm.View) error {
 	var b bytes.Buffer
 	if err := view.Snapshot(&b); err != nil {
 		return err
 	}
-	if err := writeSynced(f.path(recoveryStateFile), b.Bytes()); err != nil {
+	if err := datadir.WriteSynced(f.Path(recoveryStateFile), b.Bytes()); err != nil {
 		return err
 	}
-	return syncDir(f.dir)
+	return datadir.SyncDir(f.Root)
 }
 
 // startGeneration carries out a plan and returns the new cluster ID. Every step can
 // be repeated. The cluster ID in the identity says whether the raft files in the
 // directory are the former ones, to be kept, or those of an earlier attempt.
-func startGeneration(f *folder, plan recoveryPlan, now time.Time, opts options2) (string, error) {
-	state, err := readState(f.path(recoveryStateFile))
+func startGeneration(f *datadir.Dir, plan recoveryPlan, now time.Time, opts options2) (string, error) {
+	state, err := readState(f.Path(recoveryStateFile))
 	if err != nil {
 		return "", err
 	}
-	var ident identityRecord
-	if _, err := f.read(identityFile, &ident); err != nil {
+	var ident datadir.IdentityRecord
+	if _, err := f.Read(datadir.IdentityFile, &ident); err != nil {
 		return "", err
 	}
 	former := state.View()
@@ -132,17 +133,17 @@ func startGeneration(f *folder, plan recoveryPlan, now time.Time, opts options2)
 	case plan.Keep == "" && ident.ClusterID == "", plan.Keep != "" && ident.ClusterID == id:
 		ident.ClusterID = generation{
 			origin: parseGeneration(id).origin, number: former.Cluster().Generation + 1,
-			floor: max(former.LastToken()+1, tokenFloor(now)), random: randomHex(4),
+			floor: max(former.LastToken()+1, tokenFloor(now)), random: datadir.RandomHex(4),
 		}.clusterID()
 		// This copy of the directory is the original from now on.
-		if mark, err := f.mark(); err == nil {
-			ident.lockMark = mark
+		if mark, err := f.LockID(); err == nil {
+			ident.LockFileID = mark
 		} else {
-			ident.lockMark = lockMark{}
+			ident.LockFileID = datadir.LockFileID{}
 		}
-		steps = append(keepSteps(f, plan.Keep), func() error { return f.write(identityFile, ident) })
+		steps = append(keepSteps(f, plan.Keep), func() error { return f.Write(datadir.IdentityFile, ident) })
 	default:
-		return "", &folderError{dir: f.dir, kind: ErrOtherCluster, text: fmt.Sprintf("belongs to cluster %s, but %s is for cluster %s; remove that file", ident.ClusterID, recoveryFile, id)}
+		return "", &datadir.Error{Dir: f.Root, Kind: datadir.ErrOtherCluster, Text: fmt.Sprintf("belongs to cluster %s, but %s is for cluster %s; remove that file", ident.ClusterID, recoveryFile, id)}
 	}
 	index := plan.Index + 1
 	err = state.Recover(index, fsm.Recovery{
@@ -152,7 +153,7 @@ func startGeneration(f *folder, plan recoveryPlan, now time.Time, opts options2)
 		return "", err
 	}
 	return ident.ClusterID, opts.run(append(steps,
-		func() error { return removeAll(f, raftFile, journalName, snapshotsDir) },
+		func() error { return removeAll(f, datadir.RaftFile, journalName, snapshotsDir) },
 		func() error { return writeFirstSnapshot(f, ident.NodeID, plan.Term, index, state.View()) },
 		func() error { return writeEmptyLog(f, plan.Term) },
 		func() error { return removeAll(f, recoveryFile) },
@@ -162,36 +163,36 @@ func startGeneration(f *folder, plan recoveryPlan, now time.Time, opts options2)
 
 // keepSteps move the files of the former generation to a subdirectory. Artifacts
 // and the addresses of peers remain in use.
-func keepSteps(f *folder, keep string) []func() error {
+func keepSteps(f *datadir.Dir, keep string) []func() error {
 	if keep == "" {
 		return nil
 	}
 	steps := []func() error{func() error {
-		identity, err := os.ReadFile(f.path(identityFile))
+		identity, err := os.ReadFile(f.Path(datadir.IdentityFile))
 		if err == nil {
-			err = makeFolder(f.path(keep))
+			err = datadir.Make(f.Path(keep))
 		}
 		if err != nil {
 			return err
 		}
-		return writeSynced(filepath.Join(f.path(keep), identityFile), identity)
+		return datadir.WriteSynced(filepath.Join(f.Path(keep), datadir.IdentityFile), identity)
 	}}
-	for _, name := range []string{raftFile, journalName, snapshotsDir, promiseFile, admissionFile, divergedFile, supersededFile} {
+	for _, name := range []string{datadir.RaftFile, journalName, snapshotsDir, datadir.PromiseFile, datadir.AdmissionFile, datadir.DivergedFile, supersededFile} {
 		steps = append(steps, func() error {
-			if err := os.Rename(f.path(name), filepath.Join(f.path(keep), name)); !errors.Is(err, fs.ErrNotExist) {
+			if err := os.Rename(f.Path(name), filepath.Join(f.Path(keep), name)); !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}
 			return nil
 		})
 	}
-	return append(steps, func() error { return errors.Join(syncDir(f.path(keep)), syncDir(f.dir)) })
+	return append(steps, func() error { return errors.Join(datadir.SyncDir(f.Path(keep)), datadir.SyncDir(f.Root)) })
 }
 
-func removeAll(f *folder, names ...string) error {
+func removeAll(f *datadir.Dir, names ...string) error {
 	for _, name := range names {
-		if err := os.RemoveAll(f.path(name)); err != nil {
+		if err := os.RemoveAll(f.Path(name)); err != nil {
 			return err
 		}
 	}
-	return syncDir(f.dir)
+	return datadir.SyncDir(f.Root)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
 // restore2 implements node.Restore.
@@ -27,15 +28,15 @@ func restore2(file, dir string, opts options2) (*report2, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer f.release()
+	defer f.Release()
 	in := b.inspection()
-	plan := recoveryPlan{Format: folderFormat, Term: in.LastTerm, Index: in.LastIndex, AssumeDead: opts.AssumeDead, Incomplete: true}
+	plan := recoveryPlan{Format: datadir.Format, Term: in.LastTerm, Index: in.LastIndex, AssumeDead: opts.AssumeDead, Incomplete: true}
 	err = opts.run(
-		func() error { return f.write(recoveryFile, plan) },
-		func() error { return os.RemoveAll(f.path(artifactsDir)) }, // of an interrupted run
-		func() error { return b.unpackArtifacts(f.path(artifactsDir)) },
+		func() error { return f.Write(recoveryFile, plan) },
+		func() error { return os.RemoveAll(f.Path(artifactsDir)) }, // of an interrupted run
+		func() error { return b.unpackArtifacts(f.Path(artifactsDir)) },
 		func() error { return writeState(f, in.State) },
-		func() error { plan.Incomplete = false; return f.write(recoveryFile, plan) },
+		func() error { plan.Incomplete = false; return f.Write(recoveryFile, plan) },
 	)
 	if err != nil {
 		return nil, fmt.Errorf("restore into %s: %w; fix the cause and run it again", dir, err)
@@ -45,43 +46,43 @@ func restore2(file, dir string, opts options2) (*report2, error) {
 
 // lockRestoreTarget creates and locks dir, unless it is in use or holds anything
 // but an interrupted restore.
-func lockRestoreTarget(dir string) (*folder, error) {
+func lockRestoreTarget(dir string) (*datadir.Dir, error) {
 	if _, err := os.Stat(dir); err == nil {
-		f, err := lockFolder(dir) // openFolder would write to it
+		f, err := datadir.Lock(dir) // openFolder would write to it
 		if err != nil {
 			return nil, err
 		}
 		err = checkRestoreTarget(f)
-		f.release()
+		f.Release()
 		if err != nil {
 			return nil, err
 		}
 	}
-	f, err := openFolder(dir)
+	f, err := datadir.Open(dir)
 	if err != nil {
 		return nil, err
 	}
 	if err := checkRestoreTarget(f); err != nil {
-		f.release()
+		f.Release()
 		return nil, err
 	}
 	return f, nil
 }
 
-func checkRestoreTarget(f *folder) error {
+func checkRestoreTarget(f *datadir.Dir) error {
 	var plan recoveryPlan
-	if found, _ := f.read(recoveryFile, &plan); found && plan.Incomplete {
+	if found, _ := f.Read(recoveryFile, &plan); found && plan.Incomplete {
 		return nil
 	} else if found {
-		return &folderError{dir: f.dir, kind: fs.ErrExist, text: "is not empty: it already holds a restored or recovered cluster; start a node on it, or restore into an empty directory"}
+		return &datadir.Error{Dir: f.Root, Kind: fs.ErrExist, Text: "is not empty: it already holds a restored or recovered cluster; start a node on it, or restore into an empty directory"}
 	}
-	entries, err := os.ReadDir(f.dir)
+	entries, err := os.ReadDir(f.Root)
 	if err != nil {
 		return err
 	}
 	for _, e := range entries {
-		if !slices.Contains([]string{lockFile, recoveryFile + ".tmp", "lost+found"}, e.Name()) {
-			return &folderError{dir: f.dir, kind: fs.ErrExist, text: fmt.Sprintf("is not empty (it has %s); restore into an empty directory", e.Name())}
+		if !slices.Contains([]string{datadir.LockFile, recoveryFile + ".tmp", "lost+found"}, e.Name()) {
+			return &datadir.Error{Dir: f.Root, Kind: fs.ErrExist, Text: fmt.Sprintf("is not empty (it has %s); restore into an empty directory", e.Name())}
 		}
 	}
 	return nil

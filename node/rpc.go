@@ -64,7 +64,7 @@ func (n *Node) dispatch(ctx context.Context, peer transport.Identity, m transpor
 	}
 	// Who belongs to no cluster may find one and join, nothing else.
 	if m != methodDiscover && m != methodPromise && m != methodJoin {
-		if cluster := n.ident.clusterID(); cluster == "" || peer.ClusterID != cluster {
+		if cluster := n.ident.ClusterID(); cluster == "" || peer.ClusterID != cluster {
 			return nil, wireError(fsm.Errorf(fsm.CodeNotReady, "not of one cluster yet"))
 		}
 	}
@@ -106,9 +106,9 @@ func (c peerCaller) Call(ctx context.Context, nodeID string, m transport.Method,
 // call calls a method of a member, which may be this node.
 func (n *Node) call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error {
 	addr := ""
-	if nodeID != n.ident.id {
+	if nodeID != n.ident.ID {
 		var err error
-		if addr, err = n.book.resolve(nodeID); err != nil {
+		if addr, err = n.book.Resolve(nodeID); err != nil {
 			return notSent{err}
 		}
 	}
@@ -122,7 +122,7 @@ func (n *Node) callAddr(ctx context.Context, addr, nodeID string, m transport.Me
 		return notSent{err}
 	}
 	var out []byte
-	if nodeID == n.ident.id {
+	if nodeID == n.ident.ID {
 		out, err = n.dispatch(ctx, n.identity(), m, body)
 	} else {
 		t := n.trans.Load()
@@ -140,7 +140,7 @@ func (n *Node) callAddr(ctx context.Context, addr, nodeID string, m transport.Me
 // identity is how this node greets.
 func (n *Node) identity() transport.Identity {
 	id := transport.Identity{
-		ClusterID: n.ident.clusterID(), NodeID: n.ident.id, Boot: n.ident.boot(), Nonce: n.ident.nonce,
+		ClusterID: n.ident.ClusterID(), NodeID: n.ident.ID, Boot: n.ident.Boot(), Nonce: n.ident.Nonce,
 	}
 	if t := n.trans.Load(); t != nil {
 		id.Addr = t.AdvertiseAddr()
@@ -151,7 +151,7 @@ func (n *Node) identity() transport.Identity {
 // admit decides about a peer that greets with a fitting cluster ID, or where
 // one of both has none: those may only call.
 func (n *Node) admit(k transport.Kind, peer transport.Identity) error {
-	mine := n.ident.clusterID()
+	mine := n.ident.ClusterID()
 	if k != transport.KindRPC && (mine == "" || peer.ClusterID != mine) {
 		if mine == "" {
 			n.members.met(peer)
@@ -159,8 +159,8 @@ func (n *Node) admit(k transport.Kind, peer transport.Identity) error {
 		}
 		return errors.New("the peer belongs to no cluster yet")
 	}
-	if peer.NodeID != n.ident.id && (mine == "" || peer.ClusterID == mine) {
-		n.book.learn(peer.NodeID, peer.Addr, peer.Boot)
+	if peer.NodeID != n.ident.ID && (mine == "" || peer.ClusterID == mine) {
+		n.book.Learn(peer.NodeID, peer.Addr, peer.Boot)
 	}
 	return nil
 }

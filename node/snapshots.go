@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/logging"
 )
@@ -38,10 +39,10 @@ type snapshotStore struct {
 
 // openSnapshots opens or makes the store of snapshots, and removes what a start
 // before this one left half-written: raft passes it over, and keeps it for ever.
-func openSnapshots(f *folder, seams *failpoint.Hooks, l *slog.Logger, health *snapshotHealth) (*snapshotStore, error) {
-	s := &snapshotStore{dir: f.path(snapshotsDir), seams: seams, health: health}
+func openSnapshots(f *datadir.Dir, seams *failpoint.Hooks, l *slog.Logger, health *snapshotHealth) (*snapshotStore, error) {
+	s := &snapshotStore{dir: f.Path(snapshotsDir), seams: seams, health: health}
 	if err := s.open(l); err != nil {
-		return nil, &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: err.Error()}
+		return nil, &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: err.Error()}
 	}
 	return s, nil
 }
@@ -75,7 +76,7 @@ func (s *snapshotStore) makeDir() error {
 	case err != nil:
 		return err
 	}
-	return syncDir(filepath.Dir(s.dir))
+	return datadir.SyncDir(filepath.Dir(s.dir))
 }
 
 // check returns an error if the newest snapshot is no longer on disk.

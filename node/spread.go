@@ -92,10 +92,10 @@ func (a *artifacts) handleKeep(ctx context.Context, peer transport.Identity, q *
 	}
 	s := a.store.Load()
 	if s == nil {
-		return nil, fsm.Errorf(fsm.CodeWrongState, "node %s keeps no artifacts", a.n.ident.id)
+		return nil, fsm.Errorf(fsm.CodeWrongState, "node %s keeps no artifacts", a.n.ident.ID)
 	}
 	// A copy from before may be damaged, or about to be swept. Who asks has just stored its own.
-	if peer.NodeID != a.n.ident.id {
+	if peer.NodeID != a.n.ident.ID {
 		if err := s.Renew(d); !errors.Is(err, artifact.ErrNotFound) {
 			return &nodepb.KeepArtifactReply{}, err
 		}
@@ -143,7 +143,7 @@ func (a *artifacts) handOver(ctx context.Context) {
 	defer cancel()
 	var wg sync.WaitGroup
 	for _, m := range a.n.Members() {
-		if m.NodeID == a.n.ident.id || m.Gossip != "alive" && !a.n.answers(m.NodeID) && !m.Leader {
+		if m.NodeID == a.n.ident.ID || m.Gossip != "alive" && !a.n.answers(m.NodeID) && !m.Leader {
 			continue
 		}
 		wg.Go(func() {

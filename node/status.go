@@ -78,7 +78,7 @@ func (n *Node) Status() Status {
 	view := n.View()
 	cluster := view.Cluster()
 	s := Status{
-		NodeID: n.ident.id, InstanceID: n.ident.instanceID, Boot: n.ident.boot(), ClusterID: n.ident.clusterID(),
+		NodeID: n.ident.ID, InstanceID: n.ident.InstanceID, Boot: n.ident.Boot(), ClusterID: n.ident.ClusterID(),
 		Generation: cluster.Generation, Version: cluster.Version, Role: n.role(), LeaderID: n.raft.Leader(),
 		Revision: view.Revision(), Draining: n.Draining(), Quorum: n.quorum(),
 	}
@@ -96,7 +96,7 @@ func (n *Node) Status() Status {
 // Warnings describes problems that need attention although the node still works,
 // such as a slow or nearly full disk. It never blocks.
 func (n *Node) Warnings() []string {
-	return slices.Concat(n.accessWarnings(), n.disk.state().warnings(), n.snapshots.warnings(), n.recoveryWarnings())
+	return slices.Concat(n.accessWarnings(), n.disk.State().Warnings(), n.snapshots.warnings(), n.recoveryWarnings())
 }
 
 // role is the node's part in raft now.
@@ -140,7 +140,7 @@ func (n *Node) quorum() Quorum {
 	_, leads := n.raft.Leading()
 	for _, id := range voters {
 		switch {
-		case id == n.ident.id:
+		case id == n.ident.ID:
 			q.Alive++
 		case leads, leader == "":
 			if n.answers(id) || !leads && gossiped[id].state == "alive" && !n.silent(id) && !n.lost(id) {
@@ -199,7 +199,7 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	if why := n.shutOut(); why != "" {
 		return "no leader is known: " + why, errdetail.IDConflict
 	}
-	if n.ident.clusterID() == "" {
+	if n.ident.ClusterID() == "" {
 		return n.members.whyNoCluster(), errdetail.NoCluster
 	}
 	q := n.quorum()
@@ -225,7 +225,7 @@ func (n *Node) unled(err error) error {
 		return err
 	}
 	code := fsm.CodeNoQuorum
-	if n.ident.clusterID() == "" {
+	if n.ident.ClusterID() == "" {
 		code = fsm.CodeNotReady
 	}
 	return &endedError{error: n.noLeaderError(code, ""), cause: err}
@@ -258,7 +258,7 @@ func (n *Node) Members() []Member {
 	_, leads := n.raft.Leading()
 	for id, m := range all {
 		m.Leader = id == leader
-		if addr, err := n.book.resolve(id); err == nil {
+		if addr, err := n.book.Resolve(id); err == nil {
 			m.Addr = addr
 		}
 		if s, ok := view.NodeSession(id); ok && len(s.Labels) > 0 {
@@ -268,7 +268,7 @@ func (n *Node) Members() []Member {
 			}
 		}
 		switch {
-		case id == n.ident.id:
+		case id == n.ident.ID:
 			m.LastContact, m.Addr, m.Labels = 0, n.advertised(), n.cfg.Labels
 		case run == nil:
 		case id == leader:

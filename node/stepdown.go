@@ -23,7 +23,7 @@ func (n *Node) StepDown(ctx context.Context, to string) error {
 		return n.raft.transfer(ctx, to)
 	}
 	leader := n.raft.Leader()
-	if leader == "" || leader == n.ident.id {
+	if leader == "" || leader == n.ident.ID {
 		return n.noLeaderError(fsm.CodeNoQuorum, "")
 	}
 	err := n.call(ctx, leader, methodStepDown, &nodepb.StepDownRequest{To: to}, &nodepb.StepDownReply{})

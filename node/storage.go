@@ -17,6 +17,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
@@ -27,7 +28,7 @@ import (
 type store struct {
 	bolt    *raftboltdb.BoltStore
 	disk    *logDisk
-	monitor *diskMonitor
+	monitor *datadir.DiskMonitor
 	seams   *failpoint.Hooks
 	fatal   func(error) // must not block
 
@@ -62,20 +63,20 @@ var (
 
 // openStore opens or makes the file. mustExist says that the node has state, so
 // that an empty file is a loss and not a beginning.
-func openStore(f *folder, mustExist bool, seams *failpoint.Hooks, fatal func(error)) (s *store, err error) {
+func openStore(f *datadir.Dir, mustExist bool, seams *failpoint.Hooks, fatal func(error)) (s *store, err error) {
 	damaged := func(format string, args ...any) error {
-		return &folderError{dir: f.dir, kind: ErrDataDirDamaged, text: fmt.Sprintf(format, args...)}
+		return &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: fmt.Sprintf(format, args...)}
 	}
-	path := f.path(raftFile)
+	path := f.Path(datadir.RaftFile)
 	if err := checkBolt(path); err != nil {
 		// A first start that was cut off may have left an empty file.
 		if none := errors.Is(err, os.ErrNotExist) || errors.Is(err, errEmpty); !none || mustExist {
-			return nil, damaged("%s: %v; this node's log is lost: remove the folder and join again as a new node", raftFile, err)
+			return nil, damaged("%s: %v; this node's log is lost: remove the folder and join again as a new node", datadir.RaftFile, err)
 		}
 	}
 	defer func() {
 		if r := recover(); r != nil {
-			s, err = nil, damaged("%s: %v", raftFile, r)
+			s, err = nil, damaged("%s: %v", datadir.RaftFile, r)
 		}
 	}()
 	bolt, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{
@@ -85,9 +86,9 @@ func openStore(f *folder, mustExist bool, seams *failpoint.Hooks, fatal func(err
 		InitialMmapSize: 64 << 20,
 	}})
 	if err != nil {
-		return nil, damaged("%s can't be opened: %v", raftFile, err)
+		return nil, damaged("%s can't be opened: %v", datadir.RaftFile, err)
 	}
-	s = &store{bolt: bolt, monitor: f.monitor, seams: seams, fatal: fatal}
+	s = &store{bolt: bolt, monitor: f.Monitor, seams: seams, fatal: fatal}
 	s.writer.write = s.append
 	j, logs, err := openJournalOf(f, bolt, seams)
 	if err == nil {
@@ -98,7 +99,7 @@ func openStore(f *folder, mustExist bool, seams *failpoint.Hooks, fatal func(err
 		s.disk, err = newLogDisk(to, j, logs, func(err error) { _ = s.fail("move entries from the journal", err) })
 	}
 	if diskRefused(err) {
-		return nil, errors.Join(&folderError{dir: f.dir, kind: ErrStorage, text: fmt.Sprintf(
+		return nil, errors.Join(&datadir.Error{Dir: f.Root, Kind: datadir.ErrStorage, Text: fmt.Sprintf(
 			"cannot write the raft log: %v; free space or make the directory writable, then start again", err)}, bolt.Close())
 	}
 	if err != nil {
@@ -121,9 +122,9 @@ func diskRefused(err error) bool {
 
 // openJournalOf opens the journal that belongs to bolt. A bolt file that has none
 // gets one: only then does it name it.
-func openJournalOf(f *folder, bolt *raftboltdb.BoltStore, seams *failpoint.Hooks) (*journal, []*raft.Log, error) {
+func openJournalOf(f *datadir.Dir, bolt *raftboltdb.BoltStore, seams *failpoint.Hooks) (*journal, []*raft.Log, error) {
 	var id journalID
-	path := f.path(journalName)
+	path := f.Path(journalName)
 	key := []byte(journalKey)
 	b, err := bolt.Get(key)
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
@@ -135,7 +136,7 @@ func openJournalOf(f *folder, bolt *raftboltdb.BoltStore, seams *failpoint.Hooks
 		flags |= os.O_CREATE | os.O_TRUNC
 		_, _ = rand.Read(id[:])
 	} else if len(b) != len(id) {
-		return nil, nil, fmt.Errorf("%s names it by %d bytes", raftFile, len(b))
+		return nil, nil, fmt.Errorf("%s names it by %d bytes", datadir.RaftFile, len(b))
 	} else {
 		id = journalID(b)
 	}
@@ -148,7 +149,7 @@ func openJournalOf(f *folder, bolt *raftboltdb.BoltStore, seams *failpoint.Hooks
 	if none {
 		err = layOut(file, id, size)
 		if err == nil {
-			err = syncDir(f.dir)
+			err = datadir.SyncDir(f.Root)
 		}
 		if err == nil {
 			err = bolt.Set(key, id[:])
@@ -182,7 +183,7 @@ func (s *store) close() error {
 		s.closed.Store(true)
 		return err
 	case <-limit.C:
-		return fmt.Errorf("%w: a write does not end", ErrStorage)
+		return fmt.Errorf("%w: a write does not end", datadir.ErrStorage)
 	}
 }
 
@@ -220,7 +221,7 @@ func (s *store) fail(doing string, err error) error {
 	s.mu.Lock()
 	first := s.err == nil
 	if first {
-		s.err = fmt.Errorf("%w: %s: %w", ErrStorage, doing, err)
+		s.err = fmt.Errorf("%w: %s: %w", datadir.ErrStorage, doing, err)
 	}
 	err = s.err
 	s.mu.Unlock()
@@ -235,7 +236,7 @@ func (s *store) write(doing string, seam func() error, write func() error) error
 	if err := s.failed(); err != nil {
 		return err
 	}
-	return s.fail(doing, s.monitor.track(func() error {
+	return s.fail(doing, s.monitor.Track(func() error {
 		if seam != nil {
 			if err := seam(); err != nil {
 				return err

@@ -8,14 +8,15 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
 // A log that is cut short, empty or garbage is refused before bolt maps it: a
 // page that is not there would end the process with SIGBUS.
 func TestStore_Truncated(t *testing.T) {
-	f := &folder{dir: t.TempDir()}
-	path := f.path(raftFile)
+	f := &datadir.Dir{Root: t.TempDir()}
+	path := f.Path(datadir.RaftFile)
 	s, err := openStore(f, false, &failpoint.Hooks{}, func(error) {})
 	if err != nil {
 		t.Fatal(err)
@@ -39,20 +40,20 @@ func TestStore_Truncated(t *testing.T) {
 		if err := os.WriteFile(path, whole[:size], 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := openStore(f, true, &failpoint.Hooks{}, func(error) {}); !errors.Is(err, ErrDataDirDamaged) {
+		if _, err := openStore(f, true, &failpoint.Hooks{}, func(error) {}); !errors.Is(err, datadir.ErrDamaged) {
 			t.Errorf("cut to %d bytes: %v", size, err)
 		}
 	}
 	if err := os.WriteFile(path, []byte(strings.Repeat("garbage ", 10000)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openStore(f, true, &failpoint.Hooks{}, func(error) {}); !errors.Is(err, ErrDataDirDamaged) {
+	if _, err := openStore(f, true, &failpoint.Hooks{}, func(error) {}); !errors.Is(err, datadir.ErrDamaged) {
 		t.Errorf("garbage: %v", err)
 	}
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openStore(f, true, &failpoint.Hooks{}, func(error) {}); !errors.Is(err, ErrDataDirDamaged) {
+	if _, err := openStore(f, true, &failpoint.Hooks{}, func(error) {}); !errors.Is(err, datadir.ErrDamaged) {
 		t.Errorf("missing though the node has state: %v", err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
@@ -27,8 +28,8 @@ type transportConfig struct {
 
 	logs      raft.LogStore
 	durable   func(index uint64, stopped <-chan struct{}) error // waits until an entry is on disk
-	admission *admission
-	disk      *diskMonitor
+	admission *datadir.Admission
+	disk      *datadir.DiskMonitor
 }
 
 // openTransport returns a transport for one start of raft. Call bind and receive once raft exists.

@@ -1,4 +1,4 @@
-package node
+package datadir
 
 import (
 	"cmp"
@@ -14,14 +14,14 @@ import (
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
-// addressBook knows where each node was last heard of. It lives on what peers
+// AddressBook knows where each node was last heard of. It lives on what peers
 // say when they greet and on gossip, and is kept in the data folder so that a
 // node that starts again finds its cluster without a join list.
-type addressBook struct {
-	folder *folder
+type AddressBook struct {
+	folder *Dir
 
 	mu      sync.Mutex
-	entries map[string]bookEntry     // by node ID
+	entries map[string]PeerAddr      // by node ID
 	heard   map[string]time.Time     // when the entry was last confirmed, by node ID
 	moved   map[string]chan struct{} // closed when the node's address changes, by node ID
 	change  chan struct{}            // one slot: there is something to save
@@ -31,21 +31,21 @@ type addressBook struct {
 // not heard of.
 const bookMemory = 10 * time.Minute
 
-type bookEntry struct {
+type PeerAddr struct {
 	Addr string `json:"addr"`
 	Boot uint64 `json:"boot,omitempty"` // of the start that said so
 }
 
-// bookRecord is the file peers.json.
-type bookRecord struct {
-	Format int                  `json:"format"`
-	Peers  map[string]bookEntry `json:"peers"`
+// PeersRecord is the file peers.json.
+type PeersRecord struct {
+	Format int                 `json:"format"`
+	Peers  map[string]PeerAddr `json:"peers"`
 }
 
-func openBook(f *folder) (*addressBook, error) {
-	b := &addressBook{folder: f, entries: make(map[string]bookEntry), heard: make(map[string]time.Time), moved: make(map[string]chan struct{}), change: make(chan struct{}, 1)}
-	var rec bookRecord
-	if _, err := f.read(peersFile, &rec); err != nil {
+func OpenAddressBook(f *Dir) (*AddressBook, error) {
+	b := &AddressBook{folder: f, entries: make(map[string]PeerAddr), heard: make(map[string]time.Time), moved: make(map[string]chan struct{}), change: make(chan struct{}, 1)}
+	var rec PeersRecord
+	if _, err := f.Read(PeersFile, &rec); err != nil {
 		return nil, err
 	}
 	maps.Copy(b.entries, rec.Peers)
@@ -55,9 +55,9 @@ func openBook(f *folder) (*addressBook, error) {
 	return b, nil
 }
 
-// learn takes in where a node says it is; what an earlier start of it said does
+// Learn takes in where a node says it is; what an earlier start of it said does
 // not count any more.
-func (b *addressBook) learn(id, addr string, boot uint64) {
+func (b *AddressBook) Learn(id, addr string, boot uint64) {
 	if id == "" || addr == "" {
 		return
 	}
@@ -68,7 +68,7 @@ func (b *addressBook) learn(id, addr string, boot uint64) {
 		return
 	}
 	b.heard[id] = time.Now()
-	if e := (bookEntry{addr, boot}); e != known {
+	if e := (PeerAddr{addr, boot}); e != known {
 		b.entries[id] = e
 		if c := b.moved[id]; c != nil && e.Addr != known.Addr {
 			close(c)
@@ -81,39 +81,39 @@ func (b *addressBook) learn(id, addr string, boot uint64) {
 	}
 }
 
-func (b *addressBook) lookup(id string) (bookEntry, bool) {
+func (b *AddressBook) Lookup(id string) (PeerAddr, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	e, ok := b.entries[id]
 	return e, ok
 }
 
-// forgetBoots lets any process correct the addresses learned so far.
-func (b *addressBook) forgetBoots(except string) {
+// ForgetBoots lets any process correct the addresses learned so far.
+func (b *AddressBook) ForgetBoots(except string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for id, e := range b.entries {
 		if id != except {
-			b.entries[id] = bookEntry{Addr: e.Addr}
+			b.entries[id] = PeerAddr{Addr: e.Addr}
 		}
 	}
 }
 
-func (b *addressBook) resolve(id string) (string, error) {
+func (b *AddressBook) Resolve(id string) (string, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.addrOf(id)
 }
 
-func (b *addressBook) addrOf(id string) (string, error) {
+func (b *AddressBook) addrOf(id string) (string, error) {
 	if e, ok := b.entries[id]; ok {
 		return e.Addr, nil
 	}
 	return "", fmt.Errorf("no address known for node %s", id)
 }
 
-// locate is resolve for who wants to know when the address changes.
-func (b *addressBook) locate(id string) (addr string, moved <-chan struct{}, err error) {
+// Locate is resolve for who wants to know when the address changes.
+func (b *AddressBook) Locate(id string) (addr string, moved <-chan struct{}, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if addr, err = b.addrOf(id); err != nil {
@@ -127,9 +127,9 @@ func (b *addressBook) locate(id string) (addr string, moved <-chan struct{}, err
 	return addr, c, nil
 }
 
-// othersAt returns the nodes whose last known address is addr, apart from except.
+// OthersAt returns the nodes whose last known address is addr, apart from except.
 // They include removed members, until prune forgets them.
-func (b *addressBook) othersAt(addr, except string) []string {
+func (b *AddressBook) OthersAt(addr, except string) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var ids []string
@@ -143,7 +143,7 @@ func (b *addressBook) othersAt(addr, except string) []string {
 }
 
 // all returns the known addresses by node ID.
-func (b *addressBook) all() map[string]string {
+func (b *AddressBook) all() map[string]string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	m := make(map[string]string, len(b.entries))
@@ -153,9 +153,9 @@ func (b *addressBook) all() map[string]string {
 	return m
 }
 
-// keep saves changes, a burst of them at once, until ctx ends. members is who is
+// Run saves changes, a burst of them at once, until ctx ends. members is who is
 // in the cluster, nobody while that is not known for certain.
-func (b *addressBook) keep(ctx context.Context, members func() []raft.Server) error {
+func (b *AddressBook) Run(ctx context.Context, members func() []raft.Server) error {
 	aging := time.NewTicker(bookMemory / 10)
 	defer aging.Stop()
 	for {
@@ -182,7 +182,7 @@ func (b *addressBook) keep(ctx context.Context, members func() []raft.Server) er
 // prune forgets those who are no members and whose address another node has
 // now, earlier lives of a folder that is wiped at each start, or who have not
 // been heard of for long: dead, or of another cluster.
-func (b *addressBook) prune(members []raft.Server, now time.Time) (forgot bool) {
+func (b *AddressBook) prune(members []raft.Server, now time.Time) (forgot bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(members) == 0 {
@@ -204,8 +204,8 @@ func (b *addressBook) prune(members []raft.Server, now time.Time) (forgot bool) 
 	return forgot
 }
 
-// forget drops the address of a node that was removed.
-func (b *addressBook) forget(id string) {
+// Forget drops the address of a node that was removed.
+func (b *AddressBook) Forget(id string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.drop(id)
@@ -215,7 +215,7 @@ func (b *addressBook) forget(id string) {
 	}
 }
 
-func (b *addressBook) drop(id string) {
+func (b *AddressBook) drop(id string) {
 	delete(b.entries, id)
 	delete(b.heard, id)
 	if c := b.moved[id]; c != nil {
@@ -224,15 +224,15 @@ func (b *addressBook) drop(id string) {
 	}
 }
 
-func (b *addressBook) save() error {
+func (b *AddressBook) save() error {
 	b.mu.Lock()
-	rec := bookRecord{Format: folderFormat, Peers: maps.Clone(b.entries)}
+	rec := PeersRecord{Format: Format, Peers: maps.Clone(b.entries)}
 	b.mu.Unlock()
-	return b.folder.write(peersFile, rec)
+	return b.folder.Write(PeersFile, rec)
 }
 
-// addrs lists the known addresses, without those of skip, in a stable order.
-func (b *addressBook) addrs(skip string) []string {
+// Addrs lists the known addresses, without those of skip, in a stable order.
+func (b *AddressBook) Addrs(skip string) []string {
 	var list []string
 	for id, addr := range b.all() {
 		if id != skip {

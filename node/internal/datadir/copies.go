@@ -1,4 +1,4 @@
-package node
+package datadir
 
 import (
 	"fmt"
@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// lockMark tells one lock file from another: a copied folder has another file,
+// LockFileID tells one lock file from another: a copied folder has another file,
 // whatever is in it. Zero fields are not known.
-type lockMark struct {
+type LockFileID struct {
 	Device uint64 `json:"lock_device,omitempty"`
 	Inode  uint64 `json:"lock_inode,omitempty"`
 	// Born is when the file was made. Nobody can set it, and new file systems
@@ -22,11 +22,11 @@ type lockMark struct {
 }
 
 // sameFile reports whether m and other differ at most in their device.
-func (m lockMark) sameFile(other lockMark) bool {
+func (m LockFileID) sameFile(other LockFileID) bool {
 	return m.Inode == other.Inode && (m.Born.IsZero() || other.Born.IsZero() || m.Born.Equal(other.Born))
 }
 
-func (m lockMark) String() string {
+func (m LockFileID) String() string {
 	s := fmt.Sprintf("inode %d on device %d", m.Inode, m.Device)
 	if !m.Born.IsZero() {
 		s += ", made " + m.Born.Format(time.RFC3339Nano)
@@ -42,39 +42,39 @@ func (m lockMark) String() string {
 // Inodes and dates of birth outlive reboots and mounts. Device numbers don't,
 // so one that differs says something only under the kernel that gave out both.
 // Without a boot ID nothing tells a reboot from another device.
-func elsewhere(before, now identityRecord) string {
+func elsewhere(before, now IdentityRecord) string {
 	switch {
 	case before.Inode == 0 || now.Inode == 0:
 		return ""
-	case !before.sameFile(now.lockMark):
+	case !before.sameFile(now.LockFileID):
 	case before.Device != now.Device && before.KernelBoot != "" && before.KernelBoot == now.KernelBoot:
 	default:
 		return ""
 	}
-	return fmt.Sprintf("its lock file was %s, and is %s", before.lockMark, now.lockMark)
+	return fmt.Sprintf("its lock file was %s, and is %s", before.LockFileID, now.LockFileID)
 }
 
 // checkLocation refuses a data directory that is not where it was at its last
 // start, unless moved is set or it looks like a reattached volume: the same lock
 // file on another device, with no sign of the original on this machine.
-func (id *identity) checkLocation(moved bool) error {
-	before := id.previous
-	if id.moved = elsewhere(before, id.record); id.moved == "" || moved {
+func (id *Identity) checkLocation(moved bool) error {
+	before := id.Previous
+	if id.Moved = elsewhere(before, id.Record); id.Moved == "" || moved {
 		return nil
 	}
-	if !before.sameFile(id.record.lockMark) {
-		return copied(id.folder, id.id, id.moved)
+	if !before.sameFile(id.Record.LockFileID) {
+		return copied(id.folder, id.ID, id.Moved)
 	}
-	if why := originalInUse(before.lockMark); why != "" {
-		return copied(id.folder, id.id, id.moved+"; "+why)
+	if why := originalInUse(before.LockFileID); why != "" {
+		return copied(id.folder, id.ID, id.Moved+"; "+why)
 	}
-	id.record.Reattached = true
+	id.Record.Reattached = true
 	return nil
 }
 
 // copied is the refusal to start on a folder that is elsewhere.
-func copied(f *folder, nodeID, why string) error {
-	return &folderError{dir: f.dir, kind: ErrDataDirCopied, text: fmt.Sprintf(
+func copied(f *Dir, nodeID, why string) error {
+	return &Error{Dir: f.Root, Kind: ErrCopied, Text: fmt.Sprintf(
 		"it is not the folder on which node %s was last started but a copy, or it was moved, restored or mounted anew: %s. "+
 			"A copy that runs beside the original is one voter twice: two leaders are possible then, and two owners of a key. "+
 			"If this is all that is left of the original, as it was when the node last stopped, start it once with --moved (node.Config.Moved). "+
@@ -82,13 +82,13 @@ func copied(f *folder, nodeID, why string) error {
 		nodeID, why)}
 }
 
-// sayMoved logs what came of Config.Moved.
-func (id *identity) sayMoved(log *slog.Logger, moved bool) {
+// LogMoved logs what came of Config.Moved.
+func (id *Identity) LogMoved(log *slog.Logger, moved bool) {
 	switch {
-	case id.moved != "" && !moved:
-		log.Info("the data directory is on another device than at the last start: treating it as a reattached volume", "why", id.moved)
-	case id.moved != "":
-		log.Warn("the data folder is taken for the original because --moved (node.Config.Moved) says so: start no other copy of it", "why", id.moved)
+	case id.Moved != "" && !moved:
+		log.Info("the data directory is on another device than at the last start: treating it as a reattached volume", "why", id.Moved)
+	case id.Moved != "":
+		log.Warn("the data folder is taken for the original because --moved (node.Config.Moved) says so: start no other copy of it", "why", id.Moved)
 	case moved:
 		log.Warn("the data folder was not moved: leave --moved (node.Config.Moved) out, it lets a copy start")
 	}

@@ -1,4 +1,4 @@
-package node
+package datadir
 
 import (
 	"fmt"
@@ -39,7 +39,7 @@ func diskSequence(device uint64) uint64 {
 
 // originalInUse returns evidence that the lock file of an earlier start under
 // this kernel is still in use on its former device, or "" if there is none.
-func originalInUse(before lockMark) string {
+func originalInUse(before LockFileID) string {
 	// sysfs lists mounted ext4, XFS and F2FS devices, also those of other containers.
 	if before.Disk != 0 && diskSequence(before.Device) == before.Disk {
 		target, _ := os.Readlink(sysfsPath(before.Device))
@@ -58,7 +58,7 @@ func originalInUse(before lockMark) string {
 // lockHolder finds the process other than self that holds the lock in the text
 // of /proc/locks, which covers this pid namespace only. It goes by PID where that
 // is known: device numbers are reused, and btrfs lists another one than stat gives.
-func lockHolder(locks string, m lockMark, self int) int {
+func lockHolder(locks string, m LockFileID, self int) int {
 	for line := range strings.Lines(locks) {
 		var n, pid int
 		var major, minor uint32

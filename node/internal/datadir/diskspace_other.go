@@ -1,5 +1,5 @@
 //go:build !(linux || darwin || freebsd)
 
-package node
+package datadir
 
 func diskSpace(string) (free, total uint64) { return 0, 0 }

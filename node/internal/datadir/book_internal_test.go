@@ -1,4 +1,4 @@
-package node
+package datadir
 
 import (
 	"context"
@@ -17,26 +17,26 @@ import (
 func TestScenario_Book(t *testing.T) {
 	t.Run("B-85_who_is_dead_or_foreign_is_forgotten", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			f, err := openFolder(t.TempDir())
+			f, err := Open(t.TempDir())
 			if err != nil {
 				t.Fatal(err)
 			}
-			defer f.release()
-			b, err := openBook(f)
+			defer f.Release()
+			b, err := OpenAddressBook(f)
 			if err != nil {
 				t.Fatal(err)
 			}
 			for k := range 30 {
-				b.learn(fmt.Sprint("dead-", k), fmt.Sprintf("10.77.0.%d:7400", k+1), 7)
+				b.Learn(fmt.Sprint("dead-", k), fmt.Sprintf("10.77.0.%d:7400", k+1), 7)
 			}
-			b.learn("member", "10.0.0.1:7400", 1)
-			b.learn("silent member", "10.0.0.2:7400", 1)
-			b.learn("joining", "10.0.0.3:7400", 1)
+			b.Learn("member", "10.0.0.1:7400", 1)
+			b.Learn("silent member", "10.0.0.2:7400", 1)
+			b.Learn("joining", "10.0.0.3:7400", 1)
 			var known atomic.Bool // who is a member
 			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan error, 1)
 			go func() {
-				done <- b.keep(ctx, func() []raft.Server {
+				done <- b.Run(ctx, func() []raft.Server {
 					if !known.Load() {
 						return nil
 					}
@@ -46,7 +46,7 @@ func TestScenario_Book(t *testing.T) {
 			saved := func() []string {
 				t.Helper()
 				synctest.Wait()
-				again, err := openBook(f)
+				again, err := OpenAddressBook(f)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -56,7 +56,7 @@ func TestScenario_Book(t *testing.T) {
 			if got := saved(); len(got) != 33 {
 				t.Errorf("while nobody knows who is a member, %d are left of 33", len(got))
 			}
-			b.learn("joining", "10.0.0.3:7400", 1)
+			b.Learn("joining", "10.0.0.3:7400", 1)
 			synctest.Wait()
 			known.Store(true)
 			time.Sleep(2 * time.Minute)

@@ -1,6 +1,6 @@
 //go:build unix
 
-package node
+package datadir
 
 import (
 	"errors"
@@ -29,16 +29,16 @@ func lockExclusive(f *os.File) error {
 // writable asks the kernel without writing anything.
 func writable(dir string) error { return unix.Access(dir, unix.W_OK|unix.X_OK) }
 
-// markOf names the file that is open as f.
-func markOf(f *os.File) (lockMark, error) {
+// lockIDOf names the file that is open as f.
+func lockIDOf(f *os.File) (LockFileID, error) {
 	st, err := f.Stat()
 	if err != nil {
-		return lockMark{}, err
+		return LockFileID{}, err
 	}
 	sys, ok := st.Sys().(*syscall.Stat_t)
 	if !ok {
-		return lockMark{}, errors.ErrUnsupported
+		return LockFileID{}, errors.ErrUnsupported
 	}
 	device := uint64(sys.Dev)
-	return lockMark{Device: device, Inode: sys.Ino, Born: born(f), Disk: diskSequence(device), PID: os.Getpid()}, nil
+	return LockFileID{Device: device, Inode: sys.Ino, Born: born(f), Disk: diskSequence(device), PID: os.Getpid()}, nil
 }

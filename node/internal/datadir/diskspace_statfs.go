@@ -1,6 +1,6 @@
 //go:build linux || darwin || freebsd
 
-package node
+package datadir
 
 import "golang.org/x/sys/unix"
 

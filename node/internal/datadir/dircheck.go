@@ -1,0 +1,48 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// CheckIdentity reports what openIdentity would refuse, without writing. It returns
+// the ID that the node would have, or "" if it would get a random one.
+func CheckIdentity(f *Dir, wantID string, moved bool) (string, error) {
+	var rec IdentityRecord
+	if found, err := f.Read(IdentityFile, &rec); !found {
+		if _, noLog := os.Stat(f.Path(RaftFile)); err == nil && noLog == nil {
+			err = &Error{Dir: f.Root, Kind: ErrDamaged, Text: IdentityFile + " is missing but " + RaftFile + " is there"}
+		}
+		return wantID, err
+	}
+	if wantID != "" && wantID != rec.NodeID {
+		return "", &Error{Dir: f.Root, Kind: ErrOtherID, Text: fmt.Sprintf("belongs to node %s, not to %s; drop the ID or use another directory", rec.NodeID, wantID)}
+	}
+	now := rec
+	if lock, err := os.Open(f.Path(LockFile)); err == nil {
+		defer lock.Close()
+		now.LockFileID, _ = lockIDOf(lock) // the zero value skips the comparison
+	}
+	now.KernelBoot = readKernelBoot()
+	return rec.NodeID, (&Identity{folder: f, ID: rec.NodeID, Previous: rec, Record: now}).checkLocation(moved)
+}
+
+// CheckWritableDir checks dir or, if it does not exist yet, its nearest ancestor.
+func CheckWritableDir(dir string) error {
+	info, err := os.Stat(dir)
+	switch parent := filepath.Dir(dir); {
+	case errors.Is(err, fs.ErrNotExist) && parent != dir:
+		return CheckWritableDir(parent)
+	case err != nil:
+		return err
+	case !info.IsDir():
+		return fmt.Errorf("%s is not a directory", dir)
+	}
+	if err := writable(dir); err != nil {
+		return fmt.Errorf("%s is not writable: %w", dir, err)
+	}
+	return nil
+}

@@ -1,0 +1,140 @@
+package datadir
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// Every fault of a data folder is one clear error of its kind that names the folder.
+func TestFolder_Faults(t *testing.T) {
+	write := func(name, content string) func(t *testing.T, dir string) {
+		return func(t *testing.T, dir string) {
+			if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	const sound = `{"format":1,"node_id":"n1","boot":3,"cluster_id":"X"}`
+	for _, c := range []struct {
+		name  string
+		setup func(t *testing.T, dir string)
+		id    string
+		want  error
+		says  string
+	}{
+		{"sound", write(IdentityFile, sound), "", nil, ""},
+		{"another ID", write(IdentityFile, sound), "n2", ErrOtherID, "belongs to node n1, not to n2"},
+		{"truncated", write(IdentityFile, sound[:20]), "", ErrDamaged, "cut short"},
+		{"empty", write(IdentityFile, ""), "", ErrDamaged, "cut short"},
+		{"newer", write(IdentityFile, `{"format":2,"node":"?"}`), "", ErrNewer, "run the newer version"},
+		{"no node in it", write(IdentityFile, `{"format":1}`), "", ErrDamaged, "names no node"},
+		{"unreadable", func(t *testing.T, dir string) { _ = os.Mkdir(filepath.Join(dir, IdentityFile), 0o700) }, "", ErrDamaged, "can't be read"},
+		{"log without identity", write(RaftFile, "x"), "", ErrDamaged, "node.json is missing"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			dir := t.TempDir()
+			c.setup(t, dir)
+			f, err := Open(dir)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer f.Release()
+			before, _ := os.ReadFile(filepath.Join(dir, IdentityFile))
+			_, err = OpenIdentity(f, c.id, "k", false)
+			if !errors.Is(err, c.want) {
+				t.Fatalf("error %v, want %v", err, c.want)
+			}
+			if err == nil {
+				return
+			}
+			if !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), dir) {
+				t.Errorf("error %q does not say %q and the folder", err, c.says)
+			}
+			if after, _ := os.ReadFile(filepath.Join(dir, IdentityFile)); string(after) != string(before) {
+				t.Errorf("the refused start changed %s to %q", IdentityFile, after)
+			}
+		})
+	}
+}
+
+func TestFolder_InUse(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	f, err := Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if st, err := os.Stat(dir); err != nil || st.Mode().Perm() != 0o700 {
+		t.Errorf("the folder has mode %v", st.Mode())
+	}
+	_, err = Open(dir)
+	if !errors.Is(err, ErrInUse) || !strings.Contains(err.Error(), "in use by process") {
+		t.Errorf("second lock: %v", err)
+	}
+	f.Release()
+	f.Release()
+	again, err := Open(dir)
+	if err != nil {
+		t.Fatalf("after the release: %v", err)
+	}
+	again.Release()
+}
+
+// The boot number grows with every start, and the proof of a restart needs the
+// same kernel.
+func TestIdentity_Boots(t *testing.T) {
+	dir := t.TempDir()
+	start := func(dir, kernel string) *Identity {
+		t.Helper()
+		f, err := Open(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer f.Release()
+		id, err := OpenIdentity(f, "", kernel, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return id
+	}
+	first := start(dir, "k1")
+	if first.Boot() != 1 || !first.Fresh {
+		t.Errorf("first start: boot %d, fresh %t", first.Boot(), first.Fresh)
+	}
+	if ok, why := first.SameHost(); ok {
+		t.Errorf("a first start proves something: %s", why)
+	}
+	second := start(dir, "k1")
+	if second.Boot() != 2 || second.ID != first.ID || second.Nonce == first.Nonce || second.InstanceID == first.InstanceID {
+		t.Errorf("second start: boot %d, ID %s then %s", second.Boot(), first.ID, second.ID)
+	}
+	if ok, why := second.SameHost(); !ok {
+		t.Errorf("a restart proves nothing: %s", why)
+	}
+	if ok, why := start(dir, "k2").SameHost(); ok || why != "the machine was started anew" {
+		t.Errorf("after a reboot: %t %s", ok, why)
+	}
+}
+
+func TestIdentity_OneCluster(t *testing.T) {
+	f, err := Open(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Release()
+	id, err := OpenIdentity(f, "", "k", false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := id.Adopt("X"); err != nil {
+		t.Fatal(err)
+	}
+	if err := id.Adopt("X"); err != nil {
+		t.Errorf("the same cluster again: %v", err)
+	}
+	if err := id.Adopt("Y"); !errors.Is(err, ErrOtherCluster) {
+		t.Errorf("another cluster: %v", err)
+	}
+}

@@ -1,0 +1,31 @@
+package datadir
+
+import (
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+func TestLockHolder(t *testing.T) {
+	const locks = `1: POSIX  ADVISORY  WRITE 30 07:01:12 0 EOF
+2: FLOCK  ADVISORY  WRITE 40 07:02:12 0 EOF
+2: -> FLOCK  ADVISORY  WRITE 41 07:02:12 0 EOF
+3: FLOCK  ADVISORY  WRITE 50 fe:10:12 0 EOF
+`
+	for _, c := range []struct {
+		name string
+		mark LockFileID
+		want int
+	}{
+		{"same process", LockFileID{Device: unix.Mkdev(0, 33), Inode: 12, PID: 50}, 50},
+		{"PID reused for another file", LockFileID{Device: unix.Mkdev(0xfe, 16), Inode: 13, PID: 50}, 0},
+		{"device number reused by another node's volume", LockFileID{Device: unix.Mkdev(0xfe, 16), Inode: 12, PID: 49}, 0},
+		{"own lock", LockFileID{Device: unix.Mkdev(7, 1), Inode: 12, PID: 40}, 0},
+		{"no PID recorded", LockFileID{Device: unix.Mkdev(0xfe, 16), Inode: 12}, 50},
+		{"no PID recorded, not locked", LockFileID{Device: unix.Mkdev(7, 1), Inode: 12}, 0},
+	} {
+		if got := lockHolder(locks, c.mark, 40); got != c.want {
+			t.Errorf("%s: holder %d, want %d", c.name, got, c.want)
+		}
+	}
+}
