@@ -46,7 +46,7 @@ func (n *Node) openPortWarnings() []string {
 	}
 	var open []string
 	for id, m := range n.members.gossiped() {
-		if m.state == "alive" && !m.meta.SameUser {
+		if m.State == "alive" && !m.Meta.SameUser {
 			open = append(open, id)
 		}
 	}

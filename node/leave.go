@@ -200,7 +200,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 func (n *Node) voteCanMove() bool {
 	servers, gossiped := n.raft.servers(), n.members.gossiped()
 	successor := slices.ContainsFunc(servers, func(s raft.Server) bool {
-		return s.Suffrage != raft.Voter && (gossiped[string(s.ID)].state == "alive" || n.answers(string(s.ID)))
+		return s.Suffrage != raft.Voter && (gossiped[string(s.ID)].State == "alive" || n.answers(string(s.ID)))
 	})
 	return isVoter(servers, n.ident.ID) && (successor || len(n.raft.Voters()) > n.cfg.MinVoters)
 }

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/gossip"
 	"github.com/miwnode/miwnode/node/internal/logging"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -31,7 +32,7 @@ type membership struct {
 	seen    map[string]*seenPeer // by node ID: who spoke to us
 	lastErr error                // why the last round found nothing
 	blocked error                // why the last join or bootstrap did not go ahead
-	gossip  *gossip              // nil until the node belongs
+	gossip  *gossip.Gossip       // nil until the node belongs
 
 	asked   time.Time     // since when an attempt of ours waits; of belong's goroutine
 	wake    chan struct{} // one slot: somebody new was seen
@@ -58,7 +59,7 @@ func (m *membership) run(ctx context.Context) error {
 		return err
 	}
 	n := m.n
-	g, err := startGossip(n.trans.Load(), n.ident.ID, n.ident.ClusterID(), n.secureGossip, gossipMeta{
+	g, err := gossip.Start(n.trans.Load(), n.ident.ID, n.ident.ClusterID(), n.secureGossip, gossip.Meta{
 		Boot: n.ident.Boot(), Version: n.version(), Addr: n.advertised(), Zone: n.cfg.Zone, API: n.cfg.APIAddr, SameUser: n.cfg.sameUserOnly(),
 	}, n.book.Learn, n.log)
 	if err != nil {
@@ -69,7 +70,7 @@ func (m *membership) run(ctx context.Context) error {
 	m.mu.Unlock()
 	m.changes.Send()
 	var wg sync.WaitGroup
-	wg.Go(func() { _ = g.mingle(ctx, m.missing) })
+	wg.Go(func() { _ = g.Rejoin(ctx, m.missing) })
 	wg.Go(func() { m.pass(ctx, g) })
 	wg.Go(func() { m.tidy(ctx, g) })
 	err = m.stay(ctx)
@@ -78,9 +79,9 @@ func (m *membership) run(ctx context.Context) error {
 }
 
 // pass hands on gossip's changes, a burst of them at once.
-func (m *membership) pass(ctx context.Context, g *gossip) {
+func (m *membership) pass(ctx context.Context, g *gossip.Gossip) {
 	for {
-		changed := g.changes.Wait()
+		changed := g.Changes.Wait()
 		m.changes.Send()
 		select {
 		case <-changed:
@@ -97,7 +98,7 @@ func (m *membership) missing(ctx context.Context) []string {
 	alone := true
 	for _, s := range m.n.raft.servers() {
 		id := string(s.ID)
-		if id == m.n.ident.ID || gossiped[id].state == "alive" {
+		if id == m.n.ident.ID || gossiped[id].State == "alive" {
 			alone = alone && id == m.n.ident.ID
 			continue
 		}
@@ -124,7 +125,7 @@ func (m *membership) leaveGossip() {
 	g := m.gossip
 	m.mu.Unlock()
 	if g != nil {
-		g.leave()
+		g.Leave()
 	}
 }
 
@@ -133,7 +134,7 @@ func (m *membership) stopGossip() error {
 	g := m.gossip
 	m.mu.Unlock()
 	if g != nil {
-		g.stop()
+		g.Stop()
 	}
 	return nil
 }
@@ -154,27 +155,27 @@ func (m *membership) heardAt(id string) time.Time {
 // version is the newest state version a member has said it can apply, 0 unknown.
 func (m *membership) version(id string) uint32 {
 	if s, ok := m.gossiped()[id]; ok {
-		return s.meta.Version
+		return s.Meta.Version
 	}
 	return 0
 }
 
 // gossiped is what gossip knows, empty before it runs.
-func (m *membership) gossiped() map[string]gossipSeen {
+func (m *membership) gossiped() map[string]gossip.Member {
 	m.mu.Lock()
 	g := m.gossip
 	m.mu.Unlock()
 	if g == nil {
 		return nil
 	}
-	return g.members()
+	return g.Members()
 }
 
 // tidyInterval is how often a node notes absent members and forgets removed ones.
 const tidyInterval = 5 * time.Second
 
 // tidy keeps the absences, and drops what the node remembers of former members.
-func (m *membership) tidy(ctx context.Context, g *gossip) {
+func (m *membership) tidy(ctx context.Context, g *gossip.Gossip) {
 	select {
 	case <-m.n.Ready(): // until then the configuration may be an old one
 	case <-ctx.Done():
@@ -184,17 +185,17 @@ func (m *membership) tidy(ctx context.Context, g *gossip) {
 		if run == nil || len(servers) == 0 {
 			continue
 		}
-		gossiped, members := g.members(), make(map[string]bool, len(servers))
+		gossiped, members := g.Members(), make(map[string]bool, len(servers))
 		var absent []string
 		for _, s := range servers {
 			id := string(s.ID)
 			members[id] = true
-			if gossiped[id].state != "alive" && !m.n.answers(id) {
+			if gossiped[id].State != "alive" && !m.n.answers(id) {
 				absent = append(absent, id)
 			}
 		}
 		m.absences.set(absent, time.Now())
-		for _, id := range g.forget(members) {
+		for _, id := range g.Forget(members) {
 			m.n.book.Forget(id)
 		}
 		run.peers.forget(members)

@@ -172,7 +172,7 @@ func (r *reconciler) observe(ctx context.Context) (clusterState, error) {
 		m := memberState{id: id, zone: n.cfg.Zone, voter: server.Suffrage == raft.Voter, reachable: true, caughtUp: true, departure: rec.departure}
 		if id != n.ident.ID {
 			index, acked := run.peers.acked(id)
-			m.zone, m.absentFor = gossiped[id].meta.Zone, n.members.absences.of(id, now)
+			m.zone, m.absentFor = gossiped[id].Meta.Zone, n.members.absences.of(id, now)
 			m.reachable = run.peers.available(id, timeout) && !run.peers.failing(id) && !rec.exited && !now.Before(rec.skipUntil)
 			m.caughtUp = acked && index >= need
 		}

@@ -143,10 +143,10 @@ func (n *Node) quorum() Quorum {
 		case id == n.ident.ID:
 			q.Alive++
 		case leads, leader == "":
-			if n.answers(id) || !leads && gossiped[id].state == "alive" && !n.silent(id) && !n.lost(id) {
+			if n.answers(id) || !leads && gossiped[id].State == "alive" && !n.silent(id) && !n.lost(id) {
 				q.Alive++
 			}
-		case gossiped[id].state == "alive", id == leader:
+		case gossiped[id].State == "alive", id == leader:
 			q.Alive++
 		}
 	}
@@ -248,11 +248,11 @@ func (n *Node) Members() []Member {
 		m.Voter = s.Suffrage == raft.Voter
 	}
 	for id, g := range gossiped {
-		if all[id] == nil && (leader != "" || g.state != "alive") {
+		if all[id] == nil && (leader != "" || g.State != "alive") {
 			continue // removed
 		}
 		m := get(id)
-		m.Addr, m.APIAddr, m.Zone, m.Version, m.Gossip = g.meta.Addr, g.meta.API, g.meta.Zone, g.meta.Version, g.state
+		m.Addr, m.APIAddr, m.Zone, m.Version, m.Gossip = g.Meta.Addr, g.Meta.API, g.Meta.Zone, g.Meta.Version, g.State
 	}
 	view, run := n.View(), n.raft.run.Load()
 	_, leads := n.raft.Leading()

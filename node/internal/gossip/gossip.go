@@ -1,4 +1,4 @@
-package node
+package gossip
 
 import (
 	"context"
@@ -34,20 +34,20 @@ const (
 	gossipRejoinInterval = 15 * time.Second
 )
 
-// gossip spreads who is where and notices who went silent. It is a hint: no
+// Gossip spreads who is where and notices who went silent. It is a hint: no
 // lease moves and no vote is given or taken because of it.
-type gossip struct {
+type Gossip struct {
 	list  *memberlist.Memberlist
-	self  gossipMeta
+	self  Meta
 	learn func(id, addr string, boot uint64)
 
 	mu      sync.Mutex
-	seen    map[string]gossipSeen
-	changes syncutil.Broadcast
+	seen    map[string]Member
+	Changes syncutil.Broadcast
 }
 
-// gossipMeta is what a node says of itself, at most 512 bytes.
-type gossipMeta struct {
+// Meta is what a node says of itself, at most 512 bytes.
+type Meta struct {
 	Boot    uint64 `json:"b"`
 	Version uint32 `json:"v"` // newest state version it can apply
 	Addr    string `json:"a"` // advertised
@@ -58,21 +58,21 @@ type gossipMeta struct {
 	SameUser bool `json:"u,omitempty"` // refuses peers of other users
 }
 
-type gossipSeen struct {
-	meta  gossipMeta
-	state string // alive, dead, left
+type Member struct {
+	Meta  Meta
+	State string // alive, dead, left
 	at    *net.UDPAddr
 }
 
 var (
-	_ memberlist.Delegate      = (*gossip)(nil)
-	_ memberlist.EventDelegate = (*gossip)(nil)
+	_ memberlist.Delegate      = (*Gossip)(nil)
+	_ memberlist.EventDelegate = (*Gossip)(nil)
 )
 
-// startGossip begins to gossip within the cluster; label keeps others out. learn
+// Start begins to gossip within the cluster; label keeps others out. learn
 // is told the address of each live node.
-func startGossip(t *transport.Transport, id, label string, secure func(*memberlist.Config), meta gossipMeta, learn func(id, addr string, boot uint64), l *slog.Logger) (*gossip, error) {
-	g := &gossip{self: meta, learn: learn, seen: make(map[string]gossipSeen)}
+func Start(t *transport.Transport, id, label string, secure func(*memberlist.Config), meta Meta, learn func(id, addr string, boot uint64), l *slog.Logger) (*Gossip, error) {
+	g := &Gossip{self: meta, learn: learn, seen: make(map[string]Member)}
 	if n := len(g.NodeMeta(memberlist.MetaMaxSize)); n == 0 {
 		return nil, fmt.Errorf("zone and addresses take more than the %d bytes that gossip carries", memberlist.MetaMaxSize)
 	}
@@ -100,7 +100,7 @@ func startGossip(t *transport.Transport, id, label string, secure func(*memberli
 }
 
 // NodeMeta implements memberlist.Delegate.
-func (g *gossip) NodeMeta(limit int) []byte {
+func (g *Gossip) NodeMeta(limit int) []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	b, err := json.Marshal(g.self)
@@ -112,24 +112,24 @@ func (g *gossip) NodeMeta(limit int) []byte {
 
 // NotifyMsg, GetBroadcasts, LocalState and MergeRemoteState implement
 // memberlist.Delegate; nothing but membership travels here.
-func (g *gossip) NotifyMsg([]byte)                {}
-func (g *gossip) GetBroadcasts(_, _ int) [][]byte { return nil }
-func (g *gossip) LocalState(bool) []byte          { return nil }
-func (g *gossip) MergeRemoteState([]byte, bool)   {}
+func (g *Gossip) NotifyMsg([]byte)                {}
+func (g *Gossip) GetBroadcasts(_, _ int) [][]byte { return nil }
+func (g *Gossip) LocalState(bool) []byte          { return nil }
+func (g *Gossip) MergeRemoteState([]byte, bool)   {}
 
 // NotifyJoin implements memberlist.EventDelegate.
-func (g *gossip) NotifyJoin(n *memberlist.Node) { g.note(n, "alive") }
+func (g *Gossip) NotifyJoin(n *memberlist.Node) { g.note(n, "alive") }
 
 // NotifyUpdate implements memberlist.EventDelegate.
-func (g *gossip) NotifyUpdate(n *memberlist.Node) { g.note(n, "alive") }
+func (g *Gossip) NotifyUpdate(n *memberlist.Node) { g.note(n, "alive") }
 
 // NotifyLeave implements memberlist.EventDelegate. Memberlist does not say
 // whether the node left or died; the node itself has, if it could.
-func (g *gossip) NotifyLeave(n *memberlist.Node) { g.note(n, "dead") }
+func (g *Gossip) NotifyLeave(n *memberlist.Node) { g.note(n, "dead") }
 
 // note runs under memberlist's lock: it must not block.
-func (g *gossip) note(n *memberlist.Node, state string) {
-	var meta gossipMeta
+func (g *Gossip) note(n *memberlist.Node, state string) {
+	var meta Meta
 	if json.Unmarshal(n.Meta, &meta) != nil || meta.Addr == "" {
 		meta.Addr = n.Address()
 	}
@@ -138,27 +138,27 @@ func (g *gossip) note(n *memberlist.Node, state string) {
 	}
 	at := &net.UDPAddr{IP: slices.Clone(n.Addr), Port: int(n.Port)} // memberlist's own may change at any time
 	g.mu.Lock()
-	g.seen[n.Name] = gossipSeen{meta: meta, state: state, at: at}
+	g.seen[n.Name] = Member{Meta: meta, State: state, at: at}
 	g.mu.Unlock()
 	if state == "alive" {
 		g.learn(n.Name, meta.Addr, meta.Boot)
 	}
-	g.changes.Send()
+	g.Changes.Send()
 }
 
-// members returns what gossip knows by node ID.
-func (g *gossip) members() map[string]gossipSeen {
+// Members returns what gossip knows by node ID.
+func (g *Gossip) Members() map[string]Member {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return maps.Clone(g.seen)
 }
 
-// forget drops the nodes that are neither alive nor members, and returns their IDs.
-func (g *gossip) forget(members map[string]bool) (ids []string) {
+// Forget drops the nodes that are neither alive nor members, and returns their IDs.
+func (g *Gossip) Forget(members map[string]bool) (ids []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for id, s := range g.seen {
-		if s.state != "alive" && !members[id] {
+		if s.State != "alive" && !members[id] {
 			delete(g.seen, id)
 			ids = append(ids, id)
 		}
@@ -166,12 +166,12 @@ func (g *gossip) forget(members map[string]bool) (ids []string) {
 	return ids
 }
 
-// mingle keeps the node in touch with every known peer that it does not hear
+// Rejoin keeps the node in touch with every known peer that it does not hear
 // of: after a partition memberlist has forgotten those on the other side.
-func (g *gossip) mingle(ctx context.Context, missing func(context.Context) []string) error {
+func (g *Gossip) Rejoin(ctx context.Context, missing func(context.Context) []string) error {
 	wait := 100 * time.Millisecond
 	for {
-		changed := g.changes.Wait()
+		changed := g.Changes.Wait()
 		addrs := missing(ctx)
 		if len(addrs) == 0 {
 			wait = 100 * time.Millisecond
@@ -204,16 +204,16 @@ func (g *gossip) mingle(ctx context.Context, missing func(context.Context) []str
 	}
 }
 
-// leave tells the others that this node goes on purpose.
-func (g *gossip) leave() {
+// Leave tells the others that this node goes on purpose.
+func (g *Gossip) Leave() {
 	g.mu.Lock()
 	g.self.Leaving = true
 	g.mu.Unlock()
 	ctx, cancel := context.WithCancel(context.Background())
 	var pushes sync.WaitGroup
 	self := g.list.LocalNode().Name
-	for name, m := range g.members() {
-		if name != self && m.state == "alive" {
+	for name, m := range g.Members() {
+		if name != self && m.State == "alive" {
 			pushes.Go(func() { g.push(ctx, name, m.at) })
 		}
 	}
@@ -225,7 +225,7 @@ func (g *gossip) leave() {
 
 // push has what there is to tell go to a member at once, until ctx ends: it
 // travels with every ping.
-func (g *gossip) push(ctx context.Context, name string, at *net.UDPAddr) {
+func (g *Gossip) push(ctx context.Context, name string, at *net.UDPAddr) {
 	for {
 		_, _ = g.list.Ping(name, at)
 		if syncutil.Sleep(ctx, gossipLeavePause) != nil {
@@ -234,4 +234,4 @@ func (g *gossip) push(ctx context.Context, name string, at *net.UDPAddr) {
 	}
 }
 
-func (g *gossip) stop() { _ = g.list.Shutdown() }
+func (g *Gossip) Stop() { _ = g.list.Shutdown() }
