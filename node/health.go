@@ -84,15 +84,15 @@ func (n *Node) watchDisk(ctx context.Context) error {
 // could neither restart nor bring a follower up to date.
 func (n *Node) watchSnapshots(ctx context.Context) error {
 	for syncutil.Sleep(ctx, datadir.CheckInterval) == nil {
-		err := n.raft.snaps.check()
+		err := n.raft.snaps.Check()
 		if err != nil {
-			n.log.Warn("snapshot is missing; taking a new one", "err", n.snapshots.record(err))
+			n.log.Warn("snapshot is missing; taking a new one", "err", n.snapshots.Record(err))
 			err = n.raft.snapshot(ctx)
 		}
 		if err != nil {
-			err = fmt.Errorf("snapshot is missing and cannot be replaced: %w; make %s a writable directory", err, n.raft.snaps.dir)
+			err = fmt.Errorf("snapshot is missing and cannot be replaced: %w; make %s a writable directory", err, n.raft.snaps.Dir)
 		}
-		n.snapshots.setLost(err)
+		n.snapshots.SetLost(err)
 		if _, leads := n.raft.Leading(); leads && err != nil && ctx.Err() == nil {
 			_ = n.raft.transfer(ctx, "") // tried again after the next check
 		}

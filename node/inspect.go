@@ -18,6 +18,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/raftstore"
 )
 
 // inspect2 implements node.Inspect.
@@ -78,12 +79,12 @@ func readReplica(f *datadir.Dir) (*replica, error) {
 	if ident.ClusterID == "" {
 		return nil, &datadir.Error{Dir: f.Root, Kind: fs.ErrNotExist, Text: "node " + ident.NodeID + " never joined a cluster and has no data"}
 	}
-	log, err := openOfflineLog(f)
+	log, err := raftstore.OpenOfflineLog(f)
 	if err != nil {
 		return nil, damagedFolder(f, "%v", err)
 	}
-	defer log.close()
-	r.warnings = append(r.warnings, log.warnings...)
+	defer log.Close()
+	r.warnings = append(r.warnings, log.Warnings...)
 	newest, err := r.loadSnapshot(f)
 	if err == nil {
 		err = r.replay(log)
@@ -114,17 +115,17 @@ func readState(path string) (*fsm.State, error) {
 // loadSnapshot loads the newest snapshot that is intact and returns the index of
 // the newest of all. Raft's own store writes to the directory when it is opened.
 func (r *replica) loadSnapshot(f *datadir.Dir) (newest uint64, err error) {
-	entries, err := os.ReadDir(f.Path(snapshotsDir))
+	entries, err := os.ReadDir(f.Path(raftstore.SnapshotsDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return 0, err
 	}
 	var metas []raft.SnapshotMeta
 	for _, e := range entries {
-		if !e.IsDir() || strings.HasSuffix(e.Name(), partialSnapshot) {
+		if !e.IsDir() || strings.HasSuffix(e.Name(), raftstore.PartialSuffix) {
 			continue
 		}
 		var meta raft.SnapshotMeta
-		b, err := os.ReadFile(filepath.Join(f.Path(snapshotsDir), e.Name(), "meta.json"))
+		b, err := os.ReadFile(filepath.Join(f.Path(raftstore.SnapshotsDir), e.Name(), "meta.json"))
 		if err == nil {
 			err = json.Unmarshal(b, &meta)
 		}
@@ -137,7 +138,7 @@ func (r *replica) loadSnapshot(f *datadir.Dir) (newest uint64, err error) {
 	}
 	slices.SortFunc(metas, func(a, b raft.SnapshotMeta) int { return cmp.Compare(b.Index, a.Index) })
 	for _, meta := range metas {
-		state, err := readState(filepath.Join(f.Path(snapshotsDir), meta.ID, "state.bin"))
+		state, err := readState(filepath.Join(f.Path(raftstore.SnapshotsDir), meta.ID, "state.bin"))
 		if _, newer := errors.AsType[*fsm.VersionError](err); newer {
 			return 0, err
 		}
@@ -151,14 +152,14 @@ func (r *replica) loadSnapshot(f *datadir.Dir) (newest uint64, err error) {
 }
 
 // replay applies the entries that follow the snapshot.
-func (r *replica) replay(log *offlineLog) (err error) {
+func (r *replica) replay(log *raftstore.OfflineLog) (err error) {
 	defer func() {
 		if p := recover(); p != nil { // raft panics on a configuration that it cannot decode
 			err = fmt.Errorf("log entry %d: %v", r.index+1, p)
 		}
 	}()
-	for index := r.index + 1; index <= log.last; index++ {
-		entry, err := log.get(index)
+	for index := r.index + 1; index <= log.Last; index++ {
+		entry, err := log.Get(index)
 		if err != nil {
 			return fmt.Errorf("log entry %d is not in a usable snapshot and cannot be read: %w", index, err)
 		}

@@ -72,7 +72,7 @@ func newMetrics(n *Node) *metrics {
 		m.mismatches,
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "miw_snapshot_failures_total", Help: "Snapshots that could not be written, or that disappeared from the disk.",
-		}, func() float64 { return float64(n.snapshots.failures.Load()) }),
+		}, func() float64 { return float64(n.snapshots.Failures.Load()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "miw_disk_write_pending_seconds", Help: "Age of the oldest unfinished write of the raft log, term or vote.",
 		}, func() float64 { return n.disk.State().Pending.Seconds() }),

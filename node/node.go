@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/raftstore"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -38,7 +39,7 @@ type Node struct {
 	artifacts  *artifacts
 	disk       *datadir.DiskMonitor
 	mismatches mismatches
-	snapshots  snapshotHealth
+	snapshots  raftstore.SnapshotHealth
 
 	// Made by Run.
 	trans atomic.Pointer[transport.Transport]
@@ -265,7 +266,7 @@ func (n *Node) sayListening() {
 // freeFolder unlocks the folder once nothing uses it: a node made anew on it
 // must not overtake work of this one that is stuck, nor a write.
 func (n *Node) freeFolder(killed bool) {
-	if s := n.raft.store; s != nil && !s.isClosed() {
+	if s := n.raft.store; s != nil && !s.Closed() {
 		n.log.Error("a write to the log does not end: the data folder stays locked until this process ends")
 		return
 	}
@@ -287,16 +288,16 @@ func (n *Node) freeFolder(killed bool) {
 
 // openStorage opens the log and the snapshots.
 func (n *Node) openStorage(context.Context) (err error) {
-	if n.raft.store, err = openStore(n.folder, n.ident.ClusterID() != "", n.cfg.seams, n.fail); err != nil {
+	if n.raft.store, err = raftstore.Open(n.folder, n.ident.ClusterID() != "", n.cfg.seams, n.fail); err != nil {
 		return err
 	}
-	if n.raft.snaps, err = openSnapshots(n.folder, n.cfg.seams, n.log, &n.snapshots); err != nil {
-		return errors.Join(err, n.raft.store.close())
+	if n.raft.snaps, err = raftstore.OpenSnapshots(n.folder, n.cfg.seams, n.log, &n.snapshots); err != nil {
+		return errors.Join(err, n.raft.store.Close())
 	}
 	return nil
 }
 
-func (n *Node) closeStorage() error { return n.raft.store.close() }
+func (n *Node) closeStorage() error { return n.raft.store.Close() }
 
 // applied runs on the apply goroutine after each entry.
 func (n *Node) applied(o *fsm.Outcome) {

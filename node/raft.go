@@ -17,6 +17,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/logging"
+	"github.com/miwnode/miwnode/node/internal/raftstore"
 )
 
 // Settings of raft that are no user's business. The commit timeout is long
@@ -48,8 +49,8 @@ type raftHost struct {
 	log     *slog.Logger
 	timeout time.Duration // heartbeat and election
 	machine *fsm.Machine
-	store   *store
-	snaps   *snapshotStore
+	store   *raftstore.Store
+	snaps   *raftstore.Snapshots
 	disk    *datadir.DiskMonitor
 	seams   *failpoint.Hooks
 	layer   func() raft.StreamLayer
@@ -115,7 +116,7 @@ func (h *raftHost) startLocked() error {
 	run := &raftRun{stopped: make(chan struct{}), watch: make(chan raft.Observation, 16)}
 	run.peers = openTransport(transportConfig{
 		id: h.id, stream: h.layer(), timeout: h.timeout, logger: logger, seams: h.seams,
-		logs: cache, durable: h.store.waitDurable, admission: h.admission, disk: h.disk,
+		logs: cache, durable: h.store.WaitDurable, admission: h.admission, disk: h.disk,
 	})
 
 	// In a goroutine of its own: a store that fails here ends it.
@@ -130,18 +131,18 @@ func (h *raftHost) startLocked() error {
 		}()
 		failure = datadir.ErrStorage
 		// A crash may have come between installing a snapshot and cutting the log.
-		newest := h.snaps.newestMeta()
+		newest := h.snaps.Newest()
 		if newest != nil && dropSuperseded(cache, newest.Index, newest.Term) != nil {
 			return
 		}
-		run.raft, failure = failpoint.Internal(h.seams).NewRaft(cfg, forward{h.machine, h.seams, h.sawApply, &h.checksums}, run.peers.holdLog(cache), h.store.gateVotes(h.admission), h.snaps, run.peers)
+		run.raft, failure = failpoint.Internal(h.seams).NewRaft(cfg, forward{h.machine, h.seams, h.sawApply, &h.checksums}, run.peers.holdLog(cache), h.store.GateVotes(h.admission), h.snaps, run.peers)
 		// Raft falls back to the older snapshot even if the log does not make up for it.
 		if failure == nil && newest != nil && run.raft.LastIndex() < newest.Index {
 			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", datadir.ErrDamaged, newest.ID, datadir.RebuildAdvice)
 		}
 	}()
 	<-done
-	if err := h.store.failed(); err != nil {
+	if err := h.store.Err(); err != nil {
 		failure = err
 	}
 	if failure != nil || run.raft == nil {
@@ -152,7 +153,7 @@ func (h *raftHost) startLocked() error {
 		return fmt.Errorf("start raft: %w", failure)
 	}
 	run.peers.bind(run.raft)
-	h.store.setRaft(run.raft)
+	h.store.SetRaft(run.raft)
 	run.peers.receive(run.raft, &run.inbox)
 	run.raft.RegisterObserver(raft.NewObserver(run.watch, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
@@ -191,7 +192,7 @@ func (h *raftHost) stopLocked(within time.Duration) error {
 		return nil
 	}
 	h.changes.Send()
-	h.store.setRaft(nil)
+	h.store.SetRaft(nil)
 	stopping := run.raft.Shutdown()
 	run.peers.CloseStreams()
 	_ = run.peers.Close()
@@ -292,7 +293,7 @@ func (h *raftHost) Committed() (uint64, error) {
 	// Only commands advance the revision. What a leader has committed is on its disk.
 	for index := run.raft.CommitIndex(); index > h.machine.View().Revision(); index-- {
 		var entry raft.Log
-		err := h.store.readDurable(index, &entry)
+		err := h.store.ReadDurable(index, &entry)
 		if errors.Is(err, raft.ErrLogNotFound) {
 			break // compacted, so applied
 		}
@@ -370,7 +371,7 @@ func (h *raftHost) Apply(ctx context.Context, data []byte) (*fsm.Outcome, error)
 	if ctx.Err() != nil {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "not proposed: %v", context.Cause(ctx))
 	}
-	if err := h.store.failed(); err != nil {
+	if err := h.store.Err(); err != nil {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "%v", err)
 	}
 	start := time.Now()

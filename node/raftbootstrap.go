@@ -5,6 +5,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"github.com/miwnode/miwnode/node/internal/raftstore"
 )
 
 // hasState tells whether raft holds anything that a wipe would lose.
@@ -23,7 +25,7 @@ const foundingTerm = 1
 // halfFounded tells whether a founding was cut off between the two: the log is as
 // empty as before, but raft would take no configuration any more.
 func (h *raftHost) halfFounded() (bool, error) {
-	term, err := h.store.GetUint64([]byte(termKey))
+	term, err := h.store.GetUint64([]byte(raftstore.TermKey))
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return false, nil
 	}
@@ -44,7 +46,7 @@ func (h *raftHost) unfound() error {
 	if err != nil || !half {
 		return err
 	}
-	return h.store.resetTerm()
+	return h.store.ResetTerm()
 }
 
 // campaign starts an election now rather than after a heartbeat timeout: for a

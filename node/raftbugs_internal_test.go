@@ -20,6 +20,7 @@ import (
 	"github.com/miwnode/miwnode/internal/testhook"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
+	"github.com/miwnode/miwnode/node/internal/raftstore"
 )
 
 // pipeLayer is a stream layer that can dial one other.
@@ -93,16 +94,16 @@ func (s *scriptedRaft) open(seams *failpoint.Hooks) (err error) {
 		disk: datadir.NewDiskMonitor("", raftTimeout, seams), layer: func() raft.StreamLayer { return layer }, sawApply: func(time.Duration) {},
 	}
 	s.checksums.loaded(s.machine.View())
-	s.store, err = openStore(f, false, seams, func(error) {})
+	s.store, err = raftstore.Open(f, false, seams, func(error) {})
 	check(s.t, err)
-	s.snaps, err = openSnapshots(f, seams, log, &snapshotHealth{})
+	s.snaps, err = raftstore.OpenSnapshots(f, seams, log, &raftstore.SnapshotHealth{})
 	check(s.t, err)
 	s.remote = raft.NewNetworkTransport(newPipeLayer(layer), 0, time.Minute, io.Discard)
 	return s.start()
 }
 
 func (s *scriptedRaft) close() {
-	check(s.t, errors.Join(s.stop(), s.store.close(), s.remote.Close()))
+	check(s.t, errors.Join(s.stop(), s.store.Close(), s.remote.Close()))
 	time.Sleep(time.Second)
 }
 
@@ -252,7 +253,7 @@ func TestRaft_NoFallbackToSnapshotBehindTheLog(t *testing.T) {
 		s.install(10, 2)
 		s.install(20, 2)
 		s.close()
-		check(t, os.Truncate(filepath.Join(s.snaps.dir, s.snaps.newestMeta().ID, "state.bin"), 5))
+		check(t, os.Truncate(filepath.Join(s.snaps.Dir, s.snaps.Newest().ID, "state.bin"), 5))
 		if err := s.open(&failpoint.Hooks{}); !errors.Is(err, datadir.ErrDamaged) {
 			t.Errorf("start returned %v, want ErrFolderDamaged", err)
 		}

@@ -29,7 +29,7 @@ func (n *Node) ReadyErr() error {
 	err := n.life.unready
 	n.life.mu.Unlock()
 	if n.Healthy() == nil {
-		if cause := cmp.Or(n.disk.State().WriteErr(), n.snapshots.lostErr()); cause != nil {
+		if cause := cmp.Or(n.disk.State().WriteErr(), n.snapshots.LostErr()); cause != nil {
 			return fsm.Errorf(fsm.CodeNotReady, "%v", cause)
 		}
 		err = cmp.Or(n.leaderMismatch(), err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/raftstore"
 )
 
 // Recover and Restore write the state to start from to recoveryStateFile, then a
@@ -153,9 +154,9 @@ func startGeneration(f *datadir.Dir, plan recoveryPlan, now time.Time, opts opti
 		return "", err
 	}
 	return ident.ClusterID, opts.run(append(steps,
-		func() error { return removeAll(f, datadir.RaftFile, journalName, snapshotsDir) },
-		func() error { return writeFirstSnapshot(f, ident.NodeID, plan.Term, index, state.View()) },
-		func() error { return writeEmptyLog(f, plan.Term) },
+		func() error { return removeAll(f, datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir) },
+		func() error { return raftstore.WriteFirstSnapshot(f, ident.NodeID, plan.Term, index, state.View()) },
+		func() error { return raftstore.WriteEmptyLog(f, plan.Term) },
 		func() error { return removeAll(f, recoveryFile) },
 		func() error { return removeAll(f, recoveryStateFile) },
 	)...)
@@ -177,7 +178,7 @@ func keepSteps(f *datadir.Dir, keep string) []func() error {
 		}
 		return datadir.WriteSynced(filepath.Join(f.Path(keep), datadir.IdentityFile), identity)
 	}}
-	for _, name := range []string{datadir.RaftFile, journalName, snapshotsDir, datadir.PromiseFile, datadir.AdmissionFile, datadir.DivergedFile, supersededFile} {
+	for _, name := range []string{datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir, datadir.PromiseFile, datadir.AdmissionFile, datadir.DivergedFile, supersededFile} {
 		steps = append(steps, func() error {
 			if err := os.Rename(f.Path(name), filepath.Join(f.Path(keep), name)); !errors.Is(err, fs.ErrNotExist) {
 				return err

@@ -96,7 +96,7 @@ func (n *Node) Status() Status {
 // Warnings describes problems that need attention although the node still works,
 // such as a slow or nearly full disk. It never blocks.
 func (n *Node) Warnings() []string {
-	return slices.Concat(n.accessWarnings(), n.disk.State().Warnings(), n.snapshots.warnings(), n.recoveryWarnings())
+	return slices.Concat(n.accessWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.recoveryWarnings())
 }
 
 // role is the node's part in raft now.

@@ -1,4 +1,4 @@
-package node
+package raftstore
 
 import (
 	"fmt"
@@ -6,20 +6,20 @@ import (
 	"sync/atomic"
 )
 
-// snapshotHealth is the outcome of the node's attempts to keep a snapshot on disk.
+// SnapshotHealth is the outcome of the node's attempts to keep a snapshot on disk.
 // Raft only logs their failures (hashicorp/raft#522).
-type snapshotHealth struct {
-	failures atomic.Uint64
+type SnapshotHealth struct {
+	Failures atomic.Uint64
 
 	mu   sync.Mutex
 	last error // of the last attempt
 	lost error // the snapshot is gone and could not be replaced
 }
 
-// record notes the outcome of an attempt and returns it.
-func (h *snapshotHealth) record(err error) error {
+// Record notes the outcome of an attempt and returns it.
+func (h *SnapshotHealth) Record(err error) error {
 	if err != nil {
-		h.failures.Add(1)
+		h.Failures.Add(1)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -27,7 +27,7 @@ func (h *snapshotHealth) record(err error) error {
 	return err
 }
 
-func (h *snapshotHealth) warnings() []string {
+func (h *SnapshotHealth) Warnings() []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.last == nil {
@@ -36,13 +36,13 @@ func (h *snapshotHealth) warnings() []string {
 	return []string{fmt.Sprintf("snapshot failed, so the raft log keeps growing: %v", h.last)}
 }
 
-func (h *snapshotHealth) setLost(err error) {
+func (h *SnapshotHealth) SetLost(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lost = err
 }
 
-func (h *snapshotHealth) lostErr() error {
+func (h *SnapshotHealth) LostErr() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.lost

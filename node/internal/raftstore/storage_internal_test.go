@@ -1,4 +1,4 @@
-package node
+package raftstore
 
 import (
 	"errors"
@@ -17,7 +17,7 @@ import (
 func TestStore_Truncated(t *testing.T) {
 	f := &datadir.Dir{Root: t.TempDir()}
 	path := f.Path(datadir.RaftFile)
-	s, err := openStore(f, false, &failpoint.Hooks{}, func(error) {})
+	s, err := Open(f, false, &failpoint.Hooks{}, func(error) {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func TestStore_Truncated(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := s.close(); err != nil {
+	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
 	whole, err := os.ReadFile(path)
@@ -40,20 +40,20 @@ func TestStore_Truncated(t *testing.T) {
 		if err := os.WriteFile(path, whole[:size], 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := openStore(f, true, &failpoint.Hooks{}, func(error) {}); !errors.Is(err, datadir.ErrDamaged) {
+		if _, err := Open(f, true, &failpoint.Hooks{}, func(error) {}); !errors.Is(err, datadir.ErrDamaged) {
 			t.Errorf("cut to %d bytes: %v", size, err)
 		}
 	}
 	if err := os.WriteFile(path, []byte(strings.Repeat("garbage ", 10000)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openStore(f, true, &failpoint.Hooks{}, func(error) {}); !errors.Is(err, datadir.ErrDamaged) {
+	if _, err := Open(f, true, &failpoint.Hooks{}, func(error) {}); !errors.Is(err, datadir.ErrDamaged) {
 		t.Errorf("garbage: %v", err)
 	}
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openStore(f, true, &failpoint.Hooks{}, func(error) {}); !errors.Is(err, datadir.ErrDamaged) {
+	if _, err := Open(f, true, &failpoint.Hooks{}, func(error) {}); !errors.Is(err, datadir.ErrDamaged) {
 		t.Errorf("missing though the node has state: %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package node
+package raftstore
 
 import (
 	"github.com/hashicorp/raft"
@@ -9,12 +9,12 @@ import (
 // voteGate is a stable store that refuses a vote while the log ends before the
 // admission. Raft gives no vote that it could not store.
 type voteGate struct {
-	*store
+	*Store
 	admission *datadir.Admission
 }
 
-// gateVotes returns s as a stable store that enforces a.
-func (s *store) gateVotes(a *datadir.Admission) raft.StableStore { return voteGate{s, a} }
+// GateVotes returns s as a stable store that enforces a.
+func (s *Store) GateVotes(a *datadir.Admission) raft.StableStore { return voteGate{s, a} }
 
 // SetUint64 implements raft.StableStore.
 func (g voteGate) SetUint64(key []byte, val uint64) error {
@@ -23,5 +23,5 @@ func (g voteGate) SetUint64(key []byte, val uint64) error {
 			return datadir.ErrBeforeAdmission
 		}
 	}
-	return g.store.SetUint64(key, val)
+	return g.Store.SetUint64(key, val)
 }

@@ -1,4 +1,4 @@
-package node
+package raftstore
 
 import (
 	"encoding/binary"
@@ -118,13 +118,13 @@ func soundStores(t testing.TB) map[string]*datadir.Dir {
 	rng := rand.New(rand.NewPCG(7, 7))
 	base := memoryDir(t)
 	stores := map[string]*datadir.Dir{}
-	for name, fill := range map[string]func(s *store) error{
-		"empty": func(*store) error { return nil },
-		"small": func(s *store) error { return s.StoreLogs(entries(rng, 1, 20, func() int { return 30 })) },
-		"large values": func(s *store) error {
+	for name, fill := range map[string]func(s *Store) error{
+		"empty": func(*Store) error { return nil },
+		"small": func(s *Store) error { return s.StoreLogs(entries(rng, 1, 20, func() int { return 30 })) },
+		"large values": func(s *Store) error {
 			return errors.Join(s.StoreLogs(entries(rng, 1, 40, func() int { return rng.IntN(20_000) })), s.StoreLogs(entries(rng, 40, 42, func() int { return 700_000 })))
 		},
-		"three levels": func(s *store) error {
+		"three levels": func(s *Store) error {
 			for i := uint64(1); i < 6000; i += 500 {
 				if err := s.StoreLogs(entries(rng, i, i+500, func() int { return 300 })); err != nil {
 					return err
@@ -138,14 +138,14 @@ func soundStores(t testing.TB) map[string]*datadir.Dir {
 			t.Fatal(err)
 		}
 		f := &datadir.Dir{Root: dir}
-		s, err := openStore(f, false, &failpoint.Hooks{}, func(error) {})
+		s, err := Open(f, false, &failpoint.Hooks{}, func(error) {})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := errors.Join(s.SetUint64([]byte("CurrentTerm"), 7), s.SetUint64([]byte("LastVoteTerm"), 7), s.Set([]byte("LastVoteCand"), []byte("node-1")), fill(s)); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.close(); err != nil {
+		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
 		cutFree(t, f.Path(datadir.RaftFile))
@@ -210,7 +210,7 @@ func TestBoltFile_Damaged(t *testing.T) {
 		}
 		what := damage(t, rng, f.Path(datadir.RaftFile), pages)
 		if rng.IntN(8) == 0 {
-			what += "; journal: " + damage(t, rng, f.Path(journalName), []int{0, 1, 2, 3})
+			what += "; journal: " + damage(t, rng, f.Path(WALFile), []int{0, 1, 2, 3})
 		}
 		err := use(f)
 		if errors.Is(err, datadir.ErrDamaged) {
@@ -237,7 +237,7 @@ func use(f *datadir.Dir) (err error) {
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
-	s, err := openStore(f, true, &failpoint.Hooks{}, func(error) {})
+	s, err := Open(f, true, &failpoint.Hooks{}, func(error) {})
 	if err != nil {
 		return err
 	}
@@ -256,7 +256,7 @@ func use(f *datadir.Dir) (err error) {
 		}
 	}()
 	<-done
-	if err := s.close(); err != nil {
+	if err := s.Close(); err != nil {
 		return err
 	}
 	return checked(f.Path(datadir.RaftFile))
@@ -287,17 +287,17 @@ func TestStore_WrongEntry(t *testing.T) {
 	} {
 		f := &datadir.Dir{Root: memoryDir(t)}
 		var fault error
-		s, err := openStore(f, false, &failpoint.Hooks{}, func(err error) { fault = err })
+		s, err := Open(f, false, &failpoint.Hooks{}, func(err error) { fault = err })
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(s.StoreLogs(entries(rand.New(rand.NewPCG(1, 1)), 1, 10, func() int { return 50 })), s.close()); err != nil {
+		if err := errors.Join(s.StoreLogs(entries(rand.New(rand.NewPCG(1, 1)), 1, 10, func() int { return 50 })), s.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if s, err = openStore(f, true, &failpoint.Hooks{}, func(err error) { fault = err }); err != nil { // what is in the journal goes to bolt
+		if s, err = Open(f, true, &failpoint.Hooks{}, func(err error) { fault = err }); err != nil { // what is in the journal goes to bolt
 			t.Fatal(err)
 		}
-		if err := s.close(); err != nil {
+		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
 		db, err := bbolt.Open(f.Path(datadir.RaftFile), 0o600, &bbolt.Options{NoFreelistSync: true})
@@ -311,7 +311,7 @@ func TestStore_WrongEntry(t *testing.T) {
 		}), db.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if s, err = openStore(f, true, &failpoint.Hooks{}, func(err error) { fault = err }); err != nil {
+		if s, err = Open(f, true, &failpoint.Hooks{}, func(err error) { fault = err }); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		answered, done := false, make(chan struct{})
@@ -324,7 +324,7 @@ func TestStore_WrongEntry(t *testing.T) {
 		if answered || !errors.Is(fault, datadir.ErrStorage) || !strings.Contains(fault.Error(), "read log entry 5") {
 			t.Errorf("%s: answered %t, fault %v", name, answered, fault)
 		}
-		if err := s.close(); err != nil {
+		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}

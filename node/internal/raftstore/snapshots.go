@@ -1,4 +1,4 @@
-package node
+package raftstore
 
 import (
 	"errors"
@@ -19,42 +19,42 @@ import (
 
 // Where raft's snapshots are, and how those end that are not whole.
 const (
-	snapshotsDir    = "snapshots"
-	partialSnapshot = ".tmp"
+	SnapshotsDir  = "snapshots"
+	PartialSuffix = ".tmp"
 )
 
-// raftSnapshotsKept is the number of snapshots that stay on disk.
-const raftSnapshotsKept = 2
+// snapshotsKept is the number of snapshots that stay on disk.
+const snapshotsKept = 2
 
 var errStaleSnapshot = errors.New("a newer snapshot was installed meanwhile")
 
-// snapshotStore is raft's file store with private files and failure reporting.
-type snapshotStore struct {
+// Snapshots is raft's file store with private files and failure reporting.
+type Snapshots struct {
 	raft.SnapshotStore
-	dir    string
+	Dir    string
 	seams  *failpoint.Hooks
-	health *snapshotHealth
+	health *SnapshotHealth
 	newest atomic.Pointer[raft.SnapshotMeta] // nil if there is none
 }
 
-// openSnapshots opens or makes the store of snapshots, and removes what a start
+// OpenSnapshots opens or makes the store of snapshots, and removes what a start
 // before this one left half-written: raft passes it over, and keeps it for ever.
-func openSnapshots(f *datadir.Dir, seams *failpoint.Hooks, l *slog.Logger, health *snapshotHealth) (*snapshotStore, error) {
-	s := &snapshotStore{dir: f.Path(snapshotsDir), seams: seams, health: health}
+func OpenSnapshots(f *datadir.Dir, seams *failpoint.Hooks, l *slog.Logger, health *SnapshotHealth) (*Snapshots, error) {
+	s := &Snapshots{Dir: f.Path(SnapshotsDir), seams: seams, health: health}
 	if err := s.open(l); err != nil {
 		return nil, &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: err.Error()}
 	}
 	return s, nil
 }
 
-func (s *snapshotStore) open(l *slog.Logger) (err error) {
-	if err := removePartial(s.dir); err != nil {
+func (s *Snapshots) open(l *slog.Logger) (err error) {
+	if err := removePartial(s.Dir); err != nil {
 		return err
 	}
-	if s.SnapshotStore, err = raft.NewFileSnapshotStoreWithLogger(filepath.Dir(s.dir), raftSnapshotsKept, logging.NewRaftLogger(l)); err != nil {
+	if s.SnapshotStore, err = raft.NewFileSnapshotStoreWithLogger(filepath.Dir(s.Dir), snapshotsKept, logging.NewRaftLogger(l)); err != nil {
 		return err
 	}
-	if err := makePrivate(s.dir); err != nil {
+	if err := makePrivate(s.Dir); err != nil {
 		l.Warn("other users may be able to read the secrets in snapshots: make the data directory private", "err", err)
 	}
 	all, err := s.List()
@@ -64,28 +64,28 @@ func (s *snapshotStore) open(l *slog.Logger) (err error) {
 	return err
 }
 
-// newestMeta returns the newest snapshot, or nil if there is none.
-func (s *snapshotStore) newestMeta() *raft.SnapshotMeta { return s.newest.Load() }
+// Newest returns the newest snapshot, or nil if there is none.
+func (s *Snapshots) Newest() *raft.SnapshotMeta { return s.newest.Load() }
 
 // makeDir creates the directory if it has been removed, but not the data
 // directory around it.
-func (s *snapshotStore) makeDir() error {
-	switch err := os.Mkdir(s.dir, 0o700); {
+func (s *Snapshots) makeDir() error {
+	switch err := os.Mkdir(s.Dir, 0o700); {
 	case errors.Is(err, fs.ErrExist):
 		return nil
 	case err != nil:
 		return err
 	}
-	return datadir.SyncDir(filepath.Dir(s.dir))
+	return datadir.SyncDir(filepath.Dir(s.Dir))
 }
 
-// check returns an error if the newest snapshot is no longer on disk.
-func (s *snapshotStore) check() error {
+// Check returns an error if the newest snapshot is no longer on disk.
+func (s *Snapshots) Check() error {
 	err := s.makeDir()
 	if newest := s.newest.Load(); newest != nil {
 		for _, name := range []string{"meta.json", "state.bin"} {
 			if err == nil {
-				_, err = os.Stat(filepath.Join(s.dir, newest.ID, name))
+				_, err = os.Stat(filepath.Join(s.Dir, newest.ID, name))
 			}
 		}
 	}
@@ -115,10 +115,10 @@ func removePartial(dir string) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("%s can't be read: %w", snapshotsDir, err)
+		return fmt.Errorf("%s can't be read: %w", SnapshotsDir, err)
 	}
 	for _, e := range entries {
-		if !strings.HasSuffix(e.Name(), partialSnapshot) {
+		if !strings.HasSuffix(e.Name(), PartialSuffix) {
 			continue
 		}
 		if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
@@ -129,7 +129,7 @@ func removePartial(dir string) error {
 }
 
 // Create implements raft.SnapshotStore.
-func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	sink := &snapshotSink{store: s, index: index, term: term}
 	err := failpoint.Around(s.seams, failpoint.SnapshotCreate, failpoint.SnapshotCreated, func() (err error) {
 		if err = s.makeDir(); err == nil {
@@ -138,7 +138,7 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 		return err
 	})
 	if err != nil {
-		return nil, s.health.record(err)
+		return nil, s.health.Record(err)
 	}
 	_ = makePrivate(sink.partialDir()) // open has warned if the file system has no modes
 	return sink, nil
@@ -146,17 +146,17 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 
 type snapshotSink struct {
 	raft.SnapshotSink
-	store       *snapshotStore
+	store       *Snapshots
 	index, term uint64
 }
 
-func (s *snapshotSink) partialDir() string { return filepath.Join(s.store.dir, s.ID()+partialSnapshot) }
+func (s *snapshotSink) partialDir() string { return filepath.Join(s.store.Dir, s.ID()+PartialSuffix) }
 
 // Write implements io.Writer.
 func (s *snapshotSink) Write(b []byte) (int, error) {
 	n, err := s.SnapshotSink.Write(b)
 	if err != nil {
-		return n, s.store.health.record(err)
+		return n, s.store.health.Record(err)
 	}
 	return n, failpoint.Hit(s.store.seams, failpoint.SnapshotWrote)
 }
@@ -169,7 +169,7 @@ func (s *snapshotSink) Cancel() error {
 // Close implements io.Closer. It fails if a newer snapshot exists, because raft
 // takes the one that was closed last for the newest (hashicorp/raft#248).
 func (s *snapshotSink) Close() error {
-	if err := s.store.health.record(failpoint.Around(s.store.seams, failpoint.SnapshotClose, failpoint.SnapshotClosed, s.SnapshotSink.Close)); err != nil {
+	if err := s.store.health.Record(failpoint.Around(s.store.seams, failpoint.SnapshotClose, failpoint.SnapshotClosed, s.SnapshotSink.Close)); err != nil {
 		return err
 	}
 	for {

@@ -1,4 +1,4 @@
-package node
+package raftstore
 
 import (
 	"errors"
@@ -15,15 +15,15 @@ import (
 	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
-// offlineLog is raft.db and the journal, opened read-only.
-type offlineLog struct {
+// OfflineLog is raft.db and the journal, opened read-only.
+type OfflineLog struct {
 	bolt     *raftboltdb.BoltStore
 	journal  map[uint64]*raft.Log // may be missing from bolt
-	last     uint64
-	warnings []string
+	Last     uint64
+	Warnings []string
 }
 
-func openOfflineLog(f *datadir.Dir) (*offlineLog, error) {
+func OpenOfflineLog(f *datadir.Dir) (*OfflineLog, error) {
 	if err := checkBolt(f.Path(datadir.RaftFile)); err != nil {
 		return nil, fmt.Errorf("%s: %w", datadir.RaftFile, err)
 	}
@@ -31,18 +31,18 @@ func openOfflineLog(f *datadir.Dir) (*offlineLog, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", datadir.RaftFile, err)
 	}
-	log := &offlineLog{bolt: bolt, journal: make(map[uint64]*raft.Log)}
-	if log.last, err = bolt.LastIndex(); err == nil {
+	log := &OfflineLog{bolt: bolt, journal: make(map[uint64]*raft.Log)}
+	if log.Last, err = bolt.LastIndex(); err == nil {
 		err = log.readJournal(f)
 	}
 	if err != nil {
 		_ = bolt.Close() // read-only
-		return nil, fmt.Errorf("%s: %w", journalName, err)
+		return nil, fmt.Errorf("%s: %w", WALFile, err)
 	}
 	return log, nil
 }
 
-func (l *offlineLog) readJournal(f *datadir.Dir) error {
+func (l *OfflineLog) readJournal(f *datadir.Dir) error {
 	id, err := l.bolt.Get([]byte(journalKey))
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return nil // created at the first start
@@ -50,7 +50,7 @@ func (l *offlineLog) readJournal(f *datadir.Dir) error {
 	if err != nil {
 		return err
 	}
-	file, err := os.Open(f.Path(journalName))
+	file, err := os.Open(f.Path(WALFile))
 	if err != nil {
 		return err
 	}
@@ -60,16 +60,16 @@ func (l *offlineLog) readJournal(f *datadir.Dir) error {
 		return err
 	}
 	if size < journalSize {
-		l.warnings = append(l.warnings, fmt.Sprintf("%s has %d of %d bytes: the newest entries may be missing", journalName, size, journalSize))
+		l.Warnings = append(l.Warnings, fmt.Sprintf("%s has %d of %d bytes: the newest entries may be missing", WALFile, size, journalSize))
 	}
 	_, entries, err := openJournal(dataFile{file}, journalID(id), min(max(size, frameStart), journalSize)) // checkBolt has checked the length of id
 	for _, e := range entries {
-		l.journal[e.Index], l.last = e, max(l.last, e.Index)
+		l.journal[e.Index], l.Last = e, max(l.Last, e.Index)
 	}
 	return err
 }
 
-func (l *offlineLog) get(index uint64) (*raft.Log, error) {
+func (l *OfflineLog) Get(index uint64) (*raft.Log, error) {
 	if entry := l.journal[index]; entry != nil {
 		return entry, nil
 	}
@@ -86,13 +86,13 @@ type idTransport struct{ raft.Transport }
 
 func (idTransport) EncodePeer(id raft.ServerID, _ raft.ServerAddress) []byte { return []byte(id) }
 
-func writeFirstSnapshot(f *datadir.Dir, nodeID string, term, index uint64, view *fsm.View) error {
-	store, err := raft.NewFileSnapshotStore(f.Root, raftSnapshotsKept, io.Discard)
+func WriteFirstSnapshot(f *datadir.Dir, nodeID string, term, index uint64, view *fsm.View) error {
+	store, err := raft.NewFileSnapshotStore(f.Root, snapshotsKept, io.Discard)
 	if err != nil {
 		return err
 	}
 	alone := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(nodeID), Address: raft.ServerAddress(nodeID)}}}
-	_ = makePrivate(f.Path(snapshotsDir)) // the node warns at its start if the file system has no modes
+	_ = makePrivate(f.Path(SnapshotsDir)) // the node warns at its start if the file system has no modes
 	sink, err := store.Create(raft.SnapshotVersionMax, index, term, alone, index, idTransport{})
 	if err != nil {
 		return err
@@ -103,14 +103,14 @@ func writeFirstSnapshot(f *datadir.Dir, nodeID string, term, index uint64, view 
 	return sink.Close()
 }
 
-// writeEmptyLog creates raft.db with a term and no entries. The journal is created
+// WriteEmptyLog creates raft.db with a term and no entries. The journal is created
 // at the first start.
-func writeEmptyLog(f *datadir.Dir, term uint64) error {
+func WriteEmptyLog(f *datadir.Dir, term uint64) error {
 	bolt, err := raftboltdb.New(raftboltdb.Options{Path: f.Path(datadir.RaftFile)})
 	if err != nil {
 		return err
 	}
-	return errors.Join(bolt.SetUint64([]byte(termKey), term), bolt.Close(), datadir.SyncDir(f.Root))
+	return errors.Join(bolt.SetUint64([]byte(TermKey), term), bolt.Close(), datadir.SyncDir(f.Root))
 }
 
-func (l *offlineLog) close() error { return l.bolt.Close() }
+func (l *OfflineLog) Close() error { return l.bolt.Close() }

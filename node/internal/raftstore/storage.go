@@ -1,4 +1,4 @@
-package node
+package raftstore
 
 import (
 	"cmp"
@@ -21,11 +21,11 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
-// store is raft's log and stable store, on a bolt file and the journal before it. Raft panics, and so
+// Store is raft's log and stable store, on a bolt file and the journal before it. Raft panics, and so
 // kills the process that embeds it, when a term can't be saved or an entry
 // can't be read; here such a fault ends the goroutine that met it and stops
 // the node instead. The first fault is final: after it nothing is written.
-type store struct {
+type Store struct {
 	bolt    *raftboltdb.BoltStore
 	disk    *logDisk
 	monitor *datadir.DiskMonitor
@@ -44,26 +44,26 @@ type store struct {
 }
 
 const (
-	journalName     = "journal"
+	WALFile         = "journal"
 	journalKey      = "miw/journal" // in bolt: the ID of the journal
 	storeCloseLimit = 3 * time.Second
 )
 
 // The keys under which raft saves its term and vote.
 const (
-	termKey          = "CurrentTerm"
+	TermKey          = "CurrentTerm"
 	voteTermKey      = "LastVoteTerm"
 	voteCandidateKey = "LastVoteCand"
 )
 
 var (
-	_ raft.LogStore    = (*store)(nil)
-	_ raft.StableStore = (*store)(nil)
+	_ raft.LogStore    = (*Store)(nil)
+	_ raft.StableStore = (*Store)(nil)
 )
 
-// openStore opens or makes the file. mustExist says that the node has state, so
+// Open opens or makes the file. mustExist says that the node has state, so
 // that an empty file is a loss and not a beginning.
-func openStore(f *datadir.Dir, mustExist bool, seams *failpoint.Hooks, fatal func(error)) (s *store, err error) {
+func Open(f *datadir.Dir, mustExist bool, seams *failpoint.Hooks, fatal func(error)) (s *Store, err error) {
 	damaged := func(format string, args ...any) error {
 		return &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: fmt.Sprintf(format, args...)}
 	}
@@ -88,7 +88,7 @@ func openStore(f *datadir.Dir, mustExist bool, seams *failpoint.Hooks, fatal fun
 	if err != nil {
 		return nil, damaged("%s can't be opened: %v", datadir.RaftFile, err)
 	}
-	s = &store{bolt: bolt, monitor: f.Monitor, seams: seams, fatal: fatal}
+	s = &Store{bolt: bolt, monitor: f.Monitor, seams: seams, fatal: fatal}
 	s.writer.write = s.append
 	j, logs, err := openJournalOf(f, bolt, seams)
 	if err == nil {
@@ -104,7 +104,7 @@ func openStore(f *datadir.Dir, mustExist bool, seams *failpoint.Hooks, fatal fun
 	}
 	if err != nil {
 		return nil, errors.Join(damaged("%s: %v; the newest entries of this node's log are lost: remove the folder and join again as a new node",
-			journalName, err), bolt.Close())
+			WALFile, err), bolt.Close())
 	}
 	return s, nil
 }
@@ -124,7 +124,7 @@ func diskRefused(err error) bool {
 // gets one: only then does it name it.
 func openJournalOf(f *datadir.Dir, bolt *raftboltdb.BoltStore, seams *failpoint.Hooks) (*journal, []*raft.Log, error) {
 	var id journalID
-	path := f.Path(journalName)
+	path := f.Path(WALFile)
 	key := []byte(journalKey)
 	b, err := bolt.Get(key)
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
@@ -168,9 +168,9 @@ func openJournalOf(f *datadir.Dir, bolt *raftboltdb.BoltStore, seams *failpoint.
 	return j, logs, nil
 }
 
-// close closes the files. A write that hangs in the kernel holds it up; after
+// Close closes the files. A write that hangs in the kernel holds it up; after
 // the limit the file counts as in use.
-func (s *store) close() error {
+func (s *Store) Close() error {
 	done := make(chan error, 1)
 	go func() {
 		s.writer.close()
@@ -187,34 +187,34 @@ func (s *store) close() error {
 	}
 }
 
-// isClosed reports whether close has finished, so that no write is in progress.
-func (s *store) isClosed() bool { return s.closed.Load() }
+// Closed reports whether close has finished, so that no write is in progress.
+func (s *Store) Closed() bool { return s.closed.Load() }
 
-// setRaft tells the store which raft uses it, or nil while none runs.
-func (s *store) setRaft(r *raft.Raft) { s.raft.Store(r) }
+// SetRaft tells the store which raft uses it, or nil while none runs.
+func (s *Store) SetRaft(r *raft.Raft) { s.raft.Store(r) }
 
-// waitDurable returns once the entry at index is on disk, or stopped is closed.
-func (s *store) waitDurable(index uint64, stopped <-chan struct{}) error {
+// WaitDurable returns once the entry at index is on disk, or stopped is closed.
+func (s *Store) WaitDurable(index uint64, stopped <-chan struct{}) error {
 	return s.writer.durable(index, stopped)
 }
 
-// readDurable reads an entry that is on disk. Unlike GetLog it returns read errors.
-func (s *store) readDurable(index uint64, log *raft.Log) error { return s.disk.get(index, log) }
+// ReadDurable reads an entry that is on disk. Unlike GetLog it returns read errors.
+func (s *Store) ReadDurable(index uint64, log *raft.Log) error { return s.disk.get(index, log) }
 
-// resetTerm sets the stored term to zero.
-func (s *store) resetTerm() error {
-	return s.save([]byte(termKey), func() error { return s.bolt.SetUint64([]byte(termKey), 0) })
+// ResetTerm sets the stored term to zero.
+func (s *Store) ResetTerm() error {
+	return s.save([]byte(TermKey), func() error { return s.bolt.SetUint64([]byte(TermKey), 0) })
 }
 
-// failed reports the first fault, nil for none.
-func (s *store) failed() error {
+// Err reports the first fault, nil for none.
+func (s *Store) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.err
 }
 
 // fail makes err, if any, the fault of the store.
-func (s *store) fail(doing string, err error) error {
+func (s *Store) fail(doing string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -232,8 +232,8 @@ func (s *store) fail(doing string, err error) error {
 }
 
 // write runs a write unless the store has failed before.
-func (s *store) write(doing string, seam func() error, write func() error) error {
-	if err := s.failed(); err != nil {
+func (s *Store) write(doing string, seam func() error, write func() error) error {
+	if err := s.Err(); err != nil {
 		return err
 	}
 	return s.fail(doing, s.monitor.Track(func() error {
@@ -247,7 +247,7 @@ func (s *store) write(doing string, seam func() error, write func() error) error
 }
 
 // FirstIndex implements raft.LogStore.
-func (s *store) FirstIndex() (uint64, error) {
+func (s *Store) FirstIndex() (uint64, error) {
 	if err := s.writer.drain(); err != nil {
 		return 0, err
 	}
@@ -255,7 +255,7 @@ func (s *store) FirstIndex() (uint64, error) {
 }
 
 // LastIndex implements raft.LogStore.
-func (s *store) LastIndex() (uint64, error) {
+func (s *Store) LastIndex() (uint64, error) {
 	if err := s.writer.drain(); err != nil {
 		return 0, err
 	}
@@ -264,7 +264,7 @@ func (s *store) LastIndex() (uint64, error) {
 
 // GetLog implements raft.LogStore. Raft panics on an entry that it has stored
 // and can't read, so the goroutine ends here.
-func (s *store) GetLog(index uint64, log *raft.Log) error {
+func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	if l, queued := s.writer.get(index); queued {
 		*log = *l
 		return nil
@@ -282,11 +282,11 @@ func (s *store) GetLog(index uint64, log *raft.Log) error {
 }
 
 // StoreLog implements raft.LogStore.
-func (s *store) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
+func (s *Store) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
 
 // StoreLogs implements raft.LogStore. A leader's entries may be queued only,
 // see logWriter.
-func (s *store) StoreLogs(logs []*raft.Log) error {
+func (s *Store) StoreLogs(logs []*raft.Log) error {
 	if s.seams.Dispatch != nil {
 		s.seams.Dispatch()
 	}
@@ -303,7 +303,7 @@ func (s *store) StoreLogs(logs []*raft.Log) error {
 }
 
 // append writes entries to the log, durably.
-func (s *store) append(logs []*raft.Log) error {
+func (s *Store) append(logs []*raft.Log) error {
 	var seam func() error
 	if s.seams.LogStore != nil {
 		seam = func() error { return s.seams.LogStore(len(logs)) }
@@ -312,7 +312,7 @@ func (s *store) append(logs []*raft.Log) error {
 }
 
 // DeleteRange implements raft.LogStore.
-func (s *store) DeleteRange(from, to uint64) error {
+func (s *Store) DeleteRange(from, to uint64) error {
 	if err := s.writer.drain(); err != nil {
 		return err
 	}
@@ -325,7 +325,7 @@ func (s *store) DeleteRange(from, to uint64) error {
 // A crash between them would give the previous candidate a vote in the new term,
 // whatever its log (hashicorp/raft#661), so the term is written last. The new
 // candidate under the previous term is harmless: that term is over.
-func (s *store) Set(key, val []byte) error {
+func (s *Store) Set(key, val []byte) error {
 	if err := s.writer.drain(); err != nil {
 		return err
 	}
@@ -336,11 +336,11 @@ func (s *store) Set(key, val []byte) error {
 }
 
 // Get implements raft.StableStore.
-func (s *store) Get(key []byte) ([]byte, error) { return s.bolt.Get(key) }
+func (s *Store) Get(key []byte) ([]byte, error) { return s.bolt.Get(key) }
 
 // SetUint64 implements raft.StableStore. Raft's answer to an error here is a
 // panic, so the goroutine ends instead: it has promised nothing yet.
-func (s *store) SetUint64(key []byte, val uint64) error {
+func (s *Store) SetUint64(key []byte, val uint64) error {
 	if string(key) == voteTermKey {
 		s.voteTerm = val
 		return nil
@@ -356,10 +356,10 @@ func (s *store) SetUint64(key []byte, val uint64) error {
 }
 
 // GetUint64 implements raft.StableStore.
-func (s *store) GetUint64(key []byte) (uint64, error) { return s.bolt.GetUint64(key) }
+func (s *Store) GetUint64(key []byte) (uint64, error) { return s.bolt.GetUint64(key) }
 
 // save writes term or vote.
-func (s *store) save(key []byte, write func() error) error {
+func (s *Store) save(key []byte, write func() error) error {
 	return s.write("save "+string(key), nil, func() error {
 		before, after := stableSteps(key)
 		return failpoint.Around(s.seams, before, after, write)
