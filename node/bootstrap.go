@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -269,7 +270,7 @@ func (m *membership) collect(ctx context.Context, want promise, set []*nodepb.Pe
 			ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
 			defer cancel()
 			reply := &nodepb.PromiseReply{}
-			err := m.n.callAddr(ctx, p.Addr, p.NodeId, methodPromise, &nodepb.PromiseRequest{ClusterId: want.ClusterID, Members: set}, reply)
+			err := m.n.callAddr(ctx, p.Addr, p.NodeId, consensus.MethodPromise, &nodepb.PromiseRequest{ClusterId: want.ClusterID, Members: set}, reply)
 			answers <- answer{p, reply, err}
 		}()
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
 // View is the local copy of the replicated state as of now.
@@ -26,7 +27,7 @@ func (n *Node) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) { ret
 // commands wait, fsm.ErrInvalidArgument that the command was never proposed.
 func (n *Node) Propose(ctx context.Context, op fsm.Op, opts ...ProposeOption) (*fsm.Result, error) {
 	if err := n.leaderMismatch(); err != nil {
-		return nil, &endedError{error: fsm.Errorf(fsm.CodeNoQuorum, "not proposed"), cause: err}
+		return nil, &consensus.ContextError{Err: fsm.Errorf(fsm.CodeNoQuorum, "not proposed"), Cause: err}
 	}
 	res, err := n.lease.proposer.propose(ctx, op, opts...)
 	return res, n.unled(err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -79,7 +80,7 @@ func (n *Node) fetchChecksums(ctx context.Context, own checksumHistory, voters [
 	for _, id := range voters {
 		wg.Go(func() {
 			reply := new(nodepb.ChecksumReply)
-			if n.call(ctx, id, methodChecksum, &nodepb.ChecksumRequest{From: own.first(), To: own.last().revision}, reply) == nil {
+			if n.call(ctx, id, consensus.MethodChecksum, &nodepb.ChecksumRequest{From: own.first(), To: own.last().revision}, reply) == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				replies[id] = reply

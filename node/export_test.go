@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -28,7 +29,7 @@ func (n *Node) ReadArtifactAs(ctx context.Context, peer transport.Identity, q *n
 	if err != nil {
 		return nil, err
 	}
-	answer, err := n.dispatch(ctx, peer, methodReadArtifact, body)
+	answer, err := n.dispatch(ctx, peer, consensus.MethodReadArtifact, body)
 	if err != nil {
 		return nil, fromWire(err)
 	}

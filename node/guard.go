@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -198,7 +199,7 @@ func (n *Node) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) 
 		case <-n.life.closing:
 			return nil, errStopped
 		case <-ctx.Done():
-			return nil, gaveUp(ctx, "the node has not been started")
+			return nil, consensus.Canceled(ctx, "the node has not been started")
 		}
 	}
 	if w.guard == nil {
@@ -215,7 +216,7 @@ func (n *Node) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) 
 		case <-n.life.closing:
 			return nil, err
 		case <-ctx.Done():
-			return nil, gaveUp(ctx, "no session allows a command to run")
+			return nil, consensus.Canceled(ctx, "no session allows a command to run")
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -307,7 +308,7 @@ func (m *membership) greet(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
 	defer cancel()
 	var reply nodepb.DiscoverReply
-	if err := m.n.callAddr(ctx, addr, "", methodDiscover, &nodepb.DiscoverRequest{Self: m.self(), Known: m.recent()}, &reply); err != nil {
+	if err := m.n.callAddr(ctx, addr, "", consensus.MethodDiscover, &nodepb.DiscoverRequest{Self: m.self(), Known: m.recent()}, &reply); err != nil {
 		return fmt.Errorf("%s: %w", addr, err)
 	}
 	m.hear(reply.Self, 0)
@@ -366,7 +367,7 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	var reply nodepb.JoinReply
-	if err := m.n.callAddr(ctx, through.Addr, through.NodeId, methodJoin, m.joinRequest(), &reply); err != nil {
+	if err := m.n.callAddr(ctx, through.Addr, through.NodeId, consensus.MethodJoin, m.joinRequest(), &reply); err != nil {
 		if e, ok := errors.AsType[*fsm.Error](err); ok && e.Code == fsm.CodeAlreadyExists {
 			return duplicateError(e.Message)
 		}
@@ -477,7 +478,7 @@ func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q 
 	}
 	q.Forwarded = true
 	var reply nodepb.JoinReply
-	if err := m.n.call(ctx, leader, methodJoin, q, &reply); err != nil {
+	if err := m.n.call(ctx, leader, consensus.MethodJoin, q, &reply); err != nil {
 		return nil, err
 	}
 	return &reply, nil
@@ -528,7 +529,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 // no cluster: a request that a cut has held up may arrive after a later one was answered.
 func (m *membership) stillOutside(ctx context.Context, q *nodepb.JoinRequest) error {
 	var reply nodepb.DiscoverReply
-	if err := m.n.callAddr(ctx, q.Addr, q.NodeId, methodDiscover, &nodepb.DiscoverRequest{Self: m.self()}, &reply); err != nil {
+	if err := m.n.callAddr(ctx, q.Addr, q.NodeId, consensus.MethodDiscover, &nodepb.DiscoverRequest{Self: m.self()}, &reply); err != nil {
 		return fsm.Errorf(fsm.CodeNotReady, "the leader can't reach node %s at %s: %v", q.NodeId, q.Addr, err)
 	}
 	if reply.Self.GetClusterId() != "" {

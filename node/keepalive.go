@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -35,9 +36,9 @@ type KeepAliveResponse struct {
 // this node that wait, the node's own and its clients', and answers them where
 // this node leads.
 type renewals struct {
-	self    holder
-	lead    leadership
-	call    caller
+	self    consensus.Self
+	lead    consensus.Leadership
+	call    consensus.Caller
 	clock   clock.Clock
 	machine *fsm.Machine
 	rounds  *rounds
@@ -48,7 +49,7 @@ type renewals struct {
 	runs    *runLog  // whose reports travel along
 	witness *witness // who takes them where this node leads
 
-	tenure     *tenure
+	tenure     *consensus.LeaderContext
 	replicaErr func() error // see leaseConfig
 
 	mu      sync.Mutex
@@ -76,27 +77,27 @@ type confirmation struct {
 	ttl      time.Duration
 }
 
-func newRenewals(cfg leaseConfig, r *rounds, l *lessor, rd *reader) *renewals {
+func newRenewals(cfg consensus.Config, r *rounds, l *lessor, rd *reader) *renewals {
 	return &renewals{
-		self:    cfg.self,
-		lead:    cfg.lead,
-		call:    cfg.call,
-		clock:   cfg.clock,
-		machine: cfg.machine,
+		self:    cfg.Self,
+		lead:    cfg.Raft,
+		call:    cfg.Peers,
+		clock:   cfg.Clock,
+		machine: cfg.Machine,
 		rounds:  r,
 		lessor:  l,
 		reader:  rd,
-		margin:  cfg.timing.Margin,
-		timeout: 2 * cfg.timing.RaftTimeout,
-		tenure:  newTenure(cfg.lead),
+		margin:  cfg.Timing.Margin,
+		timeout: 2 * cfg.Timing.RaftTimeout,
+		tenure:  consensus.NewLeaderContext(cfg.Raft),
 
-		replicaErr: cfg.replicaErr,
+		replicaErr: cfg.ReplicaErr,
 	}
 }
 
 // run ends, with ctx, whatever is under way.
 func (r *renewals) run(ctx context.Context) error {
-	r.tenure.watch(ctx)
+	r.tenure.Watch(ctx)
 	r.mu.Lock()
 	r.stopped = true
 	r.mu.Unlock()
@@ -170,7 +171,7 @@ func (r *renewals) fly() {
 		r.waiting = append(r.waiting[:0], r.waiting[1:]...)
 		r.mu.Unlock()
 
-		ctx, cancel := context.WithTimeoutCause(r.tenure.context(), r.timeout, errSlowLeader)
+		ctx, cancel := context.WithTimeoutCause(r.tenure.Context(), r.timeout, consensus.ErrSlowLeader)
 		q := &nodepb.KeepAliveRequest{SessionIds: b.ids}
 		report := r.runs.report()
 		if report != nil {
@@ -200,11 +201,11 @@ func (r *renewals) deliver(ctx context.Context, q *nodepb.KeepAliveRequest) (*no
 	switch leader := r.lead.Leader(); leader {
 	case "":
 		return nil, fsm.Errorf(fsm.CodeNotReady, "no leader is known")
-	case r.self.nodeID:
-		return r.handle(ctx, r.self.sender(), q)
+	case r.self.NodeID:
+		return r.handle(ctx, r.self.Sender(), q)
 	default:
 		reply := new(nodepb.KeepAliveReply)
-		if err := r.call.Call(ctx, leader, methodKeepAlive, q, reply); err != nil {
+		if err := r.call.Call(ctx, leader, consensus.MethodKeepAlive, q, reply); err != nil {
 			return nil, err
 		}
 		return reply, nil
@@ -215,18 +216,18 @@ func (r *renewals) deliver(ctx context.Context, q *nodepb.KeepAliveRequest) (*no
 // first and the proof begins after that, so it covers the arrival: had a newer
 // leader existed then, it might have given the leases away while this node, who
 // has not heard of it, confirms them.
-func (r *renewals) handle(ctx context.Context, from sender, q *nodepb.KeepAliveRequest) (*nodepb.KeepAliveReply, error) {
+func (r *renewals) handle(ctx context.Context, from consensus.Sender, q *nodepb.KeepAliveRequest) (*nodepb.KeepAliveReply, error) {
 	if len(q.SessionIds) == 0 || len(q.SessionIds) > maxRenewals {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "%d sessions in a keep-alive: 1 to %d are allowed", len(q.SessionIds), maxRenewals)
 	}
 	arrived := r.clock.Boot()
 	term, ok := r.lead.Serving()
 	if !ok {
-		return nil, errNotLeader()
+		return nil, consensus.NotLeaderError()
 	}
 	said, ok := r.lessor.renew(term, q.SessionIds, arrived, make([]renewal, 0, len(q.SessionIds)))
 	if !ok {
-		return nil, errNotLeader()
+		return nil, consensus.NotLeaderError()
 	}
 	if err := r.rounds.prove(ctx, term); err != nil {
 		return nil, err
@@ -267,10 +268,10 @@ func (r *renewals) keepAlive(ctx context.Context, id string) (KeepAliveResponse,
 		case errors.Is(err, fsm.ErrSessionExpired), errors.Is(err, fsm.ErrClosing), errors.Is(err, fsm.ErrInvalidArgument):
 			return KeepAliveResponse{}, err
 		case ctx.Err() != nil:
-			return KeepAliveResponse{}, gaveUp(ctx, "the keep-alive was not confirmed")
+			return KeepAliveResponse{}, consensus.Canceled(ctx, "the keep-alive was not confirmed")
 		}
-		if retryPause(ctx, r.clock, r.lead, try) != nil {
-			return KeepAliveResponse{}, gaveUp(ctx, "the keep-alive was not confirmed: "+err.Error())
+		if consensus.WaitRetry(ctx, r.clock, r.lead, try) != nil {
+			return KeepAliveResponse{}, consensus.Canceled(ctx, "the keep-alive was not confirmed: "+err.Error())
 		}
 	}
 }
@@ -278,7 +279,7 @@ func (r *renewals) keepAlive(ctx context.Context, id string) (KeepAliveResponse,
 func (r *renewals) covered(ctx context.Context, id string, c confirmation) (KeepAliveResponse, error) {
 	for _, revision := range []uint64{c.changed, c.revision} {
 		if err := r.machine.Wait(ctx, revision); err != nil {
-			return KeepAliveResponse{}, gaveUp(ctx, "the local copy lags behind the answer")
+			return KeepAliveResponse{}, consensus.Canceled(ctx, "the local copy lags behind the answer")
 		}
 		view := r.machine.View()
 		if _, ok := view.Session(id); !ok {

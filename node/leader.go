@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
 // duty is what only the leader does, from the barrier of its term until ctx
@@ -193,7 +194,7 @@ func (n *Node) raiseVersion(ctx context.Context, _ uint64) error {
 		changed := n.members.changed()
 		var again <-chan time.Time
 		if err := n.tryRaise(ctx); errors.Is(err, fsm.ErrNoQuorum) || errors.Is(err, fsm.ErrUncertain) {
-			again = time.After(dutyRetry)
+			again = time.After(consensus.LeaderRetry)
 		} else if err != nil {
 			return err
 		}

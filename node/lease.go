@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -24,9 +25,9 @@ type leaseSide struct {
 	runs     *runLog
 }
 
-func newLeaseSide(cfg leaseConfig) leaseSide {
-	if cfg.log == nil {
-		cfg.log = slog.New(slog.DiscardHandler)
+func newLeaseSide(cfg consensus.Config) leaseSide {
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	var l leaseSide
 	l.proposer = newProposer(cfg)
@@ -40,7 +41,7 @@ func newLeaseSide(cfg leaseConfig) leaseSide {
 	l.slots = newSlots(cfg, l.proposer.propose)
 	l.slots.runLog = l.runs
 	l.keeper = newSessionKeeper(cfg, l.proposer.propose, l.renewals, l.slots)
-	if cfg.defects.AcquireTrusts {
+	if cfg.Defects.AcquireTrusts {
 		l.proposer.granted = l.keeper.granted
 	}
 	return l
@@ -80,15 +81,15 @@ func (l leaseSide) closeSession(ctx context.Context) error { return l.keeper.clo
 
 // The handlers answer peers; what a peer says of itself must fit its greeting.
 func (l leaseSide) handlePropose(ctx context.Context, peer transport.Identity, q *nodepb.ProposeRequest) (*nodepb.ProposeReply, error) {
-	return l.proposer.handle(ctx, senderOf(peer), q)
+	return l.proposer.handle(ctx, consensus.SenderOf(peer), q)
 }
 
 func (l leaseSide) handleKeepAlive(ctx context.Context, peer transport.Identity, q *nodepb.KeepAliveRequest) (*nodepb.KeepAliveReply, error) {
-	return l.renewals.handle(ctx, senderOf(peer), q)
+	return l.renewals.handle(ctx, consensus.SenderOf(peer), q)
 }
 
 func (l leaseSide) handleReportRuns(_ context.Context, peer transport.Identity, q *nodepb.RunReport) (*nodepb.RunReply, error) {
-	return l.witness.handle(senderOf(peer), q)
+	return l.witness.handle(consensus.SenderOf(peer), q)
 }
 
 func (l leaseSide) handleTerm(ctx context.Context, q *nodepb.TermRequest) (*nodepb.TermReply, error) {

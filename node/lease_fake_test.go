@@ -15,6 +15,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -58,12 +59,12 @@ type fakeNode struct {
 }
 
 // testTiming is the bench of the scenarios: T 6 s, renewal 1 s, margin 1 s.
-var testTiming = leaseTiming{
+var testTiming = consensus.Timing{
 	SessionTTL: 6 * time.Second, RenewInterval: time.Second, Margin: time.Second, StopBudget: time.Second,
 	RaftTimeout: 300 * time.Millisecond,
 }
 
-type fakeOption func(i int, cfg *leaseConfig)
+type fakeOption func(i int, cfg *consensus.Config)
 
 // newFakeCluster starts n nodes, the first of which leads, in a bubble.
 func newFakeCluster(t testing.TB, n int, opts ...fakeOption) *fakeCluster {
@@ -88,14 +89,14 @@ func newFakeCluster(t testing.TB, n int, opts ...fakeOption) *fakeCluster {
 func (c *fakeCluster) addNode(i int, boot uint64, opts ...fakeOption) *fakeNode {
 	n := &fakeNode{c: c, id: fmt.Sprintf("n%d", i), boot: boot, clock: clock.NewFake(1, time.Duration(i+1)*time.Hour), change: make(chan struct{})}
 	n.machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: func(o *fsm.Outcome) { n.lease.applied(o) }})
-	cfg := leaseConfig{
-		self:   holder{nodeID: n.id, boot: boot, nonce: fmt.Sprintf("nonce%d", boot), instanceID: fmt.Sprintf("host:%d:i%d", boot, i)},
-		timing: testTiming, clock: n.clock, machine: n.machine, lead: n, call: n,
+	cfg := consensus.Config{
+		Self:   consensus.Self{NodeID: n.id, Boot: boot, Nonce: fmt.Sprintf("nonce%d", boot), InstanceID: fmt.Sprintf("host:%d:i%d", boot, i)},
+		Timing: testTiming, Clock: n.clock, Machine: n.machine, Raft: n, Peers: n,
 	}
 	for _, o := range opts {
 		o(i, &cfg)
 	}
-	if tc, ok := cfg.clock.(*clock.Fake); ok {
+	if tc, ok := cfg.Clock.(*clock.Fake); ok {
 		n.clock = tc
 	}
 	n.lease = newLeaseSide(cfg)
@@ -362,7 +363,7 @@ func (n *fakeNode) Call(ctx context.Context, nodeID string, m transport.Method, 
 	}
 	n.c.mu.Unlock()
 	if to == nil {
-		return notSent{errors.New("no such node")}
+		return consensus.NotSent(errors.New("no such node"))
 	}
 	leg := func(from, to *fakeNode) error {
 		n.c.mu.Lock()
@@ -410,15 +411,15 @@ func (n *fakeNode) Call(ctx context.Context, nodeID string, m transport.Method, 
 
 func (n *fakeNode) handle(ctx context.Context, peer transport.Identity, m transport.Method, req proto.Message) (proto.Message, error) {
 	switch m {
-	case methodPropose:
+	case consensus.MethodPropose:
 		return n.lease.handlePropose(ctx, peer, req.(*nodepb.ProposeRequest))
-	case methodKeepAlive:
+	case consensus.MethodKeepAlive:
 		return n.lease.handleKeepAlive(ctx, peer, req.(*nodepb.KeepAliveRequest))
-	case methodReportRuns:
+	case consensus.MethodReportRuns:
 		return n.lease.handleReportRuns(ctx, peer, req.(*nodepb.RunReport))
-	case methodTerm:
+	case consensus.MethodTerm:
 		return n.lease.handleTerm(ctx, req.(*nodepb.TermRequest))
-	case methodReadIndex:
+	case consensus.MethodReadIndex:
 		return n.lease.handleReadIndex(ctx, req.(*nodepb.ReadIndexRequest))
 	}
 	return nil, errors.New("no such method")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
 // lessorBench is a lessor over a real state, whose proposals the test may fail.
@@ -34,7 +35,7 @@ type lessorBench struct {
 func newLessorBench(t *testing.T) *lessorBench {
 	b := &lessorBench{t: t, clock: clock.NewFake(1, 0), term: 1}
 	b.machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: func(o *fsm.Outcome) { b.l.applied(o) }})
-	b.l = newLessor(leaseConfig{clock: b.clock, machine: b.machine, log: slog.New(slog.DiscardHandler)}, b.duty)
+	b.l = newLessor(consensus.Config{Clock: b.clock, Machine: b.machine, Log: slog.New(slog.DiscardHandler)}, b.duty)
 	b.apply(&fsm.InitCluster{ClusterId: "test", Version: fsm.Version})
 	t.Cleanup(b.depose)
 	return b

@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -37,7 +38,7 @@ func TestSession_OpenCountsFromFirstSending(t *testing.T) {
 				began := n.clock.Boot()
 				var keepAlives atomic.Int32
 				c.before = func(_ *fakeNode, m transport.Method) error {
-					if m == methodKeepAlive {
+					if m == consensus.MethodKeepAlive {
 						if keepAlives.Add(1); name == "soon" {
 							return errors.New("lost")
 						}
@@ -106,8 +107,8 @@ func TestSession_RestartProof(t *testing.T) {
 				c.mu.Lock()
 				c.nodes = slices.Delete(c.nodes, 1, 2)
 				c.mu.Unlock()
-				again := c.addNode(1, 2, func(_ int, cfg *leaseConfig) {
-					cfg.restartProved = func(context.Context) bool { return proved }
+				again := c.addNode(1, 2, func(_ int, cfg *consensus.Config) {
+					cfg.RestartProved = func(context.Context) bool { return proved }
 				})
 				c.mu.Lock()
 				again.behind = append([]*raft.Log{}, c.log...)

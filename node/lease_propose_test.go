@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -72,7 +73,7 @@ func TestPropose_LostLeadership(t *testing.T) {
 		}
 		c.after = func(_ *fakeNode, m transport.Method) error {
 			switch {
-			case m != methodPropose:
+			case m != consensus.MethodPropose:
 			case fault.CompareAndSwap(3, 0):
 				return errors.New("connection reset")
 			case fault.CompareAndSwap(4, 0):
@@ -82,8 +83,8 @@ func TestPropose_LostLeadership(t *testing.T) {
 			return nil
 		}
 		c.before = func(_ *fakeNode, m transport.Method) error {
-			if m == methodPropose && fault.CompareAndSwap(5, 0) {
-				return notSent{errors.New("connection refused")}
+			if m == consensus.MethodPropose && fault.CompareAndSwap(5, 0) {
+				return consensus.NotSent(errors.New("connection refused"))
 			}
 			return nil
 		}
@@ -339,7 +340,7 @@ func TestPropose_InAnothersName(t *testing.T) {
 // The planted defect tells of a release that may never be committed.
 func TestPropose_AckBeforeCommitDefect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newFakeCluster(t, 3, func(_ int, cfg *leaseConfig) { cfg.defects.AckBeforeCommit = true })
+		c := newFakeCluster(t, 3, func(_ int, cfg *consensus.Config) { cfg.Defects.AckBeforeCommit = true })
 		n := c.nodes[1]
 		id := n.openSession()
 		defer n.lease.slots.claim("k", "")()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -81,7 +82,7 @@ func TestRead_Bounded(t *testing.T) {
 		var asked atomic.Int32
 		c.mu.Lock()
 		c.before = func(_ *fakeNode, m transport.Method) error {
-			if m == methodReadIndex {
+			if m == consensus.MethodReadIndex {
 				asked.Add(1)
 			}
 			return nil
@@ -114,7 +115,7 @@ func TestRead_Shared(t *testing.T) {
 		c.mu.Lock()
 		c.delay = 10 * time.Millisecond
 		c.before = func(from *fakeNode, m transport.Method) error {
-			if m == methodReadIndex {
+			if m == consensus.MethodReadIndex {
 				asked.Add(1)
 			}
 			return nil
@@ -192,7 +193,7 @@ func TestKeepAlive_OneRequest(t *testing.T) {
 		c.mu.Lock()
 		c.delay = 10 * time.Millisecond
 		c.before = func(_ *fakeNode, m transport.Method) error {
-			if m == methodKeepAlive {
+			if m == consensus.MethodKeepAlive {
 				requests.Add(1)
 			}
 			return nil

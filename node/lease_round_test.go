@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -50,7 +51,7 @@ func newRoundBench(t *testing.T, n int, ask func(ctx context.Context, voter stri
 		c.addNode(i, 1)
 	}
 	v := &fakeVoters{fakeNode: c.nodes[0], asked: map[string]int{}, ask: ask}
-	r := newRounds(leaseConfig{self: holder{nodeID: "n0"}, timing: testTiming, clock: c.nodes[0].clock, lead: c.nodes[0], call: v})
+	r := newRounds(consensus.Config{Self: consensus.Self{NodeID: "n0"}, Timing: testTiming, Clock: c.nodes[0].clock, Raft: c.nodes[0], Peers: v})
 	c.nodes[0].leads, c.nodes[0].serves, c.nodes[0].now = 1, true, 1
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -252,9 +253,9 @@ func TestRound_VerifyLeaderDefect(t *testing.T) {
 		c.addNode(0, 1)
 		c.addNode(1, 1)
 		c.nodes[0].leads, c.nodes[0].serves, c.nodes[0].now = 1, true, 1
-		r := newRounds(leaseConfig{
-			self: holder{nodeID: "n0"}, timing: testTiming, clock: c.nodes[0].clock, lead: c.nodes[0], call: c.nodes[0],
-			verify: func() error { return nil }, defects: failpoint.Defects{VerifyLeaderProof: true},
+		r := newRounds(consensus.Config{
+			Self: consensus.Self{NodeID: "n0"}, Timing: testTiming, Clock: c.nodes[0].clock, Raft: c.nodes[0], Peers: c.nodes[0],
+			Verify: func() error { return nil }, Defects: failpoint.Defects{VerifyLeaderProof: true},
 		})
 		c.isolate(c.nodes[0])
 		if err := r.prove(t.Context(), 1); err != nil {

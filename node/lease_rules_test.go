@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -31,19 +32,19 @@ func TestScenario_LeaseRules(t *testing.T) {
 			var kind atomic.Int64
 			c.mu.Lock()
 			c.before = func(from *fakeNode, m transport.Method) error {
-				if from != n || m != methodKeepAlive {
+				if from != n || m != consensus.MethodKeepAlive {
 					return nil
 				}
 				switch kind.Add(1) % 4 {
 				case 0:
 					return fsm.Errorf(fsm.CodeNotReady, "lost leadership before")
 				case 1:
-					return notSent{errors.New("refused")}
+					return consensus.NotSent(errors.New("refused"))
 				}
 				return nil
 			}
 			c.after = func(from *fakeNode, m transport.Method) error {
-				if from != n || m != methodKeepAlive {
+				if from != n || m != consensus.MethodKeepAlive {
 					return nil
 				}
 				if kind.Load()%4 == 2 {

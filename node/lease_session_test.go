@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -108,11 +109,11 @@ func TestSession_LostReplies(t *testing.T) {
 		var nth atomic.Int32
 		lose := func(which int32) func(*fakeNode, transport.Method) error {
 			return func(_ *fakeNode, m transport.Method) error {
-				if m == methodKeepAlive && nth.Load()%3 == which {
+				if m == consensus.MethodKeepAlive && nth.Load()%3 == which {
 					nth.Add(1)
 					return errors.New("connection reset")
 				}
-				if m == methodKeepAlive && which == 1 {
+				if m == consensus.MethodKeepAlive && which == 1 {
 					nth.Add(1)
 				}
 				return nil
@@ -200,8 +201,8 @@ func TestSession_ClockRates(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newFakeCluster(t, 3, func(i int, cfg *leaseConfig) {
-					cfg.clock = clock.NewFake(rates[i], time.Duration(i)*time.Hour)
+				c := newFakeCluster(t, 3, func(i int, cfg *consensus.Config) {
+					cfg.Clock = clock.NewFake(rates[i], time.Duration(i)*time.Hour)
 				})
 				a, b := c.nodes[1], c.nodes[2]
 				sa, sb := a.openSession(), b.openSession()
@@ -309,7 +310,7 @@ func TestSession_Confirm(t *testing.T) {
 		c.mu.Lock()
 		c.delay = 50 * time.Millisecond
 		c.before = func(_ *fakeNode, m transport.Method) error {
-			if m == methodKeepAlive {
+			if m == consensus.MethodKeepAlive {
 				sent.Add(1)
 			}
 			return nil
@@ -398,7 +399,7 @@ func TestSession_GoneFromTheState(t *testing.T) {
 // The planted defect: no margin, and counting from the answer.
 func TestSession_NoMarginDefect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newFakeCluster(t, 3, func(_ int, cfg *leaseConfig) { cfg.defects.NoMargin = true })
+		c := newFakeCluster(t, 3, func(_ int, cfg *consensus.Config) { cfg.Defects.NoMargin = true })
 		n := c.nodes[1]
 		id := n.openSession()
 		time.Sleep(1100 * time.Millisecond)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -29,7 +30,7 @@ const (
 // the quorum depends on it, or some members run an older version) or
 // fsm.ErrNoQuorum. With fsm.ErrUncertain the node stops but may still be a member.
 func (n *Node) Leave(ctx context.Context) error {
-	err := n.askLeader(ctx, methodLeave, &nodepb.LeaveRequest{Remove: true, DryRun: true}, &nodepb.LeaveReply{})
+	err := n.askLeader(ctx, consensus.MethodLeave, &nodepb.LeaveRequest{Remove: true, DryRun: true}, &nodepb.LeaveReply{})
 	if err != nil {
 		return err
 	}
@@ -53,7 +54,7 @@ func (n *Node) Leave(ctx context.Context) error {
 // still responds, or no majority of the other voters does) or fsm.ErrNoQuorum. With
 // fsm.ErrUncertain the removal may still commit.
 func (n *Node) RemoveMember(ctx context.Context, id string) error {
-	err := n.askLeader(ctx, methodRemoveMember, &nodepb.RemoveMemberRequest{NodeId: id}, &nodepb.RemoveMemberReply{})
+	err := n.askLeader(ctx, consensus.MethodRemoveMember, &nodepb.RemoveMemberRequest{NodeId: id}, &nodepb.RemoveMemberReply{})
 	if err != nil && fsm.CodeOf(err) == fsm.CodeInternal {
 		return fsm.Errorf(fsm.CodeUncertain, "the leader did not respond: %v", err)
 	}
@@ -179,7 +180,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 	defer cancel()
 	for {
 		reply := &nodepb.LeaveReply{}
-		err := n.callLeader(ctx, methodLeave, q, reply)
+		err := n.callLeader(ctx, consensus.MethodLeave, q, reply)
 		switch {
 		case err == nil && reply.WaitingFor == "":
 			return reply, nil
@@ -202,7 +203,7 @@ func (n *Node) voteCanMove() bool {
 	successor := slices.ContainsFunc(servers, func(s raft.Server) bool {
 		return s.Suffrage != raft.Voter && (gossiped[string(s.ID)].State == "alive" || n.answers(string(s.ID)))
 	})
-	return isVoter(servers, n.ident.ID) && (successor || len(n.raft.Voters()) > n.cfg.MinVoters)
+	return consensus.IsVoter(servers, n.ident.ID) && (successor || len(n.raft.Voters()) > n.cfg.MinVoters)
 }
 
 // handleLeave is the leader's half of handOver.

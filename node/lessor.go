@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
 const (
@@ -28,9 +29,9 @@ const (
 //
 // Its instants are lessor time: boot time less what was given back.
 type lessor struct {
-	lead    leadership
+	lead    consensus.Leadership
 	machine *fsm.Machine
-	duty    dutyFunc
+	duty    consensus.LeaderCommitFunc
 	clock   clock.Clock
 	log     *slog.Logger
 	wake    chan struct{} // one slot: the queue has something earlier
@@ -96,15 +97,15 @@ func (q *deadlines) Pop() any {
 	return d
 }
 
-func newLessor(cfg leaseConfig, duty dutyFunc) *lessor {
+func newLessor(cfg consensus.Config, duty consensus.LeaderCommitFunc) *lessor {
 	return &lessor{
-		lead:    cfg.lead,
-		machine: cfg.machine,
+		lead:    cfg.Raft,
+		machine: cfg.Machine,
 		duty:    duty,
-		clock:   cfg.clock,
-		log:     cfg.log,
+		clock:   cfg.Clock,
+		log:     cfg.Log,
 		wake:    make(chan struct{}, 1),
-		keeps:   cfg.defects.OldDeadlines,
+		keeps:   cfg.Defects.OldDeadlines,
 	}
 }
 
@@ -224,7 +225,7 @@ func (l *lessor) serve(ctx context.Context, term uint64) error {
 		case <-l.wake:
 		case got := <-done:
 			if !l.settle(under, got) {
-				again = l.clock.Boot() + dutyRetry
+				again = l.clock.Boot() + consensus.LeaderRetry
 			}
 			under = nil
 		case <-ctx.Done():

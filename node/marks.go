@@ -121,7 +121,7 @@ func (m *ownMarks) split(instance string, version uint32) (with, after []*fsm.Ma
 func (k *sessionKeeper) reviewMarks(ctx context.Context) {
 	for {
 		if view, _, err := k.renewals.reader.read(ctx, Linearizable); err == nil {
-			k.marks.look(view, k.self.instanceID)
+			k.marks.look(view, k.self.InstanceID)
 			return
 		}
 		if clock.Sleep(ctx, k.clock, openRetry) != nil {

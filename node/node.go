@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 	"github.com/miwnode/miwnode/transport"
@@ -142,18 +143,18 @@ func (n *Node) assemble() (err error) {
 	n.metrics = newMetrics(n)
 	n.raft.sawApply, n.raft.sawCommit = observed(n.metrics.apply), observed(n.metrics.commit)
 	n.members = newMembership(n, promises)
-	n.lease = newLeaseSide(leaseConfig{
-		self: holder{
-			nodeID: n.ident.ID, boot: n.ident.Boot(), nonce: n.ident.Nonce, instanceID: n.ident.InstanceID,
-			zone: cfg.Zone, labels: cfg.Labels,
+	n.lease = newLeaseSide(consensus.Config{
+		Self: consensus.Self{
+			NodeID: n.ident.ID, Boot: n.ident.Boot(), Nonce: n.ident.Nonce, InstanceID: n.ident.InstanceID,
+			Zone: cfg.Zone, Labels: cfg.Labels,
 		},
-		timing: leaseTiming{
+		Timing: consensus.Timing{
 			SessionTTL: cfg.Timing.SessionTTL, RenewInterval: cfg.Timing.RenewInterval, Margin: cfg.Timing.Margin,
 			StopBudget: cfg.Timing.StopBudget, RaftTimeout: cfg.Timing.RaftTimeout,
 		},
-		clock: n.clock, log: n.log, machine: n.machine, lead: n.raft, call: peerCaller{n},
-		restartProved: n.restartProved, replicaErr: n.leaderMismatch, verify: n.raft.verify, defects: cfg.seams.Defects, seams: cfg.seams,
-		observe: observer{renewed: observed(n.metrics.renew), stopped: observed(n.metrics.stop), overlapped: n.metrics.overlaps.Inc, gap: observed(n.metrics.gap)},
+		Clock: n.clock, Log: n.log, Machine: n.machine, Raft: n.raft, Peers: peerCaller{n},
+		RestartProved: n.restartProved, ReplicaErr: n.leaderMismatch, Verify: n.raft.verify, Defects: cfg.seams.Defects, Hooks: cfg.seams,
+		Observe: consensus.Observer{Renewed: observed(n.metrics.renew), Stopped: observed(n.metrics.stop), Overlapped: n.metrics.overlaps.Inc, Gap: observed(n.metrics.gap)},
 	})
 	n.guard = newWarding(n)
 	n.artifacts = newArtifacts(n)

@@ -28,16 +28,16 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 	}
 	id, firstSent := newSessionID(), time.Duration(0)
 	for try := 0; ; try++ {
-		marks, after := k.marks.split(k.self.instanceID, k.machine.View().Cluster().Version)
+		marks, after := k.marks.split(k.self.InstanceID, k.machine.View().Cluster().Version)
 		op := &fsm.OpenSession{
 			SessionId:     id,
 			TtlMs:         k.timing.SessionTTL.Milliseconds(),
-			NodeId:        k.self.nodeID,
-			Boot:          k.self.boot,
-			Nonce:         k.self.nonce,
-			InstanceId:    k.self.instanceID,
-			Zone:          k.self.zone,
-			Labels:        fsm.LabelsOf(k.self.labels),
+			NodeId:        k.self.NodeID,
+			Boot:          k.self.Boot,
+			Nonce:         k.self.Nonce,
+			InstanceId:    k.self.InstanceID,
+			Zone:          k.self.Zone,
+			Labels:        fsm.LabelsOf(k.self.Labels),
 			RestartProved: k.proved != nil && k.proved(ctx),
 			Marks:         marks,
 		}
@@ -58,7 +58,7 @@ func (k *sessionKeeper) open(ctx context.Context) (*heldSession, error) {
 				return k.opened(id, firstSent), nil
 			}
 			// Opened, and gone again before this copy had it or it was marked.
-			k.marks.look(k.machine.View(), k.self.instanceID)
+			k.marks.look(k.machine.View(), k.self.InstanceID)
 			id, firstSent = newSessionID(), 0
 			continue
 		}
@@ -130,6 +130,6 @@ func (k *sessionKeeper) opened(id string, firstSent time.Duration) *heldSession 
 	k.sessions[id] = s
 	k.current = s
 	k.announce()
-	k.log.Info("session opened", "instance", k.self.instanceID, "ttl", k.timing.SessionTTL)
+	k.log.Info("session opened", "instance", k.self.InstanceID, "ttl", k.timing.SessionTTL)
 	return s
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -45,7 +46,7 @@ func commandSize(c *command) int {
 }
 
 // proposalRoom is what a proposal needs beside its commands, at most.
-func (p *proposer) proposalRoom() int { return len(p.self.nodeID) + 64 }
+func (p *proposer) proposalRoom() int { return len(p.self.NodeID) + 64 }
 
 // appendProposal appends a batch of one proposal, this node's, with the
 // commands in it; p.mu is held. Its version is what they need, not what this
@@ -56,8 +57,8 @@ func (p *proposer) appendProposal(dst []byte, commands []*command) []byte {
 		version = max(version, c.needs)
 	}
 	lowWater := p.lowWater()
-	size := 1 + protowire.SizeBytes(len(p.self.nodeID)) +
-		1 + protowire.SizeVarint(p.self.boot) + 1 + protowire.SizeVarint(lowWater) + 1 + protowire.SizeVarint(uint64(version))
+	size := 1 + protowire.SizeBytes(len(p.self.NodeID)) +
+		1 + protowire.SizeVarint(p.self.Boot) + 1 + protowire.SizeVarint(lowWater) + 1 + protowire.SizeVarint(uint64(version))
 	for _, c := range commands {
 		size += commandSize(c)
 	}
@@ -65,11 +66,11 @@ func (p *proposer) appendProposal(dst []byte, commands []*command) []byte {
 	dst = protowire.AppendTag(dst, batchProposals, protowire.BytesType)
 	dst = protowire.AppendVarint(dst, uint64(size))
 	dst = protowire.AppendTag(dst, proposalNode, protowire.BytesType)
-	dst = protowire.AppendString(dst, p.self.nodeID)
+	dst = protowire.AppendString(dst, p.self.NodeID)
 	for _, f := range [...]struct {
 		n protowire.Number
 		v uint64
-	}{{proposalBoot, p.self.boot}, {proposalLowWater, lowWater}} {
+	}{{proposalBoot, p.self.Boot}, {proposalLowWater, lowWater}} {
 		dst = protowire.AppendTag(dst, f.n, protowire.VarintType)
 		dst = protowire.AppendVarint(dst, f.v)
 	}
@@ -89,7 +90,7 @@ func (p *proposer) appendProposal(dst []byte, commands []*command) []byte {
 // use another's could answer its commands before they are made. What is in the
 // commands is not looked at: the peer has checked them, and each is
 // checked again when it is applied. It returns the state version that they need.
-func checkProposal(batch []byte, n uint32, from sender) (needs uint32, err error) {
+func checkProposal(batch []byte, n uint32, from consensus.Sender) (needs uint32, err error) {
 	bad := fsm.Errorf(fsm.CodeInvalidArgument, "not one proposal of %d commands", n)
 	num, typ, tag := protowire.ConsumeTag(batch)
 	if tag < 0 || num != batchProposals || typ != protowire.BytesType {
@@ -99,7 +100,7 @@ func checkProposal(batch []byte, n uint32, from sender) (needs uint32, err error
 	if size < 0 || tag+size != len(batch) {
 		return 0, bad
 	}
-	var by sender
+	var by consensus.Sender
 	count := uint32(0)
 	for len(inner) > 0 {
 		num, _, size := protowire.ConsumeField(inner)
@@ -114,13 +115,13 @@ func checkProposal(batch []byte, n uint32, from sender) (needs uint32, err error
 			if size < 0 {
 				return 0, bad
 			}
-			by.nodeID = node
+			by.NodeID = node
 		case proposalBoot:
 			boot, size := protowire.ConsumeVarint(inner[tag:])
 			if size < 0 {
 				return 0, bad
 			}
-			by.boot = boot
+			by.Boot = boot
 		case proposalVersion:
 			version, size := protowire.ConsumeVarint(inner[tag:])
 			if size < 0 {
@@ -136,7 +137,7 @@ func checkProposal(batch []byte, n uint32, from sender) (needs uint32, err error
 	case count != n || n == 0:
 		return 0, bad
 	case by != from:
-		return 0, fsm.Errorf(fsm.CodePermissionDenied, "boot %d of node %s proposes in the name of boot %d of node %s", from.boot, from.nodeID, by.boot, by.nodeID)
+		return 0, fsm.Errorf(fsm.CodePermissionDenied, "boot %d of node %s proposes in the name of boot %d of node %s", from.Boot, from.NodeID, by.Boot, by.NodeID)
 	}
 	return needs, nil
 }
@@ -197,7 +198,7 @@ func (p *proposer) submit(ctx context.Context, c *chunk) (chunkReply, error) {
 	waited := p.peers.remove(c)
 	p.mu.Unlock()
 	if waited {
-		return chunkReply{}, gaveUp(ctx, "the commands were not proposed")
+		return chunkReply{}, consensus.Canceled(ctx, "the commands were not proposed")
 	}
 	select {
 	case r := <-c.reply:
@@ -209,7 +210,7 @@ func (p *proposer) submit(ctx context.Context, c *chunk) (chunkReply, error) {
 
 // handle takes the commands of another node where this one leads. A node that
 // has won its election but not applied its barrier keeps them until it has.
-func (p *proposer) handle(ctx context.Context, from sender, q *nodepb.ProposeRequest) (*nodepb.ProposeReply, error) {
+func (p *proposer) handle(ctx context.Context, from consensus.Sender, q *nodepb.ProposeRequest) (*nodepb.ProposeReply, error) {
 	if len(q.Batch) > maxEntryBytes {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "a proposal of %d bytes: at most %d are allowed", len(q.Batch), maxEntryBytes)
 	}
@@ -218,7 +219,7 @@ func (p *proposer) handle(ctx context.Context, from sender, q *nodepb.ProposeReq
 		return nil, err
 	}
 	if _, ok := p.lead.Leading(); !ok {
-		return nil, errNotLeader()
+		return nil, consensus.NotLeaderError()
 	}
 	r, err := p.submit(ctx, &chunk{batch: q.Batch, n: int(q.Commands), needs: needs, reply: make(chan chunkReply, 1)})
 	if err != nil {
@@ -230,7 +231,7 @@ func (p *proposer) handle(ctx context.Context, from sender, q *nodepb.ProposeReq
 // duty commits commands of this leader's term in one entry. They have no
 // request IDs: each is refused where it comes too late, so a repeat does no harm.
 func (p *proposer) duty(ctx context.Context, term uint64, ops ...fsm.Op) ([]*fsm.Result, error) {
-	proposal := &fsm.Proposal{NodeId: p.self.nodeID, Boot: p.self.boot}
+	proposal := &fsm.Proposal{NodeId: p.self.NodeID, Boot: p.self.Boot}
 	for _, op := range ops {
 		proposal.Commands = append(proposal.Commands, fsm.NewCommand(op))
 	}
@@ -252,7 +253,7 @@ func (p *proposer) refusePeers() {
 	p.peers = peerQueue{}
 	p.mu.Unlock()
 	for _, c := range list {
-		c.reply <- chunkReply{err: errNotLeader()}
+		c.reply <- chunkReply{err: consensus.NotLeaderError()}
 	}
 }
 
@@ -284,7 +285,7 @@ func (p *proposer) pack(term uint64) *entry {
 		p.peers.list = p.peers.list[1:]
 		p.peers.bytes -= len(c.batch)
 		if late {
-			c.reply <- chunkReply{err: errNotLeader()}
+			c.reply <- chunkReply{err: consensus.NotLeaderError()}
 			continue
 		}
 		if c.needs > version {
@@ -318,7 +319,7 @@ func (p *proposer) pack(term uint64) *entry {
 // commit proposes e and gives the answers out.
 func (p *proposer) commit(ctx context.Context, e *entry) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	defer context.AfterFunc(p.tenure.context(), func() { cancel(errNewLeader) })()
+	defer context.AfterFunc(p.tenure.Context(), func() { cancel(consensus.ErrNewLeader) })()
 	defer cancel(nil)
 	out, err := p.apply(ctx, e.data)
 	if err == nil && out.Err != nil {
@@ -373,7 +374,7 @@ func (p *proposer) deliver(commands []*command, results []*fsm.Result) {
 // forward sends what is queued to the leader, if one is known.
 func (p *proposer) forward(ctx context.Context) {
 	leader := p.lead.Leader()
-	if leader == "" || leader == p.self.nodeID {
+	if leader == "" || leader == p.self.NodeID {
 		return
 	}
 	p.mu.Lock()
@@ -394,9 +395,9 @@ func (p *proposer) forward(ctx context.Context) {
 
 // send carries one request to the leader and gives the answers out.
 func (p *proposer) send(ctx context.Context, leader string, q *nodepb.ProposeRequest, commands []*command) {
-	cctx, cancel := context.WithTimeoutCause(p.tenure.context(), p.timeout, errSlowLeader)
+	cctx, cancel := context.WithTimeoutCause(p.tenure.Context(), p.timeout, consensus.ErrSlowLeader)
 	var reply nodepb.ProposeReply
-	err := p.call.Call(cctx, leader, methodPropose, q, &reply)
+	err := p.call.Call(cctx, leader, consensus.MethodPropose, q, &reply)
 	// When this end gave up, its reason (that the node stops, say) may look like
 	// a refusal of the leader's; it says nothing about what became of the request.
 	ours := cctx.Err() != nil && !errors.Is(err, transport.ErrNotSent)

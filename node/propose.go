@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
@@ -70,14 +71,14 @@ func WithRequest(id RequestID) ProposeOption {
 // flight; elsewhere one request to the leader carries what waits, two in flight.
 // No goroutine is made per command.
 type proposer struct {
-	self    holder
-	lead    leadership
-	call    caller
+	self    consensus.Self
+	lead    consensus.Leadership
+	call    consensus.Caller
 	machine *fsm.Machine
 	clock   clock.Clock
 	log     *slog.Logger
 	timeout time.Duration // of a request to the leader
-	tenure  *tenure
+	tenure  *consensus.LeaderContext
 	limit   int  // maxQueued, less in tests
 	early   bool // answer before commit: a planted defect
 	seams   *failpoint.Hooks
@@ -132,19 +133,19 @@ type heldSeq struct {
 	until time.Duration
 }
 
-func newProposer(cfg leaseConfig) *proposer {
+func newProposer(cfg consensus.Config) *proposer {
 	return &proposer{
-		self:    cfg.self,
-		lead:    cfg.lead,
-		call:    cfg.call,
-		machine: cfg.machine,
-		clock:   cfg.clock,
-		log:     cfg.log,
-		timeout: max(2*time.Second, 4*cfg.timing.RaftTimeout),
-		tenure:  newTenure(cfg.lead),
+		self:    cfg.Self,
+		lead:    cfg.Raft,
+		call:    cfg.Peers,
+		machine: cfg.Machine,
+		clock:   cfg.Clock,
+		log:     cfg.Log,
+		timeout: max(2*time.Second, 4*cfg.Timing.RaftTimeout),
+		tenure:  consensus.NewLeaderContext(cfg.Raft),
 		limit:   maxQueued,
-		early:   cfg.defects.AckBeforeCommit,
-		seams:   cfg.seams,
+		early:   cfg.Defects.AckBeforeCommit,
+		seams:   cfg.Hooks,
 		wake:    make(chan struct{}, 1),
 		window:  window{low: 1, next: 1},
 	}
@@ -166,7 +167,7 @@ func (p *proposer) propose(ctx context.Context, op fsm.Op, opts ...ProposeOption
 			if ctx.Err() == nil {
 				return nil, fsm.Errorf(fsm.CodeNotReady, "the local copy is empty: %v", err)
 			}
-			return nil, gaveUp(ctx, "the command was not sent: the local copy is empty")
+			return nil, consensus.Canceled(ctx, "the command was not sent: the local copy is empty")
 		}
 	}
 	if err := fsm.CheckCommand(cmd, p.version()); err != nil {
@@ -177,7 +178,7 @@ func (p *proposer) propose(ctx context.Context, op fsm.Op, opts ...ProposeOption
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "encode command: %v", err)
 	}
 	if ctx.Err() != nil {
-		return nil, gaveUp(ctx, "the command was not sent")
+		return nil, consensus.Canceled(ctx, "the command was not sent")
 	}
 	c := &command{body: body, needs: needs, reply: make(chan commandReply, 1)}
 	var sent time.Duration
@@ -241,7 +242,7 @@ func (p *proposer) enqueue(c *command, repeat RequestID, reserved bool) error {
 		return fsm.Errorf(fsm.CodeOverloaded, "%d commands wait for an answer", p.open)
 	case repeat == RequestID{}:
 		c.seq = p.window.take()
-	case repeat.Boot != p.self.boot || !p.window.open(repeat.Seq):
+	case repeat.Boot != p.self.Boot || !p.window.open(repeat.Seq):
 		return p.uncertain(repeat.Seq, "the request ID is too old to be asked for")
 	default:
 		c.seq, c.sent = repeat.Seq, true
@@ -263,7 +264,7 @@ func (p *proposer) poke() {
 func (p *proposer) uncertain(seq uint64, format string, args ...any) error {
 	err := fsm.Errorf(fsm.CodeUncertain, format, args...)
 	if e, ok := errors.AsType[*fsm.Error](err); ok {
-		e.Detail = RequestID{p.self.boot, seq}
+		e.Detail = RequestID{p.self.Boot, seq}
 	}
 	return err
 }
@@ -286,10 +287,10 @@ func (p *proposer) abandon(ctx context.Context, c *command) (*fsm.Result, error)
 		if p.lead.Leader() == "" {
 			why = "no leader is known; the command was not sent"
 		}
-		return nil, gaveUp(ctx, why)
+		return nil, consensus.Canceled(ctx, why)
 	}
 	p.held = append(p.held, heldSeq{c.seq, p.clock.Boot() + heldFor})
-	return nil, &endedError{p.uncertain(c.seq, "no answer; the command may have been applied"), context.Cause(ctx)}
+	return nil, &consensus.ContextError{Err: p.uncertain(c.seq, "no answer; the command may have been applied"), Cause: context.Cause(ctx)}
 }
 
 // close counts c as no longer open; p.mu is held.
@@ -365,13 +366,13 @@ func (p *proposer) putBack(commands []*command, sent bool) {
 
 // delay keeps from hammering a leader that is not there; p.mu is held.
 func (p *proposer) delay() {
-	p.notUntil = p.clock.Boot() + backOff(p.failures)
+	p.notUntil = p.clock.Boot() + consensus.Backoff(p.failures)
 	p.failures++
 }
 
 // run sends what is queued until ctx ends.
 func (p *proposer) run(ctx context.Context) error {
-	p.wg.Go(func() { p.tenure.watch(ctx) })
+	p.wg.Go(func() { p.tenure.Watch(ctx) })
 	defer p.stop()
 	a := p.clock.NewTimer()
 	defer a.Stop()

@@ -9,13 +9,14 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
 // What a peer sends goes into the log as it is, so its frame must be right.
 func TestPropose_MalformedProposal(t *testing.T) {
-	p := &proposer{self: holder{nodeID: "n1", boot: 3}, clock: clock.NewFake(1, 0), window: window{low: 1, next: 5}}
+	p := &proposer{self: consensus.Self{NodeID: "n1", Boot: 3}, clock: clock.NewFake(1, 0), window: window{low: 1, next: 5}}
 	good := p.appendProposal(nil, []*command{{seq: 2, body: []byte{1, 2}}, {seq: 300, body: nil}})
-	me := sender{"n1", 3}
+	me := consensus.Sender{NodeID: "n1", Boot: 3}
 	if _, err := checkProposal(good, 2, me); err != nil {
 		t.Errorf("a good one: %v", err)
 	}
@@ -35,7 +36,7 @@ func TestPropose_MalformedProposal(t *testing.T) {
 		t.Errorf("3 commands announced, 2 there: %v, want ErrInvalidArgument", err)
 	}
 	// A peer proposes in its own name only: request IDs are of a node's boot.
-	for _, other := range []sender{{"n2", 3}, {"n1", 2}, {"n1", 4}, {}} {
+	for _, other := range []consensus.Sender{{NodeID: "n2", Boot: 3}, {NodeID: "n1", Boot: 2}, {NodeID: "n1", Boot: 4}, {}} {
 		if _, err := checkProposal(good, 2, other); !errors.Is(err, fsm.ErrPermissionDenied) {
 			t.Errorf("from %+v: %v, want ErrPermissionDenied", other, err)
 		}
@@ -61,10 +62,10 @@ func mustMarshal(t *testing.T, m proto.Message) []byte {
 // Proposals that are written by hand and put end to end are the batch that the
 // state decodes.
 func TestPropose_Encoding(t *testing.T) {
-	p := &proposer{self: holder{nodeID: "n1", boot: 3}, clock: clock.NewFake(1, 0), window: window{low: 7, next: 9}}
+	p := &proposer{self: consensus.Self{NodeID: "n1", Boot: 3}, clock: clock.NewFake(1, 0), window: window{low: 7, next: 9}}
 	body := []byte{0x52, 0} // an InitCluster without content
 	data := p.appendProposal(nil, []*command{{seq: 7, body: body}, {seq: 1 << 40, body: body}})
-	p.self.nodeID = "another"
+	p.self.NodeID = "another"
 	data = p.appendProposal(data, []*command{{seq: 8, body: body}})
 	data = fsm.AppendStamp(data, 12345)
 	b, err := fsm.DecodeBatch(data)

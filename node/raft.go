@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/logging"
@@ -84,7 +85,7 @@ type raftRun struct {
 	wg      sync.WaitGroup
 }
 
-var _ leadership = (*raftHost)(nil)
+var _ consensus.Leadership = (*raftHost)(nil)
 
 // start begins a life of raft.
 func (h *raftHost) start() error {
@@ -95,7 +96,7 @@ func (h *raftHost) start() error {
 
 func (h *raftHost) startLocked() error {
 	logger := logging.NewRaftLogger(h.log)
-	logger.NonVoter = func(id string) bool { return !isVoter(h.servers(), id) }
+	logger.NonVoter = func(id string) bool { return !consensus.IsVoter(h.servers(), id) }
 	cfg := raft.DefaultConfig()
 	cfg.LocalID = raft.ServerID(h.id)
 	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = h.timeout, h.timeout, heartbeatLease(h.timeout)
@@ -288,7 +289,7 @@ func (h *raftHost) Serving() (uint64, bool) {
 func (h *raftHost) Committed() (uint64, error) {
 	run := h.run.Load()
 	if run == nil {
-		return 0, errNotLeader()
+		return 0, consensus.NotLeaderError()
 	}
 	// Only commands advance the revision. What a leader has committed is on its disk.
 	for index := run.raft.CommitIndex(); index > h.machine.View().Revision(); index-- {

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
 // changeTimeout bounds the wait for a configuration change to commit.
@@ -49,10 +50,10 @@ func (h *raftHost) confirm(ctx context.Context) error {
 func (h *raftHost) addLearner(ctx context.Context, id string, fresh bool, record func(memberChange) error) error {
 	c := memberChange{id: id, change: fsm.MemberAdded, reason: "joined"}
 	switch servers := h.servers(); {
-	case !isMember(servers, id):
+	case !consensus.IsMember(servers, id):
 	case !fresh:
 		return nil
-	case isVoter(servers, id):
+	case consensus.IsVoter(servers, id):
 		c.change, c.reason = fsm.MemberDemoted, "came back without its log"
 	default:
 		// Raft shows a configuration from its appending on. Until it is committed the
@@ -70,7 +71,7 @@ func (h *raftHost) addLearner(ctx context.Context, id string, fresh bool, record
 // still alive elsewhere answers, or else asks to be taken in again.
 func (h *raftHost) replace(ctx context.Context, old, by string, record func(memberChange) error) error {
 	run := h.run.Load()
-	if run == nil || old == h.id || !isMember(h.servers(), old) {
+	if run == nil || old == h.id || !consensus.IsMember(h.servers(), old) {
 		return nil
 	}
 	if at, ok := run.peers.lastContact(old); ok && time.Since(at) < 2*h.timeout {

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
 // transfer hands leadership over. A hand-over that times out can leave raft
@@ -33,7 +34,7 @@ func (h *raftHost) transfer(ctx context.Context, to string) error {
 		h.log.Info("leadership handed over", "to", to)
 		return nil
 	case errors.Is(err, raft.ErrNotLeader):
-		return errNotLeader()
+		return consensus.NotLeaderError()
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return fsm.Errorf(fsm.CodeWrongState, "a hand-over of leadership is under way")
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -52,14 +53,14 @@ func errNotServing(cause error) error {
 // reader waits until the local copy is as fresh as asked.
 type reader struct {
 	self    string
-	lead    leadership
-	call    caller
+	lead    consensus.Leadership
+	call    consensus.Caller
 	clock   clock.Clock
 	machine *fsm.Machine
 	rounds  *rounds
 	timeout time.Duration
 	index   *flights[uint64]
-	tenure  *tenure
+	tenure  *consensus.LeaderContext
 
 	mu      sync.Mutex
 	known   bool
@@ -73,16 +74,16 @@ type coverage struct {
 	revision uint64
 }
 
-func newReader(cfg leaseConfig, r *rounds) *reader {
+func newReader(cfg consensus.Config, r *rounds) *reader {
 	rd := &reader{
-		self:    cfg.self.nodeID,
-		lead:    cfg.lead,
-		call:    cfg.call,
-		clock:   cfg.clock,
-		machine: cfg.machine,
+		self:    cfg.Self.NodeID,
+		lead:    cfg.Raft,
+		call:    cfg.Peers,
+		clock:   cfg.Clock,
+		machine: cfg.Machine,
 		rounds:  r,
-		timeout: 2 * cfg.timing.RaftTimeout,
-		tenure:  newTenure(cfg.lead),
+		timeout: 2 * cfg.Timing.RaftTimeout,
+		tenure:  consensus.NewLeaderContext(cfg.Raft),
 	}
 	rd.index = newFlights(rd.ask)
 	return rd
@@ -90,7 +91,7 @@ func newReader(cfg leaseConfig, r *rounds) *reader {
 
 // run ends, with ctx, whatever is under way.
 func (r *reader) run(ctx context.Context) error {
-	r.tenure.watch(ctx)
+	r.tenure.Watch(ctx)
 	r.index.stop(fsm.Errorf(fsm.CodeClosing, "the node has stopped"))
 	return nil
 }
@@ -120,7 +121,7 @@ func (r *reader) read(ctx context.Context, c Consistency) (*fsm.View, Freshness,
 				return nil, Freshness{}, errNotServing(halted)
 			}
 			if err != nil {
-				return nil, Freshness{}, gaveUp(ctx, "the local copy lags behind")
+				return nil, Freshness{}, consensus.Canceled(ctx, "the local copy lags behind")
 			}
 			r.covers(began, revision)
 			v := r.machine.View()
@@ -128,17 +129,17 @@ func (r *reader) read(ctx context.Context, c Consistency) (*fsm.View, Freshness,
 		case errors.Is(err, fsm.ErrClosing):
 			return nil, Freshness{}, err
 		case ctx.Err() != nil:
-			return nil, Freshness{}, gaveUp(ctx, "no leader confirmed the read")
+			return nil, Freshness{}, consensus.Canceled(ctx, "no leader confirmed the read")
 		}
-		if retryPause(ctx, r.clock, r.lead, try) != nil {
-			return nil, Freshness{}, gaveUp(ctx, "no leader confirmed the read: "+err.Error())
+		if consensus.WaitRetry(ctx, r.clock, r.lead, try) != nil {
+			return nil, Freshness{}, consensus.Canceled(ctx, "no leader confirmed the read: "+err.Error())
 		}
 	}
 }
 
 // ask is one question to the leader for all reads that wait.
 func (r *reader) ask() (uint64, error) {
-	ctx, cancel := context.WithTimeoutCause(r.tenure.context(), r.timeout, errSlowLeader)
+	ctx, cancel := context.WithTimeoutCause(r.tenure.Context(), r.timeout, consensus.ErrSlowLeader)
 	defer cancel()
 	switch leader := r.lead.Leader(); leader {
 	case "":
@@ -147,7 +148,7 @@ func (r *reader) ask() (uint64, error) {
 		return r.proved(ctx)
 	default:
 		var reply nodepb.ReadIndexReply
-		if err := r.call.Call(ctx, leader, methodReadIndex, &nodepb.ReadIndexRequest{}, &reply); err != nil {
+		if err := r.call.Call(ctx, leader, consensus.MethodReadIndex, &nodepb.ReadIndexRequest{}, &reply); err != nil {
 			return 0, err
 		}
 		return reply.Revision, nil
@@ -172,7 +173,7 @@ func (r *reader) proved(ctx context.Context) (uint64, error) {
 	}
 	term, ok := r.lead.Serving()
 	if !ok {
-		return 0, errNotLeader()
+		return 0, consensus.NotLeaderError()
 	}
 	revision, err := r.lead.Committed()
 	if err != nil {

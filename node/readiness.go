@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -82,7 +83,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 			if got, want := n.View().Cluster().ID, n.ident.ClusterID(); got != want {
 				return &datadir.Error{Dir: n.cfg.DataDir, Kind: datadir.ErrOtherCluster, Text: "is of cluster " + want + " but its log of cluster " + got}
 			}
-			joining := !syncutil.IsClosed(n.Ready()) && (n.members.joined.Load() || !isVoter(n.raft.servers(), n.ident.ID))
+			joining := !syncutil.IsClosed(n.Ready()) && (n.members.joined.Load() || !consensus.IsVoter(n.raft.servers(), n.ident.ID))
 			if joining && !n.settle(ctx) {
 				if syncutil.Sleep(ctx, settlePoll) != nil {
 					return nil
@@ -137,7 +138,7 @@ func (n *Node) askSettled(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*failTimeouts*n.cfg.Timing.RaftTimeout)
 	defer cancel()
 	var reply nodepb.SettleReply
-	if err := n.callLeader(ctx, methodSettle, &nodepb.SettleRequest{}, &reply); err != nil {
+	if err := n.callLeader(ctx, consensus.MethodSettle, &nodepb.SettleRequest{}, &reply); err != nil {
 		return "", err
 	}
 	return reply.WaitingFor, n.Barrier(ctx) // so that Status shows the changes

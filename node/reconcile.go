@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -123,7 +124,7 @@ func (r *reconciler) confirmCandidate(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var reply nodepb.DiscoverReply
-	err := r.n.call(ctx, id, methodDiscover, &nodepb.DiscoverRequest{Self: r.n.members.self()}, &reply)
+	err := r.n.call(ctx, id, consensus.MethodDiscover, &nodepb.DiscoverRequest{Self: r.n.members.self()}, &reply)
 	switch rec := r.record(id); {
 	case err != nil:
 		rec.skipUntil = time.Now().Add(2 * timeout)
@@ -155,7 +156,7 @@ func (r *reconciler) observe(ctx context.Context) (clusterState, error) {
 	}
 	run, servers := n.raft.run.Load(), n.raft.servers()
 	if term, ok := n.raft.Serving(); !ok || term != r.term || run == nil {
-		return clusterState{}, errNotLeader()
+		return clusterState{}, consensus.NotLeaderError()
 	}
 	s := clusterState{
 		leader: n.ident.ID, target: n.cfg.Voters, floor: n.cfg.MinVoters, shrink: n.View().Cluster().Version >= shrinkVersion,
@@ -217,7 +218,7 @@ func (n *Node) withMembers(ctx context.Context, f func(*reconciler) error) error
 	defer n.members.door.Release(1)
 	r := n.members.reconciler.Load()
 	if r == nil {
-		return errNotLeader()
+		return consensus.NotLeaderError()
 	}
 	return f(r)
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
 const (
@@ -89,7 +91,7 @@ func (p *peers) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesReques
 	p.mu.Lock()
 	r := p.raft
 	p.mu.Unlock()
-	for r != nil && r.CommitIndex() < index && !isVoter(r.GetConfiguration().Configuration().Servers, string(id)) {
+	for r != nil && r.CommitIndex() < index && !consensus.IsVoter(r.GetConfiguration().Configuration().Servers, string(id)) {
 		if r.CurrentTerm() != q.Term || r.State() != raft.Leader {
 			return errReignOver
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -27,8 +28,8 @@ import (
 // waits for the next.
 type rounds struct {
 	self    string
-	lead    leadership
-	call    caller
+	lead    consensus.Leadership
+	call    consensus.Caller
 	clock   clock.Clock
 	timeout time.Duration
 	verify  func() error // instead of the round: a planted defect
@@ -60,18 +61,18 @@ type verdict struct {
 	err   error
 }
 
-func newRounds(cfg leaseConfig) *rounds {
+func newRounds(cfg consensus.Config) *rounds {
 	r := &rounds{
-		self:    cfg.self.nodeID,
-		lead:    cfg.lead,
-		call:    cfg.call,
-		clock:   cfg.clock,
-		timeout: cfg.timing.RaftTimeout,
+		self:    cfg.Self.NodeID,
+		lead:    cfg.Raft,
+		call:    cfg.Peers,
+		clock:   cfg.Clock,
+		timeout: cfg.Timing.RaftTimeout,
 		ctx:     context.Background(),
 		asking:  map[string]*asker{},
 	}
-	if cfg.defects.VerifyLeaderProof {
-		r.verify = cfg.verify
+	if cfg.Defects.VerifyLeaderProof {
+		r.verify = cfg.Verify
 	}
 	r.flights = newFlights(r.fly)
 	return r
@@ -107,7 +108,7 @@ func (r *rounds) prove(ctx context.Context, term uint64) error {
 		return err
 	case proved != term:
 		// What was promised in one term is not proved by another.
-		return errNotLeader()
+		return consensus.NotLeaderError()
 	}
 	return nil
 }
@@ -116,11 +117,11 @@ func (r *rounds) prove(ctx context.Context, term uint64) error {
 func (r *rounds) fly() (uint64, error) {
 	term, ok := r.lead.Serving()
 	if !ok {
-		return 0, errNotLeader()
+		return 0, consensus.NotLeaderError()
 	}
 	if r.verify != nil {
 		if err := r.verify(); err != nil {
-			return 0, errNotLeader()
+			return 0, consensus.NotLeaderError()
 		}
 		return term, nil
 	}
@@ -137,7 +138,7 @@ func (r *rounds) fly() (uint64, error) {
 	}
 	// The answers are worth nothing if this node has moved on meanwhile.
 	if now, ok := r.lead.Serving(); !ok || now != term || r.lead.Term() != term {
-		return 0, errNotLeader()
+		return 0, consensus.NotLeaderError()
 	}
 	return term, nil
 }
@@ -166,7 +167,7 @@ func (r *rounds) ask(term uint64, voters []string, need int, changed <-chan stru
 			switch {
 			case v.err != nil:
 			case v.term > term:
-				return errNotLeader()
+				return consensus.NotLeaderError()
 			case v.term == term:
 				need--
 			}
@@ -179,7 +180,7 @@ func (r *rounds) ask(term uint64, voters []string, need int, changed <-chan stru
 		case <-changed:
 			changed = r.lead.Changed()
 			if now, ok := r.lead.Serving(); !ok || now != term {
-				return errNotLeader()
+				return consensus.NotLeaderError()
 			}
 		case <-late.C():
 			return fsm.Errorf(fsm.CodeNoQuorum, "no majority of the voters answered within %v", r.timeout)
@@ -219,7 +220,7 @@ func (r *rounds) askOne(ctx context.Context, voter string, a *asker) {
 		r.mu.Unlock()
 		var reply nodepb.TermReply
 		cctx, cancel := context.WithTimeoutCause(ctx, r.timeout, errSlowVoter)
-		err := r.call.Call(cctx, voter, methodTerm, &nodepb.TermRequest{}, &reply)
+		err := r.call.Call(cctx, voter, consensus.MethodTerm, &nodepb.TermRequest{}, &reply)
 		cancel()
 		q.answers <- verdict{voter: voter, term: reply.GetTerm(), err: err}
 	}

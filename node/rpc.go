@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -37,22 +38,22 @@ func anybody[Q, R proto.Message](f func(context.Context, Q) (R, error)) func(con
 // methods is the table of what this node answers.
 func (n *Node) methods() map[transport.Method]handler {
 	return map[transport.Method]handler{
-		methodPropose:      handle(n.lease.handlePropose),
-		methodKeepAlive:    handle(n.lease.handleKeepAlive),
-		methodTerm:         handle(anybody(n.lease.handleTerm)),
-		methodReadIndex:    handle(anybody(n.lease.handleReadIndex)),
-		methodDiscover:     handle(n.members.handleDiscover),
-		methodPromise:      handle(n.members.handlePromise),
-		methodJoin:         handle(n.members.handleJoin),
-		methodStepDown:     handle(anybody(n.handleStepDown)),
-		methodCloseCrashed: handle(n.handleCloseCrashed),
-		methodReportRuns:   handle(n.lease.handleReportRuns),
-		methodReadArtifact: handle(n.artifacts.handleRead),
-		methodKeepArtifact: handle(n.artifacts.handleKeep),
-		methodChecksum:     handle(anybody(n.handleChecksum)),
-		methodSettle:       handle(n.handleSettle),
-		methodLeave:        handle(n.handleLeave),
-		methodRemoveMember: handle(anybody(n.handleRemoveMember)),
+		consensus.MethodPropose:      handle(n.lease.handlePropose),
+		consensus.MethodKeepAlive:    handle(n.lease.handleKeepAlive),
+		consensus.MethodTerm:         handle(anybody(n.lease.handleTerm)),
+		consensus.MethodReadIndex:    handle(anybody(n.lease.handleReadIndex)),
+		consensus.MethodDiscover:     handle(n.members.handleDiscover),
+		consensus.MethodPromise:      handle(n.members.handlePromise),
+		consensus.MethodJoin:         handle(n.members.handleJoin),
+		consensus.MethodStepDown:     handle(anybody(n.handleStepDown)),
+		consensus.MethodCloseCrashed: handle(n.handleCloseCrashed),
+		consensus.MethodReportRuns:   handle(n.lease.handleReportRuns),
+		consensus.MethodReadArtifact: handle(n.artifacts.handleRead),
+		consensus.MethodKeepArtifact: handle(n.artifacts.handleKeep),
+		consensus.MethodChecksum:     handle(anybody(n.handleChecksum)),
+		consensus.MethodSettle:       handle(n.handleSettle),
+		consensus.MethodLeave:        handle(n.handleLeave),
+		consensus.MethodRemoveMember: handle(anybody(n.handleRemoveMember)),
 	}
 }
 
@@ -63,7 +64,7 @@ func (n *Node) dispatch(ctx context.Context, peer transport.Identity, m transpor
 		return nil, wireError(fsm.Errorf(fsm.CodeInvalidArgument, "unknown method %d: the caller is of a newer version", m))
 	}
 	// Who belongs to no cluster may find one and join, nothing else.
-	if m != methodDiscover && m != methodPromise && m != methodJoin {
+	if m != consensus.MethodDiscover && m != consensus.MethodPromise && m != consensus.MethodJoin {
 		if cluster := n.ident.ClusterID(); cluster == "" || peer.ClusterID != cluster {
 			return nil, wireError(fsm.Errorf(fsm.CodeNotReady, "not of one cluster yet"))
 		}
@@ -109,7 +110,7 @@ func (n *Node) call(ctx context.Context, nodeID string, m transport.Method, req,
 	if nodeID != n.ident.ID {
 		var err error
 		if addr, err = n.book.Resolve(nodeID); err != nil {
-			return notSent{err}
+			return consensus.NotSent(err)
 		}
 	}
 	return n.callAddr(ctx, addr, nodeID, m, req, resp)
@@ -119,7 +120,7 @@ func (n *Node) call(ctx context.Context, nodeID string, m transport.Method, req,
 func (n *Node) callAddr(ctx context.Context, addr, nodeID string, m transport.Method, req, resp proto.Message) error {
 	body, err := proto.Marshal(req)
 	if err != nil {
-		return notSent{err}
+		return consensus.NotSent(err)
 	}
 	var out []byte
 	if nodeID == n.ident.ID {
@@ -127,7 +128,7 @@ func (n *Node) callAddr(ctx context.Context, addr, nodeID string, m transport.Me
 	} else {
 		t := n.trans.Load()
 		if t == nil {
-			return notSent{transport.ErrClosed}
+			return consensus.NotSent(transport.ErrClosed)
 		}
 		out, _, err = t.Call(ctx, addr, nodeID, m, body)
 	}
@@ -208,11 +209,11 @@ func (n *Node) CloseCrashed(ctx context.Context, sessionID, nodeID string, boot 
 type answerSteps struct{ answer, answered failpoint.Name }
 
 var stepsOfMethod = map[transport.Method]answerSteps{
-	methodPropose:   {failpoint.CommandsAnswer, failpoint.CommandsAnswered},
-	methodKeepAlive: {failpoint.KeepAliveAnswer, failpoint.KeepAliveAnswered},
-	methodTerm:      {failpoint.TermAnswer, failpoint.TermAnswered},
-	methodReadIndex: {failpoint.ReadAnswer, failpoint.ReadAnswered},
-	methodPromise:   {failpoint.PromiseAnswer, failpoint.PromiseAnswered},
+	consensus.MethodPropose:   {failpoint.CommandsAnswer, failpoint.CommandsAnswered},
+	consensus.MethodKeepAlive: {failpoint.KeepAliveAnswer, failpoint.KeepAliveAnswered},
+	consensus.MethodTerm:      {failpoint.TermAnswer, failpoint.TermAnswered},
+	consensus.MethodReadIndex: {failpoint.ReadAnswer, failpoint.ReadAnswered},
+	consensus.MethodPromise:   {failpoint.PromiseAnswer, failpoint.PromiseAnswered},
 }
 
 // beforeResponse tells of the step before an answer to a call is given.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -33,9 +34,9 @@ const (
 // while something runs: a process that was held up does not know when its work
 // ended, and takes back whatever it has said.
 type runLog struct {
-	self    holder
-	lead    leadership
-	call    caller
+	self    consensus.Self
+	lead    consensus.Leadership
+	call    consensus.Caller
 	witness *witness
 	clock   clock.Clock
 	sleep   *clock.SuspendDetector
@@ -92,18 +93,18 @@ type report struct {
 	ends    bool
 }
 
-func newRunLog(cfg leaseConfig, w *witness) *runLog {
-	margin := max(cfg.timing.Margin, cfg.timing.SessionTTL/10)
+func newRunLog(cfg consensus.Config, w *witness) *runLog {
+	margin := max(cfg.Timing.Margin, cfg.Timing.SessionTTL/10)
 	return &runLog{
-		self:    cfg.self,
-		lead:    cfg.lead,
-		call:    cfg.call,
+		self:    cfg.Self,
+		lead:    cfg.Raft,
+		call:    cfg.Peers,
 		witness: w,
-		clock:   cfg.clock,
-		sleep:   clock.NewSuspendDetector(cfg.clock),
-		log:     cfg.log,
-		timeout: 2 * cfg.timing.RaftTimeout,
-		alone:   2 * cfg.timing.RenewInterval,
+		clock:   cfg.Clock,
+		sleep:   clock.NewSuspendDetector(cfg.Clock),
+		log:     cfg.Log,
+		timeout: 2 * cfg.Timing.RaftTimeout,
+		alone:   2 * cfg.Timing.RenewInterval,
 		// Shorter hold-ups do no harm: a run that is made to stop at the end of
 		// trust is over a margin before anybody else may begin.
 		limit: margin / 2,
@@ -244,7 +245,7 @@ func (l *runLog) report() *report {
 		p.msg.Runs = append(p.msg.Runs, x)
 	}
 	if len(p.runs) > 0 {
-		p.msg.InstanceId = l.self.instanceID
+		p.msg.InstanceId = l.self.InstanceID
 	}
 	l.flying = true
 	return p
@@ -258,7 +259,7 @@ func (l *runLog) answered(p *report, reply *nodepb.RunReply) {
 	l.flying = false
 	if reply == nil {
 		l.echo = echo{} // the leader knows of no answer
-		l.sendAt = now + 5*backOff(l.failures)
+		l.sendAt = now + 5*consensus.Backoff(l.failures)
 		l.failures++
 		return
 	}
@@ -362,7 +363,7 @@ func (l *runLog) look() {
 // send has the leader take a report that goes by itself.
 func (l *runLog) send(ctx context.Context, p *report) {
 	defer l.poke()
-	ctx, cancel := context.WithTimeoutCause(ctx, l.timeout, errSlowLeader)
+	ctx, cancel := context.WithTimeoutCause(ctx, l.timeout, consensus.ErrSlowLeader)
 	defer cancel()
 	reply, err := l.deliver(ctx, p.msg)
 	if err != nil {
@@ -376,10 +377,10 @@ func (l *runLog) deliver(ctx context.Context, msg *nodepb.RunReport) (*nodepb.Ru
 	switch leader := l.lead.Leader(); leader {
 	case "":
 		return nil, fsm.Errorf(fsm.CodeNotReady, "no leader is known")
-	case l.self.nodeID:
-		return l.witness.handle(l.self.sender(), msg)
+	case l.self.NodeID:
+		return l.witness.handle(l.self.Sender(), msg)
 	default:
 		reply := new(nodepb.RunReply)
-		return reply, l.call.Call(ctx, leader, methodReportRuns, msg, reply)
+		return reply, l.call.Call(ctx, leader, consensus.MethodReportRuns, msg, reply)
 	}
 }

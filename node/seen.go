@@ -3,6 +3,8 @@ package node
 import (
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
 // maxPassed bounds the grants of which it is known whom they came from.
@@ -10,7 +12,7 @@ const maxPassed = 16 << 10
 
 // seenNode is a node in one epoch of its clock.
 type seenNode struct {
-	sender
+	consensus.Sender
 	instance string
 	epoch    uint64
 	clock    clockMap

@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
@@ -21,9 +22,9 @@ const (
 // work under it when trust ends, and opens the next once the last is gone from
 // the replicated state.
 type sessionKeeper struct {
-	self     holder
-	timing   leaseTiming
-	lead     leadership
+	self     consensus.Self
+	timing   consensus.Timing
+	lead     consensus.Leadership
 	machine  *fsm.Machine
 	clock    clock.Clock
 	log      *slog.Logger
@@ -36,7 +37,7 @@ type sessionKeeper struct {
 	seams    *failpoint.Hooks
 	sleep    *clock.SuspendDetector
 	sleeps   *sleepLog
-	observe  observer
+	observe  consensus.Observer
 	poked    chan struct{} // one slot: look again
 	marks    ownMarks      // owned by run
 
@@ -62,24 +63,24 @@ type heldSession struct {
 	asked   time.Duration // somebody wants a keep-alive sent at or after this instant
 }
 
-func newSessionKeeper(cfg leaseConfig, propose proposeFunc, renewals *renewals, slots *slots) *sessionKeeper {
+func newSessionKeeper(cfg consensus.Config, propose proposeFunc, renewals *renewals, slots *slots) *sessionKeeper {
 	k := &sessionKeeper{
-		self:     cfg.self,
-		timing:   cfg.timing,
-		lead:     cfg.lead,
-		machine:  cfg.machine,
-		clock:    cfg.clock,
-		log:      cfg.log,
+		self:     cfg.Self,
+		timing:   cfg.Timing,
+		lead:     cfg.Raft,
+		machine:  cfg.Machine,
+		clock:    cfg.Clock,
+		log:      cfg.Log,
 		propose:  propose,
 		renewals: renewals,
 		slots:    slots,
-		proved:   cfg.restartProved,
-		rule:     newTrustRule(cfg.timing.SessionTTL, cfg.timing.Margin, cfg.timing.StopBudget),
-		defects:  cfg.defects,
-		seams:    cfg.seams,
-		sleep:    clock.NewSuspendDetector(cfg.clock),
-		sleeps:   newSleepLog(cfg.self.instanceID, propose, cfg.log),
-		observe:  cfg.observe,
+		proved:   cfg.RestartProved,
+		rule:     newTrustRule(cfg.Timing.SessionTTL, cfg.Timing.Margin, cfg.Timing.StopBudget),
+		defects:  cfg.Defects,
+		seams:    cfg.Hooks,
+		sleep:    clock.NewSuspendDetector(cfg.Clock),
+		sleeps:   newSleepLog(cfg.Self.InstanceID, propose, cfg.Log),
+		observe:  cfg.Observe,
 		poked:    make(chan struct{}, 1),
 		sessions: map[string]*heldSession{},
 		moved:    make(chan struct{}),
@@ -87,7 +88,7 @@ func newSessionKeeper(cfg leaseConfig, propose proposeFunc, renewals *renewals, 
 	}
 	k.leaving, k.leave = context.WithCancelCause(context.Background())
 	if k.defects.NoMargin {
-		k.rule = trustRule{ttl: cfg.timing.SessionTTL}
+		k.rule = trustRule{ttl: cfg.Timing.SessionTTL}
 	}
 	slots.onReturn = k.poke
 	return k
@@ -130,7 +131,7 @@ func (k *sessionKeeper) session(ctx context.Context) (string, error) {
 		case <-k.leaving.Done():
 			return "", context.Cause(k.leaving)
 		case <-ctx.Done():
-			return "", gaveUp(ctx, "no session is open and confirmed")
+			return "", consensus.Canceled(ctx, "no session is open and confirmed")
 		}
 	}
 }
@@ -192,7 +193,7 @@ func (k *sessionKeeper) confirm(ctx context.Context, id string) error {
 		select {
 		case <-moved:
 		case <-ctx.Done():
-			return gaveUp(ctx, "the session was not confirmed")
+			return consensus.Canceled(ctx, "the session was not confirmed")
 		}
 	}
 }
@@ -317,7 +318,7 @@ func (k *sessionKeeper) hold(ctx context.Context, s *heldSession) {
 	hctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	woken, unwatch := k.machine.Watch(fsm.InstanceTopic(k.self.instanceID))
+	woken, unwatch := k.machine.Watch(fsm.InstanceTopic(k.self.InstanceID))
 	defer unwatch()
 	ticks, stopTicks := k.clock.Ticks(clock.SuspendTickFor(k.timing.Margin))
 	defer stopTicks()
@@ -334,7 +335,7 @@ func (k *sessionKeeper) hold(ctx context.Context, s *heldSession) {
 	for {
 		now := k.look()
 		view := k.machine.View()
-		k.marks.look(view, k.self.instanceID)
+		k.marks.look(view, k.self.InstanceID)
 		if _, ok := view.Session(s.id); !ok {
 			return
 		}
@@ -447,7 +448,7 @@ func (k *sessionKeeper) received(s *heldSession, got sending, b *sendState) {
 	now := k.clock.Boot()
 	if got.err != nil {
 		b.tries++
-		b.next = now + backOff(b.tries)
+		b.next = now + consensus.Backoff(b.tries)
 		b.retry = b.next
 		if errors.Is(got.err, fsm.ErrSessionExpired) {
 			// Proved: the leader's state has no such session, so it will be gone
@@ -465,7 +466,7 @@ func (k *sessionKeeper) received(s *heldSession, got sending, b *sendState) {
 		return
 	}
 	b.tries, b.retry = 0, 0
-	k.observe.sawRenewed(now - got.sent)
+	k.observe.SawRenewed(now - got.sent)
 	b.next = got.sent + k.timing.RenewInterval
 	sent := got.sent
 	if k.defects.NoMargin {
@@ -514,7 +515,7 @@ func (k *sessionKeeper) close(ctx context.Context) error {
 		if n := len(k.slots.runs()); n > 0 {
 			what = "the session is kept: runs have not returned"
 		}
-		return gaveUp(ctx, what)
+		return consensus.Canceled(ctx, what)
 	}
 }
 

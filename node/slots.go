@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
 const (
@@ -39,13 +40,13 @@ type Run struct {
 // for the whole process and across sessions: a lease that was lost and won
 // again does not start while the old run goes on.
 type slots struct {
-	self    holder
+	self    consensus.Self
 	propose proposeFunc
 	machine *fsm.Machine
 	clock   clock.Clock
 	log     *slog.Logger
 	wake    chan struct{}
-	observe observer
+	observe consensus.Observer
 	runLog  *runLog
 	double  bool // a planted defect
 	// onReturn is called after each return, without a lock.
@@ -77,16 +78,16 @@ type stray struct {
 	due   time.Duration
 }
 
-func newSlots(cfg leaseConfig, propose proposeFunc) *slots {
+func newSlots(cfg consensus.Config, propose proposeFunc) *slots {
 	s := &slots{
-		self:    cfg.self,
+		self:    cfg.Self,
 		propose: propose,
-		machine: cfg.machine,
-		clock:   cfg.clock,
-		log:     cfg.log,
+		machine: cfg.Machine,
+		clock:   cfg.Clock,
+		log:     cfg.Log,
 		wake:    make(chan struct{}, 1),
-		observe: cfg.observe,
-		double:  cfg.defects.DoubleRun,
+		observe: cfg.Observe,
+		double:  cfg.Defects.DoubleRun,
 		claims:  map[string]map[string]int{},
 		taken:   map[string]*slot{},
 		runsOf:  map[uint64]*slot{},
@@ -145,7 +146,7 @@ func (s *slots) check(lease *fsm.Lease) {
 
 // ours tells whether the grant is this node's and without a claim; s.mu is held.
 func (s *slots) ours(lease *fsm.Lease) bool {
-	if lease.State == fsm.Barred || lease.Who == nil || lease.Who.InstanceID != s.self.instanceID {
+	if lease.State == fsm.Barred || lease.Who == nil || lease.Who.InstanceID != s.self.InstanceID {
 		return false
 	}
 	if s.claims[lease.Key][lease.Holder] > 0 {
@@ -161,7 +162,7 @@ func (s *slots) applied(o *fsm.Outcome) {
 		if s.double {
 			s.runToo(e)
 		}
-		if e.Type != fsm.EventLeaseGranted || e.Who == nil || e.Who.InstanceID != s.self.instanceID {
+		if e.Type != fsm.EventLeaseGranted || e.Who == nil || e.Who.InstanceID != s.self.InstanceID {
 			continue
 		}
 		if lease, ok := s.machine.View().Lease(e.Key); ok {
@@ -176,7 +177,7 @@ func (s *slots) applied(o *fsm.Outcome) {
 // instance has one. The runs' numbers are far from those of begin.
 func (s *slots) runToo(e *fsm.Event) {
 	switch {
-	case e.Who == nil || e.Who.InstanceID == s.self.instanceID:
+	case e.Who == nil || e.Who.InstanceID == s.self.InstanceID:
 	case e.Type == fsm.EventLeaseGranted:
 		s.runLog.started(1<<63|e.Token, e.Key, e.Token)
 	case e.Type == fsm.EventLeaseEnded:
@@ -215,7 +216,7 @@ func (s *slots) run(ctx context.Context) error {
 // sweep holds every lease of this node's session against the claims.
 func (s *slots) sweep() {
 	view := s.machine.View()
-	session, ok := view.NodeSession(s.self.nodeID)
+	session, ok := view.NodeSession(s.self.NodeID)
 	if !ok {
 		return
 	}
@@ -341,7 +342,7 @@ func (s *slots) returned(run uint64) {
 		}
 		s.runLog.dropped(run)
 		if x.stopping != 0 {
-			s.observe.sawStopped(s.clock.Boot() - x.stopping)
+			s.observe.SawStopped(s.clock.Boot() - x.stopping)
 		}
 	}
 	s.mu.Unlock()

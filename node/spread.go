@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/errdetail"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -72,7 +73,7 @@ func (n *Node) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
 // entrust asks a node to keep an artifact until it does, or ctx ends.
 func (a *artifacts) entrust(ctx context.Context, d artifact.Digest, id string) error {
 	for {
-		err := a.n.call(ctx, id, methodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
+		err := a.n.call(ctx, id, consensus.MethodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
 		switch {
 		case err == nil:
 			return nil
@@ -165,5 +166,5 @@ func (a *artifacts) copyTo(ctx context.Context, d artifact.Digest, id string) er
 	if _, err := a.read(probe, d, artifact.MaxSize, id); !errors.Is(err, fsm.ErrNotFound) {
 		return err
 	}
-	return a.n.call(ctx, id, methodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
+	return a.n.call(ctx, id, consensus.MethodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/errdetail"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
 // Status is what a node knows about itself and its cluster.
@@ -228,7 +229,7 @@ func (n *Node) unled(err error) error {
 	if n.ident.ClusterID() == "" {
 		code = fsm.CodeNotReady
 	}
-	return &endedError{error: n.noLeaderError(code, ""), cause: err}
+	return &consensus.ContextError{Err: n.noLeaderError(code, ""), Cause: err}
 }
 
 // Members returns the members in the order of their node IDs: the servers of

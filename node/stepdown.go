@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -26,7 +27,7 @@ func (n *Node) StepDown(ctx context.Context, to string) error {
 	if leader == "" || leader == n.ident.ID {
 		return n.noLeaderError(fsm.CodeNoQuorum, "")
 	}
-	err := n.call(ctx, leader, methodStepDown, &nodepb.StepDownRequest{To: to}, &nodepb.StepDownReply{})
+	err := n.call(ctx, leader, consensus.MethodStepDown, &nodepb.StepDownRequest{To: to}, &nodepb.StepDownReply{})
 	if err != nil && fsm.CodeOf(err) == fsm.CodeInternal {
 		return fsm.Errorf(fsm.CodeUncertain, "leader %s did not answer: %v", leader, err)
 	}
@@ -35,7 +36,7 @@ func (n *Node) StepDown(ctx context.Context, to string) error {
 
 func (n *Node) handleStepDown(ctx context.Context, q *nodepb.StepDownRequest) (*nodepb.StepDownReply, error) {
 	if _, ok := n.raft.Leading(); !ok {
-		return nil, errNotLeader() // never forwarded twice
+		return nil, consensus.NotLeaderError() // never forwarded twice
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepDownLimit)
 	defer cancel()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -32,12 +33,12 @@ const (
 // lease depends on it.
 type witness struct {
 	machine *fsm.Machine
-	duty    dutyFunc
-	lead    leadership
+	duty    consensus.LeaderCommitFunc
+	lead    consensus.Leadership
 	clock   clock.Clock
 	sleep   *clock.SuspendDetector
 	log     *slog.Logger
-	observe observer
+	observe consensus.Observer
 	wake    chan struct{} // one slot: an overlap waits to be recorded
 	passed  passedGrants
 
@@ -51,10 +52,10 @@ type witness struct {
 	found []*fsm.RecordOverlap
 }
 
-func newWitness(cfg leaseConfig, duty dutyFunc) *witness {
+func newWitness(cfg consensus.Config, duty consensus.LeaderCommitFunc) *witness {
 	return &witness{
-		machine: cfg.machine, duty: duty, lead: cfg.lead, clock: cfg.clock, log: cfg.log, observe: cfg.observe,
-		sleep: clock.NewSuspendDetector(cfg.clock), wake: make(chan struct{}, 1),
+		machine: cfg.Machine, duty: duty, lead: cfg.Raft, clock: cfg.Clock, log: cfg.Log, observe: cfg.Observe,
+		sleep: clock.NewSuspendDetector(cfg.Clock), wake: make(chan struct{}, 1),
 	}
 }
 
@@ -91,7 +92,7 @@ func (w *witness) serve(ctx context.Context, term uint64) error {
 			}
 			if err := w.record(ctx, term, ops); err != nil {
 				w.log.Debug("overlap not recorded, trying again", "error", err)
-				_ = clock.Sleep(ctx, w.clock, dutyRetry)
+				_ = clock.Sleep(ctx, w.clock, consensus.LeaderRetry)
 				continue
 			}
 			w.mu.Lock()
@@ -135,11 +136,11 @@ func (w *witness) applied(o *fsm.Outcome) {
 }
 
 // handle takes a report that came by itself.
-func (w *witness) handle(from sender, q *nodepb.RunReport) (*nodepb.RunReply, error) {
+func (w *witness) handle(from consensus.Sender, q *nodepb.RunReport) (*nodepb.RunReply, error) {
 	arrived := w.clock.Boot()
 	term, ok := w.lead.Serving()
 	if !ok {
-		return nil, errNotLeader()
+		return nil, consensus.NotLeaderError()
 	}
 	reply := w.take(from, term, q, arrived)
 	if reply == nil {
@@ -149,7 +150,7 @@ func (w *witness) handle(from sender, q *nodepb.RunReport) (*nodepb.RunReply, er
 }
 
 // take takes a report in; nil if it is late or this is not the term's witness.
-func (w *witness) take(from sender, term uint64, q *nodepb.RunReport, arrived time.Duration) *nodepb.RunReply {
+func (w *witness) take(from consensus.Sender, term uint64, q *nodepb.RunReport, arrived time.Duration) *nodepb.RunReply {
 	if q == nil {
 		return nil
 	}
@@ -163,11 +164,11 @@ func (w *witness) take(from sender, term uint64, q *nodepb.RunReport, arrived ti
 		w.forget()
 		return nil
 	}
-	n := w.nodes[from.nodeID]
-	if n != nil && (from.boot < n.boot || from.boot == n.boot && q.Seq <= n.last.seq) {
+	n := w.nodes[from.NodeID]
+	if n != nil && (from.Boot < n.Boot || from.Boot == n.Boot && q.Seq <= n.last.seq) {
 		return nil // something newer has been heard
 	}
-	if n == nil || n.sender != from || n.epoch != q.Epoch || q.Term != term {
+	if n == nil || n.Sender != from || n.epoch != q.Epoch || q.Term != term {
 		n = w.begin(from, q.Epoch, n)
 	}
 	n.heard = arrived
@@ -183,7 +184,7 @@ func (w *witness) take(from sender, term uint64, q *nodepb.RunReport, arrived ti
 			}
 			w.settle(n, arrived)
 		} else {
-			w.log.Info("a node's clock and this one's have jumped apart: its runs so far are not observed any more", "peer", from.nodeID)
+			w.log.Info("a node's clock and this one's have jumped apart: its runs so far are not observed any more", "peer", from.NodeID)
 			n = w.begin(from, q.Epoch, n)
 			n.heard = arrived
 		}
@@ -202,13 +203,13 @@ func (w *witness) take(from sender, term uint64, q *nodepb.RunReport, arrived ti
 
 // begin makes a new record of a node. What was known of the old one's runs
 // stays as it is: no more will be known of them.
-func (w *witness) begin(from sender, epoch uint64, old *seenNode) *seenNode {
-	n := &seenNode{sender: from, epoch: epoch, unknown: old == nil, running: map[*seenRun]struct{}{}, suspects: map[*seenKey]struct{}{}}
+func (w *witness) begin(from consensus.Sender, epoch uint64, old *seenNode) *seenNode {
+	n := &seenNode{Sender: from, epoch: epoch, unknown: old == nil, running: map[*seenRun]struct{}{}, suspects: map[*seenKey]struct{}{}}
 	if old != nil {
 		n.instance = old.instance
 		w.lose(old)
 	}
-	w.nodes[from.nodeID] = n
+	w.nodes[from.NodeID] = n
 	return n
 }
 
@@ -244,7 +245,7 @@ func (w *witness) see(n *seenNode, seq uint64, x *nodepb.RunInterval, now time.D
 	k := w.keys[x.Key]
 	var r *seenRun
 	if k != nil {
-		if i := slices.IndexFunc(k.runs, func(r *seenRun) bool { return r.id == x.Run && r.node.sender == n.sender }); i >= 0 {
+		if i := slices.IndexFunc(k.runs, func(r *seenRun) bool { return r.id == x.Run && r.node.Sender == n.Sender }); i >= 0 {
 			r = k.runs[i]
 		}
 	}
@@ -384,7 +385,7 @@ func (w *witness) examine(k *seenKey) {
 
 // overlap declares that two runs overlapped.
 func (w *witness) overlap(a, b *seenRun, v finding) {
-	w.observe.sawOverlap()
+	w.observe.SawOverlap()
 	w.log.Error("two runs of one key overlapped: this must never happen, please report it",
 		"key", a.key.name, "token_a", a.token, "token_b", b.token, "instance_a", a.node.instance, "instance_b", b.node.instance,
 		"certain", v.certain, "doubt", v.doubt)
@@ -415,7 +416,7 @@ func (w *witness) gap(a, b *seenRun, end, start span) {
 		}
 	}
 	b.gapSeen = true
-	w.observe.sawGap(gapBetween(end, start))
+	w.observe.SawGap(gapBetween(end, start))
 }
 
 // sweep forgets what is too old to matter.

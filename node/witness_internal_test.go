@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -14,13 +15,13 @@ import (
 func TestWitness_ReportsAreChecked(t *testing.T) {
 	clk := clock.NewFake(1, 0)
 	var overlaps int
-	w := newWitness(leaseConfig{clock: clk, log: slog.New(slog.DiscardHandler), observe: observer{overlapped: func() { overlaps++ }}}, nil)
+	w := newWitness(consensus.Config{Clock: clk, Log: slog.New(slog.DiscardHandler), Observe: consensus.Observer{Overlapped: func() { overlaps++ }}}, nil)
 	w.term, w.nodes, w.keys = 7, map[string]*seenNode{}, map[string]*seenKey{}
 	w.passed.reset(true)
 	report := func(seq uint64, runs ...*nodepb.RunInterval) *nodepb.RunReport {
 		return &nodepb.RunReport{Term: 7, Seq: seq, Sent: int64(clk.Boot()), Runs: runs, InstanceId: "i"}
 	}
-	a := sender{"a", 2}
+	a := consensus.Sender{NodeID: "a", Boot: 2}
 	running := &nodepb.RunInterval{Run: 1, Key: "k", Token: 1}
 	if r := w.take(a, 7, report(5, running), clk.Boot()); r == nil || r.Term != 7 {
 		t.Fatalf("not taken: %v", r)
@@ -28,7 +29,7 @@ func TestWitness_ReportsAreChecked(t *testing.T) {
 	for name, r := range map[string]*nodepb.RunReply{
 		"the same again":    w.take(a, 7, report(5), clk.Boot()),
 		"an older one":      w.take(a, 7, report(4), clk.Boot()),
-		"an earlier boot":   w.take(sender{"a", 1}, 7, report(9), clk.Boot()),
+		"an earlier boot":   w.take(consensus.Sender{NodeID: "a", Boot: 1}, 7, report(9), clk.Boot()),
 		"of another term":   w.take(a, 6, report(9), clk.Boot()),
 		"nothing to report": w.take(a, 7, nil, clk.Boot()),
 	} {
@@ -46,7 +47,7 @@ func TestWitness_ReportsAreChecked(t *testing.T) {
 	// More runs of one key than fit, and more keys.
 	seq := uint64(10)
 	for i := range uint64(20) {
-		w.take(sender{fmt.Sprint("n", i), 1}, 7, report(1, &nodepb.RunInterval{Run: i + 2, Key: "k", Token: i + 2}), clk.Boot())
+		w.take(consensus.Sender{NodeID: fmt.Sprint("n", i), Boot: 1}, 7, report(1, &nodepb.RunInterval{Run: i + 2, Key: "k", Token: i + 2}), clk.Boot())
 	}
 	if n := len(w.keys["k"].runs); n != maxSeenPerKey {
 		t.Errorf("%d runs of one key, want %d", n, maxSeenPerKey)

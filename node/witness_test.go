@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -23,18 +24,18 @@ type seenBy struct {
 
 // option gives the nodes clocks of different rates and offsets, and counts.
 func (s *seenBy) option(defects func(i int) failpoint.Defects) fakeOption {
-	return func(i int, cfg *leaseConfig) {
-		cfg.clock = clock.NewFake([]float64{1, 0.975, 1.025}[i%3], time.Duration(i*i)*17*time.Hour)
-		cfg.observe = observer{
-			overlapped: func() { s.overlaps.Add(1) },
-			gap: func(d time.Duration) {
+	return func(i int, cfg *consensus.Config) {
+		cfg.Clock = clock.NewFake([]float64{1, 0.975, 1.025}[i%3], time.Duration(i*i)*17*time.Hour)
+		cfg.Observe = consensus.Observer{
+			Overlapped: func() { s.overlaps.Add(1) },
+			Gap: func(d time.Duration) {
 				s.mu.Lock()
 				s.gaps = append(s.gaps, d)
 				s.mu.Unlock()
 			},
 		}
 		if defects != nil {
-			cfg.defects = defects(i)
+			cfg.Defects = defects(i)
 		}
 	}
 }
@@ -368,7 +369,7 @@ func TestWitness_CostsNothingWhenIdle(t *testing.T) {
 		var alone atomic.Int64
 		c.mu.Lock()
 		c.before = func(_ *fakeNode, m transport.Method) error {
-			if m == methodReportRuns {
+			if m == consensus.MethodReportRuns {
 				alone.Add(1)
 			}
 			return nil

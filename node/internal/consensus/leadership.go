@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"context"
@@ -10,8 +10,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// leadership is what the lease side needs of raft.
-type leadership interface {
+// Leadership is what the lease side needs of raft.
+type Leadership interface {
 	// Term is raft's current Term; it is raised before a vote is given.
 	Term() uint64
 	// Leading tells whether this node leads, and in which term.
@@ -32,34 +32,34 @@ type leadership interface {
 	Changed() <-chan struct{}
 }
 
-// caller calls a method of another node. Refusals come back as *fsm.Error with
+// Caller calls a method of another node. Refusals come back as *fsm.Error with
 // the code they left with; transport.ErrNotSent marks what surely was not handled.
-type caller interface {
+type Caller interface {
 	Call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error
 }
 
 // Methods of the node's RPC. Only append.
 const (
-	methodPropose      transport.Method = 1
-	methodKeepAlive    transport.Method = 2
-	methodTerm         transport.Method = 3
-	methodReadIndex    transport.Method = 4
-	methodDiscover     transport.Method = 5
-	methodPromise      transport.Method = 6
-	methodJoin         transport.Method = 7
-	methodStepDown     transport.Method = 8
-	methodCloseCrashed transport.Method = 9
-	methodReportRuns   transport.Method = 10
-	methodReadArtifact transport.Method = 11
-	methodKeepArtifact transport.Method = 12
-	methodChecksum     transport.Method = 13
-	methodSettle       transport.Method = 14
-	methodLeave        transport.Method = 15
-	methodRemoveMember transport.Method = 16
+	MethodPropose      transport.Method = 1
+	MethodKeepAlive    transport.Method = 2
+	MethodTerm         transport.Method = 3
+	MethodReadIndex    transport.Method = 4
+	MethodDiscover     transport.Method = 5
+	MethodPromise      transport.Method = 6
+	MethodJoin         transport.Method = 7
+	MethodStepDown     transport.Method = 8
+	MethodCloseCrashed transport.Method = 9
+	MethodReportRuns   transport.Method = 10
+	MethodReadArtifact transport.Method = 11
+	MethodKeepArtifact transport.Method = 12
+	MethodChecksum     transport.Method = 13
+	MethodSettle       transport.Method = 14
+	MethodLeave        transport.Method = 15
+	MethodRemoveMember transport.Method = 16
 )
 
-// dutyFunc commits commands of a leader's term in one entry.
-type dutyFunc func(ctx context.Context, term uint64, ops ...fsm.Op) ([]*fsm.Result, error)
+// LeaderCommitFunc commits commands of a leader's term in one entry.
+type LeaderCommitFunc func(ctx context.Context, term uint64, ops ...fsm.Op) ([]*fsm.Result, error)
 
-// dutyRetry is the delay before a leader retries commands of its own.
-const dutyRetry = 50 * time.Millisecond
+// LeaderRetry is the delay before a leader retries commands of its own.
+const LeaderRetry = 50 * time.Millisecond

@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"slices"
@@ -6,10 +6,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func isMember(servers []raft.Server, id string) bool {
+func IsMember(servers []raft.Server, id string) bool {
 	return slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == id })
 }
 
-func isVoter(servers []raft.Server, id string) bool {
+func IsVoter(servers []raft.Server, id string) bool {
 	return slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == id && s.Suffrage == raft.Voter })
 }
