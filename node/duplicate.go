@@ -80,7 +80,7 @@ func (n *Node) answeredSince(id string, since time.Time) bool {
 	if run == nil {
 		return false
 	}
-	at, _ := run.peers.lastContact(id)
+	at, _ := run.peers.LastContact(id)
 	return at.After(since)
 }
 

@@ -198,6 +198,6 @@ func (m *membership) tidy(ctx context.Context, g *gossip.Gossip) {
 		for _, id := range g.Forget(members) {
 			m.n.book.Forget(id)
 		}
-		run.peers.forget(members)
+		run.peers.Forget(members)
 	}
 }

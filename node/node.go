@@ -303,7 +303,7 @@ func (n *Node) closeStorage() error { return n.raft.store.Close() }
 // applied runs on the apply goroutine after each entry.
 func (n *Node) applied(o *fsm.Outcome) {
 	if run := n.raft.run.Load(); run != nil {
-		run.peers.poke()
+		run.peers.WakeNotifier()
 	}
 	n.lease.applied(o)
 	n.metrics.applied(o)

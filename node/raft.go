@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/logging"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
+	"github.com/miwnode/miwnode/node/internal/rafttransport"
 )
 
 // Settings of raft that are no user's business. The commit timeout is long
@@ -78,7 +79,7 @@ type raftHost struct {
 // raftRun is one life of raft between start and stop.
 type raftRun struct {
 	raft    *raft.Raft
-	peers   *peers
+	peers   *rafttransport.Transport
 	stopped chan struct{} // closed when raft has stopped: bounds every future
 	watch   chan raft.Observation
 	inbox   sync.WaitGroup // uses the log, as raft does
@@ -115,9 +116,9 @@ func (h *raftHost) startLocked() error {
 		return err
 	}
 	run := &raftRun{stopped: make(chan struct{}), watch: make(chan raft.Observation, 16)}
-	run.peers = openTransport(transportConfig{
-		id: h.id, stream: h.layer(), timeout: h.timeout, logger: logger, seams: h.seams,
-		logs: cache, durable: h.store.WaitDurable, admission: h.admission, disk: h.disk,
+	run.peers = rafttransport.Open(rafttransport.Config{
+		ID: h.id, Stream: h.layer(), Timeout: h.timeout, Logger: logger, Hooks: h.seams,
+		Logs: cache, Durable: h.store.WaitDurable, Admission: h.admission, Disk: h.disk,
 	})
 
 	// In a goroutine of its own: a store that fails here ends it.
@@ -133,10 +134,10 @@ func (h *raftHost) startLocked() error {
 		failure = datadir.ErrStorage
 		// A crash may have come between installing a snapshot and cutting the log.
 		newest := h.snaps.Newest()
-		if newest != nil && dropSuperseded(cache, newest.Index, newest.Term) != nil {
+		if newest != nil && rafttransport.DropSuperseded(cache, newest.Index, newest.Term) != nil {
 			return
 		}
-		run.raft, failure = failpoint.Internal(h.seams).NewRaft(cfg, forward{h.machine, h.seams, h.sawApply, &h.checksums}, run.peers.holdLog(cache), h.store.GateVotes(h.admission), h.snaps, run.peers)
+		run.raft, failure = failpoint.Internal(h.seams).NewRaft(cfg, forward{h.machine, h.seams, h.sawApply, &h.checksums}, run.peers.HoldLog(cache), h.store.GateVotes(h.admission), h.snaps, run.peers)
 		// Raft falls back to the older snapshot even if the log does not make up for it.
 		if failure == nil && newest != nil && run.raft.LastIndex() < newest.Index {
 			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", datadir.ErrDamaged, newest.ID, datadir.RebuildAdvice)
@@ -153,9 +154,9 @@ func (h *raftHost) startLocked() error {
 		_ = run.peers.Close()
 		return fmt.Errorf("start raft: %w", failure)
 	}
-	run.peers.bind(run.raft)
+	run.peers.Bind(run.raft)
 	h.store.SetRaft(run.raft)
-	run.peers.receive(run.raft, &run.inbox)
+	run.peers.Receive(run.raft, &run.inbox)
 	run.raft.RegisterObserver(raft.NewObserver(run.watch, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.LeaderObservation, raft.RaftState:
@@ -163,7 +164,7 @@ func (h *raftHost) startLocked() error {
 		}
 		return false
 	}))
-	run.wg.Go(func() { run.peers.nudge(run.stopped) })
+	run.wg.Go(func() { run.peers.NotifyCommits(run.stopped) })
 	run.wg.Go(func() {
 		for {
 			select {
@@ -278,7 +279,7 @@ func (h *raftHost) Leading() (uint64, bool) {
 	}
 	// The state between two equal readings of the term belongs to it.
 	term := run.raft.CurrentTerm()
-	return term, run.raft.State() == raft.Leader && run.raft.CurrentTerm() == term && run.peers.resigned.Load() != term
+	return term, run.raft.State() == raft.Leader && run.raft.CurrentTerm() == term && run.peers.Resigned.Load() != term
 }
 
 func (h *raftHost) Serving() (uint64, bool) {
@@ -311,7 +312,7 @@ func (h *raftHost) Committed() (uint64, error) {
 func (h *raftHost) Leader() string {
 	if run := h.run.Load(); run != nil {
 		_, id := run.raft.LeaderWithID()
-		if string(id) == h.id && run.peers.resigned.Load() == run.raft.CurrentTerm() {
+		if string(id) == h.id && run.peers.Resigned.Load() == run.raft.CurrentTerm() {
 			return ""
 		}
 		if id != "" && h.former.Load() != id {

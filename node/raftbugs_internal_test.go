@@ -21,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
+	"github.com/miwnode/miwnode/node/internal/rafttransport"
 )
 
 // pipeLayer is a stream layer that can dial one other.
@@ -209,7 +210,7 @@ func TestRaft_SnapshotReplacesStaleLog(t *testing.T) {
 					t.Errorf("revision %d, want 12", got)
 				}
 				for index := range uint64(22) {
-					if termAt(s.store, index) == 2 {
+					if rafttransport.TermAt(s.store, index) == 2 {
 						t.Fatalf("%d stale entries, crash %v: entry %d is still in the log", stale, crash, index)
 					}
 				}
@@ -311,7 +312,7 @@ func TestRaft_DeposedLeaderSendsNothing(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
 		s.append(3, 1, 1, 2, 1)
 		q := &raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 2, PrevLogTerm: 2, Entries: []*raft.Log{{Index: 3, Term: 3}}}
-		if err := s.run.Load().peers.AppendEntries("b", "b", q, &raft.AppendEntriesResponse{}); !errors.Is(err, errReignOver) {
+		if err := s.run.Load().peers.AppendEntries("b", "b", q, &raft.AppendEntriesResponse{}); !errors.Is(err, rafttransport.ErrTermOver) {
 			t.Errorf("append under a past term returned %v", err)
 		}
 	})
@@ -320,15 +321,15 @@ func TestRaft_DeposedLeaderSendsNothing(t *testing.T) {
 // Raft learns of a newer term only from appends, so they must not be held.
 func TestRaft_SlowPeerWithNewerTermGetsAppends(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
-		p := newPeers("a", s.remote, nil)
+		p := rafttransport.New("a", s.remote, nil)
 		heartbeat := &raft.AppendEntriesRequest{RPCHeader: headerOf("a"), Term: 2}
 		check(t, p.AppendEntries("f", "f", heartbeat, &raft.AppendEntriesResponse{}))
-		p.setSlow("f", true)
+		p.SetSlow("f", true)
 		s.vote("b", 3, 1, 1)
-		if err := p.AppendEntries("f", "f", heartbeat, &raft.AppendEntriesResponse{}); !errors.Is(err, errReignOver) {
+		if err := p.AppendEntries("f", "f", heartbeat, &raft.AppendEntriesResponse{}); !errors.Is(err, rafttransport.ErrTermOver) {
 			t.Errorf("heartbeat returned %v", err)
 		}
-		if !p.available("f", time.Hour) {
+		if !p.Available("f", time.Hour) {
 			t.Error("appends are still held")
 		}
 	})

@@ -74,7 +74,7 @@ func (h *raftHost) replace(ctx context.Context, old, by string, record func(memb
 	if run == nil || old == h.id || !consensus.IsMember(h.servers(), old) {
 		return nil
 	}
-	if at, ok := run.peers.lastContact(old); ok && time.Since(at) < 2*h.timeout {
+	if at, ok := run.peers.LastContact(old); ok && time.Since(at) < 2*h.timeout {
 		return fsm.Errorf(fsm.CodeNotReady, "node %s was last heard of at the same address, a moment ago", old)
 	}
 	c := memberChange{id: old, change: fsm.MemberRemoved, reason: "silent, and node " + by + " has come up at its address"}

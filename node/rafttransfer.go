@@ -26,7 +26,7 @@ func (h *raftHost) transfer(ctx context.Context, to string) error {
 	}
 	limit, cancel := context.WithTimeout(ctx, 2*h.timeout+h.timeout/2)
 	defer cancel()
-	defer run.peers.hurry(raft.ServerID(to))()
+	defer run.peers.Expedite(raft.ServerID(to))()
 	err = run.wait(limit, run.raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to)))
 	_, leads := h.Leading()
 	switch {
@@ -59,8 +59,8 @@ func (h *raftHost) successor(run *raftRun, to string) (string, error) {
 		if id == to {
 			return to, nil
 		}
-		index, _ := run.peers.acked(id)
-		if run.peers.available(id, h.timeout) && (best == "" || index > bestIndex) {
+		index, _ := run.peers.Acked(id)
+		if run.peers.Available(id, h.timeout) && (best == "" || index > bestIndex) {
 			best, bestIndex = id, index
 		}
 	}
@@ -87,13 +87,13 @@ func (h *raftHost) resign(cause error) {
 	}
 	voters, available := h.Voters(), 0
 	for _, id := range voters {
-		if id != h.id && run.peers.available(id, h.timeout) {
+		if id != h.id && run.peers.Available(id, h.timeout) {
 			available++
 		}
 	}
 	if available > len(voters)/2 {
 		h.log.Warn("resigning leadership", "term", term, "err", cause)
-		run.peers.resigned.Store(term)
+		run.peers.Resigned.Store(term)
 		h.changes.Send()
 	}
 }

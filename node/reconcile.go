@@ -172,9 +172,9 @@ func (r *reconciler) observe(ctx context.Context) (clusterState, error) {
 		records[id] = rec
 		m := memberState{id: id, zone: n.cfg.Zone, voter: server.Suffrage == raft.Voter, reachable: true, caughtUp: true, departure: rec.departure}
 		if id != n.ident.ID {
-			index, acked := run.peers.acked(id)
+			index, acked := run.peers.Acked(id)
 			m.zone, m.absentFor = gossiped[id].Meta.Zone, n.members.absences.of(id, now)
-			m.reachable = run.peers.available(id, timeout) && !run.peers.failing(id) && !rec.exited && !now.Before(rec.skipUntil)
+			m.reachable = run.peers.Available(id, timeout) && !run.peers.Failing(id) && !rec.exited && !now.Before(rec.skipUntil)
 			m.caughtUp = acked && index >= need
 		}
 		m.unreachableFor = elapsed(&rec.unreachableSince, !m.reachable, now)

@@ -165,7 +165,7 @@ func (n *Node) answers(id string) bool {
 	if run == nil {
 		return false
 	}
-	at, ok := run.peers.lastContact(id)
+	at, ok := run.peers.LastContact(id)
 	return ok && time.Since(at) < n.cfg.Timing.RaftTimeout && !n.silent(id)
 }
 
@@ -173,7 +173,7 @@ func (n *Node) answers(id string) bool {
 // what a leader takes to notice that it has lost its majority.
 func (n *Node) silent(id string) bool {
 	run := n.raft.run.Load()
-	return run != nil && run.peers.silent(id, n.cfg.Timing.RaftTimeout/4)
+	return run != nil && run.peers.Silent(id, n.cfg.Timing.RaftTimeout/4)
 }
 
 // lost tells whether the peer led when this node last knew a leader, and has
@@ -277,7 +277,7 @@ func (n *Node) Members() []Member {
 				m.LastContact = time.Since(at)
 			}
 		default:
-			if at, ok := run.peers.lastContact(id); ok {
+			if at, ok := run.peers.LastContact(id); ok {
 				m.LastContact = time.Since(at)
 			}
 			// Gossip takes seconds to notice what raft notices at once.

@@ -1,4 +1,4 @@
-package node
+package rafttransport
 
 import (
 	"errors"
@@ -44,7 +44,7 @@ func (in *raftInbox) run(requests <-chan raft.RPC) {
 				q.ID = in.anyVoter() // the same, except that the ID is required
 			case *raft.AppendEntriesRequest:
 				limitCommitIndex(q)
-				if applied := in.raft.AppliedIndex(); q.PrevLogEntry <= applied && termAt(in.logs, q.PrevLogEntry) == 0 {
+				if applied := in.raft.AppliedIndex(); q.PrevLogEntry <= applied && TermAt(in.logs, q.PrevLogEntry) == 0 {
 					skipApplied(q, applied)
 				}
 			}
@@ -152,30 +152,30 @@ func (in *raftInbox) install(q *raft.InstallSnapshotRequest, body io.Reader) raf
 	}
 	// Installing a snapshot that is not needed would roll back raft's applied
 	// index and configuration.
-	if !probe.Success || q.LastLogIndex <= in.raft.AppliedIndex() || termAt(in.logs, q.LastLogIndex) == q.LastLogTerm {
+	if !probe.Success || q.LastLogIndex <= in.raft.AppliedIndex() || TermAt(in.logs, q.LastLogIndex) == q.LastLogTerm {
 		return raft.RPCResponse{Response: &raft.InstallSnapshotResponse{Term: probe.Term, Success: probe.Success}}
 	}
 	r = in.call(q, body)
 	if installed, ok := r.Response.(*raft.InstallSnapshotResponse); ok && installed.Success {
-		r.Error = dropSuperseded(in.logs, q.LastLogIndex, q.LastLogTerm)
+		r.Error = DropSuperseded(in.logs, q.LastLogIndex, q.LastLogTerm)
 	}
 	return r
 }
 
-// dropSuperseded deletes the log up to a snapshot's last entry, unless the log
+// DropSuperseded deletes the log up to a snapshot's last entry, unless the log
 // has that entry. Raft keeps these entries although they may never have been
 // committed. It then rejects every append (hashicorp/raft#697), or replicates
 // them when it leads.
-func dropSuperseded(logs raft.LogStore, index, term uint64) error {
+func DropSuperseded(logs raft.LogStore, index, term uint64) error {
 	first, err := logs.FirstIndex()
-	if err != nil || first == 0 || first > index || termAt(logs, index) == term {
+	if err != nil || first == 0 || first > index || TermAt(logs, index) == term {
 		return err
 	}
 	return logs.DeleteRange(first, index)
 }
 
-// termAt returns the term of an entry, or 0 if the log does not have it.
-func termAt(logs raft.LogStore, index uint64) uint64 {
+// TermAt returns the term of an entry, or 0 if the log does not have it.
+func TermAt(logs raft.LogStore, index uint64) uint64 {
 	var entry raft.Log
 	if index == 0 || logs.GetLog(index, &entry) != nil {
 		return 0

@@ -1,4 +1,4 @@
-package node
+package rafttransport
 
 import (
 	"github.com/hashicorp/raft"

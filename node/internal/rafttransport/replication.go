@@ -1,4 +1,4 @@
-package node
+package rafttransport
 
 import (
 	"io"
@@ -50,7 +50,7 @@ func appendPart(q *raft.AppendEntriesRequest, offset int) *raft.AppendEntriesReq
 }
 
 // AppendEntries implements raft.Transport. It sends a large batch in parts.
-func (p *peers) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
+func (p *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
 	if isHeartbeat(q) {
 		return p.heartbeat(id, to, q, r)
 	}
@@ -78,7 +78,7 @@ func (p *peers) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.A
 // awaitConfiguration keeps an uncommitted configuration from a peer that has no
 // vote in it. A demoted voter that alone had the entry would neither campaign nor,
 // with the longer log, vote for the others. The commit does not depend on the peer.
-func (p *peers) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesRequest) error {
+func (p *Transport) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesRequest) error {
 	var index uint64
 	for _, entry := range q.Entries {
 		if entry.Type == raft.LogConfiguration {
@@ -93,7 +93,7 @@ func (p *peers) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesReques
 	p.mu.Unlock()
 	for r != nil && r.CommitIndex() < index && !consensus.IsVoter(r.GetConfiguration().Configuration().Servers, string(id)) {
 		if r.CurrentTerm() != q.Term || r.State() != raft.Leader {
-			return errReignOver
+			return ErrTermOver
 		}
 		select {
 		case <-time.After(commitPoll):
@@ -104,7 +104,7 @@ func (p *peers) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesReques
 	return nil
 }
 
-func (p *peers) append(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
+func (p *Transport) append(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
 	if err := p.awaitPeer(id, q.Term); err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (p *peers) append(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEn
 	if err := p.noting(id, func() error { return p.NetworkTransport.AppendEntries(id, to, q, r) }); err != nil {
 		return err
 	}
-	p.setSlow(id, false)
+	p.SetSlow(id, false)
 	if n := len(q.Entries); n > 0 {
 		if err := p.durable(q.Entries[n-1].Index, p.closing); err != nil {
 			return err
@@ -125,7 +125,7 @@ func (p *peers) append(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEn
 	return nil
 }
 
-func (p *peers) heartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
+func (p *Transport) heartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
 	p.pace(id)
 	if err := p.checkTerm(q.Term); err != nil {
 		return err
@@ -134,9 +134,9 @@ func (p *peers) heartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.Appen
 		p.lose(id)
 		return err
 	}
-	p.setSlow(id, !r.Success && r.Term == q.Term)
+	p.SetSlow(id, !r.Success && r.Term == q.Term)
 	if r.Term > q.Term {
-		return errReignOver // raft would count the response as support
+		return ErrTermOver // raft would count the response as support
 	}
 	p.answered(id, to, q, r, true)
 	return nil
@@ -145,7 +145,7 @@ func (p *peers) heartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.Appen
 // InstallSnapshot implements raft.Transport. The entries after the snapshot are
 // kept during the transfer, and as long again for the peer to receive them.
 // Otherwise a peer on a slow link would always need the next snapshot.
-func (p *peers) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *raft.InstallSnapshotRequest, r *raft.InstallSnapshotResponse, data io.Reader) error {
+func (p *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *raft.InstallSnapshotRequest, r *raft.InstallSnapshotResponse, data io.Reader) error {
 	if err := p.awaitPeer(id, q.Term); err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ type logHold struct {
 	until time.Time // zero during the transfer
 }
 
-func (p *peers) hold(id raft.ServerID, h logHold) {
+func (p *Transport) hold(id raft.ServerID, h logHold) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.holds[id] = h
@@ -172,7 +172,7 @@ func (p *peers) hold(id raft.ServerID, h logHold) {
 
 // compactable lowers the last index to delete to what the holds allow. Only a
 // leader has holds, and a leader deletes entries only to compact.
-func (p *peers) compactable(to uint64) uint64 {
+func (p *Transport) compactable(to uint64) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, h := range p.holds {
@@ -188,7 +188,7 @@ func (p *peers) compactable(to uint64) uint64 {
 // heldLog is a log store whose compaction respects the holds.
 type heldLog struct {
 	raft.LogStore
-	peers *peers
+	peers *Transport
 }
 
 // DeleteRange implements raft.LogStore.
@@ -202,11 +202,11 @@ func (l heldLog) DeleteRange(from, to uint64) error {
 // checkTerm fails once this node has left or resigned the term. Raft's replication
 // goroutines outlive their term, and may have built a request from a log that the
 // next leader has overwritten in part. The term changes before the log does.
-func (p *peers) checkTerm(term uint64) error {
+func (p *Transport) checkTerm(term uint64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.resigned.Load() == term || p.raft != nil && p.raft.CurrentTerm() != term {
-		return errReignOver
+	if p.Resigned.Load() == term || p.raft != nil && p.raft.CurrentTerm() != term {
+		return ErrTermOver
 	}
 	return nil
 }

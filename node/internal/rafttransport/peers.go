@@ -1,4 +1,4 @@
-package node
+package rafttransport
 
 import (
 	"errors"
@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// peers is raft's transport. It notes how far each peer's log is known to agree
+// Transport is raft's transport. It notes how far each peer's log is known to agree
 // with ours, and tells a peer of a new commit index as soon as there is one:
 // raft itself tells with the next entry or after the commit timeout. It holds
 // an acknowledgement back until what it covers is durable here, see logWriter.
@@ -19,7 +19,7 @@ import (
 // our former leadership may have lost it to another leader since, and a
 // follower commits all it has up to the index it is told: a nudge with
 // remembered state would have it commit a wrong suffix.
-type peers struct {
+type Transport struct {
 	*raft.NetworkTransport
 	id      string
 	durable func(index uint64, stopped <-chan struct{}) error
@@ -34,8 +34,8 @@ type peers struct {
 	calls    <-chan raft.RPC // to this node
 	// space is the least time between an answer of a peer and the next heartbeat to it.
 	space time.Duration
-	// resigned is the term in which this node has stopped sending as leader.
-	resigned atomic.Uint64
+	// Resigned is the term in which this node has stopped sending as leader.
+	Resigned atomic.Uint64
 
 	mu      sync.Mutex
 	raft    termSource
@@ -90,37 +90,37 @@ type termSource interface {
 }
 
 var (
-	_ raft.Transport   = (*peers)(nil)
-	_ raft.WithPreVote = (*peers)(nil)
+	_ raft.Transport   = (*Transport)(nil)
+	_ raft.WithPreVote = (*Transport)(nil)
 )
 
-func newPeers(id string, t *raft.NetworkTransport, durable func(uint64, <-chan struct{}) error) *peers {
-	return &peers{
+func New(id string, t *raft.NetworkTransport, durable func(uint64, <-chan struct{}) error) *Transport {
+	return &Transport{
 		NetworkTransport: t, id: id, durable: durable, closing: make(chan struct{}), wake: make(chan struct{}, 1),
 		known: make(map[raft.ServerID]*peer), contact: make(map[raft.ServerID]*contact), holds: make(map[raft.ServerID]logHold),
 	}
 }
 
 // Close implements raft.WithClose. What waits for the disk gives up.
-func (p *peers) Close() error {
+func (p *Transport) Close() error {
 	p.close.Do(func() { close(p.closing) })
 	return p.NetworkTransport.Close()
 }
 
-func (p *peers) bind(r termSource) {
+func (p *Transport) Bind(r termSource) {
 	p.mu.Lock()
 	p.raft = r
 	p.mu.Unlock()
 }
 
 // Consumer implements raft.Transport.
-func (p *peers) Consumer() <-chan raft.RPC { return p.calls }
+func (p *Transport) Consumer() <-chan raft.RPC { return p.calls }
 
 // SetHeartbeatHandler implements raft.Transport. It drops raft's handler, which
 // changes the term outside raft's main goroutine: a deposed leader could then
 // append an entry under its successor's term (hashicorp/raft#695). Heartbeats go
 // through raftInbox instead.
-func (p *peers) SetHeartbeatHandler(handler func(raft.RPC)) {
+func (p *Transport) SetHeartbeatHandler(handler func(raft.RPC)) {
 	if p.fastPath {
 		p.NetworkTransport.SetHeartbeatHandler(handler)
 	}
@@ -128,18 +128,18 @@ func (p *peers) SetHeartbeatHandler(handler func(raft.RPC)) {
 
 // LocalAddr implements raft.Transport: the address of a server is its node ID,
 // which the stream layer resolves at each dial.
-func (p *peers) LocalAddr() raft.ServerAddress { return raft.ServerAddress(p.id) }
+func (p *Transport) LocalAddr() raft.ServerAddress { return raft.ServerAddress(p.id) }
 
 // AppendEntriesPipeline implements raft.Transport. A pipeline goes around
 // AppendEntries, and can wedge a follower for good (hashicorp/raft#612).
-func (p *peers) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+func (p *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
 // pace holds a heartbeat to a peer that has just answered. Raft sends one each
 // tenth to fifth of the heartbeat timeout, at which each wakes several goroutines
 // in two processes; a follower waits for a whole one. Whom nobody hears is asked at once.
-func (p *peers) pace(id raft.ServerID) {
+func (p *Transport) pace(id raft.ServerID) {
 	p.mu.Lock()
 	var rest time.Duration
 	if c := p.contact[id]; c != nil && c.failed.IsZero() && !c.answered.IsZero() {
@@ -158,7 +158,7 @@ func (p *peers) pace(id raft.ServerID) {
 }
 
 // lose notes that a heartbeat failed.
-func (p *peers) lose(id raft.ServerID) {
+func (p *Transport) lose(id raft.ServerID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if c := p.contact[id]; c != nil && !c.failed.IsZero() {
@@ -166,8 +166,8 @@ func (p *peers) lose(id raft.ServerID) {
 	}
 }
 
-// setSlow records what a heartbeat response said about the peer's disk.
-func (p *peers) setSlow(id raft.ServerID, slow bool) {
+// SetSlow records what a heartbeat response said about the peer's disk.
+func (p *Transport) SetSlow(id raft.ServerID, slow bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if c := p.contact[id]; c != nil {
@@ -176,24 +176,24 @@ func (p *peers) setSlow(id raft.ServerID, slow bool) {
 	}
 }
 
-// available reports whether the peer has responded within the limit and can write.
-func (p *peers) available(id string, limit time.Duration) bool {
+// Available reports whether the peer has responded within the limit and can write.
+func (p *Transport) Available(id string, limit time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := p.contact[raft.ServerID(id)]
 	return c != nil && !c.slow && time.Since(c.answered) < limit
 }
 
-// failing reports whether the last call to the peer failed.
-func (p *peers) failing(id string) bool {
+// Failing reports whether the last call to the peer failed.
+func (p *Transport) Failing(id string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := p.contact[raft.ServerID(id)]
 	return c != nil && !c.failed.IsZero()
 }
 
-// forget drops what is known of peers that are no members, and their connections.
-func (p *peers) forget(members map[string]bool) {
+// Forget drops what is known of peers that are no members, and their connections.
+func (p *Transport) Forget(members map[string]bool) {
 	var gone []raft.ServerID
 	p.mu.Lock()
 	for id, c := range p.contact {
@@ -218,7 +218,7 @@ func (p *peers) forget(members map[string]bool) {
 // seconds; a node that comes back would spend them without a log to catch up
 // with. Heartbeats are tried four times a second at least. It fails when the
 // reign in which the call was made is over.
-func (p *peers) awaitPeer(id raft.ServerID, term uint64) error {
+func (p *Transport) awaitPeer(id raft.ServerID, term uint64) error {
 	for {
 		p.mu.Lock()
 		c, r := p.contact[id], p.raft
@@ -241,7 +241,7 @@ func (p *peers) awaitPeer(id raft.ServerID, term uint64) error {
 		}
 		look.Stop()
 		if r.CurrentTerm() != term || r.State() != raft.Leader {
-			return errReignOver
+			return ErrTermOver
 		}
 		if !slices.ContainsFunc(r.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id }) {
 			return errNoMember
@@ -249,10 +249,10 @@ func (p *peers) awaitPeer(id raft.ServerID, term uint64) error {
 	}
 }
 
-// hurry has nothing held that goes to the peer until done is called. Raft asks
+// Expedite has nothing held that goes to the peer until done is called. Raft asks
 // the goroutine that a held call would keep busy for a transfer of leadership,
 // and a second request that it does not take never ends.
-func (p *peers) hurry(id raft.ServerID) (done func()) {
+func (p *Transport) Expedite(id raft.ServerID) (done func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := p.contact[id]
@@ -278,22 +278,22 @@ func (c *contact) wakeAll() {
 
 // Why a call to a lost peer is not made.
 var (
-	errReignOver = errors.New("this node no longer leads")
-	errNoMember  = errors.New("the peer is no member any more")
+	ErrTermOver = errors.New("this node no longer leads")
+	errNoMember = errors.New("the peer is no member any more")
 )
 
 // RequestVote implements raft.Transport.
-func (p *peers) RequestVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestVoteRequest, r *raft.RequestVoteResponse) error {
+func (p *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestVoteRequest, r *raft.RequestVoteResponse) error {
 	return p.noting(id, func() error { return p.NetworkTransport.RequestVote(id, to, q, r) })
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (p *peers) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestPreVoteRequest, r *raft.RequestPreVoteResponse) error {
+func (p *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestPreVoteRequest, r *raft.RequestPreVoteResponse) error {
 	return p.noting(id, func() error { return p.NetworkTransport.RequestPreVote(id, to, q, r) })
 }
 
 // noting makes a call and notes how the peer answers.
-func (p *peers) noting(id raft.ServerID, call func() error) error {
+func (p *Transport) noting(id raft.ServerID, call func() error) error {
 	p.mu.Lock()
 	c := p.contact[id]
 	if c == nil {
@@ -319,7 +319,7 @@ func (p *peers) noting(id raft.ServerID, call func() error) error {
 }
 
 // sending notes what an append that goes out now will tell.
-func (p *peers) sending(id raft.ServerID, q *raft.AppendEntriesRequest) {
+func (p *Transport) sending(id raft.ServerID, q *raft.AppendEntriesRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if k := p.known[id]; k != nil && p.term == q.Term {
@@ -327,7 +327,7 @@ func (p *peers) sending(id raft.ServerID, q *raft.AppendEntriesRequest) {
 	}
 }
 
-func (p *peers) answered(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse, heartbeat bool) {
+func (p *Transport) answered(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse, heartbeat bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if q.Term > p.term {
@@ -351,20 +351,20 @@ func (p *peers) answered(id raft.ServerID, to raft.ServerAddress, q *raft.Append
 	k.addr, k.header, k.told = to, q.RPCHeader, max(k.told, q.LeaderCommitIndex)
 	if index > k.index {
 		k.index, k.indexTerm = index, term
-		p.poke()
+		p.WakeNotifier()
 	}
 }
 
-// poke has the nudger look again. It never blocks.
-func (p *peers) poke() {
+// WakeNotifier has the nudger look again. It never blocks.
+func (p *Transport) WakeNotifier() {
 	select {
 	case p.wake <- struct{}{}:
 	default:
 	}
 }
 
-// nudge tells peers of new commit indexes until stopped.
-func (p *peers) nudge(stopped <-chan struct{}) {
+// NotifyCommits tells peers of new commit indexes until stopped.
+func (p *Transport) NotifyCommits(stopped <-chan struct{}) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
@@ -389,7 +389,7 @@ type nudgeTo struct {
 // The order of the three readings is what makes it safe: the index was
 // committed before, or in, a reign that still lasts and is the one in which
 // the peers acknowledged.
-func (p *peers) due() map[raft.ServerID]nudgeTo {
+func (p *Transport) due() map[raft.ServerID]nudgeTo {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.raft == nil {
@@ -415,7 +415,7 @@ func (p *peers) due() map[raft.ServerID]nudgeTo {
 	return due
 }
 
-func (p *peers) tell(id raft.ServerID, n nudgeTo) {
+func (p *Transport) tell(id raft.ServerID, n nudgeTo) {
 	var r raft.AppendEntriesResponse
 	_ = p.NetworkTransport.AppendEntries(id, n.addr, n.q, &r) // lost: the next append tells
 	p.mu.Lock()
@@ -423,11 +423,11 @@ func (p *peers) tell(id raft.ServerID, n nudgeTo) {
 		k.busy = false
 	}
 	p.mu.Unlock()
-	p.poke()
+	p.WakeNotifier()
 }
 
-// acked is how far the peer's log is known to agree with ours in this term.
-func (p *peers) acked(id string) (index uint64, ok bool) {
+// Acked is how far the peer's log is known to agree with ours in this term.
+func (p *Transport) Acked(id string) (index uint64, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	k := p.known[raft.ServerID(id)]
@@ -437,8 +437,8 @@ func (p *peers) acked(id string) (index uint64, ok bool) {
 	return k.index, true
 }
 
-// lastContact is when the peer last answered.
-func (p *peers) lastContact(id string) (time.Time, bool) {
+// LastContact is when the peer last answered.
+func (p *Transport) LastContact(id string) (time.Time, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := p.contact[raft.ServerID(id)]
@@ -448,9 +448,9 @@ func (p *peers) lastContact(id string) (time.Time, bool) {
 	return c.answered, !c.answered.IsZero()
 }
 
-// silent tells whether the peer's last call failed of late, or one has been
+// Silent tells whether the peer's last call failed of late, or one has been
 // waiting for its answer longer than the limit.
-func (p *peers) silent(id string, limit time.Duration) bool {
+func (p *Transport) Silent(id string, limit time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := p.contact[raft.ServerID(id)]

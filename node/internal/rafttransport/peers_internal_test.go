@@ -1,4 +1,4 @@
-package node
+package rafttransport
 
 import (
 	"errors"
@@ -22,7 +22,7 @@ func (r *reignOf) State() raft.RaftState { return r.state }
 func (r *reignOf) GetConfiguration() raft.ConfigurationFuture { return nil }
 
 // ack lets peer b acknowledge everything up to index in a term.
-func ack(p *peers, term, index, told uint64) {
+func ack(p *Transport, term, index, told uint64) {
 	q := &raft.AppendEntriesRequest{
 		Term: term, PrevLogEntry: index - 1, PrevLogTerm: term, LeaderCommitIndex: told,
 		Entries: []*raft.Log{{Index: index, Term: term}},
@@ -36,14 +36,14 @@ func ack(p *peers, term, index, told uint64) {
 // it tell b a commit index, for b would commit B's suffix.
 func TestNudge_NotWithStateOfAnEarlierReign(t *testing.T) {
 	r := &reignOf{commit: 10, term: 1, state: raft.Leader}
-	p := newPeers("a", nil, nil)
-	p.bind(r)
+	p := New("a", nil, nil)
+	p.Bind(r)
 	ack(p, 1, 10, 5)
 	r.term = 3
 	if due := p.due(); len(due) != 0 {
 		t.Fatalf("told %v in term 3 by what b acknowledged in term 1", due)
 	}
-	if _, ok := p.acked("b"); ok {
+	if _, ok := p.Acked("b"); ok {
 		t.Error("b counts as caught up in term 3 by what it acknowledged in term 1")
 	}
 	// The same state in the same reign is told: the test is no tautology.
@@ -54,8 +54,8 @@ func TestNudge_NotWithStateOfAnEarlierReign(t *testing.T) {
 	}
 	// An acknowledgement of term 3 drops all that was known before.
 	r.term, r.commit = 3, 12
-	p2 := newPeers("a", nil, nil)
-	p2.bind(r)
+	p2 := New("a", nil, nil)
+	p2.Bind(r)
 	ack(p2, 1, 20, 5)
 	q := &raft.AppendEntriesRequest{Term: 3, PrevLogEntry: 11, PrevLogTerm: 2, Entries: []*raft.Log{{Index: 12, Term: 3}}}
 	p2.answered("c", "c", q, &raft.AppendEntriesResponse{Term: 3, Success: true}, false)
@@ -68,8 +68,8 @@ func TestNudge_NotWithStateOfAnEarlierReign(t *testing.T) {
 // lead, or while a nudge to it is under way.
 func TestNudge_OnlyWhenDue(t *testing.T) {
 	r := &reignOf{commit: 10, term: 1, state: raft.Leader}
-	p := newPeers("a", nil, nil)
-	p.bind(r)
+	p := New("a", nil, nil)
+	p.Bind(r)
 	for _, c := range []struct {
 		name string
 		do   func()
@@ -104,7 +104,7 @@ func TestNudge_OnlyWhenDue(t *testing.T) {
 // has not answered is asked at once, and that nothing is held when raft is to stop.
 func TestPeers_Pace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPeers("a", nil, nil)
+		p := New("a", nil, nil)
 		p.space = 125 * time.Millisecond
 		took := func() time.Duration {
 			start := time.Now()
@@ -137,7 +137,7 @@ func TestPeers_Pace(t *testing.T) {
 
 // hashicorp/raft#612.
 func TestRaft_NoPipeline(t *testing.T) {
-	if _, err := newPeers("a", nil, nil).AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
+	if _, err := New("a", nil, nil).AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -1,0 +1,68 @@
+package rafttransport
+
+import (
+	"math"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/failpoint"
+)
+
+// raftIOTimeout bounds a raft request of ordinary size; see scaledTimeouts.
+const raftIOTimeout = 2 * time.Second
+
+// heartbeatSpace is the least time from one heartbeat to the next.
+func heartbeatSpace(timeout time.Duration) time.Duration { return timeout * 2 / 5 }
+
+// Config is what a transport is built from.
+type Config struct {
+	ID      string
+	Stream  raft.StreamLayer
+	Timeout time.Duration // raft's heartbeat and election timeout
+	Logger  hclog.Logger
+	Hooks   *failpoint.Hooks
+
+	Logs      raft.LogStore
+	Durable   func(index uint64, stopped <-chan struct{}) error // waits until an entry is on disk
+	Admission *datadir.Admission
+	Disk      *datadir.DiskMonitor
+}
+
+// Open returns a transport for one start of raft. Call bind and receive once raft exists.
+func Open(c Config) *Transport {
+	durable := c.Durable
+	if c.Hooks.Defects.AckBeforeDisk {
+		durable = func(uint64, <-chan struct{}) error { return nil }
+	}
+	p := New(c.ID, raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream: scaledTimeouts{c.Stream}, MaxPool: raftMaxPool, Timeout: raftIOTimeout, MaxRPCsInFlight: 1, Logger: c.Logger,
+	}), durable)
+	p.TimeoutScale = math.MaxInt            // scaledTimeouts covers snapshots too
+	if !c.Hooks.Defects.VerifyLeaderProof { // which takes raft's own heartbeats for a proof
+		p.space = heartbeatSpace(c.Timeout)
+	}
+	p.inbox = &raftInbox{admission: c.Admission, logs: c.Logs, disk: c.Disk, out: make(chan raft.RPC), closing: p.closing, maxWait: c.Timeout / 20}
+	p.calls = p.inbox.out
+	if c.Hooks.Step != nil {
+		p.calls = watchedCalls(p.calls, p.closing, c.Hooks.Step)
+	}
+	p.former = c.Hooks.Defects.FormerNudge
+	p.fastPath = failpoint.Internal(c.Hooks).HeartbeatFastPath
+	return p
+}
+
+// Receive passes the requests of peers to r, on a goroutine of wg, until the transport is closed.
+func (p *Transport) Receive(r *raft.Raft, wg *sync.WaitGroup) {
+	p.inbox.raft = r
+	if !p.fastPath {
+		p.NetworkTransport.SetHeartbeatHandler(p.inbox.deliver)
+	}
+	wg.Go(func() { p.inbox.run(p.NetworkTransport.Consumer()) })
+}
+
+// HoldLog returns logs as the log store to give to raft; see heldLog.
+func (p *Transport) HoldLog(logs raft.LogStore) raft.LogStore { return heldLog{logs, p} }
