@@ -7,6 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -50,7 +51,7 @@ func (n *Node) GossipChanged() { n.members.changes.Send() }
 
 // Demote has the leader demote a member, whatever the voter rules say.
 func (n *Node) Demote(ctx context.Context, id string) error {
-	return n.raft.change(ctx, memberChange{id: id, change: fsm.MemberDemoted})
+	return n.raft.change(ctx, voters.Change{ID: id, Kind: fsm.MemberDemoted})
 }
 
 // InterruptedBy returns options under which a step is not taken if stop returns an error.

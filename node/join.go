@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -313,7 +314,7 @@ func (m *membership) greet(ctx context.Context, addr string) error {
 	}
 	m.hear(reply.Self, 0)
 	if !syncutil.IsClosed(m.n.Ready()) {
-		m.absences.merge(reply.AbsentMs, time.Now())
+		m.absences.Merge(reply.AbsentMs, time.Now())
 	}
 	for _, p := range reply.Known {
 		m.n.book.Learn(p.NodeId, p.Addr, 0)
@@ -444,7 +445,7 @@ func (m *membership) handleDiscover(_ context.Context, peer transport.Identity, 
 	for _, p := range q.Known {
 		m.n.book.Learn(p.NodeId, p.Addr, 0)
 	}
-	return &nodepb.DiscoverReply{Self: m.self(), Known: m.recent(), AbsentMs: m.absences.report(time.Now())}, nil
+	return &nodepb.DiscoverReply{Self: m.self(), Known: m.recent(), AbsentMs: m.absences.Report(time.Now())}, nil
 }
 
 // handleJoin takes a node in as a learner, or passes the request to the leader.
@@ -512,7 +513,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 		replaced = m.n.book.OthersAt(q.Addr, q.NodeId)
 	}
 	m.n.book.Learn(q.NodeId, q.Addr, q.Boot)
-	record := func(c memberChange) error { return m.n.recordChange(ctx, c) }
+	record := func(c voters.Change) error { return m.n.recordChange(ctx, c) }
 	for _, id := range replaced {
 		if err := m.n.raft.replace(ctx, id, q.NodeId, record); err != nil {
 			return nil, err

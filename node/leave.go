@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -210,7 +211,7 @@ func (n *Node) voteCanMove() bool {
 func (n *Node) handleLeave(ctx context.Context, peer transport.Identity, q *nodepb.LeaveRequest) (*nodepb.LeaveReply, error) {
 	id, reply := peer.NodeID, &nodepb.LeaveReply{}
 	if q.DryRun {
-		return reply, n.checkChange(ctx, func(s clusterState) error { return s.checkLeave(id) }, nil)
+		return reply, n.checkChange(ctx, func(s voters.Cluster) error { return s.CheckLeave(id) }, nil)
 	}
 	return reply, n.awaitMembers(ctx, func(r *reconciler) error {
 		rec := r.record(id)
@@ -218,11 +219,11 @@ func (n *Node) handleLeave(ctx context.Context, peer transport.Identity, q *node
 			return fsm.Errorf(fsm.CodeWrongState, "node %s has been started again", id)
 		}
 		rec.boot = peer.Boot
-		rec.departure = departure{leaving: true, remove: rec.remove || q.Remove, drained: rec.drained || q.Drained}
+		rec.Departure = voters.Departure{Leaving: true, Remove: rec.Remove || q.Remove, Drained: rec.Drained || q.Drained}
 		return n.raft.confirm(ctx)
-	}, func(r *reconciler, s clusterState) bool {
-		_, reply.Member = s.member(id)
-		reply.WaitingFor, reply.CostsQuorum = s.exitWait(id), s.costsQuorum(id)
+	}, func(r *reconciler, s voters.Cluster) bool {
+		_, reply.Member = s.Member(id)
+		reply.WaitingFor, reply.CostsQuorum = s.ExitWait(id), s.CostsQuorum(id)
 		if reply.WaitingFor == "" && q.Drained {
 			r.record(id).exited = true
 		}
@@ -232,18 +233,18 @@ func (n *Node) handleLeave(ctx context.Context, peer transport.Identity, q *node
 
 func (n *Node) handleRemoveMember(ctx context.Context, q *nodepb.RemoveMemberRequest) (*nodepb.RemoveMemberReply, error) {
 	return &nodepb.RemoveMemberReply{}, n.checkChange(ctx,
-		func(s clusterState) error { return s.checkRemoval(q.NodeId) },
-		&memberChange{id: q.NodeId, change: fsm.MemberRemoved, reason: "removed by an operator"})
+		func(s voters.Cluster) error { return s.CheckRemoval(q.NodeId) },
+		&voters.Change{ID: q.NodeId, Kind: fsm.MemberRemoved, Reason: "removed by an operator"})
 }
 
 // checkChange checks an operator's request against the members that respond now, and
 // then makes the change, if any. A leader in a minority appends no configuration.
-func (n *Node) checkChange(ctx context.Context, check func(clusterState) error, c *memberChange) error {
+func (n *Node) checkChange(ctx context.Context, check func(voters.Cluster) error, c *voters.Change) error {
 	var result error
-	err := n.awaitMembers(ctx, func(*reconciler) error { return n.raft.confirm(ctx) }, func(r *reconciler, s clusterState) bool {
+	err := n.awaitMembers(ctx, func(*reconciler) error { return n.raft.confirm(ctx) }, func(r *reconciler, s voters.Cluster) bool {
 		// A member that responds but lacks the latest entry will have it, or time out.
-		if s.any(func(m memberState) bool { return m.reachable && !m.caughtUp && m.laggingFor < s.failAfter/2 }) {
-			result = fsm.Errorf(fsm.CodeNotReady, "waiting for %s", waitVoters)
+		if s.Any(func(m voters.Member) bool { return m.Reachable && !m.CaughtUp && m.LaggingFor < s.FailAfter/2 }) {
+			result = fsm.Errorf(fsm.CodeNotReady, "waiting for %s", voters.WaitVoters)
 			return false
 		}
 		if result = check(s); result == nil && c != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/internal/gossip"
 	"github.com/miwnode/miwnode/node/internal/logging"
+	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -24,7 +25,7 @@ type membership struct {
 	// each rests on what the other changes.
 	door       *semaphore.Weighted
 	reconciler atomic.Pointer[reconciler] // nil unless this node leads
-	absences   absences
+	absences   voters.Absences
 	joined     atomic.Bool // during this start
 	sawCluster atomic.Bool // before it belonged to one
 
@@ -194,7 +195,7 @@ func (m *membership) tidy(ctx context.Context, g *gossip.Gossip) {
 				absent = append(absent, id)
 			}
 		}
-		m.absences.set(absent, time.Now())
+		m.absences.Set(absent, time.Now())
 		for _, id := range g.Forget(members) {
 			m.n.book.Forget(id)
 		}

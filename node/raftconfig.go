@@ -9,18 +9,19 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/voters"
 )
 
 // changeTimeout bounds the wait for a configuration change to commit.
 const changeTimeout = 5 * time.Second
 
 // change adds, promotes, demotes or removes a member.
-func (h *raftHost) change(ctx context.Context, c memberChange) error {
+func (h *raftHost) change(ctx context.Context, c voters.Change) error {
 	run := h.run.Load()
 	if run == nil {
 		return fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")
 	}
-	switch id := raft.ServerID(c.id); c.change {
+	switch id := raft.ServerID(c.ID); c.Kind {
 	case fsm.MemberAdded:
 		return h.configured(ctx, run, run.raft.AddNonvoter(id, raft.ServerAddress(id), 0, h.timeout))
 	case fsm.MemberPromoted:
@@ -47,14 +48,14 @@ func (h *raftHost) confirm(ctx context.Context) error {
 
 // addLearner makes id a learner unless it is a member already. A member whose
 // log is gone loses its vote first: it has forgotten whom it voted for.
-func (h *raftHost) addLearner(ctx context.Context, id string, fresh bool, record func(memberChange) error) error {
-	c := memberChange{id: id, change: fsm.MemberAdded, reason: "joined"}
+func (h *raftHost) addLearner(ctx context.Context, id string, fresh bool, record func(voters.Change) error) error {
+	c := voters.Change{ID: id, Kind: fsm.MemberAdded, Reason: "joined"}
 	switch servers := h.servers(); {
 	case !consensus.IsMember(servers, id):
 	case !fresh:
 		return nil
 	case consensus.IsVoter(servers, id):
-		c.change, c.reason = fsm.MemberDemoted, "came back without its log"
+		c.Kind, c.Reason = fsm.MemberDemoted, "came back without its log"
 	default:
 		// Raft shows a configuration from its appending on. Until it is committed the
 		// node is a voter to those who lack it, and must stay out of their reach.
@@ -69,7 +70,7 @@ func (h *raftHost) addLearner(ctx context.Context, id string, fresh bool, record
 // replace removes a member that does not answer any more and at whose address
 // another, new one has come up: a wiped folder, most likely. A member that is
 // still alive elsewhere answers, or else asks to be taken in again.
-func (h *raftHost) replace(ctx context.Context, old, by string, record func(memberChange) error) error {
+func (h *raftHost) replace(ctx context.Context, old, by string, record func(voters.Change) error) error {
 	run := h.run.Load()
 	if run == nil || old == h.id || !consensus.IsMember(h.servers(), old) {
 		return nil
@@ -77,7 +78,7 @@ func (h *raftHost) replace(ctx context.Context, old, by string, record func(memb
 	if at, ok := run.peers.LastContact(old); ok && time.Since(at) < 2*h.timeout {
 		return fsm.Errorf(fsm.CodeNotReady, "node %s was last heard of at the same address, a moment ago", old)
 	}
-	c := memberChange{id: old, change: fsm.MemberRemoved, reason: "silent, and node " + by + " has come up at its address"}
+	c := voters.Change{ID: old, Kind: fsm.MemberRemoved, Reason: "silent, and node " + by + " has come up at its address"}
 	if err := h.change(ctx, c); err != nil {
 		return err
 	}

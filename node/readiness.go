@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -147,8 +148,8 @@ func (n *Node) askSettled(ctx context.Context) (string, error) {
 // handleSettle is the leader's half of settle.
 func (n *Node) handleSettle(ctx context.Context, peer transport.Identity, _ *nodepb.SettleRequest) (*nodepb.SettleReply, error) {
 	reply := &nodepb.SettleReply{}
-	return reply, n.awaitMembers(ctx, func(*reconciler) error { return n.raft.confirm(ctx) }, func(_ *reconciler, s clusterState) bool {
-		reply.WaitingFor = s.joinWait(peer.NodeID)
+	return reply, n.awaitMembers(ctx, func(*reconciler) error { return n.raft.confirm(ctx) }, func(_ *reconciler, s voters.Cluster) bool {
+		reply.WaitingFor = s.JoinWait(peer.NodeID)
 		return reply.WaitingFor == ""
 	})
 }

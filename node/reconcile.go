@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -47,7 +48,7 @@ type memberRecord struct {
 	unreachableSince, lagging time.Time // zero while it is reachable, or healthy
 	skipUntil                 time.Time // it did not respond as a candidate
 	exited                    bool      // it was told that it may exit
-	departure
+	voters.Departure
 }
 
 // reconcile is the leader's duty that keeps the configuration at its plan.
@@ -78,43 +79,43 @@ func (r *reconciler) step(ctx context.Context) time.Duration {
 	if err != nil {
 		return reconcileInterval
 	}
-	c, ok := s.plan()
+	c, ok := s.Plan()
 	switch {
 	case ok:
 		if err := r.apply(ctx, c); err != nil && !errors.Is(err, fsm.ErrClosing) {
-			r.n.members.say("change", "membership change failed; trying again", "member", c.id, "err", err)
+			r.n.members.say("change", "membership change failed; trying again", "member", c.ID, "err", err)
 			return reconcileInterval
 		}
 		return 0
-	case s.count(s.staying) < s.target && s.any(func(m memberState) bool { return !m.voter && m.reachable }):
+	case s.Count(s.Staying) < s.Target && s.Any(func(m voters.Member) bool { return !m.Voter && m.Reachable }):
 		return reconcileInterval
 	}
 	return r.n.cfg.Timing.RaftTimeout / 2
 }
 
-func (r *reconciler) apply(ctx context.Context, c memberChange) error {
-	if c.candidate != "" {
-		if err := r.confirmCandidate(ctx, c.candidate); err != nil {
+func (r *reconciler) apply(ctx context.Context, c voters.Change) error {
+	if c.Candidate != "" {
+		if err := r.confirmCandidate(ctx, c.Candidate); err != nil {
 			return err
 		}
 	}
-	if c.transfer {
-		return r.n.raft.transfer(ctx, c.id)
+	if c.Transfer {
+		return r.n.raft.transfer(ctx, c.ID)
 	}
 	if err := r.n.raft.change(ctx, c); err != nil {
 		return err
 	}
 	r.n.members.changes.Send()
 	if err := r.n.recordChange(ctx, c); err != nil {
-		r.n.log.Debug("membership change not recorded", "member", c.id, "err", err)
+		r.n.log.Debug("membership change not recorded", "member", c.ID, "err", err)
 	}
 	return nil
 }
 
 // recordChange logs a change that has committed and adds it to the history.
-func (n *Node) recordChange(ctx context.Context, c memberChange) error {
-	n.log.Info("member "+changeWords[c.change], "member", c.id, "why", c.reason)
-	return n.record(ctx, c.op())
+func (n *Node) recordChange(ctx context.Context, c voters.Change) error {
+	n.log.Info("member "+voters.ChangeNames[c.Kind], "member", c.ID, "why", c.Reason)
+	return n.record(ctx, c.Op())
 }
 
 // confirmCandidate asks a member whether it is shutting down. It may have told
@@ -129,7 +130,7 @@ func (r *reconciler) confirmCandidate(ctx context.Context, id string) error {
 	case err != nil:
 		rec.skipUntil = time.Now().Add(2 * timeout)
 	case reply.Self.GetLeaving():
-		rec.leaving = true
+		rec.Leaving = true
 		err = fsm.Errorf(fsm.CodeClosing, "node %s is shutting down", id)
 	}
 	return err
@@ -147,20 +148,20 @@ func (r *reconciler) record(id string) *memberRecord {
 }
 
 // observe returns the state of the members under a committed configuration.
-func (r *reconciler) observe(ctx context.Context) (clusterState, error) {
+func (r *reconciler) observe(ctx context.Context) (voters.Cluster, error) {
 	n, timeout := r.n, r.n.cfg.Timing.RaftTimeout
 	if n.raft.changing.Load() {
 		if err := n.raft.confirm(ctx); err != nil {
-			return clusterState{}, err
+			return voters.Cluster{}, err
 		}
 	}
 	run, servers := n.raft.run.Load(), n.raft.servers()
 	if term, ok := n.raft.Serving(); !ok || term != r.term || run == nil {
-		return clusterState{}, consensus.NotLeaderError()
+		return voters.Cluster{}, consensus.NotLeaderError()
 	}
-	s := clusterState{
-		leader: n.ident.ID, target: n.cfg.Voters, floor: n.cfg.MinVoters, shrink: n.View().Cluster().Version >= shrinkVersion,
-		failAfter: failTimeouts * timeout, failTogetherAfter: failTogetherTimeouts * timeout, reapAfter: n.cfg.ReapAfter,
+	s := voters.Cluster{
+		Leader: n.ident.ID, Target: n.cfg.Voters, Floor: n.cfg.MinVoters, Shrink: n.View().Cluster().Version >= voters.ShrinkVersion,
+		FailAfter: failTimeouts * timeout, FailTogetherAfter: failTogetherTimeouts * timeout, ReapAfter: n.cfg.ReapAfter,
 	}
 	now, gossiped := time.Now(), n.members.gossiped()
 	n.raft.ledAt.Store(&now)
@@ -170,16 +171,16 @@ func (r *reconciler) observe(ctx context.Context) (clusterState, error) {
 		id := string(server.ID)
 		rec := r.record(id)
 		records[id] = rec
-		m := memberState{id: id, zone: n.cfg.Zone, voter: server.Suffrage == raft.Voter, reachable: true, caughtUp: true, departure: rec.departure}
+		m := voters.Member{ID: id, Zone: n.cfg.Zone, Voter: server.Suffrage == raft.Voter, Reachable: true, CaughtUp: true, Departure: rec.Departure}
 		if id != n.ident.ID {
 			index, acked := run.peers.Acked(id)
-			m.zone, m.absentFor = gossiped[id].Meta.Zone, n.members.absences.of(id, now)
-			m.reachable = run.peers.Available(id, timeout) && !run.peers.Failing(id) && !rec.exited && !now.Before(rec.skipUntil)
-			m.caughtUp = acked && index >= need
+			m.Zone, m.AbsentFor = gossiped[id].Meta.Zone, n.members.absences.Of(id, now)
+			m.Reachable = run.peers.Available(id, timeout) && !run.peers.Failing(id) && !rec.exited && !now.Before(rec.skipUntil)
+			m.CaughtUp = acked && index >= need
 		}
-		m.unreachableFor = elapsed(&rec.unreachableSince, !m.reachable, now)
-		m.laggingFor = elapsed(&rec.lagging, !m.healthy(), now)
-		s.members = append(s.members, m)
+		m.UnreachableFor = elapsed(&rec.unreachableSince, !m.Reachable, now)
+		m.LaggingFor = elapsed(&rec.lagging, !m.Healthy(), now)
+		s.Members = append(s.Members, m)
 	}
 	r.records = records
 	return s, nil
@@ -225,7 +226,7 @@ func (n *Node) withMembers(ctx context.Context, f func(*reconciler) error) error
 
 // awaitMembers serves a member's request on the leader. It calls begin once, and
 // then decide until that returns true or failTimeouts have passed.
-func (n *Node) awaitMembers(ctx context.Context, begin func(*reconciler) error, decide func(*reconciler, clusterState) bool) error {
+func (n *Node) awaitMembers(ctx context.Context, begin func(*reconciler) error, decide func(*reconciler, voters.Cluster) bool) error {
 	err := n.withMembers(ctx, begin)
 	for end := time.Now().Add(failTimeouts * n.cfg.Timing.RaftTimeout); err == nil; {
 		done := false

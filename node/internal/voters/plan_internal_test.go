@@ -1,4 +1,4 @@
-package node
+package voters
 
 import (
 	"strings"
@@ -9,70 +9,70 @@ import (
 )
 
 // stateOf parses members such as "A B:down c:leaving". Capitals vote, and the first leads.
-func stateOf(t *testing.T, text string) clusterState {
-	s := clusterState{target: 5, floor: 3, shrink: true, failAfter: 2 * time.Second, failTogetherAfter: 30 * time.Second, reapAfter: time.Hour}
+func stateOf(t *testing.T, text string) Cluster {
+	s := Cluster{Target: 5, Floor: 3, Shrink: true, FailAfter: 2 * time.Second, FailTogetherAfter: 30 * time.Second, ReapAfter: time.Hour}
 	for _, field := range strings.Fields(text) {
 		words := strings.Split(field, ":")
-		m := memberState{id: strings.ToLower(words[0]), reachable: true, caughtUp: true}
-		m.voter = m.id != words[0]
+		m := Member{ID: strings.ToLower(words[0]), Reachable: true, CaughtUp: true}
+		m.Voter = m.ID != words[0]
 		for _, word := range words[1:] {
 			silence, unreachable := map[string]time.Duration{"silent": time.Second, "down": 3 * time.Second, "gone": time.Minute, "old": 2 * time.Hour}[word]
 			switch {
 			case unreachable:
-				m.reachable, m.unreachableFor, m.laggingFor, m.absentFor = false, silence, silence, silence
+				m.Reachable, m.UnreachableFor, m.LaggingFor, m.AbsentFor = false, silence, silence, silence
 			case word == "gossips":
-				m.absentFor = 0
+				m.AbsentFor = 0
 			case word == "behind":
-				m.caughtUp = false
+				m.CaughtUp = false
 			case word == "slow":
-				m.caughtUp, m.laggingFor = false, time.Minute
+				m.CaughtUp, m.LaggingFor = false, time.Minute
 			case word == "leaving":
-				m.leaving = true
+				m.Leaving = true
 			case word == "ephemeral":
-				m.departure = departure{leaving: true, remove: true, drained: true}
+				m.Departure = Departure{Leaving: true, Remove: true, Drained: true}
 			case word == "draining":
-				m.departure = departure{leaving: true, remove: true}
+				m.Departure = Departure{Leaving: true, Remove: true}
 			case strings.HasPrefix(word, "z"):
-				m.zone = word
+				m.Zone = word
 			default:
 				t.Fatalf("unknown word %q", word)
 			}
 		}
-		s.members = append(s.members, m)
+		s.Members = append(s.Members, m)
 	}
-	s.leader = s.members[0].id
+	s.Leader = s.Members[0].ID
 	return s
 }
 
 // planAll applies the plan until it has no change left.
-func planAll(s clusterState) string {
+func planAll(s Cluster) string {
 	var steps []string
-	for c, ok := s.plan(); ok && len(steps) < 20; c, ok = s.plan() {
-		if c.transfer {
-			steps, s.leader = append(steps, ">"+c.id), c.id
+	for c, ok := s.Plan(); ok && len(steps) < 20; c, ok = s.Plan() {
+		if c.Transfer {
+			steps, s.Leader = append(steps, ">"+c.ID), c.ID
 			continue
 		}
-		steps = append(steps, map[bool]string{true: "+", false: "-"}[c.change == fsm.MemberPromoted]+c.id)
-		for i := range s.members {
-			if s.members[i].id == c.id {
-				s.members[i].voter = c.change == fsm.MemberPromoted
+		steps = append(steps, map[bool]string{true: "+", false: "-"}[c.Kind == fsm.MemberPromoted]+c.ID)
+		for i := range s.Members {
+			if s.Members[i].ID == c.ID {
+				s.Members[i].Voter = c.Kind == fsm.MemberPromoted
 			}
 		}
-		if c.change == fsm.MemberRemoved {
-			steps[len(steps)-1] = "x" + c.id
-			s.members = s.where(func(m memberState) bool { return m.id != c.id })
+		if c.Kind == fsm.MemberRemoved {
+			steps[len(steps)-1] = "x" + c.ID
+			s.Members = s.where(func(m Member) bool { return m.ID != c.ID })
 		}
 	}
 	return strings.Join(steps, " ")
 }
 
 func TestPlan(t *testing.T) {
-	target := func(n int) func(*clusterState) { return func(s *clusterState) { s.target, s.floor = n, min(n, 3) } }
-	old := func(s *clusterState) { s.shrink = false }
+	target := func(n int) func(*Cluster) { return func(s *Cluster) { s.Target, s.Floor = n, min(n, 3) } }
+	old := func(s *Cluster) { s.Shrink = false }
 	for _, c := range []struct {
 		name, members string
 		want          string // + promote, - demote, x remove, > transfer leadership
-		edit          func(*clusterState)
+		edit          func(*Cluster)
 	}{
 		{"nothing to do", "A B C", "", nil},
 		{"a learner that lags", "A b:behind", "", nil},
@@ -130,19 +130,19 @@ func TestPlan_Waits(t *testing.T) {
 		{"A B C D", "d", "", ""},
 		{"A B C d", "d", waitChange, waitChange},
 		{"A B C d:behind", "d", waitPromotion, ""},
-		{"A B C:silent D", "d", waitVoters, ""},
-		{"A b:down C", "c", waitVoters, ""},
+		{"A B C:silent D", "d", WaitVoters, ""},
+		{"A b:down C", "c", WaitVoters, ""},
 		{"A b:gone C", "c", "", ""},
 		{"A B C D E f", "f", "", ""},
 		{"A B C:leaving", "c", "", ""},
 		{"A B C:leaving d:behind", "c", "", waitCatchUp},
-		{"A B:silent C:ephemeral", "c", waitVoters, waitVoters},
-		{"A:leaving B:behind C:behind", "a", waitVoters, waitCatchUp},
+		{"A B:silent C:ephemeral", "c", WaitVoters, WaitVoters},
+		{"A:leaving B:behind C:behind", "a", WaitVoters, waitCatchUp},
 		{"A:ephemeral b:draining", "a", "", waitLeavers},
 		{"A:ephemeral", "a", "", ""},
 	} {
 		s := stateOf(t, c.members)
-		if join, exit := s.joinWait(c.id), s.exitWait(c.id); join != c.join || exit != c.exit {
+		if join, exit := s.JoinWait(c.id), s.ExitWait(c.id); join != c.join || exit != c.exit {
 			t.Errorf("%q: %s waits for %q to join and %q to exit, want %q and %q", c.members, c.id, join, exit, c.join, c.exit)
 		}
 	}

@@ -1,4 +1,4 @@
-package node
+package voters
 
 import (
 	"maps"
@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// absences records since when members have been absent. Every node keeps them and
+// Absences records since when members have been absent. Every node keeps them and
 // passes them to those that start, so that ReapAfter outlasts leaders and deploys.
-type absences struct {
+type Absences struct {
 	mu    sync.Mutex
 	since map[string]time.Time // by node ID
 }
 
-// of returns how long a member has been absent.
-func (a *absences) of(id string, now time.Time) time.Duration {
+// Of returns how long a member has been absent.
+func (a *Absences) Of(id string, now time.Time) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if since, ok := a.since[id]; ok {
@@ -23,8 +23,8 @@ func (a *absences) of(id string, now time.Time) time.Duration {
 	return 0
 }
 
-// set replaces the absent members. Those that were absent before keep their time.
-func (a *absences) set(ids []string, now time.Time) {
+// Set replaces the absent members. Those that were absent before keep their time.
+func (a *Absences) Set(ids []string, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	since := make(map[string]time.Time, len(ids))
@@ -37,7 +37,7 @@ func (a *absences) set(ids []string, now time.Time) {
 	a.since = since
 }
 
-func (a *absences) report(now time.Time) map[string]int64 {
+func (a *Absences) Report(now time.Time) map[string]int64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	millis := make(map[string]int64, len(a.since))
@@ -47,8 +47,8 @@ func (a *absences) report(now time.Time) map[string]int64 {
 	return millis
 }
 
-// merge takes in a peer's report.
-func (a *absences) merge(millis map[string]int64, now time.Time) {
+// Merge takes in a peer's report.
+func (a *Absences) Merge(millis map[string]int64, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	since := make(map[string]time.Time, len(millis))

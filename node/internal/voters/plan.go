@@ -1,0 +1,324 @@
+package voters
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/fsm/fsmpb"
+)
+
+// ShrinkVersion is the state version from which members are demoted and removed
+// automatically.
+const ShrinkVersion = 5
+
+// Member is what the leader knows of one server of the configuration.
+type Member struct {
+	ID    string
+	Zone  string
+	Voter bool
+
+	Reachable      bool // it responds to raft and can write
+	CaughtUp       bool
+	UnreachableFor time.Duration
+	LaggingFor     time.Duration // how long it has not been healthy
+	AbsentFor      time.Duration // from both raft and gossip, across leaders
+
+	Departure
+}
+
+// Departure is what a member has told the leader about its shutdown.
+type Departure struct {
+	Leaving bool
+	Remove  bool // from the cluster, ignoring the floor
+	Drained bool // it needs the cluster no longer
+}
+
+func (m Member) Healthy() bool { return m.Reachable && m.CaughtUp }
+
+// Change is one step towards the wanted configuration.
+type Change struct {
+	ID     string
+	Kind   fsmpb.MemberChange
+	Reason string
+	// Transfer hands leadership to id and leaves the configuration as it is.
+	Transfer bool
+	// Candidate is the member that this change, or the promotion after it, gives
+	// leadership or a vote. It is first asked whether it is shutting down.
+	Candidate string
+}
+
+// ChangeNames name the changes in the log.
+var ChangeNames = map[fsmpb.MemberChange]string{
+	fsm.MemberAdded: "added", fsm.MemberPromoted: "promoted", fsm.MemberDemoted: "demoted", fsm.MemberRemoved: "removed",
+}
+
+func (c Change) Op() fsm.Op {
+	return &fsm.RecordMember{NodeId: c.ID, Change: c.Kind, Reason: c.Reason}
+}
+
+// Cluster is the input of the voter rules, which docs/membership.md describes.
+type Cluster struct {
+	Leader  string
+	Members []Member // in the order in which they joined
+
+	Target, Floor int  // numbers of voters
+	Shrink        bool // every member knows demotion and removal
+	// FailAfter is how long a voter may be unreachable before it loses its vote,
+	// and failTogetherAfter the same while several are.
+	FailAfter, FailTogetherAfter time.Duration
+	ReapAfter                    time.Duration
+}
+
+func (s Cluster) where(ok func(Member) bool) []Member {
+	return slices.DeleteFunc(slices.Clone(s.Members), func(m Member) bool { return !ok(m) })
+}
+
+func (s Cluster) Count(ok func(Member) bool) (n int) {
+	for _, m := range s.Members {
+		if ok(m) {
+			n++
+		}
+	}
+	return n
+}
+
+func (s Cluster) Any(ok func(Member) bool) bool { return slices.ContainsFunc(s.Members, ok) }
+
+func (s Cluster) voters() int { return s.Count(func(m Member) bool { return m.Voter }) }
+
+func (s Cluster) Member(id string) (Member, bool) {
+	i := slices.IndexFunc(s.Members, func(m Member) bool { return m.ID == id })
+	if i < 0 {
+		return Member{}, false
+	}
+	return s.Members[i], true
+}
+
+// failed reports whether m is a voter that is not expected back soon.
+func (s Cluster) failed(m Member) bool {
+	return m.Voter && !m.Reachable && (m.Leaving || m.UnreachableFor >= s.FailAfter)
+}
+
+// undecided reports whether m is a voter that may turn out to have failed.
+func (s Cluster) undecided(m Member) bool {
+	return s.Shrink && m.Voter && !s.failed(m) && (!m.Reachable || !m.CaughtUp && m.LaggingFor < s.FailAfter)
+}
+
+// mayReturn reports whether m is a non-voter that has only just become unreachable.
+func (s Cluster) mayReturn(m Member) bool {
+	return !m.Voter && !m.Reachable && !m.Leaving && max(m.UnreachableFor, m.AbsentFor) < s.FailTogetherAfter
+}
+
+// Staying reports whether m is a voter that needs no replacement.
+func (s Cluster) Staying(m Member) bool {
+	return m.Voter && !(s.Shrink && (m.Leaving || s.failed(m)))
+}
+
+// quorate reports whether a majority of the voters is healthy once id has gained
+// or lost its vote.
+func (s Cluster) quorate(id string, voter bool) bool {
+	votes := func(m Member) bool { return m.ID != id && m.Voter || m.ID == id && voter }
+	return s.Count(func(m Member) bool { return votes(m) && m.Healthy() }) > s.Count(votes)/2
+}
+
+// mayDemote reports whether the floor lets the leaving voter m lose its vote.
+func (s Cluster) mayDemote(m Member) bool {
+	return s.Shrink && m.Voter && m.Leaving && (m.Remove || s.voters() > s.Floor)
+}
+
+func (s Cluster) stayingByZone() map[string]int {
+	zones := make(map[string]int)
+	for _, m := range s.where(s.Staying) {
+		zones[m.Zone]++
+	}
+	return zones
+}
+
+// candidate returns the learner to promote next, from the zone with the fewest
+// voters, or "" if none is fit or needed.
+func (s Cluster) candidate() string {
+	fit := s.where(func(m Member) bool { return !m.Voter && m.Healthy() && !m.Leaving })
+	if len(fit) == 0 || s.Count(s.Staying) >= s.Target {
+		return ""
+	}
+	zones := s.stayingByZone()
+	return slices.MinFunc(fit, func(a, b Member) int {
+		return cmp.Or(zones[a.Zone]-zones[b.Zone], cmp.Compare(a.ID, b.ID))
+	}).ID
+}
+
+// Plan returns the next change, if there is one that leaves a healthy majority.
+func (s Cluster) Plan() (Change, bool) {
+	for _, rule := range []func() (Change, bool){s.planTransfer, s.planFailed, s.planPromotion, s.planDemotion, s.planRemoval} {
+		if c, ok := rule(); ok {
+			return c, true
+		}
+	}
+	return Change{}, false
+}
+
+// planTransfer moves leadership off a leaving node, which never demotes itself.
+// It picks the newest voter, which a rolling deploy stops last.
+func (s Cluster) planTransfer() (Change, bool) {
+	if self, _ := s.Member(s.Leader); self.Voter && !self.Leaving {
+		return Change{}, false
+	}
+	for _, m := range slices.Backward(s.Members) {
+		if m.Voter && m.Healthy() && !m.Leaving {
+			return Change{ID: m.ID, Transfer: true, Candidate: m.ID}, true
+		}
+	}
+	return Change{}, false
+}
+
+// planFailed demotes a failed voter. In a swap it comes before the promotion: if
+// the successor fails between the two, the quorum does not depend on it yet.
+func (s Cluster) planFailed() (Change, bool) {
+	candidate, voters := s.candidate(), s.voters()
+	alone := s.Count(func(m Member) bool { return m.Voter && !m.Reachable }) == 1
+	// A failed voter may block the demotion of a leaving one, so it goes first.
+	leaver := s.Any(func(m Member) bool { return m.Reachable && s.mayDemote(m) })
+	belowFloor := s.Any(func(m Member) bool { return m.Reachable && m.Voter && m.Remove })
+	for _, m := range s.Members {
+		if !s.Shrink || !s.failed(m) || !s.quorate(m.ID, false) {
+			continue
+		}
+		c := Change{ID: m.ID, Kind: fsm.MemberDemoted, Reason: "unreachable"}
+		switch {
+		case candidate != "" && voters >= s.Floor:
+			c.Reason, c.Candidate = "unreachable, replaced by "+candidate, candidate
+			return c, true
+		case m.Remove, belowFloor, voters > s.Floor && (alone || leaver || m.Leaving || m.UnreachableFor >= s.FailTogetherAfter):
+			return c, true
+		}
+	}
+	return Change{}, false
+}
+
+// planPromotion adds a voter, unless a swap may be due instead.
+func (s Cluster) planPromotion() (Change, bool) {
+	id := s.candidate()
+	if id == "" || s.Any(s.undecided) || !s.quorate(id, true) {
+		return Change{}, false
+	}
+	return Change{ID: id, Kind: fsm.MemberPromoted, Reason: "caught up", Candidate: id}, true
+}
+
+// planDemotion demotes a leaving voter, or one above the target.
+func (s Cluster) planDemotion() (Change, bool) {
+	others := s.where(func(m Member) bool { return s.Shrink && m.Voter && m.ID != s.Leader && s.quorate(m.ID, false) })
+	if i := slices.IndexFunc(others, s.mayDemote); i >= 0 {
+		return Change{ID: others[i].ID, Kind: fsm.MemberDemoted, Reason: "leaving"}, true
+	}
+	if len(others) == 0 || s.Count(s.Staying) <= s.Target || s.Any(s.undecided) {
+		return Change{}, false
+	}
+	zones := s.stayingByZone()
+	m := slices.MaxFunc(others, func(a, b Member) int { return zones[a.Zone] - zones[b.Zone] })
+	return Change{ID: m.ID, Kind: fsm.MemberDemoted, Reason: "too many voters"}, true
+}
+
+// planRemoval removes a non-voter that has left or is long gone.
+func (s Cluster) planRemoval() (Change, bool) {
+	if !s.Shrink || !s.quorate("", false) {
+		return Change{}, false
+	}
+	for _, m := range s.Members {
+		switch {
+		case m.Voter || m.ID == s.Leader:
+		case m.Remove && m.Drained:
+			return Change{ID: m.ID, Kind: fsm.MemberRemoved, Reason: "left"}, true
+		case m.AbsentFor >= s.ReapAfter && m.UnreachableFor >= s.FailAfter:
+			return Change{ID: m.ID, Kind: fsm.MemberRemoved, Reason: "unreachable for too long"}, true
+		}
+	}
+	return Change{}, false
+}
+
+// What a joining or leaving member waits for.
+const (
+	waitChange    = "a membership change"
+	WaitVoters    = "the voters to respond"
+	waitCatchUp   = "a successor to catch up"
+	waitPromotion = "its promotion to voter"
+	waitLeavers   = "other members to leave"
+)
+
+// JoinWait returns what the new member id waits for before it is ready, or "".
+func (s Cluster) JoinWait(id string) string {
+	m, known := s.Member(id)
+	_, pending := s.Plan()
+	switch {
+	case pending || !known:
+		return waitChange
+	case s.Any(s.undecided), s.voters() < min(3, s.Floor) && s.Any(s.mayReturn):
+		return WaitVoters
+	case !m.Voter && !m.Leaving && s.Count(s.Staying) < s.Target:
+		return waitPromotion
+	}
+	return ""
+}
+
+// ExitWait returns what the leaving member id waits for before it exits, or "".
+func (s Cluster) ExitWait(id string) string {
+	m, known := s.Member(id)
+	_, pending := s.Plan()
+	leads := id == s.Leader
+	switch {
+	case !known:
+	case pending:
+		return waitChange
+	case !m.Voter:
+		if s.Shrink && m.Remove && m.Drained {
+			return WaitVoters
+		}
+	case s.Shrink && s.Count(s.Staying) < s.Target && s.Any(func(o Member) bool { return !o.Voter && o.Reachable && !o.Leaving }),
+		leads && s.Any(func(o Member) bool { return o.Voter && o.Reachable && !o.Leaving }):
+		return waitCatchUp
+	case s.mayDemote(m) && (!leads || s.Any(s.undecided)):
+		return WaitVoters
+	case leads && m.Drained && s.Any(func(o Member) bool { return o.ID != id && o.Reachable && o.Leaving }):
+		return waitLeavers
+	}
+	return ""
+}
+
+// CostsQuorum reports whether the cluster stops when id does, although it has
+// other voters.
+func (s Cluster) CostsQuorum(id string) bool {
+	voters := s.voters()
+	return voters > 1 && s.Count(func(m Member) bool { return m.Voter && m.Reachable && m.ID != id }) <= voters/2
+}
+
+// CheckLeave returns why the running member id cannot be removed, or nil.
+func (s Cluster) CheckLeave(id string) error {
+	successor := s.Any(func(m Member) bool { return m.ID != id && m.Reachable && !m.Leaving })
+	switch m, _ := s.Member(id); {
+	case !s.Shrink:
+		return fsm.Errorf(fsm.CodeWrongState, "some members run a version without this command: upgrade them, or remove those that are gone")
+	case m.Voter && !successor:
+		return fsm.Errorf(fsm.CodeWrongState, "node %s is the only member that is running: start another one first, or just stop it", id)
+	case m.Voter && s.voters() > 1 && !s.quorate(id, false):
+		return errCostsQuorum(id)
+	}
+	return nil
+}
+
+// CheckRemoval returns why an operator cannot remove id as gone, or nil.
+func (s Cluster) CheckRemoval(id string) error {
+	switch m, known := s.Member(id); {
+	case !known:
+		return fsm.Errorf(fsm.CodeNotFound, "no member %q: miwnode members lists them", id)
+	case m.Reachable:
+		return fsm.Errorf(fsm.CodeWrongState, "node %s still responds: stop it first, or run miwnode leave on it", id)
+	case !s.quorate(id, false):
+		return errCostsQuorum(id)
+	}
+	return nil
+}
+
+func errCostsQuorum(id string) error {
+	return fsm.Errorf(fsm.CodeWrongState, "without node %s no majority of the voters would respond: start or remove the unreachable voters first", id)
+}
