@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/checksum"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
@@ -26,44 +27,44 @@ const (
 // Whichever of them is wrong, the leader's confirmations do not apply here.
 func (n *Node) leaderMismatch() error {
 	leader := n.raft.Leader()
-	if !n.mismatches.has(leader) {
+	if !n.mismatches.Has(leader) {
 		return nil
 	}
 	return fsm.Errorf(fsm.CodeNotReady, "replica differs from that of leader %s: start the missing voters so that a majority decides, or stop this node, %s", leader, datadir.RebuildAdvice)
 }
 
 func (n *Node) handleChecksum(_ context.Context, q *nodepb.ChecksumRequest) (*nodepb.ChecksumReply, error) {
-	return n.raft.checksums.history().summarize(q.From, q.To), nil
+	return n.raft.checksums.History().Summarize(q.From, q.To), nil
 }
 
 // compareReplicas returns an error, which stops the node, once its replica
 // differs from those of a majority of the voters.
 func (n *Node) compareReplicas(ctx context.Context) error {
-	var verified checksum // the last one that a majority shared
+	var verified checksum.Sum // the last one that a majority shared
 	for syncutil.Sleep(ctx, compareInterval) == nil {
-		own, voters := n.raft.checksums.history(), n.raft.Voters()
-		if own.last() == verified && n.leaderMismatch() == nil {
+		own, voters := n.raft.checksums.History(), n.raft.Voters()
+		if own.Last() == verified && n.leaderMismatch() == nil {
 			continue
 		}
 		replies := n.fetchChecksums(ctx, own, voters)
 		var different []string
 		equal := 0
 		for _, id := range slices.Sorted(maps.Keys(replies)) {
-			known := n.mismatches.has(id)
-			if n.mismatches.update(id, own, replies[id]) {
+			known := n.mismatches.Has(id)
+			if n.mismatches.Update(id, own, replies[id]) {
 				different = append(different, id)
 				if !known {
 					n.reportMismatch(id, replies[id].To)
 				}
-			} else if replies[id].To == own.last().revision {
+			} else if replies[id].To == own.Last().Revision {
 				equal++
 			}
 		}
 		switch majority := len(voters)/2 + 1; {
 		case len(different) >= majority:
-			return n.stopDiverged(fmt.Sprintf("replica differs from the majority (%s) at or before revision %d", strings.Join(different, ", "), own.last().revision))
+			return n.stopDiverged(fmt.Sprintf("replica differs from the majority (%s) at or before revision %d", strings.Join(different, ", "), own.Last().Revision))
 		case equal >= majority:
-			verified = own.last()
+			verified = own.Last()
 		}
 	}
 	return nil
@@ -71,7 +72,7 @@ func (n *Node) compareReplicas(ctx context.Context) error {
 
 // fetchChecksums asks the voters. Those that are down, or too old to know the
 // method, are missing from the result.
-func (n *Node) fetchChecksums(ctx context.Context, own checksumHistory, voters []string) map[string]*nodepb.ChecksumReply {
+func (n *Node) fetchChecksums(ctx context.Context, own checksum.History, voters []string) map[string]*nodepb.ChecksumReply {
 	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.Timing.RaftTimeout)
 	defer cancel()
 	replies := make(map[string]*nodepb.ChecksumReply)
@@ -80,7 +81,7 @@ func (n *Node) fetchChecksums(ctx context.Context, own checksumHistory, voters [
 	for _, id := range voters {
 		wg.Go(func() {
 			reply := new(nodepb.ChecksumReply)
-			if n.call(ctx, id, consensus.MethodChecksum, &nodepb.ChecksumRequest{From: own.first(), To: own.last().revision}, reply) == nil {
+			if n.call(ctx, id, consensus.MethodChecksum, &nodepb.ChecksumRequest{From: own.First(), To: own.Last().Revision}, reply) == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				replies[id] = reply

@@ -12,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/node/internal/checksum"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
@@ -39,7 +40,7 @@ type Node struct {
 	creds      credentials
 	artifacts  *artifacts
 	disk       *datadir.DiskMonitor
-	mismatches mismatches
+	mismatches checksum.Mismatches
 	snapshots  raftstore.SnapshotHealth
 
 	// Made by Run.
@@ -139,7 +140,7 @@ func (n *Node) assemble() (err error) {
 		admission: admission, seams: cfg.seams,
 		layer: func() raft.StreamLayer { return n.trans.Load().Raft(n.book.Locate) },
 	}
-	n.raft.checksums.loaded(n.View())
+	n.raft.checksums.Loaded(n.View())
 	n.metrics = newMetrics(n)
 	n.raft.sawApply, n.raft.sawCommit = observed(n.metrics.apply), observed(n.metrics.commit)
 	n.members = newMembership(n, promises)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/checksum"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
@@ -70,7 +71,7 @@ type raftHost struct {
 	confirmed atomic.Uint64             // index of the last configuration or barrier that this node committed as leader
 	changing  atomic.Bool               // the latest configuration may be uncommitted
 
-	checksums checksumRecorder
+	checksums checksum.Recorder
 
 	// Told how long an entry took to apply here, and to commit from here.
 	sawApply, sawCommit func(time.Duration)

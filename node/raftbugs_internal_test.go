@@ -94,7 +94,7 @@ func (s *scriptedRaft) open(seams *failpoint.Hooks) (err error) {
 		id: "f", log: log, timeout: raftTimeout, machine: fsm.NewMachine(fsm.MachineOptions{}), wedged: make(chan string, 1),
 		disk: datadir.NewDiskMonitor("", raftTimeout, seams), layer: func() raft.StreamLayer { return layer }, sawApply: func(time.Duration) {},
 	}
-	s.checksums.loaded(s.machine.View())
+	s.checksums.Loaded(s.machine.View())
 	s.store, err = raftstore.Open(f, false, seams, func(error) {})
 	check(s.t, err)
 	s.snaps, err = raftstore.OpenSnapshots(f, seams, log, &raftstore.SnapshotHealth{})

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/checksum"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
@@ -17,7 +18,7 @@ type forward struct {
 	*fsm.Machine
 	seams     *failpoint.Hooks
 	saw       func(time.Duration)
-	checksums *checksumRecorder
+	checksums *checksum.Recorder
 }
 
 var _ raft.FSM = forward{}
@@ -30,7 +31,7 @@ func (f forward) Apply(l *raft.Log) any {
 	start := time.Now()
 	out := f.Machine.Apply(l).(*fsm.Outcome)
 	if out.Err == nil {
-		f.checksums.applied(l, out.Events)
+		f.checksums.Applied(l, out.Events)
 	}
 	f.saw(time.Since(start))
 	return out
@@ -46,7 +47,7 @@ func (f forward) Restore(r io.ReadCloser) error {
 		return err
 	}
 	if after := f.View(); after != before {
-		f.checksums.loaded(after)
+		f.checksums.Loaded(after)
 	}
 	return failpoint.Hit(f.seams, failpoint.SnapshotRestored)
 }

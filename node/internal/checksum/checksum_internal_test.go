@@ -1,4 +1,4 @@
-package node
+package checksum
 
 import (
 	"strings"
@@ -10,7 +10,7 @@ import (
 )
 
 // recorderHolding has loaded a state of revision 1 with one lease.
-func recorderHolding(key string) *checksumRecorder {
+func recorderHolding(key string) *Recorder {
 	session := strings.Repeat("a", 32)
 	state := fsm.NewState()
 	state.Apply(1, 1, &fsm.Batch{Proposals: []*fsm.Proposal{{NodeId: "n1", Boot: 1, Commands: []*fsm.Command{
@@ -18,23 +18,23 @@ func recorderHolding(key string) *checksumRecorder {
 		fsm.NewCommand(&fsm.OpenSession{SessionId: session, TtlMs: 10_000}),
 		fsm.NewCommand(&fsm.Acquire{SessionId: session, Key: key}),
 	}}}})
-	r := new(checksumRecorder)
-	r.loaded(state.View())
+	r := new(Recorder)
+	r.Loaded(state.View())
 	return r
 }
 
 // Other values would stop nodes during a rolling upgrade.
 func TestChecksum_IsStable(t *testing.T) {
 	r := recorderHolding("k")
-	r.applied(&raft.Log{Index: 2, Term: 1, Data: []byte("data")}, nil)
-	if got, want := r.history().last(), (checksum{2, 63930190, 1706515872}); got != want {
+	r.Applied(&raft.Log{Index: 2, Term: 1, Data: []byte("data")}, nil)
+	if got, want := r.History().Last(), (Sum{2, 63930190, 1706515872}); got != want {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
 func TestChecksum_SeesLeasesOfSnapshot(t *testing.T) {
 	for key, want := range map[string]bool{"k": false, "other": true} {
-		if got := recorderHolding("k").history().contradicts(recorderHolding(key).history().summarize(0, 9)); got != want {
+		if got := recorderHolding("k").History().contradicts(recorderHolding(key).History().Summarize(0, 9)); got != want {
 			t.Errorf("%s: differs = %v", key, got)
 		}
 	}
@@ -42,23 +42,23 @@ func TestChecksum_SeesLeasesOfSnapshot(t *testing.T) {
 
 func TestChecksum_MismatchOutlastsHistory(t *testing.T) {
 	own, peer := recorderHolding("k"), recorderHolding("k")
-	var m mismatches
+	var m Mismatches
 	differs := func() bool {
-		h := own.history()
-		return m.update("peer", h, peer.history().summarize(h.first(), h.last().revision))
+		h := own.History()
+		return m.Update("peer", h, peer.History().Summarize(h.First(), h.Last().Revision))
 	}
-	own.applied(&raft.Log{Index: 2}, nil)
+	own.Applied(&raft.Log{Index: 2}, nil)
 	if differs() {
 		t.Error("a peer that lags differs")
 	}
 	for i := range uint64(3 * checksumsKept) {
-		own.applied(&raft.Log{Index: 3 + i}, nil)
-		peer.applied(&raft.Log{Index: 3 + i}, nil)
+		own.Applied(&raft.Log{Index: 3 + i}, nil)
+		peer.Applied(&raft.Log{Index: 3 + i}, nil)
 		if !differs() {
 			t.Fatalf("no mismatch %d entries after one that the peer lacks", i)
 		}
 	}
-	if n := len(own.history().sums); n > 2*checksumsKept {
+	if n := len(own.History().sums); n > 2*checksumsKept {
 		t.Errorf("%d checksums kept", n)
 	}
 	if peer = recorderHolding("k"); differs() {

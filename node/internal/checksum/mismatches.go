@@ -1,4 +1,4 @@
-package node
+package checksum
 
 import (
 	"sync"
@@ -6,16 +6,16 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// mismatches remembers which peers' replicas differ from this node's. The entry
+// Mismatches remembers which peers' replicas differ from this node's. The entry
 // that differs leaves the history in time, so a mismatch stands until one of the
 // two replicas is loaded again.
-type mismatches struct {
+type Mismatches struct {
 	mu    sync.Mutex
 	peers map[string][2]string // by node ID: the load IDs of both replicas
 }
 
-// update records a peer's response and reports whether its replica differs.
-func (m *mismatches) update(id string, own checksumHistory, peer *nodepb.ChecksumReply) bool {
+// Update records a peer's response and reports whether its replica differs.
+func (m *Mismatches) Update(id string, own History, peer *nodepb.ChecksumReply) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	loads := [2]string{own.loadID, peer.LoadId}
@@ -30,7 +30,7 @@ func (m *mismatches) update(id string, own checksumHistory, peer *nodepb.Checksu
 	return true
 }
 
-func (m *mismatches) has(id string) bool {
+func (m *Mismatches) Has(id string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	_, ok := m.peers[id]

@@ -1,4 +1,4 @@
-package node
+package checksum
 
 import (
 	"encoding/binary"
@@ -19,10 +19,10 @@ const checksumsKept = 16 << 10
 
 var checksumTable = crc32.MakeTable(crc32.Castagnoli)
 
-// checksum describes a replica at one revision. Nodes of different versions
+// Sum describes a replica at one revision. Nodes of different versions
 // compare checksums, so their computation must not change.
-type checksum struct {
-	revision uint64
+type Sum struct {
+	Revision uint64
 	// entries is the sum over the entries applied since the replica was loaded.
 	// Replicas load different snapshots, so only differences are comparable.
 	entries uint64
@@ -31,53 +31,53 @@ type checksum struct {
 	grants uint64
 }
 
-// checksumHistory is the recent checksums of a replica. A value never changes.
-type checksumHistory struct {
-	loadID string     // new each time the replica is loaded
-	sums   []checksum // by revision; never empty
+// History is the recent checksums of a replica. A value never changes.
+type History struct {
+	loadID string // new each time the replica is loaded
+	sums   []Sum  // by revision; never empty
 }
 
-func (h checksumHistory) first() uint64  { return h.sums[0].revision }
-func (h checksumHistory) last() checksum { return h.sums[len(h.sums)-1] }
+func (h History) First() uint64 { return h.sums[0].Revision }
+func (h History) Last() Sum     { return h.sums[len(h.sums)-1] }
 
-// summarize returns the checksums of as much of the range as the history covers.
+// Summarize returns the checksums of as much of the range as the history covers.
 // To is 0 if it covers none of it.
-func (h checksumHistory) summarize(from, to uint64) *nodepb.ChecksumReply {
+func (h History) Summarize(from, to uint64) *nodepb.ChecksumReply {
 	r := &nodepb.ChecksumReply{LoadId: h.loadID}
-	if from, to = max(from, h.first()), min(to, h.last().revision); from <= to {
+	if from, to = max(from, h.First()), min(to, h.Last().Revision); from <= to {
 		r.From, r.To = from, to
 		r.Entries, r.Grants = h.at(to).entries-h.at(from).entries, h.at(to).grants
 	}
 	return r
 }
 
-func (h checksumHistory) at(revision uint64) checksum {
-	return h.sums[sort.Search(len(h.sums), func(i int) bool { return h.sums[i].revision > revision })-1]
+func (h History) at(revision uint64) Sum {
+	return h.sums[sort.Search(len(h.sums), func(i int) bool { return h.sums[i].Revision > revision })-1]
 }
 
 // contradicts reports whether a peer has other checksums for a range that both cover.
-func (h checksumHistory) contradicts(peer *nodepb.ChecksumReply) bool {
-	own := h.summarize(peer.From, peer.To)
+func (h History) contradicts(peer *nodepb.ChecksumReply) bool {
+	own := h.Summarize(peer.From, peer.To)
 	return own.From == peer.From && own.To == peer.To && (own.Entries != peer.Entries || own.Grants != peer.Grants)
 }
 
-// checksumRecorder keeps the history. Only raft's apply goroutine changes it.
-type checksumRecorder struct {
+// Recorder keeps the history. Only raft's apply goroutine changes it.
+type Recorder struct {
 	buf []byte
 
 	mu      sync.Mutex
-	current checksumHistory
+	current History
 }
 
-func (r *checksumRecorder) history() checksumHistory {
+func (r *Recorder) History() History {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.current
 }
 
-// loaded starts a new history from a state that was not reached by applying entries.
-func (r *checksumRecorder) loaded(v *fsm.View) {
-	sum := checksum{revision: v.Revision()}
+// Loaded starts a new history from a state that was not reached by applying entries.
+func (r *Recorder) Loaded(v *fsm.View) {
+	sum := Sum{Revision: v.Revision()}
 	for l := range v.Leases("", "") {
 		if l.State != fsm.Barred {
 			sum.grants += r.grantChecksum(l.Key, l.Token, l.Who)
@@ -85,12 +85,12 @@ func (r *checksumRecorder) loaded(v *fsm.View) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.current = checksumHistory{loadID: uuid.NewString(), sums: []checksum{sum}}
+	r.current = History{loadID: uuid.NewString(), sums: []Sum{sum}}
 }
 
-func (r *checksumRecorder) applied(entry *raft.Log, events []*fsm.Event) {
-	sum := r.history().last()
-	sum.revision = entry.Index
+func (r *Recorder) Applied(entry *raft.Log, events []*fsm.Event) {
+	sum := r.History().Last()
+	sum.Revision = entry.Index
 	r.buf = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(r.buf[:0], entry.Index), entry.Term)
 	sum.entries += uint64(crc32.Update(crc32.Checksum(r.buf, checksumTable), checksumTable, entry.Data))
 	for _, e := range events {
@@ -109,7 +109,7 @@ func (r *checksumRecorder) applied(entry *raft.Log, events []*fsm.Event) {
 	r.current.sums = append(r.current.sums, sum)
 }
 
-func (r *checksumRecorder) grantChecksum(key string, token uint64, who *fsm.Identity) uint64 {
+func (r *Recorder) grantChecksum(key string, token uint64, who *fsm.Identity) uint64 {
 	r.buf = binary.BigEndian.AppendUint64(r.buf[:0], token)
 	for _, s := range [...]string{key, who.NodeID, who.InstanceID, who.Name} {
 		r.buf = append(append(r.buf, s...), 0)
