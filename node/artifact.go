@@ -148,7 +148,7 @@ func (a *artifacts) sources() (peers, away []string) {
 
 // member tells whether a node is in the configuration of the cluster.
 func (a *artifacts) member(id string) bool {
-	return slices.ContainsFunc(a.n.raft.servers(), func(s raft.Server) bool { return string(s.ID) == id })
+	return slices.ContainsFunc(a.n.raft.Servers(), func(s raft.Server) bool { return string(s.ID) == id })
 }
 
 // fetch asks one peer after the other until one has sent the rest.

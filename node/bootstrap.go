@@ -248,7 +248,7 @@ func (m *membership) found(ctx context.Context, set []*nodepb.Peer) (bool, error
 		return false, err
 	}
 	m.announce(ctx, set)
-	m.n.raft.campaign()
+	m.n.raft.Campaign()
 	return true, nil
 }
 
@@ -295,7 +295,7 @@ func (m *membership) collect(ctx context.Context, want promise, set []*nodepb.Pe
 // bootstrap writes the first configuration of raft, unless an interrupted
 // attempt has.
 func (m *membership) bootstrap(ctx context.Context, members []string) error {
-	run := m.n.raft.run.Load()
+	run := m.n.raft.Instance.Load()
 	if run == nil {
 		return errors.New("raft is not running")
 	}
@@ -307,10 +307,10 @@ func (m *membership) bootstrap(ctx context.Context, members []string) error {
 		}
 		cfg.Servers = append(cfg.Servers, s)
 	}
-	if err := m.n.raft.unfound(); err != nil {
+	if err := m.n.raft.UndoPartialBootstrap(); err != nil {
 		return err
 	}
-	err := run.wait(ctx, run.raft.BootstrapCluster(cfg))
+	err := run.Wait(ctx, run.Raft.BootstrapCluster(cfg))
 	if errors.Is(err, raft.ErrCantBootstrap) {
 		return nil // done before
 	}
@@ -328,7 +328,7 @@ func (m *membership) handlePromise(_ context.Context, peer transport.Identity, q
 		}
 		return no("belongs to cluster %s", mine)
 	}
-	if m.n.raft.hasState() {
+	if m.n.raft.HasState() {
 		return no("has state")
 	}
 	want := promise{ClusterID: q.ClusterId, Asker: peer.NodeID, Version: knownToAll(q.Members)}

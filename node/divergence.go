@@ -34,7 +34,7 @@ func (n *Node) leaderMismatch() error {
 }
 
 func (n *Node) handleChecksum(_ context.Context, q *nodepb.ChecksumRequest) (*nodepb.ChecksumReply, error) {
-	return n.raft.checksums.History().Summarize(q.From, q.To), nil
+	return n.raft.Checksums.History().Summarize(q.From, q.To), nil
 }
 
 // compareReplicas returns an error, which stops the node, once its replica
@@ -42,7 +42,7 @@ func (n *Node) handleChecksum(_ context.Context, q *nodepb.ChecksumRequest) (*no
 func (n *Node) compareReplicas(ctx context.Context) error {
 	var verified checksum.Sum // the last one that a majority shared
 	for syncutil.Sleep(ctx, compareInterval) == nil {
-		own, voters := n.raft.checksums.History(), n.raft.Voters()
+		own, voters := n.raft.Checksums.History(), n.raft.Voters()
 		if own.Last() == verified && n.leaderMismatch() == nil {
 			continue
 		}

@@ -76,11 +76,11 @@ func (n *Node) checkPeerID(ctx context.Context, peer transport.Identity) error {
 }
 
 func (n *Node) answeredSince(id string, since time.Time) bool {
-	run := n.raft.run.Load()
+	run := n.raft.Instance.Load()
 	if run == nil {
 		return false
 	}
-	at, _ := run.peers.LastContact(id)
+	at, _ := run.Transport.LastContact(id)
 	return at.After(since)
 }
 

@@ -19,10 +19,10 @@ func (n *Node) ApplyRaw(ctx context.Context, data []byte) error {
 }
 
 // RestartRaft has raft restarted in the process, and waits for it.
-func (n *Node) RestartRaft(why string) error { return n.raft.restart(why) }
+func (n *Node) RestartRaft(why string) error { return n.raft.Restart(why) }
 
 // Wedge has the leader's loop restart raft.
-func (n *Node) Wedge(why string) { n.raft.wedge(why) }
+func (n *Node) Wedge(why string) { n.raft.RequestRestart(why) }
 
 // ReadArtifactAs has the node answer a call for a chunk by whoever peer is.
 func (n *Node) ReadArtifactAs(ctx context.Context, peer transport.Identity, q *nodepb.ReadArtifactRequest) (*nodepb.ReadArtifactReply, error) {
@@ -51,7 +51,7 @@ func (n *Node) GossipChanged() { n.members.changes.Send() }
 
 // Demote has the leader demote a member, whatever the voter rules say.
 func (n *Node) Demote(ctx context.Context, id string) error {
-	return n.raft.change(ctx, voters.Change{ID: id, Kind: fsm.MemberDemoted})
+	return n.raft.Change(ctx, voters.Change{ID: id, Kind: fsm.MemberDemoted})
 }
 
 // InterruptedBy returns options under which a step is not taken if stop returns an error.

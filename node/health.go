@@ -65,7 +65,7 @@ func (n *Node) watchDisk(ctx context.Context) error {
 		// A full disk blocks a write too. By then the followers have said whether
 		// theirs take the same entry.
 		if s.Blocked() {
-			n.raft.resign(err)
+			n.raft.Resign(err)
 		}
 		next := datadir.CheckInterval
 		if failing || s.Pending > 0 {
@@ -84,17 +84,17 @@ func (n *Node) watchDisk(ctx context.Context) error {
 // could neither restart nor bring a follower up to date.
 func (n *Node) watchSnapshots(ctx context.Context) error {
 	for syncutil.Sleep(ctx, datadir.CheckInterval) == nil {
-		err := n.raft.snaps.Check()
+		err := n.raft.Snapshots.Check()
 		if err != nil {
 			n.log.Warn("snapshot is missing; taking a new one", "err", n.snapshots.Record(err))
-			err = n.raft.snapshot(ctx)
+			err = n.raft.Snapshot(ctx)
 		}
 		if err != nil {
-			err = fmt.Errorf("snapshot is missing and cannot be replaced: %w; make %s a writable directory", err, n.raft.snaps.Dir)
+			err = fmt.Errorf("snapshot is missing and cannot be replaced: %w; make %s a writable directory", err, n.raft.Snapshots.Dir)
 		}
 		n.snapshots.SetLost(err)
 		if _, leads := n.raft.Leading(); leads && err != nil && ctx.Err() == nil {
-			_ = n.raft.transfer(ctx, "") // tried again after the next check
+			_ = n.raft.Transfer(ctx, "") // tried again after the next check
 		}
 	}
 	return nil

@@ -65,13 +65,13 @@ func (m *membership) belong(ctx context.Context) error {
 // configuration but not its own cluster ID founds on.
 func (m *membership) resume(context.Context) error {
 	had := m.promises.get()
-	if m.n.ident.ClusterID() == "" && had.Asker == m.n.ident.ID && had.ClusterID != "" && m.n.raft.hasState() {
+	if m.n.ident.ClusterID() == "" && had.Asker == m.n.ident.ID && had.ClusterID != "" && m.n.raft.HasState() {
 		if err := m.adopt(had.ClusterID); err != nil {
 			return err
 		}
 	}
 	if m.n.ident.ClusterID() != "" && slices.Equal(m.n.raft.Voters(), []string{m.n.ident.ID}) {
-		m.n.raft.campaign() // nobody else to wait for
+		m.n.raft.Campaign() // nobody else to wait for
 	}
 	return nil
 }
@@ -376,7 +376,7 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 	}
 	m.joined.Store(true)
 	if m.n.ident.ClusterID() == "" {
-		if err := m.n.raft.admission.Set(datadir.AdmissionRecord{ClusterID: reply.ClusterId, Index: reply.Index, Term: reply.Term}); err != nil {
+		if err := m.n.raft.Admission.Set(datadir.AdmissionRecord{ClusterID: reply.ClusterId, Index: reply.Index, Term: reply.Term}); err != nil {
 			m.n.fail(err)
 			return err
 		}
@@ -387,7 +387,7 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 
 func (m *membership) joinRequest() *nodepb.JoinRequest {
 	return &nodepb.JoinRequest{
-		NodeId: m.n.ident.ID, Addr: m.n.advertised(), MaxVersion: m.n.version(), Zone: m.n.cfg.Zone, Fresh: !m.n.raft.hasState(),
+		NodeId: m.n.ident.ID, Addr: m.n.advertised(), MaxVersion: m.n.version(), Zone: m.n.cfg.Zone, Fresh: !m.n.raft.HasState(),
 	}
 }
 
@@ -515,15 +515,15 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	m.n.book.Learn(q.NodeId, q.Addr, q.Boot)
 	record := func(c voters.Change) error { return m.n.recordChange(ctx, c) }
 	for _, id := range replaced {
-		if err := m.n.raft.replace(ctx, id, q.NodeId, record); err != nil {
+		if err := m.n.raft.Replace(ctx, id, q.NodeId, record); err != nil {
 			return nil, err
 		}
 	}
-	if err := m.n.raft.addLearner(ctx, q.NodeId, q.Fresh, record); err != nil {
+	if err := m.n.raft.AddLearner(ctx, q.NodeId, q.Fresh, record); err != nil {
 		return nil, err
 	}
 	m.changes.Send()
-	return &nodepb.JoinReply{ClusterId: m.n.ident.ClusterID(), LeaderId: m.n.ident.ID, Index: m.n.raft.confirmed.Load(), Term: term}, nil
+	return &nodepb.JoinReply{ClusterId: m.n.ident.ClusterID(), LeaderId: m.n.ident.ID, Index: m.n.raft.Confirmed.Load(), Term: term}, nil
 }
 
 // stillOutside asks a voter that is about to lose its vote whether it still belongs to

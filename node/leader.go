@@ -53,8 +53,8 @@ func (n *Node) lead(ctx context.Context) error {
 	for {
 		changed := n.raft.Changed()
 		var leaderCh <-chan bool
-		if run := n.raft.run.Load(); run != nil {
-			leaderCh = run.raft.LeaderCh()
+		if run := n.raft.Instance.Load(); run != nil {
+			leaderCh = run.Raft.LeaderCh()
 		}
 		term, leading := n.raft.Leading()
 		if now != nil && (!leading || now.term != term) {
@@ -68,10 +68,10 @@ func (n *Node) lead(ctx context.Context) error {
 		}
 		select {
 		case <-leaderCh:
-			n.raft.changes.Send()
+			n.raft.Changes.Send()
 		case <-changed:
-		case why := <-n.raft.wedged:
-			if err := n.raft.restart(why); err != nil {
+		case why := <-n.raft.RestartRequests:
+			if err := n.raft.Restart(why); err != nil {
 				return err
 			}
 		case <-ctx.Done():
@@ -102,8 +102,8 @@ func (n *Node) begin(ctx context.Context, term uint64) *reign {
 // is everything that earlier leaders acknowledged; only then is anything served.
 func (n *Node) takeOffice(ctx context.Context, term uint64) error {
 	if n.cfg.seams.Defects.NoBarrier && n.View().Cluster().ID != "" {
-		n.raft.served.Store(term)
-		n.raft.changes.Send()
+		n.raft.ServedTerm.Store(term)
+		n.raft.Changes.Send()
 		return nil
 	}
 	for wait := 10 * time.Millisecond; ; wait = min(2*wait, 500*time.Millisecond) {
@@ -112,8 +112,8 @@ func (n *Node) takeOffice(ctx context.Context, term uint64) error {
 			err = n.record(ctx, ops...)
 		}
 		if err == nil {
-			n.raft.served.Store(term)
-			n.raft.changes.Send()
+			n.raft.ServedTerm.Store(term)
+			n.raft.Changes.Send()
 			n.log.Info("leading", "term", term)
 			return nil
 		}
@@ -131,7 +131,7 @@ func (n *Node) takeOffice(ctx context.Context, term uint64) error {
 func (n *Node) inaugural(ctx context.Context, term uint64) ([]fsm.Op, error) {
 	var ops []fsm.Op
 	if n.View().Cluster().ID == "" {
-		if err := n.raft.barrier(ctx); err != nil {
+		if err := n.raft.Barrier(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -144,7 +144,7 @@ func (n *Node) inaugural(ctx context.Context, term uint64) ([]fsm.Op, error) {
 			first.TokenFloor = 0 // an older member could not apply it
 		}
 		ops = append(ops, first)
-		for _, s := range n.raft.servers() {
+		for _, s := range n.raft.Servers() {
 			ops = append(ops, &fsm.RecordMember{NodeId: string(s.ID), Change: fsm.MemberAdded, Reason: "founded the cluster"})
 		}
 	}
@@ -227,7 +227,7 @@ func (n *Node) tryRaise(ctx context.Context) error {
 // known to apply; 0 if one of them has not said.
 func (n *Node) commonVersion() uint32 {
 	can := n.version()
-	for _, s := range n.raft.servers() {
+	for _, s := range n.raft.Servers() {
 		if id := string(s.ID); id != n.ident.ID {
 			can = min(can, n.members.version(id))
 		}

@@ -189,7 +189,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 			err = errors.New("still waiting for " + reply.WaitingFor)
 		case errors.Is(err, fsm.ErrInvalidArgument), // an older leader
 			optional && time.Since(since) > timeout,
-			time.Now().After(soon) && n.raft.leaderlessFor() > electionTimeouts*timeout:
+			time.Now().After(soon) && n.raft.LeaderlessFor() > electionTimeouts*timeout:
 			return nil, err
 		}
 		if syncutil.Sleep(ctx, settlePoll) != nil {
@@ -200,7 +200,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 
 // voteCanMove reports whether the node has a vote that the leader could demote.
 func (n *Node) voteCanMove() bool {
-	servers, gossiped := n.raft.servers(), n.members.gossiped()
+	servers, gossiped := n.raft.Servers(), n.members.gossiped()
 	successor := slices.ContainsFunc(servers, func(s raft.Server) bool {
 		return s.Suffrage != raft.Voter && (gossiped[string(s.ID)].State == "alive" || n.answers(string(s.ID)))
 	})
@@ -220,7 +220,7 @@ func (n *Node) handleLeave(ctx context.Context, peer transport.Identity, q *node
 		}
 		rec.boot = peer.Boot
 		rec.Departure = voters.Departure{Leaving: true, Remove: rec.Remove || q.Remove, Drained: rec.Drained || q.Drained}
-		return n.raft.confirm(ctx)
+		return n.raft.Confirm(ctx)
 	}, func(r *reconciler, s voters.Cluster) bool {
 		_, reply.Member = s.Member(id)
 		reply.WaitingFor, reply.CostsQuorum = s.ExitWait(id), s.CostsQuorum(id)
@@ -241,7 +241,7 @@ func (n *Node) handleRemoveMember(ctx context.Context, q *nodepb.RemoveMemberReq
 // then makes the change, if any. A leader in a minority appends no configuration.
 func (n *Node) checkChange(ctx context.Context, check func(voters.Cluster) error, c *voters.Change) error {
 	var result error
-	err := n.awaitMembers(ctx, func(*reconciler) error { return n.raft.confirm(ctx) }, func(r *reconciler, s voters.Cluster) bool {
+	err := n.awaitMembers(ctx, func(*reconciler) error { return n.raft.Confirm(ctx) }, func(r *reconciler, s voters.Cluster) bool {
 		// A member that responds but lacks the latest entry will have it, or time out.
 		if s.Any(func(m voters.Member) bool { return m.Reachable && !m.CaughtUp && m.LaggingFor < s.FailAfter/2 }) {
 			result = fsm.Errorf(fsm.CodeNotReady, "waiting for %s", voters.WaitVoters)

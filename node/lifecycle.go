@@ -157,7 +157,7 @@ func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 func (n *Node) quit() {
 	n.closeNow()
 	n.setReady(n.Healthy())
-	_ = n.raft.stop()
+	_ = n.raft.Stop()
 	_ = n.unbind()
 	n.awaitRuns(n.cfg.seams.Kill)
 }

@@ -97,7 +97,7 @@ func (m *membership) missing(ctx context.Context) []string {
 	gossiped := m.gossiped()
 	var names []string
 	alone := true
-	for _, s := range m.n.raft.servers() {
+	for _, s := range m.n.raft.Servers() {
 		id := string(s.ID)
 		if id == m.n.ident.ID || gossiped[id].State == "alive" {
 			alone = alone && id == m.n.ident.ID
@@ -182,7 +182,7 @@ func (m *membership) tidy(ctx context.Context, g *gossip.Gossip) {
 	case <-ctx.Done():
 	}
 	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, tidyInterval) {
-		run, servers := m.n.raft.run.Load(), m.n.raft.present()
+		run, servers := m.n.raft.Instance.Load(), m.n.raft.CurrentServers()
 		if run == nil || len(servers) == 0 {
 			continue
 		}
@@ -199,6 +199,6 @@ func (m *membership) tidy(ctx context.Context, g *gossip.Gossip) {
 		for _, id := range g.Forget(members) {
 			m.n.book.Forget(id)
 		}
-		run.peers.Forget(members)
+		run.Transport.Forget(members)
 	}
 }

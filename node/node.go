@@ -17,6 +17,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
+	"github.com/miwnode/miwnode/node/internal/raftsupervisor"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -45,7 +46,7 @@ type Node struct {
 
 	// Made by Run.
 	trans atomic.Pointer[transport.Transport]
-	raft  *raftHost // made by New, started by Run
+	raft  *raftsupervisor.Supervisor // made by New, started by Run
 
 	life lifecycle
 }
@@ -135,14 +136,14 @@ func (n *Node) assemble() (err error) {
 		Version:   cfg.seams.Version,
 		Defects:   cfg.seams.Defects.FSM,
 	})
-	n.raft = &raftHost{
-		id: n.ident.ID, log: n.log, timeout: cfg.Timing.RaftTimeout, machine: n.machine, disk: n.disk, wedged: make(chan string, 1),
-		admission: admission, seams: cfg.seams,
-		layer: func() raft.StreamLayer { return n.trans.Load().Raft(n.book.Locate) },
+	n.raft = &raftsupervisor.Supervisor{
+		ID: n.ident.ID, Log: n.log, Timeout: cfg.Timing.RaftTimeout, Machine: n.machine, Disk: n.disk, RestartRequests: make(chan string, 1),
+		Admission: admission, Hooks: cfg.seams,
+		Stream: func() raft.StreamLayer { return n.trans.Load().Raft(n.book.Locate) },
 	}
-	n.raft.checksums.Loaded(n.View())
+	n.raft.Checksums.Loaded(n.View())
 	n.metrics = newMetrics(n)
-	n.raft.sawApply, n.raft.sawCommit = observed(n.metrics.apply), observed(n.metrics.commit)
+	n.raft.ObserveApply, n.raft.ObserveCommit = observed(n.metrics.apply), observed(n.metrics.commit)
 	n.members = newMembership(n, promises)
 	n.lease = newLeaseSide(consensus.Config{
 		Self: consensus.Self{
@@ -154,7 +155,7 @@ func (n *Node) assemble() (err error) {
 			StopBudget: cfg.Timing.StopBudget, RaftTimeout: cfg.Timing.RaftTimeout,
 		},
 		Clock: n.clock, Log: n.log, Machine: n.machine, Raft: n.raft, Peers: peerCaller{n},
-		RestartProved: n.restartProved, ReplicaErr: n.leaderMismatch, Verify: n.raft.verify, Defects: cfg.seams.Defects, Hooks: cfg.seams,
+		RestartProved: n.restartProved, ReplicaErr: n.leaderMismatch, Verify: n.raft.VerifyLeader, Defects: cfg.seams.Defects, Hooks: cfg.seams,
 		Observe: consensus.Observer{Renewed: observed(n.metrics.renew), Stopped: observed(n.metrics.stop), Overlapped: n.metrics.overlaps.Inc, Gap: observed(n.metrics.gap)},
 	})
 	n.guard = newWarding(n)
@@ -178,7 +179,7 @@ func (n *Node) steps(bg *background) []step {
 		{"guard", n.guard.start, n.guard.stop},
 		{"storage", n.openStorage, n.closeStorage},
 		{"transport", n.bind, n.unbind},
-		{"raft", func(context.Context) error { return n.raft.start() }, n.raft.stop},
+		{"raft", func(context.Context) error { return n.raft.Start() }, n.raft.Stop},
 		{"calls", func(context.Context) error { n.trans.Load().Serve(n.dispatch); return nil }, nil},
 		{"gossip", func(context.Context) error { return nil }, n.members.stopGossip}, // started by membership
 		{"background", func(context.Context) error {
@@ -190,7 +191,7 @@ func (n *Node) steps(bg *background) []step {
 			bg.run("disk", n.watchDisk)
 			bg.run("snapshots", n.watchSnapshots)
 			bg.run("replica comparison", n.compareReplicas)
-			bg.run("address book", func(ctx context.Context) error { return n.book.Run(ctx, n.raft.present) })
+			bg.run("address book", func(ctx context.Context) error { return n.book.Run(ctx, n.raft.CurrentServers) })
 			bg.run("lease side", n.lease.run)
 			bg.run("leadership", n.lead)
 			bg.run("membership", n.members.run)
@@ -268,7 +269,7 @@ func (n *Node) sayListening() {
 // freeFolder unlocks the folder once nothing uses it: a node made anew on it
 // must not overtake work of this one that is stuck, nor a write.
 func (n *Node) freeFolder(killed bool) {
-	if s := n.raft.store; s != nil && !s.Closed() {
+	if s := n.raft.Store; s != nil && !s.Closed() {
 		n.log.Error("a write to the log does not end: the data folder stays locked until this process ends")
 		return
 	}
@@ -290,21 +291,21 @@ func (n *Node) freeFolder(killed bool) {
 
 // openStorage opens the log and the snapshots.
 func (n *Node) openStorage(context.Context) (err error) {
-	if n.raft.store, err = raftstore.Open(n.folder, n.ident.ClusterID() != "", n.cfg.seams, n.fail); err != nil {
+	if n.raft.Store, err = raftstore.Open(n.folder, n.ident.ClusterID() != "", n.cfg.seams, n.fail); err != nil {
 		return err
 	}
-	if n.raft.snaps, err = raftstore.OpenSnapshots(n.folder, n.cfg.seams, n.log, &n.snapshots); err != nil {
-		return errors.Join(err, n.raft.store.Close())
+	if n.raft.Snapshots, err = raftstore.OpenSnapshots(n.folder, n.cfg.seams, n.log, &n.snapshots); err != nil {
+		return errors.Join(err, n.raft.Store.Close())
 	}
 	return nil
 }
 
-func (n *Node) closeStorage() error { return n.raft.store.Close() }
+func (n *Node) closeStorage() error { return n.raft.Store.Close() }
 
 // applied runs on the apply goroutine after each entry.
 func (n *Node) applied(o *fsm.Outcome) {
-	if run := n.raft.run.Load(); run != nil {
-		run.peers.WakeNotifier()
+	if run := n.raft.Instance.Load(); run != nil {
+		run.Transport.WakeNotifier()
 	}
 	n.lease.applied(o)
 	n.metrics.applied(o)

@@ -84,7 +84,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 			if got, want := n.View().Cluster().ID, n.ident.ClusterID(); got != want {
 				return &datadir.Error{Dir: n.cfg.DataDir, Kind: datadir.ErrOtherCluster, Text: "is of cluster " + want + " but its log of cluster " + got}
 			}
-			joining := !syncutil.IsClosed(n.Ready()) && (n.members.joined.Load() || !consensus.IsVoter(n.raft.servers(), n.ident.ID))
+			joining := !syncutil.IsClosed(n.Ready()) && (n.members.joined.Load() || !consensus.IsVoter(n.raft.Servers(), n.ident.ID))
 			if joining && !n.settle(ctx) {
 				if syncutil.Sleep(ctx, settlePoll) != nil {
 					return nil
@@ -148,7 +148,7 @@ func (n *Node) askSettled(ctx context.Context) (string, error) {
 // handleSettle is the leader's half of settle.
 func (n *Node) handleSettle(ctx context.Context, peer transport.Identity, _ *nodepb.SettleRequest) (*nodepb.SettleReply, error) {
 	reply := &nodepb.SettleReply{}
-	return reply, n.awaitMembers(ctx, func(*reconciler) error { return n.raft.confirm(ctx) }, func(_ *reconciler, s voters.Cluster) bool {
+	return reply, n.awaitMembers(ctx, func(*reconciler) error { return n.raft.Confirm(ctx) }, func(_ *reconciler, s voters.Cluster) bool {
 		reply.WaitingFor = s.JoinWait(peer.NodeID)
 		return reply.WaitingFor == ""
 	})

@@ -100,9 +100,9 @@ func (r *reconciler) apply(ctx context.Context, c voters.Change) error {
 		}
 	}
 	if c.Transfer {
-		return r.n.raft.transfer(ctx, c.ID)
+		return r.n.raft.Transfer(ctx, c.ID)
 	}
-	if err := r.n.raft.change(ctx, c); err != nil {
+	if err := r.n.raft.Change(ctx, c); err != nil {
 		return err
 	}
 	r.n.members.changes.Send()
@@ -150,12 +150,12 @@ func (r *reconciler) record(id string) *memberRecord {
 // observe returns the state of the members under a committed configuration.
 func (r *reconciler) observe(ctx context.Context) (voters.Cluster, error) {
 	n, timeout := r.n, r.n.cfg.Timing.RaftTimeout
-	if n.raft.changing.Load() {
-		if err := n.raft.confirm(ctx); err != nil {
+	if n.raft.Changing.Load() {
+		if err := n.raft.Confirm(ctx); err != nil {
 			return voters.Cluster{}, err
 		}
 	}
-	run, servers := n.raft.run.Load(), n.raft.servers()
+	run, servers := n.raft.Instance.Load(), n.raft.Servers()
 	if term, ok := n.raft.Serving(); !ok || term != r.term || run == nil {
 		return voters.Cluster{}, consensus.NotLeaderError()
 	}
@@ -164,8 +164,8 @@ func (r *reconciler) observe(ctx context.Context) (voters.Cluster, error) {
 		FailAfter: failTimeouts * timeout, FailTogetherAfter: failTogetherTimeouts * timeout, ReapAfter: n.cfg.ReapAfter,
 	}
 	now, gossiped := time.Now(), n.members.gossiped()
-	n.raft.ledAt.Store(&now)
-	need := max(r.recentCommit(run.raft.CommitIndex(), now), n.raft.confirmed.Load())
+	n.raft.LedAt.Store(&now)
+	need := max(r.recentCommit(run.Raft.CommitIndex(), now), n.raft.Confirmed.Load())
 	records := make(map[string]*memberRecord, len(servers))
 	for _, server := range servers {
 		id := string(server.ID)
@@ -173,9 +173,9 @@ func (r *reconciler) observe(ctx context.Context) (voters.Cluster, error) {
 		records[id] = rec
 		m := voters.Member{ID: id, Zone: n.cfg.Zone, Voter: server.Suffrage == raft.Voter, Reachable: true, CaughtUp: true, Departure: rec.Departure}
 		if id != n.ident.ID {
-			index, acked := run.peers.Acked(id)
+			index, acked := run.Transport.Acked(id)
 			m.Zone, m.AbsentFor = gossiped[id].Meta.Zone, n.members.absences.Of(id, now)
-			m.Reachable = run.peers.Available(id, timeout) && !run.peers.Failing(id) && !rec.exited && !now.Before(rec.skipUntil)
+			m.Reachable = run.Transport.Available(id, timeout) && !run.Transport.Failing(id) && !rec.exited && !now.Before(rec.skipUntil)
 			m.CaughtUp = acked && index >= need
 		}
 		m.UnreachableFor = elapsed(&rec.unreachableSince, !m.Reachable, now)

@@ -83,8 +83,8 @@ func (n *Node) Status() Status {
 		Generation: cluster.Generation, Version: cluster.Version, Role: n.role(), LeaderID: n.raft.Leader(),
 		Revision: view.Revision(), Draining: n.Draining(), Quorum: n.quorum(),
 	}
-	if run := n.raft.run.Load(); run != nil {
-		s.Term, s.CommitIndex, s.AppliedIndex = run.raft.CurrentTerm(), run.raft.CommitIndex(), run.raft.AppliedIndex()
+	if run := n.raft.Instance.Load(); run != nil {
+		s.Term, s.CommitIndex, s.AppliedIndex = run.Raft.CurrentTerm(), run.Raft.CommitIndex(), run.Raft.AppliedIndex()
 	}
 	if err := n.ReadyErr(); err != nil {
 		s.ReadyReason = err.Error()
@@ -103,11 +103,11 @@ func (n *Node) Warnings() []string {
 // role is the node's part in raft now.
 func (n *Node) role() Role {
 	h := n.raft
-	run := h.run.Load()
+	run := h.Instance.Load()
 	if run == nil {
 		return RoleNone
 	}
-	switch run.raft.State() {
+	switch run.Raft.State() {
 	case raft.Leader:
 		if _, leads := h.Leading(); !leads {
 			return RoleFollower // it has resigned
@@ -116,8 +116,8 @@ func (n *Node) role() Role {
 	case raft.Candidate:
 		return RoleCandidate
 	case raft.Follower:
-		for _, s := range h.servers() {
-			if string(s.ID) != h.id {
+		for _, s := range h.Servers() {
+			if string(s.ID) != h.ID {
 				continue
 			}
 			if s.Suffrage == raft.Voter {
@@ -161,29 +161,29 @@ func (n *Node) quorum() Quorum {
 
 // answers tells whether the peer has answered raft of late, and since then not failed to.
 func (n *Node) answers(id string) bool {
-	run := n.raft.run.Load()
+	run := n.raft.Instance.Load()
 	if run == nil {
 		return false
 	}
-	at, ok := run.peers.LastContact(id)
+	at, ok := run.Transport.LastContact(id)
 	return ok && time.Since(at) < n.cfg.Timing.RaftTimeout && !n.silent(id)
 }
 
 // silent tells whether raft's calls to the peer go unanswered. The limit is below
 // what a leader takes to notice that it has lost its majority.
 func (n *Node) silent(id string) bool {
-	run := n.raft.run.Load()
-	return run != nil && run.peers.Silent(id, n.cfg.Timing.RaftTimeout/4)
+	run := n.raft.Instance.Load()
+	return run != nil && run.Transport.Silent(id, n.cfg.Timing.RaftTimeout/4)
 }
 
 // lost tells whether the peer led when this node last knew a leader, and has
 // not been heard of since.
 func (n *Node) lost(id string) bool {
-	run := n.raft.run.Load()
-	if run == nil || n.raft.former.Load() != raft.ServerID(id) {
+	run := n.raft.Instance.Load()
+	if run == nil || n.raft.LastLeader.Load() != raft.ServerID(id) {
 		return false
 	}
-	silentFrom := run.raft.LastContact().Add(n.cfg.Timing.RaftTimeout)
+	silentFrom := run.Raft.LastContact().Add(n.cfg.Timing.RaftTimeout)
 	return time.Now().After(silentFrom) && n.members.heardAt(id).Before(silentFrom)
 }
 
@@ -244,7 +244,7 @@ func (n *Node) Members() []Member {
 		}
 		return all[id]
 	}
-	for _, s := range n.raft.servers() {
+	for _, s := range n.raft.Servers() {
 		m := get(string(s.ID))
 		m.Voter = s.Suffrage == raft.Voter
 	}
@@ -255,7 +255,7 @@ func (n *Node) Members() []Member {
 		m := get(id)
 		m.Addr, m.APIAddr, m.Zone, m.Version, m.Gossip = g.Meta.Addr, g.Meta.API, g.Meta.Zone, g.Meta.Version, g.State
 	}
-	view, run := n.View(), n.raft.run.Load()
+	view, run := n.View(), n.raft.Instance.Load()
 	_, leads := n.raft.Leading()
 	for id, m := range all {
 		m.Leader = id == leader
@@ -273,11 +273,11 @@ func (n *Node) Members() []Member {
 			m.LastContact, m.Addr, m.Labels = 0, n.advertised(), n.cfg.Labels
 		case run == nil:
 		case id == leader:
-			if at := run.raft.LastContact(); !at.IsZero() {
+			if at := run.Raft.LastContact(); !at.IsZero() {
 				m.LastContact = time.Since(at)
 			}
 		default:
-			if at, ok := run.peers.LastContact(id); ok {
+			if at, ok := run.Transport.LastContact(id); ok {
 				m.LastContact = time.Since(at)
 			}
 			// Gossip takes seconds to notice what raft notices at once.

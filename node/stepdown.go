@@ -21,7 +21,7 @@ func (n *Node) StepDown(ctx context.Context, to string) error {
 	ctx, cancel := context.WithTimeout(ctx, stepDownLimit)
 	defer cancel()
 	if _, ok := n.raft.Leading(); ok {
-		return n.raft.transfer(ctx, to)
+		return n.raft.Transfer(ctx, to)
 	}
 	leader := n.raft.Leader()
 	if leader == "" || leader == n.ident.ID {
@@ -40,5 +40,5 @@ func (n *Node) handleStepDown(ctx context.Context, q *nodepb.StepDownRequest) (*
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepDownLimit)
 	defer cancel()
-	return &nodepb.StepDownReply{}, n.raft.transfer(ctx, q.To)
+	return &nodepb.StepDownReply{}, n.raft.Transfer(ctx, q.To)
 }

@@ -1,4 +1,4 @@
-package node
+package raftsupervisor
 
 import (
 	"context"
@@ -44,67 +44,67 @@ const (
 // the transport's spacing of heartbeats, and shorter than a follower waits.
 func heartbeatLease(timeout time.Duration) time.Duration { return timeout * 3 / 4 }
 
-// raftHost is raft as the rest of the node sees it. Raft can be stopped and
+// Supervisor is raft as the rest of the node sees it. Raft can be stopped and
 // started again under it, which is the way out of a leadership transfer that
 // never ends; the replicated state stays.
-type raftHost struct {
-	id      string
-	log     *slog.Logger
-	timeout time.Duration // heartbeat and election
-	machine *fsm.Machine
-	store   *raftstore.Store
-	snaps   *raftstore.Snapshots
-	disk    *datadir.DiskMonitor
-	seams   *failpoint.Hooks
-	layer   func() raft.StreamLayer
-	wedged  chan string // asks for a restart, and why; one slot
+type Supervisor struct {
+	ID              string
+	Log             *slog.Logger
+	Timeout         time.Duration // heartbeat and election
+	Machine         *fsm.Machine
+	Store           *raftstore.Store
+	Snapshots       *raftstore.Snapshots
+	Disk            *datadir.DiskMonitor
+	Hooks           *failpoint.Hooks
+	Stream          func() raft.StreamLayer
+	RestartRequests chan string // asks for a restart, and why; one slot
 
-	starting sync.Mutex // one start or stop at a time
-	run      atomic.Pointer[raftRun]
-	served   atomic.Uint64 // newest term whose barrier has been applied here
-	former   atomic.Value  // raft.ServerID of the leader that was known last
-	refused  refusals
-	changes  syncutil.Broadcast
+	starting   sync.Mutex // one start or stop at a time
+	Instance   atomic.Pointer[Instance]
+	ServedTerm atomic.Uint64 // newest term whose barrier has been applied here
+	LastLeader atomic.Value  // raft.ServerID of the leader that was known last
+	refused    refusals
+	Changes    syncutil.Broadcast
 
-	admission *datadir.Admission
-	ledAt     atomic.Pointer[time.Time] // a recent moment of its last leadership
-	confirmed atomic.Uint64             // index of the last configuration or barrier that this node committed as leader
-	changing  atomic.Bool               // the latest configuration may be uncommitted
+	Admission *datadir.Admission
+	LedAt     atomic.Pointer[time.Time] // a recent moment of its last leadership
+	Confirmed atomic.Uint64             // index of the last configuration or barrier that this node committed as leader
+	Changing  atomic.Bool               // the latest configuration may be uncommitted
 
-	checksums checksum.Recorder
+	Checksums checksum.Recorder
 
 	// Told how long an entry took to apply here, and to commit from here.
-	sawApply, sawCommit func(time.Duration)
+	ObserveApply, ObserveCommit func(time.Duration)
 }
 
-// raftRun is one life of raft between start and stop.
-type raftRun struct {
-	raft    *raft.Raft
-	peers   *rafttransport.Transport
-	stopped chan struct{} // closed when raft has stopped: bounds every future
-	watch   chan raft.Observation
-	inbox   sync.WaitGroup // uses the log, as raft does
-	wg      sync.WaitGroup
+// Instance is one life of raft between start and stop.
+type Instance struct {
+	Raft      *raft.Raft
+	Transport *rafttransport.Transport
+	stopped   chan struct{} // closed when raft has stopped: bounds every future
+	watch     chan raft.Observation
+	inbox     sync.WaitGroup // uses the log, as raft does
+	wg        sync.WaitGroup
 }
 
-var _ consensus.Leadership = (*raftHost)(nil)
+var _ consensus.Leadership = (*Supervisor)(nil)
 
-// start begins a life of raft.
-func (h *raftHost) start() error {
+// Start begins a life of raft.
+func (h *Supervisor) Start() error {
 	h.starting.Lock()
 	defer h.starting.Unlock()
 	return h.startLocked()
 }
 
-func (h *raftHost) startLocked() error {
-	logger := logging.NewRaftLogger(h.log)
-	logger.NonVoter = func(id string) bool { return !consensus.IsVoter(h.servers(), id) }
+func (h *Supervisor) startLocked() error {
+	logger := logging.NewRaftLogger(h.Log)
+	logger.NonVoter = func(id string) bool { return !consensus.IsVoter(h.Servers(), id) }
 	cfg := raft.DefaultConfig()
-	cfg.LocalID = raft.ServerID(h.id)
-	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = h.timeout, h.timeout, heartbeatLease(h.timeout)
+	cfg.LocalID = raft.ServerID(h.ID)
+	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = h.Timeout, h.Timeout, heartbeatLease(h.Timeout)
 	cfg.CommitTimeout = raftCommitTimeout
 	cfg.SnapshotThreshold, cfg.SnapshotInterval, cfg.TrailingLogs = raftSnapshotThreshold, raftSnapshotInterval, raftTrailingLogs
-	if n := h.seams.SnapshotEntries; n > 0 {
+	if n := h.Hooks.SnapshotEntries; n > 0 {
 		cfg.SnapshotThreshold, cfg.SnapshotInterval, cfg.TrailingLogs = n, time.Second, n
 	}
 	cfg.NoLegacyTelemetry = true
@@ -112,14 +112,14 @@ func (h *raftHost) startLocked() error {
 	cfg.RestoreCommittedLogs = false
 	cfg.Logger = logger
 
-	cache, err := raft.NewLogCache(raftLogCache, h.store)
+	cache, err := raft.NewLogCache(raftLogCache, h.Store)
 	if err != nil {
 		return err
 	}
-	run := &raftRun{stopped: make(chan struct{}), watch: make(chan raft.Observation, 16)}
-	run.peers = rafttransport.Open(rafttransport.Config{
-		ID: h.id, Stream: h.layer(), Timeout: h.timeout, Logger: logger, Hooks: h.seams,
-		Logs: cache, Durable: h.store.WaitDurable, Admission: h.admission, Disk: h.disk,
+	run := &Instance{stopped: make(chan struct{}), watch: make(chan raft.Observation, 16)}
+	run.Transport = rafttransport.Open(rafttransport.Config{
+		ID: h.ID, Stream: h.Stream(), Timeout: h.Timeout, Logger: logger, Hooks: h.Hooks,
+		Logs: cache, Durable: h.Store.WaitDurable, Admission: h.Admission, Disk: h.Disk,
 	})
 
 	// In a goroutine of its own: a store that fails here ends it.
@@ -134,71 +134,71 @@ func (h *raftHost) startLocked() error {
 		}()
 		failure = datadir.ErrStorage
 		// A crash may have come between installing a snapshot and cutting the log.
-		newest := h.snaps.Newest()
+		newest := h.Snapshots.Newest()
 		if newest != nil && rafttransport.DropSuperseded(cache, newest.Index, newest.Term) != nil {
 			return
 		}
-		run.raft, failure = failpoint.Internal(h.seams).NewRaft(cfg, forward{h.machine, h.seams, h.sawApply, &h.checksums}, run.peers.HoldLog(cache), h.store.GateVotes(h.admission), h.snaps, run.peers)
+		run.Raft, failure = failpoint.Internal(h.Hooks).NewRaft(cfg, forward{h.Machine, h.Hooks, h.ObserveApply, &h.Checksums}, run.Transport.HoldLog(cache), h.Store.GateVotes(h.Admission), h.Snapshots, run.Transport)
 		// Raft falls back to the older snapshot even if the log does not make up for it.
-		if failure == nil && newest != nil && run.raft.LastIndex() < newest.Index {
+		if failure == nil && newest != nil && run.Raft.LastIndex() < newest.Index {
 			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", datadir.ErrDamaged, newest.ID, datadir.RebuildAdvice)
 		}
 	}()
 	<-done
-	if err := h.store.Err(); err != nil {
+	if err := h.Store.Err(); err != nil {
 		failure = err
 	}
-	if failure != nil || run.raft == nil {
-		if run.raft != nil {
-			run.raft.Shutdown()
+	if failure != nil || run.Raft == nil {
+		if run.Raft != nil {
+			run.Raft.Shutdown()
 		}
-		_ = run.peers.Close()
+		_ = run.Transport.Close()
 		return fmt.Errorf("start raft: %w", failure)
 	}
-	run.peers.Bind(run.raft)
-	h.store.SetRaft(run.raft)
-	run.peers.Receive(run.raft, &run.inbox)
-	run.raft.RegisterObserver(raft.NewObserver(run.watch, false, func(o *raft.Observation) bool {
+	run.Transport.Bind(run.Raft)
+	h.Store.SetRaft(run.Raft)
+	run.Transport.Receive(run.Raft, &run.inbox)
+	run.Raft.RegisterObserver(raft.NewObserver(run.watch, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.LeaderObservation, raft.RaftState:
 			return true
 		}
 		return false
 	}))
-	run.wg.Go(func() { run.peers.NotifyCommits(run.stopped) })
+	run.wg.Go(func() { run.Transport.NotifyCommits(run.stopped) })
 	run.wg.Go(func() {
 		for {
 			select {
 			case <-run.watch:
-				h.changes.Send()
+				h.Changes.Send()
 			case <-run.stopped:
 				return
 			}
 		}
 	})
-	h.run.Store(run)
-	h.changes.Send()
+	h.Instance.Store(run)
+	h.Changes.Send()
 	return nil
 }
 
-// stop ends the present life of raft: streams first, since raft waits for its
+// Stop ends the present life of raft: streams first, since raft waits for its
 // calls. It fails if raft does not stop within the limit.
-func (h *raftHost) stop() error {
+func (h *Supervisor) Stop() error {
 	h.starting.Lock()
 	defer h.starting.Unlock()
 	return h.stopLocked(raftStopLimit)
 }
 
-func (h *raftHost) stopLocked(within time.Duration) error {
-	run := h.run.Swap(nil)
+func (h *Supervisor) stopLocked(within time.Duration) error {
+	run := h.Instance.Swap(nil)
 	if run == nil {
 		return nil
 	}
-	h.changes.Send()
-	h.store.SetRaft(nil)
-	stopping := run.raft.Shutdown()
-	run.peers.CloseStreams()
-	_ = run.peers.Close()
+	h.Changes.Send()
+	h.Store.SetRaft(nil)
+	stopping := run.Raft.Shutdown()
+	run.Transport.CloseStreams()
+	_ = run.Transport.Close()
 	done := make(chan struct{})
 	go func() {
 		_ = stopping.Error()
@@ -215,23 +215,23 @@ func (h *raftHost) stopLocked(within time.Duration) error {
 	}
 	close(run.stopped)
 	run.wg.Wait()
-	h.changes.Send()
+	h.Changes.Send()
 	return err
 }
 
-// restart is the escape from a raft that no longer takes commands.
-func (h *raftHost) restart(why string) error {
+// Restart is the escape from a raft that no longer takes commands.
+func (h *Supervisor) Restart(why string) error {
 	h.starting.Lock()
 	defer h.starting.Unlock()
-	if h.run.Load() == nil {
+	if h.Instance.Load() == nil {
 		return nil // being stopped
 	}
-	if h.disk.State().Slow() {
+	if h.Disk.State().Slow() {
 		// Raft is waiting for the disk, and could not stop either.
 		h.refused.reset()
 		return nil
 	}
-	h.log.Warn("restarting raft in the process", "why", why)
+	h.Log.Warn("restarting raft in the process", "why", why)
 	if err := h.stopLocked(raftRestartLimit); err != nil {
 		return err // two rafts on one log must not be
 	}
@@ -239,9 +239,9 @@ func (h *raftHost) restart(why string) error {
 	return h.startLocked()
 }
 
-// wait bounds a future by ctx and by raft's life: futures that are queued when
+// Wait bounds a future by ctx and by raft's life: futures that are queued when
 // raft shuts down are never answered.
-func (r *raftRun) wait(ctx context.Context, f raft.Future) error {
+func (r *Instance) Wait(ctx context.Context, f raft.Future) error {
 	bound(f, r.stopped)
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()
@@ -266,37 +266,37 @@ func bound(f raft.Future, stopped chan struct{}) {
 	}
 }
 
-func (h *raftHost) Term() uint64 {
-	if run := h.run.Load(); run != nil {
-		return run.raft.CurrentTerm()
+func (h *Supervisor) Term() uint64 {
+	if run := h.Instance.Load(); run != nil {
+		return run.Raft.CurrentTerm()
 	}
 	return 0
 }
 
-func (h *raftHost) Leading() (uint64, bool) {
-	run := h.run.Load()
+func (h *Supervisor) Leading() (uint64, bool) {
+	run := h.Instance.Load()
 	if run == nil {
 		return 0, false
 	}
 	// The state between two equal readings of the term belongs to it.
-	term := run.raft.CurrentTerm()
-	return term, run.raft.State() == raft.Leader && run.raft.CurrentTerm() == term && run.peers.Resigned.Load() != term
+	term := run.Raft.CurrentTerm()
+	return term, run.Raft.State() == raft.Leader && run.Raft.CurrentTerm() == term && run.Transport.Resigned.Load() != term
 }
 
-func (h *raftHost) Serving() (uint64, bool) {
+func (h *Supervisor) Serving() (uint64, bool) {
 	term, ok := h.Leading()
-	return term, ok && h.served.Load() == term
+	return term, ok && h.ServedTerm.Load() == term
 }
 
-func (h *raftHost) Committed() (uint64, error) {
-	run := h.run.Load()
+func (h *Supervisor) Committed() (uint64, error) {
+	run := h.Instance.Load()
 	if run == nil {
 		return 0, consensus.NotLeaderError()
 	}
 	// Only commands advance the revision. What a leader has committed is on its disk.
-	for index := run.raft.CommitIndex(); index > h.machine.View().Revision(); index-- {
+	for index := run.Raft.CommitIndex(); index > h.Machine.View().Revision(); index-- {
 		var entry raft.Log
-		err := h.store.ReadDurable(index, &entry)
+		err := h.Store.ReadDurable(index, &entry)
 		if errors.Is(err, raft.ErrLogNotFound) {
 			break // compacted, so applied
 		}
@@ -307,56 +307,56 @@ func (h *raftHost) Committed() (uint64, error) {
 			return index, nil
 		}
 	}
-	return h.machine.View().Revision(), nil
+	return h.Machine.View().Revision(), nil
 }
 
-func (h *raftHost) Leader() string {
-	if run := h.run.Load(); run != nil {
-		_, id := run.raft.LeaderWithID()
-		if string(id) == h.id && run.peers.Resigned.Load() == run.raft.CurrentTerm() {
+func (h *Supervisor) Leader() string {
+	if run := h.Instance.Load(); run != nil {
+		_, id := run.Raft.LeaderWithID()
+		if string(id) == h.ID && run.Transport.Resigned.Load() == run.Raft.CurrentTerm() {
 			return ""
 		}
-		if id != "" && h.former.Load() != id {
-			h.former.Store(id)
+		if id != "" && h.LastLeader.Load() != id {
+			h.LastLeader.Store(id)
 		}
 		return string(id)
 	}
 	return ""
 }
 
-// leaderlessFor is how long this node has neither led nor heard from a leader.
-func (h *raftHost) leaderlessFor() time.Duration {
-	run := h.run.Load()
-	if run == nil || run.raft.State() == raft.Leader {
+// LeaderlessFor is how long this node has neither led nor heard from a leader.
+func (h *Supervisor) LeaderlessFor() time.Duration {
+	run := h.Instance.Load()
+	if run == nil || run.Raft.State() == raft.Leader {
 		return 0
 	}
-	since := time.Since(run.raft.LastContact())
-	if led := h.ledAt.Load(); led != nil { // raft updates its last contact only after it has stepped down
+	since := time.Since(run.Raft.LastContact())
+	if led := h.LedAt.Load(); led != nil { // raft updates its last contact only after it has stepped down
 		since = min(since, time.Since(*led))
 	}
 	return since
 }
 
-func (h *raftHost) servers() []raft.Server {
-	run := h.run.Load()
+func (h *Supervisor) Servers() []raft.Server {
+	run := h.Instance.Load()
 	if run == nil {
 		return nil
 	}
-	return run.raft.GetConfiguration().Configuration().Servers
+	return run.Raft.GetConfiguration().Configuration().Servers
 }
 
-// present is servers as a leader has them: nobody while none is known, since the
+// CurrentServers is servers as a leader has them: nobody while none is known, since the
 // configuration may be an old one then.
-func (h *raftHost) present() []raft.Server {
+func (h *Supervisor) CurrentServers() []raft.Server {
 	if h.Leader() == "" {
 		return nil
 	}
-	return h.servers()
+	return h.Servers()
 }
 
-func (h *raftHost) Voters() []string {
+func (h *Supervisor) Voters() []string {
 	var ids []string
-	for _, s := range h.servers() {
+	for _, s := range h.Servers() {
 		if s.Suffrage == raft.Voter {
 			ids = append(ids, string(s.ID))
 		}
@@ -364,25 +364,25 @@ func (h *raftHost) Voters() []string {
 	return ids
 }
 
-func (h *raftHost) Changed() <-chan struct{} { return h.changes.Wait() }
+func (h *Supervisor) Changed() <-chan struct{} { return h.Changes.Wait() }
 
-func (h *raftHost) Apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
-	run := h.run.Load()
+func (h *Supervisor) Apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
+	run := h.Instance.Load()
 	if run == nil {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")
 	}
 	if ctx.Err() != nil {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "not proposed: %v", context.Cause(ctx))
 	}
-	if err := h.store.Err(); err != nil {
+	if err := h.Store.Err(); err != nil {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "%v", err)
 	}
 	start := time.Now()
-	f := run.raft.Apply(data, h.timeout)
-	err := run.wait(ctx, f)
+	f := run.Raft.Apply(data, h.Timeout)
+	err := run.Wait(ctx, f)
 	switch {
 	case err == nil:
-		h.sawCommit(time.Since(start))
+		h.ObserveCommit(time.Since(start))
 		h.refused.reset()
 		out, ok := f.Response().(*fsm.Outcome)
 		if !ok || out == nil || out.Err != nil {
@@ -398,24 +398,24 @@ func (h *raftHost) Apply(ctx context.Context, data []byte) (*fsm.Outcome, error)
 	return nil, fsm.Errorf(fsm.CodeUncertain, "%v", err)
 }
 
-// barrier returns once all that the log held at the call is applied here. Only
+// Barrier returns once all that the log held at the call is applied here. Only
 // a leader can do so.
-func (h *raftHost) barrier(ctx context.Context) error {
-	run := h.run.Load()
+func (h *Supervisor) Barrier(ctx context.Context) error {
+	run := h.Instance.Load()
 	if run == nil {
 		return raft.ErrNotLeader
 	}
-	err := run.wait(ctx, run.raft.Barrier(h.timeout))
+	err := run.Wait(ctx, run.Raft.Barrier(h.Timeout))
 	h.noteRefusal(err)
 	return err
 }
 
 // noteRefusal reports whether raft refused to queue an entry, and asks for a
 // restart if it has done nothing else for raftRefusalLimit.
-func (h *raftHost) noteRefusal(err error) bool {
+func (h *Supervisor) noteRefusal(err error) bool {
 	refused := errors.Is(err, raft.ErrLeadershipTransferInProgress) || errors.Is(err, raft.ErrEnqueueTimeout)
 	if refused && h.refused.count() > raftRefusalLimit {
-		h.wedge("it has led for a while without taking a command")
+		h.RequestRestart("it has led for a while without taking a command")
 	}
 	return refused
 }
@@ -442,23 +442,23 @@ func (r *refusals) count() time.Duration {
 	return time.Since(r.since)
 }
 
-// verify is raft's own proof of leadership, which is none.
-func (h *raftHost) verify() error {
-	run := h.run.Load()
+// VerifyLeader is raft's own proof of leadership, which is none.
+func (h *Supervisor) VerifyLeader() error {
+	run := h.Instance.Load()
 	if run == nil {
 		return raft.ErrNotLeader
 	}
-	return run.wait(context.Background(), run.raft.VerifyLeader())
+	return run.Wait(context.Background(), run.Raft.VerifyLeader())
 }
 
-// snapshot takes a snapshot now.
-func (h *raftHost) snapshot(ctx context.Context) error {
-	run := h.run.Load()
+// Snapshot takes a snapshot now.
+func (h *Supervisor) Snapshot(ctx context.Context) error {
+	run := h.Instance.Load()
 	if run == nil {
 		return raft.ErrRaftShutdown
 	}
 	done := make(chan error, 1)
-	go func() { done <- run.wait(ctx, run.raft.Snapshot()) }() // Snapshot blocks while another is written
+	go func() { done <- run.Wait(ctx, run.Raft.Snapshot()) }() // Snapshot blocks while another is written
 	select {
 	case err := <-done:
 		return err

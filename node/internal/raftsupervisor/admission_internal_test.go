@@ -1,4 +1,4 @@
-package node
+package raftsupervisor
 
 import (
 	"testing"
@@ -37,7 +37,7 @@ func TestRaft_VotesForCandidateItDoesNotKnow(t *testing.T) {
 // at index 6. "b" has been cut off since before.
 func TestAdmission_StalePeersGetNothing(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
-		s.admission.Record.Store(&datadir.AdmissionRecord{Index: 6, Term: 5})
+		s.Admission.Record.Store(&datadir.AdmissionRecord{Index: 6, Term: 5})
 		var r raft.AppendEntriesResponse
 		if err := s.remote.AppendEntries("f", "f", &raft.AppendEntriesRequest{RPCHeader: headerOf("b"), Term: 4}, &r); err == nil || s.Term() == 4 {
 			t.Errorf("a leader of term 4 was followed: error %v, term %d", err, s.Term())
@@ -57,14 +57,14 @@ func TestAdmission_StalePeersGetNothing(t *testing.T) {
 func TestAdmission_NoElectionFromReplayedConfiguration(t *testing.T) {
 	for index, want := range map[uint64]raft.RaftState{0: raft.Leader, 9: raft.Candidate} {
 		runScripted(t, func(t *testing.T, s *scriptedRaft) {
-			s.admission.Record.Store(&datadir.AdmissionRecord{Index: index, Term: 2})
+			s.Admission.Record.Store(&datadir.AdmissionRecord{Index: index, Term: 2})
 			alone := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "f", Address: "f"}}})
 			check(t, s.remote.AppendEntries("f", "f", &raft.AppendEntriesRequest{
 				RPCHeader: headerOf("a"), Term: 2, PrevLogEntry: 1, PrevLogTerm: 1,
 				Entries: []*raft.Log{{Index: 2, Term: 2, Type: raft.LogConfiguration, Data: alone}},
 			}, &raft.AppendEntriesResponse{}))
 			time.Sleep(10 * time.Second)
-			if got := s.run.Load().raft.State(); got != want {
+			if got := s.Instance.Load().Raft.State(); got != want {
 				t.Errorf("admitted at index %d: %v, want %v", index, got, want)
 			}
 		})

@@ -1,4 +1,4 @@
-package node
+package raftsupervisor
 
 import (
 	"context"
@@ -10,28 +10,28 @@ import (
 	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
-// transfer hands leadership over. A hand-over that times out can leave raft
+// Transfer hands leadership over. A hand-over that times out can leave raft
 // refusing every command for ever (hashicorp/raft#696), so raft is restarted then.
-func (h *raftHost) transfer(ctx context.Context, to string) error {
-	run := h.run.Load()
+func (h *Supervisor) Transfer(ctx context.Context, to string) error {
+	run := h.Instance.Load()
 	if run == nil {
 		return fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")
 	}
-	if to == h.id {
+	if to == h.ID {
 		return fsm.Errorf(fsm.CodeWrongState, "node %s leads already", to)
 	}
 	to, err := h.successor(run, to)
 	if err != nil {
 		return err
 	}
-	limit, cancel := context.WithTimeout(ctx, 2*h.timeout+h.timeout/2)
+	limit, cancel := context.WithTimeout(ctx, 2*h.Timeout+h.Timeout/2)
 	defer cancel()
-	defer run.peers.Expedite(raft.ServerID(to))()
-	err = run.wait(limit, run.raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to)))
+	defer run.Transport.Expedite(raft.ServerID(to))()
+	err = run.Wait(limit, run.Raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to)))
 	_, leads := h.Leading()
 	switch {
 	case err == nil, !leads:
-		h.log.Info("leadership handed over", "to", to)
+		h.Log.Info("leadership handed over", "to", to)
 		return nil
 	case errors.Is(err, raft.ErrNotLeader):
 		return consensus.NotLeaderError()
@@ -39,28 +39,28 @@ func (h *raftHost) transfer(ctx context.Context, to string) error {
 		return fsm.Errorf(fsm.CodeWrongState, "a hand-over of leadership is under way")
 	}
 	if !errors.Is(context.Cause(ctx), fsm.ErrClosing) {
-		h.wedge("leadership transfer timed out")
+		h.RequestRestart("leadership transfer timed out")
 	}
 	return fsm.Errorf(fsm.CodeUncertain, "leadership was not handed to %s: %v", to, err)
 }
 
 // successor checks to, or picks the voter that answers and has the most of the log.
-func (h *raftHost) successor(run *raftRun, to string) (string, error) {
+func (h *Supervisor) successor(run *Instance, to string) (string, error) {
 	best, bestIndex, voters := "", uint64(0), 0
-	for _, s := range h.servers() {
+	for _, s := range h.Servers() {
 		id := string(s.ID)
 		if id == to && s.Suffrage != raft.Voter {
 			return "", fsm.Errorf(fsm.CodeWrongState, "node %s is a learner: it can't lead", to)
 		}
-		if id == h.id || s.Suffrage != raft.Voter {
+		if id == h.ID || s.Suffrage != raft.Voter {
 			continue
 		}
 		voters++
 		if id == to {
 			return to, nil
 		}
-		index, _ := run.peers.Acked(id)
-		if run.peers.Available(id, h.timeout) && (best == "" || index > bestIndex) {
+		index, _ := run.Transport.Acked(id)
+		if run.Transport.Available(id, h.Timeout) && (best == "" || index > bestIndex) {
 			best, bestIndex = id, index
 		}
 	}
@@ -75,33 +75,33 @@ func (h *raftHost) successor(run *raftRun, to string) (string, error) {
 	return best, nil
 }
 
-// resign makes a leader stop sending, so that the other voters elect one of
+// Resign makes a leader stop sending, so that the other voters elect one of
 // themselves. Unlike transfer it needs neither the disk nor raft's main goroutine.
 // It does nothing if the others cannot form a majority: a leader that cannot write
 // still renews leases.
-func (h *raftHost) resign(cause error) {
-	run := h.run.Load()
+func (h *Supervisor) Resign(cause error) {
+	run := h.Instance.Load()
 	term, leads := h.Leading()
 	if run == nil || !leads {
 		return
 	}
 	voters, available := h.Voters(), 0
 	for _, id := range voters {
-		if id != h.id && run.peers.Available(id, h.timeout) {
+		if id != h.ID && run.Transport.Available(id, h.Timeout) {
 			available++
 		}
 	}
 	if available > len(voters)/2 {
-		h.log.Warn("resigning leadership", "term", term, "err", cause)
-		run.peers.Resigned.Store(term)
-		h.changes.Send()
+		h.Log.Warn("resigning leadership", "term", term, "err", cause)
+		run.Transport.Resigned.Store(term)
+		h.Changes.Send()
 	}
 }
 
-// wedge asks for a restart of raft. It never blocks.
-func (h *raftHost) wedge(why string) {
+// RequestRestart asks for a restart of raft. It never blocks.
+func (h *Supervisor) RequestRestart(why string) {
 	select {
-	case h.wedged <- why:
+	case h.RestartRequests <- why:
 	default:
 	}
 }

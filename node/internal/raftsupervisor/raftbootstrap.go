@@ -1,4 +1,4 @@
-package node
+package raftsupervisor
 
 import (
 	"errors"
@@ -9,12 +9,12 @@ import (
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 )
 
-// hasState tells whether raft holds anything that a wipe would lose.
-func (h *raftHost) hasState() bool {
+// HasState tells whether raft holds anything that a wipe would lose.
+func (h *Supervisor) HasState() bool {
 	if half, err := h.halfFounded(); half || err != nil {
 		return err != nil
 	}
-	ok, err := raft.HasExistingState(h.store, h.store, h.snaps)
+	ok, err := raft.HasExistingState(h.Store, h.Store, h.Snapshots)
 	return ok || err != nil
 }
 
@@ -24,37 +24,37 @@ const foundingTerm = 1
 
 // halfFounded tells whether a founding was cut off between the two: the log is as
 // empty as before, but raft would take no configuration any more.
-func (h *raftHost) halfFounded() (bool, error) {
-	term, err := h.store.GetUint64([]byte(raftstore.TermKey))
+func (h *Supervisor) halfFounded() (bool, error) {
+	term, err := h.Store.GetUint64([]byte(raftstore.TermKey))
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return false, nil
 	}
 	if err != nil || term != foundingTerm {
 		return false, err
 	}
-	last, err := h.store.LastIndex()
+	last, err := h.Store.LastIndex()
 	if err != nil || last > 0 {
 		return false, err
 	}
-	snaps, err := h.snaps.List()
+	snaps, err := h.Snapshots.List()
 	return len(snaps) == 0, err
 }
 
-// unfound takes back what such a founding has left.
-func (h *raftHost) unfound() error {
+// UndoPartialBootstrap takes back what such a founding has left.
+func (h *Supervisor) UndoPartialBootstrap() error {
 	half, err := h.halfFounded()
 	if err != nil || !half {
 		return err
 	}
-	return h.store.ResetTerm()
+	return h.Store.ResetTerm()
 }
 
-// campaign starts an election now rather than after a heartbeat timeout: for a
+// Campaign starts an election now rather than after a heartbeat timeout: for a
 // cluster just founded, and for a node that is all of its cluster.
-func (h *raftHost) campaign() {
-	if run := h.run.Load(); run != nil {
-		_ = run.peers.TimeoutNow(raft.ServerID(h.id), raft.ServerAddress(h.id), &raft.TimeoutNowRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.id), Addr: []byte(h.id)},
+func (h *Supervisor) Campaign() {
+	if run := h.Instance.Load(); run != nil {
+		_ = run.Transport.TimeoutNow(raft.ServerID(h.ID), raft.ServerAddress(h.ID), &raft.TimeoutNowRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.ID), Addr: []byte(h.ID)},
 		}, &raft.TimeoutNowResponse{})
 	}
 }

@@ -1,4 +1,4 @@
-package node
+package raftsupervisor
 
 import (
 	"bytes"
@@ -60,7 +60,7 @@ func (l *pipeLayer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) {
 // scriptedRaft is the voter "f" with real storage. The test, in a bubble, sends the
 // requests of the voters "a" and "b".
 type scriptedRaft struct {
-	*raftHost
+	*Supervisor
 	t      *testing.T
 	dir    string
 	remote *raft.NetworkTransport
@@ -82,29 +82,29 @@ func runScripted(t *testing.T, test func(t *testing.T, s *scriptedRaft)) {
 		s := &scriptedRaft{t: t, dir: t.TempDir()}
 		check(t, s.open(&failpoint.Hooks{}))
 		defer func() { s.close() }()
-		check(t, s.run.Load().raft.BootstrapCluster(scriptedVoters).Error())
+		check(t, s.Instance.Load().Raft.BootstrapCluster(scriptedVoters).Error())
 		test(t, s)
 	})
 }
 
 func (s *scriptedRaft) open(seams *failpoint.Hooks) (err error) {
 	f, log, layer := &datadir.Dir{Root: s.dir}, slog.New(slog.DiscardHandler), newPipeLayer(nil)
-	s.raftHost = &raftHost{
-		admission: &datadir.Admission{}, seams: seams,
-		id: "f", log: log, timeout: raftTimeout, machine: fsm.NewMachine(fsm.MachineOptions{}), wedged: make(chan string, 1),
-		disk: datadir.NewDiskMonitor("", raftTimeout, seams), layer: func() raft.StreamLayer { return layer }, sawApply: func(time.Duration) {},
+	s.Supervisor = &Supervisor{
+		Admission: &datadir.Admission{}, Hooks: seams,
+		ID: "f", Log: log, Timeout: raftTimeout, Machine: fsm.NewMachine(fsm.MachineOptions{}), RestartRequests: make(chan string, 1),
+		Disk: datadir.NewDiskMonitor("", raftTimeout, seams), Stream: func() raft.StreamLayer { return layer }, ObserveApply: func(time.Duration) {},
 	}
-	s.checksums.Loaded(s.machine.View())
-	s.store, err = raftstore.Open(f, false, seams, func(error) {})
+	s.Checksums.Loaded(s.Machine.View())
+	s.Store, err = raftstore.Open(f, false, seams, func(error) {})
 	check(s.t, err)
-	s.snaps, err = raftstore.OpenSnapshots(f, seams, log, &raftstore.SnapshotHealth{})
+	s.Snapshots, err = raftstore.OpenSnapshots(f, seams, log, &raftstore.SnapshotHealth{})
 	check(s.t, err)
 	s.remote = raft.NewNetworkTransport(newPipeLayer(layer), 0, time.Minute, io.Discard)
-	return s.start()
+	return s.Start()
 }
 
 func (s *scriptedRaft) close() {
-	check(s.t, errors.Join(s.stop(), s.store.Close(), s.remote.Close()))
+	check(s.t, errors.Join(s.Stop(), s.Store.Close(), s.remote.Close()))
 	time.Sleep(time.Second)
 }
 
@@ -206,11 +206,11 @@ func TestRaft_SnapshotReplacesStaleLog(t *testing.T) {
 						t.Errorf("%d stale entries, crash %v: append with commit index %d rejected", stale, crash, commit)
 					}
 				}
-				if got := s.machine.View().Revision(); got != 12 {
+				if got := s.Machine.View().Revision(); got != 12 {
 					t.Errorf("revision %d, want 12", got)
 				}
 				for index := range uint64(22) {
-					if rafttransport.TermAt(s.store, index) == 2 {
+					if rafttransport.TermAt(s.Store, index) == 2 {
 						t.Fatalf("%d stale entries, crash %v: entry %d is still in the log", stale, crash, index)
 					}
 				}
@@ -224,7 +224,7 @@ func TestRaft_LateSnapshotChangesNothing(t *testing.T) {
 		if !s.install(20, 2) || !s.install(10, 2) {
 			t.Fatal("snapshot rejected")
 		}
-		if r := s.run.Load().raft; r.AppliedIndex() != 20 || r.LastIndex() != 20 {
+		if r := s.Instance.Load().Raft; r.AppliedIndex() != 20 || r.LastIndex() != 20 {
 			t.Errorf("applied %d, last %d, want 20", r.AppliedIndex(), r.LastIndex())
 		}
 	})
@@ -239,11 +239,11 @@ func TestRaft_SlowLocalSnapshotDoesNotHideNewer(t *testing.T) {
 			}
 		}))
 		s.append(2, 1, 1, 4, 5)
-		local := s.run.Load().raft.Snapshot()
+		local := s.Instance.Load().Raft.Snapshot()
 		synctest.Wait()
 		s.install(20, 2)
 		_ = local.Error()
-		if got := s.run.Load().raft.LastIndex(); got != 20 {
+		if got := s.Instance.Load().Raft.LastIndex(); got != 20 {
 			t.Errorf("last index %d, want 20", got)
 		}
 	})
@@ -254,7 +254,7 @@ func TestRaft_NoFallbackToSnapshotBehindTheLog(t *testing.T) {
 		s.install(10, 2)
 		s.install(20, 2)
 		s.close()
-		check(t, os.Truncate(filepath.Join(s.snaps.Dir, s.snaps.Newest().ID, "state.bin"), 5))
+		check(t, os.Truncate(filepath.Join(s.Snapshots.Dir, s.Snapshots.Newest().ID, "state.bin"), 5))
 		if err := s.open(&failpoint.Hooks{}); !errors.Is(err, datadir.ErrDamaged) {
 			t.Errorf("start returned %v, want ErrFolderDamaged", err)
 		}
@@ -302,7 +302,7 @@ func TestRaft_StaleSuffixIsNotCommitted(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
 		s.append(2, 1, 1, 5, 1)
 		s.append(3, 3, 2, 0, 6) // the new leader has other entries after 3
-		if got := s.machine.View().Revision(); got != 3 {
+		if got := s.Machine.View().Revision(); got != 3 {
 			t.Errorf("revision %d, want 3", got)
 		}
 	})
@@ -312,7 +312,7 @@ func TestRaft_DeposedLeaderSendsNothing(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
 		s.append(3, 1, 1, 2, 1)
 		q := &raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 2, PrevLogTerm: 2, Entries: []*raft.Log{{Index: 3, Term: 3}}}
-		if err := s.run.Load().peers.AppendEntries("b", "b", q, &raft.AppendEntriesResponse{}); !errors.Is(err, rafttransport.ErrTermOver) {
+		if err := s.Instance.Load().Transport.AppendEntries("b", "b", q, &raft.AppendEntriesResponse{}); !errors.Is(err, rafttransport.ErrTermOver) {
 			t.Errorf("append under a past term returned %v", err)
 		}
 	})
@@ -337,9 +337,9 @@ func TestRaft_SlowPeerWithNewerTermGetsAppends(t *testing.T) {
 
 // hashicorp/raft#696.
 func TestRaft_RefusalsAskForRestart(t *testing.T) {
-	for name, submit := range map[string]func(*raftHost){
-		"command": func(h *raftHost) { _, _ = h.Apply(context.Background(), nil) },
-		"barrier": func(h *raftHost) { _ = h.barrier(context.Background()) },
+	for name, submit := range map[string]func(*Supervisor){
+		"command": func(h *Supervisor) { _, _ = h.Apply(context.Background(), nil) },
+		"barrier": func(h *Supervisor) { _ = h.Barrier(context.Background()) },
 	} {
 		runScripted(t, func(t *testing.T, s *scriptedRaft) {
 			stuck := make(chan struct{})
@@ -350,9 +350,9 @@ func TestRaft_RefusalsAskForRestart(t *testing.T) {
 				}
 			}))
 			for range 6 {
-				submit(s.raftHost)
+				submit(s.Supervisor)
 			}
-			if len(s.wedged) == 0 {
+			if len(s.RestartRequests) == 0 {
 				t.Errorf("%s: no restart after 3 s of refusals", name)
 			}
 		})
@@ -362,11 +362,11 @@ func TestRaft_RefusalsAskForRestart(t *testing.T) {
 // hashicorp/raft#498. This fails if raft drops the field that bound sets.
 func TestRaft_FuturesEndAtShutdown(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
-		run := s.run.Load()
-		check(t, s.stop())
+		run := s.Instance.Load()
+		check(t, s.Stop())
 		for range 50 { // raft chooses at random between queueing and refusing
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-			err := run.wait(ctx, run.raft.VerifyLeader())
+			err := run.Wait(ctx, run.Raft.VerifyLeader())
 			cancel()
 			if !errors.Is(err, raft.ErrRaftShutdown) {
 				t.Fatalf("future ended with %v", err)
