@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/internal/workercode"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -48,7 +49,7 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if err := writeBackup(ctx, w, view, store, digests); err != nil {
+	if err := recovery.WriteBackup(ctx, w, view, store, digests); err != nil {
 		return fmt.Errorf("write backup: %w", err)
 	}
 	return nil
@@ -58,7 +59,7 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) error {
 // store. Only the current code of a worker is required: earlier versions may have
 // been lost, and the next one may never have been loaded.
 func (n *Node) collectArtifacts(ctx context.Context, view *fsm.View, store *artifact.Store) ([]artifact.Digest, error) {
-	required := currentCode(view)
+	required := recovery.CurrentCode(view)
 	var digests []artifact.Digest
 	for _, name := range slices.Sorted(maps.Keys(workercode.Referenced(view))) {
 		d, err := artifact.ParseDigest(name)
@@ -84,15 +85,15 @@ func (n *Node) collectArtifacts(ctx context.Context, view *fsm.View, store *arti
 // for good: with others of its kind it could grant the same leases as the new one.
 func (n *Node) metGeneration(peer transport.Identity) {
 	switch mine := n.ident.ClusterID(); {
-	case supersedes(peer.ClusterID, mine):
+	case recovery.Supersedes(peer.ClusterID, mine):
 		n.rival.superseded.Do(func() {
-			record := supersededRecord{Format: datadir.Format, ClusterID: peer.ClusterID, NodeID: peer.NodeID, Addr: peer.Addr}
-			if err := n.folder.Write(supersededFile, record); err != nil {
+			record := recovery.SupersededRecord{Format: datadir.Format, ClusterID: peer.ClusterID, NodeID: peer.NodeID, Addr: peer.Addr}
+			if err := n.folder.Write(recovery.SupersededFile, record); err != nil {
 				n.log.Error("cannot mark the data directory as superseded", "err", err)
 			}
-			n.fail(record.err(n.folder.Root))
+			n.fail(record.Err(n.folder.Root))
 		})
-	case supersedes(mine, peer.ClusterID) && n.members.rare.Allow("generation/"+peer.NodeID):
+	case recovery.Supersedes(mine, peer.ClusterID) && n.members.rare.Allow("generation/"+peer.NodeID):
 		// It may be the guard of a node that has died, which gives up by itself.
 		n.log.Warn("refused a connection from an old generation; if that node still runs, stop it, move its data directory aside and start it with an empty one", "peer", peer.NodeID, "addr", peer.Addr)
 	}
@@ -110,15 +111,15 @@ func (n *Node) recoveryWarnings() []string {
 // finishRecovery runs in New, after the identity is opened. It completes a Restore
 // or an interrupted Recover, and refuses a directory of an old generation.
 func (n *Node) finishRecovery() error {
-	plan, pending, err := readRecovery(n.folder)
+	plan, pending, err := recovery.ReadPlan(n.folder)
 	if err != nil {
 		return err
 	}
 	if !pending {
-		return checkNotSuperseded(n.folder)
+		return recovery.CheckNotSuperseded(n.folder)
 	}
 	now := clock.Of(n.cfg.seams.Clock).Wall()
-	if n.ident.Record.ClusterID, err = startGeneration(n.folder, plan, now, options2{}); err != nil {
+	if n.ident.Record.ClusterID, err = recovery.StartGeneration(n.folder, plan, now, recovery.Options{}); err != nil {
 		return fmt.Errorf("start a new generation in %s: %w", n.folder.Root, err)
 	}
 	return nil
@@ -141,11 +142,11 @@ type Inspection struct {
 // Inspect reads a data directory that is not in use, or verifies a backup file.
 // It changes nothing. For a directory its errors match those of New.
 func Inspect(path string) (*Inspection, error) {
-	r, err := inspect2(path)
+	r, err := recovery.Inspect(path)
 	return inspectionOf(r), err
 }
 
-func inspectionOf(r *report2) *Inspection {
+func inspectionOf(r *recovery.Report) *Inspection {
 	if r == nil {
 		return nil
 	}
@@ -166,8 +167,8 @@ type RecoverOptions struct {
 	beforeStep func() error // tests interrupt here
 }
 
-func (o RecoverOptions) internal() options2 {
-	return options2{AssumeDead: o.AssumeDead, beforeStep: o.beforeStep}
+func (o RecoverOptions) internal() recovery.Options {
+	return recovery.Options{AssumeDead: o.AssumeDead, BeforeStep: o.beforeStep}
 }
 
 // Recover makes the stopped node in dir the only voter of a new generation of its
@@ -179,7 +180,7 @@ func (o RecoverOptions) internal() options2 {
 // Recover returns the subdirectory to which it has moved the former files. It can
 // be interrupted and run again. Its errors match those of New.
 func Recover(dir string, opts RecoverOptions) (kept string, err error) {
-	return recover2(dir, opts.internal())
+	return recovery.Recover(dir, opts.internal())
 }
 
 // Restore verifies a backup file and unpacks it into dir, which must be empty or
@@ -190,6 +191,6 @@ func Recover(dir string, opts RecoverOptions) (kept string, err error) {
 // A damaged backup or an unsuitable directory changes nothing. A Restore that was
 // interrupted can be run again; no node starts on dir until then.
 func Restore(file, dir string, opts RecoverOptions) (*Inspection, error) {
-	r, err := restore2(file, dir, opts.internal())
+	r, err := recovery.Restore(file, dir, opts.internal())
 	return inspectionOf(r), err
 }

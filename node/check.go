@@ -8,6 +8,7 @@ import (
 	"net/netip"
 
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -37,9 +38,9 @@ func (c Config) checkDataDir() (id string, err error) {
 	if err := datadir.CheckNotDiverged(f); err != nil {
 		return "", err
 	}
-	_, pending, err := readRecovery(f)
+	_, pending, err := recovery.ReadPlan(f)
 	if err == nil && !pending {
-		err = checkNotSuperseded(f)
+		err = recovery.CheckNotSuperseded(f)
 	}
 	if err != nil {
 		return "", err

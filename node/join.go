@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -82,7 +83,7 @@ func (m *membership) attempt(ctx context.Context) error {
 	if m.n.ident.ClusterID() != "" || m.n.Healthy() != nil { // it may have met a member with its ID
 		return nil
 	}
-	peers := withoutSuperseded(m.recent())
+	peers := recovery.WithoutSuperseded(m.recent())
 	for _, p := range peers {
 		if p.ClusterId == "" {
 			continue

@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/recovery"
 )
 
 // duty is what only the leader does, from the barrier of its term until ctx
@@ -138,7 +139,7 @@ func (n *Node) inaugural(ctx context.Context, term uint64) ([]fsm.Op, error) {
 	if n.View().Cluster().ID == "" {
 		first := &fsm.InitCluster{
 			ClusterId: n.ident.ClusterID(), Version: n.foundingVersion(), MaxSessionTtlMs: MaxSessionTTL.Milliseconds(),
-			TokenFloor: tokenFloor(n.clock.Wall()),
+			TokenFloor: recovery.TokenFloor(n.clock.Wall()),
 		}
 		if fsm.Needs(first) > first.Version {
 			first.TokenFloor = 0 // an older member could not apply it

@@ -1,4 +1,4 @@
-package node
+package recovery
 
 import (
 	"bufio"
@@ -23,8 +23,8 @@ const (
 	backupFormat = 1
 )
 
-// currentCode maps the digest of each worker's loaded code to a worker that uses it.
-func currentCode(view *fsm.View) map[string]*fsm.Worker {
+// CurrentCode maps the digest of each worker's loaded code to a worker that uses it.
+func CurrentCode(view *fsm.View) map[string]*fsm.Worker {
 	code := make(map[string]*fsm.Worker)
 	for w := range view.Workers("") {
 		if w.Current != nil && w.Current.SHA256 != "" {
@@ -34,7 +34,7 @@ func currentCode(view *fsm.View) map[string]*fsm.Worker {
 	return code
 }
 
-func writeBackup(ctx context.Context, w io.Writer, view *fsm.View, store *artifact.Store, digests []artifact.Digest) error {
+func WriteBackup(ctx context.Context, w io.Writer, view *fsm.View, store *artifact.Store, digests []artifact.Digest) error {
 	var state bytes.Buffer
 	if err := view.Snapshot(&state); err != nil {
 		return err

@@ -1,4 +1,4 @@
-package node
+package recovery
 
 import (
 	"bytes"
@@ -23,17 +23,17 @@ const (
 	artifactsDir      = "artifacts"
 )
 
-// options2 are the options of Recover and Restore.
-type options2 struct {
+// Options are the options of Recover and Restore.
+type Options struct {
 	AssumeDead bool         // see node.RecoverOptions
-	beforeStep func() error // tests interrupt here
+	BeforeStep func() error // tests interrupt here
 }
 
 // run takes the steps in order, up to the first error.
-func (o options2) run(steps ...func() error) error {
+func (o Options) run(steps ...func() error) error {
 	for _, step := range steps {
-		if o.beforeStep != nil {
-			if err := o.beforeStep(); err != nil {
+		if o.BeforeStep != nil {
+			if err := o.BeforeStep(); err != nil {
 				return err
 			}
 		}
@@ -44,8 +44,8 @@ func (o options2) run(steps ...func() error) error {
 	return nil
 }
 
-// recoveryPlan is the content of recoveryFile.
-type recoveryPlan struct {
+// Plan is the content of recoveryFile.
+type Plan struct {
 	Format     int    `json:"format"`
 	Term       uint64 `json:"term"` // of the last entry of the former generation
 	Index      uint64 `json:"index"`
@@ -54,15 +54,15 @@ type recoveryPlan struct {
 	Incomplete bool   `json:"incomplete,omitempty"` // Restore is still unpacking
 }
 
-func readRecovery(f *datadir.Dir) (plan recoveryPlan, pending bool, err error) {
+func ReadPlan(f *datadir.Dir) (plan Plan, pending bool, err error) {
 	if pending, err = f.Read(recoveryFile, &plan); pending && plan.Incomplete {
 		err = &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: "a restore into it was interrupted; run the restore again"}
 	}
 	return plan, pending, err
 }
 
-// recover2 implements node.Recover.
-func recover2(dir string, opts options2) (kept string, err error) {
+// Recover implements node.Recover.
+func Recover(dir string, opts Options) (kept string, err error) {
 	f, err := datadir.Lock(dir)
 	if err != nil {
 		return "", err
@@ -72,7 +72,7 @@ func recover2(dir string, opts options2) (kept string, err error) {
 	if err != nil {
 		return "", err
 	}
-	plan, pending, err := readRecovery(f)
+	plan, pending, err := ReadPlan(f)
 	if err != nil {
 		return "", err
 	}
@@ -82,13 +82,13 @@ func recover2(dir string, opts options2) (kept string, err error) {
 	var steps []func() error
 	if !pending {
 		view := r.state.View()
-		plan = recoveryPlan{Format: datadir.Format, Term: r.term, Index: r.index, Keep: unusedName(f, fmt.Sprintf("generation-%d", view.Cluster().Generation))}
+		plan = Plan{Format: datadir.Format, Term: r.term, Index: r.index, Keep: unusedName(f, fmt.Sprintf("generation-%d", view.Cluster().Generation))}
 		steps = append(steps, func() error { return writeState(f, view) })
 	}
 	plan.AssumeDead = opts.AssumeDead
 	err = opts.run(append(steps, func() error { return f.Write(recoveryFile, plan) })...)
 	if err == nil {
-		_, err = startGeneration(f, plan, time.Now(), opts)
+		_, err = StartGeneration(f, plan, time.Now(), opts)
 	}
 	if err != nil {
 		return "", fmt.Errorf("recover %s: %w; fix the cause and run it again", dir, err)
@@ -115,10 +115,10 @@ func writeState(f *datadir.Dir, view *fsm.View) error {
 	return datadir.SyncDir(f.Root)
 }
 
-// startGeneration carries out a plan and returns the new cluster ID. Every step can
+// StartGeneration carries out a plan and returns the new cluster ID. Every step can
 // be repeated. The cluster ID in the identity says whether the raft files in the
 // directory are the former ones, to be kept, or those of an earlier attempt.
-func startGeneration(f *datadir.Dir, plan recoveryPlan, now time.Time, opts options2) (string, error) {
+func StartGeneration(f *datadir.Dir, plan Plan, now time.Time, opts Options) (string, error) {
 	state, err := readState(f.Path(recoveryStateFile))
 	if err != nil {
 		return "", err
@@ -130,11 +130,11 @@ func startGeneration(f *datadir.Dir, plan recoveryPlan, now time.Time, opts opti
 	former := state.View()
 	var steps []func() error
 	switch id := former.Cluster().ID; {
-	case supersedes(ident.ClusterID, id):
+	case Supersedes(ident.ClusterID, id):
 	case plan.Keep == "" && ident.ClusterID == "", plan.Keep != "" && ident.ClusterID == id:
 		ident.ClusterID = generation{
 			origin: parseGeneration(id).origin, number: former.Cluster().Generation + 1,
-			floor: max(former.LastToken()+1, tokenFloor(now)), random: datadir.RandomHex(4),
+			floor: max(former.LastToken()+1, TokenFloor(now)), random: datadir.RandomHex(4),
 		}.clusterID()
 		// This copy of the directory is the original from now on.
 		if mark, err := f.LockID(); err == nil {
@@ -178,7 +178,7 @@ func keepSteps(f *datadir.Dir, keep string) []func() error {
 		}
 		return datadir.WriteSynced(filepath.Join(f.Path(keep), datadir.IdentityFile), identity)
 	}}
-	for _, name := range []string{datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir, datadir.PromiseFile, datadir.AdmissionFile, datadir.DivergedFile, supersededFile} {
+	for _, name := range []string{datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir, datadir.PromiseFile, datadir.AdmissionFile, datadir.DivergedFile, SupersededFile} {
 		steps = append(steps, func() error {
 			if err := os.Rename(f.Path(name), filepath.Join(f.Path(keep), name)); !errors.Is(err, fs.ErrNotExist) {
 				return err

@@ -1,4 +1,4 @@
-package node
+package recovery
 
 import (
 	"bufio"
@@ -21,8 +21,8 @@ import (
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 )
 
-// inspect2 implements node.Inspect.
-func inspect2(path string) (*report2, error) {
+// Inspect implements node.Inspect.
+func Inspect(path string) (*Report, error) {
 	if info, err := os.Stat(path); err != nil {
 		return nil, err
 	} else if !info.IsDir() {
@@ -65,7 +65,7 @@ func readReplica(f *datadir.Dir) (*replica, error) {
 		return nil, err
 	}
 	r := &replica{nodeID: ident.NodeID, state: fsm.NewState()}
-	if plan, pending, err := readRecovery(f); err != nil {
+	if plan, pending, err := ReadPlan(f); err != nil {
 		return nil, err
 	} else if pending {
 		r.term, r.index = plan.Term, plan.Index
@@ -181,24 +181,24 @@ func (r *replica) replay(log *raftstore.OfflineLog) (err error) {
 	return nil
 }
 
-func (r *replica) inspection(f *datadir.Dir) *report2 {
+func (r *replica) inspection(f *datadir.Dir) *Report {
 	view := r.state.View()
-	in := &report2{NodeID: r.nodeID, LastTerm: r.term, LastIndex: r.index, LastEvent: lastEvent(view), State: view, Warnings: r.warnings}
+	in := &Report{NodeID: r.nodeID, LastTerm: r.term, LastIndex: r.index, LastEvent: lastEvent(view), State: view, Warnings: r.warnings}
 	var book datadir.PeersRecord
 	_, _ = f.Read(datadir.PeersFile, &book) // addresses are optional
 	for _, s := range r.servers {
-		in.Members = append(in.Members, member2{NodeID: string(s.ID), Addr: book.Peers[string(s.ID)].Addr, Voter: s.Suffrage == raft.Voter})
+		in.Members = append(in.Members, Member{NodeID: string(s.ID), Addr: book.Peers[string(s.ID)].Addr, Voter: s.Suffrage == raft.Voter})
 	}
-	slices.SortFunc(in.Members, func(a, b member2) int { return cmp.Compare(a.NodeID, b.NodeID) })
+	slices.SortFunc(in.Members, func(a, b Member) int { return cmp.Compare(a.NodeID, b.NodeID) })
 	var diverged datadir.DivergedRecord
 	if found, _ := f.Read(datadir.DivergedFile, &diverged); found {
 		in.Warnings = append(in.Warnings, diverged.Reason+"; prefer another survivor")
 	}
-	var later supersededRecord
-	if found, _ := f.Read(supersededFile, &later); found {
+	var later SupersededRecord
+	if found, _ := f.Read(SupersededFile, &later); found {
 		in.Warnings = append(in.Warnings, fmt.Sprintf("the cluster was already recovered: node %s at %s ran a later generation", later.NodeID, later.Addr))
 	}
-	code := currentCode(view)
+	code := CurrentCode(view)
 	for _, digest := range slices.Sorted(maps.Keys(code)) {
 		if _, err := os.Stat(filepath.Join(f.Path(artifactsDir), digest)); err != nil {
 			in.Warnings = append(in.Warnings, fmt.Sprintf("the code of worker %s is missing: copy %s/%s from another node, or reload the worker", code[digest].Name, artifactsDir, digest))
@@ -219,17 +219,17 @@ func lastEvent(view *fsm.View) (at time.Time) {
 }
 
 // report describes a data directory or a backup. See node.Inspection for its fields.
-type report2 struct {
+type Report struct {
 	NodeID              string
-	Members             []member2
+	Members             []Member
 	LastTerm, LastIndex uint64
 	LastEvent           time.Time
 	State               *fsm.View
 	Warnings            []string
 }
 
-// member2 is a server of the raft configuration.
-type member2 struct {
+// Member is a server of the raft configuration.
+type Member struct {
 	NodeID, Addr string
 	Voter        bool
 }

@@ -1,4 +1,4 @@
-package node
+package recovery
 
 import (
 	"cmp"
@@ -12,8 +12,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// supersededFile marks the data directory of a node that has met a later generation.
-const supersededFile = "superseded.json"
+// SupersededFile marks the data directory of a node that has met a later generation.
+const SupersededFile = "superseded.json"
 
 // generation is a parsed cluster ID. Recover and Restore give the cluster the ID
 // <origin>.<number>.<token floor>.<random>, so the handshake of every release keeps
@@ -40,46 +40,46 @@ func (g generation) clusterID() string {
 	return fmt.Sprintf("%s.%d.%d.%s", g.origin, g.number, g.floor, g.random)
 }
 
-// supersedes reports whether cluster a is a later generation of cluster b. The token
+// Supersedes reports whether cluster a is a later generation of cluster b. The token
 // floor decides, not the number: an old backup restored today has a low number.
-func supersedes(a, b string) bool {
+func Supersedes(a, b string) bool {
 	x, y := parseGeneration(a), parseGeneration(b)
 	return x.origin == y.origin && cmp.Or(cmp.Compare(x.floor, y.floor), cmp.Compare(x.number, y.number), cmp.Compare(x.random, y.random)) > 0
 }
 
-// withoutSuperseded drops the peers whose generation another peer has replaced.
-func withoutSuperseded(peers []*nodepb.Peer) []*nodepb.Peer {
+// WithoutSuperseded drops the peers whose generation another peer has replaced.
+func WithoutSuperseded(peers []*nodepb.Peer) []*nodepb.Peer {
 	return slices.DeleteFunc(slices.Clone(peers), func(p *nodepb.Peer) bool {
-		return slices.ContainsFunc(peers, func(other *nodepb.Peer) bool { return supersedes(other.ClusterId, p.ClusterId) })
+		return slices.ContainsFunc(peers, func(other *nodepb.Peer) bool { return Supersedes(other.ClusterId, p.ClusterId) })
 	})
 }
 
-// supersededRecord is the content of supersededFile.
-type supersededRecord struct {
+// SupersededRecord is the content of supersededFile.
+type SupersededRecord struct {
 	Format    int    `json:"format"`
 	ClusterID string `json:"cluster_id"` // of the later generation
 	NodeID    string `json:"node_id"`    // that was met
 	Addr      string `json:"addr"`
 }
 
-func (r supersededRecord) err(dir string) error {
+func (r SupersededRecord) Err(dir string) error {
 	return &datadir.Error{Dir: dir, Kind: datadir.ErrOtherCluster, Text: fmt.Sprintf(
 		"belongs to an old generation: the cluster was recovered or restored, and node %s at %s runs the result; "+
 			"move this directory aside and start with an empty one, which joins the new generation "+
 			"(if the recovery was a mistake, stop the new generation and delete %s)",
-		r.NodeID, r.Addr, supersededFile)}
+		r.NodeID, r.Addr, SupersededFile)}
 }
 
-// checkNotSuperseded refuses the data directory of an old generation.
-func checkNotSuperseded(f *datadir.Dir) error {
-	var later supersededRecord
-	if found, err := f.Read(supersededFile, &later); !found {
+// CheckNotSuperseded refuses the data directory of an old generation.
+func CheckNotSuperseded(f *datadir.Dir) error {
+	var later SupersededRecord
+	if found, err := f.Read(SupersededFile, &later); !found {
 		return err
 	}
-	return later.err(f.Root)
+	return later.Err(f.Root)
 }
 
-// tokenFloor is where the tokens of a new cluster or generation start: the wall
+// TokenFloor is where the tokens of a new cluster or generation start: the wall
 // clock in microseconds, which no earlier cluster has counted up to. The limit is
 // the year 2112 and leaves room below 2^53.
-func tokenFloor(now time.Time) uint64 { return uint64(min(max(now.UnixMicro(), 0), 1<<52)) }
+func TokenFloor(now time.Time) uint64 { return uint64(min(max(now.UnixMicro(), 0), 1<<52)) }

@@ -1,4 +1,4 @@
-package node
+package recovery
 
 import (
 	"bufio"
@@ -17,8 +17,8 @@ import (
 	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
-// restore2 implements node.Restore.
-func restore2(file, dir string, opts options2) (*report2, error) {
+// Restore implements node.Restore.
+func Restore(file, dir string, opts Options) (*Report, error) {
 	b, err := openBackup(file)
 	if err != nil {
 		return nil, err
@@ -30,7 +30,7 @@ func restore2(file, dir string, opts options2) (*report2, error) {
 	}
 	defer f.Release()
 	in := b.inspection()
-	plan := recoveryPlan{Format: datadir.Format, Term: in.LastTerm, Index: in.LastIndex, AssumeDead: opts.AssumeDead, Incomplete: true}
+	plan := Plan{Format: datadir.Format, Term: in.LastTerm, Index: in.LastIndex, AssumeDead: opts.AssumeDead, Incomplete: true}
 	err = opts.run(
 		func() error { return f.Write(recoveryFile, plan) },
 		func() error { return os.RemoveAll(f.Path(artifactsDir)) }, // of an interrupted run
@@ -70,7 +70,7 @@ func lockRestoreTarget(dir string) (*datadir.Dir, error) {
 }
 
 func checkRestoreTarget(f *datadir.Dir) error {
-	var plan recoveryPlan
+	var plan Plan
 	if found, _ := f.Read(recoveryFile, &plan); found && plan.Incomplete {
 		return nil
 	} else if found {
@@ -186,8 +186,8 @@ func nextSection(body *io.SectionReader) (*io.SectionReader, error) {
 	return io.NewSectionReader(body, at, int64(size)), err
 }
 
-func (b *backupFile) inspection() *report2 {
-	return &report2{LastTerm: b.state.Cluster().LeaderTerm, LastIndex: b.state.Revision(), LastEvent: lastEvent(b.state), State: b.state}
+func (b *backupFile) inspection() *Report {
+	return &Report{LastTerm: b.state.Cluster().LeaderTerm, LastIndex: b.state.Revision(), LastEvent: lastEvent(b.state), State: b.state}
 }
 
 func (b *backupFile) unpackArtifacts(dir string) error {
