@@ -106,8 +106,8 @@ func (n *Node) stopDiverged(reason string) error {
 	record := datadir.DivergedRecord{Format: datadir.Format, Reason: reason}
 	err := record.Err(n.folder.Root)
 	n.fail(err)
-	n.lease.keeper.leave(fsm.Errorf(fsm.CodeClosing, "%s", reason))
-	n.lease.keeper.finishAll()
+	n.lease.Manager.Leave(fsm.Errorf(fsm.CodeClosing, "%s", reason))
+	n.lease.Manager.FinishAll()
 	if err := n.folder.Write(datadir.DivergedFile, record); err != nil {
 		n.log.Error("cannot mark the data directory as diverged", "err", err)
 	}

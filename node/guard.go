@@ -93,7 +93,7 @@ func (w *warding) run(ctx context.Context) error {
 	var last ward
 	for {
 		joined, reloaded := w.n.members.changed(), w.n.creds.changes.Wait()
-		id, stopAt, moved := w.n.lease.keeper.deadline()
+		id, stopAt, moved := w.n.lease.Manager.Deadline()
 		if id != "" {
 			if next := (ward{id, stopAt, w.rpc()}); !next.same(last) {
 				w.feed(next)

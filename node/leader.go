@@ -23,7 +23,7 @@ type duty struct {
 // duties lists them.
 func (n *Node) duties() []duty {
 	return []duty{
-		{"lessor", n.lease.serve},
+		{"lessor", n.lease.Serve},
 		{"members", n.reconcile},
 		{"version", n.raiseVersion},
 	}

@@ -161,7 +161,7 @@ func (n *Node) drain(ctx context.Context) bool {
 func (n *Node) closeSession(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, closeSessionLimit)
 	defer cancel()
-	if err := n.lease.closeSession(ctx); err != nil {
+	if err := n.lease.CloseSession(ctx); err != nil {
 		n.log.Warn("session not closed; it runs out by itself", "err", err)
 	}
 }

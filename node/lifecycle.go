@@ -132,7 +132,7 @@ func (n *Node) markDraining(ctx context.Context) (done <-chan struct{}) {
 // awaitRuns waits until all runs have returned, for as long as that takes. It
 // returns false if giveUp is closed before.
 func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
-	idle := n.lease.slots.idle()
+	idle := n.lease.Runs.Idle()
 	if n.cfg.seams.Defects.DrainForgets && len(n.Runs()) == 1 {
 		return true
 	}

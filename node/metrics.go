@@ -161,10 +161,10 @@ func (p *present) Collect(ch chan<- prometheus.Metric) {
 		held = s.LeaseCount()
 	}
 	gauge(descHeld, float64(held))
-	if age, ok := n.lease.keeper.renewAge(); ok {
+	if age, ok := n.lease.Manager.RenewAge(); ok {
 		gauge(descRenewAge, age.Seconds())
 	}
-	if doubt, ok := n.lease.witness.uncertainty(); ok {
+	if doubt, ok := n.lease.Detector.Uncertainty(); ok {
 		gauge(descDoubt, doubt.Seconds())
 	}
 	stuck := 0

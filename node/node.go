@@ -18,6 +18,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 	"github.com/miwnode/miwnode/node/internal/raftsupervisor"
+	"github.com/miwnode/miwnode/node/internal/session"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -31,7 +32,7 @@ type Node struct {
 	ident   *datadir.Identity
 	book    *datadir.AddressBook
 	machine *fsm.Machine
-	lease   leaseSide
+	lease   session.Service
 	members *membership
 	rival   rival
 	metrics *metrics
@@ -145,7 +146,7 @@ func (n *Node) assemble() (err error) {
 	n.metrics = newMetrics(n)
 	n.raft.ObserveApply, n.raft.ObserveCommit = observed(n.metrics.apply), observed(n.metrics.commit)
 	n.members = newMembership(n, promises)
-	n.lease = newLeaseSide(consensus.Config{
+	n.lease = session.NewService(consensus.Config{
 		Self: consensus.Self{
 			NodeID: n.ident.ID, Boot: n.ident.Boot(), Nonce: n.ident.Nonce, InstanceID: n.ident.InstanceID,
 			Zone: cfg.Zone, Labels: cfg.Labels,
@@ -192,7 +193,7 @@ func (n *Node) steps(bg *background) []step {
 			bg.run("snapshots", n.watchSnapshots)
 			bg.run("replica comparison", n.compareReplicas)
 			bg.run("address book", func(ctx context.Context) error { return n.book.Run(ctx, n.raft.CurrentServers) })
-			bg.run("lease side", n.lease.run)
+			bg.run("lease side", n.lease.Run)
 			bg.run("leadership", n.lead)
 			bg.run("membership", n.members.run)
 			bg.run("readiness", n.watchReady)
@@ -273,7 +274,7 @@ func (n *Node) freeFolder(killed bool) {
 		n.log.Error("a write to the log does not end: the data folder stays locked until this process ends")
 		return
 	}
-	idle := n.lease.slots.idle()
+	idle := n.lease.Runs.Idle()
 	select {
 	case <-idle:
 	default:
@@ -307,7 +308,7 @@ func (n *Node) applied(o *fsm.Outcome) {
 	if run := n.raft.Instance.Load(); run != nil {
 		run.Transport.WakeNotifier()
 	}
-	n.lease.applied(o)
+	n.lease.Applied(o)
 	n.metrics.applied(o)
 	n.sayMarks(o)
 }

@@ -2,9 +2,30 @@ package node
 
 import (
 	"context"
+	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/readindex"
 )
+
+// Consistency is how fresh a read must be. The zero value is Local.
+type Consistency = readindex.Consistency
+
+var (
+	// Local reads the replica as it is, without waiting, once it has been loaded.
+	Local = readindex.Local
+	// Linearizable reads a replica that includes every write acknowledged on any node
+	// before the call.
+	Linearizable = readindex.Linearizable
+)
+
+// Bounded reads a replica that includes every write acknowledged more than d ago.
+func Bounded(d time.Duration) Consistency { return readindex.Bounded(d) }
+
+// Freshness holds the Revision of a replica and its Age: the replica includes every
+// write acknowledged more than Age ago. Age is negative if the node has not heard from
+// a leader.
+type Freshness = readindex.Freshness
 
 // Read returns the local replica once it is as fresh as asked.
 //
@@ -17,7 +38,7 @@ func (n *Node) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness, e
 	failure := n.life.failure
 	n.life.mu.Unlock()
 	if failure != nil {
-		return nil, Freshness{}, errNotServing(failure)
+		return nil, Freshness{}, readindex.NotServingError(failure)
 	}
 	if err := n.leaderMismatch(); err != nil {
 		return nil, Freshness{}, err
@@ -27,22 +48,22 @@ func (n *Node) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness, e
 			return nil, Freshness{}, err
 		}
 	}
-	view, fresh, err := n.lease.reader.read(ctx, c)
+	view, fresh, err := n.lease.Reader.Read(ctx, c)
 	return view, fresh, n.unled(err)
 }
 
 // awaitLoaded returns nil if the replica is loaded. While a leader is known it
 // waits briefly, so that a read right after the node's first write succeeds.
 func (n *Node) awaitLoaded(ctx context.Context) error {
-	r := n.lease.reader
-	if r.age(n.View()) >= 0 {
+	r := n.lease.Reader
+	if r.Age(n.View()) >= 0 {
 		return nil
 	}
 	leader := n.raft.Leader()
 	if leader == "" {
 		return n.noLeaderError(fsm.CodeNotReady, "the replica is not loaded yet: ")
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
 	if n.Barrier(ctx) != nil {
 		return fsm.Errorf(fsm.CodeNotReady, "the replica is not loaded yet: it is catching up with leader %s", leader)

@@ -21,7 +21,7 @@ func TestRead_HaltedMachine(t *testing.T) {
 		defer n.folder.Release()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		n.lease.reader.covers(n.clock.Boot(), 0)
+		n.lease.Reader.Covers(n.clock.Boot(), 0)
 		if _, _, err := n.Read(ctx, Local); err != nil {
 			t.Fatal(err)
 		}
@@ -37,7 +37,7 @@ func TestRead_HaltedMachine(t *testing.T) {
 			check(name, err)
 		}
 		check("barrier", n.Barrier(ctx))
-		_, err = n.lease.reader.handle(ctx, nil)
+		_, err = n.lease.Reader.Handle(ctx, nil)
 		check("a follower's read index", err)
 	})
 }

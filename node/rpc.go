@@ -38,16 +38,16 @@ func anybody[Q, R proto.Message](f func(context.Context, Q) (R, error)) func(con
 // methods is the table of what this node answers.
 func (n *Node) methods() map[transport.Method]handler {
 	return map[transport.Method]handler{
-		consensus.MethodPropose:      handle(n.lease.handlePropose),
-		consensus.MethodKeepAlive:    handle(n.lease.handleKeepAlive),
-		consensus.MethodTerm:         handle(anybody(n.lease.handleTerm)),
-		consensus.MethodReadIndex:    handle(anybody(n.lease.handleReadIndex)),
+		consensus.MethodPropose:      handle(n.lease.HandlePropose),
+		consensus.MethodKeepAlive:    handle(n.lease.HandleKeepAlive),
+		consensus.MethodTerm:         handle(anybody(n.lease.HandleTerm)),
+		consensus.MethodReadIndex:    handle(anybody(n.lease.HandleReadIndex)),
 		consensus.MethodDiscover:     handle(n.members.handleDiscover),
 		consensus.MethodPromise:      handle(n.members.handlePromise),
 		consensus.MethodJoin:         handle(n.members.handleJoin),
 		consensus.MethodStepDown:     handle(anybody(n.handleStepDown)),
 		consensus.MethodCloseCrashed: handle(n.handleCloseCrashed),
-		consensus.MethodReportRuns:   handle(n.lease.handleReportRuns),
+		consensus.MethodReportRuns:   handle(n.lease.HandleReportRuns),
 		consensus.MethodReadArtifact: handle(n.artifacts.handleRead),
 		consensus.MethodKeepArtifact: handle(n.artifacts.handleKeep),
 		consensus.MethodChecksum:     handle(anybody(n.handleChecksum)),

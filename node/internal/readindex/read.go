@@ -1,0 +1,221 @@
+package readindex
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/nodepb"
+)
+
+// Consistency says how fresh a read must be. The zero value is Local.
+type Consistency struct {
+	kind readKind
+	max  time.Duration
+}
+
+type readKind uint8
+
+const (
+	readLocal readKind = iota
+	readBounded
+	readLinearizable
+)
+
+var (
+	// Local reads the copy as it is, without waiting, once it has been loaded.
+	Local = Consistency{}
+	// Linearizable reads a copy that covers everything acknowledged anywhere
+	// before the call.
+	Linearizable = Consistency{kind: readLinearizable}
+)
+
+// Bounded reads a copy that covers everything acknowledged longer than d ago.
+func Bounded(d time.Duration) Consistency { return Consistency{kind: readBounded, max: max(0, d)} }
+
+// Freshness says how old a copy may be.
+type Freshness struct {
+	// Revision is that of the copy.
+	Revision uint64
+	// Age: the copy covers everything that was acknowledged longer ago than
+	// this. Negative: nothing is known, the node has not heard from a leader.
+	Age time.Duration
+}
+
+func NotServingError(cause error) error {
+	return fsm.Errorf(fsm.CodeNotReady, "this node no longer serves reads: %v", cause)
+}
+
+// Reader waits until the local copy is as fresh as asked.
+type Reader struct {
+	self    string
+	lead    consensus.Leadership
+	call    consensus.Caller
+	clock   clock.Clock
+	machine *fsm.Machine
+	rounds  *LeaderVerifier
+	Timeout time.Duration
+	index   *flights[uint64]
+	tenure  *consensus.LeaderContext
+
+	mu      sync.Mutex
+	known   bool
+	fresh   time.Duration // the copy covers all that was acknowledged before
+	pending []coverage    // by revision: covers once the copy has it
+}
+
+// coverage: a copy of the revision covers all acknowledged before the instant.
+type coverage struct {
+	at       time.Duration
+	revision uint64
+}
+
+func NewReader(cfg consensus.Config, r *LeaderVerifier) *Reader {
+	rd := &Reader{
+		self:    cfg.Self.NodeID,
+		lead:    cfg.Raft,
+		call:    cfg.Peers,
+		clock:   cfg.Clock,
+		machine: cfg.Machine,
+		rounds:  r,
+		Timeout: 2 * cfg.Timing.RaftTimeout,
+		tenure:  consensus.NewLeaderContext(cfg.Raft),
+	}
+	rd.index = newFlights(rd.ask)
+	return rd
+}
+
+// Run ends, with ctx, whatever is under way.
+func (r *Reader) Run(ctx context.Context) error {
+	r.tenure.Watch(ctx)
+	r.index.stop(fsm.Errorf(fsm.CodeClosing, "the node has stopped"))
+	return nil
+}
+
+// Read returns the copy once it is as fresh as c says.
+func (r *Reader) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness, error) {
+	if err := r.machine.Halted(); err != nil {
+		return nil, Freshness{}, NotServingError(err)
+	}
+	if c.kind == readLocal {
+		v := r.machine.View()
+		return v, Freshness{Revision: v.Revision(), Age: r.Age(v)}, nil
+	}
+	if c.kind == readBounded {
+		v := r.machine.View()
+		if age := r.Age(v); age >= 0 && age <= c.max {
+			return v, Freshness{Revision: v.Revision(), Age: age}, nil
+		}
+	}
+	for try := 0; ; try++ {
+		began := r.clock.Boot()
+		revision, err := r.index.do(ctx)
+		switch {
+		case err == nil:
+			err := r.machine.Wait(ctx, revision)
+			if halted := r.machine.Halted(); halted != nil {
+				return nil, Freshness{}, NotServingError(halted)
+			}
+			if err != nil {
+				return nil, Freshness{}, consensus.Canceled(ctx, "the local copy lags behind")
+			}
+			r.Covers(began, revision)
+			v := r.machine.View()
+			return v, Freshness{Revision: v.Revision(), Age: max(0, r.clock.Boot()-began)}, nil
+		case errors.Is(err, fsm.ErrClosing):
+			return nil, Freshness{}, err
+		case ctx.Err() != nil:
+			return nil, Freshness{}, consensus.Canceled(ctx, "no leader confirmed the read")
+		}
+		if consensus.WaitRetry(ctx, r.clock, r.lead, try) != nil {
+			return nil, Freshness{}, consensus.Canceled(ctx, "no leader confirmed the read: "+err.Error())
+		}
+	}
+}
+
+// ask is one question to the leader for all reads that wait.
+func (r *Reader) ask() (uint64, error) {
+	ctx, cancel := context.WithTimeoutCause(r.tenure.Context(), r.Timeout, consensus.ErrSlowLeader)
+	defer cancel()
+	switch leader := r.lead.Leader(); leader {
+	case "":
+		return 0, fsm.Errorf(fsm.CodeNotReady, "no leader is known")
+	case r.self:
+		return r.proved(ctx)
+	default:
+		var reply nodepb.ReadIndexReply
+		if err := r.call.Call(ctx, leader, consensus.MethodReadIndex, &nodepb.ReadIndexRequest{}, &reply); err != nil {
+			return 0, err
+		}
+		return reply.Revision, nil
+	}
+}
+
+// Handle answers a peer where this node leads.
+func (r *Reader) Handle(ctx context.Context, _ *nodepb.ReadIndexRequest) (*nodepb.ReadIndexReply, error) {
+	revision, err := r.proved(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &nodepb.ReadIndexReply{Revision: revision}, nil
+}
+
+// proved is the committed revision at the arrival of the question, once it is
+// proved that this node led then. Its applied revision would not do: a follower
+// may have applied more, and shown it to a reader.
+func (r *Reader) proved(ctx context.Context) (uint64, error) {
+	if err := r.machine.Halted(); err != nil {
+		return 0, NotServingError(err)
+	}
+	term, ok := r.lead.Serving()
+	if !ok {
+		return 0, consensus.NotLeaderError()
+	}
+	revision, err := r.lead.Committed()
+	if err != nil {
+		return 0, err
+	}
+	return revision, r.rounds.Verify(ctx, term)
+}
+
+// Covers notes that a copy of the revision has everything that was acknowledged
+// before the instant.
+func (r *Reader) Covers(at time.Duration, revision uint64) {
+	have := r.machine.View().Revision()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if have >= revision {
+		r.freshen(at)
+		return
+	}
+	// Keep the one that will count first and the newest.
+	if len(r.pending) == 2 {
+		r.pending = r.pending[:1]
+	}
+	r.pending = append(r.pending, coverage{at, revision})
+}
+
+func (r *Reader) freshen(at time.Duration) {
+	if !r.known || at > r.fresh {
+		r.known, r.fresh = true, at
+	}
+}
+
+// Age tells how old v may be, negative when nothing is known.
+func (r *Reader) Age(v *fsm.View) time.Duration {
+	now := r.clock.Boot()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for len(r.pending) > 0 && r.pending[0].revision <= v.Revision() {
+		r.freshen(r.pending[0].at)
+		r.pending = r.pending[1:]
+	}
+	if !r.known {
+		return -1
+	}
+	return max(0, now-r.fresh)
+}

@@ -1,0 +1,174 @@
+package session_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/fakecluster"
+	"github.com/miwnode/miwnode/node/internal/session"
+)
+
+// A grant that nobody here claims, because its acquire was cancelled or its
+// answer lost, is given back after a second.
+func TestSlots_UnclaimedGrantGoesBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := fakecluster.New(t, 3)
+		n, b := c.Nodes[1], c.Nodes[2]
+		id, idB := n.OpenSession(), b.OpenSession()
+		n.Must(&fsm.Acquire{Key: "k", SessionId: id, Holder: "h"})
+		granted := time.Now()
+		if _, ok := fakecluster.Eventually(time.Minute, func() bool { _, held := n.Machine.View().Lease("k"); return !held }); !ok {
+			t.Fatal("never given back")
+		}
+		if d := time.Since(granted); d < time.Second || d > 1100*time.Millisecond {
+			t.Errorf("given back after %v, want 1s", d)
+		}
+		// The same for a place in the queue that is served long after its
+		// holder has gone.
+		drop := n.Service.Runs.Claim("w", "h")
+		dropB := b.Service.Runs.Claim("w", "x")
+		token := b.Must(&fsm.Acquire{Key: "w", SessionId: idB, Holder: "x"}).Token
+		n.Must(&fsm.Acquire{Key: "w", SessionId: id, Holder: "h", Wait: true})
+		drop()
+		time.Sleep(5 * time.Second)
+		b.Must(&fsm.Release{Key: "w", Token: token, SessionId: idB})
+		dropB()
+		if l := fakecluster.MustLease(t, n, "w"); l.SessionID != id {
+			t.Fatalf("lease %+v, want it granted to the place in the queue", l)
+		}
+		if took, ok := fakecluster.Eventually(time.Minute, func() bool { _, held := n.Machine.View().Lease("w"); return !held }); !ok || took > 1100*time.Millisecond {
+			t.Errorf("given back after %v, want 1s", took)
+		}
+	})
+}
+
+// A claim, or a run of the same grant, keeps it; what is claimed within the
+// second stays.
+func TestSlots_ClaimsKeepGrants(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := fakecluster.New(t, 3)
+		n := c.Nodes[1]
+		id := n.OpenSession()
+		dropA := n.Service.Runs.Claim("a", "h")
+		n.Must(&fsm.Acquire{Key: "a", SessionId: id, Holder: "h"})
+		n.Must(&fsm.Acquire{Key: "late", SessionId: id, Holder: "h"})
+		time.Sleep(900 * time.Millisecond)
+		defer n.Service.Runs.Claim("late", "h")()
+		time.Sleep(time.Minute)
+		fakecluster.MustLease(t, n, "a")
+		fakecluster.MustLease(t, n, "late")
+		run, err := n.Service.Runs.Begin(t.Context(), "a", fakecluster.MustLease(t, n, "a").Token)
+		if err != nil {
+			t.Fatal(err)
+		}
+		dropA()
+		time.Sleep(time.Minute)
+		fakecluster.MustLease(t, n, "a") // the run keeps it
+		n.Service.Runs.Returned(run)
+		time.Sleep(1500 * time.Millisecond)
+		if l, ok := n.Machine.View().Lease("a"); ok {
+			t.Errorf("%+v outlived its run and its claim", l)
+		}
+	})
+}
+
+// The claim of another holder of the key does not keep a grant.
+func TestSlots_ClaimNamesTheHolder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := fakecluster.New(t, 3)
+		n := c.Nodes[1]
+		id := n.OpenSession()
+		defer n.Service.Runs.Claim("k", "other")()
+		n.Must(&fsm.Acquire{Key: "k", SessionId: id, Holder: "gone"})
+		n.Must(&fsm.Acquire{Key: "k", SessionId: id, Holder: "other", Wait: true})
+		if took, ok := fakecluster.Eventually(time.Minute, func() bool { return fakecluster.MustLease(t, n, "k").Holder == "other" }); !ok || took > 1100*time.Millisecond {
+			t.Errorf("passed on to the holder that waits after %v, want 1s", took)
+		}
+	})
+}
+
+// A key has one slot in the process: who comes second waits for the return of
+// the first, across sessions.
+func TestSlots_OneRunPerKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := fakecluster.New(t, 1)
+		n := c.Nodes[0]
+		n.OpenSession()
+		s := n.Service.Runs
+		first, err := s.Begin(t.Context(), "k", 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Begin(t.Context(), "other", 2); err != nil {
+			t.Errorf("another key: %v", err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := s.Begin(ctx, "k", 3); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a second run of the key: %v, want it to wait", err)
+		}
+		began := make(chan uint64, 1)
+		go func() {
+			run, err := s.Begin(t.Context(), "k", 4)
+			if err != nil {
+				t.Error(err)
+			}
+			began <- run
+		}()
+		synctest.Wait()
+		time.Sleep(time.Second)
+		s.Stopping(first)
+		time.Sleep(5 * time.Second)
+		s.Stuck(first, "main.work\n\tmain.go:7")
+		time.Sleep(time.Second)
+		want := session.Run{ID: first, Key: "k", Token: 1, Age: 8 * time.Second, StoppingFor: 6 * time.Second, StuckFor: time.Second, Stack: "main.work\n\tmain.go:7"}
+		if got := s.List()[0]; got != want {
+			t.Errorf("run %+v\nwant %+v", got, want)
+		}
+		if syncutil.IsClosed(s.Idle()) {
+			t.Error("idle while runs are outstanding")
+		}
+		s.Returned(first)
+		s.Returned(first) // twice does no harm
+		second := <-began
+		if second == first {
+			t.Error("runs share an ID")
+		}
+		s.Returned(second)
+		s.Returned(2)
+		if !syncutil.IsClosed(s.Idle()) || len(s.List()) != 0 {
+			t.Errorf("not idle: %+v", s.List())
+		}
+	})
+}
+
+// Ten thousand claims and runs leave nothing behind.
+func TestSlots_NothingLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := fakecluster.New(t, 1)
+		n := c.Nodes[0]
+		id := n.OpenSession()
+		s := n.Service.Runs
+		for range 1000 {
+			drop := s.Claim("k", "h")
+			token := n.Must(&fsm.Acquire{Key: "k", SessionId: id, Holder: "h"}).Token
+			run, err := s.Begin(t.Context(), "k", token)
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.Returned(run)
+			n.Must(&fsm.Release{Key: "k", Token: token, SessionId: id})
+			drop()
+			drop()
+		}
+		synctest.Wait()
+		if claims, taken, runs, strays := s.Sizes(); claims+taken+runs+strays != 0 {
+			t.Errorf("left: %d claims, %d slots, %d runs, %d strays", claims, taken, runs, strays)
+		}
+	})
+}
