@@ -1,8 +1,12 @@
 package node
 
 import (
+	"bytes"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/memberlist"
 
 	"github.com/miwnode/miwnode/internal/sockowner"
 )
@@ -33,5 +37,24 @@ func TestAccess_CheckedOrWarned(t *testing.T) {
 			t.Errorf("%+v: warning %q, guard checks: %v; want warning %q", c.cfg, got, n.guard.rpc().SameUser, c.warning)
 		}
 		n.folder.Release()
+	}
+}
+
+// memberlist reads the slice from GetKeys without a lock, so it must never change.
+func TestSetKeys(t *testing.T) {
+	ring, _ := memberlist.NewKeyring(nil, nil)
+	for _, names := range []string{"a", "ab", "bac", "bc", "d", "dabc", "cd"} {
+		var keys [][]byte
+		for _, name := range []byte(names) {
+			keys = append(keys, bytes.Repeat([]byte{name}, 32))
+		}
+		held := ring.GetKeys()
+		before := slices.Clone(held)
+		if err := setKeys(ring, keys); err != nil || !slices.EqualFunc(ring.GetKeys(), keys, bytes.Equal) {
+			t.Fatalf("%s: got %q, %v", names, ring.GetKeys(), err)
+		}
+		if !slices.EqualFunc(held, before, bytes.Equal) {
+			t.Errorf("%s: a reader's slice changed", names)
+		}
 	}
 }

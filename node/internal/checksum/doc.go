@@ -1,0 +1,2 @@
+// Package checksum summarizes a replica so that nodes can detect divergence.
+package checksum

@@ -1,0 +1,2 @@
+// Package gossip spreads node addresses and detects silent nodes, using memberlist.
+package gossip

@@ -1,0 +1,2 @@
+// Package raftstore makes raft's log, term, vote and snapshots durable.
+package raftstore

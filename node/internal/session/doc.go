@@ -1,0 +1,3 @@
+// Package session keeps sessions alive and expires them, which is how leases end when
+// their holder is gone.
+package session
