@@ -12,4 +12,4 @@ func born(*os.File) time.Time { return time.Time{} }
 
 func diskSequence(uint64) uint64 { return 0 }
 
-func originalInUse(lockMark) string { return "" }
+func originalInUse(LockFileID) string { return "" }

@@ -12,6 +12,6 @@ func lockExclusive(*os.File) error { return errors.ErrUnsupported }
 
 func writable(string) error { return nil }
 
-func markOf(*os.File) (lockMark, error) { return lockMark{}, errors.ErrUnsupported }
+func lockIDOf(*os.File) (LockFileID, error) { return LockFileID{}, errors.ErrUnsupported }
 
-func originalInUse(lockMark) string { return "" }
+func originalInUse(LockFileID) string { return "" }
