@@ -28,6 +28,7 @@ fmt: ## format the tree
 	$(TOOL) mvdan.cc/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
 
 api: ## the exported Go API against the last release
+	cd .ci/apicheck && $(GO) vet . && $$(cd ../.. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) . && $(GO) test .
 	bash .ci/apidiff
 
 # Only the Machine in fsm is concurrent.

@@ -1,0 +1,106 @@
+// Command apicheck reports incompatible changes between the exported APIs of two
+// checkouts of a module.
+//
+//	apicheck OLD_DIR NEW_DIR
+//
+// It is apidiff with one correction: apidiff reports a type that was moved or renamed
+// as a different type even if an alias keeps its old name.
+package main
+
+import (
+	"errors"
+	"fmt"
+	"go/token"
+	"go/types"
+	"log"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/exp/apidiff"
+	"golang.org/x/tools/go/packages"
+)
+
+func main() {
+	log.SetFlags(0)
+	if len(os.Args) != 3 {
+		log.Fatal("usage: apicheck OLD_DIR NEW_DIR")
+	}
+	changes, err := incompatible(os.Args[1], os.Args[2])
+	if err != nil {
+		log.Fatal(err)
+	}
+	for _, c := range changes {
+		fmt.Println(c)
+	}
+}
+
+func incompatible(oldDir, newDir string) ([]string, error) {
+	before, err := load(oldDir)
+	if err != nil {
+		return nil, err
+	}
+	after, err := load(newDir)
+	if err != nil {
+		return nil, err
+	}
+	for _, old := range before.Packages {
+		if i := slices.IndexFunc(after.Packages, func(p *types.Package) bool { return p.Path() == old.Path() }); i >= 0 {
+			restoreNames(old, after.Packages[i])
+		}
+	}
+	var changes []string
+	for _, c := range apidiff.ModuleChanges(before, after).Changes {
+		if !c.Compatible {
+			changes = append(changes, c.Message)
+		}
+	}
+	slices.Sort(changes)
+	return changes, nil
+}
+
+// load returns the public packages of the module in dir.
+func load(dir string) (*apidiff.Module, error) {
+	pkgs, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedTypes | packages.NeedModule}, "./...")
+	if err != nil {
+		return nil, err
+	}
+	if len(pkgs) == 0 || packages.PrintErrors(pkgs) > 0 {
+		return nil, errors.New("cannot load the packages in " + dir)
+	}
+	m := &apidiff.Module{Path: pkgs[0].Module.Path}
+	for _, p := range pkgs {
+		if p.Name != "main" && !slices.Contains(strings.Split(p.PkgPath, "/"), "internal") {
+			m.Packages = append(m.Packages, p.Types)
+		}
+	}
+	return m, nil
+}
+
+// restoreNames gives each type that has moved out of a package, or was renamed, its old
+// package and name. apidiff then compares its fields and methods.
+func restoreNames(old, now *types.Package) {
+	for _, name := range old.Scope().Names() {
+		if was, ok := old.Scope().Lookup(name).(*types.TypeName); !ok || was.IsAlias() {
+			continue
+		}
+		if is, ok := successor(now, name).(*types.TypeName); ok {
+			if target, ok := types.Unalias(is.Type()).(*types.Named); ok {
+				*target.Obj() = *types.NewTypeName(is.Pos(), now, name, target)
+			}
+		}
+	}
+}
+
+// successor returns what stands for name in p now, or nil. An exported name must still
+// be in p. Callers cannot spell an unexported one, so it may have moved to an internal
+// package below p.
+func successor(p *types.Package, name string) types.Object {
+	found := p.Scope().Lookup(name)
+	for _, imported := range p.Imports() {
+		if found == nil && !token.IsExported(name) && strings.HasPrefix(imported.Path(), p.Path()+"/internal/") {
+			found = imported.Scope().Lookup(name)
+		}
+	}
+	return found
+}

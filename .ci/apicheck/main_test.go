@@ -1,0 +1,38 @@
+package main
+
+import (
+	"os"
+	"slices"
+	"testing"
+	"testing/fstest"
+)
+
+// module writes a module in which package b uses the type T of package a.
+func module(t *testing.T, a, moved string) string {
+	dir := t.TempDir()
+	err := os.CopyFS(dir, fstest.MapFS{
+		"go.mod":          {Data: []byte("module m\ngo 1.26\n")},
+		"a/a.go":          {Data: []byte("package a\n" + a)},
+		"b/b.go":          {Data: []byte("package b\nimport \"m/a\"\nfunc F(a.T) {}")},
+		"internal/x/x.go": {Data: []byte("package x\n" + moved)},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func TestMovedType(t *testing.T) {
+	old := module(t, "type T struct{ N int }\nfunc (T) M() {}", "")
+	for moved, want := range map[string][]string{
+		"type U struct{ N int }\nfunc (U) M() {}":    nil,
+		"type U struct{ N string }\nfunc (U) M() {}": {"./a.T.N: changed from int to string"},
+		"type U struct{}\nfunc (U) M() {}":           {"./a.T.N: removed"},
+		"type U struct{ N int }":                     {"./a.T.M: removed"},
+	} {
+		got, err := incompatible(old, module(t, "import \"m/internal/x\"\ntype T = x.U", moved))
+		if err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, %v; want %q", moved, got, err, want)
+		}
+	}
+}
