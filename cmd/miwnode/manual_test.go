@@ -152,6 +152,11 @@ func TestProcess_ManualGettingStarted(t *testing.T) {
 	if after := tokenOf(waiter); after <= before {
 		t.Errorf("the second command has token %d, the first had %d", after, before)
 	}
+	waiter.signal(syscall.SIGTERM)
+	<-waiter.done
+	for _, n := range nodes {
+		n.signal(syscall.SIGTERM) // together, because one by one each waits for a leader
+	}
 }
 
 // TestProcess_ManualWorkers runs the commands of docs/workers.md and checks their output.
