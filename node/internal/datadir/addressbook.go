@@ -18,7 +18,7 @@ import (
 // say when they greet and on gossip, and is kept in the data folder so that a
 // node that starts again finds its cluster without a join list.
 type AddressBook struct {
-	folder *Dir
+	dir *Dir
 
 	mu      sync.Mutex
 	entries map[string]PeerAddr      // by node ID
@@ -27,9 +27,9 @@ type AddressBook struct {
 	change  chan struct{}            // one slot: there is something to save
 }
 
-// bookMemory is how long the address of a node is kept that is no member and is
+// addressRetention is how long the address of a node is kept that is no member and is
 // not heard of.
-const bookMemory = 10 * time.Minute
+const addressRetention = 10 * time.Minute
 
 type PeerAddr struct {
 	Addr string `json:"addr"`
@@ -42,10 +42,10 @@ type PeersRecord struct {
 	Peers  map[string]PeerAddr `json:"peers"`
 }
 
-func OpenAddressBook(f *Dir) (*AddressBook, error) {
-	b := &AddressBook{folder: f, entries: make(map[string]PeerAddr), heard: make(map[string]time.Time), moved: make(map[string]chan struct{}), change: make(chan struct{}, 1)}
+func OpenAddressBook(d *Dir) (*AddressBook, error) {
+	b := &AddressBook{dir: d, entries: make(map[string]PeerAddr), heard: make(map[string]time.Time), moved: make(map[string]chan struct{}), change: make(chan struct{}, 1)}
 	var rec PeersRecord
-	if _, err := f.Read(PeersFile, &rec); err != nil {
+	if _, err := d.Read(PeersFile, &rec); err != nil {
 		return nil, err
 	}
 	maps.Copy(b.entries, rec.Peers)
@@ -156,15 +156,15 @@ func (b *AddressBook) all() map[string]string {
 // Run saves changes, a burst of them at once, until ctx ends. members is who is
 // in the cluster, nobody while that is not known for certain.
 func (b *AddressBook) Run(ctx context.Context, members func() []raft.Server) error {
-	aging := time.NewTicker(bookMemory / 10)
-	defer aging.Stop()
+	pruneTicker := time.NewTicker(addressRetention / 10)
+	defer pruneTicker.Stop()
 	for {
 		changed := false
 		select {
 		case <-b.change:
 			changed = true
 			_ = syncutil.Sleep(ctx, time.Second)
-		case <-aging.C:
+		case <-pruneTicker.C:
 		case <-ctx.Done():
 			return nil
 		}
@@ -174,7 +174,7 @@ func (b *AddressBook) Run(ctx context.Context, members func() []raft.Server) err
 		// The addresses are only a hint, but a folder that takes no file any more
 		// has lost what the node has promised, or soon will.
 		if err := b.save(); err != nil {
-			return fmt.Errorf("%w: %w", ErrStorage, cmp.Or(b.folder.check(), err))
+			return fmt.Errorf("%w: %w", ErrStorage, cmp.Or(b.dir.check(), err))
 		}
 	}
 }
@@ -193,7 +193,7 @@ func (b *AddressBook) prune(members []raft.Server, now time.Time) (forgot bool) 
 		taken[b.entries[string(s.ID)].Addr] = true
 	}
 	for id, e := range b.entries {
-		if !taken[e.Addr] && now.Sub(b.heard[id]) < bookMemory {
+		if !taken[e.Addr] && now.Sub(b.heard[id]) < addressRetention {
 			continue
 		}
 		if !slices.ContainsFunc(members, func(s raft.Server) bool { return string(s.ID) == id }) {
@@ -228,7 +228,7 @@ func (b *AddressBook) save() error {
 	b.mu.Lock()
 	rec := PeersRecord{Format: Format, Peers: maps.Clone(b.entries)}
 	b.mu.Unlock()
-	return b.folder.Write(PeersFile, rec)
+	return b.dir.Write(PeersFile, rec)
 }
 
 // Addrs lists the known addresses, without those of skip, in a stable order.

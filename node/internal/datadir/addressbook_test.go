@@ -13,9 +13,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestScenario_Book is the part of B-85 that takes a while.
-func TestScenario_Book(t *testing.T) {
-	t.Run("B-85_who_is_dead_or_foreign_is_forgotten", func(t *testing.T) {
+// TestScenario_AddressBookPruning is the part of B-85 that takes a while.
+func TestScenario_AddressBookPruning(t *testing.T) {
+	t.Run("B-85_dead_and_foreign_nodes_are_forgotten", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f, err := Open(t.TempDir())
 			if err != nil {
@@ -63,7 +63,7 @@ func TestScenario_Book(t *testing.T) {
 			if got, want := saved(), []string{"joining", "member", "silent member"}; !slices.Equal(got, want) {
 				t.Errorf("the book has %q, want %q", got, want)
 			}
-			time.Sleep(bookMemory)
+			time.Sleep(addressRetention)
 			if got, want := saved(), []string{"member", "silent member"}; !slices.Equal(got, want) {
 				t.Errorf("later the book has %q, want %q", got, want)
 			}

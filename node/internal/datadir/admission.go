@@ -23,14 +23,14 @@ type AdmissionRecord struct {
 
 // Admission keeps the record in the data directory.
 type Admission struct {
-	folder *Dir
+	dir    *Dir
 	Record atomic.Pointer[AdmissionRecord]
 }
 
-func OpenAdmission(f *Dir, clusterID string) (*Admission, error) {
-	a := &Admission{folder: f}
+func OpenAdmission(d *Dir, clusterID string) (*Admission, error) {
+	a := &Admission{dir: d}
 	var rec AdmissionRecord
-	found, err := f.Read(AdmissionFile, &rec)
+	found, err := d.Read(AdmissionFile, &rec)
 	if found && rec.ClusterID == clusterID {
 		a.Record.Store(&rec)
 	}
@@ -48,7 +48,7 @@ func (a *Admission) Get() AdmissionRecord {
 // Set must return before the node adopts the cluster.
 func (a *Admission) Set(rec AdmissionRecord) error {
 	rec.Format = Format
-	if err := a.folder.Write(AdmissionFile, rec); err != nil {
+	if err := a.dir.Write(AdmissionFile, rec); err != nil {
 		return fmt.Errorf("%w: %w", ErrStorage, err)
 	}
 	a.Record.Store(&rec)

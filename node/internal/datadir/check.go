@@ -10,24 +10,24 @@ import (
 
 // CheckIdentity reports what openIdentity would refuse, without writing. It returns
 // the ID that the node would have, or "" if it would get a random one.
-func CheckIdentity(f *Dir, wantID string, moved bool) (string, error) {
+func CheckIdentity(d *Dir, wantID string, moved bool) (string, error) {
 	var rec IdentityRecord
-	if found, err := f.Read(IdentityFile, &rec); !found {
-		if _, noLog := os.Stat(f.Path(RaftFile)); err == nil && noLog == nil {
-			err = &Error{Dir: f.Root, Kind: ErrDamaged, Text: IdentityFile + " is missing but " + RaftFile + " is there"}
+	if found, err := d.Read(IdentityFile, &rec); !found {
+		if _, noLog := os.Stat(d.Path(RaftFile)); err == nil && noLog == nil {
+			err = &Error{Dir: d.Root, Kind: ErrDamaged, Text: IdentityFile + " is missing but " + RaftFile + " is there"}
 		}
 		return wantID, err
 	}
 	if wantID != "" && wantID != rec.NodeID {
-		return "", &Error{Dir: f.Root, Kind: ErrOtherID, Text: fmt.Sprintf("belongs to node %s, not to %s; drop the ID or use another directory", rec.NodeID, wantID)}
+		return "", &Error{Dir: d.Root, Kind: ErrOtherID, Text: fmt.Sprintf("belongs to node %s, not to %s; drop the ID or use another directory", rec.NodeID, wantID)}
 	}
 	now := rec
-	if lock, err := os.Open(f.Path(LockFile)); err == nil {
+	if lock, err := os.Open(d.Path(LockFile)); err == nil {
 		defer lock.Close()
 		now.LockFileID, _ = lockIDOf(lock) // the zero value skips the comparison
 	}
 	now.KernelBoot = readKernelBoot()
-	return rec.NodeID, (&Identity{folder: f, ID: rec.NodeID, Previous: rec, Record: now}).checkLocation(moved)
+	return rec.NodeID, (&Identity{dir: d, ID: rec.NodeID, Previous: rec, Record: now}).checkLocation(moved)
 }
 
 // CheckWritableDir checks dir or, if it does not exist yet, its nearest ancestor.

@@ -129,16 +129,16 @@ func Make(dir string) error {
 	return nil
 }
 
-func (f *Dir) Path(name string) string { return filepath.Join(f.Root, name) }
+func (d *Dir) Path(name string) string { return filepath.Join(d.Root, name) }
 
 // LockID tells the lock file from those of copies.
-func (f *Dir) LockID() (LockFileID, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.lock == nil {
+func (d *Dir) LockID() (LockFileID, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.lock == nil {
 		return LockFileID{}, os.ErrClosed
 	}
-	return lockIDOf(f.lock)
+	return lockIDOf(d.lock)
 }
 
 // CheckInterval is how often a node looks whether its folder is there.
@@ -147,103 +147,103 @@ const CheckInterval = 5 * time.Second
 // Watch returns an error once the folder is gone, is another one or can't be
 // written to. Open files go on working without it, so nothing else would tell
 // that what they take will not be there at the next start.
-func (f *Dir) Watch(ctx context.Context) error {
+func (d *Dir) Watch(ctx context.Context) error {
 	for {
 		if err := syncutil.Sleep(ctx, CheckInterval); err != nil {
 			return nil
 		}
-		if err := f.check(); err != nil {
+		if err := d.check(); err != nil {
 			return fmt.Errorf("%w: %w", ErrStorage, err)
 		}
 	}
 }
 
 // check tells what is wrong with the folder, nil if nothing is.
-func (f *Dir) check() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.lock == nil {
+func (d *Dir) check() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.lock == nil {
 		return nil // released: no concern of this node's any more
 	}
-	there, err := os.Stat(f.Path(LockFile))
+	there, err := os.Stat(d.Path(LockFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s was removed, or moved away, under the running node", f.Root)
+		return fmt.Errorf("%s was removed, or moved away, under the running node", d.Root)
 	}
 	if err != nil {
-		return fmt.Errorf("%s can't be looked at: %w", f.Root, err)
+		return fmt.Errorf("%s can't be looked at: %w", d.Root, err)
 	}
-	if mine, err := f.lock.Stat(); err == nil && !os.SameFile(there, mine) {
-		return fmt.Errorf("%s was replaced by another under the running node", f.Root)
+	if mine, err := d.lock.Stat(); err == nil && !os.SameFile(there, mine) {
+		return fmt.Errorf("%s was replaced by another under the running node", d.Root)
 	}
-	if err := writable(f.Root); err != nil {
-		return fmt.Errorf("%s can't be written to: %w", f.Root, err)
+	if err := writable(d.Root); err != nil {
+		return fmt.Errorf("%s can't be written to: %w", d.Root, err)
 	}
 	return nil
 }
 
 // Release unlocks the folder.
-func (f *Dir) Release() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.lock != nil {
-		_ = f.lock.Close()
-		f.lock = nil
+func (d *Dir) Release() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.lock != nil {
+		_ = d.lock.Close()
+		d.lock = nil
 	}
 }
 
 // Read fills v from a file of the folder; found is false if there is none.
-func (f *Dir) Read(name string, v any) (found bool, err error) {
-	b, err := os.ReadFile(f.Path(name))
+func (d *Dir) Read(name string, v any) (found bool, err error) {
+	b, err := os.ReadFile(d.Path(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
 	if err != nil {
-		return false, &Error{Dir: f.Root, Kind: ErrDamaged, Text: fmt.Sprintf("%s can't be read: %v", name, err)}
+		return false, &Error{Dir: d.Root, Kind: ErrDamaged, Text: fmt.Sprintf("%s can't be read: %v", name, err)}
 	}
 	var head struct {
 		Format int `json:"format"`
 	}
 	if err := json.Unmarshal(b, &head); err != nil || head.Format < 1 {
 		return false, &Error{
-			Dir: f.Root, Kind: ErrDamaged,
+			Dir: d.Root, Kind: ErrDamaged,
 			Text: fmt.Sprintf("%s is damaged or cut short (%d bytes); restore the folder, or start with an empty one as a new node", name, len(b)),
 		}
 	}
 	if head.Format > Format {
 		return false, &Error{
-			Dir: f.Root, Kind: ErrNewer,
+			Dir: d.Root, Kind: ErrNewer,
 			Text: fmt.Sprintf("%s has format %d, this version knows up to %d; run the newer version", name, head.Format, Format),
 		}
 	}
 	if err := json.Unmarshal(b, v); err != nil {
-		return false, &Error{Dir: f.Root, Kind: ErrDamaged, Text: fmt.Sprintf("%s is damaged: %v", name, err)}
+		return false, &Error{Dir: d.Root, Kind: ErrDamaged, Text: fmt.Sprintf("%s is damaged: %v", name, err)}
 	}
 	return true, nil
 }
 
 // Write replaces a file of the folder; once it returns nil the new content
 // survives a loss of power, and at no moment is there half a file.
-func (f *Dir) Write(name string, v any) error {
+func (d *Dir) Write(name string, v any) error {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		return err
 	}
 	if name == PeersFile { // the other files are written under locks that status needs
-		f.Monitor.awaitSpace()
+		d.Monitor.awaitSpace()
 	}
-	of := stepsOfFile[name]
-	err = failpoint.Around(f.Hooks, of.write, of.renamed, func() error {
-		tmp := f.Path(name + ".tmp")
+	points := failpointsByFile[name]
+	err = failpoint.Around(d.Hooks, points.write, points.renamed, func() error {
+		tmp := d.Path(name + ".tmp")
 		if err := WriteSynced(tmp, append(b, '\n')); err != nil {
 			return err
 		}
-		return os.Rename(tmp, f.Path(name))
+		return os.Rename(tmp, d.Path(name))
 	})
 	if err == nil {
-		err = SyncDir(f.Root)
+		err = SyncDir(d.Root)
 	}
 	if err == nil {
-		err = failpoint.Hit(f.Hooks, of.written)
+		err = failpoint.Hit(d.Hooks, points.written)
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
@@ -271,10 +271,10 @@ func SyncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// fileSteps are those around the writing of a file of the folder.
-type fileSteps struct{ write, renamed, written failpoint.Name }
+// fileFailpoints are those around the writing of a file of the folder.
+type fileFailpoints struct{ write, renamed, written failpoint.Name }
 
-var stepsOfFile = map[string]fileSteps{
+var failpointsByFile = map[string]fileFailpoints{
 	IdentityFile: {failpoint.IdentityWrite, failpoint.IdentityRenamed, failpoint.IdentityWritten},
 	PromiseFile:  {failpoint.PromiseWrite, failpoint.PromiseRenamed, failpoint.PromiseWritten},
 	PeersFile:    {failpoint.AddressesWrite, failpoint.AddressesRenamed, failpoint.AddressesWritten},

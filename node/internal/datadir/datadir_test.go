@@ -9,7 +9,7 @@ import (
 )
 
 // Every fault of a data folder is one clear error of its kind that names the folder.
-func TestFolder_Faults(t *testing.T) {
+func TestOpenIdentity_Errors(t *testing.T) {
 	write := func(name, content string) func(t *testing.T, dir string) {
 		return func(t *testing.T, dir string) {
 			if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
@@ -17,17 +17,17 @@ func TestFolder_Faults(t *testing.T) {
 			}
 		}
 	}
-	const sound = `{"format":1,"node_id":"n1","boot":3,"cluster_id":"X"}`
+	const valid = `{"format":1,"node_id":"n1","boot":3,"cluster_id":"X"}`
 	for _, c := range []struct {
 		name  string
 		setup func(t *testing.T, dir string)
 		id    string
 		want  error
-		says  string
+		text  string
 	}{
-		{"sound", write(IdentityFile, sound), "", nil, ""},
-		{"another ID", write(IdentityFile, sound), "n2", ErrOtherID, "belongs to node n1, not to n2"},
-		{"truncated", write(IdentityFile, sound[:20]), "", ErrDamaged, "cut short"},
+		{"sound", write(IdentityFile, valid), "", nil, ""},
+		{"another ID", write(IdentityFile, valid), "n2", ErrOtherID, "belongs to node n1, not to n2"},
+		{"truncated", write(IdentityFile, valid[:20]), "", ErrDamaged, "cut short"},
 		{"empty", write(IdentityFile, ""), "", ErrDamaged, "cut short"},
 		{"newer", write(IdentityFile, `{"format":2,"node":"?"}`), "", ErrNewer, "run the newer version"},
 		{"no node in it", write(IdentityFile, `{"format":1}`), "", ErrDamaged, "names no node"},
@@ -50,8 +50,8 @@ func TestFolder_Faults(t *testing.T) {
 			if err == nil {
 				return
 			}
-			if !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), dir) {
-				t.Errorf("error %q does not say %q and the folder", err, c.says)
+			if !strings.Contains(err.Error(), c.text) || !strings.Contains(err.Error(), dir) {
+				t.Errorf("error %q does not say %q and the folder", err, c.text)
 			}
 			if after, _ := os.ReadFile(filepath.Join(dir, IdentityFile)); string(after) != string(before) {
 				t.Errorf("the refused start changed %s to %q", IdentityFile, after)
@@ -60,7 +60,7 @@ func TestFolder_Faults(t *testing.T) {
 	}
 }
 
-func TestFolder_InUse(t *testing.T) {
+func TestOpen_LockIsExclusive(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	f, err := Open(dir)
 	if err != nil {
@@ -84,7 +84,7 @@ func TestFolder_InUse(t *testing.T) {
 
 // The boot number grows with every start, and the proof of a restart needs the
 // same kernel.
-func TestIdentity_Boots(t *testing.T) {
+func TestIdentity_AcrossRestarts(t *testing.T) {
 	dir := t.TempDir()
 	start := func(dir, kernel string) *Identity {
 		t.Helper()
@@ -118,7 +118,7 @@ func TestIdentity_Boots(t *testing.T) {
 	}
 }
 
-func TestIdentity_OneCluster(t *testing.T) {
+func TestIdentity_AdoptsOneCluster(t *testing.T) {
 	f, err := Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -25,23 +25,23 @@ const (
 	DiskPollInterval = 100 * time.Millisecond
 )
 
-// diskState is the condition of the data directory's disk at one moment.
-type diskState struct {
+// DiskState is the condition of the data directory's disk at one moment.
+type DiskState struct {
 	slowAfter   time.Duration // a write that takes this long is slow
 	Pending     time.Duration // age of the oldest unfinished write
 	lastSlow    time.Duration // duration of the last slow write, if it was recent
 	Free, total uint64        // bytes; both 0 if unknown
 }
 
-func (s diskState) full() bool { return s.Free < min(minFreeBytes, s.total/10) }
+func (s DiskState) full() bool { return s.Free < min(minFreeBytes, s.total/10) }
 
-func (s diskState) Blocked() bool { return s.Pending >= blockedWriteFactor*s.slowAfter }
+func (s DiskState) Blocked() bool { return s.Pending >= blockedWriteFactor*s.slowAfter }
 
 // Slow reports whether a write is overdue, or would have to wait for space.
-func (s diskState) Slow() bool { return s.Pending >= s.slowAfter || s.full() }
+func (s DiskState) Slow() bool { return s.Pending >= s.slowAfter || s.full() }
 
 // WriteErr says why the node cannot write, or is nil.
-func (s diskState) WriteErr() error {
+func (s DiskState) WriteErr() error {
 	switch {
 	case s.full():
 		return fmt.Errorf("disk is full (%d KiB free): writes resume when space is freed on the data directory's file system", s.Free>>10)
@@ -51,7 +51,7 @@ func (s diskState) WriteErr() error {
 	return nil
 }
 
-func (s diskState) Warnings() []string {
+func (s DiskState) Warnings() []string {
 	var all []string
 	if took := max(s.Pending, s.lastSlow); took >= s.slowAfter/2 {
 		all = append(all, fmt.Sprintf("disk is slow: a raft log write took %v", took.Round(time.Millisecond)))
@@ -79,8 +79,8 @@ type DiskMonitor struct {
 }
 
 // NewDiskMonitor returns a monitor for dir. A write that takes slowAfter counts as slow.
-func NewDiskMonitor(dir string, slowAfter time.Duration, seams *failpoint.Hooks) *DiskMonitor {
-	m := &DiskMonitor{slowAfter: slowAfter, space: failpoint.Internal(seams).DiskSpace}
+func NewDiskMonitor(dir string, slowAfter time.Duration, hooks *failpoint.Hooks) *DiskMonitor {
+	m := &DiskMonitor{slowAfter: slowAfter, space: failpoint.Internal(hooks).DiskSpace}
 	if m.space == nil {
 		m.space = func() (free, total uint64) { return diskSpace(dir) }
 	}
@@ -88,10 +88,10 @@ func NewDiskMonitor(dir string, slowAfter time.Duration, seams *failpoint.Hooks)
 }
 
 // State does not touch the disk.
-func (m *DiskMonitor) State() diskState {
+func (m *DiskMonitor) State() DiskState {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s := diskState{slowAfter: m.slowAfter, Free: m.free, total: m.total}
+	s := DiskState{slowAfter: m.slowAfter, Free: m.free, total: m.total}
 	if len(m.writes) > 0 {
 		s.Pending = time.Since(m.writes[0])
 	}

@@ -18,10 +18,10 @@ func (r DivergedRecord) Err(dir string) error {
 }
 
 // CheckNotDiverged refuses a data directory that has the mark.
-func CheckNotDiverged(f *Dir) error {
+func CheckNotDiverged(d *Dir) error {
 	var r DivergedRecord
-	if found, err := f.Read(DivergedFile, &r); !found {
+	if found, err := d.Read(DivergedFile, &r); !found {
 		return err
 	}
-	return r.Err(f.Root)
+	return r.Err(d.Root)
 }

@@ -15,7 +15,7 @@ import (
 // Identity is who this node is: kept in the data folder but for the nonce and
 // the instance ID, which are this process's.
 type Identity struct {
-	folder     *Dir
+	dir        *Dir
 	ID         string // node ID
 	Nonce      string // of this start
 	InstanceID string // host:pid:uuid
@@ -42,21 +42,21 @@ type IdentityRecord struct {
 
 // OpenIdentity reads or makes the identity in the folder and raises the boot
 // number, on disk before it is used. See checkLocation for moved.
-func OpenIdentity(f *Dir, wantID, kernelBoot string, moved bool) (*Identity, error) {
+func OpenIdentity(d *Dir, wantID, kernelBoot string, moved bool) (*Identity, error) {
 	var rec IdentityRecord
-	found, err := f.Read(IdentityFile, &rec)
+	found, err := d.Read(IdentityFile, &rec)
 	if err != nil {
 		return nil, err
 	}
 	if found && rec.NodeID == "" {
-		return nil, &Error{Dir: f.Root, Kind: ErrDamaged, Text: IdentityFile + " names no node"}
+		return nil, &Error{Dir: d.Root, Kind: ErrDamaged, Text: IdentityFile + " names no node"}
 	}
 	if !found {
 		// A log without an identity is half a folder: guessing an ID could put a
 		// vote of one node under the name of another.
-		if _, err := os.Stat(f.Path(RaftFile)); err == nil {
+		if _, err := os.Stat(d.Path(RaftFile)); err == nil {
 			return nil, &Error{
-				Dir: f.Root, Kind: ErrDamaged,
+				Dir: d.Root, Kind: ErrDamaged,
 				Text: fmt.Sprintf("%s is missing but %s is there; restore it, or start with an empty folder as a new node", IdentityFile, RaftFile),
 			}
 		}
@@ -72,7 +72,7 @@ func OpenIdentity(f *Dir, wantID, kernelBoot string, moved bool) (*Identity, err
 	}
 	if wantID != "" && wantID != rec.NodeID {
 		return nil, &Error{
-			Dir: f.Root, Kind: ErrOtherID,
+			Dir: d.Root, Kind: ErrOtherID,
 			Text: fmt.Sprintf("belongs to node %s, not to %s; drop the ID, or give this node a folder of its own", rec.NodeID, wantID),
 		}
 	}
@@ -80,21 +80,21 @@ func OpenIdentity(f *Dir, wantID, kernelBoot string, moved bool) (*Identity, err
 		kernelBoot = readKernelBoot()
 	}
 	id := &Identity{
-		folder: f, ID: rec.NodeID, Nonce: RandomHex(16), kernelBoot: kernelBoot,
+		dir: d, ID: rec.NodeID, Nonce: RandomHex(16), kernelBoot: kernelBoot,
 		InstanceID: newInstanceID(), Previous: rec, Fresh: !found,
 	}
 	rec.Format = Format
 	rec.Boot++
 	rec.KernelBoot = kernelBoot
-	if rec.LockFileID, err = f.LockID(); err != nil {
+	if rec.LockFileID, err = d.LockID(); err != nil {
 		rec.LockFileID = LockFileID{} // a system that can't tell
 	}
 	id.Record = rec
 	if err := id.checkLocation(moved); err != nil {
 		return nil, err
 	}
-	if err := f.Write(IdentityFile, id.Record); err != nil {
-		return nil, &Error{Dir: f.Root, Kind: err, Text: err.Error()}
+	if err := d.Write(IdentityFile, id.Record); err != nil {
+		return nil, &Error{Dir: d.Root, Kind: err, Text: err.Error()}
 	}
 	return id, nil
 }
@@ -118,7 +118,7 @@ func (id *Identity) Adopt(clusterID string) error {
 	rec := id.Record
 	if rec.ClusterID != "" && rec.ClusterID != clusterID {
 		return &Error{
-			Dir: id.folder.Root, Kind: ErrOtherCluster,
+			Dir: id.dir.Root, Kind: ErrOtherCluster,
 			Text: fmt.Sprintf("belongs to cluster %s, not to %s", rec.ClusterID, clusterID),
 		}
 	}
@@ -126,7 +126,7 @@ func (id *Identity) Adopt(clusterID string) error {
 		return nil
 	}
 	rec.ClusterID = clusterID
-	if err := id.folder.Write(IdentityFile, rec); err != nil {
+	if err := id.dir.Write(IdentityFile, rec); err != nil {
 		return fmt.Errorf("%w: %w", ErrStorage, err)
 	}
 	id.Record = rec
@@ -150,7 +150,7 @@ func (id *Identity) SetPromised() error {
 	}
 	rec := id.Record
 	rec.Promised = true
-	if err := id.folder.Write(IdentityFile, rec); err != nil {
+	if err := id.dir.Write(IdentityFile, rec); err != nil {
 		return err
 	}
 	id.Record = rec
@@ -167,7 +167,7 @@ func (id *Identity) ClearReattached() error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	id.Record.Reattached = false
-	return id.folder.Write(IdentityFile, id.Record)
+	return id.dir.Write(IdentityFile, id.Record)
 }
 
 // RestoreLocation records the lock file and the kernel of the previous start again.
@@ -176,7 +176,7 @@ func (id *Identity) RestoreLocation() error {
 	defer id.mu.Unlock()
 	rec := id.Record
 	rec.LockFileID, rec.KernelBoot = id.Previous.LockFileID, id.Previous.KernelBoot
-	return id.folder.Write(IdentityFile, rec)
+	return id.dir.Write(IdentityFile, rec)
 }
 
 // SameHost tells whether the former boot ran under this very kernel on this

@@ -42,7 +42,7 @@ func (m LockFileID) String() string {
 // Inodes and dates of birth outlive reboots and mounts. Device numbers don't,
 // so one that differs says something only under the kernel that gave out both.
 // Without a boot ID nothing tells a reboot from another device.
-func elsewhere(before, now IdentityRecord) string {
+func locationChange(before, now IdentityRecord) string {
 	switch {
 	case before.Inode == 0 || now.Inode == 0:
 		return ""
@@ -59,22 +59,22 @@ func elsewhere(before, now IdentityRecord) string {
 // file on another device, with no sign of the original on this machine.
 func (id *Identity) checkLocation(moved bool) error {
 	before := id.Previous
-	if id.Moved = elsewhere(before, id.Record); id.Moved == "" || moved {
+	if id.Moved = locationChange(before, id.Record); id.Moved == "" || moved {
 		return nil
 	}
 	if !before.sameFile(id.Record.LockFileID) {
-		return copied(id.folder, id.ID, id.Moved)
+		return copiedError(id.dir, id.ID, id.Moved)
 	}
 	if why := originalInUse(before.LockFileID); why != "" {
-		return copied(id.folder, id.ID, id.Moved+"; "+why)
+		return copiedError(id.dir, id.ID, id.Moved+"; "+why)
 	}
 	id.Record.Reattached = true
 	return nil
 }
 
 // copied is the refusal to start on a folder that is elsewhere.
-func copied(f *Dir, nodeID, why string) error {
-	return &Error{Dir: f.Root, Kind: ErrCopied, Text: fmt.Sprintf(
+func copiedError(d *Dir, nodeID, why string) error {
+	return &Error{Dir: d.Root, Kind: ErrCopied, Text: fmt.Sprintf(
 		"it is not the folder on which node %s was last started but a copy, or it was moved, restored or mounted anew: %s. "+
 			"A copy that runs beside the original is one voter twice: two leaders are possible then, and two owners of a key. "+
 			"If this is all that is left of the original, as it was when the node last stopped, start it once with --moved (node.Config.Moved). "+

@@ -10,7 +10,7 @@ import (
 )
 
 // What changes by itself is no copy; what tells two files apart is.
-func TestCopies_Elsewhere(t *testing.T) {
+func TestLocationChange(t *testing.T) {
 	was := IdentityRecord{KernelBoot: "k1", LockFileID: LockFileID{Device: 2049, Inode: 12, Born: time.Unix(1_700_000_000, 123_456_789).UTC()}}
 	for _, c := range []struct {
 		name string
@@ -42,7 +42,7 @@ func TestCopies_Elsewhere(t *testing.T) {
 	} {
 		before, now := was, was
 		c.edit(&before, &now)
-		got := elsewhere(before, now)
+		got := locationChange(before, now)
 		if got == "" != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
@@ -52,7 +52,7 @@ func TestCopies_Elsewhere(t *testing.T) {
 // A copied folder is refused and left as it is, until it is said that it was
 // moved; then it is the
 // original, but proves nothing of the former start.
-func TestCopies_Refused(t *testing.T) {
+func TestOpenIdentity_RejectsCopyUnlessMoved(t *testing.T) {
 	start := func(dir string, moved bool) (*Identity, error) {
 		t.Helper()
 		f, err := Open(dir)
@@ -78,12 +78,12 @@ func TestCopies_Refused(t *testing.T) {
 	if !errors.Is(err, ErrCopied) {
 		t.Fatalf("on a copy: %v", err)
 	}
-	for _, says := range []string{
+	for _, text := range []string{
 		"data folder " + copied + ": it is not the folder on which node " + first.ID + " was last started but a copy, or it was moved, restored or mounted anew: its lock file was inode ",
 		"one voter twice", "start it once with --moved (node.Config.Moved)", "an empty folder joins as a new node",
 	} {
-		if !strings.Contains(err.Error(), says) {
-			t.Errorf("error %q does not say %q", err, says)
+		if !strings.Contains(err.Error(), text) {
+			t.Errorf("error %q does not say %q", err, text)
 		}
 	}
 	if after, _ := os.ReadFile(filepath.Join(copied, IdentityFile)); string(after) != string(record) {

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// born is when the file that is open as f was made; zero where the file system
+// birthTime is when the file that is open as f was made; zero where the file system
 // does not know.
-func born(f *os.File) time.Time {
+func birthTime(f *os.File) time.Time {
 	var st unix.Statx_t
 	err := unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH, unix.STATX_BTIME, &st)
 	if err != nil || st.Mask&unix.STATX_BTIME == 0 {

@@ -14,7 +14,7 @@ func TestLockHolder(t *testing.T) {
 `
 	for _, c := range []struct {
 		name string
-		mark LockFileID
+		id   LockFileID
 		want int
 	}{
 		{"same process", LockFileID{Device: unix.Mkdev(0, 33), Inode: 12, PID: 50}, 50},
@@ -24,7 +24,7 @@ func TestLockHolder(t *testing.T) {
 		{"no PID recorded", LockFileID{Device: unix.Mkdev(0xfe, 16), Inode: 12}, 50},
 		{"no PID recorded, not locked", LockFileID{Device: unix.Mkdev(7, 1), Inode: 12}, 0},
 	} {
-		if got := lockHolder(locks, c.mark, 40); got != c.want {
+		if got := lockHolder(locks, c.id, 40); got != c.want {
 			t.Errorf("%s: holder %d, want %d", c.name, got, c.want)
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// born is not asked for on this system.
-func born(*os.File) time.Time { return time.Time{} }
+// birthTime is not asked for on this system.
+func birthTime(*os.File) time.Time { return time.Time{} }
 
 func diskSequence(uint64) uint64 { return 0 }
 

@@ -40,5 +40,5 @@ func lockIDOf(f *os.File) (LockFileID, error) {
 		return LockFileID{}, errors.ErrUnsupported
 	}
 	device := uint64(sys.Dev)
-	return LockFileID{Device: device, Inode: sys.Ino, Born: born(f), Disk: diskSequence(device), PID: os.Getpid()}, nil
+	return LockFileID{Device: device, Inode: sys.Ino, Born: birthTime(f), Disk: diskSequence(device), PID: os.Getpid()}, nil
 }

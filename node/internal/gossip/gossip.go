@@ -118,17 +118,17 @@ func (g *Gossip) LocalState(bool) []byte          { return nil }
 func (g *Gossip) MergeRemoteState([]byte, bool)   {}
 
 // NotifyJoin implements memberlist.EventDelegate.
-func (g *Gossip) NotifyJoin(n *memberlist.Node) { g.note(n, "alive") }
+func (g *Gossip) NotifyJoin(n *memberlist.Node) { g.record(n, "alive") }
 
 // NotifyUpdate implements memberlist.EventDelegate.
-func (g *Gossip) NotifyUpdate(n *memberlist.Node) { g.note(n, "alive") }
+func (g *Gossip) NotifyUpdate(n *memberlist.Node) { g.record(n, "alive") }
 
 // NotifyLeave implements memberlist.EventDelegate. Memberlist does not say
 // whether the node left or died; the node itself has, if it could.
-func (g *Gossip) NotifyLeave(n *memberlist.Node) { g.note(n, "dead") }
+func (g *Gossip) NotifyLeave(n *memberlist.Node) { g.record(n, "dead") }
 
-// note runs under memberlist's lock: it must not block.
-func (g *Gossip) note(n *memberlist.Node, state string) {
+// record runs under memberlist's lock: it must not block.
+func (g *Gossip) record(n *memberlist.Node, state string) {
 	var meta Meta
 	if json.Unmarshal(n.Meta, &meta) != nil || meta.Addr == "" {
 		meta.Addr = n.Address()

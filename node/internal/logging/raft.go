@@ -15,28 +15,28 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raftLogger turns hclog into slog. Raft speaks of its ordinary life at info
+// RaftLogger turns hclog into slog. Raft speaks of its ordinary life at info
 // and warn; only its errors are worth a line of ours at more than debug.
-type raftLogger struct {
-	log  *slog.Logger
-	rare *Limiter // keeps what raft repeats at every try to one line in a while
-	name string
-	args []any
+type RaftLogger struct {
+	log     *slog.Logger
+	limiter *Limiter // keeps what raft repeats at every try to one line in a while
+	name    string
+	args    []any
 	// NonVoter reports a peer whose failure needs no warning, such as a replica that
 	// a deploy has replaced. It may be nil.
 	NonVoter func(id string) bool
 }
 
-var _ hclog.Logger = (*raftLogger)(nil)
+var _ hclog.Logger = (*RaftLogger)(nil)
 
-func NewRaftLogger(l *slog.Logger) *raftLogger {
-	return &raftLogger{log: l.With("part", "raft"), rare: NewLimiter(raftSayInterval)}
+func NewRaftLogger(l *slog.Logger) *RaftLogger {
+	return &RaftLogger{log: l.With("part", "raft"), limiter: NewLimiter(raftLogInterval)}
 }
 
-// raftSayInterval is how often raft's complaint about one peer is written.
-const raftSayInterval = time.Minute
+// raftLogInterval is how often raft's complaint about one peer is written.
+const raftLogInterval = time.Minute
 
-func (l *raftLogger) level(level hclog.Level) slog.Level {
+func (l *RaftLogger) level(level hclog.Level) slog.Level {
 	if level >= hclog.Error {
 		return slog.LevelWarn
 	}
@@ -44,7 +44,7 @@ func (l *raftLogger) level(level hclog.Level) slog.Level {
 }
 
 // Log implements hclog.Logger.
-func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
+func (l *RaftLogger) Log(level hclog.Level, msg string, args ...any) {
 	to := l.level(level)
 	if msg == "failed to accept connection" {
 		to = slog.LevelDebug // at each stop: the transport under raft is closed first
@@ -64,7 +64,7 @@ func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 		}
 	}
 	if to > slog.LevelDebug {
-		ok, skipped := l.rare.count(msg + aboutPeer(args))
+		ok, skipped := l.limiter.count(msg + peerKey(args))
 		if !ok {
 			return
 		}
@@ -75,8 +75,8 @@ func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	l.log.Log(context.Background(), to, msg, args...)
 }
 
-// aboutPeer is the peer that raft's line is about, "" for none.
-func aboutPeer(args []any) string {
+// peerKey is the peer that raft's line is about, "" for none.
+func peerKey(args []any) string {
 	for i := 0; i+1 < len(args); i += 2 {
 		switch args[i] {
 		case "peer", "target", "id":
@@ -99,37 +99,37 @@ func peerID(args []any) string {
 	return ""
 }
 
-func (l *raftLogger) Trace(string, ...any)          {}
-func (l *raftLogger) Debug(msg string, args ...any) { l.Log(hclog.Debug, msg, args...) }
-func (l *raftLogger) Info(msg string, args ...any)  { l.Log(hclog.Info, msg, args...) }
-func (l *raftLogger) Warn(msg string, args ...any)  { l.Log(hclog.Warn, msg, args...) }
-func (l *raftLogger) Error(msg string, args ...any) { l.Log(hclog.Error, msg, args...) }
-func (l *raftLogger) IsTrace() bool                 { return false }
-func (l *raftLogger) IsDebug() bool                 { return l.log.Enabled(context.Background(), slog.LevelDebug) }
-func (l *raftLogger) IsInfo() bool                  { return l.IsDebug() }
-func (l *raftLogger) IsWarn() bool                  { return l.IsDebug() }
-func (l *raftLogger) IsError() bool                 { return l.log.Enabled(context.Background(), slog.LevelWarn) }
-func (l *raftLogger) ImpliedArgs() []any            { return l.args }
-func (l *raftLogger) Name() string                  { return l.name }
-func (l *raftLogger) SetLevel(hclog.Level)          {}
-func (l *raftLogger) GetLevel() hclog.Level         { return hclog.Debug }
-func (l *raftLogger) Named(name string) hclog.Logger {
+func (l *RaftLogger) Trace(string, ...any)          {}
+func (l *RaftLogger) Debug(msg string, args ...any) { l.Log(hclog.Debug, msg, args...) }
+func (l *RaftLogger) Info(msg string, args ...any)  { l.Log(hclog.Info, msg, args...) }
+func (l *RaftLogger) Warn(msg string, args ...any)  { l.Log(hclog.Warn, msg, args...) }
+func (l *RaftLogger) Error(msg string, args ...any) { l.Log(hclog.Error, msg, args...) }
+func (l *RaftLogger) IsTrace() bool                 { return false }
+func (l *RaftLogger) IsDebug() bool                 { return l.log.Enabled(context.Background(), slog.LevelDebug) }
+func (l *RaftLogger) IsInfo() bool                  { return l.IsDebug() }
+func (l *RaftLogger) IsWarn() bool                  { return l.IsDebug() }
+func (l *RaftLogger) IsError() bool                 { return l.log.Enabled(context.Background(), slog.LevelWarn) }
+func (l *RaftLogger) ImpliedArgs() []any            { return l.args }
+func (l *RaftLogger) Name() string                  { return l.name }
+func (l *RaftLogger) SetLevel(hclog.Level)          {}
+func (l *RaftLogger) GetLevel() hclog.Level         { return hclog.Debug }
+func (l *RaftLogger) Named(name string) hclog.Logger {
 	return l.ResetNamed(strings.Trim(l.name+"."+name, "."))
 }
 
-func (l *raftLogger) With(args ...any) hclog.Logger {
-	return &raftLogger{log: l.log.With(args...), rare: l.rare, name: l.name, args: append(append([]any(nil), l.args...), args...)}
+func (l *RaftLogger) With(args ...any) hclog.Logger {
+	return &RaftLogger{log: l.log.With(args...), limiter: l.limiter, name: l.name, args: append(append([]any(nil), l.args...), args...)}
 }
 
-func (l *raftLogger) ResetNamed(name string) hclog.Logger {
-	return &raftLogger{log: l.log, rare: l.rare, name: name, args: l.args}
+func (l *RaftLogger) ResetNamed(name string) hclog.Logger {
+	return &RaftLogger{log: l.log, limiter: l.limiter, name: name, args: l.args}
 }
 
-func (l *raftLogger) StandardLogger(o *hclog.StandardLoggerOptions) *log.Logger {
+func (l *RaftLogger) StandardLogger(o *hclog.StandardLoggerOptions) *log.Logger {
 	return log.New(l.StandardWriter(o), "", 0)
 }
 
-func (l *raftLogger) StandardWriter(*hclog.StandardLoggerOptions) io.Writer {
+func (l *RaftLogger) StandardWriter(*hclog.StandardLoggerOptions) io.Writer {
 	return &lineWriter{emit: func(line string) { l.Log(hclog.Debug, line) }}
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
-// logWriter writes a leader's entries while they go out to its followers, so
+// asyncAppender writes a leader's entries while they go out to its followers, so
 // that the two take their time side by side. Raft counts the leader's own copy
 // as soon as StoreLogs returns. What keeps that true is the gate: a follower's
 // acknowledgement reaches raft only once all that it covers is durable here,
@@ -19,7 +19,7 @@ import (
 // Nothing else sees the difference: every other use of the log and of term and
 // vote first waits until what is queued is written. So an answer that a former
 // leader gives to a new one, which has it save a new term, is true as well.
-type logWriter struct {
+type asyncAppender struct {
 	write func([]*raft.Log) error // appends to the log; its fault is final
 
 	mu      sync.Mutex
@@ -55,78 +55,78 @@ func mayQueue(state raft.RaftState, servers []raft.Server, logs []*raft.Log) boo
 }
 
 // enqueue hands entries over to be written. It reports false when the queue is full.
-func (w *logWriter) enqueue(logs []*raft.Log) (bool, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (a *asyncAppender) enqueue(logs []*raft.Log) (bool, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	switch {
-	case w.err != nil:
-		return false, w.err
-	case w.closed:
+	case a.err != nil:
+		return false, a.err
+	case a.closed:
 		return false, errLogClosed
-	case len(w.queue)+len(logs) > maxQueuedLogs:
+	case len(a.queue)+len(logs) > maxQueuedLogs:
 		return false, nil
 	}
-	w.queue = append(w.queue, logs...)
-	if !w.running {
-		w.running = true
-		go w.run()
+	a.queue = append(a.queue, logs...)
+	if !a.running {
+		a.running = true
+		go a.run()
 	}
 	return true, nil
 }
 
 // run writes until there is nothing left, everything that has gathered at once.
-func (w *logWriter) run() {
+func (a *asyncAppender) run() {
 	for {
-		w.mu.Lock()
-		batch := w.queue
-		if len(batch) == 0 || w.closed || w.err != nil {
-			w.running = false
-			w.mu.Unlock()
-			w.changes.Send()
+		a.mu.Lock()
+		batch := a.queue
+		if len(batch) == 0 || a.closed || a.err != nil {
+			a.running = false
+			a.mu.Unlock()
+			a.changes.Send()
 			return
 		}
-		w.mu.Unlock()
-		err := w.write(batch)
-		w.mu.Lock()
+		a.mu.Unlock()
+		err := a.write(batch)
+		a.mu.Lock()
 		if err != nil {
-			w.err = err
-		} else if w.queue = w.queue[len(batch):]; len(w.queue) == 0 {
-			w.queue = nil
+			a.err = err
+		} else if a.queue = a.queue[len(batch):]; len(a.queue) == 0 {
+			a.queue = nil
 		}
-		w.mu.Unlock()
-		w.changes.Send()
+		a.mu.Unlock()
+		a.changes.Send()
 	}
 }
 
 // get finds an entry that is queued.
-func (w *logWriter) get(index uint64) (*raft.Log, bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if len(w.queue) == 0 || index < w.queue[0].Index || index > w.queue[len(w.queue)-1].Index {
+func (a *asyncAppender) get(index uint64) (*raft.Log, bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(a.queue) == 0 || index < a.queue[0].Index || index > a.queue[len(a.queue)-1].Index {
 		return nil, false
 	}
-	return w.queue[index-w.queue[0].Index], true
+	return a.queue[index-a.queue[0].Index], true
 }
 
-// durable returns nil once every entry up to index that was handed over is
+// waitDurable returns nil once every entry up to index that was handed over is
 // written, an error if it never will be or stopped closes first.
-func (w *logWriter) durable(index uint64, stopped <-chan struct{}) error {
+func (a *asyncAppender) waitDurable(index uint64, stopped <-chan struct{}) error {
 	var changed <-chan struct{}
 	for {
-		w.mu.Lock()
-		queued := len(w.queue) > 0 && w.queue[0].Index <= index
-		err := w.err
-		if err == nil && w.closed {
+		a.mu.Lock()
+		queued := len(a.queue) > 0 && a.queue[0].Index <= index
+		err := a.err
+		if err == nil && a.closed {
 			err = errLogClosed
 		}
-		w.mu.Unlock()
+		a.mu.Unlock()
 		switch {
 		case !queued:
 			return nil
 		case err != nil:
 			return err
 		case changed == nil: // look again once a change can't be missed
-			changed = w.changes.Wait()
+			changed = a.changes.Wait()
 			continue
 		}
 		select {
@@ -139,20 +139,20 @@ func (w *logWriter) durable(index uint64, stopped <-chan struct{}) error {
 }
 
 // drain waits until nothing is queued.
-func (w *logWriter) drain() error { return w.durable(^uint64(0), nil) }
+func (a *asyncAppender) drain() error { return a.waitDurable(^uint64(0), nil) }
 
 // close drops what is queued, as a crash would: raft has heard of no
 // acknowledgement that covers it. It waits for the write that is under way.
-func (w *logWriter) close() {
-	w.mu.Lock()
-	w.closed = true
-	w.mu.Unlock()
-	w.changes.Send()
+func (a *asyncAppender) close() {
+	a.mu.Lock()
+	a.closed = true
+	a.mu.Unlock()
+	a.changes.Send()
 	for {
-		changed := w.changes.Wait()
-		w.mu.Lock()
-		running := w.running
-		w.mu.Unlock()
+		changed := a.changes.Wait()
+		a.mu.Lock()
+		running := a.running
+		a.mu.Unlock()
 		if !running {
 			return
 		}

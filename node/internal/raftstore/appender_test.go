@@ -35,7 +35,7 @@ func TestMayQueue(t *testing.T) {
 	}
 }
 
-func TestLogWriter(t *testing.T) {
+func TestAsyncAppender(t *testing.T) {
 	entries := func(from, to uint64) (logs []*raft.Log) {
 		for i := from; i <= to; i++ {
 			logs = append(logs, &raft.Log{Index: i})
@@ -43,12 +43,12 @@ func TestLogWriter(t *testing.T) {
 		return logs
 	}
 	type writer struct {
-		*logWriter
+		*asyncAppender
 		allow chan error
 		wrote []int // entries of each write
 	}
 	start := func() *writer {
-		w := &writer{logWriter: &logWriter{}, allow: make(chan error)}
+		w := &writer{asyncAppender: &asyncAppender{}, allow: make(chan error)}
 		w.write = func(logs []*raft.Log) error {
 			err := <-w.allow
 			w.wrote = append(w.wrote, len(logs))
@@ -67,7 +67,7 @@ func TestLogWriter(t *testing.T) {
 	}
 	waits := func(w *writer, index uint64) chan error {
 		done := make(chan error, 1)
-		go func() { done <- w.durable(index, nil) }()
+		go func() { done <- w.waitDurable(index, nil) }()
 		synctest.Wait()
 		return done
 	}
@@ -124,7 +124,7 @@ func TestLogWriter(t *testing.T) {
 		queue(t, w, 1, 1)
 		stopped := make(chan struct{})
 		close(stopped)
-		if err := w.durable(1, stopped); !errors.Is(err, raft.ErrTransportShutdown) {
+		if err := w.waitDurable(1, stopped); !errors.Is(err, raft.ErrTransportShutdown) {
 			t.Errorf("durable: %v", err)
 		}
 		w.allow <- nil
@@ -138,7 +138,7 @@ func TestLogWriter(t *testing.T) {
 		synctest.Wait()
 		w.allow <- nil
 		<-closed
-		if err := w.durable(2, nil); !errors.Is(err, errLogClosed) {
+		if err := w.waitDurable(2, nil); !errors.Is(err, errLogClosed) {
 			t.Errorf("durable: %v", err)
 		}
 		if len(w.wrote) != 1 {

@@ -34,21 +34,21 @@ const (
 	boltMetaPage = 4
 	boltFreelist = 16
 
-	boltHead    = 16 // bytes of a page's, an element's and a bucket's head each
-	boltMeta    = 64
-	boltBucket  = 1 // flag of a leaf's element
-	boltMaxKey  = 32768
-	boltMaxTree = 64 // levels; a page splits in two at the least, so that is more than any file has
+	boltHeaderSize = 16 // bytes of a page's, an element's and a bucket's head each
+	boltMeta       = 64
+	boltBucket     = 1 // flag of a leaf's element
+	boltMaxKey     = 32768
+	boltMaxDepth   = 64 // levels; a page splits in two at the least, so that is more than any file has
 
-	// boltWhole is the size up to which a page is read at once; of a larger one
+	// boltReadLimit is the size up to which a page is read at once; of a larger one
 	// only heads and keys, most of it is values.
-	boltWhole = 64 << 10
+	boltReadLimit = 64 << 10
 )
 
 // stableKeys are the keys that a node keeps beside the log, with the bytes of
 // their values, -1 for any. Of a key that is damaged the value would be missing:
 // a vote, or the term.
-var stableKeys = map[string]int64{"CurrentTerm": 8, "LastVoteTerm": 8, "LastVoteCand": -1, "miw/journal": int64(len(journalID{}))}
+var stableKeys = map[string]int64{"CurrentTerm": 8, "LastVoteTerm": 8, "LastVoteCand": -1, "miw/journal": int64(len(walID{}))}
 
 var errEmpty = errors.New("empty")
 
@@ -70,27 +70,27 @@ func checkBolt(path string) error {
 	if st.Size() == 0 {
 		return errEmpty
 	}
-	return (&boltFile{file: f, size: st.Size()}).check()
+	return (&boltChecker{file: f, size: st.Size()}).check()
 }
 
-// boltFile is a walk over the pages of the newest transaction.
-type boltFile struct {
+// boltChecker is a walk over the pages of the newest transaction.
+type boltChecker struct {
 	file     io.ReaderAt
 	size     int64
 	pageSize int64
 	pages    uint64 // in use or free; what is beyond is room to grow
-	met      []bool // by page
+	visited  []bool // by page
 	depth    int
 	buffers  [][]byte // by depth
 }
 
-func (b *boltFile) check() error {
+func (b *boltChecker) check() error {
 	root, freelist, err := b.meta()
 	if err != nil {
 		return err
 	}
-	b.met = make([]bool, b.pages)
-	if err := b.walk(root, 0, nil, nil, b.rootEntry); err != nil {
+	b.visited = make([]bool, b.pages)
+	if err := b.walk(root, 0, nil, nil, b.checkRootEntry); err != nil {
 		return err
 	}
 	if freelist == boltNoPage {
@@ -101,26 +101,26 @@ func (b *boltFile) check() error {
 
 // meta reads both pages of meta data. Bolt makes do with one that is valid, but
 // goes back by a transaction if it is not the newer one: a vote may be in that.
-func (b *boltFile) meta() (root, freelist uint64, err error) {
+func (b *boltChecker) meta() (root, freelist uint64, err error) {
 	le := binary.LittleEndian
 	b.pageSize = 0
 	newest := uint64(0)
 	for id := range uint64(2) {
-		m := make([]byte, boltHead+boltMeta)
+		m := make([]byte, boltHeaderSize+boltMeta)
 		if _, err := b.file.ReadAt(m, int64(id)*b.pageSize); err != nil {
-			return 0, 0, pageFault(id, err)
+			return 0, 0, pageError(id, err)
 		}
-		head, m := m[:boltHead], m[boltHead:]
+		head, m := m[:boltHeaderSize], m[boltHeaderSize:]
 		sum := fnv.New64a()
 		_, _ = sum.Write(m[:boltMeta-8])
 		size := int64(le.Uint32(m[8:]))
 		switch {
 		case le.Uint32(m) != boltMagic, le.Uint64(m[56:]) != sum.Sum64(), le.Uint64(head) != id, le.Uint16(head[8:]) != boltMetaPage:
-			return 0, 0, pageFault(id, errors.New("its meta data is damaged"))
+			return 0, 0, pageError(id, errors.New("its meta data is damaged"))
 		case le.Uint32(m[4:]) != boltVersion:
-			return 0, 0, pageFault(id, fmt.Errorf("its format is %d, not %d", le.Uint32(m[4:]), boltVersion))
+			return 0, 0, pageError(id, fmt.Errorf("its format is %d, not %d", le.Uint32(m[4:]), boltVersion))
 		case size < 1024 || size > 1<<24 || size&(size-1) != 0 || id > 0 && size != b.pageSize:
-			return 0, 0, pageFault(id, fmt.Errorf("a page of %d bytes can't be", size))
+			return 0, 0, pageError(id, fmt.Errorf("a page of %d bytes can't be", size))
 		}
 		b.pageSize = size
 		if tx := le.Uint64(m[48:]); id == 0 || tx > newest {
@@ -133,7 +133,7 @@ func (b *boltFile) meta() (root, freelist uint64, err error) {
 	return root, freelist, nil
 }
 
-func pageFault(id uint64, err error) error {
+func pageError(id uint64, err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		err = errors.New("it is not there")
 	}
@@ -143,10 +143,10 @@ func pageFault(id uint64, err error) error {
 // visitor looks at an entry of a bucket.
 type visitor func(e boltEntry) error
 
-// rootEntry is a bucket, and all that is in it.
-func (b *boltFile) rootEntry(e boltEntry) error {
-	inside := map[string]visitor{"logs": logEntry, "conf": stableEntry}[string(e.key)]
-	if inside == nil || e.flags != boltBucket || e.size < boltHead || e.size > b.pageSize {
+// checkRootEntry is a bucket, and all that is in it.
+func (b *boltChecker) checkRootEntry(e boltEntry) error {
+	inside := map[string]visitor{"logs": checkLogEntry, "conf": checkStableEntry}[string(e.key)]
+	if inside == nil || e.flags != boltBucket || e.size < boltHeaderSize || e.size > b.pageSize {
 		return fmt.Errorf("%q is no bucket of raft's", e.key)
 	}
 	v, err := e.value()
@@ -156,7 +156,7 @@ func (b *boltFile) rootEntry(e boltEntry) error {
 	if root := binary.LittleEndian.Uint64(v); root != 0 {
 		return b.walk(root, 0, nil, nil, inside)
 	}
-	inner := v[boltHead:]
+	inner := v[boltHeaderSize:]
 	p, err := newBoltPage(inner)
 	switch le := binary.LittleEndian; {
 	case err != nil:
@@ -167,14 +167,14 @@ func (b *boltFile) rootEntry(e boltEntry) error {
 	return p.entries(nil, nil, inside)
 }
 
-func logEntry(e boltEntry) error {
+func checkLogEntry(e boltEntry) error {
 	if e.flags != 0 || len(e.key) != 8 || e.size == 0 {
 		return fmt.Errorf("%q is no index of an entry", e.key)
 	}
 	return nil
 }
 
-func stableEntry(e boltEntry) error {
+func checkStableEntry(e boltEntry) error {
 	size, known := stableKeys[string(e.key)]
 	if !known || e.flags != 0 || size >= 0 && size != e.size {
 		return fmt.Errorf("%q with %d bytes is nothing that a node keeps", e.key, e.size)
@@ -184,24 +184,24 @@ func stableEntry(e boltEntry) error {
 
 // walk checks a page and all below it, whose keys lie from least up to, and
 // without, below.
-func (b *boltFile) walk(id uint64, level int, least, below []byte, visit visitor) error {
+func (b *boltChecker) walk(id uint64, level int, low, high []byte, visit visitor) error {
 	b.depth++
 	defer func() { b.depth-- }()
 	p, err := b.page(id)
 	switch {
 	case err != nil:
-	case level > boltMaxTree:
+	case level > boltMaxDepth:
 		err = errors.New("it lies too deep")
 	case p.count == 0 && (level > 0 || !p.leaf):
 		err = errors.New("it is empty")
 	default:
-		err = p.entries(least, below, visit)
+		err = p.entries(low, high, visit)
 	}
 	if err != nil {
-		return pageFault(id, err)
+		return pageError(id, err)
 	}
 	for i, child := range p.children {
-		next := below
+		next := high
 		if i+1 < p.count {
 			next = p.keys[i+1]
 		}
@@ -214,8 +214,8 @@ func (b *boltFile) walk(id uint64, level int, least, below []byte, visit visitor
 
 // page reads a page that was not met before. What it returns is good until
 // another is read at the same depth.
-func (b *boltFile) page(id uint64) (*boltPage, error) {
-	buf, err := b.take(id, b.pageSize)
+func (b *boltChecker) page(id uint64) (*boltPage, error) {
+	buf, err := b.readPage(id, b.pageSize)
 	if err != nil {
 		return nil, err
 	}
@@ -228,18 +228,18 @@ func (b *boltFile) page(id uint64) (*boltPage, error) {
 		return nil, fmt.Errorf("with its overflow of %d pages it ends beyond the last", overflow)
 	}
 	for i := id; i <= id+overflow; i++ {
-		if b.met[i] {
+		if b.visited[i] {
 			return nil, fmt.Errorf("page %d is used twice", i)
 		}
-		b.met[i] = true
+		b.visited[i] = true
 	}
 	size := int64(1+overflow) * b.pageSize
 	if overflow > 0 {
 		read := size
-		if size > boltWhole {
-			read = min(size, boltHead+boltHead*int64(count))
+		if size > boltReadLimit {
+			read = min(size, boltHeaderSize+boltHeaderSize*int64(count))
 		}
-		if buf, err = b.take(id, read); err != nil {
+		if buf, err = b.readPage(id, read); err != nil {
 			return nil, err
 		}
 	}
@@ -256,8 +256,8 @@ func (b *boltFile) page(id uint64) (*boltPage, error) {
 	return p, nil
 }
 
-// take reads n bytes from the beginning of a page.
-func (b *boltFile) take(id uint64, n int64) ([]byte, error) {
+// readPage reads n bytes from the beginning of a page.
+func (b *boltChecker) readPage(id uint64, n int64) ([]byte, error) {
 	if id < 2 || id >= b.pages {
 		return nil, errors.New("there is no such page")
 	}
@@ -265,7 +265,7 @@ func (b *boltFile) take(id uint64, n int64) ([]byte, error) {
 		b.buffers = append(b.buffers, nil)
 	}
 	if int64(len(b.buffers[b.depth])) < n {
-		b.buffers[b.depth] = make([]byte, max(n, boltWhole))
+		b.buffers[b.depth] = make([]byte, max(n, boltReadLimit))
 	}
 	buf := b.buffers[b.depth][:n]
 	_, err := b.file.ReadAt(buf, int64(id)*b.pageSize)
@@ -273,25 +273,25 @@ func (b *boltFile) take(id uint64, n int64) ([]byte, error) {
 }
 
 // freelist checks the list of free pages.
-func (b *boltFile) freelist(id uint64) error {
+func (b *boltChecker) freelist(id uint64) error {
 	b.depth++
 	defer func() { b.depth-- }()
-	buf, err := b.take(id, b.pageSize)
+	buf, err := b.readPage(id, b.pageSize)
 	if err != nil {
-		return pageFault(id, err)
+		return pageError(id, err)
 	}
 	le := binary.LittleEndian
 	count := int64(le.Uint16(buf[10:]))
-	if le.Uint64(buf) != id || le.Uint16(buf[8:]) != boltFreelist || le.Uint32(buf[12:]) != 0 || boltHead+8*count > b.pageSize || b.met[id] {
-		return pageFault(id, errors.New("it is no list of free pages"))
+	if le.Uint64(buf) != id || le.Uint16(buf[8:]) != boltFreelist || le.Uint32(buf[12:]) != 0 || boltHeaderSize+8*count > b.pageSize || b.visited[id] {
+		return pageError(id, errors.New("it is no list of free pages"))
 	}
-	b.met[id] = true
+	b.visited[id] = true
 	for i := range count {
-		free := le.Uint64(buf[boltHead+8*i:])
-		if free < 2 || free >= b.pages || b.met[free] {
-			return pageFault(id, fmt.Errorf("page %d is in use or free twice", free))
+		free := le.Uint64(buf[boltHeaderSize+8*i:])
+		if free < 2 || free >= b.pages || b.visited[free] {
+			return pageError(id, fmt.Errorf("page %d is in use or free twice", free))
 		}
-		b.met[free] = true
+		b.visited[free] = true
 	}
 	return nil
 }
@@ -319,7 +319,7 @@ type boltEntry struct {
 
 // newBoltPage reads the head of a page whose beginning is buf.
 func newBoltPage(buf []byte) (*boltPage, error) {
-	if len(buf) < boltHead {
+	if len(buf) < boltHeaderSize {
 		return nil, errors.New("it is too small")
 	}
 	flags := binary.LittleEndian.Uint16(buf[8:])
@@ -327,22 +327,22 @@ func newBoltPage(buf []byte) (*boltPage, error) {
 	switch {
 	case flags != boltLeaf && flags != boltBranch:
 		return nil, fmt.Errorf("its type is %#x", flags)
-	case len(buf) < boltHead+boltHead*p.count:
+	case len(buf) < boltHeaderSize+boltHeaderSize*p.count:
 		return nil, fmt.Errorf("it has no room for %d elements", p.count)
-	case p.count == 0 && len(bytes.Trim(buf[boltHead:], "\x00")) > 0:
+	case p.count == 0 && len(bytes.Trim(buf[boltHeaderSize:], "\x00")) > 0:
 		return nil, errors.New("it has content and no elements")
 	}
 	return p, nil
 }
 
 // entries checks the elements of a page, and has those of a leaf looked at.
-func (p *boltPage) entries(least, below []byte, visit visitor) error {
+func (p *boltPage) entries(low, high []byte, visit visitor) error {
 	le := binary.LittleEndian
-	end := boltHead + boltHead*int64(p.count)
-	last := least
+	end := boltHeaderSize + boltHeaderSize*int64(p.count)
+	last := low
 	for i := range p.count {
-		start := boltHead + boltHead*int64(i)
-		head := p.buf[start:][:boltHead]
+		start := boltHeaderSize + boltHeaderSize*int64(i)
+		head := p.buf[start:][:boltHeaderSize]
 		var e boltEntry
 		pos, keySize := le.Uint32(head), le.Uint32(head[4:])
 		if p.leaf {
@@ -357,7 +357,7 @@ func (p *boltPage) entries(least, below []byte, visit visitor) error {
 		if e.key, err = p.bytes(at, int64(keySize)); err != nil {
 			return err
 		}
-		if order := bytes.Compare(last, e.key); order > 0 || order == 0 && i > 0 || below != nil && bytes.Compare(e.key, below) >= 0 {
+		if order := bytes.Compare(last, e.key); order > 0 || order == 0 && i > 0 || high != nil && bytes.Compare(e.key, high) >= 0 {
 			return fmt.Errorf("the key of element %d is out of order", i)
 		}
 		last = e.key

@@ -23,7 +23,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
-var damages = flag.Int("damages", 400, "how many damaged stores TestBoltFile_Damaged opens")
+var damages = flag.Int("damages", 400, "how many damaged stores TestStore_DamageNeverCrashes opens")
 
 // memoryDir is a folder on a file system in memory if there is one.
 func memoryDir(t testing.TB) string {
@@ -60,7 +60,7 @@ func entries(rng *rand.Rand, from, to uint64, size func() int) []*raft.Log {
 }
 
 // What bolt itself writes is sound, whatever it was told to write.
-func TestBoltFile_Sound(t *testing.T) {
+func TestCheckBolt_AcceptsValidFiles(t *testing.T) {
 	rounds := 20
 	if testing.Short() {
 		rounds = 5
@@ -112,8 +112,8 @@ func TestBoltFile_Sound(t *testing.T) {
 	}
 }
 
-// soundStores are raft's stores of several shapes, by name.
-func soundStores(t testing.TB) map[string]*datadir.Dir {
+// validStores are raft's stores of several shapes, by name.
+func validStores(t testing.TB) map[string]*datadir.Dir {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(7, 7))
 	base := memoryDir(t)
@@ -148,15 +148,15 @@ func soundStores(t testing.TB) map[string]*datadir.Dir {
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		cutFree(t, f.Path(datadir.RaftFile))
+		trimUnused(t, f.Path(datadir.RaftFile))
 		stores[name] = f
 	}
 	return stores
 }
 
-// cutFree takes away what bolt has laid out beyond the last page: nothing there
+// trimUnused takes away what bolt has laid out beyond the last page: nothing there
 // can be damaged.
-func cutFree(t testing.TB, path string) {
+func trimUnused(t testing.TB, path string) {
 	t.Helper()
 	b := walkBolt(t, path)
 	if err := os.Truncate(path, int64(b.pages)*b.pageSize); err != nil {
@@ -165,7 +165,7 @@ func cutFree(t testing.TB, path string) {
 }
 
 // walkBolt is the walk over a sound file.
-func walkBolt(t testing.TB, path string) *boltFile {
+func walkBolt(t testing.TB, path string) *boltChecker {
 	t.Helper()
 	f, err := os.Open(path)
 	if err != nil {
@@ -176,7 +176,7 @@ func walkBolt(t testing.TB, path string) *boltFile {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := &boltFile{file: f, size: st.Size()}
+	b := &boltChecker{file: f, size: st.Size()}
 	if err := b.check(); err != nil {
 		t.Fatal(err)
 	}
@@ -185,12 +185,12 @@ func walkBolt(t testing.TB, path string) *boltFile {
 
 // A damaged store is opened or refused with a clear error; it never ends the
 // process. What is opened can be read and written.
-func TestBoltFile_Damaged(t *testing.T) {
+func TestStore_DamageNeverCrashes(t *testing.T) {
 	rounds := *damages
 	if testing.Short() {
 		rounds /= 4
 	}
-	stores := soundStores(t)
+	stores := validStores(t)
 	names := slices.Sorted(maps.Keys(stores))
 	base := memoryDir(t)
 	refused := 0
@@ -203,8 +203,8 @@ func TestBoltFile_Damaged(t *testing.T) {
 			t.Fatal(err)
 		}
 		pages := []int{0, 1}
-		for id, met := range walkBolt(t, f.Path(datadir.RaftFile)).met {
-			if met {
+		for id, visited := range walkBolt(t, f.Path(datadir.RaftFile)).visited {
+			if visited {
 				pages = append(pages, id)
 			}
 		}
@@ -259,11 +259,11 @@ func use(f *datadir.Dir) (err error) {
 	if err := s.Close(); err != nil {
 		return err
 	}
-	return checked(f.Path(datadir.RaftFile))
+	return runBoltCheck(f.Path(datadir.RaftFile))
 }
 
-// checked is bolt's own opinion.
-func checked(path string) error {
+// runBoltCheck is bolt's own opinion.
+func runBoltCheck(path string) error {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoFreelistSync: true})
 	if err != nil {
 		return err
@@ -279,22 +279,22 @@ func checked(path string) error {
 }
 
 // An entry that is another one, or none, is a fault of the store and no answer.
-func TestStore_WrongEntry(t *testing.T) {
+func TestStore_CorruptEntryIsFatal(t *testing.T) {
 	for name, value := range map[string]func(logs *bbolt.Bucket, key []byte) []byte{
 		"another":   func(logs *bbolt.Bucket, key []byte) []byte { return logs.Get(append(key[:7:7], key[7]-1)) },
 		"cut short": func(logs *bbolt.Bucket, key []byte) []byte { v := logs.Get(key); return v[:len(v)/2] },
 		"garbage":   func(logs *bbolt.Bucket, key []byte) []byte { return []byte(strings.Repeat("\xdd", len(logs.Get(key)))) },
 	} {
 		f := &datadir.Dir{Root: memoryDir(t)}
-		var fault error
-		s, err := Open(f, false, &failpoint.Hooks{}, func(err error) { fault = err })
+		var fatalErr error
+		s, err := Open(f, false, &failpoint.Hooks{}, func(err error) { fatalErr = err })
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := errors.Join(s.StoreLogs(entries(rand.New(rand.NewPCG(1, 1)), 1, 10, func() int { return 50 })), s.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if s, err = Open(f, true, &failpoint.Hooks{}, func(err error) { fault = err }); err != nil { // what is in the journal goes to bolt
+		if s, err = Open(f, true, &failpoint.Hooks{}, func(err error) { fatalErr = err }); err != nil { // what is in the journal goes to bolt
 			t.Fatal(err)
 		}
 		if err := s.Close(); err != nil {
@@ -311,18 +311,18 @@ func TestStore_WrongEntry(t *testing.T) {
 		}), db.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if s, err = Open(f, true, &failpoint.Hooks{}, func(err error) { fault = err }); err != nil {
+		if s, err = Open(f, true, &failpoint.Hooks{}, func(err error) { fatalErr = err }); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		answered, done := false, make(chan struct{})
+		returned, done := false, make(chan struct{})
 		go func() { // which ends without an answer
 			defer close(done)
 			_ = s.GetLog(5, &raft.Log{})
-			answered = true
+			returned = true
 		}()
 		<-done
-		if answered || !errors.Is(fault, datadir.ErrStorage) || !strings.Contains(fault.Error(), "read log entry 5") {
-			t.Errorf("%s: answered %t, fault %v", name, answered, fault)
+		if returned || !errors.Is(fatalErr, datadir.ErrStorage) || !strings.Contains(fatalErr.Error(), "read log entry 5") {
+			t.Errorf("%s: answered %t, fault %v", name, returned, fatalErr)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)

@@ -18,22 +18,22 @@ import (
 // OfflineLog is raft.db and the journal, opened read-only.
 type OfflineLog struct {
 	bolt     *raftboltdb.BoltStore
-	journal  map[uint64]*raft.Log // may be missing from bolt
+	wal      map[uint64]*raft.Log // may be missing from bolt
 	Last     uint64
 	Warnings []string
 }
 
-func OpenOfflineLog(f *datadir.Dir) (*OfflineLog, error) {
-	if err := checkBolt(f.Path(datadir.RaftFile)); err != nil {
+func OpenOfflineLog(d *datadir.Dir) (*OfflineLog, error) {
+	if err := checkBolt(d.Path(datadir.RaftFile)); err != nil {
 		return nil, fmt.Errorf("%s: %w", datadir.RaftFile, err)
 	}
-	bolt, err := raftboltdb.New(raftboltdb.Options{Path: f.Path(datadir.RaftFile), BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: time.Second}})
+	bolt, err := raftboltdb.New(raftboltdb.Options{Path: d.Path(datadir.RaftFile), BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: time.Second}})
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", datadir.RaftFile, err)
 	}
-	log := &OfflineLog{bolt: bolt, journal: make(map[uint64]*raft.Log)}
+	log := &OfflineLog{bolt: bolt, wal: make(map[uint64]*raft.Log)}
 	if log.Last, err = bolt.LastIndex(); err == nil {
-		err = log.readJournal(f)
+		err = log.readWAL(d)
 	}
 	if err != nil {
 		_ = bolt.Close() // read-only
@@ -42,15 +42,15 @@ func OpenOfflineLog(f *datadir.Dir) (*OfflineLog, error) {
 	return log, nil
 }
 
-func (l *OfflineLog) readJournal(f *datadir.Dir) error {
-	id, err := l.bolt.Get([]byte(journalKey))
+func (l *OfflineLog) readWAL(d *datadir.Dir) error {
+	id, err := l.bolt.Get([]byte(walIDKey))
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return nil // created at the first start
 	}
 	if err != nil {
 		return err
 	}
-	file, err := os.Open(f.Path(WALFile))
+	file, err := os.Open(d.Path(WALFile))
 	if err != nil {
 		return err
 	}
@@ -59,18 +59,18 @@ func (l *OfflineLog) readJournal(f *datadir.Dir) error {
 	if err != nil {
 		return err
 	}
-	if size < journalSize {
-		l.Warnings = append(l.Warnings, fmt.Sprintf("%s has %d of %d bytes: the newest entries may be missing", WALFile, size, journalSize))
+	if size < walSize {
+		l.Warnings = append(l.Warnings, fmt.Sprintf("%s has %d of %d bytes: the newest entries may be missing", WALFile, size, walSize))
 	}
-	_, entries, err := openJournal(dataFile{file}, journalID(id), min(max(size, frameStart), journalSize)) // checkBolt has checked the length of id
+	_, entries, err := openWAL(dataFile{file}, walID(id), min(max(size, frameStart), walSize)) // checkBolt has checked the length of id
 	for _, e := range entries {
-		l.journal[e.Index], l.Last = e, max(l.Last, e.Index)
+		l.wal[e.Index], l.Last = e, max(l.Last, e.Index)
 	}
 	return err
 }
 
 func (l *OfflineLog) Get(index uint64) (*raft.Log, error) {
-	if entry := l.journal[index]; entry != nil {
+	if entry := l.wal[index]; entry != nil {
 		return entry, nil
 	}
 	entry := new(raft.Log)
@@ -86,13 +86,13 @@ type idTransport struct{ raft.Transport }
 
 func (idTransport) EncodePeer(id raft.ServerID, _ raft.ServerAddress) []byte { return []byte(id) }
 
-func WriteFirstSnapshot(f *datadir.Dir, nodeID string, term, index uint64, view *fsm.View) error {
-	store, err := raft.NewFileSnapshotStore(f.Root, snapshotsKept, io.Discard)
+func WriteFirstSnapshot(d *datadir.Dir, nodeID string, term, index uint64, view *fsm.View) error {
+	store, err := raft.NewFileSnapshotStore(d.Root, snapshotsKept, io.Discard)
 	if err != nil {
 		return err
 	}
 	alone := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(nodeID), Address: raft.ServerAddress(nodeID)}}}
-	_ = makePrivate(f.Path(SnapshotsDir)) // the node warns at its start if the file system has no modes
+	_ = makePrivate(d.Path(SnapshotsDir)) // the node warns at its start if the file system has no modes
 	sink, err := store.Create(raft.SnapshotVersionMax, index, term, alone, index, idTransport{})
 	if err != nil {
 		return err
@@ -105,12 +105,12 @@ func WriteFirstSnapshot(f *datadir.Dir, nodeID string, term, index uint64, view 
 
 // WriteEmptyLog creates raft.db with a term and no entries. The journal is created
 // at the first start.
-func WriteEmptyLog(f *datadir.Dir, term uint64) error {
-	bolt, err := raftboltdb.New(raftboltdb.Options{Path: f.Path(datadir.RaftFile)})
+func WriteEmptyLog(d *datadir.Dir, term uint64) error {
+	bolt, err := raftboltdb.New(raftboltdb.Options{Path: d.Path(datadir.RaftFile)})
 	if err != nil {
 		return err
 	}
-	return errors.Join(bolt.SetUint64([]byte(TermKey), term), bolt.Close(), datadir.SyncDir(f.Root))
+	return errors.Join(bolt.SetUint64([]byte(TermKey), term), bolt.Close(), datadir.SyncDir(d.Root))
 }
 
 func (l *OfflineLog) Close() error { return l.bolt.Close() }

@@ -32,17 +32,17 @@ var errStaleSnapshot = errors.New("a newer snapshot was installed meanwhile")
 type Snapshots struct {
 	raft.SnapshotStore
 	Dir    string
-	seams  *failpoint.Hooks
+	hooks  *failpoint.Hooks
 	health *SnapshotHealth
 	newest atomic.Pointer[raft.SnapshotMeta] // nil if there is none
 }
 
 // OpenSnapshots opens or makes the store of snapshots, and removes what a start
 // before this one left half-written: raft passes it over, and keeps it for ever.
-func OpenSnapshots(f *datadir.Dir, seams *failpoint.Hooks, l *slog.Logger, health *SnapshotHealth) (*Snapshots, error) {
-	s := &Snapshots{Dir: f.Path(SnapshotsDir), seams: seams, health: health}
+func OpenSnapshots(d *datadir.Dir, hooks *failpoint.Hooks, l *slog.Logger, health *SnapshotHealth) (*Snapshots, error) {
+	s := &Snapshots{Dir: d.Path(SnapshotsDir), hooks: hooks, health: health}
 	if err := s.open(l); err != nil {
-		return nil, &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: err.Error()}
+		return nil, &datadir.Error{Dir: d.Root, Kind: datadir.ErrDamaged, Text: err.Error()}
 	}
 	return s, nil
 }
@@ -131,7 +131,7 @@ func removePartial(dir string) error {
 // Create implements raft.SnapshotStore.
 func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	sink := &snapshotSink{store: s, index: index, term: term}
-	err := failpoint.Around(s.seams, failpoint.SnapshotCreate, failpoint.SnapshotCreated, func() (err error) {
+	err := failpoint.Around(s.hooks, failpoint.SnapshotCreate, failpoint.SnapshotCreated, func() (err error) {
 		if err = s.makeDir(); err == nil {
 			sink.SnapshotSink, err = s.SnapshotStore.Create(version, index, term, c, at, t)
 		}
@@ -158,7 +158,7 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 	if err != nil {
 		return n, s.store.health.Record(err)
 	}
-	return n, failpoint.Hit(s.store.seams, failpoint.SnapshotWrote)
+	return n, failpoint.Hit(s.store.hooks, failpoint.SnapshotWrote)
 }
 
 // Cancel implements raft.SnapshotSink. On a full disk raft leaves the files behind.
@@ -169,7 +169,7 @@ func (s *snapshotSink) Cancel() error {
 // Close implements io.Closer. It fails if a newer snapshot exists, because raft
 // takes the one that was closed last for the newest (hashicorp/raft#248).
 func (s *snapshotSink) Close() error {
-	if err := s.store.health.Record(failpoint.Around(s.store.seams, failpoint.SnapshotClose, failpoint.SnapshotClosed, s.SnapshotSink.Close)); err != nil {
+	if err := s.store.health.Record(failpoint.Around(s.store.hooks, failpoint.SnapshotClose, failpoint.SnapshotClosed, s.SnapshotSink.Close)); err != nil {
 		return err
 	}
 	for {

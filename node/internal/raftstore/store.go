@@ -27,13 +27,13 @@ import (
 // the node instead. The first fault is final: after it nothing is written.
 type Store struct {
 	bolt    *raftboltdb.BoltStore
-	disk    *logDisk
+	disk    *walStore
 	monitor *datadir.DiskMonitor
-	seams   *failpoint.Hooks
+	hooks   *failpoint.Hooks
 	fatal   func(error) // must not block
 
-	writer logWriter
-	raft   atomic.Pointer[raft.Raft] // nil while raft doesn't run
+	appender asyncAppender
+	raft     atomic.Pointer[raft.Raft] // nil while raft doesn't run
 
 	closed atomic.Bool
 
@@ -44,9 +44,9 @@ type Store struct {
 }
 
 const (
-	WALFile         = "journal"
-	journalKey      = "miw/journal" // in bolt: the ID of the journal
-	storeCloseLimit = 3 * time.Second
+	WALFile      = "journal"
+	walIDKey     = "miw/journal" // in bolt: the ID of the journal
+	closeTimeout = 3 * time.Second
 )
 
 // The keys under which raft saves its term and vote.
@@ -63,11 +63,11 @@ var (
 
 // Open opens or makes the file. mustExist says that the node has state, so
 // that an empty file is a loss and not a beginning.
-func Open(f *datadir.Dir, mustExist bool, seams *failpoint.Hooks, fatal func(error)) (s *Store, err error) {
+func Open(d *datadir.Dir, mustExist bool, hooks *failpoint.Hooks, fatal func(error)) (s *Store, err error) {
 	damaged := func(format string, args ...any) error {
-		return &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: fmt.Sprintf(format, args...)}
+		return &datadir.Error{Dir: d.Root, Kind: datadir.ErrDamaged, Text: fmt.Sprintf(format, args...)}
 	}
-	path := f.Path(datadir.RaftFile)
+	path := d.Path(datadir.RaftFile)
 	if err := checkBolt(path); err != nil {
 		// A first start that was cut off may have left an empty file.
 		if none := errors.Is(err, os.ErrNotExist) || errors.Is(err, errEmpty); !none || mustExist {
@@ -88,18 +88,18 @@ func Open(f *datadir.Dir, mustExist bool, seams *failpoint.Hooks, fatal func(err
 	if err != nil {
 		return nil, damaged("%s can't be opened: %v", datadir.RaftFile, err)
 	}
-	s = &Store{bolt: bolt, monitor: f.Monitor, seams: seams, fatal: fatal}
-	s.writer.write = s.append
-	j, logs, err := openJournalOf(f, bolt, seams)
+	s = &Store{bolt: bolt, monitor: d.Monitor, hooks: hooks, fatal: fatal}
+	s.appender.write = s.append
+	w, logs, err := openOrCreateWAL(d, bolt, hooks)
 	if err == nil {
 		var to boltLog = bolt
-		if seams.Step != nil {
-			to = watchedBolt{bolt, seams}
+		if hooks.Step != nil {
+			to = failpointBolt{bolt, hooks}
 		}
-		s.disk, err = newLogDisk(to, j, logs, func(err error) { _ = s.fail("move entries from the journal", err) })
+		s.disk, err = newWALStore(to, w, logs, func(err error) { _ = s.fail("move entries from the journal", err) })
 	}
 	if diskRefused(err) {
-		return nil, errors.Join(&datadir.Error{Dir: f.Root, Kind: datadir.ErrStorage, Text: fmt.Sprintf(
+		return nil, errors.Join(&datadir.Error{Dir: d.Root, Kind: datadir.ErrStorage, Text: fmt.Sprintf(
 			"cannot write the raft log: %v; free space or make the directory writable, then start again", err)}, bolt.Close())
 	}
 	if err != nil {
@@ -120,12 +120,12 @@ func diskRefused(err error) bool {
 	return false
 }
 
-// openJournalOf opens the journal that belongs to bolt. A bolt file that has none
+// openOrCreateWAL opens the journal that belongs to bolt. A bolt file that has none
 // gets one: only then does it name it.
-func openJournalOf(f *datadir.Dir, bolt *raftboltdb.BoltStore, seams *failpoint.Hooks) (*journal, []*raft.Log, error) {
-	var id journalID
-	path := f.Path(WALFile)
-	key := []byte(journalKey)
+func openOrCreateWAL(d *datadir.Dir, bolt *raftboltdb.BoltStore, hooks *failpoint.Hooks) (*wal, []*raft.Log, error) {
+	var id walID
+	path := d.Path(WALFile)
+	key := []byte(walIDKey)
 	b, err := bolt.Get(key)
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return nil, nil, err
@@ -138,18 +138,18 @@ func openJournalOf(f *datadir.Dir, bolt *raftboltdb.BoltStore, seams *failpoint.
 	} else if len(b) != len(id) {
 		return nil, nil, fmt.Errorf("%s names it by %d bytes", datadir.RaftFile, len(b))
 	} else {
-		id = journalID(b)
+		id = walID(b)
 	}
 	osFile, err := os.OpenFile(path, flags, 0o600)
 	if err != nil {
 		return nil, nil, err
 	}
-	size := cmp.Or(seams.JournalBytes, journalSize)
-	var file journalFile = dataFile{osFile}
+	size := cmp.Or(hooks.JournalBytes, walSize)
+	var file walFile = dataFile{osFile}
 	if none {
-		err = layOut(file, id, size)
+		err = createWAL(file, id, size)
 		if err == nil {
-			err = datadir.SyncDir(f.Root)
+			err = datadir.SyncDir(d.Root)
 		}
 		if err == nil {
 			err = bolt.Set(key, id[:])
@@ -158,14 +158,14 @@ func openJournalOf(f *datadir.Dir, bolt *raftboltdb.BoltStore, seams *failpoint.
 	if err != nil {
 		return nil, nil, errors.Join(err, file.Close())
 	}
-	if seams.Step != nil {
-		file = &watchedJournal{journalFile: file, seams: seams}
+	if hooks.Step != nil {
+		file = &failpointWAL{walFile: file, hooks: hooks}
 	}
-	j, logs, err := openJournal(file, id, size)
+	w, logs, err := openWAL(file, id, size)
 	if err != nil {
 		return nil, nil, errors.Join(err, file.Close())
 	}
-	return j, logs, nil
+	return w, logs, nil
 }
 
 // Close closes the files. A write that hangs in the kernel holds it up; after
@@ -173,10 +173,10 @@ func openJournalOf(f *datadir.Dir, bolt *raftboltdb.BoltStore, seams *failpoint.
 func (s *Store) Close() error {
 	done := make(chan error, 1)
 	go func() {
-		s.writer.close()
+		s.appender.close()
 		done <- errors.Join(s.disk.close(), s.bolt.Close())
 	}()
-	limit := time.NewTimer(storeCloseLimit)
+	limit := time.NewTimer(closeTimeout)
 	defer limit.Stop()
 	select {
 	case err := <-done:
@@ -195,7 +195,7 @@ func (s *Store) SetRaft(r *raft.Raft) { s.raft.Store(r) }
 
 // WaitDurable returns once the entry at index is on disk, or stopped is closed.
 func (s *Store) WaitDurable(index uint64, stopped <-chan struct{}) error {
-	return s.writer.durable(index, stopped)
+	return s.appender.waitDurable(index, stopped)
 }
 
 // ReadDurable reads an entry that is on disk. Unlike GetLog it returns read errors.
@@ -214,14 +214,14 @@ func (s *Store) Err() error {
 }
 
 // fail makes err, if any, the fault of the store.
-func (s *Store) fail(doing string, err error) error {
+func (s *Store) fail(op string, err error) error {
 	if err == nil {
 		return nil
 	}
 	s.mu.Lock()
 	first := s.err == nil
 	if first {
-		s.err = fmt.Errorf("%w: %s: %w", datadir.ErrStorage, doing, err)
+		s.err = fmt.Errorf("%w: %s: %w", datadir.ErrStorage, op, err)
 	}
 	err = s.err
 	s.mu.Unlock()
@@ -232,13 +232,13 @@ func (s *Store) fail(doing string, err error) error {
 }
 
 // write runs a write unless the store has failed before.
-func (s *Store) write(doing string, seam func() error, write func() error) error {
+func (s *Store) write(op string, hook func() error, write func() error) error {
 	if err := s.Err(); err != nil {
 		return err
 	}
-	return s.fail(doing, s.monitor.Track(func() error {
-		if seam != nil {
-			if err := seam(); err != nil {
+	return s.fail(op, s.monitor.Track(func() error {
+		if hook != nil {
+			if err := hook(); err != nil {
 				return err
 			}
 		}
@@ -248,7 +248,7 @@ func (s *Store) write(doing string, seam func() error, write func() error) error
 
 // FirstIndex implements raft.LogStore.
 func (s *Store) FirstIndex() (uint64, error) {
-	if err := s.writer.drain(); err != nil {
+	if err := s.appender.drain(); err != nil {
 		return 0, err
 	}
 	return s.disk.first()
@@ -256,7 +256,7 @@ func (s *Store) FirstIndex() (uint64, error) {
 
 // LastIndex implements raft.LogStore.
 func (s *Store) LastIndex() (uint64, error) {
-	if err := s.writer.drain(); err != nil {
+	if err := s.appender.drain(); err != nil {
 		return 0, err
 	}
 	return s.disk.last()
@@ -265,7 +265,7 @@ func (s *Store) LastIndex() (uint64, error) {
 // GetLog implements raft.LogStore. Raft panics on an entry that it has stored
 // and can't read, so the goroutine ends here.
 func (s *Store) GetLog(index uint64, log *raft.Log) error {
-	if l, queued := s.writer.get(index); queued {
+	if l, queued := s.appender.get(index); queued {
 		*log = *l
 		return nil
 	}
@@ -285,18 +285,18 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 func (s *Store) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
 
 // StoreLogs implements raft.LogStore. A leader's entries may be queued only,
-// see logWriter.
+// see asyncAppender.
 func (s *Store) StoreLogs(logs []*raft.Log) error {
-	if s.seams.Dispatch != nil {
-		s.seams.Dispatch()
+	if s.hooks.Dispatch != nil {
+		s.hooks.Dispatch()
 	}
 	// Raft calls this on the goroutine that changes its state and configuration.
 	if r := s.raft.Load(); r != nil && mayQueue(r.State(), r.GetConfiguration().Configuration().Servers, logs) {
-		if queued, err := s.writer.enqueue(logs); queued || err != nil {
+		if queued, err := s.appender.enqueue(logs); queued || err != nil {
 			return err
 		}
 	}
-	if err := s.writer.drain(); err != nil {
+	if err := s.appender.drain(); err != nil {
 		return err
 	}
 	return s.append(logs)
@@ -304,20 +304,20 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 
 // append writes entries to the log, durably.
 func (s *Store) append(logs []*raft.Log) error {
-	var seam func() error
-	if s.seams.LogStore != nil {
-		seam = func() error { return s.seams.LogStore(len(logs)) }
+	var hook func() error
+	if s.hooks.LogStore != nil {
+		hook = func() error { return s.hooks.LogStore(len(logs)) }
 	}
-	return s.write("append to the log", seam, func() error { return s.disk.append(logs) })
+	return s.write("append to the log", hook, func() error { return s.disk.append(logs) })
 }
 
 // DeleteRange implements raft.LogStore.
 func (s *Store) DeleteRange(from, to uint64) error {
-	if err := s.writer.drain(); err != nil {
+	if err := s.appender.drain(); err != nil {
 		return err
 	}
 	return s.write("cut the log", nil, func() error {
-		return failpoint.Around(s.seams, failpoint.LogCut, failpoint.LogWasCut, func() error { return s.disk.deleteRange(from, to) })
+		return failpoint.Around(s.hooks, failpoint.LogCut, failpoint.LogWasCut, func() error { return s.disk.deleteRange(from, to) })
 	})
 }
 
@@ -326,7 +326,7 @@ func (s *Store) DeleteRange(from, to uint64) error {
 // whatever its log (hashicorp/raft#661), so the term is written last. The new
 // candidate under the previous term is harmless: that term is over.
 func (s *Store) Set(key, val []byte) error {
-	if err := s.writer.drain(); err != nil {
+	if err := s.appender.drain(); err != nil {
 		return err
 	}
 	if err := s.save(key, func() error { return s.bolt.Set(key, val) }); err != nil || string(key) != voteCandidateKey {
@@ -345,7 +345,7 @@ func (s *Store) SetUint64(key []byte, val uint64) error {
 		s.voteTerm = val
 		return nil
 	}
-	err := s.writer.drain()
+	err := s.appender.drain()
 	if err == nil {
 		err = s.save(key, func() error { return s.bolt.SetUint64(key, val) })
 	}
@@ -361,7 +361,7 @@ func (s *Store) GetUint64(key []byte) (uint64, error) { return s.bolt.GetUint64(
 // save writes term or vote.
 func (s *Store) save(key []byte, write func() error) error {
 	return s.write("save "+string(key), nil, func() error {
-		before, after := stableSteps(key)
-		return failpoint.Around(s.seams, before, after, write)
+		before, after := stableFailpoints(key)
+		return failpoint.Around(s.hooks, before, after, write)
 	})
 }

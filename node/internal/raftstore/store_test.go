@@ -14,7 +14,7 @@ import (
 
 // A log that is cut short, empty or garbage is refused before bolt maps it: a
 // page that is not there would end the process with SIGBUS.
-func TestStore_Truncated(t *testing.T) {
+func TestStore_RejectsTruncatedFile(t *testing.T) {
 	f := &datadir.Dir{Root: t.TempDir()}
 	path := f.Path(datadir.RaftFile)
 	s, err := Open(f, false, &failpoint.Hooks{}, func(error) {})

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// journal is where entries of the log become durable first: a file of fixed
+// wal is where entries of the log become durable first: a file of fixed
 // size, laid out in advance, to which a batch of entries is one write and one
 // fdatasync. Bolt needs two, one after the other, and so gets entries later and
 // many at a time. The journal holds what bolt may not have yet, no more: at a
@@ -24,9 +24,9 @@ import (
 // to the epoch of the header and has the next number, so what is left over from
 // earlier epochs is no frame. The last frame of all may be torn: nobody was told
 // that it was written. One that is damaged before others is a loss.
-type journal struct {
-	file  journalFile
-	id    journalID
+type wal struct {
+	file  walFile
+	id    walID
 	size  int64 // of the file
 	epoch uint64
 	next  uint64 // number of the next frame
@@ -34,9 +34,9 @@ type journal struct {
 	buf   []byte
 }
 
-// journalFile is the part of a file that a journal uses. Sync makes what was
+// walFile is the part of a file that a journal uses. Sync makes what was
 // written durable, without the times of the file.
-type journalFile interface {
+type walFile interface {
 	io.ReaderAt
 	io.WriterAt
 	Sync() error
@@ -48,104 +48,104 @@ type dataFile struct{ *os.File }
 
 func (f dataFile) Sync() error { return syncData(f.File) }
 
-// journalID ties a journal to its bolt file, which has the same one.
-type journalID [16]byte
+// walID ties a journal to its bolt file, which has the same one.
+type walID [16]byte
 
 const (
-	journalSize    = 2 << 20
-	journalVersion = 1
+	walSize    = 2 << 20
+	walVersion = 1
 
 	slotMagic  = 0x4a57494d // "MIWJ"
 	slotSize   = 4096       // a slot's distance from the next
 	headerSize = 4 + 4 + 16 + 8 + 4
 
-	frameMagic = 0x4657494d // "MIWF"
-	frameStart = 2 * slotSize
-	frameHead  = 4 + 4 + 8 + 8 + 4 // magic, bytes of payload, epoch, number, checksum
-	frameAlign = 8
+	frameMagic      = 0x4657494d // "MIWF"
+	frameStart      = 2 * slotSize
+	frameHeaderSize = 4 + 4 + 8 + 8 + 4 // magic, bytes of payload, epoch, number, checksum
+	frameAlign      = 8
 
-	logHead = 8 + 8 + 8 + 1 + 4 + 4 // index, term, time, type, bytes of data, of extensions
+	entryHeaderSize = 8 + 8 + 8 + 1 + 4 + 4 // index, term, time, type, bytes of data, of extensions
 )
 
-// errJournalFull says that a frame does not fit into what is left of the
-// journal, errJournalSmall that it would not fit into an empty one. Nothing was
+// errWALFull says that a frame does not fit into what is left of the
+// journal, errWALTooSmall that it would not fit into an empty one. Nothing was
 // written.
 var (
-	errJournalFull  = errors.New("the journal is full")
-	errJournalSmall = errors.New("the entries are larger than the journal")
+	errWALFull     = errors.New("the journal is full")
+	errWALTooSmall = errors.New("the entries are larger than the journal")
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// layOut makes a new journal in file. It is durable when layOut returns.
-func layOut(file journalFile, id journalID, size int64) error {
+// createWAL makes a new journal in file. It is durable when createWAL returns.
+func createWAL(file walFile, id walID, size int64) error {
 	zero := make([]byte, size/8)
 	for at := int64(0); at < size; at += int64(len(zero)) {
 		if _, err := file.WriteAt(zero, at); err != nil {
 			return err
 		}
 	}
-	return (&journal{file: file, id: id}).begin(1)
+	return (&wal{file: file, id: id}).begin(1)
 }
 
 // begin starts an epoch, durably: the frames of earlier ones are none any more.
-func (j *journal) begin(epoch uint64) error {
+func (w *wal) begin(epoch uint64) error {
 	b := make([]byte, 0, headerSize)
 	b = binary.LittleEndian.AppendUint32(b, slotMagic)
-	b = binary.LittleEndian.AppendUint32(b, journalVersion)
-	b = append(b, j.id[:]...)
+	b = binary.LittleEndian.AppendUint32(b, walVersion)
+	b = append(b, w.id[:]...)
 	b = binary.LittleEndian.AppendUint64(b, epoch)
 	b = binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
-	if _, err := j.file.WriteAt(b, int64(epoch%2)*slotSize); err != nil {
+	if _, err := w.file.WriteAt(b, int64(epoch%2)*slotSize); err != nil {
 		return err
 	}
-	if err := j.file.Sync(); err != nil {
+	if err := w.file.Sync(); err != nil {
 		return err
 	}
-	j.epoch, j.next, j.at = epoch, 1, frameStart
+	w.epoch, w.next, w.at = epoch, 1, frameStart
 	return nil
 }
 
 // reset forgets all frames, durably.
-func (j *journal) reset() error { return j.begin(j.epoch + 1) }
+func (w *wal) reset() error { return w.begin(w.epoch + 1) }
 
 // empty tells whether the epoch has no frame.
-func (j *journal) empty() bool { return j.next == 1 }
+func (w *wal) empty() bool { return w.next == 1 }
 
 // append writes logs as one frame. They are durable when it returns nil; when
 // it fails otherwise than by the two errors above, nobody knows.
-func (j *journal) append(logs []*raft.Log) error {
-	b := append(j.buf[:0], make([]byte, frameHead)...)
+func (w *wal) append(logs []*raft.Log) error {
+	b := append(w.buf[:0], make([]byte, frameHeaderSize)...)
 	for _, l := range logs {
 		b = appendLog(b, l)
 	}
-	payload := len(b) - frameHead
+	payload := len(b) - frameHeaderSize
 	for len(b)%frameAlign != 0 {
 		b = append(b, 0)
 	}
 	switch {
-	case int64(len(b)) > j.size-frameStart:
-		return errJournalSmall
-	case int64(len(b)) > j.size-j.at:
-		return errJournalFull
+	case int64(len(b)) > w.size-frameStart:
+		return errWALTooSmall
+	case int64(len(b)) > w.size-w.at:
+		return errWALFull
 	}
 	le := binary.LittleEndian
 	le.PutUint32(b, frameMagic)
 	le.PutUint32(b[4:], uint32(payload))
-	le.PutUint64(b[8:], j.epoch)
-	le.PutUint64(b[16:], j.next)
-	le.PutUint32(b[24:], frameSum(b[:frameHead], b[frameHead:frameHead+payload]))
-	if j.buf = b; cap(b) > journalSize/4 {
-		j.buf = nil
+	le.PutUint64(b[8:], w.epoch)
+	le.PutUint64(b[16:], w.next)
+	le.PutUint32(b[24:], frameSum(b[:frameHeaderSize], b[frameHeaderSize:frameHeaderSize+payload]))
+	if w.buf = b; cap(b) > walSize/4 {
+		w.buf = nil
 	}
-	if _, err := j.file.WriteAt(b, j.at); err != nil {
+	if _, err := w.file.WriteAt(b, w.at); err != nil {
 		return err
 	}
-	if err := j.file.Sync(); err != nil {
+	if err := w.file.Sync(); err != nil {
 		return err
 	}
-	j.at += int64(len(b))
-	j.next++
+	w.at += int64(len(b))
+	w.next++
 	return nil
 }
 
@@ -154,10 +154,10 @@ func frameSum(head, payload []byte) uint32 {
 	return crc32.Update(crc32.Checksum(head[:24], castagnoli), castagnoli, payload)
 }
 
-// openJournal reads the journal of that ID and returns the entries of its
+// openWAL reads the journal of that ID and returns the entries of its
 // present epoch, in the order in which they were appended. Its errors say what
 // is wrong with the file.
-func openJournal(file journalFile, id journalID, size int64) (*journal, []*raft.Log, error) {
+func openWAL(file walFile, id walID, size int64) (*wal, []*raft.Log, error) {
 	b := make([]byte, size)
 	if n, err := file.ReadAt(b, 0); err != nil {
 		if errors.Is(err, io.EOF) {
@@ -165,47 +165,47 @@ func openJournal(file journalFile, id journalID, size int64) (*journal, []*raft.
 		}
 		return nil, nil, err
 	}
-	j := &journal{file: file, id: id, size: size, next: 1, at: frameStart}
+	w := &wal{file: file, id: id, size: size, next: 1, at: frameStart}
 	for slot := range int64(2) {
 		epoch, err := readHeader(b[slot*slotSize:][:headerSize], id)
 		if err != nil {
 			return nil, nil, err
 		}
-		j.epoch = max(j.epoch, epoch)
+		w.epoch = max(w.epoch, epoch)
 	}
-	if j.epoch == 0 {
+	if w.epoch == 0 {
 		return nil, nil, errors.New("its header is damaged")
 	}
 	var logs []*raft.Log
 	for {
-		payload, n := readFrame(b[j.at:], j.epoch, j.next)
+		payload, n := readFrame(b[w.at:], w.epoch, w.next)
 		if n == 0 {
 			break
 		}
 		var err error
 		if logs, err = readLogs(logs, payload); err != nil {
-			return nil, nil, fmt.Errorf("frame %d: %w", j.next, err)
+			return nil, nil, fmt.Errorf("frame %d: %w", w.next, err)
 		}
-		j.at += int64(n)
-		j.next++
+		w.at += int64(n)
+		w.next++
 	}
-	if n := laterFrame(b[j.at:], j.epoch, j.next); n != 0 {
-		return nil, nil, fmt.Errorf("frame %d is damaged, and there is a later one", j.next)
+	if n := findLaterFrame(b[w.at:], w.epoch, w.next); n != 0 {
+		return nil, nil, fmt.Errorf("frame %d is damaged, and there is a later one", w.next)
 	}
-	return j, logs, nil
+	return w, logs, nil
 }
 
 // readHeader returns the epoch of a slot, 0 if the slot is not valid. A valid
 // header of another journal or a newer format is an error.
-func readHeader(b []byte, id journalID) (epoch uint64, err error) {
+func readHeader(b []byte, id walID) (epoch uint64, err error) {
 	le := binary.LittleEndian
 	if le.Uint32(b) != slotMagic || le.Uint32(b[headerSize-4:]) != crc32.Checksum(b[:headerSize-4], castagnoli) {
 		return 0, nil
 	}
-	if v := le.Uint32(b[4:]); v != journalVersion {
-		return 0, fmt.Errorf("has format %d, this version knows %d", v, journalVersion)
+	if v := le.Uint32(b[4:]); v != walVersion {
+		return 0, fmt.Errorf("has format %d, this version knows %d", v, walVersion)
 	}
-	if journalID(b[8:24]) != id {
+	if walID(b[8:24]) != id {
 		return 0, errors.New("belongs to another log")
 	}
 	return le.Uint64(b[24:]), nil
@@ -215,30 +215,30 @@ func readHeader(b []byte, id journalID) (epoch uint64, err error) {
 // frame's size, 0 if that frame is not there.
 func readFrame(b []byte, epoch, number uint64) (payload []byte, size int) {
 	le := binary.LittleEndian
-	if len(b) < frameHead || le.Uint32(b) != frameMagic || le.Uint64(b[8:]) != epoch || le.Uint64(b[16:]) != number {
+	if len(b) < frameHeaderSize || le.Uint32(b) != frameMagic || le.Uint64(b[8:]) != epoch || le.Uint64(b[16:]) != number {
 		return nil, 0
 	}
 	n := int(le.Uint32(b[4:]))
-	if n > len(b)-frameHead {
+	if n > len(b)-frameHeaderSize {
 		return nil, 0
 	}
-	payload = b[frameHead:][:n]
-	if frameSum(b[:frameHead], payload) != le.Uint32(b[24:]) {
+	payload = b[frameHeaderSize:][:n]
+	if frameSum(b[:frameHeaderSize], payload) != le.Uint32(b[24:]) {
 		return nil, 0
 	}
-	size = frameHead + n
+	size = frameHeaderSize + n
 	return payload, min(len(b), size+(frameAlign-size%frameAlign)%frameAlign)
 }
 
-// laterFrame returns the number of a whole frame that was written after the
+// findLaterFrame returns the number of a whole frame that was written after the
 // place where frame number should be, 0 if there is none: of that epoch, or of a
 // later one whose header is gone.
-func laterFrame(b []byte, epoch, number uint64) uint64 {
+func findLaterFrame(b []byte, epoch, number uint64) uint64 {
 	le := binary.LittleEndian
 	magic := le.AppendUint32(nil, frameMagic)
 	for ; ; b = b[frameAlign:] {
 		at := bytes.Index(b, magic)
-		if at < 0 || len(b)-at < frameHead {
+		if at < 0 || len(b)-at < frameHeaderSize {
 			return 0
 		}
 		if b = b[at-at%frameAlign:]; at%frameAlign != 0 {
@@ -275,7 +275,7 @@ var errBadEntry = errors.New("an entry is malformed")
 func readLogs(logs []*raft.Log, b []byte) ([]*raft.Log, error) {
 	le := binary.LittleEndian
 	for len(b) > 0 {
-		if len(b) < logHead {
+		if len(b) < entryHeaderSize {
 			return nil, errBadEntry
 		}
 		l := &raft.Log{Index: le.Uint64(b), Term: le.Uint64(b[8:]), Type: raft.LogType(b[24])}
@@ -283,7 +283,7 @@ func readLogs(logs []*raft.Log, b []byte) ([]*raft.Log, error) {
 			l.AppendedAt = time.Unix(0, at)
 		}
 		data, ext := int(le.Uint32(b[25:])), int(le.Uint32(b[29:]))
-		if b = b[logHead:]; data > len(b) || ext > len(b)-data {
+		if b = b[entryHeaderSize:]; data > len(b) || ext > len(b)-data {
 			return nil, errBadEntry
 		}
 		l.Data = append([]byte(nil), b[:data]...)

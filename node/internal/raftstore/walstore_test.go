@@ -179,7 +179,7 @@ func (b *memBolt) GetLog(index uint64, log *raft.Log) error {
 }
 
 // logOf is a whole log as a map, to be compared.
-func logOf(t *testing.T, d *logDisk) map[uint64]logDigest {
+func logOf(t *testing.T, d *walStore) map[uint64]logDigest {
 	t.Helper()
 	first, err := d.first()
 	if err != nil {
@@ -205,10 +205,10 @@ func logOf(t *testing.T, d *logDisk) map[uint64]logDigest {
 	return all
 }
 
-// TestLogDiskKeepsWhatItAcknowledged has the power go off at any operation, also
+// TestWALStore_SurvivesPowerLoss has the power go off at any operation, also
 // in the middle of it: after the start everything acknowledged is there, nothing
 // that was deleted comes back, and what was under way is there whole or not at all.
-func TestLogDiskKeepsWhatItAcknowledged(t *testing.T) {
+func TestWALStore_SurvivesPowerLoss(t *testing.T) {
 	seeds := uint64(80)
 	if testing.Short() {
 		seeds = 20
@@ -217,7 +217,7 @@ func TestLogDiskKeepsWhatItAcknowledged(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		pow := &power{rng: rand.New(rand.NewPCG(seed, 8)), left: -1}
 		file, bolt := newTornFile(pow), &memBolt{pow, map[uint64]*raft.Log{}}
-		if err := layOut(file, journalID{1}, journalSize); err != nil {
+		if err := createWAL(file, walID{1}, walSize); err != nil {
 			t.Fatal(err)
 		}
 		want := map[uint64]logDigest{}
@@ -225,12 +225,12 @@ func TestLogDiskKeepsWhatItAcknowledged(t *testing.T) {
 		for range 6 { // lives
 			pow.off, pow.left = false, -1
 			file.restart()
-			j, logs, err := openJournal(file, journalID{1}, journalSize)
+			w, logs, err := openWAL(file, walID{1}, walSize)
 			if err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
 			pow.left = rng.IntN(60)
-			d, err := newLogDisk(bolt, j, logs, func(error) {})
+			d, err := newWALStore(bolt, w, logs, func(error) {})
 			for err == nil {
 				if got := logOf(t, d); !maps.Equal(got, want) {
 					t.Fatalf("seed %d: %d entries, want %d", seed, len(got), len(want))
@@ -277,11 +277,11 @@ func TestLogDiskKeepsWhatItAcknowledged(t *testing.T) {
 				d.moves.Wait()
 				pow.off, pow.left = false, -1
 				file.restart()
-				j, logs, err := openJournal(file, journalID{1}, journalSize)
+				w, logs, err := openWAL(file, walID{1}, walSize)
 				if err != nil {
 					t.Fatalf("seed %d: after the power went off: %v", seed, err)
 				}
-				again, err := newLogDisk(bolt, j, logs, func(error) {})
+				again, err := newWALStore(bolt, w, logs, func(error) {})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -303,9 +303,9 @@ func TestLogDiskKeepsWhatItAcknowledged(t *testing.T) {
 	}
 }
 
-// TestJournalRefusesDamage: what was acknowledged and can't be read is told, not
+// TestWAL_ReportsDamage: what was acknowledged and can't be read is told, not
 // left out.
-func TestJournalRefusesDamage(t *testing.T) {
+func TestWAL_ReportsDamage(t *testing.T) {
 	pow := &power{left: -1}
 	entries := func(n int) []*raft.Log {
 		var logs []*raft.Log
@@ -316,26 +316,26 @@ func TestJournalRefusesDamage(t *testing.T) {
 	}
 	made := func() *tornFile {
 		f := newTornFile(pow)
-		if err := layOut(f, journalID{1}, journalSize); err != nil {
+		if err := createWAL(f, walID{1}, walSize); err != nil {
 			t.Fatal(err)
 		}
-		j, _, err := openJournal(f, journalID{1}, journalSize)
+		w, _, err := openWAL(f, walID{1}, walSize)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
-			if err := j.reset(); err != nil {
+			if err := w.reset(); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for range 3 {
-			if err := j.append(entries(2)); err != nil {
+			if err := w.append(entries(2)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		return f
 	}
-	frame := frameHead + 2*(logHead+len("what was said"))
+	frame := frameHeaderSize + 2*(entryHeaderSize+len("what was said"))
 	frame += (frameAlign - frame%frameAlign) % frameAlign
 	for name, c := range map[string]struct {
 		damage func(*tornFile)
@@ -349,18 +349,18 @@ func TestJournalRefusesDamage(t *testing.T) {
 		"present header":         {func(f *tornFile) { f.cached[slotSize+30]++ }, "frame 1 is damaged, and there is a later one", 0},
 		"former header":          {func(f *tornFile) { f.cached[30]++ }, "", 6},
 		"both headers":           {func(f *tornFile) { f.cached[30]++; f.cached[slotSize+30]++ }, "its header is damaged", 0},
-		"cut short":              {func(f *tornFile) { f.cached = f.cached[:journalSize-1] }, "cut short: 2097151 bytes of 2097152", 0},
+		"cut short":              {func(f *tornFile) { f.cached = f.cached[:walSize-1] }, "cut short: 2097151 bytes of 2097152", 0},
 		"nothing but zeros":      {func(f *tornFile) { clear(f.cached) }, "its header is damaged", 0},
 		"payload of an odd length": {func(f *tornFile) {
-			j := &journal{file: f, id: journalID{1}, size: journalSize, epoch: 3, next: 4, at: int64(frameStart + 3*frame)}
-			if err := j.append(entries(1)); err != nil {
+			w := &wal{file: f, id: walID{1}, size: walSize, epoch: 3, next: 4, at: int64(frameStart + 3*frame)}
+			if err := w.append(entries(1)); err != nil {
 				t.Fatal(err)
 			}
 		}, "", 7},
 	} {
 		f := made()
 		c.damage(f)
-		_, logs, err := openJournal(f, journalID{1}, journalSize)
+		_, logs, err := openWAL(f, walID{1}, walSize)
 		switch {
 		case c.want == "" && err != nil, c.want != "" && (err == nil || err.Error() != c.want):
 			t.Errorf("%s: error %v, want %q", name, err, c.want)
@@ -368,24 +368,24 @@ func TestJournalRefusesDamage(t *testing.T) {
 			t.Errorf("%s: %d entries, want %d", name, len(logs), c.logs)
 		}
 	}
-	if _, _, err := openJournal(made(), journalID{2}, journalSize); err == nil || err.Error() != "belongs to another log" {
+	if _, _, err := openWAL(made(), walID{2}, walSize); err == nil || err.Error() != "belongs to another log" {
 		t.Errorf("another log's journal: %v", err)
 	}
 }
 
-// FuzzJournal: no content of the file makes opening it panic.
-func FuzzJournal(f *testing.F) {
+// FuzzWAL: no content of the file makes opening it panic.
+func FuzzWAL(f *testing.F) {
 	f.Add([]byte{}, uint16(0))
 	f.Add([]byte{0x4d, 0x49, 0x57, 0x46, 0xff, 0xff, 0xff, 0xff}, uint16(frameStart))
 	f.Fuzz(func(t *testing.T, b []byte, at uint16) {
 		file := newTornFile(&power{left: -1})
-		if err := layOut(file, journalID{1}, journalSize); err != nil {
+		if err := createWAL(file, walID{1}, walSize); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := file.WriteAt(b, int64(at)); err != nil && len(b) > 0 {
 			t.Fatal(err)
 		}
-		_, _, _ = openJournal(file, journalID{1}, journalSize)
+		_, _, _ = openWAL(file, walID{1}, walSize)
 		_, _ = readLogs(nil, b)
 	})
 }

@@ -87,17 +87,17 @@ func runScripted(t *testing.T, test func(t *testing.T, s *scriptedRaft)) {
 	})
 }
 
-func (s *scriptedRaft) open(seams *failpoint.Hooks) (err error) {
+func (s *scriptedRaft) open(hooks *failpoint.Hooks) (err error) {
 	f, log, layer := &datadir.Dir{Root: s.dir}, slog.New(slog.DiscardHandler), newPipeLayer(nil)
 	s.Supervisor = &Supervisor{
-		Admission: &datadir.Admission{}, Hooks: seams,
+		Admission: &datadir.Admission{}, Hooks: hooks,
 		ID: "f", Log: log, Timeout: raftTimeout, Machine: fsm.NewMachine(fsm.MachineOptions{}), RestartRequests: make(chan string, 1),
-		Disk: datadir.NewDiskMonitor("", raftTimeout, seams), Stream: func() raft.StreamLayer { return layer }, ObserveApply: func(time.Duration) {},
+		Disk: datadir.NewDiskMonitor("", raftTimeout, hooks), Stream: func() raft.StreamLayer { return layer }, ObserveApply: func(time.Duration) {},
 	}
 	s.Checksums.Loaded(s.Machine.View())
-	s.Store, err = raftstore.Open(f, false, seams, func(error) {})
+	s.Store, err = raftstore.Open(f, false, hooks, func(error) {})
 	check(s.t, err)
-	s.Snapshots, err = raftstore.OpenSnapshots(f, seams, log, &raftstore.SnapshotHealth{})
+	s.Snapshots, err = raftstore.OpenSnapshots(f, hooks, log, &raftstore.SnapshotHealth{})
 	check(s.t, err)
 	s.remote = raft.NewNetworkTransport(newPipeLayer(layer), 0, time.Minute, io.Discard)
 	return s.Start()
@@ -108,9 +108,9 @@ func (s *scriptedRaft) close() {
 	time.Sleep(time.Second)
 }
 
-func (s *scriptedRaft) reopen(seams *failpoint.Hooks) {
+func (s *scriptedRaft) reopen(hooks *failpoint.Hooks) {
 	s.close()
-	check(s.t, s.open(seams))
+	check(s.t, s.open(hooks))
 }
 
 func headerOf(id string) raft.RPCHeader {

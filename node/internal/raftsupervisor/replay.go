@@ -12,19 +12,19 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
-// forward keeps the state from going back when raft is started again under
+// replayFilter keeps the state from going back when raft is started again under
 // it: raft then replays what the machine has applied already.
-type forward struct {
+type replayFilter struct {
 	*fsm.Machine
-	seams     *failpoint.Hooks
-	saw       func(time.Duration)
+	hooks     *failpoint.Hooks
+	observe   func(time.Duration)
 	checksums *checksum.Recorder
 }
 
-var _ raft.FSM = forward{}
+var _ raft.FSM = replayFilter{}
 
 // Apply implements raft.FSM.
-func (f forward) Apply(l *raft.Log) any {
+func (f replayFilter) Apply(l *raft.Log) any {
 	if rev := f.View().Revision(); l.Index <= rev && rev > 0 {
 		return &fsm.Outcome{Revision: rev}
 	}
@@ -33,13 +33,13 @@ func (f forward) Apply(l *raft.Log) any {
 	if out.Err == nil {
 		f.checksums.Applied(l, out.Events)
 	}
-	f.saw(time.Since(start))
+	f.observe(time.Since(start))
 	return out
 }
 
 // Restore implements raft.FSM.
-func (f forward) Restore(r io.ReadCloser) error {
-	if err := failpoint.Hit(f.seams, failpoint.SnapshotRestore); err != nil {
+func (f replayFilter) Restore(r io.ReadCloser) error {
+	if err := failpoint.Hit(f.hooks, failpoint.SnapshotRestore); err != nil {
 		return err
 	}
 	before := f.View()
@@ -49,10 +49,10 @@ func (f forward) Restore(r io.ReadCloser) error {
 	if after := f.View(); after != before {
 		f.checksums.Loaded(after)
 	}
-	return failpoint.Hit(f.seams, failpoint.SnapshotRestored)
+	return failpoint.Hit(f.hooks, failpoint.SnapshotRestored)
 }
 
-func (f forward) restore(r io.ReadCloser) error {
+func (f replayFilter) restore(r io.ReadCloser) error {
 	now := f.View().Revision()
 	if now == 0 {
 		return f.Machine.Restore(r)

@@ -90,21 +90,21 @@ type Instance struct {
 var _ consensus.Leadership = (*Supervisor)(nil)
 
 // Start begins a life of raft.
-func (h *Supervisor) Start() error {
-	h.starting.Lock()
-	defer h.starting.Unlock()
-	return h.startLocked()
+func (s *Supervisor) Start() error {
+	s.starting.Lock()
+	defer s.starting.Unlock()
+	return s.startLocked()
 }
 
-func (h *Supervisor) startLocked() error {
-	logger := logging.NewRaftLogger(h.Log)
-	logger.NonVoter = func(id string) bool { return !consensus.IsVoter(h.Servers(), id) }
+func (s *Supervisor) startLocked() error {
+	logger := logging.NewRaftLogger(s.Log)
+	logger.NonVoter = func(id string) bool { return !consensus.IsVoter(s.Servers(), id) }
 	cfg := raft.DefaultConfig()
-	cfg.LocalID = raft.ServerID(h.ID)
-	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = h.Timeout, h.Timeout, heartbeatLease(h.Timeout)
+	cfg.LocalID = raft.ServerID(s.ID)
+	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = s.Timeout, s.Timeout, heartbeatLease(s.Timeout)
 	cfg.CommitTimeout = raftCommitTimeout
 	cfg.SnapshotThreshold, cfg.SnapshotInterval, cfg.TrailingLogs = raftSnapshotThreshold, raftSnapshotInterval, raftTrailingLogs
-	if n := h.Hooks.SnapshotEntries; n > 0 {
+	if n := s.Hooks.SnapshotEntries; n > 0 {
 		cfg.SnapshotThreshold, cfg.SnapshotInterval, cfg.TrailingLogs = n, time.Second, n
 	}
 	cfg.NoLegacyTelemetry = true
@@ -112,14 +112,14 @@ func (h *Supervisor) startLocked() error {
 	cfg.RestoreCommittedLogs = false
 	cfg.Logger = logger
 
-	cache, err := raft.NewLogCache(raftLogCache, h.Store)
+	cache, err := raft.NewLogCache(raftLogCache, s.Store)
 	if err != nil {
 		return err
 	}
-	run := &Instance{stopped: make(chan struct{}), watch: make(chan raft.Observation, 16)}
-	run.Transport = rafttransport.Open(rafttransport.Config{
-		ID: h.ID, Stream: h.Stream(), Timeout: h.Timeout, Logger: logger, Hooks: h.Hooks,
-		Logs: cache, Durable: h.Store.WaitDurable, Admission: h.Admission, Disk: h.Disk,
+	inst := &Instance{stopped: make(chan struct{}), watch: make(chan raft.Observation, 16)}
+	inst.Transport = rafttransport.Open(rafttransport.Config{
+		ID: s.ID, Stream: s.Stream(), Timeout: s.Timeout, Logger: logger, Hooks: s.Hooks,
+		Logs: cache, Durable: s.Store.WaitDurable, Admission: s.Admission, Disk: s.Disk,
 	})
 
 	// In a goroutine of its own: a store that fails here ends it.
@@ -134,75 +134,75 @@ func (h *Supervisor) startLocked() error {
 		}()
 		failure = datadir.ErrStorage
 		// A crash may have come between installing a snapshot and cutting the log.
-		newest := h.Snapshots.Newest()
+		newest := s.Snapshots.Newest()
 		if newest != nil && rafttransport.DropSuperseded(cache, newest.Index, newest.Term) != nil {
 			return
 		}
-		run.Raft, failure = failpoint.Internal(h.Hooks).NewRaft(cfg, forward{h.Machine, h.Hooks, h.ObserveApply, &h.Checksums}, run.Transport.HoldLog(cache), h.Store.GateVotes(h.Admission), h.Snapshots, run.Transport)
+		inst.Raft, failure = failpoint.Internal(s.Hooks).NewRaft(cfg, replayFilter{s.Machine, s.Hooks, s.ObserveApply, &s.Checksums}, inst.Transport.HoldLog(cache), s.Store.GateVotes(s.Admission), s.Snapshots, inst.Transport)
 		// Raft falls back to the older snapshot even if the log does not make up for it.
-		if failure == nil && newest != nil && run.Raft.LastIndex() < newest.Index {
+		if failure == nil && newest != nil && inst.Raft.LastIndex() < newest.Index {
 			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", datadir.ErrDamaged, newest.ID, datadir.RebuildAdvice)
 		}
 	}()
 	<-done
-	if err := h.Store.Err(); err != nil {
+	if err := s.Store.Err(); err != nil {
 		failure = err
 	}
-	if failure != nil || run.Raft == nil {
-		if run.Raft != nil {
-			run.Raft.Shutdown()
+	if failure != nil || inst.Raft == nil {
+		if inst.Raft != nil {
+			inst.Raft.Shutdown()
 		}
-		_ = run.Transport.Close()
+		_ = inst.Transport.Close()
 		return fmt.Errorf("start raft: %w", failure)
 	}
-	run.Transport.Bind(run.Raft)
-	h.Store.SetRaft(run.Raft)
-	run.Transport.Receive(run.Raft, &run.inbox)
-	run.Raft.RegisterObserver(raft.NewObserver(run.watch, false, func(o *raft.Observation) bool {
+	inst.Transport.Bind(inst.Raft)
+	s.Store.SetRaft(inst.Raft)
+	inst.Transport.Receive(inst.Raft, &inst.inbox)
+	inst.Raft.RegisterObserver(raft.NewObserver(inst.watch, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.LeaderObservation, raft.RaftState:
 			return true
 		}
 		return false
 	}))
-	run.wg.Go(func() { run.Transport.NotifyCommits(run.stopped) })
-	run.wg.Go(func() {
+	inst.wg.Go(func() { inst.Transport.NotifyCommits(inst.stopped) })
+	inst.wg.Go(func() {
 		for {
 			select {
-			case <-run.watch:
-				h.Changes.Send()
-			case <-run.stopped:
+			case <-inst.watch:
+				s.Changes.Send()
+			case <-inst.stopped:
 				return
 			}
 		}
 	})
-	h.Instance.Store(run)
-	h.Changes.Send()
+	s.Instance.Store(inst)
+	s.Changes.Send()
 	return nil
 }
 
 // Stop ends the present life of raft: streams first, since raft waits for its
 // calls. It fails if raft does not stop within the limit.
-func (h *Supervisor) Stop() error {
-	h.starting.Lock()
-	defer h.starting.Unlock()
-	return h.stopLocked(raftStopLimit)
+func (s *Supervisor) Stop() error {
+	s.starting.Lock()
+	defer s.starting.Unlock()
+	return s.stopLocked(raftStopLimit)
 }
 
-func (h *Supervisor) stopLocked(within time.Duration) error {
-	run := h.Instance.Swap(nil)
-	if run == nil {
+func (s *Supervisor) stopLocked(within time.Duration) error {
+	inst := s.Instance.Swap(nil)
+	if inst == nil {
 		return nil
 	}
-	h.Changes.Send()
-	h.Store.SetRaft(nil)
-	stopping := run.Raft.Shutdown()
-	run.Transport.CloseStreams()
-	_ = run.Transport.Close()
+	s.Changes.Send()
+	s.Store.SetRaft(nil)
+	stopping := inst.Raft.Shutdown()
+	inst.Transport.CloseStreams()
+	_ = inst.Transport.Close()
 	done := make(chan struct{})
 	go func() {
 		_ = stopping.Error()
-		run.inbox.Wait()
+		inst.inbox.Wait()
 		close(done)
 	}()
 	limit := time.NewTimer(within)
@@ -213,36 +213,36 @@ func (h *Supervisor) stopLocked(within time.Duration) error {
 	case <-limit.C:
 		err = fmt.Errorf("raft did not stop within %v", within)
 	}
-	close(run.stopped)
-	run.wg.Wait()
-	h.Changes.Send()
+	close(inst.stopped)
+	inst.wg.Wait()
+	s.Changes.Send()
 	return err
 }
 
 // Restart is the escape from a raft that no longer takes commands.
-func (h *Supervisor) Restart(why string) error {
-	h.starting.Lock()
-	defer h.starting.Unlock()
-	if h.Instance.Load() == nil {
+func (s *Supervisor) Restart(why string) error {
+	s.starting.Lock()
+	defer s.starting.Unlock()
+	if s.Instance.Load() == nil {
 		return nil // being stopped
 	}
-	if h.Disk.State().Slow() {
+	if s.Disk.State().Slow() {
 		// Raft is waiting for the disk, and could not stop either.
-		h.refused.reset()
+		s.refused.reset()
 		return nil
 	}
-	h.Log.Warn("restarting raft in the process", "why", why)
-	if err := h.stopLocked(raftRestartLimit); err != nil {
+	s.Log.Warn("restarting raft in the process", "why", why)
+	if err := s.stopLocked(raftRestartLimit); err != nil {
 		return err // two rafts on one log must not be
 	}
-	h.refused.reset()
-	return h.startLocked()
+	s.refused.reset()
+	return s.startLocked()
 }
 
 // Wait bounds a future by ctx and by raft's life: futures that are queued when
 // raft shuts down are never answered.
-func (r *Instance) Wait(ctx context.Context, f raft.Future) error {
-	bound(f, r.stopped)
+func (inst *Instance) Wait(ctx context.Context, f raft.Future) error {
+	setShutdownCh(f, inst.stopped)
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()
 	select {
@@ -253,10 +253,10 @@ func (r *Instance) Wait(ctx context.Context, f raft.Future) error {
 	}
 }
 
-// bound has f end with raft.ErrRaftShutdown when stopped closes. The field is
+// setShutdownCh has f end with raft.ErrRaftShutdown when stopped closes. The field is
 // exported on purpose but its type is not; where it is missing, the goroutine
 // that waits for such a future stays behind.
-func bound(f raft.Future, stopped chan struct{}) {
+func setShutdownCh(f raft.Future, stopped chan struct{}) {
 	v := reflect.ValueOf(f)
 	if v.Kind() != reflect.Pointer || v.Elem().Kind() != reflect.Struct {
 		return
@@ -266,37 +266,37 @@ func bound(f raft.Future, stopped chan struct{}) {
 	}
 }
 
-func (h *Supervisor) Term() uint64 {
-	if run := h.Instance.Load(); run != nil {
-		return run.Raft.CurrentTerm()
+func (s *Supervisor) Term() uint64 {
+	if inst := s.Instance.Load(); inst != nil {
+		return inst.Raft.CurrentTerm()
 	}
 	return 0
 }
 
-func (h *Supervisor) Leading() (uint64, bool) {
-	run := h.Instance.Load()
-	if run == nil {
+func (s *Supervisor) Leading() (uint64, bool) {
+	inst := s.Instance.Load()
+	if inst == nil {
 		return 0, false
 	}
 	// The state between two equal readings of the term belongs to it.
-	term := run.Raft.CurrentTerm()
-	return term, run.Raft.State() == raft.Leader && run.Raft.CurrentTerm() == term && run.Transport.Resigned.Load() != term
+	term := inst.Raft.CurrentTerm()
+	return term, inst.Raft.State() == raft.Leader && inst.Raft.CurrentTerm() == term && inst.Transport.Resigned.Load() != term
 }
 
-func (h *Supervisor) Serving() (uint64, bool) {
-	term, ok := h.Leading()
-	return term, ok && h.ServedTerm.Load() == term
+func (s *Supervisor) Serving() (uint64, bool) {
+	term, ok := s.Leading()
+	return term, ok && s.ServedTerm.Load() == term
 }
 
-func (h *Supervisor) Committed() (uint64, error) {
-	run := h.Instance.Load()
-	if run == nil {
+func (s *Supervisor) Committed() (uint64, error) {
+	inst := s.Instance.Load()
+	if inst == nil {
 		return 0, consensus.NotLeaderError()
 	}
 	// Only commands advance the revision. What a leader has committed is on its disk.
-	for index := run.Raft.CommitIndex(); index > h.Machine.View().Revision(); index-- {
+	for index := inst.Raft.CommitIndex(); index > s.Machine.View().Revision(); index-- {
 		var entry raft.Log
-		err := h.Store.ReadDurable(index, &entry)
+		err := s.Store.ReadDurable(index, &entry)
 		if errors.Is(err, raft.ErrLogNotFound) {
 			break // compacted, so applied
 		}
@@ -307,17 +307,17 @@ func (h *Supervisor) Committed() (uint64, error) {
 			return index, nil
 		}
 	}
-	return h.Machine.View().Revision(), nil
+	return s.Machine.View().Revision(), nil
 }
 
-func (h *Supervisor) Leader() string {
-	if run := h.Instance.Load(); run != nil {
-		_, id := run.Raft.LeaderWithID()
-		if string(id) == h.ID && run.Transport.Resigned.Load() == run.Raft.CurrentTerm() {
+func (s *Supervisor) Leader() string {
+	if inst := s.Instance.Load(); inst != nil {
+		_, id := inst.Raft.LeaderWithID()
+		if string(id) == s.ID && inst.Transport.Resigned.Load() == inst.Raft.CurrentTerm() {
 			return ""
 		}
-		if id != "" && h.LastLeader.Load() != id {
-			h.LastLeader.Store(id)
+		if id != "" && s.LastLeader.Load() != id {
+			s.LastLeader.Store(id)
 		}
 		return string(id)
 	}
@@ -325,74 +325,74 @@ func (h *Supervisor) Leader() string {
 }
 
 // LeaderlessFor is how long this node has neither led nor heard from a leader.
-func (h *Supervisor) LeaderlessFor() time.Duration {
-	run := h.Instance.Load()
-	if run == nil || run.Raft.State() == raft.Leader {
+func (s *Supervisor) LeaderlessFor() time.Duration {
+	inst := s.Instance.Load()
+	if inst == nil || inst.Raft.State() == raft.Leader {
 		return 0
 	}
-	since := time.Since(run.Raft.LastContact())
-	if led := h.LedAt.Load(); led != nil { // raft updates its last contact only after it has stepped down
+	since := time.Since(inst.Raft.LastContact())
+	if led := s.LedAt.Load(); led != nil { // raft updates its last contact only after it has stepped down
 		since = min(since, time.Since(*led))
 	}
 	return since
 }
 
-func (h *Supervisor) Servers() []raft.Server {
-	run := h.Instance.Load()
-	if run == nil {
+func (s *Supervisor) Servers() []raft.Server {
+	inst := s.Instance.Load()
+	if inst == nil {
 		return nil
 	}
-	return run.Raft.GetConfiguration().Configuration().Servers
+	return inst.Raft.GetConfiguration().Configuration().Servers
 }
 
 // CurrentServers is servers as a leader has them: nobody while none is known, since the
 // configuration may be an old one then.
-func (h *Supervisor) CurrentServers() []raft.Server {
-	if h.Leader() == "" {
+func (s *Supervisor) CurrentServers() []raft.Server {
+	if s.Leader() == "" {
 		return nil
 	}
-	return h.Servers()
+	return s.Servers()
 }
 
-func (h *Supervisor) Voters() []string {
+func (s *Supervisor) Voters() []string {
 	var ids []string
-	for _, s := range h.Servers() {
-		if s.Suffrage == raft.Voter {
-			ids = append(ids, string(s.ID))
+	for _, server := range s.Servers() {
+		if server.Suffrage == raft.Voter {
+			ids = append(ids, string(server.ID))
 		}
 	}
 	return ids
 }
 
-func (h *Supervisor) Changed() <-chan struct{} { return h.Changes.Wait() }
+func (s *Supervisor) Changed() <-chan struct{} { return s.Changes.Wait() }
 
-func (h *Supervisor) Apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
-	run := h.Instance.Load()
-	if run == nil {
+func (s *Supervisor) Apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
+	inst := s.Instance.Load()
+	if inst == nil {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")
 	}
 	if ctx.Err() != nil {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "not proposed: %v", context.Cause(ctx))
 	}
-	if err := h.Store.Err(); err != nil {
+	if err := s.Store.Err(); err != nil {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "%v", err)
 	}
 	start := time.Now()
-	f := run.Raft.Apply(data, h.Timeout)
-	err := run.Wait(ctx, f)
+	f := inst.Raft.Apply(data, s.Timeout)
+	err := inst.Wait(ctx, f)
 	switch {
 	case err == nil:
-		h.ObserveCommit(time.Since(start))
-		h.refused.reset()
+		s.ObserveCommit(time.Since(start))
+		s.refused.reset()
 		out, ok := f.Response().(*fsm.Outcome)
 		if !ok || out == nil || out.Err != nil {
 			return nil, fsm.Errorf(fsm.CodeUncertain, "the state machine has halted")
 		}
 		return out, nil
 	case errors.Is(err, raft.ErrNotLeader):
-		h.refused.reset()
+		s.refused.reset()
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "this node does not lead")
-	case h.noteRefusal(err):
+	case s.noteRefusal(err):
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "%v", err)
 	}
 	return nil, fsm.Errorf(fsm.CodeUncertain, "%v", err)
@@ -400,22 +400,22 @@ func (h *Supervisor) Apply(ctx context.Context, data []byte) (*fsm.Outcome, erro
 
 // Barrier returns once all that the log held at the call is applied here. Only
 // a leader can do so.
-func (h *Supervisor) Barrier(ctx context.Context) error {
-	run := h.Instance.Load()
-	if run == nil {
+func (s *Supervisor) Barrier(ctx context.Context) error {
+	inst := s.Instance.Load()
+	if inst == nil {
 		return raft.ErrNotLeader
 	}
-	err := run.Wait(ctx, run.Raft.Barrier(h.Timeout))
-	h.noteRefusal(err)
+	err := inst.Wait(ctx, inst.Raft.Barrier(s.Timeout))
+	s.noteRefusal(err)
 	return err
 }
 
 // noteRefusal reports whether raft refused to queue an entry, and asks for a
 // restart if it has done nothing else for raftRefusalLimit.
-func (h *Supervisor) noteRefusal(err error) bool {
+func (s *Supervisor) noteRefusal(err error) bool {
 	refused := errors.Is(err, raft.ErrLeadershipTransferInProgress) || errors.Is(err, raft.ErrEnqueueTimeout)
-	if refused && h.refused.count() > raftRefusalLimit {
-		h.RequestRestart("it has led for a while without taking a command")
+	if refused && s.refused.count() > raftRefusalLimit {
+		s.RequestRestart("it has led for a while without taking a command")
 	}
 	return refused
 }
@@ -443,22 +443,22 @@ func (r *refusals) count() time.Duration {
 }
 
 // VerifyLeader is raft's own proof of leadership, which is none.
-func (h *Supervisor) VerifyLeader() error {
-	run := h.Instance.Load()
-	if run == nil {
+func (s *Supervisor) VerifyLeader() error {
+	inst := s.Instance.Load()
+	if inst == nil {
 		return raft.ErrNotLeader
 	}
-	return run.Wait(context.Background(), run.Raft.VerifyLeader())
+	return inst.Wait(context.Background(), inst.Raft.VerifyLeader())
 }
 
 // Snapshot takes a snapshot now.
-func (h *Supervisor) Snapshot(ctx context.Context) error {
-	run := h.Instance.Load()
-	if run == nil {
+func (s *Supervisor) Snapshot(ctx context.Context) error {
+	inst := s.Instance.Load()
+	if inst == nil {
 		return raft.ErrRaftShutdown
 	}
 	done := make(chan error, 1)
-	go func() { done <- run.Wait(ctx, run.Raft.Snapshot()) }() // Snapshot blocks while another is written
+	go func() { done <- inst.Wait(ctx, inst.Raft.Snapshot()) }() // Snapshot blocks while another is written
 	select {
 	case err := <-done:
 		return err

@@ -7,31 +7,31 @@ import (
 )
 
 // WakeNotifier has the nudger look again. It never blocks.
-func (p *Transport) WakeNotifier() {
+func (t *Transport) WakeNotifier() {
 	select {
-	case p.wake <- struct{}{}:
+	case t.wake <- struct{}{}:
 	default:
 	}
 }
 
 // NotifyCommits tells peers of new commit indexes until stopped.
-func (p *Transport) NotifyCommits(stopped <-chan struct{}) {
+func (t *Transport) NotifyCommits(stopped <-chan struct{}) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
 		select {
-		case <-p.wake:
+		case <-t.wake:
 		case <-stopped:
 			return
 		}
-		for id, q := range p.due() {
-			wg.Go(func() { p.tell(id, q) })
+		for id, q := range t.dueNotices() {
+			wg.Go(func() { t.sendNotice(id, q) })
 		}
 	}
 }
 
-// nudgeTo is one empty append.
-type nudgeTo struct {
+// commitNotice is one empty append.
+type commitNotice struct {
 	addr raft.ServerAddress
 	q    *raft.AppendEntriesRequest
 }
@@ -40,39 +40,39 @@ type nudgeTo struct {
 // The order of the three readings is what makes it safe: the index was
 // committed before, or in, a reign that still lasts and is the one in which
 // the peers acknowledged.
-func (p *Transport) due() map[raft.ServerID]nudgeTo {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.raft == nil {
+func (t *Transport) dueNotices() map[raft.ServerID]commitNotice {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.raft == nil {
 		return nil
 	}
-	commit := p.raft.CommitIndex()
-	if p.raft.State() != raft.Leader || p.raft.CurrentTerm() != p.term {
+	commit := t.raft.CommitIndex()
+	if t.raft.State() != raft.Leader || t.raft.CurrentTerm() != t.term {
 		return nil
 	}
-	var due map[raft.ServerID]nudgeTo
-	for id, k := range p.known {
-		if k.busy || k.index < commit || k.told >= commit {
+	var due map[raft.ServerID]commitNotice
+	for id, k := range t.progress {
+		if k.noticeInFlight || k.index < commit || k.sentCommit >= commit {
 			continue
 		}
-		k.told, k.busy = commit, true
+		k.sentCommit, k.noticeInFlight = commit, true
 		if due == nil {
-			due = make(map[raft.ServerID]nudgeTo, len(p.known))
+			due = make(map[raft.ServerID]commitNotice, len(t.progress))
 		}
-		due[id] = nudgeTo{k.addr, &raft.AppendEntriesRequest{
-			RPCHeader: k.header, Term: p.term, PrevLogEntry: k.index, PrevLogTerm: k.indexTerm, LeaderCommitIndex: commit,
+		due[id] = commitNotice{k.addr, &raft.AppendEntriesRequest{
+			RPCHeader: k.header, Term: t.term, PrevLogEntry: k.index, PrevLogTerm: k.indexTerm, LeaderCommitIndex: commit,
 		}}
 	}
 	return due
 }
 
-func (p *Transport) tell(id raft.ServerID, n nudgeTo) {
+func (t *Transport) sendNotice(id raft.ServerID, n commitNotice) {
 	var r raft.AppendEntriesResponse
-	_ = p.NetworkTransport.AppendEntries(id, n.addr, n.q, &r) // lost: the next append tells
-	p.mu.Lock()
-	if k := p.known[id]; k != nil && p.term == n.q.Term {
-		k.busy = false
+	_ = t.NetworkTransport.AppendEntries(id, n.addr, n.q, &r) // lost: the next append tells
+	t.mu.Lock()
+	if k := t.progress[id]; k != nil && t.term == n.q.Term {
+		k.noticeInFlight = false
 	}
-	p.mu.Unlock()
-	p.WakeNotifier()
+	t.mu.Unlock()
+	t.WakeNotifier()
 }

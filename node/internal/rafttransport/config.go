@@ -15,8 +15,8 @@ import (
 // raftIOTimeout bounds a raft request of ordinary size; see scaledTimeouts.
 const raftIOTimeout = 2 * time.Second
 
-// heartbeatSpace is the least time from one heartbeat to the next.
-func heartbeatSpace(timeout time.Duration) time.Duration { return timeout * 2 / 5 }
+// heartbeatInterval is the least time from one heartbeat to the next.
+func heartbeatInterval(timeout time.Duration) time.Duration { return timeout * 2 / 5 }
 
 // Config is what a transport is built from.
 type Config struct {
@@ -38,31 +38,31 @@ func Open(c Config) *Transport {
 	if c.Hooks.Defects.AckBeforeDisk {
 		durable = func(uint64, <-chan struct{}) error { return nil }
 	}
-	p := New(c.ID, raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+	t := New(c.ID, raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: scaledTimeouts{c.Stream}, MaxPool: raftMaxPool, Timeout: raftIOTimeout, MaxRPCsInFlight: 1, Logger: c.Logger,
 	}), durable)
-	p.TimeoutScale = math.MaxInt            // scaledTimeouts covers snapshots too
+	t.TimeoutScale = math.MaxInt            // scaledTimeouts covers snapshots too
 	if !c.Hooks.Defects.VerifyLeaderProof { // which takes raft's own heartbeats for a proof
-		p.space = heartbeatSpace(c.Timeout)
+		t.heartbeatGap = heartbeatInterval(c.Timeout)
 	}
-	p.inbox = &raftInbox{admission: c.Admission, logs: c.Logs, disk: c.Disk, out: make(chan raft.RPC), closing: p.closing, maxWait: c.Timeout / 20}
-	p.calls = p.inbox.out
+	t.inbox = &inbox{admission: c.Admission, logs: c.Logs, disk: c.Disk, out: make(chan raft.RPC), closing: t.closing, maxWait: c.Timeout / 20}
+	t.calls = t.inbox.out
 	if c.Hooks.Step != nil {
-		p.calls = watchedCalls(p.calls, p.closing, c.Hooks.Step)
+		t.calls = withResponseFailpoints(t.calls, t.closing, c.Hooks.Step)
 	}
-	p.former = c.Hooks.Defects.FormerNudge
-	p.fastPath = failpoint.Internal(c.Hooks).HeartbeatFastPath
-	return p
+	t.keepStaleProgress = c.Hooks.Defects.FormerNudge
+	t.fastPath = failpoint.Internal(c.Hooks).HeartbeatFastPath
+	return t
 }
 
 // Receive passes the requests of peers to r, on a goroutine of wg, until the transport is closed.
-func (p *Transport) Receive(r *raft.Raft, wg *sync.WaitGroup) {
-	p.inbox.raft = r
-	if !p.fastPath {
-		p.NetworkTransport.SetHeartbeatHandler(p.inbox.deliver)
+func (t *Transport) Receive(r *raft.Raft, wg *sync.WaitGroup) {
+	t.inbox.raft = r
+	if !t.fastPath {
+		t.NetworkTransport.SetHeartbeatHandler(t.inbox.deliver)
 	}
-	wg.Go(func() { p.inbox.run(p.NetworkTransport.Consumer()) })
+	wg.Go(func() { t.inbox.run(t.NetworkTransport.Consumer()) })
 }
 
 // HoldLog returns logs as the log store to give to raft; see heldLog.
-func (p *Transport) HoldLog(logs raft.LogStore) raft.LogStore { return heldLog{logs, p} }
+func (t *Transport) HoldLog(logs raft.LogStore) raft.LogStore { return heldLog{logs, t} }

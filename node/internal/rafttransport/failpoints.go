@@ -6,9 +6,9 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
-// watchedCalls passes the calls of raft's peers on to raft, one after the other
+// withResponseFailpoints passes the calls of raft's peers on to raft, one after the other
 // as raft takes them, and tells of its answers; it ends when closing is closed.
-func watchedCalls(calls <-chan raft.RPC, closing <-chan struct{}, step func(failpoint.Name) error) <-chan raft.RPC {
+func withResponseFailpoints(calls <-chan raft.RPC, closing <-chan struct{}, step func(failpoint.Name) error) <-chan raft.RPC {
 	passed := make(chan raft.RPC)
 	go func() {
 		for {
@@ -18,8 +18,8 @@ func watchedCalls(calls <-chan raft.RPC, closing <-chan struct{}, step func(fail
 			case <-closing:
 				return
 			}
-			to, answer := call.RespChan, make(chan raft.RPCResponse, 1)
-			call.RespChan = answer
+			to, response := call.RespChan, make(chan raft.RPCResponse, 1)
+			call.RespChan = response
 			select {
 			case passed <- call:
 			case <-closing:
@@ -27,25 +27,25 @@ func watchedCalls(calls <-chan raft.RPC, closing <-chan struct{}, step func(fail
 			}
 			var r raft.RPCResponse
 			select {
-			case r = <-answer:
+			case r = <-response:
 			case <-closing:
 				return
 			}
-			var answering, answered failpoint.Name
+			var before, after failpoint.Name
 			switch call.Command.(type) {
 			case *raft.RequestVoteRequest:
-				answering, answered = failpoint.VoteAnswer, failpoint.VoteAnswered
+				before, after = failpoint.VoteAnswer, failpoint.VoteAnswered
 			case *raft.AppendEntriesRequest, *raft.InstallSnapshotRequest:
-				answering, answered = failpoint.AppendAnswer, failpoint.AppendAnswered
+				before, after = failpoint.AppendAnswer, failpoint.AppendAnswered
 			default:
 				to <- r
 				continue
 			}
-			if step(answering) != nil {
+			if step(before) != nil {
 				continue // who asked waits until raft's transport is closed
 			}
 			to <- r
-			_ = step(answered) // it is given
+			_ = step(after) // it is given
 		}
 	}()
 	return passed

@@ -14,9 +14,9 @@ import (
 // snapshotIdleTimeout is how long a snapshot transfer may deliver no data.
 const snapshotIdleTimeout = 3 * time.Second
 
-// raftInbox passes the requests of peers to raft's main goroutine, and corrects
+// inbox passes the requests of peers to raft's main goroutine, and corrects
 // those that raft would mishandle. docs/raft.md lists the cases.
-type raftInbox struct {
+type inbox struct {
 	raft      *raft.Raft
 	admission *datadir.Admission
 	logs      raft.LogStore
@@ -28,7 +28,7 @@ type raftInbox struct {
 }
 
 // run passes requests on until the transport closes.
-func (in *raftInbox) run(requests <-chan raft.RPC) {
+func (in *inbox) run(requests <-chan raft.RPC) {
 	for {
 		select {
 		case rpc := <-requests:
@@ -56,7 +56,7 @@ func (in *raftInbox) run(requests <-chan raft.RPC) {
 }
 
 // anyVoter returns the ID of a voter in the latest configuration, if there is one.
-func (in *raftInbox) anyVoter() []byte {
+func (in *inbox) anyVoter() []byte {
 	for _, s := range in.raft.GetConfiguration().Configuration().Servers {
 		if s.Suffrage == raft.Voter {
 			return []byte(s.ID)
@@ -78,7 +78,7 @@ func skipApplied(q *raft.AppendEntriesRequest, applied uint64) {
 // that changes no state: to heartbeats of the current term, so that a slow disk
 // does not cost the leader its quorum, and with an error while the disk is
 // unusable, so that requests and their connections do not pile up.
-func (in *raftInbox) deliver(rpc raft.RPC) {
+func (in *inbox) deliver(rpc raft.RPC) {
 	if term, ok := requestTerm(rpc.Command); ok && term < in.admission.Get().Term {
 		rpc.Respond(nil, datadir.ErrBeforeAdmission)
 		return
@@ -113,7 +113,7 @@ func (in *raftInbox) deliver(rpc raft.RPC) {
 }
 
 // call delivers a request and waits for the response.
-func (in *raftInbox) call(request any, body io.Reader) raft.RPCResponse {
+func (in *inbox) call(request any, body io.Reader) raft.RPCResponse {
 	response := make(chan raft.RPCResponse, 1)
 	in.deliver(raft.RPC{Command: request, Reader: body, RespChan: response})
 	select {
@@ -126,7 +126,7 @@ func (in *raftInbox) call(request any, body io.Reader) raft.RPCResponse {
 
 // installSnapshot reads the snapshot through a pipe with a timeout. Raft reads it
 // on its main goroutine, and cannot vote while it waits for a frozen leader.
-func (in *raftInbox) installSnapshot(rpc raft.RPC, q *raft.InstallSnapshotRequest) {
+func (in *inbox) installSnapshot(rpc raft.RPC, q *raft.InstallSnapshotRequest) {
 	r, w := net.Pipe()
 	defer r.Close()
 	response := make(chan raft.RPCResponse, 1)
@@ -141,7 +141,7 @@ func (in *raftInbox) installSnapshot(rpc raft.RPC, q *raft.InstallSnapshotReques
 	response <- in.install(q, idleTimeoutReader{r})
 }
 
-func (in *raftInbox) install(q *raft.InstallSnapshotRequest, body io.Reader) raft.RPCResponse {
+func (in *inbox) install(q *raft.InstallSnapshotRequest, body io.Reader) raft.RPCResponse {
 	// Raft takes one request at a time. Once it has answered this one, it has
 	// adopted the term and finished every earlier append. The commit index keeps
 	// the request from being a heartbeat; the first entry is always committed.

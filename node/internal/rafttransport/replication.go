@@ -50,17 +50,17 @@ func appendPart(q *raft.AppendEntriesRequest, offset int) *raft.AppendEntriesReq
 }
 
 // AppendEntries implements raft.Transport. It sends a large batch in parts.
-func (p *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
+func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
 	if isHeartbeat(q) {
-		return p.heartbeat(id, to, q, r)
+		return t.heartbeat(id, to, q, r)
 	}
-	if err := p.awaitConfiguration(id, q); err != nil {
+	if err := t.awaitConfiguration(id, q); err != nil {
 		return err
 	}
 	for sent := 0; ; {
 		part := appendPart(q, sent)
 		var response raft.AppendEntriesResponse
-		if err := p.append(id, to, part, &response); err != nil {
+		if err := t.append(id, to, part, &response); err != nil {
 			if sent == 0 {
 				return err
 			}
@@ -78,7 +78,7 @@ func (p *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 // awaitConfiguration keeps an uncommitted configuration from a peer that has no
 // vote in it. A demoted voter that alone had the entry would neither campaign nor,
 // with the longer log, vote for the others. The commit does not depend on the peer.
-func (p *Transport) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesRequest) error {
+func (t *Transport) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesRequest) error {
 	var index uint64
 	for _, entry := range q.Entries {
 		if entry.Type == raft.LogConfiguration {
@@ -88,74 +88,74 @@ func (p *Transport) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesRe
 	if index == 0 {
 		return nil
 	}
-	p.mu.Lock()
-	r := p.raft
-	p.mu.Unlock()
+	t.mu.Lock()
+	r := t.raft
+	t.mu.Unlock()
 	for r != nil && r.CommitIndex() < index && !consensus.IsVoter(r.GetConfiguration().Configuration().Servers, string(id)) {
 		if r.CurrentTerm() != q.Term || r.State() != raft.Leader {
 			return ErrTermOver
 		}
 		select {
 		case <-time.After(commitPoll):
-		case <-p.closing:
+		case <-t.closing:
 			return raft.ErrTransportShutdown
 		}
 	}
 	return nil
 }
 
-func (p *Transport) append(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
-	if err := p.awaitPeer(id, q.Term); err != nil {
+func (t *Transport) append(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
+	if err := t.awaitPeer(id, q.Term); err != nil {
 		return err
 	}
-	if err := p.checkTerm(q.Term); err != nil {
+	if err := t.checkTerm(q.Term); err != nil {
 		return err
 	}
-	p.sending(id, q)
-	if err := p.noting(id, func() error { return p.NetworkTransport.AppendEntries(id, to, q, r) }); err != nil {
+	t.recordSend(id, q)
+	if err := t.trackCall(id, func() error { return t.NetworkTransport.AppendEntries(id, to, q, r) }); err != nil {
 		return err
 	}
-	p.SetSlow(id, false)
+	t.SetSlow(id, false)
 	if n := len(q.Entries); n > 0 {
-		if err := p.durable(q.Entries[n-1].Index, p.closing); err != nil {
+		if err := t.durable(q.Entries[n-1].Index, t.closing); err != nil {
 			return err
 		}
 	}
-	p.answered(id, to, q, r, false)
+	t.recordResponse(id, to, q, r, false)
 	return nil
 }
 
-func (p *Transport) heartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
-	p.pace(id)
-	if err := p.checkTerm(q.Term); err != nil {
+func (t *Transport) heartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
+	t.pace(id)
+	if err := t.checkTerm(q.Term); err != nil {
 		return err
 	}
-	if err := p.noting(id, func() error { return p.NetworkTransport.AppendEntries(id, to, q, r) }); err != nil {
-		p.lose(id)
+	if err := t.trackCall(id, func() error { return t.NetworkTransport.AppendEntries(id, to, q, r) }); err != nil {
+		t.markLost(id)
 		return err
 	}
-	p.SetSlow(id, !r.Success && r.Term == q.Term)
+	t.SetSlow(id, !r.Success && r.Term == q.Term)
 	if r.Term > q.Term {
 		return ErrTermOver // raft would count the response as support
 	}
-	p.answered(id, to, q, r, true)
+	t.recordResponse(id, to, q, r, true)
 	return nil
 }
 
 // InstallSnapshot implements raft.Transport. The entries after the snapshot are
 // kept during the transfer, and as long again for the peer to receive them.
 // Otherwise a peer on a slow link would always need the next snapshot.
-func (p *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *raft.InstallSnapshotRequest, r *raft.InstallSnapshotResponse, data io.Reader) error {
-	if err := p.awaitPeer(id, q.Term); err != nil {
+func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *raft.InstallSnapshotRequest, r *raft.InstallSnapshotResponse, data io.Reader) error {
+	if err := t.awaitPeer(id, q.Term); err != nil {
 		return err
 	}
-	if err := p.checkTerm(q.Term); err != nil {
+	if err := t.checkTerm(q.Term); err != nil {
 		return err
 	}
 	start := time.Now()
-	p.hold(id, logHold{from: q.LastLogIndex})
-	defer func() { p.hold(id, logHold{from: q.LastLogIndex, until: time.Now().Add(time.Since(start))}) }()
-	return p.NetworkTransport.InstallSnapshot(id, to, q, r, data)
+	t.hold(id, logHold{from: q.LastLogIndex})
+	defer func() { t.hold(id, logHold{from: q.LastLogIndex, until: time.Now().Add(time.Since(start))}) }()
+	return t.NetworkTransport.InstallSnapshot(id, to, q, r, data)
 }
 
 // logHold keeps a leader from compacting the entries from an index on.
@@ -164,20 +164,20 @@ type logHold struct {
 	until time.Time // zero during the transfer
 }
 
-func (p *Transport) hold(id raft.ServerID, h logHold) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.holds[id] = h
+func (t *Transport) hold(id raft.ServerID, h logHold) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.holds[id] = h
 }
 
 // compactable lowers the last index to delete to what the holds allow. Only a
 // leader has holds, and a leader deletes entries only to compact.
-func (p *Transport) compactable(to uint64) uint64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for id, h := range p.holds {
-		if !h.until.IsZero() && time.Now().After(h.until) || p.raft.State() != raft.Leader {
-			delete(p.holds, id)
+func (t *Transport) compactable(to uint64) uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, h := range t.holds {
+		if !h.until.IsZero() && time.Now().After(h.until) || t.raft.State() != raft.Leader {
+			delete(t.holds, id)
 		} else {
 			to = min(to, h.from-1)
 		}
@@ -188,12 +188,12 @@ func (p *Transport) compactable(to uint64) uint64 {
 // heldLog is a log store whose compaction respects the holds.
 type heldLog struct {
 	raft.LogStore
-	peers *Transport
+	transport *Transport
 }
 
 // DeleteRange implements raft.LogStore.
 func (l heldLog) DeleteRange(from, to uint64) error {
-	if to = l.peers.compactable(to); to < from {
+	if to = l.transport.compactable(to); to < from {
 		return nil
 	}
 	return l.LogStore.DeleteRange(from, to)
@@ -202,10 +202,10 @@ func (l heldLog) DeleteRange(from, to uint64) error {
 // checkTerm fails once this node has left or resigned the term. Raft's replication
 // goroutines outlive their term, and may have built a request from a log that the
 // next leader has overwritten in part. The term changes before the log does.
-func (p *Transport) checkTerm(term uint64) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.Resigned.Load() == term || p.raft != nil && p.raft.CurrentTerm() != term {
+func (t *Transport) checkTerm(term uint64) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.Resigned.Load() == term || t.raft != nil && t.raft.CurrentTerm() != term {
 		return ErrTermOver
 	}
 	return nil

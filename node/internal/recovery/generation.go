@@ -71,12 +71,12 @@ func (r SupersededRecord) Err(dir string) error {
 }
 
 // CheckNotSuperseded refuses the data directory of an old generation.
-func CheckNotSuperseded(f *datadir.Dir) error {
+func CheckNotSuperseded(d *datadir.Dir) error {
 	var later SupersededRecord
-	if found, err := f.Read(SupersededFile, &later); !found {
+	if found, err := d.Read(SupersededFile, &later); !found {
 		return err
 	}
-	return later.Err(f.Root)
+	return later.Err(d.Root)
 }
 
 // TokenFloor is where the tokens of a new cluster or generation start: the wall

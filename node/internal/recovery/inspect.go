@@ -30,18 +30,18 @@ func Inspect(path string) (*Report, error) {
 		if err != nil {
 			return nil, err
 		}
-		return b.inspection(), b.file.Close()
+		return b.report(), b.file.Close()
 	}
-	f, err := datadir.Lock(path)
+	d, err := datadir.Lock(path)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Release()
-	r, err := readReplica(f)
+	defer d.Release()
+	r, err := readReplica(d)
 	if err != nil {
 		return nil, err
 	}
-	return r.inspection(f), nil
+	return r.report(d), nil
 }
 
 // replica is the content of a data directory, read without raft.
@@ -53,52 +53,52 @@ type replica struct {
 	warnings    []string
 }
 
-func damagedFolder(f *datadir.Dir, format string, args ...any) error {
-	return &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: fmt.Sprintf(format, args...) + "; use another survivor or a backup"}
+func damagedError(d *datadir.Dir, format string, args ...any) error {
+	return &datadir.Error{Dir: d.Root, Kind: datadir.ErrDamaged, Text: fmt.Sprintf(format, args...) + "; use another survivor or a backup"}
 }
 
 // readReplica loads the newest snapshot and applies the log after it, without writing.
-func readReplica(f *datadir.Dir) (*replica, error) {
+func readReplica(d *datadir.Dir) (*replica, error) {
 	var ident datadir.IdentityRecord
-	found, err := f.Read(datadir.IdentityFile, &ident)
+	found, err := d.Read(datadir.IdentityFile, &ident)
 	if err != nil {
 		return nil, err
 	}
 	r := &replica{nodeID: ident.NodeID, state: fsm.NewState()}
-	if plan, pending, err := ReadPlan(f); err != nil {
+	if plan, pending, err := ReadPlan(d); err != nil {
 		return nil, err
 	} else if pending {
 		r.term, r.index = plan.Term, plan.Index
 		r.warnings = append(r.warnings, "this is the state from which the next start begins a new generation")
-		r.state, err = readState(f.Path(recoveryStateFile))
+		r.state, err = readState(d.Path(recoveryStateFile))
 		return r, err
 	}
 	if !found {
-		return nil, &datadir.Error{Dir: f.Root, Kind: fs.ErrNotExist, Text: "has no " + datadir.IdentityFile + ": give the --data-dir of a node"}
+		return nil, &datadir.Error{Dir: d.Root, Kind: fs.ErrNotExist, Text: "has no " + datadir.IdentityFile + ": give the --data-dir of a node"}
 	}
 	if ident.ClusterID == "" {
-		return nil, &datadir.Error{Dir: f.Root, Kind: fs.ErrNotExist, Text: "node " + ident.NodeID + " never joined a cluster and has no data"}
+		return nil, &datadir.Error{Dir: d.Root, Kind: fs.ErrNotExist, Text: "node " + ident.NodeID + " never joined a cluster and has no data"}
 	}
-	log, err := raftstore.OpenOfflineLog(f)
+	log, err := raftstore.OpenOfflineLog(d)
 	if err != nil {
-		return nil, damagedFolder(f, "%v", err)
+		return nil, damagedError(d, "%v", err)
 	}
 	defer log.Close()
 	r.warnings = append(r.warnings, log.Warnings...)
-	newest, err := r.loadSnapshot(f)
+	newest, err := r.loadSnapshot(d)
 	if err == nil {
 		err = r.replay(log)
 	}
 	if _, newer := errors.AsType[*fsm.VersionError](err); newer {
-		return nil, &datadir.Error{Dir: f.Root, Kind: datadir.ErrNewer, Text: err.Error()}
+		return nil, &datadir.Error{Dir: d.Root, Kind: datadir.ErrNewer, Text: err.Error()}
 	}
 	switch {
 	case err != nil:
-		return nil, damagedFolder(f, "%v", err)
+		return nil, damagedError(d, "%v", err)
 	case r.index < newest:
-		return nil, damagedFolder(f, "the snapshot at index %d is damaged and the log ends at %d", newest, r.index)
+		return nil, damagedError(d, "the snapshot at index %d is damaged and the log ends at %d", newest, r.index)
 	case r.state.View().Cluster().ID == "":
-		return nil, damagedFolder(f, "node %s has not received the cluster's state", r.nodeID)
+		return nil, damagedError(d, "node %s has not received the cluster's state", r.nodeID)
 	}
 	return r, nil
 }
@@ -114,8 +114,8 @@ func readState(path string) (*fsm.State, error) {
 
 // loadSnapshot loads the newest snapshot that is intact and returns the index of
 // the newest of all. Raft's own store writes to the directory when it is opened.
-func (r *replica) loadSnapshot(f *datadir.Dir) (newest uint64, err error) {
-	entries, err := os.ReadDir(f.Path(raftstore.SnapshotsDir))
+func (r *replica) loadSnapshot(d *datadir.Dir) (newest uint64, err error) {
+	entries, err := os.ReadDir(d.Path(raftstore.SnapshotsDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return 0, err
 	}
@@ -125,7 +125,7 @@ func (r *replica) loadSnapshot(f *datadir.Dir) (newest uint64, err error) {
 			continue
 		}
 		var meta raft.SnapshotMeta
-		b, err := os.ReadFile(filepath.Join(f.Path(raftstore.SnapshotsDir), e.Name(), "meta.json"))
+		b, err := os.ReadFile(filepath.Join(d.Path(raftstore.SnapshotsDir), e.Name(), "meta.json"))
 		if err == nil {
 			err = json.Unmarshal(b, &meta)
 		}
@@ -138,7 +138,7 @@ func (r *replica) loadSnapshot(f *datadir.Dir) (newest uint64, err error) {
 	}
 	slices.SortFunc(metas, func(a, b raft.SnapshotMeta) int { return cmp.Compare(b.Index, a.Index) })
 	for _, meta := range metas {
-		state, err := readState(filepath.Join(f.Path(raftstore.SnapshotsDir), meta.ID, "state.bin"))
+		state, err := readState(filepath.Join(d.Path(raftstore.SnapshotsDir), meta.ID, "state.bin"))
 		if _, newer := errors.AsType[*fsm.VersionError](err); newer {
 			return 0, err
 		}
@@ -181,30 +181,30 @@ func (r *replica) replay(log *raftstore.OfflineLog) (err error) {
 	return nil
 }
 
-func (r *replica) inspection(f *datadir.Dir) *Report {
+func (r *replica) report(d *datadir.Dir) *Report {
 	view := r.state.View()
-	in := &Report{NodeID: r.nodeID, LastTerm: r.term, LastIndex: r.index, LastEvent: lastEvent(view), State: view, Warnings: r.warnings}
+	report := &Report{NodeID: r.nodeID, LastTerm: r.term, LastIndex: r.index, LastEvent: lastEvent(view), State: view, Warnings: r.warnings}
 	var book datadir.PeersRecord
-	_, _ = f.Read(datadir.PeersFile, &book) // addresses are optional
+	_, _ = d.Read(datadir.PeersFile, &book) // addresses are optional
 	for _, s := range r.servers {
-		in.Members = append(in.Members, Member{NodeID: string(s.ID), Addr: book.Peers[string(s.ID)].Addr, Voter: s.Suffrage == raft.Voter})
+		report.Members = append(report.Members, Member{NodeID: string(s.ID), Addr: book.Peers[string(s.ID)].Addr, Voter: s.Suffrage == raft.Voter})
 	}
-	slices.SortFunc(in.Members, func(a, b Member) int { return cmp.Compare(a.NodeID, b.NodeID) })
+	slices.SortFunc(report.Members, func(a, b Member) int { return cmp.Compare(a.NodeID, b.NodeID) })
 	var diverged datadir.DivergedRecord
-	if found, _ := f.Read(datadir.DivergedFile, &diverged); found {
-		in.Warnings = append(in.Warnings, diverged.Reason+"; prefer another survivor")
+	if found, _ := d.Read(datadir.DivergedFile, &diverged); found {
+		report.Warnings = append(report.Warnings, diverged.Reason+"; prefer another survivor")
 	}
 	var later SupersededRecord
-	if found, _ := f.Read(SupersededFile, &later); found {
-		in.Warnings = append(in.Warnings, fmt.Sprintf("the cluster was already recovered: node %s at %s ran a later generation", later.NodeID, later.Addr))
+	if found, _ := d.Read(SupersededFile, &later); found {
+		report.Warnings = append(report.Warnings, fmt.Sprintf("the cluster was already recovered: node %s at %s ran a later generation", later.NodeID, later.Addr))
 	}
 	code := CurrentCode(view)
 	for _, digest := range slices.Sorted(maps.Keys(code)) {
-		if _, err := os.Stat(filepath.Join(f.Path(artifactsDir), digest)); err != nil {
-			in.Warnings = append(in.Warnings, fmt.Sprintf("the code of worker %s is missing: copy %s/%s from another node, or reload the worker", code[digest].Name, artifactsDir, digest))
+		if _, err := os.Stat(filepath.Join(d.Path(artifactsDir), digest)); err != nil {
+			report.Warnings = append(report.Warnings, fmt.Sprintf("the code of worker %s is missing: copy %s/%s from another node, or reload the worker", code[digest].Name, artifactsDir, digest))
 		}
 	}
-	return in
+	return report
 }
 
 // lastEvent returns the time of the newest event.

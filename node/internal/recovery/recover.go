@@ -54,25 +54,25 @@ type Plan struct {
 	Incomplete bool   `json:"incomplete,omitempty"` // Restore is still unpacking
 }
 
-func ReadPlan(f *datadir.Dir) (plan Plan, pending bool, err error) {
-	if pending, err = f.Read(recoveryFile, &plan); pending && plan.Incomplete {
-		err = &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: "a restore into it was interrupted; run the restore again"}
+func ReadPlan(d *datadir.Dir) (plan Plan, pending bool, err error) {
+	if pending, err = d.Read(recoveryFile, &plan); pending && plan.Incomplete {
+		err = &datadir.Error{Dir: d.Root, Kind: datadir.ErrDamaged, Text: "a restore into it was interrupted; run the restore again"}
 	}
 	return plan, pending, err
 }
 
 // Recover implements node.Recover.
 func Recover(dir string, opts Options) (kept string, err error) {
-	f, err := datadir.Lock(dir)
+	d, err := datadir.Lock(dir)
 	if err != nil {
 		return "", err
 	}
-	defer f.Release()
-	r, err := readReplica(f)
+	defer d.Release()
+	r, err := readReplica(d)
 	if err != nil {
 		return "", err
 	}
-	plan, pending, err := ReadPlan(f)
+	plan, pending, err := ReadPlan(d)
 	if err != nil {
 		return "", err
 	}
@@ -82,49 +82,49 @@ func Recover(dir string, opts Options) (kept string, err error) {
 	var steps []func() error
 	if !pending {
 		view := r.state.View()
-		plan = Plan{Format: datadir.Format, Term: r.term, Index: r.index, Keep: unusedName(f, fmt.Sprintf("generation-%d", view.Cluster().Generation))}
-		steps = append(steps, func() error { return writeState(f, view) })
+		plan = Plan{Format: datadir.Format, Term: r.term, Index: r.index, Keep: unusedName(d, fmt.Sprintf("generation-%d", view.Cluster().Generation))}
+		steps = append(steps, func() error { return writeState(d, view) })
 	}
 	plan.AssumeDead = opts.AssumeDead
-	err = opts.run(append(steps, func() error { return f.Write(recoveryFile, plan) })...)
+	err = opts.run(append(steps, func() error { return d.Write(recoveryFile, plan) })...)
 	if err == nil {
-		_, err = StartGeneration(f, plan, time.Now(), opts)
+		_, err = StartGeneration(d, plan, time.Now(), opts)
 	}
 	if err != nil {
 		return "", fmt.Errorf("recover %s: %w; fix the cause and run it again", dir, err)
 	}
-	return f.Path(plan.Keep), nil
+	return d.Path(plan.Keep), nil
 }
 
-func unusedName(f *datadir.Dir, base string) string {
+func unusedName(d *datadir.Dir, base string) string {
 	for name, i := base, 2; ; name, i = fmt.Sprintf("%s.%d", base, i), i+1 {
-		if _, err := os.Lstat(f.Path(name)); err != nil {
+		if _, err := os.Lstat(d.Path(name)); err != nil {
 			return name
 		}
 	}
 }
 
-func writeState(f *datadir.Dir, view *fsm.View) error {
+func writeState(d *datadir.Dir, view *fsm.View) error {
 	var b bytes.Buffer
 	if err := view.Snapshot(&b); err != nil {
 		return err
 	}
-	if err := datadir.WriteSynced(f.Path(recoveryStateFile), b.Bytes()); err != nil {
+	if err := datadir.WriteSynced(d.Path(recoveryStateFile), b.Bytes()); err != nil {
 		return err
 	}
-	return datadir.SyncDir(f.Root)
+	return datadir.SyncDir(d.Root)
 }
 
 // StartGeneration carries out a plan and returns the new cluster ID. Every step can
 // be repeated. The cluster ID in the identity says whether the raft files in the
 // directory are the former ones, to be kept, or those of an earlier attempt.
-func StartGeneration(f *datadir.Dir, plan Plan, now time.Time, opts Options) (string, error) {
-	state, err := readState(f.Path(recoveryStateFile))
+func StartGeneration(d *datadir.Dir, plan Plan, now time.Time, opts Options) (string, error) {
+	state, err := readState(d.Path(recoveryStateFile))
 	if err != nil {
 		return "", err
 	}
 	var ident datadir.IdentityRecord
-	if _, err := f.Read(datadir.IdentityFile, &ident); err != nil {
+	if _, err := d.Read(datadir.IdentityFile, &ident); err != nil {
 		return "", err
 	}
 	former := state.View()
@@ -137,14 +137,14 @@ func StartGeneration(f *datadir.Dir, plan Plan, now time.Time, opts Options) (st
 			floor: max(former.LastToken()+1, TokenFloor(now)), random: datadir.RandomHex(4),
 		}.clusterID()
 		// This copy of the directory is the original from now on.
-		if mark, err := f.LockID(); err == nil {
-			ident.LockFileID = mark
+		if lockID, err := d.LockID(); err == nil {
+			ident.LockFileID = lockID
 		} else {
 			ident.LockFileID = datadir.LockFileID{}
 		}
-		steps = append(keepSteps(f, plan.Keep), func() error { return f.Write(datadir.IdentityFile, ident) })
+		steps = append(keepSteps(d, plan.Keep), func() error { return d.Write(datadir.IdentityFile, ident) })
 	default:
-		return "", &datadir.Error{Dir: f.Root, Kind: datadir.ErrOtherCluster, Text: fmt.Sprintf("belongs to cluster %s, but %s is for cluster %s; remove that file", ident.ClusterID, recoveryFile, id)}
+		return "", &datadir.Error{Dir: d.Root, Kind: datadir.ErrOtherCluster, Text: fmt.Sprintf("belongs to cluster %s, but %s is for cluster %s; remove that file", ident.ClusterID, recoveryFile, id)}
 	}
 	index := plan.Index + 1
 	err = state.Recover(index, fsm.Recovery{
@@ -154,46 +154,46 @@ func StartGeneration(f *datadir.Dir, plan Plan, now time.Time, opts Options) (st
 		return "", err
 	}
 	return ident.ClusterID, opts.run(append(steps,
-		func() error { return removeAll(f, datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir) },
-		func() error { return raftstore.WriteFirstSnapshot(f, ident.NodeID, plan.Term, index, state.View()) },
-		func() error { return raftstore.WriteEmptyLog(f, plan.Term) },
-		func() error { return removeAll(f, recoveryFile) },
-		func() error { return removeAll(f, recoveryStateFile) },
+		func() error { return removeAll(d, datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir) },
+		func() error { return raftstore.WriteFirstSnapshot(d, ident.NodeID, plan.Term, index, state.View()) },
+		func() error { return raftstore.WriteEmptyLog(d, plan.Term) },
+		func() error { return removeAll(d, recoveryFile) },
+		func() error { return removeAll(d, recoveryStateFile) },
 	)...)
 }
 
 // keepSteps move the files of the former generation to a subdirectory. Artifacts
 // and the addresses of peers remain in use.
-func keepSteps(f *datadir.Dir, keep string) []func() error {
+func keepSteps(d *datadir.Dir, keep string) []func() error {
 	if keep == "" {
 		return nil
 	}
 	steps := []func() error{func() error {
-		identity, err := os.ReadFile(f.Path(datadir.IdentityFile))
+		identity, err := os.ReadFile(d.Path(datadir.IdentityFile))
 		if err == nil {
-			err = datadir.Make(f.Path(keep))
+			err = datadir.Make(d.Path(keep))
 		}
 		if err != nil {
 			return err
 		}
-		return datadir.WriteSynced(filepath.Join(f.Path(keep), datadir.IdentityFile), identity)
+		return datadir.WriteSynced(filepath.Join(d.Path(keep), datadir.IdentityFile), identity)
 	}}
 	for _, name := range []string{datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir, datadir.PromiseFile, datadir.AdmissionFile, datadir.DivergedFile, SupersededFile} {
 		steps = append(steps, func() error {
-			if err := os.Rename(f.Path(name), filepath.Join(f.Path(keep), name)); !errors.Is(err, fs.ErrNotExist) {
+			if err := os.Rename(d.Path(name), filepath.Join(d.Path(keep), name)); !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}
 			return nil
 		})
 	}
-	return append(steps, func() error { return errors.Join(datadir.SyncDir(f.Path(keep)), datadir.SyncDir(f.Root)) })
+	return append(steps, func() error { return errors.Join(datadir.SyncDir(d.Path(keep)), datadir.SyncDir(d.Root)) })
 }
 
-func removeAll(f *datadir.Dir, names ...string) error {
+func removeAll(d *datadir.Dir, names ...string) error {
 	for _, name := range names {
-		if err := os.RemoveAll(f.Path(name)); err != nil {
+		if err := os.RemoveAll(d.Path(name)); err != nil {
 			return err
 		}
 	}
-	return datadir.SyncDir(f.Root)
+	return datadir.SyncDir(d.Root)
 }

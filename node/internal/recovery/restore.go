@@ -24,65 +24,65 @@ func Restore(file, dir string, opts Options) (*Report, error) {
 		return nil, err
 	}
 	defer b.file.Close()
-	f, err := lockRestoreTarget(dir)
+	d, err := lockRestoreTarget(dir)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Release()
-	in := b.inspection()
-	plan := Plan{Format: datadir.Format, Term: in.LastTerm, Index: in.LastIndex, AssumeDead: opts.AssumeDead, Incomplete: true}
+	defer d.Release()
+	report := b.report()
+	plan := Plan{Format: datadir.Format, Term: report.LastTerm, Index: report.LastIndex, AssumeDead: opts.AssumeDead, Incomplete: true}
 	err = opts.run(
-		func() error { return f.Write(recoveryFile, plan) },
-		func() error { return os.RemoveAll(f.Path(artifactsDir)) }, // of an interrupted run
-		func() error { return b.unpackArtifacts(f.Path(artifactsDir)) },
-		func() error { return writeState(f, in.State) },
-		func() error { plan.Incomplete = false; return f.Write(recoveryFile, plan) },
+		func() error { return d.Write(recoveryFile, plan) },
+		func() error { return os.RemoveAll(d.Path(artifactsDir)) }, // of an interrupted run
+		func() error { return b.unpackArtifacts(d.Path(artifactsDir)) },
+		func() error { return writeState(d, report.State) },
+		func() error { plan.Incomplete = false; return d.Write(recoveryFile, plan) },
 	)
 	if err != nil {
 		return nil, fmt.Errorf("restore into %s: %w; fix the cause and run it again", dir, err)
 	}
-	return in, nil
+	return report, nil
 }
 
 // lockRestoreTarget creates and locks dir, unless it is in use or holds anything
 // but an interrupted restore.
 func lockRestoreTarget(dir string) (*datadir.Dir, error) {
 	if _, err := os.Stat(dir); err == nil {
-		f, err := datadir.Lock(dir) // openFolder would write to it
+		d, err := datadir.Lock(dir) // openFolder would write to it
 		if err != nil {
 			return nil, err
 		}
-		err = checkRestoreTarget(f)
-		f.Release()
+		err = checkRestoreTarget(d)
+		d.Release()
 		if err != nil {
 			return nil, err
 		}
 	}
-	f, err := datadir.Open(dir)
+	d, err := datadir.Open(dir)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkRestoreTarget(f); err != nil {
-		f.Release()
+	if err := checkRestoreTarget(d); err != nil {
+		d.Release()
 		return nil, err
 	}
-	return f, nil
+	return d, nil
 }
 
-func checkRestoreTarget(f *datadir.Dir) error {
+func checkRestoreTarget(d *datadir.Dir) error {
 	var plan Plan
-	if found, _ := f.Read(recoveryFile, &plan); found && plan.Incomplete {
+	if found, _ := d.Read(recoveryFile, &plan); found && plan.Incomplete {
 		return nil
 	} else if found {
-		return &datadir.Error{Dir: f.Root, Kind: fs.ErrExist, Text: "is not empty: it already holds a restored or recovered cluster; start a node on it, or restore into an empty directory"}
+		return &datadir.Error{Dir: d.Root, Kind: fs.ErrExist, Text: "is not empty: it already holds a restored or recovered cluster; start a node on it, or restore into an empty directory"}
 	}
-	entries, err := os.ReadDir(f.Root)
+	entries, err := os.ReadDir(d.Root)
 	if err != nil {
 		return err
 	}
 	for _, e := range entries {
 		if !slices.Contains([]string{datadir.LockFile, recoveryFile + ".tmp", "lost+found"}, e.Name()) {
-			return &datadir.Error{Dir: f.Root, Kind: fs.ErrExist, Text: fmt.Sprintf("is not empty (it has %s); restore into an empty directory", e.Name())}
+			return &datadir.Error{Dir: d.Root, Kind: fs.ErrExist, Text: fmt.Sprintf("is not empty (it has %s); restore into an empty directory", e.Name())}
 		}
 	}
 	return nil
@@ -186,7 +186,7 @@ func nextSection(body *io.SectionReader) (*io.SectionReader, error) {
 	return io.NewSectionReader(body, at, int64(size)), err
 }
 
-func (b *backupFile) inspection() *Report {
+func (b *backupFile) report() *Report {
 	return &Report{LastTerm: b.state.Cluster().LeaderTerm, LastIndex: b.state.Revision(), LastEvent: lastEvent(b.state), State: b.state}
 }
 

@@ -139,12 +139,12 @@ func (s Cluster) stayingByZone() map[string]int {
 // candidate returns the learner to promote next, from the zone with the fewest
 // voters, or "" if none is fit or needed.
 func (s Cluster) candidate() string {
-	fit := s.where(func(m Member) bool { return !m.Voter && m.Healthy() && !m.Leaving })
-	if len(fit) == 0 || s.Count(s.Staying) >= s.Target {
+	eligible := s.where(func(m Member) bool { return !m.Voter && m.Healthy() && !m.Leaving })
+	if len(eligible) == 0 || s.Count(s.Staying) >= s.Target {
 		return ""
 	}
 	zones := s.stayingByZone()
-	return slices.MinFunc(fit, func(a, b Member) int {
+	return slices.MinFunc(eligible, func(a, b Member) int {
 		return cmp.Or(zones[a.Zone]-zones[b.Zone], cmp.Compare(a.ID, b.ID))
 	}).ID
 }
