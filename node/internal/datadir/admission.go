@@ -55,4 +55,4 @@ func (a *Admission) Set(rec AdmissionRecord) error {
 	return nil
 }
 
-var ErrBeforeAdmission = errors.New("this node joined the cluster later")
+var ErrBeforeAdmission = errors.New("request predates this node's admission to the cluster")

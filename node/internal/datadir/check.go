@@ -14,12 +14,12 @@ func CheckIdentity(d *Dir, wantID string, moved bool) (string, error) {
 	var rec IdentityRecord
 	if found, err := d.Read(IdentityFile, &rec); !found {
 		if _, noLog := os.Stat(d.Path(RaftFile)); err == nil && noLog == nil {
-			err = &Error{Dir: d.Root, Kind: ErrDamaged, Text: IdentityFile + " is missing but " + RaftFile + " is there"}
+			err = &Error{Dir: d.Root, Kind: ErrDamaged, Text: IdentityFile + " is missing but " + RaftFile + " exists"}
 		}
 		return wantID, err
 	}
 	if wantID != "" && wantID != rec.NodeID {
-		return "", &Error{Dir: d.Root, Kind: ErrOtherID, Text: fmt.Sprintf("belongs to node %s, not to %s; drop the ID or use another directory", rec.NodeID, wantID)}
+		return "", &Error{Dir: d.Root, Kind: ErrOtherID, Text: fmt.Sprintf("belongs to node %s, not to %s; omit the ID or use another directory", rec.NodeID, wantID)}
 	}
 	now := rec
 	if lock, err := os.Open(d.Path(LockFile)); err == nil {

@@ -48,13 +48,13 @@ func Open(dir string) (*Dir, error) {
 		return nil, &Error{Dir: dir, Kind: kind, Text: fmt.Sprintf(format, args...)}
 	}
 	if err := Make(dir); err != nil {
-		return fail(err, "can't be made: %v", err)
+		return fail(err, "cannot be created: %v", err)
 	}
 	f, err := os.OpenFile(filepath.Join(dir, LockFile), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return fail(err, "can't be locked: %v", err)
+		return fail(err, "cannot be locked: %v", err)
 	}
-	if err := takeLock(dir, f, "stop it, or give this node a folder of its own"); err != nil {
+	if err := takeLock(dir, f, "stop it, or give this node its own directory"); err != nil {
 		return nil, err
 	}
 	// The pid is for people who meet the lock; nothing depends on it.
@@ -81,7 +81,7 @@ func Lock(dir string) (*Dir, error) {
 		return &Dir{Root: dir}, nil
 	}
 	if err != nil {
-		return nil, &Error{Dir: dir, Kind: err, Text: fmt.Sprintf("can't be locked: %v", err)}
+		return nil, &Error{Dir: dir, Kind: err, Text: fmt.Sprintf("cannot be locked: %v", err)}
 	}
 	if err := takeLock(dir, f, "stop it first"); err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func takeLock(dir string, f *os.File, advice string) error {
 	}
 	defer f.Close()
 	if !errors.Is(err, errLocked) {
-		return &Error{Dir: dir, Kind: err, Text: fmt.Sprintf("can't be locked: %v", err)}
+		return &Error{Dir: dir, Kind: err, Text: fmt.Sprintf("cannot be locked: %v", err)}
 	}
 	holder := "another process"
 	buf := make([]byte, 32)
@@ -167,16 +167,16 @@ func (d *Dir) check() error {
 	}
 	there, err := os.Stat(d.Path(LockFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s was removed, or moved away, under the running node", d.Root)
+		return fmt.Errorf("%s was removed or moved while the node was running", d.Root)
 	}
 	if err != nil {
-		return fmt.Errorf("%s can't be looked at: %w", d.Root, err)
+		return fmt.Errorf("%s cannot be accessed: %w", d.Root, err)
 	}
 	if mine, err := d.lock.Stat(); err == nil && !os.SameFile(there, mine) {
-		return fmt.Errorf("%s was replaced by another under the running node", d.Root)
+		return fmt.Errorf("%s was replaced while the node was running", d.Root)
 	}
 	if err := writable(d.Root); err != nil {
-		return fmt.Errorf("%s can't be written to: %w", d.Root, err)
+		return fmt.Errorf("%s is not writable: %w", d.Root, err)
 	}
 	return nil
 }
@@ -198,7 +198,7 @@ func (d *Dir) Read(name string, v any) (found bool, err error) {
 		return false, nil
 	}
 	if err != nil {
-		return false, &Error{Dir: d.Root, Kind: ErrDamaged, Text: fmt.Sprintf("%s can't be read: %v", name, err)}
+		return false, &Error{Dir: d.Root, Kind: ErrDamaged, Text: fmt.Sprintf("cannot read %s: %v", name, err)}
 	}
 	var head struct {
 		Format int `json:"format"`
@@ -206,13 +206,13 @@ func (d *Dir) Read(name string, v any) (found bool, err error) {
 	if err := json.Unmarshal(b, &head); err != nil || head.Format < 1 {
 		return false, &Error{
 			Dir: d.Root, Kind: ErrDamaged,
-			Text: fmt.Sprintf("%s is damaged or cut short (%d bytes); restore the folder, or start with an empty one as a new node", name, len(b)),
+			Text: fmt.Sprintf("%s is damaged or truncated (%d bytes); restore the directory, or start with an empty one as a new node", name, len(b)),
 		}
 	}
 	if head.Format > Format {
 		return false, &Error{
 			Dir: d.Root, Kind: ErrNewer,
-			Text: fmt.Sprintf("%s has format %d, this version knows up to %d; run the newer version", name, head.Format, Format),
+			Text: fmt.Sprintf("%s has format %d, but this version supports up to %d; run the newer version", name, head.Format, Format),
 		}
 	}
 	if err := json.Unmarshal(b, v); err != nil {

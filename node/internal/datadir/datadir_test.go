@@ -27,11 +27,11 @@ func TestOpenIdentity_Errors(t *testing.T) {
 	}{
 		{"sound", write(IdentityFile, valid), "", nil, ""},
 		{"another ID", write(IdentityFile, valid), "n2", ErrOtherID, "belongs to node n1, not to n2"},
-		{"truncated", write(IdentityFile, valid[:20]), "", ErrDamaged, "cut short"},
-		{"empty", write(IdentityFile, ""), "", ErrDamaged, "cut short"},
+		{"truncated", write(IdentityFile, valid[:20]), "", ErrDamaged, "damaged or truncated"},
+		{"empty", write(IdentityFile, ""), "", ErrDamaged, "damaged or truncated"},
 		{"newer", write(IdentityFile, `{"format":2,"node":"?"}`), "", ErrNewer, "run the newer version"},
-		{"no node in it", write(IdentityFile, `{"format":1}`), "", ErrDamaged, "names no node"},
-		{"unreadable", func(t *testing.T, dir string) { _ = os.Mkdir(filepath.Join(dir, IdentityFile), 0o700) }, "", ErrDamaged, "can't be read"},
+		{"no node in it", write(IdentityFile, `{"format":1}`), "", ErrDamaged, "has no node ID"},
+		{"unreadable", func(t *testing.T, dir string) { _ = os.Mkdir(filepath.Join(dir, IdentityFile), 0o700) }, "", ErrDamaged, "cannot read"},
 		{"log without identity", write(RaftFile, "x"), "", ErrDamaged, "node.json is missing"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -113,7 +113,7 @@ func TestIdentity_AcrossRestarts(t *testing.T) {
 	if ok, why := second.SameHost(); !ok {
 		t.Errorf("a restart proves nothing: %s", why)
 	}
-	if ok, why := start(dir, "k2").SameHost(); ok || why != "the machine was started anew" {
+	if ok, why := start(dir, "k2").SameHost(); ok || why != "the machine was rebooted" {
 		t.Errorf("after a reboot: %t %s", ok, why)
 	}
 }

@@ -49,7 +49,7 @@ func OpenIdentity(d *Dir, wantID, kernelBoot string, moved bool) (*Identity, err
 		return nil, err
 	}
 	if found && rec.NodeID == "" {
-		return nil, &Error{Dir: d.Root, Kind: ErrDamaged, Text: IdentityFile + " names no node"}
+		return nil, &Error{Dir: d.Root, Kind: ErrDamaged, Text: IdentityFile + " has no node ID"}
 	}
 	if !found {
 		// A log without an identity is half a folder: guessing an ID could put a
@@ -57,7 +57,7 @@ func OpenIdentity(d *Dir, wantID, kernelBoot string, moved bool) (*Identity, err
 		if _, err := os.Stat(d.Path(RaftFile)); err == nil {
 			return nil, &Error{
 				Dir: d.Root, Kind: ErrDamaged,
-				Text: fmt.Sprintf("%s is missing but %s is there; restore it, or start with an empty folder as a new node", IdentityFile, RaftFile),
+				Text: fmt.Sprintf("%s is missing but %s exists; restore the missing file, or start with an empty directory as a new node", IdentityFile, RaftFile),
 			}
 		}
 		rec = IdentityRecord{NodeID: wantID}
@@ -73,7 +73,7 @@ func OpenIdentity(d *Dir, wantID, kernelBoot string, moved bool) (*Identity, err
 	if wantID != "" && wantID != rec.NodeID {
 		return nil, &Error{
 			Dir: d.Root, Kind: ErrOtherID,
-			Text: fmt.Sprintf("belongs to node %s, not to %s; drop the ID, or give this node a folder of its own", rec.NodeID, wantID),
+			Text: fmt.Sprintf("belongs to node %s, not to %s; omit the ID or use another directory", rec.NodeID, wantID),
 		}
 	}
 	if kernelBoot == "" {
@@ -187,17 +187,17 @@ func (id *Identity) SameHost() (ok bool, why string) {
 	id.mu.Unlock()
 	switch before := id.Previous; {
 	case id.Fresh:
-		return false, "first start of this folder"
+		return false, "first start on this data directory"
 	case before.KernelBoot == "" || now.KernelBoot == "":
 		return false, "no kernel boot ID"
 	case before.KernelBoot != now.KernelBoot:
-		return false, "the machine was started anew"
+		return false, "the machine was rebooted"
 	case before.Inode == 0 || now.Inode == 0:
-		return false, "the file system gives its files no inodes"
+		return false, "the file system reports no inode numbers"
 	case before.Reattached || now.Reattached:
 		return false, "the volume was reattached under another device number"
 	case id.Moved != "":
-		return false, "the folder was moved or restored"
+		return false, "the data directory was moved or restored"
 	}
 	return true, ""
 }

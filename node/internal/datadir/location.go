@@ -29,7 +29,7 @@ func (m LockFileID) sameFile(other LockFileID) bool {
 func (m LockFileID) String() string {
 	s := fmt.Sprintf("inode %d on device %d", m.Inode, m.Device)
 	if !m.Born.IsZero() {
-		s += ", made " + m.Born.Format(time.RFC3339Nano)
+		s += ", created " + m.Born.Format(time.RFC3339Nano)
 	}
 	return s
 }
@@ -51,7 +51,7 @@ func locationChange(before, now IdentityRecord) string {
 	default:
 		return ""
 	}
-	return fmt.Sprintf("its lock file was %s, and is %s", before.LockFileID, now.LockFileID)
+	return fmt.Sprintf("its lock file was %s, and is now %s", before.LockFileID, now.LockFileID)
 }
 
 // checkLocation refuses a data directory that is not where it was at its last
@@ -75,10 +75,10 @@ func (id *Identity) checkLocation(moved bool) error {
 // copied is the refusal to start on a folder that is elsewhere.
 func copiedError(d *Dir, nodeID, why string) error {
 	return &Error{Dir: d.Root, Kind: ErrCopied, Text: fmt.Sprintf(
-		"it is not the folder on which node %s was last started but a copy, or it was moved, restored or mounted anew: %s. "+
-			"A copy that runs beside the original is one voter twice: two leaders are possible then, and two owners of a key. "+
-			"If this is all that is left of the original, as it was when the node last stopped, start it once with --moved (node.Config.Moved). "+
-			"Otherwise remove it: an empty folder joins as a new node",
+		"was copied, moved, restored or remounted since node %s last started: %s. "+
+			"If a copy runs alongside the original, one voter can vote twice, which allows two leaders and two owners of a key. "+
+			"If this is the only remaining copy, and it is unchanged since the node last stopped, start it once with --moved (node.Config.Moved). "+
+			"Otherwise remove it: an empty directory joins as a new node",
 		nodeID, why)}
 }
 
@@ -88,8 +88,8 @@ func (id *Identity) LogMoved(log *slog.Logger, moved bool) {
 	case id.Moved != "" && !moved:
 		log.Info("the data directory is on another device than at the last start: treating it as a reattached volume", "why", id.Moved)
 	case id.Moved != "":
-		log.Warn("the data folder is taken for the original because --moved (node.Config.Moved) says so: start no other copy of it", "why", id.Moved)
+		log.Warn("treating the data directory as the original because --moved (node.Config.Moved) is set: do not start any other copy of it", "why", id.Moved)
 	case moved:
-		log.Warn("the data folder was not moved: leave --moved (node.Config.Moved) out, it lets a copy start")
+		log.Warn("the data directory was not moved: remove --moved (node.Config.Moved), because it allows a copy to start")
 	}
 }

@@ -24,19 +24,19 @@ func TestLocationChange(t *testing.T) {
 		{"no boot ID, another number", func(before, now *IdentityRecord) { before.KernelBoot, now.KernelBoot, now.Device = "", "", 2065 }, ""},
 		{
 			"snapshot mounted beside the original", func(_, now *IdentityRecord) { now.Device = 2065 },
-			"its lock file was inode 12 on device 2049, made 2023-11-14T22:13:20.123456789Z, and is inode 12 on device 2065, made 2023-11-14T22:13:20.123456789Z",
+			"its lock file was inode 12 on device 2049, created 2023-11-14T22:13:20.123456789Z, and is now inode 12 on device 2065, created 2023-11-14T22:13:20.123456789Z",
 		},
-		{"copied beside the original", func(_, now *IdentityRecord) { now.Inode = 13 }, "was inode 12 on device 2049, made 2023-11-14T22:13:20.123456789Z, and is inode 13 on"},
-		{"copied to another machine", func(_, now *IdentityRecord) { now.KernelBoot, now.Device, now.Inode = "k2", 66, 13 }, "and is inode 13 on device 66"},
+		{"copied beside the original", func(_, now *IdentityRecord) { now.Inode = 13 }, "was inode 12 on device 2049, created 2023-11-14T22:13:20.123456789Z, and is now inode 13 on"},
+		{"copied to another machine", func(_, now *IdentityRecord) { now.KernelBoot, now.Device, now.Inode = "k2", 66, 13 }, "and is now inode 13 on device 66"},
 		{
 			"copied to a new disk that gave the same inode", func(_, now *IdentityRecord) {
 				now.KernelBoot, now.Device, now.Born = "k2", 66, was.Born.Add(time.Second)
 			},
-			"and is inode 12 on device 66, made 2023-11-14T22:13:21.123456789Z",
+			"and is now inode 12 on device 66, created 2023-11-14T22:13:21.123456789Z",
 		},
-		{"restored in place, the inode was free", func(_, now *IdentityRecord) { now.Born = was.Born.Add(time.Second) }, "and is inode 12 on device 2049, made 2023-11-14T22:13:21"},
+		{"restored in place, the inode was free", func(_, now *IdentityRecord) { now.Born = was.Born.Add(time.Second) }, "and is now inode 12 on device 2049, created 2023-11-14T22:13:21"},
 		{"no birth", func(before, _ *IdentityRecord) { before.Born = time.Time{} }, ""},
-		{"no birth, another inode", func(before, now *IdentityRecord) { before.Born, now.Inode = time.Time{}, 13 }, "its lock file was inode 12 on device 2049, and is inode 13 on"},
+		{"no birth, another inode", func(before, now *IdentityRecord) { before.Born, now.Inode = time.Time{}, 13 }, "its lock file was inode 12 on device 2049, and is now inode 13 on"},
 		{"nothing known of the former start", func(before, _ *IdentityRecord) { before.LockFileID = LockFileID{} }, ""},
 		{"nothing known of this one", func(_, now *IdentityRecord) { now.LockFileID = LockFileID{} }, ""},
 	} {
@@ -79,8 +79,8 @@ func TestOpenIdentity_RejectsCopyUnlessMoved(t *testing.T) {
 		t.Fatalf("on a copy: %v", err)
 	}
 	for _, text := range []string{
-		"data folder " + copied + ": it is not the folder on which node " + first.ID + " was last started but a copy, or it was moved, restored or mounted anew: its lock file was inode ",
-		"one voter twice", "start it once with --moved (node.Config.Moved)", "an empty folder joins as a new node",
+		"data directory " + copied + ": was copied, moved, restored or remounted since node " + first.ID + " last started: its lock file was inode ",
+		"one voter can vote twice", "start it once with --moved (node.Config.Moved)", "an empty directory joins as a new node",
 	} {
 		if !strings.Contains(err.Error(), text) {
 			t.Errorf("error %q does not say %q", err, text)
@@ -93,7 +93,7 @@ func TestOpenIdentity_RejectsCopyUnlessMoved(t *testing.T) {
 	if err != nil || moved.ID != first.ID || moved.Boot() != 2 || moved.Moved == "" {
 		t.Fatalf("moved: %v, boot %d, ID %s, %q", err, moved.Boot(), moved.ID, moved.Moved)
 	}
-	if ok, why := moved.SameHost(); ok || why != "the folder was moved or restored" {
+	if ok, why := moved.SameHost(); ok || why != "the data directory was moved or restored" {
 		t.Errorf("a moved folder proves a restart: %t %s", ok, why)
 	}
 	again, err := start(copied, false)

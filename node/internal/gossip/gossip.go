@@ -74,7 +74,7 @@ var (
 func Start(t *transport.Transport, id, label string, secure func(*memberlist.Config), meta Meta, learn func(id, addr string, boot uint64), l *slog.Logger) (*Gossip, error) {
 	g := &Gossip{self: meta, learn: learn, seen: make(map[string]Member)}
 	if n := len(g.NodeMeta(memberlist.MetaMaxSize)); n == 0 {
-		return nil, fmt.Errorf("zone and addresses take more than the %d bytes that gossip carries", memberlist.MetaMaxSize)
+		return nil, fmt.Errorf("zone and addresses exceed the gossip metadata limit of %d bytes", memberlist.MetaMaxSize)
 	}
 	cfg := memberlist.DefaultLANConfig()
 	cfg.Name, cfg.Label = id, label

@@ -34,7 +34,7 @@ type asyncAppender struct {
 // Its batcher keeps far fewer under way.
 const maxQueuedLogs = 256
 
-var errLogClosed = errors.New("the log is closed")
+var errLogClosed = errors.New("raft log is closed")
 
 // mayQueue says whether entries of a server in that state, under its latest
 // configuration, may go out before they are durable here: some other voter must

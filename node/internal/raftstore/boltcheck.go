@@ -50,7 +50,7 @@ const (
 // a vote, or the term.
 var stableKeys = map[string]int64{"CurrentTerm": 8, "LastVoteTerm": 8, "LastVoteCand": -1, "miw/journal": int64(len(walID{}))}
 
-var errEmpty = errors.New("empty")
+var errEmpty = errors.New("file is empty")
 
 // checkBolt tells what is wrong with raft's store at path. What it finds right
 // bolt can read and write without harm. The values of the log are not looked at.
@@ -116,11 +116,11 @@ func (b *boltChecker) meta() (root, freelist uint64, err error) {
 		size := int64(le.Uint32(m[8:]))
 		switch {
 		case le.Uint32(m) != boltMagic, le.Uint64(m[56:]) != sum.Sum64(), le.Uint64(head) != id, le.Uint16(head[8:]) != boltMetaPage:
-			return 0, 0, pageError(id, errors.New("its meta data is damaged"))
+			return 0, 0, pageError(id, errors.New("metadata is damaged"))
 		case le.Uint32(m[4:]) != boltVersion:
-			return 0, 0, pageError(id, fmt.Errorf("its format is %d, not %d", le.Uint32(m[4:]), boltVersion))
+			return 0, 0, pageError(id, fmt.Errorf("bolt format is %d, expected %d", le.Uint32(m[4:]), boltVersion))
 		case size < 1024 || size > 1<<24 || size&(size-1) != 0 || id > 0 && size != b.pageSize:
-			return 0, 0, pageError(id, fmt.Errorf("a page of %d bytes can't be", size))
+			return 0, 0, pageError(id, fmt.Errorf("invalid page size %d", size))
 		}
 		b.pageSize = size
 		if tx := le.Uint64(m[48:]); id == 0 || tx > newest {
@@ -128,14 +128,14 @@ func (b *boltChecker) meta() (root, freelist uint64, err error) {
 		}
 	}
 	if b.pages > uint64(b.size/b.pageSize) {
-		return 0, 0, fmt.Errorf("cut short: %d bytes of %d pages of %d", b.size, b.pages, b.pageSize)
+		return 0, 0, fmt.Errorf("truncated: file has %d bytes, expected %d pages of %d bytes", b.size, b.pages, b.pageSize)
 	}
 	return root, freelist, nil
 }
 
 func pageError(id uint64, err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errors.New("it is not there")
+		err = errors.New("beyond the end of the file")
 	}
 	return fmt.Errorf("page %d: %w", id, err)
 }
@@ -147,7 +147,7 @@ type visitor func(e boltEntry) error
 func (b *boltChecker) checkRootEntry(e boltEntry) error {
 	inside := map[string]visitor{"logs": checkLogEntry, "conf": checkStableEntry}[string(e.key)]
 	if inside == nil || e.flags != boltBucket || e.size < boltHeaderSize || e.size > b.pageSize {
-		return fmt.Errorf("%q is no bucket of raft's", e.key)
+		return fmt.Errorf("%q is not a valid raft bucket", e.key)
 	}
 	v, err := e.value()
 	if err != nil {
@@ -162,14 +162,14 @@ func (b *boltChecker) checkRootEntry(e boltEntry) error {
 	case err != nil:
 		return err
 	case !p.leaf || le.Uint64(inner) != 0 || le.Uint32(inner[12:]) != 0:
-		return fmt.Errorf("bucket %s lies within a page and names others", e.key)
+		return fmt.Errorf("inline bucket %s refers to other pages", e.key)
 	}
 	return p.entries(nil, nil, inside)
 }
 
 func checkLogEntry(e boltEntry) error {
 	if e.flags != 0 || len(e.key) != 8 || e.size == 0 {
-		return fmt.Errorf("%q is no index of an entry", e.key)
+		return fmt.Errorf("invalid log entry with key %q", e.key)
 	}
 	return nil
 }
@@ -177,7 +177,7 @@ func checkLogEntry(e boltEntry) error {
 func checkStableEntry(e boltEntry) error {
 	size, known := stableKeys[string(e.key)]
 	if !known || e.flags != 0 || size >= 0 && size != e.size {
-		return fmt.Errorf("%q with %d bytes is nothing that a node keeps", e.key, e.size)
+		return fmt.Errorf("unknown or invalid key %q with a value of %d bytes", e.key, e.size)
 	}
 	return nil
 }
@@ -191,9 +191,9 @@ func (b *boltChecker) walk(id uint64, level int, low, high []byte, visit visitor
 	switch {
 	case err != nil:
 	case level > boltMaxDepth:
-		err = errors.New("it lies too deep")
+		err = errors.New("tree is too deep")
 	case p.count == 0 && (level > 0 || !p.leaf):
-		err = errors.New("it is empty")
+		err = errors.New("page is empty")
 	default:
 		err = p.entries(low, high, visit)
 	}
@@ -222,10 +222,10 @@ func (b *boltChecker) page(id uint64) (*boltPage, error) {
 	le := binary.LittleEndian
 	count, overflow := uint64(le.Uint16(buf[10:])), uint64(le.Uint32(buf[12:]))
 	if got := le.Uint64(buf); got != id {
-		return nil, fmt.Errorf("page %d is in its place", got)
+		return nil, fmt.Errorf("found page %d instead", got)
 	}
 	if overflow >= b.pages-id {
-		return nil, fmt.Errorf("with its overflow of %d pages it ends beyond the last", overflow)
+		return nil, fmt.Errorf("overflow of %d pages extends past the last page", overflow)
 	}
 	for i := id; i <= id+overflow; i++ {
 		if b.visited[i] {
@@ -259,7 +259,7 @@ func (b *boltChecker) page(id uint64) (*boltPage, error) {
 // readPage reads n bytes from the beginning of a page.
 func (b *boltChecker) readPage(id uint64, n int64) ([]byte, error) {
 	if id < 2 || id >= b.pages {
-		return nil, errors.New("there is no such page")
+		return nil, errors.New("page ID is out of range")
 	}
 	for len(b.buffers) <= b.depth {
 		b.buffers = append(b.buffers, nil)
@@ -283,13 +283,13 @@ func (b *boltChecker) freelist(id uint64) error {
 	le := binary.LittleEndian
 	count := int64(le.Uint16(buf[10:]))
 	if le.Uint64(buf) != id || le.Uint16(buf[8:]) != boltFreelist || le.Uint32(buf[12:]) != 0 || boltHeaderSize+8*count > b.pageSize || b.visited[id] {
-		return pageError(id, errors.New("it is no list of free pages"))
+		return pageError(id, errors.New("not a valid freelist"))
 	}
 	b.visited[id] = true
 	for i := range count {
 		free := le.Uint64(buf[boltHeaderSize+8*i:])
 		if free < 2 || free >= b.pages || b.visited[free] {
-			return pageError(id, fmt.Errorf("page %d is in use or free twice", free))
+			return pageError(id, fmt.Errorf("free page %d is out of range, in use or listed twice", free))
 		}
 		b.visited[free] = true
 	}
@@ -320,17 +320,17 @@ type boltEntry struct {
 // newBoltPage reads the head of a page whose beginning is buf.
 func newBoltPage(buf []byte) (*boltPage, error) {
 	if len(buf) < boltHeaderSize {
-		return nil, errors.New("it is too small")
+		return nil, errors.New("page is too small")
 	}
 	flags := binary.LittleEndian.Uint16(buf[8:])
 	p := &boltPage{leaf: flags == boltLeaf, count: int(binary.LittleEndian.Uint16(buf[10:])), size: int64(len(buf)), buf: buf}
 	switch {
 	case flags != boltLeaf && flags != boltBranch:
-		return nil, fmt.Errorf("its type is %#x", flags)
+		return nil, fmt.Errorf("unexpected page type %#x", flags)
 	case len(buf) < boltHeaderSize+boltHeaderSize*p.count:
-		return nil, fmt.Errorf("it has no room for %d elements", p.count)
+		return nil, fmt.Errorf("page is too small for %d elements", p.count)
 	case p.count == 0 && len(bytes.Trim(buf[boltHeaderSize:], "\x00")) > 0:
-		return nil, errors.New("it has content and no elements")
+		return nil, errors.New("page has content but no elements")
 	}
 	return p, nil
 }
@@ -351,7 +351,7 @@ func (p *boltPage) entries(low, high []byte, visit visitor) error {
 		at := end
 		end += int64(keySize) + e.size
 		if start+int64(pos) != at || keySize == 0 || keySize > boltMaxKey || end > p.size {
-			return fmt.Errorf("element %d does not lie where it must", i)
+			return fmt.Errorf("element %d has an invalid offset or size", i)
 		}
 		var err error
 		if e.key, err = p.bytes(at, int64(keySize)); err != nil {

@@ -76,7 +76,7 @@ func (l *OfflineLog) Get(index uint64) (*raft.Log, error) {
 	entry := new(raft.Log)
 	err := l.bolt.GetLog(index, entry)
 	if err == nil && entry.Index != index {
-		err = fmt.Errorf("entry %d is in its place", entry.Index)
+		err = fmt.Errorf("found entry %d instead", entry.Index)
 	}
 	return entry, err
 }

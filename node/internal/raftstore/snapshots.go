@@ -26,7 +26,7 @@ const (
 // snapshotsKept is the number of snapshots that stay on disk.
 const snapshotsKept = 2
 
-var errStaleSnapshot = errors.New("a newer snapshot was installed meanwhile")
+var errStaleSnapshot = errors.New("a newer snapshot has already been installed")
 
 // Snapshots is raft's file store with private files and failure reporting.
 type Snapshots struct {
@@ -115,14 +115,14 @@ func removePartial(dir string) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("%s can't be read: %w", SnapshotsDir, err)
+		return fmt.Errorf("cannot read %s: %w", SnapshotsDir, err)
 	}
 	for _, e := range entries {
 		if !strings.HasSuffix(e.Name(), PartialSuffix) {
 			continue
 		}
 		if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
-			return fmt.Errorf("the unfinished snapshot %s can't be removed: %w", e.Name(), err)
+			return fmt.Errorf("cannot remove unfinished snapshot %s: %w", e.Name(), err)
 		}
 	}
 	return nil

@@ -71,7 +71,7 @@ func Open(d *datadir.Dir, mustExist bool, hooks *failpoint.Hooks, fatal func(err
 	if err := checkBolt(path); err != nil {
 		// A first start that was cut off may have left an empty file.
 		if none := errors.Is(err, os.ErrNotExist) || errors.Is(err, errEmpty); !none || mustExist {
-			return nil, damaged("%s: %v; this node's log is lost: remove the folder and join again as a new node", datadir.RaftFile, err)
+			return nil, damaged("%s: %v; this node's log is lost: remove the data directory and join again as a new node", datadir.RaftFile, err)
 		}
 	}
 	defer func() {
@@ -86,7 +86,7 @@ func Open(d *datadir.Dir, mustExist bool, hooks *failpoint.Hooks, fatal func(err
 		InitialMmapSize: 64 << 20,
 	}})
 	if err != nil {
-		return nil, damaged("%s can't be opened: %v", datadir.RaftFile, err)
+		return nil, damaged("cannot open %s: %v", datadir.RaftFile, err)
 	}
 	s = &Store{bolt: bolt, monitor: d.Monitor, hooks: hooks, fatal: fatal}
 	s.appender.write = s.append
@@ -96,14 +96,14 @@ func Open(d *datadir.Dir, mustExist bool, hooks *failpoint.Hooks, fatal func(err
 		if hooks.Step != nil {
 			to = failpointBolt{bolt, hooks}
 		}
-		s.disk, err = newWALStore(to, w, logs, func(err error) { _ = s.fail("move entries from the journal", err) })
+		s.disk, err = newWALStore(to, w, logs, func(err error) { _ = s.fail("move entries from the write-ahead log to bolt", err) })
 	}
 	if diskRefused(err) {
 		return nil, errors.Join(&datadir.Error{Dir: d.Root, Kind: datadir.ErrStorage, Text: fmt.Sprintf(
 			"cannot write the raft log: %v; free space or make the directory writable, then start again", err)}, bolt.Close())
 	}
 	if err != nil {
-		return nil, errors.Join(damaged("%s: %v; the newest entries of this node's log are lost: remove the folder and join again as a new node",
+		return nil, errors.Join(damaged("%s: %v; the newest entries of this node's log are lost: remove the data directory and join again as a new node",
 			WALFile, err), bolt.Close())
 	}
 	return s, nil
@@ -136,7 +136,7 @@ func openOrCreateWAL(d *datadir.Dir, bolt *raftboltdb.BoltStore, hooks *failpoin
 		flags |= os.O_CREATE | os.O_TRUNC
 		_, _ = rand.Read(id[:])
 	} else if len(b) != len(id) {
-		return nil, nil, fmt.Errorf("%s names it by %d bytes", datadir.RaftFile, len(b))
+		return nil, nil, fmt.Errorf("its ID in %s has an invalid length (%d bytes)", datadir.RaftFile, len(b))
 	} else {
 		id = walID(b)
 	}
@@ -183,7 +183,7 @@ func (s *Store) Close() error {
 		s.closed.Store(true)
 		return err
 	case <-limit.C:
-		return fmt.Errorf("%w: a write does not end", datadir.ErrStorage)
+		return fmt.Errorf("%w: timed out waiting for a blocked write", datadir.ErrStorage)
 	}
 }
 
@@ -271,7 +271,7 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	}
 	err := s.disk.get(index, log)
 	if err == nil && log.Index != index {
-		err = fmt.Errorf("entry %d is in its place", log.Index)
+		err = fmt.Errorf("found entry %d instead", log.Index)
 	}
 	if err == nil || err == raft.ErrLogNotFound {
 		return err
@@ -316,7 +316,7 @@ func (s *Store) DeleteRange(from, to uint64) error {
 	if err := s.appender.drain(); err != nil {
 		return err
 	}
-	return s.write("cut the log", nil, func() error {
+	return s.write("truncate the log", nil, func() error {
 		return failpoint.Around(s.hooks, failpoint.LogCut, failpoint.LogWasCut, func() error { return s.disk.deleteRange(from, to) })
 	})
 }

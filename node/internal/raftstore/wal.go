@@ -71,8 +71,8 @@ const (
 // journal, errWALTooSmall that it would not fit into an empty one. Nothing was
 // written.
 var (
-	errWALFull     = errors.New("the journal is full")
-	errWALTooSmall = errors.New("the entries are larger than the journal")
+	errWALFull     = errors.New("write-ahead log is full")
+	errWALTooSmall = errors.New("batch is larger than the write-ahead log")
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -161,7 +161,7 @@ func openWAL(file walFile, id walID, size int64) (*wal, []*raft.Log, error) {
 	b := make([]byte, size)
 	if n, err := file.ReadAt(b, 0); err != nil {
 		if errors.Is(err, io.EOF) {
-			return nil, nil, fmt.Errorf("cut short: %d bytes of %d", n, size)
+			return nil, nil, fmt.Errorf("truncated: %d of %d bytes", n, size)
 		}
 		return nil, nil, err
 	}
@@ -174,7 +174,7 @@ func openWAL(file walFile, id walID, size int64) (*wal, []*raft.Log, error) {
 		w.epoch = max(w.epoch, epoch)
 	}
 	if w.epoch == 0 {
-		return nil, nil, errors.New("its header is damaged")
+		return nil, nil, errors.New("header is damaged")
 	}
 	var logs []*raft.Log
 	for {
@@ -190,7 +190,7 @@ func openWAL(file walFile, id walID, size int64) (*wal, []*raft.Log, error) {
 		w.next++
 	}
 	if n := findLaterFrame(b[w.at:], w.epoch, w.next); n != 0 {
-		return nil, nil, fmt.Errorf("frame %d is damaged, and there is a later one", w.next)
+		return nil, nil, fmt.Errorf("frame %d is damaged and is not the last one", w.next)
 	}
 	return w, logs, nil
 }
@@ -203,7 +203,7 @@ func readHeader(b []byte, id walID) (epoch uint64, err error) {
 		return 0, nil
 	}
 	if v := le.Uint32(b[4:]); v != walVersion {
-		return 0, fmt.Errorf("has format %d, this version knows %d", v, walVersion)
+		return 0, fmt.Errorf("has format %d, but this version supports format %d", v, walVersion)
 	}
 	if walID(b[8:24]) != id {
 		return 0, errors.New("belongs to another log")
@@ -269,7 +269,7 @@ func appendLog(b []byte, l *raft.Log) []byte {
 	return append(b, l.Extensions...)
 }
 
-var errBadEntry = errors.New("an entry is malformed")
+var errBadEntry = errors.New("malformed log entry")
 
 // readLogs appends the entries in b, which they must fill.
 func readLogs(logs []*raft.Log, b []byte) ([]*raft.Log, error) {

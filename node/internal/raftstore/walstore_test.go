@@ -343,14 +343,14 @@ func TestWAL_ReportsDamage(t *testing.T) {
 		logs   int
 	}{
 		"none":                   {func(*tornFile) {}, "", 6},
-		"first frame":            {func(f *tornFile) { f.cached[frameStart+40]++ }, "frame 1 is damaged, and there is a later one", 0},
-		"second frame's head":    {func(f *tornFile) { f.cached[frameStart+frame]++ }, "frame 2 is damaged, and there is a later one", 0},
+		"first frame":            {func(f *tornFile) { f.cached[frameStart+40]++ }, "frame 1 is damaged and is not the last one", 0},
+		"second frame's head":    {func(f *tornFile) { f.cached[frameStart+frame]++ }, "frame 2 is damaged and is not the last one", 0},
 		"last frame, as if torn": {func(f *tornFile) { f.cached[frameStart+2*frame+50]++ }, "", 4},
-		"present header":         {func(f *tornFile) { f.cached[slotSize+30]++ }, "frame 1 is damaged, and there is a later one", 0},
+		"present header":         {func(f *tornFile) { f.cached[slotSize+30]++ }, "frame 1 is damaged and is not the last one", 0},
 		"former header":          {func(f *tornFile) { f.cached[30]++ }, "", 6},
-		"both headers":           {func(f *tornFile) { f.cached[30]++; f.cached[slotSize+30]++ }, "its header is damaged", 0},
-		"cut short":              {func(f *tornFile) { f.cached = f.cached[:walSize-1] }, "cut short: 2097151 bytes of 2097152", 0},
-		"nothing but zeros":      {func(f *tornFile) { clear(f.cached) }, "its header is damaged", 0},
+		"both headers":           {func(f *tornFile) { f.cached[30]++; f.cached[slotSize+30]++ }, "header is damaged", 0},
+		"cut short":              {func(f *tornFile) { f.cached = f.cached[:walSize-1] }, "truncated: 2097151 of 2097152 bytes", 0},
+		"nothing but zeros":      {func(f *tornFile) { clear(f.cached) }, "header is damaged", 0},
 		"payload of an odd length": {func(f *tornFile) {
 			w := &wal{file: f, id: walID{1}, size: walSize, epoch: 3, next: 4, at: int64(frameStart + 3*frame)}
 			if err := w.append(entries(1)); err != nil {

@@ -76,7 +76,7 @@ func (s *Supervisor) Replace(ctx context.Context, old, by string, record func(vo
 		return nil
 	}
 	if at, ok := inst.Transport.LastContact(old); ok && time.Since(at) < 2*s.Timeout {
-		return fsm.Errorf(fsm.CodeNotReady, "node %s was last heard of at the same address, a moment ago", old)
+		return fsm.Errorf(fsm.CodeNotReady, "node %s has the same address and responded recently", old)
 	}
 	c := voters.Change{ID: old, Kind: fsm.MemberRemoved, Reason: "silent, and node " + by + " has come up at its address"}
 	if err := s.Change(ctx, c); err != nil {
@@ -97,7 +97,7 @@ func (s *Supervisor) awaitChange(ctx context.Context, inst *Instance, f raft.Fut
 		s.Changing.Store(false)
 		return nil
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrEnqueueTimeout), errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return fsm.Errorf(fsm.CodeNoQuorum, "change of members: %v", err)
+		return fsm.Errorf(fsm.CodeNoQuorum, "membership change: %v", err)
 	}
-	return fsm.Errorf(fsm.CodeUncertain, "change of members: %v", err)
+	return fsm.Errorf(fsm.CodeUncertain, "membership change: %v", err)
 }

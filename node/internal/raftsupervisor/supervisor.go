@@ -231,7 +231,7 @@ func (s *Supervisor) Restart(why string) error {
 		s.refused.reset()
 		return nil
 	}
-	s.Log.Warn("restarting raft in the process", "why", why)
+	s.Log.Warn("restarting raft inside the process", "why", why)
 	if err := s.stopLocked(raftRestartLimit); err != nil {
 		return err // two rafts on one log must not be
 	}
@@ -391,7 +391,7 @@ func (s *Supervisor) Apply(ctx context.Context, data []byte) (*fsm.Outcome, erro
 		return out, nil
 	case errors.Is(err, raft.ErrNotLeader):
 		s.refused.reset()
-		return nil, fsm.Errorf(fsm.CodeNoQuorum, "this node does not lead")
+		return nil, fsm.Errorf(fsm.CodeNoQuorum, "this node is not the leader")
 	case s.noteRefusal(err):
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "%v", err)
 	}
@@ -415,7 +415,7 @@ func (s *Supervisor) Barrier(ctx context.Context) error {
 func (s *Supervisor) noteRefusal(err error) bool {
 	refused := errors.Is(err, raft.ErrLeadershipTransferInProgress) || errors.Is(err, raft.ErrEnqueueTimeout)
 	if refused && s.refused.count() > raftRefusalLimit {
-		s.RequestRestart("it has led for a while without taking a command")
+		s.RequestRestart("the leader keeps refusing commands")
 	}
 	return refused
 }

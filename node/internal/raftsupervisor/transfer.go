@@ -18,7 +18,7 @@ func (s *Supervisor) Transfer(ctx context.Context, to string) error {
 		return fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")
 	}
 	if to == s.ID {
-		return fsm.Errorf(fsm.CodeWrongState, "node %s leads already", to)
+		return fsm.Errorf(fsm.CodeWrongState, "node %s is already the leader", to)
 	}
 	to, err := s.successor(inst, to)
 	if err != nil {
@@ -31,17 +31,17 @@ func (s *Supervisor) Transfer(ctx context.Context, to string) error {
 	_, leads := s.Leading()
 	switch {
 	case err == nil, !leads:
-		s.Log.Info("leadership handed over", "to", to)
+		s.Log.Info("leadership transferred", "to", to)
 		return nil
 	case errors.Is(err, raft.ErrNotLeader):
 		return consensus.NotLeaderError()
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return fsm.Errorf(fsm.CodeWrongState, "a hand-over of leadership is under way")
+		return fsm.Errorf(fsm.CodeWrongState, "a leadership transfer is in progress")
 	}
 	if !errors.Is(context.Cause(ctx), fsm.ErrClosing) {
 		s.RequestRestart("leadership transfer timed out")
 	}
-	return fsm.Errorf(fsm.CodeUncertain, "leadership was not handed to %s: %v", to, err)
+	return fsm.Errorf(fsm.CodeUncertain, "leadership was not transferred to %s: %v", to, err)
 }
 
 // successor checks to, or picks the voter that answers and has the most of the log.
@@ -50,7 +50,7 @@ func (s *Supervisor) successor(inst *Instance, to string) (string, error) {
 	for _, server := range s.Servers() {
 		id := string(server.ID)
 		if id == to && server.Suffrage != raft.Voter {
-			return "", fsm.Errorf(fsm.CodeWrongState, "node %s is a learner: it can't lead", to)
+			return "", fsm.Errorf(fsm.CodeWrongState, "node %s is a learner and cannot become the leader", to)
 		}
 		if id == s.ID || server.Suffrage != raft.Voter {
 			continue
@@ -70,7 +70,7 @@ func (s *Supervisor) successor(inst *Instance, to string) (string, error) {
 	case voters == 0:
 		return "", fsm.Errorf(fsm.CodeWrongState, "there is no other voter")
 	case best == "":
-		return "", fsm.Errorf(fsm.CodeNoQuorum, "no other voter answers")
+		return "", fsm.Errorf(fsm.CodeNoQuorum, "no other voter responds")
 	}
 	return best, nil
 }

@@ -278,8 +278,8 @@ func (c *contact) wakeAll() {
 
 // Why a call to a lost peer is not made.
 var (
-	ErrTermOver  = errors.New("this node no longer leads")
-	errNotMember = errors.New("the peer is no member any more")
+	ErrTermOver  = errors.New("this node is no longer the leader")
+	errNotMember = errors.New("peer is no longer a member")
 )
 
 // RequestVote implements raft.Transport.

@@ -64,8 +64,8 @@ type SupersededRecord struct {
 
 func (r SupersededRecord) Err(dir string) error {
 	return &datadir.Error{Dir: dir, Kind: datadir.ErrOtherCluster, Text: fmt.Sprintf(
-		"belongs to an old generation: the cluster was recovered or restored, and node %s at %s runs the result; "+
-			"move this directory aside and start with an empty one, which joins the new generation "+
+		"belongs to an old generation: the cluster was recovered or restored, and node %s at %s runs the new generation; "+
+			"move this directory aside and start with an empty one, which joins that generation "+
 			"(if the recovery was a mistake, stop the new generation and delete %s)",
 		r.NodeID, r.Addr, SupersededFile)}
 }

@@ -74,7 +74,7 @@ func readReplica(d *datadir.Dir) (*replica, error) {
 		return r, err
 	}
 	if !found {
-		return nil, &datadir.Error{Dir: d.Root, Kind: fs.ErrNotExist, Text: "has no " + datadir.IdentityFile + ": give the --data-dir of a node"}
+		return nil, &datadir.Error{Dir: d.Root, Kind: fs.ErrNotExist, Text: "has no " + datadir.IdentityFile + ": specify the --data-dir of a node"}
 	}
 	if ident.ClusterID == "" {
 		return nil, &datadir.Error{Dir: d.Root, Kind: fs.ErrNotExist, Text: "node " + ident.NodeID + " never joined a cluster and has no data"}

@@ -125,7 +125,7 @@ func (b *backupFile) read(size int64) error {
 	case err != nil && !errors.Is(err, io.EOF):
 		return err
 	case string(head[:n]) != backupMagic[:n]:
-		return errors.New("not a miwnode backup, or corrupt; give a file written by miwnode backup")
+		return errors.New("not a miwnode backup, or corrupt; specify a file written by miwnode backup")
 	case size < int64(len(head)+sha256.Size):
 		return errBackupDamaged
 	}
@@ -141,7 +141,7 @@ func (b *backupFile) read(size int64) error {
 		return errBackupDamaged
 	}
 	if format := head[len(backupMagic)]; format != backupFormat {
-		return fmt.Errorf("it has format %d, this version reads format %d; use a newer miwnode", format, backupFormat)
+		return fmt.Errorf("has format %d, but this version reads format %d; use a newer miwnode", format, backupFormat)
 	}
 	_, _ = body.Seek(int64(len(head)), io.SeekStart) // within the file
 	return b.readSections(body)
@@ -157,7 +157,7 @@ func (b *backupFile) readSections(body *io.SectionReader) error {
 		return err
 	}
 	if b.state = state.View(); b.state.Cluster().ID == "" {
-		return errors.New("it holds no cluster")
+		return errors.New("contains no cluster state")
 	}
 	for {
 		var d artifact.Digest
