@@ -40,9 +40,8 @@ var (
 	// session.
 	ErrSessionLost = fmt.Errorf("session lost while waiting: %w", fsm.ErrSessionExpired)
 
-	// ErrGoexit is the error of a run that called runtime.Goexit instead of returning. Its
-	// text is stored in the replicated state as the failure.
-	ErrGoexit = errors.New("the run ended its goroutine instead of returning")
+	// ErrGoexit is the error of a run that called runtime.Goexit instead of returning.
+	ErrGoexit = errors.New("the run called runtime.Goexit instead of returning")
 
 	// ErrRunning is returned by Run if another call to Run is in progress.
 	ErrRunning = errors.New("runner is already running")
@@ -50,9 +49,8 @@ var (
 	// errAborted is the result of a run that was cancelled before its function was called.
 	errAborted = errors.New("run aborted before it started")
 
-	// errBeginFailed is the result of a run that the node could not begin. Its text is stored
-	// in the replicated state as the run's failure.
-	errBeginFailed = errors.New("the node can't begin the run")
+	// errBeginFailed is the result of a run that the node could not begin.
+	errBeginFailed = errors.New("the node cannot begin the run")
 )
 
 // PanicError is the error of a run, a Prepare function or an [Assigner] that

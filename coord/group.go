@@ -192,14 +192,13 @@ func kindOf(a Assigner) string {
 }
 
 // assignerFor returns the Assigner that the settings name: own if it is of that kind,
-// otherwise the built-in one. The planner stores the error text in the replicated state; keep
-// it.
+// otherwise the built-in one.
 func assignerFor(s fsm.Settings, own Assigner) (Assigner, error) {
 	if own != nil && kindOf(own) == s.Assigner {
 		return own, nil
 	}
 	if s.Assigner == fsm.AssignCustom {
-		return nil, fsm.Errorf(fsm.CodeWrongState, "the group is placed by a function of the programs that declared it, which this one does not have")
+		return nil, fsm.Errorf(fsm.CodeWrongState, "the group uses a custom assigner, which this program does not have")
 	}
 	return AssignerOf(s.Assigner)
 }

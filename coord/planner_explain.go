@@ -84,7 +84,7 @@ func WhatIf(v *fsm.View, group string, change Change, own Assigner) ([]PlannedMo
 	for i, m := range slices.Concat(now, later) {
 		p := PlannedMove{Workload: pi.problem.Workloads[m.Workload].Key, From: pi.id(m.From), To: pi.id(m.To), Because: m.Because, Later: i >= len(now)}
 		if slices.Contains(change.Without, p.From) {
-			p.Because = strings.Replace(p.Because, p.From+" drains", p.From+" is gone", 1)
+			p.Because = strings.Replace(p.Because, p.From+" is draining", p.From+" is gone", 1)
 		}
 		moves = append(moves, p)
 	}

@@ -104,7 +104,7 @@ func TestWhy_Unowned(t *testing.T) {
 		equalLines(t, why(t, w, "w1"), "inactive >", "it has no owner: no member is eligible",
 			"x:client false: it did not declare it")
 		equalLines(t, why(t, w, "w2"), "inactive >", "it has no owner: no instance can plan for the group",
-			"the assigner sticky would give it to x:client: nobody has it, and x:client has none", "x:client true: it has none")
+			"the assigner sticky would give it to x:client: it has no owner, and x:client has none", "x:client true: it has none")
 	})
 }
 

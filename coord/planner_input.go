@@ -271,8 +271,7 @@ func (pi *planInput) withOwners() Problem {
 // noBalance allows no rebalancing moves.
 var noBalance = MoveLimits{UnderWay: math.MaxInt}
 
-// moves calls the Assigner and returns the moves that its result requires. Their reasons are
-// stored in the replicated state; keep the wording.
+// moves calls the Assigner and returns the moves that its result requires.
 func (pi *planInput) moves(a Assigner, limits MoveLimits) (now, later []Move, err error) {
 	to, err := Place(a, pi.problem)
 	if err != nil {
@@ -284,7 +283,7 @@ func (pi *planInput) moves(a Assigner, limits MoveLimits) (now, later []Move, er
 		switch {
 		case m.Cause != CauseOwnerless || m.To == None:
 		case pi.leases[m.Workload] != nil:
-			m.Because = "its owner was told to stop, and nobody is to follow"
+			m.Because = "its owner is stopping, and it has no successor"
 		case m.To == pi.problem.Current[m.Workload]:
 			m.Because = pi.problem.Instances[m.To].ID + " had it before it was restarted"
 		}

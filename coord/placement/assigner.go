@@ -265,8 +265,7 @@ func callAssigner(a Assigner, p Problem) (result Assignment, err error) {
 	return a.Assign(p), nil
 }
 
-// checkOwner returns why instance i cannot own the workload, or "" if it can. The planner
-// stores the text of an AssignError in the replicated state; keep it.
+// checkOwner returns why instance i cannot own the workload, or "" if it can.
 func (p *Problem) checkOwner(workload, i int) (instance, why string) {
 	key := p.Workloads[workload].Key
 	if i == None {
@@ -278,14 +277,14 @@ func (p *Problem) checkOwner(workload, i int) (instance, why string) {
 		return "", ""
 	}
 	if i < 0 || i >= len(p.Instances) {
-		return "", fmt.Sprintf("gives %q to instance %d, of %d that there are", key, i, len(p.Instances))
+		return "", fmt.Sprintf("gives %q to instance %d, which is not in [0, %d)", key, i, len(p.Instances))
 	}
 	in := &p.Instances[i]
 	switch {
 	case p.Can != nil && !p.Can(i, workload):
 		return in.ID, fmt.Sprintf("gives %q to %q, which did not declare it", key, in.ID)
 	case in.Draining:
-		return in.ID, fmt.Sprintf("gives %q to %q, which drains", key, in.ID)
+		return in.ID, fmt.Sprintf("gives %q to %q, which is draining", key, in.ID)
 	case !p.Takes(i, workload):
 		return in.ID, fmt.Sprintf("gives %q to %q, which is cordoned", key, in.ID)
 	}

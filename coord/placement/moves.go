@@ -128,8 +128,8 @@ func (d *diff) apply(m *Move) {
 	}
 }
 
-// because returns the reason for m. The planner stores reasons in the replicated state, cut at
-// ", and ", and coord.WhatIf matches " drains"; keep the wording.
+// because returns the reason for m. The planner shortens it at ", and ", and coord.WhatIf
+// replaces " is draining".
 func (d *diff) because(m *Move) string {
 	if m.Cause == CausePinned {
 		return "it is pinned to " + d.id(m.To)
@@ -140,18 +140,18 @@ func (d *diff) because(m *Move) string {
 	why := ""
 	switch m.Cause {
 	case CauseOwnerless:
-		why = "nobody has it"
+		why = "it has no owner"
 		if i := d.p.at(d.p.Avoid, m.Workload); i != None {
-			why = "it failed last on " + d.id(i)
+			why = "it last failed on " + d.id(i)
 		}
 	case CauseDraining:
-		why = d.id(m.From) + " drains"
+		why = d.id(m.From) + " is draining"
 	case CauseUndeclared:
 		why = d.id(m.From) + " no longer declares it"
 	}
 	switch {
 	case m.To == None:
-		return why + ", and no other instance can have it"
+		return why + ", and no other instance can take it"
 	case m.To == d.Canonical(d.p.pin(m.Workload)):
 		return why + ", and it is pinned to " + d.id(m.To)
 	}
@@ -162,7 +162,7 @@ func (d *diff) because(m *Move) string {
 func (d *diff) rebalanceReason(m *Move) string {
 	switch {
 	case m.To == None:
-		return "the assigner gives it to nobody"
+		return "the assigner leaves it unassigned"
 	case d.Room(m.From) < -1e-9:
 		return fmt.Sprintf("%s has %s and room for %s, %s has %s", d.id(m.From), d.Describe(m.From), loads.Format(d.Capacity(m.From)), d.id(m.To), d.Describe(m.To))
 	case d.Load[m.From] > d.Load[m.To]:

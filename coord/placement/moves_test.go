@@ -39,11 +39,11 @@ func TestMoves_Because(t *testing.T) {
 	to := placement.Assignment{0, 1, 1, 1, 1, 1, 1, 0, none}
 	now, later := placement.Moves(p, to, placement.MoveLimits{})
 	equalLines(t, told(p, now),
-		"failed: nobody → b, ownerless: it failed last on a, and b has none",
-		"free: nobody → b, ownerless: nobody has it, and b has 1 workload",
-		"lost: nobody → b, ownerless: nobody has it, and it is pinned to b",
-		"drained: d → a, draining: d drains, and a has 4 workloads",
-		"stranded: d → nobody, draining: d drains, and no other instance can have it",
+		"failed: nobody → b, ownerless: it last failed on a, and b has none",
+		"free: nobody → b, ownerless: it has no owner, and b has 1 workload",
+		"lost: nobody → b, ownerless: it has no owner, and it is pinned to b",
+		"drained: d → a, draining: d is draining, and a has 4 workloads",
+		"stranded: d → nobody, draining: d is draining, and no other instance can take it",
 		"gone: a → b, undeclared: a no longer declares it, and b has 3 workloads",
 		"pinned: a → b, pinned: it is pinned to b",
 		"more: a → b, rebalance: the assigner places it on b",
