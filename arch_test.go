@@ -1,4 +1,4 @@
-// The rules of the house, held by a test so that nobody has to remember them.
+// Tests of the project's structure: import directions, package comments and banned calls.
 package miwnode_test
 
 import (
@@ -48,48 +48,54 @@ func listPackages(t *testing.T, args ...string) []goPackage {
 	return all
 }
 
-// forbidden imports: package (below the module) → import → what to do instead.
+// forbidden maps a package to the imports that it must not have, and those to the reason.
+// A rule also applies to the package's internal packages.
 var forbidden = map[string]map[string]string{
 	"fsm": {
 		"net": "the state is pure", "os": "the state is pure", "math/rand": "the state is deterministic", "math/rand/v2": "the state is deterministic",
-		"log/slog": "return outcomes, the node logs", module + "/node": "node imports fsm", module + "/transport": "the state knows no wire",
+		"log/slog": "return outcomes, and let the node log them", module + "/node": "node imports fsm", module + "/transport": "the state is independent of the network",
 	},
 	"fsm/fsmpb":             {module + "/fsm": "fsm imports its wire format"},
-	"transport":             {module + "/fsm": "transport moves bytes", module + "/node": "node imports transport", module + "/coord": "transport moves bytes"},
-	"transport/memnet":      {module + "/fsm": "memnet moves bytes", module + "/node": "memnet moves bytes"},
-	"node":                  {module + "/coord": "coord sits on the node through coord.Cluster", module + "/api": "api imports node", "testing": "tests belong to nodetest"},
-	"coord":                 {module + "/node": "declare what you need in coord.Cluster", module + "/transport": "declare it in coord.Cluster", "github.com/hashicorp/raft": "declare it in coord.Cluster"},
-	"api":                   {"github.com/hashicorp/raft": "ask the node", "github.com/hashicorp/memberlist": "ask the node"},
-	"cmd/miwnode":           {"github.com/hashicorp/raft": "ask the node", "github.com/hashicorp/memberlist": "ask the node"},
-	"artifact":              {module + "/node": "node imports artifact", module + "/fsm": "artifacts know no workers", module + "/coord": "coord/worker imports artifact"},
+	"transport":             {module + "/fsm": "transport only moves bytes", module + "/node": "node imports transport", module + "/coord": "transport only moves bytes"},
+	"transport/memnet":      {module + "/fsm": "memnet only moves bytes", module + "/node": "memnet only moves bytes"},
+	"node":                  {module + "/coord": "coord uses the node through coord.Cluster", module + "/api": "api imports node", "testing": "test support belongs in nodetest"},
+	"coord":                 {module + "/node": "declare it in coord.Cluster", module + "/transport": "declare it in coord.Cluster", "github.com/hashicorp/raft": "declare it in coord.Cluster"},
+	"coord/placement":       {module + "/coord": "coord imports placement", module + "/node": "assigners are pure", module + "/transport": "assigners are pure", "github.com/hashicorp/raft": "assigners are pure"},
+	"api":                   {"github.com/hashicorp/raft": "use the node", "github.com/hashicorp/memberlist": "use the node"},
+	"cmd/miwnode":           {"github.com/hashicorp/raft": "use the node", "github.com/hashicorp/memberlist": "use the node"},
+	"artifact":              {module + "/node": "node imports artifact", module + "/fsm": "artifacts are independent of workers", module + "/coord": "coord/worker imports artifact"},
 	"guard":                 {module + "/node": "the guard outlives the node", module + "/api": "the guard outlives the node"},
-	"miwtest":               {"github.com/hashicorp/raft": "ask nodetest", module + "/api": "it tests work, not calls", "go.uber.org/goleak": "its users would have to take it in"},
+	"miwtest":               {"github.com/hashicorp/raft": "use nodetest", module + "/api": "it tests work, not the HTTP API", "go.uber.org/goleak": "its users would depend on it"},
 	"transport/transportpb": {module + "/transport": "transport imports its wire format"},
 }
+
+// fakecluster is test support, so it may import package testing.
+const fakecluster = "node/internal/fakecluster"
 
 func TestImportDirection(t *testing.T) {
 	for _, p := range listPackages(t, "./...") {
 		rel := strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/")
+		owner, _, _ := strings.Cut(rel, "/internal/")
 		for _, imp := range p.Imports {
-			if why, bad := forbidden[rel][imp]; bad {
+			if why, bad := forbidden[owner][imp]; bad && (rel != fakecluster || imp != "testing") {
 				t.Errorf("%s imports %s: %s", rel, imp, why)
 			}
-			if imp == module+"/jepsen" && rel != "cmd/miwnode" && !strings.HasPrefix(rel, "jepsen") {
+			if imp == module+"/jepsen" && owner != "cmd/miwnode" && !strings.HasPrefix(rel, "jepsen") {
 				t.Errorf("%s imports jepsen, which only tests and the command may", rel)
 			}
 			if strings.HasSuffix(imp, "/nodetest") && rel != "jepsen" && rel != "miwtest" {
 				t.Errorf("%s imports nodetest outside a test", rel)
 			}
-			if imp == module+"/miwtest" {
-				t.Errorf("%s imports miwtest outside a test", rel)
+			if imp == module+"/miwtest" || imp == module+"/"+fakecluster {
+				t.Errorf("%s imports %s outside a test", rel, imp)
 			}
 		}
 	}
 }
 
-// TestOnlyFsmMachineKnowsRaft keeps the replicated state free of raft but for its adapter.
+// TestOnlyFsmMachineKnowsRaft keeps raft out of the replicated state, except for its adapter.
 func TestOnlyFsmMachineKnowsRaft(t *testing.T) {
-	machine := []string{"machine.go", "watch.go"} // the adapter, and those who wait for it
+	machine := []string{"machine.go", "watch.go"} // the adapter and its waiters
 	eachFile(t, "fsm", func(path string, f *ast.File) {
 		if strings.HasSuffix(path, "_test.go") || slices.Contains(machine, filepath.Base(path)) {
 			return
@@ -97,7 +103,7 @@ func TestOnlyFsmMachineKnowsRaft(t *testing.T) {
 		for _, imp := range f.Imports {
 			p := strings.Trim(imp.Path.Value, `"`)
 			if p == "github.com/hashicorp/raft" || p == "context" {
-				t.Errorf("%s imports %s; of the state only %v may", path, p, machine)
+				t.Errorf("%s imports %s; in fsm only %v may", path, p, machine)
 			}
 		}
 	})
@@ -110,11 +116,13 @@ func TestEveryPackageHasOneDoc(t *testing.T) {
 		}
 		if p.Doc == "" {
 			t.Errorf("%s has no package comment", p.ImportPath)
+		} else if strings.Contains(p.ImportPath, "/internal/") && !strings.HasPrefix(p.Doc, "Package "+p.Name+" ") {
+			t.Errorf("the comment of %s must begin with its name and its job: %s", p.ImportPath, p.Doc)
 		}
 	}
 }
 
-// TestNoTestCodeInBinary: what tests need must not reach users' binaries.
+// TestNoTestCodeInBinary keeps test dependencies out of users' binaries.
 func TestNoTestCodeInBinary(t *testing.T) {
 	for _, p := range listPackages(t, "./cmd/miwnode", "./node", "./coord", "./api", "./guard", "./artifact") {
 		for _, d := range p.Deps {
@@ -134,13 +142,13 @@ func TestGoModHasNoReplace(t *testing.T) {
 		t.Fatal(err)
 	}
 	if strings.Contains(string(b), "\nreplace") {
-		t.Error("go.mod has a replace directive; it does not reach those who import us")
+		t.Error("go.mod has a replace directive; it does not apply to modules that import this one")
 	}
 }
 
-// TestBannedCalls: no printing, no exits, no naked clocks where there must be
-// none, no sleeps in tests outside bubbles. A helper that only bubbles call says
-// so in a comment: "in a bubble".
+// TestBannedCalls rejects printing and exiting in libraries, clocks in fsm, and sleeps in
+// tests outside synctest bubbles. A test file that sleeps without importing synctest needs
+// a comment with the words "in a bubble".
 func TestBannedCalls(t *testing.T) {
 	library := []string{"fsm", "transport", "node", "coord", "guard", "api", "artifact"}
 	for _, dir := range library {
