@@ -14,7 +14,7 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// checksumsKept is the least number of recent entries that can be compared.
+// checksumsKept is the minimum number of recent entries that can be compared.
 const checksumsKept = 16 << 10
 
 var checksumTable = crc32.MakeTable(crc32.Castagnoli)
@@ -26,22 +26,25 @@ type Sum struct {
 	// entries is the sum over the entries applied since the replica was loaded.
 	// Replicas load different snapshots, so only differences are comparable.
 	entries uint64
-	// grants is the sum over the leases that are held. It depends on the state
-	// alone, and so also shows a difference that came with a snapshot.
+	// grants is the sum over the leases that are held. It depends only on the state, so it
+	// also reveals a difference that arrived in a snapshot.
 	grants uint64
 }
 
-// History is the recent checksums of a replica. A value never changes.
+// History holds the recent checksums of a replica. It is immutable.
 type History struct {
 	loadID string // new each time the replica is loaded
 	sums   []Sum  // by revision; never empty
 }
 
+// First returns the oldest revision in the history.
 func (h History) First() uint64 { return h.sums[0].Revision }
-func (h History) Last() Sum     { return h.sums[len(h.sums)-1] }
 
-// Summarize returns the checksums of as much of the range as the history covers.
-// To is 0 if it covers none of it.
+// Last returns the newest checksum.
+func (h History) Last() Sum { return h.sums[len(h.sums)-1] }
+
+// Summarize returns the checksums of the part of the range that the history covers. The
+// reply's To is 0 if it covers none of it.
 func (h History) Summarize(from, to uint64) *nodepb.ChecksumReply {
 	r := &nodepb.ChecksumReply{LoadId: h.loadID}
 	if from, to = max(from, h.First()), min(to, h.Last().Revision); from <= to {
@@ -55,13 +58,13 @@ func (h History) at(revision uint64) Sum {
 	return h.sums[sort.Search(len(h.sums), func(i int) bool { return h.sums[i].Revision > revision })-1]
 }
 
-// contradicts reports whether a peer has other checksums for a range that both cover.
+// contradicts reports whether a peer has different checksums for a range that both cover.
 func (h History) contradicts(peer *nodepb.ChecksumReply) bool {
 	own := h.Summarize(peer.From, peer.To)
 	return own.From == peer.From && own.To == peer.To && (own.Entries != peer.Entries || own.Grants != peer.Grants)
 }
 
-// Recorder keeps the history. Only raft's apply goroutine changes it.
+// Recorder maintains a replica's History. Only raft's apply goroutine modifies it.
 type Recorder struct {
 	buf []byte
 
@@ -69,6 +72,7 @@ type Recorder struct {
 	current History
 }
 
+// History returns the current history. It is safe for concurrent use.
 func (r *Recorder) History() History {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -88,6 +92,8 @@ func (r *Recorder) Loaded(v *fsm.View) {
 	r.current = History{loadID: uuid.NewString(), sums: []Sum{sum}}
 }
 
+// Applied adds the checksum for an applied entry and the events that it produced. Loaded must
+// have been called first.
 func (r *Recorder) Applied(entry *raft.Log, events []*fsm.Event) {
 	sum := r.History().Last()
 	sum.Revision = entry.Index

@@ -9,7 +9,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// recorderHolding has loaded a state of revision 1 with one lease.
+// recorderHolding returns a recorder that has loaded a state at revision 1 with one lease.
 func recorderHolding(key string) *Recorder {
 	session := strings.Repeat("a", 32)
 	state := fsm.NewState()
@@ -23,7 +23,7 @@ func recorderHolding(key string) *Recorder {
 	return r
 }
 
-// Other values would stop nodes during a rolling upgrade.
+// A change of these values would stop nodes during a rolling upgrade.
 func TestChecksum_IsStable(t *testing.T) {
 	r := recorderHolding("k")
 	r.Applied(&raft.Log{Index: 2, Term: 1, Data: []byte("data")}, nil)

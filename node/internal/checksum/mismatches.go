@@ -6,9 +6,9 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// Mismatches remembers which peers' replicas differ from this node's. The entry
-// that differs leaves the history in time, so a mismatch stands until one of the
-// two replicas is loaded again.
+// Mismatches records which peers' replicas differ from this node's. The differing entry
+// eventually drops out of the history, so a mismatch is kept until one of the two replicas is
+// loaded again.
 type Mismatches struct {
 	mu    sync.Mutex
 	peers map[string][2]string // by node ID: the load IDs of both replicas
@@ -30,6 +30,7 @@ func (m *Mismatches) Update(id string, own History, peer *nodepb.ChecksumReply) 
 	return true
 }
 
+// Has reports whether the replica of peer id is known to differ.
 func (m *Mismatches) Has(id string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

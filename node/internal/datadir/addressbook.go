@@ -14,9 +14,9 @@ import (
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
-// AddressBook knows where each node was last heard of. It lives on what peers
-// say when they greet and on gossip, and is kept in the data folder so that a
-// node that starts again finds its cluster without a join list.
+// AddressBook holds the last known address of each node, learned from handshakes and gossip.
+// It is saved in the data directory, so that a restarted node finds its cluster without a join
+// list.
 type AddressBook struct {
 	dir *Dir
 
@@ -24,24 +24,26 @@ type AddressBook struct {
 	entries map[string]PeerAddr      // by node ID
 	heard   map[string]time.Time     // when the entry was last confirmed, by node ID
 	moved   map[string]chan struct{} // closed when the node's address changes, by node ID
-	change  chan struct{}            // one slot: there is something to save
+	change  chan struct{}            // capacity 1; signals unsaved changes
 }
 
-// addressRetention is how long the address of a node is kept that is no member and is
-// not heard of.
+// addressRetention is how long the address of a non-member is kept after it was last
+// confirmed.
 const addressRetention = 10 * time.Minute
 
+// PeerAddr is an entry of the address book.
 type PeerAddr struct {
 	Addr string `json:"addr"`
-	Boot uint64 `json:"boot,omitempty"` // of the start that said so
+	Boot uint64 `json:"boot,omitempty"` // boot number of the process that announced Addr
 }
 
-// PeersRecord is the file peers.json.
+// PeersRecord is the content of PeersFile.
 type PeersRecord struct {
 	Format int                 `json:"format"`
 	Peers  map[string]PeerAddr `json:"peers"`
 }
 
+// OpenAddressBook loads the address book from d. It is empty if there is no file.
 func OpenAddressBook(d *Dir) (*AddressBook, error) {
 	b := &AddressBook{dir: d, entries: make(map[string]PeerAddr), heard: make(map[string]time.Time), moved: make(map[string]chan struct{}), change: make(chan struct{}, 1)}
 	var rec PeersRecord
@@ -55,8 +57,8 @@ func OpenAddressBook(d *Dir) (*AddressBook, error) {
 	return b, nil
 }
 
-// Learn takes in where a node says it is; what an earlier start of it said does
-// not count any more.
+// Learn records the address that a node has announced. It ignores an announcement with a lower
+// boot number than the recorded one.
 func (b *AddressBook) Learn(id, addr string, boot uint64) {
 	if id == "" || addr == "" {
 		return
@@ -81,6 +83,7 @@ func (b *AddressBook) Learn(id, addr string, boot uint64) {
 	}
 }
 
+// Lookup returns the entry of node id.
 func (b *AddressBook) Lookup(id string) (PeerAddr, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -88,7 +91,8 @@ func (b *AddressBook) Lookup(id string) (PeerAddr, bool) {
 	return e, ok
 }
 
-// ForgetBoots lets any process correct the addresses learned so far.
+// ForgetBoots clears the boot numbers of all nodes but except, so that any process can correct
+// their addresses.
 func (b *AddressBook) ForgetBoots(except string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -99,6 +103,7 @@ func (b *AddressBook) ForgetBoots(except string) {
 	}
 }
 
+// Resolve returns the address of node id, or an error if it is unknown.
 func (b *AddressBook) Resolve(id string) (string, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -112,7 +117,8 @@ func (b *AddressBook) addrOf(id string) (string, error) {
 	return "", fmt.Errorf("no address known for node %s", id)
 }
 
-// Locate is resolve for who wants to know when the address changes.
+// Locate is like Resolve, but also returns a channel that is closed when the address changes
+// or is dropped.
 func (b *AddressBook) Locate(id string) (addr string, moved <-chan struct{}, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -153,8 +159,8 @@ func (b *AddressBook) all() map[string]string {
 	return m
 }
 
-// Run saves changes, a burst of them at once, until ctx ends. members is who is
-// in the cluster, nobody while that is not known for certain.
+// Run saves changes, coalescing bursts, and prunes the book until ctx is done. members returns
+// the cluster's members, or nil while they are not known for certain.
 func (b *AddressBook) Run(ctx context.Context, members func() []raft.Server) error {
 	pruneTicker := time.NewTicker(addressRetention / 10)
 	defer pruneTicker.Stop()
@@ -171,17 +177,17 @@ func (b *AddressBook) Run(ctx context.Context, members func() []raft.Server) err
 		if forgot := b.prune(members(), time.Now()); !forgot && !changed {
 			continue
 		}
-		// The addresses are only a hint, but a folder that takes no file any more
-		// has lost what the node has promised, or soon will.
+		// The addresses are only a hint, but a directory that cannot be written has lost, or
+		// will soon lose, the state that the node's guarantees depend on.
 		if err := b.save(); err != nil {
 			return fmt.Errorf("%w: %w", ErrStorage, cmp.Or(b.dir.check(), err))
 		}
 	}
 }
 
-// prune forgets those who are no members and whose address another node has
-// now, earlier lives of a folder that is wiped at each start, or who have not
-// been heard of for long: dead, or of another cluster.
+// prune drops a non-member in two cases. Either a member now has its address, as happens when
+// a data directory is wiped at each start. Or its entry has not been confirmed for
+// addressRetention, because it is dead or belongs to another cluster.
 func (b *AddressBook) prune(members []raft.Server, now time.Time) (forgot bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -231,7 +237,7 @@ func (b *AddressBook) save() error {
 	return b.dir.Write(PeersFile, rec)
 }
 
-// Addrs lists the known addresses, without those of skip, in a stable order.
+// Addrs returns the distinct addresses of all nodes but skip, sorted.
 func (b *AddressBook) Addrs(skip string) []string {
 	var list []string
 	for id, addr := range b.all() {

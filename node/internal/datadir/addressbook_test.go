@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestScenario_AddressBookPruning is the part of B-85 that takes a while.
+// Addresses of non-members expire, but only while the members are known.
 func TestScenario_AddressBookPruning(t *testing.T) {
 	t.Run("B-85_dead_and_foreign_nodes_are_forgotten", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -32,7 +32,7 @@ func TestScenario_AddressBookPruning(t *testing.T) {
 			b.Learn("member", "10.0.0.1:7400", 1)
 			b.Learn("silent member", "10.0.0.2:7400", 1)
 			b.Learn("joining", "10.0.0.3:7400", 1)
-			var known atomic.Bool // who is a member
+			var known atomic.Bool // whether the members are known
 			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan error, 1)
 			go func() {
@@ -54,7 +54,7 @@ func TestScenario_AddressBookPruning(t *testing.T) {
 			}
 			time.Sleep(time.Hour)
 			if got := saved(); len(got) != 33 {
-				t.Errorf("while nobody knows who is a member, %d are left of 33", len(got))
+				t.Errorf("while the members are unknown, %d of 33 entries are left", len(got))
 			}
 			b.Learn("joining", "10.0.0.3:7400", 1)
 			synctest.Wait()

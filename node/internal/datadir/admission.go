@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 )
 
+// AdmissionFile holds the AdmissionRecord.
 const AdmissionFile = "joined.json"
 
 // AdmissionRecord is the point at which a node without a log joined its cluster.
@@ -27,6 +28,7 @@ type Admission struct {
 	Record atomic.Pointer[AdmissionRecord]
 }
 
+// OpenAdmission loads the record from d. It ignores the record of another cluster.
 func OpenAdmission(d *Dir, clusterID string) (*Admission, error) {
 	a := &Admission{dir: d}
 	var rec AdmissionRecord
@@ -37,7 +39,7 @@ func OpenAdmission(d *Dir, clusterID string) (*Admission, error) {
 	return a, err
 }
 
-// Get returns the zero record for a node that bootstrapped its cluster.
+// Get returns the record. It is zero for a node that bootstrapped its cluster.
 func (a *Admission) Get() AdmissionRecord {
 	if rec := a.Record.Load(); rec != nil {
 		return *rec
@@ -45,7 +47,7 @@ func (a *Admission) Get() AdmissionRecord {
 	return AdmissionRecord{}
 }
 
-// Set must return before the node adopts the cluster.
+// Set saves rec durably. It must return before the node adopts the cluster.
 func (a *Admission) Set(rec AdmissionRecord) error {
 	rec.Format = Format
 	if err := a.dir.Write(AdmissionFile, rec); err != nil {
@@ -55,4 +57,5 @@ func (a *Admission) Set(rec AdmissionRecord) error {
 	return nil
 }
 
+// ErrBeforeAdmission rejects a raft request or a vote that the AdmissionRecord rules out.
 var ErrBeforeAdmission = errors.New("request predates this node's admission to the cluster")

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 )
 
-// CheckIdentity reports what openIdentity would refuse, without writing. It returns
+// CheckIdentity runs the ID and location checks of OpenIdentity without writing. It returns
 // the ID that the node would have, or "" if it would get a random one.
 func CheckIdentity(d *Dir, wantID string, moved bool) (string, error) {
 	var rec IdentityRecord

@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
-// Names in the data folder.
+// File names in the data directory.
 const (
 	LockFile     = "lock"
 	IdentityFile = "node.json"
@@ -25,24 +25,25 @@ const (
 	RaftFile     = "raft.db"
 )
 
-// Format is written into every file of ours; a larger one is of a newer version.
+// Format is the version that is written into each JSON file. A higher value means that a newer
+// release wrote the file.
 const Format = 1
 
-// errLocked: another open file holds the lock.
+// errLocked means that another open file holds the lock.
 var errLocked = errors.New("locked")
 
-// Dir is a locked data folder.
+// Dir is a locked data directory.
 type Dir struct {
 	Root    string
-	Hooks   *failpoint.Hooks // nil: none
-	Monitor *DiskMonitor     // nil: none
+	Hooks   *failpoint.Hooks // may be nil
+	Monitor *DiskMonitor     // may be nil
 
 	mu   sync.Mutex
 	lock *os.File // nil once released
 }
 
-// Open makes dir if needed and locks it. The lock is the kernel's (flock):
-// it ends with the process, however that ends.
+// Open creates dir if needed and locks it. The lock is a flock, so the kernel releases it
+// however the process exits.
 func Open(dir string) (*Dir, error) {
 	fail := func(kind error, format string, args ...any) (*Dir, error) {
 		return nil, &Error{Dir: dir, Kind: kind, Text: fmt.Sprintf(format, args...)}
@@ -57,7 +58,7 @@ func Open(dir string) (*Dir, error) {
 	if err := takeLock(dir, f, "stop it, or give this node its own directory"); err != nil {
 		return nil, err
 	}
-	// The pid is for people who meet the lock; nothing depends on it.
+	// The PID only helps an operator find the holder; nothing depends on it.
 	pid := fmt.Sprintf("%d\n", os.Getpid())
 	if n, err := f.WriteAt([]byte(pid), 0); err == nil {
 		_ = f.Truncate(int64(n))
@@ -108,8 +109,8 @@ func takeLock(dir string, f *os.File, advice string) error {
 	return &Error{Dir: dir, Kind: ErrInUse, Text: fmt.Sprintf("in use by %s; %s", holder, advice)}
 }
 
-// Make makes dir and what it lies in, and has each written down in its
-// parent: a folder that a power cut takes with it takes a vote along.
+// Make creates dir and its missing ancestors, and syncs the parent of each. Otherwise a power
+// failure could lose the directory, and with it a saved vote.
 func Make(dir string) error {
 	var missing []string
 	for d := filepath.Clean(dir); ; d = filepath.Dir(d) {
@@ -129,9 +130,11 @@ func Make(dir string) error {
 	return nil
 }
 
+// Path returns the path of the named file in the directory.
 func (d *Dir) Path(name string) string { return filepath.Join(d.Root, name) }
 
-// LockID tells the lock file from those of copies.
+// LockID returns the identity of the lock file, which distinguishes the directory from its
+// copies.
 func (d *Dir) LockID() (LockFileID, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -141,12 +144,12 @@ func (d *Dir) LockID() (LockFileID, error) {
 	return lockIDOf(d.lock)
 }
 
-// CheckInterval is how often a node looks whether its folder is there.
+// CheckInterval is how often a node checks its data directory.
 const CheckInterval = 5 * time.Second
 
-// Watch returns an error once the folder is gone, is another one or can't be
-// written to. Open files go on working without it, so nothing else would tell
-// that what they take will not be there at the next start.
+// Watch returns an error once the directory is removed, replaced or no longer writable, and
+// nil when ctx is done. Open files keep working without the directory, so nothing else would
+// reveal that their data will be missing at the next start.
 func (d *Dir) Watch(ctx context.Context) error {
 	for {
 		if err := syncutil.Sleep(ctx, CheckInterval); err != nil {
@@ -158,12 +161,12 @@ func (d *Dir) Watch(ctx context.Context) error {
 	}
 }
 
-// check tells what is wrong with the folder, nil if nothing is.
+// check returns an error if the directory is removed, replaced or not writable.
 func (d *Dir) check() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.lock == nil {
-		return nil // released: no concern of this node's any more
+		return nil // already released
 	}
 	there, err := os.Stat(d.Path(LockFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -181,7 +184,7 @@ func (d *Dir) check() error {
 	return nil
 }
 
-// Release unlocks the folder.
+// Release unlocks the directory. It may be called more than once.
 func (d *Dir) Release() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -191,7 +194,8 @@ func (d *Dir) Release() {
 	}
 }
 
-// Read fills v from a file of the folder; found is false if there is none.
+// Read decodes the named JSON file into v. found is false if the file does not exist or there
+// is an error.
 func (d *Dir) Read(name string, v any) (found bool, err error) {
 	b, err := os.ReadFile(d.Path(name))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -221,8 +225,8 @@ func (d *Dir) Read(name string, v any) (found bool, err error) {
 	return true, nil
 }
 
-// Write replaces a file of the folder; once it returns nil the new content
-// survives a loss of power, and at no moment is there half a file.
+// Write atomically replaces the named file with v as JSON. Once it returns nil, the new
+// content survives a power failure.
 func (d *Dir) Write(name string, v any) error {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
@@ -251,6 +255,7 @@ func (d *Dir) Write(name string, v any) error {
 	return nil
 }
 
+// WriteSynced writes b to path and syncs the file, but not its directory.
 func WriteSynced(path string, b []byte) error {
 	w, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -263,6 +268,7 @@ func WriteSynced(path string, b []byte) error {
 	return errors.Join(err, w.Close())
 }
 
+// SyncDir makes the entries of dir durable.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -271,7 +277,7 @@ func SyncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// fileFailpoints are those around the writing of a file of the folder.
+// fileFailpoints are the failpoints around the write of one file.
 type fileFailpoints struct{ write, renamed, written failpoint.Name }
 
 var failpointsByFile = map[string]fileFailpoints{

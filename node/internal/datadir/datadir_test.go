@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Every fault of a data folder is one clear error of its kind that names the folder.
+// Each kind of damage causes the matching error, which names the directory.
 func TestOpenIdentity_Errors(t *testing.T) {
 	write := func(name, content string) func(t *testing.T, dir string) {
 		return func(t *testing.T, dir string) {
@@ -25,12 +25,12 @@ func TestOpenIdentity_Errors(t *testing.T) {
 		want  error
 		text  string
 	}{
-		{"sound", write(IdentityFile, valid), "", nil, ""},
+		{"valid", write(IdentityFile, valid), "", nil, ""},
 		{"another ID", write(IdentityFile, valid), "n2", ErrOtherID, "belongs to node n1, not to n2"},
 		{"truncated", write(IdentityFile, valid[:20]), "", ErrDamaged, "damaged or truncated"},
 		{"empty", write(IdentityFile, ""), "", ErrDamaged, "damaged or truncated"},
 		{"newer", write(IdentityFile, `{"format":2,"node":"?"}`), "", ErrNewer, "run the newer version"},
-		{"no node in it", write(IdentityFile, `{"format":1}`), "", ErrDamaged, "has no node ID"},
+		{"no node ID", write(IdentityFile, `{"format":1}`), "", ErrDamaged, "has no node ID"},
 		{"unreadable", func(t *testing.T, dir string) { _ = os.Mkdir(filepath.Join(dir, IdentityFile), 0o700) }, "", ErrDamaged, "cannot read"},
 		{"log without identity", write(RaftFile, "x"), "", ErrDamaged, "node.json is missing"},
 	} {
@@ -51,7 +51,7 @@ func TestOpenIdentity_Errors(t *testing.T) {
 				return
 			}
 			if !strings.Contains(err.Error(), c.text) || !strings.Contains(err.Error(), dir) {
-				t.Errorf("error %q does not say %q and the folder", err, c.text)
+				t.Errorf("error %q does not contain %q and the directory", err, c.text)
 			}
 			if after, _ := os.ReadFile(filepath.Join(dir, IdentityFile)); string(after) != string(before) {
 				t.Errorf("the refused start changed %s to %q", IdentityFile, after)
@@ -67,7 +67,7 @@ func TestOpen_LockIsExclusive(t *testing.T) {
 		t.Fatal(err)
 	}
 	if st, err := os.Stat(dir); err != nil || st.Mode().Perm() != 0o700 {
-		t.Errorf("the folder has mode %v", st.Mode())
+		t.Errorf("the directory has mode %v", st.Mode())
 	}
 	_, err = Open(dir)
 	if !errors.Is(err, ErrInUse) || !strings.Contains(err.Error(), "in use by process") {
@@ -82,8 +82,7 @@ func TestOpen_LockIsExclusive(t *testing.T) {
 	again.Release()
 }
 
-// The boot number grows with every start, and the proof of a restart needs the
-// same kernel.
+// The boot number grows with every start, and SameHost requires the same kernel boot.
 func TestIdentity_AcrossRestarts(t *testing.T) {
 	dir := t.TempDir()
 	start := func(dir, kernel string) *Identity {
@@ -104,14 +103,14 @@ func TestIdentity_AcrossRestarts(t *testing.T) {
 		t.Errorf("first start: boot %d, fresh %t", first.Boot(), first.Fresh)
 	}
 	if ok, why := first.SameHost(); ok {
-		t.Errorf("a first start proves something: %s", why)
+		t.Errorf("SameHost is true at the first start: %s", why)
 	}
 	second := start(dir, "k1")
 	if second.Boot() != 2 || second.ID != first.ID || second.Nonce == first.Nonce || second.InstanceID == first.InstanceID {
 		t.Errorf("second start: boot %d, ID %s then %s", second.Boot(), first.ID, second.ID)
 	}
 	if ok, why := second.SameHost(); !ok {
-		t.Errorf("a restart proves nothing: %s", why)
+		t.Errorf("SameHost is false after a restart: %s", why)
 	}
 	if ok, why := start(dir, "k2").SameHost(); ok || why != "the machine was rebooted" {
 		t.Errorf("after a reboot: %t %s", ok, why)

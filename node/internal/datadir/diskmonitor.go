@@ -16,8 +16,8 @@ const (
 	blockedWriteFactor = 3
 	// SlowWriteMemory is how long a slow write stays among the warnings.
 	SlowWriteMemory = time.Minute
-	// minFreeBytes is the free space below which writes pause. It leaves room for
-	// those that are under way.
+	// minFreeBytes is the free space below which writes pause. It leaves room for the writes
+	// in flight.
 	minFreeBytes = 8 << 20
 	// lowFreeBytes is the free space below which a disk that is 80% full causes a warning.
 	lowFreeBytes = 1 << 30
@@ -35,12 +35,13 @@ type DiskState struct {
 
 func (s DiskState) full() bool { return s.Free < min(minFreeBytes, s.total/10) }
 
+// Blocked reports whether a write has been pending for several times as long as a slow one.
 func (s DiskState) Blocked() bool { return s.Pending >= blockedWriteFactor*s.slowAfter }
 
 // Slow reports whether a write is overdue, or would have to wait for space.
 func (s DiskState) Slow() bool { return s.Pending >= s.slowAfter || s.full() }
 
-// WriteErr says why the node cannot write, or is nil.
+// WriteErr returns the reason why the node cannot write, or nil.
 func (s DiskState) WriteErr() error {
 	switch {
 	case s.full():
@@ -51,6 +52,7 @@ func (s DiskState) WriteErr() error {
 	return nil
 }
 
+// Warnings returns messages about a slow or nearly full disk.
 func (s DiskState) Warnings() []string {
 	var all []string
 	if took := max(s.Pending, s.lastSlow); took >= s.slowAfter/2 {
@@ -62,17 +64,17 @@ func (s DiskState) Warnings() []string {
 	return all
 }
 
-// DiskMonitor times the node's writes, and pauses them while the disk is full.
-// A failed write stops the node, because it leaves the files in an unknown state;
-// a write that has not begun can wait.
+// DiskMonitor times the node's writes, and pauses them while the disk is full. A failed write
+// stops the node, because it leaves the files in an unknown state, but a write that has not
+// started can safely wait.
 type DiskMonitor struct {
 	slowAfter time.Duration
 	space     func() (free, total uint64)
-	Overdue   syncutil.Broadcast // a write is taking long
+	Overdue   syncutil.Broadcast // signaled when a write is slow or waits for space
 
 	mu          sync.Mutex
-	running     context.Context // writes wait for space until it ends; nil during startup
-	writes      []time.Time     // when the unfinished ones began, in order
+	running     context.Context // writes wait for space until it is done; nil during startup
+	writes      []time.Time     // start times of the unfinished writes, in order
 	lastSlow    time.Duration
 	lastSlowAt  time.Time
 	free, total uint64
@@ -87,7 +89,7 @@ func NewDiskMonitor(dir string, slowAfter time.Duration, hooks *failpoint.Hooks)
 	return m
 }
 
-// State does not touch the disk.
+// State returns the last known state. It does not access the disk.
 func (m *DiskMonitor) State() DiskState {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -101,8 +103,8 @@ func (m *DiskMonitor) State() DiskState {
 	return s
 }
 
-// awaitSpace measures the free space, and waits while there is too little. Like
-// track, it accepts a nil monitor.
+// awaitSpace measures the free space, and waits while there is too little. Like Track, it
+// accepts a nil monitor.
 func (m *DiskMonitor) awaitSpace() {
 	for m != nil {
 		free, total := m.space()
@@ -120,7 +122,8 @@ func (m *DiskMonitor) awaitSpace() {
 	}
 }
 
-// Track runs a write that raft waits for.
+// Track runs and times a write that raft waits for, after waiting for free space. A nil
+// monitor only runs the write.
 func (m *DiskMonitor) Track(write func() error) error {
 	if m == nil {
 		return write()

@@ -7,30 +7,32 @@ import (
 	"github.com/miwnode/miwnode/internal/errdetail"
 )
 
-// Faults of a data folder, returned by New.
+// Kinds of [Error], which node.New returns.
 var (
-	// ErrInUse: another process (or another Node of this one) holds the folder.
+	// ErrInUse means that another process, or another Node in this one, holds the lock.
 	ErrInUse = errors.New("data directory is in use")
-	// ErrDamaged: a file of the folder can't be read or is cut short.
+	// ErrDamaged means that a file is unreadable, truncated or corrupt.
 	ErrDamaged = errors.New("data directory is damaged")
-	// ErrNewer: a newer version wrote the folder.
+	// ErrNewer means that a newer version wrote the directory.
 	ErrNewer = errors.New("data directory was written by a newer version")
-	// ErrOtherCluster: the folder belongs to another cluster than its peers or its state,
-	// or to an old generation of a cluster that was recovered or restored.
+	// ErrOtherCluster means that the directory belongs to a different cluster than its peers
+	// or its state, or to an old generation of a cluster that was recovered or restored.
 	ErrOtherCluster = errors.New("data directory belongs to another cluster")
-	// ErrCopied: it is not the folder on which its node was last started.
-	// See Config.Moved.
+	// ErrCopied means that the directory is not the one on which its node last started. See
+	// node.Config.Moved.
 	ErrCopied = errors.New("data directory was copied or moved")
-	// ErrOtherID: the folder has a node ID and it is not the one asked for.
+	// ErrOtherID means that the directory has a different node ID than the requested one.
 	ErrOtherID = errors.New("data directory has another node ID")
 )
 
-// ErrStorage is in the error of Run when the log, the term or the vote could
-// not be written, or the data folder is gone or takes no file any more: the node
-// stopped serving before it could break a promise.
+// ErrStorage is wrapped by the error of Node.Run when the log, the term or the vote could not
+// be written, or the data directory is gone or no longer writable. The node stopped serving
+// before it could break a guarantee.
+//
+// The torture harness matches this text; do not change it.
 var ErrStorage = errors.New("storage failed")
 
-// Error names the folder beside the fault.
+// Error is a problem with a data directory. It wraps Kind.
 type Error struct {
 	Dir  string
 	Kind error

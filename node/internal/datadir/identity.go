@@ -12,36 +12,39 @@ import (
 	"github.com/google/uuid"
 )
 
-// Identity is who this node is: kept in the data folder but for the nonce and
-// the instance ID, which are this process's.
+// Identity identifies this node. Nonce and InstanceID belong to this process; Record is saved
+// in the data directory.
 type Identity struct {
 	dir        *Dir
 	ID         string // node ID
-	Nonce      string // of this start
+	Nonce      string // random for each start
 	InstanceID string // host:pid:uuid
 	kernelBoot string // "" if the system has none
-	Previous   IdentityRecord
-	Fresh      bool   // first start of the folder
-	Moved      string // what says that the folder is elsewhere than at its last start; "" = nothing
+	// Previous is the record as it was before this start.
+	Previous IdentityRecord
+	Fresh    bool   // first start on this directory
+	Moved    string // evidence that the directory has moved since the last start, or ""
 
 	mu     sync.Mutex
 	Record IdentityRecord
 }
 
-// IdentityRecord is the file node.json.
+// IdentityRecord is the content of IdentityFile.
 type IdentityRecord struct {
 	Format     int    `json:"format"`
 	NodeID     string `json:"node_id"`
 	Boot       uint64 `json:"boot"`
 	ClusterID  string `json:"cluster_id,omitempty"`
-	Promised   bool   `json:"promised,omitempty"` // there is a promise.json, or was
+	Promised   bool   `json:"promised,omitempty"` // PromiseFile exists or has existed
 	KernelBoot string `json:"kernel_boot,omitempty"`
-	Reattached bool   `json:"reattached,omitempty"` // see confirmLocation
+	Reattached bool   `json:"reattached,omitempty"` // see checkLocation, and confirmLocation in package node
 	LockFileID
 }
 
-// OpenIdentity reads or makes the identity in the folder and raises the boot
-// number, on disk before it is used. See checkLocation for moved.
+// OpenIdentity reads or creates the identity in d and increments the boot number, which is
+// durable before it is used. An empty wantID accepts the stored ID or generates one. An empty
+// kernelBoot is read from the system. moved accepts a directory that was moved or copied; see
+// checkLocation.
 func OpenIdentity(d *Dir, wantID, kernelBoot string, moved bool) (*Identity, error) {
 	var rec IdentityRecord
 	found, err := d.Read(IdentityFile, &rec)
@@ -52,8 +55,8 @@ func OpenIdentity(d *Dir, wantID, kernelBoot string, moved bool) (*Identity, err
 		return nil, &Error{Dir: d.Root, Kind: ErrDamaged, Text: IdentityFile + " has no node ID"}
 	}
 	if !found {
-		// A log without an identity is half a folder: guessing an ID could put a
-		// vote of one node under the name of another.
+		// A log without an identity means that files were lost. Guessing an ID could attribute
+		// one node's vote to another.
 		if _, err := os.Stat(d.Path(RaftFile)); err == nil {
 			return nil, &Error{
 				Dir: d.Root, Kind: ErrDamaged,
@@ -64,9 +67,9 @@ func OpenIdentity(d *Dir, wantID, kernelBoot string, moved bool) (*Identity, err
 		if rec.NodeID == "" {
 			rec.NodeID = newNodeID()
 		} else {
-			// A given ID may have lived before in a folder that is gone. Peers refuse
-			// a boot that is not above those they have seen, so start where a
-			// counter that began at one can't be.
+			// A configured ID may have been used with a directory that is now gone. Peers
+			// reject a boot number that is not above those they have seen, so start at the
+			// current time, which the earlier counter cannot have reached.
 			rec.Boot = uint64(max(0, time.Now().UnixMilli()-1))
 		}
 	}
@@ -87,7 +90,7 @@ func OpenIdentity(d *Dir, wantID, kernelBoot string, moved bool) (*Identity, err
 	rec.Boot++
 	rec.KernelBoot = kernelBoot
 	if rec.LockFileID, err = d.LockID(); err != nil {
-		rec.LockFileID = LockFileID{} // a system that can't tell
+		rec.LockFileID = LockFileID{} // not supported on this system
 	}
 	id.Record = rec
 	if err := id.checkLocation(moved); err != nil {
@@ -99,19 +102,22 @@ func OpenIdentity(d *Dir, wantID, kernelBoot string, moved bool) (*Identity, err
 	return id, nil
 }
 
+// Boot returns the boot number, which increases with every start.
 func (id *Identity) Boot() uint64 {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	return id.Record.Boot
 }
 
+// ClusterID returns the ID of the node's cluster, or "" before Adopt.
 func (id *Identity) ClusterID() string {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	return id.Record.ClusterID
 }
 
-// Adopt binds the folder to a cluster, for ever.
+// Adopt permanently binds the directory to a cluster. It fails if the directory belongs to
+// another one.
 func (id *Identity) Adopt(clusterID string) error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
@@ -133,15 +139,15 @@ func (id *Identity) Adopt(clusterID string) error {
 	return nil
 }
 
-// Promised tells whether a promise binds the node. Once it belongs to a cluster
-// it promises itself to no other.
+// Promised reports whether the node is bound by a bootstrap commitment (PromiseFile). That no
+// longer matters once the node belongs to a cluster, because it then commits to no other.
 func (id *Identity) Promised() bool {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	return id.Record.Promised && id.Record.ClusterID == ""
 }
 
-// SetPromised remembers that there is a promise.
+// SetPromised durably records that the node has made a bootstrap commitment.
 func (id *Identity) SetPromised() error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
@@ -157,12 +163,15 @@ func (id *Identity) SetPromised() error {
 	return nil
 }
 
+// Reattached reports whether the directory was accepted as a reattached volume and may still
+// turn out to be a clone.
 func (id *Identity) Reattached() bool {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	return id.Record.Reattached
 }
 
+// ClearReattached durably records that the directory is confirmed as the original.
 func (id *Identity) ClearReattached() error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
@@ -170,7 +179,8 @@ func (id *Identity) ClearReattached() error {
 	return id.dir.Write(IdentityFile, id.Record)
 }
 
-// RestoreLocation records the lock file and the kernel of the previous start again.
+// RestoreLocation writes back the lock file identity and kernel boot ID of the previous start,
+// so that a copy is detected again at its next start.
 func (id *Identity) RestoreLocation() error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
@@ -179,8 +189,8 @@ func (id *Identity) RestoreLocation() error {
 	return id.dir.Write(IdentityFile, rec)
 }
 
-// SameHost tells whether the former boot ran under this very kernel on this
-// very folder; why says what is missing.
+// SameHost reports whether the previous start used this same directory during the same kernel
+// boot. If not, why gives the reason.
 func (id *Identity) SameHost() (ok bool, why string) {
 	id.mu.Lock()
 	now := id.Record
@@ -220,6 +230,7 @@ func newInstanceID() string {
 	return fmt.Sprintf("%s:%d:%s", host, os.Getpid(), uuid.NewString())
 }
 
+// RandomHex returns n random bytes in hexadecimal.
 func RandomHex(n int) string {
 	b := make([]byte, n)
 	_, _ = rand.Read(b) // never fails since Go 1.24

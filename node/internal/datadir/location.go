@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// LockFileID tells one lock file from another: a copied folder has another file,
-// whatever is in it. Zero fields are not known.
+// LockFileID identifies a lock file independently of its content, so that a copy of the
+// directory has a different one. A zero field means unknown.
 type LockFileID struct {
 	Device uint64 `json:"lock_device,omitempty"`
 	Inode  uint64 `json:"lock_inode,omitempty"`
-	// Born is when the file was made. Nobody can set it, and new file systems
-	// give the same few inodes to the same few files.
+	// Born is the file's creation time, which cannot be set. It is needed because new file
+	// systems tend to give the same inode numbers to their first files.
 	Born time.Time `json:"lock_born,omitzero"`
 	// Disk is the kernel's sequence number of the disk behind Device. Unlike
 	// Device, it is not reused until the next reboot.
@@ -34,14 +34,13 @@ func (m LockFileID) String() string {
 	return s
 }
 
-// elsewhere tells why the folder whose last start wrote before is another one
-// than that of this start, "" if nothing says so. Moved and copied look alike,
-// and of two copies each can vote: a node that is started on both is one voter
-// twice.
+// locationChange returns evidence that the directory is not the one that the previous start
+// used, or "" if there is none. A move cannot be distinguished from a copy, and copies are
+// dangerous: a node that runs on both can vote twice.
 //
-// Inodes and dates of birth outlive reboots and mounts. Device numbers don't,
-// so one that differs says something only under the kernel that gave out both.
-// Without a boot ID nothing tells a reboot from another device.
+// Inode numbers and creation times survive reboots and remounts. Device numbers do not, so a
+// different device counts only within one kernel boot. Without a boot ID, a reboot cannot be
+// distinguished from a change of device.
 func locationChange(before, now IdentityRecord) string {
 	switch {
 	case before.Inode == 0 || now.Inode == 0:
@@ -72,7 +71,7 @@ func (id *Identity) checkLocation(moved bool) error {
 	return nil
 }
 
-// copied is the refusal to start on a folder that is elsewhere.
+// copiedError returns the error that rejects a copied or moved directory.
 func copiedError(d *Dir, nodeID, why string) error {
 	return &Error{Dir: d.Root, Kind: ErrCopied, Text: fmt.Sprintf(
 		"was copied, moved, restored or remounted since node %s last started: %s. "+
@@ -82,7 +81,7 @@ func copiedError(d *Dir, nodeID, why string) error {
 		nodeID, why)}
 }
 
-// LogMoved logs what came of Config.Moved.
+// LogMoved logs the outcome of the location check. moved is node.Config.Moved.
 func (id *Identity) LogMoved(log *slog.Logger, moved bool) {
 	switch {
 	case id.Moved != "" && !moved:

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// What changes by itself is no copy; what tells two files apart is.
+// Changes that a reboot causes are not reported, but a different lock file is.
 func TestLocationChange(t *testing.T) {
 	was := IdentityRecord{KernelBoot: "k1", LockFileID: LockFileID{Device: 2049, Inode: 12, Born: time.Unix(1_700_000_000, 123_456_789).UTC()}}
 	for _, c := range []struct {
@@ -49,9 +49,8 @@ func TestLocationChange(t *testing.T) {
 	}
 }
 
-// A copied folder is refused and left as it is, until it is said that it was
-// moved; then it is the
-// original, but proves nothing of the former start.
+// A copied directory is rejected and left unchanged unless moved is set. It then becomes the
+// original, but SameHost is false for that start.
 func TestOpenIdentity_RejectsCopyUnlessMoved(t *testing.T) {
 	start := func(dir string, moved bool) (*Identity, error) {
 		t.Helper()
@@ -83,7 +82,7 @@ func TestOpenIdentity_RejectsCopyUnlessMoved(t *testing.T) {
 		"one voter can vote twice", "start it once with --moved (node.Config.Moved)", "an empty directory joins as a new node",
 	} {
 		if !strings.Contains(err.Error(), text) {
-			t.Errorf("error %q does not say %q", err, text)
+			t.Errorf("error %q does not contain %q", err, text)
 		}
 	}
 	if after, _ := os.ReadFile(filepath.Join(copied, IdentityFile)); string(after) != string(record) {
@@ -94,13 +93,13 @@ func TestOpenIdentity_RejectsCopyUnlessMoved(t *testing.T) {
 		t.Fatalf("moved: %v, boot %d, ID %s, %q", err, moved.Boot(), moved.ID, moved.Moved)
 	}
 	if ok, why := moved.SameHost(); ok || why != "the data directory was moved or restored" {
-		t.Errorf("a moved folder proves a restart: %t %s", ok, why)
+		t.Errorf("SameHost after a move: %t %s", ok, why)
 	}
 	again, err := start(copied, false)
 	if err != nil || again.Moved != "" {
 		t.Fatalf("after the start with moved: %v, %q", err, again.Moved)
 	}
 	if ok, why := again.SameHost(); !ok {
-		t.Errorf("a restart where it was moved to proves nothing: %s", why)
+		t.Errorf("SameHost is false after a restart in the new location: %s", why)
 	}
 }

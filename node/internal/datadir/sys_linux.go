@@ -11,8 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// birthTime is when the file that is open as f was made; zero where the file system
-// does not know.
+// birthTime returns the creation time of f, or zero if the file system does not record it.
 func birthTime(f *os.File) time.Time {
 	var st unix.Statx_t
 	err := unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH, unix.STATX_BTIME, &st)
@@ -55,9 +54,9 @@ func originalInUse(before LockFileID) string {
 	return ""
 }
 
-// lockHolder finds the process other than self that holds the lock in the text
-// of /proc/locks, which covers this pid namespace only. It goes by PID where that
-// is known: device numbers are reused, and btrfs lists another one than stat gives.
+// lockHolder returns the process other than self that holds the lock m, or 0. locks is the
+// text of /proc/locks, which covers only this PID namespace. It matches by PID if that is
+// known, because device numbers are reused, and btrfs lists a different one than stat returns.
 func lockHolder(locks string, m LockFileID, self int) int {
 	for line := range strings.Lines(locks) {
 		var n, pid int

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// birthTime is not asked for on this system.
+// birthTime is not implemented on this system.
 func birthTime(*os.File) time.Time { return time.Time{} }
 
 func diskSequence(uint64) uint64 { return 0 }

@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// lockExclusive fails: without the kernel's lock two nodes could share a folder.
+// lockExclusive always fails, because without a lock two nodes could share a directory.
 func lockExclusive(*os.File) error { return errors.ErrUnsupported }
 
 func writable(string) error { return nil }

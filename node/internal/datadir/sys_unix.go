@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockExclusive takes the kernel's lock of f, or fails at once with errLocked.
+// lockExclusive takes an exclusive flock on f, or fails immediately with errLocked.
 func lockExclusive(f *os.File) error {
 	for {
 		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
@@ -26,10 +26,10 @@ func lockExclusive(f *os.File) error {
 	}
 }
 
-// writable asks the kernel without writing anything.
+// writable checks write access to dir without writing anything.
 func writable(dir string) error { return unix.Access(dir, unix.W_OK|unix.X_OK) }
 
-// lockIDOf names the file that is open as f.
+// lockIDOf returns the identity of the open file f.
 func lockIDOf(f *os.File) (LockFileID, error) {
 	st, err := f.Stat()
 	if err != nil {

@@ -19,9 +19,9 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Settings of memberlist: a dead node is noticed in three to four seconds, and
-// a quarter of lost packets does not yet make false deaths common. What there is
-// to tell goes out with the probes, too; a node that leaves does not wait for either.
+// Settings for memberlist. A dead node is detected in three to four seconds, and false
+// positives are still uncommon at 25% packet loss. Broadcasts also piggyback on probes. A
+// leaving node waits for neither the probe nor the gossip interval.
 const (
 	gossipProbeInterval  = 500 * time.Millisecond
 	gossipProbeTimeout   = 200 * time.Millisecond
@@ -34,8 +34,8 @@ const (
 	gossipRejoinInterval = 15 * time.Second
 )
 
-// Gossip spreads who is where and notices who went silent. It is a hint: no
-// lease moves and no vote is given or taken because of it.
+// Gossip spreads node addresses and detects silent nodes. Its results are only hints: no lease
+// moves and no vote is granted or revoked because of them.
 type Gossip struct {
 	list  *memberlist.Memberlist
 	self  Meta
@@ -46,21 +46,23 @@ type Gossip struct {
 	Changes syncutil.Broadcast
 }
 
-// Meta is what a node says of itself, at most 512 bytes.
+// Meta is the metadata that a node publishes about itself. Its encoding is limited to 512
+// bytes.
 type Meta struct {
 	Boot    uint64 `json:"b"`
 	Version uint32 `json:"v"` // newest state version it can apply
-	Addr    string `json:"a"` // advertised
+	Addr    string `json:"a"` // advertised address
 	Zone    string `json:"z,omitempty"`
-	API     string `json:"p,omitempty"` // where its HTTP API listens
-	Leaving bool   `json:"l,omitempty"` // goes on purpose
+	API     string `json:"p,omitempty"` // address of its HTTP API
+	Leaving bool   `json:"l,omitempty"` // it is shutting down deliberately
 
 	SameUser bool `json:"u,omitempty"` // refuses peers of other users
 }
 
+// Member is a node as gossip last saw it.
 type Member struct {
 	Meta  Meta
-	State string // alive, dead, left
+	State string // "alive", "dead" or "left"
 	at    *net.UDPAddr
 }
 
@@ -69,8 +71,9 @@ var (
 	_ memberlist.EventDelegate = (*Gossip)(nil)
 )
 
-// Start begins to gossip within the cluster; label keeps others out. learn
-// is told the address of each live node.
+// Start starts gossip on t. Packets with a different label are ignored. secure sets up
+// encryption in the memberlist configuration. learn is called with the address of each live
+// node and must not block.
 func Start(t *transport.Transport, id, label string, secure func(*memberlist.Config), meta Meta, learn func(id, addr string, boot uint64), l *slog.Logger) (*Gossip, error) {
 	g := &Gossip{self: meta, learn: learn, seen: make(map[string]Member)}
 	if n := len(g.NodeMeta(memberlist.MetaMaxSize)); n == 0 {
@@ -79,7 +82,7 @@ func Start(t *transport.Transport, id, label string, secure func(*memberlist.Con
 	cfg := memberlist.DefaultLANConfig()
 	cfg.Name, cfg.Label = id, label
 	cfg.Transport = t.Gossip()
-	cfg.AdvertiseAddr, cfg.AdvertisePort = "", 0 // the transport knows
+	cfg.AdvertiseAddr, cfg.AdvertisePort = "", 0 // supplied by the transport
 	secure(cfg)
 	cfg.GossipVerifyIncoming, cfg.GossipVerifyOutgoing = true, true
 	cfg.EnableCompression = false
@@ -110,8 +113,8 @@ func (g *Gossip) NodeMeta(limit int) []byte {
 	return b
 }
 
-// NotifyMsg, GetBroadcasts, LocalState and MergeRemoteState implement
-// memberlist.Delegate; nothing but membership travels here.
+// NotifyMsg, GetBroadcasts, LocalState and MergeRemoteState implement memberlist.Delegate.
+// They do nothing, because gossip carries only membership.
 func (g *Gossip) NotifyMsg([]byte)                {}
 func (g *Gossip) GetBroadcasts(_, _ int) [][]byte { return nil }
 func (g *Gossip) LocalState(bool) []byte          { return nil }
@@ -123,11 +126,11 @@ func (g *Gossip) NotifyJoin(n *memberlist.Node) { g.record(n, "alive") }
 // NotifyUpdate implements memberlist.EventDelegate.
 func (g *Gossip) NotifyUpdate(n *memberlist.Node) { g.record(n, "alive") }
 
-// NotifyLeave implements memberlist.EventDelegate. Memberlist does not say
-// whether the node left or died; the node itself has, if it could.
+// NotifyLeave implements memberlist.EventDelegate. Memberlist does not report whether the node
+// left or died, so a leaving node first publishes Meta.Leaving.
 func (g *Gossip) NotifyLeave(n *memberlist.Node) { g.record(n, "dead") }
 
-// record runs under memberlist's lock: it must not block.
+// record updates a node's entry. It runs under memberlist's lock and must not block.
 func (g *Gossip) record(n *memberlist.Node, state string) {
 	var meta Meta
 	if json.Unmarshal(n.Meta, &meta) != nil || meta.Addr == "" {
@@ -136,7 +139,7 @@ func (g *Gossip) record(n *memberlist.Node, state string) {
 	if state == "dead" && meta.Leaving {
 		state = "left"
 	}
-	at := &net.UDPAddr{IP: slices.Clone(n.Addr), Port: int(n.Port)} // memberlist's own may change at any time
+	at := &net.UDPAddr{IP: slices.Clone(n.Addr), Port: int(n.Port)} // copied, because memberlist may modify n at any time
 	g.mu.Lock()
 	g.seen[n.Name] = Member{Meta: meta, State: state, at: at}
 	g.mu.Unlock()
@@ -146,7 +149,7 @@ func (g *Gossip) record(n *memberlist.Node, state string) {
 	g.Changes.Send()
 }
 
-// Members returns what gossip knows by node ID.
+// Members returns the known nodes by ID.
 func (g *Gossip) Members() map[string]Member {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -166,8 +169,8 @@ func (g *Gossip) Forget(members map[string]bool) (ids []string) {
 	return ids
 }
 
-// Rejoin keeps the node in touch with every known peer that it does not hear
-// of: after a partition memberlist has forgotten those on the other side.
+// Rejoin contacts the addresses that missing returns, with backoff, until ctx is done. It is
+// needed because memberlist forgets the nodes on the other side of a partition.
 func (g *Gossip) Rejoin(ctx context.Context, missing func(context.Context) []string) error {
 	wait := 100 * time.Millisecond
 	for {
@@ -177,7 +180,7 @@ func (g *Gossip) Rejoin(ctx context.Context, missing func(context.Context) []str
 			wait = 100 * time.Millisecond
 			select {
 			case <-changed:
-				// A burst of changes is one.
+				// Coalesce a burst of changes.
 				if syncutil.Sleep(ctx, 100*time.Millisecond) != nil {
 					return nil
 				}
@@ -186,13 +189,13 @@ func (g *Gossip) Rejoin(ctx context.Context, missing func(context.Context) []str
 			}
 			continue
 		}
-		var joins sync.WaitGroup // a member that is gone must not delay the others
+		var joins sync.WaitGroup // an unreachable member must not delay the others
 		for _, a := range addrs {
 			joins.Go(func() { _, _ = g.list.Join([]string{a}) })
 		}
 		joins.Wait()
 		select {
-		case <-time.After(wait/2 + rand.N(wait)): // jittered, so that the two sides of a healed partition don't march in step
+		case <-time.After(wait/2 + rand.N(wait)): // jitter keeps the two sides of a healed partition from retrying in lockstep
 		case <-changed:
 			if syncutil.Sleep(ctx, 100*time.Millisecond) != nil {
 				return nil
@@ -204,7 +207,7 @@ func (g *Gossip) Rejoin(ctx context.Context, missing func(context.Context) []str
 	}
 }
 
-// Leave tells the others that this node goes on purpose.
+// Leave announces that this node is shutting down deliberately.
 func (g *Gossip) Leave() {
 	g.mu.Lock()
 	g.self.Leaving = true
@@ -223,8 +226,8 @@ func (g *Gossip) Leave() {
 	pushes.Wait()
 }
 
-// push has what there is to tell go to a member at once, until ctx ends: it
-// travels with every ping.
+// push pings a member until ctx is done. Pending broadcasts piggyback on each ping, so they
+// reach the member without waiting for the gossip interval.
 func (g *Gossip) push(ctx context.Context, name string, at *net.UDPAddr) {
 	for {
 		_, _ = g.list.Ping(name, at)
@@ -234,4 +237,5 @@ func (g *Gossip) push(ctx context.Context, name string, at *net.UDPAddr) {
 	}
 }
 
+// Stop shuts gossip down without announcing it.
 func (g *Gossip) Stop() { _ = g.list.Shutdown() }

@@ -7,12 +7,13 @@ import (
 	"time"
 )
 
-// gossipLogInterval is how often memberlist's complaint of one kind is written:
-// anybody who reaches the port can make it complain of each packet.
+// gossipLogInterval limits how often each kind of memberlist error is logged. Anyone who can
+// reach the port can cause one error per packet.
 const gossipLogInterval = time.Minute
 
-// NewGossipLogger turns memberlist's *log.Logger into slog: its own levels stand
-// in brackets; what it calls an error is a hint here, since gossip decides nothing.
+// NewGossipLogger returns a logger for memberlist that writes to l. Lines with the prefix
+// "[ERR]" are rate-limited and logged at info level, since gossip decides nothing. All other
+// lines are logged at debug level.
 func NewGossipLogger(l *slog.Logger) *log.Logger {
 	l = l.With("part", "gossip")
 	limiter := NewLimiter(gossipLogInterval)
@@ -36,9 +37,8 @@ func NewGossipLogger(l *slog.Logger) *log.Logger {
 	}}, "", 0)
 }
 
-// errorKind is what the complaint has in common with others of its kind. One
-// about what came from outside says where from and quotes it, and a stranger
-// can make up both.
+// errorKind returns the rate-limit key of an error line. An error about remote input names the
+// sender and quotes the input. The sender controls both, so they are left out of the key.
 func errorKind(line string) string {
 	kind, _, remote := strings.Cut(line, " from=")
 	if !remote {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Limiter lets one line per key through in a while: for faults that repeat
-// themselves at every retry.
+// Limiter allows one log line per key and interval. It is for errors that recur at every
+// retry.
 type Limiter struct {
 	interval time.Duration
 
@@ -15,17 +15,19 @@ type Limiter struct {
 	skipped map[string]int
 }
 
+// NewLimiter returns a Limiter with the given interval.
 func NewLimiter(interval time.Duration) *Limiter {
 	return &Limiter{interval: interval, last: make(map[string]time.Time), skipped: make(map[string]int)}
 }
 
-// Allow tells whether key may be said now.
+// Allow reports whether a line with this key may be logged now.
 func (l *Limiter) Allow(key string) bool {
 	ok, _ := l.count(key)
 	return ok
 }
 
-// count is ok that also tells how often it has said no since it last said yes.
+// count is like Allow, but also returns how many lines with this key were suppressed since the
+// last one that was allowed.
 func (l *Limiter) count(key string) (ok bool, skipped int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

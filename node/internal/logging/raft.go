@@ -15,11 +15,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// RaftLogger turns hclog into slog. Raft speaks of its ordinary life at info
-// and warn; only its errors are worth a line of ours at more than debug.
+// RaftLogger is an hclog.Logger that writes to slog. Raft logs routine events at info and warn
+// level, so its errors become warnings and everything else is logged at debug level or
+// dropped.
 type RaftLogger struct {
 	log     *slog.Logger
-	limiter *Limiter // keeps what raft repeats at every try to one line in a while
+	limiter *Limiter // limits the errors that raft repeats at every retry
 	name    string
 	args    []any
 	// NonVoter reports a peer whose failure needs no warning, such as a replica that
@@ -29,11 +30,12 @@ type RaftLogger struct {
 
 var _ hclog.Logger = (*RaftLogger)(nil)
 
+// NewRaftLogger returns a logger for raft that writes to l.
 func NewRaftLogger(l *slog.Logger) *RaftLogger {
 	return &RaftLogger{log: l.With("part", "raft"), limiter: NewLimiter(raftLogInterval)}
 }
 
-// raftLogInterval is how often raft's complaint about one peer is written.
+// raftLogInterval limits how often the same raft error about the same peer is logged.
 const raftLogInterval = time.Minute
 
 func (l *RaftLogger) level(level hclog.Level) slog.Level {
@@ -47,10 +49,10 @@ func (l *RaftLogger) level(level hclog.Level) slog.Level {
 func (l *RaftLogger) Log(level hclog.Level, msg string, args ...any) {
 	to := l.level(level)
 	if msg == "failed to accept connection" {
-		to = slog.LevelDebug // at each stop: the transport under raft is closed first
+		to = slog.LevelDebug // occurs at every stop, because the underlying transport is closed first
 	}
 	if msg == "failed to decode incoming command" && strings.Contains(fmt.Sprint(args...), net.ErrClosed.Error()) {
-		to = slog.LevelDebug // so are its connections
+		to = slog.LevelDebug // likewise for its connections
 	}
 	if id := peerID(args); id != "" && l.NonVoter != nil && l.NonVoter(id) {
 		to = slog.LevelDebug
@@ -75,7 +77,7 @@ func (l *RaftLogger) Log(level hclog.Level, msg string, args ...any) {
 	l.log.Log(context.Background(), to, msg, args...)
 }
 
-// peerKey is the peer that raft's line is about, "" for none.
+// peerKey returns a rate-limit key suffix for the peer that a line is about, or "".
 func peerKey(args []any) string {
 	for i := 0; i+1 < len(args); i += 2 {
 		switch args[i] {
@@ -86,7 +88,7 @@ func peerKey(args []any) string {
 	return ""
 }
 
-// peerID is the ID of the peer that replication failed to reach, "" for other lines.
+// peerID returns the ID of the peer that replication failed to reach, or "" for other lines.
 func peerID(args []any) string {
 	if len(args) >= 2 && args[0] == "peer" {
 		switch peer := args[1].(type) {
@@ -98,6 +100,8 @@ func peerID(args []any) string {
 	}
 	return ""
 }
+
+// The remaining methods implement hclog.Logger.
 
 func (l *RaftLogger) Trace(string, ...any)          {}
 func (l *RaftLogger) Debug(msg string, args ...any) { l.Log(hclog.Debug, msg, args...) }

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// A connection that this node closed is no fault of a peer; one that breaks is.
+// A connection that this node closed causes no warning, but a broken one does.
 func TestRaftLogger_ClosedConnections(t *testing.T) {
 	var out strings.Builder
 	l := NewRaftLogger(slog.New(slog.NewTextHandler(&out, nil)))

@@ -9,39 +9,46 @@ import (
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
-// asyncAppender writes a leader's entries while they go out to its followers, so
-// that the two take their time side by side. Raft counts the leader's own copy
-// as soon as StoreLogs returns. What keeps that true is the gate: a follower's
-// acknowledgement reaches raft only once all that it covers is durable here,
-// and with two voters or more nothing is committed without one. (Ongaro,
-// Consensus, 10.2.1: a leader may write in parallel.)
+// asyncAppender writes a leader's entries to disk while raft sends them to the followers, so
+// that the local write and replication overlap (Ongaro, "Consensus: Bridging Theory and
+// Practice", section 10.2.1).
 //
-// Nothing else sees the difference: every other use of the log and of term and
-// vote first waits until what is queued is written. So an answer that a former
-// leader gives to a new one, which has it save a new term, is true as well.
+// Raft counts the leader's own copy toward the quorum as soon as StoreLogs returns, which is
+// now before that copy is durable. This is safe because:
+//
+//  1. Entries are queued only if there are at least two voters (see mayQueue), so raft cannot
+//     commit them without a follower's acknowledgement.
+//  2. The transport passes an acknowledgement to raft only after every entry that it covers is
+//     durable here (see Transport.append in package rafttransport). Pipelined replication
+//     would bypass that wait and must stay disabled.
+//
+// Nothing else can observe the difference. GetLog serves queued entries from memory. Every
+// other log operation of raft, and every write of the term or vote, first waits for the queue
+// to drain. In particular, a deposed leader must save the new term before it responds to its
+// successor, so that response describes only durable entries.
 type asyncAppender struct {
-	write func([]*raft.Log) error // appends to the log; its fault is final
+	write func([]*raft.Log) error // appends durably; an error is permanent
 
 	mu      sync.Mutex
-	queue   []*raft.Log // in order, without a gap; from the oldest that is not durable
-	running bool        // the goroutine that writes the queue
+	queue   []*raft.Log // consecutive entries, starting at the oldest that is not durable
+	running bool        // the writing goroutine is running
 	closed  bool
 	err     error
-	changes syncutil.Broadcast // after each write, and when closed
+	changes syncutil.Broadcast // signaled after each write and on close
 }
 
-// maxQueuedLogs bounds what a leader may hand out before its own disk has it.
-// Its batcher keeps far fewer under way.
+// maxQueuedLogs limits how many entries a leader may replicate before they are durable
+// locally. The proposal batcher keeps far fewer in flight.
 const maxQueuedLogs = 256
 
 var errLogClosed = errors.New("raft log is closed")
 
-// mayQueue says whether entries of a server in that state, under its latest
-// configuration, may go out before they are durable here: some other voter must
-// be needed to commit them.
+// mayQueue reports whether a server in the given state may replicate logs before they are
+// durable locally. That requires that another voter is needed to commit them. servers is the
+// latest configuration.
 func mayQueue(state raft.RaftState, servers []raft.Server, logs []*raft.Log) bool {
 	for _, l := range logs {
-		if l.Type == raft.LogConfiguration { // counts from when it is appended
+		if l.Type == raft.LogConfiguration { // takes effect as soon as it is appended
 			return false
 		}
 	}
@@ -54,7 +61,7 @@ func mayQueue(state raft.RaftState, servers []raft.Server, logs []*raft.Log) boo
 	return state == raft.Leader && voters > 1
 }
 
-// enqueue hands entries over to be written. It reports false when the queue is full.
+// enqueue queues entries for writing. It returns false if the queue is full.
 func (a *asyncAppender) enqueue(logs []*raft.Log) (bool, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -74,7 +81,7 @@ func (a *asyncAppender) enqueue(logs []*raft.Log) (bool, error) {
 	return true, nil
 }
 
-// run writes until there is nothing left, everything that has gathered at once.
+// run writes until the queue is empty. Each write takes all queued entries.
 func (a *asyncAppender) run() {
 	for {
 		a.mu.Lock()
@@ -98,7 +105,7 @@ func (a *asyncAppender) run() {
 	}
 }
 
-// get finds an entry that is queued.
+// get returns the entry at index if it is still queued.
 func (a *asyncAppender) get(index uint64) (*raft.Log, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -108,8 +115,8 @@ func (a *asyncAppender) get(index uint64) (*raft.Log, bool) {
 	return a.queue[index-a.queue[0].Index], true
 }
 
-// waitDurable returns nil once every entry up to index that was handed over is
-// written, an error if it never will be or stopped closes first.
+// waitDurable returns nil once every enqueued entry up to index is durable. It returns an
+// error if that can no longer happen, or if stopped is closed first.
 func (a *asyncAppender) waitDurable(index uint64, stopped <-chan struct{}) error {
 	var changed <-chan struct{}
 	for {
@@ -125,7 +132,7 @@ func (a *asyncAppender) waitDurable(index uint64, stopped <-chan struct{}) error
 			return nil
 		case err != nil:
 			return err
-		case changed == nil: // look again once a change can't be missed
+		case changed == nil: // subscribe, then check again, so that no change is missed
 			changed = a.changes.Wait()
 			continue
 		}
@@ -138,11 +145,11 @@ func (a *asyncAppender) waitDurable(index uint64, stopped <-chan struct{}) error
 	}
 }
 
-// drain waits until nothing is queued.
+// drain waits until the queue is empty.
 func (a *asyncAppender) drain() error { return a.waitDurable(^uint64(0), nil) }
 
-// close drops what is queued, as a crash would: raft has heard of no
-// acknowledgement that covers it. It waits for the write that is under way.
+// close waits for the write in flight and drops the rest of the queue, as a crash would. That
+// is safe because raft has seen no acknowledgement for those entries.
 func (a *asyncAppender) close() {
 	a.mu.Lock()
 	a.closed = true

@@ -22,12 +22,12 @@ func TestMayQueue(t *testing.T) {
 		logs    []*raft.Log
 		want    bool
 	}{
-		"a leader of two":                {raft.Leader, two, entry, true},
-		"a follower has promised":        {raft.Follower, two, entry, false},
-		"a candidate":                    {raft.Candidate, two, entry, false},
-		"alone, it commits by itself":    {raft.Leader, alone, entry, false},
-		"a learner commits nothing":      {raft.Leader, learner, entry, false},
-		"a configuration counts at once": {raft.Leader, two, config, false},
+		"a leader of two":                 {raft.Leader, two, entry, true},
+		"a follower must write first":     {raft.Follower, two, entry, false},
+		"a candidate":                     {raft.Candidate, two, entry, false},
+		"a sole voter commits by itself":  {raft.Leader, alone, entry, false},
+		"a learner commits nothing":       {raft.Leader, learner, entry, false},
+		"a configuration applies at once": {raft.Leader, two, config, false},
 	} {
 		if got := mayQueue(c.state, c.servers, c.logs); got != c.want {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
@@ -45,7 +45,7 @@ func TestAsyncAppender(t *testing.T) {
 	type writer struct {
 		*asyncAppender
 		allow chan error
-		wrote []int // entries of each write
+		wrote []int // number of entries in each write
 	}
 	start := func() *writer {
 		w := &writer{asyncAppender: &asyncAppender{}, allow: make(chan error)}
@@ -72,35 +72,35 @@ func TestAsyncAppender(t *testing.T) {
 		return done
 	}
 
-	run("an acknowledgement waits for what it covers and no more", func(t *testing.T, w *writer) {
+	run("an acknowledgement waits only for the entries it covers", func(t *testing.T, w *writer) {
 		queue(t, w, 5, 6)
-		synctest.Wait() // the first write is under way
+		synctest.Wait() // the first write is in flight
 		queue(t, w, 7, 7)
 		queue(t, w, 8, 8)
 		four, six, eight := waits(w, 4), waits(w, 6), waits(w, 8)
 		if len(four) != 1 || len(six) != 0 || len(eight) != 0 {
-			t.Errorf("before any write: %d %d %d are let through", len(four), len(six), len(eight))
+			t.Errorf("before any write: %d %d %d waiters released", len(four), len(six), len(eight))
 		}
 		w.allow <- nil
 		synctest.Wait()
 		if len(six) != 1 || len(eight) != 0 {
-			t.Errorf("after the first write: %d %d are let through", len(six), len(eight))
+			t.Errorf("after the first write: %d %d waiters released", len(six), len(eight))
 		}
 		w.allow <- nil
 		if err := <-eight; err != nil {
 			t.Error(err)
 		}
 		if len(w.wrote) != 2 || w.wrote[1] != 2 {
-			t.Errorf("writes of %v entries, want what had gathered in one: [2 2]", w.wrote)
+			t.Errorf("writes of %v entries, want queued entries in one batch: [2 2]", w.wrote)
 		}
 	})
-	run("what is queued can be read", func(t *testing.T, w *writer) {
+	run("queued entries can be read", func(t *testing.T, w *writer) {
 		queue(t, w, 5, 6)
 		if l, ok := w.get(6); !ok || l.Index != 6 {
 			t.Errorf("entry 6: %v %v", l, ok)
 		}
 		if _, ok := w.get(7); ok {
-			t.Error("entry 7 is there")
+			t.Error("found entry 7, which was never queued")
 		}
 		w.allow <- nil
 		synctest.Wait()
@@ -108,7 +108,7 @@ func TestAsyncAppender(t *testing.T) {
 			t.Error("entry 6 is still queued")
 		}
 	})
-	run("a write that fails fails all that waits, for good", func(t *testing.T, w *writer) {
+	run("a write error fails waiters and later appends", func(t *testing.T, w *writer) {
 		broken := errors.New("input/output error")
 		queue(t, w, 1, 1)
 		one := waits(w, 1)
@@ -120,7 +120,7 @@ func TestAsyncAppender(t *testing.T) {
 			t.Errorf("enqueue: %v", err)
 		}
 	})
-	run("a stop ends the wait", func(t *testing.T, w *writer) {
+	run("stopping cancels the wait", func(t *testing.T, w *writer) {
 		queue(t, w, 1, 1)
 		stopped := make(chan struct{})
 		close(stopped)
@@ -129,7 +129,7 @@ func TestAsyncAppender(t *testing.T) {
 		}
 		w.allow <- nil
 	})
-	run("closing drops what no write has begun", func(t *testing.T, w *writer) {
+	run("close drops entries that are not being written", func(t *testing.T, w *writer) {
 		queue(t, w, 1, 1)
 		synctest.Wait()
 		queue(t, w, 2, 2)
@@ -145,7 +145,7 @@ func TestAsyncAppender(t *testing.T) {
 			t.Errorf("writes of %v entries, want [1]", w.wrote)
 		}
 	})
-	run("a full queue takes no more", func(t *testing.T, w *writer) {
+	run("a full queue rejects entries", func(t *testing.T, w *writer) {
 		queue(t, w, 1, maxQueuedLogs)
 		if ok, err := w.enqueue(entries(maxQueuedLogs+1, maxQueuedLogs+1)); ok || err != nil {
 			t.Errorf("queued: %v, %v", ok, err)

@@ -10,50 +10,48 @@ import (
 	"os"
 )
 
-// Bolt maps its file and trusts what it reads there: a damaged page ends the
-// process, by a panic on a goroutine of bolt's own or by a signal. So the file
-// is read beforehand, as far as bolt may ever follow it, and whatever bolt would
-// not have written is a fault.
+// Bolt maps its file into memory and trusts the contents. A damaged page kills the process,
+// through a signal or a panic on one of bolt's own goroutines. So checkBolt first reads every
+// page that bolt could reach, and rejects anything that bolt would not have written.
 //
-// The format is that of bolt, version 2, little endian:
+// This is bolt's file format, version 2. Integers are little-endian.
 //
 //	page    id u64 | flags u16 | count u16 | overflow u32 | content; overflow pages follow
 //	meta    magic u32 | 2 u32 | page size u32 | 0 u32 | root u64 | 0 u64 | freelist u64 | pages u64 | transaction u64 | FNV-1a u64
-//	branch  count × (pos u32 | bytes of key u32 | page u64), then the keys
-//	leaf    count × (flags u32 | pos u32 | bytes of key u32 | of value u32), then key and value of each
+//	branch  count × (pos u32 | key size u32 | page u64), then the keys
+//	leaf    count × (flags u32 | pos u32 | key size u32 | value size u32), then each key and value
 //	bucket  root u64 | sequence u64, then a leaf if root is 0: the value of an entry whose flags are 1
 //
-// A pos counts from its element; bolt packs keys and values without a gap.
+// A pos is relative to its element. Bolt packs keys and values without gaps.
 const (
 	boltMagic   = 0xED0CDAED
 	boltVersion = 2
-	boltNoPage  = ^uint64(0) // in place of a freelist
+	boltNoPage  = ^uint64(0) // freelist page ID if there is no freelist
 
 	boltBranch   = 1
 	boltLeaf     = 2
 	boltMetaPage = 4
 	boltFreelist = 16
 
-	boltHeaderSize = 16 // bytes of a page's, an element's and a bucket's head each
+	boltHeaderSize = 16 // size of a page header, an element header and a bucket header
 	boltMeta       = 64
-	boltBucket     = 1 // flag of a leaf's element
+	boltBucket     = 1 // flag of a leaf element
 	boltMaxKey     = 32768
-	boltMaxDepth   = 64 // levels; a page splits in two at the least, so that is more than any file has
+	boltMaxDepth   = 64 // more levels than any file has, since a page splits at least in two
 
-	// boltReadLimit is the size up to which a page is read at once; of a larger one
-	// only heads and keys, most of it is values.
+	// boltReadLimit is the largest page that is read whole. A larger page consists mostly of
+	// values, so only its headers and keys are read.
 	boltReadLimit = 64 << 10
 )
 
-// stableKeys are the keys that a node keeps beside the log, with the bytes of
-// their values, -1 for any. Of a key that is damaged the value would be missing:
-// a vote, or the term.
+// stableKeys maps the keys of the stable store to the sizes of their values; -1 allows any
+// size. Other keys are rejected, because a damaged key would hide the vote or the term.
 var stableKeys = map[string]int64{"CurrentTerm": 8, "LastVoteTerm": 8, "LastVoteCand": -1, "miw/journal": int64(len(walID{}))}
 
 var errEmpty = errors.New("file is empty")
 
-// checkBolt tells what is wrong with raft's store at path. What it finds right
-// bolt can read and write without harm. The values of the log are not looked at.
+// checkBolt validates the structure of the bolt file at path. Bolt can safely read and write a
+// file that passes. The contents of log entries are not checked.
 func checkBolt(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -73,13 +71,13 @@ func checkBolt(path string) error {
 	return (&boltChecker{file: f, size: st.Size()}).check()
 }
 
-// boltChecker is a walk over the pages of the newest transaction.
+// boltChecker walks the pages of the newest transaction.
 type boltChecker struct {
 	file     io.ReaderAt
 	size     int64
 	pageSize int64
-	pages    uint64 // in use or free; what is beyond is room to grow
-	visited  []bool // by page
+	pages    uint64 // number of used and free pages; the rest of the file is preallocated
+	visited  []bool // by page ID
 	depth    int
 	buffers  [][]byte // by depth
 }
@@ -99,8 +97,8 @@ func (b *boltChecker) check() error {
 	return b.freelist(freelist) // only bolt's first transaction has one
 }
 
-// meta reads both pages of meta data. Bolt makes do with one that is valid, but
-// goes back by a transaction if it is not the newer one: a vote may be in that.
+// meta reads both meta pages and requires both to be valid. Bolt accepts a single valid one,
+// but if that is the older page, it rolls back a transaction, which may have saved a vote.
 func (b *boltChecker) meta() (root, freelist uint64, err error) {
 	le := binary.LittleEndian
 	b.pageSize = 0
@@ -140,10 +138,10 @@ func pageError(id uint64, err error) error {
 	return fmt.Errorf("page %d: %w", id, err)
 }
 
-// visitor looks at an entry of a bucket.
+// visitor checks one entry of a bucket.
 type visitor func(e boltEntry) error
 
-// checkRootEntry is a bucket, and all that is in it.
+// checkRootEntry checks a top-level bucket and its contents.
 func (b *boltChecker) checkRootEntry(e boltEntry) error {
 	inside := map[string]visitor{"logs": checkLogEntry, "conf": checkStableEntry}[string(e.key)]
 	if inside == nil || e.flags != boltBucket || e.size < boltHeaderSize || e.size > b.pageSize {
@@ -182,8 +180,8 @@ func checkStableEntry(e boltEntry) error {
 	return nil
 }
 
-// walk checks a page and all below it, whose keys lie from least up to, and
-// without, below.
+// walk checks a page and its subtree, whose keys must be in the range [low, high). A nil high
+// means no upper bound.
 func (b *boltChecker) walk(id uint64, level int, low, high []byte, visit visitor) error {
 	b.depth++
 	defer func() { b.depth-- }()
@@ -212,8 +210,8 @@ func (b *boltChecker) walk(id uint64, level int, low, high []byte, visit visitor
 	return nil
 }
 
-// page reads a page that was not met before. What it returns is good until
-// another is read at the same depth.
+// page reads a page, which must not have been visited before. The result is valid until
+// another page is read at the same depth.
 func (b *boltChecker) page(id uint64) (*boltPage, error) {
 	buf, err := b.readPage(id, b.pageSize)
 	if err != nil {
@@ -256,7 +254,7 @@ func (b *boltChecker) page(id uint64) (*boltPage, error) {
 	return p, nil
 }
 
-// readPage reads n bytes from the beginning of a page.
+// readPage reads the first n bytes of a page.
 func (b *boltChecker) readPage(id uint64, n int64) ([]byte, error) {
 	if id < 2 || id >= b.pages {
 		return nil, errors.New("page ID is out of range")
@@ -296,15 +294,15 @@ func (b *boltChecker) freelist(id uint64) error {
 	return nil
 }
 
-// boltPage is a page with its overflow, or a bucket that lies within a page.
+// boltPage is a page with its overflow pages, or an inline bucket.
 type boltPage struct {
 	leaf  bool
 	count int
 	size  int64
-	buf   []byte                            // its beginning, with the heads of all elements
-	read  func(at, n int64) ([]byte, error) // what is not in buf
+	buf   []byte                            // start of the page, including all element headers
+	read  func(at, n int64) ([]byte, error) // reads data that is not in buf
 
-	// Of a branch.
+	// Set for branch pages only.
 	keys     [][]byte
 	children []uint64
 }
@@ -313,11 +311,11 @@ type boltPage struct {
 type boltEntry struct {
 	flags uint32
 	key   []byte
-	size  int64 // of its value
+	size  int64 // size of the value
 	value func() ([]byte, error)
 }
 
-// newBoltPage reads the head of a page whose beginning is buf.
+// newBoltPage parses the header of the page that starts with buf.
 func newBoltPage(buf []byte) (*boltPage, error) {
 	if len(buf) < boltHeaderSize {
 		return nil, errors.New("page is too small")
@@ -335,7 +333,7 @@ func newBoltPage(buf []byte) (*boltPage, error) {
 	return p, nil
 }
 
-// entries checks the elements of a page, and has those of a leaf looked at.
+// entries checks the elements of a page. For a leaf, it also calls visit on each.
 func (p *boltPage) entries(low, high []byte, visit visitor) error {
 	le := binary.LittleEndian
 	end := boltHeaderSize + boltHeaderSize*int64(p.count)

@@ -25,7 +25,7 @@ import (
 
 var damages = flag.Int("damages", 400, "how many damaged stores TestStore_DamageNeverCrashes opens")
 
-// memoryDir is a folder on a file system in memory if there is one.
+// memoryDir returns a temporary directory, on a memory file system if there is one.
 func memoryDir(t testing.TB) string {
 	dir, err := os.MkdirTemp("/dev/shm", "miw-boltfile-")
 	if err != nil {
@@ -46,7 +46,7 @@ func openBolt(t testing.TB, path string) *raftboltdb.BoltStore {
 	return bolt
 }
 
-// entries are logs from..to-1 with random content.
+// entries returns the log entries from..to-1 with random content.
 func entries(rng *rand.Rand, from, to uint64, size func() int) []*raft.Log {
 	var logs []*raft.Log
 	for i := from; i < to; i++ {
@@ -59,7 +59,7 @@ func entries(rng *rand.Rand, from, to uint64, size func() int) []*raft.Log {
 	return logs
 }
 
-// What bolt itself writes is sound, whatever it was told to write.
+// checkBolt accepts every file that bolt writes, for any sequence of operations.
 func TestCheckBolt_AcceptsValidFiles(t *testing.T) {
 	rounds := 20
 	if testing.Short() {
@@ -80,11 +80,11 @@ func TestCheckBolt_AcceptsValidFiles(t *testing.T) {
 				err = bolt.SetUint64([]byte("CurrentTerm"), rng.Uint64())
 			case 1:
 				err = errors.Join(bolt.SetUint64([]byte("LastVoteTerm"), rng.Uint64()), bolt.Set([]byte("LastVoteCand"), make([]byte, rng.IntN(100))))
-			case 2: // what a snapshot leaves over
+			case 2: // compaction after a snapshot
 				to := first + rng.Uint64N(next-first+1)
 				err = bolt.DeleteRange(first, to)
 				first = min(next, to+1)
-			case 3: // a follower's log is cut
+			case 3: // a follower's log is truncated
 				from := next - rng.Uint64N(next-first+1)
 				err = bolt.DeleteRange(from, next)
 				next = from
@@ -112,7 +112,7 @@ func TestCheckBolt_AcceptsValidFiles(t *testing.T) {
 	}
 }
 
-// validStores are raft's stores of several shapes, by name.
+// validStores returns undamaged stores of several shapes, by name.
 func validStores(t testing.TB) map[string]*datadir.Dir {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(7, 7))
@@ -154,8 +154,8 @@ func validStores(t testing.TB) map[string]*datadir.Dir {
 	return stores
 }
 
-// trimUnused takes away what bolt has laid out beyond the last page: nothing there
-// can be damaged.
+// trimUnused removes the preallocated space after the last page, where damage would have no
+// effect.
 func trimUnused(t testing.TB, path string) {
 	t.Helper()
 	b := walkBolt(t, path)
@@ -164,7 +164,7 @@ func trimUnused(t testing.TB, path string) {
 	}
 }
 
-// walkBolt is the walk over a sound file.
+// walkBolt checks a valid file and returns the checker.
 func walkBolt(t testing.TB, path string) *boltChecker {
 	t.Helper()
 	f, err := os.Open(path)
@@ -183,8 +183,8 @@ func walkBolt(t testing.TB, path string) *boltChecker {
 	return b
 }
 
-// A damaged store is opened or refused with a clear error; it never ends the
-// process. What is opened can be read and written.
+// A damaged store either opens or is rejected with a clear error. It never kills the process,
+// and a store that opens can be read and written.
 func TestStore_DamageNeverCrashes(t *testing.T) {
 	rounds := *damages
 	if testing.Short() {
@@ -197,7 +197,7 @@ func TestStore_DamageNeverCrashes(t *testing.T) {
 	for seed := range uint64(rounds) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		name := names[seed%uint64(len(names))]
-		// The folder stays if the process ends; it is named after what did it.
+		// If the process dies, the directory remains and its name gives the seed.
 		f := &datadir.Dir{Root: filepath.Join(base, fmt.Sprintf("seed-%d", seed))}
 		if err := os.CopyFS(f.Root, os.DirFS(stores[name].Root)); err != nil {
 			t.Fatal(err)
@@ -226,11 +226,11 @@ func TestStore_DamageNeverCrashes(t *testing.T) {
 	}
 	t.Logf("%d of %d damaged stores were refused", refused, rounds)
 	if refused < rounds/4 {
-		t.Errorf("%d of %d damaged stores were refused: the damages do no harm", refused, rounds)
+		t.Errorf("%d of %d damaged stores were refused: the injected damage is too mild", refused, rounds)
 	}
 }
 
-// use opens a store, reads and writes it, and has bolt check what came of it.
+// use opens a store, reads and writes it, and runs bolt's own check on the result.
 func use(f *datadir.Dir) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -242,7 +242,7 @@ func use(f *datadir.Dir) (err error) {
 		return err
 	}
 	done := make(chan struct{})
-	go func() { // which ends early where raft's would
+	go func() { // the store may exit this goroutine, as it would raft's
 		defer close(done)
 		first, _ := s.FirstIndex()
 		last, _ := s.LastIndex()
@@ -262,7 +262,7 @@ func use(f *datadir.Dir) (err error) {
 	return runBoltCheck(f.Path(datadir.RaftFile))
 }
 
-// runBoltCheck is bolt's own opinion.
+// runBoltCheck runs bolt's own consistency check.
 func runBoltCheck(path string) error {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoFreelistSync: true})
 	if err != nil {
@@ -278,7 +278,7 @@ func runBoltCheck(path string) error {
 	})
 }
 
-// An entry that is another one, or none, is a fault of the store and no answer.
+// A misplaced or undecodable entry fails the store, and GetLog does not return.
 func TestStore_CorruptEntryIsFatal(t *testing.T) {
 	for name, value := range map[string]func(logs *bbolt.Bucket, key []byte) []byte{
 		"another":   func(logs *bbolt.Bucket, key []byte) []byte { return logs.Get(append(key[:7:7], key[7]-1)) },
@@ -294,7 +294,7 @@ func TestStore_CorruptEntryIsFatal(t *testing.T) {
 		if err := errors.Join(s.StoreLogs(entries(rand.New(rand.NewPCG(1, 1)), 1, 10, func() int { return 50 })), s.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if s, err = Open(f, true, &failpoint.Hooks{}, func(err error) { fatalErr = err }); err != nil { // what is in the journal goes to bolt
+		if s, err = Open(f, true, &failpoint.Hooks{}, func(err error) { fatalErr = err }); err != nil { // moves the entries from the WAL to bolt
 			t.Fatal(err)
 		}
 		if err := s.Close(); err != nil {
@@ -315,14 +315,14 @@ func TestStore_CorruptEntryIsFatal(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		returned, done := false, make(chan struct{})
-		go func() { // which ends without an answer
+		go func() { // GetLog exits this goroutine
 			defer close(done)
 			_ = s.GetLog(5, &raft.Log{})
 			returned = true
 		}()
 		<-done
 		if returned || !errors.Is(fatalErr, datadir.ErrStorage) || !strings.Contains(fatalErr.Error(), "read log entry 5") {
-			t.Errorf("%s: answered %t, fault %v", name, returned, fatalErr)
+			t.Errorf("%s: returned %t, fatal error %v", name, returned, fatalErr)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
@@ -330,7 +330,7 @@ func TestStore_CorruptEntryIsFatal(t *testing.T) {
 	}
 }
 
-// damage harms some of the pages of a file and says how.
+// damage corrupts some of the given pages of a file and returns a description.
 func damage(t *testing.T, rng *rand.Rand, path string, pages []int) string {
 	t.Helper()
 	b, err := os.ReadFile(path)
@@ -364,7 +364,7 @@ func damage(t *testing.T, rng *rand.Rand, path string, pages []int) string {
 		case 4:
 			cut = rng.IntN(len(b) + 1)
 			what += "cut short, "
-		case 5: // heads of pages and of their elements
+		case 5: // page and element headers
 			p := at()
 			p[rng.IntN(200)] ^= 1 << rng.IntN(8)
 			what += "a bit of a head, "
@@ -372,7 +372,7 @@ func damage(t *testing.T, rng *rand.Rand, path string, pages []int) string {
 			p := at()
 			le.PutUint16(p[8+2*rng.IntN(4):], uint16(rng.Uint32()))
 			what += "a head, "
-		case 7: // as if bolt had written it
+		case 7: // with a valid checksum
 			m := b[page*rng.IntN(2):][16:80]
 			field := []int{16, 32, 40, 48}[rng.IntN(4)]
 			le.PutUint64(m[field:], le.Uint64(m[field:])+uint64(rng.IntN(7))-3)

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// syncData makes what was written to f durable, and of its attributes only what
-// is needed to read it.
+// syncData makes the data written to f durable, with only the metadata that is needed to read
+// it back.
 func syncData(f *os.File) error {
 	for {
 		err := unix.Fdatasync(int(f.Fd()))

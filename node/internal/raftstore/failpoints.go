@@ -8,12 +8,13 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
-// failpointWAL tells of what is written to the journal. Its writer is one at a time.
+// failpointWAL adds failpoints to the writes and syncs of a WAL file. It is not safe for
+// concurrent use.
 type failpointWAL struct {
 	walFile
 	hooks *failpoint.Hooks
 
-	at    int64 // of the last write
+	at    int64 // offset of the last write
 	bytes int
 }
 
@@ -38,7 +39,7 @@ func (w *failpointWAL) Sync() error {
 	} else if err := failpoint.Hit(w.hooks, failpoint.LogSync); err != nil {
 		if errors.Is(err, failpoint.ErrTorn) {
 			half := w.bytes / 2
-			_, _ = w.walFile.WriteAt(make([]byte, w.bytes-half), w.at+int64(half)) // it fails anyway
+			_, _ = w.walFile.WriteAt(make([]byte, w.bytes-half), w.at+int64(half)) // Sync fails in any case
 		}
 		return err
 	}
@@ -48,7 +49,7 @@ func (w *failpointWAL) Sync() error {
 	return failpoint.Hit(w.hooks, after)
 }
 
-// failpointBolt tells of the entries that are moved to bolt.
+// failpointBolt adds failpoints around writes of entries to bolt.
 type failpointBolt struct {
 	boltLog
 	hooks *failpoint.Hooks
@@ -59,7 +60,7 @@ func (w failpointBolt) StoreLogs(logs []*raft.Log) error {
 	return failpoint.Around(w.hooks, failpoint.LogMove, failpoint.LogMoved, func() error { return w.boltLog.StoreLogs(logs) })
 }
 
-// stableFailpoints are those around the saving of a key beside the log.
+// stableFailpoints returns the failpoints before and after a write of a stable store key.
 func stableFailpoints(key []byte) (before, after failpoint.Name) {
 	switch string(key) {
 	case voteTermKey:

@@ -15,14 +15,15 @@ import (
 	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
-// OfflineLog is raft.db and the journal, opened read-only.
+// OfflineLog is the log of a stopped node: raft.db and the WAL, opened read-only.
 type OfflineLog struct {
 	bolt     *raftboltdb.BoltStore
-	wal      map[uint64]*raft.Log // may be missing from bolt
+	wal      map[uint64]*raft.Log // entries that may be missing from bolt
 	Last     uint64
 	Warnings []string
 }
 
+// OpenOfflineLog opens the log in d without modifying it.
 func OpenOfflineLog(d *datadir.Dir) (*OfflineLog, error) {
 	if err := checkBolt(d.Path(datadir.RaftFile)); err != nil {
 		return nil, fmt.Errorf("%s: %w", datadir.RaftFile, err)
@@ -69,6 +70,7 @@ func (l *OfflineLog) readWAL(d *datadir.Dir) error {
 	return err
 }
 
+// Get returns the entry at index.
 func (l *OfflineLog) Get(index uint64) (*raft.Log, error) {
 	if entry := l.wal[index]; entry != nil {
 		return entry, nil
@@ -81,18 +83,20 @@ func (l *OfflineLog) Get(index uint64) (*raft.Log, error) {
 	return entry, err
 }
 
-// idTransport gives raft's snapshot store the one method of a transport that it calls.
+// idTransport implements the only transport method that raft's snapshot store calls.
 type idTransport struct{ raft.Transport }
 
 func (idTransport) EncodePeer(id raft.ServerID, _ raft.ServerAddress) []byte { return []byte(id) }
 
+// WriteFirstSnapshot writes view as a raft snapshot at the given term and index, with nodeID
+// as the only voter.
 func WriteFirstSnapshot(d *datadir.Dir, nodeID string, term, index uint64, view *fsm.View) error {
 	store, err := raft.NewFileSnapshotStore(d.Root, snapshotsKept, io.Discard)
 	if err != nil {
 		return err
 	}
 	alone := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(nodeID), Address: raft.ServerAddress(nodeID)}}}
-	_ = makePrivate(d.Path(SnapshotsDir)) // the node warns at its start if the file system has no modes
+	_ = makePrivate(d.Path(SnapshotsDir)) // the node warns at startup if the file system has no permissions
 	sink, err := store.Create(raft.SnapshotVersionMax, index, term, alone, index, idTransport{})
 	if err != nil {
 		return err
@@ -103,8 +107,8 @@ func WriteFirstSnapshot(d *datadir.Dir, nodeID string, term, index uint64, view 
 	return sink.Close()
 }
 
-// WriteEmptyLog creates raft.db with a term and no entries. The journal is created
-// at the first start.
+// WriteEmptyLog creates raft.db with a term and no entries. The WAL is created at the first
+// start.
 func WriteEmptyLog(d *datadir.Dir, term uint64) error {
 	bolt, err := raftboltdb.New(raftboltdb.Options{Path: d.Path(datadir.RaftFile)})
 	if err != nil {
@@ -113,4 +117,5 @@ func WriteEmptyLog(d *datadir.Dir, term uint64) error {
 	return errors.Join(bolt.SetUint64([]byte(TermKey), term), bolt.Close(), datadir.SyncDir(d.Root))
 }
 
+// Close closes raft.db.
 func (l *OfflineLog) Close() error { return l.bolt.Close() }

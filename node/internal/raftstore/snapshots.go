@@ -17,7 +17,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/logging"
 )
 
-// Where raft's snapshots are, and how those end that are not whole.
+// The directory that holds raft's snapshots, and the name suffix of unfinished ones.
 const (
 	SnapshotsDir  = "snapshots"
 	PartialSuffix = ".tmp"
@@ -37,8 +37,8 @@ type Snapshots struct {
 	newest atomic.Pointer[raft.SnapshotMeta] // nil if there is none
 }
 
-// OpenSnapshots opens or makes the store of snapshots, and removes what a start
-// before this one left half-written: raft passes it over, and keeps it for ever.
+// OpenSnapshots opens or creates the snapshot store. It removes unfinished snapshots of
+// earlier starts, which raft would ignore but never delete.
 func OpenSnapshots(d *datadir.Dir, hooks *failpoint.Hooks, l *slog.Logger, health *SnapshotHealth) (*Snapshots, error) {
 	s := &Snapshots{Dir: d.Path(SnapshotsDir), hooks: hooks, health: health}
 	if err := s.open(l); err != nil {
@@ -140,7 +140,7 @@ func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, c r
 	if err != nil {
 		return nil, s.health.Record(err)
 	}
-	_ = makePrivate(sink.partialDir()) // open has warned if the file system has no modes
+	_ = makePrivate(sink.partialDir()) // open has warned if the file system has no permissions
 	return sink, nil
 }
 
@@ -166,8 +166,8 @@ func (s *snapshotSink) Cancel() error {
 	return errors.Join(s.SnapshotSink.Cancel(), os.RemoveAll(s.partialDir()))
 }
 
-// Close implements io.Closer. It fails if a newer snapshot exists, because raft
-// takes the one that was closed last for the newest (hashicorp/raft#248).
+// Close implements io.Closer. It fails if a newer snapshot exists, because raft assumes that
+// the snapshot closed last is the newest (hashicorp/raft#248).
 func (s *snapshotSink) Close() error {
 	if err := s.store.health.Record(failpoint.Around(s.store.hooks, failpoint.SnapshotClose, failpoint.SnapshotClosed, s.SnapshotSink.Close)); err != nil {
 		return err

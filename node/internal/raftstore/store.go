@@ -21,31 +21,34 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
-// Store is raft's log and stable store, on a bolt file and the journal before it. Raft panics, and so
-// kills the process that embeds it, when a term can't be saved or an entry
-// can't be read; here such a fault ends the goroutine that met it and stops
-// the node instead. The first fault is final: after it nothing is written.
+// Store is raft's log store and stable store, backed by a bolt file with a write-ahead log in
+// front of it.
+//
+// Raft panics when it cannot save a term or read an entry, which would kill the process that
+// embeds the node. Store instead exits the calling goroutine and stops the node. The first
+// failure is permanent: nothing is written after it.
 type Store struct {
 	bolt    *raftboltdb.BoltStore
 	disk    *walStore
 	monitor *datadir.DiskMonitor
 	hooks   *failpoint.Hooks
-	fatal   func(error) // must not block
+	fatal   func(error) // called with the first failure; must not block
 
 	appender asyncAppender
-	raft     atomic.Pointer[raft.Raft] // nil while raft doesn't run
+	raft     atomic.Pointer[raft.Raft] // nil while raft is not running
 
 	closed atomic.Bool
 
-	voteTerm uint64 // set by SetUint64 and saved by Set, both on raft's main goroutine
+	voteTerm uint64 // buffered by SetUint64 and saved by Set, both on raft's main goroutine
 
 	mu  sync.Mutex
 	err error
 }
 
 const (
+	// WALFile is the name of the write-ahead log in the data directory.
 	WALFile      = "journal"
-	walIDKey     = "miw/journal" // in bolt: the ID of the journal
+	walIDKey     = "miw/journal" // bolt key that holds the ID of the WAL
 	closeTimeout = 3 * time.Second
 )
 
@@ -61,15 +64,16 @@ var (
 	_ raft.StableStore = (*Store)(nil)
 )
 
-// Open opens or makes the file. mustExist says that the node has state, so
-// that an empty file is a loss and not a beginning.
+// Open opens or creates the store in d. Set mustExist if the node is known to have state: a
+// missing or empty bolt file is then reported as lost data instead of being initialized. fatal
+// is called with the first storage failure and must not block.
 func Open(d *datadir.Dir, mustExist bool, hooks *failpoint.Hooks, fatal func(error)) (s *Store, err error) {
 	damaged := func(format string, args ...any) error {
 		return &datadir.Error{Dir: d.Root, Kind: datadir.ErrDamaged, Text: fmt.Sprintf(format, args...)}
 	}
 	path := d.Path(datadir.RaftFile)
 	if err := checkBolt(path); err != nil {
-		// A first start that was cut off may have left an empty file.
+		// An interrupted first start may have left an empty file.
 		if none := errors.Is(err, os.ErrNotExist) || errors.Is(err, errEmpty); !none || mustExist {
 			return nil, damaged("%s: %v; this node's log is lost: remove the data directory and join again as a new node", datadir.RaftFile, err)
 		}
@@ -109,7 +113,8 @@ func Open(d *datadir.Dir, mustExist bool, hooks *failpoint.Hooks, fatal func(err
 	return s, nil
 }
 
-// diskRefused reports whether err is a refused write, which says nothing about the data.
+// diskRefused reports whether err is a refused write, which does not imply that the data is
+// damaged.
 func diskRefused(err error) bool {
 	for _, errno := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.EROFS, syscall.EACCES} {
 		// bbolt keeps only the text of some errors.
@@ -120,8 +125,8 @@ func diskRefused(err error) bool {
 	return false
 }
 
-// openOrCreateWAL opens the journal that belongs to bolt. A bolt file that has none
-// gets one: only then does it name it.
+// openOrCreateWAL opens the WAL that belongs to bolt and returns its entries. If bolt has no
+// WAL ID yet, it creates the WAL, and records the ID only once the file is durable.
 func openOrCreateWAL(d *datadir.Dir, bolt *raftboltdb.BoltStore, hooks *failpoint.Hooks) (*wal, []*raft.Log, error) {
 	var id walID
 	path := d.Path(WALFile)
@@ -168,8 +173,9 @@ func openOrCreateWAL(d *datadir.Dir, bolt *raftboltdb.BoltStore, hooks *failpoin
 	return w, logs, nil
 }
 
-// Close closes the files. A write that hangs in the kernel holds it up; after
-// the limit the file counts as in use.
+// Close closes the files. It does not move entries from the WAL to bolt. If a write is blocked
+// in the kernel, Close fails after closeTimeout, and the caller must treat the files as still
+// in use.
 func (s *Store) Close() error {
 	done := make(chan error, 1)
 	go func() {
@@ -187,18 +193,19 @@ func (s *Store) Close() error {
 	}
 }
 
-// Closed reports whether close has finished, so that no write is in progress.
+// Closed reports whether Close finished in time, so that no write is in progress.
 func (s *Store) Closed() bool { return s.closed.Load() }
 
-// SetRaft tells the store which raft uses it, or nil while none runs.
+// SetRaft records the raft instance that uses the store, or nil while none is running.
 func (s *Store) SetRaft(r *raft.Raft) { s.raft.Store(r) }
 
-// WaitDurable returns once the entry at index is on disk, or stopped is closed.
+// WaitDurable waits until the stored entries up to index are durable. It returns an error if
+// the store fails or is closed, or stopped is closed, before that.
 func (s *Store) WaitDurable(index uint64, stopped <-chan struct{}) error {
 	return s.appender.waitDurable(index, stopped)
 }
 
-// ReadDurable reads an entry that is on disk. Unlike GetLog it returns read errors.
+// ReadDurable reads an entry that is on disk. Unlike GetLog, it returns read errors.
 func (s *Store) ReadDurable(index uint64, log *raft.Log) error { return s.disk.get(index, log) }
 
 // ResetTerm sets the stored term to zero.
@@ -206,14 +213,15 @@ func (s *Store) ResetTerm() error {
 	return s.save([]byte(TermKey), func() error { return s.bolt.SetUint64([]byte(TermKey), 0) })
 }
 
-// Err reports the first fault, nil for none.
+// Err returns the first storage failure, or nil.
 func (s *Store) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.err
 }
 
-// fail makes err, if any, the fault of the store.
+// fail records err as the store's failure, unless there is an earlier one, and returns the
+// recorded failure. It does nothing if err is nil.
 func (s *Store) fail(op string, err error) error {
 	if err == nil {
 		return nil
@@ -221,6 +229,7 @@ func (s *Store) fail(op string, err error) error {
 	s.mu.Lock()
 	first := s.err == nil
 	if first {
+		// The torture harness matches the form "storage failed: ...: <cause>".
 		s.err = fmt.Errorf("%w: %s: %w", datadir.ErrStorage, op, err)
 	}
 	err = s.err
@@ -231,7 +240,8 @@ func (s *Store) fail(op string, err error) error {
 	return err
 }
 
-// write runs a write unless the store has failed before.
+// write runs a write under the disk monitor, unless the store has already failed. An error
+// from hook or from write fails the store.
 func (s *Store) write(op string, hook func() error, write func() error) error {
 	if err := s.Err(); err != nil {
 		return err
@@ -262,8 +272,8 @@ func (s *Store) LastIndex() (uint64, error) {
 	return s.disk.last()
 }
 
-// GetLog implements raft.LogStore. Raft panics on an entry that it has stored
-// and can't read, so the goroutine ends here.
+// GetLog implements raft.LogStore. Raft panics if it cannot read an entry that it has stored,
+// so on a read error GetLog fails the store and exits the goroutine.
 func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	if l, queued := s.appender.get(index); queued {
 		*log = *l
@@ -284,13 +294,14 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 // StoreLog implements raft.LogStore.
 func (s *Store) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs implements raft.LogStore. A leader's entries may be queued only,
-// see asyncAppender.
+// StoreLogs implements raft.LogStore. On a leader it may return before the entries are
+// durable; see asyncAppender.
 func (s *Store) StoreLogs(logs []*raft.Log) error {
 	if s.hooks.Dispatch != nil {
 		s.hooks.Dispatch()
 	}
-	// Raft calls this on the goroutine that changes its state and configuration.
+	// Raft calls this on the goroutine that changes its state and configuration, so neither
+	// changes between the check and the enqueue.
 	if r := s.raft.Load(); r != nil && mayQueue(r.State(), r.GetConfiguration().Configuration().Servers, logs) {
 		if queued, err := s.appender.enqueue(logs); queued || err != nil {
 			return err
@@ -302,7 +313,7 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 	return s.append(logs)
 }
 
-// append writes entries to the log, durably.
+// append writes entries to the log. They are durable when it returns nil.
 func (s *Store) append(logs []*raft.Log) error {
 	var hook func() error
 	if s.hooks.LogStore != nil {
@@ -321,10 +332,10 @@ func (s *Store) DeleteRange(from, to uint64) error {
 	})
 }
 
-// Set implements raft.StableStore. Raft saves a vote in two calls, the term first.
-// A crash between them would give the previous candidate a vote in the new term,
-// whatever its log (hashicorp/raft#661), so the term is written last. The new
-// candidate under the previous term is harmless: that term is over.
+// Set implements raft.StableStore. Raft saves a vote in two calls, the term first. A crash
+// between them would give the previous candidate a vote in the new term, whatever its log
+// (hashicorp/raft#661), so Set writes the term last. A crash then leaves the new candidate
+// under the previous term, which is harmless because that term is over.
 func (s *Store) Set(key, val []byte) error {
 	if err := s.appender.drain(); err != nil {
 		return err
@@ -338,8 +349,9 @@ func (s *Store) Set(key, val []byte) error {
 // Get implements raft.StableStore.
 func (s *Store) Get(key []byte) ([]byte, error) { return s.bolt.Get(key) }
 
-// SetUint64 implements raft.StableStore. Raft's answer to an error here is a
-// panic, so the goroutine ends instead: it has promised nothing yet.
+// SetUint64 implements raft.StableStore. Raft panics on an error here, so SetUint64 exits the
+// goroutine instead. That is safe because raft has not yet acted on the new term. The term of
+// a vote is only buffered; see Set.
 func (s *Store) SetUint64(key []byte, val uint64) error {
 	if string(key) == voteTermKey {
 		s.voteTerm = val
@@ -358,7 +370,7 @@ func (s *Store) SetUint64(key []byte, val uint64) error {
 // GetUint64 implements raft.StableStore.
 func (s *Store) GetUint64(key []byte) (uint64, error) { return s.bolt.GetUint64(key) }
 
-// save writes term or vote.
+// save writes the term or the vote.
 func (s *Store) save(key []byte, write func() error) error {
 	return s.write("save "+string(key), nil, func() error {
 		before, after := stableFailpoints(key)

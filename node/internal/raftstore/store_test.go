@@ -12,8 +12,8 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
-// A log that is cut short, empty or garbage is refused before bolt maps it: a
-// page that is not there would end the process with SIGBUS.
+// A truncated, empty or garbage file is rejected before bolt maps it. Access to a missing page
+// would kill the process with SIGBUS.
 func TestStore_RejectsTruncatedFile(t *testing.T) {
 	f := &datadir.Dir{Root: t.TempDir()}
 	path := f.Path(datadir.RaftFile)
@@ -34,14 +34,14 @@ func TestStore_RejectsTruncatedFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := checkBolt(path); err != nil {
-		t.Fatalf("a sound file: %v", err)
+		t.Fatalf("valid file: %v", err)
 	}
 	for _, size := range []int{0, 100, 4096, 8192, 16384, 100_000, 400_000} {
 		if err := os.WriteFile(path, whole[:size], 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := Open(f, true, &failpoint.Hooks{}, func(error) {}); !errors.Is(err, datadir.ErrDamaged) {
-			t.Errorf("cut to %d bytes: %v", size, err)
+			t.Errorf("truncated to %d bytes: %v", size, err)
 		}
 	}
 	if err := os.WriteFile(path, []byte(strings.Repeat("garbage ", 10000)), 0o600); err != nil {

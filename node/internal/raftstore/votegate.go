@@ -6,14 +6,16 @@ import (
 	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
-// voteGate is a stable store that refuses a vote while the log ends before the
-// admission. Raft gives no vote that it could not store.
+// voteGate is a stable store that refuses to save a vote until the log has reached the node's
+// admission index; see [datadir.AdmissionRecord]. Raft does not grant a vote that it could not
+// save.
 type voteGate struct {
 	*Store
 	admission *datadir.Admission
 }
 
-// GateVotes returns s as a stable store that enforces a.
+// GateVotes returns a stable store that wraps s and refuses votes until the log has reached
+// the index in a.
 func (s *Store) GateVotes(a *datadir.Admission) raft.StableStore { return voteGate{s, a} }
 
 // SetUint64 implements raft.StableStore.

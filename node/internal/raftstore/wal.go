@@ -13,29 +13,29 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// wal is where entries of the log become durable first: a file of fixed
-// size, laid out in advance, to which a batch of entries is one write and one
-// fdatasync. Bolt needs two, one after the other, and so gets entries later and
-// many at a time. The journal holds what bolt may not have yet, no more: at a
-// start its entries are moved to bolt and it begins anew.
+// wal is the write-ahead log, where entries first become durable. It is a preallocated file of
+// fixed size, so appending a batch takes one write and one fdatasync. A bolt commit takes two
+// syncs in sequence, so entries move to bolt later and in larger batches. The WAL needs to
+// keep only the entries that bolt may not have yet. At startup they are moved to bolt and the
+// WAL is reset.
 //
-// The file is two slots of a header, of which the valid one with the larger
-// epoch counts, then frames, one after the other from frameStart. A frame belongs
-// to the epoch of the header and has the next number, so what is left over from
-// earlier epochs is no frame. The last frame of all may be torn: nobody was told
-// that it was written. One that is damaged before others is a loss.
+// The file starts with two header slots. The valid header with the higher epoch is current.
+// Frames follow back to back from frameStart. A frame is valid only if it has the current
+// epoch and the next sequence number, so frames left from earlier epochs are ignored. The last
+// frame may be torn, because its append never returned. A damaged frame that is followed by an
+// intact one means that data was lost.
 type wal struct {
 	file  walFile
 	id    walID
 	size  int64 // of the file
 	epoch uint64
 	next  uint64 // number of the next frame
-	at    int64  // where it goes
+	at    int64  // offset of the next frame
 	buf   []byte
 }
 
-// walFile is the part of a file that a journal uses. Sync makes what was
-// written durable, without the times of the file.
+// walFile is the subset of file operations that a WAL uses. Sync makes written data durable,
+// but need not flush timestamps.
 type walFile interface {
 	io.ReaderAt
 	io.WriterAt
@@ -43,12 +43,12 @@ type walFile interface {
 	Close() error
 }
 
-// dataFile is a real one.
+// dataFile implements walFile with an operating system file.
 type dataFile struct{ *os.File }
 
 func (f dataFile) Sync() error { return syncData(f.File) }
 
-// walID ties a journal to its bolt file, which has the same one.
+// walID ties a WAL to its bolt file, which stores the same ID.
 type walID [16]byte
 
 const (
@@ -56,20 +56,19 @@ const (
 	walVersion = 1
 
 	slotMagic  = 0x4a57494d // "MIWJ"
-	slotSize   = 4096       // a slot's distance from the next
+	slotSize   = 4096       // distance between the header slots
 	headerSize = 4 + 4 + 16 + 8 + 4
 
 	frameMagic      = 0x4657494d // "MIWF"
 	frameStart      = 2 * slotSize
-	frameHeaderSize = 4 + 4 + 8 + 8 + 4 // magic, bytes of payload, epoch, number, checksum
+	frameHeaderSize = 4 + 4 + 8 + 8 + 4 // magic, payload size, epoch, number, checksum
 	frameAlign      = 8
 
-	entryHeaderSize = 8 + 8 + 8 + 1 + 4 + 4 // index, term, time, type, bytes of data, of extensions
+	entryHeaderSize = 8 + 8 + 8 + 1 + 4 + 4 // index, term, time, type, data size, extensions size
 )
 
-// errWALFull says that a frame does not fit into what is left of the
-// journal, errWALTooSmall that it would not fit into an empty one. Nothing was
-// written.
+// errWALFull means that a frame does not fit into the remaining space, and errWALTooSmall that
+// it would not fit into an empty WAL. In both cases nothing was written.
 var (
 	errWALFull     = errors.New("write-ahead log is full")
 	errWALTooSmall = errors.New("batch is larger than the write-ahead log")
@@ -77,7 +76,7 @@ var (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// createWAL makes a new journal in file. It is durable when createWAL returns.
+// createWAL initializes an empty WAL in file. The contents are durable when it returns nil.
 func createWAL(file walFile, id walID, size int64) error {
 	zero := make([]byte, size/8)
 	for at := int64(0); at < size; at += int64(len(zero)) {
@@ -88,7 +87,7 @@ func createWAL(file walFile, id walID, size int64) error {
 	return (&wal{file: file, id: id}).begin(1)
 }
 
-// begin starts an epoch, durably: the frames of earlier ones are none any more.
+// begin durably starts an epoch, which invalidates the frames of earlier epochs.
 func (w *wal) begin(epoch uint64) error {
 	b := make([]byte, 0, headerSize)
 	b = binary.LittleEndian.AppendUint32(b, slotMagic)
@@ -106,14 +105,15 @@ func (w *wal) begin(epoch uint64) error {
 	return nil
 }
 
-// reset forgets all frames, durably.
+// reset durably discards all frames.
 func (w *wal) reset() error { return w.begin(w.epoch + 1) }
 
-// empty tells whether the epoch has no frame.
+// empty reports whether the current epoch has no frames.
 func (w *wal) empty() bool { return w.next == 1 }
 
-// append writes logs as one frame. They are durable when it returns nil; when
-// it fails otherwise than by the two errors above, nobody knows.
+// append writes logs as one frame and syncs the file. This is the point at which an entry
+// becomes durable. After an error other than errWALFull or errWALTooSmall, the frame may or
+// may not be on disk.
 func (w *wal) append(logs []*raft.Log) error {
 	b := append(w.buf[:0], make([]byte, frameHeaderSize)...)
 	for _, l := range logs {
@@ -149,14 +149,13 @@ func (w *wal) append(logs []*raft.Log) error {
 	return nil
 }
 
-// frameSum covers all of a frame but the checksum itself.
+// frameSum returns the checksum of a frame's header and payload, excluding the checksum field.
 func frameSum(head, payload []byte) uint32 {
 	return crc32.Update(crc32.Checksum(head[:24], castagnoli), castagnoli, payload)
 }
 
-// openWAL reads the journal of that ID and returns the entries of its
-// present epoch, in the order in which they were appended. Its errors say what
-// is wrong with the file.
+// openWAL reads the WAL with the given ID and returns the entries of its current epoch in
+// append order. Its errors describe the damage but do not name the file.
 func openWAL(file walFile, id walID, size int64) (*wal, []*raft.Log, error) {
 	b := make([]byte, size)
 	if n, err := file.ReadAt(b, 0); err != nil {
@@ -195,8 +194,8 @@ func openWAL(file walFile, id walID, size int64) (*wal, []*raft.Log, error) {
 	return w, logs, nil
 }
 
-// readHeader returns the epoch of a slot, 0 if the slot is not valid. A valid
-// header of another journal or a newer format is an error.
+// readHeader returns the epoch in a header slot, or 0 if the slot is invalid. A valid header
+// with another ID or another format version is an error.
 func readHeader(b []byte, id walID) (epoch uint64, err error) {
 	le := binary.LittleEndian
 	if le.Uint32(b) != slotMagic || le.Uint32(b[headerSize-4:]) != crc32.Checksum(b[:headerSize-4], castagnoli) {
@@ -211,8 +210,8 @@ func readHeader(b []byte, id walID) (epoch uint64, err error) {
 	return le.Uint64(b[24:]), nil
 }
 
-// readFrame returns the payload of the frame at the beginning of b and the
-// frame's size, 0 if that frame is not there.
+// readFrame returns the payload and the padded size of the frame at the start of b. The size
+// is 0 unless b starts with an intact frame of that epoch and number.
 func readFrame(b []byte, epoch, number uint64) (payload []byte, size int) {
 	le := binary.LittleEndian
 	if len(b) < frameHeaderSize || le.Uint32(b) != frameMagic || le.Uint64(b[8:]) != epoch || le.Uint64(b[16:]) != number {
@@ -230,9 +229,9 @@ func readFrame(b []byte, epoch, number uint64) (payload []byte, size int) {
 	return payload, min(len(b), size+(frameAlign-size%frameAlign)%frameAlign)
 }
 
-// findLaterFrame returns the number of a whole frame that was written after the
-// place where frame number should be, 0 if there is none: of that epoch, or of a
-// later one whose header is gone.
+// findLaterFrame searches b for an intact frame that was written after frame number: one with
+// a higher number in the same epoch, or one of a later epoch whose header was lost. It returns
+// that frame's number, or 0 if there is none.
 func findLaterFrame(b []byte, epoch, number uint64) uint64 {
 	le := binary.LittleEndian
 	magic := le.AppendUint32(nil, frameMagic)
@@ -271,7 +270,8 @@ func appendLog(b []byte, l *raft.Log) []byte {
 
 var errBadEntry = errors.New("malformed log entry")
 
-// readLogs appends the entries in b, which they must fill.
+// readLogs decodes the entries in b and appends them to logs. b must contain only whole
+// entries.
 func readLogs(logs []*raft.Log, b []byte) ([]*raft.Log, error) {
 	le := binary.LittleEndian
 	for len(b) > 0 {

@@ -7,25 +7,24 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// walStore is the log on disk: the newest entries in the journal, from which they
-// are moved to bolt many at a time. Appends come one after the other; a
-// deletion may come beside them, for entries that are older.
+// walStore is the log on disk. New entries go to the WAL and are moved to bolt in batches.
+// Appends are sequential. A deletion of older entries may run concurrently with them.
 type walStore struct {
 	bolt        boltLog
 	wal         *wal
-	onMoveError func(error) // told of a move that failed; must not block
+	onMoveError func(error) // called when a background move fails; must not block
 
-	writing sync.Mutex // held by an append and by what empties the journal
-	moving  sync.Mutex // held by a move; taken after writing
+	writing sync.Mutex // held while appending to or resetting the WAL
+	moving  sync.Mutex // held during a move; lock order: writing, then moving
 
 	mu      sync.Mutex
-	pending []*raft.Log // in the journal, perhaps not in bolt; consecutive
-	bytes   int         // of their data
-	busy    bool        // a move is under way or about to be
+	pending []*raft.Log // consecutive entries that are in the WAL and may not be in bolt
+	bytes   int         // size of the pending entries' data
+	busy    bool        // a background move is running or about to start
 	moves   sync.WaitGroup
 }
 
-// boltLog is the part of the bolt store that keeps entries.
+// boltLog is the subset of the bolt store that holds log entries.
 type boltLog interface {
 	FirstIndex() (uint64, error)
 	LastIndex() (uint64, error)
@@ -34,23 +33,23 @@ type boltLog interface {
 	DeleteRange(from, to uint64) error
 }
 
-// What is in the journal is moved to bolt when it is one of these.
+// A background move to bolt starts when the pending entries reach either limit.
 const (
 	moveLogs  = 256
 	moveBytes = 512 << 10
 )
 
-// newWALStore moves the entries of the journal, as they were read from it, to
-// bolt. They may be there already.
+// newWALStore moves logs, the entries that were read from w, to bolt and resets w. Bolt may
+// already have some of them.
 func newWALStore(bolt boltLog, w *wal, logs []*raft.Log, onMoveError func(error)) (*walStore, error) {
 	s := &walStore{bolt: bolt, wal: w, onMoveError: onMoveError, pending: logs}
 	if err := s.movePending(); err != nil {
 		return nil, err
 	}
-	return s, w.reset() // even after a torn frame alone
+	return s, w.reset() // even without entries, because there may be a torn frame
 }
 
-// append makes logs durable.
+// append makes logs durable: in the WAL or, if they are larger than the WAL, in bolt.
 func (s *walStore) append(logs []*raft.Log) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -88,8 +87,8 @@ func (s *walStore) append(logs []*raft.Log) error {
 	return nil
 }
 
-// gapBefore tells whether logs don't follow on what is fresh, as after a
-// snapshot from the leader.
+// gapBefore reports whether logs do not directly follow the pending entries, as happens after
+// a snapshot from the leader.
 func (s *walStore) gapBefore(logs []*raft.Log) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,8 +96,8 @@ func (s *walStore) gapBefore(logs []*raft.Log) bool {
 	return n > 0 && len(logs) > 0 && logs[0].Index != s.pending[n-1].Index+1
 }
 
-// move brings to bolt what is fresh now. The frames stay in the journal until
-// it is emptied: the same entries twice do no harm.
+// move copies the pending entries to bolt in the background. Their frames stay in the WAL
+// until it is reset, because storing the same entries twice is harmless.
 func (s *walStore) move() {
 	err := s.movePending()
 	s.mu.Lock()
@@ -131,7 +130,8 @@ func (s *walStore) movePending() error {
 	return nil
 }
 
-// checkpoint brings all to bolt and then empties the journal; writing is held.
+// checkpoint moves all pending entries to bolt and then resets the WAL. The caller must hold
+// s.writing.
 func (s *walStore) checkpoint() error {
 	if err := s.movePending(); err != nil || s.wal.empty() {
 		return err
@@ -139,8 +139,8 @@ func (s *walStore) checkpoint() error {
 	return s.wal.reset()
 }
 
-// deleteRange deletes entries. The journal is emptied first, or a start would
-// bring them back.
+// deleteRange deletes entries. It empties the WAL first, or the next start would restore them
+// from there.
 func (s *walStore) deleteRange(from, to uint64) error {
 	s.writing.Lock()
 	err := s.checkpoint()
@@ -162,7 +162,7 @@ func (s *walStore) get(index uint64, log *raft.Log) error {
 	return s.bolt.GetLog(index, log)
 }
 
-// first returns the oldest index, 0 if there is none.
+// first returns the oldest index, or 0 if the log is empty.
 func (s *walStore) first() (uint64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -173,7 +173,7 @@ func (s *walStore) first() (uint64, error) {
 	return first, err
 }
 
-// last returns the newest index, 0 if there is none.
+// last returns the newest index, or 0 if the log is empty.
 func (s *walStore) last() (uint64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -183,7 +183,7 @@ func (s *walStore) last() (uint64, error) {
 	return s.bolt.LastIndex()
 }
 
-// close waits for a move that is under way. What is fresh stays in the journal.
+// close waits for a running move. Pending entries stay in the WAL.
 func (s *walStore) close() error {
 	s.moves.Wait()
 	return s.wal.file.Close()

@@ -16,16 +16,16 @@ import (
 
 var errPower = errors.New("the power is off")
 
-// power goes off at one of the operations of a disk.
+// power simulates a power failure at a chosen disk operation.
 type power struct {
 	mu   sync.Mutex
 	rng  *rand.Rand
-	left int // operations until it goes off; negative = never
+	left int // operations until the failure; negative means never
 	off  bool
 }
 
-// use counts an operation. It reports whether the power is off at its end, and
-// whether the operation was carried out nevertheless.
+// use counts an operation. It reports whether the power is off afterwards, and whether the
+// operation took effect.
 func (p *power) use() (off, done bool) {
 	switch {
 	case p.off:
@@ -38,8 +38,8 @@ func (p *power) use() (off, done bool) {
 	return false, true
 }
 
-// tornFile is a file in memory that keeps of what was not synced, when the power
-// goes off, any of its sectors.
+// tornFile is an in-memory file. A power failure keeps a random subset of its unsynced
+// sectors.
 type tornFile struct {
 	power  *power
 	synced []byte
@@ -96,7 +96,7 @@ func (f *tornFile) Sync() error {
 
 func (f *tornFile) Close() error { return nil }
 
-// flush keeps the sectors that keep tells to.
+// flush persists each dirty sector for which keep returns true.
 func (f *tornFile) flush(keep func() bool) {
 	f.synced = append(f.synced, make([]byte, len(f.cached)-len(f.synced))...)
 	for _, s := range slices.Sorted(maps.Keys(f.dirty)) {
@@ -107,13 +107,13 @@ func (f *tornFile) flush(keep func() bool) {
 	clear(f.dirty)
 }
 
-// restart is the power coming on again.
+// restart simulates the return of power.
 func (f *tornFile) restart() {
 	f.flush(func() bool { return f.power.rng.IntN(2) == 0 })
 	f.cached = slices.Clone(f.synced)
 }
 
-// memBolt is a bolt store in memory: each call is done or not.
+// memBolt is an in-memory bolt store whose calls are atomic.
 type memBolt struct {
 	power *power
 	logs  map[uint64]*raft.Log
@@ -178,7 +178,7 @@ func (b *memBolt) GetLog(index uint64, log *raft.Log) error {
 	return nil
 }
 
-// logOf is a whole log as a map, to be compared.
+// logOf returns the whole log as a map, for comparison.
 func logOf(t *testing.T, d *walStore) map[uint64]logDigest {
 	t.Helper()
 	first, err := d.first()
@@ -197,7 +197,7 @@ func logOf(t *testing.T, d *walStore) map[uint64]logDigest {
 		case err != nil:
 			t.Fatal(err)
 		case l.Index != i:
-			t.Fatalf("entry %d says that it is %d", i, l.Index)
+			t.Fatalf("entry %d has index %d", i, l.Index)
 		default:
 			all[i] = digest(&l)
 		}
@@ -205,9 +205,9 @@ func logOf(t *testing.T, d *walStore) map[uint64]logDigest {
 	return all
 }
 
-// TestWALStore_SurvivesPowerLoss has the power go off at any operation, also
-// in the middle of it: after the start everything acknowledged is there, nothing
-// that was deleted comes back, and what was under way is there whole or not at all.
+// The power fails at or during a random operation. After the restart, every acknowledged entry
+// is present, no deleted entry has returned, and the operation in flight has taken effect
+// entirely or not at all.
 func TestWALStore_SurvivesPowerLoss(t *testing.T) {
 	seeds := uint64(80)
 	if testing.Short() {
@@ -222,7 +222,7 @@ func TestWALStore_SurvivesPowerLoss(t *testing.T) {
 		}
 		want := map[uint64]logDigest{}
 		var next, term uint64 = 1, 1
-		for range 6 { // lives
+		for range 6 { // restarts
 			pow.off, pow.left = false, -1
 			file.restart()
 			w, logs, err := openWAL(file, walID{1}, walSize)
@@ -237,7 +237,7 @@ func TestWALStore_SurvivesPowerLoss(t *testing.T) {
 				}
 				after := maps.Clone(want)
 				switch rng.IntN(12) {
-				case 0: // a conflict: the end of the log goes, a new term begins
+				case 0: // a conflict truncates the log and starts a new term
 					from := next - uint64(rng.IntN(min(int(next), 40)))
 					if from == next {
 						continue
@@ -260,7 +260,7 @@ func TestWALStore_SurvivesPowerLoss(t *testing.T) {
 					batch := make([]*raft.Log, 1+rng.IntN(100))
 					size := 10 << rng.IntN(9)
 					if rng.IntN(60) == 0 {
-						size = 40_000 // larger than the journal, with enough of them
+						size = 40_000 // enough of these exceed the WAL
 					}
 					for i := range batch {
 						batch[i] = &raft.Log{Index: next, Term: term, Type: raft.LogCommand, Data: bytes.Repeat([]byte{'a' + byte(next%26)}, size)}
@@ -273,7 +273,7 @@ func TestWALStore_SurvivesPowerLoss(t *testing.T) {
 					want = after
 					continue
 				}
-				// Unknown: either.
+				// The operation failed, so it may or may not have taken effect.
 				d.moves.Wait()
 				pow.off, pow.left = false, -1
 				file.restart()
@@ -303,8 +303,7 @@ func TestWALStore_SurvivesPowerLoss(t *testing.T) {
 	}
 }
 
-// TestWAL_ReportsDamage: what was acknowledged and can't be read is told, not
-// left out.
+// An acknowledged entry that cannot be read causes an error; it is not skipped.
 func TestWAL_ReportsDamage(t *testing.T) {
 	pow := &power{left: -1}
 	entries := func(n int) []*raft.Log {
@@ -373,7 +372,7 @@ func TestWAL_ReportsDamage(t *testing.T) {
 	}
 }
 
-// FuzzWAL: no content of the file makes opening it panic.
+// FuzzWAL checks that no file content makes openWAL panic.
 func FuzzWAL(f *testing.F) {
 	f.Add([]byte{}, uint16(0))
 	f.Add([]byte{0x4d, 0x49, 0x57, 0x46, 0xff, 0xff, 0xff, 0xff}, uint16(frameStart))
@@ -390,7 +389,7 @@ func FuzzWAL(f *testing.F) {
 	})
 }
 
-// logDigest stands for an entry: logs of megabytes are compared after each step.
+// logDigest summarizes an entry, because the test compares megabytes of log after each step.
 type logDigest struct {
 	term uint64
 	kind raft.LogType

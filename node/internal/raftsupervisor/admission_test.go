@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
-// Every test that sleeps here runs in a bubble.
+// The tests that sleep here run on the fake clock of testing/synctest.
 
 func TestRaft_VotesForCandidateItDoesNotKnow(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {

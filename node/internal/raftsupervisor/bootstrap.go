@@ -9,7 +9,8 @@ import (
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 )
 
-// HasState tells whether raft holds anything that a wipe would lose.
+// HasState reports whether raft has stored anything that a wipe would lose. It returns true if
+// the store cannot be read.
 func (s *Supervisor) HasState() bool {
 	if partial, err := s.partiallyBootstrapped(); partial || err != nil {
 		return err != nil
@@ -18,12 +19,13 @@ func (s *Supervisor) HasState() bool {
 	return ok || err != nil
 }
 
-// The term of the entry that founds a cluster, which raft saves before that entry.
-// Nobody ever leads in it.
+// bootstrapTerm is the term of a cluster's first entry. Raft saves the term before it writes
+// that entry. No node ever leads in this term.
 const bootstrapTerm = 1
 
-// partiallyBootstrapped tells whether a founding was cut off between the two: the log is as
-// empty as before, but raft would take no configuration any more.
+// partiallyBootstrapped reports whether a bootstrap was interrupted between saving the term
+// and writing the first entry. The log is then still empty, but raft would refuse to bootstrap
+// again.
 func (s *Supervisor) partiallyBootstrapped() (bool, error) {
 	term, err := s.Store.GetUint64([]byte(raftstore.TermKey))
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
@@ -40,7 +42,8 @@ func (s *Supervisor) partiallyBootstrapped() (bool, error) {
 	return len(snaps) == 0, err
 }
 
-// UndoPartialBootstrap takes back what such a founding has left.
+// UndoPartialBootstrap resets the term that an interrupted bootstrap has left, if any, so that
+// raft can bootstrap again.
 func (s *Supervisor) UndoPartialBootstrap() error {
 	partial, err := s.partiallyBootstrapped()
 	if err != nil || !partial {
@@ -49,8 +52,8 @@ func (s *Supervisor) UndoPartialBootstrap() error {
 	return s.Store.ResetTerm()
 }
 
-// Campaign starts an election now rather than after a heartbeat timeout: for a
-// cluster just founded, and for a node that is all of its cluster.
+// Campaign starts an election now rather than after a heartbeat timeout. It is for a cluster
+// that was just bootstrapped, and for a single-node cluster.
 func (s *Supervisor) Campaign() {
 	if inst := s.Instance.Load(); inst != nil {
 		_ = inst.Transport.TimeoutNow(raft.ServerID(s.ID), raft.ServerAddress(s.ID), &raft.TimeoutNowRequest{

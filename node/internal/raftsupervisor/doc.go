@@ -1,3 +1,11 @@
 // Package raftsupervisor runs hashicorp/raft: it starts, restarts and stops it, proposes
 // entries, and changes its configuration and leader.
+//
+// # Files
+//
+//   - supervisor.go: [Supervisor], raft's lifecycle and settings, and proposals
+//   - bootstrap.go: detection and repair of an interrupted bootstrap
+//   - members.go: configuration changes, most of which package voters plans
+//   - transfer.go: leadership transfer and resignation
+//   - replay.go: the state machine wrapper that skips applied entries
 package raftsupervisor

@@ -46,9 +46,11 @@ func (s *Supervisor) Confirm(ctx context.Context) error {
 	return nil
 }
 
-// AddLearner makes id a learner unless it is a member already. A member whose
-// log is gone loses its vote first: it has forgotten whom it voted for.
+// AddLearner adds id as a learner unless it is already a member. fresh means that the node has
+// no log. A fresh voter is demoted, because it no longer knows how it voted. record is called
+// after a change has committed.
 func (s *Supervisor) AddLearner(ctx context.Context, id string, fresh bool, record func(voters.Change) error) error {
+	// Reasons are stored in the replicated state; do not reword them.
 	c := voters.Change{ID: id, Kind: fsm.MemberAdded, Reason: "joined"}
 	switch servers := s.Servers(); {
 	case !consensus.IsMember(servers, id):
@@ -57,8 +59,9 @@ func (s *Supervisor) AddLearner(ctx context.Context, id string, fresh bool, reco
 	case consensus.IsVoter(servers, id):
 		c.Kind, c.Reason = fsm.MemberDemoted, "came back without its log"
 	default:
-		// Raft shows a configuration from its appending on. Until it is committed the
-		// node is a voter to those who lack it, and must stay out of their reach.
+		// Raft reports a configuration as soon as it is appended. Until it is committed,
+		// peers that lack it may still count the node as a voter. The node must stay out
+		// of their reach, so commit the configuration before admitting it.
 		return s.Confirm(ctx)
 	}
 	if err := s.Change(ctx, c); err != nil {
@@ -67,9 +70,9 @@ func (s *Supervisor) AddLearner(ctx context.Context, id string, fresh bool, reco
 	return record(c)
 }
 
-// Replace removes a member that does not answer any more and at whose address
-// another, new one has come up: a wiped folder, most likely. A member that is
-// still alive elsewhere answers, or else asks to be taken in again.
+// Replace removes the member old, which no longer responds and whose address the new node by
+// has taken, most likely after a wipe of the data directory. A member that is still alive
+// elsewhere either responds, and is kept, or joins again.
 func (s *Supervisor) Replace(ctx context.Context, old, by string, record func(voters.Change) error) error {
 	inst := s.Instance.Load()
 	if inst == nil || old == s.ID || !consensus.IsMember(s.Servers(), old) {
@@ -85,7 +88,7 @@ func (s *Supervisor) Replace(ctx context.Context, old, by string, record func(vo
 	return record(c)
 }
 
-// awaitChange waits for a change of the configuration, or a barrier, to commit.
+// awaitChange waits for a configuration change or a barrier to commit.
 func (s *Supervisor) awaitChange(ctx context.Context, inst *Instance, f raft.Future) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()

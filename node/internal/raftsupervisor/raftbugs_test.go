@@ -24,7 +24,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/rafttransport"
 )
 
-// pipeLayer is a stream layer that can dial one other.
+// pipeLayer is an in-memory stream layer that can dial one peer.
 type pipeLayer struct {
 	peer   *pipeLayer
 	conns  chan net.Conn
@@ -57,8 +57,8 @@ func (l *pipeLayer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) {
 	return near, nil
 }
 
-// scriptedRaft is the voter "f" with real storage. The test, in a bubble, sends the
-// requests of the voters "a" and "b".
+// scriptedRaft is the voter "f" with real storage. The test runs in a synctest bubble and
+// sends the requests of the voters "a" and "b".
 type scriptedRaft struct {
 	*Supervisor
 	t      *testing.T
@@ -256,7 +256,7 @@ func TestRaft_NoFallbackToSnapshotBehindTheLog(t *testing.T) {
 		s.close()
 		check(t, os.Truncate(filepath.Join(s.Snapshots.Dir, s.Snapshots.Newest().ID, "state.bin"), 5))
 		if err := s.open(&failpoint.Hooks{}); !errors.Is(err, datadir.ErrDamaged) {
-			t.Errorf("start returned %v, want ErrFolderDamaged", err)
+			t.Errorf("start returned %v, want ErrDamaged", err)
 		}
 	})
 }
@@ -359,7 +359,7 @@ func TestRaft_RefusalsAskForRestart(t *testing.T) {
 	}
 }
 
-// hashicorp/raft#498. This fails if raft drops the field that bound sets.
+// hashicorp/raft#498. This fails if raft drops the field that setShutdownCh sets.
 func TestRaft_FuturesEndAtShutdown(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
 		run := s.Instance.Load()

@@ -12,8 +12,9 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
-// replayFilter keeps the state from going back when raft is started again under
-// it: raft then replays what the machine has applied already.
+// replayFilter keeps the state machine from going backwards when raft restarts inside the
+// process. Raft then replays a snapshot and entries that the machine has already applied, and
+// the filter skips them. It also records the checksum and the apply time of each new entry.
 type replayFilter struct {
 	*fsm.Machine
 	hooks     *failpoint.Hooks

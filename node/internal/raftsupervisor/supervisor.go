@@ -23,73 +23,74 @@ import (
 	"github.com/miwnode/miwnode/node/internal/rafttransport"
 )
 
-// Settings of raft that are no user's business. The commit timeout is long
-// because peers.go tells followers of each commit at once.
+// Raft settings that are not configurable. The commit timeout can be long because the
+// transport notifies followers of each commit immediately.
 const (
 	raftCommitTimeout     = 500 * time.Millisecond
 	raftSnapshotThreshold = 8192
-	raftSnapshotInterval  = 10 * time.Second // a start replays what has come since the last one
+	raftSnapshotInterval  = 10 * time.Second // a start replays the entries since the last snapshot
 	raftTrailingLogs      = 10240
 	raftLogCache          = 512
 	// raftStopLimit bounds how long raft may take to stop once its streams are closed.
 	raftStopLimit = 3 * time.Second
-	// raftRestartLimit takes its place in a restart, where giving up stops the node and
-	// what delays raft may be the very stall that led to the restart.
+	// raftRestartLimit replaces raftStopLimit during a restart. It is longer because a timeout
+	// there stops the node, and the stall that caused the restart may also be delaying raft.
 	raftRestartLimit = 10 * time.Second
-	// raftRefusalLimit is how long a leader may refuse every command.
+	// raftRefusalLimit is how long a leader may refuse every command before raft is restarted.
 	raftRefusalLimit = 2 * time.Second
 )
 
-// heartbeatLease is how long a leader goes on without responses. It is longer than
-// the transport's spacing of heartbeats, and shorter than a follower waits.
+// heartbeatLease returns how long a leader keeps leading without responses. It is longer
+// than the transport's heartbeat interval and shorter than a follower's timeout.
 func heartbeatLease(timeout time.Duration) time.Duration { return timeout * 3 / 4 }
 
-// Supervisor is raft as the rest of the node sees it. Raft can be stopped and
-// started again under it, which is the way out of a leadership transfer that
-// never ends; the replicated state stays.
+// Supervisor is the node's interface to raft. It can restart raft inside the process, which
+// recovers from a leadership transfer that never completes. The state machine keeps its state
+// across restarts.
 type Supervisor struct {
 	ID              string
 	Log             *slog.Logger
-	Timeout         time.Duration // heartbeat and election
+	Timeout         time.Duration // heartbeat and election timeout
 	Machine         *fsm.Machine
 	Store           *raftstore.Store
 	Snapshots       *raftstore.Snapshots
 	Disk            *datadir.DiskMonitor
 	Hooks           *failpoint.Hooks
 	Stream          func() raft.StreamLayer
-	RestartRequests chan string // asks for a restart, and why; one slot
+	RestartRequests chan string // reasons for requested restarts; capacity 1
 
-	starting   sync.Mutex // one start or stop at a time
+	starting   sync.Mutex // serializes starts and stops
 	Instance   atomic.Pointer[Instance]
 	ServedTerm atomic.Uint64 // newest term whose barrier has been applied here
-	LastLeader atomic.Value  // raft.ServerID of the leader that was known last
+	LastLeader atomic.Value  // raft.ServerID of the last known leader
 	refused    refusals
 	Changes    syncutil.Broadcast
 
 	Admission *datadir.Admission
-	LedAt     atomic.Pointer[time.Time] // a recent moment of its last leadership
+	LedAt     atomic.Pointer[time.Time] // when this node was last observed to lead
 	Confirmed atomic.Uint64             // index of the last configuration or barrier that this node committed as leader
 	Changing  atomic.Bool               // the latest configuration may be uncommitted
 
 	Checksums checksum.Recorder
 
-	// Told how long an entry took to apply here, and to commit from here.
+	// ObserveApply receives the time that each entry took to apply, and ObserveCommit the time
+	// that each local proposal took to commit.
 	ObserveApply, ObserveCommit func(time.Duration)
 }
 
-// Instance is one life of raft between start and stop.
+// Instance is one run of raft, from start to stop.
 type Instance struct {
 	Raft      *raft.Raft
 	Transport *rafttransport.Transport
-	stopped   chan struct{} // closed when raft has stopped: bounds every future
+	stopped   chan struct{} // closed when raft has stopped; fails all pending futures
 	watch     chan raft.Observation
-	inbox     sync.WaitGroup // uses the log, as raft does
+	inbox     sync.WaitGroup // the inbox goroutine, which uses the log as raft does
 	wg        sync.WaitGroup
 }
 
 var _ consensus.Leadership = (*Supervisor)(nil)
 
-// Start begins a life of raft.
+// Start starts a raft instance.
 func (s *Supervisor) Start() error {
 	s.starting.Lock()
 	defer s.starting.Unlock()
@@ -122,7 +123,7 @@ func (s *Supervisor) startLocked() error {
 		Logs: cache, Durable: s.Store.WaitDurable, Admission: s.Admission, Disk: s.Disk,
 	})
 
-	// In a goroutine of its own: a store that fails here ends it.
+	// Use a separate goroutine, because a failing store exits the goroutine that called it.
 	done := make(chan struct{})
 	var failure error
 	go func() {
@@ -133,13 +134,13 @@ func (s *Supervisor) startLocked() error {
 			}
 		}()
 		failure = datadir.ErrStorage
-		// A crash may have come between installing a snapshot and cutting the log.
+		// A crash may have occurred between installing a snapshot and truncating the log.
 		newest := s.Snapshots.Newest()
 		if newest != nil && rafttransport.DropSuperseded(cache, newest.Index, newest.Term) != nil {
 			return
 		}
 		inst.Raft, failure = failpoint.Internal(s.Hooks).NewRaft(cfg, replayFilter{s.Machine, s.Hooks, s.ObserveApply, &s.Checksums}, inst.Transport.HoldLog(cache), s.Store.GateVotes(s.Admission), s.Snapshots, inst.Transport)
-		// Raft falls back to the older snapshot even if the log does not make up for it.
+		// Raft falls back to the older snapshot even if the log does not cover the difference.
 		if failure == nil && newest != nil && inst.Raft.LastIndex() < newest.Index {
 			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", datadir.ErrDamaged, newest.ID, datadir.RebuildAdvice)
 		}
@@ -181,8 +182,8 @@ func (s *Supervisor) startLocked() error {
 	return nil
 }
 
-// Stop ends the present life of raft: streams first, since raft waits for its
-// calls. It fails if raft does not stop within the limit.
+// Stop stops the current raft instance. It closes the streams first, because raft waits for
+// its calls to return. It fails if raft does not stop within raftStopLimit.
 func (s *Supervisor) Stop() error {
 	s.starting.Lock()
 	defer s.starting.Unlock()
@@ -219,12 +220,13 @@ func (s *Supervisor) stopLocked(within time.Duration) error {
 	return err
 }
 
-// Restart is the escape from a raft that no longer takes commands.
+// Restart replaces a raft instance that no longer accepts commands. It does nothing if raft is
+// stopped or the disk is slow.
 func (s *Supervisor) Restart(why string) error {
 	s.starting.Lock()
 	defer s.starting.Unlock()
 	if s.Instance.Load() == nil {
-		return nil // being stopped
+		return nil // the node is stopping
 	}
 	if s.Disk.State().Slow() {
 		// Raft is waiting for the disk, and could not stop either.
@@ -233,14 +235,14 @@ func (s *Supervisor) Restart(why string) error {
 	}
 	s.Log.Warn("restarting raft inside the process", "why", why)
 	if err := s.stopLocked(raftRestartLimit); err != nil {
-		return err // two rafts on one log must not be
+		return err // two instances must never share a log
 	}
 	s.refused.reset()
 	return s.startLocked()
 }
 
-// Wait bounds a future by ctx and by raft's life: futures that are queued when
-// raft shuts down are never answered.
+// Wait waits until f completes, ctx is done or the instance has stopped. Raft itself never
+// completes the futures that are queued when it shuts down (hashicorp/raft#498).
 func (inst *Instance) Wait(ctx context.Context, f raft.Future) error {
 	setShutdownCh(f, inst.stopped)
 	done := make(chan error, 1)
@@ -253,9 +255,9 @@ func (inst *Instance) Wait(ctx context.Context, f raft.Future) error {
 	}
 }
 
-// setShutdownCh has f end with raft.ErrRaftShutdown when stopped closes. The field is
-// exported on purpose but its type is not; where it is missing, the goroutine
-// that waits for such a future stays behind.
+// setShutdownCh makes f fail with raft.ErrRaftShutdown when stopped is closed. It uses
+// reflection because raft exports the field but not the type that has it. If the field is
+// missing, the goroutine that waits for such a future leaks.
 func setShutdownCh(f raft.Future, stopped chan struct{}) {
 	v := reflect.ValueOf(f)
 	if v.Kind() != reflect.Pointer || v.Elem().Kind() != reflect.Struct {
@@ -266,6 +268,7 @@ func setShutdownCh(f raft.Future, stopped chan struct{}) {
 	}
 }
 
+// Term returns raft's current term, or 0 while raft is not running.
 func (s *Supervisor) Term() uint64 {
 	if inst := s.Instance.Load(); inst != nil {
 		return inst.Raft.CurrentTerm()
@@ -273,27 +276,31 @@ func (s *Supervisor) Term() uint64 {
 	return 0
 }
 
+// Leading returns the current term and whether this node leads it and has not resigned.
 func (s *Supervisor) Leading() (uint64, bool) {
 	inst := s.Instance.Load()
 	if inst == nil {
 		return 0, false
 	}
-	// The state between two equal readings of the term belongs to it.
+	// A state that is read between two equal reads of the term belongs to that term.
 	term := inst.Raft.CurrentTerm()
 	return term, inst.Raft.State() == raft.Leader && inst.Raft.CurrentTerm() == term && inst.Transport.Resigned.Load() != term
 }
 
+// Serving is like Leading, but also requires that the term's barrier has been applied.
 func (s *Supervisor) Serving() (uint64, bool) {
 	term, ok := s.Leading()
 	return term, ok && s.ServedTerm.Load() == term
 }
 
+// Committed returns the revision that the replica will have once it has applied every entry
+// that is committed now.
 func (s *Supervisor) Committed() (uint64, error) {
 	inst := s.Instance.Load()
 	if inst == nil {
 		return 0, consensus.NotLeaderError()
 	}
-	// Only commands advance the revision. What a leader has committed is on its disk.
+	// Only commands advance the revision. A leader's committed entries are on its disk.
 	for index := inst.Raft.CommitIndex(); index > s.Machine.View().Revision(); index-- {
 		var entry raft.Log
 		err := s.Store.ReadDurable(index, &entry)
@@ -310,6 +317,7 @@ func (s *Supervisor) Committed() (uint64, error) {
 	return s.Machine.View().Revision(), nil
 }
 
+// Leader returns the node ID of the known leader, or "" if there is none.
 func (s *Supervisor) Leader() string {
 	if inst := s.Instance.Load(); inst != nil {
 		_, id := inst.Raft.LeaderWithID()
@@ -324,7 +332,7 @@ func (s *Supervisor) Leader() string {
 	return ""
 }
 
-// LeaderlessFor is how long this node has neither led nor heard from a leader.
+// LeaderlessFor returns how long this node has neither led nor heard from a leader.
 func (s *Supervisor) LeaderlessFor() time.Duration {
 	inst := s.Instance.Load()
 	if inst == nil || inst.Raft.State() == raft.Leader {
@@ -337,6 +345,8 @@ func (s *Supervisor) LeaderlessFor() time.Duration {
 	return since
 }
 
+// Servers returns the latest configuration, which may be uncommitted, or nil while raft is not
+// running.
 func (s *Supervisor) Servers() []raft.Server {
 	inst := s.Instance.Load()
 	if inst == nil {
@@ -345,8 +355,8 @@ func (s *Supervisor) Servers() []raft.Server {
 	return inst.Raft.GetConfiguration().Configuration().Servers
 }
 
-// CurrentServers is servers as a leader has them: nobody while none is known, since the
-// configuration may be an old one then.
+// CurrentServers is like Servers, but returns nil while no leader is known, because the
+// configuration may then be stale.
 func (s *Supervisor) CurrentServers() []raft.Server {
 	if s.Leader() == "" {
 		return nil
@@ -354,6 +364,7 @@ func (s *Supervisor) CurrentServers() []raft.Server {
 	return s.Servers()
 }
 
+// Voters returns the node IDs of the voters in the latest configuration.
 func (s *Supervisor) Voters() []string {
 	var ids []string
 	for _, server := range s.Servers() {
@@ -364,8 +375,13 @@ func (s *Supervisor) Voters() []string {
 	return ids
 }
 
+// Changed returns a channel that is closed at the next change of leader, raft state
+// or served term.
 func (s *Supervisor) Changed() <-chan struct{} { return s.Changes.Wait() }
 
+// Apply commits data as one entry and returns its outcome. An error with fsm.CodeNoQuorum
+// means that the entry was not applied. With fsm.CodeUncertain it may be applied, now or
+// later.
 func (s *Supervisor) Apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
 	inst := s.Instance.Load()
 	if inst == nil {
@@ -398,8 +414,8 @@ func (s *Supervisor) Apply(ctx context.Context, data []byte) (*fsm.Outcome, erro
 	return nil, fsm.Errorf(fsm.CodeUncertain, "%v", err)
 }
 
-// Barrier returns once all that the log held at the call is applied here. Only
-// a leader can do so.
+// Barrier waits until every entry that was in the log at the time of the call is applied on
+// this node. It fails unless this node is the leader.
 func (s *Supervisor) Barrier(ctx context.Context) error {
 	inst := s.Instance.Load()
 	if inst == nil {
@@ -410,8 +426,8 @@ func (s *Supervisor) Barrier(ctx context.Context) error {
 	return err
 }
 
-// noteRefusal reports whether raft refused to queue an entry, and asks for a
-// restart if it has done nothing else for raftRefusalLimit.
+// noteRefusal reports whether err means that raft refused to queue an entry. It requests a
+// restart once raft has refused every entry for raftRefusalLimit.
 func (s *Supervisor) noteRefusal(err error) bool {
 	refused := errors.Is(err, raft.ErrLeadershipTransferInProgress) || errors.Is(err, raft.ErrEnqueueTimeout)
 	if refused && s.refused.count() > raftRefusalLimit {
@@ -420,7 +436,7 @@ func (s *Supervisor) noteRefusal(err error) bool {
 	return refused
 }
 
-// refusals notes since when raft, leading, has taken no command.
+// refusals records since when a leader has refused every command.
 type refusals struct {
 	mu    sync.Mutex
 	since time.Time
@@ -432,7 +448,7 @@ func (r *refusals) reset() {
 	r.mu.Unlock()
 }
 
-// count notes one and tells for how long there were only those.
+// count records a refusal and returns the duration of the current run of refusals.
 func (r *refusals) count() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -442,7 +458,8 @@ func (r *refusals) count() time.Duration {
 	return time.Since(r.since)
 }
 
-// VerifyLeader is raft's own proof of leadership, which is none.
+// VerifyLeader calls raft's own leadership check. That check does not prove leadership; it is
+// here only for the test defect VerifyLeaderProof.
 func (s *Supervisor) VerifyLeader() error {
 	inst := s.Instance.Load()
 	if inst == nil {

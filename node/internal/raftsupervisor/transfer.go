@@ -10,8 +10,9 @@ import (
 	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
-// Transfer hands leadership over. A hand-over that times out can leave raft
-// refusing every command for ever (hashicorp/raft#696), so raft is restarted then.
+// Transfer transfers leadership to the voter to or, if to is empty, to the most up-to-date
+// voter that responds. A transfer that times out can leave raft refusing every command forever
+// (hashicorp/raft#696), so Transfer then requests a restart.
 func (s *Supervisor) Transfer(ctx context.Context, to string) error {
 	inst := s.Instance.Load()
 	if inst == nil {
@@ -44,7 +45,8 @@ func (s *Supervisor) Transfer(ctx context.Context, to string) error {
 	return fsm.Errorf(fsm.CodeUncertain, "leadership was not transferred to %s: %v", to, err)
 }
 
-// successor checks to, or picks the voter that answers and has the most of the log.
+// successor validates to or, if it is empty, picks the available voter with the longest
+// acknowledged log.
 func (s *Supervisor) successor(inst *Instance, to string) (string, error) {
 	best, bestIndex, voters := "", uint64(0), 0
 	for _, server := range s.Servers() {
@@ -75,10 +77,9 @@ func (s *Supervisor) successor(inst *Instance, to string) (string, error) {
 	return best, nil
 }
 
-// Resign makes a leader stop sending, so that the other voters elect one of
-// themselves. Unlike transfer it needs neither the disk nor raft's main goroutine.
-// It does nothing if the others cannot form a majority: a leader that cannot write
-// still renews leases.
+// Resign makes a leader stop sending, so that the other voters elect one of themselves. Unlike
+// Transfer, it needs neither the disk nor raft's main goroutine. It does nothing if the others
+// cannot form a majority, because a leader that cannot write still renews leases.
 func (s *Supervisor) Resign(cause error) {
 	inst := s.Instance.Load()
 	term, leads := s.Leading()
@@ -98,7 +99,7 @@ func (s *Supervisor) Resign(cause error) {
 	}
 }
 
-// RequestRestart asks for a restart of raft. It never blocks.
+// RequestRestart requests a restart of raft. It never blocks.
 func (s *Supervisor) RequestRestart(why string) {
 	select {
 	case s.RestartRequests <- why:

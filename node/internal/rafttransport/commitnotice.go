@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// WakeNotifier has the nudger look again. It never blocks.
+// WakeNotifier makes NotifyCommits check for due notices. It never blocks.
 func (t *Transport) WakeNotifier() {
 	select {
 	case t.wake <- struct{}{}:
@@ -14,7 +14,7 @@ func (t *Transport) WakeNotifier() {
 	}
 }
 
-// NotifyCommits tells peers of new commit indexes until stopped.
+// NotifyCommits sends new commit indexes to peers until stopped is closed.
 func (t *Transport) NotifyCommits(stopped <-chan struct{}) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -30,16 +30,18 @@ func (t *Transport) NotifyCommits(stopped <-chan struct{}) {
 	}
 }
 
-// commitNotice is one empty append.
+// commitNotice is an empty append that carries the commit index to one peer.
 type commitNotice struct {
 	addr raft.ServerAddress
 	q    *raft.AppendEntriesRequest
 }
 
-// due lists the peers that have reached the commit index and were not told.
-// The order of the three readings is what makes it safe: the index was
-// committed before, or in, a reign that still lasts and is the one in which
-// the peers acknowledged.
+// dueNotices returns a notice for each peer whose log has reached the commit index but that
+// has not been sent that index, and marks those notices as in flight.
+//
+// Safety depends on reading the commit index first, then the state, then the term. That order
+// proves that the index was committed in or before a term that this node still leads, and that
+// the peers acknowledged in that same term.
 func (t *Transport) dueNotices() map[raft.ServerID]commitNotice {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -68,7 +70,7 @@ func (t *Transport) dueNotices() map[raft.ServerID]commitNotice {
 
 func (t *Transport) sendNotice(id raft.ServerID, n commitNotice) {
 	var r raft.AppendEntriesResponse
-	_ = t.NetworkTransport.AppendEntries(id, n.addr, n.q, &r) // lost: the next append tells
+	_ = t.NetworkTransport.AppendEntries(id, n.addr, n.q, &r) // if it is lost, the next append carries the index
 	t.mu.Lock()
 	if k := t.progress[id]; k != nil && t.term == n.q.Term {
 		k.noticeInFlight = false

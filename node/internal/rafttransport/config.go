@@ -15,10 +15,10 @@ import (
 // raftIOTimeout bounds a raft request of ordinary size; see scaledTimeouts.
 const raftIOTimeout = 2 * time.Second
 
-// heartbeatInterval is the least time from one heartbeat to the next.
+// heartbeatInterval returns the minimum time between two heartbeats to a peer.
 func heartbeatInterval(timeout time.Duration) time.Duration { return timeout * 2 / 5 }
 
-// Config is what a transport is built from.
+// Config holds the dependencies and settings of a Transport.
 type Config struct {
 	ID      string
 	Stream  raft.StreamLayer
@@ -32,7 +32,8 @@ type Config struct {
 	Disk      *datadir.DiskMonitor
 }
 
-// Open returns a transport for one start of raft. Call bind and receive once raft exists.
+// Open returns a transport for one raft instance. Call Bind and Receive once that instance
+// exists.
 func Open(c Config) *Transport {
 	durable := c.Durable
 	if c.Hooks.Defects.AckBeforeDisk {
@@ -42,7 +43,7 @@ func Open(c Config) *Transport {
 		Stream: scaledTimeouts{c.Stream}, MaxPool: raftMaxPool, Timeout: raftIOTimeout, MaxRPCsInFlight: 1, Logger: c.Logger,
 	}), durable)
 	t.TimeoutScale = math.MaxInt            // scaledTimeouts covers snapshots too
-	if !c.Hooks.Defects.VerifyLeaderProof { // which takes raft's own heartbeats for a proof
+	if !c.Hooks.Defects.VerifyLeaderProof { // that defect needs raft's own heartbeats as its proof of leadership
 		t.heartbeatGap = heartbeatInterval(c.Timeout)
 	}
 	t.inbox = &inbox{admission: c.Admission, logs: c.Logs, disk: c.Disk, out: make(chan raft.RPC), closing: t.closing, maxWait: c.Timeout / 20}
@@ -55,7 +56,8 @@ func Open(c Config) *Transport {
 	return t
 }
 
-// Receive passes the requests of peers to r, on a goroutine of wg, until the transport is closed.
+// Receive passes the requests of peers to r until the transport is closed. It starts a
+// goroutine in wg.
 func (t *Transport) Receive(r *raft.Raft, wg *sync.WaitGroup) {
 	t.inbox.raft = r
 	if !t.fastPath {
@@ -64,5 +66,6 @@ func (t *Transport) Receive(r *raft.Raft, wg *sync.WaitGroup) {
 	wg.Go(func() { t.inbox.run(t.NetworkTransport.Consumer()) })
 }
 
-// HoldLog returns logs as the log store to give to raft; see heldLog.
+// HoldLog wraps logs for use by raft, so that compaction keeps the entries that a peer needs
+// after a snapshot. See [Transport.InstallSnapshot].
 func (t *Transport) HoldLog(logs raft.LogStore) raft.LogStore { return heldLog{logs, t} }

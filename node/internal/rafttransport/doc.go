@@ -1,3 +1,16 @@
-// Package rafttransport carries raft's requests between nodes, and corrects or delays
-// those that hashicorp/raft would mishandle.
+// Package rafttransport carries raft's requests between nodes, and corrects or delays those
+// that hashicorp/raft would mishandle.
+//
+// It also upholds one half of the durability guarantee. A leader replicates entries before
+// they are on its own disk (see package raftstore), so Transport.append withholds each
+// acknowledgement from raft until they are.
+//
+// # Files
+//
+//   - config.go: construction
+//   - transport.go: [Transport] and its record of each peer
+//   - replication.go: outgoing appends, heartbeats and snapshots
+//   - commitnotice.go: empty appends that announce a new commit index
+//   - inbox.go: incoming requests
+//   - failpoints.go: fault injection for tests
 package rafttransport

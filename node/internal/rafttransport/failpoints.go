@@ -6,8 +6,9 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
-// withResponseFailpoints passes the calls of raft's peers on to raft, one after the other
-// as raft takes them, and tells of its answers; it ends when closing is closed.
+// withResponseFailpoints forwards the requests of peers to raft one at a time, and calls step
+// before and after each response to a vote, append or snapshot request. It stops when closing
+// is closed.
 func withResponseFailpoints(calls <-chan raft.RPC, closing <-chan struct{}, step func(failpoint.Name) error) <-chan raft.RPC {
 	passed := make(chan raft.RPC)
 	go func() {
@@ -42,10 +43,10 @@ func withResponseFailpoints(calls <-chan raft.RPC, closing <-chan struct{}, step
 				continue
 			}
 			if step(before) != nil {
-				continue // who asked waits until raft's transport is closed
+				continue // the sender waits until the transport is closed
 			}
 			to <- r
-			_ = step(after) // it is given
+			_ = step(after) // the response is already sent
 		}
 	}()
 	return passed

@@ -14,8 +14,8 @@ import (
 // snapshotIdleTimeout is how long a snapshot transfer may deliver no data.
 const snapshotIdleTimeout = 3 * time.Second
 
-// inbox passes the requests of peers to raft's main goroutine, and corrects
-// those that raft would mishandle. docs/raft.md lists the cases.
+// inbox passes the requests of peers to raft's main goroutine, and corrects those that raft
+// would mishandle. docs/storage.md#hashicorpraft lists the cases.
 type inbox struct {
 	raft      *raft.Raft
 	admission *datadir.Admission
@@ -37,7 +37,7 @@ func (in *inbox) run(requests <-chan raft.RPC) {
 				in.installSnapshot(rpc, q)
 				continue
 			case *raft.RequestVoteRequest:
-				// Raft refuses a candidate that is no voter in its own, possibly stale,
+				// Raft rejects a candidate that is not a voter in its own, possibly stale,
 				// configuration, unless the request has no ID. The vote goes to Addr.
 				q.ID = nil
 			case *raft.RequestPreVoteRequest:
@@ -65,19 +65,23 @@ func (in *inbox) anyVoter() []byte {
 	return nil
 }
 
-// skipApplied removes the applied entries from a request whose previous entry is
-// applied too, and with them the check of that entry. Applied entries match every
-// leader's, but raft rejects the request once a snapshot has replaced them, and
-// is sent the same snapshot again.
+// skipApplied removes the applied entries from a request whose previous entry is also applied,
+// and disables the check of that previous entry. Applied entries match those of every leader.
+// But once a snapshot has replaced them, raft rejects the request, and the leader sends the
+// same snapshot again.
 func skipApplied(q *raft.AppendEntriesRequest, applied uint64) {
 	q.Entries = q.Entries[min(applied-q.PrevLogEntry, uint64(len(q.Entries))):]
 	q.PrevLogEntry, q.PrevLogTerm = 0, 0
 }
 
-// deliver waits until raft takes the request. It responds in raft's place where
-// that changes no state: to heartbeats of the current term, so that a slow disk
-// does not cost the leader its quorum, and with an error while the disk is
-// unusable, so that requests and their connections do not pile up.
+// deliver waits until raft accepts the request. It responds on raft's behalf in these cases,
+// none of which changes any state:
+//
+//   - A request from before this node's admission is rejected.
+//   - A heartbeat of the current term is acknowledged after maxWait, so that a slow disk does
+//     not cost the leader its quorum.
+//   - Other requests fail while the disk is unusable, so that they and their connections do
+//     not pile up.
 func (in *inbox) deliver(rpc raft.RPC) {
 	if term, ok := requestTerm(rpc.Command); ok && term < in.admission.Get().Term {
 		rpc.Respond(nil, datadir.ErrBeforeAdmission)
@@ -100,8 +104,8 @@ func (in *inbox) deliver(rpc raft.RPC) {
 		}
 		disk := in.disk.State()
 		if q, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && isHeartbeat(q) && q.Term == in.raft.CurrentTerm() && in.raft.State() == raft.Follower {
-			// Raft counts any response as contact. Success tells peers.heartbeat
-			// whether this node can take entries.
+			// Raft counts any response as contact. Transport.heartbeat reads Success as
+			// whether this node can accept entries.
 			rpc.Respond(&raft.AppendEntriesResponse{Term: q.Term, LastLog: in.raft.LastIndex(), Success: !disk.Slow()}, nil)
 			return
 		}
@@ -130,7 +134,7 @@ func (in *inbox) installSnapshot(rpc raft.RPC, q *raft.InstallSnapshotRequest) {
 	r, w := net.Pipe()
 	defer r.Close()
 	response := make(chan raft.RPCResponse, 1)
-	defer close(response) // a failing store ends this goroutine
+	defer close(response) // a failing store exits this goroutine
 	go func() {
 		_, _ = io.Copy(w, rpc.Reader) // raft checks the size
 		_ = w.Close()
@@ -142,9 +146,9 @@ func (in *inbox) installSnapshot(rpc raft.RPC, q *raft.InstallSnapshotRequest) {
 }
 
 func (in *inbox) install(q *raft.InstallSnapshotRequest, body io.Reader) raft.RPCResponse {
-	// Raft takes one request at a time. Once it has answered this one, it has
-	// adopted the term and finished every earlier append. The commit index keeps
-	// the request from being a heartbeat; the first entry is always committed.
+	// Raft handles one request at a time. Once it has responded to this probe, it has adopted
+	// the term and finished every earlier append. The commit index keeps the probe from being
+	// treated as a heartbeat; the first entry is always committed.
 	r := in.call(&raft.AppendEntriesRequest{RPCHeader: q.RPCHeader, Term: q.Term, LeaderCommitIndex: 1}, nil)
 	probe, ok := r.Response.(*raft.AppendEntriesResponse)
 	if !ok {
@@ -183,7 +187,7 @@ func TermAt(logs raft.LogStore, index uint64) uint64 {
 	return entry.Term
 }
 
-// idleTimeoutReader fails for good once a read takes snapshotIdleTimeout.
+// idleTimeoutReader fails permanently once a read takes snapshotIdleTimeout.
 type idleTimeoutReader struct{ conn net.Conn }
 
 func (r idleTimeoutReader) Read(b []byte) (int, error) {

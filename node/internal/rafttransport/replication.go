@@ -14,8 +14,8 @@ const (
 	// maxAppendBytes limits the entry data in one request. Raft limits only the
 	// number of entries.
 	maxAppendBytes = 1 << 20
-	// minLinkRate is the lowest throughput, in bytes per second, at which a
-	// follower is sure to catch up.
+	// minLinkRate is the lowest throughput, in bytes per second, at which a follower is
+	// guaranteed to catch up.
 	minLinkRate = 128 << 10
 )
 
@@ -23,9 +23,9 @@ func isHeartbeat(q *raft.AppendEntriesRequest) bool {
 	return q.PrevLogEntry == 0 && len(q.Entries) == 0 && q.LeaderCommitIndex == 0
 }
 
-// limitCommitIndex lowers the commit index to the last entry that the request
-// proves to match. Raft commits up to the end of the follower's log, which may be
-// left from an earlier term.
+// limitCommitIndex lowers the commit index to the last entry that the request proves to match.
+// Otherwise raft commits up to the end of the follower's log, which may hold stale entries of
+// an earlier term.
 func limitCommitIndex(q *raft.AppendEntriesRequest) {
 	q.LeaderCommitIndex = min(q.LeaderCommitIndex, q.PrevLogEntry+uint64(len(q.Entries)))
 }
@@ -64,7 +64,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 			if sent == 0 {
 				return err
 			}
-			// Raft reads from the request what was acknowledged, and goes on from there.
+			// Raft takes the acknowledged entries from the request and continues after them.
 			q.Entries = q.Entries[:sent]
 			return nil
 		}
@@ -75,9 +75,10 @@ func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 	}
 }
 
-// awaitConfiguration keeps an uncommitted configuration from a peer that has no
-// vote in it. A demoted voter that alone had the entry would neither campaign nor,
-// with the longer log, vote for the others. The commit does not depend on the peer.
+// awaitConfiguration withholds an uncommitted configuration from a peer that has no vote in
+// it. If only a demoted voter had the entry, it would not campaign, and its longer log would
+// keep it from voting for the others. Waiting cannot block the commit, which does not depend
+// on that peer.
 func (t *Transport) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesRequest) error {
 	var index uint64
 	for _, entry := range q.Entries {
@@ -104,6 +105,10 @@ func (t *Transport) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesRe
 	return nil
 }
 
+// append sends one request. It returns the response to raft only after the entries in the
+// request are durable on this node. Raft already counts the leader's copy, so without that
+// wait it could commit an entry that is not on the disks of a majority. See asyncAppender in
+// package raftstore.
 func (t *Transport) append(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
 	if err := t.awaitPeer(id, q.Term); err != nil {
 		return err
@@ -142,9 +147,9 @@ func (t *Transport) heartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.A
 	return nil
 }
 
-// InstallSnapshot implements raft.Transport. The entries after the snapshot are
-// kept during the transfer, and as long again for the peer to receive them.
-// Otherwise a peer on a slow link would always need the next snapshot.
+// InstallSnapshot implements raft.Transport. The entries after the snapshot are kept during
+// the transfer, and for the same time again so that the peer can receive them. Otherwise a
+// peer on a slow link would always need the next snapshot.
 func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *raft.InstallSnapshotRequest, r *raft.InstallSnapshotResponse, data io.Reader) error {
 	if err := t.awaitPeer(id, q.Term); err != nil {
 		return err

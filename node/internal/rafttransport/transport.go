@@ -10,51 +10,51 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Transport is raft's transport. It notes how far each peer's log is known to agree
-// with ours, and tells a peer of a new commit index as soon as there is one:
-// raft itself tells with the next entry or after the commit timeout. It holds
-// an acknowledgement back until what it covers is durable here, see logWriter.
+// Transport wraps raft's network transport. It withholds an acknowledgement until the entries
+// that it covers are durable on this node; see Transport.append. It also tracks how far each
+// peer's log matches this node's, and sends a peer each new commit index immediately. Raft
+// itself sends it only with the next entry or after the commit timeout.
 //
-// What it knows belongs to one term. A peer that acknowledged entry n under
-// our former leadership may have lost it to another leader since, and a
-// follower commits all it has up to the index it is told: a nudge with
-// remembered state would have it commit a wrong suffix.
+// The tracked progress is valid for one term only. A peer that acknowledged entry n in an
+// earlier term of this leader may since have had it overwritten by another leader. A follower
+// commits its log up to the index that it is sent, so a commit notice based on stale progress
+// could make it commit the wrong entries.
 type Transport struct {
 	*raft.NetworkTransport
 	id      string
 	durable func(index uint64, stopped <-chan struct{}) error
-	closing chan struct{} // raft is to stop
+	closing chan struct{} // closed when raft is stopping
 	close   sync.Once
-	wake    chan struct{} // one slot
-	// former has it keep what belongs to an earlier term, for Defects.FormerNudge only.
+	wake    chan struct{} // capacity 1; wakes NotifyCommits
+	// keepStaleProgress keeps progress across terms. Only Defects.FormerNudge sets it.
 	keepStaleProgress bool
 	// fastPath is testhook.Hooks.HeartbeatFastPath.
 	fastPath bool
 	inbox    *inbox
-	calls    <-chan raft.RPC // to this node
-	// space is the least time between an answer of a peer and the next heartbeat to it.
+	calls    <-chan raft.RPC // incoming requests, for raft to consume
+	// heartbeatGap is the minimum time between a peer's response and the next heartbeat to it.
 	heartbeatGap time.Duration
 	// Resigned is the term in which this node has stopped sending as leader.
 	Resigned atomic.Uint64
 
 	mu       sync.Mutex
 	raft     termSource
-	term     uint64 // whose acks are in known
+	term     uint64 // the term to which progress belongs
 	progress map[raft.ServerID]*peerProgress
-	contact  map[raft.ServerID]*contact // any term
+	contact  map[raft.ServerID]*contact // kept across terms
 	holds    map[raft.ServerID]logHold
 }
 
-// contact is how a peer has answered raft's calls.
+// contact records how a peer has responded to raft's calls.
 type contact struct {
-	lastResponse time.Time     // last; zero = never
-	lastFailure  time.Time     // last failure since the last answer; zero = none
-	inFlight     int           // calls under way
-	since        time.Time     // when the first of them began, or the last answer came meanwhile
-	transfers    int           // transfers of leadership to it under way: nothing is held
-	lost         bool          // the last heartbeat failed, and nothing was answered since
-	slow         bool          // its last heartbeat response said that its disk is slow
-	wakeup       chan struct{} // closed at the next answer; nil if nobody waits for it
+	lastResponse time.Time     // zero if it has never responded
+	lastFailure  time.Time     // zero if no call has failed since the last response
+	inFlight     int           // number of calls in flight
+	since        time.Time     // when the oldest of those calls began, or the last response if that is later
+	transfers    int           // leadership transfers to the peer in progress; if any, awaitPeer does not wait
+	lost         bool          // the last heartbeat failed, and no response has arrived since
+	slow         bool          // its last heartbeat response reported a slow disk
+	wakeup       chan struct{} // closed by wakeAll; nil if there are no waiters
 }
 
 // raftMaxPool is the number of idle connections that raft keeps to each peer.
@@ -63,25 +63,25 @@ const raftMaxPool = 3
 // commitPoll is how often an append to a learner checks whether it may be sent.
 const commitPoll = 5 * time.Millisecond
 
-// termCheckInterval is how often an append that waits for a lost peer looks whether it
-// is still to be made.
+// termCheckInterval is how often an append that waits for a lost peer checks whether it is
+// still needed.
 const termCheckInterval = 2 * time.Second
 
-// failureWindowFactor is for how many limits a failed call says that a peer is not
-// there: an election repeats its calls each four to eight of them.
+// failureWindowFactor times the limit passed to Silent is how long a failed call marks a peer
+// as silent. An election repeats its calls every four to eight limits.
 const failureWindowFactor = 10
 
-// peer is what one peer has acknowledged in the term.
+// peerProgress records what one peer has acknowledged in the current term.
 type peerProgress struct {
 	addr           raft.ServerAddress
 	header         raft.RPCHeader
-	index          uint64 // its log agrees with ours up to here
+	index          uint64 // its log matches this node's up to this index
 	indexTerm      uint64
-	sentCommit     uint64 // commit index of the newest append that was sent to it
-	noticeInFlight bool   // a nudge is under way
+	sentCommit     uint64 // highest commit index that was sent to it
+	noticeInFlight bool   // a commit notice to it has not returned yet
 }
 
-// termSource is the part of raft that a nudge depends on.
+// termSource is the subset of *raft.Raft that the transport reads.
 type termSource interface {
 	CommitIndex() uint64
 	State() raft.RaftState
@@ -94,6 +94,8 @@ var (
 	_ raft.WithPreVote = (*Transport)(nil)
 )
 
+// New wraps network for outgoing requests. durable waits until the entries up to an index are
+// on this node's disk. Use [Open] for a transport that also receives requests.
 func New(id string, network *raft.NetworkTransport, durable func(uint64, <-chan struct{}) error) *Transport {
 	return &Transport{
 		NetworkTransport: network, id: id, durable: durable, closing: make(chan struct{}), wake: make(chan struct{}, 1),
@@ -101,12 +103,14 @@ func New(id string, network *raft.NetworkTransport, durable func(uint64, <-chan 
 	}
 }
 
-// Close implements raft.WithClose. What waits for the disk gives up.
+// Close implements raft.WithClose. It cancels calls that are waiting for the disk or for a
+// peer.
 func (t *Transport) Close() error {
 	t.close.Do(func() { close(t.closing) })
 	return t.NetworkTransport.Close()
 }
 
+// Bind sets the raft instance that uses the transport.
 func (t *Transport) Bind(r termSource) {
 	t.mu.Lock()
 	t.raft = r
@@ -116,10 +120,9 @@ func (t *Transport) Bind(r termSource) {
 // Consumer implements raft.Transport.
 func (t *Transport) Consumer() <-chan raft.RPC { return t.calls }
 
-// SetHeartbeatHandler implements raft.Transport. It drops raft's handler, which
-// changes the term outside raft's main goroutine: a deposed leader could then
-// append an entry under its successor's term (hashicorp/raft#695). Heartbeats go
-// through inbox instead.
+// SetHeartbeatHandler implements raft.Transport. It drops raft's handler, which changes the
+// term outside raft's main goroutine: a deposed leader could then append an entry under its
+// successor's term (hashicorp/raft#695). Heartbeats go through the inbox instead.
 func (t *Transport) SetHeartbeatHandler(handler func(raft.RPC)) {
 	if t.fastPath {
 		t.NetworkTransport.SetHeartbeatHandler(handler)
@@ -130,15 +133,17 @@ func (t *Transport) SetHeartbeatHandler(handler func(raft.RPC)) {
 // which the stream layer resolves at each dial.
 func (t *Transport) LocalAddr() raft.ServerAddress { return raft.ServerAddress(t.id) }
 
-// AppendEntriesPipeline implements raft.Transport. A pipeline goes around
-// AppendEntries, and can wedge a follower for good (hashicorp/raft#612).
+// AppendEntriesPipeline implements raft.Transport by refusing to pipeline. A pipeline would
+// bypass AppendEntries, including its wait for the local disk, and can stall a follower
+// permanently (hashicorp/raft#612).
 func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-// pace holds a heartbeat to a peer that has just answered. Raft sends one each
-// tenth to fifth of the heartbeat timeout, at which each wakes several goroutines
-// in two processes; a follower waits for a whole one. Whom nobody hears is asked at once.
+// pace delays a heartbeat to a peer that has just responded. Raft sends a heartbeat every
+// tenth to fifth of the heartbeat timeout, and each wakes several goroutines in two processes,
+// although a follower waits for a whole timeout. Heartbeats to a peer that is not responding
+// are not delayed.
 func (t *Transport) pace(id raft.ServerID) {
 	t.mu.Lock()
 	var delay time.Duration
@@ -157,7 +162,7 @@ func (t *Transport) pace(id raft.ServerID) {
 	}
 }
 
-// markLost notes that a heartbeat failed.
+// markLost records that a heartbeat failed.
 func (t *Transport) markLost(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -166,7 +171,7 @@ func (t *Transport) markLost(id raft.ServerID) {
 	}
 }
 
-// SetSlow records what a heartbeat response said about the peer's disk.
+// SetSlow records whether the peer's disk is slow, as reported in a heartbeat response.
 func (t *Transport) SetSlow(id raft.ServerID, slow bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -192,7 +197,7 @@ func (t *Transport) Failing(id string) bool {
 	return c != nil && !c.lastFailure.IsZero()
 }
 
-// Forget drops what is known of peers that are no members, and their connections.
+// Forget drops the state and the connections of peers that are not members.
 func (t *Transport) Forget(members map[string]bool) {
 	var gone []raft.ServerID
 	t.mu.Lock()
@@ -213,11 +218,10 @@ func (t *Transport) Forget(members map[string]bool) {
 	}
 }
 
-// awaitPeer holds what is to be sent to a lost or slow peer until a heartbeat
-// succeeds. For raft each failure doubles the pause before the next try, up to ten
-// seconds; a node that comes back would spend them without a log to catch up
-// with. Heartbeats are tried four times a second at least. It fails when the
-// reign in which the call was made is over.
+// awaitPeer delays a request to a lost or slow peer until a heartbeat succeeds. Raft doubles
+// its backoff after each failed request, up to ten seconds, and a returning node would receive
+// no entries for that long. Heartbeats, by contrast, are retried at least four times a second.
+// awaitPeer fails if this node no longer leads in term, or if the peer is removed.
 func (t *Transport) awaitPeer(id raft.ServerID, term uint64) error {
 	for {
 		t.mu.Lock()
@@ -249,9 +253,10 @@ func (t *Transport) awaitPeer(id raft.ServerID, term uint64) error {
 	}
 }
 
-// Expedite has nothing held that goes to the peer until done is called. Raft asks
-// the goroutine that a held call would keep busy for a transfer of leadership,
-// and a second request that it does not take never ends.
+// Expedite stops awaitPeer from delaying requests to the peer until done is called. Raft
+// passes a leadership transfer to the peer's replication goroutine, which a delayed request
+// would keep busy, and a second transfer request that this goroutine does not accept blocks
+// forever.
 func (t *Transport) Expedite(id raft.ServerID) (done func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -268,7 +273,7 @@ func (t *Transport) Expedite(id raft.ServerID) (done func()) {
 	}
 }
 
-// wakeAll has those look again who wait for the peer.
+// wakeAll wakes the goroutines in awaitPeer.
 func (c *contact) wakeAll() {
 	if c.wakeup != nil {
 		close(c.wakeup)
@@ -276,7 +281,7 @@ func (c *contact) wakeAll() {
 	}
 }
 
-// Why a call to a lost peer is not made.
+// Reasons why a request is not sent.
 var (
 	ErrTermOver  = errors.New("this node is no longer the leader")
 	errNotMember = errors.New("peer is no longer a member")
@@ -292,7 +297,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *r
 	return t.trackCall(id, func() error { return t.NetworkTransport.RequestPreVote(id, to, q, r) })
 }
 
-// trackCall makes a call and notes how the peer answers.
+// trackCall runs call and records its outcome in the peer's contact.
 func (t *Transport) trackCall(id raft.ServerID, call func() error) error {
 	t.mu.Lock()
 	c := t.contact[id]
@@ -318,7 +323,7 @@ func (t *Transport) trackCall(id raft.ServerID, call func() error) error {
 	return nil
 }
 
-// recordSend notes what an append that goes out now will tell.
+// recordSend records the commit index of an append that is about to be sent.
 func (t *Transport) recordSend(id raft.ServerID, q *raft.AppendEntriesRequest) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -327,6 +332,8 @@ func (t *Transport) recordSend(id raft.ServerID, q *raft.AppendEntriesRequest) {
 	}
 }
 
+// recordResponse updates the peer's progress after a successful append. The first response to
+// a request of a newer term discards the progress of all peers.
 func (t *Transport) recordResponse(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse, heartbeat bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -355,7 +362,8 @@ func (t *Transport) recordResponse(id raft.ServerID, to raft.ServerAddress, q *r
 	}
 }
 
-// Acked is how far the peer's log is known to agree with ours in this term.
+// Acked returns the index up to which the peer's log is known to match this node's in the
+// current term.
 func (t *Transport) Acked(id string) (index uint64, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -366,7 +374,7 @@ func (t *Transport) Acked(id string) (index uint64, ok bool) {
 	return k.index, true
 }
 
-// LastContact is when the peer last answered.
+// LastContact returns when the peer last responded, and false if it never has.
 func (t *Transport) LastContact(id string) (time.Time, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -377,8 +385,8 @@ func (t *Transport) LastContact(id string) (time.Time, bool) {
 	return c.lastResponse, !c.lastResponse.IsZero()
 }
 
-// Silent tells whether the peer's last call failed of late, or one has been
-// waiting for its answer longer than the limit.
+// Silent reports whether the last call to the peer failed recently, or a call has been waiting
+// for a response for longer than limit.
 func (t *Transport) Silent(id string, limit time.Duration) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

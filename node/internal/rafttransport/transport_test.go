@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fakeRaft is a raft that leads in a term and has committed up to an index.
+// fakeRaft is a termSource with a settable state, term and commit index.
 type fakeRaft struct {
 	commit, term uint64
 	state        raft.RaftState
@@ -21,7 +21,7 @@ func (r *fakeRaft) State() raft.RaftState { return r.state }
 
 func (r *fakeRaft) GetConfiguration() raft.ConfigurationFuture { return nil }
 
-// ack lets peer b acknowledge everything up to index in a term.
+// ack makes peer b acknowledge the entries up to index in a term.
 func ack(p *Transport, term, index, sentCommit uint64) {
 	q := &raft.AppendEntriesRequest{
 		Term: term, PrevLogEntry: index - 1, PrevLogTerm: term, LeaderCommitIndex: sentCommit,
@@ -31,9 +31,9 @@ func ack(p *Transport, term, index, sentCommit uint64) {
 	p.recordResponse("b", "b", q, &raft.AppendEntriesResponse{Term: term, Success: true}, false)
 }
 
-// A leads term 1 and b acknowledges entry 10 there. B overwrites b's log as
-// leader of term 2. A leads term 3: what it remembers of term 1 must not make
-// it tell b a commit index, for b would commit B's suffix.
+// Node a leads term 1, in which b acknowledges entry 10. Another leader overwrites b's log in
+// term 2. When a leads term 3, it must not send b a commit index based on the progress of term
+// 1, because b would commit the other leader's entries.
 func TestCommitNotice_IgnoresAcksOfEarlierTerm(t *testing.T) {
 	r := &fakeRaft{commit: 10, term: 1, state: raft.Leader}
 	p := New("a", nil, nil)
@@ -41,18 +41,18 @@ func TestCommitNotice_IgnoresAcksOfEarlierTerm(t *testing.T) {
 	ack(p, 1, 10, 5)
 	r.term = 3
 	if due := p.dueNotices(); len(due) != 0 {
-		t.Fatalf("told %v in term 3 by what b acknowledged in term 1", due)
+		t.Fatalf("notices %v in term 3 are based on an acknowledgement of term 1", due)
 	}
 	if _, ok := p.Acked("b"); ok {
-		t.Error("b counts as caught up in term 3 by what it acknowledged in term 1")
+		t.Error("b counts as caught up in term 3 based on an acknowledgement of term 1")
 	}
-	// The same state in the same reign is told: the test is no tautology.
+	// Control: the same progress does cause a notice in its own term.
 	r.term = 1
 	due := p.dueNotices()
 	if q := due["b"].q; q == nil || q.Term != 1 || q.PrevLogEntry != 10 || q.PrevLogTerm != 1 || q.LeaderCommitIndex != 10 || len(q.Entries) != 0 {
-		t.Fatalf("nudge in the same term: %+v", q)
+		t.Fatalf("notice in the same term: %+v", q)
 	}
-	// An acknowledgement of term 3 drops all that was known before.
+	// An acknowledgement in term 3 discards all earlier progress.
 	r.term, r.commit = 3, 12
 	p2 := New("a", nil, nil)
 	p2.Bind(r)
@@ -60,12 +60,12 @@ func TestCommitNotice_IgnoresAcksOfEarlierTerm(t *testing.T) {
 	q := &raft.AppendEntriesRequest{Term: 3, PrevLogEntry: 11, PrevLogTerm: 2, Entries: []*raft.Log{{Index: 12, Term: 3}}}
 	p2.recordResponse("c", "c", q, &raft.AppendEntriesResponse{Term: 3, Success: true}, false)
 	if due := p2.dueNotices(); len(due) != 1 || due["c"].q == nil {
-		t.Fatalf("after c's answer in term 3, due are %v, want c only", due)
+		t.Fatalf("after c's response in term 3, notices are %v, want c only", due)
 	}
 }
 
-// Nobody is told more than it has acknowledged, twice, by one that does not
-// lead, or while a nudge to it is under way.
+// A notice is sent only by a leader, only for an index that the peer has acknowledged, only
+// once, and not while another notice to that peer is in flight.
 func TestCommitNotice_OnlyWhenDue(t *testing.T) {
 	r := &fakeRaft{commit: 10, term: 1, state: raft.Leader}
 	p := New("a", nil, nil)
@@ -79,16 +79,16 @@ func TestCommitNotice_OnlyWhenDue(t *testing.T) {
 		{"behind the commit index", func() { ack(p, 1, 9, 0) }, 0},
 		{"reached it as a follower", func() { ack(p, 1, 10, 0); r.state = raft.Follower }, 0},
 		{"reached it as leader", func() { r.state = raft.Leader }, 1},
-		{"told already", func() {}, 0},
-		{"one is under way", func() { r.commit = 11; ack(p, 1, 11, 0) }, 0},
+		{"already sent", func() {}, 0},
+		{"a notice is in flight", func() { r.commit = 11; ack(p, 1, 11, 0) }, 0},
 		{"free again", func() { p.progress["b"].noticeInFlight = false }, 1},
-		{"an append of raft's own tells", func() { p.progress["b"].noticeInFlight = false; r.commit = 12; ack(p, 1, 12, 12) }, 0},
+		{"a regular append carried the index", func() { p.progress["b"].noticeInFlight = false; r.commit = 12; ack(p, 1, 12, 12) }, 0},
 		{"refused append", func() {
 			r.commit = 13
 			q := &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 13, PrevLogTerm: 1}
 			p.recordResponse("b", "b", q, &raft.AppendEntriesResponse{Term: 1}, false)
 		}, 0},
-		{"answer of a newer term", func() {
+		{"response with a newer term", func() {
 			q := &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 13, PrevLogTerm: 1}
 			p.recordResponse("b", "b", q, &raft.AppendEntriesResponse{Term: 2, Success: true}, false)
 		}, 0},
@@ -100,8 +100,8 @@ func TestCommitNotice_OnlyWhenDue(t *testing.T) {
 	}
 }
 
-// Ensures that heartbeats to a peer that answers are spaced out, that one that
-// has not answered is asked at once, and that nothing is held when raft is to stop.
+// Heartbeats are spaced out for a peer that responds. They are not delayed for a peer that has
+// not responded, or when raft is stopping.
 func TestTransport_PacesHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := New("a", nil, nil)
@@ -118,10 +118,10 @@ func TestTransport_PacesHeartbeats(t *testing.T) {
 		p.contact["b"] = c
 		time.Sleep(50 * time.Millisecond)
 		if d := took(); d != 75*time.Millisecond {
-			t.Errorf("50 ms after an answer a heartbeat was held for %v, want 75ms", d)
+			t.Errorf("50 ms after a response a heartbeat was held for %v, want 75ms", d)
 		}
 		if d := took(); d != 0 {
-			t.Errorf("125 ms after an answer a heartbeat was held for %v", d)
+			t.Errorf("125 ms after a response a heartbeat was held for %v", d)
 		}
 		c.lastResponse, c.lastFailure = time.Now(), time.Now()
 		if d := took(); d != 0 {
@@ -130,7 +130,7 @@ func TestTransport_PacesHeartbeats(t *testing.T) {
 		c.lastFailure = time.Time{}
 		close(p.closing)
 		if d := took(); d != 0 {
-			t.Errorf("a heartbeat was held for %v though raft is to stop", d)
+			t.Errorf("a heartbeat was held for %v although raft is stopping", d)
 		}
 	})
 }

@@ -34,6 +34,7 @@ func CurrentCode(view *fsm.View) map[string]*fsm.Worker {
 	return code
 }
 
+// WriteBackup writes a backup of view and of the artifacts with the given digests to w.
 func WriteBackup(ctx context.Context, w io.Writer, view *fsm.View, store *artifact.Store, digests []artifact.Digest) error {
 	var state bytes.Buffer
 	if err := view.Snapshot(&state); err != nil {

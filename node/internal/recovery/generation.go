@@ -12,12 +12,12 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// SupersededFile marks the data directory of a node that has met a later generation.
+// SupersededFile marks the data directory of a node that has seen a later generation.
 const SupersededFile = "superseded.json"
 
 // generation is a parsed cluster ID. Recover and Restore give the cluster the ID
-// <origin>.<number>.<token floor>.<random>, so the handshake of every release keeps
-// the generations apart, and either end can tell which is the later one.
+// <origin>.<number>.<token floor>.<random>. The handshake of every release therefore keeps the
+// generations apart, and either side can determine which one is later.
 type generation struct {
 	origin string // cluster ID at bootstrap
 	number uint64
@@ -54,14 +54,15 @@ func WithoutSuperseded(peers []*nodepb.Peer) []*nodepb.Peer {
 	})
 }
 
-// SupersededRecord is the content of supersededFile.
+// SupersededRecord is the content of SupersededFile.
 type SupersededRecord struct {
 	Format    int    `json:"format"`
 	ClusterID string `json:"cluster_id"` // of the later generation
-	NodeID    string `json:"node_id"`    // that was met
+	NodeID    string `json:"node_id"`    // the node that runs it
 	Addr      string `json:"addr"`
 }
 
+// Err returns the error with which a node refuses to use dir.
 func (r SupersededRecord) Err(dir string) error {
 	return &datadir.Error{Dir: dir, Kind: datadir.ErrOtherCluster, Text: fmt.Sprintf(
 		"belongs to an old generation: the cluster was recovered or restored, and node %s at %s runs the new generation; "+
@@ -79,7 +80,7 @@ func CheckNotSuperseded(d *datadir.Dir) error {
 	return later.Err(d.Root)
 }
 
-// TokenFloor is where the tokens of a new cluster or generation start: the wall
-// clock in microseconds, which no earlier cluster has counted up to. The limit is
-// the year 2112 and leaves room below 2^53.
+// TokenFloor returns the lower bound for the tokens of a new cluster or generation: the wall
+// clock in microseconds, which no earlier cluster has counted up to. It is capped at the year
+// 2112, which leaves room below 2^53.
 func TokenFloor(now time.Time) uint64 { return uint64(min(max(now.UnixMicro(), 0), 1<<52)) }

@@ -112,8 +112,9 @@ func readState(path string) (*fsm.State, error) {
 	return fsm.ReadSnapshot(bufio.NewReader(file))
 }
 
-// loadSnapshot loads the newest snapshot that is intact and returns the index of
-// the newest of all. Raft's own store writes to the directory when it is opened.
+// loadSnapshot loads the newest intact snapshot, and returns the highest index of any snapshot
+// with readable metadata. It does not use raft's snapshot store, which writes to the directory
+// when it is opened.
 func (r *replica) loadSnapshot(d *datadir.Dir) (newest uint64, err error) {
 	entries, err := os.ReadDir(d.Path(raftstore.SnapshotsDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -218,7 +219,7 @@ func lastEvent(view *fsm.View) (at time.Time) {
 	return at
 }
 
-// report describes a data directory or a backup. See node.Inspection for its fields.
+// Report describes a data directory or a backup. See node.Inspection for its fields.
 type Report struct {
 	NodeID              string
 	Members             []Member

@@ -14,9 +14,9 @@ import (
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 )
 
-// Recover and Restore write the state to start from to recoveryStateFile, then a
-// plan to recoveryFile. The plan is the commit point: once it exists, any later
-// Recover or New completes it. Restore leaves that to New, which knows the node ID.
+// Recover and Restore write the initial state to recoveryStateFile, and then a plan to
+// recoveryFile. A complete plan is the commit point: once it exists, any later Recover or
+// node.New carries it out. Restore leaves that to node.New, which knows the node ID.
 const (
 	recoveryFile      = "recovery.json"
 	recoveryStateFile = "recovery.state"
@@ -26,10 +26,10 @@ const (
 // Options are the options of Recover and Restore.
 type Options struct {
 	AssumeDead bool         // see node.RecoverOptions
-	BeforeStep func() error // tests interrupt here
+	BeforeStep func() error // lets tests interrupt before each step
 }
 
-// run takes the steps in order, up to the first error.
+// run runs the steps in order and stops at the first error.
 func (o Options) run(steps ...func() error) error {
 	for _, step := range steps {
 		if o.BeforeStep != nil {
@@ -54,6 +54,8 @@ type Plan struct {
 	Incomplete bool   `json:"incomplete,omitempty"` // Restore is still unpacking
 }
 
+// ReadPlan reads the plan in d, and reports whether there is one. The plan of an interrupted
+// restore is an error.
 func ReadPlan(d *datadir.Dir) (plan Plan, pending bool, err error) {
 	if pending, err = d.Read(recoveryFile, &plan); pending && plan.Incomplete {
 		err = &datadir.Error{Dir: d.Root, Kind: datadir.ErrDamaged, Text: "a restore into it was interrupted; run the restore again"}
@@ -115,9 +117,9 @@ func writeState(d *datadir.Dir, view *fsm.View) error {
 	return datadir.SyncDir(d.Root)
 }
 
-// StartGeneration carries out a plan and returns the new cluster ID. Every step can
-// be repeated. The cluster ID in the identity says whether the raft files in the
-// directory are the former ones, to be kept, or those of an earlier attempt.
+// StartGeneration carries out a plan and returns the new cluster ID. Every step can be
+// repeated after a crash. The cluster ID in the identity file shows whether the raft files
+// belong to the former generation and must be kept, or to an earlier attempt.
 func StartGeneration(d *datadir.Dir, plan Plan, now time.Time, opts Options) (string, error) {
 	state, err := readState(d.Path(recoveryStateFile))
 	if err != nil {
@@ -162,8 +164,8 @@ func StartGeneration(d *datadir.Dir, plan Plan, now time.Time, opts Options) (st
 	)...)
 }
 
-// keepSteps move the files of the former generation to a subdirectory. Artifacts
-// and the addresses of peers remain in use.
+// keepSteps returns the steps that move the files of the former generation to a subdirectory.
+// Artifacts and peer addresses remain in use.
 func keepSteps(d *datadir.Dir, keep string) []func() error {
 	if keep == "" {
 		return nil

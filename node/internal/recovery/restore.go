@@ -33,7 +33,7 @@ func Restore(file, dir string, opts Options) (*Report, error) {
 	plan := Plan{Format: datadir.Format, Term: report.LastTerm, Index: report.LastIndex, AssumeDead: opts.AssumeDead, Incomplete: true}
 	err = opts.run(
 		func() error { return d.Write(recoveryFile, plan) },
-		func() error { return os.RemoveAll(d.Path(artifactsDir)) }, // of an interrupted run
+		func() error { return os.RemoveAll(d.Path(artifactsDir)) }, // left by an interrupted restore
 		func() error { return b.unpackArtifacts(d.Path(artifactsDir)) },
 		func() error { return writeState(d, report.State) },
 		func() error { plan.Incomplete = false; return d.Write(recoveryFile, plan) },
@@ -48,7 +48,7 @@ func Restore(file, dir string, opts Options) (*Report, error) {
 // but an interrupted restore.
 func lockRestoreTarget(dir string) (*datadir.Dir, error) {
 	if _, err := os.Stat(dir); err == nil {
-		d, err := datadir.Lock(dir) // openFolder would write to it
+		d, err := datadir.Lock(dir) // datadir.Open would write to it
 		if err != nil {
 			return nil, err
 		}

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// Absences records since when members have been absent. Every node keeps them and
-// passes them to those that start, so that ReapAfter outlasts leaders and deploys.
+// Absences records since when each member has been absent. Every node keeps this record and
+// passes it to nodes that start, so that the ReapAfter period survives leader changes and
+// deploys.
 type Absences struct {
 	mu    sync.Mutex
 	since map[string]time.Time // by node ID
@@ -23,7 +24,8 @@ func (a *Absences) Of(id string, now time.Time) time.Duration {
 	return 0
 }
 
-// Set replaces the absent members. Those that were absent before keep their time.
+// Set replaces the set of absent members. Members that were already absent keep their start
+// time.
 func (a *Absences) Set(ids []string, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -37,6 +39,7 @@ func (a *Absences) Set(ids []string, now time.Time) {
 	a.since = since
 }
 
+// Report returns how long each absent member has been absent, in milliseconds by node ID.
 func (a *Absences) Report(now time.Time) map[string]int64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -47,7 +50,7 @@ func (a *Absences) Report(now time.Time) map[string]int64 {
 	return millis
 }
 
-// Merge takes in a peer's report.
+// Merge merges a peer's Report, keeping the longer absence of each member.
 func (a *Absences) Merge(millis map[string]int64, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

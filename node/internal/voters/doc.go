@@ -1,3 +1,25 @@
-// Package voters decides which members vote: whom to promote, demote or remove, and
-// when to transfer leadership.
+// Package voters decides which members vote: which to promote, demote or remove, and when to
+// transfer leadership. It does no I/O. The leader describes its members in a [Cluster], calls
+// [Cluster.Plan], applies the one [Change] that it returns, and repeats.
+//
+// # Who becomes a voter
+//
+// The nodes that bootstrap a cluster are its first voters. Every other node joins as a
+// learner. While fewer than Target voters are staying (see [Cluster.Staying]),
+// Cluster.candidate picks a learner that is reachable, caught up and not leaving. It prefers
+// the zone with the fewest staying voters, then the lowest node ID. Cluster.planPromotion
+// promotes that learner, provided that a majority of the new voter set is healthy and that no
+// voter may be about to fail (see Cluster.undecided).
+//
+// # Order of the rules
+//
+// Plan returns the first change that applies:
+//
+//  1. Transfer leadership away from a leader that is leaving or has no vote.
+//  2. Demote a failed voter.
+//  3. Promote a learner.
+//  4. Demote a leaving voter, or a voter in excess of Target.
+//  5. Remove a learner that has left or has been absent for ReapAfter.
+//
+// docs/membership.md describes the rules for operators.
 package voters

@@ -13,7 +13,7 @@ import (
 // automatically.
 const ShrinkVersion = 5
 
-// Member is what the leader knows of one server of the configuration.
+// Member is the leader's view of one server in the raft configuration.
 type Member struct {
 	ID    string
 	Zone  string
@@ -23,37 +23,39 @@ type Member struct {
 	CaughtUp       bool
 	UnreachableFor time.Duration
 	LaggingFor     time.Duration // how long it has not been healthy
-	AbsentFor      time.Duration // from both raft and gossip, across leaders
+	AbsentFor      time.Duration // absent from both raft and gossip; kept across leader changes
 
 	Departure
 }
 
-// Departure is what a member has told the leader about its shutdown.
+// Departure is what a member has reported to the leader about its shutdown.
 type Departure struct {
 	Leaving bool
-	Remove  bool // from the cluster, ignoring the floor
-	Drained bool // it needs the cluster no longer
+	Remove  bool // remove it from the cluster, even below the floor
+	Drained bool // it no longer needs the cluster
 }
 
+// Healthy reports whether m is reachable and caught up.
 func (m Member) Healthy() bool { return m.Reachable && m.CaughtUp }
 
-// Change is one step towards the wanted configuration.
+// Change is one step toward the desired configuration.
 type Change struct {
 	ID     string
 	Kind   fsmpb.MemberChange
-	Reason string
-	// Transfer hands leadership to id and leaves the configuration as it is.
+	Reason string // stored in the replicated state; do not reword existing reasons
+	// Transfer means that leadership moves to ID and the configuration does not change.
 	Transfer bool
-	// Candidate is the member that this change, or the promotion after it, gives
-	// leadership or a vote. It is first asked whether it is shutting down.
+	// Candidate is the member that gains leadership or a vote through this change or the
+	// promotion after it. The leader first checks that it is not shutting down.
 	Candidate string
 }
 
-// ChangeNames name the changes in the log.
+// ChangeNames maps each kind of change to its name in log messages.
 var ChangeNames = map[fsmpb.MemberChange]string{
 	fsm.MemberAdded: "added", fsm.MemberPromoted: "promoted", fsm.MemberDemoted: "demoted", fsm.MemberRemoved: "removed",
 }
 
+// Op returns the command that records c in the replicated state.
 func (c Change) Op() fsm.Op {
 	return &fsm.RecordMember{NodeId: c.ID, Change: c.Kind, Reason: c.Reason}
 }
@@ -63,10 +65,10 @@ type Cluster struct {
 	Leader  string
 	Members []Member // in the order in which they joined
 
-	Target, Floor int  // numbers of voters
-	Shrink        bool // every member knows demotion and removal
-	// FailAfter is how long a voter may be unreachable before it loses its vote,
-	// and failTogetherAfter the same while several are.
+	Target, Floor int  // desired and minimum number of voters
+	Shrink        bool // every member supports automatic demotion and removal
+	// FailAfter is how long a voter may be unreachable before it loses its vote.
+	// FailTogetherAfter is the same limit while several voters are unreachable.
 	FailAfter, FailTogetherAfter time.Duration
 	ReapAfter                    time.Duration
 }
@@ -75,6 +77,7 @@ func (s Cluster) where(ok func(Member) bool) []Member {
 	return slices.DeleteFunc(slices.Clone(s.Members), func(m Member) bool { return !ok(m) })
 }
 
+// Count returns the number of members for which ok returns true.
 func (s Cluster) Count(ok func(Member) bool) (n int) {
 	for _, m := range s.Members {
 		if ok(m) {
@@ -84,10 +87,12 @@ func (s Cluster) Count(ok func(Member) bool) (n int) {
 	return n
 }
 
+// Any reports whether ok returns true for any member.
 func (s Cluster) Any(ok func(Member) bool) bool { return slices.ContainsFunc(s.Members, ok) }
 
 func (s Cluster) voters() int { return s.Count(func(m Member) bool { return m.Voter }) }
 
+// Member returns the member with the given ID.
 func (s Cluster) Member(id string) (Member, bool) {
 	i := slices.IndexFunc(s.Members, func(m Member) bool { return m.ID == id })
 	if i < 0 {
@@ -136,8 +141,8 @@ func (s Cluster) stayingByZone() map[string]int {
 	return zones
 }
 
-// candidate returns the learner to promote next, from the zone with the fewest
-// voters, or "" if none is fit or needed.
+// candidate returns the learner to promote next, from the zone with the fewest staying voters,
+// or "" if none is eligible or needed.
 func (s Cluster) candidate() string {
 	eligible := s.where(func(m Member) bool { return !m.Voter && m.Healthy() && !m.Leaving })
 	if len(eligible) == 0 || s.Count(s.Staying) >= s.Target {
@@ -173,8 +178,8 @@ func (s Cluster) planTransfer() (Change, bool) {
 	return Change{}, false
 }
 
-// planFailed demotes a failed voter. In a swap it comes before the promotion: if
-// the successor fails between the two, the quorum does not depend on it yet.
+// planFailed demotes a failed voter. In a swap, the demotion precedes the promotion, so that
+// the quorum does not yet depend on a successor that fails between the two.
 func (s Cluster) planFailed() (Change, bool) {
 	candidate, voters := s.candidate(), s.voters()
 	alone := s.Count(func(m Member) bool { return m.Voter && !m.Reachable }) == 1
@@ -220,7 +225,7 @@ func (s Cluster) planDemotion() (Change, bool) {
 	return Change{ID: m.ID, Kind: fsm.MemberDemoted, Reason: "too many voters"}, true
 }
 
-// planRemoval removes a non-voter that has left or is long gone.
+// planRemoval removes a non-voter that has left or has been absent for ReapAfter.
 func (s Cluster) planRemoval() (Change, bool) {
 	if !s.Shrink || !s.quorate("", false) {
 		return Change{}, false
@@ -237,7 +242,7 @@ func (s Cluster) planRemoval() (Change, bool) {
 	return Change{}, false
 }
 
-// What a joining or leaving member waits for.
+// The conditions that JoinWait and ExitWait return.
 const (
 	waitChange    = "a membership change"
 	WaitVoters    = "the voters to respond"
@@ -285,8 +290,8 @@ func (s Cluster) ExitWait(id string) string {
 	return ""
 }
 
-// CostsQuorum reports whether the cluster stops when id does, although it has
-// other voters.
+// CostsQuorum reports whether stopping id would leave a cluster of several voters without a
+// quorum.
 func (s Cluster) CostsQuorum(id string) bool {
 	voters := s.voters()
 	return voters > 1 && s.Count(func(m Member) bool { return m.Voter && m.Reachable && m.ID != id }) <= voters/2

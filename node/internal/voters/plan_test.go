@@ -8,7 +8,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// stateOf parses members such as "A B:down c:leaving". Capitals vote, and the first leads.
+// stateOf parses members such as "A B:down c:leaving". Uppercase IDs are voters, and the first
+// member is the leader.
 func stateOf(t *testing.T, text string) Cluster {
 	s := Cluster{Target: 5, Floor: 3, Shrink: true, FailAfter: 2 * time.Second, FailTogetherAfter: 30 * time.Second, ReapAfter: time.Hour}
 	for _, field := range strings.Fields(text) {
