@@ -13,8 +13,8 @@ import (
 // that the local write and replication overlap (Ongaro, "Consensus: Bridging Theory and
 // Practice", section 10.2.1).
 //
-// Raft counts the leader's own copy toward the quorum as soon as StoreLogs returns, which is
-// now before that copy is durable. This is safe because:
+// Raft counts the leader's own copy toward the quorum as soon as StoreLogs returns, although
+// a queued entry is not durable yet. This is safe because:
 //
 //  1. Entries are queued only if there are at least two voters (see mayQueue), so raft cannot
 //     commit them without a follower's acknowledgement.

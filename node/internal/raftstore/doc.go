@@ -11,9 +11,10 @@
 // directly to bolt.
 //
 // On a follower, and on a leader that is the only voter, [Store.StoreLogs] returns after the
-// sync. A leader with other voters may only queue the entries, so that its write overlaps
-// replication. The transport then withholds each follower's acknowledgement until
-// [Store.WaitDurable] returns. The comment on asyncAppender gives the safety argument.
+// sync. On a leader with other voters it normally queues the entries and returns at once, so
+// that the write overlaps replication. The transport then withholds each follower's
+// acknowledgement until [Store.WaitDurable] returns. The comment on asyncAppender gives the
+// safety argument.
 //
 // Entries move from the WAL (the file "journal") to bolt (the file "raft.db") later, in
 // batches. [Store.Close] does not move them, so raft.db alone can lack committed entries even

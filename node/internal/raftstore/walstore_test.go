@@ -368,7 +368,7 @@ func TestWAL_ReportsDamage(t *testing.T) {
 		}
 	}
 	if _, _, err := openWAL(made(), walID{2}, walSize); err == nil || err.Error() != "belongs to another log" {
-		t.Errorf("another log's journal: %v", err)
+		t.Errorf("another log's WAL: %v", err)
 	}
 }
 
