@@ -1,6 +1,6 @@
 package coordtest_test
 
-// Every case in this file runs against both the fake and real nodes; see conform.
+// Every case in this file runs in a bubble, against both the fake and real nodes; see conform.
 
 import (
 	"context"
