@@ -4,12 +4,14 @@
 //
 // # Who becomes a voter
 //
-// The nodes that bootstrap a cluster are its first voters. Every other node joins as a
-// learner. While fewer than Target voters are staying (see [Cluster.Staying]),
-// Cluster.candidate picks a learner that is reachable, caught up and not leaving. It prefers
-// the zone with the fewest staying voters, then the lowest node ID. Cluster.planPromotion
-// promotes that learner, provided that a majority of the new voter set is healthy and that no
-// voter may be about to fail (see Cluster.undecided).
+// The nodes that bootstrap a cluster are its first voters, up to node.Config.Voters of them.
+// Every other node starts as a learner.
+//
+// While fewer than Target voters are staying (see [Cluster.Staying]), Cluster.candidate picks
+// a learner that is reachable, caught up and not leaving. It prefers the zone with the fewest
+// staying voters, then the lowest node ID. Cluster.planPromotion promotes that learner,
+// provided that a majority of the new voter set is healthy and that no current voter may be
+// failing (see Cluster.undecided).
 //
 // # Order of the rules
 //
