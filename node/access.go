@@ -258,12 +258,12 @@ func (m credentialMetrics) Collect(ch chan<- prometheus.Metric) {
 	keys, cert := m.cfg.keys(), m.cfg.certificate()
 	if k := keys.Last(); k != nil {
 		for i, fingerprint := range k.Fingerprints() {
-			gauge(descKey, truth(i == 0), fingerprint)
+			gauge(descKey, boolToFloat(i == 0), fingerprint)
 		}
 	}
 	if c := cert.Last(); c != nil {
 		gauge(descExpiry, float64(c.Pair.Leaf.NotAfter.Unix()), "node")
 		gauge(descExpiry, float64(c.IssuerNotAfter.Unix()), "issuer")
 	}
-	gauge(descReload, truth(keys.Err() != nil || cert.Err() != nil))
+	gauge(descReload, boolToFloat(keys.Err() != nil || cert.Err() != nil))
 }

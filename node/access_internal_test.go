@@ -36,7 +36,7 @@ func TestAccess_CheckedOrWarned(t *testing.T) {
 		if !strings.Contains(got, c.warning) || (got == "") != checked || n.guard.rpc().SameUser != checked {
 			t.Errorf("%+v: warning %q, guard checks: %v; want warning %q", c.cfg, got, n.guard.rpc().SameUser, c.warning)
 		}
-		n.folder.Release()
+		n.dataDir.Release()
 	}
 }
 

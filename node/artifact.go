@@ -46,9 +46,9 @@ func newArtifacts(n *Node) *artifacts {
 // node, and put there what they spread. Nil ends that.
 func (n *Node) ServeArtifacts(s *artifact.Store) { n.artifacts.store.Store(s) }
 
-// asked is the digest that a peer asks about, if it may.
-func (a *artifacts) asked(peer transport.Identity, sha256 []byte) (d artifact.Digest, err error) {
-	if !a.member(peer.NodeID) {
+// requestedDigest is the digest that a peer asks about, if it may.
+func (a *artifacts) requestedDigest(peer transport.Identity, sha256 []byte) (d artifact.Digest, err error) {
+	if !a.isMember(peer.NodeID) {
 		return d, fsm.Errorf(fsm.CodePermissionDenied, "node %s is no member of the cluster", peer.NodeID)
 	}
 	if len(sha256) != len(d) {
@@ -59,7 +59,7 @@ func (a *artifacts) asked(peer transport.Identity, sha256 []byte) (d artifact.Di
 
 // handleRead serves one chunk to a member.
 func (a *artifacts) handleRead(ctx context.Context, peer transport.Identity, q *nodepb.ReadArtifactRequest) (*nodepb.ReadArtifactReply, error) {
-	d, err := a.asked(peer, q.Sha256)
+	d, err := a.requestedDigest(peer, q.Sha256)
 	if err != nil {
 		return nil, err
 	}
@@ -139,15 +139,15 @@ func (a *artifacts) sources() (peers, away []string) {
 		case m.NodeID == a.n.ident.ID:
 		case rank(m) >= 0:
 			peers = append(peers, m.NodeID)
-		case a.member(m.NodeID):
+		case a.isMember(m.NodeID):
 			away = append(away, m.NodeID)
 		}
 	}
 	return peers, away
 }
 
-// member tells whether a node is in the configuration of the cluster.
-func (a *artifacts) member(id string) bool {
+// isMember tells whether a node is in the configuration of the cluster.
+func (a *artifacts) isMember(id string) bool {
 	return slices.ContainsFunc(a.n.raft.Servers(), func(s raft.Server) bool { return string(s.ID) == id })
 }
 
@@ -179,7 +179,7 @@ func (a *artifacts) fetch(ctx context.Context, d artifact.Digest, into *artifact
 
 // pull gets from one peer what is missing of p.
 func (a *artifacts) pull(ctx context.Context, d artifact.Digest, p *artifact.Part, peer string) error {
-	for anew := false; ; {
+	for restarted := false; ; {
 		reply, err := a.read(ctx, d, p.Offset(), peer)
 		if err != nil {
 			return err
@@ -187,12 +187,12 @@ func (a *artifacts) pull(ctx context.Context, d artifact.Digest, p *artifact.Par
 		switch {
 		case reply.Size < 0 || reply.Size > artifact.MaxSize:
 			return fmt.Errorf("it has %d bytes there, at most %d are allowed", reply.Size, int64(artifact.MaxSize))
-		case p.Offset() > reply.Size && !anew:
+		case p.Offset() > reply.Size && !restarted:
 			// Whoever sent so much sent something else.
 			if err := p.Reset(); err != nil {
 				return err
 			}
-			anew = true
+			restarted = true
 			continue
 		case p.Offset()+int64(len(reply.Data)) > reply.Size:
 			return errors.New("it sent more than it says there is")

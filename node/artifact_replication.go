@@ -19,11 +19,11 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// spreadRetry is the pause before a voter is asked again to keep an artifact.
-const spreadRetry = 200 * time.Millisecond
+// replicateRetry is the pause before a voter is asked again to keep an artifact.
+const replicateRetry = 200 * time.Millisecond
 
-// errKeepsNone is a voter that serves no store, or is of a version that can't be asked.
-var errKeepsNone = errors.New("it keeps no artifacts")
+// errNoArtifactStore is a voter that serves no store, or is of a version that can't be asked.
+var errNoArtifactStore = errors.New("it keeps no artifacts")
 
 // SpreadArtifact returns once an artifact of the store that this node serves is on the
 // disks of a majority of the voters, so that it outlives any minority as the log does.
@@ -37,22 +37,22 @@ func (n *Node) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
 		err := n.ReadyErr()
 		return errdetail.New(fsm.CodeNoQuorum, errdetail.ReasonOf(err), fmt.Sprintf("the code is on this node only: %v", err))
 	}
-	var asking sync.WaitGroup
-	defer asking.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	voters := n.raft.Voters()
-	answers := make(chan error, len(voters))
+	results := make(chan error, len(voters))
 	for _, id := range voters {
-		asking.Go(func() { answers <- n.artifacts.entrust(ctx, d, id) })
+		wg.Go(func() { results <- n.artifacts.replicateTo(ctx, d, id) })
 	}
 	keepers, have := len(voters), 0
 	var why []string
 	for range voters {
-		switch err := <-answers; {
+		switch err := <-results; {
 		case err == nil:
 			have++
-		case errors.Is(err, errKeepsNone):
+		case errors.Is(err, errNoArtifactStore):
 			keepers--
 		default:
 			why = append(why, err.Error())
@@ -70,16 +70,16 @@ func (n *Node) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
 		have, keepers, strings.Join(why, "; "))
 }
 
-// entrust asks a node to keep an artifact until it does, or ctx ends.
-func (a *artifacts) entrust(ctx context.Context, d artifact.Digest, id string) error {
+// replicateTo asks a node to keep an artifact until it does, or ctx ends.
+func (a *artifacts) replicateTo(ctx context.Context, d artifact.Digest, id string) error {
 	for {
 		err := a.n.call(ctx, id, consensus.MethodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
 		switch {
 		case err == nil:
 			return nil
 		case errors.Is(err, fsm.ErrWrongState), errors.Is(err, fsm.ErrInvalidArgument):
-			return errKeepsNone
-		case syncutil.Sleep(ctx, spreadRetry) != nil:
+			return errNoArtifactStore
+		case syncutil.Sleep(ctx, replicateRetry) != nil:
 			return fmt.Errorf("%s: %w", id, err)
 		}
 	}
@@ -87,7 +87,7 @@ func (a *artifacts) entrust(ctx context.Context, d artifact.Digest, id string) e
 
 // handleKeep fetches an artifact from the member that asks.
 func (a *artifacts) handleKeep(ctx context.Context, peer transport.Identity, q *nodepb.KeepArtifactRequest) (*nodepb.KeepArtifactReply, error) {
-	d, err := a.asked(peer, q.Sha256)
+	d, err := a.requestedDigest(peer, q.Sha256)
 	if err != nil {
 		return nil, err
 	}
@@ -144,7 +144,7 @@ func (a *artifacts) handOver(ctx context.Context) {
 	defer cancel()
 	var wg sync.WaitGroup
 	for _, m := range a.n.Members() {
-		if m.NodeID == a.n.ident.ID || m.Gossip != "alive" && !a.n.answers(m.NodeID) && !m.Leader {
+		if m.NodeID == a.n.ident.ID || m.Gossip != "alive" && !a.n.responsive(m.NodeID) && !m.Leader {
 			continue
 		}
 		wg.Go(func() {

@@ -46,7 +46,7 @@ func keep(t *testing.T, s *artifact.Store, content string) artifact.Digest {
 }
 
 // spoil puts other content under a digest.
-func spoil(t *testing.T, s *artifact.Store, d artifact.Digest, content string) {
+func corrupt(t *testing.T, s *artifact.Store, d artifact.Digest, content string) {
 	t.Helper()
 	if err := os.WriteFile(s.Path(d), []byte(content), 0o600); err != nil {
 		t.Fatal(err)
@@ -54,7 +54,7 @@ func spoil(t *testing.T, s *artifact.Store, d artifact.Digest, content string) {
 }
 
 // same fails the test unless the store has the artifact, whole.
-func same(t *testing.T, s *artifact.Store, d artifact.Digest) {
+func wantIntact(t *testing.T, s *artifact.Store, d artifact.Digest) {
 	t.Helper()
 	f, err := s.Open(d)
 	if err != nil {
@@ -92,7 +92,7 @@ func TestArtifact_Fetch(t *testing.T) {
 			if err := c.Node(0).FetchArtifact(c.Context(20*time.Second), d, all[0]); err != nil {
 				t.Fatal(err)
 			}
-			same(t, all[0], d)
+			wantIntact(t, all[0], d)
 		}
 		c.Isolate(0)
 		if err := c.Node(0).FetchArtifact(c.Context(20*time.Second), d, all[0]); err != nil {
@@ -179,11 +179,11 @@ func TestArtifact_PeerVanishes(t *testing.T) {
 				}
 				// The first half of the other copy is rubbish: it must not be asked for.
 				half := len(text) / 2
-				spoil(t, all[2], d, strings.Repeat("?", half)+text[half:])
+				corrupt(t, all[2], d, strings.Repeat("?", half)+text[half:])
 				if err := c.Node(0).FetchArtifact(c.Context(40*time.Second), d, all[0]); err != nil {
 					t.Fatal(err)
 				}
-				same(t, all[0], d)
+				wantIntact(t, all[0], d)
 			})
 		})
 	}
@@ -206,7 +206,7 @@ func TestArtifact_OtherTakesOver(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
-		same(t, all[0], d)
+		wantIntact(t, all[0], d)
 	})
 }
 
@@ -235,7 +235,7 @@ func TestArtifact_Damaged(t *testing.T) {
 				d := artifact.Digest(sha256.Sum256([]byte(text)))
 				for i, content := range []string{c.first, c.rest} {
 					if content != "" {
-						spoil(t, all[1+i], d, content)
+						corrupt(t, all[1+i], d, content)
 					}
 				}
 				if err := os.WriteFile(all[0].Path(d)+".part", []byte(c.part), 0o600); err != nil {
@@ -246,7 +246,7 @@ func TestArtifact_Damaged(t *testing.T) {
 					t.Fatalf("error %v, want %v", err, c.want)
 				}
 				if c.want == nil {
-					same(t, all[0], d)
+					wantIntact(t, all[0], d)
 				} else if all[0].Has(d) {
 					t.Error("it is there")
 				}
@@ -293,7 +293,7 @@ func TestArtifact_Many(t *testing.T) {
 		}
 		for _, s := range all {
 			for _, d := range digests {
-				same(t, s, d)
+				wantIntact(t, s, d)
 			}
 		}
 	})
@@ -345,7 +345,7 @@ func TestArtifact_Spread(t *testing.T) {
 		if err != nil {
 			t.Fatalf("with two of three: %v", err)
 		}
-		same(t, all[1], d)
+		wantIntact(t, all[1], d)
 
 		c.Node(1).ServeArtifacts(nil)
 		if _, err := spread("second"); !errors.Is(err, fsm.ErrNoQuorum) || !strings.Contains(err.Error(), "on 1 of 2 voters") {
@@ -366,7 +366,7 @@ func TestArtifact_SpreadAgain(t *testing.T) {
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		c.Isolate(2)
 		old, damaged := keep(t, all[0], "old"), keep(t, all[0], "damaged")
-		spoil(t, all[1], damaged, "other")
+		corrupt(t, all[1], damaged, "other")
 		if err := os.Chtimes(all[1].Path(keep(t, all[1], "old")), time.Time{}, time.Now().Add(-2*time.Hour)); err != nil {
 			t.Fatal(err)
 		}
@@ -378,7 +378,7 @@ func TestArtifact_SpreadAgain(t *testing.T) {
 		if removed, err := all[1].Sweep(time.Now().Add(-time.Hour), func(artifact.Digest) bool { return false }); removed != 0 || err != nil {
 			t.Errorf("%d swept (%v), want 0", removed, err)
 		}
-		same(t, all[1], damaged)
+		wantIntact(t, all[1], damaged)
 		c.Rejoin(2)
 		c.WaitReady()
 	})

@@ -19,7 +19,7 @@ type heldDisk struct {
 	over chan error   // what becomes of them
 }
 
-func (d *heldDisk) seams(i int, s *node.TestHooks) {
+func (d *heldDisk) hooks(i int, s *node.TestHooks) {
 	s.LogStore = func(int) error {
 		if int(d.node.Load()) != i {
 			return nil
@@ -31,13 +31,13 @@ func (d *heldDisk) seams(i int, s *node.TestHooks) {
 
 // A leader hands entries out before its own disk has them, and counts itself at
 // once. What the followers have acknowledged is not committed before it has.
-func TestLeader_CommitsNothingThatItsDiskHasNot(t *testing.T) {
+func TestLeader_CommitsOnlyWhatIsOnItsDisk(t *testing.T) {
 	for name, fate := range map[string]error{"the disk goes on": nil, "the leader crashes and loses it": errors.New("the power is off")} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				disk := &heldDisk{over: make(chan error)}
 				disk.node.Store(-1)
-				c := nodetest.New(t, nodetest.Config{Seed: 5, Seams: disk.seams})
+				c := nodetest.New(t, nodetest.Config{Seed: 5, Seams: disk.hooks})
 				c.WaitReady()
 				leader := c.WaitLeader()
 				other := (leader + 1) % 3

@@ -19,15 +19,15 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// attemptPatience is how long a founder waits for the promises of its set.
-const attemptPatience = 3 * time.Second
+// bootstrapTimeout is how long a founder waits for the promises of its set.
+const bootstrapTimeout = 3 * time.Second
 
-// promise binds a stateless node to one founding set. It is given once: only
+// bootstrapCommitment binds a stateless node to one founding set. It is given once: only
 // proof that the one who asked has given up for good frees it.
-type promise struct {
+type bootstrapCommitment struct {
 	Format    int      `json:"format"`
 	ClusterID string   `json:"cluster_id,omitempty"` // "" = none
-	Asker     string   `json:"asker,omitempty"`      // the only node that may found it
+	Initiator string   `json:"asker,omitempty"`      // the only node that may found it
 	Members   []string `json:"members,omitempty"`
 	// Version is the newest state version that all of them know.
 	Version uint32 `json:"version,omitempty"`
@@ -35,19 +35,19 @@ type promise struct {
 	Abandoned []string `json:"abandoned,omitempty"`
 }
 
-// promises is the promise in the data folder. The identity says that there is
+// commitmentStore is the promise in the data folder. The identity says that there is
 // one, so that a folder that has lost it is not taken for free.
-type promises struct {
-	folder *datadir.Dir
-	ident  *datadir.Identity
+type commitmentStore struct {
+	dir   *datadir.Dir
+	ident *datadir.Identity
 
-	mu  sync.Mutex
-	now promise
+	mu      sync.Mutex
+	current bootstrapCommitment
 }
 
-func openPromises(f *datadir.Dir, ident *datadir.Identity) (*promises, error) {
-	p := &promises{folder: f, ident: ident}
-	found, err := f.Read(datadir.PromiseFile, &p.now)
+func openCommitmentStore(f *datadir.Dir, ident *datadir.Identity) (*commitmentStore, error) {
+	p := &commitmentStore{dir: f, ident: ident}
+	found, err := f.Read(datadir.PromiseFile, &p.current)
 	switch {
 	case err != nil:
 	case found: // the note may be what a crash left out
@@ -59,64 +59,64 @@ func openPromises(f *datadir.Dir, ident *datadir.Identity) (*promises, error) {
 	return p, err
 }
 
-func (p *promises) get() promise {
+func (p *commitmentStore) get() bootstrapCommitment {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.now
+	return p.current
 }
 
-// give records a promise, on disk before it is told. The same may be given
+// commit records a promise, on disk before it is told. The same may be given
 // again; another one to the same asker replaces the former, which that asker
 // has abandoned by asking.
-func (p *promises) give(want promise) error {
+func (p *commitmentStore) commit(want bootstrapCommitment) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
-	case p.now.ClusterID == want.ClusterID:
+	case p.current.ClusterID == want.ClusterID:
 		return nil
-	case p.now.ClusterID != "" && p.now.Asker != want.Asker:
-		return fmt.Errorf("promised to the cluster that node %s founds", p.now.Asker)
+	case p.current.ClusterID != "" && p.current.Initiator != want.Initiator:
+		return fmt.Errorf("promised to the cluster that node %s founds", p.current.Initiator)
 	}
-	want.Abandoned = p.now.Abandoned
+	want.Abandoned = p.current.Abandoned
 	return p.set(want)
 }
 
 // abandon gives up an attempt of this node's own, for good.
-func (p *promises) abandon(clusterID string) error {
+func (p *commitmentStore) abandon(clusterID string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.now.ClusterID != clusterID {
+	if p.current.ClusterID != clusterID {
 		return nil
 	}
-	return p.set(promise{Abandoned: append(slices.Clone(p.now.Abandoned), clusterID)})
+	return p.set(bootstrapCommitment{Abandoned: append(slices.Clone(p.current.Abandoned), clusterID)})
 }
 
 // release drops a promise to an asker that has abandoned it.
-func (p *promises) release(asker string, abandoned []string) error {
+func (p *commitmentStore) release(initiator string, abandoned []string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.now.Asker != asker || p.now.ClusterID == "" || !slices.Contains(abandoned, p.now.ClusterID) {
+	if p.current.Initiator != initiator || p.current.ClusterID == "" || !slices.Contains(abandoned, p.current.ClusterID) {
 		return nil
 	}
-	return p.set(promise{Abandoned: p.now.Abandoned})
+	return p.set(bootstrapCommitment{Abandoned: p.current.Abandoned})
 }
 
-func (p *promises) set(now promise) error {
-	now.Format = datadir.Format
-	if err := p.folder.Write(datadir.PromiseFile, now); err != nil {
+func (p *commitmentStore) set(c bootstrapCommitment) error {
+	c.Format = datadir.Format
+	if err := p.dir.Write(datadir.PromiseFile, c); err != nil {
 		return err
 	}
 	if err := p.ident.SetPromised(); err != nil {
 		return err
 	}
-	p.now = now
+	p.current = c
 	return nil
 }
 
-// foundingSet decides who founds a cluster: of the nodes that see each other
+// bootstrapSet decides who founds a cluster: of the nodes that see each other
 // and expect n, the n with the smallest IDs. nil while there are too few, or
 // one of them is not free.
-func foundingSet(self *nodepb.Peer, peers []*nodepb.Peer, n int) []*nodepb.Peer {
+func bootstrapSet(self *nodepb.Peer, peers []*nodepb.Peer, n int) []*nodepb.Peer {
 	if n < 1 {
 		return nil
 	}
@@ -142,9 +142,9 @@ func foundingSet(self *nodepb.Peer, peers []*nodepb.Peer, n int) []*nodepb.Peer 
 	return set
 }
 
-// knownToAll is the newest state version that all peers know: a cluster begins
+// commonPeerVersion is the newest state version that all peers know: a cluster begins
 // with one that each of its founders can apply.
-func knownToAll(peers []*nodepb.Peer) uint32 {
+func commonPeerVersion(peers []*nodepb.Peer) uint32 {
 	version := fsm.Version
 	for _, p := range peers {
 		version = min(version, max(1, p.MaxVersion))
@@ -152,31 +152,31 @@ func knownToAll(peers []*nodepb.Peer) uint32 {
 	return version
 }
 
-// founders is the set that this node should found a cluster with now, nil for
+// nextBootstrapSet is the set that this node should found a cluster with now, nil for
 // none. An attempt of its own goes on with the same set; if that does not come
 // together soon, it is given up so that those who promised are free for others.
-func (m *membership) founders(peers []*nodepb.Peer) ([]*nodepb.Peer, error) {
-	self, had := m.self(), m.promises.get()
-	if had.ClusterID == "" {
-		m.asked = time.Time{}
-		if set := foundingSet(self, peers, m.n.cfg.BootstrapExpect); set != nil && set[0].NodeId == self.NodeId {
+func (m *membership) nextBootstrapSet(peers []*nodepb.Peer) ([]*nodepb.Peer, error) {
+	self, current := m.self(), m.commitments.get()
+	if current.ClusterID == "" {
+		m.attemptStart = time.Time{}
+		if set := bootstrapSet(self, peers, m.n.cfg.BootstrapExpect); set != nil && set[0].NodeId == self.NodeId {
 			return set, nil
 		}
 		return nil, nil
 	}
-	if had.Asker != self.NodeId {
-		m.say("bound", "bound to a founding set; waiting for its founder", "founder", had.Asker, "members", had.Members)
+	if current.Initiator != self.NodeId {
+		m.logLimited("bound", "bound to a founding set; waiting for its founder", "founder", current.Initiator, "members", current.Members)
 		return nil, nil
 	}
-	if m.asked.IsZero() {
-		m.asked = time.Now()
+	if m.attemptStart.IsZero() {
+		m.attemptStart = time.Now()
 	}
-	if time.Since(m.asked) > attemptPatience {
-		m.n.log.Info("founding given up: its members did not come together", "members", had.Members)
-		return nil, m.promises.abandon(had.ClusterID)
+	if time.Since(m.attemptStart) > bootstrapTimeout {
+		m.n.log.Info("founding given up: its members did not come together", "members", current.Members)
+		return nil, m.commitments.abandon(current.ClusterID)
 	}
 	var set []*nodepb.Peer
-	for _, id := range had.Members {
+	for _, id := range current.Members {
 		i := slices.IndexFunc(peers, func(p *nodepb.Peer) bool { return p.NodeId == id })
 		switch {
 		case id == self.NodeId:
@@ -200,7 +200,7 @@ func (m *membership) checkNoCluster(ctx context.Context) error {
 	errs := make([]error, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
-		wg.Go(func() { errs[i] = m.greet(ctx, addr) })
+		wg.Go(func() { errs[i] = m.discoverAddr(ctx, addr) })
 	}
 	wg.Wait()
 	if slices.ContainsFunc(m.recent(), func(p *nodepb.Peer) bool { return p.ClusterId != "" }) {
@@ -213,34 +213,34 @@ func (m *membership) checkNoCluster(ctx context.Context) error {
 	return m.n.wrongSecret()
 }
 
-// found asks the set for its promises and founds the cluster. It returns false
+// bootstrapCluster asks the set for its promises and founds the cluster. It returns false
 // if it must be tried again, or another cluster joined.
-func (m *membership) found(ctx context.Context, set []*nodepb.Peer) (bool, error) {
-	want := promise{Asker: m.n.ident.ID}
+func (m *membership) bootstrapCluster(ctx context.Context, set []*nodepb.Peer) (bool, error) {
+	want := bootstrapCommitment{Initiator: m.n.ident.ID}
 	for _, p := range set {
 		want.Members = append(want.Members, p.NodeId)
 	}
-	want.Version = knownToAll(set)
+	want.Version = commonPeerVersion(set)
 	// An attempt that was interrupted is taken up again as it was.
-	if had := m.promises.get(); had.Asker == want.Asker && slices.Equal(had.Members, want.Members) {
-		want.ClusterID, want.Version = had.ClusterID, had.Version
-	} else if had.Asker == want.Asker {
-		if err := m.promises.abandon(had.ClusterID); err != nil {
+	if current := m.commitments.get(); current.Initiator == want.Initiator && slices.Equal(current.Members, want.Members) {
+		want.ClusterID, want.Version = current.ClusterID, current.Version
+	} else if current.Initiator == want.Initiator {
+		if err := m.commitments.abandon(current.ClusterID); err != nil {
 			return false, err
 		}
 	}
 	if want.ClusterID == "" {
 		want.ClusterID = newClusterID()
 	}
-	if err := m.promises.give(want); err != nil {
+	if err := m.commitments.commit(want); err != nil {
 		return false, nil // another one asked first
 	}
 	if len(set) > 1 {
-		if given, err := m.collect(ctx, want, set); !given || err != nil {
+		if given, err := m.collectCommitments(ctx, want, set); !given || err != nil {
 			return false, err
 		}
 	}
-	if err := m.bootstrap(ctx, want.Members); err != nil {
+	if err := m.writeFirstConfiguration(ctx, want.Members); err != nil {
 		return false, err
 	}
 	m.n.log.Info("cluster founded", "cluster", want.ClusterID, "members", want.Members)
@@ -252,49 +252,49 @@ func (m *membership) found(ctx context.Context, set []*nodepb.Peer) (bool, error
 	return true, nil
 }
 
-// collect asks all others of the set. One refusal ends the attempt for good.
-func (m *membership) collect(ctx context.Context, want promise, set []*nodepb.Peer) (bool, error) {
-	type answer struct {
+// collectCommitments asks all others of the set. One refusal ends the attempt for good.
+func (m *membership) collectCommitments(ctx context.Context, want bootstrapCommitment, set []*nodepb.Peer) (bool, error) {
+	type response struct {
 		peer  *nodepb.Peer
 		reply *nodepb.PromiseReply
 		err   error
 	}
-	answers := make(chan answer, len(set))
-	asked := 0
+	responses := make(chan response, len(set))
+	sent := 0
 	for _, p := range set {
 		if p.NodeId == m.n.ident.ID {
 			continue
 		}
-		asked++
+		sent++
 		go func() {
 			ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
 			defer cancel()
 			reply := &nodepb.PromiseReply{}
 			err := m.n.callAddr(ctx, p.Addr, p.NodeId, consensus.MethodPromise, &nodepb.PromiseRequest{ClusterId: want.ClusterID, Members: set}, reply)
-			answers <- answer{p, reply, err}
+			responses <- response{p, reply, err}
 		}()
 	}
 	given, refused := true, false
-	for range asked {
-		a := <-answers
+	for range sent {
+		a := <-responses
 		switch {
 		case a.err != nil:
 			given = false
-			m.say("promise/"+a.peer.NodeId, "no promise yet", "from", a.peer.NodeId, "err", a.err)
+			m.logLimited("promise/"+a.peer.NodeId, "no promise yet", "from", a.peer.NodeId, "err", a.err)
 		case !a.reply.Given:
 			given, refused = false, true
-			m.say("promise/"+a.peer.NodeId, "promise refused", "from", a.peer.NodeId, "why", a.reply.Reason)
+			m.logLimited("promise/"+a.peer.NodeId, "promise refused", "from", a.peer.NodeId, "why", a.reply.Reason)
 		}
 	}
 	if refused {
-		return false, m.promises.abandon(want.ClusterID)
+		return false, m.commitments.abandon(want.ClusterID)
 	}
 	return given, nil
 }
 
-// bootstrap writes the first configuration of raft, unless an interrupted
+// writeFirstConfiguration writes the first configuration of raft, unless an interrupted
 // attempt has.
-func (m *membership) bootstrap(ctx context.Context, members []string) error {
+func (m *membership) writeFirstConfiguration(ctx context.Context, members []string) error {
 	run := m.n.raft.Instance.Load()
 	if run == nil {
 		return errors.New("raft is not running")
@@ -319,19 +319,19 @@ func (m *membership) bootstrap(ctx context.Context, members []string) error {
 
 // handlePromise answers a founder.
 func (m *membership) handlePromise(_ context.Context, peer transport.Identity, q *nodepb.PromiseRequest) (*nodepb.PromiseReply, error) {
-	no := func(format string, args ...any) (*nodepb.PromiseReply, error) {
+	refuse := func(format string, args ...any) (*nodepb.PromiseReply, error) {
 		return &nodepb.PromiseReply{Reason: fmt.Sprintf(format, args...)}, nil
 	}
 	if mine := m.n.ident.ClusterID(); mine != "" {
 		if mine == q.ClusterId {
 			return &nodepb.PromiseReply{Given: true}, nil
 		}
-		return no("belongs to cluster %s", mine)
+		return refuse("belongs to cluster %s", mine)
 	}
 	if m.n.raft.HasState() {
-		return no("has state")
+		return refuse("has state")
 	}
-	want := promise{ClusterID: q.ClusterId, Asker: peer.NodeID, Version: knownToAll(q.Members)}
+	want := bootstrapCommitment{ClusterID: q.ClusterId, Initiator: peer.NodeID, Version: commonPeerVersion(q.Members)}
 	inSet := false
 	for _, p := range q.Members {
 		want.Members = append(want.Members, p.NodeId)
@@ -341,10 +341,10 @@ func (m *membership) handlePromise(_ context.Context, peer transport.Identity, q
 	case q.ClusterId == "" || !inSet || want.Members[0] != peer.NodeID || !slices.IsSorted(want.Members):
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "not a founding set of %s with this node in it", peer.NodeID)
 	case len(want.Members) != expect:
-		return no("expects %d nodes, not %d", expect, len(want.Members))
+		return refuse("expects %d nodes, not %d", expect, len(want.Members))
 	}
-	if err := m.promises.give(want); err != nil {
-		return no("%v", err)
+	if err := m.commitments.commit(want); err != nil {
+		return refuse("%v", err)
 	}
 	return &nodepb.PromiseReply{Given: true}, nil
 }

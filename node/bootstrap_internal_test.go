@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-func TestFoundingSet(t *testing.T) {
+func TestBootstrapSet(t *testing.T) {
 	peer := func(id string, expect uint32, promised, cluster string) *nodepb.Peer {
 		return &nodepb.Peer{NodeId: id, Expect: expect, PromisedTo: promised, ClusterId: cluster}
 	}
@@ -34,7 +34,7 @@ func TestFoundingSet(t *testing.T) {
 		{"one has promised itself to this attempt", peer("a", 2, "Y", ""), []*nodepb.Peer{peer("b", 2, "Y", "")}, 2, "a b"},
 	} {
 		var got []string
-		for _, p := range foundingSet(c.self, c.peers, c.n) {
+		for _, p := range bootstrapSet(c.self, c.peers, c.n) {
 			got = append(got, p.NodeId)
 		}
 		if s := strings.Join(got, " "); s != c.want {
@@ -45,33 +45,33 @@ func TestFoundingSet(t *testing.T) {
 
 // A promise is given once, survives a restart, and is free again only by proof
 // that its asker has given up.
-func TestPromises(t *testing.T) {
+func TestCommitment_SurvivesRestartUntilAbandoned(t *testing.T) {
 	dir := t.TempDir()
-	open := func() *promises {
+	open := func() *commitmentStore {
 		f := &datadir.Dir{Root: dir}
 		ident, err := datadir.OpenIdentity(f, "c", "k", false)
 		if err != nil {
 			t.Fatal(err)
 		}
-		p, err := openPromises(f, ident)
+		p, err := openCommitmentStore(f, ident)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return p
 	}
-	x := promise{ClusterID: "X", Asker: "a", Members: []string{"a", "b"}}
-	y := promise{ClusterID: "Y", Asker: "b", Members: []string{"b", "c"}}
-	if err := open().give(x); err != nil {
+	x := bootstrapCommitment{ClusterID: "X", Initiator: "a", Members: []string{"a", "b"}}
+	y := bootstrapCommitment{ClusterID: "Y", Initiator: "b", Members: []string{"b", "c"}}
+	if err := open().commit(x); err != nil {
 		t.Fatal(err)
 	}
 	p := open()
 	if got := fmt.Sprint(p.get().ClusterID, p.get().Members); got != "X[a b]" {
 		t.Errorf("after a restart the promise is %s", got)
 	}
-	if err := p.give(x); err != nil {
+	if err := p.commit(x); err != nil {
 		t.Errorf("the same promise again: %v", err)
 	}
-	if err := p.give(y); err == nil {
+	if err := p.commit(y); err == nil {
 		t.Error("a second promise was given")
 	}
 	if err := p.release("b", []string{"X"}); err != nil || p.get().ClusterID != "X" {
@@ -83,7 +83,7 @@ func TestPromises(t *testing.T) {
 	if err := p.release("a", []string{"W", "X"}); err != nil || p.get().ClusterID != "" {
 		t.Errorf("not released: %v", err)
 	}
-	if err := p.give(y); err != nil {
+	if err := p.commit(y); err != nil {
 		t.Errorf("a promise after the release: %v", err)
 	}
 	if err := p.abandon("Y"); err != nil {
@@ -96,15 +96,15 @@ func TestPromises(t *testing.T) {
 
 // A promise that is lost is not a node that is free, but one that belongs to a
 // cluster needs none any more.
-func TestPromises_Lost(t *testing.T) {
+func TestCommitment_FileLost(t *testing.T) {
 	f := &datadir.Dir{Root: t.TempDir()}
-	open := func() (*datadir.Identity, *promises, error) {
+	open := func() (*datadir.Identity, *commitmentStore, error) {
 		t.Helper()
 		ident, err := datadir.OpenIdentity(f, "", "k", false)
 		if err != nil {
 			t.Fatal(err)
 		}
-		p, err := openPromises(f, ident)
+		p, err := openCommitmentStore(f, ident)
 		return ident, p, err
 	}
 	lose := func() {
@@ -117,15 +117,15 @@ func TestPromises_Lost(t *testing.T) {
 	if err != nil {
 		t.Fatalf("without a promise: %v", err)
 	}
-	x := promise{ClusterID: "X", Asker: "a", Members: []string{"a", "b"}}
-	if err := p.give(x); err != nil {
+	x := bootstrapCommitment{ClusterID: "X", Initiator: "a", Members: []string{"a", "b"}}
+	if err := p.commit(x); err != nil {
 		t.Fatal(err)
 	}
 	lose()
 	if _, _, err = open(); !errors.Is(err, datadir.ErrDamaged) || !strings.Contains(err.Error(), "promise.json is missing, and this node has promised itself to a founding set") {
 		t.Fatalf("without the promise that was given: %v", err)
 	}
-	if err := f.Write(datadir.PromiseFile, promise{Format: datadir.Format, ClusterID: "X", Asker: "a"}); err != nil {
+	if err := f.Write(datadir.PromiseFile, bootstrapCommitment{Format: datadir.Format, ClusterID: "X", Initiator: "a"}); err != nil {
 		t.Fatal(err)
 	}
 	ident, p, err := open()
@@ -145,13 +145,13 @@ func TestPromises_Lost(t *testing.T) {
 }
 
 // Where the note can't be written no promise is given.
-func TestPromises_NotNoted(t *testing.T) {
+func TestCommitment_IdentityNotWritable(t *testing.T) {
 	f := &datadir.Dir{Root: t.TempDir()}
 	ident, err := datadir.OpenIdentity(f, "", "k", false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := openPromises(f, ident)
+	p, err := openCommitmentStore(f, ident)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +159,7 @@ func TestPromises_NotNoted(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if err := p.give(promise{ClusterID: "X", Asker: "a", Members: []string{"a", "b"}}); err == nil {
+		if err := p.commit(bootstrapCommitment{ClusterID: "X", Initiator: "a", Members: []string{"a", "b"}}); err == nil {
 			t.Error("a promise was given that a start without its file would not miss")
 		}
 	}

@@ -19,7 +19,7 @@ import (
 // Five nodes that expect three found one cluster, whatever is cut and whoever
 // crashes meanwhile: a promise is given once, and two sets of three out of five
 // have a node in common.
-func TestNode_FoundingUnderFaults(t *testing.T) {
+func TestBootstrap_UnderFaults(t *testing.T) {
 	seeds := uint64(40)
 	if testing.Short() {
 		seeds = 8
@@ -72,7 +72,7 @@ func TestNode_FoundingUnderFaults(t *testing.T) {
 
 // A node that has promised itself waits for its founder, and is free once that
 // one has given up.
-func TestNode_PromiseHolds(t *testing.T) {
+func TestBootstrap_CommitmentHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 9, Edit: func(i int, cfg *node.Config) { cfg.ID = fmt.Sprintf("n%d", i) }})
 		c.WaitReady()
@@ -105,7 +105,7 @@ func TestNode_PromiseHolds(t *testing.T) {
 // The founder dies between the term and the entry of the first configuration,
 // which raft writes one after the other. Its log is empty then, and raft says that
 // there is state: it founds on once it is started again.
-func TestNode_FounderDiesBeforeItsFirstEntry(t *testing.T) {
+func TestBootstrap_InitiatorDiesBeforeFirstEntry(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -165,7 +165,7 @@ func forget(t *testing.T, c *nodetest.Cluster, i int) {
 
 // Starting and stopping leaves nothing behind: no goroutine, no file handle,
 // and no more than one session in the state.
-func TestScenario_Lives(t *testing.T) {
+func TestScenario_RestartsLeakNothing(t *testing.T) {
 	t.Run("B-29_many_lives_leave_nothing", func(t *testing.T) {
 		lives := 500
 		if testing.Short() {
@@ -247,7 +247,7 @@ func TestNode_ShutdownInTime(t *testing.T) {
 
 // A second node on a folder is refused by name, before and after Run; the
 // folder is free again once the first has ended.
-func TestNode_FolderInUse(t *testing.T) {
+func TestDataDir_InUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 11})
 		c.WaitReady()

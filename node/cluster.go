@@ -51,7 +51,7 @@ func (n *Node) Propose(ctx context.Context, op fsm.Op, opts ...ProposeOption) (*
 		return nil, &consensus.ContextError{Err: fsm.Errorf(fsm.CodeNoQuorum, "not proposed"), Cause: err}
 	}
 	res, err := n.lease.Proposer.Propose(ctx, op, opts...)
-	return res, n.unled(err)
+	return res, n.explainNoLeader(err)
 }
 
 // KeepAliveResponse is the result of a confirmed keep-alive.
@@ -62,7 +62,7 @@ type KeepAliveResponse = session.KeepAliveResponse
 // its request. fsm.ErrSessionExpired: the session is gone.
 func (n *Node) KeepAlive(ctx context.Context, sessionID string) (KeepAliveResponse, error) {
 	a, err := n.lease.KeepAlives.Send(ctx, sessionID)
-	return a, n.unled(err)
+	return a, n.explainNoLeader(err)
 }
 
 // TrustedFor is how long a client may believe in a session of that TTL, from the
@@ -81,7 +81,7 @@ func (n *Node) Barrier(ctx context.Context) error {
 // Session waits for an open session of this node with trust left.
 func (n *Node) Session(ctx context.Context) (id string, err error) {
 	id, err = n.lease.Manager.Session(ctx)
-	return id, n.unled(err)
+	return id, n.explainNoLeader(err)
 }
 
 // SessionEnding is closed when the work under the session is told to stop. One

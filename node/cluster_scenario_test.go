@@ -28,8 +28,8 @@ func bubble(t *testing.T, name string, cfg nodetest.Config, f func(t *testing.T,
 	})
 }
 
-// TestScenario holds faults that users of such systems have reported.
-func TestScenario(t *testing.T) {
+// TestScenario_Cluster holds faults that users of such systems have reported.
+func TestScenario_Cluster(t *testing.T) {
 	bubble(t, "B-21_no_quorum_ends_in_time", nodetest.Config{Seed: 21}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		session, err := c.Node(0).Session(c.Context(5 * time.Second))
@@ -279,13 +279,13 @@ func TestScenario(t *testing.T) {
 		c.Crash(out)
 		// Another node comes up at its address, so it is taken for gone.
 		dir := c.Dir(out)
-		aside(t, dir)
+		moveAside(t, dir)
 		time.Sleep(2 * time.Second)
 		c.Start(out)
 		c.WaitReady()
 		c.Crash(out)
 		c.WaitVoters(3)
-		back(t, dir)
+		moveBack(t, dir)
 		term := c.Node(leader).Status().Term
 		c.Start(out)
 		c.WaitReady()
@@ -389,7 +389,7 @@ func TestScenario(t *testing.T) {
 
 // A follower's copy has what was committed within a round trip, not after the
 // commit timeout.
-func TestNode_NudgeLatency(t *testing.T) {
+func TestNode_FollowerLearnsCommitInOneRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 7})
 		c.Net.SetDefault(time.Millisecond, 0, 0) // one way

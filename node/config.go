@@ -91,7 +91,7 @@ type Config struct {
 	// node has no guard process.
 	Network transport.Network
 
-	seams *failpoint.Hooks
+	hooks *failpoint.Hooks
 }
 
 // Timing holds the durations of a node. Zero means the default in brackets.
@@ -212,8 +212,8 @@ func (c Config) withDefaults() Config {
 	if c.Network == nil {
 		c.Network = transport.OS()
 	}
-	if c.seams == nil {
-		c.seams = &noSeams
+	if c.hooks == nil {
+		c.hooks = &noHooks
 	}
 	return c
 }
@@ -289,20 +289,20 @@ func (c Config) checkAddrs() (errs []error) {
 		bad("Bind: %w", err)
 		return errs
 	}
-	told := bind
+	advertised := bind
 	if c.Advertise != "" {
-		if told, err = splitAddr(c.Advertise); err != nil {
+		if advertised, err = splitAddr(c.Advertise); err != nil {
 			bad("Advertise: %w", err)
 			return errs
 		}
-		if told == "" || isUnspecified(told) {
+		if advertised == "" || isUnspecified(advertised) {
 			bad("Advertise is %q: peers need an address or a name they can dial", c.Advertise)
 		}
-		if isLoopback(told) && !isLoopback(bind) {
+		if isLoopback(advertised) && !isLoopback(bind) {
 			bad("Advertise is %q while Bind is %q: peers on other machines can't reach a loopback address", c.Advertise, c.Bind)
 		}
 	}
-	if isLoopback(told) {
+	if isLoopback(advertised) {
 		for _, j := range c.Join {
 			if host, err := splitAddr(j); err == nil && isIP(host) && !isLoopback(host) {
 				bad("Advertise is %q while Join names %q: peers there can't reach a loopback address; set Bind or Advertise", cmp.Or(c.Advertise, c.Bind), j)

@@ -13,8 +13,7 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// TestChecklist holds behaviours of the systems this one re-creates.
-func TestChecklist(t *testing.T) {
+func TestTiming_ErrorsNameTheField(t *testing.T) {
 	fields := map[string]func(*node.Timing, time.Duration){
 		"SessionTTL":    func(c *node.Timing, d time.Duration) { c.SessionTTL = d },
 		"RenewInterval": func(c *node.Timing, d time.Duration) { c.RenewInterval = d },
@@ -24,88 +23,89 @@ func TestChecklist(t *testing.T) {
 		"KillTimeout":   func(c *node.Timing, d time.Duration) { c.KillTimeout = d },
 		"RaftTimeout":   func(c *node.Timing, d time.Duration) { c.RaftTimeout = d },
 	}
-	t.Run("020_every_timing_is_checked_by_name", func(t *testing.T) {
-		for name, set := range fields {
-			timing := node.Timing{}
-			set(&timing, -1)
-			if err := timing.Validate(); err == nil || !strings.Contains(err.Error(), name) {
-				t.Errorf("%s = -1: %v", name, err)
-			}
-			// Zero is the default here, and a sound one.
-			timing = node.Timing{}
-			set(&timing, 0)
-			if err := timing.Validate(); err != nil {
-				t.Errorf("%s = 0: %v", name, err)
+	for name, set := range fields {
+		timing := node.Timing{}
+		set(&timing, -1)
+		if err := timing.Validate(); err == nil || !strings.Contains(err.Error(), name) {
+			t.Errorf("%s = -1: %v", name, err)
+		}
+		// Zero is the default here, and a sound one.
+		timing = node.Timing{}
+		set(&timing, 0)
+		if err := timing.Validate(); err != nil {
+			t.Errorf("%s = 0: %v", name, err)
+		}
+	}
+}
+
+func TestTiming_DurationsMustFitTogether(t *testing.T) {
+	for _, c := range []struct {
+		timing  node.Timing
+		wantErr string // "" = sound
+	}{
+		{node.Timing{}, ""},
+		{node.Timing{RenewInterval: 10 * time.Second}, "RenewInterval is 10s: it must be shorter than SessionTTL (10s)"},
+		{node.Timing{RenewInterval: 6999 * time.Millisecond}, ""},
+		{node.Timing{RenewInterval: 7 * time.Second}, "lower RenewInterval to less than 7s"},
+		{node.Timing{Margin: 999 * time.Millisecond}, "it must be at least 1s"},
+		{node.Timing{SessionTTL: 1999 * time.Millisecond}, "it must lie between 2s and 1m0s"},
+		{node.Timing{SessionTTL: 61 * time.Second, Margin: 7 * time.Second}, "it must lie between 2s and 1m0s"},
+		{node.Timing{SessionTTL: 60 * time.Second, Margin: 6 * time.Second}, ""},
+		{node.Timing{RaftTimeout: 149 * time.Millisecond}, "it must be at least 150ms"},
+		{node.Timing{
+			SessionTTL: 2 * time.Second, RenewInterval: 400 * time.Millisecond, Margin: 200 * time.Millisecond,
+			StopBudget: 300 * time.Millisecond, RaftTimeout: 500 * time.Millisecond,
+		}, ""},
+		{node.Timing{
+			SessionTTL: 2 * time.Second, RenewInterval: 500 * time.Millisecond, Margin: 200 * time.Millisecond,
+			StopBudget: 300 * time.Millisecond, RaftTimeout: 500 * time.Millisecond,
+		}, "it must exceed RenewInterval + Margin + StopBudget + 2*RaftTimeout = 2s"},
+	} {
+		err := c.timing.Validate()
+		if c.wantErr == "" && err != nil || c.wantErr != "" && (err == nil || !strings.Contains(err.Error(), c.wantErr)) {
+			t.Errorf("%+v: %v, want %q", c.timing, err, c.wantErr)
+		}
+	}
+}
+
+func TestNew_ReportsAllConfigErrors(t *testing.T) {
+	dir := t.TempDir() + "/data"
+	_, err := node.New(node.Config{DataDir: dir, Voters: 2, Timing: node.Timing{Margin: -1}, Bind: "nowhere"})
+	if err == nil {
+		t.Fatal("a faulty configuration was taken")
+	}
+	for _, part := range []string{"Voters is 2", "Margin is -1ns", `Bind: "nowhere" is not host:port`} {
+		if !strings.Contains(err.Error(), part) {
+			t.Errorf("the error does not say %q: %v", part, err)
+		}
+	}
+	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("a refused configuration left a folder: %v", err)
+	}
+}
+
+func TestInstanceID_UniqueWithinProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{Nodes: 2, Seed: 1})
+		host, _ := os.Hostname()
+		a, b := c.Node(0).InstanceID(), c.Node(1).InstanceID()
+		for _, id := range []string{a, b} {
+			if !strings.HasPrefix(id, fmt.Sprintf("%s:%d:", host, os.Getpid())) {
+				t.Errorf("instance %q does not start with host and pid", id)
 			}
 		}
-	})
-	t.Run("021_sizes_fit_each_other", func(t *testing.T) {
-		for _, c := range []struct {
-			timing node.Timing
-			says   string // "" = sound
-		}{
-			{node.Timing{}, ""},
-			{node.Timing{RenewInterval: 10 * time.Second}, "RenewInterval is 10s: it must be shorter than SessionTTL (10s)"},
-			{node.Timing{RenewInterval: 6999 * time.Millisecond}, ""},
-			{node.Timing{RenewInterval: 7 * time.Second}, "lower RenewInterval to less than 7s"},
-			{node.Timing{Margin: 999 * time.Millisecond}, "it must be at least 1s"},
-			{node.Timing{SessionTTL: 1999 * time.Millisecond}, "it must lie between 2s and 1m0s"},
-			{node.Timing{SessionTTL: 61 * time.Second, Margin: 7 * time.Second}, "it must lie between 2s and 1m0s"},
-			{node.Timing{SessionTTL: 60 * time.Second, Margin: 6 * time.Second}, ""},
-			{node.Timing{RaftTimeout: 149 * time.Millisecond}, "it must be at least 150ms"},
-			{node.Timing{
-				SessionTTL: 2 * time.Second, RenewInterval: 400 * time.Millisecond, Margin: 200 * time.Millisecond,
-				StopBudget: 300 * time.Millisecond, RaftTimeout: 500 * time.Millisecond,
-			}, ""},
-			{node.Timing{
-				SessionTTL: 2 * time.Second, RenewInterval: 500 * time.Millisecond, Margin: 200 * time.Millisecond,
-				StopBudget: 300 * time.Millisecond, RaftTimeout: 500 * time.Millisecond,
-			}, "it must exceed RenewInterval + Margin + StopBudget + 2*RaftTimeout = 2s"},
-		} {
-			err := c.timing.Validate()
-			if c.says == "" && err != nil || c.says != "" && (err == nil || !strings.Contains(err.Error(), c.says)) {
-				t.Errorf("%+v: %v, want %q", c.timing, err, c.says)
-			}
+		if a == b {
+			t.Errorf("both are %q", a)
 		}
-	})
-	t.Run("022_the_engine_validates", func(t *testing.T) {
-		dir := t.TempDir() + "/data"
-		_, err := node.New(node.Config{DataDir: dir, Voters: 2, Timing: node.Timing{Margin: -1}, Bind: "nowhere"})
-		if err == nil {
-			t.Fatal("a faulty configuration was taken")
-		}
-		for _, part := range []string{"Voters is 2", "Margin is -1ns", `Bind: "nowhere" is not host:port`} {
-			if !strings.Contains(err.Error(), part) {
-				t.Errorf("the error does not say %q: %v", part, err)
-			}
-		}
-		if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("a refused configuration left a folder: %v", err)
-		}
-	})
-	t.Run("001_two_instances_of_a_process_differ", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			c := nodetest.New(t, nodetest.Config{Nodes: 2, Seed: 1})
-			host, _ := os.Hostname()
-			a, b := c.Node(0).InstanceID(), c.Node(1).InstanceID()
-			for _, id := range []string{a, b} {
-				if !strings.HasPrefix(id, fmt.Sprintf("%s:%d:", host, os.Getpid())) {
-					t.Errorf("instance %q does not start with host and pid", id)
-				}
-			}
-			if a == b {
-				t.Errorf("both are %q", a)
-			}
-		})
 	})
 }
 
 func TestConfig_Validate(t *testing.T) {
 	key := make([]byte, 32)
 	for _, c := range []struct {
-		name string
-		edit func(*node.Config)
-		says string // "" = sound
+		name    string
+		edit    func(*node.Config)
+		wantErr string // "" = sound
 	}{
 		{"the default", func(*node.Config) {}, ""},
 		{"no folder", func(c *node.Config) { c.DataDir = "" }, "DataDir is empty"},
@@ -126,8 +126,8 @@ func TestConfig_Validate(t *testing.T) {
 		cfg := node.Config{DataDir: "data"}
 		c.edit(&cfg)
 		err := cfg.Validate()
-		if c.says == "" && err != nil || c.says != "" && (err == nil || !strings.Contains(err.Error(), c.says)) {
-			t.Errorf("%s: %v, want %q", c.name, err, c.says)
+		if c.wantErr == "" && err != nil || c.wantErr != "" && (err == nil || !strings.Contains(err.Error(), c.wantErr)) {
+			t.Errorf("%s: %v, want %q", c.name, err, c.wantErr)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 // A copy in the place of the original is refused. Said to be moved, it starts and
 // proves nothing: the former session runs out by itself.
-func TestCopies_Moved(t *testing.T) {
+func TestDataDirCopy_NeedsMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		moved := false
 		c := nodetest.New(t, nodetest.Config{Seed: 51, Edit: func(_ int, cfg *node.Config) { cfg.Moved = moved }})
@@ -48,11 +48,11 @@ func TestCopies_Moved(t *testing.T) {
 // A copy that starts while the original is unreachable is kept out while it has
 // the same boot number, and shuts the original out once it has a larger one.
 // Who is out says why.
-func TestCopies_Rival(t *testing.T) {
+func TestDataDirCopy_ConflictsWithOriginal(t *testing.T) {
 	for name, leads := range map[string]bool{"leader": true, "follower": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				log := &logBook{}
+				log := &logBuffer{}
 				c := nodetest.New(t, nodetest.Config{Seed: 52, Log: slog.New(slog.NewTextHandler(log, nil)), Edit: func(i int, cfg *node.Config) {
 					cfg.Moved = i == 3
 				}})
@@ -111,9 +111,9 @@ func TestCopies_Rival(t *testing.T) {
 // A namesake of another cluster is no copy of anything: the refusals say that the
 // clusters differ, and nobody is told to remove a folder. One that has no cluster
 // yet learns that its ID is taken.
-func TestCopies_Namesake(t *testing.T) {
+func TestDuplicateID_InAnotherCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log := &logBook{}
+		log := &logBuffer{}
 		var join []string
 		expect := 1
 		c := nodetest.New(t, nodetest.Config{

@@ -14,7 +14,7 @@ import (
 
 // A data folder that goes away under a running node ends it, and Run says so:
 // open files go on taking what would not be there at the next start.
-func TestFolder_GoneUnderRunningNode(t *testing.T) {
+func TestDataDir_RemovedUnderRunningNode(t *testing.T) {
 	for name, tc := range map[string]struct {
 		harm func(t *testing.T, dir string)
 		want string

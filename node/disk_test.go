@@ -109,7 +109,7 @@ func readOnlyLeader(t *testing.T) {
 		run, err := n.Begin(s.Context(time.Second), "k", token)
 		must(t, err)
 		s.victim.Store(int32(leader))
-		s.tell(func(step node.Failpoint) error {
+		s.setStepHook(func(step node.Failpoint) error {
 			if step == node.StepLogWrite {
 				return syscall.EROFS
 			}
@@ -213,7 +213,7 @@ func TestDisk_FullAtStartIsNoDamage(t *testing.T) {
 		s := newSnapshotting(t, 1)
 		s.Crash(0)
 		s.victim.Store(0)
-		s.tell(func(step node.Failpoint) error {
+		s.setStepHook(func(step node.Failpoint) error {
 			if step == node.StepLogMove {
 				return syscall.ENOSPC
 			}

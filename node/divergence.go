@@ -95,7 +95,7 @@ func (n *Node) fetchChecksums(ctx context.Context, own checksum.History, voters 
 func (n *Node) reportMismatch(peer string, revision uint64) {
 	n.log.Error("replicas differ", "peer", peer, "revision", revision)
 	n.metrics.mismatches.Inc()
-	if hook := failpoint.Internal(n.cfg.seams).Diverged; hook != nil {
+	if hook := failpoint.Internal(n.cfg.hooks).Diverged; hook != nil {
 		hook(fmt.Errorf("replicas of %s and %s differ at revision %d", n.ident.ID, peer, revision))
 	}
 }
@@ -104,11 +104,11 @@ func (n *Node) reportMismatch(peer string, revision uint64) {
 // leases, and keeps the node from starting on this data directory again.
 func (n *Node) stopDiverged(reason string) error {
 	record := datadir.DivergedRecord{Format: datadir.Format, Reason: reason}
-	err := record.Err(n.folder.Root)
+	err := record.Err(n.dataDir.Root)
 	n.fail(err)
 	n.lease.Manager.Leave(fsm.Errorf(fsm.CodeClosing, "%s", reason))
 	n.lease.Manager.FinishAll()
-	if err := n.folder.Write(datadir.DivergedFile, record); err != nil {
+	if err := n.dataDir.Write(datadir.DivergedFile, record); err != nil {
 		n.log.Error("cannot mark the data directory as diverged", "err", err)
 	}
 	return err

@@ -21,8 +21,8 @@ func (n *Node) ApplyRaw(ctx context.Context, data []byte) error {
 // RestartRaft has raft restarted in the process, and waits for it.
 func (n *Node) RestartRaft(why string) error { return n.raft.Restart(why) }
 
-// Wedge has the leader's loop restart raft.
-func (n *Node) Wedge(why string) { n.raft.RequestRestart(why) }
+// RequestRaftRestart has the leader's loop restart raft.
+func (n *Node) RequestRaftRestart(why string) { n.raft.RequestRestart(why) }
 
 // ReadArtifactAs has the node answer a call for a chunk by whoever peer is.
 func (n *Node) ReadArtifactAs(ctx context.Context, peer transport.Identity, q *nodepb.ReadArtifactRequest) (*nodepb.ReadArtifactReply, error) {

@@ -20,36 +20,36 @@ import (
 var ErrNoGuard = errors.New("commands are refused without a guard")
 
 var (
-	errSeams   = errors.New("a test reaches into the node")
-	errNetwork = errors.New("a guard can't reach peers through Config.Network")
+	errTestHooks = errors.New("a test reaches into the node")
+	errNetwork   = errors.New("a guard can't reach peers through Config.Network")
 )
 
 // guardCloseLimit bounds the end of the guard, beyond what its commands have
 // for theirs. None is left by then, unless one does not die.
 const guardCloseLimit = 2 * time.Second
 
-// warding is the node's part in its guard process: it starts it, tells it at
+// guardClient is the node's part in its guard process: it starts it, tells it at
 // every confirmed keep-alive until when commands may run and what to close
 // should this process die, and ends it.
-type warding struct {
-	n     *Node
-	stood chan struct{} // closed when guard and why are known
-	guard *guard.Guard  // nil: there is none
-	why   error         // why there is none
+type guardClient struct {
+	n           *Node
+	started     chan struct{} // closed when guard and why are known
+	guard       *guard.Guard  // nil: there is none
+	unavailable error         // why there is none
 
 	mu  sync.Mutex
 	fed chan struct{} // closed at the next feed
 }
 
-func newWarding(n *Node) *warding {
-	return &warding{n: n, stood: make(chan struct{}), fed: make(chan struct{})}
+func newGuardClient(n *Node) *guardClient {
+	return &guardClient{n: n, started: make(chan struct{}), fed: make(chan struct{})}
 }
 
-// unguarded tells why a node of this configuration has no guard, nil if it has.
-func (c Config) unguarded() error {
+// guardUnavailable tells why a node of this configuration has no guard, nil if it has.
+func (c Config) guardUnavailable() error {
 	switch {
-	case c.seams != &noSeams:
-		return errSeams
+	case c.hooks != &noHooks:
+		return errTestHooks
 	case c.Network != transport.OS():
 		return errNetwork
 	}
@@ -58,45 +58,45 @@ func (c Config) unguarded() error {
 
 // start starts the guard. It comes before everything else of the node: the
 // session may only be opened when it is known what an earlier start has left.
-func (w *warding) start(context.Context) (err error) {
-	defer close(w.stood)
-	cfg, log := w.n.cfg, w.n.log
-	switch w.why = cfg.unguarded(); {
-	case w.why == nil:
-		w.guard, w.why = guard.Start(guard.Config{Dir: cfg.DataDir, StopBudget: cfg.Timing.StopBudget, Logger: log})
-		return w.why
-	case errors.Is(w.why, errSeams):
-	case errors.Is(w.why, guard.ErrNoMain), errors.Is(w.why, guard.ErrUnsupported), errors.Is(w.why, errNetwork):
+func (g *guardClient) start(context.Context) (err error) {
+	defer close(g.started)
+	cfg, log := g.n.cfg, g.n.log
+	switch g.unavailable = cfg.guardUnavailable(); {
+	case g.unavailable == nil:
+		g.guard, g.unavailable = guard.Start(guard.Config{Dir: cfg.DataDir, StopBudget: cfg.Timing.StopBudget, Logger: log})
+		return g.unavailable
+	case errors.Is(g.unavailable, errTestHooks):
+	case errors.Is(g.unavailable, guard.ErrNoMain), errors.Is(g.unavailable, guard.ErrUnsupported), errors.Is(g.unavailable, errNetwork):
 		log.Warn("no guard process: if this process crashes, what it holds is free only after the session's TTL or the restart, and commands are refused",
-			"why", w.why, "ttl", cfg.Timing.SessionTTL)
+			"why", g.unavailable, "ttl", cfg.Timing.SessionTTL)
 	}
 	return nil
 }
 
 // stop ends the guard. The session has been seen to before.
-func (w *warding) stop() error {
-	if w.guard == nil {
+func (g *guardClient) stop() error {
+	if g.guard == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), guardCloseLimit+w.n.cfg.Timing.StopBudget)
+	ctx, cancel := context.WithTimeout(context.Background(), guardCloseLimit+g.n.cfg.Timing.StopBudget)
 	defer cancel()
-	return w.guard.Close(ctx)
+	return g.guard.Close(ctx)
 }
 
 // run feeds the guard until ctx ends. What was fed last holds from then on: the
 // guard stops the commands at its instants, whatever becomes of the node.
-func (w *warding) run(ctx context.Context) error {
-	if w.guard == nil {
+func (g *guardClient) run(ctx context.Context) error {
+	if g.guard == nil {
 		<-ctx.Done()
 		return nil
 	}
-	var last ward
+	var last guardUpdate
 	for {
-		joined, reloaded := w.n.members.changed(), w.n.creds.changes.Wait()
-		id, stopAt, moved := w.n.lease.Manager.Deadline()
+		joined, reloaded := g.n.members.changed(), g.n.creds.changes.Wait()
+		id, stopAt, moved := g.n.lease.Manager.Deadline()
 		if id != "" {
-			if next := (ward{id, stopAt, w.rpc()}); !next.same(last) {
-				w.feed(next)
+			if next := (guardUpdate{id, stopAt, g.rpc()}); !next.same(last) {
+				g.feed(next)
 				last = next
 			}
 		}
@@ -110,24 +110,24 @@ func (w *warding) run(ctx context.Context) error {
 	}
 }
 
-// ward is what the guard is told.
-type ward struct {
+// guardUpdate is what the guard is told.
+type guardUpdate struct {
 	session string
 	stopAt  time.Duration // on the node's clock
 	rpc     *guard.RPC
 }
 
-func (a ward) same(b ward) bool {
+func (a guardUpdate) same(b guardUpdate) bool {
 	return a.session == b.session && a.stopAt == b.stopAt && reflect.DeepEqual(a.rpc, b.rpc)
 }
 
 // feed hands a ward to the guard, whose instants are those of the kernel's clock.
-func (w *warding) feed(next ward) {
-	cfg := w.n.cfg.Timing
+func (g *guardClient) feed(next guardUpdate) {
+	cfg := g.n.cfg.Timing
 	// The guard's clock is read first: a pause between the two makes the instant
 	// too early, never too late.
 	now := guard.BootTime()
-	left := next.stopAt - w.n.clock.Boot()
+	left := next.stopAt - g.n.clock.Boot()
 	if left <= 0 {
 		return
 	}
@@ -136,19 +136,19 @@ func (w *warding) feed(next ward) {
 	if len(next.rpc.Peers) > 0 {
 		f.Session = &guard.Session{ID: next.session, TTL: cfg.SessionTTL, RPC: next.rpc}
 	}
-	if err := w.guard.Feed(f); err != nil {
-		w.n.log.Warn("guard not told of the session", "err", err)
+	if err := g.guard.Feed(f); err != nil {
+		g.n.log.Warn("guard not told of the session", "err", err)
 		return
 	}
-	w.mu.Lock()
-	close(w.fed)
-	w.fed = make(chan struct{})
-	w.mu.Unlock()
+	g.mu.Lock()
+	close(g.fed)
+	g.fed = make(chan struct{})
+	g.mu.Unlock()
 }
 
 // rpc is how the guard closes the session: through any peer, in the node's name.
-func (w *warding) rpc() *guard.RPC {
-	n := w.n
+func (g *guardClient) rpc() *guard.RPC {
+	n := g.n
 	r := &guard.RPC{
 		ClusterID: n.ClusterID(), NodeID: n.ID(), Boot: n.Boot(), Nonce: n.Nonce(), Addr: n.advertised(), GossipKey: n.cfg.GossipKey,
 		SameUser: n.cfg.sameUserOnly(),
@@ -174,10 +174,10 @@ func (w *warding) rpc() *guard.RPC {
 }
 
 // nextFeed is closed once the guard has been fed anew.
-func (w *warding) nextFeed() <-chan struct{} {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.fed
+func (g *guardClient) nextFeed() <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.fed
 }
 
 // Spawn runs a command under the node's guard process, which ends it, with
@@ -190,24 +190,24 @@ func (w *warding) nextFeed() <-chan struct{} {
 // command to run, until ctx ends. ErrNoGuard is in its error where the node has
 // none: guard.Main was not called first thing in main, or the system has no guards.
 func (n *Node) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) {
-	w := n.guard
+	g := n.guard
 	select {
-	case <-w.stood:
+	case <-g.started:
 	default:
 		select {
-		case <-w.stood:
+		case <-g.started:
 		case <-n.life.closing:
 			return nil, errStopped
 		case <-ctx.Done():
 			return nil, consensus.Canceled(ctx, "the node has not been started")
 		}
 	}
-	if w.guard == nil {
-		return nil, fmt.Errorf("%w: %w", ErrNoGuard, w.why)
+	if g.guard == nil {
+		return nil, fmt.Errorf("%w: %w", ErrNoGuard, g.unavailable)
 	}
 	for {
-		fed := w.nextFeed()
-		p, err := w.guard.Spawn(ctx, s)
+		fed := g.nextFeed()
+		p, err := g.guard.Spawn(ctx, s)
 		if !errors.Is(err, guard.ErrNotFed) {
 			return p, err
 		}

@@ -33,33 +33,33 @@ func TestProcess_Crash(t *testing.T) {
 	follower, other, leader := all[0], all[1], all[2]
 	_ = other
 	follower.work()
-	first := follower.says("began").Token
+	first := follower.awaitReport("began").Token
 	_, left := follower.theGuard()
 	leader.work()
 	awaitWaiter(t, leader)
 
 	died := follower.kill()
-	next := leader.says("began")
-	took(t, "follower killed", died, next)
+	next := leader.awaitReport("began")
+	checkTakeover(t, "follower killed", died, next)
 	if next.Token <= first {
 		t.Errorf("token %d after %d", next.Token, first)
 	}
 	awaitExit(t, left)
-	follower.guardSpoke()
+	follower.awaitGuardLog()
 
 	again := startProgram(t, programRole, follower.s)
-	again.says("ready")
+	again.awaitReport("ready")
 	again.work()
 	awaitWaiter(t, again)
 	_, left = leader.theGuard()
 	died = leader.kill()
-	took(t, "leader killed", died, again.says("began"))
+	checkTakeover(t, "leader killed", died, again.awaitReport("began"))
 	awaitExit(t, left)
-	leader.guardSpoke()
+	leader.awaitGuardLog()
 }
 
 // took prints a gap and holds it against soon.
-func took(t *testing.T, what string, died time.Duration, next said) {
+func checkTakeover(t *testing.T, what string, died time.Duration, next report) {
 	t.Helper()
 	gap := next.At - died
 	t.Logf("%s: the successor ran after %v", what, gap.Round(100*time.Microsecond))
@@ -68,8 +68,8 @@ func took(t *testing.T, what string, died time.Duration, next said) {
 	}
 }
 
-// guardSpoke holds what the guard of a dead program has written against the program's level and format.
-func (p *program) guardSpoke() {
+// awaitGuardLog holds what the guard of a dead program has written against the program's level and format.
+func (p *program) awaitGuardLog() {
 	p.t.Helper()
 	spoke := `msg="guard: owner died`
 	if p.s.LogJSON {
@@ -86,7 +86,7 @@ func TestProcess_CrashWithGuard(t *testing.T) {
 	all := startPrograms(t, nil)
 	holder, next := all[0], all[2]
 	holder.work()
-	holder.says("began")
+	holder.awaitReport("began")
 	next.work()
 	awaitWaiter(t, next)
 	pid, left := holder.theGuard()
@@ -98,8 +98,8 @@ func TestProcess_CrashWithGuard(t *testing.T) {
 	<-holder.done
 	again := startProgram(t, programRole, holder.s)
 	at := guard.BootTime()
-	took(t, "program and guard killed, restarted", at, next.says("began"))
-	again.says("ready")
+	checkTakeover(t, "program and guard killed, restarted", at, next.awaitReport("began"))
+	again.awaitReport("ready")
 }
 
 // A graceful leave hands over and leaves no guard behind.
@@ -107,7 +107,7 @@ func TestProcess_Leave(t *testing.T) {
 	all := startPrograms(t, nil)
 	holder, next := all[0], all[1]
 	holder.work()
-	holder.says("began")
+	holder.awaitReport("began")
 	next.work()
 	awaitWaiter(t, next)
 	pid, left := holder.theGuard()
@@ -115,8 +115,8 @@ func TestProcess_Leave(t *testing.T) {
 	if err := holder.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	next.says("began")
-	if line := holder.says("left"); line.Err != "<nil>" {
+	next.awaitReport("began")
+	if line := holder.awaitReport("left"); line.Err != "<nil>" {
 		t.Errorf("Run returned %s", line.Err)
 	}
 	awaitExit(t, left)
@@ -132,22 +132,22 @@ func TestProcess_Command(t *testing.T) {
 	all := startPrograms(t, func(s *settings) { s.Command = true })
 	holder, next := all[0], all[1]
 	holder.work()
-	holder.says("began")
+	holder.awaitReport("began")
 	next.work()
 	awaitWaiter(t, next)
 	died := holder.kill()
-	took(t, "program with a command killed", died, next.says("began"))
+	checkTakeover(t, "program with a command killed", died, next.awaitReport("began"))
 }
 
 // A program that never called guard.Main works. It says what that costs, and refuses commands.
 func TestProcess_Unguarded(t *testing.T) {
 	s := settings{ID: "n1", Dir: t.TempDir(), Bind: "127.0.0.1:0", TTL: 10 * time.Second, Lock: filepath.Join(t.TempDir(), "observer")}
 	p := startProgram(t, unguardedRole, s)
-	p.says("ready")
+	p.awaitReport("ready")
 	p.work()
-	p.says("began")
-	p.logs("no guard process: if this process crashes, what it holds is free only after the session's TTL or the restart, and commands are refused")
-	p.logs("guard.Main")
+	p.awaitReport("began")
+	p.awaitLog("no guard process: if this process crashes, what it holds is free only after the session's TTL or the restart, and commands are refused")
+	p.awaitLog("guard.Main")
 	if pids := p.guards(); len(pids) != 0 {
 		t.Errorf("there are guards: %v", pids)
 	}
@@ -156,7 +156,7 @@ func TestProcess_Unguarded(t *testing.T) {
 
 	s.Command = true
 	p = startProgram(t, unguardedRole, s)
-	p.says("ready")
+	p.awaitReport("ready")
 	p.work()
 	if line := p.refused(); !strings.Contains(line.Err, "commands are refused without a guard") || !strings.Contains(line.Err, "guard.Main") {
 		t.Errorf("refused with %q", line.Err)
@@ -247,7 +247,7 @@ func TestNode_Guards(t *testing.T) {
 // awaitWaiter waits until the program's instance stands in the queue of the work.
 func awaitWaiter(t *testing.T, p *program) {
 	t.Helper()
-	p.says("queued")
+	p.awaitReport("queued")
 }
 
 // residentMemory is a line of the process's status.

@@ -70,13 +70,13 @@ func (n *Node) checkPeerID(ctx context.Context, peer transport.Identity) error {
 		return nil
 	}
 	// A node that accepts no new connections may still answer raft on an old one.
-	if now, _ := n.book.Lookup(peer.NodeID); now == known && n.answeredSince(peer.NodeID, began) {
+	if now, _ := n.book.Lookup(peer.NodeID); now == known && n.respondedSince(peer.NodeID, began) {
 		return fsm.Errorf(fsm.CodeNotReady, "node %s at %s still answers the leader", peer.NodeID, known.Addr)
 	}
 	return ctx.Err()
 }
 
-func (n *Node) answeredSince(id string, since time.Time) bool {
+func (n *Node) respondedSince(id string, since time.Time) bool {
 	run := n.raft.Instance.Load()
 	if run == nil {
 		return false
@@ -126,9 +126,9 @@ func (n *Node) checkOwnID(ctx context.Context, addr string) error {
 	return nil
 }
 
-// mustYield reports whether a refused handshake shows that this process duplicates
+// mustExit reports whether a refused handshake shows that this process duplicates
 // other and must exit. A process that the cluster has accepted never exits.
-func (n *Node) mustYield(e *transport.RefusedError, self, other transport.Identity) bool {
+func (n *Node) mustExit(e *transport.RefusedError, self, other transport.Identity) bool {
 	select {
 	case <-n.life.ready:
 		return false
@@ -160,13 +160,13 @@ func (n *Node) undoMove(cause error) {
 	}
 }
 
-// rivalMemory is for how long a refusal explains that no leader is known: a node
+// idConflictMemory is for how long a refusal explains that no leader is known: a node
 // without one greets its peers every few seconds.
-const rivalMemory = 15 * time.Second
+const idConflictMemory = 15 * time.Second
 
-// rival is another process that goes by this node's ID, as far as this node was
+// idConflict is another process that goes by this node's ID, as far as this node was
 // told: by peers that prefer it, or by itself.
-type rival struct {
+type idConflict struct {
 	mu   sync.Mutex
 	last transport.Identity
 	at   time.Time // when it was told of last; zero = never
@@ -174,10 +174,10 @@ type rival struct {
 	superseded sync.Once // a later generation has been met
 }
 
-// refused is told of every greeting that ended in a refusal.
-func (n *Node) refused(e *transport.RefusedError) {
+// handleRefusal is told of every greeting that ended in a refusal.
+func (n *Node) handleRefusal(e *transport.RefusedError) {
 	if e.Refusal == transport.RefusedOtherCluster {
-		n.metGeneration(e.Peer)
+		n.checkGeneration(e.Peer)
 	}
 	self := n.identity()
 	other := e.Known
@@ -187,7 +187,7 @@ func (n *Node) refused(e *transport.RefusedError) {
 	if other.NodeID != self.NodeID || other.Nonce == self.Nonce {
 		return
 	}
-	if n.mustYield(e, self, other) {
+	if n.mustExit(e, self, other) {
 		n.fail(duplicateError(duplicateMessage(self, other)))
 		return
 	}
@@ -197,29 +197,29 @@ func (n *Node) refused(e *transport.RefusedError) {
 	if self.ClusterID != "" && (other.ClusterID != self.ClusterID || other.Boot < self.Boot) {
 		return // a namesake that nobody takes for this node, or an older start of it: who meets it says so
 	}
-	r := &n.rival
+	r := &n.conflict
 	r.mu.Lock()
-	news := r.last.Nonce != other.Nonce || r.at.IsZero()
+	isNew := r.last.Nonce != other.Nonce || r.at.IsZero()
 	r.last, r.at = other, time.Now()
 	r.mu.Unlock()
-	if news {
-		n.log.Error("another process has this node's ID", "what", rivalWords(self, other), "told_by", e.PeerAddr)
+	if isNew {
+		n.log.Error("another process has this node's ID", "what", idConflictMessage(self, other), "told_by", e.PeerAddr)
 	}
 }
 
-// shutOut says why peers don't speak to this node, "" if none has said of late
+// idConflictReason says why peers don't speak to this node, "" if none has said of late
 // that there is another.
-func (n *Node) shutOut() string {
-	r := &n.rival
+func (n *Node) idConflictReason() string {
+	r := &n.conflict
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.at.IsZero() || time.Since(r.at) > rivalMemory {
+	if r.at.IsZero() || time.Since(r.at) > idConflictMemory {
 		return ""
 	}
-	return rivalWords(n.identity(), r.last)
+	return idConflictMessage(n.identity(), r.last)
 }
 
-func rivalWords(self, other transport.Identity) string {
+func idConflictMessage(self, other transport.Identity) string {
 	const remedy = "stop both, remove both folders and start an empty one, which joins as a new node"
 	if other.Boot == self.Boot {
 		return fmt.Sprintf("another process with boot %d of this node ID is at %s: there is a copy of this data folder; %s", other.Boot, other.Addr, remedy)

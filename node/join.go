@@ -26,19 +26,19 @@ import (
 )
 
 const (
-	discoverTimeout  = 2 * time.Second // one question to one peer
-	discoverPatience = 200 * time.Millisecond
-	joinTimeout      = 5 * time.Second
-	peerMemory       = 5 * time.Second // how long a peer that spoke counts as seen
-	joinWaitMin      = 20 * time.Millisecond
-	joinWaitMax      = 2 * time.Second
-	sayInterval      = 10 * time.Second
+	discoverTimeout = 2 * time.Second // one question to one peer
+	discoverWait    = 200 * time.Millisecond
+	joinTimeout     = 5 * time.Second
+	peerMemory      = 5 * time.Second // how long a peer that spoke counts as seen
+	joinWaitMin     = 20 * time.Millisecond
+	joinWaitMax     = 2 * time.Second
+	logInterval     = 10 * time.Second
 )
 
 func newClusterID() string { return uuid.NewString() }
 
-// belong returns once the node belongs to a cluster. It tries for ever.
-func (m *membership) belong(ctx context.Context) error {
+// joinOrBootstrap returns once the node belongs to a cluster. It tries for ever.
+func (m *membership) joinOrBootstrap(ctx context.Context) error {
 	if err := m.resume(ctx); err != nil || m.n.ident.ClusterID() != "" {
 		return err
 	}
@@ -65,9 +65,9 @@ func (m *membership) belong(ctx context.Context) error {
 // resume takes up what an earlier start left: a founder that had written the
 // configuration but not its own cluster ID founds on.
 func (m *membership) resume(context.Context) error {
-	had := m.promises.get()
-	if m.n.ident.ClusterID() == "" && had.Asker == m.n.ident.ID && had.ClusterID != "" && m.n.raft.HasState() {
-		if err := m.adopt(had.ClusterID); err != nil {
+	current := m.commitments.get()
+	if m.n.ident.ClusterID() == "" && current.Initiator == m.n.ident.ID && current.ClusterID != "" && m.n.raft.HasState() {
+		if err := m.adopt(current.ClusterID); err != nil {
 			return err
 		}
 	}
@@ -88,13 +88,13 @@ func (m *membership) attempt(ctx context.Context) error {
 		if p.ClusterId == "" {
 			continue
 		}
-		if had := m.promises.get(); had.ClusterID != "" && had.Asker == m.n.ident.ID {
+		if current := m.commitments.get(); current.ClusterID != "" && current.Initiator == m.n.ident.ID {
 			// There is a cluster already: this one must not come to life.
-			if err := m.promises.abandon(had.ClusterID); err != nil {
+			if err := m.commitments.abandon(current.ClusterID); err != nil {
 				return err
 			}
-		} else if had.ClusterID != "" {
-			m.say("bound", "bound to a founding set; waiting for its founder", "founder", had.Asker, "members", had.Members)
+		} else if current.ClusterID != "" {
+			m.logLimited("bound", "bound to a founding set; waiting for its founder", "founder", current.Initiator, "members", current.Members)
 			continue
 		}
 		if err := m.join(ctx, p); errors.Is(err, ErrDuplicateID) {
@@ -102,28 +102,28 @@ func (m *membership) attempt(ctx context.Context) error {
 			<-ctx.Done()
 			return err
 		} else if err != nil {
-			m.block(err)
+			m.setBlocked(err)
 			continue
 		}
 		return nil
 	}
-	set, err := m.founders(peers)
+	set, err := m.nextBootstrapSet(peers)
 	if err != nil {
 		return err
 	}
 	if set != nil {
 		err := m.checkNoCluster(ctx)
-		if m.block(err); err == nil {
-			_, err := m.found(ctx, set)
+		if m.setBlocked(err); err == nil {
+			_, err := m.bootstrapCluster(ctx, set)
 			return err
 		}
 	}
-	m.say("wait", "waiting for a cluster", "why", m.whyNoCluster())
+	m.logLimited("wait", "waiting for a cluster", "why", m.whyNoCluster())
 	return nil
 }
 
-// block notes why the node could not join or bootstrap.
-func (m *membership) block(err error) {
+// setBlocked notes why the node could not join or bootstrap.
+func (m *membership) setBlocked(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.blocked = err
@@ -131,7 +131,7 @@ func (m *membership) block(err error) {
 
 // whyNoCluster says what the node waits for.
 func (m *membership) whyNoCluster() string {
-	peers, had := m.recent(), m.promises.get()
+	peers, current := m.recent(), m.commitments.get()
 	m.mu.Lock()
 	last, blocked := m.lastErr, m.blocked
 	m.mu.Unlock()
@@ -153,8 +153,8 @@ func (m *membership) whyNoCluster() string {
 		return fmt.Sprintf("the node belongs to no cluster yet: %v", blocked)
 	case expect > 0 && free >= expect:
 		return fmt.Sprintf("the node belongs to no cluster yet: all %d founding nodes are seen; the one with the lowest ID bootstraps the cluster, or its status says why not; last error: %s", expect, errText(last))
-	case expect > 0 && had.ClusterID != "" && had.Asker != m.n.ident.ID:
-		return fmt.Sprintf("the node belongs to no cluster yet: it waits for node %s, which began to found one; start that again", had.Asker)
+	case expect > 0 && current.ClusterID != "" && current.Initiator != m.n.ident.ID:
+		return fmt.Sprintf("the node belongs to no cluster yet: it waits for node %s, which began to found one; start that again", current.Initiator)
 	case expect > 0:
 		return fmt.Sprintf("the node belongs to no cluster yet: %d of %d founding nodes seen; start the others and check the join addresses; last error: %s", free, expect, errText(last))
 	}
@@ -168,19 +168,19 @@ func errText(err error) string {
 	return err.Error()
 }
 
-// say logs a line, the same one not more often than every ten seconds.
-func (m *membership) say(key, msg string, args ...any) {
-	if m.rare.Allow(key) {
+// logLimited logs a line, the same one not more often than every ten seconds.
+func (m *membership) logLimited(key, msg string, args ...any) {
+	if m.logLimiter.Allow(key) {
 		m.n.log.Log(context.Background(), slog.LevelInfo, msg, args...)
 	}
 }
 
 // self is what this node tells about itself.
 func (m *membership) self() *nodepb.Peer {
-	id, had := m.n.identity(), m.promises.get()
+	id, current := m.n.identity(), m.commitments.get()
 	return &nodepb.Peer{
 		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID,
-		Expect: uint32(m.n.cfg.BootstrapExpect), PromisedTo: had.ClusterID, Abandoned: had.Abandoned, MaxVersion: m.n.version(),
+		Expect: uint32(m.n.cfg.BootstrapExpect), PromisedTo: current.ClusterID, Abandoned: current.Abandoned, MaxVersion: m.n.version(),
 		Leaving: syncutil.IsClosed(m.n.Closing()),
 	}
 }
@@ -206,8 +206,8 @@ func (m *membership) recent() []*nodepb.Peer {
 	return list
 }
 
-// hear takes in what a peer says of itself.
-func (m *membership) hear(p *nodepb.Peer, boot uint64) {
+// observePeer takes in what a peer says of itself.
+func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 	if p == nil || p.NodeId == "" || p.NodeId == m.n.ident.ID {
 		return
 	}
@@ -228,15 +228,15 @@ func (m *membership) hear(p *nodepb.Peer, boot uint64) {
 		default:
 		}
 	}
-	if err := m.promises.release(p.NodeId, p.Abandoned); err != nil {
+	if err := m.commitments.release(p.NodeId, p.Abandoned); err != nil {
 		m.n.log.Warn("promise not released", "err", err)
 	}
-	m.follow(p.NodeId, p.ClusterId)
+	m.adoptIfCommitted(p.NodeId, p.ClusterId)
 }
 
-// met is hear for a peer of which only the greeting is known.
-func (m *membership) met(peer transport.Identity) {
-	if had := m.promises.get(); had.ClusterID != "" && had.ClusterID == peer.ClusterID {
+// observeHandshake is hear for a peer of which only the greeting is known.
+func (m *membership) observeHandshake(peer transport.Identity) {
+	if current := m.commitments.get(); current.ClusterID != "" && current.ClusterID == peer.ClusterID {
 		select {
 		case m.wake <- struct{}{}: // look around: its founder is there
 		default:
@@ -244,11 +244,11 @@ func (m *membership) met(peer transport.Identity) {
 	}
 }
 
-// follow adopts the cluster that this node has promised itself to, once a
+// adoptIfCommitted adopts the cluster that this node has promised itself to, once a
 // member of it speaks.
-func (m *membership) follow(_, clusterID string) {
-	had := m.promises.get()
-	if clusterID == "" || m.n.ident.ClusterID() != "" || had.ClusterID != clusterID {
+func (m *membership) adoptIfCommitted(_, clusterID string) {
+	current := m.commitments.get()
+	if clusterID == "" || m.n.ident.ClusterID() != "" || current.ClusterID != clusterID {
 		return
 	}
 	if err := m.adopt(clusterID); err != nil {
@@ -279,18 +279,18 @@ func (m *membership) adopt(clusterID string) error {
 // discover asks everybody who may be there who they are, all at once.
 func (m *membership) discover(ctx context.Context) {
 	addrs := m.candidates(ctx)
-	answers := make(chan error, len(addrs))
+	results := make(chan error, len(addrs))
 	for _, addr := range addrs {
-		m.asking.Go(func() { answers <- m.greet(ctx, addr) })
+		m.discovering.Go(func() { results <- m.discoverAddr(ctx, addr) })
 	}
 	// Who does not answer soon must not keep the others waiting.
-	patience := time.NewTimer(discoverPatience)
-	defer patience.Stop()
+	timer := time.NewTimer(discoverWait)
+	defer timer.Stop()
 	for range addrs {
 		select {
-		case err := <-answers:
+		case err := <-results:
 			m.noteErr(err)
-		case <-patience.C:
+		case <-timer.C:
 			m.noteErr(errors.New("some peers did not answer at once"))
 			return
 		}
@@ -305,15 +305,15 @@ func (m *membership) noteErr(err error) {
 	}
 }
 
-// greet asks one address.
-func (m *membership) greet(ctx context.Context, addr string) error {
+// discoverAddr asks one address.
+func (m *membership) discoverAddr(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
 	defer cancel()
 	var reply nodepb.DiscoverReply
 	if err := m.n.callAddr(ctx, addr, "", consensus.MethodDiscover, &nodepb.DiscoverRequest{Self: m.self(), Known: m.recent()}, &reply); err != nil {
 		return fmt.Errorf("%s: %w", addr, err)
 	}
-	m.hear(reply.Self, 0)
+	m.observePeer(reply.Self, 0)
 	if !syncutil.IsClosed(m.n.Ready()) {
 		m.absences.Merge(reply.AbsentMs, time.Now())
 	}
@@ -327,7 +327,7 @@ func (m *membership) greet(ctx context.Context, addr string) error {
 func (m *membership) candidates(ctx context.Context) []string {
 	addrs, _, err := m.resolveJoin(ctx)
 	if m.noteErr(err); err != nil {
-		m.say("lookup", "join name does not resolve", "err", err)
+		m.logLimited("lookup", "join name does not resolve", "err", err)
 	}
 	return m.withoutSelf(append(addrs, m.n.book.Addrs(m.n.ident.ID)...))
 }
@@ -358,7 +358,7 @@ func (m *membership) announce(ctx context.Context, set []*nodepb.Peer) {
 	var wg sync.WaitGroup
 	for _, p := range set {
 		if p.NodeId != m.n.ident.ID {
-			wg.Go(func() { _ = m.greet(ctx, p.Addr) })
+			wg.Go(func() { _ = m.discoverAddr(ctx, p.Addr) })
 		}
 	}
 	wg.Wait()
@@ -392,9 +392,9 @@ func (m *membership) joinRequest() *nodepb.JoinRequest {
 	}
 }
 
-// stay brings the node back into touch while it knows no leader: addresses may
+// stayConnected brings the node back into touch while it knows no leader: addresses may
 // all have changed, or it may have been removed.
-func (m *membership) stay(ctx context.Context) error {
+func (m *membership) stayConnected(ctx context.Context) error {
 	m.discover(ctx) // tells everybody where this start is
 	wait := joinWaitMin
 	for {
@@ -434,7 +434,7 @@ func (m *membership) rejoin(ctx context.Context) {
 	m.mu.Lock()
 	last = errors.Join(last, m.lastErr)
 	m.mu.Unlock()
-	m.say("alone", "no leader", "voters", m.n.raft.Voters(), "reached", len(m.recent()), "last_error", errText(last))
+	m.logLimited("alone", "no leader", "voters", m.n.raft.Voters(), "reached", len(m.recent()), "last_error", errText(last))
 }
 
 // handleDiscover answers anybody, of a cluster or not.
@@ -442,7 +442,7 @@ func (m *membership) handleDiscover(_ context.Context, peer transport.Identity, 
 	if q.Self.GetNodeId() != peer.NodeID {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s speaks for %s", peer.NodeID, q.Self.GetNodeId())
 	}
-	m.hear(q.Self, peer.Boot)
+	m.observePeer(q.Self, peer.Boot)
 	for _, p := range q.Known {
 		m.n.book.Learn(p.NodeId, p.Addr, 0)
 	}
@@ -464,7 +464,7 @@ func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q 
 	// A follower checks too: the leader may be an older release, or unable to reach the original.
 	if err := m.n.checkPeerID(ctx, transport.Identity{ClusterID: mine, NodeID: q.NodeId, Boot: q.Boot, Addr: q.Addr}); err != nil {
 		if e, ok := errors.AsType[*transport.RefusedError](err); ok && e.Refusal == transport.RefusedDuplicateID {
-			if m.rare.Allow("duplicate/" + q.NodeId) {
+			if m.logLimiter.Allow("duplicate/" + q.NodeId) {
 				m.n.log.Warn("join refused: duplicate node ID", "member", q.NodeId, "member_addr", e.Known.Addr, "refused_addr", q.Addr)
 			}
 			err = fsm.Errorf(fsm.CodeAlreadyExists, "%s", e.Reason)
@@ -492,14 +492,14 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s advertises %q, which other machines can't reach: set its advertised address", q.NodeId, q.Addr)
 	}
 	if q.Fresh && slices.Contains(m.n.raft.Voters(), q.NodeId) {
-		if err := m.stillOutside(ctx, q); err != nil {
+		if err := m.confirmNotMember(ctx, q); err != nil {
 			return nil, err
 		}
 	}
-	if err := m.door.Acquire(ctx, 1); err != nil {
+	if err := m.changeLock.Acquire(ctx, 1); err != nil {
 		return nil, fsm.Errorf(fsm.CodeNotReady, "another change of members is under way: %v", err)
 	}
-	defer m.door.Release(1)
+	defer m.changeLock.Release(1)
 	term, leads := m.n.raft.Serving()
 	if r := m.reconciler.Load(); !leads || r != nil && r.record(m.n.ident.ID).exited {
 		// A leader that is about to exit admits nobody: if it is the last voter, the
@@ -527,9 +527,9 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	return &nodepb.JoinReply{ClusterId: m.n.ident.ClusterID(), LeaderId: m.n.ident.ID, Index: m.n.raft.Confirmed.Load(), Term: term}, nil
 }
 
-// stillOutside asks a voter that is about to lose its vote whether it still belongs to
+// confirmNotMember asks a voter that is about to lose its vote whether it still belongs to
 // no cluster: a request that a cut has held up may arrive after a later one was answered.
-func (m *membership) stillOutside(ctx context.Context, q *nodepb.JoinRequest) error {
+func (m *membership) confirmNotMember(ctx context.Context, q *nodepb.JoinRequest) error {
 	var reply nodepb.DiscoverReply
 	if err := m.n.callAddr(ctx, q.Addr, q.NodeId, consensus.MethodDiscover, &nodepb.DiscoverRequest{Self: m.self()}, &reply); err != nil {
 		return fsm.Errorf(fsm.CodeNotReady, "the leader can't reach node %s at %s: %v", q.NodeId, q.Addr, err)

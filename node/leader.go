@@ -13,42 +13,42 @@ import (
 	"github.com/miwnode/miwnode/node/internal/recovery"
 )
 
-// duty is what only the leader does, from the barrier of its term until ctx
+// leaderTask is what only the leader does, from the barrier of its term until ctx
 // ends. It is awaited before the next term's begins.
-type duty struct {
+type leaderTask struct {
 	name string
 	run  func(ctx context.Context, term uint64) error
 }
 
-// duties lists them.
-func (n *Node) duties() []duty {
-	return []duty{
+// leaderTasks lists them.
+func (n *Node) leaderTasks() []leaderTask {
+	return []leaderTask{
 		{"lessor", n.lease.Serve},
 		{"members", n.reconcile},
 		{"version", n.raiseVersion},
 	}
 }
 
-// reign is one term of leadership.
-type reign struct {
+// leaderTerm is one term of leadership.
+type leaderTerm struct {
 	term   uint64
 	cancel context.CancelCauseFunc
 	done   chan struct{}
 }
 
-func (r *reign) end() {
+func (r *leaderTerm) end() {
 	r.cancel(errLeadershipLost)
 	<-r.done
 }
 
-// lead watches leadership for as long as the node lives. Raft's channel holds
+// watchLeadership watches leadership for as long as the node lives. Raft's channel holds
 // one value and overwrites it, so a value says only that something changed; the
 // truth is the term that raft leads in now.
-func (n *Node) lead(ctx context.Context) error {
-	var now *reign
+func (n *Node) watchLeadership(ctx context.Context) error {
+	var current *leaderTerm
 	defer func() {
-		if now != nil {
-			now.end()
+		if current != nil {
+			current.end()
 		}
 	}()
 	for {
@@ -58,14 +58,14 @@ func (n *Node) lead(ctx context.Context) error {
 			leaderCh = run.Raft.LeaderCh()
 		}
 		term, leading := n.raft.Leading()
-		if now != nil && (!leading || now.term != term) {
-			n.log.Info("no longer leading", "term", now.term)
-			now.end()
-			now = nil
+		if current != nil && (!leading || current.term != term) {
+			n.log.Info("no longer leading", "term", current.term)
+			current.end()
+			current = nil
 			continue
 		}
-		if now == nil && leading {
-			now = n.begin(ctx, term)
+		if current == nil && leading {
+			current = n.startTerm(ctx, term)
 		}
 		select {
 		case <-leaderCh:
@@ -81,34 +81,34 @@ func (n *Node) lead(ctx context.Context) error {
 	}
 }
 
-func (n *Node) begin(ctx context.Context, term uint64) *reign {
+func (n *Node) startTerm(ctx context.Context, term uint64) *leaderTerm {
 	ctx, cancel := context.WithCancelCause(ctx)
-	r := &reign{term: term, cancel: cancel, done: make(chan struct{})}
+	r := &leaderTerm{term: term, cancel: cancel, done: make(chan struct{})}
 	go func() {
 		defer close(r.done)
 		defer cancel(nil)
-		if err := n.takeOffice(ctx, term); err != nil {
+		if err := n.commitFirstEntry(ctx, term); err != nil {
 			return
 		}
 		var wg sync.WaitGroup
-		for _, d := range n.duties() {
-			wg.Go(func() { n.keepDoing(ctx, term, d) })
+		for _, task := range n.leaderTasks() {
+			wg.Go(func() { n.runLeaderTask(ctx, term, task) })
 		}
 		wg.Wait()
 	}()
 	return r
 }
 
-// takeOffice commits the first entry of the term. Once it is applied here, so
+// commitFirstEntry commits the first entry of the term. Once it is applied here, so
 // is everything that earlier leaders acknowledged; only then is anything served.
-func (n *Node) takeOffice(ctx context.Context, term uint64) error {
-	if n.cfg.seams.Defects.NoBarrier && n.View().Cluster().ID != "" {
+func (n *Node) commitFirstEntry(ctx context.Context, term uint64) error {
+	if n.cfg.hooks.Defects.NoBarrier && n.View().Cluster().ID != "" {
 		n.raft.ServedTerm.Store(term)
 		n.raft.Changes.Send()
 		return nil
 	}
 	for wait := 10 * time.Millisecond; ; wait = min(2*wait, 500*time.Millisecond) {
-		ops, err := n.inaugural(ctx, term)
+		ops, err := n.firstEntryOps(ctx, term)
 		if err == nil {
 			err = n.record(ctx, ops...)
 		}
@@ -125,11 +125,11 @@ func (n *Node) takeOffice(ctx context.Context, term uint64) error {
 	}
 }
 
-// inaugural is the first entry of a term; the very first one also founds the
+// firstEntryOps is the first entry of a term; the very first one also founds the
 // replicated state. After a start the copy is empty until the first entry of
 // the term is committed, since raft does not know before what is: an empty copy
 // says nothing unless all of the log has been applied.
-func (n *Node) inaugural(ctx context.Context, term uint64) ([]fsm.Op, error) {
+func (n *Node) firstEntryOps(ctx context.Context, term uint64) ([]fsm.Op, error) {
 	var ops []fsm.Op
 	if n.View().Cluster().ID == "" {
 		if err := n.raft.Barrier(ctx); err != nil {
@@ -138,7 +138,7 @@ func (n *Node) inaugural(ctx context.Context, term uint64) ([]fsm.Op, error) {
 	}
 	if n.View().Cluster().ID == "" {
 		first := &fsm.InitCluster{
-			ClusterId: n.ident.ClusterID(), Version: n.foundingVersion(), MaxSessionTtlMs: MaxSessionTTL.Milliseconds(),
+			ClusterId: n.ident.ClusterID(), Version: n.initialVersion(), MaxSessionTtlMs: MaxSessionTTL.Milliseconds(),
 			TokenFloor: recovery.TokenFloor(n.clock.Wall()),
 		}
 		if fsm.Needs(first) > first.Version {
@@ -152,9 +152,9 @@ func (n *Node) inaugural(ctx context.Context, term uint64) ([]fsm.Op, error) {
 	return append(ops, &fsm.RecordLeader{NodeId: n.ident.ID, Term: term}), nil
 }
 
-// foundingVersion is the state version of a cluster that begins.
-func (n *Node) foundingVersion() uint32 {
-	if p := n.members.promises.get(); p.ClusterID == n.ident.ClusterID() {
+// initialVersion is the state version of a cluster that begins.
+func (n *Node) initialVersion() uint32 {
+	if p := n.members.commitments.get(); p.ClusterID == n.ident.ClusterID() {
 		return min(n.version(), max(1, p.Version))
 	}
 	return 1 // raised once all have said what they know
@@ -174,15 +174,15 @@ func (n *Node) record(ctx context.Context, ops ...fsm.Op) error {
 	return err
 }
 
-// keepDoing runs a duty until the term ends, and again should it end before.
-func (n *Node) keepDoing(ctx context.Context, term uint64, d duty) {
+// runLeaderTask runs a duty until the term ends, and again should it end before.
+func (n *Node) runLeaderTask(ctx context.Context, term uint64, task leaderTask) {
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 5*time.Second) {
-		err := d.run(ctx, term)
+		err := task.run(ctx, term)
 		if ctx.Err() != nil {
 			return
 		}
-		n.log.Error("leader's duty ended early; starting it again", "duty", d.name, "err", err)
-		n.metrics.dutyFailed(d.name)
+		n.log.Error("leader's duty ended early; starting it again", "duty", task.name, "err", err)
+		n.metrics.taskRestarted(task.name)
 		if syncutil.Sleep(ctx, wait) != nil {
 			return
 		}
@@ -209,32 +209,32 @@ func (n *Node) raiseVersion(ctx context.Context, _ uint64) error {
 }
 
 func (n *Node) tryRaise(ctx context.Context) error {
-	if err := n.members.door.Acquire(ctx, 1); err != nil {
+	if err := n.members.changeLock.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer n.members.door.Release(1)
-	now, can := n.View().Cluster().Version, n.commonVersion()
-	if can <= now {
+	defer n.members.changeLock.Release(1)
+	current, supported := n.View().Cluster().Version, n.commonVersion()
+	if supported <= current {
 		return nil
 	}
-	if err := n.record(ctx, &fsm.SetVersion{Version: can}); err != nil {
+	if err := n.record(ctx, &fsm.SetVersion{Version: supported}); err != nil {
 		return err
 	}
-	n.log.Info("state version raised", "from", now, "to", can)
+	n.log.Info("state version raised", "from", current, "to", supported)
 	return nil
 }
 
 // commonVersion is the newest version that all members, learners too, are
 // known to apply; 0 if one of them has not said.
 func (n *Node) commonVersion() uint32 {
-	can := n.version()
+	supported := n.version()
 	for _, s := range n.raft.Servers() {
 		if id := string(s.ID); id != n.ident.ID {
-			can = min(can, n.members.version(id))
+			supported = min(supported, n.members.version(id))
 		}
 	}
-	return can
+	return supported
 }
 
 // version is the newest state version that this node can apply.
-func (n *Node) version() uint32 { return cmp.Or(n.cfg.seams.Version, fsm.Version) }
+func (n *Node) version() uint32 { return cmp.Or(n.cfg.hooks.Version, fsm.Version) }

@@ -30,12 +30,12 @@ type observer struct {
 	// running is the node that runs now, -1 for none.
 	running int
 	token   uint64 // of the newest run
-	runs    []spell
+	runs    []runSpan
 	losses  map[int]int // by node: how often it was told to stop
 }
 
-// spell is one run.
-type spell struct {
+// runSpan is one run.
+type runSpan struct {
 	node        int
 	token       uint64
 	start, stop time.Time
@@ -55,7 +55,7 @@ func (o *observer) start(node int, token uint64) {
 		o.t.Errorf("node %d starts with token %d after %d", node, token, o.token)
 	}
 	o.running, o.token = node, token
-	o.runs = append(o.runs, spell{node: node, token: token, start: time.Now()})
+	o.runs = append(o.runs, runSpan{node: node, token: token, start: time.Now()})
 }
 
 func (o *observer) stop(node int) {
@@ -66,10 +66,10 @@ func (o *observer) stop(node int) {
 	o.runs[len(o.runs)-1].stop = time.Now()
 }
 
-func (o *observer) now() (running int, runs []spell) {
+func (o *observer) now() (running int, runs []runSpan) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.running, append([]spell{}, o.runs...)
+	return o.running, append([]runSpan{}, o.runs...)
 }
 
 // work is what a runner does: it holds the key on node i again and again, runs

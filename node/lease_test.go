@@ -15,9 +15,9 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// TestChecklist_Leases shows the rows of the parity checklist that are the
+// TestLease_GrantRenewalAndLoss shows the rows of the parity checklist that are the
 // node's: who gets a lease, who keeps it, who loses it.
-func TestChecklist_Leases(t *testing.T) {
+func TestLease_GrantRenewalAndLoss(t *testing.T) {
 	cfg := nodetest.Config{Seed: 11, Timing: benchTiming}
 	submit := func(t *testing.T, n *node.Node, op fsm.Op) *fsm.Result {
 		t.Helper()
@@ -38,13 +38,13 @@ func TestChecklist_Leases(t *testing.T) {
 		return id
 	}
 
-	bubble(t, "011_first_caller_gets_it", cfg, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "first_caller_gets_it", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		if acquire(t, c, 1, "k") == 0 {
 			t.Error("no token")
 		}
 	})
 
-	bubble(t, "012_others_are_refused_and_a_repeat_is_the_same_grant", cfg, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "others_are_refused_and_a_repeat_is_the_same_grant", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		token := acquire(t, c, 1, "k")
 		if again := acquire(t, c, 1, "k"); again != token {
 			t.Errorf("the owner's repeat got token %d, want %d", again, token)
@@ -55,7 +55,7 @@ func TestChecklist_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "013_renewed_through_five_TTLs", cfg, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "renewed_through_five_TTLs", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		acquire(t, c, 1, "k")
 		id := session(t, c, 2)
 		for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
@@ -65,7 +65,7 @@ func TestChecklist_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "014_silent_owner_loses_it", cfg, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "silent_owner_loses_it", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		a := (c.WaitLeader() + 1) % 3
 		b := (a + 1) % 3
@@ -89,7 +89,7 @@ func TestChecklist_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "015_release_frees_at_once_and_only_the_owners", cfg, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "release_frees_at_once_and_only_the_owners", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		token := acquire(t, c, 1, "k")
 		l, _ := c.Node(1).View().Lease("k")
 		for name, op := range map[string]*fsm.Release{
@@ -109,7 +109,7 @@ func TestChecklist_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "016_thousand_acquirers_one_success", cfg, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "thousand_acquirers_one_success", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		var won atomic.Int32
 		var wg sync.WaitGroup
@@ -133,7 +133,7 @@ func TestChecklist_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "017_cancelled_acquire_leaves_nothing", cfg, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "cancelled_acquire_leaves_nothing", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		id := session(t, c, 1)
 		rng := rand.New(rand.NewPCG(17, 17))
@@ -151,7 +151,7 @@ func TestChecklist_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "018_tokens_grow_over_all_grants", cfg, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "tokens_grow_over_all_grants", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		var last uint64
 		for j := range 30 {
 			i := j % 3
@@ -171,7 +171,7 @@ func TestChecklist_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "019_work_stops_before_the_lease_can_pass_on", cfg, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "work_stops_before_the_lease_can_pass_on", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		o := newObserver(t)
 		workers(t, c, "w", o, time.Hour, 0, 1, 2) // work that stops only when it is made to
@@ -194,7 +194,7 @@ func TestChecklist_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "026_renewed_while_running_without_a_log_entry", cfg, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "renewed_while_running_without_a_log_entry", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		for j := range 100 {
 			acquire(t, c, 1, fmt.Sprint(j))
@@ -212,7 +212,7 @@ func TestChecklist_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "042_transient_errors_are_retried_until_the_deadline", cfg, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "transient_errors_are_retried_until_the_deadline", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		a := (c.WaitLeader() + 1) % 3
 		o := newObserver(t)

@@ -31,7 +31,7 @@ const (
 // the quorum depends on it, or some members run an older version) or
 // fsm.ErrNoQuorum. With fsm.ErrUncertain the node stops but may still be a member.
 func (n *Node) Leave(ctx context.Context) error {
-	err := n.askLeader(ctx, consensus.MethodLeave, &nodepb.LeaveRequest{Remove: true, DryRun: true}, &nodepb.LeaveReply{})
+	err := n.callLeaderWithRetry(ctx, consensus.MethodLeave, &nodepb.LeaveRequest{Remove: true, DryRun: true}, &nodepb.LeaveReply{})
 	if err != nil {
 		return err
 	}
@@ -55,15 +55,15 @@ func (n *Node) Leave(ctx context.Context) error {
 // still responds, or no majority of the other voters does) or fsm.ErrNoQuorum. With
 // fsm.ErrUncertain the removal may still commit.
 func (n *Node) RemoveMember(ctx context.Context, id string) error {
-	err := n.askLeader(ctx, consensus.MethodRemoveMember, &nodepb.RemoveMemberRequest{NodeId: id}, &nodepb.RemoveMemberReply{})
+	err := n.callLeaderWithRetry(ctx, consensus.MethodRemoveMember, &nodepb.RemoveMemberRequest{NodeId: id}, &nodepb.RemoveMemberReply{})
 	if err != nil && fsm.CodeOf(err) == fsm.CodeInternal {
 		return fsm.Errorf(fsm.CodeUncertain, "the leader did not respond: %v", err)
 	}
 	return err
 }
 
-// askLeader calls the leader for an operator, and waits for an election if it must.
-func (n *Node) askLeader(ctx context.Context, m transport.Method, q, reply proto.Message) error {
+// callLeaderWithRetry calls the leader for an operator, and waits for an election if it must.
+func (n *Node) callLeaderWithRetry(ctx context.Context, m transport.Method, q, reply proto.Message) error {
 	end := time.Now().Add(electionTimeouts * n.cfg.Timing.RaftTimeout)
 	for {
 		err := n.callLeader(ctx, m, q, reply)
@@ -73,7 +73,7 @@ func (n *Node) askLeader(ctx context.Context, m transport.Method, q, reply proto
 		case !errors.Is(err, fsm.ErrNoQuorum) && !errors.Is(err, fsm.ErrNotReady) && !errors.Is(err, transport.ErrNotSent):
 			return err
 		case time.Now().After(end) || syncutil.Sleep(ctx, reconcileInterval) != nil:
-			return n.unled(fsm.Errorf(fsm.CodeNoQuorum, "no leader took the request: %v", err))
+			return n.explainNoLeader(fsm.Errorf(fsm.CodeNoQuorum, "no leader took the request: %v", err))
 		}
 	}
 }
@@ -104,7 +104,7 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 // leave is the graceful end, up to where the parts are stopped. It gives up when ctx ends.
 func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
-	n.closeNow()
+	n.markClosing()
 	if n.ident.ClusterID() == "" {
 		return
 	}
@@ -202,7 +202,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 func (n *Node) voteCanMove() bool {
 	servers, gossiped := n.raft.Servers(), n.members.gossiped()
 	successor := slices.ContainsFunc(servers, func(s raft.Server) bool {
-		return s.Suffrage != raft.Voter && (gossiped[string(s.ID)].State == "alive" || n.answers(string(s.ID)))
+		return s.Suffrage != raft.Voter && (gossiped[string(s.ID)].State == "alive" || n.responsive(string(s.ID)))
 	})
 	return consensus.IsVoter(servers, n.ident.ID) && (successor || len(n.raft.Voters()) > n.cfg.MinVoters)
 }

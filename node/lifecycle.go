@@ -20,10 +20,10 @@ var (
 )
 
 const (
-	drainMarkPatience = 500 * time.Millisecond // to mark the instance draining before its runs are waited for
+	drainMarkWait     = 500 * time.Millisecond // to mark the instance draining before its runs are waited for
 	closeSessionLimit = 2 * time.Second
-	leftoverLimit     = 5 * time.Second // to kill and await what an earlier start left
-	runsSayAfter      = 10 * time.Second
+	orphanTimeout     = 5 * time.Second // to kill and await what an earlier start left
+	runsLogInterval   = 10 * time.Second
 )
 
 // background runs the node's long goroutines.
@@ -50,7 +50,7 @@ func (b *background) run(name string, f func(context.Context) error) {
 		if err == nil {
 			err = errors.New("ended by itself")
 		}
-		b.fail(&partError{name, err})
+		b.fail(&taskError{name, err})
 	})
 }
 
@@ -60,30 +60,30 @@ func (b *background) stop() error {
 	return nil
 }
 
-type partError struct {
-	part string
+type taskError struct {
+	name string
 	err  error
 }
 
-func (e *partError) Error() string { return e.part + ": " + e.err.Error() }
-func (e *partError) Unwrap() error { return e.err }
+func (e *taskError) Error() string { return e.name + ": " + e.err.Error() }
+func (e *taskError) Unwrap() error { return e.err }
 
-// closeNow tells all that the node leaves.
-func (n *Node) closeNow() { n.life.closeOnce.Do(func() { close(n.life.closing) }) }
+// markClosing tells all that the node leaves.
+func (n *Node) markClosing() { n.life.closeOnce.Do(func() { close(n.life.closing) }) }
 
 // Closing is closed when the node begins to leave.
 func (n *Node) Closing() <-chan struct{} { return n.life.closing }
 
-// live returns when the node has left, which it begins to when ctx ends or
+// waitForExit returns when the node has left, which it begins to when ctx ends or
 // Leave is called, or has failed or been killed, be it while it leaves.
-func (n *Node) live(ctx context.Context) (killed bool, err error) {
+func (n *Node) waitForExit(ctx context.Context) (killed bool, err error) {
 	leaving, abort := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer abort(nil)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.life.stopping, cancel)()
 	left := make(chan struct{})
-	stay := context.AfterFunc(ctx, func() {
+	cancelLeave := context.AfterFunc(ctx, func() {
 		defer close(left)
 		n.leave(leaving)
 	})
@@ -91,15 +91,15 @@ func (n *Node) live(ctx context.Context) (killed bool, err error) {
 	case <-left:
 		return false, n.Healthy()
 	case err = <-n.life.failed:
-	case <-n.cfg.seams.Kill:
+	case <-n.cfg.hooks.Kill:
 	}
 	abort(errStopped)
-	if !stay() {
+	if !cancelLeave() {
 		<-left
 	}
-	if killed = syncutil.IsClosed(n.cfg.seams.Kill); !killed {
+	if killed = syncutil.IsClosed(n.cfg.hooks.Kill); !killed {
 		n.log.Error("node can't go on", "err", err)
-		n.quit()
+		n.stopAfterFailure()
 	}
 	return killed, err
 }
@@ -120,11 +120,11 @@ func (n *Node) markDraining(ctx context.Context) (done <-chan struct{}) {
 			n.log.Info("not marked as draining", "err", err)
 		}
 	}()
-	patience := time.NewTimer(drainMarkPatience)
-	defer patience.Stop()
+	timer := time.NewTimer(drainMarkWait)
+	defer timer.Stop()
 	select {
 	case <-ended:
-	case <-patience.C:
+	case <-timer.C:
 	}
 	return ended
 }
@@ -133,10 +133,10 @@ func (n *Node) markDraining(ctx context.Context) (done <-chan struct{}) {
 // returns false if giveUp is closed before.
 func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 	idle := n.lease.Runs.Idle()
-	if n.cfg.seams.Defects.DrainForgets && len(n.Runs()) == 1 {
+	if n.cfg.hooks.Defects.DrainForgets && len(n.Runs()) == 1 {
 		return true
 	}
-	tick := time.NewTicker(runsSayAfter)
+	tick := time.NewTicker(runsLogInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -152,41 +152,41 @@ func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 	}
 }
 
-// quit is the end of a node that can't go on: it is cut off from the others, so
+// stopAfterFailure is the end of a node that can't go on: it is cut off from the others, so
 // that its session ends by the clock and its work with it.
-func (n *Node) quit() {
-	n.closeNow()
+func (n *Node) stopAfterFailure() {
+	n.markClosing()
 	n.setReady(n.Healthy())
 	_ = n.raft.Stop()
 	_ = n.unbind()
-	n.awaitRuns(n.cfg.seams.Kill)
+	n.awaitRuns(n.cfg.hooks.Kill)
 }
 
-// leftovers is whether anything of earlier starts may still run.
-type leftovers struct {
-	mu    sync.Mutex // held while that is found out
-	asked bool
-	none  bool
+// orphanCheck is whether anything of earlier starts may still run.
+type orphanCheck struct {
+	mu   sync.Mutex // held while that is found out
+	done bool
+	none bool
 }
 
 // restartProved tells whether every process of the node's earlier starts is
 // gone: the same kernel, the same folder, and nothing left of what they spawned.
 func (n *Node) restartProved(context.Context) bool {
 	ok, why := n.ident.SameHost()
-	ok = ok || n.cfg.seams.Defects.CopyProof
-	l := &n.life.leftover
+	ok = ok || n.cfg.hooks.Defects.CopyProof
+	l := &n.life.orphans
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !ok {
-		if s, live := n.View().NodeSession(n.ident.ID); live && s.Boot < n.ident.Boot() && !l.asked {
-			l.asked = true
+		if s, live := n.View().NodeSession(n.ident.ID); live && s.Boot < n.ident.Boot() && !l.done {
+			l.done = true
 			n.log.Info("this start does not prove that the former one is over: its session runs out by itself", "why", why)
 		}
 		return false
 	}
-	if !l.asked {
-		l.asked = true
-		left, err := killOrphans(n.cfg.DataDir, leftoverLimit)
+	if !l.done {
+		l.done = true
+		left, err := killOrphans(n.cfg.DataDir, orphanTimeout)
 		l.none = err == nil && len(left) == 0
 		if !l.none {
 			n.log.Warn("commands of an earlier start may still run: its session runs out by itself", "left", len(left), "err", err)

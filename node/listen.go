@@ -26,10 +26,10 @@ func (n *Node) bind(ctx context.Context) error {
 	}
 	cfg := n.clientConfig()
 	cfg.Bind, cfg.Advertise, cfg.Insecure = n.cfg.Bind, n.cfg.Advertise, n.cfg.Insecure
-	cfg.Admit, cfg.Answered, cfg.Logger = n.admitUnique, afterResponse(n.cfg.seams), n.log
+	cfg.Admit, cfg.Answered, cfg.Logger = n.admitUnique, afterResponse(n.cfg.hooks), n.log
 	cfg.Refused = func(e *transport.RefusedError) {
 		n.noteWrongSecret(e)
-		n.refused(e)
+		n.handleRefusal(e)
 	}
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 5*time.Second) {
 		t, err := transport.Listen(cfg)
@@ -42,7 +42,7 @@ func (n *Node) bind(ctx context.Context) error {
 			return err
 		}
 		n.setReady(fsm.Errorf(fsm.CodeNotReady, "can't listen on %s yet: %v", n.cfg.Bind, err))
-		if n.members.rare.Allow("bind") {
+		if n.members.logLimiter.Allow("bind") {
 			n.log.Warn("can't listen, trying again until it works: stop what uses the address or set another bind address", "addr", n.cfg.Bind, "err", err)
 			if err := n.checkOwnID(ctx, n.cfg.Bind); err != nil {
 				return err
@@ -70,7 +70,7 @@ func (n *Node) awaitAdvertise(ctx context.Context) error {
 			return ctx.Err()
 		}
 		n.setReady(fsm.Errorf(fsm.CodeNotReady, "the advertised name does not resolve yet: %v", err))
-		if n.members.rare.Allow("advertise") {
+		if n.members.logLimiter.Allow("advertise") {
 			n.log.Warn("the advertised name does not resolve yet, retrying: check --advertise if this persists", "advertise", n.cfg.Advertise, "err", err)
 		}
 		if err := syncutil.Sleep(ctx, wait); err != nil {

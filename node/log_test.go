@@ -15,20 +15,20 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// logBook keeps what is logged, a line each.
-type logBook struct {
+// logBuffer keeps what is logged, a line each.
+type logBuffer struct {
 	mu    sync.Mutex
 	lines []string
 }
 
-func (b *logBook) Write(p []byte) (int, error) {
+func (b *logBuffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.lines = append(b.lines, string(p))
 	return len(p), nil
 }
 
-func (b *logBook) with(text string) (found []string) {
+func (b *logBuffer) with(text string) (found []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, l := range b.lines {
@@ -43,7 +43,7 @@ func (b *logBook) with(text string) (found []string) {
 // nothing to prove; raft's complaints about a dead peer are few.
 func TestNode_LogOfAnInstance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		book := &logBook{}
+		book := &logBuffer{}
 		c := nodetest.New(t, nodetest.Config{Seed: 74, Log: slog.New(slog.NewTextHandler(book, nil))})
 		c.WaitReady()
 		for i := range 3 {
@@ -88,7 +88,7 @@ func TestNode_LogOfATakenPort(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer taken.Close()
-	book := &logBook{}
+	book := &logBuffer{}
 	n, err := node.New(node.Config{
 		DataDir: t.TempDir(), Bind: taken.Addr().String(), BootstrapExpect: 1, Logger: slog.New(slog.NewTextHandler(book, nil)),
 	})
@@ -120,7 +120,7 @@ func TestNode_LogOfATakenPort(t *testing.T) {
 // a minute, which counts those that were left out.
 func TestNode_LogOfGarbagePackets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		book := &logBook{}
+		book := &logBuffer{}
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 75, Log: slog.New(slog.NewTextHandler(book, nil))})
 		c.WaitReady()
 		stranger := c.Net.Host("stranger")

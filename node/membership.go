@@ -18,12 +18,12 @@ import (
 // membership gets the node into a cluster, and back when it has lost touch.
 // Before a node belongs to a cluster it speaks to others by RPC only.
 type membership struct {
-	n        *Node
-	promises *promises
-	rare     *logging.Limiter
-	// door is held by a leader while it changes the members or raises the state version:
+	n           *Node
+	commitments *commitmentStore
+	logLimiter  *logging.Limiter
+	// changeLock is held by a leader while it changes the members or raises the state version:
 	// each rests on what the other changes.
-	door       *semaphore.Weighted
+	changeLock *semaphore.Weighted
 	reconciler atomic.Pointer[reconciler] // nil unless this node leads
 	absences   voters.Absences
 	joined     atomic.Bool // during this start
@@ -35,10 +35,10 @@ type membership struct {
 	blocked error                // why the last join or bootstrap did not go ahead
 	gossip  *gossip.Gossip       // nil until the node belongs
 
-	asked   time.Time     // since when an attempt of ours waits; of belong's goroutine
-	wake    chan struct{} // one slot: somebody new was seen
-	asking  sync.WaitGroup
-	changes syncutil.Broadcast
+	attemptStart time.Time     // since when an attempt of ours waits; of belong's goroutine
+	wake         chan struct{} // one slot: somebody new was seen
+	discovering  sync.WaitGroup
+	changes      syncutil.Broadcast
 }
 
 type seenPeer struct {
@@ -46,14 +46,14 @@ type seenPeer struct {
 	at   time.Time
 }
 
-func newMembership(n *Node, p *promises) *membership {
-	return &membership{n: n, promises: p, rare: logging.NewLimiter(sayInterval), door: semaphore.NewWeighted(1), seen: make(map[string]*seenPeer), wake: make(chan struct{}, 1)}
+func newMembership(n *Node, p *commitmentStore) *membership {
+	return &membership{n: n, commitments: p, logLimiter: logging.NewLimiter(logInterval), changeLock: semaphore.NewWeighted(1), seen: make(map[string]*seenPeer), wake: make(chan struct{}, 1)}
 }
 
 // run gets the node into a cluster, starts gossip there and keeps in touch.
 func (m *membership) run(ctx context.Context) error {
-	defer m.asking.Wait()
-	if err := m.belong(ctx); err != nil {
+	defer m.discovering.Wait()
+	if err := m.joinOrBootstrap(ctx); err != nil {
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -72,15 +72,15 @@ func (m *membership) run(ctx context.Context) error {
 	m.changes.Send()
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = g.Rejoin(ctx, m.missing) })
-	wg.Go(func() { m.pass(ctx, g) })
-	wg.Go(func() { m.tidy(ctx, g) })
-	err = m.stay(ctx)
+	wg.Go(func() { m.forwardGossipChanges(ctx, g) })
+	wg.Go(func() { m.prune(ctx, g) })
+	err = m.stayConnected(ctx)
 	wg.Wait()
 	return err
 }
 
-// pass hands on gossip's changes, a burst of them at once.
-func (m *membership) pass(ctx context.Context, g *gossip.Gossip) {
+// forwardGossipChanges hands on gossip's changes, a burst of them at once.
+func (m *membership) forwardGossipChanges(ctx context.Context, g *gossip.Gossip) {
 	for {
 		changed := g.Changes.Wait()
 		m.changes.Send()
@@ -143,8 +143,8 @@ func (m *membership) stopGossip() error {
 // changed is closed at the next change of who is a member or what is known of one.
 func (m *membership) changed() <-chan struct{} { return m.changes.Wait() }
 
-// heardAt is when a peer last spoke to this node in discovery; zero if not of late.
-func (m *membership) heardAt(id string) time.Time {
+// lastSeen is when a peer last spoke to this node in discovery; zero if not of late.
+func (m *membership) lastSeen(id string) time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if s := m.seen[id]; s != nil {
@@ -172,16 +172,16 @@ func (m *membership) gossiped() map[string]gossip.Member {
 	return g.Members()
 }
 
-// tidyInterval is how often a node notes absent members and forgets removed ones.
-const tidyInterval = 5 * time.Second
+// pruneInterval is how often a node notes absent members and forgets removed ones.
+const pruneInterval = 5 * time.Second
 
-// tidy keeps the absences, and drops what the node remembers of former members.
-func (m *membership) tidy(ctx context.Context, g *gossip.Gossip) {
+// prune keeps the absences, and drops what the node remembers of former members.
+func (m *membership) prune(ctx context.Context, g *gossip.Gossip) {
 	select {
 	case <-m.n.Ready(): // until then the configuration may be an old one
 	case <-ctx.Done():
 	}
-	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, tidyInterval) {
+	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, pruneInterval) {
 		run, servers := m.n.raft.Instance.Load(), m.n.raft.CurrentServers()
 		if run == nil || len(servers) == 0 {
 			continue
@@ -191,7 +191,7 @@ func (m *membership) tidy(ctx context.Context, g *gossip.Gossip) {
 		for _, s := range servers {
 			id := string(s.ID)
 			members[id] = true
-			if gossiped[id].State != "alive" && !m.n.answers(id) {
+			if gossiped[id].State != "alive" && !m.n.responsive(id) {
 				absent = append(absent, id)
 			}
 		}

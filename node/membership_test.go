@@ -71,14 +71,14 @@ func memberEvents(c *nodetest.Cluster, i int, id string) (changes []fsm.EventTyp
 }
 
 // aside moves a data folder away, back puts it in its place again.
-func aside(t *testing.T, dir string) {
+func moveAside(t *testing.T, dir string) {
 	t.Helper()
 	if err := os.Rename(dir, dir+".aside"); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func back(t *testing.T, dir string) {
+func moveBack(t *testing.T, dir string) {
 	t.Helper()
 	if err := errors.Join(os.RemoveAll(dir), os.Rename(dir+".aside", dir)); err != nil {
 		t.Fatal(err)

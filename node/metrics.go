@@ -18,21 +18,21 @@ type metrics struct {
 	n   *Node
 	reg *prometheus.Registry
 
-	grants   prometheus.Counter
-	ended    *prometheus.CounterVec
-	gap      prometheus.Histogram
-	apply    prometheus.Histogram
-	commit   prometheus.Histogram
-	renew    prometheus.Histogram
-	stop     prometheus.Histogram
-	overlaps prometheus.Counter
-	duties   *prometheus.CounterVec
+	grants       prometheus.Counter
+	ended        *prometheus.CounterVec
+	gap          prometheus.Histogram
+	apply        prometheus.Histogram
+	commit       prometheus.Histogram
+	renew        prometheus.Histogram
+	stop         prometheus.Histogram
+	overlaps     prometheus.Counter
+	taskRestarts *prometheus.CounterVec
 
 	mismatches prometheus.Counter
 }
 
-// fast are buckets for what takes between a tenth of a millisecond and seconds.
-var fast = prometheus.ExponentialBuckets(0.0001, 2.5, 12)
+// latencyBuckets are buckets for what takes between a tenth of a millisecond and seconds.
+var latencyBuckets = prometheus.ExponentialBuckets(0.0001, 2.5, 12)
 
 func newMetrics(n *Node) *metrics {
 	m := &metrics{
@@ -44,19 +44,19 @@ func newMetrics(n *Node) *metrics {
 			Name: "miw_lease_ended_total", Help: "Leases that ended in this node's copy since it started, by reason.",
 		}, []string{"reason"}),
 		gap: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "miw_handover_gap_seconds", Help: "From the end of a run to the start of the next of the same key, where that waited already; measured by the leader.", Buckets: fast,
+			Name: "miw_handover_gap_seconds", Help: "From the end of a run to the start of the next of the same key, where that waited already; measured by the leader.", Buckets: latencyBuckets,
 		}),
 		apply: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "miw_apply_seconds", Help: "Applying one entry of the log.", Buckets: prometheus.ExponentialBuckets(0.000002, 3, 12),
 		}),
 		commit: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "miw_commit_seconds", Help: "From proposing an entry on the leader to its application there.", Buckets: fast,
+			Name: "miw_commit_seconds", Help: "From proposing an entry on the leader to its application there.", Buckets: latencyBuckets,
 		}),
-		duties: prometheus.NewCounterVec(prometheus.CounterOpts{
+		taskRestarts: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "miw_duty_restarts_total", Help: "Leader's duties that ended early and were started again.",
 		}, []string{"duty"}),
 		renew: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "miw_renew_latency_seconds", Help: "Keep-alives of this node's session, from sending to confirmation.", Buckets: fast,
+			Name: "miw_renew_latency_seconds", Help: "Keep-alives of this node's session, from sending to confirmation.", Buckets: latencyBuckets,
 		}),
 		stop: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "miw_worker_stop_seconds", Help: "Runs of this process, from being told to stop to their return.", Buckets: prometheus.ExponentialBuckets(0.001, 3, 12),
@@ -80,7 +80,7 @@ func newMetrics(n *Node) *metrics {
 			Name: "miw_disk_free_bytes", Help: "Free space on the data directory's file system.",
 		}, func() float64 { return float64(n.disk.State().Free) }),
 	)
-	m.reg.MustRegister(m.grants, m.ended, m.gap, m.apply, m.commit, m.renew, m.stop, m.overlaps, m.duties, &present{n: n})
+	m.reg.MustRegister(m.grants, m.ended, m.gap, m.apply, m.commit, m.renew, m.stop, m.overlaps, m.taskRestarts, &stateCollector{n: n})
 	m.reg.MustRegister(droppedLogRecords, credentialMetrics{&n.cfg})
 	return m
 }
@@ -100,50 +100,50 @@ func (m *metrics) applied(o *fsm.Outcome) {
 	}
 }
 
-func (m *metrics) dutyFailed(name string) { m.duties.WithLabelValues(name).Inc() }
+func (m *metrics) taskRestarted(name string) { m.taskRestarts.WithLabelValues(name).Inc() }
 
-// present collects what is true at the moment of asking.
-type present struct{ n *Node }
+// stateCollector collects what is true at the moment of asking.
+type stateCollector struct{ n *Node }
 
 var (
-	descLeader   = prometheus.NewDesc("miw_is_leader", "1 on the raft leader.", nil, nil)
-	descQuorum   = prometheus.NewDesc("miw_quorum_ok", "1 if a majority of the voters is alive and a leader known.", nil, nil)
-	descFailures = prometheus.NewDesc("miw_failure_tolerance", "How many more voters can fail before the quorum is lost.", nil, nil)
-	descRevision = prometheus.NewDesc("miw_revision", "Revision of the local copy.", nil, nil)
-	descLog      = prometheus.NewDesc("miw_log_bytes", "Size of the log's file.", nil, nil)
-	descMembers  = prometheus.NewDesc("miw_members", "Members by what gossip says of them.", []string{"state"}, nil)
-	descHeld     = prometheus.NewDesc("miw_lease_held", "Leases held by this node's instance.", nil, nil)
-	descStuck    = prometheus.NewDesc("miw_stuck", "Runs of this process that did not return in time.", nil, nil)
-	descRenewAge = prometheus.NewDesc("miw_renew_age_seconds", "Since the sending of the newest confirmed keep-alive of this node's session.", nil, nil)
-	descDoubt    = prometheus.NewDesc("miw_observer_uncertainty_seconds", "By how much an instant of another node's clock may be off at most, on the leader while nodes report runs.", nil, nil)
-	descWorkers  = prometheus.NewDesc("miw_workers", "Workers of the cluster by state.", []string{"state"}, nil)
-	descReady    = prometheus.NewDesc("miw_ready", "1 if the node knows a leader and its copy is caught up.", nil, nil)
-	descRoutines = prometheus.NewDesc("miw_goroutines", "Goroutines of the process.", nil, nil)
+	descLeader      = prometheus.NewDesc("miw_is_leader", "1 on the raft leader.", nil, nil)
+	descQuorum      = prometheus.NewDesc("miw_quorum_ok", "1 if a majority of the voters is alive and a leader known.", nil, nil)
+	descFailures    = prometheus.NewDesc("miw_failure_tolerance", "How many more voters can fail before the quorum is lost.", nil, nil)
+	descRevision    = prometheus.NewDesc("miw_revision", "Revision of the local copy.", nil, nil)
+	descLog         = prometheus.NewDesc("miw_log_bytes", "Size of the log's file.", nil, nil)
+	descMembers     = prometheus.NewDesc("miw_members", "Members by what gossip says of them.", []string{"state"}, nil)
+	descHeld        = prometheus.NewDesc("miw_lease_held", "Leases held by this node's instance.", nil, nil)
+	descStuck       = prometheus.NewDesc("miw_stuck", "Runs of this process that did not return in time.", nil, nil)
+	descRenewAge    = prometheus.NewDesc("miw_renew_age_seconds", "Since the sending of the newest confirmed keep-alive of this node's session.", nil, nil)
+	descUncertainty = prometheus.NewDesc("miw_observer_uncertainty_seconds", "By how much an instant of another node's clock may be off at most, on the leader while nodes report runs.", nil, nil)
+	descWorkers     = prometheus.NewDesc("miw_workers", "Workers of the cluster by state.", []string{"state"}, nil)
+	descReady       = prometheus.NewDesc("miw_ready", "1 if the node knows a leader and its copy is caught up.", nil, nil)
+	descRoutines    = prometheus.NewDesc("miw_goroutines", "Goroutines of the process.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.
-func (p *present) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descLeader, descQuorum, descFailures, descRevision, descLog, descMembers, descHeld, descStuck, descReady, descRenewAge, descDoubt, descWorkers, descRoutines} {
+func (c *stateCollector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{descLeader, descQuorum, descFailures, descRevision, descLog, descMembers, descHeld, descStuck, descReady, descRenewAge, descUncertainty, descWorkers, descRoutines} {
 		ch <- d
 	}
 }
 
 // Collect implements prometheus.Collector.
-func (p *present) Collect(ch chan<- prometheus.Metric) {
-	n := p.n
+func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
+	n := c.n
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
 	_, leads := n.raft.Leading()
-	gauge(descLeader, truth(leads))
+	gauge(descLeader, boolToFloat(leads))
 	quorum := n.quorum()
-	gauge(descQuorum, truth(quorum.OK))
+	gauge(descQuorum, boolToFloat(quorum.OK))
 	gauge(descFailures, float64(quorum.FailureTolerance()))
-	gauge(descReady, truth(n.ReadyErr() == nil))
+	gauge(descReady, boolToFloat(n.ReadyErr() == nil))
 	gauge(descRoutines, float64(runtime.NumGoroutine()))
 	view := n.View()
 	gauge(descRevision, float64(view.Revision()))
-	if st, err := os.Stat(n.folder.Path(datadir.RaftFile)); err == nil {
+	if st, err := os.Stat(n.dataDir.Path(datadir.RaftFile)); err == nil {
 		gauge(descLog, float64(st.Size()))
 	}
 	states := map[string]int{"alive": 0, "suspect": 0, "dead": 0, "left": 0}
@@ -164,8 +164,8 @@ func (p *present) Collect(ch chan<- prometheus.Metric) {
 	if age, ok := n.lease.Manager.RenewAge(); ok {
 		gauge(descRenewAge, age.Seconds())
 	}
-	if doubt, ok := n.lease.Detector.Uncertainty(); ok {
-		gauge(descDoubt, doubt.Seconds())
+	if uncertainty, ok := n.lease.Detector.Uncertainty(); ok {
+		gauge(descUncertainty, uncertainty.Seconds())
 	}
 	stuck := 0
 	for _, r := range n.Runs() {
@@ -188,7 +188,7 @@ func countWorkers(view *fsm.View) map[string]int {
 	return states
 }
 
-func truth(b bool) float64 {
+func boolToFloat(b bool) float64 {
 	if b {
 		return 1
 	}

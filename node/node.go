@@ -25,19 +25,19 @@ import (
 // Node is one running member of a cluster. All methods are safe for concurrent
 // use, before, during and after Run.
 type Node struct {
-	cfg     Config // with defaults
-	log     *slog.Logger
-	clock   clock.Clock
-	folder  *datadir.Dir
-	ident   *datadir.Identity
-	book    *datadir.AddressBook
-	machine *fsm.Machine
-	lease   session.Service
-	members *membership
-	rival   rival
-	metrics *metrics
-	guard   *warding
-	table   map[transport.Method]handler
+	cfg      Config // with defaults
+	log      *slog.Logger
+	clock    clock.Clock
+	dataDir  *datadir.Dir
+	ident    *datadir.Identity
+	book     *datadir.AddressBook
+	machine  *fsm.Machine
+	lease    session.Service
+	members  *membership
+	conflict idConflict
+	metrics  *metrics
+	guard    *guardClient
+	handlers map[transport.Method]handler
 
 	creds      credentials
 	artifacts  *artifacts
@@ -68,7 +68,7 @@ type lifecycle struct {
 	removed  atomic.Bool   // the leader has confirmed the removal
 	left     chan struct{} // closed when the node has left, or failed to
 
-	leftover leftovers
+	orphans orphanCheck
 
 	mu      sync.Mutex
 	unready error // nil = ready
@@ -85,18 +85,18 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	folder, err := datadir.Open(cfg.DataDir)
+	dir, err := datadir.Open(cfg.DataDir)
 	if err != nil {
 		return nil, err
 	}
-	folder.Hooks = cfg.seams
-	n := &Node{cfg: cfg, folder: folder, life: lifecycle{
+	dir.Hooks = cfg.hooks
+	n := &Node{cfg: cfg, dataDir: dir, life: lifecycle{
 		ready: make(chan struct{}), closing: make(chan struct{}), failed: make(chan error, 1),
 		left: make(chan struct{}), unready: errNotStarted,
 	}}
 	n.life.stopping, n.life.stop = context.WithCancel(context.Background())
 	if err := n.assemble(); err != nil {
-		folder.Release()
+		dir.Release()
 		asynclog.Flush(cfg.Logger)
 		return nil, err
 	}
@@ -106,12 +106,12 @@ func New(cfg Config) (*Node, error) {
 // assemble makes the parts, in the order in which they know of each other.
 func (n *Node) assemble() (err error) {
 	cfg := n.cfg
-	if err := datadir.CheckNotDiverged(n.folder); err != nil {
+	if err := datadir.CheckNotDiverged(n.dataDir); err != nil {
 		return err
 	}
-	n.disk = datadir.NewDiskMonitor(cfg.DataDir, max(cfg.Timing.RaftTimeout, DefaultRaftTimeout), cfg.seams)
-	n.folder.Monitor = n.disk
-	if n.ident, err = datadir.OpenIdentity(n.folder, cfg.ID, cfg.seams.KernelBoot, cfg.Moved); err != nil {
+	n.disk = datadir.NewDiskMonitor(cfg.DataDir, max(cfg.Timing.RaftTimeout, DefaultRaftTimeout), cfg.hooks)
+	n.dataDir.Monitor = n.disk
+	if n.ident, err = datadir.OpenIdentity(n.dataDir, cfg.ID, cfg.hooks.KernelBoot, cfg.Moved); err != nil {
 		return err
 	}
 	if err := n.finishRecovery(); err != nil {
@@ -119,33 +119,33 @@ func (n *Node) assemble() (err error) {
 	}
 	n.log = cfg.Logger.With("node", n.ident.ID)
 	n.ident.LogMoved(n.log, cfg.Moved)
-	if n.book, err = datadir.OpenAddressBook(n.folder); err != nil {
+	if n.book, err = datadir.OpenAddressBook(n.dataDir); err != nil {
 		return err
 	}
-	promises, err := openPromises(n.folder, n.ident)
+	commitments, err := openCommitmentStore(n.dataDir, n.ident)
 	if err != nil {
 		return err
 	}
-	admission, err := datadir.OpenAdmission(n.folder, n.ident.ClusterID())
+	admission, err := datadir.OpenAdmission(n.dataDir, n.ident.ClusterID())
 	if err != nil {
 		return err
 	}
-	n.clock = clock.Of(cfg.seams.Clock)
+	n.clock = clock.Of(cfg.hooks.Clock)
 	n.machine = fsm.NewMachine(fsm.MachineOptions{
 		OnHalt:    func(err error) { n.fail(fmt.Errorf("replicated state: %w", err)) },
 		OnApplied: n.applied,
-		Version:   cfg.seams.Version,
-		Defects:   cfg.seams.Defects.FSM,
+		Version:   cfg.hooks.Version,
+		Defects:   cfg.hooks.Defects.FSM,
 	})
 	n.raft = &raftsupervisor.Supervisor{
 		ID: n.ident.ID, Log: n.log, Timeout: cfg.Timing.RaftTimeout, Machine: n.machine, Disk: n.disk, RestartRequests: make(chan string, 1),
-		Admission: admission, Hooks: cfg.seams,
+		Admission: admission, Hooks: cfg.hooks,
 		Stream: func() raft.StreamLayer { return n.trans.Load().Raft(n.book.Locate) },
 	}
 	n.raft.Checksums.Loaded(n.View())
 	n.metrics = newMetrics(n)
 	n.raft.ObserveApply, n.raft.ObserveCommit = observed(n.metrics.apply), observed(n.metrics.commit)
-	n.members = newMembership(n, promises)
+	n.members = newMembership(n, commitments)
 	n.lease = session.NewService(consensus.Config{
 		Self: consensus.Self{
 			NodeID: n.ident.ID, Boot: n.ident.Boot(), Nonce: n.ident.Nonce, InstanceID: n.ident.InstanceID,
@@ -156,26 +156,26 @@ func (n *Node) assemble() (err error) {
 			StopBudget: cfg.Timing.StopBudget, RaftTimeout: cfg.Timing.RaftTimeout,
 		},
 		Clock: n.clock, Log: n.log, Machine: n.machine, Raft: n.raft, Peers: peerCaller{n},
-		RestartProved: n.restartProved, ReplicaErr: n.leaderMismatch, Verify: n.raft.VerifyLeader, Defects: cfg.seams.Defects, Hooks: cfg.seams,
+		RestartProved: n.restartProved, ReplicaErr: n.leaderMismatch, Verify: n.raft.VerifyLeader, Defects: cfg.hooks.Defects, Hooks: cfg.hooks,
 		Observe: consensus.Observer{Renewed: observed(n.metrics.renew), Stopped: observed(n.metrics.stop), Overlapped: n.metrics.overlaps.Inc, Gap: observed(n.metrics.gap)},
 	})
-	n.guard = newWarding(n)
+	n.guard = newGuardClient(n)
 	n.artifacts = newArtifacts(n)
-	n.table = n.methods()
+	n.handlers = n.methods()
 	return nil
 }
 
-// step is one part of a running node.
-type step struct {
+// component is one part of a running node.
+type component struct {
 	name  string
 	start func(ctx context.Context) error
 	stop  func() error // nil: nothing to stop
 }
 
-// steps lists what a running node consists of, in the order of its start; it
+// components lists what a running node consists of, in the order of its start; it
 // stops in the reverse order. What a part needs stands above it.
-func (n *Node) steps(bg *background) []step {
-	return []step{
+func (n *Node) components(bg *background) []component {
+	return []component{
 		{"node", n.checkOriginal, nil},
 		{"guard", n.guard.start, n.guard.stop},
 		{"storage", n.openStorage, n.closeStorage},
@@ -184,8 +184,8 @@ func (n *Node) steps(bg *background) []step {
 		{"calls", func(context.Context) error { n.trans.Load().Serve(n.dispatch); return nil }, nil},
 		{"gossip", func(context.Context) error { return nil }, n.members.stopGossip}, // started by membership
 		{"background", func(context.Context) error {
-			n.sayListening()
-			bg.run("data folder", n.folder.Watch)
+			n.logListening()
+			bg.run("data folder", n.dataDir.Watch)
 			bg.run("data location", n.confirmLocation)
 			bg.run("credentials", n.watchCredentials)
 			bg.run("disk space", n.disk.Run)
@@ -194,7 +194,7 @@ func (n *Node) steps(bg *background) []step {
 			bg.run("replica comparison", n.compareReplicas)
 			bg.run("address book", func(ctx context.Context) error { return n.book.Run(ctx, n.raft.CurrentServers) })
 			bg.run("lease side", n.lease.Run)
-			bg.run("leadership", n.lead)
+			bg.run("leadership", n.watchLeadership)
 			bg.run("membership", n.members.run)
 			bg.run("readiness", n.watchReady)
 			bg.run("guard", n.guard.run)
@@ -217,10 +217,10 @@ func (n *Node) Run(ctx context.Context) error {
 	defer asynclog.Flush(n.log)
 	// Leaving needs all parts, so they live on a context of their own.
 	bg := newBackground(context.WithoutCancel(ctx), n.fail)
-	steps := n.steps(bg)
+	components := n.components(bg)
 	started := 0
 	var err error
-	for _, s := range steps {
+	for _, s := range components {
 		if err = s.start(ctx); err != nil {
 			err = fmt.Errorf("start %s: %w", s.name, err)
 			break
@@ -230,11 +230,11 @@ func (n *Node) Run(ctx context.Context) error {
 	killed := false
 	if err == nil {
 		n.life.running.Store(true)
-		killed, err = n.live(ctx)
+		killed, err = n.waitForExit(ctx)
 	} else if ctx.Err() != nil {
 		err = nil // told to stop while starting
 	}
-	n.closeNow()
+	n.markClosing()
 	close(n.life.left)
 	n.life.running.Store(false)
 	n.setReady(errStopped)
@@ -245,20 +245,20 @@ func (n *Node) Run(ctx context.Context) error {
 		_ = n.unbind()
 	}
 	for i := started - 1; i >= 0; i-- {
-		if s := steps[i]; s.stop != nil {
+		if s := components[i]; s.stop != nil {
 			if serr := s.stop(); serr != nil && !killed {
 				n.log.Warn("part did not stop cleanly", "part", s.name, "err", serr)
 			}
 		}
 	}
 	n.undoMove(err)
-	n.freeFolder(killed)
+	n.releaseDataDir(killed)
 	return err
 }
 
-// sayListening is the first line of a node that runs. It is a member, and of use,
+// logListening is the first line of a node that runs. It is a member, and of use,
 // later: that is told when it is so.
-func (n *Node) sayListening() {
+func (n *Node) logListening() {
 	msg, cluster := "node listens and looks for the others of its cluster", n.ident.ClusterID()
 	if cluster == "" {
 		msg, cluster = "node listens and looks for a cluster to found or to join", "none yet"
@@ -267,9 +267,9 @@ func (n *Node) sayListening() {
 	n.logAccessWarnings()
 }
 
-// freeFolder unlocks the folder once nothing uses it: a node made anew on it
+// releaseDataDir unlocks the folder once nothing uses it: a node made anew on it
 // must not overtake work of this one that is stuck, nor a write.
-func (n *Node) freeFolder(killed bool) {
+func (n *Node) releaseDataDir(killed bool) {
 	if s := n.raft.Store; s != nil && !s.Closed() {
 		n.log.Error("a write to the log does not end: the data folder stays locked until this process ends")
 		return
@@ -282,20 +282,20 @@ func (n *Node) freeFolder(killed bool) {
 			n.log.Warn("runs are outstanding: the data folder stays locked until they return", "runs", len(n.Runs()))
 			go func() {
 				<-idle
-				n.folder.Release()
+				n.dataDir.Release()
 			}()
 			return
 		}
 	}
-	n.folder.Release()
+	n.dataDir.Release()
 }
 
 // openStorage opens the log and the snapshots.
 func (n *Node) openStorage(context.Context) (err error) {
-	if n.raft.Store, err = raftstore.Open(n.folder, n.ident.ClusterID() != "", n.cfg.seams, n.fail); err != nil {
+	if n.raft.Store, err = raftstore.Open(n.dataDir, n.ident.ClusterID() != "", n.cfg.hooks, n.fail); err != nil {
 		return err
 	}
-	if n.raft.Snapshots, err = raftstore.OpenSnapshots(n.folder, n.cfg.seams, n.log, &n.snapshots); err != nil {
+	if n.raft.Snapshots, err = raftstore.OpenSnapshots(n.dataDir, n.cfg.hooks, n.log, &n.snapshots); err != nil {
 		return errors.Join(err, n.raft.Store.Close())
 	}
 	return nil
@@ -310,11 +310,11 @@ func (n *Node) applied(o *fsm.Outcome) {
 	}
 	n.lease.Applied(o)
 	n.metrics.applied(o)
-	n.sayMarks(o)
+	n.logMarks(o)
 }
 
-// sayMarks logs what others do to this instance.
-func (n *Node) sayMarks(o *fsm.Outcome) {
+// logMarks logs what others do to this instance.
+func (n *Node) logMarks(o *fsm.Outcome) {
 	for _, e := range o.Events {
 		if e.Who.InstanceID != n.ident.InstanceID || e.Note.By == n.ident.ID {
 			continue

@@ -60,9 +60,9 @@ func TestNode_FirstLease(t *testing.T) {
 
 // What a start logs is so when it is said: the node listens before it belongs to
 // a cluster, and is ready after that; of one that comes back, its cluster is told.
-func TestNode_SaysHowFarItIs(t *testing.T) {
+func TestNode_LogsStartupProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log := &logBook{}
+		log := &logBuffer{}
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 3, Log: slog.New(slog.NewTextHandler(log, nil))})
 		c.WaitReady()
 		synctest.Wait() // for the log

@@ -74,7 +74,7 @@ type settings struct {
 }
 
 // said is a line of the program's standard output.
-type said struct {
+type report struct {
 	What   string
 	Token  uint64 `json:",omitempty"`
 	At     time.Duration
@@ -82,9 +82,9 @@ type said struct {
 	Err    string `json:",omitempty"`
 }
 
-// sayTo writes lines, each in one piece.
-func sayTo(w io.Writer) func(said) {
-	return func(line said) {
+// reportWriter writes lines, each in one piece.
+func reportWriter(w io.Writer) func(report) {
+	return func(line report) {
 		line.At = guard.BootTime()
 		b, _ := json.Marshal(line)
 		_, _ = w.Write(append(b, '\n'))
@@ -98,7 +98,7 @@ func programMain() {
 	if line, err := in.ReadBytes('\n'); err != nil || json.Unmarshal(line, &s) != nil {
 		os.Exit(3)
 	}
-	say := sayTo(os.Stdout)
+	emit := reportWriter(os.Stdout)
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(s.LogLevel))
 	var log slog.Handler = slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})
@@ -110,7 +110,7 @@ func programMain() {
 		Timing: node.Timing{SessionTTL: s.TTL, Margin: s.TTL / 10},
 	})
 	if err != nil {
-		say(said{What: "failed", Err: err.Error()})
+		emit(report{What: "failed", Err: err.Error()})
 		os.Exit(1)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
@@ -124,26 +124,26 @@ func programMain() {
 				leader = m.NodeID
 			}
 		}
-		say(said{What: "ready", Leader: leader})
+		emit(report{What: "ready", Leader: leader})
 	})
 	wg.Go(func() {
 		if line, err := in.ReadString('\n'); err != nil || line != "work\n" {
 			return
 		}
 		work := coord.NewRunner(n, programKey, func(ctx context.Context, l *coord.Lease) error {
-			return workMain(ctx, n, l, s, say)
+			return workMain(ctx, n, l, s, emit)
 		})
-		wg.Go(func() { sayQueued(ctx, n, say) })
+		wg.Go(func() { reportQueued(ctx, n, emit) })
 		_ = work.Run(ctx)
 	})
 	err = n.Run(ctx)
-	say(said{What: "left", Err: fmt.Sprint(err)})
+	emit(report{What: "left", Err: fmt.Sprint(err)})
 	os.Stdin.Close()
 	os.Exit(0)
 }
 
-// sayQueued says when the node stands in the work's queue, if it does.
-func sayQueued(ctx context.Context, n *node.Node, say func(said)) {
+// reportQueued says when the node stands in the work's queue, if it does.
+func reportQueued(ctx context.Context, n *node.Node, emit func(report)) {
 	wake, stop := n.Watch(fsm.QueueTopic(programKey))
 	defer stop()
 	for {
@@ -151,7 +151,7 @@ func sayQueued(ctx context.Context, n *node.Node, say func(said)) {
 		own, ok := view.NodeSession(n.ID())
 		for w := range view.Waiters(programKey) {
 			if ok && w.SessionID == own.ID {
-				say(said{What: "queued"})
+				emit(report{What: "queued"})
 				return
 			}
 		}
@@ -164,13 +164,13 @@ func sayQueued(ctx context.Context, n *node.Node, say func(said)) {
 }
 
 // workMain holds the file's lock for as long as it runs. A lock that is not free is an overlap.
-func workMain(ctx context.Context, n *node.Node, l *coord.Lease, s settings, say func(said)) error {
+func workMain(ctx context.Context, n *node.Node, l *coord.Lease, s settings, emit func(report)) error {
 	if s.Command {
 		p, err := n.Spawn(ctx, guard.Spec{
 			Argv: []string{"/proc/self/exe", commandRole, s.Lock, fmt.Sprint(l.Token())}, Stdout: os.Stdout, Key: l.Key(), Token: l.Token(),
 		})
 		if err != nil {
-			say(said{What: "refused", Token: l.Token(), Err: err.Error()})
+			emit(report{What: "refused", Token: l.Token(), Err: err.Error()})
 			return err
 		}
 		select {
@@ -180,10 +180,10 @@ func workMain(ctx context.Context, n *node.Node, l *coord.Lease, s settings, say
 		}
 		_ = p.Stop(0)
 		_, err = p.Wait(context.WithoutCancel(ctx))
-		say(said{What: "ended", Token: l.Token()})
+		emit(report{What: "ended", Token: l.Token()})
 		return err
 	}
-	f, err := beginWork(s.Lock, l.Token(), say)
+	f, err := beginWork(s.Lock, l.Token(), emit)
 	if err != nil {
 		return err
 	}
@@ -192,28 +192,28 @@ func workMain(ctx context.Context, n *node.Node, l *coord.Lease, s settings, say
 	case <-l.Draining():
 	case <-ctx.Done():
 	}
-	say(said{What: "ended", Token: l.Token()})
+	emit(report{What: "ended", Token: l.Token()})
 	return nil
 }
 
 // beginWork takes the file's lock and says so.
-func beginWork(lock string, token uint64, say func(said)) (*os.File, error) {
+func beginWork(lock string, token uint64, emit func(report)) (*os.File, error) {
 	f, err := os.OpenFile(lock, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		say(said{What: "overlap", Token: token, Err: err.Error()})
+		emit(report{What: "overlap", Token: token, Err: err.Error()})
 		return nil, err
 	}
-	say(said{What: "began", Token: token})
+	emit(report{What: "began", Token: token})
 	return f, nil
 }
 
 // commandMain is the work as a command. It lasts until it is killed.
 func commandMain(lock, token string) {
 	n, _ := strconv.ParseUint(token, 10, 64)
-	f, err := beginWork(lock, n, sayTo(os.Stdout))
+	f, err := beginWork(lock, n, reportWriter(os.Stdout))
 	if err != nil {
 		os.Exit(1)
 	}
@@ -231,7 +231,7 @@ type program struct {
 	pid  int
 	cmd  *exec.Cmd
 	in   io.WriteCloser
-	out  chan said
+	out  chan report
 	done chan struct{}
 
 	logEnded chan struct{} // closed when the program and its guard are gone
@@ -242,7 +242,7 @@ type program struct {
 
 func startProgram(t *testing.T, role string, s settings) *program {
 	t.Helper()
-	p := &program{t: t, s: s, role: role, cmd: exec.Command("/proc/self/exe", role), out: make(chan said, 100), done: make(chan struct{}), logEnded: make(chan struct{})}
+	p := &program{t: t, s: s, role: role, cmd: exec.Command("/proc/self/exe", role), out: make(chan report, 100), done: make(chan struct{}), logEnded: make(chan struct{})}
 	p.cmd.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=0")
 	var err error
 	if p.in, err = p.cmd.StdinPipe(); err != nil {
@@ -267,7 +267,7 @@ func startProgram(t *testing.T, role string, s settings) *program {
 	wg.Go(func() {
 		defer close(p.out)
 		for lines := bufio.NewScanner(outR); lines.Scan(); {
-			var line said
+			var line report
 			if json.Unmarshal(lines.Bytes(), &line) == nil {
 				p.out <- line
 			}
@@ -317,7 +317,7 @@ func (p *program) text() string {
 func (p *program) work() { fmt.Fprintln(p.in, "work") }
 
 // says waits for the program to say what is wanted; an overlap is never.
-func (p *program) says(what string) said {
+func (p *program) awaitReport(what string) report {
 	p.t.Helper()
 	for late := time.After(programPatience); ; {
 		select {
@@ -337,7 +337,7 @@ func (p *program) says(what string) said {
 }
 
 // refused waits for the program to say that its command was refused.
-func (p *program) refused() said {
+func (p *program) refused() report {
 	p.t.Helper()
 	for late := time.After(programPatience); ; {
 		select {
@@ -352,7 +352,7 @@ func (p *program) refused() said {
 }
 
 // logs wants a text in what the program has logged.
-func (p *program) logs(text string) {
+func (p *program) awaitLog(text string) {
 	p.t.Helper()
 	if !strings.Contains(p.text(), text) {
 		p.t.Errorf("%s does not log %q:\n%s", p.s.ID, text, p.text())
@@ -437,7 +437,7 @@ func startPrograms(t *testing.T, edit func(*settings)) []*program {
 	}
 	leader := ""
 	for _, p := range all {
-		leader = p.says("ready").Leader
+		leader = p.awaitReport("ready").Leader
 	}
 	for i, p := range all {
 		if p.s.ID == leader {

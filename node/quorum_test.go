@@ -17,7 +17,7 @@ import (
 
 // A start on a log that has not been snapshotted begins with an empty copy:
 // whoever leads first then does not found the cluster again.
-func TestNode_RestartOfAllFoundsNothingAnew(t *testing.T) {
+func TestNode_FullRestartDoesNotBootstrapAgain(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -52,7 +52,7 @@ func TestNode_RestartOfAllFoundsNothingAnew(t *testing.T) {
 
 // Whoever is left of a cluster whose majority has gone never says that all
 // voters live while there is no quorum.
-func TestStatus_QuorumOfTheLastOne(t *testing.T) {
+func TestStatus_QuorumOnLastSurvivor(t *testing.T) {
 	for _, leads := range []bool{true, false} {
 		for _, how := range []string{"crashed", "cut off"} {
 			t.Run(fmt.Sprintf("leads_%t/%s", leads, how), func(t *testing.T) {

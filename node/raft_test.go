@@ -47,7 +47,7 @@ func TestNode_RaftRestartsInProcess(t *testing.T) {
 		for k := range 30 {
 			i := k % 3
 			if i == c.Leader() {
-				c.Node(i).Wedge("test")
+				c.Node(i).RequestRaftRestart("test")
 			} else if err := c.Node(i).RestartRaft("test"); err != nil {
 				t.Fatal(err)
 			}

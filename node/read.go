@@ -49,7 +49,7 @@ func (n *Node) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness, e
 		}
 	}
 	view, fresh, err := n.lease.Reader.Read(ctx, c)
-	return view, fresh, n.unled(err)
+	return view, fresh, n.explainNoLeader(err)
 }
 
 // awaitLoaded returns nil if the replica is loaded. While a leader is known it

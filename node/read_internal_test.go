@@ -18,7 +18,7 @@ func TestRead_HaltedMachine(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer n.folder.Release()
+		defer n.dataDir.Release()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		n.lease.Reader.Covers(n.clock.Boot(), 0)

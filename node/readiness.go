@@ -112,7 +112,7 @@ func (n *Node) settle(ctx context.Context) bool {
 	limit := settleTimeouts * n.cfg.Timing.RaftTimeout
 	n.setReady(fsm.Errorf(fsm.CodeNotReady, "joined, and waiting for the leader to update the voters"))
 	for start := time.Now(); ; {
-		waitingFor, err := n.askSettled(ctx)
+		waitingFor, err := n.pollSettled(ctx)
 		if errors.Is(err, fsm.ErrInvalidArgument) { // an older leader
 			break
 		}
@@ -134,8 +134,8 @@ func (n *Node) settle(ctx context.Context) bool {
 	return true
 }
 
-// askSettled returns what the leader is still waiting for, or "".
-func (n *Node) askSettled(ctx context.Context) (string, error) {
+// pollSettled returns what the leader is still waiting for, or "".
+func (n *Node) pollSettled(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*failTimeouts*n.cfg.Timing.RaftTimeout)
 	defer cancel()
 	var reply nodepb.SettleReply

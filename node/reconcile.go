@@ -58,11 +58,11 @@ func (n *Node) reconcile(ctx context.Context, term uint64) error {
 	defer n.members.reconciler.Store(nil)
 	for {
 		changed := n.members.changed()
-		if n.members.door.Acquire(ctx, 1) != nil {
+		if n.members.changeLock.Acquire(ctx, 1) != nil {
 			return nil
 		}
 		wait := r.step(ctx)
-		n.members.door.Release(1)
+		n.members.changeLock.Release(1)
 		select {
 		case <-time.After(wait):
 		case <-r.wake:
@@ -83,7 +83,7 @@ func (r *reconciler) step(ctx context.Context) time.Duration {
 	switch {
 	case ok:
 		if err := r.apply(ctx, c); err != nil && !errors.Is(err, fsm.ErrClosing) {
-			r.n.members.say("change", "membership change failed; trying again", "member", c.ID, "err", err)
+			r.n.members.logLimited("change", "membership change failed; trying again", "member", c.ID, "err", err)
 			return reconcileInterval
 		}
 		return 0
@@ -213,10 +213,10 @@ func elapsed(since *time.Time, holds bool, now time.Time) time.Duration {
 
 // withMembers calls f on the leader, between two membership changes.
 func (n *Node) withMembers(ctx context.Context, f func(*reconciler) error) error {
-	if err := n.members.door.Acquire(ctx, 1); err != nil {
+	if err := n.members.changeLock.Acquire(ctx, 1); err != nil {
 		return fsm.Errorf(fsm.CodeNotReady, "another membership change is under way: %v", err)
 	}
-	defer n.members.door.Release(1)
+	defer n.members.changeLock.Release(1)
 	r := n.members.reconciler.Load()
 	if r == nil {
 		return consensus.NotLeaderError()

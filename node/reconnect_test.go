@@ -11,7 +11,7 @@ import (
 // Ensures that a node that comes back has its session within a second, however
 // long it was away: the leader does not wait out the pause that raft has after
 // calls that failed.
-func TestReturn_AtOnce(t *testing.T) {
+func TestReconnect_OpensSessionAtOnce(t *testing.T) {
 	for _, away := range []time.Duration{3 * time.Second, 18 * time.Second, 2 * time.Minute} {
 		t.Run(away.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

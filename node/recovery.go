@@ -28,7 +28,7 @@ import (
 // the checksum. The backup holds secrets, such as the workers' environment.
 func (n *Node) Backup(ctx context.Context, w io.Writer) error {
 	if err := n.Barrier(ctx); err != nil {
-		return n.unled(err)
+		return n.explainNoLeader(err)
 	}
 	if err := n.leaderMismatch(); err != nil {
 		return err
@@ -81,19 +81,19 @@ func (n *Node) collectArtifacts(ctx context.Context, view *fsm.View, store *arti
 	return digests, nil
 }
 
-// metGeneration handles a peer of another cluster. A node of an old generation stops
+// checkGeneration handles a peer of another cluster. A node of an old generation stops
 // for good: with others of its kind it could grant the same leases as the new one.
-func (n *Node) metGeneration(peer transport.Identity) {
+func (n *Node) checkGeneration(peer transport.Identity) {
 	switch mine := n.ident.ClusterID(); {
 	case recovery.Supersedes(peer.ClusterID, mine):
-		n.rival.superseded.Do(func() {
+		n.conflict.superseded.Do(func() {
 			record := recovery.SupersededRecord{Format: datadir.Format, ClusterID: peer.ClusterID, NodeID: peer.NodeID, Addr: peer.Addr}
-			if err := n.folder.Write(recovery.SupersededFile, record); err != nil {
+			if err := n.dataDir.Write(recovery.SupersededFile, record); err != nil {
 				n.log.Error("cannot mark the data directory as superseded", "err", err)
 			}
-			n.fail(record.Err(n.folder.Root))
+			n.fail(record.Err(n.dataDir.Root))
 		})
-	case recovery.Supersedes(mine, peer.ClusterID) && n.members.rare.Allow("generation/"+peer.NodeID):
+	case recovery.Supersedes(mine, peer.ClusterID) && n.members.logLimiter.Allow("generation/"+peer.NodeID):
 		// It may be the guard of a node that has died, which gives up by itself.
 		n.log.Warn("refused a connection from an old generation; if that node still runs, stop it, move its data directory aside and start it with an empty one", "peer", peer.NodeID, "addr", peer.Addr)
 	}
@@ -111,16 +111,16 @@ func (n *Node) recoveryWarnings() []string {
 // finishRecovery runs in New, after the identity is opened. It completes a Restore
 // or an interrupted Recover, and refuses a directory of an old generation.
 func (n *Node) finishRecovery() error {
-	plan, pending, err := recovery.ReadPlan(n.folder)
+	plan, pending, err := recovery.ReadPlan(n.dataDir)
 	if err != nil {
 		return err
 	}
 	if !pending {
-		return recovery.CheckNotSuperseded(n.folder)
+		return recovery.CheckNotSuperseded(n.dataDir)
 	}
-	now := clock.Of(n.cfg.seams.Clock).Wall()
-	if n.ident.Record.ClusterID, err = recovery.StartGeneration(n.folder, plan, now, recovery.Options{}); err != nil {
-		return fmt.Errorf("start a new generation in %s: %w", n.folder.Root, err)
+	now := clock.Of(n.cfg.hooks.Clock).Wall()
+	if n.ident.Record.ClusterID, err = recovery.StartGeneration(n.dataDir, plan, now, recovery.Options{}); err != nil {
+		return fmt.Errorf("start a new generation in %s: %w", n.dataDir.Root, err)
 	}
 	return nil
 }

@@ -148,7 +148,7 @@ func TestScenario_Recovery(t *testing.T) {
 			c.Start(i)
 		}
 		c.WaitVoters(3)
-		same(t, stores(t, c)[0], code)
+		wantIntact(t, stores(t, c)[0], code)
 		if token := acquire(t, c, 1, "k"); token <= later || c.Node(1).View().WorkerCount() != 1 {
 			t.Errorf("token %d after %d; %d workers", token, later, c.Node(1).View().WorkerCount())
 		}
@@ -338,7 +338,7 @@ func TestRestore_Interrupted(t *testing.T) {
 			}
 			c.Start(0)
 			c.WaitReady()
-			same(t, stores(t, c)[0], code)
+			wantIntact(t, stores(t, c)[0], code)
 			if v := c.Node(0).View(); v.WorkerCount() != 1 || v.Cluster().Generation != 2 {
 				t.Errorf("step %d: %d workers in generation %d", step, v.WorkerCount(), v.Cluster().Generation)
 			}
@@ -430,7 +430,7 @@ func TestBackup_FailsBeforeWriting(t *testing.T) {
 		backupOf(t, c, 2) // needs no store of its own
 
 		var out bytes.Buffer
-		spoil(t, all[1], code, "edoc")
+		corrupt(t, all[1], code, "edoc")
 		wantFailure(t, c.Node(0).Backup(c.Context(time.Minute), &out), fsm.ErrWrongState, "code of worker mailer")
 		c.Crash(1)
 		c.Crash(2)

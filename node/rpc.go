@@ -30,8 +30,8 @@ func handle[Q any, PQ interface {
 	}
 }
 
-// anybody drops the caller's identity for methods that do not look at it.
-func anybody[Q, R proto.Message](f func(context.Context, Q) (R, error)) func(context.Context, transport.Identity, Q) (R, error) {
+// withoutPeer drops the caller's identity for methods that do not look at it.
+func withoutPeer[Q, R proto.Message](f func(context.Context, Q) (R, error)) func(context.Context, transport.Identity, Q) (R, error) {
 	return func(ctx context.Context, _ transport.Identity, q Q) (R, error) { return f(ctx, q) }
 }
 
@@ -40,26 +40,26 @@ func (n *Node) methods() map[transport.Method]handler {
 	return map[transport.Method]handler{
 		consensus.MethodPropose:      handle(n.lease.HandlePropose),
 		consensus.MethodKeepAlive:    handle(n.lease.HandleKeepAlive),
-		consensus.MethodTerm:         handle(anybody(n.lease.HandleTerm)),
-		consensus.MethodReadIndex:    handle(anybody(n.lease.HandleReadIndex)),
+		consensus.MethodTerm:         handle(withoutPeer(n.lease.HandleTerm)),
+		consensus.MethodReadIndex:    handle(withoutPeer(n.lease.HandleReadIndex)),
 		consensus.MethodDiscover:     handle(n.members.handleDiscover),
 		consensus.MethodPromise:      handle(n.members.handlePromise),
 		consensus.MethodJoin:         handle(n.members.handleJoin),
-		consensus.MethodStepDown:     handle(anybody(n.handleStepDown)),
+		consensus.MethodStepDown:     handle(withoutPeer(n.handleStepDown)),
 		consensus.MethodCloseCrashed: handle(n.handleCloseCrashed),
 		consensus.MethodReportRuns:   handle(n.lease.HandleReportRuns),
 		consensus.MethodReadArtifact: handle(n.artifacts.handleRead),
 		consensus.MethodKeepArtifact: handle(n.artifacts.handleKeep),
-		consensus.MethodChecksum:     handle(anybody(n.handleChecksum)),
+		consensus.MethodChecksum:     handle(withoutPeer(n.handleChecksum)),
 		consensus.MethodSettle:       handle(n.handleSettle),
 		consensus.MethodLeave:        handle(n.handleLeave),
-		consensus.MethodRemoveMember: handle(anybody(n.handleRemoveMember)),
+		consensus.MethodRemoveMember: handle(withoutPeer(n.handleRemoveMember)),
 	}
 }
 
 // dispatch is the transport's handler.
 func (n *Node) dispatch(ctx context.Context, peer transport.Identity, m transport.Method, body []byte) ([]byte, error) {
-	h := n.table[m]
+	h := n.handlers[m]
 	if h == nil {
 		return nil, wireError(fsm.Errorf(fsm.CodeInvalidArgument, "unknown method %d: the caller is of a newer version", m))
 	}
@@ -71,7 +71,7 @@ func (n *Node) dispatch(ctx context.Context, peer transport.Identity, m transpor
 	}
 	reply, err := h(ctx, peer, body)
 	if err == nil {
-		err = beforeResponse(n.cfg.seams, m)
+		err = beforeResponse(n.cfg.hooks, m)
 	}
 	if err != nil {
 		return nil, wireError(err)
@@ -155,7 +155,7 @@ func (n *Node) admit(k transport.Kind, peer transport.Identity) error {
 	mine := n.ident.ClusterID()
 	if k != transport.KindRPC && (mine == "" || peer.ClusterID != mine) {
 		if mine == "" {
-			n.members.met(peer)
+			n.members.observeHandshake(peer)
 			return errors.New("belongs to no cluster yet")
 		}
 		return errors.New("the peer belongs to no cluster yet")
@@ -205,10 +205,10 @@ func (n *Node) CloseCrashed(ctx context.Context, sessionID, nodeID string, boot 
 	return nil
 }
 
-// answerSteps are those around the answer to a call.
-type answerSteps struct{ answer, answered failpoint.Name }
+// responseFailpoints are those around the answer to a call.
+type responseFailpoints struct{ before, after failpoint.Name }
 
-var stepsOfMethod = map[transport.Method]answerSteps{
+var methodFailpoints = map[transport.Method]responseFailpoints{
 	consensus.MethodPropose:   {failpoint.CommandsAnswer, failpoint.CommandsAnswered},
 	consensus.MethodKeepAlive: {failpoint.KeepAliveAnswer, failpoint.KeepAliveAnswered},
 	consensus.MethodTerm:      {failpoint.TermAnswer, failpoint.TermAnswered},
@@ -221,8 +221,8 @@ func beforeResponse(s *failpoint.Hooks, m transport.Method) error {
 	if s.Step == nil {
 		return nil
 	}
-	if of, ok := stepsOfMethod[m]; ok {
-		return s.Step(of.answer)
+	if of, ok := methodFailpoints[m]; ok {
+		return s.Step(of.before)
 	}
 	return nil
 }
@@ -234,8 +234,8 @@ func afterResponse(s *failpoint.Hooks) func(transport.Method) {
 		return nil
 	}
 	return func(m transport.Method) {
-		if of, ok := stepsOfMethod[m]; ok {
-			_ = s.Step(of.answered) // it is given
+		if of, ok := methodFailpoints[m]; ok {
+			_ = s.Step(of.after) // it is given
 		}
 	}
 }

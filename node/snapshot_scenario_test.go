@@ -71,7 +71,7 @@ func (s *snapshotting) lagging() (victim, leader int) {
 	return victim, leader
 }
 
-func (s *snapshotting) tell(f func(step node.Failpoint) error) { s.told.Store(&f) }
+func (s *snapshotting) setStepHook(f func(step node.Failpoint) error) { s.told.Store(&f) }
 
 // disk is what raft keeps in a folder.
 func disk(t *testing.T, dir string) map[string][]byte {
@@ -129,7 +129,7 @@ func TestScenario_Snapshots(t *testing.T) {
 			var stalled atomic.Bool
 			goOn := make(chan struct{})
 			defer close(goOn)
-			s.tell(func(step node.Failpoint) error {
+			s.setStepHook(func(step node.Failpoint) error {
 				if step == node.StepSnapshotCreated {
 					stalled.Store(true)
 					<-goOn
@@ -161,7 +161,7 @@ func TestScenario_Snapshots(t *testing.T) {
 			var moments []moment
 			turn := make(chan struct{}, 1)
 			turn <- struct{}{}
-			s.tell(func(step node.Failpoint) error {
+			s.setStepHook(func(step node.Failpoint) error {
 				if !strings.HasPrefix(string(step), "snapshot ") && step != node.StepLogCut && step != node.StepLogWasCut {
 					return nil
 				}

@@ -36,9 +36,9 @@ func peersOf(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// TestScenario_Seeds holds faults of stale addresses that users of such systems
+// TestScenario_StaleAddresses holds faults of stale addresses that users of such systems
 // have reported.
-func TestScenario_Seeds(t *testing.T) {
+func TestScenario_StaleAddresses(t *testing.T) {
 	// Four nodes of one cluster, the last of which has a list of dead addresses, one of
 	// another cluster and a single live one; and that other cluster.
 	t.Run("B-85_dead_and_foreign_addresses", func(t *testing.T) {

@@ -144,47 +144,47 @@ func (n *Node) quorum() Quorum {
 		case id == n.ident.ID:
 			q.Alive++
 		case leads, leader == "":
-			if n.answers(id) || !leads && gossiped[id].State == "alive" && !n.silent(id) && !n.lost(id) {
+			if n.responsive(id) || !leads && gossiped[id].State == "alive" && !n.unresponsive(id) && !n.lostLeader(id) {
 				q.Alive++
 			}
 		case gossiped[id].State == "alive", id == leader:
 			q.Alive++
 		}
 	}
-	most := q.Voters/2 + 1
+	majority := q.Voters/2 + 1
 	if leader != "" && !leads {
-		q.Alive = min(max(q.Alive, most), q.Voters)
+		q.Alive = min(max(q.Alive, majority), q.Voters)
 	}
-	q.OK = q.Voters > 0 && q.Alive >= most && leader != ""
+	q.OK = q.Voters > 0 && q.Alive >= majority && leader != ""
 	return q
 }
 
-// answers tells whether the peer has answered raft of late, and since then not failed to.
-func (n *Node) answers(id string) bool {
+// responsive tells whether the peer has answered raft of late, and since then not failed to.
+func (n *Node) responsive(id string) bool {
 	run := n.raft.Instance.Load()
 	if run == nil {
 		return false
 	}
 	at, ok := run.Transport.LastContact(id)
-	return ok && time.Since(at) < n.cfg.Timing.RaftTimeout && !n.silent(id)
+	return ok && time.Since(at) < n.cfg.Timing.RaftTimeout && !n.unresponsive(id)
 }
 
-// silent tells whether raft's calls to the peer go unanswered. The limit is below
+// unresponsive tells whether raft's calls to the peer go unanswered. The limit is below
 // what a leader takes to notice that it has lost its majority.
-func (n *Node) silent(id string) bool {
+func (n *Node) unresponsive(id string) bool {
 	run := n.raft.Instance.Load()
 	return run != nil && run.Transport.Silent(id, n.cfg.Timing.RaftTimeout/4)
 }
 
-// lost tells whether the peer led when this node last knew a leader, and has
+// lostLeader tells whether the peer led when this node last knew a leader, and has
 // not been heard of since.
-func (n *Node) lost(id string) bool {
+func (n *Node) lostLeader(id string) bool {
 	run := n.raft.Instance.Load()
 	if run == nil || n.raft.LastLeader.Load() != raft.ServerID(id) {
 		return false
 	}
 	silentFrom := run.Raft.LastContact().Add(n.cfg.Timing.RaftTimeout)
-	return time.Now().After(silentFrom) && n.members.heardAt(id).Before(silentFrom)
+	return time.Now().After(silentFrom) && n.members.lastSeen(id).Before(silentFrom)
 }
 
 // noLeaderError returns an error whose message, after prefix, explains why no leader is known.
@@ -197,31 +197,31 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	if err := n.wrongSecret(); err != nil {
 		return "no leader is known: " + err.Error(), ""
 	}
-	if why := n.shutOut(); why != "" {
+	if why := n.idConflictReason(); why != "" {
 		return "no leader is known: " + why, errdetail.IDConflict
 	}
 	if n.ident.ClusterID() == "" {
 		return n.members.whyNoCluster(), errdetail.NoCluster
 	}
 	q := n.quorum()
-	most := q.Voters/2 + 1
+	majority := q.Voters/2 + 1
 	switch {
 	case q.Voters == 0:
 		return "no leader is known: no member has told this node of the cluster yet", ""
-	case q.Alive >= most:
+	case q.Alive >= majority:
 		return fmt.Sprintf("no leader is known: %d of %d voters seem alive, an election is under way", q.Alive, q.Voters), ""
 	}
-	why := fmt.Sprintf("no leader is known: %d of %d voters answer, it takes %d", q.Alive, q.Voters, most)
+	why := fmt.Sprintf("no leader is known: %d of %d voters answer, it takes %d", q.Alive, q.Voters, majority)
 	if n.cfg.Ephemeral {
 		why += "; if the others are gone for good, scale to zero and back to start an empty cluster, or run miwnode recover on a survivor"
 	}
 	return why, ""
 }
 
-// unled gives an error of a call that changed nothing for want of a leader the
+// explainNoLeader gives an error of a call that changed nothing for want of a leader the
 // reason why there is none. Before there is a cluster it matches
 // fsm.ErrNotReady too: no quorum was lost.
-func (n *Node) unled(err error) error {
+func (n *Node) explainNoLeader(err error) error {
 	if err == nil || fsm.CodeOf(err) != fsm.CodeNoQuorum || n.raft.Leader() != "" {
 		return err
 	}
@@ -281,7 +281,7 @@ func (n *Node) Members() []Member {
 				m.LastContact = time.Since(at)
 			}
 			// Gossip takes seconds to notice what raft notices at once.
-			lost := leads && !n.answers(id) || leader == "" && n.silent(id)
+			lost := leads && !n.responsive(id) || leader == "" && n.unresponsive(id)
 			if lost && m.Gossip == "alive" {
 				m.Gossip = "suspect"
 			}

@@ -13,8 +13,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// TestScenario_Loops holds faults of loops that end unseen.
-func TestScenario_Loops(t *testing.T) {
+// TestScenario_TaskExitsEarly holds faults of loops that end unseen.
+func TestScenario_TaskExitsEarly(t *testing.T) {
 	// A loop that ended while health stayed green.
 	t.Run("B-43_a_part_that_ends_stops_the_node", func(t *testing.T) {
 		for _, end := range []error{nil, errors.New("out of luck"), context.Canceled} {
@@ -66,7 +66,7 @@ func TestScenario_Loops(t *testing.T) {
 			done := make(chan struct{})
 			go func() {
 				defer close(done)
-				n.keepDoing(ctx, 1, duty{"members", func(ctx context.Context, _ uint64) error {
+				n.runLeaderTask(ctx, 1, leaderTask{"members", func(ctx context.Context, _ uint64) error {
 					runs = append(runs, time.Since(start))
 					switch len(runs) {
 					case 1:
@@ -85,7 +85,7 @@ func TestScenario_Loops(t *testing.T) {
 				t.Errorf("the duty began at %v, want %s", runs, want)
 			}
 			reg := prometheus.NewRegistry()
-			reg.MustRegister(n.metrics.duties)
+			reg.MustRegister(n.metrics.taskRestarts)
 			families, err := reg.Gather()
 			if err != nil {
 				t.Fatal(err)

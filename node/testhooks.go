@@ -7,11 +7,11 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
-// noSeams are those of a node that nobody reaches into.
-var noSeams failpoint.Hooks
+// noHooks are those of a node that nobody reaches into.
+var noHooks failpoint.Hooks
 
 // SetTestHooks sets the seams of a configuration.
-func SetTestHooks(c *Config, h TestHooks) { c.seams = &h }
+func SetTestHooks(c *Config, h TestHooks) { c.hooks = &h }
 
 // TestClock is a clock with its own rate and offset, for tests whose nodes must
 // disagree about time. It runs on Go's timers, so in a synctest bubble it follows the

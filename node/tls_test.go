@@ -42,7 +42,7 @@ func (l *lines) count(part string) int {
 // A cluster runs on the material that keygen and cert make, and keeps out who
 // has none, or other; both ends say so in a clear line, and nobody else is
 // disturbed.
-func TestNode_Secured(t *testing.T) {
+func TestNode_TLSAndGossipKey(t *testing.T) {
 	dir := t.TempDir()
 	issue := func(ca, id, out string) func(*testing.T) *transport.TLS {
 		t.Helper()

@@ -18,7 +18,7 @@ import (
 // versions are those that the nodes of a cluster know, each as of its next start.
 type versions [4]atomic.Uint32
 
-func (v *versions) seams(i int, s *node.TestHooks) { s.Version = v[i].Load() }
+func (v *versions) hooks(i int, s *node.TestHooks) { s.Version = v[i].Load() }
 
 func (v *versions) set(version uint32, nodes ...int) {
 	for _, i := range nodes {
@@ -45,7 +45,7 @@ func TestUpgrade_OneNodeAfterTheOther(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var v versions
 			v.set(2, 0, 1, 2)
-			c := nodetest.New(t, nodetest.Config{Seed: seed + 1, Seams: v.seams})
+			c := nodetest.New(t, nodetest.Config{Seed: seed + 1, Seams: v.hooks})
 			c.WaitReady()
 			for i := range 3 {
 				if got := c.Node(i).View().Cluster().Version; got != 2 {
@@ -110,11 +110,11 @@ func TestUpgrade_OneNodeAfterTheOther(t *testing.T) {
 
 // A node whose copy is empty does not know what its cluster can apply. What it
 // is asked to propose waits until it does; a leader takes nothing beyond that.
-func TestUpgrade_CommandsAtAnEmptyCopy(t *testing.T) {
+func TestUpgrade_CommandsAtAnEmptyReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var v versions
 		v.set(2, 0, 1, 2)
-		c := nodetest.New(t, nodetest.Config{Seed: 7, Seams: v.seams})
+		c := nodetest.New(t, nodetest.Config{Seed: 7, Seams: v.hooks})
 		c.WaitReady()
 		v.set(3, 3)
 		i := c.AddIdle()
@@ -128,13 +128,13 @@ func TestUpgrade_CommandsAtAnEmptyCopy(t *testing.T) {
 }
 
 // A cluster that nodes of two versions found begins with the smaller one.
-func TestUpgrade_FoundedByTwoVersions(t *testing.T) {
+func TestUpgrade_BootstrapWithTwoVersions(t *testing.T) {
 	for newest := range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			var v versions
 			v.set(2, 0, 1, 2)
 			v.set(3, newest)
-			c := nodetest.New(t, nodetest.Config{Seed: 9, Seams: v.seams, Edit: func(i int, cfg *node.Config) { cfg.ID = fmt.Sprint("n", i) }})
+			c := nodetest.New(t, nodetest.Config{Seed: 9, Seams: v.hooks, Edit: func(i int, cfg *node.Config) { cfg.ID = fmt.Sprint("n", i) }})
 			c.WaitReady()
 			time.Sleep(5 * time.Second)
 			healthy(t, c, 0, 1, 2)
@@ -151,7 +151,7 @@ func TestUpgrade_JoinOfAnOldNode(t *testing.T) {
 		var v versions
 		v.set(3, 0, 1, 2)
 		v.set(2, 3)
-		c := nodetest.New(t, nodetest.Config{Seed: 8, Seams: v.seams})
+		c := nodetest.New(t, nodetest.Config{Seed: 8, Seams: v.hooks})
 		c.WaitReady()
 		i := c.AddIdle()
 		c.Start(i)
@@ -174,7 +174,7 @@ func TestUpgrade_NotWhileAnOldNodeIsAdmitted(t *testing.T) {
 		var v versions
 		v.set(3, 0, 1)
 		v.set(2, 2)
-		c := nodetest.New(t, nodetest.Config{Seed: 6, Seams: v.seams})
+		c := nodetest.New(t, nodetest.Config{Seed: 6, Seams: v.hooks})
 		c.Net.SetDefault(5*time.Millisecond, 0, 0)
 		c.WaitReady()
 		c.Crash(2)

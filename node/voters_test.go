@@ -258,7 +258,7 @@ func TestVoters_ProofAndDurabilityFollowTheConfiguration(t *testing.T) {
 	for _, voters := range [][]int{{2}, {2, 1}, {2, 1, 2}, {2, 1, 2, 3}} {
 		disk := &heldDisk{over: make(chan error)}
 		disk.node.Store(-1)
-		bubble(t, fmt.Sprint(voters), nodetest.Config{Edit: ephemeral, Seams: disk.seams}, func(t *testing.T, c *nodetest.Cluster) {
+		bubble(t, fmt.Sprint(voters), nodetest.Config{Edit: ephemeral, Seams: disk.hooks}, func(t *testing.T, c *nodetest.Cluster) {
 			disk.over = make(chan error)
 			makeLeader(t, c, 0)
 			const session = "0123456789abcdef0123456789abcdef"
@@ -348,15 +348,15 @@ func TestVoters_WorkerCodeOutlivesItsNodes(t *testing.T) {
 		all, d := setup(t, c)
 		time.Sleep(2 * time.Second)
 		stopAll(t, c, 0)
-		same(t, all[1], d)
-		same(t, all[2], d)
+		wantIntact(t, all[1], d)
+		wantIntact(t, all[2], d)
 	})
 	bubble(t, "a joining node has it when it is ready", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
 		_, d := setup(t, c)
 		joiner := c.Add()
 		all := stores(t, c)
 		c.WaitReady(joiner)
-		same(t, all[joiner], d)
+		wantIntact(t, all[joiner], d)
 	})
 }
 

@@ -39,4 +39,4 @@ type Hooks struct {
 }
 
 // Attach sets the hooks of a *node.Seams. Package node provides it.
-var Attach func(seams any, h Hooks)
+var Attach func(nodeHooks any, h Hooks)

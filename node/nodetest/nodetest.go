@@ -74,11 +74,11 @@ type member struct {
 	clock  *node.TestClock
 	joiner bool
 
-	life atomic.Pointer[life] // the newest start, nil before the first
+	latest atomic.Pointer[incarnation] // the newest start, nil before the first
 }
 
 // life is one start of a node.
-type life struct {
+type incarnation struct {
 	node   *node.Node
 	kill   func() // once
 	cancel context.CancelFunc
@@ -87,7 +87,7 @@ type life struct {
 }
 
 func (m *member) running() bool {
-	l := m.life.Load()
+	l := m.latest.Load()
 	if l == nil {
 		return false
 	}
@@ -179,7 +179,7 @@ func (c *Cluster) Len() int {
 
 // Node is the newest start of node i.
 func (c *Cluster) Node(i int) *node.Node {
-	if l := c.member(i).life.Load(); l != nil {
+	if l := c.member(i).latest.Load(); l != nil {
 		return l.node
 	}
 	return nil
@@ -243,23 +243,23 @@ func (c *Cluster) TryStart(i int) error {
 	if m.running() {
 		return errors.New("it is running")
 	}
-	if m.life.Load() != nil && !c.cfg.Unchecked {
+	if m.latest.Load() != nil && !c.cfg.Unchecked {
 		c.checkOverlaps(i) // of the former start
 	}
 	cfg := c.Config(i)
 	kill := make(chan struct{})
-	seams := node.TestHooks{Clock: m.clock, Kill: kill, KernelBoot: "kernel-of-" + m.host, JournalBytes: JournalBytes}
+	hooks := node.TestHooks{Clock: m.clock, Kill: kill, KernelBoot: "kernel-of-" + m.host, JournalBytes: JournalBytes}
 	if c.cfg.Seams != nil {
-		c.cfg.Seams(i, &seams)
+		c.cfg.Seams(i, &hooks)
 	}
-	node.SetTestHooks(&cfg, seams)
+	node.SetTestHooks(&cfg, hooks)
 	n, err := node.New(cfg)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &life{node: n, kill: sync.OnceFunc(func() { close(kill) }), cancel: cancel, done: make(chan struct{})}
-	m.life.Store(l)
+	l := &incarnation{node: n, kill: sync.OnceFunc(func() { close(kill) }), cancel: cancel, done: make(chan struct{})}
+	m.latest.Store(l)
 	go func() {
 		defer close(l.done)
 		l.err = n.Run(ctx)
@@ -270,7 +270,7 @@ func (c *Cluster) TryStart(i int) error {
 // Crash ends node i as kill -9 does: nothing is handed over or told; the folder stays.
 func (c *Cluster) Crash(i int) {
 	c.Kill(i)
-	if l := c.member(i).life.Load(); l != nil {
+	if l := c.member(i).latest.Load(); l != nil {
 		<-l.done
 		l.cancel()
 	}
@@ -280,14 +280,14 @@ func (c *Cluster) Crash(i int) {
 func (c *Cluster) Kill(i int) {
 	m := c.member(i)
 	c.Net.Crash(m.host)
-	if l := m.life.Load(); l != nil {
+	if l := m.latest.Load(); l != nil {
 		l.kill()
 	}
 }
 
 // Stop has node i leave gracefully and returns what Run returned.
 func (c *Cluster) Stop(i int) error {
-	l := c.member(i).life.Load()
+	l := c.member(i).latest.Load()
 	if l == nil {
 		return nil
 	}
@@ -298,11 +298,11 @@ func (c *Cluster) Stop(i int) error {
 
 // Done is closed when Run of node i, which must have been started, has
 // returned; Err is what it returned then.
-func (c *Cluster) Done(i int) <-chan struct{} { return c.member(i).life.Load().done }
+func (c *Cluster) Done(i int) <-chan struct{} { return c.member(i).latest.Load().done }
 
 // Err is what the last Run of node i returned.
 func (c *Cluster) Err(i int) error {
-	l := c.member(i).life.Load()
+	l := c.member(i).latest.Load()
 	<-l.done
 	return l.err
 }
