@@ -49,10 +49,10 @@ func (n *Node) ServeArtifacts(s *artifact.Store) { n.artifacts.store.Store(s) }
 // requestedDigest is the digest that a peer asks about, if it may.
 func (a *artifacts) requestedDigest(peer transport.Identity, sha256 []byte) (d artifact.Digest, err error) {
 	if !a.isMember(peer.NodeID) {
-		return d, fsm.Errorf(fsm.CodePermissionDenied, "node %s is no member of the cluster", peer.NodeID)
+		return d, fsm.Errorf(fsm.CodePermissionDenied, "node %s is not a member of the cluster", peer.NodeID)
 	}
 	if len(sha256) != len(d) {
-		return d, fsm.Errorf(fsm.CodeInvalidArgument, "want a digest of %d bytes", len(d))
+		return d, fsm.Errorf(fsm.CodeInvalidArgument, "the digest must have %d bytes", len(d))
 	}
 	return artifact.Digest(sha256), nil
 }
@@ -68,7 +68,7 @@ func (a *artifacts) handleRead(ctx context.Context, peer transport.Identity, q *
 	}
 	s := a.store.Load()
 	if s == nil {
-		return nil, fsm.Errorf(fsm.CodeNotFound, "node %s has no artifacts for others", a.n.ident.ID)
+		return nil, fsm.Errorf(fsm.CodeNotFound, "node %s does not serve artifacts", a.n.ident.ID)
 	}
 	select {
 	case a.reads <- struct{}{}:
@@ -118,7 +118,7 @@ func (n *Node) FetchArtifact(ctx context.Context, d artifact.Digest, into *artif
 		}
 		switch {
 		case errors.Is(last, artifact.ErrMismatch):
-			n.log.Warn("the artifact that a member has is damaged", "member", peer, "sha256", d.String())
+			n.log.Warn("a member's copy of an artifact is damaged", "member", peer, "sha256", d.String())
 			damaged = last
 		case !errors.Is(last, artifact.ErrNotFound):
 			other = last
@@ -168,7 +168,7 @@ func (a *artifacts) fetch(ctx context.Context, d artifact.Digest, into *artifact
 			why = append(why, fmt.Sprintf("%s: %v", peer, err))
 		}
 		for _, id := range away {
-			why = append(why, id+": not there")
+			why = append(why, id+": unreachable")
 		}
 		if absent {
 			return fmt.Errorf("%w: %s is on none of the other %d nodes", artifact.ErrNotFound, d, len(peers))
@@ -186,7 +186,7 @@ func (a *artifacts) pull(ctx context.Context, d artifact.Digest, p *artifact.Par
 		}
 		switch {
 		case reply.Size < 0 || reply.Size > artifact.MaxSize:
-			return fmt.Errorf("it has %d bytes there, at most %d are allowed", reply.Size, int64(artifact.MaxSize))
+			return fmt.Errorf("the peer reports %d bytes, but the limit is %d", reply.Size, int64(artifact.MaxSize))
 		case p.Offset() > reply.Size && !restarted:
 			// Whoever sent so much sent something else.
 			if err := p.Reset(); err != nil {
@@ -195,7 +195,7 @@ func (a *artifacts) pull(ctx context.Context, d artifact.Digest, p *artifact.Par
 			restarted = true
 			continue
 		case p.Offset()+int64(len(reply.Data)) > reply.Size:
-			return errors.New("it sent more than it says there is")
+			return errors.New("the peer sent more data than the size it reported")
 		}
 		if _, err := p.Write(reply.Data); err != nil {
 			return err
@@ -204,7 +204,7 @@ func (a *artifacts) pull(ctx context.Context, d artifact.Digest, p *artifact.Par
 			return nil
 		}
 		if len(reply.Data) == 0 {
-			return fmt.Errorf("it sent nothing at %d of %d bytes", p.Offset(), reply.Size)
+			return fmt.Errorf("the peer sent no data at offset %d of %d", p.Offset(), reply.Size)
 		}
 	}
 }

@@ -23,7 +23,7 @@ import (
 const replicateRetry = 200 * time.Millisecond
 
 // errNoArtifactStore is a voter that serves no store, or is of a version that can't be asked.
-var errNoArtifactStore = errors.New("it keeps no artifacts")
+var errNoArtifactStore = errors.New("the node does not store artifacts")
 
 // SpreadArtifact returns once an artifact of the store that this node serves is on the
 // disks of a majority of the voters, so that it outlives any minority as the log does.
@@ -59,14 +59,14 @@ func (n *Node) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
 		}
 		if have > keepers/2 || keepers == 0 {
 			if have <= len(voters)/2 {
-				n.log.Warn("code is on no majority: some voters keep no artifacts, or are of an older version",
+				n.log.Warn("code is not on a majority: some voters do not store artifacts or run an older version",
 					"sha256", d.String(), "copies", have, "voters", len(voters))
 			}
 			return nil
 		}
 	}
 	slices.Sort(why)
-	return fsm.Errorf(fsm.CodeNoQuorum, "the code is on %d of %d voters, which is no majority (%s); try again, with a longer timeout if it is large",
+	return fsm.Errorf(fsm.CodeNoQuorum, "the code is on %d of %d voters, which is not a majority (%s); retry, with a longer timeout if it is large",
 		have, keepers, strings.Join(why, "; "))
 }
 
@@ -93,7 +93,7 @@ func (a *artifacts) handleKeep(ctx context.Context, peer transport.Identity, q *
 	}
 	s := a.store.Load()
 	if s == nil {
-		return nil, fsm.Errorf(fsm.CodeWrongState, "node %s keeps no artifacts", a.n.ident.ID)
+		return nil, fsm.Errorf(fsm.CodeWrongState, "node %s does not store artifacts", a.n.ident.ID)
 	}
 	// A copy from before may be damaged, or about to be swept. Who asks has just stored its own.
 	if peer.NodeID != a.n.ident.ID {
@@ -128,7 +128,7 @@ func (a *artifacts) fetchMissing(ctx context.Context) {
 	}
 	for d := range a.workerCode() {
 		if err := a.n.FetchArtifact(ctx, d, s); err != nil {
-			a.n.log.Debug("code of a worker not fetched", "sha256", d.String(), "err", err)
+			a.n.log.Debug("cannot fetch worker code", "sha256", d.String(), "err", err)
 		}
 	}
 }
@@ -150,7 +150,7 @@ func (a *artifacts) handOver(ctx context.Context) {
 		wg.Go(func() {
 			for _, d := range digests {
 				if err := a.copyTo(ctx, d, m.NodeID); err != nil {
-					a.n.log.Debug("code of a worker not handed over", "member", m.NodeID, "sha256", d.String(), "err", err)
+					a.n.log.Debug("cannot hand over worker code", "member", m.NodeID, "sha256", d.String(), "err", err)
 					return
 				}
 			}

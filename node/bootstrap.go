@@ -53,8 +53,8 @@ func openCommitmentStore(f *datadir.Dir, ident *datadir.Identity) (*commitmentSt
 	case found: // the note may be what a crash left out
 		err = ident.SetPromised()
 	case ident.Promised():
-		err = &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: datadir.PromiseFile + " is missing, and this node has promised itself to a founding set: " +
-			"with a second promise two clusters could be founded; restore the file, or, if no cluster was founded, remove the folder and start an empty one"}
+		err = &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: datadir.PromiseFile + " is missing, but this node has committed to a bootstrap set: " +
+			"a second commitment could bootstrap two clusters; restore the file or, if no cluster was bootstrapped, start with an empty data directory"}
 	}
 	return p, err
 }
@@ -75,7 +75,7 @@ func (p *commitmentStore) commit(want bootstrapCommitment) error {
 	case p.current.ClusterID == want.ClusterID:
 		return nil
 	case p.current.ClusterID != "" && p.current.Initiator != want.Initiator:
-		return fmt.Errorf("promised to the cluster that node %s founds", p.current.Initiator)
+		return fmt.Errorf("already committed to the cluster that node %s is bootstrapping", p.current.Initiator)
 	}
 	want.Abandoned = p.current.Abandoned
 	return p.set(want)
@@ -165,14 +165,14 @@ func (m *membership) nextBootstrapSet(peers []*nodepb.Peer) ([]*nodepb.Peer, err
 		return nil, nil
 	}
 	if current.Initiator != self.NodeId {
-		m.logLimited("bound", "bound to a founding set; waiting for its founder", "founder", current.Initiator, "members", current.Members)
+		m.logLimited("bound", "committed to a bootstrap set; waiting for its initiator", "founder", current.Initiator, "members", current.Members)
 		return nil, nil
 	}
 	if m.attemptStart.IsZero() {
 		m.attemptStart = time.Now()
 	}
 	if time.Since(m.attemptStart) > bootstrapTimeout {
-		m.n.log.Info("founding given up: its members did not come together", "members", current.Members)
+		m.n.log.Info("bootstrap abandoned: not all members committed in time", "members", current.Members)
 		return nil, m.commitments.abandon(current.ClusterID)
 	}
 	var set []*nodepb.Peer
@@ -208,7 +208,7 @@ func (m *membership) checkNoCluster(ctx context.Context) error {
 	}
 	strict := m.n.cfg.Ephemeral || m.sawCluster.Load() || widest > m.n.cfg.BootstrapExpect
 	if err := cmp.Or(err, cmp.Or(errs...)); err != nil && strict {
-		return fmt.Errorf("it bootstraps only when every join address has answered that it has no cluster: %w", err)
+		return fmt.Errorf("it bootstraps only when every join address has responded that it has no cluster: %w", err)
 	}
 	return m.n.wrongSecret()
 }
@@ -243,7 +243,7 @@ func (m *membership) bootstrapCluster(ctx context.Context, set []*nodepb.Peer) (
 	if err := m.writeFirstConfiguration(ctx, want.Members); err != nil {
 		return false, err
 	}
-	m.n.log.Info("cluster founded", "cluster", want.ClusterID, "members", want.Members)
+	m.n.log.Info("cluster bootstrapped", "cluster", want.ClusterID, "members", want.Members)
 	if err := m.adopt(want.ClusterID); err != nil {
 		return false, err
 	}
@@ -280,10 +280,10 @@ func (m *membership) collectCommitments(ctx context.Context, want bootstrapCommi
 		switch {
 		case a.err != nil:
 			given = false
-			m.logLimited("promise/"+a.peer.NodeId, "no promise yet", "from", a.peer.NodeId, "err", a.err)
+			m.logLimited("promise/"+a.peer.NodeId, "no bootstrap commitment yet", "from", a.peer.NodeId, "err", a.err)
 		case !a.reply.Given:
 			given, refused = false, true
-			m.logLimited("promise/"+a.peer.NodeId, "promise refused", "from", a.peer.NodeId, "why", a.reply.Reason)
+			m.logLimited("promise/"+a.peer.NodeId, "bootstrap commitment refused", "from", a.peer.NodeId, "why", a.reply.Reason)
 		}
 	}
 	if refused {
@@ -329,7 +329,7 @@ func (m *membership) handlePromise(_ context.Context, peer transport.Identity, q
 		return refuse("belongs to cluster %s", mine)
 	}
 	if m.n.raft.HasState() {
-		return refuse("has state")
+		return refuse("already has raft state")
 	}
 	want := bootstrapCommitment{ClusterID: q.ClusterId, Initiator: peer.NodeID, Version: commonPeerVersion(q.Members)}
 	inSet := false
@@ -339,7 +339,7 @@ func (m *membership) handlePromise(_ context.Context, peer transport.Identity, q
 	}
 	switch expect := m.n.cfg.BootstrapExpect; {
 	case q.ClusterId == "" || !inSet || want.Members[0] != peer.NodeID || !slices.IsSorted(want.Members):
-		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "not a founding set of %s with this node in it", peer.NodeID)
+		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "invalid bootstrap set: it must be sorted, start with %s and include this node", peer.NodeID)
 	case len(want.Members) != expect:
 		return refuse("expects %d nodes, not %d", expect, len(want.Members))
 	}

@@ -122,7 +122,7 @@ func TestCommitment_FileLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	lose()
-	if _, _, err = open(); !errors.Is(err, datadir.ErrDamaged) || !strings.Contains(err.Error(), "promise.json is missing, and this node has promised itself to a founding set") {
+	if _, _, err = open(); !errors.Is(err, datadir.ErrDamaged) || !strings.Contains(err.Error(), "promise.json is missing, but this node has committed to a bootstrap set") {
 		t.Fatalf("without the promise that was given: %v", err)
 	}
 	if err := f.Write(datadir.PromiseFile, bootstrapCommitment{Format: datadir.Format, ClusterID: "X", Initiator: "a"}); err != nil {

@@ -33,7 +33,7 @@ func (c Config) Check() error {
 func (c Config) checkDataDir() (id string, err error) {
 	f := &datadir.Dir{Root: c.DataDir}
 	if err := datadir.CheckWritableDir(c.DataDir); err != nil {
-		return "", &datadir.Error{Dir: f.Root, Kind: err, Text: "can't be used: " + err.Error()}
+		return "", &datadir.Error{Dir: f.Root, Kind: err, Text: "cannot be used: " + err.Error()}
 	}
 	if err := datadir.CheckNotDiverged(f); err != nil {
 		return "", err
@@ -60,7 +60,7 @@ func (c Config) checkCertificate(id string) error {
 		host = c.boundHost(host)
 	}
 	if err := c.TLS.CheckName(id, host); err != nil {
-		return fmt.Errorf("TLS does not fit this node: %w", err)
+		return fmt.Errorf("TLS does not match this node: %w", err)
 	}
 	return nil
 }

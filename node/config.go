@@ -174,7 +174,7 @@ func (t Timing) Validate() error {
 		return errors.Join(errs...)
 	}
 	if t.SessionTTL < MinSessionTTL || t.SessionTTL > MaxSessionTTL {
-		bad("SessionTTL is %v: it must lie between %v and %v", t.SessionTTL, MinSessionTTL, MaxSessionTTL)
+		bad("SessionTTL is %v: it must be between %v and %v", t.SessionTTL, MinSessionTTL, MaxSessionTTL)
 	}
 	if t.RaftTimeout < MinRaftTimeout {
 		bad("RaftTimeout is %v: it must be at least %v", t.RaftTimeout, MinRaftTimeout)
@@ -226,7 +226,7 @@ func (c Config) Validate() error {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 
 	if c.DataDir == "" {
-		bad("DataDir is empty: name a folder that survives restarts")
+		bad("DataDir is empty: set it to a directory that survives restarts")
 	}
 	if c.ID != "" {
 		if err := checkNodeID(c.ID); err != nil {
@@ -242,7 +242,7 @@ func (c Config) Validate() error {
 		bad("Voters is %d: it must be 1, 3, 5 or 7", c.Voters)
 	}
 	if c.BootstrapExpect < 0 || c.BootstrapExpect > 100 {
-		bad("BootstrapExpect is %d: it must lie between 0 (never found a cluster) and 100", c.BootstrapExpect)
+		bad("BootstrapExpect is %d: it must be between 0 (never bootstrap) and 100", c.BootstrapExpect)
 	}
 	if c.ReapAfter < 0 {
 		bad("ReapAfter is %v: it must be positive", c.ReapAfter)
@@ -256,15 +256,15 @@ func (c Config) Validate() error {
 		bad("Zone must be valid UTF-8 of at most 128 bytes")
 	}
 	if len(c.Labels) > 64 {
-		bad("Labels has %d entries: at most 64", len(c.Labels))
+		bad("Labels has %d entries: the limit is 64", len(c.Labels))
 	}
 	for k, v := range c.Labels {
 		if k == "" || len(k) > 128 || len(v) > 1024 || !utf8.ValidString(k) || !utf8.ValidString(v) {
-			bad("Labels[%.40q]: keys are 1 to 128 bytes, values at most 1024, valid UTF-8", k)
+			bad("Labels[%.40q]: keys must have 1 to 128 bytes and values at most 1024, both in valid UTF-8", k)
 		}
 	}
 	if n := len(c.GossipKey); n != 0 && n != 16 && n != 24 && n != 32 {
-		bad("GossipKey has %d bytes: it must have 32 (16 and 24 do too); miwnode keygen makes one", n)
+		bad("GossipKey has %d bytes: it must have 32 (or 16 or 24); miwnode keygen generates one", n)
 	}
 	switch {
 	case c.Secret != nil && (c.TLS != nil || len(c.GossipKey) > 0 || c.GossipKeys != nil):
@@ -299,26 +299,26 @@ func (c Config) checkAddrs() (errs []error) {
 			bad("Advertise is %q: peers need an address or a name they can dial", c.Advertise)
 		}
 		if isLoopback(advertised) && !isLoopback(bind) {
-			bad("Advertise is %q while Bind is %q: peers on other machines can't reach a loopback address", c.Advertise, c.Bind)
+			bad("Advertise is %q while Bind is %q: peers on other machines cannot reach a loopback address", c.Advertise, c.Bind)
 		}
 	}
 	if isLoopback(advertised) {
 		for _, j := range c.Join {
 			if host, err := splitAddr(j); err == nil && isIP(host) && !isLoopback(host) {
-				bad("Advertise is %q while Join names %q: peers there can't reach a loopback address; set Bind or Advertise", cmp.Or(c.Advertise, c.Bind), j)
+				bad("Advertise is %q while Join names %q: peers there cannot reach a loopback address; set Bind or Advertise", cmp.Or(c.Advertise, c.Bind), j)
 				break
 			}
 		}
 	}
 	if !isLoopback(bind) && !c.Insecure && c.Secret == nil && (c.TLS == nil || len(c.gossipKeys()) == 0) {
-		bad("Bind is %q, not loopback: set Secret (miwnode keygen makes one), or set TLS and GossipKey, or say Insecure", c.Bind)
+		bad("Bind is %q, not loopback: set Secret (miwnode keygen generates one), or set TLS and GossipKey, or set Insecure", c.Bind)
 	}
 	return errs
 }
 
 func checkNodeID(id string) error {
 	if len(id) > 128 {
-		return fmt.Errorf("%.20q… has %d bytes: at most 128", id, len(id))
+		return fmt.Errorf("%.20q… has %d bytes: the limit is 128", id, len(id))
 	}
 	for _, r := range id {
 		if !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '_' || r == '.') {

@@ -48,8 +48,8 @@ func TestTiming_DurationsMustFitTogether(t *testing.T) {
 		{node.Timing{RenewInterval: 6999 * time.Millisecond}, ""},
 		{node.Timing{RenewInterval: 7 * time.Second}, "lower RenewInterval to less than 7s"},
 		{node.Timing{Margin: 999 * time.Millisecond}, "it must be at least 1s"},
-		{node.Timing{SessionTTL: 1999 * time.Millisecond}, "it must lie between 2s and 1m0s"},
-		{node.Timing{SessionTTL: 61 * time.Second, Margin: 7 * time.Second}, "it must lie between 2s and 1m0s"},
+		{node.Timing{SessionTTL: 1999 * time.Millisecond}, "it must be between 2s and 1m0s"},
+		{node.Timing{SessionTTL: 61 * time.Second, Margin: 7 * time.Second}, "it must be between 2s and 1m0s"},
 		{node.Timing{SessionTTL: 60 * time.Second, Margin: 6 * time.Second}, ""},
 		{node.Timing{RaftTimeout: 149 * time.Millisecond}, "it must be at least 150ms"},
 		{node.Timing{

@@ -83,7 +83,7 @@ func TestDataDirCopy_ConflictsWithOriginal(t *testing.T) {
 
 				c.Isolate(original)
 				c.Start(copied) // boot 2
-				says(copied, "no leader is known: another process with boot 2 of this node ID is at "+c.Node(original).Addr()+": there is a copy of this data folder; stop both")
+				says(copied, "no leader is known: another process with boot 2 of this node ID is at "+c.Node(original).Addr()+": there is a copy of this data directory; stop both")
 				c.Crash(copied)
 				c.Rejoin(original)
 				c.WaitReady(original)
@@ -93,7 +93,7 @@ func TestDataDirCopy_ConflictsWithOriginal(t *testing.T) {
 				c.WaitReady(copied)
 				c.Rejoin(original)
 				time.Sleep(5 * time.Second) // messages that the cut delayed still arrive
-				want := "no leader is known: a newer start of this node ID is at " + c.Net.Host(c.Host(copied)).IP() + ":7400, boot 3 > 2; if you started it, stop this one, and run the node from the newer data directory or an empty one; if you did not, there is a copy of this data folder: stop both"
+				want := "no leader is known: a newer start of this node ID is at " + c.Net.Host(c.Host(copied)).IP() + ":7400, boot 3 > 2; if you started it, stop this one, and run the node from the newer data directory or an empty one; if you did not, there is a copy of this data directory: stop both"
 				says(original, want)
 				if _, err := c.Node(original).Submit(c.Context(5*time.Second), &fsm.MarkInstance{InstanceId: "x", Mark: fsm.MarkCordon, By: "op"}); err == nil || !strings.Contains(err.Error(), want) {
 					t.Errorf("a command fails with %v", err)

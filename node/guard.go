@@ -20,8 +20,8 @@ import (
 var ErrNoGuard = errors.New("commands are refused without a guard")
 
 var (
-	errTestHooks = errors.New("a test reaches into the node")
-	errNetwork   = errors.New("a guard can't reach peers through Config.Network")
+	errTestHooks = errors.New("test hooks are set")
+	errNetwork   = errors.New("a guard cannot reach peers through Config.Network")
 )
 
 // guardCloseLimit bounds the end of the guard, beyond what its commands have
@@ -67,7 +67,7 @@ func (g *guardClient) start(context.Context) (err error) {
 		return g.unavailable
 	case errors.Is(g.unavailable, errTestHooks):
 	case errors.Is(g.unavailable, guard.ErrNoMain), errors.Is(g.unavailable, guard.ErrUnsupported), errors.Is(g.unavailable, errNetwork):
-		log.Warn("no guard process: if this process crashes, what it holds is free only after the session's TTL or the restart, and commands are refused",
+		log.Warn("no guard process: if this process crashes, its leases are freed only after the session TTL or a restart; commands are refused",
 			"why", g.unavailable, "ttl", cfg.Timing.SessionTTL)
 	}
 	return nil
@@ -137,7 +137,7 @@ func (g *guardClient) feed(next guardUpdate) {
 		f.Session = &guard.Session{ID: next.session, TTL: cfg.SessionTTL, RPC: next.rpc}
 	}
 	if err := g.guard.Feed(f); err != nil {
-		g.n.log.Warn("guard not told of the session", "err", err)
+		g.n.log.Warn("cannot send the session to the guard", "err", err)
 		return
 	}
 	g.mu.Lock()

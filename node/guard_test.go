@@ -146,7 +146,7 @@ func TestProcess_Unguarded(t *testing.T) {
 	p.awaitReport("ready")
 	p.work()
 	p.awaitReport("began")
-	p.awaitLog("no guard process: if this process crashes, what it holds is free only after the session's TTL or the restart, and commands are refused")
+	p.awaitLog("no guard process: if this process crashes, its leases are freed only after the session TTL or a restart; commands are refused")
 	p.awaitLog("guard.Main")
 	if pids := p.guards(); len(pids) != 0 {
 		t.Errorf("there are guards: %v", pids)

@@ -71,7 +71,7 @@ func (n *Node) checkPeerID(ctx context.Context, peer transport.Identity) error {
 	}
 	// A node that accepts no new connections may still answer raft on an old one.
 	if now, _ := n.book.Lookup(peer.NodeID); now == known && n.respondedSince(peer.NodeID, began) {
-		return fsm.Errorf(fsm.CodeNotReady, "node %s at %s still answers the leader", peer.NodeID, known.Addr)
+		return fsm.Errorf(fsm.CodeNotReady, "node %s at %s still responds to the leader", peer.NodeID, known.Addr)
 	}
 	return ctx.Err()
 }
@@ -220,11 +220,11 @@ func (n *Node) idConflictReason() string {
 }
 
 func idConflictMessage(self, other transport.Identity) string {
-	const remedy = "stop both, remove both folders and start an empty one, which joins as a new node"
+	const remedy = "stop both, remove both data directories and start with an empty one, which joins as a new node"
 	if other.Boot == self.Boot {
-		return fmt.Sprintf("another process with boot %d of this node ID is at %s: there is a copy of this data folder; %s", other.Boot, other.Addr, remedy)
+		return fmt.Sprintf("another process with boot %d of this node ID is at %s: there is a copy of this data directory; %s", other.Boot, other.Addr, remedy)
 	}
 	return fmt.Sprintf("a newer start of this node ID is at %s, boot %d > %d; if you started it, stop this one, and run the node from "+
-		"the newer data directory or an empty one; if you did not, there is a copy of this data folder: %s",
+		"the newer data directory or an empty one; if you did not, there is a copy of this data directory: %s",
 		other.Addr, other.Boot, self.Boot, remedy)
 }

@@ -94,7 +94,7 @@ func (m *membership) attempt(ctx context.Context) error {
 				return err
 			}
 		} else if current.ClusterID != "" {
-			m.logLimited("bound", "bound to a founding set; waiting for its founder", "founder", current.Initiator, "members", current.Members)
+			m.logLimited("bound", "committed to a bootstrap set; waiting for its initiator", "founder", current.Initiator, "members", current.Members)
 			continue
 		}
 		if err := m.join(ctx, p); errors.Is(err, ErrDuplicateID) {
@@ -139,7 +139,7 @@ func (m *membership) whyNoCluster() string {
 	for _, p := range peers {
 		switch {
 		case p.ClusterId != "" && errors.Is(blocked, fsm.ErrNoQuorum):
-			return fmt.Sprintf("the node belongs to no cluster yet: cluster %s exists, but node %s knows no leader to admit this one; miwnode status on that node says why", p.ClusterId, p.NodeId)
+			return fmt.Sprintf("the node belongs to no cluster yet: cluster %s exists, but node %s knows no leader to admit this one; miwnode status on that node shows why", p.ClusterId, p.NodeId)
 		case p.ClusterId != "" && blocked != nil:
 			return fmt.Sprintf("the node belongs to no cluster yet: it cannot join cluster %s through node %s: %v", p.ClusterId, p.NodeId, blocked)
 		case p.ClusterId != "":
@@ -152,13 +152,13 @@ func (m *membership) whyNoCluster() string {
 	case expect > 0 && free >= expect && blocked != nil:
 		return fmt.Sprintf("the node belongs to no cluster yet: %v", blocked)
 	case expect > 0 && free >= expect:
-		return fmt.Sprintf("the node belongs to no cluster yet: all %d founding nodes are seen; the one with the lowest ID bootstraps the cluster, or its status says why not; last error: %s", expect, errText(last))
+		return fmt.Sprintf("the node belongs to no cluster yet: all %d expected nodes are seen; the one with the lowest ID bootstraps the cluster, or its status shows why not; last error: %s", expect, errText(last))
 	case expect > 0 && current.ClusterID != "" && current.Initiator != m.n.ident.ID:
-		return fmt.Sprintf("the node belongs to no cluster yet: it waits for node %s, which began to found one; start that again", current.Initiator)
+		return fmt.Sprintf("the node belongs to no cluster yet: it is waiting for node %s, which began to bootstrap one; restart that node", current.Initiator)
 	case expect > 0:
-		return fmt.Sprintf("the node belongs to no cluster yet: %d of %d founding nodes seen; start the others and check the join addresses; last error: %s", free, expect, errText(last))
+		return fmt.Sprintf("the node belongs to no cluster yet: %d of %d expected nodes seen; start the others and check the join addresses; last error: %s", free, expect, errText(last))
 	}
-	return fmt.Sprintf("the node belongs to no cluster yet: no member answers at %s; last error: %s", strings.Join(m.n.cfg.Join, ", "), errText(last))
+	return fmt.Sprintf("the node belongs to no cluster yet: no member responds at %s; last error: %s", strings.Join(m.n.cfg.Join, ", "), errText(last))
 }
 
 func errText(err error) string {
@@ -229,7 +229,7 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 		}
 	}
 	if err := m.commitments.release(p.NodeId, p.Abandoned); err != nil {
-		m.n.log.Warn("promise not released", "err", err)
+		m.n.log.Warn("cannot release the bootstrap commitment", "err", err)
 	}
 	m.adoptIfCommitted(p.NodeId, p.ClusterId)
 }
@@ -252,7 +252,7 @@ func (m *membership) adoptIfCommitted(_, clusterID string) {
 		return
 	}
 	if err := m.adopt(clusterID); err != nil {
-		m.n.log.Warn("cluster not adopted", "cluster", clusterID, "err", err)
+		m.n.log.Warn("cannot record the cluster ID", "cluster", clusterID, "err", err)
 	}
 }
 
@@ -291,7 +291,7 @@ func (m *membership) discover(ctx context.Context) {
 		case err := <-results:
 			m.noteErr(err)
 		case <-timer.C:
-			m.noteErr(errors.New("some peers did not answer at once"))
+			m.noteErr(errors.New("some peers did not respond promptly"))
 			return
 		}
 	}
@@ -440,7 +440,7 @@ func (m *membership) rejoin(ctx context.Context) {
 // handleDiscover answers anybody, of a cluster or not.
 func (m *membership) handleDiscover(_ context.Context, peer transport.Identity, q *nodepb.DiscoverRequest) (*nodepb.DiscoverReply, error) {
 	if q.Self.GetNodeId() != peer.NodeID {
-		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s speaks for %s", peer.NodeID, q.Self.GetNodeId())
+		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s sent a discovery request as node %s", peer.NodeID, q.Self.GetNodeId())
 	}
 	m.observePeer(q.Self, peer.Boot)
 	for _, p := range q.Known {
@@ -454,9 +454,9 @@ func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q 
 	mine := m.n.ident.ClusterID()
 	switch {
 	case mine == "":
-		return nil, fsm.Errorf(fsm.CodeNotReady, "this node belongs to no cluster itself")
+		return nil, fsm.Errorf(fsm.CodeNotReady, "this node does not belong to a cluster either")
 	case !q.Forwarded && q.NodeId != peer.NodeID:
-		return nil, fsm.Errorf(fsm.CodePermissionDenied, "node %s asks for node %s", peer.NodeID, q.NodeId)
+		return nil, fsm.Errorf(fsm.CodePermissionDenied, "node %s sent a join request for node %s", peer.NodeID, q.NodeId)
 	}
 	if !q.Forwarded {
 		q.Boot = peer.Boot
@@ -489,7 +489,7 @@ func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q 
 // admit is the leader's half of a join.
 func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
 	if host, _, err := net.SplitHostPort(q.Addr); err != nil || isLoopback(host) && !isLoopback(hostOf(m.n.advertised())) {
-		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s advertises %q, which other machines can't reach: set its advertised address", q.NodeId, q.Addr)
+		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s advertises %q, which other machines cannot reach: set its advertised address", q.NodeId, q.Addr)
 	}
 	if q.Fresh && slices.Contains(m.n.raft.Voters(), q.NodeId) {
 		if err := m.confirmNotMember(ctx, q); err != nil {
@@ -497,17 +497,17 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 		}
 	}
 	if err := m.changeLock.Acquire(ctx, 1); err != nil {
-		return nil, fsm.Errorf(fsm.CodeNotReady, "another change of members is under way: %v", err)
+		return nil, fsm.Errorf(fsm.CodeNotReady, "another membership change is in progress: %v", err)
 	}
 	defer m.changeLock.Release(1)
 	term, leads := m.n.raft.Serving()
 	if r := m.reconciler.Load(); !leads || r != nil && r.record(m.n.ident.ID).exited {
 		// A leader that is about to exit admits nobody: if it is the last voter, the
 		// joiner would belong to a cluster that can never elect another.
-		return nil, fsm.Errorf(fsm.CodeNoQuorum, "node %s no longer leads", m.n.ident.ID)
+		return nil, fsm.Errorf(fsm.CodeNoQuorum, "node %s is no longer the leader", m.n.ident.ID)
 	}
 	if need := m.n.View().Cluster().Version; q.MaxVersion < need {
-		return nil, fsm.Errorf(fsm.CodeWrongState, "the cluster is at state version %d, node %s knows up to %d: run a newer version", need, q.NodeId, q.MaxVersion)
+		return nil, fsm.Errorf(fsm.CodeWrongState, "the cluster is at state version %d, but node %s supports only up to %d: run a newer version", need, q.NodeId, q.MaxVersion)
 	}
 	var replaced []string
 	if q.Fresh {
@@ -532,10 +532,10 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 func (m *membership) confirmNotMember(ctx context.Context, q *nodepb.JoinRequest) error {
 	var reply nodepb.DiscoverReply
 	if err := m.n.callAddr(ctx, q.Addr, q.NodeId, consensus.MethodDiscover, &nodepb.DiscoverRequest{Self: m.self()}, &reply); err != nil {
-		return fsm.Errorf(fsm.CodeNotReady, "the leader can't reach node %s at %s: %v", q.NodeId, q.Addr, err)
+		return fsm.Errorf(fsm.CodeNotReady, "the leader cannot reach node %s at %s: %v", q.NodeId, q.Addr, err)
 	}
 	if reply.Self.GetClusterId() != "" {
-		return fsm.Errorf(fsm.CodeWrongState, "node %s at %s is a member already", q.NodeId, q.Addr)
+		return fsm.Errorf(fsm.CodeWrongState, "node %s at %s is already a member", q.NodeId, q.Addr)
 	}
 	return nil
 }

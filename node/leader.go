@@ -181,7 +181,7 @@ func (n *Node) runLeaderTask(ctx context.Context, term uint64, task leaderTask) 
 		if ctx.Err() != nil {
 			return
 		}
-		n.log.Error("leader's duty ended early; starting it again", "duty", task.name, "err", err)
+		n.log.Error("leader task exited early; restarting it", "duty", task.name, "err", err)
 		n.metrics.taskRestarted(task.name)
 		if syncutil.Sleep(ctx, wait) != nil {
 			return

@@ -73,7 +73,7 @@ func (n *Node) callLeaderWithRetry(ctx context.Context, m transport.Method, q, r
 		case !errors.Is(err, fsm.ErrNoQuorum) && !errors.Is(err, fsm.ErrNotReady) && !errors.Is(err, transport.ErrNotSent):
 			return err
 		case time.Now().After(end) || syncutil.Sleep(ctx, reconcileInterval) != nil:
-			return n.explainNoLeader(fsm.Errorf(fsm.CodeNoQuorum, "no leader took the request: %v", err))
+			return n.explainNoLeader(fsm.Errorf(fsm.CodeNoQuorum, "no leader accepted the request: %v", err))
 		}
 	}
 }
@@ -162,7 +162,7 @@ func (n *Node) closeSession(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, closeSessionLimit)
 	defer cancel()
 	if err := n.lease.CloseSession(ctx); err != nil {
-		n.log.Warn("session not closed; it runs out by itself", "err", err)
+		n.log.Warn("cannot close the session; it will expire", "err", err)
 	}
 }
 

@@ -48,7 +48,7 @@ func (b *background) run(name string, f func(context.Context) error) {
 			return
 		}
 		if err == nil {
-			err = errors.New("ended by itself")
+			err = errors.New("exited unexpectedly")
 		}
 		b.fail(&taskError{name, err})
 	})
@@ -98,7 +98,7 @@ func (n *Node) waitForExit(ctx context.Context) (killed bool, err error) {
 		<-left
 	}
 	if killed = syncutil.IsClosed(n.cfg.hooks.Kill); !killed {
-		n.log.Error("node can't go on", "err", err)
+		n.log.Error("node failed and is stopping", "err", err)
 		n.stopAfterFailure()
 	}
 	return killed, err
@@ -117,7 +117,7 @@ func (n *Node) markDraining(ctx context.Context) (done <-chan struct{}) {
 		defer close(ended)
 		_, err := n.Submit(ctx, &fsm.MarkInstance{InstanceId: n.ident.InstanceID, Mark: fsm.MarkDrain, Reason: "node is leaving", By: n.ident.ID})
 		if err != nil {
-			n.log.Info("not marked as draining", "err", err)
+			n.log.Info("cannot mark the instance as draining", "err", err)
 		}
 	}()
 	timer := time.NewTimer(drainMarkWait)
@@ -180,7 +180,7 @@ func (n *Node) restartProved(context.Context) bool {
 	if !ok {
 		if s, live := n.View().NodeSession(n.ident.ID); live && s.Boot < n.ident.Boot() && !l.done {
 			l.done = true
-			n.log.Info("this start does not prove that the former one is over: its session runs out by itself", "why", why)
+			n.log.Info("cannot prove that the previous process has exited: waiting for its session to expire", "why", why)
 		}
 		return false
 	}
@@ -189,7 +189,7 @@ func (n *Node) restartProved(context.Context) bool {
 		left, err := killOrphans(n.cfg.DataDir, orphanTimeout)
 		l.none = err == nil && len(left) == 0
 		if !l.none {
-			n.log.Warn("commands of an earlier start may still run: its session runs out by itself", "left", len(left), "err", err)
+			n.log.Warn("commands of an earlier start may still be running: waiting for its session to expire", "left", len(left), "err", err)
 		}
 	}
 	return l.none

@@ -41,9 +41,9 @@ func (n *Node) bind(ctx context.Context) error {
 		if _, unresolved := errors.AsType[*net.DNSError](err); !unresolved && !retryBind(err) {
 			return err
 		}
-		n.setReady(fsm.Errorf(fsm.CodeNotReady, "can't listen on %s yet: %v", n.cfg.Bind, err))
+		n.setReady(fsm.Errorf(fsm.CodeNotReady, "cannot listen on %s yet: %v", n.cfg.Bind, err))
 		if n.members.logLimiter.Allow("bind") {
-			n.log.Warn("can't listen, trying again until it works: stop what uses the address or set another bind address", "addr", n.cfg.Bind, "err", err)
+			n.log.Warn("cannot listen, retrying: stop the process that uses the address or set another bind address", "addr", n.cfg.Bind, "err", err)
 			if err := n.checkOwnID(ctx, n.cfg.Bind); err != nil {
 				return err
 			}

@@ -73,7 +73,7 @@ func TestNode_LogOfAnInstance(t *testing.T) {
 		c.Start((leader + 1) % 3)
 		c.Start((leader + 2) % 3)
 		c.WaitReady()
-		if lines := book.with("does not prove"); len(lines) != 0 {
+		if lines := book.with("cannot prove"); len(lines) != 0 {
 			t.Errorf("there was nothing to prove, or it was proved: %q", lines)
 		}
 		if lines := book.with("the node is leaving"); len(lines) != 0 {
@@ -102,7 +102,7 @@ func TestNode_LogOfATakenPort(t *testing.T) {
 		// Each wait is long enough for retries, which must not repeat the warning.
 		for ctx.Err() == nil {
 			<-time.After(400 * time.Millisecond)
-			if len(book.with("can't listen")) > 0 {
+			if len(book.with("cannot listen")) > 0 {
 				return
 			}
 		}
@@ -110,7 +110,7 @@ func TestNode_LogOfATakenPort(t *testing.T) {
 	if err := n.Run(ctx); err != nil {
 		t.Error(err)
 	}
-	lines := book.with("can't listen")
+	lines := book.with("cannot listen")
 	if len(lines) != 1 || !strings.Contains(lines[0], "level=WARN") || !strings.Contains(lines[0], "set another bind address") {
 		t.Errorf("%q", lines)
 	}

@@ -38,31 +38,31 @@ func newMetrics(n *Node) *metrics {
 	m := &metrics{
 		n: n, reg: prometheus.NewRegistry(),
 		grants: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "miw_lease_grants_total", Help: "Grants applied to this node's copy since it started.",
+			Name: "miw_lease_grants_total", Help: "Grants applied to this node's replica since it started.",
 		}),
 		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "miw_lease_ended_total", Help: "Leases that ended in this node's copy since it started, by reason.",
+			Name: "miw_lease_ended_total", Help: "Leases that ended in this node's replica since it started, by reason.",
 		}, []string{"reason"}),
 		gap: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "miw_handover_gap_seconds", Help: "From the end of a run to the start of the next of the same key, where that waited already; measured by the leader.", Buckets: latencyBuckets,
+			Name: "miw_handover_gap_seconds", Help: "Time from the end of a run to the start of the next run of the same key, if that one was already waiting. Measured by the leader.", Buckets: latencyBuckets,
 		}),
 		apply: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "miw_apply_seconds", Help: "Applying one entry of the log.", Buckets: prometheus.ExponentialBuckets(0.000002, 3, 12),
+			Name: "miw_apply_seconds", Help: "Time to apply one log entry.", Buckets: prometheus.ExponentialBuckets(0.000002, 3, 12),
 		}),
 		commit: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "miw_commit_seconds", Help: "From proposing an entry on the leader to its application there.", Buckets: latencyBuckets,
+			Name: "miw_commit_seconds", Help: "Time from proposing an entry on the leader to applying it there.", Buckets: latencyBuckets,
 		}),
 		taskRestarts: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "miw_duty_restarts_total", Help: "Leader's duties that ended early and were started again.",
+			Name: "miw_duty_restarts_total", Help: "Leader tasks that exited early and were restarted.",
 		}, []string{"duty"}),
 		renew: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "miw_renew_latency_seconds", Help: "Keep-alives of this node's session, from sending to confirmation.", Buckets: latencyBuckets,
+			Name: "miw_renew_latency_seconds", Help: "Time from sending a keep-alive of this node's session to its confirmation.", Buckets: latencyBuckets,
 		}),
 		stop: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "miw_worker_stop_seconds", Help: "Runs of this process, from being told to stop to their return.", Buckets: prometheus.ExponentialBuckets(0.001, 3, 12),
+			Name: "miw_worker_stop_seconds", Help: "Time from the stop request for a run of this process to its return.", Buckets: prometheus.ExponentialBuckets(0.001, 3, 12),
 		}),
 		overlaps: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "miw_overlap_total", Help: "Pairs of runs of one key that certainly overlapped, found by this node while it led.",
+			Name: "miw_overlap_total", Help: "Pairs of runs of one key that certainly overlapped, detected by this node as leader.",
 		}),
 		mismatches: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "miw_replica_mismatches_total", Help: "Times that this node found a voter's replica to differ from its own.",
@@ -106,18 +106,18 @@ func (m *metrics) taskRestarted(name string) { m.taskRestarts.WithLabelValues(na
 type stateCollector struct{ n *Node }
 
 var (
-	descLeader      = prometheus.NewDesc("miw_is_leader", "1 on the raft leader.", nil, nil)
-	descQuorum      = prometheus.NewDesc("miw_quorum_ok", "1 if a majority of the voters is alive and a leader known.", nil, nil)
+	descLeader      = prometheus.NewDesc("miw_is_leader", "1 if this node is the raft leader.", nil, nil)
+	descQuorum      = prometheus.NewDesc("miw_quorum_ok", "1 if a majority of the voters is alive and a leader is known.", nil, nil)
 	descFailures    = prometheus.NewDesc("miw_failure_tolerance", "How many more voters can fail before the quorum is lost.", nil, nil)
-	descRevision    = prometheus.NewDesc("miw_revision", "Revision of the local copy.", nil, nil)
-	descLog         = prometheus.NewDesc("miw_log_bytes", "Size of the log's file.", nil, nil)
-	descMembers     = prometheus.NewDesc("miw_members", "Members by what gossip says of them.", []string{"state"}, nil)
+	descRevision    = prometheus.NewDesc("miw_revision", "Revision of the local replica.", nil, nil)
+	descLog         = prometheus.NewDesc("miw_log_bytes", "Size of raft.db, the log's database file.", nil, nil)
+	descMembers     = prometheus.NewDesc("miw_members", "Members by gossip state.", []string{"state"}, nil)
 	descHeld        = prometheus.NewDesc("miw_lease_held", "Leases held by this node's instance.", nil, nil)
 	descStuck       = prometheus.NewDesc("miw_stuck", "Runs of this process that did not return in time.", nil, nil)
-	descRenewAge    = prometheus.NewDesc("miw_renew_age_seconds", "Since the sending of the newest confirmed keep-alive of this node's session.", nil, nil)
-	descUncertainty = prometheus.NewDesc("miw_observer_uncertainty_seconds", "By how much an instant of another node's clock may be off at most, on the leader while nodes report runs.", nil, nil)
+	descRenewAge    = prometheus.NewDesc("miw_renew_age_seconds", "Time since the latest confirmed keep-alive of this node's session was sent.", nil, nil)
+	descUncertainty = prometheus.NewDesc("miw_observer_uncertainty_seconds", "Largest possible error in mapping another node's clock to the leader's. Reported by the leader while nodes report runs.", nil, nil)
 	descWorkers     = prometheus.NewDesc("miw_workers", "Workers of the cluster by state.", []string{"state"}, nil)
-	descReady       = prometheus.NewDesc("miw_ready", "1 if the node knows a leader and its copy is caught up.", nil, nil)
+	descReady       = prometheus.NewDesc("miw_ready", "1 if the node knows a leader and its replica is caught up.", nil, nil)
 	descRoutines    = prometheus.NewDesc("miw_goroutines", "Goroutines of the process.", nil, nil)
 )
 

@@ -185,7 +185,7 @@ func (n *Node) components(bg *background) []component {
 		{"gossip", func(context.Context) error { return nil }, n.members.stopGossip}, // started by membership
 		{"background", func(context.Context) error {
 			n.logListening()
-			bg.run("data folder", n.dataDir.Watch)
+			bg.run("data directory", n.dataDir.Watch)
 			bg.run("data location", n.confirmLocation)
 			bg.run("credentials", n.watchCredentials)
 			bg.run("disk space", n.disk.Run)
@@ -193,7 +193,7 @@ func (n *Node) components(bg *background) []component {
 			bg.run("snapshots", n.watchSnapshots)
 			bg.run("replica comparison", n.compareReplicas)
 			bg.run("address book", func(ctx context.Context) error { return n.book.Run(ctx, n.raft.CurrentServers) })
-			bg.run("lease side", n.lease.Run)
+			bg.run("lease service", n.lease.Run)
 			bg.run("leadership", n.watchLeadership)
 			bg.run("membership", n.members.run)
 			bg.run("readiness", n.watchReady)
@@ -247,7 +247,7 @@ func (n *Node) Run(ctx context.Context) error {
 	for i := started - 1; i >= 0; i-- {
 		if s := components[i]; s.stop != nil {
 			if serr := s.stop(); serr != nil && !killed {
-				n.log.Warn("part did not stop cleanly", "part", s.name, "err", serr)
+				n.log.Warn("component did not stop cleanly", "part", s.name, "err", serr)
 			}
 		}
 	}
@@ -259,9 +259,9 @@ func (n *Node) Run(ctx context.Context) error {
 // logListening is the first line of a node that runs. It is a member, and of use,
 // later: that is told when it is so.
 func (n *Node) logListening() {
-	msg, cluster := "node listens and looks for the others of its cluster", n.ident.ClusterID()
+	msg, cluster := "node is listening and looking for the other members of its cluster", n.ident.ClusterID()
 	if cluster == "" {
-		msg, cluster = "node listens and looks for a cluster to found or to join", "none yet"
+		msg, cluster = "node is listening and looking for a cluster to join or bootstrap", "none yet"
 	}
 	n.log.Info(msg, "addr", n.Addr(), "cluster", cluster, "instance", n.ident.InstanceID, "boot", n.ident.Boot(), "dir", n.cfg.DataDir)
 	n.logAccessWarnings()
@@ -271,7 +271,7 @@ func (n *Node) logListening() {
 // must not overtake work of this one that is stuck, nor a write.
 func (n *Node) releaseDataDir(killed bool) {
 	if s := n.raft.Store; s != nil && !s.Closed() {
-		n.log.Error("a write to the log does not end: the data folder stays locked until this process ends")
+		n.log.Error("raft log write is blocked; data directory stays locked until the process exits")
 		return
 	}
 	idle := n.lease.Runs.Idle()
@@ -279,7 +279,7 @@ func (n *Node) releaseDataDir(killed bool) {
 	case <-idle:
 	default:
 		if !killed {
-			n.log.Warn("runs are outstanding: the data folder stays locked until they return", "runs", len(n.Runs()))
+			n.log.Warn("runs are outstanding: the data directory stays locked until they return", "runs", len(n.Runs()))
 			go func() {
 				<-idle
 				n.dataDir.Release()

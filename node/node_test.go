@@ -68,19 +68,19 @@ func TestNode_LogsStartupProgress(t *testing.T) {
 		synctest.Wait() // for the log
 		var said []string
 		for _, line := range log.with("cluster") {
-			for _, msg := range []string{"node listens and looks for a cluster to found or to join", "cluster founded", "node is ready"} {
+			for _, msg := range []string{"node is listening and looking for a cluster to join or bootstrap", "cluster bootstrapped", "node is ready"} {
 				if strings.Contains(line, msg) {
 					said = append(said, msg)
 				}
 			}
 		}
-		if got, want := strings.Join(said, "; "), "node listens and looks for a cluster to found or to join; cluster founded; node is ready"; got != want {
+		if got, want := strings.Join(said, "; "), "node is listening and looking for a cluster to join or bootstrap; cluster bootstrapped; node is ready"; got != want {
 			t.Errorf("said %q, want %q", got, want)
 		}
 		c.Restart(0)
 		c.WaitReady()
 		synctest.Wait() // for the log
-		if n := len(log.with("node listens and looks for the others of its cluster")); n != 1 {
+		if n := len(log.with("node is listening and looking for the other members of its cluster")); n != 1 {
 			t.Errorf("said %d times after a restart that it has a cluster, want once", n)
 		}
 		if n := len(log.with("node is ready")); n != 2 {

@@ -86,14 +86,14 @@ func TestStatus_QuorumOnLastSurvivor(t *testing.T) {
 							if s.Quorum != (node.Quorum{Voters: 3, Alive: 1}) {
 								t.Fatalf("after %v: %+v", since, s.Quorum)
 							}
-							if want := "no leader is known: 1 of 3 voters answer, it takes 2"; !strings.Contains(s.ReadyReason, want) {
+							if want := "no leader is known: 1 of 3 voters respond, 2 needed"; !strings.Contains(s.ReadyReason, want) {
 								t.Fatalf("ready: %q, want %q", s.ReadyReason, want)
 							}
 						}
 						time.Sleep(50 * time.Millisecond)
 					}
 					_, err := c.Node(last).Submit(c.Context(time.Second), &fsm.CloseSession{SessionId: "s", Reason: fsm.CloseClosed})
-					if !errors.Is(err, fsm.ErrNoQuorum) || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "1 of 3 voters answer") {
+					if !errors.Is(err, fsm.ErrNoQuorum) || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "1 of 3 voters respond") {
 						t.Errorf("a command: %v", err)
 					}
 					for i := 1; i < 3; i++ {
@@ -116,7 +116,7 @@ func TestStatus_QuorumOnLastSurvivor(t *testing.T) {
 func TestStatus_BeforeTheCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 73, Idle: true})
-		for i, want := range []string{"1 of 3 founding nodes seen", "2 of 3 founding nodes seen"} {
+		for i, want := range []string{"1 of 3 expected nodes seen", "2 of 3 expected nodes seen"} {
 			c.Start(i)
 			time.Sleep(3 * time.Second)
 			if got := c.Node(0).Status().ReadyReason; !strings.Contains(got, want) {

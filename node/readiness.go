@@ -82,7 +82,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 				continue
 			}
 			if got, want := n.View().Cluster().ID, n.ident.ClusterID(); got != want {
-				return &datadir.Error{Dir: n.cfg.DataDir, Kind: datadir.ErrOtherCluster, Text: "is of cluster " + want + " but its log of cluster " + got}
+				return &datadir.Error{Dir: n.cfg.DataDir, Kind: datadir.ErrOtherCluster, Text: "belongs to cluster " + want + " but its log belongs to cluster " + got}
 			}
 			joining := !syncutil.IsClosed(n.Ready()) && (n.members.joined.Load() || !consensus.IsVoter(n.raft.Servers(), n.ident.ID))
 			if joining && !n.settle(ctx) {

@@ -83,7 +83,7 @@ func (r *reconciler) step(ctx context.Context) time.Duration {
 	switch {
 	case ok:
 		if err := r.apply(ctx, c); err != nil && !errors.Is(err, fsm.ErrClosing) {
-			r.n.members.logLimited("change", "membership change failed; trying again", "member", c.ID, "err", err)
+			r.n.members.logLimited("change", "membership change failed; retrying", "member", c.ID, "err", err)
 			return reconcileInterval
 		}
 		return 0
@@ -214,7 +214,7 @@ func elapsed(since *time.Time, holds bool, now time.Time) time.Duration {
 // withMembers calls f on the leader, between two membership changes.
 func (n *Node) withMembers(ctx context.Context, f func(*reconciler) error) error {
 	if err := n.members.changeLock.Acquire(ctx, 1); err != nil {
-		return fsm.Errorf(fsm.CodeNotReady, "another membership change is under way: %v", err)
+		return fsm.Errorf(fsm.CodeNotReady, "another membership change is in progress: %v", err)
 	}
 	defer n.members.changeLock.Release(1)
 	r := n.members.reconciler.Load()

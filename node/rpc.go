@@ -61,12 +61,12 @@ func (n *Node) methods() map[transport.Method]handler {
 func (n *Node) dispatch(ctx context.Context, peer transport.Identity, m transport.Method, body []byte) ([]byte, error) {
 	h := n.handlers[m]
 	if h == nil {
-		return nil, wireError(fsm.Errorf(fsm.CodeInvalidArgument, "unknown method %d: the caller is of a newer version", m))
+		return nil, wireError(fsm.Errorf(fsm.CodeInvalidArgument, "unknown method %d: the caller runs a newer version", m))
 	}
 	// Who belongs to no cluster may find one and join, nothing else.
 	if m != consensus.MethodDiscover && m != consensus.MethodPromise && m != consensus.MethodJoin {
 		if cluster := n.ident.ClusterID(); cluster == "" || peer.ClusterID != cluster {
-			return nil, wireError(fsm.Errorf(fsm.CodeNotReady, "not of one cluster yet"))
+			return nil, wireError(fsm.Errorf(fsm.CodeNotReady, "caller and receiver have not joined the same cluster"))
 		}
 	}
 	reply, err := h(ctx, peer, body)
@@ -170,7 +170,7 @@ func (n *Node) admit(k transport.Kind, peer transport.Identity) error {
 // its guard has seen the process end, and all commands with it.
 func (n *Node) handleCloseCrashed(ctx context.Context, peer transport.Identity, q *nodepb.CloseCrashedRequest) (*nodepb.CloseCrashedReply, error) {
 	if q.NodeId != peer.NodeID {
-		return nil, fsm.Errorf(fsm.CodePermissionDenied, "node %s asks to close a session of node %s", peer.NodeID, q.NodeId)
+		return nil, fsm.Errorf(fsm.CodePermissionDenied, "node %s may not close a session of node %s", peer.NodeID, q.NodeId)
 	}
 	if err := n.CloseCrashed(ctx, q.SessionId, q.NodeId, q.Boot); err != nil {
 		return nil, err
@@ -193,7 +193,7 @@ func (n *Node) CloseCrashed(ctx context.Context, sessionID, nodeID string, boot 
 		}
 	}
 	if s.Client || s.NodeID != nodeID || s.Boot != boot {
-		return fsm.Errorf(fsm.CodePermissionDenied, "the session is not of boot %d of node %s", boot, nodeID)
+		return fsm.Errorf(fsm.CodePermissionDenied, "the session does not belong to boot %d of node %s", boot, nodeID)
 	}
 	result, err := n.Submit(ctx, &fsm.CloseSession{SessionId: sessionID, Reason: fsm.CloseCrashed})
 	if err != nil {

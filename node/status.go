@@ -207,11 +207,11 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	majority := q.Voters/2 + 1
 	switch {
 	case q.Voters == 0:
-		return "no leader is known: no member has told this node of the cluster yet", ""
+		return "no leader is known: this node has not received the cluster's configuration yet", ""
 	case q.Alive >= majority:
 		return fmt.Sprintf("no leader is known: %d of %d voters seem alive, an election is under way", q.Alive, q.Voters), ""
 	}
-	why := fmt.Sprintf("no leader is known: %d of %d voters answer, it takes %d", q.Alive, q.Voters, majority)
+	why := fmt.Sprintf("no leader is known: %d of %d voters respond, %d needed", q.Alive, q.Voters, majority)
 	if n.cfg.Ephemeral {
 		why += "; if the others are gone for good, scale to zero and back to start an empty cluster, or run miwnode recover on a survivor"
 	}

@@ -29,7 +29,7 @@ func (n *Node) StepDown(ctx context.Context, to string) error {
 	}
 	err := n.call(ctx, leader, consensus.MethodStepDown, &nodepb.StepDownRequest{To: to}, &nodepb.StepDownReply{})
 	if err != nil && fsm.CodeOf(err) == fsm.CodeInternal {
-		return fsm.Errorf(fsm.CodeUncertain, "leader %s did not answer: %v", leader, err)
+		return fsm.Errorf(fsm.CodeUncertain, "leader %s did not respond: %v", leader, err)
 	}
 	return err
 }

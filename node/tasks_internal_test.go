@@ -33,7 +33,7 @@ func TestScenario_TaskExitsEarly(t *testing.T) {
 					}
 					close(quit)
 					synctest.Wait()
-					want := "scheduler: ended by itself"
+					want := "scheduler: exited unexpectedly"
 					if end != nil {
 						want = "scheduler: " + end.Error()
 					}

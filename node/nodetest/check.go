@@ -78,7 +78,7 @@ func (c *Cluster) Overlaps(i int) float64 {
 			return f.Metric[0].Counter.GetValue()
 		}
 	}
-	c.t.Fatalf("node %d has no metric of overlaps", i)
+	c.t.Fatalf("node %d has no miw_overlap_total metric", i)
 	return 0
 }
 
@@ -102,14 +102,14 @@ func (c *Cluster) checkTokens(i int, v *fsm.View) {
 			last, open[e.Key] = e.Token, e.Token
 		case fsm.EventLeaseEnded:
 			if open[e.Key] != e.Token {
-				c.t.Errorf("node %d: end of token %d of %q, held is %d", i, e.Token, e.Key, open[e.Key])
+				c.t.Errorf("node %d: token %d of %q ended, but the held token is %d", i, e.Token, e.Key, open[e.Key])
 			}
 			delete(open, e.Key)
 		}
 	}
 	for l := range v.Leases("", "") {
 		if l.State != fsm.Barred && open[l.Key] != l.Token {
-			c.t.Errorf("node %d: %q is held as %d, by the events as %d", i, l.Key, l.Token, open[l.Key])
+			c.t.Errorf("node %d: %q is held with token %d, but the events give %d", i, l.Key, l.Token, open[l.Key])
 		}
 	}
 }

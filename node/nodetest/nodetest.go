@@ -241,7 +241,7 @@ func (c *Cluster) Start(i int) {
 func (c *Cluster) TryStart(i int) error {
 	m := c.member(i)
 	if m.running() {
-		return errors.New("it is running")
+		return errors.New("the node is already running")
 	}
 	if m.latest.Load() != nil && !c.cfg.Unchecked {
 		c.checkOverlaps(i) // of the former start
