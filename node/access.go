@@ -21,8 +21,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// whyAnyUser says why peers are not restricted to the node's user and what to do
-// about it, or returns "" if they are.
+// whyAnyUser explains why peers are not restricted to the node's user and how to restrict
+// them, or returns "" if they are.
 func (c Config) whyAnyUser() string {
 	const useKeys = "use a secret (--secret-file)"
 	host, _ := splitAddr(cmp.Or(c.Advertise, c.Bind))
@@ -42,14 +42,14 @@ func (c Config) whyAnyUser() string {
 // sameUserOnly reports whether SameUser is in effect.
 func (c Config) sameUserOnly() bool { return c.whyAnyUser() == "" }
 
-// accessWarnings reports problems with who can join the cluster.
+// accessWarnings reports problems with access to the cluster.
 func (n *Node) accessWarnings() []string {
 	return append(n.openPortWarnings(), n.credentialWarnings()...)
 }
 
-// openPortWarnings says how somebody without credentials can join the cluster.
+// openPortWarnings describes how a process without credentials could join the cluster.
 func (n *Node) openPortWarnings() []string {
-	// Who can reach a custom network is up to the program that provides it.
+	// Access to a custom network is up to the program that provides it.
 	if n.cfg.TLS != nil || n.cfg.Secret != nil || n.cfg.Network != transport.OS() && !n.cfg.SameUser {
 		return nil
 	}
@@ -100,7 +100,7 @@ func (c Config) keys() *credential.Reloader[credential.Keys] {
 	return cmp.Or((*reloader)(c.Secret), (*reloader)(c.GossipKeys))
 }
 
-// keysName says what keys holds.
+// keysName returns the name that messages use for the result of keys.
 func (c Config) keysName() string {
 	if c.Secret != nil {
 		return "secret"
@@ -197,8 +197,8 @@ func (n *Node) updateKeyring() error {
 	return setKeys(n.creds.keyring, n.cfg.gossipKeys())
 }
 
-// noteWrongSecret remembers that a node this one dialed has another secret.
-// Incoming connections do not count: anybody can open one.
+// noteWrongSecret records that a node that this one dialed has a different secret. Incoming
+// connections do not count, because anyone can open one.
 func (n *Node) noteWrongSecret(e *transport.RefusedError) {
 	if e.Refusal == transport.RefusedSecret && e.PeerAddr != "" {
 		n.creds.refusal.Store(&secretRefusal{fmt.Errorf("wrong secret for %s: %s", e.PeerAddr, e.Reason), time.Now()})

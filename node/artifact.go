@@ -20,33 +20,32 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Artifacts travel over the connection that keep-alives use. A chunk is small
-// enough for a slow link to let those pass in between, and only some are on
-// their way at once.
+// Artifacts share a connection with keep-alives. Chunks are small and few are in flight at
+// once, so that keep-alives still get through on a slow link.
 const (
 	artifactChunk      = 256 << 10
-	artifactChunkLimit = 10 * time.Second // for one chunk
-	artifactFetches    = 4                // at once, by this node
-	artifactReads      = 8                // at once, for other nodes
+	artifactChunkLimit = 10 * time.Second // timeout for one chunk
+	artifactFetches    = 4                // concurrent fetches by this node
+	artifactReads      = 8                // concurrent reads for other nodes
 )
 
-// artifacts is what this node hands to others, and gets from them.
+// artifacts transfers artifacts between this node and its peers.
 type artifacts struct {
 	n       *Node
-	store   atomic.Pointer[artifact.Store] // nil: this node has none for others
-	fetches chan struct{}                  // a slot per fetch
-	reads   chan struct{}                  // a slot per chunk
+	store   atomic.Pointer[artifact.Store] // nil if this node serves no artifacts
+	fetches chan struct{}                  // semaphore: one slot per fetch
+	reads   chan struct{}                  // semaphore: one slot per chunk
 }
 
 func newArtifacts(n *Node) *artifacts {
 	return &artifacts{n: n, fetches: make(chan struct{}, artifactFetches), reads: make(chan struct{}, artifactReads)}
 }
 
-// ServeArtifacts lets the members of the cluster fetch what is in s from this
-// node, and put there what they spread. Nil ends that.
+// ServeArtifacts lets members of the cluster fetch artifacts from s and replicate theirs into
+// it. A nil store stops serving.
 func (n *Node) ServeArtifacts(s *artifact.Store) { n.artifacts.store.Store(s) }
 
-// requestedDigest is the digest that a peer asks about, if it may.
+// requestedDigest checks that peer is a member and parses the digest in its request.
 func (a *artifacts) requestedDigest(peer transport.Identity, sha256 []byte) (d artifact.Digest, err error) {
 	if !a.isMember(peer.NodeID) {
 		return d, fsm.Errorf(fsm.CodePermissionDenied, "node %s is not a member of the cluster", peer.NodeID)
@@ -87,13 +86,13 @@ func (a *artifacts) handleRead(ctx context.Context, peer transport.Identity, q *
 	return &nodepb.ReadArtifactReply{Size: size, Data: b[:n]}, nil
 }
 
-// FetchArtifact gets the artifact of a digest from any other member that has
-// it into a store, unless it is there. A transfer that breaks off goes on with
-// another member, and what has come is kept for the next call. What it got is
-// verified as a whole; where that fails each member is asked for all of it.
+// FetchArtifact copies the artifact with digest d from another member into a store, unless the
+// store already has it. An interrupted transfer resumes with another member, and partial data
+// is kept for the next call. The complete artifact is verified. If verification fails, it is
+// fetched in full from each member in turn.
 //
-// Its error matches artifact.ErrNotFound if all members answered that they have
-// not got it, artifact.ErrMismatch if what they have is something else.
+// The error matches artifact.ErrNotFound if every member reported that it lacks the artifact,
+// and artifact.ErrMismatch if their copies do not match the digest.
 func (n *Node) FetchArtifact(ctx context.Context, d artifact.Digest, into *artifact.Store) error {
 	a := n.artifacts
 	if into.Has(d) {
@@ -110,7 +109,7 @@ func (n *Node) FetchArtifact(ctx context.Context, d artifact.Digest, into *artif
 	if !errors.Is(err, artifact.ErrMismatch) {
 		return err
 	}
-	// A part of an earlier time was no good, or the copy of one of the members is.
+	// Either partial data from an earlier call or one member's copy is damaged.
 	var damaged, other, last error
 	for _, peer := range peers {
 		if last = a.fetch(ctx, d, into, []string{peer}, away); last == nil || ctx.Err() != nil {
@@ -127,8 +126,8 @@ func (n *Node) FetchArtifact(ctx context.Context, d artifact.Digest, into *artif
 	return cmp.Or(other, damaged, last)
 }
 
-// sources are the members that may have an artifact: those that seem to be
-// there first, in no order among each other. away are members that are not there.
+// sources returns the members that may have an artifact: live ones first, in random order
+// within each gossip state. away lists the members that are dead or have left.
 func (a *artifacts) sources() (peers, away []string) {
 	members := a.n.Members()
 	rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
@@ -146,12 +145,12 @@ func (a *artifacts) sources() (peers, away []string) {
 	return peers, away
 }
 
-// isMember tells whether a node is in the configuration of the cluster.
+// isMember reports whether a node is in the raft configuration.
 func (a *artifacts) isMember(id string) bool {
 	return slices.ContainsFunc(a.n.raft.Servers(), func(s raft.Server) bool { return string(s.ID) == id })
 }
 
-// fetch asks one peer after the other until one has sent the rest.
+// fetch tries the peers in turn until one has sent the rest of the artifact.
 func (a *artifacts) fetch(ctx context.Context, d artifact.Digest, into *artifact.Store, peers, away []string) error {
 	return into.Fill(ctx, d, artifact.MaxSize, func(p *artifact.Part) error {
 		absent := len(away) == 0
@@ -177,7 +176,7 @@ func (a *artifacts) fetch(ctx context.Context, d artifact.Digest, into *artifact
 	})
 }
 
-// pull gets from one peer what is missing of p.
+// pull fetches the missing part of p from one peer.
 func (a *artifacts) pull(ctx context.Context, d artifact.Digest, p *artifact.Part, peer string) error {
 	for restarted := false; ; {
 		reply, err := a.read(ctx, d, p.Offset(), peer)
@@ -188,7 +187,7 @@ func (a *artifacts) pull(ctx context.Context, d artifact.Digest, p *artifact.Par
 		case reply.Size < 0 || reply.Size > artifact.MaxSize:
 			return fmt.Errorf("the peer reports %d bytes, but the limit is %d", reply.Size, int64(artifact.MaxSize))
 		case p.Offset() > reply.Size && !restarted:
-			// Whoever sent so much sent something else.
+			// The partial data is longer than the artifact, so it is not this artifact.
 			if err := p.Reset(); err != nil {
 				return err
 			}

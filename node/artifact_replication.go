@@ -19,20 +19,21 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// replicateRetry is the pause before a voter is asked again to keep an artifact.
+// replicateRetry is the delay before a failed replication request is retried.
 const replicateRetry = 200 * time.Millisecond
 
-// errNoArtifactStore is a voter that serves no store, or is of a version that can't be asked.
+// errNoArtifactStore means that a voter serves no store, or is too old to know the method.
 var errNoArtifactStore = errors.New("the node does not store artifacts")
 
-// SpreadArtifact returns once an artifact of the store that this node serves is on the
-// disks of a majority of the voters, so that it outlives any minority as the log does.
-// Voters that answer that they keep no artifacts are not counted; a warning is logged
-// if that leaves it on no majority of all. When ctx ends before,
-// the error matches fsm.ErrNoQuorum; a repeat goes on with what has arrived.
+// SpreadArtifact replicates an artifact from the store that this node serves. It returns once
+// the artifact is on the disks of a majority of the voters, so that, like the log, it survives
+// the loss of any minority. Voters that store no artifacts are not counted; a warning is
+// logged if the artifact is then on less than a majority of all voters.
+//
+// If ctx is done first, the error matches fsm.ErrNoQuorum, and a retry resumes the transfers.
 func (n *Node) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
 	select {
-	case <-n.Ready(): // it knows the voters
+	case <-n.Ready(): // the voters are known
 	case <-ctx.Done():
 		err := n.ReadyErr()
 		return errdetail.New(fsm.CodeNoQuorum, errdetail.ReasonOf(err), fmt.Sprintf("the code is on this node only: %v", err))
@@ -70,7 +71,7 @@ func (n *Node) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
 		have, keepers, strings.Join(why, "; "))
 }
 
-// replicateTo asks a node to keep an artifact until it does, or ctx ends.
+// replicateTo asks a node to store an artifact, and retries until it has or ctx is done.
 func (a *artifacts) replicateTo(ctx context.Context, d artifact.Digest, id string) error {
 	for {
 		err := a.n.call(ctx, id, consensus.MethodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
@@ -85,7 +86,7 @@ func (a *artifacts) replicateTo(ctx context.Context, d artifact.Digest, id strin
 	}
 }
 
-// handleKeep fetches an artifact from the member that asks.
+// handleKeep fetches an artifact from the calling member.
 func (a *artifacts) handleKeep(ctx context.Context, peer transport.Identity, q *nodepb.KeepArtifactRequest) (*nodepb.KeepArtifactReply, error) {
 	d, err := a.requestedDigest(peer, q.Sha256)
 	if err != nil {
@@ -95,7 +96,8 @@ func (a *artifacts) handleKeep(ctx context.Context, peer transport.Identity, q *
 	if s == nil {
 		return nil, fsm.Errorf(fsm.CodeWrongState, "node %s does not store artifacts", a.n.ident.ID)
 	}
-	// A copy from before may be damaged, or about to be swept. Who asks has just stored its own.
+	// An existing copy may be damaged or about to be swept, so renew it. The caller has just
+	// stored its own.
 	if peer.NodeID != a.n.ident.ID {
 		if err := s.Renew(d); !errors.Is(err, artifact.ErrNotFound) {
 			return &nodepb.KeepArtifactReply{}, err
@@ -159,7 +161,7 @@ func (a *artifacts) handOver(ctx context.Context) {
 	wg.Wait()
 }
 
-// copyTo has a member fetch an artifact, if it responds at once that it lacks it.
+// copyTo makes a member fetch an artifact if it promptly reports that it lacks it.
 func (a *artifacts) copyTo(ctx context.Context, d artifact.Digest, id string) error {
 	probe, cancel := context.WithTimeout(ctx, 2*a.n.cfg.Timing.RaftTimeout)
 	defer cancel()

@@ -19,24 +19,26 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// bootstrapTimeout is how long a founder waits for the promises of its set.
+// bootstrapTimeout is how long an initiator waits for the commitments of its set.
 const bootstrapTimeout = 3 * time.Second
 
-// bootstrapCommitment binds a stateless node to one founding set. It is given once: only
-// proof that the one who asked has given up for good frees it.
+// bootstrapCommitment binds a node without state to one bootstrap set. The node is released
+// only by proof that the initiator has permanently abandoned the attempt. The wire protocol
+// and the file name call it a promise.
 type bootstrapCommitment struct {
 	Format    int      `json:"format"`
-	ClusterID string   `json:"cluster_id,omitempty"` // "" = none
-	Initiator string   `json:"asker,omitempty"`      // the only node that may found it
+	ClusterID string   `json:"cluster_id,omitempty"` // empty if there is no commitment
+	Initiator string   `json:"asker,omitempty"`      // the only node that may bootstrap this cluster
 	Members   []string `json:"members,omitempty"`
-	// Version is the newest state version that all of them know.
+	// Version is the newest state version that all members support.
 	Version uint32 `json:"version,omitempty"`
-	// Abandoned lists this node's own attempts that failed; they never come to life.
+	// Abandoned lists the cluster IDs of this node's own failed attempts. They are never
+	// bootstrapped.
 	Abandoned []string `json:"abandoned,omitempty"`
 }
 
-// commitmentStore is the promise in the data folder. The identity says that there is
-// one, so that a folder that has lost it is not taken for free.
+// commitmentStore keeps the commitment in the data directory. The identity file records that
+// one exists, so a node that has lost the file is not treated as uncommitted.
 type commitmentStore struct {
 	dir   *datadir.Dir
 	ident *datadir.Identity
@@ -50,7 +52,7 @@ func openCommitmentStore(f *datadir.Dir, ident *datadir.Identity) (*commitmentSt
 	found, err := f.Read(datadir.PromiseFile, &p.current)
 	switch {
 	case err != nil:
-	case found: // the note may be what a crash left out
+	case found: // a crash may have come before the identity was updated
 		err = ident.SetPromised()
 	case ident.Promised():
 		err = &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: datadir.PromiseFile + " is missing, but this node has committed to a bootstrap set: " +
@@ -65,9 +67,9 @@ func (p *commitmentStore) get() bootstrapCommitment {
 	return p.current
 }
 
-// commit records a promise, on disk before it is told. The same may be given
-// again; another one to the same asker replaces the former, which that asker
-// has abandoned by asking.
+// commit makes a commitment durable; the caller may report it only afterwards. Repeating a
+// commitment succeeds. A new one to the same initiator replaces the old one, because by asking
+// again the initiator has abandoned it.
 func (p *commitmentStore) commit(want bootstrapCommitment) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -81,7 +83,7 @@ func (p *commitmentStore) commit(want bootstrapCommitment) error {
 	return p.set(want)
 }
 
-// abandon gives up an attempt of this node's own, for good.
+// abandon permanently gives up an attempt that this node initiated.
 func (p *commitmentStore) abandon(clusterID string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,7 +93,7 @@ func (p *commitmentStore) abandon(clusterID string) error {
 	return p.set(bootstrapCommitment{Abandoned: append(slices.Clone(p.current.Abandoned), clusterID)})
 }
 
-// release drops a promise to an asker that has abandoned it.
+// release drops the commitment if its initiator has abandoned the attempt.
 func (p *commitmentStore) release(initiator string, abandoned []string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -113,9 +115,9 @@ func (p *commitmentStore) set(c bootstrapCommitment) error {
 	return nil
 }
 
-// bootstrapSet decides who founds a cluster: of the nodes that see each other
-// and expect n, the n with the smallest IDs. nil while there are too few, or
-// one of them is not free.
+// bootstrapSet selects the initial members of a cluster: the n smallest IDs among the nodes
+// that see each other and expect n. It returns nil if there are too few, if one of them is
+// committed elsewhere, or if a peer already belongs to a cluster.
 func bootstrapSet(self *nodepb.Peer, peers []*nodepb.Peer, n int) []*nodepb.Peer {
 	if n < 1 {
 		return nil
@@ -123,7 +125,7 @@ func bootstrapSet(self *nodepb.Peer, peers []*nodepb.Peer, n int) []*nodepb.Peer
 	set := []*nodepb.Peer{self}
 	for _, p := range peers {
 		if p.ClusterId != "" {
-			return nil // there is a cluster: join it
+			return nil // a cluster exists: join it
 		}
 		if int(p.Expect) == n && p.NodeId != self.NodeId {
 			set = append(set, p)
@@ -142,8 +144,8 @@ func bootstrapSet(self *nodepb.Peer, peers []*nodepb.Peer, n int) []*nodepb.Peer
 	return set
 }
 
-// commonPeerVersion is the newest state version that all peers know: a cluster begins
-// with one that each of its founders can apply.
+// commonPeerVersion returns the newest state version that all peers support. A new cluster
+// starts at a version that every initial member can apply.
 func commonPeerVersion(peers []*nodepb.Peer) uint32 {
 	version := fsm.Version
 	for _, p := range peers {
@@ -152,9 +154,9 @@ func commonPeerVersion(peers []*nodepb.Peer) uint32 {
 	return version
 }
 
-// nextBootstrapSet is the set that this node should found a cluster with now, nil for
-// none. An attempt of its own goes on with the same set; if that does not come
-// together soon, it is given up so that those who promised are free for others.
+// nextBootstrapSet returns the set with which this node should bootstrap now, or nil. An
+// attempt in progress continues with the same set. After bootstrapTimeout it is abandoned,
+// which releases the nodes that committed to it.
 func (m *membership) nextBootstrapSet(peers []*nodepb.Peer) ([]*nodepb.Peer, error) {
 	self, current := m.self(), m.commitments.get()
 	if current.ClusterID == "" {
@@ -190,11 +192,10 @@ func (m *membership) nextBootstrapSet(peers []*nodepb.Peer) ([]*nodepb.Peer, err
 	return set, nil
 }
 
-// checkNoCluster asks every address that the join names resolve to once more, and
-// waits for all of them. New replicas must not bootstrap beside old ones that they
-// cannot reach, so each address has to respond if the node is ephemeral, has seen a
-// cluster, or finds more replicas under one name than it expects. Otherwise Join may
-// list addresses that are not up yet.
+// checkNoCluster queries every address that the join names resolve to once more, and waits for
+// all of them. New replicas must not bootstrap beside old ones that they cannot reach, so each
+// address must respond if the node is ephemeral, has seen a cluster, or finds more replicas
+// under one name than it expects. Otherwise Join may list addresses that are not up yet.
 func (m *membership) checkNoCluster(ctx context.Context) error {
 	addrs, widest, err := m.resolveJoin(ctx)
 	errs := make([]error, len(addrs))
@@ -213,15 +214,15 @@ func (m *membership) checkNoCluster(ctx context.Context) error {
 	return m.n.wrongSecret()
 }
 
-// bootstrapCluster asks the set for its promises and founds the cluster. It returns false
-// if it must be tried again, or another cluster joined.
+// bootstrapCluster collects the commitments of the set and creates the cluster. It returns
+// false if the caller must retry or join another cluster.
 func (m *membership) bootstrapCluster(ctx context.Context, set []*nodepb.Peer) (bool, error) {
 	want := bootstrapCommitment{Initiator: m.n.ident.ID}
 	for _, p := range set {
 		want.Members = append(want.Members, p.NodeId)
 	}
 	want.Version = commonPeerVersion(set)
-	// An attempt that was interrupted is taken up again as it was.
+	// An interrupted attempt resumes with the same cluster ID and version.
 	if current := m.commitments.get(); current.Initiator == want.Initiator && slices.Equal(current.Members, want.Members) {
 		want.ClusterID, want.Version = current.ClusterID, current.Version
 	} else if current.Initiator == want.Initiator {
@@ -233,7 +234,7 @@ func (m *membership) bootstrapCluster(ctx context.Context, set []*nodepb.Peer) (
 		want.ClusterID = newClusterID()
 	}
 	if err := m.commitments.commit(want); err != nil {
-		return false, nil // another one asked first
+		return false, nil // another initiator was first
 	}
 	if len(set) > 1 {
 		if given, err := m.collectCommitments(ctx, want, set); !given || err != nil {
@@ -252,7 +253,8 @@ func (m *membership) bootstrapCluster(ctx context.Context, set []*nodepb.Peer) (
 	return true, nil
 }
 
-// collectCommitments asks all others of the set. One refusal ends the attempt for good.
+// collectCommitments requests a commitment from every other member of the set. A single
+// refusal abandons the attempt permanently.
 func (m *membership) collectCommitments(ctx context.Context, want bootstrapCommitment, set []*nodepb.Peer) (bool, error) {
 	type response struct {
 		peer  *nodepb.Peer
@@ -292,8 +294,8 @@ func (m *membership) collectCommitments(ctx context.Context, want bootstrapCommi
 	return given, nil
 }
 
-// writeFirstConfiguration writes the first configuration of raft, unless an interrupted
-// attempt has.
+// writeFirstConfiguration writes raft's initial configuration, unless an interrupted attempt
+// already did.
 func (m *membership) writeFirstConfiguration(ctx context.Context, members []string) error {
 	run := m.n.raft.Instance.Load()
 	if run == nil {
@@ -312,12 +314,12 @@ func (m *membership) writeFirstConfiguration(ctx context.Context, members []stri
 	}
 	err := run.Wait(ctx, run.Raft.BootstrapCluster(cfg))
 	if errors.Is(err, raft.ErrCantBootstrap) {
-		return nil // done before
+		return nil // already written
 	}
 	return err
 }
 
-// handlePromise answers a founder.
+// handlePromise serves an initiator's request for a commitment.
 func (m *membership) handlePromise(_ context.Context, peer transport.Identity, q *nodepb.PromiseRequest) (*nodepb.PromiseReply, error) {
 	refuse := func(format string, args ...any) (*nodepb.PromiseReply, error) {
 		return &nodepb.PromiseReply{Reason: fmt.Sprintf(format, args...)}, nil

@@ -12,10 +12,10 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Check is Validate plus what New and Run would refuse on this machine: a data
-// directory that is unusable, copied or another node's, and a certificate that does
-// not fit the node's ID or address. It writes nothing and works while the node runs.
-// It does not read the raft log or contact peers.
+// Check calls Validate and also reports what New and Run would refuse on this machine: a data
+// directory that is unusable, copied or another node's, and a certificate that does not match
+// the node's ID or address. It writes nothing and works while the node runs. It does not read
+// the raft log or contact peers.
 func (c Config) Check() error {
 	if err := c.Validate(); err != nil {
 		return err

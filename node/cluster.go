@@ -10,19 +10,21 @@ import (
 	"github.com/miwnode/miwnode/node/internal/session"
 )
 
-// View is the local copy of the replicated state as of now.
+// View returns the current state of the local replica.
 func (n *Node) View() *fsm.View { return n.machine.View() }
 
-// Watch wakes (level, one slot) after changes of any of the topics; stop ends it.
+// Watch returns a channel that receives a value after any of the topics has changed. It
+// buffers one value, so changes are coalesced. Call stop to release it.
 func (n *Node) Watch(topics ...string) (wake <-chan struct{}, stop func()) {
 	return n.machine.Watch(topics...)
 }
 
-// ProposeOption is an option of one call of Propose.
+// ProposeOption configures one call of Propose.
 type ProposeOption = propose.Option
 
-// RequestID identifies a command of this node by its Boot and Seq fields. It is the
-// Detail of an fsm.ErrUncertain.
+// RequestID identifies a command of this node. It is a struct of two uint64 fields: Boot, the
+// node's boot number, and Seq, a sequence number within that boot. An fsm.ErrUncertain from
+// Propose carries it as its Detail; pass it to [WithRequest] to retry safely.
 type RequestID = propose.RequestID
 
 // WithIdempotency makes the replicated state remember the result under key for ten
@@ -40,12 +42,15 @@ func WithRequest(id RequestID) ProposeOption { return propose.WithRequest(id) }
 // Submit is Propose without options.
 func (n *Node) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) { return n.Propose(ctx, op) }
 
-// Propose commits one command, through whichever node leads, and returns its
-// result once the local copy covers it. A refusal is a result with a code and
-// no error. Propose retries under one request ID until ctx ends; then
-// fsm.ErrNoQuorum means that the command was surely not applied, fsm.ErrUncertain
-// that it may have been, now or later. fsm.ErrOverloaded means that too many
-// commands wait, fsm.ErrInvalidArgument that the command was never proposed.
+// Propose commits one command through the current leader, and returns its result once the
+// local replica has applied it. If the state machine refuses the command, the result has an
+// error code and the error is nil.
+//
+// Propose retries under one request ID until ctx is done. Its errors are:
+//   - fsm.ErrNoQuorum: the command was certainly not applied.
+//   - fsm.ErrUncertain: it may have been applied, or may still be.
+//   - fsm.ErrOverloaded: too many commands are waiting.
+//   - fsm.ErrInvalidArgument: the command was never proposed.
 func (n *Node) Propose(ctx context.Context, op fsm.Op, opts ...ProposeOption) (*fsm.Result, error) {
 	if err := n.leaderMismatch(); err != nil {
 		return nil, &consensus.ContextError{Err: fsm.Errorf(fsm.CodeNoQuorum, "not proposed"), Cause: err}
@@ -54,88 +59,100 @@ func (n *Node) Propose(ctx context.Context, op fsm.Op, opts ...ProposeOption) (*
 	return res, n.explainNoLeader(err)
 }
 
-// KeepAliveResponse is the result of a confirmed keep-alive.
+// KeepAliveResponse is the result of a confirmed keep-alive. It is a struct with these fields:
+//   - Revision uint64: the revision of the replica from which Leases was read.
+//   - TTL time.Duration: the session's TTL.
+//   - TrustedFor time.Duration: TTL minus the margin. The session is valid for this long,
+//     counted from when the client sent its request.
+//   - Leases []*fsm.Lease: the session's leases. A lease is confirmed only if it is listed
+//     here as held.
 type KeepAliveResponse = session.KeepAliveResponse
 
-// KeepAlive renews a session on behalf of a client and returns once the local
-// copy covers the answer. The client counts TrustedFor from the moment it sent
-// its request. fsm.ErrSessionExpired: the session is gone.
+// KeepAlive renews a session on behalf of a client, and returns once the local replica has
+// caught up with the leader's response. The client counts TrustedFor from when it sent its
+// request. The error matches fsm.ErrSessionExpired if the session is gone.
 func (n *Node) KeepAlive(ctx context.Context, sessionID string) (KeepAliveResponse, error) {
 	a, err := n.lease.KeepAlives.Send(ctx, sessionID)
 	return a, n.explainNoLeader(err)
 }
 
-// TrustedFor is how long a client may believe in a session of that TTL, from the
-// moment it sent what the leader confirmed: the TTL less the session's margin.
+// TrustedFor returns how long a client may consider a session with the given TTL valid,
+// counted from when it sent the request that the leader confirmed. It is the TTL minus the
+// session's margin.
 func (n *Node) TrustedFor(ttl time.Duration) time.Duration {
 	return ttl - max(n.cfg.Timing.Margin, ttl/10)
 }
 
-// Barrier returns once the local copy covers everything that was acknowledged
-// anywhere before the call.
+// Barrier returns once the local replica includes every write that was acknowledged on any
+// node before the call.
 func (n *Node) Barrier(ctx context.Context) error {
 	_, _, err := n.lease.Reader.Read(ctx, Linearizable)
 	return err
 }
 
-// Session waits for an open session of this node with trust left.
+// Session waits until this node has an open, locally valid session, and returns its ID.
 func (n *Node) Session(ctx context.Context) (id string, err error) {
 	id, err = n.lease.Manager.Session(ctx)
 	return id, n.explainNoLeader(err)
 }
 
-// SessionEnding is closed when the work under the session is told to stop. One
-// way: a session that is ending is lost for good.
+// SessionEnding returns a channel that is closed when work under the session is asked to stop.
+// A session that is ending never becomes valid again.
 func (n *Node) SessionEnding(id string) <-chan struct{} { return n.lease.Manager.Ending(id) }
 
-// SessionEnded is closed when the work under the session is made to stop.
+// SessionEnded returns a channel that is closed when work under the session is forced to stop.
 func (n *Node) SessionEnded(id string) <-chan struct{} { return n.lease.Manager.Ended(id) }
 
-// Trusted is the time left until the session is ending; not positive when it is
-// not trusted.
+// Trusted returns the time left until SessionEnding is closed. It is zero or negative if the
+// session is not valid.
 func (n *Node) Trusted(id string) time.Duration { return n.lease.Manager.Trusted(id) }
 
-// Confirm returns nil once a keep-alive that was sent after the call has been
-// confirmed and the local copy covers its answer.
+// Confirm returns nil once a keep-alive sent after the call has been confirmed and the local
+// replica has caught up with the response.
 func (n *Node) Confirm(ctx context.Context, id string) error { return n.lease.Manager.Confirm(ctx, id) }
 
-// Claim says that a local holder waits for or holds (key, holder). A grant to
-// this node's session that nobody claims is given back after a second.
+// Claim registers that a holder in this process is waiting for or holds (key, holder), until
+// drop is called. An unclaimed grant to this node's session is released after one second.
 func (n *Node) Claim(key, holder string) (drop func()) { return n.lease.Runs.Claim(key, holder) }
 
-// Begin waits until the slot of the key in this process is free, takes it and
-// marks a run as outstanding until Returned.
+// Begin waits until no other run of the key is outstanding in this process, and registers a
+// new one. The run is outstanding until Returned is called.
 func (n *Node) Begin(ctx context.Context, key string, token uint64) (run uint64, err error) {
 	return n.lease.Runs.Begin(ctx, key, token)
 }
 
-// Started says that the work of the run begins now.
+// Started records that the run's work begins now.
 func (n *Node) Started(run uint64) { n.lease.Runs.Started(run) }
 
-// Finished says that the work of the run is over; its lease is released only
-// after that.
+// Finished records that the run's work is over. Call it before releasing the lease.
 func (n *Node) Finished(run uint64) { n.lease.Runs.Finished(run) }
 
-// Stopping says that the run was told to stop.
+// Stopping records that the run was asked to stop.
 func (n *Node) Stopping(run uint64) { n.lease.Runs.Stopping(run) }
 
-// Stuck says that the run did not return in time; stack is where it hangs.
+// Stuck records that the run did not return in time. stack shows where it is blocked.
 func (n *Node) Stuck(run uint64, stack string) { n.lease.Runs.Stuck(run, stack) }
 
-// HeldUp is for how long this process did not run (it was stopped, suspended or
-// starved), if it has gone on only just now; 0 where it was not, or is not known.
+// HeldUp returns how long this process was stopped, suspended or starved, if it has only just
+// resumed. It returns 0 if there was no such pause or none is known.
 func (n *Node) HeldUp() time.Duration { return n.lease.Reporter.PausedFor() }
 
-// Returned says that the run has returned; the slot of its key is free.
+// Returned records that the run has returned, which lets the next run of its key begin.
 func (n *Node) Returned(run uint64) { n.lease.Runs.Returned(run) }
 
-// Run describes an outstanding run of this process.
+// Run describes an outstanding run of this process. It is a struct with these fields:
+//   - ID uint64: the value that Begin returned.
+//   - Key string and Token uint64: the lease under which it runs.
+//   - Age time.Duration: the time since it began.
+//   - StoppingFor time.Duration: the time since it was asked to stop, or zero.
+//   - StuckFor time.Duration: the time since it was reported stuck, or zero.
+//   - Stack string: where it is stuck.
 type Run = session.Run
 
 // Runs lists the outstanding runs of this process, oldest first.
 func (n *Node) Runs() []Run { return n.lease.Runs.List() }
 
-// Draining tells whether the instance is marked draining or the node is leaving.
+// Draining reports whether the instance is marked draining or the node is leaving.
 func (n *Node) Draining() bool {
 	select {
 	case <-n.life.closing:
@@ -146,7 +163,11 @@ func (n *Node) Draining() bool {
 	return ok && s.Drain != nil
 }
 
-// DrainTimeout, KillTimeout and RenewInterval are the node's settings.
-func (n *Node) DrainTimeout() time.Duration  { return n.cfg.Timing.DrainTimeout }
-func (n *Node) KillTimeout() time.Duration   { return n.cfg.Timing.KillTimeout }
+// DrainTimeout returns Timing.DrainTimeout, with its default applied.
+func (n *Node) DrainTimeout() time.Duration { return n.cfg.Timing.DrainTimeout }
+
+// KillTimeout returns Timing.KillTimeout, with its default applied.
+func (n *Node) KillTimeout() time.Duration { return n.cfg.Timing.KillTimeout }
+
+// RenewInterval returns Timing.RenewInterval, with its default applied.
 func (n *Node) RenewInterval() time.Duration { return n.cfg.Timing.RenewInterval }

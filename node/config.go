@@ -16,57 +16,57 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Config says who a node is and whom it joins. The zero value of a field means
-// its default; a Config may be copied.
+// Config configures a node's identity, addresses and security. A zero field selects its
+// default. A Config may be copied.
 type Config struct {
-	// DataDir holds everything that must survive a restart: identity, log,
-	// snapshots. It is made (0700) if missing and locked while the node lives.
+	// DataDir holds everything that must survive a restart: the identity, the log and the
+	// snapshots. It is created with mode 0700 if it is missing, and locked while the node is
+	// in use.
 	DataDir string
-	// Moved takes a data folder that is not where it was at its last start (moved
-	// to another disk, restored) for the original. A copy that runs beside the
-	// original is one voter twice, which no protocol survives, so set it for one
-	// start only, and only if nothing else of the original is left.
+	// Moved accepts a data directory as the original although it is not where it was at its
+	// last start, for example after a move to another disk or a restore. A copy that runs
+	// beside the original gives one voter two votes, which breaks consensus. Set Moved for one
+	// start only, and only if the original no longer exists.
 	Moved bool
-	// Bind is the host:port that is listened on, UDP and TCP; default
-	// 127.0.0.1:7400. Port 0 picks a free one.
+	// Bind is the host:port to listen on, for both UDP and TCP. The default is 127.0.0.1:7400.
+	// Port 0 selects a free port.
 	Bind string
-	// Advertise is the host:port that peers are told; default: Bind's, or the
-	// first private address of the machine where Bind names none. Run waits for a
-	// name to resolve.
+	// Advertise is the host:port at which peers reach this node. The default is Bind, or the
+	// machine's first private address if Bind has no specific host. If it is a name, Run waits
+	// until the name resolves.
 	Advertise string
-	// Join lists where members may be found: host:port, a DNS name (port 7400
-	// unless it says another) or srv:NAME. Names are resolved anew at every try.
+	// Join lists where to look for members: host:port, a DNS name (the default port is 7400)
+	// or srv:NAME. Names are resolved again for every attempt.
 	Join []string
-	// BootstrapExpect is the number of stateless nodes that found a new
-	// cluster together. Default: 1 without Join, else 0, which never founds.
+	// BootstrapExpect is the number of nodes without state that bootstrap a new cluster
+	// together. The default is 1 without Join. With Join it is 0, which never bootstraps.
 	BootstrapExpect int
-	// ID is the node ID; default: made at the first start. Once the data
-	// folder has one, another is an error.
+	// ID is the node ID. By default it is generated at the first start. It is an error to set
+	// an ID that differs from the one in the data directory.
 	ID string
 	// Zone and Labels are shown to planners and operators.
 	Zone   string
 	Labels map[string]string
-	// Voters is the number of voting members the leader aims at: 1, 3, 5
-	// (default) or 7.
+	// Voters is the target number of voting members: 1, 3, 5 (the default) or 7.
 	Voters int
 	// MinVoters is the floor: a voter that stops or fails loses its vote without
 	// a replacement only while there are more voters than this. Default: the
 	// larger of 3 and BootstrapExpect, at most Voters.
 	MinVoters int
-	// Ephemeral says that DataDir does not outlive the process. The node is
-	// removed from the cluster when it stops, whatever MinVoters says, and
-	// bootstraps only after every Join address has answered that it has no cluster.
+	// Ephemeral declares that DataDir does not outlive the process. The node is removed from
+	// the cluster when it stops, regardless of MinVoters, and bootstraps only after every Join
+	// address has responded that it has no cluster.
 	Ephemeral bool
 	// ReapAfter is how long a non-voter may be unreachable before this node, as
 	// leader, removes it. Default: 1 hour, or 1 minute with Ephemeral.
 	ReapAfter time.Duration
-	// APIAddr is what peers are told about where this node's HTTP API is.
+	// APIAddr is the address of this node's HTTP API, as advertised to peers.
 	APIAddr string
 
 	// Secret authenticates and encrypts all traffic between nodes. Get it from
-	// transport.LoadSecret or transport.ParseSecret. Whoever holds it can act as any
-	// node. A node that binds anything but loopback needs it, or both TLS and a
-	// gossip key instead, or Insecure.
+	// transport.LoadSecret or transport.ParseSecret. Anyone who has it can act as any node. A
+	// node that binds an address other than loopback needs Secret, or both TLS and a gossip
+	// key, or Insecure.
 	Secret *transport.Secret
 	// TLS secures all streams, GossipKey (32 bytes) the packets. GossipKeys replaces
 	// GossipKey with a file whose keys can be rotated while the node runs.
@@ -82,31 +82,30 @@ type Config struct {
 	SameUser bool
 
 	Timing Timing
-	// Logger takes the node's own log; nil discards it. Its handler runs on a
-	// separate goroutine. If it blocks, fails or panics, records are dropped and
-	// counted in miw_log_dropped_total. With a Logger, Run makes the process catch
-	// SIGPIPE, so that a closed standard error does not kill it.
+	// Logger receives the node's log; nil discards it. Its handler runs on a separate
+	// goroutine. If it blocks, fails or panics, records are dropped and counted in
+	// miw_log_dropped_total. With a Logger, Run makes the process catch SIGPIPE, so that a
+	// closed standard error does not kill it.
 	Logger *slog.Logger
-	// Network moves the bytes; nil is the operating system's. On any other the
-	// node has no guard process.
+	// Network provides sockets and name resolution; nil selects the operating system's. On any
+	// other network the node has no guard process.
 	Network transport.Network
 
 	hooks *failpoint.Hooks
 }
 
-// Timing holds the durations of a node. Zero means the default in brackets.
+// Timing holds a node's timeouts and intervals. Zero selects the default, shown in brackets.
 type Timing struct {
-	// SessionTTL is the life of the node's session without a confirmed
-	// keep-alive [10s]; 2s to 60s.
+	// SessionTTL is how long the node's session lasts without a confirmed keep-alive [10s]. It
+	// must be between 2s and 60s.
 	SessionTTL time.Duration
 	// RenewInterval is the time between keep-alives [2s].
 	RenewInterval time.Duration
 	// Margin allows for clocks that run at different rates [1s].
 	Margin time.Duration
-	// StopBudget is the time work has between being told and being made to
-	// stop [1s].
+	// StopBudget is the time between asking work to stop and forcing it to [1s].
 	StopBudget time.Duration
-	// DrainTimeout bounds how long a draining run may go on [30s].
+	// DrainTimeout limits how long a draining run may continue [30s].
 	DrainTimeout time.Duration
 	// KillTimeout bounds how long a cancelled run may take to return before
 	// it counts as stuck [5s].
@@ -134,7 +133,7 @@ const (
 	MinRaftTimeout = 150 * time.Millisecond
 )
 
-// WithDefaults returns t with its zero fields set.
+// WithDefaults returns t with defaults in place of its zero fields.
 func (t Timing) WithDefaults() Timing {
 	return Timing{
 		SessionTTL:    cmp.Or(t.SessionTTL, DefaultSessionTTL),
@@ -147,8 +146,8 @@ func (t Timing) WithDefaults() Timing {
 	}
 }
 
-// Validate reports every fault of t (after defaults), each with the values
-// that would do.
+// Validate applies the defaults and reports every invalid value in t, each with the acceptable
+// values.
 func (t Timing) Validate() error {
 	t = t.WithDefaults()
 	var errs []error
@@ -195,7 +194,7 @@ func (t Timing) Validate() error {
 	return errors.Join(errs...)
 }
 
-// withDefaults returns c with its zero fields set.
+// withDefaults returns c with defaults in place of its zero fields.
 func (c Config) withDefaults() Config {
 	c.Bind = cmp.Or(c.Bind, DefaultBind)
 	c.Voters = cmp.Or(c.Voters, DefaultVoters)
@@ -218,11 +217,12 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate reports every fault of c at once, each naming its field and what
-// would do. New calls it.
+// Validate reports all problems with c at once. Each message names its field and the
+// acceptable values. New calls Validate.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
+	// Each message starts with the field name, which the CLI replaces with its flag.
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 
 	if c.DataDir == "" {
@@ -281,7 +281,7 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// checkAddrs holds Bind, Advertise and Join against each other.
+// checkAddrs checks that Bind, Advertise and Join are consistent with each other.
 func (c Config) checkAddrs() (errs []error) {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	bind, err := splitAddr(c.Bind)

@@ -23,8 +23,8 @@ const (
 	compareInterval = time.Second
 )
 
-// leaderMismatch returns an error if this replica differs from the leader's.
-// Whichever of them is wrong, the leader's confirmations do not apply here.
+// leaderMismatch returns an error if this replica differs from the leader's. Whichever of them
+// is wrong, the leader's confirmations are not valid for this replica.
 func (n *Node) leaderMismatch() error {
 	leader := n.raft.Leader()
 	if !n.mismatches.Has(leader) {
@@ -70,8 +70,8 @@ func (n *Node) compareReplicas(ctx context.Context) error {
 	return nil
 }
 
-// fetchChecksums asks the voters. Those that are down, or too old to know the
-// method, are missing from the result.
+// fetchChecksums queries the voters. Those that are down, or too old to know the method, are
+// missing from the result.
 func (n *Node) fetchChecksums(ctx context.Context, own checksum.History, voters []string) map[string]*nodepb.ChecksumReply {
 	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.Timing.RaftTimeout)
 	defer cancel()
@@ -100,8 +100,8 @@ func (n *Node) reportMismatch(peer string, revision uint64) {
 	}
 }
 
-// stopDiverged ends the node's work at once, since another node may hold the same
-// leases, and keeps the node from starting on this data directory again.
+// stopDiverged stops the node's work at once, since another node may hold the same leases, and
+// keeps the node from starting on this data directory again.
 func (n *Node) stopDiverged(reason string) error {
 	record := datadir.DivergedRecord{Format: datadir.Format, Reason: reason}
 	err := record.Err(n.dataDir.Root)

@@ -1,14 +1,14 @@
-// Package node runs one member of a cluster: raft, gossip, the wire and the
-// replicated state, in the process that embeds it.
+// Package node runs one member of a cluster inside the calling process: raft, gossip, the RPC
+// transport and the replicated state.
 //
 // # Overview
 //
-// New checks a Config, takes the data folder and makes the node's parts; Run
-// starts them, blocks, and leaves gracefully when its context ends. A node
-// finds its peers by the addresses in Config.Join, founds a cluster with them
-// or joins theirs, and is ready (Ready, ReadyErr) once it knows a leader and
-// its copy of the state has caught up. The leader promotes, demotes and removes
-// members as replicas come and go; see Config.MinVoters and Config.Ephemeral.
+// [New] validates a [Config], locks the data directory and creates the node. [Node.Run] starts
+// it, blocks, and shuts down gracefully when its context is done. A node finds its peers at
+// the addresses in Config.Join, and either bootstraps a cluster with them or joins theirs. It
+// is ready ([Node.Ready], [Node.ReadyErr]) once it knows a leader and its replica has caught
+// up. The leader promotes, demotes and removes members as nodes come and go; see
+// Config.MinVoters and Config.Ephemeral.
 //
 //	n, err := node.New(node.Config{DataDir: "data", Join: []string{"app:7400"}, BootstrapExpect: 3})
 //	if err != nil {
@@ -16,65 +16,86 @@
 //	}
 //	g.Go(func() error { return n.Run(ctx) })
 //
-// A program whose main calls guard.Main first thing gets a guard process with
-// each node: a small process of the same binary that outlives it. If the program
-// crashes, the guard ends the commands of Spawn and closes the node's session
-// through any peer, so that what it held is granted elsewhere within
-// milliseconds. Without that call, or on a system without guards, Run says so and
-// goes on: a crash is then known by the restart on the same folder or by the end
-// of the session's TTL, and Spawn refuses. Nodes with a Config.Network of their
-// own have no guard.
+// Applications use a node through package coord, which provides leases, runners and drains;
+// *Node implements coord.Cluster. Package api serves a node over HTTP.
 //
-// Package coord is what applications use on top of it: leases, runners,
-// drains. *Node satisfies coord.Cluster. Package api makes it an http.Handler.
+// # Guard process
 //
-// What the node keeps in its folder: lock (held while it lives), node.json
-// (who it is), promise.json, joined.json, peers.json (where peers were last),
-// journal and raft.db (log, term, vote), snapshots/, and guard.lock, init.lock
-// and runs, which are the guard's.
+// If a program calls guard.Main at the start of main, each of its nodes gets a guard: a small
+// process of the same binary that outlives the program. If the program crashes, the guard
+// stops the commands started by [Node.Spawn] and closes the node's session through any peer,
+// so that its leases are granted elsewhere within milliseconds.
+//
+// Without that call, or on a system without guard support, Run logs a warning and continues. A
+// crash is then detected only when the node restarts on the same data directory or its session
+// expires, and Spawn fails. A node with a custom Config.Network has no guard.
+//
+// # Data directory
+//
+//	lock                         locked while the node is in use
+//	node.json                    the node's identity
+//	promise.json                 its commitment to a bootstrap set
+//	joined.json                  the point in the log at which it joined
+//	peers.json                   the last known addresses of its peers
+//	journal, raft.db             the raft log, term and vote
+//	snapshots/                   raft snapshots
+//	guard.lock, init.lock, runs  the guard's files
 //
 // # Guarantees
 //
-// A command that Propose has acknowledged survives the loss of any minority of
-// the voters, kill -9 and the loss of power. A retry of Propose under one call
-// never applies a command twice. A caller sees its own write in its local copy
-// when the call returns.
+// A command that Propose has acknowledged survives the loss of any minority of the voters,
+// kill -9 and power failure. The retries within one call of Propose never apply a command
+// twice. When the call returns, the local replica includes the write.
 //
-// A keep-alive is confirmed only after a proof of leadership that began after
-// it arrived, and a session is trusted from the moment its keep-alive was sent,
-// on a clock that runs while the machine sleeps. So at no instant do two
-// instances hold a locally valid lease on one key, as long as their clocks' rates
-// differ by less than five percent; their offsets and jumps don't matter.
+// The leader confirms a keep-alive only after a leadership check that began after the
+// keep-alive arrived. The holder counts the session's validity from when it sent the
+// keep-alive, on a clock that keeps running while the machine is suspended. Therefore two
+// instances never hold a locally valid lease on the same key at the same time, provided that
+// their clock rates differ by less than five percent. Clock offsets and jumps do not matter.
 //
-// Two clusters never merge: every stream and packet carries the cluster ID. A
-// cluster is founded once: its founders have promised themselves to it on disk
-// before its first entry is written.
+// Two clusters never merge, because every stream and packet carries the cluster ID. A cluster
+// is bootstrapped only once: its initial members commit to it on disk before its first log
+// entry is written.
 //
-// The leader is told when work began and ended in every node, and counts and
-// records two runs of one key that certainly overlapped, whatever the clocks.
+// Every node reports the start and end of its runs to the leader. The leader counts and
+// records any two runs of one key that certainly overlapped, regardless of the nodes' clocks.
 //
-// Gossip is a hint. No lease moves and no member is added, promoted or
-// demoted because of it.
+// Gossip is only a hint. It never causes a lease to move or a member to be added, promoted or
+// demoted.
 //
-// The node never ends the process and never panics for what its disk or its
-// peers do: raft's own panics are contained, and Run returns an error instead.
+// The node never exits the process, and neither its disk nor its peers can make it panic.
+// Panics in raft are contained, and Run returns an error instead.
 //
 // # Concurrency
 //
-// All methods of Node are safe for concurrent use, before, during and after
-// Run. Run owns every goroutine, and none is left when it has returned, but one
-// that waits for runs of the application that have not: the folder stays locked
-// until they do. Channels handed out are level triggered and never block the node.
+// All methods of Node are safe for concurrent use before, during and after Run. Run owns every
+// goroutine of the node. When it returns, at most one remains: if runs of the application are
+// still outstanding, it waits for them and then unlocks the data directory. Channels returned
+// by the node are level-triggered and never block the node.
 //
 // # Errors
 //
-// Refusals are *fsm.Error with the codes of the HTTP contract, from whichever
-// node they come; compare with errors.Is and the sentinels of package fsm. New
-// and Run fail with the errors of this package: ErrFolderInUse, ErrFolderCopied,
-// ErrFolderDamaged, ErrFolderNewer, ErrOtherID, ErrOtherCluster, ErrStorage.
-// Spawn fails with ErrNoGuard and the errors of package guard.
+// A refused request returns an *fsm.Error with one of the codes of the HTTP API, whichever
+// node refused it. Use errors.Is with the sentinels of package fsm. New and Run fail with the
+// errors of this package: [ErrDataDirInUse], [ErrDataDirCopied], [ErrDataDirDamaged],
+// [ErrDataDirNewer], [ErrOtherID], [ErrOtherCluster], [ErrDuplicateID] and [ErrStorage]. Spawn
+// fails with [ErrNoGuard] or an error of package guard.
 //
 // # Testing
 //
-// Package nodetest runs whole clusters in a synctest bubble.
+// Package nodetest runs whole clusters in a testing/synctest bubble.
+//
+// # Implementation
+//
+// This package holds the lifecycle, bootstrap, membership changes and RPC dispatch. The rest
+// is in packages under node/internal:
+//   - Leases: session (keep-alives and expiry), propose (writes), readindex (reads) and
+//     overlap (detection of concurrent runs). They reach raft through the interfaces in
+//     consensus.
+//   - Raft: raftsupervisor (start, restart and configuration changes), rafttransport (requests
+//     between nodes) and raftstore (the durable log and snapshots).
+//   - Membership: voters (which members vote) and gossip.
+//   - Disk: datadir (the lock and the small files), recovery (backup, restore and recovery)
+//     and checksum (comparison of replicas).
+//   - Support: clock, logging, and failpoint and fakecluster for tests.
 package node

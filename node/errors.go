@@ -29,12 +29,12 @@ var (
 // it can violate a guarantee.
 var ErrStorage = datadir.ErrStorage
 
-// ErrDuplicateID is in the error of Run when a running member of the cluster has
-// the same node ID. That member is not affected.
+// ErrDuplicateID is wrapped by the error of Run when a running member of the cluster has the
+// same node ID. That member is not affected.
 var ErrDuplicateID = errors.New("duplicate node ID")
 
-// ErrAlreadyRun is returned by a second Run of one Node.
+// ErrAlreadyRun is returned by a second call of Run on the same Node.
 var ErrAlreadyRun = errors.New("node: Run may be called once")
 
-// errLeadershipLost is the cause that ends a term's context.
+// errLeadershipLost is the cause with which a term's context is cancelled.
 var errLeadershipLost = errors.New("leadership lost")

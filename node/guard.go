@@ -15,8 +15,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// ErrNoGuard is in the error of Spawn where the node has no guard process,
-// beside the reason.
+// ErrNoGuard is wrapped, together with the reason, by the error of Spawn when the node has no
+// guard process.
 var ErrNoGuard = errors.New("commands are refused without a guard")
 
 var (
@@ -24,18 +24,17 @@ var (
 	errNetwork   = errors.New("a guard cannot reach peers through Config.Network")
 )
 
-// guardCloseLimit bounds the end of the guard, beyond what its commands have
-// for theirs. None is left by then, unless one does not die.
+// guardCloseLimit is how long the guard may take to exit, in addition to the StopBudget of its
+// commands. Normally no command is left by then.
 const guardCloseLimit = 2 * time.Second
 
-// guardClient is the node's part in its guard process: it starts it, tells it at
-// every confirmed keep-alive until when commands may run and what to close
-// should this process die, and ends it.
+// guardClient starts and stops the node's guard process. After every confirmed keep-alive it
+// sends the guard the deadline for its commands and the session to close if this process dies.
 type guardClient struct {
 	n           *Node
-	started     chan struct{} // closed when guard and why are known
-	guard       *guard.Guard  // nil: there is none
-	unavailable error         // why there is none
+	started     chan struct{} // closed once guard and unavailable are set
+	guard       *guard.Guard  // nil if there is no guard
+	unavailable error         // why there is no guard
 
 	mu  sync.Mutex
 	fed chan struct{} // closed at the next feed
@@ -45,7 +44,7 @@ func newGuardClient(n *Node) *guardClient {
 	return &guardClient{n: n, started: make(chan struct{}), fed: make(chan struct{})}
 }
 
-// guardUnavailable tells why a node of this configuration has no guard, nil if it has.
+// guardUnavailable returns the reason why a node with this configuration has no guard, or nil.
 func (c Config) guardUnavailable() error {
 	switch {
 	case c.hooks != &noHooks:
@@ -56,8 +55,8 @@ func (c Config) guardUnavailable() error {
 	return guard.Available()
 }
 
-// start starts the guard. It comes before everything else of the node: the
-// session may only be opened when it is known what an earlier start has left.
+// start starts the guard. It runs before the node's storage and transport start, because the
+// session may be opened only once the orphans of an earlier start are known.
 func (g *guardClient) start(context.Context) (err error) {
 	defer close(g.started)
 	cfg, log := g.n.cfg, g.n.log
@@ -73,7 +72,7 @@ func (g *guardClient) start(context.Context) (err error) {
 	return nil
 }
 
-// stop ends the guard. The session has been seen to before.
+// stop stops the guard. The node has already closed or abandoned its session.
 func (g *guardClient) stop() error {
 	if g.guard == nil {
 		return nil
@@ -83,8 +82,8 @@ func (g *guardClient) stop() error {
 	return g.guard.Close(ctx)
 }
 
-// run feeds the guard until ctx ends. What was fed last holds from then on: the
-// guard stops the commands at its instants, whatever becomes of the node.
+// run sends updates to the guard until ctx is done. The last update stays in effect: the guard
+// stops the commands at its deadlines, whatever happens to the node.
 func (g *guardClient) run(ctx context.Context) error {
 	if g.guard == nil {
 		<-ctx.Done()
@@ -110,7 +109,7 @@ func (g *guardClient) run(ctx context.Context) error {
 	}
 }
 
-// guardUpdate is what the guard is told.
+// guardUpdate is the state that the node sends to the guard.
 type guardUpdate struct {
 	session string
 	stopAt  time.Duration // on the node's clock
@@ -121,10 +120,10 @@ func (a guardUpdate) same(b guardUpdate) bool {
 	return a.session == b.session && a.stopAt == b.stopAt && reflect.DeepEqual(a.rpc, b.rpc)
 }
 
-// feed hands a ward to the guard, whose instants are those of the kernel's clock.
+// feed sends an update to the guard, converting its deadline to the kernel's boot clock.
 func (g *guardClient) feed(next guardUpdate) {
 	cfg := g.n.cfg.Timing
-	// The guard's clock is read first: a pause between the two makes the instant
+	// Read the guard's clock first, so that a pause between the two reads makes the deadline
 	// too early, never too late.
 	now := guard.BootTime()
 	left := next.stopAt - g.n.clock.Boot()
@@ -132,7 +131,7 @@ func (g *guardClient) feed(next guardUpdate) {
 		return
 	}
 	f := guard.Feed{StopAt: now + left, KillAt: now + left + cfg.StopBudget}
-	// A node without peers has nobody whom its death could help.
+	// Without peers, there is no node through which to close the session.
 	if len(next.rpc.Peers) > 0 {
 		f.Session = &guard.Session{ID: next.session, TTL: cfg.SessionTTL, RPC: next.rpc}
 	}
@@ -146,7 +145,8 @@ func (g *guardClient) feed(next guardUpdate) {
 	g.mu.Unlock()
 }
 
-// rpc is how the guard closes the session: through any peer, in the node's name.
+// rpc returns what the guard needs to close the session through any peer, on behalf of this
+// node.
 func (g *guardClient) rpc() *guard.RPC {
 	n := g.n
 	r := &guard.RPC{
@@ -165,7 +165,7 @@ func (g *guardClient) rpc() *guard.RPC {
 	case keys != nil:
 		r.GossipKey = keys.Gossip[0]
 	}
-	// The files may hold a bad renewal by the time the guard needs them.
+	// Pass the loaded PEM data too: the files may be invalid by the time the guard needs them.
 	if cert := n.cfg.certificate().Last(); cert != nil {
 		r.CAFile, r.CertFile, r.KeyFile = n.cfg.TLS.Files()
 		r.PEM, r.SharedName = cert.PEM, cert.SharedName
@@ -173,22 +173,22 @@ func (g *guardClient) rpc() *guard.RPC {
 	return r
 }
 
-// nextFeed is closed once the guard has been fed anew.
+// nextFeed returns a channel that is closed after the next update of the guard.
 func (g *guardClient) nextFeed() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.fed
 }
 
-// Spawn runs a command under the node's guard process, which ends it, with
-// everything that it started, before the node's session can pass on and when
-// this process dies. Who spawns it stops it (guard.Process.Stop) when the lease
-// it runs under ends before the session, and waits for its end before that lease
-// is released: both is natural in the function of a coord.Runner.
+// Spawn runs a command under the node's guard process. The guard stops the command and all its
+// descendants before the node's session can expire, and when this process dies. If the
+// command's lease ends before the session does, the caller must stop the command
+// (guard.Process.Stop). The caller must also wait for it to exit before releasing the lease.
+// The function of a coord.Runner is the natural place for both.
 //
-// Spawn waits for Run to have started the guard and for a session that allows a
-// command to run, until ctx ends. ErrNoGuard is in its error where the node has
-// none: guard.Main was not called first thing in main, or the system has no guards.
+// Spawn waits until Run has started the guard and the node has a valid session, or until ctx
+// is done. The error matches ErrNoGuard if the node has no guard: guard.Main was not called at
+// the start of main, or the system does not support guards.
 func (n *Node) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) {
 	g := n.guard
 	select {

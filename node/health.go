@@ -62,8 +62,8 @@ func (n *Node) watchDisk(ctx context.Context) error {
 			}
 		}
 		failing = err != nil
-		// A full disk blocks a write too. By then the followers have said whether
-		// theirs take the same entry.
+		// A full disk also blocks a write. By the time it counts as blocked, the followers
+		// have reported whether their disks accept the same entry.
 		if s.Blocked() {
 			n.raft.Resign(err)
 		}
@@ -94,7 +94,7 @@ func (n *Node) watchSnapshots(ctx context.Context) error {
 		}
 		n.snapshots.SetLost(err)
 		if _, leads := n.raft.Leading(); leads && err != nil && ctx.Err() == nil {
-			_ = n.raft.Transfer(ctx, "") // tried again after the next check
+			_ = n.raft.Transfer(ctx, "") // retried after the next check
 		}
 	}
 	return nil

@@ -16,8 +16,8 @@ import (
 // It is below discoverTimeout, because a handshake may wait for it.
 const identifyTimeout = 1500 * time.Millisecond
 
-// identify asks who listens at addr. A live host accepts a connection in one round
-// trip, so a dead host delays the node that replaces it only briefly.
+// identify returns the identity of the node that listens at addr. A live host accepts a
+// connection in one round trip, so a dead host delays the node that replaces it only briefly.
 func (n *Node) identify(ctx context.Context, t *transport.Transport, addr string) (transport.Identity, error) {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
@@ -69,7 +69,7 @@ func (n *Node) checkPeerID(ctx context.Context, peer transport.Identity) error {
 		}
 		return nil
 	}
-	// A node that accepts no new connections may still answer raft on an old one.
+	// A node that accepts no new connections may still respond to raft on an old one.
 	if now, _ := n.book.Lookup(peer.NodeID); now == known && n.respondedSince(peer.NodeID, began) {
 		return fsm.Errorf(fsm.CodeNotReady, "node %s at %s still responds to the leader", peer.NodeID, known.Addr)
 	}
@@ -160,21 +160,21 @@ func (n *Node) undoMove(cause error) {
 	}
 }
 
-// idConflictMemory is for how long a refusal explains that no leader is known: a node
-// without one greets its peers every few seconds.
+// idConflictMemory is how long a refusal is reported as the reason why no leader is known. A
+// node without a leader dials its peers every few seconds.
 const idConflictMemory = 15 * time.Second
 
-// idConflict is another process that goes by this node's ID, as far as this node was
-// told: by peers that prefer it, or by itself.
+// idConflict records another process that uses this node's ID. The node learns of it from
+// peers that prefer that process, or from the process itself.
 type idConflict struct {
 	mu   sync.Mutex
 	last transport.Identity
-	at   time.Time // when it was told of last; zero = never
+	at   time.Time // when last was reported; zero if never
 
-	superseded sync.Once // a later generation has been met
+	superseded sync.Once // for the first contact with a later generation
 }
 
-// handleRefusal is told of every greeting that ended in a refusal.
+// handleRefusal is called for every refused handshake.
 func (n *Node) handleRefusal(e *transport.RefusedError) {
 	if e.Refusal == transport.RefusedOtherCluster {
 		n.checkGeneration(e.Peer)
@@ -182,7 +182,7 @@ func (n *Node) handleRefusal(e *transport.RefusedError) {
 	self := n.identity()
 	other := e.Known
 	if e.Peer.NodeID == self.NodeID {
-		other = e.Peer // it was met in person
+		other = e.Peer // the peer itself is the other process
 	}
 	if other.NodeID != self.NodeID || other.Nonce == self.Nonce {
 		return
@@ -195,7 +195,7 @@ func (n *Node) handleRefusal(e *transport.RefusedError) {
 		return // the cluster accepts this process and refuses the other
 	}
 	if self.ClusterID != "" && (other.ClusterID != self.ClusterID || other.Boot < self.Boot) {
-		return // a namesake that nobody takes for this node, or an older start of it: who meets it says so
+		return // it is in another cluster or an older start; the nodes that refuse it log that
 	}
 	r := &n.conflict
 	r.mu.Lock()
@@ -207,8 +207,8 @@ func (n *Node) handleRefusal(e *transport.RefusedError) {
 	}
 }
 
-// idConflictReason says why peers don't speak to this node, "" if none has said of late
-// that there is another.
+// idConflictReason explains why peers refuse this node, or returns "" if none has recently
+// reported another process with its ID.
 func (n *Node) idConflictReason() string {
 	r := &n.conflict
 	r.mu.Lock()
@@ -219,6 +219,8 @@ func (n *Node) idConflictReason() string {
 	return idConflictMessage(n.identity(), r.last)
 }
 
+// idConflictMessage describes the conflict and its remedy. Older clients match the substring
+// "this node ID".
 func idConflictMessage(self, other transport.Identity) string {
 	const remedy = "stop both, remove both data directories and start with an empty one, which joins as a new node"
 	if other.Boot == self.Boot {

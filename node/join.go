@@ -26,10 +26,10 @@ import (
 )
 
 const (
-	discoverTimeout = 2 * time.Second // one question to one peer
+	discoverTimeout = 2 * time.Second // for one request to one peer
 	discoverWait    = 200 * time.Millisecond
 	joinTimeout     = 5 * time.Second
-	peerMemory      = 5 * time.Second // how long a peer that spoke counts as seen
+	peerMemory      = 5 * time.Second // how long a peer counts as seen after contact
 	joinWaitMin     = 20 * time.Millisecond
 	joinWaitMax     = 2 * time.Second
 	logInterval     = 10 * time.Second
@@ -37,7 +37,7 @@ const (
 
 func newClusterID() string { return uuid.NewString() }
 
-// joinOrBootstrap returns once the node belongs to a cluster. It tries for ever.
+// joinOrBootstrap returns once the node belongs to a cluster. It retries indefinitely.
 func (m *membership) joinOrBootstrap(ctx context.Context) error {
 	if err := m.resume(ctx); err != nil || m.n.ident.ClusterID() != "" {
 		return err
@@ -62,8 +62,8 @@ func (m *membership) joinOrBootstrap(ctx context.Context) error {
 	return nil
 }
 
-// resume takes up what an earlier start left: a founder that had written the
-// configuration but not its own cluster ID founds on.
+// resume completes a bootstrap that was interrupted after the initiator had written raft's
+// configuration but before it recorded the cluster ID.
 func (m *membership) resume(context.Context) error {
 	current := m.commitments.get()
 	if m.n.ident.ClusterID() == "" && current.Initiator == m.n.ident.ID && current.ClusterID != "" && m.n.raft.HasState() {
@@ -72,15 +72,15 @@ func (m *membership) resume(context.Context) error {
 		}
 	}
 	if m.n.ident.ClusterID() != "" && slices.Equal(m.n.raft.Voters(), []string{m.n.ident.ID}) {
-		m.n.raft.Campaign() // nobody else to wait for
+		m.n.raft.Campaign() // the only voter need not wait for a timeout
 	}
 	return nil
 }
 
-// attempt is one round: look around, then found or join.
+// attempt makes one round: it discovers peers, and then joins or bootstraps.
 func (m *membership) attempt(ctx context.Context) error {
 	m.discover(ctx)
-	if m.n.ident.ClusterID() != "" || m.n.Healthy() != nil { // it may have met a member with its ID
+	if m.n.ident.ClusterID() != "" || m.n.Healthy() != nil { // discovery may have met a member with this node's ID
 		return nil
 	}
 	peers := recovery.WithoutSuperseded(m.recent())
@@ -89,7 +89,7 @@ func (m *membership) attempt(ctx context.Context) error {
 			continue
 		}
 		if current := m.commitments.get(); current.ClusterID != "" && current.Initiator == m.n.ident.ID {
-			// There is a cluster already: this one must not come to life.
+			// A cluster already exists, so this node's attempt must never complete.
 			if err := m.commitments.abandon(current.ClusterID); err != nil {
 				return err
 			}
@@ -122,14 +122,15 @@ func (m *membership) attempt(ctx context.Context) error {
 	return nil
 }
 
-// setBlocked notes why the node could not join or bootstrap.
+// setBlocked records why the node could not join or bootstrap.
 func (m *membership) setBlocked(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.blocked = err
 }
 
-// whyNoCluster says what the node waits for.
+// whyNoCluster explains what the node is waiting for. Older clients match the substring "no
+// cluster yet".
 func (m *membership) whyNoCluster() string {
 	peers, current := m.recent(), m.commitments.get()
 	m.mu.Lock()
@@ -168,14 +169,14 @@ func errText(err error) string {
 	return err.Error()
 }
 
-// logLimited logs a line, the same one not more often than every ten seconds.
+// logLimited logs a message at most once per logInterval for each key.
 func (m *membership) logLimited(key, msg string, args ...any) {
 	if m.logLimiter.Allow(key) {
 		m.n.log.Log(context.Background(), slog.LevelInfo, msg, args...)
 	}
 }
 
-// self is what this node tells about itself.
+// self returns this node's description for discovery.
 func (m *membership) self() *nodepb.Peer {
 	id, current := m.n.identity(), m.commitments.get()
 	return &nodepb.Peer{
@@ -185,7 +186,7 @@ func (m *membership) self() *nodepb.Peer {
 	}
 }
 
-// recent lists the peers that spoke to us of late.
+// recent returns the peers seen within peerMemory, sorted by ID.
 func (m *membership) recent() []*nodepb.Peer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -206,12 +207,12 @@ func (m *membership) recent() []*nodepb.Peer {
 	return list
 }
 
-// observePeer takes in what a peer says of itself.
+// observePeer records a peer's description of itself.
 func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 	if p == nil || p.NodeId == "" || p.NodeId == m.n.ident.ID {
 		return
 	}
-	// A stranger's word about an address counts only once it has joined.
+	// A member accepts the address of a non-member only once that node has joined.
 	if mine := m.n.ident.ClusterID(); mine == "" || p.ClusterId == mine {
 		m.n.book.Learn(p.NodeId, p.Addr, boot)
 	}
@@ -234,18 +235,18 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 	m.adoptIfCommitted(p.NodeId, p.ClusterId)
 }
 
-// observeHandshake is hear for a peer of which only the greeting is known.
+// observeHandshake is observePeer for a peer of which only the handshake is known.
 func (m *membership) observeHandshake(peer transport.Identity) {
 	if current := m.commitments.get(); current.ClusterID != "" && current.ClusterID == peer.ClusterID {
 		select {
-		case m.wake <- struct{}{}: // look around: its founder is there
+		case m.wake <- struct{}{}: // the cluster that this node committed to exists: discover again
 		default:
 		}
 	}
 }
 
-// adoptIfCommitted adopts the cluster that this node has promised itself to, once a
-// member of it speaks.
+// adoptIfCommitted adopts the cluster that this node has committed to, once a member of that
+// cluster is seen.
 func (m *membership) adoptIfCommitted(_, clusterID string) {
 	current := m.commitments.get()
 	if clusterID == "" || m.n.ident.ClusterID() != "" || current.ClusterID != clusterID {
@@ -256,7 +257,7 @@ func (m *membership) adoptIfCommitted(_, clusterID string) {
 	}
 }
 
-// adopt makes the node one of the cluster, for ever.
+// adopt permanently records that the node belongs to the cluster.
 func (m *membership) adopt(clusterID string) error {
 	if m.n.ident.ClusterID() == "" {
 		// The node may have met duplicates that the cluster has not accepted.
@@ -276,14 +277,14 @@ func (m *membership) adopt(clusterID string) error {
 	return nil
 }
 
-// discover asks everybody who may be there who they are, all at once.
+// discover queries all candidate addresses concurrently.
 func (m *membership) discover(ctx context.Context) {
 	addrs := m.candidates(ctx)
 	results := make(chan error, len(addrs))
 	for _, addr := range addrs {
 		m.discovering.Go(func() { results <- m.discoverAddr(ctx, addr) })
 	}
-	// Who does not answer soon must not keep the others waiting.
+	// A slow peer must not delay the round.
 	timer := time.NewTimer(discoverWait)
 	defer timer.Stop()
 	for range addrs {
@@ -305,7 +306,7 @@ func (m *membership) noteErr(err error) {
 	}
 }
 
-// discoverAddr asks one address.
+// discoverAddr exchanges peer descriptions with the node at addr.
 func (m *membership) discoverAddr(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
 	defer cancel()
@@ -323,7 +324,7 @@ func (m *membership) discoverAddr(ctx context.Context, addr string) error {
 	return nil
 }
 
-// candidates returns the join addresses and those last known.
+// candidates returns the join addresses and the last known addresses of peers.
 func (m *membership) candidates(ctx context.Context) []string {
 	addrs, _, err := m.resolveJoin(ctx)
 	if m.noteErr(err); err != nil {
@@ -332,8 +333,8 @@ func (m *membership) candidates(ctx context.Context) []string {
 	return m.withoutSelf(append(addrs, m.n.book.Addrs(m.n.ident.ID)...))
 }
 
-// resolveJoin resolves the join names anew. It returns what it found even with an
-// error; widest is the largest number of IPv4 or IPv6 addresses that one name has.
+// resolveJoin resolves the join names. It returns the addresses that it found even with an
+// error. widest is the largest number of IPv4 or IPv6 addresses that one name has.
 func (m *membership) resolveJoin(ctx context.Context) (addrs []string, widest int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
 	defer cancel()
@@ -352,8 +353,8 @@ func (m *membership) withoutSelf(addrs []string) []string {
 	return slices.DeleteFunc(slices.Compact(addrs), func(a string) bool { return a == m.n.Addr() || a == m.n.advertised() })
 }
 
-// announce tells the founding set that the cluster is there, so that its
-// members adopt it before the first election.
+// announce notifies the bootstrap set that the cluster exists, so that its members adopt it
+// before the first election.
 func (m *membership) announce(ctx context.Context, set []*nodepb.Peer) {
 	var wg sync.WaitGroup
 	for _, p := range set {
@@ -364,7 +365,7 @@ func (m *membership) announce(ctx context.Context, set []*nodepb.Peer) {
 	wg.Wait()
 }
 
-// join asks a member to be taken in as a learner.
+// join asks a member to add this node as a learner.
 func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
@@ -392,10 +393,10 @@ func (m *membership) joinRequest() *nodepb.JoinRequest {
 	}
 }
 
-// stayConnected brings the node back into touch while it knows no leader: addresses may
-// all have changed, or it may have been removed.
+// stayConnected rediscovers and rejoins the cluster whenever no leader is known. All addresses
+// may have changed, or the node may have been removed.
 func (m *membership) stayConnected(ctx context.Context) error {
-	m.discover(ctx) // tells everybody where this start is
+	m.discover(ctx) // announces this start's address
 	wait := joinWaitMin
 	for {
 		changed := m.n.raft.Changed()
@@ -408,7 +409,7 @@ func (m *membership) stayConnected(ctx context.Context) error {
 			}
 			continue
 		}
-		// An election under way needs no help.
+		// Give an election in progress time to finish.
 		if syncutil.Sleep(ctx, 2*m.n.cfg.Timing.RaftTimeout+wait/2+rand.N(wait)) != nil {
 			return nil
 		}
@@ -420,7 +421,7 @@ func (m *membership) stayConnected(ctx context.Context) error {
 	}
 }
 
-// rejoin asks to be taken in anew by the cluster this node belongs to.
+// rejoin asks the cluster that this node belongs to to add it again.
 func (m *membership) rejoin(ctx context.Context) {
 	var last error
 	for _, p := range m.recent() {
@@ -437,7 +438,7 @@ func (m *membership) rejoin(ctx context.Context) {
 	m.logLimited("alone", "no leader", "voters", m.n.raft.Voters(), "reached", len(m.recent()), "last_error", errText(last))
 }
 
-// handleDiscover answers anybody, of a cluster or not.
+// handleDiscover serves any caller, whether or not it belongs to a cluster.
 func (m *membership) handleDiscover(_ context.Context, peer transport.Identity, q *nodepb.DiscoverRequest) (*nodepb.DiscoverReply, error) {
 	if q.Self.GetNodeId() != peer.NodeID {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s sent a discovery request as node %s", peer.NodeID, q.Self.GetNodeId())
@@ -449,7 +450,7 @@ func (m *membership) handleDiscover(_ context.Context, peer transport.Identity, 
 	return &nodepb.DiscoverReply{Self: m.self(), Known: m.recent(), AbsentMs: m.absences.Report(time.Now())}, nil
 }
 
-// handleJoin takes a node in as a learner, or passes the request to the leader.
+// handleJoin adds a node as a learner, or forwards the request to the leader.
 func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
 	mine := m.n.ident.ClusterID()
 	switch {
@@ -486,7 +487,7 @@ func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q 
 	return &reply, nil
 }
 
-// admit is the leader's half of a join.
+// admit handles a join request on the leader.
 func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
 	if host, _, err := net.SplitHostPort(q.Addr); err != nil || isLoopback(host) && !isLoopback(hostOf(m.n.advertised())) {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s advertises %q, which other machines cannot reach: set its advertised address", q.NodeId, q.Addr)
@@ -502,8 +503,8 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	defer m.changeLock.Release(1)
 	term, leads := m.n.raft.Serving()
 	if r := m.reconciler.Load(); !leads || r != nil && r.record(m.n.ident.ID).exited {
-		// A leader that is about to exit admits nobody: if it is the last voter, the
-		// joiner would belong to a cluster that can never elect another.
+		// A leader that is about to exit admits no node: if it is the last voter, the new node
+		// would belong to a cluster that can never elect another leader.
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "node %s is no longer the leader", m.n.ident.ID)
 	}
 	if need := m.n.View().Cluster().Version; q.MaxVersion < need {
@@ -527,8 +528,8 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	return &nodepb.JoinReply{ClusterId: m.n.ident.ClusterID(), LeaderId: m.n.ident.ID, Index: m.n.raft.Confirmed.Load(), Term: term}, nil
 }
 
-// confirmNotMember asks a voter that is about to lose its vote whether it still belongs to
-// no cluster: a request that a cut has held up may arrive after a later one was answered.
+// confirmNotMember checks that a voter that is about to lose its vote still belongs to no
+// cluster. A request delayed by a partition may arrive after a later one has been served.
 func (m *membership) confirmNotMember(ctx context.Context, q *nodepb.JoinRequest) error {
 	var reply nodepb.DiscoverReply
 	if err := m.n.callAddr(ctx, q.Addr, q.NodeId, consensus.MethodDiscover, &nodepb.DiscoverRequest{Self: m.self()}, &reply); err != nil {

@@ -13,14 +13,14 @@ import (
 	"github.com/miwnode/miwnode/node/internal/recovery"
 )
 
-// leaderTask is what only the leader does, from the barrier of its term until ctx
-// ends. It is awaited before the next term's begins.
+// leaderTask is a loop that only the leader runs, from the first committed entry of its term
+// until ctx is done. It must return before the next term's tasks start.
 type leaderTask struct {
 	name string
 	run  func(ctx context.Context, term uint64) error
 }
 
-// leaderTasks lists them.
+// leaderTasks lists the tasks. Their names are values of a metric label.
 func (n *Node) leaderTasks() []leaderTask {
 	return []leaderTask{
 		{"lessor", n.lease.Serve},
@@ -41,9 +41,9 @@ func (r *leaderTerm) end() {
 	<-r.done
 }
 
-// watchLeadership watches leadership for as long as the node lives. Raft's channel holds
-// one value and overwrites it, so a value says only that something changed; the
-// truth is the term that raft leads in now.
+// watchLeadership starts and stops the leader tasks for as long as the node runs. Raft's
+// channel holds one value and overwrites it, so a value only signals that something changed.
+// The loop acts on the term in which raft currently leads.
 func (n *Node) watchLeadership(ctx context.Context) error {
 	var current *leaderTerm
 	defer func() {
@@ -99,8 +99,8 @@ func (n *Node) startTerm(ctx context.Context, term uint64) *leaderTerm {
 	return r
 }
 
-// commitFirstEntry commits the first entry of the term. Once it is applied here, so
-// is everything that earlier leaders acknowledged; only then is anything served.
+// commitFirstEntry commits the first entry of the term. Once that entry is applied locally, so
+// is everything that earlier leaders acknowledged. The leader serves requests only after that.
 func (n *Node) commitFirstEntry(ctx context.Context, term uint64) error {
 	if n.cfg.hooks.Defects.NoBarrier && n.View().Cluster().ID != "" {
 		n.raft.ServedTerm.Store(term)
@@ -125,10 +125,10 @@ func (n *Node) commitFirstEntry(ctx context.Context, term uint64) error {
 	}
 }
 
-// firstEntryOps is the first entry of a term; the very first one also founds the
-// replicated state. After a start the copy is empty until the first entry of
-// the term is committed, since raft does not know before what is: an empty copy
-// says nothing unless all of the log has been applied.
+// firstEntryOps returns the commands of a term's first entry. In a new cluster they also
+// initialize the replicated state. After a restart the replica is empty until an entry of the
+// new term commits, because only then does raft know the commit index. So the leader must
+// apply all committed entries before it treats an empty state as a new cluster.
 func (n *Node) firstEntryOps(ctx context.Context, term uint64) ([]fsm.Op, error) {
 	var ops []fsm.Op
 	if n.View().Cluster().ID == "" {
@@ -146,21 +146,22 @@ func (n *Node) firstEntryOps(ctx context.Context, term uint64) ([]fsm.Op, error)
 		}
 		ops = append(ops, first)
 		for _, s := range n.raft.Servers() {
+			// The reason is stored in the replicated state: do not reword it.
 			ops = append(ops, &fsm.RecordMember{NodeId: string(s.ID), Change: fsm.MemberAdded, Reason: "founded the cluster"})
 		}
 	}
 	return append(ops, &fsm.RecordLeader{NodeId: n.ident.ID, Term: term}), nil
 }
 
-// initialVersion is the state version of a cluster that begins.
+// initialVersion returns the state version of a new cluster.
 func (n *Node) initialVersion() uint32 {
 	if p := n.members.commitments.get(); p.ClusterID == n.ident.ClusterID() {
 		return min(n.version(), max(1, p.Version))
 	}
-	return 1 // raised once all have said what they know
+	return 1 // raised once all members have reported their versions
 }
 
-// record commits commands of this leader's own in one entry; refusals don't matter.
+// record commits the leader's own commands in one entry. It ignores their results.
 func (n *Node) record(ctx context.Context, ops ...fsm.Op) error {
 	p := &fsm.Proposal{NodeId: n.ident.ID, Boot: n.ident.Boot()}
 	for _, op := range ops {
@@ -174,7 +175,7 @@ func (n *Node) record(ctx context.Context, ops ...fsm.Op) error {
 	return err
 }
 
-// runLeaderTask runs a duty until the term ends, and again should it end before.
+// runLeaderTask runs a task until the term ends, and restarts it if it exits early.
 func (n *Node) runLeaderTask(ctx context.Context, term uint64, task leaderTask) {
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 5*time.Second) {
 		err := task.run(ctx, term)
@@ -224,8 +225,8 @@ func (n *Node) tryRaise(ctx context.Context) error {
 	return nil
 }
 
-// commonVersion is the newest version that all members, learners too, are
-// known to apply; 0 if one of them has not said.
+// commonVersion returns the newest state version that all members, including learners,
+// support. It returns 0 if the version of a member is unknown.
 func (n *Node) commonVersion() uint32 {
 	supported := n.version()
 	for _, s := range n.raft.Servers() {
@@ -236,5 +237,5 @@ func (n *Node) commonVersion() uint32 {
 	return supported
 }
 
-// version is the newest state version that this node can apply.
+// version returns the newest state version that this node can apply.
 func (n *Node) version() uint32 { return cmp.Or(n.cfg.hooks.Version, fsm.Version) }

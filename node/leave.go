@@ -20,7 +20,7 @@ import (
 // Limits of a leaving node's wait for the leader, in raft timeouts.
 const (
 	handOverTimeouts = 20
-	electionTimeouts = 5 // while there is none
+	electionTimeouts = 5 // while there is no leader
 )
 
 // Leave drains the node, removes it from the cluster and stops it: Run returns nil.
@@ -62,7 +62,8 @@ func (n *Node) RemoveMember(ctx context.Context, id string) error {
 	return err
 }
 
-// callLeaderWithRetry calls the leader for an operator, and waits for an election if it must.
+// callLeaderWithRetry sends an operator's request to the leader, and waits for an election if
+// necessary.
 func (n *Node) callLeaderWithRetry(ctx context.Context, m transport.Method, q, reply proto.Message) error {
 	end := time.Now().Add(electionTimeouts * n.cfg.Timing.RaftTimeout)
 	for {
@@ -101,7 +102,8 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 	return n.call(ctx, leader, m, q, reply)
 }
 
-// leave is the graceful end, up to where the parts are stopped. It gives up when ctx ends.
+// leave performs a graceful shutdown, up to the point where the components are stopped. It
+// gives up when ctx is done.
 func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
 	n.markClosing()
@@ -148,7 +150,7 @@ func (n *Node) leave(ctx context.Context) {
 	}
 }
 
-// drain waits for the node's runs. It returns false if ctx ends before they do.
+// drain waits for the node's runs to return. It returns false if ctx is done first.
 func (n *Node) drain(ctx context.Context) bool {
 	marking, marked := context.WithCancel(ctx)
 	done := n.markDraining(marking)
@@ -166,9 +168,9 @@ func (n *Node) closeSession(ctx context.Context) {
 	}
 }
 
-// handOver tells the leader that the node is shutting down, and waits a bounded time
-// until it has moved leadership and the vote as far as the voter rules allow. A node
-// that has no leader, or nothing but leadership to hand over, gives up soon after since.
+// handOver notifies the leader that the node is shutting down, and waits a bounded time until
+// the leader has moved leadership and the vote as far as the voter rules allow. A node that
+// has no leader, or only leadership to hand over, gives up soon after the time since.
 func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*nodepb.LeaveReply, error) {
 	q := &nodepb.LeaveRequest{Remove: n.cfg.Ephemeral || n.life.remove.Load(), Drained: drained}
 	timeout := n.cfg.Timing.RaftTimeout
@@ -207,7 +209,7 @@ func (n *Node) voteCanMove() bool {
 	return consensus.IsVoter(servers, n.ident.ID) && (successor || len(n.raft.Voters()) > n.cfg.MinVoters)
 }
 
-// handleLeave is the leader's half of handOver.
+// handleLeave serves handOver on the leader.
 func (n *Node) handleLeave(ctx context.Context, peer transport.Identity, q *nodepb.LeaveRequest) (*nodepb.LeaveReply, error) {
 	id, reply := peer.NodeID, &nodepb.LeaveReply{}
 	if q.DryRun {

@@ -13,20 +13,20 @@ import (
 )
 
 var (
-	// errNoLeader stands for the reason, which changes by the second.
+	// errNoLeader is a placeholder. ReadyErr replaces it with the current reason.
 	errNoLeader   = errors.New("no leader")
 	errNotStarted = fsm.Errorf(fsm.CodeNotReady, "the node has not been started")
 	errStopped    = fsm.Errorf(fsm.CodeClosing, "the node has stopped")
 )
 
 const (
-	drainMarkWait     = 500 * time.Millisecond // to mark the instance draining before its runs are waited for
+	drainMarkWait     = 500 * time.Millisecond // for the drain mark to commit, before waiting for runs
 	closeSessionLimit = 2 * time.Second
-	orphanTimeout     = 5 * time.Second // to kill and await what an earlier start left
+	orphanTimeout     = 5 * time.Second // to kill and await the orphans of an earlier start
 	runsLogInterval   = 10 * time.Second
 )
 
-// background runs the node's long goroutines.
+// background runs the node's long-lived goroutines.
 type background struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -40,7 +40,7 @@ func newBackground(ctx context.Context, fail func(error)) *background {
 	return b
 }
 
-// run starts f; that it ends before it is told to, stops the node.
+// run starts f. If f returns before the context is cancelled, the node fails.
 func (b *background) run(name string, f func(context.Context) error) {
 	b.wg.Go(func() {
 		err := f(b.ctx)
@@ -68,14 +68,14 @@ type taskError struct {
 func (e *taskError) Error() string { return e.name + ": " + e.err.Error() }
 func (e *taskError) Unwrap() error { return e.err }
 
-// markClosing tells all that the node leaves.
+// markClosing signals that the node is shutting down.
 func (n *Node) markClosing() { n.life.closeOnce.Do(func() { close(n.life.closing) }) }
 
-// Closing is closed when the node begins to leave.
+// Closing returns a channel that is closed when the node begins to shut down.
 func (n *Node) Closing() <-chan struct{} { return n.life.closing }
 
-// waitForExit returns when the node has left, which it begins to when ctx ends or
-// Leave is called, or has failed or been killed, be it while it leaves.
+// waitForExit starts a graceful shutdown when ctx is done or Leave is called, and returns once
+// it is complete. It returns earlier if the node fails or is killed, even during the shutdown.
 func (n *Node) waitForExit(ctx context.Context) (killed bool, err error) {
 	leaving, abort := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer abort(nil)
@@ -104,9 +104,9 @@ func (n *Node) waitForExit(ctx context.Context) (killed bool, err error) {
 	return killed, err
 }
 
-// markDraining has everybody see that the instance takes nothing new. It waits
-// a little for that; without a leader it goes on trying until ctx ends, and
-// closes done then.
+// markDraining proposes the drain mark, so that the instance gets no new work, and waits up to
+// drainMarkWait for it. Without a leader the proposal is retried in the background until ctx
+// is done. done is closed when the proposal has returned.
 func (n *Node) markDraining(ctx context.Context) (done <-chan struct{}) {
 	ended := make(chan struct{})
 	if _, ok := n.View().Instance(n.ident.InstanceID); !ok {
@@ -129,8 +129,8 @@ func (n *Node) markDraining(ctx context.Context) (done <-chan struct{}) {
 	return ended
 }
 
-// awaitRuns waits until all runs have returned, for as long as that takes. It
-// returns false if giveUp is closed before.
+// awaitRuns waits, without a timeout, until all runs have returned. It returns false if giveUp
+// is closed first.
 func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 	idle := n.lease.Runs.Idle()
 	if n.cfg.hooks.Defects.DrainForgets && len(n.Runs()) == 1 {
@@ -152,8 +152,8 @@ func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 	}
 }
 
-// stopAfterFailure is the end of a node that can't go on: it is cut off from the others, so
-// that its session ends by the clock and its work with it.
+// stopAfterFailure disconnects a failed node from its peers, so that its session expires
+// locally and its work stops, and waits for the runs to return.
 func (n *Node) stopAfterFailure() {
 	n.markClosing()
 	n.setReady(n.Healthy())
@@ -162,15 +162,15 @@ func (n *Node) stopAfterFailure() {
 	n.awaitRuns(n.cfg.hooks.Kill)
 }
 
-// orphanCheck is whether anything of earlier starts may still run.
+// orphanCheck caches whether processes of earlier starts may still be running.
 type orphanCheck struct {
-	mu   sync.Mutex // held while that is found out
+	mu   sync.Mutex // held during the check
 	done bool
 	none bool
 }
 
-// restartProved tells whether every process of the node's earlier starts is
-// gone: the same kernel, the same folder, and nothing left of what they spawned.
+// restartProved reports whether every process of the node's earlier starts has exited: the
+// kernel and the data directory are the same, and no spawned command remains.
 func (n *Node) restartProved(context.Context) bool {
 	ok, why := n.ident.SameHost()
 	ok = ok || n.cfg.hooks.Defects.CopyProof
@@ -195,7 +195,7 @@ func (n *Node) restartProved(context.Context) bool {
 	return l.none
 }
 
-// killOrphans kills and awaits what earlier starts have left.
+// killOrphans kills the processes that earlier starts left, and waits for them to exit.
 func killOrphans(dir string, limit time.Duration) ([]guard.Orphan, error) {
 	left, err := guard.Leftovers(dir, limit)
 	if errors.Is(err, guard.ErrUnsupported) {
@@ -204,8 +204,8 @@ func killOrphans(dir string, limit time.Duration) ([]guard.Orphan, error) {
 	return left, err
 }
 
-// retryBind tells whether binding may work later: the port is taken, or the
-// address not there yet.
+// retryBind reports whether binding may succeed later: the port is in use, or the address is
+// not available yet.
 func retryBind(err error) bool {
 	return errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, syscall.EADDRNOTAVAIL)
 }

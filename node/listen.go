@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// clientConfig holds what the node needs to dial a peer.
+// clientConfig returns what the node needs to dial a peer.
 func (n *Node) clientConfig() transport.Config {
 	c := n.cfg
 	return transport.Config{
@@ -19,7 +19,7 @@ func (n *Node) clientConfig() transport.Config {
 	}
 }
 
-// bind listens, trying for as long as somebody else has the port or a name does not resolve.
+// bind starts listening. It retries while the port is in use or a name does not resolve.
 func (n *Node) bind(ctx context.Context) error {
 	if err := n.awaitAdvertise(ctx); err != nil {
 		return err
@@ -54,9 +54,9 @@ func (n *Node) bind(ctx context.Context) error {
 	}
 }
 
-// awaitAdvertise waits until the advertised name resolves. An orchestrator often
-// publishes a replica's name only after starting it, and a node that joined before
-// then would be a member that nobody can reach.
+// awaitAdvertise waits until the advertised name resolves. An orchestrator often publishes a
+// replica's name only after starting it, and a node that joined before then would be an
+// unreachable member.
 func (n *Node) awaitAdvertise(ctx context.Context) error {
 	if host := hostOf(n.cfg.Advertise); host == "" || isIP(host) {
 		return nil

@@ -15,28 +15,28 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// membership gets the node into a cluster, and back when it has lost touch.
-// Before a node belongs to a cluster it speaks to others by RPC only.
+// membership gets the node into a cluster, and reconnects it when it has lost contact. Until
+// the node belongs to a cluster it uses only RPC, not gossip.
 type membership struct {
 	n           *Node
 	commitments *commitmentStore
 	logLimiter  *logging.Limiter
-	// changeLock is held by a leader while it changes the members or raises the state version:
-	// each rests on what the other changes.
+	// changeLock is held by the leader while it changes the members or raises the state
+	// version, because each depends on the other.
 	changeLock *semaphore.Weighted
 	reconciler atomic.Pointer[reconciler] // nil unless this node leads
 	absences   voters.Absences
-	joined     atomic.Bool // during this start
-	sawCluster atomic.Bool // before it belonged to one
+	joined     atomic.Bool // the node has joined during this start
+	sawCluster atomic.Bool // a peer has reported that it belongs to a cluster
 
 	mu      sync.Mutex
-	seen    map[string]*seenPeer // by node ID: who spoke to us
+	seen    map[string]*seenPeer // by node ID
 	lastErr error                // why the last round found nothing
 	blocked error                // why the last join or bootstrap did not go ahead
-	gossip  *gossip.Gossip       // nil until the node belongs
+	gossip  *gossip.Gossip       // nil until the node belongs to a cluster
 
-	attemptStart time.Time     // since when an attempt of ours waits; of belong's goroutine
-	wake         chan struct{} // one slot: somebody new was seen
+	attemptStart time.Time     // of this node's bootstrap attempt; used only by joinOrBootstrap
+	wake         chan struct{} // one slot: a peer is new or has changed
 	discovering  sync.WaitGroup
 	changes      syncutil.Broadcast
 }
@@ -50,7 +50,7 @@ func newMembership(n *Node, p *commitmentStore) *membership {
 	return &membership{n: n, commitments: p, logLimiter: logging.NewLimiter(logInterval), changeLock: semaphore.NewWeighted(1), seen: make(map[string]*seenPeer), wake: make(chan struct{}, 1)}
 }
 
-// run gets the node into a cluster, starts gossip there and keeps in touch.
+// run gets the node into a cluster, starts gossip and keeps the node connected.
 func (m *membership) run(ctx context.Context) error {
 	defer m.discovering.Wait()
 	if err := m.joinOrBootstrap(ctx); err != nil {
@@ -79,7 +79,7 @@ func (m *membership) run(ctx context.Context) error {
 	return err
 }
 
-// forwardGossipChanges hands on gossip's changes, a burst of them at once.
+// forwardGossipChanges passes gossip's changes on to m.changes, coalescing bursts.
 func (m *membership) forwardGossipChanges(ctx context.Context, g *gossip.Gossip) {
 	for {
 		changed := g.Changes.Wait()
@@ -92,7 +92,7 @@ func (m *membership) forwardGossipChanges(ctx context.Context, g *gossip.Gossip)
 	}
 }
 
-// missing lists the addresses of members that gossip does not hear of.
+// missing returns the addresses of members that gossip does not report as alive.
 func (m *membership) missing(ctx context.Context) []string {
 	gossiped := m.gossiped()
 	var names []string
@@ -120,7 +120,7 @@ func (m *membership) missing(ctx context.Context) []string {
 	return m.withoutSelf(addrs)
 }
 
-// leaveGossip tells the others that this node goes on purpose.
+// leaveGossip announces that this node is leaving deliberately.
 func (m *membership) leaveGossip() {
 	m.mu.Lock()
 	g := m.gossip
@@ -140,10 +140,11 @@ func (m *membership) stopGossip() error {
 	return nil
 }
 
-// changed is closed at the next change of who is a member or what is known of one.
+// changed returns a channel that is closed at the next change of the members or their
+// metadata.
 func (m *membership) changed() <-chan struct{} { return m.changes.Wait() }
 
-// lastSeen is when a peer last spoke to this node in discovery; zero if not of late.
+// lastSeen returns when a peer was last seen in discovery, or zero if not recently.
 func (m *membership) lastSeen(id string) time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -153,7 +154,7 @@ func (m *membership) lastSeen(id string) time.Time {
 	return time.Time{}
 }
 
-// version is the newest state version a member has said it can apply, 0 unknown.
+// version returns the newest state version that a member supports, or 0 if it is unknown.
 func (m *membership) version(id string) uint32 {
 	if s, ok := m.gossiped()[id]; ok {
 		return s.Meta.Version
@@ -161,7 +162,7 @@ func (m *membership) version(id string) uint32 {
 	return 0
 }
 
-// gossiped is what gossip knows, empty before it runs.
+// gossiped returns the members that gossip knows, or nil before gossip starts.
 func (m *membership) gossiped() map[string]gossip.Member {
 	m.mu.Lock()
 	g := m.gossip
@@ -172,10 +173,10 @@ func (m *membership) gossiped() map[string]gossip.Member {
 	return g.Members()
 }
 
-// pruneInterval is how often a node notes absent members and forgets removed ones.
+// pruneInterval is how often a node records absent members and forgets removed ones.
 const pruneInterval = 5 * time.Second
 
-// prune keeps the absences, and drops what the node remembers of former members.
+// prune tracks which members are absent, and drops the state of former members.
 func (m *membership) prune(ctx context.Context, g *gossip.Gossip) {
 	select {
 	case <-m.n.Ready(): // until then the configuration may be an old one

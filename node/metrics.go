@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
-// metrics are the node's own, in a registry of their own: a process may run
+// metrics holds the node's metrics. Each node has its own registry, because a process may run
 // several nodes.
 type metrics struct {
 	n   *Node
@@ -31,7 +31,7 @@ type metrics struct {
 	mismatches prometheus.Counter
 }
 
-// latencyBuckets are buckets for what takes between a tenth of a millisecond and seconds.
+// latencyBuckets range from 100 microseconds to a few seconds.
 var latencyBuckets = prometheus.ExponentialBuckets(0.0001, 2.5, 12)
 
 func newMetrics(n *Node) *metrics {
@@ -85,10 +85,10 @@ func newMetrics(n *Node) *metrics {
 	return m
 }
 
-// Metrics gathers the node's metrics, named miw_*.
+// Metrics returns a gatherer of the node's metrics, which are named miw_*.
 func (n *Node) Metrics() prometheus.Gatherer { return n.metrics.reg }
 
-// applied counts what an entry did. It runs on the apply goroutine.
+// applied counts the events of an entry. It runs on the apply goroutine.
 func (m *metrics) applied(o *fsm.Outcome) {
 	for _, e := range o.Events {
 		switch e.Type {
@@ -102,7 +102,7 @@ func (m *metrics) applied(o *fsm.Outcome) {
 
 func (m *metrics) taskRestarted(name string) { m.taskRestarts.WithLabelValues(name).Inc() }
 
-// stateCollector collects what is true at the moment of asking.
+// stateCollector computes gauges from the node's state at each scrape.
 type stateCollector struct{ n *Node }
 
 var (
@@ -176,7 +176,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descStuck, float64(stuck))
 }
 
-// countWorkers counts the workers in each state, those that none is in too.
+// countWorkers counts the workers in each state, including states with no workers.
 func countWorkers(view *fsm.View) map[string]int {
 	states := map[string]int{}
 	for s := fsm.WorkerLoading; s <= fsm.WorkerFailed; s++ {
@@ -195,7 +195,7 @@ func boolToFloat(b bool) float64 {
 	return 0
 }
 
-// observed feeds durations to a histogram.
+// observed returns a function that records a duration in h.
 func observed(h prometheus.Histogram) func(time.Duration) {
 	return func(d time.Duration) { h.Observe(d.Seconds()) }
 }

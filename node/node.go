@@ -45,41 +45,42 @@ type Node struct {
 	mismatches checksum.Mismatches
 	snapshots  raftstore.SnapshotHealth
 
-	// Made by Run.
+	// Set by Run.
 	trans atomic.Pointer[transport.Transport]
-	raft  *raftsupervisor.Supervisor // made by New, started by Run
+	raft  *raftsupervisor.Supervisor // created by New, started by Run
 
 	life lifecycle
 }
 
-// lifecycle is how far a node's life has come.
+// lifecycle tracks a node's progress from start to shutdown.
 type lifecycle struct {
 	ran     atomic.Bool
 	running atomic.Bool
 	ready   chan struct{} // closed once
 	closing chan struct{} // closed when the node begins to leave
-	failed  chan error    // one slot: why the node can't go on
+	failed  chan error    // one slot: the error that stops the node
 
 	readyOnce, closeOnce sync.Once
 
-	stopping context.Context // ended by stop, for Leave
+	stopping context.Context // cancelled by stop, which Leave calls
 	stop     context.CancelFunc
 	remove   atomic.Bool   // Leave was called
 	removed  atomic.Bool   // the leader has confirmed the removal
-	left     chan struct{} // closed when the node has left, or failed to
+	left     chan struct{} // closed when the node has left or failed
 
 	orphans orphanCheck
 
 	mu      sync.Mutex
-	unready error // nil = ready
-	failure error // first fault
+	unready error // nil when ready
+	failure error // the first fatal error
 }
 
-// New checks cfg, takes the data folder and reads or makes the node's identity
-// in it; the boot number is raised and on disk when it returns. The folder
-// stays locked until Run has returned and every run of the node's work with it.
-// Its errors match ErrFolderInUse, ErrFolderDamaged, ErrFolderNewer,
-// ErrFolderCopied and ErrOtherID; a faulty cfg gives all its faults at once.
+// New validates cfg, locks the data directory, and reads or creates the node's identity in it.
+// The incremented boot number is durable when New returns. The directory stays locked until
+// Run and all outstanding runs have returned.
+//
+// Its errors match ErrDataDirInUse, ErrDataDirDamaged, ErrDataDirNewer, ErrDataDirCopied or
+// ErrOtherID. For an invalid cfg it reports all problems at once.
 func New(cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -103,7 +104,7 @@ func New(cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// assemble makes the parts, in the order in which they know of each other.
+// assemble creates the node's components in dependency order.
 func (n *Node) assemble() (err error) {
 	cfg := n.cfg
 	if err := datadir.CheckNotDiverged(n.dataDir); err != nil {
@@ -165,15 +166,15 @@ func (n *Node) assemble() (err error) {
 	return nil
 }
 
-// component is one part of a running node.
+// component is a part of the node that Run starts and stops.
 type component struct {
 	name  string
 	start func(ctx context.Context) error
-	stop  func() error // nil: nothing to stop
+	stop  func() error // nil if there is nothing to stop
 }
 
-// components lists what a running node consists of, in the order of its start; it
-// stops in the reverse order. What a part needs stands above it.
+// components lists the node's components in start order, each after those it depends on. They
+// are stopped in reverse order.
 func (n *Node) components(bg *background) []component {
 	return []component{
 		{"node", n.checkOriginal, nil},
@@ -203,19 +204,20 @@ func (n *Node) components(bg *background) []component {
 	}
 }
 
-// Run starts the node and blocks until ctx ends, then leaves gracefully: the
-// instance is marked draining, outstanding runs are waited for, the session is
-// closed, leadership and the vote are handed over, and all is stopped. Run then
-// returns nil. It returns an error if the node could not start or could not go
-// on: its storage failed (ErrStorage), its replica differs from the majority
-// (ErrFolderDamaged), or the state met an entry that only a newer version understands.
+// Run starts the node and blocks until ctx is done. It then shuts down gracefully: it marks
+// the instance draining, waits for outstanding runs, closes the session, hands over leadership
+// and the vote, stops all components and returns nil.
+//
+// Run returns an error if the node cannot start or cannot continue: its storage failed
+// (ErrStorage), its replica differs from the majority (ErrDataDirDamaged), or the log has an
+// entry that only a newer version understands.
 func (n *Node) Run(ctx context.Context) error {
 	if !n.life.ran.CompareAndSwap(false, true) {
 		return ErrAlreadyRun
 	}
 	n.catchSIGPIPE()
 	defer asynclog.Flush(n.log)
-	// Leaving needs all parts, so they live on a context of their own.
+	// A graceful shutdown needs all components, so their context outlives ctx.
 	bg := newBackground(context.WithoutCancel(ctx), n.fail)
 	components := n.components(bg)
 	started := 0
@@ -232,14 +234,14 @@ func (n *Node) Run(ctx context.Context) error {
 		n.life.running.Store(true)
 		killed, err = n.waitForExit(ctx)
 	} else if ctx.Err() != nil {
-		err = nil // told to stop while starting
+		err = nil // cancelled while starting
 	}
 	n.markClosing()
 	close(n.life.left)
 	n.life.running.Store(false)
 	n.setReady(errStopped)
-	// Nobody is left to talk to, and a part that waits for a peer must not keep
-	// the others from stopping.
+	// Close the transport first, so that a component that waits for a peer does not keep the
+	// others from stopping.
 	bg.cancel(errStopped)
 	if n.trans.Load() != nil {
 		_ = n.unbind()
@@ -256,8 +258,8 @@ func (n *Node) Run(ctx context.Context) error {
 	return err
 }
 
-// logListening is the first line of a node that runs. It is a member, and of use,
-// later: that is told when it is so.
+// logListening logs that the node has started. Membership and readiness come later, and are
+// logged then.
 func (n *Node) logListening() {
 	msg, cluster := "node is listening and looking for the other members of its cluster", n.ident.ClusterID()
 	if cluster == "" {
@@ -267,8 +269,8 @@ func (n *Node) logListening() {
 	n.logAccessWarnings()
 }
 
-// releaseDataDir unlocks the folder once nothing uses it: a node made anew on it
-// must not overtake work of this one that is stuck, nor a write.
+// releaseDataDir unlocks the data directory once nothing uses it. A new node must not start on
+// it while a run or a write of this one is still in progress.
 func (n *Node) releaseDataDir(killed bool) {
 	if s := n.raft.Store; s != nil && !s.Closed() {
 		n.log.Error("raft log write is blocked; data directory stays locked until the process exits")
@@ -313,7 +315,7 @@ func (n *Node) applied(o *fsm.Outcome) {
 	n.logMarks(o)
 }
 
-// logMarks logs what others do to this instance.
+// logMarks logs the drains and cordons that other nodes apply to this instance.
 func (n *Node) logMarks(o *fsm.Outcome) {
 	for _, e := range o.Events {
 		if e.Who.InstanceID != n.ident.InstanceID || e.Note.By == n.ident.ID {
@@ -326,7 +328,7 @@ func (n *Node) logMarks(o *fsm.Outcome) {
 	}
 }
 
-// fail stops the node with err; the first one counts. It never blocks.
+// fail stops the node with err. Only the first error is kept. It never blocks.
 func (n *Node) fail(err error) {
 	n.life.mu.Lock()
 	if n.life.failure == nil {
@@ -339,7 +341,7 @@ func (n *Node) fail(err error) {
 	}
 }
 
-// Healthy is nil while the process serves.
+// Healthy returns nil unless the node has failed or stopped.
 func (n *Node) Healthy() error {
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
@@ -352,7 +354,7 @@ func (n *Node) Healthy() error {
 	return nil
 }
 
-// Addr is the bound host:port, "" until Run has bound it.
+// Addr returns the bound host:port, or "" until Run has bound it.
 func (n *Node) Addr() string {
 	if t := n.trans.Load(); t != nil {
 		return t.Addr()
@@ -367,22 +369,22 @@ func (n *Node) advertised() string {
 	return ""
 }
 
-// ID is the node ID.
+// ID returns the node ID.
 func (n *Node) ID() string { return n.ident.ID }
 
-// InstanceID names the instance that this start of the node is: host:pid:uuid.
+// InstanceID identifies this start of the node. It has the form host:pid:uuid.
 func (n *Node) InstanceID() string { return n.ident.InstanceID }
 
-// Boot numbers the starts of the node: it grows with each.
+// Boot returns the boot number, which increases with each start of the node.
 func (n *Node) Boot() uint64 { return n.ident.Boot() }
 
-// Nonce is random and of this start; the node greets its peers with it.
+// Nonce returns the random value that identifies this start in handshakes.
 func (n *Node) Nonce() string { return n.ident.Nonce }
 
-// ClusterID is empty until the node belongs to a cluster.
+// ClusterID returns the cluster ID, or "" until the node belongs to a cluster.
 func (n *Node) ClusterID() string { return n.ident.ClusterID() }
 
-// DataDir is the data folder.
+// DataDir returns the path of the data directory.
 func (n *Node) DataDir() string { return n.cfg.DataDir }
 
 // catchSIGPIPE keeps a closed log pipe from killing the process. A node on a

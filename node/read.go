@@ -22,17 +22,16 @@ var (
 // Bounded reads a replica that includes every write acknowledged more than d ago.
 func Bounded(d time.Duration) Consistency { return readindex.Bounded(d) }
 
-// Freshness holds the Revision of a replica and its Age: the replica includes every
-// write acknowledged more than Age ago. Age is negative if the node has not heard from
-// a leader.
+// Freshness describes the replica that a read returned. It is a struct with the fields
+// Revision (uint64) and Age (time.Duration). The replica includes every write acknowledged
+// more than Age ago. Age is negative if the node has not heard from a leader.
 type Freshness = readindex.Freshness
 
-// Read returns the local replica once it is as fresh as asked.
+// Read returns the local replica once it is as fresh as c requires.
 //
-// A replica is loaded once it has caught up with a leader since the node started.
-// Before that it may be empty, or older than what the node served before the
-// restart, and a Local read fails with fsm.ErrNotReady. So does every read of a
-// node that has failed.
+// A replica is loaded once it has caught up with a leader since the node started. Before that
+// it may be empty, or older than what the node served before the restart, and a Local read
+// fails with fsm.ErrNotReady. So does every read on a node that has failed.
 func (n *Node) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness, error) {
 	n.life.mu.Lock()
 	failure := n.life.failure

@@ -19,13 +19,14 @@ import (
 // changes, and again for the code of workers, before it is ready regardless.
 const settleTimeouts = 60
 
-// Ready is closed once the node knows a leader and its replica has caught up. A node
-// that joins also waits for the promotion or swap that it is needed for, so a deploy
-// may then stop the next replica.
+// Ready returns a channel that is closed once the node knows a leader and its replica has
+// caught up. A joining node also waits for any promotion or voter swap that involves it, so a
+// deploy may then stop the next replica.
 func (n *Node) Ready() <-chan struct{} { return n.life.ready }
 
-// ReadyErr is nil when the node knows a leader and its replica is caught up and
-// writable, else it says what is wrong. It never depends on leadership or ownership.
+// ReadyErr returns nil if the node knows a leader and its replica is caught up and writable.
+// Otherwise the error gives the reason. Readiness does not depend on whether the node is the
+// leader or holds leases.
 func (n *Node) ReadyErr() error {
 	n.life.mu.Lock()
 	err := n.life.unready
@@ -42,7 +43,8 @@ func (n *Node) ReadyErr() error {
 	return err
 }
 
-// setReady reports whether the node is ready for the first time.
+// setReady sets the result of ReadyErr, and reports whether the node is ready for the first
+// time.
 func (n *Node) setReady(err error) (first bool) {
 	n.life.mu.Lock()
 	n.life.unready = err
@@ -56,10 +58,10 @@ func (n *Node) setReady(err error) (first bool) {
 	return first
 }
 
-// watchReady keeps ReadyErr true: each time a leader comes up the copy must
-// have caught up with it before the node is ready again.
+// watchReady keeps ReadyErr up to date. After each change of leader, the node is ready again
+// only once its replica has caught up with the new leader.
 func (n *Node) watchReady(ctx context.Context) error {
-	following := "" // the leader with which the copy has caught up
+	following := "" // the leader with which the replica has caught up
 	for {
 		changed := n.raft.Changed()
 		leader := n.raft.Leader()
@@ -70,7 +72,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 			following = ""
 			n.setReady(errNoLeader)
 		case leader != following:
-			following = "" // should the former one lead again meanwhile, the node has yet to be ready anew
+			following = "" // if the previous leader returns meanwhile, the node must catch up again
 			limit, cancel := context.WithTimeout(ctx, n.cfg.Timing.RaftTimeout)
 			err := n.Barrier(limit)
 			cancel()
@@ -145,7 +147,7 @@ func (n *Node) pollSettled(ctx context.Context) (string, error) {
 	return reply.WaitingFor, n.Barrier(ctx) // so that Status shows the changes
 }
 
-// handleSettle is the leader's half of settle.
+// handleSettle serves settle on the leader.
 func (n *Node) handleSettle(ctx context.Context, peer transport.Identity, _ *nodepb.SettleRequest) (*nodepb.SettleReply, error) {
 	reply := &nodepb.SettleReply{}
 	return reply, n.awaitMembers(ctx, func(*reconciler) error { return n.raft.Confirm(ctx) }, func(_ *reconciler, s voters.Cluster) bool {

@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	// reconcileInterval is how often the leader looks at the members while it waits
-	// for one to catch up, and settlePoll while a member waits for the leader.
+	// reconcileInterval is how often the leader checks the members while it waits for one to
+	// catch up. settlePoll is the interval while a member waits for the leader.
 	reconcileInterval = 50 * time.Millisecond
 	settlePoll        = 5 * time.Millisecond
 
-	// In raft timeouts; see clusterState.
+	// In raft timeouts; see FailAfter and FailTogetherAfter in voters.Cluster.
 	failTimeouts         = 4
 	failTogetherTimeouts = 60
 )
 
-// reconciler applies the voter rules during one term of leadership. Its state is
-// guarded by membership.door.
+// reconciler applies the voter rules during one term of leadership. Its state is guarded by
+// membership.changeLock.
 type reconciler struct {
 	n    *Node
 	term uint64
@@ -42,16 +42,16 @@ type commitSample struct {
 	at    time.Time
 }
 
-// memberRecord is what the leader remembers of one start of a member.
+// memberRecord is the leader's state for one start of a member.
 type memberRecord struct {
 	boot                      uint64
 	unreachableSince, lagging time.Time // zero while it is reachable, or healthy
 	skipUntil                 time.Time // it did not respond as a candidate
-	exited                    bool      // it was told that it may exit
+	exited                    bool      // the leader has allowed it to exit
 	voters.Departure
 }
 
-// reconcile is the leader's duty that keeps the configuration at its plan.
+// reconcile is the leader task that moves the raft configuration toward the voter plan.
 func (n *Node) reconcile(ctx context.Context, term uint64) error {
 	r := &reconciler{n: n, term: term, wake: make(chan struct{}, 1), records: make(map[string]*memberRecord)}
 	n.members.reconciler.Store(r)
@@ -73,7 +73,7 @@ func (n *Node) reconcile(ctx context.Context, term uint64) error {
 	}
 }
 
-// step makes at most one change, and returns how soon to look again.
+// step makes at most one change, and returns the delay before the next check.
 func (r *reconciler) step(ctx context.Context) time.Duration {
 	s, err := r.observe(ctx)
 	if err != nil {
@@ -118,8 +118,8 @@ func (n *Node) recordChange(ctx context.Context, c voters.Change) error {
 	return n.record(ctx, c.Op())
 }
 
-// confirmCandidate asks a member whether it is shutting down. It may have told
-// only the previous leader.
+// confirmCandidate checks that a member is not shutting down. It may have notified only the
+// previous leader.
 func (r *reconciler) confirmCandidate(ctx context.Context, id string) error {
 	timeout := r.n.cfg.Timing.RaftTimeout
 	ctx, cancel := context.WithTimeout(ctx, timeout)

@@ -82,7 +82,7 @@ func (n *Node) collectArtifacts(ctx context.Context, view *fsm.View, store *arti
 }
 
 // checkGeneration handles a peer of another cluster. A node of an old generation stops
-// for good: with others of its kind it could grant the same leases as the new one.
+// permanently: with other such nodes it could grant the same leases as the new generation.
 func (n *Node) checkGeneration(peer transport.Identity) {
 	switch mine := n.ident.ClusterID(); {
 	case recovery.Supersedes(peer.ClusterID, mine):
@@ -94,12 +94,13 @@ func (n *Node) checkGeneration(peer transport.Identity) {
 			n.fail(record.Err(n.dataDir.Root))
 		})
 	case recovery.Supersedes(mine, peer.ClusterID) && n.members.logLimiter.Allow("generation/"+peer.NodeID):
-		// It may be the guard of a node that has died, which gives up by itself.
+		// The peer may be the guard of a dead node, which gives up on its own.
 		n.log.Warn("refused a connection from an old generation; if that node still runs, stop it, move its data directory aside and start it with an empty one", "peer", peer.NodeID, "addr", peer.Addr)
 	}
 }
 
-// recoveryWarnings explains why nothing is granted after a recovery.
+// recoveryWarnings explains why nothing is granted after a recovery. Clients match the
+// substring "was recovered".
 func (n *Node) recoveryWarnings() []string {
 	bar := n.View().Cluster().GrantBar
 	if bar == 0 {
@@ -171,14 +172,14 @@ func (o RecoverOptions) internal() recovery.Options {
 	return recovery.Options{AssumeDead: o.AssumeDead, BeforeStep: o.beforeStep}
 }
 
-// Recover makes the stopped node in dir the only voter of a new generation of its
-// cluster, after the majority has been lost for good. The node keeps its ID and all
-// of its log; sessions and leases end, and tokens continue above the wall clock in
-// microseconds. Other nodes join with empty data directories. A node of the old
-// generation that meets the new one stops with ErrOtherCluster.
+// Recover makes the stopped node in dir the only voter of a new generation of its cluster,
+// after the majority has been permanently lost. The node keeps its ID and all of its log.
+// Sessions and leases end, and tokens continue above the wall clock in microseconds. Other
+// nodes join with empty data directories. A node of the old generation that meets the new one
+// stops with ErrOtherCluster.
 //
-// Recover returns the subdirectory to which it has moved the former files. It can
-// be interrupted and run again. Its errors match those of New.
+// Recover returns the subdirectory to which it has moved the previous files. It can be
+// interrupted and run again. Its errors match those of New.
 func Recover(dir string, opts RecoverOptions) (kept string, err error) {
 	return recovery.Recover(dir, opts.internal())
 }

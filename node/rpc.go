@@ -13,7 +13,7 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// handler answers one method.
+// handler serves one RPC method.
 type handler func(ctx context.Context, peer transport.Identity, body []byte) (proto.Message, error)
 
 // handle wraps a typed function as a handler.
@@ -30,12 +30,12 @@ func handle[Q any, PQ interface {
 	}
 }
 
-// withoutPeer drops the caller's identity for methods that do not look at it.
+// withoutPeer adapts a handler that does not need the caller's identity.
 func withoutPeer[Q, R proto.Message](f func(context.Context, Q) (R, error)) func(context.Context, transport.Identity, Q) (R, error) {
 	return func(ctx context.Context, _ transport.Identity, q Q) (R, error) { return f(ctx, q) }
 }
 
-// methods is the table of what this node answers.
+// methods returns the handler of each RPC method.
 func (n *Node) methods() map[transport.Method]handler {
 	return map[transport.Method]handler{
 		consensus.MethodPropose:      handle(n.lease.HandlePropose),
@@ -63,7 +63,8 @@ func (n *Node) dispatch(ctx context.Context, peer transport.Identity, m transpor
 	if h == nil {
 		return nil, wireError(fsm.Errorf(fsm.CodeInvalidArgument, "unknown method %d: the caller runs a newer version", m))
 	}
-	// Who belongs to no cluster may find one and join, nothing else.
+	// Unless both nodes are in the same cluster, only discovery, bootstrap and join are
+	// allowed.
 	if m != consensus.MethodDiscover && m != consensus.MethodPromise && m != consensus.MethodJoin {
 		if cluster := n.ident.ClusterID(); cluster == "" || peer.ClusterID != cluster {
 			return nil, wireError(fsm.Errorf(fsm.CodeNotReady, "caller and receiver have not joined the same cluster"))
@@ -79,7 +80,7 @@ func (n *Node) dispatch(ctx context.Context, peer transport.Identity, m transpor
 	return proto.Marshal(reply)
 }
 
-// wireError gives err the form in which its code survives the wire.
+// wireError converts err to an RPC error that preserves its code.
 func wireError(err error) error {
 	text := err.Error()
 	if e, ok := errors.AsType[*fsm.Error](err); ok {
@@ -88,7 +89,7 @@ func wireError(err error) error {
 	return &transport.RPCError{Code: uint32(fsm.CodeOf(err)), Message: text}
 }
 
-// fromWire is the inverse of wireError. Codes of the transport's own stay as they are.
+// fromWire is the inverse of wireError. It leaves the transport's own codes unchanged.
 func fromWire(err error) error {
 	e, ok := errors.AsType[*transport.RPCError](err)
 	if !ok || e.Code >= transport.CodeUnknown {
@@ -116,7 +117,7 @@ func (n *Node) call(ctx context.Context, nodeID string, m transport.Method, req,
 	return n.callAddr(ctx, addr, nodeID, m, req, resp)
 }
 
-// callAddr calls whoever is at addr, or only nodeID if that is not "".
+// callAddr calls the node at addr. If nodeID is not empty, the node must have that ID.
 func (n *Node) callAddr(ctx context.Context, addr, nodeID string, m transport.Method, req, resp proto.Message) error {
 	body, err := proto.Marshal(req)
 	if err != nil {
@@ -138,7 +139,7 @@ func (n *Node) callAddr(ctx context.Context, addr, nodeID string, m transport.Me
 	return proto.Unmarshal(out, resp)
 }
 
-// identity is how this node greets.
+// identity returns what this node sends in a handshake.
 func (n *Node) identity() transport.Identity {
 	id := transport.Identity{
 		ClusterID: n.ident.ClusterID(), NodeID: n.ident.ID, Boot: n.ident.Boot(), Nonce: n.ident.Nonce,
@@ -149,8 +150,8 @@ func (n *Node) identity() transport.Identity {
 	return id
 }
 
-// admit decides about a peer that greets with a fitting cluster ID, or where
-// one of both has none: those may only call.
+// admit accepts or refuses a connection whose handshake passed the transport's cluster ID
+// check. If either side has no cluster yet, only RPC connections are allowed.
 func (n *Node) admit(k transport.Kind, peer transport.Identity) error {
 	mine := n.ident.ClusterID()
 	if k != transport.KindRPC && (mine == "" || peer.ClusterID != mine) {
@@ -166,8 +167,8 @@ func (n *Node) admit(k transport.Kind, peer transport.Identity) error {
 	return nil
 }
 
-// handleCloseCrashed closes the session of one boot of the caller's own node:
-// its guard has seen the process end, and all commands with it.
+// handleCloseCrashed closes the session of one boot of the calling node. The caller is that
+// node's guard, which has seen the process and all its commands exit.
 func (n *Node) handleCloseCrashed(ctx context.Context, peer transport.Identity, q *nodepb.CloseCrashedRequest) (*nodepb.CloseCrashedReply, error) {
 	if q.NodeId != peer.NodeID {
 		return nil, fsm.Errorf(fsm.CodePermissionDenied, "node %s may not close a session of node %s", peer.NodeID, q.NodeId)
@@ -178,13 +179,13 @@ func (n *Node) handleCloseCrashed(ctx context.Context, peer transport.Identity, 
 	return &nodepb.CloseCrashedReply{Closed: true}, nil
 }
 
-// CloseCrashed closes a node's own session of one boot, which must be proved
-// to be over: the process is gone and so is all that it started. A session that
-// is not there (any more) is closed.
+// CloseCrashed closes the node session of one boot of a node. The caller must have proof that
+// the process and everything it started have exited. CloseCrashed returns nil if the session
+// does not exist.
 func (n *Node) CloseCrashed(ctx context.Context, sessionID, nodeID string, boot uint64) error {
 	s, ok := n.View().Session(sessionID)
 	if !ok {
-		// The local copy may lag behind the opening.
+		// The local replica may not have applied the session's creation yet.
 		if err := n.Barrier(ctx); err != nil {
 			return err
 		}
@@ -205,7 +206,7 @@ func (n *Node) CloseCrashed(ctx context.Context, sessionID, nodeID string, boot 
 	return nil
 }
 
-// responseFailpoints are those around the answer to a call.
+// responseFailpoints are the failpoints before and after the response to an RPC.
 type responseFailpoints struct{ before, after failpoint.Name }
 
 var methodFailpoints = map[transport.Method]responseFailpoints{
@@ -216,7 +217,7 @@ var methodFailpoints = map[transport.Method]responseFailpoints{
 	consensus.MethodPromise:   {failpoint.PromiseAnswer, failpoint.PromiseAnswered},
 }
 
-// beforeResponse tells of the step before an answer to a call is given.
+// beforeResponse triggers the failpoint before the response to m.
 func beforeResponse(s *failpoint.Hooks, m transport.Method) error {
 	if s.Step == nil {
 		return nil
@@ -227,15 +228,15 @@ func beforeResponse(s *failpoint.Hooks, m transport.Method) error {
 	return nil
 }
 
-// afterResponse is told by the transport of an answer that was given; nil if nobody
-// wants to know.
+// afterResponse returns the callback that the transport calls after it has sent a response, or
+// nil if no failpoint hook is set.
 func afterResponse(s *failpoint.Hooks) func(transport.Method) {
 	if s.Step == nil {
 		return nil
 	}
 	return func(m transport.Method) {
 		if of, ok := methodFailpoints[m]; ok {
-			_ = s.Step(of.after) // it is given
+			_ = s.Step(of.after) // too late to fail: the response is sent
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
-// Status is what a node knows about itself and its cluster.
+// Status is a node's view of itself and its cluster.
 type Status struct {
 	NodeID       string
 	InstanceID   string
@@ -28,19 +28,19 @@ type Status struct {
 	AppliedIndex uint64
 	Revision     uint64
 	Ready        bool
-	ReadyReason  string // why not
+	ReadyReason  string // why the node is not ready
 	Draining     bool
 	Quorum       Quorum
 }
 
-// Quorum is how the node sees the voters.
+// Quorum is a node's view of the voters.
 type Quorum struct {
 	Voters int
 	Alive  int
 	OK     bool
 }
 
-// FailureTolerance is how many more voters can fail before the quorum is lost.
+// FailureTolerance returns how many more voters can fail before the quorum is lost.
 func (q Quorum) FailureTolerance() int {
 	if !q.OK {
 		return 0
@@ -48,10 +48,10 @@ func (q Quorum) FailureTolerance() int {
 	return q.Alive - (q.Voters/2 + 1)
 }
 
-// Role is a node's part in raft.
+// Role is a node's raft role.
 type Role string
 
-// The roles.
+// The raft roles.
 const (
 	RoleLeader    Role = "leader"
 	RoleFollower  Role = "follower"
@@ -60,7 +60,7 @@ const (
 	RoleNone      Role = "none"
 )
 
-// Member is a node of the cluster as this node knows it.
+// Member describes a member of the cluster as this node sees it.
 type Member struct {
 	NodeID      string
 	Addr        string
@@ -71,10 +71,10 @@ type Member struct {
 	Leader      bool
 	Gossip      string // alive, suspect, dead, left
 	Version     uint32
-	LastContact time.Duration // since this node last heard of it; negative: unknown
+	LastContact time.Duration // time since this node last heard from it; negative if unknown
 }
 
-// Status returns what the node knows now. It never blocks.
+// Status returns the node's current status. It never blocks.
 func (n *Node) Status() Status {
 	view := n.View()
 	cluster := view.Cluster()
@@ -100,7 +100,7 @@ func (n *Node) Warnings() []string {
 	return slices.Concat(n.accessWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.recoveryWarnings())
 }
 
-// role is the node's part in raft now.
+// role returns the node's current raft role.
 func (n *Node) role() Role {
 	h := n.raft
 	run := h.Instance.Load()
@@ -129,10 +129,10 @@ func (n *Node) role() Role {
 	return RoleNone
 }
 
-// quorum counts the voters that seem alive. A leader goes by raft's answers.
-// Who follows one knows that a majority answers it, the rest is what gossip
-// says. Without a leader gossip counts only where raft's calls don't say
-// otherwise: gossip takes seconds to notice a death.
+// quorum counts the voters that appear to be alive. A leader uses raft's responses. A follower
+// knows that a majority responds to its leader, and uses gossip for the rest. Without a
+// leader, gossip counts only if raft's requests do not contradict it, because gossip takes
+// seconds to detect a failure.
 func (n *Node) quorum() Quorum {
 	voters := n.raft.Voters()
 	q := Quorum{Voters: len(voters)}
@@ -159,7 +159,8 @@ func (n *Node) quorum() Quorum {
 	return q
 }
 
-// responsive tells whether the peer has answered raft of late, and since then not failed to.
+// responsive reports whether the peer has recently responded to raft and has not failed to
+// respond since.
 func (n *Node) responsive(id string) bool {
 	run := n.raft.Instance.Load()
 	if run == nil {
@@ -169,15 +170,15 @@ func (n *Node) responsive(id string) bool {
 	return ok && time.Since(at) < n.cfg.Timing.RaftTimeout && !n.unresponsive(id)
 }
 
-// unresponsive tells whether raft's calls to the peer go unanswered. The limit is below
-// what a leader takes to notice that it has lost its majority.
+// unresponsive reports whether raft's requests to the peer get no response. The limit is
+// shorter than the time that a leader takes to notice the loss of its majority.
 func (n *Node) unresponsive(id string) bool {
 	run := n.raft.Instance.Load()
 	return run != nil && run.Transport.Silent(id, n.cfg.Timing.RaftTimeout/4)
 }
 
-// lostLeader tells whether the peer led when this node last knew a leader, and has
-// not been heard of since.
+// lostLeader reports whether the peer is the last known leader and has not been heard from
+// since.
 func (n *Node) lostLeader(id string) bool {
 	run := n.raft.Instance.Load()
 	if run == nil || n.raft.LastLeader.Load() != raft.ServerID(id) {
@@ -218,9 +219,8 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	return why, ""
 }
 
-// explainNoLeader gives an error of a call that changed nothing for want of a leader the
-// reason why there is none. Before there is a cluster it matches
-// fsm.ErrNotReady too: no quorum was lost.
+// explainNoLeader adds the reason why no leader is known to an fsm.ErrNoQuorum. Before the
+// node has a cluster, the result also matches fsm.ErrNotReady, because no quorum was lost.
 func (n *Node) explainNoLeader(err error) error {
 	if err == nil || fsm.CodeOf(err) != fsm.CodeNoQuorum || n.raft.Leader() != "" {
 		return err
@@ -232,8 +232,8 @@ func (n *Node) explainNoLeader(err error) error {
 	return &consensus.ContextError{Err: n.noLeaderError(code, ""), Cause: err}
 }
 
-// Members returns the members in the order of their node IDs: the servers of
-// raft's configuration and, while no leader is known, whoever else gossips.
+// Members returns the members, sorted by node ID: the servers in raft's configuration and,
+// while no leader is known, any other node that gossip reports as alive.
 func (n *Node) Members() []Member {
 	gossiped := n.members.gossiped()
 	leader := n.raft.Leader()

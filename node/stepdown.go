@@ -9,14 +9,16 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// stepDownLimit bounds a hand-over of raft leadership, whatever the caller allows.
+// stepDownLimit bounds a leadership transfer, regardless of the caller's deadline.
 const stepDownLimit = 2 * time.Second
 
-// StepDown has the raft leader hand leadership to the node to, or to the best
-// voter if to is "". It asks the leader if that is another node.
-// fsm.ErrNoQuorum: no leader, or no other voter answers. fsm.ErrNotFound: no
-// such member. fsm.ErrWrongState: it can't lead, or leads already. fsm.ErrUncertain: the hand-over
-// did not end in time. It returns within two seconds in any case.
+// StepDown transfers raft leadership to the node with ID to, or to the best voter if to is
+// empty. A follower forwards the request to the leader. StepDown returns within two seconds.
+// Its errors are:
+//   - fsm.ErrNoQuorum: there is no leader, or no other voter responds.
+//   - fsm.ErrNotFound: there is no such member.
+//   - fsm.ErrWrongState: the target cannot lead, or is already the leader.
+//   - fsm.ErrUncertain: the transfer did not finish in time.
 func (n *Node) StepDown(ctx context.Context, to string) error {
 	ctx, cancel := context.WithTimeout(ctx, stepDownLimit)
 	defer cancel()

@@ -7,10 +7,10 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
-// noHooks are those of a node that nobody reaches into.
+// noHooks is the hooks value of a node that is not under test. It is compared by address.
 var noHooks failpoint.Hooks
 
-// SetTestHooks sets the seams of a configuration.
+// SetTestHooks installs test hooks in a configuration.
 func SetTestHooks(c *Config, h TestHooks) { c.hooks = &h }
 
 // TestClock is a clock with its own rate and offset, for tests whose nodes must
@@ -24,63 +24,110 @@ func NewTestClock(rate float64, offset time.Duration) *TestClock {
 	return clock.NewTestClock(rate, offset)
 }
 
-// TestHooks lets cluster tests (packages nodetest and jepsen) control a node: its
-// clock, a simulated kill, failpoints and planted bugs. Production code never sets
-// them. The zero value changes nothing, except that a node with hooks starts no guard
-// process.
+// TestHooks lets cluster tests (packages nodetest and jepsen) control a node. Production code
+// never sets them. The zero value changes nothing, except that a node with hooks starts no
+// guard process. It is a struct with these optional fields:
+//   - Clock *TestClock replaces the machine's clock.
+//   - Kill <-chan struct{}, when closed, stops Run as kill -9 would: nothing is released or
+//     handed over.
+//   - LogStore func(entries int) error is called before each write to the log. An error is
+//     treated as a disk error.
+//   - Dispatch func() is called on raft's main goroutine when raft submits entries to be
+//     written. Raft is blocked until it returns.
+//   - Version uint32 is the newest state version that the node supports, to simulate an older
+//     binary.
+//   - SnapshotEntries uint64 is the number of entries between snapshots, and the number kept
+//     after one. It is checked every second.
+//   - JournalBytes int64 is the size of the write-ahead log: a multiple of 4096, at least 16
+//     KiB, and the same at each start.
+//   - Step func(Failpoint) error is called at each failpoint, on the goroutine that reaches
+//     it. An error prevents the operation; before a write it is treated as a disk error.
+//   - KernelBoot string replaces the kernel's boot ID.
+//   - Defects Defects enables planted bugs.
 type TestHooks = failpoint.Hooks
 
-// Defects are planted bugs that a test suite must catch. They are for tests only.
+// Defects are planted bugs that a test suite must catch. They are for tests only. It is a
+// struct in which FSM holds the fsm.Defects and each other field is a bool:
+//   - NoMargin: a holder considers its session valid for the whole TTL.
+//   - VerifyLeaderProof: raft.VerifyLeader replaces the quorum check of the term.
+//   - AckBeforeCommit: a command is acknowledged as soon as it is queued.
+//   - NoBarrier: a new leader serves before it has applied the committed entries.
+//   - OldDeadlines: a re-elected leader reuses the deadlines of its earlier term.
+//   - AckBeforeDisk: entries commit before they are on the leader's disk.
+//   - FormerNudge: a commit notice relies on an acknowledgement from an earlier term.
+//   - UncoveredAnswers: a keep-alive response counts before the replica has caught up with it.
+//   - AcquireTrusts: a grant extends the validity of its session.
+//   - CopyProof: a start on a copied data directory counts as proof that the original has
+//     exited.
+//   - DrainForgets: a leaving node does not wait for its last run.
+//   - DoubleRun: work granted to another instance also starts on this one.
 type Defects = failpoint.Defects
 
-// Failpoint names a point at which a crash must do no harm: just before or after data
-// becomes durable or a response is sent. TestHooks.Step is called at each.
+// Failpoint is a string that names a point at which a crash must do no harm: just before or
+// after data becomes durable or a response is sent. TestHooks.Step is called at each.
 type Failpoint = failpoint.Name
 
 // The failpoints. A write is durable only at the failpoint named in the past tense. A
 // crash before that may leave all, part or none of it.
 const (
-	StepLogWrite          = failpoint.LogWrite
-	StepLogSync           = failpoint.LogSync
-	StepLogSynced         = failpoint.LogSynced
-	StepLogBegin          = failpoint.LogBegin
-	StepLogBegun          = failpoint.LogBegun
-	StepLogMove           = failpoint.LogMove
-	StepLogMoved          = failpoint.LogMoved
-	StepLogCut            = failpoint.LogCut
-	StepLogWasCut         = failpoint.LogWasCut
-	StepTermSave          = failpoint.TermSave
-	StepTermSaved         = failpoint.TermSaved
-	StepVoteTermSave      = failpoint.VoteTermSave
-	StepVoteTermSaved     = failpoint.VoteTermSaved
-	StepVoteSave          = failpoint.VoteSave
-	StepVoteSaved         = failpoint.VoteSaved
-	StepSnapshotCreate    = failpoint.SnapshotCreate
-	StepSnapshotCreated   = failpoint.SnapshotCreated
-	StepSnapshotWrote     = failpoint.SnapshotWrote
-	StepSnapshotClose     = failpoint.SnapshotClose
-	StepSnapshotClosed    = failpoint.SnapshotClosed
-	StepSnapshotRestore   = failpoint.SnapshotRestore
-	StepSnapshotRestored  = failpoint.SnapshotRestored
-	StepIdentityWrite     = failpoint.IdentityWrite
-	StepIdentityRenamed   = failpoint.IdentityRenamed
-	StepIdentityWritten   = failpoint.IdentityWritten
-	StepPromiseWrite      = failpoint.PromiseWrite
-	StepPromiseRenamed    = failpoint.PromiseRenamed
-	StepPromiseWritten    = failpoint.PromiseWritten
-	StepAddressesWrite    = failpoint.AddressesWrite
-	StepAddressesRenamed  = failpoint.AddressesRenamed
-	StepAddressesWritten  = failpoint.AddressesWritten
-	StepVoteAnswer        = failpoint.VoteAnswer
-	StepVoteAnswered      = failpoint.VoteAnswered
-	StepAppendAnswer      = failpoint.AppendAnswer
-	StepAppendAnswered    = failpoint.AppendAnswered
-	StepRestartProof      = failpoint.RestartProof
-	StepSessionOpened     = failpoint.SessionOpened
+	// The log: the write and sync of entries to the write-ahead log, the start of its next
+	// epoch (Begin), the move of entries to raft.db, and truncation (Cut).
+	StepLogWrite  = failpoint.LogWrite
+	StepLogSync   = failpoint.LogSync
+	StepLogSynced = failpoint.LogSynced
+	StepLogBegin  = failpoint.LogBegin
+	StepLogBegun  = failpoint.LogBegun
+	StepLogMove   = failpoint.LogMove
+	StepLogMoved  = failpoint.LogMoved
+	StepLogCut    = failpoint.LogCut
+	StepLogWasCut = failpoint.LogWasCut
+
+	// Raft's current term, and the term and candidate of its vote.
+	StepTermSave      = failpoint.TermSave
+	StepTermSaved     = failpoint.TermSaved
+	StepVoteTermSave  = failpoint.VoteTermSave
+	StepVoteTermSaved = failpoint.VoteTermSaved
+	StepVoteSave      = failpoint.VoteSave
+	StepVoteSaved     = failpoint.VoteSaved
+
+	// Snapshots. Wrote follows each part; Close syncs and renames the snapshot.
+	StepSnapshotCreate   = failpoint.SnapshotCreate
+	StepSnapshotCreated  = failpoint.SnapshotCreated
+	StepSnapshotWrote    = failpoint.SnapshotWrote
+	StepSnapshotClose    = failpoint.SnapshotClose
+	StepSnapshotClosed   = failpoint.SnapshotClosed
+	StepSnapshotRestore  = failpoint.SnapshotRestore
+	StepSnapshotRestored = failpoint.SnapshotRestored
+
+	// The files node.json, promise.json and peers.json.
+	StepIdentityWrite    = failpoint.IdentityWrite
+	StepIdentityRenamed  = failpoint.IdentityRenamed
+	StepIdentityWritten  = failpoint.IdentityWritten
+	StepPromiseWrite     = failpoint.PromiseWrite
+	StepPromiseRenamed   = failpoint.PromiseRenamed
+	StepPromiseWritten   = failpoint.PromiseWritten
+	StepAddressesWrite   = failpoint.AddressesWrite
+	StepAddressesRenamed = failpoint.AddressesRenamed
+	StepAddressesWritten = failpoint.AddressesWritten
+
+	// Responses to raft's requests, on the responding node.
+	StepVoteAnswer     = failpoint.VoteAnswer
+	StepVoteAnswered   = failpoint.VoteAnswered
+	StepAppendAnswer   = failpoint.AppendAnswer
+	StepAppendAnswered = failpoint.AppendAnswered
+
+	// The node's own session: after the proof of a restart, and once it is open.
+	StepRestartProof  = failpoint.RestartProof
+	StepSessionOpened = failpoint.SessionOpened
+
+	// Commands: the leader's proposal to raft, and the result for a local caller.
 	StepCommandsPropose   = failpoint.CommandsPropose
 	StepCommandsCommitted = failpoint.CommandsCommitted
 	StepGrantAnswer       = failpoint.GrantAnswer
 	StepReleaseAnswer     = failpoint.ReleaseAnswer
+
+	// Responses to RPCs: forwarded commands, keep-alives, term checks, read indexes and
+	// bootstrap commitments.
 	StepCommandsAnswer    = failpoint.CommandsAnswer
 	StepCommandsAnswered  = failpoint.CommandsAnswered
 	StepKeepAliveAnswer   = failpoint.KeepAliveAnswer

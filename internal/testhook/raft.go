@@ -7,15 +7,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// RaftTransport is a transport with the optional methods that raft looks for.
+// RaftTransport is a transport with the optional methods that raft detects.
 type RaftTransport interface {
 	raft.Transport
 	raft.WithPreVote
 	raft.WithClose
 }
 
-// NewRaft is raft.NewRaft with the hooks between raft and its arguments. Without
-// hooks, raft gets the arguments as they are.
+// NewRaft is raft.NewRaft with the hooks inserted between raft and its arguments. Without
+// hooks, raft gets the arguments unchanged.
 func (h Hooks) NewRaft(cfg *raft.Config, f raft.FSM, logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore, t RaftTransport) (*raft.Raft, error) {
 	if h.Call == nil && h.Stored == nil && h.Applied == nil && h.Corrupt == nil {
 		return raft.NewRaft(cfg, f, logs, stable, snaps, t)

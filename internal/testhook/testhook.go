@@ -38,5 +38,5 @@ type Hooks struct {
 	HeartbeatFastPath bool
 }
 
-// Attach sets the hooks of a *node.Seams. Package node provides it.
+// Attach adds h to a *node.TestHooks. It is set when package node is imported.
 var Attach func(nodeHooks any, h Hooks)

@@ -9,10 +9,10 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// linger is how long the goroutines of a stopped node may take to end.
+// linger is how long the goroutines of a stopped node may take to exit.
 const linger = 30 * time.Second
 
-// end stops all nodes and checks what must hold at the end of every test.
+// end stops all nodes and checks the invariants. It runs at the end of every test.
 func (c *Cluster) end() {
 	c.Net.HealAll()
 	for i := range c.Len() {
@@ -27,14 +27,13 @@ func (c *Cluster) end() {
 		c.Crash(i)
 	}
 	c.Net.Close()
-	// What a stopped node leaves behind waits for timers of its own, at most;
-	// whatever is still there after this, the bubble reports.
+	// Goroutines of a stopped node may still be waiting for timers. The bubble reports any
+	// that remain after this.
 	time.Sleep(linger)
 }
 
-// Check fails the test if an invariant is broken: two nodes with different
-// states at one revision, a key with two holders, a token that did not grow, runs of one
-// key that overlapped.
+// Check fails the test if an invariant is violated: two nodes have different states at one
+// revision, a key has two holders, a token did not increase, or runs of one key overlapped.
 func (c *Cluster) Check() {
 	c.t.Helper()
 	type seen struct {
@@ -65,8 +64,8 @@ func (c *Cluster) checkOverlaps(i int) {
 	}
 }
 
-// Overlaps is how many overlaps of runs the newest start of node i has found
-// while it led.
+// Overlaps returns how many overlapping runs the latest start of node i has detected as
+// leader.
 func (c *Cluster) Overlaps(i int) float64 {
 	c.t.Helper()
 	families, err := c.Node(i).Metrics().Gather()
@@ -86,7 +85,7 @@ func (c *Cluster) checkTokens(i int, v *fsm.View) {
 	c.t.Helper()
 	events, ok := v.Events(fsm.EventID{})
 	if !ok {
-		return // the beginning has left the ring
+		return // the oldest events are no longer in the ring buffer
 	}
 	var last uint64
 	open := make(map[string]uint64)
@@ -114,7 +113,7 @@ func (c *Cluster) checkTokens(i int, v *fsm.View) {
 	}
 }
 
-// Describe tells what each node knows, for messages.
+// Describe returns the status of each node, for failure messages.
 func (c *Cluster) Describe() string {
 	var b strings.Builder
 	for i := range c.Len() {

@@ -1,13 +1,13 @@
-// Package nodetest runs clusters of real nodes in one test: real raft, real
-// files, on a network in memory, inside a testing/synctest bubble.
+// Package nodetest runs a cluster of real nodes in one test. The nodes use real raft and real
+// files, on an in-memory network inside a testing/synctest bubble.
 //
 // # Overview
 //
-// New starts a cluster on hosts n1, n2, … of a memnet network. Nodes are named
-// by their number, from 0. They can be crashed (as kill -9 does it), stopped
-// gracefully, restarted with the same or a new address, with the same or an
-// empty folder, paused, cut off, and given clocks that run at rates of their
-// own. Waiting costs no real time but what the disk takes.
+// [New] starts a cluster on the hosts n1, n2, … of a memnet network. Methods identify a node
+// by its index, starting at 0. A node can be crashed (as by kill -9), stopped gracefully,
+// paused, partitioned, given a clock with its own rate, and restarted with the same or a new
+// address and the same or an empty data directory. Time is simulated, so only disk I/O takes
+// real time.
 //
 //	synctest.Test(t, func(t *testing.T) {
 //		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 1})
@@ -18,8 +18,8 @@
 //
 // # Guarantees
 //
-// When the test ends, every node is stopped and the invariants are checked:
-// equal state at equal revision, one holder per key, tokens that only grow.
+// When the test ends, every node is stopped and the invariants are checked: equal state at
+// equal revision, one holder per key, increasing tokens, and no overlapping runs.
 //
 // # Concurrency
 //
@@ -27,9 +27,9 @@
 //
 // # Errors
 //
-// What can't be done fails the test.
+// A method that returns no error fails the test if it cannot do its job.
 //
 // # Testing
 //
-// The package is tested by the tests of package node.
+// The tests of package node cover this package.
 package nodetest

@@ -17,38 +17,37 @@ import (
 	"github.com/miwnode/miwnode/transport/memnet"
 )
 
-// JournalBytes is the size of the nodes' journals: small, so that they run full.
+// JournalBytes is the size of each node's write-ahead log. It is small, so that tests fill it.
 const JournalBytes = 64 << 10
 
-// port is where every node listens on its own host.
+// port is the port on which every node listens on its own host.
 const port = "7400"
 
-// DefaultWait is how long, in the bubble's time, a wait may take before it
-// fails the test.
+// DefaultWait is how long a Wait method may take, in simulated time, before it fails the test.
 const DefaultWait = 60 * time.Second
 
-// Config describes a cluster. Zero fields mean their defaults.
+// Config describes a cluster. A zero field selects its default.
 type Config struct {
 	// Nodes is the number of nodes that New starts; default 3.
 	Nodes int
-	// Seed makes the network's delays and losses.
+	// Seed seeds the network's delays and losses.
 	Seed uint64
 	// Expect is the nodes' BootstrapExpect; default Nodes. Nodes added later join only.
 	Expect int
-	// Voters is the nodes' Voters; default that of package node.
+	// Voters is the nodes' Voters; default node.DefaultVoters.
 	Voters int
 	Timing node.Timing
 	// Edit changes the configuration of node i before each start.
 	Edit func(i int, cfg *node.Config)
-	// Seams changes the seams of node i before each start.
+	// Seams changes the test hooks of node i before each start.
 	Seams func(i int, s *node.TestHooks)
-	// Clock is the rate and the offset of node i's clock; default 1 and 0.
+	// Clock returns the rate and offset of node i's clock; default 1 and 0.
 	Clock func(i int) (rate float64, offset time.Duration)
-	// Idle leaves the nodes unstarted.
+	// Idle makes New create the nodes without starting them.
 	Idle bool
-	// Log takes the nodes' logs; nil discards them, unless MIW_TEST_LOG is set.
+	// Log receives the nodes' logs; nil discards them, unless MIW_TEST_LOG is set.
 	Log *slog.Logger
-	// Unchecked turns the invariants at the end off: for tests that break them on purpose.
+	// Unchecked disables the invariant checks, for tests that violate them deliberately.
 	Unchecked bool
 }
 
@@ -58,7 +57,7 @@ type Cluster struct {
 	cfg Config
 	dir string
 
-	// Net is the network under the nodes; node i lives on Host(i).
+	// Net is the nodes' network; node i runs on Host(i).
 	Net *memnet.Net
 
 	mu      sync.Mutex
@@ -66,7 +65,7 @@ type Cluster struct {
 	lastIP  int
 }
 
-// member is one node's place: its host and folder outlive its starts.
+// member holds what outlives a node's restarts: its host, data directory and clock.
 type member struct {
 	index  int
 	host   string
@@ -74,16 +73,16 @@ type member struct {
 	clock  *node.TestClock
 	joiner bool
 
-	latest atomic.Pointer[incarnation] // the newest start, nil before the first
+	latest atomic.Pointer[incarnation] // nil before the first start
 }
 
-// life is one start of a node.
+// incarnation is one start of a node.
 type incarnation struct {
 	node   *node.Node
-	kill   func() // once
+	kill   func() // idempotent
 	cancel context.CancelFunc
 	done   chan struct{} // closed when Run has returned
-	err    error         // what Run returned; after done
+	err    error         // the result of Run; valid after done
 }
 
 func (m *member) running() bool {
@@ -99,8 +98,8 @@ func (m *member) running() bool {
 	}
 }
 
-// New makes a cluster and starts its nodes. It must be called in a synctest
-// bubble. Everything is stopped and checked when the test ends.
+// New creates a cluster and starts its nodes. It must be called in a synctest bubble. The
+// nodes are stopped and checked when the test ends.
 func New(t testing.TB, cfg Config) *Cluster {
 	t.Helper()
 	cfg.Nodes = cmp.Or(cfg.Nodes, 3)
@@ -123,8 +122,8 @@ func New(t testing.TB, cfg Config) *Cluster {
 	return c
 }
 
-// tempDir is on a file system in memory if there is one: what it is after is
-// the order of writes, not their cost.
+// tempDir returns a directory on an in-memory file system if there is one. The tests depend on
+// the order of writes, not on their cost.
 func tempDir(t testing.TB) string {
 	const shm = "/dev/shm"
 	if st, err := os.Stat(shm); err != nil || !st.IsDir() {
@@ -153,7 +152,7 @@ func (c *Cluster) add(joiner bool) int {
 	return i
 }
 
-// Add starts one more node, which joins, and returns its number.
+// Add starts a new node that joins the cluster, and returns its index.
 func (c *Cluster) Add() int {
 	c.t.Helper()
 	i := c.add(true)
@@ -161,7 +160,7 @@ func (c *Cluster) Add() int {
 	return i
 }
 
-// AddIdle makes room for one more node, which joins when it is started.
+// AddIdle is Add without starting the node.
 func (c *Cluster) AddIdle() int { return c.add(true) }
 
 func (c *Cluster) member(i int) *member {
@@ -170,14 +169,14 @@ func (c *Cluster) member(i int) *member {
 	return c.members[i]
 }
 
-// Len is the number of nodes, running or not.
+// Len returns the number of nodes, running or not.
 func (c *Cluster) Len() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.members)
 }
 
-// Node is the newest start of node i.
+// Node returns the latest start of node i, or nil if it was never started.
 func (c *Cluster) Node(i int) *node.Node {
 	if l := c.member(i).latest.Load(); l != nil {
 		return l.node
@@ -185,19 +184,19 @@ func (c *Cluster) Node(i int) *node.Node {
 	return nil
 }
 
-// Host is the network name of node i.
+// Host returns the network name of node i.
 func (c *Cluster) Host(i int) string { return c.member(i).host }
 
-// Dir is the data folder of node i.
+// Dir returns the data directory of node i.
 func (c *Cluster) Dir(i int) string { return c.member(i).dir }
 
-// Clock is the clock of node i.
+// Clock returns the clock of node i.
 func (c *Cluster) Clock(i int) *node.TestClock { return c.member(i).clock }
 
-// Running tells whether node i has been started and its Run has not returned.
+// Running reports whether node i has been started and its Run has not returned.
 func (c *Cluster) Running(i int) bool { return c.member(i).running() }
 
-// Index is the number of the node with that ID, -1 for none.
+// Index returns the index of the node with the given ID, or -1.
 func (c *Cluster) Index(id string) int {
 	for i := range c.Len() {
 		if n := c.Node(i); n != nil && n.ID() == id {
@@ -229,7 +228,7 @@ func (c *Cluster) Config(i int) node.Config {
 	return cfg
 }
 
-// Start starts node i and returns without waiting for more than its start.
+// Start starts node i. It does not wait until the node is ready.
 func (c *Cluster) Start(i int) {
 	c.t.Helper()
 	if err := c.TryStart(i); err != nil {
@@ -237,14 +236,14 @@ func (c *Cluster) Start(i int) {
 	}
 }
 
-// TryStart is Start for a start that may fail.
+// TryStart is like Start but returns an error instead of failing the test.
 func (c *Cluster) TryStart(i int) error {
 	m := c.member(i)
 	if m.running() {
 		return errors.New("the node is already running")
 	}
 	if m.latest.Load() != nil && !c.cfg.Unchecked {
-		c.checkOverlaps(i) // of the former start
+		c.checkOverlaps(i) // of the previous start
 	}
 	cfg := c.Config(i)
 	kill := make(chan struct{})
@@ -267,7 +266,8 @@ func (c *Cluster) TryStart(i int) error {
 	return nil
 }
 
-// Crash ends node i as kill -9 does: nothing is handed over or told; the folder stays.
+// Crash stops node i as kill -9 would: nothing is handed over, and its peers are not notified.
+// The data directory is kept.
 func (c *Cluster) Crash(i int) {
 	c.Kill(i)
 	if l := c.member(i).latest.Load(); l != nil {
@@ -276,7 +276,8 @@ func (c *Cluster) Crash(i int) {
 	}
 }
 
-// Kill is Crash for a goroutine of the node itself: it does not wait for the end.
+// Kill is like Crash but does not wait for Run to return, so the node's own goroutines may
+// call it.
 func (c *Cluster) Kill(i int) {
 	m := c.member(i)
 	c.Net.Crash(m.host)
@@ -285,7 +286,7 @@ func (c *Cluster) Kill(i int) {
 	}
 }
 
-// Stop has node i leave gracefully and returns what Run returned.
+// Stop shuts node i down gracefully and returns the result of Run.
 func (c *Cluster) Stop(i int) error {
 	l := c.member(i).latest.Load()
 	if l == nil {
@@ -296,25 +297,25 @@ func (c *Cluster) Stop(i int) error {
 	return l.err
 }
 
-// Done is closed when Run of node i, which must have been started, has
-// returned; Err is what it returned then.
+// Done returns a channel that is closed when Run of node i has returned. The node must have
+// been started.
 func (c *Cluster) Done(i int) <-chan struct{} { return c.member(i).latest.Load().done }
 
-// Err is what the last Run of node i returned.
+// Err waits for the latest Run of node i to return, and returns its result.
 func (c *Cluster) Err(i int) error {
 	l := c.member(i).latest.Load()
 	<-l.done
 	return l.err
 }
 
-// Restart crashes node i if it runs and starts it again.
+// Restart crashes node i if it is running, and starts it again.
 func (c *Cluster) Restart(i int) {
 	c.t.Helper()
 	c.Crash(i)
 	c.Start(i)
 }
 
-// Wipe empties the folder of node i, which must not be running.
+// Wipe deletes the data directory of node i, which must not be running.
 func (c *Cluster) Wipe(i int) {
 	c.t.Helper()
 	if c.Running(i) {
@@ -325,8 +326,7 @@ func (c *Cluster) Wipe(i int) {
 	}
 }
 
-// Move gives the host of node i another address. A node that runs must be
-// restarted to use it.
+// Move gives the host of node i a new address. A running node must be restarted to use it.
 func (c *Cluster) Move(i int) {
 	c.mu.Lock()
 	c.lastIP++
@@ -335,14 +335,14 @@ func (c *Cluster) Move(i int) {
 	c.Net.SetAddr(c.Host(i), ip)
 }
 
-// Pause stops node i as SIGSTOP does: nothing goes in or out and none of its
-// alarms rings. Its goroutines go on in the bubble, unheard.
+// Pause simulates SIGSTOP for node i: no traffic passes and the timers of its clock do not
+// fire. Its goroutines keep running in the bubble.
 func (c *Cluster) Pause(i int) {
 	c.Net.Pause(c.Host(i))
 	c.Clock(i).Freeze()
 }
 
-// Resume ends Pause.
+// Resume undoes Pause.
 func (c *Cluster) Resume(i int) {
 	c.Clock(i).Thaw()
 	c.Net.Resume(c.Host(i))
@@ -351,11 +351,11 @@ func (c *Cluster) Resume(i int) {
 // Isolate cuts node i off from all others.
 func (c *Cluster) Isolate(i int) { c.Net.Isolate(c.Host(i)) }
 
-// Rejoin ends Isolate.
+// Rejoin undoes Isolate.
 func (c *Cluster) Rejoin(i int) { c.Net.Rejoin(c.Host(i)) }
 
-// Cut cuts the link between two nodes, both ways.
+// Cut cuts the link between two nodes in both directions.
 func (c *Cluster) Cut(i, j int) { c.Net.Cut(c.Host(i), c.Host(j)) }
 
-// Heal ends Cut.
+// Heal undoes Cut.
 func (c *Cluster) Heal(i, j int) { c.Net.Heal(c.Host(i), c.Host(j)) }

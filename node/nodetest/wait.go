@@ -7,10 +7,10 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// poll is how often waits look, in the bubble's time.
+// poll is the interval at which conditions are checked, in simulated time.
 const poll = 5 * time.Millisecond
 
-// Until waits until ok, and fails the test if that takes longer than limit.
+// Until waits until ok returns true, and fails the test if that takes longer than limit.
 func (c *Cluster) Until(limit time.Duration, what string, ok func() bool) {
 	c.t.Helper()
 	for end := time.Now().Add(limit); !ok(); time.Sleep(poll) {
@@ -20,8 +20,8 @@ func (c *Cluster) Until(limit time.Duration, what string, ok func() bool) {
 	}
 }
 
-// Leader is the number of the node that leads, in the newest term if several
-// think so; -1 for none.
+// Leader returns the index of the leader, or -1. If several nodes claim leadership, it returns
+// the one with the newest term.
 func (c *Cluster) Leader() int {
 	leader, term := -1, uint64(0)
 	for i := range c.Len() {
@@ -35,7 +35,7 @@ func (c *Cluster) Leader() int {
 	return leader
 }
 
-// WaitLeader waits for a leader that serves, and returns its number.
+// WaitLeader waits for a leader that is ready, and returns its index.
 func (c *Cluster) WaitLeader() int {
 	c.t.Helper()
 	leader := -1
@@ -46,7 +46,7 @@ func (c *Cluster) WaitLeader() int {
 	return leader
 }
 
-// WaitReady waits until the nodes, or all that run, are ready.
+// WaitReady waits until the given nodes, or by default all running nodes, are ready.
 func (c *Cluster) WaitReady(nodes ...int) {
 	c.t.Helper()
 	if len(nodes) == 0 {
@@ -61,7 +61,7 @@ func (c *Cluster) WaitReady(nodes ...int) {
 	}
 }
 
-// WaitVoters waits until the leader's configuration has that many voters.
+// WaitVoters waits until the leader's configuration has the given number of voters.
 func (c *Cluster) WaitVoters(voters int) {
 	c.t.Helper()
 	c.Until(DefaultWait, "the voters", func() bool {
@@ -70,13 +70,13 @@ func (c *Cluster) WaitVoters(voters int) {
 	})
 }
 
-// WaitRevision waits until node i has the revision.
+// WaitRevision waits until node i has applied the revision.
 func (c *Cluster) WaitRevision(i int, revision uint64) {
 	c.t.Helper()
 	c.Until(DefaultWait, "a revision", func() bool { return c.Node(i).View().Revision() >= revision })
 }
 
-// Converge waits until all running nodes have the same revision as a leader that serves.
+// Converge waits until there is a leader and all running nodes have its revision.
 func (c *Cluster) Converge() {
 	c.t.Helper()
 	c.Until(DefaultWait, "equal revisions", func() bool {
@@ -94,7 +94,7 @@ func (c *Cluster) Converge() {
 	})
 }
 
-// Context ends after d of the bubble's time, or with the test.
+// Context returns a context that is done after d of simulated time, or when the test ends.
 func (c *Cluster) Context(d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	c.t.Cleanup(cancel)
