@@ -19,10 +19,10 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// bulk is an artifact of several chunks, the last of which is not full.
+// bulk returns an artifact of several chunks, the last of which is partial.
 func bulk() string { return strings.Repeat("0123456789abcde\n", 100_000) }
 
-// stores gives each node a store and has it served.
+// stores makes each node serve a new store.
 func stores(t *testing.T, c *nodetest.Cluster) (all []*artifact.Store) {
 	t.Helper()
 	for i := range c.Len() {
@@ -45,7 +45,7 @@ func keep(t *testing.T, s *artifact.Store, content string) artifact.Digest {
 	return d
 }
 
-// spoil puts other content under a digest.
+// corrupt stores different content under a digest.
 func corrupt(t *testing.T, s *artifact.Store, d artifact.Digest, content string) {
 	t.Helper()
 	if err := os.WriteFile(s.Path(d), []byte(content), 0o600); err != nil {
@@ -53,7 +53,7 @@ func corrupt(t *testing.T, s *artifact.Store, d artifact.Digest, content string)
 	}
 }
 
-// same fails the test unless the store has the artifact, whole.
+// wantIntact fails the test unless the store has an intact copy of the artifact.
 func wantIntact(t *testing.T, s *artifact.Store, d artifact.Digest) {
 	t.Helper()
 	f, err := s.Open(d)
@@ -83,7 +83,7 @@ func artifacts(t *testing.T, f func(t *testing.T, c *nodetest.Cluster, all []*ar
 	})
 }
 
-// TestArtifact_Fetch: whoever has it sends it; a second call asks nobody.
+// Any member that has the artifact sends it. A second call makes no request.
 func TestArtifact_Fetch(t *testing.T) {
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		d := keep(t, all[2], bulk())
@@ -101,7 +101,7 @@ func TestArtifact_Fetch(t *testing.T) {
 	})
 }
 
-// TestArtifact_NotFound: that all have been asked and have not got it is told from that one could not be asked.
+// The error distinguishes "no member has it" from "a member could not be reached".
 func TestArtifact_NotFound(t *testing.T) {
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		d := artifact.Digest(sha256.Sum256([]byte("nobody has this")))
@@ -115,7 +115,7 @@ func TestArtifact_NotFound(t *testing.T) {
 			t.Errorf("a node without a store: %v", err)
 		}
 		c.Crash(2)
-		for range 2 { // as long as gossip believes that it is there, and after
+		for range 2 { // before and after gossip notices the failure
 			if err := fetch(); err == nil || errors.Is(err, artifact.ErrNotFound) {
 				t.Errorf("a member is dead: %v", err)
 			}
@@ -131,7 +131,7 @@ func TestArtifact_NotFound(t *testing.T) {
 	})
 }
 
-// TestArtifact_Alone: a cluster of one has nobody to ask.
+// A single node has no peer to fetch from.
 func TestArtifact_Alone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1})
@@ -144,7 +144,7 @@ func TestArtifact_Alone(t *testing.T) {
 	})
 }
 
-// partOf is how much of an artifact has come.
+// partOf returns how many bytes of an artifact have arrived.
 func partOf(s *artifact.Store, d artifact.Digest) int64 {
 	st, err := os.Stat(s.Path(d) + ".part")
 	if err != nil {
@@ -153,7 +153,7 @@ func partOf(s *artifact.Store, d artifact.Digest) int64 {
 	return st.Size()
 }
 
-// TestArtifact_PeerVanishes: a transfer whose sender dies, or can't be reached any more, goes on where it was with another member.
+// A transfer whose sender dies or becomes unreachable resumes with another member.
 func TestArtifact_PeerVanishes(t *testing.T) {
 	for _, how := range []string{"crash", "cut"} {
 		t.Run(how, func(t *testing.T) {
@@ -177,7 +177,8 @@ func TestArtifact_PeerVanishes(t *testing.T) {
 				if got := partOf(all[0], d); got <= int64(len(text)/2) || got%(256<<10) != 0 {
 					t.Fatalf("%d bytes are kept", got)
 				}
-				// The first half of the other copy is rubbish: it must not be asked for.
+				// The first half of the other copy is garbage, so the transfer must resume
+				// after it.
 				half := len(text) / 2
 				corrupt(t, all[2], d, strings.Repeat("?", half)+text[half:])
 				if err := c.Node(0).FetchArtifact(c.Context(40*time.Second), d, all[0]); err != nil {
@@ -189,7 +190,7 @@ func TestArtifact_PeerVanishes(t *testing.T) {
 	}
 }
 
-// TestArtifact_OtherTakesOver: with two who have it, the death of one in the middle is not even noticed.
+// If two members have the artifact, one may die during the transfer without failing the fetch.
 func TestArtifact_OtherTakesOver(t *testing.T) {
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		c.Net.SetDefault(20*time.Millisecond, 0, 0)
@@ -210,13 +211,13 @@ func TestArtifact_OtherTakesOver(t *testing.T) {
 	})
 }
 
-// TestArtifact_Damaged: a damaged copy is found out, wherever it is, and a good one found as long as there is one.
+// A damaged copy is detected wherever it is, and an intact copy is found if one exists.
 func TestArtifact_Damaged(t *testing.T) {
 	text := bulk()
 	other := "X" + text[1:]
 	for _, c := range []struct {
 		name        string
-		part        string // of an earlier time
+		part        string // partial data from an earlier call
 		first, rest string // what the two others have; "" = nothing
 		want        error
 	}{
@@ -228,7 +229,7 @@ func TestArtifact_Damaged(t *testing.T) {
 		{"an old part of all", other, text, "", nil},
 		{"both", "", other, text[:300_000], artifact.ErrMismatch},
 		{"the only one", "", other, "", artifact.ErrMismatch},
-		{"an old part and nobody has it", other, "", "", artifact.ErrNotFound},
+		{"old partial data and no member has it", other, "", "", artifact.ErrNotFound},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			artifacts(t, func(t *testing.T, cluster *nodetest.Cluster, all []*artifact.Store) {
@@ -255,7 +256,7 @@ func TestArtifact_Damaged(t *testing.T) {
 	}
 }
 
-// TestArtifact_Cancelled: the caller's end ends a transfer, and its cause comes back.
+// Cancelling the context stops a transfer, and the error is the context's cause.
 func TestArtifact_Cancelled(t *testing.T) {
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		c.Net.SetDefault(20*time.Millisecond, 0, 0)
@@ -273,7 +274,7 @@ func TestArtifact_Cancelled(t *testing.T) {
 	})
 }
 
-// TestArtifact_Many: more fetches at once than there are slots, of few artifacts by all nodes.
+// All nodes fetch a few artifacts, with more concurrent fetches than there are slots.
 func TestArtifact_Many(t *testing.T) {
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		var digests []artifact.Digest
@@ -299,7 +300,7 @@ func TestArtifact_Many(t *testing.T) {
 	})
 }
 
-// TestArtifact_MembersOnly: nobody but a member of the cluster is served, and nonsense is refused.
+// Only members of the cluster are served, and invalid requests are refused.
 func TestArtifact_MembersOnly(t *testing.T) {
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		n := c.Node(0)
@@ -333,7 +334,7 @@ func TestArtifact_MembersOnly(t *testing.T) {
 	})
 }
 
-// TestArtifact_Spread: it is done when a majority has it, of those who keep any.
+// Replication completes once a majority of the voters that store artifacts have a copy.
 func TestArtifact_Spread(t *testing.T) {
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		spread := func(content string) (artifact.Digest, error) {
@@ -355,13 +356,12 @@ func TestArtifact_Spread(t *testing.T) {
 		c.Rejoin(2)
 		c.WaitReady()
 		if _, err := spread("third"); err != nil {
-			t.Errorf("nobody else keeps any: %v", err)
+			t.Errorf("no other voter stores artifacts: %v", err)
 		}
 	})
 }
 
-// TestArtifact_SpreadAgain: a copy that a voter has from before counts only if it is
-// whole, and is kept as long as a new one.
+// A voter's existing copy counts only if it is intact, and is then kept as long as a new one.
 func TestArtifact_SpreadAgain(t *testing.T) {
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		c.Isolate(2)
@@ -384,7 +384,7 @@ func TestArtifact_SpreadAgain(t *testing.T) {
 	})
 }
 
-// TestArtifact_SpreadToFew: it is said when too few voters keep artifacts.
+// A warning is logged if too few voters store artifacts.
 func TestArtifact_SpreadToFew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log, err := os.Create(filepath.Join(t.TempDir(), "log"))

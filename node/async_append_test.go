@@ -12,11 +12,11 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// heldDisk holds the writes of one node's log back while it is held.
+// heldDisk blocks the log writes of one node.
 type heldDisk struct {
 	node atomic.Int32 // -1 = none
-	held atomic.Int32 // writes that wait
-	over chan error   // what becomes of them
+	held atomic.Int32 // number of blocked writes
+	over chan error   // the result for each of them
 }
 
 func (d *heldDisk) hooks(i int, s *node.TestHooks) {
@@ -29,8 +29,8 @@ func (d *heldDisk) hooks(i int, s *node.TestHooks) {
 	}
 }
 
-// A leader hands entries out before its own disk has them, and counts itself at
-// once. What the followers have acknowledged is not committed before it has.
+// A leader sends entries before they are on its own disk, and raft counts the leader at once.
+// An entry that the followers have acknowledged must not commit before that write completes.
 func TestLeader_CommitsOnlyWhatIsOnItsDisk(t *testing.T) {
 	for name, fate := range map[string]error{"the disk goes on": nil, "the leader crashes and loses it": errors.New("the power is off")} {
 		t.Run(name, func(t *testing.T) {
@@ -41,13 +41,13 @@ func TestLeader_CommitsOnlyWhatIsOnItsDisk(t *testing.T) {
 				c.WaitReady()
 				leader := c.WaitLeader()
 				other := (leader + 1) % 3
-				const session = "0123456789abcdef0123456789abcdef" // a client's: it outlives the node
+				const session = "0123456789abcdef0123456789abcdef" // a client session, which outlives the node
 				open, err := c.Node(leader).Submit(c.Context(time.Second), &fsm.OpenSession{SessionId: session, TtlMs: 60_000})
 				if err := errors.Join(err, fsm.ResultErr(open)); err != nil {
 					t.Fatal(err)
 				}
 				disk.node.Store(int32(leader))
-				// Not so long that the leader resigns.
+				// Short enough that the leader does not resign.
 				_, err = c.Node(leader).Submit(c.Context(1400*time.Millisecond), &fsm.Acquire{Key: "k", SessionId: session})
 				if !errors.Is(err, fsm.ErrUncertain) {
 					t.Fatalf("with a disk that hangs the acquire ended with %v, want uncertain", err)
@@ -72,7 +72,7 @@ func TestLeader_CommitsOnlyWhatIsOnItsDisk(t *testing.T) {
 					c.Start(leader)
 					c.WaitReady()
 				}
-				// One follower at least had the entry, so it is committed in the end.
+				// At least one follower had the entry, so it eventually commits.
 				c.Until(10*time.Second, "the grant", func() bool {
 					_, granted := c.Node(other).View().Lease("k")
 					return granted
@@ -83,7 +83,7 @@ func TestLeader_CommitsOnlyWhatIsOnItsDisk(t *testing.T) {
 	}
 }
 
-// settleWrites answers the writes that wait with err.
+// settleWrites completes the blocked writes with err.
 func settleWrites(over chan error, err error) {
 	go func() {
 		for {

@@ -27,11 +27,11 @@ func TestBootstrapSet(t *testing.T) {
 		{"too few", peer("b", 3, "", ""), []*nodepb.Peer{peer("a", 3, "", "")}, 3, ""},
 		{"enough", peer("b", 3, "", ""), []*nodepb.Peer{peer("c", 3, "", ""), peer("a", 3, "", "")}, 3, "a b c"},
 		{"more than enough: the smallest", peer("b", 3, "", ""), []*nodepb.Peer{peer("d", 3, "", ""), peer("c", 3, "", ""), peer("a", 3, "", "")}, 3, "a b c"},
-		{"who expects another number does not count", peer("b", 3, "", ""), []*nodepb.Peer{peer("c", 5, "", ""), peer("a", 3, "", "")}, 3, ""},
-		{"who only joins does not count", peer("b", 2, "", ""), []*nodepb.Peer{peer("a", 0, "", "")}, 2, ""},
+		{"a peer that expects another number does not count", peer("b", 3, "", ""), []*nodepb.Peer{peer("c", 5, "", ""), peer("a", 3, "", "")}, 3, ""},
+		{"a peer that only joins does not count", peer("b", 2, "", ""), []*nodepb.Peer{peer("a", 0, "", "")}, 2, ""},
 		{"there is a cluster", peer("b", 2, "", ""), []*nodepb.Peer{peer("a", 2, "", ""), peer("c", 2, "", "X")}, 2, ""},
-		{"one has promised itself elsewhere", peer("a", 2, "", ""), []*nodepb.Peer{peer("b", 2, "Y", "")}, 2, ""},
-		{"one has promised itself to this attempt", peer("a", 2, "Y", ""), []*nodepb.Peer{peer("b", 2, "Y", "")}, 2, "a b"},
+		{"one is committed elsewhere", peer("a", 2, "", ""), []*nodepb.Peer{peer("b", 2, "Y", "")}, 2, ""},
+		{"one is committed to this attempt", peer("a", 2, "Y", ""), []*nodepb.Peer{peer("b", 2, "Y", "")}, 2, "a b"},
 	} {
 		var got []string
 		for _, p := range bootstrapSet(c.self, c.peers, c.n) {
@@ -43,8 +43,8 @@ func TestBootstrapSet(t *testing.T) {
 	}
 }
 
-// A promise is given once, survives a restart, and is free again only by proof
-// that its asker has given up.
+// A commitment is made once, survives a restart, and is released only by proof that its
+// initiator has given up.
 func TestCommitment_SurvivesRestartUntilAbandoned(t *testing.T) {
 	dir := t.TempDir()
 	open := func() *commitmentStore {
@@ -66,13 +66,13 @@ func TestCommitment_SurvivesRestartUntilAbandoned(t *testing.T) {
 	}
 	p := open()
 	if got := fmt.Sprint(p.get().ClusterID, p.get().Members); got != "X[a b]" {
-		t.Errorf("after a restart the promise is %s", got)
+		t.Errorf("after a restart the commitment is %s", got)
 	}
 	if err := p.commit(x); err != nil {
-		t.Errorf("the same promise again: %v", err)
+		t.Errorf("the same commitment again: %v", err)
 	}
 	if err := p.commit(y); err == nil {
-		t.Error("a second promise was given")
+		t.Error("a second commitment was made")
 	}
 	if err := p.release("b", []string{"X"}); err != nil || p.get().ClusterID != "X" {
 		t.Errorf("released by the word of another: %v", err)
@@ -84,7 +84,7 @@ func TestCommitment_SurvivesRestartUntilAbandoned(t *testing.T) {
 		t.Errorf("not released: %v", err)
 	}
 	if err := p.commit(y); err != nil {
-		t.Errorf("a promise after the release: %v", err)
+		t.Errorf("a commitment after the release: %v", err)
 	}
 	if err := p.abandon("Y"); err != nil {
 		t.Fatal(err)
@@ -94,8 +94,8 @@ func TestCommitment_SurvivesRestartUntilAbandoned(t *testing.T) {
 	}
 }
 
-// A promise that is lost is not a node that is free, but one that belongs to a
-// cluster needs none any more.
+// A node that has lost its commitment file is not uncommitted. A node that belongs to a
+// cluster no longer needs the file.
 func TestCommitment_FileLost(t *testing.T) {
 	f := &datadir.Dir{Root: t.TempDir()}
 	open := func() (*datadir.Identity, *commitmentStore, error) {
@@ -115,7 +115,7 @@ func TestCommitment_FileLost(t *testing.T) {
 	}
 	_, p, err := open()
 	if err != nil {
-		t.Fatalf("without a promise: %v", err)
+		t.Fatalf("without a commitment: %v", err)
 	}
 	x := bootstrapCommitment{ClusterID: "X", Initiator: "a", Members: []string{"a", "b"}}
 	if err := p.commit(x); err != nil {
@@ -123,7 +123,7 @@ func TestCommitment_FileLost(t *testing.T) {
 	}
 	lose()
 	if _, _, err = open(); !errors.Is(err, datadir.ErrDamaged) || !strings.Contains(err.Error(), "promise.json is missing, but this node has committed to a bootstrap set") {
-		t.Fatalf("without the promise that was given: %v", err)
+		t.Fatalf("without the commitment file: %v", err)
 	}
 	if err := f.Write(datadir.PromiseFile, bootstrapCommitment{Format: datadir.Format, ClusterID: "X", Initiator: "a"}); err != nil {
 		t.Fatal(err)
@@ -140,11 +140,11 @@ func TestCommitment_FileLost(t *testing.T) {
 	}
 	lose()
 	if _, _, err = open(); err != nil {
-		t.Errorf("a member without its promise: %v", err)
+		t.Errorf("a member without its commitment: %v", err)
 	}
 }
 
-// Where the note can't be written no promise is given.
+// No commitment is made if the identity file cannot record it.
 func TestCommitment_IdentityNotWritable(t *testing.T) {
 	f := &datadir.Dir{Root: t.TempDir()}
 	ident, err := datadir.OpenIdentity(f, "", "k", false)
@@ -155,12 +155,12 @@ func TestCommitment_IdentityNotWritable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Mkdir(f.Path(datadir.IdentityFile+".tmp"), 0o700); err != nil { // in the way of the new file
+	if err := os.Mkdir(f.Path(datadir.IdentityFile+".tmp"), 0o700); err != nil { // blocks the new file
 		t.Fatal(err)
 	}
 	for range 2 {
 		if err := p.commit(bootstrapCommitment{ClusterID: "X", Initiator: "a", Members: []string{"a", "b"}}); err == nil {
-			t.Error("a promise was given that a start without its file would not miss")
+			t.Error("a commitment was made that the identity does not record")
 		}
 	}
 }

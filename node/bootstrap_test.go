@@ -16,9 +16,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// Five nodes that expect three found one cluster, whatever is cut and whoever
-// crashes meanwhile: a promise is given once, and two sets of three out of five
-// have a node in common.
+// Five nodes that expect three bootstrap exactly one cluster despite partitions and crashes:
+// each node commits once, and any two sets of three out of five share a node.
 func TestBootstrap_UnderFaults(t *testing.T) {
 	seeds := uint64(40)
 	if testing.Short() {
@@ -70,15 +69,14 @@ func TestBootstrap_UnderFaults(t *testing.T) {
 	}
 }
 
-// A node that has promised itself waits for its founder, and is free once that
-// one has given up.
+// A committed node waits for its initiator, and is released once the initiator gives up.
 func TestBootstrap_CommitmentHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 9, Edit: func(i int, cfg *node.Config) { cfg.ID = fmt.Sprintf("n%d", i) }})
 		c.WaitReady()
 		cluster := c.Node(0).ClusterID()
-		// A full stop in the middle of founding can't be told from this: the
-		// cluster ID is gone from two folders but their promise is not.
+		// This simulates a full stop during bootstrap: two data directories have a commitment
+		// but no cluster ID.
 		for i := range 3 {
 			c.Crash(i)
 		}
@@ -89,7 +87,7 @@ func TestBootstrap_CommitmentHolds(t *testing.T) {
 		time.Sleep(time.Minute)
 		for i := 1; i < 3; i++ {
 			if got := c.Node(i).ClusterID(); got != "" {
-				t.Errorf("node %d founded or joined cluster %s without its founder", i, got)
+				t.Errorf("node %d bootstrapped or joined cluster %s without its initiator", i, got)
 			}
 		}
 		c.Start(0)
@@ -102,9 +100,9 @@ func TestBootstrap_CommitmentHolds(t *testing.T) {
 	})
 }
 
-// The founder dies between the term and the entry of the first configuration,
-// which raft writes one after the other. Its log is empty then, and raft says that
-// there is state: it founds on once it is started again.
+// The initiator dies after raft has written the term of the first configuration but before it
+// writes the entry. The log is empty, yet raft reports existing state. The node completes the
+// bootstrap after a restart.
 func TestBootstrap_InitiatorDiesBeforeFirstEntry(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
@@ -125,7 +123,7 @@ func TestBootstrap_InitiatorDiesBeforeFirstEntry(t *testing.T) {
 						s.Step = func(step node.Failpoint) error {
 							select {
 							case <-died:
-								return nil // it has been started again
+								return nil // it has been restarted
 							default:
 							}
 							if step != node.StepLogWrite {
@@ -149,7 +147,8 @@ func TestBootstrap_InitiatorDiesBeforeFirstEntry(t *testing.T) {
 	}
 }
 
-// forget takes the cluster and the log from the folder of node i, but not its promise.
+// forget removes the cluster ID and the log from node i's data directory, but keeps its
+// commitment.
 func forget(t *testing.T, c *nodetest.Cluster, i int) {
 	t.Helper()
 	name := c.Dir(i) + "/promise.json"
@@ -163,10 +162,10 @@ func forget(t *testing.T, c *nodetest.Cluster, i int) {
 	}
 }
 
-// Starting and stopping leaves nothing behind: no goroutine, no file handle,
-// and no more than one session in the state.
+// Repeated starts and stops leak no goroutine or file descriptor, and leave at most one
+// session in the state.
 func TestScenario_RestartsLeakNothing(t *testing.T) {
-	t.Run("B-29_many_lives_leave_nothing", func(t *testing.T) {
+	t.Run("B-29_many_restarts_leak_nothing", func(t *testing.T) {
 		lives := 500
 		if testing.Short() {
 			lives = 50
@@ -186,7 +185,7 @@ func TestScenario_RestartsLeakNothing(t *testing.T) {
 					t.Fatal(err)
 				}
 				if life%25 == 24 {
-					c.Wipe(0) // what a start replays is not what is tested here
+					c.Wipe(0) // log replay is not under test
 				}
 				c.Start(0)
 			}
@@ -220,7 +219,7 @@ func openFiles(t *testing.T) int {
 	return len(list)
 }
 
-// Two hundred stops of a node of three, each within three seconds.
+// One node of three stops 200 times, each time within three seconds.
 func TestNode_ShutdownInTime(t *testing.T) {
 	stops := 200
 	if testing.Short() {
@@ -245,15 +244,15 @@ func TestNode_ShutdownInTime(t *testing.T) {
 	})
 }
 
-// A second node on a folder is refused by name, before and after Run; the
-// folder is free again once the first has ended.
+// A second node on the same data directory is refused, before and after Run is called. The
+// directory is free again once the first node has stopped.
 func TestDataDir_InUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 11})
 		c.WaitReady()
 		_, err := node.New(c.Config(0))
 		if !errors.Is(err, node.ErrDataDirInUse) {
-			t.Errorf("a second node on the folder: %v", err)
+			t.Errorf("a second node on the data directory: %v", err)
 		}
 		if err := c.Node(0).Run(t.Context()); !errors.Is(err, node.ErrAlreadyRun) {
 			t.Errorf("a second Run: %v", err)
@@ -266,8 +265,8 @@ func TestDataDir_InUse(t *testing.T) {
 	})
 }
 
-// A restart on the same machine proves that the former start is over: its
-// leases are free at once, not after their TTL.
+// A restart on the same machine proves that the previous process has exited, so its leases are
+// freed at once and not after the TTL.
 func TestNode_RestartFreesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 12})
@@ -287,7 +286,7 @@ func TestNode_RestartFreesAtOnce(t *testing.T) {
 	})
 }
 
-// A port that is taken and a name that does not resolve are waited for.
+// The node waits for a port that is in use and for a name that does not resolve.
 func TestNode_WaitsForPortAndName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 2, Seed: 13, Idle: true, Edit: func(i int, cfg *node.Config) {

@@ -28,7 +28,7 @@ func bubble(t *testing.T, name string, cfg nodetest.Config, f func(t *testing.T,
 	})
 }
 
-// TestScenario_Cluster holds faults that users of such systems have reported.
+// TestScenario_Cluster covers failures reported by users of similar systems.
 func TestScenario_Cluster(t *testing.T) {
 	bubble(t, "B-21_no_quorum_ends_in_time", nodetest.Config{Seed: 21}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
@@ -44,14 +44,14 @@ func TestScenario_Cluster(t *testing.T) {
 			t.Errorf("the call returned after %v", took)
 		}
 		if !errors.Is(err, fsm.ErrNoQuorum) && !errors.Is(err, fsm.ErrUncertain) {
-			t.Errorf("the call says %v", err)
+			t.Errorf("the call reports %v", err)
 		}
-		// Once it is known that nobody leads, nothing is uncertain about it.
+		// Once the node knows that there is no leader, the outcome is certain.
 		time.Sleep(2 * time.Second)
 		start = time.Now()
 		_, err = c.Node(0).Submit(c.Context(2*time.Second), &fsm.Acquire{Key: "k2", SessionId: session, Wait: true})
 		if took := time.Since(start); !errors.Is(err, fsm.ErrNoQuorum) || took > 2100*time.Millisecond {
-			t.Errorf("the second call says %v after %v", err, took)
+			t.Errorf("the second call reports %v after %v", err, took)
 		}
 		if c.Node(0).ReadyErr() == nil || c.Node(0).Status().Quorum.OK {
 			t.Error("without a quorum the node claims to be ready")
@@ -88,7 +88,7 @@ func TestScenario_Cluster(t *testing.T) {
 
 	bubble(t, "B-39_flips_with_a_slow_subscriber", nodetest.Config{Seed: 39}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
-		// The subscriber takes five seconds over each change.
+		// The subscriber takes five seconds for each change.
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		go func() {
@@ -115,8 +115,8 @@ func TestScenario_Cluster(t *testing.T) {
 		if soak.Enabled() && term < 150 {
 			t.Errorf("term %d after 200 flips", term)
 		}
-		// One set of duties, on the true leader: it expires what is dead, and
-		// nobody else records itself as leader of the term.
+		// Only the real leader runs the leader tasks: it expires dead sessions, and no other
+		// node records itself as leader of the term.
 		if got := c.Node(l).View().Cluster(); got.LeaderID != c.Node(l).ID() || got.LeaderTerm != term {
 			t.Errorf("the state names leader %s of term %d, it is %s of term %d", got.LeaderID, got.LeaderTerm, c.Node(l).ID(), term)
 		}
@@ -127,14 +127,14 @@ func TestScenario_Cluster(t *testing.T) {
 		acquire(t, c, l, "k")
 	})
 
-	bubble(t, "B-41_step_down_answers_in_time", nodetest.Config{Seed: 41}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "B-41_step_down_returns_in_time", nodetest.Config{Seed: 41}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		step := func(i int, to string, want error, what string) {
 			t.Helper()
 			start := time.Now()
 			err := c.Node(i).StepDown(context.Background(), to)
 			if took := time.Since(start); took > 2*time.Second {
-				t.Errorf("%s: answered after %v", what, took)
+				t.Errorf("%s: returned after %v", what, took)
 			}
 			if !errors.Is(err, want) {
 				t.Errorf("%s: %v, want %v", what, err, want)
@@ -145,7 +145,7 @@ func TestScenario_Cluster(t *testing.T) {
 		step((leader+1)%3, c.Node((leader+1)%3).ID(), nil, "asked of a follower, to itself")
 		c.Until(time.Second, "the named leader", func() bool { return c.Leader() == (leader+1)%3 })
 		leader = c.WaitLeader()
-		// To a node that can't catch up.
+		// Transfer to a node that cannot catch up.
 		lost := (leader + 1) % 3
 		c.Isolate(lost)
 		acquire(t, c, leader, "k")
@@ -156,7 +156,7 @@ func TestScenario_Cluster(t *testing.T) {
 			return l >= 0 && l != lost && c.Node(l).View().Cluster().LeaderTerm > before && c.Node(l).ReadyErr() == nil
 		})
 		acquire(t, c, c.Leader(), "k2")
-		// On a candidate.
+		// Call it on a candidate.
 		c.Isolate(c.Leader())
 		alone := 3 - lost - c.Leader()
 		time.Sleep(3 * time.Second)
@@ -185,14 +185,14 @@ func TestScenario_Cluster(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// Alone it has nothing but what it can replay, by which w is its own.
+		// Alone, the node has only its replayed state, in which it still holds w.
 		c.Isolate(a)
 		c.Start(a)
 		n := c.Node(a)
 		for range 20 {
 			time.Sleep(500 * time.Millisecond)
 			if err := n.ReadyErr(); !errors.Is(err, fsm.ErrNotReady) || n.Status().Ready {
-				t.Errorf("with nothing but its log the node says that it is ready: %v", err)
+				t.Errorf("with nothing but its log the node reports that it is ready: %v", err)
 			}
 			if n.Trusted(old.SessionID) > 0 {
 				t.Error("it trusts a session of its former start")
@@ -205,7 +205,7 @@ func TestScenario_Cluster(t *testing.T) {
 			t.Error("it has a session")
 		}
 		if _, _, err := n.Read(c.Context(time.Second), node.Linearizable); err == nil {
-			t.Error("a read was answered")
+			t.Error("a read was served")
 		}
 		c.Rejoin(a)
 		for n.ReadyErr() != nil {
@@ -220,14 +220,14 @@ func TestScenario_Cluster(t *testing.T) {
 		c.Converge()
 	})
 
-	bubble(t, "B-65_a_command_whose_leader_died_before_the_answer", nodetest.Config{Seed: 65}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "B-65_a_command_whose_leader_died_before_responding", nodetest.Config{Seed: 65}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		leader := c.WaitLeader()
 		a, other := (leader+1)%3, (leader+2)%3
 		create := &fsm.CreateWorker{WorkerId: "w" + strings.Repeat("a", 26), Name: "r1", Runtime: "exec", Source: "./r1"}
 		key := node.WithIdempotency("r1", bytes.Repeat([]byte{1}, 32))
 		acquire(t, c, a, "k")
-		// No answer reaches a, and the other one acknowledges the entry.
+		// No response reaches a, and the other follower acknowledges the entry.
 		c.Net.CutOneWay(c.Host(leader), c.Host(a))
 		type answer struct {
 			res *fsm.Result
@@ -241,7 +241,7 @@ func TestScenario_Cluster(t *testing.T) {
 		c.Until(2*time.Second, "the commit", func() bool { return c.Node(other).View().WorkerCount() == 1 })
 		select {
 		case got := <-answered:
-			t.Fatalf("answered already: %+v", got)
+			t.Fatalf("returned already: %+v", got)
 		default:
 		}
 		c.Crash(leader)
@@ -277,7 +277,7 @@ func TestScenario_Cluster(t *testing.T) {
 		out := (leader + 1) % 3
 		old := c.Node(out).ID()
 		c.Crash(out)
-		// Another node comes up at its address, so it is taken for gone.
+		// Another node starts at its address, so it is considered gone.
 		dir := c.Dir(out)
 		moveAside(t, dir)
 		time.Sleep(2 * time.Second)
@@ -325,7 +325,7 @@ func TestScenario_Cluster(t *testing.T) {
 		b, d := (a+1)%3, (a+2)%3
 		c.Crash(d)
 		acquire(t, c, a, "k")
-		// A hears nothing any more, B still hears A.
+		// A receives nothing any more, but B still receives from A.
 		c.Net.CutOneWay(c.Host(b), c.Host(a))
 		time.Sleep(3 * time.Second)
 		c.Net.HealOneWay(c.Host(b), c.Host(a))
@@ -387,7 +387,7 @@ func TestScenario_Cluster(t *testing.T) {
 	})
 }
 
-// A follower's copy has what was committed within a round trip, not after the
+// A follower's replica has a committed entry within one round trip, without waiting for raft's
 // commit timeout.
 func TestNode_FollowerLearnsCommitInOneRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -420,7 +420,8 @@ func TestNode_FollowerLearnsCommitInOneRoundTrip(t *testing.T) {
 	})
 }
 
-// A failing term or vote stops the node, not the process; the others go on.
+// A failed write of the term or vote stops the node but not the process. The other nodes
+// continue.
 func TestNode_StorageFails(t *testing.T) {
 	for _, what := range []string{"stable", "log"} {
 		t.Run(what, func(t *testing.T) {
@@ -466,7 +467,7 @@ func TestNode_StorageFails(t *testing.T) {
 					t.Errorf("Run returned %v", err)
 				}
 				if err := c.Node(victim).Healthy(); !errors.Is(err, node.ErrStorage) {
-					t.Errorf("Healthy says %v", err)
+					t.Errorf("Healthy reports %v", err)
 				}
 				c.Until(5*time.Second, "a leader among the others", func() bool {
 					l := c.Leader()

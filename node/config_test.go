@@ -29,7 +29,7 @@ func TestTiming_ErrorsNameTheField(t *testing.T) {
 		if err := timing.Validate(); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s = -1: %v", name, err)
 		}
-		// Zero is the default here, and a sound one.
+		// Zero selects the default, which is valid.
 		timing = node.Timing{}
 		set(&timing, 0)
 		if err := timing.Validate(); err != nil {
@@ -41,7 +41,7 @@ func TestTiming_ErrorsNameTheField(t *testing.T) {
 func TestTiming_DurationsMustFitTogether(t *testing.T) {
 	for _, c := range []struct {
 		timing  node.Timing
-		wantErr string // "" = sound
+		wantErr string // "" = valid
 	}{
 		{node.Timing{}, ""},
 		{node.Timing{RenewInterval: 10 * time.Second}, "RenewInterval is 10s: it must be shorter than SessionTTL (10s)"},
@@ -76,11 +76,11 @@ func TestNew_ReportsAllConfigErrors(t *testing.T) {
 	}
 	for _, part := range []string{"Voters is 2", "Margin is -1ns", `Bind: "nowhere" is not host:port`} {
 		if !strings.Contains(err.Error(), part) {
-			t.Errorf("the error does not say %q: %v", part, err)
+			t.Errorf("the error does not contain %q: %v", part, err)
 		}
 	}
 	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a refused configuration left a folder: %v", err)
+		t.Errorf("a refused configuration left a data directory: %v", err)
 	}
 }
 
@@ -105,10 +105,10 @@ func TestConfig_Validate(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		edit    func(*node.Config)
-		wantErr string // "" = sound
+		wantErr string // "" = valid
 	}{
 		{"the default", func(*node.Config) {}, ""},
-		{"no folder", func(c *node.Config) { c.DataDir = "" }, "DataDir is empty"},
+		{"no data directory", func(c *node.Config) { c.DataDir = "" }, "DataDir is empty"},
 		{"ID with a slash", func(c *node.Config) { c.ID = "a/b" }, "ID:"},
 		{"even voters", func(c *node.Config) { c.Voters = 4 }, "1, 3, 5 or 7"},
 		{"negative expectation", func(c *node.Config) { c.BootstrapExpect = -1 }, "BootstrapExpect is -1"},
@@ -118,8 +118,8 @@ func TestConfig_Validate(t *testing.T) {
 		{"join with a bad port", func(c *node.Config) { c.Join = []string{"db.example:port"} }, "not a port"},
 		{"open and unsecured", func(c *node.Config) { c.Bind = "10.1.2.3:7400" }, "set TLS and GossipKey"},
 		{"open and half secured", func(c *node.Config) { c.Bind, c.GossipKey = "10.1.2.3:7400", key }, "set TLS and GossipKey"},
-		{"open and said so", func(c *node.Config) { c.Bind, c.Insecure = "10.1.2.3:7400", true }, ""},
-		{"unspecified to be told", func(c *node.Config) { c.Advertise = "0.0.0.0:7400" }, "peers need an address"},
+		{"open with Insecure", func(c *node.Config) { c.Bind, c.Insecure = "10.1.2.3:7400", true }, ""},
+		{"unspecified advertised address", func(c *node.Config) { c.Advertise = "0.0.0.0:7400" }, "peers need an address"},
 		{"short key", func(c *node.Config) { c.GossipKey = key[:5] }, "GossipKey has 5 bytes"},
 		{"long label", func(c *node.Config) { c.Labels = map[string]string{"k": strings.Repeat("v", 1025)} }, "Labels"},
 	} {

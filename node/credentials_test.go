@@ -17,7 +17,7 @@ import (
 
 func newKeyLine() string { return transport.EncodeGossipKey(transport.NewGossipKey()) + "\n" }
 
-// Each step of a rotation reaches one node at a time. Gossip must keep hearing every member.
+// Each step of a rotation reaches one node at a time. Gossip must keep every member alive.
 func TestCredentials_Rotation(t *testing.T) {
 	for name, load := range map[string]func(*node.Config, string) error{
 		"secret": func(c *node.Config, path string) (err error) { c.Secret, err = transport.LoadSecret(path); return err },
@@ -84,7 +84,7 @@ func TestCredentials_Rotation(t *testing.T) {
 	}
 }
 
-// Replicas with a wrong secret neither join nor start a second cluster, and say why.
+// Replicas with a wrong secret neither join nor start a second cluster, and report why.
 func TestCredentials_WrongSecret(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		right, wrong, path := newKeyLine(), newKeyLine(), filepath.Join(t.TempDir(), "secret")
@@ -108,7 +108,7 @@ func TestCredentials_WrongSecret(t *testing.T) {
 		time.Sleep(time.Minute)
 		for _, i := range surge {
 			if id, err := c.Node(i).ClusterID(), c.Node(i).ReadyErr(); id != "" || err == nil || !strings.Contains(err.Error(), "wrong secret") {
-				t.Fatalf("node %d is in cluster %q and says %v", i, id, err)
+				t.Fatalf("node %d is in cluster %q and reports %v", i, id, err)
 			}
 		}
 		if got := len(c.Node(0).Members()); got != 3 {

@@ -15,8 +15,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// A copy in the place of the original is refused. Said to be moved, it starts and
-// proves nothing: the former session runs out by itself.
+// A copy in place of the original is refused. With Moved it starts, but the start is no proof
+// that the original has exited, so the previous session must expire.
 func TestDataDirCopy_NeedsMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		moved := false
@@ -35,7 +35,7 @@ func TestDataDirCopy_NeedsMoved(t *testing.T) {
 		c.Start(victim)
 		time.Sleep(3 * time.Second)
 		if holderOf(c, other, "k") != victim {
-			t.Error("a start on a moved folder closed the former session")
+			t.Error("a start on a moved data directory closed the former session")
 		}
 		c.Until(12*time.Second, "the lease to run out", func() bool { return holderOf(c, other, "k") < 0 })
 		c.WaitReady()
@@ -45,9 +45,9 @@ func TestDataDirCopy_NeedsMoved(t *testing.T) {
 	})
 }
 
-// A copy that starts while the original is unreachable is kept out while it has
-// the same boot number, and shuts the original out once it has a larger one.
-// Who is out says why.
+// A copy that starts while the original is unreachable is refused while it has the same boot
+// number, and locks the original out once it has a higher one. The refused process reports
+// why.
 func TestDataDirCopy_ConflictsWithOriginal(t *testing.T) {
 	for name, leads := range map[string]bool{"leader": true, "follower": false} {
 		t.Run(name, func(t *testing.T) {
@@ -71,13 +71,13 @@ func TestDataDirCopy_ConflictsWithOriginal(t *testing.T) {
 				c.WaitReady()
 				says := func(i int, want string) {
 					t.Helper()
-					c.Until(30*time.Second, "node to say: "+want, func() bool { return strings.Contains(c.Node(i).Status().ReadyReason, want) })
+					c.Until(30*time.Second, "node to report: "+want, func() bool { return strings.Contains(c.Node(i).Status().ReadyReason, want) })
 					if got := errdetail.ReasonOf(c.Node(i).ReadyErr()); got != errdetail.IDConflict {
 						t.Errorf("reason is %q, want id_conflict", got)
 					}
 					synctest.Wait() // for the log
 					if len(log.with(strings.TrimPrefix(want, "no leader is known: "))) == 0 {
-						t.Errorf("the log does not say %q", want)
+						t.Errorf("the log does not contain %q", want)
 					}
 				}
 
@@ -101,16 +101,16 @@ func TestDataDirCopy_ConflictsWithOriginal(t *testing.T) {
 				c.WaitReady(copied)
 				time.Sleep(time.Minute)
 				if got := len(log.with(`msg="another process has this node's ID"`)); got > 4 {
-					t.Errorf("the log says %d times that there is another process; each of the two knows of two lives of the other", got)
+					t.Errorf("the log reports %d times that there is another process; each of the two knows of two starts of the other", got)
 				}
 			})
 		})
 	}
 }
 
-// A namesake of another cluster is no copy of anything: the refusals say that the
-// clusters differ, and nobody is told to remove a folder. One that has no cluster
-// yet learns that its ID is taken.
+// A node with the same ID in another cluster is not a copy: the refusals report that the
+// clusters differ, and no message advises removing a data directory. A node that has no
+// cluster yet learns that its ID is taken.
 func TestDuplicateID_InAnotherCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := &logBuffer{}
@@ -128,15 +128,15 @@ func TestDuplicateID_InAnotherCluster(t *testing.T) {
 		c.Restart(1)
 		c.Until(nodetest.DefaultWait, "the clusters to refuse each other", func() bool { return len(log.with(`refusal="other cluster"`)) > 1 })
 		c.WaitReady(0, 1)
-		if lines := append(log.with("another process has this node's ID"), log.with("folder")...); len(lines) > 0 {
-			t.Errorf("told of a copy: %q", lines)
+		if lines := append(log.with("another process has this node's ID"), log.with("data director")...); len(lines) > 0 {
+			t.Errorf("a copy was reported: %q", lines)
 		}
 
 		expect = 0
 		c.Start(2)
 		wantDuplicate(t, c, 2, 0)
 		if lines := append(log.with("copy"), log.with("remove both")...); len(lines) > 0 {
-			t.Errorf("told of a copy: %q", lines)
+			t.Errorf("a copy was reported: %q", lines)
 		}
 	})
 }

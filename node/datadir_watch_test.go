@@ -12,27 +12,27 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// A data folder that goes away under a running node ends it, and Run says so:
-// open files go on taking what would not be there at the next start.
+// A node stops, and Run reports why, if its data directory disappears. Otherwise its open
+// files would keep accepting writes that are lost at the next start.
 func TestDataDir_RemovedUnderRunningNode(t *testing.T) {
 	for name, tc := range map[string]struct {
 		harm func(t *testing.T, dir string)
 		want string
 	}{
-		"removed": {func(t *testing.T, dir string) { must(t, os.RemoveAll(dir)) }, "was removed, or moved away, under the running node"},
-		"moved":   {func(t *testing.T, dir string) { must(t, os.Rename(dir, dir+".aside")) }, "was removed, or moved away, under the running node"},
+		"removed": {func(t *testing.T, dir string) { must(t, os.RemoveAll(dir)) }, "was removed or moved while the node was running"},
+		"moved":   {func(t *testing.T, dir string) { must(t, os.Rename(dir, dir+".aside")) }, "was removed or moved while the node was running"},
 		"replaced": {func(t *testing.T, dir string) {
 			must(t, os.Rename(dir, dir+".aside"))
 			must(t, os.MkdirAll(dir, 0o700))
 			must(t, os.WriteFile(dir+"/lock", nil, 0o600))
-		}, "was replaced by another under the running node"},
+		}, "was replaced while the node was running"},
 		"unwritable": {func(t *testing.T, dir string) {
 			if os.Geteuid() == 0 {
 				t.Skip("root may write anywhere")
 			}
 			must(t, os.Chmod(dir, 0o500))
 			t.Cleanup(func() { _ = os.Chmod(dir, 0o700) })
-		}, "can't be written to"},
+		}, "is not writable"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

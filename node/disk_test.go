@@ -55,7 +55,7 @@ func (c *diskCluster) write(i int, limit time.Duration) error {
 	return err
 }
 
-// hold acquires a lease on node i and returns a check that it was never in doubt.
+// hold acquires a lease on node i and returns a check that it stayed valid.
 func (c *diskCluster) hold(i int) (stillHeld func()) {
 	acquire(c.t, c.Cluster, i, fmt.Sprint("k", i))
 	session, err := c.Node(i).Session(c.Context(time.Second))
@@ -151,7 +151,7 @@ func oneNodeCannotWrite(cause string) func(*testing.T) {
 	}
 }
 
-// If nobody could take over, the leader stays and renews leases.
+// If no other node could take over, the leader stays and renews leases.
 func TestDisk_NoNodeCanWrite(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		for cause, inject := range diskFaults {

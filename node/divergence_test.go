@@ -17,8 +17,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// newCorrupting returns a cluster in which the node at offset from the leader
-// applies "wrong" where an entry says "right".
+// newCorrupting returns a cluster in which the node at offset from the leader applies "wrong"
+// where an entry contains "right".
 func newCorrupting(t *testing.T, offset int) (c *nodetest.Cluster, victim int) {
 	var corrupt [3]atomic.Bool
 	c = nodetest.New(t, nodetest.Config{Unchecked: true, Seams: func(i int, s *node.TestHooks) {

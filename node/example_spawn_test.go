@@ -12,8 +12,8 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// The work is a program in any language: it runs on one node only, and does not
-// outlive its lease, nor this process. guard.Main comes first in main.
+// The work can be a program in any language. It runs on one node only, and outlives neither
+// its lease nor this process. Call guard.Main at the start of main.
 func ExampleNode_Spawn() {
 	dir, err := os.MkdirTemp("", "example")
 	if err != nil {
@@ -39,9 +39,9 @@ func ExampleNode_Spawn() {
 		if err != nil {
 			return err
 		}
-		// TERM when the lease must be given up, KILL a second later.
+		// Send SIGTERM when the lease must be released, and SIGKILL a second later.
 		defer context.AfterFunc(ctx, func() { _ = p.Stop(0) })()
-		status, err := p.Wait(context.WithoutCancel(ctx)) // all that it started is gone
+		status, err := p.Wait(context.WithoutCancel(ctx)) // returns once all its descendants have exited
 		fmt.Println(status)
 		return err
 	}, func(c *coord.RunnerConfig) { c.Restart = coord.RestartOnFailure })

@@ -10,8 +10,8 @@ import (
 	"github.com/miwnode/miwnode/transport/memnet"
 )
 
-// A service embeds one node per instance. Here three of them share a process
-// and a network in memory; a real one leaves Network out.
+// A service embeds one node per instance. Here three nodes share a process and an in-memory
+// network; a real service leaves Network unset.
 func Example() {
 	dir, err := os.MkdirTemp("", "example")
 	if err != nil {
@@ -33,7 +33,7 @@ func Example() {
 			Bind:            host.IP() + ":7400",
 			Join:            []string{"a:7400", "b:7400", "c:7400"},
 			BootstrapExpect: 3,
-			Insecure:        true, // the network ends at this process
+			Insecure:        true, // the network exists only in this process
 			Network:         host,
 		})
 		if err != nil {
@@ -44,7 +44,7 @@ func Example() {
 		go func() { ended <- n.Run(ctx) }()
 	}
 
-	// Everything hangs on the node's session, which one keep-alive renews.
+	// All of a node's leases belong to its session, so one keep-alive renews them all.
 	session, err := nodes[0].Session(ctx)
 	if err != nil {
 		fmt.Println(err)
@@ -57,16 +57,16 @@ func Example() {
 	}
 	fmt.Println("granted:", fsm.ResultErr(result) == nil)
 
-	// Every node answers from its own copy; linearizable if asked.
+	// Every node serves reads from its own replica, linearizably on request.
 	view, _, err := nodes[1].Read(ctx, node.Linearizable)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
 	lease, _ := view.Lease("mailer")
-	fmt.Println("b knows:", lease.Who.NodeID == "a", lease.Token == result.Token)
+	fmt.Println("b sees the lease:", lease.Who.NodeID == "a", lease.Token == result.Token)
 
-	// Cancel is a graceful leave.
+	// Cancelling the context shuts the nodes down gracefully.
 	cancel()
 	for range nodes {
 		fmt.Println("ended:", <-ended)
@@ -75,7 +75,7 @@ func Example() {
 
 	// Output:
 	// granted: true
-	// b knows: true true
+	// b sees the lease: true true
 	// ended: <nil>
 	// ended: <nil>
 	// ended: <nil>

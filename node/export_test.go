@@ -12,19 +12,19 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// ApplyRaw puts bytes into the log as the leader, as a node of another version might.
+// ApplyRaw appends data to the log on the leader, as a node of another version might.
 func (n *Node) ApplyRaw(ctx context.Context, data []byte) error {
 	_, err := n.raft.Apply(ctx, data)
 	return err
 }
 
-// RestartRaft has raft restarted in the process, and waits for it.
+// RestartRaft restarts raft within the process and waits for it.
 func (n *Node) RestartRaft(why string) error { return n.raft.Restart(why) }
 
-// RequestRaftRestart has the leader's loop restart raft.
+// RequestRaftRestart makes the leadership loop restart raft.
 func (n *Node) RequestRaftRestart(why string) { n.raft.RequestRestart(why) }
 
-// ReadArtifactAs has the node answer a call for a chunk by whoever peer is.
+// ReadArtifactAs serves a request for a chunk as if it came from peer.
 func (n *Node) ReadArtifactAs(ctx context.Context, peer transport.Identity, q *nodepb.ReadArtifactRequest) (*nodepb.ReadArtifactReply, error) {
 	body, err := proto.Marshal(q)
 	if err != nil {
@@ -38,7 +38,7 @@ func (n *Node) ReadArtifactAs(ctx context.Context, peer transport.Identity, q *n
 	return reply, proto.Unmarshal(answer, reply)
 }
 
-// AdmitFresh has the leader answer a request to join of a node that says it has no log.
+// AdmitFresh serves, on the leader, a join request in which joiner claims to have no log.
 func (n *Node) AdmitFresh(ctx context.Context, joiner *Node) error {
 	q := joiner.members.joinRequest()
 	q.Fresh = true
@@ -46,15 +46,16 @@ func (n *Node) AdmitFresh(ctx context.Context, joiner *Node) error {
 	return err
 }
 
-// GossipChanged wakes whoever waits for news of the members.
+// GossipChanged wakes the goroutines that wait for membership changes.
 func (n *Node) GossipChanged() { n.members.changes.Send() }
 
-// Demote has the leader demote a member, whatever the voter rules say.
+// Demote makes the leader demote a member, regardless of the voter rules.
 func (n *Node) Demote(ctx context.Context, id string) error {
 	return n.raft.Change(ctx, voters.Change{ID: id, Kind: fsm.MemberDemoted})
 }
 
-// InterruptedBy returns options under which a step is not taken if stop returns an error.
+// InterruptedBy returns options that call stop before each step, and abort if it returns an
+// error.
 func (o RecoverOptions) InterruptedBy(stop func() error) RecoverOptions {
 	o.beforeStep = stop
 	return o

@@ -20,11 +20,13 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// soon is what a hand-over by proof may take on a machine that is busy with other things. The session's TTL is three times that.
+// soon is how long a handover after a proven crash may take on a busy machine. The session TTL
+// is three times as long.
 const soon = 10 * time.Second
 
-// A program that embeds a node and calls guard.Main is killed: its successor runs within milliseconds, or an election if it led.
-// What the guard says then has the level and the format of the program's log.
+// When a program that embeds a node and calls guard.Main is killed, its successor runs within
+// milliseconds, or after an election if it was the leader. The guard then logs with the
+// program's level and format.
 func TestProcess_Crash(t *testing.T) {
 	all := startPrograms(t, func(s *settings) {
 		s.LogLevel = map[string]string{"n1": "error", "n2": "info", "n3": "info"}[s.ID]
@@ -58,7 +60,7 @@ func TestProcess_Crash(t *testing.T) {
 	leader.awaitGuardLog()
 }
 
-// took prints a gap and holds it against soon.
+// checkTakeover logs the gap before the successor ran, and checks it against soon.
 func checkTakeover(t *testing.T, what string, died time.Duration, next report) {
 	t.Helper()
 	gap := next.At - died
@@ -68,7 +70,8 @@ func checkTakeover(t *testing.T, what string, died time.Duration, next report) {
 	}
 }
 
-// awaitGuardLog holds what the guard of a dead program has written against the program's level and format.
+// awaitGuardLog checks that the guard of a dead program logged with the program's level and
+// format.
 func (p *program) awaitGuardLog() {
 	p.t.Helper()
 	spoke := `msg="guard: owner died`
@@ -81,7 +84,8 @@ func (p *program) awaitGuardLog() {
 	}
 }
 
-// Program and guard are killed together: the restart on the same folder proves the death, with nothing left to wait for.
+// The program and its guard are killed together. A restart on the same data directory proves
+// that they have exited, so there is no wait for the TTL.
 func TestProcess_CrashWithGuard(t *testing.T) {
 	all := startPrograms(t, nil)
 	holder, next := all[0], all[2]
@@ -102,7 +106,7 @@ func TestProcess_CrashWithGuard(t *testing.T) {
 	again.awaitReport("ready")
 }
 
-// A graceful leave hands over and leaves no guard behind.
+// A graceful shutdown hands the work over and leaves no guard behind.
 func TestProcess_Leave(t *testing.T) {
 	all := startPrograms(t, nil)
 	holder, next := all[0], all[1]
@@ -126,8 +130,8 @@ func TestProcess_Leave(t *testing.T) {
 	}
 }
 
-// The work is a command, spawned in the first moment of the first grant. It dies with its program, before anybody is granted the
-// lease.
+// The work is a command, spawned immediately after the first grant. It dies with its program,
+// before the lease is granted again.
 func TestProcess_Command(t *testing.T) {
 	all := startPrograms(t, func(s *settings) { s.Command = true })
 	holder, next := all[0], all[1]
@@ -139,7 +143,8 @@ func TestProcess_Command(t *testing.T) {
 	checkTakeover(t, "program with a command killed", died, next.awaitReport("began"))
 }
 
-// A program that never called guard.Main works. It says what that costs, and refuses commands.
+// A program that never called guard.Main works, but logs the consequences and refuses
+// commands.
 func TestProcess_Unguarded(t *testing.T) {
 	s := settings{ID: "n1", Dir: t.TempDir(), Bind: "127.0.0.1:0", TTL: 10 * time.Second, Lock: filepath.Join(t.TempDir(), "observer")}
 	p := startProgram(t, unguardedRole, s)
@@ -163,7 +168,7 @@ func TestProcess_Unguarded(t *testing.T) {
 	}
 }
 
-// Several nodes in one process have a guard each.
+// Each of several nodes in one process has its own guard.
 func TestNode_Guards(t *testing.T) {
 	dir := t.TempDir()
 	binds := freePorts(t, 2)
@@ -180,7 +185,7 @@ func TestNode_Guards(t *testing.T) {
 	}
 	limit, stop := context.WithTimeout(t.Context(), programPatience)
 	defer stop()
-	// Asked for before there is a guard, let alone a session.
+	// Call Spawn before there is a guard or a session.
 	spawned := make(chan error, len(nodes))
 	for _, n := range nodes {
 		wg.Go(func() {
@@ -218,7 +223,7 @@ func TestNode_Guards(t *testing.T) {
 		t.Errorf("a node that has left spawns: %v", err)
 	}
 
-	// Made anew on the same folders, in the same process.
+	// Create new nodes on the same data directories, in the same process.
 	again, leave := context.WithCancel(t.Context())
 	for i, bind := range binds {
 		n, err := node.New(node.Config{DataDir: filepath.Join(dir, fmt.Sprint(i)), Bind: bind, Join: binds})
@@ -244,13 +249,13 @@ func TestNode_Guards(t *testing.T) {
 	wg.Wait()
 }
 
-// awaitWaiter waits until the program's instance stands in the queue of the work.
+// awaitWaiter waits until the program's instance is queued for the work.
 func awaitWaiter(t *testing.T, p *program) {
 	t.Helper()
 	p.awaitReport("queued")
 }
 
-// residentMemory is a line of the process's status.
+// residentMemory returns the resident memory from the process's status file.
 func residentMemory(t *testing.T, pid int) string {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))

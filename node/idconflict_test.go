@@ -160,7 +160,7 @@ func TestDuplicateID_BeforeBootstrap(t *testing.T) {
 // The duplicate is accepted while the original is down. Its higher boot number
 // must not count once it is gone.
 func TestDuplicateID_GoneBeforeBootstrap(t *testing.T) {
-	for name, met := range map[string]int{"founder met it": 0, "other node met it": 2} {
+	for name, met := range map[string]int{"initiator met it": 0, "other node met it": 2} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := bootstrapping(t, [4][]int{{1}, {0}, {0}, {met}})

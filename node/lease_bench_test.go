@@ -14,7 +14,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// benchNodes are n ready nodes on loopback and on disk, and their sessions.
+// benchNodes returns n ready nodes, on loopback and a real disk, and their sessions.
 func benchNodes(b *testing.B, n int) (nodes []*node.Node, sessions []string) {
 	b.Helper()
 	var addrs []string
@@ -26,7 +26,7 @@ func benchNodes(b *testing.B, n int) (nodes []*node.Node, sessions []string) {
 		addrs = append(addrs, l.Addr().String())
 		l.Close()
 	}
-	dir := b.TempDir() // before the clean-up below: it is removed last
+	dir := b.TempDir() // registered before the cleanup below, so it is removed last
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	b.Cleanup(func() { cancel(); running.Wait() })
@@ -53,7 +53,7 @@ func benchNodes(b *testing.B, n int) (nodes []*node.Node, sessions []string) {
 	return nodes, sessions
 }
 
-// share runs b.N turns of one over callers goroutines.
+// share distributes b.N calls of one over callers goroutines.
 func share(b *testing.B, callers int, one func(caller, turn int) error) {
 	b.Helper()
 	var turns atomic.Int64
@@ -78,8 +78,8 @@ func share(b *testing.B, callers int, one func(caller, turn int) error) {
 	b.StopTimer()
 }
 
-// BenchmarkPairs acquires and releases distinct keys, each caller through its
-// own node; one turn is two commands.
+// BenchmarkPairs acquires and releases distinct keys, each caller through its own node. One
+// iteration is two commands.
 func BenchmarkPairs(b *testing.B) {
 	for _, callers := range []int{1, 128} {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
@@ -108,8 +108,8 @@ func BenchmarkPairs(b *testing.B) {
 	}
 }
 
-// BenchmarkRenewals has 128 keep-alives of clients' sessions in flight, each
-// proved, through a follower and through the leader.
+// BenchmarkRenewals keeps 128 keep-alives of client sessions in flight, each with a quorum
+// check, through a follower and through the leader.
 func BenchmarkRenewals(b *testing.B) {
 	nodes, _ := benchNodes(b, 3)
 	ctx := context.Background()
@@ -137,7 +137,7 @@ func BenchmarkRenewals(b *testing.B) {
 	}
 }
 
-// BenchmarkTrusted is what a lease's Valid costs.
+// BenchmarkTrusted measures the cost of a lease's Valid method.
 func BenchmarkTrusted(b *testing.B) {
 	nodes, sessions := benchNodes(b, 1)
 	b.ReportAllocs()

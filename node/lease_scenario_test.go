@@ -16,14 +16,14 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// benchTiming: T 6 s, renewal 1 s, margin 1 s, stop budget 1 s; an election takes
-// two seconds at most.
+// benchTiming has a TTL of 6 s, and a renewal interval, margin and stop budget of 1 s each. An
+// election takes at most two seconds.
 var benchTiming = node.Timing{
 	SessionTTL: 6 * time.Second, RenewInterval: time.Second, Margin: time.Second, StopBudget: time.Second,
 	RaftTimeout: 300 * time.Millisecond,
 }
 
-// observer is the one that all runs of a key report to.
+// observer records all runs of a key.
 type observer struct {
 	t  *testing.T
 	mu sync.Mutex
@@ -31,7 +31,7 @@ type observer struct {
 	running int
 	token   uint64 // of the newest run
 	runs    []runSpan
-	losses  map[int]int // by node: how often it was told to stop
+	losses  map[int]int // by node: how often it was asked to stop
 }
 
 // runSpan is one run.
@@ -72,9 +72,8 @@ func (o *observer) now() (running int, runs []runSpan) {
 	return o.running, append([]runSpan{}, o.runs...)
 }
 
-// work is what a runner does: it holds the key on node i again and again, runs
-// while it is trusted, stops when it is told to after as long as stopTime, and
-// gives the key up in order.
+// work imitates a runner. It repeatedly acquires the key on node i, runs while the session is
+// valid, takes stopTime to stop when asked, and then releases the key.
 func work(ctx context.Context, c *nodetest.Cluster, i int, key string, o *observer, stopTime time.Duration) {
 	n := c.Node(i)
 	holder := fmt.Sprintf("worker-%d", i)
@@ -158,12 +157,11 @@ func runsOn(o *observer, node int) func() bool {
 	return func() bool { running, _ := o.now(); return running == node }
 }
 
-// TestScenario_Leases holds faults of leases that users of such systems have
-// reported.
+// TestScenario_Leases covers lease failures reported by users of similar systems.
 func TestScenario_Leases(t *testing.T) {
 	cfg := func(seed uint64) nodetest.Config { return nodetest.Config{Seed: seed, Timing: benchTiming} }
 
-	bubble(t, "B-01_loser_is_told_and_successor_waits", cfg(1), func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "B-01_loser_is_notified_and_successor_waits", cfg(1), func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		leader := c.WaitLeader()
 		a, b := (leader+1)%3, (leader+2)%3
@@ -191,7 +189,7 @@ func TestScenario_Leases(t *testing.T) {
 		if took := runs[1].start.Sub(cut); took > 6500*time.Millisecond {
 			t.Errorf("b started %v after the cut, want T and a commit", took)
 		}
-		// A's late release does not hit b's grant.
+		// A's late release does not affect b's grant.
 		r, err := c.Node(a).Submit(c.Context(10*time.Second), &fsm.Release{Key: "w", Token: old.Token, SessionId: old.SessionID})
 		if code := fsm.Code(r.GetCode()); err != nil || code != fsm.CodeStaleToken && code != fsm.CodeSessionExpired {
 			t.Errorf("late release: %v, %v; want stale_token or session_expired", code, err)
@@ -202,7 +200,7 @@ func TestScenario_Leases(t *testing.T) {
 			t.Errorf("node %d runs, want b", running)
 		}
 		if n := o.losses[a]; n != 1 {
-			t.Errorf("a was told of its loss %d times, want once", n)
+			t.Errorf("a was notified of its loss %d times, want once", n)
 		}
 	})
 
@@ -272,7 +270,8 @@ func TestScenario_Leases(t *testing.T) {
 		}
 		c.Until(10*time.Second, "the session to expire", func() bool {
 			_, live := c.Node(leader).View().Session(session)
-			// Session and place go in one entry: no view has one without the other.
+			// One entry removes the session and its place in the queue: no view has one
+			// without the other.
 			if v := c.Node(leader).View(); !live && v.WaiterCount("k") != 0 {
 				t.Fatal("the queue outlived the session")
 			}
@@ -309,7 +308,7 @@ func TestScenario_Leases(t *testing.T) {
 		if reason != fsm.EndRestarted {
 			t.Errorf("the grant ended as %v, want restarted", reason)
 		}
-		// A wiped folder proves nothing: the session runs out its TTL.
+		// A start on a wiped data directory proves nothing, so the session must expire.
 		c.WaitReady()
 		acquire(t, c, a, "k2")
 		old, _ = c.Node(a).View().Lease("k2")
@@ -380,7 +379,7 @@ func TestScenario_Leases(t *testing.T) {
 		if got, want := sleeps(c, leader)[0], (slept{"k", l.Token, c.Node(a).InstanceID(), "slept 30 s"}); got != want {
 			t.Errorf("the ledger has %+v, want %+v", got, want)
 		}
-		// A leader that sleeps loses nobody's lease.
+		// No lease is lost when the leader's host is suspended.
 		other := (leader + 2) % 3
 		acquire(t, c, other, "k2")
 		c.Clock(c.WaitLeader()).Suspend(30 * time.Second)
@@ -394,7 +393,7 @@ func TestScenario_Leases(t *testing.T) {
 	})
 }
 
-// slept is a sleep as the ledger has it.
+// slept is a host suspend as the ledger records it.
 type slept struct {
 	key      string
 	token    uint64

@@ -15,8 +15,7 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// TestLease_GrantRenewalAndLoss shows the rows of the parity checklist that are the
-// node's: who gets a lease, who keeps it, who loses it.
+// TestLease_GrantRenewalAndLoss checks which node gets a lease, keeps it and loses it.
 func TestLease_GrantRenewalAndLoss(t *testing.T) {
 	cfg := nodetest.Config{Seed: 11, Timing: benchTiming}
 	submit := func(t *testing.T, n *node.Node, op fsm.Op) *fsm.Result {
@@ -174,7 +173,7 @@ func TestLease_GrantRenewalAndLoss(t *testing.T) {
 	bubble(t, "work_stops_before_the_lease_can_pass_on", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		o := newObserver(t)
-		workers(t, c, "w", o, time.Hour, 0, 1, 2) // work that stops only when it is made to
+		workers(t, c, "w", o, time.Hour, 0, 1, 2) // work that stops only when forced to
 		for round := range 6 {
 			running := -1
 			c.Until(30*time.Second, "a run", func() bool { running, _ = o.now(); return running >= 0 })
@@ -218,7 +217,7 @@ func TestLease_GrantRenewalAndLoss(t *testing.T) {
 		o := newObserver(t)
 		workers(t, c, "w", o, 0, a)
 		c.Until(10*time.Second, "a run", runsOn(o, a))
-		for range 20 { // outages shorter than T - M - S - R
+		for range 20 { // outages shorter than TTL - margin - stop budget - renewal interval
 			c.Isolate(a)
 			time.Sleep(2 * time.Second)
 			c.Rejoin(a)

@@ -15,7 +15,7 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// logBuffer keeps what is logged, a line each.
+// logBuffer collects log lines.
 type logBuffer struct {
 	mu    sync.Mutex
 	lines []string
@@ -39,8 +39,8 @@ func (b *logBuffer) with(text string) (found []string) {
 	return found
 }
 
-// What others do to an instance is in its own log, once; a first start has
-// nothing to prove; raft's complaints about a dead peer are few.
+// A node logs once what others do to its instance. A first start logs nothing about a restart
+// proof, and raft's messages about a dead peer are rate-limited.
 func TestNode_LogOfAnInstance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		book := &logBuffer{}
@@ -116,8 +116,8 @@ func TestNode_LogOfATakenPort(t *testing.T) {
 	}
 }
 
-// Whoever reaches the port can't fill the log with packets: one line of a kind in
-// a minute, which counts those that were left out.
+// Garbage packets cannot fill the log: each kind of message appears once a minute, with a
+// count of the suppressed ones.
 func TestNode_LogOfGarbagePackets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		book := &logBuffer{}

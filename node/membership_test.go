@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// acquire takes a key on node i and returns the token.
+// acquire acquires a key on node i and returns the token.
 func acquire(t *testing.T, c *nodetest.Cluster, i int, key string) uint64 {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
@@ -37,7 +37,7 @@ func acquire(t *testing.T, c *nodetest.Cluster, i int, key string) uint64 {
 	return r.Token
 }
 
-// submit has node i commit op and fails the test unless it was done.
+// submit commits op through node i, and fails the test unless it succeeds.
 func submit(t *testing.T, c *nodetest.Cluster, i int, op fsm.Op) *fsm.Result {
 	t.Helper()
 	r, err := c.Node(i).Submit(c.Context(20*time.Second), op)
@@ -50,7 +50,7 @@ func submit(t *testing.T, c *nodetest.Cluster, i int, op fsm.Op) *fsm.Result {
 	return r
 }
 
-// holderOf is the node that holds the key in node i's copy, -1 for none.
+// holderOf returns the node that holds the key according to node i's replica, or -1.
 func holderOf(c *nodetest.Cluster, i int, key string) int {
 	l, ok := c.Node(i).View().Lease(key)
 	if !ok || l.State == fsm.Barred {
@@ -59,7 +59,7 @@ func holderOf(c *nodetest.Cluster, i int, key string) int {
 	return c.Index(l.Who.NodeID)
 }
 
-// memberEvents lists what node i knows of a member's changes.
+// memberEvents lists the changes of a member that node i has recorded.
 func memberEvents(c *nodetest.Cluster, i int, id string) (changes []fsm.EventType) {
 	events, _ := c.Node(i).View().Events(fsm.EventID{})
 	for e := range events {
@@ -70,7 +70,7 @@ func memberEvents(c *nodetest.Cluster, i int, id string) (changes []fsm.EventTyp
 	return changes
 }
 
-// aside moves a data folder away, back puts it in its place again.
+// moveAside moves a data directory away; moveBack restores it.
 func moveAside(t *testing.T, dir string) {
 	t.Helper()
 	if err := os.Rename(dir, dir+".aside"); err != nil {
@@ -85,8 +85,8 @@ func moveBack(t *testing.T, dir string) {
 	}
 }
 
-// What one node alone acknowledges, and what three do, is there after all have
-// been killed and started again.
+// Writes acknowledged by a cluster of one or three nodes survive a crash and restart of all
+// nodes.
 func TestNode_FullRestart(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
@@ -119,7 +119,7 @@ func TestNode_FullRestart(t *testing.T) {
 	}
 }
 
-// All addresses may change at once: names are resolved anew.
+// All addresses may change at once, because names are resolved again.
 func TestNode_AddressChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 3})
@@ -136,7 +136,7 @@ func TestNode_AddressChange(t *testing.T) {
 		if next := acquire(t, c, 1, "k"); next <= token {
 			t.Errorf("token %d, want more than %d", next, token)
 		}
-		// One at a time, too, and without a restart of the others.
+		// Addresses may also change one at a time, without a restart of the other nodes.
 		c.Crash(2)
 		c.Move(2)
 		c.Start(2)
@@ -150,8 +150,8 @@ func TestNode_AddressChange(t *testing.T) {
 	})
 }
 
-// A joiner is a learner first and gets a vote once it has caught up; above the
-// wanted number of voters it stays a learner, and is as useful as the others.
+// A joiner starts as a learner and gets a vote once it has caught up. Above the target number
+// of voters it stays a learner, and serves like any other node.
 func TestNode_Join(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 4, Voters: 3})
@@ -175,7 +175,7 @@ func TestNode_Join(t *testing.T) {
 	})
 }
 
-// The survivors elect a leader and go on; the crashed one comes back as a follower.
+// The survivors elect a leader and continue. The crashed node returns as a follower.
 func TestNode_LeaderCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 5})
@@ -230,15 +230,15 @@ func TestNode_Leave(t *testing.T) {
 			}
 		}
 		if state != "left" {
-			t.Errorf("gossip says %q of the node that left", state)
+			t.Errorf("gossip reports %q of the node that left", state)
 		}
 	})
 }
 
-// A wiped node comes back as a new one, or under its old ID as a learner whose
-// former vote does not count.
+// A wiped node returns as a new node, or under its old ID as a learner whose previous vote
+// does not count.
 func TestScenario_Membership(t *testing.T) {
-	t.Run("B-75_a_wiped_node_never_founds_again", func(t *testing.T) {
+	t.Run("B-75_a_wiped_node_never_bootstraps_again", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 75})
 			c.WaitReady()
@@ -250,7 +250,7 @@ func TestScenario_Membership(t *testing.T) {
 			if got := c.Node(0).ClusterID(); got != cluster {
 				t.Errorf("the wiped node is of cluster %q, want %q", got, cluster)
 			}
-			// With the others out of reach it waits for ever and says so.
+			// While the others are unreachable, it waits indefinitely and reports why.
 			c.Crash(0)
 			c.Wipe(0)
 			c.Isolate(0)
@@ -315,8 +315,8 @@ func TestScenario_Membership(t *testing.T) {
 	})
 }
 
-// A leader that waits for its runs in order to leave, and whose disk fails meanwhile,
-// can commit nothing: it must not keep the others from electing one who can.
+// A leader whose disk fails while it waits for its runs during shutdown can commit nothing. It
+// must not keep the others from electing a new leader.
 func TestNode_StorageFailsWhileItLeaves(t *testing.T) {
 	var broken [3]atomic.Bool
 	bubble(t, "leader", nodetest.Config{Seed: 6, Seams: func(i int, s *node.TestHooks) {
@@ -344,7 +344,7 @@ func TestNode_StorageFailsWhileItLeaves(t *testing.T) {
 			t.Errorf("no other leader\n%s", c.Describe())
 		}
 		if err := n.ReadyErr(); err == nil {
-			t.Error("it says that it is ready")
+			t.Error("it reports that it is ready")
 		}
 		n.Returned(run)
 		if err := <-stopped; !errors.Is(err, node.ErrStorage) {

@@ -14,8 +14,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// The test binary is also the programs that some tests run, their guards and
-// their commands.
+// The test binary also acts as the programs that some tests run, and as their guards and
+// commands.
 func TestMain(m *testing.M) {
 	roles(os.Args)
 	flag.Parse()
@@ -25,8 +25,8 @@ func TestMain(m *testing.M) {
 	leakcheck.Main(m)
 }
 
-// Three fresh nodes found a cluster, elect a leader and grant a lease to each
-// of them in turn, well within the time a user notices.
+// Three new nodes promptly bootstrap a cluster, elect a leader and grant a lease to each node
+// in turn.
 func TestNode_FirstLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -58,8 +58,8 @@ func TestNode_FirstLease(t *testing.T) {
 	})
 }
 
-// What a start logs is so when it is said: the node listens before it belongs to
-// a cluster, and is ready after that; of one that comes back, its cluster is told.
+// Startup messages are accurate when they are logged: the node listens before it belongs to a
+// cluster, and is ready after that. A restarted node logs its cluster.
 func TestNode_LogsStartupProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := &logBuffer{}
@@ -75,16 +75,16 @@ func TestNode_LogsStartupProgress(t *testing.T) {
 			}
 		}
 		if got, want := strings.Join(said, "; "), "node is listening and looking for a cluster to join or bootstrap; cluster bootstrapped; node is ready"; got != want {
-			t.Errorf("said %q, want %q", got, want)
+			t.Errorf("logged %q, want %q", got, want)
 		}
 		c.Restart(0)
 		c.WaitReady()
 		synctest.Wait() // for the log
 		if n := len(log.with("node is listening and looking for the other members of its cluster")); n != 1 {
-			t.Errorf("said %d times after a restart that it has a cluster, want once", n)
+			t.Errorf("logged %d times after a restart that it has a cluster, want once", n)
 		}
 		if n := len(log.with("node is ready")); n != 2 {
-			t.Errorf("said %d times that it is ready, want once for each start", n)
+			t.Errorf("logged %d times that it is ready, want once for each start", n)
 		}
 	})
 }

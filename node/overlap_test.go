@@ -10,8 +10,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// Real nodes whose clocks differ by hours and by 5 %: a planted bug that starts
-// work twice is found and recorded; without it nothing is.
+// The nodes' clocks differ by hours in offset and by 5% in rate. A planted bug that starts
+// work twice is detected and recorded. Without the bug, nothing is.
 func TestNode_DoubleRun(t *testing.T) {
 	for name, tc := range map[string]struct{ bug, leaderHolds bool }{
 		"no bug": {}, "a follower holds": {bug: true}, "the leader holds": {bug: true, leaderHolds: true},
@@ -27,7 +27,7 @@ func TestNode_DoubleRun(t *testing.T) {
 				})
 				c.WaitReady()
 				leader := c.WaitLeader()
-				i := (leader + 1) % 3 // who has the lease; the others run, too
+				i := (leader + 1) % 3 // holds the lease; the others also run
 				if tc.leaderHolds {
 					i = leader
 				}
@@ -57,7 +57,7 @@ func TestNode_DoubleRun(t *testing.T) {
 						}
 					}
 					if recorded != want {
-						t.Errorf("node %d has %v overlaps in its copy, want %v", j, recorded, want)
+						t.Errorf("node %d has %v overlaps in its replica, want %v", j, recorded, want)
 					}
 				}
 			})
@@ -65,7 +65,7 @@ func TestNode_DoubleRun(t *testing.T) {
 	}
 }
 
-// A node that is stopped while it works and follows later makes no overlap.
+// A node that is paused during its work and resumes later is not reported as an overlap.
 func TestNode_PausedWhileItWorks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 61})

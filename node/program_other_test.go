@@ -2,5 +2,5 @@
 
 package node_test
 
-// roles does nothing where there are no guards.
+// roles does nothing on systems without guards.
 func roles([]string) {}

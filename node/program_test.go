@@ -29,14 +29,14 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// Names of what the test binary can be beside a test.
+// Roles that the test binary can take instead of running tests.
 const (
 	programRole   = "program"   // embeds a node, calls guard.Main first
 	unguardedRole = "unguarded" // the same without that call
 	commandRole   = "command"   // what a program runs under its guard
 )
 
-// roles makes of the process what its arguments say, and does not return then.
+// roles runs the role named in args, if any, and then does not return.
 func roles(args []string) {
 	role := ""
 	if len(args) > 1 {
@@ -55,25 +55,26 @@ func roles(args []string) {
 	}
 }
 
-// programPatience is how long a test waits for what must happen. It is long, since machines under test are busy.
+// programPatience is how long a test waits for an expected event. It is long, because test
+// machines are busy.
 const programPatience = 40 * time.Second
 
 // programKey is the key of the program's work.
 const programKey = "work"
 
-// settings are the program's, on its standard input.
+// settings configure the program. It reads them from standard input.
 type settings struct {
 	ID, Dir, Bind string
 	Join          []string
 	Expect        int
 	TTL           time.Duration
-	Lock          string // the work holds this file's lock: what it says about overlaps is the kernel's word
+	Lock          string // the work holds this file's lock, so the kernel detects overlaps
 	Command       bool   // the work is a command under the guard
 	LogLevel      string
 	LogJSON       bool
 }
 
-// said is a line of the program's standard output.
+// report is a line of the program's standard output.
 type report struct {
 	What   string
 	Token  uint64 `json:",omitempty"`
@@ -82,7 +83,7 @@ type report struct {
 	Err    string `json:",omitempty"`
 }
 
-// reportWriter writes lines, each in one piece.
+// reportWriter returns a function that writes each report in one piece.
 func reportWriter(w io.Writer) func(report) {
 	return func(line report) {
 		line.At = guard.BootTime()
@@ -142,7 +143,7 @@ func programMain() {
 	os.Exit(0)
 }
 
-// reportQueued says when the node stands in the work's queue, if it does.
+// reportQueued reports when the node is queued for the work.
 func reportQueued(ctx context.Context, n *node.Node, emit func(report)) {
 	wake, stop := n.Watch(fsm.QueueTopic(programKey))
 	defer stop()
@@ -196,7 +197,7 @@ func workMain(ctx context.Context, n *node.Node, l *coord.Lease, s settings, emi
 	return nil
 }
 
-// beginWork takes the file's lock and says so.
+// beginWork takes the file's lock and reports the result.
 func beginWork(lock string, token uint64, emit func(report)) (*os.File, error) {
 	f, err := os.OpenFile(lock, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -210,7 +211,7 @@ func beginWork(lock string, token uint64, emit func(report)) (*os.File, error) {
 	return f, nil
 }
 
-// commandMain is the work as a command. It lasts until it is killed.
+// commandMain is the work as a command. It runs until it is killed.
 func commandMain(lock, token string) {
 	n, _ := strconv.ParseUint(token, 10, 64)
 	f, err := beginWork(lock, n, reportWriter(os.Stdout))
@@ -273,7 +274,7 @@ func startProgram(t *testing.T, role string, s settings) *program {
 			}
 		}
 	})
-	wg.Go(func() { // its guard has this pipe, too
+	wg.Go(func() { // its guard shares this pipe
 		defer close(p.logEnded)
 		for lines := bufio.NewScanner(logR); lines.Scan(); {
 			p.mu.Lock()
@@ -286,7 +287,7 @@ func startProgram(t *testing.T, role string, s settings) *program {
 		close(p.done)
 	}()
 	t.Cleanup(func() {
-		// Without its guard, which would go on for a TTL to find a peer that lives.
+		// Kill its guard too, which would otherwise look for a live peer for a whole TTL.
 		if p.cmd.Process.Signal(syscall.SIGSTOP) == nil {
 			for _, pid := range p.guards() {
 				_ = unix.Kill(pid, unix.SIGKILL)
@@ -313,10 +314,10 @@ func (p *program) text() string {
 	return p.log.String()
 }
 
-// work has the program queue for its work.
+// work makes the program queue for its work.
 func (p *program) work() { fmt.Fprintln(p.in, "work") }
 
-// says waits for the program to say what is wanted; an overlap is never.
+// awaitReport waits for the given report from the program. An overlap fails the test.
 func (p *program) awaitReport(what string) report {
 	p.t.Helper()
 	for late := time.After(programPatience); ; {
@@ -326,17 +327,17 @@ func (p *program) awaitReport(what string) report {
 			case !ok:
 				p.t.Fatalf("%s ended without saying %q", p.s.ID, what)
 			case line.What == "overlap", line.What == "failed", line.What == "refused":
-				p.t.Fatalf("%s says %+v", p.s.ID, line)
+				p.t.Fatalf("%s reports %+v", p.s.ID, line)
 			case line.What == what:
 				return line
 			}
 		case <-late:
-			p.t.Fatalf("%s does not say %q", p.s.ID, what)
+			p.t.Fatalf("%s does not report %q", p.s.ID, what)
 		}
 	}
 }
 
-// refused waits for the program to say that its command was refused.
+// refused waits for the program to report that its command was refused.
 func (p *program) refused() report {
 	p.t.Helper()
 	for late := time.After(programPatience); ; {
@@ -351,7 +352,7 @@ func (p *program) refused() report {
 	}
 }
 
-// logs wants a text in what the program has logged.
+// awaitLog waits for text to appear in the program's log.
 func (p *program) awaitLog(text string) {
 	p.t.Helper()
 	if !strings.Contains(p.text(), text) {
@@ -359,7 +360,7 @@ func (p *program) awaitLog(text string) {
 	}
 }
 
-// guards are the program's guard processes.
+// guards returns the PIDs of the program's guard processes.
 func (p *program) guards() (pids []int) {
 	p.t.Helper()
 	dirs, err := filepath.Glob("/proc/[0-9]*/stat")
@@ -381,7 +382,7 @@ func (p *program) guards() (pids []int) {
 	return pids
 }
 
-// theGuard is the program's one guard, by a pidfd.
+// theGuard returns the PID and a pidfd of the program's only guard.
 func (p *program) theGuard() (pid, fd int) {
 	p.t.Helper()
 	pids := p.guards()
@@ -396,7 +397,7 @@ func (p *program) theGuard() (pid, fd int) {
 	return pids[0], fd
 }
 
-// awaitExit waits for the end of a process by its pidfd.
+// awaitExit waits on a pidfd for a process to exit.
 func awaitExit(t *testing.T, fd int) {
 	t.Helper()
 	fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
@@ -406,12 +407,12 @@ func awaitExit(t *testing.T, fd int) {
 		case n == 1:
 			return
 		case err != unix.EINTR:
-			t.Fatal("a process lives on")
+			t.Fatal("a process is still running")
 		}
 	}
 }
 
-// kill ends the program as a crash does, and returns when that was.
+// kill kills the program, and returns the time at which it did.
 func (p *program) kill() time.Duration {
 	p.t.Helper()
 	at := guard.BootTime()
@@ -421,7 +422,8 @@ func (p *program) kill() time.Duration {
 	return at
 }
 
-// startPrograms starts three programs that make a cluster, and waits until they are ready. It returns the leader last.
+// startPrograms starts a cluster of three programs and waits until they are ready. The leader
+// is last in the result.
 func startPrograms(t *testing.T, edit func(*settings)) []*program {
 	t.Helper()
 	dir := t.TempDir()
@@ -447,7 +449,7 @@ func startPrograms(t *testing.T, edit func(*settings)) []*program {
 	return all
 }
 
-// freePorts are addresses on loopback that nobody has right now.
+// freePorts returns loopback addresses that are currently unused.
 func freePorts(t *testing.T, n int) (addrs []string) {
 	t.Helper()
 	for range n {

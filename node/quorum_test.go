@@ -15,8 +15,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// A start on a log that has not been snapshotted begins with an empty copy:
-// whoever leads first then does not found the cluster again.
+// A node without a snapshot restarts with an empty replica. The first leader after such a
+// restart must not initialize the cluster again.
 func TestNode_FullRestartDoesNotBootstrapAgain(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
@@ -50,8 +50,8 @@ func TestNode_FullRestartDoesNotBootstrapAgain(t *testing.T) {
 	}
 }
 
-// Whoever is left of a cluster whose majority has gone never says that all
-// voters live while there is no quorum.
+// The survivor of a cluster that has lost its majority never reports all voters alive while
+// there is no quorum.
 func TestStatus_QuorumOnLastSurvivor(t *testing.T) {
 	for _, leads := range []bool{true, false} {
 		for _, how := range []string{"crashed", "cut off"} {
@@ -81,7 +81,8 @@ func TestStatus_QuorumOnLastSurvivor(t *testing.T) {
 						if !s.Quorum.OK && s.Quorum.Alive == 3 {
 							t.Fatalf("after %v all are alive and there is no quorum", time.Since(gone))
 						}
-						// An election, with its calls that nobody answers, takes so long.
+						// This is how long an election takes when its requests get no
+						// response.
 						if since := time.Since(gone); since > 4*time.Second {
 							if s.Quorum != (node.Quorum{Voters: 3, Alive: 1}) {
 								t.Fatalf("after %v: %+v", since, s.Quorum)
@@ -136,7 +137,7 @@ func TestStatus_BeforeTheCluster(t *testing.T) {
 		id := c.Node(leader).ID()
 		for i := range 3 {
 			err := c.Node(i).StepDown(c.Context(time.Second), id)
-			if !errors.Is(err, fsm.ErrWrongState) || !strings.Contains(err.Error(), "leads already") {
+			if !errors.Is(err, fsm.ErrWrongState) || !strings.Contains(err.Error(), "is already the leader") {
 				t.Errorf("step down to the leader itself, asked of node %d: %v", i, err)
 			}
 		}

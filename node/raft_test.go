@@ -17,8 +17,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// Raft may be restarted under a running node at any time: the copy never goes
-// back, nothing acknowledged is lost, and the session lives on.
+// Raft may be restarted under a running node at any time: the replica never goes back, no
+// acknowledged write is lost, and the session survives.
 func TestNode_RaftRestartsInProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 14})
@@ -61,7 +61,7 @@ func TestNode_RaftRestartsInProcess(t *testing.T) {
 		c.WaitReady()
 		c.Converge()
 		if back.Load() {
-			t.Error("a copy went back")
+			t.Error("a replica went back")
 		}
 		for i := range 3 {
 			if l, ok := c.Node(i).View().Lease("k"); !ok || l.Token != token {
@@ -78,8 +78,8 @@ func TestNode_RaftRestartsInProcess(t *testing.T) {
 	})
 }
 
-// A committed entry that this version does not know halts every node that
-// meets it, with an error that says what to do; the process lives.
+// A committed entry that this version does not understand halts every node that applies it,
+// with an error that gives the remedy. The process keeps running.
 func TestNode_UnknownEntryHalts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 15})
@@ -87,9 +87,9 @@ func TestNode_UnknownEntryHalts(t *testing.T) {
 		leader := c.WaitLeader()
 		token := acquire(t, c, leader, "k")
 		revision := c.Node(leader).View().Revision()
-		// Field 99 of a batch: nobody knows it yet.
+		// Field 99 of a batch is not defined.
 		_ = c.Node(leader).ApplyRaw(c.Context(time.Second), []byte{0x9a, 0x06, 0x01, 0x00})
-		// The last one may not have heard that the entry is committed.
+		// The last node may not have learned that the entry is committed.
 		c.Until(30*time.Second, "a halted majority", func() bool {
 			halted := 0
 			for i := range 3 {
@@ -109,10 +109,10 @@ func TestNode_UnknownEntryHalts(t *testing.T) {
 			}
 			v := c.Node(i).View()
 			if l, ok := v.Lease("k"); v.Revision() < revision || !ok || l.Token != token {
-				t.Errorf("the frozen copy of node %d is at revision %d with lease %+v", i, v.Revision(), l)
+				t.Errorf("the frozen replica of node %d is at revision %d with lease %+v", i, v.Revision(), l)
 			}
 		}
-		// And again at the next start: it is in the log.
+		// The entry is in the log, so the next start halts too.
 		for i := range 3 {
 			if !c.Running(i) {
 				c.Start(i)
@@ -122,7 +122,7 @@ func TestNode_UnknownEntryHalts(t *testing.T) {
 	})
 }
 
-// A folder whose log is of another cluster than its identity is refused.
+// A data directory whose log and identity belong to different clusters is refused.
 func TestNode_LogOfAnotherCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 16})

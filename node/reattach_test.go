@@ -11,8 +11,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// A reattached volume starts by itself. It may be a clone, so neither that start
-// nor the next one ends the session that was opened from the former device.
+// A node starts on a reattached volume without Moved. The volume may be a clone, so neither
+// that start nor the next one closes the session opened from the previous device.
 func TestReattachedVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 54})

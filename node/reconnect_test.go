@@ -8,9 +8,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// Ensures that a node that comes back has its session within a second, however
-// long it was away: the leader does not wait out the pause that raft has after
-// calls that failed.
+// A node that comes back has a session within a second, however long it was away. The leader
+// does not wait for raft's backoff after failed requests.
 func TestReconnect_OpensSessionAtOnce(t *testing.T) {
 	for _, away := range []time.Duration{3 * time.Second, 18 * time.Second, 2 * time.Minute} {
 		t.Run(away.String(), func(t *testing.T) {

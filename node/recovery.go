@@ -99,7 +99,7 @@ func (n *Node) checkGeneration(peer transport.Identity) {
 	}
 }
 
-// recoveryWarnings explains why nothing is granted after a recovery. Clients match the
+// recoveryWarnings explains why nothing is granted after a recovery. Older clients match the
 // substring "was recovered".
 func (n *Node) recoveryWarnings() []string {
 	bar := n.View().Cluster().GrantBar

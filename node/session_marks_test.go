@@ -10,16 +10,16 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// What an operator drained or cordoned stays so when its session is lost and
-// another is opened, and nobody is granted anything in between.
+// A drain or cordon stays in effect when the instance's session is lost and another is opened,
+// and the instance is granted nothing in between.
 func TestSession_MarksOutliveIt(t *testing.T) {
 	const reason = "its disk fails"
 	for _, tc := range []struct {
 		name    string
-		before  []fsmpb.Mark // through the leader, while all is well
-		cutOff  []fsmpb.Mark // while the node hears nothing of it
-		suspend bool         // the machine sleeps; else the node is cut off until its session has expired
-		version uint32       // of the state; 0: the newest
+		before  []fsmpb.Mark // set through the leader before the fault
+		cutOff  []fsmpb.Mark // set while the node is disconnected
+		suspend bool         // suspend the host; otherwise disconnect the node until its session expires
+		version uint32       // state version; 0 is the newest
 		drained bool
 		cordon  bool
 	}{
@@ -68,7 +68,7 @@ func TestSession_MarksOutliveIt(t *testing.T) {
 				next, err = c.Node(victim).Session(c.Context(time.Second))
 				return err == nil && next != session
 			})
-			// Whoever gets to use the session finds it marked.
+			// The session is already marked when it is first returned.
 			s, live := c.Node(victim).View().Session(next)
 			if !live {
 				t.Fatal("the new session is not live")
@@ -85,8 +85,7 @@ func TestSession_MarksOutliveIt(t *testing.T) {
 	}
 }
 
-// An undrain that meets a session which was just opened is not undone by the drain
-// of the former one.
+// An undrain of a session that has just opened is not undone by the previous session's drain.
 func TestSession_UndrainedAsItOpens(t *testing.T) {
 	for name, cut := range map[string]bool{"answered": false, "cut off before the answer": true} {
 		bubble(t, name, nodetest.Config{Seed: 7}, func(t *testing.T, c *nodetest.Cluster) {

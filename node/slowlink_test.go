@@ -88,7 +88,7 @@ func TestReplication_CatchesUpOverSlowLink(t *testing.T) {
 				perByte.Store(int64(time.Second / 150_000)) // 1.2 Mbit/s
 				c.Start(follower)
 				c.Until(45*time.Second, "a follower that has caught up", func() bool {
-					// The leader goes on writing, and compacts its log.
+					// The leader keeps writing, and compacts its log.
 					time.Sleep(2 * time.Second)
 					ready := c.Node(follower).ReadyErr() == nil
 					must(t, leader.ApplyRaw(c.Context(time.Second), nil))

@@ -17,8 +17,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// snapshotting is a cluster that takes snapshots all the time, and whose node
-// that was named is told what happens to its own.
+// snapshotting is a cluster that takes snapshots frequently, with a failpoint hook on one
+// chosen node.
 type snapshotting struct {
 	*nodetest.Cluster
 	t      *testing.T
@@ -42,8 +42,7 @@ func newSnapshotting(t *testing.T, seed uint64) *snapshotting {
 	return s
 }
 
-// fill commits entries through node i, and waits until there is a snapshot of
-// them if they are many.
+// fill commits entries through node i. If there are many, it waits for a snapshot of them.
 func (s *snapshotting) fill(i, entries int) {
 	s.t.Helper()
 	session, err := s.Node(i).Session(s.Context(5 * time.Second))
@@ -55,15 +54,15 @@ func (s *snapshotting) fill(i, entries int) {
 			s.t.Fatal(err)
 		}
 	}
-	time.Sleep(3 * time.Second) // it looks each second
+	time.Sleep(3 * time.Second) // the threshold is checked every second
 }
 
-// lagging cuts a node off until only a snapshot can bring it up to date.
+// lagging disconnects a node until only a snapshot can bring it up to date.
 func (s *snapshotting) lagging() (victim, leader int) {
 	s.t.Helper()
 	leader = s.WaitLeader()
 	victim = (leader + 1) % 3
-	s.fill(leader, 200) // it has a snapshot of its own, and a log behind it
+	s.fill(leader, 200) // it has its own snapshot, and entries after it
 	s.Converge()
 	s.Isolate(victim)
 	s.fill(leader, 200)
@@ -73,7 +72,7 @@ func (s *snapshotting) lagging() (victim, leader int) {
 
 func (s *snapshotting) setStepHook(f func(step node.Failpoint) error) { s.told.Store(&f) }
 
-// disk is what raft keeps in a folder.
+// disk returns raft's files in a data directory.
 func disk(t *testing.T, dir string) map[string][]byte {
 	t.Helper()
 	files := make(map[string][]byte)
@@ -109,7 +108,7 @@ func putDisk(t *testing.T, dir string, files map[string][]byte) {
 	}
 }
 
-// partial lists the snapshots of a folder that are not whole.
+// partial lists the incomplete snapshots among files.
 func partial(files map[string][]byte) (dirs []string) {
 	for rel := range files {
 		if dir := filepath.Dir(rel); strings.HasSuffix(dir, ".tmp") && !slices.Contains(dirs, dir) {
@@ -119,8 +118,8 @@ func partial(files map[string][]byte) (dirs []string) {
 	return dirs
 }
 
-// TestScenario_Snapshots holds faults of snapshots on their way that users of
-// such systems have reported.
+// TestScenario_Snapshots covers snapshot transfer failures reported by users of similar
+// systems.
 func TestScenario_Snapshots(t *testing.T) {
 	t.Run("B-103_shutdown_in_the_middle_of_an_install", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -148,8 +147,8 @@ func TestScenario_Snapshots(t *testing.T) {
 		})
 	})
 
-	// The disk is looked at after each step by which a snapshot is installed: so
-	// it would look after a crash there.
+	// Capture the disk at each failpoint of a snapshot install, as a crash there would leave
+	// it.
 	t.Run("B-63_a_crash_at_each_step_of_an_install", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSnapshotting(t, 63)
@@ -193,11 +192,11 @@ func TestScenario_Snapshots(t *testing.T) {
 			if halves < 3 {
 				t.Errorf("%d of the moments have half a snapshot: the test shows little", halves)
 			}
-			for _, m := range moments[:min(len(want)+2, len(moments))] { // and the cut of the log, if there was any to cut
+			for _, m := range moments[:min(len(want)+2, len(moments))] { // including the log truncation, if any
 				putDisk(t, s.Dir(victim), m.files)
 				s.Start(victim)
 				s.WaitReady()
-				s.fill(leader, 200) // new entries come behind what it has
+				s.fill(leader, 200) // new entries follow the ones it has
 				s.Converge()
 				if got, want := s.Node(victim).View().Hash(), s.Node(leader).View().Hash(); got != want {
 					t.Errorf("after a crash at %q the state is another", m.step)
@@ -205,7 +204,7 @@ func TestScenario_Snapshots(t *testing.T) {
 				if left := partial(disk(t, s.Dir(victim))); len(left) > 0 {
 					t.Errorf("after a crash at %q these are left: %q", m.step, left)
 				}
-				// And once more, from what it has now.
+				// Restart once more, from its current files.
 				s.Restart(victim)
 				s.WaitReady()
 				s.Converge()
@@ -220,8 +219,9 @@ func TestScenario_Snapshots(t *testing.T) {
 	})
 }
 
-// A start replays the log since the last snapshot. So a node takes one soon once the log is
-// long: else one that never lives for minutes takes longer with each start.
+// A start replays the log since the last snapshot, so a node takes a snapshot soon after the
+// log grows long. Otherwise a node that never runs for minutes would take longer to start each
+// time.
 func TestNode_SnapshotsSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &snapshotting{t: t, Cluster: nodetest.New(t, nodetest.Config{Nodes: 1})}

@@ -14,7 +14,7 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// peersOf reads the addresses that a node keeps in its folder.
+// peersOf reads the peer addresses stored in a data directory.
 func peersOf(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join(dir, "peers.json"))
@@ -36,11 +36,11 @@ func peersOf(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// TestScenario_StaleAddresses holds faults of stale addresses that users of such systems
-// have reported.
+// TestScenario_StaleAddresses covers failures with stale addresses reported by users of
+// similar systems.
 func TestScenario_StaleAddresses(t *testing.T) {
-	// Four nodes of one cluster, the last of which has a list of dead addresses, one of
-	// another cluster and a single live one; and that other cluster.
+	// There are two clusters. The first has four nodes. The join list of its last node has
+	// dead addresses, one address in the other cluster, and a single live member.
 	t.Run("B-85_dead_and_foreign_addresses", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const foreign, joiner = 3, 4
@@ -88,8 +88,9 @@ func TestScenario_StaleAddresses(t *testing.T) {
 				t.Errorf("the node joined %q, want %q", got, cluster)
 			}
 
-			// What it remembers is as bad, and its list has nobody alive any more.
-			time.Sleep(5 * time.Second) // what it heard is saved
+			// Its stored addresses are stale too, and its join list has no live member any
+			// more.
+			time.Sleep(5 * time.Second) // the addresses it learned are saved
 			c.Crash(joiner)
 			book := peersOf(t, c.Dir(joiner))
 			if len(book) < 4 {

@@ -56,7 +56,7 @@ func TestNode_Status(t *testing.T) {
 				}
 			}
 		}
-		// A dead follower is noticed by the leader at once, by gossip soon.
+		// The leader notices a dead follower at once, and gossip soon after.
 		victim := (leader + 1) % 3
 		c.Crash(victim)
 		time.Sleep(time.Second)
@@ -74,7 +74,7 @@ func TestNode_Status(t *testing.T) {
 	})
 }
 
-// The metrics have the names of the contract.
+// The metrics have their documented names.
 func TestNode_Metrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 20})

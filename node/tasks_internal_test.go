@@ -13,10 +13,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// TestScenario_TaskExitsEarly holds faults of loops that end unseen.
+// TestScenario_TaskExitsEarly checks that no loop can exit unnoticed.
 func TestScenario_TaskExitsEarly(t *testing.T) {
-	// A loop that ended while health stayed green.
-	t.Run("B-43_a_part_that_ends_stops_the_node", func(t *testing.T) {
+	// A loop must not exit while the node still reports itself healthy.
+	t.Run("B-43_a_background_task_that_exits_stops_the_node", func(t *testing.T) {
 		for _, end := range []error{nil, errors.New("out of luck"), context.Canceled} {
 			t.Run(fmt.Sprint(end), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
@@ -38,9 +38,9 @@ func TestScenario_TaskExitsEarly(t *testing.T) {
 						want = "scheduler: " + end.Error()
 					}
 					if err := n.Healthy(); err == nil || err.Error() != want {
-						t.Errorf("Healthy says %v, want %s", err, want)
+						t.Errorf("Healthy reports %v, want %s", err, want)
 					}
-					if err := <-n.life.failed; err.Error() != want { // what ends Run
+					if err := <-n.life.failed; err.Error() != want { // this stops Run
 						t.Errorf("Run is to end with %v, want %s", err, want)
 					}
 					if err := bg.stop(); err != nil {
@@ -48,7 +48,7 @@ func TestScenario_TaskExitsEarly(t *testing.T) {
 					}
 					select {
 					case err := <-n.life.failed:
-						t.Errorf("a part that was told to end counts as failed: %v", err)
+						t.Errorf("a cancelled task counts as failed: %v", err)
 					default:
 					}
 				})
@@ -56,7 +56,7 @@ func TestScenario_TaskExitsEarly(t *testing.T) {
 		}
 	})
 
-	t.Run("B-43_a_duty_that_ends_is_started_again", func(t *testing.T) {
+	t.Run("B-43_a_leader_task_that_exits_is_restarted", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := &Node{log: slog.New(slog.NewTextHandler(io.Discard, nil))}
 			n.metrics = newMetrics(n)
@@ -72,7 +72,7 @@ func TestScenario_TaskExitsEarly(t *testing.T) {
 					case 1:
 						return nil // as if it were done
 					case 2:
-						return context.Canceled // by somebody else's context
+						return context.Canceled // from an unrelated context
 					}
 					<-ctx.Done()
 					return ctx.Err()
@@ -82,7 +82,7 @@ func TestScenario_TaskExitsEarly(t *testing.T) {
 			cancel()
 			<-done
 			if want := "[0s 100ms 300ms]"; fmt.Sprint(runs) != want {
-				t.Errorf("the duty began at %v, want %s", runs, want)
+				t.Errorf("the task started at %v, want %s", runs, want)
 			}
 			reg := prometheus.NewRegistry()
 			reg.MustRegister(n.metrics.taskRestarts)

@@ -39,9 +39,9 @@ func (l *lines) count(part string) int {
 	return n
 }
 
-// A cluster runs on the material that keygen and cert make, and keeps out who
-// has none, or other; both ends say so in a clear line, and nobody else is
-// disturbed.
+// A cluster runs on the credentials that keygen and cert generate, and refuses a node with
+// none or with different ones. Both sides log a clear message, and the other nodes are not
+// affected.
 func TestNode_TLSAndGossipKey(t *testing.T) {
 	dir := t.TempDir()
 	issue := func(ca, id, out string) func(*testing.T) *transport.TLS {
@@ -64,12 +64,13 @@ func TestNode_TLSAndGossipKey(t *testing.T) {
 		name   string
 		cert   func(*testing.T) *transport.TLS // of the intruder
 		key    []byte
-		inside string // what the cluster's log says
-		theirs string // what the intruder's says
+		inside string // expected in the cluster's log
+		theirs string // expected in the intruder's log
 	}{
 		{"without a certificate", nil, key, "needs TLS", "needs TLS"},
 		{"of another authority", issue("ca2", "x", "x-ca2"), key, "bad certificate", "bad certificate"},
-		// Its own end notices; one that lies to itself is refused as package transport shows.
+		// The intruder's own side refuses. Package transport tests a peer that skips this
+		// check.
 		{"with the name of another", issue("ca1", "y", "x-as-y"), key, "", ""},
 		{"with another gossip key", issue("ca1", "x", "x-key"), otherKey, "other gossip key", "other gossip key"},
 	} {
@@ -119,10 +120,10 @@ func TestNode_TLSAndGossipKey(t *testing.T) {
 					inside += logs[i].count(c.inside)
 				}
 				if c.inside != "" && inside == 0 {
-					t.Errorf("the cluster does not say %q", c.inside)
+					t.Errorf("the cluster does not report %q", c.inside)
 				}
 				if theirs := logs[3].count(c.theirs); c.theirs != "" && theirs == 0 {
-					t.Errorf("the intruder does not say %q:\n%s", c.theirs, logs[3].buf.String())
+					t.Errorf("the intruder does not report %q:\n%s", c.theirs, logs[3].buf.String())
 				}
 				acquire(t, cluster, 2, "k2")
 			})

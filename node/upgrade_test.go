@@ -15,7 +15,7 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// versions are those that the nodes of a cluster know, each as of its next start.
+// versions holds the state version that each node supports from its next start.
 type versions [4]atomic.Uint32
 
 func (v *versions) hooks(i int, s *node.TestHooks) { s.Version = v[i].Load() }
@@ -26,7 +26,7 @@ func (v *versions) set(version uint32, nodes ...int) {
 	}
 }
 
-// healthy fails the test if a node can't go on.
+// healthy fails the test if a node has failed.
 func healthy(t *testing.T, c *nodetest.Cluster, nodes ...int) {
 	t.Helper()
 	for _, i := range nodes {
@@ -36,10 +36,9 @@ func healthy(t *testing.T, c *nodetest.Cluster, nodes ...int) {
 	}
 }
 
-// While nodes are upgraded one after the other, those that are not yet must be
-// able to apply all that gets into the log, from the first command of a new
-// binary on, when its copy is still empty. Only when all know the new version
-// it counts.
+// During a rolling upgrade the old nodes must be able to apply every entry, including the
+// first command of a new binary whose replica is still empty. The new version takes effect
+// only once all nodes support it.
 func TestUpgrade_OneNodeAfterTheOther(t *testing.T) {
 	for seed := range uint64(5) {
 		synctest.Test(t, func(t *testing.T) {
@@ -65,7 +64,7 @@ func TestUpgrade_OneNodeAfterTheOther(t *testing.T) {
 				c.Crash(i)
 				v.set(3, i)
 				c.Start(i)
-				// Asked for at once, whatever the copy knows by then.
+				// Propose at once, whatever state the replica is in.
 				session := fmt.Sprintf("%032d", k+1)
 				if _, err := c.Node(i).Submit(c.Context(10*time.Second), &fsm.OpenSession{SessionId: session, TtlMs: 60000, Name: "c"}); err != nil {
 					t.Fatalf("open a session at upgraded node %d: %v", i, err)
@@ -92,7 +91,7 @@ func TestUpgrade_OneNodeAfterTheOther(t *testing.T) {
 				}
 				return true
 			})
-			// There is no way back.
+			// A downgrade is refused.
 			i := (c.Leader() + 1) % 3
 			c.Crash(i)
 			v.set(2, i)
@@ -108,8 +107,8 @@ func TestUpgrade_OneNodeAfterTheOther(t *testing.T) {
 	}
 }
 
-// A node whose copy is empty does not know what its cluster can apply. What it
-// is asked to propose waits until it does; a leader takes nothing beyond that.
+// A node with an empty replica does not know the cluster's state version, so its proposals
+// wait until it does. The leader accepts no command beyond that version.
 func TestUpgrade_CommandsAtAnEmptyReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var v versions
@@ -127,7 +126,7 @@ func TestUpgrade_CommandsAtAnEmptyReplica(t *testing.T) {
 	})
 }
 
-// A cluster that nodes of two versions found begins with the smaller one.
+// A cluster bootstrapped by nodes of two versions starts at the lower one.
 func TestUpgrade_BootstrapWithTwoVersions(t *testing.T) {
 	for newest := range 3 {
 		synctest.Test(t, func(t *testing.T) {
@@ -145,7 +144,7 @@ func TestUpgrade_BootstrapWithTwoVersions(t *testing.T) {
 	}
 }
 
-// Who knows less than the cluster needs is told so when it joins.
+// A node that is too old for the cluster is refused, with the reason, when it joins.
 func TestUpgrade_JoinOfAnOldNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var v versions
@@ -167,8 +166,8 @@ func TestUpgrade_JoinOfAnOldNode(t *testing.T) {
 	})
 }
 
-// The last old node is replaced by one that is as old. Between the removal of the one and
-// the addition of the other all members know the new version: it must not be raised then.
+// The last old node is replaced by an equally old one. Between the removal and the addition
+// all members support the new version, but it must not be raised.
 func TestUpgrade_NotWhileAnOldNodeIsAdmitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var v versions

@@ -242,7 +242,7 @@ func TestVoters_LiveMajorityElects(t *testing.T) {
 	})
 	bubble(t, "only the demoted voter could get its demotion", nodetest.Config{Nodes: 4}, func(t *testing.T, c *nodetest.Cluster) {
 		makeLeader(t, c, 0)
-		// Node 3 is leaving. The leader's next configuration can reach nobody else.
+		// Node 3 is leaving. The leader's next configuration cannot reach any other node.
 		for _, i := range []int{1, 2} {
 			c.Cut(0, i)
 		}
@@ -253,7 +253,8 @@ func TestVoters_LiveMajorityElects(t *testing.T) {
 	})
 }
 
-// The leadership proof and the leader's asynchronous write, from three voters to one and back.
+// The leadership check and the leader's asynchronous write follow the configuration, from
+// three voters to one and back.
 func TestVoters_ProofAndDurabilityFollowTheConfiguration(t *testing.T) {
 	for _, voters := range [][]int{{2}, {2, 1}, {2, 1, 2}, {2, 1, 2, 3}} {
 		disk := &heldDisk{over: make(chan error)}
@@ -389,7 +390,7 @@ func TestBootstrap_NotBesideUnreachableReplicas(t *testing.T) {
 				told = told || strings.Contains(c.Node(i).ReadyErr().Error(), "every join address")
 			}
 			if !told {
-				t.Errorf("no node says why it waits:\n%s", c.Describe())
+				t.Errorf("no node reports why it waits:\n%s", c.Describe())
 			}
 			c.Net.HealAll()
 			c.WaitReady()
@@ -434,7 +435,7 @@ func TestStatus_Accuracy(t *testing.T) {
 		joiner := c.Add()
 		time.Sleep(10 * time.Second)
 		if err := c.Node(joiner).ReadyErr(); !strings.Contains(err.Error(), "exists, but") {
-			t.Errorf("the joiner says: %v", err)
+			t.Errorf("the joiner reports: %v", err)
 		}
 	})
 	for _, down := range []time.Duration{0, 8 * time.Second} {
@@ -499,7 +500,7 @@ func TestScenario_Voters(t *testing.T) {
 	})
 }
 
-// noPackets is a network that drops the packets it is to send.
+// noPackets is a network that drops outgoing packets.
 type noPackets struct{ transport.Network }
 
 func (n noPackets) Listen(addr string) (net.Listener, net.PacketConn, error) {

@@ -14,14 +14,14 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// named gives nodes IDs that outlive their folders.
+// named gives nodes IDs that outlive their data directories.
 func named(i int, cfg *node.Config) { cfg.ID = fmt.Sprintf("n%d", i) }
 
 func TestScenario_Wiped(t *testing.T) {
-	// A grant is on the disks of the leader and of a node that is then wiped. The third
-	// has neither the grant nor the entry that takes the wiped node's vote: with that
-	// vote it would lead, and grant the key a second time.
-	t.Run("B-77_no_vote_for_who_missed_the_demotion", func(t *testing.T) {
+	// A grant is on the disks of the leader and of a node that is then wiped. The third node
+	// has neither the grant nor the entry that demotes the wiped node. With the wiped node's
+	// vote it would become leader and grant the key a second time.
+	t.Run("B-77_no_vote_for_a_node_that_missed_the_demotion", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var hangs [3]atomic.Bool
 			powerOff := make(chan struct{})
@@ -42,7 +42,7 @@ func TestScenario_Wiped(t *testing.T) {
 			c.Crash(wiped)
 			c.Wipe(wiped)
 			c.Start(wiped)
-			deadline := time.Now().Add(20 * time.Second) // it asks again and again
+			deadline := time.Now().Add(20 * time.Second) // it keeps retrying
 			for c.Node(wiped).ClusterID() == "" && time.Now().Before(deadline) {
 				time.Sleep(time.Millisecond)
 			}
@@ -65,7 +65,8 @@ func TestScenario_Wiped(t *testing.T) {
 		})
 	})
 
-	// A request that a cut has held up arrives when its sender has long had its vote back.
+	// A join request delayed by a partition arrives long after its sender has regained its
+	// vote.
 	t.Run("B-77_a_late_request_costs_no_vote", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.New(t, nodetest.Config{Seed: 77, Edit: named})
@@ -73,7 +74,7 @@ func TestScenario_Wiped(t *testing.T) {
 			leader := c.WaitLeader()
 			sender := c.Node((leader + 1) % 3)
 			if err := c.Node(leader).AdmitFresh(t.Context(), sender); fsm.CodeOf(err) != fsm.CodeWrongState {
-				t.Errorf("the request was answered %v, want wrong_state", err)
+				t.Errorf("the request returned %v, want wrong_state", err)
 			}
 			if got := fmt.Sprint(memberEvents(c, leader, sender.ID())); got != "[member.added]" {
 				t.Errorf("events of its sender: %s, want [member.added]", got)
@@ -82,7 +83,8 @@ func TestScenario_Wiped(t *testing.T) {
 	})
 }
 
-// A node that can't note which cluster it has joined says so and stops, as with any other write.
+// A node that cannot record the cluster it has joined stops with an error, as after any other
+// failed write.
 func TestNode_JoinOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var writes atomic.Int32
