@@ -221,8 +221,10 @@ func contextError(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(cause, ErrDrained), errors.Is(cause, ErrShutDown):
 		return haltError(cause)
-	case errors.Is(cause, ErrSessionLost), err == nil, errors.Is(err, cause):
+	case errors.Is(cause, ErrSessionLost), err == nil:
 		return cause
+	case errors.Is(err, cause):
+		return err
 	}
 	return fmt.Errorf("%w (%w)", err, cause)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -131,5 +132,28 @@ func TestNode_Leaves(t *testing.T) {
 		cancel()
 		all.Wait()
 		o.check(t)
+	})
+}
+
+// Ensures that an acquire that times out on a partitioned node reports both the timeout and
+// whether the command may have been applied.
+func TestNode_AcquireTimeoutKeepsItsOutcome(t *testing.T) {
+	real(t, func(t *testing.T, c *nodetest.Cluster) {
+		leader := c.WaitLeader()
+		n := c.Node(leader)
+		if _, err := n.Session(c.Context(time.Minute)); err != nil {
+			t.Fatal(err)
+		}
+		c.Isolate(leader)
+
+		// The leader appends the command before it notices the partition.
+		_, err := coord.Acquire(c.Context(100*time.Millisecond), n, "k")
+		wantErr(t, err, fsm.ErrUncertain)
+		wantErr(t, err, context.DeadlineExceeded)
+
+		time.Sleep(3 * time.Second) // it has stepped down
+		_, err = coord.Acquire(c.Context(100*time.Millisecond), n, "k")
+		wantErr(t, err, fsm.ErrNoQuorum)
+		wantErr(t, err, context.DeadlineExceeded)
 	})
 }

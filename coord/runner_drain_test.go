@@ -164,7 +164,7 @@ var drainCases = []testCase{
 		<-ra.done
 		at(t, start, 9*time.Second, "Run returned") // cancelled at 8 s, plus a second for the failing release
 		equalLines(t, tr.all(), "acquired", "started 1", "stopping: shut down", "lost: lease lost",
-			"returned: lease lost", "released: no_quorum: no leader was reached in time", "stopped: <nil>")
+			"returned: lease lost", "released: no_quorum: no leader was reached in time: context deadline exceeded", "stopped: <nil>")
 		equalLines(t, did.all(), "RequestDrain", "cancelled: lease lost")
 	}},
 	{name: "order_at_stop", test: func(t *testing.T, w *coordtest.World) {

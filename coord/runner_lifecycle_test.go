@@ -72,7 +72,7 @@ var lifecycleCases = []testCase{
 		a.Cut()
 		time.Sleep(20 * time.Second)
 		equalLines(t, tr.all(), "acquired", "started 1", "stopping: lease lost", "lost: lease lost", "returned: lease lost",
-			"released: no_quorum: no leader was reached in time")
+			"released: no_quorum: no leader was reached in time: context deadline exceeded")
 		a.Heal()
 		time.Sleep(10 * time.Second)
 		equal(t, tr.count("started 2"), 1, "second run")

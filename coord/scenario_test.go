@@ -345,7 +345,7 @@ func peersGone(t *testing.T, w *coordtest.World) {
 	if d := time.Since(start); d > 3*time.Second {
 		t.Errorf("the release took %v", d)
 	}
-	equal(t, err.Error(), `release lease "w": no_quorum: no leader was reached in time`, "what it could not do")
+	equal(t, err.Error(), `release lease "w": no_quorum: no leader was reached in time: context deadline exceeded`, "what it could not do")
 }
 
 func slowStart(t *testing.T, w *coordtest.World) {

@@ -201,6 +201,7 @@ func TestConformanceSubmit(t *testing.T) {
 	conform(t, "a canceled context sends nothing", func(e *env) {
 		_, err := e.a.Submit(e.canceled(), e.record())
 		e.fails("Submit", err, fsm.ErrNoQuorum)
+		e.fails("Submit", err, context.Canceled)
 		time.Sleep(time.Second)
 		equal(e, "executions", executions(e.leaderView()), 0)
 	})
@@ -209,6 +210,7 @@ func TestConformanceSubmit(t *testing.T) {
 		time.Sleep(3 * time.Second) // until a node has noticed that it has no leader
 		_, err := e.a.Submit(e.timeout(time.Second), e.record())
 		e.fails("Submit", err, fsm.ErrNoQuorum)
+		e.fails("Submit", err, context.DeadlineExceeded)
 		e.restoreQuorum()
 		time.Sleep(3 * time.Second)
 		equal(e, "executions", executions(e.leaderView()), 0)
@@ -217,6 +219,7 @@ func TestConformanceSubmit(t *testing.T) {
 		e.dropResponses()
 		_, err := e.a.Submit(e.timeout(time.Second), e.record())
 		e.fails("Submit", err, fsm.ErrUncertain)
+		e.fails("Submit", err, context.DeadlineExceeded)
 		equal(e, "matches ErrNoQuorum", errors.Is(err, fsm.ErrNoQuorum), false)
 		equal(e, "executions", executions(e.leaderView()), 1)
 	})

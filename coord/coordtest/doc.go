@@ -30,8 +30,6 @@
 //     effect at once.
 //   - Submit on an instance that is cut off always fails with fsm.ErrNoQuorum. A node returns
 //     fsm.ErrUncertain if it had already sent the command; use [LoseReply] for that case.
-//   - An error of Submit does not match the cause of its context. A node's error matches both
-//     its code and the cause.
 //   - Keep-alives are sent only once per renew interval and by Confirm. A node also retries a
 //     failed one with backoff, sends one right after a suspend, and counts a response however
 //     late its replica catches up. Confirm returns an injected fault instead of retrying.

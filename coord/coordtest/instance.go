@@ -184,14 +184,14 @@ func (i *Instance) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 		return nil, err
 	}
 	if ctx.Err() != nil {
-		return nil, fsm.Errorf(fsm.CodeNoQuorum, "the command was not sent")
+		return nil, timedOut(ctx, fsm.CodeNoQuorum, "the command was not sent")
 	}
 	outcome, changed := i.faultFor(op)
 	for outcome == Drop {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, fsm.Errorf(fsm.CodeNoQuorum, "no response in time")
+			return nil, timedOut(ctx, fsm.CodeNoQuorum, "no response in time")
 		}
 		outcome, changed = i.faultFor(op)
 	}
@@ -211,17 +211,17 @@ func (i *Instance) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 		select {
 		case <-changed: // the retry gets the cached result
 		case <-ctx.Done():
-			return nil, fsm.Errorf(fsm.CodeUncertain, "no response in time")
+			return nil, timedOut(ctx, fsm.CodeUncertain, "no response in time")
 		}
 	}
 	if outcome == DoubtDone {
 		return nil, fsm.Errorf(fsm.CodeUncertain, "injected fault: applied")
 	}
 	if err := i.delay(ctx); err != nil {
-		return nil, fsm.Errorf(fsm.CodeUncertain, "no response in time")
+		return nil, timedOut(ctx, fsm.CodeUncertain, "no response in time")
 	}
 	if err := i.machine.Wait(ctx, res.Revision); err != nil {
-		return nil, fsm.Errorf(fsm.CodeUncertain, "the replica is behind")
+		return nil, timedOut(ctx, fsm.CodeUncertain, "the replica is behind")
 	}
 	return res, nil
 }
@@ -270,7 +270,7 @@ func (i *Instance) reachLeader(ctx context.Context) error {
 		i.w.mu.Unlock()
 		if syncutil.IsClosed(linked) && syncutil.IsClosed(quorum) {
 			if i.delay(ctx) != nil {
-				return fsm.Errorf(fsm.CodeNoQuorum, "not sent in time")
+				return timedOut(ctx, fsm.CodeNoQuorum, "not sent in time")
 			}
 			i.mu.Lock()
 			still := syncutil.IsClosed(i.linked)
@@ -284,7 +284,7 @@ func (i *Instance) reachLeader(ctx context.Context) error {
 			select {
 			case <-c:
 			case <-ctx.Done():
-				return fsm.Errorf(fsm.CodeNoQuorum, "no leader was reached in time")
+				return timedOut(ctx, fsm.CodeNoQuorum, "no leader was reached in time")
 			case <-i.life.Done():
 				return fsm.Errorf(fsm.CodeNoQuorum, "the process is dead")
 			}
