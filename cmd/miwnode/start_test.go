@@ -113,7 +113,7 @@ func TestStart_CheckConfig(t *testing.T) {
 func TestStart_UnusableDataDir(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0")
-	c.run("start", "--data-dir", "a", "--api", "off", "--bind", "127.0.0.1:0").ends(1).complains("data folder a", "in use")
+	c.run("start", "--data-dir", "a", "--api", "off", "--bind", "127.0.0.1:0").ends(1).complains("data directory a", "in use")
 	n.cli.run("status").ends(0) // the socket still belongs to the first node
 	n.signal(syscall.SIGTERM)
 	n.ends(0)
@@ -125,7 +125,7 @@ func TestStart_UnusableDataDir(t *testing.T) {
 	if err := os.WriteFile(n.dir+"/node.json", []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c.run("start", "--data-dir", "a", "--api", "off", "--bind", "127.0.0.1:0").ends(1).complains("data folder a", "node.json")
+	c.run("start", "--data-dir", "a", "--api", "off", "--bind", "127.0.0.1:0").ends(1).complains("data directory a", "node.json")
 	if b, _ := os.ReadFile(n.dir + "/node.json"); string(b) != "{" {
 		t.Error("the damaged file was changed")
 	}
@@ -143,7 +143,7 @@ func TestStart_MovedDataDir(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.run("start", "--data-dir", "b", "--api", "off", "--bind", "127.0.0.1:0").ends(1).
-		complains("data folder b: it is not the folder on which node", "its lock file was inode", "one voter twice", "start it once with --moved")
+		complains("data directory b: was copied, moved, restored or remounted since node", "its lock file was inode", "one voter can vote twice", "start it once with --moved")
 	c.with("MIW_MOVED=perhaps").run("start", "--data-dir", "b", "--check-config").ends(2).complains(`MIW_MOVED is "perhaps": it must be true or false`)
 	if got := valueOf(c.with("MIW_MOVED=true").run("start", "--print-config").ends(0).out, "moved"); got != "true" {
 		t.Errorf("--print-config shows moved: %s", got)
@@ -171,7 +171,7 @@ func TestStart_DamagedLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := c.run("start", "--data-dir", "a", "--api", "off", "--bind", "127.0.0.1:0").ends(1).
-		complains("data folder a: raft.db: page", "this node's log is lost: remove the folder and join again as a new node")
+		complains("data directory a: raft.db: page", "this node's log is lost: remove the data directory and join again as a new node")
 	if strings.Contains(r.errOut, "goroutine") {
 		t.Errorf("there is a stack:\n%s", r.errOut)
 	}
