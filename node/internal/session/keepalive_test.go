@@ -1,0 +1,94 @@
+package session_test
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/fakecluster"
+	"github.com/miwnode/miwnode/transport"
+)
+
+// A client's keep-alive goes with the node's own, waits for the local copy, and
+// lists the leases; those of a session that is gone are refused.
+func TestKeepAlive_Client(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := fakecluster.New(t, 3)
+		n := c.Nodes[1]
+		n.OpenSession()
+		n.Must(&fsm.OpenSession{SessionId: "client", TtlMs: 3000, Name: "a client", ViaNodeId: n.ID})
+		token := n.Must(&fsm.Acquire{Key: "k", SessionId: "client"}).Token
+		for range 10 {
+			time.Sleep(2 * time.Second)
+			a, err := n.Service.KeepAlives.Send(fakecluster.TimeoutIn(t, time.Second), "client")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if a.TTL != 3*time.Second || a.TrustedFor != 2*time.Second || len(a.Leases) != 1 || a.Leases[0].Token != token || a.Leases[0].State != fsm.Held {
+				t.Fatalf("answer %+v", a)
+			}
+		}
+		// Revoked while this copy lags: the answer waits for the copy.
+		n.SetLag(true)
+		c.Nodes[0].Must(&fsm.Revoke{Key: "k", Token: token})
+		if _, err := n.Service.KeepAlives.Send(fakecluster.TimeoutIn(t, time.Second), "client"); !errors.Is(err, fsm.ErrNoQuorum) {
+			t.Errorf("answer of a copy that has not seen the revoke: %v, want none", err)
+		}
+		n.SetLag(false)
+		a, err := n.Service.KeepAlives.Send(fakecluster.TimeoutIn(t, time.Second), "client")
+		if err != nil || len(a.Leases) != 1 || a.Leases[0].State != fsm.Revoked {
+			t.Errorf("answer %+v, %v; want the lease as revoked", a, err)
+		}
+		// Through another node, too, and across an election.
+		c.Elect(2)
+		if _, err := c.Nodes[0].Service.KeepAlives.Send(fakecluster.TimeoutIn(t, time.Second), "client"); err != nil {
+			t.Errorf("through another node: %v", err)
+		}
+		time.Sleep(4 * time.Second)
+		if _, err := n.Service.KeepAlives.Send(fakecluster.TimeoutIn(t, time.Second), "client"); !errors.Is(err, fsm.ErrSessionExpired) {
+			t.Errorf("after its TTL: %v, want ErrSessionExpired", err)
+		}
+	})
+}
+
+// One request carries the keep-alives of all sessions of a node that wait.
+func TestKeepAlive_OneRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := fakecluster.New(t, 3)
+		n := c.Nodes[1]
+		n.OpenSession()
+		var ids []string
+		for i := range 100 {
+			ids = append(ids, fmt.Sprintf("%032x", i))
+			n.Must(&fsm.OpenSession{SessionId: ids[i], TtlMs: 3000})
+		}
+		var requests atomic.Int32
+		c.Mu.Lock()
+		c.Delay = 10 * time.Millisecond
+		c.Before = func(_ *fakecluster.Node, m transport.Method) error {
+			if m == consensus.MethodKeepAlive {
+				requests.Add(1)
+			}
+			return nil
+		}
+		c.Mu.Unlock()
+		var wg sync.WaitGroup
+		for _, id := range ids {
+			wg.Go(func() {
+				if _, err := n.Service.KeepAlives.Send(fakecluster.TimeoutIn(t, time.Second), id); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		if got := requests.Load(); got > 4 {
+			t.Errorf("%d requests for 100 sessions, want the first few and one for the rest", got)
+		}
+	})
+}
