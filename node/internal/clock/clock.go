@@ -21,105 +21,105 @@ type Clock interface {
 	NewTimer() *Timer
 	// Ticks sends about every d and at once after a sleep; stop ends it.
 	Ticks(d time.Duration) (c <-chan struct{}, stop func())
-	// Jumped has all alarms look at the clock again.
+	// Jumped has all timerSet look at the clock again.
 	Jumped()
 }
 
-// alarms keeps the alarms of one clock, so that they can be set anew when the
+// timerSet keeps the timerSet of one clock, so that they can be set anew when the
 // clock jumps.
-type alarms struct {
+type timerSet struct {
 	boot func() time.Duration
 	// toGo turns a duration of this clock into one of Go's timers.
 	toGo func(time.Duration) time.Duration
 
-	mu     sync.Mutex
-	set    map[*Timer]struct{} // those that are to ring
-	frozen bool
+	mu      sync.Mutex
+	pending map[*Timer]struct{} // those that are to ring
+	frozen  bool
 }
 
 // Timer rings once, at an instant of its clock or soon after. It may be set
 // again at any time; setting or stopping takes back a ring not yet received.
 type Timer struct {
-	of    *alarms
+	set   *timerSet
 	c     chan struct{}
 	timer *time.Timer
 	at    time.Duration
 	armed bool // all under of.mu
 }
 
-func newAlarms(boot func() time.Duration, toGo func(time.Duration) time.Duration) *alarms {
-	return &alarms{boot: boot, toGo: toGo, set: map[*Timer]struct{}{}}
+func newTimerSet(boot func() time.Duration, toGo func(time.Duration) time.Duration) *timerSet {
+	return &timerSet{boot: boot, toGo: toGo, pending: map[*Timer]struct{}{}}
 }
 
-func (s *alarms) NewTimer() *Timer { return &Timer{of: s, c: make(chan struct{}, 1)} }
+func (s *timerSet) NewTimer() *Timer { return &Timer{set: s, c: make(chan struct{}, 1)} }
 
 // Jumped sets every alarm anew by what the clock says now.
-func (s *alarms) Jumped() {
+func (s *timerSet) Jumped() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for a := range s.set {
-		a.arm()
+	for t := range s.pending {
+		t.arm()
 	}
 }
 
 // C is where the alarm is heard.
-func (a *Timer) C() <-chan struct{} { return a.c }
+func (t *Timer) C() <-chan struct{} { return t.c }
 
 // SetAt has the alarm ring at the instant, now if it has passed.
-func (a *Timer) SetAt(at time.Duration) {
-	a.of.mu.Lock()
-	defer a.of.mu.Unlock()
-	a.drain()
-	a.at, a.armed = at, true
-	a.of.set[a] = struct{}{}
-	a.arm()
+func (t *Timer) SetAt(at time.Duration) {
+	t.set.mu.Lock()
+	defer t.set.mu.Unlock()
+	t.drain()
+	t.at, t.armed = at, true
+	t.set.pending[t] = struct{}{}
+	t.arm()
 }
 
-func (a *Timer) Stop() {
-	a.of.mu.Lock()
-	defer a.of.mu.Unlock()
-	a.drain()
-	a.armed = false
-	delete(a.of.set, a)
-	if a.timer != nil {
-		a.timer.Stop()
+func (t *Timer) Stop() {
+	t.set.mu.Lock()
+	defer t.set.mu.Unlock()
+	t.drain()
+	t.armed = false
+	delete(t.set.pending, t)
+	if t.timer != nil {
+		t.timer.Stop()
 	}
 }
 
-func (a *Timer) drain() {
+func (t *Timer) drain() {
 	select {
-	case <-a.c:
+	case <-t.c:
 	default:
 	}
 }
 
 // arm is called with of.mu held.
-func (a *Timer) arm() {
-	if a.of.frozen {
+func (t *Timer) arm() {
+	if t.set.frozen {
 		return
 	}
-	d := a.of.toGo(max(0, a.at-a.of.boot()))
-	if a.timer == nil {
-		a.timer = time.AfterFunc(d, a.fire)
+	d := t.set.toGo(max(0, t.at-t.set.boot()))
+	if t.timer == nil {
+		t.timer = time.AfterFunc(d, t.fire)
 	} else {
-		a.timer.Reset(d)
+		t.timer.Reset(d)
 	}
 }
 
 // fire trusts only the clock: a timer of an earlier setting, or one that the
 // rounding let go early, finds the instant not reached and waits on.
-func (a *Timer) fire() {
-	a.of.mu.Lock()
-	defer a.of.mu.Unlock()
+func (t *Timer) fire() {
+	t.set.mu.Lock()
+	defer t.set.mu.Unlock()
 	switch {
-	case !a.armed || a.of.frozen:
-	case a.of.boot() < a.at:
-		a.arm()
+	case !t.armed || t.set.frozen:
+	case t.set.boot() < t.at:
+		t.arm()
 	default:
-		a.armed = false
-		delete(a.of.set, a)
+		t.armed = false
+		delete(t.set.pending, t)
 		select {
-		case a.c <- struct{}{}:
+		case t.c <- struct{}{}:
 		default:
 		}
 	}
@@ -127,11 +127,11 @@ func (a *Timer) fire() {
 
 // Sleep waits for d on the clock, or for ctx.
 func Sleep(ctx context.Context, c Clock, d time.Duration) error {
-	a := c.NewTimer()
-	defer a.Stop()
-	a.SetAt(c.Boot() + d)
+	t := c.NewTimer()
+	defer t.Stop()
+	t.SetAt(c.Boot() + d)
 	select {
-	case <-a.C():
+	case <-t.C():
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -140,14 +140,14 @@ func Sleep(ctx context.Context, c Clock, d time.Duration) error {
 
 // machineClock is the clock of the machine.
 type machineClock struct {
-	*alarms
+	*timerSet
 	base time.Time
 }
 
 func newMachineClock() *machineClock {
 	return &machineClock{
-		alarms: newAlarms(bootNow, func(d time.Duration) time.Duration { return d }),
-		base:   time.Now(),
+		timerSet: newTimerSet(bootNow, func(d time.Duration) time.Duration { return d }),
+		base:     time.Now(),
 	}
 }
 

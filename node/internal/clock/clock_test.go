@@ -12,9 +12,9 @@ import (
 func TestClock_Machine(t *testing.T) {
 	c := newMachineClock()
 	before := c.Boot()
-	a := c.NewTimer()
-	a.SetAt(before + 2*time.Millisecond)
-	<-a.C()
+	timer := c.NewTimer()
+	timer.SetAt(before + 2*time.Millisecond)
+	<-timer.C()
 	if got := c.Boot() - before; got < 2*time.Millisecond {
 		t.Errorf("rang after %v, want 2ms or later", got)
 	}
@@ -22,9 +22,9 @@ func TestClock_Machine(t *testing.T) {
 	<-ticks
 	<-ticks
 	stop()
-	a.SetAt(c.Boot() + time.Hour)
-	a.Stop()
-	if n := len(c.alarms.set); n != 0 {
+	timer.SetAt(c.Boot() + time.Hour)
+	timer.Stop()
+	if n := len(c.timerSet.pending); n != 0 {
 		t.Errorf("%d alarms are set after stop", n)
 	}
 }
@@ -37,15 +37,15 @@ func TestClock_Rate(t *testing.T) {
 			t.Errorf("starts at %v, want 1h", got)
 		}
 		began := time.Now()
-		a := c.NewTimer()
-		a.SetAt(time.Hour + 10*time.Second)
-		<-a.C()
+		timer := c.NewTimer()
+		timer.SetAt(time.Hour + 10*time.Second)
+		<-timer.C()
 		if got := time.Since(began); got != 8*time.Second {
 			t.Errorf("10s of a clock that gains a quarter took %v, want 8s", got)
 		}
 		c.SetRate(0.5)
-		a.SetAt(c.Boot() + time.Second)
-		<-a.C()
+		timer.SetAt(c.Boot() + time.Second)
+		<-timer.C()
 		if got := time.Since(began); got != 10*time.Second {
 			t.Errorf("at half rate 1s took %v, want 2s", got-8*time.Second)
 		}
@@ -58,10 +58,10 @@ func TestClock_Jumps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewFake(1, 0)
 		boot, mono, wall := c.Boot(), c.Mono(), c.Wall()
-		a := c.NewTimer()
-		a.SetAt(boot + 20*time.Second)
+		timer := c.NewTimer()
+		timer.SetAt(boot + 20*time.Second)
 		c.Suspend(30 * time.Second)
-		<-a.C()
+		<-timer.C()
 		if got := c.Boot() - boot; got != 30*time.Second {
 			t.Errorf("boot moved by %v, want 30s", got)
 		}
@@ -85,15 +85,15 @@ func TestClock_Jumps(t *testing.T) {
 func TestClock_Freeze(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewFake(1, 0)
-		a := c.NewTimer()
-		a.SetAt(time.Second)
+		timer := c.NewTimer()
+		timer.SetAt(time.Second)
 		c.Freeze()
 		time.Sleep(5 * time.Second)
-		if syncutil.IsClosed(a.C()) {
+		if syncutil.IsClosed(timer.C()) {
 			t.Fatal("rang while frozen")
 		}
 		c.Thaw()
-		<-a.C()
+		<-timer.C()
 		if got := c.Boot(); got != 5*time.Second {
 			t.Errorf("rang at %v, want 5s", got)
 		}
@@ -101,29 +101,29 @@ func TestClock_Freeze(t *testing.T) {
 }
 
 // The detector tells a sleep from a set wall clock, each once.
-func TestSleepDetector(t *testing.T) {
+func TestSuspendDetector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewFake(1, 0)
 		d := NewSuspendDetector(c)
-		look := func(wantSlept, wantStepped time.Duration) {
+		check := func(wantSlept, wantStepped time.Duration) {
 			t.Helper()
 			time.Sleep(SuspendTick)
 			if _, slept, stepped := d.Check(); slept != wantSlept || stepped != wantStepped {
 				t.Errorf("slept %v, stepped %v; want %v and %v", slept, stepped, wantSlept, wantStepped)
 			}
 		}
-		look(0, 0)
+		check(0, 0)
 		time.Sleep(time.Hour)
-		look(0, 0)
+		check(0, 0)
 		c.Suspend(30 * time.Second)
-		look(30*time.Second, 0)
-		look(0, 0)
+		check(30*time.Second, 0)
+		check(0, 0)
 		c.StepWall(time.Hour)
-		look(0, time.Hour)
-		look(0, 0)
+		check(0, time.Hour)
+		check(0, 0)
 		c.StepWall(-2 * time.Hour)
-		look(0, -2*time.Hour)
+		check(0, -2*time.Hour)
 		c.StepWall(300 * time.Millisecond) // an adjustment, not a step
-		look(0, 0)
+		check(0, 0)
 	})
 }

@@ -10,16 +10,16 @@ import (
 // nodes must disagree about time. It runs on Go's timers, so in a synctest
 // bubble it runs on the bubble's time. A product never uses one.
 type Fake struct {
-	*alarms
+	*timerSet
 	base time.Time
 
-	mu     sync.Mutex
-	rate   float64
-	offset time.Duration // of the boot clock at base
-	since  time.Time     // when rate was last set
-	ran    time.Duration // by the boot clock until since, without sleeps
-	slept  time.Duration
-	step   time.Duration // of the wall clock
+	mu        sync.Mutex
+	rate      float64
+	offset    time.Duration // of the boot clock at base
+	since     time.Time     // when rate was last set
+	ran       time.Duration // by the boot clock until since, without sleeps
+	suspended time.Duration
+	step      time.Duration // of the wall clock
 }
 
 // NewFake returns a clock that starts at offset and runs at rate: 1.02
@@ -27,7 +27,7 @@ type Fake struct {
 func NewFake(rate float64, offset time.Duration) *Fake {
 	now := time.Now()
 	c := &Fake{base: now, rate: rate, offset: offset, since: now}
-	c.alarms = newAlarms(c.Boot, func(d time.Duration) time.Duration {
+	c.timerSet = newTimerSet(c.Boot, func(d time.Duration) time.Duration {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return time.Duration(math.Ceil(float64(d) / c.rate))
@@ -43,7 +43,7 @@ func (c *Fake) elapsed() time.Duration {
 func (c *Fake) Boot() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.offset + c.elapsed() + c.slept
+	return c.offset + c.elapsed() + c.suspended
 }
 
 func (c *Fake) Mono() time.Duration {
@@ -55,7 +55,7 @@ func (c *Fake) Mono() time.Duration {
 func (c *Fake) Wall() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.base.Add(c.offset + c.elapsed() + c.slept + c.step)
+	return c.base.Add(c.offset + c.elapsed() + c.suspended + c.step)
 }
 
 func (c *Fake) Ticks(d time.Duration) (<-chan struct{}, func()) {
@@ -66,7 +66,7 @@ func (c *Fake) Ticks(d time.Duration) (<-chan struct{}, func()) {
 		for {
 			select {
 			case <-all:
-				if c.stopped() {
+				if c.isFrozen() {
 					continue // a stopped process hears no tick
 				}
 				select {
@@ -93,7 +93,7 @@ func (c *Fake) SetRate(rate float64) {
 // monotonic clock doesn't.
 func (c *Fake) Suspend(d time.Duration) {
 	c.mu.Lock()
-	c.slept += d
+	c.suspended += d
 	c.mu.Unlock()
 	c.Jumped()
 }
@@ -109,9 +109,9 @@ func (c *Fake) StepWall(d time.Duration) {
 // those alarms ring that are due.
 func (c *Fake) Freeze() { c.setFrozen(true) }
 
-func (c *Fake) stopped() bool {
-	c.alarms.mu.Lock()
-	defer c.alarms.mu.Unlock()
+func (c *Fake) isFrozen() bool {
+	c.timerSet.mu.Lock()
+	defer c.timerSet.mu.Unlock()
 	return c.frozen
 }
 
@@ -119,9 +119,9 @@ func (c *Fake) stopped() bool {
 func (c *Fake) Thaw() { c.setFrozen(false) }
 
 func (c *Fake) setFrozen(frozen bool) {
-	c.alarms.mu.Lock()
-	c.alarms.frozen = frozen
-	c.alarms.mu.Unlock()
+	c.timerSet.mu.Lock()
+	c.timerSet.frozen = frozen
+	c.timerSet.mu.Unlock()
 	if !frozen {
 		c.Jumped()
 	}

@@ -8,11 +8,11 @@ import (
 const (
 	// SuspendTick is how often the clocks are compared without being asked, at most.
 	SuspendTick = 250 * time.Millisecond
-	// shortestSleep is what the comparison takes for a sleep; shorter ones are
+	// minSuspend is what the comparison takes for a sleep; shorter ones are
 	// in the boot clock's reading anyway.
-	shortestSleep = 20 * time.Millisecond
-	// wallStep is the jump of the wall clock that is worth a keep-alive.
-	wallStep = time.Second
+	minSuspend = 20 * time.Millisecond
+	// minWallStep is the jump of the wall clock that is worth a keep-alive.
+	minWallStep = time.Second
 )
 
 // SuspendTickFor is the tick under a margin. Ticks are much of what wakes an idle
@@ -53,7 +53,7 @@ func (d *SuspendDetector) Check() (now, slept, stepped time.Duration) {
 	before := d.clock.Mono()
 	now = d.clock.Boot()
 	after := d.clock.Mono()
-	if least := now - after; least-d.ahead >= shortestSleep {
+	if least := now - after; least-d.ahead >= minSuspend {
 		slept = least - d.ahead
 		d.ahead = now - before
 		d.clock.Jumped()
@@ -65,7 +65,7 @@ func (d *SuspendDetector) Check() (now, slept, stepped time.Duration) {
 	}
 	d.wallAt = now
 	wall := time.Duration(d.clock.Wall().UnixNano()) - now
-	if step := wall - d.wall; step >= wallStep || step <= -wallStep {
+	if step := wall - d.wall; step >= minWallStep || step <= -minWallStep {
 		stepped = step
 		d.wall = wall
 	}

@@ -29,7 +29,7 @@ type Self struct {
 	Labels     map[string]string
 }
 
-func (h Self) Sender() Sender { return Sender{h.NodeID, h.Boot} }
+func (s Self) Sender() Sender { return Sender{s.NodeID, s.Boot} }
 
 // Config is what the lease side is made of.
 type Config struct {
@@ -60,25 +60,25 @@ type Observer struct {
 	Gap        func(took time.Duration) // between two runs of one key, by the leader
 }
 
-func (o Observer) SawRenewed(took time.Duration) {
+func (o Observer) RecordRenewal(took time.Duration) {
 	if o.Renewed != nil {
 		o.Renewed(took)
 	}
 }
 
-func (o Observer) SawStopped(took time.Duration) {
+func (o Observer) RecordStop(took time.Duration) {
 	if o.Stopped != nil {
 		o.Stopped(took)
 	}
 }
 
-func (o Observer) SawGap(took time.Duration) {
+func (o Observer) RecordGap(took time.Duration) {
 	if o.Gap != nil {
 		o.Gap(took)
 	}
 }
 
-func (o Observer) SawOverlap() {
+func (o Observer) RecordOverlap() {
 	if o.Overlapped != nil {
 		o.Overlapped()
 	}

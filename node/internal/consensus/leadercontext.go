@@ -19,37 +19,37 @@ type LeaderContext struct {
 var ErrNewLeader = errors.New("the leader has changed")
 
 func NewLeaderContext(lead Leadership) *LeaderContext {
-	r := &LeaderContext{lead: lead}
-	r.ctx, r.cancel = context.WithCancelCause(context.Background())
-	return r
+	c := &LeaderContext{lead: lead}
+	c.ctx, c.cancel = context.WithCancelCause(context.Background())
+	return c
 }
 
-func (r *LeaderContext) Context() context.Context {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.ctx
+func (c *LeaderContext) Context() context.Context {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.ctx
 }
 
 // Watch follows the leader until ctx ends, which ends the last tenure.
-func (r *LeaderContext) Watch(ctx context.Context) {
-	changed := r.lead.Changed()
-	leader := r.lead.Leader()
+func (c *LeaderContext) Watch(ctx context.Context) {
+	changed := c.lead.Changed()
+	leader := c.lead.Leader()
 	for {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			r.mu.Lock()
-			r.cancel(context.Cause(ctx))
-			r.mu.Unlock()
+			c.mu.Lock()
+			c.cancel(context.Cause(ctx))
+			c.mu.Unlock()
 			return
 		}
-		changed = r.lead.Changed()
-		if now := r.lead.Leader(); now != leader {
+		changed = c.lead.Changed()
+		if now := c.lead.Leader(); now != leader {
 			leader = now
-			r.mu.Lock()
-			r.cancel(ErrNewLeader)
-			r.ctx, r.cancel = context.WithCancelCause(context.Background())
-			r.mu.Unlock()
+			c.mu.Lock()
+			c.cancel(ErrNewLeader)
+			c.ctx, c.cancel = context.WithCancelCause(context.Background())
+			c.mu.Unlock()
 		}
 	}
 }

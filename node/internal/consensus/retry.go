@@ -11,11 +11,11 @@ import (
 // WaitRetry waits before another try: until the leader changes, at the latest for a
 // short while with jitter that grows with the tries.
 func WaitRetry(ctx context.Context, c clock.Clock, lead Leadership, try int) error {
-	a := c.NewTimer()
-	defer a.Stop()
-	a.SetAt(c.Boot() + Backoff(try))
+	timer := c.NewTimer()
+	defer timer.Stop()
+	timer.SetAt(c.Boot() + Backoff(try))
 	select {
-	case <-a.C():
+	case <-timer.C():
 		return nil
 	case <-lead.Changed():
 		return nil

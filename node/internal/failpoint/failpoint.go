@@ -75,7 +75,7 @@ const (
 	PromiseAnswered   Name = "promise answered"
 )
 
-var allSteps = []Name{
+var allNames = []Name{
 	LogWrite, LogSync, LogSynced, LogBegin, LogBegun, LogMove, LogMoved, LogCut, LogWasCut,
 	TermSave, TermSaved, VoteTermSave, VoteTermSaved, VoteSave, VoteSaved,
 	SnapshotCreate, SnapshotCreated, SnapshotWrote, SnapshotClose, SnapshotClosed, SnapshotRestore, SnapshotRestored,
@@ -89,27 +89,27 @@ var allSteps = []Name{
 }
 
 // All lists all steps.
-func All() []Name { return slices.Clone(allSteps) }
+func All() []Name { return slices.Clone(allNames) }
 
 // ErrTorn, returned at StepLogSync, is a loss of power: half of what was written
 // and not synced is lost.
 var ErrTorn = errors.New("half of it was written")
 
 // Hit tells of a step. An error says that it is not taken. Nil seams are none.
-func Hit(s *Hooks, name Name) error {
-	if s == nil || s.Step == nil || name == "" {
+func Hit(h *Hooks, name Name) error {
+	if h == nil || h.Step == nil || name == "" {
 		return nil
 	}
-	return s.Step(name)
+	return h.Step(name)
 }
 
 // Around tells of the steps before and after do.
-func Around(s *Hooks, before, after Name, do func() error) error {
-	if err := Hit(s, before); err != nil {
+func Around(h *Hooks, before, after Name, do func() error) error {
+	if err := Hit(h, before); err != nil {
 		return err
 	}
 	if err := do(); err != nil {
 		return err
 	}
-	return Hit(s, after)
+	return Hit(h, after)
 }

@@ -43,8 +43,8 @@ type Hooks struct {
 }
 
 func init() {
-	testhook.Attach = func(seams any, h testhook.Hooks) { seams.(*Hooks).hooks = h }
+	testhook.Attach = func(hooks any, h testhook.Hooks) { hooks.(*Hooks).hooks = h }
 }
 
 // Internal returns the hooks that package testhook has attached to s.
-func Internal(s *Hooks) testhook.Hooks { return s.hooks }
+func Internal(h *Hooks) testhook.Hooks { return h.hooks }

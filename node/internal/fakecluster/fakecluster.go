@@ -54,7 +54,7 @@ type Node struct {
 	Behind      []*raft.Log // what it has not applied
 	applyMu     sync.Mutex
 	Stop        context.CancelFunc
-	duty        context.CancelFunc
+	stopServing context.CancelFunc
 	done        sync.WaitGroup
 }
 
@@ -157,11 +157,11 @@ func (c *Cluster) Elect(i int) *Node {
 		if o == n || !c.isCut(n.ID, o.ID) && !c.isCut(o.ID, n.ID) {
 			o.deposeLocked()
 			o.RaftTerm, o.KnownLeader = term, n.ID
-			o.noteLocked()
+			o.notifyLocked()
 		}
 	}
 	n.LeaderTerm = term
-	n.noteLocked()
+	n.notifyLocked()
 	c.Mu.Unlock()
 	n.ApplyBehind()
 	n.serve()
@@ -177,25 +177,25 @@ func (n *Node) serve() {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	term := n.LeaderTerm
-	n.duty = cancel
+	n.stopServing = cancel
 	n.Serves = true
-	n.noteLocked()
+	n.notifyLocked()
 	n.done.Go(func() { _ = n.Service.Serve(ctx, term) })
 }
 
 func (n *Node) deposeLocked() {
 	if n.LeaderTerm != 0 {
 		n.LeaderTerm, n.Serves = 0, false
-		if n.duty != nil {
-			n.duty()
-			n.duty = nil
+		if n.stopServing != nil {
+			n.stopServing()
+			n.stopServing = nil
 		}
 	}
 	n.KnownLeader = ""
-	n.noteLocked()
+	n.notifyLocked()
 }
 
-func (n *Node) noteLocked() {
+func (n *Node) notifyLocked() {
 	close(n.change)
 	n.change = make(chan struct{})
 }
@@ -208,7 +208,7 @@ func (c *Cluster) Depose(n *Node) {
 	for _, o := range c.Nodes {
 		if o.KnownLeader == n.ID {
 			o.KnownLeader = ""
-			o.noteLocked()
+			o.notifyLocked()
 		}
 	}
 }

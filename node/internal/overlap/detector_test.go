@@ -17,14 +17,14 @@ import (
 )
 
 // seenBy counts what the witnesses of a fake cluster find.
-type seenBy struct {
+type observations struct {
 	overlaps atomic.Int64
 	mu       sync.Mutex
 	gaps     []time.Duration
 }
 
 // option gives the nodes clocks of different rates and offsets, and counts.
-func (s *seenBy) option(defects func(i int) failpoint.Defects) fakecluster.Option {
+func (s *observations) option(defects func(i int) failpoint.Defects) fakecluster.Option {
 	return func(i int, cfg *consensus.Config) {
 		cfg.Clock = clock.NewFake([]float64{1, 0.975, 1.025}[i%3], time.Duration(i*i)*17*time.Hour)
 		cfg.Observe = consensus.Observer{
@@ -89,10 +89,10 @@ func overlapsIn(v *fsm.View) (n int) {
 
 // Keys that go round three nodes whose clocks differ by hours and 5 %: no
 // overlap, and every gap is what it was.
-func TestWitness_HandOvers(t *testing.T) {
+func TestDetector_HandoverGaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var seen seenBy
-		c := fakecluster.New(t, 3, seen.option(nil))
+		var observed observations
+		c := fakecluster.New(t, 3, observed.option(nil))
 		c.Mu.Lock()
 		c.Delay = 2 * time.Millisecond
 		c.Mu.Unlock()
@@ -114,62 +114,62 @@ func TestWitness_HandOvers(t *testing.T) {
 		}
 		all.Wait()
 		time.Sleep(10 * time.Second)
-		if n := seen.overlaps.Load(); n != 0 {
+		if n := observed.overlaps.Load(); n != 0 {
 			t.Errorf("%d overlaps where there is none", n)
 		}
-		seen.mu.Lock()
-		defer seen.mu.Unlock()
-		if got, want := len(seen.gaps), keys*(3*rounds-1); got != want {
+		observed.mu.Lock()
+		defer observed.mu.Unlock()
+		if got, want := len(observed.gaps), keys*(3*rounds-1); got != want {
 			t.Errorf("%d gaps, want %d", got, want)
 		}
-		for _, d := range seen.gaps {
+		for _, d := range observed.gaps {
 			// The rest, the release and at most a look of the one that waits.
 			if d < rest-5*time.Millisecond || d > rest+20*time.Millisecond {
 				t.Errorf("a gap of %v, truly 30ms to 40ms", d)
 			}
 		}
-		w := c.Nodes[0].Service.Detector
-		doubt, ok := w.Uncertainty()
-		if !ok || doubt > 10*time.Millisecond {
-			t.Errorf("uncertain by %v (%t), want at most 10ms", doubt, ok)
+		detector := c.Nodes[0].Service.Detector
+		uncertainty, ok := detector.Uncertainty()
+		if !ok || uncertainty > 10*time.Millisecond {
+			t.Errorf("uncertain by %v (%t), want at most 10ms", uncertainty, ok)
 		}
 		// Nothing runs any more: nothing is reported, and nothing is kept.
 		time.Sleep(2 * time.Minute)
 		stop, _ := take(c.Nodes[1], "last")
 		time.Sleep(time.Minute)
 		stop(0)
-		if keys, runs, finished := w.Sizes(); keys > 1 || runs > 1 || finished > 0 {
+		if keys, runs, finished := detector.Sizes(); keys > 1 || runs > 1 || finished > 0 {
 			t.Errorf("kept: %d keys, %d runs, %d that are over", keys, runs, finished)
 		}
 	})
 }
 
 // Time for which nobody wanted the key is no gap.
-func TestWitness_NobodyWaited(t *testing.T) {
+func TestDetector_NoGapWithoutWaiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var seen seenBy
-		c := fakecluster.New(t, 3, seen.option(nil))
+		var observed observations
+		c := fakecluster.New(t, 3, observed.option(nil))
 		for _, n := range c.Nodes {
 			stop, _ := take(n, "k")
 			time.Sleep(time.Second)
 			stop(0)
 			time.Sleep(5 * time.Second)
 		}
-		if len(seen.gaps) != 0 || seen.overlaps.Load() != 0 {
-			t.Errorf("gaps %v, %d overlaps, want none", seen.gaps, seen.overlaps.Load())
+		if len(observed.gaps) != 0 || observed.overlaps.Load() != 0 {
+			t.Errorf("gaps %v, %d overlaps, want none", observed.gaps, observed.overlaps.Load())
 		}
 	})
 }
 
 // A planted bug that starts work twice is found, once, within three renewals,
 // and recorded; under a new leader, too.
-func TestWitness_DoubleRun(t *testing.T) {
+func TestDetector_DoubleRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var seen seenBy
-		c := fakecluster.New(t, 3, seen.option(func(i int) failpoint.Defects { return failpoint.Defects{DoubleRun: i == 2} }))
+		var observed observations
+		c := fakecluster.New(t, 3, observed.option(func(i int) failpoint.Defects { return failpoint.Defects{DoubleRun: i == 2} }))
 		c.Nodes[1].OpenSession()
 		stop, token := take(c.Nodes[1], "k")
-		if took, ok := fakecluster.Eventually(10*time.Second, func() bool { return seen.overlaps.Load() > 0 }); !ok || took > 3*fakecluster.Timing.RenewInterval {
+		if took, ok := fakecluster.Eventually(10*time.Second, func() bool { return observed.overlaps.Load() > 0 }); !ok || took > 3*fakecluster.Timing.RenewInterval {
 			t.Errorf("found after %v (%t), want within %v", took, ok, 3*fakecluster.Timing.RenewInterval)
 		}
 		time.Sleep(10 * time.Second)
@@ -186,12 +186,12 @@ func TestWitness_DoubleRun(t *testing.T) {
 		}
 		// The next leader knows nothing and is told.
 		c.Elect(1)
-		if _, ok := fakecluster.Eventually(10*time.Second, func() bool { return seen.overlaps.Load() == 2 }); !ok {
-			t.Errorf("%d overlaps after a new leader, want 2", seen.overlaps.Load())
+		if _, ok := fakecluster.Eventually(10*time.Second, func() bool { return observed.overlaps.Load() == 2 }); !ok {
+			t.Errorf("%d overlaps after a new leader, want 2", observed.overlaps.Load())
 		}
 		stop(0)
 		time.Sleep(time.Minute)
-		if n := seen.overlaps.Load(); n != 2 {
+		if n := observed.overlaps.Load(); n != 2 {
 			t.Errorf("%d overlaps in the end, want 2", n)
 		}
 	})
@@ -199,10 +199,10 @@ func TestWitness_DoubleRun(t *testing.T) {
 
 // Work that goes on after its lease was lost overlaps with what its successor
 // does; that is found when its node is heard again.
-func TestWitness_WorkOutlivesItsLease(t *testing.T) {
+func TestDetector_WorkOutlivesItsLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var seen seenBy
-		c := fakecluster.New(t, 3, seen.option(nil))
+		var observed observations
+		c := fakecluster.New(t, 3, observed.option(nil))
 		a, b := c.Nodes[1], c.Nodes[2]
 		_, token := take(a, "k")
 		time.Sleep(3 * time.Second)
@@ -217,15 +217,15 @@ func TestWitness_WorkOutlivesItsLease(t *testing.T) {
 		}()
 		<-begun
 		time.Sleep(5 * time.Second)
-		if n := seen.overlaps.Load(); n != 0 {
+		if n := observed.overlaps.Load(); n != 0 {
 			t.Errorf("%d overlaps before anybody can know", n)
 		}
 		c.Heal(a)
-		if took, ok := fakecluster.Eventually(10*time.Second, func() bool { return seen.overlaps.Load() > 0 }); !ok {
+		if took, ok := fakecluster.Eventually(10*time.Second, func() bool { return observed.overlaps.Load() > 0 }); !ok {
 			t.Errorf("not found within %v of being heard again", took)
 		}
 		time.Sleep(10 * time.Second)
-		if n := seen.overlaps.Load(); n != 1 {
+		if n := observed.overlaps.Load(); n != 1 {
 			t.Errorf("%d overlaps, want 1", n)
 		}
 	})
@@ -233,10 +233,10 @@ func TestWitness_WorkOutlivesItsLease(t *testing.T) {
 
 // A run is told of after the leader's machine has slept, the next one was told of
 // before: on the leader's clock the first lies within the second.
-func TestWitness_LeaderSlept(t *testing.T) {
+func TestDetector_LeaderSuspendIsNoOverlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var seen seenBy
-		c := fakecluster.New(t, 3, seen.option(nil))
+		var observed observations
+		c := fakecluster.New(t, 3, observed.option(nil))
 		a, b := c.Nodes[1], c.Nodes[2]
 		c.Isolate(a)
 		first := work(a, "k", 1)
@@ -249,24 +249,24 @@ func TestWitness_LeaderSlept(t *testing.T) {
 		c.Isolate(b) // its next round trip would give the jump away
 		c.Heal(a)
 		time.Sleep(20 * time.Second)
-		if n := seen.overlaps.Load(); n != 0 {
+		if n := observed.overlaps.Load(); n != 0 {
 			t.Errorf("%d overlaps, want none", n)
 		}
 	})
 }
 
 // A leader that slept is told again of the runs that go on.
-func TestWitness_ToldAgainAfterSleep(t *testing.T) {
+func TestDetector_RunsResentAfterLeaderSuspend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var seen seenBy
-		c := fakecluster.New(t, 3, seen.option(nil))
+		var observed observations
+		c := fakecluster.New(t, 3, observed.option(nil))
 		work(c.Nodes[1], "k", 1)
 		time.Sleep(10 * time.Second)
 		c.Nodes[0].Clock.Suspend(2 * time.Second)
 		time.Sleep(10 * time.Second)
 		work(c.Nodes[2], "k", 2)
 		time.Sleep(20 * time.Second)
-		if n := seen.overlaps.Load(); n != 1 {
+		if n := observed.overlaps.Load(); n != 1 {
 			t.Errorf("%d overlaps, want 1", n)
 		}
 	})
@@ -274,7 +274,7 @@ func TestWitness_ToldAgainAfterSleep(t *testing.T) {
 
 // A process that was held up does not know when its work ended, and a clock
 // that jumped says nothing about what was before: neither makes an overlap.
-func TestWitness_HeldUp(t *testing.T) {
+func TestDetector_PauseIsNoOverlap(t *testing.T) {
 	for name, harm := range map[string]func(c *fakecluster.Cluster, n *fakecluster.Node){
 		"stopped": func(c *fakecluster.Cluster, n *fakecluster.Node) {
 			n.Clock.Freeze()
@@ -292,8 +292,8 @@ func TestWitness_HeldUp(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var seen seenBy
-				c := fakecluster.New(t, 3, seen.option(nil))
+				var observed observations
+				c := fakecluster.New(t, 3, observed.option(nil))
 				a, b := c.Nodes[1], c.Nodes[2]
 				_, token := take(a, "k")
 				run := a.Service.Runs.List()[0].ID
@@ -318,7 +318,7 @@ func TestWitness_HeldUp(t *testing.T) {
 				if l := fakecluster.MustLease(t, b, "k"); l.Token <= token {
 					t.Fatal("not passed on: the test shows nothing")
 				}
-				if n := seen.overlaps.Load(); n != 0 {
+				if n := observed.overlaps.Load(); n != 0 {
 					t.Errorf("%d overlaps", n)
 				}
 				// It is observed again with what begins now.
@@ -334,10 +334,10 @@ func TestWitness_HeldUp(t *testing.T) {
 }
 
 // A run whose work was never said to be over takes no further part.
-func TestWitness_ReturnedWithoutFinished(t *testing.T) {
+func TestDetector_ReturnedWithoutFinished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var seen seenBy
-		c := fakecluster.New(t, 3, seen.option(nil))
+		var observed observations
+		c := fakecluster.New(t, 3, observed.option(nil))
 		a, b := c.Nodes[1], c.Nodes[2]
 		id := a.OpenSession()
 		_, token := take(a, "k")
@@ -350,21 +350,21 @@ func TestWitness_ReturnedWithoutFinished(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		stop(0)
 		a.Service.Runs.Returned(run)
-		if n := seen.overlaps.Load(); n != 1 { // a said that it worked on, and it was believed
+		if n := observed.overlaps.Load(); n != 1 { // a said that it worked on, and it was believed
 			t.Errorf("%d overlaps, want 1", n)
 		}
-		if len(seen.gaps) != 0 {
-			t.Errorf("gaps %v after a run whose end is not known", seen.gaps)
+		if len(observed.gaps) != 0 {
+			t.Errorf("gaps %v after a run whose end is not known", observed.gaps)
 		}
 	})
 }
 
 // While nothing changes nothing is sent beside keep-alives; while nothing runs
 // they carry nothing.
-func TestWitness_CostsNothingWhenIdle(t *testing.T) {
+func TestDetector_CostsNothingWhenIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var seen seenBy
-		c := fakecluster.New(t, 3, seen.option(nil))
+		var observed observations
+		c := fakecluster.New(t, 3, observed.option(nil))
 		var alone atomic.Int64
 		c.Mu.Lock()
 		c.Before = func(_ *fakecluster.Node, m transport.Method) error {

@@ -7,68 +7,68 @@ import (
 	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
-// maxPassed bounds the grants of which it is known whom they came from.
-const maxPassed = 16 << 10
+// maxHandovers bounds the grants of which it is known whom they came from.
+const maxHandovers = 16 << 10
 
-// seenNode is a node in one epoch of its clock.
-type seenNode struct {
+// trackedNode is a node in one epoch of its clock.
+type trackedNode struct {
 	consensus.Sender
 	instance string
 	epoch    uint64
 	clock    clockMap
-	last     seenReport
+	last     lastReport
 	// alive is an instant of the node's clock at which everything still ran that
 	// reports up to aliveSeq had brought and no later one said to be over.
-	alive    time.Duration
-	aliveSeq uint64
-	running  map[*seenRun]struct{}
-	vague    []*seenRun // an instant of theirs is not mapped yet
-	suspects map[*seenKey]struct{}
-	heard    time.Duration
-	unknown  bool // there was no record before this one, and no answer is known to have told the node so
+	alive       time.Duration
+	aliveSeq    uint64
+	running     map[*trackedRun]struct{}
+	unmapped    []*trackedRun // an instant of theirs is not mapped yet
+	undecided   map[*trackedKey]struct{}
+	lastHeard   time.Duration
+	needsResend bool // there was no record before this one, and no answer is known to have told the node so
 }
 
-// seenReport is the newest report of a node.
-type seenReport struct {
+// lastReport is the newest report of a node.
+type lastReport struct {
 	seq      uint64
 	sent     time.Duration // the node's clock
 	arrived  time.Duration // the leader's, as answered
 	answered time.Duration
-	whole    bool
+	complete bool
 }
 
-// seenRun is one run. Its instants are of its node's clock, its spans of the leader's.
-type seenRun struct {
-	node           *seenNode
-	key            *seenKey
+// trackedRun is one run. Its instants are of its node's clock, its spans of the leader's.
+type trackedRun struct {
+	node           *trackedNode
+	key            *trackedKey
 	id, token, seq uint64 // seq: of the report that brought it
 	began, ended   time.Duration
-	start, end     span
+	start, end     timeBounds
 	startKnown     bool
 	endKnown       bool
 	over           bool
-	gapSeen        bool // the gap before it was measured
-	lost           bool // no more will be known; end is an instant at which it still ran
-	moved          bool // it was lost once: its instants may be of different epochs
+	gapMeasured    bool // the gap before it was measured
+	abandoned      bool // no more will be known; end is an instant at which it still ran
+	wasAbandoned   bool // it was lost once: its instants may be of different epochs
 }
 
-type agedRun struct {
-	*seenRun
+type finishedRun struct {
+	*trackedRun
 	at time.Duration
 }
 
-// seenKey holds the recent runs of a key, oldest report first.
-type seenKey struct {
+// trackedKey holds the recent runs of a key, oldest report first.
+type trackedKey struct {
 	name  string
-	runs  []*seenRun
-	pairs [][2]*seenRun // that are not judged yet
+	runs  []*trackedRun
+	pairs [][2]*trackedRun // that are not judged yet
 }
 
-// stretch is what is known of r on the leader's clock; its start must be.
-func (r *seenRun) stretch() stretch {
-	s := stretch{start: r.start, until: r.start}
+// runInterval is what is known of r on the leader's clock; its start must be.
+func (r *trackedRun) leaderInterval() runInterval {
+	s := runInterval{start: r.start, until: r.start}
 	switch n := r.node; {
-	case r.lost:
+	case r.abandoned:
 		s.until, s.final = r.end, true
 	case r.endKnown:
 		s.until, s.over, s.final = r.end, true, true
@@ -78,9 +78,9 @@ func (r *seenRun) stretch() stretch {
 	return s
 }
 
-// own is what is known of r on its node's clock.
-func (r *seenRun) own() stretch {
-	s := stretch{start: exactly(r.began), until: exactly(r.began)}
+// localInterval is what is known of r on its node's clock.
+func (r *trackedRun) localInterval() runInterval {
+	s := runInterval{start: exactly(r.began), until: exactly(r.began)}
 	switch n := r.node; {
 	case r.over:
 		s.until, s.over, s.final = exactly(r.ended), true, true
@@ -90,9 +90,9 @@ func (r *seenRun) own() stretch {
 	return s
 }
 
-// passedGrants remembers from which grant a grant was passed on, by token, in
+// handoverLog remembers from which grant a grant was passed on, by token, in
 // the entry that ended the former. Tokens are never given twice.
-type passedGrants struct {
+type handoverLog struct {
 	mu   sync.Mutex
 	by   map[uint64]uint64 // nil: nothing is remembered
 	ring []uint64
@@ -100,33 +100,33 @@ type passedGrants struct {
 }
 
 // reset forgets everything, and remembers from now on or not.
-func (p *passedGrants) reset(on bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.by, p.ring, p.next = nil, nil, 0; on {
-		p.by = map[uint64]uint64{}
+func (h *handoverLog) reset(on bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.by, h.ring, h.next = nil, nil, 0; on {
+		h.by = map[uint64]uint64{}
 	}
 }
 
-func (p *passedGrants) add(from, to uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (h *handoverLog) add(from, to uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	switch {
-	case p.by == nil:
+	case h.by == nil:
 		return
-	case len(p.ring) < maxPassed:
-		p.ring = append(p.ring, to)
+	case len(h.ring) < maxHandovers:
+		h.ring = append(h.ring, to)
 	default:
-		delete(p.by, p.ring[p.next])
-		p.ring[p.next] = to
-		p.next = (p.next + 1) % maxPassed
+		delete(h.by, h.ring[h.next])
+		h.ring[h.next] = to
+		h.next = (h.next + 1) % maxHandovers
 	}
-	p.by[to] = from
+	h.by[to] = from
 }
 
 // from is 0 if it is not known.
-func (p *passedGrants) from(to uint64) uint64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.by[to]
+func (h *handoverLog) from(to uint64) uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.by[to]
 }

@@ -45,8 +45,8 @@ func commandSize(c *command) int {
 	return 1 + protowire.SizeBytes(1+protowire.SizeVarint(c.seq)+len(c.body))
 }
 
-// proposalRoom is what a proposal needs beside its commands, at most.
-func (p *Proposer) proposalRoom() int { return len(p.self.NodeID) + 64 }
+// proposalOverhead is what a proposal needs beside its commands, at most.
+func (p *Proposer) proposalOverhead() int { return len(p.self.NodeID) + 64 }
 
 // appendProposal appends a batch of one proposal, this node's, with the
 // commands in it; p.mu is held. Its version is what they need, not what this
@@ -144,27 +144,27 @@ func checkProposal(batch []byte, n uint32, from consensus.Sender) (needs uint32,
 
 // peerQueue is what waits at the leader for other nodes, and its own duties.
 type peerQueue struct {
-	list  []*chunk
+	list  []*queuedProposal
 	bytes int
 }
 
-// chunk is one proposal of another node, or a duty of this term.
-type chunk struct {
+// queuedProposal is one proposal of another node, or a duty of this term.
+type queuedProposal struct {
 	batch []byte
 	n     int
 	term  uint64 // of a duty: in no other; 0 = any
 	needs uint32 // state version
-	reply chan chunkReply
+	reply chan proposalReply
 }
 
-type chunkReply struct {
+type proposalReply struct {
 	revision uint64
 	results  []*fsm.Result
 	err      error
 }
 
 // remove takes c back if it is in no entry yet.
-func (q *peerQueue) remove(c *chunk) bool {
+func (q *peerQueue) remove(c *queuedProposal) bool {
 	i := slices.Index(q.list, c)
 	if i < 0 {
 		return false
@@ -175,20 +175,20 @@ func (q *peerQueue) remove(c *chunk) bool {
 }
 
 // submit queues c and waits for what becomes of it.
-func (p *Proposer) submit(ctx context.Context, c *chunk) (chunkReply, error) {
+func (p *Proposer) submit(ctx context.Context, c *queuedProposal) (proposalReply, error) {
 	p.mu.Lock()
 	switch {
 	case p.stopped:
 		p.mu.Unlock()
-		return chunkReply{}, fsm.Errorf(fsm.CodeClosing, "the node has stopped")
+		return proposalReply{}, fsm.Errorf(fsm.CodeClosing, "the node has stopped")
 	case c.term == 0 && p.peers.bytes+len(c.batch) > maxPeerBytes:
 		p.mu.Unlock()
-		return chunkReply{}, fsm.Errorf(fsm.CodeOverloaded, "too many commands wait at the leader")
+		return proposalReply{}, fsm.Errorf(fsm.CodeOverloaded, "too many commands wait at the leader")
 	}
 	p.peers.list = append(p.peers.list, c)
 	p.peers.bytes += len(c.batch)
 	p.mu.Unlock()
-	p.poke()
+	p.notify()
 	select {
 	case r := <-c.reply:
 		return r, r.err
@@ -198,13 +198,13 @@ func (p *Proposer) submit(ctx context.Context, c *chunk) (chunkReply, error) {
 	waited := p.peers.remove(c)
 	p.mu.Unlock()
 	if waited {
-		return chunkReply{}, consensus.Canceled(ctx, "the commands were not proposed")
+		return proposalReply{}, consensus.Canceled(ctx, "the commands were not proposed")
 	}
 	select {
 	case r := <-c.reply:
 		return r, r.err
 	default:
-		return chunkReply{}, fsm.Errorf(fsm.CodeUncertain, "the commands may be applied")
+		return proposalReply{}, fsm.Errorf(fsm.CodeUncertain, "the commands may be applied")
 	}
 }
 
@@ -221,7 +221,7 @@ func (p *Proposer) Handle(ctx context.Context, from consensus.Sender, q *nodepb.
 	if _, ok := p.lead.Leading(); !ok {
 		return nil, consensus.NotLeaderError()
 	}
-	r, err := p.submit(ctx, &chunk{batch: q.Batch, n: int(q.Commands), needs: needs, reply: make(chan chunkReply, 1)})
+	r, err := p.submit(ctx, &queuedProposal{batch: q.Batch, n: int(q.Commands), needs: needs, reply: make(chan proposalReply, 1)})
 	if err != nil {
 		return nil, err
 	}
@@ -239,38 +239,38 @@ func (p *Proposer) CommitAsLeader(ctx context.Context, term uint64, ops ...fsm.O
 	if err != nil {
 		return nil, err
 	}
-	r, err := p.submit(ctx, &chunk{batch: batch, n: len(ops), term: term, reply: make(chan chunkReply, 1)})
+	r, err := p.submit(ctx, &queuedProposal{batch: batch, n: len(ops), term: term, reply: make(chan proposalReply, 1)})
 	if err != nil {
 		return nil, err
 	}
 	return r.results, nil
 }
 
-// refusePeers answers what waits here for a leader that this node is not.
-func (p *Proposer) refusePeers() {
+// rejectProposals answers what waits here for a leader that this node is not.
+func (p *Proposer) rejectProposals() {
 	p.mu.Lock()
 	list := p.peers.list
 	p.peers = peerQueue{}
 	p.mu.Unlock()
 	for _, c := range list {
-		c.reply <- chunkReply{err: consensus.NotLeaderError()}
+		c.reply <- proposalReply{err: consensus.NotLeaderError()}
 	}
 }
 
 // entry is one entry of the log on its way.
 type entry struct {
-	data   []byte
-	chunks []*chunk
-	own    []*command
+	data      []byte
+	proposals []*queuedProposal
+	own       []*command
 }
 
-// pack makes an entry of all that waits, nil if nothing does. It waits for no
+// nextEntry makes an entry of all that waits, nil if nothing does. It waits for no
 // more to come: what comes while an entry is committed goes into the next.
-func (p *Proposer) pack(term uint64) *entry {
+func (p *Proposer) nextEntry(term uint64) *entry {
 	version := p.version()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.notUntil > p.clock.Boot() {
+	if p.retryAt > p.clock.Boot() {
 		return nil
 	}
 	e := &entry{}
@@ -285,28 +285,28 @@ func (p *Proposer) pack(term uint64) *entry {
 		p.peers.list = p.peers.list[1:]
 		p.peers.bytes -= len(c.batch)
 		if late {
-			c.reply <- chunkReply{err: consensus.NotLeaderError()}
+			c.reply <- proposalReply{err: consensus.NotLeaderError()}
 			continue
 		}
 		if c.needs > version {
-			c.reply <- chunkReply{err: fsm.Errorf(fsm.CodeNotReady, "the cluster is at state version %d, the proposal needs %d", version, c.needs)}
+			c.reply <- proposalReply{err: fsm.Errorf(fsm.CodeNotReady, "the cluster is at state version %d, the proposal needs %d", version, c.needs)}
 			continue
 		}
-		e.chunks = append(e.chunks, c)
+		e.proposals = append(e.proposals, c)
 		commands += c.n
 		size += len(c.batch)
 	}
-	if room := maxEntryBytes - size - p.proposalRoom(); room > 0 && commands < maxEntryCommands {
+	if room := maxEntryBytes - size - p.proposalOverhead(); room > 0 && commands < maxEntryCommands {
 		e.own = p.take(maxEntryCommands-commands, room)
 	}
-	if len(e.chunks) == 0 && len(e.own) == 0 {
+	if len(e.proposals) == 0 && len(e.own) == 0 {
 		return nil
 	}
 	for _, c := range e.own {
 		size += commandSize(c)
 	}
-	e.data = make([]byte, 0, size+p.proposalRoom()+16)
-	for _, c := range e.chunks {
+	e.data = make([]byte, 0, size+p.proposalOverhead()+16)
+	for _, c := range e.proposals {
 		e.data = append(e.data, c.batch...)
 	}
 	if len(e.own) > 0 {
@@ -319,46 +319,46 @@ func (p *Proposer) pack(term uint64) *entry {
 // commit proposes e and gives the answers out.
 func (p *Proposer) commit(ctx context.Context, e *entry) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	defer context.AfterFunc(p.tenure.Context(), func() { cancel(consensus.ErrNewLeader) })()
+	defer context.AfterFunc(p.leaderCtx.Context(), func() { cancel(consensus.ErrNewLeader) })()
 	defer cancel(nil)
 	out, err := p.apply(ctx, e.data)
 	if err == nil && out.Err != nil {
 		err = fsm.Errorf(fsm.CodeUncertain, "this node has halted: %v", out.Err)
 	}
-	want := len(e.chunks)
+	want := len(e.proposals)
 	if len(e.own) > 0 {
 		want++
 	}
 	if err == nil && len(out.Proposals) != want {
 		err = fsm.Errorf(fsm.CodeUncertain, "an entry of %d proposals gave %d outcomes", want, len(out.Proposals))
 	}
-	for i, c := range e.chunks {
+	for i, c := range e.proposals {
 		if err != nil {
-			c.reply <- chunkReply{err: err}
+			c.reply <- proposalReply{err: err}
 			continue
 		}
-		c.reply <- chunkReply{revision: out.Revision, results: out.Proposals[i].Results}
+		c.reply <- proposalReply{revision: out.Revision, results: out.Proposals[i].Results}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err != nil {
-		p.putBack(e.own, !errors.Is(err, fsm.ErrNoQuorum))
-		p.delay()
+		p.requeue(e.own, !errors.Is(err, fsm.ErrNoQuorum))
+		p.backOff()
 		return
 	}
 	p.failures = 0
 	if len(e.own) > 0 {
-		p.deliver(e.own, out.Proposals[len(e.chunks)].Results)
+		p.deliver(e.own, out.Proposals[len(e.proposals)].Results)
 	}
 }
 
 // apply proposes an entry and waits for its outcome.
 func (p *Proposer) apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
-	if err := failpoint.Hit(p.seams, failpoint.CommandsPropose); err != nil {
+	if err := failpoint.Hit(p.hooks, failpoint.CommandsPropose); err != nil {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "not proposed: %v", err)
 	}
 	out, err := p.lead.Apply(ctx, data)
-	if err == nil && failpoint.Hit(p.seams, failpoint.CommandsCommitted) != nil {
+	if err == nil && failpoint.Hit(p.hooks, failpoint.CommandsCommitted) != nil {
 		return nil, fsm.Errorf(fsm.CodeUncertain, "committed, and not answered")
 	}
 	return out, err
@@ -367,7 +367,7 @@ func (p *Proposer) apply(ctx context.Context, data []byte) (*fsm.Outcome, error)
 // deliver answers commands with their results; p.mu is held.
 func (p *Proposer) deliver(commands []*command, results []*fsm.Result) {
 	for i, c := range commands {
-		p.answer(c, commandReply{result: results[i]})
+		p.complete(c, commandReply{result: results[i]})
 	}
 }
 
@@ -379,7 +379,7 @@ func (p *Proposer) forward(ctx context.Context) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.notUntil > p.clock.Boot() {
+	if p.retryAt > p.clock.Boot() {
 		return
 	}
 	for p.forwards < maxForwards {
@@ -395,12 +395,12 @@ func (p *Proposer) forward(ctx context.Context) {
 
 // send carries one request to the leader and gives the answers out.
 func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeRequest, commands []*command) {
-	cctx, cancel := context.WithTimeoutCause(p.tenure.Context(), p.timeout, consensus.ErrSlowLeader)
+	cctx, cancel := context.WithTimeoutCause(p.leaderCtx.Context(), p.timeout, consensus.ErrSlowLeader)
 	var reply nodepb.ProposeReply
 	err := p.call.Call(cctx, leader, consensus.MethodPropose, q, &reply)
 	// When this end gave up, its reason (that the node stops, say) may look like
 	// a refusal of the leader's; it says nothing about what became of the request.
-	ours := cctx.Err() != nil && !errors.Is(err, transport.ErrNotSent)
+	gaveUp := cctx.Err() != nil && !errors.Is(err, transport.ErrNotSent)
 	cancel()
 	if err == nil && len(reply.Results) != len(commands) {
 		err = fsm.Errorf(fsm.CodeUncertain, "%d results to %d commands", len(reply.Results), len(commands))
@@ -412,15 +412,15 @@ func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeReq
 		p.failures = 0
 	case errors.Is(err, fsm.ErrInvalidArgument), errors.Is(err, fsm.ErrPermissionDenied):
 		for _, c := range commands {
-			p.answer(c, commandReply{err: err})
+			p.complete(c, commandReply{err: err})
 		}
 	default:
 		p.log.Debug("commands not answered, sending them again", "leader", leader, "count", len(commands), "error", err)
-		p.putBack(commands, ours || !surelyNot(err))
-		p.delay()
+		p.requeue(commands, gaveUp || !definitelyNotApplied(err))
+		p.backOff()
 	}
 	p.mu.Unlock()
-	p.poke()
+	p.notify()
 	if err != nil {
 		return
 	}
@@ -430,16 +430,16 @@ func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeReq
 	defer p.mu.Unlock()
 	if err != nil {
 		for _, c := range commands {
-			p.answer(c, commandReply{err: p.uncertain(c.seq, "applied, but not by the local copy: %v", err)})
+			p.complete(c, commandReply{err: p.uncertain(c.seq, "applied, but not by the local copy: %v", err)})
 		}
 		return
 	}
 	p.deliver(commands, reply.Results)
 }
 
-// surelyNot tells whether err says that nothing of the request has got or will
+// definitelyNotApplied tells whether err says that nothing of the request has got or will
 // get into a log.
-func surelyNot(err error) bool {
+func definitelyNotApplied(err error) bool {
 	if errors.Is(err, transport.ErrNotSent) {
 		return true
 	}

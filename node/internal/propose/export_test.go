@@ -7,13 +7,13 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-const RequestIDLifetime = heldFor
+const RequestIDLifetime = requestIDLifetime
 
 // RequestIDs returns the span of open request IDs and the number of those kept for a retry.
 func (p *Proposer) RequestIDs() (span uint64, held int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return uint64(p.window.span()), len(p.held)
+	return uint64(p.window.size()), len(p.retained)
 }
 
 func (p *Proposer) SetLimit(limit int) {

@@ -23,12 +23,12 @@ const (
 	// queueReserve is room beyond that for commands that give something back:
 	// a queue that is full must not keep what would empty it from being said.
 	queueReserve = 2 << 10
-	// heldFor is how long a command whose caller gave up unanswered keeps its
+	// requestIDLifetime is how long a command whose caller gave up unanswered keeps its
 	// request ID alive, so that a repeat is recognized.
-	heldFor = time.Minute
-	// maxSpan bounds the request IDs from the low-water mark up, and with them
+	requestIDLifetime = time.Minute
+	// maxWindow bounds the request IDs from the low-water mark up, and with them
 	// the results that the replicated state remembers for this node.
-	maxSpan = 32 << 10
+	maxWindow = 32 << 10
 )
 
 // Func is proposer.propose.
@@ -71,17 +71,17 @@ func WithRequest(id RequestID) Option {
 // flight; elsewhere one request to the leader carries what waits, two in flight.
 // No goroutine is made per command.
 type Proposer struct {
-	self    consensus.Self
-	lead    consensus.Leadership
-	call    consensus.Caller
-	machine *fsm.Machine
-	clock   clock.Clock
-	log     *slog.Logger
-	timeout time.Duration // of a request to the leader
-	tenure  *consensus.LeaderContext
-	limit   int  // maxQueued, less in tests
-	early   bool // answer before commit: a planted defect
-	seams   *failpoint.Hooks
+	self            consensus.Self
+	lead            consensus.Leadership
+	call            consensus.Caller
+	machine         *fsm.Machine
+	clock           clock.Clock
+	log             *slog.Logger
+	timeout         time.Duration // of a request to the leader
+	leaderCtx       *consensus.LeaderContext
+	limit           int  // maxQueued, less in tests
+	ackBeforeCommit bool // answer before commit: a planted defect
+	hooks           *failpoint.Hooks
 	// Granted is told of each answer, for Defects.AcquireTrusts only.
 	Granted func(op fsm.Op, sent time.Duration, r *fsm.Result)
 	wake    chan struct{} // one slot: there is something to do
@@ -91,10 +91,10 @@ type Proposer struct {
 	open     int        // commands of this node without an answer, and their bytes
 	bytes    int
 	window   window
-	held     []heldSeq
+	retained []retainedID
 	peers    peerQueue
 	forwards int           // requests to the leader under way
-	notUntil time.Duration // after a failure: send nothing before
+	retryAt  time.Duration // after a failure: send nothing before
 	failures int           // in a row
 	stopped  bool
 	wg       sync.WaitGroup
@@ -105,8 +105,8 @@ type commandState uint8
 
 const (
 	queued commandState = iota
-	flying
-	answered
+	inFlight
+	completed
 	abandoned // its caller has gone
 )
 
@@ -117,9 +117,9 @@ type command struct {
 	body  []byte // serialized fsm.Command without its sequence
 	needs uint32 // state version
 	state commandState
-	// sent: it may be in some leader's log.
-	sent  bool
-	reply chan commandReply // one slot
+	// maybeSent: it may be in some leader's log.
+	maybeSent bool
+	reply     chan commandReply // one slot
 }
 
 type commandReply struct {
@@ -127,27 +127,27 @@ type commandReply struct {
 	err    error
 }
 
-// heldSeq is a request ID kept for a repeat.
-type heldSeq struct {
+// retainedID is a request ID kept for a repeat.
+type retainedID struct {
 	seq   uint64
 	until time.Duration
 }
 
 func New(cfg consensus.Config) *Proposer {
 	return &Proposer{
-		self:    cfg.Self,
-		lead:    cfg.Raft,
-		call:    cfg.Peers,
-		machine: cfg.Machine,
-		clock:   cfg.Clock,
-		log:     cfg.Log,
-		timeout: max(2*time.Second, 4*cfg.Timing.RaftTimeout),
-		tenure:  consensus.NewLeaderContext(cfg.Raft),
-		limit:   maxQueued,
-		early:   cfg.Defects.AckBeforeCommit,
-		seams:   cfg.Hooks,
-		wake:    make(chan struct{}, 1),
-		window:  window{low: 1, next: 1},
+		self:            cfg.Self,
+		lead:            cfg.Raft,
+		call:            cfg.Peers,
+		machine:         cfg.Machine,
+		clock:           cfg.Clock,
+		log:             cfg.Log,
+		timeout:         max(2*time.Second, 4*cfg.Timing.RaftTimeout),
+		leaderCtx:       consensus.NewLeaderContext(cfg.Raft),
+		limit:           maxQueued,
+		ackBeforeCommit: cfg.Defects.AckBeforeCommit,
+		hooks:           cfg.Hooks,
+		wake:            make(chan struct{}, 1),
+		window:          window{low: 1, next: 1},
 	}
 }
 
@@ -185,10 +185,10 @@ func (p *Proposer) Propose(ctx context.Context, op fsm.Op, opts ...Option) (*fsm
 	if p.Granted != nil {
 		sent = p.clock.Boot()
 	}
-	if err := p.enqueue(c, o.request, givesBack(op)); err != nil {
+	if err := p.enqueue(c, o.request, freesResources(op)); err != nil {
 		return nil, err
 	}
-	if p.early && answersWithoutData(op) {
+	if p.ackBeforeCommit && hasEmptyResult(op) {
 		return &fsm.Result{Revision: p.machine.View().Revision()}, nil
 	}
 	select {
@@ -196,7 +196,7 @@ func (p *Proposer) Propose(ctx context.Context, op fsm.Op, opts ...Option) (*fsm
 		if p.Granted != nil {
 			p.Granted(op, sent, r.result)
 		}
-		if step, ok := stepOf(op); ok && failpoint.Hit(p.seams, step) != nil {
+		if name, ok := responseFailpoint(op); ok && failpoint.Hit(p.hooks, name) != nil {
 			return nil, p.uncertain(c.seq, "the answer was not given")
 		}
 		return r.result, r.err
@@ -209,9 +209,9 @@ func (p *Proposer) Propose(ctx context.Context, op fsm.Op, opts ...Option) (*fsm
 // tells: while it is empty, what every binary knows.
 func (p *Proposer) version() uint32 { return max(1, p.machine.View().Cluster().Version) }
 
-// answersWithoutData are the commands whose success can be said before it is
+// hasEmptyResult are the commands whose success can be said before it is
 // known, for the planted defect.
-func answersWithoutData(op fsm.Op) bool {
+func hasEmptyResult(op fsm.Op) bool {
 	switch op.(type) {
 	case *fsm.Release, *fsm.CloseSession, *fsm.MarkInstance, *fsm.Transfer, *fsm.Revoke:
 		return true
@@ -219,8 +219,8 @@ func answersWithoutData(op fsm.Op) bool {
 	return false
 }
 
-// givesBack tells whether op frees something.
-func givesBack(op fsm.Op) bool {
+// freesResources tells whether op frees something.
+func freesResources(op fsm.Op) bool {
 	switch op.(type) {
 	case *fsm.Release, *fsm.CancelWait, *fsm.CloseSession:
 		return true
@@ -245,16 +245,16 @@ func (p *Proposer) enqueue(c *command, repeat RequestID, reserved bool) error {
 	case repeat.Boot != p.self.Boot || !p.window.open(repeat.Seq):
 		return p.uncertain(repeat.Seq, "the request ID is too old to be asked for")
 	default:
-		c.seq, c.sent = repeat.Seq, true
+		c.seq, c.maybeSent = repeat.Seq, true
 	}
 	p.open++
 	p.bytes += len(c.body)
 	p.queue = append(p.queue, c)
-	p.poke()
+	p.notify()
 	return nil
 }
 
-func (p *Proposer) poke() {
+func (p *Proposer) notify() {
 	select {
 	case p.wake <- struct{}{}:
 	default:
@@ -275,11 +275,11 @@ func (p *Proposer) uncertain(seq uint64, format string, args ...any) error {
 func (p *Proposer) abandon(ctx context.Context, c *command) (*fsm.Result, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c.state == answered {
+	if c.state == completed {
 		r := <-c.reply
 		return r.result, r.err
 	}
-	unsent := c.state == queued && !c.sent
+	unsent := c.state == queued && !c.maybeSent
 	p.close(c, abandoned)
 	if unsent {
 		p.window.finish(c.seq)
@@ -289,7 +289,7 @@ func (p *Proposer) abandon(ctx context.Context, c *command) (*fsm.Result, error)
 		}
 		return nil, consensus.Canceled(ctx, why)
 	}
-	p.held = append(p.held, heldSeq{c.seq, p.clock.Boot() + heldFor})
+	p.retained = append(p.retained, retainedID{c.seq, p.clock.Boot() + requestIDLifetime})
 	return nil, &consensus.ContextError{Err: p.uncertain(c.seq, "no answer; the command may have been applied"), Cause: context.Cause(ctx)}
 }
 
@@ -300,14 +300,14 @@ func (p *Proposer) close(c *command, s commandState) {
 	c.state = s
 }
 
-// answer hands a caller its reply; p.mu is held.
-func (p *Proposer) answer(c *command, r commandReply) {
-	if c.state == answered || c.state == abandoned {
+// complete hands a caller its reply; p.mu is held.
+func (p *Proposer) complete(c *command, r commandReply) {
+	if c.state == completed || c.state == abandoned {
 		return // its ID is held, whatever came of it
 	}
-	p.close(c, answered)
+	p.close(c, completed)
 	if errors.Is(r.err, fsm.ErrUncertain) {
-		p.held = append(p.held, heldSeq{c.seq, p.clock.Boot() + heldFor})
+		p.retained = append(p.retained, retainedID{c.seq, p.clock.Boot() + requestIDLifetime})
 	} else {
 		p.window.finish(c.seq)
 	}
@@ -318,9 +318,9 @@ func (p *Proposer) answer(c *command, r commandReply) {
 // mark: every command below it has been answered; p.mu is held.
 func (p *Proposer) lowWater() uint64 {
 	now := p.clock.Boot()
-	for len(p.held) > 0 && (p.held[0].until <= now || p.window.span() > maxSpan) {
-		p.window.finish(p.held[0].seq)
-		p.held = p.held[1:]
+	for len(p.retained) > 0 && (p.retained[0].until <= now || p.window.size() > maxWindow) {
+		p.window.finish(p.retained[0].seq)
+		p.retained = p.retained[1:]
 	}
 	return p.window.low
 }
@@ -340,7 +340,7 @@ func (p *Proposer) take(n, size int) []*command {
 		} else if size < 0 {
 			return nil // not even one: leave it for a fuller try
 		}
-		c.state = flying
+		c.state = inFlight
 		taken = append(taken, c)
 	}
 	p.queue = p.queue[i:]
@@ -350,58 +350,58 @@ func (p *Proposer) take(n, size int) []*command {
 	return taken
 }
 
-// putBack queues commands that were not answered, before all others. sent tells
+// requeue queues commands that were not answered, before all others. sent tells
 // that they may have got into a log; p.mu is held.
-func (p *Proposer) putBack(commands []*command, sent bool) {
+func (p *Proposer) requeue(commands []*command, sent bool) {
 	var again []*command
 	for _, c := range commands {
-		if c.state == flying {
+		if c.state == inFlight {
 			c.state = queued
-			c.sent = c.sent || sent
+			c.maybeSent = c.maybeSent || sent
 			again = append(again, c)
 		}
 	}
 	p.queue = append(again, p.queue...)
 }
 
-// delay keeps from hammering a leader that is not there; p.mu is held.
-func (p *Proposer) delay() {
-	p.notUntil = p.clock.Boot() + consensus.Backoff(p.failures)
+// backOff keeps from hammering a leader that is not there; p.mu is held.
+func (p *Proposer) backOff() {
+	p.retryAt = p.clock.Boot() + consensus.Backoff(p.failures)
 	p.failures++
 }
 
 // Run sends what is queued until ctx ends.
 func (p *Proposer) Run(ctx context.Context) error {
-	p.wg.Go(func() { p.tenure.Watch(ctx) })
+	p.wg.Go(func() { p.leaderCtx.Watch(ctx) })
 	defer p.stop()
-	a := p.clock.NewTimer()
-	defer a.Stop()
+	timer := p.clock.NewTimer()
+	defer timer.Stop()
 	for ctx.Err() == nil {
 		changed := p.lead.Changed()
 		if term, ok := p.lead.Serving(); ok {
-			if e := p.pack(term); e != nil {
+			if e := p.nextEntry(term); e != nil {
 				p.commit(ctx, e)
 				continue
 			}
 		} else {
 			if _, leads := p.lead.Leading(); !leads {
-				p.refusePeers()
+				p.rejectProposals()
 			}
 			p.forward(ctx)
 		}
 		p.mu.Lock()
-		if p.notUntil > p.clock.Boot() {
-			a.SetAt(p.notUntil)
+		if p.retryAt > p.clock.Boot() {
+			timer.SetAt(p.retryAt)
 		} else {
-			a.Stop()
+			timer.Stop()
 		}
 		p.mu.Unlock()
 		select {
 		case <-p.wake:
-		case <-a.C():
+		case <-timer.C():
 		case <-changed:
 			p.mu.Lock()
-			p.notUntil, p.failures = 0, 0
+			p.retryAt, p.failures = 0, 0
 			p.mu.Unlock()
 		case <-ctx.Done():
 		}
@@ -411,7 +411,7 @@ func (p *Proposer) Run(ctx context.Context) error {
 
 // stop answers everybody.
 func (p *Proposer) stop() {
-	p.refusePeers()
+	p.rejectProposals()
 	p.mu.Lock()
 	p.stopped = true
 	p.mu.Unlock()
@@ -422,10 +422,10 @@ func (p *Proposer) stop() {
 		if c.state != queued {
 			continue
 		}
-		if c.sent {
-			p.answer(c, commandReply{err: p.uncertain(c.seq, "the node stopped; the command may have been applied")})
+		if c.maybeSent {
+			p.complete(c, commandReply{err: p.uncertain(c.seq, "the node stopped; the command may have been applied")})
 		} else {
-			p.answer(c, commandReply{err: fsm.Errorf(fsm.CodeClosing, "the node has stopped; the command was not sent")})
+			p.complete(c, commandReply{err: fsm.Errorf(fsm.CodeClosing, "the node has stopped; the command was not sent")})
 		}
 	}
 	p.queue = nil
@@ -468,10 +468,10 @@ func (w *window) finish(seq uint64) {
 	}
 }
 
-func (w *window) span() uint64 { return w.next - w.low }
+func (w *window) size() uint64 { return w.next - w.low }
 
-// stepOf is the step before the answer to a command of this node's own.
-func stepOf(op fsm.Op) (failpoint.Name, bool) {
+// responseFailpoint is the step before the answer to a command of this node's own.
+func responseFailpoint(op fsm.Op) (failpoint.Name, bool) {
 	switch op.(type) {
 	case *fsm.Acquire:
 		return failpoint.GrantAnswer, true

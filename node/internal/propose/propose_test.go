@@ -188,7 +188,7 @@ func TestPropose_Outcomes(t *testing.T) {
 
 // An uncertain command that was applied is answered as the first time when it is
 // asked for again, though many others came in between.
-func TestPropose_RepeatOfAnAppliedOne(t *testing.T) {
+func TestPropose_RetryOfAppliedCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		n := c.Nodes[1]
@@ -320,7 +320,7 @@ func TestPropose_Stop(t *testing.T) {
 }
 
 // The leader takes proposals under the name of the greeting only.
-func TestPropose_InAnothersName(t *testing.T) {
+func TestPropose_RejectsForgedSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		leader, victim := c.Nodes[0], c.Nodes[1]

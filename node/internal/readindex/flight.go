@@ -5,15 +5,15 @@ import (
 	"sync"
 )
 
-// flights shares one call among all who wait when it begins. Who comes while
+// flightGroup shares one call among all who wait when it begins. Who comes while
 // one is under way waits for the next: an answer that began before a question
 // proves nothing about it.
-type flights[T any] struct {
-	fly func() (T, error)
+type flightGroup[T any] struct {
+	fn func() (T, error)
 
 	mu      sync.Mutex
 	next    *flight[T] // takes passengers; nil = none wait
-	flying  bool
+	running bool
 	stopped error // set by stop: nothing flies any more
 	wg      sync.WaitGroup
 }
@@ -24,10 +24,10 @@ type flight[T any] struct {
 	err  error
 }
 
-func newFlights[T any](fly func() (T, error)) *flights[T] { return &flights[T]{fly: fly} }
+func newFlightGroup[T any](fn func() (T, error)) *flightGroup[T] { return &flightGroup[T]{fn: fn} }
 
 // do waits for a flight that begins after the call.
-func (f *flights[T]) do(ctx context.Context) (T, error) {
+func (f *flightGroup[T]) do(ctx context.Context) (T, error) {
 	f.mu.Lock()
 	if f.stopped != nil {
 		f.mu.Unlock()
@@ -38,8 +38,8 @@ func (f *flights[T]) do(ctx context.Context) (T, error) {
 		f.next = &flight[T]{done: make(chan struct{})}
 	}
 	mine := f.next
-	if !f.flying {
-		f.flying = true
+	if !f.running {
+		f.running = true
 		f.wg.Go(f.run)
 	}
 	f.mu.Unlock()
@@ -52,13 +52,13 @@ func (f *flights[T]) do(ctx context.Context) (T, error) {
 	}
 }
 
-func (f *flights[T]) run() {
+func (f *flightGroup[T]) run() {
 	for {
 		f.mu.Lock()
 		now := f.next
 		f.next = nil
 		if now == nil {
-			f.flying = false
+			f.running = false
 			f.mu.Unlock()
 			return
 		}
@@ -67,14 +67,14 @@ func (f *flights[T]) run() {
 		if err != nil {
 			now.err = err
 		} else {
-			now.val, now.err = f.fly()
+			now.val, now.err = f.fn()
 		}
 		close(now.done)
 	}
 }
 
 // stop fails all who wait and all who come, and waits for the flight under way.
-func (f *flights[T]) stop(err error) {
+func (f *flightGroup[T]) stop(err error) {
 	f.mu.Lock()
 	f.stopped = err
 	f.mu.Unlock()

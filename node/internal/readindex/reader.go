@@ -52,15 +52,15 @@ func NotServingError(cause error) error {
 
 // Reader waits until the local copy is as fresh as asked.
 type Reader struct {
-	self    string
-	lead    consensus.Leadership
-	call    consensus.Caller
-	clock   clock.Clock
-	machine *fsm.Machine
-	rounds  *LeaderVerifier
-	Timeout time.Duration
-	index   *flights[uint64]
-	tenure  *consensus.LeaderContext
+	self      string
+	lead      consensus.Leadership
+	call      consensus.Caller
+	clock     clock.Clock
+	machine   *fsm.Machine
+	verifier  *LeaderVerifier
+	Timeout   time.Duration
+	index     *flightGroup[uint64]
+	leaderCtx *consensus.LeaderContext
 
 	mu      sync.Mutex
 	known   bool
@@ -74,24 +74,24 @@ type coverage struct {
 	revision uint64
 }
 
-func NewReader(cfg consensus.Config, r *LeaderVerifier) *Reader {
+func NewReader(cfg consensus.Config, verifier *LeaderVerifier) *Reader {
 	rd := &Reader{
-		self:    cfg.Self.NodeID,
-		lead:    cfg.Raft,
-		call:    cfg.Peers,
-		clock:   cfg.Clock,
-		machine: cfg.Machine,
-		rounds:  r,
-		Timeout: 2 * cfg.Timing.RaftTimeout,
-		tenure:  consensus.NewLeaderContext(cfg.Raft),
+		self:      cfg.Self.NodeID,
+		lead:      cfg.Raft,
+		call:      cfg.Peers,
+		clock:     cfg.Clock,
+		machine:   cfg.Machine,
+		verifier:  verifier,
+		Timeout:   2 * cfg.Timing.RaftTimeout,
+		leaderCtx: consensus.NewLeaderContext(cfg.Raft),
 	}
-	rd.index = newFlights(rd.ask)
+	rd.index = newFlightGroup(rd.fetchIndex)
 	return rd
 }
 
 // Run ends, with ctx, whatever is under way.
 func (r *Reader) Run(ctx context.Context) error {
-	r.tenure.Watch(ctx)
+	r.leaderCtx.Watch(ctx)
 	r.index.stop(fsm.Errorf(fsm.CodeClosing, "the node has stopped"))
 	return nil
 }
@@ -137,15 +137,15 @@ func (r *Reader) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness,
 	}
 }
 
-// ask is one question to the leader for all reads that wait.
-func (r *Reader) ask() (uint64, error) {
-	ctx, cancel := context.WithTimeoutCause(r.tenure.Context(), r.Timeout, consensus.ErrSlowLeader)
+// fetchIndex is one question to the leader for all reads that wait.
+func (r *Reader) fetchIndex() (uint64, error) {
+	ctx, cancel := context.WithTimeoutCause(r.leaderCtx.Context(), r.Timeout, consensus.ErrSlowLeader)
 	defer cancel()
 	switch leader := r.lead.Leader(); leader {
 	case "":
 		return 0, fsm.Errorf(fsm.CodeNotReady, "no leader is known")
 	case r.self:
-		return r.proved(ctx)
+		return r.verifiedIndex(ctx)
 	default:
 		var reply nodepb.ReadIndexReply
 		if err := r.call.Call(ctx, leader, consensus.MethodReadIndex, &nodepb.ReadIndexRequest{}, &reply); err != nil {
@@ -157,17 +157,17 @@ func (r *Reader) ask() (uint64, error) {
 
 // Handle answers a peer where this node leads.
 func (r *Reader) Handle(ctx context.Context, _ *nodepb.ReadIndexRequest) (*nodepb.ReadIndexReply, error) {
-	revision, err := r.proved(ctx)
+	revision, err := r.verifiedIndex(ctx)
 	if err != nil {
 		return nil, err
 	}
 	return &nodepb.ReadIndexReply{Revision: revision}, nil
 }
 
-// proved is the committed revision at the arrival of the question, once it is
-// proved that this node led then. Its applied revision would not do: a follower
+// verifiedIndex is the committed revision at the arrival of the question, once it is
+// verifiedIndex that this node led then. Its applied revision would not do: a follower
 // may have applied more, and shown it to a reader.
-func (r *Reader) proved(ctx context.Context) (uint64, error) {
+func (r *Reader) verifiedIndex(ctx context.Context) (uint64, error) {
 	if err := r.machine.Halted(); err != nil {
 		return 0, NotServingError(err)
 	}
@@ -179,7 +179,7 @@ func (r *Reader) proved(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return revision, r.rounds.Verify(ctx, term)
+	return revision, r.verifier.Verify(ctx, term)
 }
 
 // Covers notes that a copy of the revision has everything that was acknowledged

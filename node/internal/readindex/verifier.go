@@ -27,71 +27,71 @@ import (
 // All who wait when a round begins share it; who comes while one is under way
 // waits for the next.
 type LeaderVerifier struct {
-	self    string
-	lead    consensus.Leadership
-	call    consensus.Caller
-	clock   clock.Clock
-	timeout time.Duration
-	verify  func() error // instead of the round: a planted defect
+	self       string
+	lead       consensus.Leadership
+	call       consensus.Caller
+	clock      clock.Clock
+	timeout    time.Duration
+	raftVerify func() error // instead of the round: a planted defect
 
-	flights *flights[uint64]
+	rounds *flightGroup[uint64]
 
 	mu     sync.Mutex
 	ctx    context.Context // of run
-	asking map[string]*asker
+	probes map[string]*voterProbe
 	wg     sync.WaitGroup
 }
 
-// asker asks one voter, for one round at a time. One that hangs misses rounds
+// voterProbe asks one voter, for one round at a time. One that hangs misses rounds
 // and costs nothing else.
-type asker struct {
-	want *round // that it shall ask for next; nil = idle is enough
+type voterProbe struct {
+	next *round // that it shall ask for next; nil = idle is enough
 	busy bool
 }
 
 // round is one question to all voters.
 type round struct {
-	term    uint64
-	answers chan verdict // one slot per voter
+	term      uint64
+	responses chan termResponse // one slot per voter
 }
 
-type verdict struct {
+type termResponse struct {
 	voter string
 	term  uint64
 	err   error
 }
 
 func NewLeaderVerifier(cfg consensus.Config) *LeaderVerifier {
-	r := &LeaderVerifier{
+	v := &LeaderVerifier{
 		self:    cfg.Self.NodeID,
 		lead:    cfg.Raft,
 		call:    cfg.Peers,
 		clock:   cfg.Clock,
 		timeout: cfg.Timing.RaftTimeout,
 		ctx:     context.Background(),
-		asking:  map[string]*asker{},
+		probes:  map[string]*voterProbe{},
 	}
 	if cfg.Defects.VerifyLeaderProof {
-		r.verify = cfg.Verify
+		v.raftVerify = cfg.Verify
 	}
-	r.flights = newFlights(r.fly)
-	return r
+	v.rounds = newFlightGroup(v.runRound)
+	return v
 }
 
 // Run ends, with ctx, whatever is under way.
-func (r *LeaderVerifier) Run(ctx context.Context) error {
-	r.mu.Lock()
-	r.ctx = ctx
-	r.mu.Unlock()
+func (v *LeaderVerifier) Run(ctx context.Context) error {
+	v.mu.Lock()
+	v.ctx = ctx
+	v.mu.Unlock()
 	<-ctx.Done()
-	r.flights.stop(fsm.Errorf(fsm.CodeClosing, "the node has stopped"))
-	r.wg.Wait()
+	v.rounds.stop(fsm.Errorf(fsm.CodeClosing, "the node has stopped"))
+	v.wg.Wait()
 	return nil
 }
 
 // Handle tells a leader the term of this node.
-func (r *LeaderVerifier) Handle(context.Context, *nodepb.TermRequest) (*nodepb.TermReply, error) {
-	term := r.lead.Term()
+func (v *LeaderVerifier) Handle(context.Context, *nodepb.TermRequest) (*nodepb.TermReply, error) {
+	term := v.lead.Term()
 	if term == 0 {
 		return nil, fsm.Errorf(fsm.CodeNotReady, "raft has not started")
 	}
@@ -101,74 +101,74 @@ func (r *LeaderVerifier) Handle(context.Context, *nodepb.TermRequest) (*nodepb.T
 // Verify returns once it is certain that this node led in the term at some
 // moment after the call. It fails with fsm.ErrNotReady where the node does not
 // lead (any more) and with fsm.ErrNoQuorum where no majority answered in time.
-func (r *LeaderVerifier) Verify(ctx context.Context, term uint64) error {
-	proved, err := r.flights.do(ctx)
+func (v *LeaderVerifier) Verify(ctx context.Context, term uint64) error {
+	verified, err := v.rounds.do(ctx)
 	switch {
 	case err != nil:
 		return err
-	case proved != term:
+	case verified != term:
 		// What was promised in one term is not proved by another.
 		return consensus.NotLeaderError()
 	}
 	return nil
 }
 
-// fly is one round.
-func (r *LeaderVerifier) fly() (uint64, error) {
-	term, ok := r.lead.Serving()
+// runRound is one round.
+func (v *LeaderVerifier) runRound() (uint64, error) {
+	term, ok := v.lead.Serving()
 	if !ok {
 		return 0, consensus.NotLeaderError()
 	}
-	if r.verify != nil {
-		if err := r.verify(); err != nil {
+	if v.raftVerify != nil {
+		if err := v.raftVerify(); err != nil {
 			return 0, consensus.NotLeaderError()
 		}
 		return term, nil
 	}
-	changed := r.lead.Changed()
-	voters := r.lead.Voters()
+	changed := v.lead.Changed()
+	voters := v.lead.Voters()
 	need, agree := len(voters)/2+1, 0
-	if slices.Contains(voters, r.self) {
+	if slices.Contains(voters, v.self) {
 		agree++
 	}
 	if agree < need {
-		if err := r.ask(term, voters, need-agree, changed); err != nil {
+		if err := v.collectTerms(term, voters, need-agree, changed); err != nil {
 			return 0, err
 		}
 	}
 	// The answers are worth nothing if this node has moved on meanwhile.
-	if now, ok := r.lead.Serving(); !ok || now != term || r.lead.Term() != term {
+	if now, ok := v.lead.Serving(); !ok || now != term || v.lead.Term() != term {
 		return 0, consensus.NotLeaderError()
 	}
 	return term, nil
 }
 
-// ask waits until need of the other voters have answered with the term.
-func (r *LeaderVerifier) ask(term uint64, voters []string, need int, changed <-chan struct{}) error {
-	q := &round{term: term, answers: make(chan verdict, len(voters))}
+// collectTerms waits until need of the other voters have answered with the term.
+func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, changed <-chan struct{}) error {
+	q := &round{term: term, responses: make(chan termResponse, len(voters))}
 	left := 0
-	r.mu.Lock()
-	ctx := r.ctx
-	for _, v := range voters {
-		if v != r.self {
+	v.mu.Lock()
+	ctx := v.ctx
+	for _, voter := range voters {
+		if voter != v.self {
 			left++
-			r.dispatch(ctx, v, q)
+			v.dispatch(ctx, voter, q)
 		}
 	}
-	r.mu.Unlock()
+	v.mu.Unlock()
 
-	late := r.clock.NewTimer()
-	defer late.Stop()
-	late.SetAt(r.clock.Boot() + r.timeout)
+	timeout := v.clock.NewTimer()
+	defer timeout.Stop()
+	timeout.SetAt(v.clock.Boot() + v.timeout)
 	for {
 		select {
-		case v := <-q.answers:
+		case resp := <-q.responses:
 			left--
 			switch {
-			case v.err != nil:
-			case v.term > term:
+			case resp.err != nil:
+			case resp.term > term:
 				return consensus.NotLeaderError()
-			case v.term == term:
+			case resp.term == term:
 				need--
 			}
 			if need <= 0 {
@@ -178,12 +178,12 @@ func (r *LeaderVerifier) ask(term uint64, voters []string, need int, changed <-c
 				return fsm.Errorf(fsm.CodeNoQuorum, "no majority of the voters answered")
 			}
 		case <-changed:
-			changed = r.lead.Changed()
-			if now, ok := r.lead.Serving(); !ok || now != term {
+			changed = v.lead.Changed()
+			if now, ok := v.lead.Serving(); !ok || now != term {
 				return consensus.NotLeaderError()
 			}
-		case <-late.C():
-			return fsm.Errorf(fsm.CodeNoQuorum, "no majority of the voters answered within %v", r.timeout)
+		case <-timeout.C():
+			return fsm.Errorf(fsm.CodeNoQuorum, "no majority of the voters answered within %v", v.timeout)
 		case <-ctx.Done():
 			return fsm.Errorf(fsm.CodeClosing, "the node has stopped")
 		}
@@ -191,38 +191,38 @@ func (r *LeaderVerifier) ask(term uint64, voters []string, need int, changed <-c
 }
 
 // dispatch has the voter asked for q, now or once its asker is free; r.mu is held.
-func (r *LeaderVerifier) dispatch(ctx context.Context, voter string, q *round) {
-	a := r.asking[voter]
-	if a == nil {
-		a = &asker{}
-		r.asking[voter] = a
+func (v *LeaderVerifier) dispatch(ctx context.Context, voter string, q *round) {
+	probe := v.probes[voter]
+	if probe == nil {
+		probe = &voterProbe{}
+		v.probes[voter] = probe
 	}
-	a.want = q
-	if a.busy {
+	probe.next = q
+	if probe.busy {
 		return
 	}
-	a.busy = true
-	r.wg.Go(func() { r.askOne(ctx, voter, a) })
+	probe.busy = true
+	v.wg.Go(func() { v.probeVoter(ctx, voter, probe) })
 }
 
-// askOne asks on while newer rounds come in.
-func (r *LeaderVerifier) askOne(ctx context.Context, voter string, a *asker) {
+// probeVoter asks on while newer rounds come in.
+func (v *LeaderVerifier) probeVoter(ctx context.Context, voter string, probe *voterProbe) {
 	for {
-		r.mu.Lock()
-		q := a.want
-		a.want = nil
+		v.mu.Lock()
+		q := probe.next
+		probe.next = nil
 		if q == nil {
-			a.busy = false
-			delete(r.asking, voter)
-			r.mu.Unlock()
+			probe.busy = false
+			delete(v.probes, voter)
+			v.mu.Unlock()
 			return
 		}
-		r.mu.Unlock()
+		v.mu.Unlock()
 		var reply nodepb.TermReply
-		cctx, cancel := context.WithTimeoutCause(ctx, r.timeout, errSlowVoter)
-		err := r.call.Call(cctx, voter, consensus.MethodTerm, &nodepb.TermRequest{}, &reply)
+		cctx, cancel := context.WithTimeoutCause(ctx, v.timeout, errSlowVoter)
+		err := v.call.Call(cctx, voter, consensus.MethodTerm, &nodepb.TermRequest{}, &reply)
 		cancel()
-		q.answers <- verdict{voter: voter, term: reply.GetTerm(), err: err}
+		q.responses <- termResponse{voter: voter, term: reply.GetTerm(), err: err}
 	}
 }
 

@@ -47,19 +47,19 @@ func (f *fakeVoters) count(voter string) int {
 }
 
 // newRoundBench is a leader n0 of term 1 among n voters, asked through ask.
-func newRoundBench(t *testing.T, n int, ask func(ctx context.Context, voter string, nth int) (uint64, error)) (*readindex.LeaderVerifier, *fakecluster.Cluster, *fakeVoters) {
+func newVerifierFixture(t *testing.T, n int, ask func(ctx context.Context, voter string, nth int) (uint64, error)) (*readindex.LeaderVerifier, *fakecluster.Cluster, *fakeVoters) {
 	c := &fakecluster.Cluster{T: t, Cuts: map[[2]string]bool{}}
 	for i := range n {
 		c.AddNode(i, 1)
 	}
 	v := &fakeVoters{Node: c.Nodes[0], asked: map[string]int{}, ask: ask}
-	r := readindex.NewLeaderVerifier(consensus.Config{Self: consensus.Self{NodeID: "n0"}, Timing: fakecluster.Timing, Clock: c.Nodes[0].Clock, Raft: c.Nodes[0], Peers: v})
+	verifier := readindex.NewLeaderVerifier(consensus.Config{Self: consensus.Self{NodeID: "n0"}, Timing: fakecluster.Timing, Clock: c.Nodes[0].Clock, Raft: c.Nodes[0], Peers: v})
 	c.Nodes[0].LeaderTerm, c.Nodes[0].Serves, c.Nodes[0].RaftTerm = 1, true, 1
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	wg.Go(func() { _ = r.Run(ctx) })
+	wg.Go(func() { _ = verifier.Run(ctx) })
 	t.Cleanup(func() { cancel(); wg.Wait() })
-	return r, c, v
+	return verifier, c, v
 }
 
 func agreed(context.Context, string, int) (uint64, error) { return 1, nil }
@@ -67,10 +67,10 @@ func agreed(context.Context, string, int) (uint64, error) { return 1, nil }
 func hang(ctx context.Context) (uint64, error) { <-ctx.Done(); return 0, context.Cause(ctx) }
 
 // One voter needs nobody.
-func TestRound_SingleVoter(t *testing.T) {
+func TestLeaderVerifier_SingleVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, _, v := newRoundBench(t, 1, agreed)
-		if err := r.Verify(t.Context(), 1); err != nil {
+		verifier, _, v := newVerifierFixture(t, 1, agreed)
+		if err := verifier.Verify(t.Context(), 1); err != nil {
 			t.Errorf("prove: %v", err)
 		}
 		if n := v.count("n0"); n != 0 {
@@ -80,9 +80,9 @@ func TestRound_SingleVoter(t *testing.T) {
 }
 
 // A voter that hangs costs nothing while a majority answers.
-func TestRound_HungVoterCostsNothing(t *testing.T) {
+func TestLeaderVerifier_HungVoterCostsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, _, v := newRoundBench(t, 3, func(ctx context.Context, voter string, _ int) (uint64, error) {
+		verifier, _, v := newVerifierFixture(t, 3, func(ctx context.Context, voter string, _ int) (uint64, error) {
 			if voter == "n2" {
 				return hang(ctx)
 			}
@@ -90,7 +90,7 @@ func TestRound_HungVoterCostsNothing(t *testing.T) {
 		})
 		began := time.Now()
 		for range 1000 {
-			if err := r.Verify(t.Context(), 1); err != nil {
+			if err := verifier.Verify(t.Context(), 1); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -104,16 +104,16 @@ func TestRound_HungVoterCostsNothing(t *testing.T) {
 }
 
 // Without a majority the round ends by its own limit.
-func TestRound_NoMajority(t *testing.T) {
+func TestLeaderVerifier_NoMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, _, _ := newRoundBench(t, 5, func(ctx context.Context, voter string, _ int) (uint64, error) {
+		verifier, _, _ := newVerifierFixture(t, 5, func(ctx context.Context, voter string, _ int) (uint64, error) {
 			if voter == "n1" {
 				return 1, nil
 			}
 			return hang(ctx)
 		})
 		began := time.Now()
-		if err := r.Verify(t.Context(), 1); !errors.Is(err, fsm.ErrNoQuorum) {
+		if err := verifier.Verify(t.Context(), 1); !errors.Is(err, fsm.ErrNoQuorum) {
 			t.Errorf("prove: %v, want ErrNoQuorum", err)
 		}
 		if d := time.Since(began); d != 300*time.Millisecond {
@@ -123,16 +123,16 @@ func TestRound_NoMajority(t *testing.T) {
 }
 
 // A higher term anywhere ends it at once, though others hang.
-func TestRound_HigherTerm(t *testing.T) {
+func TestLeaderVerifier_HigherTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, _, _ := newRoundBench(t, 5, func(ctx context.Context, voter string, _ int) (uint64, error) {
+		verifier, _, _ := newVerifierFixture(t, 5, func(ctx context.Context, voter string, _ int) (uint64, error) {
 			if voter == "n4" {
 				return 2, nil
 			}
 			return hang(ctx)
 		})
 		began := time.Now()
-		if err := r.Verify(t.Context(), 1); !errors.Is(err, fsm.ErrNotReady) {
+		if err := verifier.Verify(t.Context(), 1); !errors.Is(err, fsm.ErrNotReady) {
 			t.Errorf("prove: %v, want ErrNotReady", err)
 		}
 		if d := time.Since(began); d != 0 {
@@ -143,10 +143,10 @@ func TestRound_HigherTerm(t *testing.T) {
 
 // Voters that are still at an older term have not heard of this leader: they are
 // no witnesses.
-func TestRound_OlderTermDoesNotCount(t *testing.T) {
+func TestLeaderVerifier_OlderTermDoesNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, _, _ := newRoundBench(t, 3, func(context.Context, string, int) (uint64, error) { return 0, nil })
-		if err := r.Verify(t.Context(), 1); !errors.Is(err, fsm.ErrNoQuorum) {
+		verifier, _, _ := newVerifierFixture(t, 3, func(context.Context, string, int) (uint64, error) { return 0, nil })
+		if err := verifier.Verify(t.Context(), 1); !errors.Is(err, fsm.ErrNoQuorum) {
 			t.Errorf("prove: %v, want ErrNoQuorum", err)
 		}
 	})
@@ -155,10 +155,10 @@ func TestRound_OlderTermDoesNotCount(t *testing.T) {
 // An answer that was asked for in an earlier round proves nothing for a later
 // one, though it comes in while that is under way. (This is where
 // raft.VerifyLeader goes wrong.)
-func TestRound_OldAnswersDoNotCount(t *testing.T) {
+func TestLeaderVerifier_OldResponsesDoNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
-		r, c, _ := newRoundBench(t, 3, func(ctx context.Context, voter string, nth int) (uint64, error) {
+		verifier, c, _ := newVerifierFixture(t, 3, func(ctx context.Context, voter string, nth int) (uint64, error) {
 			switch {
 			case voter == "n1" && nth == 1:
 				return 1, nil // the first round's majority
@@ -168,11 +168,11 @@ func TestRound_OldAnswersDoNotCount(t *testing.T) {
 			}
 			return hang(ctx)
 		})
-		if err := r.Verify(t.Context(), 1); err != nil {
+		if err := verifier.Verify(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
 		got := make(chan error, 1)
-		go func() { got <- r.Verify(t.Context(), 1) }()
+		go func() { got <- verifier.Verify(t.Context(), 1) }()
 		synctest.Wait()
 		close(release)
 		if err := <-got; !errors.Is(err, fsm.ErrNoQuorum) {
@@ -183,9 +183,9 @@ func TestRound_OldAnswersDoNotCount(t *testing.T) {
 }
 
 // Who arrives during a round waits for the next; all who wait share it.
-func TestRound_ArrivalDuringARound(t *testing.T) {
+func TestLeaderVerifier_ArrivalDuringARound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, _, v := newRoundBench(t, 3, func(ctx context.Context, _ string, _ int) (uint64, error) {
+		verifier, _, v := newVerifierFixture(t, 3, func(ctx context.Context, _ string, _ int) (uint64, error) {
 			select {
 			case <-time.After(100 * time.Millisecond):
 				return 1, nil
@@ -198,7 +198,7 @@ func TestRound_ArrivalDuringARound(t *testing.T) {
 		var mu sync.Mutex
 		took := map[time.Duration]int{}
 		one := func() {
-			if err := r.Verify(t.Context(), 1); err != nil {
+			if err := verifier.Verify(t.Context(), 1); err != nil {
 				t.Error(err)
 			}
 			mu.Lock()
@@ -221,15 +221,15 @@ func TestRound_ArrivalDuringARound(t *testing.T) {
 }
 
 // A node that stops leading while it asks has no proof, whatever it hears.
-func TestRound_DeposedMeanwhile(t *testing.T) {
+func TestLeaderVerifier_DeposedMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c *fakecluster.Cluster
-		r, c, _ := newRoundBench(t, 3, func(ctx context.Context, _ string, _ int) (uint64, error) {
+		verifier, c, _ := newVerifierFixture(t, 3, func(ctx context.Context, _ string, _ int) (uint64, error) {
 			time.Sleep(50 * time.Millisecond)
 			return 1, nil
 		})
 		got := make(chan error, 1)
-		go func() { got <- r.Verify(t.Context(), 1) }()
+		go func() { got <- verifier.Verify(t.Context(), 1) }()
 		synctest.Wait()
 		c.Depose(c.Nodes[0])
 		if err := <-got; !errors.Is(err, fsm.ErrNotReady) {
@@ -239,28 +239,28 @@ func TestRound_DeposedMeanwhile(t *testing.T) {
 }
 
 // What was promised in one term is not proved by the next.
-func TestRound_OtherTerm(t *testing.T) {
+func TestLeaderVerifier_OtherTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, _, _ := newRoundBench(t, 1, agreed)
-		if err := r.Verify(t.Context(), 7); !errors.Is(err, fsm.ErrNotReady) {
+		verifier, _, _ := newVerifierFixture(t, 1, agreed)
+		if err := verifier.Verify(t.Context(), 7); !errors.Is(err, fsm.ErrNotReady) {
 			t.Errorf("prove of term 7 in term 1: %v, want ErrNotReady", err)
 		}
 	})
 }
 
 // The planted defect asks raft.VerifyLeader and nobody else.
-func TestRound_VerifyLeaderDefect(t *testing.T) {
+func TestLeaderVerifier_VerifyLeaderDefect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &fakecluster.Cluster{T: t, Cuts: map[[2]string]bool{}}
 		c.AddNode(0, 1)
 		c.AddNode(1, 1)
 		c.Nodes[0].LeaderTerm, c.Nodes[0].Serves, c.Nodes[0].RaftTerm = 1, true, 1
-		r := readindex.NewLeaderVerifier(consensus.Config{
+		verifier := readindex.NewLeaderVerifier(consensus.Config{
 			Self: consensus.Self{NodeID: "n0"}, Timing: fakecluster.Timing, Clock: c.Nodes[0].Clock, Raft: c.Nodes[0], Peers: c.Nodes[0],
 			Verify: func() error { return nil }, Defects: failpoint.Defects{VerifyLeaderProof: true},
 		})
 		c.Isolate(c.Nodes[0])
-		if err := r.Verify(t.Context(), 1); err != nil {
+		if err := verifier.Verify(t.Context(), 1); err != nil {
 			t.Errorf("the defect should believe VerifyLeader: %v", err)
 		}
 	})
@@ -268,15 +268,15 @@ func TestRound_VerifyLeaderDefect(t *testing.T) {
 
 // The same where the last answer and the end of the reign come at one instant:
 // the answers are looked at last.
-func TestRound_DeposedWithTheLastAnswer(t *testing.T) {
+func TestLeaderVerifier_DeposedWithLastResponse(t *testing.T) {
 	for range 50 {
 		synctest.Test(t, func(t *testing.T) {
 			var c *fakecluster.Cluster
-			r, c, _ := newRoundBench(t, 3, func(context.Context, string, int) (uint64, error) {
+			verifier, c, _ := newVerifierFixture(t, 3, func(context.Context, string, int) (uint64, error) {
 				c.Depose(c.Nodes[0])
 				return 1, nil
 			})
-			if err := r.Verify(t.Context(), 1); !errors.Is(err, fsm.ErrNotReady) {
+			if err := verifier.Verify(t.Context(), 1); !errors.Is(err, fsm.ErrNotReady) {
 				t.Errorf("prove: %v, want ErrNotReady", err)
 			}
 		})

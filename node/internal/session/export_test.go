@@ -1,5 +1,5 @@
 package session
 
-func (s *RunRegistry) Sizes() (claims, taken, runs, unclaimed int) {
-	return len(s.claims), len(s.taken), len(s.runsOf), len(s.strays)
+func (r *RunRegistry) Sizes() (claims, taken, runs, unclaimed int) {
+	return len(r.claims), len(r.taken), len(r.runsOf), len(r.unclaimed)
 }

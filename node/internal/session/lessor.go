@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	// lessorLook is the longest time between two looks at the clock; one that
+	// lessorCheckInterval is the longest time between two looks at the clock; one that
 	// comes later by more than lessorSlack was held up.
-	lessorLook  = 250 * time.Millisecond
-	lessorSlack = 100 * time.Millisecond
-	// dutyBatch bounds what the lessor proposes at once.
-	dutyBatch = 1024
+	lessorCheckInterval = 250 * time.Millisecond
+	lessorSlack         = 100 * time.Millisecond
+	// maxExpiryBatch bounds what the lessor proposes at once.
+	maxExpiryBatch = 1024
 )
 
 // lessor is the leader's memory of when sessions, revokes, lock delays and
@@ -31,20 +31,20 @@ const (
 type lessor struct {
 	lead    consensus.Leadership
 	machine *fsm.Machine
-	duty    consensus.LeaderCommitFunc
+	commit  consensus.LeaderCommitFunc
 	clock   clock.Clock
 	log     *slog.Logger
 	wake    chan struct{} // one slot: the queue has something earlier
 
-	mu       sync.Mutex
-	term     uint64        // that is served; 0 = none
-	given    time.Duration // time given back so far
-	lastLook time.Duration // boot time of the last look
-	sessions map[string]*deadline
-	timers   map[timerName]*deadline
-	queue    deadlines
-	former   map[string]*deadline // of sessions, in the last reign: for Defects.OldDeadlines only
-	keeps    bool                 // them
+	mu         sync.Mutex
+	term       uint64        // that is served; 0 = none
+	paused     time.Duration // time given back so far
+	lastCheck  time.Duration // boot time of the last look
+	sessions   map[string]*deadline
+	timers     map[timerName]*deadline
+	queue      deadlines
+	former     map[string]*deadline // of sessions, in the last reign: for Defects.OldDeadlines only
+	keepFormer bool                 // them
 }
 
 // timerKind is what a timer ends.
@@ -77,7 +77,7 @@ type deadline struct {
 	// moves at alone and a session is queued anew once per TTL, not per renewal.
 	queued time.Duration
 	ttl    time.Duration // sessions only
-	whose  string        // sessions only: for people
+	owner  string        // sessions only: for people
 	// proposed: the end was decided. A session's is renewed no more, whatever
 	// comes of the proposal.
 	proposed bool
@@ -97,31 +97,31 @@ func (q *deadlines) Pop() any {
 	return d
 }
 
-func newLessor(cfg consensus.Config, duty consensus.LeaderCommitFunc) *lessor {
+func newLessor(cfg consensus.Config, commit consensus.LeaderCommitFunc) *lessor {
 	return &lessor{
-		lead:    cfg.Raft,
-		machine: cfg.Machine,
-		duty:    duty,
-		clock:   cfg.Clock,
-		log:     cfg.Log,
-		wake:    make(chan struct{}, 1),
-		keeps:   cfg.Defects.OldDeadlines,
+		lead:       cfg.Raft,
+		machine:    cfg.Machine,
+		commit:     commit,
+		clock:      cfg.Clock,
+		log:        cfg.Log,
+		wake:       make(chan struct{}, 1),
+		keepFormer: cfg.Defects.OldDeadlines,
 	}
 }
 
-// renewal is what the lessor says to one keep-alive.
-type renewal uint8
+// renewalStatus is what the lessor says to one keep-alive.
+type renewalStatus uint8
 
 const (
-	renewed  renewal = iota // the deadline has been moved
-	expiring                // its expiry is decided: no more renewals in this term
-	unknown                 // no such session in the copy
+	renewed  renewalStatus = iota // the deadline has been moved
+	expiring                      // its expiry is decided: no more renewals in this term
+	unknown                       // no such session in the copy
 )
 
 // renew moves the deadlines of the sessions to arrived + TTL, never back. The
 // answer goes out only after a proof of leadership that begins later. ok is
 // false where this lessor does not serve the term.
-func (l *lessor) renew(term uint64, ids []string, arrived time.Duration, out []renewal) (_ []renewal, ok bool) {
+func (l *lessor) renew(term uint64, ids []string, arrived time.Duration, out []renewalStatus) (_ []renewalStatus, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.term != term || term == 0 {
@@ -145,7 +145,7 @@ func (l *lessor) renew(term uint64, ids []string, arrived time.Duration, out []r
 			out = append(out, expiring)
 			continue
 		}
-		d.at = max(d.at, arrived-l.given+d.ttl)
+		d.at = max(d.at, arrived-l.paused+d.ttl)
 		out = append(out, renewed)
 	}
 	return out, true
@@ -156,9 +156,9 @@ func (l *lessor) addSession(s *fsm.Session, now time.Duration) *deadline {
 	if d := l.sessions[s.ID]; d != nil {
 		return d
 	}
-	d := &deadline{timerName: timerName{kind: sessionTimer, name: s.ID}, ttl: s.TTL, whose: cmp.Or(s.InstanceID, s.Name, "a client without a name")}
+	d := &deadline{timerName: timerName{kind: sessionTimer, name: s.ID}, ttl: s.TTL, owner: cmp.Or(s.InstanceID, s.Name, "a client without a name")}
 	l.sessions[s.ID] = d
-	at := now - l.given + s.TTL
+	at := now - l.paused + s.TTL
 	if old := l.former[s.ID]; old != nil {
 		at = old.at
 	}
@@ -174,7 +174,7 @@ func (l *lessor) addTimer(name timerName, now, d time.Duration) {
 	}
 	t := &deadline{timerName: name}
 	l.timers[name] = t
-	l.push(t, now-l.given+d)
+	l.push(t, now-l.paused+d)
 }
 
 func (l *lessor) push(d *deadline, at time.Duration) {
@@ -194,47 +194,47 @@ func (l *lessor) serve(ctx context.Context, term uint64) error {
 	l.begin(term)
 	defer l.end()
 
-	a := l.clock.NewTimer()
-	defer a.Stop()
+	timer := l.clock.NewTimer()
+	defer timer.Stop()
 	var (
-		under []*deadline // what is being proposed
-		done  = make(chan dutyAnswer, 1)
-		again time.Duration // not before this instant, after a failed proposal
-		wg    sync.WaitGroup
+		inFlight []*deadline // what is being proposed
+		done     = make(chan commitResult, 1)
+		retryAt  time.Duration // not before this instant, after a failed proposal
+		wg       sync.WaitGroup
 	)
 	defer wg.Wait()
 	for {
 		now := l.clock.Boot()
-		l.look(now)
-		if under == nil && now >= again {
+		l.compensatePause(now)
+		if inFlight == nil && now >= retryAt {
 			var ops []fsm.Op
-			if under, ops = l.due(now, term); under != nil {
+			if inFlight, ops = l.takeExpired(now, term); inFlight != nil {
 				wg.Go(func() {
-					results, err := l.duty(ctx, term, ops...)
-					done <- dutyAnswer{results, err}
+					results, err := l.commit(ctx, term, ops...)
+					done <- commitResult{results, err}
 				})
 			}
 		}
-		next := min(l.next(under != nil), now+lessorLook)
-		if next < again {
-			next = min(again, now+lessorLook)
+		next := min(l.next(inFlight != nil), now+lessorCheckInterval)
+		if next < retryAt {
+			next = min(retryAt, now+lessorCheckInterval)
 		}
-		a.SetAt(next)
+		timer.SetAt(next)
 		select {
-		case <-a.C():
+		case <-timer.C():
 		case <-l.wake:
 		case got := <-done:
-			if !l.settle(under, got) {
-				again = l.clock.Boot() + consensus.LeaderRetry
+			if !l.handleCommit(inFlight, got) {
+				retryAt = l.clock.Boot() + consensus.LeaderRetry
 			}
-			under = nil
+			inFlight = nil
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-type dutyAnswer struct {
+type commitResult struct {
 	results []*fsm.Result
 	err     error
 }
@@ -244,9 +244,9 @@ type dutyAnswer struct {
 // and whoever it has just confirmed may trust that long.
 func (l *lessor) begin(term uint64) {
 	l.mu.Lock()
-	l.term, l.given = term, 0
+	l.term, l.paused = term, 0
 	l.sessions, l.timers, l.queue = map[string]*deadline{}, map[timerName]*deadline{}, nil
-	l.lastLook = l.clock.Boot()
+	l.lastCheck = l.clock.Boot()
 	l.mu.Unlock()
 	// From here on applied reports what is new; what follows finds the rest.
 	view := l.machine.View()
@@ -278,7 +278,7 @@ func (l *lessor) end() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.term = 0
-	if l.keeps {
+	if l.keepFormer {
 		l.former = l.sessions
 	}
 	l.sessions, l.timers, l.queue = nil, nil, nil
@@ -363,17 +363,17 @@ func (l *lessor) applied(o *fsm.Outcome) {
 	}
 }
 
-// look gives back the time for which this process was held up (stopped,
+// compensatePause gives back the time for which this process was held up (stopped,
 // suspended, starved): keep-alives that came meanwhile wait in its sockets, and
 // nobody may lose a session for that.
-func (l *lessor) look(now time.Duration) {
+func (l *lessor) compensatePause(now time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if pause := now - l.lastLook; pause > lessorLook+lessorSlack {
-		l.given += pause
+	if pause := now - l.lastCheck; pause > lessorCheckInterval+lessorSlack {
+		l.paused += pause
 		l.log.Warn("this leader was held up; every session gets the time back", "for", pause)
 	}
-	l.lastLook = now
+	l.lastCheck = now
 }
 
 // next is the boot instant at which something may be due. What is being
@@ -382,19 +382,19 @@ func (l *lessor) next(busy bool) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if busy || len(l.queue) == 0 {
-		return l.lastLook + lessorLook
+		return l.lastCheck + lessorCheckInterval
 	}
-	return l.queue[0].queued + l.given
+	return l.queue[0].queued + l.paused
 }
 
-// due takes what has run out from the queue and marks it as decided.
-func (l *lessor) due(now time.Duration, term uint64) (due []*deadline, ops []fsm.Op) {
+// takeExpired takes what has run out from the queue and marks it as decided.
+func (l *lessor) takeExpired(now time.Duration, term uint64) (due []*deadline, ops []fsm.Op) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var view *fsm.View
-	for len(l.queue) > 0 && len(due) < dutyBatch {
+	for len(l.queue) > 0 && len(due) < maxExpiryBatch {
 		d := l.queue[0]
-		if d.queued > now-l.given {
+		if d.queued > now-l.paused {
 			break
 		}
 		if d.at > d.queued && !d.proposed { // renewed since it was queued
@@ -406,7 +406,7 @@ func (l *lessor) due(now time.Duration, term uint64) (due []*deadline, ops []fsm
 		if view == nil {
 			view = l.machine.View()
 		}
-		op := l.decide(view, d, term)
+		op := l.expiryCommand(view, d, term)
 		if op == nil {
 			l.forget(d)
 			continue
@@ -417,10 +417,10 @@ func (l *lessor) due(now time.Duration, term uint64) (due []*deadline, ops []fsm
 	return due, ops
 }
 
-// decide returns the command that ends d, nil if there is nothing left to end.
+// expiryCommand returns the command that ends d, nil if there is nothing left to end.
 // Every such command carries the term of the decision: an entry that is left
 // over from an earlier reign must not hit what a leader in between has renewed.
-func (l *lessor) decide(view *fsm.View, d *deadline, term uint64) fsm.Op {
+func (l *lessor) expiryCommand(view *fsm.View, d *deadline, term uint64) fsm.Op {
 	switch d.kind {
 	case sessionTimer:
 		if _, ok := view.Session(d.name); ok {
@@ -445,7 +445,7 @@ func (l *lessor) decide(view *fsm.View, d *deadline, term uint64) fsm.Op {
 	case grantBarTimer:
 		return &fsm.ResumeGrants{Term: term}
 	case pinTimer, pauseTimer:
-		return decideWorkload(view, d, term)
+		return workloadExpiryCommand(view, d, term)
 	}
 	return nil
 }
@@ -459,18 +459,18 @@ func (l *lessor) forget(d *deadline) {
 	}
 }
 
-// settle takes the answer to a proposal. What was not applied for certain stays
+// handleCommit takes the answer to a proposal. What was not applied for certain stays
 // decided and is proposed again until it is applied or the term ends.
-func (l *lessor) settle(under []*deadline, got dutyAnswer) bool {
+func (l *lessor) handleCommit(inFlight []*deadline, got commitResult) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.term == 0 {
 		return true
 	}
 	if got.err == nil {
-		for i, d := range under {
+		for i, d := range inFlight {
 			if d.kind == sessionTimer && got.results[i].GetCode() == 0 {
-				l.log.Info("session expired", "whose", d.whose, "ttl", d.ttl)
+				l.log.Info("session expired", "whose", d.owner, "ttl", d.ttl)
 			}
 			if d.kind == grantBarTimer && got.results[i].GetCode() == 0 {
 				l.log.Info("granting leases again: the sessions of the former generation have run out")
@@ -479,8 +479,8 @@ func (l *lessor) settle(under []*deadline, got dutyAnswer) bool {
 		}
 		return true
 	}
-	l.log.Debug("expiry not committed, trying again", "count", len(under), "error", got.err)
-	for _, d := range under {
+	l.log.Debug("expiry not committed, trying again", "count", len(inFlight), "error", got.err)
+	for _, d := range inFlight {
 		d.queued = d.at
 		heap.Push(&l.queue, d)
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // lessorBench is a lessor over a real state, whose proposals the test may fail.
-type lessorBench struct {
+type lessorFixture struct {
 	t        *testing.T
 	l        *lessor
 	clock    *clock.Fake
@@ -32,17 +32,17 @@ type lessorBench struct {
 	wg       sync.WaitGroup
 }
 
-func newLessorBench(t *testing.T) *lessorBench {
-	b := &lessorBench{t: t, clock: clock.NewFake(1, 0), term: 1}
+func newLessorFixture(t *testing.T) *lessorFixture {
+	b := &lessorFixture{t: t, clock: clock.NewFake(1, 0), term: 1}
 	b.machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: func(o *fsm.Outcome) { b.l.applied(o) }})
-	b.l = newLessor(consensus.Config{Clock: b.clock, Machine: b.machine, Log: slog.New(slog.DiscardHandler)}, b.duty)
+	b.l = newLessor(consensus.Config{Clock: b.clock, Machine: b.machine, Log: slog.New(slog.DiscardHandler)}, b.commit)
 	b.apply(&fsm.InitCluster{ClusterId: "test", Version: fsm.Version})
 	t.Cleanup(b.depose)
 	return b
 }
 
 // apply applies one command at once, in an entry of its own.
-func (b *lessorBench) apply(ops ...fsm.Op) []*fsm.Result {
+func (b *lessorFixture) apply(ops ...fsm.Op) []*fsm.Result {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := &fsm.Proposal{NodeId: "n0", Boot: 1}
@@ -61,7 +61,7 @@ func (b *lessorBench) apply(ops ...fsm.Op) []*fsm.Result {
 	return out.Proposals[0].Results
 }
 
-func (b *lessorBench) duty(_ context.Context, _ uint64, ops ...fsm.Op) ([]*fsm.Result, error) {
+func (b *lessorFixture) commit(_ context.Context, _ uint64, ops ...fsm.Op) ([]*fsm.Result, error) {
 	b.mu.Lock()
 	b.tried++
 	b.proposed = append(b.proposed, ops...)
@@ -73,20 +73,20 @@ func (b *lessorBench) duty(_ context.Context, _ uint64, ops ...fsm.Op) ([]*fsm.R
 	return b.apply(ops...), nil
 }
 
-func (b *lessorBench) setFail(err error) { b.mu.Lock(); b.fail = err; b.mu.Unlock() }
+func (b *lessorFixture) setFail(err error) { b.mu.Lock(); b.fail = err; b.mu.Unlock() }
 
-func (b *lessorBench) entries() uint64 { b.mu.Lock(); defer b.mu.Unlock(); return b.index }
-func (b *lessorBench) tries() int      { b.mu.Lock(); defer b.mu.Unlock(); return b.tried }
+func (b *lessorFixture) entries() uint64 { b.mu.Lock(); defer b.mu.Unlock(); return b.index }
+func (b *lessorFixture) tries() int      { b.mu.Lock(); defer b.mu.Unlock(); return b.tried }
 
 // sizes are those of the lessor's memory.
-func (b *lessorBench) sizes() (sessions, places int) {
+func (b *lessorFixture) sizes() (sessions, places int) {
 	b.l.mu.Lock()
 	defer b.l.mu.Unlock()
 	return len(b.l.sessions), len(b.l.queue)
 }
 
 // elect starts a reign.
-func (b *lessorBench) elect(term uint64) {
+func (b *lessorFixture) elect(term uint64) {
 	b.depose()
 	b.mu.Lock()
 	b.term = term
@@ -97,19 +97,19 @@ func (b *lessorBench) elect(term uint64) {
 	synctest.Wait()
 }
 
-func (b *lessorBench) depose() {
+func (b *lessorFixture) depose() {
 	if b.cancel != nil {
 		b.cancel()
 		b.wg.Wait()
 	}
 }
 
-func (b *lessorBench) open(id string, ttl time.Duration) {
+func (b *lessorFixture) open(id string, ttl time.Duration) {
 	b.t.Helper()
 	b.ok(&fsm.OpenSession{SessionId: id, TtlMs: ttl.Milliseconds(), InstanceId: "i-" + id})
 }
 
-func (b *lessorBench) ok(op fsm.Op) *fsm.Result {
+func (b *lessorFixture) ok(op fsm.Op) *fsm.Result {
 	b.t.Helper()
 	r := b.apply(op)[0]
 	if err := fsm.ResultErr(r); err != nil {
@@ -118,7 +118,7 @@ func (b *lessorBench) ok(op fsm.Op) *fsm.Result {
 	return r
 }
 
-func (b *lessorBench) renew(term uint64, id string) renewal {
+func (b *lessorFixture) renew(term uint64, id string) renewalStatus {
 	b.t.Helper()
 	out, ok := b.l.renew(term, []string{id}, b.clock.Boot(), nil)
 	if !ok {
@@ -127,10 +127,10 @@ func (b *lessorBench) renew(term uint64, id string) renewal {
 	return out[0]
 }
 
-func (b *lessorBench) live(id string) bool { _, ok := b.machine.View().Session(id); return ok }
+func (b *lessorFixture) live(id string) bool { _, ok := b.machine.View().Session(id); return ok }
 
 // lives tells how long from now on a session is there; at most max.
-func (b *lessorBench) lives(id string, max time.Duration) time.Duration {
+func (b *lessorFixture) lives(id string, max time.Duration) time.Duration {
 	began := time.Now()
 	for b.live(id) && time.Since(began) < max {
 		time.Sleep(10 * time.Millisecond)
@@ -144,7 +144,7 @@ func near(got, want time.Duration) bool { return got >= want && got <= want+20*t
 // renewed is not.
 func TestLessor_Expiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newLessorBench(t)
+		b := newLessorFixture(t)
 		b.elect(1)
 		b.open("s", 6*time.Second)
 		time.Sleep(4 * time.Second)
@@ -164,7 +164,7 @@ func TestLessor_Expiry(t *testing.T) {
 // A keep-alive never takes time away, in whatever order they are handled.
 func TestLessor_RenewalNeverMovesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newLessorBench(t)
+		b := newLessorFixture(t)
 		b.elect(1)
 		b.open("s", 6*time.Second)
 		time.Sleep(2 * time.Second)
@@ -182,7 +182,7 @@ func TestLessor_RenewalNeverMovesBack(t *testing.T) {
 // full TTL from its barrier on.
 func TestLessor_NewTermGivesFreshTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newLessorBench(t)
+		b := newLessorFixture(t)
 		b.elect(1)
 		b.open("s", 6*time.Second)
 		time.Sleep(5 * time.Second)
@@ -200,7 +200,7 @@ func TestLessor_NewTermGivesFreshTTL(t *testing.T) {
 // comes of the proposal: it may still be committed.
 func TestLessor_NoRenewalWhileExpiring(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newLessorBench(t)
+		b := newLessorFixture(t)
 		b.elect(1)
 		b.open("s", 6*time.Second)
 		b.setFail(fsm.ErrUncertain)
@@ -228,7 +228,7 @@ func TestLessor_NoRenewalWhileExpiring(t *testing.T) {
 // a leader in between has renewed.
 func TestLessor_DecisionOfAnEarlierTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newLessorBench(t)
+		b := newLessorFixture(t)
 		b.elect(1)
 		b.open("s", 6*time.Second)
 		b.setFail(fsm.ErrUncertain) // the proposal hangs somewhere
@@ -258,7 +258,7 @@ func TestLessor_PauseGivesTimeBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newLessorBench(t)
+				b := newLessorFixture(t)
 				b.elect(1)
 				b.open("s", 6*time.Second)
 				token := b.ok(&fsm.Acquire{Key: "k", SessionId: "s"}).Token
@@ -284,7 +284,7 @@ func TestLessor_PauseGivesTimeBack(t *testing.T) {
 // session, and a new leader waits a full T again.
 func TestLessor_Revoke(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newLessorBench(t)
+		b := newLessorFixture(t)
 		b.elect(1)
 		b.open("s", 6*time.Second)
 		b.open("long", 20*time.Second)
@@ -326,7 +326,7 @@ func TestLessor_Revoke(t *testing.T) {
 // Lock delays and marks run out by the leader's clock, in full in a new term.
 func TestLessor_BarsAndMarks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newLessorBench(t)
+		b := newLessorFixture(t)
 		b.elect(1)
 		b.open("s", 6*time.Second)
 		b.ok(&fsm.Acquire{Key: "k", SessionId: "s", LockDelayMs: 3000})
@@ -364,7 +364,7 @@ func TestLessor_BarsAndMarks(t *testing.T) {
 // that are renewed cost no place in the queue.
 func TestLessor_ManySessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newLessorBench(t)
+		b := newLessorFixture(t)
 		b.elect(1)
 		var ids []string
 		for i := range 10000 {
@@ -392,7 +392,7 @@ func TestLessor_ManySessions(t *testing.T) {
 		index := b.entries()
 		time.Sleep(7 * time.Second)
 		if n := b.entries() - index; n != 10 {
-			t.Errorf("%d entries to expire 10000 sessions, want 10 of %d", n, dutyBatch)
+			t.Errorf("%d entries to expire 10000 sessions, want 10 of %d", n, maxExpiryBatch)
 		}
 		for range b.machine.View().Sessions() {
 			t.Fatal("sessions are left")

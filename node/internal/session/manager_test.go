@@ -19,7 +19,7 @@ import (
 
 // A session that is renewed lives on, on every node, with clocks that disagree
 // about the hour.
-func TestSession_LivesOn(t *testing.T) {
+func TestSession_StaysOpenWhileRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		var ids []string
@@ -172,7 +172,7 @@ func TestSession_RevokeOvertaking(t *testing.T) {
 }
 
 // A copy that catches up counts the answers that waited for it.
-func TestSession_LaggingCopyCatchesUp(t *testing.T) {
+func TestSession_LaggingReplicaCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		n := c.Nodes[1]
@@ -241,35 +241,35 @@ func TestSession_Suspend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		n := c.Nodes[1]
-		k := n.Service.Manager
+		manager := n.Service.Manager
 		id := n.OpenSession()
 		time.Sleep(1500 * time.Millisecond)
 		c.Isolate(n)
 		n.Clock.Suspend(500 * time.Millisecond)
-		if left := k.Trusted(id); left != 0 {
+		if left := manager.Trusted(id); left != 0 {
 			t.Errorf("trusted for %v right after a suspend, want 0", left)
 		}
-		if syncutil.IsClosed(k.Ending(id)) {
+		if syncutil.IsClosed(manager.Ending(id)) {
 			t.Error("a short suspend ended the session")
 		}
-		if err := k.Confirm(fakecluster.TimeoutIn(t, time.Second), id); err == nil {
+		if err := manager.Confirm(fakecluster.TimeoutIn(t, time.Second), id); err == nil {
 			t.Error("confirmed while cut off")
 		}
 		c.Heal(n)
-		if err := k.Confirm(fakecluster.TimeoutIn(t, 2*time.Second), id); err != nil {
+		if err := manager.Confirm(fakecluster.TimeoutIn(t, 2*time.Second), id); err != nil {
 			t.Errorf("confirm: %v", err)
 		}
-		if left := k.Trusted(id); left < 3*time.Second {
+		if left := manager.Trusted(id); left < 3*time.Second {
 			t.Errorf("trusted for %v after the confirmation, want almost 4s", left)
 		}
 		n.Clock.Suspend(30 * time.Second)
-		if left := k.Trusted(id); left != 0 {
+		if left := manager.Trusted(id); left != 0 {
 			t.Errorf("trusted for %v after a suspend of 30s", left)
 		}
-		if !syncutil.IsClosed(k.Ending(id)) || !syncutil.IsClosed(k.Ended(id)) {
+		if !syncutil.IsClosed(manager.Ending(id)) || !syncutil.IsClosed(manager.Ended(id)) {
 			t.Error("the session outlived a suspend of 30s")
 		}
-		if err := k.Confirm(fakecluster.TimeoutIn(t, time.Second), id); !errors.Is(err, fsm.ErrSessionExpired) {
+		if err := manager.Confirm(fakecluster.TimeoutIn(t, time.Second), id); !errors.Is(err, fsm.ErrSessionExpired) {
 			t.Errorf("confirm after 30s of suspend: %v, want ErrSessionExpired", err)
 		}
 	})
@@ -341,7 +341,7 @@ func TestSession_Confirm(t *testing.T) {
 // Work that still stops when trust has ended keeps its session alive, so that
 // nothing starts elsewhere; when it has returned the session is closed at once
 // and another opened.
-func TestSession_RunsOutlastTrust(t *testing.T) {
+func TestSession_RunsOutlastValidity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		n, b := c.Nodes[1], c.Nodes[2]

@@ -34,10 +34,10 @@ func (l *lessor) addWorkloadMark(m fsm.WorkloadMark, now time.Duration) {
 	l.addTimer(timerName{kind, fsm.WorkloadKey(m.Group, m.Workload), m.Revision}, now, m.ExpiresIn)
 }
 
-// decideWorkload is decide for a pin or a pause. Of a workload that nobody wants
+// workloadExpiryCommand is decide for a pin or a pause. Of a workload that nobody wants
 // at present the view tells no marks; the command names the revision of the
 // mark that it clears, and clears no other.
-func decideWorkload(view *fsm.View, d *deadline, term uint64) fsm.Op {
+func workloadExpiryCommand(view *fsm.View, d *deadline, term uint64) fsm.Op {
 	group, workload, _ := strings.Cut(d.name, "/") // group names have no slash
 	g, ok := view.Group(group)
 	if !ok {
@@ -61,18 +61,18 @@ func decideWorkload(view *fsm.View, d *deadline, term uint64) fsm.Op {
 // an operator wants of it.
 type ownMarks struct {
 	drain, cordon *fsm.Mark
-	seen          fsm.EventID
+	cursor        fsm.EventID
 }
 
-// look takes over what the view shows, and where the session has ended since the
+// update takes over what the view shows, and where the session has ended since the
 // last look, what was set before it did.
-func (m *ownMarks) look(view *fsm.View, instance string) {
-	defer func() { m.seen = fsm.AfterRevision(view.Revision()) }()
+func (m *ownMarks) update(view *fsm.View, instance string) {
+	defer func() { m.cursor = fsm.AfterRevision(view.Revision()) }()
 	if s, live := view.Instance(instance); live {
 		m.drain, m.cordon = s.Drain, s.Cordon
 		return
 	}
-	events, whole := view.Events(m.seen)
+	events, whole := view.Events(m.cursor)
 	if !whole {
 		return
 	}
@@ -117,29 +117,29 @@ func (m *ownMarks) split(instance string, version uint32) (with, after []*fsm.Ma
 	return ops, nil
 }
 
-// reviewMarks follows an opening that had no answer: the session may have lived, and
+// refreshMarks follows an opening that had no answer: the session may have lived, and
 // its marks been taken back. It waits until the copy can tell, or ctx ends.
-func (k *Manager) reviewMarks(ctx context.Context) {
+func (m *Manager) refreshMarks(ctx context.Context) {
 	for {
-		if view, _, err := k.renewals.reader.Read(ctx, readindex.Linearizable); err == nil {
-			k.marks.look(view, k.self.InstanceID)
+		if view, _, err := m.keepAlives.reader.Read(ctx, readindex.Linearizable); err == nil {
+			m.marks.update(view, m.self.InstanceID)
 			return
 		}
-		if clock.Sleep(ctx, k.clock, openRetry) != nil {
+		if clock.Sleep(ctx, m.clock, openRetry) != nil {
 			return
 		}
 	}
 }
 
-// remark marks the session that was just opened, before anybody gets to use it.
+// restoreMarks marks the session that was just opened, before anybody gets to use it.
 // It returns false when that session is gone, and gives up when ctx ends.
-func (k *Manager) remark(ctx context.Context, marks []*fsm.MarkInstance) bool {
-	for _, m := range marks {
-		for err := k.try(ctx, m); err != nil; err = k.try(ctx, m) {
+func (m *Manager) restoreMarks(ctx context.Context, marks []*fsm.MarkInstance) bool {
+	for _, mark := range marks {
+		for err := m.tryPropose(ctx, mark); err != nil; err = m.tryPropose(ctx, mark) {
 			if fsm.CodeOf(err) == fsm.CodeNotFound {
 				return false
 			}
-			if clock.Sleep(ctx, k.clock, openRetry) != nil {
+			if clock.Sleep(ctx, m.clock, openRetry) != nil {
 				return true // whoever holds the session sees that the node leaves, and closes it
 			}
 		}

@@ -13,7 +13,7 @@ import (
 // full time, a new leader's full time again, by the revision that was seen.
 func TestLessor_WorkloadMarks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newLessorBench(t)
+		b := newLessorFixture(t)
 		b.elect(1)
 		b.open("s", 60*time.Second)
 		hash, puts, err := fsm.NewCatalog([]fsm.Spec{{Key: "a/1"}, {Key: "b"}})
@@ -80,7 +80,7 @@ func TestLessor_WorkloadMarks(t *testing.T) {
 	})
 }
 
-func workload(t *testing.T, b *lessorBench, key string) fsm.Workload {
+func workload(t *testing.T, b *lessorFixture, key string) fsm.Workload {
 	t.Helper()
 	g, ok := b.machine.View().Group("g")
 	if !ok {

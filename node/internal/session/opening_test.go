@@ -21,7 +21,7 @@ import (
 
 // Opening counts from its first sending, retries included; where that was too
 // long ago, nobody gets the session before a keep-alive is confirmed.
-func TestSession_OpenCountsFromFirstSending(t *testing.T) {
+func TestSession_OpenCountsFromFirstAttempt(t *testing.T) {
 	for name, wait := range map[string]time.Duration{"soon": 2 * time.Second, "late": 5500 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

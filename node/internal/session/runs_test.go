@@ -15,7 +15,7 @@ import (
 
 // A grant that nobody here claims, because its acquire was cancelled or its
 // answer lost, is given back after a second.
-func TestSlots_UnclaimedGrantGoesBack(t *testing.T) {
+func TestRunRegistry_ReleasesUnclaimedGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		n, b := c.Nodes[1], c.Nodes[2]
@@ -49,7 +49,7 @@ func TestSlots_UnclaimedGrantGoesBack(t *testing.T) {
 
 // A claim, or a run of the same grant, keeps it; what is claimed within the
 // second stays.
-func TestSlots_ClaimsKeepGrants(t *testing.T) {
+func TestRunRegistry_ClaimsKeepGrants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		n := c.Nodes[1]
@@ -78,7 +78,7 @@ func TestSlots_ClaimsKeepGrants(t *testing.T) {
 }
 
 // The claim of another holder of the key does not keep a grant.
-func TestSlots_ClaimNamesTheHolder(t *testing.T) {
+func TestRunRegistry_ClaimNamesTheHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		n := c.Nodes[1]
@@ -94,7 +94,7 @@ func TestSlots_ClaimNamesTheHolder(t *testing.T) {
 
 // A key has one slot in the process: who comes second waits for the return of
 // the first, across sessions.
-func TestSlots_OneRunPerKey(t *testing.T) {
+func TestRunRegistry_OneRunPerKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 1)
 		n := c.Nodes[0]
@@ -148,7 +148,7 @@ func TestSlots_OneRunPerKey(t *testing.T) {
 }
 
 // Ten thousand claims and runs leave nothing behind.
-func TestSlots_NothingLeft(t *testing.T) {
+func TestRunRegistry_NoLeaks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 1)
 		n := c.Nodes[0]
@@ -167,8 +167,8 @@ func TestSlots_NothingLeft(t *testing.T) {
 			drop()
 		}
 		synctest.Wait()
-		if claims, taken, runs, strays := s.Sizes(); claims+taken+runs+strays != 0 {
-			t.Errorf("left: %d claims, %d slots, %d runs, %d strays", claims, taken, runs, strays)
+		if claims, taken, runs, unclaimed := s.Sizes(); claims+taken+runs+unclaimed != 0 {
+			t.Errorf("left: %d claims, %d slots, %d runs, %d strays", claims, taken, runs, unclaimed)
 		}
 	})
 }

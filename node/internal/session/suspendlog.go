@@ -13,72 +13,72 @@ import (
 )
 
 const (
-	// sleepWorthNote is the shortest sleep that goes into the ledger: shorter ones
+	// minRecordedSuspend is the shortest sleep that goes into the ledger: shorter ones
 	// cost no lease, and some machines have many.
-	sleepWorthNote = time.Second
-	// maxSleepNotes bounds the grants beside which one sleep is noted: the ledger
+	minRecordedSuspend = time.Second
+	// maxSuspendRecords bounds the grants beside which one sleep is noted: the ledger
 	// has to hold what else happened.
-	maxSleepNotes = 100
-	sleepNoteTry  = 30 * time.Second
+	maxSuspendRecords    = 100
+	suspendRecordTimeout = 30 * time.Second
 )
 
-// sleepLog has the ledger note that this machine slept, beside the grants that
+// suspendLog has the ledger note that this machine slept, beside the grants that
 // this process had when it fell asleep. Nothing depends on it: a note that can't
 // be committed soon is dropped.
-type sleepLog struct {
+type suspendLog struct {
 	instanceID string
 	propose    propose.Func
 	log        *slog.Logger
-	poked      chan struct{} // one slot
+	wake       chan struct{} // one slot
 
-	mu    sync.Mutex
-	notes []*fsm.RecordSleep
+	mu      sync.Mutex
+	records []*fsm.RecordSleep
 }
 
-func newSleepLog(instanceID string, propose propose.Func, log *slog.Logger) *sleepLog {
-	return &sleepLog{instanceID: instanceID, propose: propose, log: log, poked: make(chan struct{}, 1)}
+func newSuspendLog(instanceID string, propose propose.Func, log *slog.Logger) *suspendLog {
+	return &suspendLog{instanceID: instanceID, propose: propose, log: log, wake: make(chan struct{}, 1)}
 }
 
-// slept notes a sleep beside grants: tokens by key.
-func (l *sleepLog) slept(d time.Duration, grants map[string]uint64) {
-	if d < sleepWorthNote || len(grants) == 0 {
+// record notes a sleep beside grants: tokens by key.
+func (l *suspendLog) record(d time.Duration, grants map[string]uint64) {
+	if d < minRecordedSuspend || len(grants) == 0 {
 		return
 	}
 	keys := slices.Sorted(maps.Keys(grants))
-	keys = keys[:min(len(keys), maxSleepNotes)]
+	keys = keys[:min(len(keys), maxSuspendRecords)]
 	l.mu.Lock()
 	for _, key := range keys {
-		if len(l.notes) < maxSleepNotes {
-			l.notes = append(l.notes, &fsm.RecordSleep{Key: key, Token: grants[key], InstanceId: l.instanceID, SleptNs: int64(d)})
+		if len(l.records) < maxSuspendRecords {
+			l.records = append(l.records, &fsm.RecordSleep{Key: key, Token: grants[key], InstanceId: l.instanceID, SleptNs: int64(d)})
 		}
 	}
 	l.mu.Unlock()
 	select {
-	case l.poked <- struct{}{}:
+	case l.wake <- struct{}{}:
 	default:
 	}
 }
 
 // run proposes the notes until ctx ends.
-func (l *sleepLog) run(ctx context.Context) error {
+func (l *suspendLog) run(ctx context.Context) error {
 	for {
 		select {
-		case <-l.poked:
+		case <-l.wake:
 		case <-ctx.Done():
 			return nil
 		}
 		l.mu.Lock()
-		notes := l.notes
-		l.notes = nil
+		records := l.records
+		l.records = nil
 		l.mu.Unlock()
-		limit, cancel := context.WithTimeout(ctx, sleepNoteTry)
-		for _, note := range notes {
-			r, err := l.propose(limit, note)
+		limit, cancel := context.WithTimeout(ctx, suspendRecordTimeout)
+		for _, record := range records {
+			r, err := l.propose(limit, record)
 			if err == nil {
 				err = fsm.ResultErr(r)
 			}
 			if err != nil {
-				l.log.Debug("a sleep is not in the ledger", "key", note.Key, "error", err)
+				l.log.Debug("a sleep is not in the ledger", "key", record.Key, "error", err)
 			}
 		}
 		cancel()

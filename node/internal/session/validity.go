@@ -5,30 +5,30 @@ import (
 	"time"
 )
 
-// trustRule is the arithmetic of what a holder may believe. Instants are those
+// validityPolicy is the arithmetic of what a holder may believe. Instants are those
 // of the holder's own clock.
-type trustRule struct {
+type validityPolicy struct {
 	ttl    time.Duration
 	margin time.Duration // allows for clocks of different rates, never less than ttl/10
 	stop   time.Duration // between being told to stop and being made to
 }
 
-func newTrustRule(ttl, margin, stop time.Duration) trustRule {
-	return trustRule{ttl: ttl, margin: max(margin, ttl/10), stop: stop}
+func newValidityPolicy(ttl, margin, stop time.Duration) validityPolicy {
+	return validityPolicy{ttl: ttl, margin: max(margin, ttl/10), stop: stop}
 }
 
-// until is the end of trust for a keep-alive that was sent at the instant. The
+// validUntil is the end of trust for a keep-alive that was sent at the instant. The
 // leader counts its TTL from the arrival, which is no earlier than the sending,
 // so as long as the clocks' rates differ by less than the margin allows, this
 // instant comes before the leader's deadline: the holder is out before anybody
 // else can be in.
-func (r trustRule) until(sent time.Duration) time.Duration { return sent + r.ttl - r.margin }
+func (p validityPolicy) validUntil(sent time.Duration) time.Duration { return sent + p.ttl - p.margin }
 
-// warn is when work must be told to stop, so that it is out at until.
-func (r trustRule) warn(sent time.Duration) time.Duration { return r.until(sent) - r.stop }
+// stopAt is when work must be told to stop, so that it is out at until.
+func (p validityPolicy) stopAt(sent time.Duration) time.Duration { return p.validUntil(sent) - p.stop }
 
-// answer is a confirmed keep-alive that the local copy may not cover yet.
-type answer struct {
+// ack is a confirmed keep-alive that the local copy may not cover yet.
+type ack struct {
 	sent    time.Duration
 	changed uint64 // revision of the last change to the session's leases
 }
@@ -36,62 +36,62 @@ type answer struct {
 // maxUncovered bounds the answers that wait for a lagging copy.
 const maxUncovered = 16
 
-// trust is what one holder may believe about one session. It is pure: the
+// validity is what one holder may believe about one session. It is pure: the
 // caller brings the instants. A trust only ever ends once.
-type trust struct {
-	rule trustRule
+type validity struct {
+	policy validityPolicy
 	// sent is the sending of the newest confirmed and covered keep-alive (or of
 	// the first try to open the session).
 	sent time.Duration
-	// asleep: the machine slept after sent; nothing is believed until a
+	// suspended: the machine slept after sent; nothing is believed until a
 	// keep-alive of a later sending is confirmed.
-	asleep    bool
-	wokeAt    time.Duration
+	suspended bool
+	resumedAt time.Duration
 	ending    bool
 	over      bool
-	uncovered []answer // by sending
+	uncovered []ack // by sending
 }
 
-// newTrust counts from the FIRST sending of the command that opened the
+// newValidity counts from the FIRST sending of the command that opened the
 // session: the leader sets its deadline when it applies it, which a retry may
 // have made any time after that sending.
-func newTrust(rule trustRule, firstSent time.Duration) *trust {
-	return &trust{rule: rule, sent: firstSent}
+func newValidity(policy validityPolicy, firstSent time.Duration) *validity {
+	return &validity{policy: policy, sent: firstSent}
 }
 
-// confirmed takes a proved answer to a keep-alive. It counts at once when the
+// confirm takes a proved answer to a keep-alive. It counts at once when the
 // copy has applied what it covers, else covered will count it: an answer that
 // overtakes the log must not prolong a lease that the log has revoked.
-func (t *trust) confirmed(a answer, applied uint64) {
-	if a.sent <= t.sent && !(t.asleep && a.sent >= t.wokeAt) {
+func (v *validity) confirm(a ack, applied uint64) {
+	if a.sent <= v.sent && !(v.suspended && a.sent >= v.resumedAt) {
 		return
 	}
 	if a.changed <= applied {
-		t.extend(a.sent)
+		v.extend(a.sent)
 		return
 	}
-	i, _ := slices.BinarySearchFunc(t.uncovered, a, func(x, y answer) int { return int(min(1, max(-1, x.sent-y.sent))) })
-	t.uncovered = slices.Insert(t.uncovered, i, a)
-	if n := len(t.uncovered); n > maxUncovered {
+	i, _ := slices.BinarySearchFunc(v.uncovered, a, func(x, y ack) int { return int(min(1, max(-1, x.sent-y.sent))) })
+	v.uncovered = slices.Insert(v.uncovered, i, a)
+	if n := len(v.uncovered); n > maxUncovered {
 		// The oldest may be covered first, the newest is worth most.
-		t.uncovered = slices.Delete(t.uncovered, n-2, n-1)
+		v.uncovered = slices.Delete(v.uncovered, n-2, n-1)
 	}
 }
 
-// covered counts the answers that the copy now covers.
-func (t *trust) covered(applied uint64) {
-	t.uncovered = slices.DeleteFunc(t.uncovered, func(a answer) bool {
+// cover counts the answers that the copy now covers.
+func (v *validity) cover(applied uint64) {
+	v.uncovered = slices.DeleteFunc(v.uncovered, func(a ack) bool {
 		if a.changed > applied {
 			return false
 		}
-		t.extend(a.sent)
+		v.extend(a.sent)
 		return true
 	})
 }
 
-// waitsFor is the smallest revision that would make an answer count.
-func (t *trust) waitsFor() (revision uint64, ok bool) {
-	for _, a := range t.uncovered {
+// neededRevision is the smallest revision that would make an answer count.
+func (v *validity) neededRevision() (revision uint64, ok bool) {
+	for _, a := range v.uncovered {
 		if !ok || a.changed < revision {
 			revision, ok = a.changed, true
 		}
@@ -99,49 +99,49 @@ func (t *trust) waitsFor() (revision uint64, ok bool) {
 	return revision, ok
 }
 
-func (t *trust) extend(sent time.Duration) {
+func (v *validity) extend(sent time.Duration) {
 	// One way: work that was told to stop is not told otherwise, and the
 	// instant at which it is made to stop does not move.
-	if t.ending {
+	if v.ending {
 		return
 	}
-	t.sent = max(t.sent, sent)
-	if t.asleep && sent >= t.wokeAt {
-		t.asleep = false
+	v.sent = max(v.sent, sent)
+	if v.suspended && sent >= v.resumedAt {
+		v.suspended = false
 	}
 }
 
-// slept has the machine wake at now: what was confirmed before may have been
+// markResumed has the machine wake at now: what was confirmed before may have been
 // given away meanwhile, so nothing is believed until the next answer.
-func (t *trust) slept(now time.Duration) {
-	t.asleep, t.wokeAt = true, now
+func (v *validity) markResumed(now time.Duration) {
+	v.suspended, v.resumedAt = true, now
 }
 
-// at moves the trust to now and tells which of its two ends have come.
-func (t *trust) at(now time.Duration) (ending, over bool) {
-	t.ending = t.ending || now >= t.rule.warn(t.sent)
-	t.over = t.over || t.ending && now >= t.rule.until(t.sent)
-	return t.ending, t.over
+// advance moves the trust to now and tells which of its two ends have come.
+func (v *validity) advance(now time.Duration) (ending, over bool) {
+	v.ending = v.ending || now >= v.policy.stopAt(v.sent)
+	v.over = v.over || v.ending && now >= v.policy.validUntil(v.sent)
+	return v.ending, v.over
 }
 
 // end ends the trust at once: the session is gone.
-func (t *trust) end() { t.ending, t.over = true, true }
+func (v *validity) end() { v.ending, v.over = true, true }
 
-// left is how long work may go on; not positive when nothing is believed.
-func (t *trust) left(now time.Duration) time.Duration {
-	if t.asleep || t.ending {
+// remaining is how long work may go on; not positive when nothing is believed.
+func (v *validity) remaining(now time.Duration) time.Duration {
+	if v.suspended || v.ending {
 		return 0
 	}
-	return max(0, t.rule.warn(t.sent)-now)
+	return max(0, v.policy.stopAt(v.sent)-now)
 }
 
-// next is the instant at which at would tell something new.
-func (t *trust) next() (at time.Duration, ok bool) {
+// nextTransition is the instant at which at would tell something new.
+func (v *validity) nextTransition() (at time.Duration, ok bool) {
 	switch {
-	case t.over:
+	case v.over:
 		return 0, false
-	case t.ending:
-		return t.rule.until(t.sent), true
+	case v.ending:
+		return v.policy.validUntil(v.sent), true
 	}
-	return t.rule.warn(t.sent), true
+	return v.policy.stopAt(v.sent), true
 }
