@@ -26,10 +26,10 @@ func (e *ContextError) Error() string { return e.Err.Error() + ": " + e.Cause.Er
 
 // NotLeaderError is the refusal of a node that does not lead, or not yet.
 func NotLeaderError() error {
-	return fsm.Errorf(fsm.CodeNotReady, "this node does not lead, or has not applied its barrier yet")
+	return fsm.Errorf(fsm.CodeNotReady, "this node is not the leader, or has not applied its barrier yet")
 }
 
-var ErrSlowLeader = errors.New("the leader did not answer in time")
+var ErrSlowLeader = errors.New("the leader did not respond in time")
 
 // NotSent marks an error of our own as transport.ErrNotSent.
 func NotSent(err error) error { return notSentError{err} }

@@ -93,7 +93,7 @@ func All() []Name { return slices.Clone(allNames) }
 
 // ErrTorn, returned at StepLogSync, is a loss of power: half of what was written
 // and not synced is lost.
-var ErrTorn = errors.New("half of it was written")
+var ErrTorn = errors.New("torn write")
 
 // Hit tells of a step. An error says that it is not taken. Nil seams are none.
 func Hit(h *Hooks, name Name) error {

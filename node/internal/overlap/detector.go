@@ -91,7 +91,7 @@ func (d *Detector) Serve(ctx context.Context, term uint64) error {
 				break
 			}
 			if err := d.record(ctx, term, ops); err != nil {
-				d.log.Debug("overlap not recorded, trying again", "error", err)
+				d.log.Debug("recording overlaps failed; retrying", "error", err)
 				_ = clock.Sleep(ctx, d.clock, consensus.LeaderRetry)
 				continue
 			}
@@ -144,7 +144,7 @@ func (d *Detector) Handle(from consensus.Sender, q *nodepb.RunReport) (*nodepb.R
 	}
 	reply := d.Accept(from, term, q, arrived)
 	if reply == nil {
-		return nil, fsm.Errorf(fsm.CodeNotReady, "the report was not taken")
+		return nil, fsm.Errorf(fsm.CodeNotReady, "the run report was not accepted")
 	}
 	return reply, nil
 }
@@ -184,7 +184,7 @@ func (d *Detector) Accept(from consensus.Sender, term uint64, q *nodepb.RunRepor
 			}
 			d.mapTimes(n, arrived)
 		} else {
-			d.log.Info("a node's clock and this one's have jumped apart: its runs so far are not observed any more", "peer", from.NodeID)
+			d.log.Info("clock jump between this node and a peer; the peer's earlier runs are no longer checked for overlaps", "peer", from.NodeID)
 			n = d.trackNode(from, q.Epoch, n)
 			n.lastHeard = arrived
 		}

@@ -352,7 +352,7 @@ func (r *Reporter) checkClock() {
 	now := r.clock.Boot()
 	if r.detectPause(now) {
 		r.pauseLength, r.resumed = now-r.lastCheck, now
-		r.log.Info("this process was held up: its runs so far are not observed any more", "for", r.pauseLength)
+		r.log.Info("this process was paused; its earlier runs are no longer checked for overlaps", "for", r.pauseLength)
 	}
 	r.lastCheck, r.paused = now, false
 	if len(r.open) == 0 && len(r.pending) == 0 && r.unechoed == 0 && now-r.lastActivity > watchLinger {
@@ -367,7 +367,7 @@ func (r *Reporter) send(ctx context.Context, p *report) {
 	defer cancel()
 	reply, err := r.deliver(ctx, p.Msg)
 	if err != nil {
-		r.log.Debug("report of runs not taken", "error", err)
+		r.log.Debug("sending the run report failed", "error", err)
 		reply = nil
 	}
 	r.HandleReply(p, reply)

@@ -91,7 +91,7 @@ func (p *Proposer) appendProposal(dst []byte, commands []*command) []byte {
 // commands is not looked at: the peer has checked them, and each is
 // checked again when it is applied. It returns the state version that they need.
 func checkProposal(batch []byte, n uint32, from consensus.Sender) (needs uint32, err error) {
-	bad := fsm.Errorf(fsm.CodeInvalidArgument, "not one proposal of %d commands", n)
+	bad := fsm.Errorf(fsm.CodeInvalidArgument, "batch is not a single proposal of %d commands", n)
 	num, typ, tag := protowire.ConsumeTag(batch)
 	if tag < 0 || num != batchProposals || typ != protowire.BytesType {
 		return 0, bad
@@ -137,7 +137,7 @@ func checkProposal(batch []byte, n uint32, from consensus.Sender) (needs uint32,
 	case count != n || n == 0:
 		return 0, bad
 	case by != from:
-		return 0, fsm.Errorf(fsm.CodePermissionDenied, "boot %d of node %s proposes in the name of boot %d of node %s", from.Boot, from.NodeID, by.Boot, by.NodeID)
+		return 0, fsm.Errorf(fsm.CodePermissionDenied, "boot %d of node %s cannot propose on behalf of boot %d of node %s", from.Boot, from.NodeID, by.Boot, by.NodeID)
 	}
 	return needs, nil
 }
@@ -183,7 +183,7 @@ func (p *Proposer) submit(ctx context.Context, c *queuedProposal) (proposalReply
 		return proposalReply{}, fsm.Errorf(fsm.CodeClosing, "the node has stopped")
 	case c.term == 0 && p.peers.bytes+len(c.batch) > maxPeerBytes:
 		p.mu.Unlock()
-		return proposalReply{}, fsm.Errorf(fsm.CodeOverloaded, "too many commands wait at the leader")
+		return proposalReply{}, fsm.Errorf(fsm.CodeOverloaded, "too many commands are queued at the leader")
 	}
 	p.peers.list = append(p.peers.list, c)
 	p.peers.bytes += len(c.batch)
@@ -204,7 +204,7 @@ func (p *Proposer) submit(ctx context.Context, c *queuedProposal) (proposalReply
 	case r := <-c.reply:
 		return r, r.err
 	default:
-		return proposalReply{}, fsm.Errorf(fsm.CodeUncertain, "the commands may be applied")
+		return proposalReply{}, fsm.Errorf(fsm.CodeUncertain, "the commands may have been applied")
 	}
 }
 
@@ -212,7 +212,7 @@ func (p *Proposer) submit(ctx context.Context, c *queuedProposal) (proposalReply
 // has won its election but not applied its barrier keeps them until it has.
 func (p *Proposer) Handle(ctx context.Context, from consensus.Sender, q *nodepb.ProposeRequest) (*nodepb.ProposeReply, error) {
 	if len(q.Batch) > maxEntryBytes {
-		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "a proposal of %d bytes: at most %d are allowed", len(q.Batch), maxEntryBytes)
+		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "proposal has %d bytes; the limit is %d", len(q.Batch), maxEntryBytes)
 	}
 	needs, err := checkProposal(q.Batch, q.Commands, from)
 	if err != nil {
@@ -330,7 +330,7 @@ func (p *Proposer) commit(ctx context.Context, e *entry) {
 		want++
 	}
 	if err == nil && len(out.Proposals) != want {
-		err = fsm.Errorf(fsm.CodeUncertain, "an entry of %d proposals gave %d outcomes", want, len(out.Proposals))
+		err = fsm.Errorf(fsm.CodeUncertain, "entry with %d proposals produced %d outcomes", want, len(out.Proposals))
 	}
 	for i, c := range e.proposals {
 		if err != nil {
@@ -359,7 +359,7 @@ func (p *Proposer) apply(ctx context.Context, data []byte) (*fsm.Outcome, error)
 	}
 	out, err := p.lead.Apply(ctx, data)
 	if err == nil && failpoint.Hit(p.hooks, failpoint.CommandsCommitted) != nil {
-		return nil, fsm.Errorf(fsm.CodeUncertain, "committed, and not answered")
+		return nil, fsm.Errorf(fsm.CodeUncertain, "committed, but the response was dropped")
 	}
 	return out, err
 }
@@ -403,7 +403,7 @@ func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeReq
 	gaveUp := cctx.Err() != nil && !errors.Is(err, transport.ErrNotSent)
 	cancel()
 	if err == nil && len(reply.Results) != len(commands) {
-		err = fsm.Errorf(fsm.CodeUncertain, "%d results to %d commands", len(reply.Results), len(commands))
+		err = fsm.Errorf(fsm.CodeUncertain, "got %d results for %d commands", len(reply.Results), len(commands))
 	}
 	p.mu.Lock()
 	p.forwards--
@@ -415,7 +415,7 @@ func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeReq
 			p.complete(c, commandReply{err: err})
 		}
 	default:
-		p.log.Debug("commands not answered, sending them again", "leader", leader, "count", len(commands), "error", err)
+		p.log.Debug("forwarding commands failed; retrying", "leader", leader, "count", len(commands), "error", err)
 		p.requeue(commands, gaveUp || !definitelyNotApplied(err))
 		p.backOff()
 	}
@@ -430,7 +430,7 @@ func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeReq
 	defer p.mu.Unlock()
 	if err != nil {
 		for _, c := range commands {
-			p.complete(c, commandReply{err: p.uncertain(c.seq, "applied, but not by the local copy: %v", err)})
+			p.complete(c, commandReply{err: p.uncertain(c.seq, "applied, but not yet by the local replica: %v", err)})
 		}
 		return
 	}

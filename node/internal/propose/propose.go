@@ -165,9 +165,9 @@ func (p *Proposer) Propose(ctx context.Context, op fsm.Op, opts ...Option) (*fsm
 	if needs > 1 { // an empty copy does not tell
 		if err := p.machine.Wait(ctx, 1); err != nil {
 			if ctx.Err() == nil {
-				return nil, fsm.Errorf(fsm.CodeNotReady, "the local copy is empty: %v", err)
+				return nil, fsm.Errorf(fsm.CodeNotReady, "the local replica is empty: %v", err)
 			}
-			return nil, consensus.Canceled(ctx, "the command was not sent: the local copy is empty")
+			return nil, consensus.Canceled(ctx, "the command was not sent: the local replica is empty")
 		}
 	}
 	if err := fsm.CheckCommand(cmd, p.version()); err != nil {
@@ -197,7 +197,7 @@ func (p *Proposer) Propose(ctx context.Context, op fsm.Op, opts ...Option) (*fsm
 			p.Granted(op, sent, r.result)
 		}
 		if name, ok := responseFailpoint(op); ok && failpoint.Hit(p.hooks, name) != nil {
-			return nil, p.uncertain(c.seq, "the answer was not given")
+			return nil, p.uncertain(c.seq, "the response was dropped")
 		}
 		return r.result, r.err
 	case <-ctx.Done():
@@ -239,11 +239,11 @@ func (p *Proposer) enqueue(c *command, repeat RequestID, reserved bool) error {
 	case p.stopped:
 		return fsm.Errorf(fsm.CodeClosing, "the node has stopped")
 	case p.open >= room || p.bytes+len(c.body) > maxQueuedBytes:
-		return fsm.Errorf(fsm.CodeOverloaded, "%d commands wait for an answer", p.open)
+		return fsm.Errorf(fsm.CodeOverloaded, "%d commands are awaiting a response", p.open)
 	case repeat == RequestID{}:
 		c.seq = p.window.take()
 	case repeat.Boot != p.self.Boot || !p.window.open(repeat.Seq):
-		return p.uncertain(repeat.Seq, "the request ID is too old to be asked for")
+		return p.uncertain(repeat.Seq, "the request ID is too old to retry")
 	default:
 		c.seq, c.maybeSent = repeat.Seq, true
 	}
@@ -283,14 +283,14 @@ func (p *Proposer) abandon(ctx context.Context, c *command) (*fsm.Result, error)
 	p.close(c, abandoned)
 	if unsent {
 		p.window.finish(c.seq)
-		why := "no leader took the command"
+		why := "no leader accepted the command"
 		if p.lead.Leader() == "" {
 			why = "no leader is known; the command was not sent"
 		}
 		return nil, consensus.Canceled(ctx, why)
 	}
 	p.retained = append(p.retained, retainedID{c.seq, p.clock.Boot() + requestIDLifetime})
-	return nil, &consensus.ContextError{Err: p.uncertain(c.seq, "no answer; the command may have been applied"), Cause: context.Cause(ctx)}
+	return nil, &consensus.ContextError{Err: p.uncertain(c.seq, "no response; the command may have been applied"), Cause: context.Cause(ctx)}
 }
 
 // close counts c as no longer open; p.mu is held.

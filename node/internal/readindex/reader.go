@@ -121,7 +121,7 @@ func (r *Reader) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness,
 				return nil, Freshness{}, NotServingError(halted)
 			}
 			if err != nil {
-				return nil, Freshness{}, consensus.Canceled(ctx, "the local copy lags behind")
+				return nil, Freshness{}, consensus.Canceled(ctx, "the local replica lags behind")
 			}
 			r.Covers(began, revision)
 			v := r.machine.View()

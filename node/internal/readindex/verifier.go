@@ -175,7 +175,7 @@ func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, ch
 				return nil
 			}
 			if left < need {
-				return fsm.Errorf(fsm.CodeNoQuorum, "no majority of the voters answered")
+				return fsm.Errorf(fsm.CodeNoQuorum, "no majority of the voters responded")
 			}
 		case <-changed:
 			changed = v.lead.Changed()
@@ -183,7 +183,7 @@ func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, ch
 				return consensus.NotLeaderError()
 			}
 		case <-timeout.C():
-			return fsm.Errorf(fsm.CodeNoQuorum, "no majority of the voters answered within %v", v.timeout)
+			return fsm.Errorf(fsm.CodeNoQuorum, "no majority of the voters responded within %v", v.timeout)
 		case <-ctx.Done():
 			return fsm.Errorf(fsm.CodeClosing, "the node has stopped")
 		}
@@ -226,4 +226,4 @@ func (v *LeaderVerifier) probeVoter(ctx context.Context, voter string, probe *vo
 	}
 }
 
-var errSlowVoter = errors.New("voter did not answer in time")
+var errSlowVoter = errors.New("voter did not respond in time")

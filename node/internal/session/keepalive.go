@@ -154,11 +154,11 @@ func (k *KeepAlives) renew(ctx context.Context, id string) (confirmation, error)
 func renewalError(code fsm.Code) error {
 	switch code {
 	case fsm.CodeSessionExpired:
-		return fsm.Errorf(code, "the cluster knows no such session: it was closed or ran out; open a new one")
+		return fsm.Errorf(code, "unknown session: it was closed or has expired; open a new one")
 	case fsm.CodeNotReady:
-		return fsm.Errorf(code, "the session is running out and its end not yet recorded; open a new one once it is")
+		return fsm.Errorf(code, "the session is expiring; open a new one once its expiry is committed")
 	}
-	return fsm.Errorf(code, "the leader does not renew the session")
+	return fsm.Errorf(code, "the leader refused to renew the session")
 }
 
 func (k *KeepAlives) sendLoop() {
@@ -186,7 +186,7 @@ func (k *KeepAlives) sendLoop() {
 		}
 		cancel()
 		if b.err == nil && len(b.reply.Answers) != len(b.ids) {
-			b.err = fsm.Errorf(fsm.CodeInternal, "%d answers to %d keep-alives", len(b.reply.Answers), len(b.ids))
+			b.err = fsm.Errorf(fsm.CodeInternal, "got %d responses for %d keep-alives", len(b.reply.Answers), len(b.ids))
 		}
 		if b.err == nil && k.replicaErr != nil {
 			b.err = k.replicaErr()
@@ -220,7 +220,7 @@ func (k *KeepAlives) deliver(ctx context.Context, q *nodepb.KeepAliveRequest) (*
 // has not heard of it, confirms them.
 func (k *KeepAlives) handle(ctx context.Context, from consensus.Sender, q *nodepb.KeepAliveRequest) (*nodepb.KeepAliveReply, error) {
 	if len(q.SessionIds) == 0 || len(q.SessionIds) > maxRenewals {
-		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "%d sessions in a keep-alive: 1 to %d are allowed", len(q.SessionIds), maxRenewals)
+		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "keep-alive has %d sessions; it must have 1 to %d", len(q.SessionIds), maxRenewals)
 	}
 	arrived := k.clock.Boot()
 	term, ok := k.lead.Serving()
@@ -281,7 +281,7 @@ func (k *KeepAlives) Send(ctx context.Context, id string) (KeepAliveResponse, er
 func (k *KeepAlives) awaitReplica(ctx context.Context, id string, c confirmation) (KeepAliveResponse, error) {
 	for _, revision := range []uint64{c.changed, c.revision} {
 		if err := k.machine.Wait(ctx, revision); err != nil {
-			return KeepAliveResponse{}, consensus.Canceled(ctx, "the local copy lags behind the answer")
+			return KeepAliveResponse{}, consensus.Canceled(ctx, "the local replica lags behind the keep-alive response")
 		}
 		view := k.machine.View()
 		if _, ok := view.Session(id); !ok {

@@ -156,7 +156,7 @@ func (l *lessor) addSession(s *fsm.Session, now time.Duration) *deadline {
 	if d := l.sessions[s.ID]; d != nil {
 		return d
 	}
-	d := &deadline{timerName: timerName{kind: sessionTimer, name: s.ID}, ttl: s.TTL, owner: cmp.Or(s.InstanceID, s.Name, "a client without a name")}
+	d := &deadline{timerName: timerName{kind: sessionTimer, name: s.ID}, ttl: s.TTL, owner: cmp.Or(s.InstanceID, s.Name, "unnamed client")}
 	l.sessions[s.ID] = d
 	at := now - l.paused + s.TTL
 	if old := l.former[s.ID]; old != nil {
@@ -371,7 +371,7 @@ func (l *lessor) compensatePause(now time.Duration) {
 	defer l.mu.Unlock()
 	if pause := now - l.lastCheck; pause > lessorCheckInterval+lessorSlack {
 		l.paused += pause
-		l.log.Warn("this leader was held up; every session gets the time back", "for", pause)
+		l.log.Warn("leader was paused; extending all session deadlines by the pause", "for", pause)
 	}
 	l.lastCheck = now
 }
@@ -473,13 +473,13 @@ func (l *lessor) handleCommit(inFlight []*deadline, got commitResult) bool {
 				l.log.Info("session expired", "whose", d.owner, "ttl", d.ttl)
 			}
 			if d.kind == grantBarTimer && got.results[i].GetCode() == 0 {
-				l.log.Info("granting leases again: the sessions of the former generation have run out")
+				l.log.Info("granting leases again: the sessions of the previous generation have expired")
 			}
 			l.forget(d)
 		}
 		return true
 	}
-	l.log.Debug("expiry not committed, trying again", "count", len(inFlight), "error", got.err)
+	l.log.Debug("committing expiries failed; retrying", "count", len(inFlight), "error", got.err)
 	for _, d := range inFlight {
 		d.queued = d.at
 		heap.Push(&l.queue, d)

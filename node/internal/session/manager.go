@@ -218,10 +218,10 @@ func (m *Manager) checkClocks() (now time.Duration) {
 	m.mu.Unlock()
 	if suspended > 0 {
 		m.suspendLog.record(suspended, m.grants())
-		m.log.Warn("the machine slept: no lease is trusted until it is confirmed", "slept", suspended)
+		m.log.Warn("host was suspended; leases are invalid until the next confirmed keep-alive", "slept", suspended)
 	}
 	if stepped != 0 {
-		m.log.Info("the wall clock was set", "by", stepped)
+		m.log.Info("wall clock jumped", "by", stepped)
 	}
 	m.notify()
 	return now
@@ -462,7 +462,7 @@ func (m *Manager) handleKeepAliveResult(s *heldSession, got keepAliveResult, b *
 			return
 		}
 		if b.tries > 1 {
-			m.log.Debug("keep-alive failed, trying again", "tries", b.tries, "error", got.err)
+			m.log.Debug("keep-alive failed; retrying", "tries", b.tries, "error", got.err)
 		}
 		return
 	}
@@ -512,9 +512,9 @@ func (m *Manager) close(ctx context.Context) error {
 	case <-m.closed:
 		return nil
 	case <-ctx.Done():
-		what := "the session could not be closed and ends by its TTL"
+		what := "the session could not be closed and will expire after its TTL"
 		if n := len(m.runs.List()); n > 0 {
-			what = "the session is kept: runs have not returned"
+			what = "the session stays open: runs have not returned"
 		}
 		return consensus.Canceled(ctx, what)
 	}

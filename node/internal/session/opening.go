@@ -71,10 +71,10 @@ func (m *Manager) open(ctx context.Context) (*heldSession, error) {
 		wait := openRetry
 		switch fsm.CodeOf(err) {
 		case fsm.CodeNoQuorum, fsm.CodeUncertain, fsm.CodeAlreadyExists, fsm.CodeOverloaded:
-			m.log.Debug("no session yet, trying again", "try", try, "error", err)
+			m.log.Debug("opening a session failed; retrying", "try", try, "error", err)
 		default: // a limit of the cluster, or a newer boot of this node
 			wait = refusedRetry
-			m.log.Warn("the session was refused, trying again", "try", try, "error", err)
+			m.log.Warn("the cluster refused to open a session; retrying", "try", try, "error", err)
 		}
 		if err := clock.Sleep(ctx, m.clock, wait); err != nil {
 			return nil, err

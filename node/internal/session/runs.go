@@ -259,7 +259,7 @@ func (r *RunRegistry) release(ctx context.Context, lease *fsm.Lease) {
 	defer cancel()
 	res, err := r.propose(ctx, &fsm.Release{Key: lease.Key, Token: lease.Token, SessionId: lease.SessionID})
 	if err == nil {
-		r.log.Info("gave back a grant that nobody here asked for any more", "key", lease.Key, "token", lease.Token, "code", fsm.Code(res.GetCode()))
+		r.log.Info("released an unclaimed grant", "key", lease.Key, "token", lease.Token, "code", fsm.Code(res.GetCode()))
 		return
 	}
 	r.mu.Lock()
@@ -325,7 +325,7 @@ func (r *RunRegistry) Stuck(run uint64, stack string) {
 	defer r.mu.Unlock()
 	if x := r.runsOf[run]; x != nil {
 		x.stuck, x.stack = cmp.Or(x.stuck, r.clock.Boot()), stack
-		r.log.Error("a run does not return; its key stays with this process", "key", x.key, "token", x.token)
+		r.log.Error("run is stuck; this process keeps its key", "key", x.key, "token", x.token)
 	}
 }
 

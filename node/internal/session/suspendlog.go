@@ -78,7 +78,7 @@ func (l *suspendLog) run(ctx context.Context) error {
 				err = fsm.ResultErr(r)
 			}
 			if err != nil {
-				l.log.Debug("a sleep is not in the ledger", "key", record.Key, "error", err)
+				l.log.Debug("recording a host suspend in the ledger failed", "key", record.Key, "error", err)
 			}
 		}
 		cancel()
