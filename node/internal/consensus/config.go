@@ -11,15 +11,16 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Sender is who has sent a message, by its greeting.
+// Sender identifies the calling node, as established by the handshake.
 type Sender struct {
 	NodeID string
 	Boot   uint64
 }
 
+// SenderOf returns the Sender of a peer's calls.
 func SenderOf(peer transport.Identity) Sender { return Sender{peer.NodeID, peer.Boot} }
 
-// Self is who opens this node's session.
+// Self identifies this node and its instance when it opens a session.
 type Self struct {
 	NodeID     string
 	Boot       uint64
@@ -29,9 +30,10 @@ type Self struct {
 	Labels     map[string]string
 }
 
+// Sender returns the Sender of this node's calls to itself.
 func (s Self) Sender() Sender { return Sender{s.NodeID, s.Boot} }
 
-// Config is what the lease side is made of.
+// Config holds the settings and dependencies of the lease protocol.
 type Config struct {
 	Self    Self
 	Timing  Timing
@@ -40,44 +42,49 @@ type Config struct {
 	Machine *fsm.Machine
 	Raft    Leadership
 	Peers   Caller
-	// RestartProved tells whether every process of the node's earlier boots is
-	// gone; asked before each try to open a session. nil means no.
+	// RestartProved reports whether every process of the node's earlier boots is gone. It is
+	// called before each attempt to open a session. nil means false.
 	RestartProved func(ctx context.Context) bool
-	// ReplicaErr says why keep-alives must not be confirmed. nil means never.
+	// ReplicaErr returns an error if keep-alives must not be confirmed on this node. It may be
+	// nil.
 	ReplicaErr func() error
 	// Verify is raft.VerifyLeader, for Defects.VerifyLeaderProof only.
 	Verify  func() error
 	Defects failpoint.Defects
-	Hooks   *failpoint.Hooks // nil: none
+	Hooks   *failpoint.Hooks // may be nil
 	Observe Observer
 }
 
-// Observer is told what is worth measuring. Its fields may be nil and must not block.
+// Observer receives measurements. Its functions may be nil and must not block.
 type Observer struct {
-	Renewed    func(took time.Duration) // a keep-alive, from its sending to its confirmation
-	Stopped    func(took time.Duration) // a run, from being told to stop to its return
-	Overlapped func()                   // two runs of one key, by the leader
-	Gap        func(took time.Duration) // between two runs of one key, by the leader
+	Renewed    func(took time.Duration) // from sending a keep-alive to its confirmation
+	Stopped    func(took time.Duration) // from a run's stop signal to its return
+	Overlapped func() // the leader found overlapping runs of one key
+	Gap        func(took time.Duration) // between two runs of one key, measured by the leader
 }
 
+// RecordRenewal calls Renewed if it is set.
 func (o Observer) RecordRenewal(took time.Duration) {
 	if o.Renewed != nil {
 		o.Renewed(took)
 	}
 }
 
+// RecordStop calls Stopped if it is set.
 func (o Observer) RecordStop(took time.Duration) {
 	if o.Stopped != nil {
 		o.Stopped(took)
 	}
 }
 
+// RecordGap calls Gap if it is set.
 func (o Observer) RecordGap(took time.Duration) {
 	if o.Gap != nil {
 		o.Gap(took)
 	}
 }
 
+// RecordOverlap calls Overlapped if it is set.
 func (o Observer) RecordOverlap() {
 	if o.Overlapped != nil {
 		o.Overlapped()

@@ -10,35 +10,36 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Leadership is what the lease side needs of raft.
+// Leadership is the part of raft that the lease protocol uses.
 type Leadership interface {
-	// Term is raft's current Term; it is raised before a vote is given.
+	// Term returns raft's current term. Raft raises it before it grants a vote.
 	Term() uint64
-	// Leading tells whether this node leads, and in which term.
+	// Leading reports whether this node is the leader, and in which term.
 	Leading() (term uint64, ok bool)
-	// Serving is leading once the term's barrier has been applied.
+	// Serving is like Leading, but true only once the term's barrier is applied.
 	Serving() (term uint64, ok bool)
-	// Committed is the revision that the replica will have once it has applied every
-	// entry that is Committed now.
+	// Committed returns the revision that the replica will have once it has applied every
+	// entry that is committed now.
 	Committed() (revision uint64, err error)
-	// Leader is the node ID of the known Leader, "" for none.
+	// Leader returns the node ID of the known leader, or "".
 	Leader() (nodeID string)
-	// Voters are the node IDs of the Voters of the newest configuration.
+	// Voters returns the node IDs of the voters in the newest configuration.
 	Voters() []string
-	// Apply commits one entry and returns its outcome. fsm.ErrNoQuorum: surely
-	// not applied; fsm.ErrUncertain: it may be applied, now or later.
+	// Apply commits one entry and returns its outcome. After fsm.ErrNoQuorum the entry is
+	// definitely not applied; after fsm.ErrUncertain it may be, now or later.
 	Apply(ctx context.Context, data []byte) (*fsm.Outcome, error)
-	// Changed is closed at the next change of leader, leading or serving.
+	// Changed returns a channel that is closed at the next change of Leader, Leading or
+	// Serving.
 	Changed() <-chan struct{}
 }
 
-// Caller calls a method of another node. Refusals come back as *fsm.Error with
-// the code they left with; transport.ErrNotSent marks what surely was not handled.
+// Caller calls a method on another node. A refusal is returned as an *fsm.Error with its
+// original code. transport.ErrNotSent marks a call that was definitely not handled.
 type Caller interface {
 	Call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error
 }
 
-// Methods of the node's RPC. Only append.
+// The node's RPC methods. The numbers are part of the wire protocol: only append.
 const (
 	MethodPropose      transport.Method = 1
 	MethodKeepAlive    transport.Method = 2
@@ -58,7 +59,7 @@ const (
 	MethodRemoveMember transport.Method = 16
 )
 
-// LeaderCommitFunc commits commands of a leader's term in one entry.
+// LeaderCommitFunc commits a leader's own commands in one entry, and only in the given term.
 type LeaderCommitFunc func(ctx context.Context, term uint64, ops ...fsm.Op) ([]*fsm.Result, error)
 
 // LeaderRetry is the delay before a leader retries commands of its own.

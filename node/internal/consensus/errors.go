@@ -8,13 +8,13 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Canceled is the error of a call that changed nothing and whose ctx ended.
+// Canceled returns the error for a call that had no effect when ctx ended.
 func Canceled(ctx context.Context, what string) error {
 	return &ContextError{Err: fsm.Errorf(fsm.CodeNoQuorum, "%s", what), Cause: context.Cause(ctx)}
 }
 
-// ContextError is a refusal whose reason is the end of the caller's context; it
-// matches both.
+// ContextError is an error caused by the end of the caller's context. It matches both Err and
+// Cause.
 type ContextError struct {
 	Err   error
 	Cause error
@@ -24,14 +24,15 @@ func (e *ContextError) Unwrap() []error { return []error{e.Err, e.Cause} }
 
 func (e *ContextError) Error() string { return e.Err.Error() + ": " + e.Cause.Error() }
 
-// NotLeaderError is the refusal of a node that does not lead, or not yet.
+// NotLeaderError returns the error of a node that is not the leader or is not serving yet.
 func NotLeaderError() error {
 	return fsm.Errorf(fsm.CodeNotReady, "this node is not the leader, or has not applied its barrier yet")
 }
 
+// ErrSlowLeader is the cause when a call to the leader times out.
 var ErrSlowLeader = errors.New("the leader did not respond in time")
 
-// NotSent marks an error of our own as transport.ErrNotSent.
+// NotSent wraps err so that it matches transport.ErrNotSent.
 func NotSent(err error) error { return notSentError{err} }
 
 type notSentError struct{ error }

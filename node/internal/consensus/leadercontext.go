@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// LeaderContext is a context that ends whenever the known leader changes: what was sent
-// to the former one need not be waited for.
+// LeaderContext provides a context that is cancelled when the known leader changes, so that
+// calls to the previous leader stop waiting.
 type LeaderContext struct {
 	lead Leadership
 
@@ -16,21 +16,24 @@ type LeaderContext struct {
 	cancel context.CancelCauseFunc
 }
 
+// ErrNewLeader is the cause with which a LeaderContext is cancelled when the leader changes.
 var ErrNewLeader = errors.New("the leader has changed")
 
+// NewLeaderContext returns a LeaderContext. It follows lead only while Watch runs.
 func NewLeaderContext(lead Leadership) *LeaderContext {
 	c := &LeaderContext{lead: lead}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	return c
 }
 
+// Context returns the context for the current leader.
 func (c *LeaderContext) Context() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.ctx
 }
 
-// Watch follows the leader until ctx ends, which ends the last tenure.
+// Watch follows leader changes until ctx is done, then cancels the last context.
 func (c *LeaderContext) Watch(ctx context.Context) {
 	changed := c.lead.Changed()
 	leader := c.lead.Leader()

@@ -8,8 +8,8 @@ import (
 	"github.com/miwnode/miwnode/node/internal/clock"
 )
 
-// WaitRetry waits before another try: until the leader changes, at the latest for a
-// short while with jitter that grows with the tries.
+// WaitRetry waits for Backoff(try) or until leadership changes. It returns an error if ctx is
+// done first.
 func WaitRetry(ctx context.Context, c clock.Clock, lead Leadership, try int) error {
 	timer := c.NewTimer()
 	defer timer.Stop()
@@ -24,7 +24,8 @@ func WaitRetry(ctx context.Context, c clock.Clock, lead Leadership, try int) err
 	}
 }
 
-// Backoff is 20 ms, doubled with each try up to 320 ms, half of it random.
+// Backoff returns a random delay between d/2 and d, where d starts at 20 ms and doubles with
+// each try up to 320 ms.
 func Backoff(try int) time.Duration {
 	d := 20 * time.Millisecond << min(try, 4)
 	return d/2 + rand.N(d/2)

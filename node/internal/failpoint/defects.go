@@ -2,33 +2,36 @@ package failpoint
 
 import "github.com/miwnode/miwnode/fsm"
 
-// Defects are planted bugs, each named after what it breaks.
+// Defects switches on planted bugs, which show that the test suites catch real ones. It is for
+// tests only: each switch breaks a guarantee, and production code never sets one.
 type Defects struct {
-	// NoMargin: a holder trusts its session for the whole TTL.
+	// NoMargin makes a holder trust its session for the whole TTL, counted from the response.
 	NoMargin bool
-	// VerifyLeaderProof: raft.VerifyLeader stands in for the term round.
+	// VerifyLeaderProof replaces the quorum check of the term with raft.VerifyLeader.
 	VerifyLeaderProof bool
-	// AckBeforeCommit: a command is answered when it is queued.
+	// AckBeforeCommit acknowledges a command as soon as it is queued.
 	AckBeforeCommit bool
-	// NoBarrier: a new leader serves before its copy has what was committed.
+	// NoBarrier lets a new leader serve before its replica has applied all committed entries.
 	NoBarrier bool
-	// OldDeadlines: one that led before goes on with its deadlines of then.
+	// OldDeadlines makes a re-elected leader reuse the deadlines of its previous term.
 	OldDeadlines bool
-	// AckBeforeDisk: entries are committed that the leader's disk has not.
+	// AckBeforeDisk commits entries that are not yet on the leader's disk.
 	AckBeforeDisk bool
-	// FormerNudge: a nudge goes by what a peer acknowledged in an earlier term.
+	// FormerNudge bases a commit notice on what a peer acknowledged in an earlier term.
 	FormerNudge bool
-	// UncoveredAnswers: an answer to a keep-alive counts before the copy has what
-	// it covers.
+	// UncoveredAnswers counts a keep-alive response before the replica has applied its
+	// revision.
 	UncoveredAnswers bool
-	// AcquireTrusts: a grant extends the trust in its session.
+	// AcquireTrusts lets a grant extend the validity of its session.
 	AcquireTrusts bool
-	// CopyProof: the start of a copied folder proves the end of the original.
+	// CopyProof treats a start from a copied data directory as proof that the original has
+	// stopped.
 	CopyProof bool
-	// DrainForgets: a node that leaves counts one run too few.
+	// DrainForgets makes a leaving node overlook its last run.
 	DrainForgets bool
-	// DoubleRun: work that another instance is granted begins here, too.
+	// DoubleRun makes this node report a run of its own for work granted to another instance.
 	DoubleRun bool
 
+	// FSM holds the planted bugs of the state machine.
 	FSM fsm.Defects
 }

@@ -5,22 +5,22 @@ import (
 	"slices"
 )
 
-// Name is a place in the work of a node before or after which a crash must do no
-// harm: where something becomes durable, and where something is answered that a
-// promise hangs on. Seams.Failpoint is told of each.
+// Name identifies a failpoint: a place where a crash must do no harm. Failpoints surround the
+// steps that make data durable and the responses that a guarantee depends on. Hooks.Step is
+// called at each.
 type Name string
 
-// The steps. What is written is durable only at the step that is in the past
-// tense; before that a crash may leave all, half or nothing of it.
+// The failpoints. Their string values are frozen. Data is durable only at the failpoint named
+// in the past tense; an earlier crash may leave all, part or none of it.
 const (
-	LogWrite  Name = "log write" // of entries, to the journal
-	LogSync   Name = "log sync"  // they are written but not synced
+	LogWrite  Name = "log write" // of entries, to the write-ahead log
+	LogSync   Name = "log sync" // entries are written but not synced
 	LogSynced Name = "log synced"
-	LogBegin  Name = "log begin" // of the journal's next epoch, which forgets what is in it
+	LogBegin  Name = "log begin" // of the write-ahead log's next epoch, which discards its contents
 	LogBegun  Name = "log begun"
-	LogMove   Name = "log move" // of entries from the journal to bolt
+	LogMove   Name = "log move" // of entries, from the write-ahead log to bolt
 	LogMoved  Name = "log moved"
-	LogCut    Name = "log cut" // behind a snapshot, or of what another leader overwrites
+	LogCut    Name = "log cut" // of entries covered by a snapshot or overwritten by another leader
 	LogWasCut Name = "log was cut"
 
 	TermSave      Name = "term save"
@@ -32,10 +32,10 @@ const (
 
 	SnapshotCreate   Name = "snapshot create"
 	SnapshotCreated  Name = "snapshot created"
-	SnapshotWrote    Name = "snapshot wrote" // a part of it
-	SnapshotClose    Name = "snapshot close" // syncs it and gives it its name
+	SnapshotWrote    Name = "snapshot wrote" // part of the snapshot
+	SnapshotClose    Name = "snapshot close" // syncs and renames it
 	SnapshotClosed   Name = "snapshot closed"
-	SnapshotRestore  Name = "snapshot restore" // an error is the reader's
+	SnapshotRestore  Name = "snapshot restore" // an error is returned as a read error
 	SnapshotRestored Name = "snapshot restored"
 
 	IdentityWrite    Name = "identity write"
@@ -48,26 +48,26 @@ const (
 	AddressesRenamed Name = "addresses renamed"
 	AddressesWritten Name = "addresses written"
 
-	// Of raft's calls, at the end that answers. What is answered to is on its way
-	// to the peer when the step after it is told of.
+	// Raft RPCs, on the responding side. At the "answered" failpoint, the response is on its
+	// way to the peer.
 	VoteAnswer     Name = "vote answer"
 	VoteAnswered   Name = "vote answered"
 	AppendAnswer   Name = "append answer"
 	AppendAnswered Name = "append answered"
 
-	RestartProof  Name = "restart proof"  // made; the session is opened next
+	RestartProof  Name = "restart proof" // the proof is complete; the session is opened next
 	SessionOpened Name = "session opened" // the node's own
 
 	CommandsPropose   Name = "commands propose" // by the leader, to raft
 	CommandsCommitted Name = "commands committed"
-	GrantAnswer       Name = "grant answer" // to who asked this node
+	GrantAnswer       Name = "grant answer" // to the caller on this node
 	ReleaseAnswer     Name = "release answer"
 
 	CommandsAnswer    Name = "commands answer" // by the leader, to the node that sent them
 	CommandsAnswered  Name = "commands answered"
 	KeepAliveAnswer   Name = "keep-alive answer"
 	KeepAliveAnswered Name = "keep-alive answered"
-	TermAnswer        Name = "term answer" // a part of the proof of leadership
+	TermAnswer        Name = "term answer" // part of the leader's quorum check
 	TermAnswered      Name = "term answered"
 	ReadAnswer        Name = "read answer"
 	ReadAnswered      Name = "read answered"
@@ -88,14 +88,14 @@ var allNames = []Name{
 	ReadAnswer, ReadAnswered, PromiseAnswer, PromiseAnswered,
 }
 
-// All lists all steps.
+// All returns all failpoints.
 func All() []Name { return slices.Clone(allNames) }
 
-// ErrTorn, returned at StepLogSync, is a loss of power: half of what was written
-// and not synced is lost.
+// ErrTorn, returned at LogSync, simulates a power loss: half of the unsynced data is lost.
 var ErrTorn = errors.New("torn write")
 
-// Hit tells of a step. An error says that it is not taken. Nil seams are none.
+// Hit calls h.Step for the failpoint. An error means that the step must not be taken. h may be
+// nil.
 func Hit(h *Hooks, name Name) error {
 	if h == nil || h.Step == nil || name == "" {
 		return nil
@@ -103,7 +103,7 @@ func Hit(h *Hooks, name Name) error {
 	return h.Step(name)
 }
 
-// Around tells of the steps before and after do.
+// Around hits before, calls do, and hits after. It stops at the first error.
 func Around(h *Hooks, before, after Name, do func() error) error {
 	if err := Hit(h, before); err != nil {
 		return err

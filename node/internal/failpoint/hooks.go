@@ -5,36 +5,35 @@ import (
 	"github.com/miwnode/miwnode/node/internal/clock"
 )
 
-// Hooks are the places where tests of whole clusters (package nodetest, the
-// suites of package jepsen) reach into a node. A product never sets them: the
-// zero value is the real thing, but for the guard process, which a node with
-// seams has not.
+// Hooks let cluster tests (packages nodetest and jepsen) control a node's internals.
+// Production code never sets them. The zero value behaves like a real node, except that a node
+// with hooks has no guard process.
 type Hooks struct {
-	// Clock gives the node a clock of its own rate and offset; nil is the machine's.
+	// Clock gives the node a clock with its own rate and offset. nil means the system clock.
 	Clock *clock.TestClock
-	// Kill ends Run as kill -9 would end the process: nothing is left,
-	// released or told to anybody.
+	// Kill stops Run as kill -9 would stop the process: the node does not leave, release
+	// leases or notify its peers.
 	Kill <-chan struct{}
-	// LogStore sees every write to the log before the disk does; an error it
-	// returns is the disk's.
+	// LogStore is called before every write to the raft log. An error that it returns is
+	// treated as a disk error.
 	LogStore func(entries int) error
-	// Dispatch is called on raft's own goroutine when it hands entries over to be
-	// written: while it does not return, raft does nothing else.
+	// Dispatch is called on raft's main goroutine when raft hands over entries to be written.
+	// Raft is blocked until it returns.
 	Dispatch func()
-	// Version, if set, is the newest state version that the node knows: it stands
-	// for an older binary.
+	// Version, if set, is the newest state version that the node supports. It simulates an
+	// older binary.
 	Version uint32
-	// SnapshotEntries, if set, is after how many entries a snapshot is taken, and
-	// how many entries are kept beside it; it is looked at each second.
+	// SnapshotEntries, if set, is the number of entries after which a snapshot is taken, and
+	// the number of entries kept after it. The threshold is checked every second.
 	SnapshotEntries uint64
-	// JournalBytes, if set, is the size of the journal, the same at each start: a
-	// multiple of 4096 from 16 KiB on. A small one runs full within a test.
+	// JournalBytes, if set, is the size of the write-ahead log. It must be a multiple of 4096,
+	// at least 16 KiB, and the same at each start. A small log fills up within a test.
 	JournalBytes int64
-	// Step is told of each step by which something becomes durable or is answered,
-	// on the goroutine that takes it, which goes on when it returns. With an error
-	// the step is not taken: before a write to the disk it is the disk's.
+	// Step is called at each failpoint, on the goroutine that reaches it, and blocks that
+	// goroutine. If it returns an error, the step is not taken; before a disk write, the error
+	// is treated as a disk error.
 	Step func(Name) error
-	// KernelBoot stands in for the kernel's boot ID; empty reads it.
+	// KernelBoot replaces the kernel's boot ID. If it is empty, the real ID is read.
 	KernelBoot string
 	// Defects are planted bugs that a suite must catch.
 	Defects Defects
@@ -46,5 +45,5 @@ func init() {
 	testhook.Attach = func(hooks any, h testhook.Hooks) { hooks.(*Hooks).hooks = h }
 }
 
-// Internal returns the hooks that package testhook has attached to s.
+// Internal returns the hooks that package testhook has attached to h.
 func Internal(h *Hooks) testhook.Hooks { return h.hooks }

@@ -15,28 +15,26 @@ import (
 )
 
 const (
-	// maxRenewals bounds the sessions in one request.
+	// maxRenewals limits the sessions in one request.
 	maxRenewals = 4096
-	// maxRequestsInFlight is how many requests a node has under way.
+	// maxRequestsInFlight limits a node's concurrent keep-alive requests.
 	maxRequestsInFlight = 2
 )
 
-// KeepAliveResponse is what a client's keep-alive brings.
+// KeepAliveResponse is the result of a client's keep-alive.
 type KeepAliveResponse struct {
-	// Revision is that of the local copy which Leases was read from.
+	// Revision is the revision of the local replica from which Leases was read.
 	Revision uint64
 	TTL      time.Duration
-	// TrustedFor is TTL less the margin, counted from the moment at which the
-	// client sent its request.
+	// TrustedFor is TTL minus the margin. It counts from the moment the client sent its
+	// request.
 	TrustedFor time.Duration
-	// Leases are those of the session. One is confirmed only if it is here as
-	// held.
+	// Leases are the session's leases. A lease is confirmed only if it is listed here as held.
 	Leases []*fsm.Lease
 }
 
-// KeepAlives carries keep-alives to the leader: one request for all sessions of
-// this node that wait, the node's own and its clients', and answers them where
-// this node leads.
+// KeepAlives sends keep-alives to the leader, and handles them when this node leads. One
+// request carries all waiting sessions, both the node's own and those of its clients.
 type KeepAlives struct {
 	self     consensus.Self
 	lead     consensus.Leadership
@@ -48,11 +46,11 @@ type KeepAlives struct {
 	reader   *readindex.Reader
 	margin   time.Duration
 	timeout  time.Duration
-	reporter *overlap.Reporter // whose reports travel along
-	detector *overlap.Detector // who takes them where this node leads
+	reporter *overlap.Reporter // its reports are attached to keep-alives
+	detector *overlap.Detector // receives the reports when this node leads
 
 	leaderCtx  *consensus.LeaderContext
-	replicaErr func() error // see leaseConfig
+	replicaErr func() error // see consensus.Config.ReplicaErr
 
 	mu       sync.Mutex
 	waiting  []*renewalBatch
@@ -61,7 +59,7 @@ type KeepAlives struct {
 	wg       sync.WaitGroup
 }
 
-// renewalBatch is one request.
+// renewalBatch is one keep-alive request and its result.
 type renewalBatch struct {
 	ids   []string
 	index map[string]int
@@ -71,11 +69,11 @@ type renewalBatch struct {
 	err   error
 }
 
-// confirmation is a proved answer to a keep-alive.
+// confirmation is a keep-alive response from a verified leader.
 type confirmation struct {
 	sent     time.Duration
 	changed  uint64 // revision of the last change to the session's leases
-	revision uint64 // of the leader, after the proof
+	revision uint64 // the leader's revision after the quorum check
 	ttl      time.Duration
 }
 
@@ -97,7 +95,7 @@ func newKeepAlives(cfg consensus.Config, verifier *readindex.LeaderVerifier, l *
 	}
 }
 
-// run ends, with ctx, whatever is under way.
+// run waits until ctx is done, then stops the requests in flight.
 func (k *KeepAlives) run(ctx context.Context) error {
 	k.leaderCtx.Watch(ctx)
 	k.mu.Lock()
@@ -107,9 +105,9 @@ func (k *KeepAlives) run(ctx context.Context) error {
 	return nil
 }
 
-// renew sends a keep-alive for the session, after the call, with all others
-// that wait, and returns the proved answer. fsm.ErrSessionExpired: the leader
-// knows no such session. Any other error says nothing about the session.
+// renew adds the session to a request that is sent after the call, and returns the leader's
+// confirmation. fsm.ErrSessionExpired means that the leader does not know the session. Any
+// other error implies nothing about the session.
 func (k *KeepAlives) renew(ctx context.Context, id string) (confirmation, error) {
 	k.mu.Lock()
 	if k.stopped {
@@ -150,7 +148,7 @@ func (k *KeepAlives) renew(ctx context.Context, id string) (confirmation, error)
 	}, nil
 }
 
-// renewalError is a refusal of the leader.
+// renewalError converts the leader's refusal code to an error.
 func renewalError(code fsm.Code) error {
 	switch code {
 	case fsm.CodeSessionExpired:
@@ -161,6 +159,7 @@ func renewalError(code fsm.Code) error {
 	return fsm.Errorf(code, "the leader refused to renew the session")
 }
 
+// sendLoop sends the waiting batches until none is left.
 func (k *KeepAlives) sendLoop() {
 	for {
 		k.mu.Lock()
@@ -192,7 +191,7 @@ func (k *KeepAlives) sendLoop() {
 			b.err = k.replicaErr()
 		}
 		if b.err == nil {
-			// All that was acknowledged before the sending is in this revision.
+			// This revision includes every write acknowledged before the request was sent.
 			k.reader.Covers(b.sent, b.reply.Revision)
 		}
 		close(b.done)
@@ -214,10 +213,10 @@ func (k *KeepAlives) deliver(ctx context.Context, q *nodepb.KeepAliveRequest) (*
 	}
 }
 
-// handle answers keep-alives where this node leads. The deadlines are moved
-// first and the proof begins after that, so it covers the arrival: had a newer
-// leader existed then, it might have given the leases away while this node, who
-// has not heard of it, confirms them.
+// handle renews sessions on the leader. It extends the deadlines first and starts the quorum
+// check afterwards, so the check proves leadership at the time of arrival. Otherwise a newer
+// leader, unknown to this node, could have granted the leases elsewhere while this node
+// confirms them.
 func (k *KeepAlives) handle(ctx context.Context, from consensus.Sender, q *nodepb.KeepAliveRequest) (*nodepb.KeepAliveReply, error) {
 	if len(q.SessionIds) == 0 || len(q.SessionIds) > maxRenewals {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "keep-alive has %d sessions; it must have 1 to %d", len(q.SessionIds), maxRenewals)
@@ -234,8 +233,8 @@ func (k *KeepAlives) handle(ctx context.Context, from consensus.Sender, q *nodep
 	if err := k.verifier.Verify(ctx, term); err != nil {
 		return nil, err
 	}
-	// Read after the proof: an answer carries the newest change that this
-	// leader knows, and a holder counts it only once its copy has that, too.
+	// Read the state after the quorum check. A response carries the newest change that this
+	// leader knows, and the holder counts it only once its replica has that change too.
 	view := k.machine.View()
 	reply := &nodepb.KeepAliveReply{Revision: view.Revision(), Answers: make([]*nodepb.SessionAnswer, len(statuses))}
 	answers := make([]nodepb.SessionAnswer, len(statuses))
@@ -247,8 +246,8 @@ func (k *KeepAlives) handle(ctx context.Context, from consensus.Sender, q *nodep
 		case !live:
 			a.Code = uint32(fsm.CodeSessionExpired)
 		case statuses[i] != renewed:
-			// Its expiry is decided but not committed, and may never be: the
-			// session may live on under the next leader. So no word of its end.
+			// The expiry is decided but may never be committed, and the session may survive
+			// under the next leader. So do not report it as expired.
 			a.Code = uint32(fsm.CodeNotReady)
 		default:
 			a.ChangedRevision = s.ChangedRevision
@@ -259,8 +258,8 @@ func (k *KeepAlives) handle(ctx context.Context, from consensus.Sender, q *nodep
 	return reply, nil
 }
 
-// Send renews a client's session and waits for the local copy to cover the
-// answer, so that the leases it lists are those that were confirmed.
+// Send renews a client's session. It waits until the local replica covers the response, so
+// that the leases it lists are the ones that were confirmed.
 func (k *KeepAlives) Send(ctx context.Context, id string) (KeepAliveResponse, error) {
 	for try := 0; ; try++ {
 		c, err := k.renew(ctx, id)
@@ -278,6 +277,7 @@ func (k *KeepAlives) Send(ctx context.Context, id string) (KeepAliveResponse, er
 	}
 }
 
+// awaitReplica waits until the local replica covers c, and reads the session's leases from it.
 func (k *KeepAlives) awaitReplica(ctx context.Context, id string, c confirmation) (KeepAliveResponse, error) {
 	for _, revision := range []uint64{c.changed, c.revision} {
 		if err := k.machine.Wait(ctx, revision); err != nil {
@@ -285,7 +285,7 @@ func (k *KeepAlives) awaitReplica(ctx context.Context, id string, c confirmation
 		}
 		view := k.machine.View()
 		if _, ok := view.Session(id); !ok {
-			continue // this copy may not have its opening yet
+			continue // the replica may not have applied the session's opening yet
 		}
 		a := KeepAliveResponse{Revision: view.Revision(), TTL: c.ttl, TrustedFor: c.ttl - max(k.margin, c.ttl/10)}
 		for l := range view.SessionLeases(id) {

@@ -14,40 +14,39 @@ import (
 )
 
 const (
-	// lessorCheckInterval is the longest time between two looks at the clock; one that
-	// comes later by more than lessorSlack was held up.
+	// lessorCheckInterval is the longest time between two clock checks. A check that is more
+	// than lessorSlack late means that the process was paused.
 	lessorCheckInterval = 250 * time.Millisecond
 	lessorSlack         = 100 * time.Millisecond
-	// maxExpiryBatch bounds what the lessor proposes at once.
+	// maxExpiryBatch limits the commands in one proposal.
 	maxExpiryBatch = 1024
 )
 
-// lessor is the leader's memory of when sessions, revokes, lock delays and
-// marks run out. Nothing of it is in the log and nothing of it outlives the
-// term: a new leader gives everybody their full time again, so a deadline is
-// only ever later than what its holder counts on.
+// lessor holds the leader's deadlines for sessions, revokes, lock delays and marks. They are
+// not in the log and do not outlive the term. A new leader restarts every timer in full, so a
+// deadline is never earlier than its holder expects.
 //
-// Its instants are lessor time: boot time less what was given back.
+// Deadlines are in lessor time: boot time minus the time this process was paused.
 type lessor struct {
 	lead    consensus.Leadership
 	machine *fsm.Machine
 	commit  consensus.LeaderCommitFunc
 	clock   clock.Clock
 	log     *slog.Logger
-	wake    chan struct{} // one slot: the queue has something earlier
+	wake    chan struct{} // capacity 1; the queue has an earlier deadline
 
 	mu         sync.Mutex
-	term       uint64        // that is served; 0 = none
-	paused     time.Duration // time given back so far
-	lastCheck  time.Duration // boot time of the last look
+	term       uint64 // the term being served, or 0
+	paused     time.Duration // total pause time in this term
+	lastCheck  time.Duration // boot time of the last clock check
 	sessions   map[string]*deadline
 	timers     map[timerName]*deadline
 	queue      deadlines
-	former     map[string]*deadline // of sessions, in the last reign: for Defects.OldDeadlines only
-	keepFormer bool                 // them
+	former     map[string]*deadline // session deadlines of the previous term, only if keepFormer
+	keepFormer bool // Defects.OldDeadlines
 }
 
-// timerKind is what a timer ends.
+// timerKind is the kind of thing that a timer expires.
 type timerKind uint8
 
 const (
@@ -61,28 +60,29 @@ const (
 	grantBarTimer
 )
 
-// timerName names what runs out: a grant by its key and token, a mark by its
-// instance, or the key of its workload's lease, and its revision.
+// timerName identifies a timer. For a grant, name and number are the key and token. For a
+// mark, they are the instance ID or the workload's lease key, and the mark's revision.
 type timerName struct {
 	kind   timerKind
 	name   string
 	number uint64
 }
 
-// deadline is one thing that runs out.
+// deadline is one pending expiry.
 type deadline struct {
 	timerName
 	at time.Duration // lessor time
-	// queued is its place in the queue: at or earlier, so that a keep-alive
-	// moves at alone and a session is queued anew once per TTL, not per renewal.
+	// queued orders the heap and is never later than at. A keep-alive changes only at, so a
+	// session is requeued once per TTL rather than once per renewal.
 	queued time.Duration
 	ttl    time.Duration // sessions only
-	owner  string        // sessions only: for people
-	// proposed: the end was decided. A session's is renewed no more, whatever
-	// comes of the proposal.
+	owner  string // sessions only; for logs
+	// proposed means that the expiry is decided. The session is not renewed again in this
+	// term, whatever the outcome of the proposal.
 	proposed bool
 }
 
+// deadlines is a min-heap ordered by deadline.queued.
 type deadlines []*deadline
 
 func (q deadlines) Len() int           { return len(q) }
@@ -109,18 +109,18 @@ func newLessor(cfg consensus.Config, commit consensus.LeaderCommitFunc) *lessor 
 	}
 }
 
-// renewalStatus is what the lessor says to one keep-alive.
+// renewalStatus is the lessor's result for one keep-alive.
 type renewalStatus uint8
 
 const (
-	renewed  renewalStatus = iota // the deadline has been moved
-	expiring                      // its expiry is decided: no more renewals in this term
-	unknown                       // no such session in the copy
+	renewed  renewalStatus = iota // the deadline was extended
+	expiring // the expiry is decided; no more renewals in this term
+	unknown // the replica has no such session
 )
 
-// renew moves the deadlines of the sessions to arrived + TTL, never back. The
-// answer goes out only after a proof of leadership that begins later. ok is
-// false where this lessor does not serve the term.
+// renew extends the sessions' deadlines to arrived + TTL; it never shortens one. The caller
+// may respond only after a quorum check that begins later. ok is false if the lessor is not
+// serving term.
 func (l *lessor) renew(term uint64, ids []string, arrived time.Duration, out []renewalStatus) (_ []renewalStatus, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -151,7 +151,7 @@ func (l *lessor) renew(term uint64, ids []string, arrived time.Duration, out []r
 	return out, true
 }
 
-// addSession gives a session a full TTL from now; l.mu is held.
+// addSession gives a new session a full TTL from now. l.mu must be held.
 func (l *lessor) addSession(s *fsm.Session, now time.Duration) *deadline {
 	if d := l.sessions[s.ID]; d != nil {
 		return d
@@ -166,8 +166,8 @@ func (l *lessor) addSession(s *fsm.Session, now time.Duration) *deadline {
 	return d
 }
 
-// addTimer has name run out in d; l.mu is held. One that is there already is
-// kept: an event and the look through the state may both find it.
+// addTimer starts a timer that expires after d. An existing timer is kept, because both
+// applied and begin may find the same one. l.mu must be held.
 func (l *lessor) addTimer(name timerName, now, d time.Duration) {
 	if l.timers[name] != nil {
 		return
@@ -188,8 +188,8 @@ func (l *lessor) push(d *deadline, at time.Duration) {
 	}
 }
 
-// serve is the duty of one term: it starts after the term's barrier has been
-// applied and returns when ctx ends.
+// serve commits expiries for one term. It must be called after the term's barrier is applied,
+// and returns when ctx is done.
 func (l *lessor) serve(ctx context.Context, term uint64) error {
 	l.begin(term)
 	defer l.end()
@@ -197,9 +197,9 @@ func (l *lessor) serve(ctx context.Context, term uint64) error {
 	timer := l.clock.NewTimer()
 	defer timer.Stop()
 	var (
-		inFlight []*deadline // what is being proposed
+		inFlight []*deadline // the expiries being proposed
 		done     = make(chan commitResult, 1)
-		retryAt  time.Duration // not before this instant, after a failed proposal
+		retryAt  time.Duration // earliest next attempt after a failed proposal
 		wg       sync.WaitGroup
 	)
 	defer wg.Wait()
@@ -239,16 +239,16 @@ type commitResult struct {
 	err     error
 }
 
-// begin gives every session a full fresh TTL, every revoke and lock delay and
-// every mark their full time: what an earlier leader has counted is unknown,
-// and whoever it has just confirmed may trust that long.
+// begin starts the timer of every session, revoke, lock delay and mark in full. The previous
+// leader's deadlines are unknown, and a holder that it has just confirmed may trust its
+// session for that long.
 func (l *lessor) begin(term uint64) {
 	l.mu.Lock()
 	l.term, l.paused = term, 0
 	l.sessions, l.timers, l.queue = map[string]*deadline{}, map[timerName]*deadline{}, nil
 	l.lastCheck = l.clock.Boot()
 	l.mu.Unlock()
-	// From here on applied reports what is new; what follows finds the rest.
+	// From here on, applied adds new timers. The scan below adds the existing ones.
 	view := l.machine.View()
 	now := l.clock.Boot()
 	if bar := view.Cluster().GrantBar; bar > 0 {
@@ -284,23 +284,23 @@ func (l *lessor) end() {
 	l.sessions, l.timers, l.queue = nil, nil, nil
 }
 
-// addLease starts the timer of a revoked or barred lease; l.mu is held.
+// addLease starts the timer of a revoked or barred lease. l.mu must be held.
 func (l *lessor) addLease(view *fsm.View, lease *fsm.Lease, now time.Duration) {
 	switch lease.State {
 	case fsm.Revoked:
-		// T is the TTL of the holder's session: no answer from before the
-		// revoke can make it trust for longer, and none from after counts
-		// before it has seen the revoke.
+		// Wait one TTL of the holder's session. No response from before the revoke keeps the
+		// lease valid for longer, and no later response counts until the holder has applied
+		// the revoke.
 		if s, ok := view.Session(lease.SessionID); ok {
 			l.addTimer(timerName{revokeTimer, lease.Key, lease.Token}, now, s.TTL)
 		}
 	case fsm.Barred:
-		// After a recovery the delay starts when the former holder's session has run out.
+		// After a recovery, the delay starts when the previous holder's session has expired.
 		l.addTimer(timerName{barTimer, lease.Key, lease.Token}, now, view.Cluster().GrantBar+lease.LockDelay)
 	}
 }
 
-// applied takes what an entry did. It is called on the apply goroutine.
+// applied starts the timers that an entry calls for. It is called on the apply goroutine.
 func (l *lessor) applied(o *fsm.Outcome) {
 	if len(o.Events) == 0 && len(o.Marked) == 0 && len(o.MarkedWorkloads) == 0 {
 		return
@@ -350,7 +350,7 @@ func (l *lessor) applied(o *fsm.Outcome) {
 	if !opened {
 		return
 	}
-	// Events name no session (its ID is a secret), the results do.
+	// Session IDs are secret, so they appear only in results, not in events.
 	for _, p := range o.Proposals {
 		for _, r := range p.Results {
 			if r.GetSessionId() == "" {
@@ -363,9 +363,9 @@ func (l *lessor) applied(o *fsm.Outcome) {
 	}
 }
 
-// compensatePause gives back the time for which this process was held up (stopped,
-// suspended, starved): keep-alives that came meanwhile wait in its sockets, and
-// nobody may lose a session for that.
+// compensatePause postpones all deadlines by the time for which this process was paused
+// (stopped, suspended or starved). Keep-alives that arrived meanwhile are still in its
+// sockets, and no session may expire because of that.
 func (l *lessor) compensatePause(now time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -376,8 +376,8 @@ func (l *lessor) compensatePause(now time.Duration) {
 	l.lastCheck = now
 }
 
-// next is the boot instant at which something may be due. What is being
-// proposed leaves no room for more.
+// next returns the boot instant at which a deadline may be due. While a proposal is in flight
+// (busy), it returns the next clock check instead.
 func (l *lessor) next(busy bool) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -387,7 +387,8 @@ func (l *lessor) next(busy bool) time.Duration {
 	return l.queue[0].queued + l.paused
 }
 
-// takeExpired takes what has run out from the queue and marks it as decided.
+// takeExpired is where the leader expires a session. It removes the deadlines that have passed
+// from the queue, marks them as proposed, and returns them with the commands to commit.
 func (l *lessor) takeExpired(now time.Duration, term uint64) (due []*deadline, ops []fsm.Op) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -417,9 +418,10 @@ func (l *lessor) takeExpired(now time.Duration, term uint64) (due []*deadline, o
 	return due, ops
 }
 
-// expiryCommand returns the command that ends d, nil if there is nothing left to end.
-// Every such command carries the term of the decision: an entry that is left
-// over from an earlier reign must not hit what a leader in between has renewed.
+// expiryCommand returns the command that expires d, or nil if its subject is already gone. The
+// command carries the term of the decision, and fsm refuses it in any other term: an entry
+// left over from an earlier term must not expire something that another leader has since
+// renewed.
 func (l *lessor) expiryCommand(view *fsm.View, d *deadline, term uint64) fsm.Op {
 	switch d.kind {
 	case sessionTimer:
@@ -450,7 +452,7 @@ func (l *lessor) expiryCommand(view *fsm.View, d *deadline, term uint64) fsm.Op 
 	return nil
 }
 
-// forget drops d from memory; l.mu is held.
+// forget removes d from its map. l.mu must be held.
 func (l *lessor) forget(d *deadline) {
 	if d.kind == sessionTimer {
 		delete(l.sessions, d.name)
@@ -459,8 +461,9 @@ func (l *lessor) forget(d *deadline) {
 	}
 }
 
-// handleCommit takes the answer to a proposal. What was not applied for certain stays
-// decided and is proposed again until it is applied or the term ends.
+// handleCommit processes the result of a proposal and reports whether it succeeded. After an
+// error the expiries stay decided, and are proposed again until they are applied or the term
+// ends.
 func (l *lessor) handleCommit(inFlight []*deadline, got commitResult) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	// closeTimeout bounds one try to close a session.
+	// closeTimeout limits one attempt to close a session.
 	closeTimeout = 2 * time.Second
 )
 
-// Manager keeps this node's session: it opens one, renews it, tells the
-// work under it when trust ends, and opens the next once the last is gone from
-// the replicated state.
+// Manager maintains this node's session. It opens the session, renews it, signals its work
+// when validity ends, and opens the next one once the previous one is gone from the replicated
+// state.
 type Manager struct {
 	self          consensus.Self
 	timing        consensus.Timing
@@ -32,36 +32,38 @@ type Manager struct {
 	propose       propose.Func
 	keepAlives    *KeepAlives
 	runs          *RunRegistry
-	restartProved func(ctx context.Context) bool // of a restart
+	restartProved func(ctx context.Context) bool // see consensus.Config.RestartProved
 	policy        validityPolicy
 	defects       failpoint.Defects
 	hooks         *failpoint.Hooks
 	suspend       *clock.SuspendDetector
 	suspendLog    *suspendLog
 	observe       consensus.Observer
-	wake          chan struct{} // one slot: look again
+	wake          chan struct{} // capacity 1; wakes maintain
 	marks         ownMarks      // owned by run
 
 	mu       sync.Mutex
-	current  *heldSession            // what new work runs under; nil = none
-	sessions map[string]*heldSession // current, and former ones that are not over
-	changed  chan struct{}           // closed at every change that a waiter may wait for
+	current  *heldSession // the session for new work, or nil
+	sessions map[string]*heldSession // current, and earlier ones that have not finished
+	changed  chan struct{} // closed and replaced by broadcast
 
-	leaving context.Context // ends with close: open nothing any more
+	leaving context.Context // done once no further session may be opened
+	// Leave stops the manager from opening sessions. The current one is closed once no run is
+	// outstanding.
 	Leave   context.CancelCauseFunc
 	closed  chan struct{} // closed when the last session is closed
 }
 
-// heldSession is one session of this node. Its fields are under the keeper's mu.
+// heldSession is one session of this node. Manager.mu guards its fields.
 type heldSession struct {
 	id           string
 	validity     *validity
-	ending       chan struct{} // closed when work is told to stop
-	over         chan struct{} // closed when work is made to stop
-	endingClosed bool          // ending is closed
-	overClosed   bool          // over is closed
-	refused      bool          // the leader knows no such session
-	requested    time.Duration // somebody wants a keep-alive sent at or after this instant
+	ending       chan struct{} // closed when work is signalled to stop
+	over         chan struct{} // closed when work is forced to stop
+	endingClosed bool
+	overClosed   bool
+	refused      bool // the leader does not know the session
+	requested    time.Duration // a keep-alive must be sent at or after this instant
 }
 
 func newManager(cfg consensus.Config, propose propose.Func, keepAlives *KeepAlives, runs *RunRegistry) *Manager {
@@ -102,17 +104,17 @@ func (m *Manager) notify() {
 	}
 }
 
-// broadcast wakes those who wait for a session or a confirmation; k.mu is held.
+// broadcast wakes the callers that wait for a session or a confirmation. m.mu must be held.
 func (m *Manager) broadcast() {
 	close(m.changed)
 	m.changed = make(chan struct{})
 }
 
-// Session waits for an open session with trust left.
+// Session waits until a session is open and valid, and returns its ID.
 func (m *Manager) Session(ctx context.Context) (string, error) {
 	for {
 		now := m.checkClocks()
-		// Taken before the view, which may lack a session that opens in between.
+		// Take the channel before the view, which may lack a session that opens in between.
 		m.mu.Lock()
 		changed := m.changed
 		m.mu.Unlock()
@@ -120,7 +122,7 @@ func (m *Manager) Session(ctx context.Context) (string, error) {
 		m.mu.Lock()
 		if s := m.current; s != nil {
 			m.advance(s, now)
-			// hold may not have seen yet that the session is gone.
+			// maintain may not have noticed yet that the session is gone.
 			if _, live := view.Session(s.id); live && s.validity.remaining(now) > 0 {
 				m.mu.Unlock()
 				return s.id, nil
@@ -139,8 +141,8 @@ func (m *Manager) Session(ctx context.Context) (string, error) {
 
 var closedChannel = func() chan struct{} { c := make(chan struct{}); close(c); return c }()
 
-// endings returns the channels of a session; those of an unknown one, which is
-// over for this process, are closed.
+// endings returns a session's channels. An unknown session is over for this process, so its
+// channels are closed.
 func (m *Manager) endings(id string) (ending, over <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -150,12 +152,14 @@ func (m *Manager) endings(id string) (ending, over <-chan struct{}) {
 	return closedChannel, closedChannel
 }
 
+// Ending returns a channel that is closed when the session's work must begin to stop.
 func (m *Manager) Ending(id string) <-chan struct{} { c, _ := m.endings(id); return c }
+// Ended returns a channel that is closed when the session's work must be forced to stop.
 func (m *Manager) Ended(id string) <-chan struct{}  { _, c := m.endings(id); return c }
 
-// Trusted is the time until the session is ending. It looks at the clocks
-// first: after a sleep nothing is trusted before the next confirmed keep-alive,
-// whoever asks first.
+// Trusted returns the time until the session is ending, or 0 if it is not valid. It checks the
+// clocks first, so that even the first caller after a host suspend gets 0 until the next
+// keep-alive is confirmed.
 func (m *Manager) Trusted(id string) time.Duration {
 	now := m.checkClocks()
 	m.mu.Lock()
@@ -168,8 +172,8 @@ func (m *Manager) Trusted(id string) time.Duration {
 	return s.validity.remaining(now)
 }
 
-// Confirm has a keep-alive sent and waits until it is confirmed and the local
-// copy covers its answer.
+// Confirm requests a keep-alive and waits until one sent after the call is confirmed and the
+// local replica covers its response.
 func (m *Manager) Confirm(ctx context.Context, id string) error {
 	after := m.checkClocks()
 	for first := true; ; first = false {
@@ -199,9 +203,9 @@ func (m *Manager) Confirm(ctx context.Context, id string) error {
 	}
 }
 
-// checkClocks compares the clocks. After a sleep no session is trusted until it is
-// confirmed anew; a wall clock that was set costs one keep-alive and nothing
-// else.
+// checkClocks detects clock jumps and returns the current instant. After a host suspend, every
+// session is invalid until it is confirmed again. A step of the wall clock only triggers a
+// keep-alive.
 func (m *Manager) checkClocks() (now time.Duration) {
 	now, suspended, stepped := m.suspend.Check()
 	if suspended == 0 && stepped == 0 {
@@ -227,8 +231,8 @@ func (m *Manager) checkClocks() (now time.Duration) {
 	return now
 }
 
-// grants are the tokens by key that this process has: leases of its sessions, and
-// runs that have not returned.
+// grants returns the tokens that this process holds, by key: the leases of its sessions and
+// the runs that have not returned.
 func (m *Manager) grants() map[string]uint64 {
 	grants := map[string]uint64{}
 	view := m.machine.View()
@@ -245,7 +249,8 @@ func (m *Manager) grants() map[string]uint64 {
 	return grants
 }
 
-// advance moves a session's trust to now and tells the work; k.mu is held.
+// advance is where a holder stops trusting its session: it moves the session's validity to now
+// and closes the ending and over channels when they are due. m.mu must be held.
 func (m *Manager) advance(s *heldSession, now time.Duration) {
 	ending, over := s.validity.advance(now)
 	if ending && !s.endingClosed {
@@ -262,7 +267,7 @@ func (m *Manager) advance(s *heldSession, now time.Duration) {
 	}
 }
 
-// finish ends a session that is gone from the state.
+// finish ends a session locally and forgets it.
 func (m *Manager) finish(s *heldSession) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -272,7 +277,7 @@ func (m *Manager) finish(s *heldSession) {
 	m.broadcast()
 }
 
-// run opens sessions, one after the other, until ctx ends or close is called.
+// run opens one session after another until ctx is done or close is called.
 func (m *Manager) run(ctx context.Context) error {
 	defer m.FinishAll()
 	octx, cancel := context.WithCancelCause(ctx)
@@ -290,7 +295,8 @@ func (m *Manager) run(ctx context.Context) error {
 	return nil
 }
 
-// FinishAll: a node that stops has no keeper any more, so nothing is trusted.
+// FinishAll ends all sessions locally. A node that stops no longer renews or times them, so
+// none may stay valid.
 func (m *Manager) FinishAll() {
 	m.mu.Lock()
 	all := make([]*heldSession, 0, len(m.sessions))
@@ -309,9 +315,9 @@ type keepAliveResult struct {
 	err error
 }
 
-// maintain renews the session until it is gone from the state. It goes on after
-// trust has ended while runs are outstanding, so that nothing starts elsewhere
-// while they stop, and closes the session when the last has returned.
+// maintain renews the session until it is gone from the replicated state. After validity has
+// ended it keeps renewing while runs are outstanding, so that nothing starts elsewhere while
+// they stop. It closes the session when the last run has returned.
 func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 	defer m.finish(s)
 	var wg sync.WaitGroup
@@ -417,7 +423,8 @@ func (m *Manager) outstanding(id string) int {
 	return n
 }
 
-// granted is the planted defect that counts trust from the sending of an acquire.
+// granted implements Defects.AcquireTrusts: it extends validity from the time an acquire was
+// sent.
 func (m *Manager) granted(op fsm.Op, sent time.Duration, r *fsm.Result) {
 	a, ok := op.(*fsm.Acquire)
 	if !ok || r.GetToken() == 0 {
@@ -431,19 +438,19 @@ func (m *Manager) granted(op fsm.Op, sent time.Duration, r *fsm.Result) {
 	m.notify()
 }
 
-// maintainState is what hold has under way.
+// maintainState tracks the background operations and retry times of maintain.
 type maintainState struct {
 	sending    bool
-	last       time.Duration // when the newest keep-alive was handed over
-	next       time.Duration // when the next is due; 0 = now
-	retry      time.Duration // no keep-alive that was asked for before this
-	tries      int           // failed ones in a row
+	last       time.Duration // when the newest keep-alive was started
+	next       time.Duration // when the next is due; 0 means now
+	retry      time.Duration // earliest time for a requested keep-alive
+	tries      int // consecutive failures
 	covering   bool
 	closing    bool
 	closeAfter time.Duration
 }
 
-// handleKeepAliveResult takes the outcome of a keep-alive.
+// handleKeepAliveResult extends the session's validity or schedules a retry.
 func (m *Manager) handleKeepAliveResult(s *heldSession, got keepAliveResult, b *maintainState) {
 	b.sending = false
 	now := m.clock.Boot()
@@ -452,8 +459,8 @@ func (m *Manager) handleKeepAliveResult(s *heldSession, got keepAliveResult, b *
 		b.next = now + consensus.Backoff(b.tries)
 		b.retry = b.next
 		if errors.Is(got.err, fsm.ErrSessionExpired) {
-			// Proved: the leader's state has no such session, so it will be gone
-			// from this copy in a moment. No other is opened before.
+			// The verified leader has no such session, so it will soon be gone from this
+			// replica too. No other session is opened until then.
 			m.mu.Lock()
 			s.refused = true
 			s.validity.end()
@@ -484,8 +491,8 @@ func (m *Manager) handleKeepAliveResult(s *heldSession, got keepAliveResult, b *
 	m.broadcast()
 }
 
-// RenewAge is the time since the sending of the newest confirmed keep-alive;
-// false without a session.
+// RenewAge returns the time since the newest confirmed keep-alive was sent. It reports false
+// if there is no session.
 func (m *Manager) RenewAge() (time.Duration, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -495,7 +502,7 @@ func (m *Manager) RenewAge() (time.Duration, bool) {
 	return m.clock.Boot() - m.current.validity.sent, true
 }
 
-// closeOne ends the session by a log entry.
+// closeOne proposes to close the session.
 func (m *Manager) closeOne(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
@@ -503,8 +510,8 @@ func (m *Manager) closeOne(ctx context.Context, id string) error {
 	return err
 }
 
-// close ends the session once no run is outstanding and opens no other. It says
-// what it could not do by the end of ctx; the session then runs out by its TTL.
+// close closes the session once no run is outstanding and opens no other. If ctx is done
+// first, the error states the reason, and the session expires after its TTL.
 func (m *Manager) close(ctx context.Context) error {
 	m.Leave(fsm.Errorf(fsm.CodeClosing, "the node is leaving"))
 	m.notify()
@@ -520,9 +527,9 @@ func (m *Manager) close(ctx context.Context) error {
 	}
 }
 
-// Deadline is the session that new work runs under and when that is told to stop,
-// as things stand; no session where none is trusted. changed is closed when it
-// may be different.
+// Deadline returns the session for new work and the instant at which that work will be
+// signalled to stop unless the session is renewed. id is empty if no session is valid. changed
+// is closed when the result may have changed.
 func (m *Manager) Deadline() (id string, stopAt time.Duration, changed <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/readindex"
 )
 
-// addMarks has the marks of an instance run out that are to; l.mu is held.
+// addMarks starts timers for an instance's marks that have an expiry. l.mu must be held.
 func (l *lessor) addMarks(s *fsm.Session, now time.Duration) {
 	if s.InstanceID == "" {
 		return
@@ -25,7 +25,7 @@ func (l *lessor) addMarks(s *fsm.Session, now time.Duration) {
 	}
 }
 
-// addWorkloadMark has a pin or a pause run out; l.mu is held.
+// addWorkloadMark starts the timer of a pin or a pause. l.mu must be held.
 func (l *lessor) addWorkloadMark(m fsm.WorkloadMark, now time.Duration) {
 	kind := pinTimer
 	if m.Kind == fsm.PauseMark {
@@ -34,9 +34,9 @@ func (l *lessor) addWorkloadMark(m fsm.WorkloadMark, now time.Duration) {
 	l.addTimer(timerName{kind, fsm.WorkloadKey(m.Group, m.Workload), m.Revision}, now, m.ExpiresIn)
 }
 
-// workloadExpiryCommand is decide for a pin or a pause. Of a workload that nobody wants
-// at present the view tells no marks; the command names the revision of the
-// mark that it clears, and clears no other.
+// workloadExpiryCommand is expiryCommand for a pin or a pause. The view shows no marks for a
+// workload that is not currently wanted, so the command is then sent unchecked. That is safe
+// because it clears only the mark with the given revision.
 func workloadExpiryCommand(view *fsm.View, d *deadline, term uint64) fsm.Op {
 	group, workload, _ := strings.Cut(d.name, "/") // group names have no slash
 	g, ok := view.Group(group)
@@ -56,16 +56,16 @@ func workloadExpiryCommand(view *fsm.View, d *deadline, term uint64) fsm.Op {
 	return &fsm.SetPause{Group: group, Workload: workload, MarkedRevision: d.number, Term: term, Reason: "expired"}
 }
 
-// ownMarks are the marks of this node's instance, as its copy shows them. In the
-// state they end with the session; but the instance lives on, and with it what
-// an operator wants of it.
+// ownMarks remembers the marks of this node's instance, as the local replica shows them. The
+// replicated state drops marks with the session, but the instance outlives its session, and an
+// operator's drain or cordon must stay in effect.
 type ownMarks struct {
 	drain, cordon *fsm.Mark
 	cursor        fsm.EventID
 }
 
-// update takes over what the view shows, and where the session has ended since the
-// last look, what was set before it did.
+// update copies the marks from view. If the session has ended since the last update, it
+// replays the mark events up to that point instead.
 func (m *ownMarks) update(view *fsm.View, instance string) {
 	defer func() { m.cursor = fsm.AfterRevision(view.Revision()) }()
 	if s, live := view.Instance(instance); live {
@@ -80,7 +80,8 @@ func (m *ownMarks) update(view *fsm.View, instance string) {
 		if e.Who.InstanceID != instance {
 			continue
 		}
-		// When it was to run out is not told: unless that is known, it stays until it is taken back.
+		// Events carry no expiry. Unless the mark is already known, it stays until it is
+		// cleared.
 		set := &fsm.Mark{By: e.Note.By, Reason: e.Note.Reason}
 		switch e.Type {
 		case fsm.EventInstanceDraining:
@@ -95,7 +96,7 @@ func (m *ownMarks) update(view *fsm.View, instance string) {
 	}
 }
 
-// commands set the marks again.
+// commands returns the commands that restore the marks.
 func (m *ownMarks) commands(instance string) (ops []*fsm.MarkInstance) {
 	add := func(kind fsmpb.Mark, m *fsm.Mark) {
 		if m != nil {
@@ -107,8 +108,9 @@ func (m *ownMarks) commands(instance string) (ops []*fsm.MarkInstance) {
 	return ops
 }
 
-// split has the marks go with the opening of a session, so that no undrain comes in
-// between and is undone. Where the state version does not know of that, they come after.
+// split returns the marks to send with OpenSession, so that no undrain can come in between and
+// be undone. If the state version does not support that, it returns them as marks to send
+// afterwards.
 func (m *ownMarks) split(instance string, version uint32) (with, after []*fsm.MarkInstance) {
 	ops := m.commands(instance)
 	if fsm.Needs(&fsm.OpenSession{Marks: ops}) > version {
@@ -117,8 +119,9 @@ func (m *ownMarks) split(instance string, version uint32) (with, after []*fsm.Ma
 	return ops, nil
 }
 
-// refreshMarks follows an opening that had no answer: the session may have lived, and
-// its marks been taken back. It waits until the copy can tell, or ctx ends.
+// refreshMarks updates the marks after an uncertain OpenSession: the session may have existed,
+// and its marks may have been cleared. It retries until a linearizable read succeeds or ctx is
+// done.
 func (m *Manager) refreshMarks(ctx context.Context) {
 	for {
 		if view, _, err := m.keepAlives.reader.Read(ctx, readindex.Linearizable); err == nil {
@@ -131,8 +134,8 @@ func (m *Manager) refreshMarks(ctx context.Context) {
 	}
 }
 
-// restoreMarks marks the session that was just opened, before anybody gets to use it.
-// It returns false when that session is gone, and gives up when ctx ends.
+// restoreMarks sets marks on the session that was just opened, before it is handed out. It
+// returns false if that session is gone, and gives up when ctx is done.
 func (m *Manager) restoreMarks(ctx context.Context, marks []*fsm.MarkInstance) bool {
 	for _, mark := range marks {
 		for err := m.tryPropose(ctx, mark); err != nil; err = m.tryPropose(ctx, mark) {
@@ -140,7 +143,7 @@ func (m *Manager) restoreMarks(ctx context.Context, marks []*fsm.MarkInstance) b
 				return false
 			}
 			if clock.Sleep(ctx, m.clock, openRetry) != nil {
-				return true // whoever holds the session sees that the node leaves, and closes it
+				return true // maintain will see that the node is leaving and close the session
 			}
 		}
 	}

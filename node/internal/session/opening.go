@@ -12,16 +12,15 @@ import (
 )
 
 const (
-	// openRetry is the time between two tries to open a session.
+	// openRetry is the delay between attempts to open a session.
 	openRetry = 200 * time.Millisecond
-	// refusedRetry is the same where trying again helps little.
+	// refusedRetry is the delay after a refusal that a quick retry will not fix.
 	refusedRetry = 2 * time.Second
 )
 
-// open opens a session under a new random ID and returns once the local copy
-// has it. All tries use one ID, so that an answer that was lost leaves no second
-// session behind, and trust counts from the first of them: that is the one whose
-// apply may have set the leader's deadline.
+// open opens a session with a new random ID and returns once the local replica has it. All
+// attempts use the same ID, so a lost response leaves no second session behind. Validity
+// counts from the first attempt, because applying that one may have set the leader's deadline.
 func (m *Manager) open(ctx context.Context) (*heldSession, error) {
 	if err := m.awaitCluster(ctx); err != nil {
 		return nil, err
@@ -49,7 +48,7 @@ func (m *Manager) open(ctx context.Context) (*heldSession, error) {
 		if firstSent == 0 {
 			firstSent = m.clock.Boot()
 		}
-		err := m.tryPropose(ctx, op) // bounded: the proof of a restart may come in later
+		err := m.tryPropose(ctx, op) // bounded, so that a later attempt can carry a restart proof
 		if err == nil {
 			if _, ok := m.machine.View().Session(id); ok && m.restoreMarks(ctx, after) {
 				if err := failpoint.Hit(m.hooks, failpoint.SessionOpened); err != nil {
@@ -57,7 +56,8 @@ func (m *Manager) open(ctx context.Context) (*heldSession, error) {
 				}
 				return m.opened(id, firstSent), nil
 			}
-			// Opened, and gone again before this copy had it or it was marked.
+			// The session opened, but ended before this replica had it or before its marks
+			// were restored.
 			m.marks.update(m.machine.View(), m.self.InstanceID)
 			id, firstSent = newSessionID(), 0
 			continue
@@ -72,7 +72,7 @@ func (m *Manager) open(ctx context.Context) (*heldSession, error) {
 		switch fsm.CodeOf(err) {
 		case fsm.CodeNoQuorum, fsm.CodeUncertain, fsm.CodeAlreadyExists, fsm.CodeOverloaded:
 			m.log.Debug("opening a session failed; retrying", "try", try, "error", err)
-		default: // a limit of the cluster, or a newer boot of this node
+		default: // a cluster limit, or a newer boot of this node
 			wait = refusedRetry
 			m.log.Warn("the cluster refused to open a session; retrying", "try", try, "error", err)
 		}
@@ -82,7 +82,7 @@ func (m *Manager) open(ctx context.Context) (*heldSession, error) {
 	}
 }
 
-// tryPropose proposes op for a TTL at most; a refusal is an error.
+// tryPropose proposes op and waits at most one TTL. It returns a refusal as an error.
 func (m *Manager) tryPropose(ctx context.Context, op fsm.Op) error {
 	ctx, cancel := context.WithTimeout(ctx, m.timing.SessionTTL)
 	defer cancel()
@@ -93,8 +93,8 @@ func (m *Manager) tryPropose(ctx context.Context, op fsm.Op) error {
 	return fsm.ResultErr(res)
 }
 
-// awaitCluster waits until the local copy is of a cluster: nothing can be
-// opened before.
+// awaitCluster waits until the local replica belongs to a cluster. No session can be opened
+// before that.
 func (m *Manager) awaitCluster(ctx context.Context) error {
 	woken, unwatch := m.machine.Watch(fsm.AllTopic)
 	defer unwatch()
@@ -114,15 +114,16 @@ func newSessionID() string {
 	return hex.EncodeToString(b[:])
 }
 
-// opened makes the session the current one. Where the tries took so long that
-// little trust is left, nobody gets it before a keep-alive is confirmed.
+// opened makes the session the current one. If opening took so long that little validity
+// remains, the session is not handed out until a keep-alive is confirmed.
 func (m *Manager) opened(id string, firstSent time.Duration) *heldSession {
 	s := &heldSession{id: id, validity: newValidity(m.policy, firstSent), ending: make(chan struct{}), over: make(chan struct{})}
 	now := m.clock.Boot()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.policy.stopAt(firstSent)-now < m.timing.RenewInterval {
-		// Not ended, since it never began: unproved until the next answer.
+		// The session was never in use, so it need not end. Treat it as after a suspend:
+		// invalid until the next confirmed keep-alive.
 		s.validity = newValidity(m.policy, now)
 		s.validity.markResumed(now)
 		s.requested = now

@@ -16,31 +16,32 @@ import (
 )
 
 const (
-	// unclaimedAfter is how long a grant may be without a holder in the process.
+	// unclaimedAfter is how long a grant may go unclaimed before it is released.
 	unclaimedAfter = time.Second
-	// sweepEvery is how often all leases of this node are held against the
-	// claims: a copy that came as a snapshot has had no events.
+	// sweepEvery is how often all of this node's leases are checked against the claims. Grants
+	// that arrive in a snapshot produce no events.
 	sweepEvery = 30 * time.Second
 )
 
-// Run is an outstanding run of work in this process: it holds the slot of its
-// key until it has returned.
+// Run is an outstanding run of work in this process. It occupies its key's slot until it
+// returns.
 type Run struct {
 	ID    uint64
 	Key   string
 	Token uint64
-	// Age is the time since it began, StoppingFor since it was told to stop,
-	// StuckFor since it was found stuck; zero for not.
+	// Age is the time since the run began, StoppingFor the time since it was signalled to
+	// stop, and StuckFor the time since it was found stuck. The last two are zero if that has
+	// not happened.
 	Age         time.Duration
 	StoppingFor time.Duration
 	StuckFor    time.Duration
-	Stack       string // where it is stuck
+	Stack       string // stack trace of a stuck run
 }
 
-// RunRegistry keeps what happens in this process apart, key by key: who waits for or
-// holds a lease here, and which run has not returned yet. A key has one slot
-// for the whole process and across sessions: a lease that was lost and won
-// again does not start while the old run goes on.
+// RunRegistry tracks, for each key, the holders in this process that wait for or hold its
+// lease, and the run that has not yet returned. A key has one slot in the process, across
+// sessions: if a lease is lost and acquired again, the new run waits for the old one to
+// return.
 type RunRegistry struct {
 	self      consensus.Self
 	propose   propose.Func
@@ -50,31 +51,33 @@ type RunRegistry struct {
 	wake      chan struct{}
 	observe   consensus.Observer
 	reporter  *overlap.Reporter
-	doubleRun bool // a planted defect
-	// onReturn is called after each return, without a lock.
+	doubleRun bool // Defects.DoubleRun
+	// onReturn is called after each run returns, with no lock held.
 	onReturn func()
 
 	mu        sync.Mutex
 	claims    map[string]map[string]int // key → holder → claims
 	taken     map[string]*slot          // by key
-	runsOf    map[uint64]*slot          // by run
-	last      uint64                    // run handed out last
-	unclaimed map[string]unclaimedGrant // by key: grants that nobody here claims
+	runsOf    map[uint64]*slot // by run ID
+	last      uint64 // the last run ID issued
+	unclaimed map[string]unclaimedGrant // by key
 	empty     chan struct{}             // closed while no run is outstanding
 }
 
+// slot is an outstanding run.
 type slot struct {
 	run      uint64
 	key      string
 	token    uint64
-	session  string // of the grant, "" if the copy does not know it
+	session  string // the grant's session; "" if the replica does not know it
 	began    time.Duration
-	stopping time.Duration // 0 = not told
-	stuck    time.Duration // 0 = not
+	stopping time.Duration // 0 until signalled to stop
+	stuck    time.Duration // 0 until found stuck
 	stack    string
-	free     chan struct{} // closed by returned
+	free     chan struct{} // closed by Returned
 }
 
+// unclaimedGrant is a grant to this node that no local holder claims. It is released at due.
 type unclaimedGrant struct {
 	token uint64
 	due   time.Duration
@@ -100,7 +103,7 @@ func newRunRegistry(cfg consensus.Config, propose propose.Func) *RunRegistry {
 	return r
 }
 
-// Claim says that a holder here waits for or holds the key.
+// Claim records that a local holder waits for or holds key, until drop is called.
 func (r *RunRegistry) Claim(key, holder string) (drop func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -128,10 +131,10 @@ func (r *RunRegistry) drop(key, holder string) {
 	}
 }
 
-// trackIfUnclaimed makes the grant a stray if it is this node's and nobody here claims it;
-// s.mu is held. An acquire that was cancelled, or whose answer was lost, may be
-// granted at any later time; without this the key would stay with a session
-// that lives on and a holder that does not know of it.
+// trackIfUnclaimed schedules the release of a grant to this node that has no local claim. An
+// acquire that was cancelled, or whose response was lost, may be granted at any later time.
+// Without the release, the key would stay with a live session whose holder does not know about
+// it. r.mu must be held.
 func (r *RunRegistry) trackIfUnclaimed(lease *fsm.Lease) {
 	if !r.isUnclaimed(lease) {
 		return
@@ -146,7 +149,8 @@ func (r *RunRegistry) trackIfUnclaimed(lease *fsm.Lease) {
 	}
 }
 
-// isUnclaimed tells whether the grant is this node's and without a claim; s.mu is held.
+// isUnclaimed reports whether the grant belongs to this node and has neither a claim nor a
+// run. r.mu must be held.
 func (r *RunRegistry) isUnclaimed(lease *fsm.Lease) bool {
 	if lease.State == fsm.Barred || lease.Who == nil || lease.Who.InstanceID != r.self.InstanceID {
 		return false
@@ -158,7 +162,7 @@ func (r *RunRegistry) isUnclaimed(lease *fsm.Lease) bool {
 	return run == nil || run.token != lease.Token
 }
 
-// applied looks at the grants of an entry. It is called on the apply goroutine.
+// applied checks an entry's grants for claims. It is called on the apply goroutine.
 func (r *RunRegistry) applied(o *fsm.Outcome) {
 	for _, e := range o.Events {
 		if r.doubleRun {
@@ -175,8 +179,8 @@ func (r *RunRegistry) applied(o *fsm.Outcome) {
 	}
 }
 
-// plantDoubleRun is the planted defect: it has a run of its own wherever another
-// instance has one. The runs' numbers are far from those of begin.
+// plantDoubleRun implements Defects.DoubleRun: it reports a local run for every grant to
+// another instance. The high bit keeps its run IDs apart from those of Begin.
 func (r *RunRegistry) plantDoubleRun(e *fsm.Event) {
 	switch {
 	case e.Who == nil || e.Who.InstanceID == r.self.InstanceID:
@@ -187,7 +191,7 @@ func (r *RunRegistry) plantDoubleRun(e *fsm.Event) {
 	}
 }
 
-// run gives strays back until ctx ends.
+// run releases unclaimed grants until ctx is done.
 func (r *RunRegistry) run(ctx context.Context) error {
 	timer := r.clock.NewTimer()
 	defer timer.Stop()
@@ -215,7 +219,7 @@ func (r *RunRegistry) run(ctx context.Context) error {
 	}
 }
 
-// sweep holds every lease of this node's session against the claims.
+// sweep checks every lease of this node's session against the claims.
 func (r *RunRegistry) sweep() {
 	view := r.machine.View()
 	session, ok := view.NodeSession(r.self.NodeID)
@@ -229,7 +233,7 @@ func (r *RunRegistry) sweep() {
 	}
 }
 
-// due returns the grants that have been strays for long enough.
+// due returns the grants that have been unclaimed for long enough, and when to check next.
 func (r *RunRegistry) due(now time.Duration) (due []*fsm.Lease, next time.Duration) {
 	next = now + sweepEvery
 	r.mu.Lock()
@@ -251,9 +255,8 @@ func (r *RunRegistry) due(now time.Duration) (due []*fsm.Lease, next time.Durati
 	return due, next
 }
 
-// release releases the grant by its token, never by the key: whoever holds the
-// key by the time the release is applied is not hit. If it does not get
-// through it is a stray again.
+// release releases the grant by token, never by key alone, so it cannot affect a later grant.
+// If the proposal fails, the grant is tracked as unclaimed again.
 func (r *RunRegistry) release(ctx context.Context, lease *fsm.Lease) {
 	ctx, cancel := context.WithTimeout(ctx, unclaimedAfter)
 	defer cancel()
@@ -267,7 +270,7 @@ func (r *RunRegistry) release(ctx context.Context, lease *fsm.Lease) {
 	r.mu.Unlock()
 }
 
-// Begin waits until the slot of the key is free and takes it.
+// Begin waits until the key's slot is free, takes it, and returns the run's ID.
 func (r *RunRegistry) Begin(ctx context.Context, key string, token uint64) (run uint64, err error) {
 	for {
 		r.mu.Lock()
@@ -299,8 +302,8 @@ func (r *RunRegistry) Begin(ctx context.Context, key string, token uint64) (run 
 	return x.run, nil
 }
 
-// Started says that the work of the run begins now, finished that it is over.
-// Between the two the work may run; the slot is taken for longer.
+// Started records that the run's work starts now. The work may run only between Started and
+// Finished; the slot is held longer, from Begin to Returned.
 func (r *RunRegistry) Started(run uint64) {
 	r.mu.Lock()
 	x := r.runsOf[run]
@@ -310,8 +313,10 @@ func (r *RunRegistry) Started(run uint64) {
 	}
 }
 
+// Finished records that the run's work has finished.
 func (r *RunRegistry) Finished(run uint64) { r.reporter.Finished(run) }
 
+// Stopping records that the run was signalled to stop.
 func (r *RunRegistry) Stopping(run uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -320,6 +325,7 @@ func (r *RunRegistry) Stopping(run uint64) {
 	}
 }
 
+// Stuck records and logs that the run has failed to return.
 func (r *RunRegistry) Stuck(run uint64, stack string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -329,6 +335,7 @@ func (r *RunRegistry) Stuck(run uint64, stack string) {
 	}
 }
 
+// Returned frees the run's slot. Further calls have no effect.
 func (r *RunRegistry) Returned(run uint64) {
 	r.mu.Lock()
 	x := r.runsOf[run]
@@ -353,14 +360,14 @@ func (r *RunRegistry) Returned(run uint64) {
 	}
 }
 
-// Idle is closed while no run is outstanding.
+// Idle returns a channel that is closed once no run is outstanding.
 func (r *RunRegistry) Idle() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.empty
 }
 
-// outstanding counts the runs under the session, and those of no known one.
+// outstanding counts the runs of the session, and those whose session is unknown.
 func (r *RunRegistry) outstanding(session string) (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -372,7 +379,7 @@ func (r *RunRegistry) outstanding(session string) (n int) {
 	return n
 }
 
-// List lists the outstanding runs, oldest first.
+// List returns the outstanding runs, oldest first.
 func (r *RunRegistry) List() []Run {
 	now := r.clock.Boot()
 	since := func(at time.Duration) time.Duration {

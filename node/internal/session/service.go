@@ -15,7 +15,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Service is the part of a node that proposes, proves, renews and reads.
+// Service bundles the parts of a node that propose commands, verify leadership, renew
+// sessions, serve reads and detect overlaps.
 type Service struct {
 	Proposer   *propose.Proposer
 	verifier   *readindex.LeaderVerifier
@@ -28,6 +29,7 @@ type Service struct {
 	Reporter   *overlap.Reporter
 }
 
+// NewService creates and connects the parts. Call Run to start them.
 func NewService(cfg consensus.Config) Service {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -50,8 +52,8 @@ func NewService(cfg consensus.Config) Service {
 	return s
 }
 
-// Run owns the goroutines of the lease side until ctx ends. It must run while
-// the node leaves, too: the session is renewed until its last run has returned.
+// Run runs the service's goroutines until ctx is done. It must keep running while the node
+// leaves, because the session is renewed until its last run has returned.
 func (s Service) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{
@@ -62,15 +64,16 @@ func (s Service) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Applied is the machine's OnApplied: it is called on the apply goroutine and
-// blocks for no longer than a map insert.
+// Applied is the state machine's OnApplied callback. It is called on the apply goroutine and
+// blocks no longer than a map insert.
 func (s Service) Applied(o *fsm.Outcome) {
 	s.lessor.applied(o)
 	s.Runs.applied(o)
 	s.Detector.Applied(o)
 }
 
-// Serve is the leader's duty of one term, from its barrier until ctx ends.
+// Serve runs the leader's tasks for one term. Call it once the term's barrier is applied; it
+// returns when ctx is done.
 func (s Service) Serve(ctx context.Context, term uint64) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.lessor.serve(ctx, term) })
@@ -78,27 +81,32 @@ func (s Service) Serve(ctx context.Context, term uint64) error {
 	return g.Wait()
 }
 
-// CloseSession ends the node's session by a log entry and opens no other. The
-// node calls it when no run is outstanding.
+// CloseSession closes the node's session with a log entry and opens no other. The node calls
+// it when no run is outstanding.
 func (s Service) CloseSession(ctx context.Context) error { return s.Manager.close(ctx) }
 
-// The handlers answer peers; what a peer says of itself must fit its greeting.
+// HandlePropose commits a peer's commands. The proposal must name the node and boot that the
+// handshake established.
 func (s Service) HandlePropose(ctx context.Context, peer transport.Identity, q *nodepb.ProposeRequest) (*nodepb.ProposeReply, error) {
 	return s.Proposer.Handle(ctx, consensus.SenderOf(peer), q)
 }
 
+// HandleKeepAlive renews the sessions in a peer's request.
 func (s Service) HandleKeepAlive(ctx context.Context, peer transport.Identity, q *nodepb.KeepAliveRequest) (*nodepb.KeepAliveReply, error) {
 	return s.KeepAlives.handle(ctx, consensus.SenderOf(peer), q)
 }
 
+// HandleReportRuns passes a peer's run report to the overlap detector.
 func (s Service) HandleReportRuns(_ context.Context, peer transport.Identity, q *nodepb.RunReport) (*nodepb.RunReply, error) {
 	return s.Detector.Handle(consensus.SenderOf(peer), q)
 }
 
+// HandleTerm returns this node's raft term for a leader's quorum check.
 func (s Service) HandleTerm(ctx context.Context, q *nodepb.TermRequest) (*nodepb.TermReply, error) {
 	return s.verifier.Handle(ctx, q)
 }
 
+// HandleReadIndex returns the revision that a peer must apply before a linearizable read.
 func (s Service) HandleReadIndex(ctx context.Context, q *nodepb.ReadIndexRequest) (*nodepb.ReadIndexReply, error) {
 	return s.Reader.Handle(ctx, q)
 }

@@ -13,23 +13,22 @@ import (
 )
 
 const (
-	// minRecordedSuspend is the shortest sleep that goes into the ledger: shorter ones
-	// cost no lease, and some machines have many.
+	// minRecordedSuspend is the shortest suspend that the ledger records. Shorter ones cost no
+	// lease, and some hosts have many.
 	minRecordedSuspend = time.Second
-	// maxSuspendRecords bounds the grants beside which one sleep is noted: the ledger
-	// has to hold what else happened.
+	// maxSuspendRecords limits the grants for which one suspend is recorded, so that the
+	// ledger keeps room for other history.
 	maxSuspendRecords    = 100
 	suspendRecordTimeout = 30 * time.Second
 )
 
-// suspendLog has the ledger note that this machine slept, beside the grants that
-// this process had when it fell asleep. Nothing depends on it: a note that can't
-// be committed soon is dropped.
+// suspendLog records a host suspend in the ledger, once for each grant that this process held
+// at the time. It is best effort: a record that cannot be committed soon is dropped.
 type suspendLog struct {
 	instanceID string
 	propose    propose.Func
 	log        *slog.Logger
-	wake       chan struct{} // one slot
+	wake       chan struct{} // capacity 1
 
 	mu      sync.Mutex
 	records []*fsm.RecordSleep
@@ -39,7 +38,7 @@ func newSuspendLog(instanceID string, propose propose.Func, log *slog.Logger) *s
 	return &suspendLog{instanceID: instanceID, propose: propose, log: log, wake: make(chan struct{}, 1)}
 }
 
-// record notes a sleep beside grants: tokens by key.
+// record queues a suspend of length d for grants, which maps keys to tokens.
 func (l *suspendLog) record(d time.Duration, grants map[string]uint64) {
 	if d < minRecordedSuspend || len(grants) == 0 {
 		return
@@ -59,7 +58,7 @@ func (l *suspendLog) record(d time.Duration, grants map[string]uint64) {
 	}
 }
 
-// run proposes the notes until ctx ends.
+// run proposes the queued records until ctx is done.
 func (l *suspendLog) run(ctx context.Context) error {
 	for {
 		select {

@@ -5,63 +5,61 @@ import (
 	"time"
 )
 
-// validityPolicy is the arithmetic of what a holder may believe. Instants are those
-// of the holder's own clock.
+// validityPolicy computes a holder's local deadlines. All instants are on the holder's clock.
 type validityPolicy struct {
 	ttl    time.Duration
-	margin time.Duration // allows for clocks of different rates, never less than ttl/10
-	stop   time.Duration // between being told to stop and being made to
+	margin time.Duration // allows for different clock rates; at least ttl/10
+	stop   time.Duration // time between the stop signal and the forced stop
 }
 
 func newValidityPolicy(ttl, margin, stop time.Duration) validityPolicy {
 	return validityPolicy{ttl: ttl, margin: max(margin, ttl/10), stop: stop}
 }
 
-// validUntil is the end of trust for a keep-alive that was sent at the instant. The
-// leader counts its TTL from the arrival, which is no earlier than the sending,
-// so as long as the clocks' rates differ by less than the margin allows, this
-// instant comes before the leader's deadline: the holder is out before anybody
-// else can be in.
+// validUntil returns the end of validity for a keep-alive sent at the given instant. The
+// leader counts the TTL from the arrival, which is no earlier than sent. As long as the clock
+// rates differ by less than the margin allows, the result therefore precedes the leader's
+// deadline, and the holder stops before another can start.
 func (p validityPolicy) validUntil(sent time.Duration) time.Duration { return sent + p.ttl - p.margin }
 
-// stopAt is when work must be told to stop, so that it is out at until.
+// stopAt returns when work must be signalled to stop so that it has finished by validUntil.
 func (p validityPolicy) stopAt(sent time.Duration) time.Duration { return p.validUntil(sent) - p.stop }
 
-// ack is a confirmed keep-alive that the local copy may not cover yet.
+// ack is a confirmed keep-alive. It is covered once the local replica has applied revision
+// changed.
 type ack struct {
 	sent    time.Duration
 	changed uint64 // revision of the last change to the session's leases
 }
 
-// maxUncovered bounds the answers that wait for a lagging copy.
+// maxUncovered limits the acks that wait for a lagging replica.
 const maxUncovered = 16
 
-// validity is what one holder may believe about one session. It is pure: the
-// caller brings the instants. A trust only ever ends once.
+// validity tracks how long a holder may trust one session. It reads no clock; the caller
+// passes the instants. Once it has ended it never becomes valid again.
 type validity struct {
 	policy validityPolicy
-	// sent is the sending of the newest confirmed and covered keep-alive (or of
-	// the first try to open the session).
+	// sent is when the newest confirmed and covered keep-alive was sent, or else when the
+	// first attempt to open the session was.
 	sent time.Duration
-	// suspended: the machine slept after sent; nothing is believed until a
-	// keep-alive of a later sending is confirmed.
+	// suspended means that the host was suspended after sent. The session is invalid until a
+	// keep-alive sent at or after resumedAt is confirmed.
 	suspended bool
 	resumedAt time.Duration
 	ending    bool
 	over      bool
-	uncovered []ack // by sending
+	uncovered []ack // ordered by sent
 }
 
-// newValidity counts from the FIRST sending of the command that opened the
-// session: the leader sets its deadline when it applies it, which a retry may
-// have made any time after that sending.
+// newValidity counts from the first attempt to open the session. The leader sets its deadline
+// when it applies the command, and with retries that can be any time after the first attempt.
 func newValidity(policy validityPolicy, firstSent time.Duration) *validity {
 	return &validity{policy: policy, sent: firstSent}
 }
 
-// confirm takes a proved answer to a keep-alive. It counts at once when the
-// copy has applied what it covers, else covered will count it: an answer that
-// overtakes the log must not prolong a lease that the log has revoked.
+// confirm records a confirmed keep-alive. It extends validity at once if the replica, which is
+// at revision applied, covers it; otherwise cover does so later. A response that overtakes the
+// log must not extend a lease that the log has revoked.
 func (v *validity) confirm(a ack, applied uint64) {
 	if a.sent <= v.sent && !(v.suspended && a.sent >= v.resumedAt) {
 		return
@@ -73,12 +71,12 @@ func (v *validity) confirm(a ack, applied uint64) {
 	i, _ := slices.BinarySearchFunc(v.uncovered, a, func(x, y ack) int { return int(min(1, max(-1, x.sent-y.sent))) })
 	v.uncovered = slices.Insert(v.uncovered, i, a)
 	if n := len(v.uncovered); n > maxUncovered {
-		// The oldest may be covered first, the newest is worth most.
+		// Keep the oldest, which may be covered first, and the newest, which extends furthest.
 		v.uncovered = slices.Delete(v.uncovered, n-2, n-1)
 	}
 }
 
-// cover counts the answers that the copy now covers.
+// cover extends validity by the acks that the replica now covers.
 func (v *validity) cover(applied uint64) {
 	v.uncovered = slices.DeleteFunc(v.uncovered, func(a ack) bool {
 		if a.changed > applied {
@@ -89,7 +87,7 @@ func (v *validity) cover(applied uint64) {
 	})
 }
 
-// neededRevision is the smallest revision that would make an answer count.
+// neededRevision returns the smallest revision that would cover a waiting ack.
 func (v *validity) neededRevision() (revision uint64, ok bool) {
 	for _, a := range v.uncovered {
 		if !ok || a.changed < revision {
@@ -100,8 +98,8 @@ func (v *validity) neededRevision() (revision uint64, ok bool) {
 }
 
 func (v *validity) extend(sent time.Duration) {
-	// One way: work that was told to stop is not told otherwise, and the
-	// instant at which it is made to stop does not move.
+	// Ending is irreversible: the stop signal is not withdrawn, and the time of the forced
+	// stop does not move.
 	if v.ending {
 		return
 	}
@@ -111,23 +109,25 @@ func (v *validity) extend(sent time.Duration) {
 	}
 }
 
-// markResumed has the machine wake at now: what was confirmed before may have been
-// given away meanwhile, so nothing is believed until the next answer.
+// markResumed records that the host resumed from a suspend at now. Leases may have been
+// granted elsewhere meanwhile, so the session is invalid until the next confirmed keep-alive.
 func (v *validity) markResumed(now time.Duration) {
 	v.suspended, v.resumedAt = true, now
 }
 
-// advance moves the trust to now and tells which of its two ends have come.
+// advance moves to now and reports whether work must be signalled to stop (ending) and whether
+// it must be forced to stop (over).
 func (v *validity) advance(now time.Duration) (ending, over bool) {
 	v.ending = v.ending || now >= v.policy.stopAt(v.sent)
 	v.over = v.over || v.ending && now >= v.policy.validUntil(v.sent)
 	return v.ending, v.over
 }
 
-// end ends the trust at once: the session is gone.
+// end ends validity at once, because the session is gone.
 func (v *validity) end() { v.ending, v.over = true, true }
 
-// remaining is how long work may go on; not positive when nothing is believed.
+// remaining returns the time until work must be signalled to stop, or 0 if the session is not
+// valid.
 func (v *validity) remaining(now time.Duration) time.Duration {
 	if v.suspended || v.ending {
 		return 0
@@ -135,7 +135,7 @@ func (v *validity) remaining(now time.Duration) time.Duration {
 	return max(0, v.policy.stopAt(v.sent)-now)
 }
 
-// nextTransition is the instant at which at would tell something new.
+// nextTransition returns the next instant at which the result of advance changes.
 func (v *validity) nextTransition() (at time.Duration, ok bool) {
 	switch {
 	case v.over:
