@@ -6,45 +6,45 @@ import (
 	"time"
 )
 
-// Clock is the one source of time of a node; nothing that a lease rests on
-// reads another. Instants are durations since a fixed moment on a clock that
-// also runs while the machine sleeps: Go's monotonic clock stands still then
-// (golang/go#24595), so a lease measured on it would outlive its TTL.
+// Clock is a node's only source of time for leases. Instants are durations since a fixed
+// moment, on a clock that keeps running while the host is suspended. Go's monotonic clock
+// stops then (golang/go#24595), so a lease measured on it would outlive its TTL.
 type Clock interface {
-	// Boot is the present instant.
+	// Boot returns the current instant.
 	Boot() time.Duration
-	// Mono runs with boot but for the time the machine sleeps.
+	// Mono advances like Boot, except while the host is suspended.
 	Mono() time.Duration
-	// Wall is only shown, stamped or compared with itself.
+	// Wall returns the wall time. Use it only for display, for timestamps, or to compare with
+	// itself.
 	Wall() time.Time
-	// NewTimer returns an NewTimer that is not set.
+	// NewTimer returns a timer that is not set.
 	NewTimer() *Timer
-	// Ticks sends about every d and at once after a sleep; stop ends it.
+	// Ticks sends on c about every d, and at once after a suspend, until stop is called.
 	Ticks(d time.Duration) (c <-chan struct{}, stop func())
-	// Jumped has all timerSet look at the clock again.
+	// Jumped reschedules all timers after the clock has jumped.
 	Jumped()
 }
 
-// timerSet keeps the timerSet of one clock, so that they can be set anew when the
-// clock jumps.
+// timerSet holds the timers of one clock, so that they can be rescheduled when the clock
+// jumps.
 type timerSet struct {
 	boot func() time.Duration
-	// toGo turns a duration of this clock into one of Go's timers.
+	// toGo converts a duration on this clock to one for Go's timers.
 	toGo func(time.Duration) time.Duration
 
 	mu      sync.Mutex
-	pending map[*Timer]struct{} // those that are to ring
+	pending map[*Timer]struct{} // set and not yet fired
 	frozen  bool
 }
 
-// Timer rings once, at an instant of its clock or soon after. It may be set
-// again at any time; setting or stopping takes back a ring not yet received.
+// Timer fires once, at an instant of its clock or soon after. It may be set again at any time.
+// Setting or stopping it discards a firing that has not been received.
 type Timer struct {
 	set   *timerSet
 	c     chan struct{}
 	timer *time.Timer
 	at    time.Duration
-	armed bool // all under of.mu
+	armed bool // set.mu guards timer, at and armed
 }
 
 func newTimerSet(boot func() time.Duration, toGo func(time.Duration) time.Duration) *timerSet {
@@ -53,7 +53,7 @@ func newTimerSet(boot func() time.Duration, toGo func(time.Duration) time.Durati
 
 func (s *timerSet) NewTimer() *Timer { return &Timer{set: s, c: make(chan struct{}, 1)} }
 
-// Jumped sets every alarm anew by what the clock says now.
+// Jumped reschedules every pending timer from the current time.
 func (s *timerSet) Jumped() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -62,10 +62,10 @@ func (s *timerSet) Jumped() {
 	}
 }
 
-// C is where the alarm is heard.
+// C returns the channel on which the timer fires.
 func (t *Timer) C() <-chan struct{} { return t.c }
 
-// SetAt has the alarm ring at the instant, now if it has passed.
+// SetAt sets the timer to fire at the instant, or at once if that has passed.
 func (t *Timer) SetAt(at time.Duration) {
 	t.set.mu.Lock()
 	defer t.set.mu.Unlock()
@@ -75,6 +75,7 @@ func (t *Timer) SetAt(at time.Duration) {
 	t.arm()
 }
 
+// Stop cancels the timer.
 func (t *Timer) Stop() {
 	t.set.mu.Lock()
 	defer t.set.mu.Unlock()
@@ -93,7 +94,7 @@ func (t *Timer) drain() {
 	}
 }
 
-// arm is called with of.mu held.
+// arm schedules the Go timer. set.mu must be held.
 func (t *Timer) arm() {
 	if t.set.frozen {
 		return
@@ -106,8 +107,8 @@ func (t *Timer) arm() {
 	}
 }
 
-// fire trusts only the clock: a timer of an earlier setting, or one that the
-// rounding let go early, finds the instant not reached and waits on.
+// fire checks the clock before it fires. The Go timer may belong to an earlier setting or be
+// early because of rounding; fire then reschedules it.
 func (t *Timer) fire() {
 	t.set.mu.Lock()
 	defer t.set.mu.Unlock()
@@ -125,7 +126,7 @@ func (t *Timer) fire() {
 	}
 }
 
-// Sleep waits for d on the clock, or for ctx.
+// Sleep waits for d on c, or until ctx is done.
 func Sleep(ctx context.Context, c Clock, d time.Duration) error {
 	t := c.NewTimer()
 	defer t.Stop()
@@ -138,7 +139,7 @@ func Sleep(ctx context.Context, c Clock, d time.Duration) error {
 	}
 }
 
-// machineClock is the clock of the machine.
+// machineClock is the system clock.
 type machineClock struct {
 	*timerSet
 	base time.Time
@@ -157,8 +158,7 @@ func (c *machineClock) Wall() time.Time     { return time.Now() }
 
 func (c *machineClock) Ticks(d time.Duration) (<-chan struct{}, func()) { return bootTicks(d) }
 
-// goTicks is ticks on Go's own timers: after a sleep the next one comes up to
-// d late.
+// goTicks implements Ticks with Go's timers. After a suspend, the next tick is up to d late.
 func goTicks(d time.Duration) (<-chan struct{}, func()) {
 	c := make(chan struct{}, 1)
 	done := make(chan struct{})

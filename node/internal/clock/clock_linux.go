@@ -19,8 +19,8 @@ func bootNow() time.Duration {
 
 var started = time.Now()
 
-// bootTicks ticks on the boot clock: the kernel lets a tick that fell into a
-// suspend go as soon as the machine is awake.
+// bootTicks ticks on the boot clock. The kernel delivers a tick that was due during a suspend
+// as soon as the host resumes.
 func bootTicks(d time.Duration) (<-chan struct{}, func()) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {

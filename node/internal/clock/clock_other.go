@@ -6,8 +6,8 @@ import "time"
 
 var started = time.Now()
 
-// bootNow is Go's monotonic clock. Where that stands still while the machine
-// sleeps, a sleep shortens nothing and only the leader's word ends a lease.
+// bootNow reads Go's monotonic clock. Where that clock stops during a suspend, the suspend
+// does not shorten local validity, and the holder learns of an expiry only from the leader.
 func bootNow() time.Duration { return time.Since(started) }
 
 func bootTicks(d time.Duration) (<-chan struct{}, func()) { return goTicks(d) }

@@ -8,7 +8,7 @@ import (
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
-// The machine's clock runs, and its alarms and ticks are heard.
+// The system clock advances, and its timers and ticks fire.
 func TestClock_Machine(t *testing.T) {
 	c := newMachineClock()
 	before := c.Boot()
@@ -16,7 +16,7 @@ func TestClock_Machine(t *testing.T) {
 	timer.SetAt(before + 2*time.Millisecond)
 	<-timer.C()
 	if got := c.Boot() - before; got < 2*time.Millisecond {
-		t.Errorf("rang after %v, want 2ms or later", got)
+		t.Errorf("fired after %v, want 2ms or later", got)
 	}
 	ticks, stop := c.Ticks(time.Millisecond)
 	<-ticks
@@ -25,11 +25,11 @@ func TestClock_Machine(t *testing.T) {
 	timer.SetAt(c.Boot() + time.Hour)
 	timer.Stop()
 	if n := len(c.timerSet.pending); n != 0 {
-		t.Errorf("%d alarms are set after stop", n)
+		t.Errorf("%d timers are set after stop", n)
 	}
 }
 
-// A clock with a rate: its alarms ring by it, not by the bubble's.
+// A fake clock's timers follow its rate, not the bubble's.
 func TestClock_Rate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewFake(1.25, time.Hour)
@@ -52,8 +52,8 @@ func TestClock_Rate(t *testing.T) {
 	})
 }
 
-// A suspend moves boot and wall time and lets alarms ring that fell into it; a
-// step of the wall clock moves nothing else.
+// A suspend moves boot and wall time and fires the timers that became due. A step of the wall
+// clock moves nothing else.
 func TestClock_Jumps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewFake(1, 0)
@@ -81,7 +81,7 @@ func TestClock_Jumps(t *testing.T) {
 	})
 }
 
-// Frozen alarms wait for the thaw, as those of a stopped process do.
+// Frozen timers wait for Thaw, like those of a stopped process.
 func TestClock_Freeze(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewFake(1, 0)
@@ -90,17 +90,17 @@ func TestClock_Freeze(t *testing.T) {
 		c.Freeze()
 		time.Sleep(5 * time.Second)
 		if syncutil.IsClosed(timer.C()) {
-			t.Fatal("rang while frozen")
+			t.Fatal("fired while frozen")
 		}
 		c.Thaw()
 		<-timer.C()
 		if got := c.Boot(); got != 5*time.Second {
-			t.Errorf("rang at %v, want 5s", got)
+			t.Errorf("fired at %v, want 5s", got)
 		}
 	})
 }
 
-// The detector tells a sleep from a set wall clock, each once.
+// The detector distinguishes a suspend from a wall clock step, and reports each once.
 func TestSuspendDetector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewFake(1, 0)

@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// Fake is a clock with a rate and an offset of its own, for tests whose
-// nodes must disagree about time. It runs on Go's timers, so in a synctest
-// bubble it runs on the bubble's time. A product never uses one.
+// Fake is a clock with its own rate and offset, for tests whose nodes must disagree about
+// time. It uses Go's timers, so in a synctest bubble it follows the bubble's time.
 type Fake struct {
 	*timerSet
 	base time.Time
@@ -17,7 +16,7 @@ type Fake struct {
 	rate      float64
 	offset    time.Duration // of the boot clock at base
 	since     time.Time     // when rate was last set
-	ran       time.Duration // by the boot clock until since, without sleeps
+	ran       time.Duration // elapsed before since, excluding suspends
 	suspended time.Duration
 	step      time.Duration // of the wall clock
 }
@@ -35,29 +34,34 @@ func NewFake(rate float64, offset time.Duration) *Fake {
 	return c
 }
 
-// elapsed is the time run by the clock's own measure; c.mu is held.
+// elapsed returns the time that has passed on this clock, excluding suspends. c.mu must be
+// held.
 func (c *Fake) elapsed() time.Duration {
 	return c.ran + time.Duration(float64(time.Since(c.since))*c.rate)
 }
 
+// Boot implements Clock.
 func (c *Fake) Boot() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.offset + c.elapsed() + c.suspended
 }
 
+// Mono implements Clock.
 func (c *Fake) Mono() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.offset + c.elapsed()
 }
 
+// Wall implements Clock.
 func (c *Fake) Wall() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.base.Add(c.offset + c.elapsed() + c.suspended + c.step)
 }
 
+// Ticks implements Clock.
 func (c *Fake) Ticks(d time.Duration) (<-chan struct{}, func()) {
 	all, stopAll := goTicks(d)
 	ticks, done := make(chan struct{}, 1), make(chan struct{})
@@ -67,7 +71,7 @@ func (c *Fake) Ticks(d time.Duration) (<-chan struct{}, func()) {
 			select {
 			case <-all:
 				if c.isFrozen() {
-					continue // a stopped process hears no tick
+					continue // a stopped process receives no ticks
 				}
 				select {
 				case ticks <- struct{}{}:
@@ -89,8 +93,8 @@ func (c *Fake) SetRate(rate float64) {
 	c.Jumped()
 }
 
-// Suspend lets the machine sleep for d in no time: boot and wall time jump, the
-// monotonic clock doesn't.
+// Suspend simulates a host suspend of length d: the boot and wall clocks jump, and the
+// monotonic clock does not.
 func (c *Fake) Suspend(d time.Duration) {
 	c.mu.Lock()
 	c.suspended += d
@@ -98,15 +102,14 @@ func (c *Fake) Suspend(d time.Duration) {
 	c.Jumped()
 }
 
-// StepWall moves the wall clock alone.
+// StepWall moves only the wall clock.
 func (c *Fake) StepWall(d time.Duration) {
 	c.mu.Lock()
 	c.step += d
 	c.mu.Unlock()
 }
 
-// Freeze holds back every alarm and tick, as a stopped process would; Thaw lets
-// those alarms ring that are due.
+// Freeze holds back all timers and ticks, as in a stopped process.
 func (c *Fake) Freeze() { c.setFrozen(true) }
 
 func (c *Fake) isFrozen() bool {
@@ -115,7 +118,7 @@ func (c *Fake) isFrozen() bool {
 	return c.frozen
 }
 
-// Thaw ends Freeze.
+// Thaw ends Freeze and fires the timers that are due.
 func (c *Fake) Thaw() { c.setFrozen(false) }
 
 func (c *Fake) setFrozen(frozen bool) {

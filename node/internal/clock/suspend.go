@@ -6,36 +6,38 @@ import (
 )
 
 const (
-	// SuspendTick is how often the clocks are compared without being asked, at most.
+	// SuspendTick is the shortest interval between periodic clock checks.
 	SuspendTick = 250 * time.Millisecond
-	// minSuspend is what the comparison takes for a sleep; shorter ones are
-	// in the boot clock's reading anyway.
+	// minSuspend is the shortest suspend that is reported. Shorter ones still count in the
+	// boot clock.
 	minSuspend = 20 * time.Millisecond
-	// minWallStep is the jump of the wall clock that is worth a keep-alive.
+	// minWallStep is the smallest step of the wall clock that is reported.
 	minWallStep = time.Second
 )
 
-// SuspendTickFor is the tick under a margin. Ticks are much of what wakes an idle
-// node. While anything runs or is held, runLog compares the clocks each quarter of a margin
-// besides, and has the alarms ring that a sleep has put off.
+// SuspendTickFor returns the interval between periodic clock checks for a margin. It grows
+// with the margin, because ticks cause many of an idle node's wakeups. While work is running,
+// overlap.Reporter also checks the clocks every quarter of a margin, which fires the timers
+// that a suspend has delayed.
 func SuspendTickFor(margin time.Duration) time.Duration {
 	return min(max(SuspendTick, margin/2), time.Second)
 }
 
-// SuspendDetector compares the three clocks. Boot time ahead of monotonic time
-// means that the machine slept; the wall clock alone means that somebody set it.
+// SuspendDetector compares the three clocks. If boot time gains on monotonic time, the host
+// was suspended. If only the wall clock jumps, it was set.
 type SuspendDetector struct {
 	clock Clock
 
 	mu sync.Mutex
-	// ahead is the least that boot time was seen ahead of monotonic time. The
-	// clocks can't be read at once, so each look gives a range; only a look
-	// whose whole range lies above what was known proves a sleep.
+	// ahead is the smallest observed lead of boot time over monotonic time. The clocks cannot
+	// be read simultaneously, so each check yields a range. Only a range that lies entirely
+	// above ahead proves a suspend.
 	ahead  time.Duration
-	wall   time.Duration // wall time less boot time
-	wallAt time.Duration // when that was last looked at
+	wall   time.Duration // wall time minus boot time
+	wallAt time.Duration // when the wall clock was last checked
 }
 
+// NewSuspendDetector returns a detector that reports jumps of c from now on.
 func NewSuspendDetector(c Clock) *SuspendDetector {
 	d := &SuspendDetector{clock: c}
 	before := c.Mono()
@@ -45,8 +47,8 @@ func NewSuspendDetector(c Clock) *SuspendDetector {
 	return d
 }
 
-// Check tells how long the machine slept since the last look and by how much the
-// wall clock was set, and when it is now.
+// Check returns the current instant, how long the host was suspended since the last check, and
+// how far the wall clock was stepped.
 func (d *SuspendDetector) Check() (now, slept, stepped time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -61,7 +63,7 @@ func (d *SuspendDetector) Check() (now, slept, stepped time.Duration) {
 		d.ahead = min(d.ahead, now-before)
 	}
 	if now-d.wallAt < SuspendTick/2 {
-		return now, slept, 0 // it is asked by every piece of work that wants to go on
+		return now, slept, 0 // skip the wall clock: every validity check calls Check
 	}
 	d.wallAt = now
 	wall := time.Duration(d.clock.Wall().UnixNano()) - now

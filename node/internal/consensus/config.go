@@ -59,7 +59,7 @@ type Config struct {
 type Observer struct {
 	Renewed    func(took time.Duration) // from sending a keep-alive to its confirmation
 	Stopped    func(took time.Duration) // from a run's stop signal to its return
-	Overlapped func() // the leader found overlapping runs of one key
+	Overlapped func()                   // the leader found overlapping runs of one key
 	Gap        func(took time.Duration) // between two runs of one key, measured by the leader
 }
 

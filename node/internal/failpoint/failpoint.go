@@ -14,7 +14,7 @@ type Name string
 // in the past tense; an earlier crash may leave all, part or none of it.
 const (
 	LogWrite  Name = "log write" // of entries, to the write-ahead log
-	LogSync   Name = "log sync" // entries are written but not synced
+	LogSync   Name = "log sync"  // entries are written but not synced
 	LogSynced Name = "log synced"
 	LogBegin  Name = "log begin" // of the write-ahead log's next epoch, which discards its contents
 	LogBegun  Name = "log begun"
@@ -55,7 +55,7 @@ const (
 	AppendAnswer   Name = "append answer"
 	AppendAnswered Name = "append answered"
 
-	RestartProof  Name = "restart proof" // the proof is complete; the session is opened next
+	RestartProof  Name = "restart proof"  // the proof is complete; the session is opened next
 	SessionOpened Name = "session opened" // the node's own
 
 	CommandsPropose   Name = "commands propose" // by the leader, to raft

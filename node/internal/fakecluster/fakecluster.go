@@ -20,24 +20,28 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Cluster stands in for raft and the network: one log, elections by the
-// test's word, links that the test cuts. Everything above is the real thing.
+// Cluster replaces raft and the network with one shared log, elections that the test decides,
+// and links that the test cuts. Everything above them is production code.
+//
+// Before and After, if set, are called before a request is sent and after its response
+// arrives; an error fails the call.
 type Cluster struct {
 	T      testing.TB
 	Mu     sync.Mutex
 	Nodes  []*Node
 	Log    []*raft.Log
-	Cuts   map[[2]string]bool // from, to: what goes that way is lost
-	Delay  time.Duration      // of each leg
+	Cuts   map[[2]string]bool // messages in the direction {from, to} are lost
+	Delay  time.Duration      // one-way latency
 	Before func(from *Node, m transport.Method) error
 	After  func(from *Node, m transport.Method) error
-	// OnApply is asked before an entry is appended: it may refuse it.
+	// OnApply is called before an entry is appended. An error rejects the entry.
 	OnApply func(n *Node, data []byte) error
-	// OnCommit is asked after an entry is applied: its error hides the outcome.
+	// OnCommit is called after an entry is applied. An error replaces the outcome.
 	OnCommit func(n *Node, data []byte) error
 }
 
-// Node is one member; its fields are under the cluster's mu.
+// Node is one member of the cluster. It implements consensus.Leadership and consensus.Caller.
+// Cluster.Mu guards its fields.
 type Node struct {
 	Cluster     *Cluster
 	ID          string
@@ -45,28 +49,29 @@ type Node struct {
 	Clock       *clock.Fake
 	Machine     *fsm.Machine
 	Service     session.Service
-	RaftTerm    uint64 // raft's term
-	LeaderTerm  uint64 // term in which it believes to lead
+	RaftTerm    uint64
+	LeaderTerm  uint64 // the term in which it considers itself leader, or 0
 	Serves      bool
-	KnownLeader string // leader
+	KnownLeader string
 	change      chan struct{}
-	lags        bool        // its copy does not move
-	Behind      []*raft.Log // what it has not applied
+	lags        bool        // its replica applies nothing
+	Behind      []*raft.Log // entries that it has not applied
 	applyMu     sync.Mutex
 	Stop        context.CancelFunc
 	stopServing context.CancelFunc
 	done        sync.WaitGroup
 }
 
-// Timing is the bench of the scenarios: T 6 s, renewal 1 s, margin 1 s.
+// Timing is the timing of every node.
 var Timing = consensus.Timing{
 	SessionTTL: 6 * time.Second, RenewInterval: time.Second, Margin: time.Second, StopBudget: time.Second,
 	RaftTimeout: 300 * time.Millisecond,
 }
 
+// Option changes the configuration of node i.
 type Option func(i int, cfg *consensus.Config)
 
-// New starts n nodes, the first of which leads, in a bubble.
+// New starts n nodes with the first as leader. Call it inside a synctest bubble.
 func New(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	c := &Cluster{T: t, Cuts: map[[2]string]bool{}}
@@ -86,6 +91,7 @@ func New(t testing.TB, n int, opts ...Option) *Cluster {
 	return c
 }
 
+// AddNode adds node i with the given boot number, without starting it.
 func (c *Cluster) AddNode(i int, boot uint64, opts ...Option) *Node {
 	n := &Node{Cluster: c, ID: fmt.Sprintf("n%d", i), Boot: boot, Clock: clock.NewFake(1, time.Duration(i+1)*time.Hour), change: make(chan struct{})}
 	n.Machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: func(o *fsm.Outcome) { n.Service.Applied(o) }})
@@ -106,13 +112,14 @@ func (c *Cluster) AddNode(i int, boot uint64, opts ...Option) *Node {
 	return n
 }
 
+// Start runs the node's service.
 func (n *Node) Start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.Stop = cancel
 	n.done.Go(func() { _ = n.Service.Run(ctx) })
 }
 
-// Halt ends the node as a killed process would: nobody is told.
+// Halt stops the node like a killed process, without notifying its peers.
 func (n *Node) Halt() {
 	n.Cluster.Mu.Lock()
 	n.deposeLocked()
@@ -125,15 +132,18 @@ func (n *Node) Halt() {
 
 func (c *Cluster) isCut(from, to string) bool { return c.Cuts[[2]string{from, to}] }
 
+// SetCut cuts or restores the link in one direction.
 func (c *Cluster) SetCut(cut bool, from, to *Node) {
 	c.Mu.Lock()
 	c.Cuts[[2]string{from.ID, to.ID}] = cut
 	c.Mu.Unlock()
 }
 
-// Isolate cuts n off from all others, heal undoes it.
+// Isolate cuts all links to and from n.
 func (c *Cluster) Isolate(n *Node) { c.links(n, true) }
-func (c *Cluster) Heal(n *Node)    { c.links(n, false) }
+
+// Heal restores all links to and from n.
+func (c *Cluster) Heal(n *Node) { c.links(n, false) }
 
 func (c *Cluster) links(n *Node, cut bool) {
 	for _, o := range c.Nodes {
@@ -144,7 +154,7 @@ func (c *Cluster) links(n *Node, cut bool) {
 	}
 }
 
-// Elect makes node i the leader of a new term of all it can reach.
+// Elect makes node i the leader of a new term, known to the nodes that it can reach.
 func (c *Cluster) Elect(i int) *Node {
 	n := c.Nodes[i]
 	c.Mu.Lock()
@@ -168,7 +178,7 @@ func (c *Cluster) Elect(i int) *Node {
 	return n
 }
 
-// serve is what leader.go does after the barrier.
+// serve starts the leader's tasks, as a real node does after its barrier.
 func (n *Node) serve() {
 	n.Cluster.Mu.Lock()
 	defer n.Cluster.Mu.Unlock()
@@ -200,7 +210,7 @@ func (n *Node) notifyLocked() {
 	n.change = make(chan struct{})
 }
 
-// Depose ends the reign of n; nobody leads then.
+// Depose makes n step down, which leaves the cluster without a leader.
 func (c *Cluster) Depose(n *Node) {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
@@ -213,7 +223,7 @@ func (c *Cluster) Depose(n *Node) {
 	}
 }
 
-// Commit applies commands as if the present leader had proposed them.
+// Commit applies commands as if the current leader had proposed them.
 func (c *Cluster) Commit(commands ...*fsm.Command) *fsm.Outcome {
 	c.T.Helper()
 	data, err := fsm.EncodeBatch(&fsm.Batch{Proposals: []*fsm.Proposal{{NodeId: "test", Boot: 1, Commands: commands}}, Stamp: 1})
@@ -232,7 +242,7 @@ func (c *Cluster) maxTerm() (term uint64) {
 	return max(1, term)
 }
 
-// append appends an entry and has every node apply it that can.
+// append appends an entry and applies it on every reachable node that is not lagging.
 func (c *Cluster) append(by *Node, term uint64, data []byte) *fsm.Outcome {
 	c.Mu.Lock()
 	l := &raft.Log{Index: uint64(len(c.Log) + 1), Term: term, Type: raft.LogCommand, Data: data}
@@ -254,7 +264,7 @@ func (c *Cluster) append(by *Node, term uint64, data []byte) *fsm.Outcome {
 	return out
 }
 
-// ApplyBehind applies what the node's copy lacks and returns the last outcome.
+// ApplyBehind applies the entries that the node's replica lacks and returns the last outcome.
 func (n *Node) ApplyBehind() (out *fsm.Outcome) {
 	n.applyMu.Lock()
 	defer n.applyMu.Unlock()
@@ -271,6 +281,7 @@ func (n *Node) ApplyBehind() (out *fsm.Outcome) {
 	return out
 }
 
+// SetLag stops the node's replica from applying entries, or lets it catch up.
 func (n *Node) SetLag(lags bool) {
 	n.Cluster.Mu.Lock()
 	n.lags = lags
@@ -280,7 +291,7 @@ func (n *Node) SetLag(lags bool) {
 	}
 }
 
-// leadership
+// The methods from Term to Apply implement consensus.Leadership.
 
 func (n *Node) Term() uint64 { n.Cluster.Mu.Lock(); defer n.Cluster.Mu.Unlock(); return n.RaftTerm }
 
@@ -319,8 +330,8 @@ func (n *Node) Changed() <-chan struct{} {
 	return n.change
 }
 
-// Apply commits where a majority can be reached at this node's term, else waits
-// for the end of the reign, as raft does.
+// Apply commits the entry if a majority is reachable in this node's term. Otherwise it waits
+// until leadership is lost, as raft does.
 func (n *Node) Apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
 	for {
 		n.Cluster.Mu.Lock()
@@ -361,8 +372,7 @@ func (n *Node) Apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
 	}
 }
 
-// caller
-
+// Call implements consensus.Caller.
 func (n *Node) Call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error {
 	var to *Node
 	n.Cluster.Mu.Lock()
@@ -435,9 +445,7 @@ func (n *Node) handle(ctx context.Context, peer transport.Identity, m transport.
 	return nil, errors.New("no such method")
 }
 
-// helpers of tests
-
-// Must fails the test unless the command was done.
+// Must proposes op and fails the test unless it succeeds.
 func (n *Node) Must(op fsm.Op) *fsm.Result {
 	n.Cluster.T.Helper()
 	res, err := n.Service.Proposer.Propose(context.Background(), op)
@@ -462,12 +470,14 @@ func (n *Node) OpenSession() string {
 	return id
 }
 
+// TimeoutIn returns a context that is done after d or at the end of the test.
 func TimeoutIn(t testing.TB, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	t.Cleanup(cancel)
 	return ctx
 }
 
+// MustLease returns the lease on key from n's replica, or fails the test.
 func MustLease(t *testing.T, n *Node, key string) *fsm.Lease {
 	t.Helper()
 	l, ok := n.Machine.View().Lease(key)
@@ -477,7 +487,7 @@ func MustLease(t *testing.T, n *Node, key string) *fsm.Lease {
 	return l
 }
 
-// Eventually waits until ok or the limit and tells how long that took.
+// Eventually polls ok for at most limit. It returns the time taken and whether ok became true.
 func Eventually(limit time.Duration, ok func() bool) (time.Duration, bool) {
 	began := time.Now()
 	for !ok() {

@@ -14,23 +14,22 @@ import (
 )
 
 const (
-	// runRetention is how long a run that is over is held against later reports.
+	// runRetention is how long a finished run is kept for comparison with later reports.
 	runRetention = 30 * time.Second
-	// nodeRetention is when a node that reports no more is forgotten.
+	// nodeRetention is how long a node that has stopped reporting is remembered.
 	nodeRetention = time.Minute
-	// maxRunsPerKey and maxSeen bound the runs in memory. What is beyond takes
-	// no part: an overlap may go unseen, none is made up.
+	// maxRunsPerKey and maxTrackedRuns limit the runs in memory. Further runs are ignored,
+	// which can hide an overlap but never cause a false one.
 	maxRunsPerKey  = 8
 	maxTrackedRuns = 64 << 10
-	// maxUnrecorded bounds the overlaps that wait to be recorded.
+	// maxUnrecorded limits the overlaps that wait to be committed.
 	maxUnrecorded = 1024
 )
 
-// Detector is the leader's memory of who ran what and when. It maps the instants
-// of the nodes' clocks to its own by the round trips of their reports, and finds
-// runs of one key that certainly overlapped, and the gaps between those that
-// followed each other. Nothing of it outlives the term. It only watches: no
-// lease depends on it.
+// Detector tracks, on the leader, which node ran which key and when. It uses the round trips
+// of the nodes' reports to map their clocks to its own, finds runs of one key that definitely
+// overlapped, and measures the gaps between consecutive runs. Its state does not outlive the
+// term. It only observes: no lease depends on it.
 type Detector struct {
 	machine   *fsm.Machine
 	commit    consensus.LeaderCommitFunc
@@ -39,19 +38,20 @@ type Detector struct {
 	suspend   *clock.SuspendDetector
 	log       *slog.Logger
 	observe   consensus.Observer
-	wake      chan struct{} // one slot: an overlap waits to be recorded
+	wake      chan struct{} // capacity 1; an overlap waits to be recorded
 	handovers handoverLog
 
 	mu         sync.Mutex
-	term       uint64 // that is served; 0 = none
+	term       uint64 // the term being served, or 0
 	nodes      map[string]*trackedNode
 	keys       map[string]*trackedKey
 	total      int           // runs in keys
-	finished   []finishedRun // runs of which no more will be known, oldest first
+	finished   []finishedRun // finished or abandoned runs, oldest first
 	swept      time.Duration
 	unrecorded []*fsm.RecordOverlap
 }
 
+// NewDetector returns a Detector that records overlaps through commit.
 func NewDetector(cfg consensus.Config, commit consensus.LeaderCommitFunc) *Detector {
 	return &Detector{
 		machine: cfg.Machine, commit: commit, lead: cfg.Raft, clock: cfg.Clock, log: cfg.Log, observe: cfg.Observe,
@@ -59,7 +59,7 @@ func NewDetector(cfg consensus.Config, commit consensus.LeaderCommitFunc) *Detec
 	}
 }
 
-// Serve is the duty of one term: it records what was found.
+// Serve accepts reports and records overlaps for one term, until ctx is done.
 func (d *Detector) Serve(ctx context.Context, term uint64) error {
 	d.mu.Lock()
 	d.term = term
@@ -102,13 +102,13 @@ func (d *Detector) Serve(ctx context.Context, term uint64) error {
 	}
 }
 
-// reset drops all that nodes have told; w.mu is held.
+// reset discards everything that nodes have reported. d.mu must be held.
 func (d *Detector) reset() {
 	d.nodes, d.keys, d.total, d.finished = map[string]*trackedNode{}, map[string]*trackedKey{}, 0, nil
 }
 
-// record commits what was found. A state version that does not know of overlaps
-// yet keeps none; the metric and the log have them.
+// record commits overlaps. If the cluster's state version does not support that, they appear
+// only in the metric and the log.
 func (d *Detector) record(ctx context.Context, term uint64, ops []fsm.Op) error {
 	version := d.machine.View().Cluster().Version
 	if slices.ContainsFunc(ops, func(op fsm.Op) bool { return fsm.Check(op, version) != nil }) {
@@ -118,8 +118,8 @@ func (d *Detector) record(ctx context.Context, term uint64, ops []fsm.Op) error 
 	return err
 }
 
-// Applied notes which grants were made in the entry that ended the former one:
-// their holder waited already. It is called on the apply goroutine.
+// Applied notes handovers: grants to a waiter, made by the entry that ended the previous
+// grant. It is called on the apply goroutine.
 func (d *Detector) Applied(o *fsm.Outcome) {
 	var ended map[string]uint64
 	for _, e := range o.Events {
@@ -135,7 +135,7 @@ func (d *Detector) Applied(o *fsm.Outcome) {
 	}
 }
 
-// Handle takes a report that came by itself.
+// Handle processes a report that was sent without a keep-alive.
 func (d *Detector) Handle(from consensus.Sender, q *nodepb.RunReport) (*nodepb.RunReply, error) {
 	arrived := d.clock.Boot()
 	term, ok := d.lead.Serving()
@@ -149,7 +149,8 @@ func (d *Detector) Handle(from consensus.Sender, q *nodepb.RunReport) (*nodepb.R
 	return reply, nil
 }
 
-// Accept takes a report in; nil if it is late or this is not the term's witness.
+// Accept processes a report. It returns nil if the report is missing or stale, if the detector
+// is not serving term, or if this host was just suspended.
 func (d *Detector) Accept(from consensus.Sender, term uint64, q *nodepb.RunReport, arrived time.Duration) *nodepb.RunReply {
 	if q == nil {
 		return nil
@@ -160,13 +161,13 @@ func (d *Detector) Accept(from consensus.Sender, term uint64, q *nodepb.RunRepor
 		return nil
 	}
 	if _, slept, _ := d.suspend.Check(); slept > 0 {
-		// Instants that were mapped to this clock before it jumped don't compare with later ones.
+		// Instants mapped to this clock before it jumped are not comparable with later ones.
 		d.reset()
 		return nil
 	}
 	n := d.nodes[from.NodeID]
 	if n != nil && (from.Boot < n.Boot || from.Boot == n.Boot && q.Seq <= n.last.seq) {
-		return nil // something newer has been heard
+		return nil // a newer report has already arrived
 	}
 	if n == nil || n.Sender != from || n.epoch != q.Epoch || q.Term != term {
 		n = d.trackNode(from, q.Epoch, n)
@@ -201,8 +202,8 @@ func (d *Detector) Accept(from consensus.Sender, term uint64, q *nodepb.RunRepor
 	return &nodepb.RunReply{Term: term, Again: n.needsResend}
 }
 
-// trackNode makes a new record of a node. What was known of the old one's runs
-// stays as it is: no more will be known of them.
+// trackNode starts a new record for a node. The runs of the old record, if any, are abandoned
+// with what is known about them.
 func (d *Detector) trackNode(from consensus.Sender, epoch uint64, old *trackedNode) *trackedNode {
 	n := &trackedNode{Sender: from, epoch: epoch, needsResend: old == nil, running: map[*trackedRun]struct{}{}, undecided: map[*trackedKey]struct{}{}}
 	if old != nil {
@@ -213,7 +214,7 @@ func (d *Detector) trackNode(from consensus.Sender, epoch uint64, old *trackedNo
 	return n
 }
 
-// abandonNode ends the record of a node.
+// abandonNode abandons the node's runs that are still running or not fully mapped.
 func (d *Detector) abandonNode(n *trackedNode) {
 	lost := slices.Clone(n.unmapped)
 	for r := range n.running {
@@ -226,7 +227,7 @@ func (d *Detector) abandonNode(n *trackedNode) {
 	d.compareAll(n)
 }
 
-// abandonRun has no more known of r than is now.
+// abandonRun freezes what is known about r, or removes r if its start is unknown.
 func (d *Detector) abandonRun(r *trackedRun, now time.Duration) {
 	delete(r.node.running, r)
 	switch {
@@ -240,7 +241,7 @@ func (d *Detector) abandonRun(r *trackedRun, now time.Duration) {
 	}
 }
 
-// updateRun takes in what a report says of a run.
+// updateRun applies a report's entry for one run.
 func (d *Detector) updateRun(n *trackedNode, seq uint64, x *nodepb.RunInterval, now time.Duration) {
 	k := d.keys[x.Key]
 	var r *trackedRun
@@ -262,7 +263,7 @@ func (d *Detector) updateRun(n *trackedNode, seq uint64, x *nodepb.RunInterval, 
 		n.unmapped = append(n.unmapped, r)
 	case r.over:
 		return
-	case r.abandoned: // heard of again, by a node that has found a new leader
+	case r.abandoned: // reported again, by a node that resends its runs as for a new leader
 		r.abandoned, r.wasAbandoned, r.node, r.seq = false, true, n, seq
 		n.running[r] = struct{}{}
 		d.markUndecided(r.key)
@@ -279,7 +280,7 @@ func (d *Detector) updateRun(n *trackedNode, seq uint64, x *nodepb.RunInterval, 
 	}
 }
 
-// addRun makes room for a run; nil if there is none.
+// addRun starts to track a run. It returns nil if there is no room.
 func (d *Detector) addRun(key string, n *trackedNode, now time.Duration) *trackedRun {
 	k := d.keys[key]
 	if k != nil && len(k.runs) >= maxRunsPerKey {
@@ -307,7 +308,7 @@ func (d *Detector) addRun(key string, n *trackedNode, now time.Duration) *tracke
 	return r
 }
 
-// markUndecided has k examined at each report of a node that has a run in it.
+// markUndecided has k's runs compared at each report from a node that has one of them.
 func (d *Detector) markUndecided(k *trackedKey) {
 	if len(k.pairs) == 0 {
 		return
@@ -333,7 +334,7 @@ func (d *Detector) remove(r *trackedRun) {
 	}
 }
 
-// mapTimes maps what the newest round trip allows to.
+// mapTimes maps to the leader's clock the instants that the newest round trip covers.
 func (d *Detector) mapTimes(n *trackedNode, now time.Duration) {
 	n.unmapped = slices.DeleteFunc(n.unmapped, func(r *trackedRun) bool {
 		if !r.startKnown && n.clock.covers(r.began) {
@@ -347,7 +348,7 @@ func (d *Detector) mapTimes(n *trackedNode, now time.Duration) {
 	})
 }
 
-// compareAll judges what a report of the node may have decided.
+// compareAll compares the runs that a report from n may have decided.
 func (d *Detector) compareAll(n *trackedNode) {
 	for k := range n.undecided {
 		if d.compareRuns(k); len(k.pairs) == 0 {
@@ -356,7 +357,7 @@ func (d *Detector) compareAll(n *trackedNode) {
 	}
 }
 
-// compareRuns judges the pairs of a key.
+// compareRuns compares the undecided pairs of a key and drops those that are now decided.
 func (d *Detector) compareRuns(k *trackedKey) {
 	k.pairs = slices.DeleteFunc(k.pairs, func(p [2]*trackedRun) bool {
 		a, b := p[0], p[1]
@@ -366,7 +367,7 @@ func (d *Detector) compareRuns(k *trackedKey) {
 		var x, y runInterval
 		switch {
 		case a.node == b.node && !a.wasAbandoned && !b.wasAbandoned:
-			x, y = a.localInterval(), b.localInterval() // one clock: nothing to map
+			x, y = a.localInterval(), b.localInterval() // same clock, so no mapping is needed
 		case a.startKnown && b.startKnown:
 			x, y = a.leaderInterval(), b.leaderInterval()
 		default:
@@ -383,7 +384,7 @@ func (d *Detector) compareRuns(k *trackedKey) {
 	})
 }
 
-// reportOverlap declares that two runs overlapped.
+// reportOverlap counts and logs an overlap, and queues it to be recorded.
 func (d *Detector) reportOverlap(a, b *trackedRun, v comparison) {
 	d.observe.RecordOverlap()
 	d.log.Error("two runs of one key overlapped: this must never happen, please report it",
@@ -402,9 +403,8 @@ func (d *Detector) reportOverlap(a, b *trackedRun, v comparison) {
 	}
 }
 
-// reportGap measures the time between two runs that followed each other, where the
-// second's grant was made by the entry that ended the first's: nobody else had
-// the key between them, and somebody wanted it all the time.
+// reportGap measures the time between two consecutive runs, but only after a handover. Then no
+// one else held the key between them, and a waiter wanted it the whole time.
 func (d *Detector) reportGap(a, b *trackedRun, end, start timeBounds) {
 	k := a.key
 	if d.handovers.from(b.token) != a.token {
@@ -419,11 +419,11 @@ func (d *Detector) reportGap(a, b *trackedRun, end, start timeBounds) {
 	d.observe.RecordGap(gapBetween(end, start))
 }
 
-// sweep forgets what is too old to matter.
+// sweep drops old runs and silent nodes.
 func (d *Detector) sweep(now time.Duration) {
 	i := 0
 	for ; i < len(d.finished) && now-d.finished[i].at > runRetention; i++ {
-		if r := d.finished[i].trackedRun; r.abandoned || r.over { // not heard of again
+		if r := d.finished[i].trackedRun; r.abandoned || r.over { // unless it was reported again
 			d.remove(r)
 		}
 		d.finished[i] = finishedRun{}
@@ -441,8 +441,8 @@ func (d *Detector) sweep(now time.Duration) {
 	}
 }
 
-// Uncertainty is the most by which a mapped instant may be off, over the nodes
-// that report; false where nobody does, or nobody to this node.
+// Uncertainty returns the largest error of a mapped instant over all reporting nodes. ok is
+// false if no node reports to this one.
 func (d *Detector) Uncertainty() (worst time.Duration, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

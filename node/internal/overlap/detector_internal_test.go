@@ -10,8 +10,7 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// Reports that come late, twice or under another name change nothing; what is
-// kept is bounded.
+// Stale and duplicate reports are ignored, and memory is bounded.
 func TestDetector_ReportsAreChecked(t *testing.T) {
 	clk := clock.NewFake(1, 0)
 	var overlaps int
@@ -73,7 +72,7 @@ func TestDetector_ReportsAreChecked(t *testing.T) {
 	if overlaps != 0 {
 		t.Errorf("%d overlaps of runs of which nothing is known", overlaps)
 	}
-	// Who is silent is forgotten, and its runs with it.
+	// Silent nodes are dropped together with their runs.
 	d.sweep(clk.Boot() + 10*nodeRetention)
 	if d.total != 0 || len(d.nodes) != 0 || len(d.keys) != 0 {
 		t.Errorf("left of the silent: %d runs, %d nodes, %d keys", d.total, len(d.nodes), len(d.keys))

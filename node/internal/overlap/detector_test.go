@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// seenBy counts what the witnesses of a fake cluster find.
+// observations collects what the detectors of a fake cluster find.
 type observations struct {
 	overlaps atomic.Int64
 	mu       sync.Mutex
@@ -41,8 +41,8 @@ func (s *observations) option(defects func(i int) failpoint.Defects) fakecluster
 	}
 }
 
-// take queues for the key and waits for it; work begins, and ends with stop,
-// which releases the key a moment later.
+// take waits for the lease on key and starts a run. stop finishes the run and releases the
+// lease after rest.
 func take(n *fakecluster.Node, key string) (stop func(rest time.Duration), token uint64) {
 	n.Cluster.T.Helper()
 	id := n.OpenSession()
@@ -87,8 +87,8 @@ func overlapsIn(v *fsm.View) (n int) {
 	return n
 }
 
-// Keys that go round three nodes whose clocks differ by hours and 5 %: no
-// overlap, and every gap is what it was.
+// Keys rotate among three nodes whose clocks differ by hours and by 5% in rate. No overlap is
+// found, and every gap is measured correctly.
 func TestDetector_HandoverGaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
@@ -123,7 +123,7 @@ func TestDetector_HandoverGaps(t *testing.T) {
 			t.Errorf("%d gaps, want %d", got, want)
 		}
 		for _, d := range observed.gaps {
-			// The rest, the release and at most a look of the one that waits.
+			// A gap is rest, plus the release, plus at most one poll by the waiter.
 			if d < rest-5*time.Millisecond || d > rest+20*time.Millisecond {
 				t.Errorf("a gap of %v, truly 30ms to 40ms", d)
 			}
@@ -144,7 +144,7 @@ func TestDetector_HandoverGaps(t *testing.T) {
 	})
 }
 
-// Time for which nobody wanted the key is no gap.
+// Time during which no one waited for the key is not a gap.
 func TestDetector_NoGapWithoutWaiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
@@ -175,7 +175,7 @@ func TestDetector_DoubleRun(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for _, n := range c.Nodes {
 			if got := overlapsIn(n.Machine.View()); got != 1 {
-				t.Errorf("%s has %d overlaps in its copy, want 1", n.ID, got)
+				t.Errorf("%s has %d overlaps in its replica, want 1", n.ID, got)
 			}
 		}
 		events, _ := c.Nodes[0].Machine.View().Events(fsm.EventID{})
@@ -184,7 +184,7 @@ func TestDetector_DoubleRun(t *testing.T) {
 				t.Errorf("recorded %+v, want key k and token %d", e, token)
 			}
 		}
-		// The next leader knows nothing and is told.
+		// The runs are reported again to the next leader.
 		c.Elect(1)
 		if _, ok := fakecluster.Eventually(10*time.Second, func() bool { return observed.overlaps.Load() == 2 }); !ok {
 			t.Errorf("%d overlaps after a new leader, want 2", observed.overlaps.Load())
@@ -197,8 +197,8 @@ func TestDetector_DoubleRun(t *testing.T) {
 	})
 }
 
-// Work that goes on after its lease was lost overlaps with what its successor
-// does; that is found when its node is heard again.
+// Work that continues after losing its lease overlaps with its successor. The overlap is found
+// once its node is reachable again.
 func TestDetector_WorkOutlivesItsLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
@@ -231,8 +231,8 @@ func TestDetector_WorkOutlivesItsLease(t *testing.T) {
 	})
 }
 
-// A run is told of after the leader's machine has slept, the next one was told of
-// before: on the leader's clock the first lies within the second.
+// The first run is reported after the leader's suspend and the second before it, so on the
+// leader's clock the first seems to lie within the second.
 func TestDetector_LeaderSuspendIsNoOverlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
@@ -255,7 +255,7 @@ func TestDetector_LeaderSuspendIsNoOverlap(t *testing.T) {
 	})
 }
 
-// A leader that slept is told again of the runs that go on.
+// After the leader's suspend, nodes report their current runs again.
 func TestDetector_RunsResentAfterLeaderSuspend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
@@ -272,8 +272,8 @@ func TestDetector_RunsResentAfterLeaderSuspend(t *testing.T) {
 	})
 }
 
-// A process that was held up does not know when its work ended, and a clock
-// that jumped says nothing about what was before: neither makes an overlap.
+// A paused process does not know when its work stopped, and a clock jump invalidates earlier
+// instants. Neither causes a false overlap.
 func TestDetector_PauseIsNoOverlap(t *testing.T) {
 	for name, harm := range map[string]func(c *fakecluster.Cluster, n *fakecluster.Node){
 		"stopped": func(c *fakecluster.Cluster, n *fakecluster.Node) {
@@ -301,7 +301,8 @@ func TestDetector_PauseIsNoOverlap(t *testing.T) {
 				go take(b, "k")
 				harm(c, a)
 				time.Sleep(10 * time.Millisecond)
-				// It knows to a second for how long, by its own clock, and speaks of it for a while.
+				// PausedFor reports the pause on the node's own clock, to within a second, for
+				// a while.
 				want := 20 * time.Second
 				if name != "stopped" {
 					want = time.Hour
@@ -321,7 +322,7 @@ func TestDetector_PauseIsNoOverlap(t *testing.T) {
 				if n := observed.overlaps.Load(); n != 0 {
 					t.Errorf("%d overlaps", n)
 				}
-				// It is observed again with what begins now.
+				// Runs that start now are tracked again.
 				stop, _ := take(a, "other")
 				time.Sleep(10 * time.Second)
 				stop(0)
@@ -333,7 +334,7 @@ func TestDetector_PauseIsNoOverlap(t *testing.T) {
 	}
 }
 
-// A run whose work was never said to be over takes no further part.
+// A run that returns without Finished is tracked no further.
 func TestDetector_ReturnedWithoutFinished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
@@ -350,7 +351,7 @@ func TestDetector_ReturnedWithoutFinished(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		stop(0)
 		a.Service.Runs.Returned(run)
-		if n := observed.overlaps.Load(); n != 1 { // a said that it worked on, and it was believed
+		if n := observed.overlaps.Load(); n != 1 { // a reported that it was still running
 			t.Errorf("%d overlaps, want 1", n)
 		}
 		if len(observed.gaps) != 0 {
@@ -359,8 +360,7 @@ func TestDetector_ReturnedWithoutFinished(t *testing.T) {
 	})
 }
 
-// While nothing changes nothing is sent beside keep-alives; while nothing runs
-// they carry nothing.
+// While nothing changes, only keep-alives are sent. While nothing runs, they carry no report.
 func TestDetector_CostsNothingWhenIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations

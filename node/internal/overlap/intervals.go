@@ -2,19 +2,18 @@ package overlap
 
 import "time"
 
-// The arithmetic of intervals that were measured on clocks which nobody has
-// set: what is known of an instant is a span, and what is said of two runs is
-// said only where it holds for every instant in their spans. It is pure: the
-// caller brings the instants.
+// This file compares intervals measured on unsynchronized clocks. An instant is known only
+// within bounds, and two runs count as overlapping only if they do for every instant within
+// those bounds. Nothing here reads a clock.
 
 // maxRoundTrips is how many round trips a clockMap remembers.
 const maxRoundTrips = 8
 
-// never is an instant that no clock shows.
+// never is an instant that no clock reaches.
 const never = time.Duration(1) << 62
 
-// drift is by how much two clocks can have moved apart in d: one of them may
-// run 5 % slower than the other, so it gains up to 1/0.95 - 1 = 1/19.
+// drift returns how far two clocks can diverge in d. One may run 5% slower than the other, so
+// the other gains up to 1/0.95 - 1 = 1/19.
 func drift(d time.Duration) time.Duration {
 	if d < 0 {
 		d = -d
@@ -25,46 +24,45 @@ func drift(d time.Duration) time.Duration {
 	return d/19 + 1
 }
 
-// timeBounds is where an instant lies for certain.
+// timeBounds is a range that definitely contains an instant.
 type timeBounds struct{ lo, hi time.Duration }
 
 func exactly(t time.Duration) timeBounds  { return timeBounds{t, t} }
 func (s timeBounds) width() time.Duration { return s.hi - s.lo }
 func (s timeBounds) mid() time.Duration   { return s.lo + s.width()/2 }
 
-// roundTrip is a message and its answer: it left and came back by the clock of its
-// sender, it arrived and was answered by that of the receiver.
+// roundTrip holds the timestamps of a request and its response.
 type roundTrip struct {
 	sent, received    time.Duration // the sender's clock
 	arrived, answered time.Duration // the receiver's
 }
 
-// latest is the last instant of the receiver's clock at which the sender's may
-// have shown t: the message left no later than it arrived.
+// latest returns the last instant on the receiver's clock at which the sender's clock can have
+// read t. It follows from the request being sent no later than it arrived.
 func (x roundTrip) latest(t time.Duration) time.Duration {
 	return x.arrived + (t - x.sent) + drift(t-x.sent)
 }
 
-// earliest is the first such instant: the answer came no earlier than it left.
+// earliest returns the first such instant. It follows from the response being received no
+// earlier than it was sent.
 func (x roundTrip) earliest(t time.Duration) time.Duration {
 	return x.answered + (t - x.received) - drift(t-x.received)
 }
 
-// clockMap tells, from recent round trips, which instants of the receiver's
-// clock the sender's instants were.
+// clockMap maps the sender's clock to the receiver's, using recent round trips.
 type clockMap struct {
 	trips []roundTrip // oldest first
 }
 
-// add takes a round trip in. It is false if the trip contradicts what is known:
-// then one of the clocks has jumped, and all is forgotten.
+// add records a round trip. If x contradicts itself or the earlier ones, a clock has jumped:
+// add then clears the map and returns false.
 func (m *clockMap) add(x roundTrip) bool {
 	if x.sent > x.received || x.arrived > x.answered || x.earliest(x.sent) > x.latest(x.sent) {
 		m.trips = nil
 		return false
 	}
 	for _, o := range m.trips {
-		// The room between the bounds is smallest between the two instants.
+		// The bounds are tightest between the two instants.
 		if o.earliest(x.sent) > x.latest(x.sent) || x.earliest(x.received) > o.latest(x.received) {
 			m.trips = nil
 			return false
@@ -77,15 +75,15 @@ func (m *clockMap) add(x roundTrip) bool {
 	return true
 }
 
-// covers tells whether a round trip began at t or later. Without one the
-// clocks may have jumped since the last, and nobody would know.
+// covers reports whether a round trip began at or after t. Without one, a clock may have
+// jumped unnoticed since the last round trip.
 func (m *clockMap) covers(t time.Duration) bool {
 	n := len(m.trips)
 	return n > 0 && m.trips[n-1].sent >= t
 }
 
-// at is where the sender's instant lies on the receiver's clock; there must be
-// a round trip.
+// at returns the bounds of the sender's instant t on the receiver's clock. The map must not be
+// empty.
 func (m *clockMap) at(t time.Duration) timeBounds {
 	s := timeBounds{-never, never}
 	for _, x := range m.trips {
@@ -94,24 +92,24 @@ func (m *clockMap) at(t time.Duration) timeBounds {
 	return s
 }
 
-// runInterval is what is known of one run.
+// runInterval is what is known about the start and end of one run.
 type runInterval struct {
 	start timeBounds
-	// until is an instant at which it still ran, its end if over.
+	// until is an instant at which the run was still running, or its end if over is set.
 	until timeBounds
 	over  bool
-	// final: no more will be known of it.
+	// final means that the interval will not change.
 	final bool
 }
 
-// comparison is what two stretches say of each other.
+// comparison is the result of comparing two runs.
 type comparison struct {
-	certain     time.Duration // they overlapped by this at least; not positive = perhaps not at all
-	uncertainty time.Duration // by how much more, as far as both are known
-	decided     bool          // nothing that may still be learnt changes whether certain is positive
+	certain     time.Duration // minimum overlap; if not positive, there may be none
+	uncertainty time.Duration // how much longer the known intervals may overlap
+	decided     bool          // no later report can change whether certain is positive
 }
 
-// compareIntervals compares two runs.
+// compareIntervals computes how far two runs overlap.
 func compareIntervals(a, b runInterval) comparison {
 	var v comparison
 	v.certain = min(a.until.lo, b.until.lo) - max(a.start.hi, b.start.hi)
@@ -123,5 +121,5 @@ func compareIntervals(a, b runInterval) comparison {
 	return v
 }
 
-// gapBetween is the time from the end of one run to the start of the next.
+// gapBetween estimates the time from the end of one run to the start of the next.
 func gapBetween(end, start timeBounds) time.Duration { return max(0, start.mid()-end.mid()) }

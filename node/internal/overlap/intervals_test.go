@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// crooked is a clock with a rate and an offset, read at true instants.
+// skewedClock is a clock with a rate and an offset, read at true instants.
 type skewedClock struct {
 	rate   float64
 	offset time.Duration
@@ -31,9 +31,8 @@ func tripAt(r *rand.Rand, from, to skewedClock, t time.Duration) (x roundTrip, o
 	return roundTrip{sent: from.at(t), arrived: to.at(arrived), answered: to.at(answered), received: from.at(over)}, over
 }
 
-// Whatever the clocks' rates, within 5 %, and offsets, and whatever the delays,
-// a mapped instant lies where the map says, and a recent one within the round
-// trip and the drift since.
+// For any offsets, delays and clock rates within 5%, the bounds contain the true instant, and
+// are no wider than the round trip plus the drift since.
 func TestIntervals_BoundsContainTrueTime(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -67,8 +66,7 @@ func TestIntervals_BoundsContainTrueTime(t *testing.T) {
 	}
 }
 
-// A clock that jumps by more than a round trip hides is found out, and what was
-// known before is forgotten.
+// A clock jump larger than a round trip is detected and clears the map.
 func TestIntervals_JumpIsFound(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 2))
@@ -97,7 +95,7 @@ func TestIntervals_JumpIsFound(t *testing.T) {
 	}
 }
 
-// Impossible trips are no knowledge.
+// Impossible round trips are rejected.
 func TestIntervals_ImpossibleTrips(t *testing.T) {
 	const s = time.Second
 	for name, x := range map[string]roundTrip{
@@ -112,8 +110,8 @@ func TestIntervals_ImpossibleTrips(t *testing.T) {
 	}
 }
 
-// Two runs are said to overlap only if they do, by no more than is said; what
-// is decided is right, and runs that overlap for longer than the doubt are found.
+// A reported overlap is real and at least as long as reported, and an overlap longer than the
+// uncertainty is found.
 func TestIntervals_Compare(t *testing.T) {
 	bounds := func(r *rand.Rand, at, doubt time.Duration) timeBounds {
 		lo := at - upTo(r, doubt)
@@ -169,7 +167,7 @@ func TestIntervals_Compare(t *testing.T) {
 	}
 }
 
-// What is decided stays so, whatever is learnt later.
+// A comparison is decided only if no later report can change it.
 func TestIntervals_DecisionIsFinal(t *testing.T) {
 	at := func(ms int64) timeBounds { return exactly(time.Duration(ms) * time.Millisecond) }
 	for name, tc := range map[string]struct {

@@ -14,25 +14,25 @@ import (
 )
 
 const (
-	// reportDelay is how long news of runs waits for more to come.
+	// reportDelay is how long a change waits for others to share its report.
 	reportDelay = 50 * time.Millisecond
-	// maxReported bounds the runs in one report, maxUnreported those that are
-	// over and that no leader has taken yet.
+	// maxReported limits the runs in one report. maxUnreported limits the finished runs that
+	// no leader has accepted yet.
 	maxReported   = 1024
 	maxUnreported = 8192
-	// watchLinger is for how long the clock is looked at after the last run.
+	// watchLinger is how long the clock is still watched after the last run.
 	watchLinger = 5 * time.Second
-	// pauseMemory is how long a hold-up is spoken of after its end.
+	// pauseMemory is how long PausedFor reports a pause after it has ended.
 	pauseMemory = 2 * time.Second
 )
 
-// Reporter tells the leader when the runs of this process began and ended, by
-// this node's clock. While nothing runs it says nothing; while nothing changes
-// a report is a few numbers on a keep-alive.
+// Reporter reports to the leader when this process's runs started and finished, on this node's
+// clock. It sends nothing while nothing runs. While nothing changes, a report is a few numbers
+// attached to a keep-alive.
 //
-// What it says must be true for certain. So it looks at the clock all the time
-// while something runs: a process that was held up does not know when its work
-// ended, and takes back whatever it has said.
+// Reports must be certain, so the reporter checks the clock regularly while anything runs. A
+// process that was paused cannot know when its work stopped, so it starts a new epoch, which
+// withdraws its earlier reports.
 type Reporter struct {
 	self        consensus.Self
 	lead        consensus.Leadership
@@ -42,49 +42,50 @@ type Reporter struct {
 	suspend     *clock.SuspendDetector
 	log         *slog.Logger
 	timeout     time.Duration
-	maxSilence  time.Duration // a report goes by itself if none has gone for so long
-	maxCheckGap time.Duration // looks further apart than this mean that the process was held up
+	maxSilence  time.Duration // after this long without a report, one is sent without a keep-alive
+	maxCheckGap time.Duration // a longer gap between clock checks means that the process was paused
 	wake        chan struct{}
 
 	mu           sync.Mutex
 	watching     bool
-	lastCheck    time.Duration // last look that an alarm woke it for
-	paused       bool          // held up since looked: nothing is believed before the next look
-	pauseLength  time.Duration // how long the last hold-up was
-	resumed      time.Duration // when that was over
+	lastCheck    time.Duration // the last clock check that a timer triggered
+	paused       bool          // paused since lastCheck; nothing is recorded until the next check
+	pauseLength  time.Duration // of the last pause
+	resumed      time.Duration // when the last pause ended
 	epoch        uint64
 	seq          uint64
 	reported     time.Duration        // when the last report was made
-	open         map[uint64]*localRun // by run: not over
-	pending      []*localRun          // not taken by the leader yet
-	sendAt       time.Duration        // when they go by themselves
+	open         map[uint64]*localRun // unfinished runs, by ID
+	pending      []*localRun          // changes that the leader has not accepted yet
+	sendAt       time.Duration        // when pending is sent without a keep-alive
 	failures     int
-	inFlight     bool   // a report is under way
-	term         uint64 // of the leader that took the last one
+	inFlight     bool
+	term         uint64 // of the leader that accepted the last report
 	echo         echo
-	unechoed     uint64 // newest report with an end in it that was not echoed yet
+	unechoed     uint64 // the newest report that ended a run and has not been echoed
 	lastActivity time.Duration
 }
 
-// echo is the answer to a report, which the next report tells of.
+// echo records when the reply to a report arrived. The next report carries it, which completes
+// a round trip for the leader.
 type echo struct {
 	seq      uint64
 	received time.Duration
 }
 
-// localRun is a run as the log knows it. Its fields are under the log's mu.
+// localRun is a run in this process. Reporter.mu guards its fields.
 type localRun struct {
 	id         uint64
 	key        string
 	token      uint64
 	start, end time.Duration
 	over       bool
-	unknown    bool // nobody knows when it was over
+	unknown    bool // the time at which it finished is unknown
 	pending    bool
 	changes    int
 }
 
-// report is one on its way.
+// report is a report in flight.
 type report struct {
 	Msg     *nodepb.RunReport
 	epoch   uint64
@@ -93,6 +94,7 @@ type report struct {
 	ends    bool
 }
 
+// NewReporter returns a Reporter that reports to detector when this node leads.
 func NewReporter(cfg consensus.Config, detector *Detector) *Reporter {
 	margin := max(cfg.Timing.Margin, cfg.Timing.SessionTTL/10)
 	return &Reporter{
@@ -105,8 +107,8 @@ func NewReporter(cfg consensus.Config, detector *Detector) *Reporter {
 		log:        cfg.Log,
 		timeout:    2 * cfg.Timing.RaftTimeout,
 		maxSilence: 2 * cfg.Timing.RenewInterval,
-		// Shorter hold-ups do no harm: a run that is made to stop at the end of
-		// trust is over a margin before anybody else may begin.
+		// Shorter pauses are harmless: a run that is forced to stop at the end of validity is
+		// over one margin before another may start.
 		maxCheckGap: margin / 2,
 		wake:        make(chan struct{}, 1),
 		open:        map[uint64]*localRun{},
@@ -120,8 +122,8 @@ func (r *Reporter) notify() {
 	}
 }
 
-// detectPause tells whether this process was stopped, suspended or starved since the
-// last look. If so nothing that it has said counts any more; l.mu is held.
+// detectPause reports whether this process was stopped, suspended or starved since the last
+// clock check, and if so starts a new epoch. r.mu must be held.
 func (r *Reporter) detectPause(now time.Duration) bool {
 	if !r.watching || r.paused {
 		return r.paused
@@ -134,14 +136,14 @@ func (r *Reporter) detectPause(now time.Duration) bool {
 	return true
 }
 
-// PausedFor is for how long this process was held up, if it has gone on only
-// lately; 0 where it was not, or nothing ran.
+// PausedFor returns how long this process was paused, if it resumed recently. It returns 0 if
+// there was no such pause or nothing was running.
 func (r *Reporter) PausedFor() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.clock.Boot()
 	switch {
-	case r.watching && r.detectPause(now): // nobody has looked since
+	case r.watching && r.detectPause(now): // no clock check since the pause
 		return now - r.lastCheck
 	case r.pauseLength > 0 && now-r.resumed < pauseMemory:
 		return r.pauseLength
@@ -149,7 +151,7 @@ func (r *Reporter) PausedFor() time.Duration {
 	return 0
 }
 
-// newEpoch takes back all that was said; l.mu is held.
+// newEpoch withdraws all earlier reports. r.mu must be held.
 func (r *Reporter) newEpoch() {
 	r.paused = true
 	r.epoch++
@@ -158,7 +160,7 @@ func (r *Reporter) newEpoch() {
 	r.pending = nil
 }
 
-// Started notes that work begins.
+// Started records that a run's work has started.
 func (r *Reporter) Started(id uint64, key string, token uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -169,17 +171,18 @@ func (r *Reporter) Started(id uint64, key string, token uint64) {
 		r.notify()
 	}
 	if r.lastActivity = now; r.detectPause(now) {
-		return // it takes no part: nobody could say whether it had the lease
+		return // ignore the run: it is unknown whether it still had the lease
 	}
 	run := &localRun{id: id, key: key, token: token, start: now}
 	r.open[id] = run
 	r.changed(run, now)
 }
 
-// Finished notes that work has returned.
+// Finished records that a run's work has returned.
 func (r *Reporter) Finished(id uint64) { r.close(id, false) }
 
-// Dropped notes that a run is over of which nobody said when its work returned.
+// Dropped records that a run is over. Unless Finished was called, the time at which its work
+// returned is unknown.
 func (r *Reporter) Dropped(id uint64) { r.close(id, true) }
 
 func (r *Reporter) close(id uint64, unknown bool) {
@@ -198,14 +201,14 @@ func (r *Reporter) close(id uint64, unknown bool) {
 	r.changed(run, now)
 }
 
-// changed has r reported; l.mu is held.
+// changed queues run for the next report. r.mu must be held.
 func (r *Reporter) changed(run *localRun, now time.Duration) {
 	run.changes++
 	if run.pending {
 		return
 	}
 	if len(r.pending) >= maxUnreported+len(r.open) {
-		// An end that is left out would be taken for a run that goes on.
+		// If only this end were dropped, the leader would assume that the run continues.
 		r.newEpoch()
 		r.paused = false
 		return
@@ -217,12 +220,12 @@ func (r *Reporter) changed(run *localRun, now time.Duration) {
 	}
 }
 
-// Report returns what there is to say now, nil for nothing. answered must be
-// called with it.
+// Report returns the next report, or nil if there is none to send. The caller must pass a
+// non-nil report to HandleReply.
 func (r *Reporter) Report() *report {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// The instant is read under the lock: what changes after it is later.
+	// Read the clock under the lock, so that any change missing from the report is later.
 	now := r.clock.Boot()
 	if r.inFlight || !r.watching || r.detectPause(now) {
 		return nil
@@ -251,14 +254,15 @@ func (r *Reporter) Report() *report {
 	return p
 }
 
-// HandleReply takes what became of a report; a nil reply means that nobody took it.
+// HandleReply processes the leader's reply to p. A nil reply means that no leader accepted the
+// report.
 func (r *Reporter) HandleReply(p *report, reply *nodepb.RunReply) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.clock.Boot()
 	r.inFlight = false
 	if reply == nil {
-		r.echo = echo{} // the leader knows of no answer
+		r.echo = echo{} // there is no reply to echo
 		r.sendAt = now + 5*consensus.Backoff(r.failures)
 		r.failures++
 		return
@@ -280,7 +284,8 @@ func (r *Reporter) HandleReply(p *report, reply *nodepb.RunReply) {
 	}
 	r.pending = slices.DeleteFunc(r.pending, func(run *localRun) bool { return !run.pending })
 	if reply.Term != r.term || reply.Again {
-		// A new leader knows nothing of what the former ones were told, one that slept has forgotten.
+		// A new leader has no earlier reports, and a leader that was suspended has discarded
+		// them.
 		r.term = reply.Term
 		for _, run := range r.open {
 			if !run.pending {
@@ -295,8 +300,8 @@ func (r *Reporter) HandleReply(p *report, reply *nodepb.RunReply) {
 	}
 }
 
-// Run looks at the clock while something runs, and sends news that no
-// keep-alive has carried.
+// Run checks the clock while anything runs, and sends the reports that no keep-alive has
+// carried. It returns when ctx is done.
 func (r *Reporter) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -324,7 +329,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 	}
 }
 
-// next is when to look again, and whether news are due.
+// next returns when to wake next, and whether a report is due.
 func (r *Reporter) next() (at time.Duration, send bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -335,8 +340,8 @@ func (r *Reporter) next() (at time.Duration, send bool) {
 	if r.inFlight || r.paused {
 		return at, false
 	}
-	// Without a session there is no keep-alive to travel with, and work that
-	// goes on without one is what matters most.
+	// Without a session there is no keep-alive to carry a report, and work that continues
+	// without a session is the most important to report.
 	due := r.reported + r.maxSilence
 	if len(r.pending) > 0 {
 		due = r.sendAt
@@ -344,8 +349,8 @@ func (r *Reporter) next() (at time.Duration, send bool) {
 	return min(at, due), r.clock.Boot() >= due
 }
 
-// checkClock is called when an alarm rings, and then only: a process that is stopped
-// hears none, whatever else still moves in it.
+// checkClock must be called only when the timer fires. A stopped process gets no timer events,
+// even if other calls still reach the reporter, as they do under a frozen test clock.
 func (r *Reporter) checkClock() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -360,7 +365,7 @@ func (r *Reporter) checkClock() {
 	}
 }
 
-// send has the leader take a report that goes by itself.
+// send sends a report without a keep-alive.
 func (r *Reporter) send(ctx context.Context, p *report) {
 	defer r.notify()
 	ctx, cancel := context.WithTimeoutCause(ctx, r.timeout, consensus.ErrSlowLeader)

@@ -7,49 +7,50 @@ import (
 	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
-// maxHandovers bounds the grants of which it is known whom they came from.
+// maxHandovers limits the handovers that are remembered.
 const maxHandovers = 16 << 10
 
-// trackedNode is a node in one epoch of its clock.
+// trackedNode is the leader's record of a node during one epoch of its reporter.
 type trackedNode struct {
 	consensus.Sender
 	instance string
 	epoch    uint64
 	clock    clockMap
 	last     lastReport
-	// alive is an instant of the node's clock at which everything still ran that
-	// reports up to aliveSeq had brought and no later one said to be over.
+	// alive is an instant on the node's clock at which every run was still running that was
+	// reported up to aliveSeq and has not since been reported as over.
 	alive       time.Duration
 	aliveSeq    uint64
 	running     map[*trackedRun]struct{}
-	unmapped    []*trackedRun // an instant of theirs is not mapped yet
+	unmapped    []*trackedRun // runs with an instant that is not mapped yet
 	undecided   map[*trackedKey]struct{}
 	lastHeard   time.Duration
-	needsResend bool // there was no record before this one, and no answer is known to have told the node so
+	needsResend bool // there was no earlier record, and the node has not yet echoed a reply that requests its runs again
 }
 
-// lastReport is the newest report of a node.
+// lastReport describes a node's newest report.
 type lastReport struct {
 	seq      uint64
 	sent     time.Duration // the node's clock
-	arrived  time.Duration // the leader's, as answered
+	arrived  time.Duration // the leader's clock, as is answered
 	answered time.Duration
 	complete bool
 }
 
-// trackedRun is one run. Its instants are of its node's clock, its spans of the leader's.
+// trackedRun is the leader's record of one run. began and ended are on the node's clock, start
+// and end on the leader's.
 type trackedRun struct {
 	node           *trackedNode
 	key            *trackedKey
-	id, token, seq uint64 // seq: of the report that brought it
+	id, token, seq uint64 // seq is that of the report that introduced the run
 	began, ended   time.Duration
 	start, end     timeBounds
 	startKnown     bool
 	endKnown       bool
 	over           bool
 	gapMeasured    bool // the gap before it was measured
-	abandoned      bool // no more will be known; end is an instant at which it still ran
-	wasAbandoned   bool // it was lost once: its instants may be of different epochs
+	abandoned      bool // no updates are expected; end is an instant at which it was still running
+	wasAbandoned   bool // its instants may be from different epochs
 }
 
 type finishedRun struct {
@@ -61,10 +62,10 @@ type finishedRun struct {
 type trackedKey struct {
 	name  string
 	runs  []*trackedRun
-	pairs [][2]*trackedRun // that are not judged yet
+	pairs [][2]*trackedRun // not yet decided
 }
 
-// runInterval is what is known of r on the leader's clock; its start must be.
+// leaderInterval returns r's interval on the leader's clock. Its start must be known.
 func (r *trackedRun) leaderInterval() runInterval {
 	s := runInterval{start: r.start, until: r.start}
 	switch n := r.node; {
@@ -78,7 +79,7 @@ func (r *trackedRun) leaderInterval() runInterval {
 	return s
 }
 
-// localInterval is what is known of r on its node's clock.
+// localInterval returns r's interval on its node's clock.
 func (r *trackedRun) localInterval() runInterval {
 	s := runInterval{start: exactly(r.began), until: exactly(r.began)}
 	switch n := r.node; {
@@ -90,16 +91,16 @@ func (r *trackedRun) localInterval() runInterval {
 	return s
 }
 
-// handoverLog remembers from which grant a grant was passed on, by token, in
-// the entry that ended the former. Tokens are never given twice.
+// handoverLog maps the token of a grant to the token of the grant that ended in the same
+// entry. Tokens are never reused.
 type handoverLog struct {
 	mu   sync.Mutex
-	by   map[uint64]uint64 // nil: nothing is remembered
+	by   map[uint64]uint64 // nil while recording is off
 	ring []uint64
 	next int
 }
 
-// reset forgets everything, and remembers from now on or not.
+// reset clears the log and turns recording on or off.
 func (h *handoverLog) reset(on bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -124,7 +125,7 @@ func (h *handoverLog) add(from, to uint64) {
 	h.by[to] = from
 }
 
-// from is 0 if it is not known.
+// from returns the token that was handed over to the given one, or 0 if unknown.
 func (h *handoverLog) from(to uint64) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -15,21 +15,22 @@ import (
 )
 
 const (
-	// maxEntryCommands and maxEntryBytes bound one entry of the log, the bytes
-	// with room for the stamp.
+	// maxEntryCommands and maxEntryBytes limit one log entry. The byte limit leaves room for
+	// the timestamp.
 	maxEntryCommands = 8192
 	maxEntryBytes    = fsm.MaxBatchBytes - 64
-	// maxForward* bound one request to the leader. A single command is smaller.
+	// maxForwardCommands and maxForwardBytes limit one request to the leader. Any single
+	// command fits.
 	maxForwardCommands = 4096
 	maxForwardBytes    = 2 << 20
-	// maxForwards is how many of them are under way: the second fills while the
-	// first is committed.
+	// maxForwards limits the requests in flight: the second fills while the first is being
+	// committed.
 	maxForwards = 2
-	// maxPeerBytes bounds what waits at the leader for other nodes.
+	// maxPeerBytes limits the proposals of other nodes that are queued at the leader.
 	maxPeerBytes = 64 << 20
 )
 
-// Field numbers of Batch, Proposal and Command that are written by hand.
+// Field numbers of Batch, Proposal and Command, which this file encodes directly.
 const (
 	batchProposals   = 1
 	proposalNode     = 1
@@ -40,17 +41,18 @@ const (
 	commandSeq       = 1
 )
 
-// commandSize is the size of a command in a proposal.
+// commandSize returns the encoded size of a command in a proposal.
 func commandSize(c *command) int {
 	return 1 + protowire.SizeBytes(1+protowire.SizeVarint(c.seq)+len(c.body))
 }
 
-// proposalOverhead is what a proposal needs beside its commands, at most.
+// proposalOverhead returns an upper bound on the size of a proposal without its commands.
 func (p *Proposer) proposalOverhead() int { return len(p.self.NodeID) + 64 }
 
-// appendProposal appends a batch of one proposal, this node's, with the
-// commands in it; p.mu is held. Its version is what they need, not what this
-// binary or its copy knows: members that are older halt on more.
+// appendProposal appends a batch with one proposal by this node that holds the commands. The
+// proposal's version is the one that the commands need, not the newest that this binary or its
+// replica supports, because older members halt on a version they do not know. p.mu must be
+// held.
 func (p *Proposer) appendProposal(dst []byte, commands []*command) []byte {
 	version := uint32(1)
 	for _, c := range commands {
@@ -85,11 +87,11 @@ func (p *Proposer) appendProposal(dst []byte, commands []*command) []byte {
 	return protowire.AppendVarint(dst, uint64(version))
 }
 
-// checkProposal tells whether batch is exactly one proposal of n commands, made
-// by the one who sends it: request IDs are of a boot of a node, so whoever could
-// use another's could answer its commands before they are made. What is in the
-// commands is not looked at: the peer has checked them, and each is
-// checked again when it is applied. It returns the state version that they need.
+// checkProposal checks that batch is exactly one proposal of n commands, made by its sender,
+// and returns the state version that it needs. Request IDs belong to one boot of a node, so a
+// peer that could use another's IDs could fix the results of that node's future commands. The
+// commands themselves are not inspected: the peer has checked them, and each is checked again
+// when it is applied.
 func checkProposal(batch []byte, n uint32, from consensus.Sender) (needs uint32, err error) {
 	bad := fsm.Errorf(fsm.CodeInvalidArgument, "batch is not a single proposal of %d commands", n)
 	num, typ, tag := protowire.ConsumeTag(batch)
@@ -108,7 +110,7 @@ func checkProposal(batch []byte, n uint32, from consensus.Sender) (needs uint32,
 			return 0, bad
 		}
 		_, _, tag := protowire.ConsumeTag(inner)
-		// The last one counts, as when it is decoded.
+		// If a field is repeated, the last value wins, as in protobuf decoding.
 		switch num {
 		case proposalNode:
 			node, size := protowire.ConsumeString(inner[tag:])
@@ -142,17 +144,17 @@ func checkProposal(batch []byte, n uint32, from consensus.Sender) (needs uint32,
 	return needs, nil
 }
 
-// peerQueue is what waits at the leader for other nodes, and its own duties.
+// peerQueue holds the proposals that wait at the leader.
 type peerQueue struct {
 	list  []*queuedProposal
 	bytes int
 }
 
-// queuedProposal is one proposal of another node, or a duty of this term.
+// queuedProposal is another node's proposal, or one from CommitAsLeader.
 type queuedProposal struct {
 	batch []byte
 	n     int
-	term  uint64 // of a duty: in no other; 0 = any
+	term  uint64 // the only term in which it may be committed; 0 means any
 	needs uint32 // state version
 	reply chan proposalReply
 }
@@ -163,7 +165,7 @@ type proposalReply struct {
 	err      error
 }
 
-// remove takes c back if it is in no entry yet.
+// remove removes c from the queue. It reports false if c has already left it.
 func (q *peerQueue) remove(c *queuedProposal) bool {
 	i := slices.Index(q.list, c)
 	if i < 0 {
@@ -174,7 +176,7 @@ func (q *peerQueue) remove(c *queuedProposal) bool {
 	return true
 }
 
-// submit queues c and waits for what becomes of it.
+// submit queues c and waits for its result.
 func (p *Proposer) submit(ctx context.Context, c *queuedProposal) (proposalReply, error) {
 	p.mu.Lock()
 	switch {
@@ -208,8 +210,8 @@ func (p *Proposer) submit(ctx context.Context, c *queuedProposal) (proposalReply
 	}
 }
 
-// Handle takes the commands of another node where this one leads. A node that
-// has won its election but not applied its barrier keeps them until it has.
+// Handle commits another node's commands on the leader. A leader that has not yet applied its
+// barrier queues them until it has.
 func (p *Proposer) Handle(ctx context.Context, from consensus.Sender, q *nodepb.ProposeRequest) (*nodepb.ProposeReply, error) {
 	if len(q.Batch) > maxEntryBytes {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "proposal has %d bytes; the limit is %d", len(q.Batch), maxEntryBytes)
@@ -228,8 +230,8 @@ func (p *Proposer) Handle(ctx context.Context, from consensus.Sender, q *nodepb.
 	return &nodepb.ProposeReply{Revision: r.revision, Results: r.results}, nil
 }
 
-// CommitAsLeader commits commands of this leader's term in one entry. They have no
-// request IDs: each is refused where it comes too late, so a repeat does no harm.
+// CommitAsLeader commits the leader's own commands in one entry, and only in the given term.
+// They have no request IDs: each is refused if it comes too late, so a retry is harmless.
 func (p *Proposer) CommitAsLeader(ctx context.Context, term uint64, ops ...fsm.Op) ([]*fsm.Result, error) {
 	proposal := &fsm.Proposal{NodeId: p.self.NodeID, Boot: p.self.Boot}
 	for _, op := range ops {
@@ -246,7 +248,7 @@ func (p *Proposer) CommitAsLeader(ctx context.Context, term uint64, ops ...fsm.O
 	return r.results, nil
 }
 
-// rejectProposals answers what waits here for a leader that this node is not.
+// rejectProposals fails the queued proposals because this node is not the leader.
 func (p *Proposer) rejectProposals() {
 	p.mu.Lock()
 	list := p.peers.list
@@ -257,15 +259,16 @@ func (p *Proposer) rejectProposals() {
 	}
 }
 
-// entry is one entry of the log on its way.
+// entry is a log entry that is being committed.
 type entry struct {
 	data      []byte
 	proposals []*queuedProposal
 	own       []*command
 }
 
-// nextEntry makes an entry of all that waits, nil if nothing does. It waits for no
-// more to come: what comes while an entry is committed goes into the next.
+// nextEntry builds an entry from the waiting commands, or returns nil if there are none or a
+// backoff is in effect. It does not wait for more: commands that arrive while one entry is
+// being committed go into the next.
 func (p *Proposer) nextEntry(term uint64) *entry {
 	version := p.version()
 	p.mu.Lock()
@@ -316,7 +319,7 @@ func (p *Proposer) nextEntry(term uint64) *entry {
 	return e
 }
 
-// commit proposes e and gives the answers out.
+// commit proposes e and delivers the results.
 func (p *Proposer) commit(ctx context.Context, e *entry) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer context.AfterFunc(p.leaderCtx.Context(), func() { cancel(consensus.ErrNewLeader) })()
@@ -364,14 +367,14 @@ func (p *Proposer) apply(ctx context.Context, data []byte) (*fsm.Outcome, error)
 	return out, err
 }
 
-// deliver answers commands with their results; p.mu is held.
+// deliver completes commands with their results. p.mu must be held.
 func (p *Proposer) deliver(commands []*command, results []*fsm.Result) {
 	for i, c := range commands {
 		p.complete(c, commandReply{result: results[i]})
 	}
 }
 
-// forward sends what is queued to the leader, if one is known.
+// forward sends the queued commands to the leader, if one is known.
 func (p *Proposer) forward(ctx context.Context) {
 	leader := p.lead.Leader()
 	if leader == "" || leader == p.self.NodeID {
@@ -393,13 +396,13 @@ func (p *Proposer) forward(ctx context.Context) {
 	}
 }
 
-// send carries one request to the leader and gives the answers out.
+// send sends one request to the leader and delivers the results.
 func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeRequest, commands []*command) {
 	cctx, cancel := context.WithTimeoutCause(p.leaderCtx.Context(), p.timeout, consensus.ErrSlowLeader)
 	var reply nodepb.ProposeReply
 	err := p.call.Call(cctx, leader, consensus.MethodPropose, q, &reply)
-	// When this end gave up, its reason (that the node stops, say) may look like
-	// a refusal of the leader's; it says nothing about what became of the request.
+	// If this side gave up, the cause (such as the node stopping) can look like a refusal by
+	// the leader, but it implies nothing about the request's outcome.
 	gaveUp := cctx.Err() != nil && !errors.Is(err, transport.ErrNotSent)
 	cancel()
 	if err == nil && len(reply.Results) != len(commands) {
@@ -424,7 +427,7 @@ func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeReq
 	if err != nil {
 		return
 	}
-	// A caller sees its own write in the local copy when its call returns.
+	// Wait, so that a caller sees its own write in the local replica when its call returns.
 	err = p.machine.Wait(ctx, reply.Revision)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -437,8 +440,8 @@ func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeReq
 	p.deliver(commands, reply.Results)
 }
 
-// definitelyNotApplied tells whether err says that nothing of the request has got or will
-// get into a log.
+// definitelyNotApplied reports whether err guarantees that no part of the request has reached
+// or will reach a log.
 func definitelyNotApplied(err error) bool {
 	if errors.Is(err, transport.ErrNotSent) {
 		return true

@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
-// What a peer sends goes into the log as it is, so its frame must be right.
+// A peer's batch goes into the log unchanged, so its framing must be valid.
 func TestPropose_MalformedProposal(t *testing.T) {
 	p := &Proposer{self: consensus.Self{NodeID: "n1", Boot: 3}, clock: clock.NewFake(1, 0), window: window{low: 1, next: 5}}
 	good := p.appendProposal(nil, []*command{{seq: 2, body: []byte{1, 2}}, {seq: 300, body: nil}})
@@ -35,13 +35,13 @@ func TestPropose_MalformedProposal(t *testing.T) {
 	if _, err := checkProposal(good, 3, me); !errors.Is(err, fsm.ErrInvalidArgument) {
 		t.Errorf("3 commands announced, 2 there: %v, want ErrInvalidArgument", err)
 	}
-	// A peer proposes in its own name only: request IDs are of a node's boot.
+	// A peer may propose only for its own node ID and boot.
 	for _, other := range []consensus.Sender{{NodeID: "n2", Boot: 3}, {NodeID: "n1", Boot: 2}, {NodeID: "n1", Boot: 4}, {}} {
 		if _, err := checkProposal(good, 2, other); !errors.Is(err, fsm.ErrPermissionDenied) {
 			t.Errorf("from %+v: %v, want ErrPermissionDenied", other, err)
 		}
 	}
-	// A field that is given twice counts as it is decoded: the last.
+	// If a field is repeated, the last value wins, as in protobuf decoding.
 	twice := append([]byte{}, good...)
 	twice = append(twice, 0x0a, 2, 'n', '2') // node_id again, inside the proposal
 	twice[1] += 4
@@ -59,8 +59,7 @@ func mustMarshal(t *testing.T, m proto.Message) []byte {
 	return b
 }
 
-// Proposals that are written by hand and put end to end are the batch that the
-// state decodes.
+// Directly encoded proposals, concatenated, decode as one batch.
 func TestPropose_Encoding(t *testing.T) {
 	p := &Proposer{self: consensus.Self{NodeID: "n1", Boot: 3}, clock: clock.NewFake(1, 0), window: window{low: 7, next: 9}}
 	body := []byte{0x52, 0} // an InitCluster without content
@@ -85,7 +84,7 @@ func TestPropose_Encoding(t *testing.T) {
 	}
 }
 
-// The low-water mark follows the answers, in whatever order they come.
+// The low-water mark follows the finished IDs, in whatever order they finish.
 func TestPropose_Window(t *testing.T) {
 	w := window{low: 1, next: 1}
 	for range 5 {

@@ -1,3 +1,6 @@
-// Package propose gets commands into the raft log: it batches them, forwards them to
-// the leader, and retries them under an ID so that each is applied at most once.
+// Package propose gets commands into the raft log: it batches them, forwards them to the
+// leader, and retries them under an ID so that each is applied at most once.
+//
+// propose.go has the queue and the request IDs. batch.go encodes, forwards and commits the
+// batches.
 package propose

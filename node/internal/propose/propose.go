@@ -16,25 +16,25 @@ import (
 )
 
 const (
-	// maxQueued and maxQueuedBytes bound the commands of this node that have no
-	// answer yet; more are refused with fsm.ErrOverloaded.
+	// maxQueued and maxQueuedBytes limit this node's commands that await a response. Further
+	// commands are refused with fsm.ErrOverloaded.
 	maxQueued      = 16 << 10
 	maxQueuedBytes = 64 << 20
-	// queueReserve is room beyond that for commands that give something back:
-	// a queue that is full must not keep what would empty it from being said.
+	// queueReserve is extra room for commands that free resources, so that a full queue does
+	// not block the commands that would relieve it.
 	queueReserve = 2 << 10
-	// requestIDLifetime is how long a command whose caller gave up unanswered keeps its
-	// request ID alive, so that a repeat is recognized.
+	// requestIDLifetime is how long the request ID of a command with an uncertain outcome
+	// stays open, so that a retry is recognized.
 	requestIDLifetime = time.Minute
-	// maxWindow bounds the request IDs from the low-water mark up, and with them
-	// the results that the replicated state remembers for this node.
+	// maxWindow limits the range of request IDs above the low-water mark, and with it the
+	// results that the replicated state remembers for this node.
 	maxWindow = 32 << 10
 )
 
-// Func is proposer.propose.
+// Func is the type of Proposer.Propose.
 type Func func(ctx context.Context, op fsm.Op, opts ...Option) (*fsm.Result, error)
 
-// Option is an extra of one Propose.
+// Option configures one call to Propose.
 type Option func(*proposeOptions)
 
 type proposeOptions struct {
@@ -43,33 +43,32 @@ type proposeOptions struct {
 	request RequestID
 }
 
-// WithIdempotency has the replicated state remember the answer under key for ten
-// minutes: a repeat through any node gets the first answer, one whose hash
-// differs is refused.
+// WithIdempotency makes the replicated state remember the result under key for ten minutes. A
+// retry through any node gets the first result, and a retry with a different hash is refused.
 func WithIdempotency(key string, hash []byte) Option {
 	return func(o *proposeOptions) { o.key, o.hash = key, hash }
 }
 
-// RequestID names a command of this node. An fsm.ErrUncertain has it as Detail.
+// RequestID identifies a command of this node. It is the Detail of an fsm.ErrUncertain.
 type RequestID struct {
 	Boot uint64 `json:"boot"`
 	Seq  uint64 `json:"seq"`
 }
 
-// WithRequest repeats a command, which must be the same, under the ID of a try
-// that ended with fsm.ErrUncertain: it is applied once at most, and answered as
-// the first time if it was. IDs are kept for a minute.
+// WithRequest retries a command under the ID of an attempt that failed with fsm.ErrUncertain.
+// The command must be the same. It is applied at most once, and if it was already applied, the
+// first result is returned. IDs are kept for a minute.
 func WithRequest(id RequestID) Option {
 	return func(o *proposeOptions) { o.request = id }
 }
 
-// Proposer brings commands into the log. Each has a request ID (boot, sequence)
-// and is sent again under it until it is answered or its caller's ctx ends, so
-// it is applied once at most whatever becomes of leaders and answers.
+// Proposer gets commands into the log. Each command has a request ID (boot, sequence) and is
+// resent under that ID until it has a result or its caller's context is done. It is therefore
+// applied at most once, even if leaders change or responses are lost.
 //
-// Where this node leads, what waits is packed into one entry of the log, one in
-// flight; elsewhere one request to the leader carries what waits, two in flight.
-// No goroutine is made per command.
+// On the leader, all waiting commands go into one log entry, with one entry in flight. On
+// other nodes they go into one request to the leader, with two requests in flight. There is no
+// goroutine per command.
 type Proposer struct {
 	self            consensus.Self
 	lead            consensus.Leadership
@@ -77,25 +76,25 @@ type Proposer struct {
 	machine         *fsm.Machine
 	clock           clock.Clock
 	log             *slog.Logger
-	timeout         time.Duration // of a request to the leader
+	timeout         time.Duration // for a request to the leader
 	leaderCtx       *consensus.LeaderContext
-	limit           int  // maxQueued, less in tests
-	ackBeforeCommit bool // answer before commit: a planted defect
+	limit           int  // maxQueued, or less in tests
+	ackBeforeCommit bool // planted bug
 	hooks           *failpoint.Hooks
-	// Granted is told of each answer, for Defects.AcquireTrusts only.
+	// Granted is called with each result, for Defects.AcquireTrusts only.
 	Granted func(op fsm.Op, sent time.Duration, r *fsm.Result)
-	wake    chan struct{} // one slot: there is something to do
+	wake    chan struct{} // capacity 1; wakes Run
 
 	mu       sync.Mutex
-	queue    []*command // waits to be sent, in order
-	open     int        // commands of this node without an answer, and their bytes
+	queue    []*command // waiting to be sent, in order
+	open     int        // number of this node's commands without a result
 	bytes    int
 	window   window
 	retained []retainedID
 	peers    peerQueue
-	forwards int           // requests to the leader under way
-	retryAt  time.Duration // after a failure: send nothing before
-	failures int           // in a row
+	forwards int           // requests to the leader in flight
+	retryAt  time.Duration // earliest next attempt after a failure
+	failures int           // consecutive
 	stopped  bool
 	wg       sync.WaitGroup
 }
@@ -107,19 +106,19 @@ const (
 	queued commandState = iota
 	inFlight
 	completed
-	abandoned // its caller has gone
+	abandoned // the caller's context is done
 )
 
-// command is one command of this node. Its fields are under the proposer's mu
-// but for the body, which never changes.
+// command is one command of this node. Proposer.mu guards its fields, except for body, which
+// is immutable.
 type command struct {
 	seq   uint64
-	body  []byte // serialized fsm.Command without its sequence
+	body  []byte // serialized fsm.Command without its sequence number
 	needs uint32 // state version
 	state commandState
-	// maybeSent: it may be in some leader's log.
+	// maybeSent means that the command may be in some leader's log.
 	maybeSent bool
-	reply     chan commandReply // one slot
+	reply     chan commandReply // capacity 1
 }
 
 type commandReply struct {
@@ -127,12 +126,13 @@ type commandReply struct {
 	err    error
 }
 
-// retainedID is a request ID kept for a repeat.
+// retainedID is a request ID that is kept open for a retry.
 type retainedID struct {
 	seq   uint64
 	until time.Duration
 }
 
+// New returns a Proposer. It sends nothing until Run is called.
 func New(cfg consensus.Config) *Proposer {
 	return &Proposer{
 		self:            cfg.Self,
@@ -151,18 +151,18 @@ func New(cfg consensus.Config) *Proposer {
 	}
 }
 
-// Propose commits op and returns its result once the local copy covers it.
+// Propose commits op and returns its result once the local replica has applied it.
 func (p *Proposer) Propose(ctx context.Context, op fsm.Op, opts ...Option) (*fsm.Result, error) {
 	var o proposeOptions
 	for _, opt := range opts {
 		opt(&o)
 	}
-	// What the replicated version does not know yet must not get into the log:
-	// members that can't apply it would halt.
+	// A command that is newer than the cluster's state version must not enter the log: members
+	// that cannot apply it would halt.
 	cmd := fsm.NewCommand(op)
 	cmd.IdempotencyKey, cmd.IdempotencyHash = o.key, o.hash
 	needs := fsm.Needs(op)
-	if needs > 1 { // an empty copy does not tell
+	if needs > 1 { // an empty replica does not know the cluster's version
 		if err := p.machine.Wait(ctx, 1); err != nil {
 			if ctx.Err() == nil {
 				return nil, fsm.Errorf(fsm.CodeNotReady, "the local replica is empty: %v", err)
@@ -205,12 +205,12 @@ func (p *Proposer) Propose(ctx context.Context, op fsm.Op, opts ...Option) (*fsm
 	}
 }
 
-// version is the newest state version that may be proposed, as far as the copy
-// tells: while it is empty, what every binary knows.
+// version returns the newest state version that may be proposed, according to the local
+// replica. For an empty replica that is 1, which every binary supports.
 func (p *Proposer) version() uint32 { return max(1, p.machine.View().Cluster().Version) }
 
-// hasEmptyResult are the commands whose success can be said before it is
-// known, for the planted defect.
+// hasEmptyResult reports whether op's result carries no data, so that Defects.AckBeforeCommit
+// can fake it.
 func hasEmptyResult(op fsm.Op) bool {
 	switch op.(type) {
 	case *fsm.Release, *fsm.CloseSession, *fsm.MarkInstance, *fsm.Transfer, *fsm.Revoke:
@@ -219,7 +219,7 @@ func hasEmptyResult(op fsm.Op) bool {
 	return false
 }
 
-// freesResources tells whether op frees something.
+// freesResources reports whether op frees a lease, a place in a wait queue or a session.
 func freesResources(op fsm.Op) bool {
 	switch op.(type) {
 	case *fsm.Release, *fsm.CancelWait, *fsm.CloseSession:
@@ -269,9 +269,9 @@ func (p *Proposer) uncertain(seq uint64, format string, args ...any) error {
 	return err
 }
 
-// abandon takes back a command whose caller's ctx has ended. Never sent means
-// surely not applied; else nobody knows, and its request ID stays open for a
-// while so that a repeat is recognized.
+// abandon withdraws a command whose caller's context is done. A command that was never sent is
+// definitely not applied. Otherwise the outcome is uncertain, and the request ID stays open
+// for a while so that a retry is recognized.
 func (p *Proposer) abandon(ctx context.Context, c *command) (*fsm.Result, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -293,17 +293,17 @@ func (p *Proposer) abandon(ctx context.Context, c *command) (*fsm.Result, error)
 	return nil, &consensus.ContextError{Err: p.uncertain(c.seq, "no response; the command may have been applied"), Cause: context.Cause(ctx)}
 }
 
-// close counts c as no longer open; p.mu is held.
+// close removes c from the count of open commands. p.mu must be held.
 func (p *Proposer) close(c *command, s commandState) {
 	p.open--
 	p.bytes -= len(c.body)
 	c.state = s
 }
 
-// complete hands a caller its reply; p.mu is held.
+// complete delivers r to the command's caller. p.mu must be held.
 func (p *Proposer) complete(c *command, r commandReply) {
 	if c.state == completed || c.state == abandoned {
-		return // its ID is held, whatever came of it
+		return // already completed, or abandoned with its ID retained
 	}
 	p.close(c, completed)
 	if errors.Is(r.err, fsm.ErrUncertain) {
@@ -314,8 +314,8 @@ func (p *Proposer) complete(c *command, r commandReply) {
 	c.reply <- r
 }
 
-// lowWater lets go of request IDs that were held long enough and returns the
-// mark: every command below it has been answered; p.mu is held.
+// lowWater releases the request IDs that have been retained long enough, and returns the
+// low-water mark: no command below it will be retried. p.mu must be held.
 func (p *Proposer) lowWater() uint64 {
 	now := p.clock.Boot()
 	for len(p.retained) > 0 && (p.retained[0].until <= now || p.window.size() > maxWindow) {
@@ -325,8 +325,8 @@ func (p *Proposer) lowWater() uint64 {
 	return p.window.low
 }
 
-// take removes commands from the queue, up to n of them and about size bytes;
-// p.mu is held.
+// take removes up to n commands, of at most size bytes in total, from the queue. p.mu must be
+// held.
 func (p *Proposer) take(n, size int) []*command {
 	var taken []*command
 	i := 0
@@ -338,7 +338,7 @@ func (p *Proposer) take(n, size int) []*command {
 		if size -= commandSize(c); size < 0 && len(taken) > 0 {
 			break
 		} else if size < 0 {
-			return nil // not even one: leave it for a fuller try
+			return nil // not even one fits; leave it for the next batch
 		}
 		c.state = inFlight
 		taken = append(taken, c)
@@ -350,8 +350,8 @@ func (p *Proposer) take(n, size int) []*command {
 	return taken
 }
 
-// requeue queues commands that were not answered, before all others. sent tells
-// that they may have got into a log; p.mu is held.
+// requeue puts commands without a result back at the front of the queue. sent means that they
+// may have reached a log. p.mu must be held.
 func (p *Proposer) requeue(commands []*command, sent bool) {
 	var again []*command
 	for _, c := range commands {
@@ -364,13 +364,13 @@ func (p *Proposer) requeue(commands []*command, sent bool) {
 	p.queue = append(again, p.queue...)
 }
 
-// backOff keeps from hammering a leader that is not there; p.mu is held.
+// backOff delays the next attempt after a failure. p.mu must be held.
 func (p *Proposer) backOff() {
 	p.retryAt = p.clock.Boot() + consensus.Backoff(p.failures)
 	p.failures++
 }
 
-// Run sends what is queued until ctx ends.
+// Run commits or forwards the queued commands until ctx is done.
 func (p *Proposer) Run(ctx context.Context) error {
 	p.wg.Go(func() { p.leaderCtx.Watch(ctx) })
 	defer p.stop()
@@ -409,7 +409,7 @@ func (p *Proposer) Run(ctx context.Context) error {
 	return nil
 }
 
-// stop answers everybody.
+// stop fails all waiting commands and proposals.
 func (p *Proposer) stop() {
 	p.rejectProposals()
 	p.mu.Lock()
@@ -431,8 +431,7 @@ func (p *Proposer) stop() {
 	p.queue = nil
 }
 
-// window is the set of request IDs in use: all of [low, next) but those that
-// are finished.
+// window is the set of request IDs in use: [low, next) without the finished ones.
 type window struct {
 	low, next uint64
 	finished  map[uint64]struct{}
@@ -443,7 +442,7 @@ func (w *window) take() uint64 {
 	return w.next - 1
 }
 
-// open tells whether the ID is in use.
+// open reports whether the ID is in use.
 func (w *window) open(seq uint64) bool {
 	_, done := w.finished[seq]
 	return seq >= w.low && seq < w.next && !done
@@ -470,7 +469,8 @@ func (w *window) finish(seq uint64) {
 
 func (w *window) size() uint64 { return w.next - w.low }
 
-// responseFailpoint is the step before the answer to a command of this node's own.
+// responseFailpoint returns the failpoint, if any, that precedes the response to a local
+// command.
 func responseFailpoint(op fsm.Op) (failpoint.Name, bool) {
 	switch op.(type) {
 	case *fsm.Acquire:

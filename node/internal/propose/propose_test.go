@@ -17,8 +17,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Concurrent commands of all nodes are applied once each, each caller sees its
-// own write in its own copy, and they share entries of the log.
+// Concurrent commands from all nodes are applied once each and share log entries. Each caller
+// sees its own write in its replica.
 func TestPropose_Concurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -36,7 +36,7 @@ func TestPropose_Concurrent(t *testing.T) {
 					defer n.Service.Runs.Claim(key, "")()
 					token := n.Must(&fsm.Acquire{Key: key, SessionId: id}).Token
 					if l, ok := n.Machine.View().Lease(key); !ok || l.Token != token {
-						t.Errorf("%s: own write of %s not in the local copy", n.ID, key)
+						t.Errorf("%s: own write of %s not in the local replica", n.ID, key)
 					}
 				})
 			}
@@ -51,9 +51,9 @@ func TestPropose_Concurrent(t *testing.T) {
 	})
 }
 
-// Leadership fails in turn before the commit, after it, by a lost answer and by
-// an answer that never comes: each command is applied exactly once, under one
-// request ID, and its caller is told the outcome.
+// Proposals fail in turn before the commit, after it, by a lost response, by a timeout and
+// before being sent. Each command is still applied exactly once, and its caller gets the
+// result.
 func TestPropose_LostLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -99,7 +99,7 @@ func TestPropose_LostLeadership(t *testing.T) {
 			r := n.Must(&fsm.Acquire{Key: key, SessionId: id})
 			l, ok := n.Machine.View().Lease(key)
 			if !ok || l.Token != r.Token {
-				t.Fatalf("round %d: told token %d, the copy has %+v", round, r.Token, l)
+				t.Fatalf("round %d: told token %d, the replica has %+v", round, r.Token, l)
 			}
 			if fault.Load() != 0 {
 				t.Fatalf("round %d: the fault %d did not happen", round, want)
@@ -117,7 +117,7 @@ func TestPropose_LostLeadership(t *testing.T) {
 	})
 }
 
-// The three outcomes at the end of a caller's context.
+// Propose distinguishes commands that were not applied, uncertain, and refused.
 func TestPropose_Outcomes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -127,7 +127,7 @@ func TestPropose_Outcomes(t *testing.T) {
 			_, err := n.Service.Proposer.Propose(fakecluster.TimeoutIn(t, time.Second), &fsm.Acquire{Key: key, SessionId: id})
 			return err
 		}
-		// Nobody leads: surely not applied.
+		// No leader: definitely not applied.
 		c.Depose(lead)
 		began := time.Now()
 		err := acquire("never-sent")
@@ -137,7 +137,7 @@ func TestPropose_Outcomes(t *testing.T) {
 		if d := time.Since(began); d != time.Second {
 			t.Errorf("took %v, want the 1s it was given", d)
 		}
-		// The leader takes it and can't commit: nobody knows.
+		// The leader accepts it but cannot commit: uncertain.
 		c.Elect(0)
 		c.SetCut(true, lead, c.Nodes[2])
 		c.SetCut(true, c.Nodes[2], lead)
@@ -152,7 +152,7 @@ func TestPropose_Outcomes(t *testing.T) {
 		if !errors.As(err, &detail) {
 			t.Fatal("no *fsm.Error")
 		}
-		// Asked again under its request ID when there is a leader: applied once.
+		// Retried under its request ID once there is a leader: applied once.
 		c.Heal(lead)
 		c.Elect(2)
 		request, ok := detail.Detail.(propose.RequestID)
@@ -186,8 +186,8 @@ func TestPropose_Outcomes(t *testing.T) {
 	})
 }
 
-// An uncertain command that was applied is answered as the first time when it is
-// asked for again, though many others came in between.
+// A retry of an uncertain command that was applied returns the first result, even after many
+// other commands.
 func TestPropose_RetryOfAppliedCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -217,7 +217,7 @@ func TestPropose_RetryOfAppliedCommand(t *testing.T) {
 		if err != nil || r.Token != l.Token {
 			t.Errorf("%v, %v; want the first answer, token %d", r, err, l.Token)
 		}
-		// After its minute the ID is let go, and nothing holds the mark down.
+		// After its lifetime the ID is released, and the low-water mark advances.
 		time.Sleep(2 * propose.RequestIDLifetime)
 		n.Must(&fsm.Release{Key: "0", Token: fakecluster.MustLease(t, n, "0").Token, SessionId: id})
 		if span, held := n.Service.Proposer.RequestIDs(); span > 1 || held != 0 {
@@ -226,7 +226,7 @@ func TestPropose_RetryOfAppliedCommand(t *testing.T) {
 	})
 }
 
-// The queue is bounded; what was refused was not sent, and it drains.
+// The queue is bounded, refuses the excess, and drains.
 func TestPropose_Overload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -254,7 +254,7 @@ func TestPropose_Overload(t *testing.T) {
 		if full.Load() < 1000 || full.Load() > 1100 {
 			t.Errorf("%d refused, want 1000 and a few for the session's own", full.Load())
 		}
-		back := make(chan error, 1) // what gives something back still gets in
+		back := make(chan error, 1) // a release is still accepted
 		go func() {
 			_, err := n.Service.Proposer.Propose(context.Background(), &fsm.Release{Key: "k", Token: 1, SessionId: id})
 			back <- err
@@ -270,7 +270,7 @@ func TestPropose_Overload(t *testing.T) {
 	})
 }
 
-// A caller that gives up while its command waits takes it back.
+// A queued command is withdrawn when its caller cancels.
 func TestPropose_Cancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -296,7 +296,7 @@ func TestPropose_Cancel(t *testing.T) {
 	})
 }
 
-// A node that stops answers everybody.
+// A node that stops fails all waiting commands.
 func TestPropose_Stop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -319,7 +319,7 @@ func TestPropose_Stop(t *testing.T) {
 	})
 }
 
-// The leader takes proposals under the name of the greeting only.
+// The leader accepts a proposal only from the node and boot that the handshake established.
 func TestPropose_RejectsForgedSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -339,7 +339,7 @@ func TestPropose_RejectsForgedSender(t *testing.T) {
 	})
 }
 
-// The planted defect tells of a release that may never be committed.
+// The AckBeforeCommit defect acknowledges a release that may never be committed.
 func TestPropose_AckBeforeCommitDefect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3, func(_ int, cfg *consensus.Config) { cfg.Defects.AckBeforeCommit = true })

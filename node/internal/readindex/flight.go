@@ -5,19 +5,20 @@ import (
 	"sync"
 )
 
-// flightGroup shares one call among all who wait when it begins. Who comes while
-// one is under way waits for the next: an answer that began before a question
-// proves nothing about it.
+// flightGroup shares one call of fn among all callers that are waiting when it begins. Unlike
+// with singleflight, a caller that arrives during a call waits for the next one: a call that
+// began before the caller arrived proves nothing to it.
 type flightGroup[T any] struct {
 	fn func() (T, error)
 
 	mu      sync.Mutex
-	next    *flight[T] // takes passengers; nil = none wait
+	next    *flight[T] // the call that new callers join; nil if none is waiting
 	running bool
-	stopped error // set by stop: nothing flies any more
+	stopped error // set by stop
 	wg      sync.WaitGroup
 }
 
+// flight is one call of fn and its result.
 type flight[T any] struct {
 	done chan struct{}
 	val  T
@@ -26,7 +27,7 @@ type flight[T any] struct {
 
 func newFlightGroup[T any](fn func() (T, error)) *flightGroup[T] { return &flightGroup[T]{fn: fn} }
 
-// do waits for a flight that begins after the call.
+// do returns the result of a call of fn that begins after do was called.
 func (f *flightGroup[T]) do(ctx context.Context) (T, error) {
 	f.mu.Lock()
 	if f.stopped != nil {
@@ -73,7 +74,7 @@ func (f *flightGroup[T]) run() {
 	}
 }
 
-// stop fails all who wait and all who come, and waits for the flight under way.
+// stop fails all waiting and future callers with err, and waits for the call in progress.
 func (f *flightGroup[T]) stop(err error) {
 	f.mu.Lock()
 	f.stopped = err

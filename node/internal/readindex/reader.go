@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// Consistency says how fresh a read must be. The zero value is Local.
+// Consistency specifies how fresh a read must be. The zero value is Local.
 type Consistency struct {
 	kind readKind
 	max  time.Duration
@@ -27,30 +27,31 @@ const (
 )
 
 var (
-	// Local reads the copy as it is, without waiting, once it has been loaded.
+	// Local reads the replica as it is, without waiting, once it has been loaded.
 	Local = Consistency{}
-	// Linearizable reads a copy that covers everything acknowledged anywhere
-	// before the call.
+	// Linearizable reads a state that includes every write acknowledged on any node before the
+	// call.
 	Linearizable = Consistency{kind: readLinearizable}
 )
 
-// Bounded reads a copy that covers everything acknowledged longer than d ago.
+// Bounded reads a state that includes every write acknowledged more than d ago.
 func Bounded(d time.Duration) Consistency { return Consistency{kind: readBounded, max: max(0, d)} }
 
-// Freshness says how old a copy may be.
+// Freshness describes how stale the result of a read may be.
 type Freshness struct {
-	// Revision is that of the copy.
+	// Revision is the revision that was read.
 	Revision uint64
-	// Age: the copy covers everything that was acknowledged longer ago than
-	// this. Negative: nothing is known, the node has not heard from a leader.
+	// Age bounds the staleness: the result includes every write acknowledged more than Age
+	// ago. It is negative if unknown, because the node has not heard from a leader.
 	Age time.Duration
 }
 
+// NotServingError returns the error for a read on a node whose state machine has halted.
 func NotServingError(cause error) error {
 	return fsm.Errorf(fsm.CodeNotReady, "this node no longer serves reads: %v", cause)
 }
 
-// Reader waits until the local copy is as fresh as asked.
+// Reader serves reads from the local replica, waiting until it is as fresh as requested.
 type Reader struct {
 	self      string
 	lead      consensus.Leadership
@@ -64,16 +65,17 @@ type Reader struct {
 
 	mu      sync.Mutex
 	known   bool
-	fresh   time.Duration // the copy covers all that was acknowledged before
-	pending []coverage    // by revision: covers once the copy has it
+	fresh   time.Duration // the replica includes every write acknowledged before this instant
+	pending []coverage    // revisions that the replica has yet to reach, in order
 }
 
-// coverage: a copy of the revision covers all acknowledged before the instant.
+// coverage records a revision that includes every write acknowledged before a given instant.
 type coverage struct {
 	at       time.Duration
 	revision uint64
 }
 
+// NewReader returns a Reader that uses verifier when this node leads.
 func NewReader(cfg consensus.Config, verifier *LeaderVerifier) *Reader {
 	rd := &Reader{
 		self:      cfg.Self.NodeID,
@@ -89,14 +91,14 @@ func NewReader(cfg consensus.Config, verifier *LeaderVerifier) *Reader {
 	return rd
 }
 
-// Run ends, with ctx, whatever is under way.
+// Run waits until ctx is done, then fails the reads that wait for the leader.
 func (r *Reader) Run(ctx context.Context) error {
 	r.leaderCtx.Watch(ctx)
 	r.index.stop(fsm.Errorf(fsm.CodeClosing, "the node has stopped"))
 	return nil
 }
 
-// Read returns the copy once it is as fresh as c says.
+// Read returns a view of the replica once it is as fresh as c requires.
 func (r *Reader) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness, error) {
 	if err := r.machine.Halted(); err != nil {
 		return nil, Freshness{}, NotServingError(err)
@@ -137,7 +139,7 @@ func (r *Reader) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness,
 	}
 }
 
-// fetchIndex is one question to the leader for all reads that wait.
+// fetchIndex gets the read index from the leader, once for all waiting reads.
 func (r *Reader) fetchIndex() (uint64, error) {
 	ctx, cancel := context.WithTimeoutCause(r.leaderCtx.Context(), r.Timeout, consensus.ErrSlowLeader)
 	defer cancel()
@@ -155,7 +157,7 @@ func (r *Reader) fetchIndex() (uint64, error) {
 	}
 }
 
-// Handle answers a peer where this node leads.
+// Handle returns the read index to a peer. It fails unless this node leads.
 func (r *Reader) Handle(ctx context.Context, _ *nodepb.ReadIndexRequest) (*nodepb.ReadIndexReply, error) {
 	revision, err := r.verifiedIndex(ctx)
 	if err != nil {
@@ -164,9 +166,9 @@ func (r *Reader) Handle(ctx context.Context, _ *nodepb.ReadIndexRequest) (*nodep
 	return &nodepb.ReadIndexReply{Revision: revision}, nil
 }
 
-// verifiedIndex is the committed revision at the arrival of the question, once it is
-// verifiedIndex that this node led then. Its applied revision would not do: a follower
-// may have applied more, and shown it to a reader.
+// verifiedIndex returns the revision that was committed when the request arrived, once a
+// quorum has confirmed that this node was the leader then. The applied revision is not enough:
+// a follower may have applied more and shown it to a reader.
 func (r *Reader) verifiedIndex(ctx context.Context) (uint64, error) {
 	if err := r.machine.Halted(); err != nil {
 		return 0, NotServingError(err)
@@ -182,8 +184,7 @@ func (r *Reader) verifiedIndex(ctx context.Context) (uint64, error) {
 	return revision, r.verifier.Verify(ctx, term)
 }
 
-// Covers notes that a copy of the revision has everything that was acknowledged
-// before the instant.
+// Covers records that revision includes every write acknowledged before the instant at.
 func (r *Reader) Covers(at time.Duration, revision uint64) {
 	have := r.machine.View().Revision()
 	r.mu.Lock()
@@ -192,7 +193,7 @@ func (r *Reader) Covers(at time.Duration, revision uint64) {
 		r.freshen(at)
 		return
 	}
-	// Keep the one that will count first and the newest.
+	// Keep the one that the replica will reach first, and the newest.
 	if len(r.pending) == 2 {
 		r.pending = r.pending[:1]
 	}
@@ -205,7 +206,7 @@ func (r *Reader) freshen(at time.Duration) {
 	}
 }
 
-// Age tells how old v may be, negative when nothing is known.
+// Age returns how stale v may be, or a negative value if that is unknown.
 func (r *Reader) Age(v *fsm.View) time.Duration {
 	now := r.clock.Boot()
 	r.mu.Lock()

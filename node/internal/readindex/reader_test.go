@@ -15,8 +15,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// A linearizable read sees everything that was acknowledged anywhere before it,
-// on a follower whose copy lags too: it waits.
+// A linearizable read sees every write acknowledged before it. On a lagging follower, it
+// waits.
 func TestRead_Linearizable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -29,10 +29,10 @@ func TestRead_Linearizable(t *testing.T) {
 		if v, fresh, err := n.Service.Reader.Read(t.Context(), readindex.Local); err != nil || fresh.Revision != v.Revision() {
 			t.Errorf("local: %+v, %v", fresh, err)
 		} else if _, ok := v.Lease("k"); ok {
-			t.Error("the lagging copy has the write already: the test shows nothing")
+			t.Error("the lagging replica has the write already: the test shows nothing")
 		}
 		if _, _, err := n.Service.Reader.Read(fakecluster.TimeoutIn(t, time.Second), readindex.Linearizable); !errors.Is(err, fsm.ErrNoQuorum) {
-			t.Errorf("a copy that does not catch up: %v, want ErrNoQuorum at the deadline", err)
+			t.Errorf("a replica that does not catch up: %v, want ErrNoQuorum at the deadline", err)
 		}
 		go func() { time.Sleep(time.Second); n.SetLag(false) }()
 		v, fresh, err := n.Service.Reader.Read(fakecluster.TimeoutIn(t, 5*time.Second), readindex.Linearizable)
@@ -48,7 +48,7 @@ func TestRead_Linearizable(t *testing.T) {
 	})
 }
 
-// A former leader that has not heard of the next answers no linearizable read.
+// A deposed leader that does not know it was replaced serves no linearizable read.
 func TestRead_DeposedLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -72,8 +72,8 @@ func TestRead_DeposedLeader(t *testing.T) {
 	})
 }
 
-// A bounded read asks the leader only when the copy may be too old; keep-alives
-// keep it fresh.
+// A bounded read calls the leader only if the replica may be too stale. Keep-alives keep it
+// fresh.
 func TestRead_Bounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -90,7 +90,7 @@ func TestRead_Bounded(t *testing.T) {
 		}
 		c.Mu.Unlock()
 		if _, fresh, err := n.Service.Reader.Read(t.Context(), readindex.Bounded(time.Second)); err != nil || fresh.Age > time.Second || asked.Load() != 0 {
-			t.Errorf("bounded by 1s: %+v, %v, asked %d times; want the copy as it is", fresh, err, asked.Load())
+			t.Errorf("bounded by 1s: %+v, %v, asked %d times; want the replica as it is", fresh, err, asked.Load())
 		}
 		if _, fresh, err := n.Service.Reader.Read(t.Context(), readindex.Bounded(100*time.Millisecond)); err != nil || fresh.Age > 100*time.Millisecond || asked.Load() != 1 {
 			t.Errorf("bounded by 100ms: %+v, %v, asked %d times; want one question", fresh, err, asked.Load())
@@ -106,7 +106,7 @@ func TestRead_Bounded(t *testing.T) {
 	})
 }
 
-// All reads that wait share one question.
+// All waiting reads share one request to the leader.
 func TestRead_Shared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)

@@ -13,46 +13,44 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// LeaderVerifier proves leadership. A proof is a round that BEGAN after the question
-// arrived: every other voter is asked for its current term, and a majority of
-// the voters, this node included, must still be at the leader's. A voter raises
-// its term before it votes, so such a majority means that no newer leader
-// existed when the round began.
+// LeaderVerifier proves that this node is the leader. The proof is a round that began after
+// the request arrived: every other voter is asked for its current term, and a majority of the
+// voters, counting this node, must still be in the leader's term. A voter raises its term
+// before it votes, so such a majority means that no newer leader existed when the round began.
 //
-// raft.VerifyLeader is no such proof: it counts answers to heartbeats that were
-// under way before the question, so a leader that was stopped and replaced, and
-// then goes on, is told that it leads. An answer that old must not count here,
-// nor may one be counted for two rounds.
+// raft.VerifyLeader is no such proof. It counts responses to heartbeats that were in flight
+// before the call, so it succeeds on a leader that was paused, replaced and then resumed. Here
+// a response counts only for the round that requested it.
 //
-// All who wait when a round begins share it; who comes while one is under way
-// waits for the next.
+// All callers that are waiting when a round begins share it. A caller that arrives during a
+// round waits for the next.
 type LeaderVerifier struct {
 	self       string
 	lead       consensus.Leadership
 	call       consensus.Caller
 	clock      clock.Clock
 	timeout    time.Duration
-	raftVerify func() error // instead of the round: a planted defect
+	raftVerify func() error // replaces the round, for Defects.VerifyLeaderProof
 
 	rounds *flightGroup[uint64]
 
 	mu     sync.Mutex
-	ctx    context.Context // of run
+	ctx    context.Context // Run's context
 	probes map[string]*voterProbe
 	wg     sync.WaitGroup
 }
 
-// voterProbe asks one voter, for one round at a time. One that hangs misses rounds
-// and costs nothing else.
+// voterProbe queries one voter, for one round at a time. A voter that hangs misses rounds but
+// delays nothing else.
 type voterProbe struct {
-	next *round // that it shall ask for next; nil = idle is enough
+	next *round // the round to query for next, or nil
 	busy bool
 }
 
-// round is one question to all voters.
+// round is one query of all voters.
 type round struct {
 	term      uint64
-	responses chan termResponse // one slot per voter
+	responses chan termResponse // buffered for every voter
 }
 
 type termResponse struct {
@@ -61,6 +59,7 @@ type termResponse struct {
 	err   error
 }
 
+// NewLeaderVerifier returns a LeaderVerifier. The caller must call Run.
 func NewLeaderVerifier(cfg consensus.Config) *LeaderVerifier {
 	v := &LeaderVerifier{
 		self:    cfg.Self.NodeID,
@@ -78,7 +77,7 @@ func NewLeaderVerifier(cfg consensus.Config) *LeaderVerifier {
 	return v
 }
 
-// Run ends, with ctx, whatever is under way.
+// Run waits until ctx is done, then stops the round and the probes in progress.
 func (v *LeaderVerifier) Run(ctx context.Context) error {
 	v.mu.Lock()
 	v.ctx = ctx
@@ -89,7 +88,7 @@ func (v *LeaderVerifier) Run(ctx context.Context) error {
 	return nil
 }
 
-// Handle tells a leader the term of this node.
+// Handle returns this node's term to a leader.
 func (v *LeaderVerifier) Handle(context.Context, *nodepb.TermRequest) (*nodepb.TermReply, error) {
 	term := v.lead.Term()
 	if term == 0 {
@@ -98,22 +97,22 @@ func (v *LeaderVerifier) Handle(context.Context, *nodepb.TermRequest) (*nodepb.T
 	return &nodepb.TermReply{Term: term}, nil
 }
 
-// Verify returns once it is certain that this node led in the term at some
-// moment after the call. It fails with fsm.ErrNotReady where the node does not
-// lead (any more) and with fsm.ErrNoQuorum where no majority answered in time.
+// Verify returns nil once it is certain that this node was the leader in term at some moment
+// after the call. It fails with fsm.ErrNotReady if the node is not that leader, and with
+// fsm.ErrNoQuorum if no majority responds in time.
 func (v *LeaderVerifier) Verify(ctx context.Context, term uint64) error {
 	verified, err := v.rounds.do(ctx)
 	switch {
 	case err != nil:
 		return err
 	case verified != term:
-		// What was promised in one term is not proved by another.
+		// Leadership in another term does not back a deadline or read index from this one.
 		return consensus.NotLeaderError()
 	}
 	return nil
 }
 
-// runRound is one round.
+// runRound runs one round and returns the term that it verified.
 func (v *LeaderVerifier) runRound() (uint64, error) {
 	term, ok := v.lead.Serving()
 	if !ok {
@@ -136,14 +135,14 @@ func (v *LeaderVerifier) runRound() (uint64, error) {
 			return 0, err
 		}
 	}
-	// The answers are worth nothing if this node has moved on meanwhile.
+	// The responses prove nothing if this node has left the term meanwhile.
 	if now, ok := v.lead.Serving(); !ok || now != term || v.lead.Term() != term {
 		return 0, consensus.NotLeaderError()
 	}
 	return term, nil
 }
 
-// collectTerms waits until need of the other voters have answered with the term.
+// collectTerms waits until need of the other voters have responded with term.
 func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, changed <-chan struct{}) error {
 	q := &round{term: term, responses: make(chan termResponse, len(voters))}
 	left := 0
@@ -190,7 +189,7 @@ func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, ch
 	}
 }
 
-// dispatch has the voter asked for q, now or once its asker is free; r.mu is held.
+// dispatch queries the voter for q, now or once its probe is free. v.mu must be held.
 func (v *LeaderVerifier) dispatch(ctx context.Context, voter string, q *round) {
 	probe := v.probes[voter]
 	if probe == nil {
@@ -205,7 +204,7 @@ func (v *LeaderVerifier) dispatch(ctx context.Context, voter string, q *round) {
 	v.wg.Go(func() { v.probeVoter(ctx, voter, probe) })
 }
 
-// probeVoter asks on while newer rounds come in.
+// probeVoter queries the voter for as long as new rounds arrive.
 func (v *LeaderVerifier) probeVoter(ctx context.Context, voter string, probe *voterProbe) {
 	for {
 		v.mu.Lock()

@@ -19,7 +19,7 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// fakeVoters answers Term as the test says, voter by voter.
+// fakeVoters responds to term requests through the test's function.
 type fakeVoters struct {
 	*fakecluster.Node
 	mu    sync.Mutex
@@ -46,7 +46,8 @@ func (f *fakeVoters) count(voter string) int {
 	return f.asked[voter]
 }
 
-// newRoundBench is a leader n0 of term 1 among n voters, asked through ask.
+// newVerifierFixture returns a verifier for n0, the leader of term 1 among n voters that
+// respond through ask.
 func newVerifierFixture(t *testing.T, n int, ask func(ctx context.Context, voter string, nth int) (uint64, error)) (*readindex.LeaderVerifier, *fakecluster.Cluster, *fakeVoters) {
 	c := &fakecluster.Cluster{T: t, Cuts: map[[2]string]bool{}}
 	for i := range n {
@@ -66,12 +67,12 @@ func agreed(context.Context, string, int) (uint64, error) { return 1, nil }
 
 func hang(ctx context.Context) (uint64, error) { <-ctx.Done(); return 0, context.Cause(ctx) }
 
-// One voter needs nobody.
+// A single voter makes no calls.
 func TestLeaderVerifier_SingleVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		verifier, _, v := newVerifierFixture(t, 1, agreed)
 		if err := verifier.Verify(t.Context(), 1); err != nil {
-			t.Errorf("prove: %v", err)
+			t.Errorf("Verify: %v", err)
 		}
 		if n := v.count("n0"); n != 0 {
 			t.Errorf("the only voter asked itself over the network %d times", n)
@@ -79,7 +80,7 @@ func TestLeaderVerifier_SingleVoter(t *testing.T) {
 	})
 }
 
-// A voter that hangs costs nothing while a majority answers.
+// A hung voter causes no delay while a majority responds.
 func TestLeaderVerifier_HungVoterCostsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		verifier, _, v := newVerifierFixture(t, 3, func(ctx context.Context, voter string, _ int) (uint64, error) {
@@ -103,7 +104,7 @@ func TestLeaderVerifier_HungVoterCostsNothing(t *testing.T) {
 	})
 }
 
-// Without a majority the round ends by its own limit.
+// Without a majority, the round times out.
 func TestLeaderVerifier_NoMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		verifier, _, _ := newVerifierFixture(t, 5, func(ctx context.Context, voter string, _ int) (uint64, error) {
@@ -114,7 +115,7 @@ func TestLeaderVerifier_NoMajority(t *testing.T) {
 		})
 		began := time.Now()
 		if err := verifier.Verify(t.Context(), 1); !errors.Is(err, fsm.ErrNoQuorum) {
-			t.Errorf("prove: %v, want ErrNoQuorum", err)
+			t.Errorf("Verify: %v, want ErrNoQuorum", err)
 		}
 		if d := time.Since(began); d != 300*time.Millisecond {
 			t.Errorf("took %v, want the raft timeout, 300ms", d)
@@ -122,7 +123,7 @@ func TestLeaderVerifier_NoMajority(t *testing.T) {
 	})
 }
 
-// A higher term anywhere ends it at once, though others hang.
+// One higher term fails the round at once, even if other voters hang.
 func TestLeaderVerifier_HigherTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		verifier, _, _ := newVerifierFixture(t, 5, func(ctx context.Context, voter string, _ int) (uint64, error) {
@@ -133,7 +134,7 @@ func TestLeaderVerifier_HigherTerm(t *testing.T) {
 		})
 		began := time.Now()
 		if err := verifier.Verify(t.Context(), 1); !errors.Is(err, fsm.ErrNotReady) {
-			t.Errorf("prove: %v, want ErrNotReady", err)
+			t.Errorf("Verify: %v, want ErrNotReady", err)
 		}
 		if d := time.Since(began); d != 0 {
 			t.Errorf("took %v, want no time", d)
@@ -141,20 +142,18 @@ func TestLeaderVerifier_HigherTerm(t *testing.T) {
 	})
 }
 
-// Voters that are still at an older term have not heard of this leader: they are
-// no witnesses.
+// Voters that are still in an older term do not count toward the majority.
 func TestLeaderVerifier_OlderTermDoesNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		verifier, _, _ := newVerifierFixture(t, 3, func(context.Context, string, int) (uint64, error) { return 0, nil })
 		if err := verifier.Verify(t.Context(), 1); !errors.Is(err, fsm.ErrNoQuorum) {
-			t.Errorf("prove: %v, want ErrNoQuorum", err)
+			t.Errorf("Verify: %v, want ErrNoQuorum", err)
 		}
 	})
 }
 
-// An answer that was asked for in an earlier round proves nothing for a later
-// one, though it comes in while that is under way. (This is where
-// raft.VerifyLeader goes wrong.)
+// A response to an earlier round does not count for a later one, even if it arrives during it.
+// raft.VerifyLeader gets this wrong.
 func TestLeaderVerifier_OldResponsesDoNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
@@ -163,7 +162,7 @@ func TestLeaderVerifier_OldResponsesDoNotCount(t *testing.T) {
 			case voter == "n1" && nth == 1:
 				return 1, nil // the first round's majority
 			case voter == "n2" && nth == 1:
-				<-release // asked in the first round, answers in the second
+				<-release // asked in the first round, responds in the second
 				return 1, nil
 			}
 			return hang(ctx)
@@ -182,7 +181,7 @@ func TestLeaderVerifier_OldResponsesDoNotCount(t *testing.T) {
 	})
 }
 
-// Who arrives during a round waits for the next; all who wait share it.
+// Callers that arrive during a round wait for the next one and share it.
 func TestLeaderVerifier_ArrivalDuringARound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		verifier, _, v := newVerifierFixture(t, 3, func(ctx context.Context, _ string, _ int) (uint64, error) {
@@ -220,7 +219,7 @@ func TestLeaderVerifier_ArrivalDuringARound(t *testing.T) {
 	})
 }
 
-// A node that stops leading while it asks has no proof, whatever it hears.
+// A node that loses leadership during a round fails it, whatever the responses.
 func TestLeaderVerifier_DeposedMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c *fakecluster.Cluster
@@ -233,22 +232,22 @@ func TestLeaderVerifier_DeposedMeanwhile(t *testing.T) {
 		synctest.Wait()
 		c.Depose(c.Nodes[0])
 		if err := <-got; !errors.Is(err, fsm.ErrNotReady) {
-			t.Errorf("prove: %v, want ErrNotReady", err)
+			t.Errorf("Verify: %v, want ErrNotReady", err)
 		}
 	})
 }
 
-// What was promised in one term is not proved by the next.
+// Leadership in one term does not verify another.
 func TestLeaderVerifier_OtherTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		verifier, _, _ := newVerifierFixture(t, 1, agreed)
 		if err := verifier.Verify(t.Context(), 7); !errors.Is(err, fsm.ErrNotReady) {
-			t.Errorf("prove of term 7 in term 1: %v, want ErrNotReady", err)
+			t.Errorf("Verify of term 7 in term 1: %v, want ErrNotReady", err)
 		}
 	})
 }
 
-// The planted defect asks raft.VerifyLeader and nobody else.
+// With the VerifyLeaderProof defect, only raft.VerifyLeader is consulted.
 func TestLeaderVerifier_VerifyLeaderDefect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &fakecluster.Cluster{T: t, Cuts: map[[2]string]bool{}}
@@ -266,8 +265,7 @@ func TestLeaderVerifier_VerifyLeaderDefect(t *testing.T) {
 	})
 }
 
-// The same where the last answer and the end of the reign come at one instant:
-// the answers are looked at last.
+// The round also fails if leadership is lost at the same instant as the last response arrives.
 func TestLeaderVerifier_DeposedWithLastResponse(t *testing.T) {
 	for range 50 {
 		synctest.Test(t, func(t *testing.T) {
@@ -277,7 +275,7 @@ func TestLeaderVerifier_DeposedWithLastResponse(t *testing.T) {
 				return 1, nil
 			})
 			if err := verifier.Verify(t.Context(), 1); !errors.Is(err, fsm.ErrNotReady) {
-				t.Errorf("prove: %v, want ErrNotReady", err)
+				t.Errorf("Verify: %v, want ErrNotReady", err)
 			}
 		})
 	}

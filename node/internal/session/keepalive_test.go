@@ -15,8 +15,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// A client's keep-alive goes with the node's own, waits for the local copy, and
-// lists the leases; those of a session that is gone are refused.
+// A client's keep-alive waits for the local replica and lists the session's leases. It fails
+// once the session is gone.
 func TestKeepAlive_Client(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -34,11 +34,11 @@ func TestKeepAlive_Client(t *testing.T) {
 				t.Fatalf("answer %+v", a)
 			}
 		}
-		// Revoked while this copy lags: the answer waits for the copy.
+		// After a revoke, the response waits for the lagging replica.
 		n.SetLag(true)
 		c.Nodes[0].Must(&fsm.Revoke{Key: "k", Token: token})
 		if _, err := n.Service.KeepAlives.Send(fakecluster.TimeoutIn(t, time.Second), "client"); !errors.Is(err, fsm.ErrNoQuorum) {
-			t.Errorf("answer of a copy that has not seen the revoke: %v, want none", err)
+			t.Errorf("answer of a replica that has not seen the revoke: %v, want none", err)
 		}
 		n.SetLag(false)
 		a, err := n.Service.KeepAlives.Send(fakecluster.TimeoutIn(t, time.Second), "client")

@@ -36,14 +36,14 @@ type lessor struct {
 	wake    chan struct{} // capacity 1; the queue has an earlier deadline
 
 	mu         sync.Mutex
-	term       uint64 // the term being served, or 0
+	term       uint64        // the term being served, or 0
 	paused     time.Duration // total pause time in this term
 	lastCheck  time.Duration // boot time of the last clock check
 	sessions   map[string]*deadline
 	timers     map[timerName]*deadline
 	queue      deadlines
 	former     map[string]*deadline // session deadlines of the previous term, only if keepFormer
-	keepFormer bool // Defects.OldDeadlines
+	keepFormer bool                 // Defects.OldDeadlines
 }
 
 // timerKind is the kind of thing that a timer expires.
@@ -76,7 +76,7 @@ type deadline struct {
 	// session is requeued once per TTL rather than once per renewal.
 	queued time.Duration
 	ttl    time.Duration // sessions only
-	owner  string // sessions only; for logs
+	owner  string        // sessions only; for logs
 	// proposed means that the expiry is decided. The session is not renewed again in this
 	// term, whatever the outcome of the proposal.
 	proposed bool
@@ -114,8 +114,8 @@ type renewalStatus uint8
 
 const (
 	renewed  renewalStatus = iota // the deadline was extended
-	expiring // the expiry is decided; no more renewals in this term
-	unknown // the replica has no such session
+	expiring                      // the expiry is decided; no more renewals in this term
+	unknown                       // the replica has no such session
 )
 
 // renew extends the sessions' deadlines to arrived + TTL; it never shortens one. The caller

@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
-// lessorBench is a lessor over a real state, whose proposals the test may fail.
+// lessorFixture is a lessor on a real state machine. The test can make its proposals fail.
 type lessorFixture struct {
 	t        *testing.T
 	l        *lessor
@@ -24,8 +24,8 @@ type lessorFixture struct {
 	machine  *fsm.Machine
 	mu       sync.Mutex
 	index    uint64
-	term     uint64 // entries are applied in
-	fail     error  // of the next proposals
+	term     uint64 // the term of applied entries
+	fail     error  // returned for proposals, if set
 	tried    int
 	proposed []fsm.Op
 	cancel   context.CancelFunc
@@ -41,7 +41,7 @@ func newLessorFixture(t *testing.T) *lessorFixture {
 	return b
 }
 
-// apply applies one command at once, in an entry of its own.
+// apply applies the commands at once, in one entry.
 func (b *lessorFixture) apply(ops ...fsm.Op) []*fsm.Result {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -78,14 +78,14 @@ func (b *lessorFixture) setFail(err error) { b.mu.Lock(); b.fail = err; b.mu.Unl
 func (b *lessorFixture) entries() uint64 { b.mu.Lock(); defer b.mu.Unlock(); return b.index }
 func (b *lessorFixture) tries() int      { b.mu.Lock(); defer b.mu.Unlock(); return b.tried }
 
-// sizes are those of the lessor's memory.
+// sizes returns the number of sessions and of heap entries in the lessor.
 func (b *lessorFixture) sizes() (sessions, places int) {
 	b.l.mu.Lock()
 	defer b.l.mu.Unlock()
 	return len(b.l.sessions), len(b.l.queue)
 }
 
-// elect starts a reign.
+// elect starts to serve term.
 func (b *lessorFixture) elect(term uint64) {
 	b.depose()
 	b.mu.Lock()
@@ -129,7 +129,7 @@ func (b *lessorFixture) renew(term uint64, id string) renewalStatus {
 
 func (b *lessorFixture) live(id string) bool { _, ok := b.machine.View().Session(id); return ok }
 
-// lives tells how long from now on a session is there; at most max.
+// lives returns how long the session continues to exist, up to max.
 func (b *lessorFixture) lives(id string, max time.Duration) time.Duration {
 	began := time.Now()
 	for b.live(id) && time.Since(began) < max {
@@ -154,14 +154,14 @@ func TestLessor_Expiry(t *testing.T) {
 		if got := b.lives("s", time.Minute); !near(got, 6*time.Second) {
 			t.Errorf("lived %v after its last renewal, want 6s", got)
 		}
-		synctest.Wait() // the lessor has heard of it
+		synctest.Wait() // let the lessor process the result
 		if got := b.renew(1, "s"); got != unknown {
 			t.Errorf("renewal of a session that is gone: %v, want unknown", got)
 		}
 	})
 }
 
-// A keep-alive never takes time away, in whatever order they are handled.
+// A keep-alive never shortens a deadline, even if handled out of order.
 func TestLessor_RenewalNeverMovesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newLessorFixture(t)
@@ -178,8 +178,8 @@ func TestLessor_RenewalNeverMovesBack(t *testing.T) {
 	})
 }
 
-// A new leader does not know what the former has confirmed: every session has a
-// full TTL from its barrier on.
+// A new leader does not know what the previous one confirmed, so every session gets a full
+// TTL.
 func TestLessor_NewTermGivesFreshTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newLessorFixture(t)
@@ -196,8 +196,8 @@ func TestLessor_NewTermGivesFreshTTL(t *testing.T) {
 	})
 }
 
-// Once an expiry is proposed this leader renews the session no more, whatever
-// comes of the proposal: it may still be committed.
+// Once an expiry is proposed, this leader no longer renews the session, even if the proposal
+// fails: it may still be committed.
 func TestLessor_NoRenewalWhileExpiring(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newLessorFixture(t)
@@ -224,8 +224,7 @@ func TestLessor_NoRenewalWhileExpiring(t *testing.T) {
 	})
 }
 
-// A decision that is left over from an earlier reign does not hit a session that
-// a leader in between has renewed.
+// An expiry left over from an earlier term does not end a session that was renewed since.
 func TestLessor_DecisionOfAnEarlierTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newLessorFixture(t)
@@ -249,8 +248,8 @@ func TestLessor_DecisionOfAnEarlierTerm(t *testing.T) {
 	})
 }
 
-// A leader that was stopped gives everybody that time back before it expires
-// anybody; stopped by a pause (nothing rings) or a suspend (the clock jumps).
+// A leader that was paused (no timer fires) or suspended (the clock jumps) extends all
+// deadlines by that time before it expires anything.
 func TestLessor_PauseGivesTimeBack(t *testing.T) {
 	for name, stop := range map[string]func(c *clock.Fake){
 		"pause":   func(c *clock.Fake) { c.Freeze(); time.Sleep(10 * time.Second); c.Thaw() },
@@ -323,7 +322,7 @@ func TestLessor_Revoke(t *testing.T) {
 	})
 }
 
-// Lock delays and marks run out by the leader's clock, in full in a new term.
+// Lock delays and marks expire on the leader's clock, and restart in full in a new term.
 func TestLessor_BarsAndMarks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newLessorFixture(t)
@@ -360,8 +359,8 @@ func TestLessor_BarsAndMarks(t *testing.T) {
 	})
 }
 
-// Ten thousand sessions that end together are ended in a few entries, and those
-// that are renewed cost no place in the queue.
+// Ten thousand sessions that expire together need few entries, and renewals add no heap
+// entries.
 func TestLessor_ManySessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newLessorFixture(t)

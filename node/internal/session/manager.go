@@ -43,15 +43,15 @@ type Manager struct {
 	marks         ownMarks      // owned by run
 
 	mu       sync.Mutex
-	current  *heldSession // the session for new work, or nil
+	current  *heldSession            // the session for new work, or nil
 	sessions map[string]*heldSession // current, and earlier ones that have not finished
-	changed  chan struct{} // closed and replaced by broadcast
+	changed  chan struct{}           // closed and replaced by broadcast
 
 	leaving context.Context // done once no further session may be opened
 	// Leave stops the manager from opening sessions. The current one is closed once no run is
 	// outstanding.
-	Leave   context.CancelCauseFunc
-	closed  chan struct{} // closed when the last session is closed
+	Leave  context.CancelCauseFunc
+	closed chan struct{} // closed when the last session is closed
 }
 
 // heldSession is one session of this node. Manager.mu guards its fields.
@@ -62,7 +62,7 @@ type heldSession struct {
 	over         chan struct{} // closed when work is forced to stop
 	endingClosed bool
 	overClosed   bool
-	refused      bool // the leader does not know the session
+	refused      bool          // the leader does not know the session
 	requested    time.Duration // a keep-alive must be sent at or after this instant
 }
 
@@ -154,8 +154,9 @@ func (m *Manager) endings(id string) (ending, over <-chan struct{}) {
 
 // Ending returns a channel that is closed when the session's work must begin to stop.
 func (m *Manager) Ending(id string) <-chan struct{} { c, _ := m.endings(id); return c }
+
 // Ended returns a channel that is closed when the session's work must be forced to stop.
-func (m *Manager) Ended(id string) <-chan struct{}  { _, c := m.endings(id); return c }
+func (m *Manager) Ended(id string) <-chan struct{} { _, c := m.endings(id); return c }
 
 // Trusted returns the time until the session is ending, or 0 if it is not valid. It checks the
 // clocks first, so that even the first caller after a host suspend gets 0 until the next
@@ -444,7 +445,7 @@ type maintainState struct {
 	last       time.Duration // when the newest keep-alive was started
 	next       time.Duration // when the next is due; 0 means now
 	retry      time.Duration // earliest time for a requested keep-alive
-	tries      int // consecutive failures
+	tries      int           // consecutive failures
 	covering   bool
 	closing    bool
 	closeAfter time.Duration

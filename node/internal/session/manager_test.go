@@ -17,8 +17,7 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// A session that is renewed lives on, on every node, with clocks that disagree
-// about the hour.
+// A renewed session stays open on every node, even if the clocks differ by hours.
 func TestSession_StaysOpenWhileRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -42,8 +41,8 @@ func TestSession_StaysOpenWhileRenewed(t *testing.T) {
 	})
 }
 
-// A holder that is cut off is told at T-M-S after its last confirmed keep-alive,
-// made to stop at T-M, and its lease passes on at T or later.
+// A partitioned holder is signalled to stop T-M-S after its last confirmed keep-alive and
+// forced to stop at T-M. Its lease is granted elsewhere at T or later.
 func TestSession_CutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -101,7 +100,7 @@ func TestSession_ElectionCostsNothing(t *testing.T) {
 	})
 }
 
-// Lost requests and lost answers cost trust only by their number.
+// A session stays valid while two of three keep-alives or their responses are lost.
 func TestSession_LostReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -121,7 +120,7 @@ func TestSession_LostReplies(t *testing.T) {
 			}
 		}
 		c.Mu.Lock()
-		c.Before, c.After = lose(0), lose(1) // in turn: request lost, answer lost, neither
+		c.Before, c.After = lose(0), lose(1) // in turn: request lost, response lost, neither
 		c.Mu.Unlock()
 		for range 300 {
 			time.Sleep(time.Second)
@@ -132,9 +131,8 @@ func TestSession_LostReplies(t *testing.T) {
 	})
 }
 
-// An answer that overtakes the log does not prolong a lease that the log has
-// revoked: it counts only once the local copy has applied what it covers. A copy
-// that lags costs nothing while nothing changed.
+// A response that overtakes the log does not extend a revoked lease: it counts only once the
+// local replica covers it. A lagging replica is harmless while nothing changes.
 func TestSession_RevokeOvertaking(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -149,7 +147,7 @@ func TestSession_RevokeOvertaking(t *testing.T) {
 		n.SetLag(true)
 		time.Sleep(time.Minute) // nothing of this session changes
 		if left := n.Service.Manager.Trusted(id); left < 2*time.Second {
-			t.Fatalf("trusted for %v, want the full trust: a lagging copy costs nothing while nothing changed", left)
+			t.Fatalf("trusted for %v, want the full trust: a lagging replica costs nothing while nothing changed", left)
 		}
 		revoked := time.Now()
 		c.Nodes[0].Must(&fsm.Revoke{Key: "k", Token: token})
@@ -171,7 +169,7 @@ func TestSession_RevokeOvertaking(t *testing.T) {
 	})
 }
 
-// A copy that catches up counts the answers that waited for it.
+// When the replica catches up, the responses that waited for it count.
 func TestSession_LaggingReplicaCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -188,13 +186,13 @@ func TestSession_LaggingReplicaCatchesUp(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 		}
 		if syncutil.IsClosed(n.Service.Manager.Ending(id)) {
-			t.Error("lost though the copy never lagged for longer than 2s")
+			t.Error("lost though the replica never lagged for longer than 2s")
 		}
 	})
 }
 
-// With clocks whose rates differ by 5 % the holder is out before the lease
-// passes on, whichever of them is fast.
+// With clock rates 5% apart, in either direction, the holder stops before the lease is granted
+// elsewhere.
 func TestSession_ClockRates(t *testing.T) {
 	for name, rates := range map[string][3]float64{
 		"holder slow, leader fast": {1.025, 0.975, 1},
@@ -235,8 +233,8 @@ func TestSession_ClockRates(t *testing.T) {
 	}
 }
 
-// After a suspend nothing is trusted until the next confirmed keep-alive; a
-// suspend past the TTL ends the session before anybody is told yes.
+// After a suspend, the session is invalid until the next confirmed keep-alive. A suspend
+// longer than the TTL ends it before any check can succeed.
 func TestSession_Suspend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -300,8 +298,8 @@ func TestSession_WallJump(t *testing.T) {
 	})
 }
 
-// Confirm wants a keep-alive that was sent after the call: one under way does not
-// do, and all who wait share the next.
+// Confirm needs a keep-alive sent after the call, not one already in flight. Concurrent
+// callers share it.
 func TestSession_Confirm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -338,9 +336,8 @@ func TestSession_Confirm(t *testing.T) {
 	})
 }
 
-// Work that still stops when trust has ended keeps its session alive, so that
-// nothing starts elsewhere; when it has returned the session is closed at once
-// and another opened.
+// A run that is still stopping after validity has ended keeps its session alive, so that
+// nothing starts elsewhere. When it returns, the session is closed and another is opened.
 func TestSession_RunsOutlastValidity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -376,8 +373,8 @@ func TestSession_RunsOutlastValidity(t *testing.T) {
 	})
 }
 
-// A session that others end (expired by the leader, closed by a restart) is over
-// at once when the copy says so, and another is opened.
+// A session that is ended elsewhere (expired by the leader, or closed by a restart) is over as
+// soon as the replica shows it, and another is opened.
 func TestSession_GoneFromTheState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -397,7 +394,7 @@ func TestSession_GoneFromTheState(t *testing.T) {
 	})
 }
 
-// The planted defect: no margin, and counting from the answer.
+// With the NoMargin defect, a session is trusted for its whole TTL.
 func TestSession_NoMarginDefect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3, func(_ int, cfg *consensus.Config) { cfg.Defects.NoMargin = true })

@@ -9,8 +9,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Pins and pauses of workloads run out as marks of instances do: after their
-// full time, a new leader's full time again, by the revision that was seen.
+// Pins and pauses expire like instance marks: after their full time, which restarts under a
+// new leader, and only for the revision that started the timer.
 func TestLessor_WorkloadMarks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newLessorFixture(t)
@@ -39,7 +39,7 @@ func TestLessor_WorkloadMarks(t *testing.T) {
 			t.Errorf("pinned %t, paused %t after their time", pinned(), paused())
 		}
 
-		// Set anew, then another leader: each time the full time from then.
+		// Setting the mark again, or a new leader, restarts the timer.
 		b.ok(&fsm.SetPause{Group: "g", Workload: "b", Paused: true, By: "me", ExpiresInMs: 5000})
 		time.Sleep(3 * time.Second)
 		b.ok(&fsm.SetPause{Group: "g", Workload: "b", Paused: true, By: "me", ExpiresInMs: 5000})
@@ -57,8 +57,7 @@ func TestLessor_WorkloadMarks(t *testing.T) {
 			t.Error("the pause did not run out")
 		}
 
-		// One that was taken back leaves nothing to be proposed; nor does one
-		// without an end.
+		// Nothing is proposed for a mark that was cleared or has no expiry.
 		b.ok(&fsm.SetPin{Group: "g", Workload: "a/1", InstanceId: "i-s", By: "me", ExpiresInMs: 5000})
 		b.ok(&fsm.SetPin{Group: "g", Workload: "a/1", By: "me"})
 		b.ok(&fsm.SetPause{Group: "g", Workload: "b", Paused: true, By: "me"})
@@ -71,7 +70,7 @@ func TestLessor_WorkloadMarks(t *testing.T) {
 			t.Error("a pause without an end ended")
 		}
 
-		// A decision of an earlier reign hits nothing.
+		// An expiry from an earlier term has no effect.
 		pause := workload(t, b, "b").Pause
 		res := b.apply(&fsm.SetPause{Group: "g", Workload: "b", MarkedRevision: pause.Revision, Term: 1})
 		if err := fsm.ResultErr(res[0]); !errors.Is(err, fsm.ErrWrongState) || !paused() {

@@ -19,8 +19,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Opening counts from its first sending, retries included; where that was too
-// long ago, nobody gets the session before a keep-alive is confirmed.
+// Validity counts from the first attempt to open the session. If that was too long ago, the
+// session is not handed out until a keep-alive is confirmed.
 func TestSession_OpenCountsFromFirstAttempt(t *testing.T) {
 	for name, wait := range map[string]time.Duration{"soon": 2 * time.Second, "late": 5500 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
@@ -64,7 +64,7 @@ func TestSession_OpenCountsFromFirstAttempt(t *testing.T) {
 	}
 }
 
-// Leaving closes the session by a log entry, and says what it could not do.
+// Leaving closes the session with a log entry, or returns an error if it cannot.
 func TestSession_Close(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -94,8 +94,8 @@ func TestSession_Close(t *testing.T) {
 	})
 }
 
-// The next boot of a node closes its former session in the entry that opens the
-// new one, if it is proved that nothing of it is left; else the TTL decides.
+// With a restart proof, a node's next boot closes the previous session in the entry that opens
+// the new one. Without it, the session expires after its TTL.
 func TestSession_RestartProof(t *testing.T) {
 	for _, proved := range []bool{true, false} {
 		t.Run(fmt.Sprint(proved), func(t *testing.T) {

@@ -15,10 +15,9 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// TestScenario_LeaseRules holds scenarios whose schedules only a directed test
-// can make.
+// TestScenario_LeaseRules covers schedules that only a directed test can produce.
 func TestScenario_LeaseRules(t *testing.T) {
-	t.Run("B-07_belief_comes_only_from_confirmed_answers", func(t *testing.T) {
+	t.Run("B-07_validity_comes_only_from_confirmed_responses", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := fakecluster.New(t, 3)
 			n, rival := c.Nodes[1], c.Nodes[2]
@@ -28,8 +27,7 @@ func TestScenario_LeaseRules(t *testing.T) {
 			n.Must(&fsm.Acquire{Key: "w", SessionId: id})
 			rival.Must(&fsm.Acquire{Key: "w", SessionId: rid, Wait: true})
 
-			// Every answer to n's keep-alives fails, in turn each in another way,
-			// while the rival's get through.
+			// Every keep-alive of n fails, in four ways in turn, while the rival's succeed.
 			var kind atomic.Int64
 			c.Mu.Lock()
 			c.Before = func(from *fakecluster.Node, m transport.Method) error {
@@ -56,7 +54,7 @@ func TestScenario_LeaseRules(t *testing.T) {
 			c.Mu.Unlock()
 			stop := make(chan struct{})
 			overlap := make(chan struct{}, 1)
-			go func() { // the common observer
+			go func() { // watches for an overlap
 				for {
 					select {
 					case <-stop:
@@ -73,8 +71,8 @@ func TestScenario_LeaseRules(t *testing.T) {
 				}
 			}()
 			<-n.Service.Manager.Ended(id)
-			// n's requests reached the leader all the time, so its deadline moved
-			// on there; n does not know, so it does not believe.
+			// Some of n's requests reached the leader and extended its deadline there. n got
+			// no confirmation, so it must not trust the session.
 			if _, live := c.Nodes[0].Machine.View().Session(id); !live && kind.Load() < 4 {
 				t.Error("n sent too few keep-alives for the test to show anything")
 			}
@@ -110,8 +108,8 @@ func TestScenario_LeaseRules(t *testing.T) {
 				ids = append(ids, n.OpenSession())
 			}
 			time.Sleep(2 * time.Second)
-			// SIGSTOP: nothing rings on the leader, nothing comes or goes, and it
-			// does not know that it was replaced.
+			// Simulate SIGSTOP: the leader's timers and network stop, and it does not learn
+			// that it was replaced.
 			old.Clock.Freeze()
 			c.Isolate(old)
 			time.Sleep(2 * time.Second)
@@ -121,7 +119,7 @@ func TestScenario_LeaseRules(t *testing.T) {
 				t.Fatal("the old leader knows: the test shows nothing")
 			}
 			index := len(c.Log)
-			// SIGCONT: what waits in its sockets is handled first.
+			// Simulate SIGCONT: the requests in its sockets are handled first.
 			old.Clock.Thaw()
 			c.Heal(old)
 			for _, id := range ids[1:] {
@@ -152,9 +150,9 @@ func TestScenario_LeaseRules(t *testing.T) {
 		})
 	})
 
-	// A queued expiry of an earlier reign, committed in a later one, meets a
-	// session that was renewed meanwhile.
-	t.Run("expiry_of_an_earlier_reign", func(t *testing.T) {
+	// An expiry decided in an earlier term and committed in a later one does not end the
+	// session.
+	t.Run("expiry_of_an_earlier_term", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := fakecluster.New(t, 3)
 			n := c.Nodes[1]

@@ -58,8 +58,8 @@ type RunRegistry struct {
 	mu        sync.Mutex
 	claims    map[string]map[string]int // key → holder → claims
 	taken     map[string]*slot          // by key
-	runsOf    map[uint64]*slot // by run ID
-	last      uint64 // the last run ID issued
+	runsOf    map[uint64]*slot          // by run ID
+	last      uint64                    // the last run ID issued
 	unclaimed map[string]unclaimedGrant // by key
 	empty     chan struct{}             // closed while no run is outstanding
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/miwnode/miwnode/node/internal/session"
 )
 
-// A grant that nobody here claims, because its acquire was cancelled or its
-// answer lost, is given back after a second.
+// A grant that no local holder claims, because its acquire was cancelled or its response lost,
+// is released after a second.
 func TestRunRegistry_ReleasesUnclaimedGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -28,8 +28,8 @@ func TestRunRegistry_ReleasesUnclaimedGrant(t *testing.T) {
 		if d := time.Since(granted); d < time.Second || d > 1100*time.Millisecond {
 			t.Errorf("given back after %v, want 1s", d)
 		}
-		// The same for a place in the queue that is served long after its
-		// holder has gone.
+		// The same holds for a waiter that is granted the lease long after its holder has
+		// gone.
 		drop := n.Service.Runs.Claim("w", "h")
 		dropB := b.Service.Runs.Claim("w", "x")
 		token := b.Must(&fsm.Acquire{Key: "w", SessionId: idB, Holder: "x"}).Token
@@ -47,8 +47,7 @@ func TestRunRegistry_ReleasesUnclaimedGrant(t *testing.T) {
 	})
 }
 
-// A claim, or a run of the same grant, keeps it; what is claimed within the
-// second stays.
+// A claim or a run keeps a grant, and so does a claim made within the second.
 func TestRunRegistry_ClaimsKeepGrants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -92,8 +91,7 @@ func TestRunRegistry_ClaimNamesTheHolder(t *testing.T) {
 	})
 }
 
-// A key has one slot in the process: who comes second waits for the return of
-// the first, across sessions.
+// A key has one slot in the process: a second run waits for the first to return.
 func TestRunRegistry_OneRunPerKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 1)
@@ -147,7 +145,7 @@ func TestRunRegistry_OneRunPerKey(t *testing.T) {
 	})
 }
 
-// Ten thousand claims and runs leave nothing behind.
+// A thousand claims and runs leave nothing behind.
 func TestRunRegistry_NoLeaks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 1)
@@ -168,7 +166,7 @@ func TestRunRegistry_NoLeaks(t *testing.T) {
 		}
 		synctest.Wait()
 		if claims, taken, runs, unclaimed := s.Sizes(); claims+taken+runs+unclaimed != 0 {
-			t.Errorf("left: %d claims, %d slots, %d runs, %d strays", claims, taken, runs, unclaimed)
+			t.Errorf("left: %d claims, %d slots, %d runs, %d unclaimed grants", claims, taken, runs, unclaimed)
 		}
 	})
 }

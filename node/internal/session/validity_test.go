@@ -10,7 +10,7 @@ const sec = time.Second
 
 var testPolicy = newValidityPolicy(6*sec, sec, sec)
 
-// The instants that follow from a sending.
+// The policy derives both deadlines from the time a keep-alive was sent.
 func TestValidity_Policy(t *testing.T) {
 	for _, c := range []struct {
 		ttl, margin, stop, sent time.Duration
@@ -31,8 +31,8 @@ func TestValidity_Policy(t *testing.T) {
 	}
 }
 
-// Each row is a history of one session that was first asked for at 0; T 6 s, M
-// 1 s, S 1 s.
+// Each case is the history of a session first requested at 0, with TTL 6 s, margin 1 s and
+// stop budget 1 s.
 func TestValidity_Histories(t *testing.T) {
 	type want struct {
 		left         time.Duration
@@ -49,9 +49,9 @@ func TestValidity_Histories(t *testing.T) {
 		"confirmed":                        {func(x *validity) { x.confirm(ack{sent: 2 * sec}, 0) }, 3 * sec, want{left: 3 * sec}},
 		"answered late: counts from 2 s":   {func(x *validity) { x.confirm(ack{sent: 2 * sec}, 0) }, 5999 * time.Millisecond, want{left: time.Millisecond}},
 		"an older answer takes nothing":    {func(x *validity) { x.confirm(ack{sent: 2 * sec}, 0); x.confirm(ack{sent: sec}, 0) }, 3 * sec, want{left: 3 * sec}},
-		"copy lags behind the answer":      {func(x *validity) { x.confirm(ack{sent: 2 * sec, changed: 9}, 8) }, 3 * sec, want{left: sec}},
-		"copy catches up":                  {func(x *validity) { x.confirm(ack{sent: 2 * sec, changed: 9}, 8); x.cover(9) }, 3 * sec, want{left: 3 * sec}},
-		"copy catches up too late":         {func(x *validity) { x.confirm(ack{sent: 2 * sec, changed: 9}, 8); x.advance(4 * sec); x.cover(9) }, 4500 * time.Millisecond, want{ending: true}},
+		"replica lags behind the answer":   {func(x *validity) { x.confirm(ack{sent: 2 * sec, changed: 9}, 8) }, 3 * sec, want{left: sec}},
+		"replica catches up":               {func(x *validity) { x.confirm(ack{sent: 2 * sec, changed: 9}, 8); x.cover(9) }, 3 * sec, want{left: 3 * sec}},
+		"replica catches up too late":      {func(x *validity) { x.confirm(ack{sent: 2 * sec, changed: 9}, 8); x.advance(4 * sec); x.cover(9) }, 4500 * time.Millisecond, want{ending: true}},
 		"one way: an answer after ending":  {func(x *validity) { x.advance(4 * sec); x.confirm(ack{sent: 3900 * time.Millisecond}, 0) }, 4500 * time.Millisecond, want{ending: true}},
 		"one way: the end does not move":   {func(x *validity) { x.advance(4 * sec); x.confirm(ack{sent: 3900 * time.Millisecond}, 0) }, 5 * sec, want{ending: true, over: true}},
 		"slept":                            {func(x *validity) { x.markResumed(2 * sec) }, 2 * sec, want{}},
@@ -74,7 +74,7 @@ func TestValidity_Histories(t *testing.T) {
 	}
 }
 
-// A copy that lags for ever costs no memory, and the answers that matter stay.
+// A replica that lags forever uses bounded memory, and the acks that matter are kept.
 func TestValidity_UncoveredIsBounded(t *testing.T) {
 	x := newValidity(newValidityPolicy(60*sec, sec, sec), 0)
 	for i := range 1000 {
@@ -92,9 +92,8 @@ func TestValidity_UncoveredIsBounded(t *testing.T) {
 	}
 }
 
-// Whatever the rates of two clocks within 5 %, the holder is out before the
-// leader's deadline: no keep-alive is confirmed after it was sent at s, received
-// at r >= s, and the leader waits T by its clock from r.
+// For any two clock rates within 5%, the holder stops before the leader's deadline, which is
+// one TTL on the leader's clock after the keep-alive arrived.
 func TestValidity_RatesWithinMargin(t *testing.T) {
 	for _, timing := range []struct{ ttl, margin time.Duration }{{10 * sec, sec}, {6 * sec, sec}, {2 * sec, 200 * time.Millisecond}, {60 * sec, sec}} {
 		policy := newValidityPolicy(timing.ttl, timing.margin, 0)
