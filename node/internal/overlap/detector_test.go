@@ -308,13 +308,13 @@ func TestDetector_PauseIsNoOverlap(t *testing.T) {
 					want = time.Hour
 				}
 				if got := a.Service.Reporter.PausedFor(); (got - want).Abs() > time.Second {
-					t.Errorf("held up for %v, want %v", got, want)
+					t.Errorf("paused for %v, want %v", got, want)
 				}
 				a.Service.Runs.Finished(run)
 				a.Service.Runs.Returned(run)
 				time.Sleep(20 * time.Second)
 				if got := a.Service.Reporter.PausedFor(); got != 0 {
-					t.Errorf("held up for %v, long after", got)
+					t.Errorf("paused for %v long after the pause, want 0", got)
 				}
 				if l := fakecluster.MustLease(t, b, "k"); l.Token <= token {
 					t.Fatal("not passed on: the test shows nothing")

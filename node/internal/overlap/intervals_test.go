@@ -90,7 +90,7 @@ func TestIntervals_JumpIsFound(t *testing.T) {
 		}
 		now = over + time.Second
 		if x, _ = tripAt(r, from, to, now); !m.add(x) || len(m.trips) != 1 {
-			t.Fatalf("seed %d: not begun anew after a jump", seed)
+			t.Fatalf("seed %d: the map did not restart after a jump", seed)
 		}
 	}
 }

@@ -347,7 +347,7 @@ func TestLessor_BarsAndMarks(t *testing.T) {
 		b.open("d", 60*time.Second)
 		b.ok(&fsm.MarkInstance{InstanceId: "i-d", Mark: fsm.MarkCordon, ExpiresInMs: 5000})
 		time.Sleep(3 * time.Second)
-		b.ok(&fsm.MarkInstance{InstanceId: "i-d", Mark: fsm.MarkCordon, ExpiresInMs: 5000}) // set anew
+		b.ok(&fsm.MarkInstance{InstanceId: "i-d", Mark: fsm.MarkCordon, ExpiresInMs: 5000}) // set again
 		time.Sleep(3 * time.Second)
 		if s, _ := b.machine.View().Instance("i-d"); s.Cordon == nil {
 			t.Error("the first mark's end cleared the second")
