@@ -55,7 +55,7 @@ func TestCompose(t *testing.T) {
 			}
 			return nil
 		})
-		if p.remember(); strings.Contains(p.logs[owner], "its session runs out by itself") {
+		if p.remember(); strings.Contains(p.logs[owner], "waiting for its session to expire") {
 			t.Error("the restart did not prove the old commands dead")
 		}
 	})
