@@ -2,5 +2,5 @@
 // start and stop, and the leader compares the intervals.
 //
 // reporter.go is each node's side. detector.go is the leader's side, with its records in
-// seen.go. intervals.go maps instants from one clock to another.
+// tracked.go. intervals.go maps instants from one clock to another.
 package overlap
