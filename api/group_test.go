@@ -459,7 +459,7 @@ func TestGroup_CustomAssigner(t *testing.T) {
 		t.Fatal(err, fsm.ResultErr(res))
 	}
 	g.call("PUT", "/v1/groups/own", `{"assigner": "custom", "workloads": [{"key": "a"}]}`).ok(200)
-	g.call("POST", "/v1/groups/own/plan", "").refused(409, "wrong_state", "function")
+	g.call("POST", "/v1/groups/own/plan", "").refused(409, "wrong_state", "custom assigner")
 	g.call("GET", "/v1/groups/own/why?workload=a", "").ok(200)
 
 	own := serve(t, g.node, api.WithAssigner("own", coord.AssignerFunc(func(coord.Problem) coord.Assignment { return coord.Assignment{0} })))

@@ -227,7 +227,7 @@ func TestScenario(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
 
-	t.Run("B-19_waiter_fails_when_its_session_expires", func(t *testing.T) {
+	t.Run("waiter_fails_when_its_session_expires", func(t *testing.T) {
 		s := *s
 		s.t = t
 		a, c := s.session(`{"ttl": "30s"}`), s.session(`{"ttl": "2s"}`)
@@ -250,7 +250,7 @@ func TestScenario(t *testing.T) {
 		}
 	})
 
-	t.Run("B-29_nothing_grows", func(t *testing.T) {
+	t.Run("nothing_grows", func(t *testing.T) {
 		s := *s
 		s.t = t
 		count := 2000
@@ -274,7 +274,7 @@ func TestScenario(t *testing.T) {
 		}
 	})
 
-	t.Run("B-95_one_grant_for_all_waiters", func(t *testing.T) {
+	t.Run("one_grant_for_all_waiters", func(t *testing.T) {
 		s := *s
 		s.t = t
 		const waiters = 200

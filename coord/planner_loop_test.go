@@ -549,7 +549,7 @@ func TestPlanner_FaultyAssigner(t *testing.T) {
 		mode.Store("lies")
 		time.Sleep(time.Minute)
 		_, s = planningOf(a, b)
-		equal(t, s.Error, "assigner coord.AssignerFunc answered for 3 workloads of 4", "error")
+		equal(t, s.Error, "assigner coord.AssignerFunc returned owners for 3 of 4 workloads", "error")
 		equal(t, m.watch.count(), "a 4", "runs")
 		mode.Store("")
 		time.Sleep(time.Minute)

@@ -412,7 +412,7 @@ func TestProcess_Descriptors(t *testing.T) {
 	}
 	g := start(t, guard.Config{Dir: t.TempDir()})
 	round := func() {
-		for _, s := range []guard.Spec{{Argv: childArgv("exit=0"), Stdin: os.Stdin, Stderr: os.Stderr}, {Argv: []string{"/no/such/command"}, Stderr: os.Stderr}, {Argv: []string{"true"}, Dir: "/no/such/folder"}} {
+		for _, s := range []guard.Spec{{Argv: childArgv("exit=0"), Stdin: os.Stdin, Stderr: os.Stderr}, {Argv: []string{"/no/such/command"}, Stderr: os.Stderr}, {Argv: []string{"true"}, Dir: "/no/such/directory"}} {
 			if p, err := g.Spawn(t.Context(), s); err == nil {
 				wait(t, p)
 			}
@@ -477,7 +477,7 @@ func TestStart_Refused(t *testing.T) {
 	if _, err := guard.Start(guard.Config{StopBudget: -1, LeftoverTimeout: -1}); err == nil || !strings.Contains(err.Error(), "StopBudget") || !strings.Contains(err.Error(), "LeftoverTimeout") {
 		t.Errorf("got %v, want both fields named", err)
 	}
-	if _, err := guard.Start(guard.Config{Dir: "/no/such/folder", Stderr: logWriter(t)}); !errors.Is(err, os.ErrNotExist) && (err == nil || !strings.Contains(err.Error(), "no such file")) {
+	if _, err := guard.Start(guard.Config{Dir: "/no/such/directory", Stderr: logWriter(t)}); !errors.Is(err, os.ErrNotExist) && (err == nil || !strings.Contains(err.Error(), "no such file")) {
 		t.Errorf("got %v, want no such file", err)
 	}
 	g := start(t, guard.Config{})

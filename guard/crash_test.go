@@ -14,9 +14,9 @@ import (
 // Ensure a killed node's commands are gone at once, and that its session is closed after that and not before.
 func TestProcess_NodeKilled(t *testing.T) {
 	for _, dir := range []string{"", t.TempDir()} {
-		name := "no folder"
+		name := "no data directory"
 		if dir != "" {
-			name = "folder"
+			name = "data directory"
 		}
 		t.Run(name, func(t *testing.T) {
 			var all []time.Duration

@@ -165,7 +165,7 @@ func TestProcess_CopiedDataDir(t *testing.T) {
 func TestLeftovers_NoProof(t *testing.T) {
 	dir := t.TempDir()
 	if left, err := guard.Leftovers(dir, 0); err != nil || len(left) > 0 {
-		t.Errorf("a folder without a guard: %v, %v", left, err)
+		t.Errorf("a data directory without a guard: %v, %v", left, err)
 	}
 	g := start(t, guard.Config{Dir: dir})
 	g.Close(context.Background())

@@ -62,7 +62,7 @@ func TestProcess_BothKilled_WatchdogKillsDescendants(t *testing.T) {
 		for _, first := range []string{"node", "guard", "stopped node"} {
 			name := first + " first"
 			if dir != "" {
-				name += ", folder"
+				name += ", data directory"
 			}
 			t.Run(name, func(t *testing.T) {
 				srv := newCloserServer(t, "closed")

@@ -228,9 +228,9 @@ func Place(a Assigner, p Problem) (Assignment, error) {
 	sameID := func(x, y InstanceInfo) bool { return x.ID == y.ID }
 	switch {
 	case !slices.EqualFunc(p.Workloads, given.Workloads, sameKey) || !slices.EqualFunc(p.Instances, given.Instances, sameID):
-		return nil, &AssignError{Assigner: AssignerName(a), Why: "changed the order of the problem, by which its answer is read: sort a copy"}
+		return nil, &AssignError{Assigner: AssignerName(a), Why: "reordered the problem, which its result is indexed by: sort a copy"}
 	case len(result) != len(p.Workloads):
-		return nil, &AssignError{Assigner: AssignerName(a), Why: fmt.Sprintf("answered for %d workloads of %d", len(result), len(p.Workloads))}
+		return nil, &AssignError{Assigner: AssignerName(a), Why: fmt.Sprintf("returned owners for %d of %d workloads", len(result), len(p.Workloads))}
 	}
 	result = slices.Clone(result)
 	var first *AssignError

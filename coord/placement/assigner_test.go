@@ -37,9 +37,9 @@ func TestPlace_InvalidResults(t *testing.T) {
 		want               string
 		workload, instance string
 	}{
-		{"short", answer(0), "assigner mine answered for 1 workloads of 3", "", ""},
-		{"nil", answer(), "assigner mine answered for 0 workloads of 3", "", ""},
-		{"long", answer(0, 0, 0, 0), "assigner mine answered for 4 workloads of 3", "", ""},
+		{"short", answer(0), "assigner mine returned owners for 1 of 3 workloads", "", ""},
+		{"nil", answer(), "assigner mine returned owners for 0 of 3 workloads", "", ""},
+		{"long", answer(0, 0, 0, 0), "assigner mine returned owners for 4 of 3 workloads", "", ""},
 		{"unknown", answer(0, 0, 4), `assigner mine gives "c" to instance 4, which is not in [0, 4)`, "c", ""},
 		{"negative", answer(0, -2, 0), `assigner mine gives "b" to instance -2, which is not in [0, 4)`, "b", ""},
 		{"not declared", answer(3, 3, 3), `assigner mine gives "b" to "two", which did not declare it (and 1 more)`, "b", "two"},
@@ -54,7 +54,7 @@ func TestPlace_InvalidResults(t *testing.T) {
 		{"sorts the problem", func(p placement.Problem) placement.Assignment {
 			slices.Reverse(p.Workloads)
 			return make(placement.Assignment, 3)
-		}, "assigner mine changed the order of the problem, by which its answer is read: sort a copy", "", ""},
+		}, "assigner mine reordered the problem, which its result is indexed by: sort a copy", "", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := placement.Place(named{c.a}, p)
