@@ -7,6 +7,8 @@ SEEDS  ?= 10000
 RACE    = GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864" $(GO) test -race -timeout 30m
 # Every package but the simulations.
 UNIT    = $(shell $(GO) list ./... | grep -v /jepsen)
+# The packages that have process tests.
+PROCESS = $(addprefix ./,$(sort $(dir $(shell git grep -l '^func TestProcess' -- '*_test.go' ':!deploy'))))
 
 .PHONY: help check test lint fmt api race sim process deploy soak fuzz golden proto bench build
 
@@ -42,7 +44,7 @@ sim: ## simulated clusters: 444 seeds, 50 under the race detector; planted bugs;
 	$(GO) test -run ShutdownInTime ./node
 
 process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in network namespaces
-	$(GO) test -timeout 30m -count=1 -run '^TestProcess' ./...
+	$(GO) test -timeout 30m -count=1 -run '^TestProcess' $(PROCESS)
 	$(RACE) -count=1 -run '^TestProcess' ./guard ./node
 
 deploy: ## deploy/: Compose on the local Docker engine, the manifests, the systemd unit
