@@ -41,6 +41,21 @@ func TestDocs_LinksResolve(t *testing.T) {
 	}
 }
 
+// TestDocs_CitedTestsExist checks the test names that Markdown files put in code spans.
+func TestDocs_CitedTestsExist(t *testing.T) {
+	var source strings.Builder
+	for _, path := range filesWithSuffix(t, ".", ".go") {
+		source.WriteString(readText(t, path))
+	}
+	for _, page := range filesWithSuffix(t, ".", ".md") {
+		for _, m := range regexp.MustCompile("`(Test[A-Z]\\w*)`").FindAllStringSubmatch(prose(t, page), -1) {
+			if !strings.Contains(source.String(), "\nfunc "+m[1]+"(") && !strings.Contains(source.String(), "\ntype "+m[1]+" ") {
+				t.Errorf("%s cites %s, which does not exist", page, m[1])
+			}
+		}
+	}
+}
+
 func TestDocs_ReadmeListsEveryPage(t *testing.T) {
 	index := section(t, "README.md", "Documentation")
 	for _, page := range filesWithSuffix(t, "docs", ".md") {

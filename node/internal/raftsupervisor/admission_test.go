@@ -10,6 +10,8 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
+// runScripted runs each of these tests in a bubble.
+
 // The tests that sleep here run on the fake clock of testing/synctest.
 
 func TestRaft_VotesForCandidateItDoesNotKnow(t *testing.T) {
