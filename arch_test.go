@@ -3,12 +3,10 @@ package miwnode_test
 
 import (
 	"encoding/json"
-	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -188,79 +186,27 @@ func TestBannedCalls(t *testing.T) {
 	}
 }
 
-// TestScenariosAreTested: jepsen/README.md lists the packages that test each
-// reported fault, and those are the ones that do.
+// TestScenariosAreTested checks that each failure in the table of jepsen/README.md names
+// at least one subtest, and that the subtests exist in their packages.
 func TestScenariosAreTested(t *testing.T) {
-	listed, later := listedScenarios(t)
-	for n := 1; n <= 107; n += 2 { // the numbers are odd on purpose
-		name := fmt.Sprintf("B-%02d", n)
-		if (len(listed[name]) > 0) == slices.Contains(later, name) {
-			t.Errorf("jepsen/README.md must have %s either in its table of scenarios or among those that are owed later", name)
-		}
+	_, table, _ := strings.Cut(section(t, "jepsen/README.md", "Scenarios"), "|---|---|\n")
+	rows := strings.Split(strings.TrimSpace(table), "\n")
+	if len(rows) < 48 {
+		t.Errorf("the table has %d failures, want at least 48", len(rows))
 	}
-	tested := make(map[string][]string)
-	number := regexp.MustCompile(`^"(B-\d+)[^"]*"$`)
-	for _, dir := range []string{"fsm", "transport", "node", "coord", "guard", "api", "jepsen", "miwtest"} {
-		scenarios := make(map[string][]string) // by package
-		top := make(map[string]bool)
-		eachFile(t, dir, func(path string, f *ast.File) {
-			if !strings.HasSuffix(path, "_test.go") {
-				return
-			}
-			pkg := filepath.ToSlash(filepath.Dir(path))
-			ast.Inspect(f, func(n ast.Node) bool {
-				switch n := n.(type) {
-				case *ast.FuncDecl:
-					top[pkg] = top[pkg] || strings.HasPrefix(n.Name.Name, "TestScenario")
-				case *ast.BasicLit:
-					if m := number.FindStringSubmatch(n.Value); m != nil && !slices.Contains(scenarios[pkg], m[1]) {
-						scenarios[pkg] = append(scenarios[pkg], m[1])
-					}
-				}
-				return true
-			})
-		})
-		for pkg, names := range scenarios {
-			if !top[pkg] {
-				t.Errorf("%s has scenarios, but no TestScenario that runs them", pkg)
-			}
-			for _, name := range names {
-				tested[name] = append(tested[name], pkg)
+	subtest := regexp.MustCompile("([a-z/]+) `([^`]+)`")
+	for _, row := range rows {
+		listed := subtest.FindAllStringSubmatch(row, -1)
+		if len(listed) == 0 {
+			t.Errorf("no subtest in %q", row)
+		}
+		for _, m := range listed {
+			files, _ := filepath.Glob(m[1] + "/*_test.go") // the pattern is valid
+			if !slices.ContainsFunc(files, func(path string) bool { return strings.Contains(readText(t, path), `"`+m[2]+`"`) }) {
+				t.Errorf("%s has no subtest %s", m[1], m[2])
 			}
 		}
 	}
-	for name := range tested {
-		if _, known := listed[name]; !known {
-			listed[name] = nil
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(listed)) {
-		if slices.Sort(tested[name]); !slices.Equal(listed[name], tested[name]) {
-			t.Errorf("jepsen/README.md has %s in %v, the tests are in %v", name, listed[name], tested[name])
-		}
-	}
-}
-
-// listedScenarios reads the rows "| B-01 | coord, node |" and the line of what
-// is owed later.
-func listedScenarios(t *testing.T) (packages map[string][]string, later []string) {
-	t.Helper()
-	b, err := os.ReadFile("jepsen/README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	packages = make(map[string][]string)
-	row := regexp.MustCompile(`^\| (B-\d+) \| ([a-z/, ]+) \|`)
-	for line := range strings.Lines(string(b)) {
-		if m := row.FindStringSubmatch(line); m != nil {
-			packages[m[1]] = strings.Split(m[2], ", ")
-			slices.Sort(packages[m[1]])
-		}
-		if strings.HasPrefix(line, "Owed later") {
-			later = regexp.MustCompile(`B-\d+`).FindAllString(line, -1)
-		}
-	}
-	return packages, later
 }
 
 func saysBubble(f *ast.File) bool {

@@ -13,13 +13,13 @@ import (
 )
 
 var groupScenarios = []testCase{
-	{name: "B-15_a_new_owner_starts_after_the_old_one_has_stopped", timing: bench, test: scaleOut},
-	{name: "B-35_two_that_stop_together_don't_block_each_other", timing: bench, test: twoLeave},
-	{name: "B-43_the_planner_outlives_bursts_of_changes", timing: bench, test: burstsOfChanges},
-	{name: "B-69_nothing_stays_without_an_owner", timing: bench, test: noOrphans},
-	{name: "B-71_a_run_whose_owner_died_is_closed_as_lost", timing: bench, test: lostRun},
-	{name: "B-95_a_release_wakes_one", timing: bench, test: oneWakes},
-	{name: "B-97_plans_are_as_rare_as_the_cool-down", timing: bench, test: loadReports},
+	{name: "a_new_owner_starts_after_the_old_one_has_stopped", timing: bench, test: scaleOut},
+	{name: "two_that_stop_together_do_not_block_each_other", timing: bench, test: twoLeave},
+	{name: "the_planner_outlives_bursts_of_changes", timing: bench, test: burstsOfChanges},
+	{name: "nothing_stays_without_an_owner", timing: bench, test: noOrphans},
+	{name: "a_run_whose_owner_died_is_closed_as_lost", timing: bench, test: lostRun},
+	{name: "a_release_wakes_one", timing: bench, test: oneWakes},
+	{name: "plans_are_as_rare_as_the_cool-down", timing: bench, test: loadReports},
 }
 
 func scaleOut(t *testing.T, w *coordtest.World) {

@@ -30,17 +30,17 @@ func lockDelay(c *coord.RunnerConfig) { c.LockDelay = time.Second }
 
 func TestScenario(t *testing.T) {
 	for _, r := range append([]testCase{
-		{name: "B-01_a_late_renewal_comes_too_late", timing: bench, test: lateRenewal},
-		{name: "B-03_a_run_that_ignores_its_context_ends_with_the_process", timing: bench, test: ignoredContext},
-		{name: "B-05_release_follows_the_return", timing: bench, test: releaseAfterReturn},
-		{name: "B-07_belief_comes_only_from_confirmed_answers", timing: bench, test: failingRenewals},
-		{name: "B-17_a_retried_release_frees_no_newer_grant", timing: bench, test: retriedRelease},
-		{name: "B-19_a_waiter_hears_that_its_session_is_gone", timing: bench, test: waiterLosesSession},
-		{name: "B-21_a_deadline_holds_without_a_quorum", timing: bench, test: deadlineWithoutQuorum},
-		{name: "B-25_an_end_is_reported_and_closing_is_bounded_without_peers", timing: bench, test: peersGone},
-		{name: "B-27_a_slow_start_keeps_the_lease", timing: bench, test: slowStart},
-		{name: "B-29_nothing_is_left_of_ten_thousand", timing: bench, test: nothingLeft},
-		{name: "B-93_after_a_sleep_nothing_is_believed", timing: bench, test: afterSleep},
+		{name: "a_late_renewal_comes_too_late", timing: bench, test: lateRenewal},
+		{name: "a_run_that_ignores_its_context_ends_with_the_process", timing: bench, test: ignoredContext},
+		{name: "release_follows_the_return", timing: bench, test: releaseAfterReturn},
+		{name: "validity_comes_only_from_confirmed_responses", timing: bench, test: failingRenewals},
+		{name: "a_retried_release_frees_no_newer_grant", timing: bench, test: retriedRelease},
+		{name: "a_waiter_hears_that_its_session_is_gone", timing: bench, test: waiterLosesSession},
+		{name: "a_deadline_holds_without_a_quorum", timing: bench, test: deadlineWithoutQuorum},
+		{name: "an_end_is_reported_and_closing_is_bounded_without_peers", timing: bench, test: peersGone},
+		{name: "a_slow_start_keeps_the_lease", timing: bench, test: slowStart},
+		{name: "nothing_is_left_of_ten_thousand", timing: bench, test: nothingLeft},
+		{name: "nothing_is_valid_after_a_suspend", timing: bench, test: afterSleep},
 	}, groupScenarios...) {
 		t.Run(r.name, func(t *testing.T) { bubble(t, r.timing, r.test) })
 	}

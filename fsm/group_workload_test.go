@@ -222,7 +222,7 @@ func (l *testLog) unchangedButPlan(op *fsm.PlanGroup) {
 }
 
 func groupScenarios(t *testing.T) {
-	t.Run("B-35_a_move_to_a_departing_instance_goes_elsewhere", func(t *testing.T) {
+	t.Run("a_move_to_a_departing_instance_goes_elsewhere", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x")
 		l.member("a", "b", "c")
@@ -236,7 +236,7 @@ func groupScenarios(t *testing.T) {
 		l.done(&fsm.Release{Key: "g/x", SessionId: "a", Token: token(2)})
 		equalLines(t, "rows", l.rows(), []string{"x active i-c token=3 last=i-a,moved"})
 	})
-	t.Run("B-35_a_draining_instance_gets_no_workload", func(t *testing.T) {
+	t.Run("a_draining_instance_gets_no_workload", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x")
 		l.member("a", "b")
@@ -249,7 +249,7 @@ func groupScenarios(t *testing.T) {
 		l.done(&fsm.Release{Key: "g/x", SessionId: "a", Token: token(2)})
 		equalLines(t, "rows", l.rows(), []string{"x inactive last=i-a,moved"})
 	})
-	t.Run("B-69_one_entry_ends_a_session_and_frees_its_workloads", func(t *testing.T) {
+	t.Run("one_entry_ends_a_session_and_frees_its_workloads", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x", "y")
 		l.member("a", "b")
@@ -262,7 +262,7 @@ func groupScenarios(t *testing.T) {
 			t.Errorf("inputs %d, want %d", l.group().Inputs, inputs+1)
 		}
 	})
-	t.Run("B-71_a_run_whose_owner_is_gone_is_closed", func(t *testing.T) {
+	t.Run("a_run_whose_owner_is_gone_is_closed", func(t *testing.T) {
 		for _, end := range []string{"expired", "crashed", "closed", "restarted", "revoked", "released", "moved"} {
 			t.Run(end, func(t *testing.T) {
 				l := newGroupLog(t)
@@ -305,7 +305,7 @@ func groupScenarios(t *testing.T) {
 			})
 		}
 	})
-	t.Run("B-95_a_release_wakes_one_of_500", func(t *testing.T) {
+	t.Run("a_release_wakes_one_of_500", func(t *testing.T) {
 		l := newGroupLog(t)
 		l.put("x")
 		for i := range 20 {

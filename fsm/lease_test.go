@@ -262,7 +262,7 @@ func TestSessionsAndLeases(t *testing.T) {
 // Regression scenarios for failures known from other lease systems.
 func TestScenario(t *testing.T) {
 	groupScenarios(t)
-	t.Run("B-17_a_retried_release_spares_the_newer_grant", func(t *testing.T) {
+	t.Run("a_retried_release_spares_the_newer_grant", func(t *testing.T) {
 		l := newTestLog(t)
 		l.open("a")
 		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
@@ -273,7 +273,7 @@ func TestScenario(t *testing.T) {
 			t.Errorf("got %+v", lease)
 		}
 	})
-	t.Run("B-19_an_expired_session_leaves_its_queues_in_that_entry", func(t *testing.T) {
+	t.Run("an_expired_session_leaves_its_queues_in_that_entry", func(t *testing.T) {
 		l := newTestLog(t)
 		l.open("a")
 		l.open("c")
@@ -284,7 +284,7 @@ func TestScenario(t *testing.T) {
 			t.Error("it still waits")
 		}
 	})
-	t.Run("B-57_a_snapshot_is_the_golden_one_or_a_hard_error", func(t *testing.T) {
+	t.Run("a_snapshot_is_the_golden_one_or_a_hard_error", func(t *testing.T) {
 		l := richLog(t)
 		back := reload(t, l.state)
 		if back.View().Hash() != l.state.View().Hash() {
@@ -305,7 +305,7 @@ func TestScenario(t *testing.T) {
 			}
 		}
 	})
-	t.Run("B-59_a_restore_that_fails_changes_nothing", func(t *testing.T) {
+	t.Run("a_restore_that_fails_changes_nothing", func(t *testing.T) {
 		data := snapshotBytes(t, richLog(t).state.View())
 		l := newMachineLog(t, fsm.MachineOptions{})
 		before := l.m.View()
@@ -319,7 +319,7 @@ func TestScenario(t *testing.T) {
 		}
 		l.apply(&fsm.Acquire{Key: "k", SessionId: "a"}) // the machine still applies entries
 	})
-	t.Run("B-65_a_retry_after_an_unclear_commit_is_applied_once", func(t *testing.T) {
+	t.Run("a_retry_after_an_unclear_commit_is_applied_once", func(t *testing.T) {
 		l := newTestLog(t)
 		l.open("a")
 		acquire := fsm.NewCommand(&fsm.Acquire{Key: "k", SessionId: "a", Holder: "r1"})
@@ -340,7 +340,7 @@ func TestScenario(t *testing.T) {
 			t.Errorf("%d grants", len(entries))
 		}
 	})
-	t.Run("B-95_500_waiters_one_grant_one_entry_one_wake_up", func(t *testing.T) {
+	t.Run("500_waiters_one_grant_one_entry_one_wake_up", func(t *testing.T) {
 		l := newMachineLog(t, fsm.MachineOptions{})
 		const waiters = 500
 		token := l.apply(&fsm.Acquire{Key: "w", SessionId: "a", Holder: "first"}).Token

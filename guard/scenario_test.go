@@ -12,7 +12,7 @@ import (
 
 func TestScenario(t *testing.T) {
 	// A lost lease is enforced: work that ignores SIGTERM is killed.
-	t.Run("B-03_a_command_that_ignores_its_end_is_gone_before_the_deadline", func(t *testing.T) {
+	t.Run("a_command_that_ignores_its_end_is_gone_before_the_deadline", func(t *testing.T) {
 		g := start(t, guard.Config{})
 		out := newOutput(t)
 		p := spawn(t, g, guard.Spec{Argv: childArgv("ignore-term", "+", "name=a", "ignore-term"), Stdout: out.w})
@@ -28,7 +28,7 @@ func TestScenario(t *testing.T) {
 	})
 
 	// A restart frees what the crashed boot held at once, which is safe only if no command of it lives.
-	t.Run("B-23_a_crash_leaves_no_orphan", func(t *testing.T) {
+	t.Run("a_crash_leaves_no_orphan", func(t *testing.T) {
 		dir := t.TempDir()
 		n := startNode(t, dir)
 		n.tell(t, order{Feed: &feedOrder{Stop: time.Minute, Kill: time.Minute}})
@@ -44,7 +44,7 @@ func TestScenario(t *testing.T) {
 	})
 
 	// consul lock: the signal went to the shell only, and its children lived on.
-	t.Run("B-33_nothing_of_a_shell_outlives_the_lease", func(t *testing.T) {
+	t.Run("nothing_of_a_shell_outlives_the_lease", func(t *testing.T) {
 		for _, script := range []string{
 			"sleep 1000 & echo up sh $$; wait",
 			"trap '' TERM; sleep 1000 & sleep 1000 & echo up sh $$; wait; wait; wait",
@@ -64,7 +64,7 @@ func TestScenario(t *testing.T) {
 	})
 
 	// The same, with the whole of exec killed instead of cut off.
-	t.Run("B-33_nothing_of_a_shell_outlives_exec", func(t *testing.T) {
+	t.Run("nothing_of_a_shell_outlives_exec", func(t *testing.T) {
 		srv := newCloserServer(t, "closed")
 		n := startNode(t, "")
 		n.tell(t, srv.feed(10*time.Second))

@@ -20,7 +20,7 @@ func TestScenario(t *testing.T) {
 	skipIfRaceOrShort(t)
 	// A link flaps 50 times, with outages of 0.1 to 8 s. There are never two owners, there is
 	// one afterwards, and dead sessions leave nothing behind.
-	t.Run("B-09_flapping_link_under_load", func(t *testing.T) {
+	t.Run("flapping_link_under_load", func(t *testing.T) {
 		t.Parallel()
 		rng := rand.New(rand.NewPCG(9, 9))
 		var steps []jepsen.Step
@@ -38,7 +38,7 @@ func TestScenario(t *testing.T) {
 
 	// One node loses a fifth of its packets for ten minutes. No lease moves, whatever gossip
 	// concludes.
-	t.Run("B-87_lossy_node_moves_nothing", func(t *testing.T) {
+	t.Run("lossy_node_moves_nothing", func(t *testing.T) {
 		t.Parallel()
 		var h *jepsen.History
 		var extra []jepsen.Verdict

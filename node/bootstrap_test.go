@@ -165,7 +165,7 @@ func forget(t *testing.T, c *nodetest.Cluster, i int) {
 // Repeated starts and stops leak no goroutine or file descriptor, and leave at most one
 // session in the state.
 func TestScenario_RestartsLeakNothing(t *testing.T) {
-	t.Run("B-29_many_restarts_leak_nothing", func(t *testing.T) {
+	t.Run("many_restarts_leak_nothing", func(t *testing.T) {
 		lives := 500
 		if testing.Short() {
 			lives = 50

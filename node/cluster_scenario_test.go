@@ -30,7 +30,7 @@ func bubble(t *testing.T, name string, cfg nodetest.Config, f func(t *testing.T,
 
 // TestScenario_Cluster covers failures reported by users of similar systems.
 func TestScenario_Cluster(t *testing.T) {
-	bubble(t, "B-21_no_quorum_ends_in_time", nodetest.Config{Seed: 21}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "no_quorum_ends_in_time", nodetest.Config{Seed: 21}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		session, err := c.Node(0).Session(c.Context(5 * time.Second))
 		if err != nil {
@@ -58,7 +58,7 @@ func TestScenario_Cluster(t *testing.T) {
 		}
 	})
 
-	bubble(t, "B-31_no_loss_by_a_dead_peer", nodetest.Config{Seed: 31, Nodes: 5}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "no_loss_by_a_dead_peer", nodetest.Config{Seed: 31, Nodes: 5}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		leader := c.WaitLeader()
 		holder := (leader + 1) % 5
@@ -86,7 +86,7 @@ func TestScenario_Cluster(t *testing.T) {
 		}
 	})
 
-	bubble(t, "B-39_flips_with_a_slow_subscriber", nodetest.Config{Seed: 39}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "flips_with_a_slow_subscriber", nodetest.Config{Seed: 39}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		// The subscriber takes five seconds for each change.
 		ctx, cancel := context.WithCancel(context.Background())
@@ -127,7 +127,7 @@ func TestScenario_Cluster(t *testing.T) {
 		acquire(t, c, l, "k")
 	})
 
-	bubble(t, "B-41_step_down_returns_in_time", nodetest.Config{Seed: 41}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "step_down_returns_in_time", nodetest.Config{Seed: 41}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		step := func(i int, to string, want error, what string) {
 			t.Helper()
@@ -163,7 +163,7 @@ func TestScenario_Cluster(t *testing.T) {
 		step(alone, "", fsm.ErrNoQuorum, "on a candidate without a quorum")
 	})
 
-	bubble(t, "B-61_nothing_from_replayed_state", nodetest.Config{Seed: 61}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "nothing_from_replayed_state", nodetest.Config{Seed: 61}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		leader := c.WaitLeader()
 		a, b := (leader+1)%3, leader
@@ -220,7 +220,7 @@ func TestScenario_Cluster(t *testing.T) {
 		c.Converge()
 	})
 
-	bubble(t, "B-65_a_command_whose_leader_died_before_responding", nodetest.Config{Seed: 65}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "a_command_whose_leader_died_before_responding", nodetest.Config{Seed: 65}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		leader := c.WaitLeader()
 		a, other := (leader+1)%3, (leader+2)%3
@@ -271,7 +271,7 @@ func TestScenario_Cluster(t *testing.T) {
 		c.WaitReady()
 	})
 
-	bubble(t, "B-73_a_member_removed_while_down_comes_back", nodetest.Config{Seed: 73}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "a_member_removed_while_down_comes_back", nodetest.Config{Seed: 73}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		leader := c.WaitLeader()
 		out := (leader + 1) % 3
@@ -298,7 +298,7 @@ func TestScenario_Cluster(t *testing.T) {
 		acquire(t, c, out, "k")
 	})
 
-	bubble(t, "B-89_leave_and_shutdown_in_time", nodetest.Config{Seed: 89}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "leave_and_shutdown_in_time", nodetest.Config{Seed: 89}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		rng := rand.New(rand.NewPCG(89, 0))
 		joiner := c.Add()
@@ -319,7 +319,7 @@ func TestScenario_Cluster(t *testing.T) {
 		}
 	})
 
-	bubble(t, "B-91a_a_follower_of_a_former_leader", nodetest.Config{Seed: 91}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "a_follower_of_a_former_leader", nodetest.Config{Seed: 91}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		a := c.WaitLeader()
 		b, d := (a+1)%3, (a+2)%3
@@ -334,7 +334,7 @@ func TestScenario_Cluster(t *testing.T) {
 		t.Logf("a leader %v after the link was whole", time.Since(start))
 	})
 
-	bubble(t, "B-91b_four_voters", nodetest.Config{Seed: 92, Nodes: 4}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "four_voters", nodetest.Config{Seed: 92, Nodes: 4}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		leader := c.WaitLeader()
 		f := (leader + 1) % 4
@@ -347,7 +347,7 @@ func TestScenario_Cluster(t *testing.T) {
 		t.Logf("a leader %v after the restart", time.Since(start))
 	})
 
-	t.Run("B-91c_loopback_among_others_is_refused", func(t *testing.T) {
+	t.Run("loopback_among_others_is_refused", func(t *testing.T) {
 		cfg := node.Config{DataDir: t.TempDir(), Bind: "0.0.0.0:7400", Advertise: "127.0.0.1:7400", Insecure: true}
 		if err := cfg.Validate(); err == nil {
 			t.Error("a loopback address is advertised from an open bind")
@@ -358,7 +358,7 @@ func TestScenario_Cluster(t *testing.T) {
 		}
 	})
 
-	bubble(t, "B-103_shutdown_ends", nodetest.Config{Seed: 103}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "shutdown_ends", nodetest.Config{Seed: 103}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		rng := rand.New(rand.NewPCG(103, 0))
 		for range 100 {

@@ -94,10 +94,10 @@ var diskFaults = map[string]func(c *diskCluster, i int){
 }
 
 func TestScenario_DiskFaults(t *testing.T) {
-	t.Run("B-47 hung", oneNodeCannotWrite("raft log write is blocked"))
-	t.Run("B-49 full", oneNodeCannotWrite("disk is full"))
-	t.Run("B-51 read-only", readOnlyLeader)
-	t.Run("B-53 snapshots removed", removedSnapshots)
+	t.Run("hung_disk", oneNodeCannotWrite("raft log write is blocked"))
+	t.Run("full_disk", oneNodeCannotWrite("disk is full"))
+	t.Run("read-only_disk", readOnlyLeader)
+	t.Run("snapshots_removed", removedSnapshots)
 }
 
 func readOnlyLeader(t *testing.T) {

@@ -161,7 +161,7 @@ func runsOn(o *observer, node int) func() bool {
 func TestScenario_Leases(t *testing.T) {
 	cfg := func(seed uint64) nodetest.Config { return nodetest.Config{Seed: seed, Timing: benchTiming} }
 
-	bubble(t, "B-01_loser_is_notified_and_successor_waits", cfg(1), func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "loser_is_notified_and_successor_waits", cfg(1), func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		leader := c.WaitLeader()
 		a, b := (leader+1)%3, (leader+2)%3
@@ -204,7 +204,7 @@ func TestScenario_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "B-09_flapping_link", cfg(9), func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "flapping_link", cfg(9), func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		o := newObserver(t)
 		workers(t, c, "w", o, 300*time.Millisecond, 0, 1, 2)
@@ -245,7 +245,7 @@ func TestScenario_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "B-19_waiter_whose_session_expires", cfg(19), func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "waiter_whose_session_expires", cfg(19), func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		leader := c.WaitLeader()
 		a, w := (leader+1)%3, (leader+2)%3
@@ -282,7 +282,7 @@ func TestScenario_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "B-23_restart_frees_at_once", cfg(23), func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "restart_frees_at_once", cfg(23), func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		leader := c.WaitLeader()
 		a := (leader + 1) % 3
@@ -326,7 +326,7 @@ func TestScenario_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "B-25_end_and_close_without_servers", cfg(25), func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "end_and_close_without_servers", cfg(25), func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		session, err := c.Node(0).Session(c.Context(5 * time.Second))
 		if err != nil {
@@ -352,7 +352,7 @@ func TestScenario_Leases(t *testing.T) {
 		}
 	})
 
-	bubble(t, "B-93_clocks_that_jump", cfg(93), func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "clocks_that_jump", cfg(93), func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		leader := c.WaitLeader()
 		a := (leader + 1) % 3

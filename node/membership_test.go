@@ -238,7 +238,7 @@ func TestNode_Leave(t *testing.T) {
 // A wiped node returns as a new node, or under its old ID as a learner whose previous vote
 // does not count.
 func TestScenario_Membership(t *testing.T) {
-	t.Run("B-75_a_wiped_node_never_bootstraps_again", func(t *testing.T) {
+	t.Run("a_wiped_node_never_bootstraps_again", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 75})
 			c.WaitReady()
@@ -269,7 +269,7 @@ func TestScenario_Membership(t *testing.T) {
 			}
 		})
 	})
-	t.Run("B-77_a_wiped_node_keeps_no_vote", func(t *testing.T) {
+	t.Run("a_wiped_node_keeps_no_vote", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 77, Edit: named})
 			c.WaitReady()
@@ -286,7 +286,7 @@ func TestScenario_Membership(t *testing.T) {
 			c.Converge()
 		})
 	})
-	t.Run("B-79_a_new_node_at_an_old_address", func(t *testing.T) {
+	t.Run("a_new_node_at_an_old_address", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 79})
 			c.WaitReady()

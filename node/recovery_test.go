@@ -95,7 +95,7 @@ func wantSuperseded(t *testing.T, c *nodetest.Cluster, i int) {
 
 // The old generation has other states at the same revisions, so these clusters are unchecked.
 func TestScenario_Recovery(t *testing.T) {
-	bubble(t, "B-107_one_recover_after_losing_the_majority", nodetest.Config{Seed: 107, Unchecked: true}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "one_recover_after_losing_the_majority", nodetest.Config{Seed: 107, Unchecked: true}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		submit(t, c, 0, &fsm.PutGroup{Group: "g"})
 		c.Converge()
@@ -133,7 +133,7 @@ func TestScenario_Recovery(t *testing.T) {
 		acquire(t, c, 0, "after")
 	})
 
-	bubble(t, "B-45_voters_are_managed_after_a_restore", nodetest.Config{Seed: 45, Unchecked: true}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "voters_are_managed_after_a_restore", nodetest.Config{Seed: 45, Unchecked: true}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		code := loadWorker(t, c, stores(t, c)[1], bulk())
 		file := backupOf(t, c, 2) // which has to fetch the code

@@ -29,9 +29,9 @@ type snapshotting struct {
 func newSnapshotting(t *testing.T, seed uint64) *snapshotting {
 	s := &snapshotting{t: t}
 	s.victim.Store(-1)
-	s.Cluster = nodetest.New(t, nodetest.Config{Seed: seed, Seams: func(i int, seams *node.TestHooks) {
-		seams.SnapshotEntries = 64
-		seams.Step = func(step node.Failpoint) error {
+	s.Cluster = nodetest.New(t, nodetest.Config{Seed: seed, Seams: func(i int, hooks *node.TestHooks) {
+		hooks.SnapshotEntries = 64
+		hooks.Step = func(step node.Failpoint) error {
 			if told := s.told.Load(); told != nil && int32(i) == s.victim.Load() {
 				return (*told)(step)
 			}
@@ -121,7 +121,7 @@ func partial(files map[string][]byte) (dirs []string) {
 // TestScenario_Snapshots covers snapshot transfer failures reported by users of similar
 // systems.
 func TestScenario_Snapshots(t *testing.T) {
-	t.Run("B-103_shutdown_in_the_middle_of_an_install", func(t *testing.T) {
+	t.Run("shutdown_in_the_middle_of_an_install", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSnapshotting(t, 103)
 			victim, leader := s.lagging()
@@ -149,7 +149,7 @@ func TestScenario_Snapshots(t *testing.T) {
 
 	// Capture the disk at each failpoint of a snapshot install, as a crash there would leave
 	// it.
-	t.Run("B-63_a_crash_at_each_step_of_an_install", func(t *testing.T) {
+	t.Run("a_crash_at_each_step_of_an_install", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSnapshotting(t, 63)
 			victim, leader := s.lagging()

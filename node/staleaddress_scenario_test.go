@@ -41,7 +41,7 @@ func peersOf(t *testing.T, dir string) map[string]string {
 func TestScenario_StaleAddresses(t *testing.T) {
 	// There are two clusters. The first has four nodes. The join list of its last node has
 	// dead addresses, one address in the other cluster, and a single live member.
-	t.Run("B-85_dead_and_foreign_addresses", func(t *testing.T) {
+	t.Run("dead_and_foreign_addresses", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const foreign, joiner = 3, 4
 			ours, theirs := transport.NewGossipKey(), transport.NewGossipKey()

@@ -16,7 +16,7 @@ import (
 // TestScenario_TaskExitsEarly checks that no loop can exit unnoticed.
 func TestScenario_TaskExitsEarly(t *testing.T) {
 	// A loop must not exit while the node still reports itself healthy.
-	t.Run("B-43_a_background_task_that_exits_stops_the_node", func(t *testing.T) {
+	t.Run("a_background_task_that_exits_stops_the_node", func(t *testing.T) {
 		for _, end := range []error{nil, errors.New("out of luck"), context.Canceled} {
 			t.Run(fmt.Sprint(end), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
@@ -56,7 +56,7 @@ func TestScenario_TaskExitsEarly(t *testing.T) {
 		}
 	})
 
-	t.Run("B-43_a_leader_task_that_exits_is_restarted", func(t *testing.T) {
+	t.Run("a_leader_task_that_exits_is_restarted", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := &Node{log: slog.New(slog.NewTextHandler(io.Discard, nil))}
 			n.metrics = newMetrics(n)

@@ -461,7 +461,7 @@ func TestStatus_Accuracy(t *testing.T) {
 }
 
 func TestScenario_Voters(t *testing.T) {
-	bubble(t, "B-81_no_removal_in_a_minority", nodetest.Config{Seed: 81}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "no_removal_in_a_minority", nodetest.Config{Seed: 81}, func(t *testing.T, c *nodetest.Cluster) {
 		makeLeader(t, c, 0)
 		c.Isolate(0)
 		start := time.Now()
@@ -473,7 +473,7 @@ func TestScenario_Voters(t *testing.T) {
 			t.Errorf("members %q on the former leader", got)
 		}
 	})
-	bubble(t, "B-83_all_replaced_without_gossip", nodetest.Config{Seed: 83, Edit: func(i int, cfg *node.Config) {
+	bubble(t, "all_replaced_without_gossip", nodetest.Config{Seed: 83, Edit: func(i int, cfg *node.Config) {
 		if cfg.ReapAfter = 10 * time.Second; i%2 == 1 {
 			cfg.Network = noPackets{cfg.Network}
 		}

@@ -21,7 +21,7 @@ func TestScenario_Wiped(t *testing.T) {
 	// A grant is on the disks of the leader and of a node that is then wiped. The third node
 	// has neither the grant nor the entry that demotes the wiped node. With the wiped node's
 	// vote it would become leader and grant the key a second time.
-	t.Run("B-77_no_vote_for_a_node_that_missed_the_demotion", func(t *testing.T) {
+	t.Run("no_vote_for_a_node_that_missed_the_demotion", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var hangs [3]atomic.Bool
 			powerOff := make(chan struct{})
@@ -67,7 +67,7 @@ func TestScenario_Wiped(t *testing.T) {
 
 	// A join request delayed by a partition arrives long after its sender has regained its
 	// vote.
-	t.Run("B-77_a_late_request_costs_no_vote", func(t *testing.T) {
+	t.Run("a_late_request_costs_no_vote", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.New(t, nodetest.Config{Seed: 77, Edit: named})
 			c.WaitReady()

@@ -20,7 +20,7 @@ import (
 
 func TestScenario(t *testing.T) {
 	// A member always shuts down in time, even during a join and network faults.
-	t.Run("B-89_shutdown_during_joins_and_errors", func(t *testing.T) {
+	t.Run("shutdown_during_joins_and_errors", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := memnet.New(1)
 			defer n.Close()
@@ -67,7 +67,7 @@ func TestScenario(t *testing.T) {
 	})
 
 	// A node that binds all interfaces and advertises a loopback address does not start.
-	t.Run("B-91_advertised_loopback_address", func(t *testing.T) {
+	t.Run("advertised_loopback_address", func(t *testing.T) {
 		for _, advertise := range []string{"127.0.0.1", "localhost:7400", "[::1]:7400"} {
 			err := transport.Config{Bind: "0.0.0.0:7400", Advertise: advertise, Insecure: true}.Validate()
 			want := "Advertise: " + advertise + " is reachable from this machine only, but Bind 0.0.0.0:7400 accepts other machines"

@@ -89,7 +89,7 @@ func TestProcess_Cluster(t *testing.T) {
 			return len(known) == 1 && !known[""] && !known[id(before)]
 		})
 	})
-	t.Run("B-21_without_a_quorum_every_call_fails_in_time", func(t *testing.T) {
+	t.Run("without_a_quorum_every_call_fails_in_time", func(t *testing.T) {
 		n, last := owner()
 		for _, o := range nodes {
 			if o != n {

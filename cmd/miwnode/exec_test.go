@@ -187,7 +187,7 @@ func TestProcess_ExecLost(t *testing.T) {
 		e.ends(75)
 		e.says("revoked")
 	})
-	t.Run("B-33_cut_off", func(t *testing.T) {
+	t.Run("exec_is_partitioned", func(t *testing.T) {
 		c := c.in(t)
 		os.Remove(c.path("child"))
 		os.Remove(c.path("grandchild"))
@@ -205,7 +205,7 @@ func TestProcess_ExecLost(t *testing.T) {
 		n.signal(syscall.SIGCONT)
 		c.run("exec", "--key", "k", "--", "true").ends(0)
 	})
-	t.Run("B-33_killed", func(t *testing.T) {
+	t.Run("exec_is_killed", func(t *testing.T) {
 		c := c.in(t)
 		os.Remove(c.path("child"))
 		os.Remove(c.path("grandchild"))

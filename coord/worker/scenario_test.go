@@ -14,7 +14,7 @@ import (
 // TestScenario covers catalog failures that users of similar systems have reported.
 func TestScenario(t *testing.T) {
 	for _, r := range []testCase{
-		{"B-67_undecodable_code_does_not_block_other_workers", undecodable},
+		{"undecodable_code_does_not_block_other_workers", undecodable},
 	} {
 		t.Run(r.name, func(t *testing.T) { bubble(t, r.test) })
 	}

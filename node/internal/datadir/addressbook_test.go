@@ -15,7 +15,7 @@ import (
 
 // Addresses of non-members expire, but only while the members are known.
 func TestScenario_AddressBookPruning(t *testing.T) {
-	t.Run("B-85_dead_and_foreign_nodes_are_forgotten", func(t *testing.T) {
+	t.Run("dead_and_foreign_nodes_are_forgotten", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f, err := Open(t.TempDir())
 			if err != nil {

@@ -17,7 +17,7 @@ import (
 
 // TestScenario_LeaseRules covers schedules that only a directed test can produce.
 func TestScenario_LeaseRules(t *testing.T) {
-	t.Run("B-07_validity_comes_only_from_confirmed_responses", func(t *testing.T) {
+	t.Run("validity_comes_only_from_confirmed_responses", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := fakecluster.New(t, 3)
 			n, rival := c.Nodes[1], c.Nodes[2]
@@ -94,7 +94,7 @@ func TestScenario_LeaseRules(t *testing.T) {
 		})
 	})
 
-	t.Run("B-13_a_leader_that_was_stopped", func(t *testing.T) {
+	t.Run("a_leader_that_was_stopped", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := fakecluster.New(t, 3)
 			old := c.Nodes[0]
