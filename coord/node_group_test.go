@@ -50,7 +50,7 @@ func TestNode_Group(t *testing.T) {
 		if err != nil || fsm.ResultErr(res) != nil {
 			t.Fatal(err, fsm.ResultErr(res))
 		}
-		c.Until(10*time.Second, "the drained one has none", func() bool { return o.count() == "0 150, 2 150" })
+		c.Until(10*time.Second, "the drained one has no workloads", func() bool { return o.count() == "0 150, 2 150" })
 		var gaps []time.Duration
 		for _, x := range many(workloads) {
 			if runs := o.of("g/" + x.Key); len(runs) == 2 {

@@ -268,11 +268,11 @@ func (pi *planInput) explainPin(w *fsm.Workload, add func(string, ...any)) {
 	i, to := pi.members.pinOf(w.Pin), w.Pin.InstanceID
 	add("it is pinned to %s%s", to, markedBy(&w.Pin.Mark))
 	if i == None {
-		add("%s is not a member: other instances may run it until that one, or another instance of its node, joins", to)
+		add("%s is not in the group: other instances may run it until an instance of that node joins", to)
 		return
 	}
 	if pi.id(i) != to {
-		add("%s is the current instance of that node", pi.id(i))
+		add("that node has restarted, so the pin applies to %s", pi.id(i))
 	}
 	if !pi.problem.Instances[i].Eligible && (w.Lease == nil || w.Lease.Who.InstanceID != pi.id(i)) {
 		add("%s is cordoned or draining: other instances may run it meanwhile", pi.id(i))

@@ -104,7 +104,7 @@ func TestWhy_Unowned(t *testing.T) {
 		equalLines(t, why(t, w, "w1"), "inactive >", "it has no owner: no member is eligible",
 			"x:client false: it did not declare it")
 		equalLines(t, why(t, w, "w2"), "inactive >", "it has no owner: no instance can plan for the group",
-			"the assigner sticky would give it to x:client: it has no owner, and x:client has none", "x:client true: it has none")
+			"the assigner sticky would give it to x:client: it has no owner, and x:client has no workloads", "x:client true: it has no workloads")
 	})
 }
 
@@ -131,14 +131,14 @@ func TestWhatIf(t *testing.T) {
 		}
 		equalLines(t, show(coord.Change{}))
 		equalLines(t, show(coord.Change{Add: 1}),
-			"w5 a>new-1 a has 3 workloads, new-1 has none",
+			"w5 a>new-1 a has 3 workloads, new-1 has no workloads",
 			"w6 b>new-1 b has 3 workloads, new-1 has 1 workload (later)")
 		equalLines(t, show(coord.Change{Without: []string{b.InstanceID()}}),
 			"w2 b>a b is gone, and a has 3 workloads",
 			"w4 b>a b is gone, and a has 4 workloads",
 			"w6 b>a b is gone, and a has 5 workloads")
 		equalLines(t, show(coord.Change{Without: []string{a.InstanceID()}, Add: 1})[:1],
-			"w1 a>new-1 a is gone, and new-1 has none")
+			"w1 a>new-1 a is gone, and new-1 has no workloads")
 		_, err := coord.WhatIf(w.View(), "g", coord.Change{Without: []string{"nobody"}}, nil)
 		wantErr(t, err, fsm.ErrInvalidArgument)
 		_, err = a.co.WhatIf(coord.Change{Add: -1})

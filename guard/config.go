@@ -164,7 +164,7 @@ func (s Status) ExitCode() int {
 // String returns the reason and the exit code or signal.
 func (s Status) String() string {
 	if s.Signal != 0 {
-		return fmt.Sprintf("%s, by signal %d (%s)", s.Reason, int(s.Signal), s.Signal)
+		return fmt.Sprintf("%s, signal %d (%s)", s.Reason, int(s.Signal), s.Signal)
 	}
 	return fmt.Sprintf("%s, code %d", s.Reason, s.Code)
 }

@@ -491,12 +491,12 @@ func (s *supervisor) closeSession() {
 	took := (BootTime() - s.ownerExit.at).Round(time.Microsecond)
 	if s.feed == nil || s.feed.Session == nil {
 		if s.ownerExit.killed > 0 {
-			s.log(slog.LevelWarn, "owner died: its commands are gone", "commands", fmt.Sprint(s.ownerExit.killed), "took", took.String())
+			s.log(slog.LevelWarn, "node process died: its commands are gone", "commands", fmt.Sprint(s.ownerExit.killed), "took", took.String())
 		}
 		s.stage = stageDone
 		return
 	}
-	s.log(slog.LevelWarn, "owner died: its commands are gone, closing its session", "commands", fmt.Sprint(s.ownerExit.killed), "took", took.String())
+	s.log(slog.LevelWarn, "node process died: its commands are gone, closing its session", "commands", fmt.Sprint(s.ownerExit.killed), "took", took.String())
 	s.stage = stageClosing
 	session := *s.feed.Session
 	ctx, cancel := context.WithTimeout(context.Background(), max(0, s.ownerExit.at+session.TTL-BootTime()))

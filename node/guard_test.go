@@ -74,9 +74,9 @@ func checkTakeover(t *testing.T, what string, died time.Duration, next report) {
 // format.
 func (p *program) awaitGuardLog() {
 	p.t.Helper()
-	spoke := `msg="guard: owner died`
+	spoke := `msg="guard: node process died`
 	if p.s.LogJSON {
-		spoke = `"msg":"guard: owner died`
+		spoke = `"msg":"guard: node process died`
 	}
 	<-p.logEnded
 	if got, want := strings.Contains(p.text(), spoke), p.s.LogLevel != "error"; got != want {

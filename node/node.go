@@ -323,7 +323,7 @@ func (n *Node) logMarks(o *fsm.Outcome) {
 		}
 		switch e.Type {
 		case fsm.EventInstanceDraining, fsm.EventInstanceUndrained, fsm.EventInstanceCordoned, fsm.EventInstanceUncordoned:
-			n.log.Info("this instance was marked", "what", e.Type.String(), "by", e.Note.By, "reason", e.Note.Reason)
+			n.log.Info("drain or cordon of this instance changed", "what", e.Type.String(), "by", e.Note.By, "reason", e.Note.Reason)
 		}
 	}
 }

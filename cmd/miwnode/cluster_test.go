@@ -211,7 +211,7 @@ func TestProcess_Demo(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := c.with("TMPDIR="+tmp).run("demo", "--for", "14s", "--kill-after", "2s", "--restart-after", "1s").ends(0)
-	r.shows("shards", "balanced", "mail", "primary", "mailer sweeper", "KILL", "restarts with", "has caught up", "DRAIN", "taken over", "No workload ever ran on two nodes at once")
+	r.shows("shards", "balanced", "mail", "primary", "mailer sweeper", "KILL", "restarts with", "has caught up", "DRAIN", "takeovers:", "No workload ever ran on two nodes at once")
 	if left, _ := filepath.Glob(tmp + "/*"); len(left) != 0 {
 		t.Errorf("the demo left %v behind", left)
 	}

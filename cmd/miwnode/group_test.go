@@ -129,7 +129,7 @@ func TestProcess_Group(t *testing.T) {
 	t.Run("why, pin, move, pause", func(t *testing.T) {
 		c := c.in(t)
 		key := keyOf(before, "n1")
-		c.run("why", key).ends(0).shows("shards/"+key+" is active", "with token", "MEMBER", "CAN")
+		c.run("why", key).ends(0).shows("shards/"+key+" is active", "with token", "MEMBER", "ELIGIBLE")
 		c.run("pin", key, "--to", "n2", "--reason", "cache").ends(0).shows("pinned")
 		eventually(t, "it is where it is pinned", func() bool { return n1.owners("shards")[key] == "n2" })
 		c.run("why", key).ends(0).shows("pinned", "cache")

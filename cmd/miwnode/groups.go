@@ -182,7 +182,7 @@ func (a *app) showWorkloads(g api.Group, memberNames names, page paging) error {
 	if len(g.Workloads) == 0 {
 		return a.printLine("No workloads: none were declared by a member or set through the API.")
 	}
-	t := newTable(a.stdout, "WORKLOAD", "STATUS", "OWNER", "TOKEN", "SINCE", "TO", "BECAUSE")
+	t := newTable(a.stdout, "WORKLOAD", "STATUS", "OWNER", "TOKEN", "SINCE", "TO", "REASON")
 	for _, w := range g.Workloads {
 		token := ""
 		if w.Token != 0 {

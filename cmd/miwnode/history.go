@@ -75,7 +75,7 @@ it as miw_handover_gap_seconds at /metrics.`,
 				return err
 			}
 			if resp.Next != "" {
-				_ = a.printLine("older: --after %s", resp.Next)
+				_ = a.printLine("For older entries, add --after %s", resp.Next)
 			}
 			return nil
 		},

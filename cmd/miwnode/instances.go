@@ -27,7 +27,7 @@ func (a *app) instancesCommand() *cobra.Command {
 			if len(resp.Instances) == 0 {
 				return a.printLine("No instances: no node has an open session.")
 			}
-			t := newTable(a.stdout, "INSTANCE", "NODE", "JOINED", "LEASES", "STATE", "BECAUSE", "ZONE", "LABELS")
+			t := newTable(a.stdout, "INSTANCE", "NODE", "JOINED", "LEASES", "STATE", "REASON", "ZONE", "LABELS")
 			for _, i := range resp.Instances {
 				state, because := instanceState(i)
 				t.row(shortID(i.InstanceID), i.NodeID, i.JoinedAt, i.Leases, state, because, i.Zone, i.Labels)

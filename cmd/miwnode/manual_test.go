@@ -272,7 +272,7 @@ func TestProcess_ManualGroups(t *testing.T) {
 			even(4, "n1", "n2", "n3")
 		case "why":
 			if killed {
-				r.shows("it is pinned to n2 (", "its cache is there", "is not a member: other instances may run it", "crashed")
+				r.shows("it is pinned to n2 (", "its cache is there", "is not in the group: other instances may run it", "crashed")
 			} else {
 				r.shows("shards/s01 is active: on n", "the assigner sticky leaves it with")
 			}

@@ -75,7 +75,7 @@ func (a *app) showPlan(group string, plan api.Plan, memberNames names) error {
 	if len(plan.Moves) == 0 {
 		return a.printLine("%s: nothing would move.", group)
 	}
-	t := newTable(a.stdout, "WORKLOAD", "FROM", "TO", "WHEN", "BECAUSE")
+	t := newTable(a.stdout, "WORKLOAD", "FROM", "TO", "WHEN", "REASON")
 	later := 0
 	for _, m := range plan.Moves {
 		when := "now"

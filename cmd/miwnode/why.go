@@ -58,7 +58,7 @@ func (a *app) showWhy(why api.Why, memberNames names) error {
 	if len(why.Instances) == 0 {
 		return a.printLine("The group has no members that could run it.")
 	}
-	t := newTable(a.stdout, "MEMBER", "CAN", "BECAUSE", "INSTANCE")
+	t := newTable(a.stdout, "MEMBER", "ELIGIBLE", "REASON", "INSTANCE")
 	for _, i := range why.Instances {
 		t.row(memberNames.name(i.InstanceID), map[bool]string{true: "yes", false: "no"}[i.Can], memberNames.replaceIn(i.Because), shortID(i.InstanceID))
 	}

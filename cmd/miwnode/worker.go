@@ -95,7 +95,7 @@ func (a *app) workersCommand(use, command string) *cobra.Command {
 			case len(resp.Workers) == 0:
 				return a.printLine("No workers. Try: miwnode worker create%s demo --source ./demo.sh --start", a.targetFlags())
 			}
-			t := newTable(a.stdout, "NAME", "STATE", "RUNTIME", "NODE", "CHANGED", "SOURCE", "TAGS", "BECAUSE", "ID")
+			t := newTable(a.stdout, "NAME", "STATE", "RUNTIME", "NODE", "CHANGED", "SOURCE", "TAGS", "REASON", "ID")
 			for _, w := range resp.Workers {
 				t.row(w.Name, w.State, w.Runtime, w.NodeID, age(w.ChangedAt), w.Source, w.Tags, workerRemark(w), w.WorkerID)
 			}
@@ -122,7 +122,7 @@ func workerRemark(w api.Worker) string {
 	case w.State == "load_failed" && w.StartRequested:
 		parts = append(parts, "starts once a reload succeeds")
 	case w.State == "running" && w.InstanceID == "" && w.Lacks == "":
-		parts = append(parts, "not assigned to a node yet")
+		parts = append(parts, "waiting to be assigned to a node")
 	case w.State == "stopped" && w.InstanceID != "":
 		parts = append(parts, "still stopping")
 	}
@@ -287,7 +287,7 @@ func (a *app) showWorkerEvents(ctx context.Context, c *api.Client, w api.Worker)
 		return err
 	}
 	fmt.Fprintln(a.stdout)
-	t := newTable(a.stdout, "WHEN", "EVENT", "BY", "NODE", "BECAUSE")
+	t := newTable(a.stdout, "WHEN", "EVENT", "BY", "NODE", "REASON")
 	for _, e := range events[max(0, len(events)-shownEvents):] {
 		var v api.Event
 		if json.Unmarshal(e.Data, &v) != nil || e.Type == "resync" {

@@ -52,7 +52,7 @@ the command, the node sends SIGTERM. It kills the command and all its descendant
 before another node can run the worker.
 
 Exit code 0 means that the worker is done. Any other code is a failure, and the
-worker is retried about ten times with increasing backoff. --restart changes this
+worker is retried up to ten times with increasing backoff. --restart changes this
 policy.`,
 		Example: `  miwnode worker create mailer --source ./mailer.sh --start
   miwnode worker create mailer --source ./mailer.sh --arg=-v --env QUEUE=main --config @mailer.json

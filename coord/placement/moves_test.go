@@ -39,7 +39,7 @@ func TestMoves_Because(t *testing.T) {
 	to := placement.Assignment{0, 1, 1, 1, 1, 1, 1, 0, none}
 	now, later := placement.Moves(p, to, placement.MoveLimits{})
 	equalLines(t, told(p, now),
-		"failed: nobody → b, ownerless: it last failed on a, and b has none",
+		"failed: nobody → b, ownerless: it last failed on a, and b has no workloads",
 		"free: nobody → b, ownerless: it has no owner, and b has 1 workload",
 		"lost: nobody → b, ownerless: it has no owner, and it is pinned to b",
 		"drained: d → a, draining: d is draining, and a has 4 workloads",
@@ -68,7 +68,7 @@ func TestMoves_Limits(t *testing.T) {
 	a := must(t, placement.Sticky{}, p)
 	now, later := placement.Moves(p, a, placement.MoveLimits{})
 	equalLines(t, told(p, now),
-		"w0013: i000 → i003, rebalance: i000 has 15 workloads, i003 has none",
+		"w0013: i000 → i003, rebalance: i000 has 15 workloads, i003 has no workloads",
 		"w0014: i000 → i003, rebalance: i000 has 14 workloads, i003 has 1 workload",
 		"w0020: i000 → i003, rebalance: i000 has 13 workloads, i003 has 2 workloads",
 	)

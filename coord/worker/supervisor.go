@@ -89,7 +89,7 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 			return nil
 		}
 		if next != nil {
-			s.log.Info("worker continues with new code", slog.String("source", s.src.Text))
+			s.log.Info("worker continues with the reloaded code", slog.String("source", s.src.Text))
 			continue
 		}
 		v := s.afterRun(err, took, rand.Float64())

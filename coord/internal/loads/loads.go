@@ -98,7 +98,7 @@ func (t *Table) Capacity(i int) float64 {
 func (t *Table) Describe(i int) string {
 	switch {
 	case t.Load[i] < 1e-9:
-		return "none"
+		return "no workloads"
 	case !t.uniform:
 		return "a load of " + Format(t.Load[i])
 	case t.Load[i] == 1:

@@ -74,7 +74,7 @@ func (u *unit) Run(ctx context.Context, run worker.Run) error {
 	if err != nil {
 		return worker.Errorf(worker.TypeRunFailed, "wait for command: %w", err)
 	}
-	run.Log.Info("command ended", "pid", p.PID(), "how", status.String())
+	run.Log.Info("command exited", "pid", p.PID(), "how", status.String())
 	return outcome(status)
 }
 

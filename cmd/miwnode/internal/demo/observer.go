@@ -153,7 +153,7 @@ func (o *observer) summary() (lines []string) {
 		for _, t := range o.recent {
 			longest = max(longest, t.gap)
 		}
-		lines = append(lines, fmt.Sprintf("  %d taken over; longest gap: %s", len(o.recent), cmdutil.ShortDuration(longest)))
+		lines = append(lines, fmt.Sprintf("  takeovers: %d; longest gap: %s", len(o.recent), cmdutil.ShortDuration(longest)))
 		o.recent = nil
 	}
 	return lines

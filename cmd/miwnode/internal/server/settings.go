@@ -46,7 +46,7 @@ var startSettings = []setting{
 	{"join", kindList, "", "address of a member to join: host:port, a host (port 7400), or srv:NAME for DNS SRV records (repeatable)"},
 	{"bootstrap-expect", kindString, "", "number of nodes that bootstrap a new cluster together (default: 1 without --join)"},
 	{"voters", kindString, "5", "target number of voters: 1, 3, 5 or 7"},
-	{"min-voters", kindString, "", "a voter that stops or fails is demoted without a replacement only while there are more voters than this (default: the larger of 3 and --bootstrap-expect, at most --voters)"},
+	{"min-voters", kindString, "", "minimum number of voters; above it, a voter that stops or fails is demoted even without a replacement (default: the larger of 3 and --bootstrap-expect, at most --voters)"},
 	{"ephemeral", kindBool, "false", "the data directory does not outlive the process: leave the cluster at exit, and bootstrap only if no --join address has a cluster"},
 	{"reap-after", kindString, "", "remove a non-voter that is unreachable for this long (default: 1h, or 1m with --ephemeral)"},
 	{"zone", kindString, "", "failure domain of this node"},
