@@ -141,7 +141,7 @@ func ExampleWhatIf() {
 	stop()
 	over.Wait()
 	// Output:
-	// w3 to new-1 (later: false): a:1:coordtest has 4 workloads, new-1 has none
+	// w3 to new-1 (later: false): a:1:coordtest has 4 workloads, new-1 has no workloads
 	// w4 to new-1 (later: true): a:1:coordtest has 3 workloads, new-1 has 1 workload
 }
 
