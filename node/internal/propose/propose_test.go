@@ -25,8 +25,8 @@ func TestPropose_Concurrent(t *testing.T) {
 		c.Mu.Lock()
 		c.Delay = time.Millisecond
 		c.OnApply = func(*fakecluster.Node, []byte) error { time.Sleep(time.Millisecond); return nil } // a disk
-		c.Mu.Unlock()
 		before := len(c.Log)
+		c.Mu.Unlock()
 		var wg sync.WaitGroup
 		for i, n := range c.Nodes {
 			id := n.OpenSession()
@@ -45,6 +45,8 @@ func TestPropose_Concurrent(t *testing.T) {
 		if got := c.Nodes[0].Machine.View().LeaseCount(); got != 1500 {
 			t.Errorf("%d leases, want 1500", got)
 		}
+		c.Mu.Lock()
+		defer c.Mu.Unlock()
 		if entries := len(c.Log) - before; entries > 60 {
 			t.Errorf("1500 commands took %d entries of the log", entries)
 		}
