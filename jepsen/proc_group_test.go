@@ -98,9 +98,13 @@ func (g *rig) worst(keys []string, since, within time.Duration) (longest time.Du
 	return longest
 }
 
-// workloadsOf returns the keys whose latest run is on node.
+// workloadsOf returns the keys that run on node. A workload that has just moved has a new owner
+// before its command reports to the observer, so it waits for that.
 func (g *rig) workloadsOf(node string) (keys []string) {
 	for _, w := range procWorkloads {
+		for deadline := g.r.Now() + 5*time.Second; g.obs.Running("g/"+w) == 0 && g.r.Now() < deadline; {
+			g.pause(10 * time.Millisecond)
+		}
 		if run, ok := g.owner("g/"+w, 0, time.Second); ok && run.Node == node {
 			keys = append(keys, "g/"+w)
 		}
