@@ -2,7 +2,6 @@ package coord
 
 import (
 	"context"
-	"time"
 )
 
 // scope is a context that is cancelled, with the same cause, when any of several contexts is.
@@ -33,16 +32,4 @@ func (s *scope) end() {
 		stop()
 	}
 	s.cancel(context.Canceled)
-}
-
-// pause waits for d. It returns the cause of ctx if ctx is done first.
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // coordinatorLoop is the event loop of one Coordinator.Run call. Only the goroutine of Run may
@@ -171,7 +172,7 @@ func (cl *coordinatorLoop) keepJoined(ctx context.Context) {
 		failures++
 		cl.setJoined(false, err.Error())
 		cl.log.Warn("cannot join the group; retrying", slog.Any("error", err))
-		_ = pause(ctx, Backoff{Initial: cl.c.RenewInterval() / 2, Max: 10 * time.Second}.Delay(failures, 0))
+		_ = syncutil.Sleep(ctx, Backoff{Initial: cl.c.RenewInterval() / 2, Max: 10 * time.Second}.Delay(failures, 0))
 	}
 }
 
@@ -232,7 +233,7 @@ func (cl *coordinatorLoop) leave(ctx context.Context, session string, ending con
 		case <-cl.c.Closing():
 			return
 		default:
-			_ = pause(scoped, cl.c.RenewInterval()/4)
+			_ = syncutil.Sleep(scoped, cl.c.RenewInterval()/4)
 		}
 	}
 }
@@ -249,7 +250,7 @@ func (cl *coordinatorLoop) leaveLostSession(ctx context.Context, session string)
 // means that the state has changed, which the replica will show shortly.
 func (cl *coordinatorLoop) submitWithRetry(ctx context.Context, op fsm.Op) {
 	for {
-		if _, err := cl.c.Submit(ctx, op); err == nil || pause(ctx, cl.c.RenewInterval()/4) != nil {
+		if _, err := cl.c.Submit(ctx, op); err == nil || syncutil.Sleep(ctx, cl.c.RenewInterval()/4) != nil {
 			return
 		}
 	}

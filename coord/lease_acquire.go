@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // leaveTimeout limits how long an abandoned acquire tries to leave the queue. If that fails,
@@ -95,7 +96,7 @@ func (a *acquirer) acquire(ctx context.Context) (*grant, error) {
 		if !errors.Is(err, errPlaceLost) {
 			return g, err
 		}
-		if err := pause(ctx, 50*time.Millisecond); err != nil {
+		if err := syncutil.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return nil, err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // sessionMonitor is shared by all leases and runners of one Cluster, so that any number of
@@ -261,7 +262,7 @@ func (s *session) ensureValid(ctx context.Context) error {
 		if fsm.CodeOf(err) == fsm.CodeSessionExpired {
 			return ErrSessionLost
 		}
-		if err := pause(ctx, max(c.RenewInterval()/4, 10*time.Millisecond)); err != nil {
+		if err := syncutil.Sleep(ctx, max(c.RenewInterval()/4, 10*time.Millisecond)); err != nil {
 			return err
 		}
 	}

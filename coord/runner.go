@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // Func is the work of a [Runner]. It runs while the lease is held and must return soon after
@@ -317,7 +318,7 @@ func (r *Runner) acquire(ctx context.Context, mon *sessionMonitor) (*grant, erro
 func (r *Runner) wait(ctx context.Context, mon *sessionMonitor, d time.Duration) {
 	until := within(ctx, mon.halted())
 	defer until.end()
-	_ = pause(until, d)
+	_ = syncutil.Sleep(until, d)
 }
 
 // awaitUndrain waits until the instance accepts work again. It returns false if ctx is

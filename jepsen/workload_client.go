@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // Load configures the behavior of a Client.
@@ -360,12 +361,5 @@ func recordOutcome(p *Pending, err error, got, heldBy uint64) Outcome {
 
 // sleep waits for d. It returns false if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return syncutil.Sleep(ctx, d) == nil
 }
