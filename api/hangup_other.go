@@ -2,6 +2,6 @@
 
 package api
 
-// peerClosed is not implemented here. net/http still detects the disconnect of a client that
-// does not pipeline.
+// peerClosed always reports false outside Linux. net/http still detects the disconnect of a
+// client that does not pipeline.
 func peerClosed(uintptr) bool { return false }

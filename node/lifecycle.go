@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	// errNoLeader is a placeholder. ReadyErr replaces it with the current reason.
+	// errNoLeader records that no leader is known. ReadyErr reports the current reason instead.
 	errNoLeader   = errors.New("no leader")
 	errNotStarted = fsm.Errorf(fsm.CodeNotReady, "the node has not been started")
 	errStopped    = fsm.Errorf(fsm.CodeClosing, "the node has stopped")

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// birthTime is not implemented on this system.
+// birthTime returns the zero time, meaning unknown: creation times are read only on Linux.
 func birthTime(*os.File) time.Time { return time.Time{} }
 
 func diskSequence(uint64) uint64 { return 0 }
