@@ -80,19 +80,23 @@ func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 // keep it from voting for the others. Waiting cannot block the commit, which does not depend
 // on that peer.
 func (t *Transport) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesRequest) error {
-	var index uint64
+	var config *raft.Log
 	for _, entry := range q.Entries {
 		if entry.Type == raft.LogConfiguration {
-			index = entry.Index
+			config = entry
 		}
 	}
-	if index == 0 {
+	if config == nil {
 		return nil
 	}
 	t.mu.Lock()
 	r := t.raft
 	t.mu.Unlock()
-	for r != nil && r.CommitIndex() < index && !consensus.IsVoter(r.GetConfiguration().Configuration().Servers, string(id)) {
+	// Raft starts to replicate a new configuration before GetConfiguration reports it, so check
+	// the entry too. That holds only for this term: an entry of an earlier term may be followed
+	// by a promotion, and the commit may then need this peer.
+	noVote := config.Term == q.Term && !consensus.IsVoter(raft.DecodeConfiguration(config.Data).Servers, string(id))
+	for r != nil && r.CommitIndex() < config.Index && (noVote || !consensus.IsVoter(r.GetConfiguration().Configuration().Servers, string(id))) {
 		if r.CurrentTerm() != q.Term || r.State() != raft.Leader {
 			return ErrTermOver
 		}

@@ -9,17 +9,27 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fakeRaft is a termSource with a settable state, term and commit index.
+// fakeRaft is a termSource with a settable state, term, commit index and configuration.
 type fakeRaft struct {
 	commit, term uint64
 	state        raft.RaftState
+	config       fakeConfiguration
+}
+
+type fakeConfiguration struct {
+	raft.IndexFuture
+	servers []raft.Server
+}
+
+func (c fakeConfiguration) Configuration() raft.Configuration {
+	return raft.Configuration{Servers: c.servers}
 }
 
 func (r *fakeRaft) CommitIndex() uint64   { return r.commit }
 func (r *fakeRaft) CurrentTerm() uint64   { return r.term }
 func (r *fakeRaft) State() raft.RaftState { return r.state }
 
-func (r *fakeRaft) GetConfiguration() raft.ConfigurationFuture { return nil }
+func (r *fakeRaft) GetConfiguration() raft.ConfigurationFuture { return r.config }
 
 // ack makes peer b acknowledge the entries up to index in a term.
 func ack(p *Transport, term, index, sentCommit uint64) {
@@ -133,6 +143,51 @@ func TestTransport_PacesHeartbeats(t *testing.T) {
 			t.Errorf("a heartbeat was held for %v although raft is stopping", d)
 		}
 	})
+}
+
+// Raft starts to replicate a configuration before GetConfiguration reports it, so the two can
+// disagree about the peer's vote.
+func TestTransport_WithholdsUncommittedConfiguration(t *testing.T) {
+	const term, index = 3, 10
+	voter := []raft.Server{{ID: "a"}, {ID: "b"}}
+	learner := []raft.Server{{ID: "a"}, {ID: "b", Suffrage: raft.Nonvoter}}
+	for _, c := range []struct {
+		name              string
+		entry, reported   []raft.Server
+		entryTerm, commit uint64
+		withheld          bool
+	}{
+		{"demotion", learner, learner, term, index - 1, true},
+		{"demotion, not reported yet", learner, voter, term, index - 1, true},
+		{"removal, not reported yet", voter[:1], voter, term, index - 1, true},
+		{"promotion", voter, voter, term, index - 1, false},
+		// Raft would ignore the acknowledgement of a peer that it does not count yet.
+		{"promotion, not reported yet", voter, learner, term, index - 1, true},
+		{"committed demotion", learner, learner, term, index, false},
+		{"demotion from an earlier term", learner, learner, term - 1, index - 1, true},
+		// A restarted leader does not know the commit index, and may need b to learn it.
+		{"demotion from an earlier term, promoted since", learner, voter, term - 1, 0, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := New("a", nil, nil)
+				p.Bind(&fakeRaft{commit: c.commit, term: term, state: raft.Leader, config: fakeConfiguration{servers: c.reported}})
+				stop := time.AfterFunc(time.Second, func() { close(p.closing) })
+				defer stop.Stop()
+				err := p.awaitConfiguration("b", &raft.AppendEntriesRequest{Term: term, Entries: []*raft.Log{{
+					Index: index, Term: c.entryTerm, Type: raft.LogConfiguration,
+					Data: raft.EncodeConfiguration(raft.Configuration{Servers: c.entry}),
+				}}})
+				var want error
+				if c.withheld {
+					want = raft.ErrTransportShutdown // still waiting when the transport closed
+				}
+				if !errors.Is(err, want) {
+					t.Errorf("got %v, want %v", err, want)
+				}
+			})
+		})
+	}
 }
 
 // hashicorp/raft#612.
