@@ -180,9 +180,13 @@ func (c *Cluster) kill(n *Node, cause error) {
 	}
 }
 
-// markDead closes the spans of a process and cancels its programs.
+// markDead disconnects a process, closes its spans and cancels its programs. The cancellation
+// comes last, because a canceled program releases its leases.
 func (c *Cluster) markDead(n *Node, cause error) {
 	n.die()
+	if c.Node(n.index) == n {
+		c.inner.Net.Crash(c.inner.Host(n.index))
+	}
 	c.runs.kill(n, c.Elapsed())
 	c.works.kill(n, c.Elapsed())
 	n.cancel(cause)

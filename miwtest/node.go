@@ -92,7 +92,7 @@ func (n *Node) recentlyPaused() bool {
 //	n.Go(coord.NewRunner(n, "mailer", sendMails).Run)
 func (n *Node) Go(program func(ctx context.Context) error) {
 	go func() {
-		if err := program(n.ctx); err != nil && n.ctx.Err() == nil {
+		if err := program(n.ctx); err != nil && n.ctx.Err() == nil && !n.isDead() {
 			n.c.t.Errorf("the program on node %d failed: %v", n.index, err)
 		}
 	}()
