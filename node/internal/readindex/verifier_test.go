@@ -157,7 +157,7 @@ func TestLeaderVerifier_OlderTermDoesNotCount(t *testing.T) {
 func TestLeaderVerifier_OldResponsesDoNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
-		verifier, c, _ := newVerifierFixture(t, 3, func(ctx context.Context, voter string, nth int) (uint64, error) {
+		verifier, _, v := newVerifierFixture(t, 3, func(ctx context.Context, voter string, nth int) (uint64, error) {
 			switch {
 			case voter == "n1" && nth == 1:
 				return 1, nil // the first round's majority
@@ -170,6 +170,11 @@ func TestLeaderVerifier_OldResponsesDoNotCount(t *testing.T) {
 		if err := verifier.Verify(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
+		// The round can end before n2's request is sent. The next round would then replace it.
+		synctest.Wait()
+		if n := v.count("n2"); n != 1 {
+			t.Fatalf("n2 was asked %d times in the first round, want 1", n)
+		}
 		got := make(chan error, 1)
 		go func() { got <- verifier.Verify(t.Context(), 1) }()
 		synctest.Wait()
@@ -177,7 +182,6 @@ func TestLeaderVerifier_OldResponsesDoNotCount(t *testing.T) {
 		if err := <-got; !errors.Is(err, fsm.ErrNoQuorum) {
 			t.Errorf("second proof: %v, want ErrNoQuorum: n2's answer is of the first round", err)
 		}
-		_ = c
 	})
 }
 
