@@ -232,7 +232,7 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 	if err := m.commitments.release(p.NodeId, p.Abandoned); err != nil {
 		m.n.log.Warn("cannot release the bootstrap commitment", "err", err)
 	}
-	m.adoptIfCommitted(p.NodeId, p.ClusterId)
+	m.adoptIfCommitted(p.ClusterId)
 }
 
 // observeHandshake is observePeer for a peer of which only the handshake is known.
@@ -247,7 +247,7 @@ func (m *membership) observeHandshake(peer transport.Identity) {
 
 // adoptIfCommitted adopts the cluster that this node has committed to, once a member of that
 // cluster is seen.
-func (m *membership) adoptIfCommitted(_, clusterID string) {
+func (m *membership) adoptIfCommitted(clusterID string) {
 	current := m.commitments.get()
 	if clusterID == "" || m.n.ident.ClusterID() != "" || current.ClusterID != clusterID {
 		return

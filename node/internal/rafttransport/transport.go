@@ -2,12 +2,13 @@ package rafttransport
 
 import (
 	"errors"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
 // Transport wraps raft's network transport. It withholds an acknowledgement until the entries
@@ -247,7 +248,7 @@ func (t *Transport) awaitPeer(id raft.ServerID, term uint64) error {
 		if r.CurrentTerm() != term || r.State() != raft.Leader {
 			return ErrTermOver
 		}
-		if !slices.ContainsFunc(r.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id }) {
+		if !consensus.IsMember(r.GetConfiguration().Configuration().Servers, string(id)) {
 			return errNotMember
 		}
 	}

@@ -397,6 +397,6 @@ func (r *RunRegistry) List() []Run {
 			StoppingFor: since(x.stopping), StuckFor: since(x.stuck), Stack: x.stack,
 		})
 	}
-	slices.SortFunc(all, func(timer, b Run) int { return cmp.Compare(timer.ID, b.ID) })
+	slices.SortFunc(all, func(a, b Run) int { return cmp.Compare(a.ID, b.ID) })
 	return all
 }
