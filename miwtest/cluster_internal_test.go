@@ -26,7 +26,7 @@ func TestCluster_DeadProcessReleasesNothing(t *testing.T) {
 					return nil
 				}).Run)
 				c.WaitOwner("k", 0)
-				// Let the program run as soon as it is canceled, for a second in a bubble.
+				// Give the canceled program time to release its lease. The test runs in a bubble.
 				cancel := n.cancel
 				n.cancel = func(cause error) {
 					cancel(cause)

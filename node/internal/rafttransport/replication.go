@@ -93,8 +93,8 @@ func (t *Transport) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesRe
 	r := t.raft
 	t.mu.Unlock()
 	// Raft starts to replicate a new configuration before GetConfiguration reports it, so check
-	// the entry too. That holds only for this term: an entry of an earlier term may be followed
-	// by a promotion, and the commit may then need this peer.
+	// the entry too. Skip that check for an entry of an earlier term: a later entry may have
+	// promoted the peer, and the commit may then need its acknowledgement.
 	noVote := config.Term == q.Term && !consensus.IsVoter(raft.DecodeConfiguration(config.Data).Servers, string(id))
 	for r != nil && r.CommitIndex() < config.Index && (noVote || !consensus.IsVoter(r.GetConfiguration().Configuration().Servers, string(id))) {
 		if r.CurrentTerm() != q.Term || r.State() != raft.Leader {
