@@ -43,7 +43,7 @@ func NotifySignals(which ...os.Signal) *SignalQueue {
 
 // NotifyForwardable returns a queue of the signals that exec forwards to its command.
 func NotifyForwardable() *SignalQueue {
-	return NotifySignals(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
+	return NotifySignals(forwardable...)
 }
 
 // Stop restores the default action of the signals.
