@@ -6,10 +6,10 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 
 	"github.com/miwnode/miwnode/artifact"
@@ -167,7 +167,7 @@ func TestStore_Import(t *testing.T) {
 		t.Errorf("Import = %s, %d, %v", d, size, err)
 	}
 	pipe := filepath.Join(dir, "pipe")
-	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
+	if err := exec.Command("mkfifo", pipe).Run(); err != nil {
 		t.Fatal(err)
 	}
 	huge := filepath.Join(dir, "huge")

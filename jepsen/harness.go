@@ -12,6 +12,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/sysproc"
 )
 
 // harness is the cluster of a Torture run, with its network, disks, clients and observer.
@@ -376,7 +378,7 @@ func (h *harness) CrashHost(node string) {
 	}
 	for pid, of := range victims {
 		if of == node {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited already
+			sysproc.Kill(pid)
 		}
 	}
 	h.Crash(node) // waits for the exit

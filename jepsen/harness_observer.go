@@ -236,10 +236,8 @@ func Worker(args []string) int {
 // lifts the limit that the full-disk fault puts on the node's processes.
 func writeStamp(f *os.File) {
 	now := binary.LittleEndian.AppendUint64(nil, uint64(monotonic()))
-	var limit syscall.Rlimit
-	if _, err := f.WriteAt(now, 0); err != nil && syscall.Getrlimit(syscall.RLIMIT_FSIZE, &limit) == nil {
-		limit.Cur = limit.Max
-		_ = syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit) // on failure the next call tries again
+	if _, err := f.WriteAt(now, 0); err != nil {
+		liftFileSizeLimit() // on failure the next call tries again
 		_, _ = f.WriteAt(now, 0)
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/sysproc"
 )
 
 // Settings configures a cluster of processes.
@@ -249,7 +251,7 @@ func (p *Processes) Command(node string, argv ...string) *exec.Cmd {
 		}
 	}
 	cmd.Env = append(cmd.Env, markVariable+"="+p.s.Dir+"/"+node)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.SysProcAttr = sysproc.NewGroup()
 	return cmd
 }
 
@@ -313,9 +315,9 @@ func (p *Processes) signal(node string, sig syscall.Signal) (exited chan struct{
 	switch sig {
 	case syscall.SIGKILL, syscall.SIGTERM:
 		pr.wanted = false
-	case syscall.SIGSTOP:
+	case sysproc.SIGSTOP:
 		pr.stopped = true
-	case syscall.SIGCONT:
+	case sysproc.SIGCONT:
 		pr.stopped = false
 	}
 	_ = pr.cmd.Process.Signal(sig) // if it has exited, the waiting goroutine records that
@@ -323,10 +325,10 @@ func (p *Processes) signal(node string, sig syscall.Signal) (exited chan struct{
 }
 
 // Pause implements Cluster with SIGSTOP.
-func (p *Processes) Pause(node string) { p.signal(node, syscall.SIGSTOP) }
+func (p *Processes) Pause(node string) { p.signal(node, sysproc.SIGSTOP) }
 
 // Resume implements Cluster with SIGCONT.
-func (p *Processes) Resume(node string) { p.signal(node, syscall.SIGCONT) }
+func (p *Processes) Resume(node string) { p.signal(node, sysproc.SIGCONT) }
 
 // Crash implements Cluster with SIGKILL and waits for the process to exit.
 func (p *Processes) Crash(node string) {
@@ -421,7 +423,7 @@ func killMarked(dir string) int {
 		}
 		for pid := range left {
 			killed[pid] = struct{}{}
-			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited already
+			sysproc.Kill(pid)
 		}
 		sleep(context.Background(), 50*time.Millisecond)
 	}

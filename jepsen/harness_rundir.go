@@ -8,7 +8,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"syscall"
+
+	"github.com/miwnode/miwnode/internal/sysproc"
 )
 
 // lockFile is locked by the run that owns a directory, so that a later run can tell whether
@@ -20,7 +21,7 @@ func lockDir(dir string) (release func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("lock %s: %w", dir, err)
 	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+	if err := tryLock(f); err != nil {
 		f.Close()
 		return nil, fmt.Errorf("lock %s: %w", dir, err)
 	}
@@ -72,7 +73,7 @@ func removeStaleRuns(parent string) (notices []string) {
 		if err != nil {
 			continue // it belongs to another user
 		}
-		if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil { // its run is dead
+		if tryLock(f) == nil { // its run is dead
 			parts = append(parts, fmt.Sprintf("%s with %d processes", dir, killMarked(dir)))
 			nodes, _ := filepath.Glob(filepath.Join(dir, "n*"))
 			for _, n := range nodes {
@@ -106,7 +107,7 @@ func deadNamespaces() (dead []string) {
 	out, _ := exec.Command("ip", "netns", "list").Output() // without ip there are none
 	for line := range strings.Lines(string(out)) {
 		if m := namespaceName.FindStringSubmatch(line); m != nil {
-			if pid, _ := strconv.Atoi(m[1]); syscall.Kill(pid, 0) == syscall.ESRCH {
+			if pid, _ := strconv.Atoi(m[1]); sysproc.Gone(pid) {
 				dead = append(dead, m[0])
 			}
 		}

@@ -12,8 +12,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/sysproc"
 )
 
 // settle waits for the cluster to recover and then records its final state. It waits less if
@@ -166,7 +167,7 @@ func (h *harness) kill() {
 			return
 		}
 		for pid := range left {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited already
+			sysproc.Kill(pid)
 		}
 		sleep(context.Background(), 50*time.Millisecond)
 	}

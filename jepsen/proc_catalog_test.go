@@ -14,11 +14,11 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/sysproc"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -194,7 +194,7 @@ func (c *catalogRig) crashAll(node string) {
 	kids := descendants(c.Pid(node))
 	c.Crash(node)
 	for _, pid := range kids {
-		_ = syscall.Kill(pid, syscall.SIGKILL)
+		sysproc.Kill(pid)
 	}
 }
 

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/sysproc"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -135,7 +135,7 @@ func TestProcessGroup(t *testing.T) {
 		g.Crash(victim)
 		if guard {
 			for _, pid := range kids {
-				_ = syscall.Kill(pid, syscall.SIGKILL)
+				sysproc.Kill(pid)
 			}
 		}
 		t.Logf("%s: its %d workloads all run elsewhere after %v", name, len(keys), g.worst(keys, at, bound))

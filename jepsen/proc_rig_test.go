@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/sysproc"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -161,7 +162,7 @@ func (g *rig) execute(node string) {
 		if g.Up(node) {
 			cmd := exec.Command(g.bin, "exec", "--addr", filepath.Join(g.dir, node, "miw.sock"), "--key", "exec1", "--ttl", "3s", "--",
 				self, "worker", filepath.Join(g.dir, "obs.sock"), "exec-"+node, "50ms")
-			cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+			cmd.SysProcAttr = sysproc.NewGroup()
 			done := make(chan error, 1)
 			if err := cmd.Start(); err == nil {
 				go func() { done <- cmd.Wait() }()
@@ -210,14 +211,14 @@ func (g *rig) cleanup() {
 	for _, n := range g.Nodes() {
 		for _, pid := range append(descendants(g.Pid(n)), g.Pid(n)) {
 			if pid > 0 {
-				_ = syscall.Kill(pid, syscall.SIGKILL)
+				sysproc.Kill(pid)
 			}
 		}
 	}
 	g.wg.Wait()
 	g.obs.Close()
 	for _, pid := range processesOf(g.dir) {
-		_ = syscall.Kill(pid, syscall.SIGKILL)
+		sysproc.Kill(pid)
 	}
 	if g.t.Failed() && *keepFlag != "" {
 		for _, n := range g.Nodes() {

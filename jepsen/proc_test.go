@@ -2,10 +2,10 @@ package jepsen_test
 
 import (
 	"context"
-	"syscall"
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/sysproc"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -45,7 +45,7 @@ func TestProcess(t *testing.T) {
 	at = g.r.Now()
 	g.Crash(run.Node)
 	for _, pid := range kids {
-		_ = syscall.Kill(pid, syscall.SIGKILL)
+		sysproc.Kill(pid)
 	}
 	if err := g.Start(run.Node, false); err != nil {
 		t.Fatal(err)

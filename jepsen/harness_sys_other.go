@@ -1,0 +1,12 @@
+//go:build !unix
+
+package jepsen
+
+import (
+	"errors"
+	"os"
+)
+
+func tryLock(*os.File) error { return errors.ErrUnsupported }
+
+func liftFileSizeLimit() {}
