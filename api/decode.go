@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/duration"
 )
 
 // maxElements bounds the lists and maps of requests, by field name. A field that
@@ -32,15 +33,15 @@ type Duration time.Duration
 // MarshalJSON writes the duration as a Go string.
 func (d Duration) MarshalJSON() ([]byte, error) { return json.Marshal(time.Duration(d).String()) }
 
-// UnmarshalJSON accepts only a Go duration string.
+// UnmarshalJSON accepts a Go duration string, with "d" as an additional unit of 24 hours.
 func (d *Duration) UnmarshalJSON(b []byte) error {
 	var s string
 	if err := json.Unmarshal(b, &s); err != nil {
 		return errors.New(`must be a duration string such as "10s"`)
 	}
-	v, err := time.ParseDuration(s)
+	v, err := duration.Parse(s)
 	if err != nil {
-		return fmt.Errorf(`must be a duration string such as "10s", not %.100q`, s)
+		return fmt.Errorf("is %.100q: %w", s, err)
 	}
 	*d = Duration(v)
 	return nil

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/duration"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -37,9 +38,9 @@ func (c *call) duration(name string) (time.Duration, error) {
 	if !given {
 		return 0, nil
 	}
-	d, err := time.ParseDuration(s)
+	d, err := duration.Parse(s)
 	if err != nil {
-		return 0, invalid("%s is %q: it must be a duration such as 5s", name, s)
+		return 0, invalid("%s is %q: %v", name, s, err)
 	}
 	return d, nil
 }
@@ -119,7 +120,7 @@ func parseConsistency(s string) (node.Consistency, error) {
 	case s == "linearizable":
 		return node.Linearizable, nil
 	case bounded:
-		if d, err := time.ParseDuration(bound); err == nil && d > 0 {
+		if d, err := duration.Parse(bound); err == nil && d > 0 {
 			return node.Bounded(d), nil
 		}
 	}

@@ -103,6 +103,7 @@ miwnode exec also returns the exit code of its command.`,
 			hideClientFlags(c)
 		}
 	}
+	acceptDays(root)
 	root.CompletionOptions.DisableDefaultCmd = true
 	return root
 }
@@ -156,7 +157,7 @@ func (a *app) applyEnv(cmd *cobra.Command) error {
 		flag := cmd.Flag(name)
 		if value, ok := a.lookupEnv(env); ok && flag != nil && !flag.Changed {
 			if err := flag.Value.Set(value); err != nil {
-				return cmdutil.UsageError(cmd, "%s is %q: it must be a duration such as 10s", env, value)
+				return cmdutil.UsageError(cmd, "%s is %q: %v", env, value, err)
 			}
 		}
 	}

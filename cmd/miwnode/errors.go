@@ -82,7 +82,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	if f := cmd.Flag(m[2]); f != nil {
 		switch f.Value.Type() {
 		case "duration":
-			must = "it must be a duration such as 10s"
+			must = strings.TrimPrefix(err.Error(), m[0]) // from durationFlag
 		case "int", "int64", "uint64", "uint":
 			must = "it must be an integer"
 		case "number":

@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/duration"
 )
 
 const workerArg = "WORKER (a name, an ID, or an ID prefix of at least 8 characters)"
@@ -331,15 +332,18 @@ func (w *waitFlag) check(cmd *cobra.Command) error {
 	if w.text == "" || w.text == "forever" {
 		return nil
 	}
-	if d, err := time.ParseDuration(w.text); err != nil || d <= 0 {
-		return cmdutil.UsageError(cmd, "--wait is %q: it must be a duration such as 2m", w.text)
+	switch d, err := duration.Parse(w.text); {
+	case err != nil:
+		return cmdutil.UsageError(cmd, "--wait is %q: %v", w.text, err)
+	case d <= 0:
+		return cmdutil.UsageError(cmd, "--wait is %q: it must be a positive duration such as 2m", w.text)
 	}
 	return nil
 }
 
 // limit applies the duration of --wait, if any, to ctx.
 func (w *waitFlag) limit(ctx context.Context) (context.Context, context.CancelFunc) {
-	if d, err := time.ParseDuration(w.text); err == nil {
+	if d, err := duration.Parse(w.text); err == nil {
 		return context.WithTimeoutCause(ctx, d, errWaitExpired)
 	}
 	return context.WithCancel(ctx)
