@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/duration"
+	"github.com/miwnode/miwnode/internal/userfile"
 )
 
 // maxElements bounds the lists and maps of requests, by field name. A field that
@@ -26,6 +27,10 @@ var maxElements = map[string]int{
 	"env":       fsm.MaxWorkerEnv,
 	"tags":      fsm.MaxWorkerTags,
 }
+
+// freeText holds the fields that describe a run. They often carry a program's output, which
+// must not fail a release or a record, so invalid Unicode in them is replaced.
+var freeText = map[string]bool{"failure": true, "detail": true, "outcome": true}
 
 // Duration is a time.Duration that is encoded in JSON as a string such as "1m30s".
 type Duration time.Duration
@@ -72,11 +77,12 @@ func (n *Names) UnmarshalJSON(b []byte) error {
 // error that names the problem. An empty body is an empty object. Lists and maps are counted
 // before they are allocated.
 func decodeJSON(body []byte, into any) error {
+	body, err := userfile.Decode(body) // a body is often a file, as with curl -d @FILE
+	if err != nil {
+		return invalid("the body is not JSON: %v", err)
+	}
 	if len(bytes.TrimSpace(body)) == 0 {
 		return nil
-	}
-	if !utf8.Valid(body) {
-		return invalid("the body is not valid UTF-8")
 	}
 	if !json.Valid(body) {
 		if err := json.NewDecoder(bytes.NewReader(body)).Decode(new(json.RawMessage)); err != nil {
@@ -145,7 +151,11 @@ func decodeValue(raw json.RawMessage, v reflect.Value, path string) error {
 		}
 		return invalid("%s %v", path, err)
 	}
-	if hasLoneSurrogate(raw) {
+	switch {
+	case freeText[path]:
+	case !utf8.Valid(raw):
+		return invalid("%s is not valid UTF-8", path)
+	case hasLoneSurrogate(raw):
 		return invalid("%s has half of a surrogate pair, which is not valid Unicode", path)
 	}
 	return nil

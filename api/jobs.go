@@ -14,7 +14,10 @@ func (c *call) recordJob() (any, int, error) {
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
-	op := &fsm.RecordJob{Key: req.Key, LeaseKey: req.LeaseKey, Token: req.Token, Outcome: req.Outcome, Detail: req.Detail}
+	op := &fsm.RecordJob{
+		Key: req.Key, LeaseKey: req.LeaseKey, Token: req.Token,
+		Outcome: fsm.Clip(req.Outcome, fsm.MaxOutcomeBytes), Detail: fsm.ClipLines(req.Detail, fsm.MaxDetailBytes),
+	}
 	if req.Token == 0 {
 		op.InstanceId = c.node.Status().InstanceID
 	}

@@ -61,7 +61,8 @@ func (c *call) release() (any, int, error) {
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
-	return c.proposeAndAccept(http.StatusOK, &fsm.Release{Key: req.Key, Token: req.Token, SessionId: req.SessionID, Failure: req.Failure})
+	failure := fsm.Clip(req.Failure, fsm.MaxFailureBytes)
+	return c.proposeAndAccept(http.StatusOK, &fsm.Release{Key: req.Key, Token: req.Token, SessionId: req.SessionID, Failure: failure})
 }
 
 // transfer asks the holder to hand the lease to a waiter of another instance.

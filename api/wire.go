@@ -197,7 +197,8 @@ type ReleaseRequest struct {
 	Key       string `json:"key"`
 	Token     uint64 `json:"token"`
 	SessionID string `json:"session_id"`
-	// Failure, if set, reports that the run failed, and why.
+	// Failure, if set, reports that the run failed, and why. It is stored as one line of at
+	// most 512 bytes.
 	Failure string `json:"failure,omitempty"`
 }
 

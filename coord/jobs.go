@@ -7,7 +7,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Execution is one execution of a job.
+// Execution is one execution of a job. Its Outcome and Detail are truncated to their limits,
+// and control characters and invalid UTF-8 in them are replaced.
 type Execution struct {
 	// Key identifies the job. Defaults to the key of Lease.
 	Key string
@@ -38,7 +39,7 @@ const (
 // lease. It returns fsm.ErrInvalidArgument for invalid input. After fsm.ErrUncertain the
 // execution may have been recorded; after fsm.ErrNoQuorum it was not.
 func Record(ctx context.Context, c Cluster, e Execution) (total uint64, err error) {
-	op := &fsm.RecordJob{Key: e.Key, Outcome: e.Outcome, Detail: fsm.ClipLines(e.Detail, fsm.MaxDetailBytes)}
+	op := &fsm.RecordJob{Key: e.Key, Outcome: fsm.Clip(e.Outcome, fsm.MaxOutcomeBytes), Detail: fsm.ClipLines(e.Detail, fsm.MaxDetailBytes)}
 	if e.Lease != nil {
 		if op.Key == "" {
 			op.Key = e.Lease.Key()
