@@ -95,13 +95,18 @@ type Config struct {
 }
 
 // Timing holds a node's timeouts and intervals. Zero selects the default, shown in brackets.
+//
+// SessionTTL must exceed RenewInterval + Margin + StopBudget + 2*RaftTimeout. If it is too
+// short for their defaults, RenewInterval defaults to a fifth of it, and Margin and StopBudget
+// to a tenth.
 type Timing struct {
 	// SessionTTL is how long the node's session lasts without a confirmed keep-alive [10s]. It
 	// must be between 2s and 60s.
 	SessionTTL time.Duration
 	// RenewInterval is the time between keep-alives [2s].
 	RenewInterval time.Duration
-	// Margin allows for clocks that run at different rates [1s].
+	// Margin allows for clocks that run at different rates [1s, or a tenth of SessionTTL if
+	// that is more].
 	Margin time.Duration
 	// StopBudget is the time between asking work to stop and forcing it to [1s].
 	StopBudget time.Duration
@@ -135,15 +140,29 @@ const (
 
 // WithDefaults returns t with defaults in place of its zero fields.
 func (t Timing) WithDefaults() Timing {
-	return Timing{
-		SessionTTL:    cmp.Or(t.SessionTTL, DefaultSessionTTL),
+	ttl := cmp.Or(t.SessionTTL, DefaultSessionTTL)
+	usual := Timing{
+		SessionTTL:    ttl,
 		RenewInterval: cmp.Or(t.RenewInterval, DefaultRenewInterval),
-		Margin:        cmp.Or(t.Margin, DefaultMargin),
+		Margin:        cmp.Or(t.Margin, max(DefaultMargin, ttl/10)),
 		StopBudget:    cmp.Or(t.StopBudget, DefaultStopBudget),
 		DrainTimeout:  cmp.Or(t.DrainTimeout, DefaultDrainTimeout),
 		KillTimeout:   cmp.Or(t.KillTimeout, DefaultKillTimeout),
 		RaftTimeout:   cmp.Or(t.RaftTimeout, DefaultRaftTimeout),
 	}
+	scaled := usual
+	scaled.RenewInterval = cmp.Or(t.RenewInterval, ttl/5)
+	scaled.Margin = cmp.Or(t.Margin, ttl/10)
+	scaled.StopBudget = cmp.Or(t.StopBudget, ttl/10)
+	if ttl <= usual.reserved() && ttl > scaled.reserved() {
+		return scaled
+	}
+	return usual
+}
+
+// reserved returns the time that SessionTTL must exceed for a session to survive an election.
+func (t Timing) reserved() time.Duration {
+	return t.RenewInterval + t.Margin + t.StopBudget + 2*t.RaftTimeout
 }
 
 // Validate applies the defaults and reports every invalid value in t, each with the acceptable
@@ -172,11 +191,12 @@ func (t Timing) Validate() error {
 	if len(errs) > 0 {
 		return errors.Join(errs...)
 	}
-	if t.SessionTTL < MinSessionTTL || t.SessionTTL > MaxSessionTTL {
-		bad("SessionTTL is %v: it must be between %v and %v", t.SessionTTL, MinSessionTTL, MaxSessionTTL)
-	}
 	if t.RaftTimeout < MinRaftTimeout {
 		bad("RaftTimeout is %v: it must be at least %v", t.RaftTimeout, MinRaftTimeout)
+	}
+	if t.SessionTTL < MinSessionTTL || t.SessionTTL > MaxSessionTTL {
+		bad("SessionTTL is %v: it must be between %v and %v", t.SessionTTL, MinSessionTTL, MaxSessionTTL)
+		return errors.Join(errs...) // the checks below depend on it
 	}
 	if t.Margin < t.SessionTTL/10 {
 		bad("Margin is %v: with a SessionTTL of %v it must be at least %v (a tenth)", t.Margin, t.SessionTTL, t.SessionTTL/10)
@@ -184,7 +204,7 @@ func (t Timing) Validate() error {
 	if t.RenewInterval >= t.SessionTTL {
 		bad("RenewInterval is %v: it must be shorter than SessionTTL (%v)", t.RenewInterval, t.SessionTTL)
 	}
-	if need := t.RenewInterval + t.Margin + t.StopBudget + 2*t.RaftTimeout; t.SessionTTL <= need {
+	if need := t.reserved(); t.SessionTTL <= need {
 		or := "lower the others"
 		if most := t.SessionTTL - t.Margin - t.StopBudget - 2*t.RaftTimeout; most > 0 {
 			or = fmt.Sprintf("lower RenewInterval to less than %v", most)

@@ -68,6 +68,30 @@ func TestTiming_DurationsMustFitTogether(t *testing.T) {
 	}
 }
 
+func TestTiming_DefaultsFollowTheTTL(t *testing.T) {
+	const s, ms = time.Second, time.Millisecond
+	for ttl := node.MinSessionTTL; ttl <= node.MaxSessionTTL; ttl += 10 * ms {
+		if err := (node.Timing{SessionTTL: ttl}).Validate(); err != nil {
+			t.Fatalf("SessionTTL %v alone: %v", ttl, err)
+		}
+	}
+	for given, want := range map[node.Timing][3]time.Duration{ // RenewInterval, Margin, StopBudget
+		{}:                                     {2 * s, s, s},
+		{SessionTTL: 30 * s}:                   {2 * s, 3 * s, s},
+		{SessionTTL: 30 * s, Margin: 4 * s}:    {2 * s, 4 * s, s},
+		{SessionTTL: 5001 * ms}:                {2 * s, s, s},
+		{SessionTTL: 5 * s}:                    {s, 500 * ms, 500 * ms},
+		{SessionTTL: 5 * s, RenewInterval: s}:  {s, s, s},
+		{SessionTTL: 5 * s, StopBudget: 2 * s}: {s, 500 * ms, 2 * s},
+		{SessionTTL: 2 * s}:                    {400 * ms, 200 * ms, 200 * ms},
+	} {
+		d := given.WithDefaults()
+		if got := [3]time.Duration{d.RenewInterval, d.Margin, d.StopBudget}; got != want || d.Validate() != nil {
+			t.Errorf("%+v: got %v (%v), want %v", given, got, d.Validate(), want)
+		}
+	}
+}
+
 func TestNew_ReportsAllConfigErrors(t *testing.T) {
 	dir := t.TempDir() + "/data"
 	_, err := node.New(node.Config{DataDir: dir, Voters: 2, Timing: node.Timing{Margin: -1}, Bind: "nowhere"})
