@@ -48,6 +48,9 @@ func Open(dir string) (*Dir, error) {
 	fail := func(kind error, format string, args ...any) (*Dir, error) {
 		return nil, &Error{Dir: dir, Kind: kind, Text: fmt.Sprintf(format, args...)}
 	}
+	if err := CheckSystem(dir); err != nil {
+		return nil, err
+	}
 	if err := Make(dir); err != nil {
 		return fail(err, "cannot be created: %v", err)
 	}
@@ -69,6 +72,9 @@ func Open(dir string) (*Dir, error) {
 // Lock locks an existing directory without writing to it. One without a lock
 // file is not in use, and stays unlocked.
 func Lock(dir string) (*Dir, error) {
+	if err := CheckSystem(dir); err != nil {
+		return nil, err
+	}
 	if info, err := os.Stat(dir); err != nil {
 		return nil, &Error{Dir: dir, Kind: err, Text: errors.Unwrap(err).Error()}
 	} else if !info.IsDir() {

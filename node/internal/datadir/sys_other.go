@@ -7,7 +7,12 @@ import (
 	"os"
 )
 
-// lockExclusive always fails, because without a lock two nodes could share a directory.
+// CheckSystem refuses every data directory. Without a lock two nodes could share one, and without
+// syncing it a power failure could lose a vote.
+func CheckSystem(dir string) error {
+	return &Error{Dir: dir, Kind: errors.ErrUnsupported, Text: "cannot be locked or synced on this operating system; use Linux, for example in a container or WSL 2"}
+}
+
 func lockExclusive(*os.File) error { return errors.ErrUnsupported }
 
 func writable(string) error { return nil }
