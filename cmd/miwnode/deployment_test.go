@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/sysproc"
 )
 
 // deployment starts and stops replicas as an orchestrator does. Every replica has
@@ -127,7 +128,7 @@ func (d *deployment) kill() {
 		guards := guardsOf(p.cmd.Process.Pid)
 		_ = p.cmd.Process.Kill()
 		for _, pid := range guards {
-			_ = syscall.Kill(pid, syscall.SIGKILL)
+			sysproc.Kill(pid)
 		}
 		<-p.done
 	}

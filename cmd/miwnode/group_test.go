@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/sysproc"
 )
 
 // owners returns the node or name that owns each workload of a group, or "" if the
@@ -230,11 +231,11 @@ func TestExample_Python(t *testing.T) {
 	n.cli.run("groups", "py").ends(0).shows(name(first), name(second), "all", "active")
 
 	// A member that is suspended and resumed much later has stopped working in time.
-	if err := first.Process.Signal(syscall.SIGSTOP); err != nil {
+	if err := first.Process.Signal(sysproc.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	owners(map[string]int{name(second): 4}, "the other has all")
-	if err := first.Process.Signal(syscall.SIGCONT); err != nil {
+	if err := first.Process.Signal(sysproc.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
 	_ = first.Wait()

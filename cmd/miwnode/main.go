@@ -4,6 +4,9 @@ import (
 	"context"
 	"io"
 	"os"
+	"runtime"
+
+	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
@@ -27,6 +30,7 @@ type process struct {
 func run(ctx context.Context, args []string, p process) int {
 	a := &app{process: p}
 	root := a.root()
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return checkPlatform(cmd, runtime.GOOS) }
 	root.SetArgs(args)
 	root.SetIn(p.stdin)
 	root.SetOut(p.stdout)

@@ -21,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/leakcheck"
+	"github.com/miwnode/miwnode/internal/sysproc"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -191,7 +192,7 @@ func (c *cli) start(args ...string) *running {
 		close(p.done)
 	}()
 	c.t.Cleanup(func() {
-		_ = p.cmd.Process.Signal(syscall.SIGCONT)
+		_ = p.cmd.Process.Signal(sysproc.SIGCONT)
 		_ = p.cmd.Process.Signal(syscall.SIGTERM)
 		select {
 		case <-p.done:

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/miwnode/miwnode/internal/sysproc"
 )
 
 // If a node and its guard are killed together and not restarted, the children of a wrapper
@@ -44,9 +46,14 @@ wait
 		t.Fatalf("the node has the guards %v, want one", guards)
 	}
 	// Neither process may notice the death of the other.
-	for _, sig := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGKILL} {
+	guard, err := os.FindProcess(guards[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer guard.Release()
+	for _, sig := range []syscall.Signal{sysproc.SIGSTOP, syscall.SIGKILL} {
 		victim.signal(sig)
-		if err := syscall.Kill(guards[0], sig); err != nil {
+		if err := guard.Signal(sig); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -61,7 +68,7 @@ wait
 	})
 	if !gone(child) {
 		t.Errorf("process %d of the run under %d lives", child, token)
-		_ = syscall.Kill(child, syscall.SIGKILL) // it may have exited since
+		sysproc.Kill(child)
 	}
 	for _, n := range nodes {
 		if strings.Contains(n.text(), "overlaps") {

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -99,8 +98,6 @@ func faultTable() string {
 // checkTorture validates the flags before anything is started.
 func checkTorture(cmd *cobra.Command, t *jepsen.Torture) error {
 	switch {
-	case runtime.GOOS != "linux":
-		return cmdutil.UsageError(cmd, "torture needs Linux: it relies on guards and on a clock that all processes share")
 	case t.Nodes < 2 || t.Nodes > maxTortureNodes:
 		return cmdutil.UsageError(cmd, "--nodes is %d: it must be from 2 to %d", t.Nodes, maxTortureNodes)
 	case t.Length < 5*time.Second || t.Length > 24*time.Hour:

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -172,7 +173,7 @@ func TestWorker_Upload(t *testing.T) {
 func TestWorker_BadInput(t *testing.T) {
 	c := newCLI(t)
 	c.write("x.sh", "#!/bin/sh\n")
-	if err := syscall.Mkfifo(c.path("fifo"), 0o600); err != nil {
+	if err := exec.Command("mkfifo", c.path("fifo")).Run(); err != nil {
 		t.Fatal(err)
 	}
 	for _, b := range []struct {
