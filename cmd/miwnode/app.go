@@ -88,13 +88,15 @@ miwnode exec also returns the exit code of its command.`,
 			root.AddCommand(c)
 		}
 	}
-	group("run", server.Command(a.lookupEnv), demo.Command(), a.execCommand())
+	group("run", demo.Command(), a.execCommand())
 	group("read", a.statusCommand(), a.membersCommand(), a.instancesCommand(), a.leasesCommand(), a.groupsCommand(), a.workersCommand("workers", "  miwnode workers"), a.jobsCommand(), a.historyCommand(), a.eventsCommand(), a.whyCommand(), a.planCommand())
 	group("operate", a.workerCommand(), a.drainCommand(), a.undrainCommand(), a.cordonCommand(), a.uncordonCommand(), a.moveCommand(), a.pinCommand(), a.unpinCommand(), a.pauseCommand(), a.resumeCommand(), a.revokeCommand(), a.stepDownCommand())
 	group("read", a.healthCommand())
 	group("operate", a.leaveCommand(), a.backupCommand(), a.restoreCommand(), a.recoverCommand(), a.inspectCommand())
 	group("prove", bench.Command(), a.tortureCommand())
 	group("prepare", a.keygenCommand(), a.certCommand(), a.versionCommand(), a.completionCommand())
+	acceptDays(root)
+	group("run", server.Command(a.lookupEnv)) // it parses its own durations, along with those of its file
 	root.SetHelpCommand(helpCommand())
 	root.SetHelpCommandGroupID("prepare")
 	root.SetVersionTemplate("{{.Version}}\n")
@@ -103,7 +105,6 @@ miwnode exec also returns the exit code of its command.`,
 			hideClientFlags(c)
 		}
 	}
-	acceptDays(root)
 	root.CompletionOptions.DisableDefaultCmd = true
 	return root
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"path/filepath"
 	"strings"
 	"unicode"
@@ -106,7 +105,7 @@ tool; its key can be in PKCS #8, PKCS #1 or SEC 1 format. A cluster that uses
 
 func (a *app) printWritten(dir string, files ...string) error {
 	for _, f := range files {
-		if _, err := fmt.Fprintln(a.stdout, "wrote", filepath.Join(dir, f)); err != nil {
+		if err := a.printLine("wrote %s", filepath.Join(dir, f)); err != nil {
 			return err
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"net/http"
 	"regexp"
 	"strings"
@@ -52,7 +51,7 @@ func (a *app) report(cmd *cobra.Command, err error) int {
 		if hint := hintFor(e); hint != "" && !(cmd.Name() == "status" && fsm.CodeOf(e) == fsm.CodeNotReady) { // that hint suggests running status
 			line += "; " + hint
 		}
-		fmt.Fprintf(a.stderr, "%s: %s\n", cmd.CommandPath(), line)
+		_ = cmdutil.PrintLine(a.stderr, "%s: %s", cmd.CommandPath(), line)
 	}
 	return code
 }

@@ -118,7 +118,7 @@ func (a *app) follow(ctx context.Context, c *api.Client, query url.Values, count
 		if a.output == "json" {
 			fmt.Fprintf(a.stdout, "%s\n", e.Data)
 		} else {
-			fmt.Fprintln(a.stdout, eventLine(e))
+			_ = a.printLine("%s", eventLine(e))
 		}
 		shown++
 		return shown != count
@@ -168,7 +168,7 @@ func eventLine(e api.StreamEvent) string {
 
 // quoted quotes s if it would not read as a single word.
 func quoted(s string) string {
-	if strings.ContainsAny(s, " \t\n\"=") {
+	if strings.ContainsAny(s, " \t\n\"=") || cmdutil.Escape(s) != s {
 		return strconv.Quote(s)
 	}
 	return s

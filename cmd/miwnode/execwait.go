@@ -151,7 +151,9 @@ func (w *leaseWaiter) recordResult(err error) {
 
 func (w *leaseWaiter) report(format string, args ...any) {
 	why := fmt.Sprintf(format, args...)
-	asynclog.Within(cmdutil.StderrTimeout, func() { fmt.Fprintf(w.e.a.stderr, "miwnode exec: waiting for %q: %s\n", w.e.key, why) })
+	asynclog.Within(cmdutil.StderrTimeout, func() {
+		_ = cmdutil.PrintLine(w.e.a.stderr, "miwnode exec: waiting for %q: %s", w.e.key, why)
+	})
 }
 
 // reportHolder prints the holder of the lease if the wait lasts longer than quietWait.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -57,8 +56,7 @@ node, the node joins again.`,
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(a.stdout, "%s has left the cluster and is stopping\n", s.NodeID)
-			return err
+			return a.printLine("%s has left the cluster and is stopping", s.NodeID)
 		},
 	}
 }
@@ -84,8 +82,7 @@ Removal needs a quorum: if a majority of the voters is gone, see miwnode recover
 			if _, err := a.call(cmd.Context(), c, api.Request{Method: "DELETE", Path: "/v1/members/" + api.PathEscape(args[0])}, nil); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(a.stdout, "%s was removed from the cluster\n", args[0])
-			return err
+			return a.printLine("%s was removed from the cluster", args[0])
 		},
 	}
 }

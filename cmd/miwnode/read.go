@@ -132,16 +132,30 @@ func (a *app) qualifyNotFound(ctx context.Context, c *api.Client, err error) err
 	return fmt.Errorf("%w, which may be stale: %s", without, cmp.Or(apiErr.Message, apiErr.Error()))
 }
 
-// printLine prints a line on standard output.
+// printLine prints one line on standard output, with control characters escaped.
 func (a *app) printLine(format string, args ...any) error {
-	_, err := fmt.Fprintf(a.stdout, format+"\n", args...)
-	return err
+	return cmdutil.PrintLine(a.stdout, format, args...)
+}
+
+// printLines is printLine for several finished lines.
+func (a *app) printLines(lines ...string) error {
+	for _, line := range lines {
+		if err := a.printLine("%s", line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// note prints one line on standard error, with control characters escaped.
+func (a *app) note(format string, args ...any) {
+	_ = cmdutil.PrintLine(a.stderr, "miwnode: "+format, args...)
 }
 
 // printNextPage prints the flag that fetches the next page, if there is one.
 func (a *app) printNextPage(next string) {
 	if next != "" {
-		fmt.Fprintf(a.stdout, "more: --after %s\n", next)
+		_ = a.printLine("more: --after %s", next)
 	}
 }
 

@@ -109,7 +109,7 @@ start the node with a new secret and --workers=false, and without --join,
 			if err != nil {
 				return err
 			}
-			return a.printLine("restored revision %d into %s: %s\n%s", in.LastIndex, a.dataDir, keptState(in.State), nextSteps(in.State, opts))
+			return a.printLines(fmt.Sprintf("restored revision %d into %s: %s", in.LastIndex, a.dataDir, keptState(in.State)), startAdvice, trialAdvice, grantsResume(in.State, opts))
 		},
 	}
 	return offline(withAssumeDead(cmd, &opts))
@@ -146,13 +146,13 @@ prints what it would do.`,
 			change := fmt.Sprintf("node %s the only voter of generation %d, with %s and without its %s and %s", in.NodeID, in.State.Cluster().Generation+1,
 				keptState(in.State), cmdutil.Count(uint64(in.State.SessionCount()), "session"), cmdutil.Count(uint64(in.State.LeaseCount()), "lease"))
 			if !yes {
-				return a.printLine("\nThis would make %s.\n%s\nNothing was changed; add --yes to do it.", change, grantsResume(in.State, opts))
+				return a.printLines("", "This would make "+change+".", grantsResume(in.State, opts), "Nothing was changed; add --yes to do it.")
 			}
 			kept, err := node.Recover(a.dataDir, opts)
 			if err != nil {
 				return err
 			}
-			return a.printLine("\nMade %s.\nThe old files are in %s.\n%s", change, kept, nextSteps(in.State, opts))
+			return a.printLines("", "Made "+change+".", "The old files are in "+kept+".", startAdvice, trialAdvice, grantsResume(in.State, opts))
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "perform the recovery instead of a dry run")
@@ -188,10 +188,11 @@ func grantsResume(v *fsm.View, opts node.RecoverOptions) string {
 	return fmt.Sprintf("No lease is granted for %v after the start, because former holders may still be running.", v.Cluster().MaxSessionTTL)
 }
 
-func nextSteps(v *fsm.View, opts node.RecoverOptions) string {
-	return "Start this node with its usual flags, then the others with empty data directories.\n" +
-		"That stops any node of the former cluster that still runs; for a trial, see miwnode restore --help.\n" + grantsResume(v, opts)
-}
+// The advice that follows a restore or a recovery.
+const (
+	startAdvice = "Start this node with its usual flags, then the others with empty data directories."
+	trialAdvice = "That stops any node of the former cluster that still runs; for a trial, see miwnode restore --help."
+)
 
 func (a *app) inspectCommand() *cobra.Command {
 	cmd := &cobra.Command{

@@ -55,8 +55,7 @@ Only the current grant is revoked. A later grant of the same key is never affect
 				}
 				return err
 			}
-			_, err = fmt.Fprintf(a.stdout, "%s: token %d is revoked; its holder stops within its session TTL\n", req.Key, req.Token)
-			return err
+			return a.printLine("%s: token %d is revoked; its holder stops within its session TTL", req.Key, req.Token)
 		},
 	}
 	cmd.Flags().Uint64Var(&req.Token, "token", 0, "revoke only the grant with this token (default: the current grant)")

@@ -113,8 +113,7 @@ func (a *app) newSteerCommand(s steerCommand) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintln(a.stdout, s.done(r, target))
-			return err
+			return a.printLine("%s", s.done(r, target))
 		},
 		ValidArgsFunction: a.completeWorkloads,
 	}

@@ -12,7 +12,8 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
-// table writes aligned columns; the first row is the heading.
+// table writes aligned columns; the first row is the heading. Cells are escaped, so a row
+// is always one line.
 type table struct {
 	w    *tabwriter.Writer
 	rows int
@@ -20,7 +21,7 @@ type table struct {
 
 func newTable(out io.Writer, heading ...string) *table {
 	t := &table{w: tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)}
-	fmt.Fprintln(t.w, strings.Join(heading, "\t"))
+	t.write(heading)
 	return t
 }
 
@@ -30,7 +31,15 @@ func (t *table) row(cells ...any) {
 	for i, c := range cells {
 		texts[i] = cell(c)
 	}
-	fmt.Fprintln(t.w, strings.Join(texts, "\t"))
+	t.write(texts)
+}
+
+func (t *table) write(texts []string) {
+	escaped := make([]string, len(texts))
+	for i, text := range texts {
+		escaped[i] = cmdutil.Escape(text)
+	}
+	fmt.Fprintln(t.w, strings.Join(escaped, "\t"))
 }
 
 func (t *table) flush() error { return t.w.Flush() }

@@ -47,9 +47,9 @@ func (a *app) showWhy(why api.Why, memberNames names) error {
 	case why.Owner != "":
 		where = "on " + memberNames.name(why.Owner)
 	}
-	fmt.Fprintf(a.stdout, "%s/%s is %s: %s.\n", why.Group, why.Workload, why.Status, where)
+	_ = a.printLine("%s/%s is %s: %s.", why.Group, why.Workload, why.Status, where)
 	for _, because := range why.Because {
-		fmt.Fprintf(a.stdout, "  %s\n", memberNames.replaceIn(because))
+		_ = a.printLine("  %s", memberNames.replaceIn(because))
 	}
 	if len(why.Instances) == 0 && len(memberNames.of) > 0 {
 		return nil // a stopped worker has no candidates

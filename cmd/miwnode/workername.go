@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"net/url"
 	"regexp"
 	"strings"
@@ -88,9 +87,6 @@ func (a *app) leaseKey(ctx context.Context, c *api.Client, what, key string) (st
 	for _, w := range found {
 		keys = append(keys, workerKey(w))
 	}
-	note := func(format string, args ...any) {
-		fmt.Fprintf(a.stderr, "miwnode: "+format+"\n", args...)
-	}
 	var held api.Leases
 	if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"key": {key}}}, &held); err != nil {
 		return key, err
@@ -101,11 +97,11 @@ func (a *app) leaseKey(ctx context.Context, c *api.Client, what, key string) (st
 	}
 	switch {
 	case len(held.Leases)+len(was.Entries) > 0:
-		note("showing the %s of the lease %s; the worker with the same name has the key %s", what, key, strings.Join(keys, ", "))
+		a.note("showing the %s of the lease %s; the worker with the same name has the key %s", what, key, strings.Join(keys, ", "))
 	case len(keys) > 1:
 		return key, fsm.Errorf(fsm.CodeInvalidArgument, "%d workers are named %s; specify one by its key: %s", len(keys), key, strings.Join(keys, ", "))
 	default:
-		note("showing the %s of the worker %s, which has the key %s", what, word, keys[0])
+		a.note("showing the %s of the worker %s, which has the key %s", what, word, keys[0])
 		return keys[0], nil
 	}
 	return key, nil

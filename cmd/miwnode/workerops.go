@@ -157,7 +157,7 @@ func (a *app) noteSameCode(w api.Worker) {
 		source, digest = w.Next.Source, w.Next.SHA256
 	}
 	if digest != "" { // a function worker has no stored code
-		fmt.Fprintf(a.stderr, "miwnode: reloading the same code, the cluster's copy of %s (sha256 %.12s); use --source FILE to load new or edited code\n", source, digest)
+		a.note("reloading the same code, the cluster's copy of %s (sha256 %.12s); use --source FILE to load new or edited code", source, digest)
 	}
 }
 
