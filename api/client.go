@@ -13,18 +13,19 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"os"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/userfile"
 )
 
 // ClientConfig configures a Client.
 type ClientConfig struct {
-	// Addr is the path of a unix socket, or an http:// or https:// URL.
+	// Addr is the path of a unix socket, with or without the prefix unix://, or an
+	// http:// or https:// URL.
 	Addr string
 	// Token, if set, is sent as a bearer token with every request.
 	Token string
@@ -44,18 +45,17 @@ type Client struct {
 // NewClient returns a client. It does not connect until the first request.
 func NewClient(cfg ClientConfig) (*Client, error) {
 	transport := &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute, Proxy: nil}
-	c := &Client{addr: cfg.Addr, token: cfg.Token, http: &http.Client{Transport: transport}}
+	c := &Client{addr: strings.TrimPrefix(cfg.Addr, "unix://"), token: cfg.Token, http: &http.Client{Transport: transport}}
 	scheme, _, isURL := strings.Cut(cfg.Addr, "://")
 	switch {
-	case cfg.Addr == "":
+	case c.addr == "":
 		return nil, errors.New("address is empty: give a unix socket's path or an http(s) URL")
-	case !isURL:
-		path := cfg.Addr
-		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) { return dialUnix(ctx, path) }
+	case !isURL || scheme == "unix":
+		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) { return dialUnix(ctx, c.addr) }
 		c.base = "http://miwnode"
 		return c, nil
 	case scheme != "http" && scheme != "https":
-		return nil, fmt.Errorf("address %q: it must be a unix socket's path or an http(s) URL", cfg.Addr)
+		return nil, fmt.Errorf("address %q: it must be a unix socket's path, unix://PATH or an http(s) URL", cfg.Addr)
 	}
 	u, err := url.Parse(cfg.Addr)
 	if err != nil || u.Host == "" || u.RawQuery != "" || u.User != nil {
@@ -63,7 +63,7 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 	}
 	c.base = strings.TrimRight(cfg.Addr, "/")
 	if cfg.TLSCA != "" {
-		pem, err := os.ReadFile(cfg.TLSCA)
+		pem, err := userfile.Read(cfg.TLSCA)
 		if err != nil {
 			return nil, fmt.Errorf("TLS CA: %w", err)
 		}
@@ -76,7 +76,7 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 	return c, nil
 }
 
-// Addr returns the address of the node.
+// Addr returns the address of the node: a URL, or the path of a socket without unix://.
 func (c *Client) Addr() string { return c.addr }
 
 // Token returns the client's bearer token.

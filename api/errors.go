@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -83,6 +84,9 @@ type UnreachableError struct {
 }
 
 func (e *UnreachableError) Error() string {
+	if errors.Is(e.Err, fs.ErrPermission) {
+		return fmt.Sprintf("cannot connect to %s: %v", e.Addr, e.Err)
+	}
 	return fmt.Sprintf("no node answers at %s: %v", e.Addr, e.Err)
 }
 

@@ -49,7 +49,7 @@ Exit codes:
   0         success
   1         failure
   2         invalid usage
-  69        node unreachable, or no quorum
+  69        node unreachable, socket permission denied, or no quorum
   75        lease lost
   124       wait timed out
   130, 143  stopped by SIGINT or SIGTERM
@@ -69,7 +69,7 @@ miwnode exec also returns the exit code of its command.`,
 	root.SuggestionsMinimumDistance = 2
 	root.SetFlagErrorFunc(flagError)
 	flags := root.PersistentFlags()
-	flags.StringVar(&a.addr, "addr", "", "address of the node: a Unix socket path or an http(s) URL (default: miw.sock in --data-dir) [$MIW_ADDR]")
+	flags.StringVar(&a.addr, "addr", "", "address of the node: a Unix socket as PATH or unix://PATH, or an http(s) URL (default: miw.sock in --data-dir) [$MIW_ADDR]")
 	flags.StringVar(&a.dataDir, "data-dir", cmdutil.DefaultDataDir, "data directory of the node [$MIW_DATA_DIR]")
 	flags.DurationVar(&a.timeout, "timeout", defaultTimeout, "timeout for each request [$MIW_TIMEOUT]")
 	flags.StringVar(&a.tokenFile, "api-token-file", "", "file with the API token, for requests over TCP [$MIW_API_TOKEN_FILE]")
@@ -160,6 +160,16 @@ func (a *app) applyEnv(cmd *cobra.Command) error {
 			if err := flag.Value.Set(value); err != nil {
 				return cmdutil.UsageError(cmd, "%s is %q: %v", env, value, err)
 			}
+		}
+	}
+	a.addr = strings.Replace(a.addr, "unix://~", "~", 1)
+	for name, path := range map[string]*string{"addr": &a.addr, "data-dir": &a.dataDir, "api-token-file": &a.tokenFile, "tls-ca": &a.tlsCA} {
+		expanded, note, err := cmdutil.ExpandHome(*path, a.lookupEnv)
+		if err != nil {
+			return cmdutil.UsageError(cmd, "--%s is %q: %v", name, *path, err)
+		}
+		if *path = expanded; note != "" {
+			a.note("--%s: %s", name, note)
 		}
 	}
 	if a.timeout <= 0 {

@@ -5,8 +5,10 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"io/fs"
 	"net/http"
 	"regexp"
+	"runtime"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -111,6 +113,12 @@ func hintFor(err error) string {
 		if strings.Contains(un.Addr, "://") {
 			return "check --addr and that the node is running"
 		}
+		if runtime.GOOS == "windows" {
+			return "a node does not run on Windows: select one with --addr https://HOST:PORT"
+		}
+		if isSocketDenied(err) {
+			return "run this as the node's user, or start the node with --socket-group and one of your groups, which must be able to enter every directory above the data directory"
+		}
 		return "start a node here with miwnode start, or select one with --data-dir or --addr"
 	}
 	reason := cmp.Or(errdetail.ReasonOf(err), legacyReason(err))
@@ -135,6 +143,12 @@ func hintFor(err error) string {
 		return "try again later"
 	}
 	return ""
+}
+
+// isSocketDenied reports whether this user may not connect to the node's socket.
+func isSocketDenied(err error) bool {
+	un, ok := errors.AsType[*api.UnreachableError](err)
+	return ok && !strings.Contains(un.Addr, "://") && errors.Is(err, fs.ErrPermission)
 }
 
 // legacyReason infers the reason of an error from its text. It exists only for nodes of

@@ -25,6 +25,9 @@ const (
 	closeGrace = 300 * time.Millisecond
 	// quietWait is how long exec waits before it reports what it is waiting for.
 	quietWait = 500 * time.Millisecond
+	// startGrace is how long after an outage the socket may deny access. A node that starts
+	// has a private data directory until it has created its socket.
+	startGrace = 5 * time.Second
 )
 
 // leaseWaiter is the state of an exec until it holds its lease. The wait continues through
@@ -35,10 +38,11 @@ type leaseWaiter struct {
 	began time.Time
 
 	mu       sync.Mutex
-	reported string // the obstacle that was reported last
-	reached  bool   // a quorum has responded at least once
-	lastErr  error  // error of the last request, or nil
-	holder   string // description of the last known holder
+	reported string    // the obstacle that was reported last
+	reached  bool      // a quorum has responded at least once
+	lastErr  error     // error of the last request, or nil
+	holder   string    // description of the last known holder
+	outageAt time.Time // when a request last failed with a transient error
 }
 
 // acquire opens a session and waits for the lease. If the session is lost, acquire opens
@@ -57,6 +61,7 @@ func (e *execution) acquire(ctx context.Context) (*execSession, uint64, error) {
 			return s, token, nil
 		case errors.Is(context.Cause(ctx), cmdutil.ErrInterrupted):
 			return nil, 0, e.interrupted(ctx, err)
+		case isSocketDenied(err) && w.mayBeStarting():
 		case !isTransient(err) && !errors.Is(err, errSessionLost) && !errors.Is(err, errNotFree):
 			return nil, 0, err
 		case errors.Is(err, errNotFree), w.expired(), ctx.Err() != nil:
@@ -114,6 +119,13 @@ func (w *leaseWaiter) remaining() time.Duration {
 
 func (w *leaseWaiter) expired() bool { return w.remaining() == 0 }
 
+// mayBeStarting reports whether an outage has just ended, with time left to wait.
+func (w *leaseWaiter) mayBeStarting() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return time.Since(w.outageAt) < startGrace && !w.expired()
+}
+
 // closeTimeout returns the time allowed for closing a session.
 func (w *leaseWaiter) closeTimeout() time.Duration {
 	if !w.e.limited {
@@ -138,6 +150,9 @@ func (w *leaseWaiter) recordResult(err error) {
 	if err == nil {
 		w.reached, w.lastErr = true, nil
 		return
+	}
+	if isTransient(err) {
+		w.outageAt = time.Now()
 	}
 	if w.lastErr != nil && errors.Is(err, context.DeadlineExceeded) {
 		return // a timeout is less informative than the previous error
@@ -241,7 +256,7 @@ func (w *leaseWaiter) timeoutError(ctx context.Context) error {
 // isTransient reports whether err may clear without intervention: an unreachable node, a
 // lost quorum or an overloaded node.
 func isTransient(err error) bool {
-	if _, is := errors.AsType[*tls.CertificateVerificationError](err); is || errors.Is(err, http.ErrSchemeMismatch) {
+	if _, is := errors.AsType[*tls.CertificateVerificationError](err); is || errors.Is(err, http.ErrSchemeMismatch) || isSocketDenied(err) {
 		return false
 	}
 	return exitCodeOf(err) == cmdutil.ExitUnreachable || fsm.CodeOf(err) == fsm.CodeOverloaded

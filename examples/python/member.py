@@ -1,7 +1,7 @@
 """A member of a group, in Python:  MIW_ADDR=n1/miw.sock python3 member.py GROUP"""
 import http.client, json, os, signal, socket, sys, time
 
-ADDR, GROUP = os.environ.get("MIW_ADDR", "miw-data/miw.sock"), sys.argv[1] if sys.argv[1:] else sys.exit(__doc__)
+ADDR, GROUP = os.environ.get("MIW_ADDR", "miw-data/miw.sock").removeprefix("unix://"), sys.argv[1] if sys.argv[1:] else sys.exit(__doc__)
 now = lambda: time.clock_gettime(time.CLOCK_BOOTTIME)  # keeps counting during a suspend
 
 def call(method, path, **body):  # through the unix socket of a node
