@@ -18,6 +18,7 @@ import (
 // In a three-node cluster, work moves after a drain and after a crash, stops without a
 // quorum, and resumes.
 func TestProcess_Cluster(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("starts three processes; runs without -short")
 	}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"runtime"
 	"slices"
@@ -49,11 +48,7 @@ func newDeployment(t *testing.T, flags ...string) *deployment {
 	if runtime.GOOS != "linux" {
 		t.Skip("commands need Linux")
 	}
-	d := &deployment{
-		cli: newCLI(t), addrs: map[*nodeProcess]string{}, leaseKeys: map[string]string{},
-		// Nodes keep dialing departed members. No other test listens on this host.
-		host: fmt.Sprintf("127.%d.%d.%d", 1+rand.N(254), rand.N(256), 1+rand.N(254)),
-	}
+	d := &deployment{cli: newCLI(t), host: privateHost(), addrs: map[*nodeProcess]string{}, leaseKeys: map[string]string{}}
 	script := d.write("work.sh", workScript)
 	d.flags = append([]string{"--bootstrap-expect", "3", "--group", d.path("group.yaml")}, flags...)
 	for _, name := range []string{"mailer", "sweeper"} {

@@ -85,6 +85,7 @@ workloads:
 
 // An operator inspects and steers twelve workloads on three nodes.
 func TestProcess_Group(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("starts three processes; runs without -short")
 	}

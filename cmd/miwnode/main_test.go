@@ -8,9 +8,11 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"syscall"
@@ -370,13 +372,33 @@ func (n *nodeProcess) holder(key string) (node string, token uint64) {
 	return l.Leases[0].Holder.NodeID, l.Leases[0].Token
 }
 
+// privateHost returns a loopback address on which no other test listens. Nodes keep dialing
+// stopped members, and restart on their old port, so parallel tests must not share a host.
+func privateHost() string {
+	return fmt.Sprintf("127.%d.%d.%d", 1+rand.N(254), rand.N(256), 1+rand.N(254))
+}
+
+// clusterAddrs returns n addresses for the nodes of one cluster.
+func clusterAddrs(t *testing.T, n int) (addrs []string) {
+	t.Helper()
+	if runtime.GOOS != "linux" { // only 127.0.0.1 is configured
+		addrs, err := cmdutil.FreeAddrs(n)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return addrs
+	}
+	host := privateHost()
+	for i := range n {
+		addrs = append(addrs, fmt.Sprintf("%s:%d", host, 20001+i))
+	}
+	return addrs
+}
+
 // startCluster starts n nodes named n1, n2, …, and waits until all are ready.
 func (c *cli) startCluster(n int, args ...string) []*nodeProcess {
 	c.t.Helper()
-	addrs, err := cmdutil.FreeAddrs(n)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	addrs := clusterAddrs(c.t, n)
 	var nodes []*nodeProcess
 	for i := range n {
 		id := fmt.Sprintf("n%d", i+1)

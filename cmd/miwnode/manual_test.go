@@ -161,6 +161,7 @@ func TestProcess_ManualGettingStarted(t *testing.T) {
 
 // TestProcess_ManualWorkers runs the commands of docs/workers.md and checks their output.
 func TestProcess_ManualWorkers(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("starts three processes; runs without -short")
 	}
@@ -212,6 +213,7 @@ func TestProcess_ManualWorkers(t *testing.T) {
 
 // TestProcess_ManualGroups runs the commands of docs/groups.md and checks their output.
 func TestProcess_ManualGroups(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("starts three processes; runs without -short")
 	}

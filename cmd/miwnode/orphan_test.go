@@ -16,6 +16,7 @@ import (
 // If a node and its guard are killed together and not restarted, the children of a wrapper
 // script are gone before another node's run starts.
 func TestProcess_OrphansStopWhenNodeAndGuardAreKilled(t *testing.T) {
+	t.Parallel()
 	if testing.Short() || runtime.GOOS != "linux" {
 		t.Skip("starts three processes, with guards; runs without -short on Linux")
 	}

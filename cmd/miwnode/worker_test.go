@@ -215,6 +215,7 @@ func TestWorker_BadInput(t *testing.T) {
 // A worker is created on one of three nodes and started from another. It moves after a
 // drain, a crash and a shutdown, and each of its processes is gone before the next starts.
 func TestProcess_Worker(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("starts three processes; runs without -short")
 	}
