@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -22,6 +23,13 @@ type Namespaces struct {
 }
 
 var _ Network = (*Namespaces)(nil)
+
+var namespacePrefixes atomic.Int64
+
+// newNamespacePrefix returns a prefix that is unique on this machine. deadNamespaces parses it.
+func newNamespacePrefix() string {
+	return fmt.Sprintf("miw%d-%d", os.Getpid(), namespacePrefixes.Add(1))
+}
 
 // filter is the program that drops packets.
 type filter struct {
@@ -54,7 +62,7 @@ func NamespacesAvailable() error {
 	if _, err := exec.LookPath("ip"); err != nil {
 		return errors.New("network namespaces need the ip command (Debian: iproute2)")
 	}
-	probe := &Namespaces{prefix: fmt.Sprintf("miw%d-probe", os.Getpid())}
+	probe := &Namespaces{prefix: newNamespacePrefix()}
 	if err := command("ip", "netns", "add", probe.name("x")); err != nil {
 		return err
 	}
@@ -99,7 +107,7 @@ func (n *Namespaces) within(node string, lines ...string) error {
 
 // NewNamespaces creates and connects the namespaces for the nodes.
 func NewNamespaces(nodes []string) (*Namespaces, error) {
-	n := &Namespaces{prefix: fmt.Sprintf("miw%d", os.Getpid()), nodes: nodes}
+	n := &Namespaces{prefix: newNamespacePrefix(), nodes: nodes}
 	if err := n.make(); err != nil {
 		n.Close()
 		return nil, err

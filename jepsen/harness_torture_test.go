@@ -89,6 +89,7 @@ func (x *tortureRunner) leavesNothing() {
 // TestProcessTorture runs a short test on loopback and checks the exit code, the report and
 // the cleanup. A violation added to the recording must be found by --check.
 func TestProcessTorture(t *testing.T) {
+	t.Parallel()
 	x := newTortureRunner(t)
 	dir := filepath.Join(t.TempDir(), "report")
 	code, out, errOut := x.run("--nodes", "3", "--for", "15s", "--network", "loopback", "--seed", "11", "--report", dir)
@@ -145,6 +146,7 @@ func TestProcessTorture(t *testing.T) {
 // TestProcessTorture_Interrupted ensures that Ctrl-C stops the run with a report, that a
 // second one stops it at once without a report, and that neither leaves anything behind.
 func TestProcessTorture_Interrupted(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name   string
 		signal int // number of signals
@@ -208,7 +210,7 @@ func started(t *testing.T, cmd *exec.Cmd) *bufio.Reader {
 }
 
 // TestProcessTorture_Killed ensures that a run removes and reports the leftovers of a killed
-// run at startup.
+// run at startup. It is not parallel, because any other run would remove the namespaces first.
 func TestProcessTorture_Killed(t *testing.T) {
 	x := newTortureRunner(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -269,6 +271,7 @@ func await(t *testing.T, lines *bufio.Reader, want string) {
 
 // TestProcessTorture_Deploy replaces and scales real replicas under other faults.
 func TestProcessTorture_Deploy(t *testing.T) {
+	t.Parallel()
 	runs := [][]string{{"--for", "8s", "--network", "loopback", "--seed", "28", "--ephemeral"}}
 	if soak.Enabled() {
 		runs = append(runs, []string{"--for", "1m", "--network", "loopback"})

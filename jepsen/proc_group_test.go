@@ -116,6 +116,7 @@ func (g *rig) workloadsOf(node string) (keys []string) {
 // the guard, SIGSTOP longer than the TTL, and a rolling restart. Then external members join
 // and leave, and an operator drains, cordons and moves, under random faults.
 func TestProcessGroup(t *testing.T) {
+	t.Parallel()
 	processTier(t)
 	g := newRig(t, "a group of processes on loopback", nil, procWorkloads)
 	for _, w := range procWorkloads {
@@ -210,6 +211,7 @@ func (g *rig) runGroupFaults(steps []jepsen.Step) {
 // TestProcessGroupPartition partitions the nodes of a group, each in its own network
 // namespace.
 func TestProcessGroupPartition(t *testing.T) {
+	t.Parallel()
 	processTier(t)
 	if err := jepsen.NamespacesAvailable(); err != nil {
 		t.Skipf("cannot partition real processes on this machine: %v", err)

@@ -12,6 +12,7 @@ import (
 // TestProcess runs three real nodes on loopback under kill -9 with and without the guard,
 // SIGSTOP shorter and longer than the TTL, a rolling restart, and then random faults.
 func TestProcess(t *testing.T) {
+	t.Parallel()
 	processTier(t)
 	g := newRig(t, "processes on loopback", nil, nil)
 	slack := g.r.Now() // the baseline for the log line below
@@ -102,6 +103,7 @@ func TestProcess(t *testing.T) {
 
 // TestProcessPartition partitions real nodes, each in its own network namespace.
 func TestProcessPartition(t *testing.T) {
+	t.Parallel()
 	processTier(t)
 	if err := jepsen.NamespacesAvailable(); err != nil {
 		t.Skipf("cannot partition real processes on this machine: %v", err)
