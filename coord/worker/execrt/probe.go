@@ -22,6 +22,9 @@ var machines = map[string][]elf.Machine{
 	"arm64": {elf.EM_AARCH64, elf.EM_ARM},
 }
 
+// utf16Starts are the first bytes of a script in UTF-16: a byte order mark, or #!.
+var utf16Starts = []string{"\xff\xfe", "\xfe\xff", "#\x00!\x00", "\x00#\x00!"}
+
 // checkExecutable returns an error if inspection shows that this machine cannot run f.
 func checkExecutable(f *os.File) error {
 	head := make([]byte, maxFirstLine)
@@ -35,6 +38,10 @@ func checkExecutable(f *os.File) error {
 		return worker.Errorf(worker.TypeNotExecutable, "command is an empty file")
 	case bytes.HasPrefix(head, []byte("#!")):
 		return checkScript(head[2:])
+	case bytes.HasPrefix(head, []byte("\uFEFF")):
+		return worker.Errorf(worker.TypeNotExecutable, "script starts with a byte order mark, but must start with #!; save it as UTF-8 without the mark")
+	case slices.ContainsFunc(utf16Starts, func(start string) bool { return bytes.HasPrefix(head, []byte(start)) }):
+		return worker.Errorf(worker.TypeNotExecutable, "script is in UTF-16; save it as UTF-8 without a byte order mark")
 	case bytes.HasPrefix(head, []byte(elf.ELFMAG)):
 		return checkELF(f)
 	case bytes.HasPrefix(head, []byte("\x00asm")):

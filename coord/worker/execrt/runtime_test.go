@@ -77,6 +77,8 @@ func TestRuntime(t *testing.T) {
 			"NotThere":      {Program: text("#!/no/such/shell -e\n"), Type: worker.TypeNotExecutable, Says: `interpreter "/no/such/shell" is not on this node`},
 			"Directory":     {Program: text("#! /tmp\n"), Type: worker.TypeNotExecutable, Says: `interpreter "/tmp" is not executable`},
 			"NotExecutable": {Program: text("#!/etc/passwd\n"), Type: worker.TypeNotExecutable, Says: "is not executable"},
+			"BOM":           {Program: text("\uFEFF#!/bin/sh\necho hello\n"), Type: worker.TypeNotExecutable, Says: "starts with a byte order mark"},
+			"UTF-16":        {Program: text("\xff\xfe#\x00!\x00"), Type: worker.TypeNotExecutable, Says: "is in UTF-16"},
 			"DOS":           {Program: text("#!/bin/sh\r\necho hello\r\n"), Type: worker.TypeNotExecutable, Says: "ends with CR LF"},
 			"Wasm":          {Program: text("\x00asm\x01\x00\x00\x00"), Type: worker.TypeNotExecutable, Says: "use runtime wasm"},
 			"CutShort":      {Program: text("\x7fELF\x02\x01\x01"), Type: worker.TypeNotExecutable, Says: "corrupt or truncated"},
