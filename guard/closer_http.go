@@ -9,9 +9,9 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"strings"
 
+	"github.com/miwnode/miwnode/internal/userfile"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -28,7 +28,7 @@ func closeHTTP(ctx context.Context, s Session) error {
 		}
 	}
 	if h.CAFile != "" {
-		pem, err := os.ReadFile(h.CAFile)
+		pem, err := userfile.Read(h.CAFile)
 		if err != nil {
 			return fmt.Errorf("read CA file: %w", err)
 		}

@@ -118,7 +118,7 @@ func TestCloser_HTTP(t *testing.T) {
 	}
 	secure.Config.ErrorLog = log.New(io.Discard, "", 0)
 	defer local.Close()
-	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw}), 0o600); err != nil {
+	if err := os.WriteFile(ca, append([]byte("\uFEFF"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw})...), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, test := range []struct {
