@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -23,6 +24,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/userfile"
 	"github.com/miwnode/miwnode/internal/workercode"
 )
 
@@ -123,20 +125,36 @@ func (k *workerCreate) buildRequest(cmd *cobra.Command) error {
 	if k.req.Tags, err = parsePairs(cmd, "tag", k.tags); err != nil {
 		return err
 	}
-	text := []byte(k.config)
-	if file, ok := strings.CutPrefix(k.config, "@"); ok {
-		if text, err = os.ReadFile(file); err != nil {
-			return cmdutil.UsageError(cmd, "--config: %v", err)
-		}
-	}
-	if len(text) > 0 {
-		if !json.Valid(text) {
-			return cmdutil.UsageError(cmd, "--config is not valid JSON: %.60s", text)
-		}
-		k.req.Config = text
+	if k.req.Config, err = k.readConfig(); err != nil {
+		return cmdutil.UsageError(cmd, "--config: %v", err)
 	}
 	k.req.By = cmp.Or(k.req.By, k.a.author())
 	return k.wait.check(cmd)
+}
+
+// readConfig returns the JSON that --config gives, or nil if it is empty.
+func (k *workerCreate) readConfig() ([]byte, error) {
+	// "$(cat FILE)" keeps a byte order mark.
+	name, text := "the value", []byte(strings.TrimPrefix(k.config, "\uFEFF"))
+	if file, ok := strings.CutPrefix(k.config, "@"); ok {
+		var err error
+		if name, _, err = cmdutil.ExpandHome(file, k.a.lookupEnv); err != nil {
+			return nil, err
+		}
+		if text, err = userfile.Read(name); err != nil {
+			return nil, err
+		}
+	}
+	if len(text) == 0 {
+		return nil, nil
+	}
+	if !utf8.Valid(text) {
+		return nil, fmt.Errorf("%s is not valid UTF-8", name)
+	}
+	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(json.RawMessage))); ok {
+		return nil, fmt.Errorf("%s is not valid JSON: line %d: %w", name, 1+bytes.Count(text[:syntax.Offset], []byte("\n")), syntax)
+	}
+	return text, nil
 }
 
 // checkUTF8 rejects arguments that are not valid UTF-8, because JSON encoding would change
@@ -180,7 +198,7 @@ func (k *workerCreate) run(ctx context.Context, c *api.Client) error {
 		return err
 	}
 	if created.Lacks != "" {
-		fmt.Fprintf(k.a.stderr, "miwnode: %s was created, but %s\n", k.req.Name, lacksRemark(created.State, created.Lacks))
+		k.a.note("%s was created, but %s", k.req.Name, lacksRemark(created.State, created.Lacks))
 	}
 	k.warnDuplicateName(ctx, c, created.WorkerID)
 	w := api.Worker{WorkerID: created.WorkerID, Name: k.req.Name, State: created.State, StartRequested: created.StartRequested}
@@ -233,7 +251,7 @@ func (k *workerCreate) warnDuplicateName(ctx context.Context, c *api.Client, id 
 		}
 	}
 	if len(others) > 0 {
-		fmt.Fprintf(k.a.stderr, "miwnode: another worker is named %s: %s; the new one is %s. Use worker delete with an ID to remove one, or worker reload to change its code\n",
+		k.a.note("another worker is named %s: %s; the new one is %s. Use worker delete with an ID to remove one, or worker reload to change its code",
 			k.req.Name, strings.Join(others, ", "), id)
 	}
 }
