@@ -41,8 +41,8 @@ func TestSettings_YAMLDocuments(t *testing.T) {
 		t.Run(flag, func(t *testing.T) {
 			c := newCLI(t)
 			check := func(text string) result { return c.run("start", "--check-config", flag, c.write("f.yaml", text)) }
-			check(doc+"---\napi-token-file: token\n").ends(2).complains("line 4", "second YAML document")
-			check(doc + "---\n---\n" + doc).ends(2).complains("second YAML document")
+			check(doc+"---\nbogus: token\n").ends(2).says("line 4", `"bogus"`)
+			check(doc+"---\n---\n"+doc).ends(2).says("line 1", "line 5")
 			check(doc + "...\napi-token-file: token\n").ends(2).complains("not valid YAML")
 			check("a:\n\tb: c\n").ends(2).complains("line 2 is indented with a tab")
 			check("a:\u00a0b\n" + doc).ends(2).complains("line 1 has a no-break space")

@@ -106,7 +106,7 @@ func TestStart_CheckConfig(t *testing.T) {
 	c.run("start", "--config", c.dir, "--check-config").ends(2).complains("--config")
 	c.run("start", "--config", c.write("case.yaml", "session_ttl: 10s"), "--check-config").ends(2).complains(`did you mean "session-ttl"`)
 	// The error for inconsistent timings names all the flags involved.
-	c.run("start", "--session-ttl", "4s", "--check-config").ends(2).complains("--session-ttl", "--renew-interval", "--margin", "--stop-budget", "--raft-timeout")
+	c.run("start", "--session-ttl", "4s", "--renew-interval", "3s", "--check-config").ends(2).complains("--session-ttl", "--renew-interval", "--margin", "--stop-budget", "--raft-timeout")
 }
 
 // An unusable data directory causes one clear error and is left unchanged.

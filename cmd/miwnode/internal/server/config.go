@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/duration"
 	"github.com/miwnode/miwnode/internal/errdetail"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
@@ -36,7 +38,8 @@ type startConfig struct {
 	log        *slog.Logger
 
 	settings settings
-	valid    bool // build found no error
+	valid    bool    // build found no error
+	notes    []error // about the commands and labels
 }
 
 // singleton is a command that runs on exactly one node.
@@ -48,7 +51,7 @@ type singleton struct {
 // build converts the settings to a startConfig. It reports all errors at once, each with
 // the setting and its origin.
 func (s settings) build(stderr io.Writer) (startConfig, error) {
-	b := &builder{settings: s, invalid: map[string]bool{}}
+	b := newBuilder(s)
 	var c startConfig
 	c.log = b.logger(stderr)
 	c.node = node.Config{
@@ -56,12 +59,7 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 		Join: s["join"].values, BootstrapExpect: b.number("bootstrap-expect"), ID: b.text("id"), Voters: b.number("voters"),
 		MinVoters: b.number("min-voters"), Ephemeral: b.boolean("ephemeral"),
 		Zone: b.text("zone"), Labels: b.labels(), Insecure: b.boolean("insecure"),
-		Timing: node.Timing{
-			SessionTTL: b.duration("session-ttl"), RenewInterval: b.duration("renew-interval"), Margin: b.duration("margin"),
-			StopBudget: b.duration("stop-budget"), DrainTimeout: b.duration("drain-timeout"), KillTimeout: b.duration("kill-timeout"),
-			RaftTimeout: b.duration("raft-timeout"),
-		},
-		Logger: c.log,
+		Timing: b.timing(), Logger: c.log,
 	}
 	if b.text("bootstrap-expect") == "0" {
 		b.errorf("bootstrap-expect", "is 0: it must be at least 1; omit it if --join points to an existing cluster")
@@ -94,8 +92,8 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 	if port(c.server.Listen) != "" && port(c.server.Listen) == port(cmp.Or(c.node.Bind, node.DefaultBind)) {
 		b.errorf("api", "is %s: --bind (%s) uses that port, choose another", c.server.Listen, c.node.Bind)
 	}
-	c.settings, c.valid = s, len(b.errs) == 0
-	return c, errors.Join(b.errs...)
+	c.settings, c.valid, c.notes = s, b.errs.total == 0, b.notes.list
+	return c, errors.Join(b.errs.list...)
 }
 
 // port returns the port of addr, or "" if the port is missing or 0.
@@ -117,22 +115,27 @@ func (c startConfig) warnings() (all []string) {
 			all = append(all, fmt.Sprintf("--bootstrap-expect is %d: an even number tolerates no more failures than %d", expect, expect-1))
 		}
 	}
-	for _, s := range c.singletons {
-		if strings.ContainsFunc(s.key, unicode.IsSpace) {
-			all = append(all, fmt.Sprintf("the key %q contains white space", s.key))
-		}
-	}
 	if c.node.Secret != nil && c.server.TLSCert != "" {
 		all = append(all, "with a secret, --tls-cert and --tls-key serve only the API")
 	}
-	reported := map[string]bool{}
+	for _, s := range startSettings {
+		all = append(all, c.settings[s.name].notes...)
+	}
+	var missing summary
+	checked := map[string]bool{}
 	for _, g := range c.groups {
 		for _, w := range g.workloads {
-			if err := cmdutil.CheckCommand(w.argv); err != nil && !reported[w.argv[0]] {
-				reported[w.argv[0]] = true
-				all = append(all, fmt.Sprintf("%s: workload %s: %v", g.path, w.key, err))
+			if checked[w.argv[0]] {
+				continue
+			}
+			checked[w.argv[0]] = true
+			if err := cmdutil.CheckCommand(w.argv); err != nil {
+				missing.addf(g.path, "%s: workload %s: %v", g.path, w.key, err)
 			}
 		}
+	}
+	for _, note := range slices.Concat(c.notes, missing.list) {
+		all = append(all, note.Error())
 	}
 	return all
 }
@@ -140,30 +143,37 @@ func (c startConfig) warnings() (all []string) {
 // checkHost reports problems that depend on this host: commands that cannot be run, and
 // anything that start would reject only after build.
 func (c startConfig) checkHost() error {
-	var errs []error
+	var errs summary
 	if c.valid {
-		errs = c.preflight()
+		errs.list = c.preflight()
 	}
 	for _, s := range c.singletons {
 		if err := cmdutil.CheckCommand(s.argv); err != nil {
-			errs = append(errs, fmt.Errorf("--singleton %s: %w", s.key, err))
+			errs.addf("singleton", "--singleton %s: %w", s.key, err)
 		}
 	}
-	return errors.Join(errs...)
+	return errors.Join(errs.list...)
 }
 
 // builder parses settings and collects their errors.
 type builder struct {
 	settings settings
-	errs     []error
+	errs     summary
+	notes    summary
 	invalid  map[string]bool // settings that already have an error
 }
+
+func newBuilder(s settings) *builder { return &builder{settings: s, invalid: map[string]bool{}} }
 
 func (b *builder) text(name string) string { return b.settings[name].text() }
 
 func (b *builder) errorf(name, format string, args ...any) {
 	b.invalid[name] = true
-	b.errs = append(b.errs, fmt.Errorf("%s "+format, append([]any{b.settings[name].origin}, args...)...))
+	b.errs.addf(name+format, "%s "+format, append([]any{b.settings[name].origin}, args...)...)
+}
+
+func (b *builder) notef(name, format string, args ...any) {
+	b.notes.addf(name+format, "%s "+format, append([]any{b.settings[name].origin}, args...)...)
 }
 
 // fieldNames maps the fields of the node and API configurations to their settings.
@@ -186,7 +196,7 @@ func (b *builder) addFieldErrors(err error) {
 	}
 	for _, e := range cmdutil.Flatten(err) {
 		if errdetail.ReasonOf(e) == errdetail.DataDir {
-			b.errs = append(b.errs, e) // a word in its path must not be taken for a field name
+			b.errs.add(e) // a word in its path must not be taken for a field name
 			continue
 		}
 		subject := ""
@@ -204,19 +214,30 @@ func (b *builder) addFieldErrors(err error) {
 			return "--" + name
 		})
 		if !b.invalid[subject] {
-			b.errs = append(b.errs, errors.New(text))
+			b.errs.addf(subject, "%s", text)
 		}
+	}
+}
+
+func (b *builder) timing() node.Timing {
+	return node.Timing{
+		SessionTTL: b.duration("session-ttl"), RenewInterval: b.duration("renew-interval"), Margin: b.duration("margin"),
+		StopBudget: b.duration("stop-budget"), DrainTimeout: b.duration("drain-timeout"), KillTimeout: b.duration("kill-timeout"),
+		RaftTimeout: b.duration("raft-timeout"),
 	}
 }
 
 func (b *builder) duration(name string) time.Duration {
 	s := b.text(name)
-	d, err := time.ParseDuration(s)
-	if err != nil || d <= 0 {
+	switch d, err := duration.Parse(s); {
+	case err != nil:
+		b.errorf(name, "is %q: %w", s, err)
+	case d <= 0:
 		b.errorf(name, "is %q: it must be a positive duration such as 10s", s)
-		return 0
+	default:
+		return d
 	}
-	return d
+	return 0
 }
 
 func (b *builder) number(name string) int {
@@ -240,6 +261,9 @@ func (b *builder) boolean(name string) bool {
 	return v
 }
 
+// nextLabel matches the start of a second label within the value of the first.
+var nextLabel = regexp.MustCompile(`[, ][\w./-]+=`)
+
 func (b *builder) labels() map[string]string {
 	labels := map[string]string{}
 	for _, l := range b.settings["label"].values {
@@ -251,6 +275,9 @@ func (b *builder) labels() map[string]string {
 		if _, twice := labels[k]; twice {
 			b.errorf("label", "sets %q twice", k)
 		}
+		if nextLabel.MatchString(v) {
+			b.notef("label", "sets the one label %q to %.60q: to set several, repeat --label, or use commas in MIW_LABEL", k, v)
+		}
 		labels[k] = v
 	}
 	return labels
@@ -258,10 +285,10 @@ func (b *builder) labels() map[string]string {
 
 // secrets loads the credentials into c and reports whether it succeeded.
 func (b *builder) secrets(c *node.Config) bool {
-	errsBefore := len(b.errs)
+	errsBefore := b.errs.total
 	if b.text("secret-file") != "" || b.text(cmdutil.SecretVariable) != "" {
 		c.Secret = b.clusterSecret()
-		return len(b.errs) == errsBefore
+		return b.errs.total == errsBefore
 	}
 	ca, cert, key, shared := b.text("tls-ca"), b.text("tls-cert"), b.text("tls-key"), b.text("tls-shared-name")
 	var err error
@@ -271,20 +298,20 @@ func (b *builder) secrets(c *node.Config) bool {
 			b.errorf("tls-shared-name", "needs --tls-ca, --tls-cert and --tls-key")
 		}
 	case ca == "" || cert == "" || key == "":
-		b.errs = append(b.errs, errors.New("--tls-ca, --tls-cert and --tls-key must be set together (miwnode cert creates the files); alternatively, use --secret-file"))
+		b.errs.add(errors.New("--tls-ca, --tls-cert and --tls-key must be set together (miwnode cert creates the files); alternatively, use --secret-file"))
 		b.invalid["tls-cert"] = true
 	default:
 		if c.TLS, err = transport.LoadSharedTLS(ca, cert, key, shared); err != nil {
-			b.errs = append(b.errs, fmt.Errorf("--tls-ca, --tls-cert, --tls-key: %w", err))
+			b.errs.add(fmt.Errorf("--tls-ca, --tls-cert, --tls-key: %w", err))
 			b.invalid["tls-cert"] = true
 		}
 	}
 	if file := b.text("gossip-key-file"); file != "" {
 		if c.GossipKeys, err = transport.LoadGossipKeys(file); err != nil {
-			b.errs = append(b.errs, fmt.Errorf("--gossip-key-file: %w", err))
+			b.errs.add(fmt.Errorf("--gossip-key-file: %w", err))
 		}
 	}
-	return len(b.errs) == errsBefore
+	return b.errs.total == errsBefore
 }
 
 // clusterSecret reads --secret-file or MIW_SECRET. Its errors never quote the secret.
@@ -303,7 +330,7 @@ func (b *builder) clusterSecret() (secret *transport.Secret) {
 		secret, err = transport.ParseSecret(value)
 	}
 	if err != nil {
-		b.errs = append(b.errs, fmt.Errorf("%s: %w", origin, err))
+		b.errs.add(fmt.Errorf("%s: %w", origin, err))
 	}
 	for _, name := range []string{"tls-ca", "tls-shared-name", "gossip-key-file"} {
 		if b.text(name) != "" {
@@ -331,7 +358,7 @@ func (b *builder) singletons() []singleton {
 			b.errorf("singleton", "is %.60q: %w", s, err)
 			continue
 		}
-		argv, err := cmdutil.SplitWords(line)
+		argv, note, err := cmdutil.ParseCommand(line)
 		switch {
 		case err != nil:
 			b.errorf("singleton", "%s: %w", key, err)
@@ -339,6 +366,11 @@ func (b *builder) singletons() []singleton {
 			b.errorf("singleton", "%s has no command: use %s='CMD ARG…'", key, key)
 		case seen[key]:
 			b.errorf("singleton", "sets the key %q twice", key)
+		case note != "":
+			b.notef("singleton", "%s: %s", key, note)
+		}
+		if strings.ContainsFunc(key, unicode.IsSpace) {
+			b.notes.addf("key", "the key %q contains white space", key)
 		}
 		seen[key] = true
 		all = append(all, singleton{key, argv})

@@ -17,7 +17,7 @@ func (dataDirError) Reason() errdetail.Reason { return errdetail.DataDir }
 func TestAddFieldErrors_KeepsDataDirPath(t *testing.T) {
 	b := &builder{settings: settings{"bind": {origin: "MIW_BIND"}}}
 	b.addFieldErrors(errors.Join(dataDirError("cannot open /srv/Zone"), errors.New("Bind is invalid")))
-	if got, want := errors.Join(b.errs...).Error(), "cannot open /srv/Zone\nMIW_BIND is invalid"; got != want {
+	if got, want := errors.Join(b.errs.list...).Error(), "cannot open /srv/Zone\nMIW_BIND is invalid"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

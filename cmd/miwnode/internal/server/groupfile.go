@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"go.yaml.in/yaml/v3"
 
@@ -14,7 +15,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// groupFile is a parsed --group file: a group whose workloads are commands.
+// groupFile is one document of a --group file: a group whose workloads are commands.
 type groupFile struct {
 	path      string
 	name      string
@@ -34,48 +35,64 @@ type groupWorkload struct {
 	argv        []string
 }
 
-// readGroupFile parses a file strictly. It reports all errors at once, with line numbers.
-func readGroupFile(path string) (groupFile, error) {
-	g := groupFile{path: path}
-	root, err := readYAML(path)
-	if err != nil {
-		return g, err
-	}
-	r := &groupReader{path: path}
-	if root == nil {
-		return g, fmt.Errorf("%s is empty: it must define a group and its workloads", path)
-	}
-	r.read(root, &g)
-	return g, errors.Join(r.errs...)
+// groupReader parses a group file strictly. It reports all errors at once, with line numbers.
+type groupReader struct {
+	path     string
+	errs     summary
+	notes    summary
+	defined  map[string]string // where each group is, in this file or an earlier one
+	commands map[string]commandLine
 }
 
-// groupReader parses a group file and collects its errors.
-type groupReader struct {
-	path string
-	errs []error
+// commandLine is a parsed run line. Workloads that have the same line share it.
+type commandLine struct {
+	argv []string
+	note string
+	err  error
+}
+
+// groups returns the groups of the file, one for each document.
+func (r *groupReader) groups() (all []groupFile, err error) {
+	docs, err := readDocuments(r.path)
+	if err != nil {
+		return nil, err
+	}
+	if len(docs) == 0 {
+		return nil, fmt.Errorf("%s is empty: it must define a group and its workloads", r.path)
+	}
+	for _, doc := range docs {
+		g := groupFile{path: r.path}
+		r.read(doc, &g)
+		place := fmt.Sprintf("%s line %d", r.path, doc.Line)
+		if first, twice := r.defined[g.name]; twice && g.name != "" {
+			r.errs.addf("twice", "defines the group %q in both %s and %s", g.name, first, place)
+		}
+		r.defined[g.name] = place
+		all = append(all, g)
+	}
+	return all, errors.Join(r.errs.list...)
 }
 
 func (r *groupReader) errorf(n *yaml.Node, format string, args ...any) {
-	r.errs = append(r.errs, fmt.Errorf("%s line %d: %w", r.path, n.Line, fmt.Errorf(format, args...)))
+	r.errs.addAt(r.path, n.Line, format, args...)
 }
 
 // fields calls the function in set for each key of the map n. Unknown and duplicate keys
 // are errors.
 func (r *groupReader) fields(n *yaml.Node, what string, set map[string]func(*yaml.Node)) (given map[string]bool) {
 	given = map[string]bool{}
-	n = resolveAlias(n)
 	if n.Kind != yaml.MappingNode {
-		r.errorf(n, "%s must be a map", what)
+		r.errorf(n, what+" must be a map")
 		return given
 	}
-	for i := 0; i+1 < len(n.Content); i += 2 {
-		key, value := n.Content[i], resolveAlias(n.Content[i+1])
+	valid := sync.OnceValue(func() string { return strings.Join(sortedNames(set), ", ") })
+	for key, value := range entries(n) {
 		f, known := set[key.Value]
 		switch {
 		case !known:
-			r.errorf(key, "%s has an unknown key %q; valid keys are %s", what, key.Value, strings.Join(sortedNames(set), ", "))
+			r.errorf(key, what+" has an unknown key %.60q; valid keys are %s%s", key.Value, valid(), anchorHint(value))
 		case given[key.Value]:
-			r.errorf(key, "%s sets %q twice", what, key.Value)
+			r.errorf(key, what+" sets %q twice", key.Value)
 		default:
 			given[key.Value] = true
 			f(value)
@@ -93,20 +110,16 @@ func sortedNames[V any](m map[string]V) []string {
 	return names
 }
 
-func resolveAlias(n *yaml.Node) *yaml.Node {
-	if n.Kind == yaml.AliasNode {
-		return n.Alias
-	}
-	return n
-}
-
 func (r *groupReader) text(name string, into *string) func(*yaml.Node) {
 	return func(n *yaml.Node) {
-		if n.Kind != yaml.ScalarNode || n.Tag == "!!null" {
+		switch {
+		case isNull(n):
+			r.errorf(n, "%s must be a string: write %q in quotes if that is the text", name, n.Value)
+		case n.Kind != yaml.ScalarNode:
 			r.errorf(n, "%s must be a string", name)
-			return
+		default:
+			*into = n.Value
 		}
-		*into = n.Value
 	}
 }
 
@@ -114,7 +127,7 @@ func (r *groupReader) number(name string, into *float64) func(*yaml.Node) {
 	return func(n *yaml.Node) {
 		x, err := strconv.ParseFloat(n.Value, 64)
 		if n.Kind != yaml.ScalarNode || err != nil || !(x > 0) || math.IsInf(x, 0) {
-			r.errorf(n, "%s is %q: it must be a positive number", name, n.Value)
+			r.errorf(n, name+" is %.60q: it must be a positive number", n.Value)
 			return
 		}
 		*into = x
@@ -135,7 +148,7 @@ func (r *groupReader) read(n *yaml.Node, g *groupFile) {
 	given := r.fields(n, "the file", map[string]func(*yaml.Node){
 		"group": func(n *yaml.Node) {
 			r.text("group", &g.name)(n)
-			if err := fsm.Check(&fsm.PutGroup{Group: g.name}, fsm.Version); err != nil && n.Kind == yaml.ScalarNode {
+			if err := fsm.Check(&fsm.PutGroup{Group: g.name}, fsm.Version); err != nil && n.Kind == yaml.ScalarNode && !isNull(n) {
 				r.errorf(n, "%s", errorMessage(err))
 			}
 		},
@@ -169,7 +182,6 @@ func (r *groupReader) workloads(n *yaml.Node, g *groupFile) {
 	}
 	lines := map[string]int{}
 	for _, item := range n.Content {
-		item = resolveAlias(item)
 		w := r.workload(item)
 		if first, twice := lines[w.key]; twice && w.key != "" {
 			r.errorf(item, "key %q is already used on line %d", w.key, first)
@@ -182,7 +194,7 @@ func (r *groupReader) workloads(n *yaml.Node, g *groupFile) {
 
 func (r *groupReader) workload(n *yaml.Node) (w groupWorkload) {
 	w.weight = 1
-	errsBefore := len(r.errs)
+	errsBefore := r.errs.total
 	given := r.fields(n, "a workload", map[string]func(*yaml.Node){
 		"key":          r.text("key", &w.key),
 		"display_name": r.text("display_name", &w.displayName),
@@ -195,10 +207,10 @@ func (r *groupReader) workload(n *yaml.Node) (w groupWorkload) {
 	}
 	for _, name := range []string{"key", "run"} {
 		if !given[name] {
-			r.errorf(n, "a workload has no %s", name)
+			r.errorf(n, "a workload has no "+name)
 		}
 	}
-	if given["key"] && len(r.errs) == errsBefore {
+	if given["key"] && r.errs.total == errsBefore {
 		// Leave the remaining validation to fsm.
 		if _, _, err := fsm.NewCatalog([]fsm.Spec{w.spec()}); err != nil {
 			r.errorf(n, "%s", errorMessage(err))
@@ -217,7 +229,7 @@ func (w groupWorkload) spec() fsm.Spec {
 
 func (r *groupReader) labels(n *yaml.Node) map[string]string {
 	labels := map[string]string{}
-	if n.Kind != yaml.MappingNode {
+	if n.Kind != yaml.MappingNode && !isNull(n) {
 		r.errorf(n, "labels must be a map of strings")
 		return labels
 	}
@@ -225,41 +237,49 @@ func (r *groupReader) labels(n *yaml.Node) map[string]string {
 		r.errorf(n, "labels has %d entries, but at most %d are allowed", count, fsm.MaxLabels)
 		return labels
 	}
-	for i := 0; i+1 < len(n.Content); i += 2 {
-		key, value := n.Content[i], resolveAlias(n.Content[i+1])
+	for key, value := range entries(n) {
 		if _, twice := labels[key.Value]; twice {
 			r.errorf(key, "labels sets %q twice", key.Value)
 		}
 		var text string
-		r.text("label "+key.Value, &text)(value)
+		r.text("label "+strconv.Quote(key.Value), &text)(value)
 		labels[key.Value] = text
 	}
 	return labels
 }
 
 // command parses a list of arguments, or a line that is split as in a POSIX shell.
-func (r *groupReader) command(n *yaml.Node) (argv []string) {
-	switch n.Kind {
-	case yaml.ScalarNode:
-		var err error
-		if argv, err = cmdutil.SplitWords(n.Value); err != nil {
-			r.errorf(n, "run: %w", err)
-			return argv
+func (r *groupReader) command(n *yaml.Node) []string {
+	var c commandLine
+	switch {
+	case isNull(n):
+	case n.Kind == yaml.ScalarNode:
+		var parsed bool
+		if c, parsed = r.commands[n.Value]; !parsed {
+			c.argv, c.note, c.err = cmdutil.ParseCommand(n.Value)
+			r.commands[n.Value] = c
 		}
-	case yaml.SequenceNode:
-		for _, word := range n.Content {
-			var text string
-			r.text("each element of run", &text)(resolveAlias(word))
-			argv = append(argv, text)
+	case n.Kind == yaml.SequenceNode:
+		c.argv = make([]string, len(n.Content))
+		for i, word := range n.Content {
+			r.text("each element of run", &c.argv[i])(word)
 		}
+		c.note = cmdutil.ArgsNote(c.argv)
 	default:
 		r.errorf(n, "run must be a list of arguments or a command line")
-		return argv
+		return nil
 	}
-	if len(argv) == 0 || argv[0] == "" {
+	switch {
+	case c.err != nil:
+		r.errorf(n, "run: %w", c.err)
+	case len(c.argv) == 0 || c.argv[0] == "":
 		r.errorf(n, "run has no command")
+	case slices.ContainsFunc(c.argv, func(arg string) bool { return strings.Contains(arg, "\x00") }):
+		r.errorf(n, "run has a NUL character, which no command can receive")
+	case c.note != "":
+		r.notes.addAt(r.path, n.Line, "run: %s", c.note)
 	}
-	return argv
+	return c.argv
 }
 
 // errorMessage returns the message of err without its error code.
@@ -273,19 +293,17 @@ func errorMessage(err error) string {
 // groups reads the files of --group.
 func (b *builder) groups() []groupFile {
 	var all []groupFile
-	paths := map[string]string{}
+	defined := map[string]string{}
 	for _, path := range b.settings["group"].values {
-		g, err := readGroupFile(path)
-		for _, e := range cmdutil.Flatten(err) {
-			if e != nil {
-				b.errorf("group", "%w", e)
+		r := &groupReader{path: path, defined: defined, commands: map[string]commandLine{}}
+		groups, err := r.groups()
+		if err != nil {
+			for _, e := range cmdutil.Flatten(err) {
+				b.errs.add(fmt.Errorf("%s %w", b.settings["group"].origin, e))
 			}
 		}
-		if first, twice := paths[g.name]; twice && g.name != "" {
-			b.errorf("group", "defines the group %q in both %s and %s", g.name, first, path)
-		}
-		paths[g.name] = path
-		all = append(all, g)
+		b.notes.list = append(b.notes.list, r.notes.list...)
+		all = append(all, groups...)
 	}
 	return all
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -28,10 +29,11 @@ workloads:
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	got, err := readGroupFile(path)
+	cfg, err := load(t, nil, "--group", path)
 	if err != nil {
 		t.Fatal(err)
 	}
+	got := cfg.groups
 	want := groupFile{
 		path: path, name: "shards", assigner: "balanced", rebalance: "graceful", maxMoves: 3, capacity: 4.5,
 		workloads: []groupWorkload{
@@ -39,7 +41,7 @@ workloads:
 			{key: "b/1", displayName: "second", weight: 1, labels: map[string]string{"disk": "ssd"}, argv: []string{"./shard", "b 1"}},
 		},
 	}
-	if !reflect.DeepEqual(got, want) {
+	if !reflect.DeepEqual(got, []groupFile{want}) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 
@@ -49,5 +51,114 @@ workloads:
 	cmd.SetOut(&out)
 	if err := cmd.Execute(); err != nil || !strings.Contains(out.String(), "valid") {
 		t.Errorf("--check-config: error %v, output %q", err, out.String())
+	}
+}
+
+// describe returns one line for the groups of cfg.
+func describe(cfg startConfig) string {
+	var parts []string
+	for _, g := range cfg.groups {
+		for _, w := range g.workloads {
+			parts = append(parts, fmt.Sprintf("%s/%s %v %q", g.name, w.key, w.weight, w.argv))
+			if len(w.labels) > 0 {
+				parts = append(parts, fmt.Sprint(w.labels))
+			}
+		}
+	}
+	return strings.Join(parts, "; ")
+}
+
+const groupHead = "group: g\nworkloads:\n"
+
+func TestGroupFile_Forms(t *testing.T) {
+	t.Parallel()
+	const plain, a = groupHead + "- {key: a, run: x}\n", `g/a 1 ["x"]`
+	const json = `{"group":"g","workloads":[{"key":"a","run":["x"]}]}`
+	for name, c := range map[string]struct{ text, want string }{
+		"mark and CR LF":    {"\uFEFF" + strings.ReplaceAll(plain, "\n", "\r\n"), a},
+		"UTF-16":            {strings.Join(strings.Split(plain, ""), "\x00") + "\x00", a},
+		"documents":         {plain + "---\ngroup: h\nworkloads: [{key: b, run: y}]\n", a + `; h/b 1 ["y"]`},
+		"directives":        {"%YAML 1.2 # c\n\n---\n" + plain + "...\n%YAML 1.2\n---\n", a},
+		"directive in text": {groupHead + "- {key: a, run: [\"x\n%YAML 1.2\"]}", `g/a 1 ["x %YAML 1.2"]`},
+		"merge key":         {groupHead + "- &d {key: a, weight: 2, run: x}\n- {key: b, <<: *d}\n", `g/a 2 ["x"]; g/b 2 ["x"]`},
+		"merge list": {
+			"x-a: &a {weight: 2}\nx-more:\n  b: &b {<<: *a, weight: 3, run: x}\n" + groupHead + "- {<<: [*a, *b], key: a}\n- {<<: *b, key: b}\n",
+			`g/a 2 ["x"]; g/b 3 ["x"]`,
+		},
+		"merged labels":   {groupHead + "- {key: a, run: x, labels: {<<: {p: 1, q: 2}, q: 3, '<<': 4}}", a + "; map[<<:4 p:1 q:3]"},
+		"alias as a key":  {groupHead + "- {key: &k a, run: x, labels: {*k : v}}", a + "; map[a:v]"},
+		"scalars as text": {groupHead + "- {key: 010, run: [true, 1e3, no, 1.10, 0x1F, 'null', !!str ~], labels: {null: 1.0}}", `g/010 1 ["true" "1e3" "no" "1.10" "0x1F" "null" "~"]; map[null:1.0]`},
+		"escaped slash":   {groupHead + `- {key: a, run: ["\/x\\/", '\/', \/]}`, `g/a 1 ["/x\\/" "\\/" "\\/"]`},
+		"continued line":  {groupHead + "- key: a\n  run: |\n    x -a \\\n      -b\n", `g/a 1 ["x" "-a" "-b"]`},
+		"JSON escapes":    {`{"group":"g","workloads":[{"key":"a","run":["\/x","\ud83d\ude00","\uFFFD",1.10]}]}`, "g/a 1 [\"/x\" \"😀\" \"\uFFFD\" \"1.10\"]"},
+		"JSON layout":     {"\t{\"group\"\n:\n\t\"g\",\"workloads\":[{\"key\":\"a\",\"run\":\"x\",\"labels\":null,\"weight\":1E0}]}", a},
+		"JSON stream":     {json + "\n" + strings.Replace(json, `"g"`, `"h"`, 1), a + `; h/a 1 ["x"]`},
+		"flow YAML":       {`{group: g, workloads: [{key: a, run: x},]}`, a},
+	} {
+		cfg, err := load(t, nil, "--group", write(t, c.text))
+		if got := describe(cfg); err != nil || got != c.want {
+			t.Errorf("%s: got %s, %v; want %s", name, got, err, c.want)
+		}
+	}
+}
+
+func TestGroupFile_Refusals(t *testing.T) {
+	t.Parallel()
+	laughs := "x-0: &a0 [x]\n"
+	for i := range 64 {
+		laughs += fmt.Sprintf("x-%d: &a%[1]d [*a%d, *a%[2]d]\n", i+1, i)
+	}
+	words := strings.Repeat("x, ", 20_000)
+	for _, c := range []struct{ text, want string }{
+		{groupHead + "- {key: a, run: [echo, !ENV FOO]}", `line 3: the tag "!ENV" is not supported`},
+		{groupHead + "- {key: a, run: [!!binary eA==]}", `line 3: the tag "!!binary"`},
+		{groupHead + "- {key: a, run: x, labels: !!null a}", `line 3: the tag "!!null"`},
+		{groupHead + "- !include {key: a, run: x}", `line 3: the tag "!include"`},
+		{groupHead + "- {key: a, run: [x, null]}", `line 3: each element of run must be a string: write "null" in quotes`},
+		{groupHead + "- {key: a, run: null}", "line 3: run has no command"},
+		{groupHead + `- {key: a, run: "x \0"}`, "line 3: run has a NUL"},
+		{groupHead + "- key: a\n  run: |\n    echo a # b\n    echo c\n", "has several lines, but no shell is used"},
+		{groupHead + "- {key: {{ name }}, run: x}", "line 3: a key must be a string"},
+		{groupHead + "- {<<: x}", "line 3: << must be a map"},
+		{groupHead + "- {<<: {key: a}, <<: {run: x}}", "line 3: << is set twice"},
+		{groupHead + "- {<<: {key: a, key: b}, run: x}", `line 3: a workload sets "key" twice`},
+		{groupHead + "- &d {key: a, run: x}\n- *d", `line 4: key "a" is already used on line 3`},
+		{groupHead + "- &d {<<: *d}", "line 3: the alias *d is inside"},
+		{groupHead + "- {key: caf\xe9, run: x}", "line 3 is not valid UTF-8"},
+		{groupHead + "- {key: a, run: x}\n\x1a", "line 4 has a control character"},
+		{"defaults: &d {run: x}\n" + groupHead + "- {<<: *d, key: a}", `must begin with "x-"`},
+		{"x-weight: 2\n" + groupHead + "- {key: a, run: x}", `unknown key "x-weight"`},
+		{"%YAML 2.0\n---\n" + groupHead, "incompatible YAML document"},
+		{laughs, "aliases expand to more than 64 MiB"},
+		{"x-r: &r [" + words + "]\n" + groupHead + strings.Repeat("- {key: a, run: *r}\n", 9999), "aliases expand to more than 64 MiB"},
+		{"x-r: &r " + words + "\n" + groupHead + strings.Repeat("- {key: a, run: *r}\n", 9999), "aliases expand to more than 64 MiB"},
+		{"{\"group\":\"g\",\n\"group\":\"h\",\"workloads\":[{\"key\":\"a\",\"run\":\"x\"}]}", `line 2: the file sets "group" twice`},
+		{"{\n\"group\":\"\\ud800\"}", "line 2: a \\u escape is half of a surrogate pair"},
+		{"{\n\t\"group\":\"g\"\n\t\"workloads\":[]}", "is not valid JSON: line 3"},
+	} {
+		_, err := load(t, nil, "--group", write(t, c.text))
+		if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%.100q: got %.300v, want one error with %s", c.text, err, c.want)
+		}
+	}
+}
+
+func TestGroupFile_RepeatsAreCounted(t *testing.T) {
+	t.Parallel()
+	file := func(workload string) string {
+		var b strings.Builder
+		for i := range 999 {
+			fmt.Fprintf(&b, workload+"\n", i)
+		}
+		return write(t, groupHead+b.String()+"- {key: last, run: sh, weight: 0}\n")
+	}
+	_, err := load(t, nil, "--group", file("- {key: w%d, run: x%[1]d | y}"))
+	lines := strings.Split(fmt.Sprint(err), "\n")
+	if len(lines) != 6 || !strings.HasSuffix(lines[4], "(and 994 more of this kind)") || !strings.Contains(lines[5], "line 1002: weight") {
+		t.Errorf("got %.2000v", err)
+	}
+	cfg, _ := load(t, nil, "--group", file("- {key: w%d, run: /missing/%[1]d $A}"))
+	if notes := cfg.warnings(); len(notes) != 10 || strings.Count(fmt.Sprint(notes), "(and 994 more of this kind)") != 2 {
+		t.Errorf("got %.2000s", fmt.Sprint(notes))
 	}
 }

@@ -16,10 +16,10 @@ import (
 // preflight reports what start would reject on this host although the settings are valid.
 // It writes nothing, and works while the node is running.
 func (c startConfig) preflight() []error {
-	b := &builder{settings: c.settings, invalid: map[string]bool{}}
+	b := newBuilder(c.settings)
 	b.addFieldErrors(c.node.Check())
 	if err := guard.Available(); err != nil && len(c.singletons)+len(c.groups) > 0 {
-		b.errs = append(b.errs, fmt.Errorf("--singleton and --group: %w: %w", node.ErrNoGuard, err))
+		b.errs.add(fmt.Errorf("--singleton and --group: %w: %w", node.ErrNoGuard, err))
 	}
 	// A --bind address that does not exist yet is no error, because start waits for it.
 	if err := tryListen(c.node.Bind); errors.Is(err, syscall.EACCES) {
@@ -31,7 +31,7 @@ func (c startConfig) preflight() []error {
 		}
 	}
 	if cmp.Or(c.server.Listen, "off") == "off" {
-		return b.errs
+		return b.errs.list
 	}
 	if err := tryListen(c.server.Listen); err != nil {
 		b.errorf("api", "is %s: %w", c.server.Listen, err)
@@ -41,7 +41,7 @@ func (c startConfig) preflight() []error {
 			b.errorf("tls-cert", "cannot serve the API: %w", err)
 		}
 	}
-	return b.errs
+	return b.errs.list
 }
 
 // tryListen reports why this process could not listen on addr if its port were free.

@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
+	"unicode"
 
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
@@ -22,8 +25,9 @@ type kind int
 
 const (
 	kindString kind = iota + 1
-	kindList        // repeatable; comma-separated in the environment
-	kindLines       // repeatable; newline-separated in the environment
+	kindDuration
+	kindList  // repeatable; comma-separated in the environment
+	kindLines // repeatable; newline-separated in the environment
 	kindBool
 )
 
@@ -43,21 +47,21 @@ var startSettings = []setting{
 	{"api", kindString, "127.0.0.1:7480", "host:port of the HTTP API, or off to serve only the Unix socket"},
 	{"api-max-connections", kindString, "4096", "maximum number of API connections, for TCP and the Unix socket each; capped at an eighth of ulimit -n"},
 	{"health-addr", kindString, "", "host:port for plain HTTP without a token, serving only /healthz, /readyz and /metrics"},
-	{"join", kindList, "", "address of a member to join: host:port, a host (port 7400), or srv:NAME for DNS SRV records (repeatable)"},
+	{"join", kindList, "", "address of a member to join: host:port, a host (port 7400), or srv:NAME for DNS SRV records (repeatable, or separated by commas or spaces)"},
 	{"bootstrap-expect", kindString, "", "number of nodes that bootstrap a new cluster together (default: 1 without --join)"},
 	{"voters", kindString, "5", "target number of voters: 1, 3, 5 or 7"},
 	{"min-voters", kindString, "", "minimum number of voters; above it, a voter that stops or fails is demoted even without a replacement (default: the larger of 3 and --bootstrap-expect, at most --voters)"},
 	{"ephemeral", kindBool, "false", "the data directory does not outlive the process: leave the cluster at exit, and bootstrap only if no --join address has a cluster"},
-	{"reap-after", kindString, "", "remove a non-voter that is unreachable for this long (default: 1h, or 1m with --ephemeral)"},
+	{"reap-after", kindDuration, "", "remove a non-voter that is unreachable for this long (default: 1h, or 1m with --ephemeral)"},
 	{"zone", kindString, "", "failure domain of this node"},
 	{"label", kindList, "", "label for planners and operators, as KEY=VALUE (repeatable)"},
-	{"session-ttl", kindString, "10s", "time for which the node's session survives without a confirmed keep-alive"},
-	{"renew-interval", kindString, "2s", "interval between keep-alives"},
-	{"margin", kindString, "1s", "safety margin for clocks that run at different rates"},
-	{"stop-budget", kindString, "1s", "time between asking work to stop and forcing it, when its lease is lost"},
-	{"drain-timeout", kindString, "30s", "maximum time that a run may continue during a drain"},
-	{"kill-timeout", kindString, "5s", "maximum time that a canceled run may take to exit"},
-	{"raft-timeout", kindString, "500ms", "Raft heartbeat and election timeout"},
+	{"session-ttl", kindDuration, "10s", "time for which the node's session survives without a confirmed keep-alive"},
+	{"renew-interval", kindDuration, "", "interval between keep-alives (default: 2s, or a fifth of --session-ttl if the TTL is too short for that)"},
+	{"margin", kindDuration, "", "safety margin for clocks that run at different rates (default: 1s, or a tenth of --session-ttl if that is more or the TTL is too short)"},
+	{"stop-budget", kindDuration, "", "time between asking work to stop and forcing it, when its lease is lost (default: 1s, or a tenth of --session-ttl if the TTL is too short for that)"},
+	{"drain-timeout", kindDuration, "30s", "maximum time that a run may continue during a drain"},
+	{"kill-timeout", kindDuration, "5s", "maximum time that a canceled run may take to exit"},
+	{"raft-timeout", kindDuration, "500ms", "Raft heartbeat and election timeout"},
 	{"secret-file", kindString, "", "file with the cluster secret (see miwnode keygen), which replaces --tls-ca and --gossip-key-file; alternatively, set MIW_SECRET to the secret itself"},
 	{"tls-ca", kindString, "", "PEM file with the cluster's CA certificate"},
 	{"tls-cert", kindString, "", "PEM file with this node's certificate, for cluster traffic and --api; with a secret, for --api only"},
@@ -70,12 +74,15 @@ var startSettings = []setting{
 	{"allow-private-sources", kindBool, "false", "allow worker code to be fetched from URLs with private addresses"},
 	{"log-level", kindString, "info", "log level: debug, info, warn or error"},
 	{"log-format", kindString, "text", "log format: text or json"},
-	{"group", kindList, "", "YAML file that defines a group of commands, which are distributed across the nodes in that group (repeatable)"},
+	{"group", kindList, "", "YAML or JSON file that defines groups of commands, which are distributed across the nodes in each group (repeatable)"},
 	{"singleton", kindLines, "", "run a command on exactly one node, as KEY=CMD (repeatable)"},
 }
 
 // credentialSettings turn authentication or encryption off when they are empty.
 var credentialSettings = []string{"api-token-file", "gossip-key-file", "secret-file", "tls-ca", "tls-cert", "tls-key"}
+
+// pathSettings name files or directories.
+var pathSettings = append([]string{"data-dir", "group"}, credentialSettings...)
 
 func (s setting) env() string {
 	return "MIW_" + strings.ToUpper(strings.ReplaceAll(s.name, "-", "_"))
@@ -84,7 +91,8 @@ func (s setting) env() string {
 // resolved is the value of a setting and its origin.
 type resolved struct {
 	values []string
-	origin string // as shown in messages: "--bind", "MIW_BIND", "miw.yaml: bind" or "default"
+	origin string   // as shown in messages: "--bind", "MIW_BIND", "miw.yaml: bind" or "default"
+	notes  []string // about a value that is probably unintended
 }
 
 func (r resolved) text() string {
@@ -100,10 +108,17 @@ type settings map[string]resolved
 type stringFlag struct {
 	value string
 	given []string
+	kind  kind
 }
 
 func (f *stringFlag) String() string { return f.value }
-func (f *stringFlag) Type() string   { return "string" }
+
+func (f *stringFlag) Type() string {
+	if f.kind == kindDuration {
+		return "duration"
+	}
+	return "string"
+}
 
 func (f *stringFlag) Set(value string) error {
 	f.value, f.given = value, append(f.given, value)
@@ -119,8 +134,8 @@ func addSettingFlags(cmd *cobra.Command) {
 			cmd.Flags().Bool(s.name, s.value == "true", use)
 		case kindList, kindLines:
 			cmd.Flags().StringArray(s.name, nil, use)
-		case kindString:
-			cmd.Flags().Var(&stringFlag{value: s.value}, s.name, use)
+		case kindString, kindDuration:
+			cmd.Flags().Var(&stringFlag{value: s.value, kind: s.kind}, s.name, use)
 		}
 	}
 	for name, words := range map[string][]string{
@@ -142,11 +157,11 @@ func resolve(cmd *cobra.Command, configFlags []string, lookupEnv func(string) (s
 			replaced, file = append(replaced, file), next
 		}
 	}
-	if file != "" {
-		var err error
-		if fromFile, err = readConfigFile(file); err != nil {
-			errs = append(errs, err)
-		}
+	if path, _, err := cmdutil.ExpandHome(file, lookupEnv); err != nil {
+		errs = append(errs, fmt.Errorf("--config is %q: %w", file, err))
+	} else if path != "" {
+		fromFile, err = readConfigFile(path)
+		errs = append(errs, err)
 	}
 	all := settings{}
 	for _, s := range startSettings {
@@ -156,22 +171,34 @@ func resolve(cmd *cobra.Command, configFlags []string, lookupEnv func(string) (s
 		}
 		layers := []resolved{r}
 		if values, ok := fromFile[s.name]; ok {
-			layers = append(layers, resolved{values, file + ": " + s.name})
+			layers = append(layers, resolved{values: values, origin: file + ": " + s.name})
 		}
 		if value, ok := lookupEnv(s.env()); ok {
-			layers = append(layers, resolved{splitEnv(s.kind, value), s.env()})
+			layers = append(layers, resolved{values: splitEnv(s.kind, value), origin: s.env()})
 		}
 		layers = append(layers, s.flagLayers(cmd)...)
-		all[s.name] = layers[len(layers)-1]
-		if slices.Contains(credentialSettings, s.name) {
-			errs = append(errs, checkNotCleared(layers))
+		r = layers[len(layers)-1]
+		switch below, cleared := clearedLayer(layers); {
+		case !cleared:
+		case slices.Contains(credentialSettings, s.name):
+			errs = append(errs, fmt.Errorf("%s is empty and would turn off %s (%q): remove the empty value, or both to run without it", r.origin, below.origin, below.text()))
+		default:
+			r.notes = append(r.notes, fmt.Sprintf("%s is empty and overrides %s (%.60q)", r.origin, below.origin, below.text()))
 		}
+		if s.name == "join" {
+			r.splitAddresses()
+		} else if slices.Contains(pathSettings, s.name) {
+			errs = append(errs, r.expandPaths(lookupEnv))
+		}
+		all[s.name] = r
 	}
+	all.deriveTiming()
 	if value, _ := lookupEnv(cmdutil.SecretVariable); value != "" {
-		all[cmdutil.SecretVariable] = resolved{[]string{value}, cmdutil.SecretVariable}
+		all[cmdutil.SecretVariable] = resolved{values: []string{value}, origin: cmdutil.SecretVariable}
 	}
 	errs = append(errs, os.Unsetenv(cmdutil.SecretVariable)) // no child process may inherit it
 	for _, path := range replaced {
+		path, _, _ = cmdutil.ExpandHome(path, lookupEnv)
 		errs = append(errs, all.checkNotDropped(path, file))
 	}
 	return all, errors.Join(errs...)
@@ -182,29 +209,72 @@ func (s setting) flagLayers(cmd *cobra.Command) (layers []resolved) {
 	flag, origin := cmd.Flags().Lookup(s.name), "--"+s.name
 	switch {
 	case !flag.Changed:
-	case s.kind == kindString:
+	case s.kind == kindString, s.kind == kindDuration:
 		for _, value := range flag.Value.(*stringFlag).given {
-			layers = append(layers, resolved{[]string{value}, origin})
+			layers = append(layers, resolved{values: []string{value}, origin: origin})
 		}
 	case s.kind == kindBool:
-		layers = []resolved{{[]string{flag.Value.String()}, origin}}
+		layers = []resolved{{values: []string{flag.Value.String()}, origin: origin}}
 	default:
 		values, _ := cmd.Flags().GetStringArray(s.name)
-		layers = []resolved{{values, origin}}
+		layers = []resolved{{values: values, origin: origin}}
 	}
 	return layers
 }
 
-// checkNotCleared rejects an empty value that overrides a credential. Such a value usually
-// comes from an unset shell or template variable.
-func checkNotCleared(layers []resolved) error {
+// clearedLayer returns the given value that an empty one overrides, if any. Such an empty
+// value usually comes from an unset shell or template variable.
+func clearedLayer(layers []resolved) (resolved, bool) {
 	top := layers[len(layers)-1]
-	for _, l := range slices.Backward(layers) {
-		if top.text() == "" && l.text() != "" {
-			return fmt.Errorf("%s is empty and would turn off %s (%q): remove the empty value, or both to run without it", top.origin, l.origin, l.text())
+	for _, l := range slices.Backward(layers[1:]) {
+		if strings.Join(top.values, "") == "" && l.text() != "" {
+			return l, true
 		}
 	}
+	return resolved{}, false
+}
+
+// splitAddresses splits the values at commas and white space, which no address contains.
+func (r *resolved) splitAddresses() {
+	addrs := strings.FieldsFunc(strings.Join(r.values, ","), func(c rune) bool { return c == ',' || unicode.IsSpace(c) })
+	if len(addrs) == 0 && len(r.values) > 0 {
+		addrs = []string{""} // an error, whereas a node without addresses bootstraps a new cluster
+	}
+	r.values = addrs
+	if i := slices.IndexFunc(addrs, func(addr string) bool { return strings.ContainsAny(addr, `"';=$/`) }); i >= 0 {
+		r.notes = append(r.notes, fmt.Sprintf("%s has %.60q, which cannot be a host name: separate plain addresses with commas", r.origin, addrs[i]))
+	}
+}
+
+var unexpanded = regexp.MustCompile(`^~|\$[{\w]`)
+
+// expandPaths replaces ~ with the home directory.
+func (r *resolved) expandPaths(lookupEnv func(string) (string, bool)) error {
+	r.values = slices.Clone(r.values)
+	for i, value := range r.values {
+		path, note, err := cmdutil.ExpandHome(value, lookupEnv)
+		if err != nil {
+			return fmt.Errorf("%s is %q: %w", r.origin, value, err)
+		}
+		if note == "" && path == value && unexpanded.MatchString(path) {
+			note = "the path is used as it is, because variables and ~user are not expanded"
+		}
+		if note != "" {
+			r.notes = append(r.notes, fmt.Sprintf("%s is %q: %s", r.origin, value, note))
+		}
+		r.values[i] = path
+	}
 	return nil
+}
+
+// deriveTiming fills in the defaults that depend on the session TTL.
+func (s settings) deriveTiming() {
+	t := newBuilder(s).timing().WithDefaults() // build reports the errors
+	for name, d := range map[string]time.Duration{"renew-interval": t.RenewInterval, "margin": t.Margin, "stop-budget": t.StopBudget} {
+		if s[name].origin == "default" {
+			s[name] = resolved{values: []string{d.String()}, origin: "default"}
+		}
+	}
 }
 
 // checkNotDropped returns an error if replacing one config file with another would drop a
@@ -234,7 +304,7 @@ func splitEnv(k kind, value string) []string {
 		sep = ","
 	case kindLines:
 		sep = "\n"
-	case kindString, kindBool:
+	case kindString, kindDuration, kindBool:
 		return []string{value}
 	}
 	var values []string
@@ -244,90 +314,6 @@ func splitEnv(k kind, value string) []string {
 		}
 	}
 	return values
-}
-
-// readConfigFile reads a YAML file whose keys are flag names. A repeatable setting is a
-// list or, for label and singleton, a map.
-func readConfigFile(path string) (map[string][]string, error) {
-	top, err := readYAML(path)
-	if err != nil {
-		return nil, fmt.Errorf("--config: %w", err)
-	}
-	if top == nil {
-		return nil, nil
-	}
-	if top.Kind != yaml.MappingNode {
-		return nil, fmt.Errorf("--config: %s line %d: it must be a map of settings", path, top.Line)
-	}
-	var errs []error
-	values := map[string][]string{}
-	for i := 0; i+1 < len(top.Content); i += 2 {
-		key, value := top.Content[i], top.Content[i+1]
-		at := slices.IndexFunc(startSettings, func(s setting) bool { return s.name == key.Value })
-		if at < 0 {
-			errs = append(errs, fmt.Errorf("--config: %s line %d: unknown setting %q%s", path, key.Line, key.Value, suggestSetting(key.Value)))
-			continue
-		}
-		if _, twice := values[key.Value]; twice {
-			errs = append(errs, fmt.Errorf("--config: %s line %d: %q is set twice", path, key.Line, key.Value))
-			continue
-		}
-		vs, err := yamlValues(startSettings[at].kind, value)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("--config: %s line %d: %s %w", path, value.Line, key.Value, err))
-			continue
-		}
-		values[key.Value] = vs
-	}
-	return values, errors.Join(errs...)
-}
-
-func yamlValues(k kind, n *yaml.Node) ([]string, error) {
-	if n.Kind == yaml.AliasNode {
-		n = n.Alias
-	}
-	many := k == kindList || k == kindLines
-	switch {
-	case n.Kind == yaml.ScalarNode && n.Tag == "!!null":
-		return nil, nil
-	case n.Kind == yaml.ScalarNode:
-		return []string{n.Value}, nil
-	case n.Kind == yaml.SequenceNode && many:
-		var values []string
-		for _, c := range n.Content {
-			if c.Kind != yaml.ScalarNode {
-				return nil, errors.New("must be a list of strings")
-			}
-			values = append(values, c.Value)
-		}
-		return values, nil
-	case n.Kind == yaml.MappingNode && many:
-		var values []string
-		for i := 0; i+1 < len(n.Content); i += 2 {
-			if n.Content[i+1].Kind != yaml.ScalarNode {
-				return nil, errors.New("must be a map of strings")
-			}
-			values = append(values, n.Content[i].Value+"="+n.Content[i+1].Value)
-		}
-		return values, nil
-	case many:
-		return nil, errors.New("must be a list")
-	}
-	return nil, errors.New("must be a single value")
-}
-
-// suggestSetting returns a suggestion to append to the error for an unknown setting.
-func suggestSetting(name string) string {
-	plain := strings.ToLower(strings.NewReplacer("_", "-", " ", "-").Replace(name))
-	if plain == "secret" {
-		return `, use "secret-file" or ` + cmdutil.SecretVariable
-	}
-	for _, s := range startSettings {
-		if s.name == plain || strings.ReplaceAll(s.name, "-", "") == strings.ReplaceAll(plain, "-", "") {
-			return fmt.Sprintf(", did you mean %q?", s.name)
-		}
-	}
-	return ""
 }
 
 // print writes the settings in the format of --config, with their origins as comments.
@@ -367,7 +353,7 @@ func yamlText(k kind, values []string) string {
 		return "[" + strings.Join(quoted, ", ") + "]"
 	case kindBool:
 		return resolved{values: values}.text()
-	case kindString:
+	case kindString, kindDuration:
 	}
 	if len(values) == 0 {
 		return ""

@@ -1,0 +1,115 @@
+package server
+
+import (
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// load returns the configuration that start would run with.
+func load(t *testing.T, env map[string]string, args ...string) (startConfig, error) {
+	t.Helper()
+	var file stringFlag
+	cmd := new(cobra.Command)
+	addSettingFlags(cmd)
+	cmd.Flags().Var(&file, "config", "")
+	if err := cmd.ParseFlags(args); err != nil {
+		t.Fatal(err)
+	}
+	s, fileErr := resolve(cmd, file.given, func(name string) (string, bool) {
+		value, ok := env[name]
+		return value, ok
+	})
+	cfg, err := s.build(io.Discard)
+	return cfg, errors.Join(fileErr, err)
+}
+
+func write(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "f.yaml")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestSettings_Values(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		file       string
+		env        map[string]string
+		args       []string
+		name, want string // the values of the setting, separated by |
+	}{
+		{file: "zone: a\n---\nworkers: false\n", name: "workers", want: "false"},
+		{file: "workers: no", name: "workers", want: "false"},
+		{file: "zone: no", name: "zone", want: "no"},
+		{file: "x-d: &d {zone: a}\n<<: *d", name: "zone", want: "a"},
+		{file: "zone: &z a\nlabel: {<<: {v: 1.10}, z: *z}", name: "label", want: "z=a|v=1.10"},
+		{file: "zone: &z a\njoin: [*z, 'b, c']", name: "join", want: "a|b|c"},
+		{file: "\uFEFF" + `{"zone": "a\/b", "voters": 3, "id": null}`, name: "zone", want: "a/b"},
+		{args: []string{"--join", "a,b", "--join", "c"}, name: "join", want: "a|b|c"},
+		{env: map[string]string{"MIW_JOIN": "a b:1,\n[::1]:2"}, name: "join", want: "a|b:1|[::1]:2"},
+		{file: "session-ttl: 30s", name: "margin", want: "3s"},
+		{file: "session-ttl: 30s\nmargin: 5s", name: "margin", want: "5s"},
+		{args: []string{"--session-ttl", "2s"}, name: "renew-interval", want: "400ms"},
+		{name: "stop-budget", want: "1s"},
+		{file: "data-dir: ~/miw", env: map[string]string{"HOME": "/h"}, name: "data-dir", want: filepath.FromSlash("/h/miw")},
+	} {
+		cfg, err := load(t, c.env, append(c.args, "--config", write(t, c.file))...)
+		if got := strings.Join(cfg.settings[c.name].values, "|"); err != nil || got != c.want || cfg.warnings() != nil {
+			t.Errorf("%+v: got %s, %v, notes %q", c, got, err, cfg.warnings())
+		}
+	}
+	cfg, err := load(t, nil, "--reap-after", "1d", "--config", write(t, "drain-timeout: 1d12h"))
+	if err != nil || cfg.node.ReapAfter != 24*time.Hour || cfg.node.Timing.DrainTimeout != 36*time.Hour {
+		t.Errorf("days: got %v and %v, %v", cfg.node.ReapAfter, cfg.node.Timing.DrainTimeout, err)
+	}
+}
+
+func TestSettings_Refusals(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"zone: a\n---\nzone: b":        `line 3: "zone" is set twice, first on line 1`,
+		"zone: !ENV ZONE":              `line 1: the tag "!ENV"`,
+		"join: {a: 7400}":              "line 1: join must be a list",
+		"join: ' , '":                  "has no host",
+		"label: {a=b: c}":              "a key must not contain =",
+		"data-dir: ~/miw":              "is not set, so ~ has no meaning",
+		"session-ttl: 30":              "with a unit",
+		"session-ttl: 1s":              "it must be between 2s and 1m0s",
+		"session-ttl: 30s\nmargin: 1s": "it must be at least 3s",
+	} {
+		if _, err := load(t, nil, "--config", write(t, text)); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%q: got %v, want one error with %s", text, err, want)
+		}
+	}
+	_, err := load(t, nil, slices.Repeat([]string{"--label", "x"}, 100)...)
+	if err == nil || strings.Count(err.Error(), "\n") != 4 || !strings.HasSuffix(err.Error(), "(and 95 more of this kind)") {
+		t.Errorf("100 bad labels: %v", err)
+	}
+}
+
+func TestSettings_Notes(t *testing.T) {
+	t.Parallel()
+	for want, args := range map[string][]string{
+		`--singleton s: "$HOME" is passed as it is`: {"--singleton", "s=x $HOME"},
+		`line 3: run: "$MIW_KEY" is passed`:         {"--group", write(t, groupHead+"- {key: a, run: /bin/echo $MIW_KEY ~/x}")},
+		`--label sets the one label "a" to "b,c=d"`: {"--label", "a=b,c=d"},
+		"variables and ~user are not expanded":      {"--data-dir", "$HOME/miw"},
+		"cannot be a host name":                     {"--join", "a;b"},
+		"--zone is empty and overrides":             {"--config", write(t, "zone: a"), "--zone="},
+	} {
+		cfg, err := load(t, nil, args...)
+		if notes := strings.Join(cfg.warnings(), "\n"); err != nil || !strings.Contains(notes, want) {
+			t.Errorf("%q: got %q, %v; want %s", args, notes, err, want)
+		}
+	}
+}

@@ -1,0 +1,155 @@
+package server
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// An alias costs the length of the text that it stands for, plus nodeCost for each value in
+// it. The limit keeps a small file from describing gigabytes.
+const (
+	maxAliasCost = 64 << 20
+	nodeCost     = 16
+)
+
+// expander resolves aliases and merge keys in place. An alias shares the value of its anchor.
+type expander struct {
+	done      map[*yaml.Node]int // the cost of each anchor whose value has ended
+	aliasCost int
+	slashes   bool // \/ was replaced with longSlash
+}
+
+// expand returns the cost of an alias of n.
+func (e *expander) expand(n *yaml.Node) (cost int, err error) {
+	if n.Kind == yaml.AliasNode {
+		return e.expandAlias(n)
+	}
+	if n.Style&yaml.TaggedStyle != 0 && !hasPlainTag(n) {
+		return 0, fmt.Errorf("line %d: the tag %q is not supported: remove it, or quote the value if the ! is part of it", n.Line, n.Tag)
+	}
+	if e.slashes && n.Style&yaml.DoubleQuotedStyle == 0 {
+		n.Value = strings.ReplaceAll(n.Value, longSlash, `\/`)
+	}
+	cost = nodeCost + len(n.Value)
+	for _, child := range n.Content {
+		c, err := e.expand(child)
+		if err != nil {
+			return 0, err
+		}
+		cost += c
+	}
+	if n.Kind == yaml.MappingNode {
+		err = merge(n)
+	}
+	if n.Anchor != "" {
+		e.done[n] = cost
+	}
+	return cost, err
+}
+
+func (e *expander) expandAlias(n *yaml.Node) (cost int, err error) {
+	cost, ended := e.done[n.Alias]
+	if !ended {
+		return 0, fmt.Errorf("line %d: the alias *%s is inside the value that it refers to", n.Line, n.Value)
+	}
+	if e.aliasCost += cost; e.aliasCost > maxAliasCost {
+		return 0, fmt.Errorf("line %d: with *%s, the aliases expand to more than %d MiB: move long commands to a script", n.Line, n.Value, maxAliasCost>>20)
+	}
+	line := n.Line
+	*n = *n.Alias
+	n.Line, n.Anchor = line, ""
+	return cost, nil
+}
+
+// hasPlainTag reports whether the tag of n leaves its value as written.
+func hasPlainTag(n *yaml.Node) bool {
+	switch n.Tag {
+	case "!!str", "!!int", "!!float", "!!bool", "!!timestamp":
+		return n.Kind == yaml.ScalarNode
+	case "!!null", "!!merge":
+		return n.Kind == yaml.ScalarNode && (&yaml.Node{Kind: yaml.ScalarNode, Value: n.Value}).ShortTag() == n.Tag
+	case "!!seq":
+		return n.Kind == yaml.SequenceNode
+	case "!!map":
+		return n.Kind == yaml.MappingNode
+	}
+	return false
+}
+
+// merge replaces the << key of the map n with the entries of the maps that it names. The
+// map's own keys override them, and an earlier map overrides a later one.
+func merge(n *yaml.Node) error {
+	at := -1
+	for i := 0; i < len(n.Content); i += 2 {
+		switch key := n.Content[i]; {
+		case key.Kind != yaml.ScalarNode:
+			return fmt.Errorf("line %d: a key must be a string: quote a value that begins with { or [", key.Line)
+		case key.Tag == "!!merge" && at >= 0:
+			return fmt.Errorf("line %d: << is set twice: write <<: [*a, *b]", key.Line)
+		case key.Tag == "!!merge":
+			at = i
+		}
+	}
+	if at < 0 {
+		return nil
+	}
+	sources := []*yaml.Node{n.Content[at+1]}
+	if sources[0].Kind == yaml.SequenceNode {
+		sources = sources[0].Content
+	}
+	own := &yaml.Node{Kind: yaml.MappingNode, Content: append(n.Content[:at:at], n.Content[at+2:]...)}
+	n.Content = nil
+	setBy := map[string]int{}
+	for i, source := range append([]*yaml.Node{own}, sources...) {
+		if source.Kind != yaml.MappingNode {
+			return fmt.Errorf("line %d: << must be a map or a list of maps, such as <<: *defaults", source.Line)
+		}
+		for key, value := range entries(source) {
+			if first, set := setBy[key.Value]; !set || first == i { // the caller reports duplicates
+				setBy[key.Value] = i
+				n.Content = append(n.Content, key, value)
+			}
+		}
+	}
+	return nil
+}
+
+// entries yields the keys and values of the map n.
+func entries(n *yaml.Node) iter.Seq2[*yaml.Node, *yaml.Node] {
+	return func(yield func(key, value *yaml.Node) bool) {
+		for i := 0; i+1 < len(n.Content) && yield(n.Content[i], n.Content[i+1]); i += 2 {
+		}
+	}
+}
+
+// withoutDefinitions removes the top-level keys that only define anchors. As in Compose
+// files, their names begin with "x-".
+func withoutDefinitions(root *yaml.Node) *yaml.Node {
+	if root.Kind != yaml.MappingNode {
+		return root
+	}
+	rest := *root
+	rest.Content = nil
+	for key, value := range entries(root) {
+		if !strings.HasPrefix(key.Value, "x-") || !definesAnchor(value) {
+			rest.Content = append(rest.Content, key, value)
+		}
+	}
+	return &rest
+}
+
+func definesAnchor(n *yaml.Node) bool {
+	return n.Anchor != "" || slices.ContainsFunc(n.Content, definesAnchor)
+}
+
+// anchorHint returns advice to append to the error for an unknown top-level key.
+func anchorHint(value *yaml.Node) string {
+	if definesAnchor(value) {
+		return ` (a top-level key that only defines anchors must begin with "x-")`
+	}
+	return ""
+}
