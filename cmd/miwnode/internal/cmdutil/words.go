@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 )
 
 // SplitWords splits a command line into words as a POSIX shell does, honoring quotes and
@@ -16,7 +18,7 @@ func SplitWords(line string) ([]string, error) {
 	return words, err
 }
 
-// ParseCommand is SplitWords with a note if a shell would have produced other words.
+// ParseCommand is SplitWords with a note if the words are probably not what the author meant.
 func ParseCommand(line string) (words []string, note string, err error) {
 	var word strings.Builder
 	var literal []string // what a shell would have expanded or ignored
@@ -49,6 +51,10 @@ func ParseCommand(line string) (words []string, note string, err error) {
 			note = `a backslash and a space begin an argument: to continue a line with \ in YAML, write the command as a | block; to pass a space, quote it`
 		case c == '*', !begun && (c == '~' || c == '#'):
 			literal = append(literal, string(c))
+		case c >= utf8.RuneSelf:
+			if r, _ := utf8.DecodeRuneInString(rest); unicode.IsSpace(r) || !begun && strings.ContainsRune("“”„‘’–—", r) {
+				note = fmt.Sprintf("%#U is passed as it is: write a plain space, quote or dash instead, or put it in single quotes", r)
+			}
 		case c == '$':
 			literal = append(literal, leadingExpansion.FindString(rest))
 		}

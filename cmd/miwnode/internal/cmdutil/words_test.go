@@ -45,7 +45,7 @@ func TestSplitWords(t *testing.T) {
 func TestCommandNotes(t *testing.T) {
 	check := func(command any, note, want string) {
 		t.Helper()
-		if !strings.HasPrefix(note, want) || (note == "") != (want == "") || note != "" && !strings.Contains(note, "sh -c") && !strings.Contains(note, "block") {
+		if !strings.HasPrefix(note, want) || (note == "") != (want == "") || strings.HasPrefix(want, `"`) && !strings.Contains(note, "sh -c") {
 			t.Errorf("%q: got the note %q, want %q", command, note, want)
 		}
 	}
@@ -54,6 +54,9 @@ func TestCommandNotes(t *testing.T) {
 		`x --key="${A}"`:              `"${A}" is passed`,
 		`x -c "$(date)"`:              `"$(" is passed`,
 		`~/bin/x`:                     `"~" is passed`,
+		"x\u00a0-v":                   "U+00A0",
+		`x “a b”`:                     "U+201C",
+		`x café’s`:                    "",
 		`rm *.tmp`:                    `"*" is passed`,
 		`x # remark`:                  `"#" is passed`,
 		"x\n --flag":                  "a line that begins with -",

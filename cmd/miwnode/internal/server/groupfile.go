@@ -77,6 +77,8 @@ func (r *groupReader) errorf(n *yaml.Node, format string, args ...any) {
 	r.errs.addAt(r.path, n.Line, format, args...)
 }
 
+var requiredKeys = []string{"group", "workloads", "key", "run"}
+
 // fields calls the function in set for each key of the map n. Unknown and duplicate keys
 // are errors.
 func (r *groupReader) fields(n *yaml.Node, what string, set map[string]func(*yaml.Node)) (given map[string]bool) {
@@ -95,7 +97,10 @@ func (r *groupReader) fields(n *yaml.Node, what string, set map[string]func(*yam
 			r.errorf(key, what+" sets %q twice", key.Value)
 		default:
 			given[key.Value] = true
-			f(value)
+			// A generator writes null for an unset field. A blank is more likely a mistake.
+			if unset := isNull(value) && value.Value != ""; !unset || slices.Contains(requiredKeys, key.Value) {
+				f(value)
+			}
 		}
 	}
 	return given
@@ -155,11 +160,11 @@ func (r *groupReader) read(n *yaml.Node, g *groupFile) {
 		"assigner":  r.oneOf("assigner", &g.assigner, "sticky", "balanced", "primary"),
 		"rebalance": r.oneOf("rebalance", &g.rebalance, "immediate", "graceful"),
 		"max_moves": func(n *yaml.Node) {
-			moves, err := strconv.Atoi(n.Value)
-			if err != nil || moves < 1 || moves > fsm.MaxWorkloads {
+			moves, err := strconv.ParseFloat(n.Value, 64) // JSON does not tell 3 from 3.0
+			if err != nil || moves != math.Trunc(moves) || moves < 1 || moves > fsm.MaxWorkloads {
 				r.errorf(n, "max_moves is %q: it must be an integer from 1 to %d", n.Value, fsm.MaxWorkloads)
 			}
-			g.maxMoves = moves
+			g.maxMoves = int(moves)
 		},
 		"capacity":  r.number("capacity", &g.capacity),
 		"workloads": func(n *yaml.Node) { r.workloads(n, g) },

@@ -92,6 +92,7 @@ func TestGroupFile_Forms(t *testing.T) {
 		"continued line":  {groupHead + "- key: a\n  run: |\n    x -a \\\n      -b\n", `g/a 1 ["x" "-a" "-b"]`},
 		"JSON escapes":    {`{"group":"g","workloads":[{"key":"a","run":["\/x","\ud83d\ude00","\uFFFD",1.10]}]}`, "g/a 1 [\"/x\" \"😀\" \"\uFFFD\" \"1.10\"]"},
 		"JSON layout":     {"\t{\"group\"\n:\n\t\"g\",\"workloads\":[{\"key\":\"a\",\"run\":\"x\",\"labels\":null,\"weight\":1E0}]}", a},
+		"JSON numbers":    {`{"group":"g","max_moves":3.0,"capacity":null,"workloads":[{"key":"a","run":"x","weight":null,"display_name":null}]}`, a},
 		"JSON stream":     {json + "\n" + strings.Replace(json, `"g"`, `"h"`, 1), a + `; h/a 1 ["x"]`},
 		"flow YAML":       {`{group: g, workloads: [{key: a, run: x},]}`, a},
 	} {
@@ -129,6 +130,9 @@ func TestGroupFile_Refusals(t *testing.T) {
 		{"defaults: &d {run: x}\n" + groupHead + "- {<<: *d, key: a}", `must begin with "x-"`},
 		{"x-weight: 2\n" + groupHead + "- {key: a, run: x}", `unknown key "x-weight"`},
 		{"%YAML 2.0\n---\n" + groupHead, "incompatible YAML document"},
+		{"max_moves: 1.5\n" + groupHead + "- {key: a, run: x}", `max_moves is "1.5"`},
+		{groupHead + "- {key: a, run: x, weight: }", `weight is ""`},
+		{"// a\n{\n\"group\": \"g\"}", "line 1 is a // comment"},
 		{laughs, "aliases expand to more than 64 MiB"},
 		{"x-r: &r [" + words + "]\n" + groupHead + strings.Repeat("- {key: a, run: *r}\n", 9999), "aliases expand to more than 64 MiB"},
 		{"x-r: &r " + words + "\n" + groupHead + strings.Repeat("- {key: a, run: *r}\n", 9999), "aliases expand to more than 64 MiB"},

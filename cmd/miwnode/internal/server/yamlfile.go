@@ -100,6 +100,7 @@ func syntaxHint(text string) string {
 			return strings.ContainsFunc(line, func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) })
 		}},
 		{"is a Markdown fence: remove it", func(line string) bool { return strings.HasPrefix(line, "```") }},
+		{"is a // comment, which neither JSON nor YAML has: remove it", func(line string) bool { return strings.HasPrefix(strings.TrimSpace(line), "//") }},
 		{"has a no-break space: use a plain one", func(line string) bool { return strings.Contains(line, "\u00a0") }},
 		{"is indented with a tab: use spaces", func(line string) bool { return strings.HasPrefix(line, "\t") && !jsonStart.MatchString(text) }},
 	} {
