@@ -170,7 +170,18 @@ func (n *Node) watchCredentials(ctx context.Context) error {
 	}
 	var lastKeys *credential.Keys
 	var lastCert *credential.Certificate
-	for syncutil.Sleep(ctx, credential.ReloadInterval) == nil {
+	newKeys, newCert := keys.Changed(), cert.Changed()
+	tick := time.NewTicker(credential.ReloadInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-newKeys:
+		case <-newCert:
+		case <-ctx.Done():
+			return nil
+		}
+		newKeys, newCert = keys.Changed(), cert.Changed()
 		pollKeys()
 		pollCert()
 		if keys.Last() == lastKeys && cert.Last() == lastCert {
@@ -185,7 +196,6 @@ func (n *Node) watchCredentials(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
 }
 
 func (n *Node) updateKeyring() error {

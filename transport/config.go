@@ -65,6 +65,7 @@ type Config struct {
 	// secret closes the streams that were authenticated with it.
 	Secret *Secret
 	// TLS holds the certificates for mutual TLS on all streams. Nil means plaintext.
+	// Removing a CA closes the streams that were authenticated with it.
 	TLS *TLS
 	// GossipKey (16, 24 or 32 bytes) is the key with which memberlist encrypts gossip. The
 	// Transport uses it only to detect mismatched keys in the handshake and to validate a

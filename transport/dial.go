@@ -125,5 +125,5 @@ func (t *Transport) dialHandshake(ctx context.Context, raw net.Conn, kind Kind, 
 	if err := raw.SetDeadline(time.Time{}); err != nil {
 		return nil, nil, err
 	}
-	return &stream{Conn: conn, t: t, kind: kind, dialled: true, peer: peer.id, peerCert: leafOf(cert), self: self.id, layer: owner}, nil, nil
+	return &stream{Conn: conn, t: t, kind: kind, dialled: true, peer: peer.id, peerChain: chainOf(cert), self: self.id, layer: owner}, nil, nil
 }

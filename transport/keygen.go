@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/internal/userfile"
 )
 
 // Names of the files that NewCA and NewNodeCert write.
@@ -117,7 +118,7 @@ func NewNodeCert(caDir, id string, hosts []string, outDir string) error {
 		return fmt.Errorf("create certificate: %w", err)
 	}
 	files := []file{{NodeCertFile, encodePEM("CERTIFICATE", der)}, {NodeKeyFile, encodePEM("PRIVATE KEY", keyDER)}}
-	if existing, err := os.ReadFile(filepath.Join(outDir, CACertFile)); err != nil || !bytes.Equal(existing, caPEM) {
+	if existing, err := userfile.Read(filepath.Join(outDir, CACertFile)); err != nil || !bytes.Equal(existing, caPEM) {
 		files = append(files, file{CACertFile, caPEM})
 	}
 	return writeNew(outDir, files...)
@@ -145,10 +146,10 @@ func readCA(dir string) (cert *x509.Certificate, key any, certPEM []byte, err er
 		}
 		return nil, nil, nil, fmt.Errorf("read CA: %w", err)
 	}
-	if certPEM, err = os.ReadFile(filepath.Join(dir, CACertFile)); err != nil {
+	if certPEM, err = userfile.Read(filepath.Join(dir, CACertFile)); err != nil {
 		return fail(err)
 	}
-	keyPEM, err := os.ReadFile(filepath.Join(dir, CAKeyFile))
+	keyPEM, err := userfile.Read(filepath.Join(dir, CAKeyFile))
 	if err != nil {
 		return fail(err)
 	}
@@ -194,7 +195,7 @@ func WriteGossipKey(path string, key []byte) error {
 
 // ReadGossipKey reads a file written by WriteGossipKey or `miwnode keygen`.
 func ReadGossipKey(path string) ([]byte, error) {
-	text, err := os.ReadFile(path)
+	text, err := userfile.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("gossip key: %w", err)
 	}

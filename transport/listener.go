@@ -304,7 +304,7 @@ func (t *Transport) respondToHello(raw, conn net.Conn, kind Kind, peer handshake
 	if err := raw.SetDeadline(time.Time{}); err != nil {
 		return nil, nil, err
 	}
-	s := &stream{Conn: conn, t: t, kind: kind, peer: peer.id, peerCert: leafOf(cert), self: self.id, layer: layer, serial: t.streams.accepted.Add(1)}
+	s := &stream{Conn: conn, t: t, kind: kind, peer: peer.id, peerChain: chainOf(cert), self: self.id, layer: layer, serial: t.streams.accepted.Add(1)}
 	if !t.track(s) {
 		return nil, nil, ErrClosed
 	}

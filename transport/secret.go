@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/miwnode/miwnode/internal/credential"
 )
@@ -88,35 +87,4 @@ func (a *secretAuth) verify(chain [][]byte) error {
 
 func (a *secretAuth) checkName(leaf *x509.Certificate, nodeID, _ string) error {
 	return checkNames(leaf, nodeID, "")
-}
-
-// withdrawalGrace is how long calls in flight may take to finish after the secret of their
-// connection is removed. It exceeds handshakeTimeout, so that it also covers a handshake that
-// began before the removal.
-const withdrawalGrace = handshakeTimeout + time.Second
-
-// followSecret closes the streams of peers whose secret has been removed, until Close.
-func (t *Transport) followSecret(secret *keyReloader, keys *credential.Keys) {
-	var sweeps []time.Time
-	for t.sleep(credential.ReloadInterval) {
-		if next := secret.Current(); next != keys {
-			keys, sweeps = next, append(sweeps, time.Now().Add(withdrawalGrace))
-			t.retireClients() // move calls to the new secret before the old one is removed
-		}
-		if len(sweeps) == 0 || time.Now().Before(sweeps[0]) {
-			continue
-		}
-		sweeps = sweeps[1:]
-		closed := 0
-		t.closeStreams(func(s *stream) bool {
-			withdrawn := keys.Verify(s.peerCert) != nil
-			if withdrawn {
-				closed++
-			}
-			return withdrawn
-		})
-		if closed > 0 {
-			t.log.Info("closed connections that were authenticated with a removed secret", "connections", closed)
-		}
-	}
 }

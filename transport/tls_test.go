@@ -195,9 +195,14 @@ func TestTLS_Reload(t *testing.T) {
 		}
 		third := listen(t, n, "third", withTLS(certificate(t, oldCA, "third")))
 		wantRefusal(t, callEcho(third, n1.Addr(), "n1"), transport.RefusedBadCertificate)
-		// Open connections keep working.
+		// Open connections keep working for a grace period.
 		if err := callEcho(fromOld, n1.Addr(), "n1"); err != nil {
 			t.Errorf("open connection: %v", err)
+		}
+		time.Sleep(7 * time.Second)
+		wantRefusal(t, callEcho(fromOld, n1.Addr(), "n1"), transport.RefusedBadCertificate)
+		if err := callEcho(fromNew, n1.Addr(), "n1"); err != nil {
+			t.Errorf("after the old CA's connections are closed: %v", err)
 		}
 	})
 }

@@ -3,7 +3,6 @@ package transport
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -61,10 +60,7 @@ func Listen(cfg Config) (*Transport, error) {
 	if err := t.resolveAdvertiseAddr(); err != nil {
 		return nil, errors.Join(err, t.listener.Close(), t.packets.Close())
 	}
-	if secret := (*keyReloader)(cfg.Secret); secret != nil {
-		keys := secret.Last()
-		t.tasks.Go(func() { t.followSecret(secret, keys) })
-	}
+	t.followCredentials()
 	t.tasks.Go(t.accept)
 	t.tasks.Go(t.readPackets)
 	return t, nil
@@ -232,24 +228,27 @@ func (t *Transport) spawn(f func()) bool {
 // stream is a connection that has completed the handshake. Closing the Transport closes it.
 type stream struct {
 	net.Conn
-	t        *Transport
-	kind     Kind
-	dialled  bool
-	peer     Identity
-	peerCert *x509.Certificate // nil without TLS
-	self     Identity          // as sent in the handshake
-	layer    *layer            // owner, for raft and gossip
+	t         *Transport
+	kind      Kind
+	dialled   bool
+	peer      Identity
+	peerChain [][]byte // nil without TLS
+	self      Identity // as sent in the handshake
+	layer     *layer   // owner, for raft and gossip
 
 	// Values of streamTable.accepted.
 	serial   uint64        // when it was accepted
 	lastRead atomic.Uint64 // when data last arrived; 0 = never
 }
 
-func leafOf(state *tls.ConnectionState) *x509.Certificate {
-	if state == nil {
-		return nil
+// chainOf returns the peer's certificates, or nil without TLS.
+func chainOf(state *tls.ConnectionState) (chain [][]byte) {
+	if state != nil {
+		for _, cert := range state.PeerCertificates {
+			chain = append(chain, cert.Raw)
+		}
 	}
-	return state.PeerCertificates[0]
+	return chain
 }
 
 // track adds a stream to the table. It returns false if the Transport or the stream's layer is

@@ -107,3 +107,38 @@ func TestReloader(t *testing.T) {
 		expect(first, "secret reloaded")
 	})
 }
+
+// Reload does not wait for the interval, and reports a change once, whoever saw it first.
+func TestReloader_Reload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "secret")
+		write := func(text string) {
+			t.Helper()
+			if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		write(first)
+		r, err := Load(func(files [][]byte) (*Keys, error) { return ParseSecrets(string(files[0])) }, path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		expect := func(secret string, changes int, fails bool) {
+			t.Helper()
+			if changed, err := r.Reload(); len(changed) != changes || (err != nil) != fails || r.Last().Text != secret+"\n" {
+				t.Errorf("got %v, %v and %q; want %d changes and %q", changed, err, r.Last().Text, changes, secret)
+			}
+		}
+		replaced := r.Changed()
+		write("\xff\xfe" + strings.Join(strings.Split(second, ""), "\x00") + "\x00") // UTF-16
+		expect(second, 1, false)
+		<-replaced
+		expect(second, 0, false)
+		write("")
+		expect(second, 0, true)
+		write(first)
+		time.Sleep(ReloadInterval)
+		r.Current()
+		expect(first, 1, false)
+	})
+}

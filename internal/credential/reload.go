@@ -5,16 +5,18 @@ package credential
 import (
 	"cmp"
 	"crypto/sha256"
-	"fmt"
-	"io"
 	"log/slog"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/userfile"
 )
 
-// ReloadInterval is the minimum time between two reads of the files.
+// ReloadInterval is the minimum time between two reads of the files by Current.
 const ReloadInterval = time.Second
 
 const maxFileSize = 4 << 20
@@ -36,11 +38,16 @@ type source[T any] struct {
 	paths []string
 	parse func(files [][]byte) (*T, error)
 
-	mu      sync.Mutex
-	pipes   map[string][]byte // contents of the paths that can be read only once
-	sum     [sha256.Size]byte // of the contents in use
-	checked time.Time
+	changes syncutil.Broadcast
+
+	mu       sync.Mutex
+	pipes    map[string][]byte // contents of the paths that can be read only once
+	sums     []checksum        // of the files in use
+	reported []checksum        // of the files that were in use when Reload last succeeded
+	checked  time.Time
 }
+
+type checksum = [sha256.Size]byte
 
 // Fixed returns a Reloader whose value never changes.
 func Fixed[T any](value *T) *Reloader[T] {
@@ -55,13 +62,13 @@ func Load[T any](parse func(files [][]byte) (*T, error), paths ...string) (*Relo
 	for _, path := range paths {
 		info, err := os.Stat(path)
 		if err == nil && !info.Mode().IsRegular() && s.pipes[path] == nil {
-			s.pipes[path], err = readFile(path)
+			s.pipes[path], err = userfile.ReadLimit(path, maxFileSize)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	files, sum, err := s.read()
+	files, sums, err := s.read()
 	if err != nil {
 		return nil, err
 	}
@@ -70,34 +77,21 @@ func Load[T any](parse func(files [][]byte) (*T, error), paths ...string) (*Relo
 		return nil, err
 	}
 	r := Fixed(value)
-	r.source, s.sum = s, sum
+	r.source, s.sums, s.reported = s, sums, sums
 	return r, nil
 }
 
-func (s *source[T]) read() (files [][]byte, sum [sha256.Size]byte, err error) {
+func (s *source[T]) read() (files [][]byte, sums []checksum, err error) {
 	for _, path := range s.paths {
 		data, ok := s.pipes[path]
 		if !ok {
-			if data, err = readFile(path); err != nil {
-				return nil, sum, err
+			if data, err = userfile.ReadLimit(path, maxFileSize); err != nil {
+				return nil, nil, err
 			}
 		}
-		files, sum = append(files, data), sha256.Sum256(append(sum[:], data...))
+		files, sums = append(files, data), append(sums, sha256.Sum256(data))
 	}
-	return files, sum, nil
-}
-
-func readFile(path string) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
-	if len(data) > maxFileSize {
-		return nil, fmt.Errorf("%s is larger than %d MiB", path, maxFileSize>>20)
-	}
-	return data, err
+	return files, sums, nil
 }
 
 // Paths returns the files, or nil for a fixed value.
@@ -134,24 +128,62 @@ func (r *Reloader[T]) Current() *T {
 	s := r.source
 	defer s.mu.Unlock()
 	// Slightly early, so that a caller who ticks at ReloadInterval is never turned away.
-	if time.Since(s.checked) < ReloadInterval*9/10 {
-		return r.Last()
+	if time.Since(s.checked) >= ReloadInterval*9/10 {
+		_ = r.reload() // available from Err
 	}
+	return r.Last()
+}
+
+// Reload reloads the files now. It returns those that have changed since the previous
+// successful call, even if Current has picked them up already.
+func (r *Reloader[T]) Reload() (changed []string, err error) {
+	if r == nil || r.source == nil {
+		return nil, nil
+	}
+	s := r.source
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := r.reload(); err != nil {
+		return nil, err
+	}
+	for i, path := range s.paths {
+		if s.sums[i] != s.reported[i] {
+			changed = append(changed, path)
+		}
+	}
+	s.reported = s.sums
+	return changed, nil
+}
+
+// reload replaces the value if the files have changed and are valid. The caller holds
+// source.mu.
+func (r *Reloader[T]) reload() error {
+	s := r.source
 	s.checked = time.Now()
 	value := r.Last()
-	files, sum, err := s.read()
-	if err == nil && sum != s.sum {
+	files, sums, err := s.read()
+	if err == nil && !slices.Equal(sums, s.sums) {
 		var next *T
 		next, err = s.parse(files)
 		if check := r.require.Load(); err == nil && check != nil {
 			err = (*check)(next)
 		}
 		if err == nil {
-			value, s.sum = next, sum
+			value, s.sums = next, sums
+			defer s.changes.Send()
 		}
 	}
 	r.state.Store(&state[T]{value, err})
-	return value
+	return err
+}
+
+// Changed returns a channel that is closed when the value is next replaced, or nil if it
+// never is.
+func (r *Reloader[T]) Changed() <-chan struct{} {
+	if r == nil || r.source == nil {
+		return nil
+	}
+	return r.source.changes.Wait()
 }
 
 // Poller returns a function that reloads r and logs each new value and each new
