@@ -3,10 +3,9 @@ package api
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"crypto/subtle"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"strconv"
@@ -58,7 +57,11 @@ type Option func(*handler)
 // WithToken requires the header "Authorization: Bearer <token>" on every route except /healthz
 // and /readyz. An empty token disables authentication.
 func WithToken(token string) Option {
-	return func(h *handler) { h.token = token }
+	return func(h *handler) {
+		if h.tokens = nil; token != "" {
+			h.tokens = newTokenSet(token)
+		}
+	}
 }
 
 // WithLogger sets the logger for errors that cannot be reported to clients.
@@ -87,8 +90,8 @@ func withHosts(allowed func(host string) bool) Option {
 type handler struct {
 	node        Node
 	log         *slog.Logger
-	token       string
-	warnings    []string // added to the node's warnings in the status
+	tokens      *tokenSet // nil: no authentication
+	warnings    []string  // added to the node's warnings in the status
 	allowedHost func(host string) bool
 	assigners   map[string]coord.Assigner // by group
 	catalog     Catalog                   // nil: worker changes are only recorded
@@ -115,7 +118,7 @@ type handler struct {
 // [slog.Default].
 func Handler(n Node, opts ...Option) http.Handler {
 	h := newHandler(n, opts)
-	if h.token == "" {
+	if h.tokens == nil {
 		h.warnNoToken("api.Handler", "pass api.WithToken")
 	}
 	return h
@@ -299,10 +302,16 @@ type call struct {
 }
 
 func (h *handler) serve(rt route, w http.ResponseWriter, r *http.Request) {
-	if !rt.public && !h.authorized(r) {
-		w.Header().Set("WWW-Authenticate", "Bearer")
-		h.writeError(w, fsm.Errorf(fsm.CodeUnauthenticated, "send the token of this node's token file as Authorization: Bearer"), false)
-		return
+	if !rt.public && h.tokens != nil {
+		token := h.tokens.of(r)
+		if token == nil {
+			w.Header().Set("WWW-Authenticate", "Bearer")
+			h.writeError(w, fsm.Errorf(fsm.CodeUnauthenticated, "send the token of this node's token file as Authorization: Bearer"), false)
+			return
+		}
+		var release func()
+		r, release = token.bind(r)
+		defer release()
 	}
 	if !rt.public && h.conns != nil && !h.conns.markBusy(r) {
 		return
@@ -310,6 +319,8 @@ func (h *handler) serve(rt route, w http.ResponseWriter, r *http.Request) {
 	c := &call{h: h, node: h.node, w: w, r: r, ctx: r.Context()}
 	resp, status, err := c.run(rt)
 	switch {
+	case errors.Is(err, context.Canceled) && errors.Is(context.Cause(r.Context()), errTokenRemoved):
+		h.writeError(w, fmt.Errorf("%w: %w", errTokenRemoved, err), rt.write)
 	case err != nil:
 		h.writeError(w, err, rt.write)
 	case status != 0: // 0: the route has written its own response
@@ -355,12 +366,7 @@ func (c *call) timeoutOr(d time.Duration) time.Duration {
 }
 
 func (h *handler) authorized(r *http.Request) bool {
-	if h.token == "" {
-		return true
-	}
-	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	got, want := sha256.Sum256([]byte(strings.TrimSpace(token))), sha256.Sum256([]byte(h.token))
-	return strings.EqualFold(scheme, "Bearer") && subtle.ConstantTimeCompare(got[:], want[:]) == 1
+	return h.tokens == nil || h.tokens.of(r) != nil
 }
 
 // queryOf parses the query. It refuses unknown parameters, and repeated ones unless the route

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"net/http"
 	"slices"
@@ -25,7 +24,7 @@ func NewHealthServer(n Node, addr string, opts ...Option) (*Server, error) {
 		return nil, errors.New("the health address is empty: it must be host:port")
 	}
 	h := newHandler(n, append([]Option{WithMaxConnections(maxHealthConnections)}, opts...))
-	h.token = rand.Text() // never revealed, so every client is treated as unauthenticated
+	h.tokens = newTokenSet() // empty, so every client is treated as unauthenticated
 	h.mux = http.NewServeMux()
 	for _, rt := range routes {
 		if slices.Contains(healthPaths, rt.path) {

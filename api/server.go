@@ -33,8 +33,9 @@ type ServerConfig struct {
 	Socket string
 	// Listen is a TCP host:port. Empty or "off" disables TCP.
 	Listen string
-	// TokenFile holds the token that TCP clients must send. If it is empty, no token is
-	// required, and a loopback listener checks the Host header to keep out web browsers.
+	// TokenFile holds the tokens, one per line, of which TCP clients must send one.
+	// [Server.Reload] reads it again. If TokenFile is empty, no token is required, and a
+	// loopback listener checks the Host header to keep out web browsers.
 	TokenFile string
 	// TLSCert and TLSKey are PEM files; set both or neither. A renewal needs no restart. One
 	// that is unreadable, expired or does not match its key is logged and ignored.
@@ -85,6 +86,7 @@ type Server struct {
 	base           context.Context // parent of every request's context
 	cancelRequests context.CancelFunc
 	cert           *credential.Reloader[tls.Certificate] // nil unless TLSCert is served
+	tokens         *tokenSet                             // nil unless TCP is served with TokenFile
 
 	unix, tcp *endpoint // nil: none
 	addr      atomic.Pointer[string]
@@ -132,7 +134,7 @@ func (s *Server) bind(n Node, opts []Option) (err error) {
 		if err != nil {
 			return err
 		}
-		if h.token == "" {
+		if h.tokens == nil {
 			h.warnNoToken("the HTTP API on "+s.cfg.Listen, "set --api-token-file or --api off")
 			local.warnings = h.warnings
 		}
@@ -160,6 +162,26 @@ func (s *Server) Addr() string {
 		return *addr
 	}
 	return ""
+}
+
+// Reload reads TokenFile, TLSCert and TLSKey again, and returns the files that have changed
+// since the previous call. If a file is missing or invalid, its previous contents stay in use
+// and the error says why; the other files are still reloaded.
+//
+// A token that is no longer in the file is refused from then on, and its requests in flight,
+// such as event streams and waiting acquires, are cancelled.
+func (s *Server) Reload() (changed []string, err error) {
+	if changed, err = s.cert.Reload(); err != nil {
+		err = fmt.Errorf("TLS of the API: %w", err)
+	}
+	if s.tokens == nil {
+		return changed, err
+	}
+	tokens, tokenErr := readTokens(s.cfg.TokenFile)
+	if tokenErr == nil && s.tokens.replace(tokens) {
+		changed = append(changed, s.cfg.TokenFile)
+	}
+	return changed, errors.Join(err, tokenErr)
 }
 
 // Close releases the listeners of a server on which Run is not called.
@@ -270,33 +292,16 @@ func (s *Server) listenTCP() error {
 // token, a loopback Host header.
 func (s *Server) tcpHandler(n Node, opts []Option) (*handler, error) {
 	if s.cfg.TokenFile != "" {
-		token, err := ReadToken(s.cfg.TokenFile)
+		tokens, err := readTokens(s.cfg.TokenFile)
 		if err != nil {
 			return nil, err
 		}
-		opts = append(opts, WithToken(token))
+		s.tokens = newTokenSet(tokens...)
+		opts = append(opts, func(h *handler) { h.tokens = s.tokens })
 	} else if host, _, _ := net.SplitHostPort(s.cfg.Listen); isLoopback(host) {
 		opts = append(opts, withHosts(loopbackName))
 	}
 	return newHandler(n, opts), nil
-}
-
-// ReadToken reads a token file: one line of at least 16 printable characters.
-func ReadToken(path string) (string, error) {
-	b, err := os.ReadFile(path)
-	if err != nil {
-		return "", fmt.Errorf("token file: %w", err)
-	}
-	token := strings.TrimSpace(string(b))
-	if len(token) < 16 {
-		return "", fmt.Errorf("token file %s holds %d characters: a token needs at least 16 (miwnode keygen creates one)", path, len(token))
-	}
-	for _, r := range token {
-		if r <= ' ' || r > '~' {
-			return "", fmt.Errorf("token file %s must hold one line of printable ASCII without blanks", path)
-		}
-	}
-	return token, nil
 }
 
 func isLoopback(host string) bool {
