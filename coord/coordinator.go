@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // WorkloadFunc is the work of a [Coordinator]; each call runs one workload. It runs while the
@@ -90,17 +90,16 @@ func (c CoordinatorConfig) withDefaults(cl Cluster) CoordinatorConfig {
 // instance can run, runs those granted to it, and competes to be the group's planner. It is
 // safe for concurrent use.
 type Coordinator struct {
-	c         Cluster
-	group     Group
-	run       WorkloadFunc
-	cfg       CoordinatorConfig
-	log       *slog.Logger
-	workloads map[string]*Workload // nil for the workers group, which is read from the replicated state
-	catalog   string               // hash of the declared workloads
-	parts     []*fsm.PutCatalog
-	planner   *planner
-	running   atomic.Bool
-	stopping  atomic.Bool // Run is stopping, so runs may finish gracefully
+	c        Cluster
+	name     string // of the group
+	run      WorkloadFunc
+	cfg      CoordinatorConfig
+	log      *slog.Logger
+	declared atomic.Pointer[declaration]
+	updated  syncutil.Broadcast // declared has been replaced
+	planner  *planner
+	running  atomic.Bool
+	stopping atomic.Bool // Run is stopping, so runs may finish gracefully
 
 	mu      sync.Mutex
 	local   map[string]*localWorkload // by workload key
@@ -122,35 +121,21 @@ func NewCoordinator(c Cluster, g Group, run WorkloadFunc, options ...func(*Coord
 	for _, set := range options {
 		set(&cfg)
 	}
-	errs := []error{g.Validate(), cfg.Validate()}
+	errs := []error{cfg.Validate()}
 	if c == nil {
 		errs = append(errs, errors.New("the cluster is nil"))
 	}
 	if run == nil {
 		errs = append(errs, errors.New("the function is nil"))
 	}
-	err := errors.Join(errs...)
-	var hash string
-	var parts []*fsm.PutCatalog
-	if err == nil && len(g.Runtimes) == 0 {
-		hash, parts, err = fsm.NewCatalog(g.specs())
-	}
+	d, err := declare(g, errs...)
 	if err != nil {
-		return nil, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: fmt.Sprintf("group %q: %v", g.Name, err)}
+		return nil, err
 	}
-	co := &Coordinator{
-		c: c, group: g, run: run, cfg: cfg.withDefaults(c), catalog: hash, parts: parts, local: make(map[string]*localWorkload),
-	}
-	co.group.Workloads, co.group.Runtimes = slices.Clone(g.Workloads), slices.Compact(slices.Sorted(slices.Values(g.Runtimes)))
-	if len(g.Runtimes) == 0 {
-		co.workloads = make(map[string]*Workload, len(g.Workloads))
-	}
-	for i := range co.group.Workloads {
-		w := &co.group.Workloads[i]
-		co.workloads[w.Key] = w
-	}
+	co := &Coordinator{c: c, name: g.Name, run: run, cfg: cfg.withDefaults(c), local: make(map[string]*localWorkload)}
+	co.declared.Store(d)
 	co.log = co.cfg.Logger.With(slog.String("group", g.Name))
-	co.planner = newPlanner(c, g.Name, g.Assigner, co.cfg.Planning, co.log)
+	co.planner = newPlanner(c, g.Name, func() Assigner { return co.declared.Load().Assigner }, co.cfg.Planning, co.log)
 	return co, nil
 }
 
@@ -176,20 +161,20 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	defer asynclog.Flush(c.log)
 	mon := monitorFor(c.c)
 	defer mon.unref()
-	if !mon.registerGroup(c.group.Name) {
-		return fsm.Errorf(fsm.CodeWrongState, "a coordinator of group %q is already running on this node", c.group.Name)
+	if !mon.registerGroup(c.name) {
+		return fsm.Errorf(fsm.CodeWrongState, "a coordinator of group %q is already running on this node", c.name)
 	}
-	defer mon.unregisterGroup(c.group.Name)
+	defer mon.unregisterGroup(c.name)
 	newCoordinatorLoop(c, mon).run(ctx)
 	return nil
 }
 
 // find returns the workload with the given key, or nil if this instance does not know it.
 func (c *Coordinator) find(key string) *Workload {
-	if c.workloads != nil {
-		return c.workloads[key]
+	if d := c.declared.Load(); !d.isWorkers() {
+		return d.workloads[key]
 	}
-	g, ok := c.c.View().Group(c.group.Name)
+	g, ok := c.c.View().Group(c.name)
 	if !ok {
 		return nil
 	}
@@ -201,15 +186,17 @@ func (c *Coordinator) find(key string) *Workload {
 }
 
 // graceful reports whether a run may finish before its workload moves. That is the case if the
-// group's settings allow it or this Coordinator is stopping.
-func (c *Coordinator) graceful() bool {
-	if c.stopping.Load() {
+// group's settings allow it, this Coordinator is stopping, or Update has removed the workload.
+func (c *Coordinator) graceful(workload string) bool {
+	switch d := c.declared.Load(); {
+	case c.stopping.Load():
+		return true
+	case d.isWorkers(): // the workers group has no configurable settings
+		return d.Rebalance == RebalanceGraceful
+	case d.workloads[workload] == nil:
 		return true
 	}
-	if c.workloads == nil { // the workers group has no configurable settings
-		return c.group.Rebalance == RebalanceGraceful
-	}
-	g, ok := c.c.View().Group(c.group.Name)
+	g, ok := c.c.View().Group(c.name)
 	return ok && g.Settings.Rebalance == fsm.RebalanceGraceful
 }
 
@@ -219,7 +206,7 @@ func (c *Coordinator) handsOver(workload string) bool {
 	if c.cfg.Prepare == nil {
 		return false
 	}
-	g, known := c.c.View().Group(c.group.Name)
+	g, known := c.c.View().Group(c.name)
 	if !known {
 		return false
 	}
@@ -245,7 +232,7 @@ type CoordinatorStatus struct {
 // Status returns a snapshot of the Coordinator.
 func (c *Coordinator) Status() CoordinatorStatus {
 	c.mu.Lock()
-	s := CoordinatorStatus{Group: c.group.Name, Joined: c.joined, Error: c.joinErr}
+	s := CoordinatorStatus{Group: c.name, Joined: c.joined, Error: c.joinErr}
 	for _, lw := range c.local {
 		s.Runs = append(s.Runs, lw.runner.Status())
 	}
@@ -257,10 +244,10 @@ func (c *Coordinator) Status() CoordinatorStatus {
 
 // Why calls the function [Why] with this Coordinator's group and Assigner.
 func (c *Coordinator) Why(workload string) (*Explanation, error) {
-	return Why(c.c.View(), c.group.Name, workload, c.group.Assigner)
+	return Why(c.c.View(), c.name, workload, c.declared.Load().Assigner)
 }
 
 // WhatIf calls the function [WhatIf] with this Coordinator's group and Assigner.
 func (c *Coordinator) WhatIf(change Change) ([]PlannedMove, error) {
-	return WhatIf(c.c.View(), c.group.Name, change, c.group.Assigner)
+	return WhatIf(c.c.View(), c.name, change, c.declared.Load().Assigner)
 }

@@ -54,7 +54,8 @@ func (cl *coordinatorLoop) run(ctx context.Context) {
 	defer finish()
 	cl.runs, cl.finish, cl.leaveGroup = runs, finish, leaveGroup
 	cl.stopping.Store(false)
-	cl.log.Info("coordinator started", slog.String("instance", cl.c.InstanceID()), slog.Int("workloads", len(cl.workloads)), slog.Any("runtimes", cl.group.Runtimes))
+	d := cl.declared.Load()
+	cl.log.Info("coordinator started", slog.String("instance", cl.c.InstanceID()), slog.Int("workloads", len(d.workloads)), slog.Any("runtimes", d.Runtimes))
 	cl.wg.Go(func() {
 		cl.keepJoined(member)
 		cl.post(func() { cl.left = true })
@@ -150,10 +151,11 @@ func (cl *coordinatorLoop) keepJoined(ctx context.Context) {
 		if err == nil {
 			sess := cl.monitor.session(id)
 			scoped := within(ctx, sess.ending)
+			updated := cl.updated.Wait()
 			if err = cl.join(scoped, id); err == nil {
 				failures = 0
 				cl.post(func() { cl.setSession(sess) })
-				<-scoped.Done()
+				cl.keepDeclared(scoped, id, updated)
 				cl.setJoined(false, "")
 			}
 			scoped.end()
@@ -172,8 +174,34 @@ func (cl *coordinatorLoop) keepJoined(ctx context.Context) {
 		failures++
 		cl.setJoined(false, err.Error())
 		cl.log.Warn("cannot join the group; retrying", slog.Any("error", err))
-		_ = syncutil.Sleep(ctx, Backoff{Initial: cl.c.RenewInterval() / 2, Max: 10 * time.Second}.Delay(failures, 0))
+		_ = syncutil.Sleep(ctx, cl.joinDelay(failures))
 	}
+}
+
+// keepDeclared joins again after each Update, until ctx is done. While the cluster does not
+// accept the new declaration, the instance stays a member under the previous one.
+func (cl *coordinatorLoop) keepDeclared(ctx context.Context, session string, updated <-chan struct{}) {
+	var retry <-chan time.Time
+	for failures := 0; ; {
+		select {
+		case <-updated:
+		case <-retry:
+		case <-ctx.Done():
+			return
+		}
+		updated, retry = cl.updated.Wait(), nil
+		if err := cl.join(ctx, session); err == nil {
+			failures = 0
+		} else if ctx.Err() == nil {
+			failures++
+			cl.log.Warn("cannot update the group; retrying", slog.Any("error", err))
+			retry = time.After(cl.joinDelay(failures))
+		}
+	}
+}
+
+func (cl *coordinatorLoop) joinDelay(failures int) time.Duration {
+	return Backoff{Initial: cl.c.RenewInterval() / 2, Max: 10 * time.Second}.Delay(failures, 0)
 }
 
 func (cl *coordinatorLoop) setJoined(joined bool, fault string) {
@@ -191,17 +219,18 @@ func (cl *coordinatorLoop) join(ctx context.Context, session string) error {
 		}
 		return err
 	}
+	d := cl.declared.Load()
 	for tries := 1; ; tries++ {
-		if _, known := cl.c.View().Catalog(cl.catalog); !known {
-			for _, part := range cl.parts {
+		if _, known := cl.c.View().Catalog(d.catalog); !known {
+			for _, part := range d.parts {
 				if err := submit(part); err != nil {
 					return err
 				}
 			}
 		}
 		err := submit(&fsm.JoinGroup{
-			Group: cl.group.Name, SessionId: session, CatalogHash: cl.catalog, Runtimes: cl.group.Runtimes, Capacity: cl.group.Capacity,
-			Embedded: true, Prepares: cl.cfg.Prepare != nil, Settings: cl.group.settings(),
+			Group: cl.name, SessionId: session, CatalogHash: d.catalog, Runtimes: d.Runtimes, Capacity: d.Capacity,
+			Embedded: true, Prepares: cl.cfg.Prepare != nil, Settings: d.settings(),
 		})
 		// fsm soon discards an unreferenced catalog, so it may have to be uploaded again.
 		if !errors.Is(err, fsm.ErrNotFound) || tries == 3 {
@@ -219,7 +248,7 @@ func (cl *coordinatorLoop) leave(ctx context.Context, session string, ending con
 	defer scoped.end()
 	for first := true; scoped.Err() == nil && (first || cl.c.Trusted(session) > 0); first = false {
 		limit, cancel := context.WithTimeout(scoped, releaseTimeout)
-		res, err := cl.c.Submit(limit, &fsm.LeaveGroup{Group: cl.group.Name, SessionId: session})
+		res, err := cl.c.Submit(limit, &fsm.LeaveGroup{Group: cl.name, SessionId: session})
 		cancel()
 		if err == nil {
 			err = fsm.ResultErr(res)
@@ -243,7 +272,7 @@ func (cl *coordinatorLoop) leave(ctx context.Context, session string, ending con
 func (cl *coordinatorLoop) leaveLostSession(ctx context.Context, session string) {
 	ctx, cancel := context.WithTimeout(ctx, MaxSessionTTL)
 	defer cancel()
-	cl.submitWithRetry(ctx, &fsm.LeaveGroup{Group: cl.group.Name, SessionId: session}) // on failure, the session's end removes the member
+	cl.submitWithRetry(ctx, &fsm.LeaveGroup{Group: cl.name, SessionId: session}) // on failure, the session's end removes the member
 }
 
 // submitWithRetry submits op until it is applied or rejected, or ctx is done. A rejection
@@ -297,18 +326,18 @@ func (cl *coordinatorLoop) reconcileAll() {
 		cl.reconcile(v, key)
 	}
 	for l := range v.SessionLeases(cl.session.id) {
-		if l.Group == cl.group.Name {
+		if l.Group == cl.name {
 			cl.reconcile(v, cl.workloadOf(l.Key))
 		}
 	}
 	for l := range v.Successions(cl.session.id) {
-		if l.Group == cl.group.Name {
+		if l.Group == cl.name {
 			cl.reconcile(v, cl.workloadOf(l.Key))
 		}
 	}
 }
 
-func (cl *coordinatorLoop) workloadOf(key string) string { return key[len(cl.group.Name)+1:] }
+func (cl *coordinatorLoop) workloadOf(key string) string { return key[len(cl.name)+1:] }
 
 // processEvents reconciles the workloads named by new events.
 func (cl *coordinatorLoop) processEvents() {
@@ -319,7 +348,7 @@ func (cl *coordinatorLoop) processEvents() {
 		return
 	}
 	cl.since = fsm.AfterRevision(v.Revision())
-	self, prefix := cl.c.InstanceID(), fsm.WorkloadKey(cl.group.Name, "")
+	self, prefix := cl.c.InstanceID(), fsm.WorkloadKey(cl.name, "")
 	for e := range events {
 		if !strings.HasPrefix(e.Key, prefix) {
 			continue

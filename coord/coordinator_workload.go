@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -44,8 +45,8 @@ func (cl *coordinatorLoop) reconcile(v *fsm.View, workload string) {
 	if cl.session == nil {
 		return
 	}
-	l, _ := v.Lease(fsm.WorkloadKey(cl.group.Name, workload))
-	if l != nil && (l.Group != cl.group.Name || l.State == fsm.Barred) {
+	l, _ := v.Lease(fsm.WorkloadKey(cl.name, workload))
+	if l != nil && (l.Group != cl.name || l.State == fsm.Barred) {
 		l = nil
 	}
 	lw := cl.local[workload]
@@ -59,8 +60,8 @@ func (cl *coordinatorLoop) reconcile(v *fsm.View, workload string) {
 		default:
 			if lw = cl.open(workload); lw != nil {
 				cl.begin(lw, l)
-			} else if cl.workloads == nil {
-				cl.decline(l) // the worker was removed right after the grant
+			} else if cl.declared.Load().isWorkers() || l.State == fsm.Transferring {
+				cl.decline(l) // the workload was removed right after the grant
 			}
 		}
 	case lw != nil && lw.token != 0: // the lease has ended; ended reconciles again
@@ -81,7 +82,7 @@ func (cl *coordinatorLoop) open(workload string) *localWorkload {
 	}
 	w := cl.find(workload)
 	if w == nil {
-		if cl.workloads != nil {
+		if !cl.declared.Load().isWorkers() {
 			cl.log.Warn("granted a workload that this instance did not declare; the node will release it", slog.String("workload", workload))
 		}
 		return nil
@@ -106,19 +107,24 @@ func (c *Coordinator) newRunner(w *Workload) *Runner {
 		cfg.RestartDelay = -1
 	}
 	if c.cfg.Drainable != nil {
-		cfg.Drain.Drainable = func() Drainable { return c.cfg.Drainable(*w) }
+		cfg.Drain.Drainable = func() Drainable { return c.cfg.Drainable(c.latest(w)) }
 	}
 	if c.cfg.Prepare != nil {
-		cfg.Prepare = func(ctx context.Context) error { return c.prepareWithTimeout(ctx, *w) }
+		cfg.Prepare = func(ctx context.Context) error { return c.prepareWithTimeout(ctx, c.latest(w)) }
 	}
 	if c.cfg.Hooks != nil {
 		cfg.Hooks = c.cfg.Hooks(*w)
 	}
-	key := fsm.WorkloadKey(c.group.Name, w.Key)
-	r := newRunner(c.c, key, func(ctx context.Context, l *Lease) error { return c.run(ctx, *w, l) }, cfg.withDefaults(c.c, key))
-	r.planned, r.graceful = true, c.graceful
+	key := fsm.WorkloadKey(c.name, w.Key)
+	r := newRunner(c.c, key, func(ctx context.Context, l *Lease) error { return c.run(ctx, c.latest(w), l) }, cfg.withDefaults(c.c, key))
+	r.planned, r.graceful = true, func() bool { return c.graceful(w.Key) }
 	r.waitsForHandover = func() bool { return c.handsOver(w.Key) }
 	return r
+}
+
+// latest returns w as this instance now declares it, or w itself if it does not.
+func (c *Coordinator) latest(w *Workload) Workload {
+	return *cmp.Or(c.declared.Load().workloads[w.Key], w)
 }
 
 // prepareWithTimeout calls Prepare once. Its error is stored in the replicated state.
@@ -156,7 +162,7 @@ func (cl *coordinatorLoop) begin(lw *localWorkload, l *fsm.Lease) {
 		lw.runner.hold(cl.runs, cl.monitor, g)
 		cl.post(func() { cl.ended(lw) })
 	})
-	if g, ok := cl.c.View().Group(cl.group.Name); ok {
+	if g, ok := cl.c.View().Group(cl.name); ok {
 		if w, ok := g.Workload(lw.workload.Key); ok && w.Failure != nil {
 			cl.watchRecovery(lw)
 		}
@@ -213,7 +219,7 @@ func (cl *coordinatorLoop) prepare(lw *localWorkload, l *fsm.Lease) {
 	case l.State == fsm.Held && lw.reported != named:
 		ctx, cancelReport := context.WithCancel(lw.ctx)
 		lw.reported, lw.cancelReport = named, cancelReport
-		op := &fsm.Prepared{Group: cl.group.Name, Workload: lw.workload.Key, Token: l.Token, SessionId: cl.session.id, Ok: lw.prepareErr == nil}
+		op := &fsm.Prepared{Group: cl.name, Workload: lw.workload.Key, Token: l.Token, SessionId: cl.session.id, Ok: lw.prepareErr == nil}
 		if lw.prepareErr != nil {
 			op.Message = fsm.Clip(lw.prepareErr.Error(), fsm.MaxFailureBytes)
 		}
@@ -248,6 +254,6 @@ func (cl *coordinatorLoop) recovered(lw *localWorkload, token uint64, session st
 	}
 	lw.recoveryTimer = nil
 	cl.wg.Go(func() {
-		cl.submitWithRetry(lw.ctx, &fsm.ForgetFailure{Group: cl.group.Name, Workload: lw.workload.Key, Token: token, SessionId: session})
+		cl.submitWithRetry(lw.ctx, &fsm.ForgetFailure{Group: cl.name, Workload: lw.workload.Key, Token: token, SessionId: session})
 	})
 }

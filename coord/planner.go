@@ -120,7 +120,7 @@ func (p *Planner) reconcile(v *fsm.View, group string) {
 	switch {
 	case mine && h == nil:
 		ctx, cancel := context.WithCancel(context.Background())
-		h = &hostedGroup{planner: newPlanner(p.c, group, nil, p.cfg.Planning, p.cfg.Logger.With(slog.String("group", group))), cancel: cancel, done: make(chan struct{})}
+		h = &hostedGroup{planner: newPlanner(p.c, group, func() Assigner { return nil }, p.cfg.Planning, p.cfg.Logger.With(slog.String("group", group))), cancel: cancel, done: make(chan struct{})}
 		p.mu.Lock()
 		p.groups[group] = h
 		p.mu.Unlock()

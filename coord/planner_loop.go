@@ -74,7 +74,7 @@ type PlannerStatus struct {
 type planner struct {
 	c        Cluster
 	group    string
-	assigner Assigner // the program's Assigner; nil uses the group's settings
+	assigner func() Assigner // the program's Assigner; a nil result uses the group's settings
 	cfg      Planning
 	log      *slog.Logger
 
@@ -82,7 +82,7 @@ type planner struct {
 	status PlannerStatus
 }
 
-func newPlanner(c Cluster, group string, a Assigner, cfg Planning, log *slog.Logger) *planner {
+func newPlanner(c Cluster, group string, a func() Assigner, cfg Planning, log *slog.Logger) *planner {
 	return &planner{c: c, group: group, assigner: a, cfg: cfg.withDefaults(), log: log, status: PlannerStatus{Group: group}}
 }
 
@@ -217,7 +217,7 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	if seeks && !now.Before(settled) && !now.Before(pl.balanceAt) {
 		limits = MoveLimits{Most: g.Settings.MaxMoves, UnderWay: pi.underWay}
 	}
-	assigner, err := assignerFor(g.Settings, pl.assigner)
+	assigner, err := assignerFor(g.Settings, pl.assigner())
 	var moves, later []Move
 	if err == nil {
 		moves, later, err = pi.moves(assigner, limits)

@@ -1,0 +1,61 @@
+package coord
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// declaration is a validated Group in the form in which an instance joins with it. It is
+// immutable.
+type declaration struct {
+	Group
+	workloads map[string]*Workload // nil for the workers group, which is read from the replicated state
+	catalog   string               // hash of the workloads
+	parts     []*fsm.PutCatalog
+}
+
+// declare validates g. It reports the problems of g and errs in one error.
+func declare(g Group, errs ...error) (*declaration, error) {
+	d := &declaration{Group: g}
+	d.Workloads, d.Runtimes = slices.Clone(g.Workloads), slices.Compact(slices.Sorted(slices.Values(g.Runtimes)))
+	err := errors.Join(g.Validate(), errors.Join(errs...))
+	if err == nil && !d.isWorkers() {
+		d.catalog, d.parts, err = fsm.NewCatalog(g.specs())
+		d.workloads = make(map[string]*Workload, len(d.Workloads))
+		for i := range d.Workloads {
+			d.workloads[d.Workloads[i].Key] = &d.Workloads[i]
+		}
+	}
+	if err != nil {
+		return nil, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: fmt.Sprintf("group %q: %v", g.Name, err)}
+	}
+	return d, nil
+}
+
+func (d *declaration) isWorkers() bool { return len(d.Runtimes) > 0 }
+
+// Update replaces the Group that this instance declares, whether or not Run is in progress.
+// The instance stays a member, and the runs of workloads that it still declares continue under
+// their leases. Added workloads become eligible to run here. The runs of removed workloads are
+// asked to finish and have up to the drain timeout to do so, whatever g.Rebalance is. As when
+// an instance joins, g sets the group's settings unless they were put through the API.
+//
+// Update does not wait for the cluster: Run declares g in the background, and retries until it
+// is accepted. If g is invalid or has another name, Update changes nothing and returns an error
+// that matches fsm.ErrInvalidArgument.
+func (c *Coordinator) Update(g Group) error {
+	var renamed error
+	if g.Name != c.name {
+		renamed = fmt.Errorf("the Coordinator belongs to the group %q: create another one", c.name)
+	}
+	d, err := declare(g, renamed)
+	if err != nil {
+		return err
+	}
+	c.declared.Store(d)
+	c.updated.Send()
+	return nil
+}
