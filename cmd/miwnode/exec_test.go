@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/soak"
+	"github.com/miwnode/miwnode/internal/sysproc"
 )
 
 // pidIn reads the PID that a command wrote to a file.
@@ -28,7 +29,7 @@ func (c *cli) pidIn(name string) int {
 	return pid
 }
 
-func gone(pid int) bool { return syscall.Kill(pid, 0) == syscall.ESRCH }
+func gone(pid int) bool { return sysproc.Gone(pid) }
 
 // tokenBetween reports whether token belongs to a cluster that was bootstrapped in that
 // period.
@@ -140,7 +141,7 @@ func TestExec_Outage(t *testing.T) {
 
 	// A node that accepts connections but never responds.
 	n.ready()
-	n.signal(syscall.SIGSTOP)
+	n.signal(sysproc.SIGSTOP)
 	// The guarantee is two seconds past the wait. 0s uses most of that, so it gets two
 	// more for a busy machine; TestExec_OpenWithin checks its exact limit.
 	for wait, most := range map[string]time.Duration{"0s": 4 * time.Second, "1100ms": 3100 * time.Millisecond} {
@@ -149,7 +150,7 @@ func TestExec_Outage(t *testing.T) {
 			t.Errorf("--wait %s took %v", wait, r.took)
 		}
 	}
-	n.signal(syscall.SIGCONT)
+	n.signal(sysproc.SIGCONT)
 }
 
 // exec gives up on a silent node soon after the wait, but not before a slow node could
@@ -194,7 +195,7 @@ func TestProcess_ExecLost(t *testing.T) {
 		e := c.start("exec", "--key", "k", "--ttl", "2s", "--", "sh", "-c", stubborn)
 		child, grandchild := c.pidIn("child"), c.pidIn("grandchild")
 		began := time.Now()
-		n.signal(syscall.SIGSTOP) // the node exists but does not respond
+		n.signal(sysproc.SIGSTOP) // the node exists but does not respond
 		e.ends(75)
 		if took := time.Since(began); took > 2*time.Second {
 			t.Errorf("the command ended %v after the cut, with a TTL of 2s", took)
@@ -202,7 +203,7 @@ func TestProcess_ExecLost(t *testing.T) {
 		if !gone(child) || !gone(grandchild) {
 			t.Error("something of the command lives")
 		}
-		n.signal(syscall.SIGCONT)
+		n.signal(sysproc.SIGCONT)
 		c.run("exec", "--key", "k", "--", "true").ends(0)
 	})
 	t.Run("exec_is_killed", func(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/sysproc"
 	"github.com/miwnode/miwnode/load"
 )
 
@@ -82,7 +83,7 @@ func (c *processCluster) start(ctx context.Context, i int) (*nodeProcess, error)
 	p.cmd = exec.CommandContext(context.WithoutCancel(ctx), c.b.self, append(args, c.args...)...)
 	p.cmd.Env = append(os.Environ(), c.env...)
 	p.cmd.Stderr = os.Stderr
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	p.cmd.SysProcAttr = sysproc.NewGroup()
 	var err error
 	if p.client, err = api.NewClient(api.ClientConfig{Addr: filepath.Join(p.dir, api.SocketName)}); err != nil {
 		return nil, err
@@ -338,7 +339,7 @@ func (b *bench) crash(ctx context.Context, pick func(leader int) int, restart bo
 	c.procs[holder].kill()
 	if restart {
 		for _, pid := range guards {
-			_ = syscall.Kill(pid, syscall.SIGKILL)
+			sysproc.Kill(pid)
 		}
 		if c.procs[holder], err = c.start(ctx, holder); err != nil {
 			return row, err

@@ -13,12 +13,12 @@ import (
 	"slices"
 	"strconv"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/sysproc"
 	"github.com/miwnode/miwnode/load"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
@@ -266,7 +266,7 @@ func (b *bench) workerLoad(ctx context.Context, restart bool) (row load.Row, err
 	begin := time.Now()
 	c.procs[loader].kill()
 	for _, pid := range guards {
-		_ = syscall.Kill(pid, syscall.SIGKILL)
+		sysproc.Kill(pid)
 	}
 	close(o.gate)
 	if restart {
