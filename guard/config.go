@@ -44,6 +44,12 @@ type Config struct {
 	// and writes JSON if Logger has a *slog.JSONHandler and text otherwise. Without a Logger
 	// it writes warnings and errors. Nil means os.Stderr.
 	Stderr *os.File
+	// Inherit makes a command behave like a direct child of this process, for programs that wrap
+	// one command at a time. The command also inherits the open descriptors without close-on-exec,
+	// an ignored SIGHUP or SIGINT, and the controlling terminal, and /bin/sh runs it if it is a
+	// script without #!. While it runs on a terminal, this process catches SIGTSTP, SIGTTIN, SIGTTOU
+	// and SIGWINCH, and is suspended and resumed with the command. Inherit excludes Dir.
+	Inherit bool
 
 	_ struct{}
 }
@@ -65,6 +71,9 @@ func (c Config) Validate() error {
 	if c.LeftoverTimeout < 0 {
 		errs = append(errs, fmt.Errorf("LeftoverTimeout: %v is negative; 0 means %v", c.LeftoverTimeout, DefaultLeftoverTimeout))
 	}
+	if c.Inherit && c.Dir != "" {
+		errs = append(errs, errors.New("Inherit: cannot be combined with Dir"))
+	}
 	return errors.Join(errs...)
 }
 
@@ -72,8 +81,9 @@ func (c Config) Validate() error {
 type Spec struct {
 	// Argv is the command and its arguments. A name without a slash is looked up in the PATH of Env.
 	Argv []string
-	// Env is the complete environment, as KEY=VALUE. Nil means this process's environment. The
-	// guard adds MIW_RUN, which identifies the command and its descendants.
+	// Env is the complete environment, as KEY=VALUE. Nil means this process's environment. Of
+	// several values for a key, the last is used. The guard adds MIW_RUN, which identifies the
+	// command and its descendants.
 	Env []string
 	// Dir is the working directory. Empty means that of this process.
 	Dir string
@@ -89,6 +99,14 @@ type Spec struct {
 	// command exits by itself. It is also the default budget of Process.Stop. Zero means
 	// Config.StopBudget.
 	StopBudget time.Duration
+	// Linger is how long descendants may keep running after the command has exited by itself,
+	// before they are stopped. It does not apply if a signal terminated the command.
+	Linger time.Duration
+	// LingerAfterTerm replaces Linger once Process.Signal has sent SIGTERM, and counts from that
+	// signal. It lets a program finish its shutdown after the script that started it has exited.
+	// If it is negative, descendants may run until Process.Stop is called. Neither setting
+	// extends the deadlines of a Feed.
+	LingerAfterTerm time.Duration
 
 	_ struct{}
 }
@@ -106,6 +124,9 @@ func (s Spec) validate() error {
 	}
 	if s.StopBudget < 0 {
 		return fmt.Errorf("guard: StopBudget: %v is negative", s.StopBudget)
+	}
+	if s.Linger < 0 {
+		return fmt.Errorf("guard: Linger: %v is negative", s.Linger)
 	}
 	return nil
 }

@@ -22,6 +22,9 @@
 //		…
 //	}
 //
+// Package initialization runs again in the guard and in the watchdog, with the program's
+// environment and working directory but without its arguments. It does not run for commands.
+//
 // Each node.Node of the program then has its own guard and keeps it up to date; the program
 // only calls node.Node.Spawn, if it runs commands at all. A program without a node starts a
 // guard, sets the deadlines and spawns commands itself:
@@ -49,13 +52,13 @@
 //     that left the group or the Unix session, and orphans, which the kernel reparents to the
 //     guard. If an orphan cannot be attributed to one of several running commands (it left the
 //     Unix session and cleared its environment), it is stopped with the first of them that
-//     exits: too early rather than too late.
+//     exits: too early rather than too late. [Spec] sets how long descendants may outlast a
+//     command that exits before the deadlines.
 //   - The guard closes a session only if the control socket is closed, a pidfd reports that
 //     the node's process has exited, and the guard has no children left, including its
 //     watchdog. No timeout is involved, so a stopped node is never taken for dead.
-//   - A command runs only after its record (process group, start time, pid namespace) is on
-//     disk, so a later call of [Leftovers] finds it even if node, guard and watchdog were
-//     killed together.
+//   - A command runs only after its record is on disk, so a later call of [Leftovers] finds it
+//     even if node, guard and watchdog were killed together.
 //   - If node and guard are killed together, for example by name, the kernel kills each
 //     command. The watchdog immediately kills every process that is in a command's process
 //     group or has the guard's mark in MIW_RUN. No restart is needed.

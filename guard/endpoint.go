@@ -22,7 +22,7 @@ type endpoint struct {
 // all earlier data was read.
 func (e *endpoint) receive() error {
 	var buf [32 << 10]byte
-	oob := make([]byte, unix.CmsgSpace(8*4))
+	oob := make([]byte, unix.CmsgSpace(maxRights*4))
 	for {
 		n, oobn, flags, _, err := unix.Recvmsg(e.fd, buf[:], oob, unix.MSG_CMSG_CLOEXEC|unix.MSG_DONTWAIT)
 		switch err {

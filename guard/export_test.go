@@ -60,11 +60,30 @@ func CutFrame(b []byte) (int, error) {
 	return len(rest), err
 }
 
+// SendSession returns a session as the guard receives it.
+func SendSession(s Session) (Session, error) {
+	b, err := appendFrame(nil, message{Feed: &feedMessage{Session: (*rawSession)(&s)}})
+	if err != nil {
+		return Session{}, err
+	}
+	m, _, _, err := cutFrame(b)
+	if err != nil {
+		return Session{}, err
+	}
+	return Session(*m.Feed.Session), nil
+}
+
 // WithRun builds a command's environment.
 func WithRun(env []string, mark string, run uint64) []string { return withRun(env, mark, run) }
 
 // Carries reports whether a value of MIW_RUN names a run.
-func Carries(value, mark string, run uint64) bool { return hasRun([]byte(value), mark, run) }
+func Carries(value, mark string, run uint64) bool {
+	m := processMatcher{mark: mark}
+	if run != 0 {
+		m.runs = map[uint64]record{run: {}}
+	}
+	return m.matches([]byte(value))
+}
 
 // OverdueThenFed makes a guard see, in one step, a StopAt that has passed and a feed that
 // extends it. It reports whether the command was stopped.
@@ -74,20 +93,17 @@ func OverdueThenFed(pid int) (stopping bool, err error) {
 		return false, err
 	}
 	defer unix.Close(pair[1])
-	s := &supervisor{control: endpoint{fd: pair[0]}, node: -1, runs: map[uint64]*run{}, watchdog: watchdogHandle{fd: -1, retryAt: BootTime() + time.Hour}}
+	s, err := openSupervisor(pair[0], -1)
+	if err != nil {
+		return false, err
+	}
 	defer s.control.close()
-	if s.timer, err = newBootTimer(); err != nil {
-		return false, err
-	}
-	defer unix.Close(s.timer.fd)
-	if s.wake, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
-		return false, err
-	}
-	defer unix.Close(s.wake)
+	defer closeFiles([]int{s.timer.fd, s.wake, s.exits, s.null})
+	s.watchdog.retryAt = BootTime() + time.Hour
 	now := BootTime()
 	s.feed = &feedMessage{StopAt: now - 1, KillAt: now + time.Minute}
-	r := &run{id: 1, pid: pid, shim: shimConn{fd: -1}, began: true, descendants: map[int]uint64{}}
-	s.runs[1] = r
+	r := &run{id: 1, pid: pid}
+	s.runs[1], s.leaders[pid] = r, r
 	if err := s.timer.set(s.nextDeadline()); err != nil {
 		return false, err
 	}

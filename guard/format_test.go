@@ -89,7 +89,7 @@ func TestParseRuns(t *testing.T) {
 func TestRunVariable(t *testing.T) {
 	for _, test := range []struct{ env, want []string }{
 		{nil, []string{"MIW_RUN=m.3"}},
-		{[]string{"A=b", "MIW_GUARD_ROLE=shim", "MIW_RUN=o.1"}, []string{"A=b", "MIW_RUN=o.1,m.3"}},
+		{[]string{"A=b", "MIW_GUARD_ROLE=guard", "MIW_RUN=o.1"}, []string{"A=b", "MIW_RUN=o.1,m.3"}},
 		{[]string{"MIW_RUN="}, []string{"MIW_RUN=m.3"}},
 	} {
 		if got := guard.WithRun(test.env, "m", 3); !reflect.DeepEqual(got, test.want) {

@@ -24,6 +24,7 @@ const (
 	relaunchLast  = 5 * time.Second        // longest such interval
 	hungGrace     = 300 * time.Millisecond // for a guard to respond once commands should be stopping
 	pingInterval  = time.Second            // between pings of a guard whose commands are past StopAt
+	maxStarting   = 64                     // commands sent to the guard and not yet started; bounds its memory and descriptors
 	hardStopRound = 5 * time.Second        // between error logs about commands that have not exited
 )
 
@@ -35,9 +36,11 @@ type Guard struct {
 	mark             string // used if there is no data directory, which has its own mark
 	runs             atomic.Uint64
 	seqs             atomic.Uint64
-	gone             chan struct{} // closed when the guard and all its commands have exited
-	deadlinesChanged chan struct{} // capacity 1
-	quit             chan struct{} // closed by Close
+	gone             chan struct{}  // closed when the guard and all its commands have exited
+	deadlinesChanged chan struct{}  // capacity 1
+	quit             chan struct{}  // closed by Close
+	starting         chan struct{}  // one element for each command that is being started
+	jobs             sync.WaitGroup // job control goroutines
 
 	mu      sync.Mutex
 	link    *link               // guarded by mu; nil while a guard that died is being replaced
@@ -73,6 +76,7 @@ func Start(cfg Config) (*Guard, error) {
 	g := &Guard{
 		cfg: cfg, style: style, mark: newMark(), procs: map[uint64]*Process{},
 		gone: make(chan struct{}), deadlinesChanged: make(chan struct{}, 1), quit: make(chan struct{}),
+		starting: make(chan struct{}, maxStarting),
 	}
 	if cfg.Dir != "" {
 		g.cfg.Dir = realPath(cfg.Dir)
@@ -124,7 +128,7 @@ func (g *Guard) Feed(f Feed) error {
 	if err := f.validate(); err != nil {
 		return err
 	}
-	m := &feedMessage{Seq: g.seqs.Add(1), At: BootTime(), StopAt: f.StopAt, KillAt: f.KillAt, Session: f.Session}
+	m := &feedMessage{Seq: g.seqs.Add(1), At: BootTime(), StopAt: f.StopAt, KillAt: f.KillAt, Session: (*rawSession)(f.Session)}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.leaving {
@@ -158,25 +162,46 @@ func (g *Guard) Spawn(ctx context.Context, s Spec) (*Process, error) {
 	if err := s.validate(); err != nil {
 		return nil, err
 	}
-	if s.Env == nil {
-		s.Env = os.Environ()
+	if !g.cfg.Inherit {
+		return g.spawn(ctx, s, nil)
 	}
-	if s.Dir == "" {
-		dir, err := os.Getwd()
-		if err != nil {
-			return nil, fmt.Errorf("find working directory: %w", err)
-		}
-		s.Dir = dir
+	job := newJobControl()
+	if job == nil {
+		return g.spawn(ctx, s, nil)
 	}
-	if s.StopBudget == 0 {
-		s.StopBudget = g.cfg.StopBudget
+	p, err := g.spawn(ctx, s, job)
+	if err != nil {
+		job.close()
+		return nil, err
 	}
-	m := &spawnMessage{Run: g.runs.Add(1), Argv: s.Argv, Env: s.Env, Dir: s.Dir, Key: s.Key, Token: s.Token, Budget: s.StopBudget}
-	files, err := dupFiles(m, s.Stdin, s.Stdout, s.Stderr)
+	g.jobs.Go(func() {
+		defer job.close()
+		job.serve(p, p.PID())
+	})
+	return p, nil
+}
+
+func (g *Guard) spawn(ctx context.Context, s Spec, job *jobControl) (*Process, error) {
+	m, err := g.newSpawnMessage(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	p := &Process{guard: g, run: m.Run, command: s.Argv[0], key: s.Key, token: s.Token, budget: s.StopBudget, started: make(chan error, 1), done: make(chan struct{})}
+	select {
+	case g.starting <- struct{}{}:
+		defer func() { <-g.starting }()
+	case <-ctx.Done():
+	}
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	files, err := dupFiles(m, s, g.cfg.Inherit)
+	if err != nil {
+		return nil, err
+	}
+	p := &Process{guard: g, command: s.Argv[0], key: s.Key, token: s.Token, budget: m.Budget, started: make(chan error, 1), done: make(chan struct{})}
+	if job != nil {
+		m.Foreground, p.paused = job.alone() && foregroundOf(job.tty) == job.own, make(chan pausedMessage, 16)
+	}
 	g.mu.Lock()
 	switch {
 	case g.leaving:
@@ -184,6 +209,8 @@ func (g *Guard) Spawn(ctx context.Context, s Spec) (*Process, error) {
 	case g.link == nil:
 		err = ErrGuardDied
 	default:
+		m.Run = g.runs.Add(1) // under the lock, because the watchdog relies on their order
+		p.run = m.Run
 		g.procs[p.run] = p
 		err = g.link.put(message{Spawn: m}, files)
 		if err != nil {
@@ -224,6 +251,7 @@ func (g *Guard) Close(ctx context.Context) error {
 	g.mu.Unlock()
 	select {
 	case <-g.gone:
+		g.jobs.Wait()
 		return nil
 	case <-ctx.Done():
 	}
@@ -244,7 +272,6 @@ func (g *Guard) monitor(l *link) {
 	defer close(g.gone)
 	for {
 		g.awaitExit(l)
-		mark := l.mark
 		g.mu.Lock()
 		g.link = nil
 		g.feeds = feeds{last: g.feeds.last}
@@ -252,7 +279,7 @@ func (g *Guard) monitor(l *link) {
 		g.mu.Unlock()
 		if !leaving || running > 0 || l.killed.Load() {
 			g.cfg.Logger.Error("guard process died; killing its commands", "guard_pid", l.pid, "commands", running, "error", l.err)
-			g.hardStop(mark)
+			g.hardStop(l)
 		}
 		if l = g.relaunch(); l == nil {
 			return
@@ -363,8 +390,10 @@ func (g *Guard) checkHung(l *link) {
 
 // hardStop kills the commands of a dead guard from this process and reports their exits. It
 // returns only when they are gone.
-func (g *Guard) hardStop(mark string) {
-	var records []record
+func (g *Guard) hardStop(l *link) {
+	// A command may have started without the guard having reported it. It is in the guard's Unix
+	// session, unless the guard shared ours; no Unix session has that ID then.
+	records := []record{{SID: l.pid, Start: l.start}}
 	g.mu.Lock()
 	for _, p := range g.procs {
 		if p.pid != 0 {
@@ -372,18 +401,8 @@ func (g *Guard) hardStop(mark string) {
 		}
 	}
 	g.mu.Unlock()
-	if g.cfg.Dir != "" {
-		// A command may have started without the guard having reported it.
-		if boot, err := kernelBoot(); err == nil {
-			if more, err := readRuns(g.cfg.Dir, mark, boot); err == nil {
-				ns, _ := pidNamespace()
-				mine, _ := sortRecords(more, ns, 0)
-				records = append(records, mine...)
-			}
-		}
-	}
 	for {
-		left, err := endRuns(processMatcher{records: records, mark: mark}, BootTime()+hardStopRound)
+		left, err := endRuns(processMatcher{records: records, mark: l.mark}, BootTime()+hardStopRound)
 		if err == nil && len(left) == 0 {
 			break
 		}
@@ -417,8 +436,18 @@ func (g *Guard) handleMessage(l *link, m message) {
 		}
 	case m.Ended != nil:
 		if p := g.forget(m.Ended.Run); p != nil {
+			p.stopped = m.Ended.Stopped
 			p.end(m.Ended.Status)
 		}
+	case m.Paused != nil:
+		g.mu.Lock()
+		if p := g.procs[m.Paused.Run]; p != nil {
+			select {
+			case p.paused <- *m.Paused:
+			default:
+			}
+		}
+		g.mu.Unlock()
 	case m.Fed != nil:
 		g.mu.Lock()
 		for len(g.feeds.unacked) > 0 && g.feeds.unacked[0].Seq <= m.Fed.Seq {

@@ -4,12 +4,11 @@ package guard
 
 import (
 	"os"
-	"slices"
 	"sync"
 )
 
-// compactAt is the size above which the runs file is rewritten.
-const compactAt = 256 << 10
+// compactAfter is how much the runs file may exceed twice its last compacted size.
+const compactAfter = 256 << 10
 
 // journal writes the runs file on its own goroutine, so that a hung disk delays new commands
 // but never the stopping of running ones. All pending records share one sync.
@@ -28,10 +27,11 @@ type journal struct {
 	// Owned by the goroutine.
 	f    *os.File
 	size int64
-	live []record
+	base int64 // size after the last rewrite
+	live liveRecords
 }
 
-// recorded is the outcome of writing a run's record.
+// recorded is the outcome of writing a run's first record.
 type recorded struct {
 	run uint64
 	err error
@@ -39,17 +39,20 @@ type recorded struct {
 
 // openJournal starts a new runs file that keeps the given records of earlier starts.
 func openJournal(dir string, head runsHeader, kept []record, wake func()) (*journal, error) {
+	for i := range kept {
+		kept[i].Run = 0 // run numbers are only meaningful within one guard
+	}
 	content := encodeRuns(head, kept)
 	f, err := replaceRuns(dir, content)
 	if err != nil {
 		return nil, err
 	}
-	j := &journal{dir: dir, head: head, wake: wake, work: make(chan struct{}, 1), f: f, size: int64(len(content)), live: kept}
+	j := &journal{dir: dir, head: head, wake: wake, work: make(chan struct{}, 1), f: f, size: int64(len(content)), live: liveRecords{kept: kept}}
 	go j.serve()
 	return j, nil
 }
 
-// add queues a record. take later returns the outcome.
+// add queues a record. For a run's first record, take later returns the outcome.
 func (j *journal) add(r record) { j.put(r) }
 
 // end queues the end of a run. It is not synced, because a stale record only names a process
@@ -100,40 +103,31 @@ func (j *journal) serve() {
 		j.mu.Lock()
 		j.busy = false
 		for _, r := range batch {
-			if r.End == 0 {
+			if r.isFirst() {
 				j.results = append(j.results, recorded{r.Run, err})
 			}
 		}
+		waiting := len(j.results) > 0
 		j.mu.Unlock()
-		j.wake()
-	}
-}
-
-// write appends the batch, syncs it if it has new records, and compacts the file when needed.
-// On failure the batch's new records are discarded.
-func (j *journal) write(batch []record) error {
-	var added []record
-	for _, r := range batch {
-		if r.End == 0 {
-			added = append(added, r)
+		if waiting {
+			j.wake()
 		}
 	}
-	live := slices.DeleteFunc(slices.Concat(j.live, added), func(l record) bool {
-		return slices.ContainsFunc(batch, func(r record) bool { return r.End != 0 && r.End == l.Run })
-	})
-	if err := j.store(batch, live, len(added) > 0); err != nil {
-		j.live = slices.DeleteFunc(live, func(l record) bool {
-			return slices.ContainsFunc(added, func(r record) bool { return r.Run == l.Run })
-		})
-		return err
-	}
-	j.live = live
-	return nil
 }
 
-func (j *journal) store(batch, live []record, sync bool) error {
-	if len(live) == 0 || j.size > compactAt {
-		return j.rewrite(live)
+// isFirst reports whether a command waits for this record.
+func (r record) isFirst() bool { return r.End == 0 && r.PGID == 0 }
+
+// write appends the batch, syncs it if a command waits for it, and compacts the file when
+// needed. If that fails, the records already in the file still cover every process.
+func (j *journal) write(batch []record) error {
+	sync := false
+	for _, r := range batch {
+		j.live.apply(r)
+		sync = sync || r.isFirst()
+	}
+	if j.live.len() == 0 || j.size > 2*j.base+compactAfter {
+		return j.rewrite(j.live.all())
 	}
 	b := appendRecords(nil, batch)
 	_, err := j.f.WriteAt(b, j.size)
@@ -164,6 +158,6 @@ func (j *journal) rewrite(live []record) error {
 		j.f.Close()
 		j.f = f
 	}
-	j.size = int64(len(content))
+	j.size, j.base = int64(len(content)), int64(len(content))
 	return nil
 }

@@ -3,6 +3,7 @@
 package guard
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -159,7 +160,7 @@ func sortRecords(records []record, ns uint64, now time.Duration) (mine, foreign 
 // stillLeft returns the records that an orphan refers to.
 func stillLeft(records []record, left []Orphan) (kept []record) {
 	for _, r := range records {
-		if slices.ContainsFunc(left, func(l Orphan) bool { return l.PGID == r.PGID }) {
+		if slices.ContainsFunc(left, func(l Orphan) bool { return l.PGID == r.PGID || r.PGID == 0 }) {
 			kept = append(kept, r)
 		}
 	}
@@ -170,16 +171,18 @@ func stillLeft(records []record, left []Orphan) (kept []record) {
 type processMatcher struct {
 	records []record
 	mark    string
-	runs    []uint64      // runs of the mark to match; nil matches all
-	known   map[int]match // processes already known to match, by PID; may be nil
+	runs    map[uint64]record // runs of the mark to match; nil matches all
+	known   map[int]match     // processes already known to match, by PID; may be nil
 }
 
 // matches reports whether a value of MIW_RUN names one of the runs.
 func (m processMatcher) matches(value []byte) bool {
-	if m.runs == nil {
-		return hasRun(value, m.mark, 0)
+	for run := range runNumbers(value, m.mark) {
+		if _, ok := m.runs[run]; ok || m.runs == nil {
+			return true
+		}
 	}
-	return slices.ContainsFunc(m.runs, func(run uint64) bool { return hasRun(value, m.mark, run) })
+	return false
 }
 
 // dyingTimeout bounds the wait for exiting processes that may belong to the runs. A killed
@@ -299,14 +302,20 @@ func (t *procTable) findRuns(m processMatcher) (all []match) {
 			}
 		}
 	}
+	type groupID struct{ sid, pgid int }
+	groups := map[groupID]record{}
 	for _, r := range m.records {
-		if leader, ok := t.procs[r.PGID]; ok && leader.start != r.Start {
-			continue // the PID was reused, so the group has no members left
+		id := cmp.Or(r.PGID, r.SID)
+		// If the leader's PID was reused, its group or Unix session has no members left.
+		if leader, ok := t.procs[id]; id != 0 && (!ok || leader.start == r.Start) {
+			groups[groupID{r.SID, r.PGID}] = r
 		}
-		for _, p := range t.procs {
-			if p.pgid == r.PGID && p.sid == r.SID {
-				add(p, r)
-			}
+	}
+	for _, p := range t.procs {
+		if r, ok := groups[groupID{p.sid, p.pgid}]; ok {
+			add(p, r)
+		} else if r, ok := groups[groupID{sid: p.sid}]; ok && p.pid != p.sid {
+			add(p, r)
 		}
 	}
 	for _, p := range t.procs {

@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -25,6 +26,7 @@ import (
 // link is the owner's connection to one guard process.
 type link struct {
 	pid    int
+	start  uint64
 	mark   string
 	conn   *net.UnixConn
 	cmd    *exec.Cmd
@@ -69,14 +71,21 @@ func (g *Guard) launch() (*link, error) {
 		return nil, fmt.Errorf("use control socket: %w", err)
 	}
 	conn := fc.(*net.UnixConn)
+	// A command can use this process's terminal only if it is in the same Unix session.
+	group := &syscall.SysProcAttr{Setsid: true}
+	if g.cfg.Inherit {
+		if tty := openTerminal(); tty >= 0 {
+			unix.Close(tty)
+			group = &syscall.SysProcAttr{Setpgid: true}
+		}
+	}
 	cmd := &exec.Cmd{
 		Path:        "/proc/self/exe",
 		Args:        []string{filepath.Base(os.Args[0]) + ": guard"},
 		Env:         guardEnv(os.Environ()),
-		Dir:         "/",
 		Stderr:      g.cfg.Stderr,
 		ExtraFiles:  []*os.File{theirs, me},
-		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
+		SysProcAttr: group,
 	}
 	if err := cmd.Start(); err != nil {
 		conn.Close()
@@ -84,7 +93,7 @@ func (g *Guard) launch() (*link, error) {
 	}
 	theirs.Close()
 	l := &link{pid: cmd.Process.Pid, conn: conn, cmd: cmd, ended: make(chan struct{}), work: make(chan struct{}, 1)}
-	init := &initMessage{Version: protocolVersion, Dir: g.cfg.Dir, Owner: os.Getpid(), OwnerStart: stat.start, StopBudget: g.cfg.StopBudget, Notes: g.style}
+	init := &initMessage{Version: protocolVersion, Dir: rawString(g.cfg.Dir), Inherit: g.cfg.Inherit, Owner: os.Getpid(), OwnerStart: stat.start, StopBudget: g.cfg.StopBudget, Notes: g.style}
 	if g.cfg.Dir == "" {
 		init.Mark = g.mark
 	}
@@ -127,7 +136,7 @@ func (l *link) handshake(init *initMessage, within time.Duration) (in *bufio.Rea
 	case m.Ready == nil:
 		return nil, fmt.Errorf("%w: not ready", errFrame)
 	}
-	l.mark = m.Ready.Mark
+	l.mark, l.start = m.Ready.Mark, m.Ready.Start
 	return in, l.conn.SetDeadline(time.Time{})
 }
 
@@ -224,15 +233,14 @@ func (l *link) write() {
 	}
 }
 
-// transmit sends one message. The descriptors go with its first byte.
+// transmit sends one message. The descriptors go with its first bytes.
 func (l *link) transmit(o outgoing) error {
 	b := o.frame
-	if len(o.files) > 0 {
-		n, _, err := l.conn.WriteMsgUnix(b, unix.UnixRights(o.files...), nil)
-		if err != nil {
+	for files := range slices.Chunk(o.files, maxRights) {
+		if _, _, err := l.conn.WriteMsgUnix(b[:1], unix.UnixRights(files...), nil); err != nil {
 			return err
 		}
-		b = b[n:]
+		b = b[1:]
 	}
 	_, err := l.conn.Write(b)
 	return err
@@ -242,34 +250,6 @@ func (l *link) transmit(o outgoing) error {
 func (l *link) kill() {
 	l.killed.Store(true)
 	l.cmd.Process.Kill()
-}
-
-// dupFiles duplicates the descriptors, so that the caller may close its files at any time, and
-// records in m which are set.
-func dupFiles(m *spawnMessage, stdio ...*os.File) (files []int, err error) {
-	for i, f := range stdio {
-		if f == nil {
-			continue
-		}
-		// Fd puts a file that package os made non-blocking back into blocking mode, as os/exec does. Most programs fail on EAGAIN.
-		_ = f.Fd()
-		conn, err := f.SyscallConn()
-		if err == nil {
-			cerr := conn.Control(func(fd uintptr) {
-				var n int
-				if n, err = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); err == nil {
-					files = append(files, n)
-				}
-			})
-			err = errors.Join(err, cerr)
-		}
-		if err != nil {
-			closeFiles(files)
-			return nil, fmt.Errorf("pass %s: %w", f.Name(), err)
-		}
-		m.Stdio[i] = true
-	}
-	return files, nil
 }
 
 func closeFiles(files []int) {

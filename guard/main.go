@@ -15,24 +15,19 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 )
 
-// roleVariable makes Main run this process as a guard, a watchdog or a shim.
+// roleVariable makes Main run this process as a guard or a watchdog.
 const roleVariable = "MIW_GUARD_ROLE"
 
 const (
 	roleGuard    = "guard"
-	roleShim     = "shim"
 	roleWatchdog = "watcher" // part of the protocol between processes
 )
 
-// Descriptors that a guard, a shim and a watchdog inherit.
+// Descriptors that a guard and a watchdog inherit.
 const (
 	guardControlFD = 3 // socket to the node
 	guardNodeFD    = 4 // pidfd of the node
 	guardFDs       = 5
-
-	shimControlFD = 3 // socket to the guard
-	shimCommandFD = 4 // memory file that holds the command
-	shimFDs       = 5
 
 	watchdogSocketFD = 3 // socket to the guard
 	watchdogGuardFD  = 4 // pidfd of the guard
@@ -81,8 +76,6 @@ func Main() {
 	switch {
 	case role == roleGuard && isSocket(guardControlFD):
 		os.Exit(guardMain())
-	case role == roleShim && isSocket(shimControlFD):
-		os.Exit(shimMain())
 	case role == roleWatchdog && isSocket(watchdogSocketFD):
 		os.Exit(watchdogMain())
 	}
@@ -122,20 +115,5 @@ func guardEnv(env []string) []string {
 		roleVariable+"="+roleGuard, "GOGC=50", "GOMEMLIMIT=24MiB", "GOMAXPROCS="+strconv.Itoa(min(2, runtime.NumCPU())))
 }
 
-// closeInherited closes descriptors that were inherited by mistake. It recognizes them by the
-// missing close-on-exec flag, which Go sets on everything it opens.
-func closeInherited(from int) {
-	dir, err := os.ReadDir("/proc/self/fd")
-	if err != nil {
-		return
-	}
-	for _, e := range dir {
-		var fd int
-		if _, err := fmt.Sscanf(e.Name(), "%d", &fd); err != nil || fd < from {
-			continue
-		}
-		if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); err == nil && flags&unix.FD_CLOEXEC == 0 {
-			unix.Close(fd)
-		}
-	}
-}
+// closeInherited closes descriptors that were inherited by mistake.
+func closeInherited(from int) { closeFiles(inheritedFDs(from)) }

@@ -26,7 +26,19 @@ import (
 	"github.com/miwnode/miwnode/guard"
 )
 
-// The test binary plays every role: test, guard, shim, node and command.
+// Like many programs, this one cannot initialize without its environment and directory. Only
+// the guard's own processes check, because commands get what their test gives them.
+func init() {
+	if os.Getenv("MIW_GUARD_ROLE") == "" {
+		dir, _ := os.Getwd()
+		os.Setenv("GUARD_TEST_DIR", dir)
+	} else if dir, _ := os.Getwd(); dir != os.Getenv("GUARD_TEST_DIR") {
+		fmt.Fprintf(os.Stderr, "init in %q with GUARD_TEST_DIR=%q\n", dir, os.Getenv("GUARD_TEST_DIR"))
+		os.Exit(1)
+	}
+}
+
+// The test binary plays every role: test, guard, watchdog, node and command.
 func TestMain(m *testing.M) {
 	guard.RegisterCloser("report", reportCloser)
 	guard.Main()

@@ -50,6 +50,9 @@ func (*Process) Done() <-chan struct{} { return nil }
 // Wait returns ErrUnsupported on this system.
 func (*Process) Wait(context.Context) (Status, error) { return Status{}, ErrUnsupported }
 
+// StoppedDescendants returns nil on this system.
+func (*Process) StoppedDescendants() []string { return nil }
+
 // Signal returns ErrUnsupported on this system.
 func (*Process) Signal(syscall.Signal) error { return ErrUnsupported }
 

@@ -6,10 +6,13 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"iter"
+	"math"
 	"os"
 	"strconv"
 	"syscall"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -31,6 +34,10 @@ type proc struct {
 // clockTick is the unit of proc.start. USER_HZ is 100 on every Linux platform that Go
 // supports.
 const clockTick = 10 * time.Millisecond
+
+// hiddenChild is the start time of a child of this process that /proc does not show, as with the
+// mount option hidepid.
+const hiddenChild = math.MaxUint64
 
 // exitingFlag is the kernel's process flag PF_EXITING.
 const exitingFlag = 0x4
@@ -154,6 +161,9 @@ func (p proc) ended() bool {
 
 // signal sends a signal to this process, and never to another one that reused its PID.
 func (p proc) signal(sig syscall.Signal) error {
+	if p.start == hiddenChild {
+		return unix.Kill(p.pid, sig)
+	}
 	fd, err := unix.PidfdOpen(p.pid, 0)
 	if err != nil {
 		return err
@@ -203,16 +213,16 @@ func runsOf(pid int) []byte {
 	return nil
 }
 
-// hasRun reports whether a value of MIW_RUN names the given run of the mark, or any run of it
-// if run is 0.
-func hasRun(value []byte, mark string, run uint64) bool {
-	for v := range bytes.SplitSeq(value, []byte{','}) {
-		rest, ok := bytes.CutPrefix(v, []byte(mark+"."))
-		if ok && (run == 0 || string(rest) == strconv.FormatUint(run, 10)) {
-			return true
+// runNumbers returns the runs of the mark that a value of MIW_RUN names.
+func runNumbers(value []byte, mark string) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		for v := range bytes.SplitSeq(value, []byte{','}) {
+			rest, ok := bytes.CutPrefix(v, []byte(mark+"."))
+			if run, err := strconv.ParseUint(string(rest), 10, 64); ok && err == nil && !yield(run) {
+				return
+			}
 		}
 	}
-	return false
 }
 
 // withRun returns env with the run appended to MIW_RUN and with the role variable removed.
@@ -240,6 +250,34 @@ func pidNamespace() (uint64, error) {
 		return 0, fmt.Errorf("find pid namespace: %w", err)
 	}
 	return st.Ino, nil
+}
+
+// childInfo is a change in the state of a child.
+type childInfo struct{ code, status int32 }
+
+// childExited is CLD_EXITED, the code of a child that called exit.
+const childExited = 1
+
+// signal returns the signal that terminated or stopped the child, or 0.
+func (c childInfo) signal() int {
+	if c.code == childExited {
+		return 0
+	}
+	return int(c.status)
+}
+
+// peekChild calls waitid without blocking. ok is false if there is nothing to report.
+func peekChild(idType, id, options int) (c childInfo, ok bool) {
+	var info unix.Siginfo
+	if err := unix.Waitid(idType, id, &info, options|unix.WNOHANG, nil); err != nil || info.Signo == 0 {
+		return c, false
+	}
+	fields := (*struct { // siginfo_t as it is for SIGCHLD
+		_                [3]int32
+		_                [0]uintptr
+		pid, uid, status int32
+	})(unsafe.Pointer(&info))
+	return childInfo{info.Code, fields.status}, true
 }
 
 // awaitAny waits until one of the processes has exited, for at most d.

@@ -22,9 +22,11 @@ type Process struct {
 	token   uint64
 	budget  time.Duration
 
-	started chan error    // capacity 1; the outcome of the start
-	done    chan struct{} // closed when all its processes are gone
-	status  Status        // set before done is closed
+	started chan error         // capacity 1; the outcome of the start
+	done    chan struct{}      // closed when all its processes are gone
+	paused  chan pausedMessage // nil without job control
+	stopped []string           // set before done is closed
+	status  Status             // set before done is closed
 
 	pid, sid int    // guarded by guard.mu until started; then constant
 	start    uint64 // likewise
@@ -52,6 +54,18 @@ func (p *Process) Wait(ctx context.Context) (Status, error) {
 		return p.status, nil
 	case <-ctx.Done():
 		return Status{}, context.Cause(ctx)
+	}
+}
+
+// StoppedDescendants describes the processes that had to be stopped because they were still
+// running after the command had exited and Spec.Linger had passed. It returns nil until Done is
+// closed.
+func (p *Process) StoppedDescendants() []string {
+	select {
+	case <-p.done:
+		return p.stopped
+	default:
+		return nil
 	}
 }
 

@@ -3,8 +3,11 @@
 package guard
 
 import (
+	"bytes"
 	"context"
+	"encoding/base64"
 	"encoding/binary"
+	"encoding/gob"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,6 +24,7 @@ const protocolVersion = 1
 const (
 	frameHeader = 4 // length of what follows, big endian
 	maxFrame    = 16 << 20
+	maxRights   = 8 // descriptors sent with one write
 )
 
 // message is one frame in either direction: exactly one field is set.
@@ -38,6 +42,7 @@ type message struct {
 	Failed  *failedMessage  `json:"failed,omitempty"`
 	Started *startedMessage `json:"started,omitempty"`
 	Refused *refusedMessage `json:"refused,omitempty"`
+	Paused  *pausedMessage  `json:"paused,omitempty"`
 	Ended   *endedMessage   `json:"ended,omitempty"`
 	Fed     *fedMessage     `json:"fed,omitempty"`
 	Note    *logMessage     `json:"note,omitempty"`
@@ -45,7 +50,8 @@ type message struct {
 
 type initMessage struct {
 	Version    int           `json:"version"`
-	Dir        string        `json:"dir,omitempty"`
+	Dir        rawString     `json:"dir,omitempty"`
+	Inherit    bool          `json:"inherit,omitempty"`
 	Mark       string        `json:"mark,omitempty"` // used if there is no data directory
 	Owner      int           `json:"owner"`
 	OwnerStart uint64        `json:"owner_start"`
@@ -53,29 +59,62 @@ type initMessage struct {
 	Notes      logStyle      `json:"notes"`
 }
 
-// spawnMessage is sent with the descriptors of stdin, stdout and stderr, in this order,
-// omitting those that are not set.
+// rawString is a string that keeps its bytes in JSON even if they are not valid UTF-8.
+type rawString string
+
+func (s rawString) MarshalText() ([]byte, error) {
+	return base64.StdEncoding.AppendEncode(nil, []byte(s)), nil
+}
+
+func (s *rawString) UnmarshalText(text []byte) error {
+	b, err := base64.StdEncoding.AppendDecode(nil, text)
+	*s = rawString(b)
+	return err
+}
+
+func convert[To, From ~string](list []From) []To {
+	out := make([]To, len(list))
+	for i, v := range list {
+		out[i] = To(v)
+	}
+	return out
+}
+
+// rawSession is a Session that keeps the bytes of its file names in JSON.
+type rawSession Session
+
+func (s *rawSession) MarshalText() ([]byte, error) {
+	var b bytes.Buffer
+	err := gob.NewEncoder(&b).Encode((*Session)(s))
+	return base64.StdEncoding.AppendEncode(nil, b.Bytes()), err
+}
+
+func (s *rawSession) UnmarshalText(text []byte) error {
+	return gob.NewDecoder(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(text))).Decode((*Session)(s))
+}
+
+// spawnMessage is sent with one descriptor for each element of Files.
 type spawnMessage struct {
-	Run    uint64        `json:"run"`
-	Argv   []string      `json:"argv"`
-	Env    []string      `json:"env"`
-	Dir    string        `json:"dir"`
-	Stdio  [3]bool       `json:"stdio"`
-	Key    string        `json:"key,omitempty"`
-	Token  uint64        `json:"token,omitempty"`
-	Budget time.Duration `json:"budget"`
+	Run             uint64        `json:"run"`
+	Path            rawString     `json:"path"`
+	Argv            []rawString   `json:"argv"`
+	Env             []rawString   `json:"env"`
+	Dir             rawString     `json:"dir"`                  // empty for that of the guard
+	Files           []int         `json:"files"`                // their numbers in the command
+	Foreground      bool          `json:"foreground,omitempty"` // give the command the terminal
+	Key             string        `json:"key,omitempty"`
+	Token           uint64        `json:"token,omitempty"`
+	Budget          time.Duration `json:"budget"`
+	Linger          time.Duration `json:"linger,omitempty"`
+	LingerAfterTerm time.Duration `json:"linger_after_term,omitempty"`
 }
 
 // files returns the number of descriptors sent with the message.
-func (m message) files() (n int) {
-	if m.Spawn != nil {
-		for _, set := range m.Spawn.Stdio {
-			if set {
-				n++
-			}
-		}
+func (m message) files() int {
+	if m.Spawn == nil {
+		return 0
 	}
-	return n
+	return len(m.Spawn.Files)
 }
 
 type signalMessage struct {
@@ -93,11 +132,12 @@ type feedMessage struct {
 	At      time.Duration `json:"at"` // when it was made
 	StopAt  time.Duration `json:"stop_at"`
 	KillAt  time.Duration `json:"kill_at"`
-	Session *Session      `json:"session,omitempty"`
+	Session *rawSession   `json:"session,omitempty"`
 }
 
 type readyMessage struct {
-	Mark string `json:"mark"`
+	Mark  string `json:"mark"`
+	Start uint64 `json:"start"` // of the guard process
 }
 
 type failedMessage struct {
@@ -127,9 +167,17 @@ type refusedMessage struct {
 	Reason string `json:"reason"`
 }
 
-type endedMessage struct {
+// pausedMessage reports, for job control, that the command itself was suspended or has exited.
+type pausedMessage struct {
 	Run    uint64 `json:"run"`
-	Status Status `json:"status"`
+	Exited bool   `json:"exited,omitempty"`
+	Signal int    `json:"signal,omitempty"` // the signal that caused it
+}
+
+type endedMessage struct {
+	Run     uint64   `json:"run"`
+	Status  Status   `json:"status"`
+	Stopped []string `json:"stopped,omitempty"` // see Process.StoppedDescendants
 }
 
 type fedMessage struct {

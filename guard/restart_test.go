@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"syscall"
 	"testing"
@@ -215,37 +216,83 @@ func TestLeftovers_NoProof(t *testing.T) {
 	}
 }
 
-// A process that reused a recorded PID is not killed.
+// A process that reused a recorded PID is not killed, nor are the members of its Unix session.
 func TestLeftovers_ReusedPID(t *testing.T) {
 	dir := t.TempDir()
 	g := start(t, guard.Config{Dir: dir})
 	g.Close(context.Background())
-	cmd := exec.Command("/proc/self/exe", "stand-in", "child")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	out := newOutput(t)
+	cmd := exec.Command("/proc/self/exe", "stand-in", "child", "+", "name=member")
+	cmd.Stdout = out.w
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	bystander := watch(t, cmd.Process.Pid)
+	all := out.ups(t, 2)
+	bystander := all["child"]
 	defer func() { bystander.kill(t, syscall.SIGKILL); cmd.Wait() }()
 	var st unix.Stat_t
 	if err := unix.Stat("/proc/self/ns/pid", &st); err != nil {
-		t.Fatal(err)
-	}
-	sid, err := unix.Getsid(0)
-	if err != nil {
 		t.Fatal(err)
 	}
 	f, err := os.OpenFile(filepath.Join(dir, "runs"), os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	fmt.Fprintf(f, `{"run":1,"namespace":%d,"pgid":%d,"start":5,"sid":%d}`+"\n", st.Ino, bystander.pid, sid)
+	fmt.Fprintf(f, `{"run":1,"namespace":%d,"pgid":%d,"start":5,"sid":%d}`+"\n", st.Ino, bystander.pid, bystander.pid)
+	fmt.Fprintf(f, `{"run":2,"namespace":%d,"start":5,"sid":%d}`+"\n", st.Ino, bystander.pid)
 	f.Close()
 	if left, err := guard.Leftovers(dir, time.Second); err != nil || len(left) > 0 {
 		t.Errorf("Leftovers: %v, %v", left, err)
 	}
-	if bystander.gone(0) {
+	if bystander.gone(0) || all["member"].gone(0) {
 		t.Error("a bystander was killed")
+	}
+}
+
+// If node, guard and watchdog die before a command's process group is recorded, its first
+// record finds a descendant that has neither a parent nor the mark.
+func TestProcess_Leftovers_FirstRecordOnly(t *testing.T) {
+	dir := t.TempDir()
+	n := startNode(t, dir)
+	n.tell(t, newCloserServer(t, "closed").feed(time.Minute))
+	n.tell(t, order{Spawn: childArgv("+", "name=kin", "wipe")})
+	kin := n.out.ups(t, 2)["kin"]
+	all := []process{n.watchdog(t), n.process, n.guard}
+	for _, sig := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGKILL} {
+		for _, p := range all {
+			p.kill(t, sig)
+		}
+	}
+	n.guard.awaitGone(t, "guard")
+	n.awaitGone(t, "node")
+	runs := filepath.Join(dir, "runs")
+	b, err := os.ReadFile(runs)
+	if err == nil {
+		err = os.WriteFile(runs, bytes.Join(bytes.SplitAfter(b, []byte("\n"))[:2], nil), 0o600)
+	}
+	if err != nil || kin.gone(0) {
+		t.Fatalf("error %v; the descendant is gone: %v", err, kin.gone(0))
+	}
+	if left, err := guard.Leftovers(dir, waitTimeout); err != nil || len(left) > 0 || !kin.gone(0) {
+		t.Errorf("Leftovers: %v, %v; the descendant is gone: %v", left, err, kin.gone(0))
+	}
+}
+
+// Paths that are not UTF-8 reach the guard unchanged: the data directory, and the socket through
+// which it closes the session.
+func TestProcess_PathsKeepTheirBytes(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "caf\xe9")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	start(t, guard.Config{Dir: dir})
+	if _, err := os.Stat(filepath.Join(dir, "runs")); err != nil {
+		t.Error(err)
+	}
+	want := guard.Session{ID: "s", TTL: time.Second, HTTP: &guard.HTTP{Addr: dir + "/socket"}}
+	if got, err := guard.SendSession(want); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
 	}
 }
 
@@ -255,11 +302,19 @@ func TestProcess_RunsFile(t *testing.T) {
 	g := start(t, guard.Config{Dir: dir})
 	runs := filepath.Join(dir, "runs")
 	out := newOutput(t)
-	p := spawn(t, g, guard.Spec{Argv: []string{"sh", "-c", "cat " + runs + "; echo end"}, Stdout: out.w, Key: "singleton:mail", Token: 12})
+	p := spawn(t, g, guard.Spec{Argv: []string{"sh", "-c", "cat " + runs + "; exec sleep 60"}, Stdout: out.w, Key: "singleton:mail", Token: 12})
 	out.line(t) // header
-	if got, want := out.line(t), fmt.Sprintf(`"pgid":%d,`, p.PID()); !strings.Contains(got, want) || !strings.Contains(got, `"key":"singleton:mail","token":12`) {
+	if got, want := out.line(t), fmt.Sprintf(`"sid":%d,`, g.PID()); !strings.Contains(got, want) || !strings.Contains(got, `"key":"singleton:mail","token":12`) {
 		t.Errorf("the command read %s in the runs file, want %s", got, want)
 	}
+	for end := time.Now().Add(waitTimeout); ; awaitBoot(t, guard.BootTime()+time.Millisecond) {
+		if b, _ := os.ReadFile(runs); bytes.Contains(b, fmt.Appendf(nil, `"pgid":%d,`, p.PID())) {
+			break
+		} else if time.Now().After(end) {
+			t.Fatalf("the runs file lacks process group %d: %s", p.PID(), b)
+		}
+	}
+	p.Stop(-1)
 	wait(t, p)
 	g.Close(t.Context())
 	b, err := os.ReadFile(runs)

@@ -3,10 +3,8 @@
 package guard
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -14,120 +12,65 @@ import (
 
 // run is one command and its descendants.
 type run struct {
-	id     uint64
-	key    string
-	token  uint64
-	budget time.Duration
+	id  uint64
+	key string
 
-	pid   int // also the process group ID; the command is reaped last, so the ID is not reused
-	start uint64
-	shim  shimConn
+	budget, linger, lingerAfterTerm time.Duration // see Spec
 
-	began       bool           // the shim has executed the command, and the node was notified
-	failed      bool           // the node was notified that the start failed
-	exited      bool           // the command has exited; descendants may remain
-	termSentAt  time.Duration  // when the node sent SIGTERM to the group; 0 if never
-	stopping    bool           // all its processes were signalled to stop
-	killAt      time.Duration  // 0 until the run is stopping
-	killed      bool           // SIGKILL is being sent
-	reason      Reason         // why the run is stopping
-	descendants map[int]uint64 // start times of the known descendants, by PID
+	pid      int // also the process group ID; the command is reaped last, so the ID is not reused
+	pidfd    int // open until the command has exited
+	start    uint64
+	startErr error // the command cannot be monitored; reported once its processes are gone
+
+	exitedAt   time.Duration // when the command exited; 0 while it runs. Descendants may remain.
+	termSentAt time.Duration // when the group got SIGTERM; 0 if never
+	termByStop bool          // that SIGTERM was part of stopping the run
+	stopping   bool          // all its processes are told to stop
+	killAt     time.Duration // 0 until the run is stopping
+	killed     bool          // SIGKILL is being sent
+	signalDue  bool          // the next sweep signals the processes outside the group
+	reason     Reason        // why the run is stopping
+
+	descendants []procID // its keys in supervisor.descendants
+	stopped     []string // the descendants that were stopped after the command had exited
 }
 
-// spawn forks the shim of a command and queues its record.
-func (s *supervisor) spawn(m *spawnMessage, files []int) {
-	if s.stage != stageServing || s.feed == nil || BootTime() >= s.feed.StopAt {
-		s.control.send(message{Refused: &refusedMessage{Run: m.Run, Why: refusedNotFed, Reason: ErrNotFed.Error()}})
-		return
+func (r *run) exited() bool { return r.exitedAt > 0 }
+
+// lingerUntil returns the time at which the descendants of an exited command are stopped, or 0
+// if they run until the node stops them.
+func (r *run) lingerUntil() time.Duration {
+	switch {
+	case r.termSentAt == 0:
+		return r.exitedAt + r.linger
+	case r.lingerAfterTerm < 0:
+		return 0
 	}
-	pid, shim, err := startShim(m, files, s.mark, s.guardMark)
-	if err != nil {
-		s.control.send(message{Refused: &refusedMessage{Run: m.Run, Why: refusedSystem, Reason: err.Error()}})
-		return
-	}
-	r := &run{id: m.Run, key: m.Key, token: m.Token, budget: m.Budget, pid: pid, shim: shim, descendants: map[int]uint64{}}
-	s.runs[r.id] = r
-	p, err := readProc(pid)
-	if err != nil {
-		s.fail(r, refusedSystem, 0, fmt.Errorf("inspect the new process: %w", err))
-		return
-	}
-	r.start = p.start
-	if s.watchdog.fd >= 0 {
-		s.sendToWatchdog(s.runPacket(r))
-	} else if now := BootTime(); now >= s.watchdog.retryAt {
-		s.startWatchdog(now)
-	}
-	if s.journal == nil {
-		s.release(r)
-		return
-	}
-	ns, err := pidNamespace()
-	if err != nil {
-		s.fail(r, refusedSystem, 0, err)
-		return
-	}
-	s.journal.add(record{Run: r.id, Namespace: ns, Init: s.initLock > 0, PGID: pid, Start: r.start, SID: p.sid, Key: r.key, Token: r.token})
+	return max(r.exitedAt, r.termSentAt+r.lingerAfterTerm)
 }
 
-// takeRecords releases the shims whose records are on disk.
-func (s *supervisor) takeRecords() {
-	if s.journal == nil {
+// signal sends a signal from the node to the process group. It skips SIGTERM if the run is
+// already stopping.
+func (s *supervisor) signal(r *run, sig unix.Signal) {
+	if r.killed || sig == unix.SIGTERM && r.stopping {
 		return
 	}
-	for _, done := range s.journal.take() {
-		r := s.runs[done.run]
-		switch {
-		case r == nil:
-			s.journal.end(done.run) // the run ended before it was recorded
-		case done.err != nil:
-			s.fail(r, refusedRecord, 0, done.err)
-		case !r.stopping:
-			s.release(r)
+	switch sig {
+	case unix.SIGTERM:
+		r.termSentAt = BootTime()
+	case unix.SIGINT, unix.SIGQUIT:
+		if r.exited() { // a shell's background jobs ignore these two
+			r.linger, r.lingerAfterTerm = 0, 0
 		}
 	}
-}
-
-// release lets a shim execute its command.
-func (s *supervisor) release(r *run) {
-	if err := r.shim.release(); err != nil {
-		s.fail(r, refusedSystem, 0, fmt.Errorf("write to the new process: %w", err))
-	}
-}
-
-// pollShims checks which shims have executed their commands and which have failed.
-func (s *supervisor) pollShims() {
-	for _, r := range s.runs {
-		if r.shim.fd < 0 {
-			continue
-		}
-		failure, done := r.shim.readResult()
-		switch {
-		case !done:
-		case failure != nil:
-			s.fail(r, refusedCommand, failure.Code, errors.New(failure.Reason))
-		case r.stopping:
-			s.fail(r, refusedNotFed, 0, ErrNotFed)
-		default:
-			r.began = true
-			s.control.send(message{Started: &startedMessage{Run: r.id, PID: r.pid, Start: r.start, SID: os.Getpid()}})
-		}
-	}
-}
-
-// fail notifies the node that a command did not start, and kills its processes.
-func (s *supervisor) fail(r *run, why string, code int, err error) {
-	if !r.began && !r.failed {
-		s.control.send(message{Refused: &refusedMessage{Run: r.id, Why: why, Code: code, Reason: err.Error()}})
-	}
-	r.failed = true
-	r.shim.close()
-	s.kill(r)
+	unix.Kill(-r.pid, sig)
+	s.sweepDue = s.sweepDue || r.exited()
 }
 
 // stop sends SIGTERM now and schedules SIGKILL for killAt, or for the feed's KillAt if that is
 // earlier. If that time has passed, it sends only SIGKILL. For a run that is already stopping,
-// it can only bring the SIGKILL forward.
+// it can only bring the SIGKILL forward. It signals the process group, and leaves other
+// processes to the next sweep.
 func (s *supervisor) stop(r *run, why Reason, killAt time.Duration) {
 	killAt = min(killAt, s.feed.KillAt)
 	if r.killAt == 0 || killAt < r.killAt {
@@ -136,23 +79,32 @@ func (s *supervisor) stop(r *run, why Reason, killAt time.Duration) {
 	if r.reason == "" {
 		r.reason = why
 	}
-	if killAt <= BootTime() {
-		if !r.killed {
-			s.kill(r)
+	now := BootTime()
+	switch {
+	case r.killed:
+	case killAt <= now:
+		s.kill(r)
+	case !r.stopping:
+		r.stopping, r.signalDue = true, true
+		s.markEnding(r)
+		if r.termSentAt == 0 { // many programs treat a second SIGTERM as a request to quit at once
+			r.termSentAt, r.termByStop = now, true
+			unix.Kill(-r.pid, unix.SIGTERM)
 		}
-		return
-	}
-	if !r.stopping {
-		r.stopping = true
-		s.terminate(r)
+		unix.Kill(-r.pid, unix.SIGCONT) // so that a stopped process can handle it
 	}
 }
 
 // kill sends SIGKILL, which sweep repeats until all processes of the run are gone.
 func (s *supervisor) kill(r *run) {
-	r.stopping, r.killed = true, true
+	r.stopping, r.killed, r.signalDue = true, true, true
 	unix.Kill(-r.pid, unix.SIGKILL)
+	s.markEnding(r)
 	s.retryWait, s.retryAt = retryFirst, BootTime()+retryFirst
+}
+
+func (s *supervisor) markEnding(r *run) {
+	s.ending[r.id], s.sweepDue = r, true
 }
 
 // killAt returns the time at which a run is currently due to get SIGKILL.
@@ -166,74 +118,118 @@ func (s *supervisor) killAt(r *run) time.Duration {
 // enforce applies the deadlines to all runs.
 func (s *supervisor) enforce(now time.Duration) {
 	s.killOverdue(now)
+	if len(s.runs) == 0 || now < s.feed.StopAt {
+		return
+	}
+	var late []*run
 	for _, r := range s.runs {
-		if !r.stopping && now >= s.feed.StopAt {
-			s.log(slog.LevelWarn, "lease not renewed in time; stopping the command", "key", r.key, "pid", fmt.Sprint(r.pid))
+		if !r.stopping {
 			s.stop(r, ReasonDeadline, s.feed.KillAt)
+			late = append(late, r)
 		}
 	}
+	s.warn(late, "lease not renewed in time; stopping the command")
 }
 
 // killOverdue starts killing the runs whose KillAt has passed.
 func (s *supervisor) killOverdue(now time.Duration) {
-	for _, r := range s.runs {
+	runs := s.ending
+	if s.feed != nil && now >= s.feed.KillAt {
+		runs = s.runs
+	}
+	var late []*run
+	for _, r := range runs {
 		if r.killed || now < s.killAt(r) {
 			continue
 		}
 		if !r.stopping {
-			s.log(slog.LevelWarn, "lease not renewed in time; killing the command", "key", r.key, "pid", fmt.Sprint(r.pid))
+			late = append(late, r)
 		}
-		if r.reason == "" {
-			r.reason = ReasonDeadline
-		}
-		s.kill(r)
+		s.stop(r, ReasonDeadline, now)
+	}
+	s.warn(late, "lease not renewed in time; killing the command")
+}
+
+// warn logs one record for all the runs.
+func (s *supervisor) warn(runs []*run, text string) {
+	if len(runs) == 1 {
+		s.log(slog.LevelWarn, text, "key", runs[0].key, "pid", fmt.Sprint(runs[0].pid))
+	} else if len(runs) > 1 {
+		s.log(slog.LevelWarn, text, "commands", fmt.Sprint(len(runs)))
 	}
 }
 
-// reap checks which commands have exited. It leaves them as zombies, so that their process and
-// group IDs are not reused until the whole run is gone.
-func (s *supervisor) reap() {
-	if s.stage == stageKilling || s.stage == stageClosing {
+// collectExits notes which commands have exited.
+func (s *supervisor) collectExits() {
+	var events [128]unix.EpollEvent
+	for n := len(events); n == len(events); {
+		n, _ = unix.EpollWait(s.exits, events[:], 0)
+		for _, e := range events[:max(n, 0)] {
+			if r := s.leaders[int(e.Fd)]; r != nil {
+				s.checkExit(r)
+			}
+		}
+	}
+}
+
+// checkExit notes whether a command has exited. It leaves the command a zombie, so that its
+// process and group ID are not reused until the whole run is gone.
+func (s *supervisor) checkExit(r *run) {
+	info, ok := peekChild(unix.P_PID, r.pid, unix.WEXITED|unix.WNOWAIT)
+	if r.exited() || !ok {
 		return
 	}
+	unix.Close(r.pidfd)
+	r.exitedAt = BootTime()
+	if info.code != childExited {
+		r.linger = 0 // the command was interrupted, so its descendants have nothing to finish
+	}
+	s.markEnding(r)
+	if !s.ownsSession() {
+		s.control.send(message{Paused: &pausedMessage{Run: r.id, Exited: true, Signal: info.signal()}})
+	}
+}
+
+// reportSuspended tells a node that shares its terminal which commands were stopped by a signal.
+func (s *supervisor) reportSuspended() {
 	for _, r := range s.runs {
-		if r.exited {
-			continue
-		}
-		var info unix.Siginfo
-		err := unix.Waitid(unix.P_PID, r.pid, &info, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil)
-		if err != nil || info.Signo == 0 {
-			continue
-		}
-		r.exited = true
-		s.pollShims() // the shim may have reported a failure
-		if r.shim.fd >= 0 {
-			s.fail(r, refusedSystem, 0, errors.New("the new process exited before it executed the command"))
-		}
-		if r.reason == "" {
-			r.reason = ReasonExited
+		if info, ok := peekChild(unix.P_PID, r.pid, unix.WSTOPPED); ok {
+			s.control.send(message{Paused: &pausedMessage{Run: r.id, Signal: info.signal()}})
 		}
 	}
 }
 
 // finish reports the exit of a run of which only the command's zombie is left.
 func (s *supervisor) finish(r *run) {
-	s.reapOrphans() // so that the run has no zombies when its exit is reported
 	var ws unix.WaitStatus
 	if _, err := unix.Wait4(r.pid, &ws, unix.WNOHANG, nil); err != nil && err != unix.ECHILD {
 		return
 	}
 	delete(s.runs, r.id)
-	s.sendToWatchdog(watchdogPacket{kind: packetEnd, run: r.id})
-	if s.journal != nil {
-		s.journal.end(r.id)
+	delete(s.ending, r.id)
+	delete(s.leaders, r.pid)
+	for _, id := range r.descendants {
+		delete(s.descendants, id)
 	}
-	if r.failed {
+	s.recordEnd(r.id)
+	if r.startErr != nil {
+		s.control.send(message{Refused: &refusedMessage{Run: r.id, Why: refusedSystem, Reason: r.startErr.Error()}})
 		return
 	}
 	status := Status{Code: ws.ExitStatus(), Reason: r.reason, Killed: r.killed}
+	if status.Reason == "" {
+		status.Reason = ReasonExited
+	}
 	if ws.Signaled() {
 		status.Code, status.Signal = -1, ws.Signal()
 	}
-	s.control.send(message{Ended: &endedMessage{Run: r.id, Status: status}})
+	s.control.send(message{Ended: &endedMessage{Run: r.id, Status: status, Stopped: r.stopped}})
+}
+
+// recordEnd tells the watchdog and the runs file that a run has no processes.
+func (s *supervisor) recordEnd(run uint64) {
+	s.sendToWatchdog(watchdogPacket{kind: packetEnd, run: run})
+	if s.journal != nil {
+		s.journal.end(run)
+	}
 }

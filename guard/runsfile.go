@@ -8,8 +8,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 )
 
@@ -26,15 +28,16 @@ type runsHeader struct {
 	Boot    string `json:"kernel_boot"` // records from another kernel boot are ignored
 }
 
-// record is a line of the runs file. It describes either a command, and is then written before
-// the command may run, or the end of a run.
+// record is a line of the runs file. It describes either a command or the end of a run. A
+// command has two records, of which the second replaces the first. The first is written before
+// the command may run; it has no PGID and stands for the guard's whole Unix session.
 type record struct {
 	Run       uint64        `json:"run,omitempty"`
 	Namespace uint64        `json:"namespace,omitempty"`
-	Init      bool          `json:"init,omitempty"` // the owner is PID 1 of Namespace and holds init.lock
-	PGID      int           `json:"pgid,omitempty"` // also the PID of the command
-	Start     uint64        `json:"start,omitempty"`
-	SID       int           `json:"sid,omitempty"` // the guard's Unix session; a group that reused the ID is in another one
+	Init      bool          `json:"init,omitempty"`  // the owner is PID 1 of Namespace and holds init.lock
+	PGID      int           `json:"pgid,omitempty"`  // also the PID of the command
+	Start     uint64        `json:"start,omitempty"` // of the command; of the guard if there is no PGID
+	SID       int           `json:"sid,omitempty"`   // the guard's Unix session; a group that reused the ID is in another one
 	Key       string        `json:"key,omitempty"`
 	Token     uint64        `json:"token,omitempty"`
 	Unseen    time.Duration `json:"unseen,omitempty"` // boot time at which the record was first seen from another pid namespace
@@ -59,8 +62,8 @@ func readRuns(dir, mark, boot string) ([]record, error) {
 }
 
 func parseRuns(b []byte, mark, boot string) ([]record, error) {
-	// A crash may leave an incomplete last line. Its command never ran, because it waited for
-	// the line to reach the disk.
+	// A crash may leave an incomplete last line. If it was a command's first record, the command
+	// never ran.
 	b = b[:bytes.LastIndexByte(b, '\n')+1]
 	lines := bufio.NewScanner(bytes.NewReader(b))
 	lines.Buffer(nil, 1<<20)
@@ -77,27 +80,43 @@ func parseRuns(b []byte, mark, boot string) ([]record, error) {
 	if head.Mark != mark || head.Boot != boot {
 		return nil, nil
 	}
-	var live []record
+	var live liveRecords
 	for n := 2; lines.Scan(); n++ {
 		var r record
 		if err := json.Unmarshal(lines.Bytes(), &r); err != nil {
 			return nil, fmt.Errorf("%w: line %d: %w", errRunsDamaged, n, err)
 		}
-		if r.End == 0 {
-			live = append(live, r)
-			continue
-		}
-		for i := range live {
-			if live[i].Run == r.End {
-				live = append(live[:i], live[i+1:]...)
-				break
-			}
-		}
+		live.apply(r)
 	}
 	if err := lines.Err(); err != nil {
 		return nil, fmt.Errorf("%w: %w", errRunsDamaged, err)
 	}
-	return live, nil
+	return live.all(), nil
+}
+
+// liveRecords holds the newest record of each run that has not ended.
+type liveRecords struct {
+	kept  []record // of earlier guards; they have no run numbers
+	byRun map[uint64]record
+}
+
+func (l *liveRecords) apply(r record) {
+	switch {
+	case r.End != 0:
+		delete(l.byRun, r.End)
+	case r.Run == 0:
+		l.kept = append(l.kept, r)
+	case l.byRun == nil:
+		l.byRun = map[uint64]record{r.Run: r}
+	default:
+		l.byRun[r.Run] = r
+	}
+}
+
+func (l *liveRecords) len() int { return len(l.kept) + len(l.byRun) }
+
+func (l *liveRecords) all() []record {
+	return slices.AppendSeq(slices.Clone(l.kept), maps.Values(l.byRun))
 }
 
 func encodeRuns(head runsHeader, records []record) []byte {

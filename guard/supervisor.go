@@ -3,6 +3,7 @@
 package guard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,11 +43,12 @@ type supervisor struct {
 	control endpoint
 	node    int // pidfd; -1 once it has reported that the node exited
 	timer   bootTimer
+	exits   int // epoll descriptor that holds a pidfd of each command
+	null    int // /dev/null
 	wake    int // eventfd, written on signals, journal results and the end of closeSession
 	signals loopFlags
 
 	stage     stage
-	runs      map[uint64]*run
 	feed      *feedMessage
 	lapses    int    // number of feeds that came too late for the running commands
 	mark      string // mark of the data directory, or of the owner if there is none
@@ -57,7 +59,19 @@ type supervisor struct {
 	dataDir   *dataDir     // nil without a data directory, or after it was unlocked
 	journal   *journal
 
-	initLock int // descriptor of init.lock; 0 unless the owner is PID 1
+	pending     []*pendingRun // in the order of their requests
+	runs        map[uint64]*run
+	ending      map[uint64]*run // the runs that are stopping or whose command has exited
+	leaders     map[int]*run    // by the PID of the command
+	orphans     map[int]orphan  // those whose run is known, by PID
+	descendants map[procID]descendant
+	sweepDue    bool
+
+	self      proc
+	namespace uint64
+	startDir  string // the working directory at the start
+	inherit   bool   // see Config
+	initLock  int    // descriptor of init.lock; 0 unless the owner is PID 1
 
 	retryAt   time.Duration // time of the next check; 0 for none
 	retryWait time.Duration
@@ -66,6 +80,7 @@ type supervisor struct {
 
 // loopFlags are set by other goroutines of the guard before they wake the loop.
 type loopFlags struct {
+	child     atomic.Bool  // SIGCHLD was received
 	terminate atomic.Bool  // SIGTERM or SIGINT was received
 	closed    atomic.Int32 // 1: the session is closed; 2: the guard gave up
 }
@@ -84,7 +99,10 @@ type ownerExit struct {
 // newSupervisor turns this process into a guard: it reads the init message, locks the data
 // directory and reports that it is ready.
 func newSupervisor() (*supervisor, error) {
-	s := &supervisor{control: endpoint{fd: guardControlFD}, node: guardNodeFD, runs: map[uint64]*run{}, guardMark: newMark(), watchdog: watchdogHandle{fd: -1}}
+	s, err := openSupervisor(guardControlFD, guardNodeFD)
+	if err != nil {
+		return nil, err
+	}
 	init, err := s.awaitInit()
 	if err != nil {
 		return nil, err
@@ -92,11 +110,10 @@ func newSupervisor() (*supervisor, error) {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return nil, fmt.Errorf("become subreaper: %w", err)
 	}
-	if s.timer, err = newBootTimer(); err != nil {
-		return nil, err
-	}
-	if s.wake, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
-		return nil, fmt.Errorf("make eventfd: %w", err)
+	// The guard starts in the node's directory because the program's init functions may need it.
+	if s.inherit = init.Inherit; !s.inherit {
+		s.startDir, _ = os.Getwd()
+		os.Chdir("/")
 	}
 	s.mark, s.style, s.stderrLog = init.Mark, init.Notes, init.Notes.logger(os.Stderr)
 	if init.Dir != "" {
@@ -105,7 +122,32 @@ func newSupervisor() (*supervisor, error) {
 		}
 	}
 	s.listen()
-	s.control.send(message{Ready: &readyMessage{Mark: s.mark}})
+	s.control.send(message{Ready: &readyMessage{Mark: s.mark, Start: s.self.start}})
+	return s, nil
+}
+
+// openSupervisor returns a supervisor with the descriptors that its loop needs.
+func openSupervisor(control, node int) (s *supervisor, err error) {
+	s = &supervisor{
+		control: endpoint{fd: control}, node: node, guardMark: newMark(), watchdog: watchdogHandle{fd: -1},
+		runs: map[uint64]*run{}, ending: map[uint64]*run{}, leaders: map[int]*run{},
+		orphans: map[int]orphan{}, descendants: map[procID]descendant{},
+	}
+	if s.self, err = readProc(os.Getpid()); err != nil {
+		return nil, err
+	}
+	if s.timer, err = newBootTimer(); err != nil {
+		return nil, err
+	}
+	if s.wake, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
+		return nil, fmt.Errorf("make eventfd: %w", err)
+	}
+	if s.exits, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+		return nil, fmt.Errorf("make epoll descriptor: %w", err)
+	}
+	if s.null, err = unix.Open("/dev/null", unix.O_RDWR|unix.O_CLOEXEC, 0); err != nil {
+		return nil, fmt.Errorf("open /dev/null: %w", err)
+	}
 	return s, nil
 }
 
@@ -136,7 +178,8 @@ func (s *supervisor) awaitInit() (*initMessage, error) {
 
 // lockDataDir locks the data directory and starts a new runs file in it.
 func (s *supervisor) lockDataDir(init *initMessage) error {
-	d, err := openDataDir(init.Dir, true)
+	dir := string(init.Dir)
+	d, err := openDataDir(dir, true)
 	if err != nil {
 		return err
 	}
@@ -150,19 +193,14 @@ func (s *supervisor) lockDataDir(init *initMessage) error {
 		}
 		sleep(retryFirst)
 	}
-	ns, err := pidNamespace()
-	if err != nil {
+	if s.namespace, err = pidNamespace(); err != nil {
 		return err
 	}
-	self, err := readProc(os.Getpid())
-	if err != nil {
-		return err
-	}
-	if err := d.hold(holder{PID: os.Getpid(), Start: self.start, Namespace: ns, Owner: init.Owner, OwnerStart: init.OwnerStart}); err != nil {
+	if err := d.hold(holder{PID: os.Getpid(), Start: s.self.start, Namespace: s.namespace, Owner: init.Owner, OwnerStart: init.OwnerStart}); err != nil {
 		return err
 	}
 	if init.Owner == 1 {
-		if s.initLock, err = holdInitLock(init.Dir); err != nil {
+		if s.initLock, err = holdInitLock(dir); err != nil {
 			return err
 		}
 	}
@@ -171,11 +209,11 @@ func (s *supervisor) lockDataDir(init *initMessage) error {
 		return err
 	}
 	// Keep the records of commands that Leftovers could not kill.
-	kept, err := readRuns(init.Dir, d.mark, boot)
+	kept, err := readRuns(dir, d.mark, boot)
 	if err != nil && !errors.Is(err, errRunsDamaged) {
 		return err
 	}
-	s.journal, err = openJournal(init.Dir, runsHeader{runsVersion, d.mark, boot}, kept, s.wakeLoop)
+	s.journal, err = openJournal(dir, runsHeader{runsVersion, d.mark, boot}, kept, s.wakeLoop)
 	if err != nil {
 		return err
 	}
@@ -199,21 +237,30 @@ func (s *supervisor) wakeLoop() {
 // commands would inherit an ignored signal. None of them stops the guard, which must outlive
 // the node.
 func (s *supervisor) listen() {
-	c := make(chan os.Signal, 16)
-	signal.Notify(c, syscall.SIGCHLD, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM)
-	go func() {
-		for sig := range c {
-			if sig == syscall.SIGTERM || sig == syscall.SIGINT {
-				s.signals.terminate.Store(true)
+	// Each channel holds one kind of signal, so that a burst of SIGCHLD displaces no other.
+	handle := func(flag *atomic.Bool, signals ...os.Signal) {
+		c := make(chan os.Signal, 1)
+		for _, sig := range signals {
+			if !s.inherit || !signal.Ignored(sig) {
+				signal.Notify(c, sig)
 			}
-			s.wakeLoop()
 		}
-	}()
+		go func() {
+			for range c {
+				flag.Store(true)
+				s.wakeLoop()
+			}
+		}()
+	}
+	handle(&s.signals.child, syscall.SIGCHLD)
+	handle(&s.signals.terminate, syscall.SIGTERM, syscall.SIGINT)
+	handle(new(atomic.Bool), syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM)
 }
 
 // serve runs the main loop.
 func (s *supervisor) serve() {
 	for s.stage != stageDone {
+		s.flushWatchdog()
 		s.control.flush()
 		s.timer.set(s.nextDeadline())
 		s.step(s.poll())
@@ -237,10 +284,18 @@ func (s *supervisor) step(ready map[int]bool) {
 		s.node, s.ownerExit.exited = -1, true
 	}
 	s.maintainWatchdog(BootTime())
-	s.pollShims()
 	s.takeRecords()
-	s.reap()
+	s.collectExits()
+	if s.signals.child.Swap(false) {
+		if _, zombie := peekChild(unix.P_ALL, 0, unix.WEXITED|unix.WNOWAIT); zombie {
+			s.sweepDue = true
+		}
+		if !s.ownsSession() {
+			s.reportSuspended()
+		}
+	}
 	s.advance()
+	s.forkNext()
 }
 
 // poll waits for an event and returns the descriptors that are ready.
@@ -251,20 +306,23 @@ func (s *supervisor) poll() map[int]bool {
 			fds = append(fds, unix.PollFd{Fd: int32(fd), Events: events})
 		}
 	}
-	events := int16(unix.POLLIN)
-	if len(s.control.out) > 0 {
-		events |= unix.POLLOUT
+	events := func(out []byte) int16 {
+		if len(out) > 0 {
+			return unix.POLLIN | unix.POLLOUT
+		}
+		return unix.POLLIN
 	}
-	add(s.control.fd, events)
-	add(s.node, unix.POLLIN)
-	add(s.timer.fd, unix.POLLIN)
-	add(s.wake, unix.POLLIN)
-	add(s.watchdog.fd, unix.POLLIN)
-	for _, r := range s.runs {
-		add(r.shim.fd, unix.POLLIN)
+	add(s.control.fd, events(s.control.out))
+	add(s.watchdog.fd, events(s.watchdog.out))
+	for _, fd := range []int{s.node, s.timer.fd, s.wake, s.exits} {
+		add(fd, unix.POLLIN)
+	}
+	timeout := -1
+	if s.canFork() || s.sweepDue && s.stage != stageKilling && s.stage != stageClosing {
+		timeout = 0
 	}
 	ready := map[int]bool{-1: false}
-	if _, err := unix.Poll(fds, -1); err != nil {
+	if _, err := unix.Poll(fds, timeout); err != nil {
 		return ready // EINTR: the signal also wakes the loop
 	}
 	for _, f := range fds {
@@ -326,12 +384,13 @@ func (s *supervisor) readControl() (rest []pendingMessage) {
 func (s *supervisor) takeFeed(m *feedMessage) {
 	if s.feed != nil && m.At >= s.feed.StopAt {
 		s.lapses++
+		s.refusePending()
 		for _, r := range s.runs {
 			s.stop(r, ReasonDeadline, s.feed.KillAt)
 		}
 	}
 	s.feed = m
-	if len(s.runs) > 0 {
+	if s.needsWatchdog() {
 		s.sendToWatchdog(watchdogPacket{kind: packetFeed, killAt: m.KillAt})
 	}
 	s.control.send(message{Fed: &fedMessage{Seq: m.Seq}})
@@ -343,14 +402,17 @@ func (s *supervisor) handleMessage(p pendingMessage) {
 	case m.Spawn != nil && p.lapses != s.lapses:
 		s.control.send(message{Refused: &refusedMessage{Run: m.Spawn.Run, Why: refusedNotFed, Reason: ErrNotFed.Error()}})
 	case m.Spawn != nil:
-		s.spawn(m.Spawn, p.files)
+		s.queueSpawn(m.Spawn, p.files)
+		return
 	case m.Signal != nil:
-		if r := s.runs[m.Signal.Run]; r != nil && !r.killed {
-			r.signal(unix.Signal(m.Signal.Signal))
+		if r := s.runs[m.Signal.Run]; r != nil {
+			s.signal(r, unix.Signal(m.Signal.Signal))
 		}
 	case m.Stop != nil:
 		if r := s.runs[m.Stop.Run]; r != nil {
 			s.stop(r, ReasonStopped, BootTime()+m.Stop.Budget)
+		} else if p := s.findPending(m.Stop.Run); p != nil {
+			s.refuse(p, refusedSystem, 0, context.Canceled)
 		}
 	case m.Leave != nil:
 		s.stage = stageLeaving
@@ -379,15 +441,17 @@ func (s *supervisor) log(level slog.Level, text string, attrs ...string) {
 // result is always in the future, so overdue work is retried after a short delay.
 func (s *supervisor) nextDeadline() time.Duration {
 	var all []time.Duration
-	for _, r := range s.runs {
+	if len(s.runs) > len(s.ending) {
+		all = append(all, s.feed.StopAt)
+	}
+	for _, r := range s.ending {
 		if !r.stopping {
-			all = append(all, s.feed.StopAt)
-		}
-		if !r.killed {
+			all = append(all, s.feed.StopAt, cmp.Or(r.lingerUntil(), s.feed.StopAt))
+		} else if !r.killed {
 			all = append(all, s.killAt(r))
 		}
 	}
-	for _, at := range []time.Duration{s.retryAt, s.ownerExit.deadline} {
+	for _, at := range []time.Duration{s.retryAt, s.ownerExit.deadline, s.watchdog.stuckAt} {
 		if at > 0 {
 			all = append(all, at)
 		}
@@ -463,11 +527,12 @@ func (s *supervisor) killAll(now time.Duration) {
 	s.stage = stageKilling
 	s.ownerExit.at, s.ownerExit.deadline = now, 0
 	s.ownerExit.killed = len(s.runs)
-	for id, r := range s.runs {
+	for _, r := range s.runs {
 		unix.Kill(-r.pid, unix.SIGKILL)
-		r.shim.close()
-		delete(s.runs, id) // there is no node to report their exits to
 	}
+	clear(s.runs) // there is no node to report their exits to
+	clear(s.ending)
+	clear(s.leaders)
 	s.retryWait, s.retryAt = retryFirst, now+retryFirst
 }
 
@@ -498,7 +563,7 @@ func (s *supervisor) closeSession() {
 	}
 	s.log(slog.LevelWarn, "node process died: its commands are gone, closing its session", "commands", fmt.Sprint(s.ownerExit.killed), "took", took.String())
 	s.stage = stageClosing
-	session := *s.feed.Session
+	session := Session(*s.feed.Session)
 	ctx, cancel := context.WithTimeout(context.Background(), max(0, s.ownerExit.at+session.TTL-BootTime()))
 	s.ownerExit.cancel = cancel
 	died := s.ownerExit.at

@@ -29,6 +29,7 @@ const watchdogName = "miw-watch"
 const (
 	watchdogGrace    = 50 * time.Millisecond // delay after KillAt; fits within the lease's margin
 	watchdogLimit    = time.Minute           // how long the watchdog tries to kill a dead guard's commands
+	watchdogStuck    = 5 * time.Second       // how long a watchdog may leave its socket full
 	watchdogRetryMax = time.Minute           // longest interval between attempts to start a watchdog
 )
 
@@ -37,7 +38,7 @@ type packetKind uint64
 
 const (
 	packetFeed   packetKind = iota + 1 // to the watchdog: the newest KillAt
-	packetRun                          // to the watchdog: a run is about to start; also carries the newest KillAt
+	packetRun                          // to the watchdog: a run is about to start (no pgid) or has started; also carries the newest KillAt
 	packetEnd                          // to the watchdog: all processes of a run are gone
 	packetKilled                       // to the guard: all runs up to this one are being killed
 )
@@ -52,7 +53,10 @@ type watchdogPacket struct {
 	killAt time.Duration
 }
 
-const packetSize = 5 * 8
+const (
+	packetSize = 5 * 8
+	batchSize  = 100 * packetSize // packets are sent in batches, because the socket holds few datagrams
+)
 
 func (p watchdogPacket) encode() (b [packetSize]byte) {
 	for i, f := range []uint64{uint64(p.kind), p.run, uint64(p.pgid), p.start, uint64(p.killAt)} {
@@ -66,20 +70,20 @@ func decodePacket(b []byte) watchdogPacket {
 	return watchdogPacket{packetKind(f(0)), f(1), int(f(2)), f(3), time.Duration(f(4))}
 }
 
-// readPacket reads a packet without blocking. Any error other than EAGAIN means that no more
-// packets will arrive.
-func readPacket(fd int) (watchdogPacket, error) {
-	var b [packetSize]byte
+// readPackets passes each available packet to handle, without blocking. It reports whether
+// more can arrive.
+func readPackets(fd int, handle func(watchdogPacket)) (open bool) {
+	var b [batchSize]byte
 	for {
 		n, _, err := unix.Recvfrom(fd, b[:], unix.MSG_DONTWAIT)
 		switch {
 		case err == unix.EINTR:
-		case err != nil:
-			return watchdogPacket{}, err
-		case n != packetSize:
-			return watchdogPacket{}, errFrame // usually EOF
+		case err != nil || n == 0 || n%packetSize != 0:
+			return err == unix.EAGAIN
 		default:
-			return decodePacket(b[:]), nil
+			for i := 0; i < n; i += packetSize {
+				handle(decodePacket(b[i:]))
+			}
 		}
 	}
 }
@@ -88,14 +92,17 @@ func readPacket(fd int) (watchdogPacket, error) {
 type watchdogInit struct {
 	Mark  string   `json:"mark"`
 	Guard int      `json:"guard"`
+	SID   int      `json:"sid"`
 	Notes logStyle `json:"notes"`
 }
 
 // watchdogHandle is the guard's handle on its watchdog. The watchdog is a child of the guard,
 // and the only one that may remain when no run does.
 type watchdogHandle struct {
-	pid           int // 0 without a watchdog; the process is not reaped while this is set
-	fd            int // -1 without a watchdog
+	pid           int           // 0 without a watchdog; the process is not reaped while this is set
+	fd            int           // -1 without a watchdog
+	out           []byte        // packets that were not sent yet
+	stuckAt       time.Duration // when to give up on a full socket; 0 if it is not full
 	began         time.Duration
 	retryAt       time.Duration // earliest time of the next start
 	retryWait     time.Duration
@@ -104,7 +111,7 @@ type watchdogHandle struct {
 
 // startWatchdog forks a watchdog and sends it all runs.
 func (s *supervisor) startWatchdog(now time.Duration) {
-	pid, fd, err := forkWatchdog(watchdogInit{Mark: s.guardMark, Guard: os.Getpid(), Notes: s.style}, s.initLock)
+	pid, fd, err := s.forkWatchdog()
 	if err != nil {
 		s.watchdog.postpone(now)
 		if !s.watchdog.failureLogged {
@@ -117,6 +124,9 @@ func (s *supervisor) startWatchdog(now time.Duration) {
 	for _, r := range s.runs {
 		s.sendToWatchdog(s.runPacket(r))
 	}
+	for _, p := range s.pending {
+		s.sendToWatchdog(s.pendingPacket(p))
+	}
 }
 
 func (h *watchdogHandle) postpone(now time.Duration) {
@@ -124,8 +134,8 @@ func (h *watchdogHandle) postpone(now time.Duration) {
 	h.retryAt = now + h.retryWait
 }
 
-func forkWatchdog(init watchdogInit, initLock int) (pid, fd int, err error) {
-	first, err := json.Marshal(init)
+func (s *supervisor) forkWatchdog() (pid, fd int, err error) {
+	first, err := json.Marshal(watchdogInit{Mark: s.guardMark, Guard: os.Getpid(), SID: s.self.sid, Notes: s.style})
 	if err != nil {
 		return 0, -1, err
 	}
@@ -144,27 +154,23 @@ func forkWatchdog(init watchdogInit, initLock int) (pid, fd int, err error) {
 		return 0, -1, fmt.Errorf("open own pidfd: %w", err)
 	}
 	defer unix.Close(self)
-	null, err := unix.Open("/dev/null", unix.O_RDWR|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return 0, -1, fmt.Errorf("open /dev/null: %w", err)
-	}
-	defer unix.Close(null)
 	if _, err := unix.Write(pair[0], first); err != nil {
 		return 0, -1, fmt.Errorf("write to the new process: %w", err)
 	}
-	env := []string{roleVariable + "=" + roleWatchdog, "GOGC=off", "GOMAXPROCS=1"}
-	if outer := os.Getenv(runVariable); outer != "" {
-		env = append(env, runVariable+"="+outer) // the owner is itself a command of an outer guard
-	}
-	pid, err = syscall.ForkExec("/proc/self/exe", []string{watchdogName}, &syscall.ProcAttr{
-		Dir: "/",
-		Env: env,
+	// The program's init functions run again, and may need its environment and directory.
+	attr := &syscall.ProcAttr{
+		Dir: s.startDir,
+		Env: append(stripEnv(os.Environ(), "GOGC", "GOMEMLIMIT", "GOMAXPROCS"), roleVariable+"="+roleWatchdog, "GOGC=off", "GOMAXPROCS=1"),
 		Files: []uintptr{
-			uintptr(null), uintptr(null), 2,
-			watchdogSocketFD: uintptr(pair[1]), watchdogGuardFD: uintptr(self), watchdogLockFD: uintptr(cmp.Or(initLock, null)),
+			uintptr(s.null), uintptr(s.null), 2,
+			watchdogSocketFD: uintptr(pair[1]), watchdogGuardFD: uintptr(self), watchdogLockFD: uintptr(cmp.Or(s.initLock, s.null)),
 		},
 		Sys: &syscall.SysProcAttr{Setsid: true},
-	})
+	}
+	if pid, err = syscall.ForkExec("/proc/self/exe", []string{watchdogName}, attr); err != nil && attr.Dir != "" {
+		attr.Dir = "" // it may have been removed
+		pid, err = syscall.ForkExec("/proc/self/exe", []string{watchdogName}, attr)
+	}
 	if err != nil {
 		return 0, -1, fmt.Errorf("fork: %w", err)
 	}
@@ -176,21 +182,35 @@ func (s *supervisor) runPacket(r *run) watchdogPacket {
 	return watchdogPacket{kind: packetRun, run: r.id, pgid: r.pid, start: r.start, killAt: s.feed.KillAt}
 }
 
-// sendToWatchdog never blocks. It drops a watchdog whose socket is full.
+// pendingPacket returns the packet that announces a command before it is forked.
+func (s *supervisor) pendingPacket(p *pendingRun) watchdogPacket {
+	return watchdogPacket{kind: packetRun, run: p.Run, start: s.self.start, killAt: s.feed.KillAt}
+}
+
+// sendToWatchdog queues a packet.
 func (s *supervisor) sendToWatchdog(p watchdogPacket) {
-	if s.watchdog.fd < 0 {
-		return
+	if s.watchdog.fd >= 0 {
+		b := p.encode()
+		s.watchdog.out = append(s.watchdog.out, b[:]...)
 	}
-	b := p.encode()
-	for {
-		err := unix.Send(s.watchdog.fd, b[:], unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
-		if err == unix.EINTR {
-			continue
+}
+
+// flushWatchdog sends the queued packets without blocking. It drops a watchdog that has stopped
+// reading.
+func (s *supervisor) flushWatchdog() {
+	for h := &s.watchdog; len(h.out) > 0; {
+		n := min(len(h.out), batchSize)
+		err := unix.Send(h.fd, h.out[:n], unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
+		switch now := BootTime(); {
+		case err == nil:
+			h.out, h.stuckAt = h.out[n:], 0
+		case err == unix.EINTR:
+		case err == unix.EAGAIN && (h.stuckAt == 0 || now < h.stuckAt):
+			h.stuckAt = cmp.Or(h.stuckAt, now+watchdogStuck)
+			return
+		default:
+			s.dropWatchdog(now)
 		}
-		if err != nil {
-			s.dropWatchdog(BootTime())
-		}
-		return
 	}
 }
 
@@ -201,7 +221,7 @@ func (s *supervisor) dropWatchdog(now time.Duration) {
 	if s.watchdog.pid > 0 {
 		unix.Kill(s.watchdog.pid, unix.SIGKILL)
 	}
-	s.watchdog.pid, s.watchdog.fd = 0, -1
+	s.watchdog.pid, s.watchdog.fd, s.watchdog.out, s.watchdog.stuckAt, s.sweepDue = 0, -1, nil, 0, true
 	if now-s.watchdog.began > watchdogRetryMax {
 		s.watchdog.retryWait = 0
 	}
@@ -213,30 +233,23 @@ func (s *supervisor) dropWatchdog(now time.Duration) {
 
 // needsWatchdog reports whether there are runs for a watchdog to watch.
 func (s *supervisor) needsWatchdog() bool {
-	return len(s.runs) > 0 && s.stage != stageKilling && s.stage != stageClosing
+	return len(s.runs)+len(s.pending) > 0 && s.stage != stageKilling && s.stage != stageClosing
 }
 
 // maintainWatchdog handles packets from the watchdog and replaces one that has exited.
 func (s *supervisor) maintainWatchdog(now time.Duration) {
-	for s.watchdog.fd >= 0 {
-		p, err := readPacket(s.watchdog.fd)
-		if err == unix.EAGAIN {
-			break
-		}
-		if err != nil {
-			s.dropWatchdog(now)
-			break
-		}
+	handle := func(p watchdogPacket) {
+		var late []*run
 		for _, r := range s.runs {
-			if p.kind != packetKilled || r.id > p.run || r.killed {
-				continue
+			if p.kind == packetKilled && r.id <= p.run && !r.killed {
+				late = append(late, r)
+				s.stop(r, ReasonDeadline, now)
 			}
-			s.log(slog.LevelWarn, "the guard missed KillAt; the watchdog killed the command", "key", r.key, "pid", fmt.Sprint(r.pid))
-			if r.reason == "" {
-				r.reason = ReasonDeadline
-			}
-			s.kill(r)
 		}
+		s.warn(late, "the guard missed KillAt; the watchdog killed the command")
+	}
+	if s.watchdog.fd >= 0 && !readPackets(s.watchdog.fd, handle) {
+		s.dropWatchdog(now)
 	}
 	if s.watchdog.fd < 0 && s.needsWatchdog() && now >= s.watchdog.retryAt {
 		s.startWatchdog(now)
@@ -262,6 +275,7 @@ func watchdogMain() int {
 	// whole service.
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM)
 	closeInherited(watchdogFDs)
+	os.Chdir("/")
 	w := &watchdog{socket: watchdogSocketFD, guard: watchdogGuardFD, runs: map[uint64]record{}}
 	var first [4096]byte
 	n, err := unix.Read(w.socket, first[:])
@@ -293,7 +307,11 @@ func (w *watchdog) step() (done bool) {
 	}
 	var b [8]byte
 	unix.Read(w.timer.fd, b[:])
-	w.readPackets() // first, because a packet may extend the deadline
+	// Read first, because a packet may extend the deadline.
+	if w.socket >= 0 && !readPackets(w.socket, w.handle) {
+		unix.Close(w.socket)
+		w.socket = -1
+	}
 	if fds[0].Revents != 0 {
 		w.endAll()
 		return true
@@ -312,26 +330,18 @@ func (w *watchdog) due() time.Duration {
 	return w.killAt + watchdogGrace
 }
 
-func (w *watchdog) readPackets() {
-	for w.socket >= 0 {
-		m, err := readPacket(w.socket)
-		if err == unix.EAGAIN {
-			return
+func (w *watchdog) handle(m watchdogPacket) {
+	switch m.kind {
+	case packetRun:
+		r := record{Run: m.run, PGID: m.pgid, Start: m.start, SID: w.init.SID}
+		if m.pgid == 0 {
+			r.SID = w.init.Guard // no Unix session has this ID if the guard shares the node's
 		}
-		if err != nil {
-			unix.Close(w.socket)
-			w.socket = -1
-			return
-		}
-		switch m.kind {
-		case packetRun:
-			w.runs[m.run] = record{Run: m.run, PGID: m.pgid, Start: m.start, SID: w.init.Guard}
-			w.killAt = m.killAt
-		case packetFeed:
-			w.killAt = m.killAt
-		case packetEnd:
-			delete(w.runs, m.run)
-		}
+		w.runs[m.run], w.killAt = r, m.killAt
+	case packetFeed:
+		w.killAt = m.killAt
+	case packetEnd:
+		delete(w.runs, m.run)
 	}
 }
 
@@ -360,8 +370,9 @@ func (w *watchdog) endAll() {
 // endOverdue kills the runs whose KillAt a stopped or hung guard has missed. It spares runs
 // that the guard starts if it resumes.
 func (w *watchdog) endOverdue() {
-	overdue := processMatcher{records: slices.Collect(maps.Values(w.runs)), mark: w.init.Mark, runs: slices.Sorted(maps.Keys(w.runs))}
-	b := watchdogPacket{kind: packetKilled, run: slices.Max(overdue.runs)}.encode()
+	started := slices.DeleteFunc(slices.Collect(maps.Values(w.runs)), func(r record) bool { return r.PGID == 0 })
+	overdue := processMatcher{records: started, mark: w.init.Mark, runs: w.runs}
+	b := watchdogPacket{kind: packetKilled, run: slices.Max(slices.Collect(maps.Keys(w.runs)))}.encode()
 	unix.Send(w.socket, b[:], unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
 	t, err := readProcTable()
 	if err == nil {

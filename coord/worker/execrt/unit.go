@@ -1,6 +1,7 @@
 package execrt
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -57,6 +58,7 @@ func (u *unit) Run(ctx context.Context, run worker.Run) error {
 	p, err := u.spawn(ctx, guard.Spec{
 		Argv: append([]string{u.image.path}, run.Args...), Env: u.runtime.env(run), Dir: u.dir,
 		Stdout: stdout.w, Stderr: stderr.w, Key: run.Key, Token: run.Token,
+		Linger: cmp.Or(u.runtime.cfg.StopBudget, guard.DefaultStopBudget), LingerAfterTerm: -1, // forwardStop ends a drain
 	})
 	stdout.closeWriter()
 	stderr.closeWriter()
