@@ -121,7 +121,7 @@ func makeLeader(t *testing.T, n *nodeProcess, nodes []*nodeProcess) {
 // fencedWriter holds the lease "held" and records jobs under its token,
 // through each node in turn.
 type fencedWriter struct {
-	t       *testing.T
+	t       testing.TB
 	clients atomic.Pointer[[]*api.Client]
 	calls   int
 	session api.Session
@@ -130,7 +130,7 @@ type fencedWriter struct {
 	slowest time.Duration // of the writes, retries included; read it after stop
 }
 
-func newFencedWriter(t *testing.T, nodes []*nodeProcess) *fencedWriter {
+func newFencedWriter(t testing.TB, nodes []*nodeProcess) *fencedWriter {
 	t.Helper()
 	w := &fencedWriter{t: t}
 	w.use(nodes)

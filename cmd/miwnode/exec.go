@@ -8,9 +8,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
+	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
@@ -38,9 +41,16 @@ Unless --wait sets a limit, exec waits until the key is free, even through outag
 and reports once what it is waiting for. SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1
 and SIGUSR2 are forwarded to the command; a command that ignores them keeps running.
 
+As under flock(1), the command inherits the descriptors, limits and terminal of exec.
+Suspending it with Ctrl-Z also stops the renewals, so the lease is lost after --ttl.
+
+Processes that the command leaves running may finish under the lease for --linger, or
+for up to 30s after a SIGTERM. Then they are stopped, and exec names them.
+
 The exit code is that of the command, or one of these:
 
-  69     no node or no quorum was available during all of --wait
+  69     no node or no quorum was available during all of --wait, or the socket
+         denies access
   75     the lease was lost
   124    --wait timed out
   126    the command cannot be run
@@ -67,19 +77,27 @@ The exit code is that of the command, or one of these:
 			if e.wait < 0 {
 				return cmdutil.UsageError(cmd, "--wait is %v: it must not be negative", e.wait)
 			}
+			if e.linger < 0 {
+				return cmdutil.UsageError(cmd, "--linger is %v: it must not be negative", e.linger)
+			}
 			c, err := a.client(cmd)
 			if err != nil {
 				return err
 			}
 			defer c.Close()
 			e.client, e.argv = c, args
-			return e.run(cmd.Context())
+			err = e.run(cmd.Context())
+			if e.sawInterrupt && exitCodeOf(err) == cmdutil.ExitSignal+int(syscall.SIGINT) && e.onTerminal() {
+				exitByInterrupt()
+			}
+			return err
 		},
 	}
 	cmd.Flags().SetInterspersed(false)
 	cmd.Flags().StringVar(&e.key, "key", "", "key of the lease")
 	cmd.Flags().DurationVar(&e.wait, "wait", 0, "maximum time to wait for the lease, including outages; 0s does not wait (default: no limit)")
 	cmd.Flags().DurationVar(&e.ttl, "ttl", node.DefaultSessionTTL, "TTL of the session that holds the lease, from 2s to 60s")
+	cmd.Flags().DurationVar(&e.linger, "linger", 10*time.Second, "maximum time for processes that the command leaves running to finish")
 	return cmd
 }
 
@@ -91,7 +109,10 @@ type execution struct {
 	wait    time.Duration
 	limited bool
 	ttl     time.Duration
+	linger  time.Duration
 	argv    []string
+
+	sawInterrupt bool // this process or the command got SIGINT
 }
 
 // run acquires the lease and runs the command under it.
@@ -100,10 +121,10 @@ func (e *execution) run(ctx context.Context) error {
 	if err := os.Unsetenv(cmdutil.SecretVariable); err != nil { // in a node's container, every process inherits it
 		return err
 	}
-	if _, err := exec.LookPath(e.argv[0]); err != nil && !errors.Is(err, exec.ErrDot) {
+	if _, err := exec.LookPath(e.argv[0]); err != nil && !errors.Is(err, exec.ErrDot) && os.Getenv("PATH") != "" {
 		return e.lookupError(err)
 	}
-	g, err := guard.Start(guard.Config{StopBudget: stopBudget(e.ttl)})
+	g, err := guard.Start(guard.Config{StopBudget: stopBudget(e.ttl), Inherit: true})
 	if err != nil {
 		return fmt.Errorf("cannot start the guard process: %w", err)
 	}
@@ -119,6 +140,7 @@ func (e *execution) run(ctx context.Context) error {
 	}
 	lease := heldLease{key: e.key, token: token}
 	defer s.close(lease, e.a.timeout)
+	signals.NotifyIgnored() // the command may handle them
 	return e.supervise(ctx, g, s, lease, signals)
 }
 
@@ -135,6 +157,7 @@ func (e *execution) lookupError(err error) error {
 
 func (e *execution) interrupted(ctx context.Context, err error) error {
 	if sig, ok := errors.AsType[*cmdutil.SignalError](context.Cause(ctx)); ok {
+		e.sawInterrupt = sig.Signal == syscall.SIGINT
 		return cmdutil.WithExitCode(cmdutil.ExitSignal+int(sig.Signal), fmt.Errorf("%v while waiting for %q", sig, e.key))
 	}
 	return err
@@ -150,6 +173,7 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSessio
 		Argv: e.argv, Env: append(os.Environ(), "MIW_KEY="+e.key, fmt.Sprintf("MIW_TOKEN=%d", lease.token), "MIW_ADDR="+absoluteAddr(e.client.Addr())),
 		Stdin: asFile(e.a.stdin), Stdout: asFile(e.a.stdout), Stderr: asFile(e.a.stderr),
 		Key: e.key, Token: lease.token,
+		Linger: e.linger, LingerAfterTerm: max(e.linger, node.DefaultDrainTimeout),
 	})
 	if err != nil {
 		if code := guard.ExitCode(err); code == cmdutil.ExitNotFound || code == cmdutil.ExitNotExecutable {
@@ -161,6 +185,12 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSessio
 	status, err := p.Wait(context.WithoutCancel(ctx))
 	if err != nil {
 		return fmt.Errorf("wait for %s: %w", e.argv[0], err)
+	}
+	e.sawInterrupt = e.sawInterrupt || status.Signal == syscall.SIGINT
+	if left := p.StoppedDescendants(); len(left) > 0 {
+		asynclog.Within(cmdutil.StderrTimeout, func() {
+			cmdutil.PrintLine(e.a.stderr, "miwnode exec: stopped processes that the command left running: %s; wait for them in the command, or raise --linger", strings.Join(left, ", "))
+		})
 	}
 	switch {
 	case lost == nil && (status.Reason == guard.ReasonDeadline):
@@ -192,6 +222,7 @@ func (e *execution) watch(ctx context.Context, g *guard.Guard, p *guard.Process,
 		case <-p.Done():
 			return lost
 		case sig := <-signals.C:
+			e.sawInterrupt = e.sawInterrupt || sig == os.Interrupt
 			_ = p.Signal(sig.(syscall.Signal)) // fails only if the command has exited
 		case <-drainTimer.C:
 			_ = p.Stop(stopBudget(e.ttl))
@@ -218,6 +249,22 @@ func (e *execution) watch(ctx context.Context, g *guard.Guard, p *guard.Process,
 				drainTimer.Reset(node.DefaultDrainTimeout)
 			}
 		}
+	}
+}
+
+// onTerminal reports whether one of the standard streams is a terminal.
+func (e *execution) onTerminal() bool {
+	return slices.ContainsFunc([]any{e.a.stdin, e.a.stdout, e.a.stderr}, func(stream any) bool {
+		f := asFile(stream)
+		return f != nil && isatty.IsTerminal(f.Fd())
+	})
+}
+
+// exitByInterrupt terminates this process with SIGINT, unless it ignores that signal. After
+// Ctrl-C, bash ends a script only if the current command dies of the signal.
+func exitByInterrupt() {
+	if self, err := os.FindProcess(os.Getpid()); err == nil && self.Signal(os.Interrupt) == nil {
+		<-time.After(time.Second) // another thread may handle the signal
 	}
 }
 

@@ -55,7 +55,7 @@ func (e *execution) sessionName() string {
 	if err != nil {
 		host = "localhost"
 	}
-	return fmt.Sprintf("exec:%s:%s:%d", strings.ToValidUTF8(filepath.Base(e.argv[0]), "?"), host, os.Getpid())
+	return fmt.Sprintf("exec:%s:%s:%d", fsm.Clip(filepath.Base(e.argv[0]), 128), host, os.Getpid())
 }
 
 // open opens a session within --timeout. Its validity is counted from when the request was

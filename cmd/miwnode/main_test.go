@@ -43,7 +43,7 @@ const limit = 60 * time.Second
 
 // cli runs miwnode in its own directory.
 type cli struct {
-	t   *testing.T
+	t   testing.TB
 	dir string
 	env []string
 
@@ -51,7 +51,7 @@ type cli struct {
 	attr   *syscall.SysProcAttr
 }
 
-func newCLI(t *testing.T) *cli { return &cli{t: t, dir: t.TempDir()} }
+func newCLI(t testing.TB) *cli { return &cli{t: t, dir: t.TempDir()} }
 
 // with returns a copy of c with additional environment variables.
 func (c *cli) with(env ...string) *cli {
@@ -92,7 +92,7 @@ func (c *cli) command(ctx context.Context, args ...string) *exec.Cmd {
 
 // result is the outcome of a command.
 type result struct {
-	t           *testing.T
+	t           testing.TB
 	line        string
 	code        int
 	out, errOut string
@@ -161,7 +161,7 @@ func (r result) says(texts ...string) result {
 
 // running is a command in the background.
 type running struct {
-	t    *testing.T
+	t    testing.TB
 	line string
 	cmd  *exec.Cmd
 	done chan struct{}
@@ -278,7 +278,7 @@ func (p *running) ends(code int) {
 }
 
 // eventually polls until ok returns true.
-func eventually(t *testing.T, what string, ok func() bool) {
+func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -379,7 +379,7 @@ func privateHost() string {
 }
 
 // clusterAddrs returns n addresses for the nodes of one cluster.
-func clusterAddrs(t *testing.T, n int) (addrs []string) {
+func clusterAddrs(t testing.TB, n int) (addrs []string) {
 	t.Helper()
 	if runtime.GOOS != "linux" { // only 127.0.0.1 is configured
 		addrs, err := cmdutil.FreeAddrs(n)

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/internal/soak"
 )
 
@@ -44,10 +43,7 @@ func TestProcess_ThousandCommands(t *testing.T) {
 	const count = 1000
 	c := newCLI(t)
 	file := c.writeGroup(count, `trap 'echo $$ >>term' TERM; echo $$ >>up; while :; do read x <>idle; done`)
-	addrs, err := cmdutil.FreeAddrs(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	addrs := clusterAddrs(t, 2)
 	args := []string{"--bind", addrs[1], "--join", addrs[0], "--voters", "1"}
 	if !soak.Enabled() { // the defaults need a machine that is otherwise idle
 		args = append(args, "--stop-budget", "3s", "--margin", "2s")

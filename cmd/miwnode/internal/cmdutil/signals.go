@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 )
 
@@ -41,10 +42,14 @@ func NotifySignals(which ...os.Signal) *SignalQueue {
 	return q
 }
 
-// NotifyForwardable returns a queue of the signals that exec forwards to its command.
+// NotifyForwardable returns a queue of the signals that exec forwards to its command. It leaves
+// out those that this process was started to ignore, as by nohup, until NotifyIgnored is called.
 func NotifyForwardable() *SignalQueue {
-	return NotifySignals(forwardable...)
+	return NotifySignals(slices.DeleteFunc(slices.Clone(forwardable), signal.Ignored)...)
 }
+
+// NotifyIgnored adds the signals that NotifyForwardable left out.
+func (q *SignalQueue) NotifyIgnored() { signal.Notify(q.C, forwardable...) }
 
 // Stop restores the default action of the signals.
 func (q *SignalQueue) Stop() { signal.Stop(q.C) }

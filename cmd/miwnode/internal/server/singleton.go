@@ -53,6 +53,7 @@ func (c *command) run(ctx context.Context, l *coord.Lease) error {
 	p, err := c.node.Spawn(ctx, guard.Spec{
 		Argv: c.argv, Env: append(os.Environ(), "MIW_KEY="+c.key, fmt.Sprintf("MIW_TOKEN=%d", l.Token()), "MIW_ADDR="+c.addr),
 		Stdout: out, Stderr: errOut, Key: c.key, Token: l.Token(),
+		Linger: c.timing.StopBudget, LingerAfterTerm: -1, // supervise ends a drain
 	})
 	_, _ = out.Close(), errOut.Close() // the command has its own copies
 	defer logged.Wait()
