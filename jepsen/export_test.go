@@ -11,8 +11,8 @@ func NewLoopbackFrom(nodes []string, sender string) (*Loopback, error) {
 func (l *Loopback) BindAddr(node string) netip.AddrPort      { return l.bindAddr(node) }
 func (l *Loopback) AdvertiseAddr(node string) netip.AddrPort { return l.advertiseAddr(node) }
 
-// SocketOwner is socketOwner.
-var SocketOwner = socketOwner
+// SocketOwners is socketOwners.
+var SocketOwners = socketOwners
 
 // MarkVariable is markVariable.
 const MarkVariable = markVariable

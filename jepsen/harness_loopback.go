@@ -48,7 +48,7 @@ func NewLoopback(nodes []string, dir string) (*Loopback, error) {
 	if err := tracesAvailable(); err != nil {
 		return nil, fmt.Errorf("loopback: %w", err)
 	}
-	return newLoopback(nodes, func(stream, to netip.AddrPort) string { return socketOwner(dir, stream, to) })
+	return newLoopback(nodes, socketOwners(dir))
 }
 
 func newLoopback(nodes []string, owner func(stream, to netip.AddrPort) string) (*Loopback, error) {

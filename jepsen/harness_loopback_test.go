@@ -204,10 +204,16 @@ func TestSocketOwner(t *testing.T) {
 	}
 	defer c.Close()
 	from, to := netip.MustParseAddrPort(c.RemoteAddr().String()), netip.MustParseAddrPort(c.LocalAddr().String())
-	if got := jepsen.SocketOwner(dir, from, to); got != "n7" {
-		t.Errorf("owner %q, want n7", got)
+	owner := jepsen.SocketOwners(dir)
+	for _, sender := range []string{"new", "known"} {
+		if got := owner(from, to); got != "n7" {
+			t.Errorf("owner %q for a %s sender, want n7", got, sender)
+		}
 	}
-	if got := jepsen.SocketOwner(strings.TrimSuffix(dir, "1")+"0", from, to); got != "" {
+	if got := owner(to, from); got != "" {
+		t.Errorf("owner %q of this process's end, want none", got)
+	}
+	if got := jepsen.SocketOwners(strings.TrimSuffix(dir, "1")+"0")(from, to); got != "" {
 		t.Errorf("owner %q in another cluster, want none", got)
 	}
 	in.Close()

@@ -2,14 +2,16 @@ package jepsen
 
 import (
 	"bytes"
-	"encoding/binary"
-	"encoding/hex"
 	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
+
+	"github.com/miwnode/miwnode/internal/sockowner"
 )
 
 // markVariable is the environment variable that identifies the processes of a cluster, even
@@ -72,58 +74,40 @@ func commandLine(pid int) string {
 	return strings.TrimSpace(string(bytes.ReplaceAll(raw, []byte{0}, []byte{' '})))
 }
 
-// socketOwner returns the node whose process owns the connection between from and to, or "" if
-// there is none.
-func socketOwner(dir string, from, to netip.AddrPort) string {
-	inode := socketInode(from, to)
-	if inode == "" {
-		return ""
-	}
-	want := "socket:[" + inode + "]"
-	for pid, node := range marked(dir) {
-		fds := fmt.Sprintf("/proc/%d/fd", pid)
-		entries, err := os.ReadDir(fds)
-		if err != nil {
-			continue
+// socketOwners returns a function that names the node in dir whose process owns the connection
+// between from and to, or "" if there is none. The proxy calls it for every connection, so it
+// tries earlier senders before it scans all processes: a slow proxy makes handshakes time out,
+// and their retries slow it further.
+func socketOwners(dir string) func(from, to netip.AddrPort) string {
+	var senders sync.Map // of process IDs
+	return func(from, to netip.AddrPort) string {
+		inode := sockowner.PeerInode(to, from)
+		if inode == 0 {
+			return ""
 		}
-		for _, e := range entries {
-			if target, err := os.Readlink(filepath.Join(fds, e.Name())); err == nil && target == want {
+		for key := range senders.Range {
+			pid := key.(int)
+			if node, ok := strings.CutPrefix(variableOf(pid, markVariable), dir+"/"); !ok {
+				senders.Delete(pid)
+			} else if holdsSocket(pid, inode) {
 				return node
 			}
 		}
-	}
-	return ""
-}
-
-// socketInode returns the inode of the socket with local address from and remote address to.
-func socketInode(from, to netip.AddrPort) string {
-	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
-		raw, err := os.ReadFile(table)
-		if err != nil {
-			continue
-		}
-		for line := range strings.Lines(string(raw)) {
-			f := strings.Fields(line)
-			if len(f) > 9 && kernelAddr(f[1]) == from && kernelAddr(f[2]) == to && f[9] != "0" {
-				return f[9]
+		for pid, node := range marked(dir) {
+			if holdsSocket(pid, inode) {
+				senders.Store(pid, nil)
+				return node
 			}
 		}
+		return ""
 	}
-	return ""
 }
 
-// kernelAddr parses an address in the format of /proc/net/tcp: hexadecimal 32-bit words in
-// native byte order.
-func kernelAddr(s string) netip.AddrPort {
-	host, port, _ := strings.Cut(s, ":")
-	raw, err := hex.DecodeString(host)
-	p, perr := strconv.ParseUint(port, 16, 16)
-	if err != nil || perr != nil || len(raw)%4 != 0 {
-		return netip.AddrPort{}
-	}
-	for i := 0; i < len(raw); i += 4 {
-		binary.NativeEndian.PutUint32(raw[i:], binary.BigEndian.Uint32(raw[i:]))
-	}
-	addr, _ := netip.AddrFromSlice(raw)
-	return netip.AddrPortFrom(addr.Unmap(), uint16(p))
+func holdsSocket(pid int, inode uint32) bool {
+	fds, want := fmt.Sprintf("/proc/%d/fd", pid), fmt.Sprintf("socket:[%d]", inode)
+	entries, _ := os.ReadDir(fds) // none if the process has exited
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool {
+		target, _ := os.Readlink(filepath.Join(fds, e.Name()))
+		return target == want
+	})
 }

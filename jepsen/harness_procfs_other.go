@@ -21,4 +21,4 @@ func parentOf(int) int { return 0 }
 
 func commandLine(int) string { return "" }
 
-func socketOwner(string, netip.AddrPort, netip.AddrPort) string { return "" }
+func socketOwners(string) func(from, to netip.AddrPort) string { return nil }

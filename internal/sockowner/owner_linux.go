@@ -2,6 +2,7 @@ package sockowner
 
 import (
 	"errors"
+	"net/netip"
 
 	"golang.org/x/sys/unix"
 )
@@ -15,13 +16,28 @@ type socket struct {
 	uid, inode uint32
 }
 
-// owner queries sock_diag, which is a hash lookup, and falls back to scanning /proc: sandboxes
+// lookup queries sock_diag, which is a hash lookup, and falls back to scanning /proc: sandboxes
 // forbid netlink, and a kernel without the module reports "not found".
-func owner(q query) (uint32, error) {
+func lookup(q query) (socket, error) {
 	s, err := lookupDiag(q)
 	if err != nil && !(errors.Is(err, ErrNotFound) && diagWorks[q.network].Load()) {
-		s, err = lookupProc(q)
+		return lookupProc(q)
 	}
+	return s, err
+}
+
+// PeerInode returns the inode of the TCP socket at remote that is connected to local, or 0 if no
+// process holds one. The connection may be half closed.
+func PeerInode(local, remote netip.AddrPort) uint32 {
+	s, err := lookup(query{network: "tcp", local: local, remote: remote})
+	if err != nil || s.state == unix.BPF_TCP_LISTEN {
+		return 0
+	}
+	return s.inode
+}
+
+func owner(q query) (uint32, error) {
+	s, err := lookup(q)
 	// A socket that no process holds is reported as root's, and a closed connection as the
 	// listener on its port. Neither identifies the peer.
 	switch {
