@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -70,7 +71,7 @@ func downloadBackup(ctx context.Context, c *api.Client, path string) (*node.Insp
 	if err := c.Backup(ctx, tmp); err != nil {
 		return nil, err
 	}
-	if err := tmp.Sync(); err != nil {
+	if err := errors.Join(tmp.Sync(), tmp.Close()); err != nil { // Windows cannot rename an open file
 		return nil, err
 	}
 	in, err := node.Inspect(tmp.Name())
@@ -79,6 +80,9 @@ func downloadBackup(ctx context.Context, c *api.Client, path string) (*node.Insp
 	}
 	if err := os.Rename(tmp.Name(), path); err != nil {
 		return nil, err
+	}
+	if runtime.GOOS == "windows" { // it cannot sync a directory
+		return in, nil
 	}
 	dir, err := os.Open(filepath.Dir(path))
 	if err != nil {
