@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"net"
 	"net/http"
@@ -28,9 +29,19 @@ const SocketName = "miw.sock"
 
 // ServerConfig configures the listeners of a Server. The zero value has none.
 type ServerConfig struct {
-	// Socket, if set, is the path of a unix socket. The socket has mode 0600 and replaces a
-	// stale one.
+	// Socket, if set, is the path of a unix socket. The socket replaces a stale one. It
+	// requires no token, so anyone who can connect to it has the whole API.
 	Socket string
+	// SocketGroup, if set, is the name or number of the socket's group. The process must be
+	// in that group, or be root.
+	SocketGroup string
+	// SocketMode is the socket's mode. Connecting takes write permission. The default is
+	// 0600, or 0660 with SocketGroup.
+	//
+	// If the socket's directory keeps out users whom the mode admits, NewServer gives them
+	// search permission on it, and changes its group if need be. It fails instead if that
+	// would expose another file in the directory.
+	SocketMode fs.FileMode
 	// Listen is a TCP host:port. Empty or "off" disables TCP.
 	Listen string
 	// TokenFile holds the tokens, one per line, of which TCP clients must send one.
@@ -63,7 +74,12 @@ func (c ServerConfig) Validate() error {
 			bad("TokenFile: %w", err)
 		}
 	}
-	if c.tcp() {
+	if _, err := c.socketAccess(); err != nil {
+		errs = append(errs, err)
+	}
+	if strings.HasPrefix(c.Listen, "unix:") {
+		bad("Listen is %q: it must be host:port or off; the socket in the data directory is always served", c.Listen)
+	} else if c.tcp() {
 		host, port, err := net.SplitHostPort(c.Listen)
 		if err != nil {
 			bad("Listen is %q: it must be host:port or off", c.Listen)
@@ -123,7 +139,11 @@ func (s *Server) bind(n Node, opts []Option) (err error) {
 	}
 	local := newHandler(n, opts)
 	if s.cfg.Socket != "" {
-		l, err := listenUnix(s.cfg.Socket)
+		access, err := s.cfg.socketAccess()
+		if err != nil {
+			return err
+		}
+		l, err := listenUnix(s.cfg.Socket, access)
 		if err != nil {
 			return err
 		}
@@ -142,6 +162,9 @@ func (s *Server) bind(n Node, opts []Option) (err error) {
 		if err := s.listenTCP(); err != nil && !errors.Is(err, syscall.EADDRINUSE) {
 			return err
 		}
+	}
+	if s.unix != nil {
+		s.warnAboutSocket(local)
 	}
 	return nil
 }

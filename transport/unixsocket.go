@@ -37,7 +37,7 @@ func shortPath(path string, use func(short string) error) error {
 	if len(path) <= maxSocketPath {
 		return use(path)
 	}
-	dir, err := os.Open(filepath.Dir(path))
+	dir, err := os.OpenFile(filepath.Dir(path), openForSearch, 0)
 	if err != nil {
 		return err
 	}

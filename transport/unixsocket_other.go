@@ -1,0 +1,7 @@
+//go:build !linux
+
+package transport
+
+import "os"
+
+const openForSearch = os.O_RDONLY
