@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -74,6 +75,7 @@ func (s settings) build(stderr io.Writer) (startConfig, error) {
 	secretsRead := b.secrets(&c.node)
 	c.server = api.ServerConfig{
 		Socket: filepath.Join(c.node.DataDir, api.SocketName), Listen: b.text("api"), TokenFile: b.text("api-token-file"),
+		SocketGroup: b.text("socket-group"), SocketMode: b.mode("socket-mode"),
 		TLSCert: b.text("tls-cert"), TLSKey: b.text("tls-key"), Insecure: c.node.Insecure, Logger: c.log,
 	}
 	if c.node.TLS != nil {
@@ -182,6 +184,7 @@ var fieldNames = map[string]string{
 	"Bind": "bind", "Advertise": "advertise", "ID": "id", "Secret": "secret-file", "GossipKey": "gossip-key-file", "Insecure": "insecure",
 	"SessionTTL": "session-ttl", "RenewInterval": "renew-interval", "Margin": "margin", "StopBudget": "stop-budget",
 	"DrainTimeout": "drain-timeout", "KillTimeout": "kill-timeout", "RaftTimeout": "raft-timeout",
+	"SocketGroup": "socket-group", "SocketMode": "socket-mode",
 	"Listen": "api", "TokenFile": "api-token-file", "TLSCert": "tls-cert", "TLSKey": "tls-key", "TLS": "tls-cert",
 }
 
@@ -251,6 +254,20 @@ func (b *builder) number(name string) int {
 		return 0
 	}
 	return n
+}
+
+// mode parses permission bits, which are octal with or without a prefix.
+func (b *builder) mode(name string) fs.FileMode {
+	s := b.text(name)
+	if s == "" {
+		return 0
+	}
+	n, err := strconv.ParseUint(strings.TrimPrefix(s, "0o"), 8, 9)
+	if err != nil || n == 0 {
+		b.errorf(name, "is %q: it must be an octal mode such as 0660", s)
+		return 0
+	}
+	return fs.FileMode(n)
 }
 
 func (b *builder) boolean(name string) bool {

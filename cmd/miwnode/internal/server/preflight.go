@@ -3,14 +3,11 @@ package server
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"net"
 	"strconv"
 	"syscall"
 
-	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/credential"
-	"github.com/miwnode/miwnode/node"
 )
 
 // preflight reports what start would reject on this host although the settings are valid.
@@ -18,8 +15,8 @@ import (
 func (c startConfig) preflight() []error {
 	b := newBuilder(c.settings)
 	b.addFieldErrors(c.node.Check())
-	if err := guard.Available(); err != nil && len(c.singletons)+len(c.groups) > 0 {
-		b.errs.add(fmt.Errorf("--singleton and --group: %w: %w", node.ErrNoGuard, err))
+	if err := c.checkGuard(); err != nil {
+		b.errs.add(err)
 	}
 	// A --bind address that does not exist yet is no error, because start waits for it.
 	if err := tryListen(c.node.Bind); errors.Is(err, syscall.EACCES) {

@@ -46,6 +46,8 @@ var startSettings = []setting{
 	{"advertise", kindString, "", "host:port at which peers reach this node (default: derived from --bind)"},
 	{"api", kindString, "127.0.0.1:7480", "host:port of the HTTP API, or off to serve only the Unix socket"},
 	{"api-max-connections", kindString, "4096", "maximum number of API connections, for TCP and the Unix socket each; capped at an eighth of ulimit -n"},
+	{"socket-group", kindString, "", "name or number of a group whose members may use miw.sock; they get the whole API, and search permission on the data directory"},
+	{"socket-mode", kindString, "", "octal mode of miw.sock; connecting takes write permission (default: 0600, or 0660 with --socket-group)"},
 	{"health-addr", kindString, "", "host:port for plain HTTP without a token, serving only /healthz, /readyz and /metrics"},
 	{"join", kindList, "", "address of a member to join: host:port, a host (port 7400), or srv:NAME for DNS SRV records (repeatable, or separated by commas or spaces)"},
 	{"bootstrap-expect", kindString, "", "number of nodes that bootstrap a new cluster together (default: 1 without --join)"},

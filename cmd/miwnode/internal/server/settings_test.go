@@ -74,6 +74,15 @@ func TestSettings_Values(t *testing.T) {
 	}
 }
 
+func TestSettings_SocketModeIsOctal(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []string{"660", "0660", "0o660", `"0660"`} {
+		if cfg, err := load(t, nil, "--config", write(t, "socket-mode: "+mode)); err != nil || cfg.server.SocketMode != 0o660 {
+			t.Errorf("%s: got %o, %v", mode, cfg.server.SocketMode, err)
+		}
+	}
+}
+
 func TestSettings_Refusals(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
@@ -83,6 +92,11 @@ func TestSettings_Refusals(t *testing.T) {
 		"join: ' , '":                  "has no host",
 		"label: {a=b: c}":              "a key must not contain =",
 		"data-dir: ~/miw":              "is not set, so ~ has no meaning",
+		"socket-mode: 680":             "must be an octal mode",
+		"socket-mode: 0":               "must be an octal mode",
+		"socket-mode: 1660":            "must be an octal mode",
+		"socket-mode: 0440":            "socket-mode is 0440",
+		"socket-group: no-such-group":  `socket-group is "no-such-group"`,
 		"session-ttl: 30":              "with a unit",
 		"session-ttl: 1s":              "it must be between 2s and 1m0s",
 		"session-ttl: 30s\nmargin: 1s": "it must be at least 3s",
