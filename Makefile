@@ -4,10 +4,12 @@ TOOL    = $(GO) tool -modfile=.ci/tools.mod
 PROTOS := fsm/fsmpb/fsm.proto node/nodepb/node.proto transport/transportpb/transport.proto
 SEEDS  ?= 10000
 # By default the race detector sleeps for a second when a process exits, and remaps shadow memory for every large buffer.
-RACE    = GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864" $(GO) test -race -timeout 30m
+# The other targets vet the same code.
+RACE    = GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864" $(GO) test -race -vet=off -timeout 30m
 # Every package but the simulations.
 UNIT    = $(shell $(GO) list ./... | grep -v /jepsen)
-# The packages that have process tests.
+# The packages that have process tests. go test starts packages in the order given and ignores repeats,
+# so the targets name their slowest package first: it would otherwise run alone at the end.
 PROCESS = $(addprefix ./,$(sort $(dir $(shell git grep -l '^func TestProcess' -- '*_test.go' ':!deploy'))))
 
 .PHONY: help check test lint fmt api race sim process deploy soak fuzz golden proto bench build
@@ -20,9 +22,11 @@ check: test lint api race sim process deploy ## everything that CI runs
 test: ## the short tests; they need only Go
 	$(GO) test -short ./...
 
-lint: ## format, go vet, staticcheck, tidy go.mod
+lint: ## format, go vet for Linux, macOS and Windows, staticcheck, tidy go.mod
 	@out=$$($(TOOL) mvdan.cc/gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt would change (make fmt):"; echo "$$out"; exit 1; }
-	$(GO) vet ./...
+	GOOS=linux $(GO) vet ./...
+	GOOS=darwin $(GO) vet ./...
+	GOOS=windows $(GO) vet ./...
 	$(TOOL) honnef.co/go/tools/cmd/staticcheck ./...
 	$(GO) mod tidy -diff
 
@@ -35,7 +39,7 @@ api: ## the exported Go API against the last release
 
 # Only the Machine in fsm is concurrent.
 race: ## the short tests under the race detector
-	$(RACE) -short $(filter-out %/fsm,$(UNIT))
+	$(RACE) -short ./node $(filter-out %/fsm,$(UNIT))
 	$(RACE) -short -run Machine ./fsm
 
 sim: ## simulated clusters: 444 seeds, 50 under the race detector; planted bugs; the model
@@ -44,7 +48,7 @@ sim: ## simulated clusters: 444 seeds, 50 under the race detector; planted bugs;
 	$(GO) test -run ShutdownInTime ./node
 
 process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in network namespaces
-	$(GO) test -timeout 30m -count=1 -run '^TestProcess' $(PROCESS)
+	$(GO) test -timeout 30m -count=1 -run '^TestProcess' ./jepsen $(PROCESS)
 	$(RACE) -count=1 -run '^TestProcess' ./guard ./node
 
 deploy: ## deploy/: Compose on the local Docker engine, the manifests, the systemd unit
