@@ -25,6 +25,18 @@ type Clock interface {
 	Jumped()
 }
 
+// Drift returns how far two clocks can diverge in d. One may run 5% slower than the other, so
+// the other gains up to 1/0.95 - 1 = 1/19.
+func Drift(d time.Duration) time.Duration {
+	if d < 0 {
+		d = -d
+	}
+	if d == 0 {
+		return 0
+	}
+	return d/19 + 1
+}
+
 // timerSet holds the timers of one clock, so that they can be rescheduled when the clock
 // jumps.
 type timerSet struct {

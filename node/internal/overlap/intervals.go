@@ -1,6 +1,10 @@
 package overlap
 
-import "time"
+import (
+	"time"
+
+	"github.com/miwnode/miwnode/node/internal/clock"
+)
 
 // This file compares intervals measured on unsynchronized clocks. An instant is known only
 // within bounds, and two runs count as overlapping only if they do for every instant within
@@ -11,18 +15,6 @@ const maxRoundTrips = 8
 
 // never is an instant that no clock reaches.
 const never = time.Duration(1) << 62
-
-// drift returns how far two clocks can diverge in d. One may run 5% slower than the other, so
-// the other gains up to 1/0.95 - 1 = 1/19.
-func drift(d time.Duration) time.Duration {
-	if d < 0 {
-		d = -d
-	}
-	if d == 0 {
-		return 0
-	}
-	return d/19 + 1
-}
 
 // timeBounds is a range that definitely contains an instant.
 type timeBounds struct{ lo, hi time.Duration }
@@ -40,13 +32,13 @@ type roundTrip struct {
 // latest returns the last instant on the receiver's clock at which the sender's clock can have
 // read t. It follows from the request being sent no later than it arrived.
 func (x roundTrip) latest(t time.Duration) time.Duration {
-	return x.arrived + (t - x.sent) + drift(t-x.sent)
+	return x.arrived + (t - x.sent) + clock.Drift(t-x.sent)
 }
 
 // earliest returns the first such instant. It follows from the response being received no
 // earlier than it was sent.
 func (x roundTrip) earliest(t time.Duration) time.Duration {
-	return x.answered + (t - x.received) - drift(t-x.received)
+	return x.answered + (t - x.received) - clock.Drift(t-x.received)
 }
 
 // clockMap maps the sender's clock to the receiver's, using recent round trips.

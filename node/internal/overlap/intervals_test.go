@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/miwnode/miwnode/node/internal/clock"
 )
 
 // skewedClock is a clock with a rate and an offset, read at true instants.
@@ -54,7 +56,7 @@ func TestIntervals_BoundsContainTrueTime(t *testing.T) {
 				if want < got.lo-2 || want > got.hi+2 { // rounding
 					t.Fatalf("seed %d: %v is mapped to %v..%v, truly %v", seed, from.at(at), got.lo, got.hi, want)
 				}
-				if limit := 130*time.Millisecond + 2*drift(sent-at+200*time.Millisecond); got.width() > limit {
+				if limit := 130*time.Millisecond + 2*clock.Drift(sent-at+200*time.Millisecond); got.width() > limit {
 					t.Fatalf("seed %d: %v before the trip the span is %v wide, want at most %v", seed, sent-at, got.width(), limit)
 				}
 			}
