@@ -4,7 +4,7 @@ import "github.com/miwnode/miwnode/fsm/fsmpb"
 
 // Version is the newest state version that this binary can apply. The replicated
 // [Cluster.Version] determines which commands may be proposed.
-const Version uint32 = 6
+const Version uint32 = 7
 
 // membershipVersion is the state version that added recovery, the token floor and the limit on
 // client records of non-members.
@@ -12,6 +12,9 @@ const membershipVersion = 5
 
 // jobFailureVersion is the state version that added RecordJob.Failure.
 const jobFailureVersion = 6
+
+// runTimesVersion is the state version that added RecordRuns.
+const runTimesVersion = 7
 
 // The messages of the log. A Batch is one entry, a Proposal holds the commands that one boot
 // of one node sent together, and a Command is one request. Field numbers are append-only.
@@ -58,6 +61,7 @@ type (
 	RecordOverlap = fsmpb.RecordOverlap
 	RecordStuck   = fsmpb.RecordStuck
 	RecordSleep   = fsmpb.RecordSleep
+	RecordRuns    = fsmpb.RecordRuns
 	DeleteGroup   = fsmpb.DeleteGroup
 
 	CreateWorker  = fsmpb.CreateWorker
@@ -169,6 +173,8 @@ func newGroupCommand(op Op) *Command {
 		return &Command{Op: &fsmpb.Command_RecordStuck{RecordStuck: op}}
 	case *RecordSleep:
 		return &Command{Op: &fsmpb.Command_RecordSleep{RecordSleep: op}}
+	case *RecordRuns:
+		return &Command{Op: &fsmpb.Command_RecordRuns{RecordRuns: op}}
 	case *DeleteGroup:
 		return &Command{Op: &fsmpb.Command_DeleteGroup{DeleteGroup: op}}
 	}
@@ -262,6 +268,8 @@ func OpOf(c *Command) Op {
 		return op.RecordStuck
 	case *fsmpb.Command_RecordSleep:
 		return op.RecordSleep
+	case *fsmpb.Command_RecordRuns:
+		return op.RecordRuns
 	case *fsmpb.Command_DeleteGroup:
 		return op.DeleteGroup
 	case *fsmpb.Command_CreateWorker:
@@ -315,6 +323,8 @@ func Needs(op Op) uint32 {
 			return jobFailureVersion
 		}
 		return 2
+	case *RecordRuns:
+		return runTimesVersion
 	case *ResumeGrants:
 		return membershipVersion
 	case *SetVersion, *RecordLeader, *RecordMember,

@@ -266,6 +266,7 @@ var newOp = map[protowire.Number]func() Op{
 	77: func() Op { return &FinishLoad{} },
 	78: func() Op { return &FinishRun{} },
 	80: func() Op { return &RecordSleep{} },
+	81: func() Op { return &RecordRuns{} },
 }
 
 func decodeCold(op Op, r reader) (*Command, error) {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
 // newGroupLog returns a log whose entry 2 raises the cluster to state version 2.
@@ -241,6 +242,14 @@ func parseGroupOp(w words, verb string) fsm.Op {
 			op.Failure = &fsm.JobFailure{Count: uint32(w.number("count", 0)), RetryDelayMs: w.ms("retry"), ErrorType: p["error"], Message: p["message"]}
 		}
 		return op
+	case "runs":
+		times := &fsmpb.RunTimes{Bound: w.flags["bound"], Assumed: w.flags["assumed"]}
+		for name, field := range map[string]**fsmpb.Instant{"started": &times.Started, "stopped": &times.Stopped} {
+			if p[name] != "" {
+				*field = &fsmpb.Instant{Clock: w.number("clock", 1), Ns: w.ms(name) * 1e6, Wall: (w.ms(name) + w.ms("wall")) * 1e6}
+			}
+		}
+		return &fsm.RecordRuns{Grants: []*fsmpb.GrantRuns{{Key: p["key"], Token: w.token(), Times: times}}}
 	case "overlap":
 		return &fsm.RecordOverlap{Key: p["key"], TokenA: token(w.number("a", 0)), TokenB: token(w.number("b", 0)), InstanceA: p["ia"], InstanceB: p["ib"], CertainNs: w.ms("certain") * 1e6, UncertaintyNs: w.ms("unsure") * 1e6, Term: w.number("term", w.l.term)}
 	case "delete-group":

@@ -76,6 +76,8 @@ func checkGroupOp(op Op) error {
 		return first(checkKey(op.Key), checkNonZero("token", op.Token), checkID("session_id", op.SessionId), checkLines("detail", op.Detail, MaxStuckBytes))
 	case *RecordSleep:
 		return checkRecordSleep(op)
+	case *RecordRuns:
+		return checkRecordRuns(op)
 	case *DeleteGroup:
 		return first(checkGroupName(op.Group), checkAuthor(op.By, ""))
 	}

@@ -52,6 +52,9 @@ var endReasons = [...]string{"", "released", "expired", "revoked", "moved", "clo
 // ends reports whether r is the end of a grant rather than an annotation.
 func (r EndReason) ends() bool { return r != EndOverlap && r != EndSlept }
 
+// Died reports whether the holder's session ended without the holder closing it.
+func (r EndReason) Died() bool { return r == EndExpired || r == EndCrashed || r == EndRestarted }
+
 // String returns the name used in the HTTP API, or "" for the zero value.
 func (r EndReason) String() string {
 	if int(r) < len(endReasons) {
@@ -86,6 +89,7 @@ type Lease struct {
 	Stuck            *Stuck // nil unless the run was reported as stuck
 
 	refs acquireRefs
+	runs *runTimes // nil until a start is recorded
 }
 
 // activeFor reports whether (session, holder) holds the lease and it is not revoked.
@@ -138,7 +142,7 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 // session ID, which is a secret.
 func heldBy(l *Lease) error {
 	record := l.Record()
-	record.SessionId, record.Holder, record.Asks = "", "", nil
+	record.SessionId, record.Holder, record.Asks, record.Runs = "", "", nil, nil
 	e := &Error{Code: CodeLeaseHeld, Detail: record}
 	switch {
 	case l.State == Barred:
@@ -202,6 +206,7 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool) {
 		EndedRevision:   s.cluster.revision,
 		EndReason:       reason,
 		Note:            note,
+		runs:            l.runs,
 	})
 	s.emit(Event{Type: EventLeaseEnded, Key: l.Key, Token: l.Token, Who: l.Who, Note: note, EndReason: reason})
 	s.touchLease(l)
@@ -213,7 +218,7 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool) {
 	}
 	if l.LockDelay > 0 && lost {
 		barred := *l
-		barred.State, barred.SessionID, barred.Holder, barred.refs, barred.Stuck = Barred, "", "", nil, nil
+		barred.State, barred.SessionID, barred.Holder, barred.refs, barred.Stuck, barred.runs = Barred, "", "", nil, nil, nil
 		barred.ChangedRevision = s.cluster.revision
 		s.leases.Set(l.Key, &barred)
 		return

@@ -26,6 +26,13 @@ type LedgerEntry struct {
 	// is computed on read. It is 0 if the previous grant was evicted from the ledger, or ended
 	// in the entry that made this grant.
 	Gap time.Duration
+	// Downtime is how long the key's work was not running before this grant: from the end of
+	// the last run under an earlier grant to the start of the first run under this one.
+	// DowntimeKind says what is known about it. Both are computed on read.
+	Downtime     time.Duration
+	DowntimeKind DowntimeKind
+
+	runs *runTimes // nil until a start is recorded
 }
 
 // HistoryQuery selects entries of the ledger.
@@ -57,6 +64,7 @@ func (v *View) History(q HistoryQuery) []*LedgerEntry {
 			GrantedAt:       l.AcquiredAt,
 			GrantedRevision: l.AcquiredRevision,
 			Note:            l.Note,
+			runs:            l.runs,
 		})
 	}
 	if q.Key == "" {
@@ -77,32 +85,31 @@ func (v *View) History(q HistoryQuery) []*LedgerEntry {
 	return v.withGaps(out)
 }
 
-// withGaps returns copies of entries with Former and Gap set. The ledger holds a key's grants
-// in order, so the first older grant in a backward scan is the previous one.
+// withGaps returns copies of entries with the fields set that are computed on read.
 func (v *View) withGaps(entries []*LedgerEntry) []*LedgerEntry {
-	open := make(map[string][]*LedgerEntry, len(entries)) // previous grant not found yet; newest last
+	ended := make(map[string][]*LedgerEntry, len(entries)) // by key, oldest first
+	for _, e := range entries {
+		ended[e.Key] = nil
+	}
+	for e := range v.ledger.from(0) {
+		if grants, ok := ended[e.Key]; ok && e.EndReason.ends() {
+			ended[e.Key] = append(grants, e)
+		}
+	}
 	out := make([]*LedgerEntry, len(entries))
 	for i, e := range entries {
 		c := *e
 		out[i] = &c
-		if c.EndReason.ends() {
-			open[c.Key] = append(open[c.Key], &c)
-		}
-	}
-	for i := v.ledger.len() - 1; i >= 0 && len(open) > 0; i-- {
-		former := v.ledger.at(i)
-		waiting := open[former.Key]
-		n := len(waiting)
-		if !former.EndReason.ends() || n == 0 || waiting[n-1].Token <= former.Token {
+		grants := ended[c.Key]
+		n, _ := slices.BinarySearchFunc(grants, c.Token, func(e *LedgerEntry, token uint64) int { return cmp.Compare(e.Token, token) })
+		if n == 0 || !c.EndReason.ends() {
 			continue
 		}
-		e := waiting[n-1]
-		e.Former = former.Token
-		e.Gap = max(0, time.Duration(e.GrantedAt-former.EndedAt))
-		if n == 1 {
-			delete(open, former.Key)
-		} else {
-			open[former.Key] = waiting[:n-1]
+		former := grants[n-1]
+		c.Former = former.Token
+		c.Gap = max(0, time.Duration(c.GrantedAt-former.EndedAt))
+		if v.cluster.version >= runTimesVersion {
+			c.Downtime, c.DowntimeKind = downtime(grants[:n], c.runs)
 		}
 	}
 	return out

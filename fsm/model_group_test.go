@@ -85,6 +85,8 @@ func (t *model) runGroup(op fsm.Op) *modelResult {
 		t.ledger = append(t.ledger, fmt.Sprintf("%s %d %s %d-%d slept", op.Key, op.Token, op.InstanceId, t.index, t.index))
 		t.emit("lease.slept %s %d %s", op.Key, op.Token, op.InstanceId)
 		return modelDone
+	case *fsm.RecordRuns: // changes nothing that the model describes
+		return modelDone
 	case *fsm.RecordJob:
 		return t.recordJob(op)
 	case *fsm.DeleteGroup:

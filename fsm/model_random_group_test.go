@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
 var modelCatalogs = [][]string{{"w1", "w2", "w3"}, {"w2", "w3", "w4"}, {"w1"}, {"w3", "w4"}}
@@ -131,6 +132,9 @@ func (g *generator) groupOp() fsm.Op {
 	case 22:
 		return &fsm.DeleteGroup{Group: name}
 	case 23:
+		if t.index%2 == 0 {
+			return recordRuns(key, token, &fsmpb.RunTimes{Started: at(int64(t.index)), Stopped: at(int64(t.index) + 1), Bound: t.index%4 == 0})
+		}
 		return &fsm.RecordSleep{Key: key, Token: token, InstanceId: instance, SleptNs: 30 * second}
 	}
 	op := &fsm.RecordJob{Key: pick(g, []string{"j1", "j2"}), LeaseKey: key, Token: token, Outcome: pick(g, []string{"", "ok", "started", "started"})}

@@ -41,7 +41,7 @@ func newGenerator(seed uint64) *generator {
 	case g.workers:
 		g.model.version = 2
 	case g.groups:
-		g.model.version = 4 + uint32(seed/4%3) // job failures are refused below 6
+		g.model.version = 4 + uint32(seed/4%4) // job failures are refused below 6, and run times below 7
 	}
 	return g
 }

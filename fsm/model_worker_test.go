@@ -66,6 +66,10 @@ func (t *model) gate(op fsm.Op) *modelResult {
 		reserved = op.Group == "workers"
 	case *fsm.DeleteGroup:
 		newer, reserved = true, op.Group == "workers"
+	case *fsm.RecordRuns:
+		if t.version < 7 {
+			return refusal(fsm.CodeWrongState)
+		}
 	case *fsm.RecordJob:
 		if op.Failure != nil && t.version < 6 {
 			return refusal(fsm.CodeWrongState)

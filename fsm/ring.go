@@ -1,11 +1,14 @@
 package fsm
 
-import "iter"
+import (
+	"iter"
+	"slices"
+)
 
 const chunkSize = 256
 
-// ring keeps the last max values. It writes only past the end of what any copy can see, so a
-// copy of the struct is a snapshot.
+// ring keeps the last max values. It never writes to memory that a copy can see, so a copy of
+// the struct is a snapshot.
 type ring[T any] struct {
 	chunks []*[chunkSize]T
 	skip   int // evicted values at the start of the first chunk
@@ -41,6 +44,19 @@ func (r *ring[T]) push(v T) *T {
 	*p = v
 	r.n++
 	return p
+}
+
+// editor returns a function like at, whose result may be modified until the ring is next
+// copied. It clones each chunk that it touches, once.
+func (r *ring[T]) editor() func(i int) *T {
+	shared := r.chunks
+	r.chunks = slices.Clone(shared)
+	return func(i int) *T {
+		if c := (i + r.skip) / chunkSize; r.chunks[c] == shared[c] {
+			r.chunks[c] = new(*shared[c])
+		}
+		return r.at(i)
+	}
 }
 
 // from yields the values from index i on.

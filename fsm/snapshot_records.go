@@ -176,6 +176,7 @@ func (l *Lease) fill(r *LeaseRecord) {
 	r.Asks = l.refs
 	r.Group = l.Group
 	r.Stuck = l.Stuck.record()
+	r.Runs = l.runs.record()
 }
 
 // LeaseOf is the inverse of [Lease.Record].
@@ -195,6 +196,7 @@ func LeaseOf(r *LeaseRecord) *Lease {
 		Group:            r.GetGroup(),
 		Stuck:            stuckOf(r.GetStuck()),
 		refs:             r.GetAsks(),
+		runs:             runTimesOf(r.GetRuns()),
 	}
 }
 
@@ -290,6 +292,7 @@ func (e *LedgerEntry) fill(r *fsmpb.LedgerRecord) {
 	r.By = e.Note.By
 	r.Reason = e.Note.Reason
 	r.To = e.Note.To
+	r.Runs = e.runs.record()
 }
 
 func ledgerOf(r *fsmpb.LedgerRecord, who *Identity) LedgerEntry {
@@ -303,5 +306,6 @@ func ledgerOf(r *fsmpb.LedgerRecord, who *Identity) LedgerEntry {
 		EndedRevision:   r.EndedRevision,
 		EndReason:       EndReason(r.EndReason),
 		Note:            noteOf(r.By, r.Reason, r.To),
+		runs:            runTimesOf(r.Runs),
 	}
 }

@@ -253,6 +253,9 @@ func (s *State) dispatchGroup(op Op, r *Result) error {
 		return s.recordStuck(op)
 	case *RecordSleep:
 		return s.recordSleep(op)
+	case *RecordRuns:
+		s.recordRuns(op)
+		return nil
 	case *DeleteGroup:
 		return s.deleteGroup(op)
 	}

@@ -290,6 +290,9 @@ func showHistory(v *fsm.View, key string, out *strings.Builder) {
 		if e.EndedRevision != 0 {
 			end = fmt.Sprintf("%v at %d after %v", e.EndReason, e.EndedRevision, time.Duration(e.EndedAt-e.GrantedAt))
 		}
+		if e.DowntimeKind != 0 {
+			end += fmt.Sprintf("; downtime %v %v", e.DowntimeKind, e.Downtime)
+		}
 		fmt.Fprintf(out, "    %s token=%s %s granted at %d, gap %v; %s\n", e.Key, tokenString(e.Token), e.Who.InstanceID, e.GrantedRevision, e.Gap, end)
 	}
 }

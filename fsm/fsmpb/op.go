@@ -48,3 +48,4 @@ func (*BeginLoad) op()     {}
 func (*FinishLoad) op()    {}
 func (*FinishRun) op()     {}
 func (*RecordSleep) op()   {}
+func (*RecordRuns) op()    {}
