@@ -202,6 +202,7 @@ func TestFleet_Churn(t *testing.T) {
 		}
 		rest("three have left", "3×18 4×9", "3×18 4×9")
 
+		time.Sleep(time.Second) // the times of the last runs reach the history
 		f.c.Converge()
 		before := f.c.Node(0).View().Revision()
 		time.Sleep(time.Minute)

@@ -127,6 +127,16 @@ func (n *Node) Started(run uint64) { n.lease.Runs.Started(run) }
 // Finished records that the run's work is over. Call it before releasing the lease.
 func (n *Node) Finished(run uint64) { n.lease.Runs.Finished(run) }
 
+// SetRunning tells the history whether the work under a grant is running. It is for a run that
+// supervises the real work and waits between its restarts, as that of a worker does.
+func (n *Node) SetRunning(key string, token uint64, running bool) {
+	if running {
+		n.lease.Downtime.Started(key, token)
+	} else {
+		n.lease.Downtime.Stopped(token, true)
+	}
+}
+
 // Stopping records that the run was asked to stop.
 func (n *Node) Stopping(run uint64) { n.lease.Runs.Stopping(run) }
 

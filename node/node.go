@@ -156,7 +156,7 @@ func (n *Node) assemble() (err error) {
 			SessionTTL: cfg.Timing.SessionTTL, RenewInterval: cfg.Timing.RenewInterval, Margin: cfg.Timing.Margin,
 			StopBudget: cfg.Timing.StopBudget, RaftTimeout: cfg.Timing.RaftTimeout,
 		},
-		Clock: n.clock, Log: n.log, Machine: n.machine, Raft: n.raft, Peers: peerCaller{n},
+		Clock: n.clock, Log: n.log, Machine: n.machine, Raft: n.raft, Peers: peerCaller{n}, ActivityFile: n.dataDir.Path(datadir.ActivityFile),
 		RestartProved: n.restartProved, ReplicaErr: n.leaderMismatch, Verify: n.raft.VerifyLeader, Defects: cfg.hooks.Defects, Hooks: cfg.hooks,
 		Observe: consensus.Observer{Renewed: observed(n.metrics.renew), Stopped: observed(n.metrics.stop), Overlapped: n.metrics.overlaps.Inc, Gap: observed(n.metrics.gap)},
 	})

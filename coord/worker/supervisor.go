@@ -139,9 +139,19 @@ func (s *supervisor) swapUnit(next *loadedUnit) {
 	s.recordRecovery()
 }
 
+// runReporter is implemented by a Cluster whose history counts a worker that waits for its restart
+// as not running.
+type runReporter interface {
+	SetRunning(key string, token uint64, running bool)
+}
+
 // run runs the worker once. If the run was stopped for a reload, next is the new code.
 func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration, err error) {
 	s.runs++
+	if c, ok := s.c.(runReporter); ok {
+		c.SetRunning(s.lease.Key(), s.lease.Token(), true)
+		defer c.SetRunning(s.lease.Key(), s.lease.Token(), false)
+	}
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	drain := make(chan struct{})

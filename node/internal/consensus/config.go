@@ -48,6 +48,8 @@ type Config struct {
 	// ReplicaErr returns an error if keep-alives must not be confirmed on this node. It may be
 	// nil.
 	ReplicaErr func() error
+	// ActivityFile is where the node notes when its work was last running; "" means nowhere.
+	ActivityFile string
 	// Verify is raft.VerifyLeader, for Defects.VerifyLeaderProof only.
 	Verify  func() error
 	Defects failpoint.Defects

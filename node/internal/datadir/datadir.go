@@ -23,6 +23,7 @@ const (
 	PromiseFile  = "promise.json"
 	PeersFile    = "peers.json"
 	RaftFile     = "raft.db"
+	ActivityFile = "activity"
 )
 
 // Format is the version that is written into each JSON file. A higher value means that a newer

@@ -9,6 +9,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/downtime"
 	"github.com/miwnode/miwnode/node/internal/overlap"
 	"github.com/miwnode/miwnode/node/internal/readindex"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -48,6 +49,7 @@ type KeepAlives struct {
 	timeout  time.Duration
 	reporter *overlap.Reporter // its reports are attached to keep-alives
 	detector *overlap.Detector // receives the reports when this node leads
+	downtime *downtime.Recorder
 
 	leaderCtx  *consensus.LeaderContext
 	replicaErr func() error // see consensus.Config.ReplicaErr
@@ -178,8 +180,10 @@ func (k *KeepAlives) sendLoop() {
 		if report != nil {
 			q.Report = report.Msg
 		}
+		k.downtime.Prepare(q)
 		b.sent = k.clock.Boot()
 		b.reply, b.err = k.deliver(ctx, q)
+		k.downtime.HandleReply(b.reply, b.sent)
 		if report != nil {
 			k.reporter.HandleReply(report, b.reply.GetReport())
 		}
@@ -255,6 +259,7 @@ func (k *KeepAlives) handle(ctx context.Context, from consensus.Sender, q *nodep
 		}
 	}
 	reply.Report = k.detector.Accept(from, term, q.Report, arrived)
+	k.downtime.Handle(term, view, q, arrived, reply)
 	return reply, nil
 }
 

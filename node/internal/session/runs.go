@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/downtime"
 	"github.com/miwnode/miwnode/node/internal/overlap"
 	"github.com/miwnode/miwnode/node/internal/propose"
 )
@@ -51,6 +52,7 @@ type RunRegistry struct {
 	wake      chan struct{}
 	observe   consensus.Observer
 	reporter  *overlap.Reporter
+	downtime  *downtime.Recorder
 	doubleRun bool // Defects.DoubleRun
 	// onReturn is called after each run returns, with no lock held.
 	onReturn func()
@@ -306,15 +308,22 @@ func (r *RunRegistry) Begin(ctx context.Context, key string, token uint64) (run 
 // Finished; the slot is held longer, from Begin to Returned.
 func (r *RunRegistry) Started(run uint64) {
 	r.mu.Lock()
-	x := r.runsOf[run]
-	r.mu.Unlock()
-	if x != nil {
+	defer r.mu.Unlock()
+	if x := r.runsOf[run]; x != nil {
 		r.reporter.Started(run, x.key, x.token)
+		r.downtime.Started(x.key, x.token)
 	}
 }
 
 // Finished records that the run's work has finished.
-func (r *RunRegistry) Finished(run uint64) { r.reporter.Finished(run) }
+func (r *RunRegistry) Finished(run uint64) {
+	r.reporter.Finished(run)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if x := r.runsOf[run]; x != nil {
+		r.downtime.Stopped(x.token, true)
+	}
+}
 
 // Stopping records that the run was signalled to stop.
 func (r *RunRegistry) Stopping(run uint64) {
@@ -350,6 +359,7 @@ func (r *RunRegistry) Returned(run uint64) {
 			r.trackIfUnclaimed(lease)
 		}
 		r.reporter.Dropped(run)
+		r.downtime.Stopped(x.token, false)
 		if x.stopping != 0 {
 			r.observe.RecordStop(r.clock.Boot() - x.stopping)
 		}

@@ -3,11 +3,14 @@ package session
 import (
 	"context"
 	"log/slog"
+	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/downtime"
 	"github.com/miwnode/miwnode/node/internal/overlap"
 	"github.com/miwnode/miwnode/node/internal/propose"
 	"github.com/miwnode/miwnode/node/internal/readindex"
@@ -16,7 +19,7 @@ import (
 )
 
 // Service bundles the parts of a node that propose commands, verify leadership, renew
-// sessions, serve reads and detect overlaps.
+// sessions, serve reads, detect overlaps and record downtime.
 type Service struct {
 	Proposer   *propose.Proposer
 	verifier   *readindex.LeaderVerifier
@@ -27,6 +30,7 @@ type Service struct {
 	Reader     *readindex.Reader
 	Detector   *overlap.Detector
 	Reporter   *overlap.Reporter
+	Downtime   *downtime.Recorder
 }
 
 // NewService creates and connects the parts. Call Run to start them.
@@ -41,10 +45,11 @@ func NewService(cfg consensus.Config) Service {
 	s.Reader = readindex.NewReader(cfg, s.verifier)
 	s.Detector = overlap.NewDetector(cfg, s.Proposer.CommitAsLeader)
 	s.Reporter = overlap.NewReporter(cfg, s.Detector)
+	s.Downtime = downtime.New(cfg, s.Proposer.Propose, s.Reporter.PausedFor)
 	s.KeepAlives = newKeepAlives(cfg, s.verifier, s.lessor, s.Reader)
-	s.KeepAlives.reporter, s.KeepAlives.detector = s.Reporter, s.Detector
+	s.KeepAlives.reporter, s.KeepAlives.detector, s.KeepAlives.downtime = s.Reporter, s.Detector, s.Downtime
 	s.Runs = newRunRegistry(cfg, s.Proposer.Propose)
-	s.Runs.reporter = s.Reporter
+	s.Runs.reporter, s.Runs.downtime = s.Reporter, s.Downtime
 	s.Manager = newManager(cfg, s.Proposer.Propose, s.KeepAlives, s.Runs)
 	if cfg.Defects.AcquireTrusts {
 		s.Proposer.Granted = s.Manager.granted
@@ -58,6 +63,7 @@ func (s Service) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{
 		s.Proposer.Run, s.verifier.Run, s.KeepAlives.run, s.Reader.Run, s.Runs.run, s.Manager.run, s.Manager.suspendLog.run, s.Reporter.Run,
+		s.Downtime.Run,
 	} {
 		g.Go(func() error { return run(ctx) })
 	}
@@ -70,6 +76,7 @@ func (s Service) Applied(o *fsm.Outcome) {
 	s.lessor.applied(o)
 	s.Runs.applied(o)
 	s.Detector.Applied(o)
+	s.Downtime.Applied(o)
 }
 
 // Serve runs the leader's tasks for one term. Call it once the term's barrier is applied; it
@@ -78,12 +85,23 @@ func (s Service) Serve(ctx context.Context, term uint64) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.lessor.serve(ctx, term) })
 	g.Go(func() error { return s.Detector.Serve(ctx, term) })
+	g.Go(func() error { return s.Downtime.Serve(ctx, term) })
 	return g.Wait()
 }
 
+// flushTimeout limits how long a node that shuts down tries to record its last runs.
+const flushTimeout = 500 * time.Millisecond
+
 // CloseSession closes the node's session with a log entry and opens no other. The node calls
 // it when no run is outstanding.
-func (s Service) CloseSession(ctx context.Context) error { return s.Manager.close(ctx) }
+func (s Service) CloseSession(ctx context.Context) error {
+	flush, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { _ = s.Downtime.Flush(flush) }) // on failure the history lacks some times
+	return s.Manager.close(ctx)
+}
 
 // HandlePropose commits a peer's commands. The proposal must name the node and boot that the
 // handshake established.
