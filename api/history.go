@@ -53,7 +53,13 @@ func historyEntryOf(e *fsm.LedgerEntry) HistoryEntry {
 		Key: e.Key, Token: e.Token, InstanceID: e.Who.InstanceID, NodeID: e.Who.NodeID, Name: e.Who.Name,
 		GrantedAt: timestamp(e.GrantedAt), GrantedRevision: e.GrantedRevision,
 		EndedAt: timestamp(e.EndedAt), EndedRevision: e.EndedRevision, EndReason: e.EndReason.String(),
-		Gap: Duration(e.Gap.Round(time.Microsecond)), FormerToken: e.Former,
+		Gap: Duration(e.Gap.Round(time.Microsecond)), FormerToken: e.Former, DowntimeKind: e.DowntimeKind.String(),
+	}
+	switch e.DowntimeKind {
+	case fsm.DowntimeMeasured, fsm.DowntimeAtLeast:
+		entry.Downtime = new(Duration(e.Downtime.Truncate(time.Microsecond)))
+	case fsm.DowntimeAtMost:
+		entry.Downtime = new(Duration(e.Downtime.Truncate(time.Millisecond) + time.Millisecond))
 	}
 	if e.Note != nil {
 		entry.By, entry.Reason = e.Note.By, e.Note.Reason

@@ -1278,7 +1278,18 @@ components:
         by: {type: string, description: 'Who requested the move or revocation. With end_reason moved, the value pause means that the workload was paused and has no new owner.'}
         reason: {type: string}
         gap: {$ref: '#/components/schemas/Duration'}
-        former_token: {type: integer, description: 'Token of the key''s previous grant, if known. gap is the time between the two leases; the work may have stopped before the first one ended.'}
+        former_token: {type: integer, description: 'Token of the key''s previous grant, if known. gap is the time between the two leases; see downtime for the work.'}
+        downtime: {$ref: '#/components/schemas/Duration'}
+        downtime_kind:
+          type: string
+          enum: [measured, upper_bound, lower_bound, unknown]
+          description: |
+            What is known about downtime, the time from the end of the key's last run under an
+            earlier grant to the start of its first run under this one. It is an upper_bound if the
+            earlier holder died or could not tell when its work stopped, and a lower_bound after a
+            clean handover from or to an HTTP client, which does not report its runs. An upper_bound
+            before a client's grant ends at that grant. With unknown, downtime is absent. Both are
+            absent if no earlier grant is known, and below state version 7.
     Event:
       type: object
       properties:

@@ -248,10 +248,17 @@ type HistoryEntry struct {
 	Reason          string    `json:"reason,omitempty"`
 	// Gap is how long the key had no owner before this grant, by the leader's clock. It is 0s
 	// if the lease changed hands within one log entry or no previous owner is known. It covers
-	// only the lease: the work may have stopped before the lease ended.
+	// only the lease: see Downtime for the work.
 	Gap Duration `json:"gap"`
 	// FormerToken is the token of the key's previous grant, or 0 if none is known.
 	FormerToken uint64 `json:"former_token,omitempty"`
+	// Downtime is how long the key's work was not running before this grant: from the end of
+	// the last run under an earlier grant to the start of the first run under this one. It is
+	// nil if DowntimeKind is empty or "unknown".
+	Downtime *Duration `json:"downtime,omitempty"`
+	// DowntimeKind is "measured", "upper_bound", "lower_bound" or "unknown". It is empty if no
+	// earlier grant is known, and below state version 7.
+	DowntimeKind string `json:"downtime_kind,omitempty"`
 }
 
 // Event is the data of one server-sent event.

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -51,13 +53,23 @@ func TestProcess_Cluster(t *testing.T) {
 		if other == n {
 			other = nodes[1]
 		}
-		other.cli.in(t).run("drain", id(n), "--reason", "deploy", "--wait").ends(0).shows("job", "1 of 1 leases moved", "longest gap between leases", "LEASE GAP")
+		other.cli.in(t).run("drain", id(n), "-o", "json").ends(2).complains("needs --wait")
+		other.cli.in(t).run("drain", id(n), "--reason", "deploy", "--wait").ends(0).shows("job", "1 of 1 leases moved", "longest gap between leases", "longest downtime", "LEASE GAP", "DOWNTIME")
 		now, next := owner()
 		if now == n || next <= token {
 			t.Errorf("held by %s with token %d, was %s with %d", id(now), next, id(n), token)
 		}
 		other.cli.in(t).run("instances").ends(0).shows("draining", "deploy")
 		other.cli.in(t).run("undrain", id(n)).ends(0)
+
+		var report drainReport
+		if err := json.Unmarshal([]byte(now.cli.in(t).run("drain", id(now), "--wait", "-o", "json").ends(0).out), &report); err != nil {
+			t.Fatal(err)
+		}
+		if len(report.Leases) != 1 || report.Leases[0].Key != "job" || report.Leases[0].Next.FormerToken != next {
+			t.Errorf("the report is %+v, want the grant of job after token %d", report, next)
+		}
+		now.cli.in(t).run("undrain", id(now)).ends(0)
 	})
 	t.Run("a crash confirmed by the guard hands over", func(t *testing.T) {
 		n, token := owner()
@@ -76,6 +88,14 @@ func TestProcess_Cluster(t *testing.T) {
 		t.Logf("another node holds the key %v after the crash", time.Since(began).Round(time.Millisecond))
 		n.again()
 		n.ready()
+		eventually(t, "the history bounds the downtime", func() bool {
+			var h api.History
+			n.get("/v1/history?key=job", &h)
+			return slices.ContainsFunc(h.Entries, func(e api.HistoryEntry) bool {
+				return e.FormerToken == token && e.DowntimeKind == "upper_bound" && *e.Downtime > e.Gap
+			})
+		})
+		n.cli.in(t).run("history", "--key", "job").ends(0).shows("DOWNTIME", " <=")
 	})
 	t.Run("leadership moves on request", func(t *testing.T) {
 		before := leader(t, nodes)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,10 +16,12 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/duration"
 )
 
 func (a *app) drainCommand() *cobra.Command {
 	var wait string
+	var limit time.Duration // 0 = none
 	m := markCommand{
 		verb: "drain", short: "Hand over all work of an instance", expires: true,
 		long: `Drain an instance: it finishes its current runs, accepts no new work and hands over
@@ -28,14 +29,20 @@ its leases.
 
 A drain covers the leases of the instance's own session: runners, groups and
 singletons. It does not affect leases that clients (exec, HTTP) acquired through the
-same node.`,
+same node.
+
+With --wait, the report shows for each key its new owner, how long the work was not
+running (DOWNTIME) and how long the key had no holder (LEASE GAP); see miwnode history
+--help. It waits up to 3s for the new runs to start.`,
 		example: `  miwnode drain node-1 --reason deploy
-  miwnode drain node-1 --wait        # wait, then report the new owners and the gaps
-  miwnode drain node-1 --wait=2m`,
+  miwnode drain node-1 --wait        # wait, then report the new owners and the downtime
+  miwnode drain node-1 --wait=2m -o json`,
 		watch: func() bool { return wait != "" },
 		flags: func(cmd *cobra.Command) {
 			cmd.Flags().StringVar(&wait, "wait", "", "wait until the instance holds no leases and report where they moved; --wait=2m sets a timeout")
 			cmd.Flags().Lookup("wait").NoOptDefVal = "forever"
+			cmd.Flags().StringVarP(&a.output, "output", "o", "", "output format of the report of --wait: json")
+			cmdutil.CompleteWords(cmd, "output", "json")
 		},
 	}
 	m.after = func(ctx context.Context, c *api.Client, i api.Instance, before *holdings) error {
@@ -46,22 +53,23 @@ same node.`,
 			}
 			return a.printLine("%s: draining, %s to hand over (see miwnode instances for progress)%s", shortID(i.InstanceID), cmdutil.Count(uint64(i.Leases), "lease"), h.clientLeaseNote())
 		}
-		if wait != "forever" {
-			limit, err := time.ParseDuration(wait)
-			if err != nil || limit <= 0 {
-				return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--wait is %q: it must be a duration such as 2m", wait))
-			}
+		watch := ctx
+		if limit > 0 {
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeoutCause(ctx, limit, errWaitExpired)
+			watch, cancel = context.WithTimeoutCause(ctx, limit, errWaitExpired)
 			defer cancel()
 		}
-		return a.watchDrain(ctx, c, i, before)
+		d, took, err := a.watchDrain(watch, c, i, before)
+		if err != nil {
+			return err
+		}
+		return a.reportDrain(ctx, c, i, d, took, before)
 	}
 	cmd := a.newMarkCommand(m)
 	one := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 2 && wait == "forever" {
-			if _, err := time.ParseDuration(args[1]); err == nil {
+			if _, err := duration.Parse(args[1]); err == nil {
 				return cmdutil.UsageError(cmd, "unexpected argument %q: use --wait=%s", args[1], args[1])
 			}
 		}
@@ -70,9 +78,16 @@ same node.`,
 	check := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if wait != "" && wait != "forever" {
-			if d, err := time.ParseDuration(wait); err != nil || d <= 0 {
+			var err error
+			if limit, err = duration.Parse(wait); err != nil || limit <= 0 {
 				return cmdutil.UsageError(cmd, "--wait is %q: it must be a duration such as 2m", wait)
 			}
+		}
+		switch {
+		case a.output != "" && a.output != "json":
+			return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
+		case a.output != "" && wait == "":
+			return cmdutil.UsageError(cmd, "-o json needs --wait: there is no report without it")
 		}
 		return check(cmd, args)
 	}
@@ -165,8 +180,9 @@ func (d *drainProgress) apply(e api.Event) (more bool) {
 	return len(d.held) > 0 || len(d.unassigned) > 0
 }
 
-// watchDrain follows events until the instance holds no leases, then prints the report.
-func (a *app) watchDrain(ctx context.Context, c *api.Client, i api.Instance, h *holdings) error {
+// watchDrain follows events until the instance holds no leases, and returns how long
+// that took.
+func (a *app) watchDrain(ctx context.Context, c *api.Client, i api.Instance, h *holdings) (*drainProgress, time.Duration, error) {
 	began := time.Now()
 	took := time.Duration(0)
 	d := &drainProgress{instance: i.InstanceID, held: maps.Clone(h.tokens), ended: map[string]uint64{}, unassigned: map[string]bool{}, granted: h.granted}
@@ -191,10 +207,10 @@ func (a *app) watchDrain(ctx context.Context, c *api.Client, i api.Instance, h *
 			grace.Stop()
 		}
 		if err != nil && !errors.Is(context.Cause(follow), errPlanGrace) {
-			return a.drainUnfinished(ctx, err, d.held)
+			return nil, 0, a.drainUnfinished(ctx, err, d.held)
 		}
 	}
-	return a.reportDrain(ctx, c, i, d, took, h.clientLeaseNote())
+	return d, took, nil
 }
 
 func (a *app) drainUnfinished(ctx context.Context, err error, left map[string]uint64) error {
@@ -209,69 +225,6 @@ func (a *app) drainUnfinished(ctx context.Context, err error, left map[string]ui
 		return cmdutil.WithExitCode(cmdutil.ExitSignal+2, fmt.Errorf("interrupted; the instance continues to drain and still holds %d leases", len(left)))
 	}
 	return err
-}
-
-// reportDrain prints the new owner of each key, taken from the history. The gap is the
-// time for which the key had no holder.
-func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d *drainProgress, took time.Duration, stays string) error {
-	ended := d.ended
-	if len(ended) == 0 {
-		return a.printLine("%s: drained, it held no leases%s.", shortID(i.InstanceID), stays)
-	}
-	t := newTable(a.stdout, "KEY", "TO", "TOKEN", "LEASE GAP")
-	moved, longest := 0, time.Duration(0)
-	for _, key := range slices.Sorted(maps.Keys(ended)) {
-		next, err := a.grantAfter(ctx, c, key, ended[key])
-		if err != nil {
-			return err
-		}
-		if next == nil {
-			t.row(key, "no waiter", "", "")
-			continue
-		}
-		moved++
-		longest = max(longest, time.Duration(next.Gap))
-		t.row(key, granteeName(next), next.Token, time.Duration(next.Gap))
-	}
-	if err := t.flush(); err != nil {
-		return err
-	}
-	end := "drained"
-	if d.gone {
-		end = "drained and left"
-	}
-	if lost := uint64(len(ended) - moved); lost > 0 {
-		verb := map[bool]string{true: "has", false: "have"}[lost == 1]
-		stays = fmt.Sprintf("; WARNING: %s %s no owner now, so that work is not running (undrain the instance, or start another node to take it over)%s", cmdutil.Count(lost, "lease"), verb, stays)
-	}
-	if moved > 0 {
-		stays = ", longest gap between leases " + cmdutil.ShortDuration(longest) + stays
-	}
-	return a.printLine("%s: %s in %s; %d of %d leases moved%s.", shortID(i.InstanceID), end, cmdutil.ShortDuration(took), moved, len(ended), stays)
-}
-
-// granteeName returns the display name of a grant's holder: the name of an HTTP session,
-// or else the node ID.
-func granteeName(e *api.HistoryEntry) string {
-	if strings.HasPrefix(e.InstanceID, "http:") || e.InstanceID == "" {
-		return cmp.Or(e.Name, e.InstanceID)
-	}
-	return e.NodeID
-}
-
-// grantAfter returns the first grant of key at or after revision, or nil if there is none.
-func (a *app) grantAfter(ctx context.Context, c *api.Client, key string, revision uint64) (*api.HistoryEntry, error) {
-	var history api.History
-	q := url.Values{"key": {key}, "since": {strconv.FormatUint(revision-1, 10)}}
-	if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/history", Query: q}, &history); err != nil {
-		return nil, err
-	}
-	for _, e := range history.Entries {
-		if e.GrantedRevision >= revision {
-			return &e, nil
-		}
-	}
-	return nil, nil
 }
 
 func sorted(set map[string]bool) []string { return slices.Sorted(maps.Keys(set)) }

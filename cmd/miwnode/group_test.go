@@ -71,7 +71,7 @@ workloads:
 	eventually(t, "it is paused", func() bool {
 		return strings.Contains(c.run("why", "polite").ends(0).out, "g/polite is paused: no owner.")
 	})
-	if out := c.run("history", "--key", "g/polite").ends(0).out; !strings.HasSuffix(strings.Join(strings.Fields(out), " "), "paused - - noisy") {
+	if out := c.run("history", "--key", "g/polite").ends(0).out; !strings.HasSuffix(strings.Join(strings.Fields(out), " "), "paused - - - noisy") {
 		t.Errorf("the history of what was paused:\n%s", out)
 	}
 	c.run("resume", "polite").ends(0)

@@ -19,14 +19,23 @@ func (a *app) historyCommand() *cobra.Command {
 	var key string
 	var since uint64
 	return a.newReadCommand(readCommand{
-		use: "history", short: "Show past lease holders and the gaps between them",
+		use: "history", short: "Show past lease holders and the downtime between them",
 		long: `Show the grants of each key, oldest first.
 
-LEASE GAP is the time for which the key had no holder before the grant, or "-" if no
-earlier grant is known. It measures leases, not work: a holder whose session expired
-had stopped working before its lease ended. The time in which no work ran is not
-stored per grant. The leader measures it when a key passes to a waiter, and exports
-it as miw_handover_gap_seconds at /metrics.`,
+DOWNTIME is how long the work was not running before the grant: from the end of the
+last run under an earlier grant to the start of the first run under this one.
+
+  4.2ms    measured by both holders
+  <=12.4s  at most this: the earlier holder died, or could not tell when its work
+           stopped; counted from when it was last known to be working
+  >=20µs   at least this: a client (exec, HTTP) was one of the holders, and only its
+           grant or release is known
+  unknown  the run has not started, or a start or stop was not recorded
+
+LEASE GAP is the time for which the key had no holder before the grant. It is 0s when
+the key passes straight to a waiter, even if the earlier holder died long before.
+
+Both are "-" if no earlier grant is known.`,
 		example: `  miwnode history
   miwnode history --key mailer --limit 5`,
 		flags: func(cmd *cobra.Command) {
@@ -62,14 +71,14 @@ it as miw_handover_gap_seconds at /metrics.`,
 			case len(resp.Entries) == 0:
 				return a.printLine("No history: no lease has been granted yet.")
 			}
-			t := newTable(a.stdout, "KEY", "TOKEN", "HOLDER", "NODE", "FROM", "UNTIL", "ENDED", "LEASE GAP", "BY", "REASON")
+			t := newTable(a.stdout, "KEY", "TOKEN", "HOLDER", "NODE", "FROM", "UNTIL", "ENDED", "LEASE GAP", "DOWNTIME", "BY", "REASON")
 			for _, e := range resp.Entries {
 				ended, by, reason := grantEnding(e)
 				name := e.Name
 				if name == "" {
 					name = shortID(e.InstanceID)
 				}
-				t.row(e.Key, e.Token, name, e.NodeID, e.GrantedAt, e.EndedAt, ended, leaseGap(e), by, reason)
+				t.row(e.Key, e.Token, name, e.NodeID, e.GrantedAt, e.EndedAt, ended, leaseGap(e), downtimeText(e), by, reason)
 			}
 			if err := t.flush(); err != nil {
 				return err
@@ -104,4 +113,29 @@ func leaseGap(e api.HistoryEntry) string {
 		return ""
 	}
 	return cmdutil.ShortDuration(time.Duration(e.Gap))
+}
+
+// downtimeText returns how long the work was not running before the grant, or "" if no earlier
+// grant is known.
+func downtimeText(e api.HistoryEntry) string {
+	switch {
+	case e.FormerToken == 0:
+		return ""
+	case e.Downtime == nil:
+		return "unknown"
+	case e.DowntimeKind == fsm.DowntimeAtMost.String():
+		return "<=" + roundUp(time.Duration(*e.Downtime)).String()
+	case e.DowntimeKind == fsm.DowntimeAtLeast.String():
+		return ">=" + cmdutil.ShortDuration(time.Duration(*e.Downtime))
+	}
+	return cmdutil.ShortDuration(time.Duration(*e.Downtime))
+}
+
+// roundUp shortens an upper bound for display, without making it smaller.
+func roundUp(d time.Duration) time.Duration {
+	unit := 100 * time.Millisecond
+	if d >= time.Minute {
+		unit = time.Second
+	}
+	return (d + unit - 1).Truncate(unit)
 }

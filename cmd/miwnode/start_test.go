@@ -255,9 +255,9 @@ func TestSingleNodeCommands(t *testing.T) {
 	var rows []string // from the end of the first grant on
 	for line := range strings.Lines(c.run("history", "--key", "k").ends(0).out) {
 		cells := strings.Fields(line)
-		rows = append(rows, strings.Join(cells[len(cells)-4:], " "))
+		rows = append(rows, strings.Join(cells[len(cells)-5:], " "))
 	}
-	if len(rows) != 3 || rows[0] != "LEASE GAP BY REASON" || rows[1] != "revoked - op test" || !regexp.MustCompile(`^released [0-9.]+m?s - -$`).MatchString(rows[2]) {
+	if len(rows) != 3 || rows[0] != "LEASE GAP DOWNTIME BY REASON" || rows[1] != "revoked - - op test" || !regexp.MustCompile(`^released [0-9.]+m?s (unknown|<=[0-9.]+m?s) - -$`).MatchString(rows[2]) {
 		t.Errorf("the history ends with %q", rows)
 	}
 	c.run("events", "--since", "0", "--count", "6").ends(0).shows("leader.changed", "session.opened")

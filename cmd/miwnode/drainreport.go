@@ -1,0 +1,136 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
+)
+
+const (
+	// runGrace is how long the report waits for the new owners to start their runs.
+	runGrace = 3 * time.Second
+	// historyPoll is how often the history is read meanwhile.
+	historyPoll = 50 * time.Millisecond
+)
+
+// drainReport is the result of drain --wait, and its JSON output.
+type drainReport struct {
+	InstanceID   string         `json:"instance_id"`
+	Took         api.Duration   `json:"took"`
+	Left         bool           `json:"left"`
+	ClientLeases uint64         `json:"client_leases"`
+	Leases       []drainedLease `json:"leases"`
+}
+
+// drainedLease is a key that the instance gave up.
+type drainedLease struct {
+	Key  string            `json:"key"`
+	Next *api.HistoryEntry `json:"next,omitempty"` // nil if the key has no new owner
+}
+
+// reportDrain prints the new owner of each key and its downtime, taken from the history.
+func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d *drainProgress, took time.Duration, h *holdings) error {
+	r := drainReport{InstanceID: i.InstanceID, Took: api.Duration(took.Round(time.Microsecond)), Left: d.gone, ClientLeases: h.clientLeases, Leases: []drainedLease{}}
+	grace, cancel := context.WithTimeout(ctx, runGrace)
+	defer cancel()
+	for _, key := range slices.Sorted(maps.Keys(d.ended)) {
+		for {
+			next, err := a.grantAfter(ctx, c, key, d.ended[key])
+			if err != nil {
+				return err
+			}
+			if next == nil || next.DowntimeKind != fsm.DowntimeUnknown.String() || syncutil.Sleep(grace, historyPoll) != nil {
+				r.Leases = append(r.Leases, drainedLease{key, next})
+				break
+			}
+		}
+	}
+	if a.output == "json" {
+		return json.NewEncoder(a.stdout).Encode(r)
+	}
+	return a.showDrain(r, h.clientLeaseNote())
+}
+
+func (a *app) showDrain(r drainReport, stays string) error {
+	if len(r.Leases) == 0 {
+		return a.printLine("%s: drained, it held no leases%s.", shortID(r.InstanceID), stays)
+	}
+	t := newTable(a.stdout, "KEY", "TO", "TOKEN", "LEASE GAP", "DOWNTIME")
+	var moved []api.HistoryEntry
+	for _, l := range r.Leases {
+		if l.Next == nil {
+			t.row(l.Key, "no waiter", "", "", "")
+			continue
+		}
+		moved = append(moved, *l.Next)
+		t.row(l.Key, granteeName(l.Next), l.Next.Token, time.Duration(l.Next.Gap), downtimeText(*l.Next))
+	}
+	if err := t.flush(); err != nil {
+		return err
+	}
+	end := "drained"
+	if r.Left {
+		end = "drained and left"
+	}
+	if lost := uint64(len(r.Leases) - len(moved)); lost > 0 {
+		verb := map[bool]string{true: "has", false: "have"}[lost == 1]
+		stays = fmt.Sprintf("; WARNING: %s %s no owner now, so that work is not running (undrain the instance, or start another node to take it over)%s", cmdutil.Count(lost, "lease"), verb, stays)
+	}
+	if len(moved) > 0 {
+		gap := slices.MaxFunc(moved, func(a, b api.HistoryEntry) int { return cmp.Compare(a.Gap, b.Gap) }).Gap
+		stays = fmt.Sprintf(", longest gap between leases %s, longest downtime %s%s", cmdutil.ShortDuration(time.Duration(gap)), longestDowntime(moved), stays)
+	}
+	return a.printLine("%s: %s in %s; %d of %d leases moved%s.", shortID(r.InstanceID), end, cmdutil.ShortDuration(time.Duration(r.Took)), len(moved), len(r.Leases), stays)
+}
+
+// longestDowntime describes the longest downtime before any of the grants, of which there must
+// be one.
+func longestDowntime(grants []api.HistoryEntry) string {
+	has := func(kind fsm.DowntimeKind) bool {
+		return slices.ContainsFunc(grants, func(e api.HistoryEntry) bool { return e.DowntimeKind == kind.String() })
+	}
+	if slices.ContainsFunc(grants, func(e api.HistoryEntry) bool { return e.Downtime == nil }) || has(fsm.DowntimeAtLeast) && has(fsm.DowntimeAtMost) {
+		return "unknown"
+	}
+	longest := slices.MaxFunc(grants, func(a, b api.HistoryEntry) int { return cmp.Compare(*a.Downtime, *b.Downtime) })
+	if has(fsm.DowntimeAtLeast) {
+		longest.DowntimeKind = fsm.DowntimeAtLeast.String()
+	}
+	return downtimeText(longest)
+}
+
+// granteeName returns the display name of a grant's holder: the name of an HTTP session,
+// or else the node ID.
+func granteeName(e *api.HistoryEntry) string {
+	if strings.HasPrefix(e.InstanceID, "http:") || e.InstanceID == "" {
+		return cmp.Or(e.Name, e.InstanceID)
+	}
+	return e.NodeID
+}
+
+// grantAfter returns the first grant of key at or after revision, or nil if there is none.
+func (a *app) grantAfter(ctx context.Context, c *api.Client, key string, revision uint64) (*api.HistoryEntry, error) {
+	var history api.History
+	q := url.Values{"key": {key}, "since": {strconv.FormatUint(revision-1, 10)}}
+	if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/history", Query: q}, &history); err != nil {
+		return nil, err
+	}
+	for _, e := range history.Entries {
+		if e.GrantedRevision >= revision {
+			return &e, nil
+		}
+	}
+	return nil, nil
+}

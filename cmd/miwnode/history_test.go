@@ -1,0 +1,39 @@
+package main
+
+import (
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/api"
+)
+
+func TestDowntimeText(t *testing.T) {
+	entry := func(kind string, d time.Duration) api.HistoryEntry {
+		return api.HistoryEntry{FormerToken: 1, DowntimeKind: kind, Downtime: new(api.Duration(d))}
+	}
+	unknown := api.HistoryEntry{FormerToken: 1, DowntimeKind: "unknown"}
+	for _, c := range []struct {
+		grants []api.HistoryEntry
+		want   string
+	}{
+		{[]api.HistoryEntry{entry("measured", 4203*time.Microsecond)}, "4.2ms"},
+		{[]api.HistoryEntry{entry("upper_bound", 12301*time.Millisecond)}, "<=12.4s"}, // never rounded down
+		{[]api.HistoryEntry{entry("upper_bound", 61001*time.Millisecond)}, "<=1m2s"},
+		{[]api.HistoryEntry{entry("measured", time.Second), entry("upper_bound", 2*time.Second)}, "<=2s"},
+		{[]api.HistoryEntry{entry("measured", 3*time.Second), entry("upper_bound", 2*time.Second)}, "3s"},
+		{[]api.HistoryEntry{entry("measured", 3*time.Second), entry("lower_bound", time.Second)}, ">=3s"},
+		{[]api.HistoryEntry{entry("upper_bound", 3*time.Second), entry("lower_bound", time.Second)}, "unknown"},
+		{[]api.HistoryEntry{entry("measured", time.Second), unknown}, "unknown"},
+	} {
+		if got := longestDowntime(c.grants); got != c.want {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+	// An older node sends no downtime.
+	if got := downtimeText(api.HistoryEntry{FormerToken: 1}); got != "unknown" {
+		t.Errorf("got %q without a downtime, want unknown", got)
+	}
+	if got := downtimeText(api.HistoryEntry{}); got != "" {
+		t.Errorf("got %q for a first grant", got)
+	}
+}
