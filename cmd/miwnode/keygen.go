@@ -22,7 +22,8 @@ who has the secret can act as any node.
 A secret file may hold several lines: the first is used and all are accepted.
 Running nodes reload the file every second. To rotate the secret without downtime,
 complete each of these steps on all nodes before the next: append the new secret,
-move it to the top, remove the old one.`,
+move it to the top, remove the old one. A token file may hold several lines too; a
+node reloads it at SIGHUP.`,
 		Example: `  miwnode keygen --out miw.secret         # for start --secret-file
   (echo; miwnode keygen) >> miw.secret    # the first step of a rotation
   miwnode keygen --out api.token          # for start --api-token-file`,

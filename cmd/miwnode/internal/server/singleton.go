@@ -21,7 +21,8 @@ import (
 
 // newSingleton returns a runner whose work is a command that the guard runs.
 func newSingleton(n *node.Node, s singleton, cfg startConfig) *coord.Runner {
-	return coord.NewRunner(n, s.key, newCommand(n, s, cfg).run, func(r *coord.RunnerConfig) {
+	c := newCommand(n, s, cfg)
+	return coord.NewRunner(n, s.key, func(ctx context.Context, l *coord.Lease) error { return c.run(ctx, l) }, func(r *coord.RunnerConfig) {
 		r.Logger = cfg.log
 		r.Drain.Resume = true
 		// The node need not exit over a stuck run: the guard kills the command by the same
@@ -43,9 +44,15 @@ type command struct {
 	log    *slog.Logger
 }
 
+// lease is the part of a coord.Lease that a command uses.
+type lease interface {
+	Token() uint64
+	Draining() <-chan struct{}
+}
+
 // run runs the command until it exits or has to stop. It returns nil if the command was
 // asked to stop or exited with code 0.
-func (c *command) run(ctx context.Context, l *coord.Lease) error {
+func (c *command) run(ctx context.Context, l lease) error {
 	logged, out, errOut, err := c.logPipes()
 	if err != nil {
 		return err
@@ -75,7 +82,7 @@ func (c *command) run(ctx context.Context, l *coord.Lease) error {
 
 // supervise waits for the command to exit, and stops it on a drain or when ctx is done. It
 // reports whether a stop was requested.
-func (c *command) supervise(ctx context.Context, l *coord.Lease, p *guard.Process) (stopRequested bool) {
+func (c *command) supervise(ctx context.Context, l lease, p *guard.Process) (stopRequested bool) {
 	draining := l.Draining()
 	for {
 		select {

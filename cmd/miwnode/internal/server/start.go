@@ -14,7 +14,6 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
-	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node"
 )
@@ -28,6 +27,11 @@ func Command(lookupEnv func(string) (string, bool)) *cobra.Command {
 		Long: `Run a node until SIGINT or SIGTERM. The node then shuts down gracefully: it drains
 its work, releases its leases and transfers leadership. A second signal, at least
 one second after the first, makes it exit immediately.
+
+SIGHUP reloads the certificates, keys, secret, API tokens and group files. Added
+workloads start, removed ones drain, and those with a new command are restarted;
+the others keep running. If a file is missing or invalid, the node keeps its previous
+contents and logs why. Other changes in --config are logged and need a restart.
 
 Every setting can also be given as an environment variable, or as a key in the YAML
 file of --config. Flags override the environment, which overrides the file.
@@ -47,8 +51,9 @@ pass to another node. A command that exits with code 0 runs again after about 2s
 under the same lease. A command that fails releases the lease and is retried with
 increasing backoff.
 
---group reads a YAML file of workloads, each of which is such a command. The nodes
-in the group distribute the workloads, so that each runs on one node:
+--group reads a YAML or JSON file of workloads, each of which is such a command. Each
+YAML document in the file is one group. The nodes in the group distribute the
+workloads, so that each runs on one node:
 
     group: shards
     assigner: sticky       # or balanced, primary
@@ -82,7 +87,13 @@ access that is left open.`,
   miwnode start --config miw.yaml --check-config`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			stdout := cmd.OutOrStdout()
-			s, fileErr := resolve(cmd, file.given, lookupEnv)
+			r := &reloader{configFile: configPath(file.given, lookupEnv)}
+			r.resolve = func() (settings, error) { return resolve(cmd, file.given, lookupEnv) }
+			if !printConfig && !checkConfig {
+				// Never stopped, so that SIGHUP cannot kill a node that is starting or exiting.
+				r.hangups = cmdutil.NotifySignals(syscall.SIGHUP).C
+			}
+			s, fileErr := r.resolve()
 			if printConfig {
 				if fileErr != nil {
 					return cmdutil.WithExitCode(cmdutil.ExitUsage, fileErr)
@@ -98,14 +109,14 @@ access that is left open.`,
 			}
 			if checkConfig {
 				for _, warning := range cfg.warnings() {
-					if _, err := fmt.Fprintln(stdout, "note:", warning); err != nil {
+					if err := cmdutil.PrintLine(stdout, "note: %s", warning); err != nil {
 						return err
 					}
 				}
 				_, err := fmt.Fprintln(stdout, "the configuration is valid")
 				return err
 			}
-			return runNode(cmd.Context(), cfg)
+			return runNode(cmd.Context(), cfg, r)
 		},
 	}
 	addSettingFlags(cmd)
@@ -115,21 +126,22 @@ access that is left open.`,
 	return cmd
 }
 
-// runNode runs a node with its API, singletons, groups and workers until a signal arrives
-// or the node fails. The process is expected to exit when it returns.
-func runNode(ctx context.Context, cfg startConfig) error {
+// runNode runs a node with its API, singletons, groups and workers until SIGINT or SIGTERM
+// arrives or the node fails. The process is expected to exit when it returns.
+func runNode(ctx context.Context, cfg startConfig, r *reloader) error {
 	q := cmdutil.NotifySignals(os.Interrupt, syscall.SIGTERM) // from here on, these signals do not kill the process
 	defer q.Stop()
 	asynclog.CatchSIGPIPE()
 	defer asynclog.Flush(cfg.log)
-	if err := guard.Available(); err != nil && len(cfg.singletons)+len(cfg.groups) > 0 {
-		return fmt.Errorf("--singleton and --group: %w: %w", node.ErrNoGuard, err)
+	if err := cfg.checkGuard(); err != nil {
+		return err
 	}
 	n, err := node.New(cfg.node)
 	if err != nil {
 		return err
 	}
 	log := cfg.log.With("node", n.ID())
+	cfg.logWarnings(log)
 	groups, err := newGroupService(n, cfg)
 	if err != nil {
 		return err
@@ -139,13 +151,14 @@ func runNode(ctx context.Context, cfg startConfig) error {
 		return err
 	}
 	defer workers.close()
-	server, err := api.NewServer(n, cfg.server, append(workers.apiOptions(), api.WithMaxConnections(cfg.apiConns))...)
+	reloadMetrics := api.WithMetrics(r.metrics())
+	server, err := api.NewServer(n, cfg.server, append(workers.apiOptions(), reloadMetrics, api.WithMaxConnections(cfg.apiConns))...)
 	if err != nil {
 		return err
 	}
 	servers := []*api.Server{server}
 	if cfg.healthAddr != "" {
-		health, err := api.NewHealthServer(n, cfg.healthAddr, append(workers.apiOptions(), api.WithLogger(cfg.log))...)
+		health, err := api.NewHealthServer(n, cfg.healthAddr, append(workers.apiOptions(), reloadMetrics, api.WithLogger(cfg.log))...)
 		if err != nil {
 			return errors.Join(fmt.Errorf("--health-addr: %w", err), server.Close())
 		}
@@ -169,15 +182,18 @@ func runNode(ctx context.Context, cfg startConfig) error {
 		})
 	}
 	for _, s := range cfg.singletons {
-		r := newSingleton(n, s, cfg)
+		runner := newSingleton(n, s, cfg)
 		wg.Go(func() {
-			if err := r.Run(ctx); err != nil {
+			if err := runner.Run(ctx); err != nil {
 				log.Error("singleton stopped", "key", s.key, "error", err)
 			}
 		})
 	}
-	wg.Go(func() { groups.run(ctx) })
+	groups.start(ctx)
+	wg.Go(groups.wait)
 	wg.Go(func() { workers.run(ctx) })
+	r.started, r.server, r.groups, r.log = cfg, server, groups, log
+	go r.run(leaving) // not waited for, because reading a file may block
 	err = n.Run(ctx)
 	cancel(err)
 	wg.Wait()
@@ -191,6 +207,12 @@ func runNode(ctx context.Context, cfg startConfig) error {
 		return nil
 	}
 	return err
+}
+
+func (c startConfig) logWarnings(log *slog.Logger) {
+	for _, warning := range c.warnings() {
+		log.Warn(warning)
+	}
 }
 
 // awaitSignals starts a graceful shutdown at the first signal and exits at the second, in

@@ -1,0 +1,157 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node"
+)
+
+// groupMember is this node's part in one group of a --group file, whose workloads the guard
+// runs.
+type groupMember struct {
+	group       coord.Group
+	coordinator *coord.Coordinator
+
+	mu       sync.Mutex
+	commands map[string]workloadCommand // by workload key
+}
+
+// workloadCommand is one version of a workload's command.
+type workloadCommand struct {
+	*command
+	outdated chan struct{} // closed when the file has another command, or none
+}
+
+func newGroupMember(n *node.Node, f groupFile, cfg startConfig) (*groupMember, error) {
+	assigner, err := coord.AssignerOf(f.assigner)
+	if err != nil {
+		return nil, err
+	}
+	m := &groupMember{group: coord.Group{Name: f.name, Assigner: assigner, MaxMoves: f.maxMoves, Capacity: f.capacity}}
+	if f.rebalance == fsm.RebalanceGraceful {
+		m.group.Rebalance = coord.RebalanceGraceful
+	}
+	m.commands = make(map[string]workloadCommand, len(f.workloads))
+	for _, w := range f.workloads {
+		m.group.Workloads = append(m.group.Workloads, coord.Workload{Key: w.key, DisplayName: w.displayName, Weight: w.weight, Labels: w.labels})
+		m.commands[w.key] = workloadCommand{newCommand(n, singleton{fsm.WorkloadKey(f.name, w.key), w.argv}, cfg), make(chan struct{})}
+	}
+	m.coordinator, err = coord.NewCoordinator(n, m.group, m.run, func(c *coord.CoordinatorConfig) {
+		c.Logger = cfg.log
+		// The node need not exit over a stuck run: the guard kills the command by the same
+		// deadline.
+		c.Stuck.WhenLost = coord.PolicyReport
+	})
+	return m, err
+}
+
+// update takes over the definition of next, which is not running. It returns what has
+// changed, or "".
+func (m *groupMember) update(next *groupMember) (string, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var added, removed, replaced, edited []string
+	before := make(map[string]coord.Workload, len(m.group.Workloads))
+	for _, w := range m.group.Workloads {
+		before[w.Key] = w
+		if _, kept := next.commands[w.Key]; !kept {
+			removed = append(removed, w.Key)
+		}
+	}
+	for _, w := range next.group.Workloads {
+		old, known := before[w.Key]
+		switch {
+		case !known:
+			added = append(added, w.Key)
+			continue
+		case slices.Equal(m.commands[w.Key].argv, next.commands[w.Key].argv):
+			next.commands[w.Key] = m.commands[w.Key]
+		default:
+			replaced = append(replaced, w.Key)
+		}
+		if old.DisplayName != w.DisplayName || old.Weight != w.Weight || !maps.Equal(old.Labels, w.Labels) {
+			edited = append(edited, w.Key)
+		}
+	}
+	changes := slices.Concat(listKeys("added", added), listKeys("removed", removed), listKeys("new attributes for", edited))
+	if a, b := m.group, next.group; a.Assigner != b.Assigner || a.Rebalance != b.Rebalance || a.MaxMoves != b.MaxMoves || a.Capacity != b.Capacity {
+		changes = append(changes, "new settings")
+	}
+	// Declaring an unchanged group again would undo the settings of a node with a newer file.
+	if len(changes) > 0 {
+		if err := m.coordinator.Update(next.group); err != nil {
+			return "", err
+		}
+	}
+	for _, key := range slices.Concat(removed, replaced) {
+		close(m.commands[key].outdated)
+	}
+	m.group, m.commands = next.group, next.commands
+	return strings.Join(append(changes, listKeys("new command for", replaced)...), ", "), nil
+}
+
+// listKeys returns a phrase that names the first few keys, or nothing if there are none.
+func listKeys(what string, keys []string) []string {
+	const most = 10
+	switch {
+	case len(keys) == 0:
+		return nil
+	case len(keys) > most:
+		return []string{fmt.Sprintf("%s %v and %d more", what, keys[:most], len(keys)-most)}
+	}
+	return []string{fmt.Sprintf("%s %v", what, keys)}
+}
+
+// run runs the command of a workload. If the file changes the command, run drains it and then
+// starts the new one under the same lease.
+func (m *groupMember) run(ctx context.Context, w coord.Workload, l *coord.Lease) error {
+	for ctx.Err() == nil && !syncutil.IsClosed(l.Draining()) {
+		m.mu.Lock()
+		c, declared := m.commands[w.Key]
+		m.mu.Unlock()
+		if !declared { // the cluster is about to ask for the lease back
+			return nil
+		}
+		if err := c.runUntilOutdated(ctx, l); !syncutil.IsClosed(c.outdated) {
+			return err
+		}
+	}
+	return nil
+}
+
+// runUntilOutdated is like run, but also drains the command when it becomes outdated.
+func (c workloadCommand) runUntilOutdated(ctx context.Context, l *coord.Lease) error {
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	draining := make(chan struct{})
+	watcher.Go(func() {
+		select {
+		case <-ctx.Done():
+		case <-l.Draining():
+			close(draining)
+		case <-c.outdated:
+			close(draining)
+			_ = syncutil.Sleep(ctx, c.timing.DrainTimeout)
+			cancel()
+		}
+	})
+	return c.run(ctx, drainedLease{l, draining})
+}
+
+// drainedLease is a lease whose work can be asked to finish while the lease stays held.
+type drainedLease struct {
+	*coord.Lease
+	draining <-chan struct{}
+}
+
+func (l drainedLease) Draining() <-chan struct{} { return l.draining }

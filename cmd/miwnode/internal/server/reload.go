@@ -1,0 +1,194 @@
+package server
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/credential"
+)
+
+// reloader applies changed files to a running node at SIGHUP. Each credential, the config file
+// and the set of group files succeed or fail on their own, so that a mistake in a group file
+// cannot delay the removal of a token.
+type reloader struct {
+	hangups <-chan os.Signal
+	// configFile is the path of --config, or "". resolve reads it again.
+	configFile string
+	resolve    func() (settings, error)
+
+	// Set by runNode.
+	started startConfig // what the node was started with
+	server  *api.Server
+	groups  *groupService
+	log     *slog.Logger
+	failed  prometheus.Gauge
+
+	settings   settings    // the last valid ones
+	groupFiles []groupFile // in use
+}
+
+// metrics returns the metric of the reloader. It must be called once, before run.
+func (r *reloader) metrics() prometheus.Gatherer {
+	r.failed = prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "miw_config_reload_failed", Help: "1 if the last SIGHUP found an invalid file, whose previous contents are in use.",
+	})
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(r.failed)
+	return registry
+}
+
+// run reloads at each SIGHUP until done is closed.
+func (r *reloader) run(done <-chan struct{}) {
+	r.settings, r.groupFiles = r.started.settings, r.started.groups
+	for {
+		select {
+		case <-r.hangups:
+			r.reload()
+		case <-done:
+			return
+		}
+	}
+}
+
+// reload logs each failure, and then one line with the changes.
+func (r *reloader) reload() {
+	var changes []string
+	failures := 0
+	for _, step := range []struct {
+		what   string
+		reload func() (changes []string, err error)
+	}{
+		{"secret", (*credential.Reloader[credential.Keys])(r.started.node.Secret).Reload},
+		{"gossip key", (*credential.Reloader[credential.Keys])(r.started.node.GossipKeys).Reload},
+		{"TLS certificate", (*credential.Reloader[credential.Certificate])(r.started.node.TLS).Reload},
+		{"API credentials", r.server.Reload},
+		{"config file", r.reloadSettings},
+		{"group files", r.reloadGroups},
+	} {
+		changed, err := step.reload()
+		changes = append(changes, changed...)
+		if errors.Is(err, errShuttingDown) {
+			r.log.Info("not reloading the " + step.what + ": " + err.Error())
+		} else if err != nil {
+			failures++
+			r.log.Error("cannot reload the "+step.what+", keeping the previous settings", "error", err)
+		}
+	}
+	r.failed.Set(float64(min(failures, 1)))
+	if names := needRestart(r.started.settings, r.settings); len(names) > 0 {
+		r.log.Warn("changed settings take effect only after a restart", "settings", strings.Join(names, ","))
+	}
+	if changes == nil {
+		changes = []string{"nothing"}
+	}
+	r.log.Info("reload finished", "changed", strings.Join(changes, "; "), "errors", failures)
+}
+
+// reloadSettings reads the config file. Of its settings, only the list of group files takes
+// effect, so it reports no changes itself.
+func (r *reloader) reloadSettings() ([]string, error) {
+	if r.configFile == "" || isPipe(r.configFile) {
+		return nil, nil
+	}
+	next, err := r.resolve()
+	if err != nil {
+		return nil, err
+	}
+	if r.settings.usesFile() && !next.usesFile() { // otherwise a truncated file would stop every group
+		return nil, fmt.Errorf("%s has no settings any more: restart the node to run without them", r.configFile)
+	}
+	if _, err := next.withoutFiles().build(io.Discard); err != nil {
+		return nil, err
+	}
+	r.settings = next
+	return nil, nil
+}
+
+// configPath returns the config file that resolve reads, or "".
+func configPath(flags []string, lookupEnv func(string) (string, bool)) string {
+	file, _ := lookupEnv("MIW_CONFIG")
+	for _, next := range flags {
+		file = cmp.Or(next, file)
+	}
+	path, _, _ := cmdutil.ExpandHome(file, lookupEnv) // resolve reports the error
+	return path
+}
+
+// usesFile reports whether any setting comes from the config file.
+func (s settings) usesFile() bool {
+	return slices.ContainsFunc(startSettings, func(st setting) bool { return strings.HasSuffix(s[st.name].origin, ": "+st.name) })
+}
+
+// withoutFiles returns settings for which build reads no files and needs no credentials.
+func (s settings) withoutFiles() settings {
+	s = maps.Clone(s)
+	for _, name := range append([]string{"group", "tls-shared-name", cmdutil.SecretVariable}, credentialSettings...) {
+		s[name] = resolved{origin: "default"}
+	}
+	s["insecure"] = resolved{values: []string{"true"}, origin: "default"}
+	return s
+}
+
+// needRestart returns the settings that differ and that a running node cannot change.
+func needRestart(running, next settings) (names []string) {
+	for _, s := range startSettings {
+		a, b := running[s.name], next[s.name]
+		derived := a.origin == "default" && b.origin == "default"
+		if s.name != "group" && !derived && !slices.Equal(a.values, b.values) {
+			names = append(names, s.name)
+		}
+	}
+	return names
+}
+
+// reloadGroups applies all group files or none, because a group may have moved from one file to
+// another. The groups that came from a pipe stay as they are.
+func (r *reloader) reloadGroups() ([]string, error) {
+	list := r.settings["group"]
+	var piped []groupFile
+	var paths []string
+	for _, path := range list.values {
+		if !isPipe(path) {
+			paths = append(paths, path)
+			continue
+		}
+		kept := slices.DeleteFunc(slices.Clone(r.groupFiles), func(f groupFile) bool { return f.path != path })
+		if len(kept) == 0 {
+			return nil, fmt.Errorf("%s is not a regular file: restart the node to read it", path)
+		}
+		piped = append(piped, kept...)
+	}
+	list.values = paths
+	b := newBuilder(settings{"group": list})
+	files := append(b.groups(), piped...)
+	cfg := startConfig{groups: files, notes: b.notes.list}
+	if err := errors.Join(append(b.errs.list, cfg.checkGuard())...); err != nil {
+		return nil, err
+	}
+	changes, err := r.groups.update(files)
+	if err != nil {
+		return changes, err
+	}
+	r.groupFiles = files
+	if len(changes) > 0 {
+		cfg.logWarnings(r.log)
+	}
+	return changes, nil
+}
+
+// isPipe reports whether path is a pipe or a device, which can be read only once.
+func isPipe(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && !info.Mode().IsRegular() && !info.IsDir()
+}
