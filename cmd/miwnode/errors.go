@@ -117,7 +117,7 @@ func hintFor(err error) string {
 			return "a node does not run on Windows: select one with --addr https://HOST:PORT"
 		}
 		if isSocketDenied(err) {
-			return "run this as the node's user, or start the node with --socket-group and one of your groups, which must be able to enter every directory above the data directory"
+			return "run this as the node's user, or as a member of the group that the node was given with --socket-group; the directories above the socket must let you through"
 		}
 		return "start a node here with miwnode start, or select one with --data-dir or --addr"
 	}
