@@ -6,7 +6,8 @@ info:
   description: |
     Leases backed by consensus that is embedded in the process.
 
-    Durations are Go duration strings ("10s"). Times are RFC 3339 in UTC. Tokens,
+    Durations are Go duration strings ("10s"); requests may also use days ("1d12h").
+    A JSON body may start with a byte order mark. Times are RFC 3339 in UTC. Tokens,
     revisions and terms are integers below 2^53. Every response carries the revision of
     the state it was built from.
 
@@ -682,7 +683,7 @@ components:
       description: An error. Nothing was changed, unless the code is uncertain, in which case the outcome is unknown.
       content: {application/json: {schema: {$ref: '#/components/schemas/Error'}}}
   schemas:
-    Duration: {type: string, description: A Go duration such as 1m30s.}
+    Duration: {type: string, description: 'A Go duration such as 1m30s. Requests may also use d, which is 24 hours.'}
     Time: {type: string, format: date-time}
     Token: {type: integer, format: int64, description: Fencing token. It strictly increases across all grants.}
     Revision: {type: integer, format: int64}
@@ -884,7 +885,7 @@ components:
         key: {type: string}
         token: {$ref: '#/components/schemas/Token'}
         session_id: {type: string}
-        failure: {type: string, description: 'Reports that the run failed, and why.'}
+        failure: {type: string, description: 'Reports that the run failed, and why. It is cut to 512 bytes, and control characters become spaces.'}
     TransferRequest:
       type: object
       additionalProperties: false
@@ -1109,8 +1110,8 @@ components:
         key: {type: string}
         lease_key: {type: string}
         token: {$ref: '#/components/schemas/Token'}
-        outcome: {type: string, default: done, description: 'The outcome started opens a run. Any other outcome closes it, as does the end of the lease (outcome lost).'}
-        detail: {type: string}
+        outcome: {type: string, default: done, description: 'The outcome started opens a run. Any other outcome closes it, as does the end of the lease (outcome lost). It is cut to 64 bytes, and control characters become spaces.'}
+        detail: {type: string, description: 'It is cut to 512 bytes, and control characters other than newlines and tabs become spaces.'}
     JobRecorded:
       type: object
       properties:
