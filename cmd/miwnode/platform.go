@@ -12,7 +12,7 @@ import (
 )
 
 // linuxCells are the cells of bench that need a guard or /proc.
-var linuxCells = []string{"crash", "idle", "hold"}
+var linuxCells = []string{"worker-load", "crash", "idle", "hold"}
 
 // checkPlatform refuses a command that cannot work on the operating system goos. Commands that
 // open a data directory are refused by package node instead.

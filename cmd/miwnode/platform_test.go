@@ -22,6 +22,7 @@ func TestCheckPlatform(t *testing.T) {
 		{"darwin", "bench", 1, "--cells"},
 		{"darwin", "bench --cells pairs,crash/guard", 1, "--cells"},
 		{"darwin", "bench --cells idle", 1, "--cells"},
+		{"darwin", "bench --cells worker-load/killed", 1, "--cells"},
 		{"darwin", "bench --cells pairs/spread,handover", 0, ""},
 		{"windows", "exec --key k true", 1, "guard process"},
 		{"windows", "torture", 2, "needs Linux"},
