@@ -367,6 +367,22 @@ func TestDowntime_ClusterRestarts(t *testing.T) {
 		o.run(0)
 		o.bounded(0, token, 0)
 	})
+	testOutage(t, "a restart leaves the bound of an earlier grant alone", nodetest.Config{}, func(o *outage) {
+		token := o.hold(o.follower, o.other)
+		o.Pause(o.follower)
+		o.end(token)
+		before, _ := o.next(o.leader, token)
+		o.Resume(o.follower)
+		time.Sleep(5 * time.Second)
+		o.drain(o.other)
+		time.Sleep(5 * time.Second) // the first holder works again
+		o.Crash(o.follower)
+		o.Start(o.follower)
+		time.Sleep(5 * time.Second)
+		if after := o.Node(o.leader).View().History(fsm.HistoryQuery{Key: "k"})[1]; after.DowntimeKind != fsm.DowntimeAtMost || (after.Downtime-before.Downtime).Abs() > 10*time.Millisecond {
+			o.t.Errorf("the bound of %v became %v %v", before.Downtime, after.DowntimeKind, after.Downtime)
+		}
+	})
 	testOutage(t, "a single node shuts down", nodetest.Config{Nodes: 1}, func(o *outage) {
 		token := o.hold(0, 0)
 		o.restartAll(func(i int) { _ = o.Stop(i) })

@@ -344,6 +344,7 @@ type Activity struct {
 	Holder        string                 `protobuf:"bytes,1,opt,name=holder,proto3" json:"holder,omitempty"` // the instance ID of a node, or the session ID of a client
 	At            *fsmpb.Instant         `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
 	Idle          []*IdleGrant           `protobuf:"bytes,3,rep,name=idle,proto3" json:"idle,omitempty"`
+	Revision      uint64                 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"` // it says nothing about other grants that had ended by this revision
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -397,6 +398,13 @@ func (x *Activity) GetIdle() []*IdleGrant {
 		return x.Idle
 	}
 	return nil
+}
+
+func (x *Activity) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
 }
 
 type IdleGrant struct {
@@ -2223,11 +2231,12 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\fClockReading\x12\x14\n" +
 	"\x05clock\x18\x01 \x01(\x06R\x05clock\x12\x18\n" +
 	"\aarrived\x18\x02 \x01(\x03R\aarrived\x12\x1a\n" +
-	"\banswered\x18\x03 \x01(\x03R\banswered\"{\n" +
+	"\banswered\x18\x03 \x01(\x03R\banswered\"\x97\x01\n" +
 	"\bActivity\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\tR\x06holder\x12'\n" +
 	"\x02at\x18\x02 \x01(\v2\x17.miwnode.fsm.v1.InstantR\x02at\x12.\n" +
-	"\x04idle\x18\x03 \x03(\v2\x1a.miwnode.node.v1.IdleGrantR\x04idle\":\n" +
+	"\x04idle\x18\x03 \x03(\v2\x1a.miwnode.node.v1.IdleGrantR\x04idle\x12\x1a\n" +
+	"\brevision\x18\x04 \x01(\x04R\brevision\":\n" +
 	"\tIdleGrant\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x17\n" +
 	"\aidle_ns\x18\x02 \x01(\x03R\x06idleNs\"e\n" +

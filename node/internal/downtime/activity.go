@@ -200,7 +200,7 @@ func holderOf(view *fsm.View, e *fsm.Event) (*fsm.Lease, *fsm.Session) {
 func (r *Recorder) clientLeaseChanged(e *fsm.Event, s *fsm.Session) {
 	c, now := r.client(s), r.clock.Boot()
 	if e.Type == fsm.EventLeaseRevoked {
-		r.addBound(e.Key, e.Token, &nodepb.Activity{At: c.at})
+		r.addBound(e.Key, e.Token, 0, &nodepb.Activity{At: c.at})
 		return
 	}
 	if c.term == 0 && s.LeaseCount() == 1 { // it has not renewed yet, and has no other work
@@ -222,27 +222,29 @@ func (r *Recorder) leaseEnded(e *fsm.Event) {
 	case s == nil:
 	case !s.Client:
 		if died || e.EndReason == fsm.EndRevoked || e.EndReason == fsm.EndClosed {
-			r.addBound(e.Key, e.Token, r.nodes[s.InstanceID])
+			r.addBound(e.Key, e.Token, e.ID.Revision, r.nodes[s.InstanceID])
 		}
 	case l.State != fsm.Revoked:
 		c, now := r.client(s), r.clock.Boot()
 		if !died && c.regular && c.recent(r.term, now, s.TTL) {
 			r.add(e.Key, e.Token, &fsmpb.RunTimes{Stopped: r.shared.stop(now)})
 		} else {
-			r.addBound(e.Key, e.Token, &nodepb.Activity{At: c.at})
+			r.addBound(e.Key, e.Token, 0, &nodepb.Activity{At: c.at})
 		}
 	}
 }
 
-// addBound queues when the work under a grant last ran according to a, if a says. r.mu must be
-// held.
-func (r *Recorder) addBound(key string, token uint64, a *nodepb.Activity) {
+// addBound queues when the work under a grant last ran according to a, if a says. ended is the
+// revision at which a node's grant ended, or 0. r.mu must be held.
+func (r *Recorder) addBound(key string, token, ended uint64, a *nodepb.Activity) {
 	at := a.GetAt()
 	if at == nil {
 		return
 	}
 	if g := idleGrant(a, token); g != nil {
 		at = &fsmpb.Instant{Clock: at.Clock, Ns: at.Ns - g.IdleNs, Wall: at.Wall - g.IdleNs}
+	} else if ended != 0 && ended <= a.Revision {
+		return // the node has reported the stop and forgotten the grant
 	}
 	r.add(key, token, &fsmpb.RunTimes{Stopped: at, Bound: true})
 }

@@ -111,7 +111,7 @@ func TestRecorder_ManyIdleGrants(t *testing.T) {
 		r.alive = r.clock.Boot()
 		a := r.ownActivity()
 		for token, stop := range stops {
-			r.addBound("k", uint64(token), a)
+			r.addBound("k", uint64(token), 0, a)
 			if got := time.Duration(r.pending[token].Times.Stopped.Ns); got > stop {
 				t.Errorf("token %d is said to have run at %v, but stopped at %v", token, got, stop)
 			}

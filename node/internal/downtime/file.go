@@ -79,7 +79,7 @@ func (r *Recorder) recordPreviousBoot(ctx context.Context, a *nodepb.Activity) {
 	for _, e := range r.machine.View().History(fsm.HistoryQuery{Limit: math.MaxInt}) {
 		if e.Who.InstanceID == a.Holder && (e.EndedRevision == 0 || e.EndReason.Died() || idleGrant(a, e.Token) != nil) {
 			r.mu.Lock()
-			r.addBound(e.Key, e.Token, a)
+			r.addBound(e.Key, e.Token, e.EndedRevision, a)
 			r.mu.Unlock()
 		}
 	}

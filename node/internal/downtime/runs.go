@@ -74,7 +74,7 @@ func (r *Recorder) ownActivity() *nodepb.Activity {
 	if len(r.grants) == 0 {
 		return nil
 	}
-	a, at := &nodepb.Activity{Holder: r.self.InstanceID}, r.alive
+	a, at := &nodepb.Activity{Holder: r.self.InstanceID, Revision: r.machine.View().Revision()}, r.alive
 	for token, g := range r.idle {
 		if len(a.Idle) < maxIdle {
 			a.Idle = append(a.Idle, &nodepb.IdleGrant{Token: token, IdleNs: int64(max(0, r.alive-g.stopped))})
