@@ -75,6 +75,7 @@ wait
 		if strings.Contains(n.text(), "overlaps") {
 			t.Errorf("%s began while the wrapped process lived", id(n))
 		}
+		_ = n.cmd.Process.Kill() // a graceful stop would give the child the whole drain timeout
 	}
 }
 
