@@ -62,4 +62,6 @@ func (c *sharedClock) instant(t, offset time.Duration) *fsmpb.Instant {
 }
 
 // supersedes reports whether a, which has just arrived, should replace b, which may be nil.
-func supersedes(a, b *fsmpb.Instant) bool { return a.GetClock() != b.GetClock() || a.GetNs() > b.GetNs() }
+func supersedes(a, b *fsmpb.Instant) bool {
+	return a.GetClock() != b.GetClock() || a.GetNs() > b.GetNs()
+}
