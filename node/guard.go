@@ -190,6 +190,7 @@ func (g *guardClient) nextFeed() <-chan struct{} {
 // is done. The error matches ErrNoGuard if the node has no guard: guard.Main was not called at
 // the start of main, or the system does not support guards.
 func (n *Node) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) {
+	defer n.lease.Downtime.Spawning(s.Token)()
 	g := n.guard
 	select {
 	case <-g.started:
