@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"os/exec"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -126,6 +127,16 @@ func OverdueThenFed(pid int) (stopping bool, err error) {
 		return false, unix.EINVAL
 	}
 	return false, nil
+}
+
+// KillsSilentGuard reports whether the node kills a guard process that misses three checks.
+func KillsSilentGuard(cmd *exec.Cmd, killAt time.Duration) bool {
+	g := &Guard{cfg: Config{Logger: slog.New(slog.DiscardHandler)}, feeds: feeds{acked: &feedMessage{KillAt: killAt}, unackedSince: 1}}
+	l := &link{pid: cmd.Process.Pid, cmd: cmd}
+	for range 3 {
+		g.checkHung(l)
+	}
+	return l.killed.Load()
 }
 
 // HandshakeWithSilentGuard performs the handshake with a guard that never responds.

@@ -23,6 +23,7 @@ const (
 	relaunchFirst = 50 * time.Millisecond  // first interval between attempts to replace a dead guard
 	relaunchLast  = 5 * time.Second        // longest such interval
 	hungGrace     = 300 * time.Millisecond // for a guard to respond once commands should be stopping
+	busyGrace     = 2 * time.Second        // past KillAt, for a guard that is waiting for the CPU
 	pingInterval  = time.Second            // between pings of a guard whose commands are past StopAt
 	maxStarting   = 64                     // commands sent to the guard and not yet started; bounds its memory and descriptors
 	hardStopRound = 5 * time.Second        // between error logs about commands that have not exited
@@ -369,6 +370,12 @@ func (g *Guard) hangCheckAt() time.Duration {
 func (g *Guard) checkHung(l *link) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if f := &g.feeds; f.unackedSince > 0 && f.acked != nil && BootTime() < f.acked.KillAt+busyGrace && isRunnable(l.pid) {
+		// It competes for the CPU with the commands that it is stopping. Killing it would deny the
+		// rest their SIGTERM, and the watchdog enforces KillAt meanwhile.
+		f.lateOnce, f.unackedSince = false, BootTime()
+		return
+	}
 	if g.feeds.unackedSince > 0 && !g.feeds.lateOnce {
 		// This process may have been stopped itself, with the response waiting in the socket.
 		g.feeds.lateOnce, g.feeds.unackedSince = true, BootTime()
@@ -436,7 +443,7 @@ func (g *Guard) handleMessage(l *link, m message) {
 		}
 	case m.Ended != nil:
 		if p := g.forget(m.Ended.Run); p != nil {
-			p.stopped = m.Ended.Stopped
+			p.stopped = &m.Ended.Stopped
 			p.end(m.Ended.Status)
 		}
 	case m.Paused != nil:

@@ -9,6 +9,7 @@ import (
 	"iter"
 	"math"
 	"os"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -177,6 +178,16 @@ func (p proc) signal(sig syscall.Signal) error {
 		return unix.ESRCH
 	}
 	return unix.PidfdSendSignal(fd, sig, nil, 0)
+}
+
+// isRunnable reports whether a thread of the process is running or waiting for a CPU.
+func isRunnable(pid int) bool {
+	tasks, _ := os.ReadDir("/proc/" + strconv.Itoa(pid) + "/task")
+	return slices.ContainsFunc(tasks, func(task os.DirEntry) bool {
+		tid, _ := strconv.Atoi(task.Name())
+		thread, err := readProc(tid)
+		return err == nil && thread.state == 'R'
+	})
 }
 
 // gone reports whether an error of signal or readProc means that the process no longer exists.

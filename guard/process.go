@@ -25,7 +25,7 @@ type Process struct {
 	started chan error         // capacity 1; the outcome of the start
 	done    chan struct{}      // closed when all its processes are gone
 	paused  chan pausedMessage // nil without job control
-	stopped []string           // set before done is closed
+	stopped *[]string          // set before done is closed; a pointer keeps Process comparable
 	status  Status             // set before done is closed
 
 	pid, sid int    // guarded by guard.mu until started; then constant
@@ -63,10 +63,12 @@ func (p *Process) Wait(ctx context.Context) (Status, error) {
 func (p *Process) StoppedDescendants() []string {
 	select {
 	case <-p.done:
-		return p.stopped
+		if p.stopped != nil {
+			return *p.stopped
+		}
 	default:
-		return nil
 	}
+	return nil
 }
 
 // Signal sends a signal to the command's process group without waiting for delivery. It

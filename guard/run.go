@@ -5,6 +5,7 @@ package guard
 import (
 	"fmt"
 	"log/slog"
+	"math"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -91,7 +92,6 @@ func (s *supervisor) stop(r *run, why Reason, killAt time.Duration) {
 			r.termSentAt, r.termByStop = now, true
 			unix.Kill(-r.pid, unix.SIGTERM)
 		}
-		unix.Kill(-r.pid, unix.SIGCONT) // so that a stopped process can handle it
 	}
 }
 
@@ -124,11 +124,36 @@ func (s *supervisor) enforce(now time.Duration) {
 	var late []*run
 	for _, r := range s.runs {
 		if !r.stopping {
-			s.stop(r, ReasonDeadline, s.feed.KillAt)
 			late = append(late, r)
 		}
 	}
+	deprioritize(late)
+	for _, r := range late {
+		if BootTime() >= s.feed.KillAt {
+			break // the next step kills them
+		}
+		s.stop(r, ReasonDeadline, s.feed.KillAt)
+	}
 	s.warn(late, "lease not renewed in time; stopping the command")
+}
+
+// deprioritize lowers the priority of many runs that are about to be woken together, until they
+// have the CPU share of about maxShare processes. Otherwise their SIGTERM handlers would keep the
+// guard from signalling the rest in time, and from killing them at KillAt. Raising the guard's own
+// priority needs a privilege.
+func deprioritize(runs []*run) {
+	const maxShare, weightPerStep = 16, 1.25
+	if len(runs) <= maxShare {
+		return
+	}
+	own, err := unix.Getpriority(unix.PRIO_PROCESS, 0) // 20 minus the nice value
+	if err != nil {
+		return
+	}
+	steps := int(math.Log(float64(len(runs))/maxShare) / math.Log(weightPerStep))
+	for _, r := range runs {
+		unix.Setpriority(unix.PRIO_PGRP, r.pid, 20-own+steps) // the kernel caps it at 19
+	}
 }
 
 // killOverdue starts killing the runs whose KillAt has passed.
@@ -137,11 +162,18 @@ func (s *supervisor) killOverdue(now time.Duration) {
 	if s.feed != nil && now >= s.feed.KillAt {
 		runs = s.runs
 	}
-	var late []*run
+	var overdue, late []*run
 	for _, r := range runs {
-		if r.killed || now < s.killAt(r) {
-			continue
+		if !r.killed && now >= s.killAt(r) {
+			overdue = append(overdue, r)
 		}
+	}
+	// A killed process takes the CPU to tear itself down, and would delay the signals to the others.
+	// Suspending them all first is many times faster.
+	for _, r := range overdue {
+		unix.Kill(-r.pid, unix.SIGSTOP)
+	}
+	for _, r := range overdue {
 		if !r.stopping {
 			late = append(late, r)
 		}

@@ -42,6 +42,42 @@ func TestProcess_ManyCommands_WatchdogReplaced(t *testing.T) {
 	n.out.ended(t)
 }
 
+// At a deadline, many commands yield the CPU to the guard that still has to signal the others.
+func TestProcess_ManyCommands_LowerPriority(t *testing.T) {
+	g := start(t, guard.Config{})
+	out := newOutput(t)
+	const count = 40
+	for range count {
+		spawn(t, g, guard.Spec{Argv: []string{"sh", "-c", `before=$(nice); trap 'echo $(($(nice) - before)); exit' TERM; sleep 100 & echo up; wait`}, Stdout: out.w})
+		out.line(t)
+	}
+	feed(t, g, time.Millisecond, time.Minute)
+	for range count {
+		if got := out.line(t); got != "4" { // 1.25^4 is about 40/16
+			t.Fatalf("the nice value rose by %s, want 4", got)
+		}
+	}
+	feed(t, g, time.Millisecond, time.Millisecond)
+}
+
+// The node spares a guard that does not respond because it is waiting for the CPU, but not for long.
+func TestGuard_BusyIsNotHung(t *testing.T) {
+	for killAt, want := range map[time.Duration]bool{time.Minute: false, -time.Minute: true} {
+		busy := exec.Command("sh", "-c", "echo up; while :; do :; done")
+		out := newOutput(t)
+		busy.Stdout = out.w
+		if err := busy.Start(); err != nil {
+			t.Fatal(err)
+		}
+		out.line(t)
+		if got := guard.KillsSilentGuard(busy, guard.BootTime()+killAt); got != want {
+			t.Errorf("KillAt in %v: killed is %v, want %v", killAt, got, want)
+		}
+		busy.Process.Kill()
+		busy.Wait()
+	}
+}
+
 // A program on a file system that does not respond blocks only its own start.
 func TestProcess_BlockedProgram(t *testing.T) {
 	g := start(t, guard.Config{})

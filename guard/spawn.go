@@ -119,7 +119,8 @@ func (s *supervisor) forkNext() {
 	if info, err := readProc(pid); err == nil { // hidepid can hide a setuid command
 		r.start = info.start
 	}
-	if err := unix.EpollCtl(s.exits, unix.EPOLL_CTL_ADD, pidfd, &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLONESHOT, Fd: int32(pid)}); err != nil {
+	// Edge-triggered, because a tracer can keep an exited command from its parent for any time.
+	if err := unix.EpollCtl(s.exits, unix.EPOLL_CTL_ADD, pidfd, &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLET, Fd: int32(pid)}); err != nil {
 		r.startErr = fmt.Errorf("monitor the new process: %w", err)
 		s.kill(r)
 		return

@@ -81,6 +81,7 @@ func (s *supervisor) sweepRun(l *childLister, r *run, orphans []orphan, now time
 		}
 	case r.killed:
 	case r.signalDue:
+		unix.Kill(-r.pid, unix.SIGCONT) // so that a stopped process can handle its SIGTERM
 		members := s.members(l, r, orphans, !r.exited())
 		s.terminate(r, slices.DeleteFunc(members, func(p proc) bool { return p.pgid == r.pid && r.termByStop }))
 	case r.exited() && r.termSentAt > 0:

@@ -89,9 +89,7 @@ func (j *jobControl) serve(p *Process, command int) {
 	for {
 		select {
 		case <-p.done:
-			if foregroundOf(j.tty) == command {
-				j.setForeground(j.own)
-			}
+			j.commandExited(command, p.status.Signal)
 			return
 		case s := <-j.signals:
 			switch sig := s.(unix.Signal); {

@@ -374,6 +374,11 @@ func (w *watchdog) endOverdue() {
 	overdue := processMatcher{records: started, mark: w.init.Mark, runs: w.runs}
 	b := watchdogPacket{kind: packetKilled, run: slices.Max(slices.Collect(maps.Keys(w.runs)))}.encode()
 	unix.Send(w.socket, b[:], unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
+	for _, r := range started { // as in killOverdue; the scan below takes time too
+		if leader, err := readProc(r.PGID); err == nil && leader.start == r.Start {
+			unix.Kill(-r.PGID, unix.SIGSTOP)
+		}
+	}
 	t, err := readProcTable()
 	if err == nil {
 		overdue.known = t.below(w.init.Guard)
