@@ -116,16 +116,17 @@ func BenchmarkDrain(b *testing.B) {
 	}
 
 	nodes := c.startCluster(3, "--group", file)
-	settle := func() (owner string) {
+	settle := func() (instance string) {
 		eventually(b, "one node runs all commands", func() bool {
 			owners := nodes[0].owners("g")
-			owner = owners["w0"]
-			return owner != "" && spread(owners)[owner] == count
+			return owners["w0"] != "" && spread(owners)[owners["w0"]] == count
 		})
+		var l api.Leases
+		nodes[0].get("/v1/leases?key=g/w0", &l)
 		for buf := make([]byte, 4096); ; { // discard the reports of earlier starts
 			up.SetReadDeadline(time.Now().Add(time.Second))
 			if _, err := up.Read(buf); err != nil {
-				return owner
+				return l.Leases[0].Holder.InstanceID
 			}
 		}
 	}
