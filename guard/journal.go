@@ -61,8 +61,17 @@ func (j *journal) end(run uint64) { j.put(record{End: run}) }
 
 func (j *journal) put(r record) {
 	j.mu.Lock()
+	defer j.mu.Unlock()
 	j.waiting = append(j.waiting, r)
-	j.mu.Unlock()
+}
+
+// flush starts writing the queued records.
+func (j *journal) flush() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if len(j.waiting) == 0 {
+		return
+	}
 	select {
 	case j.work <- struct{}{}:
 	default:

@@ -15,8 +15,9 @@ import (
 // pendingRun is a command that was requested and has not been forked yet.
 type pendingRun struct {
 	*spawnMessage
-	files    []int
-	recorded bool // its record is on disk, or there is no runs file
+	files     []int
+	recorded  bool // its record is on disk, or there is no runs file
+	announced bool // it was sent to the watchdog, or there is none
 }
 
 // queueSpawn announces a command to the runs file and the watchdog, so that both can find it
@@ -89,7 +90,23 @@ func (s *supervisor) removePending(p *pendingRun) {
 
 // canFork reports whether the runs file and the watchdog know the first pending command.
 func (s *supervisor) canFork() bool {
-	return len(s.pending) > 0 && s.pending[0].recorded && len(s.watchdog.out) == 0
+	return len(s.pending) > 0 && s.pending[0].recorded && s.pending[0].announced
+}
+
+// flushRecords passes the queued records to the runs file and the watchdog. While there are
+// commands to fork it lets them accumulate, so that many share one sync and one wakeup.
+func (s *supervisor) flushRecords() {
+	if s.canFork() {
+		return
+	}
+	if s.journal != nil {
+		s.journal.flush()
+	}
+	if s.flushWatchdog(); len(s.watchdog.out) == 0 {
+		for _, p := range s.pending {
+			p.announced = true
+		}
+	}
 }
 
 // forkNext starts at most one command, so that the loop reads feeds and checks deadlines

@@ -260,7 +260,7 @@ func (s *supervisor) listen() {
 // serve runs the main loop.
 func (s *supervisor) serve() {
 	for s.stage != stageDone {
-		s.flushWatchdog()
+		s.flushRecords()
 		s.control.flush()
 		s.timer.set(s.nextDeadline())
 		s.step(s.poll())
@@ -392,6 +392,7 @@ func (s *supervisor) takeFeed(m *feedMessage) {
 	s.feed = m
 	if s.needsWatchdog() {
 		s.sendToWatchdog(watchdogPacket{kind: packetFeed, killAt: m.KillAt})
+		s.flushWatchdog()
 	}
 	s.control.send(message{Fed: &fedMessage{Seq: m.Seq}})
 }

@@ -126,6 +126,7 @@ func (s *supervisor) startWatchdog(now time.Duration) {
 	}
 	for _, p := range s.pending {
 		s.sendToWatchdog(s.pendingPacket(p))
+		p.announced = false
 	}
 }
 
