@@ -89,9 +89,10 @@ func (r *Recorder) Handle(term uint64, view *fsm.View, q *nodepb.KeepAliveReques
 	if q.Activity != nil {
 		r.learnNode(q.Activity)
 	}
+	at := r.shared.before(arrived)
 	for _, id := range q.SessionIds {
 		if s, live := view.Session(id); live && s.Client {
-			r.renewed(s, term, arrived)
+			r.renewed(s, term, arrived, at)
 		}
 	}
 	if !q.WantActivities {
@@ -150,13 +151,13 @@ func (r *Recorder) client(s *fsm.Session) *client {
 	return c
 }
 
-// renewed notes a client's keep-alive. r.mu must be held.
-func (r *Recorder) renewed(s *fsm.Session, term uint64, arrived time.Duration) {
+// renewed notes a client's keep-alive; at is its arrival on the shared clock. r.mu must be held.
+func (r *Recorder) renewed(s *fsm.Session, term uint64, arrived time.Duration, at *fsmpb.Instant) {
 	c := r.client(s)
 	c.regular = c.recent(term, arrived, s.TTL)
 	switch {
 	case c.regular:
-		c.at = r.shared.before(arrived)
+		c.at = at
 	case c.term == term: // it has kept renewing since the previous one
 		c.at = r.shared.before(c.heard)
 	}
