@@ -47,8 +47,10 @@ sim: ## simulated clusters: 444 seeds, 50 under the race detector; planted bugs;
 	$(RACE) -skip '^TestProcess' ./jepsen
 	$(GO) test -run ShutdownInTime ./node
 
+# A thousand commands occupy both cores for seconds, which would disturb the tests beside them.
 process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in network namespaces
-	$(GO) test -timeout 30m -count=1 -run '^TestProcess' ./jepsen $(PROCESS)
+	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -skip ThousandCommands ./jepsen $(PROCESS)
+	$(GO) test -count=1 -run ThousandCommands ./cmd/miwnode
 	$(RACE) -count=1 -run '^TestProcess' ./guard ./node
 
 deploy: ## deploy/: Compose on the local Docker engine, the manifests, the systemd unit
