@@ -59,20 +59,22 @@ func woken(ch <-chan struct{}) bool {
 // A Machine halts on an entry that it cannot apply. It keeps its state, applies nothing later
 // and reports the required version.
 func TestMachine_Halt(t *testing.T) {
-	unknown := field(1, join(field(4, field(99, nil)), varint(5, 7)))
+	const next = fsm.Version + 1
+	needed := fmt.Sprintf("version %d is needed", next)
+	unknown := field(1, join(field(4, field(99, nil)), varint(5, uint64(next))))
 	cases := []struct {
 		name  string
 		entry func(l *machineLog) *fsm.Outcome
 		want  string
 	}{
-		{"unknown command", func(l *machineLog) *fsm.Outcome { return l.data(unknown) }, "version 7 is needed"},
+		{"unknown command", func(l *machineLog) *fsm.Outcome { return l.data(unknown) }, needed},
 		{"unknown field", func(l *machineLog) *fsm.Outcome {
 			return l.data(field(1, field(4, field(30, protowire.AppendVarint(protowire.AppendTag(nil, 40, protowire.VarintType), 1)))))
-		}, "version 7 is needed"},
+		}, needed},
 		{"damaged entry", func(l *machineLog) *fsm.Outcome { return l.data([]byte{0x0a, 200}) }, "truncated"},
 		{"version raised beyond ours", func(l *machineLog) *fsm.Outcome {
-			return l.data(encode(t, &fsm.Proposal{Commands: []*fsm.Command{fsm.NewCommand(&fsm.SetVersion{Version: 7})}}))
-		}, "version 7 is needed"},
+			return l.data(encode(t, &fsm.Proposal{Commands: []*fsm.Command{fsm.NewCommand(&fsm.SetVersion{Version: next})}}))
+		}, needed},
 		{"index that runs back", func(l *machineLog) *fsm.Outcome {
 			l.index -= 2
 			return l.data(nil)
