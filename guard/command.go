@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +17,9 @@ import (
 
 	"golang.org/x/sys/unix"
 )
+
+// maxLinger keeps the sum of a time and Spec.Linger from overflowing.
+const maxLinger = math.MaxInt64 / 2
 
 // newSpawnMessage fills in the defaults of a Spec and finds its program.
 func (g *Guard) newSpawnMessage(ctx context.Context, s Spec) (*spawnMessage, error) {
@@ -36,7 +40,8 @@ func (g *Guard) newSpawnMessage(ctx context.Context, s Spec) (*spawnMessage, err
 	}
 	return &spawnMessage{
 		Path: rawString(path), Argv: convert[rawString](s.Argv), Env: convert[rawString](s.Env), Dir: rawString(s.Dir),
-		Key: s.Key, Token: s.Token, Budget: cmp.Or(s.StopBudget, g.cfg.StopBudget), Linger: s.Linger, LingerAfterTerm: s.LingerAfterTerm,
+		Key: s.Key, Token: s.Token, Budget: cmp.Or(s.StopBudget, g.cfg.StopBudget),
+		Linger: min(s.Linger, maxLinger), LingerAfterTerm: min(s.LingerAfterTerm, maxLinger),
 	}, nil
 }
 

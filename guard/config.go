@@ -79,13 +79,15 @@ func (c Config) Validate() error {
 
 // Spec is a command to run.
 type Spec struct {
-	// Argv is the command and its arguments. A name without a slash is looked up in the PATH of Env.
+	// Argv is the command and its arguments. A name without a slash is looked up in the PATH of Env,
+	// or in /bin and /usr/bin if there is none.
 	Argv []string
 	// Env is the complete environment, as KEY=VALUE. Nil means this process's environment. Of
 	// several values for a key, the last is used. The guard adds MIW_RUN, which identifies the
 	// command and its descendants.
 	Env []string
-	// Dir is the working directory. Empty means that of this process.
+	// Dir is the working directory. Empty means that of this process, which is also the base of
+	// a relative path.
 	Dir string
 	// Stdin, Stdout and Stderr are the command's standard streams. Nil means /dev/null. The
 	// caller keeps its files and may close them once Spawn has returned. As with os/exec, a

@@ -201,7 +201,8 @@ func (g *Guard) spawn(ctx context.Context, s Spec, job *jobControl) (*Process, e
 	}
 	p := &Process{guard: g, command: s.Argv[0], key: s.Key, token: s.Token, budget: m.Budget, started: make(chan error, 1), done: make(chan struct{})}
 	if job != nil {
-		m.Foreground, p.paused = job.alone() && foregroundOf(job.tty) == job.own, make(chan pausedMessage, 16)
+		job.lent = job.alone() && foregroundOf(job.tty) == job.own
+		m.Foreground, p.paused = job.lent, make(chan pausedMessage, 16)
 	}
 	g.mu.Lock()
 	switch {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -22,11 +23,12 @@ type Process struct {
 	token   uint64
 	budget  time.Duration
 
-	started chan error         // capacity 1; the outcome of the start
-	done    chan struct{}      // closed when all its processes are gone
-	paused  chan pausedMessage // nil without job control
-	stopped *[]string          // set before done is closed; a pointer keeps Process comparable
-	status  Status             // set before done is closed
+	started   chan error         // capacity 1; the outcome of the start
+	done      chan struct{}      // closed when all its processes are gone
+	paused    chan pausedMessage // nil without job control
+	stopped   *[]string          // set before done is closed; a pointer keeps Process comparable
+	signalled atomic.Uint64      // bit n is set once Signal was called with signal n
+	status    Status             // set before done is closed
 
 	pid, sid int    // guarded by guard.mu until started; then constant
 	start    uint64 // likewise
@@ -75,6 +77,7 @@ func (p *Process) StoppedDescendants() []string {
 // returns os.ErrProcessDone if all processes have exited. A command that is already stopping
 // gets no further SIGTERM.
 func (p *Process) Signal(sig syscall.Signal) error {
+	p.signalled.Or(1 << uint(sig))
 	return p.send(message{Signal: &signalMessage{Run: p.run, Signal: int(sig)}})
 }
 

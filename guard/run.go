@@ -18,10 +18,9 @@ type run struct {
 
 	budget, linger, lingerAfterTerm time.Duration // see Spec
 
-	pid      int // also the process group ID; the command is reaped last, so the ID is not reused
-	pidfd    int // open until the command has exited
-	start    uint64
-	startErr error // the command cannot be monitored; reported once its processes are gone
+	pid   int // also the process group ID; the command is reaped last, so the ID is not reused
+	pidfd int // open until the command has exited, unless the run is unwatched
+	start uint64
 
 	exitedAt   time.Duration // when the command exited; 0 while it runs. Descendants may remain.
 	termSentAt time.Duration // when the group got SIGTERM; 0 if never
@@ -211,7 +210,10 @@ func (s *supervisor) checkExit(r *run) {
 	if r.exited() || !ok {
 		return
 	}
-	unix.Close(r.pidfd)
+	if s.unwatched[r.id] == nil {
+		unix.Close(r.pidfd)
+	}
+	delete(s.unwatched, r.id)
 	r.exitedAt = BootTime()
 	if info.code != childExited {
 		r.linger = 0 // the command was interrupted, so its descendants have nothing to finish
@@ -244,10 +246,6 @@ func (s *supervisor) finish(r *run) {
 		delete(s.descendants, id)
 	}
 	s.recordEnd(r.id)
-	if r.startErr != nil {
-		s.control.send(message{Refused: &refusedMessage{Run: r.id, Why: refusedSystem, Reason: r.startErr.Error()}})
-		return
-	}
 	status := Status{Code: ws.ExitStatus(), Reason: r.reason, Killed: r.killed}
 	if status.Reason == "" {
 		status.Reason = ReasonExited

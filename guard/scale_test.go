@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/miwnode/miwnode/guard"
 )
 
@@ -58,6 +60,42 @@ func TestProcess_ManyCommands_LowerPriority(t *testing.T) {
 		}
 	}
 	feed(t, g, time.Millisecond, time.Millisecond)
+}
+
+// A descendant outside the group gets SIGTERM even if its parent dies of that signal while the
+// guard is looking for it.
+func TestProcess_ManyCommands_TermReachesNewOrphans(t *testing.T) {
+	g := start(t, guard.Config{})
+	out := newOutput(t)
+	const count = 30
+	env := append(os.Environ(), `INNER=trap 'echo term' TERM; sleep 100 & echo up; wait`)
+	for range count {
+		spawn(t, g, guard.Spec{Argv: []string{"sh", "-c", `trap : TERM; sh -c 'setsid sh -c "$INNER" & wait'; exec sleep 100`}, Env: env, Stdout: out.w})
+		out.line(t)
+	}
+	feed(t, g, time.Millisecond, time.Minute)
+	for range count {
+		out.line(t)
+	}
+	feed(t, g, time.Millisecond, time.Millisecond)
+}
+
+// A guard can run more commands than it may have descriptors, and still notices their exits.
+func TestProcess_ManyCommands_FewDescriptors(t *testing.T) {
+	g := start(t, guard.Config{})
+	if err := unix.Prlimit(g.PID(), unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 40, Max: 40}, nil); err != nil {
+		t.Fatal(err)
+	}
+	var all []*guard.Process
+	for range 50 {
+		all = append(all, spawn(t, g, guard.Spec{Argv: []string{"sleep", "100"}, Stderr: os.Stderr}))
+	}
+	for _, p := range all {
+		syscall.Kill(p.PID(), syscall.SIGTERM)
+		if s := wait(t, p); s.Reason != guard.ReasonExited {
+			t.Errorf("status %+v, want exited", s)
+		}
+	}
 }
 
 // The node spares a guard that does not respond because it is waiting for the CPU, but not for long.

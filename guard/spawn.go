@@ -4,7 +4,6 @@ package guard
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"slices"
 	"syscall"
@@ -136,12 +135,7 @@ func (s *supervisor) forkNext() {
 	if info, err := readProc(pid); err == nil { // hidepid can hide a setuid command
 		r.start = info.start
 	}
-	// Edge-triggered, because a tracer can keep an exited command from its parent for any time.
-	if err := unix.EpollCtl(s.exits, unix.EPOLL_CTL_ADD, pidfd, &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLET, Fd: int32(pid)}); err != nil {
-		r.startErr = fmt.Errorf("monitor the new process: %w", err)
-		s.kill(r)
-		return
-	}
+	s.watchExit(r)
 	s.sendToWatchdog(s.runPacket(r))
 	if s.journal != nil {
 		rec := s.sessionRecord(p.spawnMessage)
@@ -149,6 +143,20 @@ func (s *supervisor) forkNext() {
 		s.journal.add(rec)
 	}
 	s.control.send(message{Started: &startedMessage{Run: r.id, PID: pid, Start: r.start, SID: s.self.sid}})
+}
+
+// watchExit adds a command's pidfd to the epoll set. If descriptors are short, it closes the pidfd
+// instead, because a guard that cannot receive those of the next commands loses its control socket.
+func (s *supervisor) watchExit(r *run) {
+	const reserve = 3*maxStarting + 32
+	var limit unix.Rlimit
+	// Edge-triggered, because a tracer can keep an exited command from its parent for any time.
+	event := unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLET, Fd: int32(r.pid)}
+	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil || uint64(len(s.runs)+reserve) > limit.Cur ||
+		unix.EpollCtl(s.exits, unix.EPOLL_CTL_ADD, r.pidfd, &event) != nil {
+		unix.Close(r.pidfd)
+		s.unwatched[r.id] = r
+	}
 }
 
 // isShortage reports whether a start failed for lack of resources, whatever the command.

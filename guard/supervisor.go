@@ -62,6 +62,7 @@ type supervisor struct {
 	pending     []*pendingRun // in the order of their requests
 	runs        map[uint64]*run
 	ending      map[uint64]*run // the runs that are stopping or whose command has exited
+	unwatched   map[uint64]*run // those without a pidfd; each SIGCHLD checks them
 	leaders     map[int]*run    // by the PID of the command
 	orphans     map[int]orphan  // those whose run is known, by PID
 	descendants map[procID]descendant
@@ -131,7 +132,7 @@ func openSupervisor(control, node int) (s *supervisor, err error) {
 	s = &supervisor{
 		control: endpoint{fd: control}, node: node, guardMark: newMark(), watchdog: watchdogHandle{fd: -1},
 		runs: map[uint64]*run{}, ending: map[uint64]*run{}, leaders: map[int]*run{},
-		orphans: map[int]orphan{}, descendants: map[procID]descendant{},
+		unwatched: map[uint64]*run{}, orphans: map[int]orphan{}, descendants: map[procID]descendant{},
 	}
 	if s.self, err = readProc(os.Getpid()); err != nil {
 		return nil, err
@@ -287,6 +288,9 @@ func (s *supervisor) step(ready map[int]bool) {
 	s.takeRecords()
 	s.collectExits()
 	if s.signals.child.Swap(false) {
+		for _, r := range s.unwatched {
+			s.checkExit(r)
+		}
 		if _, zombie := peekChild(unix.P_ALL, 0, unix.WEXITED|unix.WNOWAIT); zombie {
 			s.sweepDue = true
 		}
@@ -534,6 +538,7 @@ func (s *supervisor) killAll(now time.Duration) {
 	clear(s.runs) // there is no node to report their exits to
 	clear(s.ending)
 	clear(s.leaders)
+	clear(s.unwatched)
 	s.retryWait, s.retryAt = retryFirst, now+retryFirst
 }
 

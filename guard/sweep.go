@@ -76,15 +76,13 @@ func (s *supervisor) sweepRun(l *childLister, r *run, orphans []orphan, now time
 				p.signal(unix.SIGKILL)
 			}
 		}
-		if r.startErr != nil {
-			s.checkExit(r)
-		}
 	case r.killed:
 	case r.signalDue:
 		unix.Kill(-r.pid, unix.SIGCONT) // so that a stopped process can handle its SIGTERM
 		members := s.members(l, r, orphans, !r.exited())
 		s.terminate(r, slices.DeleteFunc(members, func(p proc) bool { return p.pgid == r.pid && r.termByStop }))
-	case r.exited() && r.termSentAt > 0:
+		s.sweepDue = true // for processes that became orphans after the list was read
+	case r.stopping || r.exited() && r.termSentAt > 0:
 		// An orphan has no parent to pass SIGTERM on. One that got it stops its own children.
 		orphans = slices.DeleteFunc(slices.Clone(orphans), func(o orphan) bool { return s.gotTerm(r, o.proc) })
 		s.terminate(r, s.members(l, r, orphans, false))

@@ -40,7 +40,8 @@ func foregroundOf(fd int) int {
 // whichever of the two last needed it, and each is suspended when the other is.
 type jobControl struct {
 	tty     int
-	own     int // the owner's process group
+	own     int  // the owner's process group
+	lent    bool // the terminal was given to the command and not taken back
 	signals chan os.Signal
 	actions map[unix.Signal]*signalAction // of the stop signals, before they were caught
 }
@@ -63,10 +64,10 @@ func newJobControl() *jobControl {
 	return j
 }
 
-// close takes the terminal back if its foreground group no longer exists, and restores the
-// actions of the stop signals.
+// close takes the terminal back from a process group that no longer exists, such as a job of a
+// shell that was killed, and restores the actions of the stop signals.
 func (j *jobControl) close() {
-	if pgid := foregroundOf(j.tty); pgid > 0 && unix.Kill(-pgid, 0) == unix.ESRCH && j.alone() {
+	if pgid := foregroundOf(j.tty); j.lent && pgid > 0 && unix.Kill(-pgid, 0) == unix.ESRCH {
 		j.setForeground(j.own)
 	}
 	signal.Stop(j.signals)
@@ -83,18 +84,20 @@ func (j *jobControl) alone() bool {
 	return j.own == os.Getpid() && foregroundOf(0) >= 0 && foregroundOf(1) >= 0
 }
 
-// serve runs until the command itself has exited.
+// serve runs until the command and its descendants have exited.
 func (j *jobControl) serve(p *Process, command int) {
+	exited := false
 	suspending := false // a stop signal was forwarded to the command
 	for {
 		select {
 		case <-p.done:
-			j.commandExited(command, p.status.Signal)
+			j.commandExited(p, command, p.status.Signal)
 			return
 		case s := <-j.signals:
 			switch sig := s.(unix.Signal); {
 			case sig == unix.SIGWINCH:
 				p.Signal(sig)
+			case exited: // the wait for descendants is short, and is not suspended
 			case sig != unix.SIGTSTP && foregroundOf(j.tty) == command:
 				// Another process of the job, such as a pager, needs the terminal.
 				j.setForeground(j.own)
@@ -105,10 +108,9 @@ func (j *jobControl) serve(p *Process, command int) {
 			}
 		case m := <-p.paused:
 			if m.Exited {
-				j.commandExited(command, unix.Signal(m.Signal))
-				return
-			}
-			if j.commandSuspended(command, unix.Signal(m.Signal), suspending) {
+				j.commandExited(p, command, unix.Signal(m.Signal))
+				exited = true
+			} else if j.commandSuspended(command, unix.Signal(m.Signal), suspending) {
 				p.Signal(unix.SIGCONT)
 			}
 			suspending = false
@@ -116,14 +118,14 @@ func (j *jobControl) serve(p *Process, command int) {
 	}
 }
 
-// commandExited takes the terminal back. If a key ended the command, the rest of the job, such
-// as a calling script, gets the signal that it missed.
-func (j *jobControl) commandExited(command int, sig unix.Signal) {
+// commandExited takes the terminal back. If a key may have ended the command, the rest of the job,
+// such as a calling script, gets the signal that it missed.
+func (j *jobControl) commandExited(p *Process, command int, sig unix.Signal) {
 	if foregroundOf(j.tty) != command {
 		return
 	}
 	j.setForeground(j.own)
-	if sig == unix.SIGINT || sig == unix.SIGQUIT {
+	if (sig == unix.SIGINT || sig == unix.SIGQUIT) && p.signalled.Load()&(1<<sig) == 0 {
 		signalOthers(sig)
 	}
 }
@@ -159,6 +161,7 @@ func (j *jobControl) commandSuspended(command int, sig unix.Signal, forwarded bo
 // setForeground gives the terminal to a process group. A background process may do that only
 // with SIGTTOU blocked or ignored.
 func (j *jobControl) setForeground(pgid int) {
+	j.lent = pgid != j.own
 	withAction(unix.SIGTTOU, actionIgnore, func() { unix.IoctlSetPointerInt(j.tty, unix.TIOCSPGRP, pgid) })
 }
 

@@ -185,6 +185,7 @@ func TestProcess_ExecMatchesFlock_Terminal(t *testing.T) {
 		"Ctrl-C is seen once":   {`$X bash -c 'trap "n=\$((n+1))" INT; echo wait$((1+1)); until ((n)); do sleep 0.05; done; sleep 0.2; echo count $n' | (trap '' INT; cat)` + "\n", "wait2", ctrlC, "count 1"},
 		"Ctrl-C ends a script":  {`bash -c 'while :; do $X sh -c "$WAIT"; done'` + "\n", "wait2", ctrlC, "^C", status, "status 130"},
 		"Ctrl-C after a prompt": {`bash -c 'while :; do $X sh -c "$ASK; $WAIT"; done'` + "\n", "ask2", "yes\n", "wait2", ctrlC, "^C", status, "status 130"},
+		"SIGINT for exec alone": {`echo 'echo $$ >pid; exec $X sh -c "$ASK; kill -INT \$(cat pid); exec sleep 1"' >s; sh -c 'sh s; echo after$((1+1))'` + "\n", "ask2", "yes\n", "after2"},
 		"Ctrl-Z":                {`$X sh -c "$TWICE"` + "\n1\n", "got 1", ctrlZ, "Stopped", "fg; " + status + "2\n", "got 2", "", "status 0"},
 		"Ctrl-Z in a pipeline":  {`mkfifo f; $X sh -c 'echo wait$((1+1)); read a <f; echo "got $a"' | cat` + "\n", "wait2", ctrlZ, "Stopped", "bg; echo yes >f\n", "got yes"},
 		"background read":       {`$X sh -c "$ASK" &` + "\n", "Stopped", "fg; " + status + "yes\n", "got yes", "", "status 0"},
@@ -199,6 +200,11 @@ func TestProcess_ExecMatchesFlock_Terminal(t *testing.T) {
 			}
 		})
 	}
+	t.Run("terminal returns from a killed job", func(t *testing.T) {
+		t.Parallel()
+		term := startTerminal(t, n, "exec")
+		term.converse(`echo 'sh -c "kill -9 \$PPID; exec sleep 100"; :' >rc; sh -c '$X bash --norc -ic ". ./rc"; read b; echo "then $b"'`+"\n", "left running", "more\n", "then more")
+	})
 	t.Run("suspended past the TTL", func(t *testing.T) {
 		t.Parallel()
 		term := startTerminal(t, n, "exec")
