@@ -96,6 +96,9 @@ func TestProcess_ExitCode(t *testing.T) {
 		if err == nil {
 			got = wait(t, p).ExitCode()
 		}
+		if test.argv[0] == noInterpreter && !strings.Contains(fmt.Sprint(err), "its interpreter was not found") {
+			t.Errorf("the error does not name the cause: %v", err)
+		}
 		if got != test.want || !errors.Is(err, test.is) {
 			t.Errorf("%v: code %d, error %v; want %d, %v", test.argv, got, err, test.want, test.is)
 		}

@@ -129,6 +129,9 @@ func (p *Process) refuse(err error) {
 func (p *Process) refusal(m *refusedMessage) error {
 	switch m.Why {
 	case refusedCommand:
+		if m.Reason == syscall.ENOENT.Error() { // the file itself was found
+			m.Reason = "its interpreter was not found; check the #! line, and that the file has no CR LF line endings"
+		}
 		return &StartError{Command: p.command, Code: m.Code, Reason: m.Reason}
 	case refusedNotFed:
 		return ErrNotFed

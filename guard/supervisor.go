@@ -242,7 +242,7 @@ func (s *supervisor) listen() {
 	handle := func(flag *atomic.Bool, signals ...os.Signal) {
 		c := make(chan os.Signal, 1)
 		for _, sig := range signals {
-			if !s.inherit || !signal.Ignored(sig) {
+			if !s.inherit || sig != syscall.SIGHUP && sig != syscall.SIGINT || !signal.Ignored(sig) {
 				signal.Notify(c, sig)
 			}
 		}
@@ -255,6 +255,11 @@ func (s *supervisor) listen() {
 	}
 	handle(&s.signals.child, syscall.SIGCHLD)
 	handle(&s.signals.terminate, syscall.SIGTERM, syscall.SIGINT)
+	if !s.ownsSession() {
+		// A command asks for the terminal by being suspended, so it must not inherit these as
+		// ignored, as they are in a command substitution of an interactive shell.
+		handle(new(atomic.Bool), syscall.SIGTTIN, syscall.SIGTTOU)
+	}
 	handle(new(atomic.Bool), syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM)
 }
 

@@ -67,6 +67,9 @@ The exit code is that of the command, or one of these:
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if !cmd.Flags().Changed("key") {
+				return cmdutil.UsageError(cmd, "--key is missing: it names the lease")
+			}
 			if err := cmdutil.CheckKey(e.key); err != nil {
 				return cmdutil.UsageError(cmd, "--key: %v", err)
 			}
@@ -189,7 +192,7 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSessio
 	e.sawInterrupt = e.sawInterrupt || status.Signal == syscall.SIGINT
 	if left := p.StoppedDescendants(); len(left) > 0 {
 		asynclog.Within(cmdutil.StderrTimeout, func() {
-			cmdutil.PrintLine(e.a.stderr, "miwnode exec: stopped processes that the command left running: %s; wait for them in the command, or raise --linger", strings.Join(left, ", "))
+			cmdutil.PrintLine(e.a.stderr, "miwnode exec: stopped processes that the command left running (see --linger): %s", strings.Join(left, ", "))
 		})
 	}
 	switch {
@@ -203,6 +206,9 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSessio
 	}
 	if code := status.ExitCode(); code != 0 {
 		return cmdutil.WithExitCode(code, nil)
+	}
+	if e.sawInterrupt && len(p.StoppedDescendants()) > 0 {
+		return cmdutil.WithExitCode(cmdutil.ExitSignal+int(syscall.SIGINT), nil)
 	}
 	return nil
 }

@@ -174,22 +174,23 @@ func TestProcess_ExecMatchesFlock_Terminal(t *testing.T) {
 		status = "echo status $?\n"
 	)
 	for name, steps := range map[string][]string{
-		"prompt":                {`$X sh -c "$ASK" </dev/null; ` + status, "ask2", "yes\n", "got yes", "", "status 0"},
-		"prompt in a script":    {`sh -c '$X sh -c "$ASK"; read b; echo "then $b"'` + "\n", "ask2", "yes\n", "got yes", "more\n", "then more"},
-		"prompt in a pipeline":  {`$X sh -c "$ASK; sleep 0.3" | sh -c 'head -1; read b </dev/tty; echo "then $b"'; ` + status, "ask2", "yes\n", "got yes", "more\n", "then more", "", "status 0"},
-		"prompt when nested":    {`sh -c '$X $Y sh -c "$ASK"; echo status $?'` + "\n", "ask2", "yes\n", "got yes", "", "status 0"},
-		"password":              {`sh -c '$X sh -c "stty -echo; $ASK; stty echo"; :'` + "\n", "ask2", "secret\n", "ask2\r\ngot secret"},
-		"in the foreground":     {`$X sh -c 'set -- $(cat /proc/$$/stat); echo difference $(($5-$8))'` + "\n", "difference 0"},
-		"cannot be run":         {`echo '#!/none' >s; chmod +x s; $X ./s; read b; echo "then $b"` + "\n", "./s", "more\n", "then more"},
-		"Ctrl-C":                {`$X sh -c "$WAIT"` + "\n", "wait2", ctrlC, "^C", status, "status 130"},
-		"Ctrl-C is seen once":   {`$X bash -c 'trap "n=\$((n+1))" INT; echo wait$((1+1)); until ((n)); do sleep 0.05; done; sleep 0.2; echo count $n' | (trap '' INT; cat)` + "\n", "wait2", ctrlC, "count 1"},
-		"Ctrl-C ends a script":  {`bash -c 'while :; do $X sh -c "$WAIT"; done'` + "\n", "wait2", ctrlC, "^C", status, "status 130"},
-		"Ctrl-C after a prompt": {`bash -c 'while :; do $X sh -c "$ASK; $WAIT"; done'` + "\n", "ask2", "yes\n", "wait2", ctrlC, "^C", status, "status 130"},
-		"SIGINT for exec alone": {`echo 'echo $$ >pid; exec $X sh -c "$ASK; kill -INT \$(cat pid); exec sleep 1"' >s; sh -c 'sh s; echo after$((1+1))'` + "\n", "ask2", "yes\n", "after2"},
-		"Ctrl-Z":                {`$X sh -c "$TWICE"` + "\n1\n", "got 1", ctrlZ, "Stopped", "fg; " + status + "2\n", "got 2", "", "status 0"},
-		"Ctrl-Z in a pipeline":  {`mkfifo f; $X sh -c 'echo wait$((1+1)); read a <f; echo "got $a"' | cat` + "\n", "wait2", ctrlZ, "Stopped", "bg; echo yes >f\n", "got yes"},
-		"background read":       {`$X sh -c "$ASK" &` + "\n", "Stopped", "fg; " + status + "yes\n", "got yes", "", "status 0"},
-		"window size":           {`$X sh -c 'trap "stty size; exit" WINCH; echo wait$((1+1)); while :; do sleep 0.05; done' | (head -1; stty rows 7 cols 9 </dev/tty; cat)` + "\n", "7 9"},
+		"prompt":                   {`$X sh -c "$ASK" </dev/null; ` + status, "ask2", "yes\n", "got yes", "", "status 0"},
+		"prompt in a script":       {`sh -c '$X sh -c "$ASK"; read b; echo "then $b"'` + "\n", "ask2", "yes\n", "got yes", "more\n", "then more"},
+		"prompt in a pipeline":     {`$X sh -c "$ASK; sleep 0.3" | sh -c 'head -1; read b </dev/tty; echo "then $b"'; ` + status, "ask2", "yes\n", "got yes", "more\n", "then more", "", "status 0"},
+		"prompt when nested":       {`sh -c '$X $Y sh -c "$ASK"; echo status $?'` + "\n", "ask2", "yes\n", "got yes", "", "status 0"},
+		"prompt in a substitution": {`x=$($X sh -c "$ASK"); echo "[$x]"` + "\n", "ask2", "yes\n", "[got yes]"},
+		"password":                 {`sh -c '$X sh -c "stty -echo; $ASK; stty echo"; :'` + "\n", "ask2", "secret\n", "ask2\r\ngot secret"},
+		"in the foreground":        {`$X sh -c 'set -- $(cat /proc/$$/stat); echo difference $(($5-$8))'` + "\n", "difference 0"},
+		"cannot be run":            {`echo '#!/none' >s; chmod +x s; $X ./s; read b; echo "then $b"` + "\n", "./s", "more\n", "then more"},
+		"Ctrl-C":                   {`$X sh -c "$WAIT"` + "\n", "wait2", ctrlC, "^C", status, "status 130"},
+		"Ctrl-C is seen once":      {`$X bash -c 'trap "n=\$((n+1))" INT; echo wait$((1+1)); until ((n)); do sleep 0.05; done; sleep 0.2; echo count $n' | (trap '' INT; cat)` + "\n", "wait2", ctrlC, "count 1"},
+		"Ctrl-C ends a script":     {`bash -c 'while :; do $X sh -c "$WAIT"; done'` + "\n", "wait2", ctrlC, "^C", status, "status 130"},
+		"Ctrl-C after a prompt":    {`bash -c 'while :; do $X sh -c "$ASK; $WAIT"; done'` + "\n", "ask2", "yes\n", "wait2", ctrlC, "^C", status, "status 130"},
+		"SIGINT for exec alone":    {`echo 'echo $$ >pid; exec $X sh -c "$ASK; kill -INT \$(cat pid); exec sleep 1"' >s; sh -c 'sh s; echo after$((1+1))'` + "\n", "ask2", "yes\n", "after2"},
+		"Ctrl-Z":                   {`$X sh -c "$TWICE"` + "\n1\n", "got 1", ctrlZ, "Stopped", "fg; " + status + "2\n", "got 2", "", "status 0"},
+		"Ctrl-Z in a pipeline":     {`mkfifo f; $X sh -c 'echo wait$((1+1)); read a <f; echo "got $a"' | cat` + "\n", "wait2", ctrlZ, "Stopped", "bg; echo yes >f\n", "got yes"},
+		"background read":          {`$X sh -c "$ASK" &` + "\n", "Stopped", "fg; " + status + "yes\n", "got yes", "", "status 0"},
+		"window size":              {`$X sh -c 'trap "stty size; exit" WINCH; echo wait$((1+1)); while :; do sleep 0.05; done' | (head -1; stty rows 7 cols 9 </dev/tty; cat)` + "\n", "7 9"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -232,7 +233,7 @@ func TestProcess_ExecLinger(t *testing.T) {
 		t.Error("the lease is free while a descendant runs")
 	}
 	e.signal(syscall.SIGINT)
-	e.ends(0)
+	e.ends(130)
 	e.says("left running")
 
 	// The program has longer than the stop budget, although its script exits at once.

@@ -11,6 +11,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -34,6 +35,13 @@ func TestMain(m *testing.M) {
 	if os.Getenv("MIW_TEST_MAIN") != "" {
 		os.Unsetenv("MIW_TEST_MAIN") // child processes must not inherit it
 		main()
+	}
+	// Under nohup or in a background job, exec would pass these on as ignored. Children get the
+	// default action for a signal that is caught.
+	for _, sig := range []os.Signal{os.Interrupt, syscall.SIGHUP} {
+		if signal.Ignored(sig) {
+			signal.Notify(make(chan os.Signal, 1), sig)
+		}
 	}
 	leakcheck.Main(m)
 }

@@ -63,7 +63,7 @@ func TestBadInput(t *testing.T) {
 		{[]string{"revoke", ""}, 2, []string{"KEY is empty"}},
 		{[]string{"revoke", "k", "--token", "abc"}, 2, []string{"--token", "abc", "an integer"}},
 		{[]string{"exec", "--key", "k"}, 2, []string{"command is missing"}},
-		{[]string{"exec", "--", "true"}, 2, []string{"--key", "empty"}},
+		{[]string{"exec", "--", "true"}, 2, []string{"--key", "missing"}},
 		{[]string{"exec", "--key", strings.Repeat("k", 513), "--", "true"}, 2, []string{"--key", "513"}},
 		{[]string{"exec", "--key", "\xff", "--", "true"}, 2, []string{"--key", "UTF-8"}},
 		{[]string{"exec", "--key", "a\nb", "--", "true"}, 2, []string{"--key", "control"}},
