@@ -16,6 +16,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/duration"
 )
 
@@ -158,6 +159,7 @@ type drainProgress struct {
 	ended      map[string]uint64 // revisions at which leases ended, by key
 	unassigned map[string]bool   // group workloads that were released and have no new owner yet
 	granted    map[string]bool   // keys known to have been granted by a group
+	died       bool              // a lease ended with its session
 	gone       bool              // the instance has left
 }
 
@@ -171,6 +173,7 @@ func (d *drainProgress) apply(e api.Event) (more bool) {
 	case e.Type == "lease.ended" && d.held[e.Key] == e.Token:
 		delete(d.held, e.Key)
 		d.ended[e.Key] = e.Revision
+		d.died = d.died || slices.Contains([]string{fsm.EndExpired.String(), fsm.EndCrashed.String(), fsm.EndRestarted.String()}, e.Reason)
 		if d.granted[e.Key] {
 			d.unassigned[e.Key] = true
 		}

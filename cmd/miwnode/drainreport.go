@@ -30,6 +30,7 @@ type drainReport struct {
 	InstanceID   string         `json:"instance_id"`
 	Took         api.Duration   `json:"took"`
 	Left         bool           `json:"left"`
+	Died         bool           `json:"died"`
 	ClientLeases uint64         `json:"client_leases"`
 	Leases       []drainedLease `json:"leases"`
 }
@@ -42,7 +43,7 @@ type drainedLease struct {
 
 // reportDrain prints the new owner of each key and its downtime, taken from the history.
 func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d *drainProgress, took time.Duration, h *holdings) error {
-	r := drainReport{InstanceID: i.InstanceID, Took: api.Duration(took.Round(time.Microsecond)), Left: d.gone, ClientLeases: h.clientLeases, Leases: []drainedLease{}}
+	r := drainReport{InstanceID: i.InstanceID, Took: api.Duration(took.Round(time.Microsecond)), Left: d.gone, Died: d.died, ClientLeases: h.clientLeases, Leases: []drainedLease{}}
 	grace, cancel := context.WithTimeout(ctx, runGrace)
 	defer cancel()
 	for _, key := range slices.Sorted(maps.Keys(d.ended)) {
@@ -81,7 +82,9 @@ func (a *app) showDrain(r drainReport, stays string) error {
 		return err
 	}
 	end := "drained"
-	if r.Left {
+	if r.Died {
+		end = "did not drain: it died or lost its session, and its leases ended"
+	} else if r.Left {
 		end = "drained and left"
 	}
 	if lost := uint64(len(r.Leases) - len(moved)); lost > 0 {
