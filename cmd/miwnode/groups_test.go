@@ -83,7 +83,7 @@ func TestGroups(t *testing.T) {
 
 	n.do("POST", "/v1/jobs/record", api.RecordJobRequest{Key: "nightly", Outcome: "failed", Detail: "no disk"}, nil)
 	c.run("jobs").ends(0).shows("JOB", "nightly", "failed", "a")
-	c.run("jobs", "nightly").ends(0).shows("nightly: 1 executions", "FROM", "failed", "no disk")
+	c.run("jobs", "nightly").ends(0).shows("nightly: 1 execution,", "FROM", "failed", "no disk")
 	c.run("jobs", "nightly", "-o", "json").ends(0).shows(`"total":1`)
 }
 

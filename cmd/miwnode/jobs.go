@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 func (a *app) jobsCommand() *cobra.Command {
@@ -72,7 +73,7 @@ func (a *app) showJob(j api.Job) error {
 	if j.Total == 0 {
 		return a.printLine("%q was never recorded.", j.Key)
 	}
-	if err := a.printLine("%s: %d executions, showing the last %d:", j.Key, j.Total, len(j.Recent)); err != nil {
+	if err := a.printLine("%s: %s, showing the last %d:", j.Key, cmdutil.Count(j.Total, "execution"), len(j.Recent)); err != nil {
 		return err
 	}
 	t := newTable(a.stdout, "FROM", "UNTIL", "OUTCOME", "BY", "NODE", "TOKEN", "DETAIL")

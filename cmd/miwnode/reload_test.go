@@ -213,6 +213,7 @@ func TestStart_ReloadGroups(t *testing.T) {
 		{"g.yaml", good + "  - {key: [", "not valid YAML"},
 		{"g.yaml", good + "  - {key: norun}\n", "has no run"},
 		{"g.yaml", good + shards("workers", "x=v1"), "workers"},
+		{"g.yaml", strings.Replace(good, "[sh,", "[./typo,", 1), "./typo cannot be run"},
 		{"miw.yaml", "", "has no settings"},
 		{"miw.yaml", "group: []\ngruop: 1\n", "unknown setting"},
 		{"miw.yaml", "group: []\nsession-ttl: soon\n", "soon"},

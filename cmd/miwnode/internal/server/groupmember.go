@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
@@ -96,6 +97,22 @@ func (m *groupMember) update(next *groupMember) (string, error) {
 	}
 	m.group, m.commands = next.group, next.commands
 	return strings.Join(append(changes, listKeys("new command for", replaced)...), ", "), nil
+}
+
+// checkNewCommands returns an error if next replaces a command with one that this host cannot
+// run. At startup that is only a warning, but here it would stop a workload that runs.
+func (m *groupMember) checkNewCommands(next *groupMember) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, w := range next.group.Workloads {
+		old, known := m.commands[w.Key]
+		if argv := next.commands[w.Key].argv; known && old.argv[0] != argv[0] {
+			if err := cmdutil.CheckCommand(argv); err != nil {
+				return fmt.Errorf("workload %s of group %s: %w", w.Key, m.group.Name, err)
+			}
+		}
+	}
+	return nil
 }
 
 // listKeys returns a phrase that names the first few keys, or nothing if there are none.

@@ -111,6 +111,13 @@ func (s *groupService) update(files []groupFile) (changes []string, err error) {
 	if s.closed {
 		return nil, errShuttingDown
 	}
+	for name, g := range s.running {
+		if next := members[name]; next != nil {
+			if err := g.checkNewCommands(next); err != nil {
+				return nil, err
+			}
+		}
+	}
 	for _, name := range sortedNames(s.running) {
 		if members[name] == nil {
 			s.running[name].stop()

@@ -59,7 +59,7 @@ var startSettings = []setting{
 	{"label", kindList, "", "label for planners and operators, as KEY=VALUE (repeatable)"},
 	{"session-ttl", kindDuration, "10s", "time for which the node's session survives without a confirmed keep-alive"},
 	{"renew-interval", kindDuration, "", "interval between keep-alives (default: 2s, or a fifth of --session-ttl if the TTL is too short for that)"},
-	{"margin", kindDuration, "", "safety margin for clocks that run at different rates (default: 1s, or a tenth of --session-ttl if that is more or the TTL is too short)"},
+	{"margin", kindDuration, "", "safety margin for clocks that run at different rates (default: a tenth of --session-ttl, but at least 1s if the TTL has room for that)"},
 	{"stop-budget", kindDuration, "", "time between asking work to stop and forcing it, when its lease is lost (default: 1s, or a tenth of --session-ttl if the TTL is too short for that)"},
 	{"drain-timeout", kindDuration, "30s", "maximum time that a run may continue during a drain"},
 	{"kill-timeout", kindDuration, "5s", "maximum time that a canceled run may take to exit"},
