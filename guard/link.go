@@ -93,7 +93,7 @@ func (g *Guard) launch() (*link, error) {
 	}
 	theirs.Close()
 	l := &link{pid: cmd.Process.Pid, conn: conn, cmd: cmd, ended: make(chan struct{}), work: make(chan struct{}, 1)}
-	init := &initMessage{Version: protocolVersion, Dir: rawString(g.cfg.Dir), Inherit: g.cfg.Inherit, Owner: os.Getpid(), OwnerStart: stat.start, StopBudget: g.cfg.StopBudget, Notes: g.style}
+	init := &initMessage{Version: protocolVersion, Dir: rawString(g.cfg.Dir), Inherit: g.cfg.Inherit, Owner: os.Getpid(), OwnerStart: stat.start, Notes: g.style}
 	if g.cfg.Dir == "" {
 		init.Mark = g.mark
 	}

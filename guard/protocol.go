@@ -49,14 +49,13 @@ type message struct {
 }
 
 type initMessage struct {
-	Version    int           `json:"version"`
-	Dir        rawString     `json:"dir,omitempty"`
-	Inherit    bool          `json:"inherit,omitempty"`
-	Mark       string        `json:"mark,omitempty"` // used if there is no data directory
-	Owner      int           `json:"owner"`
-	OwnerStart uint64        `json:"owner_start"`
-	StopBudget time.Duration `json:"stop_budget"`
-	Notes      logStyle      `json:"notes"`
+	Version    int       `json:"version"`
+	Dir        rawString `json:"dir,omitempty"`
+	Inherit    bool      `json:"inherit,omitempty"`
+	Mark       string    `json:"mark,omitempty"` // used if there is no data directory
+	Owner      int       `json:"owner"`
+	OwnerStart uint64    `json:"owner_start"`
+	Notes      logStyle  `json:"notes"`
 }
 
 // rawString is a string that keeps its bytes in JSON even if they are not valid UTF-8.

@@ -49,6 +49,12 @@ func (r *run) lingerUntil() time.Duration {
 	return max(r.exitedAt, r.termSentAt+r.lingerAfterTerm)
 }
 
+// lingerOver reports whether the descendants of an ending run are due to be stopped.
+func (r *run) lingerOver(now time.Duration) bool {
+	at := r.lingerUntil()
+	return !r.stopping && at > 0 && now >= at
+}
+
 // signal sends a signal from the node to the process group. It skips SIGTERM if the run is
 // already stopping.
 func (s *supervisor) signal(r *run, sig unix.Signal) {

@@ -20,7 +20,7 @@ const maxReported = 10
 // reports runs that have none left. It also reaps orphans.
 func (s *supervisor) sweep(now time.Duration) {
 	retry := s.retryAt > 0 && now >= s.retryAt
-	if !s.sweepDue && !retry && !s.lingerOver(now) {
+	if !s.sweepDue && !retry && !s.anyLingerOver(now) {
 		return
 	}
 	s.sweepDue = false
@@ -48,10 +48,10 @@ func (s *supervisor) sweep(now time.Duration) {
 	}
 }
 
-// lingerOver reports whether the descendants of some exited command are due to be stopped.
-func (s *supervisor) lingerOver(now time.Duration) bool {
+// anyLingerOver reports whether lingerOver holds for any ending run.
+func (s *supervisor) anyLingerOver(now time.Duration) bool {
 	for _, r := range s.ending {
-		if at := r.lingerUntil(); !r.stopping && at > 0 && now >= at {
+		if r.lingerOver(now) {
 			return true
 		}
 	}
@@ -64,7 +64,7 @@ func (s *supervisor) sweepRun(l *childLister, r *run, orphans []orphan, now time
 		s.finish(r)
 		return
 	}
-	if at := r.lingerUntil(); !r.stopping && at > 0 && now >= at {
+	if r.lingerOver(now) {
 		s.reportStopped(r, s.members(l, r, orphans, false))
 		s.stop(r, ReasonExited, now+r.budget)
 	}
@@ -83,7 +83,7 @@ func (s *supervisor) sweepRun(l *childLister, r *run, orphans []orphan, now time
 		s.terminate(r, slices.DeleteFunc(members, func(p proc) bool { return p.pgid == r.pid && r.termByStop }))
 		s.sweepDue = true // for processes that became orphans after the list was read
 	case r.stopping || r.exited() && r.termSentAt > 0:
-		// An orphan has no parent to pass SIGTERM on. One that got it stops its own children.
+		// Signal the orphans that missed SIGTERM. Those that got it stop their own children.
 		orphans = slices.DeleteFunc(slices.Clone(orphans), func(o orphan) bool { return s.gotTerm(r, o.proc) })
 		s.terminate(r, s.members(l, r, orphans, false))
 	}

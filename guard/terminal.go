@@ -78,8 +78,8 @@ func (j *jobControl) close() {
 	unix.Close(j.tty)
 }
 
-// alone reports whether the owner is a job of its own that reads and writes the terminal. No
-// other process then needs the terminal, so the command may have it from the start.
+// alone reports whether the owner leads its process group and has the terminal as stdin and
+// stdout. It is then not part of a script or pipeline, so the command may start in the foreground.
 func (j *jobControl) alone() bool {
 	return j.own == os.Getpid() && foregroundOf(0) >= 0 && foregroundOf(1) >= 0
 }
