@@ -43,7 +43,7 @@ func commandsOf(t *testing.T, page, section string, n int) (lines []string) {
 // miwnodeArgs returns the arguments of a line that runs ./miwnode.
 func miwnodeArgs(t *testing.T, line string) []string {
 	t.Helper()
-	words, err := cmdutil.SplitWords(line)
+	words, _, err := cmdutil.ParseCommand(line)
 	if err != nil || words[0] != "./miwnode" {
 		t.Fatalf("%q is not a miwnode command: %v", line, err)
 	}

@@ -10,15 +10,11 @@ import (
 	"unicode/utf8"
 )
 
-// SplitWords splits a command line into words as a POSIX shell does, honoring quotes and
+// ParseCommand splits a command line into words as a POSIX shell does, honoring quotes and
 // backslashes. Nothing is expanded or redirected. An unquoted shell operator or a second
 // command is an error, because its author evidently expects a shell.
-func SplitWords(line string) ([]string, error) {
-	words, _, err := ParseCommand(line)
-	return words, err
-}
-
-// ParseCommand is SplitWords with a note if the words are probably not what the author meant.
+//
+// note is set if the words are probably not what the author meant.
 func ParseCommand(line string) (words []string, note string, err error) {
 	var word strings.Builder
 	var literal []string // what a shell would have expanded or ignored

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestSplitWords(t *testing.T) {
+func TestParseCommand(t *testing.T) {
 	for line, want := range map[string]string{
 		`./mailer --queue main`:              `["./mailer" "--queue" "main"]`,
 		"\n  a\tb  c \n":                     `["a" "b" "c"]`,
@@ -31,7 +31,7 @@ func TestSplitWords(t *testing.T) {
 		`a "b`:                               `error`,
 		`a \`:                                `error`,
 	} {
-		words, err := SplitWords(line)
+		words, _, err := ParseCommand(line)
 		got := fmt.Sprintf("%q", words)
 		if err != nil {
 			got = "error"
