@@ -1,13 +1,10 @@
 package worker_test
 
 import (
-	"context"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -18,24 +15,13 @@ func TestDowntime_IncludesTheWaitForARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1})
 		c.WaitReady()
-		cat, err := worker.NewCatalog(c.Node(0), alwaysFailing(worker.Errorf(worker.TypeExited, "code 3"), 10*time.Second))
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		var running sync.WaitGroup
-		running.Go(func() { _ = cat.Run(ctx) })
-		defer running.Wait()
-		defer cancel()
-		created, err := cat.Create(ctx, worker.Spec{Name: "x", Runtime: worker.RuntimeFunc, Source: "f", Start: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		cat, created, stop := startFailingWorker(t, c)
+		defer stop()
 		c.Until(time.Minute, "the second failure", func() bool { f := failureOf(cat.Client, created.ID); return f != nil && f.Count == 2 })
 		time.Sleep(7 * time.Second)
 		key := fsm.WorkloadKey(fsm.WorkersGroup, created.ID)
 		l, _ := c.Node(0).View().Lease(key)
-		if _, err := c.Node(0).Submit(ctx, &fsm.Revoke{Key: key, Token: l.Token}); err != nil {
+		if _, err := c.Node(0).Submit(t.Context(), &fsm.Revoke{Key: key, Token: l.Token}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)

@@ -135,19 +135,8 @@ func TestFailureStatus_RollingUpgrade(t *testing.T) {
 			}
 		}})
 		c.WaitReady()
-		cat, err := worker.NewCatalog(c.Node(0), alwaysFailing(worker.Errorf(worker.TypeExited, "code 3"), 10*time.Second))
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		var running sync.WaitGroup
-		running.Go(func() { _ = cat.Run(ctx) })
-		defer running.Wait()
-		defer cancel()
-		created, err := cat.Create(ctx, worker.Spec{Name: "x", Runtime: worker.RuntimeFunc, Source: "f", Start: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		cat, created, stop := startFailingWorker(t, c)
+		defer stop()
 		wantFailure := func(count int, structured bool) {
 			t.Helper()
 			var f *worker.FailureStatus
@@ -169,4 +158,25 @@ func TestFailureStatus_RollingUpgrade(t *testing.T) {
 		c.Until(time.Minute, "the state version is raised", func() bool { return c.Node(0).View().Cluster().Version == fsm.Version })
 		wantFailure(failureOf(cat.Client, created.ID).Count+1, true)
 	})
+}
+
+// startFailingWorker runs a catalog on node 0, with a worker that fails and restarts after 10 s.
+func startFailingWorker(t *testing.T, c *nodetest.Cluster) (cat *worker.Catalog, created worker.Worker, stop func()) {
+	t.Helper()
+	cat, err := worker.NewCatalog(c.Node(0), alwaysFailing(worker.Errorf(worker.TypeExited, "code 3"), 10*time.Second))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { _ = cat.Run(ctx) })
+	stop = func() {
+		cancel()
+		running.Wait()
+	}
+	if created, err = cat.Create(ctx, worker.Spec{Name: "x", Runtime: worker.RuntimeFunc, Source: "f", Start: true}); err != nil {
+		stop()
+		t.Fatal(err)
+	}
+	return cat, created, stop
 }
