@@ -4,7 +4,7 @@ import "github.com/miwnode/miwnode/fsm/fsmpb"
 
 // Version is the newest state version that this binary can apply. The replicated
 // [Cluster.Version] determines which commands may be proposed.
-const Version uint32 = 7
+const Version uint32 = 8
 
 // membershipVersion is the state version that added recovery, the token floor and the limit on
 // client records of non-members.
@@ -15,6 +15,9 @@ const jobFailureVersion = 6
 
 // runTimesVersion is the state version that added RecordRuns.
 const runTimesVersion = 7
+
+// schedulesVersion is the state version that added schedules.
+const schedulesVersion = 8
 
 // The messages of the log. A Batch is one entry, a Proposal holds the commands that one boot
 // of one node sent together, and a Command is one request. Field numbers are append-only.
@@ -73,6 +76,10 @@ type (
 	BeginLoad     = fsmpb.BeginLoad
 	FinishLoad    = fsmpb.FinishLoad
 	FinishRun     = fsmpb.FinishRun
+
+	DefineSchedule  = fsmpb.DefineSchedule
+	ClaimSchedule   = fsmpb.ClaimSchedule
+	TriggerSchedule = fsmpb.TriggerSchedule
 )
 
 // Messages nested in the group commands.
@@ -177,6 +184,12 @@ func newGroupCommand(op Op) *Command {
 		return &Command{Op: &fsmpb.Command_RecordRuns{RecordRuns: op}}
 	case *DeleteGroup:
 		return &Command{Op: &fsmpb.Command_DeleteGroup{DeleteGroup: op}}
+	case *DefineSchedule:
+		return &Command{Op: &fsmpb.Command_DefineSchedule{DefineSchedule: op}}
+	case *ClaimSchedule:
+		return &Command{Op: &fsmpb.Command_ClaimSchedule{ClaimSchedule: op}}
+	case *TriggerSchedule:
+		return &Command{Op: &fsmpb.Command_TriggerSchedule{TriggerSchedule: op}}
 	}
 	return newWorkerCommand(op)
 }
@@ -290,6 +303,12 @@ func OpOf(c *Command) Op {
 		return op.FinishLoad
 	case *fsmpb.Command_FinishRun:
 		return op.FinishRun
+	case *fsmpb.Command_DefineSchedule:
+		return op.DefineSchedule
+	case *fsmpb.Command_ClaimSchedule:
+		return op.ClaimSchedule
+	case *fsmpb.Command_TriggerSchedule:
+		return op.TriggerSchedule
 	}
 	return nil
 }
@@ -325,6 +344,8 @@ func Needs(op Op) uint32 {
 		return 2
 	case *RecordRuns:
 		return runTimesVersion
+	case *DefineSchedule, *ClaimSchedule, *TriggerSchedule:
+		return schedulesVersion
 	case *ResumeGrants:
 		return membershipVersion
 	case *SetVersion, *RecordLeader, *RecordMember,

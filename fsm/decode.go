@@ -267,6 +267,9 @@ var newOp = map[protowire.Number]func() Op{
 	78: func() Op { return &FinishRun{} },
 	80: func() Op { return &RecordSleep{} },
 	81: func() Op { return &RecordRuns{} },
+	90: func() Op { return &DefineSchedule{} },
+	91: func() Op { return &ClaimSchedule{} },
+	92: func() Op { return &TriggerSchedule{} },
 }
 
 func decodeCold(op Op, r reader) (*Command, error) {

@@ -15,6 +15,8 @@ type Defects struct {
 	StalePlan           bool // a plan is applied even if its inputs have changed
 	LateLoad            bool // FinishLoad accepts the outcome of any attempt
 	LostStart           bool // FinishLoad ignores a start requested during the load
+	LostRunRewinds      bool // a lost run moves its schedule's cursor back
+	SilentSkip          bool // skipped due times are not recorded
 }
 
 // WithDefects switches on deliberate bugs. It is for tests only.

@@ -67,6 +67,8 @@ const (
 	EventWorkerFailed         EventType = 43
 	EventWorkerDeleted        EventType = 44
 	EventLeaseSlept           EventType = 45 // the holder's host was suspended for Note.Number nanoseconds
+	EventScheduleDefined      EventType = 46 // Note.Reason is the expression and its zone
+	EventScheduleTriggered    EventType = 47
 )
 
 var eventNames = [...]string{
@@ -115,6 +117,8 @@ var eventNames = [...]string{
 	EventWorkerFailed:         "worker.failed",
 	EventWorkerDeleted:        "worker.deleted",
 	EventLeaseSlept:           "lease.slept",
+	EventScheduleDefined:      "schedule.defined",
+	EventScheduleTriggered:    "schedule.triggered",
 }
 
 // String returns the name used in the HTTP API.

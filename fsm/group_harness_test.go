@@ -159,8 +159,9 @@ func showGroups(v *fsm.View, out *strings.Builder) {
 	}
 	for j := range v.Jobs("", "") {
 		fmt.Fprintf(out, "    job %s total=%d owner=%s\n", j.Key, j.Total, j.Owner.InstanceID)
+		showSchedule(j.Schedule, out)
 		for r := range j.Recent() {
-			fmt.Fprintf(out, "      %s token=%s %s %q\n", r.Outcome, tokenString(r.Token), r.Who.InstanceID, r.Detail)
+			fmt.Fprintf(out, "      %s token=%s %s %q%s\n", r.Outcome, tokenString(r.Token), r.Who.InstanceID, r.Detail, scheduledText(r.Scheduled))
 			if f := r.Failure; f != nil {
 				fmt.Fprintf(out, "        failure count=%d retry=%dms %s %q\n", f.Count, f.RetryDelayMs, f.ErrorType, f.Message)
 			}
@@ -250,6 +251,8 @@ func parseGroupOp(w words, verb string) fsm.Op {
 			}
 		}
 		return &fsm.RecordRuns{Grants: []*fsmpb.GrantRuns{{Key: p["key"], Token: w.token(), Times: times}}}
+	case "define", "claim", "trigger":
+		return parseScheduleOp(w, verb)
 	case "overlap":
 		return &fsm.RecordOverlap{Key: p["key"], TokenA: token(w.number("a", 0)), TokenB: token(w.number("b", 0)), InstanceA: p["ia"], InstanceB: p["ib"], CertainNs: w.ms("certain") * 1e6, UncertaintyNs: w.ms("unsure") * 1e6, Term: w.number("term", w.l.term)}
 	case "delete-group":

@@ -80,6 +80,12 @@ func checkGroupOp(op Op) error {
 		return checkRecordRuns(op)
 	case *DeleteGroup:
 		return first(checkGroupName(op.Group), checkAuthor(op.By, ""))
+	case *DefineSchedule:
+		return checkDefineSchedule(op)
+	case *ClaimSchedule:
+		return checkClaimSchedule(op)
+	case *TriggerSchedule:
+		return first(checkScheduleName(op.Name), checkAuthor(op.By, ""))
 	}
 	return checkWorkerOp(op)
 }

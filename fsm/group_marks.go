@@ -199,6 +199,7 @@ func (s *State) setPause(op *SetPause) error {
 		next.pause, next.failure = nil, nil
 		s.setState(g, next)
 		s.raiseInputs(g)
+		s.skipDueTimes(key, "the schedule was paused")
 		s.emit(Event{Type: EventWorkloadResumed, Key: key, Note: noteOf(op.By, op.Reason, "")})
 		return nil
 	}

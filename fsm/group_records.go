@@ -166,13 +166,14 @@ func (j *Job) record() *fsmpb.JobRecord {
 		LastAt:       j.LastAt,
 		LastRevision: j.LastRevision,
 		LastPosition: j.position,
+		Schedule:     j.Schedule,
 	}
 	for i := range j.recent {
 		run := &j.recent[i]
 		r.Recent = append(r.Recent, &fsmpb.JobRunRecord{
 			At: run.At, EndedAt: run.EndedAt, Token: run.Token, LeaseKey: run.LeaseKey,
 			InstanceId: run.Who.InstanceID, NodeId: run.Who.NodeID, Name: run.Who.Name,
-			Outcome: run.Outcome, Detail: run.Detail, Failure: run.Failure,
+			Outcome: run.Outcome, Detail: run.Detail, Failure: run.Failure, Scheduled: run.Scheduled,
 		})
 	}
 	return r
@@ -326,16 +327,20 @@ func (l *loader) job(r *fsmpb.JobRecord) error {
 		Owner:        l.identity(Identity{InstanceID: r.InstanceId, NodeID: r.NodeId, Name: r.Name}),
 		LastAt:       r.LastAt,
 		LastRevision: r.LastRevision,
+		Schedule:     r.Schedule,
 		position:     r.LastPosition,
 	}
 	if _, taken := l.s.byAge.Get(j.age()); taken || j.LastRevision == 0 || len(r.Recent) > MaxJobRuns {
 		return errOrder
 	}
 	for _, run := range r.Recent {
+		if run.Scheduled != nil && j.Schedule == nil {
+			return fmt.Errorf("job %q has a scheduled run but no schedule", j.Key)
+		}
 		j.recent = append(j.recent, JobRun{
 			At: run.At, EndedAt: run.EndedAt, Token: run.Token, LeaseKey: l.key(run.LeaseKey),
 			Who:     l.identity(Identity{InstanceID: run.InstanceId, NodeID: run.NodeId, Name: run.Name}),
-			Outcome: run.Outcome, Detail: run.Detail, Failure: run.Failure,
+			Outcome: run.Outcome, Detail: run.Detail, Failure: run.Failure, Scheduled: run.Scheduled,
 		})
 		if run.Outcome == OutcomeStarted {
 			l.s.indexOpenRun(run.LeaseKey, j.Key)

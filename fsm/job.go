@@ -19,14 +19,15 @@ const (
 
 // JobRun is one execution of a job. It is immutable.
 type JobRun struct {
-	At       int64 // when it was recorded, in Unix nanoseconds
-	EndedAt  int64 // Unix nanoseconds; 0 while the run is open
-	Token    uint64
-	LeaseKey string    // "" without a token
-	Who      *Identity // never nil
-	Outcome  string
-	Detail   string
-	Failure  *JobFailure // nil unless the record that ended the run had one
+	At        int64 // when it was recorded, in Unix nanoseconds
+	EndedAt   int64 // Unix nanoseconds; 0 while the run is open
+	Token     uint64
+	LeaseKey  string    // "" without a token
+	Who       *Identity // never nil
+	Outcome   string
+	Detail    string
+	Failure   *JobFailure   // nil unless the record that ended the run had one
+	Scheduled *ScheduledRun // nil unless a schedule claimed the run
 }
 
 // Job records the executions of one job key. It is immutable.
@@ -36,6 +37,7 @@ type Job struct {
 	Owner        *Identity // author of the last record; never nil
 	LastAt       int64     // time of the last record, in Unix nanoseconds
 	LastRevision uint64
+	Schedule     *ScheduleState // nil unless the job is a schedule
 
 	position uint32
 	recent   []JobRun // oldest first
@@ -115,15 +117,23 @@ func (s *State) recordJob(op *RecordJob, r *Result) error {
 			return err
 		}
 	}
-	job, known := s.jobs.Get(op.Key)
-	if !known {
-		if err := s.makeRoomForJob(); err != nil {
-			return err
-		}
-		job = &Job{Key: op.Key, Owner: nobody}
+	job, err := s.jobOrNew(op.Key)
+	if err != nil {
+		return err
+	}
+	if job.Schedule != nil && !job.endsScheduledRun(&run) {
+		return Errorf(CodeWrongState, "%s is the record of a schedule; use another job key", op.Key)
 	}
 	r.Total = s.addRun(job, run).Total
 	return nil
+}
+
+// jobOrNew returns the job with the key, or makes room for a new one, which it does not store.
+func (s *State) jobOrNew(key string) (*Job, error) {
+	if job, known := s.jobs.Get(key); known {
+		return job, nil
+	}
+	return &Job{Key: key, Owner: nobody}, s.makeRoomForJob()
 }
 
 // addRun records a run. If the job has an open run under the same token, the new record closes
@@ -139,7 +149,9 @@ func (s *State) addRun(job *Job, run JobRun) *Job {
 		return s.closeRun(job, i, run.Outcome, run.Detail, run.Failure)
 	}
 	next := *job
-	next.Total++
+	if run.Scheduled.GetSkipped() == 0 {
+		next.Total++
+	}
 	next.recent = append(slices.Clone(next.recent), run)
 	if n := len(next.recent); n > MaxJobRuns {
 		if gone := &next.recent[0]; gone.Outcome == OutcomeStarted {
@@ -169,23 +181,35 @@ func (s *State) closeRun(job *Job, i int, outcome, detail string, failure *JobFa
 	if detail != "" {
 		run.Detail = detail
 	}
+	if run.Scheduled != nil {
+		next.Schedule = s.scheduleAfter(job.Schedule, run)
+	}
 	s.unindexOpenRun(run.LeaseKey, job.Key)
 	return s.putJob(&next, run)
 }
 
 // putJob stores a job whose latest record is run.
 func (s *State) putJob(next *Job, run *JobRun) *Job {
+	s.stampJob(next, run.Who)
+	s.setJob(next)
+	note := &Note{Reason: run.Outcome, Number: next.Total}
+	s.emit(Event{Type: EventJobRecorded, Key: next.Key, Token: run.Token, Who: run.Who, Note: note})
+	return next
+}
+
+// stampJob makes next the most recently recorded job.
+func (s *State) stampJob(next *Job, who *Identity) {
 	if next.LastRevision != 0 {
 		s.byAge.Delete(next.age())
 	}
 	place := s.nextOrder()
-	next.Owner, next.LastAt, next.LastRevision, next.position = run.Who, s.stamp, place.Revision, place.Position
+	next.Owner, next.LastAt, next.LastRevision, next.position = who, s.stamp, place.Revision, place.Position
 	s.byAge.Set(next.age(), next.Key)
+}
+
+func (s *State) setJob(next *Job) {
 	s.jobs.Set(next.Key, next)
-	note := &Note{Reason: run.Outcome, Number: next.Total}
-	s.emit(Event{Type: EventJobRecorded, Key: next.Key, Token: run.Token, Who: run.Who, Note: note})
 	s.touch(topic{kind: topicJob, name: next.Key})
-	return next
 }
 
 func (j *Job) age() string { return orderKey(EventID{j.LastRevision, j.position}) }
@@ -220,7 +244,7 @@ func (s *State) checkOpenRunCapacity(job, leaseKey string) error {
 }
 
 // makeRoomForJob evicts the least recently recorded job without an open run, if the table is
-// full.
+// full. It keeps the schedules that an instance declares.
 func (s *State) makeRoomForJob() error {
 	if s.jobs.Len() < MaxJobs {
 		return nil
@@ -228,7 +252,7 @@ func (s *State) makeRoomForJob() error {
 	var oldest *Job
 	s.byAge.Scan(func(_, key string) bool {
 		job, _ := s.jobs.Get(key)
-		if !slices.ContainsFunc(job.recent, func(r JobRun) bool { return r.Outcome == OutcomeStarted }) {
+		if !s.declaresSchedule(job) && !slices.ContainsFunc(job.recent, func(r JobRun) bool { return r.Outcome == OutcomeStarted }) {
 			oldest = job
 		}
 		return oldest == nil

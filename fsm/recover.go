@@ -48,6 +48,11 @@ func (s *State) Recover(index uint64, r Recovery) error {
 		s.cluster.grantBar = 0
 	}
 
+	// The state may be older than runs that have happened since.
+	for _, key := range s.jobs.Keys() {
+		s.skipDueTimes(key, "the cluster was recovered; it may have run before that")
+	}
+
 	floor := max(s.lastToken(), r.TokenFloor)
 	s.cluster.id, s.cluster.leaderID = r.ClusterID, ""
 	s.cluster.generation++

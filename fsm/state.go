@@ -258,6 +258,12 @@ func (s *State) dispatchGroup(op Op, r *Result) error {
 		return nil
 	case *DeleteGroup:
 		return s.deleteGroup(op)
+	case *DefineSchedule:
+		return s.defineSchedule(op)
+	case *ClaimSchedule:
+		return s.claimSchedule(op, r)
+	case *TriggerSchedule:
+		return s.triggerSchedule(op)
 	}
 	return s.dispatchWorker(op, r)
 }

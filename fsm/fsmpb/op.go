@@ -49,3 +49,7 @@ func (*FinishLoad) op()    {}
 func (*FinishRun) op()     {}
 func (*RecordSleep) op()   {}
 func (*RecordRuns) op()    {}
+
+func (*DefineSchedule) op()  {}
+func (*ClaimSchedule) op()   {}
+func (*TriggerSchedule) op() {}

@@ -1,0 +1,264 @@
+package fsm
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/miwnode/miwnode/fsm/fsmpb"
+)
+
+// SchedulesGroup is the group whose workloads are the schedules. The lease and the job record
+// of a schedule both have the key WorkloadKey(SchedulesGroup, name).
+const SchedulesGroup = "schedules"
+
+// Outcomes in the job record of a schedule, besides OutcomeStarted and OutcomeLost.
+const (
+	OutcomeSucceeded = "succeeded"
+	OutcomeFailed    = "failed"
+	OutcomeSkipped   = "skipped" // the detail is the reason
+)
+
+// The parts of a job record that belong to a schedule. See fsmpb/fsm.proto.
+type (
+	ScheduleState = fsmpb.ScheduleState
+	ScheduledRun  = fsmpb.ScheduledRun
+)
+
+const (
+	maxExpressionBytes = 400
+	maxZoneBytes       = 64
+	maxDue             = 1 << 33 // in the year 2242
+	// maxScheduleLead is how far a cursor may move beyond the leader's clock. A cursor never
+	// moves back, so a holder whose clock is far ahead would otherwise use up future runs.
+	maxScheduleLead = time.Minute
+)
+
+func checkScheduleName(name string) error { return checkText("name", name, 1, MaxWorkloadKeyBytes) }
+
+func checkDue(field string, due int64) error {
+	if due <= 0 || due > maxDue {
+		return invalid(field, "is %d, must be 1 to %d", due, int64(maxDue))
+	}
+	return nil
+}
+
+func checkDefineSchedule(op *DefineSchedule) error {
+	return first(checkScheduleName(op.Name), checkNonZero("token", op.Token), checkText("expression", op.Expression, 1, maxExpressionBytes),
+		checkText("zone", op.Zone, 1, maxZoneBytes), checkDue("since", op.Since))
+}
+
+func checkClaimSchedule(op *ClaimSchedule) error {
+	if err := first(checkScheduleName(op.Name), checkNonZero("token", op.Token), checkDue("cursor", op.Cursor), checkDue("due", op.Due)); err != nil {
+		return err
+	}
+	switch {
+	case op.Kind < fsmpb.ClaimKind_CLAIM_KIND_DUE || op.Kind > fsmpb.ClaimKind_CLAIM_KIND_TRIGGER:
+		return invalid("kind", "must be due, skip, retry or trigger")
+	case op.Kind == fsmpb.ClaimKind_CLAIM_KIND_DUE && op.Due <= op.Cursor:
+		return invalid("due", "must be after the cursor")
+	case op.Kind != fsmpb.ClaimKind_CLAIM_KIND_SKIP:
+		if op.Skipped != 0 || op.FirstSkipped != 0 || op.Reason != "" {
+			return invalid("kind", "must be skip if skipped, first_skipped or reason is set")
+		}
+		return nil
+	case op.FirstSkipped <= op.Cursor || op.FirstSkipped > op.Due:
+		return invalid("first_skipped", "must be after the cursor and not after due")
+	case op.Skipped == 0 || op.Skipped > uint64(op.Due-op.FirstSkipped+1):
+		return invalid("skipped", "must be at least 1 and at most one per second")
+	}
+	return checkText("reason", op.Reason, 1, MaxDetailBytes)
+}
+
+// scheduleLease returns the lease of a schedule if token holds it and is to keep it. Once a
+// successor is named, it only has to wait for the run that is open.
+func (s *State) scheduleLease(name string, token uint64) (*Lease, error) {
+	key := WorkloadKey(SchedulesGroup, name)
+	l, err := s.leaseByToken(key, token)
+	if err != nil {
+		return nil, Errorf(CodeStaleToken, "token %d does not hold %s", token, key)
+	}
+	if l.State != Held || l.Note.To != "" {
+		return nil, Errorf(CodeWrongState, "the holder of %s is about to give it up", key)
+	}
+	return l, nil
+}
+
+func (s *State) schedule(name string) (*Job, error) {
+	job, ok := s.jobs.Get(WorkloadKey(SchedulesGroup, name))
+	if !ok || job.Schedule == nil {
+		return nil, Errorf(CodeNotFound, "there is no schedule %s", name)
+	}
+	return job, nil
+}
+
+// declaresSchedule reports whether job is a schedule that an instance declares.
+func (s *State) declaresSchedule(job *Job) bool {
+	if job.Schedule == nil {
+		return false
+	}
+	g, ok := s.groups.Get(SchedulesGroup)
+	if ok {
+		_, ok = g.find(strings.TrimPrefix(job.Key, SchedulesGroup+"/"))
+	}
+	return ok
+}
+
+// withSchedule returns a copy of j whose Schedule may be modified.
+func (j *Job) withSchedule() *Job {
+	next := *j
+	next.Schedule = proto.CloneOf(j.Schedule)
+	return &next
+}
+
+func unixSeconds(stamp int64) int64 { return stamp / int64(time.Second) }
+
+func (s *State) checkScheduleLead(cursor int64) error {
+	if lead := cursor - unixSeconds(s.stamp+int64(maxScheduleLead)); lead > 0 {
+		return Errorf(CodeWrongState, "the holder's clock is more than %v ahead of the leader's; synchronize the clocks", maxScheduleLead)
+	}
+	return nil
+}
+
+func (s *State) defineSchedule(op *DefineSchedule) error {
+	l, err := s.scheduleLease(op.Name, op.Token)
+	if err != nil {
+		return err
+	}
+	if err := s.checkScheduleLead(op.Since); err != nil {
+		return err
+	}
+	job, err := s.jobOrNew(l.Key)
+	if err != nil {
+		return err
+	}
+	next := job.withSchedule()
+	if next.Schedule == nil {
+		// A holder whose clock is far behind must not start the schedule in the past.
+		next.Schedule = &ScheduleState{Cursor: unixSeconds(s.stamp - int64(maxScheduleLead))}
+	}
+	st := next.Schedule
+	st.Expression, st.Zone, st.Cursor = op.Expression, op.Zone, max(st.Cursor, op.Since)
+	s.stampJob(next, l.Who)
+	s.setJob(next)
+	s.emit(Event{Type: EventScheduleDefined, Key: l.Key, Token: l.Token, Who: l.Who, Note: noteOf("", op.Expression+" "+op.Zone, "")})
+	return nil
+}
+
+func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
+	l, err := s.scheduleLease(op.Name, op.Token)
+	if err != nil {
+		return err
+	}
+	job, err := s.schedule(op.Name)
+	switch {
+	case err != nil:
+		return err
+	case op.Cursor != job.Schedule.Cursor:
+		return Errorf(CodeWrongState, "the cursor of the schedule is at %d, not at %d", job.Schedule.Cursor, op.Cursor)
+	case slices.ContainsFunc(job.recent, func(r JobRun) bool { return r.Outcome == OutcomeStarted }):
+		return Errorf(CodeWrongState, "a run of the schedule is in progress")
+	}
+	next := job.withSchedule()
+	st := next.Schedule
+	run := JobRun{At: s.stamp, Token: l.Token, LeaseKey: l.Key, Who: l.Who, Outcome: OutcomeStarted, Scheduled: &ScheduledRun{Due: op.Due, Attempt: 1}}
+	switch op.Kind {
+	case fsmpb.ClaimKind_CLAIM_KIND_DUE:
+		if op.Due <= st.SkipThrough {
+			return Errorf(CodeWrongState, "the due time must be skipped: %s", st.SkipReason)
+		}
+		err = s.checkScheduleLead(op.Due)
+		st.Cursor, st.LostRun = op.Due, nil
+	case fsmpb.ClaimKind_CLAIM_KIND_SKIP:
+		err = s.checkScheduleLead(op.Due)
+		st.Cursor, st.Skipped = op.Due, st.Skipped+op.Skipped
+		run.EndedAt, run.Outcome, run.Detail = s.stamp, OutcomeSkipped, op.Reason
+		run.Scheduled = &ScheduledRun{Due: op.Due, Skipped: op.Skipped, FirstSkipped: op.FirstSkipped}
+	case fsmpb.ClaimKind_CLAIM_KIND_RETRY:
+		if st.LostRun.GetDue() != op.Due {
+			return Errorf(CodeWrongState, "the latest run is not a lost run that was due at %d", op.Due)
+		}
+		run.Scheduled, st.LostRun = st.LostRun, nil
+		run.Scheduled.Attempt++
+	case fsmpb.ClaimKind_CLAIM_KIND_TRIGGER:
+		if unixSeconds(st.TriggeredAt) != op.Due {
+			return Errorf(CodeWrongState, "no trigger from %d is pending", op.Due)
+		}
+		run.Scheduled.Manual = true
+		if st.TriggeredBy != "" {
+			run.Detail = "triggered by " + st.TriggeredBy
+		}
+		st.TriggeredAt, st.TriggeredBy, st.LostRun = 0, "", nil
+	}
+	if err == nil && run.Outcome == OutcomeStarted {
+		err = s.checkOpenRunCapacity(job.Key, l.Key)
+	}
+	if err != nil {
+		return err
+	}
+	if run.Outcome == OutcomeSkipped && s.defects.SilentSkip {
+		s.setJob(next)
+		return nil
+	}
+	r.Total = s.addRun(next, run).Total
+	return nil
+}
+
+// endsScheduledRun reports whether run, from a RecordJob, is the outcome of the open run.
+func (j *Job) endsScheduledRun(run *JobRun) bool {
+	return j.open(run.Token) >= 0 && (run.Outcome == OutcomeSucceeded || run.Outcome == OutcomeFailed)
+}
+
+// scheduleAfter returns the state of a schedule once run has ended.
+func (s *State) scheduleAfter(st *ScheduleState, run *JobRun) *ScheduleState {
+	st = proto.CloneOf(st)
+	switch run.Outcome {
+	case OutcomeSucceeded:
+		st.Succeeded, st.LastSuccessAt = st.Succeeded+1, s.stamp
+	case OutcomeFailed:
+		st.Failed++
+	case OutcomeLost:
+		st.Lost, st.LostRun = st.Lost+1, run.Scheduled
+		if s.defects.LostRunRewinds {
+			st.Cursor = min(st.Cursor, run.Scheduled.Due-1)
+		}
+	}
+	return st
+}
+
+// triggerSchedule records a trigger, unless one is pending.
+func (s *State) triggerSchedule(op *TriggerSchedule) error {
+	job, err := s.schedule(op.Name)
+	if err != nil {
+		return err
+	}
+	if !s.declaresSchedule(job) {
+		return Errorf(CodeWrongState, "no running instance declares the schedule %s", op.Name)
+	}
+	if g, _ := s.groups.Get(SchedulesGroup); g.state(op.Name).pause != nil {
+		return Errorf(CodeWrongState, "the schedule %s is paused; resume it first", op.Name)
+	}
+	if job.Schedule.TriggeredAt != 0 {
+		return nil
+	}
+	next := job.withSchedule()
+	next.Schedule.TriggeredAt, next.Schedule.TriggeredBy = s.stamp, op.By
+	s.setJob(next)
+	s.emit(Event{Type: EventScheduleTriggered, Key: job.Key, Note: noteOf(op.By, "", "")})
+	return nil
+}
+
+// skipDueTimes makes the next holder skip all times that are due by now. It does nothing
+// unless key is that of a schedule.
+func (s *State) skipDueTimes(key, reason string) {
+	job, ok := s.jobs.Get(key)
+	if !ok || job.Schedule == nil {
+		return
+	}
+	next := job.withSchedule()
+	// This replaces an earlier bound, which a leader with a wrong clock may have set.
+	next.Schedule.SkipThrough, next.Schedule.SkipReason = unixSeconds(s.stamp), reason
+	s.setJob(next)
+}
