@@ -130,5 +130,5 @@ func (s *subscription) read(ctx context.Context) (done bool, err error) {
 	if err == nil {
 		err = errStreamEnded
 	}
-	return false, &UnreachableError{Addr: s.c.addr, Sent: true, Err: err}
+	return false, &UnreachableError{Addr: s.c.Addr(), Sent: true, Err: err}
 }

@@ -3,11 +3,10 @@ package api
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io/fs"
 	"net/http"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apiclient"
 )
 
 // statuses maps each error code to its HTTP status. Every code must have an entry.
@@ -74,20 +73,7 @@ func bodyOf(err error, write bool) (ErrorBody, int) {
 	return ErrorBody{Code: code, Message: err.Error()}, statuses[code]
 }
 
-// UnreachableError is returned by a Client when it gets no response from its address. It wraps
-// the cause.
-type UnreachableError struct {
-	Addr string
-	// Sent reports that the request may have reached the node.
-	Sent bool
-	Err  error
-}
-
-func (e *UnreachableError) Error() string {
-	if errors.Is(e.Err, fs.ErrPermission) {
-		return fmt.Sprintf("cannot connect to %s: %v", e.Addr, e.Err)
-	}
-	return fmt.Sprintf("no node answers at %s: %v", e.Addr, e.Err)
-}
-
-func (e *UnreachableError) Unwrap() error { return e.Err }
+// UnreachableError is returned by a Client when it gets no response from its address. Its
+// fields are Addr, the cause Err, which it wraps, and Sent, which reports that the request may
+// have reached the node.
+type UnreachableError = apiclient.UnreachableError

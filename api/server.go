@@ -200,7 +200,7 @@ func (s *Server) Reload() (changed []string, err error) {
 	if s.tokens == nil {
 		return changed, err
 	}
-	tokens, tokenErr := readTokens(s.cfg.TokenFile)
+	tokens, tokenErr := credential.ReadTokens(s.cfg.TokenFile)
 	if tokenErr == nil && s.tokens.replace(tokens) {
 		changed = append(changed, s.cfg.TokenFile)
 	}
@@ -315,7 +315,7 @@ func (s *Server) listenTCP() error {
 // token, a loopback Host header.
 func (s *Server) tcpHandler(n Node, opts []Option) (*handler, error) {
 	if s.cfg.TokenFile != "" {
-		tokens, err := readTokens(s.cfg.TokenFile)
+		tokens, err := credential.ReadTokens(s.cfg.TokenFile)
 		if err != nil {
 			return nil, err
 		}

@@ -10,6 +10,8 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+
+	"github.com/miwnode/miwnode/internal/unixsock"
 )
 
 // Connecting takes write permission on a socket, and search permission on every directory
@@ -75,13 +77,13 @@ func accessOf(path string) (socketAccess, error) {
 	if err != nil {
 		return socketAccess{}, err
 	}
-	_, gid := ownerOf(info)
+	_, gid := unixsock.Owner(info)
 	return socketAccess{info.Mode().Perm(), gid}, nil
 }
 
 // missingSearch returns the permissions that dir lacks to let through all who may connect.
 func (a socketAccess) missingSearch(dir fs.FileInfo) fs.FileMode {
-	switch _, gid := ownerOf(dir); {
+	switch _, gid := unixsock.Owner(dir); {
 	case runtime.GOOS == "windows":
 		return 0
 	case a.mode&otherWrite != 0:
@@ -112,9 +114,9 @@ func (a socketAccess) allowSearch(dir string) error {
 	if err := checkPrivate(dir); err != nil {
 		return err
 	}
-	if _, gid := ownerOf(info); gid != a.gid && a.mode&otherWrite == 0 {
+	if _, gid := unixsock.Owner(info); gid != a.gid && a.mode&otherWrite == 0 {
 		if info.Mode()&0o060 != 0 {
-			return fmt.Errorf("the directory (%s) is shared with another group than the socket: use that group, or run chmod g= %s", describeAccess(info), dir)
+			return fmt.Errorf("the directory (%s) is shared with another group than the socket: use that group, or run chmod g= %s", unixsock.DescribeAccess(info), dir)
 		}
 		if err := os.Chown(dir, -1, a.gid); err != nil {
 			return fmt.Errorf("give the directory to the socket's group: %w", err)

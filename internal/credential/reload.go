@@ -1,4 +1,4 @@
-// Package credential parses secrets, gossip keys and certificates, and reloads
+// Package credential parses secrets, gossip keys, tokens and certificates, and reloads
 // them from their files while a node runs.
 package credential
 

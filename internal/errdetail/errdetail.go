@@ -7,6 +7,7 @@ import (
 	"errors"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apiclient"
 )
 
 // Reason is a cause that is more specific than an error code. Its values are part
@@ -34,6 +35,21 @@ func New(code fsm.Code, reason Reason, message string) error {
 		err.Detail = Detail{reason}
 	}
 	return err
+}
+
+// FromResponse converts an error response to an [fsm.Error] whose Detail is raw JSON, if its
+// code is known.
+func FromResponse(resp *apiclient.Error) error {
+	for code := fsm.CodeInvalidArgument; code <= fsm.CodeInternal; code++ {
+		if code.String() == resp.Code {
+			e := &fsm.Error{Code: code, Message: resp.Message}
+			if len(resp.Detail) > 0 {
+				e.Detail = resp.Detail
+			}
+			return e
+		}
+	}
+	return resp.Unknown()
 }
 
 // ReasonOf returns the reason of err, or "" if it has none. It accepts errors from a

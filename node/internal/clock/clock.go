@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/bootclock"
 )
 
 // Clock is a node's only source of time for leases. Instants are durations since a fixed
@@ -159,36 +161,13 @@ type machineClock struct {
 
 func newMachineClock() *machineClock {
 	return &machineClock{
-		timerSet: newTimerSet(bootNow, func(d time.Duration) time.Duration { return d }),
+		timerSet: newTimerSet(bootclock.Now, func(d time.Duration) time.Duration { return d }),
 		base:     time.Now(),
 	}
 }
 
-func (c *machineClock) Boot() time.Duration { return bootNow() }
+func (c *machineClock) Boot() time.Duration { return bootclock.Now() }
 func (c *machineClock) Mono() time.Duration { return time.Since(c.base) }
 func (c *machineClock) Wall() time.Time     { return time.Now() }
 
-func (c *machineClock) Ticks(d time.Duration) (<-chan struct{}, func()) { return bootTicks(d) }
-
-// goTicks implements Ticks with Go's timers. After a suspend, the next tick is up to d late.
-func goTicks(d time.Duration) (<-chan struct{}, func()) {
-	c := make(chan struct{}, 1)
-	done := make(chan struct{})
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		t := time.NewTicker(d)
-		defer t.Stop()
-		for {
-			select {
-			case <-t.C:
-				select {
-				case c <- struct{}{}:
-				default:
-				}
-			case <-done:
-				return
-			}
-		}
-	})
-	return c, sync.OnceFunc(func() { close(done); wg.Wait() })
-}
+func (c *machineClock) Ticks(d time.Duration) (<-chan struct{}, func()) { return bootclock.Ticks(d) }

@@ -4,6 +4,8 @@ import (
 	"math"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/bootclock"
 )
 
 // Fake is a clock with its own rate and offset, for tests whose nodes must disagree about
@@ -63,7 +65,7 @@ func (c *Fake) Wall() time.Time {
 
 // Ticks implements Clock.
 func (c *Fake) Ticks(d time.Duration) (<-chan struct{}, func()) {
-	all, stopAll := goTicks(d)
+	all, stopAll := bootclock.GoTicks(d)
 	ticks, done := make(chan struct{}, 1), make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {

@@ -1,4 +1,4 @@
-package cmdutil
+package userfile
 
 import (
 	"os"

@@ -1,14 +1,14 @@
 //go:build unix
 
-package api
+package unixsock
 
 import (
 	"io/fs"
 	"syscall"
 )
 
-// ownerOf returns the user and the group that own a file.
-func ownerOf(info fs.FileInfo) (uid, gid int) {
+// Owner returns the user and the group that own a file.
+func Owner(info fs.FileInfo) (uid, gid int) {
 	st := info.Sys().(*syscall.Stat_t)
 	return int(st.Uid), int(st.Gid)
 }

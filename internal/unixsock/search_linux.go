@@ -1,4 +1,4 @@
-package transport
+package unixsock
 
 import "golang.org/x/sys/unix"
 

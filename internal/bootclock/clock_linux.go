@@ -1,4 +1,4 @@
-package clock
+package bootclock
 
 import (
 	"os"
@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bootNow reads the clock that runs through a suspend.
-func bootNow() time.Duration {
+// Now reads the clock that runs through a suspend.
+func Now() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
 		return time.Since(started)
@@ -19,17 +19,17 @@ func bootNow() time.Duration {
 
 var started = time.Now()
 
-// bootTicks ticks on the boot clock. The kernel delivers a tick that was due during a suspend
+// Ticks ticks on the boot clock. The kernel delivers a tick that was due during a suspend
 // as soon as the host resumes.
-func bootTicks(d time.Duration) (<-chan struct{}, func()) {
+func Ticks(d time.Duration) (<-chan struct{}, func()) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {
-		return goTicks(d)
+		return GoTicks(d)
 	}
 	ts := unix.NsecToTimespec(int64(d))
 	if err := unix.TimerfdSettime(fd, 0, &unix.ItimerSpec{Interval: ts, Value: ts}, nil); err != nil {
 		unix.Close(fd)
-		return goTicks(d)
+		return GoTicks(d)
 	}
 	f := os.NewFile(uintptr(fd), "timerfd")
 	c := make(chan struct{}, 1)

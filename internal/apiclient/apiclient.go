@@ -1,0 +1,151 @@
+// Package apiclient sends single requests to a node's HTTP API. It is the transport of both
+// api.Client and package client, and links nothing of the node.
+package apiclient
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/unixsock"
+	"github.com/miwnode/miwnode/internal/userfile"
+)
+
+// Client calls one node. It is safe for concurrent use.
+type Client struct {
+	Addr string // a URL, or the path of a socket without unix://
+	HTTP *http.Client
+	base string
+}
+
+// New returns a client for a unix socket or an http(s) URL. caFile may be empty. It does not
+// connect until the first request.
+func New(addr, caFile string) (*Client, error) {
+	transport := &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute, Proxy: nil}
+	c := &Client{Addr: strings.TrimPrefix(addr, "unix://"), HTTP: &http.Client{Transport: transport}}
+	scheme, _, isURL := strings.Cut(addr, "://")
+	switch {
+	case c.Addr == "":
+		return nil, errors.New("address is empty: give a unix socket's path or an http(s) URL")
+	case !isURL || scheme == "unix":
+		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) { return unixsock.DialExplained(ctx, c.Addr) }
+		c.base = "http://miwnode"
+		return c, nil
+	case scheme != "http" && scheme != "https":
+		return nil, fmt.Errorf("address %q: it must be a unix socket's path, unix://PATH or an http(s) URL", addr)
+	}
+	u, err := url.Parse(addr)
+	if err != nil || u.Host == "" || u.RawQuery != "" || u.User != nil {
+		return nil, fmt.Errorf("address %q: a URL must have a host, and no query or user", addr)
+	}
+	c.base = strings.TrimRight(addr, "/")
+	if caFile != "" {
+		pem, err := userfile.Read(caFile)
+		if err != nil {
+			return nil, fmt.Errorf("TLS CA: %w", err)
+		}
+		pool := x509.NewCertPool()
+		if !pool.AppendCertsFromPEM(pem) {
+			return nil, fmt.Errorf("TLS CA: %s holds no PEM certificate", caFile)
+		}
+		transport.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
+	}
+	return c, nil
+}
+
+// Request is an API request. Empty fields are not sent.
+type Request struct {
+	Method, Path string
+	Query        url.Values
+	Body         any // encoded as JSON, unless it is an io.Reader
+
+	Token          string
+	IfMatch        uint64
+	IdempotencyKey string
+	LastEventID    string
+}
+
+// Do sends a request, decodes the response into out unless out is nil, and returns the raw
+// response body. An error response is returned as by ErrorOf. If the node cannot be reached,
+// the error is an *UnreachableError. Do never retries.
+func (c *Client) Do(ctx context.Context, req Request, out any) ([]byte, error) {
+	resp, err := c.Send(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	raw, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return nil, &UnreachableError{Addr: c.Addr, Sent: true, Err: err}
+	}
+	if resp.StatusCode >= 300 {
+		return raw, ErrorOf(resp, raw)
+	}
+	if out != nil && len(raw) > 0 {
+		if err := json.Unmarshal(raw, out); err != nil {
+			return raw, fmt.Errorf("%s %s: the server at %s is not a miwnode: %w", req.Method, req.Path, c.Addr, err)
+		}
+	}
+	return raw, nil
+}
+
+// Send sends a request and returns the response, whatever its status.
+func (c *Client) Send(ctx context.Context, req Request) (*http.Response, error) {
+	body, raw := req.Body.(io.Reader)
+	if req.Body != nil && !raw {
+		b, err := json.Marshal(req.Body)
+		if err != nil {
+			return nil, fmt.Errorf("encode %s %s: %w", req.Method, req.Path, err)
+		}
+		body = bytes.NewReader(b)
+	}
+	target := c.base + req.Path
+	if len(req.Query) > 0 {
+		target += "?" + req.Query.Encode()
+	}
+	var sent atomic.Bool
+	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}
+	r, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), req.Method, target, body)
+	if err != nil {
+		return nil, fmt.Errorf("%s %s: %w", req.Method, req.Path, err)
+	}
+	switch {
+	case raw:
+		r.Header.Set("Content-Type", "application/octet-stream")
+	case body != nil:
+		r.Header.Set("Content-Type", "application/json")
+	}
+	if req.IfMatch != 0 {
+		r.Header.Set("If-Match", strconv.Quote(strconv.FormatUint(req.IfMatch, 10)))
+	}
+	if req.Token != "" {
+		r.Header.Set("Authorization", "Bearer "+req.Token)
+	}
+	if req.IdempotencyKey != "" {
+		r.Header.Set("Idempotency-Key", req.IdempotencyKey)
+	}
+	if req.LastEventID != "" {
+		r.Header.Set("Last-Event-ID", req.LastEventID)
+	}
+	resp, err := c.HTTP.Do(r)
+	if err != nil {
+		if inner := (*url.Error)(nil); errors.As(err, &inner) {
+			err = inner.Err // UnreachableError already names the address
+		}
+		return nil, &UnreachableError{Addr: c.Addr, Sent: sent.Load(), Err: err}
+	}
+	return resp, nil
+}

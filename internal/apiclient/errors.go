@@ -1,0 +1,60 @@
+package apiclient
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"strings"
+)
+
+// Error is an error response.
+type Error struct {
+	Status int // the HTTP status
+	// Code is empty if the body is not an error of the API, as in the response of a proxy.
+	Code    string
+	Message string
+	Detail  json.RawMessage
+
+	text string // status line and start of the body
+}
+
+// ErrorOf returns the error of a response with the body raw.
+func ErrorOf(resp *http.Response, raw []byte) *Error {
+	var body struct{ Error Error }
+	if json.Unmarshal(raw, &body) != nil {
+		body.Error = Error{}
+	}
+	e := &body.Error
+	e.Status, e.text = resp.StatusCode, fmt.Sprintf("response %s has no known error code: %.200s", resp.Status, strings.TrimSpace(string(raw)))
+	return e
+}
+
+func (e *Error) Error() string {
+	if e.Code == "" {
+		return e.text
+	}
+	return e.Code + ": " + e.Message
+}
+
+// Unknown returns the error for a caller that does not know e.Code.
+func (e *Error) Unknown() error { return errors.New(e.text) }
+
+// UnreachableError is returned by a Client when it gets no response from its address. It wraps
+// the cause.
+type UnreachableError struct {
+	Addr string
+	// Sent reports that the request may have reached the node.
+	Sent bool
+	Err  error
+}
+
+func (e *UnreachableError) Error() string {
+	if errors.Is(e.Err, fs.ErrPermission) {
+		return fmt.Sprintf("cannot connect to %s: %v", e.Addr, e.Err)
+	}
+	return fmt.Sprintf("no node answers at %s: %v", e.Addr, e.Err)
+}
+
+func (e *UnreachableError) Unwrap() error { return e.Err }
