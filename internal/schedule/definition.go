@@ -1,0 +1,99 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"strings"
+	"time"
+
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// Missed is the policy for due times that could not be started on time, because the schedule
+// had no holder or the previous run was in progress.
+type Missed int
+
+// The policies.
+const (
+	RunLatest Missed = iota // run the latest and skip the earlier ones
+	Skip                    // skip those that were due during a run or more than five seconds ago
+	RunAll                  // run those within Definition.Window in order, and skip older ones
+)
+
+// Definition describes a schedule.
+type Definition struct {
+	Name       string
+	Expression string // see Parse
+	Zone       string // "" means UTC
+	Missed     Missed
+	Window     time.Duration // for RunAll only
+	// Timeout cancels the context of a run, which then counts as failed. 0 means no limit.
+	Timeout time.Duration
+	// Jitter delays every run by the same offset below it, which is derived from the cluster's
+	// ID and the name.
+	Jitter time.Duration
+	// Retries is how often a lost run is started again with the same due time.
+	Retries int
+	Func    Func
+}
+
+// Func is the work of a schedule. It must return soon after ctx is done.
+type Func func(ctx context.Context, r Run) error
+
+// Run describes one call of a Func.
+type Run struct {
+	Name    string
+	Due     time.Time // in the schedule's zone; for a manual run, when it was triggered
+	Attempt int       // from 1
+	Manual  bool
+	Lease   *coord.Lease
+}
+
+// Validate returns all errors in d, joined.
+func (d Definition) Validate() error {
+	_, err := compile(d)
+	return err
+}
+
+// compiled is a valid Definition. It is immutable.
+type compiled struct {
+	Definition
+	expr *Expression
+}
+
+func compile(d Definition) (*compiled, error) {
+	expr, err := Parse(d.Expression, d.Zone)
+	errs := []error{err}
+	check := func(ok bool, format string, args ...any) {
+		if !ok {
+			errs = append(errs, fmt.Errorf(format, args...))
+		}
+	}
+	check(strings.TrimSpace(d.Name) != "" && fsm.Check(&fsm.TriggerSchedule{Name: d.Name}, fsm.Version) == nil,
+		"the name must be one line of 1 to %d bytes", fsm.MaxWorkloadKeyBytes)
+	check(d.Func != nil, "the function is nil")
+	check(d.Missed >= RunLatest && d.Missed <= RunAll, "the policy for missed times is %d, which is unknown", d.Missed)
+	check(d.Missed != RunAll || d.Window >= time.Second, "the window for missed times is %v: it must be at least 1s", d.Window)
+	check(d.Missed == RunAll || d.Window == 0, "a window applies only if all missed times are run")
+	check(d.Timeout >= 0, "the timeout is %v: it must not be negative", d.Timeout)
+	check(d.Jitter >= 0, "the jitter is %v: it must not be negative", d.Jitter)
+	check(d.Retries >= 0, "the number of retries is %d: it must not be negative", d.Retries)
+	if err := errors.Join(errs...); err != nil {
+		return nil, fmt.Errorf("schedule %q: %w", d.Name, err)
+	}
+	return &compiled{d, expr}, nil
+}
+
+// offset returns the delay that the jitter adds. It is the same on every replica, so a move
+// does not change it.
+func (d *Definition) offset(clusterID string) time.Duration {
+	if d.Jitter == 0 {
+		return 0
+	}
+	h := fnv.New64a()
+	h.Write([]byte(d.Name + "\x00" + clusterID))
+	return time.Duration(h.Sum64() % uint64(d.Jitter))
+}

@@ -1,0 +1,37 @@
+// Package schedule runs functions at the times that cron expressions give, once per due time
+// in the whole cluster.
+//
+// # Overview
+//
+// Each schedule is a workload of the group fsm.SchedulesGroup. The holder of its lease waits
+// for the next due time, claims it in the replicated log, calls the function and records the
+// outcome. The state machine keeps a cursor per schedule that never moves back, so no due time
+// is started twice. A schedule that is not due writes nothing.
+//
+// # Accounting
+//
+// Every due time ends as succeeded, failed, lost or skipped.
+//
+//   - A run fails if its function returns an error, panics or exceeds the timeout.
+//   - A run is lost if its lease ends before the outcome is recorded, or if its context was
+//     canceled before it returned, whatever it returned. [Definition.Retries] starts it again.
+//   - Runs never overlap. Times that fall due during a run, or while there is no holder, follow
+//     [Definition.Missed].
+//   - Times that fall due while the schedule is paused, or before a recovery, are skipped.
+//
+// # Moves and deploys
+//
+// A move to another instance waits for the run in progress, however long it takes. A drain or a
+// pause lets it continue for the drain timeout.
+//
+// The holder's own Definition applies. If its expression or zone differs from the stored one,
+// it first runs or skips the times that the stored one made due before it took over, and then
+// stores its own. So exactly one expression is in force at every instant.
+//
+// # Clocks
+//
+// The holder's wall clock decides when a time is due; a step is noticed within a second. After
+// a step back, nothing runs until the clock passes the cursor. After a step forward, the times
+// in between count as missed. The cluster refuses a claim that is more than a minute ahead of
+// the leader's clock, and the schedule then moves to another instance.
+package schedule

@@ -1,0 +1,211 @@
+package schedule
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"time"
+
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
+)
+
+// retryDelay is the pause after a command could not be proposed.
+const retryDelay = time.Second
+
+// holder serves one schedule under one grant of its lease.
+type holder struct {
+	*Scheduler
+	planInput
+	lease   *coord.Lease
+	log     *slog.Logger
+	started uint64 // the job's total at the last run that must not be started again
+}
+
+// hold is the workload function of a schedule. It returns nil when it is asked to stop. An
+// error makes the planner try another instance.
+func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) error {
+	h := &holder{Scheduler: s, lease: l, log: s.log.With("schedule", w.Key)}
+	h.token = l.Token()
+	_, h.started = openRun(s.c.View(), l.Key())
+	changed, stop := s.c.Watch(fsm.JobTopic(l.Key()), fsm.LeaseTopic(l.Key()))
+	defer stop()
+	for skipped := false; ctx.Err() == nil; {
+		replan, view := s.replan.Wait(), s.c.View()
+		// This comes before the drain, because a claimed run that is not started is lost.
+		if run, total := openRun(view, l.Key()); run != nil {
+			if err := h.execute(ctx, run, total); err != nil {
+				return err
+			}
+			continue
+		}
+		if syncutil.IsClosed(l.Draining()) {
+			break
+		}
+		// After a skip the plan continues at the same instant. Otherwise a log that is slower
+		// than the schedule would supersede every due time before it is claimed.
+		if !skipped {
+			h.now = s.clock()
+		}
+		skipped = false
+		var op fsm.Op
+		var wake time.Time
+		if h.load(view, w.Key) {
+			op, wake = h.plan()
+		}
+		if op == nil {
+			h.wait(ctx, wake, changed, replan)
+			continue
+		}
+		res, err := s.c.Submit(ctx, op)
+		if err != nil {
+			_ = syncutil.Sleep(ctx, retryDelay) // the loop checks ctx
+		} else if refusal := fsm.ResultErr(res); refusal == nil {
+			skipped = h.logSkip(op)
+		} else if view = s.c.View(); keepsLease(view, l) && stateOf(view, l.Key()) == h.state {
+			h.log.Error("the cluster refused the schedule's claim; giving up its lease", "error", refusal)
+			return refusal
+		}
+	}
+	return nil
+}
+
+// stateOf returns the stored state of a schedule, or nil.
+func stateOf(v *fsm.View, key string) *fsm.ScheduleState {
+	if job, ok := v.Job(key); ok {
+		return job.Schedule
+	}
+	return nil
+}
+
+// openRun returns the open run of a schedule and the job's total, or nil.
+func openRun(v *fsm.View, key string) (*fsm.JobRun, uint64) {
+	if job, ok := v.Job(key); ok {
+		for run := range job.Recent() {
+			if run.Outcome == fsm.OutcomeStarted && run.Scheduled != nil {
+				return run, job.Total
+			}
+		}
+	}
+	return nil, 0
+}
+
+// keepsLease reports whether l is held and has no successor.
+func keepsLease(v *fsm.View, l *coord.Lease) bool {
+	record, ok := v.Lease(l.Key())
+	return ok && record.Token == l.Token() && record.State == fsm.Held && record.Note.To == ""
+}
+
+// load updates the input of the plan. It returns false if the holder may claim nothing.
+func (h *holder) load(v *fsm.View, name string) bool {
+	def := h.definitions()[name]
+	if def == nil || !keepsLease(v, h.lease) {
+		return false
+	}
+	if h.def == nil || !h.def.expr.is(def.expr.text, def.expr.zone.String()) {
+		h.adopted = h.now
+	}
+	h.def, h.offset, h.state = def, def.offset(v.Cluster().ID), stateOf(v, h.lease.Key())
+	switch st := h.state; {
+	case st == nil:
+		h.stored = nil
+	case def.expr.is(st.Expression, st.Zone):
+		h.stored = def.expr
+	case h.stored == nil || !h.stored.is(st.Expression, st.Zone):
+		var err error
+		if h.stored, err = Parse(st.Expression, st.Zone); err != nil {
+			h.log.Warn("cannot read the previous expression; its missed times are not recorded", "error", err)
+		}
+	}
+	return true
+}
+
+// wait returns at the given time, unless that is zero, or when the plan may have changed.
+func (h *holder) wait(ctx context.Context, until time.Time, changed, replan <-chan struct{}) {
+	var due <-chan time.Time
+	if !until.IsZero() {
+		t := time.NewTimer(until.Sub(h.clock()))
+		defer t.Stop()
+		due = t.C
+	}
+	select {
+	case <-due:
+	case <-changed:
+	case <-replan:
+	case <-h.lease.Draining():
+	case <-ctx.Done():
+	}
+}
+
+// logSkip logs op and returns true if it is a skip.
+func (h *holder) logSkip(op fsm.Op) bool {
+	skip, ok := op.(*fsm.ClaimSchedule)
+	if !ok || skip.Skipped == 0 {
+		return false
+	}
+	h.log.Warn("due times skipped", "count", skip.Skipped, "first", h.stored.time(skip.FirstSkipped), "last", h.stored.time(skip.Due), "reason", skip.Reason)
+	return true
+}
+
+// execute starts the run that this holder has claimed, and records its outcome. It records
+// nothing for an interrupted run: the end of the lease, which follows, closes it as lost.
+func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) error {
+	if open.Token != h.token || !h.lease.Valid() { // the process may have been stopped since the claim
+		<-ctx.Done()
+		return nil
+	}
+	if total == h.started {
+		return errors.New("the outcome of the last run was not recorded")
+	}
+	h.started = total
+	claimed := open.Scheduled
+	run := Run{Name: h.def.Name, Due: h.def.expr.time(claimed.Due), Attempt: int(claimed.Attempt), Manual: claimed.Manual, Lease: h.lease}
+	log := h.log.With("due", run.Due, "attempt", run.Attempt, "token", h.token)
+	log.Info("scheduled run started")
+	begun := time.Now()
+	err := h.def.call(ctx, run)
+	h.lastEnd = h.clock()
+	log = log.With("took", time.Since(begun))
+	record := &fsm.RecordJob{Key: h.lease.Key(), Token: h.token, Outcome: fsm.OutcomeSucceeded}
+	switch {
+	case ctx.Err() != nil:
+		log.Warn("scheduled run interrupted", "cause", context.Cause(ctx))
+		return nil
+	case err != nil:
+		if p, ok := errors.AsType[*coord.PanicError](err); ok {
+			log = log.With("stack", string(p.Stack))
+		}
+		log.Warn("scheduled run failed", "error", err)
+		record.Outcome, record.Detail = fsm.OutcomeFailed, fsm.ClipLines(err.Error(), fsm.MaxDetailBytes)
+	default:
+		log.Info("scheduled run succeeded")
+	}
+	for {
+		// A refusal is final, so only errors of the proposal are retried.
+		if _, err := h.c.Submit(ctx, record); err == nil || syncutil.Sleep(ctx, retryDelay) != nil {
+			return nil
+		}
+	}
+}
+
+// call calls the function with its timeout, and converts a panic into an error.
+func (d *Definition) call(ctx context.Context, r Run) (err error) {
+	var cancel context.CancelFunc
+	if d.Timeout > 0 {
+		ctx, cancel = context.WithTimeoutCause(ctx, d.Timeout, fmt.Errorf("timed out after %v: %w", d.Timeout, context.DeadlineExceeded))
+	} else {
+		ctx, cancel = context.WithCancel(ctx)
+	}
+	defer cancel()
+	defer func() {
+		if v := recover(); v != nil {
+			err = &coord.PanicError{Value: v, Stack: debug.Stack()}
+		}
+	}()
+	err = d.Func(ctx, r)
+	return cmp.Or(context.Cause(ctx), err)
+}

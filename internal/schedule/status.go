@@ -1,0 +1,63 @@
+package schedule
+
+import (
+	"strings"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// Status describes a schedule at the revision of a View.
+type Status struct {
+	Name string
+	// Job has the recent runs. Job.Schedule has the expression, the zone, the counts by outcome,
+	// the last success and any pending trigger.
+	Job *fsm.Job
+	// Declared is false if no running instance has the schedule, for example after its removal.
+	Declared bool
+	Owner    *fsm.Identity // nil if no instance holds it
+	Pause    *fsm.Mark     // nil unless it is paused
+	Last     *fsm.JobRun   // the latest run, which may be open; never a skip; nil if there is none
+	// Next is the first due time that is neither accounted for nor bound to be skipped, without
+	// jitter. It is in the past if the schedule is behind, and zero if it is paused or not declared.
+	Next time.Time
+}
+
+// List returns the schedules in name order.
+func List(v *fsm.View) []Status {
+	var all []Status
+	prefix := fsm.WorkloadKey(fsm.SchedulesGroup, "")
+	for job := range v.Jobs(prefix, "") {
+		if s, ok := Describe(v, strings.TrimPrefix(job.Key, prefix)); ok {
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+// Describe returns the schedule with the given name.
+func Describe(v *fsm.View, name string) (Status, bool) {
+	job, ok := v.Job(fsm.WorkloadKey(fsm.SchedulesGroup, name))
+	if !ok || job.Schedule == nil {
+		return Status{}, false
+	}
+	s := Status{Name: name, Job: job}
+	for run := range job.Recent() {
+		if run.Scheduled != nil && run.Outcome != fsm.OutcomeSkipped {
+			s.Last = run
+		}
+	}
+	if l, ok := v.Lease(job.Key); ok && l.State != fsm.Barred {
+		s.Owner = l.Who
+	}
+	if g, ok := v.Group(fsm.SchedulesGroup); ok {
+		w, wanted := g.Workload(name)
+		s.Declared, s.Pause = wanted, w.Pause
+	}
+	if st := job.Schedule; s.Declared && s.Pause == nil {
+		if e, err := Parse(st.Expression, st.Zone); err == nil {
+			s.Next = e.Next(time.Unix(max(st.Cursor, st.SkipThrough), 0))
+		}
+	}
+	return s, true
+}
