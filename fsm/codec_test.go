@@ -39,6 +39,7 @@ func wireOps() map[string]fsm.Op {
 		"revoke":         &fsm.Revoke{Key: "k1", Token: 1<<40 + 1, Reason: "stuck", By: "ann"},
 		"free_revoked":   &fsm.FreeRevoked{Key: "k1", Token: 1<<40 + 1, Term: 7},
 		"lift_bar":       &fsm.LiftBar{Key: "k1", Token: 1<<40 + 1, Term: 7},
+		"record_hold":    &fsm.RecordHold{Key: "k1", Token: 1<<40 + 1, LeftMs: 25_000, Term: 7},
 		"mark_instance":  &fsm.MarkInstance{InstanceId: "h:1:u", Mark: fsm.MarkUndrain, Reason: "done", By: "ann", ExpiresInMs: 60_000, MarkedRevision: 5, Term: 7},
 
 		"put_catalog":      &fsm.PutCatalog{Hash: strings.Repeat("0a", 32), Part: 1, Parts: 2, Workloads: []*fsm.WorkloadSpec{{Key: "a", DisplayName: "A", Weight: 2.5, Labels: fsm.LabelsOf(map[string]string{"zone": "z1"})}}},
@@ -80,6 +81,7 @@ func wireOps() map[string]fsm.Op {
 // laterFields returns commands with fields that later state versions added.
 func laterFields() map[string]fsm.Op {
 	return map[string]fsm.Op{
+		"acquire_min_hold":    &fsm.Acquire{Key: "k1", SessionId: "s1", MinHoldMs: 30_000},
 		"init_cluster_floor":  &fsm.InitCluster{ClusterId: "c1", Version: 5, TokenFloor: clockFloor},
 		"record_job_failure":  &fsm.RecordJob{Key: "j", Token: 1<<40 + 1, Outcome: "failed", Failure: jobFailure()},
 		"release_failure":     &fsm.Release{Key: "k1", Token: 1<<40 + 1, SessionId: "s1", Failure: "no disk"},

@@ -19,6 +19,9 @@ const runTimesVersion = 7
 // schedulesVersion is the state version that added schedules.
 const schedulesVersion = 8
 
+// minHoldVersion is the state version that added minimum holds.
+const minHoldVersion = 8
+
 // The messages of the log. A Batch is one entry, a Proposal holds the commands that one boot
 // of one node sent together, and a Command is one request. Field numbers are append-only.
 type (
@@ -48,6 +51,7 @@ type (
 	Revoke        = fsmpb.Revoke
 	FreeRevoked   = fsmpb.FreeRevoked
 	LiftBar       = fsmpb.LiftBar
+	RecordHold    = fsmpb.RecordHold
 	MarkInstance  = fsmpb.MarkInstance
 
 	PutCatalog    = fsmpb.PutCatalog
@@ -144,6 +148,8 @@ func NewCommand(op Op) *Command {
 		return &Command{Op: &fsmpb.Command_FreeRevoked{FreeRevoked: op}}
 	case *LiftBar:
 		return &Command{Op: &fsmpb.Command_LiftBar{LiftBar: op}}
+	case *RecordHold:
+		return &Command{Op: &fsmpb.Command_RecordHold{RecordHold: op}}
 	case *MarkInstance:
 		return &Command{Op: &fsmpb.Command_MarkInstance{MarkInstance: op}}
 	}
@@ -251,6 +257,8 @@ func OpOf(c *Command) Op {
 		return op.FreeRevoked
 	case *fsmpb.Command_LiftBar:
 		return op.LiftBar
+	case *fsmpb.Command_RecordHold:
+		return op.RecordHold
 	case *fsmpb.Command_MarkInstance:
 		return op.MarkInstance
 	case *fsmpb.Command_PutCatalog:
@@ -317,6 +325,13 @@ func OpOf(c *Command) Op {
 // of op and on which fields are set.
 func Needs(op Op) uint32 {
 	switch op := op.(type) {
+	case *Acquire:
+		if op.MinHoldMs != 0 {
+			return minHoldVersion
+		}
+		return 1
+	case *RecordHold:
+		return minHoldVersion
 	case *Release:
 		if op.Failure != "" {
 			return 2
@@ -350,7 +365,7 @@ func Needs(op Op) uint32 {
 		return membershipVersion
 	case *SetVersion, *RecordLeader, *RecordMember,
 		*CloseSession, *ExpireSession,
-		*Acquire, *CancelWait, *Transfer, *Revoke, *FreeRevoked, *LiftBar,
+		*CancelWait, *Transfer, *Revoke, *FreeRevoked, *LiftBar,
 		*MarkInstance:
 		return 1
 	case *PutCatalog, *PutGroup, *LeaveGroup, *PlanGroup, *MoveWorkload, *SetPin, *SetPause, *Prepared, *ForgetFailure, *RecordOverlap, *RecordStuck:

@@ -241,6 +241,7 @@ var newOp = map[protowire.Number]func() Op{
 	34: func() Op { return &Revoke{} },
 	35: func() Op { return &FreeRevoked{} },
 	36: func() Op { return &LiftBar{} },
+	37: func() Op { return &RecordHold{} },
 	40: func() Op { return &MarkInstance{} },
 	50: func() Op { return &PutCatalog{} },
 	51: func() Op { return &PutGroup{} },
@@ -316,6 +317,8 @@ func decodeAcquire(r reader) (*Command, error) {
 			m.op.LockDelayMs = int64(r.uvarint())
 		case n == 6 && t == protowire.VarintType:
 			m.op.Ask = r.uvarint()
+		case n == 7 && t == protowire.VarintType:
+			m.op.MinHoldMs = int64(r.uvarint())
 		default:
 			r.unknown(n, t, "Acquire")
 		}

@@ -18,7 +18,7 @@
 //     which snapshots were taken and restored in between.
 //   - A refused command changes nothing. Its Result has a stable [Code].
 //   - A key has at most one holder. The entry that ends a grant also makes the next
-//     one, unless no waiter may have the key.
+//     one, unless no waiter may have the key, or a lock delay or a minimum hold bars it.
 //   - Tokens increase over all grants of all keys and stay below 2^53. Release,
 //     transfer and revoke name the token, never just the key.
 //   - A group grants a workload only while it is wanted and not paused, and only to a

@@ -35,7 +35,7 @@ const (
 	EventLeaseTransferring    EventType = 11
 	EventLeaseRevoked         EventType = 12 // the holder must stop
 	EventLeaseEnded           EventType = 13
-	EventLeaseUnbarred        EventType = 14 // a lock delay ended
+	EventLeaseUnbarred        EventType = 14 // neither a lock delay nor a minimum hold bars the key any longer
 	EventMemberAdded          EventType = 15
 	EventMemberPromoted       EventType = 16
 	EventMemberDemoted        EventType = 17

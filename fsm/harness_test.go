@@ -215,8 +215,8 @@ func checkInvariants(t testing.TB, v *fsm.View) {
 		}
 		tokens[l.Token] = l.Key
 		if l.State == fsm.Barred {
-			if l.SessionID != "" || l.LockDelay == 0 {
-				t.Errorf("barred key %q has a session or no delay", l.Key)
+			if l.SessionID != "" || l.LockDelay == 0 && l.HoldLeft() == 0 {
+				t.Errorf("barred key %q has a session, or neither a delay nor a hold", l.Key)
 			}
 			continue
 		}

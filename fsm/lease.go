@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"cmp"
+	"fmt"
 	"strings"
 	"time"
 )
@@ -13,7 +15,7 @@ const (
 	Held         LeaseState = 1
 	Transferring LeaseState = 2 // held, and the holder is asked to hand it to Note.To
 	Revoked      LeaseState = 3 // the holder must stop; freed on release or when the leader's timer fires
-	Barred       LeaseState = 4 // not held; a lock delay is running
+	Barred       LeaseState = 4 // not held; a lock delay or a minimum hold is running
 )
 
 // String returns the name used in the HTTP API.
@@ -80,13 +82,15 @@ type Lease struct {
 	Holder           string    // holder within the session; "" means the session itself
 	Who              *Identity // never nil; if barred, the owner of the grant that ended
 	State            LeaseState
-	AcquiredAt       int64  // Unix nanoseconds
-	AcquiredRevision uint64 // revision of the grant
-	ChangedRevision  uint64 // revision of the last state change, including the grant
-	LockDelay        time.Duration
-	Note             *Note  // describes a transfer, a revoke or a preparing successor; never nil
-	Group            string // group that granted it; "" if the holder acquired it directly
-	Stuck            *Stuck // nil unless the run was reported as stuck
+	holdLeftMs       uint32        // see HoldLeft; it fits in the padding here
+	AcquiredAt       int64         // Unix nanoseconds
+	AcquiredRevision uint64        // revision of the grant
+	ChangedRevision  uint64        // revision of the last state change, including the grant
+	LockDelay        time.Duration // if barred, 0 unless the delay is running
+	MinHold          time.Duration // as requested; see HoldLeft
+	Note             *Note         // describes a transfer, a revoke or a preparing successor; never nil
+	Group            string        // group that granted it; "" if the holder acquired it directly
+	Stuck            *Stuck        // nil unless the run was reported as stuck
 
 	refs acquireRefs
 	runs *runTimes // nil until a start is recorded
@@ -131,8 +135,7 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 	if s.leases.Len() >= MaxLeases {
 		return Errorf(CodeOverloaded, "%d leases are held, no more are granted", s.leases.Len())
 	}
-	delay := time.Duration(op.LockDelayMs) * time.Millisecond
-	l = s.grant(sess, strings.Clone(op.Key), strings.Clone(op.Holder), delay, refsOf(op.Ask))
+	l = s.grant(sess, strings.Clone(op.Key), strings.Clone(op.Holder), milliseconds(op.LockDelayMs), uint32(op.MinHoldMs), refsOf(op.Ask))
 	r.Token = l.Token
 	s.acquired = claim{l.Key, l.SessionID, l.Holder}
 	return nil
@@ -145,6 +148,8 @@ func heldBy(l *Lease) error {
 	record.SessionId, record.Holder, record.Asks, record.Runs = "", "", nil, nil
 	e := &Error{Code: CodeLeaseHeld, Detail: record}
 	switch {
+	case l.State == Barred && l.holdLeftMs > 0:
+		e.Message = fmt.Sprintf("the key is barred by a minimum hold until %v after it was granted to %s", l.MinHold, cmp.Or(l.Who.Name, l.Who.InstanceID, "an unnamed session"))
 	case l.State == Barred:
 		e.Message = "the key is barred after its holder was lost"
 	case l.Who.InstanceID != "":
@@ -158,8 +163,11 @@ func heldBy(l *Lease) error {
 }
 
 // grant gives (session, holder) a key that is free or whose lease ends in this entry.
-func (s *State) grant(sess *Session, key, holder string, delay time.Duration, a acquireRefs) *Lease {
-	return s.grantLease(sess, &Lease{Key: key, Holder: holder, LockDelay: delay, refs: a})
+func (s *State) grant(sess *Session, key, holder string, delay time.Duration, holdMs uint32, a acquireRefs) *Lease {
+	if holdMs > 0 {
+		s.outcome.Holds = append(s.outcome.Holds, key)
+	}
+	return s.grantLease(sess, &Lease{Key: key, Holder: holder, LockDelay: delay, MinHold: milliseconds(int64(holdMs)), holdLeftMs: holdMs, refs: a})
 }
 
 func (s *State) grantLease(sess *Session, l *Lease) *Lease {
@@ -184,13 +192,13 @@ func (s *State) grantNext(key, successor string) bool {
 	if w == nil {
 		return false
 	}
-	s.grant(sess, w.Key, w.Holder, w.LockDelay, w.refs)
+	s.grant(sess, w.Key, w.Holder, w.LockDelay, w.minHoldMs, w.refs)
 	return true
 }
 
 // endLease ends a grant and, in the same entry, passes the key to the named successor or else
 // the first waiter. lost means that the lease timed out and the holder never confirmed that it
-// stopped; a lock delay then bars the key first.
+// stopped; a lock delay then bars the key first. So does a minimum hold, however the grant ended.
 func (s *State) endLease(l *Lease, reason EndReason, lost bool) {
 	note := noNote
 	if reason == EndRevoked || reason == EndMoved {
@@ -216,8 +224,11 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool) {
 	if s.openRuns.Len() > 0 {
 		s.loseRuns(l)
 	}
-	if l.LockDelay > 0 && lost {
+	if l.LockDelay > 0 && lost || l.holdLeftMs > 0 {
 		barred := *l
+		if !lost {
+			barred.LockDelay = 0
+		}
 		barred.State, barred.SessionID, barred.Holder, barred.refs, barred.Stuck, barred.runs = Barred, "", "", nil, nil, nil
 		barred.ChangedRevision = s.cluster.revision
 		s.leases.Set(l.Key, &barred)
@@ -258,6 +269,9 @@ func (s *State) transfer(op *Transfer) error {
 }
 
 func (s *State) revoke(op *Revoke) error {
+	if l, ok := s.leases.Get(op.Key); ok && l.State == Barred && l.holdLeftMs > 0 {
+		return s.revokeHold(l, op)
+	}
 	l, err := s.leaseByToken(op.Key, op.Token)
 	if err != nil || l.State == Revoked {
 		return err
@@ -339,6 +353,9 @@ func (s *State) cancelWait(op *CancelWait) error {
 	// The wait may have been granted meanwhile. If the holder was also queued, the lease is a
 	// revoked one from its previous run, which releases it by token.
 	if l, ok := s.leases.Get(op.Key); ok && !left && l.SessionID == sess.ID && l.Holder == op.Holder {
+		if l.holdLeftMs > 0 {
+			l = s.shortenHold(l, 0) // the caller never saw the grant, so no work ran
+		}
 		s.releaseLease(l)
 	}
 	return nil
@@ -370,12 +387,24 @@ func (s *State) liftBar(op *LiftBar) error {
 	if l.Token != op.Token {
 		return staleToken(op.Token, l.Token)
 	}
+	next := *l
+	next.LockDelay = 0
+	s.updateBar(&next)
+	return nil
+}
+
+// updateBar stores a changed barred lease, or passes the key on if neither a lock delay nor a
+// minimum hold is left.
+func (s *State) updateBar(l *Lease) {
+	if l.LockDelay > 0 || l.holdLeftMs > 0 {
+		s.leases.Set(l.Key, l)
+		return
+	}
 	s.emit(Event{Type: EventLeaseUnbarred, Key: l.Key, Token: l.Token, Who: l.Who})
 	s.touchLease(l)
 	if !s.grantNext(l.Key, l.Note.To) {
 		s.leases.Delete(l.Key)
 	}
-	return nil
 }
 
 // putLease stores a change that the holder does not need to act on.

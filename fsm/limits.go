@@ -39,6 +39,7 @@ const (
 	DefaultMaxSessionTTL = 60 * time.Second
 	maxMaxSessionTTL     = time.Hour
 	MaxLockDelay         = time.Hour
+	MaxMinHold           = 31 * 24 * time.Hour // in milliseconds it fits 32 bits
 	MaxMarkExpiry        = 366 * 24 * time.Hour
 
 	// IdempotencyWindow is how long the result for an idempotency key is kept.
@@ -53,6 +54,9 @@ const (
 // CodeInvalidArgument that names the field, or with CodeWrongState if the version is too low.
 func Check(op Op, version uint32) error {
 	if need := Needs(op); need > version {
+		if a, ok := op.(*Acquire); ok && a.MinHoldMs != 0 {
+			return Errorf(CodeWrongState, "a minimum hold needs state version %d, but the cluster is at %d: upgrade every node first", need, version)
+		}
 		return Errorf(CodeWrongState, "the cluster is at state version %d, the command needs %d", version, need)
 	}
 	if version >= workersVersion {
@@ -85,7 +89,7 @@ func checkOp(op Op) error {
 	switch op := op.(type) {
 	case *Acquire:
 		return first(checkKey(op.Key), checkID("session_id", op.SessionId), checkHolder(op.Holder),
-			checkDuration("lock_delay", op.LockDelayMs, 0, MaxLockDelay))
+			checkDuration("lock_delay", op.LockDelayMs, 0, MaxLockDelay), checkDuration("min_hold", op.MinHoldMs, 0, MaxMinHold))
 	case *Release:
 		return first(checkKey(op.Key), checkID("session_id", op.SessionId), checkNonZero("token", op.Token), checkText("failure", op.Failure, 0, MaxFailureBytes))
 	case *CancelWait:
@@ -98,6 +102,8 @@ func checkOp(op Op) error {
 		return first(checkKey(op.Key), checkNonZero("token", op.Token), checkNonZero("term", op.Term))
 	case *LiftBar:
 		return first(checkKey(op.Key), checkNonZero("token", op.Token), checkNonZero("term", op.Term))
+	case *RecordHold:
+		return first(checkKey(op.Key), checkNonZero("token", op.Token), checkDuration("left", op.LeftMs, 0, MaxMinHold), checkNonZero("term", op.Term))
 	case *OpenSession:
 		return checkOpenSession(op)
 	case *CloseSession:

@@ -311,6 +311,25 @@ func TestBeforeInit(t *testing.T) {
 }
 
 // OpenSession accepts only a drain and a cordon of its own instance.
+func TestLimits_MinHold(t *testing.T) {
+	const most = 744 * 3_600_000
+	for _, c := range []struct {
+		op   fsm.Op
+		want string
+	}{
+		{&fsm.Acquire{Key: "k", SessionId: "a", MinHoldMs: most + 1}, "min_hold is 744h0m0.001s, must be 0s to 744h0m0s"},
+		{&fsm.Acquire{Key: "k", SessionId: "a", MinHoldMs: -1}, "min_hold is -1ms"},
+		{&fsm.RecordHold{Key: "k", Token: 1, LeftMs: 1 << 32, Term: 1}, "must be 0s to 744h0m0s"},
+		{&fsm.RecordHold{Key: "k", Token: 1, LeftMs: -1, Term: 1}, "left is -1ms"},
+		{&fsm.RecordHold{Key: "k", Term: 1}, "token must not be 0"},
+		{&fsm.RecordHold{Key: "k", Token: 1}, "term must not be 0"},
+	} {
+		if err := fsm.Check(c.op, 8); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("got %v, want %q", err, c.want)
+		}
+	}
+}
+
 func TestLimits_OpenSessionMarks(t *testing.T) {
 	drain := &fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkDrain}
 	for _, c := range []struct {

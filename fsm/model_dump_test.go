@@ -24,7 +24,7 @@ func (t *model) dump() (out []string) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(t.leases)) {
 		l := t.leases[key]
-		out = append(out, fmt.Sprintf("lease %s %d %s session=%s holder=%s to=%s by=%s group=%s granted=%d changed=%d asks=%v", key, l.token, l.state, l.session, l.holder, l.to, l.by, l.group, l.granted, l.changed, l.asks))
+		out = append(out, fmt.Sprintf("lease %s %d %s session=%s holder=%s to=%s by=%s group=%s granted=%d changed=%d asks=%v hold=%d", key, l.token, l.state, l.session, l.holder, l.to, l.by, l.group, l.granted, l.changed, l.asks, l.holdLeft))
 	}
 	for _, key := range slices.Sorted(maps.Keys(t.queues)) {
 		for _, w := range t.queues[key] {
@@ -50,7 +50,7 @@ func dumpView(v *fsm.View, keys []string) (out []string) {
 		out = append(out, "instance "+s.InstanceID)
 	}
 	for l := range v.Leases("", "") {
-		out = append(out, fmt.Sprintf("lease %s %d %v session=%s holder=%s to=%s by=%s group=%s granted=%d changed=%d asks=%v", l.Key, l.Token, l.State, l.SessionID, l.Holder, l.Note.To, l.Note.By, l.Group, l.AcquiredRevision, l.ChangedRevision, l.Record().Asks))
+		out = append(out, fmt.Sprintf("lease %s %d %v session=%s holder=%s to=%s by=%s group=%s granted=%d changed=%d asks=%v hold=%d", l.Key, l.Token, l.State, l.SessionID, l.Holder, l.Note.To, l.Note.By, l.Group, l.AcquiredRevision, l.ChangedRevision, l.Record().Asks, l.HoldLeft().Milliseconds()))
 	}
 	sort.Strings(keys)
 	for _, key := range keys {

@@ -41,7 +41,9 @@ func newGenerator(seed uint64) *generator {
 	case g.workers:
 		g.model.version = 2
 	case g.groups:
-		g.model.version = 4 + uint32(seed/4%4) // job failures are refused below 6, and run times below 7
+		g.model.version = 4 + uint32(seed/4%5) // job failures are refused below 6, run times below 7 and holds below 8
+	case seed%4 == 2:
+		g.model.version = 8
 	}
 	return g
 }
@@ -77,6 +79,9 @@ func (g *generator) op() fsm.Op {
 	key, s := pick(g, g.keys()), g.session()
 	if g.groups && g.r.IntN(3) != 0 {
 		return g.groupOp()
+	}
+	if g.model.version >= 7 && g.r.IntN(10) == 0 {
+		return &fsm.RecordHold{Key: key, Token: g.token(key), LeftMs: pick(g, []int64{0, 0, 2000}), Term: g.termOf()}
 	}
 	holder := pick(g, []string{"", "", "h"})
 	ask := uint64(g.r.IntN(4))
@@ -117,7 +122,11 @@ func (g *generator) op() fsm.Op {
 				key = fsm.LoadKey(pick(g, modelWorkerIDs))
 			}
 		}
-		return &fsm.Acquire{Key: key, SessionId: s, Holder: holder, Wait: g.r.IntN(3) != 0, LockDelayMs: int64(g.r.IntN(2)) * 1000, Ask: ask}
+		acquire := &fsm.Acquire{Key: key, SessionId: s, Holder: holder, Wait: g.r.IntN(3) != 0, LockDelayMs: int64(g.r.IntN(2)) * 1000, Ask: ask}
+		if g.model.version >= 7 {
+			acquire.MinHoldMs = pick(g, []int64{0, 1000, 3000})
+		}
+		return acquire
 	case 13, 14:
 		return &fsm.CancelWait{Key: key, SessionId: s, Holder: holder, Ask: ask}
 	case 15, 16, 17:
@@ -211,7 +220,7 @@ func compareModel(t *testing.T, seed uint64, entries int) {
 	replay(t, other, 1, 1, l.stamp, []*fsm.Proposal{{Commands: []*fsm.Command{fsm.NewCommand(&fsm.InitCluster{ClusterId: "c1", Version: 1})}}})
 	g.model.index, g.model.term, g.model.lastSeen = 1, 2, l.stamp
 	keys := g.keys()
-	if g.groups {
+	if g.model.version > 1 {
 		raise := &fsm.SetVersion{Version: g.model.version}
 		l.done(raise)
 		replay(t, other, l.index, l.term, l.stamp, []*fsm.Proposal{{Commands: []*fsm.Command{fsm.NewCommand(raise)}}})

@@ -41,6 +41,7 @@ type modelLease struct {
 	key, session, holder, instance, state, to string
 	token, granted, changed                   uint64
 	delay                                     bool
+	holdLeft                                  int64
 	asks                                      []uint64
 	group, by                                 string // of a lease that a group granted
 	stuck                                     bool
@@ -49,6 +50,7 @@ type modelLease struct {
 type modelWaiter struct {
 	session, holder string
 	delay           bool
+	hold            int64
 	asks            []uint64
 }
 
@@ -243,10 +245,14 @@ func (t *model) run(op fsm.Op) *modelResult {
 	case *fsm.Revoke:
 		l := t.leases[op.Key]
 		switch {
-		case l == nil || l.state == "barred":
+		case l == nil || l.state == "barred" && l.holdLeft == 0:
 			return refusal(fsm.CodeNotFound)
 		case l.token != op.Token:
 			return refusal(fsm.CodeStaleToken)
+		case l.state == "barred":
+			t.emit("lease.revoked %s %d %s", l.key, l.token, l.instance)
+			l.holdLeft = 0
+			t.unbar(l)
 		case l.state != "revoked":
 			l.state, l.by, l.changed, t.sessions[l.session].changed = "revoked", "", t.index, t.index
 			t.emit("lease.revoked %s %d %s", l.key, l.token, l.instance)
@@ -276,14 +282,35 @@ func (t *model) run(op fsm.Op) *modelResult {
 		case l.token != op.Token:
 			return refusal(fsm.CodeStaleToken)
 		}
-		t.emit("lease.unbarred %s %d %s", l.key, l.token, l.instance)
-		delete(t.leases, l.key)
-		t.serve(l.key, l.to)
+		l.delay = false
+		t.unbar(l)
+		return modelDone
+	case *fsm.RecordHold:
+		l := t.leases[op.Key]
+		switch {
+		case op.Term != t.term:
+			return refusal(fsm.CodeWrongState)
+		case l == nil || l.holdLeft == 0:
+			return refusal(fsm.CodeNotFound)
+		case l.token != op.Token:
+			return refusal(fsm.CodeStaleToken)
+		}
+		l.holdLeft = min(l.holdLeft, op.LeftMs)
+		t.unbar(l)
 		return modelDone
 	case *fsm.MarkInstance:
 		return t.mark(op)
 	}
 	return t.runGroup(op)
+}
+
+// unbar frees a barred key once nothing bars it.
+func (t *model) unbar(l *modelLease) {
+	if l.state == "barred" && !l.delay && l.holdLeft == 0 {
+		t.emit("lease.unbarred %s %d %s", l.key, l.token, l.instance)
+		delete(t.leases, l.key)
+		t.serve(l.key, l.to)
+	}
 }
 
 func (t *model) acquire(op *fsm.Acquire) *modelResult {
@@ -301,13 +328,13 @@ func (t *model) acquire(op *fsm.Acquire) *modelResult {
 	case l != nil && !op.Wait:
 		return refusal(fsm.CodeLeaseHeld)
 	case l == nil && s.marks["cordon"] == 0:
-		l := t.grant(op.Key, &modelWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, modelRefs(op.Ask)})
+		l := t.grant(op.Key, &modelWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, op.MinHoldMs, modelRefs(op.Ask)})
 		return &modelResult{token: l.token, acquire: op}
 	}
 	if t.waits(op.Key, op.SessionId, op.Holder) != nil {
 		t.askAgain(op, op.Ask)
 	} else {
-		t.queues[op.Key] = append(t.queues[op.Key], &modelWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, modelRefs(op.Ask)})
+		t.queues[op.Key] = append(t.queues[op.Key], &modelWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, op.MinHoldMs, modelRefs(op.Ask)})
 	}
 	return &modelResult{queued: true, acquire: op}
 }
@@ -358,6 +385,7 @@ func (t *model) cancel(op *fsm.CancelWait) *modelResult {
 	if w := t.waits(op.Key, op.SessionId, op.Holder); w != nil {
 		t.queues[op.Key] = slices.DeleteFunc(t.queues[op.Key], func(o *modelWaiter) bool { return o == w })
 	} else if l := t.leases[op.Key]; l != nil && l.session == op.SessionId && l.holder == op.Holder {
+		l.holdLeft = 0
 		t.giveUp(l)
 	}
 	return modelDone
@@ -397,7 +425,7 @@ func (t *model) grant(key string, w *modelWaiter) *modelLease {
 	s.changed = t.index
 	l := &modelLease{
 		key: key, session: w.session, holder: w.holder, instance: s.open.InstanceId, state: "held",
-		token: t.tokens, granted: t.index, changed: t.index, delay: w.delay, asks: w.asks,
+		token: t.tokens, granted: t.index, changed: t.index, delay: w.delay, holdLeft: w.hold, asks: w.asks,
 	}
 	t.leases[key] = l
 	t.emit("lease.granted %s %d %s", key, l.token, l.instance)
@@ -435,7 +463,7 @@ func (t *model) endLease(l *modelLease, reason string, lost bool) {
 		s.changed = t.index
 	}
 	t.loseRuns(l)
-	if l.delay && lost {
+	if l.delay = l.delay && lost; l.delay || l.holdLeft > 0 {
 		l.stuck = false
 		l.state, l.session, l.holder, l.asks, l.changed = "barred", "", "", nil, t.index
 		return

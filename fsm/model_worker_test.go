@@ -66,6 +66,14 @@ func (t *model) gate(op fsm.Op) *modelResult {
 		reserved = op.Group == "workers"
 	case *fsm.DeleteGroup:
 		newer, reserved = true, op.Group == "workers"
+	case *fsm.Acquire:
+		if op.MinHoldMs != 0 && t.version < 8 {
+			return refusal(fsm.CodeWrongState)
+		}
+	case *fsm.RecordHold:
+		if t.version < 8 {
+			return refusal(fsm.CodeWrongState)
+		}
 	case *fsm.RecordRuns:
 		if t.version < 7 {
 			return refusal(fsm.CodeWrongState)

@@ -14,7 +14,8 @@ type Waiter struct {
 	Revision  uint64 // order: (Revision, Position)
 	Position  uint32
 
-	refs acquireRefs
+	minHoldMs uint32 // fits in the padding after Position
+	refs      acquireRefs
 }
 
 // queue holds the waiters for one key in arrival order. Views share the slice, so it is
@@ -46,6 +47,7 @@ func (s *State) enqueue(sess *Session, op *Acquire) error {
 		LockDelay: time.Duration(op.LockDelayMs) * time.Millisecond,
 		Revision:  s.cluster.revision,
 		Position:  s.lastOrder,
+		minHoldMs: uint32(op.MinHoldMs),
 		refs:      refsOf(op.Ask),
 	}
 	q := s.queue(w.Key)

@@ -12,7 +12,7 @@ type Recovery struct {
 	TokenFloor uint64 // new tokens exceed this value and every earlier token
 	Stamp      int64  // wall-clock time for events, in Unix nanoseconds
 	// AssumeDead asserts that every lease holder has stopped, so that neither the bar on
-	// grants nor lock delays apply.
+	// grants nor lock delays apply. Minimum holds still do.
 	AssumeDead bool
 }
 
@@ -42,7 +42,7 @@ func (s *State) Recover(index uint64, r Recovery) error {
 		s.endSession(sess, EndExpired)
 	}
 	if r.AssumeDead {
-		for _, l := range s.leases.Values() { // only lock delays are left
+		for _, l := range s.leases.Values() { // only barred keys are left
 			_ = s.liftBar(&LiftBar{Key: l.Key, Token: l.Token, Term: s.term})
 		}
 		s.cluster.grantBar = 0

@@ -60,6 +60,7 @@ const reportKey = fsm.SchedulesGroup + "/report"
 func schedulesLog(t testing.TB) *testLog {
 	l := richLog(t)
 	l.done(&fsm.SetVersion{Version: 8})
+	addHolds(l)
 	l.open("scheduler")
 	hash, puts, _ := fsm.NewCatalog(specsOf("report"))
 	l.done(puts[0])

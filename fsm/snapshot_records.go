@@ -167,6 +167,8 @@ func (l *Lease) fill(r *LeaseRecord) {
 	r.State = fsmpb.LeaseState(l.State)
 	r.Successor = l.Note.To
 	r.LockDelayMs = l.LockDelay.Milliseconds()
+	r.MinHoldMs = uint32(l.MinHold.Milliseconds())
+	r.HoldLeftMs = l.holdLeftMs
 	r.ChangedRevision = l.ChangedRevision
 	r.By = l.Note.By
 	r.Reason = l.Note.Reason
@@ -192,6 +194,8 @@ func LeaseOf(r *LeaseRecord) *Lease {
 		AcquiredRevision: r.GetAcquiredRevision(),
 		ChangedRevision:  r.GetChangedRevision(),
 		LockDelay:        milliseconds(r.GetLockDelayMs()),
+		MinHold:          milliseconds(int64(r.GetMinHoldMs())),
+		holdLeftMs:       r.GetHoldLeftMs(),
 		Note:             noteOf(r.GetBy(), r.GetReason(), r.GetSuccessor()),
 		Group:            r.GetGroup(),
 		Stuck:            stuckOf(r.GetStuck()),
@@ -206,6 +210,7 @@ func (w *Waiter) record() *fsmpb.WaiterRecord {
 		SessionId:   w.SessionID,
 		Holder:      w.Holder,
 		LockDelayMs: w.LockDelay.Milliseconds(),
+		MinHoldMs:   w.minHoldMs,
 		Revision:    w.Revision,
 		Position:    w.Position,
 		Asks:        w.refs,
@@ -218,6 +223,7 @@ func waiterOf(r *fsmpb.WaiterRecord) *Waiter {
 		SessionID: r.SessionId,
 		Holder:    r.Holder,
 		LockDelay: milliseconds(r.LockDelayMs),
+		minHoldMs: r.MinHoldMs,
 		Revision:  r.Revision,
 		Position:  r.Position,
 		refs:      r.Asks,

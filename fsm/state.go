@@ -116,6 +116,8 @@ type Outcome struct {
 	Marked []string
 	// MarkedWorkloads lists the pins and pauses that were set with an expiry.
 	MarkedWorkloads []WorkloadMark
+	// Holds lists the keys whose minimum hold began, was recorded or ended.
+	Holds []string
 	// Err is set if the Machine has halted and did not apply the entry.
 	Err error
 }
@@ -209,6 +211,8 @@ func (s *State) dispatch(op Op, r *Result) error {
 		return s.freeRevoked(op)
 	case *LiftBar:
 		return s.liftBar(op)
+	case *RecordHold:
+		return s.recordHold(op)
 	case *ResumeGrants:
 		return s.resumeGrants(op)
 	case *OpenSession:

@@ -226,7 +226,9 @@ func parseOp(w words, verb string) fsm.Op {
 	case "expire":
 		return &fsm.ExpireSession{SessionId: p["s"], Term: w.number("term", w.l.term)}
 	case "acquire":
-		return &fsm.Acquire{Key: p["key"], SessionId: p["s"], Holder: p["h"], Wait: w.flags["wait"], LockDelayMs: w.ms("delay")}
+		return &fsm.Acquire{Key: p["key"], SessionId: p["s"], Holder: p["h"], Wait: w.flags["wait"], LockDelayMs: w.ms("delay"), MinHoldMs: w.ms("hold")}
+	case "hold":
+		return &fsm.RecordHold{Key: p["key"], Token: w.token(), LeftMs: w.ms("left"), Term: w.number("term", w.l.term)}
 	case "cancel":
 		return &fsm.CancelWait{Key: p["key"], SessionId: p["s"], Holder: p["h"]}
 	case "release":
@@ -273,7 +275,11 @@ func showState(v *fsm.View, keys map[string]bool, out *strings.Builder) {
 		out.WriteString("\n")
 	}
 	for l := range v.Leases("", "") {
-		fmt.Fprintf(out, "    lease %s token=%s %v session=%s holder=%s granted=%d changed=%d\n", l.Key, tokenString(l.Token), l.State, l.SessionID, l.Holder, l.AcquiredRevision, l.ChangedRevision)
+		fmt.Fprintf(out, "    lease %s token=%s %v session=%s holder=%s granted=%d changed=%d", l.Key, tokenString(l.Token), l.State, l.SessionID, l.Holder, l.AcquiredRevision, l.ChangedRevision)
+		if l.MinHold > 0 {
+			fmt.Fprintf(out, " hold=%v left=%v delay=%v", l.MinHold, l.HoldLeft(), l.LockDelay)
+		}
+		out.WriteString("\n")
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		for w := range v.Waiters(key) {

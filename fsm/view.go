@@ -120,12 +120,12 @@ func (v *View) Leases(prefix, after string) iter.Seq[*Lease] {
 	}
 }
 
-// PendingLeases yields the revoked and barred leases, which the leader must end. It scans all
-// leases.
+// PendingLeases yields the leases that the leader must time: those that are revoked or barred, or
+// whose minimum hold is running. It scans all leases.
 func (v *View) PendingLeases() iter.Seq[*Lease] {
 	return func(yield func(*Lease) bool) {
 		v.leases.Scan(func(_ string, l *Lease) bool {
-			return l.State != Revoked && l.State != Barred || yield(l)
+			return l.State != Revoked && l.State != Barred && l.holdLeftMs == 0 || yield(l)
 		})
 	}
 }

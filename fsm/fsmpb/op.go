@@ -23,6 +23,7 @@ func (*Transfer) op()      {}
 func (*Revoke) op()        {}
 func (*FreeRevoked) op()   {}
 func (*LiftBar) op()       {}
+func (*RecordHold) op()    {}
 func (*MarkInstance) op()  {}
 func (*PutCatalog) op()    {}
 func (*PutGroup) op()      {}
