@@ -24,7 +24,8 @@ const (
 
 // lessor holds the leader's deadlines for sessions, revokes, lock delays and marks. They are
 // not in the log and do not outlive the term. A new leader restarts every timer in full, so a
-// deadline is never earlier than its holder expects.
+// deadline is never earlier than its holder expects. Minimum holds are the exception: they
+// continue in the next term; see holdEnds.
 //
 // Deadlines are in lessor time: boot time minus the time this process was paused.
 type lessor struct {
@@ -42,6 +43,7 @@ type lessor struct {
 	sessions   map[string]*deadline
 	timers     map[timerName]*deadline
 	queue      deadlines
+	holds      holdEnds             // in boot time, and kept in every term
 	former     map[string]*deadline // session deadlines of the previous term, only if keepFormer
 	keepFormer bool                 // Defects.OldDeadlines
 }
@@ -58,6 +60,7 @@ const (
 	pinTimer
 	pauseTimer
 	grantBarTimer
+	holdTimer
 )
 
 // timerName identifies a timer. For a grant, name and number are the key and token. For a
@@ -105,6 +108,7 @@ func newLessor(cfg consensus.Config, commit consensus.LeaderCommitFunc) *lessor 
 		clock:      cfg.Clock,
 		log:        cfg.Log,
 		wake:       make(chan struct{}, 1),
+		holds:      holdEnds{},
 		keepFormer: cfg.Defects.OldDeadlines,
 	}
 }
@@ -270,6 +274,9 @@ func (l *lessor) begin(term uint64) {
 	for lease := range view.PendingLeases() {
 		l.mu.Lock()
 		l.addLease(view, lease, now)
+		if lease.HoldLeft() > 0 {
+			l.trackHolds(lease.Key)
+		}
 		l.mu.Unlock()
 	}
 }
@@ -284,7 +291,7 @@ func (l *lessor) end() {
 	l.sessions, l.timers, l.queue = nil, nil, nil
 }
 
-// addLease starts the timer of a revoked or barred lease. l.mu must be held.
+// addLease starts the timer of a revoke or a lock delay. l.mu must be held.
 func (l *lessor) addLease(view *fsm.View, lease *fsm.Lease, now time.Duration) {
 	switch lease.State {
 	case fsm.Revoked:
@@ -295,6 +302,9 @@ func (l *lessor) addLease(view *fsm.View, lease *fsm.Lease, now time.Duration) {
 			l.addTimer(timerName{revokeTimer, lease.Key, lease.Token}, now, s.TTL)
 		}
 	case fsm.Barred:
+		if lease.LockDelay == 0 {
+			return // barred by a minimum hold alone
+		}
 		// After a recovery, the delay starts when the previous holder's session has expired.
 		l.addTimer(timerName{barTimer, lease.Key, lease.Token}, now, view.Cluster().GrantBar+lease.LockDelay)
 	}
@@ -302,11 +312,14 @@ func (l *lessor) addLease(view *fsm.View, lease *fsm.Lease, now time.Duration) {
 
 // applied starts the timers that an entry calls for. It is called on the apply goroutine.
 func (l *lessor) applied(o *fsm.Outcome) {
-	if len(o.Events) == 0 && len(o.Marked) == 0 && len(o.MarkedWorkloads) == 0 {
+	if len(o.Events) == 0 && len(o.Marked) == 0 && len(o.MarkedWorkloads) == 0 && len(o.Holds) == 0 {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if len(o.Holds) > 0 {
+		l.trackHolds(o.Holds...)
+	}
 	if l.term == 0 {
 		return
 	}
@@ -448,6 +461,8 @@ func (l *lessor) expiryCommand(view *fsm.View, d *deadline, term uint64) fsm.Op 
 		return &fsm.ResumeGrants{Term: term}
 	case pinTimer, pauseTimer:
 		return workloadExpiryCommand(view, d, term)
+	case holdTimer:
+		return l.holdCommand(view, d, term)
 	}
 	return nil
 }
@@ -479,6 +494,9 @@ func (l *lessor) handleCommit(inFlight []*deadline, got commitResult) bool {
 				l.log.Info("granting leases again: the sessions of the previous generation have expired")
 			}
 			l.forget(d)
+			if d.kind == holdTimer && got.results[i].GetCode() == 0 {
+				l.trackHolds(d.name) // starts the next timer
+			}
 		}
 		return true
 	}
