@@ -30,6 +30,10 @@ func (c *call) acquire() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
+	hold, err := millis("min_hold", req.MinHold, fsm.MaxMinHold)
+	if err != nil {
+		return nil, 0, err
+	}
 	if req.Wait > 0 {
 		if err := c.h.waiters.acquire(); err != nil {
 			return nil, 0, err
@@ -49,7 +53,7 @@ func (c *call) acquire() (any, int, error) {
 	defer stop()
 	w := pendingAcquire{c: c, req: req, ref: rand.Uint64() | 1, hangUp: hangUp}
 	res, err := c.propose(&fsm.Acquire{
-		Key: req.Key, SessionId: req.SessionID, Holder: req.Holder, Wait: req.Wait > 0, LockDelayMs: delay, Ask: w.ref,
+		Key: req.Key, SessionId: req.SessionID, Holder: req.Holder, Wait: req.Wait > 0, LockDelayMs: delay, MinHoldMs: hold, Ask: w.ref,
 	})
 	if err != nil {
 		w.withdrawIfUncertain(err)

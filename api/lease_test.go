@@ -131,6 +131,25 @@ func TestLeases(t *testing.T) {
 	_ = n
 }
 
+func TestAcquire_MinHold(t *testing.T) {
+	s := serve(t, startReady(t))
+	a, b := s.session(`{"ttl": "30s", "name": "nightly"}`), s.session(`{"ttl": "30s"}`)
+	for _, bad := range []string{"-1s", "745h"} {
+		s.call("POST", "/v1/leases/acquire", acquireBody("k", a, "min_hold", bad)).refused(400, "invalid_argument", "min_hold")
+	}
+	token := s.call("POST", "/v1/leases/acquire", acquireBody("k", a, "min_hold", "23h")).ok(200).number("token")
+	s.call("POST", "/v1/leases/release", tokenBody("k", token, "session_id", a)).ok(200)
+	if list := s.call("GET", "/v1/leases?key=k", "").ok(200); list.text("leases.0.state") != "barred" || list.text("leases.0.min_hold") != "23h0m0s" {
+		t.Errorf("got %s", list.raw)
+	}
+	s.call("POST", "/v1/leases/acquire", acquireBody("k", b)).refused(409, "lease_held", "minimum hold", "23h", "nightly")
+	s.call("POST", "/v1/leases/revoke", tokenBody("k", token)).ok(202)
+
+	token = s.call("POST", "/v1/leases/acquire", acquireBody("k", b, "min_hold", "50ms")).ok(200).number("token")
+	s.call("POST", "/v1/leases/release", tokenBody("k", token, "session_id", b)).ok(200)
+	s.call("POST", "/v1/leases/acquire", acquireBody("k", a, "wait", "20s")).ok(200)
+}
+
 func TestAcquire_Wait(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)

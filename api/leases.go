@@ -43,6 +43,9 @@ func leaseOf(view *fsm.View, l *fsm.Lease) Lease {
 		Key: l.Key, Token: l.Token, AcquiredAt: timestamp(l.AcquiredAt), AcquiredRevision: l.AcquiredRevision,
 		State: l.State.String(), Waiters: view.WaiterCount(l.Key), Group: l.Group, Stuck: stuckOf(l.Stuck),
 	}
+	if l.HoldLeft() > 0 {
+		lease.MinHold = Duration(l.MinHold)
+	}
 	if l.Note != nil {
 		lease.Successor, lease.By, lease.Reason = l.Note.To, l.Note.By, l.Note.Reason
 	}
@@ -74,7 +77,8 @@ func (c *call) transfer() (any, int, error) {
 	return c.proposeAndAccept(http.StatusAccepted, &fsm.Transfer{Key: req.Key, Token: req.Token, ToInstance: req.To, By: req.By, Reason: req.Reason})
 }
 
-// revoke takes a lease from its holder, which must stop before its TTL runs out.
+// revoke takes a lease from its holder, which must stop before its TTL runs out. On a key that
+// is barred by a minimum hold, it ends the hold.
 func (c *call) revoke() (any, int, error) {
 	var req RevokeRequest
 	if err := decodeJSON(c.body, &req); err != nil {

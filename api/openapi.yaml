@@ -247,6 +247,11 @@ paths:
         A holder that already has the lease gets the same token again. If the client
         disconnects, it leaves the queue, and a grant that only this request was waiting
         for is released.
+
+        With min_hold, the key is granted to nobody until that long after the grant, however
+        the lease ends; the release itself returns at once. The limit is 744h. A cluster below
+        state version 8 refuses it with wrong_state. A repeated acquire by the same holder
+        keeps the first one's lock_delay and min_hold.
       operationId: acquire
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/AcquireRequest'}}}}
@@ -282,7 +287,8 @@ paths:
     post:
       summary: Revoke a lease.
       description: |
-        The holder stops at the latest when its TTL runs out.
+        The holder stops at the latest when its TTL runs out, and a minimum hold continues.
+        If the grant has already ended and its minimum hold bars the key, the hold ends.
       operationId: revoke
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/RevokeRequest'}}}}
@@ -848,6 +854,7 @@ components:
         acquired_at: {$ref: '#/components/schemas/Time'}
         acquired_revision: {$ref: '#/components/schemas/Revision'}
         state: {type: string, enum: [held, transferring, revoked, barred]}
+        min_hold: {$ref: '#/components/schemas/Duration', description: The minimum hold. It counts from acquired_at and is absent once it has ended.}
         group: {type: string, description: The group that granted the lease.}
         stuck: {$ref: '#/components/schemas/Stuck'}
         successor: {type: string}
@@ -871,6 +878,7 @@ components:
         holder: {type: string, description: Name of the holder within the session. The default is the session itself.}
         wait: {$ref: '#/components/schemas/Duration'}
         lock_delay: {$ref: '#/components/schemas/Duration'}
+        min_hold: {$ref: '#/components/schemas/Duration'}
     Acquired:
       type: object
       properties:

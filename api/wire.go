@@ -155,7 +155,8 @@ type Lease struct {
 	AcquiredAt       time.Time `json:"acquired_at,omitzero"`
 	AcquiredRevision uint64    `json:"acquired_revision"`
 	State            string    `json:"state"`
-	Group            string    `json:"group,omitempty"` // the group that granted it
+	MinHold          Duration  `json:"min_hold,omitempty"` // counts from AcquiredAt; 0 once it has ended
+	Group            string    `json:"group,omitempty"`    // the group that granted it
 	Stuck            *Stuck    `json:"stuck,omitempty"`
 	Successor        string    `json:"successor,omitempty"`
 	By               string    `json:"by,omitempty"`
@@ -180,6 +181,9 @@ type AcquireRequest struct {
 	Holder    string   `json:"holder,omitempty"`
 	Wait      Duration `json:"wait,omitempty"`
 	LockDelay Duration `json:"lock_delay,omitempty"`
+	// MinHold keeps the key from any other grant until this long after this one, however the
+	// lease ends. It needs state version 8.
+	MinHold Duration `json:"min_hold,omitempty"`
 }
 
 // Acquired is the response to an acquire.

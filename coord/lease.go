@@ -223,6 +223,7 @@ type acquireOptions struct {
 	try          bool
 	waitAtMost   time.Duration
 	lockDelay    time.Duration
+	minHold      time.Duration
 	drainTimeout time.Duration
 	stuck        StuckConfig
 	log          *slog.Logger
@@ -241,6 +242,14 @@ func WaitAtMost(d time.Duration) AcquireOption {
 // release.
 func WithLockDelay(d time.Duration) AcquireOption {
 	return func(o *acquireOptions) { o.lockDelay = d }
+}
+
+// WithMinHold prevents any other grant of the key until d after this one, however the lease
+// ends. Release does not wait for that. With [Try], it keeps replicas whose timers fire slightly
+// apart from all running a short job. d is at most fsm.MaxMinHold. Acquire returns
+// fsm.ErrWrongState while the cluster is below state version 8.
+func WithMinHold(d time.Duration) AcquireOption {
+	return func(o *acquireOptions) { o.minHold = d }
 }
 
 // WithDrainTimeout sets how long the lease's context stays active after the instance starts
@@ -283,7 +292,7 @@ func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOptio
 	for _, set := range options {
 		set(&o)
 	}
-	if err := errors.Join(o.stuck.Validate(), notNegative("lock delay", o.lockDelay), notNegative("drain timeout", o.drainTimeout)); err != nil {
+	if err := errors.Join(o.stuck.Validate(), notNegative("lock delay", o.lockDelay), checkMinHold(o.minHold), notNegative("drain timeout", o.drainTimeout)); err != nil {
 		return nil, fmt.Errorf("acquire %q: %w", key, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: err.Error()})
 	}
 	mon := monitorFor(c)
@@ -302,7 +311,7 @@ func acquire(ctx context.Context, mon *sessionMonitor, key string, o acquireOpti
 		bounded, cancel = context.WithTimeoutCause(ctx, o.waitAtMost, fsm.Errorf(fsm.CodeWaitTimeout, "not granted within %v", o.waitAtMost))
 		defer cancel()
 	}
-	a := &acquirer{monitor: mon, key: key, kind: "handle", wait: !o.try, lockDelay: o.lockDelay}
+	a := &acquirer{monitor: mon, key: key, kind: "handle", wait: !o.try, lockDelay: o.lockDelay, minHold: o.minHold}
 	a.runCleanup = func(leave func()) { mon.background(leave) }
 	g, err := a.acquire(bounded)
 	if err != nil {
@@ -316,6 +325,10 @@ func acquire(ctx context.Context, mon *sessionMonitor, key string, o acquireOpti
 	if err != nil {
 		l.cancel(ErrReleased)
 		mon.background(func() {
+			if o.minHold > 0 {
+				g.cancelWait(ctx, mon.c) // nothing ran, so end the hold too
+				return
+			}
 			_ = g.release(ctx, leaveTimeout) // on failure the node releases the unclaimed grant
 			g.drop()
 		})
@@ -355,6 +368,13 @@ func awaitUsable(mon *sessionMonitor, g *grant, try bool) (run uint64, err error
 		return 0, contextError(ctx, err)
 	}
 	return run, nil
+}
+
+func checkMinHold(d time.Duration) error {
+	if d < 0 || d > fsm.MaxMinHold {
+		return fmt.Errorf("minimum hold is %v: it must be between 0s and %v", d, fsm.MaxMinHold)
+	}
+	return nil
 }
 
 func notNegative(field string, d time.Duration) error {

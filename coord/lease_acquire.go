@@ -36,6 +36,7 @@ type acquirer struct {
 	kind      string // prefix of the holder name
 	wait      bool
 	lockDelay time.Duration
+	minHold   time.Duration
 	// onFirstInLine, if set, is called whenever the local replica shows the acquirer at the
 	// head of the queue.
 	onFirstInLine func()
@@ -123,6 +124,7 @@ func (a *acquirer) try(ctx context.Context) (*grant, error) {
 
 	res, err := c.Submit(scoped, &fsm.Acquire{
 		Key: a.key, SessionId: id, Holder: g.holder, Wait: a.wait, LockDelayMs: a.lockDelay.Milliseconds(),
+		MinHoldMs: (a.minHold + time.Millisecond - 1).Milliseconds(),
 	})
 	applied := true // unless known otherwise
 	if err == nil {

@@ -256,6 +256,34 @@ func TestLease_LockDelayAndExit(t *testing.T) {
 	})
 }
 
+func TestLease_MinHold(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		a, b := w.Join("a"), w.Join("b")
+		for _, d := range []time.Duration{-1, fsm.MaxMinHold + 1} {
+			_, err := coord.Acquire(t.Context(), a, "k", coord.WithMinHold(d))
+			wantErr(t, err, fsm.ErrInvalidArgument)
+		}
+		// A grant that Acquire does not return leaves no hold behind.
+		run, err := a.Begin(t.Context(), "k", 1)
+		equal(t, err, nil, "begin")
+		_, err = coord.Acquire(t.Context(), a, "k", coord.Try(), coord.WithMinHold(time.Hour))
+		wantErr(t, err, fsm.ErrLeaseHeld)
+		a.Returned(run)
+		synctest.Wait()
+
+		// A waiter's hold counts from its own grant.
+		began := time.Now()
+		for i, c := range []coord.Cluster{a, b, a} {
+			l, err := coord.Acquire(t.Context(), c, "k", coord.WithMinHold(time.Minute))
+			if err != nil {
+				t.Fatal(err)
+			}
+			equal(t, l.Release(t.Context()), nil, "release")
+			at(t, began, time.Duration(i)*time.Minute, "released")
+		}
+	})
+}
+
 // simulated is an instance whose process is simulated, too.
 type simulated struct {
 	*coordtest.Instance

@@ -1,5 +1,7 @@
 package node_test
 
+// Every test in this file runs in a bubble.
+
 import (
 	"testing"
 	"time"

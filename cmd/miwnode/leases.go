@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"net/url"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -49,13 +50,18 @@ func (a *app) leasesCommand() *cobra.Command {
 			case len(resp.Leases) == 0:
 				return a.printLine("No leases are held. Try: miwnode exec%s --key demo -- sleep 60", a.targetFlags())
 			}
-			t := newTable(a.stdout, "KEY", "TOKEN", "STATE", "HOLDER", "WHO", "NODE", "SINCE", "TTL", "WAITERS", "TO")
+			columns := []string{"KEY", "TOKEN", "STATE", "HOLDER", "WHO", "NODE", "SINCE", "TTL", "WAITERS", "TO"}
+			if slices.ContainsFunc(resp.Leases, func(l api.Lease) bool { return l.MinHold > 0 }) {
+				columns = append(columns, "MIN-HOLD")
+			}
+			t := newTable(a.stdout, columns...)
 			for _, l := range resp.Leases {
 				name, who, node := "", "", ""
 				if l.Holder != nil {
 					name, who, node = holderName(l.Holder), whoOf(l), l.Holder.NodeID
 				}
-				t.row(l.Key, l.Token, l.State, name, who, node, age(l.AcquiredAt), l.TTL, l.Waiters, shortID(l.Successor))
+				cells := []any{l.Key, l.Token, l.State, name, who, node, age(l.AcquiredAt), l.TTL, l.Waiters, shortID(l.Successor), l.MinHold}
+				t.row(cells[:len(columns)]...)
 			}
 			if err := t.flush(); err != nil {
 				return err

@@ -20,6 +20,9 @@ func (a *app) revokeCommand() *cobra.Command {
 key is granted again only after the holder's session TTL has passed, by which time
 the holder has stopped.
 
+If the grant has already ended and its minimum hold still bars the key, revoke ends
+the hold.
+
 Only the current grant is revoked. A later grant of the same key is never affected.`,
 		Example: `  miwnode revoke mailer --reason "stuck since noon"
   miwnode revoke mailer --token 1099511627790`,
@@ -38,12 +41,12 @@ Only the current grant is revoked. A later grant of the same key is never affect
 			if req.By == "" {
 				req.By = a.author()
 			}
+			var page api.Leases
+			q := url.Values{"key": {req.Key}, "consistency": {"linearizable"}}
+			if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/leases", Query: q}, &page); err != nil {
+				return err
+			}
 			if req.Token == 0 {
-				var page api.Leases
-				q := url.Values{"key": {req.Key}, "consistency": {"linearizable"}}
-				if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/leases", Query: q}, &page); err != nil {
-					return err
-				}
 				if len(page.Leases) == 0 {
 					return fsm.Errorf(fsm.CodeNotFound, "%q is not held; see miwnode leases", req.Key)
 				}
@@ -55,7 +58,13 @@ Only the current grant is revoked. A later grant of the same key is never affect
 				}
 				return err
 			}
-			return a.printLine("%s: token %d is revoked; its holder stops within its session TTL", req.Key, req.Token)
+			switch {
+			case len(page.Leases) == 0 || page.Leases[0].MinHold == 0:
+				return a.printLine("%s: token %d is revoked; its holder stops within its session TTL", req.Key, req.Token)
+			case page.Leases[0].Holder == nil:
+				return a.printLine("%s: the minimum hold of token %d is ended", req.Key, req.Token)
+			}
+			return a.printLine("%s: token %d is revoked; its holder stops within its session TTL. To end its minimum hold too, revoke it again after that", req.Key, req.Token)
 		},
 	}
 	cmd.Flags().Uint64Var(&req.Token, "token", 0, "revoke only the grant with this token (default: the current grant)")

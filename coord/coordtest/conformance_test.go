@@ -304,6 +304,15 @@ func TestConformanceLeaderTimers(t *testing.T) {
 		e.within(11*time.Second, "expiry", e.sessionGone)
 		e.after(3*time.Second, "key free", e.free("k"))
 	})
+	conform(t, "a minimum hold bars the key after a release", func(e *env) {
+		l, err := coord.Acquire(e.timeout(time.Second), e.a, "k", coord.WithMinHold(7*time.Second))
+		e.ok(err)
+		time.Sleep(time.Second)
+		e.ok(l.Release(e.timeout(slack)))
+		_, err = coord.Acquire(e.timeout(time.Second), e.b, "k", coord.Try())
+		e.fails("Acquire", err, fsm.ErrLeaseHeld)
+		e.after(6*time.Second, "key free", e.free("k"))
+	})
 	conform(t, "pins and pauses expire", func(e *env) {
 		hash, puts, err := fsm.NewCatalog([]fsm.Spec{{Key: "w"}})
 		e.ok(err)

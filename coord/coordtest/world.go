@@ -195,8 +195,10 @@ func (w *World) updateTimers(out *fsm.Outcome) {
 				ttl = s.TTL
 			}
 			w.startLeaderTimer(ttl, func(term uint64) fsm.Op { return &fsm.FreeRevoked{Key: l.Key, Token: l.Token, Term: term} })
-		case e.Type == fsm.EventLeaseEnded && there && l.State == fsm.Barred:
+		case e.Type == fsm.EventLeaseEnded && there && l.State == fsm.Barred && l.LockDelay > 0:
 			w.startLeaderTimer(l.LockDelay, func(term uint64) fsm.Op { return &fsm.LiftBar{Key: l.Key, Token: l.Token, Term: term} })
+		case e.Type == fsm.EventLeaseGranted && there && l.Token == e.Token && l.MinHold > 0:
+			w.startHoldTimer(l)
 		}
 	}
 	for _, id := range out.Marked {
@@ -249,6 +251,21 @@ func (w *World) setDeadline(id string) {
 			w.commit(&fsm.ExpireSession{SessionId: id, Term: w.term})
 		}
 	})
+}
+
+// startHoldTimer ends the minimum hold of a new grant on time, whichever leader serves then. w.mu
+// is held.
+func (w *World) startHoldTimer(l *fsm.Lease) {
+	var t *time.Timer
+	t = time.AfterFunc(l.MinHold, func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		delete(w.timers, t)
+		if !w.closed {
+			w.startLeaderTimer(0, func(term uint64) fsm.Op { return &fsm.RecordHold{Key: l.Key, Token: l.Token, Term: term} })
+		}
+	})
+	w.timers[t] = struct{}{}
 }
 
 // startLeaderTimer commits the result of op once d has passed within one term. w.mu is held.
