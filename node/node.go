@@ -206,7 +206,8 @@ func (n *Node) components(bg *background) []component {
 
 // Run starts the node and blocks until ctx is done. It then shuts down gracefully: it marks
 // the instance draining, waits for outstanding runs, closes the session, hands over leadership
-// and the vote, stops all components and returns nil.
+// and the vote, stops all components and returns nil. If ctx is already done, Run starts
+// nothing and only unlocks the data directory.
 //
 // Run returns an error if the node cannot start or cannot continue: its storage failed
 // (ErrStorage), its replica differs from the majority (ErrDataDirDamaged), or the log has an
@@ -222,6 +223,9 @@ func (n *Node) Run(ctx context.Context) error {
 	components := n.components(bg)
 	started := 0
 	var err error
+	if ctx.Err() != nil {
+		components, err = nil, ctx.Err()
+	}
 	for _, s := range components {
 		if err = s.start(ctx); err != nil {
 			err = fmt.Errorf("start %s: %w", s.name, err)

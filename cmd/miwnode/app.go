@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/demo"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/server"
+	"github.com/miwnode/miwnode/internal/userfile"
 )
 
 // app holds the process environment and the global flags of one invocation.
@@ -164,7 +165,7 @@ func (a *app) applyEnv(cmd *cobra.Command) error {
 	}
 	a.addr = strings.Replace(a.addr, "unix://~", "~", 1)
 	for name, path := range map[string]*string{"addr": &a.addr, "data-dir": &a.dataDir, "api-token-file": &a.tokenFile, "tls-ca": &a.tlsCA} {
-		expanded, note, err := cmdutil.ExpandHome(*path, a.lookupEnv)
+		expanded, note, err := userfile.ExpandHome(*path, a.lookupEnv)
 		if err != nil {
 			return cmdutil.UsageError(cmd, "--%s is %q: %v", name, *path, err)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/settings"
 )
 
 func (a *app) healthCommand() *cobra.Command {
@@ -33,7 +34,7 @@ other command. Flags take precedence over environment variables.`,
 				if cmd.Flag("addr").Changed {
 					return cmdutil.UsageError(cmd, "give either --addr or --health-addr")
 				}
-				host, port, err := cmdutil.SplitHealthAddr(healthAddr)
+				host, port, err := settings.SplitHealthAddr(healthAddr)
 				if err != nil {
 					return cmdutil.UsageError(cmd, "%s %v", origin, err)
 				}

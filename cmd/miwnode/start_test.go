@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/server"
+	"github.com/miwnode/miwnode/internal/service"
 )
 
 // A flag overrides the environment, then the file, then the default. --print-config shows
@@ -188,7 +188,7 @@ func TestStart_SecondSignal(t *testing.T) {
 	select {
 	case <-n.done:
 		t.Error("a signal that came twice at once was taken for two")
-	case <-time.After(server.RepeatSignalWindow / 2):
+	case <-time.After(service.RepeatSignalWindow / 2):
 	}
 	eventually(t, "the second signal ends it", func() bool {
 		_ = n.cmd.Process.Signal(syscall.SIGTERM) // it may be gone

@@ -138,7 +138,7 @@ func (k *workerCreate) readConfig() ([]byte, error) {
 	name, text := "the value", []byte(strings.TrimPrefix(k.config, "\uFEFF"))
 	if file, ok := strings.CutPrefix(k.config, "@"); ok {
 		var err error
-		if name, _, err = cmdutil.ExpandHome(file, k.a.lookupEnv); err != nil {
+		if name, _, err = userfile.ExpandHome(file, k.a.lookupEnv); err != nil {
 			return nil, err
 		}
 		if text, err = userfile.Read(name); err != nil {

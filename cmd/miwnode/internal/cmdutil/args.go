@@ -3,10 +3,8 @@ package cmdutil
 import (
 	"errors"
 	"fmt"
-	"net"
 	"os/exec"
 	"slices"
-	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -64,17 +62,6 @@ func CheckKey(key string) error {
 		return errors.New("keys under miw/ are reserved")
 	}
 	return nil
-}
-
-// SplitHealthAddr parses a --health-addr. The error text continues a sentence that
-// starts with the name of the setting.
-func SplitHealthAddr(addr string) (host, port string, err error) {
-	host, port, err = net.SplitHostPort(addr)
-	number, portErr := strconv.ParseUint(port, 10, 16)
-	if err != nil || portErr != nil {
-		return "", "", fmt.Errorf("is %q: it must be host:port or :port, such as :7481", addr)
-	}
-	return host, strconv.FormatUint(number, 10), nil
 }
 
 // CheckCommand returns an error if argv[0] cannot be run on this host.

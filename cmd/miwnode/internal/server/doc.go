@@ -1,10 +1,9 @@
-// Package server implements "miwnode start", which runs a node together with its HTTP
-// API, singletons, groups and workers.
+// Package server implements "miwnode start". It adds commands to what an embedding program
+// has too: the settings of internal/settings and the wiring of internal/service.
 //
-// settings.go merges flags, environment variables and the config file. config.go
-// validates the result and converts it to the configuration of each component, and
-// preflight.go adds the checks of --check-config that depend on the host. start.go runs
-// the components until a signal arrives, and reload.go applies changed files at SIGHUP.
-// The node's guard runs the commands of singletons (singleton.go), groups (groups.go,
-// groupmember.go) and workers (workers.go).
+// flags.go declares the settings as flags. config.go adds the singletons and groups to the
+// parsed settings, and preflight.go adds the checks of --check-config that depend on the
+// host. start.go runs the service until a signal arrives, and reload.go applies changed
+// files at SIGHUP. The node's guard runs the commands of singletons (singleton.go), groups
+// (groups.go, groupmember.go) and workers.
 package server

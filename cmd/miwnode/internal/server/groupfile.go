@@ -13,6 +13,8 @@ import (
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/settings"
+	"github.com/miwnode/miwnode/internal/yamlfile"
 )
 
 // groupFile is one document of a --group file: a group whose workloads are commands.
@@ -38,8 +40,8 @@ type groupWorkload struct {
 // groupReader parses a group file strictly. It reports all errors at once, with line numbers.
 type groupReader struct {
 	path     string
-	errs     summary
-	notes    summary
+	errs     settings.Summary
+	notes    settings.Summary
 	defined  map[string]string // where each group is, in this file or an earlier one
 	commands map[string]commandLine
 }
@@ -53,7 +55,7 @@ type commandLine struct {
 
 // groups returns the groups of the file, one for each document.
 func (r *groupReader) groups() (all []groupFile, err error) {
-	docs, err := readDocuments(r.path)
+	docs, err := yamlfile.Read(r.path)
 	if err != nil {
 		return nil, err
 	}
@@ -65,16 +67,16 @@ func (r *groupReader) groups() (all []groupFile, err error) {
 		r.read(doc, &g)
 		place := fmt.Sprintf("%s line %d", r.path, doc.Line)
 		if first, twice := r.defined[g.name]; twice && g.name != "" {
-			r.errs.addf("twice", "defines the group %q in both %s and %s", g.name, first, place)
+			r.errs.Addf("twice", "defines the group %q in both %s and %s", g.name, first, place)
 		}
 		r.defined[g.name] = place
 		all = append(all, g)
 	}
-	return all, errors.Join(r.errs.list...)
+	return all, errors.Join(r.errs.List...)
 }
 
 func (r *groupReader) errorf(n *yaml.Node, format string, args ...any) {
-	r.errs.addAt(r.path, n.Line, format, args...)
+	r.errs.AddAt(r.path, n.Line, format, args...)
 }
 
 var requiredKeys = []string{"group", "workloads", "key", "run"}
@@ -88,17 +90,17 @@ func (r *groupReader) fields(n *yaml.Node, what string, set map[string]func(*yam
 		return given
 	}
 	valid := sync.OnceValue(func() string { return strings.Join(sortedNames(set), ", ") })
-	for key, value := range entries(n) {
+	for key, value := range yamlfile.Entries(n) {
 		f, known := set[key.Value]
 		switch {
 		case !known:
-			r.errorf(key, what+" has an unknown key %.60q; valid keys are %s%s", key.Value, valid(), anchorHint(value))
+			r.errorf(key, what+" has an unknown key %.60q; valid keys are %s%s", key.Value, valid(), yamlfile.AnchorHint(value))
 		case given[key.Value]:
 			r.errorf(key, what+" sets %q twice", key.Value)
 		default:
 			given[key.Value] = true
 			// A generator writes null for an unset field. A blank is more likely a mistake.
-			if unset := isNull(value) && value.Value != ""; !unset || slices.Contains(requiredKeys, key.Value) {
+			if unset := yamlfile.IsNull(value) && value.Value != ""; !unset || slices.Contains(requiredKeys, key.Value) {
 				f(value)
 			}
 		}
@@ -118,7 +120,7 @@ func sortedNames[V any](m map[string]V) []string {
 func (r *groupReader) text(name string, into *string) func(*yaml.Node) {
 	return func(n *yaml.Node) {
 		switch {
-		case isNull(n):
+		case yamlfile.IsNull(n):
 			r.errorf(n, "%s must be a string: write %q in quotes if that is the text", name, n.Value)
 		case n.Kind != yaml.ScalarNode:
 			r.errorf(n, "%s must be a string", name)
@@ -153,7 +155,7 @@ func (r *groupReader) read(n *yaml.Node, g *groupFile) {
 	given := r.fields(n, "the file", map[string]func(*yaml.Node){
 		"group": func(n *yaml.Node) {
 			r.text("group", &g.name)(n)
-			if err := fsm.Check(&fsm.PutGroup{Group: g.name}, fsm.Version); err != nil && n.Kind == yaml.ScalarNode && !isNull(n) {
+			if err := fsm.Check(&fsm.PutGroup{Group: g.name}, fsm.Version); err != nil && n.Kind == yaml.ScalarNode && !yamlfile.IsNull(n) {
 				r.errorf(n, "%s", errorMessage(err))
 			}
 		},
@@ -199,7 +201,7 @@ func (r *groupReader) workloads(n *yaml.Node, g *groupFile) {
 
 func (r *groupReader) workload(n *yaml.Node) (w groupWorkload) {
 	w.weight = 1
-	errsBefore := r.errs.total
+	errsBefore := r.errs.Total
 	given := r.fields(n, "a workload", map[string]func(*yaml.Node){
 		"key":          r.text("key", &w.key),
 		"display_name": r.text("display_name", &w.displayName),
@@ -215,7 +217,7 @@ func (r *groupReader) workload(n *yaml.Node) (w groupWorkload) {
 			r.errorf(n, "a workload has no "+name)
 		}
 	}
-	if given["key"] && r.errs.total == errsBefore {
+	if given["key"] && r.errs.Total == errsBefore {
 		// Leave the remaining validation to fsm.
 		if _, _, err := fsm.NewCatalog([]fsm.Spec{w.spec()}); err != nil {
 			r.errorf(n, "%s", errorMessage(err))
@@ -234,7 +236,7 @@ func (w groupWorkload) spec() fsm.Spec {
 
 func (r *groupReader) labels(n *yaml.Node) map[string]string {
 	labels := map[string]string{}
-	if n.Kind != yaml.MappingNode && !isNull(n) {
+	if n.Kind != yaml.MappingNode && !yamlfile.IsNull(n) {
 		r.errorf(n, "labels must be a map of strings")
 		return labels
 	}
@@ -242,7 +244,7 @@ func (r *groupReader) labels(n *yaml.Node) map[string]string {
 		r.errorf(n, "labels has %d entries, but at most %d are allowed", count, fsm.MaxLabels)
 		return labels
 	}
-	for key, value := range entries(n) {
+	for key, value := range yamlfile.Entries(n) {
 		if _, twice := labels[key.Value]; twice {
 			r.errorf(key, "labels sets %q twice", key.Value)
 		}
@@ -257,7 +259,7 @@ func (r *groupReader) labels(n *yaml.Node) map[string]string {
 func (r *groupReader) command(n *yaml.Node) []string {
 	var c commandLine
 	switch {
-	case isNull(n):
+	case yamlfile.IsNull(n):
 	case n.Kind == yaml.ScalarNode:
 		var parsed bool
 		if c, parsed = r.commands[n.Value]; !parsed {
@@ -282,7 +284,7 @@ func (r *groupReader) command(n *yaml.Node) []string {
 	case slices.ContainsFunc(c.argv, func(arg string) bool { return strings.Contains(arg, "\x00") }):
 		r.errorf(n, "run has a NUL character, which no command can receive")
 	case c.note != "":
-		r.notes.addAt(r.path, n.Line, "run: %s", c.note)
+		r.notes.AddAt(r.path, n.Line, "run: %s", c.note)
 	}
 	return c.argv
 }
@@ -295,19 +297,19 @@ func errorMessage(err error) string {
 	return err.Error()
 }
 
-// groups reads the files of --group.
-func (b *builder) groups() []groupFile {
+// readGroups reads the files of --group.
+func readGroups(b *settings.Builder) []groupFile {
 	var all []groupFile
 	defined := map[string]string{}
-	for _, path := range b.settings["group"].values {
+	for _, path := range b.Values["group"].Values {
 		r := &groupReader{path: path, defined: defined, commands: map[string]commandLine{}}
 		groups, err := r.groups()
 		if err != nil {
 			for _, e := range cmdutil.Flatten(err) {
-				b.errs.add(fmt.Errorf("%s %w", b.settings["group"].origin, e))
+				b.Errs.Add(fmt.Errorf("%s %w", b.Values["group"].Origin, e))
 			}
 		}
-		b.notes.list = append(b.notes.list, r.notes.list...)
+		b.Notes.List = append(b.Notes.List, r.notes.List...)
 		all = append(all, groups...)
 	}
 	return all

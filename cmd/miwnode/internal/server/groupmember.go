@@ -11,8 +11,8 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/service"
 	"github.com/miwnode/miwnode/internal/syncutil"
-	"github.com/miwnode/miwnode/node"
 )
 
 // groupMember is this node's part in one group of a --group file, whose workloads the guard
@@ -31,7 +31,7 @@ type workloadCommand struct {
 	outdated chan struct{} // closed when the file has another command, or none
 }
 
-func newGroupMember(n *node.Node, f groupFile, cfg startConfig) (*groupMember, error) {
+func newGroupMember(svc *service.Service, f groupFile, cfg startConfig) (*groupMember, error) {
 	assigner, err := coord.AssignerOf(f.assigner)
 	if err != nil {
 		return nil, err
@@ -43,14 +43,9 @@ func newGroupMember(n *node.Node, f groupFile, cfg startConfig) (*groupMember, e
 	m.commands = make(map[string]workloadCommand, len(f.workloads))
 	for _, w := range f.workloads {
 		m.group.Workloads = append(m.group.Workloads, coord.Workload{Key: w.key, DisplayName: w.displayName, Weight: w.weight, Labels: w.labels})
-		m.commands[w.key] = workloadCommand{newCommand(n, singleton{fsm.WorkloadKey(f.name, w.key), w.argv}, cfg), make(chan struct{})}
+		m.commands[w.key] = workloadCommand{newCommand(svc.Node, singleton{fsm.WorkloadKey(f.name, w.key), w.argv}, cfg), make(chan struct{})}
 	}
-	m.coordinator, err = coord.NewCoordinator(n, m.group, m.run, func(c *coord.CoordinatorConfig) {
-		c.Logger = cfg.log
-		// The node need not exit over a stuck run: the guard kills the command by the same
-		// deadline.
-		c.Stuck.WhenLost = coord.PolicyReport
-	})
+	m.coordinator, err = coord.NewCoordinator(svc.Cluster, m.group, m.run, func(c *coord.CoordinatorConfig) { *c = svc.CoordinatorConfig() })
 	return m, err
 }
 

@@ -1,46 +1,23 @@
 package server
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"sync"
 
-	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/internal/service"
 )
 
-// groupService runs the coordinators of the --group files, and the planner for groups
-// whose members all joined over HTTP.
+// groupService keeps the node in the groups of the --group files. It is not safe for
+// concurrent use.
 type groupService struct {
-	node    *node.Node
+	service *service.Service
 	cfg     startConfig
-	planner *coord.Planner
-	log     *slog.Logger
-	initial map[string]*groupMember
-	tasks   sync.WaitGroup
-
-	mu      sync.Mutex
-	ctx     context.Context // set by start
-	closed  bool            // update may add no more tasks
-	running map[string]runningGroup
-	stopped map[string]<-chan struct{} // by group; closed when its latest coordinator has returned
+	running map[string]*groupMember
 }
 
-type runningGroup struct {
-	*groupMember
-	stop context.CancelFunc
-}
-
-func newGroupService(n *node.Node, cfg startConfig) (s *groupService, err error) {
-	s = &groupService{
-		node: n, cfg: cfg, log: cfg.log.With("node", n.ID()), running: map[string]runningGroup{}, stopped: map[string]<-chan struct{}{},
-	}
-	if s.initial, err = s.newMembers(cfg.groups); err != nil {
-		return nil, err
-	}
-	s.planner, err = coord.NewPlanner(n, func(c *coord.PlannerConfig) { c.Logger = cfg.log })
+func newGroupService(svc *service.Service, cfg startConfig) (*groupService, error) {
+	s := &groupService{service: svc, cfg: cfg, running: map[string]*groupMember{}}
+	_, err := s.update(cfg.groups)
 	return s, err
 }
 
@@ -51,7 +28,7 @@ func (s *groupService) newMembers(files []groupFile) (map[string]*groupMember, e
 		if members[f.name] != nil {
 			return nil, fmt.Errorf("%s: another file defines the group %q too", f.path, f.name)
 		}
-		m, err := newGroupMember(s.node, f, s.cfg)
+		m, err := newGroupMember(s.service, f, s.cfg)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", f.path, err)
 		}
@@ -60,45 +37,6 @@ func (s *groupService) newMembers(files []groupFile) (map[string]*groupMember, e
 	return members, nil
 }
 
-// start runs the groups and the planner until ctx is done. It must be called before update.
-func (s *groupService) start(ctx context.Context) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.ctx = ctx
-	for name, m := range s.initial {
-		s.join(name, m)
-	}
-	s.tasks.Go(func() {
-		<-ctx.Done()
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.closed = true
-	})
-	s.tasks.Go(func() {
-		if err := s.planner.Run(ctx); err != nil {
-			s.log.Error("planner for HTTP members stopped", "error", err)
-		}
-	})
-}
-
-// join runs m, after the coordinator of a removed group of that name has finished draining.
-func (s *groupService) join(name string, m *groupMember) {
-	ctx, stop := context.WithCancel(s.ctx)
-	previous, stopped := s.stopped[name], make(chan struct{})
-	s.running[name], s.stopped[name] = runningGroup{m, stop}, stopped
-	s.tasks.Go(func() {
-		defer close(stopped)
-		if previous != nil {
-			<-previous
-		}
-		if err := m.coordinator.Run(ctx); err != nil {
-			s.log.Error("group stopped", "group", name, "error", err)
-		}
-	})
-}
-
-var errShuttingDown = errors.New("the node is shutting down")
-
 // update makes the node run exactly the given groups, and describes what has changed. If a
 // group is invalid, nothing changes. It does not wait for commands to start or stop.
 func (s *groupService) update(files []groupFile) (changes []string, err error) {
@@ -106,10 +44,8 @@ func (s *groupService) update(files []groupFile) (changes []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed {
-		return nil, errShuttingDown
+	if s.service.ShuttingDown() {
+		return nil, service.ErrShuttingDown
 	}
 	for name, g := range s.running {
 		if next := members[name]; next != nil {
@@ -120,7 +56,7 @@ func (s *groupService) update(files []groupFile) (changes []string, err error) {
 	}
 	for _, name := range sortedNames(s.running) {
 		if members[name] == nil {
-			s.running[name].stop()
+			s.service.Leave(name)
 			delete(s.running, name)
 			changes = append(changes, "group "+name+" removed")
 		}
@@ -128,7 +64,8 @@ func (s *groupService) update(files []groupFile) (changes []string, err error) {
 	for _, name := range sortedNames(members) {
 		g, running := s.running[name]
 		if !running {
-			s.join(name, members[name])
+			s.running[name] = members[name]
+			s.service.Join(name, members[name].coordinator)
 			changes = append(changes, "group "+name+" added")
 			continue
 		}
@@ -139,6 +76,3 @@ func (s *groupService) update(files []groupFile) (changes []string, err error) {
 	}
 	return changes, err
 }
-
-// wait returns when the context given to start is done and all commands have exited.
-func (s *groupService) wait() { s.tasks.Wait() }

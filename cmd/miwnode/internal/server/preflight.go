@@ -8,37 +8,38 @@ import (
 	"syscall"
 
 	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/internal/settings"
 )
 
 // preflight reports what start would reject on this host although the settings are valid.
 // It writes nothing, and works while the node is running.
 func (c startConfig) preflight() []error {
-	b := newBuilder(c.settings)
-	b.addFieldErrors(c.node.Check())
+	b := settings.NewBuilder(c.settings)
+	b.AddFieldErrors(c.Node.Check())
 	if err := c.checkGuard(); err != nil {
-		b.errs.add(err)
+		b.Errs.Add(err)
 	}
 	// A --bind address that does not exist yet is no error, because start waits for it.
-	if err := tryListen(c.node.Bind); errors.Is(err, syscall.EACCES) {
-		b.errorf("bind", "is %s: %w", c.node.Bind, err)
+	if err := tryListen(c.Node.Bind); errors.Is(err, syscall.EACCES) {
+		b.Errorf("bind", "is %s: %w", c.Node.Bind, err)
 	}
-	if c.healthAddr != "" {
-		if err := tryListen(c.healthAddr); err != nil {
-			b.errorf("health-addr", "is %s: %w", c.healthAddr, err)
+	if c.HealthAddr != "" {
+		if err := tryListen(c.HealthAddr); err != nil {
+			b.Errorf("health-addr", "is %s: %w", c.HealthAddr, err)
 		}
 	}
-	if cmp.Or(c.server.Listen, "off") == "off" {
-		return b.errs.list
+	if cmp.Or(c.API.Listen, "off") == "off" {
+		return b.Errs.List
 	}
-	if err := tryListen(c.server.Listen); err != nil {
-		b.errorf("api", "is %s: %w", c.server.Listen, err)
+	if err := tryListen(c.API.Listen); err != nil {
+		b.Errorf("api", "is %s: %w", c.API.Listen, err)
 	}
-	if c.server.TLSCert != "" {
-		if _, err := credential.LoadKeyPair(c.server.TLSCert, c.server.TLSKey); err != nil {
-			b.errorf("tls-cert", "cannot serve the API: %w", err)
+	if c.API.TLSCert != "" {
+		if _, err := credential.LoadKeyPair(c.API.TLSCert, c.API.TLSKey); err != nil {
+			b.Errorf("tls-cert", "cannot serve the API: %w", err)
 		}
 	}
-	return b.errs.list
+	return b.Errs.List
 }
 
 // tryListen reports why this process could not listen on addr if its port were free.

@@ -1,21 +1,19 @@
 package server
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"os"
 	"slices"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/internal/service"
+	"github.com/miwnode/miwnode/internal/settings"
 )
 
 // reloader applies changed files to a running node at SIGHUP. Each credential, the config file
@@ -25,17 +23,17 @@ type reloader struct {
 	hangups <-chan os.Signal
 	// configFile is the path of --config, or "". resolve reads it again.
 	configFile string
-	resolve    func() (settings, error)
+	resolve    func() (settings.Values, error)
 
 	// Set by runNode.
 	started startConfig // what the node was started with
-	server  *api.Server
+	service *service.Service
 	groups  *groupService
 	log     *slog.Logger
 	failed  prometheus.Gauge
 
-	settings   settings    // the last valid ones
-	groupFiles []groupFile // in use
+	settings   settings.Values // the last valid ones
+	groupFiles []groupFile     // in use
 }
 
 // metrics returns the metric of the reloader. It must be called once, before run.
@@ -69,16 +67,16 @@ func (r *reloader) reload() {
 		what   string
 		reload func() (changes []string, err error)
 	}{
-		{"secret", (*credential.Reloader[credential.Keys])(r.started.node.Secret).Reload},
-		{"gossip key", (*credential.Reloader[credential.Keys])(r.started.node.GossipKeys).Reload},
-		{"TLS certificate", (*credential.Reloader[credential.Certificate])(r.started.node.TLS).Reload},
-		{"API credentials", r.server.Reload},
+		{"secret", (*credential.Reloader[credential.Keys])(r.started.Node.Secret).Reload},
+		{"gossip key", (*credential.Reloader[credential.Keys])(r.started.Node.GossipKeys).Reload},
+		{"TLS certificate", (*credential.Reloader[credential.Certificate])(r.started.Node.TLS).Reload},
+		{"API credentials", r.service.API().Reload},
 		{"config file", r.reloadSettings},
 		{"group files", r.reloadGroups},
 	} {
 		changed, err := step.reload()
 		changes = append(changes, changed...)
-		if errors.Is(err, errShuttingDown) {
+		if errors.Is(err, service.ErrShuttingDown) {
 			r.log.Info("not reloading the " + step.what + ": " + err.Error())
 		} else if err != nil {
 			failures++
@@ -86,7 +84,7 @@ func (r *reloader) reload() {
 		}
 	}
 	r.failed.Set(float64(min(failures, 1)))
-	if names := needRestart(r.started.settings, r.settings); len(names) > 0 {
+	if names := settings.NeedRestart(r.started.settings, r.settings); len(names) > 0 {
 		r.log.Warn("changed settings take effect only after a restart", "settings", strings.Join(names, ","))
 	}
 	if changes == nil {
@@ -105,51 +103,14 @@ func (r *reloader) reloadSettings() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.settings.usesFile() && !next.usesFile() { // otherwise a truncated file would stop every group
+	if r.settings.UsesFile() && !next.UsesFile() { // otherwise a truncated file would stop every group
 		return nil, fmt.Errorf("%s has no settings any more: restart the node to run without them", r.configFile)
 	}
-	if _, err := next.withoutFiles().build(io.Discard); err != nil {
+	if _, err := build(next.WithoutFiles(), io.Discard); err != nil {
 		return nil, err
 	}
 	r.settings = next
 	return nil, nil
-}
-
-// configPath returns the config file that resolve reads, or "".
-func configPath(flags []string, lookupEnv func(string) (string, bool)) string {
-	file, _ := lookupEnv("MIW_CONFIG")
-	for _, next := range flags {
-		file = cmp.Or(next, file)
-	}
-	path, _, _ := cmdutil.ExpandHome(file, lookupEnv) // resolve reports the error
-	return path
-}
-
-// usesFile reports whether any setting comes from the config file.
-func (s settings) usesFile() bool {
-	return slices.ContainsFunc(startSettings, func(st setting) bool { return strings.HasSuffix(s[st.name].origin, ": "+st.name) })
-}
-
-// withoutFiles returns settings for which build reads no files and needs no credentials.
-func (s settings) withoutFiles() settings {
-	s = maps.Clone(s)
-	for _, name := range append([]string{"group", "tls-shared-name", cmdutil.SecretVariable}, credentialSettings...) {
-		s[name] = resolved{origin: "default"}
-	}
-	s["insecure"] = resolved{values: []string{"true"}, origin: "default"}
-	return s
-}
-
-// needRestart returns the settings that differ and that a running node cannot change.
-func needRestart(running, next settings) (names []string) {
-	for _, s := range startSettings {
-		a, b := running[s.name], next[s.name]
-		derived := a.origin == "default" && b.origin == "default"
-		if s.name != "group" && !derived && !slices.Equal(a.values, b.values) {
-			names = append(names, s.name)
-		}
-	}
-	return names
 }
 
 // reloadGroups applies all group files or none, because a group may have moved from one file to
@@ -158,7 +119,7 @@ func (r *reloader) reloadGroups() ([]string, error) {
 	list := r.settings["group"]
 	var piped []groupFile
 	var paths []string
-	for _, path := range list.values {
+	for _, path := range list.Values {
 		if !isPipe(path) {
 			paths = append(paths, path)
 			continue
@@ -169,11 +130,11 @@ func (r *reloader) reloadGroups() ([]string, error) {
 		}
 		piped = append(piped, kept...)
 	}
-	list.values = paths
-	b := newBuilder(settings{"group": list})
-	files := append(b.groups(), piped...)
-	cfg := startConfig{groups: files, notes: b.notes.list}
-	if err := errors.Join(append(b.errs.list, cfg.checkGuard())...); err != nil {
+	list.Values = paths
+	b := settings.NewBuilder(settings.Values{"group": list})
+	files := append(readGroups(b), piped...)
+	cfg := startConfig{groups: files, notes: b.Notes.List}
+	if err := errors.Join(append(b.Errs.List, cfg.checkGuard())...); err != nil {
 		return nil, err
 	}
 	changes, err := r.groups.update(files)

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/miwnode/miwnode/internal/settings"
 )
 
 // load returns the configuration that start would run with.
@@ -23,11 +25,11 @@ func load(t *testing.T, env map[string]string, args ...string) (startConfig, err
 	if err := cmd.ParseFlags(args); err != nil {
 		t.Fatal(err)
 	}
-	s, fileErr := resolve(cmd, file.given, func(name string) (string, bool) {
+	s, fileErr := settings.Resolve(givenFlags(cmd), file.given, func(name string) (string, bool) {
 		value, ok := env[name]
 		return value, ok
 	})
-	cfg, err := s.build(io.Discard)
+	cfg, err := build(s, io.Discard)
 	return cfg, errors.Join(fileErr, err)
 }
 
@@ -64,21 +66,21 @@ func TestSettings_Values(t *testing.T) {
 		{file: "data-dir: ~/miw", env: map[string]string{"HOME": "/h"}, name: "data-dir", want: filepath.FromSlash("/h/miw")},
 	} {
 		cfg, err := load(t, c.env, append(c.args, "--config", write(t, c.file))...)
-		if got := strings.Join(cfg.settings[c.name].values, "|"); err != nil || got != c.want || cfg.warnings() != nil {
+		if got := strings.Join(cfg.settings[c.name].Values, "|"); err != nil || got != c.want || cfg.warnings() != nil {
 			t.Errorf("%+v: got %s, %v, notes %q", c, got, err, cfg.warnings())
 		}
 	}
 	cfg, err := load(t, nil, "--reap-after", "1d", "--config", write(t, "drain-timeout: 1d12h"))
-	if err != nil || cfg.node.ReapAfter != 24*time.Hour || cfg.node.Timing.DrainTimeout != 36*time.Hour {
-		t.Errorf("days: got %v and %v, %v", cfg.node.ReapAfter, cfg.node.Timing.DrainTimeout, err)
+	if err != nil || cfg.Node.ReapAfter != 24*time.Hour || cfg.Node.Timing.DrainTimeout != 36*time.Hour {
+		t.Errorf("days: got %v and %v, %v", cfg.Node.ReapAfter, cfg.Node.Timing.DrainTimeout, err)
 	}
 }
 
 func TestSettings_SocketModeIsOctal(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"660", "0660", "0o660", `"0660"`} {
-		if cfg, err := load(t, nil, "--config", write(t, "socket-mode: "+mode)); err != nil || cfg.server.SocketMode != 0o660 {
-			t.Errorf("%s: got %o, %v", mode, cfg.server.SocketMode, err)
+		if cfg, err := load(t, nil, "--config", write(t, "socket-mode: "+mode)); err != nil || cfg.API.SocketMode != 0o660 {
+			t.Errorf("%s: got %o, %v", mode, cfg.API.SocketMode, err)
 		}
 	}
 }

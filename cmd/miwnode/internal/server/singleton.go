@@ -16,23 +16,18 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/service"
 	"github.com/miwnode/miwnode/node"
 )
 
-// newSingleton returns a runner whose work is a command that the guard runs.
-func newSingleton(n *node.Node, s singleton, cfg startConfig) *coord.Runner {
-	c := newCommand(n, s, cfg)
-	return coord.NewRunner(n, s.key, func(ctx context.Context, l *coord.Lease) error { return c.run(ctx, l) }, func(r *coord.RunnerConfig) {
-		r.Logger = cfg.log
-		r.Drain.Resume = true
-		// The node need not exit over a stuck run: the guard kills the command by the same
-		// deadline.
-		r.Stuck.WhenLost = coord.PolicyReport
-	})
+// addSingleton declares a singleton whose work is a command that the guard runs.
+func addSingleton(svc *service.Service, s singleton, cfg startConfig) error {
+	c := newCommand(svc.Node, s, cfg)
+	return svc.Singleton(s.key, func(ctx context.Context, l *coord.Lease) error { return c.run(ctx, l) })
 }
 
 func newCommand(n *node.Node, s singleton, cfg startConfig) *command {
-	return &command{singleton: s, node: n, addr: cmdutil.SocketPath(cfg.node.DataDir), timing: cfg.node.Timing.WithDefaults(), log: cfg.log.With("node", n.ID(), "key", s.key)}
+	return &command{singleton: s, node: n, addr: cmdutil.SocketPath(cfg.Node.DataDir), timing: cfg.Node.Timing.WithDefaults(), log: cfg.Logger.With("node", n.ID(), "key", s.key)}
 }
 
 // command is the work of a singleton or of a group workload.

@@ -6,15 +6,20 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"sync"
+	"path/filepath"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/worker/execrt"
+	"github.com/miwnode/miwnode/coord/worker/wasmrt"
+	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/service"
+	"github.com/miwnode/miwnode/internal/settings"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -87,8 +92,8 @@ access that is left open.`,
   miwnode start --config miw.yaml --check-config`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			stdout := cmd.OutOrStdout()
-			r := &reloader{configFile: configPath(file.given, lookupEnv)}
-			r.resolve = func() (settings, error) { return resolve(cmd, file.given, lookupEnv) }
+			r := &reloader{configFile: settings.ConfigPath(file.given, lookupEnv)}
+			r.resolve = func() (settings.Values, error) { return settings.Resolve(givenFlags(cmd), file.given, lookupEnv) }
 			if !printConfig && !checkConfig {
 				// Never stopped, so that SIGHUP cannot kill a node that is starting or exiting.
 				r.hangups = cmdutil.NotifySignals(syscall.SIGHUP).C
@@ -98,9 +103,9 @@ access that is left open.`,
 				if fileErr != nil {
 					return cmdutil.WithExitCode(cmdutil.ExitUsage, fileErr)
 				}
-				return s.print(stdout)
+				return s.Print(stdout)
 			}
-			cfg, err := s.build(cmd.ErrOrStderr())
+			cfg, err := build(s, cmd.ErrOrStderr())
 			if checkConfig {
 				err = errors.Join(err, cfg.checkHost())
 			}
@@ -132,79 +137,62 @@ func runNode(ctx context.Context, cfg startConfig, r *reloader) error {
 	q := cmdutil.NotifySignals(os.Interrupt, syscall.SIGTERM) // from here on, these signals do not kill the process
 	defer q.Stop()
 	asynclog.CatchSIGPIPE()
-	defer asynclog.Flush(cfg.log)
+	defer asynclog.Flush(cfg.Logger)
 	if err := cfg.checkGuard(); err != nil {
 		return err
 	}
-	n, err := node.New(cfg.node)
+	// The node need not exit over a stuck run: the guard kills a command by the same
+	// deadline, and a module stops when its context is canceled.
+	svc, err := service.New(cfg.Config, coord.StuckConfig{WhenLost: coord.PolicyReport})
 	if err != nil {
 		return err
 	}
-	log := cfg.log.With("node", n.ID())
-	cfg.logWarnings(log)
-	groups, err := newGroupService(n, cfg)
+	cfg.logWarnings(svc.Log)
+	groups, err := newGroupService(svc, cfg)
 	if err != nil {
 		return err
-	}
-	workers, err := newWorkerService(n, cfg)
-	if err != nil {
-		return err
-	}
-	defer workers.close()
-	reloadMetrics := api.WithMetrics(r.metrics())
-	server, err := api.NewServer(n, cfg.server, append(workers.apiOptions(), reloadMetrics, api.WithMaxConnections(cfg.apiConns))...)
-	if err != nil {
-		return err
-	}
-	servers := []*api.Server{server}
-	if cfg.healthAddr != "" {
-		health, err := api.NewHealthServer(n, cfg.healthAddr, append(workers.apiOptions(), reloadMetrics, api.WithLogger(cfg.log))...)
-		if err != nil {
-			return errors.Join(fmt.Errorf("--health-addr: %w", err), server.Close())
-		}
-		servers = append(servers, health)
-	}
-
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	leaving := make(chan struct{})
-	go awaitSignals(ctx, q, cancel, log, leaving)
-
-	apiCtx, stopAPI := context.WithCancel(context.WithoutCancel(ctx))
-	defer stopAPI()
-	var wg, served sync.WaitGroup
-	for _, s := range servers {
-		served.Go(func() {
-			if err := s.Run(apiCtx); err != nil {
-				log.Error("API server stopped", "error", err)
-				cancel(err)
-			}
-		})
 	}
 	for _, s := range cfg.singletons {
-		runner := newSingleton(n, s, cfg)
-		wg.Go(func() {
-			if err := runner.Run(ctx); err != nil {
-				log.Error("singleton stopped", "key", s.key, "error", err)
-			}
-		})
+		if err := addSingleton(svc, s, cfg); err != nil {
+			return err
+		}
 	}
-	groups.start(ctx)
-	wg.Go(groups.wait)
-	wg.Go(func() { workers.run(ctx) })
-	r.started, r.server, r.groups, r.log = cfg, server, groups, log
-	go r.run(leaving) // not waited for, because reading a file may block
-	err = n.Run(ctx)
-	cancel(err)
-	wg.Wait()
-	close(leaving)
-	stopAPI()
-	served.Wait()
-	if _, signalled := errors.AsType[*cmdutil.SignalError](context.Cause(ctx)); err == nil && !signalled && context.Cause(ctx) != nil {
-		err = context.Cause(ctx)
+	if !cfg.NoWorkers {
+		wasm, err := wasmrt.New(wasmrt.Config{})
+		if err != nil {
+			return err
+		}
+		defer wasm.Close() // after all runs have stopped
+		svc.AddRuntime(wasm)
+		if err := addExecRuntime(svc, cfg); err != nil {
+			return err
+		}
 	}
-	if errors.Is(err, context.Canceled) {
+	if err := svc.Listen(api.WithMetrics(r.metrics())); err != nil {
+		return err
+	}
+	r.started, r.service, r.groups, r.log = cfg, svc, groups, svc.Log
+	stopped := make(chan struct{})
+	defer close(stopped)
+	go r.run(stopped) // not waited for, because reading a file may block
+	return svc.Run(ctx, q.C)
+}
+
+// runDir is the subdirectory of the data directory in which exec workers run.
+const runDir = "run"
+
+// addExecRuntime lets the node run exec workers, if it has a guard.
+func addExecRuntime(svc *service.Service, cfg startConfig) error {
+	if err := guard.Available(); err != nil {
+		svc.Log.Warn("this node cannot run exec workers", "error", fmt.Errorf("%w: %w", node.ErrNoGuard, err))
 		return nil
+	}
+	timing := cfg.Node.Timing.WithDefaults()
+	exec, err := execrt.New(execrt.Config{
+		Spawner: svc.Node, Dir: filepath.Join(cfg.Node.DataDir, runDir), Addr: cmdutil.SocketPath(cfg.Node.DataDir), StopBudget: timing.StopBudget, KillTimeout: timing.KillTimeout,
+	})
+	if err == nil {
+		svc.AddRuntime(exec)
 	}
 	return err
 }
@@ -214,35 +202,3 @@ func (c startConfig) logWarnings(log *slog.Logger) {
 		log.Warn(warning)
 	}
 }
-
-// awaitSignals starts a graceful shutdown at the first signal and exits at the second, in
-// which case the guard stops the commands.
-func awaitSignals(ctx context.Context, q *cmdutil.SignalQueue, cancel context.CancelCauseFunc, log *slog.Logger, left <-chan struct{}) {
-	var first time.Time
-	select {
-	case s := <-q.C:
-		first = time.Now()
-		log.Info("shutting down: draining and handing over work; a second signal exits immediately", "signal", s.String())
-		cancel(&cmdutil.SignalError{Signal: s.(syscall.Signal)})
-	case <-left:
-		return
-	case <-ctx.Done():
-	}
-	for {
-		select {
-		case s := <-q.C:
-			if time.Since(first) < RepeatSignalWindow {
-				continue
-			}
-			log.Warn("exiting on a second signal")
-			asynclog.Wait(log, cmdutil.StderrTimeout)
-			os.Exit(cmdutil.ExitSignal + int(s.(syscall.Signal)))
-		case <-left:
-			return
-		}
-	}
-}
-
-// RepeatSignalWindow is the time within which a repeated signal counts as the first one.
-// timeout(1) and similar tools signal a process and then its process group.
-const RepeatSignalWindow = time.Second

@@ -1,4 +1,4 @@
-package server
+package yamlfile
 
 import (
 	"fmt"
@@ -108,7 +108,7 @@ func merge(n *yaml.Node) error {
 		if source.Kind != yaml.MappingNode {
 			return fmt.Errorf("line %d: << must be a map or a list of maps, such as <<: *defaults", source.Line)
 		}
-		for key, value := range entries(source) {
+		for key, value := range Entries(source) {
 			if first, set := setBy[key.Value]; !set || first == i { // the caller reports duplicates
 				setBy[key.Value] = i
 				n.Content = append(n.Content, key, value)
@@ -118,8 +118,8 @@ func merge(n *yaml.Node) error {
 	return nil
 }
 
-// entries yields the keys and values of the map n.
-func entries(n *yaml.Node) iter.Seq2[*yaml.Node, *yaml.Node] {
+// Entries yields the keys and values of the map n.
+func Entries(n *yaml.Node) iter.Seq2[*yaml.Node, *yaml.Node] {
 	return func(yield func(key, value *yaml.Node) bool) {
 		for i := 0; i+1 < len(n.Content) && yield(n.Content[i], n.Content[i+1]); i += 2 {
 		}
@@ -134,7 +134,7 @@ func withoutDefinitions(root *yaml.Node) *yaml.Node {
 	}
 	rest := *root
 	rest.Content = nil
-	for key, value := range entries(root) {
+	for key, value := range Entries(root) {
 		if !strings.HasPrefix(key.Value, "x-") || !definesAnchor(value) {
 			rest.Content = append(rest.Content, key, value)
 		}
@@ -146,8 +146,8 @@ func definesAnchor(n *yaml.Node) bool {
 	return n.Anchor != "" || slices.ContainsFunc(n.Content, definesAnchor)
 }
 
-// anchorHint returns advice to append to the error for an unknown top-level key.
-func anchorHint(value *yaml.Node) string {
+// AnchorHint returns advice to append to the error for an unknown top-level key.
+func AnchorHint(value *yaml.Node) string {
 	if definesAnchor(value) {
 		return ` (a top-level key that only defines anchors must begin with "x-")`
 	}

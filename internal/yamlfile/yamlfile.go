@@ -1,4 +1,5 @@
-package server
+// Package yamlfile reads the YAML and JSON files that users write.
+package yamlfile
 
 import (
 	"errors"
@@ -14,10 +15,10 @@ import (
 	"github.com/miwnode/miwnode/internal/userfile"
 )
 
-// readDocuments returns the documents of a YAML or JSON file, without the empty ones. They
+// Read returns the documents of a YAML or JSON file, without the empty ones. They
 // hold only scalars, lists, and maps with scalar keys: aliases and merge keys are resolved.
 // A scalar keeps the text that was written, and a map may have duplicate keys.
-func readDocuments(path string) ([]*yaml.Node, error) {
+func Read(path string) ([]*yaml.Node, error) {
 	data, err := userfile.Read(path)
 	if err != nil {
 		return nil, err
@@ -88,7 +89,8 @@ func parseYAML(text string) (docs []*yaml.Node, err error) {
 	}
 }
 
-func isNull(n *yaml.Node) bool { return n.Tag == "!!null" }
+// IsNull reports whether n is null or blank.
+func IsNull(n *yaml.Node) bool { return n.Tag == "!!null" }
 
 // syntaxHint names a likely cause that the parser's message leaves out.
 func syntaxHint(text string) string {

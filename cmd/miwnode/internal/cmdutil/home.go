@@ -1,6 +1,0 @@
-package cmdutil
-
-import "github.com/miwnode/miwnode/internal/userfile"
-
-// ExpandHome is [userfile.ExpandHome].
-var ExpandHome = userfile.ExpandHome

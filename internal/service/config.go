@@ -1,0 +1,36 @@
+package service
+
+import (
+	"cmp"
+	"log/slog"
+	"path/filepath"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/node"
+)
+
+// Config configures a Service. miwnode.Config documents the fields.
+type Config struct {
+	Node                node.Config
+	API                 api.ServerConfig
+	MaxAPIConnections   int
+	HealthAddr          string
+	NoWorkers           bool
+	AllowPrivateSources bool
+	Logger              *slog.Logger
+}
+
+// WithDefaults returns c with the fields that follow from others.
+func (c Config) WithDefaults() Config {
+	c.Node.Logger, c.API.Logger = c.Logger, c.Logger
+	c.API.Socket = cmp.Or(c.API.Socket, filepath.Join(c.Node.DataDir, api.SocketName))
+	// Restricting the API is useless while the cluster port is open to other users.
+	c.Node.SameUser = c.Node.SameUser || c.API.TokenFile != "" || !c.ServesTCP()
+	if c.HealthAddr == "off" {
+		c.HealthAddr = ""
+	}
+	return c
+}
+
+// ServesTCP reports whether the API has a TCP listener.
+func (c Config) ServesTCP() bool { return cmp.Or(c.API.Listen, "off") != "off" }

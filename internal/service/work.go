@@ -1,0 +1,65 @@
+package service
+
+import (
+	"context"
+
+	"github.com/miwnode/miwnode/coord"
+)
+
+// Singleton adds a runner that queues again after an undrain. If its restart policy gives
+// up, Run fails.
+func (s *Service) Singleton(key string, work coord.Func, options ...func(*coord.RunnerConfig)) error {
+	defaults := func(c *coord.RunnerConfig) { c.Logger, c.Stuck, c.Drain.Resume = s.cfg.Logger, s.stuck, true }
+	r := coord.NewRunner(s.Cluster, key, work, append([]func(*coord.RunnerConfig){defaults}, options...)...)
+	if r.Err() != nil {
+		return r.Err()
+	}
+	s.Go(func(ctx context.Context) {
+		if err := r.Run(ctx); err != nil {
+			s.Log.Error("singleton stopped", "key", key, "error", err)
+			s.Fail(err)
+		}
+	})
+	return nil
+}
+
+// CoordinatorConfig returns the default configuration of the Service's coordinators.
+func (s *Service) CoordinatorConfig() coord.CoordinatorConfig {
+	return coord.CoordinatorConfig{Logger: s.cfg.Logger, Stuck: s.stuck}
+}
+
+// membership is the latest coordinator of a group.
+type membership struct {
+	leave   context.CancelFunc
+	stopped <-chan struct{} // closed when it and all earlier ones have returned
+}
+
+// Join runs the coordinator of a group until Leave is called. It starts once the previous
+// coordinator of that group has finished draining.
+func (s *Service) Join(group string, c *coord.Coordinator) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	member, leave := context.WithCancel(context.Background())
+	previous, stopped := s.groups[group].stopped, make(chan struct{})
+	s.groups[group] = membership{leave, stopped}
+	s.goLocked(func(ctx context.Context) {
+		defer close(stopped)
+		defer context.AfterFunc(ctx, leave)()
+		if previous != nil {
+			<-previous
+		}
+		if member.Err() != nil {
+			return
+		}
+		if err := c.Run(member); err != nil {
+			s.Log.Error("group stopped", "group", group, "error", err)
+		}
+	})
+}
+
+// Leave drains the workloads of a group that was passed to Join, without waiting for them.
+func (s *Service) Leave(group string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.groups[group].leave()
+}
