@@ -1,0 +1,241 @@
+"""The client, and how it acquires a lease."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+
+from ._config import Config, Path
+from ._errors import (
+    APIError,
+    ClosedError,
+    ConfigError,
+    LeaseHeldError,
+    SessionLostError,
+    UnavailableError,
+)
+from ._http import JSON
+from ._lease import Lease
+from ._member import Member
+from ._session import Session, log
+from ._time import check_seconds, deadline_after, format_duration, now
+from ._transport import HEDGE_AFTER, RETRY_AFTER, Request, Transport
+from ._turns import Turns
+
+_WAIT_GRACE = 1.5  # how far the requests of an acquire may exceed its timeout
+_CLOSE_GRACE = 1.0  # how long a failed acquire waits for its session to close
+
+
+class Client:
+    """A client of one cluster. It is safe for use by several threads.
+
+    addrs is one address or several: a Unix socket as PATH or unix://PATH, or
+    an http(s) URL. A string may list several, separated by commas. The default
+    is MIW_ADDR, or else miw.sock in MIW_DATA_DIR.
+
+    token is the API token, and token_file (MIW_API_TOKEN_FILE) a file with it.
+    tls_ca (MIW_TLS_CA) is a PEM file that replaces the system's roots. timeout
+    (MIW_TIMEOUT, or 5) limits each request.
+
+    ttl is how long the cluster keeps a lease without a keep-alive. name
+    identifies this holder in listings.
+    """
+
+    def __init__(
+        self,
+        addrs: Path | Sequence[Path] | None = None,
+        *,
+        token: str | None = None,
+        token_file: Path | None = None,
+        tls_ca: Path | None = None,
+        timeout: float | None = None,
+        ttl: float = 10,
+        name: str | None = None,
+    ) -> None:
+        self._config = Config(addrs, token, token_file, tls_ca, timeout)
+        self._ttl = check_seconds("ttl", ttl)
+        self._name = name
+        self._closed = False
+        self._by_pid: dict[int, tuple[Transport, Turns]] = {}
+
+    @contextmanager
+    def lease(
+        self, key: str, *, timeout: float | None = None, min_hold: float = 0,
+    ) -> Iterator[Lease]:
+        """Hold a lease during a with block. The arguments are as in acquire.
+
+        If the lease was lost and the block raises nothing itself, its end
+        raises LeaseLostError.
+        """
+        lease = self.acquire(key, timeout=timeout, min_hold=min_hold)
+        try:
+            yield lease
+            if not lease._released and lease._pid == os.getpid():
+                lease.check()
+        finally:
+            lease.release()
+
+    def acquire(
+        self, key: str, *, timeout: float | None = None, min_hold: float = 0,
+    ) -> Lease:
+        """Wait for the lease on key. The caller must release it.
+
+        Without a timeout it waits through any outage. After timeout it raises
+        LeaseHeldError, or UnavailableError if the cluster did not answer. A
+        timeout of 0 does not wait for another holder.
+
+        With min_hold, the key is granted to nobody until that long after this
+        grant, even if the lease is released earlier.
+        """
+        if not isinstance(key, str):
+            raise ConfigError(f"key is {key!r}: it must be a string")
+        body = {"key": key}
+        if check_seconds("min_hold", min_hold):
+            body["min_hold"] = format_duration(min_hold)
+        if timeout is not None:
+            check_seconds("timeout", timeout)
+        wait_until = deadline_after(timeout)
+        deadline = wait_until + (
+            self._config.timeout if timeout == 0 else _WAIT_GRACE)
+        transport, turns = self._local()
+        ticket, session = object(), self._session()
+
+        def finish(wait: float, lease: Lease | None = None) -> None:
+            try:
+                session.close(wait, lease)
+            finally:
+                turns.leave(key, ticket)
+
+        try:
+            if not turns.wait(key, ticket, wait_until, self._check):
+                raise LeaseHeldError(
+                    f"cannot acquire {key!r}: this client holds it, or is "
+                    "acquiring it")
+            while not (lease := _acquire(
+                    transport, session, body, wait_until, deadline)):
+                session.close(0)
+                time.sleep(RETRY_AFTER)
+                session = self._session()
+            lease._on_release = lambda: finish(self._config.timeout, lease)
+            return lease
+        except BaseException:
+            finish(_CLOSE_GRACE)
+            raise
+
+    def try_acquire(self, key: str, *, min_hold: float = 0) -> Lease | None:
+        """Acquire a key that is free, or return None."""
+        try:
+            return self.acquire(key, timeout=0, min_hold=min_hold)
+        except LeaseHeldError:
+            return None
+
+    def join(
+        self,
+        group: str,
+        work: Callable[[Lease], object],
+        *,
+        workloads: Iterable[str] | None = None,
+        capacity: float = 0,
+        rejoin: bool = True,
+    ) -> Member:
+        """Join an existing group, and call work in a thread for each grant.
+
+        work must return when its lease says should_stop; only then is the
+        lease released. If work returns earlier, it is called again after a
+        second. If it raises an exception, the workload is released as failed.
+
+        workloads and capacity limit what the member is granted. After a lost
+        session the member waits for its work to return and joins again,
+        unless rejoin is false: then Member.wait raises SessionLostError.
+        """
+        if isinstance(workloads, str):
+            raise ConfigError(
+                f"workloads is a string: did you mean [{workloads!r}]?")
+        declaration: JSON = {"capacity": capacity}
+        if workloads is not None:
+            declaration["workloads"] = list(workloads)
+        member = Member(
+            self._local()[0], lambda: self._session(instance=True), group,
+            declaration, work, rejoin)
+        member._start()
+        return member
+
+    def close(self) -> None:
+        """End all waits with ClosedError, and stop renewing all leases.
+
+        Their holders are told to stop. close releases nothing, because work
+        may still be running: a lease lasts until it is released or expires.
+        It does not block, and a signal handler may call it.
+        """
+        self._closed = True
+        for node in self._local()[0].nodes:
+            node.close()
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.close()
+
+    def _check(self) -> None:
+        if self._closed:
+            raise ClosedError("the client is closed")
+
+    def _local(self) -> tuple[Transport, Turns]:
+        """Return the state that a forked child must not share."""
+        return self._by_pid.get(os.getpid()) or self._by_pid.setdefault(
+            os.getpid(), (Transport(self._config), Turns()))
+
+    def _session(self, *, instance: bool = False) -> Session:
+        self._check()
+        return Session(
+            self._local()[0], self._name or _default_name(), self._ttl,
+            self._check, instance=instance)
+
+
+def _acquire(
+    transport: Transport, session: Session, body: JSON, wait_until: float,
+    deadline: float,
+) -> Lease | None:
+    """Open a session and acquire in it. None means: try with another one.
+
+    Each lease has a session of its own. A repeated acquire therefore returns
+    the same grant, and closing the session undoes an uncertain one.
+    """
+    try:
+        session.open(deadline, session.check_client)
+        # A grant that a keep-alive lists is not enough. A node withdraws it
+        # when it notices that its response was not read, unless another
+        # request has been given the same grant.
+        request = Request(
+            "POST", "/v1/leases/acquire", {**body, "session_id": session.id},
+            wait_until=wait_until,
+            overdue=lambda: (
+                bool(session.leases) or now() >= wait_until + HEDGE_AFTER))
+        token = transport.call(request, deadline, session.check).body["token"]
+        lease = session.confirm(token, deadline)
+        if lease and not lease.should_stop:
+            return lease
+        reason = "the grant could not be confirmed"
+    except LeaseHeldError as e:
+        raise LeaseHeldError(f"cannot acquire {body['key']!r}: {e}") from None
+    except SessionLostError as e:
+        reason = str(e)
+    except APIError as e:
+        if e.code != "stale_token":  # granted, and ended since
+            raise
+        reason = str(e)
+    if now() + RETRY_AFTER >= deadline:
+        raise UnavailableError(f"cannot acquire {body['key']!r}: {reason}")
+    log.info("still waiting for %r: %s", body["key"], reason)
+    return None
+
+
+def _default_name() -> str:
+    program = os.path.basename(sys.argv[0] if sys.argv else "")
+    program = "".join(filter(str.isprintable, program))[:32]
+    return f"python:{program}:{socket.gethostname()}:{os.getpid()}"

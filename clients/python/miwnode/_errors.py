@@ -1,0 +1,45 @@
+"""The exceptions of the package."""
+
+
+class Error(Exception):
+    """The base class of the package's exceptions."""
+
+
+class ConfigError(Error, ValueError):
+    """An argument, variable or file is invalid, or does not suit the node."""
+
+
+class UnavailableError(Error):
+    """No node answered in time, or the cluster has no quorum."""
+
+
+class LeaseHeldError(Error):
+    """The key did not become free within the timeout."""
+
+
+class LeaseLostError(Error):
+    """The lease is no longer valid. Another holder may have the key."""
+
+
+class SessionLostError(Error):
+    """The session has expired, and its leases with it."""
+
+
+class ClosedError(Error):
+    """The client was closed."""
+
+
+class APIError(Error):
+    """The node refused a request. code is the error code of the HTTP API."""
+
+    def __init__(self, code: str, message: str) -> None:
+        super().__init__(code, message)
+        self.code = code
+        self.message = message
+
+    def __str__(self) -> str:
+        return f"{self.message} ({self.code})"
+
+
+class AuthError(APIError):
+    """The API token is missing or wrong."""

@@ -1,0 +1,99 @@
+"""A lease, and the local deadline that bounds it."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+
+from ._errors import LeaseLostError
+from ._time import deadline_after, next_poll, now
+
+
+class Lease:
+    """One grant of a key. Any thread may use it.
+
+    key is the key, and token the fencing token to send with every write.
+    workload is the name of the workload if a group granted the lease.
+
+    The properties read the clock, so they are right at once after a pause or
+    a suspend. A lease that has become invalid never becomes valid again.
+    """
+
+    def __init__(
+        self, key: str, token: int, workload: str, deadline: float,
+        stop_budget: float,
+    ) -> None:
+        self.key = key
+        self.token = token
+        self.workload = workload
+        self._deadline = deadline
+        self._stop_budget = stop_budget
+        self._pid = os.getpid()
+        self._lost = ""  # why it is invalid; never cleared
+        self._stop = False  # never cleared
+        self._released = False  # by the holder
+        self._returned = False  # the cluster has confirmed the release
+        self._on_release: Callable[[], None] = lambda: None
+
+    def __repr__(self) -> str:
+        return f"<Lease {self.key!r} token={self.token} valid={self.valid}>"
+
+    @property
+    def valid(self) -> bool:
+        """Whether this holder is certainly the only one."""
+        if os.getpid() != self._pid:
+            self._lose("it belongs to the parent process")
+        elif now() >= self._deadline:
+            self._lose("it could not be renewed in time")
+        return not self._lost
+
+    @property
+    def remaining(self) -> float:
+        """The seconds for which the lease stays valid without a renewal."""
+        return max(0.0, self._deadline - now()) if self.valid else 0.0
+
+    @property
+    def should_stop(self) -> bool:
+        """Whether the work should end.
+
+        It becomes true when the lease is invalid or about to expire, and when
+        a drain, move or transfer asks for it. In that case the lease stays
+        valid while the work finishes.
+        """
+        if self.remaining <= self._stop_budget:
+            self._stop = True
+        return self._stop
+
+    def check(self) -> None:
+        """Raise LeaseLostError unless the lease is valid."""
+        if not self.valid:
+            raise LeaseLostError(
+                f"lost the lease on {self.key!r}: {self._lost}")
+
+    def wait(self, timeout: float | None = None) -> bool:
+        """Sleep until should_stop or the timeout, and return should_stop."""
+        deadline = deadline_after(timeout)
+        while not self.should_stop and now() < deadline:
+            time.sleep(
+                next_poll(min(deadline, self._deadline - self._stop_budget)))
+        return self.should_stop
+
+    def release(self) -> None:
+        """Give up the lease, even a lost one. The work must have stopped.
+
+        If the cluster cannot be reached, the lease expires instead. A second
+        call does nothing, and so does a call in a forked child.
+        """
+        self._lose("it was released")
+        if os.getpid() == self._pid:
+            self._released = True
+            self._on_release()
+
+    def _lose(self, reason: str) -> None:
+        self._lost = self._lost or reason
+
+    def _extend(self, deadline: float) -> None:
+        # Reading the properties first makes a deadline that has passed final.
+        if not self.should_stop or self.valid:
+            self._deadline = max(self._deadline, deadline)

@@ -1,0 +1,187 @@
+"""A session, its keep-alives and the leases that they confirm."""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+
+from ._errors import APIError, Error, SessionLostError
+from ._http import JSON
+from ._lease import Lease
+from ._time import POLL, format_duration, next_poll, now, parse_duration
+from ._transport import HEDGE_AFTER, RETRY_AFTER, Request, Response, Transport
+
+log = logging.getLogger("miwnode")
+
+
+class Session:
+    """One thread sends the keep-alives, so their responses are in order.
+
+    check_client raises ClosedError once the client is closed.
+    """
+
+    def __init__(
+        self, transport: Transport, name: str, ttl: float,
+        check_client: Callable[[], None], *, instance: bool = False,
+    ) -> None:
+        self.id = ""  # a secret
+        self.instance_id = ""
+        # The leases of the last keep-alive by token, and when it was sent.
+        # The dictionary is replaced, never changed.
+        self.leases: dict[int, Lease] = {}
+        self.confirmed = 0.0
+        self.updated = threading.Event()  # set after each keep-alive
+        self._transport = transport
+        self._name = name
+        self._ttl = ttl
+        self.check_client = check_client
+        self._instance = instance
+        # A member learns of its grants from keep-alives.
+        self._interval = min(0.5 if instance else 2, ttl / 5)
+        self._deadline = 0.0
+        self._lost = ""
+        self._closed = False
+        self._renew_now = threading.Event()
+
+    def open(self, deadline: float, check: Callable[[], None]) -> None:
+        # A retry may open a second session, which holds nothing and expires.
+        body = {
+            "ttl": format_duration(self._ttl), "name": self._name,
+            "instance": self._instance,
+        }
+        response = self._transport.call(
+            Request("POST", "/v1/sessions", body), deadline, check)
+        self.id = response.body["session_id"]
+        self.instance_id = response.body.get("instance_id", "")
+        self._deadline = _valid_until(response)
+        threading.Thread(
+            target=self._keep_alive, args=(response.sent,),
+            name="miwnode-session", daemon=True).start()
+
+    def check(self) -> None:
+        """Raise an exception if the session is no longer renewed."""
+        self.check_client()
+        if now() >= self._deadline:
+            self._lost = self._lost or "it could not be renewed in time"
+        if self._lost or self._closed:
+            raise SessionLostError(
+                f"the session was lost: {self._lost or 'it was closed'}")
+
+    def confirm(self, token: int, deadline: float) -> Lease | None:
+        """Return a grant once a keep-alive has covered it.
+
+        It returns None if the grant has ended, or at the deadline.
+        """
+        began = now()
+        self._renew_now.set()
+        while (token not in self.leases and self.confirmed < began
+               and now() < deadline):
+            self.check()
+            self.updated.wait(next_poll(deadline))
+            self.updated.clear()
+        return self.leases.get(token)
+
+    def release(self, lease: Lease, failure: str = "") -> None:
+        body = {"session_id": self.id, "key": lease.key, "token": lease.token}
+        if failure:
+            body["failure"] = failure
+        try:
+            self._transport.call(
+                Request("POST", "/v1/leases/release", body), now() + self._ttl)
+        except APIError as e:
+            if e.code != "stale_token":  # it has ended already
+                raise
+
+    def close(self, wait: float, lease: Lease | None = None) -> None:
+        """Release lease and close the session. No work may be left.
+
+        Closing ends every grant and queue entry of the session, known or not,
+        and the cluster refuses any request of it that arrives later. The
+        requests continue in the background after wait or an interrupt. If
+        they fail, the session expires.
+        """
+        closed, self._closed = self._closed, True
+        if closed or not self.id or sys.is_finalizing():
+            return
+        thread = threading.Thread(
+            target=self._close, args=(lease,), name="miwnode-close",
+            daemon=True)
+        with suppress(RuntimeError):  # no thread can start during shutdown
+            thread.start()
+            thread.join(wait if now() < self._deadline else min(wait, 1))
+
+    def _close(self, lease: Lease | None) -> None:
+        try:
+            if lease:
+                self.release(lease)
+            self._transport.call(
+                Request("DELETE", f"/v1/sessions/{self.id}"),
+                now() + self._ttl)
+        except SessionLostError:
+            pass
+        except Error as e:
+            log.info("cannot close a session, which will expire: %s", e)
+
+    def _keep_alive(self, sent: float) -> None:
+        request = Request(
+            "POST", f"/v1/sessions/{self.id}/keepalive",
+            hedge_after=min(HEDGE_AFTER, self._ttl / 10))
+        due = sent + self._interval
+        try:
+            while True:
+                self.check()
+                if not self._renew_now.wait(next_poll(due)) and now() < due:
+                    continue
+                self._renew_now.clear()
+                try:
+                    response = self._transport.call(
+                        request, self._deadline + POLL, self.check)
+                except SessionLostError:
+                    raise
+                except Error as e:
+                    log.debug("keep-alive failed: %s", e)
+                    due = now() + RETRY_AFTER
+                    continue
+                self.check()
+                self._apply(response)
+                due = response.sent + self._interval
+        except SessionLostError:
+            self._lost = self._lost or "the cluster has ended it"
+            for lease in self.leases.values():
+                if lease.valid:
+                    lease._lose("its session has ended")
+        except Error:  # the client is closed: the leases run out
+            for lease in self.leases.values():
+                lease._stop = True
+
+    def _apply(self, response: Response) -> None:
+        deadline = _valid_until(response)
+        listed: dict[int, JSON] = {
+            item["token"]: item for item in response.body["leases"]}
+        for token, lease in self.leases.items():
+            if token not in listed:
+                lease._lose("it was revoked")
+        leases = {}
+        for token, item in listed.items():
+            leases[token] = lease = self.leases.get(token) or Lease(
+                item["key"], token, item.get("workload", ""), deadline,
+                stop_budget=min(1, self._ttl / 8))
+            if item["state"] not in ("held", "transferring"):
+                lease._lose("it was revoked")
+            else:
+                lease._extend(deadline)
+            if item["state"] != "held":
+                lease._stop = True
+        self._deadline = max(self._deadline, deadline)
+        self.leases = leases
+        self.confirmed = response.sent
+        self.updated.set()
+
+
+def _valid_until(response: Response) -> float:
+    """Count from sending: the leader counts from receiving, which is later."""
+    trusted_for = response.body["trusted_for"]
+    return response.sent + parse_duration("trusted_for", trusted_for)

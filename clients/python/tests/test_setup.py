@@ -1,0 +1,130 @@
+"""Installing the package, its settings, tokens and TLS."""
+
+import os
+import shutil
+import subprocess
+import sys
+from unittest import mock
+
+import miwnode
+
+from .cluster import HOST, PACKAGE, TestCase, cli, free_port
+
+TOKEN = "0123456789abcdef-first"
+
+
+class InstallTest(TestCase):
+    def test_installs_offline(self):
+        scratch = self.temp_dir()
+        shutil.copytree(PACKAGE, scratch / "source")  # a build writes to it
+        subprocess.run([
+            sys.executable, "-m", "pip", "install", "--quiet", "--no-index",
+            "--no-build-isolation", "--root-user-action=ignore",
+            "--target", scratch / "site", scratch / "source",
+        ], check=True)
+        # -S leaves only the standard library.
+        found = subprocess.check_output(
+            [sys.executable, "-S", "-c",
+             "import miwnode; print(miwnode.__file__)"],
+            cwd=scratch, env={"PYTHONPATH": str(scratch / "site")}, text=True)
+        self.assertEqual(found, f"{scratch}/site/miwnode/__init__.py\n")
+        self.assertTrue((scratch / "site/miwnode/py.typed").exists())
+        self.assertFalse((scratch / "site/tests").exists())
+
+
+class AccessTest(TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.dir = cls.temp_dir()
+        cls.token_file, cls.ca = cls.dir / "token", cls.dir / "pki/ca.crt"
+        cls.token_file.write_text(TOKEN)
+        cli("cert", "ca", "--out", cls.dir / "pki")
+        cli("cert", "node", "--ca", cls.dir / "pki", "--id", "n",
+            "--host", HOST, "--out", cls.dir / "n")
+        # The path of the socket is too long for a socket address.
+        parent = cls.dir / ("long" * 30)
+        parent.mkdir()
+        (cls.dir / "secret").write_text(cli("keygen"))
+        [cls.node] = cls.start_nodes(
+            1, "--api-token-file", cls.token_file,
+            "--secret-file", cls.dir / "secret",
+            "--tls-cert", cls.dir / "n/node.crt",
+            "--tls-key", cls.dir / "n/node.key", parent=parent)
+        cls.url = cls.node.url.replace("http:", "https:")
+
+    def acquire(self, *args, env=(), **options):
+        with mock.patch.dict(os.environ, env):
+            client = miwnode.Client(*args, **options)
+        with client, client.lease("key", timeout=0) as lease:
+            self.assertTrue(lease.valid)
+
+    def test_variables(self):
+        for env in (
+            {"MIW_DATA_DIR": str(self.node.dir), "MIW_TIMEOUT": "1m30s"},
+            {"MIW_ADDR": "unix://~/miw.sock", "HOME": str(self.node.dir)},
+            {"MIW_ADDR": f"{self.dir}/none.sock, {self.url}/",
+             "MIW_API_TOKEN_FILE": str(self.token_file),
+             "MIW_TLS_CA": str(self.ca)},
+        ):
+            with self.subTest(env):
+                self.acquire(env=env)
+
+    def test_files_from_other_systems(self):
+        token, ca = self.dir / "other-token", self.dir / "other-ca"
+        for encoding in ("utf-8-sig", "utf-16", "utf-16-be", "utf-32"):
+            for path, text in (
+                (token, f"# für Python\n\n {TOKEN} \n"),
+                (ca, f"für Python\n{self.ca.read_text()}"),
+            ):
+                path.write_bytes(text.replace("\n", "\r\n").encode(encoding))
+            with self.subTest(encoding):
+                self.acquire(self.url, token_file=token, tls_ca=ca)
+
+    def test_wrong_credentials(self):
+        for token in (None, "wrong" * 4):
+            with self.assertRaises(miwnode.AuthError):
+                self.acquire(self.url, token=token, tls_ca=self.ca)
+        with self.assertRaisesRegex(miwnode.ConfigError, "cannot verify"):
+            self.acquire(self.url, token=TOKEN)
+        with self.assertRaisesRegex(miwnode.ConfigError, "HTTPS server"):
+            self.acquire(self.node.url, token=TOKEN)
+
+    def test_node_that_refuses_the_settings_is_skipped(self):
+        self.acquire([self.url, self.node.socket], tls_ca=self.ca)
+
+    def test_rotated_token_is_read(self):
+        own = self.dir / "own"
+        own.write_text("0123456789abcdef-removed")
+        client = miwnode.Client(self.url, token_file=own, tls_ca=self.ca)
+        self.addCleanup(client.close)
+        own.write_text(TOKEN)
+        client.acquire("rotated").release()
+
+    def test_unreachable(self):
+        with self.assertRaisesRegex(miwnode.UnavailableError, "cannot reach"):
+            self.acquire(f"http://{HOST}:{free_port()}", timeout=1)
+
+    def test_invalid_settings(self):
+        short = self.dir / "short"
+        short.write_text("# comment\nhunter2\n")
+        for options, message in (
+            ({"addrs": []}, "at least one"),
+            ({"addrs": "a,,b"}, "address is empty"),
+            ({"addrs": "node:1"}, "did you mean http://node:1 "),
+            ({"addrs": "ftp://node"}, "must be a Unix socket"),
+            ({"addrs": "http://user@node"}, "no query, user"),
+            ({"addrs": "http://node:x"}, "Port"),
+            ({"token": "a\nb" * 8}, "printable"),
+            ({"token_file": short}, "short line 2: a token must"),
+            ({"token_file": self.dir / "none"}, "No such file"),
+            ({"addrs": self.url, "tls_ca": short}, "no PEM certificate"),
+            ({"ttl": "10s"}, "number of seconds"),
+            ({"timeout": 0}, "must be positive"),
+            ({"env": {"MIW_TIMEOUT": "5"}}, "MIW_TIMEOUT is '5'"),
+        ):
+            with self.subTest(options):
+                with mock.patch.dict(os.environ, options.pop("env", {})):
+                    with self.assertRaises(miwnode.ConfigError) as caught:
+                        miwnode.Client(**options)
+                self.assertIn(message, str(caught.exception))
+                self.assertNotIn("hunter2", str(caught.exception))
