@@ -11,13 +11,18 @@ UNIT    = $(shell $(GO) list ./... | grep -v /jepsen)
 # The packages that have process tests. go test starts packages in the order given and ignores repeats,
 # so the targets name their slowest package first: it would otherwise run alone at the end.
 PROCESS = $(addprefix ./,$(sort $(dir $(shell git grep -l '^func TestProcess' -- '*_test.go' ':!deploy'))))
+# What `make modules` tests: Go modules that keep their dependencies out of ours, and the Python client.
+MODULES = $(dir $(wildcard contrib/*/go.mod examples/*/go.mod))
+PYTESTS = $(notdir $(wildcard clients/python/tests/test_*.py))
+# The system's Python, which sees the distribution's packages.
+PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 
-.PHONY: help check test lint fmt api race sim process deploy soak fuzz golden proto bench build
+.PHONY: help check test lint fmt api race sim process modules deploy soak fuzz golden proto bench build
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
 
-check: test lint api race sim process deploy ## everything that CI runs
+check: test lint api race sim process modules deploy ## everything that CI runs
 
 test: ## the short tests; they need only Go
 	$(GO) test -short ./...
@@ -52,6 +57,21 @@ process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in n
 	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -skip ThousandCommands ./jepsen $(PROCESS)
 	$(GO) test -count=1 -run ThousandCommands ./cmd/miwnode
 	$(RACE) -count=1 -run '^TestProcess' ./guard ./node
+
+# The suites mostly wait, so they run together, once everything is compiled.
+modules: ## lint and test contrib/, the PostgreSQL example and the Python client
+	staticcheck=$$($(TOOL) -n honnef.co/go/tools/cmd/staticcheck); for m in $(MODULES); do \
+		(cd $$m && $(GO) vet ./... && $$staticcheck ./... && $(GO) mod tidy -diff && $(GO) test -run '^$$' ./...) || exit 1; done
+	$(PYTHON) -m flake8 clients/python examples/python
+	$(PYTHON) -m mypy --strict --cache-dir /dev/null clients/python/miwnode examples/python
+	$(GO) build -o bin/miwnode ./cmd/miwnode
+	$(MAKE) --no-print-directory -j $(MODULES:%/=%.gotest) $(PYTESTS:.py=.pytest)
+
+%.gotest:
+	cd $* && $(GO) test -count=1 ./...
+
+%.pytest:
+	cd clients/python && timeout 600 $(PYTHON) -B -m unittest tests.$*
 
 deploy: ## deploy/: Compose on the local Docker engine, the manifests, the systemd unit
 	cd deploy && $(GO) vet ./... && $(GO) mod tidy -diff && $(GO) test -count=1 -timeout 20m .

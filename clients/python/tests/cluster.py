@@ -185,7 +185,7 @@ class TestCase(unittest.TestCase):
     @classmethod
     def start_nodes(cls, count, *args, parent=None):
         if not BINARY.exists():
-            raise AssertionError(f"{BINARY} is missing: make modules builds it")
+            raise AssertionError(f"{BINARY} is missing: run make modules")
         parent = parent or cls.temp_dir()
         nodes = [Node(parent / f"n{i}", *args) for i in range(count)]
         for node in nodes:
