@@ -1,0 +1,122 @@
+package crontab
+
+import (
+	"cmp"
+	"errors"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/duration"
+	"github.com/miwnode/miwnode/internal/schedule"
+)
+
+var (
+	// assignment captures a name, which is bare or in either kind of quotes, and a value.
+	assignment = regexp.MustCompile(`^(?:([A-Za-z_][\w.-]*)|"([^"=]+)"|'([^'=]+)')[ \t]*=[ \t]*(.*)$`)
+
+	expansion       = regexp.MustCompile(`\$(\{\w+\}|[A-Z_]{2,}\b|\()|(^|:)~/`)
+	trailingComment = regexp.MustCompile(`[ \t]#`)
+	trailingEntry   = regexp.MustCompile(`^\S+[ \t]+(@[a-z]+|([\d*][\d*,/-]*[ \t]+){3}\S+[ \t]+\S+)[ \t]+\S`)
+)
+
+// maxVariables bounds the work for a file that alternates between variables and entries.
+const maxVariables = 1000
+
+// variable handles NAME=VALUE. The value is not expanded.
+func (p *parser) variable(name, value string) {
+	if strings.HasPrefix(value, `"`) || strings.HasPrefix(value, "'") {
+		inner, after, closed := strings.Cut(value[1:], value[:1])
+		if !closed || after != "" {
+			p.errorf(p.line, "the value of %.60q must end with its closing quote: quote all of it or none, and put a comment on its own line", name)
+			return
+		}
+		value = inner
+	} else if trailingEntry.MatchString(value) {
+		p.errorf(p.line, "the line sets %.60q and seems to continue with an entry: put the entry on its own line, or quote the value", name)
+		return
+	} else if trailingComment.MatchString(value) {
+		p.notef(p.line, "the # and the text after it are part of the value of %.60q: put a comment on its own line, or quote the value", name)
+	} else if expansion.MatchString(value) {
+		p.notef(p.line, "as in cron, the value of %.60q is not expanded: write it out, or quote it if it is meant literally", name)
+	}
+	if err := p.setOption(name, value); err != nil {
+		p.errorf(p.line, "%s is %.60q: %v", name, value, err)
+		return
+	}
+	switch name {
+	case "MIW_DUE", "MIW_KEY", "MIW_TOKEN", "MIW_ADDR", "MIW_RUN":
+		p.errorf(p.line, "%s is set by the node for each run: remove the line", name)
+	case "MLS_LEVEL", "CRON_WITHIN":
+		p.errorf(p.line, "%s is not supported: remove the line", name)
+	case "MAILTO":
+		if value != "" {
+			p.notef(p.line, "MAILTO has no effect: the output of commands goes to the node's log")
+		}
+	}
+	others := slices.DeleteFunc(slices.Clone(p.env), func(v string) bool { return strings.HasPrefix(v, name+"=") })
+	if len(others) == maxVariables {
+		p.errorf(p.line, "a crontab can set at most %d variables", maxVariables)
+		return
+	}
+	p.env = append(others, name+"="+value)
+}
+
+// setOption applies a variable that configures the schedules of later entries, and ignores other
+// variables. An empty value restores the default.
+func (p *parser) setOption(name, value string) (err error) {
+	o := p.options
+	switch name {
+	case "CRON_TZ":
+		o.Zone = value
+		_, err = schedule.Parse("@daily", value)
+	case "RANDOM_DELAY":
+		minutes, parseErr := strconv.ParseUint(cmp.Or(value, "0"), 10, 16)
+		if parseErr != nil || minutes > 24*60 {
+			return errors.New("it must be a number of minutes from 0 to 1440")
+		}
+		o.Jitter = time.Duration(minutes) * time.Minute
+	case "MIW_CRON_MISSED":
+		o.Missed, o.Window, err = parseMissed(value)
+	case "MIW_CRON_TIMEOUT":
+		o.Timeout, err = parseDuration(value)
+	case "MIW_CRON_JITTER":
+		o.Jitter, err = parseDuration(value)
+	case "MIW_CRON_RETRIES":
+		if o.Retries, err = strconv.Atoi(cmp.Or(value, "0")); err != nil || o.Retries < 0 {
+			return errors.New("it must be a non-negative integer")
+		}
+	default:
+		if strings.HasPrefix(name, "MIW_CRON_") {
+			return errors.New("there is no such option: use MIW_CRON_MISSED, MIW_CRON_TIMEOUT, MIW_CRON_JITTER or MIW_CRON_RETRIES")
+		}
+	}
+	if err == nil {
+		p.options = o
+	}
+	return err
+}
+
+func parseMissed(value string) (_ schedule.Missed, window time.Duration, _ error) {
+	switch policy, text, _ := strings.Cut(value, ":"); {
+	case value == "" || value == "latest":
+		return schedule.RunLatest, 0, nil
+	case value == "skip":
+		return schedule.Skip, 0, nil
+	case policy == "all":
+		if window, err := duration.Parse(text); err == nil && window >= time.Second {
+			return schedule.RunAll, window, nil
+		}
+	}
+	return 0, 0, errors.New("it must be latest, skip, or all with a window of at least 1s, such as all:24h")
+}
+
+func parseDuration(value string) (time.Duration, error) {
+	d, err := duration.Parse(cmp.Or(value, "0s"))
+	if err == nil && d < 0 {
+		err = errors.New("it must not be negative")
+	}
+	return d, err
+}
