@@ -150,7 +150,9 @@ func newHandler(n Node, opts []Option) *handler {
 	h.streams = newRequestLimit("event streams", h.maxConnections/4)
 	h.waiters = newRequestLimit("waiting acquires", h.maxConnections/2)
 	h.bodies = semaphore.NewWeighted(bodyBudget)
-	h.metrics = metricsHandler(append(prometheus.Gatherers{n.Metrics()}, h.gatherers...), h.log)
+	schedules := prometheus.NewRegistry()
+	schedules.MustRegister(scheduleMetrics{n})
+	h.metrics = metricsHandler(append(prometheus.Gatherers{n.Metrics(), schedules}, h.gatherers...), h.log)
 	paths := map[string][]string{}
 	for _, rt := range routes {
 		h.mux.HandleFunc(rt.method+" "+rt.path, func(w http.ResponseWriter, r *http.Request) { h.serve(rt, w, r) })
@@ -238,6 +240,10 @@ var routes = []route{
 	{method: "POST", path: "/v1/workers/{id}/reload", write: true, handle: (*call).reloadWorker},
 	{method: "PUT", path: "/v1/workers/{id}/tags", write: true, handle: (*call).tagWorker},
 	{method: "PUT", path: "/v1/artifacts", body: -1, handle: (*call).putArtifact},
+
+	{method: "GET", path: "/v1/schedules", query: "consistency,limit,after", handle: (*call).schedules},
+	{method: "GET", path: "/v1/schedules/{name}", query: "consistency", handle: (*call).schedule},
+	{method: "POST", path: "/v1/schedules/{name}/trigger", write: true, handle: (*call).triggerSchedule},
 
 	{method: "POST", path: "/v1/jobs/record", write: true, handle: (*call).recordJob},
 	{method: "GET", path: "/v1/jobs", query: "consistency,limit,after,key,prefix", handle: (*call).jobs},

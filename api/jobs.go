@@ -72,10 +72,16 @@ func jobOf(j *fsm.Job) Job {
 		LastAt: timestamp(j.LastAt), Recent: []JobRun{},
 	}
 	for r := range j.Recent() {
-		job.Recent = append(job.Recent, JobRun{
-			At: timestamp(r.At), EndedAt: timestamp(r.EndedAt), Token: r.Token, LeaseKey: r.LeaseKey,
-			InstanceID: r.Who.InstanceID, NodeID: r.Who.NodeID, Name: r.Who.Name, Outcome: r.Outcome, Detail: r.Detail,
-		})
+		job.Recent = append(job.Recent, jobRunOf(r))
 	}
 	return job
+}
+
+func jobRunOf(r *fsm.JobRun) JobRun {
+	s := r.Scheduled
+	return JobRun{
+		At: timestamp(r.At), EndedAt: timestamp(r.EndedAt), Token: r.Token, LeaseKey: r.LeaseKey,
+		InstanceID: r.Who.InstanceID, NodeID: r.Who.NodeID, Name: r.Who.Name, Outcome: r.Outcome, Detail: r.Detail,
+		Due: dueTime(s.GetDue()), Attempt: s.GetAttempt(), Manual: s.GetManual(), Skipped: s.GetSkipped(), FirstSkipped: dueTime(s.GetFirstSkipped()),
+	}
 }

@@ -594,6 +594,45 @@ paths:
           description: Stored.
           content: {application/json: {schema: {$ref: '#/components/schemas/Artifact'}}}
         default: {$ref: '#/components/responses/Error'}
+  /v1/schedules:
+    get:
+      summary: List schedules, ordered by name.
+      description: |
+        A schedule is listed from when it first has an owner. It is a workload of the
+        group "schedules", whose routes pause, resume, move, pin and explain it.
+      operationId: schedules
+      parameters:
+        - {$ref: '#/components/parameters/timeout'}
+        - {$ref: '#/components/parameters/consistency'}
+        - {$ref: '#/components/parameters/limit'}
+        - {$ref: '#/components/parameters/after'}
+      responses:
+        '200':
+          description: The schedules, without their recent runs.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Schedules'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/schedules/{name}:
+    get:
+      summary: Get a schedule with its recent runs and skips.
+      operationId: schedule
+      parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}]
+      responses:
+        '200':
+          description: The schedule.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Schedule'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/schedules/{name}/trigger:
+    post:
+      summary: Run a schedule once, now.
+      description: |
+        The run starts after any run in progress. Triggers that arrive before it starts
+        make one run. A paused or undeclared schedule is refused with wrong_state.
+      operationId: triggerSchedule
+      parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/TriggerRequest'}}}}
+      responses:
+        '202': {$ref: '#/components/responses/Accepted'}
+        default: {$ref: '#/components/responses/Error'}
   /v1/jobs/record:
     post:
       summary: Record one execution of a job.
@@ -673,6 +712,7 @@ components:
     limit: {name: limit, in: query, schema: {type: integer, minimum: 1, default: 1000}, description: Maximum number of entries. Values above 10000 are reduced to 10000.}
     after: {name: after, in: query, schema: {type: string}, description: The next field of the previous page.}
     group: {name: name, in: path, required: true, schema: {type: string, maxLength: 128}, description: Group name.}
+    schedule: {name: name, in: path, required: true, schema: {type: string}, description: Schedule name.}
     instance: {name: id, in: path, required: true, schema: {type: string}, description: Instance ID.}
     worker: {name: id, in: path, required: true, schema: {type: string}, description: Worker ID.}
     ifMatch: {name: If-Match, in: header, schema: {type: string}, description: 'The etag that the record must have, an integer with or without quotes. A mismatch fails with etag_mismatch.'}
@@ -1153,6 +1193,42 @@ components:
         name: {type: string}
         outcome: {type: string}
         detail: {type: string}
+        due: {$ref: '#/components/schemas/Time', description: 'For a schedule: the due time, the last skipped time, or the time of the trigger.'}
+        attempt: {type: integer, description: 'For a run of a schedule: 1, or more for the retry of a lost run.'}
+        manual: {type: boolean, description: The run was triggered.}
+        skipped: {type: integer, description: The number of due times from first_skipped to due that did not run. The detail is the reason.}
+        first_skipped: {$ref: '#/components/schemas/Time'}
+    Schedules:
+      type: object
+      properties:
+        revision: {$ref: '#/components/schemas/Revision'}
+        age: {$ref: '#/components/schemas/Duration'}
+        schedules: {type: array, items: {$ref: '#/components/schemas/Schedule'}}
+        next: {type: string}
+    Schedule:
+      type: object
+      description: In a list, revision, age and recent are absent.
+      properties:
+        revision: {$ref: '#/components/schemas/Revision'}
+        age: {$ref: '#/components/schemas/Duration'}
+        name: {type: string}
+        expression: {type: string, description: That of the latest owner. A change emits the event schedule.defined.}
+        zone: {type: string}
+        status: {type: string, enum: [idle, running, paused, unassigned, undeclared], description: An unassigned schedule has no owner. No running instance has an undeclared one.}
+        owner: {type: string, description: Instance ID.}
+        node_id: {type: string}
+        pause: {$ref: '#/components/schemas/Mark'}
+        triggered_at: {$ref: '#/components/schemas/Time', description: Set from the event schedule.triggered until the run starts.}
+        next_due: {$ref: '#/components/schemas/Time', description: 'The first due time that is neither started nor skipped, without jitter. It is absent if the schedule is paused or undeclared, and in the past if it is behind.'}
+        last_run: {$ref: '#/components/schemas/JobRun', description: The latest run that was started. It is never a skip.}
+        last_success_at: {$ref: '#/components/schemas/Time', description: When the latest successful run ended.}
+        counts: {type: object, additionalProperties: {type: integer}, description: 'Runs that succeeded, failed or were lost, and due times that were skipped.'}
+        recent: {type: array, items: {$ref: '#/components/schemas/JobRun'}, description: 'The last 32 runs and skips, oldest first.'}
+    TriggerRequest:
+      type: object
+      additionalProperties: false
+      properties:
+        by: {type: string}
     CreateWorkerRequest:
       type: object
       additionalProperties: false

@@ -214,6 +214,15 @@ type JobRun struct {
 	Name       string    `json:"name,omitempty"`
 	Outcome    string    `json:"outcome"`
 	Detail     string    `json:"detail,omitempty"`
+
+	// The remaining fields are set for a schedule. For a manual run, Due is the time of the trigger.
+	Due     time.Time `json:"due,omitzero"`
+	Attempt uint32    `json:"attempt,omitempty"` // from 1
+	Manual  bool      `json:"manual,omitempty"`
+	// If Skipped is not 0, the record stands for that many due times from FirstSkipped to Due, and
+	// Detail is the reason why they did not run.
+	Skipped      uint64    `json:"skipped,omitempty"`
+	FirstSkipped time.Time `json:"first_skipped,omitzero"`
 }
 
 // Why is the response to GET /v1/groups/{name}/why.

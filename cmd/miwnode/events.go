@@ -160,7 +160,11 @@ func eventLine(e api.StreamEvent) string {
 	add("to", v.To)
 	add("reason", quoted(v.Reason))
 	add("by", quoted(v.By))
-	add("because", quoted(v.Detail))
+	if v.Type == fsm.EventScheduleDefined.String() {
+		add("expression", quoted(v.Detail))
+	} else {
+		add("because", quoted(v.Detail))
+	}
 	number("term", v.Term)
 	number("version", v.Version)
 	return strings.Join(words, " ")

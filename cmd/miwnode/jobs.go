@@ -70,6 +70,9 @@ func (a *app) jobsCommand() *cobra.Command {
 }
 
 func (a *app) showJob(j api.Job) error {
+	if len(j.Recent) > 0 && !j.Recent[len(j.Recent)-1].Due.IsZero() {
+		return a.showScheduledRuns(j.Recent)
+	}
 	if j.Total == 0 {
 		return a.printLine("%q was never recorded.", j.Key)
 	}

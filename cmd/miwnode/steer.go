@@ -60,15 +60,20 @@ func (a *app) unpinCommand() *cobra.Command {
 
 func (a *app) pauseCommand() *cobra.Command {
 	return a.newSteerCommand(steerCommand{
-		verb: "pause", short: "Stop a workload until it is resumed", expires: true,
+		verb: "pause", short: "Stop a workload or schedule until it is resumed", expires: true,
 		long: `Stop a workload, and do not assign it to any member of its group until it is
-resumed.
+resumed. For a schedule, the times that fall due meanwhile are skipped, and a run in
+progress has the drain timeout to finish.
 
 A pause applies to the group, not to the key: exec and other API clients can still
 acquire the lease GROUP/WORKLOAD directly.`,
 		example: `  miwnode pause shards/a --reason "database migration"
-  miwnode pause shards/a --expires-in 30m`,
+  miwnode pause shards/a --expires-in 30m
+  miwnode pause schedules/report`,
 		done: func(r workloadRef, _ api.Instance) string {
+			if r.group == fsm.SchedulesGroup {
+				return r.String() + ": paused; due times are skipped until it is resumed"
+			}
 			return r.String() + ": paused; any current run is stopping"
 		},
 	})
@@ -76,8 +81,8 @@ acquire the lease GROUP/WORKLOAD directly.`,
 
 func (a *app) resumeCommand() *cobra.Command {
 	return a.newSteerCommand(steerCommand{
-		verb: "resume", short: "Resume a paused workload and clear its failures",
-		example: "  miwnode resume shards/a",
+		verb: "resume", short: "Resume a paused workload or schedule, and clear its failures",
+		example: "  miwnode resume shards/a\n  miwnode resume schedules/report",
 		done: func(r workloadRef, _ api.Instance) string {
 			if r.idle != "" {
 				return fmt.Sprintf("%s: not paused; the worker is %s", r, r.idle)

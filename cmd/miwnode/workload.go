@@ -27,7 +27,7 @@ func (r workloadRef) path(call string) string {
 	return "/v1/groups/" + api.PathEscape(r.group) + "/" + call
 }
 
-const workloadArg = "WORKLOAD (GROUP/WORKLOAD, a workload key that only one group has, or a worker)"
+const workloadArg = "WORKLOAD (GROUP/WORKLOAD, a workload key that only one group has, a schedule or a worker)"
 
 // workload resolves name. It tries GROUP/WORKLOAD first, because that is never ambiguous,
 // then a key that only one group has, and last a worker in any state, as NAME or
@@ -62,7 +62,7 @@ func (a *app) workload(ctx context.Context, c *api.Client, name string) (workloa
 }
 
 func (a *app) workerAsWorkload(ctx context.Context, c *api.Client, name string) (workloadRef, error) {
-	none := fsm.Errorf(fsm.CodeNotFound, "no workload or worker is named %q; see miwnode groups GROUP and miwnode workers", name)
+	none := fsm.Errorf(fsm.CodeNotFound, "no workload or worker is named %q; see miwnode groups GROUP, miwnode schedules and miwnode workers", name)
 	w, err := a.workerOr(ctx, c, strings.TrimPrefix(name, fsm.WorkersGroup+"/"), none)
 	if err != nil {
 		return workloadRef{}, err

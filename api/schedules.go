@@ -1,0 +1,118 @@
+package api
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/schedule"
+)
+
+// schedules lists the schedules without their recent runs.
+func (c *call) schedules() (any, int, error) {
+	limit, err := c.limit()
+	if err != nil {
+		return nil, 0, err
+	}
+	view, age, err := c.read()
+	if err != nil {
+		return nil, 0, err
+	}
+	resp := Schedules{Revision: view.Revision(), Age: age, Schedules: []Schedule{}}
+	for _, s := range schedule.List(view) {
+		if s.Name <= c.query["after"] {
+			continue
+		}
+		if len(resp.Schedules) == limit {
+			resp.Next = resp.Schedules[limit-1].Name
+			break
+		}
+		resp.Schedules = append(resp.Schedules, scheduleOf(s))
+	}
+	return resp, http.StatusOK, nil
+}
+
+// schedule returns one schedule with its recent runs.
+func (c *call) schedule() (any, int, error) {
+	view, age, err := c.read()
+	if err != nil {
+		return nil, 0, err
+	}
+	s, ok := schedule.Describe(view, c.r.PathValue("name"))
+	if !ok {
+		return nil, 0, fsm.Errorf(fsm.CodeNotFound, "there is no schedule %q", c.r.PathValue("name"))
+	}
+	resp := scheduleOf(s)
+	resp.Revision, resp.Age, resp.Recent = view.Revision(), age, jobOf(s.Job).Recent
+	return resp, http.StatusOK, nil
+}
+
+// triggerSchedule asks the owner of a schedule for a run.
+func (c *call) triggerSchedule() (any, int, error) {
+	var req TriggerRequest
+	if err := decodeJSON(c.body, &req); err != nil {
+		return nil, 0, err
+	}
+	return c.proposeAndAccept(http.StatusAccepted, &fsm.TriggerSchedule{Name: c.r.PathValue("name"), By: req.By})
+}
+
+func scheduleOf(s schedule.Status) Schedule {
+	st := s.Job.Schedule
+	out := Schedule{
+		Name: s.Name, Expression: st.Expression, Zone: st.Zone, Status: scheduleStatus(s), Pause: markOf(s.Pause),
+		TriggeredAt: timestamp(st.TriggeredAt), NextDue: s.Next.UTC(), LastSuccessAt: timestamp(st.LastSuccessAt),
+		Counts: map[string]uint64{fsm.OutcomeSucceeded: st.Succeeded, fsm.OutcomeFailed: st.Failed, fsm.OutcomeLost: st.Lost, fsm.OutcomeSkipped: st.Skipped},
+	}
+	if s.Owner != nil {
+		out.Owner, out.NodeID = s.Owner.InstanceID, s.Owner.NodeID
+	}
+	if s.Last != nil {
+		out.LastRun = new(jobRunOf(s.Last))
+	}
+	return out
+}
+
+func scheduleStatus(s schedule.Status) string {
+	switch {
+	case s.Pause != nil && s.Declared:
+		return "paused"
+	case s.Last != nil && s.Last.Outcome == fsm.OutcomeStarted:
+		return "running"
+	case !s.Declared:
+		return "undeclared"
+	case s.Owner == nil:
+		return "unassigned"
+	}
+	return "idle"
+}
+
+// dueTime converts Unix seconds like timestamp.
+func dueTime(seconds int64) time.Time { return timestamp(seconds * int64(time.Second)) }
+
+// scheduleMetrics collects the metrics of schedules that the node cannot compute, because it
+// does not read expressions.
+type scheduleMetrics struct{ node Node }
+
+var (
+	descNextDue = prometheus.NewDesc("miw_schedule_next_due_timestamp_seconds",
+		"First due time of a schedule that is neither started nor skipped. Absent while it is paused or undeclared.", []string{"schedule"}, nil)
+	descScheduleStatus = prometheus.NewDesc("miw_schedule_status", "1 for the current status of a schedule.", []string{"schedule", "status"}, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (scheduleMetrics) Describe(ch chan<- *prometheus.Desc) {
+	ch <- descNextDue
+	ch <- descScheduleStatus
+}
+
+// Collect implements prometheus.Collector.
+func (m scheduleMetrics) Collect(ch chan<- prometheus.Metric) {
+	for _, s := range schedule.List(m.node.View()) {
+		ch <- prometheus.MustNewConstMetric(descScheduleStatus, prometheus.GaugeValue, 1, s.Name, scheduleStatus(s))
+		if !s.Next.IsZero() {
+			ch <- prometheus.MustNewConstMetric(descNextDue, prometheus.GaugeValue, float64(s.Next.Unix()), s.Name)
+		}
+	}
+}

@@ -1,0 +1,46 @@
+package api
+
+import "time"
+
+// Schedules is the response to GET /v1/schedules, ordered by name.
+type Schedules struct {
+	Revision  uint64     `json:"revision"`
+	Age       *Duration  `json:"age,omitempty"`
+	Schedules []Schedule `json:"schedules"`
+	Next      string     `json:"next,omitempty"`
+}
+
+// Schedule is the state of a schedule. Revision, Age and Recent are set only in the response to
+// GET /v1/schedules/{name}.
+type Schedule struct {
+	Revision uint64    `json:"revision,omitempty"`
+	Age      *Duration `json:"age,omitempty"`
+	Name     string    `json:"name"`
+	// Expression and Zone are those of the latest owner.
+	Expression string `json:"expression"`
+	Zone       string `json:"zone"`
+	// Status is idle, running, paused, unassigned (it has no owner) or undeclared (no running
+	// instance has it).
+	Status string `json:"status"`
+	Owner  string `json:"owner,omitempty"` // instance ID
+	NodeID string `json:"node_id,omitempty"`
+	Pause  *Mark  `json:"pause,omitempty"`
+	// TriggeredAt is the time of a trigger whose run has not started yet.
+	TriggeredAt time.Time `json:"triggered_at,omitzero"`
+	// NextDue is the first due time that is neither started nor skipped, without jitter. It is
+	// zero if the schedule is paused or undeclared, and in the past if it is behind.
+	NextDue time.Time `json:"next_due,omitzero"`
+	// LastRun is the latest run that was started.
+	LastRun *JobRun `json:"last_run,omitempty"`
+	// LastSuccessAt is when the latest successful run ended.
+	LastSuccessAt time.Time `json:"last_success_at,omitzero"`
+	// Counts has the number of runs that succeeded, failed or were lost, and of due times that
+	// were skipped.
+	Counts map[string]uint64 `json:"counts"`
+	Recent []JobRun          `json:"recent,omitempty"` // runs and skips, oldest first
+}
+
+// TriggerRequest is the body of POST /v1/schedules/{name}/trigger. It is optional.
+type TriggerRequest struct {
+	By string `json:"by,omitempty"`
+}

@@ -1,0 +1,208 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/fsm"
+)
+
+func (a *app) schedulesCommand() *cobra.Command {
+	var page paging
+	one := false
+	cmd := a.newReadCommand(readCommand{
+		use: "schedules [NAME]", short: "List schedules, or show the recent runs of one",
+		long: `List the schedules with their last and next run. With a name, show the recent runs
+of that schedule, and the due times that were skipped and why. Times are in UTC.
+
+A schedule is a workload of the group "schedules", so miwnode pause, resume, move,
+pin and why take its name. miwnode trigger runs it now.`,
+		example: `  miwnode schedules
+  miwnode schedules report
+  miwnode schedules -o json`,
+		args: atMostOne, flags: page.flags,
+		find: func(ctx context.Context, c *api.Client, args []string) (string, url.Values, error) {
+			if one = len(args) == 1; one {
+				return a.schedulePath(ctx, c, args[0]), url.Values{}, nil
+			}
+			return "/v1/schedules", page.query(), nil
+		},
+		show: func(raw []byte) error {
+			if one {
+				var s api.Schedule
+				if err := json.Unmarshal(raw, &s); err != nil {
+					return err
+				}
+				return a.showSchedule(s)
+			}
+			var resp api.Schedules
+			if err := json.Unmarshal(raw, &resp); err != nil {
+				return err
+			}
+			return a.showSchedules(resp, page)
+		},
+	})
+	cmd.ValidArgsFunction = a.completeSchedules
+	return cmd
+}
+
+// schedulePath returns the API path of a schedule. Like the commands for workloads, it also
+// accepts the key schedules/NAME.
+func (a *app) schedulePath(ctx context.Context, c *api.Client, name string) string {
+	path := "/v1/schedules/" + api.PathEscape(name)
+	if short, isKey := strings.CutPrefix(name, fsm.SchedulesGroup+"/"); isKey && short != "" {
+		if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: path}, nil); fsm.CodeOf(err) == fsm.CodeNotFound {
+			return "/v1/schedules/" + api.PathEscape(short)
+		}
+	}
+	return path
+}
+
+func (a *app) showSchedules(resp api.Schedules, page paging) error {
+	switch {
+	case len(resp.Schedules) == 0 && page.after != "":
+		return a.printEndOfList(page)
+	case len(resp.Schedules) == 0:
+		return a.printLine("No schedules. Declare them with miwnode start --crontab FILE, or with App.Schedule in Go.")
+	}
+	t := newTable(a.stdout, "SCHEDULE", "STATUS", "NODE", "LAST RUN", "OUTCOME", "NEXT RUN", "ZONE", "EXPRESSION")
+	for _, s := range resp.Schedules {
+		var last api.JobRun
+		if s.LastRun != nil {
+			last = *s.LastRun
+		}
+		t.row(s.Name, s.Status, s.NodeID, wholeSeconds(last.At), last.Outcome, wholeSeconds(s.NextDue), s.Zone, s.Expression)
+	}
+	if err := t.flush(); err != nil {
+		return err
+	}
+	a.printNextPage(resp.Next)
+	return nil
+}
+
+func (a *app) showSchedule(s api.Schedule) error {
+	status := s.Status
+	switch key := fsm.WorkloadKey(fsm.SchedulesGroup, s.Name); {
+	case s.Status == "paused":
+		if s.Pause.By != "" {
+			status += " by " + s.Pause.By
+		}
+		if s.Pause.Reason != "" {
+			status += ": " + s.Pause.Reason
+		}
+		status += " (see miwnode resume " + key + ")"
+	case s.Status == "unassigned":
+		status += " (see miwnode why " + key + ")"
+	case s.Status == "undeclared":
+		status += " (no running instance has this schedule)"
+	default:
+		status += " on " + s.NodeID
+	}
+	t := newTable(a.stdout, "Schedule:", s.Name)
+	t.row("Expression:", s.Expression)
+	t.row("Zone:", s.Zone)
+	t.row("Status:", status)
+	if !s.TriggeredAt.IsZero() {
+		t.row("Triggered:", wholeSeconds(s.TriggeredAt)+", not started yet")
+	}
+	t.row("Next run:", wholeSeconds(s.NextDue))
+	t.row("Last success:", wholeSeconds(s.LastSuccessAt))
+	var counts []string
+	for _, outcome := range []string{fsm.OutcomeSucceeded, fsm.OutcomeFailed, fsm.OutcomeLost, fsm.OutcomeSkipped} {
+		counts = append(counts, fmt.Sprintf("%d %s", s.Counts[outcome], outcome))
+	}
+	t.row("Total:", strings.Join(counts, ", "))
+	if err := t.flush(); err != nil || len(s.Recent) == 0 {
+		return err
+	}
+	fmt.Fprintln(a.stdout)
+	return a.showScheduledRuns(s.Recent)
+}
+
+// showScheduledRuns prints the runs and skips of a schedule.
+func (a *app) showScheduledRuns(runs []api.JobRun) error {
+	t := newTable(a.stdout, "DUE", "STARTED", "TOOK", "OUTCOME", "ATTEMPT", "NODE", "DETAIL")
+	for _, r := range runs {
+		if r.Skipped > 0 {
+			detail := r.Detail
+			if r.Skipped > 1 {
+				detail = fmt.Sprintf("%d times since %s: %s", r.Skipped, wholeSeconds(r.FirstSkipped), detail)
+			}
+			t.row(wholeSeconds(r.Due), "", "", r.Outcome, "", r.NodeID, detail)
+			continue
+		}
+		var took any = ""
+		if !r.EndedAt.IsZero() {
+			took = r.EndedAt.Sub(r.At)
+		}
+		due := wholeSeconds(r.Due)
+		if r.Manual {
+			due += " (manual)"
+		}
+		t.row(due, r.At, took, r.Outcome, r.Attempt, r.NodeID, r.Detail)
+	}
+	return t.flush()
+}
+
+// wholeSeconds formats a time like a table does, without the fraction. It returns "" for the
+// zero time.
+func wholeSeconds(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.UTC().Format("2006-01-02 15:04:05Z")
+}
+
+func (a *app) triggerCommand() *cobra.Command {
+	var req api.TriggerRequest
+	cmd := &cobra.Command{
+		Use: "trigger NAME", Short: "Run a schedule now", Args: cmdutil.ExactArgs(1, "NAME (a schedule; see miwnode schedules)"),
+		Long: `Run a schedule once, now, in addition to its due times. The command returns when the
+request is recorded; miwnode schedules NAME shows the outcome.
+
+If a run is in progress, the triggered one starts after it. Several triggers that
+arrive before it starts make one run. A paused schedule cannot be triggered.`,
+		Example: "  miwnode trigger report",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkByAndReason(cmd, req.By, ""); err != nil {
+				return err
+			}
+			c, err := a.client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if req.By == "" {
+				req.By = a.author()
+			}
+			path := a.schedulePath(cmd.Context(), c, args[0]) + "/trigger"
+			if _, err := a.call(cmd.Context(), c, api.Request{Method: "POST", Path: path, Body: req}, nil); err != nil {
+				return err
+			}
+			return a.printLine("%s: triggered (see miwnode schedules %[1]s for the outcome)", args[0])
+		},
+		ValidArgsFunction: a.completeSchedules,
+	}
+	cmd.Flags().StringVar(&req.By, "by", "", "author to record with the run (default: user@host)")
+	return cmd
+}
+
+// completeSchedules completes the names of schedules.
+func (a *app) completeSchedules(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
+	var page api.Schedules
+	query := url.Values{"limit": {fmt.Sprint(fsm.MaxWorkloads)}}
+	if a.completionCall(cmd, args, api.Request{Method: "GET", Path: "/v1/schedules", Query: query}, &page) {
+		for _, s := range page.Schedules {
+			names = append(names, s.Name)
+		}
+	}
+	return names, cobra.ShellCompDirectiveNoFileComp
+}
