@@ -23,6 +23,20 @@ func NewHealthServer(n Node, addr string, opts ...Option) (*Server, error) {
 	if addr == "" {
 		return nil, errors.New("the health address is empty: it must be host:port")
 	}
+	h := newHealthHandler(n, opts)
+	s := &Server{cfg: ServerConfig{Listen: addr}, name: "health endpoint", log: h.log.With("listener", "health")}
+	s.base, s.cancelRequests = context.WithCancel(context.Background())
+	s.tcp = &endpoint{server: s.server(h)}
+	if err := s.listenTCP(); err != nil && !errors.Is(err, syscall.EADDRINUSE) {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// HealthHandler returns the routes of [NewHealthServer], for use in another HTTP server.
+func HealthHandler(n Node, opts ...Option) http.Handler { return newHealthHandler(n, opts) }
+
+func newHealthHandler(n Node, opts []Option) *handler {
 	h := newHandler(n, append([]Option{WithMaxConnections(maxHealthConnections)}, opts...))
 	h.tokens = newTokenSet() // empty, so every client is treated as unauthenticated
 	h.mux = http.NewServeMux()
@@ -35,11 +49,5 @@ func NewHealthServer(n Node, addr string, opts ...Option) (*Server, error) {
 	h.mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		h.writeError(w, fsm.Errorf(fsm.CodeNotFound, "this address serves only GET /healthz, /readyz and /metrics"), false)
 	})
-	s := &Server{cfg: ServerConfig{Listen: addr}, name: "health endpoint", log: h.log.With("listener", "health")}
-	s.base, s.cancelRequests = context.WithCancel(context.Background())
-	s.tcp = &endpoint{server: s.server(h)}
-	if err := s.listenTCP(); err != nil && !errors.Is(err, syscall.EADDRINUSE) {
-		return nil, errors.Join(err, s.Close())
-	}
-	return s, nil
+	return h
 }

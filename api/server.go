@@ -102,7 +102,9 @@ type Server struct {
 	base           context.Context // parent of every request's context
 	cancelRequests context.CancelFunc
 	cert           *credential.Reloader[tls.Certificate] // nil unless TLSCert is served
-	tokens         *tokenSet                             // nil unless TCP is served with TokenFile
+	tokens         *tokenSet                             // nil unless TokenFile is in use
+	node           Node
+	opts           []Option // of all handlers
 
 	unix, tcp *endpoint // nil: none
 	addr      atomic.Pointer[string]
@@ -137,6 +139,7 @@ func (s *Server) bind(n Node, opts []Option) (err error) {
 		}
 		opts = append(opts, WithMetrics(s.certificateMetrics()))
 	}
+	s.node, s.opts = n, slices.Clip(opts)
 	local := newHandler(n, opts)
 	if s.cfg.Socket != "" {
 		access, err := s.cfg.socketAccess()
@@ -150,7 +153,7 @@ func (s *Server) bind(n Node, opts []Option) (err error) {
 		s.unix = &endpoint{s.server(local), l}
 	}
 	if s.cfg.tcp() {
-		h, err := s.tcpHandler(n, slices.Clip(opts))
+		h, err := s.tcpHandler()
 		if err != nil {
 			return err
 		}
@@ -177,6 +180,20 @@ func (s *Server) server(h *handler) *http.Server {
 		ConnState: func(conn net.Conn, state http.ConnState) { h.conns.track(s.base, conn, state) },
 		ErrorLog:  slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
+}
+
+// Handler returns the API for use in another HTTP server. It requires the tokens of TokenFile,
+// as the TCP listener does, and fails if there is no such file. It must not be called
+// concurrently with itself or with [Server.Reload].
+func (s *Server) Handler() (http.Handler, error) {
+	if s.cfg.TokenFile == "" {
+		return nil, errors.New("TokenFile is empty: the handler needs a token")
+	}
+	h, err := s.tcpHandler()
+	if err != nil {
+		return nil, err
+	}
+	return h, nil
 }
 
 // Addr returns the bound TCP host:port, or "" if none is bound.
@@ -313,18 +330,21 @@ func (s *Server) listenTCP() error {
 
 // tcpHandler returns the handler for TCP. It requires the token or, on loopback without a
 // token, a loopback Host header.
-func (s *Server) tcpHandler(n Node, opts []Option) (*handler, error) {
-	if s.cfg.TokenFile != "" {
+func (s *Server) tcpHandler() (*handler, error) {
+	opts := s.opts
+	if s.cfg.TokenFile != "" && s.tokens == nil {
 		tokens, err := credential.ReadTokens(s.cfg.TokenFile)
 		if err != nil {
 			return nil, err
 		}
 		s.tokens = newTokenSet(tokens...)
+	}
+	if s.tokens != nil {
 		opts = append(opts, func(h *handler) { h.tokens = s.tokens })
 	} else if host, _, _ := net.SplitHostPort(s.cfg.Listen); isLoopback(host) {
 		opts = append(opts, withHosts(loopbackName))
 	}
-	return newHandler(n, opts), nil
+	return newHandler(s.node, opts), nil
 }
 
 func isLoopback(host string) bool {
