@@ -18,6 +18,7 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
+	"github.com/miwnode/miwnode/internal/schedule"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -42,6 +43,7 @@ type Service struct {
 	store     *artifact.Store // nil if simulated
 	runtimes  []worker.Runtime
 	metrics   *workerMetrics
+	scheduler *schedule.Scheduler
 	failed    chan error // holds the first error that stops the service
 
 	// Set by Listen.
@@ -86,11 +88,18 @@ func newService(c coord.Cluster, n *node.Node, cfg Config, stuck coord.StuckConf
 	return &Service{
 		Node: n, Cluster: c, Log: cfg.Logger.With("node", n.ID()), cfg: cfg, stuck: stuck,
 		metrics: newWorkerMetrics(), failed: make(chan error, 1), groups: map[string]membership{},
+		scheduler: schedule.New(c, schedule.Config{Logger: cfg.Logger, Stuck: stuck}),
 	}
 }
 
-// Close unlocks the data directory of a Service on which Run is not called.
+// Simulated reports whether miwtest runs the node.
+func (s *Service) Simulated() bool { return s.simulated }
+
+// Close releases the sockets and the data directory of a Service on which Run is not called.
 func (s *Service) Close() {
+	for _, server := range s.servers {
+		_ = server.Close() // a leftover socket is replaced at the next start
+	}
 	if !s.simulated {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
@@ -116,6 +125,7 @@ func (s *Service) Listen(opts ...api.Option) error {
 	if s.cfg.HealthAddr != "" {
 		health, err := api.NewHealthServer(s.Node, s.cfg.HealthAddr, s.APIOptions()...)
 		if err != nil {
+			s.servers = nil
 			return errors.Join(fmt.Errorf("--health-addr: %w", err), server.Close())
 		}
 		s.servers = append(s.servers, health)
@@ -126,14 +136,8 @@ func (s *Service) Listen(opts ...api.Option) error {
 // APIOptions returns the options for another handler of the API. It is valid after Listen.
 func (s *Service) APIOptions() []api.Option { return slices.Clone(s.apiOptions) }
 
-// API returns the server of the API, or nil if the Service is simulated. It is valid after
-// Listen.
-func (s *Service) API() *api.Server {
-	if s.simulated {
-		return nil
-	}
-	return s.servers[0]
-}
+// API returns the server of the API. It is valid after Listen, unless the Service is simulated.
+func (s *Service) API() *api.Server { return s.servers[0] }
 
 // Run runs the node and the work until ctx is done, a signal arrives, the node leaves its
 // cluster or something fails. The work and the node then drain together, and the API is
@@ -144,6 +148,7 @@ func (s *Service) Run(ctx context.Context, signals <-chan os.Signal) error {
 		return err
 	}
 	s.goLogged("planner for HTTP members stopped", planner.Run)
+	s.goLogged("scheduler stopped", s.scheduler.Run)
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

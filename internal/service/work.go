@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/schedule"
 )
 
 // Singleton adds a runner that queues again after an undrain. If its restart policy gives
@@ -21,6 +22,14 @@ func (s *Service) Singleton(key string, work coord.Func, options ...func(*coord.
 		}
 	})
 	return nil
+}
+
+// SetSchedules replaces the schedules, before or during Run. If one is invalid, nothing changes.
+func (s *Service) SetSchedules(defs []schedule.Definition) error {
+	if s.ShuttingDown() {
+		return ErrShuttingDown
+	}
+	return s.scheduler.Set(defs)
 }
 
 // CoordinatorConfig returns the default configuration of the Service's coordinators.

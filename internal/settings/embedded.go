@@ -34,15 +34,22 @@ func (b *Builder) Warnings(c service.Config) []string {
 		all = append(all, note.Error())
 	}
 	for i, text := range all {
-		all[i] = withoutFlags(text)
+		all[i] = replaceFlags(text)
 	}
 	return all
 }
 
 var flagName = regexp.MustCompile(`(?m)(^| )--[a-z-]+`)
 
-// withoutFlags replaces the flags in a message with their variables.
-func withoutFlags(text string) string {
+// WithoutFlags returns an error whose message has variables in place of the flags in err.
+func WithoutFlags(err error) error { return flaglessError{err} }
+
+type flaglessError struct{ error }
+
+func (e flaglessError) Error() string { return replaceFlags(e.error.Error()) }
+func (e flaglessError) Unwrap() error { return e.error }
+
+func replaceFlags(text string) string {
 	return flagName.ReplaceAllStringFunc(text, func(match string) string {
 		space, name, _ := strings.Cut(match, "--")
 		if name != "config" && !slices.ContainsFunc(All, func(s Setting) bool { return s.Name == name }) {

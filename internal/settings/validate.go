@@ -46,7 +46,7 @@ func (b *Builder) Err() error {
 	var errs []error
 	for _, err := range b.Errs.List {
 		if b.embedded && errdetail.ReasonOf(err) != errdetail.DataDir {
-			err = errors.New(withoutFlags(err.Error()))
+			err = WithoutFlags(err)
 		}
 		errs = append(errs, err)
 	}
