@@ -62,6 +62,7 @@ type Cluster struct {
 	inner   *nodetest.Cluster
 	timing  node.Timing
 	seed    uint64
+	log     *slog.Logger
 	created time.Time
 	runs    *spanChecker
 	works   *spanChecker
@@ -84,7 +85,7 @@ type tokenHolder struct {
 func newCluster(t *testing.T, cfg Config) *Cluster {
 	t.Helper()
 	c := &Cluster{
-		t: t, timing: cfg.Timing.WithDefaults(), seed: cfg.Seed, created: time.Now(), runs: newSpanChecker("run", false), works: newSpanChecker("operation", true),
+		t: t, timing: cfg.Timing.WithDefaults(), seed: cfg.Seed, log: cfg.Log, created: time.Now(), runs: newSpanChecker("run", false), works: newSpanChecker("operation", true),
 		nodes: make([]*Node, cfg.Nodes), holders: map[uint64]tokenHolder{}, drained: map[int]bool{},
 	}
 	t.Cleanup(c.reportLeaks) // runs last

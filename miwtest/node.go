@@ -6,7 +6,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/service"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -96,6 +99,18 @@ func (n *Node) Go(program func(ctx context.Context) error) {
 			n.c.t.Errorf("the program on node %d failed: %v", n.index, err)
 		}
 	}()
+}
+
+// App returns a new App on this node, in place of miwnode.New. Its work is observed like any
+// other. It opens no sockets, but its handlers can be called directly.
+//
+//	c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
+//		app := n.App()
+//		app.Singleton("mailer", sendMails)
+//		return app.Run(ctx)
+//	})
+func (n *Node) App() *miwnode.App {
+	return service.NewApp(service.NewSimulated(n, n.Node, asynclog.Wrap(n.c.log))).(*miwnode.App)
 }
 
 // SessionEnded implements coord.Cluster. The channel stays open if the process dies, so that

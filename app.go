@@ -1,0 +1,144 @@
+package miwnode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/schedule"
+	"github.com/miwnode/miwnode/internal/service"
+	"github.com/miwnode/miwnode/internal/settings"
+	"github.com/miwnode/miwnode/node"
+)
+
+func init() {
+	// The guard is a second process of this binary. Taking it over here, rather than in New,
+	// keeps it from running main or TestMain.
+	guard.Main()
+
+	service.NewApp = func(s *service.Service) any { return newApp(s, service.Config{Logger: s.Log}) }
+}
+
+// App is one replica of a service: a node, and the work that the replica declares. It is safe
+// for concurrent use.
+//
+// Declare the work before calling Run. A declaration returns no error: Run reports all
+// mistakes together and starts nothing. A declaration that comes too late makes Run shut down
+// and report it.
+type App struct {
+	svc       *service.Service
+	cfg       service.Config
+	listening chan struct{} // closed when the handlers can serve
+	admin     http.Handler  // requires a token; set before listening is closed
+
+	mu         sync.Mutex
+	ran        bool
+	errs       []error
+	declared   map[declaration]bool
+	schedules  []schedule.Definition
+	funcs      map[string]func(context.Context, WorkerRun) error
+	apiOptions []api.Option
+}
+
+// New returns an App. It locks the data directory, which stays locked until Run returns.
+// Without options, the App is a cluster of one node that only this machine can reach.
+//
+//	miwnode.New(miwnode.FromEnv(), func(c *miwnode.Config) { c.Logger = logger })
+//
+// New reports all configuration errors at once. Its other errors are those of [node.New].
+func New(options ...func(*Config)) (*App, error) {
+	cfg, warnings, err := configure(options)
+	if err != nil {
+		return nil, err
+	}
+	svc, err := service.New(cfg, coord.StuckConfig{})
+	if err != nil {
+		return nil, err
+	}
+	for _, warning := range warnings {
+		svc.Log.Warn(warning)
+	}
+	return newApp(svc, cfg), nil
+}
+
+func newApp(svc *service.Service, cfg service.Config) *App {
+	return &App{
+		svc: svc, cfg: cfg, listening: make(chan struct{}),
+		declared: map[declaration]bool{}, funcs: map[string]func(context.Context, WorkerRun) error{},
+	}
+}
+
+// Node returns the App's node, for its status, readiness and membership. Do not call its Run.
+func (a *App) Node() *node.Node { return a.svc.Node }
+
+// Cluster returns the node for use with package coord, as in coord.Acquire. Unlike calls on
+// [App.Node], calls on it are observed and checked under miwtest.
+func (a *App) Cluster() coord.Cluster { return a.svc.Cluster }
+
+// Logger returns the App's logger, which has the node's ID as an attribute.
+func (a *App) Logger() *slog.Logger { return a.svc.Log }
+
+// Run runs the node and the declared work until ctx is done or the node leaves its cluster.
+// It then drains the work, hands over the leases and the node's vote, stops serving the API
+// and returns nil. The program must not exit before that.
+//
+// Run returns an error if a declaration is invalid, if the node cannot start or continue, or
+// if the restart policy of a singleton gives up. By default, work that fails is retried.
+//
+// Run does not handle SIGINT or SIGTERM; see [App.Main]. It can be called only once.
+func (a *App) Run(ctx context.Context) error { return a.run(ctx, nil) }
+
+// Main is like Run, for a program that has nothing else to shut down. It runs until SIGINT or
+// SIGTERM, and returns after the graceful shutdown. A second signal exits immediately. If Run
+// would return an error, Main prints it to standard error and exits with code 1.
+func (a *App) Main() {
+	signals := make(chan os.Signal, 8)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	defer signal.Stop(signals)
+	if err := a.run(context.Background(), signals); err != nil {
+		asynclog.Within(asynclog.FlushTimeout, func() { fmt.Fprintln(os.Stderr, "miwnode:", err) })
+		os.Exit(1)
+	}
+}
+
+func (a *App) run(ctx context.Context, signals <-chan os.Signal) error {
+	a.mu.Lock()
+	again := a.ran
+	a.ran = true // the declarations no longer change
+	a.mu.Unlock()
+	if again {
+		return node.ErrAlreadyRun
+	}
+	defer asynclog.Flush(a.cfg.Logger)
+	if err := a.listen(); err != nil {
+		a.svc.Close()
+		return err
+	}
+	close(a.listening)
+	return a.svc.Run(ctx, signals)
+}
+
+// listen checks the declarations, passes them to the service and binds the sockets.
+func (a *App) listen() error {
+	if err := errors.Join(append(a.errs, a.checkKeys()...)...); err != nil {
+		return err
+	}
+	if err := a.svc.SetSchedules(a.schedules); err != nil {
+		return err
+	}
+	a.addFuncRuntime()
+	if err := a.svc.Listen(a.apiOptions...); err != nil {
+		return settings.WithoutFlags(err)
+	}
+	return a.openAdmin()
+}

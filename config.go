@@ -1,0 +1,82 @@
+package miwnode
+
+import (
+	"cmp"
+	"log/slog"
+	"os"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/service"
+	"github.com/miwnode/miwnode/internal/settings"
+	"github.com/miwnode/miwnode/node"
+)
+
+// Config configures an [App]. The options of [New] change it, in order.
+type Config struct {
+	// Node configures the node. DataDir is "miw-data" unless an option changes it. A node
+	// without Bind, Advertise, Join and peers to wait for listens on a free loopback port.
+	Node node.Config
+	// API configures the listeners of the admin API. Socket defaults to miw.sock in the data
+	// directory, where the CLI looks for it. TCP is off unless Listen is set, which also
+	// requires TokenFile or Insecure. Changes to TokenFile take effect within seconds.
+	API api.ServerConfig
+	// MaxAPIConnections limits the connections of each of those listeners. The default is 4096.
+	MaxAPIConnections int
+	// HealthAddr, if set, is a host:port that serves the routes of [App.ProbeHandler].
+	HealthAddr string
+	// NoWorkers keeps workers from running on this replica, even those that it declares.
+	NoWorkers bool
+	// AllowPrivateSources lets the runtimes of [App.AddRuntime] fetch code from URLs with
+	// private addresses.
+	AllowPrivateSources bool
+	// Logger receives the log of the node, the API and all work. It replaces Node.Logger and
+	// API.Logger. The default is Node.Logger, or else [slog.Default].
+	Logger *slog.Logger
+
+	env *settings.Builder // set by FromEnv
+}
+
+// FromEnv returns an option that applies the MIW_* variables of "miwnode start", and the
+// file that MIW_CONFIG names. Only the variables that are set change the [Config], so
+// earlier options supply defaults and later ones override the environment.
+//
+// MIW_LOG_LEVEL or MIW_LOG_FORMAT selects a logger that writes to standard error.
+// MIW_SINGLETON, MIW_GROUP and MIW_CRONTAB declare commands, which an App does not run, so
+// [New] refuses them. The option removes MIW_SECRET from the environment, so that no child
+// process inherits it.
+func FromEnv() func(*Config) {
+	return func(c *Config) {
+		env, applied := settings.NewEmbeddedBuilder(os.LookupEnv), c.service()
+		env.Apply(&applied, os.Stderr)
+		*c = Config{
+			Node: applied.Node, API: applied.API, MaxAPIConnections: applied.MaxAPIConnections, HealthAddr: applied.HealthAddr,
+			NoWorkers: applied.NoWorkers, AllowPrivateSources: applied.AllowPrivateSources, Logger: applied.Logger, env: env,
+		}
+	}
+}
+
+func (c Config) service() service.Config {
+	return service.Config{
+		Node: c.Node, API: c.API, MaxAPIConnections: c.MaxAPIConnections, HealthAddr: c.HealthAddr,
+		NoWorkers: c.NoWorkers, AllowPrivateSources: c.AllowPrivateSources, Logger: c.Logger,
+	}
+}
+
+// configure applies the options and the defaults, and reports all errors at once.
+func configure(options []func(*Config)) (cfg service.Config, warnings []string, err error) {
+	c := Config{Node: node.Config{DataDir: settings.DefaultDataDir}}
+	for _, set := range options {
+		set(&c)
+	}
+	c.Logger = asynclog.Wrap(cmp.Or(c.Logger, c.Node.Logger, slog.Default()))
+	if n := c.Node; n.Bind == "" && n.Advertise == "" && len(n.Join) == 0 && n.BootstrapExpect <= 1 {
+		c.Node.Bind = "127.0.0.1:0" // the default port would admit one such program per machine
+	}
+	if c.env == nil {
+		c.env = settings.NewEmbeddedBuilder(func(string) (string, bool) { return "", false })
+	}
+	cfg = c.service().WithDefaults()
+	c.env.Validate(cfg)
+	return cfg, c.env.Warnings(cfg), c.env.Err()
+}

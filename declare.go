@@ -1,0 +1,91 @@
+package miwnode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// Lease is the exclusive right under which work runs. Its Token is the fencing token, and its
+// Draining channel is closed when the work should finish and return.
+type Lease = coord.Lease
+
+// SingletonConfig configures a singleton. Compared with a bare [coord.Runner], it starts with
+// Drain.Resume set, graceful rebalancing and the App's logger.
+type SingletonConfig = coord.RunnerConfig
+
+// Singleton runs work on one of the replicas that declare the key. If work returns nil, it is
+// called again after the node's renew interval, under the same lease. If it fails or panics,
+// the lease passes to another replica.
+//
+// The work should finish when l.Draining is closed, and must return soon after ctx is done.
+// If it outlives a lost lease, the process exits with code 75.
+func (a *App) Singleton(key string, work func(ctx context.Context, l *Lease) error, options ...func(*SingletonConfig)) {
+	a.declare(declaration{"singleton", key}, func() error {
+		graceful := func(c *SingletonConfig) { c.Rebalance = coord.RebalanceGraceful }
+		return a.svc.Singleton(key, work, append([]func(*SingletonConfig){graceful}, options...)...)
+	})
+}
+
+// declaration identifies a piece of declared work.
+type declaration struct{ kind, name string }
+
+func (d declaration) String() string { return fmt.Sprintf("%s %q", d.kind, d.name) }
+
+var errNilFunc = errors.New("the function is nil")
+
+// declare calls add with a.mu held, unless d is late or a duplicate. It records the error for
+// Run, and also returns it.
+func (a *App) declare(d declaration, add func() error) (err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch {
+	case a.ran:
+		err = fmt.Errorf("%v is declared after Run: declare all work first", d)
+		a.svc.Log.Error("late declaration", "error", err)
+		a.svc.Fail(err)
+		return err
+	case a.declared[d]:
+		err = fmt.Errorf("%v is declared twice: give each its own name", d)
+	default:
+		a.declared[d] = true
+		if err = add(); err == nil {
+			return nil
+		}
+		err = declarationError(d, err)
+	}
+	a.errs = append(a.errs, err)
+	return err
+}
+
+// declarationError returns err with d as its subject, in place of the one that it has.
+func declarationError(d declaration, err error) error {
+	text := err.Error()
+	if e, ok := errors.AsType[*fsm.Error](err); ok {
+		text = e.Message
+	}
+	if _, cause, ok := strings.Cut(text, fmt.Sprintf("%q: ", d.name)); ok && d.name != "" {
+		text = cause
+	}
+	return fmt.Errorf("%v: %s", d, text)
+}
+
+// checkKeys refuses singletons whose keys belong to a group, whose planner would compete with
+// them.
+func (a *App) checkKeys() (errs []error) {
+	for d := range a.declared {
+		group, _, ok := strings.Cut(d.name, "/")
+		if d.kind == "singleton" && ok && (isReservedGroup(group) || a.declared[declaration{"group", group}]) {
+			errs = append(errs, fmt.Errorf("%v: the keys under %s/ belong to the group %q: choose another key", d, group, group))
+		}
+	}
+	slices.SortFunc(errs, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
+	return errs
+}
+
+func isReservedGroup(name string) bool { return name == fsm.WorkersGroup || name == fsm.SchedulesGroup }

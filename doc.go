@@ -1,0 +1,42 @@
+// Package miwnode embeds a node in a Go service, and runs each piece of the service's
+// background work on exactly one replica.
+//
+// # Overview
+//
+// Every replica creates an [App], declares the same work and runs it:
+//
+//	app, err := miwnode.New(miwnode.FromEnv())
+//	if err != nil {
+//		return err
+//	}
+//	app.Singleton("mailer", sendMail)
+//	app.Group("shards", keys, consume)
+//	app.Schedule("report", "0 6 * * MON-FRI", report)
+//	return app.Run(ctx)
+//
+// [FromEnv] reads the MIW_* variables of "miwnode start", which tell the replicas how to find
+// each other. Without any, the program is a cluster of one node. The miwnode command manages a
+// running App through the socket in its data directory. [App.ProbeHandler] and
+// [App.AdminHandler] put the same routes into the program's own HTTP server.
+//
+// Work runs under a [Lease]. It should finish when the lease's Draining channel is closed, as
+// during a deploy, and must return soon after its context is done. It should send the lease's
+// token with every write, so that storage can reject a former holder. After a drain has been
+// undone, the replica takes work again.
+//
+// An App is wiring over packages node, coord and api. [App.Node] and [App.Cluster] give access
+// to the rest of their API.
+//
+// # The guard
+//
+// On Linux, a running App starts a second process of the same binary, which frees the leases
+// at once if the program crashes. This package's initialization takes that process over, so it
+// never runs main, TestMain or the initialization of a package that imports this one. Other
+// packages may be initialized in it first. Importing this package also makes a program that
+// is PID 1 reap orphaned processes. See package guard.
+//
+// # Testing
+//
+// Package miwtest runs the same declarations on three nodes with simulated time and faults:
+// use its Node.App in place of [New].
+package miwnode

@@ -1,0 +1,45 @@
+package miwnode_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"log/slog"
+	"os"
+
+	"github.com/miwnode/miwnode"
+)
+
+func Example() {
+	dir, err := os.MkdirTemp("", "miwnode")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+
+	// A deployed service passes miwnode.FromEnv().
+	app, err := miwnode.New(func(c *miwnode.Config) {
+		c.Node.DataDir, c.Logger = dir, slog.New(slog.DiscardHandler)
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	app.Singleton("mailer", func(ctx context.Context, l *miwnode.Lease) error {
+		fmt.Println("holding", l.Key())
+		stop() // as SIGTERM would
+		select {
+		case <-l.Draining():
+			fmt.Println("finishing")
+		case <-ctx.Done():
+		}
+		return nil
+	})
+	if err := app.Run(ctx); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// holding mailer
+	// finishing
+}

@@ -1,0 +1,114 @@
+package miwnode
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/service"
+)
+
+// Workload is a key of a group, with its weight and labels.
+type Workload = coord.Workload
+
+// GroupConfig configures a group. [coord.Group] describes the first four fields.
+type GroupConfig struct {
+	Assigner coord.Assigner
+	// Rebalance starts as coord.RebalanceGraceful.
+	Rebalance coord.Rebalance
+	MaxMoves  int
+	Capacity  float64
+	// CoordinatorConfig has Prepare, the hooks and the timeouts.
+	coord.CoordinatorConfig
+}
+
+// Group is this replica's membership in a group. It is safe for concurrent use.
+type Group struct {
+	svc  *service.Service
+	name string
+	cfg  GroupConfig
+	work coord.WorkloadFunc
+	err  error // of the declaration
+
+	mu          sync.Mutex
+	coordinator *coord.Coordinator // nil while there are no keys
+}
+
+// Group spreads the keys over the replicas that declare the group, and calls work for each key
+// that this replica gets. The lease of a key is NAME/KEY. Otherwise work behaves like that of
+// [App.Singleton].
+//
+// keys may be empty, and [Group.SetKeys] changes them later. If replicas declare different
+// keys, the group has all of them, and each runs on a replica that declares it.
+func (a *App) Group(name string, keys []string, work func(ctx context.Context, key string, l *Lease) error, options ...func(*GroupConfig)) *Group {
+	g := &Group{
+		svc: a.svc, name: name, cfg: GroupConfig{Rebalance: coord.RebalanceGraceful, CoordinatorConfig: a.svc.CoordinatorConfig()},
+		work: func(ctx context.Context, w Workload, l *Lease) error { return work(ctx, w.Key, l) },
+	}
+	for _, set := range options {
+		set(&g.cfg)
+	}
+	g.err = a.declare(declaration{"group", name}, func() error {
+		if work == nil {
+			return errNilFunc
+		}
+		if isReservedGroup(name) {
+			return errors.New("the name is reserved: choose another")
+		}
+		// The settings must be valid even while there are no keys.
+		if _, err := g.newCoordinator([]Workload{{Key: "key"}}); err != nil {
+			return err
+		}
+		if g.cfg.Assigner != nil {
+			a.apiOptions = append(a.apiOptions, api.WithAssigner(name, g.cfg.Assigner))
+		}
+		return g.SetKeys(keys)
+	})
+	return g
+}
+
+// SetKeys replaces the keys that this replica declares, before or during Run. Keys that remain
+// keep running, and removed ones drain. A replica without keys leaves the group until it has
+// some again. A key stops for good only when no replica declares it.
+//
+// SetKeys does not wait for the cluster. If a key is invalid, it changes nothing.
+func (g *Group) SetKeys(keys []string) error {
+	workloads := make([]Workload, len(keys))
+	for i, key := range keys {
+		workloads[i].Key = key
+	}
+	return g.SetWorkloads(workloads)
+}
+
+// SetWorkloads is like [Group.SetKeys], for keys with weights or labels.
+func (g *Group) SetWorkloads(workloads []Workload) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case g.err != nil:
+		return g.err
+	case len(workloads) > 0 && g.coordinator != nil:
+		return g.coordinator.Update(g.with(workloads))
+	case len(workloads) > 0:
+		c, err := g.newCoordinator(workloads)
+		if err != nil {
+			return err
+		}
+		g.coordinator = c
+		g.svc.Join(g.name, c)
+	case g.coordinator != nil:
+		g.coordinator = nil
+		g.svc.Leave(g.name)
+	}
+	return nil
+}
+
+func (g *Group) with(workloads []Workload) coord.Group {
+	return coord.Group{Name: g.name, Workloads: workloads, Assigner: g.cfg.Assigner, Rebalance: g.cfg.Rebalance, MaxMoves: g.cfg.MaxMoves, Capacity: g.cfg.Capacity}
+}
+
+func (g *Group) newCoordinator(workloads []Workload) (*coord.Coordinator, error) {
+	return coord.NewCoordinator(g.svc.Cluster, g.with(workloads), g.work, func(c *coord.CoordinatorConfig) { *c = g.cfg.CoordinatorConfig })
+}

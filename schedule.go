@@ -1,0 +1,85 @@
+package miwnode
+
+import (
+	"context"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/schedule"
+)
+
+// Missed is the policy for due times that could not start on time, because no replica held the
+// schedule or its previous run was in progress.
+type Missed int
+
+// The policies for missed times.
+const (
+	// RunLatest runs the latest missed time and skips the earlier ones. It is the default.
+	RunLatest = Missed(schedule.RunLatest)
+	// SkipMissed skips the times that were due during a run or more than five seconds ago.
+	SkipMissed = Missed(schedule.Skip)
+	// RunAll runs the missed times within ScheduleConfig.Window in order, and skips older ones.
+	RunAll = Missed(schedule.RunAll)
+)
+
+// ScheduleConfig configures a schedule. Zero fields use their defaults.
+type ScheduleConfig struct {
+	// Zone is the time zone of the expression, such as "Europe/Berlin". The default is UTC.
+	Zone string
+	// Missed is the policy for due times that could not start on time.
+	Missed Missed
+	// Window is how far back RunAll goes. It is required with RunAll, and refused otherwise.
+	Window time.Duration
+	// Timeout cancels the context of a run, which then counts as failed. The default is no limit.
+	Timeout time.Duration
+	// Jitter delays every run of the schedule by the same offset, which is less than Jitter.
+	Jitter time.Duration
+	// RetryLost is how often a run that was interrupted, for example by a crash, is started
+	// again with the same due time. The default is never. A run that fails is not retried.
+	RetryLost int
+}
+
+// ScheduleRun describes one run of a schedule.
+type ScheduleRun struct {
+	// Name is the name of the schedule.
+	Name string
+	// Due is the time for which the run is, in the schedule's zone. For a manual run it is the
+	// time of the trigger.
+	Due time.Time
+	// Attempt is 1, except in the retry of a lost run.
+	Attempt int
+	// Manual reports that an operator has triggered the run.
+	Manual bool
+	// Lease is the schedule's lease, with the key schedules/NAME.
+	Lease *Lease
+}
+
+// Schedule calls work at the times that a cron expression gives, on one of the replicas that
+// declare the name. No due time is started twice, unless RetryLost asks for it, and runs never
+// overlap. The work must return soon after ctx is done.
+//
+// The expression has five fields, or six with leading seconds, or is a shorthand such as
+// "@daily" or "@every 10m".
+//
+//	app.Schedule("report", "0 6 * * MON-FRI", report, func(c *miwnode.ScheduleConfig) {
+//		c.Zone, c.Timeout = "Europe/Berlin", time.Hour
+//	})
+func (a *App) Schedule(name, expression string, work func(ctx context.Context, r ScheduleRun) error, options ...func(*ScheduleConfig)) {
+	var c ScheduleConfig
+	for _, set := range options {
+		set(&c)
+	}
+	def := schedule.Definition{
+		Name: name, Expression: expression, Zone: c.Zone, Missed: schedule.Missed(c.Missed), Window: c.Window,
+		Timeout: c.Timeout, Jitter: c.Jitter, Retries: c.RetryLost,
+		Func: func(ctx context.Context, r schedule.Run) error {
+			return work(ctx, ScheduleRun{Name: r.Name, Due: r.Due, Attempt: r.Attempt, Manual: r.Manual, Lease: r.Lease})
+		},
+	}
+	a.declare(declaration{"schedule", name}, func() error {
+		if work == nil {
+			return errNilFunc
+		}
+		a.schedules = append(a.schedules, def)
+		return def.Validate()
+	})
+}

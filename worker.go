@@ -1,0 +1,64 @@
+package miwnode
+
+import (
+	"context"
+	"errors"
+
+	"github.com/miwnode/miwnode/coord/worker"
+)
+
+// WorkerRun describes one run of a worker.
+type WorkerRun = worker.Run
+
+// WorkerSpec is the record of a worker. [App.Worker] sets its Name, Runtime and Source, and
+// starts with Start set.
+type WorkerSpec = worker.Spec
+
+// Worker declares a function worker: work that runs on one replica, and that operators stop,
+// start and inspect with "miwnode worker". By default it is restarted after a failure, and is
+// done when it returns nil.
+//
+// The first replica that runs creates the worker from the options. After that the cluster's
+// record counts: however many replicas declare the worker, there is one, and a worker that is
+// stopped, done or failed stays so after a deploy. A deleted worker is created again when a
+// replica that declares it starts.
+func (a *App) Worker(name string, work func(ctx context.Context, r WorkerRun) error, options ...func(*WorkerSpec)) {
+	spec := WorkerSpec{Start: true}
+	for _, set := range options {
+		set(&spec)
+	}
+	spec.Name, spec.Runtime, spec.Source = name, worker.RuntimeFunc, name
+	a.declare(declaration{"worker", name}, func() error {
+		if work == nil {
+			return errNilFunc
+		}
+		a.funcs[name] = work
+		return a.svc.DeclareWorker(spec)
+	})
+}
+
+// AddRuntime lets this replica run the workers of another runtime, such as those of packages
+// execrt and wasmrt. Anyone with access to the API or the cluster port can then run code in
+// it. Without this call, the replica runs only the functions that it declares.
+func (a *App) AddRuntime(r worker.Runtime) {
+	d := declaration{kind: "runtime"}
+	if r != nil {
+		d.name = r.Name()
+	}
+	a.declare(d, func() error {
+		switch {
+		case r == nil:
+			return errors.New("the runtime is nil")
+		case d.name == worker.RuntimeFunc:
+			return errors.New("declare each function with App.Worker instead")
+		}
+		a.svc.AddRuntime(r)
+		return nil
+	})
+}
+
+func (a *App) addFuncRuntime() {
+	if len(a.funcs) > 0 {
+		a.svc.AddRuntime(worker.Funcs(a.funcs))
+	}
+}
