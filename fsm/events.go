@@ -67,7 +67,7 @@ const (
 	EventWorkerFailed         EventType = 43
 	EventWorkerDeleted        EventType = 44
 	EventLeaseSlept           EventType = 45 // the holder's host was suspended for Note.Number nanoseconds
-	EventScheduleDefined      EventType = 46 // Note.Reason is the expression and its zone
+	EventScheduleDefined      EventType = 46 // Note.Reason is the expression and its zone, Note.Number the cursor
 	EventScheduleTriggered    EventType = 47
 )
 

@@ -143,7 +143,7 @@ func (s *State) defineSchedule(op *DefineSchedule) error {
 	st.Expression, st.Zone, st.Cursor = op.Expression, op.Zone, max(st.Cursor, op.Since)
 	s.stampJob(next, l.Who)
 	s.setJob(next)
-	s.emit(Event{Type: EventScheduleDefined, Key: l.Key, Token: l.Token, Who: l.Who, Note: noteOf("", op.Expression+" "+op.Zone, "")})
+	s.emit(Event{Type: EventScheduleDefined, Key: l.Key, Token: l.Token, Who: l.Who, Note: &Note{Reason: op.Expression + " " + op.Zone, Number: uint64(st.Cursor)}})
 	return nil
 }
 
