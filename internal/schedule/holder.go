@@ -32,7 +32,7 @@ func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) 
 	h := &holder{Scheduler: s, lease: l, log: s.log.With("schedule", w.Key)}
 	h.token = l.Token()
 	_, h.started = openRun(s.c.View(), l.Key())
-	changed, stop := s.c.Watch(fsm.JobTopic(l.Key()), fsm.LeaseTopic(l.Key()))
+	changed, stop := s.c.Watch(fsm.JobTopic(l.Key()), fsm.LeaseTopic(l.Key()), fsm.InstanceTopic(s.c.InstanceID()))
 	defer stop()
 	for skipped := false; ctx.Err() == nil; {
 		replan, view := s.replan.Wait(), s.c.View()
@@ -103,7 +103,7 @@ func keepsLease(v *fsm.View, l *coord.Lease) bool {
 // load updates the input of the plan. It returns false if the holder may claim nothing.
 func (h *holder) load(v *fsm.View, name string) bool {
 	def := h.definitions()[name]
-	if def == nil || !keepsLease(v, h.lease) {
+	if def == nil || h.c.Draining() || !keepsLease(v, h.lease) {
 		return false
 	}
 	if h.def == nil || !h.def.expr.is(def.expr.text, def.expr.zone.String()) {

@@ -1,0 +1,229 @@
+package schedule
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// simPeriods lets the audit compute due times without the code under test.
+var simPeriods = map[string]int64{
+	"@every 2s UTC": 2, "@every 3s UTC": 3, "@every 4s UTC": 4, "@every 5s UTC": 5, "*/3 * * * * * Europe/Berlin": 3,
+}
+
+// audit compares three accounts of a simulation: the times that were due, the calls that the
+// functions saw, and the records in the replicated state.
+type audit struct {
+	mu        sync.Mutex
+	schedules map[string]*scheduleAudit // by job key
+	seen      fsm.EventID
+	revision  uint64
+	overlaps  []string
+	final     *fsm.View
+}
+
+type scheduleAudit struct {
+	epochs  []epoch
+	calls   []*call
+	records map[recordID]fsm.JobRun
+}
+
+// epoch is the time in which one expression was in force. It ends where the next begins.
+type epoch struct{ since, period int64 }
+
+type call struct {
+	attemptID
+	token        uint64
+	returned, ok bool
+	halted       func() bool
+}
+
+type attemptID struct {
+	due     int64
+	attempt int
+	manual  bool
+}
+
+type recordID struct {
+	attemptID
+	token uint64
+	at    int64
+}
+
+func newAudit() *audit {
+	a := &audit{schedules: map[string]*scheduleAudit{}}
+	for _, d := range simDefinitions(0) {
+		a.schedules[fsm.WorkloadKey(fsm.SchedulesGroup, d.Name)] = &scheduleAudit{records: map[recordID]fsm.JobRun{}}
+	}
+	return a
+}
+
+// begin notes a call in a process that has been halted the given number of times, which is odd
+// while it is halted.
+func (a *audit) begin(r Run, halts *atomic.Int64) (end func(ok bool)) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	before := halts.Load()
+	c := &call{attemptID: attemptID{r.Due.Unix(), r.Attempt, r.Manual}, token: r.Lease.Token()}
+	c.halted = func() bool { return before%2 == 1 || halts.Load() != before }
+	s := a.schedules[r.Lease.Key()]
+	for _, other := range s.calls {
+		if !other.returned && !other.halted() && !c.halted() {
+			a.overlaps = append(a.overlaps, fmt.Sprintf("%s: run %+v overlaps with %+v", r.Name, c.attemptID, other.attemptID))
+		}
+	}
+	s.calls = append(s.calls, c)
+	return func(ok bool) {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		c.returned, c.ok = true, ok
+	}
+}
+
+// observe collects the definitions and records of v. It must be called before a job's ring of
+// recent runs has turned over.
+func (a *audit) observe(v *fsm.View) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if v.Revision() <= a.revision {
+		return
+	}
+	a.revision = v.Revision()
+	events, _ := v.Events(a.seen)
+	for e := range events {
+		if a.seen = e.ID; e.Type == fsm.EventScheduleDefined {
+			s := a.schedules[e.Key]
+			s.epochs = append(s.epochs, epoch{int64(e.Note.Number), simPeriods[e.Note.Reason]})
+		}
+	}
+	for job := range v.Jobs("", "") {
+		for r := range job.Recent() {
+			id := attemptID{r.Scheduled.Due, int(r.Scheduled.Attempt), r.Scheduled.Manual}
+			a.schedules[job.Key].records[recordID{id, r.Token, r.At}] = *r
+		}
+	}
+}
+
+func (a *audit) violations() []string {
+	found := a.overlaps
+	for key, s := range a.schedules {
+		job, _ := a.final.Job(key)
+		report := func(format string, args ...any) { found = append(found, key+": "+fmt.Sprintf(format, args...)) }
+		s.checkCalls(strings.HasSuffix(key, "/retry"), report)
+		s.checkDueTimes(job.Schedule.Cursor, report)
+		s.checkRecords(job, report)
+	}
+	return found
+}
+
+// checkCalls checks that no due time was started twice, except by a retry of a lost run.
+func (s *scheduleAudit) checkCalls(retries bool, report func(string, ...any)) {
+	lost := map[attemptID]bool{}
+	for id, r := range s.records {
+		lost[id.attemptID] = lost[id.attemptID] || r.Outcome == fsm.OutcomeLost
+	}
+	started := map[attemptID]bool{}
+	for _, c := range s.calls {
+		if started[c.attemptID] && !c.manual { // a clock step can give two triggers the same time
+			report("%+v was started twice", c.attemptID)
+		}
+		started[c.attemptID] = true
+		previous := attemptID{c.due, c.attempt - 1, c.manual}
+		if c.attempt > 1 && (!retries || c.attempt > 3 || !lost[previous]) {
+			report("%+v is a retry that was not allowed", c.attemptID)
+		}
+		recorded := false
+		for id := range s.records {
+			recorded = recorded || id.attemptID == c.attemptID && id.token == c.token
+		}
+		if !recorded {
+			report("%+v was started without a claim", c.attemptID)
+		}
+	}
+}
+
+// checkDueTimes checks that every due time up to the cursor, and no other time, is in exactly
+// one first attempt or skip.
+func (s *scheduleAudit) checkDueTimes(cursor int64, report func(string, ...any)) {
+	accounts := map[int64]int{}
+	for i, e := range s.epochs {
+		until := cursor
+		if i+1 < len(s.epochs) {
+			until = s.epochs[i+1].since
+		}
+		for due := e.since - e.since%e.period + e.period; due <= until; due += e.period {
+			accounts[due] = 0
+		}
+	}
+	for id, r := range s.records {
+		first, want := id.due, uint64(1)
+		if r.Outcome == fsm.OutcomeSkipped {
+			first, want = r.Scheduled.FirstSkipped, r.Scheduled.Skipped
+		} else if id.manual || id.attempt > 1 {
+			continue
+		}
+		var covered uint64
+		for t := first; t <= id.due; t++ {
+			if _, due := accounts[t]; due {
+				accounts[t]++
+				covered++
+			}
+		}
+		if covered != want {
+			report("the record %v covers %d due times", r.Scheduled, covered)
+		}
+	}
+	for due, n := range accounts {
+		if n == 0 {
+			report("%d is unaccounted for", due)
+		} else if n > 1 {
+			report("%d has %d records", due, n)
+		}
+	}
+}
+
+// checkRecords checks the outcomes against the calls and the counters.
+func (s *scheduleAudit) checkRecords(job *fsm.Job, report func(string, ...any)) {
+	for id, r := range s.records {
+		agrees := r.Outcome == fsm.OutcomeLost || r.Outcome == fsm.OutcomeSkipped && r.Detail != ""
+		for _, c := range s.calls {
+			if c.attemptID == id.attemptID && c.token == id.token && c.returned {
+				agrees = agrees || c.ok == (r.Outcome == fsm.OutcomeSucceeded)
+			}
+		}
+		if !agrees {
+			report("%+v is recorded as %s, which no call confirms", id, r.Outcome)
+		}
+	}
+	n, st := s.outcomes(), job.Schedule
+	if got, want := [...]uint64{st.Succeeded, st.Failed, st.Lost, st.Skipped}, [...]uint64{n["succeeded"], n["failed"], n["lost"], n["skipped"]}; got != want {
+		report("the counters are %v, but the records are %v", got, n)
+	}
+}
+
+func (s *scheduleAudit) outcomes() map[string]uint64 {
+	n := map[string]uint64{}
+	for _, r := range s.records {
+		n[r.Outcome] += max(1, r.Scheduled.Skipped)
+	}
+	return n
+}
+
+func (a *audit) addTotals(totals map[string]int) {
+	for _, s := range a.schedules {
+		for outcome, n := range s.outcomes() {
+			totals[outcome] += int(n)
+		}
+		totals["changed expressions"] += len(s.epochs) - 1
+		for id := range s.records {
+			if id.attempt > 1 {
+				totals["retries"]++
+			} else if id.manual {
+				totals["triggered"]++
+			}
+		}
+	}
+}
