@@ -1,4 +1,4 @@
-package schedule
+package schedule_test
 
 import (
 	"context"
@@ -13,10 +13,16 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	. "github.com/miwnode/miwnode/internal/schedule"
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/miwtest"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
+)
+
+const (
+	reasonMissed  = "it was not started in time"
+	reasonOverlap = "the previous run was still in progress"
 )
 
 // midnight is when a bubble begins.
@@ -211,6 +217,9 @@ func TestSet_NewExpression(t *testing.T) {
 		s.set(Definition{Name: "r", Expression: "@every 3s", Func: taking(0)})
 		s.expect(19*time.Second, "r", "10 succeeded", "18 succeeded")
 		s.set(Definition{Name: "r", Expression: "@every 5s", Func: taking(0)})
+		if s.schedulers[s.Owner("schedules/r")].Set([]Definition{{Name: "r"}}) == nil {
+			t.Error("an invalid definition was accepted")
+		}
 		s.expect(24*time.Second, "r", "10 succeeded", "18 succeeded", "20 succeeded")
 	})
 }
@@ -333,8 +342,8 @@ func TestSet_Errors(t *testing.T) {
 	} {
 		s, d := New(nil, Config{}), valid
 		change(&d)
-		if err := s.Set([]Definition{valid, d}); err == nil || !strings.Contains(err.Error(), want) || len(s.definitions()) != 0 {
-			t.Errorf("got %v and %d schedules, want %q and none", err, len(s.definitions()), want)
+		if err := s.Set([]Definition{valid, d}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
 		}
 	}
 }
