@@ -27,7 +27,7 @@ func (s Values) UsesFile() bool {
 // WithoutFiles returns settings that name no files and need no credentials.
 func (s Values) WithoutFiles() Values {
 	s = maps.Clone(s)
-	for _, name := range append([]string{"group", "tls-shared-name", SecretVariable}, credentialSettings...) {
+	for _, name := range append([]string{"group", "crontab", "tls-shared-name", SecretVariable}, credentialSettings...) {
 		s[name] = Value{Origin: "default"}
 	}
 	s["insecure"] = Value{Values: []string{"true"}, Origin: "default"}
@@ -39,7 +39,7 @@ func NeedRestart(running, next Values) (names []string) {
 	for _, s := range All {
 		a, b := running[s.Name], next[s.Name]
 		derived := a.Origin == "default" && b.Origin == "default"
-		if s.Name != "group" && !derived && !slices.Equal(a.Values, b.Values) {
+		if s.Name != "group" && s.Name != "crontab" && !derived && !slices.Equal(a.Values, b.Values) {
 			names = append(names, s.Name)
 		}
 	}

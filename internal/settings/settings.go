@@ -86,17 +86,18 @@ var All = []Setting{
 	{"log-level", KindString, "info", "log level: debug, info, warn or error"},
 	{"log-format", KindString, "text", "log format: text or json"},
 	{"group", KindList, "", "YAML or JSON file that defines groups of commands, which are distributed across the nodes in each group (repeatable)"},
+	{"crontab", KindList, "", "user crontab whose entries run on one node at each due time (repeatable)"},
 	{"singleton", KindLines, "", "run a command on exactly one node, as KEY=CMD (repeatable)"},
 }
 
 // commandSettings declare commands, which only miwnode start runs.
-var commandSettings = []string{"group", "singleton"}
+var commandSettings = []string{"group", "crontab", "singleton"}
 
 // credentialSettings turn authentication or encryption off when they are empty.
 var credentialSettings = []string{"api-token-file", "gossip-key-file", "secret-file", "tls-ca", "tls-cert", "tls-key"}
 
 // pathSettings name files or directories.
-var pathSettings = append([]string{"data-dir", "group"}, credentialSettings...)
+var pathSettings = append([]string{"data-dir", "group", "crontab"}, credentialSettings...)
 
 // Env returns the name of the setting's environment variable.
 func (s Setting) Env() string {

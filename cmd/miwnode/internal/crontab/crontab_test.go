@@ -42,7 +42,7 @@ CRON_TZ=Europe/Berlin
 RANDOM_DELAY=5
 MIW_CRON_MISSED=all:1d
 MIW_CRON_TIMEOUT=10m
-MIW_CRON_RETRIES=2
+MIW_CRON_RETRY_LOST=2
 #name:mail
 @weekly mail ops%Hello,%%100\% done
 GREETING=two words
@@ -67,14 +67,14 @@ func TestParse(t *testing.T) {
 			Named: true, Line: 15, Command: "mail ops", Input: "Hello,\n\n100% done\n",
 			Env: []string{
 				"MAILTO=", "GREETING= hello ", "A B=$HOME", "CRON_TZ=Europe/Berlin", "RANDOM_DELAY=5",
-				"MIW_CRON_MISSED=all:1d", "MIW_CRON_TIMEOUT=10m", "MIW_CRON_RETRIES=2",
+				"MIW_CRON_MISSED=all:1d", "MIW_CRON_TIMEOUT=10m", "MIW_CRON_RETRY_LOST=2",
 			},
 		},
 		{
 			Definition: schedule.Definition{Name: "tick", Expression: "@every 90s", Missed: schedule.RunAll, Window: 24 * time.Hour, Jitter: 3 * time.Second, Retries: 2},
 			Named:      true, Line: 21, Command: "date +%s",
 			Env: []string{
-				"MAILTO=", "A B=$HOME", "RANDOM_DELAY=5", "MIW_CRON_MISSED=all:1d", "MIW_CRON_RETRIES=2",
+				"MAILTO=", "A B=$HOME", "RANDOM_DELAY=5", "MIW_CRON_MISSED=all:1d", "MIW_CRON_RETRY_LOST=2",
 				"GREETING=two words", "CRON_TZ=", "MIW_CRON_JITTER=3s", "MIW_CRON_TIMEOUT=",
 			},
 		},
@@ -162,7 +162,7 @@ func TestRefusedLines(t *testing.T) {
 		"MLS_LEVEL=SystemHigh":                 "not supported",
 		"MIW_CRON_MISSED=all":                  "such as all:24h",
 		"MIW_CRON_TIMEOUT=-1s":                 "negative",
-		"MIW_CRON_RETRIES=many":                "integer",
+		"MIW_CRON_RETRY_LOST=many":                "integer",
 		"MIW_CRON_TIMOUT=1s":                   "no such option",
 		"# name: nightly report":               "one word",
 		"# name:":                              "one word",

@@ -84,13 +84,13 @@ func (p *parser) setOption(name, value string) (err error) {
 		o.Timeout, err = parseDuration(value)
 	case "MIW_CRON_JITTER":
 		o.Jitter, err = parseDuration(value)
-	case "MIW_CRON_RETRIES":
+	case "MIW_CRON_RETRY_LOST":
 		if o.Retries, err = strconv.Atoi(cmp.Or(value, "0")); err != nil || o.Retries < 0 {
 			return errors.New("it must be a non-negative integer")
 		}
 	default:
 		if strings.HasPrefix(name, "MIW_CRON_") {
-			return errors.New("there is no such option: use MIW_CRON_MISSED, MIW_CRON_TIMEOUT, MIW_CRON_JITTER or MIW_CRON_RETRIES")
+			return errors.New("there is no such option: use MIW_CRON_MISSED, MIW_CRON_TIMEOUT, MIW_CRON_JITTER or MIW_CRON_RETRY_LOST")
 		}
 	}
 	if err == nil {

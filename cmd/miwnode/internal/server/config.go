@@ -17,6 +17,7 @@ type startConfig struct {
 	service.Config
 	singletons []singleton
 	groups     []groupFile
+	crontabs   []crontabFile
 
 	settings settings.Values
 	valid    bool    // build found no error
@@ -37,6 +38,7 @@ func build(s settings.Values, stderr io.Writer) (startConfig, error) {
 	b.Apply(&c.Config, stderr)
 	c.singletons = parseSingletons(b)
 	c.groups = readGroups(b)
+	c.crontabs = readCrontabs(b, nil)
 	c.Config = c.WithDefaults()
 	b.Validate(c.Config)
 	c.settings, c.valid, c.notes = s, b.Err() == nil, b.Notes.List

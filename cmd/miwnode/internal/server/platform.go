@@ -6,10 +6,10 @@ import (
 	"github.com/miwnode/miwnode/guard"
 )
 
-// checkGuard refuses singletons and groups on a host that cannot run commands.
+// checkGuard refuses singletons, groups and crontabs on a host that cannot run commands.
 func (c startConfig) checkGuard() error {
-	if err := guard.Available(); err != nil && len(c.singletons)+len(c.groups) > 0 {
-		return fmt.Errorf("--singleton and --group cannot run commands here: %w; start this node on Linux, for example in a container or a virtual machine", err)
+	if err := guard.Available(); err != nil && len(c.singletons)+len(c.groups)+len(c.crontabs) > 0 {
+		return fmt.Errorf("--singleton, --group and --crontab cannot run commands here: %w; start this node on Linux, for example in a container or a virtual machine", err)
 	}
 	return nil
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/miwnode/miwnode/internal/settings"
 )
 
-// reloader applies changed files to a running node at SIGHUP. Each credential, the config file
-// and the set of group files succeed or fail on their own, so that a mistake in a group file
-// cannot delay the removal of a token.
+// reloader applies changed files to a running node at SIGHUP. Each credential, the config file,
+// the set of group files and the set of crontabs succeed or fail on their own, so that a mistake
+// in a group file cannot delay the removal of a token.
 type reloader struct {
 	hangups <-chan os.Signal
 	// configFile is the path of --config, or "". resolve reads it again.
@@ -34,6 +34,7 @@ type reloader struct {
 
 	settings   settings.Values // the last valid ones
 	groupFiles []groupFile     // in use
+	crontabs   []crontabFile   // in use
 }
 
 // metrics returns the metric of the reloader. It must be called once, before run.
@@ -48,7 +49,7 @@ func (r *reloader) metrics() prometheus.Gatherer {
 
 // run reloads at each SIGHUP until done is closed.
 func (r *reloader) run(done <-chan struct{}) {
-	r.settings, r.groupFiles = r.started.settings, r.started.groups
+	r.settings, r.groupFiles, r.crontabs = r.started.settings, r.started.groups, r.started.crontabs
 	for {
 		select {
 		case <-r.hangups:
@@ -73,6 +74,7 @@ func (r *reloader) reload() {
 		{"API credentials", r.service.API().Reload},
 		{"config file", r.reloadSettings},
 		{"group files", r.reloadGroups},
+		{"crontabs", r.reloadCrontabs},
 	} {
 		changed, err := step.reload()
 		changes = append(changes, changed...)
@@ -93,8 +95,8 @@ func (r *reloader) reload() {
 	r.log.Info("reload finished", "changed", strings.Join(changes, "; "), "errors", failures)
 }
 
-// reloadSettings reads the config file. Of its settings, only the list of group files takes
-// effect, so it reports no changes itself.
+// reloadSettings reads the config file. Of its settings, only the lists of group files and
+// crontabs take effect, so it reports no changes itself.
 func (r *reloader) reloadSettings() ([]string, error) {
 	if r.configFile == "" || isPipe(r.configFile) {
 		return nil, nil

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -30,7 +31,7 @@ func newCommand(n *node.Node, s singleton, cfg startConfig) *command {
 	return &command{singleton: s, node: n, addr: cmdutil.SocketPath(cfg.Node.DataDir), timing: cfg.Node.Timing.WithDefaults(), log: cfg.Logger.With("node", n.ID(), "key", s.key)}
 }
 
-// command is the work of a singleton or of a group workload.
+// command is the work of a singleton, a group workload or a crontab entry.
 type command struct {
 	singleton
 	node   *node.Node
@@ -48,31 +49,37 @@ type lease interface {
 // run runs the command until it exits or has to stop. It returns nil if the command was
 // asked to stop or exited with code 0.
 func (c *command) run(ctx context.Context, l lease) error {
-	logged, out, errOut, err := c.logPipes()
-	if err != nil {
-		return err
-	}
-	p, err := c.node.Spawn(ctx, guard.Spec{
-		Argv: c.argv, Env: append(os.Environ(), "MIW_KEY="+c.key, fmt.Sprintf("MIW_TOKEN=%d", l.Token()), "MIW_ADDR="+c.addr),
-		Stdout: out, Stderr: errOut, Key: c.key, Token: l.Token(),
-		Linger: c.timing.StopBudget, LingerAfterTerm: -1, // supervise ends a drain
-	})
-	_, _ = out.Close(), errOut.Close() // the command has its own copies
-	defer logged.Wait()
+	status, stopRequested, err := c.execute(ctx, l, guard.Spec{Linger: c.timing.StopBudget})
 	if err != nil {
 		return fmt.Errorf("start %s: %w", strings.Join(c.argv, " "), err)
 	}
-	c.log.Info("command started", "pid", p.PID(), "token", l.Token(), "command", strings.Join(c.argv, " "))
-	stopRequested := c.supervise(ctx, l, p)
-	status, err := p.Wait(context.WithoutCancel(ctx))
-	if err != nil {
-		return fmt.Errorf("wait for %s: %w", strings.Join(c.argv, " "), err)
-	}
-	c.log.Info("command exited", "pid", p.PID(), "how", status.String())
 	if stopRequested || status.ExitCode() == 0 {
 		return nil
 	}
 	return fmt.Errorf("%s: %s", strings.Join(c.argv, " "), status)
+}
+
+// execute runs the command with the directory, input, additional variables and Linger of spec,
+// and logs its output. It fails only if the command cannot be started.
+func (c *command) execute(ctx context.Context, l lease, spec guard.Spec) (_ guard.Status, stopRequested bool, _ error) {
+	logged, out, errOut, err := c.logPipes()
+	if err != nil {
+		return guard.Status{}, false, err
+	}
+	spec.Argv, spec.Key, spec.Token, spec.Stdout, spec.Stderr = c.argv, c.key, l.Token(), out, errOut
+	spec.Env = slices.Concat(os.Environ(), spec.Env, []string{"MIW_KEY=" + c.key, fmt.Sprintf("MIW_TOKEN=%d", l.Token()), "MIW_ADDR=" + c.addr})
+	spec.LingerAfterTerm = -1 // supervise ends a drain
+	p, err := c.node.Spawn(ctx, spec)
+	_, _ = out.Close(), errOut.Close() // the command has its own copies
+	defer logged.Wait()
+	if err != nil {
+		return guard.Status{}, false, err
+	}
+	c.log.Info("command started", "pid", p.PID(), "token", l.Token(), "command", strings.Join(c.argv, " "))
+	stopRequested = c.supervise(ctx, l, p)
+	status, _ := p.Wait(context.WithoutCancel(ctx)) // fails only if the context is done
+	c.log.Info("command exited", "pid", p.PID(), "how", status.String())
+	return status, stopRequested, nil
 }
 
 // supervise waits for the command to exit, and stops it on a drain or when ctx is done. It

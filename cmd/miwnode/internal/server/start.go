@@ -33,10 +33,11 @@ func Command(lookupEnv func(string) (string, bool)) *cobra.Command {
 its work, releases its leases and transfers leadership. A second signal, at least
 one second after the first, makes it exit immediately.
 
-SIGHUP reloads the certificates, keys, secret, API tokens and group files. Added
-workloads start, removed ones drain, and those with a new command are restarted;
-the others keep running. If a file is missing or invalid, the node keeps its previous
-contents and logs why. Other changes in --config are logged and need a restart.
+SIGHUP reloads the certificates, keys, secret, API tokens, group files and crontabs.
+Added workloads start, removed ones drain, and those with a new command are
+restarted; the others keep running. A changed crontab entry applies from its next
+run. If a file is missing or invalid, the node keeps its previous contents and logs
+why. Other changes in --config are logged and need a restart.
 
 Every setting can also be given as an environment variable, or as a key in the YAML
 file of --config. Flags override the environment, which overrides the file.
@@ -74,6 +75,15 @@ membership change. The primary assigner gives all workloads to the member that
 joined first. With graceful rebalancing, a run that has to move may finish its
 current work, up to --drain-timeout; with immediate, it is asked to stop at once.
 
+--crontab reads a user crontab. Each due time of an entry runs on one of the nodes
+that have the entry. The command runs with sh -c in HOME, and also gets the due time
+in MIW_DUE. Times are in UTC unless CRON_TZ is set. A comment gives an entry its name
+for miwnode schedules, trigger, pause and resume:
+
+    CRON_TZ=Europe/Berlin
+    # name: report
+    0 6 * * MON-FRI  /opt/bin/report --until "$MIW_DUE"
+
 Every node runs workers (see miwnode worker) unless --workers=false is set. Anyone
 who can call the API can therefore run commands as the node's user. On a machine
 with other users, set --api-token-file or --api off on every node. On Linux, either
@@ -83,6 +93,7 @@ access that is left open.`,
 		Example: `  miwnode start
   miwnode start --singleton mailer='./mailer --queue main'
   miwnode start --group shards.yaml
+  miwnode start --crontab jobs.cron
 
   # three nodes on one machine
   miwnode start --data-dir n1 --bind 127.0.0.1:7401 --api off --bootstrap-expect 3 --join 127.0.0.1:7402
@@ -131,8 +142,8 @@ access that is left open.`,
 	return cmd
 }
 
-// runNode runs a node with its API, singletons, groups and workers until SIGINT or SIGTERM
-// arrives or the node fails. The process is expected to exit when it returns.
+// runNode runs a node with its API, singletons, groups, schedules and workers until SIGINT or
+// SIGTERM arrives or the node fails. The process is expected to exit when it returns.
 func runNode(ctx context.Context, cfg startConfig, r *reloader) error {
 	q := cmdutil.NotifySignals(os.Interrupt, syscall.SIGTERM) // from here on, these signals do not kill the process
 	defer q.Stop()
@@ -156,6 +167,9 @@ func runNode(ctx context.Context, cfg startConfig, r *reloader) error {
 		if err := addSingleton(svc, s, cfg); err != nil {
 			return err
 		}
+	}
+	if err := setCrontabs(svc, cfg.crontabs, cfg); err != nil {
+		return err
 	}
 	if !cfg.NoWorkers {
 		wasm, err := wasmrt.New(wasmrt.Config{})

@@ -1,0 +1,144 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/crontab"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/settings"
+	"github.com/miwnode/miwnode/internal/userfile"
+)
+
+// crontabFile is a file of --crontab.
+type crontabFile struct {
+	path    string
+	blank   bool // it has not even a comment
+	entries []crontab.Entry
+}
+
+func findCrontab(files []crontabFile, path string) (crontabFile, bool) {
+	if i := slices.IndexFunc(files, func(f crontabFile) bool { return f.path == path }); i >= 0 {
+		return files[i], true
+	}
+	return crontabFile{}, false
+}
+
+// readCrontabs reads the files of --crontab and gives their entries unique names. A pipe can be read
+// only once, so if it is among the files in use, its entries are taken from there.
+func readCrontabs(b *settings.Builder, inUse []crontabFile) []crontabFile {
+	var files []crontabFile
+	setting := b.Values["crontab"]
+	for i, path := range setting.Values {
+		if slices.Contains(setting.Values[:i], path) {
+			b.Errorf("crontab", "names %s twice", path)
+			continue
+		}
+		if f, ok := findCrontab(inUse, path); ok && isPipe(path) {
+			files = append(files, crontabFile{path: path, entries: slices.Clone(f.entries)})
+			continue
+		}
+		text, err := userfile.Read(path)
+		if err != nil {
+			b.Errs.Add(fmt.Errorf("%s: %w", setting.Origin, err))
+			continue
+		}
+		errsBefore := b.Errs.Total
+		errorf := func(line int, format string, args ...any) { b.Errs.AddAt(setting.Origin+" "+path, line, format, args...) }
+		notef := func(line int, format string, args ...any) { b.Notes.AddAt(path, line, format, args...) }
+		f := crontabFile{path: path, blank: strings.TrimSpace(string(text)) == "", entries: crontab.Parse(string(text), errorf, notef)}
+		if len(f.entries) == 0 && b.Errs.Total == errsBefore {
+			b.Notes.Add(fmt.Errorf("%s has no entries", path))
+		}
+		checkEntriesOnHost(f.entries, errorf, notef)
+		files = append(files, f)
+	}
+	nameEntries(b, files)
+	return files
+}
+
+// nameEntries refuses a name that is given twice, and numbers the repetitions of an unnamed entry.
+func nameEntries(b *settings.Builder, files []crontabFile) {
+	places, repeats := map[string]string{}, map[string]int{}
+	for _, f := range files {
+		for i := range f.entries {
+			e := &f.entries[i]
+			if first, taken := places[e.Name]; taken && !e.Named {
+				repeats[e.Name]++
+				e.Name = fmt.Sprintf("%s-%d", e.Name, repeats[e.Name]+1)
+				b.Notes.AddAt(f.path, e.Line, `the entry repeats %s and also runs, as %s: give each a "# name:" if their variables differ`, first, e.Name)
+			}
+			if first, taken := places[e.Name]; taken {
+				b.Errs.AddAt(b.Values["crontab"].Origin+" "+f.path, e.Line, "the name %.60q is already used in %s: choose another", e.Name, first)
+			}
+			places[e.Name] = fmt.Sprintf("%s line %d", f.path, e.Line)
+		}
+	}
+	if len(places) > fsm.MaxWorkloads {
+		b.Errorf("crontab", "has %d entries, but a cluster can have at most %d schedules", len(places), fsm.MaxWorkloads)
+	}
+}
+
+// checkEntriesOnHost reports what depends on the users, programs and time zone of this host.
+func checkEntriesOnHost(entries []crontab.Entry, errorf, notef crontab.Reporter) {
+	if i := slices.IndexFunc(entries, func(e crontab.Entry) bool { return e.Zone == "" }); i >= 0 && !isUTC(time.Local) {
+		notef(entries[i].Line, "the times are in UTC, not in this host's zone (%s): set CRON_TZ above the entry, to UTC or a name such as Europe/Berlin", time.Now().Format("MST"))
+	}
+	checked := map[[4]string]bool{}
+	for _, e := range entries {
+		program, hasArgs := e.Program()
+		shell, dir, path := cronShell(e), cronDir(e), cronPath(e)
+		key := [4]string{program, shell, dir, path}
+		if checked[key] {
+			continue
+		}
+		checked[key] = true
+		if info, err := os.Stat(dir); dir != "" && (err != nil || !info.IsDir()) {
+			notef(e.Line, "the command cannot start in HOME, because %s is not a directory", dir)
+		} else if err := findProgram(shell, dir, path); err != nil {
+			notef(e.Line, "the shell %v", err)
+		} else if err := findProgram(program, dir, path); err != nil && strings.Contains(program, "/") {
+			notef(e.Line, "%v (commands start in HOME)", err)
+		} else if err != nil && hasArgs && isUser(program) {
+			errorf(e.Line, "%s", crontab.UserColumn(program))
+			delete(checked, key)
+		}
+	}
+}
+
+// isUTC reports whether a zone has no offset in either half of the year.
+func isUTC(zone *time.Location) bool {
+	_, now := time.Now().In(zone).Zone()
+	_, later := time.Now().AddDate(0, 6, 0).In(zone).Zone()
+	return now == 0 && later == 0
+}
+
+func isUser(name string) bool {
+	_, err := user.Lookup(name)
+	return err == nil
+}
+
+// findProgram returns an error unless a shell in dir, with the given PATH, could run program.
+func findProgram(program, dir, path string) error {
+	check := func(file string) error {
+		if !filepath.IsAbs(file) {
+			file = filepath.Join(dir, file)
+		}
+		file, _ = filepath.Abs(file) // fails only without a working directory, and so does the check
+		return cmdutil.CheckCommand([]string{file})
+	}
+	if strings.Contains(program, "/") {
+		return check(program)
+	}
+	if program == "" || slices.ContainsFunc(filepath.SplitList(path), func(d string) bool { return check(filepath.Join(d, program)) == nil }) {
+		return nil
+	}
+	return errors.New(program + " is not in PATH")
+}

@@ -1,0 +1,74 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/crontab"
+	"github.com/miwnode/miwnode/internal/settings"
+)
+
+// reloadCrontabs applies all crontabs or none, because an entry may have moved from one file to
+// another.
+func (r *reloader) reloadCrontabs() ([]string, error) {
+	for _, path := range r.settings["crontab"].Values {
+		if _, known := findCrontab(r.crontabs, path); isPipe(path) && !known {
+			return nil, fmt.Errorf("%s is not a regular file: restart the node to read it", path)
+		}
+	}
+	b := settings.NewBuilder(r.settings)
+	cfg := startConfig{crontabs: readCrontabs(b, r.crontabs)}
+	for _, f := range cfg.crontabs {
+		if old, _ := findCrontab(r.crontabs, f.path); f.blank && len(old.entries) > 0 { // it may be half written
+			b.Errs.Add(fmt.Errorf("%s is empty: to remove all its entries, leave a comment in it", f.path))
+		}
+	}
+	if err := errors.Join(b.Err(), cfg.checkGuard()); err != nil {
+		return nil, err
+	}
+	changes := crontabChanges(entriesByName(r.crontabs), entriesByName(cfg.crontabs))
+	if len(changes) == 0 {
+		return nil, nil
+	}
+	if err := setCrontabs(r.service, cfg.crontabs, r.started); err != nil {
+		return nil, err
+	}
+	r.crontabs, cfg.notes = cfg.crontabs, b.Notes.List
+	cfg.logWarnings(r.log)
+	return []string{"schedules: " + strings.Join(changes, ", ")}, nil
+}
+
+func entriesByName(files []crontabFile) map[string]crontab.Entry {
+	entries := map[string]crontab.Entry{}
+	for _, f := range files {
+		for _, e := range f.entries {
+			entries[e.Name] = e
+		}
+	}
+	return entries
+}
+
+// crontabChanges describes how the entries differ, apart from their places.
+func crontabChanges(before, after map[string]crontab.Entry) []string {
+	var added, removed, rescheduled, replaced []string
+	for _, name := range sortedNames(before) {
+		if _, kept := after[name]; !kept {
+			removed = append(removed, name)
+		}
+	}
+	for _, name := range sortedNames(after) {
+		old, known := before[name]
+		switch e := after[name]; {
+		case !known:
+			added = append(added, name)
+		case old.Command != e.Command || old.Input != e.Input:
+			replaced = append(replaced, name)
+		case !reflect.DeepEqual(old.Definition, e.Definition) || !slices.Equal(old.Env, e.Env):
+			rescheduled = append(rescheduled, name)
+		}
+	}
+	return slices.Concat(listKeys("added", added), listKeys("removed", removed), listKeys("new command for", replaced), listKeys("new times or variables for", rescheduled))
+}
