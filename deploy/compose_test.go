@@ -18,7 +18,9 @@ import (
 // TestCompose runs compose.yaml with a singleton added. Every look at the
 // singleton checks that its runs did not overlap and that their tokens grew.
 func TestCompose(t *testing.T) {
+	t.Parallel()
 	p := newProject(t)
+	p.addSingleton()
 	step := func(name string, replicas int, do func()) {
 		t.Helper()
 		began := time.Now()
@@ -129,34 +131,45 @@ func newProject(t *testing.T) *project {
 		}
 		p.command = []string{"docker-compose"}
 	}
-	name, dir := "miwtest"+strings.ToLower(rand.Text()[:8]), t.TempDir()
+	name := "miwtest" + strings.ToLower(rand.Text()[:8])
 	p.name = name
-
-	for _, file := range []string{"Dockerfile", ".dockerignore"} {
-		write(t, filepath.Join(buildDir, file), read(t, file))
-	}
 	t.Cleanup(func() { _, _ = try(nil, "docker", "rmi", name, name+"-empty") })
 	p.docker("build", "--force-rm", "--network=none", "-t", name+"-empty", "--target=empty", buildDir) // tagged, so that it can be removed
 	p.docker("build", "--force-rm", "--network=none", "-t", name, buildDir)
-	run(t, []string{"CGO_ENABLED=0"}, "go", "build", "-o", dir, "./testdata/singleton")
+	p.env = []string{"MIW_IMAGE=" + name, "MIW_SECRET=" + run(t, nil, miwnode(), "keygen")}
+	return p
+}
 
+// addSingleton configures the project to run testdata/singleton.
+func (p *project) addSingleton() {
+	t, dir := p.t, p.t.TempDir()
+	run(t, []string{"CGO_ENABLED=0"}, "go", "build", "-o", dir, "./testdata/singleton")
 	p.runsFile = write(t, filepath.Join(dir, "runs"), "")
 	if err := os.Chmod(p.runsFile, 0o666); err != nil {
 		t.Fatal(err)
 	}
-	override := write(t, filepath.Join(dir, "override.yaml"), fmt.Sprintf(`
+	p.configure(`environment: {MIW_SINGLETON: job=/shared/singleton, GODEBUG: netdns=go}`,
+		fmt.Sprintf(`volumes: ["%[1]s/runs:/shared/runs", "%[1]s/singleton:/shared/singleton:ro"]`, dir))
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("runs:\n%s", read(t, p.runsFile))
+		}
+	})
+}
+
+// configure adds lines to the service of compose.yaml, and takes the project down after the test.
+func (p *project) configure(lines ...string) {
+	t := p.t
+	override := write(t, filepath.Join(t.TempDir(), "override.yaml"), fmt.Sprintf(`
 services:
   node:
-    environment: {MIW_SINGLETON: job=/shared/singleton, GODEBUG: netdns=go}
-    volumes: ["%[1]s/runs:/shared/runs", "%[1]s/singleton:/shared/singleton:ro"]
+    %s
 networks:
   default: {internal: true}
-`, dir))
-	p.command = append(p.command, "-p", name, "-f", "compose.yaml", "-f", override)
-	p.env = []string{"MIW_IMAGE=" + name, "MIW_SECRET=" + run(t, nil, miwnode(), "keygen")}
+`, strings.Join(lines, "\n    ")))
+	p.command = append(p.command, "-p", p.name, "-f", "compose.yaml", "-f", override)
 	t.Cleanup(func() {
 		if p.remember(); t.Failed() {
-			t.Logf("runs:\n%s", read(t, p.runsFile))
 			for id, log := range p.logs {
 				t.Logf("container %s:\n%s", id, log)
 			}
@@ -166,7 +179,6 @@ networks:
 			p.docker(append([]string{"volume", "rm", "--force"}, slices.Compact(p.volumes)...)...)
 		}
 	})
-	return p
 }
 
 func (p *project) docker(args ...string) string {

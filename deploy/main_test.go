@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// buildDir holds a static miwnode, as the image needs it.
+// buildDir holds a static miwnode and the other files of its image.
 var buildDir string
 
 func TestMain(m *testing.M) {
@@ -23,8 +23,13 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	defer os.RemoveAll(buildDir)
-	if err := buildStatic(); err != nil {
+	if err := buildStatic("..", "-o", miwnode(), "./cmd/miwnode"); err != nil {
 		panic(err)
+	}
+	for _, file := range []string{"Dockerfile", ".dockerignore"} {
+		if _, err := try(nil, "cp", file, buildDir); err != nil {
+			panic(err)
+		}
 	}
 	m.Run()
 }
@@ -33,15 +38,14 @@ var soak = os.Getenv("MIW_SOAK") == "1"
 
 // buildStatic links a static binary. The documented CGO_ENABLED=0
 // recompiles most dependencies, so outside a soak run it is only the fallback.
-func buildStatic() error {
-	const pkg = "./cmd/miwnode"
-	build := []string{"go", "build", "-C", "..", "-o", miwnode()}
+func buildStatic(dir string, args ...string) error {
+	build := []string{"go", "build", "-C", dir}
 	if !soak {
-		if _, err := try(nil, append(build, "-ldflags=-s -linkmode=external -extldflags=-static", pkg)...); err == nil {
+		if _, err := try(nil, slices.Concat(build, []string{"-ldflags=-s -linkmode=external -extldflags=-static"}, args)...); err == nil {
 			return nil
 		}
 	}
-	_, err := try([]string{"CGO_ENABLED=0"}, append(build, pkg)...)
+	_, err := try([]string{"CGO_ENABLED=0"}, append(build, args...)...)
 	return err
 }
 

@@ -1,0 +1,173 @@
+package deploy
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestComposeEmbedded builds the README's program as a module of its own, runs it with
+// compose.yaml, and replaces every container as docs/deploy.md describes.
+func TestComposeEmbedded(t *testing.T) {
+	t.Parallel()
+	p := newProject(t)
+	dir := t.TempDir()
+	buildReadmeProgram(t, dir)
+	dockerfile := strings.Replace(codeBlock(t, "../docs/embedding.md", "dockerfile"), "FROM miwnode", "FROM "+p.name, 1)
+	write(t, filepath.Join(dir, "Dockerfile"), dockerfile)
+	for _, version := range []string{"v1", "v2"} {
+		image := p.name + "-app:" + version
+		t.Cleanup(func() { _, _ = try(nil, "docker", "rmi", image) })
+		p.docker("build", "--force-rm", "--network=none", "--label", "version="+version, "-t", image, dir)
+	}
+	p.configure(`environment: {MIW_LOG_FORMAT: json, MIW_RENEW_INTERVAL: 500ms, GODEBUG: netdns=go}`)
+
+	p.env = append(p.env, "MIW_IMAGE="+p.name+"-app:v1")
+	p.compose("up", "-d")
+	p.awaitHealthy()
+	p.awaitWork()
+
+	p.env = append(p.env, "MIW_IMAGE="+p.name+"-app:v2")
+	for _, old := range p.containers() {
+		p.scale(4)
+		p.awaitHealthy()
+		p.docker("stop", "-t", "60", old)
+		if code := p.docker("inspect", "-f", "{{.State.ExitCode}}", old); code != "0" {
+			t.Errorf("container %s exited with code %s", old, code)
+		}
+		p.remove(old)
+		p.awaitWork()
+	}
+	for _, id := range p.containers() {
+		if got := p.docker("inspect", "-f", "{{.Config.Labels.version}} {{.RestartCount}}", id); got != "v2 0" {
+			t.Errorf("container %s has the version and restarts %q, want v2 0", id, got)
+		}
+	}
+
+	checkExclusive(t, p.records("lease acquired", "run started", "run returned"))
+	checkExclusive(t, p.records("scheduled run started"))
+	due := p.printed("writing the report for")
+	if slices.Sort(due); len(slices.Compact(slices.Clone(due))) != len(due) {
+		t.Errorf("a report was written twice: %v", due)
+	}
+	span := int(due[len(due)-1]-due[0]) + 1
+	if t.Logf("%d reports in %d seconds", len(due), span); soak && len(due) != span {
+		t.Errorf("reports were skipped: %v", due)
+	}
+}
+
+// codeBlock returns the first block of a page in the given language.
+func codeBlock(t *testing.T, page, language string) string {
+	t.Helper()
+	m := regexp.MustCompile("(?ms)^```" + language + "\n(.*?)^```$").FindStringSubmatch(read(t, page))
+	if m == nil {
+		t.Fatalf("%s has no %s block", page, language)
+	}
+	return m[1]
+}
+
+// buildReadmeProgram builds dir/app in a new module, which can import only public packages.
+func buildReadmeProgram(t *testing.T, dir string) {
+	checkout, err := filepath.Abs("..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const module = "github.com/miwnode/miwnode"
+	write(t, filepath.Join(dir, "main.go"), codeBlock(t, "../README.md", "go"))
+	write(t, filepath.Join(dir, "go.mod"), fmt.Sprintf("module example.com/app\n\nrequire %[1]s v0.0.0\n\nreplace %[1]s => %[2]q\n", module, checkout))
+	write(t, filepath.Join(dir, "go.sum"), read(t, "../go.sum")) // spares the checksum database
+	run(t, nil, "go", "mod", "edit", "-C", dir, "-go="+values(read(t, "../go.mod"), "go ")[0])
+	if err := buildStatic(dir, "-mod=mod", "-o", "app", "."); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// awaitHealthy waits until the image's health check passes in every container.
+func (p *project) awaitHealthy() {
+	p.t.Helper()
+	p.await("healthy containers", func() error {
+		out := p.docker(append([]string{"inspect", "-f", "{{.State.Health.Status}}"}, p.containers()...)...)
+		if slices.ContainsFunc(strings.Fields(out), func(status string) bool { return status != "healthy" }) {
+			return errors.New(out)
+		}
+		return nil
+	})
+}
+
+// awaitWork waits until the program has sent another mail and written another report.
+func (p *project) awaitWork() {
+	p.t.Helper()
+	count := func() (mails, reports int) {
+		p.remember()
+		return len(p.printed("sending mail with fencing token")), len(p.printed("writing the report for"))
+	}
+	mails, reports := count()
+	p.await("the work to continue", func() error {
+		if m, r := count(); m == mails || r == reports {
+			return fmt.Errorf("%d more mails and %d more reports", m-mails, r-reports)
+		}
+		return nil
+	})
+}
+
+// printed returns the number after each occurrence of text in the logs.
+func (p *project) printed(text string) (numbers []int64) {
+	for _, log := range p.logs {
+		for _, rest := range strings.Split(log, text)[1:] {
+			var n int64
+			if _, err := fmt.Sscan(rest, &n); err != nil {
+				p.t.Fatalf("%s%.40s: %v", text, rest, err)
+			}
+			numbers = append(numbers, n)
+		}
+	}
+	return numbers
+}
+
+// record is a log record that a container wrote while it held a lease. All containers have
+// the same clock.
+type record struct {
+	Time      time.Time
+	Msg, Key  string
+	Token     uint64
+	container string
+}
+
+// records returns the records with the given messages in time order, without the planner's.
+func (p *project) records(messages ...string) (all []record) {
+	for id, log := range p.logs {
+		for line := range strings.Lines(log) {
+			r := record{container: id}
+			if json.Unmarshal([]byte(line), &r) == nil && slices.Contains(messages, r.Msg) && !strings.HasPrefix(r.Key, "miw/") {
+				all = append(all, r)
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b record) int { return a.Time.Compare(b.Time) })
+	return all
+}
+
+// checkExclusive checks that a lease has moved, and that no holder acted after its successor.
+func checkExclusive(t *testing.T, records []record) {
+	t.Helper()
+	moves := 0
+	for i := 1; i < len(records); i++ {
+		before, r := records[i-1], records[i]
+		moved := r.container != before.container
+		if r.Token < before.Token || moved && r.Token == before.Token {
+			t.Errorf("overlap: %+v follows %+v", r, before)
+		}
+		if moved {
+			moves++
+		}
+	}
+	if moves == 0 {
+		t.Errorf("the lease never moved: %+v", records)
+	}
+}
