@@ -122,7 +122,7 @@ func TestEveryPackageHasOneDoc(t *testing.T) {
 
 // TestNoTestCodeInBinary keeps test dependencies out of users' binaries.
 func TestNoTestCodeInBinary(t *testing.T) {
-	for _, p := range listPackages(t, "./cmd/miwnode", "./node", "./coord", "./api", "./guard", "./artifact") {
+	for _, p := range listPackages(t, ".", "./cmd/miwnode", "./node", "./coord", "./api", "./guard", "./artifact") {
 		for _, d := range p.Deps {
 			if d == "go.uber.org/goleak" || strings.HasSuffix(d, "/nodetest") || strings.HasSuffix(d, "/memnet") || d == module+"/miwtest" {
 				t.Errorf("%s depends on %s", p.ImportPath, d)
@@ -130,6 +130,19 @@ func TestNoTestCodeInBinary(t *testing.T) {
 		}
 		if slices.Contains(p.Imports, "testing") { // raft imports it, so it is among the Deps of most
 			t.Errorf("%s imports testing", p.ImportPath)
+		}
+	}
+}
+
+// TestRootPackageLinksLittle keeps the CLI's dependencies out of programs that embed a node.
+func TestRootPackageLinksLittle(t *testing.T) {
+	deps := listPackages(t, ".")[0].Deps
+	if !slices.Contains(deps, module+"/node") {
+		t.Fatalf("the dependencies lack the node: %v", deps)
+	}
+	for _, d := range deps {
+		if regexp.MustCompile(`/(wazero|cobra|pflag|execrt|jepsen)\b`).MatchString(d) {
+			t.Errorf("importing %s links %s", module, d)
 		}
 	}
 }

@@ -69,8 +69,8 @@ func declarationError(d declaration, err error) error {
 	if e, ok := errors.AsType[*fsm.Error](err); ok {
 		text = e.Message
 	}
-	if _, cause, ok := strings.Cut(text, fmt.Sprintf("%q: ", d.name)); ok && d.name != "" {
-		text = cause
+	if _, cause, ok := strings.Cut(text, fmt.Sprintf("%q: ", d.name)); ok {
+		text = strings.TrimPrefix(cause, fsm.CodeInvalidArgument.String()+": ")
 	}
 	return fmt.Errorf("%v: %s", d, text)
 }

@@ -1,0 +1,96 @@
+package miwnode
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// setEnv replaces the MIW_* variables with assignments that are separated by spaces.
+func setEnv(t *testing.T, assignments string) {
+	for _, v := range os.Environ() {
+		if name, _, _ := strings.Cut(v, "="); strings.HasPrefix(name, "MIW_") {
+			t.Setenv(name, "") // restores it
+			os.Unsetenv(name)
+		}
+	}
+	for _, v := range strings.Fields(assignments) {
+		name, value, _ := strings.Cut(v, "=")
+		t.Setenv(name, value)
+	}
+}
+
+func TestFromEnv_OverridesOnlyWhatIsSet(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "miw.yaml")
+	if err := os.WriteFile(file, []byte("zone: file\nvoters: 3\nworkers: no"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	setEnv(t, "MIW_CONFIG="+file+" MIW_ZONE=env MIW_ID=env MIW_SESSION_TTL=30s MIW_BIND=:7400 MIW_JOIN= MIW_SECRET="+strings.Repeat("0123456789abcdef", 4))
+	logger := slog.New(slog.DiscardHandler)
+	cfg, warnings, err := configure([]func(*Config){
+		func(c *Config) {
+			c.Node.Zone, c.Node.BootstrapExpect, c.Node.Join, c.Node.Timing.KillTimeout, c.Logger = "code", 3, []string{"app"}, time.Minute, logger
+		},
+		FromEnv(),
+		func(c *Config) { c.Node.ID = "code" },
+	})
+	if err != nil || warnings != nil {
+		t.Fatal(err, warnings)
+	}
+	n, timing := cfg.Node, cfg.Node.Timing.WithDefaults()
+	if n.Zone != "env" || n.ID != "code" || n.Voters != 3 || n.BootstrapExpect != 3 || !slices.Equal(n.Join, []string{"app"}) || n.Secret == nil || !cfg.NoWorkers ||
+		timing.Margin != 3*time.Second || timing.KillTimeout != time.Minute || n.Logger.Handler() != slog.DiscardHandler {
+		t.Errorf("got %+v", cfg)
+	}
+	if _, set := os.LookupEnv("MIW_SECRET"); set {
+		t.Error("child processes would inherit MIW_SECRET")
+	}
+}
+
+func TestFromEnv_Defaults(t *testing.T) {
+	for env, bind := range map[string]string{"": "127.0.0.1:0", "MIW_JOIN=127.0.0.1:7401": "", "MIW_BIND=127.0.0.1:7401": "127.0.0.1:7401"} {
+		setEnv(t, env)
+		cfg, _, err := configure([]func(*Config){FromEnv()})
+		if err != nil || cfg.Node.Bind != bind || cfg.ServesTCP() || !cfg.Node.SameUser || cfg.API.Socket != filepath.Join("miw-data", "miw.sock") {
+			t.Errorf("%q: got %+v, %v", env, cfg, err)
+		}
+	}
+	setEnv(t, "MIW_BOOTSTRAP_EXPECT=3 MIW_API=127.0.0.1:7480 MIW_INSECURE=true")
+	if _, warnings, err := configure([]func(*Config){FromEnv()}); err != nil || len(warnings) != 1 || !strings.HasPrefix(warnings[0], "MIW_BOOTSTRAP_EXPECT is 3 without MIW_JOIN") {
+		t.Errorf("got %q, %v", warnings, err)
+	}
+}
+
+func TestNew_RefusesBadSettings(t *testing.T) {
+	for _, c := range []struct {
+		env  string
+		code func(*Config)
+		want string
+	}{
+		{env: "MIW_SESSION_TTL=30", want: `MIW_SESSION_TTL is "30": it must be a duration with a unit`},
+		{env: "MIW_VOTERS=4", want: "MIW_VOTERS is 4: it must be 1, 3, 5 or 7"},
+		{env: "MIW_BIND=:7400", want: `MIW_BIND is ":7400", not loopback: set MIW_SECRET_FILE`},
+		{env: "MIW_DATA_DIR=", want: "MIW_DATA_DIR is empty"},
+		{env: "MIW_HEALTH_ADDR=7481", want: `MIW_HEALTH_ADDR is "7481": it must be host:port`},
+		{env: "MIW_CONFIG=missing.yaml", want: "MIW_CONFIG: "},
+		{env: "MIW_SINGLETON=a=b", want: "MIW_SINGLETON is set, but only miwnode start runs commands"},
+		{env: "MIW_GROUP=g.yaml", want: "MIW_GROUP is set, but only miwnode start runs commands"},
+		{env: "MIW_API=127.0.0.1:7480", want: `MIW_API is "127.0.0.1:7480", where anyone who can connect controls the cluster: set MIW_API_TOKEN_FILE, or MIW_INSECURE`},
+		{env: "MIW_API=:7480", want: `MIW_API is ":7480", not loopback`},
+		{code: func(c *Config) { c.API.Listen = "127.0.0.1:0" }, want: `Listen is "127.0.0.1:0", where anyone who can connect controls the cluster: set TokenFile, or Insecure`},
+		{code: func(c *Config) { c.Node.Voters = 4 }, want: "Voters is 4"},
+	} {
+		setEnv(t, c.env)
+		options := []func(*Config){FromEnv()}
+		if c.code != nil {
+			options = append(options, c.code)
+		}
+		if _, _, err := configure(options); err == nil || !strings.HasPrefix(err.Error(), c.want) || strings.Contains(err.Error(), "\n") || strings.Contains(err.Error(), "--") {
+			t.Errorf("%s: got %v, want one error that starts with %s", c.env, err, c.want)
+		}
+	}
+}
