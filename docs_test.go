@@ -71,9 +71,9 @@ func TestDocs_GoSnippetsAreCompiled(t *testing.T) {
 	indent := regexp.MustCompile(`(?m)^\t+`)
 	var sources []string
 	for _, path := range filesWithSuffix(t, "examples/embed", ".go") {
-		sources = append(sources, indent.ReplaceAllString(readText(t, path), ""))
+		sources = append(sources, "\n"+indent.ReplaceAllString(readText(t, path), ""))
 	}
-	for _, page := range []string{"README.md", "docs/getting-started.md", "docs/groups.md", "docs/deploy.md", "docs/security.md"} {
+	for _, page := range []string{"README.md", "docs/getting-started.md", "docs/groups.md", "docs/embedding.md", "docs/security.md"} {
 		blocks := regexp.MustCompile("(?ms)^```go(\n.*?\n)```$").FindAllStringSubmatch(readText(t, page), -1)
 		if len(blocks) == 0 {
 			t.Errorf("%s has no Go block", page)

@@ -15,7 +15,8 @@
 // or misses a KillAt, and then kills the commands itself. It can only stop work earlier: it
 // never closes a session or frees a lease.
 //
-// An embedding program calls [Main] at the start of main:
+// Importing package miwnode calls [Main]. Any other embedding program calls it at the start of
+// main:
 //
 //	func main() {
 //		guard.Main() // returns at once, except in the guard's own processes

@@ -6,11 +6,14 @@
 // [Run] starts three nodes in a testing/synctest bubble and calls a function with the
 // [Cluster]. Each [Node] implements coord.Cluster, so it can replace a *node.Node in any code
 // that uses package coord. [Cluster.Deploy] runs a program on every node, and again after each
-// restart. [Node.Go] runs a program on one node until that node stops.
+// restart. [Node.Go] runs a program on one node until that node stops. [Node.App] replaces
+// miwnode.New.
 //
 //	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 //		c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
-//			return coord.NewRunner(n, "mailer", sendMails).Run(ctx)
+//			app := n.App()
+//			app.Singleton("mailer", sendMails)
+//			return app.Run(ctx)
 //		})
 //		c.Crash(c.WaitOwner("mailer"))
 //		c.WaitOwner("mailer") // another node takes over
@@ -64,6 +67,6 @@
 //
 // # Testing
 //
-// The package's own tests break each rule on purpose. examples/cron and examples/consumer are
-// programs with tests to copy.
+// The package's own tests break each rule on purpose. examples/schedule and examples/consumer
+// are programs with tests to copy.
 package miwtest

@@ -12,7 +12,7 @@ func TestManualExample(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	example, err := os.ReadFile("../examples/cron/cron_test.go")
+	example, err := os.ReadFile("../examples/schedule/main_test.go")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -20,6 +20,6 @@ func TestManualExample(t *testing.T) {
 	_, block, _ := strings.Cut(section, "\n```go\n")
 	block, _, ok := strings.Cut(block, "\n```\n")
 	if !ok || !strings.Contains(string(example), block) {
-		t.Errorf("docs/testing.md has a block that is not in examples/cron/cron_test.go:\n%s", block)
+		t.Errorf("docs/testing.md has a block that is not in examples/schedule/main_test.go:\n%s", block)
 	}
 }

@@ -137,7 +137,7 @@ func (c *Client) SetTags(ctx context.Context, id string, tags map[string]string,
 }
 
 // Delete removes the worker, whatever its state. A running worker is asked to stop. The ID is
-// never reused.
+// never reused, unless a miwnode.App declares the worker again.
 func (c *Client) Delete(ctx context.Context, id string, options ...Option) error {
 	r := requestOf(options)
 	_, err := c.change(ctx, r, "delete", id, &fsm.DeleteWorker{WorkerId: id, Etag: r.etag, By: r.by})

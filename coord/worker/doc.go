@@ -43,7 +43,8 @@
 //     coord guarantees for the workloads of any group.
 //   - A load has one outcome and one event for it, however many drivers attempted it.
 //   - The last start or stop request in log order wins, whatever was loading meanwhile.
-//   - A deleted worker does not come back, and its ID is not reused.
+//   - A deleted worker does not come back, and its ID is not reused. The exception is a worker
+//     that a miwnode.App declares, which is created again under the same ID.
 //   - After all instances restart, each worker is in its previous state, and
 //     interrupted loads are completed.
 //   - A worker that is slow to load, hangs, fails or panics does not affect other

@@ -1,7 +1,7 @@
-// Package cron is an example that runs a job at fixed times on one instance of a service,
-// across crashes and deploys.
+// Package cron runs a job at fixed times on one instance of a service.
 //
-// cron_test.go tests both with package miwtest.
+// Deprecated: It skips the times that fall due during a failover. Use miwnode.App.Schedule,
+// as examples/schedule does.
 package cron
 
 import (

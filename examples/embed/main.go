@@ -1,59 +1,24 @@
-// Command embed is a program that embeds a node and runs a singleton. It starts
-// a cluster of one node and logs a line every second until it is interrupted:
-//
-//	go run ./examples/embed
-//
-// The Go snippets in README.md and docs/ are copied from this directory.
 package main
 
 import (
 	"context"
 	"log"
-	"os"
-	"os/signal"
-	"syscall"
-	"time"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/guard"
-	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode"
 )
 
 func main() {
-	guard.Main() // must be the first call in main
-
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	if err := run(ctx, node.Config{DataDir: "miw-data"}); err != nil {
+	app, err := miwnode.New(miwnode.FromEnv()) // the MIW_* variables; with none, one local node
+	if err != nil {
 		log.Fatal(err)
 	}
-}
-
-func run(ctx context.Context, cfg node.Config) error {
-	n, err := node.New(cfg)
-	if err != nil {
-		return err
-	}
-	mailer := coord.NewRunner(n, "mailer", sendMail)
-
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return n.Run(ctx) })
-	g.Go(func() error { return mailer.Run(ctx) })
-	return g.Wait()
-}
-
-// sendMail runs in one process of the cluster at a time.
-func sendMail(ctx context.Context, l *coord.Lease) error {
-	for {
-		log.Printf("sending mail with fencing token %d", l.Token())
-		select {
-		case <-time.After(time.Second):
-		case <-l.Draining(): // a deploy or a drain: finish and return
-			return nil
-		case <-ctx.Done(): // the lease is lost or the drain timed out: stop now
-			return context.Cause(ctx)
-		}
-	}
+	app.Singleton("mailer", func(ctx context.Context, l *miwnode.Lease) error {
+		log.Println("sending mail with fencing token", l.Token())
+		return nil // runs again in 2s; ctx ends before another replica can get the lease
+	})
+	app.Schedule("report", "@every 1s", func(ctx context.Context, r miwnode.ScheduleRun) error {
+		log.Println("writing the report for", r.Due.Unix())
+		return nil
+	})
+	app.Main() // until SIGTERM, which hands the work over
 }

@@ -3,69 +3,60 @@ package main
 import (
 	"context"
 	"log"
+	"log/slog"
 	"net/http"
-	"os"
-	"os/signal"
-	"syscall"
+	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/transport"
 )
 
-// The functions in this file hold the snippets of README.md and docs/. They are
-// compiled but not run, and TestDocs_GoSnippetsAreCompiled compares the pages
-// with them.
-var _ = []any{readme, production, serveAPI, acquire, group}
+// The functions in this file hold the snippets of docs/. They are compiled but not run, and
+// TestDocs_GoSnippetsAreCompiled compares the pages with them.
+var _ = []any{overview, configure, mount, serveAPI, acquire, group}
 
-func readme(ctx context.Context, secret *transport.Secret, sendMail func(context.Context, uint64) error) error {
-	guard.Main() // must be the first call in main
-
-	n, err := node.New(node.Config{ // the same on every replica
-		DataDir: "data", Bind: ":7400", Join: []string{"app.internal"},
-		BootstrapExpect: 3, Secret: secret,
-	})
+func overview(ctx context.Context, keys []string, consume func(context.Context, string, *miwnode.Lease) error, report func(context.Context, miwnode.ScheduleRun) error) error {
+	app, err := miwnode.New(miwnode.FromEnv())
 	if err != nil {
 		return err
 	}
-	mailer := coord.NewRunner(n, "mailer", func(ctx context.Context, l *coord.Lease) error {
-		return sendMail(ctx, l.Token()) // ctx ends before another replica can get the lease
-	})
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return n.Run(ctx) })
-	g.Go(func() error { return mailer.Run(ctx) })
-	return g.Wait()
+	app.Singleton("mailer", sendMail)
+	app.Group("shards", keys, consume)
+	app.Schedule("report", "0 6 * * MON-FRI", report)
+	return app.Run(ctx)
 }
 
-func production() error {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
+func sendMail(ctx context.Context, l *miwnode.Lease) error {
+	for {
+		log.Printf("sending mail with fencing token %d", l.Token())
+		select {
+		case <-time.After(time.Second):
+		case <-l.Draining(): // a deploy, a drain or a move: finish and return
+			return nil
+		case <-ctx.Done(): // the lease is lost or the drain timed out: stop now
+			return context.Cause(ctx)
+		}
+	}
+}
 
-	secret, err := transport.LoadSecret("/etc/miwnode/secret")
-	if err != nil {
-		return err
-	}
-	n, err := node.New(node.Config{
-		DataDir: "/data/node", Bind: ":7400", Join: []string{"app-headless"},
-		BootstrapExpect: 3, Secret: secret,
-		Ephemeral: true, // only if the data directory is discarded with the replica
-	})
-	if err != nil {
-		return err
-	}
-	health, err := api.NewHealthServer(n, ":7481")
-	if err != nil {
-		return err
-	}
+func configure(logger *slog.Logger) (*miwnode.App, error) {
+	app, err := miwnode.New(func(c *miwnode.Config) {
+		c.Node.Bind, c.Node.Join, c.Node.BootstrapExpect = ":7400", []string{"app.internal"}, 3
+		c.Logger = logger
+	}, miwnode.FromEnv()) // MIW_SECRET or MIW_SECRET_FILE
+	return app, err
+}
 
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return n.Run(ctx) })
-	g.Go(func() error { return health.Run(ctx) })
-	return g.Wait()
+func mount(app *miwnode.App, mux *http.ServeMux) error {
+	admin, err := app.AdminHandler() // fails without MIW_API_TOKEN_FILE
+	if err != nil {
+		return err
+	}
+	mux.Handle("/miw/", http.StripPrefix("/miw", admin))
+	mux.Handle("/probes/", http.StripPrefix("/probes", app.ProbeHandler())) // healthz, readyz, metrics
+	return nil
 }
 
 func serveAPI(n *node.Node, mux *http.ServeMux) error {
@@ -77,8 +68,8 @@ func serveAPI(n *node.Node, mux *http.ServeMux) error {
 	return nil
 }
 
-func acquire(ctx context.Context, n *node.Node, migrate func(context.Context, uint64) error) error {
-	lease, err := coord.Acquire(ctx, n, "migration") // waits until the key is free
+func acquire(ctx context.Context, app *miwnode.App, migrate func(context.Context, uint64) error) error {
+	lease, err := coord.Acquire(ctx, app.Cluster(), "migration") // waits until the key is free
 	if err != nil {
 		return err
 	}
