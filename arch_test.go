@@ -161,7 +161,7 @@ func TestGoModHasNoReplace(t *testing.T) {
 // tests outside synctest bubbles. A test file that sleeps without importing synctest needs
 // a comment with the words "in a bubble".
 func TestBannedCalls(t *testing.T) {
-	library := []string{"fsm", "transport", "node", "coord", "guard", "api", "artifact"}
+	library := []string{"fsm", "transport", "node", "coord", "guard", "api", "artifact", "client"}
 	for _, dir := range library {
 		eachFile(t, dir, func(path string, f *ast.File) {
 			test := strings.HasSuffix(path, "_test.go") || strings.Contains(path, "nodetest")

@@ -3,11 +3,9 @@ package main
 import (
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"os/user"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"time"
 
@@ -19,6 +17,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/demo"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/server"
+	"github.com/miwnode/miwnode/internal/apiclient"
 	"github.com/miwnode/miwnode/internal/userfile"
 )
 
@@ -195,10 +194,8 @@ func (a *app) client(cmd *cobra.Command) (*api.Client, error) {
 		}
 		cfg.Token = token
 	}
-	if _, port, err := net.SplitHostPort(cfg.Addr); err == nil && !strings.ContainsAny(cfg.Addr, "/") {
-		if _, err := strconv.ParseUint(port, 10, 16); err == nil {
-			return nil, cmdutil.UsageError(cmd, "--addr is %q: did you mean http://%s or https://%s?", cfg.Addr, cfg.Addr, cfg.Addr)
-		}
+	if apiclient.LacksScheme(cfg.Addr) {
+		return nil, cmdutil.UsageError(cmd, "--addr is %q: did you mean http://%s or https://%s?", cfg.Addr, cfg.Addr, cfg.Addr)
 	}
 	c, err := api.NewClient(cfg)
 	if err != nil {

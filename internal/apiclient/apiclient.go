@@ -66,6 +66,15 @@ func New(addr, caFile string) (*Client, error) {
 	return c, nil
 }
 
+// LacksScheme reports whether addr looks like HOST:PORT, which New would take for a socket.
+func LacksScheme(addr string) bool {
+	_, port, err := net.SplitHostPort(addr)
+	if err == nil {
+		_, err = strconv.ParseUint(port, 10, 16)
+	}
+	return err == nil && !strings.Contains(addr, "/")
+}
+
 // Request is an API request. Empty fields are not sent.
 type Request struct {
 	Method, Path string

@@ -1,0 +1,192 @@
+package client
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+// maxWait is the longest wait of one request.
+const maxWait = 365 * 24 * time.Hour
+
+// AcquireOption changes how a lease is acquired.
+type AcquireOption func(*acquisition)
+
+// Try makes Acquire return ErrHeld instead of waiting if the key is not free. It is
+// WaitAtMost(0).
+func Try() AcquireOption { return WaitAtMost(0) }
+
+// WaitAtMost makes Acquire return ErrHeld if the key is not granted within d. If the cluster
+// does not respond, Acquire returns ErrUnavailable about Config.Timeout later.
+func WaitAtMost(d time.Duration) AcquireOption {
+	return func(a *acquisition) { a.deadline = time.Now().Add(min(max(d, 0), maxWait)) }
+}
+
+// WithLockDelay prevents any grant of the key for d after the lease ends other than by a
+// release.
+func WithLockDelay(d time.Duration) AcquireOption {
+	return func(a *acquisition) { a.lockDelay = d }
+}
+
+// WithMinHold prevents any other grant of the key until d after this one, however early the
+// lease ends. With Try, it lets one of several hosts run a short job that all start at about
+// the same time. If a node of the cluster is too old for it, the error of Acquire matches
+// [errors.ErrUnsupported].
+func WithMinHold(d time.Duration) AcquireOption {
+	return func(a *acquisition) { a.minHold = d }
+}
+
+// acquisition is one call of Acquire.
+type acquisition struct {
+	key                string
+	deadline           time.Time // of the wait; zero means none
+	lockDelay, minHold time.Duration
+}
+
+// begin applies the options, and limits ctx if the wait is limited.
+func (c *Client) begin(ctx context.Context, key string, options []AcquireOption) (context.Context, context.CancelFunc, *acquisition) {
+	a := &acquisition{key: key}
+	for _, apply := range options {
+		apply(a)
+	}
+	if a.deadline.IsZero() {
+		return ctx, func() {}, a
+	}
+	ctx, cancel := context.WithDeadline(ctx, a.deadline.Add(c.cfg.Timeout+responseGrace))
+	return ctx, cancel, a
+}
+
+// remaining returns the time left to wait for the key.
+func (a *acquisition) remaining() time.Duration {
+	if a.deadline.IsZero() {
+		return maxWait
+	}
+	return max(0, time.Until(a.deadline))
+}
+
+// Acquire waits for the lease on key, through outages, until ctx is done. Waiters are served in
+// order. The lease does not depend on ctx, and must be released.
+//
+// All leases of Acquire share one session. If that is lost, its leases are lost and Acquire
+// opens another.
+func (c *Client) Acquire(ctx context.Context, key string, options ...AcquireOption) (*Lease, error) {
+	ctx, cancel, a := c.begin(ctx, key, options)
+	defer cancel()
+	for {
+		s, err := c.sharedSession(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if l, err := s.acquire(ctx, a); !errors.Is(err, ErrLost) {
+			return l, err
+		}
+	}
+}
+
+func (c *Client) sharedSession(ctx context.Context) (*Session, error) {
+	select {
+	case c.opening <- struct{}{}:
+		defer func() { <-c.opening }()
+	case <-ctx.Done():
+		return nil, unavailable(ctx, nil)
+	}
+	if c.shared == nil || c.shared.ctx.Err() != nil {
+		s, err := c.OpenSession(ctx)
+		if err != nil {
+			return nil, err
+		}
+		c.shared = s
+	}
+	return c.shared, nil
+}
+
+// Acquire is [Client.Acquire] in this session. It returns ErrLost if the session is lost.
+func (s *Session) Acquire(ctx context.Context, key string, options ...AcquireOption) (*Lease, error) {
+	ctx, cancel, a := s.c.begin(ctx, key, options)
+	defer cancel()
+	return s.acquire(ctx, a)
+}
+
+func (s *Session) acquire(ctx context.Context, a *acquisition) (*Lease, error) {
+	if !utf8.ValidString(a.key) { // JSON would replace the bytes, and so merge distinct keys
+		return nil, &Error{Code: "invalid_argument", Message: fmt.Sprintf("key %q is not valid UTF-8", a.key)}
+	}
+	ctx, cancel := within(ctx, s.ctx)
+	defer cancel()
+	l, err := s.request(ctx, a)
+	for codeOf(err) == "stale_token" { // an attempt was granted the key and has been withdrawn
+		l, err = s.request(ctx, a)
+	}
+	if err == nil {
+		// A grant adds no validity, so a keep-alive must list the lease before it is used.
+		s.renewSoon()
+		limit := time.NewTimer(a.remaining())
+		defer limit.Stop()
+		err = l.claim(ctx, limit.C)
+	}
+	if err == nil {
+		return l, nil
+	}
+	s.c.mu.Lock()
+	defer s.c.mu.Unlock()
+	if l != nil {
+		l.abandon()
+	}
+	switch code := codeOf(err); {
+	case code == "session_expired":
+		s.expired(err)
+	case s.ctx.Err() != nil:
+		err = context.Cause(s.ctx)
+	case a.minHold != 0 && refusesMinHold(err):
+		err = errNoMinHold
+	}
+	return nil, err
+}
+
+// request asks for the key under a new holder name. Holders of one session queue like
+// strangers, and a retry under the same name gets the same place in the queue or the same
+// grant. A name is never used again, so no late request can affect a later call.
+func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
+	body := acquireRequest{Key: a.key, SessionID: s.id, Holder: rand.Text(), LockDelay: wireDuration(a.lockDelay), MinHold: wireDuration(a.minHold)}
+	s.c.mu.Lock()
+	if a.remaining() == 0 && s.c.inUse[a.key] != nil {
+		s.c.mu.Unlock()
+		return nil, heldLocally(a.key)
+	}
+	s.pending[body.Holder] = a.key
+	s.c.mu.Unlock()
+
+	var resp acquireResponse
+	_, err := s.c.do(ctx, request{
+		method: "POST", path: "/v1/leases/acquire",
+		waiting: func() (any, time.Duration) {
+			body := body
+			body.Wait = wireDuration(a.remaining())
+			return body, time.Duration(body.Wait)
+		},
+	}, &resp)
+
+	s.c.mu.Lock()
+	defer s.c.mu.Unlock()
+	delete(s.pending, body.Holder)
+	if err != nil {
+		if !errors.Is(err, ErrHeld) {
+			s.renewSoon() // finds a grant whose response was lost
+		}
+		return nil, err
+	}
+	return s.track(a.key, resp.Token, resp.Revision), nil
+}
+
+var errNoMinHold = fmt.Errorf("%w: a minimum hold needs state version 8: upgrade every node of the cluster", errors.ErrUnsupported)
+
+// refusesMinHold reports whether err comes from a node that does not know the field, or from a
+// cluster that still has such a node.
+func refusesMinHold(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && (e.Code == "wrong_state" || e.Code == "invalid_argument" && strings.Contains(e.Message, `unknown field "min_hold"`))
+}

@@ -1,0 +1,114 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/bootclock"
+	"github.com/miwnode/miwnode/internal/credential"
+)
+
+// maxReleases limits the releases in progress, and so the connections that a member with many
+// workloads opens when it stops.
+const maxReleases = 32
+
+// Client is a connection to a cluster.
+type Client struct {
+	cfg       Config
+	nodes     []*apiclient.Client
+	preferred atomic.Int64 // index of the node that responded last
+	token     atomic.Pointer[string]
+	now       func() time.Duration
+	ticks     func(time.Duration) (<-chan struct{}, func())
+
+	ctx      context.Context // cancelled by Close
+	cancel   context.CancelCauseFunc
+	opening  chan struct{} // a lock for shared
+	shared   *Session      // the session of Acquire
+	releases chan struct{} // a semaphore
+
+	mu       sync.Mutex // also guards all sessions and leases
+	sessions map[*Session]struct{}
+	inUse    map[string]*Lease // by key: handed to the caller and not yet released
+}
+
+// New returns a client. It does not connect until the first call.
+func New(cfg Config) (*Client, error) {
+	cfg, err := cfg.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{
+		cfg: cfg, now: bootclock.Now, ticks: bootclock.Ticks,
+		opening: make(chan struct{}, 1), releases: make(chan struct{}, maxReleases),
+		sessions: map[*Session]struct{}{}, inUse: map[string]*Lease{},
+	}
+	for _, addr := range cfg.Addrs {
+		if apiclient.LacksScheme(addr) {
+			return nil, fmt.Errorf("address %q: did you mean http://%s or https://%s?", addr, addr, addr)
+		}
+		node, err := apiclient.New(addr, cfg.TLSCA)
+		if err != nil {
+			return nil, err
+		}
+		c.nodes = append(c.nodes, node)
+	}
+	c.token.Store(&cfg.Token)
+	if err := c.readToken(); err != nil {
+		return nil, err
+	}
+	c.ctx, c.cancel = context.WithCancelCause(context.Background())
+	return c, nil
+}
+
+// readToken loads the token file, if there is one.
+func (c *Client) readToken() error {
+	if c.cfg.TokenFile == "" {
+		return nil
+	}
+	tokens, err := credential.ReadTokens(c.cfg.TokenFile)
+	if err == nil {
+		c.token.Store(&tokens[0])
+	}
+	return err
+}
+
+// Close closes all sessions of the client, as [Session.Close] does, and makes calls in
+// progress return ErrClosed. Release leases and let Join return first.
+func (c *Client) Close() error {
+	c.mu.Lock()
+	c.cancel(ErrClosed)
+	sessions := slices.Collect(maps.Keys(c.sessions))
+	for _, s := range sessions {
+		s.end(ErrClosed)
+	}
+	c.mu.Unlock()
+	var errs []error
+	for _, s := range sessions {
+		errs = append(errs, s.Close(context.Background()))
+	}
+	for _, node := range c.nodes {
+		node.HTTP.CloseIdleConnections()
+	}
+	return errors.Join(errs...)
+}
+
+// within returns a copy of ctx that is also cancelled with outer.
+func within(ctx, outer context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	if outer.Err() != nil {
+		cancel(context.Cause(outer))
+	}
+	stop := context.AfterFunc(outer, func() { cancel(context.Cause(outer)) })
+	return ctx, func() {
+		stop()
+		cancel(nil)
+	}
+}

@@ -1,0 +1,179 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"time"
+)
+
+// renewEvery returns the interval between keep-alives.
+func renewEvery(ttl time.Duration) time.Duration { return min(2*time.Second, ttl/5) }
+
+// stopBudget returns how long before the end of its validity a lease's context is cancelled.
+func stopBudget(ttl time.Duration) time.Duration { return min(time.Second, ttl/8) }
+
+// keepAliveResult is the outcome of one keep-alive.
+type keepAliveResult struct {
+	sent time.Duration
+	resp keepAliveResponse
+	err  error
+}
+
+func (s *Session) keepAliveRequest(retry func(error) bool) request {
+	return request{method: "POST", path: s.path() + "/keepalive", timeout: s.c.cfg.TTL / 3, retry: retry}
+}
+
+// renewSoon requests a keep-alive that is sent after the call.
+func (s *Session) renewSoon() {
+	select {
+	case s.kick <- struct{}{}:
+	default:
+	}
+}
+
+// keepAliveLoop renews the session and enforces its deadlines until it ends. It never waits
+// for the network.
+func (s *Session) keepAliveLoop(opened time.Duration) {
+	c := s.c
+	ticks, stopTicks := c.ticks(stopBudget(c.cfg.TTL) / 2) // Go's timers are late after a suspend
+	defer stopTicks()
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	var results chan keepAliveResult // not nil while a keep-alive is in flight
+	renewAt := opened + renewEvery(c.cfg.TTL)
+	for {
+		select {
+		case <-s.ctx.Done():
+			if cause := context.Cause(s.ctx); errors.Is(cause, ErrLost) {
+				c.cfg.Logger.Warn("session lost", "error", cause)
+			}
+			return
+		case <-ticks:
+		case <-timer.C:
+		case <-s.kick:
+			renewAt = 0
+		case ka := <-results:
+			results = nil
+			s.apply(ka)
+		}
+		c.mu.Lock()
+		now := c.now()
+		wake := s.expire(now)
+		c.mu.Unlock()
+		if results == nil && now >= renewAt && s.ctx.Err() == nil {
+			results, renewAt = make(chan keepAliveResult, 1), now+renewEvery(c.cfg.TTL)
+			go s.keepAlive(results)
+		}
+		if results == nil {
+			wake = min(wake, renewAt)
+		}
+		timer.Reset(wake - now)
+	}
+}
+
+func (s *Session) keepAlive(results chan<- keepAliveResult) {
+	var ka keepAliveResult
+	ka.sent, ka.err = s.c.do(s.ctx, s.keepAliveRequest(func(err error) bool {
+		s.c.mu.Lock()
+		defer s.c.mu.Unlock()
+		s.failure = err
+		return true
+	}), &ka.resp)
+	results <- ka
+}
+
+// expire ends the leases, and the session, that were not renewed in time. It returns the next
+// deadline. The caller holds c.mu.
+func (s *Session) expire(now time.Duration) (next time.Duration) {
+	if now >= s.validUntil {
+		s.end(s.notRenewed())
+	}
+	next = s.validUntil
+	for _, l := range s.leases {
+		if l.expire(now); l.confirmed() && l.ended == nil {
+			next = min(next, l.stopAt())
+		}
+	}
+	return next
+}
+
+// notRenewed returns the cause for a missed deadline. The caller holds c.mu.
+func (s *Session) notRenewed() error {
+	if s.failure != nil {
+		return fmt.Errorf("%w: not renewed in time: %v", ErrLost, s.failure)
+	}
+	return fmt.Errorf("%w: not renewed in time", ErrLost)
+}
+
+// apply updates the session and its leases with the result of a keep-alive.
+func (s *Session) apply(ka keepAliveResult) {
+	s.c.mu.Lock()
+	defer s.c.mu.Unlock()
+	now := s.c.now()
+	s.expire(now) // a late response revives nothing
+	switch s.failure = ka.err; {
+	case s.ctx.Err() != nil:
+		return
+	case errors.Is(ka.err, ErrLost):
+		s.expired(ka.err)
+		return
+	case ka.err != nil:
+		return // a later keep-alive may succeed in time
+	}
+	until := ka.sent + time.Duration(ka.resp.TrustedFor)
+	s.validUntil = max(s.validUntil, until)
+	// A node that is behind the previous one may list grants that are known to have ended.
+	fresh := ka.resp.Revision >= s.revision
+	s.revision = max(s.revision, ka.resp.Revision)
+
+	listed := make(map[uint64]bool, len(ka.resp.Leases))
+	for _, kept := range ka.resp.Leases {
+		listed[kept.Token] = true
+		if l := s.leases[kept.Token]; l != nil {
+			l.update(kept.State, until, now)
+		} else if fresh {
+			s.discover(kept, until, now)
+		}
+	}
+	for token, l := range s.leases {
+		if !listed[token] && ka.resp.Revision >= l.revision { // an older response may predate the grant
+			l.end(ErrRevoked)
+			delete(s.leases, token)
+		}
+	}
+	s.renewed.Send()
+}
+
+// discover handles a grant that the session did not know. The caller holds c.mu.
+func (s *Session) discover(kept keptLease, until, now time.Duration) {
+	switch {
+	case kept.Workload != "" && s.granted != nil && kept.State == "held":
+		l := s.track(kept.Key, kept.Token, s.revision)
+		l.update(kept.State, until, now)
+		s.granted(l, kept.Workload)
+	case slices.Contains(slices.Collect(maps.Values(s.pending)), kept.Key):
+		go s.releaseUnlessPending(kept.Key, kept.Token)
+	default:
+		s.track(kept.Key, kept.Token, s.revision).abandon()
+	}
+}
+
+// releaseUnlessPending releases a grant, unless an acquire in progress is about to receive it.
+// Otherwise that acquire would wait behind a grant that nobody uses. Keep-alives do not name
+// the holder, so it is looked up.
+func (s *Session) releaseUnlessPending(key string, token uint64) {
+	var resp leasesResponse
+	req := request{method: "GET", path: "/v1/leases", query: url.Values{"key": {key}}, retry: func(error) bool { return false }}
+	if _, err := s.c.do(s.ctx, req, &resp); err != nil || len(resp.Leases) == 0 || resp.Leases[0].Token != token {
+		return // if the grant remains, the next keep-alive lists it again
+	}
+	s.c.mu.Lock()
+	defer s.c.mu.Unlock()
+	if _, pending := s.pending[resp.Leases[0].Holder.Who]; !pending && s.leases[token] == nil {
+		s.track(key, token, s.revision).abandon()
+	}
+}

@@ -1,0 +1,211 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/apiclient"
+)
+
+const (
+	// retryPause is the time between two rounds of failed attempts.
+	retryPause = 200 * time.Millisecond
+	// responseGrace is how long a node may take to report that a request timed out.
+	responseGrace = time.Second
+)
+
+// request is a call of the API that is safe to send more than once, to any node.
+type request struct {
+	method, path string
+	query        url.Values
+	body         any
+	// waiting replaces body for an acquire. It returns the body and the time that is left to
+	// wait for the key.
+	waiting func() (body any, wait time.Duration)
+	// once sends an Idempotency-Key. A cluster keeps only 10,000 of those, so requests that
+	// are idempotent in themselves send none.
+	once    bool
+	timeout time.Duration    // for each attempt; the default is Config.Timeout
+	retry   func(error) bool // the default is Config.Retry
+}
+
+func always(error) bool { return true }
+
+// attempt is the result of sending a request to one node.
+type attempt struct {
+	node int
+	sent time.Duration
+	body json.RawMessage
+	err  error
+}
+
+// call is a request in progress. It has at most one attempt in flight for each node.
+//
+// A slow attempt is not cancelled when the next one starts. Its node may only be waiting for an
+// election, and a cancelled acquire would lose its place in the queue.
+type call struct {
+	c       *Client
+	req     request
+	key     string // the Idempotency-Key
+	results chan attempt
+	busy    map[int]bool // nodes with an attempt in flight
+	dropped map[int]bool // nodes that cannot serve the request
+	next    int          // the node to try next
+}
+
+// do sends req until a node gives a final response, and decodes that into out. It returns when
+// the successful attempt was sent.
+func (c *Client) do(ctx context.Context, req request, out any) (sent time.Duration, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	k := &call{
+		c: c, req: req, results: make(chan attempt, len(c.nodes)),
+		busy: map[int]bool{}, dropped: map[int]bool{}, next: int(c.preferred.Load()),
+	}
+	if req.once {
+		k.key = rand.Text()
+	}
+	a := k.run(ctx)
+	if a.err == nil && out != nil {
+		if err := json.Unmarshal(a.body, out); err != nil {
+			return 0, fmt.Errorf("the server at %s is not a miwnode: %w", c.nodes[a.node].Addr, err)
+		}
+	}
+	return a.sent, a.err
+}
+
+func (k *call) run(ctx context.Context) attempt {
+	// A keep-alive must be able to reach a third node well within its interval.
+	patience := min(500*time.Millisecond, renewEvery(k.c.cfg.TTL)/3)
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	var last error
+	for failures, again := 0, true; ; {
+		done := ctx.Done()
+		if len(k.busy) > 0 {
+			done = nil // the attempts end with ctx, and say more
+		} else if !again {
+			return attempt{err: unavailable(ctx, last)}
+		}
+		select {
+		case <-done:
+			again = false
+		case <-timer.C:
+			if again && ctx.Err() == nil {
+				k.start(ctx)
+				timer.Reset(patience)
+			}
+		case a := <-k.results:
+			delete(k.busy, a.node)
+			switch outcome := outcomeOf(a.err); {
+			case outcome == final:
+				k.c.prefer(a.node)
+				return a
+			case ctx.Err() != nil:
+				if k.queued(a) {
+					return attempt{err: context.Cause(ctx)}
+				}
+				// An error caused by ctx is less informative than the previous one.
+				if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+					last = cmp.Or(last, a.err)
+				}
+				continue
+			case outcome == unusable:
+				if k.dropped[a.node] = true; len(k.dropped) == len(k.c.nodes) {
+					return a
+				}
+			case k.key != "" && codeOf(a.err) == "overloaded":
+				k.key = "" // the table of keys may be full; a duplicate expires or is released
+			default:
+				again = again && k.retry(a.err)
+			}
+			last = a.err
+			if failures++; failures%len(k.c.nodes) == 0 {
+				timer.Reset(retryPause)
+			} else {
+				timer.Reset(0)
+			}
+		}
+	}
+}
+
+func (k *call) retry(err error) bool {
+	if k.req.retry != nil {
+		return k.req.retry(err)
+	}
+	return k.c.cfg.Retry == nil || k.c.cfg.Retry(err)
+}
+
+// content returns the body of the next attempt, and how long the node may wait for a key.
+func (k *call) content() (body any, wait time.Duration) {
+	if k.req.waiting != nil {
+		return k.req.waiting()
+	}
+	return k.req.body, 0
+}
+
+// queued reports whether a was waiting for a key, so that no response was due yet.
+func (k *call) queued(a attempt) bool {
+	_, wait := k.content()
+	e, ok := errors.AsType[*apiclient.UnreachableError](a.err)
+	return wait > 0 && ok && e.Sent
+}
+
+// start sends the request to the next node that is neither busy nor dropped, if there is one.
+func (k *call) start(ctx context.Context) {
+	body, wait := k.content()
+	candidates := len(k.c.nodes)
+	if wait > 0 && len(k.busy) > 0 {
+		// A node that hangs looks like one that waits for the key. Only the keep-alives can
+		// tell, so follow them.
+		k.next, candidates = int(k.c.preferred.Load()), 1
+	}
+	for range candidates {
+		node := k.next
+		k.next = (node + 1) % len(k.c.nodes)
+		if !k.busy[node] && !k.dropped[node] {
+			k.busy[node] = true
+			req := apiclient.Request{Method: k.req.method, Path: k.req.path, Body: body, IdempotencyKey: k.key}
+			go func() { k.results <- k.send(ctx, node, req, wait) }()
+			return
+		}
+	}
+}
+
+// send makes one attempt.
+func (k *call) send(ctx context.Context, node int, req apiclient.Request, wait time.Duration) attempt {
+	timeout := cmp.Or(k.req.timeout, k.c.cfg.Timeout)
+	if end, ok := ctx.Deadline(); ok && k.req.waiting == nil {
+		// Leave the node time to report the cause before ctx expires.
+		timeout = max(100*time.Millisecond, min(timeout, time.Until(end)-300*time.Millisecond))
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait+timeout+responseGrace)
+	defer cancel()
+	req.Query = url.Values{"timeout": {(wait + timeout).String()}}
+	maps.Copy(req.Query, k.req.query)
+	for {
+		a := attempt{node: node, sent: k.c.now()}
+		req.Token = *k.c.token.Load()
+		_, a.err = k.c.nodes[node].Do(ctx, req, &a.body)
+		if e, ok := a.err.(*apiclient.Error); ok && e.Code != "" {
+			a.err = &Error{Code: e.Code, Message: e.Message, response: e}
+		}
+		if codeOf(a.err) != "unauthenticated" || k.c.readToken() != nil || *k.c.token.Load() == req.Token {
+			return a
+		}
+	}
+}
+
+// prefer makes node the first one that later requests try.
+func (c *Client) prefer(node int) {
+	if before := int(c.preferred.Swap(int64(node))); before != node {
+		c.cfg.Logger.Info("switched to another node", "from", c.nodes[before].Addr, "to", c.nodes[node].Addr)
+	}
+}

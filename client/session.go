@@ -1,0 +1,148 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
+)
+
+// Session holds leases for as long as the cluster receives its keep-alives, which it sends in
+// the background. A lost session stays lost. Most programs use [Client.Acquire] instead, which
+// opens sessions as needed.
+type Session struct {
+	c       *Client
+	id      string
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	kick    chan struct{} // requests a keep-alive now
+	renewed syncutil.Broadcast
+	granted func(l *Lease, workload string) // receives the grants of a group, under c.mu; may be nil
+
+	// The rest is guarded by c.mu.
+	validUntil time.Duration     // on c.now
+	revision   uint64            // of the newest keep-alive response
+	failure    error             // of the last keep-alive, or nil
+	leases     map[uint64]*Lease // by token, until a keep-alive shows that the grant has ended
+	pending    map[string]string // the keys of the acquires in progress, by holder name
+}
+
+// OpenSession opens a session. The caller must close it.
+func (c *Client) OpenSession(ctx context.Context) (*Session, error) { return c.open(ctx, nil) }
+
+// open opens a session. With granted, the session is an instance, which can join groups.
+func (c *Client) open(ctx context.Context, granted func(*Lease, string)) (*Session, error) {
+	ctx, cancel := within(ctx, c.ctx)
+	defer cancel()
+	s := &Session{c: c, kick: make(chan struct{}, 1), granted: granted, leases: map[uint64]*Lease{}, pending: map[string]string{}}
+	sent, err := s.establish(ctx)
+	for errors.Is(err, ErrLost) && ctx.Err() == nil { // it expired during the retries
+		sent, err = s.establish(ctx)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ctx.Err() != nil {
+		return nil, ErrClosed
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.ctx, s.cancel = context.WithCancelCause(context.Background())
+	c.sessions[s] = struct{}{}
+	go s.keepAliveLoop(sent)
+	return s, nil
+}
+
+// establish creates the session in the cluster. It returns the time from which its validity
+// counts.
+func (s *Session) establish(ctx context.Context) (sent time.Duration, err error) {
+	c := s.c
+	body := openRequest{TTL: wireDuration(c.cfg.TTL), Name: c.cfg.Name, Instance: s.granted != nil}
+	var resp openResponse
+	sent = c.now() // a retry may return the session that the first attempt opened
+	if _, err := c.do(ctx, request{method: "POST", path: "/v1/sessions", body: body, once: true}, &resp); err != nil {
+		return 0, err
+	}
+	if resp.SessionID == "" || resp.TrustedFor <= 0 {
+		return 0, fmt.Errorf("the server at %s is not a miwnode: its response has no session", c.nodes[c.preferred.Load()].Addr)
+	}
+	s.id = resp.SessionID
+	if c.now()-sent > renewEvery(c.cfg.TTL) { // too little validity may be left
+		if sent, err = c.do(ctx, s.keepAliveRequest(nil), &resp); err != nil {
+			return 0, err
+		}
+	}
+	s.validUntil = sent + time.Duration(resp.TrustedFor)
+	return sent, nil
+}
+
+// ID returns the session's ID, for other requests of the HTTP API. It is a secret: anyone who
+// knows it can act for the session. The session releases any lease that it did not acquire
+// itself.
+func (s *Session) ID() string { return s.id }
+
+// Context returns a context that is cancelled when the session ends. Its cause matches ErrLost
+// or ErrClosed.
+func (s *Session) Context() context.Context { return s.ctx }
+
+func (s *Session) path() string { return "/v1/sessions/" + url.PathEscape(s.id) }
+
+// Close stops the keep-alives and ends the session in the cluster, within Config.Timeout. If
+// that fails, the session expires after its TTL.
+//
+// Work may still run under a lease that has not been released. Close cancels the context of
+// such a lease, leaves the session to expire, and returns an error.
+func (s *Session) Close(ctx context.Context) error {
+	s.c.mu.Lock()
+	s.end(ErrClosed)
+	unreleased := 0
+	for _, l := range s.leases {
+		if s.c.inUse[l.key] == l {
+			unreleased++
+		}
+	}
+	s.c.mu.Unlock()
+	ctx, cancel, valid := s.cleanupContext(ctx)
+	defer cancel()
+	if !valid {
+		return nil
+	}
+	if unreleased > 0 {
+		return fmt.Errorf("close session: %d of its leases are not released, so it is left to expire", unreleased)
+	}
+	if _, err := s.c.do(ctx, request{method: "DELETE", path: s.path()}, nil); err != nil && !errors.Is(err, ErrLost) {
+		return err
+	}
+	s.c.mu.Lock()
+	defer s.c.mu.Unlock()
+	s.validUntil = 0
+	return nil
+}
+
+// cleanupContext limits a release or a close. A session that is no longer valid needs neither,
+// because it is about to expire.
+func (s *Session) cleanupContext(ctx context.Context) (_ context.Context, _ context.CancelFunc, valid bool) {
+	s.c.mu.Lock()
+	defer s.c.mu.Unlock()
+	left := s.validUntil - s.c.now()
+	ctx, cancel := context.WithTimeout(ctx, min(left, s.c.cfg.Timeout))
+	return ctx, cancel, left > 0
+}
+
+// end stops the session and its leases. The caller holds c.mu.
+func (s *Session) end(cause error) {
+	s.cancel(cause)
+	for _, l := range s.leases {
+		l.end(cause)
+	}
+	delete(s.c.sessions, s)
+}
+
+// expired ends a session that the cluster no longer has. The caller holds c.mu.
+func (s *Session) expired(cause error) {
+	s.validUntil = 0
+	s.end(cause)
+}

@@ -1,0 +1,87 @@
+package client
+
+import "time"
+
+// The parts of the API's bodies that the client uses. Package api has the complete types, but
+// it links the node.
+
+type wireDuration time.Duration
+
+func (d wireDuration) MarshalText() ([]byte, error) { return []byte(time.Duration(d).String()), nil }
+
+func (d *wireDuration) UnmarshalText(text []byte) error {
+	v, err := time.ParseDuration(string(text))
+	*d = wireDuration(v)
+	return err
+}
+
+type openRequest struct {
+	TTL      wireDuration `json:"ttl"`
+	Name     string       `json:"name"`
+	Instance bool         `json:"instance,omitempty"`
+}
+
+type openResponse struct {
+	SessionID  string       `json:"session_id"`
+	TrustedFor wireDuration `json:"trusted_for"`
+}
+
+type keepAliveResponse struct {
+	Revision   uint64       `json:"revision"`
+	TrustedFor wireDuration `json:"trusted_for"`
+	Leases     []keptLease  `json:"leases"`
+}
+
+type keptLease struct {
+	Key      string `json:"key"`
+	Token    uint64 `json:"token"`
+	State    string `json:"state"`
+	Workload string `json:"workload"` // set if a group granted the lease
+}
+
+type acquireRequest struct {
+	Key       string       `json:"key"`
+	SessionID string       `json:"session_id"`
+	Holder    string       `json:"holder"`
+	Wait      wireDuration `json:"wait,omitempty"`
+	LockDelay wireDuration `json:"lock_delay,omitempty"`
+	MinHold   wireDuration `json:"min_hold,omitempty"`
+}
+
+type acquireResponse struct {
+	Revision uint64 `json:"revision"`
+	Token    uint64 `json:"token"`
+}
+
+type releaseRequest struct {
+	Key       string `json:"key"`
+	Token     uint64 `json:"token"`
+	SessionID string `json:"session_id"`
+	Failure   string `json:"failure,omitempty"`
+}
+
+type leasesResponse struct {
+	Leases []struct {
+		Token  uint64 `json:"token"`
+		Holder struct {
+			Who string `json:"who"`
+		} `json:"holder"`
+	} `json:"leases"`
+}
+
+type memberRequest struct {
+	SessionID string   `json:"session_id"`
+	Workloads []string `json:"workloads,omitempty"`
+	Capacity  float64  `json:"capacity,omitempty"`
+}
+
+type groupRequest struct {
+	Assigner  string            `json:"assigner,omitempty"`
+	Workloads []workloadRequest `json:"workloads"`
+	By        string            `json:"by"`
+}
+
+type workloadRequest struct {
+	Key    string  `json:"key"`
+	Weight float64 `json:"weight,omitempty"`
+}
