@@ -33,6 +33,9 @@ func TestProcess_RollingUpgrade(t *testing.T) {
 	extra := d.add(1)[0]
 	all := d.replicas
 	d.awaitVoters(all)
+	for _, n := range []*nodeProcess{old[0], extra} { // this exec, against either release
+		extra.cli.run("exec", "--data-dir", n.dir, "--key", "k", "--min-hold", "1m", "--", "true").ends(1).complains("--min-hold", "upgrade every node")
+	}
 	keepsVoters := func(when string) {
 		t.Helper()
 		for _, p := range d.replicas {

@@ -5,8 +5,8 @@
 //
 // app.go builds the command tree and defines the global flags, and most commands have a
 // file of their own. They are API clients that reach a node through the Unix socket in its
-// data directory, or through --addr. exec (exec.go, execwait.go, execsession.go) is an API
-// client with its own guard process. The commands that run nodes are separate packages:
+// data directory, or through --addr. exec (exec.go, execwait.go) combines package client
+// with a guard process of its own. The commands that run nodes are separate packages:
 //
 //   - internal/server: start
 //   - internal/demo: demo

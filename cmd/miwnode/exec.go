@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -17,7 +16,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/client"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node"
@@ -47,6 +48,10 @@ Suspending it with Ctrl-Z also stops the renewals, so the lease is lost after --
 Processes that the command leaves running may finish under the lease for --linger, or
 for up to 30s after a SIGTERM. Then they are stopped, and exec names them.
 
+With --min-hold, nobody gets the key again until that long after the grant, but exec
+still returns when the command ends. Combine it with --wait 0s so that a job that cron
+starts on several hosts runs only once, however short it is.
+
 The exit code is that of the command, or one of these:
 
   69     no node or no quorum was available during all of --wait, or the socket
@@ -59,6 +64,7 @@ The exit code is that of the command, or one of these:
 		Example: `  miwnode exec --key nightly -- ./report.sh
   miwnode exec --key nightly --wait 10s -- ./report.sh    # give up after 10s (exit code 124)
   miwnode exec --key nightly --wait 0s -- ./report.sh     # run only if the key is free now
+  miwnode exec --key nightly --wait 0s --min-hold 5m -- ./report.sh    # and not again for 5m
   miwnode exec --key migrate --ttl 30s -- sh -c 'echo "token $MIW_TOKEN"; ./migrate'`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
@@ -83,6 +89,9 @@ The exit code is that of the command, or one of these:
 			if e.linger < 0 {
 				return cmdutil.UsageError(cmd, "--linger is %v: it must not be negative", e.linger)
 			}
+			if e.minHold < 0 || e.minHold > fsm.MaxMinHold {
+				return cmdutil.UsageError(cmd, "--min-hold is %v: it must be between 0s and %v", e.minHold, fsm.MaxMinHold)
+			}
 			c, err := a.client(cmd)
 			if err != nil {
 				return err
@@ -101,18 +110,20 @@ The exit code is that of the command, or one of these:
 	cmd.Flags().DurationVar(&e.wait, "wait", 0, "maximum time to wait for the lease, including outages; 0s does not wait (default: no limit)")
 	cmd.Flags().DurationVar(&e.ttl, "ttl", node.DefaultSessionTTL, "TTL of the session that holds the lease, from 2s to 60s")
 	cmd.Flags().DurationVar(&e.linger, "linger", 10*time.Second, "maximum time for processes that the command leaves running to finish")
+	cmd.Flags().DurationVar(&e.minHold, "min-hold", 0, "keep the key unavailable until this long after the grant, even if the command ends sooner")
 	return cmd
 }
 
 // execution is one invocation of the exec command.
 type execution struct {
 	a       *app
-	client  *api.Client
+	client  *api.Client // for the requests that explain a wait
 	key     string
 	wait    time.Duration
 	limited bool
 	ttl     time.Duration
 	linger  time.Duration
+	minHold time.Duration
 	argv    []string
 
 	sawInterrupt bool // this process or the command got SIGINT
@@ -135,14 +146,17 @@ func (e *execution) run(ctx context.Context) error {
 	signals := cmdutil.NotifyForwardable()
 	defer signals.Stop()
 
+	w, err := e.newWaiter()
+	if err != nil {
+		return err
+	}
 	acquireCtx, cancel := signals.Interruptible(ctx)
-	s, token, err := e.acquire(acquireCtx)
+	s, lease, err := w.acquire(acquireCtx)
 	cancel()
 	if err != nil {
 		return err
 	}
-	lease := heldLease{key: e.key, token: token}
-	defer s.close(lease, e.a.timeout)
+	defer closeSession(s, lease, e.a.timeout)
 	signals.NotifyIgnored() // the command may handle them
 	return e.supervise(ctx, g, s, lease, signals)
 }
@@ -168,14 +182,14 @@ func (e *execution) interrupted(ctx context.Context, err error) error {
 
 // supervise runs the command under the lease. The guard kills the command at a deadline,
 // which watch extends after each confirmed keep-alive that lists the lease.
-func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSession, lease heldLease, signals *cmdutil.SignalQueue) error {
-	if err := g.Feed(s.feed()); err != nil {
+func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *client.Session, lease *client.Lease, signals *cmdutil.SignalQueue) error {
+	if err := g.Feed(e.feed(s, lease)); err != nil {
 		return err
 	}
 	p, err := g.Spawn(ctx, guard.Spec{
-		Argv: e.argv, Env: append(os.Environ(), "MIW_KEY="+e.key, fmt.Sprintf("MIW_TOKEN=%d", lease.token), "MIW_ADDR="+absoluteAddr(e.client.Addr())),
+		Argv: e.argv, Env: append(os.Environ(), "MIW_KEY="+e.key, fmt.Sprintf("MIW_TOKEN=%d", lease.Token()), "MIW_ADDR="+absoluteAddr(e.client.Addr())),
 		Stdin: asFile(e.a.stdin), Stdout: asFile(e.a.stdout), Stderr: asFile(e.a.stderr),
-		Key: e.key, Token: lease.token,
+		Key: e.key, Token: lease.Token(),
 		Linger: e.linger, LingerAfterTerm: max(e.linger, node.DefaultDrainTimeout),
 	})
 	if err != nil {
@@ -184,7 +198,7 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSessio
 		}
 		return fmt.Errorf("start %s: %w", e.argv[0], err)
 	}
-	lost := e.watch(ctx, g, p, s, lease, signals)
+	lost := e.watch(g, p, s, lease, signals)
 	status, err := p.Wait(context.WithoutCancel(ctx))
 	if err != nil {
 		return fmt.Errorf("wait for %s: %w", e.argv[0], err)
@@ -213,49 +227,81 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *execSessio
 	return nil
 }
 
-// watch renews the session and forwards signals until the command exits. If the lease was
-// lost, it returns the reason.
-func (e *execution) watch(ctx context.Context, g *guard.Guard, p *guard.Process, s *execSession, lease heldLease, signals *cmdutil.SignalQueue) (lost error) {
-	ticker := time.NewTicker(renewEvery(e.ttl))
-	defer ticker.Stop()
-	results := make(chan keepAliveResult, 1) // at most one keep-alive is in flight
-	inFlight := false
-	drainTimer := time.NewTimer(0) // limits a handover
-	<-drainTimer.C
-	defer drainTimer.Stop()
+// watch extends the guard's deadlines and forwards signals until the command exits. If the
+// lease was lost, it returns the reason.
+func (e *execution) watch(g *guard.Guard, p *guard.Process, s *client.Session, lease *client.Lease, signals *cmdutil.SignalQueue) (lost error) {
+	draining, ended := lease.Draining(), lease.Context().Done()
 	for {
+		renewed := lease.Renewed()
+		if lease.Valid() {
+			_ = g.Feed(e.feed(s, lease)) // if the guard is gone, so is the command
+		}
 		select {
 		case <-p.Done():
 			return lost
+		case <-renewed:
 		case sig := <-signals.C:
 			e.sawInterrupt = e.sawInterrupt || sig == os.Interrupt
 			_ = p.Signal(sig.(syscall.Signal)) // fails only if the command has exited
-		case <-drainTimer.C:
-			_ = p.Stop(stopBudget(e.ttl))
-		case <-ticker.C:
-			if !inFlight && !isFinalLoss(lost) {
-				inFlight = true
-				go func() { results <- s.keepAlive(ctx) }()
-			}
-		case ka := <-results:
-			inFlight = false
-			before := lost
-			if lost = s.apply(ka, lease); lost == nil {
-				lost = before
-			}
-			switch {
-			case isFinalLoss(lost):
-				_ = p.Stop(stopBudget(e.ttl))
-			case ka.err == nil:
-				_ = g.Feed(s.feed()) // if the guard is gone, so is the command
-			}
-			if errors.Is(lost, errHandOver) && !errors.Is(before, errHandOver) {
+		case <-draining:
+			if draining = nil; lease.Context().Err() == nil {
 				// The lease stays held until the command has exited.
+				lost = errHandOver
 				_ = p.Signal(syscall.SIGTERM)
-				drainTimer.Reset(node.DefaultDrainTimeout)
+			}
+		case <-ended:
+			ended = nil
+			if reason := lossReason(context.Cause(lease.Context())); reason != nil {
+				lost = reason
+				_ = p.Stop(stopBudget(e.ttl))
 			}
 		}
 	}
+}
+
+var (
+	errSessionLost = errors.New("the session was lost")
+	errRevoked     = errors.New("it was revoked")
+	errHandOver    = errors.New("another instance requested it")
+)
+
+// lossReason explains why a lease's context was cancelled. It returns nil for a missed
+// deadline, which the guard enforces and reports.
+func lossReason(cause error) error {
+	switch _, refused := errors.AsType[*client.Error](cause); {
+	case errors.Is(cause, client.ErrRevoked):
+		return errRevoked
+	case errors.Is(cause, client.ErrMoved):
+		return errHandOver
+	case refused:
+		return errSessionLost
+	}
+	return nil
+}
+
+// stopBudget returns the time between SIGTERM and SIGKILL when the lease is about to expire.
+func stopBudget(ttl time.Duration) time.Duration { return min(time.Second, ttl/8) }
+
+// feed returns the deadlines and the session to pass to the guard.
+func (e *execution) feed(s *client.Session, lease *client.Lease) guard.Feed {
+	killAt := guard.BootTime() // read first, so that a pause makes the deadlines earlier
+	killAt += lease.Remaining()
+	return guard.Feed{
+		StopAt: killAt - stopBudget(e.ttl), KillAt: killAt,
+		Session: &guard.Session{ID: s.ID(), TTL: e.ttl, HTTP: &guard.HTTP{Addr: absoluteAddr(e.client.Addr()), Token: e.client.Token(), CAFile: e.a.tlsCA}},
+	}
+}
+
+// closeSession releases the lease, unless it is nil, and closes the session, both within
+// limit. Nothing may still run under the lease. If a request fails, the session expires after
+// its TTL.
+func closeSession(s *client.Session, lease *client.Lease, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	if lease != nil {
+		_ = lease.Release(ctx) // closing the session releases it too
+	}
+	_ = s.Close(ctx)
 }
 
 // onTerminal reports whether one of the standard streams is a terminal.
@@ -273,9 +319,6 @@ func exitByInterrupt() {
 		<-time.After(time.Second) // another thread may handle the signal
 	}
 }
-
-// isFinalLoss reports whether the lease is already gone, as opposed to being handed over.
-func isFinalLoss(lost error) bool { return lost != nil && !errors.Is(lost, errHandOver) }
 
 func absoluteAddr(addr string) string {
 	if filepath.IsAbs(addr) || len(addr) == 0 || isURL(addr) {
@@ -295,4 +338,4 @@ func asFile(stream any) *os.File {
 	return f
 }
 
-func newHolder() string { return "exec-" + rand.Text() }
+func isURL(addr string) bool { return strings.Contains(addr, "://") }

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/soak"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/internal/sysproc"
 )
 
@@ -105,6 +107,32 @@ func TestExec(t *testing.T) {
 		// Signals are forwarded, and the command decides how to react.
 		e.signal(syscall.SIGTERM)
 		e.ends(143)
+	})
+	t.Run("a minimum hold runs a short job once", func(t *testing.T) {
+		c := c.in(t)
+		var hosts []*running
+		tick := time.NewTicker(300 * time.Millisecond)
+		defer tick.Stop()
+		for range 3 {
+			hosts = append(hosts, c.start("exec", "--key", "nightly", "--wait", "0s", "--min-hold", "1h", "--", "sh", "-c", "echo ran >>runs"))
+			<-tick.C
+		}
+		var codes []int
+		for _, e := range hosts {
+			eventually(t, "exec returns before the hold ends", func() bool { return syncutil.IsClosed(e.done) })
+			codes = append(codes, e.cmd.ProcessState.ExitCode())
+		}
+		slices.Sort(codes)
+		if runs, _ := os.ReadFile(c.path("runs")); string(runs) != "ran\n" || !slices.Equal(codes, []int{0, 124, 124}) {
+			t.Errorf("got the runs %q and the exit codes %v, want one run", runs, codes)
+		}
+		c.run("exec", "--key", "nightly", "--wait", "0s", "--", "true").ends(124).complains("minimum hold of 1h0m0s")
+
+		c.run("exec", "--key", "short", "--min-hold", "500ms", "--", "false").ends(1)
+		c.run("exec", "--key", "short", "--", "true").ends(0)
+		for _, hold := range []string{"-1s", "32d", "5"} {
+			c.run("exec", "--key", "k", "--min-hold", hold, "--", "true").ends(2).complains("--min-hold is")
+		}
 	})
 	t.Run("grants waiters in order", func(t *testing.T) {
 		c := c.in(t)

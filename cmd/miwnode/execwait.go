@@ -7,16 +7,26 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"os"
+	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/client"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apiclient"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/errdetail"
+	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node"
 )
 
 const (
+	// waitForever is the time left of a wait that has no limit.
+	waitForever = 365 * 24 * time.Hour
 	// waitGrace is how far the requests of an exec may run past --wait.
 	waitGrace = 1500 * time.Millisecond
 	// openGrace is the part of waitGrace that is allowed for opening a session.
@@ -34,8 +44,10 @@ const (
 // an unreachable node, a lost quorum and a lost session. An obstacle is reported only if
 // it differs from the previous one.
 type leaseWaiter struct {
-	e     *execution
-	began time.Time
+	e      *execution
+	leases *client.Client
+	began  time.Time
+	queued atomic.Bool // an acquire is in progress
 
 	mu       sync.Mutex
 	reported string    // the obstacle that was reported last
@@ -45,64 +57,134 @@ type leaseWaiter struct {
 	outageAt time.Time // when a request last failed with a transient error
 }
 
+func (e *execution) newWaiter() (w *leaseWaiter, err error) {
+	addr := e.client.Addr()
+	if !isURL(addr) {
+		addr = "unix://" + addr
+	}
+	w = &leaseWaiter{e: e, began: time.Now()}
+	w.leases, err = client.New(client.Config{
+		Addrs: []string{addr}, Token: e.client.Token(), TLSCA: e.a.tlsCA, Name: e.sessionName(),
+		TTL: e.ttl, DrainTimeout: node.DefaultDrainTimeout, Timeout: e.a.timeout, Retry: w.retry,
+	})
+	return w, err
+}
+
+// sessionName returns the name under which listings show this session.
+func (e *execution) sessionName() string {
+	host, err := os.Hostname()
+	if err != nil {
+		host = "localhost"
+	}
+	return fmt.Sprintf("exec:%s:%s:%d", fsm.Clip(filepath.Base(e.argv[0]), 128), host, os.Getpid())
+}
+
+// retry lets the client repeat an acquire, which keeps its place in the queue. The waiter
+// itself repeats the opening of a session, and a failed cleanup must not delay the exit.
+func (w *leaseWaiter) retry(err error) bool {
+	if err = nodeError(err); !w.queued.Load() || !isTransient(err) {
+		return false
+	}
+	w.recordResult(err)
+	return !w.expired()
+}
+
 // acquire opens a session and waits for the lease. If the session is lost, acquire opens
 // another without restarting the timeout.
-func (e *execution) acquire(ctx context.Context) (*execSession, uint64, error) {
-	w := &leaseWaiter{e: e, began: time.Now()}
+func (w *leaseWaiter) acquire(ctx context.Context) (*client.Session, *client.Lease, error) {
+	e := w.e
 	if e.limited {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadlineCause(ctx, w.began.Add(e.wait+waitGrace), errWaitExpired)
 		defer cancel()
 	}
 	for {
-		s, token, err := w.try(ctx)
+		s, lease, err := w.try(ctx)
 		switch {
 		case err == nil:
-			return s, token, nil
+			return s, lease, nil
 		case errors.Is(context.Cause(ctx), cmdutil.ErrInterrupted):
-			return nil, 0, e.interrupted(ctx, err)
+			return nil, nil, e.interrupted(ctx, err)
 		case isSocketDenied(err) && w.mayBeStarting():
-		case !isTransient(err) && !errors.Is(err, errSessionLost) && !errors.Is(err, errNotFree):
-			return nil, 0, err
-		case errors.Is(err, errNotFree), w.expired(), ctx.Err() != nil:
-			return nil, 0, w.timeoutError(ctx)
+		case !isTransient(err) && !errors.Is(err, client.ErrLost) && !errors.Is(err, client.ErrHeld):
+			return nil, nil, err
+		case errors.Is(err, client.ErrHeld), w.expired(), ctx.Err() != nil:
+			return nil, nil, w.timeoutError(ctx)
 		}
 		w.pause(ctx)
 	}
 }
 
-// errNotFree means that another holder kept the lease for the whole wait.
-var errNotFree = errors.New("the lease was not free in time")
-
 // try opens one session and waits for the lease in it.
-func (w *leaseWaiter) try(ctx context.Context) (*execSession, uint64, error) {
+func (w *leaseWaiter) try(ctx context.Context) (*client.Session, *client.Lease, error) {
 	s, err := w.open(ctx)
 	w.recordResult(err)
 	if err != nil {
-		return nil, 0, err
+		return nil, nil, err
 	}
-	token, err := s.acquire(ctx, w)
-	lease := heldLease{key: w.e.key, token: token}
-	if err == nil {
-		err = s.confirm(ctx, lease)
-		if errors.Is(err, errRevoked) {
-			err = cmdutil.WithExitCode(cmdutil.ExitLeaseLost, fmt.Errorf("lost the lease on %q before the command started: %w", w.e.key, err))
-		}
+	lease, err := w.queue(ctx, s)
+	switch {
+	case errors.Is(err, client.ErrRevoked):
+		err = cmdutil.WithExitCode(cmdutil.ExitLeaseLost, fmt.Errorf("lost the lease on %q before the command started: %w", w.e.key, errRevoked))
+	case errors.Is(err, errors.ErrUnsupported):
+		err = fmt.Errorf("--min-hold: %w", err)
+	case err == nil && syncutil.IsClosed(lease.Draining()) && lease.Valid():
+		err = errHandOver
 	}
 	if err != nil {
-		s.close(lease, w.closeTimeout())
-		return nil, 0, err
+		closeSession(s, lease, w.closeTimeout())
+		return nil, nil, err
 	}
-	return s, token, nil
+	return s, lease, nil
 }
 
-func (w *leaseWaiter) open(ctx context.Context) (*execSession, error) {
+func (w *leaseWaiter) open(ctx context.Context) (*client.Session, error) {
 	if w.e.limited {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadlineCause(ctx, w.began.Add(openWithin(w.e.wait)), errWaitExpired)
 		defer cancel()
 	}
-	return w.e.open(ctx)
+	s, err := w.leases.OpenSession(ctx)
+	return s, nodeError(err)
+}
+
+// queue waits for the lease, and meanwhile reports its holder.
+func (w *leaseWaiter) queue(ctx context.Context, s *client.Session) (*client.Lease, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() { w.reportHolder(ctx, w.e.sessionName()) })
+
+	options := []client.AcquireOption{client.WithMinHold(w.e.minHold)}
+	if w.e.limited {
+		options = append(options, client.WaitAtMost(w.remaining()))
+	}
+	w.queued.Store(true)
+	defer w.queued.Store(false)
+	lease, err := s.Acquire(ctx, w.e.key, options...)
+	if err = nodeError(err); err == nil || isTransient(err) && !errors.Is(ctx.Err(), context.Canceled) {
+		w.recordResult(err)
+	}
+	return lease, err
+}
+
+// nodeError converts a failed request of package client to the error that api.Client returns
+// for it, from which the exit code and the hint follow.
+func nodeError(err error) error {
+	if errors.Is(err, client.ErrHeld) || errors.Is(err, client.ErrLost) {
+		return err
+	}
+	if e, ok := errors.AsType[*api.UnreachableError](err); ok {
+		return e
+	}
+	if e, ok := errors.AsType[*apiclient.Error](err); ok {
+		return errdetail.FromResponse(e)
+	}
+	if errors.Is(err, client.ErrUnavailable) {
+		return cmdutil.WithExitCode(cmdutil.ExitUnreachable, errors.New(err.Error()))
+	}
+	return err
 }
 
 // openWithin returns the time allowed for opening a session. It is at least waitGrace, so
@@ -205,6 +287,8 @@ func (w *leaseWaiter) describeHolder(ctx context.Context, own string) string {
 	}
 	text := ""
 	switch l := page.Leases[0]; {
+	case l.Holder == nil && l.MinHold > 0:
+		text = fmt.Sprintf("it was granted %s ago (token %d) with a minimum hold of %v", age(l.AcquiredAt), l.Token, l.MinHold)
 	case l.Holder == nil:
 		text = fmt.Sprintf("it is barred (token %d): the previous holder may still be running", l.Token)
 	case l.Holder.Name == own:
