@@ -66,14 +66,14 @@ func TestDocs_ReadmeListsEveryPage(t *testing.T) {
 }
 
 // TestDocs_GoSnippetsAreCompiled checks that each Go block of the user's manual
-// is copied, apart from its indentation, from a file in examples/embed.
+// is copied, apart from its indentation, from examples/embed or the client's examples.
 func TestDocs_GoSnippetsAreCompiled(t *testing.T) {
 	indent := regexp.MustCompile(`(?m)^\t+`)
 	var sources []string
-	for _, path := range filesWithSuffix(t, "examples/embed", ".go") {
+	for _, path := range append(filesWithSuffix(t, "examples/embed", ".go"), "client/example_test.go") {
 		sources = append(sources, "\n"+indent.ReplaceAllString(readText(t, path), ""))
 	}
-	for _, page := range []string{"README.md", "docs/getting-started.md", "docs/groups.md", "docs/embedding.md", "docs/security.md"} {
+	for _, page := range []string{"README.md", "docs/getting-started.md", "docs/groups.md", "docs/embedding.md", "docs/clients.md", "docs/security.md"} {
 		blocks := regexp.MustCompile("(?ms)^```go(\n.*?\n)```$").FindAllStringSubmatch(readText(t, page), -1)
 		if len(blocks) == 0 {
 			t.Errorf("%s has no Go block", page)
@@ -81,7 +81,7 @@ func TestDocs_GoSnippetsAreCompiled(t *testing.T) {
 		for _, m := range blocks {
 			snippet := indent.ReplaceAllString(m[1], "")
 			if !slices.ContainsFunc(sources, func(s string) bool { return strings.Contains(s, snippet) }) {
-				t.Errorf("%s has a snippet that is not in examples/embed:%s", page, m[1])
+				t.Errorf("%s has a snippet that is not in a compiled example:%s", page, m[1])
 			}
 		}
 	}
