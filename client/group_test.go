@@ -135,6 +135,41 @@ func TestJoin_Faults(t *testing.T) {
 	})
 }
 
+func TestJoin_OpensOneInstance(t *testing.T) {
+	for name, f := range map[string]fault{
+		"responses are lost":        when(first(2, "/sessions"), loseResponse),
+		"the table of keys is full": when(hasIdempotencyKey, respond(429, `{"error":{"code":"overloaded"}}`)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				s, p := newShards(c, 1), c.client(Config{Name: "p"})
+				p.inject(f)
+				s.join(p, 0)
+				s.await(map[string]int{"p": 1})
+				var all api.Instances
+				c.call("GET", "/v1/instances", "", &all)
+				equal(t, "instances beside the nodes", len(all.Instances)-c.Len(), 1)
+			})
+		})
+	}
+}
+
+// A node whose replica lags may still list a workload that the member has released.
+func TestJoin_IgnoresAStaleGrant(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s, p := newShards(c, 1), c.client(Config{Name: "p"})
+		s.join(p, 0)
+		s.await(map[string]int{"p": 1})
+		old := c.token("g/0")
+		stale := fmt.Sprintf(`{"revision":%d,"trusted_for":"9s","leases":[{"key":"g/0","token":%d,"state":"held","workload":"0"}]}`, c.Node(2).View().Revision(), old)
+		c.call("POST", "/v1/groups/g/pause", `{"workload":"0"}`, nil)
+		time.Sleep(10 * time.Second)
+		p.inject(when(first(1, "/keepalive"), respond(200, stale)))
+		time.Sleep(10 * time.Second) // a second start under the old token would fail the test
+		s.await(map[string]int{})
+	})
+}
+
 func TestJoin_RunEnds(t *testing.T) {
 	for want, end := range map[string]func() error{
 		"disk full":    func() error { return errors.New("disk full") },

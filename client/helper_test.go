@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -143,6 +144,14 @@ func loseResponse(_ int, r *http.Request, serve func(*http.Request) *http.Respon
 	serve(r.WithContext(context.WithoutCancel(r.Context())))
 	return nil, errReset
 }
+
+func respond(status int, body string) fault {
+	return func(int, *http.Request, func(*http.Request) *http.Response) (*http.Response, error) {
+		return &http.Response{StatusCode: status, Body: io.NopCloser(strings.NewReader(body))}, nil
+	}
+}
+
+func hasIdempotencyKey(_ int, r *http.Request) bool { return r.Header.Get("Idempotency-Key") != "" }
 
 // when applies f to the requests that match.
 func when(match func(node int, r *http.Request) bool, f fault) fault {

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -51,6 +49,16 @@ func TestAcquire(t *testing.T) {
 		wantErr(t, context.Cause(l.Context()), ErrReleased)
 		equal(t, "valid after the release", l.Valid(), false)
 		equal(t, "the next token is larger", (<-next).Token() > l.Token(), true)
+	})
+}
+
+// The cluster keeps few idempotency keys, and refuses more for every client.
+func TestAcquire_UsesNoIdempotencyKey(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		p := c.client(Config{})
+		p.inject(when(hasIdempotencyKey, refuse))
+		must(t, p.take("k").Release(t.Context()))
+		must(t, p.Close())
 	})
 }
 
@@ -150,9 +158,7 @@ func TestFailover(t *testing.T) {
 	t.Run("a proxy has no backend", func(t *testing.T) {
 		inCluster(t, func(t *testing.T, c *cluster) {
 			p := c.client(Config{})
-			p.inject(when(first(7, ""), func(int, *http.Request, func(*http.Request) *http.Response) (*http.Response, error) {
-				return &http.Response{StatusCode: 502, Body: io.NopCloser(strings.NewReader("<html>"))}, nil
-			}))
+			p.inject(when(first(7, ""), respond(502, "<html>")))
 			p.take("k")
 		})
 	})
@@ -273,20 +279,13 @@ func TestLease_Transfer(t *testing.T) {
 func TestLostResponse(t *testing.T) {
 	t.Run("retries have one effect", func(t *testing.T) {
 		inCluster(t, func(t *testing.T, c *cluster) {
-			p := c.client(Config{Name: "p"})
+			p := c.client(Config{})
 			open, acquire, release := first(2, "/sessions"), first(2, "/acquire"), first(2, "/release")
 			p.inject(when(func(n int, r *http.Request) bool { return open(n, r) || acquire(n, r) || release(n, r) }, loseResponse))
 			must(t, p.take("k", Try()).Release(t.Context()))
 			var h api.History
 			c.call("GET", "/v1/history?key=k&consistency=linearizable", "", &h)
 			equal(t, "grants", len(h.Entries), 1)
-			sessions := 0
-			for s := range c.Node(2).View().Sessions() {
-				if s.Name == "p" {
-					sessions++
-				}
-			}
-			equal(t, "sessions", sessions, 1)
 		})
 	})
 	t.Run("a grant that nobody received is released", func(t *testing.T) {
@@ -334,16 +333,6 @@ func TestLostResponse(t *testing.T) {
 			wantErr(t, b.Release(ctx), context.Canceled)
 			time.Sleep(3 * time.Second)
 			equal(t, "tokens", c.token("a")+c.token("b"), 0)
-		})
-	})
-	t.Run("a session opens although no more idempotency keys are accepted", func(t *testing.T) {
-		inCluster(t, func(t *testing.T, c *cluster) {
-			p := c.client(Config{})
-			p.inject(when(func(_ int, r *http.Request) bool { return r.Header.Get("Idempotency-Key") != "" },
-				func(int, *http.Request, func(*http.Request) *http.Response) (*http.Response, error) {
-					return &http.Response{StatusCode: 429, Body: io.NopCloser(strings.NewReader(`{"error":{"code":"overloaded"}}`))}, nil
-				}))
-			must(t, p.take("k").Release(t.Context()))
 		})
 	})
 }

@@ -31,9 +31,11 @@ type request struct {
 	waiting func() (body any, wait time.Duration)
 	// once sends an Idempotency-Key. A cluster keeps only 10,000 of those, so requests that
 	// are idempotent in themselves send none.
-	once    bool
-	timeout time.Duration    // for each attempt; the default is Config.Timeout
-	retry   func(error) bool // the default is Config.Retry
+	once bool
+	// keyOptional drops that key if the cluster has no room for it.
+	keyOptional bool
+	timeout     time.Duration    // for each attempt; the default is Config.Timeout
+	retry       func(error) bool // the default is Config.Retry
 }
 
 func always(error) bool { return true }
@@ -121,8 +123,8 @@ func (k *call) run(ctx context.Context) attempt {
 				if k.dropped[a.node] = true; len(k.dropped) == len(k.c.nodes) {
 					return a
 				}
-			case k.key != "" && codeOf(a.err) == "overloaded":
-				k.key = "" // the table of keys may be full; a duplicate expires or is released
+			case k.key != "" && k.req.keyOptional && codeOf(a.err) == "overloaded":
+				k.key = "" // the table of keys may be full
 			default:
 				again = again && k.retry(a.err)
 			}

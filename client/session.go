@@ -63,7 +63,10 @@ func (s *Session) establish(ctx context.Context) (sent time.Duration, err error)
 	body := openRequest{TTL: wireDuration(c.cfg.TTL), Name: c.cfg.Name, Instance: s.granted != nil}
 	var resp openResponse
 	sent = c.now() // a retry may return the session that the first attempt opened
-	if _, err := c.do(ctx, request{method: "POST", path: "/v1/sessions", body: body, once: true}, &resp); err != nil {
+	// A duplicate holds nothing and expires, so only one that listings would show as an instance
+	// is worth a key. Otherwise a loop of short-lived clients would use up the cluster's keys.
+	req := request{method: "POST", path: "/v1/sessions", body: body, once: body.Instance, keyOptional: true}
+	if _, err := c.do(ctx, req, &resp); err != nil {
 		return 0, err
 	}
 	if resp.SessionID == "" || resp.TrustedFor <= 0 {

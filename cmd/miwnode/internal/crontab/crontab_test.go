@@ -162,7 +162,7 @@ func TestRefusedLines(t *testing.T) {
 		"MLS_LEVEL=SystemHigh":                 "not supported",
 		"MIW_CRON_MISSED=all":                  "such as all:24h",
 		"MIW_CRON_TIMEOUT=-1s":                 "negative",
-		"MIW_CRON_RETRY_LOST=many":                "integer",
+		"MIW_CRON_RETRY_LOST=many":             "integer",
 		"MIW_CRON_TIMOUT=1s":                   "no such option",
 		"# name: nightly report":               "one word",
 		"# name:":                              "one word",

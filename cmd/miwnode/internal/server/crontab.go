@@ -51,7 +51,9 @@ func readCrontabs(b *settings.Builder, inUse []crontabFile) []crontabFile {
 			continue
 		}
 		errsBefore := b.Errs.Total
-		errorf := func(line int, format string, args ...any) { b.Errs.AddAt(setting.Origin+" "+path, line, format, args...) }
+		errorf := func(line int, format string, args ...any) {
+			b.Errs.AddAt(setting.Origin+" "+path, line, format, args...)
+		}
 		notef := func(line int, format string, args ...any) { b.Notes.AddAt(path, line, format, args...) }
 		f := crontabFile{path: path, blank: strings.TrimSpace(string(text)) == "", entries: crontab.Parse(string(text), errorf, notef)}
 		if len(f.entries) == 0 && b.Errs.Total == errsBefore {
