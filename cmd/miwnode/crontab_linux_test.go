@@ -187,6 +187,9 @@ func TestStart_CheckCrontab(t *testing.T) {
 	c.write("miw.yaml", "crontab: [a]\n")
 	check(c.with("TZ=Asia/Tokyo"), "--config", "miw.yaml").ends(0).shows(
 		"a line 2: the times are in UTC, not in this host's zone (JST)", "a line 3: ", "missing cannot be run", "a line 4: the entry repeats a line 3", "valid")
+	c.write("group.yaml", "{group: schedules, workloads: [{key: a, run: 'true'}]}")
+	check(c, "--group", "group.yaml").ends(0)
+	check(c, "--group", "group.yaml", "--crontab", "a").ends(2).complains("rename the group")
 	check(c.with("MIW_CRONTAB=a,b,c")).ends(2).says(
 		`MIW_CRONTAB b line 3: the name "report" is already used in a line 2`, "b line 4: ", "b line 5: the command begins with the user name nobody", "open c: ")
 }

@@ -39,6 +39,9 @@ func build(s settings.Values, stderr io.Writer) (startConfig, error) {
 	c.singletons = parseSingletons(b)
 	c.groups = readGroups(b)
 	c.crontabs = readCrontabs(b, nil)
+	if err := checkSchedulesGroup(c.groups, c.crontabs); err != nil {
+		b.Errs.Add(err)
+	}
 	c.Config = c.WithDefaults()
 	b.Validate(c.Config)
 	c.settings, c.valid, c.notes = s, b.Err() == nil, b.Notes.List

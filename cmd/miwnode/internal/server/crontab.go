@@ -66,6 +66,15 @@ func readCrontabs(b *settings.Builder, inUse []crontabFile) []crontabFile {
 	return files
 }
 
+// checkSchedulesGroup refuses a group that would take the place of the crontabs' schedules. Without
+// a crontab the name is allowed, as in earlier releases.
+func checkSchedulesGroup(groups []groupFile, crontabs []crontabFile) error {
+	if i := slices.IndexFunc(groups, func(g groupFile) bool { return g.name == fsm.SchedulesGroup }); i >= 0 && len(crontabs) > 0 {
+		return fmt.Errorf("%s defines the group %q, which --crontab needs: rename the group", groups[i].path, fsm.SchedulesGroup)
+	}
+	return nil
+}
+
 // nameEntries refuses a name that is given twice, and numbers the repetitions of an unnamed entry.
 func nameEntries(b *settings.Builder, files []crontabFile) {
 	places, repeats := map[string]string{}, map[string]int{}
