@@ -77,7 +77,11 @@ class Client:
             if not lease._released and lease._pid == os.getpid():
                 lease.check()
         finally:
-            lease.release()
+            try:
+                lease.release()
+            except BaseException:  # Ctrl-C may have come before it began
+                lease.release()
+                raise
 
     def acquire(
         self, key: str, *, timeout: float | None = None, min_hold: float = 0,

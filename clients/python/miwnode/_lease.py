@@ -85,6 +85,13 @@ class Lease:
         If the cluster cannot be reached, the lease expires instead. A second
         call does nothing, and so does a call in a forked child.
         """
+        try:
+            self._release()
+        except BaseException:  # Ctrl-C must not leave it half done
+            self._release()
+            raise
+
+    def _release(self) -> None:
         self._lose("it was released")
         if os.getpid() == self._pid:
             self._released = True

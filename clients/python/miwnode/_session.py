@@ -44,6 +44,7 @@ class Session:
         self._deadline = 0.0
         self._lost = ""
         self._closed = False
+        self._close_sent = False
         self._renew_now = threading.Event()
 
     def open(self, deadline: float, check: Callable[[], None]) -> None:
@@ -103,14 +104,15 @@ class Session:
         requests continue in the background after wait or an interrupt. If
         they fail, the session expires.
         """
-        closed, self._closed = self._closed, True
-        if closed or not self.id or sys.is_finalizing():
+        self._closed = True
+        if self._close_sent or not self.id or sys.is_finalizing():
             return
         thread = threading.Thread(
             target=self._close, args=(lease,), name="miwnode-close",
             daemon=True)
         with suppress(RuntimeError):  # no thread can start during shutdown
             thread.start()
+            self._close_sent = True
             thread.join(wait if now() < self._deadline else min(wait, 1))
 
     def _close(self, lease: Lease | None) -> None:

@@ -16,7 +16,10 @@ class Turns:
     """
 
     def __init__(self) -> None:
-        self._changed = threading.Condition()
+        # Ctrl-C can interrupt Condition.__enter__ with the lock taken, so the
+        # with statements name the lock itself.
+        self._lock = threading.RLock()
+        self._changed = threading.Condition(self._lock)
         self._queues: dict[str, list[object]] = {}
 
     def wait(
@@ -27,7 +30,7 @@ class Turns:
 
         The caller must call leave, whatever the outcome.
         """
-        with self._changed:
+        with self._lock:
             queue = self._queues.setdefault(key, [])
             queue.append(ticket)
             while queue[0] is not ticket and now() < deadline:
@@ -36,7 +39,7 @@ class Turns:
             return queue[0] is ticket
 
     def leave(self, key: str, ticket: object) -> None:
-        with self._changed:
+        with self._lock:
             queue = self._queues.get(key, [])
             if ticket in queue:
                 queue.remove(ticket)

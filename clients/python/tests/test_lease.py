@@ -1,6 +1,8 @@
 """Leases on one real node."""
 
+import itertools
 import signal
+import sys
 import threading
 import time
 
@@ -109,6 +111,12 @@ class LeaseTest(TestCase):
             self.assertFalse(waiter.done())
         self.assertGreater(waiter.result(PATIENCE)["token"], lease.token)
 
+    def test_min_hold(self):
+        with self.client().lease("daily", min_hold=600):
+            pass
+        with self.assertRaisesRegex(miwnode.LeaseHeldError, "minimum hold"):
+            self.client().acquire("daily", timeout=0)
+
     def test_refused_requests(self):
         with self.assertRaises(miwnode.APIError) as caught:
             self.client().acquire("miw/x")
@@ -150,6 +158,31 @@ class LeaseTest(TestCase):
         proxy.text = None
         print(file=child.stdin, flush=True)
         self.assertEqual(self.read_line(child), "True")
+
+    def test_interrupt_at_any_call_leaves_no_grant(self):
+        client = self.client(ttl=60)
+
+        def interrupt(frame, event, arg):
+            if frame.f_globals["__name__"].startswith("miwnode."):
+                calls.append(frame.f_code.co_name)
+                if len(calls) == point:
+                    raise KeyboardInterrupt
+
+        # Interrupt the first call, then the second, until none is left.
+        for point in itertools.count(1):
+            calls = []
+            try:
+                sys.settrace(interrupt)
+                with client.lease("anywhere", timeout=20):
+                    pass
+                break
+            except KeyboardInterrupt:
+                pass
+            finally:
+                sys.settrace(None)
+            client.acquire("anywhere", timeout=20).release()
+        self.assertIn("release", calls)
+        self.assertLess(len(calls), point)
 
     def test_forked_child_neither_holds_nor_releases(self):
         child = self.python(self.node.url, """
