@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
-import time
+import threading
 from collections.abc import Callable
+from contextlib import suppress
 
 from ._errors import LeaseLostError
-from ._time import deadline_after, next_poll, now
+from ._time import deadline_after, now
 
 
 class Lease:
@@ -32,6 +33,10 @@ class Lease:
         self._pid = os.getpid()
         self._lost = ""  # why it is invalid; never cleared
         self._stop = False  # never cleared
+        # Locked until _stop is set. Unlike an Event, a signal handler can
+        # release it while its own thread waits.
+        self._wake = threading.Lock()
+        self._wake.acquire()
         self._released = False  # by the holder
         self._returned = False  # the cluster has confirmed the release
         self._on_release: Callable[[], None] = lambda: None
@@ -62,7 +67,7 @@ class Lease:
         valid while the work finishes.
         """
         if self.remaining <= self._stop_budget:
-            self._stop = True
+            self._ask_to_stop()
         return self._stop
 
     def check(self) -> None:
@@ -75,8 +80,10 @@ class Lease:
         """Sleep until should_stop or the timeout, and return should_stop."""
         deadline = deadline_after(timeout)
         while not self.should_stop and now() < deadline:
-            time.sleep(
-                next_poll(min(deadline, self._deadline - self._stop_budget)))
+            # After a suspend, the session's thread ends this wait.
+            until = min(deadline, self._deadline - self._stop_budget)
+            if self._wake.acquire(timeout=max(0, until - now())):
+                self._ask_to_stop()  # wakes the next waiter
         return self.should_stop
 
     def release(self) -> None:
@@ -99,6 +106,12 @@ class Lease:
 
     def _lose(self, reason: str) -> None:
         self._lost = self._lost or reason
+        self._ask_to_stop()
+
+    def _ask_to_stop(self) -> None:
+        self._stop = True
+        with suppress(RuntimeError):  # it is unlocked already
+            self._wake.release()
 
     def _extend(self, deadline: float) -> None:
         # Reading the properties first makes a deadline that has passed final.

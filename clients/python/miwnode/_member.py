@@ -171,7 +171,7 @@ class Member:
                     now() + 1, session.check)
         finally:
             for run in runs.values():
-                run.lease._stop = True
+                run.lease._ask_to_stop()
             for run in runs.values():
                 run.stopped.wait()
             deadline = now() + 1  # closing the session releases the rest
@@ -208,9 +208,9 @@ class _Run(threading.Thread):
         if os.getpid() != lease._pid:
             return  # the work has forked
         try:
-            self._session.release(lease, failure)
+            self._session.release(lease, failure, self._session.check)
             lease._returned = True
-        except SessionLostError:
+        except (SessionLostError, ClosedError):  # closing the session does it
             lease._returned = True
         except Error as e:  # the next run of this grant tries again
             log.info("cannot release %r: %s", lease.key, e)

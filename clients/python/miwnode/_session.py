@@ -46,6 +46,8 @@ class Session:
         self._closed = False
         self._close_sent = False
         self._renew_now = threading.Event()
+        # A burst of releases must not crowd out the keep-alives.
+        self._releases = threading.Semaphore(8)
 
     def open(self, deadline: float, check: Callable[[], None]) -> None:
         # A retry may open a second session, which holds nothing and expires.
@@ -85,13 +87,18 @@ class Session:
             self.updated.clear()
         return self.leases.get(token)
 
-    def release(self, lease: Lease, failure: str = "") -> None:
+    def release(
+        self, lease: Lease, failure: str = "",
+        check: Callable[[], None] = lambda: None,
+    ) -> None:
         body = {"session_id": self.id, "key": lease.key, "token": lease.token}
         if failure:
             body["failure"] = failure
         try:
-            self._transport.call(
-                Request("POST", "/v1/leases/release", body), now() + self._ttl)
+            with self._releases:
+                self._transport.call(
+                    Request("POST", "/v1/leases/release", body),
+                    now() + self._ttl, check)
         except APIError as e:
             if e.code != "stale_token":  # it has ended already
                 raise
@@ -153,11 +160,11 @@ class Session:
         except SessionLostError:
             self._lost = self._lost or "the cluster has ended it"
             for lease in self.leases.values():
-                if lease.valid:
+                if lease.valid:  # reading it marks an expired lease as lost
                     lease._lose("its session has ended")
         except Error:  # the client is closed: the leases run out
             for lease in self.leases.values():
-                lease._stop = True
+                lease._ask_to_stop()
 
     def _apply(self, response: Response) -> None:
         deadline = _valid_until(response)
@@ -176,7 +183,7 @@ class Session:
             else:
                 lease._extend(deadline)
             if item["state"] != "held":
-                lease._stop = True
+                lease._ask_to_stop()
         self._deadline = max(self._deadline, deadline)
         self.leases = leases
         self.confirmed = response.sent

@@ -9,9 +9,9 @@ import time
 
 from ._errors import ConfigError
 
-# The longest uninterrupted wait. Python's timeouts stand still during a
-# suspend, so a wait must look at now() this often. It also looks at the flags
-# that ask it to end, which a signal handler can then set without a lock.
+# Python's timeouts stand still during a suspend, so waits look at now() this
+# often. They also look at the flags that ask them to end, which a signal
+# handler can therefore set without a lock.
 POLL = 0.1
 
 _UNITS = {
