@@ -252,6 +252,13 @@ func TestSingleNodeCommands(t *testing.T) {
 	e.ends(75)
 	e.says("revoked")
 	c.run("exec", "--key", "k", "--", "true").ends(0)
+	e = c.start("exec", "--key", "daily", "--min-hold", "12h", "--", "sh", "-c", "echo started; exec sleep 100")
+	e.says("started")
+	c.run("revoke", "daily").ends(0).shows("is revoked", "revoke it again")
+	e.ends(75)
+	c.run("leases").ends(0).shows("MIN-HOLD", "barred", "12h0m0s")
+	c.run("revoke", "daily").ends(0).shows("minimum hold", "is ended")
+	c.run("leases", "--key", "daily").ends(0).shows("is free")
 	var rows []string // from the end of the first grant on
 	for line := range strings.Lines(c.run("history", "--key", "k").ends(0).out) {
 		cells := strings.Fields(line)

@@ -47,6 +47,7 @@ func TestLessor_MinHold(t *testing.T) {
 			b.elect(1)
 			b.hold(2 * time.Hour)
 			b.freeIn(2 * time.Hour)
+			b.depose()
 			if b.tries() != 120 || len(b.l.holds) != 0 {
 				t.Errorf("%d proposals and %d holds left, want 120 and 0", b.tries(), len(b.l.holds))
 			}
