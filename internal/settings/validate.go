@@ -16,16 +16,17 @@ import (
 
 // Validate adds the errors of c, whose defaults have been applied.
 func (b *Builder) Validate(c service.Config) {
+	bad := func(format string, args ...any) { b.AddFieldErrors(fmt.Errorf(format, args...)) }
 	bind := cmp.Or(c.Node.Bind, node.DefaultBind)
 	if addr := c.HealthAddr; addr != "" {
 		host, healthPort, err := SplitHealthAddr(addr)
 		if err != nil {
-			b.AddFieldErrors(fmt.Errorf("HealthAddr %w", err))
+			bad("HealthAddr %w", err)
 		}
 		for _, other := range [][2]string{{"Bind", bind}, {"Listen", c.API.Listen}} {
 			otherHost, _, _ := net.SplitHostPort(other[1])
 			if err == nil && port(other[1]) == healthPort && (host == otherHost || !isSpecificIP(host) || !isSpecificIP(otherHost)) {
-				b.AddFieldErrors(fmt.Errorf("HealthAddr is %s: %s (%s) uses that port, choose another", addr, other[0], other[1]))
+				bad("HealthAddr is %s: %s (%s) uses that port, choose another", addr, other[0], other[1])
 			}
 		}
 	}
@@ -34,10 +35,10 @@ func (b *Builder) Validate(c service.Config) {
 	apiErr := c.API.Validate()
 	b.AddFieldErrors(apiErr)
 	if port(c.API.Listen) != "" && port(c.API.Listen) == port(bind) {
-		b.AddFieldErrors(fmt.Errorf("Listen is %s: Bind (%s) uses that port, choose another", c.API.Listen, bind))
+		bad("Listen is %s: Bind (%s) uses that port, choose another", c.API.Listen, bind)
 	}
 	if b.embedded && apiErr == nil && c.ServesTCP() && c.API.TokenFile == "" && !c.API.Insecure {
-		b.AddFieldErrors(fmt.Errorf("Listen is %q, where anyone who can connect controls the cluster: set TokenFile, or Insecure to serve it without a token", c.API.Listen))
+		bad("Listen is %q, where anyone who can connect controls the cluster: set TokenFile, or Insecure to serve it without a token", c.API.Listen)
 	}
 }
 
