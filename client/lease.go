@@ -120,7 +120,9 @@ func (l *Lease) sendRelease(ctx context.Context, retry func(error) bool) error {
 	case <-ctx.Done():
 		return unavailable(ctx, nil)
 	}
+	c.mu.Lock()
 	body := releaseRequest{Key: l.key, Token: l.token, SessionID: l.s.id, Failure: l.failure}
+	c.mu.Unlock()
 	_, err := c.do(ctx, request{method: "POST", path: "/v1/leases/release", body: body, retry: retry}, nil)
 	if codeOf(err) == "stale_token" { // an earlier attempt released it, or it was revoked
 		return nil
@@ -183,7 +185,10 @@ func (l *Lease) stopAt() time.Duration { return l.validUntil - stopBudget(l.s.c.
 func (l *Lease) update(state string, until, now time.Duration) {
 	switch {
 	case syncutil.IsClosed(l.released):
-		l.abandon()
+		l.releaseInBackground()
+	case errors.Is(l.ended, ErrLost) && now >= l.validUntil+l.s.c.cfg.TTL:
+		// The session has recovered, and would keep the key for a lease that should have expired.
+		l.releaseInBackground()
 	case state != "held" && state != "transferring":
 		l.end(ErrRevoked)
 	case l.ended == nil && now < until-stopBudget(l.s.c.cfg.TTL):
@@ -241,9 +246,14 @@ func (l *Lease) vacate() bool {
 	return true
 }
 
-// abandon releases the lease in the background.
+// abandon gives up a grant under which no work has started.
 func (l *Lease) abandon() {
-	if l.vacate(); l.releases > 0 {
+	l.vacate()
+	l.releaseInBackground()
+}
+
+func (l *Lease) releaseInBackground() {
+	if l.releases > 0 {
 		return
 	}
 	l.releases++

@@ -223,6 +223,19 @@ func TestLease_Lost(t *testing.T) {
 			equal(t, "valid after later keep-alives", watched.Valid(), false)
 		})
 	})
+	t.Run("the key becomes free although the session recovers", func(t *testing.T) {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			p := c.client(Config{})
+			l := p.take("k")
+			p.inject(refuse)
+			<-l.Context().Done()
+			p.inject(nil)
+			time.Sleep(2 * time.Second) // as long as without the recovery
+			must(t, l.s.Context().Err())
+			equal(t, "token", c.token("k"), l.Token())
+			c.client(Config{}).take("k")
+		})
+	})
 	t.Run("the cluster ends the session", func(t *testing.T) {
 		inCluster(t, func(t *testing.T, c *cluster) {
 			s, err := c.client(Config{}).OpenSession(t.Context())
