@@ -107,11 +107,6 @@ func newClientRig(t *testing.T, fault syscall.Signal, secure bool) *clientRig {
 		r.nodes = append(r.nodes, c.launchNode(id, args...))
 		r.addrs[r.nodes[i]] = addr
 	}
-	t.Cleanup(func() { // a graceful stop without a quorum takes seconds
-		for _, n := range r.nodes {
-			_ = n.cmd.Process.Kill()
-		}
-	})
 	for _, n := range r.nodes {
 		n.ready()
 	}
@@ -279,35 +274,44 @@ func TestProcess_Client(t *testing.T) {
 	t.Parallel()
 	t.Run("kill -9 over unix sockets", func(t *testing.T) {
 		t.Parallel()
-		newClientRig(t, syscall.SIGKILL, false).faults()
+		r := newClientRig(t, syscall.SIGKILL, false)
+		defer r.stop()
+		t.Run("faults", r.faults)
 	})
 	t.Run("SIGSTOP over TLS", func(t *testing.T) {
 		t.Parallel()
 		r := newClientRig(t, sysproc.SIGSTOP, true)
-		r.faults()
-
+		defer r.stop()
 		addrs := r.from(r.nodes[0])
 		for want, cfg := range map[string]client.Config{
 			"unauthenticated": {Addrs: addrs, TLSCA: r.cfg.TLSCA, Token: "not-the-token"},
 			"certificate":     {Addrs: addrs, TokenFile: r.cfg.TokenFile},
 		} {
-			if _, err := connectClient(t, cfg).Acquire(t.Context(), "k"); !strings.Contains(fmt.Sprint(err), want) {
+			if _, err := connectClient(t, cfg).Acquire(t.Context(), "k", client.WaitAtMost(limit)); !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("got %v, want an error with %q", err, want)
 			}
 		}
+		t.Run("faults", r.faults)
 	})
 }
 
+// stop ends all nodes together. One at a time, the last would wait for a quorum.
+func (r *clientRig) stop() {
+	for _, n := range r.nodes {
+		_ = n.cmd.Process.Signal(syscall.SIGTERM)
+	}
+}
+
 // faults hits a client process, a follower, the leader and a majority in turn, while a group
-// runs.
-func (r *clientRig) faults() {
-	t := r.t
+// runs. It is a subtest so that its clients close before the nodes stop.
+func (r *clientRig) faults(t *testing.T) {
+	r.t = t
 	follower := r.others(leader(t, r.nodes))[0]
 	patient := r.connect(30*time.Second, r.from(follower)...)
 	if err := patient.PutGroup(t.Context(), client.Group{Name: "shards", Workloads: []client.Workload{{Key: "a"}, {Key: "b"}}}); err != nil {
 		t.Fatal(err)
 	}
-	program := r.cli.with("MIW_TEST_CLIENT=1", "MIW_ADDR="+strings.Join(r.from(follower), ","), "MIW_API_TOKEN_FILE="+r.cfg.TokenFile, "MIW_TLS_CA="+r.cfg.TLSCA).start()
+	program := r.cli.in(t).with("MIW_TEST_CLIENT=1", "MIW_ADDR="+strings.Join(r.from(follower), ","), "MIW_API_TOKEN_FILE="+r.cfg.TokenFile, "MIW_TLS_CA="+r.cfg.TLSCA).start()
 	for _, key := range []string{"solo", "shards/a", "shards/b"} {
 		program.says("step " + key)
 	}
