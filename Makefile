@@ -50,7 +50,7 @@ race: ## the short tests under the race detector
 sim: ## simulated clusters: 444 seeds, 50 under the race detector; planted bugs; the model
 	$(GO) test -timeout 30m -skip '^TestProcess' ./jepsen/...
 	$(RACE) -skip '^TestProcess' ./jepsen
-	$(GO) test -run ShutdownInTime ./node
+	$(GO) test -run 'ShutdownInTime|^TestSim' ./node ./internal/schedule
 
 # A thousand commands occupy both cores for seconds, which would disturb the tests beside them.
 process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in network namespaces
@@ -82,6 +82,7 @@ soak: ## every test with activity floors and real-time limits, then many seeds: 
 	$(GO) test -timeout 2h -count=1 -p 1 ./...
 	cd deploy && $(GO) test -count=1 -timeout 30m .
 	$(GO) test ./jepsen -run '^TestSim(Group|Catalog|Members|Deploy)?$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 4) / 5))
+	$(GO) test ./internal/schedule -run '^TestSim$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 9) / 10))
 
 fuzz: ## every fuzz target for 30 seconds
 	@for p in $$($(GO) list ./...); do for f in $$($(GO) test $$p -list '^Fuzz' | grep ^Fuzz); do \

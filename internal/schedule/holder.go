@@ -24,6 +24,7 @@ type holder struct {
 	lease   *coord.Lease
 	log     *slog.Logger
 	started uint64 // the job's total at the last run that must not be started again
+	behind  bool   // the clock is far behind the cursor, and that has been logged
 }
 
 // hold is the workload function of a schedule. It returns nil when it is asked to stop. An
@@ -110,6 +111,11 @@ func (h *holder) load(v *fsm.View, name string) bool {
 		h.adopted = h.now
 	}
 	h.def, h.offset, h.state = def, def.offset(v.Cluster().ID), stateOf(v, h.lease.Key())
+	ahead := time.Unix(h.state.GetCursor(), 0).Sub(h.now)
+	if ahead > time.Minute && !h.behind {
+		h.log.Warn("the schedule has already passed this clock, and waits for it; if a clock was wrong, rename the schedule", "ahead", ahead.Round(time.Second))
+	}
+	h.behind = ahead > time.Minute
 	switch st := h.state; {
 	case st == nil:
 		h.stored = nil
