@@ -1,5 +1,6 @@
 """Leases on one real node."""
 
+import inspect
 import itertools
 import signal
 import sys
@@ -163,6 +164,10 @@ class LeaseTest(TestCase):
         client = self.client(ttl=60)
 
         def interrupt(frame, event, arg):
+            # Unlike a signal, a trace function that raises while a generator
+            # resumes skips its finally clause in Python 3.9.
+            if frame.f_code.co_flags & inspect.CO_GENERATOR:
+                return
             if frame.f_globals["__name__"].startswith("miwnode."):
                 calls.append(frame.f_code.co_name)
                 if len(calls) == point:
