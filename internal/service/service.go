@@ -85,10 +85,11 @@ func NewSimulated(c coord.Cluster, n *node.Node, log *slog.Logger) *Service {
 var NewApp func(*Service) any
 
 func newService(c coord.Cluster, n *node.Node, cfg Config, stuck coord.StuckConfig) *Service {
+	log := cfg.Logger.With("node", n.ID())
 	return &Service{
-		Node: n, Cluster: c, Log: cfg.Logger.With("node", n.ID()), cfg: cfg, stuck: stuck,
+		Node: n, Cluster: c, Log: log, cfg: cfg, stuck: stuck,
 		metrics: newWorkerMetrics(), failed: make(chan error, 1), groups: map[string]membership{},
-		scheduler: schedule.New(c, schedule.Config{Logger: cfg.Logger, Stuck: stuck}),
+		scheduler: schedule.New(c, schedule.Config{Logger: log, Stuck: stuck}),
 	}
 }
 
