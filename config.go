@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"log/slog"
 	"os"
+	"sync/atomic"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/asynclog"
@@ -44,16 +45,33 @@ type Config struct {
 // MIW_LOG_LEVEL or MIW_LOG_FORMAT selects a logger that writes to standard error.
 // MIW_SINGLETON, MIW_GROUP and MIW_CRONTAB declare commands, which an App does not run, so
 // [New] refuses them. The option removes MIW_SECRET from the environment, so that no child
-// process inherits it.
+// process inherits it, and remembers it for later calls.
 func FromEnv() func(*Config) {
 	return func(c *Config) {
-		env, applied := settings.NewEmbeddedBuilder(os.LookupEnv), c.service()
+		env, applied := settings.NewEmbeddedBuilder(lookupEnv), c.service()
 		env.Apply(&applied, os.Stderr)
 		*c = Config{
 			Node: applied.Node, API: applied.API, MaxAPIConnections: applied.MaxAPIConnections, HealthAddr: applied.HealthAddr,
 			NoWorkers: applied.NoWorkers, AllowPrivateSources: applied.AllowPrivateSources, Logger: applied.Logger, env: env,
 		}
 	}
+}
+
+// removedSecret is the last value of MIW_SECRET, which FromEnv has removed from the environment.
+var removedSecret atomic.Value
+
+// lookupEnv is os.LookupEnv, except that it still finds a removed secret. Otherwise a program
+// that retries New would create a node without one.
+func lookupEnv(name string) (string, bool) {
+	value, set := os.LookupEnv(name)
+	if name != settings.SecretVariable {
+		return value, set
+	}
+	if set {
+		removedSecret.Store(value)
+	}
+	value, set = removedSecret.Load().(string)
+	return value, set
 }
 
 func (c Config) service() service.Config {

@@ -18,9 +18,20 @@ func setEnv(t *testing.T, assignments string) {
 			os.Unsetenv(name)
 		}
 	}
+	t.Cleanup(func() { removedSecret.Store("") })
 	for _, v := range strings.Fields(assignments) {
 		name, value, _ := strings.Cut(v, "=")
 		t.Setenv(name, value)
+	}
+}
+
+func TestFromEnv_KeepsTheSecretForARetry(t *testing.T) {
+	setEnv(t, "MIW_SECRET=AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA=")
+	for call := range 2 {
+		cfg, _, err := configure([]func(*Config){FromEnv()})
+		if err != nil || cfg.Node.Secret == nil || os.Getenv("MIW_SECRET") != "" {
+			t.Errorf("call %d: secret %v, error %v, variable %q", call, cfg.Node.Secret, err, os.Getenv("MIW_SECRET"))
+		}
 	}
 }
 
