@@ -39,7 +39,7 @@ func build(s settings.Values, stderr io.Writer) (startConfig, error) {
 	c.singletons = parseSingletons(b)
 	c.groups = readGroups(b)
 	c.crontabs = readCrontabs(b, nil)
-	if err := checkSchedulesGroup(c.groups, c.crontabs); err != nil {
+	if err := checkSchedulesGroup(c.groups, c.singletons, c.crontabs); err != nil {
 		b.Errs.Add(err)
 	}
 	c.Config = c.WithDefaults()

@@ -66,9 +66,14 @@ func readCrontabs(b *settings.Builder, inUse []crontabFile) []crontabFile {
 	return files
 }
 
-// checkSchedulesGroup refuses a group that would take the place of the crontabs' schedules. Without
-// a crontab the name is allowed, as in earlier releases.
-func checkSchedulesGroup(groups []groupFile, crontabs []crontabFile) error {
+// checkSchedulesGroup refuses a group or singleton that would take the place of the crontabs'
+// schedules. Without a crontab the names are allowed, as in earlier releases.
+func checkSchedulesGroup(groups []groupFile, singletons []singleton, crontabs []crontabFile) error {
+	for _, s := range singletons {
+		if strings.HasPrefix(s.key, fsm.SchedulesGroup+"/") && len(crontabs) > 0 {
+			return fmt.Errorf("the key of the singleton %q begins with %s/, which --crontab needs: rename the singleton", s.key, fsm.SchedulesGroup)
+		}
+	}
 	if i := slices.IndexFunc(groups, func(g groupFile) bool { return g.name == fsm.SchedulesGroup }); i >= 0 && len(crontabs) > 0 {
 		return fmt.Errorf("%s defines the group %q, which --crontab needs: rename the group", groups[i].path, fsm.SchedulesGroup)
 	}

@@ -26,7 +26,7 @@ func (r *reloader) reloadCrontabs() ([]string, error) {
 			b.Errs.Add(fmt.Errorf("%s is empty: to remove all its entries, leave a comment in it", f.path))
 		}
 	}
-	if err := errors.Join(b.Err(), cfg.checkGuard(), checkSchedulesGroup(r.groupFiles, cfg.crontabs)); err != nil {
+	if err := errors.Join(b.Err(), cfg.checkGuard(), checkSchedulesGroup(r.groupFiles, r.started.singletons, cfg.crontabs)); err != nil {
 		return nil, err
 	}
 	changes := crontabChanges(entriesByName(r.crontabs), entriesByName(cfg.crontabs))

@@ -136,7 +136,7 @@ func (r *reloader) reloadGroups() ([]string, error) {
 	b := settings.NewBuilder(settings.Values{"group": list})
 	files := append(readGroups(b), piped...)
 	cfg := startConfig{groups: files, notes: b.Notes.List}
-	if err := errors.Join(append(b.Errs.List, cfg.checkGuard(), checkSchedulesGroup(files, r.crontabs))...); err != nil {
+	if err := errors.Join(append(b.Errs.List, cfg.checkGuard(), checkSchedulesGroup(files, r.started.singletons, r.crontabs))...); err != nil {
 		return nil, err
 	}
 	changes, err := r.groups.update(files)
