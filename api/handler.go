@@ -243,6 +243,7 @@ var routes = []route{
 
 	{method: "GET", path: "/v1/schedules", query: "consistency,limit,after", handle: (*call).schedules},
 	{method: "GET", path: "/v1/schedules/{name}", query: "consistency", handle: (*call).schedule},
+	{method: "DELETE", path: "/v1/schedules/{name}", write: true, handle: (*call).deleteSchedule},
 	{method: "POST", path: "/v1/schedules/{name}/trigger", write: true, handle: (*call).triggerSchedule},
 
 	{method: "POST", path: "/v1/jobs/record", write: true, handle: (*call).recordJob},

@@ -621,6 +621,17 @@ paths:
           description: The schedule.
           content: {application/json: {schema: {$ref: '#/components/schemas/Schedule'}}}
         default: {$ref: '#/components/responses/Error'}
+    delete:
+      summary: Delete the record of a schedule.
+      description: |
+        A schedule that is still declared starts anew, from the present time. A run in
+        progress makes the request fail with wrong_state.
+      operationId: deleteSchedule
+      parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/ScheduleRequest'}}}}
+      responses:
+        '200': {$ref: '#/components/responses/Accepted'}
+        default: {$ref: '#/components/responses/Error'}
   /v1/schedules/{name}/trigger:
     post:
       summary: Run a schedule once, now.
@@ -629,7 +640,7 @@ paths:
         make one run. A paused or undeclared schedule is refused with wrong_state.
       operationId: triggerSchedule
       parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
-      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/TriggerRequest'}}}}
+      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/ScheduleRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
         default: {$ref: '#/components/responses/Error'}
@@ -1224,7 +1235,7 @@ components:
         last_success_at: {$ref: '#/components/schemas/Time', description: When the latest successful run ended.}
         counts: {type: object, additionalProperties: {type: integer}, description: 'Runs that succeeded, failed or were lost, and due times that were skipped.'}
         recent: {type: array, items: {$ref: '#/components/schemas/JobRun'}, description: 'The last 32 runs and skips, oldest first.'}
-    TriggerRequest:
+    ScheduleRequest:
       type: object
       additionalProperties: false
       properties:

@@ -156,7 +156,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		Artifact{},
 		Schedules{},
 		Schedule{},
-		TriggerRequest{},
+		ScheduleRequest{},
 		RecordJobRequest{},
 		JobRecorded{},
 		Jobs{},

@@ -128,4 +128,6 @@ func TestSchedules(t *testing.T) {
 		t.Fatal(err)
 	}
 	await("a%2Fb%20c", "status", "undeclared")
+	s.call("DELETE", "/v1/schedules/a%2Fb%20c", "").ok(200)
+	s.call("GET", "/v1/schedules/a%2Fb%20c", "").refused(404, "not_found", "a/b c")
 }

@@ -51,11 +51,20 @@ func (c *call) schedule() (any, int, error) {
 
 // triggerSchedule asks the owner of a schedule for a run.
 func (c *call) triggerSchedule() (any, int, error) {
-	var req TriggerRequest
+	var req ScheduleRequest
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
 	return c.proposeAndAccept(http.StatusAccepted, &fsm.TriggerSchedule{Name: c.r.PathValue("name"), By: req.By})
+}
+
+// deleteSchedule deletes the record of a schedule.
+func (c *call) deleteSchedule() (any, int, error) {
+	var req ScheduleRequest
+	if err := decodeJSON(c.body, &req); err != nil {
+		return nil, 0, err
+	}
+	return c.proposeAndAccept(http.StatusOK, &fsm.DeleteSchedule{Name: c.r.PathValue("name"), By: req.By})
 }
 
 func scheduleOf(s schedule.Status) Schedule {

@@ -40,7 +40,8 @@ type Schedule struct {
 	Recent []JobRun          `json:"recent,omitempty"` // runs and skips, oldest first
 }
 
-// TriggerRequest is the body of POST /v1/schedules/{name}/trigger. It is optional.
-type TriggerRequest struct {
+// ScheduleRequest is the body of POST /v1/schedules/{name}/trigger and of
+// DELETE /v1/schedules/{name}. It is optional.
+type ScheduleRequest struct {
 	By string `json:"by,omitempty"`
 }

@@ -59,6 +59,7 @@ func wireOps() map[string]fsm.Op {
 		"record_sleep":     &fsm.RecordSleep{Key: "g/a", Token: 1<<40 + 1, InstanceId: "h:1:u", SleptNs: 30 * second},
 		"define_schedule":  &fsm.DefineSchedule{Name: "report", Token: 1<<40 + 1, Expression: "@daily", Zone: "UTC", Since: 1_700_000_000},
 		"claim_schedule":   &fsm.ClaimSchedule{Name: "report", Token: 1<<40 + 1, Kind: fsmpb.ClaimKind_CLAIM_KIND_SKIP, Cursor: 1_700_000_000, Due: 1_700_000_009, Skipped: 2, FirstSkipped: 1_700_000_004, Reason: "missed"},
+		"delete_schedule":  &fsm.DeleteSchedule{Name: "report", By: "ann"},
 		"trigger_schedule": &fsm.TriggerSchedule{Name: "report", By: "ann"},
 		"delete_group":     &fsm.DeleteGroup{Group: "g", By: "ann"},
 

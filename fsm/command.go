@@ -84,6 +84,7 @@ type (
 	DefineSchedule  = fsmpb.DefineSchedule
 	ClaimSchedule   = fsmpb.ClaimSchedule
 	TriggerSchedule = fsmpb.TriggerSchedule
+	DeleteSchedule  = fsmpb.DeleteSchedule
 )
 
 // Messages nested in the group commands.
@@ -196,6 +197,8 @@ func newGroupCommand(op Op) *Command {
 		return &Command{Op: &fsmpb.Command_ClaimSchedule{ClaimSchedule: op}}
 	case *TriggerSchedule:
 		return &Command{Op: &fsmpb.Command_TriggerSchedule{TriggerSchedule: op}}
+	case *DeleteSchedule:
+		return &Command{Op: &fsmpb.Command_DeleteSchedule{DeleteSchedule: op}}
 	}
 	return newWorkerCommand(op)
 }
@@ -317,6 +320,8 @@ func OpOf(c *Command) Op {
 		return op.ClaimSchedule
 	case *fsmpb.Command_TriggerSchedule:
 		return op.TriggerSchedule
+	case *fsmpb.Command_DeleteSchedule:
+		return op.DeleteSchedule
 	}
 	return nil
 }
@@ -359,7 +364,7 @@ func Needs(op Op) uint32 {
 		return 2
 	case *RecordRuns:
 		return runTimesVersion
-	case *DefineSchedule, *ClaimSchedule, *TriggerSchedule:
+	case *DefineSchedule, *ClaimSchedule, *TriggerSchedule, *DeleteSchedule:
 		return schedulesVersion
 	case *ResumeGrants:
 		return membershipVersion

@@ -271,6 +271,7 @@ var newOp = map[protowire.Number]func() Op{
 	90: func() Op { return &DefineSchedule{} },
 	91: func() Op { return &ClaimSchedule{} },
 	92: func() Op { return &TriggerSchedule{} },
+	93: func() Op { return &DeleteSchedule{} },
 }
 
 func decodeCold(op Op, r reader) (*Command, error) {

@@ -69,6 +69,7 @@ const (
 	EventLeaseSlept           EventType = 45 // the holder's host was suspended for Note.Number nanoseconds
 	EventScheduleDefined      EventType = 46 // Note.Reason is the expression and its zone, Note.Number the cursor
 	EventScheduleTriggered    EventType = 47
+	EventScheduleDeleted      EventType = 48
 )
 
 var eventNames = [...]string{
@@ -119,6 +120,7 @@ var eventNames = [...]string{
 	EventLeaseSlept:           "lease.slept",
 	EventScheduleDefined:      "schedule.defined",
 	EventScheduleTriggered:    "schedule.triggered",
+	EventScheduleDeleted:      "schedule.deleted",
 }
 
 // String returns the name used in the HTTP API.

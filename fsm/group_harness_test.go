@@ -251,7 +251,7 @@ func parseGroupOp(w words, verb string) fsm.Op {
 			}
 		}
 		return &fsm.RecordRuns{Grants: []*fsmpb.GrantRuns{{Key: p["key"], Token: w.token(), Times: times}}}
-	case "define", "claim", "trigger":
+	case "define", "claim", "trigger", "delete-schedule":
 		return parseScheduleOp(w, verb)
 	case "overlap":
 		return &fsm.RecordOverlap{Key: p["key"], TokenA: token(w.number("a", 0)), TokenB: token(w.number("b", 0)), InstanceA: p["ia"], InstanceB: p["ib"], CertainNs: w.ms("certain") * 1e6, UncertaintyNs: w.ms("unsure") * 1e6, Term: w.number("term", w.l.term)}

@@ -84,6 +84,8 @@ func checkGroupOp(op Op) error {
 		return checkDefineSchedule(op)
 	case *ClaimSchedule:
 		return checkClaimSchedule(op)
+	case *DeleteSchedule:
+		return first(checkScheduleName(op.Name), checkAuthor(op.By, ""))
 	case *TriggerSchedule:
 		return first(checkScheduleName(op.Name), checkAuthor(op.By, ""))
 	}

@@ -199,7 +199,7 @@ func (s *State) setPause(op *SetPause) error {
 		next.pause, next.failure = nil, nil
 		s.setState(g, next)
 		s.raiseInputs(g)
-		s.skipDueTimes(key, "the schedule was paused")
+		s.updateSchedule(key, resumeSchedule)
 		s.emit(Event{Type: EventWorkloadResumed, Key: key, Note: noteOf(op.By, op.Reason, "")})
 		return nil
 	}
@@ -210,6 +210,7 @@ func (s *State) setPause(op *SetPause) error {
 	s.setState(g, next)
 	if former == nil {
 		s.raiseInputs(g)
+		s.updateSchedule(key, pauseSchedule)
 		s.emit(Event{Type: EventWorkloadPaused, Key: key, Note: noteOf(op.By, op.Reason, "")})
 		s.requestStopByKey(key, g, noteOf(ByPause, op.Reason, ""))
 	}

@@ -252,7 +252,7 @@ func (s *State) makeRoomForJob() error {
 	var oldest *Job
 	s.byAge.Scan(func(_, key string) bool {
 		job, _ := s.jobs.Get(key)
-		if !s.declaresSchedule(job) && !slices.ContainsFunc(job.recent, func(r JobRun) bool { return r.Outcome == OutcomeStarted }) {
+		if !s.declaresSchedule(job) && !job.running() {
 			oldest = job
 		}
 		return oldest == nil
@@ -260,9 +260,18 @@ func (s *State) makeRoomForJob() error {
 	if oldest == nil {
 		return Errorf(CodeOverloaded, "%d jobs are running, no more are taken", s.jobs.Len())
 	}
-	s.jobs.Delete(oldest.Key)
-	s.byAge.Delete(oldest.age())
+	s.deleteJob(oldest)
 	return nil
+}
+
+func (s *State) deleteJob(job *Job) {
+	s.jobs.Delete(job.Key)
+	s.byAge.Delete(job.age())
+}
+
+// running reports whether the job has an open run.
+func (j *Job) running() bool {
+	return slices.ContainsFunc(j.recent, func(r JobRun) bool { return r.Outcome == OutcomeStarted })
 }
 
 // loseRuns closes the open runs under an ended lease as lost.

@@ -48,9 +48,8 @@ func (s *State) Recover(index uint64, r Recovery) error {
 		s.cluster.grantBar = 0
 	}
 
-	// The state may be older than runs that have happened since.
 	for _, key := range s.jobs.Keys() {
-		s.skipDueTimes(key, "the cluster was recovered; it may have run before that")
+		s.updateSchedule(key, recoverSchedule)
 	}
 
 	floor := max(s.lastToken(), r.TokenFloor)

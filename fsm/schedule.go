@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"slices"
 	"strings"
 	"time"
 
@@ -136,8 +135,7 @@ func (s *State) defineSchedule(op *DefineSchedule) error {
 	}
 	next := job.withSchedule()
 	if next.Schedule == nil {
-		// A holder whose clock is far behind must not start the schedule in the past.
-		next.Schedule = &ScheduleState{Cursor: unixSeconds(s.stamp - int64(maxScheduleLead))}
+		next.Schedule = &ScheduleState{}
 	}
 	st := next.Schedule
 	st.Expression, st.Zone, st.Cursor = op.Expression, op.Zone, max(st.Cursor, op.Since)
@@ -158,7 +156,7 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 		return err
 	case op.Cursor != job.Schedule.Cursor:
 		return Errorf(CodeWrongState, "the cursor of the schedule is at %d, not at %d", job.Schedule.Cursor, op.Cursor)
-	case slices.ContainsFunc(job.recent, func(r JobRun) bool { return r.Outcome == OutcomeStarted }):
+	case job.running():
 		return Errorf(CodeWrongState, "a run of the schedule is in progress")
 	}
 	next := job.withSchedule()
@@ -166,7 +164,7 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 	run := JobRun{At: s.stamp, Token: l.Token, LeaseKey: l.Key, Who: l.Who, Outcome: OutcomeStarted, Scheduled: &ScheduledRun{Due: op.Due, Attempt: 1}}
 	switch op.Kind {
 	case fsmpb.ClaimKind_CLAIM_KIND_DUE:
-		if op.Due <= st.SkipThrough {
+		if op.Due > st.SkipAfter && op.Due <= st.SkipThrough {
 			return Errorf(CodeWrongState, "the due time must be skipped: %s", st.SkipReason)
 		}
 		err = s.checkScheduleLead(op.Due)
@@ -174,6 +172,9 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 	case fsmpb.ClaimKind_CLAIM_KIND_SKIP:
 		err = s.checkScheduleLead(op.Due)
 		st.Cursor, st.Skipped = op.Due, st.Skipped+op.Skipped
+		if s.checkScheduleLead(st.SkipThrough) != nil { // it was set while the leader's clock was ahead
+			st.SkipThrough = unixSeconds(s.stamp)
+		}
 		run.EndedAt, run.Outcome, run.Detail = s.stamp, OutcomeSkipped, op.Reason
 		run.Scheduled = &ScheduledRun{Due: op.Due, Skipped: op.Skipped, FirstSkipped: op.FirstSkipped}
 	case fsmpb.ClaimKind_CLAIM_KIND_RETRY:
@@ -250,15 +251,45 @@ func (s *State) triggerSchedule(op *TriggerSchedule) error {
 	return nil
 }
 
-// skipDueTimes makes the next holder skip all times that are due by now. It does nothing
-// unless key is that of a schedule.
-func (s *State) skipDueTimes(key, reason string) {
-	job, ok := s.jobs.Get(key)
-	if !ok || job.Schedule == nil {
-		return
+func (s *State) deleteSchedule(op *DeleteSchedule) error {
+	job, err := s.schedule(op.Name)
+	if err != nil {
+		return err
 	}
-	next := job.withSchedule()
-	// This replaces an earlier bound, which a leader with a wrong clock may have set.
-	next.Schedule.SkipThrough, next.Schedule.SkipReason = unixSeconds(s.stamp), reason
-	s.setJob(next)
+	if job.running() {
+		return Errorf(CodeWrongState, "a run of the schedule %s is in progress; wait for it or pause the schedule", op.Name)
+	}
+	s.deleteJob(job)
+	s.touch(topic{kind: topicJob, name: job.Key})
+	s.emit(Event{Type: EventScheduleDeleted, Key: job.Key, Note: noteOf(op.By, "", "")})
+	return nil
+}
+
+// updateSchedule changes the schedule with the given key, if there is one. now is the entry's
+// timestamp in seconds.
+func (s *State) updateSchedule(key string, change func(st *ScheduleState, now int64)) {
+	if job, ok := s.jobs.Get(key); ok && job.Schedule != nil {
+		next := job.withSchedule()
+		change(next.Schedule, unixSeconds(s.stamp))
+		s.setJob(next)
+	}
+}
+
+// pauseSchedule begins a period whose due times are skipped. If the cursor has not left the
+// previous period, that one is extended instead.
+func pauseSchedule(st *ScheduleState, now int64) {
+	if st.Cursor >= st.SkipThrough || now < st.SkipAfter {
+		st.SkipAfter = now
+	}
+}
+
+func resumeSchedule(st *ScheduleState, now int64) {
+	st.SkipThrough, st.SkipReason = now, "the schedule was paused"
+}
+
+// recoverSchedule drops all work that is outstanding, because the recovered state may be older
+// than the runs that did it.
+func recoverSchedule(st *ScheduleState, now int64) {
+	st.SkipAfter, st.SkipThrough, st.SkipReason = 0, now, "the cluster was recovered; it may have run before that"
+	st.LostRun, st.TriggeredAt, st.TriggeredBy = nil, 0, ""
 }

@@ -26,6 +26,8 @@ func parseScheduleOp(w words, verb string) fsm.Op {
 	switch verb {
 	case "define":
 		return &fsm.DefineSchedule{Name: p["w"], Token: w.token(), Expression: p["expression"], Zone: "UTC", Since: at("since")}
+	case "delete-schedule":
+		return &fsm.DeleteSchedule{Name: p["w"], By: p["by"]}
 	case "trigger":
 		return &fsm.TriggerSchedule{Name: p["w"], By: p["by"]}
 	}
@@ -109,7 +111,7 @@ func TestRecover_SkipsDueTimes(t *testing.T) {
 	if err := l.state.Recover(l.index+1, fsm.Recovery{ClusterID: "c2", NodeID: "n1", Stamp: l.stamp}); err != nil {
 		t.Fatal(err)
 	}
-	if j, _ := l.state.View().Job(reportKey); j.Schedule.SkipThrough != l.stamp/second || !strings.Contains(j.Schedule.SkipReason, "recovered") {
+	if j, _ := l.state.View().Job(reportKey); j.Schedule.SkipThrough != l.stamp/second || j.Schedule.SkipAfter != 0 || j.Schedule.LostRun != nil || j.Schedule.TriggeredAt != 0 {
 		t.Errorf("the schedule is %v", j.Schedule)
 	}
 	if before.Hash() != hash {

@@ -268,6 +268,8 @@ func (s *State) dispatchGroup(op Op, r *Result) error {
 		return s.claimSchedule(op, r)
 	case *TriggerSchedule:
 		return s.triggerSchedule(op)
+	case *DeleteSchedule:
+		return s.deleteSchedule(op)
 	}
 	return s.dispatchWorker(op, r)
 }

@@ -173,6 +173,8 @@ SHELL=`+c.path("shell")+`
 	if s := n.schedule("drains", "ends", func(s api.Schedule) bool { return s.LastRun.Outcome != "started" }); s.LastRun.Outcome != "succeeded" {
 		t.Errorf("a run during a drain: %+v", s.LastRun)
 	}
+	n.cli.run("forget", "drains").ends(0).shows("deleted")
+	n.cli.run("schedules", "drains").ends(1).complains("no schedule")
 	n.cli.run("trigger", "nothing").ends(1).complains("no schedule")
 }
 
@@ -190,6 +192,7 @@ func TestStart_CheckCrontab(t *testing.T) {
 	c.write("group.yaml", "{group: schedules, workloads: [{key: a, run: 'true'}]}")
 	check(c, "--group", "group.yaml").ends(0)
 	check(c, "--group", "group.yaml", "--crontab", "a").ends(2).complains("rename the group")
+	check(c, "--singleton", "schedules/a=true", "--crontab", "a").ends(2).complains("rename the singleton")
 	check(c.with("MIW_CRONTAB=a,b,c")).ends(2).says(
 		`MIW_CRONTAB b line 3: the name "report" is already used in a line 2`, "b line 4: ", "b line 5: the command begins with the user name nobody", "open c: ")
 }

@@ -102,7 +102,7 @@ func (a *app) showSchedule(s api.Schedule) error {
 	case s.Status == "unassigned":
 		status += " (see miwnode why " + key + ")"
 	case s.Status == "undeclared":
-		status += " (no running instance has this schedule)"
+		status += " (no running instance has this schedule; see miwnode forget)"
 	default:
 		status += " on " + s.NodeID
 	}
@@ -162,36 +162,54 @@ func wholeSeconds(t time.Time) string {
 }
 
 func (a *app) triggerCommand() *cobra.Command {
-	var req api.TriggerRequest
-	cmd := &cobra.Command{
-		Use: "trigger NAME", Short: "Run a schedule now", Args: cmdutil.ExactArgs(1, "NAME (a schedule; see miwnode schedules)"),
+	return a.scheduleAction(&cobra.Command{
+		Use: "trigger NAME", Short: "Run a schedule now",
 		Long: `Run a schedule once, now, in addition to its due times. The command returns when the
 request is recorded; miwnode schedules NAME shows the outcome.
 
 If a run is in progress, the triggered one starts after it. Several triggers that
 arrive before it starts make one run. A paused schedule cannot be triggered.`,
 		Example: "  miwnode trigger report",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := checkByAndReason(cmd, req.By, ""); err != nil {
-				return err
-			}
-			c, err := a.client(cmd)
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			if req.By == "" {
-				req.By = a.author()
-			}
-			path := a.schedulePath(cmd.Context(), c, args[0]) + "/trigger"
-			if _, err := a.call(cmd.Context(), c, api.Request{Method: "POST", Path: path, Body: req}, nil); err != nil {
-				return err
-			}
-			return a.printLine("%s: triggered (see miwnode schedules %[1]s for the outcome)", args[0])
-		},
-		ValidArgsFunction: a.completeSchedules,
+	}, "POST", "/trigger", "%s: triggered (see miwnode schedules %[1]s for the outcome)")
+}
+
+func (a *app) forgetCommand() *cobra.Command {
+	return a.scheduleAction(&cobra.Command{
+		Use: "forget NAME", Short: "Delete the record of a schedule",
+		Long: `Delete the runs and totals of a schedule, and the record of which times it has passed.
+Use it for a schedule that was removed or renamed.
+
+A schedule that is still declared starts anew from the present time. That revives one
+whose next run is far in the future because a clock was wrong. The times that it
+started under the wrong clock will then be started again when they come.`,
+		Example: "  miwnode forget old-report",
+	}, "DELETE", "", "%s: record deleted")
+}
+
+// scheduleAction completes a command that sends one request about a schedule. The format done
+// takes the name.
+func (a *app) scheduleAction(cmd *cobra.Command, method, suffix, done string) *cobra.Command {
+	var req api.ScheduleRequest
+	cmd.Args, cmd.ValidArgsFunction = cmdutil.ExactArgs(1, "NAME (a schedule; see miwnode schedules)"), a.completeSchedules
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := checkByAndReason(cmd, req.By, ""); err != nil {
+			return err
+		}
+		c, err := a.client(cmd)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		if req.By == "" {
+			req.By = a.author()
+		}
+		path := a.schedulePath(cmd.Context(), c, args[0]) + suffix
+		if _, err := a.call(cmd.Context(), c, api.Request{Method: method, Path: path, Body: req}, nil); err != nil {
+			return err
+		}
+		return a.printLine(done, args[0])
 	}
-	cmd.Flags().StringVar(&req.By, "by", "", "author to record with the run (default: user@host)")
+	cmd.Flags().StringVar(&req.By, "by", "", "author to record (default: user@host)")
 	return cmd
 }
 

@@ -54,3 +54,4 @@ func (*RecordRuns) op()    {}
 func (*DefineSchedule) op()  {}
 func (*ClaimSchedule) op()   {}
 func (*TriggerSchedule) op() {}
+func (*DeleteSchedule) op()  {}

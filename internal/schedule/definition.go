@@ -61,7 +61,8 @@ func (d Definition) Validate() error {
 // compiled is a valid Definition. It is immutable.
 type compiled struct {
 	Definition
-	expr *Expression
+	expr  *Expression
+	since time.Time // when this instance was given the expression
 }
 
 func compile(d Definition) (*compiled, error) {
@@ -74,6 +75,7 @@ func compile(d Definition) (*compiled, error) {
 	}
 	check(strings.TrimSpace(d.Name) != "" && fsm.Check(&fsm.TriggerSchedule{Name: d.Name}, fsm.Version) == nil,
 		"the name must be one line of 1 to %d bytes", fsm.MaxWorkloadKeyBytes)
+	check(d.Name != "." && d.Name != "..", "the name cannot be part of a URL: choose another")
 	check(d.Func != nil, "the function is nil")
 	check(d.Missed >= RunLatest && d.Missed <= RunAll, "the policy for missed times is %d, which is unknown", d.Missed)
 	check(d.Missed != RunAll || d.Window >= time.Second, "the window for missed times is %v: it must be at least 1s", d.Window)
@@ -84,7 +86,7 @@ func compile(d Definition) (*compiled, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("schedule %q: %w", d.Name, err)
 	}
-	return &compiled{d, expr}, nil
+	return &compiled{Definition: d, expr: expr}, nil
 }
 
 // offset returns the delay that the jitter adds. It is the same on every replica, so a move

@@ -31,7 +31,7 @@ type holder struct {
 // error makes the planner try another instance.
 func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) error {
 	h := &holder{Scheduler: s, lease: l, log: s.log.With("schedule", w.Key)}
-	h.token = l.Token()
+	h.token, h.adopted = l.Token(), s.clock()
 	_, h.started = openRun(s.c.View(), l.Key())
 	changed, stop := s.c.Watch(fsm.JobTopic(l.Key()), fsm.LeaseTopic(l.Key()), fsm.InstanceTopic(s.c.InstanceID()))
 	defer stop()
@@ -107,18 +107,18 @@ func (h *holder) load(v *fsm.View, name string) bool {
 	if def == nil || h.c.Draining() || !keepsLease(v, h.lease) {
 		return false
 	}
-	if h.def == nil || !h.def.expr.is(def.expr.text, def.expr.zone.String()) {
-		h.adopted = h.now
+	if def.since.After(h.adopted) {
+		h.adopted = def.since
 	}
 	h.def, h.offset, h.state = def, def.offset(v.Cluster().ID), stateOf(v, h.lease.Key())
 	ahead := time.Unix(h.state.GetCursor(), 0).Sub(h.now)
 	if ahead > time.Minute && !h.behind {
-		h.log.Warn("the schedule has already passed this clock, and waits for it; if a clock was wrong, rename the schedule", "ahead", ahead.Round(time.Second))
+		h.log.Warn("the schedule has already passed this clock, and waits for it; if a clock was wrong, reset it with miwnode forget", "ahead", ahead.Round(time.Second))
 	}
 	h.behind = ahead > time.Minute
 	switch st := h.state; {
-	case st == nil:
-		h.stored = nil
+	case st == nil: // it is new, or its record was deleted
+		h.stored, h.adopted, h.started = nil, h.now, 0
 	case def.expr.is(st.Expression, st.Zone):
 		h.stored = def.expr
 	case h.stored == nil || !h.stored.is(st.Expression, st.Zone):
@@ -164,7 +164,7 @@ func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) er
 		<-ctx.Done()
 		return nil
 	}
-	if total == h.started {
+	if total == h.started || h.def == nil {
 		return errors.New("the outcome of the last run was not recorded")
 	}
 	h.started = total

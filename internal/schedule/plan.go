@@ -43,7 +43,7 @@ func (in planInput) plan() (op fsm.Op, wake time.Time) {
 			return define, time.Time{}
 		}
 	}
-	if lost := st.LostRun; lost != nil && int(lost.Attempt) <= in.def.Retries && lost.Due > st.SkipThrough {
+	if lost := st.LostRun; lost != nil && int(lost.Attempt) <= in.def.Retries {
 		return in.claim(fsmpb.ClaimKind_CLAIM_KIND_RETRY, lost.Due), time.Time{}
 	}
 	if st.TriggeredAt != 0 {
@@ -81,7 +81,7 @@ func (in planInput) claimFrom(first, horizon int64) *fsm.ClaimSchedule {
 // skipReason returns why a time that is due is skipped, or "" if it runs. It is superseded if a
 // later one is due too.
 func (in planInput) skipReason(due int64, superseded bool) string {
-	if due <= in.state.SkipThrough {
+	if due > in.state.SkipAfter && due <= in.state.SkipThrough {
 		return in.state.SkipReason
 	}
 	start := time.Unix(due, 0).Add(in.offset)

@@ -66,6 +66,13 @@ func (s *Scheduler) Set(defs []Definition) error {
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
+	now, current := s.clock(), s.definitions()
+	for name, c := range next {
+		c.since = now
+		if old := current[name]; old != nil && old.expr.is(c.expr.text, c.expr.zone.String()) {
+			c.since = old.since
+		}
+	}
 	s.defs.Store(&next)
 	s.replan.Send()
 	return nil

@@ -224,6 +224,37 @@ func TestSet_NewExpression(t *testing.T) {
 	})
 }
 
+func TestSet_DuringARun(t *testing.T) {
+	withService(t, []Definition{{Name: "r", Expression: "10 * * * * *", Func: taking(30 * time.Second)}}, func(t *testing.T, s *service) {
+		sleepUntil(15 * time.Second)
+		s.set(Definition{Name: "r", Expression: "12,30 * * * * *", Func: taking(0)})
+		s.expect(45*time.Second, "r", "10 succeeded", "30 succeeded")
+	})
+}
+
+func TestPause_KeepsEarlierWork(t *testing.T) {
+	work := func(ctx context.Context, r Run) error {
+		if r.Attempt == 1 && r.Due.Second() == 10 {
+			<-ctx.Done()
+		}
+		return nil
+	}
+	withService(t, []Definition{{Name: "r", Expression: "10,20,30 * * * * *", Missed: RunAll, Window: time.Hour, Retries: 1, Func: work}}, func(t *testing.T, s *service) {
+		sleepUntil(25 * time.Second)
+		s.submit(&fsm.SetPause{Group: fsm.SchedulesGroup, Workload: "r", Paused: true, ExpiresInMs: 35_000})
+		s.expect(65*time.Second, "r", "10 lost", "10 succeeded", "20 succeeded", "30 skipped 1 the schedule was paused")
+	})
+}
+
+// A schedule whose record is deleted starts anew, and repeats none of its past times.
+func TestDelete(t *testing.T) {
+	withService(t, []Definition{{Name: "r", Expression: "@every 10s", Func: taking(0)}}, func(t *testing.T, s *service) {
+		s.expect(15*time.Second, "r", "10 succeeded")
+		s.submit(&fsm.DeleteSchedule{Name: "r"})
+		s.expect(25*time.Second, "r", "20 succeeded")
+	})
+}
+
 func TestClockSteps(t *testing.T) {
 	withService(t, []Definition{{Name: "r", Expression: "* * * * *", Func: taking(0)}}, func(t *testing.T, s *service) {
 		owner := s.Owner("schedules/r")
@@ -331,6 +362,7 @@ func TestSet_Errors(t *testing.T) {
 	for want, change := range map[string]func(*Definition){
 		"declared twice":    func(*Definition) {},
 		"one line":          func(d *Definition) { d.Name = "a\nb" },
+		"URL":               func(d *Definition) { d.Name = ".." },
 		"five fields":       func(d *Definition) { d.Expression = "daily" },
 		"function is nil":   func(d *Definition) { d.Func = nil },
 		"unknown":           func(d *Definition) { d.Missed = 3 },

@@ -56,7 +56,9 @@ func Describe(v *fsm.View, name string) (Status, bool) {
 	}
 	if st := job.Schedule; s.Declared && s.Pause == nil {
 		if e, err := Parse(st.Expression, st.Zone); err == nil {
-			s.Next = e.Next(time.Unix(max(st.Cursor, st.SkipThrough), 0))
+			if s.Next = e.Next(time.Unix(st.Cursor, 0)); s.Next.Unix() > st.SkipAfter {
+				s.Next = e.Next(time.Unix(max(st.Cursor, st.SkipThrough), 0))
+			}
 		}
 	}
 	return s, true
