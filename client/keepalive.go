@@ -50,6 +50,7 @@ func (s *Session) keepAliveLoop(opened time.Duration) {
 		case <-s.ctx.Done():
 			if cause := context.Cause(s.ctx); errors.Is(cause, ErrLost) {
 				c.cfg.Logger.Warn("session lost", "error", cause)
+				go s.closeLost()
 			}
 			return
 		case <-ticks:

@@ -185,6 +185,25 @@ func TestAcquire_Outage(t *testing.T) {
 	})
 }
 
+// A new leader gives a lost session a full TTL. Its keys must not stay idle for that long, but
+// they must stay taken while its work may be running.
+func TestLostSession_IsClosedAfterAnOutage(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		l := c.client(Config{}).take("k")
+		for i := range c.Len() {
+			c.Isolate(i)
+		}
+		time.Sleep(15 * time.Second)
+		c.Net.HealAll()
+		c.WaitLeader()
+		time.Sleep(2 * time.Second)
+		equal(t, "token before the release", c.token("k"), l.Token())
+		wantErr(t, l.Release(t.Context()), ErrLost)
+		time.Sleep(2 * time.Second)
+		equal(t, "token after the release", c.token("k"), 0)
+	})
+}
+
 func TestLease_Lost(t *testing.T) {
 	t.Run("validity counts from sending", func(t *testing.T) {
 		inCluster(t, func(t *testing.T, c *cluster) {

@@ -125,8 +125,29 @@ func (s *Session) Close(ctx context.Context) error {
 	return nil
 }
 
+// closeLost ends a lost session in the cluster, once all work under it has been released. The
+// session may still exist there, since a new leader gives every session a full TTL.
+func (s *Session) closeLost() {
+	var working []*Lease
+	s.c.mu.Lock()
+	for _, l := range s.c.inUse {
+		if l.s == s {
+			working = append(working, l)
+		}
+	}
+	s.c.mu.Unlock()
+	for _, l := range working {
+		select {
+		case <-l.released:
+		case <-s.c.ctx.Done():
+			return
+		}
+	}
+	_, _ = s.c.do(s.c.ctx, request{method: "DELETE", path: s.path(), retry: func(error) bool { return true }}, nil) // otherwise it expires
+}
+
 // cleanupContext limits a release or a close. A session that is no longer valid needs neither,
-// because it is about to expire.
+// because it expires or closeLost ends it.
 func (s *Session) cleanupContext(ctx context.Context) (_ context.Context, _ context.CancelFunc, valid bool) {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
