@@ -350,3 +350,29 @@ func (m *membership) handlePromise(_ context.Context, peer transport.Identity, q
 	}
 	return &nodepb.PromiseReply{Given: true}, nil
 }
+
+// noteOtherCluster records a refused peer of an unrelated cluster.
+func (n *Node) noteOtherCluster(peer transport.Identity) {
+	n.conflict.otherCluster.Store(&peer)
+	for _, warning := range n.otherClusterWarnings() {
+		if n.members.logLimiter.Allow("other cluster") {
+			n.log.Error(warning)
+		}
+	}
+}
+
+// otherClusterWarnings reports replicas that were meant to form one cluster but have formed
+// several, usually because each was first started without join addresses. A cluster that has
+// its expected size is not suspected: it may have met a stranger at a reused address.
+func (n *Node) otherClusterWarnings() []string {
+	peer := n.conflict.otherCluster.Load()
+	if peer == nil {
+		return nil
+	}
+	members := len(n.raft.Servers())
+	if members == 0 || members >= n.cfg.BootstrapExpect {
+		return nil
+	}
+	return []string{fmt.Sprintf("this cluster has %d of %d expected members, and node %s at %s belongs to another one; each cluster runs the same work: "+
+		"keep one, and restart the nodes of the others with empty data directories", members, n.cfg.BootstrapExpect, peer.NodeID, peer.Addr)}
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -171,7 +172,8 @@ type idConflict struct {
 	last transport.Identity
 	at   time.Time // when last was reported; zero if never
 
-	superseded sync.Once // for the first contact with a later generation
+	superseded   sync.Once                          // for the first contact with a later generation
+	otherCluster atomic.Pointer[transport.Identity] // the last peer of an unrelated cluster
 }
 
 // handleRefusal is called for every refused handshake.

@@ -96,6 +96,8 @@ func (n *Node) checkGeneration(peer transport.Identity) {
 	case recovery.Supersedes(mine, peer.ClusterID) && n.members.logLimiter.Allow("generation/"+peer.NodeID):
 		// The peer may be the guard of a dead node, which gives up on its own.
 		n.log.Warn("refused a connection from an old generation; if that node still runs, stop it, move its data directory aside and start it with an empty one", "peer", peer.NodeID, "addr", peer.Addr)
+	case !recovery.Supersedes(mine, peer.ClusterID):
+		n.noteOtherCluster(peer)
 	}
 }
 

@@ -97,7 +97,7 @@ func (n *Node) Status() Status {
 // Warnings describes problems that need attention although the node still works,
 // such as a slow or nearly full disk. It never blocks.
 func (n *Node) Warnings() []string {
-	return slices.Concat(n.accessWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.recoveryWarnings())
+	return slices.Concat(n.accessWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.recoveryWarnings(), n.otherClusterWarnings())
 }
 
 // role returns the node's current raft role.
