@@ -62,7 +62,7 @@ func (a *app) workload(ctx context.Context, c *api.Client, name string) (workloa
 }
 
 func (a *app) workerAsWorkload(ctx context.Context, c *api.Client, name string) (workloadRef, error) {
-	none := fsm.Errorf(fsm.CodeNotFound, "no workload or worker is named %q; see miwnode groups GROUP, miwnode schedules and miwnode workers", name)
+	none := fsm.Errorf(fsm.CodeNotFound, "no workload or worker is named %q; see miwnode groups GROUP, miwnode schedules and miwnode workers, or miwnode leases for a singleton", name)
 	w, err := a.workerOr(ctx, c, strings.TrimPrefix(name, fsm.WorkersGroup+"/"), none)
 	if err != nil {
 		return workloadRef{}, err

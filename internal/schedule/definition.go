@@ -80,7 +80,7 @@ func compile(d Definition) (*compiled, error) {
 	check(d.Missed >= RunLatest && d.Missed <= RunAll, "the policy for missed times is %d, which is unknown", d.Missed)
 	check(d.Missed != RunAll || d.Window >= time.Second, "the window for missed times is %v: it must be at least 1s", d.Window)
 	check(d.Missed == RunAll || d.Window == 0, "a window applies only if all missed times are run")
-	check(d.Timeout >= 0, "the timeout is %v: it must not be negative", d.Timeout)
+	check(d.Timeout == 0 || d.Timeout >= time.Millisecond, "the timeout is %v: it must be at least 1ms, or 0 for none", d.Timeout)
 	check(d.Jitter >= 0, "the jitter is %v: it must not be negative", d.Jitter)
 	check(d.Retries >= 0, "the number of retries is %d: it must not be negative", d.Retries)
 	if err := errors.Join(errs...); err != nil {

@@ -368,7 +368,7 @@ func TestSet_Errors(t *testing.T) {
 		"unknown":           func(d *Definition) { d.Missed = 3 },
 		"at least 1s":       func(d *Definition) { d.Missed = RunAll },
 		"window applies":    func(d *Definition) { d.Window = time.Hour },
-		"timeout is":        func(d *Definition) { d.Timeout = -1 },
+		"timeout is":        func(d *Definition) { d.Timeout = 30 },
 		"jitter is":         func(d *Definition) { d.Jitter = -1 },
 		"number of retries": func(d *Definition) { d.Retries = -1 },
 	} {
