@@ -220,8 +220,8 @@ def _acquire(
             wait_until=wait_until,
             overdue=lambda: (
                 bool(session.leases) or now() >= wait_until + HEDGE_AFTER))
-        token = transport.call(request, deadline, session.check).body["token"]
-        lease = session.confirm(token, deadline)
+        grant = transport.call(request, deadline, session.check).body
+        lease = session.confirm(grant, deadline)
         if lease and not lease.should_stop:
             return lease
         reason = "the grant could not be confirmed"

@@ -16,9 +16,11 @@ from ._transport import HEDGE_AFTER, RETRY_AFTER, Request, Response, Transport
 
 log = logging.getLogger("miwnode")
 
+_RENEWED = ("held", "transferring")
+
 
 class Session:
-    """One thread sends the keep-alives, so their responses are in order.
+    """One thread sends the keep-alives and applies their responses.
 
     check_client raises ClosedError once the client is closed.
     """
@@ -29,10 +31,10 @@ class Session:
     ) -> None:
         self.id = ""  # a secret
         self.instance_id = ""
-        # The leases of the last keep-alive by token, and when it was sent.
+        # The leases of the newest keep-alive by token, and its revision.
         # The dictionary is replaced, never changed.
         self.leases: dict[int, Lease] = {}
-        self.confirmed = 0.0
+        self._revision = 0
         self.updated = threading.Event()  # set after each keep-alive
         self._transport = transport
         self._name = name
@@ -73,14 +75,14 @@ class Session:
             raise SessionLostError(
                 f"the session was lost: {self._lost or 'it was closed'}")
 
-    def confirm(self, token: int, deadline: float) -> Lease | None:
-        """Return a grant once a keep-alive has covered it.
+    def confirm(self, grant: JSON, deadline: float) -> Lease | None:
+        """Return the lease of an acquire once a keep-alive has covered it.
 
         It returns None if the grant has ended, or at the deadline.
         """
-        began = now()
+        token, revision = grant["token"], grant["revision"]
         self._renew_now.set()
-        while (token not in self.leases and self.confirmed < began
+        while (token not in self.leases and self._revision < revision
                and now() < deadline):
             self.check()
             self.updated.wait(next_poll(deadline))
@@ -170,6 +172,14 @@ class Session:
         deadline = _valid_until(response)
         listed: dict[int, JSON] = {
             item["token"]: item for item in response.body["leases"]}
+        self._deadline = max(self._deadline, deadline)
+        if response.body["revision"] < self._revision:
+            # A node that is behind the previous one may list grants that have
+            # ended, and lack new ones. It can only renew those that are known.
+            for token in listed.keys() & self.leases.keys():
+                if listed[token]["state"] in _RENEWED:
+                    self.leases[token]._extend(deadline)
+            return
         for token, lease in self.leases.items():
             if token not in listed:
                 lease._lose("it was revoked")
@@ -178,15 +188,14 @@ class Session:
             leases[token] = lease = self.leases.get(token) or Lease(
                 item["key"], token, item.get("workload", ""), deadline,
                 stop_budget=min(1, self._ttl / 8))
-            if item["state"] not in ("held", "transferring"):
+            if item["state"] not in _RENEWED:
                 lease._lose("it was revoked")
             else:
                 lease._extend(deadline)
             if item["state"] != "held":
                 lease._ask_to_stop()
-        self._deadline = max(self._deadline, deadline)
         self.leases = leases
-        self.confirmed = response.sent
+        self._revision = response.body["revision"]
         self.updated.set()
 
 
