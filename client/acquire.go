@@ -179,7 +179,9 @@ func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
 		}
 		return nil, err
 	}
-	return s.track(a.key, resp.Token, resp.Revision), nil
+	l := s.track(a.key, resp.Token, resp.Revision)
+	l.lockDelay = a.lockDelay
+	return l, nil
 }
 
 var errNoMinHold = fmt.Errorf("%w: a minimum hold needs state version 8: upgrade every node of the cluster", errors.ErrUnsupported)

@@ -63,7 +63,9 @@ type Member struct {
 type WorkloadFunc func(ctx context.Context, workload string, l *Lease) error
 
 // Join makes this process a member of a group until ctx is done. It calls run in a goroutine
-// for each workload that it is granted, and releases the workload only after run has returned.
+// for each workload that it is granted, and releases the workload after run has returned.
+// The exception is a lost lease, which ends in the cluster even if run has not returned: it
+// expires, or the client releases it a TTL after its validity ended if the session recovers.
 //
 // If run returns nil while the lease is held, it is called again after a fifth of the TTL, and
 // at most 2s. If it returns an error or panics, the failure is reported and the group assigns

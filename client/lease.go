@@ -21,6 +21,7 @@ type Lease struct {
 	released chan struct{} // closed once no work runs under the lease
 
 	// The rest is guarded by the client's mutex.
+	lockDelay  time.Duration
 	validUntil time.Duration // 0 until a keep-alive confirms the grant
 	ended      error         // why the lease is no longer renewed, or nil
 	drainTimer *time.Timer
@@ -186,8 +187,9 @@ func (l *Lease) update(state string, until, now time.Duration) {
 	switch {
 	case syncutil.IsClosed(l.released):
 		l.releaseInBackground()
-	case errors.Is(l.ended, ErrLost) && now >= l.validUntil+l.s.c.cfg.TTL:
+	case errors.Is(l.ended, ErrLost) && now >= l.validUntil+l.s.c.cfg.TTL+l.lockDelay:
 		// The session has recovered, and would keep the key for a lease that should have expired.
+		// A release starts no lock delay, so that has to pass first.
 		l.releaseInBackground()
 	case state != "held" && state != "transferring":
 		l.end(ErrRevoked)

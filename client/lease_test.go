@@ -449,3 +449,18 @@ func TestWithLockDelay(t *testing.T) {
 		equal(t, "TTL and delay", time.Since(began).Round(5*time.Second), 40*time.Second)
 	})
 }
+
+func TestWithLockDelay_SessionRecovers(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		p := c.client(Config{})
+		l := p.take("k", WithLockDelay(time.Minute))
+		p.inject(refuse)
+		<-l.Context().Done()
+		p.inject(nil)
+		next := c.client(Config{}).takeLater("k")
+		time.Sleep(time.Minute + 2*time.Second) // as long as without the recovery
+		must(t, l.s.Context().Err())
+		equal(t, "grants during the delay", len(next), 0)
+		<-next
+	})
+}
