@@ -157,12 +157,13 @@ func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
 		s.c.mu.Unlock()
 		return nil, heldLocally(a.key)
 	}
-	s.pending[body.Holder] = a.key
+	overdue := make(chan struct{}, 1)
+	s.pending[body.Holder] = pendingAcquire{a.key, overdue}
 	s.c.mu.Unlock()
 
 	var resp acquireResponse
 	_, err := s.c.do(ctx, request{
-		method: "POST", path: "/v1/leases/acquire",
+		method: "POST", path: "/v1/leases/acquire", overdue: overdue,
 		waiting: func() (any, time.Duration) {
 			body := body
 			body.Wait = wireDuration(a.remaining())

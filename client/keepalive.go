@@ -156,16 +156,16 @@ func (s *Session) discover(kept keptLease, until, now time.Duration) {
 		l := s.track(kept.Key, kept.Token, s.revision)
 		l.update(kept.State, until, now)
 		s.granted(l, kept.Workload)
-	case slices.Contains(slices.Collect(maps.Values(s.pending)), kept.Key):
+	case slices.ContainsFunc(slices.Collect(maps.Values(s.pending)), func(p pendingAcquire) bool { return p.key == kept.Key }):
 		go s.releaseUnlessPending(kept.Key, kept.Token)
 	default:
 		s.track(kept.Key, kept.Token, s.revision).abandon()
 	}
 }
 
-// releaseUnlessPending releases a grant, unless an acquire in progress is about to receive it.
-// Otherwise that acquire would wait behind a grant that nobody uses. Keep-alives do not name
-// the holder, so it is looked up.
+// releaseUnlessPending releases a grant, so that no acquire waits behind one that nobody uses.
+// If the grant belongs to an acquire in progress, it makes that ask again instead, because the
+// response may never arrive. Keep-alives do not name the holder, so it is looked up.
 func (s *Session) releaseUnlessPending(key string, token uint64) {
 	var resp leasesResponse
 	req := request{method: "GET", path: "/v1/leases", query: url.Values{"key": {key}}, retry: func(error) bool { return false }}
@@ -174,7 +174,12 @@ func (s *Session) releaseUnlessPending(key string, token uint64) {
 	}
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
-	if _, pending := s.pending[resp.Leases[0].Holder.Who]; !pending && s.leases[token] == nil {
+	if p, pending := s.pending[resp.Leases[0].Holder.Who]; pending {
+		select {
+		case p.overdue <- struct{}{}:
+		default:
+		}
+	} else if s.leases[token] == nil {
 		s.track(key, token, s.revision).abandon()
 	}
 }

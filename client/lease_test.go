@@ -353,6 +353,24 @@ func TestLostResponse(t *testing.T) {
 			equal(t, "token", p.take("k").Token(), c.token("k"))
 		})
 	})
+	t.Run("a grant whose responses hang is requested again", func(t *testing.T) {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			p := c.client(Config{})
+			l := c.client(Config{}).take("k")
+			p.inject(when(first(2, "/acquire"), func(node int, r *http.Request, serve func(*http.Request) *http.Response) (*http.Response, error) {
+				serve(r)
+				return hang(node, r, serve)
+			}))
+			next := p.takeLater("k")
+			must(t, l.Release(t.Context()))
+			token := c.token("k")
+			time.Sleep(30 * time.Second)
+			equal(t, "leases", len(next), 1)
+			l = <-next
+			equal(t, "token", l.Token(), token)
+			equal(t, "valid", l.Valid(), true)
+		})
+	})
 	t.Run("a failed release is completed", func(t *testing.T) {
 		inCluster(t, func(t *testing.T, c *cluster) {
 			p := c.client(Config{})

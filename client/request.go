@@ -29,6 +29,8 @@ type request struct {
 	// waiting replaces body for an acquire. It returns the body and the time that is left to
 	// wait for the key.
 	waiting func() (body any, wait time.Duration)
+	// overdue receives when the cluster has granted the key, so that a response is due.
+	overdue <-chan struct{}
 	// once sends an Idempotency-Key. A cluster keeps only 10,000 of those, so requests that
 	// are idempotent in themselves send none.
 	once bool
@@ -48,7 +50,8 @@ type attempt struct {
 	err  error
 }
 
-// call is a request in progress. It has at most one attempt in flight for each node.
+// call is a request in progress. It has at most one attempt in flight for each node, or two if
+// the response is overdue.
 //
 // A slow attempt is not cancelled when the next one starts. Its node may only be waiting for an
 // election, and a cancelled acquire would lose its place in the queue.
@@ -57,7 +60,7 @@ type call struct {
 	req     request
 	key     string // the Idempotency-Key
 	results chan attempt
-	busy    map[int]bool // nodes with an attempt in flight
+	busy    map[int]int  // attempts in flight, for the nodes that have any
 	dropped map[int]bool // nodes that cannot serve the request
 	next    int          // the node to try next
 }
@@ -68,8 +71,8 @@ func (c *Client) do(ctx context.Context, req request, out any) (sent time.Durati
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	k := &call{
-		c: c, req: req, results: make(chan attempt, len(c.nodes)),
-		busy: map[int]bool{}, dropped: map[int]bool{}, next: int(c.preferred.Load()),
+		c: c, req: req, results: make(chan attempt, 2*len(c.nodes)),
+		busy: map[int]int{}, dropped: map[int]bool{}, next: int(c.preferred.Load()),
 	}
 	if req.once {
 		k.key = rand.Text()
@@ -104,8 +107,12 @@ func (k *call) run(ctx context.Context) attempt {
 				k.start(ctx)
 				timer.Reset(patience)
 			}
+		case <-k.req.overdue:
+			k.repeat(ctx)
 		case a := <-k.results:
-			delete(k.busy, a.node)
+			if k.busy[a.node]--; k.busy[a.node] == 0 {
+				delete(k.busy, a.node)
+			}
 			switch outcome := outcomeOf(a.err); {
 			case outcome == final:
 				k.c.prefer(a.node)
@@ -162,7 +169,7 @@ func (k *call) queued(a attempt) bool {
 
 // start sends the request to the next node that is neither busy nor dropped, if there is one.
 func (k *call) start(ctx context.Context) {
-	body, wait := k.content()
+	_, wait := k.content()
 	candidates := len(k.c.nodes)
 	if wait > 0 && len(k.busy) > 0 {
 		// A node that hangs looks like one that waits for the key. Only the keep-alives can
@@ -172,13 +179,31 @@ func (k *call) start(ctx context.Context) {
 	for range candidates {
 		node := k.next
 		k.next = (node + 1) % len(k.c.nodes)
-		if !k.busy[node] && !k.dropped[node] {
-			k.busy[node] = true
-			req := apiclient.Request{Method: k.req.method, Path: k.req.path, Body: body, IdempotencyKey: k.key}
-			go func() { k.results <- k.send(ctx, node, req, wait) }()
+		if k.busy[node] == 0 && !k.dropped[node] {
+			k.launch(ctx, node, func() {})
 			return
 		}
 	}
+}
+
+// repeat sends an overdue acquire to the node that serves the keep-alives, even if that node
+// has it already: its connection may be dead. The key is granted, so this attempt need not wait.
+func (k *call) repeat(ctx context.Context) {
+	if node := int(k.c.preferred.Load()); k.busy[node] < 2 {
+		ctx, cancel := context.WithTimeout(ctx, k.c.cfg.Timeout)
+		k.launch(ctx, node, cancel)
+	}
+}
+
+// launch makes an attempt in the background, and then calls done.
+func (k *call) launch(ctx context.Context, node int, done func()) {
+	body, wait := k.content()
+	req := apiclient.Request{Method: k.req.method, Path: k.req.path, Body: body, IdempotencyKey: k.key}
+	k.busy[node]++
+	go func() {
+		defer done()
+		k.results <- k.send(ctx, node, req, wait)
+	}()
 }
 
 // send makes one attempt.

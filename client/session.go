@@ -23,11 +23,17 @@ type Session struct {
 	granted func(l *Lease, workload string) // receives the grants of a group, under c.mu; may be nil
 
 	// The rest is guarded by c.mu.
-	validUntil time.Duration     // on c.now
-	revision   uint64            // of the newest keep-alive response
-	failure    error             // of the last keep-alive, or nil
-	leases     map[uint64]*Lease // by token, until a keep-alive shows that the grant has ended
-	pending    map[string]string // the keys of the acquires in progress, by holder name
+	validUntil time.Duration             // on c.now
+	revision   uint64                    // of the newest keep-alive response
+	failure    error                     // of the last keep-alive, or nil
+	leases     map[uint64]*Lease         // by token, until a keep-alive shows that the grant has ended
+	pending    map[string]pendingAcquire // by holder name
+}
+
+// pendingAcquire is an acquire that has no response yet.
+type pendingAcquire struct {
+	key     string
+	overdue chan struct{} // makes it send its request again
 }
 
 // OpenSession opens a session. The caller must close it.
@@ -37,7 +43,7 @@ func (c *Client) OpenSession(ctx context.Context) (*Session, error) { return c.o
 func (c *Client) open(ctx context.Context, granted func(*Lease, string)) (*Session, error) {
 	ctx, cancel := within(ctx, c.ctx)
 	defer cancel()
-	s := &Session{c: c, kick: make(chan struct{}, 1), granted: granted, leases: map[uint64]*Lease{}, pending: map[string]string{}}
+	s := &Session{c: c, kick: make(chan struct{}, 1), granted: granted, leases: map[uint64]*Lease{}, pending: map[string]pendingAcquire{}}
 	sent, err := s.establish(ctx)
 	for errors.Is(err, ErrLost) && ctx.Err() == nil { // it expired during the retries
 		sent, err = s.establish(ctx)
