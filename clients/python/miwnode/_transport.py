@@ -79,7 +79,8 @@ class _Call:
         order = transport.nodes[first:] + transport.nodes[:first]
         self._due = dict.fromkeys(order, 0.0)  # when each may be called again
         self._hedge_at = 0.0
-        self._open: dict[Exchange, float] = {}  # with the time of sending
+        # The time of sending, and the API token that was sent.
+        self._open: dict[Exchange, tuple[float, str | None]] = {}
         self._results: queue.SimpleQueue[tuple[Exchange, JSON | Error]] = (
             queue.SimpleQueue())
         self._rejected: set[Node] = set()  # the settings do not suit these
@@ -96,9 +97,9 @@ class _Call:
                         timeout=next_poll(self._deadline))
                 except queue.Empty:
                     continue
-                sent = self._open.pop(exchange)
+                sent, token = self._open.pop(exchange)
                 if isinstance(result, Error):
-                    self._failed(exchange.node, result)
+                    self._failed(exchange.node, token, result)
                     continue
                 self._transport.preferred = exchange.node
                 return Response(result, sent)
@@ -135,8 +136,8 @@ class _Call:
         target = f"{request.path}?timeout={format_duration(timeout)}"
         data = json.dumps(body).encode()
         headers = {"Content-Type": "application/json"}
-        if config.token:
-            headers["Authorization"] = f"Bearer {config.token}"
+        if token := config.token:
+            headers["Authorization"] = f"Bearer {token}"
         exchange = Exchange(node)
 
         def attempt() -> None:
@@ -148,18 +149,18 @@ class _Call:
                 result = e
             self._results.put((exchange, result))
 
-        self._open[exchange] = sent = now()
+        sent = now()
+        self._open[exchange] = sent, token
         self._hedge_at = sent + request.hedge_after
         silent = sum(e.node is node for e in self._open)
         self._due[node] = sent + request.hedge_after * 2 ** silent
         threading.Thread(
             target=attempt, name="miwnode-request", daemon=True).start()
 
-    def _failed(self, node: Node, error: Error) -> None:
+    def _failed(self, node: Node, token: str | None, error: Error) -> None:
         """Schedule the next attempt, or raise an error that is final."""
         config = self._transport.config
         if isinstance(error, (AuthError, ConfigError)):
-            token = config.token
             with suppress(ConfigError):
                 config.reload_token()  # it may have been rotated
             if config.token == token:

@@ -7,6 +7,7 @@ import sys
 from unittest import mock
 
 import miwnode
+from miwnode import _http
 
 from .cluster import HOST, PACKAGE, TestCase, cli, free_port
 
@@ -99,6 +100,21 @@ class AccessTest(TestCase):
         self.addCleanup(client.close)
         own.write_text(TOKEN)
         client.acquire("rotated").release()
+
+    def test_rotated_token_is_read_by_a_concurrent_call(self):
+        own = self.dir / "concurrent"
+        own.write_text("0123456789abcdef-removed")
+        client = miwnode.Client(self.url, token_file=own, tls_ca=self.ca)
+        self.addCleanup(client.close)
+        own.write_text(TOKEN)
+        run = _http.Exchange.run
+
+        def overtaken(*args):
+            client._config.reload_token()  # as the other call does
+            return run(*args)
+
+        with mock.patch.object(_http.Exchange, "run", overtaken):
+            client.acquire("concurrent").release()
 
     def test_unreachable(self):
         with self.assertRaisesRegex(miwnode.UnavailableError, "cannot reach"):
