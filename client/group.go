@@ -52,7 +52,8 @@ func groupPath(name string) string { return "/v1/groups/" + url.PathEscape(name)
 type Member struct {
 	// Group is the name of a group that exists.
 	Group string
-	// Workloads are the keys that this process can run. The default is all.
+	// Workloads are the keys that this process can run. Nil means all, and Join refuses a
+	// list that is empty but not nil.
 	Workloads []string
 	// Capacity is the total weight that this process accepts. The default is no limit.
 	Capacity float64

@@ -235,6 +235,8 @@ func TestJoin_Refused(t *testing.T) {
 		equal(t, "code", codeOf(p.PutGroup(t.Context(), Group{Name: "g", Assigner: "none"})), "invalid_argument")
 
 		must(t, p.PutGroup(t.Context(), Group{Name: "empty"}))
+		none := Member{Group: "empty", Workloads: []string{}}
+		equal(t, "code", codeOf(p.Join(c.Context(time.Minute), none, nil)), "invalid_argument")
 		time.AfterFunc(time.Second, func() { _ = p.Close() })
 		wantErr(t, p.Join(t.Context(), Member{Group: "empty"}, nil), ErrClosed)
 	})

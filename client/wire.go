@@ -71,7 +71,7 @@ type leasesResponse struct {
 
 type memberRequest struct {
 	SessionID string   `json:"session_id"`
-	Workloads []string `json:"workloads,omitempty"`
+	Workloads []string `json:"workloads,omitzero"` // only nil means all
 	Capacity  float64  `json:"capacity,omitempty"`
 }
 
