@@ -104,7 +104,9 @@ func TestTokenFile_Rotation(t *testing.T) {
 	c, err := New(Config{TokenFile: file, Addrs: serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != accepted.Load() {
 			http.Error(w, `{"error":{"code":"unauthenticated"}}`, http.StatusUnauthorized)
+			return
 		}
+		fmt.Fprint(w, `{"revision":1}`)
 	})})
 	must(t, err)
 	defer c.Close()

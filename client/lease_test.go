@@ -106,7 +106,7 @@ func TestAcquire_WaitsForTheReleaseOfALostLease(t *testing.T) {
 }
 
 func TestFailover(t *testing.T) {
-	for name, f := range map[string]fault{"refuses": refuse, "hangs": hang} {
+	for name, f := range map[string]fault{"refuses": refuse, "hangs": hang, "is another server": respond(200, `{"ok":true}`)} {
 		t.Run("two nodes of three: "+name, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
 				a, b := c.client(Config{TTL: 3 * time.Second}), c.client(Config{})

@@ -46,7 +46,7 @@ func always(error) bool { return true }
 type attempt struct {
 	node int
 	sent time.Duration
-	body json.RawMessage
+	body []byte
 	err  error
 }
 
@@ -220,7 +220,11 @@ func (k *call) send(ctx context.Context, node int, req apiclient.Request, wait t
 	for {
 		a := attempt{node: node, sent: k.c.now()}
 		req.Token = *k.c.token.Load()
-		_, a.err = k.c.nodes[node].Do(ctx, req, &a.body)
+		var head struct{ Revision *uint64 } // in every response of a node, but a DELETE has no body
+		a.body, a.err = k.c.nodes[node].Do(ctx, req, &head)
+		if a.err == nil && head.Revision == nil && (req.Method != "DELETE" || len(a.body) > 0) {
+			a.err = fmt.Errorf("the server at %s is not a miwnode: its response has no revision", k.c.nodes[node].Addr)
+		}
 		if e, ok := a.err.(*apiclient.Error); ok && e.Code != "" {
 			a.err = &Error{Code: e.Code, Message: e.Message, response: e}
 		}
