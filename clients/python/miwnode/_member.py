@@ -154,21 +154,18 @@ class Member:
         try:
             while not self._leaving:
                 session.check()
-                runs = {k: r for k, r in runs.items() if r.is_alive()}
-                for lease in session.leases.values():
-                    # The run of a revoked grant keeps the next one waiting.
-                    if lease.key not in runs and not lease._returned:
-                        run = _Run(session, lease, self._work)
-                        run.start()
-                        runs[lease.key] = run
-                session.updated.wait(POLL)
-                session.updated.clear()
+                self._start_runs(session, runs)
             # Leave first, so that what the runs release is not granted back.
             with suppress(Error):
                 self._transport.call(
                     Request("POST", self._path + "/leave",
                             {"session_id": session.id}),
                     now() + 1, session.check)
+            for run in runs.values():
+                run.lease._ask_to_stop()
+            # A late grant must not wait for the slowest run.
+            while not all(run.stopped.is_set() for run in runs.values()):
+                self._start_runs(session, runs)
         finally:
             for run in runs.values():
                 run.lease._ask_to_stop()
@@ -178,6 +175,21 @@ class Member:
             for run in runs.values():
                 run.join(max(0, deadline - now()))
             session.close(self._transport.config.timeout)
+
+    def _start_runs(self, session: Session, runs: dict[str, _Run]) -> None:
+        """Start a run for each new grant, and wait briefly for more."""
+        for key in [k for k, run in runs.items() if not run.is_alive()]:
+            del runs[key]
+        for lease in session.leases.values():
+            # The run of a revoked grant keeps the next one waiting.
+            if lease.key not in runs and not lease._returned:
+                if self._leaving:
+                    lease._ask_to_stop()  # the run only releases it
+                run = _Run(session, lease, self._work)
+                run.start()
+                runs[lease.key] = run
+        session.updated.wait(POLL)
+        session.updated.clear()
 
 
 class _Run(threading.Thread):

@@ -3,8 +3,10 @@
 import queue
 import signal
 import threading
+from unittest import mock
 
 import miwnode
+from miwnode import _http
 
 from .cluster import PATIENCE, TestCase, background, cli, eventually
 
@@ -66,6 +68,42 @@ class MemberTest(TestCase):
         finish.set()
         left.result(PATIENCE)
         self.assertEqual(self.node.lease(lease.key), {})
+        self.assertTrue(started.empty())
+
+    def test_grant_during_the_leave_is_released(self):
+        started, finish = queue.Queue(), threading.Event()
+        leaving, granted = threading.Event(), threading.Event()
+        self.addCleanup(finish.set)
+        path, late = f"/v1/groups/{self.group}", f"{self.group}/b"
+        run = _http.Exchange.run
+
+        def work(lease):
+            started.put(lease.workload)
+            finish.wait()
+
+        def grant_first(exchange, method, target, *args):
+            if "/leave" in target:
+                leaving.set()
+                granted.wait(PATIENCE)
+                # The call may have given up on this attempt.
+                exchange = _http.Exchange(exchange.node)
+            elif "/release" in target:
+                granted.wait(PATIENCE)
+            return run(exchange, method, target, *args)
+
+        self.node.call("POST", path + "/pause", workload="b")
+        member = self.client.join(self.group, work)
+        self.assertEqual(started.get(timeout=PATIENCE), "a")
+        with mock.patch.object(_http.Exchange, "run", grant_first):
+            left = background(member.leave)
+            self.assertTrue(leaving.wait(PATIENCE))
+            self.node.call("POST", path + "/resume", workload="b")
+            eventually("b is granted", lambda: self.node.lease(late))
+            granted.set()
+            eventually("b is released", lambda: not self.node.lease(late))
+        self.assertTrue(self.node.lease(f"{self.group}/a"))
+        finish.set()
+        left.result(PATIENCE)
         self.assertTrue(started.empty())
 
     def test_return_keeps_the_grant_and_failure_releases_it(self):
