@@ -31,7 +31,8 @@ type Config struct {
 	// Name identifies this process in listings. The default is PROGRAM:HOST:PID.
 	Name string
 	// TTL is how long the cluster keeps a session, and its leases, without a keep-alive. It
-	// must be from 2s to 60s. The default is 10s.
+	// must be from 2s to 60s, and is refused if the node's margin leaves no time to renew a
+	// lease. Twice the margin is always enough. The default is 10s.
 	TTL time.Duration
 	// DrainTimeout is the time from Lease.Draining to the cancellation of the lease's context,
 	// when the lease is requested back or Join stops. By default there is none.

@@ -16,6 +16,16 @@ func renewEvery(ttl time.Duration) time.Duration { return min(2*time.Second, ttl
 // stopBudget returns how long before the end of its validity a lease's context is cancelled.
 func stopBudget(ttl time.Duration) time.Duration { return min(time.Second, ttl/8) }
 
+// checkTTL returns an error if a lease would be lost before its next keep-alive is sent. A node
+// trusts a session for its TTL less the node's margin.
+func checkTTL(ttl, trustedFor time.Duration) error {
+	if trustedFor > renewEvery(ttl)+stopBudget(ttl) {
+		return nil
+	}
+	margin := ttl - trustedFor
+	return fmt.Errorf("a TTL of %v is too short for the node's margin of %v: raise the TTL to %v, or lower the node's --margin", ttl, margin, min(2*margin, maxTTL))
+}
+
 // keepAliveResult is the outcome of one keep-alive.
 type keepAliveResult struct {
 	sent time.Duration

@@ -482,3 +482,23 @@ func TestWithLockDelay_SessionRecovers(t *testing.T) {
 		<-next
 	})
 }
+
+func TestTTL_ShortForTheMargin(t *testing.T) {
+	inClusterOf(t, nodetest.Config{Timing: node.Timing{SessionTTL: 30 * time.Second}}, func(t *testing.T, c *cluster) {
+		for _, ttl := range []time.Duration{2 * time.Second, 3 * time.Second, 4 * time.Second} {
+			p := c.client(Config{TTL: ttl})
+			var closed atomic.Bool
+			p.inject(func(_ int, r *http.Request, serve func(*http.Request) *http.Response) (*http.Response, error) {
+				resp := serve(r)
+				closed.Store(resp.StatusCode == http.StatusNoContent)
+				return resp, nil
+			})
+			_, err := p.Acquire(t.Context(), "k", Try())
+			equal(t, "error", fmt.Sprint(err), fmt.Sprintf("a TTL of %v is too short for the node's margin of 3s: raise the TTL to 6s, or lower the node's --margin", ttl))
+			equal(t, "session is closed", closed.Load(), true)
+		}
+		l := c.client(Config{TTL: 5 * time.Second}).take("k")
+		time.Sleep(time.Minute)
+		equal(t, "valid", l.Valid(), true)
+	})
+}

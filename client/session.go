@@ -75,10 +75,16 @@ func (s *Session) establish(ctx context.Context) (sent time.Duration, err error)
 	if _, err := c.do(ctx, req, &resp); err != nil {
 		return 0, err
 	}
-	if resp.SessionID == "" || resp.TrustedFor <= 0 {
+	if resp.SessionID == "" {
 		return 0, fmt.Errorf("the server at %s is not a miwnode: its response has no session", c.nodes[c.preferred.Load()].Addr)
 	}
 	s.id = resp.SessionID
+	if err := checkTTL(c.cfg.TTL, time.Duration(resp.TrustedFor)); err != nil {
+		ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+		defer cancel()
+		_, _ = c.do(ctx, request{method: "DELETE", path: s.path()}, nil) // otherwise it expires
+		return 0, err
+	}
 	if c.now()-sent > renewEvery(c.cfg.TTL) { // too little validity may be left
 		if sent, err = c.do(ctx, s.keepAliveRequest(nil), &resp); err != nil {
 			return 0, err

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
-from ._errors import APIError, Error, SessionLostError
+from ._errors import APIError, ConfigError, Error, SessionLostError
 from ._http import JSON
 from ._lease import Lease
 from ._time import POLL, format_duration, next_poll, now, parse_duration
@@ -43,6 +43,7 @@ class Session:
         self._instance = instance
         # A member learns of its grants from keep-alives.
         self._interval = min(0.5 if instance else 2, ttl / 5)
+        self._stop_budget = min(1, ttl / 8)
         self._deadline = 0.0
         self._lost = ""
         self._closed = False
@@ -52,6 +53,7 @@ class Session:
         self._releases = threading.Semaphore(8)
 
     def open(self, deadline: float, check: Callable[[], None]) -> None:
+        """Open the session. The caller must close it, even on an error."""
         # A retry may open a second session, which holds nothing and expires.
         body = {
             "ttl": format_duration(self._ttl), "name": self._name,
@@ -62,6 +64,14 @@ class Session:
         self.id = response.body["session_id"]
         self.instance_id = response.body.get("instance_id", "")
         self._deadline = _valid_until(response)
+        trusted_for = round(self._deadline - response.sent, 3)
+        if trusted_for <= self._interval + self._stop_budget:
+            # The work would have to stop before the next keep-alive is sent.
+            margin = self._ttl - trusted_for
+            raise ConfigError(
+                f"a TTL of {self._ttl:g}s is too short for the node's margin "
+                f"of {margin:g}s: raise the TTL to {min(2 * margin, 60):g}s, "
+                "or lower the node's --margin")
         threading.Thread(
             target=self._keep_alive, args=(response.sent,),
             name="miwnode-session", daemon=True).start()
@@ -187,7 +197,7 @@ class Session:
         for token, item in listed.items():
             leases[token] = lease = self.leases.get(token) or Lease(
                 item["key"], token, item.get("workload", ""), deadline,
-                stop_budget=min(1, self._ttl / 8))
+                self._stop_budget)
             if item["state"] not in _RENEWED:
                 lease._lose("it was revoked")
             else:
@@ -201,5 +211,6 @@ class Session:
 
 def _valid_until(response: Response) -> float:
     """Count from sending: the leader counts from receiving, which is later."""
-    trusted_for = response.body["trusted_for"]
-    return response.sent + parse_duration("trusted_for", trusted_for)
+    text = response.body["trusted_for"]  # the TTL less the node's margin
+    seconds = parse_duration("trusted_for", text.removeprefix("-"))
+    return response.sent + (-seconds if text.startswith("-") else seconds)

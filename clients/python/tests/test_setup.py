@@ -9,7 +9,9 @@ from unittest import mock
 import miwnode
 from miwnode import _http
 
-from .cluster import HOST, PACKAGE, TestCase, cli, free_port
+from .cluster import (
+    HOST, PACKAGE, PATIENCE, TestCase, cli, eventually, free_port,
+)
 
 TOKEN = "0123456789abcdef-first"
 
@@ -31,6 +33,29 @@ class InstallTest(TestCase):
         self.assertEqual(found, f"{scratch}/site/miwnode/__init__.py\n")
         self.assertTrue((scratch / "site/miwnode/py.typed").exists())
         self.assertFalse((scratch / "site/tests").exists())
+
+
+class MarginTest(TestCase):
+    def test_ttl_that_is_too_short(self):
+        [node] = self.start_nodes(1, "--session-ttl", "30s")
+        run, methods = _http.Exchange.run, []
+
+        def record(exchange, method, *args):
+            body = run(exchange, method, *args)
+            methods.append(method)
+            return body
+
+        for ttl in (2, 3, 4):
+            methods.clear()
+            with mock.patch.object(_http.Exchange, "run", record):
+                client = miwnode.Client(node.socket, ttl=ttl)
+                with client, self.assertRaisesRegex(
+                        miwnode.ConfigError,
+                        f"TTL of {ttl}s .* margin of 3s: raise the TTL to 6s"):
+                    client.acquire("key", timeout=0)
+                eventually("it is closed", lambda: "DELETE" in methods)
+        with miwnode.Client(node.socket, ttl=5) as client:
+            client.acquire("key", timeout=PATIENCE).release()
 
 
 class AccessTest(TestCase):
