@@ -108,7 +108,7 @@ The exit code is that of the command, or one of these:
 	cmd.Flags().SetInterspersed(false)
 	cmd.Flags().StringVar(&e.key, "key", "", "key of the lease")
 	cmd.Flags().DurationVar(&e.wait, "wait", 0, "maximum time to wait for the lease, including outages; 0s does not wait (default: no limit)")
-	cmd.Flags().DurationVar(&e.ttl, "ttl", node.DefaultSessionTTL, "TTL of the session that holds the lease, from 2s to 60s")
+	cmd.Flags().DurationVar(&e.ttl, "ttl", node.DefaultSessionTTL, "TTL of the session that holds the lease, from 2s to 60s, and long enough for the node's margin")
 	cmd.Flags().DurationVar(&e.linger, "linger", 10*time.Second, "maximum time for processes that the command leaves running to finish")
 	cmd.Flags().DurationVar(&e.minHold, "min-hold", 0, "keep the key unavailable until this long after the grant, even if the command ends sooner")
 	return cmd
