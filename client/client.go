@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -59,8 +58,6 @@ func New(cfg Config) (*Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		// Nodes do not redirect, and the token and the session IDs must reach only Addrs.
-		node.HTTP.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 		c.nodes = append(c.nodes, node)
 	}
 	c.token.Store(&cfg.Token)

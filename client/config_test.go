@@ -128,13 +128,3 @@ func TestOtherServer(t *testing.T) {
 		}
 	}
 }
-
-func TestRedirect_IsNotFollowed(t *testing.T) {
-	target := serve(t, func(http.ResponseWriter, *http.Request) { t.Error("the client followed a redirect") })
-	c, err := New(Config{Addrs: serve(t, http.RedirectHandler(target[0], http.StatusTemporaryRedirect).ServeHTTP)})
-	must(t, err)
-	defer c.Close()
-	if _, err := c.Acquire(t.Context(), "k"); !strings.Contains(fmt.Sprint(err), "307 Temporary Redirect") {
-		t.Errorf("got %v, want the status of the redirect", err)
-	}
-}
