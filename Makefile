@@ -10,7 +10,7 @@ RACE    = GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864" $(GO) 
 UNIT    = $(shell $(GO) list ./... | grep -v /jepsen)
 # The packages that have process tests. go test starts packages in the order given and ignores repeats,
 # so the targets name their slowest package first: it would otherwise run alone at the end.
-PROCESS = $(addprefix ./,$(sort $(dir $(shell git grep -l '^func TestProcess' -- '*_test.go' ':!deploy'))))
+PROCESS = $(addprefix ./,$(sort $(dir $(shell git grep -l '^func TestProcess' -- '*_test.go' ':!deploy' $(MODULES:%=':!%')))))
 # What `make modules` tests: Go modules that keep their dependencies out of ours, and the Python client.
 MODULES = $(dir $(wildcard contrib/*/go.mod examples/*/go.mod))
 PYTESTS = $(notdir $(wildcard clients/python/tests/test_*.py))
