@@ -21,10 +21,7 @@ func (c *call) schedules() (any, int, error) {
 		return nil, 0, err
 	}
 	resp := Schedules{Revision: view.Revision(), Age: age, Schedules: []Schedule{}}
-	for _, s := range schedule.List(view) {
-		if s.Name <= c.query["after"] {
-			continue
-		}
+	for s := range schedule.List(view, c.query["after"]) {
 		if len(resp.Schedules) == limit {
 			resp.Next = resp.Schedules[limit-1].Name
 			break
@@ -118,7 +115,7 @@ func (scheduleMetrics) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (m scheduleMetrics) Collect(ch chan<- prometheus.Metric) {
-	for _, s := range schedule.List(m.node.View()) {
+	for s := range schedule.List(m.node.View(), "") {
 		ch <- prometheus.MustNewConstMetric(descScheduleStatus, prometheus.GaugeValue, 1, s.Name, scheduleStatus(s))
 		if !s.Next.IsZero() {
 			ch <- prometheus.MustNewConstMetric(descNextDue, prometheus.GaugeValue, float64(s.Next.Unix()), s.Name)

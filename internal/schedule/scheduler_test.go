@@ -311,7 +311,7 @@ func TestIdleSchedulesWriteNothing(t *testing.T) {
 		sleepUntil(time.Minute)
 		leader := s.Node(s.Leader())
 		owners := map[string]int{}
-		for _, st := range List(leader.View()) {
+		for st := range List(leader.View(), "") {
 			owners[st.Owner.NodeID]++
 		}
 		for i := range s.Len() {

@@ -283,7 +283,7 @@ func (s *simulation) settle() {
 	now := func() time.Time { return time.Now().Add(s.furthest) }
 	healed := now()
 	s.Until(3*time.Minute, "every schedule runs again", func() bool {
-		all := List(s.observe())
+		all := slices.Collect(List(s.observe(), ""))
 		return len(all) == len(simDefinitions(0)) && !slices.ContainsFunc(all, func(st Status) bool {
 			return st.Job.Schedule.LastSuccessAt <= healed.UnixNano() || st.Job.Schedule.Cursor < now().Unix()-10
 		})

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"iter"
 	"strings"
 	"time"
 
@@ -23,16 +24,16 @@ type Status struct {
 	Next time.Time
 }
 
-// List returns the schedules in name order.
-func List(v *fsm.View) []Status {
-	var all []Status
+// List yields, in name order, the schedules whose name is greater than after.
+func List(v *fsm.View, after string) iter.Seq[Status] {
 	prefix := fsm.WorkloadKey(fsm.SchedulesGroup, "")
-	for job := range v.Jobs(prefix, "") {
-		if s, ok := Describe(v, strings.TrimPrefix(job.Key, prefix)); ok {
-			all = append(all, s)
+	return func(yield func(Status) bool) {
+		for job := range v.Jobs(prefix, prefix+after) {
+			if s, ok := Describe(v, strings.TrimPrefix(job.Key, prefix)); ok && !yield(s) {
+				return
+			}
 		}
 	}
-	return all
 }
 
 // Describe returns the schedule with the given name.
