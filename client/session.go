@@ -155,7 +155,7 @@ func (s *Session) closeLost() {
 			return
 		}
 	}
-	_, _ = s.c.do(s.c.ctx, request{method: "DELETE", path: s.path(), retry: func(error) bool { return true }}, nil) // otherwise it expires
+	_, _ = s.c.do(s.c.ctx, request{method: "DELETE", path: s.path(), retry: always}, nil) // otherwise it expires
 }
 
 // cleanupContext limits a release or a close. A session that is no longer valid needs neither,
