@@ -23,8 +23,8 @@ type holder struct {
 	planInput
 	lease   *coord.Lease
 	log     *slog.Logger
-	started uint64 // the job's total at the last run that must not be started again
-	behind  bool   // the clock is far behind the cursor, and that has been logged
+	started uint64 // Job.Total of the last started run, so that no run starts twice
+	behind  bool   // the warning about a cursor in the future has been logged
 }
 
 // hold is the workload function of a schedule. It returns nil when it is asked to stop. An
@@ -113,7 +113,7 @@ func (h *holder) load(v *fsm.View, name string) bool {
 	h.def, h.offset, h.state = def, def.offset(v.Cluster().ID), stateOf(v, h.lease.Key())
 	ahead := time.Unix(h.state.GetCursor(), 0).Sub(h.now)
 	if ahead > time.Minute && !h.behind {
-		h.log.Warn("the schedule has already passed this clock, and waits for it; if a clock was wrong, reset it with miwnode forget", "ahead", ahead.Round(time.Second))
+		h.log.Warn("the last claimed due time is in the future, so nothing runs until then; if a clock was wrong, reset the schedule with miwnode forget", "ahead", ahead.Round(time.Second))
 	}
 	h.behind = ahead > time.Minute
 	switch st := h.state; {
