@@ -158,6 +158,10 @@ func newHandler(n Node, opts []Option) *handler {
 		h.mux.HandleFunc(rt.method+" "+rt.path, func(w http.ResponseWriter, r *http.Request) { h.serve(rt, w, r) })
 		paths[rt.path] = append(paths[rt.path], rt.method)
 	}
+	for _, path := range dashboardPaths {
+		h.mux.HandleFunc("GET "+path, serveDashboard)
+		paths[path] = []string{"GET"}
+	}
 	for path, methods := range paths {
 		h.mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Allow", strings.Join(methods, ", "))
@@ -194,6 +198,7 @@ var routes = []route{
 	{method: "GET", path: "/readyz", public: true, body: smallBody, handle: (*call).readyz},
 	{method: "GET", path: "/metrics", stream: true, handle: (*call).metrics},
 
+	{method: "GET", path: "/v1/access", public: true, body: smallBody, handle: (*call).access},
 	{method: "GET", path: "/v1/status", query: "consistency", handle: (*call).status},
 	{method: "GET", path: "/v1/members", query: "consistency,limit,after", handle: (*call).members},
 	{method: "DELETE", path: "/v1/members/{id}", write: true, handle: (*call).removeMember},

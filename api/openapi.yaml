@@ -62,6 +62,19 @@ paths:
           description: The metrics in text format.
           content: {text/plain: {schema: {type: string}}}
         default: {$ref: '#/components/responses/Error'}
+  /v1/access:
+    get:
+      summary: Get the role of the request's token.
+      description: |
+        Returns 200 with or without a valid token.
+      operationId: access
+      security: [{token: []}, {}]
+      parameters: [{$ref: '#/components/parameters/timeout'}]
+      responses:
+        '200':
+          description: The role.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Access'}}}
+        default: {$ref: '#/components/responses/Error'}
   /v1/status:
     get:
       summary: Get the status of the node and its cluster.
@@ -767,6 +780,12 @@ components:
       properties:
         revision: {$ref: '#/components/schemas/Revision'}
         ok: {type: boolean}
+    Access:
+      type: object
+      required: [revision, role]
+      properties:
+        revision: {$ref: '#/components/schemas/Revision'}
+        role: {type: string, enum: [admin, read, client, none], description: 'admin where no token is required, and none for a missing or wrong token.'}
     Status:
       type: object
       properties:

@@ -173,6 +173,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		}
 		types[name] = reflect.TypeOf(v)
 	}
+	types["Access"] = reflect.TypeFor[accessResponse]()
 	types["ErrorReason"] = reflect.TypeFor[errdetail.Detail]()
 	for name, schema := range doc.Components.Schemas {
 		typ, ok := types[name]
