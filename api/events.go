@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -103,6 +105,44 @@ func (c *call) eventsFrom() (fsm.EventID, error) {
 	}
 	revision, err := c.uint("since")
 	return fsm.AfterRevision(revision), err
+}
+
+// recentEvents lists the events that the replica still has, oldest first within a page. Pages
+// go back in time: a page has only events before ?after=.
+func (c *call) recentEvents() (any, int, error) {
+	matches, err := eventFilter(c.query["type"], c.query["key"])
+	if err != nil {
+		return nil, 0, err
+	}
+	limit, err := c.limit()
+	if err != nil {
+		return nil, 0, err
+	}
+	before := fsm.AfterRevision(math.MaxUint64)
+	if after, given := c.query["after"]; given {
+		var ok bool
+		if before.Revision, before.Position, ok = parsePosition(after); !ok {
+			return nil, 0, invalid("after is %q: it must be REVISION.POSITION, as in the next field of the previous page", after)
+		}
+	}
+	view, age, err := c.read()
+	if err != nil {
+		return nil, 0, err
+	}
+	resp := RecentEvents{Revision: view.Revision(), Age: age, Events: []Event{}}
+	for e := range view.EventsBefore(before) {
+		if !matches(e.Type.String(), e.Key) {
+			continue
+		}
+		if len(resp.Events) == limit {
+			oldest := resp.Events[limit-1]
+			resp.Next = formatPosition(oldest.Revision, oldest.Position)
+			break
+		}
+		resp.Events = append(resp.Events, eventOf(e))
+	}
+	slices.Reverse(resp.Events)
+	return resp, http.StatusOK, nil
 }
 
 // stream is the state of one event stream.

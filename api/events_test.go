@@ -17,6 +17,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/soak"
+	"github.com/miwnode/miwnode/node"
 )
 
 // stream opens an event stream and returns a function that reads the next event.
@@ -136,11 +137,12 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// A reader whose position has left the ring gets one resync event, and then later events.
-func TestEvents_Resync(t *testing.T) {
-	n := startReady(t)
-	state := fsm.NewState()
-	apply := func(index uint64, ops ...fsm.Op) {
+// wrappedRing returns a state at revision 35 that has had more events than it keeps, and a
+// function that applies one more entry. Entries 3 to 35 each grant and release the key k a
+// thousand times.
+func wrappedRing() (state *fsm.State, apply func(index uint64, ops ...fsm.Op)) {
+	state = fsm.NewState()
+	apply = func(index uint64, ops ...fsm.Op) {
 		var cmds []*fsm.Command
 		for _, op := range ops {
 			cmds = append(cmds, fsm.NewCommand(op))
@@ -149,7 +151,6 @@ func TestEvents_Resync(t *testing.T) {
 	}
 	apply(1, &fsm.InitCluster{ClusterId: "c", Version: 1})
 	apply(2, &fsm.OpenSession{SessionId: "session-of-the-test", TtlMs: 10000})
-	// More events than are kept: 33 entries of a thousand grants and their ends.
 	for i := range uint64(33) {
 		var ops []fsm.Op
 		for j := range uint64(1000) {
@@ -158,6 +159,13 @@ func TestEvents_Resync(t *testing.T) {
 		}
 		apply(i+3, ops...)
 	}
+	return state, apply
+}
+
+// A reader whose position has left the ring gets one resync event, and then later events.
+func TestEvents_Resync(t *testing.T) {
+	n := startReady(t)
+	state, apply := wrappedRing()
 	wake := make(chan struct{}, 1)
 	views := viewNode{Node: n, view: state.View, wake: wake}
 	s := serve(t, views)
@@ -185,6 +193,72 @@ type viewNode struct {
 
 func (v viewNode) View() *fsm.View                           { return v.view() }
 func (v viewNode) Watch(...string) (<-chan struct{}, func()) { return v.wake, func() {} }
+
+func (v viewNode) Read(context.Context, node.Consistency) (*fsm.View, node.Freshness, error) {
+	return v.view(), node.Freshness{}, nil
+}
+
+// recent returns a page of GET /v1/events/recent, and the IDs of its events.
+func (s *testAPI) recent(query string) (page api.RecentEvents, ids []string) {
+	s.t.Helper()
+	if err := json.Unmarshal(s.call("GET", "/v1/events/recent?"+query, "").ok(200).raw, &page); err != nil {
+		s.t.Fatal(err)
+	}
+	for _, e := range page.Events {
+		ids = append(ids, fmt.Sprintf("%d.%d", e.Revision, e.Position))
+	}
+	return page, ids
+}
+
+// A stream that starts at the revision of a page continues it.
+func TestRecentEvents(t *testing.T) {
+	s := serve(t, startReady(t))
+	a := s.session(`{"ttl": "30s", "name": "a"}`)
+	s.call("POST", "/v1/leases/acquire", acquireBody("k1", a)).ok(200)
+	token := s.call("POST", "/v1/leases/acquire", acquireBody("k2", a)).ok(200).number("token")
+	page, _ := s.recent("type=lease.*&consistency=linearizable")
+	if len(page.Events) != 2 || page.Next != "" || page.Age == nil {
+		t.Fatalf("got %+v, want two grants and no further page", page)
+	}
+	if e := page.Events[1]; e.Type != "lease.granted" || e.Key != "k2" || e.Token != token || e.Name != "a" {
+		t.Errorf("the newest event is %+v", e)
+	}
+	s.call("POST", "/v1/leases/acquire", acquireBody("k3", a)).ok(200)
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	if e := dataOf(t, s.stream(ctx, fmt.Sprintf("/v1/events?type=lease.*&since=%d", page.Revision))()); e.Key != "k3" {
+		t.Errorf("the stream continues with %+v", e)
+	}
+
+	if none := s.call("GET", "/v1/events/recent?key=other", "").ok(200); !strings.Contains(string(none.raw), `"events":[]`) {
+		t.Errorf("got %s, want an empty list", none.raw)
+	}
+	for _, name := range []string{"after=", "after=x", "after=1.", "after=1.4294967296", "limit=0", "type=*.x", "consistency=x", "since=1"} {
+		parameter, _, _ := strings.Cut(name, "=")
+		s.call("GET", "/v1/events/recent?"+name, "").refused(400, "invalid_argument", parameter)
+	}
+}
+
+func TestRecentEvents_Pages(t *testing.T) {
+	state, _ := wrappedRing()
+	s := serve(t, viewNode{Node: startReady(t), view: state.View})
+	for _, tt := range []struct{ query, ids, next string }{
+		{"limit=3", "[35.1998 35.1999 35.2000]", "35.1998"},
+		{"limit=3&after=35.1998", "[35.1995 35.1996 35.1997]", "35.1995"},
+		{"limit=3&after=35.2", "[34.1999 34.2000 35.1]", "34.1999"},
+		{"limit=1&after=99.1", "[35.2000]", "35.2000"},
+		{"limit=2&type=lease.granted&key=k", "[35.1997 35.1999]", "35.1997"},
+		// The oldest event in the ring is 3.465.
+		{"limit=2&after=3.468", "[3.466 3.467]", "3.466"},
+		{"limit=2&after=3.467", "[3.465 3.466]", ""},
+		{"after=3.465", "[]", ""},
+		{"type=session.opened", "[]", ""},
+	} {
+		if page, ids := s.recent(tt.query); fmt.Sprint(ids) != tt.ids || page.Next != tt.next || page.Revision != 35 {
+			t.Errorf("%s: got %v and next %q at revision %d, want %s and %q at 35", tt.query, ids, page.Next, page.Revision, tt.ids, tt.next)
+		}
+	}
+}
 
 // A reader that never reads affects only its own connection.
 func TestEvents_SlowReader(t *testing.T) {

@@ -256,6 +256,7 @@ var routes = []route{
 
 	{method: "GET", path: "/v1/history", query: "consistency,limit,after,key,since", handle: (*call).history},
 	{method: "GET", path: "/v1/events", query: "since,type,key", stream: true, handle: (*call).events},
+	{method: "GET", path: "/v1/events/recent", query: "consistency,limit,after,key,type", handle: (*call).recentEvents},
 }
 
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -727,6 +727,26 @@ paths:
           description: The stream.
           content: {text/event-stream: {schema: {$ref: '#/components/schemas/Event'}}}
         default: {$ref: '#/components/responses/Error'}
+  /v1/events/recent:
+    get:
+      summary: List the newest events that the node still has.
+      description: |
+        The first page has the newest events, and later pages go back in time. Within a page,
+        the oldest event comes first. A stream whose since is the revision of the first page
+        continues that page without a gap or a repeat.
+      operationId: recentEvents
+      parameters:
+        - {$ref: '#/components/parameters/timeout'}
+        - {$ref: '#/components/parameters/consistency'}
+        - {$ref: '#/components/parameters/limit'}
+        - {$ref: '#/components/parameters/after'}
+        - {name: type, in: query, schema: {type: string}, description: 'Comma-separated event types, or prefixes such as lease.*.'}
+        - {name: key, in: query, schema: {type: string}, description: Only events for this key.}
+      responses:
+        '200':
+          description: The events.
+          content: {application/json: {schema: {$ref: '#/components/schemas/RecentEvents'}}}
+        default: {$ref: '#/components/responses/Error'}
 components:
   securitySchemes:
     token: {type: http, scheme: bearer, description: Required over TCP if the node has a token file. The unix socket needs no token.}
@@ -1405,6 +1425,13 @@ components:
             clean handover from or to an HTTP client, which does not report its runs. An upper_bound
             before a client's grant ends at that grant. With unknown, downtime is absent. Both are
             absent if no earlier grant is known, and below state version 7.
+    RecentEvents:
+      type: object
+      properties:
+        revision: {$ref: '#/components/schemas/Revision'}
+        age: {$ref: '#/components/schemas/Duration'}
+        events: {type: array, items: {$ref: '#/components/schemas/Event'}}
+        next: {type: string}
     Event:
       type: object
       properties:

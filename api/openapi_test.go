@@ -164,6 +164,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		JobRun{},
 		History{},
 		HistoryEntry{},
+		RecentEvents{},
 		Event{},
 		Resync{},
 	} {

@@ -265,6 +265,15 @@ type HistoryEntry struct {
 	DowntimeKind string `json:"downtime_kind,omitempty"`
 }
 
+// RecentEvents is the response to GET /v1/events/recent, oldest event first. A stream that
+// starts after Revision continues the first page.
+type RecentEvents struct {
+	Revision uint64    `json:"revision"`
+	Age      *Duration `json:"age,omitempty"`
+	Events   []Event   `json:"events"`
+	Next     string    `json:"next,omitempty"`
+}
+
 // Event is the data of one server-sent event.
 type Event struct {
 	Revision   uint64    `json:"revision"`

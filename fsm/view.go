@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"iter"
+	"sort"
 	"strings"
 	"time"
 )
@@ -172,15 +173,20 @@ func (v *View) ClientBoot(nodeID string) uint64 {
 // Events yields the events after since, oldest first. ok is false if some of them were evicted
 // from the ring; the reader has then missed events and must read the state again.
 func (v *View) Events(since EventID) (events iter.Seq[*Event], ok bool) {
-	low, high := 0, v.events.len()
-	for low < high {
-		if mid := (low + high) / 2; since.Less(v.events.at(mid).ID) {
-			high = mid
-		} else {
-			low = mid + 1
+	start := sort.Search(v.events.len(), func(i int) bool { return since.Less(v.events.at(i).ID) })
+	return v.events.from(start), !since.Less(v.cluster.dropped)
+}
+
+// EventsBefore yields the events in the ring that precede the given ID, newest first.
+func (v *View) EventsBefore(id EventID) iter.Seq[*Event] {
+	end := sort.Search(v.events.len(), func(i int) bool { return !v.events.at(i).ID.Less(id) })
+	return func(yield func(*Event) bool) {
+		for i := end - 1; i >= 0; i-- {
+			if !yield(v.events.at(i)) {
+				return
+			}
 		}
 	}
-	return v.events.from(low), !since.Less(v.cluster.dropped)
 }
 
 // OldestEvent returns the ID of the oldest event in the ring, or the zero ID if the ring is
