@@ -125,9 +125,7 @@ func (c *Client) Send(ctx context.Context, req Request) (*http.Response, error) 
 	if len(req.Query) > 0 {
 		target += "?" + req.Query.Encode()
 	}
-	var sent atomic.Bool
-	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}
-	r, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), req.Method, target, body)
+	r, err := http.NewRequestWithContext(ctx, req.Method, target, body)
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %w", req.Method, req.Path, err)
 	}
@@ -149,7 +147,24 @@ func (c *Client) Send(ctx context.Context, req Request) (*http.Response, error) 
 	if req.LastEventID != "" {
 		r.Header.Set("Last-Event-ID", req.LastEventID)
 	}
-	resp, err := c.HTTP.Do(r)
+	return c.send(r)
+}
+
+// Forward sends the method, path, query and header of r to the node, with the given body. It
+// returns the response, whatever its status.
+func (c *Client) Forward(ctx context.Context, r *http.Request, body []byte) (*http.Response, error) {
+	out, err := http.NewRequestWithContext(ctx, r.Method, c.base+r.URL.RequestURI(), bytes.NewReader(body))
+	if err != nil {
+		return nil, fmt.Errorf("%s %s: %w", r.Method, r.URL.Path, err)
+	}
+	out.Header = r.Header.Clone()
+	return c.send(out)
+}
+
+func (c *Client) send(r *http.Request) (*http.Response, error) {
+	var sent atomic.Bool
+	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}
+	resp, err := c.HTTP.Do(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
 	if err != nil {
 		if inner := (*url.Error)(nil); errors.As(err, &inner) {
 			err = inner.Err // UnreachableError already names the address

@@ -1,0 +1,86 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/uiserver"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apiclient"
+)
+
+func (a *app) uiCommand() *cobra.Command {
+	var listen string
+	cmd := &cobra.Command{
+		Use: "ui", Short: "Serve the dashboard of a node on a loopback address", Args: cmdutil.NoArgs,
+		Long: `Serve the dashboard on this machine until Ctrl-C, and forward its requests to a
+node. The node needs no TCP listener, and the browser never sees the API token.
+
+Open the printed link to sign in. A link works once; after each use, a new one is
+printed for another browser. The browser can read, drain, cordon, move, pin, pause,
+trigger, and start or stop workers. It cannot create or reload workers, upload code
+or take a backup.
+
+To use the dashboard from another machine, forward the port with ssh -L.`,
+		Example: `  miwnode ui
+  miwnode ui --listen 127.0.0.1:7490    # elsewhere: ssh -L 7490:127.0.0.1:7490 HOST`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := uiserver.CheckAddr(listen); err != nil {
+				return cmdutil.UsageError(cmd, "--listen is %q: %v", listen, err)
+			}
+			c, err := a.client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if err := a.checkDashboardAccess(cmd.Context(), c); err != nil {
+				return err
+			}
+			node, err := apiclient.New(c.Addr(), a.tlsCA)
+			if err != nil {
+				return err
+			}
+			defer node.HTTP.CloseIdleConnections()
+			server, err := uiserver.Listen(listen, uiserver.Config{
+				Node: func() *apiclient.Client { return node }, Token: c.Token(),
+				Timeout: a.timeout + defaultTimeout, // the node's own deadline comes first
+				NewLink: func(link string) { _ = a.printLine("A browser has signed in. Link for another one: %s", link) },
+			})
+			if err != nil {
+				return fmt.Errorf("%w; choose another address with --listen", err)
+			}
+			ctx, stop := cmdutil.Interruptible(cmd.Context())
+			defer stop()
+			_ = a.printLine("Dashboard of the node at %s: %s", c.Addr(), server.Link())
+			_ = a.printLine("The link works once. Press Ctrl-C to exit.")
+			return server.Run(ctx)
+		},
+	}
+	cmd.Flags().StringVar(&listen, "listen", uiserver.DefaultAddr, "loopback address to serve on; port 0 selects a free port")
+	return cmd
+}
+
+// checkDashboardAccess returns an error unless the node supports the dashboard, and lets c read.
+func (a *app) checkDashboardAccess(ctx context.Context, c *api.Client) error {
+	var access struct {
+		Role string `json:"role"`
+	}
+	_, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/access"}, &access)
+	switch {
+	case fsm.CodeOf(err) == fsm.CodeNotFound:
+		return fmt.Errorf("the node at %s runs a release without the dashboard: upgrade it, or select an upgraded node with --data-dir or --addr", c.Addr())
+	case err != nil:
+		return err
+	case access.Role == "admin" || access.Role == "read":
+		return nil
+	case access.Role == "none":
+		return fsm.Errorf(fsm.CodeUnauthenticated, "the API token is missing or wrong")
+	case access.Role == "":
+		return fmt.Errorf("the server at %s is not a miwnode: check the address", c.Addr())
+	}
+	return fmt.Errorf("the API token has the role %s: the dashboard needs an admin or read token in --api-token-file", access.Role)
+}
