@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -20,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/schedule"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -46,6 +48,12 @@ func (g demoGroup) group() coord.Group {
 	return group
 }
 
+// demoSchedule gives the dashboard a schedule to show and to trigger.
+var demoSchedule = schedule.Definition{
+	Name: "report", Expression: "@every 15s",
+	Func: func(context.Context, schedule.Run) error { return nil },
+}
+
 // demoQuiet is how long ownership must be stable before the demo prints it.
 const demoQuiet = 300 * time.Millisecond
 
@@ -69,6 +77,9 @@ The demo kills a node as if its machine had lost power, lets the others take ove
 and restarts it. It then drains a node, as before a deploy. It prints which node
 runs each workload and measures the gaps in which a workload did not run. If a
 workload ever runs on two nodes at once, the exit code is 1.
+
+It also prints a link to the dashboard, which keeps working while a node is down.
+Drain, cordon, move and pause from there at any time.
 
 Without --for, the demo runs until Ctrl-C. Press Enter to kill the node that runs
 the mailer; this replaces the scripted kill if that has not happened yet.`,
@@ -129,6 +140,7 @@ type demo struct {
 	out      *timeline
 	observer *observer
 	nodes    []*demoNode
+	live     liveNodes
 	commands <-chan struct{}
 }
 
@@ -151,7 +163,8 @@ func (d *demo) run(ctx context.Context, s script) error {
 	defer os.RemoveAll(dir)
 	d.out.printf("Starting three nodes in this process, with their data in %s.", dir)
 	for i := range 3 {
-		d.nodes = append(d.nodes, &demoNode{name: fmt.Sprintf("node-%d", i+1), dir: filepath.Join(dir, fmt.Sprintf("node-%d", i+1)), demo: d})
+		name := fmt.Sprintf("node-%d", i+1)
+		d.nodes = append(d.nodes, &demoNode{name: name, zone: fmt.Sprintf("zone-%c", 'a'+i), dir: filepath.Join(dir, name), demo: d})
 	}
 	defer d.stop()
 	if err := d.start(ctx); err != nil {
@@ -162,9 +175,14 @@ func (d *demo) run(ctx context.Context, s script) error {
 		d.out.printf("  %-6s  %d workloads, %s", g.name, len(g.workloads), g.description)
 	}
 	d.out.printf("Inspect them from another terminal: miwnode groups shards --data-dir %s", d.nodes[0].dir)
-	if err := d.play(ctx, s); err != nil {
+	stopDashboard, err := d.serveDashboard()
+	if err != nil {
 		return err
 	}
+	if err := errors.Join(d.play(ctx, s), stopDashboard()); err != nil {
+		return err
+	}
+	d.observer.suspend(suspended(d.live.view()))
 	d.observer.close()
 	d.out.printf("Shutting down the nodes gracefully.")
 	d.stop()
@@ -220,6 +238,8 @@ func (d *demo) play(ctx context.Context, s script) error {
 			restart = after(4 * demoTiming.SessionTTL) // even if no takeover is seen
 		}
 	}
+	poll := time.NewTicker(100 * time.Millisecond)
+	defer poll.Stop()
 	if d.commands != nil {
 		d.out.printf("Press Enter to kill the node that runs the mailer, or Ctrl-C to exit.")
 	}
@@ -233,6 +253,8 @@ func (d *demo) play(ctx context.Context, s script) error {
 			return nil
 		case <-end:
 			return nil
+		case <-poll.C:
+			d.observer.suspend(suspended(d.live.view()))
 		case <-changed:
 			quiet = after(demoQuiet)
 		case <-quiet:
@@ -324,6 +346,10 @@ func (d *demo) restart(ctx context.Context, n *demoNode) error {
 	if err := n.ready(ctx); err != nil {
 		return err
 	}
+	if steered(d.live.view()) {
+		d.out.printf("%s has caught up.", n.name)
+		return nil
+	}
 	d.out.printf("%s has caught up; it gets its share of the shards, and the mail stays where it is.", n.name)
 	return nil
 }
@@ -332,6 +358,9 @@ func (d *demo) restart(ctx context.Context, n *demoNode) error {
 // not wait for the TTL.
 func (d *demo) deploy(ctx context.Context) error {
 	owner := d.observer.owner(demoMail)
+	if owner == "" {
+		d.out.printf("No node runs the mailer right now; nothing to drain.")
+	}
 	for _, n := range d.nodes {
 		if n.name != owner {
 			continue

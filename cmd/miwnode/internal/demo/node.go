@@ -10,12 +10,14 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/schedule"
 	"github.com/miwnode/miwnode/node"
 )
 
 // demoNode is one node of the demo. It can be killed and restarted.
 type demoNode struct {
 	name string
+	zone string
 	dir  string
 	demo *demo
 	addr string // listen address, kept across restarts
@@ -28,14 +30,14 @@ type demoNode struct {
 	failed error
 }
 
-// start creates and runs the node, its API on a Unix socket, and its workloads.
+// start creates and runs the node, its API on a Unix socket, its workloads and its scheduler.
 func (n *demoNode) start(join []string, expect int) error {
 	n.die, n.dead = make(chan struct{}), make(chan struct{})
 	bind := "127.0.0.1:0"
 	if n.addr != "" {
 		bind = n.addr
 	}
-	cfg := node.Config{DataDir: n.dir, Bind: bind, Join: join, BootstrapExpect: expect, ID: n.name, Timing: demoTiming}
+	cfg := node.Config{DataDir: n.dir, Bind: bind, Join: join, BootstrapExpect: expect, ID: n.name, Zone: n.zone, Timing: demoTiming}
 	node.SetTestHooks(&cfg, node.TestHooks{Kill: n.die}) // lets kill simulate a power loss
 	var err error
 	if n.node, err = node.New(cfg); err != nil {
@@ -45,13 +47,16 @@ func (n *demoNode) start(join []string, expect int) error {
 	if err != nil {
 		return err
 	}
+	// Do not exit the process, which all nodes share. The workloads of a killed node stop by
+	// themselves; see work.
+	stuck := coord.StuckConfig{WhenLost: coord.PolicyReport}
+	scheduler := schedule.New(n.node, schedule.Config{Stuck: stuck})
+	if err := scheduler.Set([]schedule.Definition{demoSchedule}); err != nil {
+		return errors.Join(err, server.Close())
+	}
 	var coordinators []*coord.Coordinator
 	for _, g := range demoGroups {
-		c, err := coord.NewCoordinator(n.node, g.group(), n.work(g.name), func(c *coord.CoordinatorConfig) {
-			// Do not exit the process, which all nodes share. The workloads of a killed
-			// node stop by themselves; see work.
-			c.Stuck.WhenLost = coord.PolicyReport
-		})
+		c, err := coord.NewCoordinator(n.node, g.group(), n.work(g.name), func(c *coord.CoordinatorConfig) { c.Stuck = stuck })
 		if err != nil {
 			return errors.Join(err, server.Close())
 		}
@@ -67,6 +72,7 @@ func (n *demoNode) start(join []string, expect int) error {
 		close(n.dead)
 		cancel()
 	})
+	n.wg.Go(func() { _ = scheduler.Run(ctx) })
 	for _, c := range coordinators {
 		n.wg.Go(func() { _ = c.Run(ctx) })
 	}
@@ -108,13 +114,16 @@ func (n *demoNode) waitForAddr(ctx context.Context) (string, error) {
 	}
 }
 
+// ready waits until the node is ready, and adds it to the live nodes.
 func (n *demoNode) ready(ctx context.Context) error {
 	limit, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	select {
 	case <-n.node.Ready():
-		_, err := n.waitForAddr(ctx)
-		return err
+		if _, err := n.waitForAddr(ctx); err != nil {
+			return err
+		}
+		return n.demo.live.add(n.node, cmdutil.SocketPath(n.dir))
 	case <-n.dead:
 		return fmt.Errorf("start %s: %w", n.name, n.failed)
 	case <-limit.Done():
@@ -124,6 +133,7 @@ func (n *demoNode) ready(ctx context.Context) error {
 
 // kill stops the node as a power loss would, and waits until it has stopped.
 func (n *demoNode) kill() {
+	n.demo.live.remove(n.node)
 	close(n.die)
 	<-n.dead
 	n.wg.Wait()

@@ -45,6 +45,9 @@ type observer struct {
 type workloadHistory struct {
 	running []*observedRun // current runs
 	last    *observedRun   // the run that ended last
+	// suspended reports that the user has kept the workload from running since its last run, so
+	// that the gap says nothing about the cluster.
+	suspended bool
 }
 
 // takeover is a run that started after another run of the workload had ended.
@@ -80,7 +83,7 @@ func (o *observer) begin(workload, node string, token uint64) *observedRun {
 	case len(t.running) > 0:
 		o.overlaps++
 		o.out.printf("OVERLAP: %s started %s while %s still runs it", node, workload, t.running[0].node)
-	case t.last != nil:
+	case t.last != nil && !t.suspended:
 		gap := began.Sub(t.last.ended)
 		o.recent = append(o.recent, takeover{workload, gap})
 		o.longest, o.gaps = max(o.longest, gap), o.gaps+1
@@ -89,7 +92,7 @@ func (o *observer) begin(workload, node string, token uint64) *observedRun {
 		o.overlaps++
 		o.out.printf("TOKEN DID NOT INCREASE: %s has %d after %d", workload, token, t.last.token)
 	}
-	t.running = append(t.running, r)
+	t.running, t.suspended = append(t.running, r), false
 	if workload == demoMail {
 		select {
 		case o.moved <- node:
@@ -110,6 +113,17 @@ func (r *observedRun) end() {
 	t.running = slices.DeleteFunc(t.running, func(x *observedRun) bool { return x == r })
 	t.last = r
 	o.wake()
+}
+
+// suspend excludes the current gaps of the workloads from the measurements.
+func (o *observer) suspend(workloads []string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, w := range workloads {
+		if t := o.histories[w]; len(t.running) == 0 {
+			t.suspended = true
+		}
+	}
 }
 
 func (o *observer) wake() {
@@ -175,7 +189,7 @@ func (o *observer) close() {
 	defer o.mu.Unlock()
 	for _, w := range slices.Sorted(maps.Keys(o.histories)) {
 		t := o.histories[w]
-		if t.last == nil || len(t.running) > 0 {
+		if t.last == nil || len(t.running) > 0 || t.suspended {
 			continue
 		}
 		gap := time.Since(t.last.ended)
@@ -184,12 +198,12 @@ func (o *observer) close() {
 	}
 }
 
-// neverRan returns the workloads that never ran.
+// neverRan returns the workloads that never ran, although they were allowed to.
 func (o *observer) neverRan() (names []string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, w := range slices.Sorted(maps.Keys(o.histories)) {
-		if t := o.histories[w]; t.last == nil && len(t.running) == 0 {
+		if t := o.histories[w]; t.last == nil && len(t.running) == 0 && !t.suspended {
 			names = append(names, w)
 		}
 	}
