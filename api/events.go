@@ -60,7 +60,7 @@ func (c *call) events() (any, int, error) {
 	c.w.WriteHeader(http.StatusOK)
 	beat := time.NewTicker(heartbeat)
 	defer beat.Stop()
-	if !s.write([]byte(": events of miwnode\n\n")) {
+	if !s.writePosition("events of miwnode") {
 		return nil, 0, nil
 	}
 	closing := c.node.Closing()
@@ -76,8 +76,7 @@ func (c *call) events() (any, int, error) {
 		case <-closing:
 			closing = nil // advance ends the stream if the node failed; a node that is shutting down still has events
 		case <-beat.C:
-			// An ID without data advances the reader's position and dispatches no event.
-			if !s.write(fmt.Appendf(nil, ": still here\nid: %s\n\n", formatPosition(s.at.Revision, s.at.Position))) {
+			if !s.writePosition("still here") {
 				return nil, 0, nil
 			}
 		case <-c.ctx.Done():
@@ -95,7 +94,9 @@ func (c *call) eventsFrom() (fsm.EventID, error) {
 		if !ok {
 			return fsm.EventID{}, invalid("Last-Event-ID is %q: it must be REVISION.POSITION", last)
 		}
-		if !strings.Contains(last, ".") {
+		// No event has position 0. Older nodes use it in the ID of a resync, which covers the
+		// whole revision.
+		if position == 0 {
 			return fsm.AfterRevision(revision), nil
 		}
 		return fsm.EventID{Revision: revision, Position: position}, nil
@@ -164,7 +165,7 @@ func (s *stream) advance() (more, ok bool) {
 	var out bytes.Buffer
 	if !complete {
 		s.at = fsm.AfterRevision(view.Revision())
-		appendEvent(&out, formatPosition(view.Revision(), 0), "resync", Resync{Revision: view.Revision()})
+		appendEvent(&out, formatPosition(s.at.Revision, s.at.Position), "resync", Resync{Revision: view.Revision()})
 		return false, s.write(out.Bytes())
 	}
 	n := 0
@@ -180,6 +181,12 @@ func (s *stream) advance() (more, ok bool) {
 		}
 	}
 	return more, out.Len() == 0 || s.write(out.Bytes())
+}
+
+// writePosition sends a comment and an ID without data, which sets the position that the reader
+// resumes from and dispatches no event.
+func (s *stream) writePosition(comment string) bool {
+	return s.write(fmt.Appendf(nil, ": %s\nid: %s\n\n", comment, formatPosition(s.at.Revision, s.at.Position)))
 }
 
 func (s *stream) write(b []byte) bool {

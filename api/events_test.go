@@ -174,7 +174,7 @@ func TestEvents_Resync(t *testing.T) {
 	next := s.stream(ctx, "/v1/events?since=2")
 	e := next()
 	var resync api.Resync
-	if err := json.Unmarshal(e.Data, &resync); err != nil || e.Type != "resync" || resync.Revision != 35 || e.ID != "35.0" {
+	if err := json.Unmarshal(e.Data, &resync); err != nil || e.Type != "resync" || resync.Revision != 35 || e.ID != "35.4294967295" {
 		t.Fatalf("got %s %s %s, want a resync at revision 35", e.ID, e.Type, e.Data)
 	}
 	apply(36, &fsm.OpenSession{SessionId: "session-after-the-resync", TtlMs: 10000})
@@ -193,6 +193,7 @@ type viewNode struct {
 
 func (v viewNode) View() *fsm.View                           { return v.view() }
 func (v viewNode) Watch(...string) (<-chan struct{}, func()) { return v.wake, func() {} }
+func (v viewNode) Closing() <-chan struct{}                  { return nil }
 
 func (v viewNode) Read(context.Context, node.Consistency) (*fsm.View, node.Freshness, error) {
 	return v.view(), node.Freshness{}, nil
