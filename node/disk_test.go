@@ -74,19 +74,6 @@ func wantText(t *testing.T, got any, want string) {
 	}
 }
 
-func counterValue(t *testing.T, n *node.Node, name string) float64 {
-	t.Helper()
-	families, err := n.Metrics().Gather()
-	must(t, err)
-	for _, f := range families {
-		if f.GetName() == name {
-			return f.Metric[0].Counter.GetValue()
-		}
-	}
-	t.Fatalf("no metric %s", name)
-	return 0
-}
-
 // diskFaults are keyed by the cause that the node reports.
 var diskFaults = map[string]func(c *diskCluster, i int){
 	"raft log write is blocked": func(c *diskCluster, i int) { c.latency[i].Store(int64(time.Hour)) },
@@ -236,7 +223,7 @@ func removedSnapshots(t *testing.T) {
 		dir := filepath.Join(s.Dir(leader), "snapshots")
 		must(t, os.RemoveAll(dir))
 		s.WaitReady(s.Add()) // it needs a snapshot
-		if got := counterValue(t, s.Node(leader), "miw_snapshot_failures_total"); got != 1 {
+		if got := metricValue(t, s.Node(leader), "miw_snapshot_failures_total"); got != 1 {
 			t.Errorf("%v failures counted, want 1", got)
 		}
 

@@ -109,7 +109,7 @@ func TestDivergence_NoFalseAlarms(t *testing.T) {
 			acquire(t, s.Cluster, i%4, fmt.Sprint("k", i))
 			must(t, s.Node((i+1)%4).RestartRaft("test"))
 			s.fill(i%4, 50)
-			if got := counterValue(t, s.Node(i%4), "miw_replica_mismatches_total"); got != 0 {
+			if got := metricValue(t, s.Node(i%4), "miw_replica_mismatches_total"); got != 0 {
 				t.Fatalf("round %d: %v mismatches", i, got)
 			}
 			s.Restart(i % 4)

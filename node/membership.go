@@ -62,7 +62,7 @@ func (m *membership) run(ctx context.Context) error {
 	n := m.n
 	g, err := gossip.Start(n.trans.Load(), n.ident.ID, n.ident.ClusterID(), n.secureGossip, gossip.Meta{
 		Boot: n.ident.Boot(), Version: n.version(), Addr: n.advertised(), Zone: n.cfg.Zone, API: n.cfg.APIAddr, SameUser: n.cfg.sameUserOnly(),
-	}, n.book.Learn, n.log)
+	}, n.book.Learn, &n.metrics.gossipFailures, n.log)
 	if err != nil {
 		return err
 	}

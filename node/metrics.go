@@ -3,6 +3,7 @@ package node
 import (
 	"os"
 	"runtime"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -10,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/gossip"
 )
 
 // metrics holds the node's metrics. Each node has its own registry, because a process may run
@@ -28,7 +30,9 @@ type metrics struct {
 	overlaps     prometheus.Counter
 	taskRestarts *prometheus.CounterVec
 
-	mismatches prometheus.Counter
+	mismatches        prometheus.Counter
+	singletonFailures prometheus.Counter
+	gossipFailures    gossip.SendFailures
 }
 
 // latencyBuckets range from 100 microseconds to a few seconds.
@@ -67,9 +71,14 @@ func newMetrics(n *Node) *metrics {
 		mismatches: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "miw_replica_mismatches_total", Help: "Times that this node found a voter's replica to differ from its own.",
 		}),
+		singletonFailures: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "miw_singleton_failures_total", Help: "Leases outside groups that were released because their run failed, counted by this node as leader.",
+		}),
 	}
 	m.reg.MustRegister(
-		m.mismatches,
+		m.mismatches, m.singletonFailures,
+		gossipFailureCounter("packet", &m.gossipFailures.Packets),
+		gossipFailureCounter("stream", &m.gossipFailures.Streams),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "miw_snapshot_failures_total", Help: "Snapshots that could not be written, or that disappeared from the disk.",
 		}, func() float64 { return float64(n.snapshots.Failures.Load()) }),
@@ -79,10 +88,20 @@ func newMetrics(n *Node) *metrics {
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "miw_disk_free_bytes", Help: "Free space on the data directory's file system.",
 		}, func() float64 { return float64(n.disk.State().Free) }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "miw_disk_size_bytes", Help: "Size of the data directory's file system.",
+		}, func() float64 { return float64(n.disk.State().Total) }),
 	)
 	m.reg.MustRegister(m.grants, m.ended, m.gap, m.apply, m.commit, m.renew, m.stop, m.overlaps, m.taskRestarts, &stateCollector{n: n})
-	m.reg.MustRegister(droppedLogRecords, credentialMetrics{&n.cfg}, scheduleMetrics{n})
+	m.reg.MustRegister(droppedLogRecords, credentialMetrics{&n.cfg}, scheduleMetrics{n}, workloadMetrics{n})
 	return m
+}
+
+func gossipFailureCounter(kind string, count *atomic.Uint64) prometheus.Collector {
+	return prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "miw_gossip_send_failures_total", Help: "Gossip packets that could not be sent, and gossip streams that could not be opened.",
+		ConstLabels: prometheus.Labels{"kind": kind},
+	}, func() float64 { return float64(count.Load()) })
 }
 
 // Metrics returns a gatherer of the node's metrics, which are named miw_*.
@@ -96,6 +115,11 @@ func (m *metrics) applied(o *fsm.Outcome) {
 			m.grants.Inc()
 		case fsm.EventLeaseEnded:
 			m.ended.WithLabelValues(e.EndReason.String()).Inc()
+		case fsm.EventWorkloadFailed:
+			// Only a serving leader counts, so that replaying the log adds nothing.
+			if _, serving := m.n.raft.Serving(); serving && !isWorkload(m.n.View(), e.Key) {
+				m.singletonFailures.Inc()
+			}
 		}
 	}
 }
@@ -107,6 +131,7 @@ type stateCollector struct{ n *Node }
 
 var (
 	descLeader      = prometheus.NewDesc("miw_is_leader", "1 if this node is the raft leader.", nil, nil)
+	descTerm        = prometheus.NewDesc("miw_raft_term", "The current raft term, which grows with each election.", nil, nil)
 	descQuorum      = prometheus.NewDesc("miw_quorum_ok", "1 if a majority of the voters is alive and a leader is known.", nil, nil)
 	descFailures    = prometheus.NewDesc("miw_failure_tolerance", "How many more voters can fail before the quorum is lost.", nil, nil)
 	descRevision    = prometheus.NewDesc("miw_revision", "Revision of the local replica.", nil, nil)
@@ -123,7 +148,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (c *stateCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descLeader, descQuorum, descFailures, descRevision, descLog, descMembers, descHeld, descStuck, descReady, descRenewAge, descUncertainty, descWorkers, descRoutines} {
+	for _, d := range []*prometheus.Desc{descLeader, descTerm, descQuorum, descFailures, descRevision, descLog, descMembers, descHeld, descStuck, descReady, descRenewAge, descUncertainty, descWorkers, descRoutines} {
 		ch <- d
 	}
 }
@@ -134,7 +159,8 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	_, leads := n.raft.Leading()
+	term, leads := n.raft.Leading()
+	gauge(descTerm, float64(term))
 	gauge(descLeader, boolToFloat(leads))
 	quorum := n.quorum()
 	gauge(descQuorum, boolToFloat(quorum.OK))

@@ -30,10 +30,10 @@ type DiskState struct {
 	slowAfter   time.Duration // a write that takes this long is slow
 	Pending     time.Duration // age of the oldest unfinished write
 	lastSlow    time.Duration // duration of the last slow write, if it was recent
-	Free, total uint64        // bytes; both 0 if unknown
+	Free, Total uint64        // bytes; both 0 if unknown
 }
 
-func (s DiskState) full() bool { return s.Free < min(minFreeBytes, s.total/10) }
+func (s DiskState) full() bool { return s.Free < min(minFreeBytes, s.Total/10) }
 
 // Blocked reports whether a write has been pending for several times as long as a slow one.
 func (s DiskState) Blocked() bool { return s.Pending >= blockedWriteFactor*s.slowAfter }
@@ -58,8 +58,8 @@ func (s DiskState) Warnings() []string {
 	if took := max(s.Pending, s.lastSlow); took >= s.slowAfter/2 {
 		all = append(all, fmt.Sprintf("disk is slow: a raft log write took %v", took.Round(time.Millisecond)))
 	}
-	if s.Free < min(lowFreeBytes, s.total/5) {
-		all = append(all, fmt.Sprintf("disk space is low: %d of %d MiB free on the data directory's file system", s.Free>>20, s.total>>20))
+	if s.Free < min(lowFreeBytes, s.Total/5) {
+		all = append(all, fmt.Sprintf("disk space is low: %d of %d MiB free on the data directory's file system", s.Free>>20, s.Total>>20))
 	}
 	return all
 }
@@ -93,7 +93,7 @@ func NewDiskMonitor(dir string, slowAfter time.Duration, hooks *failpoint.Hooks)
 func (m *DiskMonitor) State() DiskState {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s := DiskState{slowAfter: m.slowAfter, Free: m.free, total: m.total}
+	s := DiskState{slowAfter: m.slowAfter, Free: m.free, Total: m.total}
 	if len(m.writes) > 0 {
 		s.Pending = time.Since(m.writes[0])
 	}

@@ -73,15 +73,15 @@ var (
 
 // Start starts gossip on t. Packets with a different label are ignored. secure sets up
 // encryption in the memberlist configuration. learn is called with the address of each live
-// node and must not block.
-func Start(t *transport.Transport, id, label string, secure func(*memberlist.Config), meta Meta, learn func(id, addr string, boot uint64), l *slog.Logger) (*Gossip, error) {
+// node and must not block. Failed sends are counted in failures.
+func Start(t *transport.Transport, id, label string, secure func(*memberlist.Config), meta Meta, learn func(id, addr string, boot uint64), failures *SendFailures, l *slog.Logger) (*Gossip, error) {
 	g := &Gossip{self: meta, learn: learn, seen: make(map[string]Member)}
 	if n := len(g.NodeMeta(memberlist.MetaMaxSize)); n == 0 {
 		return nil, fmt.Errorf("zone and addresses exceed the gossip metadata limit of %d bytes", memberlist.MetaMaxSize)
 	}
 	cfg := memberlist.DefaultLANConfig()
 	cfg.Name, cfg.Label = id, label
-	cfg.Transport = t.Gossip()
+	cfg.Transport = countingTransport{t.Gossip(), failures}
 	cfg.AdvertiseAddr, cfg.AdvertisePort = "", 0 // supplied by the transport
 	secure(cfg)
 	cfg.GossipVerifyIncoming, cfg.GossipVerifyOutgoing = true, true

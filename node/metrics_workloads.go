@@ -1,0 +1,53 @@
+package node
+
+import (
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// workloadMetrics counts the workloads of each group in the replicated state. The number of
+// series depends only on the number of groups.
+type workloadMetrics struct{ n *Node }
+
+var (
+	descWorkloads = prometheus.NewDesc("miw_workloads", "Workloads of a group by status.", []string{"group", "status"}, nil)
+	// The status "failed" lasts only until the next retry, so a scrape sees it by chance.
+	descFailing = prometheus.NewDesc("miw_workloads_failing",
+		"Workloads of a group that are not paused, and have failed with no healthy run since.", []string{"group"}, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (workloadMetrics) Describe(ch chan<- *prometheus.Desc) {
+	ch <- descWorkloads
+	ch <- descFailing
+}
+
+// Collect implements prometheus.Collector.
+func (m workloadMetrics) Collect(ch chan<- prometheus.Metric) {
+	for g := range m.n.View().Groups() {
+		counts, failing := map[fsm.WorkloadStatus]int{}, 0
+		for w := range g.Workloads("") {
+			counts[w.Status]++
+			if w.Failure != nil && w.Pause == nil {
+				failing++
+			}
+		}
+		for s := fsm.StatusInactive; s <= fsm.StatusFailed; s++ {
+			ch <- prometheus.MustNewConstMetric(descWorkloads, prometheus.GaugeValue, float64(counts[s]), g.Name, s.String())
+		}
+		ch <- prometheus.MustNewConstMetric(descFailing, prometheus.GaugeValue, float64(failing), g.Name)
+	}
+}
+
+// isWorkload reports whether key is the lease key of a workload that its group wants.
+func isWorkload(view *fsm.View, key string) bool {
+	group, workload, _ := strings.Cut(key, "/")
+	g, ok := view.Group(group)
+	if ok {
+		_, ok = g.Wanted(workload)
+	}
+	return ok
+}
