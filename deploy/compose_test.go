@@ -282,15 +282,5 @@ func (p *project) awaitSettled(replicas int) {
 
 func (p *project) await(what string, check func() error) {
 	p.t.Helper()
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(90 * time.Second); ; <-tick.C {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			p.t.Fatalf("timed out waiting for %s: %v", what, err)
-		}
-	}
+	await(p.t, what, check)
 }

@@ -1,4 +1,5 @@
-// These tests are a module of their own to keep the Kubernetes API out of miwnode's dependencies.
+// These tests are a module of their own to keep the Kubernetes API and the OpenAPI validator out
+// of miwnode's dependencies.
 package deploy
 
 import (
@@ -121,5 +122,20 @@ func checkConfig(t *testing.T, env, args []string) {
 	}
 	if out := run(t, env, args...); out != "the configuration is valid" {
 		t.Errorf("--check-config: %s", out)
+	}
+}
+
+func await(t *testing.T, what string, check func() error) {
+	t.Helper()
+	tick := time.NewTicker(100 * time.Millisecond)
+	defer tick.Stop()
+	for deadline := time.Now().Add(90 * time.Second); ; <-tick.C {
+		err := check()
+		if err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting for %s: %v", what, err)
+		}
 	}
 }
