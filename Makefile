@@ -73,7 +73,7 @@ modules: ## lint and test contrib/, the PostgreSQL example and the Python client
 %.pytest:
 	cd clients/python && timeout 600 $(PYTHON) -B -m unittest tests.$*
 
-deploy: ## deploy/: Compose on the local Docker engine, the manifests, the systemd unit
+deploy: ## deploy/: Compose on the local Docker engine, the manifests, the systemd unit, the alerts; the OpenAPI description
 	cd deploy && $(GO) vet ./... && $(GO) mod tidy -diff && $(GO) test -count=1 -timeout 20m .
 	cd deploy && $$(cd .. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) ./...
 

@@ -1,0 +1,231 @@
+# Prometheus rules for miwnode. docs/monitoring.md has a runbook entry for each alert.
+#
+# The label "job" identifies a cluster. Every node exports the cluster's state, so
+# rules about that state aggregate by job, and ignore nodes that are not ready
+# because their replica may be stale.
+groups:
+  - name: miwnode
+    rules:
+      # The jobs that scrape miwnode, including those whose targets are all down or gone.
+      - record: job:miw_cluster:present
+        expr: |
+          group by (job) (last_over_time(miw_ready[1d]))
+          or group by (job) (up{job=~"miwnode.*"})
+
+      # This count is replicated, so a new node starts with the cluster's value instead of 0.
+      - record: job_schedule:miw_schedule_failures:max
+        expr: |
+          max by (job, schedule) (
+            sum by (job, instance, schedule) (miw_schedule_outcomes_total{outcome=~"failed|lost"})
+            and on (job, instance) miw_ready == 1
+          )
+
+      - alert: MiwnodeClusterDown
+        expr: job:miw_cluster:present unless on (job) miw_ready
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: No node of {{ $labels.job }} can be scraped.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeclusterdown
+
+      - alert: MiwnodeNoQuorum
+        expr: max by (job) (miw_quorum_ok) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Cluster {{ $labels.job }} has no quorum or no leader, so its work has stopped.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodenoquorum
+
+      # A rolling restart of three nodes has no tolerance for most of its duration.
+      - alert: MiwnodeNoFailureTolerance
+        expr: |
+          max by (job) (
+            miw_failure_tolerance and miw_is_leader == 1 and miw_quorum_ok == 1
+            and on (job, instance) sum by (job, instance) (miw_members) > 1
+          ) == 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: Cluster {{ $labels.job }} loses its quorum if one more voter fails.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodenofailuretolerance
+
+      # A deploy also transfers leadership several times, but does not keep doing so.
+      - alert: MiwnodeFrequentElections
+        expr: max by (job) (miw_raft_term) - max by (job) (miw_raft_term offset 10m) >= 3
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: Cluster {{ $labels.job }} had {{ $value }} elections in 10 minutes.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodefrequentelections
+
+      - alert: MiwnodeNodeDown
+        expr: up == 0 and on (job) miw_ready
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} of {{ $labels.job }} cannot be scraped.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodenodedown
+
+      - alert: MiwnodeNodeNotReady
+        expr: miw_ready == 0 and on (job) miw_quorum_ok == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} of {{ $labels.job }} is not ready.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodenodenotready
+
+      # The second term finds an increment before the first scrape, which increase() misses.
+      - alert: MiwnodeOverlap
+        expr: |
+          group by (job) (
+            increase(miw_overlap_total[1h]) > 0
+            or (max_over_time(miw_overlap_total[1h]) > 0
+              unless last_over_time(miw_overlap_total[1d] offset 1h))
+          )
+        labels: {severity: critical}
+        annotations:
+          summary: Two runs of one key overlapped in {{ $labels.job }}.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeoverlap
+
+      - alert: MiwnodeReplicaDiverged
+        expr: |
+          group by (job) (
+            increase(miw_replica_mismatches_total[1h]) > 0
+            or (max_over_time(miw_replica_mismatches_total[1h]) > 0
+              unless last_over_time(miw_replica_mismatches_total[1d] offset 1h))
+          )
+        labels: {severity: critical}
+        annotations:
+          summary: The replicas of {{ $labels.job }} differed.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodereplicadiverged
+
+      - alert: MiwnodeRunStuck
+        expr: miw_stuck > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} of {{ $labels.job }} has {{ $value }} runs that do not stop.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnoderunstuck
+
+      - alert: MiwnodeWorkloadsUnowned
+        expr: |
+          max by (job, group) (
+            miw_workloads{status="inactive"} and on (job, instance) miw_ready == 1
+          ) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: Group {{ $labels.group }} of {{ $labels.job }} has {{ $value }} workloads without an owner.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeworkloadsunowned
+
+      - alert: MiwnodeWorkloadsFailing
+        expr: max by (job, group) (miw_workloads_failing and on (job, instance) miw_ready == 1) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Group {{ $labels.group }} of {{ $labels.job }} has {{ $value }} workloads that keep failing.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeworkloadsfailing
+
+      - alert: MiwnodeSingletonsFailing
+        expr: sum by (job) (increase(miw_singleton_failures_total[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A singleton of {{ $labels.job }} keeps failing.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodesingletonsfailing
+
+      - alert: MiwnodeWorkersFailing
+        expr: |
+          group by (job) (
+            (miw_workers{state=~"failed|load_failed"} > 0 and on (job, instance) miw_ready == 1)
+            or increase(miw_worker_runs_total{outcome="failed"}[5m]) > 0
+          )
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A worker of {{ $labels.job }} has failed or keeps failing.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeworkersfailing
+
+      # The second term finds a new schedule that failed before its first scrape.
+      - alert: MiwnodeScheduleFailed
+        expr: |
+          job_schedule:miw_schedule_failures:max > min_over_time(job_schedule:miw_schedule_failures:max[1h])
+          or (
+            job_schedule:miw_schedule_failures:max > 0
+            unless last_over_time(job_schedule:miw_schedule_failures:max[1h] offset 1h)
+            and on (job) max_over_time(miw_ready[1h] offset 1h) == 1
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: A run of schedule {{ $labels.schedule }} in {{ $labels.job }} failed or was lost.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeschedulefailed
+
+      # Schedules without an owner are left to MiwnodeWorkloadsUnowned.
+      - alert: MiwnodeScheduleOverdue
+        expr: |
+          time() - max by (job, schedule) (
+            miw_schedule_next_due_timestamp_seconds
+            and on (job, instance, schedule) miw_schedule_status{status=~"idle|running"}
+            and on (job, instance) miw_ready == 1
+          ) > 15 * 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Schedule {{ $labels.schedule }} of {{ $labels.job }} is {{ $value | humanizeDuration }} late.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodescheduleoverdue
+
+      - alert: MiwnodeDiskSlow
+        expr: max_over_time(miw_disk_write_pending_seconds[5m]) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Raft writes on node {{ $labels.instance }} of {{ $labels.job }} take {{ $value | humanizeDuration }}.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodediskslow
+
+      - alert: MiwnodeDiskSpaceLow
+        expr: miw_disk_free_bytes < 2^30 and miw_disk_free_bytes < miw_disk_size_bytes / 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} of {{ $labels.job }} has {{ $value | humanize1024 }}B of disk space left.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodediskspacelow
+
+      - alert: MiwnodeSnapshotFailed
+        expr: |
+          increase(miw_snapshot_failures_total[1h]) > 0
+          or (max_over_time(miw_snapshot_failures_total[1h]) > 0
+            unless last_over_time(miw_snapshot_failures_total[1d] offset 1h))
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} of {{ $labels.job }} could not write a snapshot, or lost one.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodesnapshotfailed
+
+      - alert: MiwnodeCertificateExpiring
+        expr: min by (job, certificate) (miw_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The first {{ $labels.certificate }} certificate of {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodecertificateexpiring
+
+      - alert: MiwnodeReloadFailed
+        expr: count by (job) (miw_config_reload_failed == 1 or miw_credentials_reload_failed == 1)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A file is invalid on {{ $value }} nodes of {{ $labels.job }}, and their restart would fail.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodereloadfailed
+
+      # Sends to a member that is down fail too, and other alerts report that.
+      - alert: MiwnodeGossipSendsFailing
+        expr: |
+          sum by (job, kind) (increase(miw_gossip_send_failures_total[5m])) > 0
+          unless on (job) (
+            max by (job) (miw_members{state=~"suspect|dead|left"} and on (job, instance) miw_is_leader == 1) > 0
+            or max by (job) (miw_quorum_ok) == 0
+          )
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Nodes of {{ $labels.job }} keep failing to send gossip {{ $labels.kind }}s.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodegossipsendsfailing

@@ -1,0 +1,426 @@
+# Run with: promtool test rules alerts_test.yaml
+#
+# Each check lists every firing alert, so it also shows that the others are silent.
+# Samples are one minute apart.
+rule_files: [alerts.yaml]
+evaluation_interval: 1m
+
+tests:
+  - name: a rolling restart of three nodes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="a", instance="1"}', values: 1x9 0x1 1x60}
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x8 0 stale _ 0 1x60}
+      - {series: 'miw_quorum_ok{job="a", instance="1"}', values: 1x9 stale _ 0 1x60}
+      - {series: 'up{job="a", instance="2"}', values: 1x13 0x1 1x60}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x12 0 stale _ 0 1x60}
+      - {series: 'miw_quorum_ok{job="a", instance="2"}', values: 1x13 stale _ 0 1x60}
+      - {series: 'up{job="a", instance="3"}', values: 1x17 0x1 1x60}
+      - {series: 'miw_ready{job="a", instance="3"}', values: 1x16 0 stale _ 0 1x60}
+      - {series: 'miw_quorum_ok{job="a", instance="3"}', values: 1x17 stale _ 0 1x60}
+      - {series: 'miw_is_leader{job="a", instance="1"}', values: 1x9 stale _ 0x4 1x60}
+      - {series: 'miw_is_leader{job="a", instance="2"}', values: 0x9 1x3 stale _ 0x60}
+      - {series: 'miw_is_leader{job="a", instance="3"}', values: 0x13 1x2 0 stale _ 0x60}
+      - {series: 'miw_failure_tolerance{job="a", instance="1"}', values: 1x9 0x11 1x60}
+      - {series: 'miw_failure_tolerance{job="a", instance="2"}', values: 1x9 0x11 1x60}
+      - {series: 'miw_failure_tolerance{job="a", instance="3"}', values: 1x9 0x11 1x60}
+      - {series: 'miw_members{job="a", instance="1", state="alive"}', values: 3x9 2x11 3x60}
+      - {series: 'miw_members{job="a", instance="2", state="alive"}', values: 3x9 2x11 3x60}
+      - {series: 'miw_members{job="a", instance="3", state="alive"}', values: 3x9 2x11 3x60}
+      - {series: 'miw_raft_term{job="a", instance="3"}', values: 2x9 3x3 4x2 5 stale _ 5x60}
+      - {series: 'miw_workloads{job="a", instance="3", group="g", status="inactive"}', values: 0x9 4 4 0 0 4 4 0 0 stale _ 9 0x60}
+      - {series: 'miw_gossip_send_failures_total{job="a", instance="3", kind="stream"}', values: 0x9 9+9x7 stale _ 0x60}
+      - {series: 'miw_schedule_outcomes_total{job="a", instance="1", schedule="s", outcome="failed"}', values: 7x9 stale _ 0 7x60}
+      - {series: 'miw_schedule_outcomes_total{job="a", instance="2", schedule="s", outcome="failed"}', values: 7x13 stale _ 0 7x60}
+      - {series: 'miw_stuck{job="a", instance="2"}', values: 0x12 1 stale _ 0x60}
+    promql_expr_test:
+      - {eval_time: 70m, expr: 'max_over_time(ALERTS{alertstate="firing"}[70m])', exp_samples: []}
+
+  - name: a restart of a cluster of one node
+    interval: 1m
+    input_series:
+      - {series: 'up{job="a", instance="1"}', values: 1x9 0x1 1x60}
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x9 stale _ 0 1x60}
+      - {series: 'miw_quorum_ok{job="a", instance="1"}', values: 1x9 stale _ 0 1x60}
+      - {series: 'miw_is_leader{job="a", instance="1"}', values: 1x9 stale _ 0 1x60}
+      - {series: 'miw_failure_tolerance{job="a", instance="1"}', values: 0x70}
+      - {series: 'miw_members{job="a", instance="1", state="alive"}', values: 1x70}
+      - {series: 'miw_schedule_outcomes_total{job="a", instance="1", schedule="s", outcome="failed"}', values: 7x9 stale _ 0 7x60}
+    promql_expr_test:
+      - {eval_time: 70m, expr: 'max_over_time(ALERTS{alertstate="firing"}[70m])', exp_samples: []}
+
+  - name: every node is down, has left discovery or was never reached
+    interval: 1m
+    input_series:
+      - {series: 'up{job="a", instance="1"}', values: 1x4 0x90}
+      - {series: 'up{job="a", instance="2"}', values: 1x4 0x90}
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x4 stale}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x4 stale}
+      - {series: 'miw_ready{job="b", instance="1"}', values: 1x4 stale}
+      - {series: 'up{job="miwnode-c", instance="1"}', values: _x5 0x90}
+      - {series: 'up{job="unrelated", instance="1"}', values: 0x90}
+      - {series: 'miw_ready{job="healthy", instance="1"}', values: 1x180}
+    promql_expr_test:
+      - {eval_time: 7m, expr: &firing 'sum without (alertstate) (ALERTS{alertstate="firing"})', exp_samples: []}
+      - eval_time: 90m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeClusterDown", severity="critical", job="a"}', value: 1}
+          - {labels: '{alertname="MiwnodeClusterDown", severity="critical", job="b"}', value: 1}
+          - {labels: '{alertname="MiwnodeClusterDown", severity="critical", job="miwnode-c"}', value: 1}
+
+  - name: one cluster loses its quorum, and one node of another is cut off
+    interval: 1m
+    input_series:
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x4 0x30}
+      - {series: 'miw_quorum_ok{job="a", instance="1"}', values: 1x4 0x30}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x4 0x30}
+      - {series: 'miw_quorum_ok{job="a", instance="2"}', values: 1x4 0x30}
+      - {series: 'miw_ready{job="b", instance="1"}', values: 1x4 0x30}
+      - {series: 'miw_quorum_ok{job="b", instance="1"}', values: 1x4 0x30}
+      - {series: 'miw_ready{job="b", instance="2"}', values: 1x35}
+      - {series: 'miw_quorum_ok{job="b", instance="2"}', values: 1x35}
+    promql_expr_test:
+      - {eval_time: 6m, expr: *firing, exp_samples: []}
+      - eval_time: 7m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeNoQuorum", severity="critical", job="a"}', value: 1}
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeNoQuorum", severity="critical", job="a"}', value: 1}
+          - {labels: '{alertname="MiwnodeNodeNotReady", severity="warning", job="b", instance="1"}', value: 1}
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: MiwnodeNoQuorum
+        exp_alerts:
+          - exp_labels: {severity: critical, job: a}
+            exp_annotations:
+              summary: Cluster a has no quorum or no leader, so its work has stopped.
+              runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodenoquorum
+
+  - name: one of three nodes stays down
+    interval: 1m
+    input_series:
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x180}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x180}
+      - {series: 'up{job="a", instance="3"}', values: 1x4 0x40}
+      - {series: 'up{job="unrelated", instance="1"}', values: 0x45}
+      - {series: 'miw_is_leader{job="a", instance="1"}', values: 1x45}
+      - {series: 'miw_is_leader{job="a", instance="2"}', values: 0x45}
+      - {series: 'miw_quorum_ok{job="a", instance="1"}', values: 1x45}
+      - {series: 'miw_quorum_ok{job="a", instance="2"}', values: 1x45}
+      - {series: 'miw_failure_tolerance{job="a", instance="1"}', values: 1x4 0x40}
+      - {series: 'miw_failure_tolerance{job="a", instance="2"}', values: 1x4 0x40}
+      - {series: 'miw_members{job="a", instance="1", state="alive"}', values: 3x4 2x40}
+      - {series: 'miw_members{job="a", instance="2", state="alive"}', values: 3x4 2x40}
+      - {series: 'miw_members{job="a", instance="1", state="dead"}', values: 0x4 1x40}
+      - {series: 'miw_members{job="a", instance="2", state="dead"}', values: 0x4 1x40}
+      - {series: 'miw_gossip_send_failures_total{job="a", instance="1", kind="stream"}', values: 0x4 4+4x40}
+      - {series: 'miw_gossip_send_failures_total{job="a", instance="2", kind="stream"}', values: 0x4 4+4x40}
+    promql_expr_test:
+      - {eval_time: 14m, expr: *firing, exp_samples: []}
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeNodeDown", severity="warning", job="a", instance="3"}', value: 1}
+      - eval_time: 40m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeNodeDown", severity="warning", job="a", instance="3"}', value: 1}
+          - {labels: '{alertname="MiwnodeNoFailureTolerance", severity="warning", job="a"}', value: 1}
+
+  - name: elections continue in one cluster, and stop in another
+    interval: 1m
+    input_series:
+      - {series: 'miw_raft_term{job="a", instance="1"}', values: 2x10 3+1x40}
+      - {series: 'miw_raft_term{job="a", instance="2"}', values: 2x10 3+1x40}
+      - {series: 'miw_raft_term{job="b", instance="1"}', values: 90x10 91+1x7 98x40}
+    promql_expr_test:
+      - {eval_time: 32m, expr: *firing, exp_samples: []}
+      - eval_time: 33m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeFrequentElections", severity="warning", job="a"}', value: 1}
+
+  - name: an overlap after the first scrape (a), before it (b), and just before an exit (c)
+    interval: 1m
+    input_series:
+      - {series: 'miw_overlap_total{job="a", instance="1"}', values: 0x69 1x20 stale _x5 1x100}
+      - {series: 'miw_overlap_total{job="a", instance="2"}', values: 0x69 1x120}
+      - {series: 'miw_overlap_total{job="b", instance="1"}', values: _x70 1x120}
+      - {series: 'miw_overlap_total{job="c", instance="1"}', values: _x70 1 stale}
+      - {series: 'miw_overlap_total{job="healthy", instance="1"}', values: 0x190}
+    promql_expr_test:
+      - {eval_time: 69m, expr: *firing, exp_samples: []}
+      - eval_time: 70m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeOverlap", severity="critical", job="a"}', value: 1}
+          - {labels: '{alertname="MiwnodeOverlap", severity="critical", job="b"}', value: 1}
+          - {labels: '{alertname="MiwnodeOverlap", severity="critical", job="c"}', value: 1}
+      - eval_time: 100m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeOverlap", severity="critical", job="a"}', value: 1}
+          - {labels: '{alertname="MiwnodeOverlap", severity="critical", job="b"}', value: 1}
+          - {labels: '{alertname="MiwnodeOverlap", severity="critical", job="c"}', value: 1}
+      - {eval_time: 132m, expr: *firing, exp_samples: []}
+      - {eval_time: 153m, expr: *firing, exp_samples: []}
+
+  - name: a mismatch after the first scrape (a), before it (b), and just before an exit (c)
+    interval: 1m
+    input_series:
+      - {series: 'miw_replica_mismatches_total{job="a", instance="1"}', values: 0x69 1x20 stale _x5 1x100}
+      - {series: 'miw_replica_mismatches_total{job="a", instance="2"}', values: 0x69 1x120}
+      - {series: 'miw_replica_mismatches_total{job="b", instance="1"}', values: _x70 1x120}
+      - {series: 'miw_replica_mismatches_total{job="c", instance="1"}', values: _x70 1 stale}
+      - {series: 'miw_replica_mismatches_total{job="healthy", instance="1"}', values: 0x190}
+    promql_expr_test:
+      - {eval_time: 69m, expr: *firing, exp_samples: []}
+      - eval_time: 70m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeReplicaDiverged", severity="critical", job="a"}', value: 1}
+          - {labels: '{alertname="MiwnodeReplicaDiverged", severity="critical", job="b"}', value: 1}
+          - {labels: '{alertname="MiwnodeReplicaDiverged", severity="critical", job="c"}', value: 1}
+      - eval_time: 100m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeReplicaDiverged", severity="critical", job="a"}', value: 1}
+          - {labels: '{alertname="MiwnodeReplicaDiverged", severity="critical", job="b"}', value: 1}
+          - {labels: '{alertname="MiwnodeReplicaDiverged", severity="critical", job="c"}', value: 1}
+      - {eval_time: 132m, expr: *firing, exp_samples: []}
+      - {eval_time: 153m, expr: *firing, exp_samples: []}
+
+  - name: a snapshot failure after the first scrape (a), before it (b), and just before an exit (c)
+    interval: 1m
+    input_series:
+      - {series: 'miw_snapshot_failures_total{job="a", instance="1"}', values: 0x69 1x20 stale _x5 1x100}
+      - {series: 'miw_snapshot_failures_total{job="a", instance="2"}', values: 0x190}
+      - {series: 'miw_snapshot_failures_total{job="b", instance="1"}', values: _x70 1x120}
+      - {series: 'miw_snapshot_failures_total{job="c", instance="1"}', values: _x70 1 stale}
+      - {series: 'miw_snapshot_failures_total{job="healthy", instance="1"}', values: 0x190}
+    promql_expr_test:
+      - {eval_time: 69m, expr: *firing, exp_samples: []}
+      - eval_time: 70m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeSnapshotFailed", severity="warning", job="a", instance="1"}', value: 1}
+          - {labels: '{alertname="MiwnodeSnapshotFailed", severity="warning", job="b", instance="1"}', value: 1}
+          - {labels: '{alertname="MiwnodeSnapshotFailed", severity="warning", job="c", instance="1"}', value: 1}
+      - eval_time: 100m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeSnapshotFailed", severity="warning", job="a", instance="1"}', value: 1}
+          - {labels: '{alertname="MiwnodeSnapshotFailed", severity="warning", job="b", instance="1"}', value: 1}
+          - {labels: '{alertname="MiwnodeSnapshotFailed", severity="warning", job="c", instance="1"}', value: 1}
+      - {eval_time: 132m, expr: *firing, exp_samples: []}
+      - {eval_time: 153m, expr: *firing, exp_samples: []}
+
+  - name: a run stays stuck
+    interval: 1m
+    input_series:
+      - {series: 'miw_stuck{job="a", instance="1"}', values: 0 1x9}
+      - {series: 'miw_stuck{job="a", instance="2"}', values: 0 1 1 0x9}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing, exp_samples: []}
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeRunStuck", severity="warning", job="a", instance="1"}', value: 1}
+
+  - name: workloads have no owner; in b only a stale replica says so
+    interval: 1m
+    input_series:
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x180}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x180}
+      - {series: 'miw_ready{job="b", instance="1"}', values: 0x60}
+      - {series: 'miw_ready{job="b", instance="2"}', values: 1x60}
+      - {series: 'miw_workloads{job="a", instance="1", group="g", status="inactive"}', values: 0 2x30}
+      - {series: 'miw_workloads{job="a", instance="2", group="g", status="inactive"}', values: 0 2x30}
+      - {series: 'miw_workloads{job="b", instance="1", group="g", status="inactive"}', values: 0 2x30}
+      - {series: 'miw_workloads{job="b", instance="2", group="g", status="paused"}', values: 2x30}
+    promql_expr_test:
+      - {eval_time: 10m, expr: *firing, exp_samples: []}
+      - eval_time: 11m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeWorkloadsUnowned", severity="critical", job="a", group="g"}', value: 1}
+
+  - name: a workload keeps failing, and another recovers
+    interval: 1m
+    input_series:
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x180}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x180}
+      - {series: 'miw_ready{job="b", instance="1"}', values: 0x60}
+      - {series: 'miw_ready{job="b", instance="2"}', values: 1x60}
+      - {series: 'miw_workloads_failing{job="a", instance="1", group="g"}', values: 0 1x30}
+      - {series: 'miw_workloads_failing{job="a", instance="2", group="g"}', values: 0 1x30}
+      - {series: 'miw_workloads_failing{job="b", instance="1", group="g"}', values: 0 1x30}
+      - {series: 'miw_workloads_failing{job="a", instance="1", group="h"}', values: 0 1x3 0x30}
+    promql_expr_test:
+      - {eval_time: 15m, expr: *firing, exp_samples: []}
+      - eval_time: 16m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeWorkloadsFailing", severity="warning", job="a", group="g"}', value: 1}
+
+  - name: a singleton keeps failing under two leaders, and another fails once
+    interval: 1m
+    input_series:
+      - {series: 'miw_singleton_failures_total{job="a", instance="1"}', values: 0+1x8 8x30}
+      - {series: 'miw_singleton_failures_total{job="a", instance="2"}', values: 0x8 1+1x30}
+      - {series: 'miw_singleton_failures_total{job="b", instance="1"}', values: 0 1x30}
+    promql_expr_test:
+      - {eval_time: 15m, expr: *firing, exp_samples: []}
+      - eval_time: 16m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeSingletonsFailing", severity="warning", job="a"}', value: 1}
+
+  - name: a worker has failed (a), restarts forever (c) or failed once (d)
+    interval: 1m
+    input_series:
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x180}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x180}
+      - {series: 'miw_ready{job="b", instance="1"}', values: 0x60}
+      - {series: 'miw_ready{job="b", instance="2"}', values: 1x60}
+      - {series: 'miw_workers{job="a", instance="1", state="load_failed"}', values: 0 1x30}
+      - {series: 'miw_workers{job="a", instance="2", state="load_failed"}', values: 0 1x30}
+      - {series: 'miw_workers{job="b", instance="1", state="load_failed"}', values: 0 1x30}
+      - {series: 'miw_workers{job="b", instance="2", state="stopped"}', values: 1x30}
+      - {series: 'miw_worker_runs_total{job="c", instance="1", outcome="failed"}', values: 0+2x30}
+      - {series: 'miw_worker_runs_total{job="d", instance="1", outcome="failed"}', values: 0 1x30}
+    promql_expr_test:
+      - {eval_time: 15m, expr: *firing, exp_samples: []}
+      - eval_time: 16m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeWorkersFailing", severity="warning", job="a"}', value: 1}
+          - {labels: '{alertname="MiwnodeWorkersFailing", severity="warning", job="c"}', value: 1}
+
+  - name: schedules fail for the first time, and a node joins with the old count
+    interval: 1m
+    input_series:
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x180}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x180}
+      - {series: 'miw_ready{job="a", instance="3"}', values: _x65 1x120}
+      - {series: 'miw_schedule_outcomes_total{job="a", instance="1", schedule="first", outcome="failed"}', values: 0x69 1x110}
+      - {series: 'miw_schedule_outcomes_total{job="a", instance="2", schedule="first", outcome="failed"}', values: 0x69 1x110}
+      - {series: 'miw_schedule_outcomes_total{job="a", instance="1", schedule="new", outcome="lost"}', values: _x70 1x110}
+      - {series: 'miw_schedule_outcomes_total{job="a", instance="1", schedule="old", outcome="failed"}', values: 7x180}
+      - {series: 'miw_schedule_outcomes_total{job="a", instance="3", schedule="old", outcome="failed"}', values: _x65 7x120}
+      - {series: 'miw_schedule_outcomes_total{job="a", instance="1", schedule="old", outcome="skipped"}', values: 0+1x180}
+    promql_expr_test:
+      - {eval_time: 69m, expr: 'max_over_time(ALERTS{alertstate="firing"}[69m])', exp_samples: []}
+      - {eval_time: 69m, expr: *firing, exp_samples: []}
+      - eval_time: 70m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeScheduleFailed", severity="warning", job="a", schedule="first"}', value: 1}
+          - {labels: '{alertname="MiwnodeScheduleFailed", severity="warning", job="a", schedule="new"}', value: 1}
+      - {eval_time: 131m, expr: *firing, exp_samples: []}
+
+  - name: a run holds up its schedule
+    interval: 1m
+    input_series:
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x180}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x180}
+      - {series: 'miw_ready{job="b", instance="1"}', values: 0x60}
+      - {series: 'miw_ready{job="b", instance="2"}', values: 1x60}
+      - {series: 'miw_schedule_next_due_timestamp_seconds{job="a", instance="1", schedule="late"}', values: 60x40}
+      - {series: 'miw_schedule_status{job="a", instance="1", schedule="late", status="running"}', values: 1x40}
+      - {series: 'miw_schedule_next_due_timestamp_seconds{job="a", instance="2", schedule="late"}', values: 60x40}
+      - {series: 'miw_schedule_status{job="a", instance="2", schedule="late", status="running"}', values: 1x40}
+      - {series: 'miw_schedule_next_due_timestamp_seconds{job="a", instance="1", schedule="punctual"}', values: 60+60x40}
+      - {series: 'miw_schedule_status{job="a", instance="1", schedule="punctual", status="idle"}', values: 1x40}
+      - {series: 'miw_schedule_next_due_timestamp_seconds{job="a", instance="1", schedule="ownerless"}', values: 60x40}
+      - {series: 'miw_schedule_status{job="a", instance="1", schedule="ownerless", status="unassigned"}', values: 1x40}
+      - {series: 'miw_schedule_next_due_timestamp_seconds{job="b", instance="1", schedule="late"}', values: 60x40}
+      - {series: 'miw_schedule_status{job="b", instance="1", schedule="late", status="idle"}', values: 1x40}
+    promql_expr_test:
+      - {eval_time: 21m, expr: *firing, exp_samples: []}
+      - eval_time: 22m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeScheduleOverdue", severity="warning", job="a", schedule="late"}', value: 1}
+
+  - name: one disk stays slow, and another stalls once
+    interval: 1m
+    input_series:
+      - {series: 'miw_disk_write_pending_seconds{job="a", instance="1"}', values: 0 0.4 0 0 0.9 0 0 0.3 0 0 0.5 0 0}
+      - {series: 'miw_disk_write_pending_seconds{job="a", instance="2"}', values: 0 3 0x11}
+    promql_expr_test:
+      - {eval_time: 10m, expr: *firing, exp_samples: []}
+      - eval_time: 11m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeDiskSlow", severity="warning", job="a", instance="1"}', value: 1}
+
+  - name: a disk fills up; others are small, large or of unknown size
+    interval: 1m
+    input_series:
+      - {series: 'miw_disk_free_bytes{job="a", instance="1"}', values: 5e9 5e8x9}
+      - {series: 'miw_disk_size_bytes{job="a", instance="1"}', values: 1e10x10}
+      - {series: 'miw_disk_free_bytes{job="a", instance="2"}', values: 9e8x10}
+      - {series: 'miw_disk_size_bytes{job="a", instance="2"}', values: 1e9x10}
+      - {series: 'miw_disk_free_bytes{job="a", instance="3"}', values: 5e10x10}
+      - {series: 'miw_disk_size_bytes{job="a", instance="3"}', values: 1e12x10}
+      - {series: 'miw_disk_free_bytes{job="a", instance="4"}', values: 0x10}
+      - {series: 'miw_disk_size_bytes{job="a", instance="4"}', values: 0x10}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing, exp_samples: []}
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeDiskSpaceLow", severity="warning", job="a", instance="1"}', value: 1}
+
+  - name: the issuer of two nodes expires in 14 days and 5 minutes
+    interval: 1m
+    input_series:
+      - {series: 'miw_certificate_expiry_timestamp_seconds{job="a", instance="1", certificate="issuer"}', values: 1209900x30}
+      - {series: 'miw_certificate_expiry_timestamp_seconds{job="a", instance="1", certificate="node"}', values: 9e6x30}
+      - {series: 'miw_certificate_expiry_timestamp_seconds{job="a", instance="2", certificate="issuer"}', values: 1209900x30}
+      - {series: 'miw_certificate_expiry_timestamp_seconds{job="a", instance="2", certificate="node"}', values: 9e6x30}
+    promql_expr_test:
+      - {eval_time: 20m, expr: *firing, exp_samples: []}
+      - eval_time: 21m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeCertificateExpiring", severity="warning", job="a", certificate="issuer"}', value: 1}
+
+  - name: invalid files remain in a and b, and are corrected in c
+    interval: 1m
+    input_series:
+      - {series: 'miw_config_reload_failed{job="a", instance="1"}', values: 0 1x9}
+      - {series: 'miw_config_reload_failed{job="a", instance="2"}', values: 0 1x9}
+      - {series: 'miw_config_reload_failed{job="b", instance="1"}', values: 0x10}
+      - {series: 'miw_credentials_reload_failed{job="b", instance="1"}', values: 0 1x9}
+      - {series: 'miw_credentials_reload_failed{job="c", instance="1"}', values: 0 1 1 0x9}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing, exp_samples: []}
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeReloadFailed", severity="warning", job="a"}', value: 1}
+          - {labels: '{alertname="MiwnodeReloadFailed", severity="warning", job="b"}', value: 1}
+
+  - name: gossip keeps failing although every member is alive
+    interval: 1m
+    input_series:
+      - {series: 'miw_gossip_send_failures_total{job="a", instance="1", kind="packet"}', values: 0+9x30}
+      - {series: 'miw_gossip_send_failures_total{job="a", instance="2", kind="packet"}', values: 0+9x30}
+      - {series: 'miw_gossip_send_failures_total{job="a", instance="1", kind="stream"}', values: 0 3x30}
+      - {series: 'miw_is_leader{job="a", instance="1"}', values: 1x30}
+      - {series: 'miw_members{job="a", instance="1", state="dead"}', values: 0x30}
+      - {series: 'miw_is_leader{job="b", instance="1"}', values: 1x30}
+      - {series: 'miw_members{job="b", instance="1", state="dead"}', values: 1x30}
+      - {series: 'miw_gossip_send_failures_total{job="b", instance="1", kind="stream"}', values: 0+4x30}
+    promql_expr_test:
+      - {eval_time: 15m, expr: *firing, exp_samples: []}
+      - eval_time: 16m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeGossipSendsFailing", severity="warning", job="a", kind="packet"}', value: 1}
