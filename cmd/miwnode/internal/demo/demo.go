@@ -381,7 +381,11 @@ func (d *demo) deploy(ctx context.Context) error {
 				}
 				d.settle(ctx)
 				d.printOwners()
-				d.out.printf("UNDRAIN %s: it accepts work again.", n.name)
+				effect := "it accepts work again"
+				if s, ok := n.node.View().Instance(n.node.InstanceID()); ok && s.Cordoned() {
+					effect = "it is still cordoned"
+				}
+				d.out.printf("UNDRAIN %s: %s.", n.name, effect)
 			}
 		}
 	}
@@ -390,6 +394,12 @@ func (d *demo) deploy(ctx context.Context) error {
 
 // stop shuts down all nodes gracefully and concurrently.
 func (d *demo) stop() {
+	// The holder of a schedule waits for its successor, so that must not stop at the same time.
+	for _, n := range d.nodes {
+		if n.stopScheduler != nil {
+			n.stopScheduler()
+		}
+	}
 	var wg sync.WaitGroup
 	for _, n := range d.nodes {
 		wg.Go(n.stop)

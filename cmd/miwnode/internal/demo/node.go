@@ -28,6 +28,8 @@ type demoNode struct {
 	dead   chan struct{} // closed when the node has stopped
 	wg     sync.WaitGroup
 	failed error
+
+	stopScheduler func() // returns when the scheduler has stopped; nil before start
 }
 
 // start creates and runs the node, its API on a Unix socket, its workloads and its scheduler.
@@ -72,7 +74,16 @@ func (n *demoNode) start(join []string, expect int) error {
 		close(n.dead)
 		cancel()
 	})
-	n.wg.Go(func() { _ = scheduler.Run(ctx) })
+	scheduling, endScheduling := context.WithCancel(ctx)
+	scheduled := make(chan struct{})
+	n.wg.Go(func() {
+		defer close(scheduled)
+		_ = scheduler.Run(scheduling)
+	})
+	n.stopScheduler = func() {
+		endScheduling()
+		<-scheduled
+	}
 	for _, c := range coordinators {
 		n.wg.Go(func() { _ = c.Run(ctx) })
 	}
