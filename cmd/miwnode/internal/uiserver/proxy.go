@@ -3,11 +3,13 @@ package uiserver
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httputil"
+	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -23,8 +25,6 @@ const (
 
 // forwardedHeaders are the only headers of a browser that reach the node.
 var forwardedHeaders = []string{"Content-Type", "Idempotency-Key", "If-Match", "Last-Event-ID"}
-
-var errTokenRefused = errors.New("the node no longer accepts the API token: restart miwnode ui with a valid --api-token-file")
 
 // proxy returns a handler that forwards requests to a node. write reports whether they may
 // change the state.
@@ -42,13 +42,8 @@ func (s *Server) proxy(write bool) http.Handler {
 				r.Out.Header.Set("Authorization", "Bearer "+s.cfg.Token)
 			}
 		},
-		Transport: transport{s.cfg, write},
-		ModifyResponse: func(resp *http.Response) error {
-			if resp.StatusCode == http.StatusUnauthorized { // signing in again would not help
-				return errTokenRefused
-			}
-			return nil
-		},
+		Transport:      transport{s.cfg, write},
+		ModifyResponse: checkToken,
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
 				writeError(w, http.StatusBadRequest, fsm.CodeInvalidArgument, "the body is larger than %d bytes", maxBody)
@@ -60,6 +55,21 @@ func (s *Server) proxy(write bool) http.Handler {
 		},
 		ErrorLog: discardLog,
 	}, maxBody)
+}
+
+// checkToken returns an error if the node has refused the API token. The page would take the
+// node's response for a refusal of its own token, and ask the user to sign in again.
+func checkToken(resp *http.Response) error {
+	var access struct{ Role string }
+	if strings.HasSuffix(resp.Request.URL.EscapedPath(), "/v1/access") {
+		raw, _ := io.ReadAll(resp.Body) // buffered by transport.send
+		resp.Body = io.NopCloser(bytes.NewReader(raw))
+		_ = json.Unmarshal(raw, &access) // an error response has no role
+	}
+	if resp.StatusCode == http.StatusUnauthorized || access.Role == "none" {
+		return errors.New("the node no longer accepts the API token: restart miwnode ui with a valid --api-token-file")
+	}
+	return nil
 }
 
 // transport sends requests to the current node.
@@ -111,9 +121,8 @@ func (t transport) send(node *apiclient.Client, r *http.Request, body []byte) (*
 	if err != nil {
 		return nil, &apiclient.UnreachableError{Addr: node.Addr, Sent: true, Err: err}
 	}
-	buffered := *resp
-	buffered.Body = io.NopCloser(bytes.NewReader(raw))
-	return &buffered, nil
+	resp.Body = io.NopCloser(bytes.NewReader(raw))
+	return resp, nil
 }
 
 // sent reports whether the request that failed with err may have reached the node.
