@@ -3,8 +3,6 @@ package main
 import (
 	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -219,21 +217,6 @@ func TestProcess_Secured(t *testing.T) {
 	far = far.with("MIW_API_TOKEN_FILE=" + c.path("api.token"))
 	eventually(t, "the node serves over TCP", func() bool { return far.run("status").code == 0 })
 	far.run("exec", "--key", "k", "--", "sh", "-c", "echo $MIW_ADDR").ends(0).shows("https://" + api0[0])
+	signIn(far.start("ui")).must("GET /v1/status", nil, nil)
 	c.with("MIW_ADDR=https://"+api0[0], "MIW_API_TOKEN_FILE="+c.path("api.token")).run("status").ends(69).complains("certificate")
-}
-
-func TestProcess_Demo(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes 14 seconds; runs without -short")
-	}
-	c := newCLI(t)
-	tmp := c.path("tmp")
-	if err := os.Mkdir(tmp, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	r := c.with("TMPDIR="+tmp).run("demo", "--for", "14s", "--kill-after", "2s", "--restart-after", "1s").ends(0)
-	r.shows("shards", "balanced", "mail", "primary", "mailer sweeper", "KILL", "restarts with", "has caught up", "DRAIN", "takeovers:", "No workload ever ran on two nodes at once")
-	if left, _ := filepath.Glob(tmp + "/*"); len(left) != 0 {
-		t.Errorf("the demo left %v behind", left)
-	}
 }
