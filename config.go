@@ -20,7 +20,7 @@ type Config struct {
 	Node node.Config
 	// API configures the listeners of the admin API. Socket defaults to miw.sock in the data
 	// directory, where the CLI looks for it. TCP is off unless Listen is set, which also
-	// requires TokenFile or Insecure. Changes to TokenFile take effect within seconds.
+	// requires a token file or Insecure. Changes to token files take effect within seconds.
 	API api.ServerConfig
 	// MaxAPIConnections limits the connections of each of those listeners. The default is 4096.
 	MaxAPIConnections int

@@ -18,11 +18,11 @@ func (a *App) ProbeHandler() http.Handler {
 	return a.onceListening(func() http.Handler { return api.HealthHandler(a.svc.Node, a.svc.APIOptions()...) })
 }
 
-// AdminHandler serves the whole HTTP API to clients that send a token from
-// Config.API.TokenFile. It returns an error if that is not set. Under miwtest, which has no
-// token file, it accepts no token.
+// AdminHandler serves the HTTP API and the dashboard. Clients must send a token from TokenFile,
+// ReadTokenFile or ClientTokenFile of Config.API, and get that file's role. It returns an error
+// if none of them is set. Under miwtest, which has no token file, it accepts no token.
 func (a *App) AdminHandler() (http.Handler, error) {
-	if a.cfg.API.TokenFile == "" && !a.svc.Simulated() {
+	if !a.cfg.HasTokenFile() && !a.svc.Simulated() {
 		return nil, errors.New("the admin handler needs a token: set MIW_API_TOKEN_FILE or Config.API.TokenFile, or put InsecureAdminHandler behind your own authentication")
 	}
 	return a.onceListening(func() http.Handler { return a.admin }), nil
@@ -50,14 +50,14 @@ func (a *App) onceListening(create func() http.Handler) http.Handler {
 func (a *App) openAdmin() (err error) {
 	if a.svc.Simulated() {
 		a.admin = api.Handler(a.svc.Node, api.WithToken(rand.Text()))
-	} else if a.cfg.API.TokenFile != "" {
+	} else if a.cfg.HasTokenFile() {
 		a.admin, err = a.svc.API().Handler()
 		a.svc.Go(a.watchTokens)
 	}
 	return err
 }
 
-// watchTokens reloads the token file. An App cannot wait for SIGHUP, which belongs to its
+// watchTokens reloads the token files. An App cannot wait for SIGHUP, which belongs to its
 // program.
 func (a *App) watchTokens(ctx context.Context) {
 	failing := false

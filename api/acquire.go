@@ -23,6 +23,9 @@ func (c *call) acquire() (any, int, error) {
 	if strings.HasPrefix(req.Key, "miw/") {
 		return nil, 0, invalid("key %q: the prefix miw/ is reserved", req.Key)
 	}
+	if err := c.checkKeys(req.Key); err != nil {
+		return nil, 0, err
+	}
 	if req.Wait < 0 || time.Duration(req.Wait) > maxTimeout {
 		return nil, 0, invalid("wait is %v: it must be between 0s and %v", req.Wait, maxTimeout)
 	}

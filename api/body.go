@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -70,6 +71,16 @@ func (c *call) readBody(limit int64) error {
 	c.w.Header().Del("Connection")
 	c.body = buf.Bytes()
 	return nil
+}
+
+// discardBody reads the body of a refused request, bounded in size and time. A client that is
+// still sending when the connection is closed would miss the response.
+func discardBody(w http.ResponseWriter, r *http.Request) {
+	if r.Body == nil || r.Body == http.NoBody {
+		return
+	}
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout)) // not every ResponseWriter supports deadlines
+	_, _ = io.CopyN(io.Discard, r.Body, artifact.MaxUpload+1)
 }
 
 // reserve waits for size bytes of the handler's budget.

@@ -23,19 +23,3 @@ func TestHandler_ServesDashboard(t *testing.T) {
 	health.call("GET", "/ui/", "").refused(404, "not_found")
 	health.call("GET", "/v1/access", "").refused(404, "not_found")
 }
-
-func TestHandler_ReportsAccess(t *testing.T) {
-	n := startNode(t, nil)
-	for _, c := range []struct{ required, sent, role string }{
-		{"", "", "admin"},
-		{"", "wrong", "admin"},
-		{"secret", "secret", "admin"},
-		{"secret", "wrong", "none"},
-		{"secret", "", "none"},
-	} {
-		s := serve(t, n, api.WithToken(c.required))
-		if got := s.call("GET", "/v1/access", "", "Authorization", "Bearer "+c.sent).ok(200).text("role"); got != c.role {
-			t.Errorf("%+v: role %s", c, got)
-		}
-	}
-}

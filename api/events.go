@@ -177,7 +177,7 @@ func (s *stream) advance() (more, ok bool) {
 		n++
 		s.at = e.ID
 		if kind := e.Type.String(); s.matches(kind, e.Key) {
-			appendEvent(&out, formatPosition(e.ID.Revision, e.ID.Position), kind, eventOf(e))
+			appendEvent(&out, formatPosition(e.ID.Revision, e.ID.Position), kind, s.c.redact(eventOf(e)))
 		}
 	}
 	return more, out.Len() == 0 || s.write(out.Bytes())

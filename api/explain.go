@@ -23,7 +23,7 @@ func (c *call) why() (any, int, error) {
 	if w, exists := view.Worker(workload); exists && name == fsm.WorkersGroup && !w.Wanted() {
 		resp := whyIdle(view, w)
 		resp.Age = age
-		return resp, http.StatusOK, nil
+		return c.redactWhy(view, resp), http.StatusOK, nil
 	}
 	e, err := coord.Why(view, name, workload, c.h.assigners[name])
 	if err != nil {
@@ -36,7 +36,7 @@ func (c *call) why() (any, int, error) {
 	for _, j := range e.Instances {
 		resp.Instances = append(resp.Instances, Judgement(j))
 	}
-	return resp, http.StatusOK, nil
+	return c.redactWhy(view, resp), http.StatusOK, nil
 }
 
 // whyIdle explains a worker that should not run and is therefore not in the workers group.

@@ -14,6 +14,9 @@ func (c *call) joinGroup() (any, int, error) {
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
+	if err := c.checkGroupName(c.r.PathValue("name")); err != nil {
+		return nil, 0, err
+	}
 	op := &fsm.JoinGroup{Group: c.r.PathValue("name"), SessionId: req.SessionID, Capacity: req.Capacity, All: req.Workloads == nil}
 	if req.Workloads != nil {
 		if len(req.Workloads) == 0 {

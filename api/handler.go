@@ -54,12 +54,32 @@ const maxTimeout = 366 * 24 * time.Hour
 // Option configures a Handler.
 type Option func(*handler)
 
-// WithToken requires the header "Authorization: Bearer <token>" on every route except /healthz
-// and /readyz. An empty token disables authentication.
+// WithToken gives a token the role admin, which may call every route. The handler then requires
+// the header "Authorization: Bearer <token>", except for /healthz, /readyz, /v1/access and the
+// dashboard's files. An empty token disables authentication, unless another role has a token.
 func WithToken(token string) Option {
 	return func(h *handler) {
-		if h.tokens = nil; token != "" {
-			h.tokens = newTokenSet(token)
+		if delete(h.fixedTokens, roleAdmin); token != "" {
+			withRoleToken(roleAdmin, token)(h)
+		}
+	}
+}
+
+// WithReadToken gives a token the role read, which may call the routes that change nothing,
+// except for backups. It does not see the arguments, environment values or config of workers.
+//
+// The handler then refuses requests without a token, even if token is empty. If two roles have
+// the same token, the handler refuses that token too, and logs an error.
+func WithReadToken(token string) Option { return withRoleToken(roleRead, token) }
+
+// WithClientToken is like [WithReadToken] for the role client, which may use sessions, leases,
+// groups and job records, but can neither change workers nor operate the cluster.
+func WithClientToken(token string) Option { return withRoleToken(roleClient, token) }
+
+func withRoleToken(r role, token string) Option {
+	return func(h *handler) {
+		if h.fixedTokens[r] = nil; token != "" {
+			h.fixedTokens[r] = []string{token}
 		}
 	}
 }
@@ -90,8 +110,9 @@ func withHosts(allowed func(host string) bool) Option {
 type handler struct {
 	node        Node
 	log         *slog.Logger
-	tokens      *tokenSet // nil: no authentication
-	warnings    []string  // added to the node's warnings in the status
+	fixedTokens map[role][]string // from options
+	tokens      *tokenSet         // nil: no authentication
+	warnings    []string          // added to the node's warnings in the status
 	allowedHost func(host string) bool
 	assigners   map[string]coord.Assigner // by group
 	catalog     Catalog                   // nil: worker changes are only recorded
@@ -113,9 +134,9 @@ type handler struct {
 // acquire is withdrawn in the background within ten seconds. No other work outlives its
 // request.
 //
-// Anyone who can call the handler can run workers on the cluster's nodes. Without [WithToken],
-// the handler warns of this in GET /v1/status, and once in its log or, if it has none, in
-// [slog.Default].
+// Without [WithToken], [WithReadToken] or [WithClientToken], anyone who can call the handler
+// can run workers on the cluster's nodes. The handler then warns of this in GET /v1/status, and
+// once in its log or, if it has none, in [slog.Default].
 func Handler(n Node, opts ...Option) http.Handler {
 	h := newHandler(n, opts)
 	if h.tokens == nil {
@@ -129,22 +150,33 @@ var noLogger = slog.New(slog.DiscardHandler)
 
 // warnNoToken reports that the handler is served without a token.
 func (h *handler) warnNoToken(what, fix string) {
-	warning := what + " has no token: anyone who can reach it, other local users included, can run workers as the node's user; " + fix
+	h.alert(slog.LevelWarn, what+" has no token: anyone who can reach it, other local users included, can run workers as the node's user; "+fix)
+}
+
+// alert adds a warning to the status, and logs it even if the handler has no logger.
+func (h *handler) alert(level slog.Level, warning string) {
 	h.warnings = append(h.warnings, warning)
 	log := h.log
 	if log == noLogger {
 		log = asynclog.Wrap(slog.Default())
 		defer asynclog.Flush(log)
 	}
-	log.Warn(warning)
+	log.Log(context.Background(), level, warning)
 }
 
 func newHandler(n Node, opts []Option) *handler {
 	h := &handler{node: n, log: noLogger, origin: http.NewCrossOriginProtection(), mux: http.NewServeMux(), assigners: map[string]coord.Assigner{}}
 	h.uploads = make(chan struct{}, maxUploads)
 	h.backups = make(chan struct{}, maxBackups)
+	h.fixedTokens = map[role][]string{}
 	for _, o := range opts {
 		o(h)
+	}
+	if h.tokens == nil && len(h.fixedTokens) > 0 {
+		h.tokens = new(tokenSet)
+		if _, err := h.tokens.replace(h.fixedTokens, func(r role) string { return "the role " + r.String() }); err != nil {
+			h.alert(slog.LevelError, "the API refuses a token: "+err.Error())
+		}
 	}
 	h.maxConnections = connectionLimit(h.maxConnections, openfiles.Limit())
 	h.streams = newRequestLimit("event streams", h.maxConnections/4)
@@ -183,6 +215,8 @@ type route struct {
 	query string
 	// public routes need no token.
 	public bool
+	// roles may call the route besides admin, which may call all.
+	roles role
 	// write routes may change the state, so an error without a code becomes uncertain.
 	write bool
 	// stream routes write their own response and have no default deadline.
@@ -196,49 +230,49 @@ type route struct {
 var routes = []route{
 	{method: "GET", path: "/healthz", public: true, body: smallBody, handle: (*call).healthz},
 	{method: "GET", path: "/readyz", public: true, body: smallBody, handle: (*call).readyz},
-	{method: "GET", path: "/metrics", stream: true, handle: (*call).metrics},
+	{method: "GET", path: "/metrics", roles: roleRead, stream: true, handle: (*call).metrics},
 
 	{method: "GET", path: "/v1/access", public: true, body: smallBody, handle: (*call).access},
-	{method: "GET", path: "/v1/status", query: "consistency", handle: (*call).status},
-	{method: "GET", path: "/v1/members", query: "consistency,limit,after", handle: (*call).members},
+	{method: "GET", path: "/v1/status", roles: roleRead | roleClient, query: "consistency", handle: (*call).status},
+	{method: "GET", path: "/v1/members", roles: roleRead, query: "consistency,limit,after", handle: (*call).members},
 	{method: "DELETE", path: "/v1/members/{id}", write: true, handle: (*call).removeMember},
 	{method: "POST", path: "/v1/leave", write: true, handle: (*call).leave},
 	{method: "POST", path: "/v1/raft/step-down", write: true, handle: (*call).stepDown},
 	{method: "GET", path: "/v1/backup", stream: true, handle: (*call).backup},
 
-	{method: "GET", path: "/v1/instances", query: "consistency,limit,after", handle: (*call).instances},
+	{method: "GET", path: "/v1/instances", roles: roleRead, query: "consistency,limit,after", handle: (*call).instances},
 	{method: "POST", path: "/v1/instances/{id}/drain", write: true, handle: mark(fsm.MarkDrain)},
 	{method: "POST", path: "/v1/instances/{id}/undrain", write: true, handle: mark(fsm.MarkUndrain)},
 	{method: "POST", path: "/v1/instances/{id}/cordon", write: true, handle: mark(fsm.MarkCordon)},
 	{method: "POST", path: "/v1/instances/{id}/uncordon", write: true, handle: mark(fsm.MarkUncordon)},
 
-	{method: "POST", path: "/v1/sessions", write: true, handle: (*call).openSession},
-	{method: "POST", path: "/v1/sessions/{id}/keepalive", handle: (*call).keepAlive},
-	{method: "DELETE", path: "/v1/sessions/{id}", write: true, handle: (*call).closeSession},
+	{method: "POST", path: "/v1/sessions", roles: roleClient, write: true, handle: (*call).openSession},
+	{method: "POST", path: "/v1/sessions/{id}/keepalive", roles: roleClient, handle: (*call).keepAlive},
+	{method: "DELETE", path: "/v1/sessions/{id}", roles: roleClient, write: true, handle: (*call).closeSession},
 
-	{method: "GET", path: "/v1/leases", query: "consistency,limit,after,key,prefix", handle: (*call).leases},
-	{method: "POST", path: "/v1/leases/acquire", write: true, handle: (*call).acquire},
-	{method: "POST", path: "/v1/leases/release", write: true, handle: (*call).release},
+	{method: "GET", path: "/v1/leases", roles: roleRead | roleClient, query: "consistency,limit,after,key,prefix", handle: (*call).leases},
+	{method: "POST", path: "/v1/leases/acquire", roles: roleClient, write: true, handle: (*call).acquire},
+	{method: "POST", path: "/v1/leases/release", roles: roleClient, write: true, handle: (*call).release},
 	{method: "POST", path: "/v1/leases/transfer", write: true, handle: (*call).transfer},
 	{method: "POST", path: "/v1/leases/revoke", write: true, handle: (*call).revoke},
 
-	{method: "GET", path: "/v1/groups", query: "consistency,limit,after,workload", handle: (*call).groups},
-	{method: "GET", path: "/v1/groups/{name}", query: "consistency,limit,after", handle: (*call).group},
-	{method: "PUT", path: "/v1/groups/{name}", write: true, body: maxGroupBody, handle: (*call).putGroup},
+	{method: "GET", path: "/v1/groups", roles: roleRead | roleClient, query: "consistency,limit,after,workload", handle: (*call).groups},
+	{method: "GET", path: "/v1/groups/{name}", roles: roleRead | roleClient, query: "consistency,limit,after", handle: (*call).group},
+	{method: "PUT", path: "/v1/groups/{name}", roles: roleClient, write: true, body: maxGroupBody, handle: (*call).putGroup},
 	{method: "DELETE", path: "/v1/groups/{name}", write: true, handle: (*call).deleteGroup},
-	{method: "POST", path: "/v1/groups/{name}/join", write: true, handle: (*call).joinGroup},
-	{method: "POST", path: "/v1/groups/{name}/leave", write: true, handle: (*call).leaveGroup},
+	{method: "POST", path: "/v1/groups/{name}/join", roles: roleClient, write: true, handle: (*call).joinGroup},
+	{method: "POST", path: "/v1/groups/{name}/leave", roles: roleClient, write: true, handle: (*call).leaveGroup},
 	{method: "POST", path: "/v1/groups/{name}/move", write: true, handle: steer(moveOp)},
 	{method: "POST", path: "/v1/groups/{name}/pin", write: true, handle: steer(pinOp)},
 	{method: "POST", path: "/v1/groups/{name}/unpin", write: true, handle: steer(unpinOp)},
 	{method: "POST", path: "/v1/groups/{name}/pause", write: true, handle: steer(pauseOp)},
 	{method: "POST", path: "/v1/groups/{name}/resume", write: true, handle: steer(resumeOp)},
-	{method: "GET", path: "/v1/groups/{name}/why", query: "consistency,workload", handle: (*call).why},
-	{method: "POST", path: "/v1/groups/{name}/plan", query: "consistency", handle: (*call).plan},
+	{method: "GET", path: "/v1/groups/{name}/why", roles: roleRead, query: "consistency,workload", handle: (*call).why},
+	{method: "POST", path: "/v1/groups/{name}/plan", roles: roleRead, query: "consistency", handle: (*call).plan},
 
 	{method: "POST", path: "/v1/workers", write: true, handle: (*call).createWorker},
-	{method: "GET", path: "/v1/workers", query: "consistency,limit,after,state,runtime,name,tag...", handle: (*call).workers},
-	{method: "GET", path: "/v1/workers/{id}", query: "consistency", handle: (*call).worker},
+	{method: "GET", path: "/v1/workers", roles: roleRead, query: "consistency,limit,after,state,runtime,name,tag...", handle: (*call).workers},
+	{method: "GET", path: "/v1/workers/{id}", roles: roleRead, query: "consistency", handle: (*call).worker},
 	{method: "DELETE", path: "/v1/workers/{id}", write: true, handle: (*call).deleteWorker},
 	{method: "POST", path: "/v1/workers/{id}/start", write: true, handle: workerAction(Catalog.Start)},
 	{method: "POST", path: "/v1/workers/{id}/stop", write: true, handle: workerAction(Catalog.Stop)},
@@ -246,17 +280,17 @@ var routes = []route{
 	{method: "PUT", path: "/v1/workers/{id}/tags", write: true, handle: (*call).tagWorker},
 	{method: "PUT", path: "/v1/artifacts", body: -1, handle: (*call).putArtifact},
 
-	{method: "GET", path: "/v1/schedules", query: "consistency,limit,after", handle: (*call).schedules},
-	{method: "GET", path: "/v1/schedules/{name}", query: "consistency", handle: (*call).schedule},
+	{method: "GET", path: "/v1/schedules", roles: roleRead, query: "consistency,limit,after", handle: (*call).schedules},
+	{method: "GET", path: "/v1/schedules/{name}", roles: roleRead, query: "consistency", handle: (*call).schedule},
 	{method: "DELETE", path: "/v1/schedules/{name}", write: true, handle: (*call).deleteSchedule},
 	{method: "POST", path: "/v1/schedules/{name}/trigger", write: true, handle: (*call).triggerSchedule},
 
-	{method: "POST", path: "/v1/jobs/record", write: true, handle: (*call).recordJob},
-	{method: "GET", path: "/v1/jobs", query: "consistency,limit,after,key,prefix", handle: (*call).jobs},
+	{method: "POST", path: "/v1/jobs/record", roles: roleClient, write: true, handle: (*call).recordJob},
+	{method: "GET", path: "/v1/jobs", roles: roleRead | roleClient, query: "consistency,limit,after,key,prefix", handle: (*call).jobs},
 
-	{method: "GET", path: "/v1/history", query: "consistency,limit,after,key,since", handle: (*call).history},
-	{method: "GET", path: "/v1/events", query: "since,type,key", stream: true, handle: (*call).events},
-	{method: "GET", path: "/v1/events/recent", query: "consistency,limit,after,key,type", handle: (*call).recentEvents},
+	{method: "GET", path: "/v1/history", roles: roleRead, query: "consistency,limit,after,key,since", handle: (*call).history},
+	{method: "GET", path: "/v1/events", roles: roleRead, query: "since,type,key", stream: true, handle: (*call).events},
+	{method: "GET", path: "/v1/events/recent", roles: roleRead, query: "consistency,limit,after,key,type", handle: (*call).recentEvents},
 }
 
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -300,6 +334,7 @@ type call struct {
 	node  Node
 	w     http.ResponseWriter
 	r     *http.Request
+	role  role
 	query map[string]string
 	// repeated holds the parameters that may be given more than once.
 	repeated map[string][]string
@@ -315,13 +350,17 @@ type call struct {
 }
 
 func (h *handler) serve(rt route, w http.ResponseWriter, r *http.Request) {
-	if !rt.public && h.tokens != nil {
-		token := h.tokens.of(r)
-		if token == nil {
+	role, token := h.authenticate(r)
+	if !rt.allows(role) {
+		if role == roleNone {
 			w.Header().Set("WWW-Authenticate", "Bearer")
-			h.writeError(w, fsm.Errorf(fsm.CodeUnauthenticated, "send the token of this node's token file as Authorization: Bearer"), false)
-			return
+		} else {
+			discardBody(w, r)
 		}
+		h.writeError(w, rt.refusal(role), false)
+		return
+	}
+	if !rt.public && token != nil {
 		var release func()
 		r, release = token.bind(r)
 		defer release()
@@ -329,7 +368,7 @@ func (h *handler) serve(rt route, w http.ResponseWriter, r *http.Request) {
 	if !rt.public && h.conns != nil && !h.conns.markBusy(r) {
 		return
 	}
-	c := &call{h: h, node: h.node, w: w, r: r, ctx: r.Context()}
+	c := &call{h: h, node: h.node, w: w, r: r, role: role, ctx: r.Context()}
 	resp, status, err := c.run(rt)
 	switch {
 	case errors.Is(err, context.Canceled) && errors.Is(context.Cause(r.Context()), errTokenRemoved):
@@ -337,7 +376,7 @@ func (h *handler) serve(rt route, w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		h.writeError(w, err, rt.write)
 	case status != 0: // 0: the route has written its own response
-		h.writeJSON(w, status, resp)
+		h.writeJSON(w, status, c.redact(resp))
 	}
 }
 
@@ -376,10 +415,6 @@ func (c *call) timeoutOr(d time.Duration) time.Duration {
 		return c.timeout
 	}
 	return d
-}
-
-func (h *handler) authorized(r *http.Request) bool {
-	return h.tokens == nil || h.tokens.of(r) != nil
 }
 
 // queryOf parses the query. It refuses unknown parameters, and repeated ones unless the route

@@ -31,11 +31,11 @@ func (c *call) readyz() (any, int, error) {
 
 var uuidPattern = regexp.MustCompile(`([0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
 
-// notReady returns the error of a failed probe. It abbreviates IDs for clients without the
+// notReady returns the error of a failed probe. It abbreviates IDs for clients without a
 // token, because gossip without a key relies on outsiders not knowing the cluster ID.
 func (c *call) notReady(cause error) error {
 	message := cause.Error()
-	if !c.h.authorized(c.r) {
+	if c.role == roleNone {
 		message = uuidPattern.ReplaceAllString(message, "$1")
 	}
 	return notReadyError(cause, message)

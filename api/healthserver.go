@@ -38,7 +38,7 @@ func HealthHandler(n Node, opts ...Option) http.Handler { return newHealthHandle
 
 func newHealthHandler(n Node, opts []Option) *handler {
 	h := newHandler(n, append([]Option{WithMaxConnections(maxHealthConnections)}, opts...))
-	h.tokens = newTokenSet() // empty, so every client is treated as unauthenticated
+	h.tokens = new(tokenSet) // empty, so every client is treated as unauthenticated
 	h.mux = http.NewServeMux()
 	for _, rt := range routes {
 		if slices.Contains(healthPaths, rt.path) {

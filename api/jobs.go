@@ -14,6 +14,9 @@ func (c *call) recordJob() (any, int, error) {
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
+	if err := c.checkKeys(req.Key, req.LeaseKey); err != nil {
+		return nil, 0, err
+	}
 	op := &fsm.RecordJob{
 		Key: req.Key, LeaseKey: req.LeaseKey, Token: req.Token,
 		Outcome: fsm.Clip(req.Outcome, fsm.MaxOutcomeBytes), Detail: fsm.ClipLines(req.Detail, fsm.MaxDetailBytes),

@@ -19,6 +19,11 @@ info:
     leader once since the node started, and after the node has failed. Status, members,
     health and metrics always respond.
 
+    x-roles lists the roles whose tokens may call an operation; none stands for a request
+    without a valid token. Other roles get permission_denied. Only admin sees the values
+    that workers are given, and may use the keys and groups of the nodes' own work; see
+    docs/security.md#roles.
+
     Event streams, waiting acquires and large bodies beyond the node's limits are
     refused with overloaded; see docs/reference.md#limits.
   license: {name: Apache-2.0, identifier: Apache-2.0}
@@ -34,6 +39,7 @@ paths:
       description: |
         Returns 200 while the process is serving.
       operationId: healthz
+      x-roles: [admin, read, client, none]
       security: [{}]
       parameters: [{$ref: '#/components/parameters/timeout'}]
       responses:
@@ -47,6 +53,7 @@ paths:
         that has just joined must also have become a voter, if it is needed as one.
         Readiness never depends on leadership or lease ownership.
       operationId: readyz
+      x-roles: [admin, read, client, none]
       security: [{}]
       parameters: [{$ref: '#/components/parameters/timeout'}]
       responses:
@@ -56,6 +63,7 @@ paths:
     get:
       summary: Get Prometheus metrics, all prefixed with miw_.
       operationId: metrics
+      x-roles: [admin, read]
       parameters: [{$ref: '#/components/parameters/timeout'}]
       responses:
         '200':
@@ -68,6 +76,7 @@ paths:
       description: |
         Returns 200 with or without a valid token.
       operationId: access
+      x-roles: [admin, read, client, none]
       security: [{token: []}, {}]
       parameters: [{$ref: '#/components/parameters/timeout'}]
       responses:
@@ -79,6 +88,7 @@ paths:
     get:
       summary: Get the status of the node and its cluster.
       operationId: status
+      x-roles: [admin, read, client]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}]
       responses:
         '200':
@@ -89,6 +99,7 @@ paths:
     get:
       summary: List the nodes of the cluster, ordered by node ID.
       operationId: members
+      x-roles: [admin, read]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}, {$ref: '#/components/parameters/limit'}, {$ref: '#/components/parameters/after'}]
       responses:
         '200':
@@ -104,6 +115,7 @@ paths:
         member still responds (call /v1/leave on it), if its removal would cost the
         quorum, or if the leader runs a release without member removal.
       operationId: removeMember
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}]
       responses:
         '204': {description: The removal has committed.}
@@ -118,6 +130,7 @@ paths:
         uncertain error or a client disconnect. Do not send this request through a load
         balancer: a retry would remove another node.
       operationId: leave
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}]
       responses:
         '204': {description: The removal has committed and the node is stopping.}
@@ -126,11 +139,12 @@ paths:
     get:
       summary: Download a consistent backup of the replicated state and worker code, for miwnode restore.
       description: |
-        Needs a quorum. The backup holds session secrets, so it is authorized like a
-        write. If it fails after the status was sent, the connection is aborted
+        Needs a quorum. The backup holds session secrets, so it needs the role
+        admin. If it fails after the status was sent, the connection is aborted
         before the end of the body: discard a response that does not end cleanly.
         A node sends two backups at a time; further requests get overloaded.
       operationId: backup
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}]
       responses:
         '200':
@@ -141,6 +155,7 @@ paths:
     post:
       summary: Transfer raft leadership to another voter.
       operationId: stepDown
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/StepDownRequest'}}}}
       responses:
@@ -150,6 +165,7 @@ paths:
     get:
       summary: List the instances to which work can be assigned, in join order.
       operationId: instances
+      x-roles: [admin, read]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}, {$ref: '#/components/parameters/limit'}, {$ref: '#/components/parameters/after'}]
       responses:
         '200':
@@ -164,6 +180,7 @@ paths:
         The instance finishes its running work, accepts no new work and hands over all
         its leases.
       operationId: drain
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MarkRequest'}}}}
       responses:
@@ -174,6 +191,7 @@ paths:
     post:
       summary: Stop draining an instance, so that it accepts work again.
       operationId: undrain
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MarkRequest'}}}}
       responses:
@@ -184,6 +202,7 @@ paths:
     post:
       summary: Cordon an instance, so that it accepts no new work.
       operationId: cordon
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MarkRequest'}}}}
       responses:
@@ -194,6 +213,7 @@ paths:
     post:
       summary: Uncordon an instance, so that it accepts new work again.
       operationId: uncordon
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MarkRequest'}}}}
       responses:
@@ -206,6 +226,7 @@ paths:
         The session belongs to the client and survives the node through which it was
         opened.
       operationId: openSession
+      x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/OpenSessionRequest'}}}}
       responses:
@@ -220,6 +241,7 @@ paths:
       description: |
         A lease is confirmed only if the response lists it as held.
       operationId: keepAlive
+      x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/timeout'}]
       responses:
         '200':
@@ -231,6 +253,7 @@ paths:
     delete:
       summary: Close a session and release its leases.
       operationId: closeSession
+      x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       responses:
         '204': {description: The session is closed. The Miw-Revision header has the revision.}
@@ -241,6 +264,7 @@ paths:
       description: |
         Free keys are not listed.
       operationId: leases
+      x-roles: [admin, read, client]
       parameters:
         - {$ref: '#/components/parameters/timeout'}
         - {$ref: '#/components/parameters/consistency'}
@@ -266,6 +290,7 @@ paths:
         state version 8 refuses it with wrong_state. A repeated acquire by the same holder
         keeps the first one's lock_delay and min_hold.
       operationId: acquire
+      x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/AcquireRequest'}}}}
       responses:
@@ -282,6 +307,7 @@ paths:
         delayed release. Retry the release until it returns 200 or stale_token, or
         acquire under another holder name.
       operationId: release
+      x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseRequest'}}}}
       responses:
@@ -291,6 +317,7 @@ paths:
     post:
       summary: Ask the holder to hand the lease to a waiter of another instance.
       operationId: transfer
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/TransferRequest'}}}}
       responses:
@@ -303,6 +330,7 @@ paths:
         The holder stops at the latest when its TTL runs out, and a minimum hold continues.
         If the grant has already ended and its minimum hold bars the key, the hold ends.
       operationId: revoke
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/RevokeRequest'}}}}
       responses:
@@ -314,6 +342,7 @@ paths:
       description: |
         A page ends with the group that takes it above 10000 workloads.
       operationId: groups
+      x-roles: [admin, read, client]
       parameters:
         - {$ref: '#/components/parameters/timeout'}
         - {$ref: '#/components/parameters/consistency'}
@@ -329,6 +358,7 @@ paths:
     get:
       summary: Get a group with its settings, its members and a page of its workloads, ordered by key.
       operationId: group
+      x-roles: [admin, read, client]
       parameters:
         - {$ref: '#/components/parameters/group'}
         - {$ref: '#/components/parameters/timeout'}
@@ -345,6 +375,7 @@ paths:
       description: |
         The body may have up to 8 MiB. A validation error lists up to 20 problems.
       operationId: putGroup
+      x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/PutGroupRequest'}}}}
       responses:
@@ -358,6 +389,7 @@ paths:
         Fails with wrong_state while the group has members or one of its workloads is
         still held.
       operationId: deleteGroup
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/DeleteGroupRequest'}}}}
       responses:
@@ -369,6 +401,7 @@ paths:
       description: |
         The instance learns of its grants from keep-alive responses and events.
       operationId: joinGroup
+      x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/JoinRequest'}}}}
       responses:
@@ -382,6 +415,7 @@ paths:
       description: |
         The instance gets no more workloads and is asked to stop those it has.
       operationId: leaveGroup
+      x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/LeaveRequest'}}}}
       responses:
@@ -391,6 +425,7 @@ paths:
     post:
       summary: Move a workload to an instance.
       operationId: moveWorkload
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
       responses:
@@ -403,6 +438,7 @@ paths:
         Other instances get the workload only while that instance is gone or accepts no
         work.
       operationId: pinWorkload
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
       responses:
@@ -412,6 +448,7 @@ paths:
     post:
       summary: Unpin a workload.
       operationId: unpinWorkload
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
       responses:
@@ -421,6 +458,7 @@ paths:
     post:
       summary: Stop a workload and keep it from running.
       operationId: pauseWorkload
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
       responses:
@@ -430,6 +468,7 @@ paths:
     post:
       summary: Resume a paused workload and clear its failures.
       operationId: resumeWorkload
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
       responses:
@@ -439,6 +478,7 @@ paths:
     get:
       summary: Explain why a workload has its current owner, or none.
       operationId: why
+      x-roles: [admin, read]
       parameters:
         - {$ref: '#/components/parameters/group'}
         - {$ref: '#/components/parameters/timeout'}
@@ -453,6 +493,7 @@ paths:
     post:
       summary: Preview the moves if instances left or joined. Changes nothing.
       operationId: plan
+      x-roles: [admin, read]
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/PlanRequest'}}}}
       responses:
@@ -466,6 +507,7 @@ paths:
       description: |
         A page ends early with the worker that takes it above 4 MiB.
       operationId: workers
+      x-roles: [admin, read]
       parameters:
         - {$ref: '#/components/parameters/timeout'}
         - {$ref: '#/components/parameters/consistency'}
@@ -493,6 +535,7 @@ paths:
         or too large, fail the request. Problems found during the load, including a
         missing file, put the worker in the state load_failed.
       operationId: createWorker
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/CreateWorkerRequest'}}}}
       responses:
@@ -507,6 +550,7 @@ paths:
       description: |
         The ETag header has the worker's etag.
       operationId: worker
+      x-roles: [admin, read]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}]
       responses:
         '200':
@@ -518,6 +562,7 @@ paths:
       description: |
         A running worker is asked to stop. The ID is never reused.
       operationId: deleteWorker
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/WorkerRequest'}}}}
       responses:
@@ -530,6 +575,7 @@ paths:
       description: |
         Fails with wrong_state if the worker's load has failed.
       operationId: startWorker
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/WorkerRequest'}}}}
       responses:
@@ -545,6 +591,7 @@ paths:
     post:
       summary: Stop a worker, or cancel a pending start.
       operationId: stopWorker
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/WorkerRequest'}}}}
       responses:
@@ -563,6 +610,7 @@ paths:
         A running worker keeps running the old code until the new code is ready, and
         also if the load fails.
       operationId: reloadWorker
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/ReloadWorkerRequest'}}}}
       responses:
@@ -578,6 +626,7 @@ paths:
     put:
       summary: Replace all tags of a worker.
       operationId: tagWorker
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/WorkerTagsRequest'}}}}
       responses:
@@ -600,6 +649,7 @@ paths:
         refuses further uploads with 429 overloaded. The default timeout for the copy
         to the voters is 5 s plus 2 s per MiB.
       operationId: putArtifact
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}]
       requestBody: {required: true, content: {application/octet-stream: {schema: {type: string, format: binary}}}}
       responses:
@@ -614,6 +664,7 @@ paths:
         A schedule is listed from when it first has an owner. It is a workload of the
         group "schedules", whose routes pause, resume, move, pin and explain it.
       operationId: schedules
+      x-roles: [admin, read]
       parameters:
         - {$ref: '#/components/parameters/timeout'}
         - {$ref: '#/components/parameters/consistency'}
@@ -628,6 +679,7 @@ paths:
     get:
       summary: Get a schedule with its recent runs and skips.
       operationId: schedule
+      x-roles: [admin, read]
       parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}]
       responses:
         '200':
@@ -640,6 +692,7 @@ paths:
         A schedule that is still declared starts anew, from the present time. A run in
         progress makes the request fail with wrong_state.
       operationId: deleteSchedule
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/ScheduleRequest'}}}}
       responses:
@@ -652,6 +705,7 @@ paths:
         The run starts after any run in progress. Triggers that arrive before it starts
         make one run. A paused or undeclared schedule is refused with wrong_state.
       operationId: triggerSchedule
+      x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/ScheduleRequest'}}}}
       responses:
@@ -663,6 +717,7 @@ paths:
       description: |
         A record with a token is accepted only while the lease is held under that token.
       operationId: recordJob
+      x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/RecordJobRequest'}}}}
       responses:
@@ -677,6 +732,7 @@ paths:
         With the key parameter, the response always has a record. Its total is 0 if the
         job never ran.
       operationId: jobs
+      x-roles: [admin, read, client]
       parameters:
         - {$ref: '#/components/parameters/timeout'}
         - {$ref: '#/components/parameters/consistency'}
@@ -696,6 +752,7 @@ paths:
         The first page has the newest grants, and later pages go back in time. Within a
         page, the oldest grant comes first.
       operationId: history
+      x-roles: [admin, read]
       parameters:
         - {$ref: '#/components/parameters/timeout'}
         - {$ref: '#/components/parameters/consistency'}
@@ -716,6 +773,7 @@ paths:
         A reader that is too far behind gets one event of type resync, whose data is a
         Resync, and then the events that follow.
       operationId: events
+      x-roles: [admin, read]
       parameters:
         - {$ref: '#/components/parameters/timeout'}
         - {name: since, in: query, schema: {type: integer}, description: Start after this revision. The default is the current revision.}
@@ -735,6 +793,7 @@ paths:
         the oldest event comes first. A stream whose since is the revision of the first page
         continues that page without a gap or a repeat.
       operationId: recentEvents
+      x-roles: [admin, read]
       parameters:
         - {$ref: '#/components/parameters/timeout'}
         - {$ref: '#/components/parameters/consistency'}
@@ -1361,6 +1420,7 @@ components:
         created_at: {$ref: '#/components/schemas/Time'}
         changed_at: {$ref: '#/components/schemas/Time'}
         etag: {type: integer, description: Increases with each change of the record.}
+        redacted: {type: boolean, description: 'Set for the role read. args and config are omitted, the values of env are empty, source URLs have no credentials or query, and error messages other than an exit status are "(hidden)".'}
         history: {type: array, items: {$ref: '#/components/schemas/WorkerSource'}, description: 'The last 32 sources, oldest first.'}
     WorkerSource:
       type: object

@@ -43,10 +43,10 @@ func readOpenAPI(t *testing.T) openAPIDoc {
 	return doc
 }
 
-// The description has exactly the routes and parameters that are served.
+// The description has exactly the routes, parameters and roles that are served.
 func TestOpenAPI_Routes(t *testing.T) {
 	doc := readOpenAPI(t)
-	described := map[string][]string{}
+	described, roles := map[string][]string{}, map[string][]string{}
 	for path, item := range doc.Paths {
 		for method, node := range item {
 			if method == "parameters" {
@@ -55,6 +55,7 @@ func TestOpenAPI_Routes(t *testing.T) {
 			var op struct {
 				Parameters []openAPIParameter `yaml:"parameters"`
 				Responses  map[string]any     `yaml:"responses"`
+				Roles      []string           `yaml:"x-roles"`
 			}
 			if err := node.Decode(&op); err != nil {
 				t.Fatalf("%s %s: %v", method, path, err)
@@ -75,11 +76,19 @@ func TestOpenAPI_Routes(t *testing.T) {
 			}
 			slices.Sort(query)
 			described[strings.ToUpper(method)+" "+path] = query
+			roles[strings.ToUpper(method)+" "+path] = op.Roles
 		}
 	}
 	served := map[string][]string{}
 	for _, rt := range routes {
 		served[rt.method+" "+rt.path] = sortedKeys(rt.parameters())
+		want := rt.allowed()
+		if rt.public {
+			want = append(want, "none")
+		}
+		if got := roles[rt.method+" "+rt.path]; !slices.Equal(got, want) {
+			t.Errorf("%s %s: x-roles is %v, served to %v", rt.method, rt.path, got, want)
+		}
 	}
 	for _, call := range slices.Sorted(maps.Keys(served)) {
 		if got, want := described[call], served[call]; !slices.Equal(got, want) {

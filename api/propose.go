@@ -65,7 +65,7 @@ func (c *call) idempotency() ([]node.ProposeOption, error) {
 		fingerprint.Write([]byte{0})
 	}
 	fingerprint.Write([]byte(strings.Join(c.r.Header.Values("If-Match"), ","))) // adds nothing if the header is absent
-	return []node.ProposeOption{node.WithIdempotency(key, fingerprint.Sum(nil))}, nil
+	return []node.ProposeOption{node.WithIdempotency(c.scopedKey(key), fingerprint.Sum(nil))}, nil
 }
 
 // withdrawTimeout bounds the withdrawal of an abandoned acquire.

@@ -33,6 +33,9 @@ func (c *call) putGroup() (any, int, error) {
 		Group: c.r.PathValue("name"), By: req.By,
 		Settings: &fsm.GroupSettings{Assigner: req.Assigner, Rebalance: req.Rebalance, MaxMoves: req.MaxMoves},
 	}
+	if err := c.checkGroupOwner(op.Group); err != nil {
+		return nil, 0, err
+	}
 	specs, err := c.checkGroup(op, req.Workloads)
 	if err != nil {
 		return nil, 0, err

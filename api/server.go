@@ -44,10 +44,13 @@ type ServerConfig struct {
 	SocketMode fs.FileMode
 	// Listen is a TCP host:port. Empty or "off" disables TCP.
 	Listen string
-	// TokenFile holds the tokens, one per line, of which TCP clients must send one.
-	// [Server.Reload] reads it again. If TokenFile is empty, no token is required, and a
-	// loopback listener checks the Host header to keep out web browsers.
-	TokenFile string
+	// TokenFile holds the tokens with the role admin, one per line. ReadTokenFile and
+	// ClientTokenFile hold those of [WithReadToken] and [WithClientToken]. No token may be in
+	// two files. [Server.Reload] reads the files again.
+	//
+	// If any of the three is set, TCP clients must send one of the tokens. Otherwise no token
+	// is required, and a loopback listener checks the Host header to keep out web browsers.
+	TokenFile, ReadTokenFile, ClientTokenFile string
 	// TLSCert and TLSKey are PEM files; set both or neither. A renewal needs no restart. One
 	// that is unreadable, expired or does not match its key is logged and ignored.
 	TLSCert, TLSKey string
@@ -69,10 +72,8 @@ func (c ServerConfig) Validate() error {
 	} else if c.TLSCert != "" && c.TLS != nil {
 		bad("TLS replaces TLSCert and TLSKey: remove it or them")
 	}
-	if c.TokenFile != "" {
-		if _, err := ReadToken(c.TokenFile); err != nil {
-			bad("TokenFile: %w", err)
-		}
+	if _, err := c.loadTokens(new(tokenSet)); err != nil {
+		errs = append(errs, err)
 	}
 	if _, err := c.socketAccess(); err != nil {
 		errs = append(errs, err)
@@ -85,7 +86,7 @@ func (c ServerConfig) Validate() error {
 			bad("Listen is %q: it must be host:port or off", c.Listen)
 		} else if _, err := net.LookupPort("tcp", port); err != nil {
 			bad("Listen is %q: %q is not a port", c.Listen, port)
-		} else if !isLoopback(host) && !c.Insecure && (c.TokenFile == "" || !c.hasTLS()) {
+		} else if !isLoopback(host) && !c.Insecure && (!c.hasTokenFile() || !c.hasTLS()) {
 			bad("Listen is %q, not loopback: it needs TokenFile, TLSCert and TLSKey, or Insecure", c.Listen)
 		}
 	}
@@ -102,7 +103,7 @@ type Server struct {
 	base           context.Context // parent of every request's context
 	cancelRequests context.CancelFunc
 	cert           *credential.Reloader[tls.Certificate] // nil unless TLSCert is served
-	tokens         *tokenSet                             // nil unless TokenFile is in use
+	tokens         *tokenSet                             // nil unless a token file is in use
 	node           Node
 	opts           []Option // of all handlers
 
@@ -119,7 +120,7 @@ type endpoint struct {
 // NewServer validates cfg and binds its listeners; Run serves them. A TCP port that is in use
 // is not an error, because Run retries it. The node's data directory must already be locked,
 // since any socket in it is assumed to be stale. opts apply to the handlers of both listeners.
-// The token comes from cfg.
+// The tokens come from cfg.
 func NewServer(n Node, cfg ServerConfig, opts ...Option) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -182,11 +183,11 @@ func (s *Server) server(h *handler) *http.Server {
 	}
 }
 
-// Handler returns the API for use in another HTTP server. It requires the tokens of TokenFile,
-// as the TCP listener does, and fails if there is no such file. It must not be called
+// Handler returns the API for use in another HTTP server. It requires a token from the token
+// files, as the TCP listener does, and fails if there is no such file. It must not be called
 // concurrently with itself or with [Server.Reload].
 func (s *Server) Handler() (http.Handler, error) {
-	if s.cfg.TokenFile == "" {
+	if !s.cfg.hasTokenFile() {
 		return nil, errors.New("TokenFile is empty: the handler needs a token")
 	}
 	h, err := s.tcpHandler()
@@ -204,12 +205,12 @@ func (s *Server) Addr() string {
 	return ""
 }
 
-// Reload reads TokenFile, TLSCert and TLSKey again, and returns the files that have changed
-// since the previous call. If a file is missing or invalid, its previous contents stay in use
-// and the error says why; the other files are still reloaded.
+// Reload reads the token files, TLSCert and TLSKey again, and returns the files that have changed
+// since the previous call. If a file is missing or invalid, or gains a token of another file, its
+// previous contents stay in use and the error says why; the other files are still reloaded.
 //
-// A token that is no longer in the file is refused from then on, and its requests in flight,
-// such as event streams and waiting acquires, are cancelled.
+// A token that is no longer in any file is refused from then on. If a token is removed or changes
+// its role, its requests in flight, such as event streams and waiting acquires, are cancelled.
 func (s *Server) Reload() (changed []string, err error) {
 	if changed, err = s.cert.Reload(); err != nil {
 		err = fmt.Errorf("TLS of the API: %w", err)
@@ -217,11 +218,8 @@ func (s *Server) Reload() (changed []string, err error) {
 	if s.tokens == nil {
 		return changed, err
 	}
-	tokens, tokenErr := credential.ReadTokens(s.cfg.TokenFile)
-	if tokenErr == nil && s.tokens.replace(tokens) {
-		changed = append(changed, s.cfg.TokenFile)
-	}
-	return changed, errors.Join(err, tokenErr)
+	files, tokenErr := s.cfg.loadTokens(s.tokens)
+	return append(changed, files...), errors.Join(err, tokenErr)
 }
 
 // Close releases the listeners of a server on which Run is not called.
@@ -328,16 +326,16 @@ func (s *Server) listenTCP() error {
 	return nil
 }
 
-// tcpHandler returns the handler for TCP. It requires the token or, on loopback without a
-// token, a loopback Host header.
+// tcpHandler returns the handler for TCP. It requires a token or, on loopback without a token
+// file, a loopback Host header.
 func (s *Server) tcpHandler() (*handler, error) {
 	opts := s.opts
-	if s.cfg.TokenFile != "" && s.tokens == nil {
-		tokens, err := credential.ReadTokens(s.cfg.TokenFile)
-		if err != nil {
+	if s.cfg.hasTokenFile() && s.tokens == nil {
+		tokens := new(tokenSet)
+		if _, err := s.cfg.loadTokens(tokens); err != nil {
 			return nil, err
 		}
-		s.tokens = newTokenSet(tokens...)
+		s.tokens = tokens
 	}
 	if s.tokens != nil {
 		opts = append(opts, func(h *handler) { h.tokens = s.tokens })

@@ -105,6 +105,10 @@ type Worker struct {
 	ChangedAt  time.Time         `json:"changed_at"`
 	Etag       uint64            `json:"etag"`
 	History    []WorkerSource    `json:"history"` // its sources, oldest first
+	// Redacted is set for a token with the role read. Args and Config are then omitted, the
+	// values of Env are empty, source URLs have no credentials or query, and error messages
+	// other than an exit status are "(hidden)".
+	Redacted bool `json:"redacted,omitempty"`
 }
 
 // WorkerSource is the origin of a worker's code and who requested it.

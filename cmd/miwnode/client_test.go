@@ -82,7 +82,7 @@ type grantStart struct {
 }
 
 // newClientRig starts three nodes. Clients reach them through their sockets or, if secure,
-// over TLS with a token.
+// over TLS with a client token.
 func newClientRig(t *testing.T, fault syscall.Signal, secure bool) *clientRig {
 	c := newCLI(t)
 	r := &clientRig{t: t, cli: c, fault: fault, addrs: map[*nodeProcess]string{}, grants: map[string][]grantStart{}, running: map[string]*client.Lease{}}
@@ -100,7 +100,7 @@ func newClientRig(t *testing.T, fault syscall.Signal, secure bool) *clientRig {
 			host, _, _ := strings.Cut(addrs[i], ":")
 			dir := "pki/" + id + "/"
 			c.run("cert", "node", "--ca", "pki", "--id", id, "--host", host, "--out", dir).ends(0)
-			args = append(args, "--api", addrs[3+i], "--api-token-file", "api.token", "--gossip-key-file", "gossip.key",
+			args = append(args, "--api", addrs[3+i], "--api-client-token-file", "api.token", "--gossip-key-file", "gossip.key",
 				"--tls-ca", dir+transport.CACertFile, "--tls-cert", dir+transport.NodeCertFile, "--tls-key", dir+transport.NodeKeyFile)
 			addr = "https://" + addrs[3+i]
 		}

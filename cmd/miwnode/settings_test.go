@@ -7,7 +7,7 @@ import (
 
 func TestSettings_CredentialIsNeverCleared(t *testing.T) {
 	c := newCLI(t)
-	for _, name := range []string{"api-token-file", "gossip-key-file", "tls-ca", "tls-cert", "tls-key"} {
+	for _, name := range []string{"api-token-file", "api-read-token-file", "api-client-token-file", "gossip-key-file", "tls-ca", "tls-cert", "tls-key"} {
 		t.Run(name, func(t *testing.T) {
 			c := c.in(t)
 			env, flag := "MIW_"+strings.ToUpper(strings.ReplaceAll(name, "-", "_")), "--"+name

@@ -104,9 +104,17 @@ func (a *app) workersCommand(use, command string) *cobra.Command {
 				return err
 			}
 			a.printNextPage(resp.Next)
-			return nil
+			return a.noteRedaction(resp.Workers[0])
 		},
 	})
+}
+
+// noteRedaction says what the node has hidden, if anything.
+func (a *app) noteRedaction(w api.Worker) error {
+	if !w.Redacted {
+		return nil
+	}
+	return a.printLine("The token is read-only: arguments, environment values, config and error messages are hidden.")
 }
 
 // workerRemark describes what the state of a worker does not show, such as a pause or an
@@ -192,7 +200,10 @@ func (a *app) workerShowCommand() *cobra.Command {
 			if err := json.Unmarshal(raw, &w); err != nil {
 				return err
 			}
-			return a.showWorker(ctx, client, w)
+			if err := a.showWorker(ctx, client, w); err != nil {
+				return err
+			}
+			return a.noteRedaction(w)
 		},
 	})
 	cmd.ValidArgsFunction = a.completeWorkers
@@ -219,6 +230,11 @@ func (a *app) showWorker(ctx context.Context, c *api.Client, w api.Worker) error
 	add("restart", w.Restart)
 	if len(w.Args) > 0 {
 		add("args", strings.Join(w.Args, " "))
+	}
+	if w.Redacted {
+		for name := range w.Env {
+			w.Env[name] = "(hidden)"
+		}
 	}
 	add("env", w.Env)
 	add("config", string(w.Config))

@@ -25,7 +25,7 @@ func (c Config) WithDefaults() Config {
 	c.Node.Logger, c.API.Logger = c.Logger, c.Logger
 	c.API.Socket = cmp.Or(c.API.Socket, filepath.Join(c.Node.DataDir, api.SocketName))
 	// Restricting the API is useless while the cluster port is open to other users.
-	c.Node.SameUser = c.Node.SameUser || c.API.TokenFile != "" || !c.ServesTCP()
+	c.Node.SameUser = c.Node.SameUser || c.HasTokenFile() || !c.ServesTCP()
 	if c.HealthAddr == "off" {
 		c.HealthAddr = ""
 	}
@@ -34,3 +34,8 @@ func (c Config) WithDefaults() Config {
 
 // ServesTCP reports whether the API has a TCP listener.
 func (c Config) ServesTCP() bool { return cmp.Or(c.API.Listen, "off") != "off" }
+
+// HasTokenFile reports whether any role has a token file, so that TCP clients need a token.
+func (c Config) HasTokenFile() bool {
+	return cmp.Or(c.API.TokenFile, c.API.ReadTokenFile, c.API.ClientTokenFile) != ""
+}

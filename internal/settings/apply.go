@@ -46,6 +46,8 @@ func (b *Builder) Apply(c *service.Config, stderr io.Writer) {
 
 	assign(b, "api", &c.API.Listen, b.text)
 	assign(b, "api-token-file", &c.API.TokenFile, b.text)
+	assign(b, "api-read-token-file", &c.API.ReadTokenFile, b.text)
+	assign(b, "api-client-token-file", &c.API.ClientTokenFile, b.text)
 	assign(b, "socket-group", &c.API.SocketGroup, b.text)
 	assign(b, "socket-mode", &c.API.SocketMode, b.mode)
 	assign(b, "tls-cert", &c.API.TLSCert, b.text)

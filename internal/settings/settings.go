@@ -79,7 +79,9 @@ var All = []Setting{
 	{"tls-key", KindString, "", "PEM file with the private key of --tls-cert"},
 	{"tls-shared-name", KindString, "", "accept any certificate valid for this DNS name instead of one per node ID, for a shared or wildcard certificate"},
 	{"gossip-key-file", KindString, "", "file with one or more gossip keys, one per line (see miwnode keygen)"},
-	{"api-token-file", KindString, "", "file with the token that API clients must send over TCP"},
+	{"api-token-file", KindString, "", "file with API tokens that have full access; with any token file, clients must send a token over TCP"},
+	{"api-read-token-file", KindString, "", "file with API tokens that can only read, and do not see the arguments, environment values or config of workers"},
+	{"api-client-token-file", KindString, "", "file with API tokens for sessions, leases, groups and job records, which is enough for miwnode exec and the client libraries"},
 	{"insecure", KindBool, "false", "allow non-loopback addresses without a secret, TLS or tokens"},
 	{"workers", KindBool, "true", "load and run workers on this node"},
 	{"allow-private-sources", KindBool, "false", "allow worker code to be fetched from URLs with private addresses"},
@@ -94,7 +96,7 @@ var All = []Setting{
 var commandSettings = []string{"group", "crontab", "singleton"}
 
 // credentialSettings turn authentication or encryption off when they are empty.
-var credentialSettings = []string{"api-token-file", "gossip-key-file", "secret-file", "tls-ca", "tls-cert", "tls-key"}
+var credentialSettings = []string{"api-token-file", "api-read-token-file", "api-client-token-file", "gossip-key-file", "secret-file", "tls-ca", "tls-cert", "tls-key"}
 
 // pathSettings name files or directories.
 var pathSettings = append([]string{"data-dir", "group", "crontab"}, credentialSettings...)

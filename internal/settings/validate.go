@@ -37,7 +37,7 @@ func (b *Builder) Validate(c service.Config) {
 	if port(c.API.Listen) != "" && port(c.API.Listen) == port(bind) {
 		bad("Listen is %s: Bind (%s) uses that port, choose another", c.API.Listen, bind)
 	}
-	if b.embedded && apiErr == nil && c.ServesTCP() && c.API.TokenFile == "" && !c.API.Insecure {
+	if b.embedded && apiErr == nil && c.ServesTCP() && !c.HasTokenFile() && !c.API.Insecure {
 		bad("Listen is %q, where anyone who can connect controls the cluster: set TokenFile, or Insecure to serve it without a token", c.API.Listen)
 	}
 }
@@ -80,7 +80,8 @@ var fieldNames = map[string]string{
 	"SessionTTL": "session-ttl", "RenewInterval": "renew-interval", "Margin": "margin", "StopBudget": "stop-budget",
 	"DrainTimeout": "drain-timeout", "KillTimeout": "kill-timeout", "RaftTimeout": "raft-timeout",
 	"SocketGroup": "socket-group", "SocketMode": "socket-mode", "HealthAddr": "health-addr",
-	"Listen": "api", "TokenFile": "api-token-file", "TLSCert": "tls-cert", "TLSKey": "tls-key", "TLS": "tls-cert",
+	"TokenFile": "api-token-file", "ReadTokenFile": "api-read-token-file", "ClientTokenFile": "api-client-token-file",
+	"Listen": "api", "TLSCert": "tls-cert", "TLSKey": "tls-key", "TLS": "tls-cert",
 }
 
 var fieldName = regexp.MustCompile(`\b[A-Z][A-Za-z]+\b`)

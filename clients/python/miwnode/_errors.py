@@ -42,4 +42,4 @@ class APIError(Error):
 
 
 class AuthError(APIError):
-    """The API token is missing or wrong."""
+    """The API token is missing or wrong, or its role may not do this."""

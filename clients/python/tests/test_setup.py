@@ -1,13 +1,14 @@
 """Installing the package, its settings, tokens and TLS."""
 
 import os
+import queue
 import shutil
 import subprocess
 import sys
 from unittest import mock
 
 import miwnode
-from miwnode import _http
+from miwnode import _http, _time
 
 from .cluster import (
     HOST, PACKAGE, PATIENCE, TestCase, cli, eventually, free_port,
@@ -72,7 +73,7 @@ class AccessTest(TestCase):
         parent.mkdir()
         (cls.dir / "secret").write_text(cli("keygen"))
         [cls.node] = cls.start_nodes(
-            1, "--api-token-file", cls.token_file,
+            1, "--api-client-token-file", cls.token_file,
             "--secret-file", cls.dir / "secret",
             "--tls-cert", cls.dir / "n/node.crt",
             "--tls-key", cls.dir / "n/node.key", parent=parent)
@@ -94,6 +95,24 @@ class AccessTest(TestCase):
         ):
             with self.subTest(env):
                 self.acquire(env=env)
+
+    def test_client_token_joins_a_group(self):
+        started = queue.Queue()
+
+        def work(lease):
+            started.put(lease.workload)
+            lease.wait()
+
+        with miwnode.Client(
+                self.url, token=TOKEN, tls_ca=self.ca, ttl=2) as client:
+            client._transport.call(
+                _http.Request(
+                    "PUT", "/v1/groups/g", {"workloads": [{"key": "a"}]}),
+                _time.now() + PATIENCE)
+            with client.join("g", work):
+                self.assertEqual(started.get(timeout=PATIENCE), "a")
+            with self.assertRaisesRegex(miwnode.AuthError, "role client"):
+                client.acquire("workers/w", timeout=0)
 
     def test_files_from_other_systems(self):
         token, ca = self.dir / "other-token", self.dir / "other-ca"
