@@ -15,6 +15,13 @@
 // openapi.yaml describes every route and field. [OpenAPI] returns it, and tests check it
 // against the code.
 //
+// # Roles
+//
+// A token has the role admin ([WithToken]), read ([WithReadToken]) or client
+// ([WithClientToken]). Where no token is required, every request has the role admin. A role that
+// may not make a request gets permission_denied. The handler also serves a dashboard at /ui/,
+// whose files need no token.
+//
 // # Guarantees
 //
 // Every request finishes by its deadline with one of three outcomes: done, refused or

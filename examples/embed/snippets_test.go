@@ -50,7 +50,7 @@ func configure(logger *slog.Logger) (*miwnode.App, error) {
 }
 
 func mount(app *miwnode.App, mux *http.ServeMux) error {
-	admin, err := app.AdminHandler() // fails without MIW_API_TOKEN_FILE
+	admin, err := app.AdminHandler() // fails without a token file
 	if err != nil {
 		return err
 	}

@@ -85,8 +85,9 @@ for miwnode schedules, trigger, pause and resume:
     0 6 * * MON-FRI  /opt/bin/report --until "$MIW_DUE"
 
 Every node runs workers (see miwnode worker) unless --workers=false is set. Anyone
-who can call the API can therefore run commands as the node's user. On a machine
-with other users, set --api-token-file or --api off on every node. On Linux, either
+with full access to the API can therefore run commands as the node's user. Tokens
+from --api-read-token-file and --api-client-token-file cannot. On a machine with
+other users, set a token file or --api off on every node. On Linux, either
 setting also closes a loopback cluster port without TLS to other users, unless
 --insecure is set; on other systems, use --secret-file. miwnode status warns about
 access that is left open.`,
