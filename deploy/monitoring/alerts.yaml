@@ -216,13 +216,15 @@ groups:
           summary: A file is invalid on {{ $value }} nodes of {{ $labels.job }}, and their restart would fail.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodereloadfailed
 
-      # Sends to a member that is down fail too, and other alerts report that.
+      # Sends to a member that is down fail too, and other alerts report that. The reset
+      # of a counter reveals a restart that was too short for a scrape to see.
       - alert: MiwnodeGossipSendsFailing
         expr: |
           sum by (job, kind) (increase(miw_gossip_send_failures_total[5m])) > 0
           unless on (job) (
             max by (job) (miw_members{state=~"suspect|dead|left"} and on (job, instance) miw_is_leader == 1) > 0
             or max by (job) (miw_quorum_ok) == 0
+            or max by (job) (resets(miw_renew_latency_seconds_count[5m])) > 0
           )
         for: 15m
         labels: {severity: warning}

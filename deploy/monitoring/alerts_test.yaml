@@ -424,3 +424,12 @@ tests:
         expr: *firing
         exp_samples:
           - {labels: '{alertname="MiwnodeGossipSendsFailing", severity="warning", job="a", kind="packet"}', value: 1}
+
+  - name: a long deploy whose restarts fall between scrapes
+    interval: 1m
+    input_series:
+      - {series: 'miw_gossip_send_failures_total{job="a", instance="1", kind="stream"}', values: 0+5x20 100x20}
+      - {series: 'miw_renew_latency_seconds_count{job="a", instance="2"}', values: 900x7 0+30x30}
+      - {series: 'miw_renew_latency_seconds_count{job="a", instance="3"}', values: 900x17 0+30x20}
+    promql_expr_test:
+      - {eval_time: 40m, expr: 'max_over_time(ALERTS{alertstate="firing"}[40m])', exp_samples: []}
