@@ -759,7 +759,7 @@ paths:
         - {$ref: '#/components/parameters/limit'}
         - {$ref: '#/components/parameters/after'}
         - {name: key, in: query, schema: {type: string}, description: Only this key.}
-        - {name: since, in: query, schema: {type: integer}, description: Only grants that began or ended after this revision.}
+        - {name: since, in: query, schema: {$ref: '#/components/schemas/Revision'}, description: Only grants that began or ended after this revision.}
       responses:
         '200':
           description: The grants.
@@ -776,7 +776,7 @@ paths:
       x-roles: [admin, read]
       parameters:
         - {$ref: '#/components/parameters/timeout'}
-        - {name: since, in: query, schema: {type: integer}, description: Start after this revision. The default is the current revision.}
+        - {name: since, in: query, schema: {$ref: '#/components/schemas/Revision'}, description: Start after this revision. The default is the current revision.}
         - {name: type, in: query, schema: {type: string}, description: 'Comma-separated event types, or prefixes such as lease.*.'}
         - {name: key, in: query, schema: {type: string}, description: Only events for this key.}
         - {name: Last-Event-ID, in: header, schema: {type: string}, description: REVISION.POSITION of the last event received.}
@@ -872,15 +872,15 @@ components:
         age: {$ref: '#/components/schemas/Duration'}
         node_id: {type: string}
         instance_id: {type: string}
-        boot: {type: integer}
+        boot: {type: integer, format: int64}
         cluster_id: {type: string}
-        generation: {type: integer}
+        generation: {type: integer, format: int64}
         version: {type: integer}
         role: {type: string, enum: [leader, follower, candidate, learner, none]}
         leader_id: {type: string}
-        term: {type: integer}
-        commit_index: {type: integer}
-        applied_index: {type: integer}
+        term: {type: integer, format: int64}
+        commit_index: {type: integer, format: int64}
+        applied_index: {type: integer, format: int64}
         ready: {type: boolean}
         ready_reason: {type: string}
         draining: {type: boolean}
@@ -1085,8 +1085,8 @@ components:
         max_moves: {type: integer, description: Limit on concurrent moves. 0 means a tenth of the group.}
         by: {type: string}
         updated_at: {$ref: '#/components/schemas/Time'}
-        inputs: {type: integer}
-        planned_inputs: {type: integer}
+        inputs: {type: integer, format: int64}
+        planned_inputs: {type: integer, format: int64}
         planned_at: {$ref: '#/components/schemas/Time'}
         planner: {type: string, description: Instance ID.}
         counts: {type: object, additionalProperties: {type: integer}}
@@ -1249,7 +1249,7 @@ components:
       properties:
         revision: {$ref: '#/components/schemas/Revision'}
         age: {$ref: '#/components/schemas/Duration'}
-        inputs: {type: integer}
+        inputs: {type: integer, format: int64}
         moves: {type: array, items: {$ref: '#/components/schemas/PlannedMove'}}
     PlannedMove:
       type: object
@@ -1273,7 +1273,7 @@ components:
       type: object
       properties:
         revision: {$ref: '#/components/schemas/Revision'}
-        total: {type: integer}
+        total: {type: integer, format: int64}
     Jobs:
       type: object
       properties:
@@ -1285,7 +1285,7 @@ components:
       type: object
       properties:
         key: {type: string}
-        total: {type: integer}
+        total: {type: integer, format: int64}
         owner: {type: string}
         node_id: {type: string}
         last_at: {$ref: '#/components/schemas/Time'}
@@ -1305,7 +1305,7 @@ components:
         due: {$ref: '#/components/schemas/Time', description: 'For a schedule: the due time, the last skipped time, or the time of the trigger.'}
         attempt: {type: integer, description: 'For a run of a schedule: 1, or more for the retry of a lost run.'}
         manual: {type: boolean, description: The run was triggered.}
-        skipped: {type: integer, description: The number of due times from first_skipped to due that did not run. The detail is the reason.}
+        skipped: {type: integer, format: int64, description: The number of due times from first_skipped to due that did not run. The detail is the reason.}
         first_skipped: {$ref: '#/components/schemas/Time'}
     Schedules:
       type: object
@@ -1331,7 +1331,7 @@ components:
         next_due: {$ref: '#/components/schemas/Time', description: 'The first due time that is neither started nor skipped, without jitter. It is absent if the schedule is paused or undeclared, and in the past if it is behind.'}
         last_run: {$ref: '#/components/schemas/JobRun', description: The latest run that was started. It is never a skip.}
         last_success_at: {$ref: '#/components/schemas/Time', description: When the latest successful run ended.}
-        counts: {type: object, additionalProperties: {type: integer}, description: 'Runs that succeeded, failed or were lost, and due times that were skipped.'}
+        counts: {type: object, additionalProperties: {type: integer, format: int64}, description: 'Runs that succeeded, failed or were lost, and due times that were skipped.'}
         recent: {type: array, items: {$ref: '#/components/schemas/JobRun'}, description: 'The last 32 runs and skips, oldest first.'}
     ScheduleRequest:
       type: object
@@ -1380,7 +1380,7 @@ components:
         worker_id: {type: string}
         state: {type: string, enum: [loading, stopped, running, load_failed, failed, deleted], description: deleted means that another request has deleted the worker in the meantime.}
         start_requested: {type: boolean}
-        etag: {type: integer, description: The etag of the record right after the change.}
+        etag: {type: integer, format: int64, description: The etag of the record right after the change.}
         lacks: {type: string, description: 'Why no node can load the worker, for humans. Set only on creation.'}
     Workers:
       type: object
@@ -1399,7 +1399,7 @@ components:
         runtime: {type: string}
         source: {type: string, description: 'The loaded source, or the pending one if none has been loaded yet.'}
         sha256: {type: string}
-        size: {type: integer}
+        size: {type: integer, format: int64}
         next: {$ref: '#/components/schemas/WorkerSource'}
         state: {type: string, enum: [loading, stopped, running, load_failed, failed], description: running means that the worker should run. instance_id shows where it does.}
         start_requested: {type: boolean, description: The worker starts once it is loaded.}
@@ -1419,7 +1419,7 @@ components:
         tags: {$ref: '#/components/schemas/Tags'}
         created_at: {$ref: '#/components/schemas/Time'}
         changed_at: {$ref: '#/components/schemas/Time'}
-        etag: {type: integer, description: Increases with each change of the record.}
+        etag: {type: integer, format: int64, description: Increases with each change of the record.}
         redacted: {type: boolean, description: 'Set for the role read. args and config are omitted, the values of env are empty, source URLs have no credentials or query, and error messages other than an exit status are "(hidden)".'}
         history: {type: array, items: {$ref: '#/components/schemas/WorkerSource'}, description: 'The last 32 sources, oldest first.'}
     WorkerSource:
@@ -1427,7 +1427,7 @@ components:
       properties:
         source: {type: string}
         sha256: {type: string}
-        size: {type: integer}
+        size: {type: integer, format: int64}
         by: {type: string}
         at: {$ref: '#/components/schemas/Time'}
     WorkerError:
@@ -1449,7 +1449,7 @@ components:
       properties:
         revision: {$ref: '#/components/schemas/Revision'}
         sha256: {type: string}
-        size: {type: integer}
+        size: {type: integer, format: int64}
     History:
       type: object
       properties:
@@ -1473,7 +1473,7 @@ components:
         by: {type: string, description: 'Who requested the move or revocation. With end_reason moved, the value pause means that the workload was paused and has no new owner.'}
         reason: {type: string}
         gap: {$ref: '#/components/schemas/Duration'}
-        former_token: {type: integer, description: 'Token of the key''s previous grant, if known. gap is the time between the two leases; see downtime for the work.'}
+        former_token: {type: integer, format: int64, description: 'Token of the key''s previous grant, if known. gap is the time between the two leases; see downtime for the work.'}
         downtime: {$ref: '#/components/schemas/Duration'}
         downtime_kind:
           type: string
@@ -1508,9 +1508,9 @@ components:
         reason: {type: string}
         by: {type: string}
         detail: {type: string}
-        term: {type: integer}
-        version: {type: integer}
-        total: {type: integer}
+        term: {type: integer, format: int64}
+        version: {type: integer, format: int64}
+        total: {type: integer, format: int64}
         worker_id: {type: string}
         runtime: {type: string}
         state: {type: string}

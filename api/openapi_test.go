@@ -29,9 +29,31 @@ type openAPIParameter struct {
 }
 
 type openAPISchema struct {
-	Properties map[string]struct {
-		Enum []string `yaml:"enum"`
-	} `yaml:"properties"`
+	Ref        string                   `yaml:"$ref"`
+	Format     string                   `yaml:"format"`
+	Enum       []string                 `yaml:"enum"`
+	Properties map[string]openAPISchema `yaml:"properties"`
+	Items      yaml.Node                `yaml:"items"`
+	Values     yaml.Node                `yaml:"additionalProperties"` // a schema or a boolean
+}
+
+// lacksInt64 reports whether typ is or contains a 64-bit integer that s does not declare as
+// one. Generated clients would decode it into 32 bits.
+func (doc openAPIDoc) lacksInt64(s openAPISchema, typ reflect.Type) bool {
+	if s.Ref != "" {
+		s = doc.Components.Schemas[strings.TrimPrefix(s.Ref, "#/components/schemas/")]
+	}
+	switch typ.Kind() {
+	case reflect.Pointer:
+		return doc.lacksInt64(s, typ.Elem())
+	case reflect.Slice, reflect.Map:
+		var element openAPISchema // stays empty if s describes no elements
+		_, _ = s.Items.Decode(&element), s.Values.Decode(&element)
+		return doc.lacksInt64(element, typ.Elem())
+	case reflect.Int64, reflect.Uint64:
+		return typ != reflect.TypeFor[Duration]() && s.Format != "int64"
+	}
+	return false
 }
 
 func readOpenAPI(t *testing.T) openAPIDoc {
@@ -203,6 +225,11 @@ func TestOpenAPI_Fields(t *testing.T) {
 		got, want := slices.Sorted(maps.Keys(schema.Properties)), sortedKeys(fields)
 		if !slices.Equal(got, want) {
 			t.Errorf("schema %s: describes %v, the type has %v", name, got, want)
+		}
+		for field, i := range jsonFields(typ) {
+			if doc.lacksInt64(schema.Properties[field], typ.Field(i).Type) {
+				t.Errorf("schema %s: %s has 64 bits and needs format: int64", name, field)
+			}
 		}
 		delete(types, name)
 	}
