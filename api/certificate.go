@@ -3,11 +3,13 @@ package api
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/node"
 )
 
 func (c ServerConfig) hasTLS() bool { return c.TLS != nil || c.TLSCert != "" }
@@ -29,6 +31,20 @@ func (s *Server) watchCertificate(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+	}
+}
+
+// certificateReporter is an optional part of Node.
+type certificateReporter interface {
+	SetAPICertificate(current func() *x509.Certificate)
+}
+
+var _ certificateReporter = (*node.Node)(nil)
+
+// reportCertificate makes n warn about the expiry of TLSCert, and report it to its peers.
+func (s *Server) reportCertificate(n Node) {
+	if r, ok := n.(certificateReporter); ok {
+		r.SetAPICertificate(func() *x509.Certificate { return s.cert.Last().Leaf })
 	}
 }
 

@@ -42,8 +42,9 @@
 // seen is released, unless an earlier or later request of the same holder received it.
 //
 // An event stream has no gaps. The reader gets every event after its starting position, or a
-// resync event with the revision from which to reread the state. A slow reader affects only
-// its own connection.
+// resync event with the revision from which to reread the state. A stream that is resumed from
+// the last ID received, on any node, repeats no event. A slow reader affects only its own
+// connection.
 //
 // Connections, event streams and waiting acquires are limited; see [WithMaxConnections].
 // Bodies over 8 KiB share a budget of 8 MiB per handler.

@@ -771,7 +771,9 @@ paths:
       description: |
         Each event has `id: REVISION.POSITION`, `event: TYPE` and an Event as its data.
         A reader that is too far behind gets one event of type resync, whose data is a
-        Resync, and then the events that follow.
+        Resync, and then the events that follow. The stream starts with an ID without data,
+        and sends another every 15 seconds. A stream that is resumed from the last ID received,
+        on any node, repeats no event.
       operationId: events
       x-roles: [admin, read]
       parameters:
@@ -779,7 +781,7 @@ paths:
         - {name: since, in: query, schema: {$ref: '#/components/schemas/Revision'}, description: Start after this revision. The default is the current revision.}
         - {name: type, in: query, schema: {type: string}, description: 'Comma-separated event types, or prefixes such as lease.*.'}
         - {name: key, in: query, schema: {type: string}, description: Only events for this key.}
-        - {name: Last-Event-ID, in: header, schema: {type: string}, description: REVISION.POSITION of the last event received.}
+        - {name: Last-Event-ID, in: header, schema: {type: string}, description: 'The last ID received. REVISION alone, or with position 0, resumes after the whole revision.'}
       responses:
         '200':
           description: The stream.
@@ -914,6 +916,10 @@ components:
         gossip: {type: string, enum: [alive, suspect, dead, left, unknown], description: unknown means that the responding node has had no gossip about the member since it started.}
         version: {type: integer}
         last_contact: {$ref: '#/components/schemas/Duration'}
+        lag: {type: integer, format: int64, description: 'Log entries that the member had not applied at its last report, although another member had them a second earlier. It is absent if unknown.'}
+        release: {type: string, maxLength: 64, description: The version of miwnode that the member runs. It is absent until the member reports it.}
+        certificate_expires_at: {$ref: '#/components/schemas/Time', description: 'When the member''s certificate expires. If its API has a certificate of its own, the more urgent one counts. It is absent if the member has reported none.'}
+        certificate_expiring: {type: boolean, description: Less than a tenth of that certificate's lifetime is left. Absent means false.}
     Instances:
       type: object
       properties:

@@ -139,6 +139,7 @@ func (s *Server) bind(n Node, opts []Option) (err error) {
 			return fmt.Errorf("TLS of the API: %w", err)
 		}
 		opts = append(opts, WithMetrics(s.certificateMetrics()))
+		s.reportCertificate(n)
 	}
 	s.node, s.opts = n, slices.Clip(opts)
 	local := newHandler(n, opts)

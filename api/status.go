@@ -76,6 +76,7 @@ func (c *call) members() (any, int, error) {
 		member := Member{
 			NodeID: m.NodeID, Addr: m.Addr, APIAddr: m.APIAddr, Zone: m.Zone, Labels: m.Labels,
 			Voter: m.Voter, Leader: m.Leader, Gossip: cmp.Or(m.Gossip, "unknown"), Version: m.Version,
+			Lag: m.Lag, Release: m.Release, CertificateExpiresAt: m.CertificateExpiresAt, CertificateExpiring: m.CertificateExpiring,
 		}
 		if m.LastContact >= 0 {
 			d := Duration(m.LastContact.Round(time.Millisecond))

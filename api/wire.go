@@ -56,6 +56,12 @@ type Member struct {
 	// LastContact is the time since the responding node heard from the member, or nil if it
 	// never has.
 	LastContact *Duration `json:"last_contact,omitempty"`
+	// Lag is how many log entries the member is behind, or nil if that is unknown. See
+	// [node.Member] for this field and the following ones.
+	Lag                  *uint64   `json:"lag,omitempty"`
+	Release              string    `json:"release,omitempty"`
+	CertificateExpiresAt time.Time `json:"certificate_expires_at,omitzero"`
+	CertificateExpiring  bool      `json:"certificate_expiring,omitempty"`
 }
 
 // Instances is the response to GET /v1/instances, in join order.

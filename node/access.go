@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -83,7 +84,8 @@ const wrongSecretMemory = 6 * time.Second
 // credentials passes reloaded keys on to gossip and the guard.
 type credentials struct {
 	changes syncutil.Broadcast
-	refusal atomic.Pointer[secretRefusal] // the latest
+	refusal atomic.Pointer[secretRefusal]            // the latest
+	apiCert atomic.Pointer[func() *x509.Certificate] // see SetAPICertificate
 
 	mu      sync.Mutex
 	keyring *memberlist.Keyring // nil until gossip starts
@@ -236,9 +238,9 @@ func (n *Node) credentialWarnings() (all []string) {
 	if err := n.wrongSecret(); err != nil {
 		all = append(all, err.Error())
 	}
-	if c := n.cfg.certificate().Last(); c != nil {
-		if leaf := c.Pair.Leaf; time.Until(leaf.NotAfter) < leaf.NotAfter.Sub(leaf.NotBefore)/10 {
-			all = append(all, fmt.Sprintf("the TLS certificate is valid only until %s: renew it", leaf.NotAfter.Format(time.RFC3339)))
+	for _, c := range n.certificates() {
+		if expiring(c.NotBefore, c.NotAfter) {
+			all = append(all, fmt.Sprintf("the %s is valid only until %s: renew it", c.name, c.NotAfter.Format(time.RFC3339)))
 		}
 	}
 	return all

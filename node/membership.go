@@ -62,7 +62,7 @@ func (m *membership) run(ctx context.Context) error {
 	n := m.n
 	g, err := gossip.Start(n.trans.Load(), n.ident.ID, n.ident.ClusterID(), n.secureGossip, gossip.Meta{
 		Boot: n.ident.Boot(), Version: n.version(), Addr: n.advertised(), Zone: n.cfg.Zone, API: n.cfg.APIAddr, SameUser: n.cfg.sameUserOnly(),
-	}, n.book.Learn, &n.metrics.gossipFailures, n.log)
+	}, n.report, n.book.Learn, &n.metrics.gossipFailures, n.log)
 	if err != nil {
 		return err
 	}
@@ -122,19 +122,13 @@ func (m *membership) missing(ctx context.Context) []string {
 
 // leaveGossip announces that this node is leaving deliberately.
 func (m *membership) leaveGossip() {
-	m.mu.Lock()
-	g := m.gossip
-	m.mu.Unlock()
-	if g != nil {
+	if g := m.startedGossip(); g != nil {
 		g.Leave()
 	}
 }
 
 func (m *membership) stopGossip() error {
-	m.mu.Lock()
-	g := m.gossip
-	m.mu.Unlock()
-	if g != nil {
+	if g := m.startedGossip(); g != nil {
 		g.Stop()
 	}
 	return nil
@@ -164,13 +158,25 @@ func (m *membership) version(id string) uint32 {
 
 // gossiped returns the members that gossip knows, or nil before gossip starts.
 func (m *membership) gossiped() map[string]gossip.Member {
-	m.mu.Lock()
-	g := m.gossip
-	m.mu.Unlock()
-	if g == nil {
-		return nil
+	if g := m.startedGossip(); g != nil {
+		return g.Members()
 	}
-	return g.Members()
+	return nil
+}
+
+// statuses returns what the members have reported, or nil before gossip starts.
+func (m *membership) statuses() map[string]gossip.Status {
+	if g := m.startedGossip(); g != nil {
+		return g.Statuses()
+	}
+	return nil
+}
+
+// startedGossip returns nil before gossip starts.
+func (m *membership) startedGossip() *gossip.Gossip {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.gossip
 }
 
 // pruneInterval is how often a node records absent members and forgets removed ones.

@@ -72,6 +72,19 @@ type Member struct {
 	Gossip      string // alive, suspect, dead, left
 	Version     uint32
 	LastContact time.Duration // time since this node last heard from it; negative if unknown
+
+	// Lag is the number of log entries that the member had not applied when it last reported,
+	// although another member had them a second earlier. It is nil if that is unknown: the
+	// member is dead, runs an older release or has not reported recently, or no leader confirms
+	// the replicas.
+	Lag *uint64
+	// Release is the version of miwnode that the member runs, or "" if unknown.
+	Release string
+	// CertificateExpiresAt is when the member's certificate expires, or zero if it has none or
+	// has not reported. If its API has a certificate of its own, the more urgent one counts.
+	CertificateExpiresAt time.Time
+	// CertificateExpiring reports that less than a tenth of that certificate's life is left.
+	CertificateExpiring bool
 }
 
 // Status returns the node's current status. It never blocks.
@@ -257,7 +270,9 @@ func (n *Node) Members() []Member {
 	}
 	view, run := n.View(), n.raft.Instance.Load()
 	_, leads := n.raft.Leading()
+	statuses := n.members.statuses()
 	for id, m := range all {
+		m.setStatus(statuses[id])
 		m.Leader = id == leader
 		if addr, err := n.book.Resolve(id); err == nil {
 			m.Addr = addr

@@ -36,6 +36,7 @@ func TestProcess_RollingUpgrade(t *testing.T) {
 	for _, n := range []*nodeProcess{old[0], extra} { // this exec, against either release
 		extra.cli.run("exec", "--data-dir", n.dir, "--key", "k", "--min-hold", "1m", "--", "true").ends(1).complains("--min-hold", "upgrade every node")
 	}
+	awaitReports(t, extra, extra)
 	keepsVoters := func(when string) {
 		t.Helper()
 		for _, p := range d.replicas {
@@ -72,12 +73,28 @@ func TestProcess_RollingUpgrade(t *testing.T) {
 		d.awaitWork()
 	}
 
+	awaitReports(t, old[0], all...)
 	extra.cli.run("leave").ends(0)
 	extra.ends(0)
 	d.route(old)
 	d.roll(3, 1, syscall.SIGTERM)
 	d.awaitVoters(d.replicas)
 	d.verify()
+}
+
+// awaitReports waits until n lists a lag and a release for exactly the upgraded members.
+func awaitReports(t *testing.T, n *nodeProcess, upgraded ...*nodeProcess) {
+	t.Helper()
+	eventually(t, id(n)+" has the reports of the upgraded members", func() bool {
+		var resp api.Members
+		n.get("/v1/members", &resp)
+		for _, m := range resp.Members {
+			if want := slices.Contains(ids(upgraded), m.NodeID); (m.Lag != nil) != want || (m.Release != "") != want {
+				return false
+			}
+		}
+		return len(resp.Members) >= len(upgraded)
+	})
 }
 
 // buildRelease builds the commit in .ci/release and returns the binary's path.

@@ -81,13 +81,16 @@ func (a *app) membersCommand() *cobra.Command {
 			if len(resp.Members) == 0 {
 				return a.printLine("No members: this node has neither bootstrapped nor joined a cluster yet.")
 			}
-			t := newTable(a.stdout, "NODE", "ADDRESS", "VOTES", "LEADS", "GOSSIP", "SEEN", "VERSION", "ZONE", "LABELS")
+			t := newTable(a.stdout, "NODE", "ADDRESS", "VOTES", "LEADS", "GOSSIP", "SEEN", "VERSION", "ZONE", "LAG", "RELEASE", "LABELS")
 			for _, m := range resp.Members {
-				seen := ""
+				seen, lag := "", ""
 				if m.LastContact != nil {
 					seen = cmdutil.ShortDuration(time.Duration(*m.LastContact)) + " ago"
 				}
-				t.row(m.NodeID, m.Addr, m.Voter, m.Leader, m.Gossip, seen, m.Version, m.Zone, m.Labels)
+				if m.Lag != nil {
+					lag = strconv.FormatUint(*m.Lag, 10)
+				}
+				t.row(m.NodeID, m.Addr, m.Voter, m.Leader, m.Gossip, seen, m.Version, m.Zone, lag, m.Release, m.Labels)
 			}
 			if err := t.flush(); err != nil {
 				return err

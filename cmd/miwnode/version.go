@@ -1,33 +1,25 @@
 package main
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"runtime"
-	"runtime/debug"
 
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/release"
 )
 
 // version is set by release builds with -ldflags -X. If it is empty, the module version is
 // used.
 var version string
 
-// release returns the version of this binary.
-func release() string {
-	v := version
-	if info, ok := debug.ReadBuildInfo(); ok && v == "" {
-		v = info.Main.Version
-	}
-	return cmp.Or(v, "(devel)")
-}
+func init() { release.Override = version }
 
 func versionLine() string {
-	return fmt.Sprintf("miwnode %s, state version %d, %s %s/%s", release(), fsm.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH)
+	return fmt.Sprintf("miwnode %s, state version %d, %s %s/%s", release.Version(), fsm.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 
 func (a *app) versionCommand() *cobra.Command {
@@ -41,7 +33,7 @@ func (a *app) versionCommand() *cobra.Command {
 				return a.printLine("%s", versionLine())
 			case "json":
 				return json.NewEncoder(a.stdout).Encode(map[string]any{
-					"version": release(), "state_version": fsm.Version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
+					"version": release.Version(), "state_version": fsm.Version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
 				})
 			}
 			return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)

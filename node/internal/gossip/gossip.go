@@ -37,13 +37,16 @@ const (
 // Gossip spreads node addresses and detects silent nodes. Its results are only hints: no lease
 // moves and no vote is granted or revoked because of them.
 type Gossip struct {
-	list  *memberlist.Memberlist
-	self  Meta
-	learn func(id, addr string, boot uint64)
+	list   *memberlist.Memberlist
+	id     string
+	self   Meta
+	report func() Report
+	learn  func(id, addr string, boot uint64)
 
-	mu      sync.Mutex
-	seen    map[string]Member
-	Changes syncutil.Broadcast
+	mu        sync.Mutex
+	seen      map[string]Member
+	revisions recentRevisions
+	Changes   syncutil.Broadcast
 }
 
 // Meta is the metadata that a node publishes about itself. Its encoding is limited to 512
@@ -61,9 +64,10 @@ type Meta struct {
 
 // Member is a node as gossip last saw it.
 type Member struct {
-	Meta  Meta
-	State string // "alive", "dead" or "left"
-	at    *net.UDPAddr
+	Meta   Meta
+	State  string // "alive", "dead" or "left"
+	at     *net.UDPAddr
+	status Status
 }
 
 var (
@@ -72,10 +76,10 @@ var (
 )
 
 // Start starts gossip on t. Packets with a different label are ignored. secure sets up
-// encryption in the memberlist configuration. learn is called with the address of each live
-// node and must not block. Failed sends are counted in failures.
-func Start(t *transport.Transport, id, label string, secure func(*memberlist.Config), meta Meta, learn func(id, addr string, boot uint64), failures *SendFailures, l *slog.Logger) (*Gossip, error) {
-	g := &Gossip{self: meta, learn: learn, seen: make(map[string]Member)}
+// encryption in the memberlist configuration. report describes this node, and learn is called
+// with the address of each live node. Neither may block. Failed sends are counted in failures.
+func Start(t *transport.Transport, id, label string, secure func(*memberlist.Config), meta Meta, report func() Report, learn func(id, addr string, boot uint64), failures *SendFailures, l *slog.Logger) (*Gossip, error) {
+	g := &Gossip{id: id, self: meta, report: report, learn: learn, seen: make(map[string]Member)}
 	if n := len(g.NodeMeta(memberlist.MetaMaxSize)); n == 0 {
 		return nil, fmt.Errorf("zone and addresses exceed the gossip metadata limit of %d bytes", memberlist.MetaMaxSize)
 	}
@@ -91,7 +95,7 @@ func Start(t *transport.Transport, id, label string, secure func(*memberlist.Con
 	cfg.SuspicionMult, cfg.SuspicionMaxTimeoutMult = gossipSuspicion, gossipSuspicionMax
 	cfg.DeadNodeReclaimTime = gossipReclaim
 	cfg.TCPTimeout = 2 * time.Second
-	cfg.Delegate, cfg.Events = g, g
+	cfg.Delegate, cfg.Events, cfg.Ping = g, g, g
 	cfg.Logger = logging.NewGossipLogger(l)
 	cfg.LogOutput = nil
 	list, err := memberlist.Create(cfg)
@@ -114,7 +118,7 @@ func (g *Gossip) NodeMeta(limit int) []byte {
 }
 
 // NotifyMsg, GetBroadcasts, LocalState and MergeRemoteState implement memberlist.Delegate.
-// They do nothing, because gossip carries only membership.
+// They do nothing, because gossip broadcasts only membership.
 func (g *Gossip) NotifyMsg([]byte)                {}
 func (g *Gossip) GetBroadcasts(_, _ int) [][]byte { return nil }
 func (g *Gossip) LocalState(bool) []byte          { return nil }
@@ -141,7 +145,11 @@ func (g *Gossip) record(n *memberlist.Node, state string) {
 	}
 	at := &net.UDPAddr{IP: slices.Clone(n.Addr), Port: int(n.Port)} // copied, because memberlist may modify n at any time
 	g.mu.Lock()
-	g.seen[n.Name] = Member{Meta: meta, State: state, at: at}
+	m := Member{Meta: meta, State: state, at: at}
+	if old := g.seen[n.Name]; old.Meta.Boot == meta.Boot { // a restart may change the release
+		m.status = old.status
+	}
+	g.seen[n.Name] = m
 	g.mu.Unlock()
 	if state == "alive" {
 		g.learn(n.Name, meta.Addr, meta.Boot)
@@ -214,9 +222,8 @@ func (g *Gossip) Leave() {
 	g.mu.Unlock()
 	ctx, cancel := context.WithCancel(context.Background())
 	var pushes sync.WaitGroup
-	self := g.list.LocalNode().Name
 	for name, m := range g.Members() {
-		if name != self && m.State == "alive" {
+		if name != g.id && m.State == "alive" {
 			pushes.Go(func() { g.push(ctx, name, m.at) })
 		}
 	}
