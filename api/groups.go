@@ -88,6 +88,9 @@ func groupOf(view *fsm.View, g *fsm.Group, page workloadPage) Group {
 		By: g.By, UpdatedAt: timestamp(g.UpdatedAt), Inputs: g.Inputs, PlannedInputs: g.PlannedInputs, PlannedAt: timestamp(g.PlannedAt),
 		Counts: map[string]int{}, Members: []GroupMember{}, Workloads: []GroupWorkload{}, Pins: []Pin{},
 	}
+	if page.only == "" {
+		group.Workloads = make([]GroupWorkload, 0, min(page.limit, g.WantedCount()))
+	}
 	if l, ok := view.Lease(fsm.PlannerKey(g.Name)); ok && l.State != fsm.Barred {
 		group.Planner = l.Who.InstanceID
 	}

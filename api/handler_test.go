@@ -308,6 +308,9 @@ func TestLists(t *testing.T) {
 	if page.count("entries") != 1 || page.text("entries.0.key") != "k0" || page.at("next") != nil {
 		t.Errorf("got %s, want k0 and no more", page.raw)
 	}
+	if got := s.call("GET", "/v1/history?after=0", "").ok(200); got.count("entries") != 0 {
+		t.Errorf("got %s, want no grant below token 0", got.raw)
+	}
 	if got := s.call("GET", "/v1/history?key=k4", "").ok(200); got.count("entries") != 1 || got.text("entries.0.end_reason") != "released" || got.text("entries.0.ended_at") == "" {
 		t.Errorf("got %s", got.raw)
 	}

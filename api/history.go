@@ -1,9 +1,7 @@
 package api
 
 import (
-	"math"
 	"net/http"
-	"slices"
 	"strconv"
 	"time"
 
@@ -21,23 +19,20 @@ func (c *call) history() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	before := uint64(math.MaxUint64)
+	query := fsm.HistoryQuery{Key: c.query["key"], Since: since, Limit: limit + 1}
 	if _, given := c.query["after"]; given {
-		if before, err = c.uint("after"); err != nil {
+		after, err := c.uint("after")
+		if err != nil {
 			return nil, 0, err
 		}
+		query.Before = max(after, 1) // 0 would select all; no token is below 1
 	}
 	view, age, err := c.read()
 	if err != nil {
 		return nil, 0, err
 	}
-	query := fsm.HistoryQuery{Key: c.query["key"], Since: since, Limit: limit + 1}
-	if before != math.MaxUint64 {
-		query.Limit = math.MaxInt32
-	}
 	entries := view.History(query)
-	entries = slices.DeleteFunc(entries, func(e *fsm.LedgerEntry) bool { return e.Token >= before })
-	resp := History{Revision: view.Revision(), Age: age, Entries: []HistoryEntry{}}
+	resp := History{Revision: view.Revision(), Age: age, Entries: make([]HistoryEntry, 0, len(entries))}
 	if len(entries) > limit {
 		entries = entries[len(entries)-limit:]
 		resp.Next = strconv.FormatUint(entries[0].Token, 10)

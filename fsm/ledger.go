@@ -40,6 +40,8 @@ type HistoryQuery struct {
 	Key   string // "" = all keys
 	Since uint64 // only grants that began or ended after this revision
 	Limit int    // return at most this many of the newest; <= 0 means 1000
+	// Before, unless it is 0, selects only grants with a smaller token.
+	Before uint64
 }
 
 const defaultHistoryLimit = 1000
@@ -48,13 +50,14 @@ const defaultHistoryLimit = 1000
 // ledger and, if q.Key is empty, all leases.
 func (v *View) History(q HistoryQuery) []*LedgerEntry {
 	var out []*LedgerEntry
+	before := func(token uint64) bool { return q.Before == 0 || token < q.Before }
 	for e := range v.ledger.from(0) {
-		if (q.Key == "" || q.Key == e.Key) && e.EndedRevision > q.Since {
+		if (q.Key == "" || q.Key == e.Key) && e.EndedRevision > q.Since && before(e.Token) {
 			out = append(out, e)
 		}
 	}
 	open := func(l *Lease) {
-		if l.State == Barred || l.AcquiredRevision <= q.Since {
+		if l.State == Barred || l.AcquiredRevision <= q.Since || !before(l.Token) {
 			return
 		}
 		out = append(out, &LedgerEntry{
