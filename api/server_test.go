@@ -168,6 +168,14 @@ func TestServer_Browsers(t *testing.T) {
 		if resp.Header.Get("Access-Control-Allow-Origin") != "" || resp.Header.Get("Set-Cookie") != "" {
 			t.Errorf("host %q: CORS or cookies: %v", host, resp.Header)
 		}
+		req.URL.Path = "/ui/"
+		if resp, err = s.http.Do(req); err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if got := resp.StatusCode == 200; got != allowed {
+			t.Errorf("the dashboard with host %q: status %d", host, resp.StatusCode)
+		}
 	}
 }
 

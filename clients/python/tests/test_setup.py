@@ -3,12 +3,14 @@
 import os
 import queue
 import shutil
+import ssl
 import subprocess
 import sys
+import urllib.request
 from unittest import mock
 
 import miwnode
-from miwnode import _http, _time
+from miwnode import _http
 
 from .cluster import (
     HOST, PACKAGE, PATIENCE, TestCase, cli, eventually, free_port,
@@ -97,6 +99,14 @@ class AccessTest(TestCase):
                 self.acquire(env=env)
 
     def test_client_token_joins_a_group(self):
+        put = urllib.request.Request(
+            self.url + "/v1/groups/g", b'{"workloads": [{"key": "a"}]}',
+            {"Authorization": f"Bearer {TOKEN}"}, method="PUT")
+        tls = ssl.create_default_context(cafile=self.ca)
+        urllib.request.build_opener(
+            urllib.request.ProxyHandler({}),
+            urllib.request.HTTPSHandler(context=tls),
+        ).open(put, timeout=PATIENCE).close()
         started = queue.Queue()
 
         def work(lease):
@@ -105,10 +115,6 @@ class AccessTest(TestCase):
 
         with miwnode.Client(
                 self.url, token=TOKEN, tls_ca=self.ca, ttl=2) as client:
-            client._transport.call(
-                _http.Request(
-                    "PUT", "/v1/groups/g", {"workloads": [{"key": "a"}]}),
-                _time.now() + PATIENCE)
             with client.join("g", work):
                 self.assertEqual(started.get(timeout=PATIENCE), "a")
             with self.assertRaisesRegex(miwnode.AuthError, "role client"):
