@@ -38,7 +38,8 @@ To use the dashboard from another machine, forward the port with ssh -L.`,
 				return err
 			}
 			defer c.Close()
-			if err := a.checkDashboardAccess(cmd.Context(), c); err != nil {
+			role, err := a.dashboardRole(cmd.Context(), c)
+			if err != nil {
 				return err
 			}
 			node, err := apiclient.New(c.Addr(), a.tlsCA)
@@ -57,7 +58,7 @@ To use the dashboard from another machine, forward the port with ssh -L.`,
 			ctx, stop := cmdutil.Interruptible(cmd.Context())
 			defer stop()
 			_ = a.printLine("Dashboard of the node at %s: %s", c.Addr(), server.Link())
-			_ = a.printLine("The link works once. Press Ctrl-C to exit.")
+			_ = a.printLine("The link works once, and signs in with the role %s. Press Ctrl-C to exit.", role)
 			return server.Run(ctx)
 		},
 	}
@@ -65,23 +66,24 @@ To use the dashboard from another machine, forward the port with ssh -L.`,
 	return cmd
 }
 
-// checkDashboardAccess returns an error unless the node supports the dashboard, and lets c read.
-func (a *app) checkDashboardAccess(ctx context.Context, c *api.Client) error {
+// dashboardRole returns the role of c, or an error if the node or the role cannot support the
+// dashboard.
+func (a *app) dashboardRole(ctx context.Context, c *api.Client) (string, error) {
 	var access struct {
 		Role string `json:"role"`
 	}
 	_, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/access"}, &access)
 	switch {
 	case fsm.CodeOf(err) == fsm.CodeNotFound:
-		return fmt.Errorf("the node at %s runs a release without the dashboard: upgrade it, or select an upgraded node with --data-dir or --addr", c.Addr())
+		return "", fmt.Errorf("the node at %s runs a release without the dashboard: upgrade it, or select an upgraded node with --data-dir or --addr", c.Addr())
 	case err != nil:
-		return err
+		return "", err
 	case access.Role == "admin" || access.Role == "read":
-		return nil
+		return access.Role, nil
 	case access.Role == "none":
-		return fsm.Errorf(fsm.CodeUnauthenticated, "the API token is missing or wrong")
+		return "", fsm.Errorf(fsm.CodeUnauthenticated, "the API token is missing or wrong")
 	case access.Role == "":
-		return fmt.Errorf("the server at %s is not a miwnode: check the address", c.Addr())
+		return "", fmt.Errorf("the server at %s is not a miwnode: check the address", c.Addr())
 	}
-	return fmt.Errorf("the API token has the role %s: the dashboard needs an admin or read token in --api-token-file", access.Role)
+	return "", fmt.Errorf("the API token has the role %s: the dashboard needs an admin or read token in --api-token-file", access.Role)
 }

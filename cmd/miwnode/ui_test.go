@@ -163,6 +163,24 @@ func TestUI_UsesTheAPIToken(t *testing.T) {
 	b.fails("GET /v1/access", "not_ready: the node no longer accepts the API token")
 }
 
+func TestUI_HasTheRoleOfItsToken(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	addrs := clusterAddrs(t, 2)
+	read, client := c.write("read", "0123456789abcdef-read"), c.write("client", "0123456789abcdef-client")
+	n := c.startNode("n", "--bind", addrs[0], "--api", addrs[1], "--api-read-token-file", read, "--api-client-token-file", client)
+	remote := c.with("MIW_ADDR=http://" + addrs[1])
+	remote.run("ui", "--api-token-file", client).ends(1).complains("role client", "admin or read token")
+	n.cli.start("ui", "--api-token-file", read).says("the role admin") // the socket ignores tokens
+
+	b := signIn(remote.start("ui", "--api-token-file", read))
+	if role := b.role(); role != "read" {
+		t.Errorf("the role is %s", role)
+	}
+	b.must("GET /v1/workers", nil, nil)
+	b.fails("POST /v1/instances/x/drain", "permission_denied")
+}
+
 func TestUI_RefusesAnOlderRelease(t *testing.T) {
 	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusNotFound)
