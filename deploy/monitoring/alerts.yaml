@@ -12,6 +12,9 @@ groups:
           group by (job) (last_over_time(miw_ready[1d]))
           or group by (job) (up{job=~"miwnode.*"})
 
+      - record: job:miw_ready:max
+        expr: max by (job) (miw_ready)
+
       # This count is replicated, so a new node starts with the cluster's value instead of 0.
       - record: job_schedule:miw_schedule_failures:max
         expr: |
@@ -146,14 +149,15 @@ groups:
           summary: A worker of {{ $labels.job }} has failed or keeps failing.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeworkersfailing
 
-      # The second term finds a new schedule that failed before its first scrape.
+      # The second term finds a new schedule that failed before its first scrape. It waits
+      # until the rules have run for an hour, because at first every schedule looks new.
       - alert: MiwnodeScheduleFailed
         expr: |
           job_schedule:miw_schedule_failures:max > min_over_time(job_schedule:miw_schedule_failures:max[1h])
           or (
             job_schedule:miw_schedule_failures:max > 0
             unless last_over_time(job_schedule:miw_schedule_failures:max[1h] offset 1h)
-            and on (job) max_over_time(miw_ready[1h] offset 1h) == 1
+            and on (job) max_over_time(job:miw_ready:max[1h] offset 1h) == 1
           )
         labels: {severity: warning}
         annotations:
