@@ -215,19 +215,25 @@ func TestOpenAPI_Fields(t *testing.T) {
 			}
 			continue
 		}
-		fields := jsonFields(typ)
+		parts := []reflect.Type{typ}
 		switch name {
 		case "Status":
-			maps.Copy(fields, jsonFields(reflect.TypeFor[statusResponse]()))
+			parts = append(parts, reflect.TypeFor[statusResponse]())
 		case "Quorum":
-			maps.Copy(fields, jsonFields(reflect.TypeFor[quorumResponse]()))
+			parts = append(parts, reflect.TypeFor[quorumResponse]())
+		}
+		fields := map[string]reflect.Type{}
+		for _, part := range parts {
+			for field, i := range jsonFields(part) {
+				fields[field] = part.Field(i).Type
+			}
 		}
 		got, want := slices.Sorted(maps.Keys(schema.Properties)), sortedKeys(fields)
 		if !slices.Equal(got, want) {
 			t.Errorf("schema %s: describes %v, the type has %v", name, got, want)
 		}
-		for field, i := range jsonFields(typ) {
-			if doc.lacksInt64(schema.Properties[field], typ.Field(i).Type) {
+		for field, typ := range fields {
+			if doc.lacksInt64(schema.Properties[field], typ) {
 				t.Errorf("schema %s: %s has 64 bits and needs format: int64", name, field)
 			}
 		}
