@@ -1,7 +1,7 @@
 package jepsen
 
 import (
-	"embed"
+	_ "embed"
 	"fmt"
 	"html/template"
 	"io"
@@ -10,19 +10,23 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/dashboard"
 )
 
-//go:embed page
-var pageFiles embed.FS
+var (
+	//go:embed page/page.html
+	pageHTML string
+	//go:embed page/page.css
+	pageStyle string
+	//go:embed page/page.js
+	pageScript string
+)
 
-var pageTemplate = template.Must(template.New("page.html").Funcs(template.FuncMap{
-	"file": func(name string) (string, error) {
-		raw, err := pageFiles.ReadFile("page/" + name)
-		return string(raw), err
-	},
-	"css": func(s string) template.CSS { return template.CSS(s) }, // embedded file
-	"js":  func(s string) template.JS { return template.JS(s) },   // embedded file
-}).ParseFS(pageFiles, "page/page.html"))
+var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
+	"style":  func() template.CSS { return template.CSS(dashboard.TimelineStyle() + pageStyle) },
+	"script": func() template.JS { return template.JS(dashboard.TimelineScript() + pageScript) },
+}).Parse(pageHTML))
 
 // WriteHTML writes the report as a self-contained HTML page.
 func (r *Report) WriteHTML(w io.Writer) error {
