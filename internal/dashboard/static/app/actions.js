@@ -1,0 +1,96 @@
+// The buttons that change the cluster. Each opens a dialog first.
+import { h } from "../lib/dom.js";
+import { connection } from "./connection.js";
+import { confirm } from "./dialog.js";
+import { drainPreview } from "./drain.js";
+import { longOwnerName, ownerName } from "./owners.js";
+import * as query from "./queries.js";
+
+/** @typedef {import("./dialog.js").Field} Field */
+
+/** @type {Field} */
+const reason = { name: "reason", label: "Reason (optional)" };
+
+/** @type {Field} */
+const expiry = { name: "expires_in", label: "Undo automatically", options: [["", "never"], ["15m", "after 15 minutes"], ["1h", "after 1 hour"], ["24h", "after 24 hours"]] };
+
+/**
+ * @param {API.Owner[]} candidates
+ * @returns {Field}
+ */
+const target = (candidates) => ({ name: "to", label: "Instance", options: candidates.map((c) => [c.instance_id ?? "", longOwnerName(c)]) });
+
+/**
+ * @param {import("./dialog.js").Change} change
+ * @param {string | false} [obstacle] why it is not possible now
+ */
+function button(change, obstacle) {
+  if (query.access().data?.role !== "admin") return null;
+  const { state } = connection();
+  const title = state === "disconnected" ? "The node cannot be reached" : state === "no-quorum" ? "Changes need a quorum" : obstacle;
+  return h("button", {
+    type: "button", "aria-label": `${change.verb} ${change.subject}`, "aria-haspopup": "dialog", disabled: Boolean(title), title, onclick: () => confirm(change),
+  }, change.verb);
+}
+
+/** @param {API.Instance} instance */
+export function instanceActions(instance) {
+  const change = (/** @type {string} */ verb) => ({ verb, subject: ownerName(instance), route: ["instances", instance.instance_id, verb.toLowerCase()] });
+  return [
+    button(instance.draining
+      ? { ...change("Undrain"), effect: "The instance takes work again.", fields: [reason] }
+      : { ...change("Drain"), effect: "The instance finishes its runs, hands them over and takes no new work.", fields: [reason, expiry], preview: () => drainPreview(instance) }),
+    button(instance.cordoned
+      ? { ...change("Uncordon"), effect: "The instance takes new work again.", fields: [reason] }
+      : { ...change("Cordon"), effect: "The instance keeps its work but takes no new work.", fields: [reason, expiry] }),
+  ];
+}
+
+/**
+ * @param {API.Group} group
+ * @param {API.Workload} workload
+ * @param {string} subject
+ */
+export function workloadActions(group, workload, subject) {
+  const change = (/** @type {string} */ verb) => ({ verb, subject, route: ["groups", group.name, verb.toLowerCase()], body: { workload: workload.key } });
+  const isOwner = (/** @type {API.GroupMember} */ m) => m.instance_id === workload.owner;
+  const others = group.members.filter((m) => !m.draining && !m.cordoned && !isOwner(m));
+  const hosts = [...group.members.filter((m) => isOwner(m) && !m.draining), ...others];
+  return [
+    button({
+      ...change("Move"), fields: [target(others), reason],
+      effect: "The current run is asked to stop, and the new one starts when it has. The planner may move it again unless it is pinned.",
+    }, others.length === 0 && "No other instance accepts work"),
+    workload.pin
+      ? button({ ...change("Unpin"), effect: "The planner may move it again.", fields: [reason] })
+      : button({ ...change("Pin"), effect: "It moves to the instance if it runs elsewhere, and stays there.", fields: [target(hosts), reason, expiry] }, hosts.length === 0 && "No instance accepts work"),
+    button(workload.pause
+      ? { ...change("Resume"), effect: "It gets an owner and runs again.", fields: [reason] }
+      : { ...change("Pause"), effect: "The current run is asked to stop, and it runs nowhere until it is resumed.", fields: [reason, expiry] }),
+  ];
+}
+
+/**
+ * Moves a lease that no group manages.
+ * @param {API.Lease} lease
+ */
+export function leaseActions(lease) {
+  const others = query.instances().data?.items.filter((i) => !i.draining && !i.cordoned && i.instance_id !== lease.holder?.instance_id) ?? [];
+  return lease.holder && button({
+    verb: "Move", subject: lease.key, route: ["leases", "transfer"], body: { key: lease.key, token: lease.token }, fields: [target(others), reason],
+    effect: "The holder is asked to stop and hand the lease over. The instance must be waiting for the key.",
+  }, (lease.waiters === 0 || others.length === 0) && "No other instance waits for the key");
+}
+
+/** @param {API.Worker} worker */
+export function workerActions(worker) {
+  const change = (/** @type {string} */ verb) => ({ verb, subject: worker.name, route: ["workers", worker.worker_id, verb.toLowerCase()] });
+  if (worker.state === "running" || worker.start_requested) return button({ ...change("Stop"), effect: "The worker is asked to stop, and stays stopped until it is started." });
+  return button({ ...change("Start"), effect: "The worker runs on one node that has its runtime." }, worker.state === "load_failed" && "Its code must be reloaded first");
+}
+
+/** @param {API.Schedule} schedule */
+export const scheduleActions = (schedule) => button({
+  verb: "Trigger", subject: schedule.name, route: ["schedules", schedule.name, "trigger"],
+  effect: "The schedule runs once now, after any run in progress.",
+}, (schedule.status === "paused" || schedule.status === "undeclared") && "The schedule is " + schedule.status);

@@ -1,0 +1,154 @@
+// Converts grants and events into the rows of the ownership timeline.
+import { date, dateTime, duration, parseDuration, timeOfDay } from "../lib/format.js";
+import { stack } from "../timeline/paint.js";
+import { keyHref, keyName } from "./keys.js";
+import { longOwnerName, ownerColor, ownerID, ownerName } from "./owners.js";
+import { note } from "./widgets.js";
+
+/** @typedef {import("../timeline/paint.js").Bar} Bar */
+/** @typedef {import("../timeline/paint.js").Interval} Interval */
+
+const maxLegend = 16;
+
+/** @type {Record<string, string>} */
+const bounds = { upper_bound: "at most ", lower_bound: "at least " };
+
+/**
+ * How long the work was not running before a grant, or "" if that is unknown.
+ * @param {API.Grant} grant
+ */
+export const downtimeText = (grant) => (grant.downtime ? (bounds[grant.downtime_kind ?? ""] ?? "") + duration(parseDuration(grant.downtime)) : "");
+
+/**
+ * The history also has entries that annotate a grant.
+ * @param {API.Grant} entry
+ */
+const isGrant = (entry) => entry.end_reason !== "overlap" && entry.end_reason !== "slept";
+
+/**
+ * @param {number} a
+ * @param {number} b
+ */
+const period = (a, b) => `${dateTime(a, 3)} to ${dateTime(b, 3)}, ${duration(b - a)}`;
+
+/**
+ * Groups the history by key, and adds the current leases that are older than it.
+ * @param {API.Grant[]} history
+ * @param {API.Lease[]} [leases]
+ */
+export function grantsByKey(history, leases = []) {
+  /** @type {Map<string, API.Grant[]>} */
+  const byKey = new Map();
+  for (const grant of history) byKey.get(grant.key)?.push(grant) ?? byKey.set(grant.key, [grant]);
+  for (const { key, token, holder, acquired_at } of leases) {
+    if (holder && acquired_at && token < history[0]?.token && !byKey.has(key)) byKey.set(key, [{ ...holder, key, token, granted_at: acquired_at }]);
+  }
+  return [...byKey].sort(([p], [q]) => (p < q ? -1 : 1));
+}
+
+/**
+ * @param {string} key
+ * @param {API.Grant[]} entries
+ * @param {Interval} whole
+ * @returns {import("../timeline/paint.js").Row}
+ */
+function keyRow(key, entries, whole) {
+  const start = (/** @type {API.Grant} */ g) => Date.parse(g.granted_at);
+  const end = (/** @type {API.Grant} */ g) => (g.ended_at ? Date.parse(g.ended_at) : Math.max(whole.b, start(g)));
+  const grants = entries.filter(isGrant), [first] = grants, name = keyName(key);
+  /** @type {Bar[]} */
+  const bars = grants.map((g) => ({
+    a: start(g), b: end(g), color: ownerColor(g), owner: ownerID(g), label: ownerName(g),
+    tip: () => [
+      `${name} on ${longOwnerName(g)}`, "token " + g.token, g.ended_at ? period(start(g), end(g)) : "since " + dateTime(start(g), 3),
+      [g.end_reason && "ended: " + g.end_reason, note(g)].filter(Boolean).join(", "), g.downtime ? "downtime before it: " + downtimeText(g) : "",
+    ],
+  }));
+  if (first?.former_token) { // without this bar, the row would suggest a gap
+    bars.unshift({ a: whole.a, b: start(first) - parseDuration(first.gap ?? ""), color: "own", alpha: 0.25, tip: () => [name, "Earlier owners are not loaded."] });
+  }
+  // A holder that died keeps its lease until it expires, so downtime is drawn over the bars.
+  for (const g of grants.filter((g) => g.downtime)) {
+    bars.push({
+      a: start(g) - parseDuration(g.downtime ?? ""), b: start(g), color: "bad", style: "gap",
+      tip: () => [name + ": not running", `for ${downtimeText(g)}, until ${longOwnerName(g)} took over at ${dateTime(start(g), 3)}`],
+    });
+  }
+  for (const e of entries.filter((e) => e.end_reason === "overlap")) {
+    bars.push({ a: start(e), b: end(e), color: "bad", style: "overlap", tip: () => [name + ": two runs overlapped", period(start(e), end(e)), e.reason ?? ""] });
+  }
+  const tip = (/** @type {number} */ at) => {
+    const last = grants.filter((g) => end(g) < at).pop(), next = grants.find((g) => start(g) > at);
+    return last ? [name + ": no owner", next ? period(end(last), start(next)) : "since " + dateTime(end(last), 3)] : null;
+  };
+  return { label: name, href: keyHref(key), isKey: true, barHeight: 16, bars, tip };
+}
+
+/**
+ * @param {API.Event[]} events
+ * @param {Interval} whole
+ * @returns {Bar[]}
+ */
+function leaderBars(events, whole) {
+  return events.filter((e) => e.type === "leader.changed").map((e, i, all) => {
+    const a = Date.parse(e.at), b = i + 1 < all.length ? Date.parse(all[i + 1].at) : whole.b;
+    return { a, b, color: "dim", style: "band", alpha: 0.16, label: e.node_id, tip: () => ["leader " + e.node_id, `term ${e.term}, since ${dateTime(a, 3)}`] };
+  });
+}
+
+/**
+ * Returns the drains and cordons, and the instants at which an instance died.
+ * @param {API.Event[]} events
+ * @param {Interval} whole
+ */
+function instanceBars(events, whole) {
+  /** @type {(Bar & {isDrain?: boolean})[]} */
+  const bars = [];
+  /** @type {Map<string, Bar>} */
+  const open = new Map();
+  for (const e of events) {
+    const at = Date.parse(e.at), name = ownerName(e);
+    for (const [kind, begins, ends] of [["drain", "instance.draining", "instance.undrained"], ["cordon", "instance.cordoned", "instance.uncordoned"]]) {
+      const id = kind + e.instance_id, current = open.get(id);
+      if (e.type === begins && !current) {
+        /** @type {Bar & {isDrain: boolean}} */
+        const bar = {
+          a: at, b: whole.b, color: "fault", style: "band", alpha: kind === "drain" ? 0.35 : 0.15, label: `${kind} ${name}`, isDrain: kind === "drain",
+          tip: () => [`${kind} of ${longOwnerName(e)}`, open.get(id) === bar ? "since " + dateTime(at, 3) : period(at, bar.b), note({ by: e.by, reason: e.detail })],
+        };
+        open.set(id, bar);
+        bars.push(bar);
+      } else if (current && (e.type === ends || e.type === "instance.left")) {
+        current.b = at;
+        open.delete(id);
+      }
+    }
+    if (e.type === "instance.left" && ["expired", "crashed", "restarted"].includes(e.reason ?? "")) {
+      bars.push({ a: at, b: at, color: "bad", style: "band", label: `${name} ${e.reason}`, tip: () => [longOwnerName(e), `its session ended at ${dateTime(at, 3)}: ${e.reason}`] });
+    }
+  }
+  return bars.filter((bar) => bar.b >= whole.a);
+}
+
+/**
+ * @param {[string, API.Grant[]][]} keys
+ * @param {API.Event[]} events
+ * @param {Interval} whole
+ * @returns {import("../timeline/timeline.js").Chart}
+ */
+export function ownershipChart(keys, events, whole) {
+  const rows = keys.map(([key, entries], i) => ({ ...keyRow(key, entries, whole), space: i === 0 ? 8 : 0 }));
+  const shown = keys.flatMap(([, entries]) => entries).filter((g) => !g.ended_at || Date.parse(g.ended_at) >= whole.a);
+  const owners = [...new Map(shown.sort((p, q) => q.token - p.token).map((g) => [ownerID(g), g])).values()].slice(0, maxLegend)
+    .sort((p, q) => ownerName(p).localeCompare(ownerName(q)) || p.token - q.token);
+  const ambiguous = (/** @type {API.Grant} */ g) => owners.some((other) => other !== g && ownerName(other) === ownerName(g));
+  const leaders = leaderBars(events, whole), instances = instanceBars(events, whole), length = whole.b - whole.a;
+  return {
+    whole, origin: new Date(whole.a).setHours(0, 0, 0, 0),
+    clock: (at, decimals) => (length > 86400e3 && timeOfDay(at) === "00:00:00" ? date(at) : timeOfDay(at, decimals)),
+    legend: owners.map((g) => ({ owner: ownerID(g), label: ambiguous(g) ? longOwnerName(g) : ownerName(g), color: ownerColor(g) })),
+    rows: [{ label: "leader", barHeight: 15, bars: leaders }, { label: "instances", barHeight: 15, bars: stack(instances, length / 14, 3) }, ...rows],
+    shades: instances.filter((bar) => bar.isDrain).map(({ a, b }) => ({ a, b, alpha: 0.14 })),
+    marks: leaders.slice(1).map(({ a }) => ({ at: a, color: "dim", width: 1 })),
+  };
+}

@@ -1,0 +1,64 @@
+// The preview of what a drain moves.
+import { h } from "../lib/dom.js";
+import { number, plural } from "../lib/format.js";
+import { list, path, post } from "./api.js";
+import { isInternal, keyName } from "./keys.js";
+import { findOwner, ownerName } from "./owners.js";
+import { grid } from "./table.js";
+import { badge, dim, empty } from "./widgets.js";
+
+/**
+ * @typedef {object} Outcome
+ * @property {string} key
+ * @property {string} from an instance ID, or empty
+ * @property {string} to an instance ID, or empty if text says what happens
+ * @property {string} [text]
+ * @property {boolean} [stops] the work will have no owner
+ */
+
+const maxRows = 100;
+
+/**
+ * The outcome for each workload that the instance owns, and for others that the assigner moves too.
+ * @param {API.Group} group
+ * @param {string} id
+ * @returns {Promise<Outcome[]>}
+ */
+async function groupOutcomes(group, id) {
+  const owned = group.workloads.filter((w) => w.owner === id);
+  const key = (/** @type {string} */ workload) => group.name + "/" + workload;
+  try {
+    const { moves } = /** @type {{moves: API.Move[]}} */ (await post(path(["v1", "groups", group.name, "plan"]), { without: [id] }));
+    const planned = new Set(moves.map((move) => move.workload));
+    const unplanned = owned.filter((w) => !planned.has(w.key)).map((w) => ({ workload: w.key, from: id, to: w.successor ?? "" }));
+    return [...moves, ...unplanned].map(({ workload, from, to }) => ({ key: key(workload), from, to, stops: !to, text: "no instance can take it" }));
+  } catch (error) {
+    return owned.map((w) => ({ key: key(w.key), from: id, to: "", text: "unknown: " + /** @type {Error} */ (error).message }));
+  }
+}
+
+/** @param {API.Instance} instance */
+export async function drainPreview({ instance_id: id }) {
+  const [groups, leases] = await Promise.all([list("groups", 100), list("leases", 5)]);
+  const joined = /** @type {API.Group[]} */ (groups.items).filter((group) => group.members.some((m) => m.instance_id === id));
+  /** @type {Outcome[]} */
+  const outcomes = [
+    .../** @type {API.Lease[]} */ (leases.items).filter((l) => l.holder?.instance_id === id && !l.group && !isInternal(l.key))
+      .map((l) => ({ key: l.key, from: id, to: "", stops: l.waiters === 0, text: l.waiters ? "the next waiter" : "nobody waits for it" })),
+    ...(await Promise.all(joined.map((group) => groupOutcomes(group, id)))).flat(),
+  ].sort((p, q) => Number(q.stops ?? false) - Number(p.stops ?? false));
+  const stopping = outcomes.filter((o) => o.stops).length;
+  const name = (/** @type {string} */ instance) => (instance ? ownerName(findOwner(instance)) : dim("none"));
+  return [
+    stopping > 0 && h("p", { class: "error" }, `${plural(stopping, "key")} will have no owner.`),
+    outcomes.length === 0 ? empty("Nothing moves: the instance runs no work.") : grid(outcomes.slice(0, maxRows), (o) => o.key, {
+      Key: (o) => keyName(o.key),
+      From: (o) => name(o.from),
+      To: (o) => (o.to ? name(o.to) : o.stops ? badge("unowned", o.text) : dim(o.text)),
+    }),
+    h("p", { class: "hint" },
+      outcomes.length > maxRows && `${maxRows} of ${number(outcomes.length)} are shown. `,
+      !leases.complete && `Only the first ${number(leases.items.length)} leases were checked. `,
+      "Clients that connect through a node, such as miwnode exec, keep their leases."),
+  ];
+}

@@ -1,0 +1,109 @@
+// The sections that the pages of a lease, a workload, a worker and a schedule share.
+import { h } from "../lib/dom.js";
+import { duration, plural } from "../lib/format.js";
+import { stuckText } from "../app/attention.js";
+import { downtimeText } from "../app/chart.js";
+import { sentence } from "../app/connection.js";
+import { findOwner, ownerLink, ownerName, withNames } from "../app/owners.js";
+import * as query from "../app/queries.js";
+import { href } from "../app/route.js";
+import { table } from "../app/table.js";
+import { ago, badge, clock, dim, empty, facts, link, loaded, markText, note, section } from "../app/widgets.js";
+import { eventTable } from "./events.js";
+import { timeline } from "./timeline.js";
+
+/**
+ * Finds the workload whose lease has the key, which is GROUP/WORKLOAD.
+ * @param {string} key
+ */
+export function findWorkload(key) {
+  const [, name, rest] = key.match(/^([^/]+)\/(.+)$/s) ?? [];
+  const group = name ? query.groups(rest).data?.items.find((g) => g.name === name) : undefined;
+  return { group, workload: group?.workloads[0] };
+}
+
+/**
+ * @param {string} key
+ * @param {Record<string, import("../lib/dom.js").Child>} details
+ */
+export function itemSections(key, details) {
+  const result = query.lease(key), lease = result.data?.leases[0], { group, workload } = findWorkload(key);
+  const runs = query.job(key).data?.jobs[0]?.recent ?? [];
+  const { State, ...rest } = details;
+  return [
+    h("div", { class: "columns" },
+      section("Status", facts({
+        State,
+        Owner: result.data && ownerLink(lease?.holder),
+        Granted: lease?.holder && ago(lease.acquired_at),
+        Token: lease?.holder && lease.token,
+        "Moving to": lease?.successor && [ownerLink(findOwner(lease.successor)), " ", note(lease)],
+        Pinned: workload?.pin && [ownerLink(workload.pin), " ", markText(workload.pin)],
+        Paused: workload?.pause && markText(workload.pause),
+        ...rest,
+        Stuck: lease?.stuck && [stuckText(lease.stuck), lease.stuck.detail && h("pre", null, lease.stuck.detail)],
+      })),
+      section("Why here", group && workload ? loaded(query.why(group.name, workload.key), explanation) : loaded(result, () => reasons(leaseReasons(key, lease))))),
+    runs.length > 0 && section("Runs", runTable(runs)),
+    section("History", loaded(query.history(1000, key), (history) =>
+      (history.entries.length > 0 ? [timeline([[key, history.entries]], history, Infinity), grantTable(history.entries)] : empty("The cluster has no record of a grant.")))),
+    section(["Events", link(href(["events"], { key }), "All events of this key")], loaded(query.events({ limit: 10, key }), ({ events }) => eventTable(events, false))),
+  ];
+}
+
+/** @param {string[]} all */
+const reasons = (all) => h("ul", { class: "reasons" }, all.map((reason) => h("li", null, sentence(withNames(reason)))));
+
+/** @param {API.Why} why */
+const explanation = (why) => [reasons(why.because), why.instances.length > 0 && table(why.instances, {
+  key: (i) => i.instance_id, param: "instances", size: 8, none: "",
+  columns: { Instance: (i) => ownerLink(findOwner(i.instance_id)), Eligible: (i) => (i.can ? "yes" : "no"), Reason: (i) => dim(withNames(i.because)) },
+})];
+
+/**
+ * Explains the owner of a key that no group places.
+ * @param {string} key
+ * @param {API.Lease | undefined} lease
+ */
+function leaseReasons(key, lease) {
+  if (!lease) return [key.startsWith("workers/") ? "Only a worker that is loaded and started gets an owner" : "Nobody holds the key"];
+  const waiting = lease.waiters ? `The queue has ${plural(lease.waiters, "waiter")}` : "Nobody waits for the key, so the work has no standby";
+  if (!lease.holder) return [`The key is barred by ${lease.min_hold ? "a minimum hold of " + lease.min_hold : "a lock delay"}`, waiting];
+  return [
+    `${ownerName(lease.holder)} acquired the key, and keeps it until it releases it or its session ends`,
+    "No group places this key: it goes to the first waiter, or to the one that a move names",
+    ...(lease.state === "held" ? [] : [`The holder has been asked to stop ${note(lease)}`.trim()]),
+    waiting,
+  ];
+}
+
+/** @param {{at: string, ended_at?: string}} period */
+const length = ({ at, ended_at }) => (ended_at ? duration(Date.parse(ended_at) - Date.parse(at)) : dim("–"));
+
+/** @param {API.Grant[]} grants */
+const grantTable = (grants) => table([...grants].reverse(), {
+  key: (g) => `${g.token} ${g.end_reason}`, param: "grants", size: 10, none: "",
+  columns: {
+    Granted: (g) => clock(g.granted_at),
+    Owner: (g) => ownerLink(g),
+    Ended: (g) => [badge(g.end_reason ?? "held"), dim(note(g))],
+    "Held for#": (g) => length({ at: g.granted_at, ended_at: g.ended_at }),
+    "Downtime before#": (g) => downtimeText(g) || dim(g.former_token ? "unknown" : "–"),
+    "Token#": (g) => dim(g.token),
+  },
+});
+
+/** @param {API.Run} run */
+export const runOutcome = (run) => (run.outcome === "started" ? badge("running") : badge(run.outcome));
+
+/** @param {API.Run[]} runs */
+const runTable = (runs) => table([...runs].reverse(), {
+  key: (r) => `${r.at} ${r.due} ${r.attempt}`, param: "runs", size: 10, none: "",
+  columns: {
+    Started: (r) => clock(r.at),
+    Outcome: runOutcome,
+    Owner: (r) => ownerLink(r),
+    "Duration#": length,
+    Detail: (r) => dim([r.manual && "triggered", r.skipped && plural(r.skipped, "due time"), (r.attempt ?? 0) > 1 && `attempt ${r.attempt}`, r.detail].filter(Boolean).join(", ")),
+  },
+});

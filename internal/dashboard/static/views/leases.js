@@ -1,0 +1,57 @@
+import { h } from "../lib/dom.js";
+import { number } from "../lib/format.js";
+import { leaseActions, workloadActions } from "../app/actions.js";
+import { workloadState, workloadTrouble } from "../app/attention.js";
+import { isInternal, keyHref, keyName } from "../app/keys.js";
+import { ownerLink } from "../app/owners.js";
+import * as query from "../app/queries.js";
+import { href } from "../app/route.js";
+import { search, searchBox, searchText, table } from "../app/table.js";
+import { ago, badge, dim, heading, labels, link, loaded, section } from "../app/widgets.js";
+import { findWorkload, itemSections } from "./item.js";
+
+/** @param {API.Lease} lease */
+const leaseState = (lease) => (lease.stuck ? "stuck" : lease.state);
+
+export function leasesView() {
+  return [heading("Leases", searchBox("Search keys and holders")), section(null, loaded(query.leases(), ({ items, complete }) => {
+    // The node can search only by prefix. It is asked for the keys that the first page lacks.
+    const last = items[items.length - 1]?.key;
+    const further = !complete && searchText() ? query.leases(searchText()).data?.items.filter((l) => l.key > last) ?? [] : [];
+    const found = search([...items, ...further], (l) => [l.key, keyName(l.key), leaseState(l), l.token, l.holder?.node_id, l.holder?.name, l.holder?.instance_id]);
+    return [
+      table([...found.filter((l) => !isInternal(l.key)), ...found.filter((l) => isInternal(l.key))], {
+        key: (l) => l.key,
+        none: ["No lease is held. Try ", h("code", null, "miwnode exec --key demo -- sleep 60"), "."],
+        columns: {
+          Key: (l) => link(keyHref(l.key), keyName(l.key)),
+          State: (l) => badge(leaseState(l)),
+          Holder: (l) => ownerLink(l.holder),
+          Granted: (l) => ago(l.acquired_at),
+          "Token#": (l) => dim(l.token),
+          "Waiters#": (l) => number(l.waiters),
+        },
+      }),
+      !complete && h("p", { class: "hint" }, `The first ${number(items.length)} leases are loaded. To find others, search for the beginning of their key.`),
+    ];
+  }))];
+}
+
+/**
+ * The page of a key, which may be a workload of a group.
+ * @param {string} key
+ */
+export function leaseView(key) {
+  const lease = query.lease(key).data?.leases[0], { group, workload } = findWorkload(key);
+  const title = [group ? link(href(["groups", group.name]), group.name) : link(href(["leases"]), "Leases"), dim(" / "), workload?.key ?? key];
+  return [
+    heading(title, group && workload ? workloadActions(group, workload, key) : lease && leaseActions(lease)),
+    itemSections(key, {
+      State: workload ? badge(workloadState(workload)) : lease ? badge(leaseState(lease)) : query.lease(key).data && badge("free"),
+      Problem: workload && workloadTrouble(workload),
+      Name: workload?.display_name,
+      Weight: workload?.weight,
+      Labels: labels(workload?.labels),
+    }),
+  ];
+}

@@ -1,0 +1,98 @@
+import { h } from "../lib/dom.js";
+import { number, plural } from "../lib/format.js";
+import * as attention from "../app/attention.js";
+import { connection } from "../app/connection.js";
+import { isInternal } from "../app/keys.js";
+import { nodeInstances } from "../app/owners.js";
+import * as query from "../app/queries.js";
+import { href } from "../app/route.js";
+import { memoize } from "../app/store.js";
+import { paginate } from "../app/table.js";
+import { empty, heading, link, loaded, section } from "../app/widgets.js";
+import { memberSections } from "./members.js";
+import { cachedGrantsByKey, timeline } from "./timeline.js";
+
+const timelineRows = 12;
+
+export function overviewView() {
+  return [
+    heading("Overview"),
+    h("div", { class: "tiles" }, quorumTiles(), workTile(), overlapTile()),
+    section("Needs attention", problemList()),
+    memberSections(),
+    section(["Ownership in the last 15 minutes", link(href(["timeline"]), "Full timeline")], loaded(query.history(1000), (history) => {
+      const keys = mostRecent(cachedGrantsByKey(history.entries, undefined));
+      return keys.length > 0 ? timeline(keys, history, 900e3) : empty("No lease has been granted yet.");
+    })),
+  ];
+}
+
+/** The keys that were granted last, in the order of their names. */
+const mostRecent = memoize((/** @type {[string, API.Grant[]][]} */ keys) => {
+  const newest = (/** @type {[string, API.Grant[]]} */ [, grants]) => grants[grants.length - 1].token;
+  const chosen = new Set(keys.filter(([key]) => !isInternal(key)).sort((p, q) => newest(q) - newest(p)).slice(0, timelineRows));
+  return keys.filter((entry) => chosen.has(entry));
+});
+
+/**
+ * @param {string} title
+ * @param {string} [value]
+ * @param {string} [detail]
+ * @param {string} [tone]
+ */
+const tile = (title, value = "…", detail = "", tone = "") => h("div", { class: "tile " + tone }, h("h2", null, title), h("strong", null, value), h("p", null, detail));
+
+function quorumTiles() {
+  const status = query.status().data;
+  if (!status) return [tile("Quorum"), tile("Leader")];
+  const { ok, alive, voters, failure_tolerance: tolerance } = status.quorum;
+  const value = !ok ? "Lost" : tolerance === 0 ? "Tolerates no failure" : "Tolerates " + plural(tolerance, "failure");
+  return [
+    tile("Quorum", value, `${alive} of ${plural(voters, "voter")} alive`, !ok ? "bad" : tolerance === 0 ? "warn" : "good"),
+    tile("Leader", status.leader_id || "None", `term ${number(status.term)}, state version ${status.version}`, status.leader_id ? "" : "bad"),
+  ];
+}
+
+function workTile() {
+  const groups = query.groups().data, instances = query.instances().data;
+  if (!groups || !instances) return tile("Workloads");
+  const count = (/** @type {string[]} */ ...statuses) => groups.items.reduce((sum, group) => statuses.reduce((n, s) => n + (group.counts[s] ?? 0), sum), 0);
+  const owned = count("active", "transferring", "stuck"), unowned = count("inactive", "failed"), paused = count("paused");
+  const detail = `on ${plural(instances.items.filter((i) => i.leases > 0).length, "instance")}` + (paused ? `; ${number(paused)} paused` : "");
+  if (owned + unowned + paused === 0) return tile("Workloads", "None", "no group, worker or schedule");
+  return tile("Workloads", `${number(owned)} of ${number(owned + unowned)} owned`, detail, unowned ? "warn" : "");
+}
+
+function overlapTile() {
+  const overlaps = query.overlaps().data;
+  if (!overlaps) return tile("Overlapping runs");
+  const count = overlaps.events.length;
+  return tile("Overlapping runs", count ? number(count) + (overlaps.next ? "+" : "") : "None recorded", "in the events that the cluster keeps", count ? "bad" : "");
+}
+
+function problemList() {
+  const { asOf, state } = connection();
+  const lists = { members: query.members(), instances: query.instances(), groups: query.groups(), workers: query.workers(), schedules: query.schedules(), leases: query.leases() };
+  const status = query.status().data, overlaps = query.overlaps().data;
+  const problems = [
+    overlaps?.events.flatMap(attention.overlapProblems),
+    status && attention.statusProblems(status),
+    lists.members.data?.items.flatMap((m) => attention.memberProblems(m, nodeInstances().get(m.node_id), asOf)),
+    lists.groups.data?.items.flatMap(attention.groupProblems),
+    lists.leases.data?.items.flatMap(attention.leaseProblems),
+    lists.workers.data?.items.flatMap(attention.workerProblems),
+    lists.schedules.data?.items.flatMap((s) => attention.scheduleProblems(s, asOf)),
+    lists.instances.data?.items.flatMap(attention.instanceProblems),
+  ].flatMap((found) => found ?? []).sort((p, q) => Number(q.tone === "bad") - Number(p.tone === "bad"));
+  const { shown, pager } = paginate(problems, "problems", 8);
+  const checked = status && overlaps && Object.values(lists).every((result) => result.data);
+  const partial = Object.entries(lists).filter(([, result]) => result.data?.complete === false);
+  return [
+    problems.length > 0
+      ? h("ul", { class: "problems" }, shown.map((p) => h("li", { key: p.kind + p.subject },
+        h("span", { class: "badge " + p.tone }, p.kind), h("b", null, p.href ? link(p.href, p.subject) : p.subject), h("span", null, p.text))))
+      : h("p", { class: "dim", "aria-busy": String(!checked) }, !checked ? "Checking…" : state === "live" ? "Nothing needs attention." : "Nothing did when the data was last current."),
+    pager,
+    partial.map(([name, result]) => h("p", { class: "hint" }, `Only the first ${number(result.data?.items.length ?? 0)} ${name} were checked.`)),
+  ];
+}

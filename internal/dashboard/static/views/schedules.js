@@ -1,0 +1,46 @@
+import { h } from "../lib/dom.js";
+import { number } from "../lib/format.js";
+import { scheduleActions, workloadActions } from "../app/actions.js";
+import { ownerLink, ownerOf } from "../app/owners.js";
+import * as query from "../app/queries.js";
+import { href } from "../app/route.js";
+import { search, searchBox, table } from "../app/table.js";
+import { ago, badge, dim, empty, heading, link, loaded, section } from "../app/widgets.js";
+import { findWorkload, itemSections, runOutcome } from "./item.js";
+
+/** @param {API.Schedule} s */
+const expression = (s) => [h("code", { class: "label" }, s.expression), dim(s.zone)];
+
+export function schedulesView() {
+  return [heading("Schedules", searchBox("Search schedules")), section(null, loaded(query.schedules(), ({ items }) =>
+    table(search(items, (s) => [s.name, s.expression, s.status, s.node_id, s.last_run?.outcome]), {
+      key: (s) => s.name,
+      none: ["There are no schedules. Declare one in your program, or with ", h("code", null, "miwnode start --crontab FILE"), "."],
+      columns: {
+        Schedule: (s) => link(href(["schedules", s.name]), s.name),
+        State: (s) => badge(s.status),
+        Owner: (s) => ownerLink(ownerOf(s)),
+        Expression: expression,
+        "Last run": (s) => (s.last_run ? [runOutcome(s.last_run), ago(s.last_run.at)] : dim("never")),
+        "Next run": (s) => ago(s.next_due),
+        Actions: scheduleActions,
+      },
+    })))];
+}
+
+/** @param {string} name */
+export function scheduleView(name) {
+  const result = query.schedules(), schedule = result.data?.items.find((s) => s.name === name);
+  const key = "schedules/" + name, { group, workload } = findWorkload(key);
+  return [
+    heading([link(href(["schedules"]), "Schedules"), dim(" / "), name], schedule && scheduleActions(schedule), group && workload && workloadActions(group, workload, name)),
+    loaded(result, () => (schedule ? itemSections(key, {
+      State: badge(schedule.status),
+      Expression: expression(schedule),
+      "Next run": schedule.next_due && ago(schedule.next_due),
+      Triggered: schedule.triggered_at && ago(schedule.triggered_at),
+      "Last success": schedule.last_success_at ? ago(schedule.last_success_at) : "never",
+      Outcomes: Object.entries(schedule.counts).filter(([, count]) => count > 0).map(([outcome, count]) => badge(outcome, `${number(count)} ${outcome}`)),
+    }) : empty("There is no such schedule. A schedule appears once it has had an owner."))),
+  ];
+}

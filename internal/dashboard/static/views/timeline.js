@@ -1,0 +1,54 @@
+import { h } from "../lib/dom.js";
+import { dateTime, number } from "../lib/format.js";
+import { Timeline } from "../timeline/timeline.js";
+import { grantsByKey, ownershipChart } from "../app/chart.js";
+import { connection } from "../app/connection.js";
+import { isInternal, keyName } from "../app/keys.js";
+import * as query from "../app/queries.js";
+import { route, setParams } from "../app/route.js";
+import { memoize } from "../app/store.js";
+import { paginate, search, searchBox, searchText } from "../app/table.js";
+import { empty, heading, loaded, section } from "../app/widgets.js";
+
+/** @type {[value: string, text: string, length: number][]} */
+const ranges = [["5m", "Last 5 minutes", 300e3], ["", "Last hour", 3600e3], ["24h", "Last 24 hours", 86400e3], ["all", "All history", Infinity]];
+
+/** Each route starts with a timeline of its own, which is not zoomed. */
+const timelineOf = memoize((/** @type {string} */ id) => ({ id, timeline: new Timeline("Timeline of owners") }));
+
+export const cachedGrantsByKey = memoize(grantsByKey);
+
+/**
+ * Draws keys over at most the given time. A history that has further pages is drawn only from its
+ * oldest grant, because earlier times are incomplete.
+ * @param {[string, API.Grant[]][]} keys
+ * @param {API.History} history
+ * @param {number} length
+ */
+export function timeline(keys, history, length) {
+  const { segments, params } = route(), { timeline } = timelineOf(JSON.stringify([segments, params.range]));
+  const b = connection().asOf, oldest = Date.parse(history.entries[0]?.granted_at);
+  const a = Math.min(Math.max(b - length, oldest || 0), b - 10e3);
+  timeline.update(ownershipChart(keys, query.milestones().data?.events ?? [], { a, b }));
+  return [timeline.element, history.next && oldest > b - length &&
+    h("p", { class: "hint" }, `The newest ${number(history.entries.length)} grants are loaded. They go back to ${dateTime(oldest)}.`)];
+}
+
+export function timelineView() {
+  const [range, , length] = ranges.find(([value]) => value === route().params.range) ?? ranges[1];
+  return [
+    heading("Timeline", searchBox("Search keys and owners"), h("select", {
+      "aria-label": "Period", value: range, onchange: (/** @type {{target: HTMLSelectElement}} */ e) => setParams({ range: e.target.value }),
+    }, ranges.map(([value, text]) => h("option", { value }, text)))),
+    section(null, loaded(query.history(10000), (history) => {
+      const since = connection().asOf - length;
+      const all = cachedGrantsByKey(history.entries, history.next ? query.leases().data?.items : undefined)
+        .filter(([key, grants]) => (!isInternal(key) || isInternal(searchText())) && grants.some((g) => !g.ended_at || Date.parse(g.ended_at) > since));
+      const keys = search(all, ([key, grants]) => [key, keyName(key), ...grants.flatMap((g) => [g.node_id, g.name, g.instance_id, g.end_reason])]);
+      if (keys.length === 0) return empty(all.length ? `Nothing matches “${searchText()}”.` : "No key had an owner in this period.");
+      const { shown, pager } = paginate(keys, "page", 50);
+      return [timeline(shown, history, length), pager, h("p", { class: "hint" },
+        "Hatching marks downtime, shading a drain, and a vertical line a new leader. Drag the strip at the bottom to select a period, or the rows to pan. Zoom with Ctrl and the mouse wheel, + and −, or a double click.")];
+    })),
+  ];
+}

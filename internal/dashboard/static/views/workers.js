@@ -1,0 +1,49 @@
+import { h } from "../lib/dom.js";
+import { workerActions, workloadActions } from "../app/actions.js";
+import { workerState, workerTrouble } from "../app/attention.js";
+import { ownerLink } from "../app/owners.js";
+import * as query from "../app/queries.js";
+import { href } from "../app/route.js";
+import { search, searchBox, table } from "../app/table.js";
+import { ago, badge, dim, empty, heading, labels, link, loaded, section } from "../app/widgets.js";
+import { findWorkload, itemSections } from "./item.js";
+
+export function workersView() {
+  return [heading("Workers", searchBox("Search workers")), section(null, loaded(query.workers(), ({ items }) => {
+    const found = search(items, (w) => [w.name, w.worker_id, workerState(w), w.runtime, w.node_id, ...Object.entries(w.tags).map((tag) => tag.join("="))]);
+    return table([...found].sort((p, q) => (p.name < q.name ? -1 : Number(p.name > q.name))), {
+      key: (w) => w.worker_id,
+      none: ["There are no workers. Create one with ", h("code", null, "miwnode worker create"), "."],
+      columns: {
+        Worker: (w) => link(href(["workers", w.worker_id]), w.name),
+        State: (w) => badge(workerState(w)),
+        Owner: (w) => ownerLink(w.instance_id ? w : undefined),
+        Runtime: (w) => w.runtime,
+        Changed: (w) => ago(w.changed_at),
+        Detail: (w) => [labels(w.tags), dim(workerTrouble(w))],
+        Actions: workerActions,
+      },
+    });
+  }))];
+}
+
+/** @param {string} id */
+export function workerView(id) {
+  const result = query.workers(), worker = result.data?.items.find((w) => w.worker_id === id);
+  const key = "workers/" + id, { group, workload } = findWorkload(key);
+  return [
+    heading([link(href(["workers"]), "Workers"), dim(" / "), worker?.name ?? id],
+      worker && [workerActions(worker), group && workload && workloadActions(group, workload, worker.name)]),
+    loaded(result, () => (worker ? itemSections(key, {
+      State: badge(workerState(worker)),
+      Problem: workerTrouble(worker),
+      ID: id,
+      Runtime: `${worker.runtime}, restart ${worker.restart}`,
+      Source: worker.source,
+      Arguments: worker.redacted ? dim("hidden from a read-only token") : worker.args?.map((arg) => h("code", { class: "label" }, arg)),
+      Tags: labels(worker.tags),
+      // The values often hold secrets, and dashboards are often on shared screens.
+      Environment: Object.keys(worker.env ?? {}).map((name) => h("code", { class: "label" }, name)),
+    }) : empty("There is no such worker. It may have been deleted."))),
+  ];
+}
