@@ -17,12 +17,12 @@ PYTESTS = $(notdir $(wildcard clients/python/tests/test_*.py))
 # The system's Python, which sees the distribution's packages.
 PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 
-.PHONY: help check test lint fmt api race sim process modules deploy soak fuzz golden proto bench build
+.PHONY: help check test lint weblint fmt api race sim process modules deploy browser soak fuzz golden proto bench build
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
 
-check: test lint api race sim process modules deploy ## everything that CI runs
+check: test lint weblint api race sim process modules deploy browser ## everything that CI runs
 
 test: ## the short tests; they need only Go
 	$(GO) test -short ./...
@@ -34,6 +34,12 @@ lint: ## format, go vet for Linux, macOS and Windows, staticcheck, tidy go.mod
 	GOOS=windows $(GO) vet ./...
 	$(TOOL) honnef.co/go/tools/cmd/staticcheck ./...
 	$(GO) mod tidy -diff
+
+# Debian's eslint needs NODE_PATH under a node from elsewhere.
+weblint: ## the dashboard: eslint, tsc, and the linters on its browser tests
+	cd internal/dashboard && NODE_PATH=/usr/share/nodejs eslint -f unix static && tsc -p .
+	staticcheck=$$($(TOOL) -n honnef.co/go/tools/cmd/staticcheck); \
+		cd internal/dashboard/browsertest && $(GO) vet . && $$staticcheck . && $(GO) mod tidy -diff
 
 fmt: ## format the tree
 	$(TOOL) mvdan.cc/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
@@ -76,6 +82,9 @@ modules: ## lint and test contrib/, the PostgreSQL example and the Python client
 deploy: ## deploy/: Compose on the local Docker engine, the manifests, the systemd unit, the alerts; the OpenAPI description
 	cd deploy && $(GO) vet ./... && $(GO) mod tidy -diff && $(GO) test -count=1 -timeout 20m .
 	cd deploy && $$(cd .. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) ./...
+
+browser: ## the dashboard in headless Chromium; SCREENSHOTS=/absolute/dir saves every view
+	cd internal/dashboard/browsertest && $(GO) test -count=1 -parallel 4 . -screenshots '$(SCREENSHOTS)'
 
 soak: export MIW_SOAK = 1
 soak: ## every test with activity floors and real-time limits, then many seeds: make soak SEEDS=100000

@@ -1,0 +1,89 @@
+package browsertest
+
+import (
+	"errors"
+	"net/url"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+)
+
+// TestViews opens every view after a rolling restart. With -screenshots, it saves each.
+func TestViews(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, sampleWork(t)...)
+	c.waitForSampleWork()
+	worker := c.createWorker("indexer", "exec sleep 3600", object{"start": true, "env": object{"PASSWORD": "hunter2"}, "tags": object{"team": "search"}})
+	c.createWorker("thumbnails", "exit 3", object{"start": true})
+	c.stop("node-3", syscall.SIGTERM)
+	c.start("node-3")
+	c.waitForSampleWork()
+	p := newTab(t)
+	p.signIn(c.url("node-1")+"/ui/", adminToken)
+	for _, width := range []int64{1280, 380} {
+		p.resize(width, 800)
+		for _, view := range []struct{ name, route, selector, pattern string }{
+			{"overview", "", ".problems", `fail\w+ thumbnails .*3`},
+			{"timeline", "timeline", ".labels", "leader instances mailer .* shards/us-3 .*workers/indexer"},
+			{"leases", "leases", "tr", `^mailer held node-\d .* 2$`},
+			{"lease", "leases/mailer", ".reasons", "The queue has 2 waiters"},
+			{"groups", "groups", "tr", "^shards 6 active sticky 3$"},
+			{"group", "groups/shards", "tr", "^us-3 active node-"},
+			{"workload", "leases/" + url.PathEscape("shards/eu-1"), "tr", `^node-\d yes`},
+			{"workers", "workers", "tr", `^indexer running node-\d exec .* team=search`},
+			{"worker", "workers/" + worker, "dl", "Environment PASSWORD$"},
+			{"schedules", "schedules", "tr", `^sync-accounts \w+ node-\d @every 2s`},
+			{"schedule", "schedules/sync-accounts", "tr", "succeeded node-"},
+			{"events", "events?type=instance.*", "tr", "instance.left node-3"},
+		} {
+			p.visit("#/" + view.route)
+			p.see(view.selector, view.pattern)
+			if got := eval[int64](p, `document.documentElement.scrollWidth`); got > width {
+				t.Errorf("the %s view is %d px wide in a window of %d px", view.name, got, width)
+			}
+			if text := p.texts("body")[0]; slices.ContainsFunc([]string{"undefined", "NaN", "[object", "hunter2"}, func(s string) bool { return strings.Contains(text, s) }) {
+				t.Errorf("the %s view reads %q", view.name, text)
+			}
+			p.screenshot(map[int64]string{380: "narrow-"}[width] + view.name)
+		}
+	}
+	p.resize(1280, 800)
+	searchByKeyboard(t, p)
+	switchTheme(t, p)
+}
+
+func searchByKeyboard(t *testing.T, p *tab) {
+	p.visit("#/leases")
+	p.shortcut("/")
+	p.press("EU-2 held")
+	p.see("tbody", `^shards/eu-2 held node-\d \d+ s ago \d+ 0$`)
+	p.do(chromedp.Reload()) // the search is part of the link
+	p.see("tbody", `^shards/eu-2 held node-\d \d+ s ago \d+ 0$`)
+	p.shortcut("/")
+	p.press(kb.Tab)
+	before := p.see("tbody", `\d+ s ago`)[0]
+	eventually(t, func() error { // the focus survives an update
+		if strings.Contains(p.texts("tbody")[0], " "+before) {
+			return errors.New("the age of the grant does not advance")
+		}
+		return nil
+	})
+	p.press(kb.Enter)
+	p.see("h1:focus", "^shards / eu-2")
+	p.visit("#/leases?q=nothing")
+	p.see(".empty", "Nothing matches “nothing”")
+}
+
+func switchTheme(t *testing.T, p *tab) {
+	const background, dark = `getComputedStyle(document.body).backgroundColor`, "rgb(20, 23, 26)"
+	if p.setTheme("dark"); eval[string](p, background) != dark {
+		t.Errorf("the background is %s on a dark system", eval[string](p, background))
+	}
+	if p.click("header button:first-of-type"); eval[string](p, background) == dark {
+		t.Error("the theme button has no effect")
+	}
+}
