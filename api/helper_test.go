@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -177,8 +178,8 @@ func (a *response) at(path string) any {
 		case map[string]any:
 			v = x[step]
 		case []any:
-			i := int(step[0] - '0')
-			if i >= len(x) {
+			i, err := strconv.Atoi(step)
+			if err != nil || i >= len(x) {
 				return nil
 			}
 			v = x[i]
