@@ -19,7 +19,7 @@ func (c *call) history() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	query := fsm.HistoryQuery{Key: c.query["key"], Since: since, Limit: limit + 1}
+	query := fsm.HistoryQuery{Key: c.query["key"], Since: since, Limit: limit}
 	if _, given := c.query["after"]; given {
 		after, err := c.uint("after")
 		if err != nil {
@@ -31,16 +31,32 @@ func (c *call) history() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	entries := view.History(query)
+	entries, more := historyPage(view, query)
 	resp := History{Revision: view.Revision(), Age: age, Entries: make([]HistoryEntry, 0, len(entries))}
-	if len(entries) > limit {
-		entries = entries[len(entries)-limit:]
+	if more {
 		resp.Next = strconv.FormatUint(entries[0].Token, 10)
 	}
 	for _, e := range entries {
 		resp.Entries = append(resp.Entries, historyEntryOf(e))
 	}
 	return resp, http.StatusOK, nil
+}
+
+// historyPage returns the newest q.Limit entries, and whether there are older ones. A grant and
+// its annotations share a token, so the page exceeds the limit rather than separate them.
+func historyPage(view *fsm.View, q fsm.HistoryQuery) (page []*fsm.LedgerEntry, more bool) {
+	limit := q.Limit
+	for extra := 1; ; extra *= 8 {
+		q.Limit = limit + extra
+		entries := view.History(q)
+		first := max(len(entries)-limit, 0)
+		for first > 0 && entries[first-1].Token == entries[first].Token {
+			first--
+		}
+		if first > 0 || len(entries) < q.Limit {
+			return entries[first:], first > 0
+		}
+	}
 }
 
 func historyEntryOf(e *fsm.LedgerEntry) HistoryEntry {

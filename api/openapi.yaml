@@ -750,7 +750,8 @@ paths:
       summary: List past and current grants.
       description: |
         The first page has the newest grants, and later pages go back in time. Within a
-        page, the oldest grant comes first.
+        page, the oldest grant comes first. A grant and its overlap and slept entries share a
+        token and are on one page, even if that page then exceeds the limit.
       operationId: history
       x-roles: [admin, read]
       parameters:

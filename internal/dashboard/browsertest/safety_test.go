@@ -75,15 +75,15 @@ func markup(t *testing.T, c *cluster, p *tab) {
 		}
 	}
 	for route, pattern := range map[string]string{
-		"":                                       "cordoned T .*: T.*T alive ?cordoned .* label=T",
-		"timeline":                               "instances T",
-		"leases":                                 `T held T .* gnp\\u202e\.exe held`,
-		"leases/" + url.PathEscape(text):         "Leases / T .*Owner T .*<u> .*T",
+		"":                               "cordoned T .*: T.*T alive ?cordoned .* label=T",
+		"timeline":                       "instances T",
+		"leases":                         `T held T .* gnp\\u202e\.exe held`,
+		"leases/" + url.PathEscape(text): "Leases / T .*Owner T .*<u> .*T",
 		"leases/" + url.PathEscape("markup/"+text): "markup / T .*Paused .* by T: T Name T .*label=T",
-		"groups/markup":                          "T T paused .* label=T ?by T: T",
-		"workers/" + worker:                      "Arguments T Tags tag=T",
-		"events":                                 "workload.paused markup/T .*by T, T",
-		"leases?q=x" + url.QueryEscape(text):     "Nothing matches “xT”",
+		"groups/markup":                      "T T paused .* label=T ?by T: T",
+		"workers/" + worker:                  "Arguments T Tags tag=T",
+		"events":                             "workload.paused markup/T .*by T, T",
+		"leases?q=x" + url.QueryEscape(text): "Nothing matches “xT”",
 	} {
 		p.visit("#/" + route)
 		p.see("main", regexp.MustCompile(`T\b`).ReplaceAllLiteralString(pattern, literal))
@@ -126,7 +126,9 @@ func policy(t *testing.T, c *cluster, p *tab) {
 	check(t, err)
 	mux := http.NewServeMux()
 	mux.Handle("/ui/", httputil.NewSingleHostReverseProxy(node))
-	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `<!doctype html><link rel=icon href="data:,"><iframe src="/ui/"></iframe>`) })
+	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `<!doctype html><link rel=icon href="data:,"><iframe src="/ui/"></iframe>`)
+	})
 	host := httptest.NewServer(mux)
 	defer host.Close()
 	p.do(chromedp.Navigate(host.URL))
