@@ -1337,6 +1337,7 @@ components:
         triggered_at: {$ref: '#/components/schemas/Time', description: Set from the event schedule.triggered until the run starts.}
         next_due: {$ref: '#/components/schemas/Time', description: 'The first due time that is neither started nor skipped, without jitter. It is absent if the schedule is paused or undeclared, and in the past if it is behind.'}
         last_run: {$ref: '#/components/schemas/JobRun', description: The latest run that was started. It is never a skip.}
+        last_outcome: {$ref: '#/components/schemas/JobRun', description: The latest skip or run that has ended. It stays while the next run is in progress.}
         last_success_at: {$ref: '#/components/schemas/Time', description: When the latest successful run ended.}
         counts: {type: object, additionalProperties: {type: integer, format: int64}, description: 'Runs that succeeded, failed or were lost, and due times that were skipped.'}
         recent: {type: array, items: {$ref: '#/components/schemas/JobRun'}, description: 'The last 32 runs and skips, oldest first.'}

@@ -84,6 +84,10 @@ func TestSchedules(t *testing.T) {
 		t.Errorf("no trigger is pending: %s", got.raw)
 	}
 	results <- nil
+	await("report", "last_outcome.outcome", "succeeded")
+	if got := await("report", "last_run.outcome", "started"); got.at("last_outcome.outcome") != "succeeded" {
+		t.Errorf("a run in progress hides the outcome of the previous one: %s", got.raw)
+	}
 	results <- errors.New("no disk")
 	ran := await("report", "counts.failed", json.Number("1"))
 	for path, want := range map[string]any{

@@ -77,6 +77,9 @@ func scheduleOf(s schedule.Status) Schedule {
 	if s.Last != nil {
 		out.LastRun = new(jobRunOf(s.Last))
 	}
+	if s.LastOutcome != nil {
+		out.LastOutcome = new(jobRunOf(s.LastOutcome))
+	}
 	return out
 }
 

@@ -32,6 +32,9 @@ type Schedule struct {
 	NextDue time.Time `json:"next_due,omitzero"`
 	// LastRun is the latest run that was started.
 	LastRun *JobRun `json:"last_run,omitempty"`
+	// LastOutcome is the latest skip or run that has ended. It stays while the next run is in
+	// progress.
+	LastOutcome *JobRun `json:"last_outcome,omitempty"`
 	// LastSuccessAt is when the latest successful run ended.
 	LastSuccessAt time.Time `json:"last_success_at,omitzero"`
 	// Counts has the number of runs that succeeded, failed or were lost, and of due times that

@@ -19,6 +19,8 @@ type Status struct {
 	Owner    *fsm.Identity // nil if no instance holds it
 	Pause    *fsm.Mark     // nil unless it is paused
 	Last     *fsm.JobRun   // the latest run, which may be open; never a skip; nil if there is none
+	// LastOutcome is the latest record that is a skip or a run that has ended, or nil.
+	LastOutcome *fsm.JobRun
 	// Next is the first due time that is neither accounted for nor bound to be skipped, without
 	// jitter. It is in the past if the schedule is behind, and zero if it is paused or not declared.
 	Next time.Time
@@ -46,6 +48,9 @@ func Describe(v *fsm.View, name string) (Status, bool) {
 	for run := range job.Recent() {
 		if run.Scheduled != nil && run.Outcome != fsm.OutcomeSkipped {
 			s.Last = run
+		}
+		if run.Scheduled != nil && run.EndedAt != 0 {
+			s.LastOutcome = run
 		}
 	}
 	if l, ok := v.Lease(job.Key); ok && l.State != fsm.Barred {
