@@ -71,7 +71,7 @@ func Command() *cobra.Command {
 		Use: "demo", Short: "Demonstrate failover with three nodes in one process", Args: cmdutil.NoArgs,
 		Long: `Run three nodes in one process, over loopback and in a temporary directory. Six
 workloads are spread evenly across them, and two more run on one node with the
-others on standby.
+others on standby. There is also one schedule.
 
 The demo kills a node as if its machine had lost power, lets the others take over,
 and restarts it. It then drains a node, as before a deploy. It prints which node
@@ -174,6 +174,7 @@ func (d *demo) run(ctx context.Context, s script) error {
 	for _, g := range demoGroups {
 		d.out.printf("  %-6s  %d workloads, %s", g.name, len(g.workloads), g.description)
 	}
+	d.out.printf("They also run the schedule %s (%s).", demoSchedule.Name, demoSchedule.Expression)
 	d.out.printf("Inspect them from another terminal: miwnode groups shards --data-dir %s", d.nodes[0].dir)
 	stopDashboard, err := d.serveDashboard()
 	if err != nil {
