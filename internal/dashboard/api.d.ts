@@ -49,8 +49,8 @@ declare namespace API {
   interface Move { workload: string; from: string; to: string; because: string }
   interface WorkerError { type: string; message: string }
   interface Worker extends Owner {
-    worker_id: string; name: string; runtime: string; source: string; state: string; start_requested: boolean;
-    error?: WorkerError; failing?: { count: number; error: WorkerError }; pause?: Mark; lacks?: string; restart: string;
+    worker_id: string; name: string; runtime: string; source: string; state: string; start_requested: boolean; keeps_running?: boolean;
+    error?: WorkerError; failing?: { count: number; error: WorkerError }; pause?: Mark; lacks?: string; next?: object; restart: string;
     args?: string[]; env?: Record<string, string>; redacted?: boolean; tags: Record<string, string>;
     changed_at: string;
   }
@@ -59,7 +59,8 @@ declare namespace API {
   }
   interface Schedule {
     name: string; expression: string; zone: string; status: string; owner?: string; node_id?: string; pause?: Mark;
-    triggered_at?: string; next_due?: string; last_run?: Run; last_success_at?: string; counts: Record<string, number>;
+    triggered_at?: string; next_due?: string; last_run?: Run; last_outcome?: Run;
+    last_success_at?: string; counts: Record<string, number>;
   }
   interface Job { key: string; recent: Run[] }
 }

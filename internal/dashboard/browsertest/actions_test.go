@@ -68,8 +68,17 @@ func cordon(t *testing.T, c *cluster, p *tab) {
 	if i := slices.IndexFunc(instances, func(i api.Instance) bool { return i.Cordoned }); i < 0 || instances[i].NodeID != "node-2" || instances[i].Cordon.By != "dashboard" {
 		t.Errorf("the instances are %+v, want node-2 cordoned by the dashboard", instances)
 	}
-	p.act("Uncordon node-2")
-	p.see("tr", "^node-2 alive (leader|voter)")
+	p.act("Cordon node-1")
+	p.act("Cordon node-3")
+	p.see(".problems", "no capacity")
+	p.open("Drain " + c.owners()["mailer"])
+	p.see("dialog", "may be left without an owner.* mailer node-. its waiters may all be cordoned.* shards/\\S+ node-. no instance can take it")
+	p.visit("#/?leave=dialog")
+	p.gone("dialog")
+	for _, id := range nodeIDs {
+		p.act("Uncordon " + id)
+		p.see("tr", "^"+id+" alive (leader|voter)")
+	}
 }
 
 func steer(t *testing.T, c *cluster, p *tab) {

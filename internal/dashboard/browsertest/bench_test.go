@@ -9,12 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/cdproto/cdp"
-	"github.com/chromedp/cdproto/heapprofiler"
-	"github.com/chromedp/cdproto/memory"
 	"github.com/chromedp/cdproto/network"
 	"github.com/chromedp/cdproto/page"
-	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 
 	"github.com/miwnode/miwnode/api"
@@ -123,14 +119,9 @@ func BenchmarkStreaming(b *testing.B) {
 				<-tick
 			}
 		}
-		_, err := chromedp.Call(p.ctx, heapprofiler.CollectGarbage, cdp.Empty{})
-		check(b, err)
-		heap, err := chromedp.Call(p.ctx, runtime.GetHeapUsage, cdp.Empty{})
-		check(b, err)
-		dom, err := chromedp.Call(p.ctx, memory.GetDOMCounters, cdp.Empty{})
-		check(b, err)
-		heaps = append(heaps, heap.UsedSize/1e6)
-		b.Logf("after %d events: %.1f MB of heap, %d DOM nodes, %d listeners", 2*pairs.Load(), heap.UsedSize/1e6, dom.Nodes, dom.JsEventListeners)
+		heap, dom := p.memory()
+		heaps = append(heaps, heap)
+		b.Logf("after %d events: %.1f MB of heap, %d DOM nodes, %d listeners", 2*pairs.Load(), heap, dom.Nodes, dom.JsEventListeners)
 	}
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(heaps[len(heaps)-1]/heaps[0], "last/first-heap")

@@ -14,9 +14,13 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/heapprofiler"
 	"github.com/chromedp/cdproto/input"
+	"github.com/chromedp/cdproto/memory"
 	"github.com/chromedp/cdproto/network"
+	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 )
@@ -231,6 +235,17 @@ func (p *tab) act(action string) {
 	p.t.Helper()
 	p.open(action)
 	p.confirm()
+}
+
+// memory returns the page's JavaScript heap in MB, and its DOM objects, after a garbage collection.
+func (p *tab) memory() (float64, memory.GetDOMCountersResult) {
+	_, err := chromedp.Call(p.ctx, heapprofiler.CollectGarbage, cdp.Empty{})
+	check(p.t, err)
+	heap, err := chromedp.Call(p.ctx, runtime.GetHeapUsage, cdp.Empty{})
+	check(p.t, err)
+	dom, err := chromedp.Call(p.ctx, memory.GetDOMCounters, cdp.Empty{})
+	check(p.t, err)
+	return heap.UsedSize / 1e6, dom
 }
 
 // screenshot saves the page in both themes if -screenshots is set.

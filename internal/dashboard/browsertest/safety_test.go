@@ -104,11 +104,11 @@ func markup(t *testing.T, c *cluster, p *tab) {
 	unharmed("the tooltip")
 	p.visit("#/")
 	p.open("Drain " + text)
-	p.see("dialog", "2 keys will have no owner.* "+literal+" "+literal+" nobody waits")
+	p.see("dialog", literal+" "+literal+" stays until the client releases it")
 	unharmed("the dialog")
 	p.confirm()
 	p.see("#toast", "Drain "+literal)
-	p.see("tr", literal+" alive ?draining")
+	p.see("tr", literal+" alive ?draining.* 2 Undrain")
 	p.checkLogs()
 }
 

@@ -15,7 +15,7 @@ import (
 // TestViews opens every view after a rolling restart. With -screenshots, it saves each.
 func TestViews(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, sampleWork(t)...)
+	c := startCluster(t, append(sampleWork(t), "--singleton", "billing=false")...)
 	c.waitForSampleWork()
 	worker := c.createWorker("indexer", "exec sleep 3600", object{"start": true, "env": object{"PASSWORD": "hunter2"}, "tags": object{"team": "search"}})
 	c.createWorker("thumbnails", "exit 3", object{"start": true})
@@ -27,8 +27,8 @@ func TestViews(t *testing.T) {
 	for _, width := range []int64{1280, 380} {
 		p.resize(width, 800)
 		for _, view := range []struct{ name, route, selector, pattern string }{
-			{"overview", "", ".problems", `fail\w+ thumbnails .*3`},
-			{"timeline", "timeline", ".labels", "leader instances mailer .* shards/us-3 .*workers/indexer"},
+			{"overview", "", ".problems", `failing billing A run failed .*code 1 .*fail\w+ workers/thumbnails .*3`},
+			{"timeline", "timeline", ".labels", "leader instances billing mailer .* shards/us-3 .*workers/indexer"},
 			{"leases", "leases", "tr", `^mailer held node-\d .* 2$`},
 			{"lease", "leases/mailer", ".reasons", "The queue has 2 waiters"},
 			{"groups", "groups", "tr", "^shards 6 active sticky 3$"},
@@ -53,7 +53,9 @@ func TestViews(t *testing.T) {
 	}
 	p.resize(1280, 800)
 	searchByKeyboard(t, p)
+	keepFocusInEvents(c, p)
 	switchTheme(t, p)
+	leakNothing(t, p)
 }
 
 func searchByKeyboard(t *testing.T, p *tab) {
@@ -76,6 +78,33 @@ func searchByKeyboard(t *testing.T, p *tab) {
 	p.see("h1:focus", "^shards / eu-2")
 	p.visit("#/leases?q=nothing")
 	p.see(".empty", "Nothing matches “nothing”")
+}
+
+func keepFocusInEvents(c *cluster, p *tab) {
+	record := func(key string) {
+		call[object](c, "POST", "/v1/jobs/record", object{"key": key})
+		p.see("tr", "job.recorded "+key)
+	}
+	p.visit("#/events?q=export")
+	record("export-1")
+	eval[bool](p, `(document.querySelector("tbody a").focus(), true)`)
+	record("export-2")
+	p.see("tr:nth-child(2) a:focus", "^export-1$")
+}
+
+func leakNothing(t *testing.T, p *tab) {
+	nodesAfter := func(rounds int) int64 {
+		for range rounds {
+			for _, route := range []string{"timeline", "leases/mailer", "groups"} {
+				p.visit("#/" + route)
+			}
+		}
+		_, dom := p.memory()
+		return dom.Nodes
+	}
+	if before, after := nodesAfter(1), nodesAfter(3); after > before+200 {
+		t.Errorf("the page grew from %d to %d DOM nodes", before, after)
+	}
 }
 
 func switchTheme(t *testing.T, p *tab) {

@@ -35,6 +35,7 @@ const root = /** @type {HTMLElement} */ (document.getElementById("page"));
 /** @type {AbortController | null} */
 let stream = null;
 let scheduled = false, navigated = false;
+let previous = { url: "", scroll: 0 }, scrollTarget = 0;
 
 /** @param {boolean} wanted */
 function setStreaming(wanted) {
@@ -63,7 +64,7 @@ function page() {
   const warning = banner(current);
   document.title = [current.title, name, view?.title, "miwnode"].filter(Boolean).join(" · ");
   return [
-    header(views.map((v) => [v.id, v.title]), id, current),
+    header(views.map((v) => [v.id, v.title]), id, warning && current.state === "live" ? { ...current, state: "stale" } : current),
     h("main", { class: warning && "stale" }, warning, h("div", { key: id + "/" + name, class: "view" }, content)),
   ];
 }
@@ -76,6 +77,10 @@ function update() {
     scrollTo(0, 0);
     root.querySelector("h1")?.focus({ preventScroll: true });
   }
+  if (scrollTarget && !root.querySelector("[aria-busy=true]")) {
+    scrollTo(0, scrollTarget);
+    scrollTarget = 0;
+  }
 }
 
 function schedule() {
@@ -85,7 +90,11 @@ function schedule() {
 
 await redeemLink();
 store.subscribe(schedule);
-addEventListener("hashchange", async () => {
+history.scrollRestoration = "manual"; // the browser would scroll before the view has its data
+addEventListener("hashchange", async (e) => {
+  document.querySelector("dialog")?.close();
+  scrollTarget = e.newURL === previous.url ? previous.scroll : 0;
+  previous = { url: e.oldURL, scroll: scrollY };
   await redeemLink();
   navigated = true;
   schedule();

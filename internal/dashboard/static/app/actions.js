@@ -55,7 +55,7 @@ export function workloadActions(group, workload, subject) {
   const change = (/** @type {string} */ verb) => ({ verb, subject, route: ["groups", group.name, verb.toLowerCase()], body: { workload: workload.key } });
   const isOwner = (/** @type {API.GroupMember} */ m) => m.instance_id === workload.owner;
   const others = group.members.filter((m) => !m.draining && !m.cordoned && !isOwner(m));
-  const hosts = [...group.members.filter((m) => isOwner(m) && !m.draining), ...others];
+  const hosts = [...group.members.filter((m) => isOwner(m) && !m.draining && !m.cordoned), ...others];
   return [
     button({
       ...change("Move"), fields: [target(others), reason],
@@ -85,7 +85,9 @@ export function leaseActions(lease) {
 /** @param {API.Worker} worker */
 export function workerActions(worker) {
   const change = (/** @type {string} */ verb) => ({ verb, subject: worker.name, route: ["workers", worker.worker_id, verb.toLowerCase()] });
-  if (worker.state === "running" || worker.start_requested) return button({ ...change("Stop"), effect: "The worker is asked to stop, and stays stopped until it is started." });
+  if (worker.state === "running" || worker.start_requested || worker.keeps_running) {
+    return button({ ...change("Stop"), effect: "The worker is asked to stop, and stays stopped until it is started." });
+  }
   return button({ ...change("Start"), effect: "The worker runs on one node that has its runtime." }, worker.state === "load_failed" && "Its code must be reloaded first");
 }
 

@@ -1,5 +1,6 @@
 // Decides what needs an operator's attention.
 import { dateTime, duration, number, parseDuration, plural, roughDuration } from "../lib/format.js";
+import { sentence } from "./connection.js";
 import { keyHref, keyName } from "./keys.js";
 import { ownerName } from "./owners.js";
 import { href } from "./route.js";
@@ -13,8 +14,8 @@ import { href } from "./route.js";
  * @property {string} [href]
  */
 
-/** How long a due time may pass without a run, which allows for jitter and a change of owner. */
-const scheduleGrace = 60e3;
+/** How long a due time may pass without a run, while the schedule has an owner. The API does not tell its jitter. */
+const scheduleGrace = 15 * 60e3;
 
 /** The lag, in log entries, from which a member is reported. */
 const maxLag = 1000;
@@ -53,8 +54,8 @@ export const stuckText = (stuck) => `The run was asked to stop, and had not retu
 export function statusProblems({ node_id: subject, warnings, quorum, ready, ready_reason, grant_bar }) {
   /** @type {Problem[]} */
   const all = warnings.map((text) => ({ tone: "warn", kind: "warning", subject, text }));
-  if (!quorum.ok) all.push({ tone: "bad", kind: "no quorum", subject, text: "Nothing is granted, and running work stops." });
-  else if (!ready) all.push({ tone: "warn", kind: "not ready", subject, text: ready_reason ?? "" });
+  if (!quorum.ok && quorum.voters > 0) all.push({ tone: "bad", kind: "no quorum", subject, text: "Nothing is granted, and running work stops." });
+  else if (!ready) all.push({ tone: "warn", kind: "not ready", subject, text: sentence(ready_reason ?? "") });
   if (grant_bar) all.push({ tone: "warn", kind: "recovering", subject: "cluster", text: `Nothing is granted for ${grant_bar} after the recovery.` });
   return all;
 }
@@ -106,7 +107,7 @@ export function groupProblems(group) {
     const kind = workloadState(first), key = group.name + "/" + first.key;
     const text = workloadTrouble(first) || (group.members.length === 0 ? "The group has no members." : "No instance runs it.");
     const target = count === 1 ? keyHref(key) : href(["groups", group.name], { q: kind });
-    return [{ tone: status === "inactive" ? "warn" : "bad", kind, subject: count === 1 ? keyName(key) : `${keyName(key)} and ${number(count - 1)} more`, text, href: target }];
+    return [{ tone: "bad", kind, subject: count === 1 ? keyName(key) : `${keyName(key)} and ${number(count - 1)} more`, text, href: target }];
   });
 }
 
@@ -121,9 +122,9 @@ export const leaseProblems = (l) => (l.stuck && !l.group ? [{ tone: "bad", kind:
  * @returns {Problem[]}
  */
 export function workerProblems(w) {
-  const kind = workerState(w), failed = ["failing", "failed", "load_failed"].includes(kind);
-  if (!failed && kind !== "unowned" && !(w.lacks && w.start_requested)) return [];
-  return [{ tone: failed ? "bad" : "warn", kind, subject: w.name, text: workerTrouble(w) || "No instance runs it.", href: href(["workers", w.worker_id]) }];
+  const kind = workerState(w), item = { subject: "workers/" + w.name, href: href(["workers", w.worker_id]), text: workerTrouble(w) || "No instance runs it." };
+  if (["failing", "failed", "load_failed", "unowned"].includes(kind) || (w.lacks && w.start_requested)) return [{ ...item, tone: "bad", kind }];
+  return kind === "running" && w.error && w.next ? [{ ...item, tone: "warn", kind: "load_failed", text: "It runs its previous code: " + w.error.message }] : [];
 }
 
 /**
@@ -132,18 +133,50 @@ export function workerProblems(w) {
  * @returns {Problem[]}
  */
 export function scheduleProblems(s, now) {
-  const item = { subject: s.name, href: href(["schedules", s.name]) }, late = now - Date.parse(s.next_due ?? "");
+  const item = { subject: "schedules/" + s.name, href: href(["schedules", s.name]) }, late = now - Date.parse(s.next_due ?? ""), last = s.last_outcome;
   if (s.status === "paused") return [];
   if (s.status === "undeclared") return [{ ...item, tone: "warn", kind: "undeclared", text: "No running instance has the schedule. If it was removed, run miwnode forget." }];
-  if (late > scheduleGrace) {
-    const cause = s.status === "running" ? "The previous run has not ended." : s.owner ? "" : "It has no owner.";
-    return [{ ...item, tone: s.status === "running" ? "warn" : "bad", kind: "missed", text: `A run was due ${roughDuration(late)} ago. ${cause}` }];
+  if (s.status === "unassigned") {
+    return [{ ...item, tone: "bad", kind: late > 0 ? "missed" : "unowned", text: "No instance runs the schedule." + (late > 0 ? ` A run was due ${roughDuration(late)} ago.` : "") }];
   }
-  if (s.status === "unassigned") return [{ ...item, tone: "warn", kind: "unowned", text: "No instance runs the schedule." }];
-  const run = s.last_run;
-  if (run?.outcome === "failed") return [{ ...item, tone: "bad", kind: "failing", text: `The last run failed${run.detail ? ": " + run.detail : "."}` }];
-  return run?.outcome === "lost" ? [{ ...item, tone: "warn", kind: "lost", text: "The last run lost its owner before it ended." }] : [];
+  if (last?.outcome === "failed") return [{ ...item, tone: "bad", kind: "failing", text: `The last run failed${last.detail ? ": " + last.detail : "."}` }];
+  if (last?.outcome === "lost") return [{ ...item, tone: "warn", kind: "lost", text: "The last run lost its owner before it ended." }];
+  if (late > scheduleGrace) {
+    return [{ ...item, tone: "warn", kind: "missed", text: `A run was due ${roughDuration(late)} ago.` + (s.status === "running" ? " The previous run has not ended." : "") }];
+  }
+  if (!last?.skipped || last.detail === "the schedule was paused") return [];
+  return [{ ...item, tone: "warn", kind: "missed", text: `It skipped ${plural(last.skipped, "due time")}: ${last.detail}.` }];
 }
+
+/**
+ * Reports a schedule that is not listed yet, because it has never had an owner.
+ * @param {API.Group[]} groups
+ * @param {API.Schedule[]} schedules
+ * @returns {Problem[]}
+ */
+export function unlistedScheduleProblems(groups, schedules) {
+  const listed = new Set(schedules.map((s) => s.name));
+  return (groups.find((g) => g.name === "schedules")?.workloads ?? []).filter((w) => w.status === "inactive" && !listed.has(w.key))
+    .map((w) => ({ tone: "bad", kind: "unowned", subject: "schedules/" + w.key, text: "No instance has run the schedule yet." }));
+}
+
+/** @param {API.Event} failure */
+export const failureText = ({ at, detail }) => `A run failed at ${dateTime(Date.parse(at))}: ${detail}`;
+
+/**
+ * @param {[string, API.Event]} failure a key outside groups, and its last failure
+ * @returns {Problem}
+ */
+export const failureProblem = ([key, event]) => ({ tone: "bad", kind: "failing", subject: key, text: failureText(event), href: keyHref(key) });
+
+/**
+ * A singleton leaves no trace when nobody can run it, so the cause is reported instead.
+ * @param {API.Instance[]} nodes the instances of the nodes
+ * @returns {Problem[]}
+ */
+export const capacityProblems = (nodes) => (nodes.length > 0 && nodes.every((i) => i.draining || i.cordoned)
+  ? [{ tone: "bad", kind: "no capacity", subject: "cluster", text: "Every node is draining or cordoned, so no node starts a singleton, a workload or a schedule." }]
+  : []);
 
 /**
  * @param {API.Event} e

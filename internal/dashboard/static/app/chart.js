@@ -2,7 +2,7 @@
 import { date, dateTime, duration, parseDuration, timeOfDay } from "../lib/format.js";
 import { stack } from "../timeline/paint.js";
 import { keyHref, keyName } from "./keys.js";
-import { longOwnerName, ownerColor, ownerID, ownerName } from "./owners.js";
+import { longOwnerName, ownerColor, ownerID, ownerName, withNames } from "./owners.js";
 import { note } from "./widgets.js";
 
 /** @typedef {import("../timeline/paint.js").Bar} Bar */
@@ -50,9 +50,10 @@ export function grantsByKey(history, leases = []) {
  * @param {string} key
  * @param {API.Grant[]} entries
  * @param {Interval} whole
+ * @param {(key: string) => boolean} isDown
  * @returns {import("../timeline/paint.js").Row}
  */
-function keyRow(key, entries, whole) {
+function keyRow(key, entries, whole, isDown) {
   const start = (/** @type {API.Grant} */ g) => Date.parse(g.granted_at);
   const end = (/** @type {API.Grant} */ g) => (g.ended_at ? Date.parse(g.ended_at) : Math.max(whole.b, start(g)));
   const grants = entries.filter(isGrant), [first] = grants, name = keyName(key);
@@ -61,7 +62,7 @@ function keyRow(key, entries, whole) {
     a: start(g), b: end(g), color: ownerColor(g), owner: ownerID(g), label: ownerName(g),
     tip: () => [
       `${name} on ${longOwnerName(g)}`, "token " + g.token, g.ended_at ? period(start(g), end(g)) : "since " + dateTime(start(g), 3),
-      [g.end_reason && "ended: " + g.end_reason, note(g)].filter(Boolean).join(", "), g.downtime ? "downtime before it: " + downtimeText(g) : "",
+      [g.end_reason && "ended: " + g.end_reason, withNames(note(g))].filter(Boolean).join(", "), g.downtime ? "downtime before it: " + downtimeText(g) : "",
     ],
   }));
   if (first?.former_token) { // without this bar, the row would suggest a gap
@@ -74,8 +75,12 @@ function keyRow(key, entries, whole) {
       tip: () => [name + ": not running", `for ${downtimeText(g)}, until ${longOwnerName(g)} took over at ${dateTime(start(g), 3)}`],
     });
   }
+  const latest = grants[grants.length - 1];
+  if (latest?.ended_at && isDown(key)) {
+    bars.push({ a: end(latest), b: whole.b, color: "bad", style: "gap", tip: () => [name + ": not running", "since " + dateTime(end(latest), 3)] });
+  }
   for (const e of entries.filter((e) => e.end_reason === "overlap")) {
-    bars.push({ a: start(e), b: end(e), color: "bad", style: "overlap", tip: () => [name + ": two runs overlapped", period(start(e), end(e)), e.reason ?? ""] });
+    bars.push({ a: end(e), b: end(e), color: "bad", style: "overlap", tip: () => [name + ": two runs overlapped", "reported at " + dateTime(end(e), 3), e.reason ?? ""] });
   }
   const tip = (/** @type {number} */ at) => {
     const last = grants.filter((g) => end(g) < at).pop(), next = grants.find((g) => start(g) > at);
@@ -113,7 +118,8 @@ function instanceBars(events, whole) {
       if (e.type === begins && !current) {
         /** @type {Bar & {isDrain: boolean}} */
         const bar = {
-          a: at, b: whole.b, color: "fault", style: "band", alpha: kind === "drain" ? 0.35 : 0.15, label: `${kind} ${name}`, isDrain: kind === "drain",
+          a: at, b: whole.b, color: "fault", style: "band", alpha: kind === "drain" ? 0.35 : 0.15, isDrain: kind === "drain",
+          label: `${e.by && e.by === e.node_id ? "stop" : kind} ${name}`, // a node drains itself when it stops
           tip: () => [`${kind} of ${longOwnerName(e)}`, open.get(id) === bar ? "since " + dateTime(at, 3) : period(at, bar.b), note({ by: e.by, reason: e.detail })],
         };
         open.set(id, bar);
@@ -134,10 +140,11 @@ function instanceBars(events, whole) {
  * @param {[string, API.Grant[]][]} keys
  * @param {API.Event[]} events
  * @param {Interval} whole
+ * @param {(key: string) => boolean} isDown reports whether a key without a holder needs one
  * @returns {import("../timeline/timeline.js").Chart}
  */
-export function ownershipChart(keys, events, whole) {
-  const rows = keys.map(([key, entries], i) => ({ ...keyRow(key, entries, whole), space: i === 0 ? 8 : 0 }));
+export function ownershipChart(keys, events, whole, isDown) {
+  const rows = keys.map(([key, entries], i) => ({ ...keyRow(key, entries, whole, isDown), space: i === 0 ? 8 : 0 }));
   const shown = keys.flatMap(([, entries]) => entries).filter((g) => !g.ended_at || Date.parse(g.ended_at) >= whole.a);
   const owners = [...new Map(shown.sort((p, q) => q.token - p.token).map((g) => [ownerID(g), g])).values()].slice(0, maxLegend)
     .sort((p, q) => ownerName(p).localeCompare(ownerName(q)) || p.token - q.token);

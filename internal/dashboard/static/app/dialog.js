@@ -2,6 +2,7 @@
 import { h, render } from "../lib/dom.js";
 import { APIError, path, post } from "./api.js";
 import { sentence } from "./connection.js";
+import { withNames } from "./owners.js";
 import { invalidate } from "./store.js";
 
 /**
@@ -72,10 +73,11 @@ export function confirm({ verb, subject, effect, route, body, fields = [], previ
       toast(`${verb} ${subject}: accepted.`);
     } catch (thrown) {
       const { code, message } = /** @type {APIError} */ (thrown);
-      const unknown = code === "uncertain" || code === "unreachable" || state.uncertain?.key === key;
-      const error = sentence(message) + (unknown ? " The change may have been applied. It is safe to try again here." : " Nothing was changed.");
-      update({ busy: false, error, uncertain: unknown ? { request, key } : undefined });
-      if (!dialog.open) toast(`${verb} ${subject}: ${sentence(message)}`);
+      const unknown = code === "uncertain" || code === "unreachable";
+      const outcome = unknown ? "The change may have been applied." : state.uncertain ? "An earlier attempt may have been applied." : "Nothing was changed.";
+      const error = `${sentence(withNames(message))} ${outcome}`;
+      update({ busy: false, error: error + (unknown ? " Confirming again here does not apply it twice." : ""), uncertain: unknown ? { request, key } : state.uncertain });
+      if (!dialog.open) toast(`${verb} ${subject}: ${error}`);
     }
     invalidate("resync");
   }

@@ -4,10 +4,13 @@ import * as query from "./queries.js";
 import { href } from "./route.js";
 import { memoize } from "./store.js";
 
-const paletteSize = 10, maxColors = 2000;
+const paletteSize = 10, maxSeen = 2000;
 
-/** @type {Map<string, string>} */
-const colors = new Map();
+/**
+ * The instances that the page has shown, by ID.
+ * @type {Map<string, API.Owner & {color: string}>}
+ */
+const seen = new Map();
 
 /** @param {API.Owner} owner */
 export const isClient = (owner) => !owner.instance_id || owner.instance_id.startsWith("http:");
@@ -34,13 +37,12 @@ export const longOwnerName = (owner) => ownerName(owner) + (owner.instance_id ? 
  * Instances get the colors in the order in which they appear.
  * @param {API.Owner} owner
  */
-export function ownerColor({ instance_id: id }) {
-  if (!id) return "own";
-  if (!colors.has(id)) {
-    if (colors.size === maxColors) colors.clear();
-    colors.set(id, "n" + (colors.size % paletteSize));
-  }
-  return /** @type {string} */ (colors.get(id));
+export function ownerColor({ instance_id, node_id, name }) {
+  if (!instance_id) return "own";
+  if (seen.size === maxSeen && !seen.has(instance_id)) seen.clear();
+  const known = seen.get(instance_id) ?? { instance_id, color: "n" + (seen.size % paletteSize) };
+  seen.set(instance_id, Object.assign(known, node_id && { node_id }, name && { name }));
+  return known.color;
 }
 
 const index = memoize((/** @type {API.Instance[] | undefined} */ all) => new Map(all?.map((instance) => [instance.instance_id, instance])));
@@ -51,14 +53,14 @@ const indexByNode = memoize((/** @type {API.Instance[] | undefined} */ all) => n
 export const nodeInstances = () => indexByNode(query.instances().data?.items);
 
 /**
- * Completes an instance ID with the names of the instance, if it is live.
+ * Completes an instance ID with the names of the instance, if it is live or was shown before.
  * @param {string} id
  * @returns {API.Owner}
  */
-export const findOwner = (id) => index(query.instances().data?.items).get(id) ?? { instance_id: id };
+export const findOwner = (id) => index(query.instances().data?.items).get(id) ?? seen.get(id) ?? { instance_id: id };
 
 /**
- * Replaces the IDs of live instances in a message with their names.
+ * Replaces the IDs of known instances in a message with their names.
  * @param {string} text
  */
 export const withNames = (text) => text.replace(/[^\s(]+:[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}/g, (id) => ownerName(findOwner(id)));

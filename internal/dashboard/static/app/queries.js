@@ -98,6 +98,9 @@ export const history = (limit, key = "") => one(path(["v1", "history"], { limit,
 export const events = (params, events = /./) => one(path(["v1", "events", "recent"], params), events);
 
 /** The events that a timeline draws. */
-export const milestones = () => events({ limit: 1000, type: "leader.changed,instance.*" }, /^(leader|instance)\./);
+export const milestones = () =>
+  events({ limit: 1000, type: "leader.changed,instance.left,instance.draining,instance.undrained,instance.cordoned,instance.uncordoned" }, /^(leader|instance)\./);
+
+export const failures = () => events({ limit: 1000, type: "workload.failed" }, /^workload\.failed$/);
 
 export const overlaps = () => events({ limit: 100, type: "lease.overlap" }, /^lease\.overlap$/);

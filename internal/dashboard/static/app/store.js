@@ -25,12 +25,15 @@
  * @property {Result<any>} result
  * @property {boolean} loading
  * @property {boolean} outdated
+ * @property {boolean} [withheld] the result is left from an earlier view, and is being reloaded
  * @property {number} finishedAt
  * @property {number} pause the least time from finishedAt to the next load
  */
 
 /** The results of earlier views that are kept, so that they can be shown while disconnected. */
 const maxUnused = 16;
+
+const defaultInterval = 10e3;
 
 /**
  * Ordered from the least recently used.
@@ -39,7 +42,7 @@ const maxUnused = 16;
 const entries = new Map();
 
 /** @type {Set<Entry>} */
-let used = new Set();
+let used = new Set(), usedBefore = used;
 
 let onChange = () => {};
 
@@ -63,8 +66,9 @@ export function use(query) {
   const entry = entries.get(query.id) ?? { query, result: { loadedAt: 0 }, loading: false, outdated: true, finishedAt: 0, pause: 0 };
   entries.delete(query.id);
   entries.set(query.id, entry);
+  if (!usedBefore.has(entry) && (entry.outdated || age(entry) > 5000)) Object.assign(entry, { outdated: true, withheld: true, pause: 0 });
   used.add(entry);
-  return entry.result;
+  return entry.withheld ? { loadedAt: 0 } : entry.result;
 }
 
 /**
@@ -72,14 +76,21 @@ export function use(query) {
  * @param {() => void} render
  */
 export function track(render) {
-  used = new Set();
+  [usedBefore, used] = [used, new Set()];
   render();
   for (const id of [...entries.keys()].slice(0, -(used.size + maxUnused))) entries.delete(id);
   poll();
 }
 
-/** The results that the current render has used so far. */
-export const usedResults = () => [...used].map((entry) => entry.result);
+/** @param {Entry} entry */
+const age = (entry) => performance.now() - entry.result.loadedAt;
+
+/** Returns why data that the current render has shown is not current, if any is not. */
+export function refreshFailure() {
+  const shown = [...used].filter((entry) => entry.result.data && !entry.withheld && entry.result.error?.code !== "not_found");
+  const overdue = shown.some((entry) => age(entry) > 2 * defaultInterval);
+  return shown.find((entry) => entry.result.error)?.result.error?.message ?? (overdue ? "the node has not responded yet" : undefined);
+}
 
 /**
  * Marks the queries that an event affects, or all for "resync".
@@ -101,7 +112,7 @@ export function clear() {
 export function poll() {
   for (const entry of used) {
     const idle = performance.now() - entry.finishedAt;
-    if (!entry.loading && idle >= entry.pause && (entry.outdated || idle >= (entry.query.interval ?? 10e3))) load(entry);
+    if (!entry.loading && idle >= entry.pause && (entry.outdated || idle >= (entry.query.interval ?? defaultInterval))) load(entry);
   }
 }
 
@@ -112,8 +123,8 @@ async function load(entry) {
   const outcome = await entry.query.load().then((data) => ({ data, loadedAt: began, error: undefined }), (error) => ({ error }));
   const finishedAt = performance.now();
   // A query that is slow to load is reloaded less often, which bounds the load on the node.
-  const pause = outcome.error ? 1000 : Math.min(Math.max(250, 8 * (finishedAt - began)), entry.query.interval ?? 10e3);
-  Object.assign(entry, { result: { ...entry.result, ...outcome }, loading: false, outdated: entry.outdated || Boolean(outcome.error), finishedAt, pause });
+  const pause = outcome.error ? 1000 : Math.min(Math.max(250, 8 * (finishedAt - began)), entry.query.interval ?? defaultInterval);
+  Object.assign(entry, { result: { ...entry.result, ...outcome }, loading: false, withheld: false, outdated: entry.outdated || Boolean(outcome.error), finishedAt, pause });
   changed();
 }
 

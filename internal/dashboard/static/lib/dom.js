@@ -5,7 +5,7 @@ import { printable } from "./format.js";
 
 /**
  * Props are attributes, except for event handlers (on...), value, style (an object) and key. An
- * element is replaced when its key changes, so that focus never passes to another item.
+ * element with a key stays with its item when siblings come and go, and so does the focus.
  * @typedef {Record<string, any>} Props
  * @typedef {{tag: string, props: Props, children: Child[]}} Description
  * @typedef {Description | Element | string | number | false | null | undefined | Children} Child
@@ -33,24 +33,34 @@ export const h = (tag, props, ...children) => ({ tag, props: props ?? {}, childr
  * @param {Child[]} children
  */
 export function render(parent, ...children) {
+  const wanted = /** @type {Exclude<Child, Children>[]} */ (/** @type {unknown[]} */ (children).flat(Infinity));
+  const keys = new Set(wanted.map(keyOf));
+  /** @type {Map<unknown, ChildNode>} */
+  const keyed = new Map();
+  for (const node of [...parent.childNodes]) {
+    const key = keyOf(rendered.get(node));
+    if (key !== undefined && keys.has(key)) keyed.set(key, node);
+    else if (key !== undefined) node.remove();
+  }
   let next = parent.firstChild;
-  const place = (/** @type {Child} */ child) => {
-    if (Array.isArray(child)) {
-      child.forEach(place);
-      return;
-    }
-    const node = nodeFor(child, next);
-    if (!next) parent.append(node);
-    else if (node !== next) next.replaceWith(node);
+  for (const child of wanted) {
+    const key = keyOf(child);
+    const old = key !== undefined ? keyed.get(key) : next && keyOf(rendered.get(next)) === undefined ? next : null;
+    keyed.delete(key);
+    const node = nodeFor(child, old ?? null);
+    if (node !== next) parent.insertBefore(node, next);
+    if (old && old !== node) old.remove();
     next = node.nextSibling;
-  };
-  place(children);
+  }
   while (next) {
     const extra = next;
     next = extra.nextSibling;
     extra.remove();
   }
 }
+
+/** @param {Child} child */
+const keyOf = (child) => (child && typeof child === "object" && "props" in child ? child.props.key : undefined);
 
 /**
  * @param {Exclude<Child, Children>} child
@@ -66,7 +76,7 @@ function nodeFor(child, old) {
     return old;
   }
   const before = old && rendered.get(old);
-  const reuse = before?.tag === child.tag && before.props.key === child.props.key;
+  const reuse = before && before.tag === child.tag;
   const element = reuse ? /** @type {HTMLElement} */ (old) : document.createElement(child.tag);
   render(element, child.children);
   const oldProps = reuse ? before.props : {};

@@ -187,8 +187,7 @@ export function paintRow(p, row, only) {
     if (bar.style === "gap") {
       if (width >= 1) paintGap(p, bar.color, left, top, width, height);
     } else if (bar.style === "overlap") {
-      p.rect(bar.color, left, top - 2, Math.max(width, 2), 4);
-      p.rect(bar.color, left, top + height - 2, Math.max(width, 2), 4);
+      for (const y of [top - 2, top + height - 2]) p.rect(bar.color, left - 2, y, width + 4, 4);
     } else if (bar.style === "band") { // its label may extend to the next band
       const next = row.bars.find((other, j) => j > i && other.level === bar.level);
       p.rect(bar.color, left, top, width, height, bar.alpha ?? 0.4);

@@ -19,7 +19,10 @@ import { axisHeight, barTop, paintAxis, Painter, paintRow, placeRows } from "./p
 const shortestView = 20; // milliseconds
 
 export class Timeline {
-  /** @param {string} label describes the timeline to screen readers */
+  /**
+   * A timeline listens for changes of the theme, so it lives as long as the page.
+   * @param {string} label describes the timeline to screen readers
+   */
   constructor(label) {
     this.element = Object.assign(document.createElement("div"), { className: "timeline" });
     this.lanes = Object.assign(document.createElement("canvas"), { className: "lanes", tabIndex: 0 });
@@ -46,6 +49,12 @@ export class Timeline {
     this.listenToOverview();
     new ResizeObserver(() => requestAnimationFrame(() => this.draw())).observe(this.element);
     matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => this.draw());
+  }
+
+  /** Forgets the selection and the highlighted owner. */
+  reset() {
+    this.selected = this.only = null;
+    this.tip.hidden = true;
   }
 
   get view() {

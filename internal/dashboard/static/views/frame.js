@@ -4,7 +4,7 @@ import { hasToken, recall } from "../app/api.js";
 import { sentence } from "../app/connection.js";
 import * as query from "../app/queries.js";
 import { href } from "../app/route.js";
-import { changed, usedResults } from "../app/store.js";
+import { changed, refreshFailure } from "../app/store.js";
 import { signOut } from "./signin.js";
 
 /** @typedef {import("../app/connection.js").Connection} Connection */
@@ -44,7 +44,7 @@ export function header(tabs, current, connection) {
  * @param {Connection} connection
  */
 export function banner({ state, title, text }) {
-  const error = usedResults().find((result) => result.error && result.data && result.error.code !== "not_found")?.error;
+  const failure = refreshFailure();
   if (title) return h("div", { class: "banner " + state }, h("b", { role: "alert" }, title), " ", text);
-  return error && h("div", { class: "banner stale" }, h("b", { role: "alert" }, "Stale data"), " Part of this page could not be refreshed. ", sentence(error.message));
+  return failure && h("div", { class: "banner stale" }, h("b", { role: "alert" }, "Stale data"), " Part of this page could not be refreshed. ", sentence(failure));
 }

@@ -37,7 +37,7 @@ export function itemSections(key, details) {
         Owner: result.data && ownerLink(lease?.holder),
         Granted: lease?.holder && ago(lease.acquired_at),
         Token: lease?.holder && lease.token,
-        "Moving to": lease?.successor && [ownerLink(findOwner(lease.successor)), " ", note(lease)],
+        "Moving to": lease?.successor && [ownerLink(findOwner(lease.successor)), " ", withNames(note(lease))],
         Pinned: workload?.pin && [ownerLink(workload.pin), " ", markText(workload.pin)],
         Paused: workload?.pause && markText(workload.pause),
         ...rest,
@@ -66,7 +66,8 @@ const explanation = (why) => [reasons(why.because), why.instances.length > 0 && 
  * @param {API.Lease | undefined} lease
  */
 function leaseReasons(key, lease) {
-  if (!lease) return [key.startsWith("workers/") ? "Only a worker that is loaded and started gets an owner" : "Nobody holds the key"];
+  if (!lease) return [key.startsWith("workers/") ? "Only a worker that is loaded and started gets an owner" : "Nobody holds the key. Instances that are draining or cordoned cannot get it"];
+  if (lease.group) return [`The group ${lease.group} granted the key`];
   const waiting = lease.waiters ? `The queue has ${plural(lease.waiters, "waiter")}` : "Nobody waits for the key, so the work has no standby";
   if (!lease.holder) return [`The key is barred by ${lease.min_hold ? "a minimum hold of " + lease.min_hold : "a lock delay"}`, waiting];
   return [
@@ -86,7 +87,7 @@ const grantTable = (grants) => table([...grants].reverse(), {
   columns: {
     Granted: (g) => clock(g.granted_at),
     Owner: (g) => ownerLink(g),
-    Ended: (g) => [badge(g.end_reason ?? "held"), dim(note(g))],
+    Ended: (g) => [badge(g.end_reason ?? "held"), dim(withNames(note(g)))],
     "Held for#": (g) => length({ at: g.granted_at, ended_at: g.ended_at }),
     "Downtime before#": (g) => downtimeText(g) || dim(g.former_token ? "unknown" : "–"),
     "Token#": (g) => dim(g.token),

@@ -1,7 +1,8 @@
 import { h } from "../lib/dom.js";
 import { number } from "../lib/format.js";
 import { leaseActions, workloadActions } from "../app/actions.js";
-import { workloadState, workloadTrouble } from "../app/attention.js";
+import { failureText, workloadState, workloadTrouble } from "../app/attention.js";
+import { failingKeys } from "../app/failures.js";
 import { isInternal, keyHref, keyName } from "../app/keys.js";
 import { ownerLink } from "../app/owners.js";
 import * as query from "../app/queries.js";
@@ -42,13 +43,14 @@ export function leasesView() {
  * @param {string} key
  */
 export function leaseView(key) {
-  const lease = query.lease(key).data?.leases[0], { group, workload } = findWorkload(key);
+  const lease = query.lease(key).data?.leases[0], { group, workload } = findWorkload(key), failure = failingKeys().get(key);
+  const state = workload ? workloadState(workload) : failure ? "failing" : lease ? leaseState(lease) : query.lease(key).data && "free";
   const title = [group ? link(href(["groups", group.name]), group.name) : link(href(["leases"]), "Leases"), dim(" / "), workload?.key ?? key];
   return [
-    heading(title, group && workload ? workloadActions(group, workload, key) : lease && leaseActions(lease)),
+    heading(title, group && workload ? workloadActions(group, workload, key) : lease && !lease.group && leaseActions(lease)),
     itemSections(key, {
-      State: workload ? badge(workloadState(workload)) : lease ? badge(leaseState(lease)) : query.lease(key).data && badge("free"),
-      Problem: workload && workloadTrouble(workload),
+      State: state && badge(state),
+      Problem: workload ? workloadTrouble(workload) : failure && failureText(failure),
       Name: workload?.display_name,
       Weight: workload?.weight,
       Labels: labels(workload?.labels),

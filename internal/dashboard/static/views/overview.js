@@ -2,6 +2,7 @@ import { h } from "../lib/dom.js";
 import { number, plural } from "../lib/format.js";
 import * as attention from "../app/attention.js";
 import { connection } from "../app/connection.js";
+import { failingKeys } from "../app/failures.js";
 import { isInternal } from "../app/keys.js";
 import { nodeInstances } from "../app/owners.js";
 import * as query from "../app/queries.js";
@@ -21,8 +22,9 @@ export function overviewView() {
     section("Needs attention", problemList()),
     memberSections(),
     section(["Ownership in the last 15 minutes", link(href(["timeline"]), "Full timeline")], loaded(query.history(1000), (history) => {
-      const keys = mostRecent(cachedGrantsByKey(history.entries, undefined));
-      return keys.length > 0 ? timeline(keys, history, 900e3) : empty("No lease has been granted yet.");
+      const { keys, more } = mostRecent(cachedGrantsByKey(history.entries, undefined));
+      if (keys.length === 0) return empty("No lease has been granted yet.");
+      return [timeline(keys, history, 900e3), more && h("p", { class: "hint" }, `These are the ${timelineRows} keys that were granted last. The full timeline has the others.`)];
     })),
   ];
 }
@@ -30,8 +32,8 @@ export function overviewView() {
 /** The keys that were granted last, in the order of their names. */
 const mostRecent = memoize((/** @type {[string, API.Grant[]][]} */ keys) => {
   const newest = (/** @type {[string, API.Grant[]]} */ [, grants]) => grants[grants.length - 1].token;
-  const chosen = new Set(keys.filter(([key]) => !isInternal(key)).sort((p, q) => newest(q) - newest(p)).slice(0, timelineRows));
-  return keys.filter((entry) => chosen.has(entry));
+  const ranked = keys.filter(([key]) => !isInternal(key)).sort((p, q) => newest(q) - newest(p)), chosen = new Set(ranked.slice(0, timelineRows));
+  return { keys: keys.filter((entry) => chosen.has(entry)), more: ranked.length > timelineRows };
 });
 
 /**
@@ -46,6 +48,7 @@ function quorumTiles() {
   const status = query.status().data;
   if (!status) return [tile("Quorum"), tile("Leader")];
   const { ok, alive, voters, failure_tolerance: tolerance } = status.quorum;
+  if (voters === 0) return [tile("Quorum", "No cluster", "the node has not joined one", "warn"), tile("Leader", "None")];
   const value = !ok ? "Lost" : tolerance === 0 ? "Tolerates no failure" : "Tolerates " + plural(tolerance, "failure");
   return [
     tile("Quorum", value, `${alive} of ${plural(voters, "voter")} alive`, !ok ? "bad" : tolerance === 0 ? "warn" : "good"),
@@ -54,13 +57,14 @@ function quorumTiles() {
 }
 
 function workTile() {
-  const groups = query.groups().data, instances = query.instances().data;
-  if (!groups || !instances) return tile("Workloads");
+  const groups = query.groups().data;
+  if (connection().state === "no-quorum") return tile("Workloads", "Unknown", "work stops without a quorum", "bad");
+  if (!groups) return tile("Workloads");
   const count = (/** @type {string[]} */ ...statuses) => groups.items.reduce((sum, group) => statuses.reduce((n, s) => n + (group.counts[s] ?? 0), sum), 0);
   const owned = count("active", "transferring", "stuck"), unowned = count("inactive", "failed"), paused = count("paused");
-  const detail = `on ${plural(instances.items.filter((i) => i.leases > 0).length, "instance")}` + (paused ? `; ${number(paused)} paused` : "");
+  const detail = "in groups, workers and schedules" + (paused ? `; ${number(paused)} paused` : "");
   if (owned + unowned + paused === 0) return tile("Workloads", "None", "no group, worker or schedule");
-  return tile("Workloads", `${number(owned)} of ${number(owned + unowned)} owned`, detail, unowned ? "warn" : "");
+  return tile("Workloads", `${number(owned)} of ${number(owned + unowned)} owned`, detail, unowned > owned ? "bad" : unowned ? "warn" : "");
 }
 
 function overlapTile() {
@@ -77,15 +81,19 @@ function problemList() {
   const problems = [
     overlaps?.events.flatMap(attention.overlapProblems),
     status && attention.statusProblems(status),
-    lists.members.data?.items.flatMap((m) => attention.memberProblems(m, nodeInstances().get(m.node_id), asOf)),
+    lists.members.data?.items.flatMap((m) => attention.memberProblems(m, nodeInstances().get(m.node_id), asOf))
+      .filter((p) => p.kind !== "certificate" || p.subject !== status?.node_id), // the status has that warning
+    attention.capacityProblems([...nodeInstances().values()]),
     lists.groups.data?.items.flatMap(attention.groupProblems),
+    [...failingKeys()].map(attention.failureProblem),
     lists.leases.data?.items.flatMap(attention.leaseProblems),
     lists.workers.data?.items.flatMap(attention.workerProblems),
     lists.schedules.data?.items.flatMap((s) => attention.scheduleProblems(s, asOf)),
+    lists.groups.data && lists.schedules.data && attention.unlistedScheduleProblems(lists.groups.data.items, lists.schedules.data.items),
     lists.instances.data?.items.flatMap(attention.instanceProblems),
   ].flatMap((found) => found ?? []).sort((p, q) => Number(q.tone === "bad") - Number(p.tone === "bad"));
   const { shown, pager } = paginate(problems, "problems", 8);
-  const checked = status && overlaps && Object.values(lists).every((result) => result.data);
+  const checked = status && overlaps && query.failures().data && Object.values(lists).every((result) => result.data);
   const partial = Object.entries(lists).filter(([, result]) => result.data?.complete === false);
   return [
     problems.length > 0

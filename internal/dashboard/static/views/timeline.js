@@ -3,6 +3,7 @@ import { dateTime, number } from "../lib/format.js";
 import { Timeline } from "../timeline/timeline.js";
 import { grantsByKey, ownershipChart } from "../app/chart.js";
 import { connection } from "../app/connection.js";
+import { failingKeys } from "../app/failures.js";
 import { isInternal, keyName } from "../app/keys.js";
 import * as query from "../app/queries.js";
 import { route, setParams } from "../app/route.js";
@@ -13,8 +14,10 @@ import { empty, heading, loaded, section } from "../app/widgets.js";
 /** @type {[value: string, text: string, length: number][]} */
 const ranges = [["5m", "Last 5 minutes", 300e3], ["", "Last hour", 3600e3], ["24h", "Last 24 hours", 86400e3], ["all", "All history", Infinity]];
 
-/** Each route starts with a timeline of its own, which is not zoomed. */
-const timelineOf = memoize((/** @type {string} */ id) => ({ id, timeline: new Timeline("Timeline of owners") }));
+const widget = new Timeline("Timeline of owners");
+
+/** The route that the widget's selection belongs to. */
+let drawnRoute = "";
 
 export const cachedGrantsByKey = memoize(grantsByKey);
 
@@ -26,13 +29,28 @@ export const cachedGrantsByKey = memoize(grantsByKey);
  * @param {number} length
  */
 export function timeline(keys, history, length) {
-  const { segments, params } = route(), { timeline } = timelineOf(JSON.stringify([segments, params.range]));
+  const { segments, params } = route(), current = JSON.stringify([segments, params.range]);
+  if (current !== drawnRoute) widget.reset();
+  drawnRoute = current;
   const b = connection().asOf, oldest = Date.parse(history.entries[0]?.granted_at);
   const a = Math.min(Math.max(b - length, oldest || 0), b - 10e3);
-  timeline.update(ownershipChart(keys, query.milestones().data?.events ?? [], { a, b }));
-  return [timeline.element, history.next && oldest > b - length &&
-    h("p", { class: "hint" }, `The newest ${number(history.entries.length)} grants are loaded. They go back to ${dateTime(oldest)}.`)];
+  const milestones = query.milestones().data, events = milestones?.events ?? [], oldestEvent = Date.parse(events[0]?.at);
+  widget.update(ownershipChart(keys, events, { a, b }, isDown));
+  return [
+    widget.element,
+    history.next && oldest > b - length && h("p", { class: "hint" }, `The newest ${number(history.entries.length)} grants are loaded. They go back to ${dateTime(oldest)}.`),
+    milestones?.next && oldestEvent > a && h("p", { class: "hint" }, `Drains and leader changes before ${dateTime(oldestEvent)} are not loaded.`),
+  ];
 }
+
+const unownedKeys = memoize((/** @type {API.Group[] | undefined} */ groups) =>
+  new Set(groups?.flatMap((g) => g.workloads.filter((w) => w.status === "inactive" || w.status === "failed").map((w) => g.name + "/" + w.key))));
+
+/**
+ * Reports whether a key without a holder is known to need one.
+ * @param {string} key
+ */
+const isDown = (key) => (key.includes("/") && unownedKeys(query.groups().data?.items).has(key)) || failingKeys().has(key);
 
 export function timelineView() {
   const [range, , length] = ranges.find(([value]) => value === route().params.range) ?? ranges[1];
