@@ -252,6 +252,8 @@ func (pi *planInput) explainUnowned(v *fsm.View, w *fsm.Workload, members []Elig
 		add("it has no owner: no instance can plan for the group")
 	case !planned:
 		add("it has no owner, and the group currently has no planner")
+	case w.Status == fsm.StatusFailed:
+		add("it has no owner: the planner, %s, retries it after a delay that grows with each failure", planner.Who.InstanceID)
 	default:
 		add("it has no owner: the planner, %s, has not assigned it yet", planner.Who.InstanceID)
 	}

@@ -2,6 +2,7 @@ package coord_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"regexp"
 	"slices"
@@ -167,5 +168,17 @@ func TestWhy_Recovered(t *testing.T) {
 			t.Fatal(err)
 		}
 		equal(t, e.Because[0], "it has no owner: the cluster was recovered and grants nothing until a leader has served for 1m0s", "first reason")
+	})
+}
+
+func TestWhy_Backoff(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1")}, planning(coord.Planning{Backoff: coord.Backoff{Initial: time.Minute}}))
+		m.work = func(context.Context, string, coord.Workload, *coord.Lease) error { return errBroken }
+		a := m.join("a")
+		settle()
+		e, err := coord.Why(w.View(), "g", "w1", nil)
+		equal(t, err, nil, "error")
+		equal(t, e.Because[0], "it has no owner: the planner, "+a.InstanceID()+", retries it after a delay that grows with each failure", "first reason")
 	})
 }
