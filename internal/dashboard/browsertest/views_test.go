@@ -53,7 +53,7 @@ func TestViews(t *testing.T) {
 	}
 	p.resize(1280, 800)
 	searchByKeyboard(t, p)
-	keepFocusInEvents(c, p)
+	followEvents(c, p)
 	switchTheme(t, p)
 	leakNothing(t, p)
 }
@@ -80,7 +80,7 @@ func searchByKeyboard(t *testing.T, p *tab) {
 	p.see(".empty", "Nothing matches “nothing”")
 }
 
-func keepFocusInEvents(c *cluster, p *tab) {
+func followEvents(c *cluster, p *tab) {
 	record := func(key string) {
 		call[object](c, "POST", "/v1/jobs/record", object{"key": key})
 		p.see("tr", "job.recorded "+key)
@@ -90,6 +90,16 @@ func keepFocusInEvents(c *cluster, p *tab) {
 	eval[bool](p, `(document.querySelector("tbody a").focus(), true)`)
 	record("export-2")
 	p.see("tr:nth-child(2) a:focus", "^export-1$")
+
+	p.click(".heading button")
+	p.see(".heading button", "Follow")
+	call[object](c, "POST", "/v1/jobs/record", object{"key": "export-3"})
+	p.do(chromedp.Reload())
+	if p.see("tbody", "export-2"); len(p.texts("tbody tr")) != 2 {
+		p.t.Errorf("the frozen list has %q", p.texts("tbody tr"))
+	}
+	p.click(".heading button")
+	p.see("tr", "export-3")
 }
 
 func leakNothing(t *testing.T, p *tab) {

@@ -192,7 +192,8 @@ export function paintRow(p, row, only) {
       const next = row.bars.find((other, j) => j > i && other.level === bar.level);
       p.rect(bar.color, left, top, width, height, bar.alpha ?? 0.4);
       p.rect(bar.color, left, top, 2, height);
-      p.text(bar.label ?? "", "text", left + 5, middle, Math.min(next ? p.x(next.a) : Infinity, p.width) - left - 7);
+      const x = left + 5 + (width < 24 ? width : 0);
+      p.text(bar.label ?? "", "text", x, middle, Math.min(next ? p.x(next.a) : Infinity, p.width) - x - 2);
     } else {
       const faded = only !== null && bar.owner !== only;
       p.rect(bar.color, left, top, width > 4 ? width - 1 : width, height, faded ? 0.14 : bar.alpha);
