@@ -172,6 +172,9 @@ func TestProcess_ExecMatchesFlock_Terminal(t *testing.T) {
 		define       = `export ASK='echo ask$((1+1)) >/dev/tty; read a </dev/tty; echo "got $a"' ` +
 			`TWICE='read a; echo "got $a"; read a; echo "got $a"' WAIT='echo wait$((1+1)); exec sleep 100'` + "\n"
 		status = "echo status $?\n"
+		// Bash reports a job as stopped when the wrapper is. Until the command has stopped too, it
+		// can read what is typed for bash.
+		awaitStop = `until grep -q '^State:.T' /proc/$(cat reader)/status; do sleep 0.01; done; echo stopped$((1+1))` + "\n"
 	)
 	for name, steps := range map[string][]string{
 		"prompt":                   {`$X sh -c "$ASK" </dev/null; ` + status, "ask2", "yes\n", "got yes", "", "status 0"},
@@ -187,7 +190,7 @@ func TestProcess_ExecMatchesFlock_Terminal(t *testing.T) {
 		"Ctrl-C ends a script":     {`bash -c 'while :; do $X sh -c "$WAIT"; done'` + "\n", "wait2", ctrlC, "^C", status, "status 130"},
 		"Ctrl-C after a prompt":    {`bash -c 'while :; do $X sh -c "$ASK; $WAIT"; done'` + "\n", "ask2", "yes\n", "wait2", ctrlC, "^C", status, "status 130"},
 		"SIGINT for exec alone":    {`echo 'echo $$ >pid; exec $X sh -c "$ASK; kill -INT \$(cat pid); exec sleep 1"' >s; sh -c 'sh s; echo after$((1+1))'` + "\n", "ask2", "yes\n", "after2"},
-		"Ctrl-Z":                   {`$X sh -c "$TWICE"` + "\n1\n", "got 1", ctrlZ, "Stopped", "fg; " + status + "2\n", "got 2", "", "status 0"},
+		"Ctrl-Z":                   {`$X sh -c "echo \$\$ >reader; $TWICE"; ` + awaitStop + "1\n", "got 1", ctrlZ, "Stopped", "", "stopped2", "fg; " + status + "2\n", "got 2", "", "status 0"},
 		"Ctrl-Z in a pipeline":     {`mkfifo f; $X sh -c 'echo wait$((1+1)); read a <f; echo "got $a"' | cat` + "\n", "wait2", ctrlZ, "Stopped", "bg; echo yes >f\n", "got yes"},
 		"background read":          {`$X sh -c "$ASK" &` + "\n", "Stopped", "fg; " + status + "yes\n", "got yes", "", "status 0"},
 		"window size":              {`$X sh -c 'trap "stty size; exit" WINCH; echo wait$((1+1)); while :; do sleep 0.05; done' | (head -1; stty rows 7 cols 9 </dev/tty; cat)` + "\n", "7 9"},
