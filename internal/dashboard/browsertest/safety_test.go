@@ -150,7 +150,8 @@ func oneTimeLink(t *testing.T, c *cluster, p *tab) {
 	p.act("Cordon node-3")
 	p.see("tr", "^node-3 alive ?cordoned")
 	p.do(chromedp.Reload())
-	p.click("header button:last-of-type") // Sign out
+	p.see(".connection", "Live")
+	p.click("header button:nth-of-type(2)") // Sign out
 	p.see("main", "Open the newest link")
 	p.checkLogs()
 
