@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/internal/loopback"
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -86,7 +86,7 @@ func (c ServerConfig) Validate() error {
 			bad("Listen is %q: it must be host:port or off", c.Listen)
 		} else if _, err := net.LookupPort("tcp", port); err != nil {
 			bad("Listen is %q: %q is not a port", c.Listen, port)
-		} else if !isLoopback(host) && !c.Insecure && (!c.hasTokenFile() || !c.hasTLS()) {
+		} else if !loopback.IsHost(host) && !c.Insecure && (!c.hasTokenFile() || !c.hasTLS()) {
 			bad("Listen is %q, not loopback: it needs TokenFile, TLSCert and TLSKey, or Insecure", c.Listen)
 		}
 	}
@@ -340,25 +340,8 @@ func (s *Server) tcpHandler() (*handler, error) {
 	}
 	if s.tokens != nil {
 		opts = append(opts, func(h *handler) { h.tokens = s.tokens })
-	} else if host, _, _ := net.SplitHostPort(s.cfg.Listen); isLoopback(host) {
-		opts = append(opts, withHosts(loopbackName))
+	} else if host, _, _ := net.SplitHostPort(s.cfg.Listen); loopback.IsHost(host) {
+		opts = append(opts, withHosts(loopback.IsHostHeader))
 	}
 	return newHandler(s.node, opts), nil
-}
-
-func isLoopback(host string) bool {
-	if host == "localhost" {
-		return true
-	}
-	ip, err := netip.ParseAddr(host)
-	return err == nil && ip.IsLoopback()
-}
-
-// loopbackName reports whether a Host header is a loopback name, which DNS cannot rebind.
-func loopbackName(hostport string) bool {
-	host, _, err := net.SplitHostPort(hostport)
-	if err != nil {
-		host = hostport
-	}
-	return isLoopback(strings.Trim(host, "[]"))
 }

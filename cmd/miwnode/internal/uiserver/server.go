@@ -15,15 +15,14 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/netip"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/loopback"
 )
 
 // DefaultAddr selects a free port.
@@ -61,7 +60,7 @@ func CheckAddr(addr string) error {
 	if err != nil {
 		return errors.New("it must be HOST:PORT, such as 127.0.0.1:7490")
 	}
-	if !isLoopback(host) {
+	if !loopback.IsHost(host) {
 		return errors.New("it must be a loopback address; to use the dashboard from another machine, listen on 127.0.0.1:PORT and run ssh -L PORT:127.0.0.1:PORT HOST there")
 	}
 	return nil
@@ -102,11 +101,7 @@ var discardLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)
 func checkBrowser(next http.Handler) http.Handler {
 	origin := http.NewCrossOriginProtection()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		host, _, err := net.SplitHostPort(r.Host)
-		if err != nil {
-			host = strings.Trim(r.Host, "[]")
-		}
-		if !isLoopback(host) {
+		if !loopback.IsHostHeader(r.Host) {
 			deny(w, "host %q is not allowed: use localhost or a loopback address", r.Host)
 		} else if err := origin.Check(r); err != nil {
 			deny(w, "requests from another origin are not allowed: %v", err)
@@ -114,11 +109,6 @@ func checkBrowser(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 		}
 	})
-}
-
-func isLoopback(host string) bool {
-	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
 func deny(w http.ResponseWriter, format string, args ...any) {
