@@ -22,7 +22,7 @@ import (
 func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 // startNode runs a real node of its own cluster on loopback until the test ends.
-func startNode(t *testing.T, edit func(*node.Config)) *node.Node {
+func startNode(t testing.TB, edit func(*node.Config)) *node.Node {
 	t.Helper()
 	cfg := node.Config{DataDir: t.TempDir(), Bind: "127.0.0.1:0", ID: "n1", Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}
 	if edit != nil {
@@ -44,7 +44,7 @@ func startNode(t *testing.T, edit func(*node.Config)) *node.Node {
 	return n
 }
 
-func startReady(t *testing.T) *node.Node {
+func startReady(t testing.TB) *node.Node {
 	t.Helper()
 	n := startNode(t, nil)
 	select {

@@ -239,10 +239,13 @@ paths:
     post:
       summary: Renew a session.
       description: |
-        A lease is confirmed only if the response lists it as held.
+        A lease is confirmed only if the response lists it as held, or if the response is
+        unchanged and the list that Miw-Leases-Revision names did so.
       operationId: keepAlive
       x-roles: [admin, client]
-      parameters: [{$ref: '#/components/parameters/timeout'}]
+      parameters:
+        - {$ref: '#/components/parameters/timeout'}
+        - {name: Miw-Leases-Revision, in: header, schema: {type: integer, minimum: 0}, description: 'The leases_revision of the last list that the client has for this session, or 0. If that list is still current, the response omits it. Older nodes ignore the header.'}
       responses:
         '200':
           description: The session's validity and its leases.
@@ -984,7 +987,9 @@ components:
         revision: {$ref: '#/components/schemas/Revision'}
         ttl: {$ref: '#/components/schemas/Duration'}
         trusted_for: {$ref: '#/components/schemas/Duration'}
-        leases: {type: array, items: {$ref: '#/components/schemas/KeptLease'}}
+        leases: {type: array, items: {$ref: '#/components/schemas/KeptLease'}, description: Absent if unchanged is true.}
+        leases_revision: {$ref: '#/components/schemas/Revision', description: Identifies the list. It is present if the request has Miw-Leases-Revision and the session has ever held a lease.}
+        unchanged: {type: boolean, description: The list that the request named is still current.}
     KeptLease:
       type: object
       properties:

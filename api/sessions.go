@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"crypto/rand"
 	"encoding/hex"
+	"iter"
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -14,6 +16,8 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/leaselist"
 )
 
 // openSession opens a session for a client. The ID is a secret of 128 random bits, and anyone
@@ -71,19 +75,59 @@ func (c *call) keepAlive() (any, int, error) {
 	if err := decodeJSON(c.body, &struct{}{}); err != nil {
 		return nil, 0, err
 	}
+	if known := c.r.Header.Get(apiclient.LeasesRevisionHeader); known != "" {
+		return c.keepAliveKnowing(known)
+	}
 	ka, err := c.node.KeepAlive(c.ctx, c.r.PathValue("id"))
 	if err != nil {
 		return nil, 0, err
 	}
-	resp := KeptAlive{Revision: ka.Revision, TTL: Duration(ka.TTL), TrustedFor: Duration(ka.TrustedFor), Leases: []KeptLease{}}
-	for _, l := range ka.Leases {
+	return KeptAlive{
+		Revision: ka.Revision, TTL: Duration(ka.TTL), TrustedFor: Duration(ka.TrustedFor),
+		Leases: keptLeases(slices.Values(ka.Leases), len(ka.Leases)),
+	}, http.StatusOK, nil
+}
+
+// keepAliveKnowing renews a session, and lists its leases only if they differ from the list
+// with the revision in header.
+func (c *call) keepAliveKnowing(header string) (any, int, error) {
+	known, err := strconv.ParseUint(header, 10, 64)
+	if err != nil {
+		return nil, 0, invalid("%s is %.100q: it must be the leases_revision of a keep-alive, or 0", apiclient.LeasesRevisionHeader, header)
+	}
+	id := c.r.PathValue("id")
+	ka, err := c.node.KeepAlive(leaselist.Omit(c.ctx), id)
+	if err != nil {
+		return nil, 0, err
+	}
+	// Only a view from after the confirmation is certain to have every change that the leader knew.
+	view := c.node.View()
+	s, live := view.Session(id)
+	if !live {
+		return nil, 0, fsm.Errorf(fsm.CodeSessionExpired, "the session has ended; open a new one")
+	}
+	resp := KeptAlive{
+		Revision: view.Revision(), TTL: Duration(ka.TTL), TrustedFor: Duration(ka.TrustedFor),
+		LeasesRevision: s.ChangedRevision,
+		Unchanged:      known != 0 && known == s.ChangedRevision,
+	}
+	if !resp.Unchanged {
+		resp.Leases = keptLeases(view.SessionLeases(id), s.LeaseCount())
+	}
+	return resp, http.StatusOK, nil
+}
+
+// keptLeases converts n leases. The result is never nil.
+func keptLeases(leases iter.Seq[*fsm.Lease], n int) []KeptLease {
+	all := make([]KeptLease, 0, n)
+	for l := range leases {
 		kept := KeptLease{Key: l.Key, Token: l.Token, State: l.State.String(), Group: l.Group}
 		if l.Group != "" {
 			kept.Workload = strings.TrimPrefix(l.Key, fsm.WorkloadKey(l.Group, ""))
 		}
-		resp.Leases = append(resp.Leases, kept)
+		all = append(all, kept)
 	}
-	return resp, http.StatusOK, nil
+	return all
 }
 
 // closeSession closes a session and releases its leases.

@@ -131,7 +131,12 @@ type KeptAlive struct {
 	Revision   uint64      `json:"revision"`
 	TTL        Duration    `json:"ttl"`
 	TrustedFor Duration    `json:"trusted_for"`
-	Leases     []KeptLease `json:"leases"`
+	Leases     []KeptLease `json:"leases,omitzero"` // nil if Unchanged is set
+	// LeasesRevision identifies the list. It is set if the request has the header
+	// Miw-Leases-Revision and the session has ever held a lease.
+	LeasesRevision uint64 `json:"leases_revision,omitempty"`
+	// Unchanged means that the list which that header named is still current.
+	Unchanged bool `json:"unchanged,omitempty"`
 }
 
 // KeptLease is a lease of the session. It is confirmed only if State is "held".

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/url"
 	"slices"
+	"strconv"
 	"time"
 )
 
@@ -88,12 +89,16 @@ func (s *Session) keepAliveLoop(opened time.Duration) {
 
 func (s *Session) keepAlive(results chan<- keepAliveResult) {
 	var ka keepAliveResult
-	ka.sent, ka.err = s.c.do(s.ctx, s.keepAliveRequest(func(err error) bool {
+	req := s.keepAliveRequest(func(err error) bool {
 		s.c.mu.Lock()
 		defer s.c.mu.Unlock()
 		s.failure = err
 		return true
-	}), &ka.resp)
+	})
+	s.c.mu.Lock()
+	req.leasesRevision = strconv.FormatUint(s.settled, 10)
+	s.c.mu.Unlock()
+	ka.sent, ka.err = s.c.do(s.ctx, req, &ka.resp)
 	results <- ka
 }
 
@@ -104,6 +109,9 @@ func (s *Session) expire(now time.Duration) (next time.Duration) {
 		s.end(s.notRenewed())
 	}
 	next = s.validUntil
+	if stopAt := s.renewedUntil - stopBudget(s.c.cfg.TTL); s.settled != 0 && now < stopAt {
+		return min(next, stopAt)
+	}
 	for _, l := range s.leases {
 		if l.expire(now); l.confirmed() && l.ended == nil {
 			next = min(next, l.stopAt())
@@ -140,9 +148,24 @@ func (s *Session) apply(ka keepAliveResult) {
 	// A node that is behind the previous one may list grants that are known to have ended.
 	fresh := ka.resp.Revision >= s.revision
 	s.revision = max(s.revision, ka.resp.Revision)
+	if ka.resp.Unchanged {
+		// Leases that were added or have ended since the request are detached, and gain nothing.
+		if now < until-stopBudget(s.c.cfg.TTL) {
+			s.renewedUntil = max(s.renewedUntil, until)
+		}
+	} else {
+		s.applyList(ka.resp, fresh, until, now)
+	}
+	s.renewed.Send()
+}
 
-	listed := make(map[uint64]bool, len(ka.resp.Leases))
-	for _, kept := range ka.resp.Leases {
+// applyList applies a keep-alive that lists the leases. The caller holds c.mu.
+func (s *Session) applyList(resp keepAliveResponse, fresh bool, until, now time.Duration) {
+	for _, l := range s.leases {
+		l.detach()
+	}
+	listed := make(map[uint64]bool, len(resp.Leases))
+	for _, kept := range resp.Leases {
 		listed[kept.Token] = true
 		if l := s.leases[kept.Token]; l != nil {
 			l.update(kept.State, until, now)
@@ -151,12 +174,22 @@ func (s *Session) apply(ka keepAliveResult) {
 		}
 	}
 	for token, l := range s.leases {
-		if !listed[token] && ka.resp.Revision >= l.revision { // an older response may predate the grant
+		if !listed[token] && resp.Revision >= l.revision { // an older response may predate the grant
 			l.end(ErrRevoked)
 			delete(s.leases, token)
 		}
 	}
-	s.renewed.Send()
+	s.renewedUntil = until
+	renewing := 0
+	for token, l := range s.leases {
+		if l.renewing = listed[token] && l.ended == nil && l.until == until; l.renewing {
+			renewing++
+		}
+	}
+	// Any other lease needs the next list: to be confirmed, released again or forgotten.
+	if s.settled = 0; renewing == len(s.leases) && renewing == len(listed) {
+		s.settled = resp.LeasesRevision
+	}
 }
 
 // discover handles a grant that the session did not know. The caller holds c.mu.

@@ -22,7 +22,8 @@ type Lease struct {
 
 	// The rest is guarded by the client's mutex.
 	lockDelay  time.Duration
-	validUntil time.Duration // 0 until a keep-alive confirms the grant
+	renewing   bool          // it is valid until Session.renewedUntil
+	until      time.Duration // its validity otherwise; 0 until a keep-alive confirms the grant
 	ended      error         // why the lease is no longer renewed, or nil
 	drainTimer *time.Timer
 	failure    string // reported with the release
@@ -34,6 +35,7 @@ func (s *Session) track(key string, token, revision uint64) *Lease {
 	l := &Lease{s: s, key: key, token: token, revision: revision, draining: make(chan struct{}), released: make(chan struct{})}
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
 	s.leases[token] = l
+	s.settled = 0
 	if s.ctx.Err() != nil {
 		l.end(context.Cause(s.ctx))
 	}
@@ -74,7 +76,7 @@ func (l *Lease) Remaining() time.Duration {
 	if syncutil.IsClosed(l.released) {
 		return 0
 	}
-	return max(0, min(l.validUntil, l.s.validUntil)-l.s.c.now())
+	return max(0, min(l.validUntil(), l.s.validUntil)-l.s.c.now())
 }
 
 // Renewed returns a channel that is closed at the next confirmed keep-alive. With Remaining, it
@@ -178,23 +180,37 @@ func heldLocally(key string) error {
 
 // The caller of the methods below holds the client's mutex.
 
-func (l *Lease) confirmed() bool { return l.validUntil != 0 }
+func (l *Lease) validUntil() time.Duration {
+	if l.renewing {
+		return l.s.renewedUntil
+	}
+	return l.until
+}
 
-func (l *Lease) stopAt() time.Duration { return l.validUntil - stopBudget(l.s.c.cfg.TTL) }
+// detach keeps the lease's validity from growing with that of the session's other leases.
+func (l *Lease) detach() {
+	l.until, l.renewing = l.validUntil(), false
+	l.s.settled = 0
+}
+
+func (l *Lease) confirmed() bool { return l.validUntil() != 0 }
+
+func (l *Lease) stopAt() time.Duration { return l.validUntil() - stopBudget(l.s.c.cfg.TTL) }
 
 // update applies a keep-alive that lists the lease, and that is trusted until the given time.
+// The lease must be detached.
 func (l *Lease) update(state string, until, now time.Duration) {
 	switch {
 	case syncutil.IsClosed(l.released):
 		l.releaseInBackground()
-	case errors.Is(l.ended, ErrLost) && now >= l.validUntil+l.s.c.cfg.TTL+l.lockDelay:
+	case errors.Is(l.ended, ErrLost) && now >= l.validUntil()+l.s.c.cfg.TTL+l.lockDelay:
 		// The session has recovered, and would keep the key for a lease that should have expired.
 		// A release starts no lock delay, so that has to pass first.
 		l.releaseInBackground()
 	case state != "held" && state != "transferring":
 		l.end(ErrRevoked)
 	case l.ended == nil && now < until-stopBudget(l.s.c.cfg.TTL):
-		l.validUntil = max(l.validUntil, until)
+		l.until = max(l.until, until)
 		if state == "transferring" {
 			l.drain(ErrMoved)
 		}
@@ -226,6 +242,7 @@ func (l *Lease) end(cause error) {
 		return
 	}
 	l.ended = cause
+	l.detach()
 	l.cancel(cause)
 	if l.drainTimer != nil {
 		l.drainTimer.Stop()

@@ -26,6 +26,8 @@ type request struct {
 	method, path string
 	query        url.Values
 	body         any
+	// leasesRevision is the header apiclient.LeasesRevisionHeader of a keep-alive.
+	leasesRevision string
 	// waiting replaces body for an acquire. It returns the body and the time that is left to
 	// wait for the key.
 	waiting func() (body any, wait time.Duration)
@@ -198,7 +200,7 @@ func (k *call) repeat(ctx context.Context) {
 // launch makes an attempt in the background, and then calls done.
 func (k *call) launch(ctx context.Context, node int, done func()) {
 	body, wait := k.content()
-	req := apiclient.Request{Method: k.req.method, Path: k.req.path, Body: body, IdempotencyKey: k.key}
+	req := apiclient.Request{Method: k.req.method, Path: k.req.path, Body: body, IdempotencyKey: k.key, LeasesRevision: k.req.leasesRevision}
 	k.busy[node]++
 	go func() {
 		defer done()

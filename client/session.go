@@ -28,6 +28,12 @@ type Session struct {
 	failure    error                     // of the last keep-alive, or nil
 	leases     map[uint64]*Lease         // by token, until a keep-alive shows that the grant has ended
 	pending    map[string]pendingAcquire // by holder name
+	// renewedUntil is the end of validity of every lease whose renewing field is set.
+	renewedUntil time.Duration
+	// settled is the LeasesRevision of the last keep-alive if that renewed every lease, and none
+	// has been added or has ended since. Otherwise it is 0. While it is set, a keep-alive need
+	// not list the leases, and nothing has to visit them.
+	settled uint64
 }
 
 // pendingAcquire is an acquire that has no response yet.

@@ -30,6 +30,10 @@ type keepAliveResponse struct {
 	Revision   uint64       `json:"revision"`
 	TrustedFor wireDuration `json:"trusted_for"`
 	Leases     []keptLease  `json:"leases"`
+	// LeasesRevision identifies the list. It is 0 if the node is too old to say.
+	LeasesRevision uint64 `json:"leases_revision"`
+	// Unchanged means that the list which the request named stands in for Leases.
+	Unchanged bool `json:"unchanged"`
 }
 
 type keptLease struct {

@@ -85,7 +85,12 @@ type Request struct {
 	IfMatch        uint64
 	IdempotencyKey string
 	LastEventID    string
+	LeasesRevision string
 }
+
+// LeasesRevisionHeader names the list of leases that the sender of a keep-alive has. It is a
+// header because older nodes ignore that, while they refuse an unknown field or parameter.
+const LeasesRevisionHeader = "Miw-Leases-Revision"
 
 // Do sends a request, decodes the response into out unless out is nil, and returns the raw
 // response body. An error response is returned as by ErrorOf. If the node cannot be reached,
@@ -143,6 +148,9 @@ func (c *Client) Send(ctx context.Context, req Request) (*http.Response, error) 
 	}
 	if req.IdempotencyKey != "" {
 		r.Header.Set("Idempotency-Key", req.IdempotencyKey)
+	}
+	if req.LeasesRevision != "" {
+		r.Header.Set(LeasesRevisionHeader, req.LeasesRevision)
 	}
 	if req.LastEventID != "" {
 		r.Header.Set("Last-Event-ID", req.LastEventID)

@@ -3,10 +3,12 @@ package session
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/leaselist"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/downtime"
@@ -289,12 +291,13 @@ func (k *KeepAlives) awaitReplica(ctx context.Context, id string, c confirmation
 			return KeepAliveResponse{}, consensus.Canceled(ctx, "the local replica lags behind the keep-alive response")
 		}
 		view := k.machine.View()
-		if _, ok := view.Session(id); !ok {
+		s, ok := view.Session(id)
+		if !ok {
 			continue // the replica may not have applied the session's opening yet
 		}
 		a := KeepAliveResponse{Revision: view.Revision(), TTL: c.ttl, TrustedFor: c.ttl - max(k.margin, c.ttl/10)}
-		for l := range view.SessionLeases(id) {
-			a.Leases = append(a.Leases, l)
+		if s.LeaseCount() > 0 && !leaselist.Omitted(ctx) {
+			a.Leases = slices.AppendSeq(make([]*fsm.Lease, 0, s.LeaseCount()), view.SessionLeases(id))
 		}
 		return a, nil
 	}

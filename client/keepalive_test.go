@@ -1,0 +1,118 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/apiclient"
+)
+
+// The tests of this file sleep in a bubble.
+
+// countLists counts the keep-alive responses that list leases. The nodes for which old returns
+// true ignore the header, as those of earlier releases do.
+func countLists(lists *atomic.Int64, old func() bool) fault {
+	return func(_ int, r *http.Request, serve func(*http.Request) *http.Response) (*http.Response, error) {
+		if old() {
+			r.Header.Del(apiclient.LeasesRevisionHeader)
+		}
+		resp := serve(r)
+		body, err := io.ReadAll(resp.Body)
+		if strings.HasSuffix(r.URL.Path, "/keepalive") && bytes.Contains(body, []byte(`"leases":`)) {
+			lists.Add(1)
+		}
+		resp.Body = io.NopCloser(bytes.NewReader(body))
+		return resp, err
+	}
+}
+
+func TestKeepAlive_ListsOnlyAfterAChange(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		p := c.client(Config{})
+		var lists atomic.Int64
+		var old atomic.Bool
+		p.inject(countLists(&lists, old.Load))
+		var leases []*Lease
+		for i := range 5 {
+			leases = append(leases, p.take(fmt.Sprint("k", i)))
+		}
+		steady := func() {
+			t.Helper()
+			time.Sleep(3 * time.Second)
+			before := lists.Load()
+			time.Sleep(12 * time.Second)
+			equal(t, "lists without a change", lists.Load()-before, 0)
+			for _, l := range leases {
+				equal(t, "valid", l.Valid(), true)
+			}
+		}
+		revoke := func() {
+			t.Helper()
+			l := leases[0]
+			leases = leases[1:]
+			c.revoke(l)
+			time.Sleep(2100 * time.Millisecond)
+			wantErr(t, context.Cause(l.Context()), ErrRevoked)
+			left := l.Remaining()
+			time.Sleep(4 * time.Second)
+			equal(t, "validity that a revoked lease lost in 4s", left-l.Remaining(), 4*time.Second)
+			must(t, l.Release(t.Context()))
+		}
+		steady()
+		revoke()
+		steady()
+		old.Store(true)
+		revoke()
+		old.Store(false)
+		steady()
+
+		// A lease that is gone from the list is noticed too.
+		gone := leases[0]
+		leases = leases[1:]
+		c.call("POST", "/v1/leases/release", fmt.Sprintf(`{"key":%q,"token":%d,"session_id":%q}`, gone.Key(), gone.Token(), gone.s.ID()), nil)
+		time.Sleep(2100 * time.Millisecond)
+		wantErr(t, context.Cause(gone.Context()), ErrRevoked)
+		steady()
+
+		p.inject(refuse)
+		time.Sleep(8 * time.Second)
+		for _, l := range leases {
+			wantErr(t, context.Cause(l.Context()), ErrLost)
+		}
+	})
+}
+
+// A response that overtakes a grant says nothing about it.
+func TestKeepAlive_UnchangedDoesNotConfirmALaterGrant(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		p := c.client(Config{})
+		l := p.take("a")
+		time.Sleep(3 * time.Second)
+		served, deliver := make(chan struct{}), make(chan struct{})
+		isFirst := first(1, "/keepalive")
+		p.inject(func(node int, r *http.Request, serve func(*http.Request) *http.Response) (*http.Response, error) {
+			switch {
+			case isFirst(node, r):
+				defer func() { close(served); <-deliver }()
+			case strings.HasSuffix(r.URL.Path, "/keepalive"):
+				return nil, errReset
+			}
+			return serve(r), nil
+		})
+		<-served
+		later := p.takeLater("b")
+		close(deliver)
+		time.Sleep(time.Second)
+		equal(t, "the response renewed the listed lease", l.Remaining() > 7*time.Second, true)
+		equal(t, "confirmed leases", len(later), 0)
+		p.inject(nil)
+		equal(t, "valid", (<-later).Valid(), true)
+	})
+}
