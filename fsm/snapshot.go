@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/snapshothead"
 )
 
 // A snapshot consists of:
@@ -26,7 +27,7 @@ import (
 // follow it, so equal states produce equal bytes.
 
 const (
-	snapshotMagic  = "MIWSNAP\x01"
+	snapshotMagic  = snapshothead.Magic
 	maxRecordBytes = MaxCommandBytes
 )
 
@@ -108,7 +109,7 @@ func ReadSnapshot(r io.Reader, opts ...Option) (*State, error) {
 
 func readSnapshot(r io.Reader, opts []Option) (*State, error) {
 	sr := &snapshotReader{r: r, sum: sha256.New()}
-	head := make([]byte, len(snapshotMagic)+4)
+	head := make([]byte, snapshothead.Size)
 	if err := sr.full(head); err != nil {
 		return nil, err
 	}

@@ -148,6 +148,7 @@ type snapshotSink struct {
 	raft.SnapshotSink
 	store       *Snapshots
 	index, term uint64
+	size        int64
 }
 
 func (s *snapshotSink) partialDir() string { return filepath.Join(s.store.Dir, s.ID()+PartialSuffix) }
@@ -155,6 +156,7 @@ func (s *snapshotSink) partialDir() string { return filepath.Join(s.store.Dir, s
 // Write implements io.Writer.
 func (s *snapshotSink) Write(b []byte) (int, error) {
 	n, err := s.SnapshotSink.Write(b)
+	s.size += int64(n)
 	if err != nil {
 		return n, s.store.health.Record(err)
 	}
@@ -177,7 +179,7 @@ func (s *snapshotSink) Close() error {
 		if newest != nil && newest.Index > s.index {
 			return errStaleSnapshot
 		}
-		if s.store.newest.CompareAndSwap(newest, &raft.SnapshotMeta{ID: s.ID(), Index: s.index, Term: s.term}) {
+		if s.store.newest.CompareAndSwap(newest, &raft.SnapshotMeta{ID: s.ID(), Index: s.index, Term: s.term, Size: s.size}) {
 			return nil
 		}
 	}

@@ -7,5 +7,6 @@
 //   - bootstrap.go: detection and repair of an interrupted bootstrap
 //   - members.go: configuration changes, most of which package voters plans
 //   - transfer.go: leadership transfer and resignation
+//   - compaction.go: when to take a snapshot, and how much of the log to keep
 //   - replay.go: the state machine wrapper that skips applied entries
 package raftsupervisor

@@ -1,13 +1,14 @@
 package raftsupervisor
 
 import (
-	"bytes"
+	"bufio"
 	"io"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/snapshothead"
 	"github.com/miwnode/miwnode/node/internal/checksum"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
@@ -20,12 +21,14 @@ type replayFilter struct {
 	hooks     *failpoint.Hooks
 	observe   func(time.Duration)
 	checksums *checksum.Recorder
+	volume    *logVolume
 }
 
 var _ raft.FSM = replayFilter{}
 
 // Apply implements raft.FSM.
 func (f replayFilter) Apply(l *raft.Log) any {
+	f.volume.add(l.Index, len(l.Data))
 	if rev := f.View().Revision(); l.Index <= rev && rev > 0 {
 		return &fsm.Outcome{Revision: rev}
 	}
@@ -54,17 +57,10 @@ func (f replayFilter) Restore(r io.ReadCloser) error {
 }
 
 func (f replayFilter) restore(r io.ReadCloser) error {
-	now := f.View().Revision()
-	if now == 0 {
-		return f.Machine.Restore(r)
-	}
 	defer r.Close()
-	b, err := io.ReadAll(r)
-	if err != nil {
-		return err
-	}
-	if state, err := fsm.ReadSnapshot(bytes.NewReader(b)); err == nil && state.View().Revision() <= now {
+	buffered := bufio.NewReader(r)
+	if revision, ok := snapshothead.Revision(buffered); ok && revision > 0 && revision <= f.View().Revision() {
 		return nil
 	}
-	return f.Machine.Restore(io.NopCloser(bytes.NewReader(b)))
+	return f.Machine.Restore(io.NopCloser(buffered))
 }

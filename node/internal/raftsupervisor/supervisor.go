@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"reflect"
 	"sync"
 	"sync/atomic"
@@ -26,11 +27,8 @@ import (
 // Raft settings that are not configurable. The commit timeout can be long because the
 // transport notifies followers of each commit immediately.
 const (
-	raftCommitTimeout     = 500 * time.Millisecond
-	raftSnapshotThreshold = 8192
-	raftSnapshotInterval  = 10 * time.Second // a start replays the entries since the last snapshot
-	raftTrailingLogs      = 10240
-	raftLogCache          = 512
+	raftCommitTimeout = 500 * time.Millisecond
+	raftLogCache      = 512
 	// raftStopLimit bounds how long raft may take to stop once its streams are closed.
 	raftStopLimit = 3 * time.Second
 	// raftRestartLimit replaces raftStopLimit during a restart. It is longer because a timeout
@@ -84,6 +82,7 @@ type Instance struct {
 	Transport *rafttransport.Transport
 	stopped   chan struct{} // closed when raft has stopped; fails all pending futures
 	watch     chan raft.Observation
+	volume    *logVolume
 	inbox     sync.WaitGroup // the inbox goroutine, which uses the log as raft does
 	wg        sync.WaitGroup
 }
@@ -104,7 +103,7 @@ func (s *Supervisor) startLocked() error {
 	cfg.LocalID = raft.ServerID(s.ID)
 	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = s.Timeout, s.Timeout, heartbeatLease(s.Timeout)
 	cfg.CommitTimeout = raftCommitTimeout
-	cfg.SnapshotThreshold, cfg.SnapshotInterval, cfg.TrailingLogs = raftSnapshotThreshold, raftSnapshotInterval, raftTrailingLogs
+	cfg.SnapshotThreshold, cfg.SnapshotInterval, cfg.TrailingLogs = math.MaxUint64, time.Hour, trailingEntries // see compact
 	if n := s.Hooks.SnapshotEntries; n > 0 {
 		cfg.SnapshotThreshold, cfg.SnapshotInterval, cfg.TrailingLogs = n, time.Second, n
 	}
@@ -117,7 +116,7 @@ func (s *Supervisor) startLocked() error {
 	if err != nil {
 		return err
 	}
-	inst := &Instance{stopped: make(chan struct{}), watch: make(chan raft.Observation, 16)}
+	inst := &Instance{stopped: make(chan struct{}), watch: make(chan raft.Observation, 16), volume: newLogVolume()}
 	inst.Transport = rafttransport.Open(rafttransport.Config{
 		ID: s.ID, Stream: s.Stream(), Timeout: s.Timeout, Logger: logger, Hooks: s.Hooks,
 		Logs: cache, Durable: s.Store.WaitDurable, Admission: s.Admission, Disk: s.Disk,
@@ -139,7 +138,7 @@ func (s *Supervisor) startLocked() error {
 		if newest != nil && rafttransport.DropSuperseded(cache, newest.Index, newest.Term) != nil {
 			return
 		}
-		inst.Raft, failure = failpoint.Internal(s.Hooks).NewRaft(cfg, replayFilter{s.Machine, s.Hooks, s.ObserveApply, &s.Checksums}, inst.Transport.HoldLog(cache), s.Store.GateVotes(s.Admission), s.Snapshots, inst.Transport)
+		inst.Raft, failure = failpoint.Internal(s.Hooks).NewRaft(cfg, replayFilter{s.Machine, s.Hooks, s.ObserveApply, &s.Checksums, inst.volume}, inst.Transport.HoldLog(cache), s.Store.GateVotes(s.Admission), s.Snapshots, inst.Transport)
 		// Raft falls back to the older snapshot even if the log does not cover the difference.
 		if failure == nil && newest != nil && inst.Raft.LastIndex() < newest.Index {
 			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", datadir.ErrDamaged, newest.ID, datadir.RebuildAdvice)
@@ -166,6 +165,7 @@ func (s *Supervisor) startLocked() error {
 		}
 		return false
 	}))
+	inst.wg.Go(func() { s.compact(inst) })
 	inst.wg.Go(func() { inst.Transport.NotifyCommits(inst.stopped) })
 	inst.wg.Go(func() {
 		for {
