@@ -17,7 +17,7 @@ PYTESTS = $(notdir $(wildcard clients/python/tests/test_*.py))
 # The system's Python, which sees the distribution's packages.
 PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 
-.PHONY: help check test lint weblint fmt api race sim process modules deploy browser soak fuzz golden proto bench build
+.PHONY: help check test lint weblint fmt api race sim process modules deploy browser soak fuzz golden proto bench benchlint build
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
@@ -101,8 +101,11 @@ golden: ## rewrite golden files; read the diff before you commit it
 	$(GO) test ./fsm -update
 	$(GO) test ./cmd/miwnode -run Help -update
 
-bench: ## miwnode beside etcd, three nodes each, on this machine
-	cd bench && $(GO) run . 
+bench: ## miwnode beside etcd and NATS, as separate processes on this machine
+	cd bench && $(GO) run .
+
+benchlint: ## lint and test bench/, without measuring
+	cd bench && $(GO) vet . && $$(cd .. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) . && $(GO) mod tidy -diff && $(GO) test -short .
 
 proto: ## regenerate *.pb.go (needs protoc)
 	$(GO) build -modfile=.ci/tools.mod -o bin/protoc-gen-go google.golang.org/protobuf/cmd/protoc-gen-go

@@ -1,143 +1,207 @@
-// Command bench compares miwnode with etcd on this machine. It alternates between them within
-// one run and prints medians and their ratios. miwnode is called in-process and etcd through
-// its gRPC client. The command is a separate module, so that miwnode does not depend on etcd.
-//
-//	cd bench && go run .                  # all cells, five rounds
-//	cd bench && go run . -cells pairs -rounds 7 -o json
+//go:build linux
+
 package main
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
-	"text/tabwriter"
+	"syscall"
 	"time"
-
-	"github.com/miwnode/miwnode/load"
 )
 
-type cell struct {
-	name, variant string
-	bar           float64 // target ratio: miwnode/etcd for rates, etcd/miwnode for times; 0 for none
-	rate          bool
-}
-
-var cells = []cell{
-	{"pairs", "leader", 1.0, true},
-	{"pairs", "follower", 0.4, true},
-	{"pairs", "spread", 3.0, true},
-	{"renewals", "", 0, true},
-	{"handover", "", 0, false},
-	{"start", "", 0, false},
+// bench holds the settings of a run.
+type bench struct {
+	cases    []benchCase
+	products []product
+	sizes    []int // of the fleet, ascending
+	rounds   int
+	duration time.Duration // of one measurement under load
+	idle     time.Duration // of one measurement without load
+	json     bool
+	miwnode  string // path of the binary
+	profiles string // directory for CPU profiles, or ""
+	dir      string // holds the data of all servers
 }
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
-	if err := run(ctx); err != nil {
+	var err error
+	if role, ok := os.LookupEnv(roleVariable); ok {
+		err = runChild(role)
+	} else {
+		err = run(os.Args[1:])
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context) error {
-	only := flag.String("cells", "", "comma-separated cells: pairs, renewals, handover, start (default all)")
-	rounds := flag.Int("rounds", 5, "rounds of each cell and product")
-	duration := flag.Duration("duration", 3*time.Second, "measured time of one round")
-	output := flag.String("o", "table", "table or json")
-	child := flag.String("etcd", "", "measure one etcd cell CELL/VARIANT and print its row (internal)")
-	flag.Parse()
-	if *child != "" {
-		name, variant, _ := strings.Cut(*child, "/")
-		r, err := etcdCell(ctx, name, variant, *duration)
-		if err != nil {
+func run(args []string) error {
+	b, err := parseFlags(args)
+	if err != nil {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if b.dir, err = os.MkdirTemp("", "bench-"); err != nil {
+		return err
+	}
+	cleanUp, err := startCleaner(b.dir)
+	if err != nil {
+		return errors.Join(err, os.Remove(b.dir))
+	}
+	defer cleanUp()
+	if b.profiles != "" {
+		if err := os.MkdirAll(b.profiles, 0o777); err != nil {
 			return err
 		}
-		return json.NewEncoder(os.Stdout).Encode(r)
 	}
-	dir, err := os.MkdirTemp("", "bench-miwnode-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
-	miwnode := filepath.Join(dir, "miwnode")
-	build := exec.CommandContext(ctx, "go", "build", "-o", miwnode, "./cmd/miwnode")
-	build.Dir, build.Stderr = "..", os.Stderr
-	if err := build.Run(); err != nil {
-		return fmt.Errorf("build miwnode: %w", err)
-	}
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
-	if *output == "table" {
-		fmt.Fprintln(table, "CELL\tVARIANT\tMIWNODE\tETCD\tUNIT\tRATIO\tBAR\tMIWNODE P99\tETCD P99")
-	}
-	for _, c := range cells {
-		if *only != "" && !strings.Contains(","+*only+",", ","+c.name+",") {
-			continue
+	if b.miwnode == "" {
+		if b.miwnode, err = buildMiwnode(ctx, b.dir); err != nil {
+			return err
 		}
-		var ours, theirs []load.Row
-		for round := range *rounds {
-			fmt.Fprintf(os.Stderr, "\r%s %s: round %d of %d   ", c.name, c.variant, round+1, *rounds)
-			r, err := runForRow(ctx, self, "-etcd", c.name+"/"+c.variant, "-duration", duration.String())
-			if err != nil {
-				return fmt.Errorf("etcd %s/%s: %w", c.name, c.variant, err)
-			}
-			theirs = append(theirs, r)
-			r, err = runForRow(ctx, miwnode, "bench", "--cells", strings.TrimSuffix(c.name+"/"+c.variant, "/"), "--runs", "1", "--duration", duration.String(), "-o", "json")
-			if err != nil {
-				return fmt.Errorf("miwnode %s/%s: %w", c.name, c.variant, err)
-			}
-			ours = append(ours, r)
-		}
-		fmt.Fprint(os.Stderr, "\r                                             \r")
-		a, b := load.Median(ours), load.Median(theirs)
-		a.Cell, a.Variant, a.Product = c.name, c.variant, "miwnode"
-		b.Cell, b.Variant, b.Product = c.name, c.variant, "etcd"
-		if *output == "json" {
-			enc := json.NewEncoder(os.Stdout)
-			_ = enc.Encode(a)
-			_ = enc.Encode(b)
-			continue
-		}
-		unit, x, y := "ms", a.P50, b.P50
-		ratio := y / x
-		if c.rate {
-			unit, x, y = "per s", a.PerS, b.PerS
-			ratio = x / y
-		}
-		bar := "-"
-		if c.bar > 0 {
-			bar = fmt.Sprintf("%.1f", c.bar)
-		}
-		fmt.Fprintf(table, "%s\t%s\t%.1f\t%.1f\t%s\t%.2f\t%s\t%.2f ms\t%.2f ms\n", c.name, c.variant, x, y, unit, ratio, bar, a.P99, b.P99)
 	}
-	return table.Flush()
+	for _, c := range b.cases {
+		t, err := b.measure(ctx, c)
+		if ctx.Err() != nil {
+			return errors.New("interrupted")
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", c.name, err)
+		}
+		if err := t.print(os.Stdout, b.json); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-// runForRow runs a command that prints one row as a JSON line.
-func runForRow(ctx context.Context, name string, args ...string) (load.Row, error) {
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Stderr = os.Stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return load.Row{}, err
+func parseFlags(args []string) (*bench, error) {
+	b := &bench{}
+	f := flag.NewFlagSet("bench", flag.ExitOnError)
+	caseList := f.String("cases", "", "comma-separated cases (default all)")
+	productList := f.String("products", "", "comma-separated products: miwnode, etcd, nats (default all)")
+	sizeList := f.String("sizes", "3,20,60,100", "comma-separated numbers of nodes for the fleet case")
+	output := f.String("o", "table", "output format: table or json")
+	f.IntVar(&b.rounds, "rounds", 3, "rounds of each case and product")
+	f.DurationVar(&b.duration, "duration", 2*time.Second, "measured time of one round")
+	f.DurationVar(&b.idle, "idle", 5*time.Second, "measured time of an idle fleet")
+	f.StringVar(&b.miwnode, "miwnode", "", "miwnode `binary` to measure instead of building ../cmd/miwnode; embedded nodes are part of this program")
+	f.StringVar(&b.profiles, "profile", "", "`directory` for CPU profiles of the servers and the client")
+	f.Usage = func() {
+		fmt.Fprintln(f.Output(), "Cases:")
+		for _, c := range allCases {
+			fmt.Fprintf(f.Output(), "  %-18s %s\n", c.name, c.about)
+		}
+		fmt.Fprintln(f.Output(), "Flags:")
+		f.PrintDefaults()
 	}
-	var r load.Row
-	for lines := bufio.NewScanner(bytes.NewReader(out)); lines.Scan(); {
-		if err := json.Unmarshal(lines.Bytes(), &r); err != nil {
-			return load.Row{}, fmt.Errorf("%q: %w", lines.Text(), err)
+	_ = f.Parse(args) // exits on error
+	b.json = *output == "json"
+	switch {
+	case f.NArg() > 0:
+		return nil, fmt.Errorf("unexpected argument %q: select cases with -cases", f.Arg(0))
+	case b.rounds < 1 || b.duration <= 0 || b.idle <= 0:
+		return nil, errors.New("-rounds, -duration and -idle must be positive")
+	case !b.json && *output != "table":
+		return nil, fmt.Errorf("-o is %q: it must be table or json", *output)
+	case b.miwnode != "" && b.profiles != "":
+		return nil, errors.New("-profile needs a binary that this program builds: omit -miwnode")
+	}
+	var err error
+	if b.cases, err = choose("case", *caseList, allCases, func(c benchCase) string { return c.name }); err != nil {
+		return nil, err
+	}
+	if b.products, err = choose("product", *productList, allProducts, func(p product) string { return p.name }); err != nil {
+		return nil, err
+	}
+	for _, c := range b.cases {
+		if *caseList != "" && len(b.productsOf(c)) == 0 {
+			return nil, fmt.Errorf("case %s does not apply to %s", c.name, *productList)
 		}
 	}
-	return r, nil
+	if b.profiles != "" {
+		if b.profiles, err = filepath.Abs(b.profiles); err != nil {
+			return nil, err
+		}
+	}
+	b.sizes, err = parseSizes(*sizeList)
+	return b, err
+}
+
+// choose returns the elements of all that a comma-separated list names, in the order of all.
+// An empty list selects everything.
+func choose[T any](kind, list string, all []T, name func(T) string) ([]T, error) {
+	if list == "" {
+		return all, nil
+	}
+	var valid []string
+	for _, v := range all {
+		valid = append(valid, name(v))
+	}
+	wanted := strings.Split(list, ",")
+	for _, w := range wanted {
+		if !slices.Contains(valid, w) {
+			return nil, fmt.Errorf("unknown %s %q: valid names are %s", kind, w, strings.Join(valid, ", "))
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !slices.Contains(wanted, name(v)) }), nil
+}
+
+// parseSizes returns the sizes in ascending order. They always include 3, the base of the ratios.
+func parseSizes(list string) ([]int, error) {
+	sizes := []int{3}
+	for text := range strings.SplitSeq(list, ",") {
+		n, err := strconv.Atoi(text)
+		if err != nil || n < 3 {
+			return nil, fmt.Errorf("-sizes has %q: a size must be a number of at least 3", text)
+		}
+		sizes = append(sizes, n)
+	}
+	slices.Sort(sizes)
+	return slices.Compact(sizes), nil
+}
+
+// productsOf returns the selected products that c applies to.
+func (b *bench) productsOf(c benchCase) []product {
+	return slices.DeleteFunc(slices.Clone(b.products), func(p product) bool { return slices.Contains(c.except, p.name) })
+}
+
+// measure runs the rounds of a case. The products take turns, each time on a new cluster.
+func (b *bench) measure(ctx context.Context, c benchCase) (*table, error) {
+	t := &table{name: c.name, about: c.about}
+	for round := range b.rounds {
+		for _, p := range b.productsOf(c) {
+			ctx, cancel := context.WithTimeout(ctx, b.timeLimit(c))
+			cl, err := b.newCluster(p, fmt.Sprintf("%s-%s-%d", c.name, p.name, round+1), c.role)
+			if err == nil {
+				err = cl.close(c.run(ctx, cl, t))
+			}
+			cancel()
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", p.name, err)
+			}
+		}
+		if c.ownRounds {
+			break
+		}
+	}
+	return t, nil
+}
+
+// timeLimit returns the time after which a run of c is taken to hang.
+func (b *bench) timeLimit(c benchCase) time.Duration {
+	limit := time.Minute + 3*b.duration
+	if c.ownRounds {
+		limit = (limit*time.Duration(b.rounds) + b.idle) * time.Duration(len(b.sizes))
+	}
+	return limit
 }

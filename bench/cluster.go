@@ -1,0 +1,270 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+)
+
+// product is one of the systems that are compared.
+type product struct {
+	name string
+	// command returns the command that runs a server of c.
+	command func(c *cluster, cfg serverConfig) *exec.Cmd
+	// dial waits until the server is ready, and returns a connection that uses no other.
+	dial func(ctx context.Context, cfg serverConfig) (conn, error)
+}
+
+var allProducts = []product{
+	{"miwnode", miwnodeCommand, dialMiwnode},
+	{"etcd", func(_ *cluster, cfg serverConfig) *exec.Cmd { return childCommand(roleEtcd, cfg) }, dialEtcd},
+	{"nats", func(_ *cluster, cfg serverConfig) *exec.Cmd { return childCommand(roleNATS, cfg) }, dialNATS},
+}
+
+// operation is a call of a server.
+type operation = func(context.Context) error
+
+// conn is a client of one server. It is safe for concurrent use, with different keys.
+type conn interface {
+	// leads reports whether the server is the leader.
+	leads(ctx context.Context) (bool, error)
+	// lock takes a key as the product's client library does.
+	lock(ctx context.Context, key string) (unlock operation, err error)
+	// bareLock takes a free key with one request. unlock makes another.
+	bareLock(ctx context.Context, key string) (unlock operation, err error)
+	// write commits a write to a key that has not been used before.
+	write(ctx context.Context, key string) error
+	close()
+}
+
+// leaseConn is the conn of a product that has sessions, and whose lock waits in a queue.
+type leaseConn interface {
+	conn
+	// openSession opens a session that lasts as long as renew is called.
+	openSession(ctx context.Context) (renew operation, err error)
+	// awaitWaiter returns once a call of lock is waiting for the key.
+	awaitWaiter(ctx context.Context, key string) error
+}
+
+// sessionTTL is the TTL of all sessions.
+const sessionTTL = 10 * time.Second
+
+// serverConfig is what a server process is told.
+type serverConfig struct {
+	Index        int
+	Dir          string
+	Peer, Client string   // the addresses to listen on
+	Founders     []string // the Peer addresses of the first three servers
+}
+
+// server is a server process.
+type server struct {
+	serverConfig
+	cmd    *exec.Cmd
+	stdin  io.Writer
+	exited chan struct{}
+	conn   conn // nil until connect
+}
+
+// cluster is the server processes of one product, for one round of a case.
+type cluster struct {
+	*bench
+	product product
+	name    string
+	role    string // in which miwnode is embedded, or "" for miwnode start
+	servers []*server
+	orphans []*os.Process // descendants of killed servers
+}
+
+// newCluster returns a cluster of three servers that have not been started.
+func (b *bench) newCluster(p product, name, role string) (*cluster, error) {
+	c := &cluster{bench: b, product: p, name: name, role: role}
+	if err := os.Mkdir(c.path(""), 0o700); err != nil {
+		return nil, err
+	}
+	return c, c.grow(3)
+}
+
+func (c *cluster) path(name string) string { return filepath.Join(c.dir, c.name, name) }
+
+// grow adds servers up to a total of size, without starting them.
+func (c *cluster) grow(size int) error {
+	for i := len(c.servers); i < size; i++ {
+		peer, err1 := freeAddr()
+		client, err2 := freeAddr()
+		if err := errors.Join(err1, err2); err != nil {
+			return err
+		}
+		c.servers = append(c.servers, &server{serverConfig: serverConfig{Index: i, Dir: c.path(strconv.Itoa(i)), Peer: peer, Client: client}})
+	}
+	for _, s := range c.servers {
+		s.Founders = []string{c.servers[0].Peer, c.servers[1].Peer, c.servers[2].Peer}
+	}
+	return nil
+}
+
+// launch starts or restarts servers without waiting for them.
+func (c *cluster) launch(servers ...*server) error {
+	log, err := os.OpenFile(c.path("log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	for _, s := range servers {
+		cmd := c.product.command(c, s.serverConfig)
+		if c.profiles != "" {
+			cmd.Env = append(cmd.Env, profileVariable+"="+s.profile())
+		}
+		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+		cmd.Stderr = log
+		if s.stdin, err = cmd.StdinPipe(); err != nil {
+			return err
+		}
+		if err := cmd.Start(); err != nil {
+			return err
+		}
+		exited := make(chan struct{})
+		s.cmd, s.exited = cmd, exited
+		go func() {
+			_ = cmd.Wait() // the log says why
+			close(exited)
+		}()
+	}
+	return nil
+}
+
+func (s *server) profile() string { return s.Dir + ".pprof" }
+
+// connect waits until the servers are ready, and connects to those that have no connection.
+func (c *cluster) connect(ctx context.Context, servers ...*server) error {
+	for _, s := range servers {
+		if s.conn != nil {
+			continue
+		}
+		ctx, cancel := context.WithCancel(ctx)
+		go func(exited <-chan struct{}) {
+			select {
+			case <-exited:
+				cancel()
+			case <-ctx.Done():
+			}
+		}(s.exited)
+		conn, err := c.product.dial(ctx, s.serverConfig)
+		cancel()
+		if err != nil {
+			return fmt.Errorf("server %d is not ready: %w", s.Index, err)
+		}
+		s.conn = conn
+	}
+	return nil
+}
+
+func (s *server) disconnect() {
+	if s.conn != nil {
+		s.conn.close()
+		s.conn = nil
+	}
+}
+
+// start starts the three servers and connects to them. It returns them with the leader first.
+func (c *cluster) start(ctx context.Context) (servers []*server, err error) {
+	if err := c.launch(c.servers...); err != nil {
+		return nil, err
+	}
+	if err := c.connect(ctx, c.servers...); err != nil {
+		return nil, err
+	}
+	err = retry(ctx, func(ctx context.Context) error {
+		for i, s := range c.servers {
+			if leads, err := s.conn.leads(ctx); err != nil || leads {
+				servers = []*server{s, c.servers[(i+1)%3], c.servers[(i+2)%3]}
+				return err
+			}
+		}
+		return errors.New("there is no leader")
+	})
+	return servers, err
+}
+
+// kill sends SIGKILL to a server, and returns the time at which it did. The server's descendants
+// live until the cluster is closed.
+func (c *cluster) kill(s *server) time.Time {
+	for _, pid := range family(s.cmd.Process.Pid)[1:] {
+		if p, err := os.FindProcess(pid); err == nil {
+			c.orphans = append(c.orphans, p)
+		}
+	}
+	at := time.Now()
+	_ = s.cmd.Process.Kill() // it may have exited
+	return at
+}
+
+// restart stops a server with SIGTERM, and starts it again without waiting for it.
+func (c *cluster) restart(ctx context.Context, s *server) error {
+	if err := s.cmd.Process.Signal(syscall.SIGTERM); err != nil {
+		return err
+	}
+	select {
+	case <-s.exited:
+	case <-ctx.Done():
+		return fmt.Errorf("server %d does not stop: %w", s.Index, ctx.Err())
+	}
+	return c.launch(s)
+}
+
+// close kills the servers and removes their data. It returns failure, if that is not nil, with
+// the end of the servers' log.
+func (c *cluster) close(failure error) error {
+	if log, _ := os.ReadFile(c.path("log")); failure != nil && len(log) > 0 {
+		failure = fmt.Errorf("%w\nend of the servers' log:\n%s", failure, log[max(0, len(log)-2000):])
+	}
+	for _, s := range c.servers {
+		s.disconnect()
+	}
+	for _, s := range c.servers {
+		if s.cmd != nil {
+			c.kill(s)
+		}
+	}
+	for _, p := range c.orphans {
+		_ = p.Kill() // it may have exited
+		_ = p.Release()
+	}
+	for _, s := range c.servers {
+		if s.cmd != nil {
+			<-s.exited
+		}
+	}
+	return errors.Join(failure, os.RemoveAll(c.path("")))
+}
+
+// retry calls op until it succeeds, with a time limit on each call. Once ctx is done, it returns
+// the last error.
+func retry(ctx context.Context, op operation) error {
+	for {
+		attempt, cancel := context.WithTimeout(ctx, time.Second)
+		err := op(attempt)
+		cancel()
+		if err == nil || sleep(ctx, 5*time.Millisecond) != nil {
+			return err
+		}
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

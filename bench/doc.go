@@ -1,0 +1,54 @@
+//go:build linux
+
+// Command bench compares miwnode with etcd and NATS on this machine. It needs Linux, and is a
+// separate module so that miwnode does not depend on them.
+//
+//	cd bench
+//	go run .                                  # everything
+//	go run . -cases http -products miwnode    # about ten seconds
+//	go run . -cases fleet -sizes 60 -rounds 1
+//	go run . -cases http -rounds 1 -profile profiles
+//	go run . -help                            # lists the cases
+//
+// # Method
+//
+// Each product runs as three server processes on loopback, with fsync on, without TLS and
+// otherwise with its default settings. The clients are in this process. The products take
+// turns, each time on a new cluster, and each figure is the median of the rounds. A ratio in
+// parentheses says how many times worse a figure is than that in the first column, so one
+// above 1 favors miwnode. CPU time is user and system time. That of a miwnode server includes
+// its guard.
+//
+// # Differences between the products
+//
+// The cases http, http-leader and http-follower use each product's client library as it is
+// meant to be used. miwnode's package client confirms every grant with a keep-alive, which
+// concurrent callers share. etcd's concurrency.Mutex makes two requests for a pair. NATS has
+// Create, and Delete with the revision, on a JetStream bucket with three replicas, file storage
+// and "sync_interval: always". Its Create makes three requests for a key that was deleted, and
+// its keys have no session, expiry or queue.
+//
+// The case http-bare makes exactly two requests for a pair: miwnode's acquire and release,
+// etcd's conditional put and delete, and two conditional updates in NATS, whose caller
+// remembers the key's revision.
+//
+// In the embedded cases, miwnode's callers use the Go API in the three processes that embed
+// the nodes, while etcd's use gRPC. They compare two ways to deploy, not two implementations
+// of raft, and only their total CPU time is comparable.
+//
+// In renewals, a majority confirms each of miwnode's keep-alives. etcd renews over open streams.
+//
+// The cases failover and deploy start a write every 5ms through the other two servers, without
+// waiting for earlier ones, so they do not depend on a client's timeouts and resolve no less
+// than 5ms. Only the leader's process is killed: its host resets the connections, and
+// miwnode's guard survives. The default election timeouts differ: 500ms in miwnode, 1s in etcd
+// and 4s or more in NATS.
+//
+// In deploy, miwnode's singleton runs in the processes that restart. etcd's contenders are
+// clients that stop before their server and start after it, although an application that uses
+// etcd can be deployed without restarting it.
+//
+// The case fleet grows one cluster of "miwnode start" processes, which share this machine's
+// cores and disk. A write is one acquire or one release over HTTP. Five nodes vote once there
+// are that many. With three nodes, a follower stands in for the learner.
+package main

@@ -1,0 +1,113 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/miwnode/miwnode/load"
+)
+
+// usage is CPU time per elapsed time, so 1 is a whole core.
+type usage struct {
+	servers []float64 // by index, with their descendants
+	client  float64   // this process
+}
+
+func (u usage) allServers() (sum float64) {
+	for _, share := range u.servers {
+		sum += share
+	}
+	return sum
+}
+
+// meter measures CPU use for d. With -profile, it also profiles this process and the servers
+// in profiled, under names that contain phase.
+func (c *cluster) meter(ctx context.Context, d time.Duration, phase string, profiled []*server) (u usage, err error) {
+	if c.profiles != "" {
+		finish := c.startProfiles(ctx, filepath.Join(c.profiles, c.name+phase), profiled)
+		defer func() { err = errors.Join(err, finish()) }()
+	}
+	groups := [][]int{{os.Getpid()}}
+	for _, s := range c.servers {
+		groups = append(groups, family(s.cmd.Process.Pid))
+	}
+	before, begin := make([]time.Duration, len(groups)), make([]time.Time, len(groups))
+	for i, pids := range groups {
+		if before[i], err = cpuTime(pids); err != nil {
+			return u, err
+		}
+		begin[i] = time.Now()
+	}
+	if err := sleep(ctx, d); err != nil {
+		return u, err
+	}
+	shares := make([]float64, len(groups))
+	for i, pids := range groups {
+		after, err := cpuTime(pids)
+		if err != nil {
+			return u, err
+		}
+		shares[i] = (after - before[i]).Seconds() / time.Since(begin[i]).Seconds()
+	}
+	return usage{client: shares[0], servers: shares[1:]}, nil
+}
+
+// startProfiles starts CPU profiles of this process and of servers, of which the first is the
+// leader. finish writes them to files whose names begin with prefix.
+func (c *cluster) startProfiles(ctx context.Context, prefix string, servers []*server) (finish func() error) {
+	signal := func(sig os.Signal) {
+		for _, s := range servers {
+			_ = s.cmd.Process.Signal(sig) // the measurement fails if it has exited
+		}
+	}
+	signal(syscall.SIGUSR1)
+	stop := startProfile(prefix + "-client.pprof")
+	return func() error {
+		signal(syscall.SIGUSR2)
+		stop()
+		for i, s := range servers {
+			name := prefix + "-leader.pprof"
+			if i > 0 {
+				name = fmt.Sprintf("%s-follower%d.pprof", prefix, i)
+			}
+			var data []byte
+			err := retry(ctx, func(context.Context) (err error) {
+				data, err = os.ReadFile(s.profile())
+				return err
+			})
+			if err == nil {
+				err = errors.Join(os.Remove(s.profile()), os.WriteFile(name, data, 0o666))
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// underLoad calls generate, which must keep to the timing of load.Repeat, and meters the part
+// after the warm-up.
+func (c *cluster) underLoad(ctx context.Context, phase string, profiled []*server, generate func() (load.Row, error)) (load.Row, usage, error) {
+	var u usage
+	metered := make(chan error)
+	go func() {
+		err := sleep(ctx, c.duration/5)
+		if err == nil {
+			u, err = c.meter(ctx, c.duration, phase, profiled)
+		}
+		metered <- err
+	}()
+	row, err := generate()
+	if err = errors.Join(err, <-metered); err == nil && row.PerS == 0 {
+		err = errors.New("no operation completed: raise -duration")
+	}
+	return row, u, err
+}

@@ -1,0 +1,182 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/client"
+)
+
+// buildMiwnode builds ../cmd/miwnode in dir, with profile.go added to it.
+func buildMiwnode(ctx context.Context, dir string) (string, error) {
+	root, err := filepath.Abs("..")
+	if err != nil {
+		return "", err
+	}
+	profiler := filepath.Join(root, "bench", "profile.go")
+	if _, err := os.Stat(profiler); err != nil {
+		return "", errors.New("run this program in the directory bench, or give -miwnode")
+	}
+	binary, overlay := filepath.Join(dir, "miwnode"), filepath.Join(dir, "overlay.json")
+	text, _ := json.Marshal(map[string]map[string]string{"Replace": {filepath.Join(root, "cmd", "miwnode", "bench_profile.go"): profiler}})
+	if err := os.WriteFile(overlay, text, 0o600); err != nil {
+		return "", err
+	}
+	build := exec.CommandContext(ctx, "go", "build", "-overlay", overlay, "-o", binary, "./cmd/miwnode")
+	build.Dir, build.Stderr = root, os.Stderr
+	if err := build.Run(); err != nil {
+		return "", fmt.Errorf("build miwnode: %w", err)
+	}
+	return binary, nil
+}
+
+func miwnodeCommand(c *cluster, cfg serverConfig) *exec.Cmd {
+	cmd := exec.Command(c.miwnode, "start")
+	if c.role != "" {
+		cmd = childCommand(c.role, cfg)
+		cmd.Env = append(cmd.Env, "MIW_INSECURE=true") // or an App requires an API token
+	}
+	cmd.Env = append(cmd.Environ(), "MIW_DATA_DIR="+cfg.Dir, "MIW_BIND="+cfg.Peer, "MIW_API="+cfg.Client,
+		"MIW_JOIN="+strings.Join(cfg.Founders, ","), "MIW_LOG_LEVEL=warn")
+	if cfg.Index < len(cfg.Founders) {
+		cmd.Env = append(cmd.Env, "MIW_BOOTSTRAP_EXPECT=3")
+	}
+	return cmd
+}
+
+// miwnodeConn calls the HTTP API over TCP: through package client for lock, and with plain
+// requests otherwise.
+type miwnodeConn struct {
+	cfg     serverConfig
+	library *client.Client
+	api     *api.Client
+	session string // of the plain requests
+	stop    context.CancelFunc
+	renewer sync.WaitGroup
+	others  []*api.Client // of openSession
+}
+
+func newAPIClient(cfg serverConfig) (*api.Client, error) {
+	return api.NewClient(api.ClientConfig{Addr: "http://" + cfg.Client})
+}
+
+func dialMiwnode(ctx context.Context, cfg serverConfig) (_ conn, err error) {
+	m := &miwnodeConn{cfg: cfg}
+	if m.api, err = newAPIClient(cfg); err != nil {
+		return nil, err
+	}
+	if m.library, err = client.New(client.Config{Addrs: []string{"http://" + cfg.Client}, TTL: sessionTTL}); err != nil {
+		return nil, err
+	}
+	err = retry(ctx, func(ctx context.Context) error {
+		status, err := m.status(ctx)
+		if err == nil && !status.Ready {
+			err = errors.New(status.ReadyReason)
+		}
+		if err == nil {
+			m.session, err = openMiwnodeSession(ctx, m.api)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	ctx, m.stop = context.WithCancel(context.Background())
+	m.renewer.Go(func() {
+		for sleep(ctx, sessionTTL/5) == nil {
+			_ = keepAlive(ctx, m.api, m.session) // if the session expires, the next acquire fails
+		}
+	})
+	return m, nil
+}
+
+func post(ctx context.Context, c *api.Client, path string, body, out any) error {
+	_, err := c.Do(ctx, api.Request{Method: "POST", Path: path, Body: body}, out)
+	return err
+}
+
+func openMiwnodeSession(ctx context.Context, c *api.Client) (id string, err error) {
+	var s api.Session
+	err = post(ctx, c, "/v1/sessions", api.OpenSessionRequest{TTL: api.Duration(sessionTTL)}, &s)
+	return s.SessionID, err
+}
+
+func keepAlive(ctx context.Context, c *api.Client, session string) error {
+	return post(ctx, c, "/v1/sessions/"+session+"/keepalive", nil, new(api.KeptAlive))
+}
+
+func (m *miwnodeConn) status(ctx context.Context) (s api.Status, err error) {
+	_, err = m.api.Do(ctx, api.Request{Method: "GET", Path: "/v1/status"}, &s)
+	return s, err
+}
+
+func (m *miwnodeConn) leads(ctx context.Context) (bool, error) {
+	s, err := m.status(ctx)
+	return s.Role == "leader", err
+}
+
+func (m *miwnodeConn) lock(ctx context.Context, key string) (operation, error) {
+	l, err := m.library.Acquire(ctx, key)
+	if err != nil {
+		return nil, err
+	}
+	return l.Release, nil
+}
+
+func (m *miwnodeConn) bareLock(ctx context.Context, key string) (operation, error) {
+	var got api.Acquired
+	err := post(ctx, m.api, "/v1/leases/acquire", api.AcquireRequest{Key: key, SessionID: m.session}, &got)
+	return func(ctx context.Context) error {
+		return post(ctx, m.api, "/v1/leases/release", api.ReleaseRequest{Key: key, Token: got.Token, SessionID: m.session}, nil)
+	}, err
+}
+
+func (m *miwnodeConn) write(ctx context.Context, key string) error {
+	_, err := m.bareLock(ctx, key)
+	return err
+}
+
+// openSession gives each session a connection of its own, because a client keeps only 64.
+func (m *miwnodeConn) openSession(ctx context.Context) (operation, error) {
+	c, err := newAPIClient(m.cfg)
+	if err != nil {
+		return nil, err
+	}
+	m.others = append(m.others, c)
+	session, err := openMiwnodeSession(ctx, c)
+	return func(ctx context.Context) error { return keepAlive(ctx, c, session) }, err
+}
+
+func (m *miwnodeConn) awaitWaiter(ctx context.Context, key string) error {
+	return retry(ctx, func(ctx context.Context) error {
+		var list api.Leases
+		_, err := m.api.Do(ctx, api.Request{Method: "GET", Path: "/v1/leases", Query: map[string][]string{"key": {key}}}, &list)
+		if err == nil && (len(list.Leases) == 0 || list.Leases[0].Waiters == 0) {
+			err = errors.New("nobody waits")
+		}
+		return err
+	})
+}
+
+func (m *miwnodeConn) close() {
+	m.stop()
+	m.renewer.Wait()
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_, _ = m.api.Do(ctx, api.Request{Method: "DELETE", Path: "/v1/sessions/" + m.session}, nil) // otherwise it expires
+	_ = m.library.Close()
+	for _, c := range append(m.others, m.api) {
+		c.Close()
+	}
+}
