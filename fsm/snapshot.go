@@ -144,6 +144,7 @@ func readSnapshot(r io.Reader, opts []Option) (*State, error) {
 type snapshotReader struct {
 	r       io.Reader
 	sum     hash.Hash
+	one     [1]byte // a local array would be allocated for each record
 	buf     []byte
 	records uint64
 }
@@ -160,7 +161,7 @@ func (sr *snapshotReader) full(b []byte) error {
 }
 
 func (sr *snapshotReader) length() (n uint64, err error) {
-	var b [1]byte
+	b := &sr.one
 	for shift := 0; shift < 28; shift += 7 {
 		if err := sr.full(b[:]); err != nil {
 			return 0, err
@@ -188,17 +189,30 @@ func (sr *snapshotReader) record() (*fsmpb.Record, error) {
 	if err := sr.full(b); err != nil {
 		return nil, err
 	}
+	rec, err := decodeRecord(b)
+	if err != nil {
+		return nil, err
+	}
+	if rec.Record == nil {
+		return nil, errors.New("empty record")
+	}
+	sr.records++
+	return rec, nil
+}
+
+// decodeRecord refuses a record with an unknown field. Searching for one by reflection takes
+// longer than decoding, so that is done only if the known fields do not account for all of b.
+func decodeRecord(b []byte) (*fsmpb.Record, error) {
 	rec := &fsmpb.Record{}
+	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, rec); err != nil || proto.Size(rec) == len(b) {
+		return rec, err
+	}
 	if err := proto.Unmarshal(b, rec); err != nil {
 		return nil, err
 	}
 	if err := noUnknown(rec.ProtoReflect()); err != nil {
 		return nil, &VersionError{What: err.Error()}
 	}
-	if rec.Record == nil {
-		return nil, errors.New("empty record")
-	}
-	sr.records++
 	return rec, nil
 }
 

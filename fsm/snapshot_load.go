@@ -122,12 +122,15 @@ func (l *loader) identity(i Identity) *Identity {
 	if i == (Identity{}) {
 		return nobody
 	}
-	if l.who[i] == nil {
-		l.who[i] = &i
+	who := l.who[i]
+	if who == nil {
+		who = new(i)
+		l.who[i] = who
 	}
-	return l.who[i]
+	return who
 }
 
+// key interns a key. Leases do not use it: each has a different key, and there may be a million.
 func (l *loader) key(k string) string {
 	if known, ok := l.keys[k]; ok {
 		return known
@@ -144,7 +147,6 @@ func (l *loader) lease(r *LeaseRecord) error {
 		return fmt.Errorf("lease state %d is unknown", r.State)
 	}
 	lease := LeaseOf(r)
-	lease.Key = l.key(r.Key)
 	lease.Who = l.identity(*lease.Who)
 	if lease.State != Barred {
 		sess, ok := l.s.sessions.Get(lease.SessionID)
@@ -154,7 +156,7 @@ func (l *loader) lease(r *LeaseRecord) error {
 		lease.SessionID = sess.ID
 		sess.setLease(lease)
 	}
-	l.s.leases.Set(lease.Key, lease)
+	l.s.leases.Load(lease.Key, lease) // checkOrder has shown that it goes last
 	return l.groupLease(lease)
 }
 
