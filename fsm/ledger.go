@@ -56,10 +56,31 @@ func (v *View) History(q HistoryQuery) []*LedgerEntry {
 			out = append(out, e)
 		}
 	}
-	open := func(l *Lease) {
-		if l.State == Barred || l.AcquiredRevision <= q.Since || !before(l.Token) {
+	limit := q.Limit
+	if limit <= 0 {
+		limit = defaultHistoryLimit
+	}
+	// Only the newest open grants can be in the result, so the others are dropped on the way.
+	var open []*Lease
+	var floor uint64
+	add := func(l *Lease) {
+		if l.Token < floor || l.State == Barred || l.AcquiredRevision <= q.Since || !before(l.Token) {
 			return
 		}
+		if open = append(open, l); len(open)/2 > limit {
+			slices.SortFunc(open, func(a, b *Lease) int { return cmp.Compare(a.Token, b.Token) })
+			open = slices.Delete(open, 0, len(open)-limit)
+			floor = open[0].Token
+		}
+	}
+	if q.Key == "" {
+		for l := range v.Leases("", "") {
+			add(l)
+		}
+	} else if l, ok := v.Lease(q.Key); ok {
+		add(l)
+	}
+	for _, l := range open {
 		out = append(out, &LedgerEntry{
 			Key:             l.Key,
 			Token:           l.Token,
@@ -70,18 +91,7 @@ func (v *View) History(q HistoryQuery) []*LedgerEntry {
 			runs:            l.runs,
 		})
 	}
-	if q.Key == "" {
-		for l := range v.Leases("", "") {
-			open(l)
-		}
-	} else if l, ok := v.Lease(q.Key); ok {
-		open(l)
-	}
 	slices.SortStableFunc(out, func(a, b *LedgerEntry) int { return cmp.Compare(a.Token, b.Token) })
-	limit := q.Limit
-	if limit <= 0 {
-		limit = defaultHistoryLimit
-	}
 	if len(out) > limit {
 		out = out[len(out)-limit:]
 	}

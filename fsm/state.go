@@ -135,10 +135,16 @@ func (s *State) Apply(index, term uint64, b *Batch) *Outcome {
 	return out
 }
 
+// maxKeptTopics limits the memory that State.touched keeps between entries. The end of a session
+// touches two topics for each of its leases.
+const maxKeptTopics = 1 << 15
+
 func (s *State) begin(index, term uint64, stamp int64) {
 	s.cluster.revision, s.term, s.position, s.lastOrder = index, term, 0, 0
 	s.outcome = &Outcome{Revision: index}
-	s.touched = s.touched[:0]
+	if s.touched = s.touched[:0]; cap(s.touched) > maxKeptTopics {
+		s.touched = nil
+	}
 	if stamp != 0 {
 		if step := stamp - s.cluster.lastStamp; step > 0 && s.cluster.lastStamp != 0 {
 			s.cluster.elapsed += time.Duration(step)
