@@ -44,17 +44,8 @@ func (c *call) acquire() (any, int, error) {
 		defer c.h.waiters.release()
 	}
 	began := time.Now()
-	caller, hangUp := context.WithCancel(c.r.Context())
-	defer hangUp()
-	c.r = c.r.WithContext(caller)
-	ctx, cancel := context.WithTimeout(c.r.Context(), c.timeoutOr(time.Duration(req.Wait)+defaultTimeout))
-	defer cancel()
-	c.ctx = ctx
-
-	// Watch before proposing, so that a grant in between is not missed.
-	wake, stop := c.node.Watch(fsm.GrantTopic(req.Key, req.SessionID, req.Holder), fsm.SessionTopic(req.SessionID))
-	defer stop()
-	w := pendingAcquire{c: c, req: req, ref: rand.Uint64() | 1, hangUp: hangUp}
+	c.setDeadline(began.Add(c.timeoutOr(time.Duration(req.Wait) + defaultTimeout)))
+	w := pendingAcquire{c: c, req: req, ref: rand.Uint64() | 1}
 	res, err := c.propose(&fsm.Acquire{
 		Key: req.Key, SessionId: req.SessionID, Holder: req.Holder, Wait: req.Wait > 0, LockDelayMs: delay, MinHoldMs: hold, Ask: w.ref,
 	})
@@ -65,7 +56,7 @@ func (c *call) acquire() (any, int, error) {
 	token := res.GetToken()
 	if res.GetQueued() {
 		c.releaseBody()
-		if token, err = w.wait(wake, time.Until(began.Add(time.Duration(req.Wait)))); err != nil {
+		if token, err = w.wait(time.Until(began.Add(time.Duration(req.Wait)))); err != nil {
 			return nil, 0, err
 		}
 	}
@@ -77,12 +68,12 @@ type pendingAcquire struct {
 	c   *call
 	req AcquireRequest
 	ref uint64 // identifies this request in CancelWait
-	// hangUp cancels the request's context.
-	hangUp context.CancelFunc
 }
 
 // wait returns the token once the local replica shows the grant.
-func (w *pendingAcquire) wait(wake <-chan struct{}, left time.Duration) (uint64, error) {
+func (w *pendingAcquire) wait(left time.Duration) (uint64, error) {
+	wake, stop := w.c.node.Watch(fsm.GrantTopic(w.req.Key, w.req.SessionID, w.req.Holder), fsm.SessionTopic(w.req.SessionID))
+	defer stop()
 	timer := time.NewTimer(left)
 	defer timer.Stop()
 	hangUpCheck := time.NewTicker(hangUpCheckInterval)
@@ -96,13 +87,14 @@ func (w *pendingAcquire) wait(wake <-chan struct{}, left time.Duration) (uint64,
 		case <-hangUpCheck.C:
 			if hungUp(w.c.r.Context()) {
 				w.c.w.Header().Set("Connection", "close") // drop any pipelined request too
-				w.hangUp()
+				w.withdraw()
+				return 0, context.Canceled
 			}
 		case <-timer.C:
 			return 0, w.leaveQueue(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within %v", w.req.Key, w.req.Wait))
 		case <-w.c.node.Closing():
 			return 0, w.leaveQueue(fsm.Errorf(fsm.CodeClosing, "this node is shutting down; use another node"))
-		case <-w.c.ctx.Done():
+		case <-w.c.context().Done():
 			if w.c.r.Context().Err() != nil {
 				w.withdraw()
 				return 0, w.c.r.Context().Err()
@@ -146,7 +138,7 @@ func (w *pendingAcquire) deliver(token uint64) (any, int, error) {
 // leaveQueue withdraws the acquire and returns why. If the withdrawal cannot be confirmed, it
 // returns uncertain instead, because the queue entry or a grant may still exist.
 func (w *pendingAcquire) leaveQueue(why error) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.c.ctx), w.timeLeft())
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.c.r.Context()), w.timeLeft())
 	defer cancel()
 	if err := w.cancel(ctx); err != nil {
 		uncertain := fsm.Errorf(fsm.CodeUncertain, "%v; the queue could not be left: %v", why, err)
@@ -167,14 +159,13 @@ func (w *pendingAcquire) withdrawIfUncertain(err error) {
 
 // timeLeft returns the time until the request's deadline, but at least a second.
 func (w *pendingAcquire) timeLeft() time.Duration {
-	deadline, _ := w.c.ctx.Deadline()
-	return max(time.Until(deadline), time.Second)
+	return max(time.Until(w.c.deadline), time.Second)
 }
 
 // withdraw leaves the queue, or releases a grant that the client has not seen. It does not
 // depend on the request's context.
 func (w *pendingAcquire) withdraw() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.c.ctx), withdrawTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.c.r.Context()), withdrawTimeout)
 	defer cancel()
 	if err := w.cancel(ctx); err != nil {
 		w.c.h.log.Warn("cannot withdraw an abandoned acquire; it remains until its session ends", "key", w.req.Key, "error", err)

@@ -45,7 +45,7 @@ func (c *call) putArtifact() (any, int, error) {
 	select {
 	case c.h.uploads <- struct{}{}:
 		defer func() { <-c.h.uploads }()
-	case <-c.ctx.Done():
+	case <-c.context().Done():
 		return nil, 0, fsm.Errorf(fsm.CodeOverloaded, "%d artifacts are being uploaded to this node; try again", maxUploads)
 	}
 	// MaxBytesReader makes the server delay its close, so a client that is still sending can read the response.
@@ -149,11 +149,9 @@ func (c *call) importSource(runtime string, s worker.Source) (taken worker.Sourc
 		s.SHA256 = digest.String()
 	}
 	if c.timeout == 0 { // the new deadline also covers the write that follows
-		ctx, cancel := context.WithTimeout(c.r.Context(), c.replicationTimeout(size))
-		context.AfterFunc(c.r.Context(), cancel)
-		c.ctx = ctx
+		c.setDeadline(time.Now().Add(c.replicationTimeout(size)))
 	}
-	return s, false, c.node.SpreadArtifact(c.ctx, digest)
+	return s, false, c.node.SpreadArtifact(c.context(), digest)
 }
 
 // unreadable reports whether err concerns the file at path rather than the store.

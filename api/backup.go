@@ -46,19 +46,19 @@ func (c *call) backup() (any, int, error) {
 		return nil, 0, fsm.Errorf(fsm.CodeOverloaded, "this node is sending %d backups already", maxBackups)
 	}
 	// The transfer may take long, but the wait for a leader must not.
-	ctx, cancel := context.WithTimeout(c.ctx, defaultTimeout)
+	ctx, cancel := context.WithTimeout(c.context(), defaultTimeout)
 	defer cancel()
 	if _, _, err := c.node.Read(ctx, node.Linearizable); err != nil {
 		return nil, 0, err
 	}
 
 	w := &backupWriter{c: c, rc: http.NewResponseController(c.w)}
-	err := n.Backup(c.ctx, w)
+	err := n.Backup(c.context(), w)
 	switch {
 	case err == nil:
 		_ = w.rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // for the final chunk
 		return nil, 0, nil
-	case !w.started && fsm.CodeOf(err) == fsm.CodeInternal && c.ctx.Err() == nil:
+	case !w.started && fsm.CodeOf(err) == fsm.CodeInternal && c.context().Err() == nil:
 		return nil, 0, fsm.Errorf(fsm.CodeInternal, "backup failed: %v", err)
 	case !w.started:
 		return nil, 0, err
@@ -81,7 +81,7 @@ type backupWriter struct {
 
 func (w *backupWriter) Write(p []byte) (written int, err error) {
 	for chunk := range slices.Chunk(p, backupChunk) {
-		if err := w.c.ctx.Err(); err != nil {
+		if err := w.c.context().Err(); err != nil {
 			return written, err
 		}
 		if !w.started {

@@ -86,7 +86,7 @@ func discardBody(w http.ResponseWriter, r *http.Request) {
 // reserve waits for size bytes of the handler's budget.
 func (c *call) reserve(size int64) error {
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(c.ctx, c.timeoutOr(defaultTimeout))
+	ctx, cancel := context.WithTimeout(c.context(), c.timeoutOr(defaultTimeout))
 	defer cancel()
 	if c.h.bodies.Acquire(ctx, size) != nil {
 		return fsm.Errorf(fsm.CodeOverloaded, "too many large requests at once (%d MiB are processed at a time): retry later", bodyBudget>>20)

@@ -41,7 +41,7 @@ func (c *call) checkGroupOwner(name string) error {
 	if err := c.checkGroupName(name); err != nil || c.role == roleAdmin {
 		return err
 	}
-	view, _, err := c.node.Read(c.ctx, node.Linearizable)
+	view, _, err := c.node.Read(c.context(), node.Linearizable)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -98,10 +99,10 @@ func decodeStruct(raw json.RawMessage, v reflect.Value, path string) error {
 		return invalid("%s must be a JSON object", cmp.Or(path, "the body"))
 	}
 	fields := jsonFields(v.Type())
-	seen := map[string]bool{}
+	seen := make([]bool, v.NumField())
 	for quoted, value := range elements(raw) {
-		var name string
-		if err := json.Unmarshal(quoted, &name); err != nil {
+		name, err := unquote(bytes.TrimSpace(quoted))
+		if err != nil {
 			return invalid("the body is not JSON: %v", err)
 		}
 		full := name
@@ -112,10 +113,10 @@ func decodeStruct(raw json.RawMessage, v reflect.Value, path string) error {
 		if !known {
 			return invalid("unknown field %.100q; valid fields: %s", full, strings.Join(sortedKeys(fields), ", "))
 		}
-		if seen[name] {
+		if seen[i] {
 			return invalid("field %q is given twice", full)
 		}
-		seen[name] = true
+		seen[i] = true
 		if isCollection(v.Field(i).Type()) {
 			if n := countElements(value); n > maxElements[name] {
 				return validationError([]string{fmt.Sprintf("%s has %d entries, at most %d are allowed", full, n, maxElements[name])})
@@ -137,7 +138,11 @@ func decodeValue(raw json.RawMessage, v reflect.Value, path string) error {
 	if string(raw) == "null" {
 		return nil
 	}
-	if !v.Addr().Type().Implements(reflect.TypeFor[json.Unmarshaler]()) {
+	if text, ok := literal(raw); ok && v.Type() == reflect.TypeFor[string]() {
+		v.SetString(string(text))
+		return nil
+	}
+	if _, custom := v.Addr().Interface().(json.Unmarshaler); !custom {
 		switch {
 		case v.Kind() == reflect.Struct:
 			return decodeStruct(raw, v, path)
@@ -177,13 +182,22 @@ func decodeList(raw json.RawMessage, v reflect.Value, path string) error {
 	return nil
 }
 
+// fieldsByType caches the results of jsonFields.
+var fieldsByType sync.Map
+
+// jsonFields returns the indexes of a struct's fields by their JSON names. The caller must not
+// modify the result.
 func jsonFields(t reflect.Type) map[string]int {
+	if fields, ok := fieldsByType.Load(t); ok {
+		return fields.(map[string]int)
+	}
 	fields := make(map[string]int, t.NumField())
 	for i := range t.NumField() {
 		if name, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ","); name != "" && name != "-" {
 			fields[name] = i
 		}
 	}
+	fieldsByType.Store(t, fields)
 	return fields
 }
 

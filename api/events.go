@@ -79,7 +79,7 @@ func (c *call) events() (any, int, error) {
 			if !s.writePosition("still here") {
 				return nil, 0, nil
 			}
-		case <-c.ctx.Done():
+		case <-c.context().Done():
 			// The client disconnected or its timeout passed. End the stream cleanly.
 			return nil, 0, nil
 		}

@@ -339,11 +339,12 @@ type call struct {
 	// repeated holds the parameters that may be given more than once.
 	repeated map[string][]string
 	body     []byte
-	reserved int64         // bytes of the handler's body budget
-	queued   time.Duration // spent waiting for them; counts against the timeout
-	// ctx is done at the request's deadline or when the client disconnects.
-	ctx     context.Context
-	timeout time.Duration // 0: not given
+	reserved int64           // bytes of the handler's body budget
+	queued   time.Duration   // spent waiting for them; counts against the timeout
+	timeout  time.Duration   // 0: not given
+	deadline time.Time       // zero: none
+	ctx      context.Context // see context
+	cancel   context.CancelFunc
 	// changeRevision is the revision of the request's worker change. For an idempotent retry,
 	// it is that of the first request.
 	changeRevision uint64
@@ -368,7 +369,7 @@ func (h *handler) serve(rt route, w http.ResponseWriter, r *http.Request) {
 	if !rt.public && h.conns != nil && !h.conns.markBusy(r) {
 		return
 	}
-	c := &call{h: h, node: h.node, w: w, r: r, role: role, ctx: r.Context()}
+	c := &call{h: h, node: h.node, w: w, r: r, role: role}
 	resp, status, err := c.run(rt)
 	switch {
 	case errors.Is(err, context.Canceled) && errors.Is(context.Cause(r.Context()), errTokenRemoved):
@@ -403,10 +404,29 @@ func (c *call) run(rt route) (any, int, error) {
 	if rt.stream && c.timeout == 0 {
 		return rt.handle(c)
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, c.timeoutOr(defaultTimeout)-c.queued)
-	defer cancel()
-	c.ctx = ctx
+	c.setDeadline(time.Now().Add(c.timeoutOr(defaultTimeout) - c.queued))
+	defer c.setDeadline(time.Time{})
 	return rt.handle(c)
+}
+
+// setDeadline replaces the request's deadline, and cancels the context of the previous one.
+func (c *call) setDeadline(t time.Time) {
+	if c.cancel != nil {
+		c.cancel()
+	}
+	c.deadline, c.ctx, c.cancel = t, nil, nil
+}
+
+// context returns a context that is done at the request's deadline or when the client
+// disconnects. It is created on first use, because a route that only proposes needs none.
+func (c *call) context() context.Context {
+	if c.deadline.IsZero() {
+		return c.r.Context()
+	}
+	if c.ctx == nil {
+		c.ctx, c.cancel = context.WithDeadline(c.r.Context(), c.deadline)
+	}
+	return c.ctx
 }
 
 // timeoutOr returns the request's timeout, or d if it has none.
@@ -420,6 +440,9 @@ func (c *call) timeoutOr(d time.Duration) time.Duration {
 // queryOf parses the query. It refuses unknown parameters, and repeated ones unless the route
 // allows that.
 func queryOf(r *http.Request, rt route) (query map[string]string, repeated map[string][]string, err error) {
+	if r.URL.RawQuery == "" {
+		return nil, nil, nil
+	}
 	known := rt.parameters()
 	values, err := parseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -472,10 +495,13 @@ func (h *handler) writeJSON(w http.ResponseWriter, status int, body any) {
 		http.Error(w, `{"error":{"code":"not_ready","message":"the response could not be encoded"}}`, http.StatusServiceUnavailable)
 		return
 	}
+	b = append(b, '\n')
 	w.Header().Set("Content-Type", "application/json")
+	// Without a length, a flushed response is chunked and takes a second write.
+	w.Header().Set("Content-Length", strconv.Itoa(len(b)))
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout)) // not every ResponseWriter supports deadlines
 	w.WriteHeader(status)
-	_, _ = w.Write(append(b, '\n')) // fails only if the client is gone
+	_, _ = w.Write(b) // fails only if the client is gone
 }
 
 // writeError writes an error response.

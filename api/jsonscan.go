@@ -2,10 +2,12 @@ package api
 
 import (
 	"bytes"
+	"encoding/json"
 	"iter"
 	"strconv"
 	"unicode"
 	"unicode/utf16"
+	"unicode/utf8"
 )
 
 // The functions of this file take valid JSON and do not copy it. json.Decoder
@@ -39,6 +41,25 @@ func elements(raw []byte) iter.Seq2[[]byte, []byte] {
 			}
 		}
 	}
+}
+
+// literal returns the content of a string that is valid UTF-8 and has no escapes. It reports
+// false for any other value.
+func literal(raw []byte) (text []byte, ok bool) {
+	if raw[0] != '"' || bytes.IndexByte(raw, '\\') >= 0 || !utf8.Valid(raw) {
+		return nil, false
+	}
+	return raw[1 : len(raw)-1], true
+}
+
+// unquote decodes a string.
+func unquote(raw []byte) (string, error) {
+	if text, ok := literal(raw); ok {
+		return string(text), nil
+	}
+	var s string
+	err := json.Unmarshal(raw, &s)
+	return s, err
 }
 
 // countElements returns the length of an array or object, and 0 for other values.

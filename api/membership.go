@@ -45,7 +45,7 @@ func (c *call) leave() (any, int, error) {
 	}
 	// A successful leave stops the server, which cancels its requests. That must
 	// not turn the result into "uncertain".
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), c.timeoutOr(leaveTimeout))
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.context()), c.timeoutOr(leaveTimeout))
 	defer cancel()
 	return nil, http.StatusNoContent, n.Leave(ctx)
 }
@@ -59,7 +59,7 @@ func (c *call) removeMember() (any, int, error) {
 	if err := decodeJSON(c.body, &struct{}{}); err != nil {
 		return nil, 0, err
 	}
-	return nil, http.StatusNoContent, n.RemoveMember(c.ctx, c.r.PathValue("id"))
+	return nil, http.StatusNoContent, n.RemoveMember(c.context(), c.r.PathValue("id"))
 }
 
 // Leave drains the node, removes it from its cluster and stops it. It returns once

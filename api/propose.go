@@ -30,11 +30,14 @@ func (c *call) propose(op fsm.Op) (*fsm.Result, error) {
 // detachedContext returns a context that has the request's deadline but is not cancelled when
 // the client disconnects.
 func (c *call) detachedContext() (context.Context, context.CancelFunc) {
-	ctx := context.WithoutCancel(c.ctx)
-	if deadline, ok := c.ctx.Deadline(); ok {
-		return context.WithDeadline(ctx, deadline)
+	ctx := context.WithoutCancel(c.r.Context())
+	if deadline, ok := c.r.Context().Deadline(); ok && (c.deadline.IsZero() || deadline.Before(c.deadline)) {
+		return context.WithDeadline(ctx, deadline) // set by the server that mounts the handler
 	}
-	return ctx, func() {}
+	if c.deadline.IsZero() {
+		return ctx, func() {}
+	}
+	return context.WithDeadline(ctx, c.deadline)
 }
 
 func (h *handler) propose(ctx context.Context, op fsm.Op, opts ...node.ProposeOption) (*fsm.Result, error) {

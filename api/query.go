@@ -77,7 +77,7 @@ func (c *call) read() (*fsm.View, *Duration, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return c.readAt(c.ctx, level)
+	return c.readAt(c.context(), level)
 }
 
 func (c *call) readAt(ctx context.Context, level node.Consistency) (*fsm.View, *Duration, error) {
@@ -95,7 +95,7 @@ func (c *call) readForDiagnosis() (*fsm.View, *Duration, error) {
 	if level, err := parseConsistency(c.query["consistency"]); err != nil || level != node.Local {
 		return c.read()
 	}
-	noWait, cancel := context.WithCancel(c.ctx)
+	noWait, cancel := context.WithCancel(c.context())
 	cancel()
 	if view, age, err := c.readAt(noWait, node.Local); err == nil {
 		return view, age, nil
@@ -106,9 +106,9 @@ func (c *call) readForDiagnosis() (*fsm.View, *Duration, error) {
 // readForWrite returns the replica to a write that depends on it. If the replica
 // is not loaded, it waits for a leader as the write itself would.
 func (c *call) readForWrite() (*fsm.View, error) {
-	view, _, err := c.node.Read(c.ctx, node.Local)
+	view, _, err := c.node.Read(c.context(), node.Local)
 	if err != nil {
-		view, _, err = c.node.Read(c.ctx, node.Linearizable)
+		view, _, err = c.node.Read(c.context(), node.Linearizable)
 	}
 	return view, err
 }

@@ -78,7 +78,7 @@ func (c *call) keepAlive() (any, int, error) {
 	if known := c.r.Header.Get(apiclient.LeasesRevisionHeader); known != "" {
 		return c.keepAliveKnowing(known)
 	}
-	ka, err := c.node.KeepAlive(c.ctx, c.r.PathValue("id"))
+	ka, err := c.node.KeepAlive(c.context(), c.r.PathValue("id"))
 	if err != nil {
 		return nil, 0, err
 	}
@@ -96,7 +96,7 @@ func (c *call) keepAliveKnowing(header string) (any, int, error) {
 		return nil, 0, invalid("%s is %.100q: it must be the leases_revision of a keep-alive, or 0", apiclient.LeasesRevisionHeader, header)
 	}
 	id := c.r.PathValue("id")
-	ka, err := c.node.KeepAlive(leaselist.Omit(c.ctx), id)
+	ka, err := c.node.KeepAlive(leaselist.Omit(c.context()), id)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -96,7 +96,7 @@ func (c *call) stepDown() (any, int, error) {
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
-	if err := c.node.StepDown(c.ctx, req.To); err != nil {
+	if err := c.node.StepDown(c.context(), req.To); err != nil {
 		return nil, 0, err
 	}
 	return Accepted{Revision: c.node.View().Revision()}, http.StatusAccepted, nil
