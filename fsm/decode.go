@@ -1,8 +1,10 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -171,17 +173,16 @@ func countCommands(r reader) (count int) {
 
 func decodeCommand(r reader) (*Command, error) {
 	// decodeOp allocates the Command together with its op, so the other fields are set last.
-	c := &Command{}
+	var c *Command
 	var seq uint64
 	var key string
 	var hash []byte
-	seen := false
 	for {
 		n, t := r.next()
 		switch {
 		case n == 0:
-			if r.err == nil && !seen {
-				r.err = errors.New("command without an op")
+			if c == nil {
+				return nil, cmp.Or(r.err, errors.New("command without an op"))
 			}
 			c.Seq, c.IdempotencyKey, c.IdempotencyHash = seq, key, hash
 			return c, r.err
@@ -193,10 +194,9 @@ func decodeCommand(r reader) (*Command, error) {
 			from, to := r.bytes()
 			hash = append([]byte(nil), r.data[from:to]...)
 		case n >= 10 && t == protowire.BytesType:
-			if seen {
+			if c != nil {
 				return nil, errors.New("command with two ops")
 			}
-			seen = true
 			var err error
 			if c, err = decodeOp(n, r.message()); err != nil {
 				return nil, err
@@ -278,8 +278,10 @@ func decodeCold(op Op, r reader) (*Command, error) {
 	if err := proto.Unmarshal(r.data[r.i:r.end], op); err != nil {
 		return nil, err
 	}
-	if err := noUnknown(op.ProtoReflect()); err != nil {
-		return nil, err
+	if runs, ok := op.(*RecordRuns); !ok || runsHaveUnknown(runs) {
+		if err := noUnknown(op.ProtoReflect()); err != nil {
+			return nil, err
+		}
 	}
 	var version uint32
 	switch op := op.(type) {
@@ -292,6 +294,15 @@ func decodeCold(op Op, r reader) (*Command, error) {
 		return nil, &VersionError{Need: version, What: "entry sets the cluster version"}
 	}
 	return NewCommand(op), nil
+}
+
+// runsHaveUnknown reports whether noUnknown would fail for op. Every grant is recorded in a
+// RecordRuns, and noUnknown takes longer than decoding it.
+func runsHaveUnknown(op *RecordRuns) bool {
+	unknown := func(m proto.Message) bool { return len(m.ProtoReflect().GetUnknown()) > 0 }
+	return unknown(op) || slices.ContainsFunc(op.Grants, func(g *fsmpb.GrantRuns) bool {
+		return unknown(g) || unknown(g.Times) || unknown(g.Times.GetStarted()) || unknown(g.Times.GetStopped())
+	})
 }
 
 func decodeAcquire(r reader) (*Command, error) {

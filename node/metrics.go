@@ -109,12 +109,19 @@ func (n *Node) Metrics() prometheus.Gatherer { return n.metrics.reg }
 
 // applied counts the events of an entry. It runs on the apply goroutine.
 func (m *metrics) applied(o *fsm.Outcome) {
+	var (
+		reason fsm.EndReason
+		ended  prometheus.Counter // of reason; most leases of an entry end for the same one
+	)
 	for _, e := range o.Events {
 		switch e.Type {
 		case fsm.EventLeaseGranted:
 			m.grants.Inc()
 		case fsm.EventLeaseEnded:
-			m.ended.WithLabelValues(e.EndReason.String()).Inc()
+			if ended == nil || e.EndReason != reason {
+				reason, ended = e.EndReason, m.ended.WithLabelValues(e.EndReason.String())
+			}
+			ended.Inc()
 		case fsm.EventWorkloadFailed:
 			// Only a serving leader counts, so that replaying the log adds nothing.
 			if _, serving := m.n.raft.Serving(); serving && !isWorkload(m.n.View(), e.Key) {
