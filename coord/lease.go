@@ -335,8 +335,6 @@ func acquire(ctx context.Context, mon *sessionMonitor, key string, o acquireOpti
 		return nil, err
 	}
 	mon.c.Started(l.handle.run)
-	// The caller must not act after the context is cancelled, so the run counts as finished.
-	context.AfterFunc(l.ctx, func() { mon.c.Finished(l.handle.run) })
 	l.handle.watcher.Go(func() { l.watch(o) })
 	return l, nil
 }

@@ -365,6 +365,9 @@ func (sc *stopController) enforce(p Policy) {
 // watch runs the stopController of a lease returned by Acquire until the lease is released.
 func (l *Lease) watch(o acquireOptions) {
 	h := l.handle
+	if h.released() {
+		return
+	}
 	key, token := slog.String("key", l.Key()), slog.Uint64("token", l.Token())
 	sc := &stopController{
 		monitor: h.monitor, lease: l, log: o.log, stuck: o.stuck.withDefaults(l.c, PolicyReport),
@@ -372,6 +375,7 @@ func (l *Lease) watch(o acquireOptions) {
 		on: stopCallbacks{
 			stopping: func(cause error) { o.log.Info("lease holder asked to stop", key, token, slog.Any("cause", cause)) },
 			cancelled: func(cause error) {
+				l.c.Finished(h.run) // the caller must not act after the context is cancelled
 				o.log.Warn("lease context cancelled", key, token, slog.Any("cause", cause))
 			},
 			lost: func(error) {},

@@ -170,16 +170,17 @@ func (r *Recorder) Applied(o *fsm.Outcome) {
 	view := r.machine.View()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	now := r.clock.Boot()
 	for _, e := range o.Events {
 		switch {
 		case e.Type == fsm.EventLeaseEnded && e.Who.InstanceID == r.self.InstanceID:
 			r.notify()
 		case e.Type == fsm.EventLeaseEnded:
-			r.leaseEnded(e)
+			r.leaseEnded(e, now)
 		case r.term == 0, e.Type != fsm.EventLeaseGranted && e.Type != fsm.EventLeaseRevoked:
 		default:
 			if _, s := holderOf(view, e); s != nil && s.Client {
-				r.clientLeaseChanged(e, s)
+				r.clientLeaseChanged(e, s, now)
 			}
 		}
 	}
@@ -198,8 +199,8 @@ func holderOf(view *fsm.View, e *fsm.Event) (*fsm.Lease, *fsm.Session) {
 
 // clientLeaseChanged handles, on the leader, a grant to a client or its revocation. After a
 // revocation, keep-alives are no sign of work under that lease.
-func (r *Recorder) clientLeaseChanged(e *fsm.Event, s *fsm.Session) {
-	c, now := r.client(s), r.clock.Boot()
+func (r *Recorder) clientLeaseChanged(e *fsm.Event, s *fsm.Session, now time.Duration) {
+	c := r.client(s)
 	if e.Type == fsm.EventLeaseRevoked {
 		r.addBound(e.Key, e.Token, 0, &nodepb.Activity{At: c.at})
 		return
@@ -213,7 +214,7 @@ func (r *Recorder) clientLeaseChanged(e *fsm.Event, s *fsm.Session) {
 
 // leaseEnded records the stop for a holder that will not. Every voter does so for a dead one,
 // because the leader may have restarted and know less than the others.
-func (r *Recorder) leaseEnded(e *fsm.Event) {
+func (r *Recorder) leaseEnded(e *fsm.Event, now time.Duration) {
 	died := e.EndReason.Died()
 	if !died && r.term == 0 {
 		return
@@ -226,7 +227,7 @@ func (r *Recorder) leaseEnded(e *fsm.Event) {
 			r.addBound(e.Key, e.Token, e.ID.Revision, r.nodes[s.InstanceID])
 		}
 	case l.State != fsm.Revoked:
-		c, now := r.client(s), r.clock.Boot()
+		c := r.client(s)
 		if !died && c.regular && c.recent(r.term, now, s.TTL) {
 			r.add(e.Key, e.Token, &fsmpb.RunTimes{Stopped: r.shared.stop(now)})
 		} else {

@@ -22,7 +22,14 @@ type sharedClock struct {
 	syncedAt time.Duration
 	synced   bool
 	slack    time.Duration // allows for the drift of other nodes between their keep-alives
+	// The wall clock read wallRead when the boot clock read bootRead.
+	wallRead int64
+	bootRead time.Duration
 }
+
+// wallReuse is how long a comparison of the wall and boot clocks is reused. Reading the boot
+// clock takes a system call, and a busy node converts thousands of instants at once.
+const wallReuse = time.Millisecond
 
 func newSharedClock(local clock.Clock, renewInterval time.Duration) sharedClock {
 	return sharedClock{local: local, id: rand.Uint64() | 1, syncedAt: local.Boot(), slack: clock.Drift(2 * renewInterval)}
@@ -58,7 +65,10 @@ func (c *sharedClock) before(t time.Duration) *fsmpb.Instant {
 }
 
 func (c *sharedClock) instant(t, offset time.Duration) *fsmpb.Instant {
-	return &fsmpb.Instant{Clock: c.id, Ns: int64(t + offset), Wall: c.local.Wall().Add(t - c.local.Boot()).UnixNano()}
+	if wall := c.local.Wall().UnixNano(); wall < c.wallRead || wall >= c.wallRead+int64(wallReuse) {
+		c.wallRead, c.bootRead = wall, c.local.Boot()
+	}
+	return &fsmpb.Instant{Clock: c.id, Ns: int64(t + offset), Wall: c.wallRead + int64(t-c.bootRead)}
 }
 
 // supersedes reports whether a, which has just arrived, should replace b, which may be nil.

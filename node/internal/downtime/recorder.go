@@ -57,6 +57,7 @@ type Recorder struct {
 	clients map[string]*client          // by session ID
 	pruneAt time.Duration
 	pending []*fsmpb.GrantRuns
+	starts  map[uint64]*fsmpb.RunTimes // by token: those in pending that lack a stop and that no flush has seen
 }
 
 // New returns a Recorder. paused returns how long this process was paused, if it has only just
@@ -69,6 +70,7 @@ func New(cfg consensus.Config, propose propose.Func, paused func() time.Duration
 		shared: newSharedClock(cfg.Clock, cfg.Timing.RenewInterval),
 		grants: map[uint64]*grant{}, unsent: map[uint64]*grant{}, idle: map[uint64]*grant{},
 		view: cfg.Machine.View(), nodes: map[string]*nodepb.Activity{}, clients: map[string]*client{},
+		starts: map[uint64]*fsmpb.RunTimes{},
 	}
 }
 
@@ -119,6 +121,7 @@ func (r *Recorder) flush(ctx context.Context, final bool) error {
 	}
 	view := r.machine.View()
 	r.mu.Lock()
+	clear(r.starts)
 	if view.Cluster().Version < fsm.Needs(&fsm.RecordRuns{}) {
 		// Only the grants that outlast the upgrade will be recorded.
 		r.pending = nil
@@ -145,10 +148,20 @@ func (r *Recorder) flush(ctx context.Context, final bool) error {
 	return nil
 }
 
-// add queues times of another holder's grant. r.mu must be held.
+// add queues the start or the stop of another holder's grant. A stop shares the record of its
+// start if that is still waiting. r.mu must be held.
 func (r *Recorder) add(key string, token uint64, times *fsmpb.RunTimes) {
-	if len(r.pending) < maxPending {
-		r.pending = append(r.pending, &fsmpb.GrantRuns{Key: key, Token: token, Times: times})
-		r.notify()
+	if start := r.starts[token]; start != nil && times.Stopped != nil {
+		start.Stopped, start.Bound = times.Stopped, times.Bound
+		delete(r.starts, token)
+		return
 	}
+	if len(r.pending) >= maxPending {
+		return
+	}
+	r.pending = append(r.pending, &fsmpb.GrantRuns{Key: key, Token: token, Times: times})
+	if times.Stopped == nil {
+		r.starts[token] = times
+	}
+	r.notify()
 }

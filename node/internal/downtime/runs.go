@@ -22,12 +22,15 @@ type grant struct {
 }
 
 // Started records that work starts under the grant.
-func (r *Recorder) Started(key string, token uint64) {
+func (r *Recorder) Started(key string, token uint64) { r.StartedAt(key, token, r.clock.Boot()) }
+
+// StartedAt is Started for a caller that has just read the clock.
+func (r *Recorder) StartedAt(key string, token uint64, now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.idle, token)
 	if r.grants[token] == nil && len(r.unsent) < maxPending {
-		g := &grant{key: key, started: r.clock.Boot()}
+		g := &grant{key: key, started: now}
 		r.grants[token], r.unsent[token] = g, g
 		r.notify()
 	}
@@ -54,15 +57,27 @@ func (r *Recorder) Spawning(token uint64) (done func()) {
 // Stopped records that the work under the grant has stopped, unless it was idle already. known
 // is false if it stopped at some earlier time.
 func (r *Recorder) Stopped(token uint64, known bool) {
-	// The guard stops commands while this process is paused.
-	known = known && r.paused() == 0
+	if known {
+		r.StoppedAt(token, r.clock.Boot(), r.paused())
+	} else {
+		r.stopped(token, 0, false)
+	}
+}
+
+// StoppedAt is Stopped for a caller that has just read the clock and how long this process was
+// paused.
+func (r *Recorder) StoppedAt(token uint64, now, pausedFor time.Duration) {
+	r.stopped(token, now, pausedFor == 0) // the guard stops commands while this process is paused
+}
+
+func (r *Recorder) stopped(token uint64, now time.Duration, known bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	g := r.grants[token]
 	if g == nil || r.idle[token] != nil {
 		return
 	}
-	if g.stopped, g.bound = r.clock.Boot(), !known; g.bound {
+	if g.stopped, g.bound = now, !known; g.bound {
 		g.stopped = r.alive
 	}
 	r.idle[token] = g

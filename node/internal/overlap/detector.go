@@ -121,6 +121,9 @@ func (d *Detector) record(ctx context.Context, term uint64, ops []fsm.Op) error 
 // Applied notes handovers: grants to a waiter, made by the entry that ended the previous
 // grant. It is called on the apply goroutine.
 func (d *Detector) Applied(o *fsm.Outcome) {
+	if !d.handovers.recording() {
+		return
+	}
 	var ended map[string]uint64
 	for _, e := range o.Events {
 		switch {

@@ -122,18 +122,18 @@ func (r *Reporter) notify() {
 	}
 }
 
-// detectPause reports whether this process was stopped, suspended or starved since the last
-// clock check, and if so starts a new epoch. r.mu must be held.
-func (r *Reporter) detectPause(now time.Duration) bool {
+// readClock returns the current instant and whether this process was stopped, suspended or
+// starved since the last clock check. If it was, a new epoch starts. r.mu must be held.
+func (r *Reporter) readClock() (now time.Duration, paused bool) {
 	if !r.watching || r.paused {
-		return r.paused
+		return r.clock.Boot(), r.paused
 	}
-	_, slept, _ := r.suspend.Check()
+	now, slept, _ := r.suspend.Check()
 	if slept == 0 && now-r.lastCheck <= r.maxCheckGap {
-		return false
+		return now, false
 	}
 	r.newEpoch()
-	return true
+	return now, true
 }
 
 // PausedFor returns how long this process was paused, if it resumed recently. It returns 0 if
@@ -141,9 +141,13 @@ func (r *Reporter) detectPause(now time.Duration) bool {
 func (r *Reporter) PausedFor() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := r.clock.Boot()
+	return r.pausedFor(r.readClock())
+}
+
+// pausedFor is PausedFor for a result of readClock. r.mu must be held.
+func (r *Reporter) pausedFor(now time.Duration, paused bool) time.Duration {
 	switch {
-	case r.watching && r.detectPause(now): // no clock check since the pause
+	case r.watching && paused: // no clock check since the pause
 		return now - r.lastCheck
 	case r.pauseLength > 0 && now-r.resumed < pauseMemory:
 		return r.pauseLength
@@ -160,43 +164,54 @@ func (r *Reporter) newEpoch() {
 	r.pending = nil
 }
 
-// Started records that a run's work has started.
-func (r *Reporter) Started(id uint64, key string, token uint64) {
+// Started records that a run's work has started, and returns the current instant.
+func (r *Reporter) Started(id uint64, key string, token uint64) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := r.clock.Boot()
 	if !r.watching {
-		r.watching, r.paused, r.lastCheck = true, false, now
+		r.watching, r.paused, r.lastCheck = true, false, r.clock.Boot()
 		_, _, _ = r.suspend.Check()
 		r.notify()
 	}
-	if r.lastActivity = now; r.detectPause(now) {
-		return // ignore the run: it is unknown whether it still had the lease
+	now, paused := r.readClock()
+	if r.lastActivity = now; paused {
+		return now // ignore the run: it is unknown whether it still had the lease
 	}
 	run := &localRun{id: id, key: key, token: token, start: now}
 	r.open[id] = run
 	r.changed(run, now)
+	return now
 }
 
-// Finished records that a run's work has returned.
-func (r *Reporter) Finished(id uint64) { r.close(id, false) }
+// Finished records that a run's work has returned. It returns the current instant and what
+// PausedFor would.
+func (r *Reporter) Finished(id uint64) (now, pausedFor time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now, paused := r.readClock()
+	r.close(id, now, false)
+	return now, r.pausedFor(now, paused)
+}
 
 // Dropped records that a run is over. Unless Finished was called, the time at which its work
 // returned is unknown.
-func (r *Reporter) Dropped(id uint64) { r.close(id, true) }
-
-func (r *Reporter) close(id uint64, unknown bool) {
+func (r *Reporter) Dropped(id uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.open[id] != nil {
+		now, _ := r.readClock()
+		r.close(id, now, true)
+	}
+}
+
+// close ends a run, unless it has ended or belongs to an earlier epoch. r.mu must be held.
+func (r *Reporter) close(id uint64, now time.Duration, unknown bool) {
 	run := r.open[id]
 	if run == nil {
 		return
 	}
-	now := r.clock.Boot()
-	if r.lastActivity = now; r.detectPause(now) {
-		return
-	}
 	delete(r.open, id)
+	r.lastActivity = now
 	run.end, run.over, run.unknown = now, true, unknown
 	r.changed(run, now)
 }
@@ -225,9 +240,12 @@ func (r *Reporter) changed(run *localRun, now time.Duration) {
 func (r *Reporter) Report() *report {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.inFlight || !r.watching {
+		return nil
+	}
 	// Read the clock under the lock, so that any change missing from the report is later.
-	now := r.clock.Boot()
-	if r.inFlight || !r.watching || r.detectPause(now) {
+	now, paused := r.readClock()
+	if paused {
 		return nil
 	}
 	r.seq++
@@ -354,8 +372,8 @@ func (r *Reporter) next() (at time.Duration, send bool) {
 func (r *Reporter) checkClock() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := r.clock.Boot()
-	if r.detectPause(now) {
+	now, paused := r.readClock()
+	if paused {
 		r.pauseLength, r.resumed = now-r.lastCheck, now
 		r.log.Info("this process was paused; its earlier runs are no longer checked for overlaps", "for", r.pauseLength)
 	}

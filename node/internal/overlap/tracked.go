@@ -109,6 +109,12 @@ func (h *handoverLog) reset(on bool) {
 	}
 }
 
+func (h *handoverLog) recording() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.by != nil
+}
+
 func (h *handoverLog) add(from, to uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -93,8 +93,21 @@ func newManager(cfg consensus.Config, propose propose.Func, keepAlives *KeepAliv
 	if m.defects.NoMargin {
 		m.policy = validityPolicy{ttl: cfg.Timing.SessionTTL}
 	}
-	runs.onReturn = m.notify
+	runs.onReturn = m.runReturned
 	return m
+}
+
+// runReturned wakes maintain if it may be waiting for the last run before it closes a session.
+func (m *Manager) runReturned() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	waiting := m.leaving.Err() != nil
+	for _, s := range m.sessions {
+		waiting = waiting || s.endingClosed
+	}
+	if waiting {
+		m.notify()
+	}
 }
 
 func (m *Manager) notify() {

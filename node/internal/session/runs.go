@@ -310,18 +310,18 @@ func (r *RunRegistry) Started(run uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if x := r.runsOf[run]; x != nil {
-		r.reporter.Started(run, x.key, x.token)
-		r.downtime.Started(x.key, x.token)
+		now := r.reporter.Started(run, x.key, x.token)
+		r.downtime.StartedAt(x.key, x.token, now)
 	}
 }
 
 // Finished records that the run's work has finished.
 func (r *RunRegistry) Finished(run uint64) {
-	r.reporter.Finished(run)
+	now, pausedFor := r.reporter.Finished(run)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if x := r.runsOf[run]; x != nil {
-		r.downtime.Stopped(x.token, true)
+		r.downtime.StoppedAt(x.token, now, pausedFor)
 	}
 }
 
