@@ -164,6 +164,12 @@ func (c *cluster) connect(ctx context.Context, servers ...*server) error {
 			return fmt.Errorf("server %d is not ready: %w", s.Index, err)
 		}
 		s.conn = conn
+		// A guard outlives its node, to close the node's session.
+		for _, pid := range family(s.cmd.Process.Pid)[1:] {
+			if _, err := fmt.Fprintln(c.cleaner, pid); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }

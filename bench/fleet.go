@@ -60,7 +60,7 @@ func measureFleet(ctx context.Context, c *cluster, t *table) error {
 		return err
 	}
 	both := []*server{leader, learner}
-	u, err := c.meter(ctx, c.idle, phase+"-idle", both)
+	u, err := c.meter(ctx, c.processes(), c.idle, phase+"-idle", both)
 	if err != nil {
 		return err
 	}
@@ -121,8 +121,8 @@ func fleetRoles(ctx context.Context, c *cluster) (leader, learner *server, err e
 		if _, err := client.Do(ctx, api.Request{Method: "GET", Path: "/v1/members", Query: map[string][]string{"limit": {"1000"}}}, &list); err != nil {
 			return err
 		}
-		l, other, err := pickRoles(c.servers, list.Members)
-		if leader, learner = l, other; err != nil {
+		var err error
+		if leader, learner, err = pickRoles(c.servers, list.Members); err != nil {
 			_ = sleep(ctx, 100*time.Millisecond) // the list is costly
 		}
 		return err

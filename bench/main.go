@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -26,9 +27,10 @@ type bench struct {
 	duration time.Duration // of one measurement under load
 	idle     time.Duration // of one measurement without load
 	json     bool
-	miwnode  string // path of the binary
-	profiles string // directory for CPU profiles, or ""
-	dir      string // holds the data of all servers
+	miwnode  string    // path of the binary
+	profiles string    // directory for CPU profiles, or ""
+	dir      string    // holds the data of all servers
+	cleaner  io.Writer // see startCleaner
 }
 
 func main() {
@@ -44,7 +46,7 @@ func main() {
 	}
 }
 
-func run(args []string) error {
+func run(args []string) (err error) {
 	b, err := parseFlags(args)
 	if err != nil {
 		return err
@@ -54,11 +56,12 @@ func run(args []string) error {
 	if b.dir, err = os.MkdirTemp("", "bench-"); err != nil {
 		return err
 	}
-	cleanUp, err := startCleaner(b.dir)
+	cleaner, wait, err := startCleaner(b.dir)
 	if err != nil {
 		return errors.Join(err, os.Remove(b.dir))
 	}
-	defer cleanUp()
+	b.cleaner = cleaner
+	defer func() { err = errors.Join(err, cleaner.Close(), wait()) }()
 	if b.profiles != "" {
 		if err := os.MkdirAll(b.profiles, 0o777); err != nil {
 			return err

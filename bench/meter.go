@@ -27,16 +27,22 @@ func (u usage) allServers() (sum float64) {
 	return sum
 }
 
-// meter measures CPU use for d. With -profile, it also profiles this process and the servers
-// in profiled, under names that contain phase.
-func (c *cluster) meter(ctx context.Context, d time.Duration, phase string, profiled []*server) (u usage, err error) {
-	if c.profiles != "" {
-		finish := c.startProfiles(ctx, filepath.Join(c.profiles, c.name+phase), profiled)
-		defer func() { err = errors.Join(err, finish()) }()
-	}
+// processes returns the ID of this process, and then those of each server's family. Finding
+// them in a large fleet takes too long to be done under load.
+func (c *cluster) processes() [][]int {
 	groups := [][]int{{os.Getpid()}}
 	for _, s := range c.servers {
 		groups = append(groups, family(s.cmd.Process.Pid))
+	}
+	return groups
+}
+
+// meter measures for d the CPU use of groups, which come from processes. With -profile, it also
+// profiles this process and the servers in profiled, under names that contain phase.
+func (c *cluster) meter(ctx context.Context, groups [][]int, d time.Duration, phase string, profiled []*server) (u usage, err error) {
+	if c.profiles != "" {
+		finish := c.startProfiles(ctx, filepath.Join(c.profiles, c.name+phase), profiled)
+		defer func() { err = errors.Join(err, finish()) }()
 	}
 	before, begin := make([]time.Duration, len(groups)), make([]time.Time, len(groups))
 	for i, pids := range groups {
@@ -97,11 +103,11 @@ func (c *cluster) startProfiles(ctx context.Context, prefix string, servers []*s
 // after the warm-up.
 func (c *cluster) underLoad(ctx context.Context, phase string, profiled []*server, generate func() (load.Row, error)) (load.Row, usage, error) {
 	var u usage
-	metered := make(chan error)
+	groups, metered := c.processes(), make(chan error)
 	go func() {
 		err := sleep(ctx, c.duration/5)
 		if err == nil {
-			u, err = c.meter(ctx, c.duration, phase, profiled)
+			u, err = c.meter(ctx, groups, c.duration, phase, profiled)
 		}
 		metered <- err
 	}()

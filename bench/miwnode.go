@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/miwnode/miwnode/api"
@@ -35,6 +36,7 @@ func buildMiwnode(ctx context.Context, dir string) (string, error) {
 	}
 	build := exec.CommandContext(ctx, "go", "build", "-overlay", overlay, "-o", binary, "./cmd/miwnode")
 	build.Dir, build.Stderr = root, os.Stderr
+	build.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := build.Run(); err != nil {
 		return "", fmt.Errorf("build miwnode: %w", err)
 	}

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -62,24 +63,31 @@ func runChild(role string) error {
 	return fmt.Errorf("unknown role %q", role)
 }
 
-// startCleaner starts a process that removes dir when cleanUp is called or this process dies.
-func startCleaner(dir string) (cleanUp func(), err error) {
+// startCleaner starts a process that cleans up when the returned pipe is closed, which also
+// happens if this process is killed. It kills the processes whose IDs were written to the pipe,
+// and removes dir.
+func startCleaner(dir string) (pipe io.WriteCloser, wait func() error, err error) {
 	cmd := childCommand(roleCleaner, serverConfig{Dir: dir})
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Stderr = os.Stderr
-	pipe, err := cmd.StdinPipe()
-	if err != nil {
-		return nil, err
+	if pipe, err = cmd.StdinPipe(); err != nil {
+		return nil, nil, err
 	}
-	return func() {
-		_ = pipe.Close()
-		_ = cmd.Wait() // it prints its own error
-	}, cmd.Start()
+	return pipe, cmd.Wait, cmd.Start()
 }
 
-// clean removes dir once standard input is closed.
+// clean is the process of startCleaner.
 func clean(dir string) error {
-	_, _ = io.Copy(io.Discard, os.Stdin)
+	var handles []int // unlike an ID, a handle never comes to mean another process
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		pid, _ := strconv.Atoi(lines.Text())
+		if fd, err := unix.PidfdOpen(pid, 0); err == nil {
+			handles = append(handles, fd)
+		}
+	}
+	for _, fd := range handles {
+		_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) // most have exited
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	return retry(ctx, func(context.Context) error { return os.RemoveAll(dir) }) // dying servers may still write

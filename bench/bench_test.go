@@ -1,0 +1,171 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"math"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miwnode/miwnode/api"
+)
+
+func TestParseFlags(t *testing.T) {
+	b, err := parseFlags(strings.Fields("-cases fleet,http -products nats,miwnode -sizes 60,20,60"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, c := range b.cases {
+		for _, p := range b.productsOf(c) {
+			got = append(got, c.name+"/"+p.name)
+		}
+	}
+	if want := []string{"http/miwnode", "http/nats", "fleet/miwnode"}; !slices.Equal(got, want) {
+		t.Errorf("selected %v, want %v", got, want)
+	}
+	if want := []int{3, 20, 60}; !slices.Equal(b.sizes, want) {
+		t.Errorf("sizes are %v, want %v", b.sizes, want)
+	}
+}
+
+func TestParseFlags_Errors(t *testing.T) {
+	for args, want := range map[string]string{
+		"-cases http,htp":             `unknown case "htp": valid names are http, `,
+		"-products consul":            `unknown product "consul": valid names are miwnode, etcd, nats`,
+		"-cases fleet -products etcd": "case fleet does not apply to etcd",
+		"-sizes 2":                    "at least 3",
+		"-sizes 3,x":                  `"x"`,
+		"-rounds 0":                   "must be positive",
+		"-o yaml":                     "table or json",
+		"-profile p -miwnode m":       "omit -miwnode",
+		"http":                        "unexpected argument",
+	} {
+		if _, err := parseFlags(strings.Fields(args)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: error is %v, want %q", args, err, want)
+		}
+	}
+}
+
+func TestTable(t *testing.T) {
+	tab := &table{name: "case", about: "about"}
+	for _, v := range []float64{9000, 1000, 2000} {
+		tab.add("ours", rate, v)
+	}
+	tab.add("ours", "P50", 1)
+	tab.add("ours", "P50", 2)
+	tab.add("theirs", rate, 4000)
+	tab.add("theirs", "P50", 4.5)
+	tab.add("theirs", "CPU", 7)
+	var out strings.Builder
+	if err := tab.print(&out, false); err != nil {
+		t.Fatal(err)
+	}
+	want := `case: about
+          ours   theirs
+  per s   2000   4000 (0.50×)
+  P50     1.5    4.5 (3.00×)
+  CPU     -      7
+
+`
+	if out.String() != want {
+		t.Errorf("got\n%swant\n%s", &out, want)
+	}
+	out.Reset()
+	if err := tab.print(&out, true); err != nil {
+		t.Fatal(err)
+	}
+	want = `{"case":"case","column":"theirs","figure":"per s","median":4000,"ratio":0.5,"samples":[4000]}`
+	if lines := strings.Split(strings.TrimSpace(out.String()), "\n"); len(lines) != 5 || lines[2] != want {
+		t.Errorf("got\n%swant five lines, the third being\n%s", &out, want)
+	}
+}
+
+func TestGapsBetween(t *testing.T) {
+	const running = math.MaxInt64
+	gaps, err := gapsBetween([]term{{25, running}, {0, 10}, {12, 20}})
+	if want := []time.Duration{2, 5}; err != nil || !slices.Equal(gaps, want) {
+		t.Errorf("got %v, %v; want %v", gaps, err, want)
+	}
+	for want, terms := range map[string][]term{
+		"never moved": {{0, running}},
+		"at once":     {{0, 10}, {9, running}},
+		"no replica":  {{0, 10}, {12, 20}},
+	} {
+		if _, err := gapsBetween(terms); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v: error is %v, want %q", terms, err, want)
+		}
+	}
+}
+
+func TestPickRoles(t *testing.T) {
+	// A letter is a member: leader, voter, non-voter, or a suspected non-voter.
+	for roles, want := range map[string][]int{
+		"vLv":     {1, 2},
+		"vvLvnvn": {2, 6},
+		"vvv":     nil,
+		"Lvn":     nil,
+		"Lvvvnn":  nil,
+		"Lvvvvs":  nil,
+	} {
+		var servers []*server
+		var members []api.Member
+		for i, r := range roles {
+			m := api.Member{Addr: string(rune('a' + i)), Leader: r == 'L', Voter: r == 'L' || r == 'v', Gossip: "alive"}
+			if r == 's' {
+				m.Gossip = "suspect"
+			}
+			servers, members = append(servers, &server{serverConfig: serverConfig{Index: i, Peer: m.Addr}}), append(members, m)
+		}
+		var got []int
+		if leader, learner, err := pickRoles(servers, members); err == nil {
+			got = []int{leader.Index, learner.Index}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, want %v", roles, got, want)
+		}
+	}
+}
+
+// lossyConn never responds to the writes that begin during an outage.
+type lossyConn struct {
+	conn
+	from, until time.Time
+}
+
+func (c lossyConn) write(ctx context.Context, _ string) error {
+	if now := time.Now(); now.After(c.from) && now.Before(c.until) {
+		<-ctx.Done()
+		return errors.New("lost")
+	}
+	return nil
+}
+
+func TestLongestStall_IgnoresClientTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const outage = 40 * time.Millisecond
+		from := time.Now().Add(100 * time.Millisecond)
+		got, err := longestStall(t.Context(), []conn{lossyConn{from: from, until: from.Add(outage)}}, func() error {
+			return sleep(t.Context(), time.Second)
+		})
+		if err != nil || got != outage {
+			t.Errorf("got %v, %v; want %v", got, err, outage)
+		}
+	})
+}
+
+func TestCPUTime(t *testing.T) {
+	self := []int{os.Getpid()}
+	before, err1 := cpuTime(self)
+	rss, err2 := residentMB(self[0])
+	after, err3 := cpuTime(self)
+	if err := errors.Join(err1, err2, err3); err != nil || before <= 0 || after < before || rss <= 0 {
+		t.Errorf("CPU time is %v and then %v, memory is %v MB, error is %v", before, after, rss, err)
+	}
+}
