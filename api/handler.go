@@ -187,7 +187,7 @@ func newHandler(n Node, opts []Option) *handler {
 	h.metrics = metricsHandler(append(prometheus.Gatherers{n.Metrics(), schedules}, h.gatherers...), h.log)
 	paths := map[string][]string{}
 	for _, rt := range routes {
-		h.mux.HandleFunc(rt.method+" "+rt.path, func(w http.ResponseWriter, r *http.Request) { h.serve(rt, w, r) })
+		h.register(rt)
 		paths[rt.path] = append(paths[rt.path], rt.method)
 	}
 	for _, path := range dashboardPaths {
@@ -350,7 +350,13 @@ type call struct {
 	changeRevision uint64
 }
 
-func (h *handler) serve(rt route, w http.ResponseWriter, r *http.Request) {
+// register adds a route to the mux.
+func (h *handler) register(rt route) {
+	known := rt.parameters()
+	h.mux.HandleFunc(rt.method+" "+rt.path, func(w http.ResponseWriter, r *http.Request) { h.serve(rt, known, w, r) })
+}
+
+func (h *handler) serve(rt route, known map[string]bool, w http.ResponseWriter, r *http.Request) {
 	role, token := h.authenticate(r)
 	if !rt.allows(role) {
 		if role == roleNone {
@@ -370,7 +376,7 @@ func (h *handler) serve(rt route, w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	c := &call{h: h, node: h.node, w: w, r: r, role: role}
-	resp, status, err := c.run(rt)
+	resp, status, err := c.run(rt, known)
 	switch {
 	case errors.Is(err, context.Canceled) && errors.Is(context.Cause(r.Context()), errTokenRemoved):
 		h.writeError(w, fmt.Errorf("%w: %w", errTokenRemoved, err), rt.write)
@@ -381,9 +387,9 @@ func (h *handler) serve(rt route, w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (c *call) run(rt route) (any, int, error) {
+func (c *call) run(rt route, known map[string]bool) (any, int, error) {
 	var err error
-	if c.query, c.repeated, err = queryOf(c.r, rt); err != nil {
+	if c.query, c.repeated, err = queryOf(c.r, known); err != nil {
 		return nil, 0, err
 	}
 	if c.timeout, err = c.duration("timeout"); err != nil {
@@ -439,11 +445,10 @@ func (c *call) timeoutOr(d time.Duration) time.Duration {
 
 // queryOf parses the query. It refuses unknown parameters, and repeated ones unless the route
 // allows that.
-func queryOf(r *http.Request, rt route) (query map[string]string, repeated map[string][]string, err error) {
+func queryOf(r *http.Request, known map[string]bool) (query map[string]string, repeated map[string][]string, err error) {
 	if r.URL.RawQuery == "" {
 		return nil, nil, nil
 	}
-	known := rt.parameters()
 	values, err := parseQuery(r.URL.RawQuery)
 	if err != nil {
 		return nil, nil, err

@@ -43,7 +43,7 @@ func newHealthHandler(n Node, opts []Option) *handler {
 	for _, rt := range routes {
 		if slices.Contains(healthPaths, rt.path) {
 			rt.public, rt.body = true, smallBody
-			h.mux.HandleFunc(rt.method+" "+rt.path, func(w http.ResponseWriter, r *http.Request) { h.serve(rt, w, r) })
+			h.register(rt)
 		}
 	}
 	h.mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
