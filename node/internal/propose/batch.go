@@ -369,6 +369,7 @@ func (p *Proposer) apply(ctx context.Context, data []byte) (*fsm.Outcome, error)
 
 // deliver completes commands with their results. p.mu must be held.
 func (p *Proposer) deliver(commands []*command, results []*fsm.Result) {
+	p.recent = max(len(commands), p.recent/2)
 	for i, c := range commands {
 		p.complete(c, commandReply{result: results[i]})
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"runtime"
 	"sync"
 	"time"
 
@@ -93,6 +94,7 @@ type Proposer struct {
 	retained []retainedID
 	peers    peerQueue
 	forwards int           // requests to the leader in flight
+	recent   int           // size of the last batch, or more while a larger one is recent
 	retryAt  time.Duration // earliest next attempt after a failure
 	failures int           // consecutive
 	stopped  bool
@@ -377,6 +379,7 @@ func (p *Proposer) Run(ctx context.Context) error {
 	timer := p.clock.NewTimer()
 	defer timer.Stop()
 	for ctx.Err() == nil {
+		p.yield()
 		changed := p.lead.Changed()
 		if term, ok := p.lead.Serving(); ok {
 			if e := p.nextEntry(term); e != nil {
@@ -407,6 +410,18 @@ func (p *Proposer) Run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// yield lets callers that are ready to run queue their commands, if recent batches had several.
+// Otherwise the first caller to wake from one batch gets the next to itself, and the others
+// wait for another round. It takes no time if no other goroutine is ready.
+func (p *Proposer) yield() {
+	p.mu.Lock()
+	busy := p.recent > 1 && p.forwards < maxForwards
+	p.mu.Unlock()
+	if busy {
+		runtime.Gosched()
+	}
 }
 
 // stop fails all waiting commands and proposals.
