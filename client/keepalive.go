@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/url"
-	"slices"
 	"strconv"
 	"time"
 )
@@ -35,7 +33,7 @@ type keepAliveResult struct {
 }
 
 func (s *Session) keepAliveRequest(retry func(error) bool) request {
-	return request{method: "POST", path: s.path() + "/keepalive", timeout: s.c.cfg.TTL / 3, retry: retry}
+	return request{method: "POST", path: s.path() + "/keepalive", timeout: s.c.cfg.TTL / 3, retry: retry, timed: true}
 }
 
 // renewSoon requests a keep-alive that is sent after the call.
@@ -57,6 +55,10 @@ func (s *Session) keepAliveLoop(opened time.Duration) {
 	var results chan keepAliveResult // not nil while a keep-alive is in flight
 	renewAt := opened + renewEvery(c.cfg.TTL)
 	for {
+		kick := s.kick
+		if results != nil {
+			kick = nil // it stays pending until the next keep-alive can be sent
+		}
 		select {
 		case <-s.ctx.Done():
 			if cause := context.Cause(s.ctx); errors.Is(cause, ErrLost) {
@@ -66,7 +68,7 @@ func (s *Session) keepAliveLoop(opened time.Duration) {
 			return
 		case <-ticks:
 		case <-timer.C:
-		case <-s.kick:
+		case <-kick:
 			renewAt = 0
 		case ka := <-results:
 			results = nil
@@ -199,17 +201,35 @@ func (s *Session) discover(kept keptLease, until, now time.Duration) {
 		l := s.track(kept.Key, kept.Token, s.revision)
 		l.update(kept.State, until, now)
 		s.granted(l, kept.Workload)
-	case slices.ContainsFunc(slices.Collect(maps.Values(s.pending)), func(p pendingAcquire) bool { return p.key == kept.Key }):
-		go s.releaseUnlessPending(kept.Key, kept.Token)
+	case s.lookups[kept.Token] != nil:
+	case s.acquiring(kept.Key):
+		s.lookups[kept.Token] = time.AfterFunc(lookupDelay, func() { s.releaseUnlessPending(kept.Key, kept.Token) })
 	default:
 		s.track(kept.Key, kept.Token, s.revision).abandon()
 	}
+}
+
+// lookupDelay is how long the response to an acquire may arrive after a keep-alive that lists
+// its grant. Keep-alives of a busy session often overtake responses.
+const lookupDelay = 100 * time.Millisecond
+
+// acquiring reports whether an acquire of key has no response yet. The caller holds c.mu.
+func (s *Session) acquiring(key string) bool {
+	for _, p := range s.pending {
+		if p.key == key {
+			return true
+		}
+	}
+	return false
 }
 
 // releaseUnlessPending releases a grant, so that no acquire waits behind one that nobody uses.
 // If the grant belongs to an acquire in progress, it makes that ask again instead, because the
 // response may never arrive. Keep-alives do not name the holder, so it is looked up.
 func (s *Session) releaseUnlessPending(key string, token uint64) {
+	s.c.mu.Lock()
+	delete(s.lookups, token)
+	s.c.mu.Unlock()
 	var resp leasesResponse
 	req := request{method: "GET", path: "/v1/leases", query: url.Values{"key": {key}}, retry: func(error) bool { return false }}
 	if _, err := s.c.do(s.ctx, req, &resp); err != nil || len(resp.Leases) == 0 || resp.Leases[0].Token != token {

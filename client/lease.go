@@ -28,6 +28,7 @@ type Lease struct {
 	drainTimer *time.Timer
 	failure    string // reported with the release
 	releases   int    // requests in flight
+	freed      bool   // the cluster has responded that the grant is over
 }
 
 // track adds a grant to the session. The caller holds c.mu.
@@ -35,6 +36,10 @@ func (s *Session) track(key string, token, revision uint64) *Lease {
 	l := &Lease{s: s, key: key, token: token, revision: revision, draining: make(chan struct{}), released: make(chan struct{})}
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
 	s.leases[token] = l
+	if lookup := s.lookups[token]; lookup != nil {
+		lookup.Stop()
+		delete(s.lookups, token)
+	}
 	s.settled = 0
 	if s.ctx.Err() != nil {
 		l.end(context.Cause(s.ctx))
@@ -101,12 +106,13 @@ func (l *Lease) release(ctx context.Context, failure string) error {
 
 // sendRelease releases the grant by its token, so a late request cannot end a later grant.
 // The caller has counted it in l.releases.
-func (l *Lease) sendRelease(ctx context.Context, retry func(error) bool) error {
+func (l *Lease) sendRelease(ctx context.Context, retry func(error) bool) (err error) {
 	c := l.s.c
 	defer func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		l.releases--
+		l.freed = l.freed || err == nil
 	}()
 	ctx, cancel, valid := l.s.cleanupContext(ctx)
 	defer cancel()
@@ -126,7 +132,7 @@ func (l *Lease) sendRelease(ctx context.Context, retry func(error) bool) error {
 	c.mu.Lock()
 	body := releaseRequest{Key: l.key, Token: l.token, SessionID: l.s.id, Failure: l.failure}
 	c.mu.Unlock()
-	_, err := c.do(ctx, request{method: "POST", path: "/v1/leases/release", body: body, retry: retry}, nil)
+	_, err = c.do(ctx, request{method: "POST", path: "/v1/leases/release", body: body, retry: retry}, nil)
 	if codeOf(err) == "stale_token" { // an earlier attempt released it, or it was revoked
 		return nil
 	}
@@ -141,7 +147,9 @@ func (l *Lease) claim(ctx context.Context, limit <-chan time.Time) error {
 	for {
 		renewed := l.Renewed()
 		c.mu.Lock()
-		l.expire(c.now())
+		if l.confirmed() {
+			l.expire(c.now())
+		}
 		ended, confirmed, previous, failure := l.ended, l.confirmed(), c.inUse[l.key], l.s.failure
 		if ended == nil && confirmed && previous == nil {
 			c.inUse[l.key] = l
@@ -272,7 +280,7 @@ func (l *Lease) abandon() {
 }
 
 func (l *Lease) releaseInBackground() {
-	if l.releases > 0 {
+	if l.releases > 0 || l.freed { // a keep-alive may be older than the release
 		return
 	}
 	l.releases++

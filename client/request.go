@@ -38,6 +38,7 @@ type request struct {
 	once bool
 	// keyOptional drops that key if the cluster has no room for it.
 	keyOptional bool
+	timed       bool             // do must return when the request was sent
 	timeout     time.Duration    // for each attempt; the default is Config.Timeout
 	retry       func(error) bool // the default is Config.Retry
 }
@@ -67,8 +68,8 @@ type call struct {
 	next    int          // the node to try next
 }
 
-// do sends req until a node gives a final response, and decodes that into out. It returns when
-// the successful attempt was sent.
+// do sends req until a node gives a final response, and decodes that into out. If req is timed,
+// it returns when the successful attempt was sent.
 func (c *Client) do(ctx context.Context, req request, out any) (sent time.Duration, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -91,8 +92,11 @@ func (c *Client) do(ctx context.Context, req request, out any) (sent time.Durati
 func (k *call) run(ctx context.Context) attempt {
 	// A keep-alive must be able to reach a third node well within its interval.
 	patience := min(500*time.Millisecond, renewEvery(k.c.cfg.TTL)/3)
-	timer := time.NewTimer(0)
+	timer := time.NewTimer(patience)
 	defer timer.Stop()
+	if ctx.Err() == nil {
+		k.start(ctx)
+	}
 	var last error
 	for failures, again := 0, true; ; {
 		done := ctx.Done()
@@ -220,7 +224,10 @@ func (k *call) send(ctx context.Context, node int, req apiclient.Request, wait t
 	req.Query = url.Values{"timeout": {(wait + timeout).String()}}
 	maps.Copy(req.Query, k.req.query)
 	for {
-		a := attempt{node: node, sent: k.c.now()}
+		a := attempt{node: node}
+		if k.req.timed {
+			a.sent = k.c.now()
+		}
 		req.Token = *k.c.token.Load()
 		var head struct{ Revision *uint64 } // in every response of a node, but a DELETE has no body
 		a.body, a.err = k.c.nodes[node].Do(ctx, req, &head)

@@ -28,6 +28,7 @@ type Session struct {
 	failure    error                     // of the last keep-alive, or nil
 	leases     map[uint64]*Lease         // by token, until a keep-alive shows that the grant has ended
 	pending    map[string]pendingAcquire // by holder name
+	lookups    map[uint64]*time.Timer    // by token: unknown grants that may belong to a pending acquire
 	// renewedUntil is the end of validity of every lease whose renewing field is set.
 	renewedUntil time.Duration
 	// settled is the LeasesRevision of the last keep-alive if that renewed every lease, and none
@@ -49,7 +50,10 @@ func (c *Client) OpenSession(ctx context.Context) (*Session, error) { return c.o
 func (c *Client) open(ctx context.Context, granted func(*Lease, string)) (*Session, error) {
 	ctx, cancel := within(ctx, c.ctx)
 	defer cancel()
-	s := &Session{c: c, kick: make(chan struct{}, 1), granted: granted, leases: map[uint64]*Lease{}, pending: map[string]pendingAcquire{}}
+	s := &Session{
+		c: c, kick: make(chan struct{}, 1), granted: granted,
+		leases: map[uint64]*Lease{}, pending: map[string]pendingAcquire{}, lookups: map[uint64]*time.Timer{},
+	}
 	sent, err := s.establish(ctx)
 	for errors.Is(err, ErrLost) && ctx.Err() == nil { // it expired during the retries
 		sent, err = s.establish(ctx)
