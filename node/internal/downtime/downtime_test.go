@@ -118,3 +118,25 @@ func TestRecorder_ManyIdleGrants(t *testing.T) {
 		}
 	})
 }
+
+// A stop may join its start only until a flush has picked that up.
+func TestRecorder_StopSharesTheRecordOfItsStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestRecorder()
+		start, stop := r.shared.start(1), r.shared.stop(2)
+		r.add("k", 1, &fsmpb.RunTimes{Started: start, Assumed: true})
+		r.add("k", 1, &fsmpb.RunTimes{Stopped: stop, Bound: true})
+		want := &fsmpb.RunTimes{Started: start, Stopped: stop, Bound: true, Assumed: true}
+		if len(r.pending) != 1 || !proto.Equal(r.pending[0].Times, want) {
+			t.Errorf("%v is pending, want only %v", r.pending, want)
+		}
+		r.add("k", 2, &fsmpb.RunTimes{Started: start, Assumed: true})
+		if err := r.Flush(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		r.add("k", 2, &fsmpb.RunTimes{Stopped: stop})
+		if len(r.pending) != 1 || !proto.Equal(r.pending[0].Times, &fsmpb.RunTimes{Stopped: stop}) {
+			t.Errorf("%v is pending, want the stop of token 2", r.pending)
+		}
+	})
+}
