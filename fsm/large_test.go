@@ -2,7 +2,10 @@ package fsm_test
 
 import (
 	"fmt"
+	"runtime"
 	"testing"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -25,6 +28,23 @@ func TestHistory_ManyOpenGrants(t *testing.T) {
 				t.Errorf("entry %d has token %d, want %d", i, e.Token, want)
 			}
 		}
+	}
+}
+
+// The end of a session is one entry, and no other is applied meanwhile. Most of its cost is memory.
+func TestExpire_MemoryPerLease(t *testing.T) {
+	const leases = 5000
+	m, index := filledMachine(t, 3*leases)
+	data := encode(t, &fsm.Proposal{Commands: []*fsm.Command{fsm.NewCommand(&fsm.ExpireSession{SessionId: sessionName(0), Term: 1})}})
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	m.Apply(&raft.Log{Index: index + 1, Term: 1, Data: data})
+	runtime.ReadMemStats(&after)
+	if got := m.View().LeaseCount(); got != 2*leases {
+		t.Fatalf("%d leases are left, want %d", got, 2*leases)
+	}
+	if got := (after.TotalAlloc - before.TotalAlloc) / leases; got > 620 {
+		t.Errorf("allocated %d bytes for each lease", got)
 	}
 }
 

@@ -308,6 +308,9 @@ func (s *State) endSession(sess *Session, reason EndReason) {
 		s.leaveAll(sess)
 	}
 	if sess.leases != nil {
+		// Growing these step by step would take longer than ending the leases.
+		s.touched = slices.Grow(s.touched, 2*sess.leases.Len())
+		s.outcome.Events = slices.Grow(s.outcome.Events, sess.leases.Len())
 		s.ending = sess
 		for _, l := range sess.leases.Values() {
 			s.endLease(l, reason, reason == EndExpired)

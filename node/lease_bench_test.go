@@ -147,3 +147,28 @@ func BenchmarkTrusted(b *testing.B) {
 		}
 	}
 }
+
+// BenchmarkEndSession measures, per lease, how long the end of a client's session keeps a node
+// from applying other entries.
+func BenchmarkEndSession(b *testing.B) {
+	nodes, _ := benchNodes(b, 1)
+	propose := func(op fsm.Op) error {
+		r, err := nodes[0].Submit(context.Background(), op)
+		if err == nil {
+			err = fsm.ResultErr(r)
+		}
+		return err
+	}
+	if err := propose(&fsm.OpenSession{SessionId: "client", TtlMs: 60000}); err != nil {
+		b.Fatal(err)
+	}
+	share(b, 1024, func(_, turn int) error {
+		return propose(&fsm.Acquire{Key: fmt.Sprintf("shard/%08d", turn), SessionId: "client"})
+	})
+	b.ResetTimer()
+	b.StartTimer()
+	if err := propose(&fsm.CloseSession{SessionId: "client", Reason: fsm.CloseCrashed}); err != nil {
+		b.Fatal(err)
+	}
+	b.StopTimer()
+}
