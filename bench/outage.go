@@ -119,7 +119,9 @@ func deploy(ctx context.Context, c *cluster, t *table) error {
 	if err != nil {
 		return err
 	}
-	t.add(c.product.name, "median gap, ms", load.MS(load.Quantile(gaps, 0.5)))
+	for _, gap := range gaps { // too few for a median of their own
+		t.add(c.product.name, "gap, ms", load.MS(gap))
+	}
 	t.add(c.product.name, "longest gap, ms", load.MS(slices.Max(gaps)))
 	t.add(c.product.name, "longest write stall, ms", load.MS(stall))
 	return nil
@@ -143,7 +145,8 @@ func (c *cluster) contend(ctx context.Context, s *server) (stop func() error) {
 	}(s.conn)
 	return func() error {
 		cancel()
-		return <-done
+		// Stopping the server during the handover would add its outage to the gap.
+		return errors.Join(<-done, sleep(ctx, 200*time.Millisecond))
 	}
 }
 

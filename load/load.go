@@ -1,6 +1,6 @@
 // Package load runs an operation from concurrent callers and reports rates and latency
-// quantiles. `miwnode bench` and the etcd comparison in bench/ share it, so that the same code
-// measures both products.
+// quantiles. `miwnode bench` and the comparison in bench/ share it, so that the same code
+// measures every product.
 package load
 
 import (
