@@ -249,7 +249,7 @@ func (m *membership) bootstrapCluster(ctx context.Context, set []*nodepb.Peer) (
 		return false, err
 	}
 	m.announce(ctx, set)
-	m.n.raft.Campaign()
+	m.n.raft.Campaign(ctx, m.n.raft.Term())
 	return true, nil
 }
 

@@ -25,6 +25,15 @@ func (n *Node) identify(ctx context.Context, t *transport.Transport, addr string
 	return t.Identify(ctx, addr, n.cfg.Timing.RaftTimeout/2)
 }
 
+// identifyMember is identify for the address of a member.
+func (n *Node) identifyMember(ctx context.Context, id string) (transport.Identity, error) {
+	addr, err := n.book.Resolve(id)
+	if err != nil {
+		return transport.Identity{}, err
+	}
+	return n.identify(ctx, n.trans.Load(), addr)
+}
+
 // duplicates reports whether newcomer is a second process with the ID of member.
 // A join request carries no nonce. If member has no cluster yet, only a newcomer
 // that has none either counts as its duplicate.

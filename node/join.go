@@ -64,7 +64,7 @@ func (m *membership) joinOrBootstrap(ctx context.Context) error {
 
 // resume completes a bootstrap that was interrupted after the initiator had written raft's
 // configuration but before it recorded the cluster ID.
-func (m *membership) resume(context.Context) error {
+func (m *membership) resume(ctx context.Context) error {
 	current := m.commitments.get()
 	if m.n.ident.ClusterID() == "" && current.Initiator == m.n.ident.ID && current.ClusterID != "" && m.n.raft.HasState() {
 		if err := m.adopt(current.ClusterID); err != nil {
@@ -72,7 +72,7 @@ func (m *membership) resume(context.Context) error {
 		}
 	}
 	if m.n.ident.ClusterID() != "" && slices.Equal(m.n.raft.Voters(), []string{m.n.ident.ID}) {
-		m.n.raft.Campaign() // the only voter need not wait for a timeout
+		m.n.raft.Campaign(ctx, m.n.raft.Term()) // the only voter need not wait for a timeout
 	}
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/failover"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 	"github.com/miwnode/miwnode/node/internal/raftsupervisor"
 	"github.com/miwnode/miwnode/node/internal/session"
@@ -39,6 +40,7 @@ type Node struct {
 	guard    *guardClient
 	handlers map[transport.Method]handler
 
+	failover   *failover.Detector
 	creds      credentials
 	artifacts  *artifacts
 	disk       *datadir.DiskMonitor
@@ -141,13 +143,17 @@ func (n *Node) assemble() (err error) {
 	n.raft = &raftsupervisor.Supervisor{
 		ID: n.ident.ID, Log: n.log, Timeout: cfg.Timing.RaftTimeout, Machine: n.machine, Disk: n.disk, RestartRequests: make(chan string, 1),
 		Admission: admission, Hooks: cfg.hooks,
-		Stream: func() raft.StreamLayer { return n.trans.Load().Raft(n.book.Locate) },
+		Stream: func() raft.StreamLayer { return n.failover.Streams.Track(n.trans.Load().Raft(n.book.Locate)) },
+	}
+	n.failover = &failover.Detector{
+		ID: n.ident.ID, Timeout: cfg.Timing.RaftTimeout, Log: n.log, Raft: n.raft, Peers: peerCaller{n},
+		Streams: failover.NewStreams(), Identify: n.identifyMember,
 	}
 	n.raft.Checksums.Loaded(n.View())
 	n.metrics = newMetrics(n)
 	n.raft.ObserveApply, n.raft.ObserveCommit = observed(n.metrics.apply), observed(n.metrics.commit)
 	n.members = newMembership(n, commitments)
-	n.lease = session.NewService(consensus.Config{
+	shared := consensus.Config{
 		Self: consensus.Self{
 			NodeID: n.ident.ID, Boot: n.ident.Boot(), Nonce: n.ident.Nonce, InstanceID: n.ident.InstanceID,
 			Zone: cfg.Zone, Labels: cfg.Labels,
@@ -159,7 +165,8 @@ func (n *Node) assemble() (err error) {
 		Clock: n.clock, Log: n.log, Machine: n.machine, Raft: n.raft, Peers: peerCaller{n}, ActivityFile: n.dataDir.Path(datadir.ActivityFile),
 		RestartProved: n.restartProved, ReplicaErr: n.leaderMismatch, Verify: n.raft.VerifyLeader, Defects: cfg.hooks.Defects, Hooks: cfg.hooks,
 		Observe: consensus.Observer{Renewed: observed(n.metrics.renew), Stopped: observed(n.metrics.stop), Overlapped: n.metrics.overlaps.Inc, Gap: observed(n.metrics.gap)},
-	})
+	}
+	n.lease = session.NewService(shared)
 	n.guard = newGuardClient(n)
 	n.artifacts = newArtifacts(n)
 	n.handlers = n.methods()
@@ -196,6 +203,7 @@ func (n *Node) components(bg *background) []component {
 			bg.run("address book", func(ctx context.Context) error { return n.book.Run(ctx, n.raft.CurrentServers) })
 			bg.run("lease service", n.lease.Run)
 			bg.run("leadership", n.watchLeadership)
+			bg.run("failover", n.failover.Run)
 			bg.run("membership", n.members.run)
 			bg.run("readiness", n.watchReady)
 			bg.run("guard", n.guard.run)

@@ -54,6 +54,7 @@ func (n *Node) methods() map[transport.Method]handler {
 		consensus.MethodSettle:       handle(n.handleSettle),
 		consensus.MethodLeave:        handle(n.handleLeave),
 		consensus.MethodRemoveMember: handle(withoutPeer(n.handleRemoveMember)),
+		consensus.MethodLeaderExited: handle(withoutPeer(n.failover.Handle)),
 	}
 }
 

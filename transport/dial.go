@@ -76,7 +76,7 @@ func (t *Transport) sendHello(ctx context.Context, raw net.Conn, kind Kind, self
 	var head [prefaceSize]byte
 	if _, err := io.ReadFull(conn, head[:]); err != nil {
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			err = errors.New("the peer closed the connection without responding: it is not a miwnode, or it is shutting down")
+			err = fmt.Errorf("the peer closed the connection without responding (%w): it is not a miwnode, or it is shutting down", err)
 		}
 		return nil, t.tlsRefusal(err, false), err
 	}

@@ -241,6 +241,9 @@ type stream struct {
 	lastRead atomic.Uint64 // when data last arrived; 0 = never
 }
 
+// Peer returns the identity that the other end presented in the handshake.
+func (s *stream) Peer() Identity { return s.peer }
+
 // chainOf returns the peer's certificates, or nil without TLS.
 func chainOf(state *tls.ConnectionState) (chain [][]byte) {
 	if state != nil {

@@ -57,6 +57,8 @@ const (
 	MethodSettle       transport.Method = 14
 	MethodLeave        transport.Method = 15
 	MethodRemoveMember transport.Method = 16
+	MethodLeaderExited transport.Method = 17
+	MethodSubscribe    transport.Method = 18
 )
 
 // LeaderCommitFunc commits a leader's own commands in one entry, and only in the given term.

@@ -51,13 +51,3 @@ func (s *Supervisor) UndoPartialBootstrap() error {
 	}
 	return s.Store.ResetTerm()
 }
-
-// Campaign starts an election now rather than after a heartbeat timeout. It is for a cluster
-// that was just bootstrapped, and for a single-node cluster.
-func (s *Supervisor) Campaign() {
-	if inst := s.Instance.Load(); inst != nil {
-		_ = inst.Transport.TimeoutNow(raft.ServerID(s.ID), raft.ServerAddress(s.ID), &raft.TimeoutNowRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(s.ID), Addr: []byte(s.ID)},
-		}, &raft.TimeoutNowResponse{})
-	}
-}

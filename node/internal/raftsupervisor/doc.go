@@ -6,7 +6,7 @@
 //   - supervisor.go: [Supervisor], raft's lifecycle and settings, and proposals
 //   - bootstrap.go: detection and repair of an interrupted bootstrap
 //   - members.go: configuration changes, most of which package voters plans
-//   - transfer.go: leadership transfer and resignation
 //   - compaction.go: when to take a snapshot, and how much of the log to keep
+//   - transfer.go: leadership transfer, resignation and early elections
 //   - replay.go: the state machine wrapper that skips applied entries
 package raftsupervisor

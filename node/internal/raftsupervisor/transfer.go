@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/rafttransport"
 )
 
 // Transfer transfers leadership to the voter to or, if to is empty, to the most up-to-date
@@ -97,6 +98,39 @@ func (s *Supervisor) Resign(cause error) {
 		inst.Transport.Resigned.Store(term)
 		s.Changes.Send()
 	}
+}
+
+// Campaign starts an election now rather than after a heartbeat timeout, if this node is a voter
+// that still follows in term. It reports whether it has. There is no pre-vote, so the caller must
+// know that the term has no live leader.
+func (s *Supervisor) Campaign(ctx context.Context, term uint64) bool {
+	inst := s.Instance.Load()
+	if inst == nil || !consensus.IsVoter(s.Servers(), s.ID) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
+	started := make(chan bool, 1)
+	go func() { started <- inst.Transport.Campaign(ctx, term) }() // raft may be waiting for the disk
+	select {
+	case ok := <-started:
+		return ok
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// LastEntry returns the index and the term of the last entry in the log or the newest snapshot.
+func (s *Supervisor) LastEntry() (index, term uint64) {
+	inst := s.Instance.Load()
+	if inst == nil {
+		return 0, 0
+	}
+	index = inst.Raft.LastIndex()
+	if newest := s.Snapshots.Newest(); newest != nil && newest.Index == index {
+		return index, newest.Term
+	}
+	return index, rafttransport.TermAt(s.Store, index)
 }
 
 // RequestRestart requests a restart of raft. It never blocks.

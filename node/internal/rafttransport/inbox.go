@@ -1,6 +1,7 @@
 package rafttransport
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -126,6 +127,19 @@ func (in *inbox) call(request any, body io.Reader) raft.RPCResponse {
 	case <-in.closing:
 		return raft.RPCResponse{Error: raft.ErrTransportShutdown}
 	}
+}
+
+// Campaign starts an election without a pre-vote, as a leadership transfer does, if this node is
+// still a follower in term and ctx is not done by the time raft is free. It reports whether it has.
+func (t *Transport) Campaign(ctx context.Context, term uint64) bool {
+	in, header := t.inbox, raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
+	// Raft may be handling a vote request. Once it has rejected this stale one, its term and
+	// state reflect that.
+	in.call(&raft.AppendEntriesRequest{RPCHeader: header, Term: max(term, 1) - 1}, nil)
+	if ctx.Err() != nil || in.raft.CurrentTerm() != term || in.raft.State() != raft.Follower {
+		return false
+	}
+	return in.call(&raft.TimeoutNowRequest{RPCHeader: header}, nil).Error == nil
 }
 
 // installSnapshot reads the snapshot through a pipe with a timeout. Raft reads it
