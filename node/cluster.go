@@ -16,7 +16,7 @@ func (n *Node) View() *fsm.View { return n.machine.View() }
 // Watch returns a channel that receives a value after any of the topics has changed. It
 // buffers one value, so changes are coalesced. Call stop to release it.
 func (n *Node) Watch(topics ...string) (wake <-chan struct{}, stop func()) {
-	return n.machine.Watch(topics...)
+	return n.subscriber.Watch(topics...)
 }
 
 // ProposeOption configures one call of Propose.

@@ -20,6 +20,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 	"github.com/miwnode/miwnode/node/internal/raftsupervisor"
 	"github.com/miwnode/miwnode/node/internal/session"
+	"github.com/miwnode/miwnode/node/internal/subscription"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -41,6 +42,7 @@ type Node struct {
 	handlers map[transport.Method]handler
 
 	failover   *failover.Detector
+	subscriber *subscription.Subscriber
 	creds      credentials
 	artifacts  *artifacts
 	disk       *datadir.DiskMonitor
@@ -167,6 +169,7 @@ func (n *Node) assemble() (err error) {
 		Observe: consensus.Observer{Renewed: observed(n.metrics.renew), Stopped: observed(n.metrics.stop), Overlapped: n.metrics.overlaps.Inc, Gap: observed(n.metrics.gap)},
 	}
 	n.lease = session.NewService(shared)
+	n.subscriber = subscription.New(shared, func() bool { return consensus.IsLearner(n.raft.Servers(), n.ident.ID) })
 	n.guard = newGuardClient(n)
 	n.artifacts = newArtifacts(n)
 	n.handlers = n.methods()
@@ -204,6 +207,7 @@ func (n *Node) components(bg *background) []component {
 			bg.run("lease service", n.lease.Run)
 			bg.run("leadership", n.watchLeadership)
 			bg.run("failover", n.failover.Run)
+			bg.run("subscription", n.subscribe)
 			bg.run("membership", n.members.run)
 			bg.run("readiness", n.watchReady)
 			bg.run("guard", n.guard.run)

@@ -165,7 +165,8 @@ func (r *reconciler) observe(ctx context.Context) (voters.Cluster, error) {
 	}
 	now, gossiped := time.Now(), n.members.gossiped()
 	n.raft.LedAt.Store(&now)
-	need := max(r.recentCommit(run.Raft.CommitIndex(), now), n.raft.Confirmed.Load())
+	confirmed := n.raft.Confirmed.Load()
+	need := max(r.recentCommit(run.Raft.CommitIndex(), now), confirmed)
 	records := make(map[string]*memberRecord, len(servers))
 	for _, server := range servers {
 		id := string(server.ID)
@@ -176,7 +177,7 @@ func (r *reconciler) observe(ctx context.Context) (voters.Cluster, error) {
 			index, acked := run.Transport.Acked(id)
 			m.Zone, m.AbsentFor = gossiped[id].Meta.Zone, n.members.absences.Of(id, now)
 			m.Reachable = run.Transport.Available(id, timeout) && !run.Transport.Failing(id) && !rec.exited && !now.Before(rec.skipUntil)
-			m.CaughtUp = acked && index >= need
+			m.CaughtUp = acked && (index >= need || index >= confirmed && run.Transport.Delayed(id))
 		}
 		m.UnreachableFor = elapsed(&rec.unreachableSince, !m.Reachable, now)
 		m.LaggingFor = elapsed(&rec.lagging, !m.Healthy(), now)

@@ -38,10 +38,10 @@ func withoutPeer[Q, R proto.Message](f func(context.Context, Q) (R, error)) func
 // methods returns the handler of each RPC method.
 func (n *Node) methods() map[transport.Method]handler {
 	return map[transport.Method]handler{
-		consensus.MethodPropose:      handle(n.lease.HandlePropose),
-		consensus.MethodKeepAlive:    handle(n.lease.HandleKeepAlive),
+		consensus.MethodPropose:      n.withReplication(handle(n.lease.HandlePropose)),
+		consensus.MethodKeepAlive:    n.withReplication(handle(n.lease.HandleKeepAlive)),
 		consensus.MethodTerm:         handle(withoutPeer(n.lease.HandleTerm)),
-		consensus.MethodReadIndex:    handle(withoutPeer(n.lease.HandleReadIndex)),
+		consensus.MethodReadIndex:    n.withReplication(handle(withoutPeer(n.lease.HandleReadIndex))),
 		consensus.MethodDiscover:     handle(n.members.handleDiscover),
 		consensus.MethodPromise:      handle(n.members.handlePromise),
 		consensus.MethodJoin:         handle(n.members.handleJoin),
@@ -55,6 +55,7 @@ func (n *Node) methods() map[transport.Method]handler {
 		consensus.MethodLeave:        handle(n.handleLeave),
 		consensus.MethodRemoveMember: handle(withoutPeer(n.handleRemoveMember)),
 		consensus.MethodLeaderExited: handle(withoutPeer(n.failover.Handle)),
+		consensus.MethodSubscribe:    handle(n.handleSubscribe),
 	}
 }
 

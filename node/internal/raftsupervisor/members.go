@@ -21,6 +21,7 @@ func (s *Supervisor) Change(ctx context.Context, c voters.Change) error {
 	if inst == nil {
 		return fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")
 	}
+	inst.Transport.Unsubscribe(c.ID)
 	switch id := raft.ServerID(c.ID); c.Kind {
 	case fsm.MemberAdded:
 		return s.awaitChange(ctx, inst, inst.Raft.AddNonvoter(id, raft.ServerAddress(id), 0, s.Timeout))
@@ -93,6 +94,7 @@ func (s *Supervisor) awaitChange(ctx context.Context, inst *Instance, f raft.Fut
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	s.Changing.Store(true)
+	defer inst.Transport.Flush()() // a learner is not caught up until it has the entry
 	err := inst.Wait(ctx, f)
 	switch {
 	case err == nil:

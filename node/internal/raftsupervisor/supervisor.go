@@ -171,6 +171,7 @@ func (s *Supervisor) startLocked() error {
 		for {
 			select {
 			case <-inst.watch:
+				inst.Transport.WakeNotifier()
 				s.Changes.Send()
 			case <-inst.stopped:
 				return

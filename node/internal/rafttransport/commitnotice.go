@@ -27,6 +27,7 @@ func (t *Transport) NotifyCommits(stopped <-chan struct{}) {
 		for id, q := range t.dueNotices() {
 			wg.Go(func() { t.sendNotice(id, q) })
 		}
+		t.advances.Send()
 	}
 }
 
@@ -50,6 +51,9 @@ func (t *Transport) dueNotices() map[raft.ServerID]commitNotice {
 	}
 	commit := t.raft.CommitIndex()
 	if t.raft.State() != raft.Leader || t.raft.CurrentTerm() != t.term {
+		for id, s := range t.subscribed {
+			t.subscriptionOf(id, s.term) // ends it, unless it belongs to a term that has just begun
+		}
 		return nil
 	}
 	var due map[raft.ServerID]commitNotice
@@ -70,10 +74,13 @@ func (t *Transport) dueNotices() map[raft.ServerID]commitNotice {
 
 func (t *Transport) sendNotice(id raft.ServerID, n commitNotice) {
 	var r raft.AppendEntriesResponse
-	_ = t.NetworkTransport.AppendEntries(id, n.addr, n.q, &r) // if it is lost, the next append carries the index
+	err := t.NetworkTransport.AppendEntries(id, n.addr, n.q, &r) // if it is lost, the next append carries the index
 	t.mu.Lock()
 	if k := t.progress[id]; k != nil && t.term == n.q.Term {
 		k.noticeInFlight = false
+		if err == nil && r.Success {
+			k.ackedCommit = max(k.ackedCommit, n.q.LeaderCommitIndex)
+		}
 	}
 	t.mu.Unlock()
 	t.WakeNotifier()

@@ -42,6 +42,7 @@ func Open(c Config) *Transport {
 	t := New(c.ID, raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: scaledTimeouts{c.Stream}, MaxPool: raftMaxPool, Timeout: raftIOTimeout, MaxRPCsInFlight: 1, Logger: c.Logger,
 	}), durable)
+	t.logs, t.timeout = c.Logs, c.Timeout
 	t.TimeoutScale = math.MaxInt            // scaledTimeouts covers snapshots too
 	if !c.Hooks.Defects.VerifyLeaderProof { // that defect needs raft's own heartbeats as its proof of leadership
 		t.heartbeatGap = heartbeatInterval(c.Timeout)

@@ -11,6 +11,7 @@
 //   - transport.go: [Transport] and its record of each peer
 //   - replication.go: outgoing appends, heartbeats and snapshots
 //   - commitnotice.go: empty appends that announce a new commit index
+//   - learners.go: batched replication to learners that are not waiting for anything
 //   - inbox.go: incoming requests
 //   - failpoints.go: fault injection for tests
 package rafttransport

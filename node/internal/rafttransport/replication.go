@@ -54,6 +54,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 	if isHeartbeat(q) {
 		return t.heartbeat(id, to, q, r)
 	}
+	if err := t.awaitBatch(id, q); err != nil {
+		return err
+	}
 	if err := t.awaitConfiguration(id, q); err != nil {
 		return err
 	}
@@ -134,8 +137,18 @@ func (t *Transport) append(id raft.ServerID, to raft.ServerAddress, q *raft.Appe
 	return nil
 }
 
+// heartbeat sends a heartbeat. For a subscribed learner it keeps sending them until one fails:
+// raft has no use for a learner's responses, and would wait on a timer of its own for each.
 func (t *Transport) heartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
 	t.pace(id)
+	for {
+		if err := t.sendHeartbeat(id, to, q, r); err != nil || !t.awaitHeartbeat(id, q.Term) {
+			return err
+		}
+	}
+}
+
+func (t *Transport) sendHeartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
 	if err := t.checkTerm(q.Term); err != nil {
 		return err
 	}

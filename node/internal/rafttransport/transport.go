@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
@@ -38,12 +39,21 @@ type Transport struct {
 	// Resigned is the term in which this node has stopped sending as leader.
 	Resigned atomic.Uint64
 
+	logs     raft.LogStore
+	timeout  time.Duration      // raft's heartbeat timeout
+	opened   time.Time          // origin of the learners' heartbeat schedule
+	advances syncutil.Broadcast // the log or the commit index may have advanced
+
 	mu       sync.Mutex
 	raft     termSource
 	term     uint64 // the term to which progress belongs
 	progress map[raft.ServerID]*peerProgress
 	contact  map[raft.ServerID]*contact // kept across terms
 	holds    map[raft.ServerID]logHold
+
+	subscribed map[raft.ServerID]*subscription
+	nextTurn   time.Time // the earliest time that no learner has taken for its batch
+	flushes    int       // calls of Flush in progress
 }
 
 // contact records how a peer has responded to raft's calls.
@@ -79,12 +89,14 @@ type peerProgress struct {
 	index          uint64 // its log matches this node's up to this index
 	indexTerm      uint64
 	sentCommit     uint64 // highest commit index that was sent to it
+	ackedCommit    uint64 // highest commit index that it has acknowledged
 	noticeInFlight bool   // a commit notice to it has not returned yet
 }
 
 // termSource is the subset of *raft.Raft that the transport reads.
 type termSource interface {
 	CommitIndex() uint64
+	LastIndex() uint64
 	State() raft.RaftState
 	CurrentTerm() uint64
 	GetConfiguration() raft.ConfigurationFuture
@@ -101,6 +113,7 @@ func New(id string, network *raft.NetworkTransport, durable func(uint64, <-chan 
 	return &Transport{
 		NetworkTransport: network, id: id, durable: durable, closing: make(chan struct{}), wake: make(chan struct{}, 1),
 		progress: make(map[raft.ServerID]*peerProgress), contact: make(map[raft.ServerID]*contact), holds: make(map[raft.ServerID]logHold),
+		subscribed: make(map[raft.ServerID]*subscription), opened: time.Now(),
 	}
 }
 
@@ -108,6 +121,11 @@ func New(id string, network *raft.NetworkTransport, durable func(uint64, <-chan 
 // peer.
 func (t *Transport) Close() error {
 	t.close.Do(func() { close(t.closing) })
+	t.mu.Lock()
+	for id := range t.subscribed {
+		t.unsubscribe(id)
+	}
+	t.mu.Unlock()
 	return t.NetworkTransport.Close()
 }
 
@@ -206,6 +224,7 @@ func (t *Transport) Forget(members map[string]bool) {
 		if !members[string(id)] && c.inFlight == 0 {
 			delete(t.contact, id)
 			delete(t.progress, id)
+			t.unsubscribe(id)
 			gone = append(gone, id)
 		}
 	}
@@ -357,6 +376,7 @@ func (t *Transport) recordResponse(id raft.ServerID, to raft.ServerAddress, q *r
 		t.progress[id] = k
 	}
 	k.addr, k.header, k.sentCommit = to, q.RPCHeader, max(k.sentCommit, q.LeaderCommitIndex)
+	k.ackedCommit = max(k.ackedCommit, q.LeaderCommitIndex)
 	if index > k.index {
 		k.index, k.indexTerm = index, term
 		t.WakeNotifier()

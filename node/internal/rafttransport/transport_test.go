@@ -11,9 +11,9 @@ import (
 
 // fakeRaft is a termSource with a settable state, term, commit index and configuration.
 type fakeRaft struct {
-	commit, term uint64
-	state        raft.RaftState
-	config       fakeConfiguration
+	commit, last, term uint64
+	state              raft.RaftState
+	config             fakeConfiguration
 }
 
 type fakeConfiguration struct {
@@ -26,6 +26,7 @@ func (c fakeConfiguration) Configuration() raft.Configuration {
 }
 
 func (r *fakeRaft) CommitIndex() uint64   { return r.commit }
+func (r *fakeRaft) LastIndex() uint64     { return max(r.last, r.commit) }
 func (r *fakeRaft) CurrentTerm() uint64   { return r.term }
 func (r *fakeRaft) State() raft.RaftState { return r.state }
 
