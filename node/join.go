@@ -33,6 +33,8 @@ const (
 	joinWaitMin     = 20 * time.Millisecond
 	joinWaitMax     = 2 * time.Second
 	logInterval     = 10 * time.Second
+
+	maxDiscoverPeers = 12 // in one round, besides the voters and the join addresses
 )
 
 func newClusterID() string { return uuid.NewString() }
@@ -324,13 +326,32 @@ func (m *membership) discoverAddr(ctx context.Context, addr string) error {
 	return nil
 }
 
-// candidates returns the join addresses and the last known addresses of peers.
+// candidates returns the join addresses and the last known addresses of peers. In a large
+// cluster those are the voters and a random few: without a leader, every node repeats this.
 func (m *membership) candidates(ctx context.Context) []string {
 	addrs, _, err := m.resolveJoin(ctx)
 	if m.noteErr(err); err != nil {
 		m.logLimited("lookup", "join name does not resolve", "err", err)
 	}
-	return m.withoutSelf(append(addrs, m.n.book.Addrs(m.n.ident.ID)...))
+	known := m.n.book.Addrs(m.n.ident.ID)
+	if m.n.ident.ClusterID() != "" || m.sawCluster.Load() { // a bootstrap needs to see all peers
+		known = sample(known, maxDiscoverPeers)
+		for _, id := range m.n.raft.Voters() {
+			if addr, err := m.n.book.Resolve(id); err == nil {
+				known = append(known, addr)
+			}
+		}
+	}
+	return m.withoutSelf(append(addrs, known...))
+}
+
+// sample returns up to n random elements of addrs, which it reorders.
+func sample(addrs []string, n int) []string {
+	if len(addrs) <= n {
+		return addrs
+	}
+	rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
+	return addrs[:n]
 }
 
 // resolveJoin resolves the join names. It returns the addresses that it found even with an
@@ -377,6 +398,7 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 		return err
 	}
 	m.joined.Store(true)
+	m.admitter.Store(reply.LeaderId)
 	if m.n.ident.ClusterID() == "" {
 		if err := m.n.raft.Admission.Set(datadir.AdmissionRecord{ClusterID: reply.ClusterId, Index: reply.Index, Term: reply.Term}); err != nil {
 			m.n.fail(err)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -26,8 +27,9 @@ type membership struct {
 	changeLock *semaphore.Weighted
 	reconciler atomic.Pointer[reconciler] // nil unless this node leads
 	absences   voters.Absences
-	joined     atomic.Bool // the node has joined during this start
-	sawCluster atomic.Bool // a peer has reported that it belongs to a cluster
+	joined     atomic.Bool  // the node has joined during this start
+	admitter   atomic.Value // ID of the leader that admitted it
+	sawCluster atomic.Bool  // a peer has reported that it belongs to a cluster
 
 	mu      sync.Mutex
 	seen    map[string]*seenPeer // by node ID
@@ -92,7 +94,12 @@ func (m *membership) forwardGossipChanges(ctx context.Context, g *gossip.Gossip)
 	}
 }
 
-// missing returns the addresses of members that gossip does not report as alive.
+// maxGossipJoins limits the random nodes that gossip contacts in one round. Each exchange carries the
+// whole list of members, so one that succeeds finds the others too.
+const maxGossipJoins = 4
+
+// missing returns the addresses of some members that gossip does not report as alive. It
+// includes the leader if that is among them: the leader needs this node's zone and version.
 func (m *membership) missing(ctx context.Context) []string {
 	gossiped := m.gossiped()
 	var names []string
@@ -110,10 +117,19 @@ func (m *membership) missing(ctx context.Context) []string {
 	if alone {
 		names = append(names, m.n.cfg.Join...)
 	}
-	var addrs []string
+	addrs := sample(m.lookup(ctx, names...), maxGossipJoins)
+	admitter, _ := m.admitter.Load().(string)
+	leader := cmp.Or(m.n.raft.Leader(), admitter)
+	if addr, err := m.n.book.Resolve(leader); err == nil && len(addrs) == maxGossipJoins && gossiped[leader].State != "alive" {
+		addrs = m.withoutSelf(append(addrs, m.lookup(ctx, addr)...))
+	}
+	return addrs
+}
+
+// lookup returns the addresses of the names that resolve, apart from this node's.
+func (m *membership) lookup(ctx context.Context, names ...string) (addrs []string) {
 	for _, name := range names {
-		found, err := m.n.cfg.Network.Lookup(ctx, name)
-		if err == nil {
+		if found, err := m.n.cfg.Network.Lookup(ctx, name); err == nil {
 			addrs = append(addrs, found...)
 		}
 	}
