@@ -340,6 +340,19 @@ func (lc *loadedCluster) throughLearner(dir string, f func(*node.Node)) {
 	}
 }
 
+func (lc *loadedCluster) propose(n *node.Node, op fsm.Op) (token uint64, ok bool) {
+	ctx, cancel := context.WithTimeout(lc.t.Context(), limit)
+	defer cancel()
+	res, err := n.Propose(ctx, op)
+	if err == nil {
+		err = fsm.ResultErr(res)
+	}
+	if err != nil {
+		lc.t.Errorf("%T: %v", op, err)
+	}
+	return res.GetToken(), err == nil
+}
+
 func (lc *loadedCluster) leaderIndex() int { return slices.Index(lc.nodes, leader(lc.t, lc.nodes)) }
 
 // restart stops node i with the signal, starts it again and waits until it has caught up.
@@ -422,14 +435,9 @@ func TestSoak_ManyLeases(t *testing.T) {
 				if i >= large {
 					op.SessionId = sessions[(i-large)*smallSessions/(len(tokens)-large)]
 				}
-				res, err := n.Propose(t.Context(), op)
-				if err == nil {
-					err = fsm.ResultErr(res)
-				}
-				if tokens[i] = res.GetToken(); err != nil {
-					t.Errorf("acquire %s: %v", op.Key, err)
-				}
-				return err == nil
+				var ok bool
+				tokens[i], ok = lc.propose(n, op)
+				return ok
 			})
 		})
 	})
@@ -505,47 +513,55 @@ func TestSoak_DiskLevelsOff(t *testing.T) {
 	if !soak.Enabled() {
 		t.Skip("takes minutes; runs with MIW_SOAK=1")
 	}
-	pairs := func(callers, keyBytes int) func(*loadedCluster, int) {
-		return func(lc *loadedCluster, lead int) {
-			for i := range callers {
-				session, _ := lc.session(lead)
-				key := fmt.Sprintf("%0*d", keyBytes, i)
-				lc.background(0, func() {
-					defer lc.write.since(time.Now())
-					var got api.Acquired
-					_ = lc.post(lc.clients[lead], "/v1/leases/acquire", api.AcquireRequest{Key: key, SessionID: session, Holder: key}, &got) &&
-						lc.post(lc.clients[lead], "/v1/leases/release", api.ReleaseRequest{Key: key, SessionID: session, Token: got.Token}, nil)
-				})
+	for _, load := range []struct {
+		name              string
+		callers, keyBytes int
+	}{{"small", 4, 20}, {"large", 2048, fsm.MaxKeyBytes}} {
+		t.Run(load.name, func(t *testing.T) {
+			c := newCLI(t)
+			lc := startLoadedCluster(t, c)
+			lc.throughLearner(c.path("loader"), func(n *node.Node) {
+				defer lc.stopClients()
+				session, _ := lc.session(0)
+				for i := range load.callers {
+					key := fmt.Sprintf("%0*d", load.keyBytes, i)
+					lc.background(0, func() {
+						defer lc.writes.Add(1)
+						defer lc.write.since(time.Now())
+						if token, ok := lc.propose(n, &fsm.Acquire{Key: key, SessionId: session, Holder: key}); ok {
+							lc.propose(n, &fsm.Release{Key: key, SessionId: session, Token: token})
+						}
+					})
+				}
+				lc.diskLevelsOff()
+			})
+		})
+	}
+}
+
+// diskLevelsOff watches the data directories for the time of the flag -churn.
+func (lc *loadedCluster) diskLevelsOff() {
+	var peaks [6]int64 // in MB, of the largest directory, for each sixth of the run
+	snapshots := map[uint64]bool{}
+	for i := range peaks {
+		for end := time.Now().Add(*soakChurn / 6); time.Now().Before(end); <-time.After(50 * time.Millisecond) {
+			for _, n := range lc.nodes {
+				peaks[i] = max(peaks[i], n.diskUse()/1e6)
+			}
+			if index, _, _ := lc.nodes[0].newestSnapshot(); index > 0 {
+				snapshots[index] = true
 			}
 		}
 	}
-	for name, churn := range map[string]func(lc *loadedCluster, lead int){
-		"small":   pairs(8, 20),
-		"batched": pairs(256, fsm.MaxKeyBytes),
-		"large": func(lc *loadedCluster, lead int) {
-			turn := 0
-			lc.background(0, func() { defer lc.write.since(time.Now()); turn++; lc.putLargeGroup(lead, turn) })
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			lc := startLoadedCluster(t, newCLI(t))
-			defer lc.stopClients()
-			churn(lc, lc.leaderIndex())
-			var peaks [6]int64 // in MB, of the largest directory, for each sixth of the run
-			for i := range peaks {
-				for end := time.Now().Add(*soakChurn / 6); time.Now().Before(end); <-time.After(20 * time.Millisecond) {
-					for _, n := range lc.nodes {
-						peaks[i] = max(peaks[i], n.diskUse()/1e6)
-					}
-				}
-			}
-			var s api.Status
-			lc.nodes[0].get("/v1/status", &s)
-			t.Logf("peaks %v MB over %d entries; longest write %v", peaks, s.Revision, lc.write.take())
-			// Steady growth would add a half in the last third.
-			if before, last := slices.Max(peaks[:4]), slices.Max(peaks[4:]); last > before*5/4 {
-				t.Errorf("disk use grew from %d MB to %d MB in the last third of the run", before, last)
-			}
-		})
+	var s api.Status
+	lc.nodes[0].get("/v1/status", &s)
+	lc.t.Logf("peaks %v MB over %d pairs, %d entries and %d snapshots; longest acquire and release %v, longest keep-alive %v",
+		peaks, lc.writes.Load(), s.Revision, len(snapshots), lc.write.take(), lc.keepAlive.take())
+	if len(snapshots) < 4 {
+		lc.t.Errorf("%d snapshots are too few to tell; on a slow machine, raise -churn", len(snapshots))
+	}
+	// Steady growth would add a half in the last third.
+	if before, last := slices.Max(peaks[:4]), slices.Max(peaks[4:]); last > before*5/4 {
+		lc.t.Errorf("disk use grew from %d MB to %d MB in the last third of the run", before, last)
 	}
 }
