@@ -34,6 +34,7 @@ import (
 
 var (
 	soakLeases = flag.Int("leases", 100_000, "leases in TestSoak_ManyLeases")
+	soakLarge  = flag.Int("large", 50_000, "how many of those leases the session that expires holds")
 	soakChurn  = flag.Duration("churn", 2*time.Minute, "duration of each case of TestSoak_DiskLevelsOff")
 	soakHeaps  = flag.String("heapdir", "", "absolute path of a directory for heap profiles of the nodes in TestSoak_ManyLeases")
 )
@@ -138,10 +139,11 @@ func (l *longest) take() (d time.Duration) {
 
 // loadedCluster is three nodes with the default timing, whose clients record their longest waits.
 type loadedCluster struct {
-	t       *testing.T
-	nodes   []*nodeProcess
-	clients []*apiclient.Client
-	stops   []func()
+	t        *testing.T
+	nodes    []*nodeProcess
+	clients  []*apiclient.Client
+	stops    []func()
+	sessions int // opened so far
 
 	write, keepAlive longest
 	writes           atomic.Int64
@@ -201,6 +203,8 @@ func (lc *loadedCluster) session(via int) (id string, abandon func()) {
 		lc.t.FailNow()
 	}
 	var known uint64
+	number := lc.sessions
+	lc.sessions++
 	return s.SessionID, lc.background(2*time.Second, func() {
 		defer lc.keepAlive.since(time.Now())
 		ctx, cancel := context.WithDeadline(context.Background(), confirmed.Add(time.Duration(s.TrustedFor)-stopBudget))
@@ -208,7 +212,8 @@ func (lc *loadedCluster) session(via int) (id string, abandon func()) {
 		req := apiclient.Request{Method: "POST", Path: "/v1/sessions/" + s.SessionID + "/keepalive", LeasesRevision: fmt.Sprint(known)}
 		r := lc.renew(ctx, req, via)
 		if r.err != nil {
-			lc.t.Errorf("a session was not renewed for %v: %v", time.Since(confirmed), r.err)
+			lc.t.Errorf("session %d was not renewed for %v: %v", number, time.Since(confirmed), r.err)
+			confirmed = time.Now()
 			return
 		}
 		confirmed, via, known = r.sent, r.via, r.LeasesRevision
@@ -406,7 +411,7 @@ func (lc *loadedCluster) verify(n *nodeProcess, tokens []uint64, first int) {
 }
 
 // Three nodes keep every lease through a snapshot, restarts, a crash, a new node's catch-up and
-// the expiry of a session that holds a quarter of the leases. Run it with -v for the figures:
+// the expiry of a large session. Run it with -v for the figures:
 //
 //	MIW_SOAK=1 go test ./cmd/miwnode -run Soak_ManyLeases -v -timeout 30m -leases 1000000
 func TestSoak_ManyLeases(t *testing.T) {
@@ -419,7 +424,7 @@ func TestSoak_ManyLeases(t *testing.T) {
 	defer lc.stopClients()
 	held := lc.probe()
 	tokens := make([]uint64, *soakLeases-probeLeases)
-	large := len(tokens) / 4
+	large := min(*soakLarge, len(tokens))
 	largeSession, abandon := lc.session(0)
 	var sessions []string
 	for i := range smallSessions {
@@ -470,7 +475,7 @@ func TestSoak_ManyLeases(t *testing.T) {
 	})
 	t.Log(fourth.memory(*soakLeases))
 	lc.phase("list all", func() { lc.verify(fourth, tokens, 0) })
-	lc.phase("expire a quarter", func() {
+	lc.phase("expire a session", func() {
 		abandon()
 		eventually(t, "the session has expired", func() bool { _, token := fourth.holder(soakKey(0)); return token == 0 })
 	})
@@ -478,7 +483,7 @@ func TestSoak_ManyLeases(t *testing.T) {
 		lc.verify(n, tokens, large)
 		lc.keptItsSession(n)
 	}
-	t.Log(fourth.memory(*soakLeases - large))
+	t.Log(fourth.memory(max(1, *soakLeases-large)))
 	if !held.Valid() {
 		t.Errorf("the probe lost its lease: %v", context.Cause(held.Context()))
 	}
