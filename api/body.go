@@ -49,6 +49,7 @@ func (c *call) readBody(limit int64) error {
 		return err
 	}
 	var buf bytes.Buffer
+	buf.Grow(int(min(max(size, 0), smallBody)) + bytes.MinRead) // a small body needs no second buffer
 	body := http.MaxBytesReader(c.w, c.r.Body, limit)
 	err := read(&buf, io.LimitReader(body, smallBody+1))
 	if err == nil && buf.Len() > smallBody {

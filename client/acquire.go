@@ -124,9 +124,11 @@ func (s *Session) acquire(ctx context.Context, a *acquisition) (*Lease, error) {
 	if err == nil {
 		// A grant adds no validity, so a keep-alive must list the lease before it is used.
 		s.renewSoon()
-		limit := time.NewTimer(a.remaining())
-		defer limit.Stop()
-		err = l.claim(ctx, limit.C)
+		var limit <-chan time.Time
+		if !a.deadline.IsZero() {
+			limit = time.After(a.remaining())
+		}
+		err = l.claim(ctx, limit)
 	}
 	if err == nil {
 		return l, nil
