@@ -502,8 +502,11 @@ func (h *handler) writeJSON(w http.ResponseWriter, status int, body any) {
 	}
 	b = append(b, '\n')
 	w.Header().Set("Content-Type", "application/json")
-	// Without a length, a flushed response is chunked and takes a second write.
-	w.Header().Set("Content-Length", strconv.Itoa(len(b)))
+	// Without a length, a flushed response is chunked and takes a second write. The length is
+	// unknown if a middleware compresses the response.
+	if w.Header().Get("Content-Encoding") == "" {
+		w.Header().Set("Content-Length", strconv.Itoa(len(b)))
+	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout)) // not every ResponseWriter supports deadlines
 	w.WriteHeader(status)
 	_, _ = w.Write(b) // fails only if the client is gone
