@@ -90,8 +90,13 @@ func (n *natsConn) leads(ctx context.Context) (bool, error) {
 	return err == nil && info.Cluster.Leader == n.conn.ConnectedServerName(), err
 }
 
+// lock tries again while the key seems held. Create reads from any replica, which may not have
+// seen the last release yet.
 func (n *natsConn) lock(ctx context.Context, key string) (operation, error) {
 	revision, err := n.kv.Create(ctx, key, natsHolder)
+	for errors.Is(err, jetstream.ErrKeyExists) {
+		revision, err = n.kv.Create(ctx, key, natsHolder)
+	}
 	return func(ctx context.Context) error { return n.kv.Delete(ctx, key, jetstream.LastRevision(revision)) }, err
 }
 
