@@ -87,7 +87,7 @@ func (c fleet) checkBatches(t *testing.T, timeout time.Duration) {
 	}
 	t.Logf("%d entries cost %d learners %d log writes", c.logWrites[0].Load(), learners, total)
 	// Each keep-alive adds a batch.
-	if most := int64(periods * (max(100, learners) + learners)); total > most+most/10 {
+	if most := int64(periods * (max(50, learners) + learners)); total > most+most/10 {
 		t.Errorf("the learners wrote their logs %d times, want about %d at most", total, most)
 	}
 }

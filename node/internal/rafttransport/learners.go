@@ -11,7 +11,7 @@ import (
 const (
 	// batchesPerTimeout is how many batches a leader sends to all idle learners together in one
 	// raft timeout. With more learners than that, each gets one batch per timeout.
-	batchesPerTimeout = 100
+	batchesPerTimeout = 50
 	// maxBatchEntries limits the entries that are added to a delayed request.
 	maxBatchEntries = 1024
 )
@@ -151,7 +151,7 @@ func (t *Transport) behind(id raft.ServerID) bool {
 }
 
 // awaitBatch delays a request to a subscribed learner until its batch is due, and then adds the
-// entries that have been appended meanwhile. An empty request waits until there is something to
+// entries that have been committed meanwhile. An empty request waits until there is something to
 // send, which saves raft's periodic empty appends.
 func (t *Transport) awaitBatch(id raft.ServerID, q *raft.AppendEntriesRequest) error {
 	for waited := false; ; waited = true {
@@ -215,12 +215,13 @@ func (t *Transport) nextBatch(id raft.ServerID, s *subscription, hasEntries bool
 	return 0, true
 }
 
-// extend brings a delayed request up to date. Raft continues after the last entry in it. As for
-// raft's own requests, checkTerm later proves that the log and the commit index were this term's.
+// extend adds the committed entries to a delayed request, so that the learner can apply them all
+// without a commit notice. Raft continues after the last entry in the request. As for raft's own
+// requests, checkTerm later proves that the log and the commit index were this term's.
 func (t *Transport) extend(q *raft.AppendEntriesRequest) {
 	q.LeaderCommitIndex = t.raft.CommitIndex()
 	next := q.PrevLogEntry + uint64(len(q.Entries)) + 1
-	last := min(t.raft.LastIndex(), q.PrevLogEntry+maxBatchEntries)
+	last := min(q.LeaderCommitIndex, q.PrevLogEntry+maxBatchEntries)
 	for size := 0; next <= last && size < maxAppendBytes; next++ {
 		entry := new(raft.Log)
 		if t.logs.GetLog(next, entry) != nil {
