@@ -60,3 +60,6 @@ func (o RecoverOptions) InterruptedBy(stop func() error) RecoverOptions {
 	o.beforeStep = stop
 	return o
 }
+
+// Connected reports whether the peer has a raft connection to this node.
+func (n *Node) Connected(id string) bool { return n.failover.Streams.Connected(id) }

@@ -139,6 +139,15 @@ type rejectingNetwork struct {
 	accepted []net.Conn
 }
 
+// rejectingNetworks returns a nodetest.Config.Edit, and the networks that it gives the nodes.
+func rejectingNetworks() (map[int]*rejectingNetwork, func(int, *node.Config)) {
+	networks := map[int]*rejectingNetwork{}
+	return networks, func(i int, cfg *node.Config) {
+		networks[i] = &rejectingNetwork{Network: cfg.Network}
+		cfg.Network = networks[i]
+	}
+}
+
 func (n *rejectingNetwork) refuse(ip string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -184,14 +193,37 @@ func (l recordingListener) Accept() (net.Conn, error) {
 	return conn, err
 }
 
+// Two of three voters get all the evidence, but the leader reaches one of them at all times.
+func TestFailover_StaggeredFalseExitsKeepLeader(t *testing.T) {
+	networks, edit := rejectingNetworks()
+	bubble(t, "", nodetest.Config{Edit: edit}, func(t *testing.T, c *nodetest.Cluster) {
+		makeLeader(t, c, 0)
+		term, ip := c.Node(0).Status().Term, c.Net.Host(c.Host(0)).IP()
+		mislead := func(i int) {
+			networks[i].refuse(ip)
+			networks[i].reset(ip)
+			time.Sleep(2 * time.Millisecond)
+			networks[i].refuse("")
+		}
+		for round := range 60 {
+			first := 1 + round%2
+			mislead(first)
+			for !c.Node(first).Connected(c.Node(0).ID()) {
+				time.Sleep(time.Millisecond)
+			}
+			mislead(3 - first)
+			time.Sleep(time.Second + time.Duration(round)*7*time.Millisecond)
+			if now := c.Node(0).Status().Term; now != term {
+				t.Fatalf("round %d: the term went from %d to %d", round, term, now)
+			}
+		}
+	})
+}
+
 // A minority of the voters gets all the evidence of the leader's exit. Each of the others gets at
 // most half of it: either its connections are reset, or new ones are refused.
 func TestSim_FalseExitKeepsLeader(t *testing.T) {
-	networks := map[int]*rejectingNetwork{}
-	edit := func(i int, cfg *node.Config) {
-		networks[i] = &rejectingNetwork{Network: cfg.Network}
-		cfg.Network = networks[i]
-	}
+	networks, edit := rejectingNetworks()
 	eachSeed(t, edit, func(t *testing.T, c *nodetest.Cluster, r *rand.Rand) {
 		leader := c.WaitLeader()
 		term, ip := c.Node(leader).Status().Term, c.Net.Host(c.Host(leader)).IP()

@@ -63,7 +63,11 @@ func (d *Detector) check(ctx context.Context, q *nodepb.LeaderExitedRequest, vot
 	ctx, cancel := context.WithTimeout(ctx, d.Timeout)
 	defer cancel()
 	own, _ := d.Handle(ctx, q) // it never fails
-	if own.Exited && d.poll(ctx, q, voters, own).candidate() == d.ID && d.Raft.Campaign(ctx, q.Term) {
+	if !own.Exited || d.poll(ctx, q, voters, own).candidate() != d.ID {
+		return
+	}
+	// A leader that has reconnected during the poll is alive, whatever the others have seen since.
+	if !d.Streams.Connected(q.Leader) && d.Raft.Campaign(ctx, q.Term) {
 		d.Log.Warn("a majority of the voters saw the leader exit; starting an election", "leader", q.Leader, "term", q.Term)
 	}
 }
@@ -106,8 +110,11 @@ func (d *Detector) poll(ctx context.Context, q *nodepb.LeaderExitedRequest, vote
 func (d *Detector) Handle(ctx context.Context, q *nodepb.LeaderExitedRequest) (*nodepb.LeaderExitedReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.Timeout/2)
 	defer cancel()
+	// An exit ends all connections together. One that ends much later is a separate fault.
+	together, stop := context.WithTimeout(ctx, d.Timeout/5)
+	defer stop()
 	reply := &nodepb.LeaderExitedReply{}
-	if d.Raft.Term() == q.Term && d.Streams.awaitDisconnect(ctx, q.Leader) && d.probe(ctx, q) && !d.Streams.connected(q.Leader) {
+	if d.Raft.Term() == q.Term && d.Streams.awaitDisconnect(together, q.Leader) && d.probe(ctx, q) && !d.Streams.Connected(q.Leader) {
 		reply.Exited = true
 		reply.LastIndex, reply.LastTerm = d.Raft.LastEntry()
 	}

@@ -44,7 +44,8 @@ func (s *Streams) add(peer transport.Identity, delta int) {
 	}
 }
 
-func (s *Streams) connected(id string) bool {
+// Connected reports whether the peer has an open raft connection to this node.
+func (s *Streams) Connected(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.open[id] > 0
@@ -52,7 +53,7 @@ func (s *Streams) connected(id string) bool {
 
 // awaitDisconnect reports whether the peer's last connection ends before ctx is done.
 func (s *Streams) awaitDisconnect(ctx context.Context, id string) bool {
-	for changed := s.changes.Wait(); s.connected(id); changed = s.changes.Wait() {
+	for changed := s.changes.Wait(); s.Connected(id); changed = s.changes.Wait() {
 		select {
 		case <-changed:
 		case <-ctx.Done():

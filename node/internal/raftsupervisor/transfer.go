@@ -111,7 +111,13 @@ func (s *Supervisor) Campaign(ctx context.Context, term uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	started := make(chan bool, 1)
-	go func() { started <- inst.Transport.Campaign(ctx, term) }() // raft may be waiting for the disk
+	go func() { // raft may be waiting for the disk
+		// Raft may be handling a vote request. Once it has refused this barrier, its term and
+		// state reflect that.
+		following := errors.Is(inst.Wait(ctx, inst.Raft.Barrier(s.Timeout)), raft.ErrNotLeader) &&
+			inst.Raft.CurrentTerm() == term && inst.Raft.State() == raft.Follower
+		started <- following && ctx.Err() == nil && inst.Transport.Campaign() == nil
+	}()
 	select {
 	case ok := <-started:
 		return ok

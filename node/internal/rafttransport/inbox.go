@@ -1,7 +1,6 @@
 package rafttransport
 
 import (
-	"context"
 	"errors"
 	"io"
 	"net"
@@ -129,17 +128,9 @@ func (in *inbox) call(request any, body io.Reader) raft.RPCResponse {
 	}
 }
 
-// Campaign starts an election without a pre-vote, as a leadership transfer does, if this node is
-// still a follower in term and ctx is not done by the time raft is free. It reports whether it has.
-func (t *Transport) Campaign(ctx context.Context, term uint64) bool {
-	in, header := t.inbox, raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
-	// Raft may be handling a vote request. Once it has rejected this stale one, its term and
-	// state reflect that.
-	in.call(&raft.AppendEntriesRequest{RPCHeader: header, Term: max(term, 1) - 1}, nil)
-	if ctx.Err() != nil || in.raft.CurrentTerm() != term || in.raft.State() != raft.Follower {
-		return false
-	}
-	return in.call(&raft.TimeoutNowRequest{RPCHeader: header}, nil).Error == nil
+// Campaign makes a follower start an election without a pre-vote, as a leadership transfer does.
+func (t *Transport) Campaign() error {
+	return t.inbox.call(&raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}, nil).Error
 }
 
 // installSnapshot reads the snapshot through a pipe with a timeout. Raft reads it
