@@ -121,6 +121,11 @@ func (n *Node) recordChange(ctx context.Context, c voters.Change) error {
 // confirmCandidate checks that a member is not shutting down. It may have notified only the
 // previous leader.
 func (r *reconciler) confirmCandidate(ctx context.Context, id string) error {
+	// Raft hears nothing of a subscribed learner's heartbeats. It must have heard of one before it
+	// counts the learner toward its quorum.
+	if run := r.n.raft.Instance.Load(); run != nil {
+		run.Transport.Unsubscribe(id)
+	}
 	timeout := r.n.cfg.Timing.RaftTimeout
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

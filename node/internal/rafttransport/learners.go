@@ -96,24 +96,25 @@ func (t *Transport) Serve(peer consensus.Sender) (done func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	id := raft.ServerID(peer.NodeID)
-	s := t.subscribed[id]
-	if s == nil {
-		return func() {}
-	}
-	if s.boot < peer.Boot { // it has restarted, and knows no commit index
+	if s := t.subscribed[id]; s != nil && s.boot < peer.Boot { // it has restarted, and knows no commit index
 		t.unsubscribe(id)
-		return func() {}
 	}
-	s.requests++
-	if t.behind(id) {
-		s.notify()
+	counted := t.subscribed[id]
+	if counted != nil {
+		if counted.requests++; t.behind(id) {
+			counted.notify()
+		}
 	}
 	return func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		s.requests--
-		if s.wanted = t.raft.CommitIndex(); t.behind(id) {
-			s.notify()
+		if counted != nil {
+			counted.requests--
+		}
+		if s := t.subscribed[id]; s != nil { // it may have subscribed during the request
+			if s.wanted = t.raft.CommitIndex(); t.behind(id) {
+				s.notify()
+			}
 		}
 	}
 }

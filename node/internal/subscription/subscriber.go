@@ -3,7 +3,6 @@ package subscription
 import (
 	"context"
 	"errors"
-	"maps"
 	"sync"
 	"time"
 
@@ -18,9 +17,9 @@ const (
 	MaxTopics = 1024
 	// minGap is the least time between two requests, so that a burst of watches shares one.
 	minGap = 5 * time.Millisecond
-	// reviewTimeouts is how often, in raft timeouts, a node drops the topics that it no longer
-	// watches and checks whether it has become a learner.
-	reviewTimeouts = 10
+	// renewTimeouts is how often, in raft timeouts, a learner subscribes anew. That drops the
+	// topics that it no longer watches, and replaces a subscription that the leader has ended.
+	renewTimeouts = 30
 )
 
 type topicSet map[string]bool
@@ -105,12 +104,11 @@ type leadership struct {
 func (s *Subscriber) Run(ctx context.Context) error {
 	sessionChanged, unwatch := s.cfg.Machine.Watch(fsm.InstanceTopic(s.cfg.Self.InstanceID))
 	defer unwatch()
-	review := time.NewTicker(reviewTimeouts * s.cfg.Timing.RaftTimeout)
-	defer review.Stop()
+	renew := time.NewTicker(renewTimeouts * s.cfg.Timing.RaftTimeout)
+	defer renew.Stop()
 	var (
 		sent   topicSet // what the leader has, or nil
 		sentTo leadership
-		exact  bool // also drop the topics that are no longer watched
 	)
 	for failures := 0; ; {
 		changed := s.cfg.Raft.Changed()
@@ -121,14 +119,14 @@ func (s *Subscriber) Run(ctx context.Context) error {
 		}
 		if now.leader == "" || !s.learner() {
 			sent = nil
-		} else if want := s.topics(); sent.covers(want) && (!exact || maps.Equal(sent, want)) {
+		} else if want := s.topics(); sent.covers(want) {
 			added = s.added
 		} else {
 			switch err := s.send(ctx, now.leader, want); {
 			case err == nil:
-				sent, exact, failures = want, false, 0
+				sent, failures = want, 0
 			case errors.Is(err, fsm.ErrInvalidArgument): // an older leader, which sends everything at once
-				sent, exact = topicSet{fsm.AllTopic: true}, false
+				sent = topicSet{fsm.AllTopic: true}
 			default:
 				sent = nil
 				failures++
@@ -139,13 +137,12 @@ func (s *Subscriber) Run(ctx context.Context) error {
 			}
 			continue
 		}
-		exact = false
 		select {
 		case <-added:
 		case <-sessionChanged:
 		case <-changed:
-		case <-review.C:
-			exact = true
+		case <-renew.C:
+			sent = nil
 		case <-ctx.Done():
 			return nil
 		}
