@@ -421,7 +421,9 @@ func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeReq
 	default:
 		p.log.Debug("forwarding commands failed; retrying", "leader", leader, "count", len(commands), "error", err)
 		p.requeue(commands, gaveUp || !definitelyNotApplied(err))
-		p.backOff()
+		if p.lead.Leader() == leader { // a new leader gets them at once
+			p.backOff()
+		}
 	}
 	p.mu.Unlock()
 	p.notify()
