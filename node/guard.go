@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/transport"
@@ -145,6 +147,10 @@ func (g *guardClient) feed(next guardUpdate) {
 	g.mu.Unlock()
 }
 
+// maxGuardPeers is the size of a cluster above which the guard is told only of the voters. It is
+// told after every keep-alive.
+const maxGuardPeers = 8
+
 // rpc returns what the guard needs to close the session through any peer, on behalf of this
 // node.
 func (g *guardClient) rpc() *guard.RPC {
@@ -153,9 +159,14 @@ func (g *guardClient) rpc() *guard.RPC {
 		ClusterID: n.ClusterID(), NodeID: n.ID(), Boot: n.Boot(), Nonce: n.Nonce(), Addr: n.advertised(), GossipKey: n.cfg.GossipKey,
 		SameUser: n.cfg.sameUserOnly(),
 	}
-	for _, m := range n.Members() {
-		if m.NodeID != n.ID() && m.Addr != "" {
-			r.Peers = append(r.Peers, guard.Peer{NodeID: m.NodeID, Addr: m.Addr})
+	servers := n.raft.Servers()
+	for _, s := range servers {
+		id := string(s.ID)
+		if id == n.ID() || s.Suffrage != raft.Voter && len(servers) > maxGuardPeers {
+			continue
+		}
+		if addr, err := n.book.Resolve(id); err == nil {
+			r.Peers = append(r.Peers, guard.Peer{NodeID: id, Addr: addr})
 		}
 	}
 	slices.SortFunc(r.Peers, func(a, b guard.Peer) int { return strings.Compare(a.NodeID, b.NodeID) })
