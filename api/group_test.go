@@ -454,11 +454,12 @@ func TestGroup_CustomAssigner(t *testing.T) {
 	g := newGroupFixture(t, threeShards)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
+	lagging := serve(t, laggingNode{g.node, g.node.View()})
 	res, err := g.node.Propose(ctx, &fsm.JoinGroup{Group: "own", SessionId: g.session, Keys: []string{"a"}, Settings: &fsm.GroupSettings{Assigner: fsm.AssignCustom}})
 	if err != nil || fsm.ResultErr(res) != nil {
 		t.Fatal(err, fsm.ResultErr(res))
 	}
-	g.call("PUT", "/v1/groups/own", `{"assigner": "custom", "workloads": [{"key": "a"}]}`).ok(200)
+	lagging.call("PUT", "/v1/groups/own", `{"assigner": "custom", "workloads": [{"key": "a"}]}`).ok(200)
 	g.call("POST", "/v1/groups/own/plan", "").refused(409, "wrong_state", "custom assigner")
 	g.call("GET", "/v1/groups/own/why?workload=a", "").ok(200)
 
@@ -468,4 +469,17 @@ func TestGroup_CustomAssigner(t *testing.T) {
 	}
 	bad := serve(t, g.node, api.WithAssigner("own", coord.AssignerFunc(func(coord.Problem) coord.Assignment { panic("oops") })))
 	bad.call("POST", "/v1/groups/own/plan", "").refused(409, "wrong_state", "oops")
+}
+
+// laggingNode is a node whose local reads return an earlier view, as a learner's can.
+type laggingNode struct {
+	api.Node
+	earlier *fsm.View
+}
+
+func (n laggingNode) Read(ctx context.Context, c node.Consistency) (*fsm.View, node.Freshness, error) {
+	if c == node.Local {
+		return n.earlier, node.Freshness{Revision: n.earlier.Revision()}, nil
+	}
+	return n.Node.Read(ctx, c)
 }

@@ -94,11 +94,15 @@ func (c *call) putCatalog(ctx context.Context, puts []*fsm.PutCatalog) error {
 func (c *call) checkGroup(op *fsm.PutGroup, workloads []WorkloadRequest) ([]fsm.Spec, error) {
 	problems := settingProblems(op)
 	if op.Settings.Assigner == fsm.AssignCustom {
-		view, err := c.readForWrite()
+		isCustom := func(v *fsm.View) bool {
+			g, known := v.Group(op.Group)
+			return known && g.Settings.Assigner == fsm.AssignCustom
+		}
+		view, err := c.readForWrite(isCustom)
 		if err != nil {
 			return nil, err
 		}
-		if g, known := view.Group(op.Group); !known || g.Settings.Assigner != fsm.AssignCustom {
+		if !isCustom(view) {
 			problems = append(problems, "assigner is custom: only the Go program that implements a custom assigner can set it")
 		}
 	}

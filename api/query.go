@@ -103,11 +103,11 @@ func (c *call) readForDiagnosis() (*fsm.View, *Duration, error) {
 	return c.node.View(), nil, nil
 }
 
-// readForWrite returns the replica to a write that depends on it. If the replica
-// is not loaded, it waits for a leader as the write itself would.
-func (c *call) readForWrite() (*fsm.View, error) {
+// readForWrite returns the replica to a write that depends on a record in it. If the replica is
+// not loaded or lacks the record, it waits for a leader as the write itself would.
+func (c *call) readForWrite(has func(*fsm.View) bool) (*fsm.View, error) {
 	view, _, err := c.node.Read(c.context(), node.Local)
-	if err != nil {
+	if err != nil || !has(view) {
 		view, _, err = c.node.Read(c.context(), node.Linearizable)
 	}
 	return view, err

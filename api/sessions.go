@@ -102,6 +102,9 @@ func (c *call) keepAliveKnowing(header string) (any, int, error) {
 	}
 	// Only a view from after the confirmation is certain to have every change that the leader knew.
 	view := c.node.View()
+	if view.Revision() < ka.Revision { // only in another implementation of Node
+		return nil, 0, fsm.Errorf(fsm.CodeNotReady, "the replica lags behind the keep-alive; retry")
+	}
 	s, live := view.Session(id)
 	if !live {
 		return nil, 0, fsm.Errorf(fsm.CodeSessionExpired, "the session has ended; open a new one")

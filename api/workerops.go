@@ -183,7 +183,10 @@ func (c *call) reloadWorker() (any, int, error) {
 		return nil, 0, invalid("sha256 needs a source: give both, or neither to reload the current source")
 	}
 	source, missing := worker.Source{Text: req.Source, SHA256: req.SHA256}, false
-	view, err := c.readForWrite()
+	view, err := c.readForWrite(func(v *fsm.View) bool {
+		_, exists := v.Worker(c.r.PathValue("id"))
+		return exists
+	})
 	if err != nil {
 		return nil, 0, err
 	}
