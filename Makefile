@@ -22,7 +22,7 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
 
-check: test lint weblint api race sim process modules deploy browser ## everything that CI runs
+check: test lint weblint benchlint api race sim process modules deploy browser ## everything that CI runs
 
 test: ## the short tests; they need only Go
 	$(GO) test -short ./...
