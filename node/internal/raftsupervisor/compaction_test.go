@@ -46,9 +46,15 @@ func TestCompaction_AfterFewLargeEntries(t *testing.T) {
 	runScripted(t, func(t *testing.T, s *scriptedRaft) {
 		s.append(1, 1, 1, 99, 100)
 		// Only the measure is large, so that the test need not write that much.
-		for index := range uint64(100) {
-			s.Instance.Load().volume.add(index+1, 2<<20)
+		large, volume := newLogVolume(), s.Instance.Load().volume
+		for index := range uint64(99) {
+			large.add(index+1, 2<<20)
 		}
+		synctest.Wait()
+		volume.mu.Lock()
+		volume.marks = large.marks // at once, because the entries are already applied
+		volume.mu.Unlock()
+		volume.add(100, 2<<20)
 		synctest.Wait()
 		s.wantLog(100, 100-trailingBytes/(2<<20)+1)
 	})
