@@ -90,27 +90,46 @@ func (n *natsConn) leads(ctx context.Context) (bool, error) {
 	return err == nil && info.Cluster.Leader == n.conn.ConnectedServerName(), err
 }
 
-// lock tries again while the key seems held. Create reads from any replica, which may not have
-// seen the last release yet.
-func (n *natsConn) lock(ctx context.Context, key string) (operation, error) {
-	revision, err := n.kv.Create(ctx, key, natsHolder)
-	for errors.Is(err, jetstream.ErrKeyExists) {
-		revision, err = n.kv.Create(ctx, key, natsHolder)
+// errCodeInProgress refuses a conditional write because the key's previous write is in progress,
+// which it can still be after its acknowledgement.
+const errCodeInProgress jetstream.ErrorCode = 10164
+
+// untilAccepted repeats a write of a caller that is the key's only user while the server refuses
+// it for the time being. Create also reads from any replica, which may not have seen the last
+// release yet.
+func untilAccepted(write func() error) error {
+	for {
+		err := write()
+		if e, ok := errors.AsType[*jetstream.APIError](err); !errors.Is(err, jetstream.ErrKeyExists) && (!ok || e.ErrorCode != errCodeInProgress) {
+			return err
+		}
 	}
-	return func(ctx context.Context) error { return n.kv.Delete(ctx, key, jetstream.LastRevision(revision)) }, err
+}
+
+func (n *natsConn) lock(ctx context.Context, key string) (operation, error) {
+	var revision uint64
+	err := untilAccepted(func() (err error) {
+		revision, err = n.kv.Create(ctx, key, natsHolder)
+		return err
+	})
+	return func(ctx context.Context) error {
+		return untilAccepted(func() error { return n.kv.Delete(ctx, key, jetstream.LastRevision(revision)) })
+	}, err
 }
 
 // bareLock expects the revision of its own last release, and so saves the two requests in
 // which Create finds the marker of a deleted key.
 func (n *natsConn) bareLock(ctx context.Context, key string) (operation, error) {
-	last, _ := n.revisions.Load(key)
-	revision, _ := last.(uint64)
-	revision, err := n.kv.Update(ctx, key, natsHolder, revision)
-	return func(ctx context.Context) error {
-		revision, err := n.kv.Update(ctx, key, nil, revision)
-		n.revisions.Store(key, revision)
-		return err
-	}, err
+	update := func(ctx context.Context, value []byte) error {
+		last, _ := n.revisions.Load(key)
+		expected, _ := last.(uint64)
+		return untilAccepted(func() error {
+			revision, err := n.kv.Update(ctx, key, value, expected)
+			n.revisions.Store(key, revision)
+			return err
+		})
+	}
+	return func(ctx context.Context) error { return update(ctx, nil) }, update(ctx, natsHolder)
 }
 
 func (n *natsConn) write(ctx context.Context, key string) error {
