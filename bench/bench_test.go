@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 func TestParseFlags(t *testing.T) {
@@ -152,7 +153,7 @@ func TestLongestStall_IgnoresClientTimeout(t *testing.T) {
 		const outage = 40 * time.Millisecond
 		from := time.Now().Add(100 * time.Millisecond)
 		got, err := longestStall(t.Context(), []conn{lossyConn{from: from, until: from.Add(outage)}}, func() error {
-			return sleep(t.Context(), time.Second)
+			return syncutil.Sleep(t.Context(), time.Second)
 		})
 		if err != nil || got != outage {
 			t.Errorf("got %v, %v; want %v", got, err, outage)

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/load"
 )
 
@@ -155,7 +156,7 @@ func handOver(ctx context.Context, from, to leaseConn, key string) (time.Duratio
 	}
 	// A new watch in etcd gets its events late for up to 100ms. Both products wait, because
 	// a processor that has been idle is slower.
-	if err := sleep(ctx, 120*time.Millisecond); err != nil {
+	if err := syncutil.Sleep(ctx, 120*time.Millisecond); err != nil {
 		return 0, err
 	}
 	released := time.Now()

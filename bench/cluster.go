@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"syscall"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // product is one of the systems that are compared.
@@ -260,17 +262,8 @@ func retry(ctx context.Context, op operation) error {
 		attempt, cancel := context.WithTimeout(ctx, time.Second)
 		err := op(attempt)
 		cancel()
-		if err == nil || sleep(ctx, 5*time.Millisecond) != nil {
+		if err == nil || syncutil.Sleep(ctx, 5*time.Millisecond) != nil {
 			return err
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/load"
 )
 
@@ -84,7 +85,7 @@ func embeddedPairs(ctx context.Context, servers []*server, callers placement, d 
 			return load.Row{}, err
 		}
 	}
-	if err := sleep(ctx, d/5+d); err != nil {
+	if err := syncutil.Sleep(ctx, d/5+d); err != nil {
 		return load.Row{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, sessionTTL)

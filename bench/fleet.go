@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 const (
@@ -51,7 +52,7 @@ func measureFleet(ctx context.Context, c *cluster, t *table) error {
 		return err
 	}
 	if len(c.servers) > 3 {
-		if err := sleep(ctx, settleTime); err != nil {
+		if err := syncutil.Sleep(ctx, settleTime); err != nil {
 			return err
 		}
 	}
@@ -123,7 +124,7 @@ func fleetRoles(ctx context.Context, c *cluster) (leader, learner *server, err e
 		}
 		var err error
 		if leader, learner, err = pickRoles(c.servers, list.Members); err != nil {
-			_ = sleep(ctx, 100*time.Millisecond) // the list is costly
+			_ = syncutil.Sleep(ctx, 100*time.Millisecond) // the list is costly
 		}
 		return err
 	})

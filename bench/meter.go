@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/load"
 )
 
@@ -51,7 +52,7 @@ func (c *cluster) meter(ctx context.Context, groups [][]int, d time.Duration, ph
 		}
 		begin[i] = time.Now()
 	}
-	if err := sleep(ctx, d); err != nil {
+	if err := syncutil.Sleep(ctx, d); err != nil {
 		return u, err
 	}
 	shares := make([]float64, len(groups))
@@ -105,7 +106,7 @@ func (c *cluster) underLoad(ctx context.Context, phase string, profiled []*serve
 	var u usage
 	groups, metered := c.processes(), make(chan error)
 	go func() {
-		err := sleep(ctx, c.duration/5)
+		err := syncutil.Sleep(ctx, c.duration/5)
 		if err == nil {
 			u, err = c.meter(ctx, groups, c.duration, phase, profiled)
 		}

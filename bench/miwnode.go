@@ -17,6 +17,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/client"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // buildMiwnode builds ../cmd/miwnode in dir, with profile.go added to it.
@@ -96,7 +97,7 @@ func dialMiwnode(ctx context.Context, cfg serverConfig) (_ conn, err error) {
 	}
 	ctx, m.stop = context.WithCancel(context.Background())
 	m.renewer.Go(func() {
-		for sleep(ctx, sessionTTL/5) == nil {
+		for syncutil.Sleep(ctx, sessionTTL/5) == nil {
 			_ = keepAlive(ctx, m.api, m.session) // if the session expires, the next acquire fails
 		}
 	})

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/load"
 )
 
@@ -87,7 +88,7 @@ func deploy(ctx context.Context, c *cluster, t *table) error {
 	for i, s := range c.servers {
 		contenders[i] = c.contend(ctx, s)
 	}
-	if err := sleep(ctx, time.Second); err != nil {
+	if err := syncutil.Sleep(ctx, time.Second); err != nil {
 		return err
 	}
 	var stall time.Duration
@@ -104,7 +105,7 @@ func deploy(ctx context.Context, c *cluster, t *table) error {
 				return err
 			}
 			contenders[i] = c.contend(ctx, s)
-			return sleep(ctx, time.Second)
+			return syncutil.Sleep(ctx, time.Second)
 		})
 		if err != nil {
 			return err
@@ -146,7 +147,7 @@ func (c *cluster) contend(ctx context.Context, s *server) (stop func() error) {
 	return func() error {
 		cancel()
 		// Stopping the server during the handover would add its outage to the gap.
-		return errors.Join(<-done, sleep(ctx, 200*time.Millisecond))
+		return errors.Join(<-done, syncutil.Sleep(ctx, 200*time.Millisecond))
 	}
 }
 
