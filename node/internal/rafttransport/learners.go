@@ -193,8 +193,8 @@ func (t *Transport) awaitBatch(id raft.ServerID, q *raft.AppendEntriesRequest) e
 }
 
 // nextBatch reports whether a request to the learner is due. If not, wait is the time until the
-// learner's turn, or 0 if there is nothing to send. The learners take turns at even intervals, so
-// the leader's work does not grow with their number. t.mu must be held.
+// learner's turn, or 0 if there is nothing to send. The learners take turns at even intervals; see
+// batchesPerTimeout. t.mu must be held.
 func (t *Transport) nextBatch(id raft.ServerID, s *subscription, hasEntries bool) (wait time.Duration, due bool) {
 	if !hasEntries && !t.behind(id) {
 		return 0, false
