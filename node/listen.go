@@ -64,9 +64,9 @@ func (n *Node) awaitAdvertise(ctx context.Context) error {
 	n.setReady(fsm.Errorf(fsm.CodeNotReady, "resolving the advertised name %s", n.cfg.Advertise)) // a lookup can take seconds to fail
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 2*time.Second) {
 		lookup, cancel := context.WithTimeout(ctx, 10*time.Second)
-		_, err := n.cfg.Network.Lookup(lookup, n.cfg.Advertise)
+		found, err := n.cfg.Network.Lookup(lookup, n.cfg.Advertise)
 		cancel()
-		if err == nil || ctx.Err() != nil {
+		if err == nil || len(found) > 0 || ctx.Err() != nil { // a partial answer is enough
 			return ctx.Err()
 		}
 		n.setReady(fsm.Errorf(fsm.CodeNotReady, "the advertised name does not resolve yet: %v", err))

@@ -129,9 +129,8 @@ func (m *membership) missing(ctx context.Context) []string {
 // lookup returns the addresses of the names that resolve, apart from this node's.
 func (m *membership) lookup(ctx context.Context, names ...string) (addrs []string) {
 	for _, name := range names {
-		if found, err := m.n.cfg.Network.Lookup(ctx, name); err == nil {
-			addrs = append(addrs, found...)
-		}
+		found, _ := m.n.cfg.Network.Lookup(ctx, name) // a partial answer is enough
+		addrs = append(addrs, found...)
 	}
 	return m.withoutSelf(addrs)
 }

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"io"
 	"net"
+	"net/netip"
 	"time"
 
 	"github.com/miwnode/miwnode/transport/transportpb"
@@ -65,4 +66,15 @@ func ReadHello(r io.Reader) (Identity, error) {
 
 func AppendHello(b []byte, id Identity) ([]byte, error) {
 	return appendMessage(b, handshakeInfo{id: id}.hello())
+}
+
+// OSWith returns the network of a machine that has the given resolver and address.
+func OSWith(r *net.Resolver, local string) Network {
+	return osNetwork{resolver: r, local: fixedAddr(local)}
+}
+
+type fixedAddr string
+
+func (a fixedAddr) LocalAddrs() ([]netip.Addr, error) {
+	return []netip.Addr{netip.MustParseAddr(string(a))}, nil
 }

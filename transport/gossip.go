@@ -104,11 +104,8 @@ func (g *gossipLayer) resolve(addr string) (netip.AddrPort, error) {
 	ctx, cancel := context.WithTimeout(g.layer.t.ctx, handshakeTimeout)
 	defer cancel()
 	addrs, err := g.layer.t.cfg.Network.Lookup(ctx, addr)
-	if err != nil {
-		return netip.AddrPort{}, err
-	}
-	if len(addrs) == 0 {
-		return netip.AddrPort{}, fmt.Errorf("%s has no address", addr)
+	if len(addrs) == 0 { // a partial answer is enough
+		return netip.AddrPort{}, cmp.Or(err, fmt.Errorf("%s has no address", addr))
 	}
 	return netip.ParseAddrPort(addrs[0])
 }

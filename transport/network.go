@@ -26,6 +26,11 @@ type Network interface {
 	DialContext(ctx context.Context, addr string) (net.Conn, error)
 	// Lookup resolves a host:port, a host (with DefaultPort) or "srv:NAME" to addresses of the
 	// form ip:port.
+	//
+	// A nil error means that the answer is complete. If a part of the lookup fails, such as
+	// that of one SRV target, Lookup returns the addresses that it found together with an
+	// error. A caller that needs any address uses them. A caller that draws a conclusion
+	// from the absence of an address must not.
 	Lookup(ctx context.Context, name string) ([]string, error)
 }
 
@@ -36,9 +41,16 @@ type localAddresser interface {
 }
 
 // OS returns the network of the operating system.
+//
+// Its Lookup detects a temporary failure of one address family or search domain only with Go's
+// own resolver, because that of the C library does not report one. A failed query for IPv6
+// addresses is no error if the name has IPv4 addresses and the machine has no IPv6 address.
 func OS() Network { return osNetwork{} }
 
-type osNetwork struct{}
+type osNetwork struct {
+	resolver *net.Resolver  // nil for net.DefaultResolver
+	local    localAddresser // nil for the interfaces of the machine
+}
 
 const (
 	// portTries bounds the search for a port that is free for both TCP and UDP.
@@ -100,47 +112,6 @@ func (osNetwork) DialContext(ctx context.Context, addr string) (net.Conn, error)
 	d := net.Dialer{KeepAliveConfig: keepAlive, Control: control}
 	d.SetMultipathTCP(false)
 	return d.DialContext(ctx, "tcp", addr)
-}
-
-func (osNetwork) Lookup(ctx context.Context, name string) ([]string, error) {
-	if srv, ok := strings.CutPrefix(name, "srv:"); ok {
-		_, targets, err := net.DefaultResolver.LookupSRV(ctx, "", "", srv)
-		if err != nil {
-			return nil, fmt.Errorf("look up %s: %w", name, err)
-		}
-		var addrs []string
-		var errs []error
-		for _, t := range targets {
-			more, err := lookupHost(ctx, strings.TrimSuffix(t.Target, "."), strconv.Itoa(int(t.Port)))
-			errs = append(errs, err)
-			addrs = append(addrs, more...)
-		}
-		if len(addrs) == 0 {
-			return nil, fmt.Errorf("look up %s: none of its %d targets has an address: %w", name, len(targets), errors.Join(errs...))
-		}
-		return addrs, nil
-	}
-	host, port, err := splitHostPort(name, DefaultPort)
-	if err != nil {
-		return nil, fmt.Errorf("look up %q: %w", name, err)
-	}
-	addrs, err := lookupHost(ctx, host, port)
-	if err != nil {
-		return nil, fmt.Errorf("look up %s: %w", name, err)
-	}
-	return addrs, nil
-}
-
-func lookupHost(ctx context.Context, host, port string) ([]string, error) {
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-	if err != nil {
-		return nil, err
-	}
-	addrs := make([]string, len(ips))
-	for i, ip := range ips {
-		addrs[i] = net.JoinHostPort(ip.Unmap().String(), port)
-	}
-	return addrs, nil
 }
 
 // LocalAddrs returns the addresses of the interfaces that are up, private ones first, loopback left out.
