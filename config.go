@@ -46,6 +46,10 @@ type Config struct {
 // MIW_SINGLETON, MIW_GROUP and MIW_CRONTAB declare commands, which an App does not run, so
 // [New] refuses them. The option removes MIW_SECRET from the environment, so that no child
 // process inherits it, and remembers it for later calls.
+//
+// New logs a warning for an unknown MIW_* variable. It fails if the name resembles MIW_JOIN,
+// MIW_BOOTSTRAP_EXPECT, MIW_CONFIG or MIW_DATA_DIR, and the node would bootstrap a cluster
+// of one without that setting.
 func FromEnv() func(*Config) {
 	return func(c *Config) {
 		env, applied := settings.NewEmbeddedBuilder(lookupEnv), c.service()
@@ -91,10 +95,14 @@ func configure(options []func(*Config)) (cfg service.Config, warnings []string, 
 	if n := c.Node; n.Bind == "" && n.Advertise == "" && len(n.Join) == 0 && n.BootstrapExpect <= 1 {
 		c.Node.Bind = "127.0.0.1:0" // the default port would admit one such program per machine
 	}
-	if c.env == nil {
+	var environ []string
+	if c.env != nil {
+		environ = os.Environ()
+	} else {
 		c.env = settings.NewEmbeddedBuilder(func(string) (string, bool) { return "", false })
 	}
 	cfg = c.service().WithDefaults()
 	c.env.Validate(cfg)
-	return cfg, c.env.Warnings(cfg), c.env.Err()
+	warnings, err = settings.CheckVariables(environ, cfg.Node, settings.ConfigPath(nil, lookupEnv), c.env.Err())
+	return cfg, append(warnings, c.env.Warnings(cfg)...), err
 }

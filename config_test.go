@@ -105,3 +105,19 @@ func TestNew_RefusesBadSettings(t *testing.T) {
 		}
 	}
 }
+
+func TestFromEnv_MisspeltVariable(t *testing.T) {
+	t.Chdir(t.TempDir())
+	setEnv(t, "MIW_JOINS=a")
+	want := `unknown variable "MIW_JOINS" resembles MIW_JOIN, without which this node would bootstrap a new cluster of one: rename it to MIW_JOIN, or unset it to run alone`
+	if _, _, err := configure([]func(*Config){FromEnv()}); err == nil || err.Error() != want {
+		t.Errorf("alone: got %v", err)
+	}
+	_, warnings, err := configure([]func(*Config){FromEnv(), func(c *Config) { c.Node.Join = []string{"127.0.0.1:7401"} }})
+	if err != nil || !slices.Equal(warnings, []string{`unknown variable "MIW_JOINS" is ignored, did you mean MIW_JOIN?`}) {
+		t.Errorf("with Join: got %q, %v", warnings, err)
+	}
+	if _, warnings, err := configure(nil); err != nil || len(warnings) > 0 {
+		t.Errorf("without FromEnv: got %q, %v", warnings, err)
+	}
+}

@@ -15,7 +15,7 @@ import (
 func main() {
 	guard.Main() // returns at once, except in a guard's own processes
 	os.Exit(run(context.Background(), os.Args[1:], process{
-		stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, lookupEnv: os.LookupEnv,
+		stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, lookupEnv: os.LookupEnv, environ: os.Environ(),
 	}))
 }
 
@@ -24,6 +24,7 @@ type process struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
 	lookupEnv      func(string) (string, bool)
+	environ        []string
 }
 
 // run runs one command line and returns its exit code.

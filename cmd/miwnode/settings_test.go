@@ -2,6 +2,7 @@ package main
 
 import (
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -57,4 +58,18 @@ func TestSettings_OversizedGroupFile(t *testing.T) {
 	c := newCLI(t)
 	c.write("g.yaml", "group: g\nworkloads: ["+strings.Repeat("{},", 10_001)+"]\n")
 	c.run("start", "--check-config", "--group=g.yaml").ends(2).complains("workloads has 10001 entries")
+}
+
+func TestSettings_MisspeltVariable(t *testing.T) {
+	c := newCLI(t)
+	typo := c.with("MIW_JOINS=127.0.0.1:1")
+	const refusal, warning = `"MIW_JOINS" resembles MIW_JOIN`, "is ignored, did you mean MIW_JOIN?"
+	typo.run("start", "--data-dir", "a", "--check-config").ends(2).complains(refusal)
+	typo.run("start", "--data-dir", "a", "--api", "off", "--bind", "127.0.0.1:0").ends(2).complains(refusal)
+	typo.run("start", "--data-dir", "a", "--check-config", "--join", "127.0.0.1:1").ends(0).shows(warning)
+
+	n := c.startNode("a", "--bind", "127.0.0.1:0")
+	n.signal(syscall.SIGTERM)
+	n.ends(0)
+	typo.startNode("a", "--bind", "127.0.0.1:0").says(warning)
 }

@@ -20,8 +20,9 @@ type startConfig struct {
 	crontabs   []crontabFile
 
 	settings settings.Values
-	valid    bool    // build found no error
-	notes    []error // about the commands and labels
+	valid    bool     // build found no error
+	notes    []error  // about the commands and labels
+	unknown  []string // warnings about unknown variables
 }
 
 // singleton is a command that runs on exactly one node.
@@ -50,7 +51,7 @@ func build(s settings.Values, stderr io.Writer) (startConfig, error) {
 
 // warnings describes settings that are valid but probably unintended.
 func (c startConfig) warnings() []string {
-	all := c.settings.Warnings(c.Config)
+	all := slices.Concat(c.unknown, c.settings.Warnings(c.Config))
 	var missing settings.Summary
 	checked := map[string]bool{}
 	for _, g := range c.groups {

@@ -23,8 +23,9 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// Command returns the start command, which reads its environment with lookupEnv.
-func Command(lookupEnv func(string) (string, bool)) *cobra.Command {
+// Command returns the start command, which reads its environment with lookupEnv and looks for
+// misspelt variables in environ.
+func Command(lookupEnv func(string) (string, bool), environ []string) *cobra.Command {
 	var file stringFlag
 	var printConfig, checkConfig bool
 	cmd := &cobra.Command{
@@ -121,7 +122,8 @@ access that is left open.`,
 			if checkConfig {
 				err = errors.Join(err, cfg.checkHost())
 			}
-			if err := errors.Join(fileErr, err); err != nil {
+			cfg.unknown, err = settings.CheckVariables(environ, cfg.Node, r.configFile, errors.Join(fileErr, err))
+			if err != nil {
 				return cmdutil.WithExitCode(cmdutil.ExitUsage, err)
 			}
 			if checkConfig {
