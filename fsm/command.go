@@ -4,7 +4,7 @@ import "github.com/miwnode/miwnode/fsm/fsmpb"
 
 // Version is the newest state version that this binary can apply. The replicated
 // [Cluster.Version] determines which commands may be proposed.
-const Version uint32 = 8
+const Version uint32 = 9
 
 // membershipVersion is the state version that added recovery, the token floor and the limit on
 // client records of non-members.
@@ -21,6 +21,9 @@ const schedulesVersion = 8
 
 // minHoldVersion is the state version that added minimum holds.
 const minHoldVersion = 8
+
+// rivalsVersion is the state version that added BarGrants and RaiseTokens.
+const rivalsVersion = 9
 
 // The messages of the log. A Batch is one entry, a Proposal holds the commands that one boot
 // of one node sent together, and a Command is one request. Field numbers are append-only.
@@ -41,6 +44,8 @@ type (
 	RecordLeader  = fsmpb.RecordLeader
 	RecordMember  = fsmpb.RecordMember
 	ResumeGrants  = fsmpb.ResumeGrants
+	BarGrants     = fsmpb.BarGrants
+	RaiseTokens   = fsmpb.RaiseTokens
 	OpenSession   = fsmpb.OpenSession
 	CloseSession  = fsmpb.CloseSession
 	ExpireSession = fsmpb.ExpireSession
@@ -129,6 +134,10 @@ func NewCommand(op Op) *Command {
 		return &Command{Op: &fsmpb.Command_RecordMember{RecordMember: op}}
 	case *ResumeGrants:
 		return &Command{Op: &fsmpb.Command_ResumeGrants{ResumeGrants: op}}
+	case *BarGrants:
+		return &Command{Op: &fsmpb.Command_BarGrants{BarGrants: op}}
+	case *RaiseTokens:
+		return &Command{Op: &fsmpb.Command_RaiseTokens{RaiseTokens: op}}
 	case *OpenSession:
 		return &Command{Op: &fsmpb.Command_OpenSession{OpenSession: op}}
 	case *CloseSession:
@@ -240,6 +249,10 @@ func OpOf(c *Command) Op {
 		return op.RecordMember
 	case *fsmpb.Command_ResumeGrants:
 		return op.ResumeGrants
+	case *fsmpb.Command_BarGrants:
+		return op.BarGrants
+	case *fsmpb.Command_RaiseTokens:
+		return op.RaiseTokens
 	case *fsmpb.Command_OpenSession:
 		return op.OpenSession
 	case *fsmpb.Command_CloseSession:
@@ -368,6 +381,8 @@ func Needs(op Op) uint32 {
 		return schedulesVersion
 	case *ResumeGrants:
 		return membershipVersion
+	case *BarGrants, *RaiseTokens:
+		return rivalsVersion
 	case *SetVersion, *RecordLeader, *RecordMember,
 		*CloseSession, *ExpireSession,
 		*CancelWait, *Transfer, *Revoke, *FreeRevoked, *LiftBar,

@@ -234,6 +234,8 @@ var newOp = map[protowire.Number]func() Op{
 	12: func() Op { return &RecordLeader{} },
 	13: func() Op { return &RecordMember{} },
 	14: func() Op { return &ResumeGrants{} },
+	15: func() Op { return &BarGrants{} },
+	16: func() Op { return &RaiseTokens{} },
 	20: func() Op { return &OpenSession{} },
 	21: func() Op { return &CloseSession{} },
 	22: func() Op { return &ExpireSession{} },

@@ -250,6 +250,9 @@ func (s *State) transfer(op *Transfer) error {
 	if l.State == Revoked {
 		return Errorf(CodeWrongState, "the lease is revoked")
 	}
+	if s.cluster.grantBar != 0 {
+		return Errorf(CodeWrongState, "%s", s.grantBarMessage())
+	}
 	to, ok := s.instances.Get(op.ToInstance)
 	if !ok {
 		return Errorf(CodeNotFound, "no live instance %s", op.ToInstance)

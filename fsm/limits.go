@@ -34,10 +34,12 @@ const (
 	MaxResults         = 65_536 // cached results per boot, above its low-water mark
 	maxRetiredClients  = 1_024  // client records of removed nodes, below state version 5
 	maxNonMembers      = 128    // client records of non-members without a session
+	maxRivals          = 16     // remembered rival clusters
 
 	MinSessionTTL        = 2 * time.Second
 	DefaultMaxSessionTTL = 60 * time.Second
 	maxMaxSessionTTL     = time.Hour
+	maxGrantBar          = time.Hour
 	MaxLockDelay         = time.Hour
 	MaxMinHold           = 31 * 24 * time.Hour // in milliseconds it fits 32 bits
 	MaxMarkExpiry        = 366 * 24 * time.Hour
@@ -130,6 +132,10 @@ func checkOp(op Op) error {
 		return first(checkID("cluster_id", op.ClusterId), checkTokenFloor(op.TokenFloor))
 	case *ResumeGrants:
 		return checkNonZero("term", op.Term)
+	case *BarGrants:
+		return first(checkDuration("bar", op.BarMs, time.Millisecond, maxGrantBar), checkText("reason", op.Reason, 1, MaxReasonBytes))
+	case *RaiseTokens:
+		return first(checkTokenFloor(op.TokenFloor), checkText("rival_id", op.RivalId, 0, MaxIDBytes))
 	case *SetVersion:
 		if op.Version == 0 || op.Version > Version {
 			return invalid("version", "is %d, must be 1 to %d", op.Version, Version)

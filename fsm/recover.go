@@ -36,7 +36,7 @@ func (s *State) Recover(index uint64, r Recovery) error {
 	}
 
 	// Set the bar first, so that an ended lease does not pass to a waiter.
-	s.cluster.grantBar = cmp.Or(s.cluster.maxTTL, DefaultMaxSessionTTL)
+	s.cluster.grantBar, s.cluster.barReason = cmp.Or(s.cluster.maxTTL, DefaultMaxSessionTTL), ""
 	for _, id := range s.sessions.Keys() {
 		sess, _ := s.sessions.Get(id)
 		s.endSession(sess, EndExpired)
@@ -60,25 +60,4 @@ func (s *State) Recover(index uint64, r Recovery) error {
 
 	s.clients = tree[*client]{}
 	return s.recordMember(&RecordMember{NodeId: r.NodeID, Change: MemberAdded, Reason: fmt.Sprintf("started generation %d", s.cluster.generation)})
-}
-
-// resumeGrants lifts the bar and serves the queues in key order.
-func (s *State) resumeGrants(op *ResumeGrants) error {
-	if err := s.checkTerm(op.Term); err != nil {
-		return err
-	}
-	if s.cluster.grantBar == 0 {
-		return Errorf(CodeWrongState, "grants are not barred")
-	}
-	s.cluster.grantBar = 0
-	for _, key := range s.queues.Keys() {
-		if _, taken := s.leases.Get(key); !taken {
-			s.grantNext(key, "")
-		}
-	}
-	return nil
-}
-
-func (s *State) grantBarMessage() string {
-	return fmt.Sprintf("the cluster was recovered and grants no lease until a leader has served for %v, because former holders may still be running", s.cluster.grantBar)
 }

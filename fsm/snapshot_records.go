@@ -62,6 +62,10 @@ func (v *View) writeRecords(put func(*fsmpb.Record)) {
 }
 
 func (c *cluster) record() *fsmpb.ClusterRecord {
+	var rivals []*fsmpb.RivalRecord
+	for _, r := range c.rivals {
+		rivals = append(rivals, &fsmpb.RivalRecord{ClusterId: r.id, TokenFloor: r.floor})
+	}
 	return &fsmpb.ClusterRecord{
 		ClusterId:       c.id,
 		Generation:      c.generation,
@@ -76,10 +80,16 @@ func (c *cluster) record() *fsmpb.ClusterRecord {
 		DroppedRevision: c.dropped.Revision,
 		DroppedPosition: c.dropped.Position,
 		GrantBarMs:      c.grantBar.Milliseconds(),
+		GrantBarReason:  c.barReason,
+		Rivals:          rivals,
 	}
 }
 
 func clusterOf(r *fsmpb.ClusterRecord) cluster {
+	var rivals []rival
+	for _, x := range r.Rivals {
+		rivals = append(rivals, rival{x.ClusterId, x.TokenFloor})
+	}
 	return cluster{
 		id:         r.ClusterId,
 		generation: r.Generation,
@@ -93,6 +103,8 @@ func clusterOf(r *fsmpb.ClusterRecord) cluster {
 		elapsed:    time.Duration(r.ElapsedNs),
 		dropped:    EventID{r.DroppedRevision, r.DroppedPosition},
 		grantBar:   milliseconds(r.GrantBarMs),
+		barReason:  r.GrantBarReason,
+		rivals:     rivals,
 	}
 }
 

@@ -40,6 +40,8 @@ type cluster struct {
 	elapsed    time.Duration // sum of the forward steps between timestamps; never decreases
 	dropped    EventID       // newest event evicted from the ring
 	grantBar   time.Duration // if not 0, nothing is granted; see Cluster.GrantBar
+	barReason  string        // BarGrants.Reason; "" if a recovery set the bar
+	rivals     []rival       // most recently named last; shared with Views, so never modified in place
 }
 
 // State is the replicated state. One goroutine owns it; readers take a [View].
@@ -221,6 +223,12 @@ func (s *State) dispatch(op Op, r *Result) error {
 		return s.recordHold(op)
 	case *ResumeGrants:
 		return s.resumeGrants(op)
+	case *BarGrants:
+		s.barGrants(op)
+		return nil
+	case *RaiseTokens:
+		s.raiseAndRevoke(op)
+		return nil
 	case *OpenSession:
 		return s.openSession(op, r)
 	case *CloseSession:

@@ -15,9 +15,11 @@ type Cluster struct {
 	LeaderID      string // from the last RecordLeader
 	LeaderTerm    uint64
 	MaxSessionTTL time.Duration
-	// GrantBar is non-zero while grants are barred after a recovery. It is how long a leader
-	// must serve before it proposes ResumeGrants.
+	// GrantBar is non-zero while grants are barred by a recovery or by BarGrants. It is how
+	// long a leader must serve before it proposes ResumeGrants.
 	GrantBar time.Duration
+	// GrantBarReason is a sentence that explains the bar to users, or "" if there is no bar.
+	GrantBarReason string
 }
 
 // View is the state at one revision. It is immutable and safe for concurrent use. Holding a
@@ -31,13 +33,14 @@ func (v *View) Revision() uint64 { return v.cluster.revision }
 func (v *View) Cluster() Cluster {
 	c := &v.cluster
 	return Cluster{
-		ID:            c.id,
-		Generation:    c.generation,
-		Version:       c.version,
-		LeaderID:      c.leaderID,
-		LeaderTerm:    c.leaderTerm,
-		MaxSessionTTL: c.maxTTL,
-		GrantBar:      c.grantBar,
+		ID:             c.id,
+		Generation:     c.generation,
+		Version:        c.version,
+		LeaderID:       c.leaderID,
+		LeaderTerm:     c.leaderTerm,
+		MaxSessionTTL:  c.maxTTL,
+		GrantBar:       c.grantBar,
+		GrantBarReason: v.grantBarMessage(),
 	}
 }
 

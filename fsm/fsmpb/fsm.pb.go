@@ -523,6 +523,8 @@ type Command struct {
 	//	*Command_RecordLeader
 	//	*Command_RecordMember
 	//	*Command_ResumeGrants
+	//	*Command_BarGrants
+	//	*Command_RaiseTokens
 	//	*Command_OpenSession
 	//	*Command_CloseSession
 	//	*Command_ExpireSession
@@ -667,6 +669,24 @@ func (x *Command) GetResumeGrants() *ResumeGrants {
 	if x != nil {
 		if x, ok := x.Op.(*Command_ResumeGrants); ok {
 			return x.ResumeGrants
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetBarGrants() *BarGrants {
+	if x != nil {
+		if x, ok := x.Op.(*Command_BarGrants); ok {
+			return x.BarGrants
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRaiseTokens() *RaiseTokens {
+	if x != nil {
+		if x, ok := x.Op.(*Command_RaiseTokens); ok {
+			return x.RaiseTokens
 		}
 	}
 	return nil
@@ -1065,6 +1085,14 @@ type Command_ResumeGrants struct {
 	ResumeGrants *ResumeGrants `protobuf:"bytes,14,opt,name=resume_grants,json=resumeGrants,proto3,oneof"`
 }
 
+type Command_BarGrants struct {
+	BarGrants *BarGrants `protobuf:"bytes,15,opt,name=bar_grants,json=barGrants,proto3,oneof"`
+}
+
+type Command_RaiseTokens struct {
+	RaiseTokens *RaiseTokens `protobuf:"bytes,16,opt,name=raise_tokens,json=raiseTokens,proto3,oneof"`
+}
+
 type Command_OpenSession struct {
 	OpenSession *OpenSession `protobuf:"bytes,20,opt,name=open_session,json=openSession,proto3,oneof"`
 }
@@ -1239,6 +1267,10 @@ func (*Command_RecordMember) isCommand_Op() {}
 
 func (*Command_ResumeGrants) isCommand_Op() {}
 
+func (*Command_BarGrants) isCommand_Op() {}
+
+func (*Command_RaiseTokens) isCommand_Op() {}
+
 func (*Command_OpenSession) isCommand_Op() {}
 
 func (*Command_CloseSession) isCommand_Op() {}
@@ -1392,8 +1424,8 @@ func (x *InitCluster) GetTokenFloor() uint64 {
 	return 0
 }
 
-// ResumeGrants lifts the bar on grants that follows a recovery. The leader of the given term
-// proposes it. Since state version 5.
+// ResumeGrants lifts the bar on grants that a recovery or BarGrants set. The leader of the given
+// term proposes it. Since state version 5.
 type ResumeGrants struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Term          uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
@@ -1438,6 +1470,119 @@ func (x *ResumeGrants) GetTerm() uint64 {
 	return 0
 }
 
+// BarGrants bars grants until ResumeGrants, and replaces any bar that is set. Sessions and leases
+// continue. Since state version 9.
+type BarGrants struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// How long a leader must serve before it proposes ResumeGrants: 1 ms to 1 h. The message for
+	// users names the time unless it is 1 ms.
+	BarMs int64 `protobuf:"varint,1,opt,name=bar_ms,json=barMs,proto3" json:"bar_ms,omitempty"`
+	// A short clause that begins the message for users, such as "the cluster is new".
+	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BarGrants) Reset() {
+	*x = BarGrants{}
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BarGrants) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BarGrants) ProtoMessage() {}
+
+func (x *BarGrants) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BarGrants.ProtoReflect.Descriptor instead.
+func (*BarGrants) Descriptor() ([]byte, []int) {
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *BarGrants) GetBarMs() int64 {
+	if x != nil {
+		return x.BarMs
+	}
+	return 0
+}
+
+func (x *BarGrants) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+// RaiseTokens makes later tokens greater than token_floor, and revokes every held or transferring
+// lease whose token is not. Any node may propose it, and repeating it is harmless. Since state
+// version 9.
+type RaiseTokens struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	TokenFloor uint64                 `protobuf:"varint,1,opt,name=token_floor,json=tokenFloor,proto3" json:"token_floor,omitempty"` // below 2^53
+	// If set, the ID of a cluster that this one has won against. The state remembers the last 16.
+	RivalId       string `protobuf:"bytes,2,opt,name=rival_id,json=rivalId,proto3" json:"rival_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RaiseTokens) Reset() {
+	*x = RaiseTokens{}
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RaiseTokens) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RaiseTokens) ProtoMessage() {}
+
+func (x *RaiseTokens) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RaiseTokens.ProtoReflect.Descriptor instead.
+func (*RaiseTokens) Descriptor() ([]byte, []int) {
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *RaiseTokens) GetTokenFloor() uint64 {
+	if x != nil {
+		return x.TokenFloor
+	}
+	return 0
+}
+
+func (x *RaiseTokens) GetRivalId() string {
+	if x != nil {
+		return x.RivalId
+	}
+	return ""
+}
+
 // SetVersion raises the state version, which gates the commands that may be proposed. It is
 // refused unless the version is higher.
 type SetVersion struct {
@@ -1449,7 +1594,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[5]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1461,7 +1606,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[5]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1474,7 +1619,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{5}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SetVersion) GetVersion() uint32 {
@@ -1495,7 +1640,7 @@ type RecordLeader struct {
 
 func (x *RecordLeader) Reset() {
 	*x = RecordLeader{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[6]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1507,7 +1652,7 @@ func (x *RecordLeader) String() string {
 func (*RecordLeader) ProtoMessage() {}
 
 func (x *RecordLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[6]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1520,7 +1665,7 @@ func (x *RecordLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordLeader.ProtoReflect.Descriptor instead.
 func (*RecordLeader) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{6}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RecordLeader) GetNodeId() string {
@@ -1549,7 +1694,7 @@ type RecordMember struct {
 
 func (x *RecordMember) Reset() {
 	*x = RecordMember{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[7]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1561,7 +1706,7 @@ func (x *RecordMember) String() string {
 func (*RecordMember) ProtoMessage() {}
 
 func (x *RecordMember) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[7]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1574,7 +1719,7 @@ func (x *RecordMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordMember.ProtoReflect.Descriptor instead.
 func (*RecordMember) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{7}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RecordMember) GetNodeId() string {
@@ -1609,7 +1754,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[8]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1621,7 +1766,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[8]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1634,7 +1779,7 @@ func (x *Label) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Label.ProtoReflect.Descriptor instead.
 func (*Label) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{8}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Label) GetKey() string {
@@ -1678,7 +1823,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[9]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1690,7 +1835,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[9]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1703,7 +1848,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{9}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *OpenSession) GetSessionId() string {
@@ -1802,7 +1947,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[10]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1814,7 +1959,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[10]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1827,7 +1972,7 @@ func (x *CloseSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSession.ProtoReflect.Descriptor instead.
 func (*CloseSession) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{10}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CloseSession) GetSessionId() string {
@@ -1856,7 +2001,7 @@ type ExpireSession struct {
 
 func (x *ExpireSession) Reset() {
 	*x = ExpireSession{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[11]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1868,7 +2013,7 @@ func (x *ExpireSession) String() string {
 func (*ExpireSession) ProtoMessage() {}
 
 func (x *ExpireSession) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[11]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1881,7 +2026,7 @@ func (x *ExpireSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpireSession.ProtoReflect.Descriptor instead.
 func (*ExpireSession) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{11}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExpireSession) GetSessionId() string {
@@ -1916,7 +2061,7 @@ type Acquire struct {
 
 func (x *Acquire) Reset() {
 	*x = Acquire{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[12]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1928,7 +2073,7 @@ func (x *Acquire) String() string {
 func (*Acquire) ProtoMessage() {}
 
 func (x *Acquire) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[12]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1941,7 +2086,7 @@ func (x *Acquire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acquire.ProtoReflect.Descriptor instead.
 func (*Acquire) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{12}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Acquire) GetKey() string {
@@ -2009,7 +2154,7 @@ type CancelWait struct {
 
 func (x *CancelWait) Reset() {
 	*x = CancelWait{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[13]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2021,7 +2166,7 @@ func (x *CancelWait) String() string {
 func (*CancelWait) ProtoMessage() {}
 
 func (x *CancelWait) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[13]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2034,7 +2179,7 @@ func (x *CancelWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelWait.ProtoReflect.Descriptor instead.
 func (*CancelWait) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{13}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CancelWait) GetKey() string {
@@ -2078,7 +2223,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[14]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2090,7 +2235,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[14]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2103,7 +2248,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{14}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Release) GetKey() string {
@@ -2148,7 +2293,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[15]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2160,7 +2305,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[15]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2173,7 +2318,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{15}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Transfer) GetKey() string {
@@ -2225,7 +2370,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[16]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2237,7 +2382,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[16]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2250,7 +2395,7 @@ func (x *Revoke) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revoke.ProtoReflect.Descriptor instead.
 func (*Revoke) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{16}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Revoke) GetKey() string {
@@ -2294,7 +2439,7 @@ type FreeRevoked struct {
 
 func (x *FreeRevoked) Reset() {
 	*x = FreeRevoked{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[17]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2306,7 +2451,7 @@ func (x *FreeRevoked) String() string {
 func (*FreeRevoked) ProtoMessage() {}
 
 func (x *FreeRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[17]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2319,7 +2464,7 @@ func (x *FreeRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeRevoked.ProtoReflect.Descriptor instead.
 func (*FreeRevoked) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{17}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FreeRevoked) GetKey() string {
@@ -2356,7 +2501,7 @@ type LiftBar struct {
 
 func (x *LiftBar) Reset() {
 	*x = LiftBar{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[18]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2368,7 +2513,7 @@ func (x *LiftBar) String() string {
 func (*LiftBar) ProtoMessage() {}
 
 func (x *LiftBar) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[18]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2381,7 +2526,7 @@ func (x *LiftBar) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LiftBar.ProtoReflect.Descriptor instead.
 func (*LiftBar) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{18}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LiftBar) GetKey() string {
@@ -2419,7 +2564,7 @@ type RecordHold struct {
 
 func (x *RecordHold) Reset() {
 	*x = RecordHold{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[19]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2431,7 +2576,7 @@ func (x *RecordHold) String() string {
 func (*RecordHold) ProtoMessage() {}
 
 func (x *RecordHold) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[19]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2444,7 +2589,7 @@ func (x *RecordHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordHold.ProtoReflect.Descriptor instead.
 func (*RecordHold) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{19}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RecordHold) GetKey() string {
@@ -2495,7 +2640,7 @@ type MarkInstance struct {
 
 func (x *MarkInstance) Reset() {
 	*x = MarkInstance{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[20]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2507,7 +2652,7 @@ func (x *MarkInstance) String() string {
 func (*MarkInstance) ProtoMessage() {}
 
 func (x *MarkInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[20]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2520,7 +2665,7 @@ func (x *MarkInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkInstance.ProtoReflect.Descriptor instead.
 func (*MarkInstance) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{20}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MarkInstance) GetInstanceId() string {
@@ -2585,7 +2730,7 @@ type WorkloadSpec struct {
 
 func (x *WorkloadSpec) Reset() {
 	*x = WorkloadSpec{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[21]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2597,7 +2742,7 @@ func (x *WorkloadSpec) String() string {
 func (*WorkloadSpec) ProtoMessage() {}
 
 func (x *WorkloadSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[21]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2610,7 +2755,7 @@ func (x *WorkloadSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadSpec.ProtoReflect.Descriptor instead.
 func (*WorkloadSpec) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{21}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WorkloadSpec) GetKey() string {
@@ -2655,7 +2800,7 @@ type PutCatalog struct {
 
 func (x *PutCatalog) Reset() {
 	*x = PutCatalog{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[22]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2667,7 +2812,7 @@ func (x *PutCatalog) String() string {
 func (*PutCatalog) ProtoMessage() {}
 
 func (x *PutCatalog) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[22]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2680,7 +2825,7 @@ func (x *PutCatalog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutCatalog.ProtoReflect.Descriptor instead.
 func (*PutCatalog) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{22}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PutCatalog) GetHash() string {
@@ -2722,7 +2867,7 @@ type GroupSettings struct {
 
 func (x *GroupSettings) Reset() {
 	*x = GroupSettings{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[23]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2734,7 +2879,7 @@ func (x *GroupSettings) String() string {
 func (*GroupSettings) ProtoMessage() {}
 
 func (x *GroupSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[23]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2747,7 +2892,7 @@ func (x *GroupSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupSettings.ProtoReflect.Descriptor instead.
 func (*GroupSettings) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{23}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GroupSettings) GetAssigner() string {
@@ -2784,7 +2929,7 @@ type PutGroup struct {
 
 func (x *PutGroup) Reset() {
 	*x = PutGroup{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[24]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2796,7 +2941,7 @@ func (x *PutGroup) String() string {
 func (*PutGroup) ProtoMessage() {}
 
 func (x *PutGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[24]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2809,7 +2954,7 @@ func (x *PutGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGroup.ProtoReflect.Descriptor instead.
 func (*PutGroup) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{24}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PutGroup) GetGroup() string {
@@ -2862,7 +3007,7 @@ type JoinGroup struct {
 
 func (x *JoinGroup) Reset() {
 	*x = JoinGroup{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[25]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2874,7 +3019,7 @@ func (x *JoinGroup) String() string {
 func (*JoinGroup) ProtoMessage() {}
 
 func (x *JoinGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[25]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2887,7 +3032,7 @@ func (x *JoinGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinGroup.ProtoReflect.Descriptor instead.
 func (*JoinGroup) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{25}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *JoinGroup) GetGroup() string {
@@ -2971,7 +3116,7 @@ type LeaveGroup struct {
 
 func (x *LeaveGroup) Reset() {
 	*x = LeaveGroup{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[26]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2983,7 +3128,7 @@ func (x *LeaveGroup) String() string {
 func (*LeaveGroup) ProtoMessage() {}
 
 func (x *LeaveGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[26]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2996,7 +3141,7 @@ func (x *LeaveGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveGroup.ProtoReflect.Descriptor instead.
 func (*LeaveGroup) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{26}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *LeaveGroup) GetGroup() string {
@@ -3025,7 +3170,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[27]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3037,7 +3182,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[27]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3050,7 +3195,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{27}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Assignment) GetWorkload() string {
@@ -3092,7 +3237,7 @@ type PlanGroup struct {
 
 func (x *PlanGroup) Reset() {
 	*x = PlanGroup{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[28]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3104,7 +3249,7 @@ func (x *PlanGroup) String() string {
 func (*PlanGroup) ProtoMessage() {}
 
 func (x *PlanGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[28]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3117,7 +3262,7 @@ func (x *PlanGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanGroup.ProtoReflect.Descriptor instead.
 func (*PlanGroup) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{28}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PlanGroup) GetGroup() string {
@@ -3183,7 +3328,7 @@ type MoveWorkload struct {
 
 func (x *MoveWorkload) Reset() {
 	*x = MoveWorkload{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[29]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3195,7 +3340,7 @@ func (x *MoveWorkload) String() string {
 func (*MoveWorkload) ProtoMessage() {}
 
 func (x *MoveWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[29]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3208,7 +3353,7 @@ func (x *MoveWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveWorkload.ProtoReflect.Descriptor instead.
 func (*MoveWorkload) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{29}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *MoveWorkload) GetGroup() string {
@@ -3264,7 +3409,7 @@ type SetPin struct {
 
 func (x *SetPin) Reset() {
 	*x = SetPin{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[30]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3276,7 +3421,7 @@ func (x *SetPin) String() string {
 func (*SetPin) ProtoMessage() {}
 
 func (x *SetPin) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[30]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3289,7 +3434,7 @@ func (x *SetPin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPin.ProtoReflect.Descriptor instead.
 func (*SetPin) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{30}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SetPin) GetGroup() string {
@@ -3365,7 +3510,7 @@ type SetPause struct {
 
 func (x *SetPause) Reset() {
 	*x = SetPause{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[31]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3377,7 +3522,7 @@ func (x *SetPause) String() string {
 func (*SetPause) ProtoMessage() {}
 
 func (x *SetPause) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[31]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3390,7 +3535,7 @@ func (x *SetPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPause.ProtoReflect.Descriptor instead.
 func (*SetPause) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{31}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SetPause) GetGroup() string {
@@ -3465,7 +3610,7 @@ type Prepared struct {
 
 func (x *Prepared) Reset() {
 	*x = Prepared{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[32]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3477,7 +3622,7 @@ func (x *Prepared) String() string {
 func (*Prepared) ProtoMessage() {}
 
 func (x *Prepared) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[32]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3490,7 +3635,7 @@ func (x *Prepared) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prepared.ProtoReflect.Descriptor instead.
 func (*Prepared) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{32}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Prepared) GetGroup() string {
@@ -3548,7 +3693,7 @@ type ForgetFailure struct {
 
 func (x *ForgetFailure) Reset() {
 	*x = ForgetFailure{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[33]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3560,7 +3705,7 @@ func (x *ForgetFailure) String() string {
 func (*ForgetFailure) ProtoMessage() {}
 
 func (x *ForgetFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[33]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3573,7 +3718,7 @@ func (x *ForgetFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetFailure.ProtoReflect.Descriptor instead.
 func (*ForgetFailure) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{33}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ForgetFailure) GetGroup() string {
@@ -3622,7 +3767,7 @@ type RecordJob struct {
 
 func (x *RecordJob) Reset() {
 	*x = RecordJob{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[34]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3634,7 +3779,7 @@ func (x *RecordJob) String() string {
 func (*RecordJob) ProtoMessage() {}
 
 func (x *RecordJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[34]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3647,7 +3792,7 @@ func (x *RecordJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordJob.ProtoReflect.Descriptor instead.
 func (*RecordJob) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{34}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RecordJob) GetKey() string {
@@ -3712,7 +3857,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[35]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3724,7 +3869,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[35]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3737,7 +3882,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{35}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *JobFailure) GetCount() uint32 {
@@ -3783,7 +3928,7 @@ type DefineSchedule struct {
 
 func (x *DefineSchedule) Reset() {
 	*x = DefineSchedule{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[36]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3795,7 +3940,7 @@ func (x *DefineSchedule) String() string {
 func (*DefineSchedule) ProtoMessage() {}
 
 func (x *DefineSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[36]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3808,7 +3953,7 @@ func (x *DefineSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DefineSchedule.ProtoReflect.Descriptor instead.
 func (*DefineSchedule) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{36}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DefineSchedule) GetName() string {
@@ -3865,7 +4010,7 @@ type ClaimSchedule struct {
 
 func (x *ClaimSchedule) Reset() {
 	*x = ClaimSchedule{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[37]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3877,7 +4022,7 @@ func (x *ClaimSchedule) String() string {
 func (*ClaimSchedule) ProtoMessage() {}
 
 func (x *ClaimSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[37]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3890,7 +4035,7 @@ func (x *ClaimSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimSchedule.ProtoReflect.Descriptor instead.
 func (*ClaimSchedule) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{37}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ClaimSchedule) GetName() string {
@@ -3960,7 +4105,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[38]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3972,7 +4117,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[38]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3985,7 +4130,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{38}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -4014,7 +4159,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[39]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4026,7 +4171,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[39]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4039,7 +4184,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{39}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -4082,7 +4227,7 @@ type ScheduleState struct {
 
 func (x *ScheduleState) Reset() {
 	*x = ScheduleState{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[40]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4094,7 +4239,7 @@ func (x *ScheduleState) String() string {
 func (*ScheduleState) ProtoMessage() {}
 
 func (x *ScheduleState) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[40]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4107,7 +4252,7 @@ func (x *ScheduleState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleState.ProtoReflect.Descriptor instead.
 func (*ScheduleState) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{40}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ScheduleState) GetExpression() string {
@@ -4222,7 +4367,7 @@ type ScheduledRun struct {
 
 func (x *ScheduledRun) Reset() {
 	*x = ScheduledRun{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[41]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4234,7 +4379,7 @@ func (x *ScheduledRun) String() string {
 func (*ScheduledRun) ProtoMessage() {}
 
 func (x *ScheduledRun) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[41]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4247,7 +4392,7 @@ func (x *ScheduledRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduledRun.ProtoReflect.Descriptor instead.
 func (*ScheduledRun) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{41}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ScheduledRun) GetDue() int64 {
@@ -4303,7 +4448,7 @@ type RecordOverlap struct {
 
 func (x *RecordOverlap) Reset() {
 	*x = RecordOverlap{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[42]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4315,7 +4460,7 @@ func (x *RecordOverlap) String() string {
 func (*RecordOverlap) ProtoMessage() {}
 
 func (x *RecordOverlap) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[42]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4328,7 +4473,7 @@ func (x *RecordOverlap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordOverlap.ProtoReflect.Descriptor instead.
 func (*RecordOverlap) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{42}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RecordOverlap) GetKey() string {
@@ -4401,7 +4546,7 @@ type RecordSleep struct {
 
 func (x *RecordSleep) Reset() {
 	*x = RecordSleep{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[43]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4413,7 +4558,7 @@ func (x *RecordSleep) String() string {
 func (*RecordSleep) ProtoMessage() {}
 
 func (x *RecordSleep) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[43]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4426,7 +4571,7 @@ func (x *RecordSleep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordSleep.ProtoReflect.Descriptor instead.
 func (*RecordSleep) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{43}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RecordSleep) GetKey() string {
@@ -4468,7 +4613,7 @@ type RecordRuns struct {
 
 func (x *RecordRuns) Reset() {
 	*x = RecordRuns{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[44]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4480,7 +4625,7 @@ func (x *RecordRuns) String() string {
 func (*RecordRuns) ProtoMessage() {}
 
 func (x *RecordRuns) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[44]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4493,7 +4638,7 @@ func (x *RecordRuns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordRuns.ProtoReflect.Descriptor instead.
 func (*RecordRuns) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{44}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RecordRuns) GetGrants() []*GrantRuns {
@@ -4515,7 +4660,7 @@ type GrantRuns struct {
 
 func (x *GrantRuns) Reset() {
 	*x = GrantRuns{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[45]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4527,7 +4672,7 @@ func (x *GrantRuns) String() string {
 func (*GrantRuns) ProtoMessage() {}
 
 func (x *GrantRuns) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[45]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4540,7 +4685,7 @@ func (x *GrantRuns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRuns.ProtoReflect.Descriptor instead.
 func (*GrantRuns) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{45}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *GrantRuns) GetKey() string {
@@ -4578,7 +4723,7 @@ type RunTimes struct {
 
 func (x *RunTimes) Reset() {
 	*x = RunTimes{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[46]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4590,7 +4735,7 @@ func (x *RunTimes) String() string {
 func (*RunTimes) ProtoMessage() {}
 
 func (x *RunTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[46]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4603,7 +4748,7 @@ func (x *RunTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunTimes.ProtoReflect.Descriptor instead.
 func (*RunTimes) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{46}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RunTimes) GetStarted() *Instant {
@@ -4646,7 +4791,7 @@ type Instant struct {
 
 func (x *Instant) Reset() {
 	*x = Instant{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[47]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4658,7 +4803,7 @@ func (x *Instant) String() string {
 func (*Instant) ProtoMessage() {}
 
 func (x *Instant) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[47]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4671,7 +4816,7 @@ func (x *Instant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Instant.ProtoReflect.Descriptor instead.
 func (*Instant) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{47}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Instant) GetClock() uint64 {
@@ -4708,7 +4853,7 @@ type RecordStuck struct {
 
 func (x *RecordStuck) Reset() {
 	*x = RecordStuck{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[48]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4720,7 +4865,7 @@ func (x *RecordStuck) String() string {
 func (*RecordStuck) ProtoMessage() {}
 
 func (x *RecordStuck) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[48]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4733,7 +4878,7 @@ func (x *RecordStuck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordStuck.ProtoReflect.Descriptor instead.
 func (*RecordStuck) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{48}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RecordStuck) GetKey() string {
@@ -4776,7 +4921,7 @@ type DeleteGroup struct {
 
 func (x *DeleteGroup) Reset() {
 	*x = DeleteGroup{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[49]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4788,7 +4933,7 @@ func (x *DeleteGroup) String() string {
 func (*DeleteGroup) ProtoMessage() {}
 
 func (x *DeleteGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[49]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4801,7 +4946,7 @@ func (x *DeleteGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGroup.ProtoReflect.Descriptor instead.
 func (*DeleteGroup) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{49}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DeleteGroup) GetGroup() string {
@@ -4839,7 +4984,7 @@ type CreateWorker struct {
 
 func (x *CreateWorker) Reset() {
 	*x = CreateWorker{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[50]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4851,7 +4996,7 @@ func (x *CreateWorker) String() string {
 func (*CreateWorker) ProtoMessage() {}
 
 func (x *CreateWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[50]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4864,7 +5009,7 @@ func (x *CreateWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateWorker.ProtoReflect.Descriptor instead.
 func (*CreateWorker) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{50}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *CreateWorker) GetWorkerId() string {
@@ -4964,7 +5109,7 @@ type StartWorker struct {
 
 func (x *StartWorker) Reset() {
 	*x = StartWorker{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[51]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4976,7 +5121,7 @@ func (x *StartWorker) String() string {
 func (*StartWorker) ProtoMessage() {}
 
 func (x *StartWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[51]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4989,7 +5134,7 @@ func (x *StartWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartWorker.ProtoReflect.Descriptor instead.
 func (*StartWorker) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{51}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *StartWorker) GetWorkerId() string {
@@ -5025,7 +5170,7 @@ type StopWorker struct {
 
 func (x *StopWorker) Reset() {
 	*x = StopWorker{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[52]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5037,7 +5182,7 @@ func (x *StopWorker) String() string {
 func (*StopWorker) ProtoMessage() {}
 
 func (x *StopWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[52]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5050,7 +5195,7 @@ func (x *StopWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopWorker.ProtoReflect.Descriptor instead.
 func (*StopWorker) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{52}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *StopWorker) GetWorkerId() string {
@@ -5089,7 +5234,7 @@ type ReloadWorker struct {
 
 func (x *ReloadWorker) Reset() {
 	*x = ReloadWorker{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[53]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5101,7 +5246,7 @@ func (x *ReloadWorker) String() string {
 func (*ReloadWorker) ProtoMessage() {}
 
 func (x *ReloadWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[53]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5114,7 +5259,7 @@ func (x *ReloadWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReloadWorker.ProtoReflect.Descriptor instead.
 func (*ReloadWorker) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{53}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ReloadWorker) GetWorkerId() string {
@@ -5163,7 +5308,7 @@ type DeleteWorker struct {
 
 func (x *DeleteWorker) Reset() {
 	*x = DeleteWorker{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[54]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5175,7 +5320,7 @@ func (x *DeleteWorker) String() string {
 func (*DeleteWorker) ProtoMessage() {}
 
 func (x *DeleteWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[54]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5188,7 +5333,7 @@ func (x *DeleteWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteWorker.ProtoReflect.Descriptor instead.
 func (*DeleteWorker) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{54}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DeleteWorker) GetWorkerId() string {
@@ -5225,7 +5370,7 @@ type SetWorkerTags struct {
 
 func (x *SetWorkerTags) Reset() {
 	*x = SetWorkerTags{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[55]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5237,7 +5382,7 @@ func (x *SetWorkerTags) String() string {
 func (*SetWorkerTags) ProtoMessage() {}
 
 func (x *SetWorkerTags) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[55]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5250,7 +5395,7 @@ func (x *SetWorkerTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWorkerTags.ProtoReflect.Descriptor instead.
 func (*SetWorkerTags) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{55}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SetWorkerTags) GetWorkerId() string {
@@ -5292,7 +5437,7 @@ type BeginLoad struct {
 
 func (x *BeginLoad) Reset() {
 	*x = BeginLoad{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[56]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5304,7 +5449,7 @@ func (x *BeginLoad) String() string {
 func (*BeginLoad) ProtoMessage() {}
 
 func (x *BeginLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[56]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5317,7 +5462,7 @@ func (x *BeginLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginLoad.ProtoReflect.Descriptor instead.
 func (*BeginLoad) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{56}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *BeginLoad) GetWorkerId() string {
@@ -5351,7 +5496,7 @@ type FinishLoad struct {
 
 func (x *FinishLoad) Reset() {
 	*x = FinishLoad{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[57]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5363,7 +5508,7 @@ func (x *FinishLoad) String() string {
 func (*FinishLoad) ProtoMessage() {}
 
 func (x *FinishLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[57]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5376,7 +5521,7 @@ func (x *FinishLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishLoad.ProtoReflect.Descriptor instead.
 func (*FinishLoad) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{57}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *FinishLoad) GetWorkerId() string {
@@ -5450,7 +5595,7 @@ type FinishRun struct {
 
 func (x *FinishRun) Reset() {
 	*x = FinishRun{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[58]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5462,7 +5607,7 @@ func (x *FinishRun) String() string {
 func (*FinishRun) ProtoMessage() {}
 
 func (x *FinishRun) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[58]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5475,7 +5620,7 @@ func (x *FinishRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRun.ProtoReflect.Descriptor instead.
 func (*FinishRun) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{58}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *FinishRun) GetWorkerId() string {
@@ -5539,7 +5684,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[59]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5551,7 +5696,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[59]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5564,7 +5709,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{59}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Result) GetCode() uint32 {
@@ -5657,7 +5802,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[60]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5669,7 +5814,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[60]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5682,7 +5827,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{60}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Record) GetRecord() isRecord_Record {
@@ -5954,14 +6099,19 @@ type ClusterRecord struct {
 	DroppedRevision uint64 `protobuf:"varint,11,opt,name=dropped_revision,json=droppedRevision,proto3" json:"dropped_revision,omitempty"`
 	DroppedPosition uint32 `protobuf:"varint,12,opt,name=dropped_position,json=droppedPosition,proto3" json:"dropped_position,omitempty"`
 	// Nothing is granted until a leader has served for this long. Since state version 5.
-	GrantBarMs    int64 `protobuf:"varint,13,opt,name=grant_bar_ms,json=grantBarMs,proto3" json:"grant_bar_ms,omitempty"`
+	GrantBarMs int64 `protobuf:"varint,13,opt,name=grant_bar_ms,json=grantBarMs,proto3" json:"grant_bar_ms,omitempty"`
+	// BarGrants.reason; empty if a recovery set the bar. Since state version 9.
+	GrantBarReason string `protobuf:"bytes,14,opt,name=grant_bar_reason,json=grantBarReason,proto3" json:"grant_bar_reason,omitempty"`
+	// The clusters that this one has won against, the most recently named last. Since state
+	// version 9.
+	Rivals        []*RivalRecord `protobuf:"bytes,15,rep,name=rivals,proto3" json:"rivals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[61]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5973,7 +6123,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[61]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5986,7 +6136,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{61}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ClusterRecord) GetClusterId() string {
@@ -6080,6 +6230,72 @@ func (x *ClusterRecord) GetGrantBarMs() int64 {
 	return 0
 }
 
+func (x *ClusterRecord) GetGrantBarReason() string {
+	if x != nil {
+		return x.GrantBarReason
+	}
+	return ""
+}
+
+func (x *ClusterRecord) GetRivals() []*RivalRecord {
+	if x != nil {
+		return x.Rivals
+	}
+	return nil
+}
+
+type RivalRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	TokenFloor    uint64                 `protobuf:"varint,2,opt,name=token_floor,json=tokenFloor,proto3" json:"token_floor,omitempty"` // the highest that RaiseTokens gave for it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RivalRecord) Reset() {
+	*x = RivalRecord{}
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RivalRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RivalRecord) ProtoMessage() {}
+
+func (x *RivalRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RivalRecord.ProtoReflect.Descriptor instead.
+func (*RivalRecord) Descriptor() ([]byte, []int) {
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *RivalRecord) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *RivalRecord) GetTokenFloor() uint64 {
+	if x != nil {
+		return x.TokenFloor
+	}
+	return 0
+}
+
 type MarkRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -6093,7 +6309,7 @@ type MarkRecord struct {
 
 func (x *MarkRecord) Reset() {
 	*x = MarkRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6105,7 +6321,7 @@ func (x *MarkRecord) String() string {
 func (*MarkRecord) ProtoMessage() {}
 
 func (x *MarkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6118,7 +6334,7 @@ func (x *MarkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkRecord.ProtoReflect.Descriptor instead.
 func (*MarkRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *MarkRecord) GetRevision() uint64 {
@@ -6171,7 +6387,7 @@ type SessionRecord struct {
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6183,7 +6399,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6196,7 +6412,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SessionRecord) GetOpen() *OpenSession {
@@ -6277,7 +6493,7 @@ type LeaseRecord struct {
 
 func (x *LeaseRecord) Reset() {
 	*x = LeaseRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6289,7 +6505,7 @@ func (x *LeaseRecord) String() string {
 func (*LeaseRecord) ProtoMessage() {}
 
 func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6302,7 +6518,7 @@ func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseRecord.ProtoReflect.Descriptor instead.
 func (*LeaseRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *LeaseRecord) GetKey() string {
@@ -6463,7 +6679,7 @@ type StuckRecord struct {
 
 func (x *StuckRecord) Reset() {
 	*x = StuckRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6475,7 +6691,7 @@ func (x *StuckRecord) String() string {
 func (*StuckRecord) ProtoMessage() {}
 
 func (x *StuckRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6488,7 +6704,7 @@ func (x *StuckRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StuckRecord.ProtoReflect.Descriptor instead.
 func (*StuckRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *StuckRecord) GetRevision() uint64 {
@@ -6528,7 +6744,7 @@ type WaiterRecord struct {
 
 func (x *WaiterRecord) Reset() {
 	*x = WaiterRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6540,7 +6756,7 @@ func (x *WaiterRecord) String() string {
 func (*WaiterRecord) ProtoMessage() {}
 
 func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6553,7 +6769,7 @@ func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiterRecord.ProtoReflect.Descriptor instead.
 func (*WaiterRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *WaiterRecord) GetKey() string {
@@ -6624,7 +6840,7 @@ type ClientRecord struct {
 
 func (x *ClientRecord) Reset() {
 	*x = ClientRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6636,7 +6852,7 @@ func (x *ClientRecord) String() string {
 func (*ClientRecord) ProtoMessage() {}
 
 func (x *ClientRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6649,7 +6865,7 @@ func (x *ClientRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientRecord.ProtoReflect.Descriptor instead.
 func (*ClientRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ClientRecord) GetNodeId() string {
@@ -6695,7 +6911,7 @@ type SeqResult struct {
 
 func (x *SeqResult) Reset() {
 	*x = SeqResult{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6707,7 +6923,7 @@ func (x *SeqResult) String() string {
 func (*SeqResult) ProtoMessage() {}
 
 func (x *SeqResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6720,7 +6936,7 @@ func (x *SeqResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeqResult.ProtoReflect.Descriptor instead.
 func (*SeqResult) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SeqResult) GetSeq() uint64 {
@@ -6772,7 +6988,7 @@ type KeyedRecord struct {
 
 func (x *KeyedRecord) Reset() {
 	*x = KeyedRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6784,7 +7000,7 @@ func (x *KeyedRecord) String() string {
 func (*KeyedRecord) ProtoMessage() {}
 
 func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6797,7 +7013,7 @@ func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyedRecord.ProtoReflect.Descriptor instead.
 func (*KeyedRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *KeyedRecord) GetKey() string {
@@ -6865,7 +7081,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6877,7 +7093,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6890,7 +7106,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *EventRecord) GetRevision() uint64 {
@@ -7012,7 +7228,7 @@ type WorkerNoteRecord struct {
 
 func (x *WorkerNoteRecord) Reset() {
 	*x = WorkerNoteRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7024,7 +7240,7 @@ func (x *WorkerNoteRecord) String() string {
 func (*WorkerNoteRecord) ProtoMessage() {}
 
 func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7037,7 +7253,7 @@ func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerNoteRecord.ProtoReflect.Descriptor instead.
 func (*WorkerNoteRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *WorkerNoteRecord) GetName() string {
@@ -7097,7 +7313,7 @@ type LedgerRecord struct {
 
 func (x *LedgerRecord) Reset() {
 	*x = LedgerRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7109,7 +7325,7 @@ func (x *LedgerRecord) String() string {
 func (*LedgerRecord) ProtoMessage() {}
 
 func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7122,7 +7338,7 @@ func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LedgerRecord.ProtoReflect.Descriptor instead.
 func (*LedgerRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *LedgerRecord) GetKey() string {
@@ -7232,7 +7448,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7244,7 +7460,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7257,7 +7473,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -7281,7 +7497,7 @@ type CatalogRecord struct {
 
 func (x *CatalogRecord) Reset() {
 	*x = CatalogRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7293,7 +7509,7 @@ func (x *CatalogRecord) String() string {
 func (*CatalogRecord) ProtoMessage() {}
 
 func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7306,7 +7522,7 @@ func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRecord.ProtoReflect.Descriptor instead.
 func (*CatalogRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CatalogRecord) GetPut() *PutCatalog {
@@ -7367,7 +7583,7 @@ type GroupRecord struct {
 
 func (x *GroupRecord) Reset() {
 	*x = GroupRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7379,7 +7595,7 @@ func (x *GroupRecord) String() string {
 func (*GroupRecord) ProtoMessage() {}
 
 func (x *GroupRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7392,7 +7608,7 @@ func (x *GroupRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupRecord.ProtoReflect.Descriptor instead.
 func (*GroupRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GroupRecord) GetName() string {
@@ -7511,7 +7727,7 @@ type MemberRecord struct {
 
 func (x *MemberRecord) Reset() {
 	*x = MemberRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7523,7 +7739,7 @@ func (x *MemberRecord) String() string {
 func (*MemberRecord) ProtoMessage() {}
 
 func (x *MemberRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7536,7 +7752,7 @@ func (x *MemberRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRecord.ProtoReflect.Descriptor instead.
 func (*MemberRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *MemberRecord) GetJoin() *JoinGroup {
@@ -7573,7 +7789,7 @@ type FailureRecord struct {
 
 func (x *FailureRecord) Reset() {
 	*x = FailureRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7585,7 +7801,7 @@ func (x *FailureRecord) String() string {
 func (*FailureRecord) ProtoMessage() {}
 
 func (x *FailureRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7598,7 +7814,7 @@ func (x *FailureRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureRecord.ProtoReflect.Descriptor instead.
 func (*FailureRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *FailureRecord) GetInstanceId() string {
@@ -7651,7 +7867,7 @@ type LastOwnerRecord struct {
 
 func (x *LastOwnerRecord) Reset() {
 	*x = LastOwnerRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7663,7 +7879,7 @@ func (x *LastOwnerRecord) String() string {
 func (*LastOwnerRecord) ProtoMessage() {}
 
 func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7676,7 +7892,7 @@ func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastOwnerRecord.ProtoReflect.Descriptor instead.
 func (*LastOwnerRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *LastOwnerRecord) GetInstanceId() string {
@@ -7743,7 +7959,7 @@ type WorkloadRecord struct {
 
 func (x *WorkloadRecord) Reset() {
 	*x = WorkloadRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7755,7 +7971,7 @@ func (x *WorkloadRecord) String() string {
 func (*WorkloadRecord) ProtoMessage() {}
 
 func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7768,7 +7984,7 @@ func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadRecord.ProtoReflect.Descriptor instead.
 func (*WorkloadRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *WorkloadRecord) GetKey() string {
@@ -7839,7 +8055,7 @@ type JobRunRecord struct {
 
 func (x *JobRunRecord) Reset() {
 	*x = JobRunRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7851,7 +8067,7 @@ func (x *JobRunRecord) String() string {
 func (*JobRunRecord) ProtoMessage() {}
 
 func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7864,7 +8080,7 @@ func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRunRecord.ProtoReflect.Descriptor instead.
 func (*JobRunRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *JobRunRecord) GetAt() int64 {
@@ -7962,7 +8178,7 @@ type JobRecord struct {
 
 func (x *JobRecord) Reset() {
 	*x = JobRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7974,7 +8190,7 @@ func (x *JobRecord) String() string {
 func (*JobRecord) ProtoMessage() {}
 
 func (x *JobRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7987,7 +8203,7 @@ func (x *JobRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord.ProtoReflect.Descriptor instead.
 func (*JobRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *JobRecord) GetKey() string {
@@ -8073,7 +8289,7 @@ type SourceRecord struct {
 
 func (x *SourceRecord) Reset() {
 	*x = SourceRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8085,7 +8301,7 @@ func (x *SourceRecord) String() string {
 func (*SourceRecord) ProtoMessage() {}
 
 func (x *SourceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8098,7 +8314,7 @@ func (x *SourceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceRecord.ProtoReflect.Descriptor instead.
 func (*SourceRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SourceRecord) GetText() string {
@@ -8146,7 +8362,7 @@ type WorkerErrorRecord struct {
 
 func (x *WorkerErrorRecord) Reset() {
 	*x = WorkerErrorRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8158,7 +8374,7 @@ func (x *WorkerErrorRecord) String() string {
 func (*WorkerErrorRecord) ProtoMessage() {}
 
 func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8171,7 +8387,7 @@ func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerErrorRecord.ProtoReflect.Descriptor instead.
 func (*WorkerErrorRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *WorkerErrorRecord) GetType() string {
@@ -8220,7 +8436,7 @@ type WorkerRecord struct {
 
 func (x *WorkerRecord) Reset() {
 	*x = WorkerRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8232,7 +8448,7 @@ func (x *WorkerRecord) String() string {
 func (*WorkerRecord) ProtoMessage() {}
 
 func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8245,7 +8461,7 @@ func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerRecord.ProtoReflect.Descriptor instead.
 func (*WorkerRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *WorkerRecord) GetWorkerId() string {
@@ -8429,7 +8645,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x04boot\x18\x02 \x01(\x04R\x04boot\x12\x1b\n" +
 	"\tlow_water\x18\x03 \x01(\x04R\blowWater\x123\n" +
 	"\bcommands\x18\x04 \x03(\v2\x17.miwnode.fsm.v1.CommandR\bcommands\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\rR\aversion\"\x88\x18\n" +
+	"\aversion\x18\x05 \x01(\rR\aversion\"\x86\x19\n" +
 	"\aCommand\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12)\n" +
@@ -8440,7 +8656,10 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"setVersion\x12C\n" +
 	"\rrecord_leader\x18\f \x01(\v2\x1c.miwnode.fsm.v1.RecordLeaderH\x00R\frecordLeader\x12C\n" +
 	"\rrecord_member\x18\r \x01(\v2\x1c.miwnode.fsm.v1.RecordMemberH\x00R\frecordMember\x12C\n" +
-	"\rresume_grants\x18\x0e \x01(\v2\x1c.miwnode.fsm.v1.ResumeGrantsH\x00R\fresumeGrants\x12@\n" +
+	"\rresume_grants\x18\x0e \x01(\v2\x1c.miwnode.fsm.v1.ResumeGrantsH\x00R\fresumeGrants\x12:\n" +
+	"\n" +
+	"bar_grants\x18\x0f \x01(\v2\x19.miwnode.fsm.v1.BarGrantsH\x00R\tbarGrants\x12@\n" +
+	"\fraise_tokens\x18\x10 \x01(\v2\x1b.miwnode.fsm.v1.RaiseTokensH\x00R\vraiseTokens\x12@\n" +
 	"\fopen_session\x18\x14 \x01(\v2\x1b.miwnode.fsm.v1.OpenSessionH\x00R\vopenSession\x12C\n" +
 	"\rclose_session\x18\x15 \x01(\v2\x1c.miwnode.fsm.v1.CloseSessionH\x00R\fcloseSession\x12F\n" +
 	"\x0eexpire_session\x18\x16 \x01(\v2\x1d.miwnode.fsm.v1.ExpireSessionH\x00R\rexpireSession\x123\n" +
@@ -8503,7 +8722,14 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\vtoken_floor\x18\x04 \x01(\x04R\n" +
 	"tokenFloor\"\"\n" +
 	"\fResumeGrants\x12\x12\n" +
-	"\x04term\x18\x01 \x01(\x04R\x04term\"&\n" +
+	"\x04term\x18\x01 \x01(\x04R\x04term\":\n" +
+	"\tBarGrants\x12\x15\n" +
+	"\x06bar_ms\x18\x01 \x01(\x03R\x05barMs\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"I\n" +
+	"\vRaiseTokens\x12\x1f\n" +
+	"\vtoken_floor\x18\x01 \x01(\x04R\n" +
+	"tokenFloor\x12\x19\n" +
+	"\brival_id\x18\x02 \x01(\tR\arivalId\"&\n" +
 	"\n" +
 	"SetVersion\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\";\n" +
@@ -8885,7 +9111,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\bworkload\x18\x17 \x01(\v2\x1e.miwnode.fsm.v1.WorkloadRecordH\x00R\bworkload\x12-\n" +
 	"\x03job\x18\x18 \x01(\v2\x19.miwnode.fsm.v1.JobRecordH\x00R\x03job\x126\n" +
 	"\x06worker\x18\x19 \x01(\v2\x1c.miwnode.fsm.v1.WorkerRecordH\x00R\x06workerB\b\n" +
-	"\x06record\"\xca\x03\n" +
+	"\x06record\"\xa9\x04\n" +
 	"\rClusterRecord\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1e\n" +
@@ -8907,7 +9133,14 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x10dropped_revision\x18\v \x01(\x04R\x0fdroppedRevision\x12)\n" +
 	"\x10dropped_position\x18\f \x01(\rR\x0fdroppedPosition\x12 \n" +
 	"\fgrant_bar_ms\x18\r \x01(\x03R\n" +
-	"grantBarMs\"\x84\x01\n" +
+	"grantBarMs\x12(\n" +
+	"\x10grant_bar_reason\x18\x0e \x01(\tR\x0egrantBarReason\x123\n" +
+	"\x06rivals\x18\x0f \x03(\v2\x1b.miwnode.fsm.v1.RivalRecordR\x06rivals\"M\n" +
+	"\vRivalRecord\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
+	"\vtoken_floor\x18\x02 \x01(\x04R\n" +
+	"tokenFloor\"\x84\x01\n" +
 	"\n" +
 	"MarkRecord\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x16\n" +
@@ -9205,7 +9438,7 @@ func file_fsm_fsmpb_fsm_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_fsmpb_fsm_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fsm_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 85)
+var file_fsm_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
 var file_fsm_fsmpb_fsm_proto_goTypes = []any{
 	(MemberChange)(0),         // 0: miwnode.fsm.v1.MemberChange
 	(EndReason)(0),            // 1: miwnode.fsm.v1.EndReason
@@ -9218,211 +9451,217 @@ var file_fsm_fsmpb_fsm_proto_goTypes = []any{
 	(*Command)(nil),           // 8: miwnode.fsm.v1.Command
 	(*InitCluster)(nil),       // 9: miwnode.fsm.v1.InitCluster
 	(*ResumeGrants)(nil),      // 10: miwnode.fsm.v1.ResumeGrants
-	(*SetVersion)(nil),        // 11: miwnode.fsm.v1.SetVersion
-	(*RecordLeader)(nil),      // 12: miwnode.fsm.v1.RecordLeader
-	(*RecordMember)(nil),      // 13: miwnode.fsm.v1.RecordMember
-	(*Label)(nil),             // 14: miwnode.fsm.v1.Label
-	(*OpenSession)(nil),       // 15: miwnode.fsm.v1.OpenSession
-	(*CloseSession)(nil),      // 16: miwnode.fsm.v1.CloseSession
-	(*ExpireSession)(nil),     // 17: miwnode.fsm.v1.ExpireSession
-	(*Acquire)(nil),           // 18: miwnode.fsm.v1.Acquire
-	(*CancelWait)(nil),        // 19: miwnode.fsm.v1.CancelWait
-	(*Release)(nil),           // 20: miwnode.fsm.v1.Release
-	(*Transfer)(nil),          // 21: miwnode.fsm.v1.Transfer
-	(*Revoke)(nil),            // 22: miwnode.fsm.v1.Revoke
-	(*FreeRevoked)(nil),       // 23: miwnode.fsm.v1.FreeRevoked
-	(*LiftBar)(nil),           // 24: miwnode.fsm.v1.LiftBar
-	(*RecordHold)(nil),        // 25: miwnode.fsm.v1.RecordHold
-	(*MarkInstance)(nil),      // 26: miwnode.fsm.v1.MarkInstance
-	(*WorkloadSpec)(nil),      // 27: miwnode.fsm.v1.WorkloadSpec
-	(*PutCatalog)(nil),        // 28: miwnode.fsm.v1.PutCatalog
-	(*GroupSettings)(nil),     // 29: miwnode.fsm.v1.GroupSettings
-	(*PutGroup)(nil),          // 30: miwnode.fsm.v1.PutGroup
-	(*JoinGroup)(nil),         // 31: miwnode.fsm.v1.JoinGroup
-	(*LeaveGroup)(nil),        // 32: miwnode.fsm.v1.LeaveGroup
-	(*Assignment)(nil),        // 33: miwnode.fsm.v1.Assignment
-	(*PlanGroup)(nil),         // 34: miwnode.fsm.v1.PlanGroup
-	(*MoveWorkload)(nil),      // 35: miwnode.fsm.v1.MoveWorkload
-	(*SetPin)(nil),            // 36: miwnode.fsm.v1.SetPin
-	(*SetPause)(nil),          // 37: miwnode.fsm.v1.SetPause
-	(*Prepared)(nil),          // 38: miwnode.fsm.v1.Prepared
-	(*ForgetFailure)(nil),     // 39: miwnode.fsm.v1.ForgetFailure
-	(*RecordJob)(nil),         // 40: miwnode.fsm.v1.RecordJob
-	(*JobFailure)(nil),        // 41: miwnode.fsm.v1.JobFailure
-	(*DefineSchedule)(nil),    // 42: miwnode.fsm.v1.DefineSchedule
-	(*ClaimSchedule)(nil),     // 43: miwnode.fsm.v1.ClaimSchedule
-	(*TriggerSchedule)(nil),   // 44: miwnode.fsm.v1.TriggerSchedule
-	(*DeleteSchedule)(nil),    // 45: miwnode.fsm.v1.DeleteSchedule
-	(*ScheduleState)(nil),     // 46: miwnode.fsm.v1.ScheduleState
-	(*ScheduledRun)(nil),      // 47: miwnode.fsm.v1.ScheduledRun
-	(*RecordOverlap)(nil),     // 48: miwnode.fsm.v1.RecordOverlap
-	(*RecordSleep)(nil),       // 49: miwnode.fsm.v1.RecordSleep
-	(*RecordRuns)(nil),        // 50: miwnode.fsm.v1.RecordRuns
-	(*GrantRuns)(nil),         // 51: miwnode.fsm.v1.GrantRuns
-	(*RunTimes)(nil),          // 52: miwnode.fsm.v1.RunTimes
-	(*Instant)(nil),           // 53: miwnode.fsm.v1.Instant
-	(*RecordStuck)(nil),       // 54: miwnode.fsm.v1.RecordStuck
-	(*DeleteGroup)(nil),       // 55: miwnode.fsm.v1.DeleteGroup
-	(*CreateWorker)(nil),      // 56: miwnode.fsm.v1.CreateWorker
-	(*StartWorker)(nil),       // 57: miwnode.fsm.v1.StartWorker
-	(*StopWorker)(nil),        // 58: miwnode.fsm.v1.StopWorker
-	(*ReloadWorker)(nil),      // 59: miwnode.fsm.v1.ReloadWorker
-	(*DeleteWorker)(nil),      // 60: miwnode.fsm.v1.DeleteWorker
-	(*SetWorkerTags)(nil),     // 61: miwnode.fsm.v1.SetWorkerTags
-	(*BeginLoad)(nil),         // 62: miwnode.fsm.v1.BeginLoad
-	(*FinishLoad)(nil),        // 63: miwnode.fsm.v1.FinishLoad
-	(*FinishRun)(nil),         // 64: miwnode.fsm.v1.FinishRun
-	(*Result)(nil),            // 65: miwnode.fsm.v1.Result
-	(*Record)(nil),            // 66: miwnode.fsm.v1.Record
-	(*ClusterRecord)(nil),     // 67: miwnode.fsm.v1.ClusterRecord
-	(*MarkRecord)(nil),        // 68: miwnode.fsm.v1.MarkRecord
-	(*SessionRecord)(nil),     // 69: miwnode.fsm.v1.SessionRecord
-	(*LeaseRecord)(nil),       // 70: miwnode.fsm.v1.LeaseRecord
-	(*StuckRecord)(nil),       // 71: miwnode.fsm.v1.StuckRecord
-	(*WaiterRecord)(nil),      // 72: miwnode.fsm.v1.WaiterRecord
-	(*ClientRecord)(nil),      // 73: miwnode.fsm.v1.ClientRecord
-	(*SeqResult)(nil),         // 74: miwnode.fsm.v1.SeqResult
-	(*KeyedRecord)(nil),       // 75: miwnode.fsm.v1.KeyedRecord
-	(*EventRecord)(nil),       // 76: miwnode.fsm.v1.EventRecord
-	(*WorkerNoteRecord)(nil),  // 77: miwnode.fsm.v1.WorkerNoteRecord
-	(*LedgerRecord)(nil),      // 78: miwnode.fsm.v1.LedgerRecord
-	(*EndRecord)(nil),         // 79: miwnode.fsm.v1.EndRecord
-	(*CatalogRecord)(nil),     // 80: miwnode.fsm.v1.CatalogRecord
-	(*GroupRecord)(nil),       // 81: miwnode.fsm.v1.GroupRecord
-	(*MemberRecord)(nil),      // 82: miwnode.fsm.v1.MemberRecord
-	(*FailureRecord)(nil),     // 83: miwnode.fsm.v1.FailureRecord
-	(*LastOwnerRecord)(nil),   // 84: miwnode.fsm.v1.LastOwnerRecord
-	(*WorkloadRecord)(nil),    // 85: miwnode.fsm.v1.WorkloadRecord
-	(*JobRunRecord)(nil),      // 86: miwnode.fsm.v1.JobRunRecord
-	(*JobRecord)(nil),         // 87: miwnode.fsm.v1.JobRecord
-	(*SourceRecord)(nil),      // 88: miwnode.fsm.v1.SourceRecord
-	(*WorkerErrorRecord)(nil), // 89: miwnode.fsm.v1.WorkerErrorRecord
-	(*WorkerRecord)(nil),      // 90: miwnode.fsm.v1.WorkerRecord
+	(*BarGrants)(nil),         // 11: miwnode.fsm.v1.BarGrants
+	(*RaiseTokens)(nil),       // 12: miwnode.fsm.v1.RaiseTokens
+	(*SetVersion)(nil),        // 13: miwnode.fsm.v1.SetVersion
+	(*RecordLeader)(nil),      // 14: miwnode.fsm.v1.RecordLeader
+	(*RecordMember)(nil),      // 15: miwnode.fsm.v1.RecordMember
+	(*Label)(nil),             // 16: miwnode.fsm.v1.Label
+	(*OpenSession)(nil),       // 17: miwnode.fsm.v1.OpenSession
+	(*CloseSession)(nil),      // 18: miwnode.fsm.v1.CloseSession
+	(*ExpireSession)(nil),     // 19: miwnode.fsm.v1.ExpireSession
+	(*Acquire)(nil),           // 20: miwnode.fsm.v1.Acquire
+	(*CancelWait)(nil),        // 21: miwnode.fsm.v1.CancelWait
+	(*Release)(nil),           // 22: miwnode.fsm.v1.Release
+	(*Transfer)(nil),          // 23: miwnode.fsm.v1.Transfer
+	(*Revoke)(nil),            // 24: miwnode.fsm.v1.Revoke
+	(*FreeRevoked)(nil),       // 25: miwnode.fsm.v1.FreeRevoked
+	(*LiftBar)(nil),           // 26: miwnode.fsm.v1.LiftBar
+	(*RecordHold)(nil),        // 27: miwnode.fsm.v1.RecordHold
+	(*MarkInstance)(nil),      // 28: miwnode.fsm.v1.MarkInstance
+	(*WorkloadSpec)(nil),      // 29: miwnode.fsm.v1.WorkloadSpec
+	(*PutCatalog)(nil),        // 30: miwnode.fsm.v1.PutCatalog
+	(*GroupSettings)(nil),     // 31: miwnode.fsm.v1.GroupSettings
+	(*PutGroup)(nil),          // 32: miwnode.fsm.v1.PutGroup
+	(*JoinGroup)(nil),         // 33: miwnode.fsm.v1.JoinGroup
+	(*LeaveGroup)(nil),        // 34: miwnode.fsm.v1.LeaveGroup
+	(*Assignment)(nil),        // 35: miwnode.fsm.v1.Assignment
+	(*PlanGroup)(nil),         // 36: miwnode.fsm.v1.PlanGroup
+	(*MoveWorkload)(nil),      // 37: miwnode.fsm.v1.MoveWorkload
+	(*SetPin)(nil),            // 38: miwnode.fsm.v1.SetPin
+	(*SetPause)(nil),          // 39: miwnode.fsm.v1.SetPause
+	(*Prepared)(nil),          // 40: miwnode.fsm.v1.Prepared
+	(*ForgetFailure)(nil),     // 41: miwnode.fsm.v1.ForgetFailure
+	(*RecordJob)(nil),         // 42: miwnode.fsm.v1.RecordJob
+	(*JobFailure)(nil),        // 43: miwnode.fsm.v1.JobFailure
+	(*DefineSchedule)(nil),    // 44: miwnode.fsm.v1.DefineSchedule
+	(*ClaimSchedule)(nil),     // 45: miwnode.fsm.v1.ClaimSchedule
+	(*TriggerSchedule)(nil),   // 46: miwnode.fsm.v1.TriggerSchedule
+	(*DeleteSchedule)(nil),    // 47: miwnode.fsm.v1.DeleteSchedule
+	(*ScheduleState)(nil),     // 48: miwnode.fsm.v1.ScheduleState
+	(*ScheduledRun)(nil),      // 49: miwnode.fsm.v1.ScheduledRun
+	(*RecordOverlap)(nil),     // 50: miwnode.fsm.v1.RecordOverlap
+	(*RecordSleep)(nil),       // 51: miwnode.fsm.v1.RecordSleep
+	(*RecordRuns)(nil),        // 52: miwnode.fsm.v1.RecordRuns
+	(*GrantRuns)(nil),         // 53: miwnode.fsm.v1.GrantRuns
+	(*RunTimes)(nil),          // 54: miwnode.fsm.v1.RunTimes
+	(*Instant)(nil),           // 55: miwnode.fsm.v1.Instant
+	(*RecordStuck)(nil),       // 56: miwnode.fsm.v1.RecordStuck
+	(*DeleteGroup)(nil),       // 57: miwnode.fsm.v1.DeleteGroup
+	(*CreateWorker)(nil),      // 58: miwnode.fsm.v1.CreateWorker
+	(*StartWorker)(nil),       // 59: miwnode.fsm.v1.StartWorker
+	(*StopWorker)(nil),        // 60: miwnode.fsm.v1.StopWorker
+	(*ReloadWorker)(nil),      // 61: miwnode.fsm.v1.ReloadWorker
+	(*DeleteWorker)(nil),      // 62: miwnode.fsm.v1.DeleteWorker
+	(*SetWorkerTags)(nil),     // 63: miwnode.fsm.v1.SetWorkerTags
+	(*BeginLoad)(nil),         // 64: miwnode.fsm.v1.BeginLoad
+	(*FinishLoad)(nil),        // 65: miwnode.fsm.v1.FinishLoad
+	(*FinishRun)(nil),         // 66: miwnode.fsm.v1.FinishRun
+	(*Result)(nil),            // 67: miwnode.fsm.v1.Result
+	(*Record)(nil),            // 68: miwnode.fsm.v1.Record
+	(*ClusterRecord)(nil),     // 69: miwnode.fsm.v1.ClusterRecord
+	(*RivalRecord)(nil),       // 70: miwnode.fsm.v1.RivalRecord
+	(*MarkRecord)(nil),        // 71: miwnode.fsm.v1.MarkRecord
+	(*SessionRecord)(nil),     // 72: miwnode.fsm.v1.SessionRecord
+	(*LeaseRecord)(nil),       // 73: miwnode.fsm.v1.LeaseRecord
+	(*StuckRecord)(nil),       // 74: miwnode.fsm.v1.StuckRecord
+	(*WaiterRecord)(nil),      // 75: miwnode.fsm.v1.WaiterRecord
+	(*ClientRecord)(nil),      // 76: miwnode.fsm.v1.ClientRecord
+	(*SeqResult)(nil),         // 77: miwnode.fsm.v1.SeqResult
+	(*KeyedRecord)(nil),       // 78: miwnode.fsm.v1.KeyedRecord
+	(*EventRecord)(nil),       // 79: miwnode.fsm.v1.EventRecord
+	(*WorkerNoteRecord)(nil),  // 80: miwnode.fsm.v1.WorkerNoteRecord
+	(*LedgerRecord)(nil),      // 81: miwnode.fsm.v1.LedgerRecord
+	(*EndRecord)(nil),         // 82: miwnode.fsm.v1.EndRecord
+	(*CatalogRecord)(nil),     // 83: miwnode.fsm.v1.CatalogRecord
+	(*GroupRecord)(nil),       // 84: miwnode.fsm.v1.GroupRecord
+	(*MemberRecord)(nil),      // 85: miwnode.fsm.v1.MemberRecord
+	(*FailureRecord)(nil),     // 86: miwnode.fsm.v1.FailureRecord
+	(*LastOwnerRecord)(nil),   // 87: miwnode.fsm.v1.LastOwnerRecord
+	(*WorkloadRecord)(nil),    // 88: miwnode.fsm.v1.WorkloadRecord
+	(*JobRunRecord)(nil),      // 89: miwnode.fsm.v1.JobRunRecord
+	(*JobRecord)(nil),         // 90: miwnode.fsm.v1.JobRecord
+	(*SourceRecord)(nil),      // 91: miwnode.fsm.v1.SourceRecord
+	(*WorkerErrorRecord)(nil), // 92: miwnode.fsm.v1.WorkerErrorRecord
+	(*WorkerRecord)(nil),      // 93: miwnode.fsm.v1.WorkerRecord
 }
 var file_fsm_fsmpb_fsm_proto_depIdxs = []int32{
 	7,   // 0: miwnode.fsm.v1.Batch.proposals:type_name -> miwnode.fsm.v1.Proposal
 	8,   // 1: miwnode.fsm.v1.Proposal.commands:type_name -> miwnode.fsm.v1.Command
 	9,   // 2: miwnode.fsm.v1.Command.init_cluster:type_name -> miwnode.fsm.v1.InitCluster
-	11,  // 3: miwnode.fsm.v1.Command.set_version:type_name -> miwnode.fsm.v1.SetVersion
-	12,  // 4: miwnode.fsm.v1.Command.record_leader:type_name -> miwnode.fsm.v1.RecordLeader
-	13,  // 5: miwnode.fsm.v1.Command.record_member:type_name -> miwnode.fsm.v1.RecordMember
+	13,  // 3: miwnode.fsm.v1.Command.set_version:type_name -> miwnode.fsm.v1.SetVersion
+	14,  // 4: miwnode.fsm.v1.Command.record_leader:type_name -> miwnode.fsm.v1.RecordLeader
+	15,  // 5: miwnode.fsm.v1.Command.record_member:type_name -> miwnode.fsm.v1.RecordMember
 	10,  // 6: miwnode.fsm.v1.Command.resume_grants:type_name -> miwnode.fsm.v1.ResumeGrants
-	15,  // 7: miwnode.fsm.v1.Command.open_session:type_name -> miwnode.fsm.v1.OpenSession
-	16,  // 8: miwnode.fsm.v1.Command.close_session:type_name -> miwnode.fsm.v1.CloseSession
-	17,  // 9: miwnode.fsm.v1.Command.expire_session:type_name -> miwnode.fsm.v1.ExpireSession
-	18,  // 10: miwnode.fsm.v1.Command.acquire:type_name -> miwnode.fsm.v1.Acquire
-	19,  // 11: miwnode.fsm.v1.Command.cancel_wait:type_name -> miwnode.fsm.v1.CancelWait
-	20,  // 12: miwnode.fsm.v1.Command.release:type_name -> miwnode.fsm.v1.Release
-	21,  // 13: miwnode.fsm.v1.Command.transfer:type_name -> miwnode.fsm.v1.Transfer
-	22,  // 14: miwnode.fsm.v1.Command.revoke:type_name -> miwnode.fsm.v1.Revoke
-	23,  // 15: miwnode.fsm.v1.Command.free_revoked:type_name -> miwnode.fsm.v1.FreeRevoked
-	24,  // 16: miwnode.fsm.v1.Command.lift_bar:type_name -> miwnode.fsm.v1.LiftBar
-	25,  // 17: miwnode.fsm.v1.Command.record_hold:type_name -> miwnode.fsm.v1.RecordHold
-	26,  // 18: miwnode.fsm.v1.Command.mark_instance:type_name -> miwnode.fsm.v1.MarkInstance
-	28,  // 19: miwnode.fsm.v1.Command.put_catalog:type_name -> miwnode.fsm.v1.PutCatalog
-	30,  // 20: miwnode.fsm.v1.Command.put_group:type_name -> miwnode.fsm.v1.PutGroup
-	31,  // 21: miwnode.fsm.v1.Command.join_group:type_name -> miwnode.fsm.v1.JoinGroup
-	32,  // 22: miwnode.fsm.v1.Command.leave_group:type_name -> miwnode.fsm.v1.LeaveGroup
-	34,  // 23: miwnode.fsm.v1.Command.plan_group:type_name -> miwnode.fsm.v1.PlanGroup
-	35,  // 24: miwnode.fsm.v1.Command.move_workload:type_name -> miwnode.fsm.v1.MoveWorkload
-	36,  // 25: miwnode.fsm.v1.Command.set_pin:type_name -> miwnode.fsm.v1.SetPin
-	37,  // 26: miwnode.fsm.v1.Command.set_pause:type_name -> miwnode.fsm.v1.SetPause
-	38,  // 27: miwnode.fsm.v1.Command.prepared:type_name -> miwnode.fsm.v1.Prepared
-	39,  // 28: miwnode.fsm.v1.Command.forget_failure:type_name -> miwnode.fsm.v1.ForgetFailure
-	40,  // 29: miwnode.fsm.v1.Command.record_job:type_name -> miwnode.fsm.v1.RecordJob
-	48,  // 30: miwnode.fsm.v1.Command.record_overlap:type_name -> miwnode.fsm.v1.RecordOverlap
-	54,  // 31: miwnode.fsm.v1.Command.record_stuck:type_name -> miwnode.fsm.v1.RecordStuck
-	55,  // 32: miwnode.fsm.v1.Command.delete_group:type_name -> miwnode.fsm.v1.DeleteGroup
-	56,  // 33: miwnode.fsm.v1.Command.create_worker:type_name -> miwnode.fsm.v1.CreateWorker
-	57,  // 34: miwnode.fsm.v1.Command.start_worker:type_name -> miwnode.fsm.v1.StartWorker
-	58,  // 35: miwnode.fsm.v1.Command.stop_worker:type_name -> miwnode.fsm.v1.StopWorker
-	59,  // 36: miwnode.fsm.v1.Command.reload_worker:type_name -> miwnode.fsm.v1.ReloadWorker
-	60,  // 37: miwnode.fsm.v1.Command.delete_worker:type_name -> miwnode.fsm.v1.DeleteWorker
-	61,  // 38: miwnode.fsm.v1.Command.set_worker_tags:type_name -> miwnode.fsm.v1.SetWorkerTags
-	62,  // 39: miwnode.fsm.v1.Command.begin_load:type_name -> miwnode.fsm.v1.BeginLoad
-	63,  // 40: miwnode.fsm.v1.Command.finish_load:type_name -> miwnode.fsm.v1.FinishLoad
-	64,  // 41: miwnode.fsm.v1.Command.finish_run:type_name -> miwnode.fsm.v1.FinishRun
-	49,  // 42: miwnode.fsm.v1.Command.record_sleep:type_name -> miwnode.fsm.v1.RecordSleep
-	50,  // 43: miwnode.fsm.v1.Command.record_runs:type_name -> miwnode.fsm.v1.RecordRuns
-	42,  // 44: miwnode.fsm.v1.Command.define_schedule:type_name -> miwnode.fsm.v1.DefineSchedule
-	43,  // 45: miwnode.fsm.v1.Command.claim_schedule:type_name -> miwnode.fsm.v1.ClaimSchedule
-	44,  // 46: miwnode.fsm.v1.Command.trigger_schedule:type_name -> miwnode.fsm.v1.TriggerSchedule
-	45,  // 47: miwnode.fsm.v1.Command.delete_schedule:type_name -> miwnode.fsm.v1.DeleteSchedule
-	0,   // 48: miwnode.fsm.v1.RecordMember.change:type_name -> miwnode.fsm.v1.MemberChange
-	14,  // 49: miwnode.fsm.v1.OpenSession.labels:type_name -> miwnode.fsm.v1.Label
-	26,  // 50: miwnode.fsm.v1.OpenSession.marks:type_name -> miwnode.fsm.v1.MarkInstance
-	1,   // 51: miwnode.fsm.v1.CloseSession.reason:type_name -> miwnode.fsm.v1.EndReason
-	2,   // 52: miwnode.fsm.v1.MarkInstance.mark:type_name -> miwnode.fsm.v1.Mark
-	14,  // 53: miwnode.fsm.v1.WorkloadSpec.labels:type_name -> miwnode.fsm.v1.Label
-	27,  // 54: miwnode.fsm.v1.PutCatalog.workloads:type_name -> miwnode.fsm.v1.WorkloadSpec
-	29,  // 55: miwnode.fsm.v1.PutGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	29,  // 56: miwnode.fsm.v1.JoinGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	33,  // 57: miwnode.fsm.v1.PlanGroup.assignments:type_name -> miwnode.fsm.v1.Assignment
-	41,  // 58: miwnode.fsm.v1.RecordJob.failure:type_name -> miwnode.fsm.v1.JobFailure
-	3,   // 59: miwnode.fsm.v1.ClaimSchedule.kind:type_name -> miwnode.fsm.v1.ClaimKind
-	47,  // 60: miwnode.fsm.v1.ScheduleState.lost_run:type_name -> miwnode.fsm.v1.ScheduledRun
-	51,  // 61: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
-	52,  // 62: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
-	53,  // 63: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
-	53,  // 64: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
-	14,  // 65: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
-	14,  // 66: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
-	14,  // 67: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
-	70,  // 68: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
-	67,  // 69: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
-	69,  // 70: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
-	70,  // 71: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
-	72,  // 72: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
-	73,  // 73: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
-	75,  // 74: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
-	76,  // 75: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
-	78,  // 76: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
-	74,  // 77: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
-	79,  // 78: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
-	80,  // 79: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
-	81,  // 80: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
-	82,  // 81: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
-	85,  // 82: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
-	87,  // 83: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
-	90,  // 84: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
-	15,  // 85: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
-	68,  // 86: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
-	68,  // 87: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
-	4,   // 88: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
-	71,  // 89: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
-	52,  // 90: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	65,  // 91: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
-	74,  // 92: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
-	1,   // 93: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	77,  // 94: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
-	5,   // 95: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	89,  // 96: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	1,   // 97: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	52,  // 98: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	28,  // 99: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
-	29,  // 100: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	31,  // 101: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
-	1,   // 102: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
-	68,  // 103: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
-	68,  // 104: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
-	83,  // 105: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
-	84,  // 106: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
-	41,  // 107: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
-	47,  // 108: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
-	86,  // 109: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
-	46,  // 110: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
-	88,  // 111: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
-	88,  // 112: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
-	88,  // 113: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
-	14,  // 114: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
-	14,  // 115: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
-	5,   // 116: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	89,  // 117: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	118, // [118:118] is the sub-list for method output_type
-	118, // [118:118] is the sub-list for method input_type
-	118, // [118:118] is the sub-list for extension type_name
-	118, // [118:118] is the sub-list for extension extendee
-	0,   // [0:118] is the sub-list for field type_name
+	11,  // 7: miwnode.fsm.v1.Command.bar_grants:type_name -> miwnode.fsm.v1.BarGrants
+	12,  // 8: miwnode.fsm.v1.Command.raise_tokens:type_name -> miwnode.fsm.v1.RaiseTokens
+	17,  // 9: miwnode.fsm.v1.Command.open_session:type_name -> miwnode.fsm.v1.OpenSession
+	18,  // 10: miwnode.fsm.v1.Command.close_session:type_name -> miwnode.fsm.v1.CloseSession
+	19,  // 11: miwnode.fsm.v1.Command.expire_session:type_name -> miwnode.fsm.v1.ExpireSession
+	20,  // 12: miwnode.fsm.v1.Command.acquire:type_name -> miwnode.fsm.v1.Acquire
+	21,  // 13: miwnode.fsm.v1.Command.cancel_wait:type_name -> miwnode.fsm.v1.CancelWait
+	22,  // 14: miwnode.fsm.v1.Command.release:type_name -> miwnode.fsm.v1.Release
+	23,  // 15: miwnode.fsm.v1.Command.transfer:type_name -> miwnode.fsm.v1.Transfer
+	24,  // 16: miwnode.fsm.v1.Command.revoke:type_name -> miwnode.fsm.v1.Revoke
+	25,  // 17: miwnode.fsm.v1.Command.free_revoked:type_name -> miwnode.fsm.v1.FreeRevoked
+	26,  // 18: miwnode.fsm.v1.Command.lift_bar:type_name -> miwnode.fsm.v1.LiftBar
+	27,  // 19: miwnode.fsm.v1.Command.record_hold:type_name -> miwnode.fsm.v1.RecordHold
+	28,  // 20: miwnode.fsm.v1.Command.mark_instance:type_name -> miwnode.fsm.v1.MarkInstance
+	30,  // 21: miwnode.fsm.v1.Command.put_catalog:type_name -> miwnode.fsm.v1.PutCatalog
+	32,  // 22: miwnode.fsm.v1.Command.put_group:type_name -> miwnode.fsm.v1.PutGroup
+	33,  // 23: miwnode.fsm.v1.Command.join_group:type_name -> miwnode.fsm.v1.JoinGroup
+	34,  // 24: miwnode.fsm.v1.Command.leave_group:type_name -> miwnode.fsm.v1.LeaveGroup
+	36,  // 25: miwnode.fsm.v1.Command.plan_group:type_name -> miwnode.fsm.v1.PlanGroup
+	37,  // 26: miwnode.fsm.v1.Command.move_workload:type_name -> miwnode.fsm.v1.MoveWorkload
+	38,  // 27: miwnode.fsm.v1.Command.set_pin:type_name -> miwnode.fsm.v1.SetPin
+	39,  // 28: miwnode.fsm.v1.Command.set_pause:type_name -> miwnode.fsm.v1.SetPause
+	40,  // 29: miwnode.fsm.v1.Command.prepared:type_name -> miwnode.fsm.v1.Prepared
+	41,  // 30: miwnode.fsm.v1.Command.forget_failure:type_name -> miwnode.fsm.v1.ForgetFailure
+	42,  // 31: miwnode.fsm.v1.Command.record_job:type_name -> miwnode.fsm.v1.RecordJob
+	50,  // 32: miwnode.fsm.v1.Command.record_overlap:type_name -> miwnode.fsm.v1.RecordOverlap
+	56,  // 33: miwnode.fsm.v1.Command.record_stuck:type_name -> miwnode.fsm.v1.RecordStuck
+	57,  // 34: miwnode.fsm.v1.Command.delete_group:type_name -> miwnode.fsm.v1.DeleteGroup
+	58,  // 35: miwnode.fsm.v1.Command.create_worker:type_name -> miwnode.fsm.v1.CreateWorker
+	59,  // 36: miwnode.fsm.v1.Command.start_worker:type_name -> miwnode.fsm.v1.StartWorker
+	60,  // 37: miwnode.fsm.v1.Command.stop_worker:type_name -> miwnode.fsm.v1.StopWorker
+	61,  // 38: miwnode.fsm.v1.Command.reload_worker:type_name -> miwnode.fsm.v1.ReloadWorker
+	62,  // 39: miwnode.fsm.v1.Command.delete_worker:type_name -> miwnode.fsm.v1.DeleteWorker
+	63,  // 40: miwnode.fsm.v1.Command.set_worker_tags:type_name -> miwnode.fsm.v1.SetWorkerTags
+	64,  // 41: miwnode.fsm.v1.Command.begin_load:type_name -> miwnode.fsm.v1.BeginLoad
+	65,  // 42: miwnode.fsm.v1.Command.finish_load:type_name -> miwnode.fsm.v1.FinishLoad
+	66,  // 43: miwnode.fsm.v1.Command.finish_run:type_name -> miwnode.fsm.v1.FinishRun
+	51,  // 44: miwnode.fsm.v1.Command.record_sleep:type_name -> miwnode.fsm.v1.RecordSleep
+	52,  // 45: miwnode.fsm.v1.Command.record_runs:type_name -> miwnode.fsm.v1.RecordRuns
+	44,  // 46: miwnode.fsm.v1.Command.define_schedule:type_name -> miwnode.fsm.v1.DefineSchedule
+	45,  // 47: miwnode.fsm.v1.Command.claim_schedule:type_name -> miwnode.fsm.v1.ClaimSchedule
+	46,  // 48: miwnode.fsm.v1.Command.trigger_schedule:type_name -> miwnode.fsm.v1.TriggerSchedule
+	47,  // 49: miwnode.fsm.v1.Command.delete_schedule:type_name -> miwnode.fsm.v1.DeleteSchedule
+	0,   // 50: miwnode.fsm.v1.RecordMember.change:type_name -> miwnode.fsm.v1.MemberChange
+	16,  // 51: miwnode.fsm.v1.OpenSession.labels:type_name -> miwnode.fsm.v1.Label
+	28,  // 52: miwnode.fsm.v1.OpenSession.marks:type_name -> miwnode.fsm.v1.MarkInstance
+	1,   // 53: miwnode.fsm.v1.CloseSession.reason:type_name -> miwnode.fsm.v1.EndReason
+	2,   // 54: miwnode.fsm.v1.MarkInstance.mark:type_name -> miwnode.fsm.v1.Mark
+	16,  // 55: miwnode.fsm.v1.WorkloadSpec.labels:type_name -> miwnode.fsm.v1.Label
+	29,  // 56: miwnode.fsm.v1.PutCatalog.workloads:type_name -> miwnode.fsm.v1.WorkloadSpec
+	31,  // 57: miwnode.fsm.v1.PutGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	31,  // 58: miwnode.fsm.v1.JoinGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	35,  // 59: miwnode.fsm.v1.PlanGroup.assignments:type_name -> miwnode.fsm.v1.Assignment
+	43,  // 60: miwnode.fsm.v1.RecordJob.failure:type_name -> miwnode.fsm.v1.JobFailure
+	3,   // 61: miwnode.fsm.v1.ClaimSchedule.kind:type_name -> miwnode.fsm.v1.ClaimKind
+	49,  // 62: miwnode.fsm.v1.ScheduleState.lost_run:type_name -> miwnode.fsm.v1.ScheduledRun
+	53,  // 63: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
+	54,  // 64: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
+	55,  // 65: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
+	55,  // 66: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
+	16,  // 67: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 68: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
+	16,  // 69: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
+	73,  // 70: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
+	69,  // 71: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
+	72,  // 72: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
+	73,  // 73: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
+	75,  // 74: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
+	76,  // 75: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
+	78,  // 76: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
+	79,  // 77: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
+	81,  // 78: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
+	77,  // 79: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
+	82,  // 80: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
+	83,  // 81: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
+	84,  // 82: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
+	85,  // 83: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
+	88,  // 84: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
+	90,  // 85: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
+	93,  // 86: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
+	70,  // 87: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
+	17,  // 88: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
+	71,  // 89: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
+	71,  // 90: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
+	4,   // 91: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
+	74,  // 92: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
+	54,  // 93: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	67,  // 94: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
+	77,  // 95: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
+	1,   // 96: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	80,  // 97: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
+	5,   // 98: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	92,  // 99: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	1,   // 100: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	54,  // 101: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	30,  // 102: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
+	31,  // 103: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	33,  // 104: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
+	1,   // 105: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
+	71,  // 106: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
+	71,  // 107: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
+	86,  // 108: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
+	87,  // 109: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
+	43,  // 110: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
+	49,  // 111: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
+	89,  // 112: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
+	48,  // 113: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
+	91,  // 114: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
+	91,  // 115: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
+	91,  // 116: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
+	16,  // 117: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 118: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
+	5,   // 119: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	92,  // 120: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	121, // [121:121] is the sub-list for method output_type
+	121, // [121:121] is the sub-list for method input_type
+	121, // [121:121] is the sub-list for extension type_name
+	121, // [121:121] is the sub-list for extension extendee
+	0,   // [0:121] is the sub-list for field type_name
 }
 
 func init() { file_fsm_fsmpb_fsm_proto_init() }
@@ -9436,6 +9675,8 @@ func file_fsm_fsmpb_fsm_proto_init() {
 		(*Command_RecordLeader)(nil),
 		(*Command_RecordMember)(nil),
 		(*Command_ResumeGrants)(nil),
+		(*Command_BarGrants)(nil),
+		(*Command_RaiseTokens)(nil),
 		(*Command_OpenSession)(nil),
 		(*Command_CloseSession)(nil),
 		(*Command_ExpireSession)(nil),
@@ -9478,7 +9719,7 @@ func file_fsm_fsmpb_fsm_proto_init() {
 		(*Command_TriggerSchedule)(nil),
 		(*Command_DeleteSchedule)(nil),
 	}
-	file_fsm_fsmpb_fsm_proto_msgTypes[60].OneofWrappers = []any{
+	file_fsm_fsmpb_fsm_proto_msgTypes[62].OneofWrappers = []any{
 		(*Record_Cluster)(nil),
 		(*Record_Session)(nil),
 		(*Record_Lease)(nil),
@@ -9502,7 +9743,7 @@ func file_fsm_fsmpb_fsm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_fsmpb_fsm_proto_rawDesc), len(file_fsm_fsmpb_fsm_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   85,
+			NumMessages:   88,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

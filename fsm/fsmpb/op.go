@@ -13,6 +13,8 @@ func (*SetVersion) op()    {}
 func (*RecordLeader) op()  {}
 func (*RecordMember) op()  {}
 func (*ResumeGrants) op()  {}
+func (*BarGrants) op()     {}
+func (*RaiseTokens) op()   {}
 func (*OpenSession) op()   {}
 func (*CloseSession) op()  {}
 func (*ExpireSession) op() {}
