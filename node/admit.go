@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"slices"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/consensus"
@@ -12,6 +11,10 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
+
+// directoryVersion is the state version from which members are bound to their data directories.
+// Older releases cannot dial such a member.
+const directoryVersion = 9
 
 // handleJoin adds a node as a learner, or forwards the request to the leader.
 func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
@@ -55,7 +58,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	if host, _, err := net.SplitHostPort(q.Addr); err != nil || isLoopback(host) && !isLoopback(hostOf(m.n.advertised())) {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s advertises %q, which other machines cannot reach: set its advertised address", q.NodeId, q.Addr)
 	}
-	if q.Fresh && slices.Contains(m.n.raft.Voters(), q.NodeId) {
+	if q.Fresh && consensus.IsMember(m.n.raft.Servers(), q.NodeId) {
 		if err := m.confirmNotMember(ctx, q); err != nil {
 			return nil, err
 		}
@@ -70,7 +73,11 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 		// would belong to a cluster that can never elect another leader.
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "node %s is no longer the leader", m.n.ident.ID)
 	}
-	if need := m.n.View().Cluster().Version; q.MaxVersion < need {
+	need := m.n.View().Cluster().Version
+	if need < directoryVersion {
+		q.Directory = ""
+	}
+	if q.MaxVersion < need {
 		return nil, fsm.Errorf(fsm.CodeWrongState, "the cluster is at state version %d, but node %s supports only up to %d: run a newer version", need, q.NodeId, q.MaxVersion)
 	}
 	var replaced []string
@@ -84,15 +91,15 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 			return nil, err
 		}
 	}
-	if err := m.n.raft.AddLearner(ctx, q.NodeId, q.Fresh, record); err != nil {
+	if err := m.n.raft.AddLearner(ctx, q.NodeId, q.Directory, q.Fresh, record); err != nil {
 		return nil, err
 	}
 	m.changes.Send()
 	return &nodepb.JoinReply{ClusterId: m.n.ident.ClusterID(), LeaderId: m.n.ident.ID, Index: m.n.raft.Confirmed.Load(), Term: term}, nil
 }
 
-// confirmNotMember checks that a voter that is about to lose its vote still belongs to no
-// cluster. A request delayed by a partition may arrive after a later one has been served.
+// confirmNotMember checks that a node that is about to replace a member with its ID still
+// belongs to no cluster. A request delayed by a partition may arrive after a later one has been served.
 func (m *membership) confirmNotMember(ctx context.Context, q *nodepb.JoinRequest) error {
 	var reply nodepb.DiscoverReply
 	if err := m.n.callAddr(ctx, q.Addr, q.NodeId, consensus.MethodDiscover, &nodepb.DiscoverRequest{Self: m.self()}, &reply); err != nil {

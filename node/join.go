@@ -231,6 +231,7 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 func (m *membership) joinRequest() *nodepb.JoinRequest {
 	return &nodepb.JoinRequest{
 		NodeId: m.n.ident.ID, Addr: m.n.advertised(), MaxVersion: m.n.version(), Zone: m.n.cfg.Zone, Fresh: !m.n.raft.HasState(),
+		Directory: m.n.ident.Directory,
 	}
 }
 

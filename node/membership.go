@@ -221,6 +221,6 @@ func (m *membership) prune(ctx context.Context, g *gossip.Gossip) {
 		for _, id := range g.Forget(members) {
 			m.n.book.Forget(id)
 		}
-		run.Transport.Forget(members)
+		run.Transport.Forget(servers)
 	}
 }

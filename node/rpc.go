@@ -133,7 +133,11 @@ func (n *Node) callAddr(ctx context.Context, addr, nodeID string, m transport.Me
 		if t == nil {
 			return consensus.NotSent(transport.ErrClosed)
 		}
-		out, _, err = t.Call(ctx, addr, nodeID, m, body)
+		var peer transport.Identity
+		out, peer, err = t.Call(ctx, addr, nodeID, m, body)
+		if err == nil && m == consensus.MethodTerm { // the response counts toward a quorum
+			err = consensus.CheckDirectory(nodeID, consensus.DirectoryOf(n.raft.Servers(), nodeID), peer.Directory)
+		}
 	}
 	if err != nil {
 		return fromWire(err)
@@ -145,6 +149,7 @@ func (n *Node) callAddr(ctx context.Context, addr, nodeID string, m transport.Me
 func (n *Node) identity() transport.Identity {
 	id := transport.Identity{
 		ClusterID: n.ident.ClusterID(), NodeID: n.ident.ID, Boot: n.ident.Boot(), Nonce: n.ident.Nonce,
+		Directory: n.ident.Directory,
 	}
 	if t := n.trans.Load(); t != nil {
 		id.Addr = t.AdvertiseAddr()

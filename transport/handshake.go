@@ -111,7 +111,10 @@ func (g handshakeInfo) hello() *transportpb.Hello {
 }
 
 func helloOf(id Identity) *transportpb.Hello {
-	return &transportpb.Hello{ClusterId: id.ClusterID, NodeId: id.NodeID, Boot: id.Boot, Nonce: id.Nonce, Addr: id.Addr}
+	return &transportpb.Hello{
+		ClusterId: id.ClusterID, NodeId: id.NodeID, Boot: id.Boot, Nonce: id.Nonce, Addr: id.Addr,
+		Directory: id.Directory, Provisional: id.Provisional,
+	}
 }
 
 func handshakeInfoOf(h *transportpb.Hello) handshakeInfo {
@@ -119,7 +122,10 @@ func handshakeInfoOf(h *transportpb.Hello) handshakeInfo {
 }
 
 func identityOf(h *transportpb.Hello) Identity {
-	return Identity{ClusterID: h.GetClusterId(), NodeID: h.GetNodeId(), Boot: h.GetBoot(), Nonce: h.GetNonce(), Addr: h.GetAddr()}
+	return Identity{
+		ClusterID: h.GetClusterId(), NodeID: h.GetNodeId(), Boot: h.GetBoot(), Nonce: h.GetNonce(), Addr: h.GetAddr(),
+		Directory: h.GetDirectory(), Provisional: h.GetProvisional(),
+	}
 }
 
 // knownIncarnation returns the conflicting incarnation to send with a refusal, or nil.

@@ -687,6 +687,7 @@ type DiscoverRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Self          *Peer                  `protobuf:"bytes,1,opt,name=self,proto3" json:"self,omitempty"`
 	Known         []*Peer                `protobuf:"bytes,2,rep,name=known,proto3" json:"known,omitempty"`
+	ReplicaAddrs  []string               `protobuf:"bytes,3,rep,name=replica_addrs,json=replicaAddrs,proto3" json:"replica_addrs,omitempty"` // as in the reply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -735,11 +736,21 @@ func (x *DiscoverRequest) GetKnown() []*Peer {
 	return nil
 }
 
+func (x *DiscoverRequest) GetReplicaAddrs() []string {
+	if x != nil {
+		return x.ReplicaAddrs
+	}
+	return nil
+}
+
 type DiscoverReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Self          *Peer                  `protobuf:"bytes,1,opt,name=self,proto3" json:"self,omitempty"`
-	Known         []*Peer                `protobuf:"bytes,2,rep,name=known,proto3" json:"known,omitempty"`
-	AbsentMs      map[string]int64       `protobuf:"bytes,3,rep,name=absent_ms,json=absentMs,proto3" json:"absent_ms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by node ID: how long a member has been absent
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Self     *Peer                  `protobuf:"bytes,1,opt,name=self,proto3" json:"self,omitempty"`
+	Known    []*Peer                `protobuf:"bytes,2,rep,name=known,proto3" json:"known,omitempty"`
+	AbsentMs map[string]int64       `protobuf:"bytes,3,rep,name=absent_ms,json=absentMs,proto3" json:"absent_ms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by node ID: how long a member has been absent
+	// The addresses of its join names and of its cluster's members, for a caller without a
+	// cluster. Empty if it has no join names.
+	ReplicaAddrs  []string `protobuf:"bytes,4,rep,name=replica_addrs,json=replicaAddrs,proto3" json:"replica_addrs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -795,6 +806,13 @@ func (x *DiscoverReply) GetAbsentMs() map[string]int64 {
 	return nil
 }
 
+func (x *DiscoverReply) GetReplicaAddrs() []string {
+	if x != nil {
+		return x.ReplicaAddrs
+	}
+	return nil
+}
+
 type Peer struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	NodeId     string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -806,7 +824,8 @@ type Peer struct {
 	// committed to one of them is released.
 	Abandoned     []string `protobuf:"bytes,6,rep,name=abandoned,proto3" json:"abandoned,omitempty"`
 	MaxVersion    uint32   `protobuf:"varint,7,opt,name=max_version,json=maxVersion,proto3" json:"max_version,omitempty"` // newest state version it can apply; 0 = the oldest
-	Leaving       bool     `protobuf:"varint,8,opt,name=leaving,proto3" json:"leaving,omitempty"`                         // it is shutting down, and must not be promoted
+	Leaving       bool     `protobuf:"varint,8,opt,name=leaving,proto3" json:"leaving,omitempty"`                         // it is shutting down or has left, and must not be promoted
+	NonVoter      bool     `protobuf:"varint,9,opt,name=non_voter,json=nonVoter,proto3" json:"non_voter,omitempty"`       // it has no vote in its latest configuration
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -893,6 +912,13 @@ func (x *Peer) GetMaxVersion() uint32 {
 func (x *Peer) GetLeaving() bool {
 	if x != nil {
 		return x.Leaving
+	}
+	return false
+}
+
+func (x *Peer) GetNonVoter() bool {
+	if x != nil {
+		return x.NonVoter
 	}
 	return false
 }
@@ -1012,6 +1038,7 @@ type JoinRequest struct {
 	Fresh         bool                   `protobuf:"varint,5,opt,name=fresh,proto3" json:"fresh,omitempty"`         // it has no log, so it must lose any vote that it had
 	Forwarded     bool                   `protobuf:"varint,6,opt,name=forwarded,proto3" json:"forwarded,omitempty"` // another node has already forwarded the request
 	Boot          uint64                 `protobuf:"varint,7,opt,name=boot,proto3" json:"boot,omitempty"`           // the joiner's boot number; set by the forwarding node
+	Directory     string                 `protobuf:"bytes,8,opt,name=directory,proto3" json:"directory,omitempty"`  // ID of the joiner's data directory
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1093,6 +1120,13 @@ func (x *JoinRequest) GetBoot() uint64 {
 		return x.Boot
 	}
 	return 0
+}
+
+func (x *JoinRequest) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
 }
 
 type JoinReply struct {
@@ -2415,6 +2449,237 @@ func (*SubscribeReply) Descriptor() ([]byte, []int) {
 	return file_node_nodepb_node_proto_rawDescGZIP(), []int{41}
 }
 
+// Compare exchanges descriptions with a node of another cluster. The caller connects as a node
+// without a cluster.
+type CompareRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       *ClusterState          `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CompareRequest) Reset() {
+	*x = CompareRequest{}
+	mi := &file_node_nodepb_node_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompareRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompareRequest) ProtoMessage() {}
+
+func (x *CompareRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompareRequest.ProtoReflect.Descriptor instead.
+func (*CompareRequest) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *CompareRequest) GetCluster() *ClusterState {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
+type CompareReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       *ClusterState          `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CompareReply) Reset() {
+	*x = CompareReply{}
+	mi := &file_node_nodepb_node_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompareReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompareReply) ProtoMessage() {}
+
+func (x *CompareReply) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompareReply.ProtoReflect.Descriptor instead.
+func (*CompareReply) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *CompareReply) GetCluster() *ClusterState {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
+// ClusterState describes a cluster as one of its nodes sees it.
+type ClusterState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	NodeId        string                 `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Addr          string                 `protobuf:"bytes,3,opt,name=addr,proto3" json:"addr,omitempty"`
+	JoinAddrs     []string               `protobuf:"bytes,4,rep,name=join_addrs,json=joinAddrs,proto3" json:"join_addrs,omitempty"`       // what its join names resolve to
+	OwnAddrs      []string               `protobuf:"bytes,5,rep,name=own_addrs,json=ownAddrs,proto3" json:"own_addrs,omitempty"`          // what its advertised address resolves to
+	MemberAddrs   []string               `protobuf:"bytes,6,rep,name=member_addrs,json=memberAddrs,proto3" json:"member_addrs,omitempty"` // the join addresses at which it has found its own cluster
+	Full          bool                   `protobuf:"varint,7,opt,name=full,proto3" json:"full,omitempty"`                                 // the cluster has its expected number of members
+	HasLeader     bool                   `protobuf:"varint,8,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`      // and the node has applied the first entry of that leader
+	NoQuorum      bool                   `protobuf:"varint,9,opt,name=no_quorum,json=noQuorum,proto3" json:"no_quorum,omitempty"`         // it has had no leader for longer than an election takes
+	Active        bool                   `protobuf:"varint,10,opt,name=active,proto3" json:"active,omitempty"`                            // work may be running under its leases
+	LastToken     uint64                 `protobuf:"varint,11,opt,name=last_token,json=lastToken,proto3" json:"last_token,omitempty"`
+	Defeated      []string               `protobuf:"bytes,12,rep,name=defeated,proto3" json:"defeated,omitempty"` // IDs of the clusters that it has won against
+	Lost          bool                   `protobuf:"varint,13,opt,name=lost,proto3" json:"lost,omitempty"`        // it has lost to a rival, and grants nothing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClusterState) Reset() {
+	*x = ClusterState{}
+	mi := &file_node_nodepb_node_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClusterState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClusterState) ProtoMessage() {}
+
+func (x *ClusterState) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClusterState.ProtoReflect.Descriptor instead.
+func (*ClusterState) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *ClusterState) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *ClusterState) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *ClusterState) GetAddr() string {
+	if x != nil {
+		return x.Addr
+	}
+	return ""
+}
+
+func (x *ClusterState) GetJoinAddrs() []string {
+	if x != nil {
+		return x.JoinAddrs
+	}
+	return nil
+}
+
+func (x *ClusterState) GetOwnAddrs() []string {
+	if x != nil {
+		return x.OwnAddrs
+	}
+	return nil
+}
+
+func (x *ClusterState) GetMemberAddrs() []string {
+	if x != nil {
+		return x.MemberAddrs
+	}
+	return nil
+}
+
+func (x *ClusterState) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
+func (x *ClusterState) GetHasLeader() bool {
+	if x != nil {
+		return x.HasLeader
+	}
+	return false
+}
+
+func (x *ClusterState) GetNoQuorum() bool {
+	if x != nil {
+		return x.NoQuorum
+	}
+	return false
+}
+
+func (x *ClusterState) GetActive() bool {
+	if x != nil {
+		return x.Active
+	}
+	return false
+}
+
+func (x *ClusterState) GetLastToken() uint64 {
+	if x != nil {
+		return x.LastToken
+	}
+	return 0
+}
+
+func (x *ClusterState) GetDefeated() []string {
+	if x != nil {
+		return x.Defeated
+	}
+	return nil
+}
+
+func (x *ClusterState) GetLost() bool {
+	if x != nil {
+		return x.Lost
+	}
+	return false
+}
+
 var File_node_nodepb_node_proto protoreflect.FileDescriptor
 
 const file_node_nodepb_node_proto_rawDesc = "" +
@@ -2461,17 +2726,19 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\"\x12\n" +
 	"\x10ReadIndexRequest\",\n" +
 	"\x0eReadIndexReply\x12\x1a\n" +
-	"\brevision\x18\x01 \x01(\x04R\brevision\"i\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\"\x8e\x01\n" +
 	"\x0fDiscoverRequest\x12)\n" +
 	"\x04self\x18\x01 \x01(\v2\x15.miwnode.node.v1.PeerR\x04self\x12+\n" +
-	"\x05known\x18\x02 \x03(\v2\x15.miwnode.node.v1.PeerR\x05known\"\xef\x01\n" +
+	"\x05known\x18\x02 \x03(\v2\x15.miwnode.node.v1.PeerR\x05known\x12#\n" +
+	"\rreplica_addrs\x18\x03 \x03(\tR\freplicaAddrs\"\x94\x02\n" +
 	"\rDiscoverReply\x12)\n" +
 	"\x04self\x18\x01 \x01(\v2\x15.miwnode.node.v1.PeerR\x04self\x12+\n" +
 	"\x05known\x18\x02 \x03(\v2\x15.miwnode.node.v1.PeerR\x05known\x12I\n" +
-	"\tabsent_ms\x18\x03 \x03(\v2,.miwnode.node.v1.DiscoverReply.AbsentMsEntryR\babsentMs\x1a;\n" +
+	"\tabsent_ms\x18\x03 \x03(\v2,.miwnode.node.v1.DiscoverReply.AbsentMsEntryR\babsentMs\x12#\n" +
+	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xe4\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x81\x02\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -2483,14 +2750,15 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\tabandoned\x18\x06 \x03(\tR\tabandoned\x12\x1f\n" +
 	"\vmax_version\x18\a \x01(\rR\n" +
 	"maxVersion\x12\x18\n" +
-	"\aleaving\x18\b \x01(\bR\aleaving\"`\n" +
+	"\aleaving\x18\b \x01(\bR\aleaving\x12\x1b\n" +
+	"\tnon_voter\x18\t \x01(\bR\bnonVoter\"`\n" +
 	"\x0ePromiseRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12/\n" +
 	"\amembers\x18\x02 \x03(\v2\x15.miwnode.node.v1.PeerR\amembers\"<\n" +
 	"\fPromiseReply\x12\x14\n" +
 	"\x05given\x18\x01 \x01(\bR\x05given\x12\x16\n" +
-	"\x06reason\x18\x02 \x01(\tR\x06reason\"\xb7\x01\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"\xd5\x01\n" +
 	"\vJoinRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1f\n" +
@@ -2499,7 +2767,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x04zone\x18\x04 \x01(\tR\x04zone\x12\x14\n" +
 	"\x05fresh\x18\x05 \x01(\bR\x05fresh\x12\x1c\n" +
 	"\tforwarded\x18\x06 \x01(\bR\tforwarded\x12\x12\n" +
-	"\x04boot\x18\a \x01(\x04R\x04boot\"q\n" +
+	"\x04boot\x18\a \x01(\x04R\x04boot\x12\x1c\n" +
+	"\tdirectory\x18\b \x01(\tR\tdirectory\"q\n" +
 	"\tJoinReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1b\n" +
@@ -2585,7 +2854,30 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\tlast_term\x18\x04 \x01(\x04R\blastTerm\"*\n" +
 	"\x10SubscribeRequest\x12\x16\n" +
 	"\x06topics\x18\x01 \x03(\fR\x06topics\"\x10\n" +
-	"\x0eSubscribeReplyB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
+	"\x0eSubscribeReply\"I\n" +
+	"\x0eCompareRequest\x127\n" +
+	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"G\n" +
+	"\fCompareReply\x127\n" +
+	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"\xf0\x02\n" +
+	"\fClusterState\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
+	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x12\n" +
+	"\x04addr\x18\x03 \x01(\tR\x04addr\x12\x1d\n" +
+	"\n" +
+	"join_addrs\x18\x04 \x03(\tR\tjoinAddrs\x12\x1b\n" +
+	"\town_addrs\x18\x05 \x03(\tR\bownAddrs\x12!\n" +
+	"\fmember_addrs\x18\x06 \x03(\tR\vmemberAddrs\x12\x12\n" +
+	"\x04full\x18\a \x01(\bR\x04full\x12\x1d\n" +
+	"\n" +
+	"has_leader\x18\b \x01(\bR\thasLeader\x12\x1b\n" +
+	"\tno_quorum\x18\t \x01(\bR\bnoQuorum\x12\x16\n" +
+	"\x06active\x18\n" +
+	" \x01(\bR\x06active\x12\x1d\n" +
+	"\n" +
+	"last_token\x18\v \x01(\x04R\tlastToken\x12\x1a\n" +
+	"\bdefeated\x18\f \x03(\tR\bdefeated\x12\x12\n" +
+	"\x04lost\x18\r \x01(\bR\x04lostB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
 
 var (
 	file_node_nodepb_node_proto_rawDescOnce sync.Once
@@ -2599,7 +2891,7 @@ func file_node_nodepb_node_proto_rawDescGZIP() []byte {
 	return file_node_nodepb_node_proto_rawDescData
 }
 
-var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
 var file_node_nodepb_node_proto_goTypes = []any{
 	(*ProposeRequest)(nil),      // 0: miwnode.node.v1.ProposeRequest
 	(*ProposeReply)(nil),        // 1: miwnode.node.v1.ProposeReply
@@ -2643,32 +2935,37 @@ var file_node_nodepb_node_proto_goTypes = []any{
 	(*LeaderExitedReply)(nil),   // 39: miwnode.node.v1.LeaderExitedReply
 	(*SubscribeRequest)(nil),    // 40: miwnode.node.v1.SubscribeRequest
 	(*SubscribeReply)(nil),      // 41: miwnode.node.v1.SubscribeReply
-	nil,                         // 42: miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	(*fsmpb.Result)(nil),        // 43: miwnode.fsm.v1.Result
-	(*fsmpb.Instant)(nil),       // 44: miwnode.fsm.v1.Instant
+	(*CompareRequest)(nil),      // 42: miwnode.node.v1.CompareRequest
+	(*CompareReply)(nil),        // 43: miwnode.node.v1.CompareReply
+	(*ClusterState)(nil),        // 44: miwnode.node.v1.ClusterState
+	nil,                         // 45: miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	(*fsmpb.Result)(nil),        // 46: miwnode.fsm.v1.Result
+	(*fsmpb.Instant)(nil),       // 47: miwnode.fsm.v1.Instant
 }
 var file_node_nodepb_node_proto_depIdxs = []int32{
-	43, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
+	46, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
 	29, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
 	5,  // 2: miwnode.node.v1.KeepAliveRequest.activity:type_name -> miwnode.node.v1.Activity
 	7,  // 3: miwnode.node.v1.KeepAliveReply.answers:type_name -> miwnode.node.v1.SessionAnswer
 	31, // 4: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
 	4,  // 5: miwnode.node.v1.KeepAliveReply.clock:type_name -> miwnode.node.v1.ClockReading
 	5,  // 6: miwnode.node.v1.KeepAliveReply.activities:type_name -> miwnode.node.v1.Activity
-	44, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
+	47, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
 	6,  // 8: miwnode.node.v1.Activity.idle:type_name -> miwnode.node.v1.IdleGrant
 	14, // 9: miwnode.node.v1.DiscoverRequest.self:type_name -> miwnode.node.v1.Peer
 	14, // 10: miwnode.node.v1.DiscoverRequest.known:type_name -> miwnode.node.v1.Peer
 	14, // 11: miwnode.node.v1.DiscoverReply.self:type_name -> miwnode.node.v1.Peer
 	14, // 12: miwnode.node.v1.DiscoverReply.known:type_name -> miwnode.node.v1.Peer
-	42, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	45, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
 	14, // 14: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
 	30, // 15: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	44, // 16: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
+	44, // 17: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_node_nodepb_node_proto_init() }
@@ -2682,7 +2979,7 @@ func file_node_nodepb_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_nodepb_node_proto_rawDesc), len(file_node_nodepb_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   43,
+			NumMessages:   46,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -31,6 +31,8 @@ type Hello struct {
 	Nonce         string                 `protobuf:"bytes,4,opt,name=nonce,proto3" json:"nonce,omitempty"`                                   // unique to this process
 	Addr          string                 `protobuf:"bytes,5,opt,name=addr,proto3" json:"addr,omitempty"`                                     // advertised host:port
 	GossipChecks  [][]byte               `protobuf:"bytes,6,rep,name=gossip_checks,json=gossipChecks,proto3" json:"gossip_checks,omitempty"` // one check value per accepted gossip key; empty for plaintext gossip
+	Directory     string                 `protobuf:"bytes,7,opt,name=directory,proto3" json:"directory,omitempty"`                           // ID of the node's data directory
+	Provisional   bool                   `protobuf:"varint,8,opt,name=provisional,proto3" json:"provisional,omitempty"`                      // its generation does not replace one that has a quorum
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -105,6 +107,20 @@ func (x *Hello) GetGossipChecks() [][]byte {
 		return x.GossipChecks
 	}
 	return nil
+}
+
+func (x *Hello) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
+func (x *Hello) GetProvisional() bool {
+	if x != nil {
+		return x.Provisional
+	}
+	return false
 }
 
 type Welcome struct {
@@ -240,7 +256,7 @@ var File_transport_transportpb_transport_proto protoreflect.FileDescriptor
 
 const file_transport_transportpb_transport_proto_rawDesc = "" +
 	"\n" +
-	"%transport/transportpb/transport.proto\x12\x14miwnode.transport.v1\"\xa2\x01\n" +
+	"%transport/transportpb/transport.proto\x12\x14miwnode.transport.v1\"\xe2\x01\n" +
 	"\x05Hello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -248,7 +264,9 @@ const file_transport_transportpb_transport_proto_rawDesc = "" +
 	"\x04boot\x18\x03 \x01(\x04R\x04boot\x12\x14\n" +
 	"\x05nonce\x18\x04 \x01(\tR\x05nonce\x12\x12\n" +
 	"\x04addr\x18\x05 \x01(\tR\x04addr\x12#\n" +
-	"\rgossip_checks\x18\x06 \x03(\fR\fgossipChecks\"\x9f\x01\n" +
+	"\rgossip_checks\x18\x06 \x03(\fR\fgossipChecks\x12\x1c\n" +
+	"\tdirectory\x18\a \x01(\tR\tdirectory\x12 \n" +
+	"\vprovisional\x18\b \x01(\bR\vprovisional\"\x9f\x01\n" +
 	"\aWelcome\x12/\n" +
 	"\x04self\x18\x01 \x01(\v2\x1b.miwnode.transport.v1.HelloR\x04self\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\rR\arefused\x12\x16\n" +

@@ -59,6 +59,7 @@ const (
 	MethodRemoveMember transport.Method = 16
 	MethodLeaderExited transport.Method = 17
 	MethodSubscribe    transport.Method = 18
+	MethodCompare      transport.Method = 19
 )
 
 // LeaderCommitFunc commits a leader's own commands in one entry, and only in the given term.

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 type Identity struct {
 	dir        *Dir
 	ID         string // node ID
+	Directory  string // see IdentityRecord
 	Nonce      string // random for each start
 	InstanceID string // host:pid:uuid
 	kernelBoot string // "" if the system has none
@@ -34,6 +36,7 @@ type IdentityRecord struct {
 	Format     int    `json:"format"`
 	NodeID     string `json:"node_id"`
 	Boot       uint64 `json:"boot"`
+	Directory  string `json:"directory,omitempty"` // random; distinguishes the directories that a node ID has had
 	ClusterID  string `json:"cluster_id,omitempty"`
 	Promised   bool   `json:"promised,omitempty"` // PromiseFile exists or has existed
 	KernelBoot string `json:"kernel_boot,omitempty"`
@@ -88,6 +91,8 @@ func OpenIdentity(d *Dir, wantID, kernelBoot string, moved bool) (*Identity, err
 	}
 	rec.Format = Format
 	rec.Boot++
+	rec.Directory = cmp.Or(rec.Directory, RandomHex(8))
+	id.Directory = rec.Directory
 	rec.KernelBoot = kernelBoot
 	if rec.LockFileID, err = d.LockID(); err != nil {
 		rec.LockFileID = LockFileID{} // not supported on this system

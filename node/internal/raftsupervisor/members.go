@@ -15,7 +15,7 @@ import (
 // changeTimeout bounds the wait for a configuration change to commit.
 const changeTimeout = 5 * time.Second
 
-// Change adds, promotes, demotes or removes a member.
+// Change promotes, demotes or removes a member.
 func (s *Supervisor) Change(ctx context.Context, c voters.Change) error {
 	inst := s.Instance.Load()
 	if inst == nil {
@@ -23,10 +23,9 @@ func (s *Supervisor) Change(ctx context.Context, c voters.Change) error {
 	}
 	inst.Transport.Unsubscribe(c.ID)
 	switch id := raft.ServerID(c.ID); c.Kind {
-	case fsm.MemberAdded:
-		return s.awaitChange(ctx, inst, inst.Raft.AddNonvoter(id, raft.ServerAddress(id), 0, s.Timeout))
 	case fsm.MemberPromoted:
-		return s.awaitChange(ctx, inst, inst.Raft.AddVoter(id, raft.ServerAddress(id), 0, s.Timeout))
+		addr := consensus.ServerAddress(c.ID, consensus.DirectoryOf(s.Servers(), c.ID))
+		return s.awaitChange(ctx, inst, inst.Raft.AddVoter(id, addr, 0, s.Timeout))
 	case fsm.MemberDemoted:
 		return s.awaitChange(ctx, inst, inst.Raft.DemoteVoter(id, 0, s.Timeout))
 	default:
@@ -47,28 +46,41 @@ func (s *Supervisor) Confirm(ctx context.Context) error {
 	return nil
 }
 
-// AddLearner adds id as a learner unless it is already a member. fresh means that the node has
-// no log. A fresh voter is demoted, because it no longer knows how it voted. record is called
-// after a change has committed.
-func (s *Supervisor) AddLearner(ctx context.Context, id string, fresh bool, record func(voters.Change) error) error {
+// AddLearner adds id as a learner unless it is already a member, and binds it to its data
+// directory; see consensus.ServerAddress. fresh means that the node has no log. A fresh voter is
+// demoted, because it no longer knows how it voted. record is called after a change has committed.
+func (s *Supervisor) AddLearner(ctx context.Context, id, directory string, fresh bool, record func(voters.Change) error) error {
+	inst, servers := s.Instance.Load(), s.Servers()
+	if inst == nil {
+		return fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")
+	}
+	member, bound := consensus.IsMember(servers, id), consensus.DirectoryOf(servers, id)
 	// Reasons are stored in the replicated state; do not reword them.
-	c := voters.Change{ID: id, Kind: fsm.MemberAdded, Reason: "joined"}
-	switch servers := s.Servers(); {
-	case !consensus.IsMember(servers, id):
-	case !fresh:
-		return nil
-	case consensus.IsVoter(servers, id):
-		c.Kind, c.Reason = fsm.MemberDemoted, "came back without its log"
-	default:
+	if fresh && consensus.IsVoter(servers, id) {
+		c := voters.Change{ID: id, Kind: fsm.MemberDemoted, Reason: "came back without its log"}
+		if err := s.Change(ctx, c); err != nil {
+			return err
+		}
+		if err := record(c); err != nil {
+			return err
+		}
+	}
+	switch {
+	case member && !fresh && (bound != "" || directory == ""):
+		return consensus.CheckDirectory(id, bound, directory)
+	case member && bound == directory:
 		// Raft reports a configuration as soon as it is appended. Until it is committed,
 		// peers that lack it may still count the node as a voter. The node must stay out
 		// of their reach, so commit the configuration before admitting it.
 		return s.Confirm(ctx)
 	}
-	if err := s.Change(ctx, c); err != nil {
+	inst.Transport.Unsubscribe(id)
+	// For a member, this changes only the address.
+	err := s.awaitChange(ctx, inst, inst.Raft.AddNonvoter(raft.ServerID(id), consensus.ServerAddress(id, directory), 0, s.Timeout))
+	if err != nil || member {
 		return err
 	}
-	return record(c)
+	return record(voters.Change{ID: id, Kind: fsm.MemberAdded, Reason: "joined"})
 }
 
 // Replace removes the member old, which no longer responds and whose address the new node by

@@ -39,10 +39,11 @@ func Open(c Config) *Transport {
 	if c.Hooks.Defects.AckBeforeDisk {
 		durable = func(uint64, <-chan struct{}) error { return nil }
 	}
+	dialer := &memberDialer{StreamLayer: c.Stream}
 	t := New(c.ID, raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: scaledTimeouts{c.Stream}, MaxPool: raftMaxPool, Timeout: raftIOTimeout, MaxRPCsInFlight: 1, Logger: c.Logger,
+		Stream: scaledTimeouts{dialer}, MaxPool: raftMaxPool, Timeout: raftIOTimeout, MaxRPCsInFlight: 1, Logger: c.Logger,
 	}), durable)
-	t.logs, t.timeout = c.Logs, c.Timeout
+	t.logs, t.timeout, t.dialer = c.Logs, c.Timeout, dialer
 	t.TimeoutScale = math.MaxInt            // scaledTimeouts covers snapshots too
 	if !c.Hooks.Defects.VerifyLeaderProof { // that defect needs raft's own heartbeats as its proof of leadership
 		t.heartbeatGap = heartbeatInterval(c.Timeout)

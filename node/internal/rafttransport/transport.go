@@ -33,6 +33,7 @@ type Transport struct {
 	// fastPath is testhook.Hooks.HeartbeatFastPath.
 	fastPath bool
 	inbox    *inbox
+	dialer   *memberDialer
 	calls    <-chan raft.RPC // incoming requests, for raft to consume
 	// heartbeatGap is the minimum time between a peer's response and the next heartbeat to it.
 	heartbeatGap time.Duration
@@ -216,26 +217,18 @@ func (t *Transport) Failing(id string) bool {
 	return c != nil && !c.lastFailure.IsZero()
 }
 
-// Forget drops the state and the connections of peers that are not members.
-func (t *Transport) Forget(members map[string]bool) {
-	var gone []raft.ServerID
+// Forget drops the state and the connections of peers that are not among servers.
+func (t *Transport) Forget(servers []raft.Server) {
 	t.mu.Lock()
 	for id, c := range t.contact {
-		if !members[string(id)] && c.inFlight == 0 {
+		if !consensus.IsMember(servers, string(id)) && c.inFlight == 0 {
 			delete(t.contact, id)
 			delete(t.progress, id)
 			t.unsubscribe(id)
-			gone = append(gone, id)
 		}
 	}
 	t.mu.Unlock()
-	// Raft closes a pooled connection only when a request on it fails. A peer that
-	// still runs rejects this one, which has no term.
-	for _, id := range gone {
-		for range raftMaxPool {
-			_ = t.NetworkTransport.AppendEntries(id, raft.ServerAddress(id), &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
-		}
-	}
+	t.closeUnused(servers)
 }
 
 // awaitPeer delays a request to a lost or slow peer until a heartbeat succeeds. Raft doubles
