@@ -71,12 +71,6 @@ func (n *Node) openPortWarnings() []string {
 		": run every node on this version with --api off or --api-token-file (in Go, node.Config.SameUser)"}
 }
 
-func (n *Node) logAccessWarnings() {
-	for _, w := range n.accessWarnings() {
-		n.log.Warn(w)
-	}
-}
-
 // wrongSecretMemory is how long a refusal counts. A node without a leader dials
 // its peers every few seconds.
 const wrongSecretMemory = 6 * time.Second

@@ -31,7 +31,8 @@ func TestBootstrapSet(t *testing.T) {
 		{"a peer that only joins does not count", peer("b", 2, "", ""), []*nodepb.Peer{peer("a", 0, "", "")}, 2, ""},
 		{"there is a cluster", peer("b", 2, "", ""), []*nodepb.Peer{peer("a", 2, "", ""), peer("c", 2, "", "X")}, 2, ""},
 		{"one is committed elsewhere", peer("a", 2, "", ""), []*nodepb.Peer{peer("b", 2, "Y", "")}, 2, ""},
-		{"one is committed to this attempt", peer("a", 2, "Y", ""), []*nodepb.Peer{peer("b", 2, "Y", "")}, 2, "a b"},
+		{"one outside the set is committed", peer("a", 2, "", ""), []*nodepb.Peer{peer("b", 2, "", ""), peer("c", 2, "Y", "")}, 2, ""},
+		{"one is stopping", peer("a", 2, "", ""), []*nodepb.Peer{{NodeId: "b", Expect: 2, Leaving: true}, peer("c", 2, "", "")}, 2, "a c"},
 	} {
 		var got []string
 		for _, p := range bootstrapSet(c.self, c.peers, c.n) {
@@ -73,6 +74,9 @@ func TestCommitment_SurvivesRestartUntilAbandoned(t *testing.T) {
 	}
 	if err := p.commit(y); err == nil {
 		t.Error("a second commitment was made")
+	}
+	if err := p.commit(bootstrapCommitment{ClusterID: "W", Initiator: "a"}); err == nil {
+		t.Error("a delayed request of the same initiator replaced the commitment")
 	}
 	if err := p.release("b", []string{"X"}); err != nil || p.get().ClusterID != "X" {
 		t.Errorf("released by the word of another: %v", err)

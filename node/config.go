@@ -41,6 +41,13 @@ type Config struct {
 	// BootstrapExpect is the number of nodes without state that bootstrap a new cluster
 	// together. The default is 1 without Join. With Join it is 0, which never bootstraps.
 	BootstrapExpect int
+	// BootstrapGrantDelay is how long a newly bootstrapped cluster grants no lease. If an
+	// ephemeral cluster is lost without a graceful stop, its clients trust their leases until their
+	// TTL ends. Set it to the longest TTL of a client that can outlive the nodes.
+	BootstrapGrantDelay time.Duration
+	// Supersede lets a recovered or restored node start although the former generation of its
+	// cluster has a quorum. The nodes of that generation then stop for good.
+	Supersede bool
 	// ID is the node ID. By default it is generated at the first start. It is an error to set
 	// an ID that differs from the one in the data directory.
 	ID string
@@ -55,7 +62,8 @@ type Config struct {
 	MinVoters int
 	// Ephemeral declares that DataDir does not outlive the process. The node is removed from
 	// the cluster when it stops, regardless of MinVoters, and bootstraps only after every Join
-	// address has responded that it has no cluster.
+	// address has responded that it has no cluster. With Join, a later start on the directory of
+	// a node that has stopped gracefully begins empty. See also ErrRejoin.
 	Ephemeral bool
 	// ReapAfter is how long a non-voter may be unreachable before this node, as
 	// leader, removes it. Default: 1 hour, or 1 minute with Ephemeral.
@@ -263,6 +271,9 @@ func (c Config) Validate() error {
 	}
 	if c.BootstrapExpect < 0 || c.BootstrapExpect > 100 {
 		bad("BootstrapExpect is %d: it must be between 0 (never bootstrap) and 100", c.BootstrapExpect)
+	}
+	if c.BootstrapGrantDelay < 0 || c.BootstrapGrantDelay > time.Hour {
+		bad("BootstrapGrantDelay is %v: it must be between 0 and 1h", c.BootstrapGrantDelay)
 	}
 	if c.ReapAfter < 0 {
 		bad("ReapAfter is %v: it must be positive", c.ReapAfter)

@@ -1,13 +1,11 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -24,7 +22,8 @@ func (m *membership) self() *nodepb.Peer {
 	return &nodepb.Peer{
 		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID,
 		Expect: uint32(m.n.cfg.BootstrapExpect), PromisedTo: current.ClusterID, Abandoned: current.Abandoned, MaxVersion: m.n.version(),
-		Leaving: syncutil.IsClosed(m.n.Closing()),
+		Leaving:  syncutil.IsClosed(m.n.Closing()) || m.n.hasLeft(),
+		NonVoter: m.n.raft.Instance.Load() != nil && !consensus.IsVoter(m.n.raft.Servers(), id.NodeID),
 	}
 }
 
@@ -92,7 +91,10 @@ func (m *membership) discover(ctx context.Context) {
 	addrs := m.candidates(ctx)
 	results := make(chan error, len(addrs))
 	for _, addr := range addrs {
-		m.discovering.Go(func() { results <- m.discoverAddr(ctx, addr) })
+		m.discovering.Go(func() {
+			_, err := m.discoverAddr(ctx, addr)
+			results <- err
+		})
 	}
 	// A slow peer must not delay the round.
 	timer := time.NewTimer(discoverWait)
@@ -117,12 +119,15 @@ func (m *membership) noteErr(err error) {
 }
 
 // discoverAddr exchanges peer descriptions with the node at addr.
-func (m *membership) discoverAddr(ctx context.Context, addr string) error {
+func (m *membership) discoverAddr(ctx context.Context, addr string) (*nodepb.DiscoverReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
 	defer cancel()
-	var reply nodepb.DiscoverReply
-	if err := m.n.callAddr(ctx, addr, "", consensus.MethodDiscover, &nodepb.DiscoverRequest{Self: m.self(), Known: m.recent()}, &reply); err != nil {
-		return fmt.Errorf("%s: %w", addr, err)
+	q, reply := &nodepb.DiscoverRequest{Self: m.self(), Known: m.recent(), ReplicaAddrs: m.replicaAddrs()}, &nodepb.DiscoverReply{}
+	if err := m.n.callAddr(ctx, addr, "", consensus.MethodDiscover, q, reply); err != nil {
+		return nil, fmt.Errorf("%s: %w", addr, err)
+	}
+	if m.isStranger(reply.Self, reply.ReplicaAddrs, addr) {
+		return nil, fmt.Errorf("%s: %w", addr, errStranger)
 	}
 	m.observePeer(reply.Self, 0)
 	if !syncutil.IsClosed(m.n.Ready()) {
@@ -131,15 +136,77 @@ func (m *membership) discoverAddr(ctx context.Context, addr string) error {
 	for _, p := range reply.Known {
 		m.n.book.Learn(p.NodeId, p.Addr, 0)
 	}
-	return nil
+	return reply, nil
+}
+
+// poll is the result of pollAll.
+type poll struct {
+	// peers holds each responding node's description of itself, and what those nodes have
+	// recently heard of others.
+	peers  []*nodepb.Peer
+	widest int   // see joinAnswer
+	down   error // a join name or address at which nothing seems to run
+	hidden error // a node may be running that has not responded
+}
+
+// complete reports whether every join address has responded.
+func (p poll) complete() bool { return p.down == nil && p.hidden == nil }
+
+// pollAll queries the join addresses and all other known peers, and waits for every response.
+func (m *membership) pollAll(ctx context.Context) poll {
+	answer := m.resolveJoin(ctx)
+	p := poll{widest: answer.widest, down: answer.err, hidden: answer.partial}
+	var mu sync.Mutex
+	var direct, indirect []*nodepb.Peer
+	each(m.withoutSelf(slices.Concat(answer.addrs, m.n.book.Addrs(m.n.ident.ID))), func(addr string) error {
+		reply, err := m.discoverAddr(ctx, addr)
+		stalled := (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, transport.ErrPeerSilent)) && m.accepts(ctx, addr)
+		mu.Lock()
+		defer mu.Unlock()
+		switch listed := slices.Contains(answer.addrs, addr); {
+		case err == nil:
+			direct, indirect = append(direct, reply.Self), append(indirect, reply.Known...)
+		case stalled, listed && errors.Is(err, errStranger):
+			p.hidden = err
+		case listed:
+			p.down = err
+		}
+		return nil
+	})
+	p.peers = append(direct, slices.DeleteFunc(append(indirect, m.recent()...), func(peer *nodepb.Peer) bool {
+		return peer.NodeId == m.n.ident.ID || slices.ContainsFunc(direct, func(d *nodepb.Peer) bool { return d.GetNodeId() == peer.NodeId })
+	})...)
+	return p
+}
+
+// accepts reports whether a process listens at addr, even one that is stopped or overloaded.
+func (m *membership) accepts(ctx context.Context, addr string) bool {
+	ctx, cancel := context.WithTimeout(ctx, m.n.cfg.Timing.RaftTimeout)
+	defer cancel()
+	conn, err := m.n.cfg.Network.DialContext(ctx, addr)
+	if err == nil {
+		_ = conn.Close() // nothing was sent
+	}
+	return err == nil
+}
+
+// each calls f concurrently for every item, and returns the results in order.
+func each[T, R any](items []T, f func(T) R) []R {
+	results := make([]R, len(items))
+	var wg sync.WaitGroup
+	for i, item := range items {
+		wg.Go(func() { results[i] = f(item) })
+	}
+	wg.Wait()
+	return results
 }
 
 // candidates returns the join addresses and the last known addresses of peers. In a large
 // cluster those are the voters and a random few: without a leader, every node repeats this.
 func (m *membership) candidates(ctx context.Context) []string {
-	addrs, _, err := m.resolveJoin(ctx)
-	if m.noteErr(err); err != nil {
-		m.logLimited("lookup", "join name does not resolve", "err", err)
+	answer := m.resolveJoin(ctx)
+	if m.noteErr(answer.err); answer.err != nil {
+		m.logLimited("lookup", "join name does not resolve", "err", answer.err)
 	}
 	known := m.n.book.Addrs(m.n.ident.ID)
 	if m.n.ident.ClusterID() != "" || m.sawCluster.Load() { // a bootstrap needs to see all peers
@@ -150,7 +217,7 @@ func (m *membership) candidates(ctx context.Context) []string {
 			}
 		}
 	}
-	return m.withoutSelf(append(addrs, known...))
+	return m.withoutSelf(append(known, answer.addrs...))
 }
 
 // sample returns up to n random elements of addrs, which it reorders.
@@ -162,46 +229,30 @@ func sample(addrs []string, n int) []string {
 	return addrs[:n]
 }
 
-// resolveJoin resolves the join names. It returns the addresses that it found even with an
-// error. widest is the largest number of IPv4 or IPv6 addresses that one name has.
-func (m *membership) resolveJoin(ctx context.Context) (addrs []string, widest int, err error) {
-	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
-	defer cancel()
-	for _, name := range m.n.cfg.Join {
-		found, lookupErr := m.n.cfg.Network.Lookup(ctx, name)
-		addrs, err = append(addrs, found...), cmp.Or(err, lookupErr)
-		ipv4 := slices.DeleteFunc(slices.Clone(found), func(a string) bool { return strings.HasPrefix(a, "[") })
-		widest = max(widest, len(ipv4), len(found)-len(ipv4))
-	}
-	return m.withoutSelf(addrs), widest, err
-}
-
 // withoutSelf sorts addresses and removes duplicates and the node's own.
 func (m *membership) withoutSelf(addrs []string) []string {
-	slices.Sort(addrs)
-	return slices.DeleteFunc(slices.Compact(addrs), func(a string) bool { return a == m.n.Addr() || a == m.n.advertised() })
-}
-
-// announce notifies the bootstrap set that the cluster exists, so that its members adopt it
-// before the first election.
-func (m *membership) announce(ctx context.Context, set []*nodepb.Peer) {
-	var wg sync.WaitGroup
-	for _, p := range set {
-		if p.NodeId != m.n.ident.ID {
-			wg.Go(func() { _ = m.discoverAddr(ctx, p.Addr) })
-		}
-	}
-	wg.Wait()
+	return slices.DeleteFunc(distinct(addrs), func(a string) bool { return a == m.n.Addr() || a == m.n.advertised() })
 }
 
 // handleDiscover serves any caller, whether or not it belongs to a cluster.
-func (m *membership) handleDiscover(_ context.Context, peer transport.Identity, q *nodepb.DiscoverRequest) (*nodepb.DiscoverReply, error) {
+func (m *membership) handleDiscover(ctx context.Context, peer transport.Identity, q *nodepb.DiscoverRequest) (*nodepb.DiscoverReply, error) {
 	if q.Self.GetNodeId() != peer.NodeID {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s sent a discovery request as node %s", peer.NodeID, q.Self.GetNodeId())
 	}
-	m.observePeer(q.Self, peer.Boot)
-	for _, p := range q.Known {
-		m.n.book.Learn(p.NodeId, p.Addr, 0)
+	if !m.isStranger(q.Self, q.ReplicaAddrs, q.Self.Addr) {
+		m.observePeer(q.Self, peer.Boot)
+		for _, p := range q.Known {
+			m.n.book.Learn(p.NodeId, p.Addr, 0)
+		}
 	}
-	return &nodepb.DiscoverReply{Self: m.self(), Known: m.recent(), AbsentMs: m.absences.Report(time.Now())}, nil
+	reply := &nodepb.DiscoverReply{Self: m.self(), Known: m.recent(), AbsentMs: m.absences.Report(time.Now())}
+	if q.Self.ClusterId == "" && reply.Self.ClusterId != "" {
+		if !slices.Contains(m.joinAnswer.Load().addrs, q.Self.Addr) { // the last answer may predate the caller
+			ctx, cancel := context.WithTimeout(ctx, discoverWait)
+			defer cancel()
+			m.resolveJoin(ctx)
+		}
+		reply.ReplicaAddrs = m.replicaAddrs()
+	}
+	return reply, nil
 }

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/internal/consensus"
@@ -32,26 +30,27 @@ const (
 	maxDiscoverPeers = 12 // in one round, besides the voters and the join addresses
 )
 
-func newClusterID() string { return uuid.NewString() }
-
-// joinOrBootstrap returns once the node belongs to a cluster. It retries indefinitely.
+// joinOrBootstrap returns once the node belongs to a cluster, or is shutting down and no
+// bootstrap depends on it. It retries indefinitely.
 func (m *membership) joinOrBootstrap(ctx context.Context) error {
-	if err := m.resume(ctx); err != nil || m.n.ident.ClusterID() != "" {
+	if err := m.resume(ctx); err != nil {
 		return err
 	}
-	wait := joinWaitMin
-	for m.n.ident.ClusterID() == "" {
-		if err := m.attempt(ctx); err != nil {
-			return err
-		}
-		if m.n.ident.ClusterID() != "" {
-			break
+	for wait := joinWaitMin; m.n.ident.ClusterID() == ""; {
+		stopping := m.staying.Done()
+		if m.staying.Err() == nil {
+			if err := m.attempt(ctx); err != nil || m.n.ident.ClusterID() != "" {
+				return err
+			}
+		} else if stopping = nil; m.commitments.close() {
+			return nil
 		}
 		select {
 		case <-m.wake:
 			wait = joinWaitMin
 		case <-time.After(wait/2 + rand.N(wait)):
 			wait = min(2*wait, joinWaitMax)
+		case <-stopping:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -59,39 +58,43 @@ func (m *membership) joinOrBootstrap(ctx context.Context) error {
 	return nil
 }
 
-// resume completes a bootstrap that was interrupted after the initiator had written raft's
-// configuration but before it recorded the cluster ID.
-func (m *membership) resume(ctx context.Context) error {
-	current := m.commitments.get()
-	if m.n.ident.ClusterID() == "" && current.Initiator == m.n.ident.ID && current.ClusterID != "" && m.n.raft.HasState() {
-		if err := m.adopt(current.ClusterID); err != nil {
-			return err
-		}
+// stopJoining waits until it is decided whether the node belongs to a cluster. One that exits
+// during its admission or a bootstrap would leave a member behind that nobody hands over.
+func (m *membership) stopJoining(ctx context.Context) {
+	m.stopStaying()
+	select {
+	case <-m.joinDone:
+	case <-time.After(joinTimeout):
+	case <-ctx.Done():
 	}
-	if m.n.ident.ClusterID() != "" && slices.Equal(m.n.raft.Voters(), []string{m.n.ident.ID}) {
+}
+
+// resume settles a bootstrap attempt that a crash has interrupted. It has succeeded if the node
+// has written raft's configuration.
+func (m *membership) resume(ctx context.Context) (err error) {
+	current := m.commitments.get()
+	switch {
+	case m.n.ident.ClusterID() != "" || current.Initiator != m.n.ident.ID:
+	case m.n.raft.HasState():
+		err = m.adopt(current.ClusterID)
+	default:
+		err = m.commitments.abandon(current.ClusterID)
+	}
+	if err == nil && m.n.ident.ClusterID() != "" && slices.Equal(m.n.raft.Voters(), []string{m.n.ident.ID}) {
 		m.n.raft.Campaign(ctx, m.n.raft.Term()) // the only voter need not wait for a timeout
 	}
-	return nil
+	return err
 }
 
 // attempt makes one round: it discovers peers, and then joins or bootstraps.
 func (m *membership) attempt(ctx context.Context) error {
-	m.discover(ctx)
+	m.discover(m.staying)
 	if m.n.ident.ClusterID() != "" || m.n.Healthy() != nil { // discovery may have met a member with this node's ID
 		return nil
 	}
 	peers := recovery.WithoutSuperseded(m.recent())
 	for _, p := range peers {
-		if p.ClusterId == "" {
-			continue
-		}
-		if current := m.commitments.get(); current.ClusterID != "" && current.Initiator == m.n.ident.ID {
-			// A cluster already exists, so this node's attempt must never complete.
-			if err := m.commitments.abandon(current.ClusterID); err != nil {
-				return err
-			}
-		} else if current.ClusterID != "" {
-			m.logLimited("bound", "committed to a bootstrap set; waiting for its initiator", "founder", current.Initiator, "members", current.Members)
+		if p.ClusterId == "" || m.staying.Err() != nil {
 			continue
 		}
 		if err := m.join(ctx, p); errors.Is(err, ErrDuplicateID) {
@@ -104,14 +107,23 @@ func (m *membership) attempt(ctx context.Context) error {
 		}
 		return nil
 	}
-	set, err := m.nextBootstrapSet(peers)
-	if err != nil {
-		return err
+	self, current := m.self(), m.commitments.get()
+	if current.ClusterID != "" {
+		m.logLimited("bound", "committed to a bootstrap set; waiting for its initiator", "founder", current.Initiator, "members", current.Members)
+		if m.n.cfg.Ephemeral && !slices.ContainsFunc(peers, current.pending) {
+			return m.releaseIfOrphaned(m.staying, current)
+		}
+		return nil
 	}
-	if set != nil {
-		err := m.checkNoCluster(ctx)
-		if m.setBlocked(err); err == nil {
-			_, err := m.bootstrapCluster(ctx, set)
+	if set := bootstrapSet(self, peers, m.n.cfg.BootstrapExpect); set != nil && set[0] == self {
+		var blocked, err error
+		if len(current.Abandoned) > 0 { // each attempt writes to disk, so first see whether the obstacle is gone
+			blocked = m.checkNoCluster(m.staying)
+		}
+		if blocked == nil {
+			blocked, err = m.bootstrap(ctx, set)
+		}
+		if m.setBlocked(blocked); blocked == nil {
 			return err
 		}
 	}
@@ -142,6 +154,8 @@ func (m *membership) whyNoCluster() string {
 			return fmt.Sprintf("the node belongs to no cluster yet: it cannot join cluster %s through node %s: %v", p.ClusterId, p.NodeId, blocked)
 		case p.ClusterId != "":
 			return fmt.Sprintf("the node belongs to no cluster yet: it is joining cluster %s through node %s", p.ClusterId, p.NodeId)
+		case p.PromisedTo != "" && current.ClusterID == "":
+			return fmt.Sprintf("the node belongs to no cluster yet: node %s takes part in a bootstrap, or its status shows what that waits for", p.NodeId)
 		case int(p.Expect) == expect:
 			free++
 		}
@@ -149,10 +163,11 @@ func (m *membership) whyNoCluster() string {
 	switch {
 	case expect > 0 && free >= expect && blocked != nil:
 		return fmt.Sprintf("the node belongs to no cluster yet: %v", blocked)
+	case current.ClusterID != "" && current.Initiator != m.n.ident.ID:
+		return fmt.Sprintf("the node belongs to no cluster yet: it is waiting for node %s, which began to bootstrap one; "+
+			"restart that node or, if its data is lost, restart this one with an empty data directory", current.Initiator)
 	case expect > 0 && free >= expect:
 		return fmt.Sprintf("the node belongs to no cluster yet: all %d expected nodes are seen; the one with the lowest ID bootstraps the cluster, or its status shows why not; last error: %s", expect, errText(last))
-	case expect > 0 && current.ClusterID != "" && current.Initiator != m.n.ident.ID:
-		return fmt.Sprintf("the node belongs to no cluster yet: it is waiting for node %s, which began to bootstrap one; restart that node", current.Initiator)
 	case expect > 0:
 		return fmt.Sprintf("the node belongs to no cluster yet: %d of %d expected nodes seen; start the others and check the join addresses; last error: %s", free, expect, errText(last))
 	}
@@ -256,26 +271,56 @@ func (m *membership) stayConnected(ctx context.Context) error {
 			return nil
 		}
 		wait = min(2*wait, joinWaitMax)
-		if m.n.raft.Leader() == "" {
+		if m.n.raft.Leader() == "" && m.n.rivals.lost.Load() == nil {
 			m.discover(ctx)
 			m.rejoin(ctx)
+			m.n.resetIfOrphaned(ctx)
 		}
 	}
 }
 
 // rejoin asks the cluster that this node belongs to to add it again.
 func (m *membership) rejoin(ctx context.Context) {
-	var last error
+	var last, refusal error
 	for _, p := range m.recent() {
 		if p.ClusterId != m.n.ident.ClusterID() || m.n.raft.Leader() != "" || syncutil.IsClosed(m.n.Closing()) {
 			continue
 		}
 		if last = m.join(ctx, p); last == nil {
 			return
+		} else if errors.Is(last, fsm.ErrPermissionDenied) {
+			refusal = last
 		}
 	}
 	m.mu.Lock()
-	last = errors.Join(last, m.lastErr)
+	last, m.refusal = errors.Join(last, m.lastErr), refusal
 	m.mu.Unlock()
-	m.logLimited("alone", "no leader", "voters", m.n.raft.Voters(), "reached", len(m.recent()), "last_error", errText(last))
+	level := slog.LevelInfo
+	if m.n.noQuorum() {
+		level = slog.LevelWarn
+	}
+	if why, _ := m.n.whyNoLeader(); m.n.raft.Leader() == "" && m.logLimiter.Allow("alone/"+level.String()) {
+		m.n.log.Log(ctx, level, "no leader", "why", why, "voters", m.n.raft.Voters(), "reached", len(m.recent()), "last_error", errText(last))
+	}
+}
+
+// refused returns why the cluster has refused to take this node back, or nil.
+func (m *membership) refused() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.refusal
+}
+
+// bindDirectory asks the leader to bind this node to its data directory, if the node has joined
+// below directoryVersion. The first members need no binding: they had no earlier directory.
+func (m *membership) bindDirectory(ctx context.Context) {
+	n := m.n
+	if n.raft.Admission.Get().ClusterID == "" || n.View().Cluster().Version < directoryVersion || n.ReadyErr() != nil || m.staying.Err() != nil {
+		return
+	}
+	if servers := n.raft.Servers(); consensus.IsMember(servers, n.ident.ID) && consensus.DirectoryOf(servers, n.ident.ID) == "" {
+		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+		defer cancel()
+		_ = n.callLeader(ctx, consensus.MethodJoin, m.joinRequest(), &nodepb.JoinReply{}) // the caller repeats it
+	}
 }

@@ -100,7 +100,8 @@ func (n *Node) startTerm(ctx context.Context, term uint64) *leaderTerm {
 }
 
 // commitFirstEntry commits the first entry of the term. Once that entry is applied locally, so
-// is everything that earlier leaders acknowledged. The leader serves requests only after that.
+// is everything that earlier leaders acknowledged. The leader serves requests only after that,
+// and only once no rival cluster is running.
 func (n *Node) commitFirstEntry(ctx context.Context, term uint64) error {
 	if n.cfg.hooks.Defects.NoBarrier && n.View().Cluster().ID != "" {
 		n.raft.ServedTerm.Store(term)
@@ -113,6 +114,9 @@ func (n *Node) commitFirstEntry(ctx context.Context, term uint64) error {
 			err = n.record(ctx, ops...)
 		}
 		if err == nil {
+			if err := n.rivals.awaitNoRival(ctx); err != nil {
+				return err
+			}
 			n.raft.ServedTerm.Store(term)
 			n.raft.Changes.Send()
 			n.log.Info("leading", "term", term)
@@ -145,6 +149,14 @@ func (n *Node) firstEntryOps(ctx context.Context, term uint64) ([]fsm.Op, error)
 			first.TokenFloor = 0 // an older member could not apply it
 		}
 		ops = append(ops, first)
+		if delay := n.cfg.BootstrapGrantDelay; delay > 0 {
+			bar := &fsm.BarGrants{BarMs: max(2, delay.Milliseconds()), Reason: "the cluster is new"}
+			if fsm.Needs(bar) <= first.Version {
+				ops = append(ops, bar)
+			} else if err := syncutil.Sleep(ctx, delay); err != nil { // an older member could not apply it
+				return nil, err
+			}
+		}
 		for _, s := range n.raft.Servers() {
 			// The reason is stored in the replicated state: do not reword it.
 			ops = append(ops, &fsm.RecordMember{NodeId: string(s.ID), Change: fsm.MemberAdded, Reason: "founded the cluster"})

@@ -12,6 +12,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -25,7 +27,8 @@ const (
 
 // Leave drains the node, removes it from the cluster and stops it: Run returns nil.
 // Leave returns nil once the removal has committed. A later start on the same data
-// directory joins again.
+// directory joins again. Within ten minutes, as when a supervisor restarts it, the node joins
+// without a vote, and is removed again when it stops.
 //
 // It changes nothing if it fails with fsm.ErrWrongState (the node is the last one,
 // the quorum depends on it, or some members run an older version) or
@@ -34,6 +37,9 @@ func (n *Node) Leave(ctx context.Context) error {
 	err := n.callLeaderWithRetry(ctx, consensus.MethodLeave, &nodepb.LeaveRequest{Remove: true, DryRun: true}, &nodepb.LeaveReply{})
 	if err != nil {
 		return err
+	}
+	if err := n.dataDir.Write(leftFile, leftRecord{Format: datadir.Format, ClusterID: n.ident.ClusterID(), At: n.clock.Wall()}); err != nil {
+		n.log.Warn("cannot record the departure: the node votes again if it is restarted", "err", err)
 	}
 	n.life.remove.Store(true)
 	n.life.stop()
@@ -107,7 +113,14 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
 	n.markClosing()
-	if n.ident.ClusterID() == "" {
+	if !n.life.remove.Load() {
+		n.forgetLeft()
+	}
+	if n.members.stopJoining(ctx); n.ident.ClusterID() == "" {
+		return
+	}
+	if n.rivals.lost.Load() != nil {
+		n.awaitRuns(ctx.Done())
 		return
 	}
 	// The vote is handed over after a short drain, so as not to delay the successors,
@@ -137,7 +150,13 @@ func (n *Node) leave(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	switch reply, err := n.handOver(ctx, since, true); {
+	reply, err := n.handOver(ctx, since, true)
+	last := n.cfg.Ephemeral && n.isLastVoter() && n.endLeases(ctx)
+	if last && !n.isLastVoter() { // a successor has caught up meanwhile
+		last = false
+		reply, err = n.handOver(ctx, time.Now(), true)
+	}
+	switch {
 	case err != nil:
 		n.log.Info("exiting without the leader's confirmation", "err", err)
 	case reply.CostsQuorum:
@@ -145,9 +164,51 @@ func (n *Node) leave(ctx context.Context) {
 	default:
 		n.life.removed.Store(!reply.Member)
 	}
-	if ctx.Err() == nil {
-		n.members.leaveGossip()
+	if ctx.Err() != nil {
+		return
 	}
+	// A voter that could not hand over keeps its state, since the quorum may depend on it.
+	if n.disposable() && (last || n.life.removed.Load() || !consensus.IsVoter(n.raft.Servers(), n.ident.ID)) {
+		if err := recovery.MarkReset(n.dataDir, true); err != nil {
+			n.log.Warn("cannot mark the data directory as discarded: do not start a node on it", "err", err)
+		}
+	}
+	n.members.leaveGossip()
+}
+
+func (n *Node) isLastVoter() bool { return slices.Equal(n.raft.Voters(), []string{n.ident.ID}) }
+
+// endLeases prepares the end of an ephemeral cluster, whose successor will know nothing of its
+// leases. The last voter stops granting, revokes all leases, and waits until each is released or
+// has expired. It returns false if it could not.
+func (n *Node) endLeases(ctx context.Context) bool {
+	held := func() (count int) {
+		for s := range n.View().Sessions() {
+			count += s.LeaseCount()
+		}
+		return count
+	}
+	// The shortest bar suffices: only a later term lifts it.
+	bar := &fsm.BarGrants{BarMs: 1, Reason: "the cluster is shutting down"}
+	if _, serving := n.raft.Serving(); !serving {
+		return n.rivals.holding.Load() // it has granted nothing
+	}
+	if fsm.Needs(bar) <= n.View().Cluster().Version {
+		if n.record(ctx, bar) != nil || held() > 0 && n.record(ctx, &fsm.RaiseTokens{TokenFloor: n.View().LastToken()}) != nil {
+			return false
+		}
+	}
+	if count := held(); count > 0 {
+		n.log.Info("this is the last node of an ephemeral cluster: waiting for the leases of its clients to end", "leases", count)
+	}
+	ctx, cancel := context.WithTimeout(ctx, MaxSessionTTL+time.Second)
+	defer cancel()
+	for held() > 0 && n.isLastVoter() {
+		if syncutil.Sleep(ctx, reconcileInterval) != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // drain waits for the node's runs to return. It returns false if ctx is done first.
@@ -172,7 +233,7 @@ func (n *Node) closeSession(ctx context.Context) {
 // the leader has moved leadership and the vote as far as the voter rules allow. A node that
 // has no leader, or only leadership to hand over, gives up soon after the time since.
 func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*nodepb.LeaveReply, error) {
-	q := &nodepb.LeaveRequest{Remove: n.cfg.Ephemeral || n.life.remove.Load(), Drained: drained}
+	q := &nodepb.LeaveRequest{Remove: n.cfg.Ephemeral || n.life.remove.Load() || n.hasLeft(), Drained: drained}
 	timeout := n.cfg.Timing.RaftTimeout
 	soon, deadline := since.Add((electionTimeouts-1)*timeout), time.Now().Add(handOverTimeouts*timeout)
 	optional := !q.Remove && !n.voteCanMove()

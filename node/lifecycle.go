@@ -97,11 +97,16 @@ func (n *Node) waitForExit(ctx context.Context) (killed bool, err error) {
 	if !cancelLeave() {
 		<-left
 	}
-	if killed = syncutil.IsClosed(n.cfg.hooks.Kill); !killed {
+	switch {
+	case syncutil.IsClosed(n.cfg.hooks.Kill):
+		return true, err
+	case errors.Is(err, ErrRejoin):
+		n.log.Warn("node is stopping", "err", err)
+	default:
 		n.log.Error("node failed and is stopping", "err", err)
-		n.stopAfterFailure()
 	}
-	return killed, err
+	n.stopAfterFailure()
+	return false, err
 }
 
 // markDraining proposes the drain mark, so that the instance gets no new work, and waits up to

@@ -27,20 +27,27 @@ type membership struct {
 	changeLock *semaphore.Weighted
 	reconciler atomic.Pointer[reconciler] // nil unless this node leads
 	absences   voters.Absences
-	joined     atomic.Bool  // the node has joined during this start
-	admitter   atomic.Value // ID of the leader that admitted it
-	sawCluster atomic.Bool  // a peer has reported that it belongs to a cluster
+	joined     atomic.Bool                // the node has joined during this start
+	admitter   atomic.Value               // ID of the leader that admitted it
+	sawCluster atomic.Bool                // a peer has reported that it belongs to a cluster
+	joinAnswer atomic.Pointer[joinAnswer] // the latest; never nil
+
+	staying     context.Context // cancelled by stopJoining
+	stopStaying context.CancelFunc
+	joinDone    chan struct{} // closed once the node belongs to a cluster, or never will
 
 	mu      sync.Mutex
 	seen    map[string]*seenPeer // by node ID
 	lastErr error                // why the last round found nothing
 	blocked error                // why the last join or bootstrap did not go ahead
+	refusal error                // why the cluster does not take this node back
 	gossip  *gossip.Gossip       // nil until the node belongs to a cluster
 
-	attemptStart time.Time     // of this node's bootstrap attempt; used only by joinOrBootstrap
-	wake         chan struct{} // one slot: a peer is new or has changed
-	discovering  sync.WaitGroup
-	changes      syncutil.Broadcast
+	stranger sighting
+
+	wake        chan struct{} // one slot: a peer is new or has changed
+	discovering sync.WaitGroup
+	changes     syncutil.Broadcast
 }
 
 type seenPeer struct {
@@ -49,19 +56,28 @@ type seenPeer struct {
 }
 
 func newMembership(n *Node, p *commitmentStore) *membership {
-	return &membership{n: n, commitments: p, logLimiter: logging.NewLimiter(logInterval), changeLock: semaphore.NewWeighted(1), seen: make(map[string]*seenPeer), wake: make(chan struct{}, 1)}
+	m := &membership{
+		n: n, commitments: p, logLimiter: logging.NewLimiter(logInterval), changeLock: semaphore.NewWeighted(1),
+		seen: make(map[string]*seenPeer), wake: make(chan struct{}, 1), joinDone: make(chan struct{}),
+	}
+	m.staying, m.stopStaying = context.WithCancel(context.Background())
+	m.joinAnswer.Store(&joinAnswer{})
+	return m
 }
 
 // run gets the node into a cluster, starts gossip and keeps the node connected.
 func (m *membership) run(ctx context.Context) error {
 	defer m.discovering.Wait()
-	if err := m.joinOrBootstrap(ctx); err != nil {
-		if ctx.Err() != nil {
-			return nil
-		}
+	defer context.AfterFunc(ctx, m.stopStaying)()
+	n, err := m.n, m.joinOrBootstrap(ctx)
+	close(m.joinDone)
+	if err != nil && ctx.Err() == nil {
 		return err
 	}
-	n := m.n
+	if err != nil || n.ident.ClusterID() == "" || n.rivals.lost.Load() != nil {
+		<-ctx.Done()
+		return nil
+	}
 	g, err := gossip.Start(n.trans.Load(), n.ident.ID, n.ident.ClusterID(), n.secureGossip, gossip.Meta{
 		Boot: n.ident.Boot(), Version: n.version(), Addr: n.advertised(), Zone: n.cfg.Zone, API: n.cfg.APIAddr, SameUser: n.cfg.sameUserOnly(),
 	}, n.report, n.book.Learn, &n.metrics.gossipFailures, n.log)
@@ -101,6 +117,9 @@ const maxGossipJoins = 4
 // missing returns the addresses of some members that gossip does not report as alive. It
 // includes the leader if that is among them: the leader needs this node's zone and version.
 func (m *membership) missing(ctx context.Context) []string {
+	if m.n.rivals.lost.Load() != nil {
+		return nil
+	}
 	gossiped := m.gossiped()
 	var names []string
 	alone := true
@@ -222,5 +241,6 @@ func (m *membership) prune(ctx context.Context, g *gossip.Gossip) {
 			m.n.book.Forget(id)
 		}
 		run.Transport.Forget(servers)
+		m.bindDirectory(ctx)
 	}
 }

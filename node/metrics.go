@@ -83,6 +83,11 @@ func newMetrics(n *Node) *metrics {
 			Name: "miw_snapshot_failures_total", Help: "Snapshots that could not be written, or that disappeared from the disk.",
 		}, func() float64 { return float64(n.snapshots.Failures.Load()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "miw_rival_cluster", Help: "1 while the node knows of a rival cluster, or its cluster has lost to one.",
+		}, func() float64 {
+			return boolToFloat(n.rivals.lost.Load() != nil || n.rivals.holding.Load() || n.rivals.unresolved() != nil)
+		}),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "miw_disk_write_pending_seconds", Help: "Age of the oldest unfinished write of the raft log, term or vote.",
 		}, func() float64 { return n.disk.State().Pending.Seconds() }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -19,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/failover"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 	"github.com/miwnode/miwnode/node/internal/raftsupervisor"
+	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/session"
 	"github.com/miwnode/miwnode/node/internal/subscription"
 	"github.com/miwnode/miwnode/transport"
@@ -36,6 +39,7 @@ type Node struct {
 	machine  *fsm.Machine
 	lease    session.Service
 	members  *membership
+	rivals   *rivalMonitor
 	conflict idConflict
 	metrics  *metrics
 	guard    *guardClient
@@ -72,11 +76,17 @@ type lifecycle struct {
 	removed  atomic.Bool   // the leader has confirmed the removal
 	left     chan struct{} // closed when the node has left or failed
 
+	leftCluster string      // see hasLeft; set by New
+	provisional atomic.Bool // see Node.provisional
+
 	orphans orphanCheck
 
 	mu      sync.Mutex
 	unready error // nil when ready
 	failure error // the first fatal error
+
+	readyUntil time.Time     // when the node was last ready
+	clientTTL  time.Duration // see NoteRemoteClient
 }
 
 // New validates cfg, locks the data directory, and reads or creates the node's identity in it.
@@ -111,6 +121,10 @@ func New(cfg Config) (*Node, error) {
 // assemble creates the node's components in dependency order.
 func (n *Node) assemble() (err error) {
 	cfg := n.cfg
+	kept, err := recovery.FinishReset(n.dataDir, time.Now(), recovery.Options{})
+	if err != nil {
+		return err
+	}
 	if err := datadir.CheckNotDiverged(n.dataDir); err != nil {
 		return err
 	}
@@ -124,6 +138,13 @@ func (n *Node) assemble() (err error) {
 	}
 	n.log = cfg.Logger.With("node", n.ident.ID)
 	n.ident.LogMoved(n.log, cfg.Moved)
+	if kept != "" {
+		n.log.Info("starting as an empty node", "former_state", kept)
+	}
+	provisional, err := recovery.IsProvisional(n.dataDir)
+	if n.life.provisional.Store(provisional); err != nil {
+		return err
+	}
 	if n.book, err = datadir.OpenAddressBook(n.dataDir); err != nil {
 		return err
 	}
@@ -136,6 +157,12 @@ func (n *Node) assemble() (err error) {
 		return err
 	}
 	n.clock = clock.Of(cfg.hooks.Clock)
+	if err := n.readLeft(); err != nil {
+		return err
+	}
+	if n.rivals, err = newRivalMonitor(n); err != nil {
+		return err
+	}
 	n.machine = fsm.NewMachine(fsm.MachineOptions{
 		OnHalt:    func(err error) { n.fail(fmt.Errorf("replicated state: %w", err)) },
 		OnApplied: n.applied,
@@ -188,10 +215,11 @@ type component struct {
 func (n *Node) components(bg *background) []component {
 	return []component{
 		{"node", n.checkOriginal, nil},
+		{"generation", n.checkProvisional, nil},
 		{"guard", n.guard.start, n.guard.stop},
 		{"storage", n.openStorage, n.closeStorage},
 		{"transport", n.bind, n.unbind},
-		{"raft", func(context.Context) error { return n.raft.Start() }, n.raft.Stop},
+		{"raft", n.startRaft, n.raft.Stop},
 		{"calls", func(context.Context) error { n.trans.Load().Serve(n.dispatch); return nil }, nil},
 		{"gossip", func(context.Context) error { return nil }, n.members.stopGossip}, // started by membership
 		{"background", func(context.Context) error {
@@ -209,6 +237,7 @@ func (n *Node) components(bg *background) []component {
 			bg.run("failover", n.failover.Run)
 			bg.run("subscription", n.subscribe)
 			bg.run("membership", n.members.run)
+			bg.run("other clusters", n.rivals.run)
 			bg.run("readiness", n.watchReady)
 			bg.run("guard", n.guard.run)
 			return nil
@@ -223,7 +252,8 @@ func (n *Node) components(bg *background) []component {
 //
 // Run returns an error if the node cannot start or cannot continue: its storage failed
 // (ErrStorage), its replica differs from the majority (ErrDataDirDamaged), or the log has an
-// entry that only a newer version understands.
+// entry that only a newer version understands. It also returns ErrRejoin, after which the node
+// must be started again.
 func (n *Node) Run(ctx context.Context) error {
 	if !n.life.ran.CompareAndSwap(false, true) {
 		return ErrAlreadyRun
@@ -282,7 +312,9 @@ func (n *Node) logListening() {
 		msg, cluster = "node is listening and looking for a cluster to join or bootstrap", "none yet"
 	}
 	n.log.Info(msg, "addr", n.Addr(), "cluster", cluster, "instance", n.ident.InstanceID, "boot", n.ident.Boot(), "dir", n.cfg.DataDir)
-	n.logAccessWarnings()
+	for _, w := range slices.Concat(n.accessWarnings(), n.rivals.warnings(), n.lifecycleWarnings()) {
+		n.log.Warn(w)
+	}
 }
 
 // releaseDataDir unlocks the data directory once nothing uses it. A new node must not start on
@@ -320,6 +352,14 @@ func (n *Node) openStorage(context.Context) (err error) {
 }
 
 func (n *Node) closeStorage() error { return n.raft.Store.Close() }
+
+// startRaft starts raft, unless the node's cluster has lost to a rival.
+func (n *Node) startRaft(context.Context) error {
+	if n.rivals.lost.Load() != nil {
+		return nil
+	}
+	return n.raft.Start()
+}
 
 // applied runs on the apply goroutine after each entry.
 func (n *Node) applied(o *fsm.Outcome) {

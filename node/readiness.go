@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -37,8 +38,11 @@ func (n *Node) ReadyErr() error {
 		}
 		err = cmp.Or(n.leaderMismatch(), err)
 	}
-	if errors.Is(err, errNoLeader) {
+	if errors.Is(err, errNoLeader) || n.rivals.lost.Load() != nil && n.Healthy() == nil {
 		return n.noLeaderError(fsm.CodeNotReady, "")
+	}
+	if err != nil && (n.rivals.holding.Load() || n.rivals.unresolved() != nil) {
+		return fsm.Errorf(fsm.CodeNotReady, "waiting for another cluster to stop: %s", strings.Join(n.rivals.warnings(), "; "))
 	}
 	return err
 }
@@ -47,6 +51,9 @@ func (n *Node) ReadyErr() error {
 // time.
 func (n *Node) setReady(err error) (first bool) {
 	n.life.mu.Lock()
+	if n.life.unready == nil {
+		n.life.readyUntil = time.Now()
+	}
 	n.life.unready = err
 	n.life.mu.Unlock()
 	if err == nil {

@@ -14,9 +14,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/workercode"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/recovery"
-	"github.com/miwnode/miwnode/transport"
 )
 
 // Backup writes the replicated state and the workers' artifacts to w, for
@@ -81,34 +79,13 @@ func (n *Node) collectArtifacts(ctx context.Context, view *fsm.View, store *arti
 	return digests, nil
 }
 
-// checkGeneration handles a peer of another cluster. A node of an old generation stops
-// permanently: with other such nodes it could grant the same leases as the new generation.
-func (n *Node) checkGeneration(peer transport.Identity) {
-	switch mine := n.ident.ClusterID(); {
-	case recovery.Supersedes(peer.ClusterID, mine):
-		n.conflict.superseded.Do(func() {
-			record := recovery.SupersededRecord{Format: datadir.Format, ClusterID: peer.ClusterID, NodeID: peer.NodeID, Addr: peer.Addr}
-			if err := n.dataDir.Write(recovery.SupersededFile, record); err != nil {
-				n.log.Error("cannot mark the data directory as superseded", "err", err)
-			}
-			n.fail(record.Err(n.dataDir.Root))
-		})
-	case recovery.Supersedes(mine, peer.ClusterID) && n.members.logLimiter.Allow("generation/"+peer.NodeID):
-		// The peer may be the guard of a dead node, which gives up on its own.
-		n.log.Warn("refused a connection from an old generation; if that node still runs, stop it, move its data directory aside and start it with an empty one", "peer", peer.NodeID, "addr", peer.Addr)
-	case !recovery.Supersedes(mine, peer.ClusterID):
-		n.noteOtherCluster(peer)
+// grantBarWarnings explains why nothing is granted. Older clients match the substring "was
+// recovered".
+func (n *Node) grantBarWarnings() []string {
+	if why := n.View().Cluster().GrantBarReason; why != "" {
+		return []string{why}
 	}
-}
-
-// recoveryWarnings explains why nothing is granted after a recovery. Older clients match the
-// substring "was recovered".
-func (n *Node) recoveryWarnings() []string {
-	bar := n.View().Cluster().GrantBar
-	if bar == 0 {
-		return nil
-	}
-	return []string{fmt.Sprintf("the cluster was recovered and grants no lease until a leader has served for %v, because former holders may still be running", bar)}
+	return nil
 }
 
 // finishRecovery runs in New, after the identity is opened. It completes a Restore
@@ -178,7 +155,8 @@ func (o RecoverOptions) internal() recovery.Options {
 // after the majority has been permanently lost. The node keeps its ID and all of its log.
 // Sessions and leases end, and tokens continue above the wall clock in microseconds. Other
 // nodes join with empty data directories. A node of the old generation that meets the new one
-// stops with ErrOtherCluster.
+// stops with ErrOtherCluster. If the old generation still has a quorum, it is the recovered node
+// that stops, unless Config.Supersede is set.
 //
 // Recover returns the subdirectory to which it has moved the previous files. It can be
 // interrupted and run again. Its errors match those of New.

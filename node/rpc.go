@@ -56,6 +56,7 @@ func (n *Node) methods() map[transport.Method]handler {
 		consensus.MethodRemoveMember: handle(withoutPeer(n.handleRemoveMember)),
 		consensus.MethodLeaderExited: handle(withoutPeer(n.failover.Handle)),
 		consensus.MethodSubscribe:    handle(n.handleSubscribe),
+		consensus.MethodCompare:      handle(withoutPeer(n.rivals.handleCompare)),
 	}
 }
 
@@ -65,9 +66,9 @@ func (n *Node) dispatch(ctx context.Context, peer transport.Identity, m transpor
 	if h == nil {
 		return nil, wireError(fsm.Errorf(fsm.CodeInvalidArgument, "unknown method %d: the caller runs a newer version", m))
 	}
-	// Unless both nodes are in the same cluster, only discovery, bootstrap and join are
-	// allowed.
-	if m != consensus.MethodDiscover && m != consensus.MethodPromise && m != consensus.MethodJoin {
+	// Unless both nodes are in the same cluster, only discovery, bootstrap, join and the
+	// comparison of clusters are allowed.
+	if m != consensus.MethodDiscover && m != consensus.MethodPromise && m != consensus.MethodJoin && m != consensus.MethodCompare {
 		if cluster := n.ident.ClusterID(); cluster == "" || peer.ClusterID != cluster {
 			return nil, wireError(fsm.Errorf(fsm.CodeNotReady, "caller and receiver have not joined the same cluster"))
 		}
@@ -149,7 +150,7 @@ func (n *Node) callAddr(ctx context.Context, addr, nodeID string, m transport.Me
 func (n *Node) identity() transport.Identity {
 	id := transport.Identity{
 		ClusterID: n.ident.ClusterID(), NodeID: n.ident.ID, Boot: n.ident.Boot(), Nonce: n.ident.Nonce,
-		Directory: n.ident.Directory,
+		Directory: n.ident.Directory, Provisional: n.provisional(),
 	}
 	if t := n.trans.Load(); t != nil {
 		id.Addr = t.AdvertiseAddr()

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -110,7 +111,7 @@ func (n *Node) Status() Status {
 // Warnings describes problems that need attention although the node still works,
 // such as a slow or nearly full disk. It never blocks.
 func (n *Node) Warnings() []string {
-	return slices.Concat(n.accessWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.recoveryWarnings(), n.otherClusterWarnings())
+	return slices.Concat(n.accessWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.grantBarWarnings(), n.rivals.warnings(), n.lifecycleWarnings())
 }
 
 // role returns the node's current raft role.
@@ -208,7 +209,10 @@ func (n *Node) noLeaderError(code fsm.Code, prefix string) error {
 }
 
 func (n *Node) whyNoLeader() (string, errdetail.Reason) {
-	if err := n.wrongSecret(); err != nil {
+	if why := n.rivals.lossReason(); why != "" {
+		return why, ""
+	}
+	if err := cmp.Or(n.wrongSecret(), n.members.refused()); err != nil {
 		return "no leader is known: " + err.Error(), ""
 	}
 	if why := n.idConflictReason(); why != "" {

@@ -31,6 +31,9 @@ type Defects struct {
 	DrainForgets bool
 	// DoubleRun makes this node report a run of its own for work granted to another instance.
 	DoubleRun bool
+	// NoBootstrapCheck makes an initiator bootstrap without looking for others after it has
+	// committed.
+	NoBootstrapCheck bool
 
 	// FSM holds the planted bugs of the state machine.
 	FSM fsm.Defects

@@ -47,6 +47,30 @@ func Supersedes(a, b string) bool {
 	return x.origin == y.origin && cmp.Or(cmp.Compare(x.floor, y.floor), cmp.Compare(x.number, y.number), cmp.Compare(x.random, y.random)) > 0
 }
 
+// Related reports whether two clusters are generations of one.
+func Related(a, b string) bool { return parseGeneration(a).origin == parseGeneration(b).origin }
+
+// HasGranted reports whether a recovered or restored cluster has granted a lease since.
+func HasGranted(clusterID string, lastToken uint64) bool {
+	return lastToken > parseGeneration(clusterID).floor
+}
+
+// provisionalFile marks a generation that no other node has joined yet. It may be a trial, so it
+// does not start beside an earlier generation that has a quorum.
+const provisionalFile = "provisional.json"
+
+type provisionalRecord struct {
+	Format int `json:"format"`
+}
+
+// IsProvisional reports whether the generation in d has not been confirmed.
+func IsProvisional(d *datadir.Dir) (bool, error) {
+	return d.Read(provisionalFile, &provisionalRecord{})
+}
+
+// Confirm makes the generation in d replace all earlier ones.
+func Confirm(d *datadir.Dir) error { return removeAll(d, provisionalFile) }
+
 // WithoutSuperseded drops the peers whose generation another peer has replaced.
 func WithoutSuperseded(peers []*nodepb.Peer) []*nodepb.Peer {
 	return slices.DeleteFunc(slices.Clone(peers), func(p *nodepb.Peer) bool {

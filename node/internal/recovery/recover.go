@@ -159,14 +159,15 @@ func StartGeneration(d *datadir.Dir, plan Plan, now time.Time, opts Options) (st
 		func() error { return removeAll(d, datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir) },
 		func() error { return raftstore.WriteFirstSnapshot(d, ident.NodeID, plan.Term, index, state.View()) },
 		func() error { return raftstore.WriteEmptyLog(d, plan.Term) },
-		func() error { return removeAll(d, recoveryFile) },
+		func() error { return d.Write(provisionalFile, provisionalRecord{datadir.Format}) },
+		func() error { return removeAll(d, resetFile, recoveryFile) },
 		func() error { return removeAll(d, recoveryStateFile) },
 	)...)
 }
 
-// keepSteps returns the steps that move the files of the former generation to a subdirectory.
-// Artifacts and peer addresses remain in use.
-func keepSteps(d *datadir.Dir, keep string) []func() error {
+// keepSteps returns the steps that move the files of the former cluster, and more, to a
+// subdirectory.
+func keepSteps(d *datadir.Dir, keep string, more ...string) []func() error {
 	if keep == "" {
 		return nil
 	}
@@ -180,7 +181,8 @@ func keepSteps(d *datadir.Dir, keep string) []func() error {
 		}
 		return datadir.WriteSynced(filepath.Join(d.Path(keep), datadir.IdentityFile), identity)
 	}}
-	for _, name := range []string{datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir, datadir.PromiseFile, datadir.AdmissionFile, datadir.DivergedFile, SupersededFile} {
+	for _, name := range append(more, datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir,
+		datadir.PromiseFile, datadir.AdmissionFile, datadir.DivergedFile, SupersededFile, LostFile, provisionalFile) {
 		steps = append(steps, func() error {
 			if err := os.Rename(d.Path(name), filepath.Join(d.Path(keep), name)); !errors.Is(err, fs.ErrNotExist) {
 				return err

@@ -323,6 +323,19 @@ func (m *Manager) FinishAll() {
 	}
 }
 
+// StopAll ends all sessions as if their keep-alives had failed: work is signalled to stop now,
+// and has the stop budget to do so.
+func (m *Manager) StopAll() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := m.clock.Boot()
+	for _, s := range m.sessions {
+		s.validity.stop(now)
+		m.advance(s, now)
+	}
+	m.notify()
+}
+
 // keepAliveResult is the outcome of one keep-alive.
 type keepAliveResult struct {
 	confirmation

@@ -123,6 +123,11 @@ func (v *validity) advance(now time.Duration) (ending, over bool) {
 	return v.ending, v.over
 }
 
+// stop signals work to stop now, and forces it to after the stop budget.
+func (v *validity) stop(now time.Duration) {
+	v.sent, v.ending = v.sent-max(0, v.policy.stopAt(v.sent)-now), true
+}
+
 // end ends validity at once, because the session is gone.
 func (v *validity) end() { v.ending, v.over = true, true }
 

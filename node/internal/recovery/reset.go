@@ -1,0 +1,74 @@
+package recovery
+
+import (
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/miwnode/miwnode/node/internal/datadir"
+)
+
+const (
+	// LostFile marks the data directory of a node whose cluster has lost to a rival.
+	LostFile = "lost.json"
+	// resetFile makes the next start set the node's state aside.
+	resetFile = "reset.json"
+	// discardedDir holds the latest state that an ephemeral node has set aside.
+	discardedDir = "discarded"
+)
+
+// LostRecord is the content of LostFile. It names the winner and one of its nodes.
+type LostRecord struct {
+	Format    int    `json:"format"`
+	ClusterID string `json:"cluster_id"`
+	NodeID    string `json:"node_id"`
+	Addr      string `json:"addr"`
+}
+
+// resetRecord is the content of resetFile.
+type resetRecord struct {
+	Format int    `json:"format"`
+	Keep   string `json:"keep"` // subdirectory for the former files
+}
+
+// MarkReset makes the next start on d begin without a cluster. The former state moves to a
+// subdirectory, which for an ephemeral node replaces that of the previous reset.
+func MarkReset(d *datadir.Dir, ephemeral bool) error {
+	keep := unusedName(d, "former-cluster")
+	if ephemeral {
+		keep = discardedDir
+		if err := os.RemoveAll(d.Path(keep)); err != nil {
+			return err
+		}
+	}
+	return d.Write(resetFile, resetRecord{Format: datadir.Format, Keep: keep})
+}
+
+// FinishReset carries out the reset that MarkReset has requested, if any, and returns the
+// subdirectory with the former state. The node keeps its ID and its peers' addresses. Every step
+// can be repeated after a crash.
+func FinishReset(d *datadir.Dir, now time.Time, opts Options) (kept string, err error) {
+	var reset resetRecord
+	if found, err := d.Read(resetFile, &reset); !found {
+		return "", err
+	}
+	var ident datadir.IdentityRecord
+	if _, err := d.Read(datadir.IdentityFile, &ident); err != nil {
+		return "", err
+	}
+	var steps []func() error
+	if ident.ClusterID != "" {
+		more := []string{datadir.ActivityFile}
+		if reset.Keep != discardedDir { // the node would delete the code that its new cluster does not use
+			more = append(more, artifactsDir)
+		}
+		// The next cluster may have known this ID with another directory; see datadir.OpenIdentity.
+		ident.Boot = max(ident.Boot, uint64(max(0, now.UnixMilli())))
+		ident.ClusterID, ident.Promised, ident.Directory = "", false, ""
+		steps = append(keepSteps(d, reset.Keep, more...), func() error { return d.Write(datadir.IdentityFile, ident) })
+	}
+	if err := opts.run(append(steps, func() error { return removeAll(d, resetFile) })...); err != nil {
+		return "", fmt.Errorf("set aside the state in %s: %w", d.Root, err)
+	}
+	return d.Path(reset.Keep), nil
+}

@@ -1,0 +1,95 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/miwnode/miwnode/node/internal/rivals"
+	"github.com/miwnode/miwnode/node/nodepb"
+)
+
+// joinAnswer is what the join names resolve to.
+type joinAnswer struct {
+	addrs   []string // sorted, without duplicates; may include the node's own
+	widest  int      // the largest number of IPv4 or IPv6 addresses that one name has
+	err     error    // of a lookup that failed, wholly or in part
+	partial error    // of a lookup that found some addresses of a name, but not all
+}
+
+// resolveJoin resolves the join names, and remembers the answer unless it is empty.
+func (m *membership) resolveJoin(ctx context.Context) (answer joinAnswer) {
+	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
+	defer cancel()
+	for _, one := range each(m.n.cfg.Join, func(name string) joinAnswer {
+		found, err := m.n.cfg.Network.Lookup(ctx, name)
+		return joinAnswer{addrs: found, err: err}
+	}) {
+		ipv4 := slices.DeleteFunc(slices.Clone(one.addrs), func(a string) bool { return strings.HasPrefix(a, "[") })
+		answer.widest = max(answer.widest, len(ipv4), len(one.addrs)-len(ipv4))
+		answer.addrs, answer.err = append(answer.addrs, one.addrs...), cmp.Or(answer.err, one.err)
+		if len(one.addrs) > 0 {
+			answer.partial = cmp.Or(answer.partial, one.err)
+		}
+	}
+	if answer.addrs = distinct(answer.addrs); len(answer.addrs) > 0 {
+		m.joinAnswer.Store(&answer)
+	}
+	return answer
+}
+
+// distinct sorts addrs and removes duplicates.
+func distinct(addrs []string) []string {
+	slices.Sort(addrs)
+	return slices.Compact(addrs)
+}
+
+// replicaAddrs returns where a member expects the replicas of its service, or nil if it has no
+// join names to tell.
+func (m *membership) replicaAddrs() []string {
+	addrs := slices.Clone(m.joinAnswer.Load().addrs)
+	if len(addrs) == 0 || m.n.ident.ClusterID() == "" {
+		return nil
+	}
+	for _, s := range m.n.raft.Servers() {
+		if addr, err := m.n.book.Resolve(string(s.ID)); err == nil && isIP(hostOf(addr)) {
+			addrs = append(addrs, addr)
+		}
+	}
+	return distinct(addrs)
+}
+
+// errStranger is the reason why a node without a cluster ignores a member of one.
+var errStranger = errors.New("the node there seems to belong to another service, so the DNS answer may be stale")
+
+// sighting is the period in which another service has been found at a join address.
+type sighting struct{ first, last time.Time }
+
+// isStranger reports whether a node without a cluster must ignore peer, which it has met at addr
+// and which expects its replicas at theirs. A stale DNS answer can lead to another service with
+// the same credentials. If the answer keeps leading there, the peer is accepted after all.
+func (m *membership) isStranger(peer *nodepb.Peer, theirs []string, addr string) bool {
+	mine := m.joinAnswer.Load()
+	if m.n.ident.ClusterID() != "" || len(theirs) == 0 || peer.GetClusterId() == m.commitments.get().ClusterID {
+		return false
+	}
+	if len(mine.addrs) == 0 { // too early to tell
+		return len(m.n.cfg.Join) > 0 && !slices.Contains(m.n.book.Addrs(m.n.ident.ID), addr)
+	}
+	if mine.widest <= 1 || rivals.SameService(mine.addrs, distinct(append(slices.Clone(theirs), addr))) {
+		return false
+	}
+	if !slices.Contains(mine.addrs, addr) {
+		return true
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.stranger.last.IsZero() || time.Since(m.stranger.last) > peerMemory {
+		m.stranger.first = time.Now()
+	}
+	m.stranger.last = time.Now()
+	return time.Since(m.stranger.first) < rivals.StaleLimit
+}

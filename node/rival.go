@@ -1,0 +1,414 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"golang.org/x/sync/semaphore"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/recovery"
+	"github.com/miwnode/miwnode/node/internal/rivals"
+	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/transport"
+)
+
+const (
+	// rivalInterval is the mean time between two checks of the join addresses. rivalRetry is
+	// that time while a split is being resolved.
+	rivalInterval = 3 * time.Second
+	rivalRetry    = 500 * time.Millisecond
+
+	// noQuorumTimeouts is how many raft timeouts without a leader mean more than an election.
+	noQuorumTimeouts = 10
+	// tokenSlack exceeds the tokens that a rival grants between its response and its stop.
+	tokenSlack = 100_000
+)
+
+// rivalMonitor looks for other clusters at the node's join addresses, and ends a split. The
+// winner records its win in its replicated state. A node that learns of that record gives up its
+// own cluster for good.
+type rivalMonitor struct {
+	n        *Node
+	started  time.Time
+	checking *semaphore.Weighted
+	wake     chan struct{} // one slot
+	holding  atomic.Bool   // this node leads and waits in awaitNoRival
+	lost     atomic.Pointer[recovery.LostRecord]
+
+	mu      sync.Mutex
+	members map[string]transport.Identity // of this cluster, by join address
+	others  map[string]*rivals.Other      // by cluster ID; nil before the first check
+	// contacts counts the requests of possible rivals. The latest check began at checked.
+	contacts, checked uint64
+	notify            func(context.Context) // tells the other members that the cluster has lost
+}
+
+func newRivalMonitor(n *Node) (*rivalMonitor, error) {
+	r := &rivalMonitor{n: n, started: time.Now(), checking: semaphore.NewWeighted(1), wake: make(chan struct{}, 1)}
+	var lost recovery.LostRecord
+	found, err := n.dataDir.Read(recovery.LostFile, &lost)
+	if found {
+		r.lost.Store(&lost)
+	}
+	return r, err
+}
+
+// run checks the join addresses while the node is a voter or has no quorum. In a healthy cluster
+// a check costs one lookup of each join name.
+func (r *rivalMonitor) run(ctx context.Context) error {
+	n := r.n
+	select {
+	case <-n.members.joinDone:
+	case <-ctx.Done():
+	}
+	for ctx.Err() == nil {
+		wait := rivalInterval
+		switch {
+		case n.ident.ClusterID() == "":
+		case r.lost.Load() != nil:
+			r.afterLoss(ctx)
+			wait = rivalRetry
+		case r.holding.Load():
+			wait = rivalRetry
+		case n.noQuorum() || consensus.IsVoter(n.raft.Servers(), n.ident.ID):
+			if r.check(ctx); r.unresolved() != nil {
+				wait = rivalRetry
+			}
+		default:
+			r.mu.Lock()
+			r.members, r.others = nil, nil
+			r.mu.Unlock()
+		}
+		if err := n.checkProvisional(ctx); err != nil {
+			return err
+		}
+		select {
+		case <-time.After(wait*5/6 + rand.N(wait/3)):
+		case <-r.wake:
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+// awaitNoRival delays a new leader while another cluster may be running the same work.
+func (r *rivalMonitor) awaitNoRival(ctx context.Context) error {
+	defer r.holding.Store(false)
+	for {
+		starting := !syncutil.IsClosed(r.n.Ready())
+		if !r.suspects(starting) {
+			return nil
+		}
+		self := r.check(ctx)
+		if self == nil || r.lost.Load() != nil {
+			return cmp.Or(context.Cause(ctx), errLeadershipLost)
+		}
+		if !slices.ContainsFunc(r.found(), func(o *rivals.Other) bool { return o.Blocks(self, starting, time.Now()) }) {
+			return nil
+		}
+		r.holding.Store(true)
+		_ = r.n.tryRaise(ctx) // recording a win needs state version 9
+		if err := syncutil.Sleep(ctx, rivalRetry); err != nil {
+			return err
+		}
+	}
+}
+
+// suspects reports whether a new leader needs a check before it serves. Usually it does not, and
+// failover takes no longer.
+func (r *rivalMonitor) suspects(starting bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, o := range r.others {
+		if starting || o.Mutual {
+			return true
+		}
+	}
+	return starting && r.others == nil || r.contacts != r.checked
+}
+
+// check compares this cluster with every other one at the join addresses. It returns the
+// description of this one, or nil if ctx is done.
+func (r *rivalMonitor) check(ctx context.Context) *rivals.State {
+	if r.checking.Acquire(ctx, 1) != nil {
+		return nil
+	}
+	defer r.checking.Release(1)
+	r.mu.Lock()
+	n, previous, contacts := r.n, r.others, r.contacts
+	r.mu.Unlock()
+	joinAddrs := n.members.resolveJoin(ctx).addrs
+	foreign := r.identify(ctx, joinAddrs)
+
+	self, others := &rivals.State{}, map[string]*rivals.Other{}
+	if len(foreign) > 0 {
+		self = r.describe(ctx, joinAddrs)
+		responses := map[string][]*rivals.State{}
+		for _, s := range each(foreign, func(addr string) *rivals.State { s, _ := n.compareWith(ctx, addr, self); return s }) {
+			if s.GetClusterId() != "" && !recovery.Related(s.ClusterId, self.ClusterId) {
+				r.loseTo(self, s)
+				responses[s.ClusterId] = append(responses[s.ClusterId], s)
+			}
+		}
+		for id, list := range responses {
+			others[id] = rivals.Combine(self, list)
+			others[id].Continue(self, previous[id], time.Now())
+		}
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	r.mu.Lock()
+	r.others, r.checked = others, contacts
+	r.mu.Unlock()
+	for _, o := range others {
+		if o.Rival(time.Now()) && o.Beaten {
+			r.recordWin(ctx, o)
+		}
+	}
+	for _, warning := range r.warnings() {
+		if n.members.logLimiter.Allow("rival") {
+			n.log.Warn(warning)
+		}
+	}
+	return self
+}
+
+// identify records the members of this cluster at addrs, and returns the addresses of other clusters.
+// It does not contact a member again while gossip reports the same process as alive.
+func (r *rivalMonitor) identify(ctx context.Context, addrs []string) (foreign []string) {
+	n := r.n
+	r.mu.Lock()
+	known := r.members
+	r.mu.Unlock()
+	self, gossiped := n.identity(), n.members.gossiped()
+	members := make(map[string]transport.Identity)
+	for i, peer := range each(addrs, func(addr string) transport.Identity {
+		if addr == self.Addr {
+			return self
+		}
+		if peer, ok := known[addr]; ok && gossiped[peer.NodeID].State == "alive" && gossiped[peer.NodeID].Meta.Boot == peer.Boot {
+			return peer
+		}
+		peer, _ := n.identify(ctx, n.trans.Load(), addr) // most often nothing listens there
+		return peer
+	}) {
+		switch {
+		case peer.ClusterID == self.ClusterID:
+			members[addrs[i]] = peer
+		case recovery.Related(peer.ClusterID, self.ClusterID):
+			n.checkGeneration(peer)
+		case peer.ClusterID != "" && peer.NodeID != self.NodeID: // a handshake with the same ID would be refused
+			foreign = append(foreign, addrs[i])
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.members = members
+	return foreign
+}
+
+// found returns the other clusters of the latest check, in the order of their IDs.
+func (r *rivalMonitor) found() []*rivals.Other {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.SortedFunc(maps.Values(r.others), func(a, b *rivals.Other) int { return cmp.Compare(a.ClusterId, b.ClusterId) })
+}
+
+// unresolved returns a rival that has not given up, or nil.
+func (r *rivalMonitor) unresolved() *rivals.Other {
+	for _, o := range r.found() {
+		if o.Rival(time.Now()) && (!o.Lost || !o.NoQuorum) {
+			return o
+		}
+	}
+	return nil
+}
+
+// describe returns the state of this node's cluster.
+func (r *rivalMonitor) describe(ctx context.Context, joinAddrs []string) *rivals.State {
+	n := r.n
+	ctx, cancel := context.WithTimeout(ctx, discoverWait)
+	defer cancel()
+	own, _ := n.cfg.Network.Lookup(ctx, n.advertised()) // the members' addresses may suffice
+	r.mu.Lock()
+	members := slices.Collect(maps.Keys(r.members))
+	r.mu.Unlock()
+	view := n.View()
+	return &rivals.State{
+		ClusterId: n.ident.ClusterID(), NodeId: n.ident.ID, Addr: n.advertised(),
+		JoinAddrs: joinAddrs, OwnAddrs: own, MemberAddrs: members,
+		Full:      len(n.raft.Servers()) >= max(1, n.cfg.BootstrapExpect),
+		HasLeader: n.raft.Leader() != "" && view.Cluster().LeaderTerm == n.raft.Term(), NoQuorum: n.noQuorum(),
+		Active: n.mayHaveHolders(), LastToken: view.LastToken(), Defeated: slices.Collect(maps.Keys(view.Rivals())), Lost: r.lost.Load() != nil,
+	}
+}
+
+// noQuorum reports whether the node has known no leader for longer than an election takes.
+func (n *Node) noQuorum() bool {
+	return min(n.raft.LeaderlessFor(), time.Since(n.rivals.started)) > noQuorumTimeouts*n.cfg.Timing.RaftTimeout
+}
+
+// compareWith exchanges descriptions with the node of another cluster at addr. The handshake
+// keeps clusters apart, so this node connects as one that has none.
+func (n *Node) compareWith(ctx context.Context, addr string, self *rivals.State) (*rivals.State, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*discoverTimeout)
+	defer cancel()
+	cfg, id := n.clientConfig(), n.identity()
+	id.ClusterID = ""
+	cfg.Identity = func() transport.Identity { return id }
+	t, err := transport.NewClient(cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer t.Close()
+	body, err := proto.Marshal(&nodepb.CompareRequest{Cluster: self})
+	if err == nil {
+		body, _, err = t.Call(ctx, addr, "", consensus.MethodCompare, body)
+	}
+	reply := &nodepb.CompareReply{}
+	if err == nil {
+		err = proto.Unmarshal(body, reply)
+	}
+	return reply.Cluster, err
+}
+
+// handleCompare serves compareWith.
+func (r *rivalMonitor) handleCompare(ctx context.Context, q *nodepb.CompareRequest) (*nodepb.CompareReply, error) {
+	if q.Cluster == nil {
+		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "the request describes no cluster")
+	}
+	joinAddrs := r.n.members.resolveJoin(ctx).addrs
+	self := r.describe(ctx, joinAddrs)
+	if rivals.Mutual(self, q.Cluster) {
+		// From here on, this node does not begin to serve without a check of its own. The caller
+		// relies on that if the response says that the cluster has no leader.
+		r.mu.Lock()
+		r.contacts++
+		r.mu.Unlock()
+	}
+	r.loseTo(self, q.Cluster)
+	return &nodepb.CompareReply{Cluster: r.describe(ctx, joinAddrs)}, nil
+}
+
+// recordWin raises the tokens above those of the beaten rival, and records the win, which the
+// next check reports to the rival.
+func (r *rivalMonitor) recordWin(ctx context.Context, o *rivals.Other) {
+	n := r.n
+	recorded, again := n.View().Rivals()[o.ClusterId]
+	op := &fsm.RaiseTokens{RivalId: o.ClusterId, TokenFloor: o.LastToken + tokenSlack}
+	if again && recorded >= o.LastToken || fsm.Needs(op) > n.View().Cluster().Version {
+		return
+	}
+	if !o.HasLeader && !again { // its replicas may be out of date
+		op.TokenFloor = max(op.TokenFloor, recovery.TokenFloor(n.clock.Wall()))
+	}
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	var err error
+	if _, leads := n.raft.Leading(); leads { // it may not be serving yet
+		err = n.record(ctx, op)
+	} else {
+		_, err = n.Submit(ctx, op)
+	}
+	if err == nil {
+		n.log.Warn("won against a rival cluster; leases with lower tokens than its own are granted again", "rival", o.ClusterId, "token_floor", op.TokenFloor)
+		_, _ = n.compareWith(ctx, o.Addr, r.describe(ctx, nil)) // the next check repeats it
+	}
+}
+
+// loseTo gives up this node's cluster if winner has recorded a win against it. The node stops
+// raft, so it grants and renews nothing, and stops its work.
+func (r *rivalMonitor) loseTo(self, winner *rivals.State) {
+	n := r.n
+	record := &recovery.LostRecord{Format: datadir.Format, ClusterID: winner.ClusterId, NodeID: winner.NodeId, Addr: winner.Addr}
+	if self.ClusterId == "" || !rivals.LosesTo(self, winner) || !r.lost.CompareAndSwap(nil, record) {
+		return
+	}
+	servers := n.raft.Servers()
+	n.lease.Manager.StopAll()
+	err := errors.Join(n.raft.Stop(), n.dataDir.Write(recovery.LostFile, record))
+	n.lease.Manager.StopAll() // a session may have opened meanwhile
+	n.log.Error("this node has stopped its work", "why", r.lossReason())
+	if err != nil {
+		n.fail(fmt.Errorf("%w: give up the cluster: %w", ErrStorage, err))
+	}
+	r.mu.Lock()
+	r.notify = func(ctx context.Context) {
+		each(servers, func(s raft.Server) error {
+			addr, err := n.book.Resolve(string(s.ID))
+			if err == nil && string(s.ID) != n.ident.ID {
+				_, err = n.compareWith(ctx, addr, winner)
+			}
+			return err // that member learns it from the winner
+		})
+	}
+	r.mu.Unlock()
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+}
+
+// afterLoss tells the other members once, and restarts an ephemeral node as soon as the winner no
+// longer needs to wait for this node's work or its clients.
+func (r *rivalMonitor) afterLoss(ctx context.Context) {
+	r.mu.Lock()
+	notify := r.notify
+	r.notify = nil
+	r.mu.Unlock()
+	if notify != nil {
+		notify(ctx)
+	}
+	if r.n.disposable() && !r.n.mayHaveHolders() {
+		_ = r.n.restartEmpty(r.lossReason()) // the node stops either way
+	}
+}
+
+// lossReason explains why the node has given up its cluster, or returns "".
+func (r *rivalMonitor) lossReason() string {
+	lost := r.lost.Load()
+	if lost == nil {
+		return ""
+	}
+	why := fmt.Sprintf("the replicas had formed two clusters, and this one has lost to cluster %s of node %s at %s", lost.ClusterID, lost.NodeID, lost.Addr)
+	if r.n.disposable() {
+		return why
+	}
+	return why + "; run miwnode rejoin on this node, which sets its data aside and joins that cluster"
+}
+
+// warnings reports the other clusters that concern this one. A cluster that has its expected
+// size does not report a stranger at a reused address.
+func (r *rivalMonitor) warnings() (all []string) {
+	if why := r.lossReason(); why != "" {
+		return []string{why}
+	}
+	members, expect := len(r.n.raft.Servers()), r.n.cfg.BootstrapExpect
+	for _, o := range r.found() {
+		switch {
+		case o.Lost:
+			all = append(all, fmt.Sprintf("node %s at %s belongs to a cluster that has lost to a rival; unless it is ephemeral, run miwnode rejoin on it", o.NodeId, o.Addr))
+		case o.Rival(time.Now()):
+			all = append(all, fmt.Sprintf("node %s at %s belongs to the rival cluster %s; one of the two gives up once the winner has a leader and all its members are upgraded", o.NodeId, o.Addr, o.ClusterId))
+		case members < expect || r.holding.Load():
+			all = append(all, fmt.Sprintf("this cluster has %d of %d expected members, and node %s at %s belongs to another one; "+
+				"if both run the same work, give all replicas the same join addresses, and otherwise remove that address from --join", members, expect, o.NodeId, o.Addr))
+		}
+	}
+	return all
+}
