@@ -1,4 +1,5 @@
-// Generate writes data.zip to standard output. See README.md.
+// Generate writes a release's data.zip to standard output. See the README.md beside that file.
+// It must compile against every release.
 package main
 
 import (
@@ -27,6 +28,10 @@ const (
 	snapshotEntries = 400
 	journalEntries  = 256 // after so many, the journal is copied to raft.db
 )
+
+// additions create the state that the first release lacks. A later release's directory has a file
+// that appends to them. They get the name of the part and the ID of a session.
+var additions []func(w writer, name, session string)
 
 func main() {
 	root := must(os.MkdirTemp("", "fixture"))
@@ -131,6 +136,9 @@ func (w writer) populate(name string) (from, to uint64) {
 	})
 	attempt := w.do(&fsm.BeginLoad{WorkerId: id, Token: acquire(fsm.LoadKey(id))}).Token
 	w.do(&fsm.FinishLoad{WorkerId: id, Attempt: attempt, Ok: true, Sha256: sum, Size: size, Tries: 1})
+	for _, add := range additions {
+		add(w, name, a)
+	}
 	return from, w.View().Revision()
 }
 
