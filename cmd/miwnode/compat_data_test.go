@@ -21,18 +21,27 @@ import (
 	"github.com/miwnode/miwnode/transport/memnet"
 )
 
-// A node started on a data directory of the release has all the state that the
+// fixtureParts name the state in a fixture for where its entries are.
+var fixtureParts = []string{"snapshot", "log", "journal"}
+
+// A node started on a data directory of a release has all the state that the
 // release recorded, keeps it over a second start, and continues from it.
-func TestReleasedDataDirectory(t *testing.T) {
-	dir, want := unpackRelease(t)
+func TestReleasedDataDirectory(t *testing.T) { eachRelease(t, testReleasedDataDirectory) }
+
+func testReleasedDataDirectory(t *testing.T, r pastRelease) {
+	dir, want := unpackRelease(t, r)
 	synctest.Test(t, func(t *testing.T) { checkReleasedState(t, startOnFixture(t, dir, true).View(), want) })
 	synctest.Test(t, func(t *testing.T) {
 		n := startOnFixture(t, dir, false)
 		checkReleasedState(t, n.View(), want)
 		checkReleasedArtifacts(t, n)
+		if r.hasSchedules() {
+			checkReleasedSchedules(t, n.View(), false)
+			checkReleasedHolds(t, n)
+		}
 
 		// Each lease passes to its first waiter, under a token that was never used.
-		for _, name := range []string{"snapshot", "log", "journal"} {
+		for _, name := range fixtureParts {
 			l, ok := n.View().Lease(name + "-held")
 			if !ok {
 				t.Fatalf("no lease %s-held", name)
@@ -48,10 +57,12 @@ func TestReleasedDataDirectory(t *testing.T) {
 	})
 }
 
-// Inspect reads all of the release's state, including the journal, and Recover
+// Inspect reads all of a release's state, including the journal, and Recover
 // continues from it without Moved.
-func TestReleasedDataDirectory_Recover(t *testing.T) {
-	dir, want := unpackRelease(t)
+func TestReleasedDataDirectory_Recover(t *testing.T) { eachRelease(t, testRecoverRelease) }
+
+func testRecoverRelease(t *testing.T, r pastRelease) {
+	dir, want := unpackRelease(t, r)
 	in, err := node.Inspect(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -70,18 +81,23 @@ func TestReleasedDataDirectory_Recover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startOnFixture(t, dir, false)
 		checkReleasedArtifacts(t, n)
-		v := n.View()
-		if _, ok := v.Group("journal"); !ok || v.Cluster().Generation != 2 || v.LeaseCount() != 0 || v.LastToken() <= in.State.LastToken() {
+		v, barred := n.View(), 0
+		if r.hasSchedules() {
+			checkReleasedSchedules(t, v, true)
+			checkReleasedHolds(t, n)
+			barred = 6 // by the minimum holds
+		}
+		if _, ok := v.Group("journal"); !ok || v.Cluster().Generation != 2 || v.LeaseCount() != barred || v.LastToken() <= in.State.LastToken() {
 			t.Errorf("%+v with %d groups, %d leases and last token %d", v.Cluster(), v.GroupCount(), v.LeaseCount(), v.LastToken())
 		}
 	})
 }
 
 // unpackRelease returns a copy of the release's data directory and its state.
-func unpackRelease(t *testing.T) (dir string, records []*fsmpb.Record) {
+func unpackRelease(t *testing.T, r pastRelease) (dir string, records []*fsmpb.Record) {
 	t.Helper()
 	root := t.TempDir()
-	z, err := zip.OpenReader("testdata/b5662ae/data.zip")
+	z, err := zip.OpenReader(filepath.Join("testdata", r.name, "data.zip"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -169,6 +185,54 @@ func checkReleasedState(t *testing.T, v *fsm.View, want []*fsmpb.Record) {
 	for i, line := range stable(want) {
 		if lines[i] != line {
 			t.Fatalf("record %d:\n got %s\nwant %s", i, lines[i], line)
+		}
+	}
+}
+
+// checkReleasedSchedules checks the fixture's schedules. A recovery loses the open run and drops
+// the trigger.
+func checkReleasedSchedules(t *testing.T, v *fsm.View, recovered bool) {
+	t.Helper()
+	outcomes, triggeredBy := []string{"skipped", "succeeded", "failed", "started"}, "operator"
+	if recovered {
+		outcomes[3], triggeredBy = "lost", ""
+	}
+	for _, name := range fixtureParts {
+		job, ok := v.Job("schedules/" + name)
+		if !ok || job.Schedule == nil {
+			t.Fatalf("no schedule %s", name)
+		}
+		var got []string
+		var due int64
+		for run := range job.Recent() {
+			got, due = append(got, run.Outcome), run.Scheduled.GetDue()
+		}
+		if s := job.Schedule; !slices.Equal(got, outcomes) || s.Expression != "@hourly" || s.Zone != "Europe/Paris" || s.Cursor != due ||
+			s.Skipped != 2 || s.Succeeded != 1 || s.Failed != 1 || s.TriggeredBy != triggeredBy {
+			t.Errorf("schedule %s is {%v} with the runs %q, the last due at %d", name, s, got, due)
+		}
+	}
+}
+
+// checkReleasedHolds checks that the fixture's minimum holds have their time left and refuse a grant.
+func checkReleasedHolds(t *testing.T, n *node.Node) {
+	t.Helper()
+	session, err := n.Session(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range fixtureParts {
+		for key, left := range map[string]time.Duration{name + "-hold": 24 * time.Hour, name + "-barred": 23 * time.Hour} {
+			if l, ok := n.View().Lease(key); !ok || l.MinHold != 24*time.Hour || l.HoldLeft() != left {
+				t.Errorf("%s is %+v, want %v left of a hold of 24h", key, l, left)
+			}
+			result, err := n.Propose(t.Context(), &fsm.Acquire{Key: key, SessionId: session})
+			if err == nil {
+				err = fsm.ResultErr(result)
+			}
+			if fsm.CodeOf(err) != fsm.CodeLeaseHeld {
+				t.Errorf("acquire %s: %v, want it refused as held", key, err)
+			}
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,47 +21,130 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Three nodes of the last release are upgraded one at a time under load. Every
-// node leads in every mix of versions. A fourth voter keeps the cluster above
-// --min-voters, where only the old members prevent a demotion.
+// pastRelease is a commit in .ci/release.
+type pastRelease struct {
+	name    string // the abbreviated commit, which also names its directory in testdata
+	version uint32 // its newest state version
+}
+
+// managesMembers reports whether the release has leave, member reports and automatic demotion.
+func (r pastRelease) managesMembers() bool { return r.version >= 5 }
+
+// hasSchedules reports whether the release has schedules and minimum holds.
+func (r pastRelease) hasSchedules() bool { return r.version >= 8 }
+
+// eachRelease runs a subtest for each release.
+func eachRelease(t *testing.T, test func(*testing.T, pastRelease)) {
+	versions := map[string]uint32{"b5662ae": 4, "eac6678": 8}
+	commits, err := os.ReadFile("../../.ci/release")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for commit := range strings.FieldsSeq(string(commits)) {
+		name := commit[:7]
+		if versions[name] == 0 {
+			t.Fatalf("add the state version of release %s to eachRelease", name)
+		}
+		t.Run(name, func(t *testing.T) { test(t, pastRelease{name, versions[name]}) })
+	}
+}
+
+// Three nodes of a release are upgraded one at a time under load. Every node
+// leads in every mix of versions. A fourth voter keeps the cluster above
+// --min-voters, where only members too old for it prevent a demotion.
 func TestProcess_RollingUpgrade(t *testing.T) {
 	t.Parallel()
+	eachRelease(t, testRollingUpgrade)
+}
+
+func testRollingUpgrade(t *testing.T, r pastRelease) {
+	t.Parallel()
 	d := newDeployment(t, "--renew-interval", "200ms")
-	d.binary = buildRelease(t)
+	if r.hasSchedules() {
+		d.flags = append(d.flags, "--crontab", d.write("crontab", fmt.Sprintf("# name: tick\n@every 1s echo $MIW_DUE >>%q\n", d.path("due"))))
+	}
+	d.binary = buildRelease(t, r.name)
 	d.begin()
 	d.binary = ""
 	old := d.replicas
 	extra := d.add(1)[0]
 	all := d.replicas
 	d.awaitVoters(all)
+
+	holds := map[string]uint64{}                      // tokens by key
 	for _, n := range []*nodeProcess{old[0], extra} { // this exec, against either release
-		extra.cli.run("exec", "--data-dir", n.dir, "--key", "k", "--min-hold", "1m", "--", "true").ends(1).complains("--min-hold", "upgrade every node")
+		key := "hold-" + id(n)
+		ran := extra.cli.run("exec", "--data-dir", n.dir, "--key", key, "--min-hold", "1h", "--", "sh", "-c", "echo $MIW_TOKEN")
+		if r.hasSchedules() {
+			holds[key], _ = strconv.ParseUint(strings.TrimSpace(ran.ends(0).out), 10, 64)
+		} else {
+			ran.ends(1).complains("--min-hold", "upgrade every node")
+		}
 	}
-	awaitReports(t, extra, extra)
-	keepsVoters := func(when string) {
+	awaitWork := func() {
 		t.Helper()
+		d.awaitWork()
+		if r.hasSchedules() {
+			d.awaitSchedule()
+			d.checkHolds(holds)
+		}
+	}
+	// checkVoters expects the running replicas, or all four if the release prevents a demotion.
+	checkVoters := func(when string) {
+		t.Helper()
+		if r.managesMembers() {
+			d.awaitVoters(d.replicas)
+			return
+		}
 		for _, p := range d.replicas {
 			if voters := p.voters(); !slices.Equal(voters, ids(all)) {
 				t.Fatalf("%s: %s sees the voters %v, want %v", when, id(p), voters, ids(all))
 			}
 		}
 	}
+	if r.managesMembers() {
+		awaitReports(t, old[0], all...)
+		awaitReports(t, extra, all...)
+	} else {
+		awaitReports(t, extra, extra)
+	}
+	awaitWork()
 
 	for i, n := range old {
-		if i == len(old)-1 { // one old member is enough, also under a new leader
-			makeLeader(t, old[0], all)
-			extra.cli.run("leave").ends(1).complains("wrong state", "version")
-			d.stop(syscall.SIGTERM, extra)()
-			d.writer.awaitCount(200) // 4 s: long enough to count as unreachable
-			keepsVoters("with a new node stopped")
-			d.restart(extra)
+		if i == len(old)-1 { // one old member is left
+			if r.managesMembers() { // a leader of either release demotes an unreachable voter
+				for _, leader := range []*nodeProcess{old[0], n} {
+					makeLeader(t, leader, all)
+					d.stop(syscall.SIGKILL, extra)()
+					checkVoters("with a new node killed")
+					d.restart(extra)
+					checkVoters("with a new node restarted")
+				}
+				leaving := d.add(1)[0] // through the old leader
+				d.awaitVoters(d.replicas)
+				leaving.cli.run("leave").ends(0)
+				leaving.ends(0)
+				d.route(all)
+				checkVoters("after a new node left")
+			} else { // it prevents leave and demotion, also under a new leader
+				makeLeader(t, old[0], all)
+				extra.cli.run("leave").ends(1).complains("wrong state", "version")
+				d.stop(syscall.SIGTERM, extra)()
+				d.writer.awaitCount(200) // 4 s: long enough to count as unreachable
+				checkVoters("with a new node stopped")
+				d.restart(extra)
+			}
 		}
 		makeLeader(t, n, all)
+		if v := n.status().Version; v != r.version {
+			t.Fatalf("the state version is %d beside a member of the release, want %d", v, r.version)
+		}
 		d.stop(syscall.SIGTERM, n)()
 		d.writer.awaitWrites()
-		keepsVoters("with an old node stopped")
+		checkVoters("with an old node stopped")
 		n.cli.binary = ""
 		d.restart(n)
+		checkVoters("with an upgraded node started") // only a voter can lead
 		for _, next := range old {
 			makeLeader(t, next, all)
 			d.writer.awaitWrites()
@@ -69,48 +153,84 @@ func TestProcess_RollingUpgrade(t *testing.T) {
 				o.get("/healthz", nil)
 			}
 		}
-		keepsVoters("after an upgrade")
-		d.awaitWork()
+		checkVoters("after an upgrade")
+		awaitWork()
 	}
 
 	awaitReports(t, old[0], all...)
+	for _, n := range all {
+		eventually(t, id(n)+" is at the newest state version", func() bool { return n.status().Version == fsm.Version })
+	}
 	extra.cli.run("leave").ends(0)
 	extra.ends(0)
 	d.route(old)
 	d.roll(3, 1, syscall.SIGTERM)
 	d.awaitVoters(d.replicas)
+	awaitWork()
 	d.verify()
 }
 
-// awaitReports waits until n lists a lag and a release for exactly the upgraded members.
-func awaitReports(t *testing.T, n *nodeProcess, upgraded ...*nodeProcess) {
+// awaitSchedule waits for another run of the schedule "tick". It checks that no due
+// time ran twice, and that the cluster has counted every run.
+func (d *deployment) awaitSchedule() {
+	d.t.Helper()
+	ran := func() []string {
+		b, _ := os.ReadFile(d.path("due")) // absent before the first run
+		return strings.Fields(string(b))
+	}
+	before := len(ran())
+	eventually(d.t, "the schedule runs", func() bool { return len(ran()) > before })
+	due := ran()
+	if len(slices.Compact(slices.Sorted(slices.Values(due)))) != len(due) {
+		d.t.Fatalf("a due time ran twice: %v", due)
+	}
+	var s api.Schedule
+	d.replicas[0].get("/v1/schedules/tick?consistency=linearizable", &s)
+	if ended := s.Counts["succeeded"] + s.Counts["failed"] + s.Counts["lost"]; ended+1 < uint64(len(due)) { // one may be open
+		d.t.Fatalf("the schedule counts %v after %d runs", s.Counts, len(due))
+	}
+}
+
+// checkHolds checks that every replica has the minimum holds of these grants, and that they refuse another.
+func (d *deployment) checkHolds(tokens map[string]uint64) {
+	d.t.Helper()
+	for key, token := range tokens {
+		for _, p := range d.replicas {
+			var page api.Leases
+			p.get("/v1/leases?consistency=linearizable&key="+key, &page)
+			if l := page.Leases; len(l) != 1 || l[0].Token != token || l[0].MinHold != api.Duration(time.Hour) {
+				d.t.Fatalf("%s has %+v, want %s under token %d with a minimum hold of 1h", id(p), l, key, token)
+			}
+		}
+		d.replicas[0].cli.run("exec", "--key", key, "--wait", "0s", "--", "true").ends(124).complains("minimum hold")
+	}
+}
+
+// awaitReports waits until n lists a lag and a release for exactly the reporting members.
+func awaitReports(t *testing.T, n *nodeProcess, reporting ...*nodeProcess) {
 	t.Helper()
-	eventually(t, id(n)+" has the reports of the upgraded members", func() bool {
+	eventually(t, id(n)+" has the reports of the members", func() bool {
 		var resp api.Members
 		n.get("/v1/members", &resp)
 		for _, m := range resp.Members {
-			if want := slices.Contains(ids(upgraded), m.NodeID); (m.Lag != nil) != want || (m.Release != "") != want {
+			if want := slices.Contains(ids(reporting), m.NodeID); (m.Lag != nil) != want || (m.Release != "") != want {
 				return false
 			}
 		}
-		return len(resp.Members) >= len(upgraded)
+		return len(resp.Members) >= len(reporting)
 	})
 }
 
-// buildRelease builds the commit in .ci/release and returns the binary's path.
-func buildRelease(t *testing.T) string {
+// buildRelease builds a released commit and returns the binary's path.
+func buildRelease(t *testing.T, commit string) string {
 	t.Helper()
-	b, err := os.ReadFile("../../.ci/release")
-	if err != nil {
-		t.Fatal(err)
-	}
-	release, dir := strings.TrimSpace(string(b)), t.TempDir()
-	if err := exec.Command("git", "cat-file", "-e", release).Run(); err != nil {
-		t.Skipf("needs a git clone with commit %s: %v", release, err) // in CI, "make api" has failed by now
+	dir := t.TempDir()
+	if err := exec.Command("git", "cat-file", "-e", commit).Run(); err != nil {
+		t.Skipf("needs a git clone with commit %s: %v", commit, err) // in CI, "make api" has failed by now
 	}
 	archive, binary := filepath.Join(dir, "src.tar"), filepath.Join(dir, "miwnode")
 	for _, args := range [][]string{
-		{"git", "-C", "../..", "archive", "-o", archive, release},
+		{"git", "-C", "../..", "archive", "-o", archive, commit},
 		{"tar", "-xf", archive, "-C", dir},
 		{"go", "build", "-C", dir, "-buildvcs=false", "-o", binary, "./cmd/miwnode"},
 	} {

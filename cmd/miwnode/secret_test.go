@@ -48,10 +48,7 @@ func replaceKeys(t *testing.T, nodes []*nodeProcess, text string) {
 // binaries names another build for some of them.
 func (c *cli) startKeyed(flag, key string, binaries [3]string, args ...string) (nodes []*nodeProcess, addrs []string) {
 	c.t.Helper()
-	addrs, err := cmdutil.FreeAddrs(4)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	addrs = clusterAddrs(c.t, 4)
 	for i, binary := range binaries {
 		name, own := fmt.Sprint("n", i+1), c.with()
 		own.binary = binary
@@ -68,6 +65,7 @@ func (c *cli) startKeyed(flag, key string, binaries [3]string, args ...string) (
 // Three nodes run singletons, a group and an uploaded worker and take fenced
 // writes while their secret is rotated. No lease ends and no command restarts.
 func TestProcess_SecretRotation(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("starts four processes; runs without -short")
 	}
@@ -131,14 +129,14 @@ func TestProcess_SecretRotation(t *testing.T) {
 	}
 }
 
-// A node of the last release takes one gossip key, and gets the new one by a restart.
+// A node of release b5662ae takes one gossip key, and gets the new one by a restart.
 func TestProcess_GossipKeyRotationWithRelease(t *testing.T) {
 	if !soak.Enabled() {
-		t.Skip("builds the last release; runs with MIW_SOAK=1")
+		t.Skip("builds a release; runs with MIW_SOAK=1")
 	}
 	c := newCLI(t)
 	old, next := c.run("keygen").ends(0).out, c.run("keygen").ends(0).out
-	nodes, _ := c.startKeyed("--gossip-key-file", old, [3]string{2: buildRelease(t)})
+	nodes, _ := c.startKeyed("--gossip-key-file", old, [3]string{2: buildRelease(t, "b5662ae")})
 	w := newFencedWriter(t, nodes)
 	defer w.start()()
 	rotate := func(text string) {
