@@ -8,24 +8,30 @@ SEEDS  ?= 10000
 RACE    = GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864" $(GO) test -race -vet=off -timeout 30m
 # Every package but the simulations.
 UNIT    = $(shell $(GO) list ./... | grep -v /jepsen)
-# The packages that have process tests. go test starts packages in the order given and ignores repeats,
+# The packages that have a test whose name matches. go test starts packages in the order given and ignores repeats,
 # so the targets name their slowest package first: it would otherwise run alone at the end.
-PROCESS = $(addprefix ./,$(sort $(dir $(shell git grep -l '^func TestProcess' -- '*_test.go' ':!deploy' $(MODULES:%=':!%')))))
+having  = $(addprefix ./,$(sort $(dir $(shell git grep -lE '^func ($(1))' -- '*_test.go' ':!deploy' ':!bench' $(MODULES:%=':!%')))))
+PROCESS = $(call having,TestProcess)
+# The tests outside jepsen that `make sim` runs in full, and `make unit` therefore skips.
+SIMS    = TestSim|TestNode_ShutdownInTime
 # What `make modules` tests: Go modules that keep their dependencies out of ours, and the Python client.
 MODULES = $(dir $(wildcard contrib/*/go.mod examples/*/go.mod))
 PYTESTS = $(notdir $(wildcard clients/python/tests/test_*.py))
 # The system's Python, which sees the distribution's packages.
 PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 
-.PHONY: help check test lint weblint fmt api race sim process modules deploy browser soak fuzz golden proto bench benchlint build
+.PHONY: help check test unit lint weblint fmt api race sim process modules deploy browser soak fuzz golden proto bench benchlint build
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
 
-check: test lint weblint benchlint api race sim process modules deploy browser ## everything that CI runs
+check: unit lint weblint benchlint api race sim process modules deploy browser ## everything that CI runs
 
 test: ## the short tests; they need only Go
 	$(GO) test -short ./...
+
+unit: ## the short tests, except those that make sim runs in full
+	$(GO) test -short -skip '^(TestProcess|$(SIMS))' ./node $(UNIT)
 
 lint: ## format, go vet for Linux, macOS and Windows, staticcheck, tidy go.mod
 	@out=$$($(TOOL) mvdan.cc/gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt would change (make fmt):"; echo "$$out"; exit 1; }
@@ -44,7 +50,7 @@ weblint: ## the dashboard: eslint, tsc, and the linters on its browser tests
 fmt: ## format the tree
 	$(TOOL) mvdan.cc/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
 
-api: ## the exported Go API against the last release
+api: ## the exported Go API against each release
 	cd .ci/apicheck && $(GO) vet . && $$(cd ../.. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) . && $(GO) test .
 	bash .ci/apidiff
 
@@ -53,10 +59,11 @@ race: ## the short tests under the race detector
 	$(RACE) -short ./node $(filter-out %/fsm,$(UNIT))
 	$(RACE) -short -run Machine ./fsm
 
-sim: ## simulated clusters: 444 seeds, 50 under the race detector; planted bugs; the model
+sim: ## simulated clusters: 444 seeds, 50 under the race detector; planted bugs; the model; a million leases
 	$(GO) test -timeout 30m -skip '^TestProcess' ./jepsen/...
 	$(RACE) -skip '^TestProcess' ./jepsen
-	$(GO) test -run 'ShutdownInTime|^TestSim' ./node ./internal/schedule
+	$(GO) test -run '^($(SIMS))' $(filter-out ./jepsen/%,$(call having,$(SIMS)))
+	$(GO) test -run '^TestLimits_Tables$$/leases_and_waiters' ./fsm
 
 # A thousand commands occupy both cores for seconds, which would disturb the tests beside them.
 process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in network namespaces
