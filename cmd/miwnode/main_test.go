@@ -43,6 +43,10 @@ func TestMain(m *testing.M) {
 			signal.Notify(make(chan os.Signal, 1), sig)
 		}
 	}
+	flag.Parse()
+	if skip := flag.Lookup("test.skip").Value; testing.Short() && skip.String() == "" {
+		_ = skip.Set("^TestProcess")
+	}
 	leakcheck.Main(m)
 }
 
