@@ -97,6 +97,7 @@ func TestProcess_NodeKilled_NoNetwork(t *testing.T) {
 // SIGTERM does not stop a guard whose node is alive. Once the node dies, the guard has two
 // seconds to finish.
 func TestProcess_GuardTerminated(t *testing.T) {
+	t.Parallel()
 	srv := newCloserServer(t, "") // never responds
 	n := startNode(t, "")
 	n.tell(t, srv.feed(time.Minute))
@@ -217,6 +218,7 @@ func watchIfAlive(t *testing.T, pid int) {
 
 // The node detects that a stopped guard does not respond, and kills the commands itself.
 func TestProcess_GuardStopped(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, "")
 	srv := newCloserServer(t, "closed")
 	n.tell(t, srv.feed(10*time.Second))

@@ -11,6 +11,7 @@ import (
 // After a freeze past KillAt, the command is killed at once, whichever process resumes first.
 // Its SIGTERM handler never runs beside a successor.
 func TestProcess_Frozen(t *testing.T) {
+	t.Parallel()
 	for _, first := range []string{"command", "node", "guard", "watcher"} {
 		t.Run(first+" goes on first", func(t *testing.T) {
 			srv := newCloserServer(t, "closed")
@@ -41,6 +42,7 @@ func TestProcess_Frozen(t *testing.T) {
 // A guard that resumes after KillAt kills the command before it handles queued messages: a
 // Stop with a budget, a signal and a late feed.
 func TestProcess_GuardStopped_KillsBeforeQueuedMessages(t *testing.T) {
+	t.Parallel()
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, t.TempDir())
 	n.tell(t, srv.feed(10*time.Second))
@@ -60,6 +62,7 @@ func TestProcess_GuardStopped_KillsBeforeQueuedMessages(t *testing.T) {
 
 // A feed made in time extends the running commands, even if a stopped guard reads it late.
 func TestProcess_GuardStopped_FedInTime(t *testing.T) {
+	t.Parallel()
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, t.TempDir())
 	n.tell(t, srv.feed(10*time.Second))

@@ -102,6 +102,7 @@ func TestProcess_BothKilled_WatchdogKillsDescendants(t *testing.T) {
 // Commands and their descendants are killed at KillAt while node and guard are stopped, and
 // both work again afterwards.
 func TestProcess_BothStopped(t *testing.T) {
+	t.Parallel()
 	for _, dir := range []string{"", t.TempDir()} {
 		srv := newCloserServer(t, "closed")
 		n := startNode(t, dir)

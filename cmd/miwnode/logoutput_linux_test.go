@@ -55,6 +55,7 @@ func (c *cli) startWithOutput(out *os.File, args ...string) *running {
 }
 
 func TestProcessBrokenLogOutput(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("real processes")
 	}
