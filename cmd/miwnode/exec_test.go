@@ -146,6 +146,7 @@ func TestExec(t *testing.T) {
 
 // exec waits through an outage, and --wait limits the total time.
 func TestExec_Outage(t *testing.T) {
+	t.Parallel()
 	c := newCLI(t)
 	e := c.start("exec", "--key", "k", "--", "sh", "-c", "echo first; exec sleep 100")
 	e.says(`waiting for "k": no node answers`)
@@ -174,7 +175,7 @@ func TestExec_Outage(t *testing.T) {
 	// more for a busy machine; TestExec_OpenWithin checks its exact limit.
 	for wait, most := range map[string]time.Duration{"0s": 4 * time.Second, "1100ms": 3100 * time.Millisecond} {
 		r := c.run("exec", "--key", "k", "--wait", wait, "--", "true").ends(69).says("no node answers")
-		if soak.Enabled() && r.took > most {
+		if r.took > soak.Limit(most, defaultTimeout) {
 			t.Errorf("--wait %s took %v", wait, r.took)
 		}
 	}

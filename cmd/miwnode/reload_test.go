@@ -18,7 +18,6 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
-	"github.com/miwnode/miwnode/internal/soak"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -302,6 +301,7 @@ func TestProcess_RollingReload(t *testing.T) {
 		t.Skip("starts six processes; runs without -short")
 	}
 	t.Parallel()
+	const ttl = 5 * time.Second
 	for _, keyFlag := range []string{"--secret-file", "--gossip-key-file"} {
 		t.Run(keyFlag, func(t *testing.T) {
 			t.Parallel()
@@ -316,7 +316,7 @@ func TestProcess_RollingReload(t *testing.T) {
 			for i, addr := range addrs {
 				name := fmt.Sprint("n", i+1)
 				args := []string{
-					"--id", name, "--bind", addr, "--bootstrap-expect", "3", "--join", addrs[0], "--join", addrs[1],
+					"--id", name, "--bind", addr, "--bootstrap-expect", "3", "--join", addrs[0], "--join", addrs[1], "--session-ttl", ttl.String(),
 					keyFlag, c.write(name+".key", oldKey), "--group", c.write(name+".yaml", shards("g", "kept=v1", "changed=v1", "removed=v1")),
 				}
 				if keyFlag != "--secret-file" {
@@ -348,9 +348,11 @@ func TestProcess_RollingReload(t *testing.T) {
 					n.reload(id(n)+".key", "errors=0")
 				}
 			}
-			for end := time.Now().Add(20 * time.Second); soak.Enabled() && time.Now().Before(end); { // the grace period and a TTL
-				owner.tokens()
-			}
+			eventually(t, "the old credentials' connections are closed", func() bool {
+				return slices.ContainsFunc(nodes, func(n *nodeProcess) bool { return strings.Contains(n.text(), "authenticated with a removed") })
+			})
+			closed := time.Now()
+			eventually(t, "a TTL passes", func() bool { return time.Since(closed) > ttl })
 			if got := owner.tokens(); !maps.Equal(got, tokens) {
 				t.Fatalf("leases %v, were %v", got, tokens)
 			}
