@@ -120,8 +120,9 @@ func TestEveryPackageHasOneDoc(t *testing.T) {
 	}
 }
 
-// TestNoTestCodeInBinary keeps test dependencies out of users' binaries.
-func TestNoTestCodeInBinary(t *testing.T) {
+// TestNoTestKitsInBinary keeps package testing, the test kits and goleak out of users' binaries.
+// The command does link jepsen, for "miwnode torture".
+func TestNoTestKitsInBinary(t *testing.T) {
 	for _, p := range listPackages(t, ".", "./cmd/miwnode", "./node", "./coord", "./api", "./guard", "./artifact") {
 		for _, d := range p.Deps {
 			if d == "go.uber.org/goleak" || strings.HasSuffix(d, "/nodetest") || strings.HasSuffix(d, "/memnet") || d == module+"/miwtest" {

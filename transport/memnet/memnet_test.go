@@ -423,7 +423,7 @@ func join(s []string) string {
 	return out
 }
 
-// An idle connection with blocked readers costs no timer: an hour passes in one step.
+// An idle connection with blocked readers costs no timer.
 func TestIdleCostsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := connect(t, memnet.Options{})
@@ -432,7 +432,15 @@ func TestIdleCostsNothing(t *testing.T) {
 			defer close(done)
 			_, _ = p.b.Read(make([]byte, 1))
 		}()
-		time.Sleep(1000 * time.Hour)
+		time.Sleep(time.Second)
+		if n := p.net.RunningTimers(p.a) + p.net.RunningTimers(p.b); n != 0 {
+			t.Errorf("%d timers run on an idle connection", n)
+		}
+		_ = p.b.SetReadDeadline(time.Now().Add(time.Hour))
+		synctest.Wait()
+		if n := p.net.RunningTimers(p.b); n != 1 {
+			t.Errorf("%d timers run for a read with a deadline, want 1", n)
+		}
 		p.net.Close()
 		<-done
 	})

@@ -352,11 +352,14 @@ func TestTestdataMatchesSource(t *testing.T) {
 	rebuilt(t, "testdata/behave.c", "testdata/behave.wasm")
 }
 
-// The example module matches its source too, and runs.
-func TestExample(t *testing.T) {
-	const dir = "../../../examples/worker"
-	rebuilt(t, filepath.Join(dir, "ticker.c"), filepath.Join(dir, "ticker.wasm"))
-	p := worker.Program{Source: "ticker.wasm", Code: runtimetest.CodeFile(t, filepath.Join(dir, "ticker.wasm"))}
+const exampleDir = "../../../examples/worker"
+
+func TestExampleMatchesSource(t *testing.T) {
+	rebuilt(t, filepath.Join(exampleDir, "ticker.c"), filepath.Join(exampleDir, "ticker.wasm"))
+}
+
+func TestExampleRuns(t *testing.T) {
+	p := worker.Program{Source: "ticker.wasm", Code: runtimetest.CodeFile(t, filepath.Join(exampleDir, "ticker.wasm"))}
 	if size := p.Code.Size(); size > 50<<10 {
 		t.Errorf("the example has %d bytes", size)
 	}
