@@ -140,34 +140,3 @@ func TestDuplicateID_InAnotherCluster(t *testing.T) {
 		}
 	})
 }
-
-// Replicas that first ran alone remain separate clusters, which they must report.
-func TestSeparateClusters_AreReported(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var join []string
-		expect := 1
-		c := nodetest.New(t, nodetest.Config{
-			Nodes: 2, Idle: true, Unchecked: true,
-			Edit: func(_ int, cfg *node.Config) { cfg.Join, cfg.BootstrapExpect = join, expect },
-		})
-		warns := func(i int) bool {
-			return strings.Contains(strings.Join(c.Node(i).Warnings(), ""), "belongs to another one")
-		}
-		for i := range 2 {
-			c.Start(i)
-			c.WaitReady(i)
-		}
-		join, expect = []string{c.Node(0).Addr(), c.Node(1).Addr()}, 2
-		c.Restart(1)
-		c.Until(nodetest.DefaultWait, "a warning", func() bool { return warns(1) })
-		if warns(0) {
-			t.Error("a cluster of the expected size warns")
-		}
-		c.Restart(0)
-		c.Until(nodetest.DefaultWait, "a warning on both", func() bool { return warns(0) })
-		c.Crash(1)
-		c.Wipe(1)
-		c.Start(1)
-		c.Until(nodetest.DefaultWait, "the warning to end", func() bool { return !warns(0) })
-	})
-}

@@ -1,9 +1,11 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -18,13 +20,21 @@ import (
 
 // self returns this node's description for discovery.
 func (m *membership) self() *nodepb.Peer {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.described++
 	id, current := m.n.identity(), m.commitments.get()
 	return &nodepb.Peer{
-		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID,
+		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID, Boot: id.Boot, Sequence: m.described,
 		Expect: uint32(m.n.cfg.BootstrapExpect), PromisedTo: current.ClusterID, Abandoned: current.Abandoned, MaxVersion: m.n.version(),
 		Leaving:  syncutil.IsClosed(m.n.Closing()) || m.n.hasLeft(),
 		NonVoter: m.n.raft.Instance.Load() != nil && !consensus.IsVoter(m.n.raft.Servers(), id.NodeID),
 	}
+}
+
+// compareAge orders two descriptions of one node, the earlier first.
+func compareAge(a, b *nodepb.Peer) int {
+	return cmp.Or(cmp.Compare(a.Boot, b.Boot), cmp.Compare(a.Sequence, b.Sequence))
 }
 
 // recent returns the peers seen within peerMemory, sorted by ID.
@@ -62,9 +72,12 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 	}
 	m.mu.Lock()
 	before := m.seen[p.NodeId]
-	m.seen[p.NodeId] = &seenPeer{peer: p, at: time.Now()}
+	stale := before != nil && compareAge(p, before.peer) < 0 && time.Since(before.at) <= peerMemory
+	if !stale {
+		m.seen[p.NodeId] = &seenPeer{peer: p, at: time.Now()}
+	}
 	m.mu.Unlock()
-	if before == nil || before.peer.ClusterId != p.ClusterId || before.peer.PromisedTo != p.PromisedTo {
+	if before == nil || !stale && (before.peer.ClusterId != p.ClusterId || before.peer.PromisedTo != p.PromisedTo) {
 		select {
 		case m.wake <- struct{}{}:
 		default:
@@ -141,8 +154,8 @@ func (m *membership) discoverAddr(ctx context.Context, addr string) (*nodepb.Dis
 
 // poll is the result of pollAll.
 type poll struct {
-	// peers holds each responding node's description of itself, and what those nodes have
-	// recently heard of others.
+	// peers holds the newest description of each node that has responded, or that this node or
+	// a responding one has recently heard from.
 	peers  []*nodepb.Peer
 	widest int   // see joinAnswer
 	down   error // a join name or address at which nothing seems to run
@@ -165,7 +178,7 @@ func (m *membership) pollAll(ctx context.Context) poll {
 		defer mu.Unlock()
 		switch listed := slices.Contains(answer.addrs, addr); {
 		case err == nil:
-			direct, indirect = append(direct, reply.Self), append(indirect, reply.Known...)
+			direct, indirect = append(direct, cmp.Or(reply.Self, &nodepb.Peer{})), append(indirect, reply.Known...)
 		case stalled, listed && errors.Is(err, errStranger):
 			p.hidden = err
 		case listed:
@@ -173,9 +186,13 @@ func (m *membership) pollAll(ctx context.Context) poll {
 		}
 		return nil
 	})
-	p.peers = append(direct, slices.DeleteFunc(append(indirect, m.recent()...), func(peer *nodepb.Peer) bool {
-		return peer.NodeId == m.n.ident.ID || slices.ContainsFunc(direct, func(d *nodepb.Peer) bool { return d.GetNodeId() == peer.NodeId })
-	})...)
+	newest := make(map[string]*nodepb.Peer)
+	for _, peer := range slices.Concat(indirect, m.recent(), direct) { // older releases do not order theirs
+		if other := newest[peer.NodeId]; peer.NodeId != m.n.ident.ID && (other == nil || compareAge(peer, other) >= 0) {
+			newest[peer.NodeId] = peer
+		}
+	}
+	p.peers = slices.Collect(maps.Values(newest))
 	return p
 }
 

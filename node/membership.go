@@ -43,7 +43,8 @@ type membership struct {
 	refusal error                // why the cluster does not take this node back
 	gossip  *gossip.Gossip       // nil until the node belongs to a cluster
 
-	stranger sighting
+	stranger  sighting
+	described uint64 // the sequence number of this node's latest description
 
 	wake        chan struct{} // one slot: a peer is new or has changed
 	discovering sync.WaitGroup

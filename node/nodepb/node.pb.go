@@ -822,10 +822,13 @@ type Peer struct {
 	PromisedTo string                 `protobuf:"bytes,5,opt,name=promised_to,json=promisedTo,proto3" json:"promised_to,omitempty"` // cluster ID of the bootstrap set it has committed to, "" = none
 	// Cluster IDs of bootstrap attempts that it has permanently abandoned. A node that
 	// committed to one of them is released.
-	Abandoned     []string `protobuf:"bytes,6,rep,name=abandoned,proto3" json:"abandoned,omitempty"`
-	MaxVersion    uint32   `protobuf:"varint,7,opt,name=max_version,json=maxVersion,proto3" json:"max_version,omitempty"` // newest state version it can apply; 0 = the oldest
-	Leaving       bool     `protobuf:"varint,8,opt,name=leaving,proto3" json:"leaving,omitempty"`                         // it is shutting down or has left, and must not be promoted
-	NonVoter      bool     `protobuf:"varint,9,opt,name=non_voter,json=nonVoter,proto3" json:"non_voter,omitempty"`       // it has no vote in its latest configuration
+	Abandoned  []string `protobuf:"bytes,6,rep,name=abandoned,proto3" json:"abandoned,omitempty"`
+	MaxVersion uint32   `protobuf:"varint,7,opt,name=max_version,json=maxVersion,proto3" json:"max_version,omitempty"` // newest state version it can apply; 0 = the oldest
+	Leaving    bool     `protobuf:"varint,8,opt,name=leaving,proto3" json:"leaving,omitempty"`                         // it is shutting down or has left, and must not be promoted
+	NonVoter   bool     `protobuf:"varint,9,opt,name=non_voter,json=nonVoter,proto3" json:"non_voter,omitempty"`       // it has no vote in its latest configuration
+	// These order the descriptions of one node, which can overtake each other.
+	Boot          uint64 `protobuf:"varint,10,opt,name=boot,proto3" json:"boot,omitempty"`
+	Sequence      uint64 `protobuf:"varint,11,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -921,6 +924,20 @@ func (x *Peer) GetNonVoter() bool {
 		return x.NonVoter
 	}
 	return false
+}
+
+func (x *Peer) GetBoot() uint64 {
+	if x != nil {
+		return x.Boot
+	}
+	return 0
+}
+
+func (x *Peer) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
 }
 
 // Promise commits a node without state to one bootstrap set.
@@ -2738,7 +2755,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x81\x02\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xb1\x02\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -2751,7 +2768,10 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\vmax_version\x18\a \x01(\rR\n" +
 	"maxVersion\x12\x18\n" +
 	"\aleaving\x18\b \x01(\bR\aleaving\x12\x1b\n" +
-	"\tnon_voter\x18\t \x01(\bR\bnonVoter\"`\n" +
+	"\tnon_voter\x18\t \x01(\bR\bnonVoter\x12\x12\n" +
+	"\x04boot\x18\n" +
+	" \x01(\x04R\x04boot\x12\x1a\n" +
+	"\bsequence\x18\v \x01(\x04R\bsequence\"`\n" +
 	"\x0ePromiseRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12/\n" +
