@@ -1,8 +1,6 @@
 package node_test
 
 import (
-	"context"
-	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -10,23 +8,14 @@ import (
 
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
-	"github.com/miwnode/miwnode/transport"
 )
-
-// alwaysPartial reports every lookup as partial.
-type alwaysPartial struct{ transport.Network }
-
-func (n alwaysPartial) Lookup(ctx context.Context, name string) ([]string, error) {
-	addrs, _ := n.Network.Lookup(ctx, name)
-	return addrs, errors.New("the answer is partial")
-}
 
 // Starting and gossiping need some address of a name, not all of them.
 func TestPartialLookup_IsEnoughToJoinAndGossip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var bind string
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Edit: func(i int, cfg *node.Config) {
-			cfg.Network = alwaysPartial{cfg.Network}
+			cfg.Network = partialWhile{cfg.Network, func() bool { return true }}
 			if i == 0 {
 				cfg.Join = nil
 			} else {

@@ -225,7 +225,8 @@ func TestRecover_BarOutlastsRestartsAndClocks(t *testing.T) {
 }
 
 func TestRecover_LaterGenerationWins(t *testing.T) {
-	bubble(t, "an old backup against two recoveries", nodetest.Config{Unchecked: true}, func(t *testing.T, c *nodetest.Cluster) {
+	supersede := func(_ int, cfg *node.Config) { cfg.Supersede = true }
+	bubble(t, "an old backup against two recoveries", nodetest.Config{Unchecked: true, Edit: supersede}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		file := backupOf(t, c, 0)
 		for range 2 {
@@ -461,5 +462,58 @@ func TestBootstrap_TokensGrowAcrossClusters(t *testing.T) {
 		if token := acquire(t, c, 0, "k"); token != 1<<40+1 {
 			t.Errorf("token %d, want 2^40+1", token)
 		}
+	})
+}
+
+// A backup is restored on a spare node while its cluster is healthy.
+func TestRestore_BesideAQuorum(t *testing.T) {
+	supersede := false
+	cfg := nodetest.Config{Unchecked: true, Edit: func(_ int, cfg *node.Config) { cfg.Supersede = supersede }}
+	restore := func(t *testing.T, c *nodetest.Cluster) (spare int) {
+		c.WaitReady()
+		spare = c.AddIdle()
+		_, err := node.Restore(backupOf(t, c, 0), c.Dir(spare), node.RecoverOptions{})
+		must(t, err)
+		return spare
+	}
+	wantRefused := func(t *testing.T, c *nodetest.Cluster, spare int) {
+		c.Until(30*time.Second, "the spare stops", func() bool { return !c.Running(spare) })
+		wantFailure(t, c.Err(spare), node.ErrOtherCluster, "--supersede")
+		time.Sleep(10 * time.Second)
+		wantOneCluster(t, c, 0, 1, 2)
+	}
+	bubble(t, "during an election", cfg, func(t *testing.T, c *nodetest.Cluster) {
+		spare := restore(t, c)
+		c.Restart(c.WaitLeader())
+		c.Start(spare)
+		wantRefused(t, c, spare)
+	})
+	bubble(t, "the two meet later", cfg, func(t *testing.T, c *nodetest.Cluster) {
+		spare := restore(t, c)
+		c.Isolate(spare)
+		c.Start(spare)
+		c.WaitReady(spare)
+		c.Rejoin(spare)
+		wantRefused(t, c, spare)
+	})
+	bubble(t, "a minority is replaced", cfg, func(t *testing.T, c *nodetest.Cluster) {
+		spare := restore(t, c)
+		c.Crash(0)
+		c.Crash(1)
+		time.Sleep(2 * time.Second)
+		c.Start(spare)
+		wantSuperseded(t, c, 2)
+		c.WaitReady(spare)
+	})
+	bubble(t, "unless it supersedes", cfg, func(t *testing.T, c *nodetest.Cluster) {
+		spare := restore(t, c)
+		c.Start(spare)
+		wantRefused(t, c, spare)
+		supersede = true
+		c.Start(spare)
+		for i := range 3 {
+			wantSuperseded(t, c, i)
+		}
+		c.WaitReady(spare)
 	})
 }

@@ -61,6 +61,7 @@ type TestHooks = failpoint.Hooks
 //     exited.
 //   - DrainForgets: a leaving node does not wait for its last run.
 //   - DoubleRun: work granted to another instance also starts on this one.
+//   - NoBootstrapCheck: an initiator does not look for others before it bootstraps.
 type Defects = failpoint.Defects
 
 // Failpoint is a string that names a point at which a crash must do no harm: just before or

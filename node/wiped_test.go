@@ -3,6 +3,8 @@ package node_test
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -125,4 +127,65 @@ func TestReplace_RepeatedlyAtOneAddress(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A node starts once without its volume, and replaces itself. Later the volume is back, and the
+// peers have restarted and lost their address books. A grant is only on the disks that are down.
+func TestReplace_OldDirectoryNeverVotes(t *testing.T) {
+	for _, tc := range []struct {
+		nodes   int
+		version uint32 // during the replacement
+	}{{3, 0}, {5, 0}, {7, 0}, {3, 8}} {
+		version := tc.version
+		bubble(t, fmt.Sprint(tc), nodetest.Config{
+			Nodes: tc.nodes, Voters: tc.nodes, Edit: func(i int, cfg *node.Config) { named(i, cfg); cfg.MinVoters = tc.nodes },
+			Seams: func(_ int, h *node.TestHooks) { h.Version = version },
+		}, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			c.Crash(0)
+			moveAside(t, c.Dir(0))
+			c.Start(0)
+			c.WaitReady()
+			if version != 0 {
+				version = 0
+				for i := range tc.nodes {
+					c.Restart(i)
+					c.WaitReady()
+				}
+			}
+			time.Sleep(15 * time.Second)
+			var behind, ahead []int
+			for i := 1; i < tc.nodes; i++ {
+				if i <= tc.nodes/2 {
+					behind = append(behind, i)
+					c.Crash(i)
+				} else {
+					ahead = append(ahead, i)
+				}
+			}
+			time.Sleep(3 * time.Second)
+			submit(t, c, 0, &fsm.PutGroup{Group: "acknowledged"})
+			crashAll(c)
+			moveBack(t, c.Dir(0))
+			for i := range tc.nodes {
+				must(t, os.Remove(filepath.Join(c.Dir(i), "peers.json")))
+			}
+			startAll(c, append(behind, 0)...)
+			time.Sleep(30 * time.Second)
+			if i := c.Leader(); i >= 0 {
+				t.Fatalf("node %d leads by the vote of the old directory", i)
+			}
+			startAll(c, ahead...)
+			c.WaitReady(behind...)
+			if _, ok := c.Node(behind[0]).View().Group("acknowledged"); !ok {
+				t.Error("an acknowledged write is lost")
+			}
+			time.Sleep(10 * time.Second)
+			wantFailure(t, c.Node(0).ReadyErr(), fsm.ErrNotReady, "has joined with another data directory")
+			c.Crash(0)
+			c.Wipe(0)
+			c.Start(0)
+			c.WaitReady()
+		})
+	}
 }

@@ -1,0 +1,230 @@
+package node_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/node/nodetest"
+)
+
+// deployment returns ephemeral replicas that find each other under the name "app".
+func deployment(nodes int, delay time.Duration) nodetest.Config {
+	return nodetest.Config{Nodes: nodes, Expect: 3, Idle: true, Unchecked: true, Edit: func(_ int, cfg *node.Config) {
+		cfg.Join, cfg.Ephemeral, cfg.BootstrapGrantDelay = []string{"app"}, true, delay
+	}}
+}
+
+// deploy makes the nodes the only replicas, and starts those that are not running.
+func deploy(c *nodetest.Cluster, nodes ...int) {
+	publish(c, "app", nodes...)
+	for _, i := range nodes {
+		if !c.Running(i) {
+			c.Start(i)
+		}
+	}
+}
+
+// clientLease acquires "k" through node i for a client whose TTL is 20 s.
+func clientLease(t *testing.T, c *nodetest.Cluster, i int) *fsm.Release {
+	session := submit(t, c, i, &fsm.OpenSession{SessionId: strings.Repeat("ab", 16), TtlMs: 20_000}).SessionId
+	return &fsm.Release{Key: "k", SessionId: session, Token: submit(t, c, i, &fsm.Acquire{Key: "k", SessionId: session}).Token}
+}
+
+func TestEphemeral_RestartsEmpty(t *testing.T) {
+	bubble(t, "two restart, and the third is deleted", deployment(4, 0), func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0, 1, 2)
+		c.WaitReady()
+		for i := range 3 {
+			must(t, c.Stop(i))
+		}
+		deploy(c, 0, 1, 3)
+		wantOneCluster(t, c, 0, 1, 3)
+	})
+	bubble(t, "the last one restarts beside a new cluster", deployment(6, 0), func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0, 1, 2)
+		c.WaitReady()
+		for i := range 3 {
+			must(t, c.Stop(i))
+		}
+		deploy(c, 3, 4, 5)
+		c.WaitReady()
+		c.Start(2)
+		wantOneCluster(t, c, 2, 3, 4, 5)
+	})
+	bubble(t, "only the latest state is kept", deployment(3, 0), func(t *testing.T, c *nodetest.Cluster) {
+		var former string
+		for range 4 {
+			deploy(c, 0, 1, 2)
+			wantOneCluster(t, c, 0, 1, 2)
+			former = c.Node(0).ClusterID()
+			stopAll(t, c, 0, 1, 2)
+		}
+		deploy(c, 0, 1, 2)
+		kept, err := node.Inspect(filepath.Join(c.Dir(0), "discarded"))
+		must(t, err)
+		if logs, _ := filepath.Glob(filepath.Join(c.Dir(0), "*", "raft.db")); len(logs) != 1 || kept.State.Cluster().ID != former {
+			t.Errorf("kept %q, of cluster %s", logs, kept.State.Cluster().ID)
+		}
+	})
+	bubble(t, "not a voter that could not hand over", deployment(3, 0), func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0, 1, 2)
+		c.WaitReady()
+		cluster := c.Node(0).ClusterID()
+		c.Crash(0)
+		c.Isolate(1)
+		must(t, c.Stop(1))
+		c.Rejoin(1)
+		deploy(c, 1, 2)
+		if c.WaitReady(1, 2); c.Node(1).ClusterID() != cluster {
+			t.Error("the cluster is a new one")
+		}
+	})
+	bubble(t, "not without join addresses", nodetest.Config{Nodes: 1, Edit: ephemeral}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		submit(t, c, 0, &fsm.PutGroup{Group: "g"})
+		must(t, c.Stop(0))
+		c.Start(0)
+		c.WaitReady()
+		time.Sleep(time.Second)
+		if _, ok := c.Node(0).View().Group("g"); !ok || acquire(t, c, 0, "k") == 0 {
+			t.Error("the state is lost")
+		}
+	})
+}
+
+// The voters are lost at once. The learners have no vote to lose, and would block a bootstrap.
+func TestEphemeral_OrphanedLearners(t *testing.T) {
+	cfg := deployment(6, 0)
+	cfg.Voters = 3
+	bubble(t, "", cfg, func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0, 1, 2)
+		c.WaitReady()
+		deploy(c, 0, 1, 2, 3, 4)
+		c.WaitReady()
+		for i := range 3 {
+			c.Crash(i)
+		}
+		time.Sleep(time.Minute)
+		if !c.Running(3) || !c.Running(4) {
+			t.Fatalf("a learner gave up although the voters are listed\n%s", c.Describe())
+		}
+		deploy(c, 3, 4, 5)
+		restartToRejoin(t, c, 3, 20*time.Second)
+		restartToRejoin(t, c, 4, 20*time.Second)
+		wantOneCluster(t, c, 3, 4, 5)
+	})
+}
+
+// A replica that is told to stop during its admission or the bootstrap leaves no member behind.
+func TestEphemeral_StopWhileStarting(t *testing.T) {
+	for delay := time.Duration(0); delay < 120*time.Millisecond; delay += 8 * time.Millisecond {
+		bubble(t, fmt.Sprint(delay), deployment(6, 0), func(t *testing.T, c *nodetest.Cluster) {
+			c.Net.SetDefault(2*time.Millisecond, 0, 0)
+			deploy(c, 0, 1, 2)
+			time.Sleep(delay)
+			stopAll(t, c, 1, 2)
+			deploy(c, 0, 3, 4)
+			wantOneCluster(t, c, 0, 3, 4)
+		})
+	}
+}
+
+func TestEphemeral_LastVoterEndsLeases(t *testing.T) {
+	stopLast := func(t *testing.T, c *nodetest.Cluster) (lease *fsm.Release, stopped chan error) {
+		deploy(c, 0, 1, 2)
+		c.WaitReady()
+		lease, stopped = clientLease(t, c, 0), make(chan error, 1)
+		stopAll(t, c, 0, 1)
+		go func() { stopped <- c.Stop(2) }()
+		time.Sleep(time.Second)
+		return lease, stopped
+	}
+	bubble(t, "a client that keeps renewing is waited out", deployment(6, 0), func(t *testing.T, c *nodetest.Cluster) {
+		lease, stopped := stopLast(t, c)
+		began := time.Now()
+		publish(c, "app", 2, 3, 4, 5)
+		startAll(c, 3, 4, 5)
+		for range 18 {
+			reply, err := c.Node(2).KeepAlive(c.Context(time.Second), lease.SessionId)
+			if err != nil || len(reply.Leases) != 1 || reply.Leases[0].State != fsm.Revoked {
+				t.Fatalf("after %v: %+v, %v", time.Since(began), reply, err)
+			}
+			time.Sleep(time.Second)
+		}
+		wantNoCluster(t, c, 3, 4, 5)
+		if err := <-stopped; err != nil || time.Since(began) > 21*time.Second {
+			t.Errorf("stopped after %v: %v", time.Since(began), err)
+		}
+		deploy(c, 3, 4, 5)
+		wantOneCluster(t, c, 3, 4, 5)
+	})
+	bubble(t, "a release ends the wait, and passes the key to nobody", deployment(3, 0), func(t *testing.T, c *nodetest.Cluster) {
+		lease, stopped := stopLast(t, c)
+		waiter := submit(t, c, 2, &fsm.OpenSession{SessionId: strings.Repeat("cd", 16), TtlMs: 20_000}).SessionId
+		_, err := c.Node(2).Submit(c.Context(time.Second), &fsm.Acquire{Key: "k", SessionId: waiter, Wait: true})
+		must(t, err)
+		submit(t, c, 2, lease)
+		began := time.Now()
+		if err := <-stopped; err != nil || time.Since(began) > time.Second || c.Node(2).View().LeaseCount() != 0 {
+			t.Errorf("stopped after %v with %d leases: %v", time.Since(began), c.Node(2).View().LeaseCount(), err)
+		}
+	})
+}
+
+func TestEphemeral_BootstrapGrantDelay(t *testing.T) {
+	bubble(t, "the next cluster waits", deployment(6, 20*time.Second), func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0, 1, 2)
+		c.WaitReady()
+		began := time.Now()
+		if w := strings.Join(c.Node(1).Warnings(), ""); !strings.Contains(w, "the cluster is new and grants no lease") {
+			t.Errorf("warnings: %q", w)
+		}
+		o := newObserver(t)
+		workers(t, c, "k", o, 0, 0, 1, 2)
+		c.Until(time.Minute, "a run", func() bool { return running(o) != nil })
+		if took := time.Since(began).Round(time.Second); took != 20*time.Second {
+			t.Errorf("the first grant came after %v", took)
+		}
+		if c.Node(0).NoteRemoteClient(20 * time.Second); len(c.Node(0).Warnings()) > 0 {
+			t.Errorf("warnings: %q", c.Node(0).Warnings())
+		}
+		c.Node(0).NoteRemoteClient(30 * time.Second)
+		if w := strings.Join(c.Node(0).Warnings(), ""); !strings.Contains(w, "--bootstrap-grant-delay (node.Config.BootstrapGrantDelay) to their TTL, 30s") {
+			t.Errorf("warnings: %q", w)
+		}
+	})
+}
+
+// A supervisor restarts each node that has left, until the replica count is lowered.
+func TestLeave_UnderASupervisor(t *testing.T) {
+	for name, edit := range map[string]func(int, *node.Config){"persistent": named, "ephemeral": ephemeral} {
+		bubble(t, name, nodetest.Config{Edit: edit}, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			for _, i := range []int{2, 1} {
+				must(t, errors.Join(c.Node(i).Leave(c.Context(time.Minute)), c.Err(i)))
+				c.Start(i)
+				c.WaitReady()
+			}
+			time.Sleep(time.Hour)
+			wantMembers(t, c, "0 (1) (2)")
+			if w := strings.Join(c.Node(1).Warnings(), ""); !strings.Contains(w, "restarted after miwnode leave") {
+				t.Errorf("warnings: %q", w)
+			}
+			stopAll(t, c, 1, 2)
+			wantMembers(t, c, "0")
+			acquire(t, c, 0, "k")
+			if _, err := os.Stat(filepath.Join(c.Dir(1), "left.json")); err == nil {
+				t.Error("the departure is still recorded")
+			}
+			startAll(c, 1, 2)
+			awaitMembers(c, time.Minute, "0 1 2")
+		})
+	}
+}
