@@ -141,6 +141,10 @@ func TestPlan_Waits(t *testing.T) {
 		{"A:leaving B:behind C:behind", "a", WaitVoters, waitCatchUp},
 		{"A:ephemeral b:draining", "a", "", waitLeavers},
 		{"A:ephemeral", "a", "", ""},
+		{"A:ephemeral b:silent", "a", WaitVoters, waitCatchUp},
+		{"A:ephemeral b:down", "a", WaitVoters, ""},
+		{"A:ephemeral b:silent:leaving", "a", "", ""},
+		{"A:leaving b:silent", "a", WaitVoters, ""},
 	} {
 		s := stateOf(t, c.members)
 		if join, exit := s.JoinWait(c.id), s.ExitWait(c.id); join != c.join || exit != c.exit {
