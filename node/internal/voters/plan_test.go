@@ -29,6 +29,10 @@ func stateOf(t *testing.T, text string) Cluster {
 				m.CaughtUp, m.LaggingFor = false, time.Minute
 			case word == "leaving":
 				m.Leaving = true
+			case word == "declined":
+				m.Departure = Departure{Leaving: true, Declined: true}
+			case word == "retired":
+				m.Departure, m.DeclinedFor = Departure{Leaving: true, Declined: true}, time.Minute
 			case word == "ephemeral":
 				m.Departure = Departure{Leaving: true, Remove: true, Drained: true}
 			case word == "draining":
@@ -140,6 +144,9 @@ func TestPlan_Waits(t *testing.T) {
 		{"A B:silent C:ephemeral", "c", WaitVoters, WaitVoters},
 		{"A:leaving B:behind C:behind", "a", WaitVoters, waitCatchUp},
 		{"A:ephemeral b:draining", "a", "", waitLeavers},
+		{"A:ephemeral b:declined", "a", "", waitLeavers},
+		{"A:ephemeral b:retired", "a", "", ""},
+		{"A b:retired", "b", "", ""},
 		{"A:ephemeral", "a", "", ""},
 		{"A:ephemeral b:silent", "a", WaitVoters, waitCatchUp},
 		{"A:ephemeral b:down", "a", WaitVoters, ""},
