@@ -18,7 +18,7 @@
 // Plan returns the first change that applies:
 //
 //  1. Transfer leadership away from a leader that is leaving or has no vote.
-//  2. Demote a failed voter.
+//  2. Demote a failed voter, unless its successor is to be promoted first.
 //  3. Promote a learner.
 //  4. Demote a leaving voter, or a voter in excess of Target.
 //  5. Remove a learner that has left or has been absent for ReapAfter.

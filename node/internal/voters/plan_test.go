@@ -102,12 +102,18 @@ func TestPlan(t *testing.T) {
 		{"a leaver ends the longer grace", "A B:down C:down D:leaving E", "-b -c", nil},
 		{"a leader without a vote", "a B C D", ">d", target(3)},
 
-		{"a swap demotes first", "A B C:down d", "-c +d", nil},
-		{"the successor is of the failed voter's zone", "A:z1 B:z2 C:z3:down d:z1 e:z3", "-c +e", target(3)},
+		{"a swap promotes first", "A B C:down d", "+d -c", nil},
+		{"unless the voter cannot return", "A B C:down d", "-c +d", func(s *Cluster) { s.Ephemeral = true }},
+		{"or has asked to be removed", "A B C:silent:draining d", "-c +d", nil},
+		{"or the number of voters is even", "A B C D:down e", "-d +e", nil},
+		{"two swaps", "A B C D:down E:down f g", "+f -d +g -e", nil},
+		{"two failures and one successor", "A B C D:down E:down f", "+f -d -e", nil},
+		{"three swaps", "A B C D E:down F:down G:down h i j", "+h -e +i -f +j -g", target(7)},
+		{"the successor is of the failed voter's zone", "A:z1 B:z2 C:z3:down d:z1 e:z3", "+e -c", target(3)},
 		{"no growth while a swap may be due", "A B C:silent d", "", nil},
 		{"nor before the voters have the join", "A B C:behind d", "", nil},
 		{"a slow voter does not stop growth", "A B C:slow d", "+d", nil},
-		{"a voter that has exited needs no timeout", "A B C:leaving:silent d", "-c +d", nil},
+		{"a voter that has exited needs no timeout", "A B C:leaving:silent d", "+d -c", nil},
 		{"a failed voter above the floor", "A B C D:down", "-d", nil},
 		{"a failed voter at the floor", "A B C:old", "", nil},
 		{"two that failed together", "A B C D:down E:down", "", nil},
@@ -126,6 +132,28 @@ func TestPlan(t *testing.T) {
 		}
 		if got := planAll(s); got != c.want {
 			t.Errorf("%s: %q gives %q, want %q", c.name, c.members, got, c.want)
+		}
+	}
+}
+
+func TestSupports(t *testing.T) {
+	promote, demote := Change{ID: "x", Kind: fsm.MemberPromoted, Candidate: "x"}, Change{ID: "x", Kind: fsm.MemberDemoted}
+	for _, c := range []struct {
+		members string
+		change  Change
+		want    bool
+	}{
+		{"A B C:down x", promote, true},
+		{"A B C x:behind", promote, false},
+		{"A B:behind x", promote, false},
+		{"A B X:down", demote, true},
+		{"A B:behind X", demote, false},
+		{"A B C:behind X:behind", demote, false},
+		{"A B C D E:behind F:behind G:behind x", Change{ID: "x", Kind: fsm.MemberRemoved}, true},
+		{"A B C D:behind E:behind F:behind G:behind x", Change{ID: "x", Kind: fsm.MemberRemoved}, false},
+	} {
+		if got := stateOf(t, c.members).Supports(c.change); got != c.want {
+			t.Errorf("%q, x %s: %v, want %v", c.members, ChangeNames[c.change.Kind], got, c.want)
 		}
 	}
 }
