@@ -37,6 +37,8 @@ func stateOf(t *testing.T, text string) Cluster {
 				m.Departure = Departure{Leaving: true, Remove: true, Drained: true}
 			case word == "draining":
 				m.Departure = Departure{Leaving: true, Remove: true}
+			case word == "z?":
+				m.ZoneUnknown = true
 			case strings.HasPrefix(word, "z"):
 				m.Zone = word
 			default:
@@ -87,6 +89,18 @@ func TestPlan(t *testing.T) {
 		{"as many as are missing, by ID", "A d c b", "+b +c", target(3)},
 		{"zones without a voter first", "A:z1 b:z1 c:z2 d:z3", "+c +d", target(3)},
 		{"too many voters", "A:z1 B:z2 C:z2 D:z3", "-b", target(3)},
+
+		{"a zone with a majority", "A:z1 B:z1 C:z1 D:z2 E:z2 f:z2 g:z3 h:z3", "+g -b", nil},
+		{"all in one zone", "A:z1 B:z1 C:z1 d:z2 e:z2 f:z3", "+d -b +f -c", target(3)},
+		{"even enough", "A:z1 B:z1 C:z2 D:z2 E:z3 f:z4 g:z5", "", nil},
+		{"two zones", "A:z1 B:z1 C:z1 D:z2 E:z2 f:z2", "", nil},
+		{"one voter", "A:z1 b:z2", "", target(1)},
+		{"a learner without a zone", "A:z1 B:z1 C:z1 d", "", target(3)},
+		{"a voter without a zone", "A:z1 B:z1 C d:z2", "", target(3)},
+		{"a zone that is not known yet", "A:z1 B:z1 C:z? d:z2", "", target(3)},
+		{"no swap with a learner that lags", "A:z1 B:z1 C:z2 d:z3:behind", "", target(3)},
+		{"nor while a voter does", "A:z1 B:z1 C:z2:slow d:z3", "", target(3)},
+		{"older members: no swap", "A:z1 B:z1 C:z1 D:z2 E:z2 f:z3", "", old},
 
 		{"a leaving voter with a successor", "A B C:leaving d", "+d -c", target(3)},
 		{"a leaving voter above the floor", "A B C D:leaving", "-d", nil},
@@ -167,6 +181,7 @@ func TestPlan_Waits(t *testing.T) {
 		{"A b:down C", "c", WaitVoters, ""},
 		{"A b:gone C", "c", "", ""},
 		{"A B C D E f", "f", "", ""},
+		{"A:z1 B:z1 C:z1 D:z2 E:z2 f:z3:behind", "f", waitPromotion, ""},
 		{"A B C:leaving", "c", "", ""},
 		{"A B C:leaving d:behind", "c", "", waitCatchUp},
 		{"A B:silent C:ephemeral", "c", WaitVoters, WaitVoters},
