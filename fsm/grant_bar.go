@@ -22,7 +22,7 @@ func (s *State) resumeGrants(op *ResumeGrants) error {
 	// were skipped. A recovery leaves no planner.
 	if s.cluster.barReason != "" {
 		for _, g := range s.groups.Values() {
-			s.touchGroup(g)
+			s.raiseInputs(g)
 		}
 	}
 	s.cluster.grantBar, s.cluster.barReason = 0, ""
