@@ -260,7 +260,8 @@ func checkInvariants(t testing.TB, v *fsm.View) {
 	checkWorkers(t, v)
 }
 
-// checkQueues fails if a free key has an eligible waiter, or a waiter has no session.
+// checkQueues fails if a free key has an eligible waiter while grants are not barred, or if a
+// waiter has no session.
 func checkQueues(t testing.TB, v *fsm.View, keys []string) {
 	t.Helper()
 	for _, key := range keys {
@@ -277,7 +278,7 @@ func checkQueues(t testing.TB, v *fsm.View, keys []string) {
 				t.Errorf("a dead session waits for %q", key)
 				continue
 			}
-			if !taken && !s.Draining() && !s.Cordoned() {
+			if !taken && v.Cluster().GrantBar == 0 && !s.Draining() && !s.Cordoned() {
 				t.Errorf("key %q is free and %v waits for it", key, place)
 			}
 			if !v.Waiting(key, w.SessionID, w.Holder) {

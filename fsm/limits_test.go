@@ -310,7 +310,6 @@ func TestBeforeInit(t *testing.T) {
 	}
 }
 
-// OpenSession accepts only a drain and a cordon of its own instance.
 func TestLimits_MinHold(t *testing.T) {
 	const most = 744 * 3_600_000
 	for _, c := range []struct {
@@ -330,6 +329,29 @@ func TestLimits_MinHold(t *testing.T) {
 	}
 }
 
+func TestLimits_BarGrantsAndRaiseTokens(t *testing.T) {
+	for _, c := range []struct {
+		op   fsm.Op
+		want string // in the message, "" = accepted
+	}{
+		{&fsm.BarGrants{BarMs: 1, Reason: "r"}, ""},
+		{&fsm.BarGrants{BarMs: 3_600_000, Reason: strings.Repeat("r", 512)}, ""},
+		{&fsm.BarGrants{Reason: "r"}, "bar is 0s, must be 1ms to 1h0m0s"},
+		{&fsm.BarGrants{BarMs: 3_600_001, Reason: "r"}, "bar is 1h0m0.001s"},
+		{&fsm.BarGrants{BarMs: 1}, "reason must not be empty"},
+		{&fsm.BarGrants{BarMs: 1, Reason: strings.Repeat("r", 513)}, "reason has 513 bytes"},
+		{&fsm.RaiseTokens{}, ""},
+		{&fsm.RaiseTokens{TokenFloor: 1<<53 - 1, RivalId: strings.Repeat("c", 256)}, ""},
+		{&fsm.RaiseTokens{TokenFloor: 1 << 53}, "must be below 2^53"},
+		{&fsm.RaiseTokens{RivalId: strings.Repeat("c", 257)}, "rival_id has 257 bytes"},
+	} {
+		if err := fsm.Check(c.op, 9); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%v: got %v, want %q", c.op, err, c.want)
+		}
+	}
+}
+
+// OpenSession accepts only a drain and a cordon of its own instance.
 func TestLimits_OpenSessionMarks(t *testing.T) {
 	drain := &fsm.MarkInstance{InstanceId: "i-a", Mark: fsm.MarkDrain}
 	for _, c := range []struct {

@@ -12,6 +12,7 @@ import (
 
 // dump and dumpView describe the model and a View in the same format.
 func (t *model) dump() (out []string) {
+	out = append(out, fmt.Sprintf("cluster token=%d barred=%v rivals=%v", t.tokens, t.barred, t.rivals))
 	for _, id := range slices.Sorted(maps.Keys(t.sessions)) {
 		s := t.sessions[id]
 		out = append(out, fmt.Sprintf("session %s %s changed=%d drain=%d cordon=%d", id, s.open.InstanceId, s.changed, s.marks["drain"], s.marks["cordon"]))
@@ -43,6 +44,7 @@ func dumpView(v *fsm.View, keys []string) (out []string) {
 		}
 		return m.Revision
 	}
+	out = append(out, fmt.Sprintf("cluster token=%d barred=%v rivals=%v", v.LastToken(), v.Cluster().GrantBar > 0, v.Rivals()))
 	for s := range v.Sessions() {
 		out = append(out, fmt.Sprintf("session %s %s changed=%d drain=%d cordon=%d", s.ID, s.InstanceID, s.ChangedRevision, revision(s.Drain), revision(s.Cordon)))
 	}

@@ -335,6 +335,9 @@ func (t *model) place(g *modelGroup, workload string, s *modelSession, by string
 	if c := t.grantable(g, workload, s); c != fsm.CodeDone {
 		return false, c
 	}
+	if t.barred {
+		return false, fsm.CodeWrongState
+	}
 	key, to := fsm.WorkloadKey(g.name, workload), s.open.InstanceId
 	l := t.leases[key]
 	if l == nil {
@@ -476,7 +479,7 @@ func (t *model) passOn(l *modelLease, reason string) bool {
 		g.note(l.workload()).last = l.instance + "," + reason
 	}
 	s := t.sessions[t.instance(l.to)]
-	if s == nil || t.grantable(g, l.workload(), s) != fsm.CodeDone {
+	if s == nil || t.barred || t.grantable(g, l.workload(), s) != fsm.CodeDone {
 		return false
 	}
 	event := "workload.moved"

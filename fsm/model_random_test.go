@@ -41,9 +41,9 @@ func newGenerator(seed uint64) *generator {
 	case g.workers:
 		g.model.version = 2
 	case g.groups:
-		g.model.version = 4 + uint32(seed/4%5) // job failures are refused below 6, run times below 7 and holds below 8
+		g.model.version = 9 - uint32(seed/4%6) // job failures are refused below 6, run times below 7, holds below 8 and bars below 9
 	case seed%4 == 2:
-		g.model.version = 8
+		g.model.version = 9
 	}
 	return g
 }
@@ -77,6 +77,16 @@ func (g *generator) termOf() uint64 {
 
 func (g *generator) op() fsm.Op {
 	key, s := pick(g, g.keys()), g.session()
+	if g.model.version >= 8 {
+		switch n := g.r.IntN(100); {
+		case n == 0:
+			return &fsm.BarGrants{BarMs: 1000, Reason: "the cluster is new"}
+		case n == 1:
+			return &fsm.RaiseTokens{TokenFloor: g.model.tokens - 5 + g.r.Uint64N(10), RivalId: pick(g, []string{"", "c2", "c3"})}
+		case n == 2, n < 6 && g.model.barred:
+			return &fsm.ResumeGrants{Term: g.termOf()}
+		}
+	}
 	if g.groups && g.r.IntN(3) != 0 {
 		return g.groupOp()
 	}
@@ -340,6 +350,8 @@ func TestModel_Coverage(t *testing.T) {
 		g := newGenerator(seed)
 		g.model.term = 2
 		for i := range uint64(300 * (1 + 3*(seed%2))) {
+			seen["grants barred"] = seen["grants barred"] || g.model.barred
+			seen["a rival"] = seen["a rival"] || len(g.model.rivals) > 0
 			for _, answers := range g.model.apply(i+2, 2, int64(i+1)*second, []*fsm.Proposal{g.proposal()}) {
 				for _, a := range answers {
 					codes[fsm.Code(a.code)] = true
@@ -363,6 +375,7 @@ func TestModel_Coverage(t *testing.T) {
 		"workload.preparing", "workload.resumed", "workload.stuck", "workload.unpinned",
 		"worker.created", "worker.loaded", "worker.load_failed", "worker.reloading", "worker.start_requested", "worker.start_withdrawn",
 		"worker.started", "worker.stopped", "worker.failed", "worker.deleted", "version.raised",
+		"grants barred", "a rival",
 	}
 	for _, w := range want {
 		if !seen[w] {

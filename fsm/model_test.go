@@ -26,6 +26,8 @@ type model struct {
 	events          []string
 	ledger          []string
 	version         uint32
+	barred          bool
+	rivals          map[string]uint64
 	modelGroups
 	workers map[string]*modelWorker
 }
@@ -80,6 +82,7 @@ func newModel() *model {
 		leases:   map[string]*modelLease{},
 		queues:   map[string][]*modelWaiter{},
 		clients:  map[string]*modelClient{},
+		rivals:   map[string]uint64{},
 
 		modelGroups: newModelGroups(),
 		workers:     map[string]*modelWorker{},
@@ -254,8 +257,7 @@ func (t *model) run(op fsm.Op) *modelResult {
 			l.holdLeft = 0
 			t.unbar(l)
 		case l.state != "revoked":
-			l.state, l.by, l.changed, t.sessions[l.session].changed = "revoked", "", t.index, t.index
-			t.emit("lease.revoked %s %d %s", l.key, l.token, l.instance)
+			t.change(l, "revoked", "", l.to, "lease.revoked")
 		}
 		return modelDone
 	case *fsm.FreeRevoked:
@@ -300,8 +302,44 @@ func (t *model) run(op fsm.Op) *modelResult {
 		return modelDone
 	case *fsm.MarkInstance:
 		return t.mark(op)
+	case *fsm.BarGrants:
+		t.barred = true
+		return modelDone
+	case *fsm.ResumeGrants:
+		return t.resume(op)
+	case *fsm.RaiseTokens:
+		return t.raiseTokens(op)
 	}
 	return t.runGroup(op)
+}
+
+func (t *model) resume(op *fsm.ResumeGrants) *modelResult {
+	if op.Term != t.term || !t.barred {
+		return refusal(fsm.CodeWrongState)
+	}
+	t.barred = false
+	for _, g := range t.groups {
+		g.inputs++
+	}
+	for _, key := range slices.Sorted(maps.Keys(t.queues)) {
+		if t.leases[key] == nil {
+			t.serve(key, "")
+		}
+	}
+	return modelDone
+}
+
+func (t *model) raiseTokens(op *fsm.RaiseTokens) *modelResult {
+	t.tokens = max(t.tokens, op.TokenFloor)
+	for _, key := range slices.Sorted(maps.Keys(t.leases)) {
+		if l := t.leases[key]; l.token <= op.TokenFloor && l.state != "barred" {
+			t.run(&fsm.Revoke{Key: key, Token: l.token})
+		}
+	}
+	if op.RivalId != "" {
+		t.rivals[op.RivalId] = max(t.rivals[op.RivalId], op.TokenFloor)
+	}
+	return modelDone
 }
 
 // unbar frees a barred key once nothing bars it.
@@ -325,9 +363,9 @@ func (t *model) acquire(op *fsm.Acquire) *modelResult {
 		return refusal(fsm.CodeDraining)
 	case s.marks["cordon"] != 0 && !op.Wait:
 		return refusal(fsm.CodeWrongState)
-	case l != nil && !op.Wait:
+	case (l != nil || t.barred) && !op.Wait:
 		return refusal(fsm.CodeLeaseHeld)
-	case l == nil && s.marks["cordon"] == 0:
+	case l == nil && !t.barred && s.marks["cordon"] == 0:
 		l := t.grant(op.Key, &modelWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, op.MinHoldMs, modelRefs(op.Ask)})
 		return &modelResult{token: l.token, acquire: op}
 	}
@@ -398,7 +436,7 @@ func (t *model) transfer(op *fsm.Transfer) *modelResult {
 		return refusal(fsm.CodeNotFound)
 	case l.token != op.Token:
 		return refusal(fsm.CodeStaleToken)
-	case l.state == "revoked":
+	case l.state == "revoked", t.barred:
 		return refusal(fsm.CodeWrongState)
 	}
 	to := t.sessions[t.instance(op.ToInstance)]
@@ -445,7 +483,7 @@ func (t *model) serve(key, successor string) {
 			next = i
 		}
 	}
-	if next >= 0 {
+	if next >= 0 && !t.barred {
 		w := t.queues[key][next]
 		t.queues[key] = slices.Delete(slices.Clone(t.queues[key]), next, next+1)
 		t.grant(key, w)

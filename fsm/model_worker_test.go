@@ -74,6 +74,10 @@ func (t *model) gate(op fsm.Op) *modelResult {
 		if t.version < 8 {
 			return refusal(fsm.CodeWrongState)
 		}
+	case *fsm.BarGrants, *fsm.RaiseTokens:
+		if t.version < 9 {
+			return refusal(fsm.CodeWrongState)
+		}
 	case *fsm.RecordRuns:
 		if t.version < 7 {
 			return refusal(fsm.CodeWrongState)

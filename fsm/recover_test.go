@@ -50,6 +50,7 @@ func TestRecover_BarsGrants(t *testing.T) {
 	l := recoveredLog(t)
 	v := l.state.View()
 	want := fsm.Cluster{ID: "c2", Generation: 2, Version: 5, LeaderTerm: 3, MaxSessionTTL: time.Minute, GrantBar: time.Minute}
+	want.GrantBarReason = "the cluster was recovered and grants no lease until a leader has served for 1m0s, because former holders may still be running"
 	if v.Cluster() != want || v.SessionCount() != 0 {
 		t.Fatalf("%+v with %d sessions, want %+v with none", v.Cluster(), v.SessionCount(), want)
 	}

@@ -241,6 +241,12 @@ func parseOp(w words, verb string) fsm.Op {
 		return &fsm.FreeRevoked{Key: p["key"], Token: w.token(), Term: w.number("term", w.l.term)}
 	case "lift":
 		return &fsm.LiftBar{Key: p["key"], Token: w.token(), Term: w.number("term", w.l.term)}
+	case "bar":
+		return &fsm.BarGrants{BarMs: w.ms("for"), Reason: strings.ReplaceAll(p["reason"], "-", " ")}
+	case "unbar":
+		return &fsm.ResumeGrants{Term: w.number("term", w.l.term)}
+	case "raise":
+		return &fsm.RaiseTokens{TokenFloor: w.token(), RivalId: p["rival"]}
 	case "drain", "undrain", "cordon", "uncordon":
 		m := &fsm.MarkInstance{InstanceId: p["instance"], By: p["by"], Reason: p["reason"], ExpiresInMs: w.ms("expires")}
 		switch verb {

@@ -118,7 +118,7 @@ func TestCompletion(t *testing.T) {
 }
 
 func TestVersion(t *testing.T) {
-	newCLI(t).run("version").ends(0).shows("miwnode", "state version 8")
+	newCLI(t).run("version").ends(0).shows("miwnode", "state version 9")
 }
 
 func TestKeygen(t *testing.T) {
