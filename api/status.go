@@ -12,9 +12,10 @@ import (
 // break the programs that compare Status values.
 type statusResponse struct {
 	Status
-	Quorum   quorumResponse `json:"quorum"`
-	Warnings []string       `json:"warnings"`
-	GrantBar Duration       `json:"grant_bar,omitempty"` // see fsm.Cluster.GrantBar
+	Quorum         quorumResponse `json:"quorum"`
+	Warnings       []string       `json:"warnings"`
+	GrantBar       Duration       `json:"grant_bar,omitempty"` // see fsm.Cluster.GrantBar
+	GrantBarReason string         `json:"grant_bar_reason,omitempty"`
 }
 
 // quorumResponse adds what Quorum has as a method, for clients in other languages.
@@ -44,8 +45,8 @@ func (c *call) status() (any, int, error) {
 		warnings = append(warnings, n.Warnings()...)
 	}
 	quorum := Quorum{Voters: s.Quorum.Voters, Alive: s.Quorum.Alive, OK: s.Quorum.OK}
-	grantBar := Duration(view.Cluster().GrantBar)
-	return statusResponse{Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Warnings: warnings, GrantBar: grantBar, Status: Status{
+	cluster := view.Cluster()
+	return statusResponse{Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Warnings: warnings, GrantBar: Duration(cluster.GrantBar), GrantBarReason: cluster.GrantBarReason, Status: Status{
 		Revision: view.Revision(), Age: age,
 		NodeID: s.NodeID, InstanceID: s.InstanceID, Boot: s.Boot,
 		ClusterID: s.ClusterID, Generation: s.Generation, Version: s.Version,

@@ -40,4 +40,8 @@ func TestStatus_GrantBar(t *testing.T) {
 	want("after the recovery", fsm.DefaultMaxSessionTTL.String())
 	apply(3, &fsm.ResumeGrants{Term: 1})
 	want("after grants resume", nil)
+	apply(4, &fsm.BarGrants{BarMs: 1, Reason: "the cluster has lost"})
+	if got := s.call("GET", "/v1/status", "").ok(200).at("grant_bar_reason"); got != "the cluster has lost and grants no lease" {
+		t.Errorf("grant_bar_reason is %v", got)
+	}
 }

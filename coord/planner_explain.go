@@ -243,7 +243,7 @@ func (pi *planInput) explainUnowned(v *fsm.View, w *fsm.Workload, members []Elig
 	planner, planned := v.Lease(fsm.PlannerKey(pi.group.Name))
 	switch {
 	case v.Cluster().GrantBar > 0:
-		add("it has no owner: the cluster was recovered and grants nothing until a leader has served for %v", v.Cluster().GrantBar)
+		add("it has no owner: %s", v.Cluster().GrantBarReason)
 	case len(members) == 0:
 		add("it has no owner: the group has no members")
 	case !can:

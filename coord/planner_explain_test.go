@@ -167,7 +167,7 @@ func TestWhy_Recovered(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		equal(t, e.Because[0], "it has no owner: the cluster was recovered and grants nothing until a leader has served for 1m0s", "first reason")
+		equal(t, e.Because[0], "it has no owner: the cluster was recovered and grants no lease until a leader has served for 1m0s, because former holders may still be running", "first reason")
 	})
 }
 

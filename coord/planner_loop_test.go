@@ -50,6 +50,32 @@ func planningOf(members ...*member) (who string, s coord.PlannerStatus) {
 	return who, s
 }
 
+// A planner that keeps its lease through a bar on grants makes up for its skipped plans.
+func TestPlanner_AfterGrantBar(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(4)})
+		after := func(what, want string) {
+			t.Helper()
+			time.Sleep(5 * time.Second)
+			equal(t, m.watch.count(), want, "running after "+what)
+		}
+		m.join("a")
+		after("the start", "a 4")
+		do(t, w, &fsm.BarGrants{BarMs: time.Hour.Milliseconds(), Reason: "the cluster is new"})
+		m.join("b")
+		after("a join under the bar", "a 4")
+		do(t, w, &fsm.ResumeGrants{Term: max(1, w.View().Cluster().LeaderTerm)})
+		after("grants resume", "a 2, b 2")
+		do(t, w, &fsm.RaiseTokens{TokenFloor: 1 << 50})
+		after("tokens were raised", "a 2, b 2")
+		for l := range w.View().Leases("", "") {
+			if l.Token <= 1<<50 {
+				t.Errorf("%s still has token %d", l.Key, l.Token)
+			}
+		}
+	})
+}
+
 // Ensures that a fleet of three has ten thousand workloads running within a few
 // entries of the log.
 func TestPlanner_TenThousand(t *testing.T) {

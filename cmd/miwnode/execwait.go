@@ -302,15 +302,19 @@ func (w *leaseWaiter) describeHolder(ctx context.Context, own string) string {
 	return text
 }
 
-// describeGrantBar explains that grants are barred after a recovery. It returns "" if
-// they are not.
+// describeGrantBar explains why grants are barred. It returns "" if they are not.
 func (w *leaseWaiter) describeGrantBar(ctx context.Context) string {
 	var status struct {
 		GrantBar api.Duration `json:"grant_bar"`
+		Reason   string       `json:"grant_bar_reason"`
 	}
 	if _, err := w.e.client.Do(ctx, api.Request{Method: "GET", Path: "/v1/status"}, &status); err != nil || status.GrantBar == 0 {
 		return ""
 	}
+	if status.Reason != "" {
+		return status.Reason
+	}
+	// An older node bars grants only after a recovery.
 	return fmt.Sprintf("the cluster was recovered and grants no lease until a leader has served for %v, because former holders may still be running", time.Duration(status.GrantBar))
 }
 

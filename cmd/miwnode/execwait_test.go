@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -24,9 +23,10 @@ func TestExec_ReportsBarredGrants(t *testing.T) {
 
 // The grant_bar field of the status decides, not the text of a warning.
 func TestExec_GrantBarField(t *testing.T) {
-	for status, want := range map[string]bool{
-		`{"grant_bar":"10s"}`:                        true,
-		`{"warnings":["the cluster was recovered"]}`: false,
+	for status, want := range map[string]string{
+		`{"grant_bar":"10s","grant_bar_reason":"the cluster is new"}`: "the cluster is new",
+		`{"grant_bar":"10s"}`:                        "the cluster was recovered and grants no lease until a leader has served for 10s, because former holders may still be running",
+		`{"warnings":["the cluster was recovered"]}`: "",
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, status) }))
 		defer node.Close()
@@ -36,8 +36,8 @@ func TestExec_GrantBarField(t *testing.T) {
 		}
 		defer c.Close()
 		w := &leaseWaiter{e: &execution{client: c}}
-		if got := w.describeGrantBar(t.Context()); (got != "") != want || want && !strings.Contains(got, "10s") {
-			t.Errorf("status %s: got %q, want an explanation: %v", status, got, want)
+		if got := w.describeGrantBar(t.Context()); got != want {
+			t.Errorf("status %s: got %q, want %q", status, got, want)
 		}
 	}
 }

@@ -51,12 +51,12 @@ export const stuckText = (stuck) => `The run was asked to stop, and had not retu
  * @param {API.Status} status
  * @returns {Problem[]}
  */
-export function statusProblems({ node_id: subject, warnings, quorum, ready, ready_reason, grant_bar }) {
+export function statusProblems({ node_id: subject, warnings, quorum, ready, ready_reason, grant_bar_reason }) {
   /** @type {Problem[]} */
   const all = warnings.map((text) => ({ tone: "warn", kind: "warning", subject, text }));
   if (!quorum.ok && quorum.voters > 0) all.push({ tone: "bad", kind: "no quorum", subject, text: "Nothing is granted, and running work stops." });
   else if (!ready) all.push({ tone: "warn", kind: "not ready", subject, text: sentence(ready_reason ?? "") });
-  if (grant_bar) all.push({ tone: "warn", kind: "recovering", subject: "cluster", text: `Nothing is granted for ${grant_bar} after the recovery.` });
+  if (grant_bar_reason) all.push({ tone: "warn", kind: "grants barred", subject: "cluster", text: sentence(grant_bar_reason) });
   return all;
 }
 
