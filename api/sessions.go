@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"iter"
 	"maps"
+	"net"
 	"net/http"
 	"slices"
 	"strconv"
@@ -18,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"github.com/miwnode/miwnode/internal/apiclient"
 	"github.com/miwnode/miwnode/internal/leaselist"
+	"github.com/miwnode/miwnode/node"
 )
 
 // openSession opens a session for a client. The ID is a secret of 128 random bits, and anyone
@@ -49,6 +51,7 @@ func (c *call) openSession() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
+	c.noteRemoteClient(time.Duration(req.TTL))
 	resp := Session{
 		Revision: res.GetRevision(), SessionID: op.SessionId, InstanceID: op.InstanceId, TTL: Duration(ttl) * Duration(time.Millisecond),
 	}
@@ -62,6 +65,20 @@ func (c *call) openSession() (any, int, error) {
 	}
 	resp.TrustedFor = Duration(c.node.TrustedFor(time.Duration(resp.TTL)))
 	return resp, http.StatusCreated, nil
+}
+
+// remoteClientNoter is an optional part of Node.
+type remoteClientNoter interface{ NoteRemoteClient(ttl time.Duration) }
+
+var _ remoteClientNoter = (*node.Node)(nil)
+
+// noteRemoteClient tells the node about a session that was not opened over a unix socket. Its
+// holder may outlive an ephemeral cluster.
+func (c *call) noteRemoteClient(ttl time.Duration) {
+	_, local := c.r.Context().Value(http.LocalAddrContextKey).(*net.UnixAddr)
+	if n, ok := c.node.(remoteClientNoter); ok && !local {
+		n.NoteRemoteClient(ttl)
+	}
 }
 
 func newSessionID() string {
