@@ -38,6 +38,7 @@ var routeRoles = map[string]string{
 	"GET /v1/status":          "admin read client",
 	"GET /v1/members":         "admin read",
 	"DELETE /v1/members/{id}": "admin",
+	"POST /v1/rejoin":         "admin",
 	"POST /v1/leave":          "admin",
 	"POST /v1/raft/step-down": "admin",
 	"GET /v1/backup":          "admin",

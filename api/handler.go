@@ -237,6 +237,7 @@ var routes = []route{
 	{method: "GET", path: "/v1/members", roles: roleRead, query: "consistency,limit,after", handle: (*call).members},
 	{method: "DELETE", path: "/v1/members/{id}", write: true, handle: (*call).removeMember},
 	{method: "POST", path: "/v1/leave", write: true, handle: (*call).leave},
+	{method: "POST", path: "/v1/rejoin", write: true, handle: (*call).rejoin},
 	{method: "POST", path: "/v1/raft/step-down", write: true, handle: (*call).stepDown},
 	{method: "GET", path: "/v1/backup", stream: true, handle: (*call).backup},
 

@@ -14,10 +14,13 @@ import (
 // timeouts several times over.
 const leaveTimeout = 2 * time.Minute
 
-// leaver and memberRemover are optional parts of Node.
+// leaver, rejoiner and memberRemover are optional parts of Node.
 type (
 	leaver interface {
 		Leave(ctx context.Context) error
+	}
+	rejoiner interface {
+		Rejoin() error
 	}
 	memberRemover interface {
 		RemoveMember(ctx context.Context, id string) error
@@ -26,6 +29,7 @@ type (
 
 var (
 	_ leaver        = (*node.Node)(nil)
+	_ rejoiner      = (*node.Node)(nil)
 	_ memberRemover = (*node.Node)(nil)
 )
 
@@ -48,6 +52,19 @@ func (c *call) leave() (any, int, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.context()), c.timeoutOr(leaveTimeout))
 	defer cancel()
 	return nil, http.StatusNoContent, n.Leave(ctx)
+}
+
+// rejoin makes a node whose cluster has lost to a rival join the winner. It needs no quorum.
+// The server that a rejoin stops still sends this response.
+func (c *call) rejoin() (any, int, error) {
+	n, ok := c.node.(rejoiner)
+	if !ok {
+		return nil, 0, unsupported("Rejoin")
+	}
+	if err := decodeJSON(c.body, &struct{}{}); err != nil {
+		return nil, 0, err
+	}
+	return nil, http.StatusNoContent, n.Rejoin()
 }
 
 // removeMember removes a member that is gone.

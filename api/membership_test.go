@@ -49,6 +49,36 @@ func TestLeave_ResponseOutlivesServer(t *testing.T) {
 	}
 }
 
+// rejoinFunc is a node whose rejoin a test controls.
+type rejoinFunc struct {
+	api.Node
+	rejoin func() error
+}
+
+func (n rejoinFunc) Rejoin() error { return n.rejoin() }
+
+// The process stops its server as soon as the node has stopped, and restarts after that.
+func TestRejoin_ResponseOutlivesServer(t *testing.T) {
+	running, stop := context.WithCancel(t.Context())
+	defer stop()
+	socket := filepath.Join(t.TempDir(), api.SocketName)
+	server, err := api.NewServer(rejoinFunc{startReady(t), func() error {
+		stop()
+		<-time.After(200 * time.Millisecond)
+		return nil
+	}}, api.ServerConfig{Socket: socket})
+	if err != nil {
+		t.Fatal(err)
+	}
+	stopped := make(chan error)
+	go func() { stopped <- server.Run(running) }()
+	_, err = clientOf(t, socket, "").Do(t.Context(), api.Request{Method: "POST", Path: "/v1/rejoin"}, nil)
+	stop()
+	if err := errors.Join(err, <-stopped); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestLeave_Timeout(t *testing.T) {
 	n := startReady(t)
 	left := make(chan time.Duration, 1)
@@ -73,7 +103,7 @@ func TestMembership_Refusals(t *testing.T) {
 	n := startReady(t)
 	guarded, minimal := serve(t, n, api.WithToken("secret")), serve(t, struct{ api.Node }{n})
 	for _, r := range []struct{ method, path, missing string }{
-		{"POST", "/v1/leave", "Leave"}, {"DELETE", "/v1/members/n2", "RemoveMember"}, {"GET", "/v1/backup", "Backup"},
+		{"POST", "/v1/leave", "Leave"}, {"POST", "/v1/rejoin", "Rejoin"}, {"DELETE", "/v1/members/n2", "RemoveMember"}, {"GET", "/v1/backup", "Backup"},
 	} {
 		guarded.call(r.method, r.path, "").refused(401, "unauthenticated")
 		minimal.call(r.method, r.path, "").refused(409, "wrong_state", r.missing)
@@ -81,6 +111,9 @@ func TestMembership_Refusals(t *testing.T) {
 	// A caller that names another node must not stop this one.
 	s := serve(t, leaveFunc{n, func(context.Context) error { return errors.New("Leave was called") }})
 	s.call("POST", "/v1/leave", `{"node_id": "n2"}`).refused(400, "invalid_argument", "node_id")
+	s = serve(t, n)
+	s.call("POST", "/v1/rejoin", `{"node_id": "n2"}`).refused(400, "invalid_argument", "node_id")
+	s.call("POST", "/v1/rejoin", "").refused(409, "wrong_state")
 }
 
 func TestMembership_Shrink(t *testing.T) {
@@ -125,6 +158,7 @@ func TestMembership_NoQuorum(t *testing.T) {
 				t.Errorf("%s took %v", request, took)
 			}
 		}
+		expect(t, api.Handler(rejoinFunc{c.Node(0), func() error { return nil }}), "POST /v1/rejoin", 204, "")
 		expect(t, h, "GET /healthz", 200, "")
 	})
 }

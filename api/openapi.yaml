@@ -135,6 +135,19 @@ paths:
       responses:
         '204': {description: The removal has committed and the node is stopping.}
         default: {$ref: '#/components/responses/Error'}
+  /v1/rejoin:
+    post:
+      summary: Make the addressed node, whose cluster has lost to a rival, join the winner.
+      description: |
+        Needs no quorum. The node stops, keeps its state in a subdirectory of its data
+        directory, and starts again as an empty node. Fails with wrong_state, changing
+        nothing, unless the node's cluster has lost to a rival cluster.
+      operationId: rejoin
+      x-roles: [admin]
+      parameters: [{$ref: '#/components/parameters/timeout'}]
+      responses:
+        '204': {description: The node is stopping and joins the winner at its next start.}
+        default: {$ref: '#/components/responses/Error'}
   /v1/backup:
     get:
       summary: Download a consistent backup of the replicated state and worker code, for miwnode restore.
