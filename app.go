@@ -94,6 +94,8 @@ func (a *App) Logger() *slog.Logger { return a.svc.Log }
 //
 // Run returns an error if a declaration is invalid, if the node cannot start or continue, or
 // if the restart policy of a singleton gives up. By default, work that fails is retried.
+// After an error that matches [node.ErrRejoin], start the program again: the node then joins
+// its cluster as an empty node.
 //
 // Run does not handle SIGINT or SIGTERM; see [App.Main]. It can be called only once.
 func (a *App) Run(ctx context.Context) error { return a.run(ctx, nil) }
@@ -101,11 +103,18 @@ func (a *App) Run(ctx context.Context) error { return a.run(ctx, nil) }
 // Main is like Run, for a program that has nothing else to shut down. It runs until SIGINT or
 // SIGTERM, and returns after the graceful shutdown. A second signal exits immediately. If Run
 // would return an error, Main prints it to standard error and exits with code 1.
+//
+// After [node.ErrRejoin], Main instead restarts the program in place, with the arguments,
+// environment and working directory that it was started with. Deferred calls do not run.
 func (a *App) Main() {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
-	if err := a.run(context.Background(), signals); err != nil {
+	err := a.run(context.Background(), signals)
+	if errors.Is(err, node.ErrRejoin) {
+		err = service.Restart(err, a.svc.Log, signals)
+	}
+	if err != nil {
 		asynclog.Within(asynclog.FlushTimeout, func() { fmt.Fprintln(os.Stderr, "miwnode:", err) })
 		os.Exit(1)
 	}

@@ -143,6 +143,9 @@ func (s *Service) API() *api.Server { return s.servers[0] }
 // Run runs the node and the work until ctx is done, a signal arrives, the node leaves its
 // cluster or something fails. The work and the node then drain together, and the API is
 // served until both have stopped. A second signal exits the process. signals may be nil.
+//
+// An error that matches node.ErrRejoin asks for [Restart]. Run does not return it if
+// ctx or a signal has asked for a shutdown.
 func (s *Service) Run(ctx context.Context, signals <-chan os.Signal) error {
 	planner, err := coord.NewPlanner(s.Cluster, func(c *coord.PlannerConfig) { c.Logger = s.cfg.Logger })
 	if err != nil {
@@ -151,13 +154,15 @@ func (s *Service) Run(ctx context.Context, signals <-chan os.Signal) error {
 	s.goLogged("planner for HTTP members stopped", planner.Run)
 	s.goLogged("scheduler stopped", s.scheduler.Run)
 
+	caller := ctx
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	apiCtx, stopAPI := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopAPI()
 	var failure error
+	var signaled bool
 	var background sync.WaitGroup
-	background.Go(func() { s.awaitSignals(signals, cancel, apiCtx.Done()) })
+	background.Go(func() { signaled = s.awaitSignals(signals, cancel, apiCtx.Done()) })
 	background.Go(func() {
 		select {
 		case failure = <-s.failed:
@@ -193,6 +198,9 @@ func (s *Service) Run(ctx context.Context, signals <-chan os.Signal) error {
 	s.tasks.Wait()
 	stopAPI()
 	background.Wait()
+	if errors.Is(err, node.ErrRejoin) && (signaled || caller.Err() != nil) {
+		err = nil // the node rejoins at its next start
+	}
 	return cmp.Or(err, failure)
 }
 

@@ -17,8 +17,8 @@ const exitLogTimeout = 200 * time.Millisecond
 
 // awaitSignals starts a graceful shutdown at the first signal and exits at the second, in
 // which case the guard stops the commands. During a shutdown with another cause, the first
-// signal exits.
-func (s *Service) awaitSignals(signals <-chan os.Signal, shutDown func(), stopped <-chan struct{}) {
+// signal exits. It reports whether a signal arrived.
+func (s *Service) awaitSignals(signals <-chan os.Signal, shutDown func(), stopped <-chan struct{}) bool {
 	var first time.Time
 	for {
 		select {
@@ -33,7 +33,7 @@ func (s *Service) awaitSignals(signals <-chan os.Signal, shutDown func(), stoppe
 				os.Exit(128 + int(sig.(syscall.Signal)))
 			}
 		case <-stopped:
-			return
+			return !first.IsZero()
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"sync/atomic"
 	"unicode/utf16"
 	"unicode/utf8"
 )
@@ -34,6 +35,9 @@ func ReadLimit(path string, limit int) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	if info, err := f.Stat(); err == nil && !info.Mode().IsRegular() && len(data) > 0 {
+		consumed.Store(path)
+	}
 	if len(data) > limit {
 		return nil, fmt.Errorf("%s is larger than %d MiB", path, limit>>20)
 	}
@@ -42,6 +46,15 @@ func ReadLimit(path string, limit int) ([]byte, error) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return text, nil
+}
+
+var consumed atomic.Value // of string
+
+// Consumed returns the path of a pipe or a device whose text this process has read, and
+// which a new start of the program could not read again. It returns "" if there is none.
+func Consumed() string {
+	path, _ := consumed.Load().(string)
+	return path
 }
 
 // Decode converts UTF-16 and UTF-32 to UTF-8, removes byte order marks at the start of a

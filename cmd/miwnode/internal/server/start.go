@@ -32,7 +32,8 @@ func Command(lookupEnv func(string) (string, bool), environ []string) *cobra.Com
 		Use: "start", Short: "Run a node", Args: cmdutil.NoArgs,
 		Long: `Run a node until SIGINT or SIGTERM. The node then shuts down gracefully: it drains
 its work, releases its leases and transfers leadership. A second signal, at least
-one second after the first, makes it exit immediately.
+one second after the first, makes it exit immediately. A node that has to join its
+cluster anew (see miwnode rejoin) restarts in place and keeps its process ID.
 
 SIGHUP reloads the certificates, keys, secret, API tokens, group files and crontabs.
 Added workloads start, removed ones drain, and those with a new command are
@@ -135,7 +136,13 @@ access that is left open.`,
 				_, err := fmt.Fprintln(stdout, "the configuration is valid")
 				return err
 			}
-			return runNode(cmd.Context(), cfg, r)
+			q := cmdutil.NotifySignals(os.Interrupt, syscall.SIGTERM) // from here on, these signals do not kill the process
+			defer q.Stop()
+			err = runNode(cmd.Context(), cfg, r, q.C)
+			if errors.Is(err, node.ErrRejoin) {
+				return service.Restart(err, r.log, q.C)
+			}
+			return err
 		},
 	}
 	addSettingFlags(cmd)
@@ -145,11 +152,9 @@ access that is left open.`,
 	return cmd
 }
 
-// runNode runs a node with its API, singletons, groups, schedules and workers until SIGINT or
-// SIGTERM arrives or the node fails. The process is expected to exit when it returns.
-func runNode(ctx context.Context, cfg startConfig, r *reloader) error {
-	q := cmdutil.NotifySignals(os.Interrupt, syscall.SIGTERM) // from here on, these signals do not kill the process
-	defer q.Stop()
+// runNode runs a node with its API, singletons, groups, schedules and workers until a signal
+// arrives or the node fails. The process is expected to exit or restart when it returns.
+func runNode(ctx context.Context, cfg startConfig, r *reloader, signals <-chan os.Signal) error {
 	asynclog.CatchSIGPIPE()
 	defer asynclog.Flush(cfg.Logger)
 	if err := cfg.checkGuard(); err != nil {
@@ -192,7 +197,7 @@ func runNode(ctx context.Context, cfg startConfig, r *reloader) error {
 	stopped := make(chan struct{})
 	defer close(stopped)
 	go r.run(stopped) // not waited for, because reading a file may block
-	return svc.Run(ctx, q.C)
+	return svc.Run(ctx, signals)
 }
 
 // runDir is the subdirectory of the data directory in which exec workers run.
