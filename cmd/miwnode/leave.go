@@ -61,6 +61,48 @@ node, the node joins again.`,
 	}
 }
 
+func (a *app) rejoinCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "rejoin", Short: "Make a node whose cluster has lost to a rival join the winner",
+		Long: `When two clusters find each other through their --join addresses, one of them loses
+and stops its work. Run this command on each node of the loser; miwnode status shows
+whether a node needs it. A node with --ephemeral rejoins by itself.
+
+The node restarts in place, keeps its old files in a subdirectory of its data
+directory, and joins the winner as an empty node. The groups, workers and history of
+the loser are not merged into the winner.
+
+The command needs no quorum, and returns before the restart. Nothing changes if the
+node's cluster has not lost to a rival.`,
+		Example: `  miwnode rejoin --data-dir n3`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return cmdutil.UsageError(cmd, "unexpected argument %q: select the node with --addr or --data-dir", args[0])
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := a.client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			var s api.Status
+			if _, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/status"}, &s); err != nil {
+				return err
+			}
+			_, err = a.call(cmd.Context(), c, api.Request{Method: "POST", Path: "/v1/rejoin"}, nil)
+			if lost, ok := errors.AsType[*api.UnreachableError](err); ok && lost.Sent {
+				return fsm.Errorf(fsm.CodeUncertain, "no response from node %s (%v): miwnode status shows whether it has rejoined", s.NodeID, lost.Err)
+			}
+			if err != nil {
+				return err
+			}
+			return a.printLine("%s is restarting to join the cluster that won", s.NodeID)
+		},
+	}
+}
+
 func (a *app) removeMemberCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "remove NODE", Short: "Remove a member that is gone", Args: cmdutil.ExactArgs(1, "NODE"),

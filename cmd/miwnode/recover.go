@@ -100,10 +100,12 @@ func (a *app) restoreCommand() *cobra.Command {
 only voter of a new generation; the other nodes join it with empty data directories.
 Sessions and leases are dropped.
 
-Nodes of the old generation stop when they contact the new one, and the new one runs
-the backup's workers with higher tokens. To test a backup next to a running cluster,
-start the node with a new secret and --workers=false, and without --join,
---singleton or --group.`,
+The node refuses to start if it finds the old generation with a quorum, unless it is
+started with --supersede. Nodes of the old generation stop when they contact the new
+one, and the new one runs the backup's workers with higher tokens.
+
+To test a backup next to a running cluster, start the node with a new secret and
+--workers=false, and without --join, --singleton or --group.`,
 		Example: `  miwnode restore miw.backup --data-dir n1`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := a.applyEnv(cmd); err != nil {
@@ -130,7 +132,10 @@ only; use miwnode inspect to choose the best one.
 
 Sessions and leases are dropped, and writes that the survivor had not received are
 lost. The old files are kept in a subdirectory. Without --yes, the command only
-prints what it would do.`,
+prints what it would do.
+
+The recovered node refuses to start if it finds the old generation with a quorum,
+unless it is started with --supersede.`,
 		Example: `  miwnode recover --data-dir n3          # dry run
   miwnode recover --data-dir n3 --yes`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -195,7 +200,7 @@ func grantsResume(v *fsm.View, opts node.RecoverOptions) string {
 // The advice that follows a restore or a recovery.
 const (
 	startAdvice = "Start this node with its usual flags, then the others with empty data directories."
-	trialAdvice = "That stops any node of the former cluster that still runs; for a trial, see miwnode restore --help."
+	trialAdvice = "That stops any node of the former cluster that still runs. If that cluster has a quorum, this node starts only with --supersede; for a trial, see miwnode restore --help."
 )
 
 func (a *app) inspectCommand() *cobra.Command {

@@ -33,6 +33,7 @@ func TestBadInput(t *testing.T) {
 		{[]string{"status", "--addr", "http://127.0.0.1:1"}, 69, []string{"http://127.0.0.1:1", "refused", "--addr"}},
 		{[]string{"leave", "n2"}, 2, []string{`unexpected argument "n2"`, "--addr", "members remove"}},
 		{[]string{"leave", "--timeout", "0s"}, 2, []string{"--timeout", "positive"}},
+		{[]string{"rejoin", "n2"}, 2, []string{`unexpected argument "n2"`, "--addr"}},
 		{[]string{"leave"}, 69, []string{"no node answers"}},
 		{[]string{"members", "remove"}, 2, []string{"NODE is missing"}},
 		{[]string{"members", "remove", ""}, 2, []string{"NODE is empty"}},

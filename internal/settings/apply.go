@@ -15,12 +15,14 @@ func (b *Builder) Apply(c *service.Config, stderr io.Writer) {
 	n := &c.Node
 	assign(b, "data-dir", &n.DataDir, b.text)
 	assign(b, "moved", &n.Moved, b.boolean)
+	assign(b, "supersede", &n.Supersede, b.boolean)
 	assign(b, "bind", &n.Bind, b.text)
 	assign(b, "advertise", &n.Advertise, b.text)
 	if join := b.Values["join"].Values; len(join) > 0 { // a node that loses its addresses bootstraps a new cluster
 		n.Join = join
 	}
 	assign(b, "bootstrap-expect", &n.BootstrapExpect, b.number)
+	assign(b, "bootstrap-grant-delay", &n.BootstrapGrantDelay, b.durationOrZero)
 	assign(b, "id", &n.ID, b.text)
 	assign(b, "voters", &n.Voters, b.number)
 	assign(b, "min-voters", &n.MinVoters, b.number)

@@ -53,6 +53,14 @@ func (b *Builder) duration(name string) time.Duration {
 	return 0
 }
 
+// durationOrZero is like duration, for a setting that 0 turns off.
+func (b *Builder) durationOrZero(name string) time.Duration {
+	if d, err := duration.Parse(b.text(name)); err == nil && d == 0 {
+		return 0
+	}
+	return b.duration(name)
+}
+
 func (b *Builder) number(name string) int {
 	s := b.text(name)
 	if s == "" {

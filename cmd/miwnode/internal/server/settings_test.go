@@ -76,6 +76,23 @@ func TestSettings_Values(t *testing.T) {
 	}
 }
 
+func TestSettings_GrantDelayAndSupersede(t *testing.T) {
+	t.Parallel()
+	file := write(t, "bootstrap-grant-delay: 20s\nsupersede: true")
+	if cfg, err := load(t, nil, "--config", file); err != nil || cfg.Node.BootstrapGrantDelay != 20*time.Second || !cfg.Node.Supersede {
+		t.Errorf("file: got %v and %v, %v", cfg.Node.BootstrapGrantDelay, cfg.Node.Supersede, err)
+	}
+	off := map[string]string{"MIW_BOOTSTRAP_GRANT_DELAY": "0s", "MIW_SUPERSEDE": "false"}
+	if cfg, err := load(t, off, "--config", file); err != nil || cfg.Node.BootstrapGrantDelay != 0 || cfg.Node.Supersede {
+		t.Errorf("overridden: got %v and %v, %v", cfg.Node.BootstrapGrantDelay, cfg.Node.Supersede, err)
+	}
+	for _, delay := range []string{"-1s", "soon", "2h"} {
+		if _, err := load(t, nil, "--bootstrap-grant-delay="+delay); err == nil || !strings.Contains(err.Error(), "--bootstrap-grant-delay") {
+			t.Errorf("%s: got %v, want an error that names the flag", delay, err)
+		}
+	}
+}
+
 func TestSettings_SocketModeIsOctal(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"660", "0660", "0o660", `"0660"`} {
