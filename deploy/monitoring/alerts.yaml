@@ -90,6 +90,14 @@ groups:
           summary: Two runs of one key overlapped in {{ $labels.job }}.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeoverlap
 
+      - alert: MiwnodeRivalCluster
+        expr: max by (job) (miw_rival_cluster) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The nodes of {{ $labels.job }} have formed two clusters.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnoderivalcluster
+
       - alert: MiwnodeReplicaDiverged
         expr: |
           group by (job) (

@@ -169,6 +169,24 @@ tests:
       - {eval_time: 132m, expr: *firing, exp_samples: []}
       - {eval_time: 153m, expr: *firing, exp_samples: []}
 
+  - name: a split that needs an operator (a), and one that ends by itself (b)
+    interval: 1m
+    input_series:
+      - {series: 'miw_rival_cluster{job="a", instance="1"}', values: 0x9 1x9 0x20}
+      - {series: 'miw_rival_cluster{job="a", instance="2"}', values: 0x9 1x14 0x15}
+      - {series: 'miw_rival_cluster{job="b", instance="1"}', values: 0x9 1x1 0x28}
+    promql_expr_test:
+      - {eval_time: 11m, expr: *firing, exp_samples: []}
+      - eval_time: 12m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeRivalCluster", severity="critical", job="a"}', value: 1}
+      - eval_time: 24m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeRivalCluster", severity="critical", job="a"}', value: 1}
+      - {eval_time: 25m, expr: *firing, exp_samples: []}
+
   - name: a mismatch after the first scrape (a), before it (b), and just before an exit (c)
     interval: 1m
     input_series:
