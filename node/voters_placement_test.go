@@ -2,10 +2,13 @@ package node_test
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/soak"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -47,4 +50,70 @@ func TestVoters_SurviveTheLossOfAZone(t *testing.T) {
 			}
 		})
 	}
+}
+
+func statefulSet(i int, cfg *node.Config) { cfg.ID = fmt.Sprint("miwnode-", i) }
+
+// All pods of a StatefulSet start and stop in any order. The first three then have a quorum.
+func TestSim_ScaleToZeroAndBackToThree(t *testing.T) {
+	sizes := []struct{ nodes, voters int }{{5, 5}, {7, 7}, {5, 3}, {7, 5}, {9, 7}, {4, 5}, {6, 7}}
+	pauses := []time.Duration{time.Second, time.Nanosecond, 50 * time.Millisecond, 5 * time.Second, 70 * time.Second}
+	seeds := 2 * len(sizes)
+	if soak.Enabled() {
+		seeds = 350
+	} else if testing.Short() {
+		seeds = 3
+	}
+	for seed := range seeds {
+		size, pause := sizes[seed%len(sizes)], pauses[seed%len(pauses)]
+		bubble(t, fmt.Sprint("seed", seed), nodetest.Config{Nodes: size.nodes, Expect: 3, Voters: size.voters, Seed: uint64(seed), Idle: true, Edit: statefulSet}, func(t *testing.T, c *nodetest.Cluster) {
+			r := rand.New(rand.NewPCG(uint64(seed), 0))
+			latency := time.Duration(1+r.IntN(8)) * time.Millisecond
+			c.Net.SetDefault(latency, latency, 0)
+			for k, i := range r.Perm(size.nodes) {
+				if c.Start(i); k >= 2 {
+					c.WaitReady()
+				}
+			}
+			order := r.Perm(size.nodes)
+			t.Logf("%+v stop in the order %v, up to %v apart", size, order, pause)
+			var wg sync.WaitGroup
+			for _, i := range order {
+				wg.Go(func() {
+					if took := stopAll(t, c, i); took > 8*time.Second {
+						t.Errorf("node %d took %v to stop", i, took)
+					}
+				})
+				time.Sleep(time.Duration(r.Int64N(int64(pause))))
+			}
+			wg.Wait()
+			for i := range 3 {
+				c.Start(i)
+			}
+			c.WaitReady()
+		})
+	}
+}
+
+func TestVoters_Preferred(t *testing.T) {
+	bubble(t, "swapped in for the leader", nodetest.Config{Nodes: 6, Expect: 3, Voters: 3, Idle: true, Edit: statefulSet}, func(t *testing.T, c *nodetest.Cluster) {
+		for i := 5; i >= 0; i-- {
+			if c.Start(i); i <= 3 {
+				c.WaitReady()
+			}
+		}
+		awaitMembers(c, 2*time.Second, "0 1 2 (3) (4) (5)")
+		wantQuiet(t, c)
+	})
+	bubble(t, "stops at once and keeps its vote", nodetest.Config{Nodes: 6, Expect: 3, Idle: true, Edit: statefulSet}, func(t *testing.T, c *nodetest.Cluster) {
+		startInOrder(c)
+		makeLeader(t, c, 1)
+		for i := range 2 {
+			if took := stopAll(t, c, i); took > time.Second {
+				t.Errorf("node %d took %v to stop", i, took)
+			}
+			time.Sleep(time.Minute)
+			wantMembers(t, c, "0 1 2 3 4 (5)")
+		}
+	})
 }

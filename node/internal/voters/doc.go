@@ -13,6 +13,9 @@
 // Cluster.planPromotion promotes that learner, provided that a majority of the new voter set is
 // healthy and that no current voter may be failing (see Cluster.undecided).
 //
+// The first members of a StatefulSet are preferred: they improve the score, and may keep their
+// votes while they are down. See [Cluster.MarkPreferred] and Cluster.keepsVote.
+//
 // # Order of the rules
 //
 // Plan returns the first change that applies:

@@ -11,14 +11,19 @@ type score struct {
 	// exposed is the number of votes beyond what the cluster can lose with one zone. A voter
 	// without a zone always counts, since it may share any.
 	exposed int
+	// ordinary is the number of voters that are not preferred. It counts only if exposed is equal.
+	ordinary int
 }
 
-func (a score) compare(b score) int { return a.exposed - b.exposed }
+func (a score) compare(b score) int { return cmp.Or(a.exposed-b.exposed, a.ordinary-b.ordinary) }
 
 func (s Cluster) score(voters []Member) (sc score) {
 	for i, m := range voters {
 		if m.Zone == "" || inZone(voters[:i], m.Zone) >= (s.Target-1)/2 {
 			sc.exposed++
+		}
+		if !m.Preferred {
+			sc.ordinary++
 		}
 	}
 	return sc
@@ -85,7 +90,7 @@ func (s Cluster) improvers() []Member {
 	now, zoned := s.score(voters), inZone(voters, "") == 0
 	return s.where(func(l Member) bool {
 		spreads := now.exposed > 0 && zoned && l.Zone != ""
-		return l.willing() && !l.ZoneUnknown && spreads &&
+		return l.willing() && !l.ZoneUnknown && (spreads || l.Preferred) &&
 			slices.ContainsFunc(voters, func(v Member) bool { return s.score(with(without(voters, v), l)).compare(now) < 0 })
 	})
 }

@@ -34,3 +34,27 @@ func TestPlan_SpreadsOverZones(t *testing.T) {
 		}
 	}
 }
+
+// Whatever the state of the members, the plan comes to an end.
+func TestPlan_Ends(t *testing.T) {
+	r := rand.New(rand.NewPCG(3, 4))
+	states := []string{"", "", "", "", "", ":down", ":gone", ":down:left", ":leaving", ":silent:leaving", ":ephemeral", ":slow"}
+	for range 10000 {
+		zones := [][]string{{""}, {":z1", ":z2", ":z3"}, {":z1", ":z2", ":z?", ""}}[r.IntN(3)]
+		n := 2 + r.IntN(8)
+		voters := 1 + r.IntN(n)
+		var fields []string
+		for i, ordinal := range r.Perm(n) {
+			field := fmt.Sprint(map[bool]string{true: "P-", false: "p-"}[i < voters], ordinal, zones[r.IntN(len(zones))])
+			if state := states[r.IntN(len(states))]; i > 0 || state == ":leaving" {
+				field += state
+			}
+			fields = append(fields, field)
+		}
+		s := stateOf(t, strings.Join(fields, " "))
+		s.Target = 3 + 2*r.IntN(3)
+		if steps := planAll(s); len(strings.Fields(steps)) >= 20 {
+			t.Fatalf("%v, target %d: %s", fields, s.Target, steps)
+		}
+	}
+}

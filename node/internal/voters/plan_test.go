@@ -29,6 +29,8 @@ func stateOf(t *testing.T, text string) Cluster {
 				m.CaughtUp, m.LaggingFor = false, time.Minute
 			case word == "leaving":
 				m.Leaving = true
+			case word == "left":
+				m.Left = true
 			case word == "declined":
 				m.Departure = Departure{Leaving: true, Declined: true}
 			case word == "retired":
@@ -48,6 +50,7 @@ func stateOf(t *testing.T, text string) Cluster {
 		s.Members = append(s.Members, m)
 	}
 	s.Leader = s.Members[0].ID
+	s.MarkPreferred()
 	return s
 }
 
@@ -134,6 +137,27 @@ func TestPlan(t *testing.T) {
 		{"after the longer grace", "A B C D:gone E:gone", "-d -e", nil},
 		{"no change without a healthy majority", "A B:behind C:behind D:down e", "", nil},
 
+		{"preferred learners first", "P-0 a p-2 p-1", "+p-1 +p-2", target(3)},
+		{"preferred learners are swapped in", "P-0 P-3 P-4 p-1 p-2 p-5", "+p-1 -p-3 +p-2 -p-4", target(3)},
+		{"also for the leader", "P-3 P-0 P-1 p-2", "+p-2 >p-2 -p-3", target(3)},
+		{"but not at the cost of a zone", "P-0:z1 P-1:z2 P-3:z3 p-2:z1", "", target(3)},
+		{"within a zone", "P-0:z1 P-1:z2 P-3:z3 p-2:z3 p-4:z4", "+p-2 -p-3", target(3)},
+		{"not while a zone is unknown", "P-0 P-1 P-3 p-2:z?", "", target(3)},
+		{"a preferred voter stops", "P-4 P-0:leaving P-1 P-2 P-3 p-5", "", nil},
+		{"and stays away", "P-4 P-0:gone:left P-1 P-2 P-3 p-5", "", nil},
+		{"for too long", "P-4 P-0:old:left P-1 P-2 P-3", "-p-0 xp-0", nil},
+		{"it holds up no promotion", "P-2 P-0:down:left P-1 p-3 p-4", "+p-3 +p-4", nil},
+		{"four voters do without it", "P-2 P-0:leaving P-1 P-3", "-p-0", nil},
+		{"the others are a majority without it", "P-2 P-0:leaving P-1 p-3", "+p-3 -p-0", target(3)},
+		{"but not without two", "P-2 P-0:leaving P-1:leaving p-3 p-4", "+p-3 -p-1", target(3)},
+		{"it asks to be removed", "P-4 P-0:ephemeral P-1 P-2 P-3", "-p-0 xp-0", nil},
+		{"the last one shrinks seven voters", "P-6 P-0:down:left P-1:down:left P-2:leaving P-3 P-4 P-5", "-p-3 -p-4", target(7)},
+		{"not the one before it", "P-6 P-0:down:left P-1:leaving P-2 P-3 P-4 P-5", "", target(7)},
+		{"a preferred voter crashes", "P-4 P-0:down P-1 P-2 P-3", "", nil},
+		{"and does not return", "P-4 P-0:gone P-1 P-2 P-3", "-p-0", nil},
+		{"a learner replaces it", "P-4 P-0:down P-1 P-2 P-3 p-5", "+p-5 -p-0", nil},
+		{"not under a leaving leader", "P-1:leaving P-0:gone P-2:leaving P-3:leaving P-4:leaving", "-p-3 -p-2", nil},
+
 		{"a learner that is long gone", "A B C d:gone e:old", "xe", nil},
 		{"unless gossip hears it", "A B C d:old:gossips", "", nil},
 
@@ -146,6 +170,25 @@ func TestPlan(t *testing.T) {
 		}
 		if got := planAll(s); got != c.want {
 			t.Errorf("%s: %q gives %q, want %q", c.name, c.members, got, c.want)
+		}
+	}
+}
+
+func TestMarkPreferred(t *testing.T) {
+	for members, want := range map[string]string{
+		"a-0 a-1 a-2 a-3 a-10 a-01 b-1 a 0":                     "a-0 a-1 a-2",
+		"my-app-2 my-app-0":                                     "my-app-2 my-app-0",
+		"host-1 host-2 host-3":                                  "",
+		"node-000000000000 node-000000000001 node-00000000000a": "",
+	} {
+		var got []string
+		for _, m := range stateOf(t, members).Members {
+			if m.Preferred {
+				got = append(got, m.ID)
+			}
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%q: %q are preferred, want %q", members, got, want)
 		}
 	}
 }
@@ -190,6 +233,9 @@ func TestPlan_Waits(t *testing.T) {
 		{"A:ephemeral b:declined", "a", "", waitLeavers},
 		{"A:ephemeral b:retired", "a", "", ""},
 		{"A b:retired", "b", "", ""},
+		{"P-1 P-0:leaving P-2 P-3 p-4:behind", "p-0", "", ""},
+		{"P-2 P-0:down:left P-1:down:left P-3:leaving P-4", "p-3", "", ""},
+		{"P-0 P-1 P-3 P-4 P-5 p-2:behind", "p-2", waitPromotion, ""},
 		{"A:ephemeral", "a", "", ""},
 		{"A:ephemeral b:silent", "a", WaitVoters, waitCatchUp},
 		{"A:ephemeral b:down", "a", WaitVoters, ""},
