@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -111,6 +112,60 @@ func TestStatus_QuorumOnLastSurvivor(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// Without a quorum, a survivor names the missing voters and says what to do.
+func TestStatus_NamesMissingVoters(t *testing.T) {
+	const (
+		start     = "start them with their data directories; if they are gone for good, run miwnode recover on a survivor"
+		startSome = "start the other missing voters with their data directories; if they are gone for good, run miwnode recover on a survivor"
+		startOver = "replace all replicas at once with empty ones (scale to zero and back), or run miwnode recover on a survivor"
+		lost      = "too few voters still have their data: "
+	)
+	for _, tt := range []struct {
+		name          string
+		voters, empty int
+		ephemeral     bool
+		generatedIDs  bool
+		advice        string
+	}{
+		{"down", 3, 0, false, false, start},
+		{"one empty", 5, 1, false, false, startSome},
+		{"empty under the same IDs", 3, 2, false, false, lost + "run miwnode recover on a survivor"},
+		{"empty at the same addresses", 7, 4, false, true, lost + "run miwnode recover on a survivor"},
+		{"ephemeral and down", 5, 0, true, true, "if they are gone for good, " + startOver},
+		{"ephemeral and empty", 3, 2, true, true, lost + startOver},
+	} {
+		bubble(t, tt.name, nodetest.Config{Nodes: tt.voters, Voters: tt.voters, Edit: func(i int, cfg *node.Config) {
+			if cfg.Ephemeral = tt.ephemeral; !tt.generatedIDs {
+				cfg.ID = fmt.Sprint("n", i)
+			}
+		}}, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			c.Converge()
+			majority := tt.voters/2 + 1
+			var missing []string
+			for i := range majority {
+				missing = append(missing, c.Node(i).ID()+" at "+c.Node(i).Addr())
+				c.Crash(i)
+			}
+			for i := range tt.empty {
+				missing[i] += " (came back with an empty data directory)"
+				c.Wipe(i)
+				c.Start(i)
+			}
+			slices.Sort(missing)
+			want := fmt.Sprintf("not_ready: no leader is known: %d of %d voters respond, %d needed; missing: %s; %s",
+				majority-1, tt.voters, majority, strings.Join(missing, ", "), tt.advice)
+			time.Sleep(15 * time.Second)
+			for range 30 {
+				time.Sleep(time.Second)
+				if got := c.Node(tt.voters - 1).Status().ReadyReason; got != want {
+					t.Fatalf("got  %s\nwant %s", got, want)
+				}
+			}
+		})
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -12,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/errdetail"
 	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // Status is a node's view of itself and its cluster.
@@ -148,29 +150,32 @@ func (n *Node) role() Role {
 // leader, gossip counts only if raft's requests do not contradict it, because gossip takes
 // seconds to detect a failure.
 func (n *Node) quorum() Quorum {
+	q, _ := n.pollVoters()
+	return q
+}
+
+// pollVoters returns the quorum, and the voters that do not appear to be alive.
+func (n *Node) pollVoters() (q Quorum, missing []string) {
 	voters := n.raft.Voters()
-	q := Quorum{Voters: len(voters)}
 	gossiped := n.members.gossiped()
 	leader := n.raft.Leader()
 	_, leads := n.raft.Leading()
-	for _, id := range voters {
+	missing = slices.DeleteFunc(slices.Clone(voters), func(id string) bool {
 		switch {
 		case id == n.ident.ID:
-			q.Alive++
+			return true
 		case leads, leader == "":
-			if n.responsive(id) || !leads && gossiped[id].State == "alive" && !n.unresponsive(id) && !n.lostLeader(id) {
-				q.Alive++
-			}
-		case gossiped[id].State == "alive", id == leader:
-			q.Alive++
+			return n.responsive(id) || !leads && gossiped[id].State == "alive" && !n.unresponsive(id) && !n.lostLeader(id)
 		}
-	}
+		return gossiped[id].State == "alive" || id == leader
+	})
+	q = Quorum{Voters: len(voters), Alive: len(voters) - len(missing)}
 	majority := q.Voters/2 + 1
 	if leader != "" && !leads {
 		q.Alive = min(max(q.Alive, majority), q.Voters)
 	}
 	q.OK = q.Voters > 0 && q.Alive >= majority && leader != ""
-	return q
+	return q, missing
 }
 
 // responsive reports whether the peer has recently responded to raft and has not failed to
@@ -221,7 +226,7 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	if n.ident.ClusterID() == "" {
 		return n.members.whyNoCluster(), errdetail.NoCluster
 	}
-	q := n.quorum()
+	q, missing := n.pollVoters()
 	majority := q.Voters/2 + 1
 	switch {
 	case q.Voters == 0:
@@ -229,11 +234,51 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	case q.Alive >= majority:
 		return fmt.Sprintf("no leader is known: %d of %d voters seem alive, an election is under way", q.Alive, q.Voters), ""
 	}
-	why := fmt.Sprintf("no leader is known: %d of %d voters respond, %d needed", q.Alive, q.Voters, majority)
-	if n.cfg.Ephemeral {
-		why += "; if the others are gone for good, scale to zero and back to start an empty cluster, or run miwnode recover on a survivor"
+	names, empty := n.describeMissing(missing)
+	return fmt.Sprintf("no leader is known: %d of %d voters respond, %d needed; missing: %s; %s",
+		q.Alive, q.Voters, majority, names, quorumAdvice(n.cfg.Ephemeral, q.Voters, empty)), ""
+}
+
+// describeMissing lists voters with their last addresses. It also counts those in whose place a
+// node without a cluster is running.
+func (n *Node) describeMissing(ids []string) (text string, empty int) {
+	peers := n.members.recent()
+	var list []string
+	for _, id := range slices.Sorted(slices.Values(ids)) {
+		name := id
+		addr, err := n.book.Resolve(id)
+		if err == nil {
+			name += " at " + addr
+		}
+		if slices.ContainsFunc(peers, func(p *nodepb.Peer) bool {
+			return p.ClusterId == "" && (p.NodeId == id || err == nil && p.Addr == addr)
+		}) {
+			name += " (came back with an empty data directory)"
+			empty++
+		}
+		list = append(list, name)
 	}
-	return why, ""
+	return strings.Join(list, ", "), empty
+}
+
+// quorumAdvice says how to restore the quorum, given how many of the voters have lost their data.
+// The command line adds no advice of its own to a message that contains recoverIt.
+func quorumAdvice(ephemeral bool, voters, empty int) string {
+	const (
+		recoverIt = "run miwnode recover on a survivor"
+		startOver = "replace all replicas at once with empty ones (scale to zero and back), or " + recoverIt
+	)
+	switch lost := voters-empty <= voters/2; {
+	case ephemeral && lost:
+		return "too few voters still have their data: " + startOver
+	case ephemeral:
+		return "if they are gone for good, " + startOver
+	case lost:
+		return "too few voters still have their data: " + recoverIt
+	case empty > 0:
+		return "start the other missing voters with their data directories; if they are gone for good, " + recoverIt
+	}
+	return "start them with their data directories; if they are gone for good, " + recoverIt
 }
 
 // explainNoLeader adds the reason why no leader is known to an fsm.ErrNoQuorum. Before the

@@ -26,6 +26,15 @@ func TestHint_ReleasedMessages(t *testing.T) {
 	}
 }
 
+// A node that knows its storage mode gives better advice than the command line can.
+func TestHint_NodeGivesAdvice(t *testing.T) {
+	for _, code := range []fsm.Code{fsm.CodeNoQuorum, fsm.CodeNotReady} {
+		if hint := hintFor(fsm.Errorf(code, "too few voters still have their data: run miwnode recover on a survivor")); hint != "" {
+			t.Errorf("code %v: hint %q, want none", code, hint)
+		}
+	}
+}
+
 // The reason selects the hint even if the message has none of the released phrases.
 func TestHint_Reason(t *testing.T) {
 	for _, tt := range []struct {
