@@ -9,8 +9,19 @@ import (
 	"testing"
 )
 
-// drops lists the macros that remove a rule from the model, and the assertion that must then
-// fail.
+// model is a Promela file and the options of its search.
+type model struct {
+	file   string
+	search []string
+}
+
+var (
+	lease     = model{"lease.pml", []string{"-m5000"}}
+	bootstrap = model{"bootstrap.pml", []string{"-m300000", "-w21"}}
+)
+
+// drops lists the macros that remove a rule from the lease model, and the assertion that must
+// then fail.
 var drops = []struct {
 	macro, rule, broken string
 }{
@@ -29,41 +40,115 @@ var drops = []struct {
 	{"TOKEN_OF_KEY", "P2", p2},
 }
 
-// The assertions of the model, as pan prints them.
+// The assertions of the models, as pan prints them.
 const (
 	p1 = "assertion violated  !(bworks)"
 	p2 = "assertion violated (tok>most)"
+
+	twoClusters = "assertion violated  !(cluster)"
+	bootstraps  = "assertion violated (size[i]<3)"
 )
 
 // Ensures that the full protocol satisfies P1 and P2 in every state within the bounds, and
 // that every line of the model is reachable.
 func TestLease_AllRules(t *testing.T) {
-	out := check(t, "-O2")
-	if !strings.Contains(out, "errors: 0") || strings.Contains(out, "not completed") || strings.Contains(out, "max search depth too small") {
-		keepTrail(t)
-		t.Fatalf("the model violates a guarantee, or the search was incomplete:\n%s", out)
-	}
-	for _, line := range regexp.MustCompile(`(?m)^\s.*, state \d+, .*$`).FindAllString(out, -1) {
-		if !strings.Contains(line, `"-end-"`) {
-			t.Errorf("unreachable in the model: %s", strings.TrimSpace(line))
-		}
-	}
-	t.Log(regexp.MustCompile(`\d+ states, stored`).FindString(out))
+	out := lease.check(t, "-O2")
+	lease.holds(t, out)
+	allReached(t, out)
 }
 
 // Ensures that each rule is needed: without it, the model violates a guarantee.
 func TestLease_RuleDropped(t *testing.T) {
 	for _, d := range drops {
 		t.Run("rule "+d.rule+" "+d.macro, func(t *testing.T) {
-			if out := check(t, "-O0", "-D"+d.macro); !strings.Contains(out, d.broken) {
+			if out := lease.check(t, "-O0", "-D"+d.macro); !strings.Contains(out, d.broken) {
 				t.Errorf("without rule %s the model should print %q:\n%s", d.rule, d.broken, out)
 			}
 		})
 	}
 }
 
+// Ensures that two linked initiators never both bootstrap, and that every line of the model is
+// reachable, which includes a bootstrap under each link.
+func TestBootstrap_AllRules(t *testing.T) {
+	t.Run("two sets of two", func(t *testing.T) {
+		out := bootstrap.check(t, "-O1", "-DN=4")
+		bootstrap.holds(t, out)
+		allReached(t, out)
+	})
+	t.Run("a witness outside both sets", func(t *testing.T) {
+		bootstrap.holds(t, bootstrap.check(t, "-O1", "-DN=5", "-DLINKS=WITNESS"))
+	})
+	t.Run("sets of one", func(t *testing.T) {
+		bootstrap.holds(t, bootstrap.check(t, "-O0", "-DN=3", "-DEXPECT=1"))
+	})
+}
+
+// Ensures that three of five listed hosts can bootstrap while the others never start.
+func TestBootstrap_AbsentHosts(t *testing.T) {
+	out := bootstrap.check(t, "-O0", "-DN=5", "-DEXPECT=3", "-DLINKS=SETS", "-DFULL_VIEWS", "-DABSENT", "-DNO_CLUSTER")
+	if !strings.Contains(out, bootstraps) {
+		t.Errorf("the model should print %q:\n%s", bootstraps, out)
+	}
+}
+
+// Ensures that each rule and each assumption is needed: without it, two clusters bootstrap
+// although the link holds otherwise.
+func TestBootstrap_RuleDropped(t *testing.T) {
+	for _, d := range []struct{ name, link, macros string }{
+		{"rule 1", "SETS", "NO_REFUSAL"},
+		{"rule 2", "SETS", "VOLATILE"},
+		// Rule 1 is intact and every node lists every node, so the sets are disjoint.
+		{"rule 3", "VIEWS", "CHECK_FIRST FULL_VIEWS"},
+		{"rule 4", "VIEWS", "CLUSTERS_ONLY FULL_VIEWS"},
+		{"rules 3 and 4", "VIEWS", "CHECK_FIRST CLUSTERS_ONLY FULL_VIEWS"},
+		{"rule 5", "WITNESS", "NO_HEARD"},
+		{"rule 6", "WITNESS", "NO_HEARSAY"},
+		{"rule 7", "WITNESS", "STALE_STATE"},
+		{"rule 8", "VIEWS", "SKIP_RUNNING FULL_VIEWS"},
+		{"rule 8", "VIEWS", "SKIP_STRICT FULL_VIEWS"},
+		{"rule 9", "SETS", "ANY_RELEASE"},
+		{"rule 10", "SETS", "LATE_REQUEST"},
+		{"assumption", "VIEWS", "ONE_WAY"},
+		{"assumption", "VIEWS", "MEMBER_CRASHES FULL_VIEWS"},
+		{"assumption", "WITNESS", "WITNESS_LATE"},
+		{"assumption", "WITNESS", "WITNESS_RESTARTS"},
+		{"assumption", "WITNESS", "INITIATOR_RESTARTS N=5"},
+	} {
+		t.Run(d.name+" "+d.macros, func(t *testing.T) {
+			macros := []string{"-DLINKS=" + d.link}
+			for m := range strings.FieldsSeq(d.macros) {
+				macros = append(macros, "-D"+m)
+			}
+			if out := bootstrap.check(t, "-O0", macros...); !strings.Contains(out, twoClusters) {
+				t.Errorf("the model should print %q:\n%s", twoClusters, out)
+			}
+		})
+	}
+}
+
+// holds requires that the search was complete and found no violation.
+func (m model) holds(t *testing.T, out string) {
+	t.Helper()
+	if !strings.Contains(out, "errors: 0") || strings.Contains(out, "not completed") || strings.Contains(out, "max search depth too small") {
+		m.keepTrail(t)
+		t.Fatalf("the model violates a guarantee, or the search was incomplete:\n%s", out)
+	}
+	t.Log(regexp.MustCompile(`\d+ states, stored`).FindString(out))
+}
+
+// allReached requires that the search executed every line.
+func allReached(t *testing.T, out string) {
+	t.Helper()
+	for _, line := range regexp.MustCompile(`(?m)^\s.*, state \d+, .*$`).FindAllString(out, -1) {
+		if !strings.Contains(line, `"-end-"`) {
+			t.Errorf("unreachable in the model: %s", strings.TrimSpace(line))
+		}
+	}
+}
+
 // check runs spin on the model with the macros and returns what the search printed.
-func check(t *testing.T, optimize string, macros ...string) string {
+func (m model) check(t *testing.T, optimize string, macros ...string) string {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("the model needs spin and gcc: skipped by -short")
@@ -73,18 +158,18 @@ func check(t *testing.T, optimize string, macros ...string) string {
 			t.Skipf("the model check needs %s (Debian package %s)", tool, tool)
 		}
 	}
-	model, err := os.ReadFile("lease.pml") // reading it here invalidates the test cache when it changes
+	text, err := os.ReadFile(m.file) // reading it here invalidates the test cache when it changes
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Chdir(t.TempDir())
-	if err := os.WriteFile("lease.pml", model, 0o644); err != nil {
+	if err := os.WriteFile(m.file, text, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	run(t, "spin", append(append([]string{"-a"}, macros...), "lease.pml")...)
+	run(t, "spin", append(append([]string{"-a"}, macros...), m.file)...)
 	// Check only assertions: the deadlock at the end of time is meaningless.
 	run(t, "gcc", optimize, "-w", "-DSAFETY", "-DMEMLIM=2048", "-o", "pan", "pan.c")
-	return run(t, "./pan", "-E", "-m5000")
+	return run(t, "./pan", append([]string{"-E"}, m.search...)...)
 }
 
 func run(t *testing.T, name string, args ...string) string {
@@ -97,9 +182,9 @@ func run(t *testing.T, name string, args ...string) string {
 }
 
 // keepTrail saves the counterexample. README.md explains how to read it.
-func keepTrail(t *testing.T) {
-	if trail, err := os.ReadFile("lease.pml.trail"); err == nil {
-		path := filepath.Join(t.ArtifactDir(), "lease.pml.trail")
+func (m model) keepTrail(t *testing.T) {
+	if trail, err := os.ReadFile(m.file + ".trail"); err == nil {
+		path := filepath.Join(t.ArtifactDir(), m.file+".trail")
 		if err := os.WriteFile(path, trail, 0o644); err == nil {
 			t.Logf("trail in %s (kept with -artifacts)", path)
 		}
