@@ -53,9 +53,10 @@
 // instances never hold a locally valid lease on the same key at the same time, provided that
 // their clock rates differ by less than five percent. Clock offsets and jumps do not matter.
 //
-// Two clusters never merge, because every stream and packet carries the cluster ID. A cluster
-// is bootstrapped only once: its initial members commit to it on disk before its first log
-// entry is written.
+// Replicas that can reach each other bootstrap only one cluster. The states of two clusters
+// never mix, because every stream and packet carries the cluster ID. If two clusters find each
+// other through Config.Join, one of them stops granting and its nodes join the other; see
+// [ErrRejoin] and [Node.Rejoin].
 //
 // Every node reports the start and end of its runs to the leader. The leader counts and
 // records any two runs of one key that certainly overlapped, regardless of the nodes' clocks.
@@ -78,8 +79,8 @@
 // A refused request returns an *fsm.Error with one of the codes of the HTTP API, whichever
 // node refused it. Use errors.Is with the sentinels of package fsm. New and Run fail with the
 // errors of this package: [ErrDataDirInUse], [ErrDataDirCopied], [ErrDataDirDamaged],
-// [ErrDataDirNewer], [ErrOtherID], [ErrOtherCluster], [ErrDuplicateID] and [ErrStorage]. Spawn
-// fails with [ErrNoGuard] or an error of package guard.
+// [ErrDataDirNewer], [ErrOtherID], [ErrOtherCluster], [ErrDuplicateID], [ErrStorage] and
+// [ErrRejoin]. Spawn fails with [ErrNoGuard] or an error of package guard.
 //
 // # Testing
 //
@@ -94,7 +95,8 @@
 //     consensus.
 //   - Raft: raftsupervisor (start, restart and configuration changes), rafttransport (requests
 //     between nodes) and raftstore (the durable log and snapshots).
-//   - Membership: voters (which members vote) and gossip.
+//   - Membership: voters (which members vote), rivals (which of two clusters continues) and
+//     gossip.
 //   - Disk: datadir (the lock and the small files), recovery (backup, restore and recovery)
 //     and checksum (comparison of replicas).
 //   - Support: clock, logging, and failpoint and fakecluster for tests.
