@@ -105,7 +105,8 @@ func (a *app) revision(ctx context.Context, c *api.Client) (uint64, error) {
 	if s.ClusterID == "" {
 		return s.Revision, a.notReadyError(ctx, c, why)
 	}
-	if s.Quorum.Alive > s.Quorum.Voters/2 && s.ReadyReason != "" { // the cause may be local, such as a full disk
+	// The cause may be local, such as a full disk. A node that has lost to a rival knows no voters.
+	if (s.Quorum.Alive > s.Quorum.Voters/2 || s.Quorum.Voters == 0) && s.ReadyReason != "" {
 		return s.Revision, a.notReadyError(ctx, c, fmt.Sprintf("%s; this is the replica of node %s at revision %d", why, s.NodeID, s.Revision))
 	}
 	return s.Revision, fsm.Errorf(fsm.CodeNoQuorum, "%d of %d voters are alive; this is the replica of node %s at revision %d", s.Quorum.Alive, s.Quorum.Voters, s.NodeID, s.Revision)

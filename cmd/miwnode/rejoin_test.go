@@ -88,6 +88,7 @@ func TestProcess_PersistentRivalsRejoinOnCommand(t *testing.T) {
 	cluster := winner.status().ClusterID
 	winner.cli.run("rejoin").ends(1).complains("wrong state")
 	for _, n := range losers {
+		n.cli.run("status").ends(69).complains("not ready", "run miwnode rejoin on this node")
 		n.cli.run("rejoin").ends(0).shows(id(n) + " is restarting")
 		n.says("restarting to join")
 	}
