@@ -196,7 +196,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 		}
 	}
 	s.c = nodetest.New(t, nodetest.Config{
-		Nodes: len(s.names), Expect: len(s.present()), Seed: uint64(cfg.seed), Timing: cfg.timing, Idle: true, Log: s.logger(), Unchecked: cfg.defect != "",
+		Nodes: len(s.names), Expect: len(s.present()), Seed: uint64(cfg.seed), Timing: cfg.timing, Idle: true, Log: simLogger(s.r.Now), Unchecked: cfg.defect != "",
 		Clock: func(i int) (float64, time.Duration) { sn := s.nodes[s.names[i]]; return sn.rate, sn.offset },
 		Edit: func(i int, c *node.Config) {
 			c.ID = s.nodes[s.names[i]].id

@@ -161,8 +161,8 @@ func (e *simEndpoint) LeaveGroup(ctx context.Context, group, session string) err
 	return err
 }
 
-// logger is silent unless MIW_SIM_LOG names a file to append to.
-func (s *simCluster) logger() *slog.Logger {
+// simLogger is silent unless MIW_SIM_LOG names a file to append to.
+func simLogger(now func() time.Duration) *slog.Logger {
 	path := os.Getenv("MIW_SIM_LOG")
 	if path == "" {
 		return nil
@@ -173,7 +173,7 @@ func (s *simCluster) logger() *slog.Logger {
 	}
 	return slog.New(slog.NewTextHandler(f, &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey {
-			return slog.Duration("t", s.r.Now())
+			return slog.Duration("t", now())
 		}
 		return a
 	}}))

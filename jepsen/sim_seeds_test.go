@@ -1,6 +1,7 @@
 package jepsen_test
 
 import (
+	"cmp"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -127,14 +128,14 @@ func soakErrorf(t *testing.T, format string, args ...any) {
 	}
 }
 
-// runSeeds runs the seeds selected by the flags. The default is plain seeds, or raced
-// different ones under the race detector, and a tenth of that with -short. Most seeds must
-// have enough activity, and all of them when soaking.
-func runSeeds(t *testing.T, plain, raced int, of func(seed int64) seedRun, enough func(jepsen.Counts) bool) {
+// selectSeeds returns the number of seeds that the flags select, and the first. The default is
+// plain seeds, or raced different ones under the race detector, and a tenth of that with
+// -short. It also tunes the garbage collector for the duration of t.
+func selectSeeds(t *testing.T, plain, raced int) (seeds int, from int64) {
 	// Every node start opens a raft log, so less frequent garbage collection pays off.
 	percent := debug.SetGCPercent(400)
 	t.Cleanup(func() { debug.SetGCPercent(percent) })
-	seeds, from := plain, *fromFlag
+	seeds, from = plain, *fromFlag
 	if raceEnabled {
 		seeds, from = raced, from+int64(plain)
 	}
@@ -144,16 +145,23 @@ func runSeeds(t *testing.T, plain, raced int, of func(seed int64) seedRun, enoug
 	if *seedsFlag > 0 {
 		seeds, from = *seedsFlag, *fromFlag
 	}
+	if *seedFlag != 0 {
+		seeds, from = 1, *seedFlag
+	}
+	return seeds, from
+}
+
+// runSeeds runs the seeds of selectSeeds, or that of -schedule. Most seeds must have enough
+// activity, and all of them when soaking.
+func runSeeds(t *testing.T, plain, raced int, of func(seed int64) seedRun, enough func(jepsen.Counts) bool) {
+	seeds, from := selectSeeds(t, plain, raced)
 	var steps []jepsen.Step
 	if *scheduleFlag != "" {
 		seed, read, err := jepsen.ReadSchedule(*scheduleFlag)
 		if err != nil {
 			t.Fatal(err)
 		}
-		seeds, from, steps = 1, seed, read
-	}
-	if *seedFlag != 0 {
-		seeds, from = 1, *seedFlag
+		seeds, from, steps = 1, cmp.Or(*seedFlag, seed), read
 	}
 	var ran, idle atomic.Int64
 	t.Cleanup(func() {
