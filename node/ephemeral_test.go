@@ -14,6 +14,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
+// Every test in this file runs in a bubble.
+
 // deployment returns ephemeral replicas that find each other under the name "app".
 func deployment(nodes int, delay time.Duration) nodetest.Config {
 	return nodetest.Config{Nodes: nodes, Expect: 3, Idle: true, Unchecked: true, Edit: func(_ int, cfg *node.Config) {

@@ -15,6 +15,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
+// Every test in this file runs in a bubble.
+
 // withRole returns the running nodes that have the role.
 func withRole(c *nodetest.Cluster, role node.Role) (nodes []int) {
 	for i := range c.Len() {

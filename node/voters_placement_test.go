@@ -13,6 +13,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
+// Every test in this file runs in a bubble.
+
 // wantQuiet checks that the leader commits nothing but the entries of its first seconds.
 func wantQuiet(t *testing.T, c *nodetest.Cluster) {
 	t.Helper()

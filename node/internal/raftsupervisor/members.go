@@ -58,10 +58,7 @@ func (s *Supervisor) AddLearner(ctx context.Context, id, directory string, fresh
 	// Reasons are stored in the replicated state; do not reword them.
 	if fresh && consensus.IsVoter(servers, id) {
 		c := voters.Change{ID: id, Kind: fsm.MemberDemoted, Reason: "came back without its log"}
-		if err := s.Change(ctx, c); err != nil {
-			return err
-		}
-		if err := record(c); err != nil {
+		if err := s.exclude(ctx, c, record); err != nil {
 			return err
 		}
 	}
@@ -95,6 +92,15 @@ func (s *Supervisor) Replace(ctx context.Context, old, by string, record func(vo
 		return fsm.Errorf(fsm.CodeNotReady, "node %s has the same address and responded recently", old)
 	}
 	c := voters.Change{ID: old, Kind: fsm.MemberRemoved, Reason: "silent, and node " + by + " has come up at its address"}
+	return s.exclude(ctx, c, record)
+}
+
+// exclude demotes or removes a member that no longer responds. It first checks that a majority
+// does, because a configuration that cannot commit may keep the voters from electing a leader.
+func (s *Supervisor) exclude(ctx context.Context, c voters.Change, record func(voters.Change) error) error {
+	if err := s.Confirm(ctx); err != nil {
+		return err
+	}
 	if err := s.Change(ctx, c); err != nil {
 		return err
 	}
