@@ -17,8 +17,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// The replicas of TestSimLifecycle, with their supervisors and their work. All of it runs in a
-// bubble.
+// The replicas of TestSimLifecycle, with their supervisors and their work. All of it runs
+// in a bubble.
 
 // lifecycleSim runs replicas and records what they do.
 type lifecycleSim struct {
