@@ -79,11 +79,12 @@ func (m *membership) isStranger(peer *nodepb.Peer, theirs []string, addr string)
 	if len(mine.addrs) == 0 { // too early to tell
 		return len(m.n.cfg.Join) > 0 && !slices.Contains(m.n.book.Addrs(m.n.ident.ID), addr)
 	}
-	if mine.widest <= 1 || rivals.SameService(mine.addrs, distinct(append(slices.Clone(theirs), addr))) {
+	if rivals.SameService(mine.addrs, distinct(append(slices.Clone(theirs), addr))) {
 		return false
 	}
-	if !slices.Contains(mine.addrs, addr) {
-		return true
+	// The name or address of a single host is taken at its word.
+	if listed := slices.Contains(mine.addrs, addr); !listed || mine.widest <= 1 {
+		return !listed
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

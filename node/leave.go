@@ -193,7 +193,8 @@ func (n *Node) endLeases(ctx context.Context) bool {
 	if _, serving := n.raft.Serving(); !serving {
 		return n.rivals.holding.Load() // it has granted nothing
 	}
-	if fsm.Needs(bar) <= n.View().Cluster().Version {
+	// An earlier bar must keep its length, and has left no lease to revoke.
+	if cluster := n.View().Cluster(); cluster.GrantBar == 0 && fsm.Needs(bar) <= cluster.Version {
 		if n.record(ctx, bar) != nil || held() > 0 && n.record(ctx, &fsm.RaiseTokens{TokenFloor: n.View().LastToken()}) != nil {
 			return false
 		}

@@ -77,6 +77,7 @@ type lifecycle struct {
 	left     chan struct{} // closed when the node has left or failed
 
 	leftCluster string      // see hasLeft; set by New
+	served      atomic.Bool // a leader has served this start of the node
 	provisional atomic.Bool // see Node.provisional
 
 	orphans orphanCheck

@@ -93,6 +93,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 			if got, want := n.View().Cluster().ID, n.ident.ClusterID(); got != want {
 				return &datadir.Error{Dir: n.cfg.DataDir, Kind: datadir.ErrOtherCluster, Text: "belongs to cluster " + want + " but its log belongs to cluster " + got}
 			}
+			n.life.served.Store(true)
 			joining := !syncutil.IsClosed(n.Ready()) && (n.members.joined.Load() || !consensus.IsVoter(n.raft.Servers(), n.ident.ID))
 			if joining && !n.settle(ctx) {
 				if syncutil.Sleep(ctx, settlePoll) != nil {

@@ -109,7 +109,7 @@ func (r *rivalMonitor) run(ctx context.Context) error {
 func (r *rivalMonitor) awaitNoRival(ctx context.Context) error {
 	defer r.holding.Store(false)
 	for {
-		starting := !syncutil.IsClosed(r.n.Ready())
+		starting := !r.n.life.served.Load() && !r.n.members.joined.Load()
 		if !r.suspects(starting) {
 			return nil
 		}

@@ -124,8 +124,8 @@ func (o *Other) Rival(now time.Time) bool {
 	return o.Nested || o.Mutual && now.Sub(o.mutualSince) > 2*StaleLimit
 }
 
-// Blocks reports whether a new leader must wait before it serves. A node that is starting has
-// no work to lose, so it waits on weaker evidence.
+// Blocks reports whether a new leader must wait before it serves. A cluster that is starting
+// has no work to lose, so it waits on weaker evidence.
 func (o *Other) Blocks(self *State, starting bool, now time.Time) bool {
 	if !o.Rival(now) && !(starting && (o.Mutual || o.Covered && !self.Full)) {
 		return false
