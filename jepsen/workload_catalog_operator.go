@@ -214,7 +214,9 @@ func (o *CatalogOperator) CreateStarted(ctx context.Context, w NewWorker) (id st
 	by := o.nextCallName()
 	p := o.call(Op{Kind: KindCreate, By: by, Worker: &WorkerSeen{Name: w.Name, Source: w.Source}})
 	id, etag, err := o.Endpoint(o.Nodes[0]).Create(ctx, "", by, w)
-	p.op.Key = fsm.WorkerKey(id)
+	if err == nil { // otherwise the checks find the worker by its name
+		p.op.Key = fsm.WorkerKey(id)
+	}
 	if recordOutcome(p, err, etag, 0); err != nil {
 		return "", err
 	}
