@@ -28,6 +28,7 @@ type harness struct {
 	faultSets,
 	all []FaultSet
 	orchestrator *orchestrator // nil: the members are fixed
+	noDeploys    error         // why the binary does not support deploys, or nil
 
 	sources   workerSources
 	pool      *CatalogPool // nil if workers cannot run on this machine
@@ -58,7 +59,9 @@ func (h *harness) open() error {
 	var nodes []string
 	hosts := t.Nodes
 	if deploys(t.Plagues) {
-		hosts += spareHosts
+		if h.noDeploys = deployable(t.Binary); h.noDeploys == nil {
+			hosts += spareHosts
+		}
 	}
 	for i := range hosts {
 		nodes = append(nodes, NodeName(i))
@@ -95,7 +98,7 @@ func (h *harness) open() error {
 	if h.Processes, err = newProcesses(s, hosts, h.r, h.obs); err != nil {
 		return err
 	}
-	if t.orchestrated() {
+	if t.Ephemeral || hosts > t.Nodes {
 		h.orchestrator = newOrchestrator(h, h.r, t.Nodes, t.Ephemeral, 50*time.Millisecond)
 	}
 	h.faultSets, t.Setup.Missing = Available(t.Plagues, h)
@@ -111,7 +114,7 @@ func (h *harness) open() error {
 	t.Setup.Began = time.Now().Round(time.Second)
 	h.r.SetUp(t.Setup)
 	if len(h.faultSets) == 0 {
-		return fmt.Errorf("none of the selected faults is available on this machine: %s", strings.Join(t.Setup.Missing, "; "))
+		return fmt.Errorf("none of the selected faults is available: %s", strings.Join(t.Setup.Missing, "; "))
 	}
 	t.mu.Lock()
 	t.r, t.notices = h.r, t.Setup.notices()
@@ -321,8 +324,11 @@ func (h *harness) handleExit(node string, code int) {
 }
 
 // Start implements Cluster. It first waits for a graceful stop in progress, and does nothing
-// once shutdown has begun.
+// on a vacant host or once shutdown has begun.
 func (h *harness) Start(node string, newAddress bool) error {
+	if !slices.Contains(h.present(), node) {
+		return nil
+	}
 	h.mu.Lock()
 	left := h.leaving[node]
 	h.mu.Unlock()
@@ -364,8 +370,10 @@ func (h *harness) lastLines() string {
 // Can implements Cluster.
 func (h *harness) Can(v Verb) error {
 	switch v {
-	case VerbCrashHost, VerbDisk, VerbDrain, verbDeploy:
+	case VerbCrashHost, VerbDisk, VerbDrain:
 		return nil
+	case verbDeploy:
+		return h.noDeploys
 	}
 	return h.Processes.Can(v)
 }
@@ -439,12 +447,23 @@ func (h *harness) leaveBound() time.Duration {
 // Leave implements Cluster. It returns without waiting for the exit, so that other faults can
 // overlap the stop. Start waits instead.
 func (h *harness) Leave(_ context.Context, node string) error {
+	h.beginLeave(node)
+	return nil
+}
+
+// beginLeave starts a graceful stop and returns a channel that is closed when it is over. It
+// joins a stop in progress, because a second SIGTERM would make the node exit at once.
+func (h *harness) beginLeave(node string) <-chan struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.leaving[node] != nil || !h.Up(node) {
-		return nil
+	if left := h.leaving[node]; left != nil {
+		return left
 	}
 	left := make(chan struct{})
+	if !h.Up(node) {
+		close(left)
+		return left
+	}
 	h.leaving[node] = left
 	h.clients.Go(func() {
 		h.leave(node)
@@ -453,7 +472,7 @@ func (h *harness) Leave(_ context.Context, node string) error {
 		h.mu.Unlock()
 		close(left)
 	})
-	return nil
+	return left
 }
 
 // leave stops a node gracefully, and kills it if that exceeds leaveBound.

@@ -1,11 +1,13 @@
 package jepsen
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"time"
@@ -19,8 +21,20 @@ var _ platform = (*harness)(nil)
 // deploys reports whether any of the sets adds or removes replicas.
 func deploys(sets []FaultSet) bool { return needs(sets, verbDeploy) }
 
-// orchestrated reports whether the run needs an orchestrator.
-func (t *Torture) orchestrated() bool { return t.Ephemeral || deploys(t.Plagues) }
+// deployable returns an error if the binary is a release that cannot remove members.
+func deployable(binary string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	// For an unknown command it prints the general help, and succeeds.
+	help, err := exec.CommandContext(ctx, binary, "leave", "--help").Output()
+	switch {
+	case err != nil:
+		return fmt.Errorf("%s leave --help: %w", binary, err)
+	case !bytes.Contains(help, []byte("miwnode leave")):
+		return errors.New("the tested binary has no leave command")
+	}
+	return nil
+}
 
 // finishDeploy waits until the deployment is back at its initial size, and reports whether it is.
 func (h *harness) finishDeploy() bool {
@@ -33,7 +47,8 @@ func (h *harness) finishDeploy() bool {
 			h.r.Notef(n, "start: %v", err)
 		}
 	}
-	counts, err := h.orchestrator.Finish(time.Duration(h.t.Nodes) * 2 * h.leaveBound())
+	// The deployment may have grown to all hosts, and two operations may be pending.
+	counts, err := h.orchestrator.Finish(time.Duration(len(h.Nodes())) * 2 * h.leaveBound())
 	h.r.Notef("", "orchestrator: %+v", counts)
 	if err != nil {
 		h.r.Found(CheckRecovery, "%v\n%s", err, h.lastLines())
@@ -75,7 +90,7 @@ func (h *harness) Supervise(host string, on bool) {
 }
 
 // Terminate implements platform.
-func (h *harness) Terminate(host string) { h.leave(host) }
+func (h *harness) Terminate(host string) { <-h.beginLeave(host) }
 
 // Decommission implements platform.
 func (h *harness) Decommission(ctx context.Context, host string) error {

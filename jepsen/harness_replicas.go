@@ -74,7 +74,7 @@ func (p *Processes) SampleCopies(ctx context.Context) (together bool) {
 	}
 	wg.Wait()
 	for _, n := range seen {
-		if n == len(p.names) {
+		if n == len(p.present()) {
 			return true
 		}
 	}

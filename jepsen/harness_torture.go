@@ -20,8 +20,8 @@ type Torture struct {
 	Length time.Duration // how long faults are injected
 	TTL    time.Duration // session TTL; the other timings are derived from it
 	Seed   int64
-	// Plagues are the fault sets to inject. Faults that this machine does not support are
-	// skipped.
+	// Plagues are the fault sets to inject. Faults that this machine or Binary does not
+	// support are skipped.
 	Plagues []FaultSet
 	// Ephemeral starts the nodes with --ephemeral.
 	Ephemeral bool

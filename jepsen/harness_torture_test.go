@@ -269,6 +269,41 @@ func await(t *testing.T, lines *bufio.Reader, want string) {
 	}
 }
 
+// TestProcessTorture_OldBinary ensures that a default run skips the deploy faults, and says so,
+// if the tested binary cannot remove members.
+func TestProcessTorture_OldBinary(t *testing.T) {
+	t.Parallel()
+	x := newTortureRunner(t)
+	old := filepath.Join(t.TempDir(), "miwnode")
+	script := fmt.Sprintf("#!/bin/sh\n[ \"$1\" = leave ] && set -- --help\nexec '%s' \"$@\"\n", x.bin)
+	// A file that this process has open for writing cannot be executed while other tests fork.
+	if err := exec.Command("sh", "-c", `printf %s "$1" >"$0" && chmod +x "$0"`, old, script).Run(); err != nil {
+		t.Fatal(err)
+	}
+	args := []string{"--binary", old, "--network", "loopback", "--report", filepath.Join(t.TempDir(), "report")}
+	code, _, errOut := x.run(append(args, "--nemesis", "replace,scale")...)
+	if code != 1 || !strings.Contains(errOut, "none of the selected faults is available: deploy: the tested binary has no leave command") {
+		t.Errorf("exit code %d, want 1 and the reason\n%s", code, errOut)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	cmd := x.command(ctx, args...)
+	lines := started(t, cmd)
+	await(t, lines, "note: skipped: scale: the tested binary has no leave command")
+	for _, until := range []string{"Stopping early", ""} {
+		if err := cmd.Process.Signal(os.Interrupt); err != nil {
+			t.Fatal(err)
+		}
+		if until != "" {
+			await(t, lines, until)
+		}
+	}
+	_, _ = io.ReadAll(lines)
+	_ = cmd.Wait() // it was interrupted
+	x.leavesNothing()
+}
+
 // TestProcessTorture_Deploy replaces and scales real replicas under other faults.
 func TestProcessTorture_Deploy(t *testing.T) {
 	t.Parallel()

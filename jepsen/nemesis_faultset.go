@@ -60,12 +60,11 @@ func Plagues() []FaultSet {
 	}
 }
 
-// ChoosePlagues returns the named fault sets. Without names it returns all sets that do not
-// change the membership.
+// ChoosePlagues returns the named fault sets. Without names it returns all sets.
 func ChoosePlagues(names []string) ([]FaultSet, error) {
 	all := Plagues()
 	if len(names) == 0 {
-		return slices.DeleteFunc(all, func(p FaultSet) bool { return deploys([]FaultSet{p}) }), nil
+		return all, nil
 	}
 	var chosen []FaultSet
 	for _, name := range names {

@@ -10,14 +10,13 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// TestFaultSetSelection ensures that names are validated, and that the default is all sets
-// with fixed membership.
+// TestFaultSetSelection ensures that names are validated, and that the default is all sets.
 func TestFaultSetSelection(t *testing.T) {
 	all, err := jepsen.ChoosePlagues(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := strings.Join(jepsen.PlagueNames(all), " "), "partition kill pause restart slow-network full-disk step-down drain"; got != want {
+	if got, want := strings.Join(jepsen.PlagueNames(all), " "), "partition kill pause restart slow-network full-disk step-down drain replace scale"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 	for _, p := range all {

@@ -34,20 +34,20 @@ verifies the guarantees: at most one owner at any time, increasing tokens, no lo
 of acknowledged writes, takeovers within their bounds, identical replicas, event
 streams without gaps, and nothing left behind.
 
---nemesis selects from these faults (default: all except replace and scale):
+--nemesis selects from these faults (default: all):
 
 ` + faultTable() + `
 When run as root, each node gets its own network namespace and disk. Otherwise the
 nodes communicate over loopback through a proxy that cuts, delays and drops traffic.
-Faults that cannot be injected on this machine are reported. Only the report remains
-afterwards: report.html, and the recorded observations in history.jsonl, which
---check verifies again.
+Faults that this machine or --binary does not support are reported and skipped. Only
+the report remains afterwards: report.html, and the recorded observations in
+history.jsonl, which --check verifies again.
 
 The exit code is 0 if all guarantees held, and 1 otherwise. Ctrl-C stops the run early
 and checks what was recorded; a second Ctrl-C exits immediately.`,
 		Example: `  miwnode torture
   miwnode torture --nodes 5 --for 2m --nemesis partition,kill,pause
-  miwnode torture --nemesis replace,scale,partition,pause,kill --ephemeral
+  miwnode torture --nemesis replace,scale --ephemeral
   miwnode torture --binary ./my-build/miwnode --seed 7
   miwnode torture --check miw-report-20260102-150405`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -70,9 +70,9 @@ and checks what was recorded; a second Ctrl-C exits immediately.`,
 		},
 	}
 	f := cmd.Flags()
-	f.IntVar(&t.Nodes, "nodes", 3, "number of nodes")
+	f.IntVar(&t.Nodes, "nodes", 3, "initial number of nodes")
 	f.DurationVar(&t.Length, "for", 2*time.Minute, "duration of fault injection, not counting startup, healing and checking")
-	f.StringSliceVar(&nemesis, "nemesis", nil, "comma-separated faults to inject (default: all except replace and scale)")
+	f.StringSliceVar(&nemesis, "nemesis", nil, "comma-separated faults to inject (default: all)")
 	f.BoolVar(&t.Ephemeral, "ephemeral", false, "start the nodes with --ephemeral")
 	f.Int64Var(&t.Seed, "seed", 0, "seed for the fault schedule and the clients, to repeat a run (default: random)")
 	f.StringVar(&t.Report, "report", "", "directory for the report (default: miw-report-<time>)")
