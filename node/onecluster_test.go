@@ -194,3 +194,26 @@ func TestJoin_NotTheServiceAtAStaleAddress(t *testing.T) {
 		}
 	})
 }
+
+// The address book of an ephemeral node outlives its state, and another service may have taken
+// over those addresses.
+func TestJoin_NotTheServiceAtAFormerAddress(t *testing.T) {
+	name := "app"
+	cfg := deployment(5, 0)
+	cfg.Edit = func(_ int, cfg *node.Config) { cfg.Join, cfg.Ephemeral = []string{name}, true }
+	bubble(t, "", cfg, func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0, 1, 2)
+		c.WaitReady()
+		time.Sleep(2 * time.Second) // the address books are saved
+		stopAll(t, c, 0, 1, 2)
+		c.Wipe(2)
+		name = "other"
+		publish(c, name, 2, 3, 4)
+		startAll(c, 2, 3, 4)
+		c.WaitReady()
+		name = "app"
+		deploy(c, 0)
+		time.Sleep(time.Minute)
+		wantNoCluster(t, c, 0)
+	})
+}
