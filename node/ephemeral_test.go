@@ -118,8 +118,14 @@ func TestEphemeral_OrphanedLearners(t *testing.T) {
 			t.Fatalf("a learner gave up although the voters are listed\n%s", c.Describe())
 		}
 		deploy(c, 3, 4, 5)
-		restartToRejoin(t, c, 3, 20*time.Second)
-		restartToRejoin(t, c, 4, 20*time.Second)
+		for range 2 { // in either order
+			c.Until(20*time.Second, "a learner stops", func() bool { return !c.Running(3) || !c.Running(4) })
+			if c.Running(3) {
+				restartToRejoin(t, c, 4, 0)
+			} else {
+				restartToRejoin(t, c, 3, 0)
+			}
+		}
 		wantOneCluster(t, c, 3, 4, 5)
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -17,13 +18,14 @@ type joinAnswer struct {
 	addrs   []string // sorted, without duplicates; may include the node's own
 	widest  int      // the largest number of IPv4 or IPv6 addresses that one name has
 	err     error    // of a lookup that failed, wholly or in part
-	partial error    // of a lookup that found some addresses of a name, but not all
+	partial error    // of a lookup that may hide running replicas
 }
 
 // resolveJoin resolves the join names, and remembers the answer unless it is empty.
 func (m *membership) resolveJoin(ctx context.Context) (answer joinAnswer) {
 	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
 	defer cancel()
+	var outage error // a failure other than that the name does not exist
 	for _, one := range each(m.n.cfg.Join, func(name string) joinAnswer {
 		found, err := m.n.cfg.Network.Lookup(ctx, name)
 		return joinAnswer{addrs: found, err: err}
@@ -33,10 +35,14 @@ func (m *membership) resolveJoin(ctx context.Context) (answer joinAnswer) {
 		answer.addrs, answer.err = append(answer.addrs, one.addrs...), cmp.Or(answer.err, one.err)
 		if len(one.addrs) > 0 {
 			answer.partial = cmp.Or(answer.partial, one.err)
+		} else if e, ok := errors.AsType[*net.DNSError](one.err); !ok || !e.IsNotFound {
+			outage = cmp.Or(outage, one.err)
 		}
 	}
 	if answer.addrs = distinct(answer.addrs); len(answer.addrs) > 0 {
 		m.joinAnswer.Store(&answer)
+	} else { // some resolvers fail for a single host that is down, but this looks like more
+		answer.partial = outage
 	}
 	return answer
 }

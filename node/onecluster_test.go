@@ -116,6 +116,17 @@ func TestBootstrap_MissingHosts(t *testing.T) {
 		must(t, errors.Join(ln.Close(), pc.Close()))
 		wantOneCluster(t, c, 0, 1, 2)
 	})
+	failing := true
+	bubble(t, "a DNS outage is not a missing name", nodetest.Config{Nodes: 1, Edit: func(_ int, cfg *node.Config) {
+		cfg.Join, cfg.Network = []string{"app"}, partialWhile{cfg.Network, func() bool { return failing }}
+	}}, func(t *testing.T, c *nodetest.Cluster) {
+		time.Sleep(20 * time.Second)
+		wantNoCluster(t, c, 0)
+		c.Crash(0)
+		failing = false
+		c.Start(0)
+		c.WaitReady()
+	})
 	partial := true
 	bubble(t, "a partial answer is not a missing host", nodetest.Config{Idle: true, Edit: func(_ int, cfg *node.Config) {
 		cfg.Join, cfg.Network = []string{"app"}, partialWhile{cfg.Network, func() bool { return partial }}
