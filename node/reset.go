@@ -14,9 +14,11 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// Rejoin makes a node whose cluster has lost to a rival join the winner. Run returns ErrRejoin,
-// and the next start on the data directory moves the node's state to a subdirectory. Rejoin fails
-// with fsm.ErrWrongState on any other node, and on one without Config.Join.
+// Rejoin makes a node whose cluster has lost to a rival join the winner. Run returns ErrRejoin
+// once the node's work has stopped and the leases of its clients have ended. The next start on the
+// data directory moves the node's state to a subdirectory.
+//
+// Rejoin fails with fsm.ErrWrongState on any other node, and on one without Config.Join.
 func (n *Node) Rejoin() error {
 	switch {
 	case n.rivals.lost.Load() == nil:
@@ -24,7 +26,11 @@ func (n *Node) Rejoin() error {
 	case len(n.cfg.Join) == 0:
 		return fsm.Errorf(fsm.CodeWrongState, "node %s has no join addresses, and would bootstrap another cluster: restart it with --join first", n.ident.ID)
 	}
-	return n.restartEmpty("an operator has asked for it")
+	if !n.mayHaveHolders() {
+		return n.restartEmpty("an operator has asked for it")
+	}
+	n.rivals.rejoin.Store(true) // a starting winner waits for those holders only while this node reports them
+	return nil
 }
 
 // disposable reports whether the node may discard its state by itself. Without join addresses it

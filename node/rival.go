@@ -47,6 +47,7 @@ type rivalMonitor struct {
 	checking *semaphore.Weighted
 	wake     chan struct{} // one slot
 	holding  atomic.Bool   // this node leads and waits in awaitNoRival
+	rejoin   atomic.Bool   // Node.Rejoin has been called
 	lost     atomic.Pointer[recovery.LostRecord]
 
 	mu      sync.Mutex
@@ -364,8 +365,8 @@ func (r *rivalMonitor) loseTo(self, winner *rivals.State) {
 	}
 }
 
-// afterLoss tells the other members once, and restarts an ephemeral node as soon as the winner no
-// longer needs to wait for this node's work or its clients.
+// afterLoss tells the other members once, and restarts a node that is to rejoin as soon as the
+// winner no longer needs to wait for this node's work or its clients.
 func (r *rivalMonitor) afterLoss(ctx context.Context) {
 	r.mu.Lock()
 	notify := r.notify
@@ -374,7 +375,7 @@ func (r *rivalMonitor) afterLoss(ctx context.Context) {
 	if notify != nil {
 		notify(ctx)
 	}
-	if r.n.disposable() && !r.n.mayHaveHolders() {
+	if (r.n.disposable() || r.rejoin.Load()) && !r.n.mayHaveHolders() {
 		_ = r.n.restartEmpty(r.lossReason()) // the node stops either way
 	}
 }

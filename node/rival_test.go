@@ -193,10 +193,13 @@ func TestRival_Ranking(t *testing.T) {
 			startAll(s.Cluster, s.a...)
 			time.Sleep(10 * time.Second)
 			wantFailure(t, s.Node(s.Leader()).ReadyErr(), fsm.ErrNotReady, "waiting for another cluster to stop")
+			must(t, s.Node(4).Rejoin())
+			must(t, s.Node(5).Rejoin())
 			s.WaitReady(s.a...)
 			if next := acquire(t, s.Cluster, 0, "k"); next <= token || time.Now().Before(trusted) {
 				t.Errorf("token %d after %d, %v before the client's lease ends", next, token, time.Until(trusted))
 			}
+			restartToRejoin(t, s.Cluster, 4, time.Second)
 		})
 	})
 }
@@ -237,8 +240,8 @@ func TestRival_StrangersStopNothing(t *testing.T) {
 		a, b []int
 		stay time.Duration
 	}{
-		"a reused address":                 {[]int{0, 1, 2, 3}, []int{3, 4, 5}, 5 * time.Minute},
-		"a name that lists both":           {[]int{0, 1, 2}, []int{0, 1, 2, 3, 4, 5}, 5 * time.Minute},
+		"a reused address":                  {[]int{0, 1, 2, 3}, []int{3, 4, 5}, 5 * time.Minute},
+		"a name that lists both":            {[]int{0, 1, 2}, []int{0, 1, 2, 3, 4, 5}, 5 * time.Minute},
 		"swapped addresses, both are stale": {[]int{0, 1, 3}, []int{3, 4, 0}, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
