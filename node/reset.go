@@ -2,9 +2,7 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -80,74 +78,4 @@ func (n *Node) mayHaveHolders() bool {
 		}
 	}
 	return false
-}
-
-const (
-	// leftFile records that Leave has stopped the node.
-	leftFile = "left.json"
-	// leftMemory is longer than a supervisor takes to restart a node.
-	leftMemory = 10 * time.Minute
-)
-
-// leftRecord is the content of leftFile.
-type leftRecord struct {
-	Format    int       `json:"format"`
-	ClusterID string    `json:"cluster_id"`
-	At        time.Time `json:"at"`
-}
-
-// readLeft notes whether the node has been restarted after Leave.
-func (n *Node) readLeft() error {
-	var left leftRecord
-	found, err := n.dataDir.Read(leftFile, &left)
-	if found && n.clock.Wall().Sub(left.At) < leftMemory {
-		n.life.leftCluster = left.ClusterID
-	}
-	return err
-}
-
-// hasLeft reports whether the node has been restarted after it left this cluster. It then does
-// not vote, and is removed again when it stops.
-func (n *Node) hasLeft() bool {
-	return n.life.leftCluster != "" && n.life.leftCluster == n.ident.ClusterID()
-}
-
-// forgetLeft lets the next start vote again.
-func (n *Node) forgetLeft() {
-	if err := os.Remove(n.dataDir.Path(leftFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		n.log.Warn("cannot remove "+leftFile, "err", err)
-	}
-}
-
-// NoteRemoteClient tells the node that a client that may outlive it has opened a session. An
-// ephemeral node then warns unless Config.BootstrapGrantDelay covers the session's TTL.
-func (n *Node) NoteRemoteClient(ttl time.Duration) {
-	if !n.cfg.Ephemeral || ttl <= n.cfg.BootstrapGrantDelay {
-		return
-	}
-	n.life.mu.Lock()
-	longer := ttl > n.life.clientTTL
-	n.life.clientTTL = max(n.life.clientTTL, ttl)
-	n.life.mu.Unlock()
-	if longer {
-		n.log.Warn(grantDelayWarning(ttl))
-	}
-}
-
-func grantDelayWarning(ttl time.Duration) string {
-	return fmt.Sprintf("remote clients use this ephemeral cluster; if it is lost without a graceful stop, the next one grants leases "+
-		"that they still hold: set --bootstrap-grant-delay (node.Config.BootstrapGrantDelay) to their TTL, %v", ttl)
-}
-
-// lifecycleWarnings reports what an operator must do before the node's next stop.
-func (n *Node) lifecycleWarnings() (all []string) {
-	if n.hasLeft() {
-		all = append(all, "this node was restarted after miwnode leave, and does not vote: stop it to complete the removal, or restart it to make it a full member again")
-	}
-	n.life.mu.Lock()
-	defer n.life.mu.Unlock()
-	if n.life.clientTTL > 0 {
-		all = append(all, grantDelayWarning(n.life.clientTTL))
-	}
-	return all
 }

@@ -1,0 +1,39 @@
+package node
+
+import (
+	"fmt"
+	"time"
+)
+
+// NoteRemoteClient tells the node that a client that may outlive it has opened a session. An
+// ephemeral node then warns unless Config.BootstrapGrantDelay covers the session's TTL.
+func (n *Node) NoteRemoteClient(ttl time.Duration) {
+	if !n.cfg.Ephemeral || ttl <= n.cfg.BootstrapGrantDelay {
+		return
+	}
+	n.life.mu.Lock()
+	longer := ttl > n.life.clientTTL
+	n.life.clientTTL = max(n.life.clientTTL, ttl)
+	n.life.mu.Unlock()
+	if longer {
+		n.log.Warn(grantDelayWarning(ttl))
+	}
+}
+
+func grantDelayWarning(ttl time.Duration) string {
+	return fmt.Sprintf("remote clients use this ephemeral cluster; if it is lost without a graceful stop, the next one grants leases "+
+		"that they still hold: set --bootstrap-grant-delay (node.Config.BootstrapGrantDelay) to their TTL, %v", ttl)
+}
+
+// lifecycleWarnings reports what an operator must do before the node's next stop.
+func (n *Node) lifecycleWarnings() (all []string) {
+	if n.hasLeft() {
+		all = append(all, "this node was restarted after miwnode leave, and does not vote: stop it to complete the removal, or restart it to make it a full member again")
+	}
+	n.life.mu.Lock()
+	defer n.life.mu.Unlock()
+	if n.life.clientTTL > 0 {
+		all = append(all, grantDelayWarning(n.life.clientTTL))
+	}
+	return all
+}
