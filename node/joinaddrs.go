@@ -82,15 +82,20 @@ func (m *membership) isStranger(peer *nodepb.Peer, theirs []string, addr string)
 	if m.n.ident.ClusterID() != "" || len(theirs) == 0 || peer.GetClusterId() == m.commitments.get().ClusterID {
 		return false
 	}
-	if len(mine.addrs) == 0 { // too early to tell
-		return len(m.n.cfg.Join) > 0 && !slices.Contains(m.n.book.Addrs(m.n.ident.ID), addr)
-	}
-	if rivals.SameService(mine.addrs, distinct(append(slices.Clone(theirs), addr))) {
+	limit, same := rivals.StaleLimit, rivals.SameService(mine.addrs, distinct(append(slices.Clone(theirs), addr)))
+	switch {
+	case len(m.n.cfg.Join) == 0:
 		return false
-	}
-	// The name or address of a single host is taken at its word.
-	if listed := slices.Contains(mine.addrs, addr); !listed || mine.widest <= 1 {
-		return !listed
+	case len(mine.addrs) == 0 && !slices.Contains(m.n.book.Addrs(m.n.ident.ID), addr): // too early to tell
+		return true
+	case !same && !slices.Contains(mine.addrs, addr):
+		return true
+	case len(m.withoutSelf(slices.Clone(mine.addrs))) == 0 && m.n.cfg.BootstrapExpect != 1:
+		// The other service may have had this node's address. The other replicas are usually
+		// listed soon, and meanwhile the node cannot bootstrap alone.
+		limit = 2 * peerMemory
+	case same || mine.widest <= 1: // the name or address of a single host is taken at its word
+		return false
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -98,5 +103,5 @@ func (m *membership) isStranger(peer *nodepb.Peer, theirs []string, addr string)
 		m.stranger.first = time.Now()
 	}
 	m.stranger.last = time.Now()
-	return time.Since(m.stranger.first) < rivals.StaleLimit
+	return time.Since(m.stranger.first) < limit
 }

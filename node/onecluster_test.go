@@ -228,3 +228,22 @@ func TestJoin_NotTheServiceAtAFormerAddress(t *testing.T) {
 		wantNoCluster(t, c, 0)
 	})
 }
+
+// All replicas name only the first one. After a restart it finds them in its address book.
+func TestJoin_SeedRestartsEmpty(t *testing.T) {
+	for _, expect := range []int{1, 3} {
+		bubble(t, fmt.Sprint(expect), nodetest.Config{Expect: expect, Idle: true, Edit: func(_ int, cfg *node.Config) {
+			cfg.Join, cfg.Ephemeral = []string{"n1"}, true
+		}}, func(t *testing.T, c *nodetest.Cluster) {
+			for i := range 3 {
+				c.Start(i)
+				time.Sleep(2 * time.Second)
+			}
+			c.WaitReady()
+			time.Sleep(2 * time.Second)
+			must(t, c.Stop(0))
+			c.Start(0)
+			wantOneCluster(t, c, 0, 1, 2)
+		})
+	}
+}
