@@ -310,17 +310,3 @@ func (m *membership) refused() error {
 	defer m.mu.Unlock()
 	return m.refusal
 }
-
-// bindDirectory asks the leader to bind this node to its data directory, if the node has joined
-// below directoryVersion. The first members need no binding: they had no earlier directory.
-func (m *membership) bindDirectory(ctx context.Context) {
-	n := m.n
-	if n.raft.Admission.Get().ClusterID == "" || n.View().Cluster().Version < directoryVersion || n.ReadyErr() != nil || m.staying.Err() != nil {
-		return
-	}
-	if servers := n.raft.Servers(); consensus.IsMember(servers, n.ident.ID) && consensus.DirectoryOf(servers, n.ident.ID) == "" {
-		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-		defer cancel()
-		_ = n.callLeader(ctx, consensus.MethodJoin, m.joinRequest(), &nodepb.JoinReply{}) // the caller repeats it
-	}
-}

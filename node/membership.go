@@ -242,6 +242,5 @@ func (m *membership) prune(ctx context.Context, g *gossip.Gossip) {
 			m.n.book.Forget(id)
 		}
 		run.Transport.Forget(servers)
-		m.bindDirectory(ctx)
 	}
 }

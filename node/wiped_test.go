@@ -132,31 +132,19 @@ func TestReplace_RepeatedlyAtOneAddress(t *testing.T) {
 // A node starts once without its volume, and replaces itself. Later the volume is back, and the
 // peers have restarted and lost their address books. A grant is only on the disks that are down.
 func TestReplace_OldDirectoryNeverVotes(t *testing.T) {
-	for _, tc := range []struct {
-		nodes   int
-		version uint32 // during the replacement
-	}{{3, 0}, {5, 0}, {7, 0}, {3, 8}} {
-		version := tc.version
-		bubble(t, fmt.Sprint(tc), nodetest.Config{
-			Nodes: tc.nodes, Voters: tc.nodes, Edit: func(i int, cfg *node.Config) { named(i, cfg); cfg.MinVoters = tc.nodes },
-			Seams: func(_ int, h *node.TestHooks) { h.Version = version },
+	for _, nodes := range []int{3, 5, 7} {
+		bubble(t, fmt.Sprint(nodes), nodetest.Config{
+			Nodes: nodes, Voters: nodes, Edit: func(i int, cfg *node.Config) { named(i, cfg); cfg.MinVoters = nodes },
 		}, func(t *testing.T, c *nodetest.Cluster) {
 			c.WaitReady()
 			c.Crash(0)
 			moveAside(t, c.Dir(0))
 			c.Start(0)
 			c.WaitReady()
-			if version != 0 {
-				version = 0
-				for i := range tc.nodes {
-					c.Restart(i)
-					c.WaitReady()
-				}
-			}
-			time.Sleep(15 * time.Second)
+			c.WaitVoters(nodes)
 			var behind, ahead []int
-			for i := 1; i < tc.nodes; i++ {
-				if i <= tc.nodes/2 {
+			for i := 1; i < nodes; i++ {
+				if i <= nodes/2 {
 					behind = append(behind, i)
 					c.Crash(i)
 				} else {
@@ -167,7 +155,7 @@ func TestReplace_OldDirectoryNeverVotes(t *testing.T) {
 			submit(t, c, 0, &fsm.PutGroup{Group: "acknowledged"})
 			crashAll(c)
 			moveBack(t, c.Dir(0))
-			for i := range tc.nodes {
+			for i := range nodes {
 				must(t, os.Remove(filepath.Join(c.Dir(i), "peers.json")))
 			}
 			startAll(c, append(behind, 0)...)

@@ -63,16 +63,20 @@ func (s *Supervisor) AddLearner(ctx context.Context, id, directory string, fresh
 		}
 	}
 	switch {
-	case member && !fresh && (bound != "" || directory == ""):
+	case member && !fresh:
 		return consensus.CheckDirectory(id, bound, directory)
 	case member && bound == directory:
 		// Raft reports a configuration as soon as it is appended. Until it is committed,
 		// peers that lack it may still count the node as a voter. The node must stay out
 		// of their reach, so commit the configuration before admitting it.
 		return s.Confirm(ctx)
+	case member:
+		// Raft could change the address in place, but that races with its replication.
+		if err := s.Change(ctx, voters.Change{ID: id, Kind: fsm.MemberRemoved}); err != nil {
+			return err
+		}
 	}
 	inst.Transport.Unsubscribe(id)
-	// For a member, this changes only the address.
 	err := s.awaitChange(ctx, inst, inst.Raft.AddNonvoter(raft.ServerID(id), consensus.ServerAddress(id, directory), 0, s.Timeout))
 	if err != nil || member {
 		return err
