@@ -57,7 +57,7 @@ type Supervisor struct {
 	Stream          func() raft.StreamLayer
 	RestartRequests chan string // reasons for requested restarts; capacity 1
 
-	starting   sync.Mutex // serializes starts and stops
+	starting   chanMutex // serializes starts and stops
 	Instance   atomic.Pointer[Instance]
 	ServedTerm atomic.Uint64 // newest term whose barrier has been applied here
 	LastLeader atomic.Value  // raft.ServerID of the last known leader
@@ -75,6 +75,20 @@ type Supervisor struct {
 	// that each local proposal took to commit.
 	ObserveApply, ObserveCommit func(time.Duration)
 }
+
+// chanMutex is a mutex that may be held while simulated time passes. A goroutine that waits for a
+// sync.Mutex stops the clock of its synctest bubble.
+type chanMutex struct {
+	once sync.Once
+	held chan struct{}
+}
+
+func (m *chanMutex) Lock() {
+	m.once.Do(func() { m.held = make(chan struct{}, 1) })
+	m.held <- struct{}{}
+}
+
+func (m *chanMutex) Unlock() { <-m.held }
 
 // Instance is one run of raft, from start to stop.
 type Instance struct {
