@@ -88,6 +88,16 @@ func TestEphemeral_RestartsEmpty(t *testing.T) {
 			t.Error("the cluster is a new one")
 		}
 	})
+	bubble(t, "not the last voter while a member is cut off", deployment(3, 0), func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0, 1, 2)
+		makeLeader(t, c, 0)
+		c.Isolate(2) // it does not learn that it is demoted
+		time.Sleep(3 * time.Second)
+		stopAll(t, c, 0, 1)
+		c.Rejoin(2)
+		deploy(c, 0, 1, 2)
+		wantOneCluster(t, c, 0, 1, 2)
+	})
 	bubble(t, "not without join addresses", nodetest.Config{Nodes: 1, Edit: ephemeral}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		submit(t, c, 0, &fsm.PutGroup{Group: "g"})

@@ -167,8 +167,9 @@ func (n *Node) leave(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	// A voter that could not hand over keeps its state, since the quorum may depend on it.
-	if n.disposable() && (last || n.life.removed.Load() || !consensus.IsVoter(n.raft.Servers(), n.ident.ID)) {
+	// A voter that could not hand over keeps its state, since the quorum may depend on it. So does
+	// the last one if it leaves members behind, which may only be cut off.
+	if n.disposable() && (last && len(n.raft.Servers()) == 1 || n.life.removed.Load() || !consensus.IsVoter(n.raft.Servers(), n.ident.ID)) {
 		if err := recovery.MarkReset(n.dataDir, true); err != nil {
 			n.log.Warn("cannot mark the data directory as discarded: do not start a node on it", "err", err)
 		}
