@@ -210,6 +210,7 @@ func TestEphemeral_BootstrapGrantDelay(t *testing.T) {
 		if took := time.Since(began).Round(time.Second); took != 20*time.Second {
 			t.Errorf("the first grant came after %v", took)
 		}
+		c.Converge() // the run may have started before node 0 applied the end of the bar
 		if c.Node(0).NoteRemoteClient(20 * time.Second); len(c.Node(0).Warnings()) > 0 {
 			t.Errorf("warnings: %q", c.Node(0).Warnings())
 		}
