@@ -75,27 +75,19 @@ var errStranger = errors.New("the node there seems to belong to another service,
 type sighting struct{ first, last time.Time }
 
 // isStranger reports whether a node without a cluster must ignore peer, which it has met at addr
-// and which expects its replicas at theirs. A stale DNS answer can lead to another service with
-// the same credentials. If the answer keeps leading there, the peer is accepted after all.
+// and which expects its replicas at theirs.
 func (m *membership) isStranger(peer *nodepb.Peer, theirs []string, addr string) bool {
-	mine := m.joinAnswer.Load()
-	if m.n.ident.ClusterID() != "" || len(theirs) == 0 || peer.GetClusterId() == m.commitments.get().ClusterID {
+	if m.n.ident.ClusterID() != "" || len(m.n.cfg.Join) == 0 || len(theirs) == 0 || peer.GetClusterId() == m.commitments.get().ClusterID {
 		return false
 	}
-	limit, same := rivals.StaleLimit, rivals.SameService(mine.addrs, distinct(append(slices.Clone(theirs), addr)))
-	switch {
-	case len(m.n.cfg.Join) == 0:
-		return false
-	case len(mine.addrs) == 0 && !slices.Contains(m.n.book.Addrs(m.n.ident.ID), addr): // too early to tell
-		return true
-	case !same && !slices.Contains(mine.addrs, addr):
-		return true
-	case len(m.withoutSelf(slices.Clone(mine.addrs))) == 0 && m.n.cfg.BootstrapExpect != 1:
-		// The other service may have had this node's address. The other replicas are usually
-		// listed soon, and meanwhile the node cannot bootstrap alone.
-		limit = 2 * peerMemory
-	case same || mine.widest <= 1: // the name or address of a single host is taken at its word
-		return false
+	mine := m.joinAnswer.Load()
+	limit := rivals.Contact{
+		Addr: addr, ReplicaAddrs: theirs, Known: slices.Contains(m.n.book.Addrs(m.n.ident.ID), addr),
+		JoinAddrs: mine.addrs, Widest: mine.widest,
+		Alone: len(m.withoutSelf(slices.Clone(mine.addrs))) == 0 && m.n.cfg.BootstrapExpect != 1,
+	}.IgnoreFor()
+	if limit == 0 || limit == rivals.Forever {
+		return limit != 0
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 // State describes a cluster as one of its nodes sees it.
 type State = nodepb.ClusterState
 
-// StaleLimit is longer than a DNS answer is expected to stay stale.
-const StaleLimit = 45 * time.Second
+// staleLimit is longer than a DNS answer is expected to stay stale.
+const staleLimit = 45 * time.Second
 
 // settleTime is how long a cluster must rank higher to win. The ranks change while clusters
 // start, and each could otherwise see the other at its lowest.
@@ -31,14 +31,6 @@ func overlap(a, b []string) (n int) {
 }
 
 func subset(a, b []string) bool { return overlap(a, b) == len(a) }
-
-// SameService reports whether two lists of addresses, each without duplicates, seem to be views
-// of the same replicas. A stale DNS answer shares only a few addresses with the service that has
-// reused them.
-func SameService(a, b []string) bool {
-	shared := overlap(a, b)
-	return shared == min(len(a), len(b)) || 2*shared > max(len(a), len(b))
-}
 
 // finds reports whether the join names of a lead to the cluster of b.
 func finds(a, b *State) bool {
@@ -121,7 +113,7 @@ func prefer(a, b bool) int {
 // too if they have swapped addresses and both get stale DNS answers, but those answers then
 // differ, and they expire.
 func (o *Other) Rival(now time.Time) bool {
-	return o.Nested || o.Mutual && now.Sub(o.mutualSince) > 2*StaleLimit
+	return o.Nested || o.Mutual && now.Sub(o.mutualSince) > 2*staleLimit
 }
 
 // Blocks reports whether a new leader must wait before it serves. A cluster that is starting

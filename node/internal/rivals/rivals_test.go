@@ -6,25 +6,6 @@ import (
 	"time"
 )
 
-func TestSameService(t *testing.T) {
-	for _, c := range []struct {
-		a, b string
-		want bool
-	}{
-		{"1 2 3", "1 2 3", true},
-		{"1", "1 2 3", true},
-		{"1 2 3 4 5 6 7", "1", true},
-		{"1 2 3 4", "0 1 2 3", true},
-		{"1 2 x", "x y z", false},
-		{"1 2 x", "x y z 2", false},
-	} {
-		a, b := strings.Fields(c.a), strings.Fields(c.b)
-		if SameService(a, b) != c.want || SameService(b, a) != c.want {
-			t.Errorf("%q and %q: want %v", c.a, c.b, c.want)
-		}
-	}
-}
-
 // at describes a healthy cluster whose node has the address id.
 func at(id, join string) *State {
 	return &State{ClusterId: id, OwnAddrs: []string{id}, JoinAddrs: strings.Fields(join), Full: true, HasLeader: true, Active: true}
