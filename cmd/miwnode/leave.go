@@ -27,7 +27,7 @@ quorum, or during an upgrade from a release without this command.
 
 The command returns when the removal has committed. It waits for 2m unless --timeout
 is set; after a timeout the node continues to leave. If a supervisor restarts the
-node, the node joins again.`,
+node within 10m, it joins again without a vote, and its next stop removes it.`,
 		Example: `  miwnode leave --data-dir n3
   miwnode leave --addr http://127.0.0.1:7480 --timeout 10m`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -37,26 +37,11 @@ node, the node joins again.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := a.client(cmd)
+			id, err := a.postToNode(cmd, "/v1/leave", leaveTimeout, "miwnode members on another node shows whether it has left")
 			if err != nil {
 				return err
 			}
-			defer c.Close()
-			var s api.Status
-			if _, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/status"}, &s); err != nil {
-				return err
-			}
-			if !a.timeoutGiven(cmd) {
-				a.timeout = leaveTimeout
-			}
-			_, err = a.call(cmd.Context(), c, api.Request{Method: "POST", Path: "/v1/leave"}, nil)
-			if lost, ok := errors.AsType[*api.UnreachableError](err); ok && lost.Sent {
-				return fsm.Errorf(fsm.CodeUncertain, "no response from node %s (%v): miwnode members on another node shows whether it has left", s.NodeID, lost.Err)
-			}
-			if err != nil {
-				return err
-			}
-			return a.printLine("%s has left the cluster and is stopping", s.NodeID)
+			return a.printLine("%s has left the cluster and is stopping", id)
 		},
 	}
 }
@@ -82,25 +67,35 @@ node's cluster has not lost to a rival.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := a.client(cmd)
+			id, err := a.postToNode(cmd, "/v1/rejoin", a.timeout, "miwnode status shows whether it has rejoined")
 			if err != nil {
 				return err
 			}
-			defer c.Close()
-			var s api.Status
-			if _, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/status"}, &s); err != nil {
-				return err
-			}
-			_, err = a.call(cmd.Context(), c, api.Request{Method: "POST", Path: "/v1/rejoin"}, nil)
-			if lost, ok := errors.AsType[*api.UnreachableError](err); ok && lost.Sent {
-				return fsm.Errorf(fsm.CodeUncertain, "no response from node %s (%v): miwnode status shows whether it has rejoined", s.NodeID, lost.Err)
-			}
-			if err != nil {
-				return err
-			}
-			return a.printLine("%s is restarting to join the cluster that won", s.NodeID)
+			return a.printLine("%s is restarting to join the cluster that won", id)
 		},
 	}
+}
+
+// postToNode sends a request that stops the addressed node, and returns the node's ID. The timeout
+// applies unless --timeout is set. The hint tells how to find the outcome if the response is lost.
+func (a *app) postToNode(cmd *cobra.Command, path string, timeout time.Duration, hint string) (string, error) {
+	c, err := a.client(cmd)
+	if err != nil {
+		return "", err
+	}
+	defer c.Close()
+	var s api.Status
+	if _, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/status"}, &s); err != nil {
+		return "", err
+	}
+	if !a.timeoutGiven(cmd) {
+		a.timeout = timeout
+	}
+	_, err = a.call(cmd.Context(), c, api.Request{Method: "POST", Path: path}, nil)
+	if lost, ok := errors.AsType[*api.UnreachableError](err); ok && lost.Sent {
+		err = fsm.Errorf(fsm.CodeUncertain, "no response from node %s (%v): %s", s.NodeID, lost.Err, hint)
+	}
+	return s.NodeID, err
 }
 
 func (a *app) removeMemberCommand() *cobra.Command {
