@@ -66,7 +66,7 @@ func (r *lifecycleReplica) running() bool { return r.node != nil && r.process.en
 func newLifecycleSim(t *testing.T, cfg lifecycleConfig) *lifecycleSim {
 	s := &lifecycleSim{cfg: cfg, began: time.Now(), ingredients: map[string]bool{}}
 	s.log = simLogger(s.now)
-	// Replica 0 is a placeholder, because nodetest creates at least one node.
+	// Replica 0 never starts. It exists because nodetest creates at least one node.
 	s.all = []*lifecycleReplica{{}}
 	s.nodes = nodetest.New(t, nodetest.Config{Nodes: 1, Seed: uint64(cfg.seed), Idle: true, Unchecked: true, Edit: s.configure})
 	s.nodes.Net.SetDefault(cfg.latency, cfg.latency, 0)

@@ -49,12 +49,7 @@ func (m *membership) recent() []*nodepb.Peer {
 		}
 		list = append(list, s.peer)
 	}
-	slices.SortFunc(list, func(a, b *nodepb.Peer) int {
-		if a.NodeId < b.NodeId {
-			return -1
-		}
-		return 1
-	})
+	slices.SortFunc(list, func(a, b *nodepb.Peer) int { return cmp.Compare(a.NodeId, b.NodeId) })
 	return list
 }
 

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -76,19 +75,17 @@ func (n *Node) fetchChecksums(ctx context.Context, own checksum.History, voters 
 	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.Timing.RaftTimeout)
 	defer cancel()
 	replies := make(map[string]*nodepb.ChecksumReply)
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, id := range voters {
-		wg.Go(func() {
-			reply := new(nodepb.ChecksumReply)
-			if n.call(ctx, id, consensus.MethodChecksum, &nodepb.ChecksumRequest{From: own.First(), To: own.Last().Revision}, reply) == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				replies[id] = reply
-			}
-		})
+	for i, reply := range each(voters, func(id string) *nodepb.ChecksumReply {
+		reply := new(nodepb.ChecksumReply)
+		if n.call(ctx, id, consensus.MethodChecksum, &nodepb.ChecksumRequest{From: own.First(), To: own.Last().Revision}, reply) != nil {
+			return nil
+		}
+		return reply
+	}) {
+		if reply != nil {
+			replies[voters[i]] = reply
+		}
 	}
-	wg.Wait()
 	return replies
 }
 

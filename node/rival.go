@@ -299,5 +299,6 @@ func (r *rivalMonitor) handleCompare(ctx context.Context, q *nodepb.CompareReque
 		r.mu.Unlock()
 	}
 	r.loseTo(self, q.Cluster)
+	// The response must describe the cluster as it is after the steps above.
 	return &nodepb.CompareReply{Cluster: r.describe(ctx, joinAddrs)}, nil
 }
