@@ -11,48 +11,49 @@ import (
 type LeaderContext struct {
 	lead Leadership
 
-	mu     sync.Mutex
-	ctx    context.Context
-	cancel context.CancelCauseFunc
+	mu      sync.Mutex
+	leader  string // that ctx is for
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	stopped bool // Watch has returned
 }
 
 // ErrNewLeader is the cause with which a LeaderContext is cancelled when the leader changes.
 var ErrNewLeader = errors.New("the leader has changed")
 
-// NewLeaderContext returns a LeaderContext. It follows lead only while Watch runs.
+// NewLeaderContext returns a LeaderContext. Its contexts are cancelled promptly only while Watch runs.
 func NewLeaderContext(lead Leadership) *LeaderContext {
 	c := &LeaderContext{lead: lead}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	return c
 }
 
-// Context returns the context for the current leader.
+// Context returns the context for the current leader. It reads the leader itself, because the
+// caller may have noticed a change before Watch has.
 func (c *LeaderContext) Context() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if leader := c.lead.Leader(); leader != c.leader && !c.stopped {
+		c.cancel(ErrNewLeader)
+		c.leader = leader
+		c.ctx, c.cancel = context.WithCancelCause(context.Background())
+	}
 	return c.ctx
 }
 
 // Watch follows leader changes until ctx is done, then cancels the last context.
 func (c *LeaderContext) Watch(ctx context.Context) {
-	changed := c.lead.Changed()
-	leader := c.lead.Leader()
 	for {
+		changed := c.lead.Changed()
+		c.Context()
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			c.mu.Lock()
+			c.stopped = true
 			c.cancel(context.Cause(ctx))
 			c.mu.Unlock()
 			return
-		}
-		changed = c.lead.Changed()
-		if now := c.lead.Leader(); now != leader {
-			leader = now
-			c.mu.Lock()
-			c.cancel(ErrNewLeader)
-			c.ctx, c.cancel = context.WithCancelCause(context.Background())
-			c.mu.Unlock()
 		}
 	}
 }
