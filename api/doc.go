@@ -57,8 +57,8 @@
 // # Errors
 //
 // An error response has the form {"error": {"code", "message", "detail"}}, with the codes of
-// package fsm. Some no_quorum and not_ready errors have the detail {"reason": "no_cluster"} or
-// {"reason": "id_conflict"}. [Client] returns an error response as an *fsm.Error, so
+// package fsm. Some no_quorum and not_ready errors have a detail such as {"reason": "no_cluster"};
+// openapi.yaml lists the reasons. [Client] returns an error response as an *fsm.Error, so
 // errors.Is(err, fsm.ErrLeaseHeld) also works in the client. If the node cannot be reached,
 // the error is an *[UnreachableError].
 //

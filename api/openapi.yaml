@@ -1555,7 +1555,8 @@ components:
       properties:
         reason:
           type: string
-          enum: [no_cluster, id_conflict]
+          enum: [no_cluster, id_conflict, lost_to_rival]
           description: |
             no_cluster: the node has neither bootstrapped nor joined a cluster yet.
             id_conflict: peers refuse the node because another process has its node ID.
+            lost_to_rival: the node has given up its cluster, because a rival cluster has won.

@@ -215,7 +215,7 @@ func (n *Node) noLeaderError(code fsm.Code, prefix string) error {
 
 func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	if why := n.rivals.lossReason(); why != "" {
-		return why, ""
+		return why, errdetail.LostToRival
 	}
 	if err := cmp.Or(n.wrongSecret(), n.members.refused()); err != nil {
 		return "no leader is known: " + err.Error(), ""

@@ -47,6 +47,8 @@ func TestHint_Reason(t *testing.T) {
 		{fsm.CodeNoQuorum, errdetail.IDConflict, false},
 		{fsm.CodeNotReady, errdetail.NoCluster, true},
 		{fsm.CodeNotReady, errdetail.IDConflict, false},
+		{fsm.CodeNoQuorum, errdetail.LostToRival, false},
+		{fsm.CodeNotReady, errdetail.LostToRival, false},
 	} {
 		if hint := hintFor(errdetail.New(tt.code, tt.reason, "reworded")); (hint != "") != tt.wantHint {
 			t.Errorf("code %v, reason %q: hint %q, want one: %v", tt.code, tt.reason, hint, tt.wantHint)

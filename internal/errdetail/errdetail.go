@@ -19,6 +19,8 @@ const (
 	NoCluster Reason = "no_cluster"
 	// IDConflict means that peers refuse the node because another process has its ID.
 	IDConflict Reason = "id_conflict"
+	// LostToRival means that the node has given up its cluster, because a rival has won.
+	LostToRival Reason = "lost_to_rival"
 	// DataDir means that the node cannot use its data directory. It is never sent over HTTP.
 	DataDir Reason = "data_dir"
 )
