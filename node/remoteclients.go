@@ -28,7 +28,7 @@ func grantDelayWarning(ttl time.Duration) string {
 // lifecycleWarnings reports what an operator must do before the node's next stop.
 func (n *Node) lifecycleWarnings() (all []string) {
 	if n.hasLeft() {
-		all = append(all, "this node was restarted after miwnode leave, and does not vote: stop it to complete the removal, or restart it to make it a full member again")
+		all = append(all, "this node was restarted after miwnode leave, and does not vote: to complete the removal, stop it through its supervisor or scale down; its next start makes it a full member again")
 	}
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
