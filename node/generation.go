@@ -25,6 +25,10 @@ func (n *Node) checkGeneration(peer transport.Identity) {
 			}
 			n.fail(record.Err(n.dataDir.Root))
 		})
+	case recovery.Supersedes(mine, peer.ClusterID) && n.provisional():
+		n.life.mu.Lock()
+		n.life.formerAddrs = distinct(append(n.life.formerAddrs, peer.Addr))
+		n.life.mu.Unlock()
 	case recovery.Supersedes(mine, peer.ClusterID) && n.members.logLimiter.Allow("generation/"+peer.NodeID):
 		// The peer may be the guard of a dead node, which gives up on its own.
 		n.log.Warn("refused a connection from an old generation; if that node still runs, stop it, move its data directory aside and start it with an empty one", "peer", peer.NodeID, "addr", peer.Addr)
@@ -45,15 +49,21 @@ func (n *Node) checkProvisional(ctx context.Context) error {
 		n.life.provisional.Store(false)
 		return recovery.Confirm(n.dataDir)
 	}
+	// These addresses are checked only once, so that a trial with another secret does not keep
+	// disturbing the running cluster.
+	n.life.mu.Lock()
+	addrs := n.life.formerAddrs
+	n.life.formerAddrs = nil
+	n.life.mu.Unlock()
 	for n.provisional() {
-		peer, decided, err := n.findFormerQuorum(ctx)
+		peer, decided, err := n.findFormerQuorum(ctx, addrs)
 		switch {
 		case err != nil:
 			return err
 		case peer.NodeID != "":
 			return &datadir.Error{Dir: n.dataDir.Root, Kind: datadir.ErrOtherCluster, Text: fmt.Sprintf(
-				"was recovered or restored, but the former cluster still runs: node %s at %s belongs to it; "+
-					"to try a backup, start without --join and with another secret; "+
+				"holds a recovered or restored cluster, but the former cluster still runs: node %s at %s belongs to it; "+
+					"to try a backup, start with another secret and --workers=false, and without --join, --singleton or --group; "+
 					"to replace that cluster and lose its newer writes, stop its nodes first, or start with --supersede (node.Config.Supersede)",
 				peer.NodeID, peer.Addr)}
 		case decided:
@@ -67,14 +77,15 @@ func (n *Node) checkProvisional(ctx context.Context) error {
 }
 
 // findFormerQuorum returns a node of an earlier generation that has a leader, or that cannot tell
-// because it runs an older release. decided is false while an election may be under way.
-func (n *Node) findFormerQuorum(ctx context.Context) (peer transport.Identity, decided bool, err error) {
+// because it runs an older release. It looks at addrs, the join addresses and those of known peers.
+// decided is false while an election may be under way.
+func (n *Node) findFormerQuorum(ctx context.Context, addrs []string) (peer transport.Identity, decided bool, err error) {
 	t, err := transport.NewClient(n.clientConfig())
 	if err != nil {
 		return peer, false, err
 	}
 	defer t.Close()
-	addrs := distinct(slices.Concat(n.members.resolveJoin(ctx).addrs, n.book.Addrs(n.ident.ID)))
+	addrs = distinct(slices.Concat(addrs, n.members.resolveJoin(ctx).addrs, n.book.Addrs(n.ident.ID)))
 	decided = true
 	for i, p := range each(addrs, func(addr string) transport.Identity { p, _ := n.identify(ctx, t, addr); return p }) {
 		if !recovery.Supersedes(n.ident.ClusterID(), p.ClusterID) {

@@ -88,6 +88,8 @@ type lifecycle struct {
 
 	readyUntil time.Time     // when the node was last ready
 	clientTTL  time.Duration // see NoteRemoteClient
+
+	formerAddrs []string // where the next checkProvisional also looks for an earlier generation
 }
 
 // New validates cfg, locks the data directory, and reads or creates the node's identity in it.
@@ -142,7 +144,8 @@ func (n *Node) assemble() (err error) {
 	if kept != "" {
 		n.log.Info("starting as an empty node", "former_state", kept)
 	}
-	provisional, err := recovery.IsProvisional(n.dataDir)
+	provisional, formerAddrs, err := recovery.ReadProvisional(n.dataDir)
+	n.life.formerAddrs = formerAddrs
 	if n.life.provisional.Store(provisional); err != nil {
 		return err
 	}

@@ -47,7 +47,7 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if err := recovery.WriteBackup(ctx, w, view, store, digests); err != nil {
+	if err := recovery.WriteBackup(ctx, w, view, distinct(append(n.book.Addrs(n.ident.ID), n.advertised())), store, digests); err != nil {
 		return fmt.Errorf("write backup: %w", err)
 	}
 	return nil
@@ -82,7 +82,7 @@ func (n *Node) collectArtifacts(ctx context.Context, view *fsm.View, store *arti
 // grantBarWarnings explains why nothing is granted. Older clients match the substring "was
 // recovered".
 func (n *Node) grantBarWarnings() []string {
-	if why := n.View().Cluster().GrantBarReason; why != "" {
+	if why := n.View().Cluster().GrantBarReason; why != "" && !n.rivals.holding.Load() { // a waiting leader cannot lift the bar
 		return []string{why}
 	}
 	return nil

@@ -466,6 +466,31 @@ func TestBootstrap_TokensGrowAcrossClusters(t *testing.T) {
 }
 
 // A backup is restored on a spare node while its cluster is healthy.
+// During an upgrade, a backup has the format that the older release reads.
+func TestBackup_Formats(t *testing.T) {
+	for version, format := range map[uint32]byte{8: 1, 9: 2} {
+		cfg := nodetest.Config{Nodes: 1, Unchecked: true, Seams: func(_ int, h *node.TestHooks) { h.Version = version }}
+		bubble(t, fmt.Sprint("state version ", version), cfg, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			file := backupOf(t, c, 0)
+			data, err := os.ReadFile(file)
+			must(t, err)
+			if got := data[len("MIWBACKUP")]; got != format {
+				t.Errorf("format %d, want %d", got, format)
+			}
+			c.Crash(0)
+			c.Wipe(0)
+			_, err = node.Restore(file, c.Dir(0), assumeDead)
+			must(t, err)
+			c.Start(0)
+			c.WaitReady()
+			if got := c.Node(0).Status().Generation; got != 2 {
+				t.Errorf("generation %d, want 2", got)
+			}
+		})
+	}
+}
+
 func TestRestore_BesideAQuorum(t *testing.T) {
 	supersede := false
 	cfg := nodetest.Config{Unchecked: true, Edit: func(_ int, cfg *node.Config) { cfg.Supersede = supersede }}
@@ -494,6 +519,26 @@ func TestRestore_BesideAQuorum(t *testing.T) {
 		c.Start(spare)
 		c.WaitReady(spare)
 		c.Rejoin(spare)
+		wantRefused(t, c, spare)
+	})
+	withoutJoin := nodetest.Config{Unchecked: true, Edit: func(i int, cfg *node.Config) {
+		if i == 3 {
+			cfg.Join = nil
+		}
+	}}
+	bubble(t, "without join addresses", withoutJoin, func(t *testing.T, c *nodetest.Cluster) {
+		spare := restore(t, c)
+		c.Start(spare)
+		wantRefused(t, c, spare)
+	})
+	bubble(t, "only the old generation knows an address", withoutJoin, func(t *testing.T, c *nodetest.Cluster) {
+		spare := restore(t, c)
+		for i := range 3 {
+			c.Move(i)
+			c.Restart(i)
+			c.WaitReady(0, 1, 2)
+		}
+		c.Start(spare)
 		wantRefused(t, c, spare)
 	})
 	bubble(t, "a minority is replaced", cfg, func(t *testing.T, c *nodetest.Cluster) {

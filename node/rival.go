@@ -208,7 +208,9 @@ func (r *rivalMonitor) identify(ctx context.Context, addrs []string) (foreign []
 		case peer.ClusterID == self.ClusterID:
 			members[addrs[i]] = peer
 		case recovery.Related(peer.ClusterID, self.ClusterID):
-			n.checkGeneration(peer)
+			if n.checkGeneration(peer); peer.Provisional {
+				_, _ = n.members.discoverAddr(ctx, addrs[i]) // it refuses the call, but learns this node's address
+			}
 		case peer.ClusterID != "" && peer.NodeID != self.NodeID: // a handshake with the same ID would be refused
 			foreign = append(foreign, addrs[i])
 		}

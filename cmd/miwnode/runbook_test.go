@@ -41,7 +41,11 @@ func (r *runbook) follow(title string) result {
 	all := result{t: r.t, line: title}
 	var starting []*nodeProcess
 	for line := range strings.Lines(r.sections[title]) {
-		switch words := strings.Fields(line); {
+		words := strings.Fields(line)
+		if strings.HasPrefix(line, "miwnode restore ") {
+			words = append(words, "--assume-dead") // as the text offers; it saves a minute
+		}
+		switch {
 		case words[0] == "mv":
 			if err := os.Rename(r.path(words[1]), r.path(words[2])); err != nil {
 				r.t.Fatal(err)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/json"
 	"io"
 
 	"github.com/miwnode/miwnode/artifact"
@@ -16,11 +17,15 @@ import (
 //
 //	magic | format u8
 //	size u64 | snapshot of the state
+//	size u64 | addresses of the members, as a JSON array    since format 2
 //	digest [32] | size u64 | content    for each artifact
 //	SHA-256 of all of the above
 const (
 	backupMagic  = "MIWBACKUP"
-	backupFormat = 1
+	backupFormat = 2
+	// addrsVersion is the state version from which backups have format 2. Until then, a release
+	// that reads only format 1 may have to restore them.
+	addrsVersion = 9
 )
 
 // CurrentCode maps the digest of each worker's loaded code to a worker that uses it.
@@ -34,16 +39,25 @@ func CurrentCode(view *fsm.View) map[string]*fsm.Worker {
 	return code
 }
 
-// WriteBackup writes a backup of view and of the artifacts with the given digests to w.
-func WriteBackup(ctx context.Context, w io.Writer, view *fsm.View, store *artifact.Store, digests []artifact.Digest) error {
+// WriteBackup writes a backup of view, of the members' addresses and of the artifacts with the
+// given digests to w.
+func WriteBackup(ctx context.Context, w io.Writer, view *fsm.View, addrs []string, store *artifact.Store, digests []artifact.Digest) error {
 	var state bytes.Buffer
 	if err := view.Snapshot(&state); err != nil {
 		return err
 	}
+	format, sections := byte(1), [][]byte{state.Bytes()}
+	if view.Cluster().Version >= addrsVersion {
+		list, _ := json.Marshal(addrs) // strings cannot fail
+		format, sections = backupFormat, append(sections, list)
+	}
 	sum := sha256.New()
 	out := bufio.NewWriterSize(io.MultiWriter(w, sum), 64<<10) // keeps its first error until Flush
-	_, _ = out.Write(binary.BigEndian.AppendUint64(append([]byte(backupMagic), backupFormat), uint64(state.Len())))
-	_, _ = state.WriteTo(out)
+	_, _ = out.Write(append([]byte(backupMagic), format))
+	for _, section := range sections {
+		_, _ = out.Write(binary.BigEndian.AppendUint64(nil, uint64(len(section))))
+		_, _ = out.Write(section)
+	}
 	for _, d := range digests {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)

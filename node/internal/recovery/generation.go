@@ -60,12 +60,16 @@ func HasGranted(clusterID string, lastToken uint64) bool {
 const provisionalFile = "provisional.json"
 
 type provisionalRecord struct {
-	Format int `json:"format"`
+	Format int      `json:"format"`
+	Addrs  []string `json:"addrs,omitempty"`
 }
 
-// IsProvisional reports whether the generation in d has not been confirmed.
-func IsProvisional(d *datadir.Dir) (bool, error) {
-	return d.Read(provisionalFile, &provisionalRecord{})
+// ReadProvisional reports whether the generation in d has not been confirmed, and returns the
+// addresses of the members in the backup that it was restored from.
+func ReadProvisional(d *datadir.Dir) (provisional bool, addrs []string, err error) {
+	var record provisionalRecord
+	provisional, err = d.Read(provisionalFile, &record)
+	return provisional, record.Addrs, err
 }
 
 // Confirm makes the generation in d replace all earlier ones.
@@ -90,7 +94,7 @@ type SupersededRecord struct {
 func (r SupersededRecord) Err(dir string) error {
 	return &datadir.Error{Dir: dir, Kind: datadir.ErrOtherCluster, Text: fmt.Sprintf(
 		"belongs to an old generation: the cluster was recovered or restored, and node %s at %s runs the new generation; "+
-			"move this directory aside and start with an empty one, which joins that generation "+
+			"move this directory aside and start with an empty one and with that address in --join "+
 			"(if the recovery was a mistake, stop the new generation and delete %s)",
 		r.NodeID, r.Addr, SupersededFile)}
 }

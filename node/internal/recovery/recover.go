@@ -52,6 +52,8 @@ type Plan struct {
 	AssumeDead bool   `json:"assume_dead,omitempty"`
 	Keep       string `json:"keep,omitempty"`       // subdirectory for the former files; none after Restore
 	Incomplete bool   `json:"incomplete,omitempty"` // Restore is still unpacking
+
+	Addrs []string `json:"addrs,omitempty"` // of the members in the backup
 }
 
 // ReadPlan reads the plan in d, and reports whether there is one. The plan of an interrupted
@@ -159,7 +161,7 @@ func StartGeneration(d *datadir.Dir, plan Plan, now time.Time, opts Options) (st
 		func() error { return removeAll(d, datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir) },
 		func() error { return raftstore.WriteFirstSnapshot(d, ident.NodeID, plan.Term, index, state.View()) },
 		func() error { return raftstore.WriteEmptyLog(d, plan.Term) },
-		func() error { return d.Write(provisionalFile, provisionalRecord{datadir.Format}) },
+		func() error { return d.Write(provisionalFile, provisionalRecord{datadir.Format, plan.Addrs}) },
 		func() error { return removeAll(d, resetFile, recoveryFile) },
 		func() error { return removeAll(d, recoveryStateFile) },
 	)...)

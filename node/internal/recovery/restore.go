@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -30,7 +31,7 @@ func Restore(file, dir string, opts Options) (*Report, error) {
 	}
 	defer d.Release()
 	report := b.report()
-	plan := Plan{Format: datadir.Format, Term: report.LastTerm, Index: report.LastIndex, AssumeDead: opts.AssumeDead, Incomplete: true}
+	plan := Plan{Format: datadir.Format, Term: report.LastTerm, Index: report.LastIndex, AssumeDead: opts.AssumeDead, Addrs: b.addrs, Incomplete: true}
 	err = opts.run(
 		func() error { return d.Write(recoveryFile, plan) },
 		func() error { return os.RemoveAll(d.Path(artifactsDir)) }, // left by an interrupted restore
@@ -92,6 +93,7 @@ func checkRestoreTarget(d *datadir.Dir) error {
 type backupFile struct {
 	file      *os.File
 	state     *fsm.View
+	addrs     []string // of the members
 	artifacts map[artifact.Digest]*io.SectionReader
 }
 
@@ -140,14 +142,15 @@ func (b *backupFile) read(size int64) error {
 	if !bytes.Equal(got.Sum(nil), want) {
 		return errBackupDamaged
 	}
-	if format := head[len(backupMagic)]; format != backupFormat {
-		return fmt.Errorf("has format %d, but this version reads format %d; use a newer miwnode", format, backupFormat)
+	format := head[len(backupMagic)]
+	if format < 1 || format > backupFormat {
+		return fmt.Errorf("has format %d, but this version reads formats 1 to %d; use a newer miwnode", format, backupFormat)
 	}
 	_, _ = body.Seek(int64(len(head)), io.SeekStart) // within the file
-	return b.readSections(body)
+	return b.readSections(body, format)
 }
 
-func (b *backupFile) readSections(body *io.SectionReader) error {
+func (b *backupFile) readSections(body *io.SectionReader, format byte) error {
 	snapshot, err := nextSection(body)
 	if err != nil {
 		return err
@@ -158,6 +161,15 @@ func (b *backupFile) readSections(body *io.SectionReader) error {
 	}
 	if b.state = state.View(); b.state.Cluster().ID == "" {
 		return errors.New("contains no cluster state")
+	}
+	if format >= 2 {
+		addrs, err := nextSection(body)
+		if err == nil {
+			err = json.NewDecoder(addrs).Decode(&b.addrs)
+		}
+		if err != nil {
+			return fmt.Errorf("read the members' addresses: %w", err)
+		}
 	}
 	for {
 		var d artifact.Digest
