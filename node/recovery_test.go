@@ -127,6 +127,7 @@ func TestScenario_Recovery(t *testing.T) {
 			c.Start(i)
 		}
 		c.WaitVoters(3)
+		c.WaitReady() // until the promotions have committed
 		c.Converge()
 		c.Check()
 		c.Crash(2)
