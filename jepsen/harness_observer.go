@@ -161,6 +161,7 @@ func (o *Observer) listen(c net.Conn) {
 			run.Stop, run.End = max(run.Stop, at), "returned"
 		}
 	}
+	_ = lines.Err() // a killed command may reset the connection
 	if run.Key != "" {
 		if run.End == "killed" {
 			run.Stop = max(run.Stop, o.lastAlive(stamps))

@@ -234,6 +234,7 @@ func (e *HTTPEndpoint) Follow(ctx context.Context, r *Recorder, reader string) {
 					last, resync = id, false
 				}
 			}
+			_ = lines.Err() // faults break the stream
 			resp.Body.Close()
 		}
 		sleep(ctx, 100*time.Millisecond)
