@@ -37,16 +37,9 @@ func TestMain(m *testing.M) {
 
 var soak = os.Getenv("MIW_SOAK") == "1"
 
-// buildStatic links a static binary. The documented CGO_ENABLED=0
-// recompiles most dependencies, so outside a soak run it is only the fallback.
+// buildStatic builds a static binary as the documentation does.
 func buildStatic(dir string, args ...string) error {
-	build := []string{"go", "build", "-C", dir}
-	if !soak {
-		if _, err := try(nil, slices.Concat(build, []string{"-ldflags=-s -linkmode=external -extldflags=-static"}, args)...); err == nil {
-			return nil
-		}
-	}
-	_, err := try([]string{"CGO_ENABLED=0"}, append(build, args...)...)
+	_, err := try([]string{"CGO_ENABLED=0"}, append([]string{"go", "build", "-C", dir}, args...)...)
 	return err
 }
 
