@@ -231,7 +231,7 @@ func TestLeave_UnderASupervisor(t *testing.T) {
 				c.Start(i)
 				c.WaitReady()
 			}
-			time.Sleep(time.Hour)
+			time.Sleep(15 * time.Minute) // longer than a departure is remembered
 			wantMembers(t, c, "0 (1) (2)")
 			if w := strings.Join(c.Node(1).Warnings(), ""); !strings.Contains(w, "restarted after miwnode leave") {
 				t.Errorf("warnings: %q", w)
