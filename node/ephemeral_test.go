@@ -98,6 +98,19 @@ func TestEphemeral_RestartsEmpty(t *testing.T) {
 		deploy(c, 0, 1, 2)
 		wantOneCluster(t, c, 0, 1, 2)
 	})
+	bubble(t, "a voter that hears nothing after its removal", deployment(3, 0), func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0, 1, 2)
+		makeLeader(t, c, 0)
+		must(t, c.Stop(1))
+		c.Net.SetDelay(c.Host(0), c.Host(2), 100*time.Millisecond, 0)
+		go func() { _ = c.Stop(2) }()
+		c.Until(time.Minute, "node 2 is removed", func() bool { return len(c.Node(0).Members()) == 1 })
+		c.Isolate(2) // as if the last voter had exited before its response was sent
+		must(t, errors.Join(c.Stop(0), c.Err(2)))
+		c.Rejoin(2)
+		deploy(c, 0, 1, 2)
+		wantOneCluster(t, c, 0, 1, 2)
+	})
 	bubble(t, "not without join addresses", nodetest.Config{Nodes: 1, Edit: ephemeral}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		submit(t, c, 0, &fsm.PutGroup{Group: "g"})

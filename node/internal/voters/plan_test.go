@@ -25,6 +25,8 @@ func stateOf(t *testing.T, text string) Cluster {
 				m.AbsentFor = 0
 			case word == "behind":
 				m.CaughtUp = false
+			case word == "informed":
+				m.KnowsNoVote = true
 			case word == "slow":
 				m.CaughtUp, m.LaggingFor = false, time.Minute
 			case word == "leaving":
@@ -113,6 +115,9 @@ func TestPlan(t *testing.T) {
 		{"the only voter", "A:leaving b", "+b >b -a", target(1)},
 		{"ephemeral down to one", "A:ephemeral B:ephemeral C:ephemeral", "-b -c xb xc", nil},
 		{"ephemeral leader", "A:ephemeral B C", ">c -a xa", nil},
+		{"not removed before it has its demotion", "A B C:ephemeral:behind", "-c", nil},
+		{"later entries do not matter", "A B c:ephemeral:behind:informed", "xc", nil},
+		{"nor does the leader wait for long", "A B C:ephemeral:slow", "-c xc", nil},
 		{"not removed while it drains", "A B C:draining", "-c", nil},
 		{"a leaver waits for a silent voter", "A B:silent C:ephemeral", "", nil},
 		{"and outlasts it", "A B:down C:ephemeral", "-b -c xc", nil},
