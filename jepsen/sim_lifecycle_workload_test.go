@@ -328,11 +328,27 @@ func (w *lifecycleWorkload) crashSome() {
 	}
 	if w.cfg.ephemeral {
 		replaced = oneOf(w.rng, 0, 0.5, 1)
-		var voters int
-		w.locked(func() { voters = w.slots[0].node.Status().Quorum.Voters })
-		w.mayLackQuorum = replaced > 0 && 2*len(slots) >= voters
+		voters, gone := w.countVoters()
+		w.mayLackQuorum = replaced > 0 && 2*(gone+len(slots)) >= voters
 	}
 	w.cycle(slots, w.crash, replaced)
+}
+
+// countVoters returns the number of voters, and how many of them no longer exist. A replica that
+// crashed in the previous round may not have been demoted yet.
+func (w *lifecycleWorkload) countVoters() (voters, gone int) {
+	w.locked(func() {
+		for _, m := range w.slots[0].node.Members() {
+			if !m.Voter {
+				continue
+			}
+			voters++
+			if !slices.ContainsFunc(w.slots, func(r *lifecycleReplica) bool { return r.node.ID() == m.NodeID }) {
+				gone++
+			}
+		}
+	})
+	return voters, gone
 }
 
 // returnLeftover recreates all ephemeral replicas, and then starts the one that stopped last.
