@@ -42,10 +42,10 @@ func (j *joinDebouncer) settled(g *fsm.Group, settle time.Duration, now time.Tim
 	return j.until
 }
 
-// assignDelay decides which unowned workloads must wait, and for how long. A new planner
-// restarts every delay, so clocks of different nodes are never compared.
+// assignDelay decides which unowned workloads must wait, and for how long.
 type assignDelay struct {
 	cfg     Planning
+	key     string // of the planner lease
 	view    *fsm.View
 	now     time.Time
 	settled time.Time
@@ -59,8 +59,8 @@ type firstSeen struct {
 	jitter float64
 }
 
-func newAssignDelay(cfg Planning) assignDelay {
-	return assignDelay{cfg: cfg, seen: make(map[uint64]firstSeen)}
+func newAssignDelay(cfg Planning, key string) assignDelay {
+	return assignDelay{cfg: cfg, key: key, seen: make(map[uint64]firstSeen)}
 }
 
 func (ad *assignDelay) begin(v *fsm.View, now, settled time.Time) {
@@ -75,11 +75,17 @@ func (ad *assignDelay) end() time.Time {
 	return ad.next
 }
 
-func (ad *assignDelay) first(revision uint64) firstSeen {
+// first returns the start of the delay for the log entry with the given revision and timestamp.
+func (ad *assignDelay) first(revision uint64, stamp int64) firstSeen {
 	ad.used[revision] = true
 	s, known := ad.seen[revision]
 	if !known {
 		s = firstSeen{ad.now, rand.Float64()}
+		// Time spent under earlier planners counts. If two leaders' clocks are far apart, the
+		// delay ends early.
+		if l, ok := ad.view.Lease(ad.key); ok && revision < l.AcquiredRevision {
+			s.at = s.at.Add(-time.Duration(l.AcquiredAt - stamp).Abs())
+		}
 		ad.seen[revision] = s
 	}
 	return s
@@ -101,7 +107,7 @@ func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
 	}
 	// A workload that has had an owner since its failure has already waited.
 	if f := w.Failure; f != nil && (w.Last == nil || w.Last.Revision <= f.Revision) {
-		s, tries := ad.first(f.Revision), f.Count
+		s, tries := ad.first(f.Revision, f.At), f.Count
 		if pi.hasAlternative(f.InstanceID, w.Spec) {
 			tries--
 		}
@@ -114,7 +120,7 @@ func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
 		if s, live := ad.view.NodeSession(l.NodeID); live && s.InstanceID != l.InstanceID && !s.Draining() && !s.Cordoned() {
 			grace = max(grace, returnGrace)
 		}
-		if grace > 0 && ad.until(ad.first(l.Revision).at.Add(grace)) {
+		if grace > 0 && ad.until(ad.first(l.Revision, l.At).at.Add(grace)) {
 			return "its instance may come back"
 		}
 	}

@@ -163,6 +163,9 @@ func Why(v *fsm.View, group, workload string, own Assigner) (*Explanation, error
 	}
 	if f := w.Failure; f != nil {
 		add("it failed %s, last on %s: %s", times(f.Count), f.InstanceID, f.Error)
+		if pi.ignoresFailures() {
+			add("the assigner %s ignores failures, so it is retried on the same member; pin it to try another", pi.group.Settings.Assigner)
+		}
 	}
 	if l := w.Last; l != nil {
 		add("its previous owner was %s, until revision %d (%s)", l.InstanceID, l.Revision, endOf(v, &w))
@@ -173,6 +176,12 @@ func Why(v *fsm.View, group, workload string, own Assigner) (*Explanation, error
 		pi.explainAssigner(&w, own, add)
 	}
 	return e, nil
+}
+
+// ignoresFailures reports whether the assigner is known to disregard where a workload failed.
+func (pi *planInput) ignoresFailures() bool {
+	name := pi.group.Settings.Assigner
+	return name == fsm.AssignBalanced || name == fsm.AssignPrimary
 }
 
 // endOf describes why the previous owner's lease ended, and who requested that.
@@ -339,7 +348,7 @@ func (pi *planInput) eligibility(w *fsm.Workload) []Eligibility {
 			e.Can, e.Because = true, "it is the owner; "+load
 		case w.Successor() == s.InstanceID:
 			e.Can, e.Because = true, "it is the named successor; "+load
-		case w.Failure != nil && w.Failure.InstanceID == s.InstanceID:
+		case w.Failure != nil && w.Failure.InstanceID == s.InstanceID && !pi.ignoresFailures():
 			e.Can, e.Because = true, "the workload last failed here, so other instances are preferred; "+load
 		default:
 			e.Can, e.Because = true, load

@@ -21,12 +21,14 @@ type planInput struct {
 	specs    []*fsm.Spec
 	leases   []*fsm.Lease // nil for a workload without an owner
 	underWay int          // rebalancing moves in flight
-	// waiting holds the workloads that are left out of problem.
+	// waiting holds the workloads that must not be assigned now.
 	waiting  []waitingWorkload
 	failures map[string]*fsm.Failure // by workload
-	// displaced counts workloads that run on another instance than the one on which they last
-	// failed.
-	displaced int
+	unstable map[string]bool         // workloads whose runs have failed recently
+	// reserved holds the waiting workloads that are in problem only to keep their places.
+	reserved []int
+	// unprepared counts workloads that stayed with their owner because a successor's Prepare failed.
+	unprepared int
 }
 
 // waitingWorkload is a workload that must not be assigned now.
@@ -40,7 +42,7 @@ type delayFunc func(w *fsm.Workload, pi *planInput) (why string)
 
 // newPlanInput reads the group. Its cost grows with the number of workloads and members.
 func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
-	pi := &planInput{group: g, failures: make(map[string]*fsm.Failure)}
+	pi := &planInput{group: g, failures: make(map[string]*fsm.Failure), unstable: make(map[string]bool)}
 	n := g.WantedCount()
 	p := &pi.problem
 	p.Workloads = make([]WorkloadInfo, 0, n)
@@ -51,10 +53,19 @@ func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 	for w := range g.Workloads("") {
 		if w.Failure != nil {
 			pi.failures[w.Key] = w.Failure
+			if l := w.Lease; l == nil || w.Failure.Revision <= l.AcquiredRevision {
+				pi.unstable[w.Key] = true
+			} else if l.State == fsm.Held {
+				pi.unprepared++
+			}
 		}
 		if why := pi.waitReason(&w, wait); why != "" {
 			pi.waiting = append(pi.waiting, waitingWorkload{w, why})
-			continue
+			// Balanced would shift every slice while the workload waits, and back afterwards.
+			if g.Settings.Assigner != fsm.AssignBalanced || w.Pause != nil || w.Lease != nil {
+				continue
+			}
+			pi.reserved = append(pi.reserved, len(p.Workloads))
 		}
 		pi.add(&w)
 	}
@@ -155,9 +166,6 @@ func (pi *planInput) add(w *fsm.Workload) {
 			}
 		} else if l.State == fsm.Transferring {
 			owner = None
-		}
-		if w.Failure != nil && l.State == fsm.Held && w.Failure.InstanceID != l.Who.InstanceID {
-			pi.displaced++
 		}
 		if owner != None {
 			preferred = owner
@@ -276,6 +284,12 @@ func (pi *planInput) moves(a Assigner, limits MoveLimits) (now, later []Move, er
 	to, err := Place(a, pi.problem)
 	if err != nil {
 		return nil, nil, err
+	}
+	for _, w := range pi.reserved {
+		to[w] = None
+	}
+	if len(pi.unstable) > 0 && pi.group.Settings.Assigner == fsm.AssignSticky {
+		pi.keepHealthy(to)
 	}
 	now, later = Moves(pi.withOwners(), to, limits)
 	for i := range now {

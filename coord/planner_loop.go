@@ -30,7 +30,8 @@ type Planning struct {
 	// up to 5 s for a node that has restarted but has not yet rejoined the group.
 	RestartGrace time.Duration
 	// Backoff is the delay before a failed workload is assigned again. The first failure is
-	// retried immediately if another instance can take the workload.
+	// retried immediately if another instance can take the workload. Loads that a failure has made
+	// uneven are rebalanced once the workload has run for eleven times Backoff.Max.
 	Backoff Backoff
 }
 
@@ -165,12 +166,13 @@ type plannerLoop struct {
 	joined       joinDebouncer
 	delay        assignDelay
 	failures     failureTracker
+	probation    probation
 	needsBalance bool // rebalance even if the group's inputs have not changed
 	fault        planFault
 }
 
 func newPlannerLoop(p *planner, l *Lease) *plannerLoop {
-	return &plannerLoop{planner: p, lease: l, began: time.Now(), delay: newAssignDelay(p.cfg), failures: make(failureTracker)}
+	return &plannerLoop{planner: p, lease: l, began: time.Now(), delay: newAssignDelay(p.cfg, l.Key()), failures: make(failureTracker), probation: make(probation)}
 }
 
 // step makes one planning pass if one is due. It returns the time at which it must be called
@@ -208,10 +210,12 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	pi := newPlanInput(v, g, pl.delay.reason)
 	next = pl.delay.end()
 	pl.failures.apply(pi)
+	recovered, probationEnd := pl.probation.apply(pi, now, probationFactor*pl.cfg.Backoff.Max)
+	next = earliest(next, probationEnd)
 
-	// An operator's move stays until an input of balancing changes. A move after a failure
-	// leaves its instance underloaded, so it triggers rebalancing.
-	pl.needsBalance = pl.needsBalance || pi.displaced > 0
+	// An operator's move stays until an input of balancing changes. Failures change no input,
+	// but leave the loads uneven.
+	pl.needsBalance = pl.needsBalance || recovered || pi.unprepared > 0
 	seeks := g.Inputs != g.PlannedInputs || pl.needsBalance
 	limits := noBalance
 	if seeks && !now.Before(settled) && !now.Before(pl.balanceAt) {
@@ -243,7 +247,11 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 		}
 		marks = false
 	}
-	pl.needsBalance = pi.displaced > 0 || pl.needsBalance && len(later) > 0
+	pl.needsBalance = pi.unprepared > 0 || pl.needsBalance && len(later) > 0
+	if len(later) == 0 && pl.probation.prune(now) {
+		// The loads may still be uneven if only a recovered workload could even them out.
+		pl.needsBalance, next = true, earliest(next, pl.planAt)
+	}
 	if now.Before(settled) {
 		next = earliest(next, settled)
 	}
@@ -284,7 +292,7 @@ func (pl *plannerLoop) propose(ctx context.Context, parts []*fsm.PlanGroup, now 
 	}
 	pl.set(func(s *PlannerStatus) { s.Plans, s.Placed, s.Last = s.Plans+1, s.Placed+placed, now })
 	if placed > 0 {
-		pl.log.Info("group planned", slog.Int("placed", placed), slog.Uint64("inputs", inputs))
+		pl.log.Debug("group planned", slog.Int("placed", placed), slog.Uint64("inputs", inputs))
 	}
 	return true
 }

@@ -432,6 +432,8 @@ func TestPlanner_EvenAfterFailure(t *testing.T) {
 		equal(t, m.watch.running(), "a: w1 w3 | b: w2 w4", "runs")
 		close(broken)
 		settle()
+		equal(t, m.watch.running(), "a: w3 | b: w1 w2 w4", "runs while w1 may fail again")
+		time.Sleep(11 * time.Minute)
 		equal(t, m.watch.running(), "a: w3 w4 | b: w1 w2", "runs after w1 has failed on a")
 		m.watch.check(t)
 	})

@@ -1,0 +1,104 @@
+package coord_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// failAfter returns work that fails after d for the given workloads, and otherwise keeps running.
+func failAfter(d time.Duration, failing []coord.Workload) func(context.Context, string, coord.Workload, *coord.Lease) error {
+	return func(ctx context.Context, _ string, x coord.Workload, _ *coord.Lease) error {
+		var fail <-chan time.Time
+		if slices.ContainsFunc(failing, func(f coord.Workload) bool { return f.Key == x.Key }) {
+			fail = time.After(d)
+		}
+		select {
+		case <-fail:
+			return errBroken
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// Ensures that workloads that keep failing restart no healthy one, even while other changes make
+// the planner rebalance.
+func TestPlanner_FailuresMoveNoNeighbor(t *testing.T) {
+	for _, a := range []coord.Assigner{coord.Sticky{}, coord.Balanced{}, coord.Primary{}} {
+		for _, size := range []struct{ members, workloads, failing int }{{2, 4, 1}, {3, 6, 1}, {7, 28, 5}} {
+			for _, after := range []time.Duration{50 * time.Millisecond, 5 * time.Second, 70 * time.Second} {
+				t.Run(fmt.Sprint(a, size, after), func(t *testing.T) {
+					bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+						all := many(size.workloads)
+						m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: all, Assigner: a})
+						m.work = failAfter(after, all[:size.failing])
+						first := m.join("a")
+						for i := range size.members - 1 {
+							m.join(fmt.Sprint("m", i))
+						}
+						for range 20 {
+							time.Sleep(17 * time.Second)
+							x, _ := group(t, w, "g").Workload(all[len(all)-1].Key)
+							do(t, w, pinOf(x.Key, x.Lease.Who.InstanceID))
+						}
+						for _, x := range all[size.failing:] {
+							equal(t, m.starts(x.Key), 1, "runs of "+x.Key)
+						}
+						runs, where := m.watch.of("g/w00000"), map[string]bool{}
+						for _, r := range runs {
+							where[r.who] = true
+						}
+						_, sticky := a.(coord.Sticky)
+						equal(t, len(runs) >= 4, true, "it is retried")
+						equal(t, len(where) > 1, sticky, "it changes its member")
+						if after < time.Minute {
+							why, err := coord.Why(first.View(), "g", "w00000", nil)
+							equal(t, err, nil, "error of Why")
+							equal(t, strings.Contains(strings.Join(why.Because, "\n"), "retried on the same member"), !sticky, "Why says that it stays")
+							equal(t, strings.Contains(fmt.Sprint(why.Instances), "other instances are preferred"), sticky, "Why prefers another member")
+						}
+						m.watch.check(t)
+					})
+				})
+			}
+		}
+	}
+}
+
+// Ensures that a new member gets its share of the healthy workloads while another keeps failing.
+func TestPlanner_BalancesBesideFailures(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(10)})
+		m.work = failAfter(0, many(1))
+		m.join("a")
+		settle()
+		m.join("b")
+		m.join("c")
+		time.Sleep(time.Minute)
+		equal(t, m.watch.count(), "a 3, b 3, c 3", "runs")
+	})
+}
+
+// Ensures that a new planner continues the backoff instead of restarting it.
+func TestPlanner_BackoffOutlastsPlanner(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(1)}, planning(coord.Planning{Backoff: coord.Backoff{Initial: time.Minute, Jitter: -1}}))
+		m.work = failAfter(0, many(1))
+		m.join("a")
+		m.join("b")
+		for range 10 {
+			time.Sleep(27 * time.Second)
+			l, _ := w.View().Lease(fsm.PlannerKey("g"))
+			do(t, w, &fsm.Revoke{Key: l.Key, Token: l.Token, By: "op"})
+		}
+		equal(t, m.starts("w00000"), 6, "runs: two at once, then one a minute")
+	})
+}
