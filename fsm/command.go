@@ -4,7 +4,7 @@ import "github.com/miwnode/miwnode/fsm/fsmpb"
 
 // Version is the newest state version that this binary can apply. The replicated
 // [Cluster.Version] determines which commands may be proposed.
-const Version uint32 = 9
+const Version uint32 = 10
 
 // membershipVersion is the state version that added recovery, the token floor and the limit on
 // client records of non-members.
