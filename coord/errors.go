@@ -6,6 +6,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // Causes of cancellation. context.Cause returns one of these for [Lease.Context] and for the
@@ -41,7 +42,7 @@ var (
 	ErrSessionLost = fmt.Errorf("session lost while waiting: %w", fsm.ErrSessionExpired)
 
 	// ErrGoexit is the error of a run that called runtime.Goexit instead of returning.
-	ErrGoexit = errors.New("the run called runtime.Goexit instead of returning")
+	ErrGoexit = usercode.ErrGoexit
 
 	// ErrRunning is returned by Run if another call to Run is in progress.
 	ErrRunning = errors.New("runner is already running")

@@ -1,18 +1,8 @@
 package placement
 
-import "fmt"
+import "github.com/miwnode/miwnode/internal/usercode"
 
 // PanicError is the error of an [Assigner] that panicked. Package coord uses the
-// same type for a run or a Prepare function that panicked.
-type PanicError struct {
-	Value any
-	Stack []byte // of the panicking goroutine
-}
-
-func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v", e.Value) }
-
-// Unwrap returns the panic's value when it is an error.
-func (e *PanicError) Unwrap() error {
-	err, _ := e.Value.(error)
-	return err
-}
+// same type for a run or a Prepare function that panicked. Its field Value is the value of the
+// panic, which Unwrap returns if it is an error, and Stack is the stack of the goroutine.
+type PanicError = usercode.PanicError
