@@ -1,0 +1,8 @@
+//go:build !linux
+
+package stall
+
+import "os"
+
+// tryLock returns false. Commands run only on Linux.
+func tryLock(*os.File) bool { return false }

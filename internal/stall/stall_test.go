@@ -1,0 +1,44 @@
+package stall
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestWait_CountsFromTheLastHeartbeat(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p Pulse
+		began := time.Now()
+		go func() {
+			for range 5 {
+				time.Sleep(1990 * time.Millisecond)
+				p.Beat()
+			}
+		}()
+		if stalled := Wait(nil, 2*time.Second, p.Take); !stalled || time.Since(began) != 12*time.Second {
+			t.Errorf("Wait = %v after %v, want true after 12s", stalled, time.Since(began))
+		}
+	})
+}
+
+func TestMeter_PauseIsNoStall(t *testing.T) {
+	m := NewMeter(2 * time.Second)
+	if m.Observe(time.Hour, false) {
+		t.Fatal("a pause of the process counted as a stall")
+	}
+	observations := 1
+	for !m.Observe(100*time.Millisecond, false) {
+		observations++
+	}
+	if observations != 18 {
+		t.Errorf("stalled %d observations after the pause, want 18", observations)
+	}
+}
+
+func BenchmarkBeat(b *testing.B) {
+	var p Pulse
+	for b.Loop() {
+		p.Beat()
+	}
+}
