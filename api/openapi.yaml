@@ -907,6 +907,18 @@ components:
         warnings: {type: array, items: {type: string}, description: 'Conditions that need attention although the node works, such as an open port or a slow disk. The text is for humans and may change.'}
         grant_bar: {$ref: '#/components/schemas/Duration', description: 'Present while the cluster grants no lease, for example after a recovery. It is the total time that a leader must serve before grants resume, not the time remaining.'}
         grant_bar_reason: {type: string, description: 'Present with grant_bar: a sentence that explains it. The text is for humans and may change.'}
+        attention: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/AttentionItem'}, description: 'The work of the whole cluster that needs attention, by kind and key. The node updates it every second, whatever the consistency of the request.'}
+        attention_counts: {type: object, additionalProperties: {type: integer}, description: 'The number of entries of each kind, including those that the list omits. The metric miw_attention has the same values.'}
+        attention_total: {type: integer, minimum: 0, description: The sum of attention_counts.}
+    AttentionItem:
+      type: object
+      required: [kind, key, detail, since]
+      properties:
+        kind: {type: string, enum: [stuck, stalled, refused, unowned, overdue, failing]}
+        key: {type: string, description: 'The key of a lease, or the name of a group.'}
+        name: {type: string, description: 'The name of the worker, if the key is that of one.'}
+        detail: {type: string, description: 'One line for humans, which may change. The text of a failure is hidden from the client role, and that of a worker also from the read role.'}
+        since: {type: string, format: date-time}
     Quorum:
       type: object
       properties:

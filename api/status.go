@@ -12,6 +12,7 @@ import (
 // break the programs that compare Status values.
 type statusResponse struct {
 	Status
+	Attention
 	Quorum         quorumResponse `json:"quorum"`
 	Warnings       []string       `json:"warnings"`
 	GrantBar       Duration       `json:"grant_bar,omitempty"` // see fsm.Cluster.GrantBar
@@ -46,7 +47,7 @@ func (c *call) status() (any, int, error) {
 	}
 	quorum := Quorum{Voters: s.Quorum.Voters, Alive: s.Quorum.Alive, OK: s.Quorum.OK}
 	cluster := view.Cluster()
-	return statusResponse{Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Warnings: warnings, GrantBar: Duration(cluster.GrantBar), GrantBarReason: cluster.GrantBarReason, Status: Status{
+	return statusResponse{Attention: c.attention(view), Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Warnings: warnings, GrantBar: Duration(cluster.GrantBar), GrantBarReason: cluster.GrantBarReason, Status: Status{
 		Revision: view.Revision(), Age: age,
 		NodeID: s.NodeID, InstanceID: s.InstanceID, Boot: s.Boot,
 		ClusterID: s.ClusterID, Generation: s.Generation, Version: s.Version,

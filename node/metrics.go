@@ -151,6 +151,7 @@ var (
 	descMembers     = prometheus.NewDesc("miw_members", "Members by gossip state.", []string{"state"}, nil)
 	descHeld        = prometheus.NewDesc("miw_lease_held", "Leases held by this node's instance.", nil, nil)
 	descStuck       = prometheus.NewDesc("miw_stuck", "Runs of this process that did not return in time.", nil, nil)
+	descAttention   = prometheus.NewDesc("miw_attention", "Work of the cluster that needs attention, by kind, as miwnode status lists it.", []string{"kind"}, nil)
 	descRenewAge    = prometheus.NewDesc("miw_renew_age_seconds", "Time since the latest confirmed keep-alive of this node's session was sent.", nil, nil)
 	descUncertainty = prometheus.NewDesc("miw_observer_uncertainty_seconds", "Largest possible error in mapping another node's clock to the leader's. Reported by the leader while nodes report runs.", nil, nil)
 	descWorkers     = prometheus.NewDesc("miw_workers", "Workers of the cluster by state.", []string{"state"}, nil)
@@ -160,7 +161,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (c *stateCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descLeader, descTerm, descQuorum, descFailures, descRevision, descLog, descMembers, descHeld, descStuck, descReady, descRenewAge, descUncertainty, descWorkers, descRoutines} {
+	for _, d := range []*prometheus.Desc{descLeader, descTerm, descQuorum, descFailures, descRevision, descLog, descMembers, descHeld, descStuck, descAttention, descReady, descRenewAge, descUncertainty, descWorkers, descRoutines} {
 		ch <- d
 	}
 }
@@ -205,13 +206,10 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	if uncertainty, ok := n.lease.Detector.Uncertainty(); ok {
 		gauge(descUncertainty, uncertainty.Seconds())
 	}
-	stuck := 0
-	for _, r := range n.Runs() {
-		if r.StuckFor > 0 {
-			stuck++
-		}
+	gauge(descStuck, float64(len(n.lease.Runs.StuckKeys())))
+	for kind, count := range n.Attention().Counts {
+		gauge(descAttention, float64(count), kind)
 	}
-	gauge(descStuck, float64(stuck))
 }
 
 // countWorkers counts the workers in each state, including states with no workers.

@@ -52,6 +52,7 @@ type Node struct {
 	disk       *datadir.DiskMonitor
 	mismatches checksum.Mismatches
 	snapshots  raftstore.SnapshotHealth
+	attention  attentionState
 
 	// Set by Run.
 	trans atomic.Pointer[transport.Transport]
@@ -243,6 +244,8 @@ func (n *Node) components(bg *background) []component {
 			bg.run("membership", n.members.run)
 			bg.run("other clusters", n.rivals.run)
 			bg.run("readiness", n.watchReady)
+			bg.run("attention", n.watchAttention)
+			bg.run("attention reports", n.reportAttention)
 			bg.run("guard", n.guard.run)
 			return nil
 		}, bg.stop},

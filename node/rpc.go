@@ -57,6 +57,7 @@ func (n *Node) methods() map[transport.Method]handler {
 		consensus.MethodLeaderExited: handle(withoutPeer(n.failover.Handle)),
 		consensus.MethodSubscribe:    handle(n.handleSubscribe),
 		consensus.MethodCompare:      handle(withoutPeer(n.rivals.handleCompare)),
+		consensus.MethodAttention:    handle(n.handleAttention),
 	}
 }
 

@@ -1,8 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -19,6 +23,7 @@ func (a *app) statusCommand() *cobra.Command {
 		show: func(raw []byte) error {
 			var s struct {
 				api.Status
+				api.Attention
 				Warnings []string `json:"warnings"`
 			}
 			if err := json.Unmarshal(raw, &s); err != nil {
@@ -51,9 +56,38 @@ func (a *app) statusCommand() *cobra.Command {
 			for _, w := range s.Warnings {
 				t.row("warning", w)
 			}
+			if s.Counts != nil { // an older node has no list
+				t.row("attention", attentionSummary(s.Attention))
+			}
+			if err := t.flush(); err != nil || len(s.Items) == 0 {
+				return err
+			}
+			fmt.Fprintln(a.stdout)
+			t = newTable(a.stdout, "KIND", "KEY", "SINCE", "DETAIL")
+			for _, item := range s.Items {
+				if item.Name != "" {
+					item.Key += " (" + item.Name + ")"
+				}
+				t.row(item.Kind, item.Key, item.Since, item.Detail)
+			}
 			return t.flush()
 		},
 	})
+}
+
+// attentionSummary counts the work that needs attention by kind.
+func attentionSummary(a api.Attention) string {
+	var counts []string
+	for _, kind := range slices.Sorted(maps.Keys(a.Counts)) {
+		if n := a.Counts[kind]; n > 0 {
+			counts = append(counts, fmt.Sprintf("%d %s", n, kind))
+		}
+	}
+	text := cmp.Or(strings.Join(counts, ", "), "none")
+	if len(a.Items) < a.Total {
+		text += fmt.Sprintf("; %d are listed", len(a.Items))
+	}
+	return text
 }
 
 // toleranceText describes how many more voters can fail.

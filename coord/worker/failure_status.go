@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/attention"
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
@@ -38,7 +39,7 @@ const (
 const recoveryFactor = 10
 
 // runsKey returns the key of the job that records a worker's failed runs.
-func runsKey(id string) string { return "miw/worker/" + id + "/runs" }
+func runsKey(id string) string { return attention.WorkerRunsKey(id) }
 
 // failureStatus returns the FailureStatus of w, or nil if w is not known to be failing.
 func failureStatus(v *fsm.View, w Worker) *FailureStatus {

@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/attention"
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
@@ -29,11 +30,15 @@ func (s *Service) DeclareWorker(spec worker.Spec) error {
 		return err
 	}
 	s.Go(func(ctx context.Context) {
+		var refusal attention.Refusal
+		defer attention.Register(s.Cluster.InstanceID(), func(attention.Facts) []attention.Finding {
+			return refusal.Findings(fsm.WorkerKey(declaredID(spec.Name)), "the worker "+spec.Name)
+		})()
 		for failures := 1; ; failures++ {
 			if _, err := s.Cluster.Session(ctx); err != nil { // the node is stopping
 				return
 			}
-			err := s.ensureWorker(ctx, spec)
+			err := refusal.Note(s.ensureWorker(ctx, spec))
 			if err == nil || ctx.Err() != nil {
 				return
 			}

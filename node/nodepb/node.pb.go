@@ -2697,6 +2697,156 @@ func (x *ClusterState) GetLost() bool {
 	return false
 }
 
+// ReportAttention tells a peer about problems that the replicated state does not show. It replaces
+// the caller's previous report.
+type ReportAttentionRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Findings      []*AttentionFinding    `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportAttentionRequest) Reset() {
+	*x = ReportAttentionRequest{}
+	mi := &file_node_nodepb_node_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportAttentionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportAttentionRequest) ProtoMessage() {}
+
+func (x *ReportAttentionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportAttentionRequest.ProtoReflect.Descriptor instead.
+func (*ReportAttentionRequest) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *ReportAttentionRequest) GetFindings() []*AttentionFinding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
+type ReportAttentionReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportAttentionReply) Reset() {
+	*x = ReportAttentionReply{}
+	mi := &file_node_nodepb_node_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportAttentionReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportAttentionReply) ProtoMessage() {}
+
+func (x *ReportAttentionReply) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportAttentionReply.ProtoReflect.Descriptor instead.
+func (*ReportAttentionReply) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{46}
+}
+
+type AttentionFinding struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"` // attention.Kind
+	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Detail        string                 `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
+	Since         int64                  `protobuf:"varint,4,opt,name=since,proto3" json:"since,omitempty"` // Unix nanoseconds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttentionFinding) Reset() {
+	*x = AttentionFinding{}
+	mi := &file_node_nodepb_node_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttentionFinding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttentionFinding) ProtoMessage() {}
+
+func (x *AttentionFinding) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttentionFinding.ProtoReflect.Descriptor instead.
+func (*AttentionFinding) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *AttentionFinding) GetKind() uint32 {
+	if x != nil {
+		return x.Kind
+	}
+	return 0
+}
+
+func (x *AttentionFinding) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *AttentionFinding) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *AttentionFinding) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
 var File_node_nodepb_node_proto protoreflect.FileDescriptor
 
 const file_node_nodepb_node_proto_rawDesc = "" +
@@ -2897,7 +3047,15 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\n" +
 	"last_token\x18\v \x01(\x04R\tlastToken\x12\x1a\n" +
 	"\bdefeated\x18\f \x03(\tR\bdefeated\x12\x12\n" +
-	"\x04lost\x18\r \x01(\bR\x04lostB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
+	"\x04lost\x18\r \x01(\bR\x04lost\"W\n" +
+	"\x16ReportAttentionRequest\x12=\n" +
+	"\bfindings\x18\x01 \x03(\v2!.miwnode.node.v1.AttentionFindingR\bfindings\"\x16\n" +
+	"\x14ReportAttentionReply\"f\n" +
+	"\x10AttentionFinding\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\tR\x03key\x12\x16\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x14\n" +
+	"\x05since\x18\x04 \x01(\x03R\x05sinceB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
 
 var (
 	file_node_nodepb_node_proto_rawDescOnce sync.Once
@@ -2911,81 +3069,85 @@ func file_node_nodepb_node_proto_rawDescGZIP() []byte {
 	return file_node_nodepb_node_proto_rawDescData
 }
 
-var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_node_nodepb_node_proto_goTypes = []any{
-	(*ProposeRequest)(nil),      // 0: miwnode.node.v1.ProposeRequest
-	(*ProposeReply)(nil),        // 1: miwnode.node.v1.ProposeReply
-	(*KeepAliveRequest)(nil),    // 2: miwnode.node.v1.KeepAliveRequest
-	(*KeepAliveReply)(nil),      // 3: miwnode.node.v1.KeepAliveReply
-	(*ClockReading)(nil),        // 4: miwnode.node.v1.ClockReading
-	(*Activity)(nil),            // 5: miwnode.node.v1.Activity
-	(*IdleGrant)(nil),           // 6: miwnode.node.v1.IdleGrant
-	(*SessionAnswer)(nil),       // 7: miwnode.node.v1.SessionAnswer
-	(*TermRequest)(nil),         // 8: miwnode.node.v1.TermRequest
-	(*TermReply)(nil),           // 9: miwnode.node.v1.TermReply
-	(*ReadIndexRequest)(nil),    // 10: miwnode.node.v1.ReadIndexRequest
-	(*ReadIndexReply)(nil),      // 11: miwnode.node.v1.ReadIndexReply
-	(*DiscoverRequest)(nil),     // 12: miwnode.node.v1.DiscoverRequest
-	(*DiscoverReply)(nil),       // 13: miwnode.node.v1.DiscoverReply
-	(*Peer)(nil),                // 14: miwnode.node.v1.Peer
-	(*PromiseRequest)(nil),      // 15: miwnode.node.v1.PromiseRequest
-	(*PromiseReply)(nil),        // 16: miwnode.node.v1.PromiseReply
-	(*JoinRequest)(nil),         // 17: miwnode.node.v1.JoinRequest
-	(*JoinReply)(nil),           // 18: miwnode.node.v1.JoinReply
-	(*SettleRequest)(nil),       // 19: miwnode.node.v1.SettleRequest
-	(*SettleReply)(nil),         // 20: miwnode.node.v1.SettleReply
-	(*LeaveRequest)(nil),        // 21: miwnode.node.v1.LeaveRequest
-	(*LeaveReply)(nil),          // 22: miwnode.node.v1.LeaveReply
-	(*RemoveMemberRequest)(nil), // 23: miwnode.node.v1.RemoveMemberRequest
-	(*RemoveMemberReply)(nil),   // 24: miwnode.node.v1.RemoveMemberReply
-	(*StepDownRequest)(nil),     // 25: miwnode.node.v1.StepDownRequest
-	(*StepDownReply)(nil),       // 26: miwnode.node.v1.StepDownReply
-	(*CloseCrashedRequest)(nil), // 27: miwnode.node.v1.CloseCrashedRequest
-	(*CloseCrashedReply)(nil),   // 28: miwnode.node.v1.CloseCrashedReply
-	(*RunReport)(nil),           // 29: miwnode.node.v1.RunReport
-	(*RunInterval)(nil),         // 30: miwnode.node.v1.RunInterval
-	(*RunReply)(nil),            // 31: miwnode.node.v1.RunReply
-	(*ReadArtifactRequest)(nil), // 32: miwnode.node.v1.ReadArtifactRequest
-	(*ReadArtifactReply)(nil),   // 33: miwnode.node.v1.ReadArtifactReply
-	(*KeepArtifactRequest)(nil), // 34: miwnode.node.v1.KeepArtifactRequest
-	(*KeepArtifactReply)(nil),   // 35: miwnode.node.v1.KeepArtifactReply
-	(*ChecksumRequest)(nil),     // 36: miwnode.node.v1.ChecksumRequest
-	(*ChecksumReply)(nil),       // 37: miwnode.node.v1.ChecksumReply
-	(*LeaderExitedRequest)(nil), // 38: miwnode.node.v1.LeaderExitedRequest
-	(*LeaderExitedReply)(nil),   // 39: miwnode.node.v1.LeaderExitedReply
-	(*SubscribeRequest)(nil),    // 40: miwnode.node.v1.SubscribeRequest
-	(*SubscribeReply)(nil),      // 41: miwnode.node.v1.SubscribeReply
-	(*CompareRequest)(nil),      // 42: miwnode.node.v1.CompareRequest
-	(*CompareReply)(nil),        // 43: miwnode.node.v1.CompareReply
-	(*ClusterState)(nil),        // 44: miwnode.node.v1.ClusterState
-	nil,                         // 45: miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	(*fsmpb.Result)(nil),        // 46: miwnode.fsm.v1.Result
-	(*fsmpb.Instant)(nil),       // 47: miwnode.fsm.v1.Instant
+	(*ProposeRequest)(nil),         // 0: miwnode.node.v1.ProposeRequest
+	(*ProposeReply)(nil),           // 1: miwnode.node.v1.ProposeReply
+	(*KeepAliveRequest)(nil),       // 2: miwnode.node.v1.KeepAliveRequest
+	(*KeepAliveReply)(nil),         // 3: miwnode.node.v1.KeepAliveReply
+	(*ClockReading)(nil),           // 4: miwnode.node.v1.ClockReading
+	(*Activity)(nil),               // 5: miwnode.node.v1.Activity
+	(*IdleGrant)(nil),              // 6: miwnode.node.v1.IdleGrant
+	(*SessionAnswer)(nil),          // 7: miwnode.node.v1.SessionAnswer
+	(*TermRequest)(nil),            // 8: miwnode.node.v1.TermRequest
+	(*TermReply)(nil),              // 9: miwnode.node.v1.TermReply
+	(*ReadIndexRequest)(nil),       // 10: miwnode.node.v1.ReadIndexRequest
+	(*ReadIndexReply)(nil),         // 11: miwnode.node.v1.ReadIndexReply
+	(*DiscoverRequest)(nil),        // 12: miwnode.node.v1.DiscoverRequest
+	(*DiscoverReply)(nil),          // 13: miwnode.node.v1.DiscoverReply
+	(*Peer)(nil),                   // 14: miwnode.node.v1.Peer
+	(*PromiseRequest)(nil),         // 15: miwnode.node.v1.PromiseRequest
+	(*PromiseReply)(nil),           // 16: miwnode.node.v1.PromiseReply
+	(*JoinRequest)(nil),            // 17: miwnode.node.v1.JoinRequest
+	(*JoinReply)(nil),              // 18: miwnode.node.v1.JoinReply
+	(*SettleRequest)(nil),          // 19: miwnode.node.v1.SettleRequest
+	(*SettleReply)(nil),            // 20: miwnode.node.v1.SettleReply
+	(*LeaveRequest)(nil),           // 21: miwnode.node.v1.LeaveRequest
+	(*LeaveReply)(nil),             // 22: miwnode.node.v1.LeaveReply
+	(*RemoveMemberRequest)(nil),    // 23: miwnode.node.v1.RemoveMemberRequest
+	(*RemoveMemberReply)(nil),      // 24: miwnode.node.v1.RemoveMemberReply
+	(*StepDownRequest)(nil),        // 25: miwnode.node.v1.StepDownRequest
+	(*StepDownReply)(nil),          // 26: miwnode.node.v1.StepDownReply
+	(*CloseCrashedRequest)(nil),    // 27: miwnode.node.v1.CloseCrashedRequest
+	(*CloseCrashedReply)(nil),      // 28: miwnode.node.v1.CloseCrashedReply
+	(*RunReport)(nil),              // 29: miwnode.node.v1.RunReport
+	(*RunInterval)(nil),            // 30: miwnode.node.v1.RunInterval
+	(*RunReply)(nil),               // 31: miwnode.node.v1.RunReply
+	(*ReadArtifactRequest)(nil),    // 32: miwnode.node.v1.ReadArtifactRequest
+	(*ReadArtifactReply)(nil),      // 33: miwnode.node.v1.ReadArtifactReply
+	(*KeepArtifactRequest)(nil),    // 34: miwnode.node.v1.KeepArtifactRequest
+	(*KeepArtifactReply)(nil),      // 35: miwnode.node.v1.KeepArtifactReply
+	(*ChecksumRequest)(nil),        // 36: miwnode.node.v1.ChecksumRequest
+	(*ChecksumReply)(nil),          // 37: miwnode.node.v1.ChecksumReply
+	(*LeaderExitedRequest)(nil),    // 38: miwnode.node.v1.LeaderExitedRequest
+	(*LeaderExitedReply)(nil),      // 39: miwnode.node.v1.LeaderExitedReply
+	(*SubscribeRequest)(nil),       // 40: miwnode.node.v1.SubscribeRequest
+	(*SubscribeReply)(nil),         // 41: miwnode.node.v1.SubscribeReply
+	(*CompareRequest)(nil),         // 42: miwnode.node.v1.CompareRequest
+	(*CompareReply)(nil),           // 43: miwnode.node.v1.CompareReply
+	(*ClusterState)(nil),           // 44: miwnode.node.v1.ClusterState
+	(*ReportAttentionRequest)(nil), // 45: miwnode.node.v1.ReportAttentionRequest
+	(*ReportAttentionReply)(nil),   // 46: miwnode.node.v1.ReportAttentionReply
+	(*AttentionFinding)(nil),       // 47: miwnode.node.v1.AttentionFinding
+	nil,                            // 48: miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	(*fsmpb.Result)(nil),           // 49: miwnode.fsm.v1.Result
+	(*fsmpb.Instant)(nil),          // 50: miwnode.fsm.v1.Instant
 }
 var file_node_nodepb_node_proto_depIdxs = []int32{
-	46, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
+	49, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
 	29, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
 	5,  // 2: miwnode.node.v1.KeepAliveRequest.activity:type_name -> miwnode.node.v1.Activity
 	7,  // 3: miwnode.node.v1.KeepAliveReply.answers:type_name -> miwnode.node.v1.SessionAnswer
 	31, // 4: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
 	4,  // 5: miwnode.node.v1.KeepAliveReply.clock:type_name -> miwnode.node.v1.ClockReading
 	5,  // 6: miwnode.node.v1.KeepAliveReply.activities:type_name -> miwnode.node.v1.Activity
-	47, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
+	50, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
 	6,  // 8: miwnode.node.v1.Activity.idle:type_name -> miwnode.node.v1.IdleGrant
 	14, // 9: miwnode.node.v1.DiscoverRequest.self:type_name -> miwnode.node.v1.Peer
 	14, // 10: miwnode.node.v1.DiscoverRequest.known:type_name -> miwnode.node.v1.Peer
 	14, // 11: miwnode.node.v1.DiscoverReply.self:type_name -> miwnode.node.v1.Peer
 	14, // 12: miwnode.node.v1.DiscoverReply.known:type_name -> miwnode.node.v1.Peer
-	45, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	48, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
 	14, // 14: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
 	30, // 15: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
 	44, // 16: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
 	44, // 17: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	47, // 18: miwnode.node.v1.ReportAttentionRequest.findings:type_name -> miwnode.node.v1.AttentionFinding
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_node_nodepb_node_proto_init() }
@@ -2999,7 +3161,7 @@ func file_node_nodepb_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_nodepb_node_proto_rawDesc), len(file_node_nodepb_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   46,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -60,6 +60,7 @@ const (
 	MethodLeaderExited transport.Method = 17
 	MethodSubscribe    transport.Method = 18
 	MethodCompare      transport.Method = 19
+	MethodAttention    transport.Method = 20
 )
 
 // LeaderCommitFunc commits a leader's own commands in one entry, and only in the given term.

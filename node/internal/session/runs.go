@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -61,6 +62,7 @@ type RunRegistry struct {
 	claims    map[string]map[string]int // key → holder → claims
 	taken     map[string]*slot          // by key
 	runsOf    map[uint64]*slot          // by run ID
+	stuck     map[string]bool           // keys of the runs that are stuck
 	last      uint64                    // the last run ID issued
 	unclaimed map[string]unclaimedGrant // by key
 	empty     chan struct{}             // closed while no run is outstanding
@@ -98,6 +100,7 @@ func newRunRegistry(cfg consensus.Config, propose propose.Func) *RunRegistry {
 		claims:    map[string]map[string]int{},
 		taken:     map[string]*slot{},
 		runsOf:    map[uint64]*slot{},
+		stuck:     map[string]bool{},
 		unclaimed: map[string]unclaimedGrant{},
 		empty:     make(chan struct{}),
 	}
@@ -340,8 +343,16 @@ func (r *RunRegistry) Stuck(run uint64, stack string) {
 	defer r.mu.Unlock()
 	if x := r.runsOf[run]; x != nil {
 		x.stuck, x.stack = cmp.Or(x.stuck, r.clock.Boot()), stack
+		r.stuck[x.key] = true
 		r.log.Error("run is stuck; this process keeps its key", "key", x.key, "token", x.token)
 	}
+}
+
+// StuckKeys returns the keys of the runs that are stuck.
+func (r *RunRegistry) StuckKeys() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Keys(r.stuck))
 }
 
 // Returned frees the run's slot. Further calls have no effect.
@@ -351,6 +362,7 @@ func (r *RunRegistry) Returned(run uint64) {
 	if x != nil {
 		delete(r.runsOf, run)
 		delete(r.taken, x.key)
+		delete(r.stuck, x.key)
 		close(x.free)
 		if len(r.runsOf) == 0 {
 			close(r.empty)

@@ -1,0 +1,122 @@
+package attention
+
+import (
+	"cmp"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// examineGroup returns the findings for a group and its workloads. Beyond limit workloads of one
+// kind, it only counts them.
+func (f Facts) examineGroup(g *fsm.Group, limit int) (all []Finding) {
+	if why := PlannerError(f.View, g.Name); why != "" {
+		all = append(all, Failed(g.Name, "the group cannot be planned", why, 0))
+	}
+	obstacle := cmp.Or(f.obstacle(), groupObstacle(f.View, g))
+	var counts [Kinds]int
+	var latest [Kinds]Finding
+	for w := range g.Workloads("") {
+		found, ok := f.examineWorkload(g, &w, obstacle)
+		if !ok {
+			continue
+		}
+		if counts[found.Kind]++; counts[found.Kind] <= limit {
+			all = append(all, found)
+		}
+		latest[found.Kind] = found
+	}
+	for kind, last := range latest {
+		if more := counts[kind] - limit; more > 0 {
+			all = append(all, Finding{Kind: last.Kind, Key: g.Name, After: last.After, Count: more})
+		}
+	}
+	return all
+}
+
+// groupObstacle returns what keeps all workloads of a group from being assigned, or "".
+func groupObstacle(v *fsm.View, g *fsm.Group) string {
+	eligible := false
+	for _, s := range g.Members() {
+		if eligible = !s.Draining() && !s.Cordoned(); eligible {
+			break
+		}
+	}
+	_, planned := v.Lease(fsm.PlannerKey(g.Name))
+	switch {
+	case g.MemberCount() == 0:
+		return "its group has no members"
+	case !eligible:
+		return "every member of its group is draining or cordoned"
+	case !planned:
+		return "its group has no planner"
+	case PlannerError(v, g.Name) != "":
+		return "its group cannot be planned"
+	}
+	return ""
+}
+
+func (f Facts) examineWorkload(g *fsm.Group, w *fsm.Workload, obstacle string) (_ Finding, ok bool) {
+	owned := w.Lease != nil && w.Lease.State != fsm.Barred && !f.Stale
+	if owned {
+		if _, stuck := f.unreleased(w.Lease); stuck {
+			return Finding{}, false // leaseWatch reports it, even if it is no longer wanted
+		}
+	}
+	switch {
+	case w.Pause != nil:
+	case !owned && (obstacle != "" || w.Failure == nil):
+		return f.Unowned(w.LeaseKey, cmp.Or(obstacle, "no member has been assigned it; miwnode why gives the reason")), true
+	case w.Failure != nil:
+		where := w.Failure.InstanceID
+		if s, live := f.View.Instance(where); live {
+			where = nameOf(s.Identity)
+		} else if w.Last != nil && w.Last.InstanceID == where {
+			where = nameOf(w.Last.Identity)
+		}
+		return Failed(w.LeaseKey, failures(w.Failure.Count, where), w.Failure.Error, w.Failure.At), true
+	case g.Name == fsm.SchedulesGroup:
+		return failedSchedule(f.View, w.LeaseKey)
+	case g.Name == fsm.WorkersGroup:
+		return failedWorkerRun(f.View, w)
+	}
+	return Finding{}, false
+}
+
+// lastRun returns the latest run of a job that matches, or nil.
+func lastRun(v *fsm.View, key string, matches func(*fsm.JobRun) bool) (last *fsm.JobRun) {
+	if job, ok := v.Job(key); ok {
+		for r := range job.Recent() {
+			if matches(r) {
+				last = r
+			}
+		}
+	}
+	return last
+}
+
+// OutcomeNoPlan is what a planner that fails records in the job named after its lease. It is
+// stored in the replicated state.
+const OutcomeNoPlan = "no_plan"
+
+// PlannerError returns the error last recorded by the group's current planner, or "" if planning
+// works.
+func PlannerError(v *fsm.View, group string) string {
+	if l, planned := v.Lease(fsm.PlannerKey(group)); planned {
+		if r := lastRun(v, l.Key, func(r *fsm.JobRun) bool { return r.Token == l.Token }); r != nil && r.Outcome == OutcomeNoPlan {
+			return r.Detail
+		}
+	}
+	return ""
+}
+
+func failedSchedule(v *fsm.View, key string) (_ Finding, ok bool) {
+	r := lastRun(v, key, func(r *fsm.JobRun) bool { return r.Outcome != fsm.OutcomeStarted && r.Outcome != fsm.OutcomeSkipped })
+	switch {
+	case r == nil:
+	case r.Outcome == fsm.OutcomeFailed:
+		return Failed(key, "its last run failed on "+nameOf(r.Who), r.Detail, r.EndedAt), true
+	case r.Outcome == fsm.OutcomeLost:
+		return Failed(key, "its last run was lost on "+nameOf(r.Who), "the lease ended before the run did", r.EndedAt), true
+	}
+	return Finding{}, false
+}

@@ -1,0 +1,141 @@
+package node
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/attention"
+	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/transport"
+)
+
+// Attention lists the cluster's work that needs an operator's attention.
+type Attention struct {
+	Items  []AttentionItem // at most 100, by kind and key
+	Counts map[string]int  // of every kind, including what Items omits
+	Total  int             // the sum of Counts
+}
+
+// AttentionItem is one singleton, workload, schedule, worker or group that needs attention.
+type AttentionItem struct {
+	Kind   string // stuck, stalled, refused, unowned, overdue or failing
+	Key    string // the key of its lease, or the name of a group
+	Detail string // one line for humans, which may change
+	Since  time.Time
+}
+
+// attentionState holds the latest list and the reports of peers.
+type attentionState struct {
+	list  atomic.Pointer[attention.List] // nil until work can start
+	peers attention.Peers
+}
+
+// Attention returns the work that is stuck, stalled, unowned, overdue or failing anywhere in the
+// cluster, and the declarations that the cluster has refused. The node updates the list every
+// second, so the call is cheap and never blocks.
+func (n *Node) Attention() Attention {
+	list := n.attention.list.Load()
+	if list == nil {
+		list = new(attention.List)
+	}
+	a := Attention{Counts: map[string]int{}}
+	for kind, count := range list.Counts {
+		a.Counts[attention.Kind(kind).String()] = count
+		a.Total += count
+	}
+	for _, item := range list.Items {
+		a.Items = append(a.Items, AttentionItem{Kind: item.Kind.String(), Key: item.Key, Detail: item.Detail, Since: item.Since.UTC()})
+	}
+	return a
+}
+
+// watchAttention keeps the list up to date.
+func (n *Node) watchAttention(ctx context.Context) error {
+	tracker := attention.NewTracker()
+	// Time is counted in updates, so that a pause of the process is not taken for a problem
+	// that lasted.
+	for now := time.Duration(0); syncutil.Sleep(ctx, attention.Interval) == nil; now += attention.Interval {
+		view := n.View()
+		if n.ident.ClusterID() == "" || strings.HasPrefix(view.Cluster().GrantBarReason, "the cluster is new") {
+			continue // a first start; the status says what it waits for
+		}
+		age := n.lease.Reader.Age(view)
+		f := attention.Facts{
+			View: view, Now: n.clock.Wall(), StopTimeout: n.cfg.Timing.DrainTimeout + n.cfg.Timing.KillTimeout,
+			Stale: (age < 0 || age > n.cfg.Timing.SessionTTL) && n.ReadyErr() != nil,
+		}
+		closing := syncutil.IsClosed(n.Closing())
+		var own []attention.Finding
+		if !closing {
+			own = attention.Declared(n.ident.InstanceID, f)
+		}
+		for _, key := range n.lease.Runs.StuckKeys() {
+			own = append(own, attention.StuckRun(key, n.ident.ID, 0))
+		}
+		list := tracker.Update(f, now, own, n.attention.peers.Findings(n.clock.Boot()))
+		if f.Stale {
+			list.Own = nil // the peers may know better
+		}
+		n.attention.list.Store(&list)
+		if _, leads := n.raft.Serving(); leads && !closing && !f.Stale {
+			n.logAttention(&list)
+		}
+	}
+	return nil
+}
+
+// logAttention logs the new entries of the kinds that have no owner to log them.
+func (n *Node) logAttention(list *attention.List) {
+	for _, kind := range []attention.Kind{attention.Unowned, attention.Overdue} {
+		if first := list.Added[kind]; first.Key != "" {
+			n.log.Warn("work is "+kind.String()+"; see miwnode status", "key", first.Key, "reason", first.Detail, "count", list.Counts[kind])
+		}
+	}
+}
+
+// reportAttention sends this node's own findings to its peers. It does not use the log, which may
+// be what refuses a declaration. A healthy node sends nothing.
+func (n *Node) reportAttention(ctx context.Context) error {
+	for reported := false; syncutil.Sleep(ctx, attention.ReportInterval) == nil; {
+		q := new(nodepb.ReportAttentionRequest)
+		if list := n.attention.list.Load(); list != nil {
+			for _, f := range n.attention.peers.ToReport(n.ident.ID, list.Own) {
+				q.Findings = append(q.Findings, &nodepb.AttentionFinding{Kind: uint32(f.Kind), Key: f.Key, Detail: f.Detail, Since: f.At})
+			}
+		}
+		if len(q.Findings) == 0 && !reported {
+			continue
+		}
+		reported = len(q.Findings) > 0
+		limit, cancel := context.WithTimeout(ctx, attention.ReportInterval)
+		var calls sync.WaitGroup
+		for _, s := range n.raft.Servers() {
+			if id := string(s.ID); id != n.ident.ID {
+				// A lost report is repeated or expires. Older releases refuse the method.
+				calls.Go(func() { _ = n.call(limit, id, consensus.MethodAttention, q, new(nodepb.ReportAttentionReply)) })
+			}
+		}
+		calls.Wait()
+		cancel()
+	}
+	return nil
+}
+
+func (n *Node) handleAttention(_ context.Context, peer transport.Identity, q *nodepb.ReportAttentionRequest) (*nodepb.ReportAttentionReply, error) {
+	var findings []attention.Finding
+	for _, f := range q.Findings[:min(len(q.Findings), attention.MaxReported)] {
+		if f.Kind < uint32(attention.Kinds) { // a newer release may have more
+			findings = append(findings, attention.Finding{
+				Kind: attention.Kind(f.Kind), Key: fsm.Clip(f.Key, fsm.MaxKeyBytes), Detail: fsm.Clip(f.Detail, fsm.MaxDetailBytes), At: f.Since,
+			})
+		}
+	}
+	n.attention.peers.Put(peer.NodeID, n.clock.Boot(), findings)
+	return new(nodepb.ReportAttentionReply), nil
+}
