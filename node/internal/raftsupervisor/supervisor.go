@@ -28,7 +28,6 @@ import (
 // transport notifies followers of each commit immediately.
 const (
 	raftCommitTimeout = 500 * time.Millisecond
-	raftLogCache      = 512
 	// raftStopLimit bounds how long raft may take to stop once its streams are closed.
 	raftStopLimit = 3 * time.Second
 	// raftRestartLimit replaces raftStopLimit during a restart. It is longer because a timeout
@@ -112,7 +111,6 @@ func (s *Supervisor) Start() error {
 
 func (s *Supervisor) startLocked() error {
 	logger := logging.NewRaftLogger(s.Log)
-	logger.NonVoter = func(id string) bool { return !consensus.IsVoter(s.Servers(), id) }
 	cfg := raft.DefaultConfig()
 	cfg.LocalID = raft.ServerID(s.ID)
 	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = s.Timeout, s.Timeout, heartbeatLease(s.Timeout)
@@ -126,10 +124,7 @@ func (s *Supervisor) startLocked() error {
 	cfg.RestoreCommittedLogs = false
 	cfg.Logger = logger
 
-	cache, err := raft.NewLogCache(raftLogCache, s.Store)
-	if err != nil {
-		return err
-	}
+	cache := &logCache{LogStore: s.Store}
 	inst := &Instance{stopped: make(chan struct{}), watch: make(chan raft.Observation, 16), volume: newLogVolume()}
 	inst.Transport = rafttransport.Open(rafttransport.Config{
 		ID: s.ID, Stream: s.Stream(), Timeout: s.Timeout, Logger: logger, Hooks: s.Hooks,
